@@ -8,7 +8,7 @@ import (
 )
 
 // blindWrite is an EXEC without WATCH whose commands are unconditional writes of different keys. The primaries can
-// evaluate it, so it needs no read and no turn, and cannot conflict.
+// evaluate it, so this node need not read the keys into local copies, and cannot conflict with other writers.
 type blindWrite struct {
 	plans   []plan       // one for each command
 	replies []resp.Reply // the replies of the commands that have no plan
@@ -21,7 +21,7 @@ func newBlindWrite(plans []plan, replies []resp.Reply, keys [][]byte) *blindWrit
 	if len(keys) == 0 || slices.ContainsFunc(plans, needsCopies) {
 		return nil
 	}
-	if _, distinct := newCopies(keys); len(distinct) < len(keys) {
+	if _, distinct := newCopies(keys); len(distinct) < len(keys) { // a transaction may write each key only once
 		return nil
 	}
 	return &blindWrite{plans: plans, replies: replies}
@@ -39,9 +39,10 @@ func (b *blindWrite) run(j *job) {
 	}
 	op, err := operationFor(t, j.hidesAbsence)
 	if err != nil {
-		return
+		return // the transaction is too large
 	}
 
+	// The rejection comes first, because resultOf also reports a rejection for size as an error.
 	result, err := j.resultOf(&op, j.do(op))
 	if result.Rejection != transaction.NotRejected {
 		return

@@ -1,9 +1,7 @@
 package redis
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -19,7 +17,7 @@ const (
 // forClusterPort returns a command that the StandalonePort rejects, as a standalone Redis does. If it succeeded,
 // clients would move to the ClusterPort, which offers only one database, and some would also rename their keys.
 func forClusterPort(name string, arity int, run func(*conn, [][]byte) resp.Reply, summary string) *command {
-	return withoutKeys(name, arity, 0, func(c *conn, args [][]byte) resp.Reply {
+	return withoutKeys(name, arity, noFlags, func(c *conn, args [][]byte) resp.Reply {
 		if c.port != ClusterPort {
 			return c.server.clusterDisabled()
 		}
@@ -30,14 +28,14 @@ func forClusterPort(name string, arity int, run func(*conn, [][]byte) resp.Reply
 // clusterDisabled returns Redis's error, which clients search for, followed by the address of the ClusterPort. The text
 // must not contain "cluster mode", which JuiceFS takes for the sign of a cluster.
 func (s *Server) clusterDisabled() resp.Reply {
-	addr := "which --redis-cluster-addr sets"
+	where := "which --redis-cluster-addr sets"
 	if m := s.backend.Map(); m != nil {
-		if self, ok := m.Node(s.backend.Self()); ok {
-			addr = cmp.Or(self.Services[ClusterService], addr)
+		if self, ok := m.Node(s.backend.Self()); ok && self.Services[ClusterService] != "" {
+			where = self.Services[ClusterService]
 		}
 	}
 	return resp.Error("ERR This instance has cluster support disabled on this port; " +
-		"connect cluster clients to the cluster port, " + addr)
+		"connect cluster clients to the cluster port, " + where)
 }
 
 // withMap returns a command that describes the cluster.
@@ -46,11 +44,11 @@ func withMap(describe func(*Server, *partition.Map) resp.Reply) func(*conn, [][]
 		call := c.newCall()
 		m, failure := call.Map()
 		if failure != nil {
-			return c.errorReply(failure, severalSlots)
+			return c.errorReplyWithoutMoved(failure)
 		}
 
 		if err := c.replyMemory.hold(len(m.Partitions)*bytesPerPartition + len(m.Nodes)*bytesPerNode); err != nil {
-			return c.errorReply(err, severalSlots)
+			return c.errorReplyWithoutMoved(err)
 		}
 		return describe(c.server, m)
 	}
@@ -78,7 +76,7 @@ func (s *Server) clusterShards(m *partition.Map) resp.Reply {
 	for _, e := range s.slotTable(m).endpoints {
 		var slots []resp.Reply
 		for _, r := range e.ranges {
-			slots = append(slots, resp.Int(r[0]), resp.Int(r[1]))
+			slots = append(slots, resp.Int(r.first), resp.Int(r.last))
 		}
 
 		node := resp.Map(
@@ -104,11 +102,12 @@ func (s *Server) clusterNodes(m *partition.Map) resp.Reply {
 			flags = "myself,master"
 		}
 
+		// The constant columns are the port of Redis's cluster bus, the node's master, and its last ping and pong.
 		fmt.Fprintf(&text, "%s %s@0 %s - 0 0 %d connected", e.id, e.addr(), flags, m.Version)
 		for _, r := range e.ranges {
-			fmt.Fprintf(&text, " %d", r[0])
-			if r[1] > r[0] {
-				fmt.Fprintf(&text, "-%d", r[1])
+			fmt.Fprintf(&text, " %d", r.first)
+			if r.last > r.first {
+				fmt.Fprintf(&text, "-%d", r.last)
 			}
 		}
 		text.WriteByte('\n')
@@ -117,9 +116,10 @@ func (s *Server) clusterNodes(m *partition.Map) resp.Reply {
 }
 
 func (s *Server) clusterMyID(m *partition.Map) resp.Reply {
-	return resp.Text(nodeName(m, s.backend.Self()))
+	return resp.Text(redisNodeID(m, s.backend.Self()))
 }
 
+// clusterInfo implements CLUSTER INFO. A node without a map reports a failed cluster without slots, not an error.
 func (c *conn) clusterInfo([][]byte) resp.Reply {
 	var t slotTable
 	state := "fail"
@@ -132,63 +132,44 @@ func (c *conn) clusterInfo([][]byte) resp.Reply {
 		state = "ok"
 		slots = partition.Slots
 		epoch = m.Version
-		for i := range m.Partitions {
-			if primary := m.Partitions[i].Primary; primary == "" {
-				withoutPrimary += slots / len(m.Partitions)
-			} else if c.server.backend.NodeState(primary) != "live" {
-				unreachable += slots / len(m.Partitions)
-			}
-		}
+		unreachable, withoutPrimary = c.server.countFailedSlots(m)
 	}
 	if c.server.backend.Isolated() != nil {
 		state = "fail"
 	}
 
-	known := len(t.endpoints)
-	size := len(slices.DeleteFunc(t.endpoints, func(e *endpoint) bool { return len(e.ranges) == 0 }))
-	return resp.Verbatim(fields(
+	nodesWithSlots := 0
+	for _, e := range t.endpoints {
+		if len(e.ranges) > 0 {
+			nodesWithSlots++
+		}
+	}
+	return resp.Verbatim(infoLines(
 		"cluster_state", state,
 		"cluster_slots_assigned", slots,
 		"cluster_slots_ok", slots-unreachable-withoutPrimary,
 		"cluster_slots_pfail", unreachable,
 		"cluster_slots_fail", withoutPrimary,
-		"cluster_known_nodes", known,
-		"cluster_size", size,
+		"cluster_known_nodes", len(t.endpoints),
+		"cluster_size", nodesWithSlots,
 		"cluster_current_epoch", epoch,
 		"cluster_my_epoch", epoch,
 	))
 }
 
-func clusterKeySlot(_ *conn, args [][]byte) resp.Reply {
-	return resp.Int(int(partition.SlotOf(args[2])))
-}
-
-// wait implements WAIT. It never blocks, because a write is acknowledged only once all in-sync replicas store it.
-func (c *conn) wait(args [][]byte) resp.Reply {
-	for i, arg := range args[1:] {
-		isTimeout := i == len(args)-2
-		switch n, ok := resp.ParseInt(arg); {
-		case !ok && isTimeout:
-			return resp.Error("ERR timeout is not an integer or out of range")
-		case !ok:
-			return errNotAnInteger.reply()
-		case n < 0 && isTimeout:
-			return resp.Error("ERR timeout is negative")
+// countFailedSlots counts the slots whose primary this node cannot reach, and those that have none.
+func (s *Server) countFailedSlots(m *partition.Map) (unreachable, withoutPrimary int) {
+	for i := range m.Partitions {
+		slots := partition.Slots / len(m.Partitions)
+		if primary := m.Partitions[i].Primary; primary == "" {
+			withoutPrimary += slots
+		} else if s.backend.NodeState(primary) != "live" {
+			unreachable += slots
 		}
 	}
-
-	m := c.server.backend.Map()
-	if c.pipeline.lastWrite == notWritten && m != nil { // no replica lacks a write of this connection
-		return resp.Int(m.Settings.ReplicationFactor - 1)
-	}
-	return resp.Int(max(0, int(c.pipeline.lastWrite)-1))
+	return unreachable, withoutPrimary
 }
 
-// waitAOF implements WAITAOF. It never blocks either, because all replicas sync a write before it is acknowledged.
-func (c *conn) waitAOF(args [][]byte) resp.Reply {
-	replicas := c.wait(args)
-	if replicas.IsError() {
-		return replicas
-	}
-	return resp.Array(resp.Bool(c.pipeline.lastWrite != inDoubt), replicas)
+func clusterKeySlot(_ *conn, args [][]byte) resp.Reply {
+	return resp.Int(int(partition.SlotOf(args[2])))
 }

@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 
@@ -118,10 +117,8 @@ func (r invocation) store(v *value, c *collection.Collection) error {
 		return nil
 	}
 
-	if err := errorBeforeVersion3(c); err != nil {
-		if m := r.backend.Map(); m == nil || m.ClusterVersion < partition.ClusterVersion3 {
-			return err
-		}
+	if err := errorBeforeVersion3(c); err != nil && !r.hasClusterVersion3() {
+		return err
 	}
 
 	// A collection that certainly fits is encoded later, because further commands may change it.
@@ -140,6 +137,11 @@ func (r invocation) store(v *value, c *collection.Collection) error {
 	return nil
 }
 
+func (r invocation) hasClusterVersion3() bool {
+	m := r.backend.Map()
+	return m != nil && m.ClusterVersion >= partition.ClusterVersion3
+}
+
 // storeResult replaces a value of any type and its expiry, and returns the number of elements.
 func (r invocation) storeResult(v *value, c *collection.Collection) (resp.Reply, error) {
 	err := r.store(v, c)
@@ -154,11 +156,18 @@ func (r invocation) storeResult(v *value, c *collection.Collection) (resp.Reply,
 	return resp.Int(c.Len()), nil
 }
 
-// A form turns a function on copies into a plan. It is reading, modifying, or a result of storing.
-type form func(func([]*value) resp.Reply) plan
+// A planBuilder turns a function on the local copies of keys into a plan, and decides which permissions the plan
+// requires. It is reading, modifying, or a result of storing.
+type planBuilder func(func([]*value) resp.Reply) plan
 
-// storing is the form of a command that changes only the key at an index, and reads the others.
-func storing(target int) form {
+// These are the indexes of a command's keys, for storing.
+const (
+	firstKey  = 0
+	secondKey = 1
+)
+
+// storing returns the builder for a command that changes only the key at an index, and reads the others.
+func storing(target int) planBuilder {
 	return func(f func([]*value) resp.Reply) plan {
 		p := modifying(f)
 		p.isSource = func(i int) bool { return i != target }
@@ -167,8 +176,8 @@ func storing(target int) form {
 }
 
 // onCollections returns the plan of a command for collections.
-func (r invocation) onCollections(f form, run func([]*value) (resp.Reply, error)) plan {
-	p := f(func(values []*value) resp.Reply {
+func (r invocation) onCollections(build planBuilder, run func([]*value) (resp.Reply, error)) plan {
+	p := build(func(values []*value) resp.Reply {
 		reply, err := run(values)
 		if err != nil {
 			return replyFor(err)
@@ -177,23 +186,25 @@ func (r invocation) onCollections(f form, run func([]*value) (resp.Reply, error)
 	})
 
 	p.decodes = true
-	for _, arg := range r.args {
+	for _, arg := range r.args { // any argument may become an element
 		p.growth = min(p.growth+len(arg), collection.MaxBytes)
 	}
 	return p
 }
 
-// on returns the plan of a command for one collection. It stores the collection if run has changed it.
-func (r invocation) on(t collection.Type, f form, run func(*collection.Collection) resp.Reply) plan {
-	return r.onUnsorted(t, f, func(c *collection.Collection) resp.Reply {
+// onCollection returns the plan of a command for one collection. It stores the collection if run has changed it.
+func (r invocation) onCollection(
+	t collection.Type, build planBuilder, run func(*collection.Collection) resp.Reply,
+) plan {
+	return r.onUnsorted(t, build, func(c *collection.Collection) resp.Reply {
 		c.Sort()
 		return run(c)
 	})
 }
 
-// onUnsorted is like on, for a command that does not depend on the order. A run of ZADDs thus sorts only once.
-func (r invocation) onUnsorted(t collection.Type, f form, run func(*collection.Collection) resp.Reply) plan {
-	return r.onCollections(f, func(v []*value) (resp.Reply, error) {
+// onUnsorted is like onCollection, for a command that does not depend on the order. Consecutive ZADDs thus sort once.
+func (r invocation) onUnsorted(t collection.Type, build planBuilder, run func(*collection.Collection) resp.Reply) plan {
+	return r.onCollections(build, func(v []*value) (resp.Reply, error) {
 		c, err := v[0].decodeUnsorted(t)
 		if err != nil {
 			return resp.Null, err
@@ -201,10 +212,10 @@ func (r invocation) onUnsorted(t collection.Type, f form, run func(*collection.C
 
 		before := c.Changes()
 		reply := run(c)
-		if c.Changes() != before {
-			err = r.store(v[0], c)
+		if c.Changes() == before {
+			return reply, nil
 		}
-		return reply, err
+		return reply, r.store(v[0], c)
 	})
 }
 
@@ -218,7 +229,7 @@ func (p plan) combining() plan {
 // bytes. Most commands decode one collection at a time. Since jobs reserve twice what they hold, there is room for the
 // reply or for a second collection.
 func (p *plan) decodingBytes(values []*value) int {
-	if p.growth == 0 {
+	if p.growth == 0 { // every command for collections has a growth
 		return 0
 	}
 
@@ -226,72 +237,22 @@ func (p *plan) decodingBytes(values []*value) int {
 	sum := 0
 	seen := map[*value]bool{}
 	for _, v := range values {
-		if t, ok := collection.TypeOf(string(v.format)); ok && !seen[v] {
-			seen[v] = true
-			size := collection.DecodedSize(t, v.data)
-			if v.decoded != nil {
-				size = v.decoded.Footprint()
-			}
-			largest = max(largest, size)
-			sum += size
+		t, isCollection := collection.TypeOf(string(v.format))
+		if !isCollection || seen[v] {
+			continue
 		}
+		seen[v] = true
+
+		size := collection.DecodedSize(t, v.data)
+		if v.decoded != nil {
+			size = v.decoded.Footprint()
+		}
+		largest = max(largest, size)
+		sum += size
 	}
 
 	if p.combines {
 		return 2 * sum // the result may contain every element again
 	}
 	return largest
-}
-
-// copyOf returns a bulk string with a copy of data, so that a short reply does not keep a whole value in memory.
-func copyOf(data []byte) resp.Reply { return resp.Bytes(bytes.Clone(data)) }
-
-func scoreReply(score float64) resp.Reply {
-	return resp.Double(string(collection.AppendScore(make([]byte, 0, 32), score)))
-}
-
-// columns selects the parts of an element that appear in a reply.
-type columns uint8
-
-const (
-	nameColumn columns = 1 << iota
-	valueColumn
-	scoreColumn
-	scoreTextColumn // the score is a bulk string in RESP3 too
-	nested          // two columns are an array in RESP2 too
-)
-
-// pack returns a reply with the selected parts of the elements at the given positions. shape is resp.Array, resp.Set,
-// resp.Map or resp.Pairs.
-func pack(c *collection.Collection, at positions, parts columns, shape func(...resp.Reply) resp.Reply) resp.Reply {
-	var p resp.Packer
-	var score []byte
-	for i := range at {
-		if parts&nested != 0 {
-			p.BeginPair()
-		}
-		if parts&nameColumn != 0 {
-			p.AddBytes(c.Name(i))
-		}
-
-		switch {
-		case parts&valueColumn != 0:
-			p.AddBytes(c.Value(i))
-		case parts&scoreColumn != 0:
-			score = collection.AppendScore(score[:0], c.Score(i))
-			p.AddDouble(score)
-		case parts&scoreTextColumn != 0:
-			score = collection.AppendScore(score[:0], c.Score(i))
-			p.AddBytes(score)
-		}
-	}
-	return p.As(shape)
-}
-
-// shape returns the usual shape of a reply with these columns.
-func (parts columns) shape() func(...resp.Reply) resp.Reply {
-	if parts == nameColumn {
-		return resp.Array
-	}
-	return resp.Pairs
 }

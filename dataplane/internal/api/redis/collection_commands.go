@@ -26,15 +26,16 @@ type parser = func(invocation) (plan, error)
 // planLen returns the parser of HLEN, LLEN, SCARD or ZCARD.
 func planLen(t collection.Type) parser {
 	return func(r invocation) (plan, error) {
-		return r.on(t, reading, func(c *collection.Collection) resp.Reply { return resp.Int(c.Len()) }), nil
+		length := func(c *collection.Collection) resp.Reply { return resp.Int(c.Len()) }
+		return r.onCollection(t, reading, length), nil
 	}
 }
 
 // planAll returns the parser of HGETALL, HKEYS, HVALS or SMEMBERS.
 func planAll(t collection.Type, parts columns, shape func(...resp.Reply) resp.Reply) parser {
 	return func(r invocation) (plan, error) {
-		return r.on(t, reading, func(c *collection.Collection) resp.Reply {
-			return pack(c, whole(c).of(c), parts, shape)
+		return r.onCollection(t, reading, func(c *collection.Collection) resp.Reply {
+			return pack(c, whole(c).positionsIn(c), parts, shape)
 		}), nil
 	}
 }
@@ -45,7 +46,7 @@ type lookup struct {
 	missing resp.Reply
 }
 
-var isMember = lookup{
+var membership = lookup{
 	found:   func(*collection.Collection, int) resp.Reply { return resp.Int(1) },
 	missing: resp.Int(0),
 }
@@ -53,16 +54,16 @@ var isMember = lookup{
 // each returns a reply for each name. The replies for a repeated name share their bytes.
 func (l lookup) each(c *collection.Collection, names [][]byte) []resp.Reply {
 	items := make([]resp.Reply, len(names))
-	first := map[int]*resp.Reply{}
-	for n, name := range names {
-		switch i, ok := c.Find(name); {
+	replyAt := map[int]*resp.Reply{} // the reply for each position that has been found
+	for i, name := range names {
+		switch position, ok := c.Find(name); {
 		case !ok:
-			items[n] = l.missing
-		case first[i] != nil:
-			items[n] = *first[i]
+			items[i] = l.missing
+		case replyAt[position] != nil:
+			items[i] = *replyAt[position]
 		default:
-			items[n] = l.found(c, i)
-			first[i] = &items[n]
+			items[i] = l.found(c, position)
+			replyAt[position] = &items[i]
 		}
 	}
 	return items
@@ -71,14 +72,16 @@ func (l lookup) each(c *collection.Collection, names [][]byte) []resp.Reply {
 // planOne returns the parser of a command for one name, such as HGET.
 func (l lookup) planOne(t collection.Type) parser {
 	return func(r invocation) (plan, error) {
-		return r.on(t, reading, func(c *collection.Collection) resp.Reply { return l.each(c, r.args[2:])[0] }), nil
+		return r.onCollection(t, reading, func(c *collection.Collection) resp.Reply {
+			return l.each(c, r.args[2:])[0]
+		}), nil
 	}
 }
 
 // planMany returns the parser of a command for several names, such as HMGET.
 func (l lookup) planMany(t collection.Type) parser {
 	return func(r invocation) (plan, error) {
-		return r.on(t, reading, func(c *collection.Collection) resp.Reply {
+		return r.onCollection(t, reading, func(c *collection.Collection) resp.Reply {
 			return resp.Array(l.each(c, r.args[2:])...)
 		}), nil
 	}
@@ -87,7 +90,7 @@ func (l lookup) planMany(t collection.Type) parser {
 // planRemove returns the parser of HDEL, SREM or ZREM.
 func planRemove(t collection.Type) parser {
 	return func(r invocation) (plan, error) {
-		return r.on(t, modifying, func(c *collection.Collection) resp.Reply {
+		return r.onCollection(t, modifying, func(c *collection.Collection) resp.Reply {
 			var found []int
 			for _, name := range r.args[2:] {
 				if i, ok := c.Find(name); ok {
@@ -101,81 +104,108 @@ func planRemove(t collection.Type) parser {
 
 // planScan returns the parser of HSCAN, SSCAN or ZSCAN. It returns all matches at once, as Redis does for a small
 // collection.
-func planScan(t collection.Type, parts columns) parser {
+func planScan(t collection.Type, defaultParts columns) parser {
 	return func(r invocation) (plan, error) {
 		// Redis always checks the cursor, but checks the options only if the collection exists.
 		if _, err := parseScan(r.name, r.args[1:3]); err != nil {
 			return plan{}, err
 		}
 		o, optionErr := parseScan(r.name, r.args[1:])
-		parts := parts
+		parts := defaultParts
 		if o.onlyNames {
 			parts = nameColumn
 		}
 
-		return r.on(t, reading, func(c *collection.Collection) resp.Reply {
+		return r.onCollection(t, reading, func(c *collection.Collection) resp.Reply {
 			if optionErr != nil && c.Len() > 0 {
 				return replyFor(optionErr)
 			}
 
-			var found []int
-			steps := int64(0)
-			for i := range c.Len() {
-				steps += int64(len(o.pattern)) * int64(1+len(c.Name(i)))
-				if steps > maxMatchSteps {
-					text := "the pattern is too long for a " + t.Noun() + " of this size; scan without MATCH"
-					return overLimit(text).reply()
-				}
-				if matches(o.pattern, c.Name(i)) {
-					found = append(found, i)
-				}
+			found, err := matchingNames(c, o.pattern)
+			if err != nil {
+				return replyFor(err)
 			}
-			return resp.Array(resp.Text("0"), pack(c, slices.Values(found), parts, resp.Array))
+			const finalCursor = "0"
+			return resp.Array(resp.Text(finalCursor), pack(c, slices.Values(found), parts, resp.Array))
 		}), nil
 	}
 }
 
-// planRandom returns the parser of HRANDFIELD, SRANDMEMBER or ZRANDMEMBER. The option adds a second column.
-func planRandom(t collection.Type, option string, second columns) parser {
+// matchingNames returns the positions of the elements whose names match a pattern.
+func matchingNames(c *collection.Collection, pattern []byte) (found []int, err error) {
+	steps := int64(0)
+	for i := range c.Len() {
+		steps += int64(len(pattern)) * int64(1+len(c.Name(i)))
+		if steps > maxMatchSteps {
+			return nil, overLimit("the pattern is too long for a " + c.Type().Noun() +
+				" of this size; scan without MATCH")
+		}
+		if matches(pattern, c.Name(i)) {
+			found = append(found, i)
+		}
+	}
+	return found, nil
+}
+
+// columnOption is an option that adds a column to a reply, such as WITHSCORES. The zero value stands for no option.
+type columnOption struct {
+	word   string
+	column columns
+}
+
+// planRandom returns the parser of HRANDFIELD, SRANDMEMBER or ZRANDMEMBER. A negative count allows elements to repeat.
+func planRandom(t collection.Type, option columnOption) parser {
 	return func(r invocation) (plan, error) {
 		if len(r.args) == 2 {
-			return r.on(t, reading, func(c *collection.Collection) resp.Reply {
+			return r.onCollection(t, reading, func(c *collection.Collection) resp.Reply {
 				if c.Len() == 0 {
 					return resp.Null
 				}
-				return copyOf(c.Name(rand.IntN(c.Len())))
+				return clonedReply(c.Name(rand.IntN(c.Len())))
 			}), nil
 		}
 
-		count, err := parseSigned(r.args[2])
-		parts := nameColumn
-		switch {
-		case len(r.args) > 3 && second == 0:
-			return plan{}, errSyntax
-		case err != nil:
+		count, parts, err := parseRandom(r.args[2], r.args[3:], option)
+		if err != nil {
 			return plan{}, err
-		case len(r.args) == 3:
-		case len(r.args) > 4 || !is(r.args[3], option):
-			return plan{}, errSyntax
-		case max(count, -count) > math.MaxInt64/2:
-			return plan{}, replyError("ERR value is out of range")
-		default:
-			parts |= second
 		}
 		if count < -maxRepeats {
 			text := fmt.Sprintf("value is out of range: a negative count may ask for at most %d elements", maxRepeats)
 			return plan{}, overLimit(text)
 		}
 
-		p := r.on(t, reading, func(c *collection.Collection) resp.Reply {
+		p := r.onCollection(t, reading, func(c *collection.Collection) resp.Reply {
 			if count < 0 {
 				return repeatRandomly(c, int(-count), parts)
 			}
 			return pack(c, slices.Values(sample(c, count)), parts, parts.shape())
 		})
-		p.growth += int(max(0, -count)) * 2 * resp.ItemBytes
+		if count < 0 {
+			p.growth += int(-count) * 2 * resp.ItemBytes // the reply has up to two columns
+		}
 		return p, nil
 	}
+}
+
+// parseRandom parses the count of HRANDFIELD or a relative, and the arguments that follow it.
+func parseRandom(countArg []byte, rest [][]byte, option columnOption) (count int64, parts columns, err error) {
+	if len(rest) > 0 && option.column == noColumn {
+		return 0, noColumn, errSyntax
+	}
+	if count, err = parseSigned(countArg); err != nil {
+		return 0, noColumn, err
+	}
+	if len(rest) == 0 {
+		return count, nameColumn, nil
+	}
+
+	if len(rest) > 1 || !is(rest[0], option.word) {
+		return 0, noColumn, errSyntax
+	}
+	if max(count, -count) > math.MaxInt64/2 { // the length of a reply with two columns would overflow
+		return 0, noColumn, replyError("ERR value is out of range")
+	}
+	return count, nameColumn | option.column, nil
 }
 
 // sample returns up to count different random positions.
@@ -186,14 +216,15 @@ func sample(c *collection.Collection, count int64) []int {
 // repeatRandomly returns count random elements. Equal ones share their bytes, because the job can reserve memory for
 // the reply only afterwards.
 func repeatRandomly(c *collection.Collection, count int, parts columns) resp.Reply {
-	items := make([]resp.Reply, 0, count*bits.OnesCount8(uint8(parts)))
+	columnCount := bits.OnesCount8(uint8(parts))
+	items := make([]resp.Reply, 0, count*columnCount)
 	known := map[int][]resp.Reply{}
 	for n := 0; n < count && c.Len() > 0; n++ {
 		i := rand.IntN(c.Len())
 		if known[i] == nil {
-			known[i] = []resp.Reply{copyOf(c.Name(i))}
+			known[i] = []resp.Reply{clonedReply(c.Name(i))}
 			if parts&valueColumn != 0 {
-				known[i] = append(known[i], copyOf(c.Value(i)))
+				known[i] = append(known[i], clonedReply(c.Value(i)))
 			} else if parts&scoreColumn != 0 {
 				known[i] = append(known[i], scoreReply(c.Score(i)))
 			}
@@ -231,9 +262,9 @@ func planMultiPop(
 				}
 				if c.Len() > 0 {
 					popped := outermost(c, from, count)
-					elements := reply(c, popped.of(c))
+					elements := reply(c, popped.positionsIn(c))
 					popped.deleteFrom(c)
-					return resp.Array(copyOf(r.args[2+i]), elements), r.store(v, c)
+					return resp.Array(clonedReply(r.args[2+i]), elements), r.store(v, c)
 				}
 			}
 			return resp.NullArray, nil
@@ -242,8 +273,11 @@ func planMultiPop(
 }
 
 func parseMultiPop(options [][]byte, leftWord, rightWord string) (from side, count int64, err error) {
-	if from, err = parseSide(options[0], leftWord, rightWord); err != nil || len(options) == 1 {
-		return from, 1, err
+	if from, err = parseSide(options[0], leftWord, rightWord); err != nil {
+		return from, 0, err
+	}
+	if len(options) == 1 {
+		return from, 1, nil
 	}
 
 	if len(options) < 3 || !is(options[1], "count") {

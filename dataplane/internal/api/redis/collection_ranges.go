@@ -18,6 +18,8 @@ type side bool
 
 const left, right side = false, true
 
+func (s side) opposite() side { return !s }
+
 // position returns the position of the element that is this many steps away from a side.
 func (s side) position(c *collection.Collection, steps int) int {
 	if s == right {
@@ -28,10 +30,14 @@ func (s side) position(c *collection.Collection, steps int) int {
 
 // parseSide parses one of two words for the sides.
 func parseSide(arg []byte, leftWord, rightWord string) (side, error) {
-	if !is(arg, leftWord) && !is(arg, rightWord) {
+	switch {
+	case is(arg, leftWord):
+		return left, nil
+	case is(arg, rightWord):
+		return right, nil
+	default:
 		return left, errSyntax
 	}
-	return side(is(arg, rightWord)), nil
 }
 
 // interval contains the elements that are at least start, and fewer than end, steps away from a side.
@@ -61,13 +67,13 @@ func ranks(c *collection.Collection, from side, first, last int64) interval {
 	if first > last {
 		return interval{}
 	}
-	return interval{from, int(first), int(last + 1)}
+	return interval{from: from, start: int(first), end: int(last + 1)}
 }
 
 func (in interval) len() int { return in.end - in.start }
 
-// of returns the positions, the nearest first.
-func (in interval) of(c *collection.Collection) positions {
+// positionsIn returns the positions of the elements, the nearest first.
+func (in interval) positionsIn(c *collection.Collection) positions {
 	return func(yield func(int) bool) {
 		for steps := in.start; steps < in.end; steps++ {
 			if !yield(in.from.position(c, steps)) {
@@ -95,7 +101,7 @@ func (in interval) fromLeft(c *collection.Collection) interval {
 	if in.from == left {
 		return in
 	}
-	return interval{left, c.Len() - in.end, c.Len() - in.start}
+	return interval{from: left, start: c.Len() - in.end, end: c.Len() - in.start}
 }
 
 func (in interval) deleteFrom(c *collection.Collection) {
@@ -110,7 +116,7 @@ func (in interval) keepIn(c *collection.Collection) {
 	c.Delete(0, in.start)
 }
 
-// parseSpan parses the first and the last index of a range.
+// parseSpan parses two integers, such as the first and the last index of a range.
 func parseSpan(args [][]byte) (first, last int64, err error) {
 	if first, err = parseInt(args[0]); err != nil {
 		return 0, 0, err
@@ -122,11 +128,11 @@ func parseSpan(args [][]byte) (first, last int64, err error) {
 const errNegativeCount replyError = "ERR value is out of range, must be positive"
 
 // parseCount parses a number that must not be negative.
-func parseCount(arg []byte, otherwise replyError) (int64, error) {
+func parseCount(arg []byte, errInvalid replyError) (int64, error) {
 	if n, ok := resp.ParseInt(arg); ok && n >= 0 {
 		return n, nil
 	}
-	return 0, otherwise
+	return 0, errInvalid
 }
 
 // parseSigned parses a number whose negation does not overflow.
@@ -135,7 +141,7 @@ func parseSigned(arg []byte) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if n == math.MinInt64 {
+	if n == math.MinInt64 { // the text is that of Redis, including its grammar
 		return 0, replyError("ERR value is out of range, " +
 			"value must between -9223372036854775807 and 9223372036854775807")
 	}
@@ -168,9 +174,12 @@ func (k rangeKind) parse(args [][]byte, from side) (selector, error) {
 	if k == byName {
 		parseBound = parseNameBound
 	}
-	near, nearErr := parseBound(args[0])
-	far, farErr := parseBound(args[1])
-	if err := cmp.Or(nearErr, farErr); err != nil {
+	near, err := parseBound(args[0])
+	if err != nil {
+		return nil, err
+	}
+	far, err := parseBound(args[1])
+	if err != nil {
 		return nil, err
 	}
 	return func(c *collection.Collection) interval { return between(c, from, near, far) }, nil
@@ -188,26 +197,33 @@ func (b bound) admits(c *collection.Collection, i int, at side) bool {
 	if order == 0 {
 		return !b.isExclusive
 	}
-	return (order < 0) == (at == right)
+	if at == right {
+		return order < 0
+	}
+	return order > 0
 }
 
 // between returns the elements between two bounds. Names are in order only if all scores are equal. Otherwise the
 // result for a range of names matches what Redis returns for a small sorted set.
 func between(c *collection.Collection, from side, near, far bound) interval {
+	meetsNear := func(steps int) bool { return near.admits(c, from.position(c, steps), from) }
+	meetsFar := func(steps int) bool { return far.admits(c, from.position(c, steps), from.opposite()) }
+
+	// The range is empty if it begins after the last element, or ends before the first.
 	n := c.Len()
-	if n == 0 || !near.admits(c, from.position(c, n-1), from) || !far.admits(c, from.position(c, 0), !from) {
+	if n == 0 || !meetsNear(n-1) || !meetsFar(0) {
 		return interval{}
 	}
 
 	start := 0
-	for !near.admits(c, from.position(c, start), from) {
+	for !meetsNear(start) {
 		start++
 	}
 	end := start
-	for end < n && far.admits(c, from.position(c, end), !from) {
+	for end < n && meetsFar(end) {
 		end++
 	}
-	return interval{from, start, end}
+	return interval{from: from, start: start, end: end}
 }
 
 func parseScoreBound(arg []byte) (bound, error) {
@@ -223,9 +239,9 @@ func parseScoreBound(arg []byte) (bound, error) {
 
 func parseNameBound(arg []byte) (bound, error) {
 	switch {
-	case is(arg, "-"):
+	case is(arg, "-"): // every name is above this bound
 		return bound{compare: func(*collection.Collection, int) int { return 1 }}, nil
-	case is(arg, "+"):
+	case is(arg, "+"): // every name is below this bound
 		return bound{compare: func(*collection.Collection, int) int { return -1 }}, nil
 	case len(arg) == 0 || (arg[0] != '(' && arg[0] != '['):
 		return bound{}, replyError("ERR min or max not valid string range item")

@@ -21,23 +21,23 @@ const (
 	// movedBytes is the size of an entry of pipeline.moved.
 	movedBytes = 160
 
-	// minShare is the size of the values that each command may read without response memory.
+	// minShare is the smallest share: the size of the values that a command may read without response memory.
 	minShare = 4 << 10
 	// maxShare is divided among the commands of a pipeline if the connection has recently read larger values.
 	maxShare = 64 << 10
-	// widePipelines is how many pipelines count as recent.
-	widePipelines = 64
+	// recentPipelines is how many pipelines count as recent.
+	recentPipelines = 64
 )
 
 // commandMemory accounts for the request memory of a connection: the command that is being read, the pipeline and the
 // transaction. Memory that only makes the connection faster is taken if it is free, and never waited for.
 type commandMemory struct {
-	conn        *conn
-	reservation *budget.Reservation
-	command     int // the size of the command that is being read
-	buffer      int // the size of the reader's large buffer, or 0
-	values      int // the memory behind maxShare, or 0
-	wideLeft    int // how many more pipelines will ask for maxShare
+	conn          *conn
+	reservation   *budget.Reservation
+	command       int // the size of the command that is being read
+	buffer        int // the size of the reader's large buffer, or 0
+	values        int // the memory behind maxShare, or 0
+	maxSharesLeft int // how many more pipelines will ask for maxShare
 }
 
 // needed returns the required size of the reservation.
@@ -58,13 +58,17 @@ func (m *commandMemory) tryAdd(count *int, bytes int) bool {
 	return false
 }
 
-// tryCover reserves what is needed, if the memory is free. Before AUTH, a client gets no part of the budget.
+// tryCover grows the reservation to the needed size, if the memory is free. Before AUTH, a client gets no part of the
+// budget.
 func (m *commandMemory) tryCover() bool {
 	needed := m.needed()
-	return needed <= m.reservation.Bytes() || (m.conn.client.isTrusted() && m.reservation.TryGrow(needed))
+	if needed <= m.reservation.Bytes() {
+		return true
+	}
+	return m.conn.client.isTrusted() && m.reservation.TryGrow(needed)
 }
 
-// cover reserves what is needed. Before it waits for other clients, it runs the pipeline, which may free enough.
+// cover is like tryCover, but waits for other clients. Before that, it runs the pipeline, which may free enough.
 func (m *commandMemory) cover() bool {
 	if m.tryCover() {
 		return true
@@ -80,11 +84,13 @@ func (m *commandMemory) cover() bool {
 	began := time.Now()
 	timeout := c.timeLeft()
 	if c.pipeline.hasFailed {
-		timeout = 0
+		timeout = 0 // the commands after a failure are rejected anyway
 	}
 	ok := m.reservation.Grow(c.server.ctx, m.needed(), timeout)
-	c.memoryWait += time.Since(began)
-	c.pipeline.hasFailed = c.pipeline.hasFailed || !ok
+	c.timeWaited += time.Since(began)
+	if !ok {
+		c.pipeline.hasFailed = true
+	}
 	return ok
 }
 
@@ -123,17 +129,18 @@ func (m *commandMemory) addToCommand(bytes int) error {
 // share returns how many bytes of values each of the given number of concurrent commands may read without response
 // memory. A larger value costs a second read, so a connection that has recently seen one reserves more in advance.
 func (m *commandMemory) share(commands int) int {
-	if m.values == 0 && m.wideLeft > 0 {
-		m.wideLeft--
-		m.tryAdd(&m.values, 2*maxShare) // twice, as in jobMemory.reserve
+	const copies = 2 // a value needs room for one copy of itself, as in jobMemory.reserve
+	if m.values == 0 && m.maxSharesLeft > 0 {
+		m.maxSharesLeft--
+		m.tryAdd(&m.values, copies*maxShare) // if this fails, the commands get minShare
 	}
-	return max(minShare, m.values/2/commands)
+	return max(minShare, m.values/copies/commands)
 }
 
 // noteValues records the size of the values that a command held, in order to adapt the share.
 func (m *commandMemory) noteValues(bytes int) {
 	if minShare < bytes && bytes <= maxShare {
-		m.wideLeft = widePipelines
+		m.maxSharesLeft = recentPipelines
 	}
 }
 

@@ -31,7 +31,7 @@ func examples(t *testing.T) map[*command][][]string {
 	noError(t, err)
 	all := map[*command][][]string{}
 	for _, cmd := range allCommands() {
-		if cmd.plan != nil && cmd.keys != countedKeys {
+		if cmd.plan != nil && cmd.keys != evalKeys {
 			all[cmd] = nil
 		}
 	}

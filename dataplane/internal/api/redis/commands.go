@@ -34,10 +34,11 @@ var (
 	numberedKeysAndValues = keyRange{countAt: 1, step: 2}
 	targetAndNumberedKeys = keyRange{first: 1, last: 1, step: 1, countAt: 2}
 	sortKeys              = keyRange{first: 1, last: 1, step: 1, hasStore: true}
-	// countedKeys describes the keys of a script, and identifies the forms of EVAL because no other command uses it.
-	countedKeys = keyRange{countAt: 2}
+	evalKeys              = keyRange{countAt: 2} // isEval relies on this range being unique to EVAL
 )
 
+// flags are the properties of a command. acquires, releases and observes refer to the locks that applications build
+// from keys: see lock_order.go.
 type flags uint16
 
 const (
@@ -52,11 +53,15 @@ const (
 	releases          // the command can release a lock, so it waits for all earlier commands of its pipeline
 	observes          // the command reads what a lock may protect, so it waits for earlier acquisitions
 
-	locking = acquires | releases
+	locking       = acquires | releases
+	noFlags flags = 0
 )
 
 // usesData reports whether the command reads, changes or watches keys.
 func (cmd *command) usesData() bool { return cmd.flags&(reads|writes) != 0 || cmd.keys != keyRange{} }
+
+// isEval reports whether the command is a form of EVAL.
+func (cmd *command) isEval() bool { return cmd.keys == evalKeys }
 
 func forKeys(name string, arity int, f flags, keys keyRange, parse parser, summary string) *command {
 	return &command{name: name, arity: arity, flags: f, keys: keys, plan: parse, summary: summary}
@@ -151,23 +156,23 @@ func commandGroups() map[string][]*command {
 				run:     (*conn).watch,
 				summary: "Makes the next EXEC fail if keys change.",
 			},
-			withoutKeys("unwatch", 1, 0, (*conn).unwatch, "Forgets the watched keys."),
+			withoutKeys("unwatch", 1, noFlags, (*conn).unwatch, "Forgets the watched keys."),
 			withoutKeys("multi", 1, neverQueued, (*conn).beginMulti, "Begins a transaction."),
 			withoutKeys("exec", 1, neverQueued, nil, "Runs the transaction."),
 			withoutKeys("discard", 1, neverQueued, (*conn).discard, "Discards the transaction."),
 		},
 		"cluster": {
-			withoutKeys("cluster", -2, 0, nil, "Describes the cluster."),
+			withoutKeys("cluster", -2, noFlags, nil, "Describes the cluster."),
 			forClusterPort("cluster|slots", 2, withMap((*Server).clusterSlots),
 				"Returns the node of each range of slots."),
 			forClusterPort("cluster|shards", 2, withMap((*Server).clusterShards), "Returns the slots of each node."),
 			forClusterPort("cluster|nodes", 2, withMap((*Server).clusterNodes), "Returns a line for each node."),
 			forClusterPort("cluster|myid", 2, withMap((*Server).clusterMyID), "Returns the ID of this node."),
 			forClusterPort("cluster|info", 2, (*conn).clusterInfo, "Returns the state of the cluster."),
-			withoutKeys("cluster|keyslot", 3, 0, clusterKeySlot, "Returns the slot of a key."),
+			withoutKeys("cluster|keyslot", 3, noFlags, clusterKeySlot, "Returns the slot of a key."),
 			forClusterPort("asking", 1, replyOK, "Lets this node serve the next command without MOVED."),
-			withoutKeys("readonly", 1, 0, replyOK, "Changes nothing: every read is linearizable."),
-			withoutKeys("readwrite", 1, 0, replyOK, "Changes nothing."),
+			withoutKeys("readonly", 1, noFlags, replyOK, "Changes nothing: every read is linearizable."),
+			withoutKeys("readwrite", 1, noFlags, replyOK, "Changes nothing."),
 		},
 		"connection": {
 			withoutKeys("hello", -1, noAuth|notInMulti, (*conn).hello,
@@ -177,15 +182,16 @@ func commandGroups() map[string][]*command {
 			withoutKeys("reset", 1, noAuth|neverQueued, (*conn).reset, "Resets the connection's state."),
 			withoutKeys("ping", -1, deferred, ping, "Returns PONG, or its argument."),
 			withoutKeys("echo", 2, deferred, echo, "Returns its argument."),
-			withoutKeys("select", 2, 0, (*conn).selectDatabase, "Selects a database."),
-			withoutKeys("client", -2, 0, nil, "Describes connections."),
-			withoutKeys("client|setname", 3, 0, (*conn).clientSetName, "Names the connection."),
-			withoutKeys("client|getname", 2, 0, (*conn).clientGetName, "Returns the name of the connection."),
-			withoutKeys("client|setinfo", 4, 0, (*conn).clientSetInfo, "Names the client's library or its version."),
-			withoutKeys("client|id", 2, 0, (*conn).clientID, "Returns the ID of the connection."),
-			withoutKeys("client|info", 2, 0, (*conn).clientInfo, "Describes the connection."),
+			withoutKeys("select", 2, noFlags, (*conn).selectDatabase, "Selects a database."),
+			withoutKeys("client", -2, noFlags, nil, "Describes connections."),
+			withoutKeys("client|setname", 3, noFlags, (*conn).clientSetName, "Names the connection."),
+			withoutKeys("client|getname", 2, noFlags, (*conn).clientGetName, "Returns the name of the connection."),
+			withoutKeys("client|setinfo", 4, noFlags, (*conn).clientSetInfo,
+				"Names the client's library or its version."),
+			withoutKeys("client|id", 2, noFlags, (*conn).clientID, "Returns the ID of the connection."),
+			withoutKeys("client|info", 2, noFlags, (*conn).clientInfo, "Describes the connection."),
 			withoutKeys("client|list", -2, notInMulti, (*conn).clientList, "Describes the connections of this node."),
-			withoutKeys("client|no-evict", 3, 0, clientNoEvict, "Changes nothing."),
+			withoutKeys("client|no-evict", 3, noFlags, clientNoEvict, "Changes nothing."),
 		},
 		"server": {
 			withoutKeys("dbsize", 1, reads|notInMulti, (*conn).dbSize, "Returns the number of keys in the database."),
@@ -193,31 +199,31 @@ func commandGroups() map[string][]*command {
 				"Deletes the keys of the database, one after the other."),
 			withoutKeys("flushall", -1, writes|notInMulti, (*conn).flush,
 				"Deletes the keys of all databases, one after the other."),
-			withoutKeys("info", -1, 0, (*conn).info, "Describes this node."),
-			withoutKeys("time", 1, 0, clusterTime, "Returns the cluster time."),
-			withoutKeys("memory", -2, 0, nil, "Describes sizes."),
+			withoutKeys("info", -1, noFlags, (*conn).info, "Describes this node."),
+			withoutKeys("time", 1, noFlags, clusterTime, "Returns the cluster time."),
+			withoutKeys("memory", -2, noFlags, nil, "Describes sizes."),
 			forKeys("memory|usage", -3, reads, keyRange{first: 2, last: 2, step: 1}, planMemoryUsage,
 				"Returns the size of a key and its value."),
-			withoutKeys("config", -2, 0, nil, "Describes settings."),
-			withoutKeys("config|get", -3, 0, (*conn).configGet, "Returns the parameters that match patterns."),
+			withoutKeys("config", -2, noFlags, nil, "Describes settings."),
+			withoutKeys("config|get", -3, noFlags, (*conn).configGet, "Returns the parameters that match patterns."),
 			withoutKeys("command", -1, notInMulti, (*conn).commandInfo, "Describes all commands."),
 			withoutKeys("command|info", -2, notInMulti, (*conn).commandInfo, "Describes commands."),
 			withoutKeys("command|docs", -2, notInMulti, (*conn).commandDocs, "Returns the summaries of commands."),
-			withoutKeys("command|count", 2, 0, (*conn).commandCount, "Returns the number of commands."),
-			withoutKeys("command|getkeys", -3, 0, (*conn).commandGetKeys, "Returns the keys of a command."),
+			withoutKeys("command|count", 2, noFlags, (*conn).commandCount, "Returns the number of commands."),
+			withoutKeys("command|getkeys", -3, noFlags, (*conn).commandGetKeys, "Returns the keys of a command."),
 		},
 		"scripting": {
-			forKeys("eval", -3, writes|acquires, countedKeys, planEval,
+			forKeys("eval", -3, writes|acquires, evalKeys, planEval,
 				"Runs a Lua script atomically on the keys that it declares."),
-			forKeys("evalsha", -3, writes|acquires, countedKeys, planEval, "Runs the script with a digest."),
-			forKeys("eval_ro", -3, reads, countedKeys, planEval, "Runs a script that only reads."),
-			forKeys("evalsha_ro", -3, reads, countedKeys, planEval, "Runs the script with a digest, which only reads."),
-			withoutKeys("script", -2, 0, nil, "Manages the cache of scripts."),
-			withoutKeys("script|load", 3, 0, (*conn).scriptLoad, "Caches a script, and returns its digest."),
-			withoutKeys("script|exists", -3, 0, (*conn).scriptExists, "Returns whether scripts are cached."),
-			withoutKeys("script|flush", -2, 0, (*conn).scriptFlush, "Empties the cache of scripts."),
-			withoutKeys("function", -2, 0, nil, "Holdfast has no functions."),
-			withoutKeys("function|flush", -2, 0, functionFlush, "Changes nothing."),
+			forKeys("evalsha", -3, writes|acquires, evalKeys, planEval, "Runs the script with a digest."),
+			forKeys("eval_ro", -3, reads, evalKeys, planEval, "Runs a script that only reads."),
+			forKeys("evalsha_ro", -3, reads, evalKeys, planEval, "Runs the script with a digest, which only reads."),
+			withoutKeys("script", -2, noFlags, nil, "Manages the cache of scripts."),
+			withoutKeys("script|load", 3, noFlags, (*conn).scriptLoad, "Caches a script, and returns its digest."),
+			withoutKeys("script|exists", -3, noFlags, (*conn).scriptExists, "Returns whether scripts are cached."),
+			withoutKeys("script|flush", -2, noFlags, (*conn).scriptFlush, "Empties the cache of scripts."),
+			withoutKeys("function", -2, noFlags, nil, "Holdfast has no functions."),
+			withoutKeys("function|flush", -2, noFlags, functionFlush, "Changes nothing."),
 		},
 	}
 }

@@ -24,10 +24,12 @@ const (
 	lingerTime = 500 * time.Millisecond
 	// maxReplyDelay is how long replies are collected before the connection waits for the cluster again.
 	maxReplyDelay = 10 * time.Millisecond
-	// maxWindow is the request memory up to which a pipeline waits for a command that has partly arrived, in bytes.
-	maxWindow = 2 << 20
-	// maxWindowWait limits the sum of those waits.
-	maxWindowWait = 5 * time.Millisecond
+	// maxGatherBytes is the request memory up to which a pipeline waits for a command that has partly arrived.
+	maxGatherBytes = 2 << 20
+	// maxGatherWait limits the sum of those waits.
+	maxGatherWait = 5 * time.Millisecond
+	// busyNodeBytes is the request memory of all clients above which no pipeline waits.
+	busyNodeBytes = 4 * maxGatherBytes
 )
 
 // aLongTimeAgo is a deadline that ends a read or a write immediately.
@@ -59,7 +61,7 @@ type conn struct {
 	memory       commandMemory
 	replyMemory  replyMemory
 	stop         func()        // stopReading as a method value, which would otherwise be allocated for each read
-	memoryWait   time.Duration // time spent waiting for memory or a script's text, deducted from the next call
+	timeWaited   time.Duration // time spent waiting for memory or a script's text, deducted from the next call
 	execDeadline time.Time     // set only while a committed transaction runs its commands without keys
 	isStopped    atomic.Bool   // nothing more is read from the socket
 }
@@ -91,13 +93,7 @@ func (c *conn) serve() {
 	}
 
 	for !c.isClosing && !c.output.hasFailed.Load() {
-		limits := resp.Limits{
-			ArgumentBytes: int(c.server.requests.Limits.MaxValueBytes),
-			IsUntrusted:   !c.client.isTrusted(),
-		}
-		// A SET of the largest value must always fit, along with its options.
-		limits.CommandBytes = max(c.commandLimit(), limits.ArgumentBytes+request.MaxKeySize+8*resp.ArgumentOverhead)
-
+		limits := c.readLimits()
 		args, err := c.readCommand(limits)
 		if err == nil {
 			c.dispatch(args)
@@ -107,6 +103,20 @@ func (c *conn) serve() {
 		c.memory.command = 0
 	}
 	c.pipeline.run()
+}
+
+// readLimits returns the limits for the next command.
+func (c *conn) readLimits() resp.Limits {
+	// A SET of the largest value must always fit, along with its options.
+	const maxSetArguments = 8
+	maxValue := int(c.server.requests.Limits.MaxValueBytes)
+	largestSet := maxValue + request.MaxKeySize + maxSetArguments*resp.ArgumentOverhead
+
+	return resp.Limits{
+		ArgumentBytes: maxValue,
+		CommandBytes:  max(c.commandLimit(), largestSet),
+		IsUntrusted:   !c.client.isTrusted(),
+	}
 }
 
 // commandLimit returns the limit of a command, and of all commands of a transaction, in bytes.
@@ -120,22 +130,22 @@ func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 	case errors.Is(err, resp.ErrTooLarge):
 		const format = "the command is too large; the limit is %d bytes per value, and %d in total"
 		c.reject(args, overLimit(fmt.Sprintf(format, limits.ArgumentBytes, limits.CommandBytes)))
-	case errors.Is(err, resp.ErrNoMemory) && limits.IsUntrusted:
+	case errors.Is(err, resp.ErrNoMemory) && limits.IsUntrusted: // a client gets memory only after AUTH
 		c.reject(args, errNoAuth)
 	case errors.Is(err, resp.ErrNoMemory):
 		c.reject(args, request.ErrOverloaded)
 	case errors.As(err, &malformed):
 		c.reject(args, replyError("ERR "+malformed.Error()))
 		c.isClosing = true
-	default:
+	default: // the socket has failed, or the input has ended
 		c.isClosing = true
 	}
 }
 
 // Read implements io.Reader for the parser, which calls it when no complete command is left in its buffer. Read runs
 // the pipeline before it waits for more input, so that commands that arrived together run together.
-func (c *conn) Read(b []byte) (n int, err error) {
-	if n = c.readMore(b); n > 0 {
+func (c *conn) Read(b []byte) (int, error) {
+	if n := c.readMore(b); n > 0 {
 		return n, nil
 	}
 
@@ -144,13 +154,18 @@ func (c *conn) Read(b []byte) (n int, err error) {
 	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline continues
 		c.pipeline.hasFailed = false
 		c.pipeline.moved = nil
-		c.memoryWait = 0
-		if c.lifetime.IsOver() && !c.multi.isOpen && !c.multi.isConditional() {
+		c.timeWaited = 0
+		isInTransaction := c.multi.isOpen || c.multi.isConditional()
+		if c.lifetime.IsOver() && !isInTransaction {
 			return 0, io.EOF
 		}
 	}
 	c.memory.shrink()
+	return c.awaitInput(b)
+}
 
+// awaitInput reads from the socket. It returns io.EOF if the connection should close instead.
+func (c *conn) awaitInput(b []byte) (n int, err error) {
 	var deadline time.Time // a trusted client may stay idle, as connections in a pool do
 	switch limits := &c.server.requests.Limits; {
 	case c.reader.IsInsideCommand():
@@ -179,17 +194,17 @@ func (c *conn) Read(b []byte) (n int, err error) {
 func (c *conn) readMore(b []byte) int {
 	p := &c.pipeline
 	hasJobs := p.round != nil && p.waves != 0
-	if !hasJobs || !c.reader.IsInsideCommand() || p.waited >= maxWindowWait {
+	if !hasJobs || !c.reader.IsInsideCommand() || p.waited >= maxGatherWait {
 		return 0
 	}
 	requests := c.server.requests
-	isBusy := requests.RequestMemory.InUse() > min(requests.Limits.RequestMemory/4, 4*maxWindow)
-	if isBusy || c.memory.needed() >= maxWindow {
+	isBusy := requests.RequestMemory.InUse() > min(requests.Limits.RequestMemory/4, busyNodeBytes)
+	if isBusy || c.memory.needed() >= maxGatherBytes {
 		return 0
 	}
 
 	began := time.Now()
-	if c.socket.SetReadDeadline(began.Add(maxWindowWait-p.waited)) != nil || c.isStopped.Load() {
+	if c.socket.SetReadDeadline(began.Add(maxGatherWait-p.waited)) != nil || c.isStopped.Load() {
 		return 0
 	}
 	n := 0
@@ -234,7 +249,7 @@ func (c *conn) timeLeft() time.Duration {
 	if !c.execDeadline.IsZero() {
 		return time.Until(c.execDeadline)
 	}
-	return c.server.limits.Timeout - c.memoryWait
+	return c.server.limits.Timeout - c.timeWaited
 }
 
 // newCall begins a request to the cluster. It first sends the replies that have waited, because a client that hears
@@ -249,17 +264,19 @@ func (c *conn) newCall() request.Call {
 	c.output.flushLarge()
 
 	call := s.requests.NewCall(s.ctx, c.client.addr, max(0, c.timeLeft()))
-	c.memoryWait = 0
+	c.timeWaited = 0
 	if c.guard.WasPaused() { // a later pause ends the call by its deadline
 		c.isClosing = true
-		return s.requests.NewCall(s.ctx, c.client.addr, 0)
+		const noTime = 0
+		return s.requests.NewCall(s.ctx, c.client.addr, noTime)
 	}
 	return call
 }
 
-// close releases the connection's memory, sends the remaining replies, and closes the socket.
+// close releases the connection's memory, sends the remaining replies, and closes the socket. It must be deferred
+// directly, because it also recovers from a panic.
 func (c *conn) close() {
-	c.logPanic(recover())
+	c.abortOnPanic(recover())
 	c.multi = multi{}
 	c.pipeline.moved = nil
 	c.pipeline.release()
@@ -277,7 +294,10 @@ func (c *conn) close() {
 // would reset the connection, and the client's system would then discard replies.
 func (c *conn) linger() {
 	half, ok := c.socket.(interface{ CloseWrite() error })
-	if !ok || c.output.hasFailed.Load() || half.CloseWrite() != nil {
+	if !ok || c.output.hasFailed.Load() {
+		return
+	}
+	if err := half.CloseWrite(); err != nil {
 		return
 	}
 
@@ -295,9 +315,9 @@ func isTimeout(err error) bool {
 	return errors.As(err, &network) && network.Timeout()
 }
 
-// logPanic logs the result of recover, if there was a panic. The connection then closes without more replies, so the
-// client knows that the outcome is unknown.
-func (c *conn) logPanic(reason any) {
+// abortOnPanic takes the result of recover. After a panic, it logs the reason and closes the connection without more
+// replies, so the client knows that the outcome is unknown.
+func (c *conn) abortOnPanic(reason any) {
 	if reason != nil {
 		c.server.log.Error("Redis command panicked; connection closed",
 			slog.String("panic", fmt.Sprint(reason)), slog.String("stack", string(debug.Stack())))

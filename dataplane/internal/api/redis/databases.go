@@ -24,8 +24,6 @@ var (
 		" belong to the databases 1 to 15; use SELECT, or another name")
 )
 
-const errSameObject replyError = "ERR source and destination objects are the same"
-
 func parseDatabase(arg []byte) (database.Number, error) {
 	n, err := parseInt(arg)
 	if err != nil {
@@ -114,21 +112,31 @@ func (cmd *command) storedKeys(db database.Number, args [][]byte) ([][]byte, err
 		keys = slices.Clone(names) // names may be a part of args
 	}
 	for i, name := range names {
+		keyDB := db
 		if i == len(names)-1 {
-			db = target
+			keyDB = target
 		}
-		if longest := request.MaxKeySize - len(db.Prefix()); len(name) == 0 || len(name) > longest {
-			return nil, overLimit(fmt.Sprintf("a key must have 1 to %d bytes", longest))
+		if err := checkKeyName(keyDB, name); err != nil {
+			return nil, err
 		}
-		if db == 0 && database.IsReserved(name) {
-			return nil, errReservedKey
-		}
-		keys[i] = db.Key(name)
+		keys[i] = keyDB.Key(name)
 	}
 	return keys, nil
 }
 
-// parse returns the plan of a command for its storedKeys. The command's parser sees only the client's names.
+// checkKeyName returns an error unless a client may use a name for a key in a database.
+func checkKeyName(db database.Number, name []byte) error {
+	if longest := request.MaxKeySize - len(db.Prefix()); len(name) == 0 || len(name) > longest {
+		return overLimit(fmt.Sprintf("a key must have 1 to %d bytes", longest))
+	}
+	if db == 0 && database.IsReserved(name) {
+		return errReservedKey
+	}
+	return nil
+}
+
+// parse returns the plan of a command for its storedKeys. The command's parser sees only the client's names, so parse
+// adds the database's prefix to the keys of a write.
 func (cmd *command) parse(r invocation, keys [][]byte) (plan, error) {
 	r.name = cmd.name
 	r.keys = cmd.keysOf(r.args)
@@ -146,78 +154,6 @@ func (cmd *command) parse(r invocation, keys [][]byte) (plan, error) {
 		for i := range t.Then {
 			t.Then[i].Key = r.database.Key(t.Then[i].Key)
 		}
-	}
-	return p, nil
-}
-
-// copyOptions are the arguments of COPY or MOVE after the source.
-type copyOptions struct {
-	name       []byte
-	database   database.Number
-	mayReplace bool
-}
-
-// parseCopy parses COPY or MOVE, sent in database db. Even after an error it returns a destination, which is in db.
-func parseCopy(command string, args [][]byte, db database.Number) (copyOptions, error) {
-	o := copyOptions{name: args[2], database: db}
-	options := args[3:]
-	if command == "move" {
-		o.name = args[1]
-		options = [][]byte{[]byte("db"), args[2]}
-	}
-
-	for ; len(options) > 0; options = options[1:] {
-		var err error
-		switch {
-		case is(options[0], "replace"):
-			o.mayReplace = true
-		case is(options[0], "db") && len(options) > 1:
-			options = options[1:]
-			o.database, err = parseDatabase(options[0])
-		default:
-			err = errSyntax
-		}
-		if err != nil {
-			return copyOptions{name: o.name, database: db}, err
-		}
-	}
-	return o, nil
-}
-
-// planCopy parses COPY and MOVE. Their values are the source and the destination.
-func planCopy(r invocation) (plan, error) {
-	o, err := parseCopy(r.name, r.args, r.database)
-	if err != nil {
-		return plan{}, err
-	}
-	if o.database == r.database && slices.Equal(o.name, r.keys[0]) {
-		return plan{}, errSameObject
-	}
-
-	var limits *jobLimits // stays nil in a script, which accounts for its own copies
-	p := modifying(func(v []*value) resp.Reply {
-		from, to := v[0], v[1]
-		if !from.exists || (to.exists && !o.mayReplace) {
-			return resp.Int(0)
-		}
-
-		// Each copy needs memory of its own once it is written, although it shares the bytes until then.
-		if limits != nil {
-			if limits.err = limits.hold(from.size()); limits.err != nil {
-				return replyFor(limits.err)
-			}
-		}
-
-		to.copyFrom(from)
-		if r.name == "move" {
-			from.remove()
-		}
-		return resp.Int(1)
-	})
-
-	p.bind = func(l *jobLimits) { limits = l }
-	if r.name == "copy" {
-		p.isSource = func(i int) bool { return i == 0 }
 	}
 	return p, nil
 }

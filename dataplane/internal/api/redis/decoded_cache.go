@@ -6,7 +6,7 @@ import "github.com/holdfast-io/holdfast/transport/budget"
 const maxDecodedBytes = 16 << 20
 
 // decodedCache accounts for the collections that stay decoded between the commands of a transaction or a script.
-// Without it, each of 1,500 SADDs would decode and encode the whole set. It takes only memory that is free, so a
+// Without it, each SADD of a transaction would decode and encode the whole set. It takes only memory that is free, so a
 // shortage makes the commands slower, but never makes them wait.
 type decodedCache struct {
 	server      *Server
@@ -38,7 +38,7 @@ func (c *decodedCache) update(values []*value) {
 }
 
 func (c *decodedCache) reserve(bytes int) bool {
-	if bytes <= minShare {
+	if bytes <= minShare { // a job may hold this much without a reservation
 		return true
 	}
 	if c.reservation == nil {

@@ -26,38 +26,47 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 		return errSyntax.reply()
 	}
 	if c.server.limits.DisableFlush {
-		return c.errorReply(errFlushDisabled, severalSlots)
+		return c.errorReplyWithoutMoved(errFlushDisabled)
 	}
-	if c.pipeline.hasFailed || c.pipeline.moved != nil {
-		return c.errorReply(errEarlierFailure, severalSlots)
+	if c.pipeline.hasFailed || c.pipeline.moved != nil { // the flush must not overtake a command that will be retried
+		return c.errorReplyWithoutMoved(errEarlierFailure)
 	}
 
 	s := c.matching(everyKey)
-	noted := request.DeletedRange{
+	record := request.DeletedRange{
 		Caller:  c.client.session.Name(),
 		Address: transport.SourceNetwork(c.client.addr),
 		Command: fmt.Sprint("FLUSHDB in database ", c.client.database),
 	}
 	if is(args[0], "flushall") {
-		s = scope{hasAll: true}
-		noted.Command = "FLUSHALL"
+		s = scope{isEverything: true}
+		record.Command = "FLUSHALL"
 	}
 
 	return c.forKeyspace(flushVerbs, s, func(k *keyspace) (resp.Reply, error) {
-		j := job{server: c.server, slot: severalSlots}
-		began := time.Now()
-		err := c.deleteAll(k, &j, &noted.Keys)
-		noted.Took = time.Since(began)
-		noted.HasFailed = err != nil
-		c.server.requests.Deletions.Add(noted)
-
-		if err != nil && j.written != notWritten {
-			j.written = inDoubt
-			err = errPartial
-		}
-		c.pipeline.lastWrite = cmp.Or(j.written, c.pipeline.lastWrite)
-		return resp.OK, err
+		return resp.OK, c.flushKeyspace(k, record)
 	})
+}
+
+// flushKeyspace deletes the keys, and adds the completed record to the node's deletions. It returns errPartial if it
+// fails after it may have deleted some keys.
+func (c *conn) flushKeyspace(k *keyspace, record request.DeletedRange) error {
+	j := job{server: c.server, slot: severalSlots} // the job only tracks the durability of the deletions, for WAIT
+	began := time.Now()
+	err := c.deleteAll(k, &j, &record.Keys)
+	record.Took = time.Since(began)
+	record.HasFailed = err != nil
+	c.server.requests.Deletions.Add(record)
+
+	if j.written == notWritten {
+		return err
+	}
+	if err != nil {
+		c.pipeline.lastWrite = inDoubt
+		return errPartial
+	}
+	c.pipeline.lastWrite = j.written
+	return nil
 }
 
 // deleteAll deletes the keys page by page, and counts those that existed in deleted. Each page is allowed the full
@@ -106,22 +115,25 @@ func (c *conn) deleteKeys(ops []replica.Operation, j *job, deleted *int64) error
 		call.Do(ops, results)
 
 		var again []replica.Operation
-		var retryable, final error
+		var retryableErr, fatalErr error
 		for i := range ops {
 			_, err := j.resultOf(&ops[i], &results[i])
 			switch {
 			case isRetryable(err):
 				again = append(again, replica.Operation{Action: replica.Delete, Key: ops[i].Key})
-				retryable = err
+				retryableErr = err
 			case err != nil:
-				final = err
+				fatalErr = err
 			case results[i].Response.Result.Existed:
 				*deleted++
 			}
 		}
 
-		if final != nil || len(again) == len(ops) {
-			return cmp.Or(final, retryable)
+		if fatalErr != nil {
+			return fatalErr
+		}
+		if len(again) == len(ops) { // no deletion has succeeded
+			return retryableErr
 		}
 		ops = again
 	}

@@ -36,8 +36,10 @@ func (c *conn) readCommand(limits resp.Limits) ([][]byte, error) {
 func (c *conn) getAtOnce(p *plan, slot int) {
 	var result request.Result
 	c.get.Key = p.keys[0]
-	c.get.MaxValueSize = c.memory.share(1)
-	c.server.requests.ReadLocal(c.client.addr, c.reader.IsInsideCommand(), &c.get, &result)
+	const concurrentCommands = 1
+	c.get.MaxValueSize = c.memory.share(concurrentCommands)
+	isPipelined := c.reader.IsInsideCommand()
+	c.server.requests.ReadLocal(c.client.addr, isPipelined, &c.get, &result)
 	c.get.Key = nil
 
 	switch response := &result.Response; {
@@ -48,8 +50,10 @@ func (c *conn) getAtOnce(p *plan, slot int) {
 		c.memory.noteValues(len(response.Value))
 		c.output.WriteReply(&reply)
 	default:
-		p.keys = [][]byte{bytes.Clone(p.keys[0])}
+		p.keys = [][]byte{bytes.Clone(p.keys[0])} // the key may point into the read buffer
 		c.pipeline.add(job{plan: *p, slot: slot})
-		c.pipeline.results = append(c.pipeline.results, result) // the job's operation is the first of the first wave
+
+		// The pipeline continues from this result. It was empty, so the first result belongs to the new job.
+		c.pipeline.results = append(c.pipeline.results, result)
 	}
 }

@@ -74,7 +74,9 @@ func matchSet(pattern []byte, c byte) int {
 			i += 2
 			high = pattern[i]
 		}
-		isMember = isMember || (min(low, high) <= c && c <= max(low, high))
+		if min(low, high) <= c && c <= max(low, high) { // a range may be reversed, as in [z-a]
+			isMember = true
+		}
 	}
 
 	if isMember == isNegated {

@@ -27,17 +27,18 @@ const maxGroupKeys = 128
 var uncommitted = entry.ETag{Sequence: math.MaxUint64}
 
 // A group is a batch of jobs from the same queue that share one read and one commit. They run one after the other on
-// the same copies. Only the leader can fail on its own: any other job that meets an error waits for the next group.
+// the same local copies of the keys. Only the leader can fail on its own: any other job that meets an error waits for
+// the next group. For contended keys, the leader takes a turn, during which the primaries delay other writes of them.
 type group struct {
-	leader  *job // the first job; its call and its memory serve the read and the write
-	isAlone bool // only the leader runs
-	room    int  // how many keys the group may use in addition to the leader's
+	leader       *job // the first job; its call and its memory serve the read and the write
+	isAlone      bool // only the leader runs
+	maxExtraKeys int  // how many keys the group may use in addition to the leader's
 
 	// These fields belong to the current attempt.
 	chains    []*chain // the first is the leader's, which is kept across attempts
 	copies    []*value // one copy for each distinct key
 	byKey     map[string]*value
-	otherKeys int // how many keys the group has asked for in addition to the leader's
+	extraKeys int // how many keys the group has asked for in addition to the leader's
 	members   []member
 	isWriting bool // the write may be applied, and the members have not ended yet
 }
@@ -51,45 +52,59 @@ type member struct {
 // run completes the leader and any number of the other jobs, in order. It returns early, with the leader unfinished,
 // if a conflict shows that the leader belongs in another queue.
 func (g *group) run() {
-	j := g.leader
-	if j.overlaps {
-		g.runMerged()
+	leader := g.leader
+	if leader.overlaps {
+		g.runMSets()
 		return
 	}
 
 	// A blind write can skip the read. That pays off only when no other job wants the same keys, because competing
 	// jobs are faster when they share a commit.
-	own := g.chains[0]
-	if j.blind != nil && len(own.jobs) == 1 && !j.server.queues.hasWaiting(own.queue) {
-		j.blind.run(j)
+	leaderChain := g.chains[0]
+	if leader.blind != nil && len(leaderChain.jobs) == 1 && !leader.server.queues.hasWaiting(leaderChain.queue) {
+		leader.blind.run(leader)
 	}
 
-	if own.sharedKey != nil {
-		g.room = maxGroupKeys - len(j.keys)
+	if leaderChain.sharedKey != nil {
+		g.maxExtraKeys = maxGroupKeys - len(leader.keys)
 	}
 
-	for conflicts := 0; !j.isDone; {
-		err := g.attempt(g.room > 0 || j.needsTurn(conflicts))
-		kind := request.KindOf(err)
-		switch {
-		case err == nil, kind == request.KindOutcomeUnknown:
+	lostAttempts := 0
+	for !leader.isDone {
+		needsTurn := g.maxExtraKeys > 0 || leader.needsTurn(lostAttempts)
+		switch err := g.attempt(needsTurn); {
+		case mayBeApplied(err):
 			g.endMembers(err)
-		case j.call.TimeLeft() <= 0:
-			j.end(err)
-		case errors.Is(err, errConflict) && own.chooseQueue():
-			return
+		case leader.call.TimeLeft() <= 0:
+			leader.end(err)
 		case errors.Is(err, errConflict):
-			conflicts++
-		case g.otherKeys > 0:
-			// The other keys may be the cause: their values may be too large, or one of their partitions may have
-			// rejected the write.
-			g.room = g.otherKeys / 4
-		case len(g.members) > 1 && (kind == request.KindDiskFull || errors.Is(err, errTooLarge)):
-			g.isAlone = true // another job may have caused the error
+			if hasMoved := leaderChain.chooseQueue(); hasMoved {
+				return
+			}
+			lostAttempts++
 		default:
-			j.end(err)
+			g.shrinkOrFail(err)
 		}
-		g.abandon()
+		g.endAttempt()
+	}
+}
+
+// mayBeApplied reports whether a write has succeeded or has an unknown outcome. Either way, it must not run again.
+func mayBeApplied(err error) bool {
+	return err == nil || request.KindOf(err) == request.KindOutcomeUnknown
+}
+
+// shrinkOrFail prepares a smaller attempt if other jobs may have caused an error, and otherwise fails the leader.
+func (g *group) shrinkOrFail(err error) {
+	dependsOnSize := request.KindOf(err) == request.KindDiskFull || errors.Is(err, errTooLarge)
+	switch {
+	case g.extraKeys > 0:
+		// The values of the extra keys may be too large, or one of their partitions may have rejected the write.
+		g.maxExtraKeys = g.extraKeys / 4
+	case len(g.members) > 1 && dependsOnSize:
+		g.isAlone = true
+	default:
+		g.leader.end(err)
 	}
 }
 
@@ -110,7 +125,8 @@ func (g *group) attempt(needsTurn bool) error {
 		g.gather()
 	}
 
-	if err := j.load(j.readable(g.copies)); err != nil {
+	toRead := j.excludeWriteOnly(g.copies)
+	if err := j.load(toRead); err != nil {
 		return err
 	}
 	if err := g.evaluateAll(); err != nil {
@@ -132,45 +148,57 @@ func (g *group) addCopies(values []*value) {
 // gather takes waiting chains from the queue, and adds their keys to the turn. It must precede the read, because the
 // jobs take effect at the read if nothing is written.
 func (g *group) gather() {
-	j := g.leader
-	own := g.chains[0]
-	mayJoin := own.admission()
+	leaderChain := g.chains[0]
+	mayJoin := leaderChain.admission()
 	wanted := map[string]*value{}
-	isKnown := func(key []byte) bool { return g.byKey[string(key)] != nil || wanted[string(key)] != nil }
-
-	taken := j.server.queues.take(own.queue, func(c *chain) bool {
+	tryJoin := func(c *chain) bool {
 		if !mayJoin(c) {
 			return false
 		}
-		if c.keys == own.keys {
+		if c.keys == leaderChain.keys {
 			return true
 		}
-
-		_, missing := newCopies(slices.DeleteFunc(slices.Clone(c.jobs[0].keys), isKnown))
-		if len(wanted)+len(missing) > g.room || !j.server.requests.MayTryTurn(c.jobs[0].keys) {
-			return false
-		}
-		for _, v := range missing {
-			wanted[string(v.key)] = v
-		}
-		return true
-	})
+		return g.tryAddKeys(wanted, c.jobs[0].keys)
+	}
+	taken := g.leader.server.queues.take(leaderChain.queue, tryJoin)
 
 	g.chains = append(g.chains, taken...)
 	if len(wanted) > 0 {
-		g.otherKeys = len(wanted)
-		g.addCopies(j.extendTurn(slices.Collect(maps.Values(wanted))))
+		g.extraKeys = len(wanted)
+		granted := g.leader.extendTurn(slices.Collect(maps.Values(wanted)))
+		g.addCopies(granted)
 	}
 }
 
-// evaluateAll runs jobs until the group is full, skipping chains with a key outside the turn. Only the leader's error
-// is returned.
-func (g *group) evaluateAll() error {
-	began := time.Now()
-	if err := g.evaluate(g.leader, g.leader.ownTime(), valid); err != nil || g.isAlone {
-		return err
+// tryAddKeys adds to wanted an empty copy of each key that the group lacks. It adds nothing and returns false if the
+// keys are too many, or cannot be part of a turn.
+func (g *group) tryAddKeys(wanted map[string]*value, keys [][]byte) bool {
+	isKnown := func(key []byte) bool { return g.byKey[string(key)] != nil || wanted[string(key)] != nil }
+	_, missing := newCopies(slices.DeleteFunc(slices.Clone(keys), isKnown))
+	if len(wanted)+len(missing) > g.maxExtraKeys || !g.leader.server.requests.MayTryTurn(keys) {
+		return false
 	}
 
+	for _, v := range missing {
+		wanted[string(v.key)] = v
+	}
+	return true
+}
+
+// evaluateAll runs the leader and then the other jobs. Only the leader's error is returned.
+func (g *group) evaluateAll() error {
+	began := time.Now()
+	if err := g.evaluate(g.leader, g.leader.ownTime(), valid); err != nil {
+		return err
+	}
+	if !g.isAlone {
+		g.evaluateFollowers(began)
+	}
+	return nil
+}
+
+// evaluateFollowers runs jobs until one fails or the group is full. It skips chains with a key outside the turn.
+func (g *group) evaluateFollowers(began time.Time) {
 	held := 0
 	for _, c := range g.chains {
 		if g.lacksCopies(c.jobs[0]) {
@@ -183,22 +211,21 @@ func (g *group) evaluateAll() error {
 				previous = j.validity
 				continue
 			}
-			if previous == discarded {
+			if previous == discarded { // the rest of the chain must not overtake a job that will run again
 				break
 			}
 			if held >= maxGroupBytes || time.Since(began) >= maxGroupTime {
-				return nil
+				return
 			}
 
-			if g.evaluate(j, g.leader.followerTime(), previous) != nil {
-				j.reset()
-				return nil
+			if err := g.evaluate(j, g.leader.followerTime(), previous); err != nil {
+				j.reset() // the job runs again in a later group
+				return
 			}
 			held += j.memory.held
 			previous = j.validity
 		}
 	}
-	return nil
 }
 
 func (g *group) lacksCopies(j *job) bool {
@@ -226,17 +253,25 @@ func (g *group) evaluate(j *job, limit timeLimit, previous validity) error {
 	hasChanges := !j.reply.IsError() && slices.ContainsFunc(private, (*value).isChanged)
 	j.validate(hasChanges, previous)
 	m := member{job: j, hasChanges: hasChanges && j.validity == valid}
-	for _, v := range private {
-		if v.isChanged() && m.hasChanges {
-			shared := g.byKey[string(v.key)]
-			v.etag = shared.etag
-			v.hasNewData = v.hasNewData || shared.hasNewData
-			v.hasNewTTL = v.hasNewTTL || shared.hasNewTTL
-			*shared = *v
-		}
+	if m.hasChanges {
+		g.mergeChanges(private)
 	}
 	g.members = append(g.members, m)
 	return nil
+}
+
+// mergeChanges replaces the group's copies with those that a job has changed.
+func (g *group) mergeChanges(private []*value) {
+	for _, v := range private {
+		if !v.isChanged() {
+			continue
+		}
+		shared := g.byKey[string(v.key)]
+		v.etag = shared.etag // the commit must check the ETag that was read
+		v.hasNewData = v.hasNewData || shared.hasNewData
+		v.hasNewTTL = v.hasNewTTL || shared.hasNewTTL
+		*shared = *v
+	}
 }
 
 // commit writes back the changed copies. It returns errConflict if a key has changed since it was read.
@@ -248,7 +283,8 @@ func (g *group) commit() error {
 	}
 
 	// If one job sets a missing key and the next one deletes it, WAIT must still count a write.
-	op, err := operationFor(t, j.hidesAbsence || len(g.members) > 1)
+	logsDelete := j.hidesAbsence || len(g.members) > 1
+	op, err := operationFor(t, logsDelete)
 	if err != nil {
 		return err
 	}
@@ -258,20 +294,21 @@ func (g *group) commit() error {
 
 	g.isWriting = true
 	result, err := j.resultOf(&op, j.do(op))
-	g.isWriting = err == nil && result.FailedCheck == transaction.NoFailedCheck
 	if err != nil {
+		g.isWriting = false
 		return err
 	}
 
-	j.turn = nil
+	j.turn = nil // the write has ended the turn
 	if result.FailedCheck != transaction.NoFailedCheck {
+		g.isWriting = false
 		j.server.conflicts.note(t.Checks[result.FailedCheck].Key, j.server.backend.Now())
 		return errConflict
 	}
 
 	// Keep the shared key marked as contended, because the jobs would have conflicted without their common queue.
 	shared := g.byKey[string(g.chains[0].sharedKey)]
-	if g.otherKeys > 0 && shared != nil && shared.isChanged() {
+	if g.extraKeys > 0 && shared != nil && shared.isChanged() {
 		j.server.conflicts.note(shared.key, j.server.backend.Now())
 	}
 	return nil
@@ -284,7 +321,7 @@ func (g *group) endMembers(err error) {
 	for _, m := range g.members {
 		m.written = notWritten
 		switch {
-		case err != nil && m.isRead():
+		case err != nil && m.isRead(): // the read may have seen changes that were never applied, but is safe to retry
 			m.end(errEarlierFailure)
 			continue
 		case err != nil:
@@ -296,8 +333,9 @@ func (g *group) endMembers(err error) {
 	}
 }
 
-// abandon forgets an attempt. Its jobs may run again, unless they are done or a panic has interrupted the write.
-func (g *group) abandon() {
+// endAttempt forgets an attempt, and returns the other chains to the queue. Their jobs may run again, unless they are
+// done or a panic has interrupted the write.
+func (g *group) endAttempt() {
 	if g.isWriting {
 		g.endMembers(request.ErrOutcomeUnknown)
 	}
@@ -310,5 +348,5 @@ func (g *group) abandon() {
 	for _, c := range g.chains[1:] {
 		g.leader.server.queues.giveBack(c)
 	}
-	*g = group{leader: g.leader, isAlone: g.isAlone, room: g.room, chains: g.chains[:1]}
+	*g = group{leader: g.leader, isAlone: g.isAlone, maxExtraKeys: g.maxExtraKeys, chains: g.chains[:1]}
 }

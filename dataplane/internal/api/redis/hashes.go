@@ -2,10 +2,8 @@ package redis
 
 import (
 	"maps"
-	"math"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/collection"
@@ -22,11 +20,12 @@ func hashCommands() []*command {
 		forKeys("hkeys", 2, reads, oneKey, planAll(t, nameColumn, resp.Array), "Returns all fields."),
 		forKeys("hvals", 2, reads, oneKey, planAll(t, valueColumn, resp.Array), "Returns all values."),
 		forKeys("hlen", 2, reads, oneKey, planLen(t), "Returns the number of fields."),
-		forKeys("hexists", 3, reads, oneKey, isMember.planOne(t), "Returns whether a field exists."),
+		forKeys("hexists", 3, reads, oneKey, membership.planOne(t), "Returns whether a field exists."),
 		forKeys("hstrlen", 3, reads, oneKey, fieldLength.planOne(t), "Returns the length of a field's value."),
 		forKeys("hscan", -3, reads, oneKey, planScan(t, nameColumn|valueColumn),
 			"Returns the fields that match a pattern, in one page."),
-		forKeys("hrandfield", -2, reads, oneKey, planRandom(t, "withvalues", valueColumn), "Returns random fields."),
+		forKeys("hrandfield", -2, reads, oneKey, planRandom(t, columnOption{word: "withvalues", column: valueColumn}),
+			"Returns random fields."),
 
 		forKeys("hset", -4, writes, oneKey, planHSet, "Sets the values of fields."),
 		forKeys("hmset", -4, writes, oneKey, planHSet, "Sets the values of fields."),
@@ -43,7 +42,7 @@ func hashCommands() []*command {
 
 var (
 	fieldValue = lookup{
-		found:   func(h *collection.Collection, i int) resp.Reply { return copyOf(h.Value(i)) },
+		found:   func(h *collection.Collection, i int) resp.Reply { return clonedReply(h.Value(i)) },
 		missing: resp.Null,
 	}
 	fieldLength = lookup{
@@ -67,7 +66,7 @@ func planHSet(r invocation) (plan, error) {
 		return plan{}, wrongArity(r.name)
 	}
 
-	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
+	return r.onCollection(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
 		added := setFields(h, r.args[2:])
 		if r.name == "hmset" {
 			return resp.OK
@@ -77,7 +76,7 @@ func planHSet(r invocation) (plan, error) {
 }
 
 func planHSetNX(r invocation) (plan, error) {
-	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
+	return r.onCollection(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
 		_, exists := h.Find(r.args[2])
 		if !exists {
 			h.SetField(r.args[2], r.args[3])
@@ -87,6 +86,12 @@ func planHSetNX(r invocation) (plan, error) {
 }
 
 const errFieldCount replyError = "ERR numfields should be greater than 0 and match the provided number of fields"
+
+// These widths are the number of arguments that a command takes for each field.
+const (
+	nameOnly     = 1
+	nameAndValue = 2
+)
 
 // countedFields checks the number of fields in args[0], and returns the remaining arguments, of which each field takes
 // width.
@@ -103,33 +108,43 @@ func countedFields(args [][]byte, width int) ([][]byte, error) {
 	return fields, nil
 }
 
-// parseFieldOptions parses HGETEX and HSETEX. It returns which of the known options precede FIELDS, and the fields.
-func parseFieldOptions(args [][]byte, known string, width int) (has map[string]bool, fields [][]byte, err error) {
+// fieldOptions are the conditions of HSETEX. NX and XX apply to the key, and FNX and FXX to each field.
+type fieldOptions struct{ nx, xx, fnx, fxx bool }
+
+// parseFieldOptions parses HGETEX and HSETEX. It returns the options before the word FIELDS, and the fields after it.
+// KEEPTTL and PERSIST have no effect, because fields never expire.
+func parseFieldOptions(args [][]byte, width int, allowed ...string) (o fieldOptions, fields [][]byte, err error) {
 	at := slices.IndexFunc(args[:len(args)-1], func(arg []byte) bool { return is(arg, "fields") })
 	if at < 0 {
-		return nil, nil, errFieldCount
+		return o, nil, errFieldCount
 	}
 
-	has = map[string]bool{}
 	for i, arg := range args[:at] {
 		option := string(appendLower(nil, arg))
 		if _, isTime := timeUnits[option]; isTime && i+1 < at {
-			return nil, nil, unsupported(status.UnsupportedCommand, "Holdfast has no expiry of hash fields; see "+page)
+			return o, nil, unsupported(status.UnsupportedCommand, "Holdfast has no expiry of hash fields; see "+page)
 		}
-		if !slices.Contains(strings.Fields(known), option) {
-			return nil, nil, errSyntax
+		if !slices.Contains(allowed, option) {
+			return o, nil, errSyntax
 		}
-		has[option] = true
+
+		switch option {
+		case "nx":
+			o.nx = true
+		case "xx":
+			o.xx = true
+		case "fnx":
+			o.fnx = true
+		case "fxx":
+			o.fxx = true
+		}
 	}
-	if has["nx"] && has["xx"] {
-		return nil, nil, errSyntax
-	}
-	if has["fnx"] && has["fxx"] {
-		return nil, nil, errSyntax
+	if (o.nx && o.xx) || (o.fnx && o.fxx) {
+		return o, nil, errSyntax
 	}
 
 	fields, err = countedFields(args[at+1:], width)
-	return has, fields, err
+	return o, fields, err
 }
 
 // meetsExistence reports whether a key or a field satisfies a pair of options such as NX and XX.
@@ -141,17 +156,17 @@ func meetsExistence(exists, mustBeAbsent, mustExist bool) bool {
 }
 
 func planHSetEx(r invocation) (plan, error) {
-	has, pairs, err := parseFieldOptions(r.args[2:], "nx xx fnx fxx keepttl", 2)
+	o, pairs, err := parseFieldOptions(r.args[2:], nameAndValue, "nx", "xx", "fnx", "fxx", "keepttl")
 	if err != nil {
 		return plan{}, err
 	}
 
-	p := r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
-		if !meetsExistence(h.Len() > 0, has["nx"], has["xx"]) {
+	p := r.onCollection(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
+		if !meetsExistence(h.Len() > 0, o.nx, o.xx) {
 			return resp.Int(0)
 		}
 		for pair := range slices.Chunk(pairs, 2) {
-			if _, exists := h.Find(pair[0]); !meetsExistence(exists, has["fnx"], has["fxx"]) {
+			if _, exists := h.Find(pair[0]); !meetsExistence(exists, o.fnx, o.fxx) {
 				return resp.Int(0)
 			}
 		}
@@ -160,39 +175,41 @@ func planHSetEx(r invocation) (plan, error) {
 		return resp.Int(1)
 	})
 
-	if has["nx"] || has["fnx"] {
+	// Applications build locks from conditional writes, so a pipeline must keep their order: see lock_order.go.
+	if o.nx || o.fnx {
 		p.order |= acquires
 	}
-	if has["xx"] || has["fxx"] {
+	if o.xx || o.fxx {
 		p.order |= locking
 	}
 	return p, nil
 }
 
+// planHGetEx parses HGETEX. The command counts as a write, as in Redis, although it has no expiry to change here.
 func planHGetEx(r invocation) (plan, error) {
-	_, fields, err := parseFieldOptions(r.args[2:], "persist", 1)
+	_, fields, err := parseFieldOptions(r.args[2:], nameOnly, "persist")
 	if err != nil {
 		return plan{}, err
 	}
 
-	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
+	return r.onCollection(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
 		return resp.Array(fieldValue.each(h, fields)...)
 	}).ordered(observes), nil
 }
 
 // planHGetDel ignores the word FIELDS, as Valkey does.
 func planHGetDel(r invocation) (plan, error) {
-	fields, err := countedFields(r.args[3:], 1)
+	fields, err := countedFields(r.args[3:], nameOnly)
 	if err != nil {
 		return plan{}, err
 	}
 
-	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
-		items := make([]resp.Reply, len(fields))
+	return r.onCollection(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
+		items := make([]resp.Reply, len(fields)) // a missing or repeated field keeps the zero Reply, which is null
 		isDeleted := map[int]bool{}
 		for n, field := range fields {
 			if i, ok := h.Find(field); ok && !isDeleted[i] {
-				items[n] = copyOf(h.Value(i))
+				items[n] = clonedReply(h.Value(i))
 				isDeleted[i] = true
 			}
 		}
@@ -215,7 +232,7 @@ func planHIncrBy(r invocation) (plan, error) {
 		return plan{}, err
 	}
 
-	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
+	return r.onCollection(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
 		old, ok := resp.ParseInt(numberIn(h, r.args[2]))
 		switch {
 		case !ok:
@@ -229,14 +246,6 @@ func planHIncrBy(r invocation) (plan, error) {
 	}), nil
 }
 
-// overflows reports whether a+b is outside the range of an int64.
-func overflows(a, b int64) bool {
-	if b > 0 {
-		return a > math.MaxInt64-b
-	}
-	return a < math.MinInt64-b
-}
-
 func planHIncrByFloat(r invocation) (plan, error) {
 	delta, ok := parseFloat(r.args[3])
 	if !ok {
@@ -246,7 +255,7 @@ func planHIncrByFloat(r invocation) (plan, error) {
 		return plan{}, replyError("ERR value is NaN or Infinity")
 	}
 
-	return r.on(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
+	return r.onCollection(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
 		old, ok := parseFloat(numberIn(h, r.args[2]))
 		if !ok {
 			return resp.Error("ERR hash value is not a float")

@@ -2,7 +2,6 @@ package redis
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"net"
 	"runtime/metrics"
@@ -19,48 +18,6 @@ import (
 // redisVersion is the version of Redis that the server imitates. Clients choose their commands by it.
 const redisVersion = "7.2.0"
 
-func replyOK(*conn, [][]byte) resp.Reply { return resp.OK }
-
-// ping fails while the node can serve no key, because load balancers use it as their health check. It succeeds during a
-// shutdown, when the node still serves and a failed PING would make connection pools fail their commands.
-func ping(c *conn, args [][]byte) resp.Reply {
-	if len(args) > 2 {
-		return wrongArity("ping").reply()
-	}
-
-	backend := c.server.backend
-	if backend.Fenced() != nil || backend.Isolated() != nil {
-		c.stopReading() // a load balancer sends the next connection to another node
-		return resp.Error("CLUSTERDOWN this node can serve no key; use another node. see /readyz for the reason")
-	}
-	if m := backend.Map(); m == nil || !m.Placed() {
-		return resp.Error("LOADING this node has no partitions yet; see /readyz for the reason")
-	}
-
-	if len(args) == 2 {
-		return resp.Bytes(args[1])
-	}
-	return resp.Status("PONG")
-}
-
-func echo(_ *conn, args [][]byte) resp.Reply { return resp.Bytes(args[1]) }
-
-func clusterTime(c *conn, _ [][]byte) resp.Reply {
-	return timeReply(c.server.requests.ClusterClock.Now())
-}
-
-func timeReply(now time.Time) resp.Reply {
-	return resp.Array(resp.Text(strconv.FormatInt(now.Unix(), 10)), resp.Text(strconv.Itoa(now.Nanosecond()/1000)))
-}
-
-// functionFlush does nothing, because there are no functions. It exists for the test suites that begin with it.
-func functionFlush(_ *conn, args [][]byte) resp.Reply {
-	if !isFlushMode(args[2:]) {
-		return resp.Error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
-	}
-	return resp.OK
-}
-
 // mode returns the port's mode, for clients that detect it automatically.
 func (c *conn) mode() string {
 	if c.port == ClusterPort {
@@ -69,8 +26,8 @@ func (c *conn) mode() string {
 	return "standalone"
 }
 
-// fields formats alternating names and values as the lines of INFO.
-func fields(pairs ...any) string {
+// infoLines formats alternating names and values as the lines of INFO.
+func infoLines(pairs ...any) string {
 	var text strings.Builder
 	for pair := range slices.Chunk(pairs, 2) {
 		fmt.Fprintf(&text, "%v:%v\r\n", pair[0], pair[1])
@@ -97,11 +54,10 @@ func (c *conn) info(args [][]byte) resp.Reply {
 	if isNamed("keyspace", "all", "everything") {
 		// If the count fails, still return the other sections, which an exporter needs most during an outage.
 		section, err := c.keyspaceSection()
-		switch {
-		case err == nil:
+		if err == nil {
 			sections = append(sections, section)
-		case isNamed("keyspace"):
-			return c.errorReply(err, severalSlots)
+		} else if isNamed("keyspace") {
+			return c.errorReplyWithoutMoved(err)
 		}
 	}
 	return resp.Verbatim(strings.Join(sections, "\r\n"))
@@ -118,7 +74,7 @@ func (c *conn) infoSections() []namedText {
 	isLoading := m == nil || !m.Placed()
 
 	return []namedText{
-		{"Server", fields(
+		{"Server", infoLines(
 			"redis_version", redisVersion,
 			"server_name", "holdfast",
 			"holdfast_version", s.version,
@@ -129,20 +85,20 @@ func (c *conn) infoSections() []namedText {
 			"uptime_in_seconds", int(time.Since(s.startedAt).Seconds()),
 			"holdfast_ready", oneIf(s.backend.Ready() == nil),
 		)},
-		{"Clients", fields(
+		{"Clients", infoLines(
 			"connected_clients", s.connCount(),
 			"maxclients", s.requests.ConnLimiter.Limit(),
 			"blocked_clients", 0,
 		)},
-		{"Memory", fields("used_memory", heapBytes(), "maxmemory", 0, "maxmemory_policy", "noeviction")},
-		{"Persistence", fields("loading", oneIf(isLoading), "aof_enabled", 1)},
-		{"Stats", fields(
+		{"Memory", infoLines("used_memory", heapBytes(), "maxmemory", 0, "maxmemory_policy", "noeviction")},
+		{"Persistence", infoLines("loading", oneIf(isLoading), "aof_enabled", 1)},
+		{"Stats", infoLines(
 			"total_connections_received", s.acceptedCount(),
 			"total_commands_processed", s.received.Load(),
 			"evicted_keys", 0,
 		)},
-		{"Replication", fields("role", "master")},
-		{"Cluster", fields("cluster_enabled", oneIf(c.port == ClusterPort))},
+		{"Replication", infoLines("role", "master")},
+		{"Cluster", infoLines("cluster_enabled", oneIf(c.port == ClusterPort))},
 	}
 }
 
@@ -157,37 +113,48 @@ func oneIf(condition bool) int {
 // does not know: redis_exporter, Telegraf and the Datadog Agent do not need it.
 func (c *conn) keyspaceSection() (string, error) {
 	isHidden := make([]bool, c.databaseCount())
-	k, err := c.openKeyspace(scope{hasAll: true}, func(caller *access.Caller) (denial error) {
-		for db := range isHidden {
-			err := caller.CheckDatabase(access.List, database.Number(db), "")
-			isHidden[db] = err != nil
-			denial = cmp.Or(denial, err)
-		}
-		if slices.Contains(isHidden, false) {
-			return nil
-		}
-		return denial
+	k, err := c.openKeyspace(scope{isEverything: true}, func(caller *access.Caller) error {
+		return markHiddenDatabases(caller, isHidden)
 	})
 	if err != nil {
 		return "", err
 	}
 
-	keys, expiring, failure := k.call.Count(k.partitions, true)
+	const withExpiring = true
+	keys, expiring, failure := k.call.Count(k.partitions, withExpiring)
 	if failure != nil {
 		return "", failure
 	}
 
 	section := "# Keyspace\r\n"
 	for db := range isHidden {
-		switch {
-		case keys[db] == 0 || isHidden[db]:
-		case expiring == nil:
-			section += fmt.Sprintf("db%d:keys=%d\r\n", db, keys[db])
-		default:
-			section += fmt.Sprintf("db%d:keys=%d,expires=%d\r\n", db, keys[db], expiring[db])
+		if keys[db] == 0 || isHidden[db] {
+			continue
 		}
+		section += fmt.Sprintf("db%d:keys=%d", db, keys[db])
+		if expiring != nil {
+			section += fmt.Sprintf(",expires=%d", expiring[db])
+		}
+		section += "\r\n"
 	}
 	return section, nil
+}
+
+// markHiddenDatabases sets isHidden for each database that the caller may not list. It fails only if all are hidden.
+func markHiddenDatabases(caller *access.Caller, isHidden []bool) error {
+	var firstDenial error
+	for db := range isHidden {
+		err := caller.CheckDatabase(access.List, database.Number(db), "")
+		isHidden[db] = err != nil
+		if firstDenial == nil {
+			firstDenial = err
+		}
+	}
+
+	if slices.Contains(isHidden, false) {
+		return nil
+	}
+	return firstDenial
 }
 
 // databaseCount returns how many databases the connection can select.
@@ -204,12 +171,6 @@ func heapBytes() uint64 {
 	samples := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 	metrics.Read(samples)
 	return samples[0].Value.Uint64()
-}
-
-func (s *Server) acceptedCount() int64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.lastID
 }
 
 // configGet describes Holdfast with the parameters of Redis that clients ask for.

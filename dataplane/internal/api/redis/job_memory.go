@@ -22,16 +22,21 @@ type jobMemory struct {
 func (m *jobMemory) reserve(bytes int, limit timeLimit) error {
 	limits := &m.server.requests.Limits
 	needed := m.held + bytes
-	switch {
-	case needed <= m.share:
+	if needed <= m.share {
 		return nil
-	case int64(needed) > max(limits.ResponseMemory/2, 2*limits.MaxValueBytes):
+	}
+	if int64(needed) > max(limits.ResponseMemory/2, 2*limits.MaxValueBytes) {
 		return errTooLarge
-	case m.reservation == nil:
-		m.reservation = m.server.requests.ResponseMemory.NewReservation()
 	}
 
-	if m.reservation.TryGrow(2*needed) || (limit.mayWait && m.reservation.Grow(m.server.ctx, 2*needed, limit.left())) {
+	if m.reservation == nil {
+		m.reservation = m.server.requests.ResponseMemory.NewReservation()
+	}
+	withCopy := 2 * needed
+	if m.reservation.TryGrow(withCopy) {
+		return nil
+	}
+	if limit.mayWait && m.reservation.Grow(m.server.ctx, withCopy, limit.left()) {
 		return nil
 	}
 	return request.ErrOverloaded
@@ -40,13 +45,14 @@ func (m *jobMemory) reserve(bytes int, limit timeLimit) error {
 // reserveEach returns the size up to which each of many values may be read before their sizes are known. It takes only
 // free memory, because the values may all be small. At worst, the first read returns little more than their sizes.
 func (m *jobMemory) reserveEach(count int) (size int) {
-	free := max(request.SizeOnly+1, (m.share-m.held)/count)
-	for size = minShare; size > free; size /= 4 {
+	const smallestLimit = request.SizeOnly + 1 // SizeOnly itself would mean that the value is not needed
+	withinShare := max(smallestLimit, (m.share-m.held)/count)
+	for size = minShare; size > withinShare; size /= 4 {
 		if m.reserve(count*size, noWait) == nil {
 			return size
 		}
 	}
-	return free
+	return withinShare
 }
 
 // hold counts more bytes of values, and reserves what is missing.
@@ -76,7 +82,7 @@ func (m *jobMemory) shrinkTo(reply *resp.Reply) {
 		m.reservation.Shrink(max(size, m.held)) // values that were read together may share one buffer
 		return
 	}
-	reply.Detach()
+	reply.Detach() // a small reply takes copies of its bytes, so that the values can be freed
 	m.release()
 }
 

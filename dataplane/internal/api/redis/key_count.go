@@ -5,37 +5,49 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
+// A command for several keys either runs atomically, as one transaction with a limited number of keys, or is split into
+// an independent operation for each key.
+
 // newJob returns the job of a command for keys, outside a transaction.
-func (c *conn) newJob(cmd *command, p plan, slot int) (j job, err error) {
-	j = job{plan: p, slot: slot}
+func (c *conn) newJob(cmd *command, p plan, slot int) (job, error) {
+	j := job{plan: p, slot: slot}
+	if err := c.admitOrSplit(cmd, &j); err != nil {
+		return job{}, err
+	}
+	return j, nil
+}
+
+// admitOrSplit decides whether a job is atomic or split, and reserves the memory for its keys.
+func (c *conn) admitOrSplit(cmd *command, j *job) error {
 	switch {
 	case cmd.name == "mset":
-		err = c.admitMSet(&j)
+		return c.admitOrSplitMSet(j)
 	case cmd.flags&splittable == 0:
-		err = c.admitAtomic(p.keys, slot)
-	case slot == severalSlots && !c.hasAtomicMultiKey():
-		j.isSplit = true
-	default:
-		err = c.admitKeys(p.keys)
-		if isUnsupported(err) { // split rather than fail, because a cache's clear() sends one DEL with all its keys
-			j.isSplit = true
-			err = nil
-		}
+		return c.admitAtomic(j.keys, j.slot)
+	case j.slot == severalSlots && !c.hasAtomicMultiKey():
+		return c.split(j)
 	}
 
-	if err == nil && j.isSplit {
-		err = c.reserveSplit(p.keys)
+	// With too many keys, split rather than fail, because a cache's clear() sends one DEL with all its keys.
+	err := c.admitKeys(j.keys)
+	if isUnsupported(err) {
+		return c.split(j)
 	}
-	return j, err
+	return err
+}
+
+func (c *conn) split(j *job) error {
+	j.isSplit = true
+	return c.reserveSplit(j.keys)
 }
 
 func (c *conn) hasAtomicMultiKey() bool {
 	return c.port == StandalonePort && c.server.limits.AtomicMultiKey
 }
 
-// admitMSet returns an error unless an MSET fits into one transaction. An MSET may span several slots on either port.
-// Until the cluster version is 3, the limits are lower, so an MSET beyond them is split as in 0.2.0.
-func (c *conn) admitMSet(j *job) error {
+// admitOrSplitMSet returns an error unless an MSET fits into one transaction, which may span several slots on either
+// port. Until the cluster version is 3, the limits are lower, so an MSET beyond them is split as in release 0.2.0.
+func (c *conn) admitOrSplitMSet(j *job) error {
 	count := len(j.write.Then)
 	isTooLarge := count > 1 && j.write.IsTooLarge()
 	if count <= transaction.MaxKeysBeforeVersion3 && !isTooLarge {
@@ -47,11 +59,11 @@ func (c *conn) admitMSet(j *job) error {
 		return err
 	}
 
-	wasSplit := !c.hasAtomicMultiKey() && (j.slot == severalSlots || count > limit)
+	isBeforeVersion3 := limit < transaction.MaxKeys
+	oldReleaseSplits := !c.hasAtomicMultiKey() && (j.slot == severalSlots || count > limit)
 	switch {
-	case limit < transaction.MaxKeys && wasSplit:
-		j.isSplit = true
-		return nil
+	case isBeforeVersion3 && oldReleaseSplits:
+		return c.split(j)
 	case isTooLarge:
 		return errTooLarge
 	}
@@ -76,7 +88,7 @@ func (c *conn) checkSlot(slot int) error {
 // admitKeys returns an error unless the keys fit into one transaction. It adds their memory to that of the command.
 func (c *conn) admitKeys(keys [][]byte) error {
 	count := len(keys)
-	if count > transaction.MaxKeysBeforeVersion3 {
+	if count > transaction.MaxKeysBeforeVersion3 { // fewer keys always fit, so their duplicates do not matter
 		count = countDistinct(keys, transaction.MaxKeys+1)
 	}
 	if err := c.checkKeyCount(count); err != nil {

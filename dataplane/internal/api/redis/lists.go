@@ -57,47 +57,69 @@ func (s side) pop(l *collection.Collection) []byte {
 	return element
 }
 
-// findElement returns the positions of up to count occurrences of an element within an interval, the nearest first.
-// skipped is the number of occurrences to pass over first.
-func findElement(l *collection.Collection, element []byte, within interval, skipped, count int64) (found []int) {
-	for i := range within.of(l) {
-		switch {
-		case int64(len(found)) == count:
-			return found
-		case !bytes.Equal(l.Value(i), element):
-		case skipped > 0:
-			skipped--
-		default:
-			found = append(found, i)
+// search describes which occurrences of an element a command looks for.
+type search struct {
+	element []byte
+	within  interval
+	skip    int64 // the number of occurrences to pass over first
+	count   int64 // the most occurrences to return
+}
+
+// positionsIn returns the positions of the occurrences, the nearest first.
+func (s search) positionsIn(l *collection.Collection) (found []int) {
+	for i := range s.within.positionsIn(l) {
+		if int64(len(found)) == s.count {
+			break
 		}
+		if !bytes.Equal(l.Value(i), s.element) {
+			continue
+		}
+		if s.skip > 0 {
+			s.skip--
+			continue
+		}
+		found = append(found, i)
 	}
 	return found
 }
 
 // splitSign returns the side from which a signed number counts, and its magnitude.
-func splitSign(n int64) (side, int64) { return side(n < 0), max(n, -n) }
+func splitSign(n int64) (side, int64) {
+	if n < 0 {
+		return right, -n
+	}
+	return left, n
+}
+
+// unlimitedIfZero converts a limit for which 0 means none.
+func unlimitedIfZero(limit int64) int64 {
+	if limit == 0 {
+		return math.MaxInt64
+	}
+	return limit
+}
 
 func planLIndex(r invocation) (plan, error) {
-	index, ok := resp.ParseInt(r.args[2])
-	return r.on(collection.List, reading, func(l *collection.Collection) resp.Reply {
-		if !ok && l.Len() > 0 { // Redis checks the index only if there is a list
+	index, isInteger := resp.ParseInt(r.args[2])
+	return r.onCollection(collection.List, reading, func(l *collection.Collection) resp.Reply {
+		if !isInteger && l.Len() > 0 { // Redis checks the index only if there is a list
 			return errNotAnInteger.reply()
 		}
 		if found := ranks(l, left, index, index); found.len() > 0 {
-			return copyOf(l.Value(found.start))
+			return clonedReply(l.Value(found.start))
 		}
 		return resp.Null
 	}), nil
 }
 
 func planLSet(r invocation) (plan, error) {
-	index, ok := resp.ParseInt(r.args[2])
-	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+	index, isInteger := resp.ParseInt(r.args[2])
+	return r.onCollection(collection.List, modifying, func(l *collection.Collection) resp.Reply {
 		found := ranks(l, left, index, index)
 		switch {
 		case l.Len() == 0:
 			return resp.Error("ERR no such key")
-		case !ok:
+		case !isInteger:
 			return errNotAnInteger.reply()
 		case found.len() == 0:
 			return resp.Error("ERR index out of range")
@@ -115,8 +137,8 @@ func planLRange(r invocation) (plan, error) {
 		return plan{}, err
 	}
 
-	return r.on(collection.List, reading, func(l *collection.Collection) resp.Reply {
-		return elementsAt(l, ranks(l, left, first, last).of(l))
+	return r.onCollection(collection.List, reading, func(l *collection.Collection) resp.Reply {
+		return elementsAt(l, ranks(l, left, first, last).positionsIn(l))
 	}), nil
 }
 
@@ -126,7 +148,7 @@ func planLTrim(r invocation) (plan, error) {
 		return plan{}, err
 	}
 
-	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+	return r.onCollection(collection.List, modifying, func(l *collection.Collection) resp.Reply {
 		ranks(l, left, first, last).keepIn(l)
 		return resp.OK
 	}), nil
@@ -135,40 +157,54 @@ func planLTrim(r invocation) (plan, error) {
 const errZeroRank replyError = "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... " +
 	"or use negative to start from the end of the list"
 
-func planLPos(r invocation) (p plan, err error) {
-	var count, depth int64 // 0 means no limit
-	rank := int64(1)
-	hasCount := false
-	for option := range slices.Chunk(r.args[3:], 2) {
+// positionOptions are the options of LPOS.
+type positionOptions struct {
+	rank          int64
+	count, maxLen int64 // 0 means no limit
+	hasCount      bool
+}
+
+func parsePositionOptions(args [][]byte) (o positionOptions, err error) {
+	o = positionOptions{rank: 1, count: 1}
+	for option := range slices.Chunk(args, 2) {
 		switch {
 		case len(option) == 1:
-			err = errSyntax
+			return o, errSyntax
 		case is(option[0], "rank"):
-			if rank, err = parseSigned(option[1]); err == nil && rank == 0 {
-				err = errZeroRank
-			}
+			o.rank, err = parseSigned(option[1])
 		case is(option[0], "count"):
-			hasCount = true
-			count, err = parseCount(option[1], "ERR COUNT can't be negative")
+			o.hasCount = true
+			o.count, err = parseCount(option[1], "ERR COUNT can't be negative")
 		case is(option[0], "maxlen"):
-			depth, err = parseCount(option[1], "ERR MAXLEN can't be negative")
+			o.maxLen, err = parseCount(option[1], "ERR MAXLEN can't be negative")
 		default:
-			err = errSyntax
+			return o, errSyntax
 		}
 		if err != nil {
-			return p, err
+			return o, err
+		}
+		if o.rank == 0 {
+			return o, errZeroRank
 		}
 	}
+	return o, nil
+}
 
-	if !hasCount {
-		count = 1
+func planLPos(r invocation) (plan, error) {
+	o, err := parsePositionOptions(r.args[3:])
+	if err != nil {
+		return plan{}, err
 	}
-	from, rank := splitSign(rank)
+	from, rank := splitSign(o.rank)
 
-	return r.on(collection.List, reading, func(l *collection.Collection) resp.Reply {
-		within := outermost(l, from, cmp.Or(depth, math.MaxInt64))
-		found := findElement(l, r.args[2], within, rank-1, cmp.Or(count, math.MaxInt64))
-		if !hasCount {
+	return r.onCollection(collection.List, reading, func(l *collection.Collection) resp.Reply {
+		found := search{
+			element: r.args[2],
+			within:  outermost(l, from, unlimitedIfZero(o.maxLen)),
+			skip:    rank - 1,
+			count:   unlimitedIfZero(o.count),
+		}.positionsIn(l)
+		if !o.hasCount {
 			if len(found) == 0 {
 				return resp.Null
 			}
@@ -185,7 +221,7 @@ func planLPos(r invocation) (p plan, err error) {
 
 func (s side) planPush(r invocation) (plan, error) {
 	mustExist := r.name == "lpushx" || r.name == "rpushx"
-	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+	return r.onCollection(collection.List, modifying, func(l *collection.Collection) resp.Reply {
 		if !mustExist || l.Len() > 0 {
 			s.push(l, r.args[2:]...)
 		}
@@ -198,7 +234,7 @@ func (s side) planPop(r invocation) (plan, error) {
 		return plan{}, wrongArity(r.name)
 	}
 	if len(r.args) == 2 {
-		return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+		return r.onCollection(collection.List, modifying, func(l *collection.Collection) resp.Reply {
 			if l.Len() == 0 {
 				return resp.Null
 			}
@@ -210,12 +246,12 @@ func (s side) planPop(r invocation) (plan, error) {
 	if err != nil {
 		return plan{}, err
 	}
-	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+	return r.onCollection(collection.List, modifying, func(l *collection.Collection) resp.Reply {
 		if l.Len() == 0 {
 			return resp.NullArray
 		}
 		popped := outermost(l, s, count)
-		reply := elementsAt(l, popped.of(l))
+		reply := elementsAt(l, popped.positionsIn(l))
 		popped.deleteFrom(l)
 		return reply
 	}), nil
@@ -227,10 +263,11 @@ func planLInsert(r invocation) (plan, error) {
 		return plan{}, err
 	}
 
-	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
-		pivot := findElement(l, r.args[3], whole(l), 0, 1)
+	return r.onCollection(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+		pivot := search{element: r.args[3], within: whole(l), count: 1}.positionsIn(l)
 		switch {
 		case l.Len() == 0:
+			return resp.Int(0)
 		case pivot == nil:
 			return resp.Int(-1)
 		case at == left:
@@ -243,22 +280,25 @@ func planLInsert(r invocation) (plan, error) {
 }
 
 func planLRem(r invocation) (plan, error) {
-	count, err := parseSigned(r.args[2])
+	signedCount, err := parseSigned(r.args[2])
 	if err != nil {
 		return plan{}, err
 	}
 
-	from, count := splitSign(cmp.Or(count, math.MaxInt64))
-	return r.on(collection.List, modifying, func(l *collection.Collection) resp.Reply {
-		found := findElement(l, r.args[3], interval{from: from, end: l.Len()}, 0, count)
+	from, count := splitSign(unlimitedIfZero(signedCount))
+	return r.onCollection(collection.List, modifying, func(l *collection.Collection) resp.Reply {
+		found := search{element: r.args[3], within: interval{from: from, end: l.Len()}, count: count}.positionsIn(l)
 		return resp.Int(l.DeleteAt(found...))
 	}), nil
 }
 
 func planLMove(r invocation) (plan, error) {
-	from, fromErr := parseSide(r.args[3], "left", "right")
-	to, toErr := parseSide(r.args[4], "left", "right")
-	if err := cmp.Or(fromErr, toErr); err != nil {
+	from, err := parseSide(r.args[3], "left", "right")
+	if err != nil {
+		return plan{}, err
+	}
+	to, err := parseSide(r.args[4], "left", "right")
+	if err != nil {
 		return plan{}, err
 	}
 	return r.moving(from, to), nil
@@ -270,8 +310,11 @@ func planRPopLPush(r invocation) (plan, error) { return r.moving(right, left), n
 func (r invocation) moving(from, to side) plan {
 	return r.onCollections(modifying, func(v []*value) (resp.Reply, error) {
 		source, err := v[0].decode(collection.List)
-		if err != nil || source.Len() == 0 {
+		if err != nil {
 			return resp.Null, err
+		}
+		if source.Len() == 0 {
+			return resp.Null, nil
 		}
 		target, err := v[1].decode(collection.List) // for the same key, this is source
 		if err != nil {
@@ -282,6 +325,8 @@ func (r invocation) moving(from, to side) plan {
 		to.push(target, element)
 
 		// An error from either store aborts the whole job, so the element is neither lost nor duplicated.
-		return resp.Bytes(element), cmp.Or(r.store(v[1], target), r.store(v[0], source))
+		targetErr := r.store(v[1], target)
+		sourceErr := r.store(v[0], source)
+		return resp.Bytes(element), cmp.Or(targetErr, sourceErr)
 	})
 }

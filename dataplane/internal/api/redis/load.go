@@ -9,6 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
+// A job reads its keys into local copies in up to two steps, because it must reserve memory before a large value
+// arrives. The first read omits each value above a limit, and returns its size instead. The second read fetches it.
+
 // maxReadTogether limits the large values that a command asks for at a time, in bytes. More could fill the send buffer
 // of another node.
 const maxReadTogether = 1 << 20
@@ -28,8 +31,8 @@ func newCopies(keys [][]byte) (values, distinct []*value) {
 	return values, distinct
 }
 
-// load reads keys into their copies. The read is atomic unless the job is split. During a turn it always uses a
-// transaction, which also sees the writes that the primary has logged but not yet committed.
+// load reads keys into their copies. The read is atomic unless the job is split. During a turn (see turn.go) it always
+// uses a transaction, which also sees the writes that the primary has logged but not yet committed.
 func (j *job) load(values []*value) error {
 	if len(values) == 0 {
 		return nil
@@ -37,17 +40,21 @@ func (j *job) load(values []*value) error {
 	if j.turn != nil || (len(values) > 1 && !j.isSplit) {
 		return j.loadTogether(values)
 	}
+	return j.loadSeparately(values)
+}
 
+// loadSeparately reads keys into their copies with one operation each.
+func (j *job) loadSeparately(values []*value) error {
 	for chunk := range slices.Chunk(values, maxOperations) {
 		ops := make([]replica.Operation, len(chunk))
 		results := make([]request.Result, len(chunk))
-		each := j.memory.share
+		sizeLimit := j.memory.share
 		if len(values) > 1 && !j.needsNoData {
-			each = j.memory.reserveEach(len(chunk))
+			sizeLimit = j.memory.reserveEach(len(chunk))
 		}
 		for i, v := range chunk {
-			ops[i] = j.get(v.key)
-			ops[i].MaxValueSize = min(ops[i].MaxValueSize, each)
+			ops[i] = j.firstRead(v.key)
+			ops[i].MaxValueSize = min(ops[i].MaxValueSize, sizeLimit)
 		}
 
 		j.call.Do(ops, results)
@@ -150,7 +157,7 @@ func (j *job) loadTogether(values []*value) error {
 		op.Turn.ID = j.turn.id
 	}
 
-	r, err := j.readLarge(&op, j.do(op))
+	r, err := j.completeRead(&op, j.do(op))
 	if err != nil {
 		return err
 	}
@@ -171,17 +178,18 @@ func (j *job) loadTogether(values []*value) error {
 	return nil
 }
 
-// get returns the operation for the first read of a key, which omits a value beyond the job's share.
-func (j *job) get(key []byte) replica.Operation {
+// firstRead returns the operation for the first read of a key. It omits a value for which the job would have to reserve
+// memory.
+func (j *job) firstRead(key []byte) replica.Operation {
 	if j.needsNoData {
 		return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: request.SizeOnly}
 	}
 	return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: j.memory.share}
 }
 
-// fill fills a copy with the result of get.
+// fill completes the first read of a key, and stores the value in its copy.
 func (j *job) fill(v *value, op *replica.Operation, r *request.Result) error {
-	r, err := j.readLarge(op, r)
+	r, err := j.completeRead(op, r)
 	if err != nil {
 		return err
 	}
@@ -201,8 +209,9 @@ func (v *value) setFrom(response *replica.Response) {
 	}
 }
 
-// readLarge reads again if the first read has returned only a size. It reserves the memory first.
-func (j *job) readLarge(op *replica.Operation, r *request.Result) (*request.Result, error) {
+// completeRead fetches the value if a read has returned only its size, and counts it in the job's memory. That may take
+// several attempts, because the value can grow in between.
+func (j *job) completeRead(op *replica.Operation, r *request.Result) (*request.Result, error) {
 	for missingBytes(op, r) > 0 {
 		op.MaxValueSize = r.Response.OmittedSize
 		if err := j.memory.reserve(op.MaxValueSize, j.ownTime()); err != nil {

@@ -6,8 +6,9 @@ import (
 	"strconv"
 )
 
-// A lock protects other keys, but the node cannot tell which key is a lock. A pipeline therefore keeps two rules across
-// all keys: a release follows all earlier commands, and a read follows all earlier acquisitions.
+// An application's lock protects other keys, but the node cannot tell which key is a lock. A pipeline therefore keeps
+// two rules across all keys: a release follows all earlier commands, and a read follows all earlier acquisitions. It
+// does so by placing a job in a later wave, or behind the other job in a chain (see pipeline).
 //
 // Only a run shows whether a script is a release or a read. The pipeline therefore schedules it as a write that may
 // acquire a lock, and discards the run if it has broken a rule. That is safe because a script runs on copies.
@@ -15,7 +16,7 @@ import (
 // speculation is the state of a job that may run earlier than the lock order turns out to allow.
 type speculation struct {
 	tooEarlyFor flags // which of releases and observes would have made the job wait for another chain
-	shown       flags // which of releases and observes the scripts of the last run turned out to do
+	actualOrder flags // which of releases and observes the scripts of the last run turned out to do
 	hasOnlyRead bool  // the last run was that of a script, and has changed nothing
 	validity    validity
 }
@@ -49,10 +50,13 @@ func (r *round) lockWave(j *job) (wave int) {
 	case j.order&releases != 0:
 		return r.waves
 	case j.order&observes != 0:
-		return r.acquired
+		return r.lastAcquiringWave
 	}
 
-	for i := 0; j.hasOnlyRead && i < j.index; i++ {
+	if !j.hasOnlyRead {
+		return 0
+	}
+	for i := range j.index {
 		if j.mustFollow(&r.jobs[i]) {
 			wave = max(wave, r.jobs[i].wave)
 		}
@@ -83,7 +87,7 @@ func (r *round) markEarlyJobs() {
 			continue
 		}
 
-		j.tooEarlyFor = 0
+		j.tooEarlyFor = noFlags
 		if unfinished.hasOtherThan(j.chain) {
 			j.tooEarlyFor |= releases
 		}
@@ -113,9 +117,10 @@ func (s *chainSet) hasOtherThan(chain int) bool { return s.hasSeveral || (s.hasA
 // validate sets the validity of a run before its changes are kept. previous is the validity of the job before it in
 // its chain. A tentative job may have to read again, so the rest of its chain must not change the keys yet.
 func (j *job) validate(hasChanges bool, previous validity) {
-	j.hasOnlyRead = j.shown&observes != 0 && !hasChanges
+	j.hasOnlyRead = j.actualOrder&observes != 0 && !hasChanges
+	isEarly := j.actualOrder&j.tooEarlyFor != 0
 	switch {
-	case j.shown&j.tooEarlyFor == 0 && previous == valid:
+	case !isEarly && previous == valid:
 		j.validity = valid
 	case hasChanges:
 		j.validity = discarded
@@ -124,15 +129,15 @@ func (j *job) validate(hasChanges bool, previous validity) {
 	}
 }
 
-// repeatEarlyJobs discards the results of the jobs that ran too early in a wave, and reports whether there were any.
-func (r *round) repeatEarlyJobs(wave int) (hasAny bool) {
+// resetEarlyJobs discards the results of the jobs that ran too early in a wave, and reports whether there were any.
+func (r *round) resetEarlyJobs(wave int) (hasAny bool) {
 	mayHaveAcquired := false // an earlier job may have acquired a lock during this wave, or may still do so
 	for i := r.replied; i < len(r.jobs); i++ {
 		j := &r.jobs[i]
 		wasEarly := j.validity == discarded || (j.validity == tentative && mayHaveAcquired)
 		if wasEarly && j.isDone && j.err == nil {
 			if j.validity == discarded {
-				j.order |= j.shown
+				j.order |= j.actualOrder // the next schedule makes the job wait
 			}
 			j.isDone = false
 			j.reset()
@@ -167,10 +172,10 @@ func transactionOrder(plans []plan) (order flags) {
 	return order
 }
 
-// takesAway reports whether a command that a script calls can remove something from a collection. Lists and counters
-// are included here, unlike outside scripts: a client can wait for its replies before it sends such a command itself,
-// but not when a library hides the command in a script.
-func takesAway(order flags, name string, args [][]byte) bool {
+// removesElements reports whether a command that a script calls can remove something from a collection. Lists and
+// counters are included here, unlike outside scripts: a client can wait for its replies before it sends such a command
+// itself, but not when a library hides the command in a script.
+func removesElements(order flags, name string, args [][]byte) bool {
 	switch name {
 	case "lrem", "lpop", "rpop", "ltrim", "lmove", "rpoplpush", "lmpop":
 		return true
@@ -182,7 +187,7 @@ func takesAway(order flags, name string, args [][]byte) bool {
 
 // isRelease reports whether a script's change of a value may have released a lock. Raising a number or extending a TTL
 // releases nothing, and most rate limiters do no more than that.
-func isRelease(before, after *value, takesAway bool) bool {
+func isRelease(before, after *value, mayRemove bool) bool {
 	expiresSooner := after.ttl != noTTL && (before.ttl == noTTL || after.ttl < before.ttl)
 	switch {
 	case !before.exists:
@@ -192,9 +197,9 @@ func isRelease(before, after *value, takesAway bool) bool {
 	case before.hasSameData(after):
 		return false
 	case after.format.IsCollection():
-		return takesAway
+		return mayRemove
 	}
-	return takesAway || !hasGrown(before.data, after.data)
+	return mayRemove || !hasGrown(before.data, after.data)
 }
 
 // hasGrown reports whether both values are numbers, and the second one is larger.

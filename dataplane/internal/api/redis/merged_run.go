@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -10,9 +9,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// Each release waits for the one before it, so a run of releases would take one commit after the other. A pipeline
-// therefore merges its first unfinished jobs into one group. They take effect at one moment, so none overtakes another.
-// Merging is only an attempt: it waits for no key, and leaves to the waves whatever it has not committed.
+// A command that may release a lock waits for all earlier ones, so each needs a wave of its own: a step of the pipeline
+// with its own commit. To avoid a long series of commits, a pipeline merges its first unfinished jobs into one group.
+// They take effect at one moment, so none overtakes another.
+//
+// Merging is only an attempt. It asks for a turn, in which the primaries delay other writes of the keys, but waits for
+// no key. Whatever it has not committed is left to the waves.
 
 const (
 	// minMergedWaves is the number of waves from which merging is faster, despite its turn and its transaction across
@@ -31,8 +33,8 @@ type mergeBackoff struct {
 	left   int // how many of those are still to be skipped
 }
 
-// skips reports whether to pass up the current opportunity to merge, and counts it if so.
-func (b *mergeBackoff) skips() bool {
+// takeSkip reports whether to pass up the current opportunity to merge, and counts it if so.
+func (b *mergeBackoff) takeSkip() bool {
 	if b.left == 0 {
 		return false
 	}
@@ -53,7 +55,8 @@ func (b *mergeBackoff) note(hasMerged bool) {
 // tryMerge runs the first unfinished jobs as one group if that saves time, and reports whether any has ended.
 func (p *pipeline) tryMerge(wave int, call *request.Call) bool {
 	hasReadAlready := len(p.results) > 0 // see getAtOnce
-	if p.waves-wave+1 < minMergedWaves || hasReadAlready {
+	wavesLeft := p.waves - wave + 1
+	if wavesLeft < minMergedWaves || hasReadAlready {
 		return false
 	}
 	if p.wavesRun < independentWaves && p.hasSeveralChains(wave) {
@@ -61,10 +64,17 @@ func (p *pipeline) tryMerge(wave int, call *request.Call) bool {
 	}
 
 	jobs, keys := p.mergeableJobs()
-	if len(jobs) == 0 || p.backoff.skips() {
+	if len(jobs) == 0 {
 		return false
 	}
+	if p.backoff.takeSkip() {
+		return false
+	}
+	return p.runMerged(jobs, keys, call)
+}
 
+// runMerged runs jobs as one group if the memory for their keys is free, and reports whether any has ended.
+func (p *pipeline) runMerged(jobs []*job, keys [][]byte, call *request.Call) bool {
 	bytes := len(keys) * placeBytes
 	for _, key := range keys {
 		bytes += 4 * len(key) // the turn, the index, the check and the write each keep a copy
@@ -77,11 +87,12 @@ func (p *pipeline) tryMerge(wave int, call *request.Call) bool {
 	share := p.conn.memory.share(len(p.jobs))
 	for _, j := range jobs {
 		j.begin(p.conn.server, *call, share)
-		j.tooEarlyFor = 0
+		j.tooEarlyFor = noFlags // the jobs run in order
 	}
 
 	leader := jobs[0]
-	m := mergedRun{group: group{leader: leader, chains: []*chain{{}}}, jobs: jobs}
+	placeholder := &chain{} // a group expects its leader's chain, but a merged run enters no queue
+	m := mergedRun{group: group{leader: leader, chains: []*chain{placeholder}}, jobs: jobs}
 	m.run(keys)
 	p.noteFailure(leader)
 	p.backoff.note(leader.isDone)
@@ -100,15 +111,15 @@ func (r *round) hasSeveralChains(wave int) bool {
 
 // mergeableJobs returns the first unfinished jobs and their keys, if it is worthwhile to merge them.
 func (p *pipeline) mergeableJobs() (jobs []*job, keys [][]byte) {
-	count := 0
+	keyCount := 0
 	for i := p.replied; i < len(p.jobs); i++ {
 		j := &p.jobs[i]
 		if j.isDone {
 			continue
 		}
 
-		count += len(j.keys)
-		if count > maxOperations || p.followsFailure(j) || !p.conn.server.isMergeable(j) {
+		keyCount += len(j.keys)
+		if keyCount > maxOperations || p.followsFailure(j) || !p.conn.server.isMergeable(j) {
 			break
 		}
 		jobs = append(jobs, j)
@@ -129,7 +140,7 @@ func (s *Server) isMergeable(j *job) bool {
 	}
 
 	now := s.backend.Now()
-	isPopular := s.conflicts.firstOf(j.keys, now) != nil || s.busyKeys.firstOf(j.keys, now) != nil
+	isPopular := s.conflicts.lowestContended(j.keys, now) != nil || s.busyKeys.lowestContended(j.keys, now) != nil
 	return !isPopular && s.requests.MayTryTurn(j.keys)
 }
 
@@ -169,26 +180,35 @@ type mergedRun struct {
 // too large.
 func (m *mergedRun) run(keys [][]byte) {
 	j := m.leader
-	defer m.abandon()
-	j.turn = &turn{id: rand.Uint64() | 1} // an ID of 0 would mean no turn
+	defer m.endAttempt()
+	j.turn = &turn{id: newTurnID()}
 	defer j.cancelTurn()
 
 	_, wanted := newCopies(keys)
 	free := m.tryTurn(wanted)
-	if !m.limitTo(free) || !m.limitTo(m.load(free)) {
+	m.limitTo(free)
+	if len(m.jobs) == 0 {
 		return
 	}
-	if !m.evaluateJobs() {
+	loaded := m.load(free)
+	m.limitTo(loaded)
+	if len(m.jobs) == 0 {
+		return
+	}
+
+	m.evaluateJobs()
+	if !m.mayCommit() {
 		return
 	}
 	m.dropUnusedKeys()
 
-	// After other errors, nothing is written. The waves then find out which job was the cause, if there is time.
 	switch err := m.commit(); {
-	case err == nil, request.KindOf(err) == request.KindOutcomeUnknown:
+	case mayBeApplied(err):
 		m.endMembers(err)
 	case j.call.TimeLeft() <= 0:
 		j.end(err)
+	default:
+		// Nothing is written. The jobs run again in their waves, where the error fails only the one that caused it.
 	}
 }
 
@@ -206,18 +226,16 @@ func (m *mergedRun) tryTurn(wanted []*value) []*value {
 	return wanted[:end]
 }
 
-// limitTo ends the run before the first job that needs other copies, and reports whether enough jobs remain.
-func (m *mergedRun) limitTo(copies []*value) bool {
+// limitTo drops the jobs from the first one that needs other copies. If too few would remain, it drops all.
+func (m *mergedRun) limitTo(copies []*value) {
 	m.byKey = copiesByKey(copies)
 	if end := slices.IndexFunc(m.jobs, m.lacksCopies); end >= 0 {
 		m.jobs = worthMerging(m.jobs[:end])
 	}
-	return len(m.jobs) > 0
 }
 
-// load reads each key separately, and returns the copies before the first one that it cannot fill at once. It skips
-// the values that no job uses, so a run of DELs costs the same for values of any size.
-func (m *mergedRun) load(copies []*value) []*value {
+// keysWithUsedValues returns the keys whose bytes some job needs.
+func (m *mergedRun) keysWithUsedValues() map[string]bool {
 	isUsed := map[string]bool{}
 	for _, j := range m.jobs {
 		if !j.usesValues() {
@@ -227,7 +245,13 @@ func (m *mergedRun) load(copies []*value) []*value {
 			isUsed[string(key)] = true
 		}
 	}
+	return isUsed
+}
 
+// load reads each key separately, and returns the copies before the first one that it cannot fill at once. It skips
+// the values that no job uses, so a run of DELs costs the same for values of any size.
+func (m *mergedRun) load(copies []*value) []*value {
+	isUsed := m.keysWithUsedValues()
 	memory := &m.leader.memory
 	size := memory.reserveEach(max(1, len(isUsed)))
 	ops := make([]replica.Operation, len(copies))
@@ -241,6 +265,7 @@ func (m *mergedRun) load(copies []*value) []*value {
 	call := m.leader.briefCall()
 	call.Do(ops, results)
 
+	// Fetch the values that were too large for the first read.
 	count := countWithin(ops, results, maxReadTogether)
 	bytes := 0
 	for i := range count {
@@ -260,8 +285,8 @@ func (m *mergedRun) load(copies []*value) []*value {
 	return copies[:count]
 }
 
-// evaluateJobs runs jobs until one fails or the group is full, and reports whether their results may be committed.
-func (m *mergedRun) evaluateJobs() bool {
+// evaluateJobs runs jobs until one fails or the group is full.
+func (m *mergedRun) evaluateJobs() {
 	began := time.Now()
 	held := 0
 	for _, j := range m.jobs {
@@ -269,23 +294,27 @@ func (m *mergedRun) evaluateJobs() bool {
 			break
 		}
 		if m.deletesNothing(j) {
-			j.reply = j.apply([]*value{{}})
+			missing := &value{} // the group's own copy must stay unchanged
+			j.reply = j.apply([]*value{missing})
 			m.members = append(m.members, member{job: j})
 			continue
 		}
 
 		before := j.memory.held
 		if m.evaluate(j, m.leader.followerTime(), valid) != nil {
-			j.reset()
+			j.reset() // the job runs again in its wave
 			break
 		}
 		held += j.memory.held - before
 	}
+}
 
-	// Only the checks of a write prove that the separate reads have seen one moment.
-	writes := slices.ContainsFunc(m.members, func(m member) bool { return m.hasChanges })
-	needsOneMoment := slices.ContainsFunc(m.members, func(m member) bool { return len(m.keys) > 1 })
-	return len(m.members) > 0 && (writes || !needsOneMoment)
+// mayCommit reports whether the results of the jobs count. A job with several keys must see them at one moment, and
+// only the checks of a write prove that the separate reads have done so.
+func (m *mergedRun) mayCommit() bool {
+	hasWrites := slices.ContainsFunc(m.members, func(j member) bool { return j.hasChanges })
+	needsOneMoment := slices.ContainsFunc(m.members, func(j member) bool { return len(j.keys) > 1 })
+	return len(m.members) > 0 && (hasWrites || !needsOneMoment)
 }
 
 // deletesNothing reports whether a job deletes a missing key, as the invalidations of a cache often do. Such a job

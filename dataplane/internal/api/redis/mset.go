@@ -3,7 +3,6 @@ package redis
 import (
 	"sync"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
@@ -80,61 +79,77 @@ func (j *job) writeAlone() {
 		j.end(err)
 		return
 	}
-	j.finish(&op, j.do(op))
+	j.endWithResult(&op, j.do(op))
 }
 
-// runMerged commits the leader's MSET together with the waiting ones. If nothing is written, the leader retries alone,
+// runMSets commits the leader's MSET together with the waiting ones. If nothing is written, the leader retries alone,
 // because another job may have been the cause.
-func (g *group) runMerged() {
-	j := g.leader
-	op, err := operationFor(g.gatherWrites(), false)
-	if err == nil {
-		g.isWriting = true
-		_, err = j.resultOf(&op, j.do(op))
-	}
-
-	if err == nil || request.KindOf(err) == request.KindOutcomeUnknown {
-		for _, m := range g.members {
-			m.reply = m.replyTo(&transaction.Result{FailedCheck: transaction.NoFailedCheck})
-		}
+func (g *group) runMSets() {
+	err := g.commitMSets(g.gatherMSets())
+	if mayBeApplied(err) {
 		g.endMembers(err)
 		return
 	}
 
+	leader := g.leader
 	g.isWriting = false
-	mayRetry := len(g.members) > 1 && j.call.TimeLeft() > 0
-	g.abandon()
+	mayRetry := len(g.members) > 1 && leader.call.TimeLeft() > 0
+	g.endAttempt()
 	if mayRetry {
-		j.writeAlone()
+		leader.writeAlone()
 	} else {
-		j.end(err)
+		leader.end(err)
 	}
 }
 
-// gatherWrites makes the leader and the waiting MSETs members of the group, and returns a transaction with the last
-// write of each key.
-func (g *group) gatherWrites() *transaction.Transaction {
-	j := g.leader
-	own := g.chains[0]
-	merged := mergedWrites{indexes: map[string]int{}}
-	merged.add(j.write.Then)
+// commitMSets sends the merged transaction, and sets the reply of each member if it succeeds.
+func (g *group) commitMSets(t *transaction.Transaction) error {
+	const logsDelete = false // an MSET deletes nothing
+	op, err := operationFor(t, logsDelete)
+	if err != nil {
+		return err
+	}
 
-	if own.queue == mergeQueue {
-		mayJoin := own.admission()
-		g.chains = append(g.chains, j.server.queues.take(mergeQueue, func(c *chain) bool {
-			writes := c.jobs[0].write.Then
-			if !mayJoin(c) || !merged.hasRoomFor(writes) {
-				return false
-			}
-			merged.add(writes)
-			return true
-		})...)
+	g.isWriting = true
+	if _, err = g.leader.resultOf(&op, g.leader.do(op)); err != nil {
+		return err
+	}
+	for _, m := range g.members {
+		m.reply = m.replyTo(&transaction.Result{FailedCheck: transaction.NoFailedCheck})
+	}
+	return nil
+}
+
+// gatherMSets makes the leader and the waiting MSETs members of the group, and returns a transaction with the last
+// write of each key. Each MSET waits as a chain of one job.
+func (g *group) gatherMSets() *transaction.Transaction {
+	merged := mergedWrites{indexes: map[string]int{}}
+	merged.add(g.leader.write.Then)
+	if g.chains[0].queue == mergeQueue { // an outage can move the leader to a queue that also contains other commands
+		g.mergeWaiting(&merged)
 	}
 
 	for _, c := range g.chains {
 		g.members = append(g.members, member{job: c.jobs[0], hasChanges: true})
 	}
 	return &transaction.Transaction{Then: merged.writes}
+}
+
+// mergeWaiting moves the waiting MSETs that fit from the queue into the group, and adds their writes to merged.
+func (g *group) mergeWaiting(merged *mergedWrites) {
+	mayJoin := g.chains[0].admission()
+
+	// Each MSET is merged as it is taken, because it reduces the room for the next one.
+	tryMerge := func(c *chain) bool {
+		writes := c.jobs[0].write.Then
+		if !mayJoin(c) || !merged.hasRoomFor(writes) {
+			return false
+		}
+		merged.add(writes)
+		return true
+	}
+	taken := g.leader.server.queues.take(mergeQueue, tryMerge)
+	g.chains = append(g.chains, taken...)
 }
 
 // mergedWrites keeps the last write of each key.
@@ -154,7 +169,8 @@ func (m *mergedWrites) hasRoomFor(writes []transaction.Op) bool {
 			count++
 		}
 	}
-	return count <= transaction.MaxKeys && bytes <= max(m.bytes, maxGroupBytes)
+	maxBytes := max(m.bytes, maxGroupBytes) // the leader's own writes may exceed the limit
+	return count <= transaction.MaxKeys && bytes <= maxBytes
 }
 
 func (m *mergedWrites) growthBy(w *transaction.Op) int {

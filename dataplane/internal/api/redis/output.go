@@ -50,8 +50,8 @@ type output struct {
 	mu        sync.Mutex
 	queue     [][]byte            // these buffers wait for the writer
 	memory    *budget.Reservation // covers the large buffers
-	usesSmall bool
-	isWriting bool
+	usesSmall bool                // the connection's one small buffer is taken
+	isWriting bool                // the writer is running
 }
 
 func (o *output) init(c *conn) {
@@ -65,10 +65,18 @@ func (o *output) init(c *conn) {
 	o.memory = c.server.requests.ResponseMemory.NewReservation()
 }
 
+// urgency decides what takeBuffer does when no memory is free.
+type urgency bool
+
+const (
+	onlyIfFree      urgency = false
+	stopSlowClients urgency = true // the budget closes slow connections to make room
+)
+
 // makeRoom replaces a full or missing buffer. If no other is available, it waits for the client.
 func (o *output) makeRoom() {
 	if small := o.Buffer; cap(small) == smallBuffer { // a large buffer saves system calls
-		if large := o.takeBuffer(false); large != nil {
+		if large := o.takeBuffer(onlyIfFree); large != nil {
 			o.Buffer = append(large, small...)
 			o.release(small)
 			return
@@ -76,14 +84,18 @@ func (o *output) makeRoom() {
 	}
 
 	o.flush()
-	o.Buffer = o.takeBuffer(false)
+	o.Buffer = o.takeBuffer(onlyIfFree)
 	for o.Buffer == nil {
-		o.Buffer = o.takeBuffer(!o.awaitFreed())
+		if isFreed := o.awaitFreed(); isFreed {
+			o.Buffer = o.takeBuffer(onlyIfFree)
+		} else {
+			o.Buffer = o.takeBuffer(stopSlowClients)
+		}
 	}
 }
 
-// takeBuffer returns an empty buffer, or nil. If the need is urgent, the budget stops slow clients to make room.
-func (o *output) takeBuffer(isUrgent bool) []byte {
+// takeBuffer returns an empty buffer, or nil. It does not block.
+func (o *output) takeBuffer(u urgency) []byte {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
@@ -94,13 +106,20 @@ func (o *output) takeBuffer(isUrgent bool) []byte {
 
 	s := o.conn.server
 	needed := o.memory.Bytes() + largeBuffer
-	if int64(needed) > s.requests.Limits.ResponseMemory/4 || !o.conn.client.isTrusted() {
+	connectionLimit := s.requests.Limits.ResponseMemory / 4
+	if int64(needed) > connectionLimit || !o.conn.client.isTrusted() {
 		return nil
 	}
-	if o.memory.TryGrow(needed) || (isUrgent && o.memory.Grow(s.ctx, needed, 0)) {
-		return largeBuffers.Get().(*[largeBuffer]byte)[:0]
+
+	isReserved := o.memory.TryGrow(needed)
+	if !isReserved && u == stopSlowClients {
+		const noTime = 0
+		isReserved = o.memory.Grow(s.ctx, needed, noTime)
 	}
-	return nil
+	if !isReserved {
+		return nil
+	}
+	return largeBuffers.Get().(*[largeBuffer]byte)[:0]
 }
 
 func (o *output) release(buffer []byte) {
@@ -137,7 +156,12 @@ func (o *output) flush() {
 		return
 	}
 	o.writeInline()
-	if len(o.Buffer) == 0 || o.hasFailed.Load() || !o.enqueue(o.Buffer) {
+
+	isKept := false
+	if len(o.Buffer) > 0 && !o.hasFailed.Load() {
+		isKept = o.enqueue(o.Buffer)
+	}
+	if !isKept {
 		o.release(o.Buffer)
 	}
 	o.Buffer = nil
@@ -165,7 +189,7 @@ func (o *output) writeInline() {
 	}
 }
 
-// tryWrite does not block, because Go's sockets are non-blocking.
+// tryWrite leaves in Buffer what the socket has not accepted. It does not block, because Go's sockets are non-blocking.
 func (o *output) tryWrite(fd uintptr) {
 	if n, err := syscall.Write(int(fd), o.Buffer); err == nil {
 		o.Buffer = append(o.Buffer[:0], o.Buffer[n:]...)
@@ -190,7 +214,7 @@ func (o *output) enqueue(buffer []byte) (isKept bool) {
 	return true
 }
 
-// writeAll writes buffers until none waits.
+// writeAll writes buffers until none waits. It continues after a failure, in order to release the remaining ones.
 func (o *output) writeAll() {
 	for buffer := o.dequeue(); buffer != nil; buffer = o.dequeue() {
 		if !o.write(buffer) {
@@ -226,6 +250,7 @@ func (o *output) dequeue() []byte {
 
 func (o *output) write(buffer []byte) bool {
 	deadline := time.Now().Add(o.conn.server.requests.Limits.WriteStallTimeout)
+	// Check for a failure last, because the new deadline may have replaced the one that abort set.
 	if o.socket.SetWriteDeadline(deadline) != nil || o.hasFailed.Load() {
 		return false
 	}

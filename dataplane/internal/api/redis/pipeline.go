@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"cmp"
 	"hash/maphash"
 	"slices"
 	"sync"
@@ -40,15 +39,15 @@ type pipeline struct {
 
 // round is the state of one batch of commands. Rounds are pooled, so an idle connection holds none.
 type round struct {
-	jobs       []job
-	places     int           // the number of jobs for which memory is reserved; a power of two
-	unreserved int           // the workingBytes of the only job for keys
-	replied    int           // the number of jobs whose replies are in the output
-	waves      int           // the number of waves in the current schedule
-	spared     int           // the number of jobs before the first failed one; these still run
-	wavesRun   int           // the number of waves that have run, across all schedules
-	waited     time.Duration // how long the jobs have waited for further commands
-	acquired   int           // the last wave with a job that can acquire a lock
+	jobs              []job
+	places            int           // the number of jobs for which memory is reserved; a power of two
+	unreserved        int           // the workingBytes of the only job for keys
+	replied           int           // the number of jobs whose replies are in the output
+	waves             int           // the number of waves in the current schedule
+	firstFailed       int           // the index of the first failed job; the jobs before it still run
+	wavesRun          int           // the number of waves that have run, across all schedules
+	waited            time.Duration // how long the jobs have waited for further commands
+	lastAcquiringWave int           // the last wave with a job that can acquire a lock
 
 	// lastJob maps the hash of a key to the index of its last job. A collision only causes a needless wait.
 	lastJob map[uint64]int
@@ -108,7 +107,7 @@ func (r *round) schedule(j *job) {
 	}
 	r.waves = max(r.waves, j.wave)
 	if j.order&acquires != 0 {
-		r.acquired = max(r.acquired, j.wave)
+		r.lastAcquiringWave = max(r.lastAcquiringWave, j.wave)
 	}
 }
 
@@ -116,7 +115,7 @@ func (r *round) schedule(j *job) {
 func (r *round) reschedule() {
 	clear(r.lastJob)
 	r.waves = 0
-	r.acquired = 0
+	r.lastAcquiringWave = 0
 
 	for i := range r.jobs {
 		j := &r.jobs[i]
@@ -145,25 +144,34 @@ func (r *round) joinChain(j *job) {
 	}
 
 	last := &r.jobs[i]
-	isOpen := last.wave == j.wave-1 && (last.behind > 0 || last.canLead())
-	if isOpen && keySetOf(last.keys) == keySetOf(j.keys) && !r.wouldOvertake(j, last) {
-		j.chain = last.chain
-		last.next = j.index
-		j.behind = j.index - i
-		j.wave = last.wave
+	isInWaveBefore := last.wave == j.wave-1
+	acceptsFollowers := last.behind > 0 || last.canLead()
+	if !isInWaveBefore || !acceptsFollowers {
+		return
 	}
+	if keySetOf(last.keys) != keySetOf(j.keys) || r.wouldOvertake(j, last) {
+		return
+	}
+
+	j.chain = last.chain
+	last.next = j.index
+	j.behind = j.index - i
+	j.wave = last.wave
 }
 
 // followers returns the jobs that may share the commit of a job. The end of its chain may have been rejected.
 func (r *round) followers(j *job) (jobs []*job) {
-	for i := j.next; i != 0 && j.canLead() && !r.jobs[i].isDone; i = r.jobs[i].next {
+	if !j.canLead() {
+		return nil
+	}
+	for i := j.next; i != 0 && !r.jobs[i].isDone; i = r.jobs[i].next {
 		jobs = append(jobs, &r.jobs[i])
 	}
 	return jobs
 }
 
-// isDone reports whether all jobs of a wave are done. A chain may need several runs.
-func (r *round) isDone(wave int) bool {
+// isWaveDone reports whether all jobs of a wave are done. A chain may need several runs.
+func (r *round) isWaveDone(wave int) bool {
 	for i := r.replied; i < len(r.jobs); i++ {
 		if j := &r.jobs[i]; j.wave == wave && !j.isDone {
 			return false
@@ -181,26 +189,28 @@ func (p *pipeline) run() {
 	for wave := 1; wave <= p.waves && !p.conn.output.hasFailed.Load(); {
 		call := p.conn.newCall()
 		call.IsPipelined = len(p.jobs) > 1
-		needsSchedule := p.tryMerge(wave, &call)
-		if !needsSchedule {
-			needsSchedule = p.runWave(wave, &call)
+		hasMerged := p.tryMerge(wave, &call)
+		wasEarly := false
+		if !hasMerged {
+			wasEarly = p.runWave(wave, &call)
 		}
-		p.addReplies()
+		p.writeReplies()
 
-		if needsSchedule {
+		if hasMerged || wasEarly { // either one changes which jobs must wait for which
 			p.reschedule()
 			wave = 1
-		} else if p.isDone(wave) {
+		} else if p.isWaveDone(wave) {
 			wave++
 		}
 	}
 
-	p.addReplies()
+	p.writeReplies()
 	p.release()
 }
 
-// sortOut finds the jobs of a wave that can begin. It adds those with one operation to singles, and returns the others.
-func (p *pipeline) sortOut(wave int, call *request.Call) (others []*job) {
+// beginJobs prepares the jobs of a wave, and rejects those after a failure. It adds the jobs with one operation to
+// singles, and returns the others.
+func (p *pipeline) beginJobs(wave int, call *request.Call) (others []*job) {
 	share := p.conn.memory.share(len(p.jobs))
 	for i := p.replied; i < len(p.jobs); i++ {
 		j := &p.jobs[i]
@@ -212,9 +222,10 @@ func (p *pipeline) sortOut(wave int, call *request.Call) (others []*job) {
 		switch {
 		case p.followsFailure(j):
 			j.end(errEarlierFailure)
-		case j.behind > 0 && !p.jobs[i-j.behind].isDone: // the job runs as a follower in its chain
+		case j.behind > 0 && !p.jobs[i-j.behind].isDone:
+			continue // the leader of its chain runs the job
 		case j.next != 0 && j.canLead() && !p.followsFailure(&p.jobs[j.next]):
-			others = append(others, j)
+			others = append(others, j) // the job leads a chain
 		default:
 			if op, ok := j.onlyOperation(); ok {
 				p.singles = append(p.singles, j)
@@ -228,10 +239,10 @@ func (p *pipeline) sortOut(wave int, call *request.Call) (others []*job) {
 }
 
 // runWave sends all single-operation commands together. Each other command, or its chain, gets a goroutine.
-// runWave reports whether a job has run too early, and needs another wave.
+// runWave reports whether a job has run earlier than the lock order allows, and needs another wave.
 func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
 	p.wavesRun++
-	others := p.sortOut(wave, call)
+	others := p.beginJobs(wave, call)
 	if len(others) > 0 {
 		p.markEarlyJobs()
 	}
@@ -248,23 +259,30 @@ func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
 
 	waitForOthers()
 	if len(others) > 0 {
-		wasEarly = p.repeatEarlyJobs(wave)
+		wasEarly = p.resetEarlyJobs(wave)
 	}
 
+	p.endSingles()
+	for _, j := range others {
+		p.noteFailure(j)
+	}
+	return wasEarly
+}
+
+// endSingles ends the jobs in singles with their results, and empties the list.
+func (p *pipeline) endSingles() {
 	for i, j := range p.singles {
-		if p.results[i].Response.OmittedSize > 0 && !j.needsNoData && !p.hasFailed {
+		lacksValue := p.results[i].Response.OmittedSize > 0 && !j.needsNoData
+		if lacksValue && !p.hasFailed {
 			// Read large values a few at a time, so that the client's pace limits their memory.
-			p.addReplies()
+			p.writeReplies()
 			if p.replied > 0 { // the client's timeout begins again with each reply
 				j.call = p.conn.newCall()
 			}
 			p.readAhead(i)
 		}
-		j.finish(&p.ops[i], &p.results[i])
+		j.endWithResult(&p.ops[i], &p.results[i])
 		p.results[i] = request.Result{} // the value must not outlive the job's reservation
-		p.noteFailure(j)
-	}
-	for _, j := range others {
 		p.noteFailure(j)
 	}
 
@@ -272,17 +290,20 @@ func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
 	p.singles = p.singles[:0]
 	p.ops = p.ops[:0]
 	p.results = p.results[:0]
-	return wasEarly
 }
 
 // readAhead reads the missing values of the singles from an index on, as far as memory is free.
 func (p *pipeline) readAhead(from int) {
 	ops := p.ops[from:]
 	results := p.results[from:]
-	jobs := p.singles[from:][:countWithin(ops, results, maxReadAhead)]
+	count := countWithin(ops, results, maxReadAhead)
+	if count <= 1 { // a single job reads its value itself
+		return
+	}
 
+	jobs := p.singles[from : from+count]
 	n := 0
-	for ; n < len(jobs) && len(jobs) > 1; n++ {
+	for ; n < count; n++ {
 		j := jobs[n]
 		j.call = jobs[0].call
 		if j.memory.reserve(missingBytes(&ops[n], &results[n]), noWait) != nil {
@@ -313,7 +334,7 @@ func (p *pipeline) start(jobs []*job) (wait func()) {
 }
 
 func (p *pipeline) runJob(j *job, followers []*job) {
-	defer func() { p.conn.logPanic(recover()) }()
+	defer func() { p.conn.abortOnPanic(recover()) }()
 	j.run(followers)
 }
 
@@ -321,36 +342,44 @@ func (p *pipeline) runJob(j *job, followers []*job) {
 func (p *pipeline) noteFailure(j *job) {
 	if (isRetryable(j.err) || j.written == inDoubt) && !p.followsFailure(j) {
 		p.hasFailed = true
-		p.spared = j.index
+		p.firstFailed = j.index
 	}
 }
 
 // followsFailure reports whether a job must be rejected because an earlier command has failed. Jobs that were sent
 // before that command still run, even in a later wave. They overtake nothing, and may be releasing locks that would
 // otherwise stay held.
-func (p *pipeline) followsFailure(j *job) bool { return p.hasFailed && j.index >= p.spared }
+func (p *pipeline) followsFailure(j *job) bool { return p.hasFailed && j.index >= p.firstFailed }
 
-// addReplies writes the replies to the output, up to the first unfinished command.
-func (p *pipeline) addReplies() {
+// writeReplies writes the replies to the output, up to the first unfinished command.
+func (p *pipeline) writeReplies() {
 	for ; p.replied < len(p.jobs) && p.jobs[p.replied].isDone; p.replied++ {
 		j := &p.jobs[p.replied]
-		p.lastWrite = cmp.Or(j.written, p.lastWrite)
-		switch {
-		case j.isWatched && isRetryable(j.err): // after another error, a client may retry EXEC without WATCH
-			j.reply = resp.NullArray
-		case j.err != nil:
-			j.reply = p.conn.errorReply(withCommand(j.err, j.name), j.slot)
-		case j.complete != nil:
-			j.complete(j)
-		case j.reply.IsError() && len(j.keys) > 0:
-			p.conn.countUnsupported(withCommand(limitIn(&j.reply), j.name))
+		if j.written != notWritten {
+			p.lastWrite = j.written
 		}
+		p.completeReply(j)
 
 		p.conn.output.WriteReply(&j.reply)
 		j.reply = resp.Null
 		p.conn.memory.noteValues(j.memory.peak)
 		j.memory.release()
 		p.conn.replyMemory.release()
+	}
+}
+
+// completeReply turns the result of a finished job into the reply for the client.
+func (p *pipeline) completeReply(j *job) {
+	switch {
+	case j.isWatched && isRetryable(j.err):
+		// Null makes the client begin again with WATCH. After an error, it might retry EXEC without WATCH.
+		j.reply = resp.NullArray
+	case j.err != nil:
+		j.reply = p.conn.errorReply(withCommand(j.err, j.name), j.slot)
+	case j.complete != nil:
+		j.complete(j)
+	case j.reply.IsError() && len(j.keys) > 0:
+		p.conn.countUnsupported(withCommand(limitErrorOf(&j.reply), j.name))
 	}
 }
 

@@ -7,10 +7,13 @@ import (
 	"sync"
 )
 
+// A round, which is one batch of a pipeline's commands, has a place for each job. The number of places doubles when
+// they are all taken, and the connection reserves request memory for them.
+
 const (
 	// minPlaces is the number of jobs that a connection may hold without reserving memory.
 	minPlaces = 4
-	// placeBytes is the memory for each further job: its plan, its operation, and their places in the lists.
+	// placeBytes is the memory for each further job: its plan, its operation, and their entries in the round's lists.
 	placeBytes = 2 << 10
 	// stackBytes is the memory of a goroutine that runs a job.
 	stackBytes = 16 << 10
@@ -19,6 +22,7 @@ const (
 )
 
 // rounds contains a pool for each number of places, so that a short pipeline never holds the lists of a long one.
+// Pool i is for 2^i places, up to maxPipeline.
 var rounds [8]sync.Pool
 
 func poolFor(places int) *sync.Pool { return &rounds[bits.Len(uint(places-1))] }
@@ -51,7 +55,7 @@ func (p *pipeline) tryAdmit(j *job) bool {
 	unreserved := p.unreserved
 	if len(j.keys) > 0 {
 		unreserved += p.workingBytes(j)
-		if p.waves > 0 {
+		if hasJobForKeys := p.waves > 0; hasJobForKeys {
 			more += unreserved
 			unreserved = 0
 		}
@@ -67,17 +71,19 @@ func (p *pipeline) tryAdmit(j *job) bool {
 
 // workingBytes returns the memory that the next job may use without response memory, and sets its hasStack.
 func (r *round) workingBytes(j *job) (size int) {
-	at, follows := r.lastJob[maphash.Bytes(keySeed, j.keys[0])]
-	mayLead := j.write != nil && (follows || r.lockWave(j) > 0)
+	previous, hasPrevious := r.lastJob[maphash.Bytes(keySeed, j.keys[0])]
+
+	// A job gets a goroutine if it needs several operations, or leads later jobs in a shared commit.
+	mayLead := j.write != nil && (hasPrevious || r.lockWave(j) > 0)
 	isComplex := j.isModifying() || len(j.keys) > 1 || j.bind != nil
 	j.hasStack = mayLead || isComplex
 
 	// Jobs with the same first key never run at the same time.
-	reusesStack := follows && r.jobs[at].hasStack && bytes.Equal(r.jobs[at].keys[0], j.keys[0])
+	reusesStack := hasPrevious && r.jobs[previous].hasStack && bytes.Equal(r.jobs[previous].keys[0], j.keys[0])
 	if j.hasStack && !reusesStack {
 		size += stackBytes + minShare
 	}
-	if j.write == nil && !j.needsNoData {
+	if j.write == nil && !j.needsNoData { // the job reads values
 		size += minShare
 	}
 	if j.growth > 0 || j.bind != nil { // the reply may be larger than the values
@@ -100,9 +106,14 @@ func (p *pipeline) release() {
 	p.bytes = 0
 	p.lastLength = len(r.jobs)
 
-	if r.replied < len(r.jobs) {
-		return
+	if r.replied == len(r.jobs) {
+		r.reset()
+		poolFor(r.places).Put(r)
 	}
+}
+
+// reset empties a round, and keeps the memory of its lists.
+func (r *round) reset() {
 	if len(r.lastJob) > maxPooledKeys*r.places { // a map keeps the memory of its largest size
 		r.lastJob = map[uint64]int{}
 	}
@@ -112,10 +123,9 @@ func (p *pipeline) release() {
 	r.jobs = r.jobs[:0]
 	r.replied = 0
 	r.waves = 0
-	r.spared = 0
+	r.firstFailed = 0
 	r.wavesRun = 0
 	r.waited = 0
-	r.acquired = 0
+	r.lastAcquiringWave = 0
 	r.unreserved = 0
-	poolFor(r.places).Put(r)
 }

@@ -1,13 +1,9 @@
 package redis
 
 import (
-	"bytes"
 	"slices"
-	"strconv"
-	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
-	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -21,7 +17,7 @@ type plan struct {
 	verbs access.Verbs // the caller needs these permissions for each key
 	// isSource, if set, reports whether the command only reads the key at an index. That key needs no other permission.
 	isSource func(i int) bool
-	order    flags // acquires, releases and observes, from the command or from its options
+	order    flags // which of acquires, releases and observes apply: see lock_order.go
 
 	write   *transaction.Transaction // contains each key once, and no Else
 	replyTo func(*transaction.Result) resp.Reply
@@ -37,7 +33,7 @@ type plan struct {
 	decodes     bool // onCopies works on collections, so it need not scan one that is already decoded
 	combines    bool // onCopies decodes all its collections at once, and builds another
 
-	// bind is set if onCopies may need much time or memory, as scripts do. The job calls it first.
+	// bind is set if onCopies may need much time or memory, as scripts do. The job calls it first, with its limits.
 	bind func(*jobLimits)
 	// script is set for EVAL.
 	script *script
@@ -96,8 +92,13 @@ func (p *plan) apply(values []*value) resp.Reply {
 	}
 
 	fails := func(c transaction.Check) bool { return !find(c.Key).meets(&c) }
-	result := transaction.Result{FailedCheck: slices.IndexFunc(p.write.Checks, fails)}
-	for i := 0; result.FailedCheck == transaction.NoFailedCheck && i < len(p.write.Then); i++ {
+	result := transaction.Result{FailedCheck: transaction.NoFailedCheck}
+	if i := slices.IndexFunc(p.write.Checks, fails); i >= 0 {
+		result.FailedCheck = i
+		return p.replyTo(&result)
+	}
+
+	for i := range p.write.Then {
 		op := &p.write.Then[i]
 		var r transaction.OperationResult
 		r, result.Rejection = find(op.Key).apply(op) // only an increment can be rejected, and it is the only operation
@@ -112,124 +113,6 @@ func copiesByKey(values []*value) map[string]*value {
 		byKey[string(v.key)] = v
 	}
 	return byKey
-}
-
-// noTTL is the ttl of a value that does not expire.
-const noTTL time.Duration = 0
-
-// value is the local copy of a key, including the changes that commands have made to it.
-type value struct {
-	key         []byte     // the stored key; a reply takes the client's name from invocation.keys
-	etag        entry.ETag // the ETag that was read; zero if the key had no value
-	data        []byte     // may be appended to, but never changed: replies and storage share it
-	omittedSize int        // the size of data that was not read
-	format      entry.Format
-	ttl         time.Duration
-	// decoded is the collection in data. Once it has changed, data is invalid until encode. It is set only while a job
-	// evaluates its commands, and no two values share it.
-	decoded *collection.Collection
-	changes uint32 // the Changes of decoded when it was last stored; 0 while data is valid
-
-	exists                bool
-	isUnread              bool // the copy began empty without a read, so the write-back does not check it
-	hasNewData, hasNewTTL bool
-}
-
-func (v *value) reply() resp.Reply {
-	if !v.exists {
-		return resp.Null
-	}
-	if v.format.IsCollection() {
-		return errWrongType.reply()
-	}
-	return resp.Bytes(v.data)
-}
-
-func (v *value) equals(other *value) bool {
-	hasSameMetadata := v.exists == other.exists && v.ttl == other.ttl && v.format == other.format
-	return hasSameMetadata && v.hasSameData(other)
-}
-
-// hasSameData compares two states of a value. Comparing only their data would miss the changes of a decoded collection.
-func (v *value) hasSameData(other *value) bool {
-	return v.changes == other.changes && bytes.Equal(v.data, other.data)
-}
-
-func (v *value) isChanged() bool { return v.hasNewData || v.hasNewTTL }
-
-// setData replaces the data, and keeps the expiry and the format.
-func (v *value) setData(data []byte) {
-	v.exists = true
-	v.data = data
-	v.decoded = nil
-	v.changes = 0
-	v.hasNewData = true
-}
-
-func (v *value) setTTL(ttl time.Duration) {
-	v.ttl = ttl
-	v.hasNewTTL = true
-}
-
-// copyFrom takes the data, the format and the expiry of another value.
-func (v *value) copyFrom(other *value) {
-	other.encode()
-	v.setData(slices.Clip(other.data)) // both values may be appended to
-	v.setTTL(other.ttl)
-	v.format = other.format
-}
-
-// expireIn sets the TTL, or removes the value if the TTL is not positive.
-func (v *value) expireIn(ttl time.Duration) {
-	v.setTTL(ttl)
-	if ttl <= 0 {
-		v.remove()
-	}
-}
-
-func (v *value) remove() {
-	*v = value{key: v.key, etag: v.etag, isUnread: v.isUnread, hasNewData: true, hasNewTTL: true}
-}
-
-func (v *value) meets(c *transaction.Check) bool {
-	if c.Condition == transaction.Absent {
-		return !v.exists
-	}
-	return v.exists && (c.Condition == transaction.Exists || bytes.Equal(v.data, c.Value))
-}
-
-// apply does to the copy what the primary would do to the key.
-func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transaction.Rejection) {
-	r := transaction.OperationResult{Existed: v.exists}
-	switch op.Action {
-	case transaction.Put:
-		v.setData(slices.Clip(op.Value))
-		v.format = op.Format
-		if !op.KeepTTL {
-			v.setTTL(op.TTL)
-		}
-	case transaction.Touch:
-		if v.exists {
-			v.setTTL(op.TTL)
-		}
-	case transaction.Increment:
-		if v.format.IsCollection() {
-			return r, transaction.WrongType
-		}
-		old, ok := resp.ParseInt(v.data)
-		if v.exists && !ok {
-			return r, transaction.NotAnInteger
-		}
-		if overflows(old, op.Delta) {
-			return r, transaction.Overflow
-		}
-
-		r.Sum = old + op.Delta
-		v.setData(strconv.AppendInt(nil, r.Sum, 10))
-	default:
-		v.remove()
-	}
-	return r, transaction.NotRejected
 }
 
 // writeBack returns a transaction that writes the changed copies, provided that no key has changed since it was read.

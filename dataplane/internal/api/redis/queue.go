@@ -9,12 +9,16 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 )
 
+// Jobs that would conflict over the same keys wait in a queue. Its leader runs many of them as a group, with one read
+// and one commit. For contended keys it first takes a turn, in which the primaries delay other writes of those keys.
+
 // keySet is an encoding of keys that ignores their order and duplicates.
 type keySet string
 
 func keySetOf(keys [][]byte) keySet {
 	var encoded []byte
-	for _, key := range slices.CompactFunc(slices.SortedFunc(slices.Values(keys), bytes.Compare), bytes.Equal) {
+	sorted := slices.SortedFunc(slices.Values(keys), bytes.Compare)
+	for _, key := range slices.CompactFunc(sorted, bytes.Equal) {
 		encoded = codec.AppendString(encoded, key)
 	}
 	return keySet(encoded)
@@ -35,7 +39,7 @@ func (j *job) sharedKey() []byte {
 	}
 
 	// A job with an unavailable key would block the shared queue.
-	key := j.server.conflicts.firstOf(j.keys, j.server.backend.Now())
+	key := j.server.conflicts.lowestContended(j.keys, j.server.backend.Now())
 	if key == nil || !j.server.requests.MayTryTurn(j.keys) {
 		return nil
 	}
@@ -69,7 +73,7 @@ func (c *chain) chooseQueue() bool {
 // admission returns a function that reports whether another chain may join the group of this one now. No job may run
 // after its deadline. Nor does a job join a leader that is about to time out, which would leave its outcome unknown.
 func (c *chain) admission() func(*chain) bool {
-	latest := c.deadline.Add(time.Until(c.deadline))
+	latest := c.deadline.Add(time.Until(c.deadline)) // the other chain may have at most twice as much time left
 	return func(other *chain) bool { return !other.deadline.Before(c.deadline) && !other.deadline.After(latest) }
 }
 
@@ -112,8 +116,8 @@ func (q *queues) lead(c *chain) {
 	name := c.queue
 	defer q.passOn(name, c) // the queue must move on even after a panic
 
-	if name != c.keys {
-		if c.chooseQueue() { // an outage may have begun while the chain was waiting
+	if isShared := name != c.keys; isShared {
+		if hasMoved := c.chooseQueue(); hasMoved { // an outage may have begun while the chain was waiting
 			return
 		}
 		timer := time.AfterFunc(c.jobs[0].server.limits.Timeout/2, func() { q.passOn(name, c) })
@@ -122,7 +126,7 @@ func (q *queues) lead(c *chain) {
 
 	g := group{leader: c.jobs[0], chains: []*chain{c}}
 	g.isAlone = g.leader.writeOnly != nil // other jobs would need the values that the leader does not read
-	defer g.abandon()
+	defer g.endAttempt()
 	g.run()
 }
 
@@ -134,17 +138,17 @@ func (q *queues) enter(c *chain) (isLeader bool) {
 	if q.byName == nil {
 		q.byName = map[keySet]*queue{}
 	}
-	own := q.byName[c.queue]
-	if own == nil {
+	found := q.byName[c.queue]
+	if found == nil {
 		q.byName[c.queue] = &queue{leader: c}
 		return true
 	}
 
-	at := len(own.waiting)
-	for at > 0 && own.waiting[at-1].deadline.After(c.deadline) {
+	at := len(found.waiting)
+	for at > 0 && found.waiting[at-1].deadline.After(c.deadline) {
 		at--
 	}
-	own.waiting = slices.Insert(own.waiting, at, c)
+	found.waiting = slices.Insert(found.waiting, at, c)
 	return false
 }
 
@@ -153,7 +157,8 @@ func (q *queues) await(c *chain) {
 	select {
 	case <-c.wake:
 	case <-time.After(time.Until(c.deadline)):
-		if len(q.take(c.queue, func(other *chain) bool { return other == c })) > 0 {
+		removed := q.take(c.queue, func(other *chain) bool { return other == c })
+		if len(removed) > 0 {
 			c.jobs[0].end(errQueueTimeout)
 			return
 		}
@@ -164,17 +169,18 @@ func (q *queues) await(c *chain) {
 func (q *queues) hasWaiting(name keySet) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	own := q.byName[name]
-	return own != nil && len(own.waiting) > 0
+	found := q.byName[name]
+	return found != nil && len(found.waiting) > 0
 }
 
-// take removes and returns the waiting chains that isWanted accepts. It offers them in the order of the queue.
+// take removes and returns the waiting chains that isWanted accepts. It offers each one once, in the order of the
+// queue and under the lock, so isWanted may keep count of what it has accepted.
 func (q *queues) take(name keySet, isWanted func(*chain) bool) (taken []*chain) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	if own := q.byName[name]; own != nil {
-		own.waiting = slices.DeleteFunc(own.waiting, func(c *chain) bool {
+	if found := q.byName[name]; found != nil {
+		found.waiting = slices.DeleteFunc(found.waiting, func(c *chain) bool {
 			if !isWanted(c) {
 				return false
 			}
@@ -191,7 +197,11 @@ func (q *queues) giveBack(c *chain) {
 	if !first.isDone && !time.Now().Before(c.deadline) {
 		first.end(errQueueTimeout)
 	}
-	if first.isDone || q.enter(c) {
+	if first.isDone {
+		c.wake <- struct{}{}
+		return
+	}
+	if isLeader := q.enter(c); isLeader {
 		c.wake <- struct{}{}
 	}
 }
@@ -201,13 +211,16 @@ func (q *queues) passOn(name keySet, c *chain) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	switch own := q.byName[name]; {
-	case own == nil || own.leader != c:
-	case len(own.waiting) == 0:
-		delete(q.byName, name)
-	default:
-		own.leader = own.waiting[0]
-		own.waiting = slices.Delete(own.waiting, 0, 1)
-		own.leader.wake <- struct{}{}
+	found := q.byName[name]
+	if found == nil || found.leader != c {
+		return
 	}
+	if len(found.waiting) == 0 {
+		delete(q.byName, name)
+		return
+	}
+
+	found.leader = found.waiting[0]
+	found.waiting = slices.Delete(found.waiting, 0, 1)
+	found.leader.wake <- struct{}{}
 }

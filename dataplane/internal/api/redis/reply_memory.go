@@ -23,15 +23,21 @@ func (m *replyMemory) hold(bytes int) error {
 	return nil
 }
 
+// setHeld records the size of a reply that is already built, and reserves the memory for it.
+func (m *replyMemory) setHeld(bytes int) error {
+	m.held = bytes
+	return m.reserve(0)
+}
+
 // reserve makes room for temporary bytes in addition to the reply.
 func (m *replyMemory) reserve(bytes int) error {
 	c := m.conn
 	needed := m.held + bytes
-	if needed <= minShare {
+	if needed <= minShare { // a command may hold this much without a reservation
 		return nil
 	}
 
-	c.output.flushLarge()
+	c.output.flushLarge() // otherwise the connection could wait for the memory of its own buffer
 	if !m.reservation.Grow(c.server.ctx, needed, c.timeLeft()) {
 		return request.ErrOverloaded
 	}

@@ -3,7 +3,6 @@ package redis
 import (
 	"bytes"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,10 +12,8 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 const (
@@ -44,7 +41,8 @@ func cursorAt(id partition.ID, key []byte) uint64 {
 	if key == nil {
 		return uint64(id) << hashBits
 	}
-	return uint64(id)<<hashBits | max(1, xxhash.Sum64(key)>>(64-hashBits))
+	hash := max(1, xxhash.Sum64(key)>>(64-hashBits)) // a hash of 0 is reserved for the beginning
+	return uint64(id)<<hashBits | hash
 }
 
 // cursors remembers the keys of recent cursors. It is safe for concurrent use.
@@ -73,135 +71,6 @@ func (c *cursors) key(cursor uint64) []byte {
 	}
 	return c.older[cursor]
 }
-
-// scope describes the keys that a command addresses without listing them.
-type scope struct {
-	database database.Number
-	hasAll   bool   // the scope is all keys of all databases
-	pattern  []byte // the names match this pattern
-}
-
-// matching returns the keys of the connection's database that match a pattern.
-func (c *conn) matching(pattern []byte) scope {
-	return scope{database: c.client.database, pattern: pattern}
-}
-
-// permission returns the check that a caller has verbs for the whole scope.
-func (s scope) permission(verbs access.Verbs) func(*access.Caller) error {
-	return func(c *access.Caller) error {
-		if s.hasAll {
-			return c.CheckPrefix(verbs, "")
-		}
-		return c.CheckDatabase(verbs, s.database, string(literalPrefix(s.pattern)))
-	}
-}
-
-// keyspace reads the keys of a scope.
-type keyspace struct {
-	scope
-	call       request.Call
-	partitions []partition.ID // sorted
-	types      typeFilter
-	query      listing.Query // its prefix is common to all stored keys of the scope
-	memory     *replyMemory  // covers the current page, and the keys of the reply
-}
-
-// openKeyspace authorizes the caller, and returns the keys of a scope that the port serves.
-func (c *conn) openKeyspace(s scope, permission func(*access.Caller) error) (*keyspace, error) {
-	if len(s.pattern) > request.MaxKeySize {
-		return nil, overLimit("a pattern is limited to " + strconv.Itoa(request.MaxKeySize) + " bytes")
-	}
-	if err := denied(c.client.session.Check(permission)); err != nil {
-		return nil, err
-	}
-
-	k := &keyspace{scope: s, call: c.newCall(), memory: &c.replyMemory}
-	k.query.Prefix = s.database.Key(literalPrefix(s.pattern))
-	if s.database == 0 && database.IsReserved(k.query.Prefix) {
-		return nil, errReservedKey
-	}
-
-	m, failure := k.call.Map()
-	if failure != nil {
-		return nil, failure
-	}
-	if err := k.memory.hold(len(m.Partitions) * partitionListBytes); err != nil {
-		return nil, err
-	}
-	k.query.ByDatabase = !s.hasAll && hasDatabases(m)
-
-	var slots slotTable
-	if c.port == ClusterPort {
-		slots = c.server.slotTable(m)
-	}
-	only, hasTag := partition.OfPrefix(k.query.Prefix, len(m.Partitions))
-	for id := range partition.ID(len(m.Partitions)) {
-		mayMatch := !hasTag || id == only
-		if mayMatch && (c.port == StandalonePort || slots.isOwn(id)) {
-			k.partitions = append(k.partitions, id)
-		}
-	}
-	return k, nil
-}
-
-// forKeyspace runs a command on the keys of a scope, and turns an error into its reply.
-func (c *conn) forKeyspace(verbs access.Verbs, s scope, run func(*keyspace) (resp.Reply, error)) resp.Reply {
-	k, err := c.openKeyspace(s, s.permission(verbs))
-	if err != nil {
-		return c.errorReply(err, severalSlots)
-	}
-
-	reply, err := run(k)
-	if err != nil {
-		return c.errorReply(err, severalSlots)
-	}
-	return reply
-}
-
-// list returns the next keys of some partitions. It also reserves the memory that appendMatches needs for them.
-func (k *keyspace) list(partitions []partition.ID, after []byte, limit int) (listing.Page, error) {
-	q := k.query
-	q.After = after
-	q.Limit = limit
-	page, failure := k.call.List(q, partitions, k.memory.reservation, k.memory.held)
-	if failure != nil {
-		return listing.Page{}, failure
-	}
-
-	if err := k.memory.reserve(2*page.Bytes() + len(page.Items)*listedKeyBytes); err != nil {
-		return listing.Page{}, err
-	}
-	page.More = page.More && len(page.Items) > 0
-	return page, nil
-}
-
-// match returns the client's name for a stored key, and whether the scope includes the key. A page can contain keys of
-// other databases if this node's map predates cluster version 3.
-func (s *scope) match(key []byte) (name []byte, ok bool) {
-	db, name, ok := database.Split(key)
-	if s.hasAll {
-		return name, true
-	}
-	return name, ok && db == s.database && matches(s.pattern, name)
-}
-
-// appendMatches appends the keys of a page that match the pattern, and have not expired.
-func (k *keyspace) appendMatches(keys []resp.Reply, page *listing.Page) []resp.Reply {
-	for i := range page.Items {
-		item := &page.Items[i]
-		hasExpired := item.HasTTL && item.ExpiresIn <= 0
-		if name, ok := k.match(item.Name); ok && !hasExpired && k.types.admits(item) {
-			keys = append(keys, resp.Text(string(name))) // copy the name, so that the page can be freed
-			k.memory.held += len(name) + listedKeyBytes
-		}
-	}
-	return keys
-}
-
-// lastKey returns a copy of a page's last key, which does not keep the page in memory.
-func lastKey(page *listing.Page) []byte { return bytes.Clone(page.Items[len(page.Items)-1].Name) }
-
-var everyKey = []byte("*")
 
 // typeFilter is the option TYPE of SCAN.
 type typeFilter struct {
@@ -271,7 +140,7 @@ func parseScan(command string, args [][]byte) (o scanOptions, err error) {
 func (c *conn) scan(args [][]byte) resp.Reply {
 	o, err := parseScan("scan", args)
 	if err != nil {
-		return c.errorReply(err, severalSlots)
+		return c.errorReplyWithoutMoved(err)
 	}
 
 	return c.forKeyspace(access.List, c.matching(o.pattern), func(k *keyspace) (resp.Reply, error) {
@@ -291,10 +160,8 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 	rest := k.partitions[first:]
 	var after []byte
 	if isCovered && cursor != cursorAt(rest[0], nil) {
-		if after = s.cursors.key(cursor); after == nil {
-			if after, err = s.findCursor(k, rest[:1], cursor); err != nil {
-				return 0, nil, err
-			}
+		if after, err = s.keyOfCursor(k, rest[:1], cursor); err != nil {
+			return 0, nil, err
 		}
 	}
 
@@ -306,17 +173,18 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 			limit += scanSlack
 		}
 		page, err := k.list(rest[:width], after, min(limit, maxPage))
+		if err != nil {
+			return 0, nil, err
+		}
 
 		switch {
-		case err != nil:
-			return 0, nil, err
 		case page.More && width == 1:
 			next = cursorAt(rest[0], lastKey(&page))
 			s.cursors.remember(next, lastKey(&page))
 			return next, k.appendMatches(keys, &page), nil
 		case page.More: // a cursor cannot point into several partitions, so the page is of no use
 			stride.narrow(width)
-		default:
+		default: // the page completes its partitions
 			keys = k.appendMatches(keys, &page)
 			count -= len(page.Items)
 			rest = rest[width:]
@@ -347,7 +215,8 @@ func (s *scanStride) advance(partitions, keys, wanted int) {
 	s.keys += keys
 	s.width = min(s.maxWidth, scanGrowth*s.partitions)
 	if s.keys > 0 {
-		s.width = max(1, min(s.width, (wanted+scanSlack/4)*s.partitions/s.keys))
+		target := wanted + scanSlack/4 // aim a little higher, but well within the limit of the page
+		s.width = max(1, min(s.width, target*s.partitions/s.keys))
 	}
 }
 
@@ -357,13 +226,17 @@ func (s *scanStride) narrow(width int) {
 	s.width = s.maxWidth
 }
 
-// findCursor looks for the key of a cursor that this node does not remember. It returns nil if the key is gone, or
-// after half of the time. The scan then restarts the partition.
-func (s *Server) findCursor(k *keyspace, one []partition.ID, cursor uint64) ([]byte, error) {
-	isAtCursor := func(item listing.Item) bool { return cursorAt(one[0], item.Name) == cursor }
+// keyOfCursor returns the key that a cursor follows. Unless this node remembers it, it searches the cursor's partition.
+// It returns nil if the key is gone, or after half of the time. The scan then restarts the partition.
+func (s *Server) keyOfCursor(k *keyspace, onePartition []partition.ID, cursor uint64) ([]byte, error) {
+	if key := s.cursors.key(cursor); key != nil {
+		return key, nil
+	}
+
+	isAtCursor := func(item listing.Item) bool { return cursorAt(onePartition[0], item.Name) == cursor }
 	var after []byte
 	for k.call.TimeLeft() > s.limits.Timeout/2 {
-		page, err := k.list(one, after, maxPage)
+		page, err := k.list(onePartition, after, maxPage)
 		if err != nil {
 			return nil, err
 		}
@@ -377,80 +250,4 @@ func (s *Server) findCursor(k *keyspace, one []partition.ID, cursor uint64) ([]b
 		after = lastKey(&page)
 	}
 	return nil, nil
-}
-
-func (c *conn) allKeys(args [][]byte) resp.Reply {
-	return c.forKeyspace(access.List, c.matching(args[1]), func(k *keyspace) (resp.Reply, error) {
-		var keys []resp.Reply
-		var after []byte
-		for {
-			page, err := k.list(k.partitions, after, maxPage)
-			if err != nil {
-				return resp.Null, err
-			}
-
-			keys = k.appendMatches(keys, &page)
-			switch {
-			case len(keys) > c.server.limits.MaxKeys:
-				return resp.Null, overLimit(fmt.Sprintf("more than %d keys match; use SCAN, or raise --redis-max-keys",
-					c.server.limits.MaxKeys))
-			case !page.More:
-				return resp.Array(keys...), nil
-			case k.call.TimeLeft() < c.server.limits.Timeout/4:
-				return resp.Null, overLimit("there are too many keys to look at in time; " +
-					"use SCAN, or a pattern that begins with a prefix")
-			}
-			after = lastKey(&page)
-		}
-	})
-}
-
-// randomKeyChoices is the number of keys among which RANDOMKEY chooses.
-const randomKeyChoices = 100
-
-// randomKey returns one of the first keys of a random partition, or of all partitions if that one is empty.
-func (c *conn) randomKey([][]byte) resp.Reply {
-	return c.forKeyspace(access.List, c.matching(everyKey), func(k *keyspace) (resp.Reply, error) {
-		if len(k.partitions) == 0 {
-			return resp.Null, nil
-		}
-
-		one := k.partitions[rand.IntN(len(k.partitions)):][:1]
-		for _, partitions := range [][]partition.ID{one, k.partitions} {
-			keys, err := k.firstKeys(partitions)
-			if err != nil {
-				return resp.Null, err
-			}
-			if len(keys) > 0 {
-				return keys[rand.IntN(len(keys))], nil
-			}
-		}
-		return resp.Null, nil
-	})
-}
-
-// firstKeys returns the keys of the first page in which not all have expired.
-func (k *keyspace) firstKeys(partitions []partition.ID) ([]resp.Reply, error) {
-	var after []byte
-	for {
-		page, err := k.list(partitions, after, randomKeyChoices)
-		if err != nil {
-			return nil, err
-		}
-
-		if keys := k.appendMatches(nil, &page); len(keys) > 0 || !page.More {
-			return keys, nil
-		}
-		after = lastKey(&page)
-	}
-}
-
-func (c *conn) dbSize([][]byte) resp.Reply {
-	return c.forKeyspace(access.List, c.matching(everyKey), func(k *keyspace) (resp.Reply, error) {
-		keys, _, failure := k.call.Count(k.partitions, false)
-		if failure != nil {
-			return resp.Null, failure
-		}
-		return resp.Int(keys[k.database]), nil
-	})
 }

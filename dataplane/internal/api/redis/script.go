@@ -2,7 +2,6 @@ package redis
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
@@ -48,7 +46,7 @@ var (
 		"the worker process for scripts has failed; nothing was applied. See the node's log for the reason")
 )
 
-// script is a parsed EVAL.
+// script is a parsed EVAL, with the state of its current run. A run works on drafts: private copies of its keys.
 type script struct {
 	role       string
 	text       []byte
@@ -64,7 +62,6 @@ type script struct {
 
 	// rejection is the first unsupportedError of a command, or a lack of memory. It fails the run even if the script
 	// catches it.
-
 	rejection error
 	// failedProbe is the unsupportedError of the last command, if the script may catch it.
 	failedProbe error
@@ -78,7 +75,7 @@ type script struct {
 // keys would pass every check of keys, so the caller must hold a permission for at least one key.
 func (c *conn) checkScripting(cmd *command) error {
 	switch {
-	case cmd.keys != countedKeys && !strings.HasPrefix(cmd.name, "script|"):
+	case !cmd.isEval() && !strings.HasPrefix(cmd.name, "script|"):
 		return nil
 	case c.server.limits.DisableScripts:
 		return errScriptsDisabled
@@ -102,14 +99,19 @@ func scriptKeys(args [][]byte) ([][]byte, error) {
 
 // planEval plans all forms of EVAL. withScript has replaced each EVALSHA whose script is known.
 func planEval(r invocation) (plan, error) {
-	keys, err := scriptKeys(r.args)
 	// Redis checks the length of a digest first, then the keys, and then whether it knows the script.
-	if strings.HasPrefix(r.name, "evalsha") && (err == nil || len(r.args[1]) != digestLength) {
+	isUnknownDigest := strings.HasPrefix(r.name, "evalsha")
+	if isUnknownDigest && len(r.args[1]) != digestLength {
 		return plan{}, errNoScript
 	}
+	keys, err := scriptKeys(r.args)
 	if err != nil {
 		return plan{}, err
 	}
+	if isUnknownDigest {
+		return plan{}, errNoScript
+	}
+
 	if len(keys) > transaction.MaxKeys { // a job that only reads would read them separately
 		return plan{}, tooManyKeys(transaction.MaxKeys)
 	}
@@ -159,6 +161,7 @@ func parseHeader(text []byte) (isReadOnly bool, err error) {
 			case "no-writes":
 				isReadOnly = true
 			case "", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys":
+				// These flags are valid in Redis, and have no effect here.
 			default:
 				return false, replyError(fmt.Sprintf("ERR Unexpected flag in script shebang: %.64s", flag))
 			}
@@ -195,6 +198,30 @@ func (s *script) run(values []*value) resp.Reply {
 	for _, v := range values {
 		own[string(v.key)] = new(*v)
 	}
+
+	reply, err := s.runInWorker(own)
+	l.cache.flush()
+	if err = s.failureOf(&reply, err); err != nil {
+		if isRetryable(err) || isUnsupported(err) {
+			l.err = err // this fails the whole job, including a surrounding transaction
+		}
+		return replyFor(err)
+	}
+
+	l.order |= s.classifyRun(values, own, &reply)
+	if reply.IsError() {
+		s.hasDroppedWrites = slices.ContainsFunc(values, func(v *value) bool { return !v.equals(own[string(v.key)]) })
+		return reply
+	}
+	for _, v := range values {
+		*v = *own[string(v.key)]
+	}
+	return reply
+}
+
+// runInWorker runs the Lua code, serves its commands, and reserves memory as the drafts and the messages grow.
+func (s *script) runInWorker(own drafts) (resp.Reply, error) {
+	l := s.limits
 	before := own.newBytes()
 	s.newBytes = before
 
@@ -204,7 +231,7 @@ func (s *script) run(values []*value) resp.Reply {
 		held += more
 		return l.hold(more)
 	}
-	reply, err := l.server.runScript(l.timeLeft(), &sandbox.Script{
+	return l.server.runScript(l.timeLeft(), &sandbox.Script{
 		Role: s.role,
 		Text: s.text,
 		Keys: s.keys,
@@ -221,35 +248,30 @@ func (s *script) run(values []*value) resp.Reply {
 		},
 		Reserve: func(weight int) error { return holdUpTo(weight - minShare) },
 	})
-	l.cache.flush()
-
-	if reply.IsUnsupported() {
-		err = cmp.Or(err, s.failedProbe)
-	}
-	err = withCommand(cmp.Or(s.rejection, err, limitIn(&reply)), "eval")
-	if isRetryable(err) || isUnsupported(err) {
-		l.err = err
-	}
-	if err != nil {
-		return replyFor(err)
-	}
-
-	l.order |= s.shownOrder(values, own, &reply)
-	if reply.IsError() {
-		s.hasDroppedWrites = slices.ContainsFunc(values, func(v *value) bool { return !v.equals(own[string(v.key)]) })
-		return reply
-	}
-	for _, v := range values {
-		*v = *own[string(v.key)]
-	}
-	return reply
 }
 
-// shownOrder classifies a run for the lock order. A key that the run itself created cannot have been a held lock.
-func (s *script) shownOrder(values []*value, own drafts, reply *resp.Reply) flags {
+// failureOf returns the reason why Holdfast fails a run, or nil. An error of the script itself is an ordinary reply.
+func (s *script) failureOf(reply *resp.Reply, workerErr error) error {
+	var cause error
+	switch {
+	case s.rejection != nil:
+		cause = s.rejection
+	case workerErr != nil:
+		cause = workerErr
+	case reply.IsUnsupported() && s.failedProbe != nil: // the script has not caught the error
+		cause = s.failedProbe
+	default:
+		cause = limitErrorOf(reply)
+	}
+	return withCommand(cause, "eval")
+}
+
+// classifyRun returns the flags of a run for the lock order (see lock_order.go). A key that the run itself created
+// cannot have been a held lock.
+func (s *script) classifyRun(values []*value, own drafts, reply *resp.Reply) flags {
 	isUnwritten := func(v *value) bool { return !own[string(v.key)].isChanged() }
 	isWrittenByRun := func(v *value) bool {
-		if v.isChanged() { // the draft has inherited the marks of an earlier command of the transaction
+		if v.isChanged() { // isChanged is also true for the draft, because of an earlier command of the transaction
 			return !v.equals(own[string(v.key)])
 		}
 		return !isUnwritten(v)
@@ -259,165 +281,13 @@ func (s *script) shownOrder(values []*value, own drafts, reply *resp.Reply) flag
 
 	switch {
 	case len(values) == 0:
-		return 0
+		return noFlags
 	case reply.IsError() || isRead:
 		return observes
 	case slices.ContainsFunc(values, isReleased):
 		return releases
 	}
-	return 0
-}
-
-// apply runs a command on drafts, and notes which of them it has released.
-func (s *script) apply(p *plan, values []*value, takesAway bool) resp.Reply {
-	if p.isRead() {
-		return p.apply(values)
-	}
-
-	before := map[*value]value{}
-	for _, v := range values {
-		before[v] = *v
-	}
-
-	reply := p.apply(values)
-	for v, old := range before {
-		if isRelease(&old, v, takesAway) {
-			if s.released == nil {
-				s.released = map[*value]bool{}
-			}
-			s.released[v] = true
-		}
-	}
-	return reply
-}
-
-// call runs a command for the script. The script continues after a rejection, because the only way to stop it would be
-// to kill its worker.
-func (s *script) call(args [][]byte, own drafts) resp.Reply {
-	if s.rejection != nil {
-		return replyFor(s.rejection)
-	}
-
-	s.failedProbe = nil
-	reply := s.runCommand(args, own)
-	if err := cmp.Or(s.rejection, limitIn(&reply)); err != nil && s.failedProbe == nil {
-		s.rejection = withCommand(err, s.limits.server.commands.nameOf(args))
-	}
-	return reply
-}
-
-func (s *script) reject(e unsupportedError) resp.Reply {
-	s.rejection = e
-	return e.reply()
-}
-
-// runCommand checks a command, and replies to it directly if it uses no keys.
-func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
-	cmd, err := s.limits.server.commands.lookUp(args)
-	switch {
-	case len(args) > 1 && is(args[0], interpreter.PermissionCheck):
-		return s.checkPermission(args[1:], own)
-	case err != nil:
-		return s.unknown(args, err)
-	case !cmd.acceptsArity(len(args)):
-		return resp.Error("ERR Wrong number of args calling Redis command from script")
-	case slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > s.maxValue }):
-		return s.reject(overLimit(fmt.Sprintf("the command is too large; the limit is %d bytes per value", s.maxValue)))
-	case cmd.name == "time":
-		return timeReply(s.limits.server.requests.ClusterClock.Now())
-	case cmd.name == "echo", cmd.name == "ping" && len(args) == 2:
-		return resp.Bytes(args[1])
-	case cmd.name == "ping" && len(args) == 1:
-		return resp.Status("PONG")
-	case cmd.name == "ping":
-		return wrongArity(cmd.name).reply()
-	case cmd.name == "select":
-		return s.selectDatabase(args[1])
-	case cmd.plan == nil || cmd.keys == countedKeys:
-		return s.notAllowed(cmd, args)
-	case cmd.flags&writes != 0 && s.verbs&access.Write == 0:
-		return resp.Error("ERR Write commands are not allowed from read-only scripts.")
-	}
-	return s.runForKeys(cmd, args, own)
-}
-
-// runForKeys runs a command on the drafts of its keys, and accounts for its work and memory.
-func (s *script) runForKeys(cmd *command, args [][]byte, own drafts) resp.Reply {
-	keys, err := cmd.storedKeys(s.database, args)
-	if err != nil {
-		return replyFor(err)
-	}
-	values := make([]*value, len(keys))
-	for i, key := range keys {
-		if values[i] = own[string(key)]; values[i] == nil {
-			return s.reject(s.undeclared(key))
-		}
-	}
-
-	p, err := cmd.parse(invocation{
-		args:       args,
-		database:   s.database,
-		backend:    s.limits.server.backend,
-		clock:      s.limits.server.requests.ClusterClock,
-		isInScript: true,
-		maxValue:   s.maxValue,
-	}, keys)
-	if e, ok := errors.AsType[unsupportedError](err); ok {
-		return s.reject(e)
-	}
-	if err != nil {
-		return replyFor(err)
-	}
-
-	if err := s.reserveFor(&p, values); err != nil {
-		s.rejection = err
-		return replyFor(err)
-	}
-	if p.growth > 0 {
-		for _, v := range values {
-			s.work += p.workOn(v)
-		}
-	}
-
-	used := drafts(copiesByKey(values))
-	before := used.newBytes()
-	reply := s.apply(&p, values, takesAway(p.order|cmd.flags, cmd.name, args))
-	s.limits.cache.update(values)
-	if p.decodes {
-		s.work += reply.Size()
-	}
-	s.newBytes += used.newBytes() - before
-	return reply
-}
-
-// workOn estimates the work, in the unit of maxScriptWork, that a plan with a growth spends on one of its values.
-func (p *plan) workOn(v *value) int {
-	const searchSpeedup = 16 // at worst, a command searches or moves all elements, which is faster than parsing them
-	if v.decoded == nil || p.combines {
-		return v.size()
-	}
-	return max(v.decoded.Len(), v.size()/searchSpeedup)
-}
-
-// undeclared returns the error for a stored key that the script has not declared.
-func (s *script) undeclared(key []byte) unsupportedError {
-	db, name, _ := database.Split(key)
-	if db != s.database {
-		return errOtherDatabase
-	}
-	return unsupported(status.UnsupportedKey,
-		fmt.Sprintf("Script attempted to access the undeclared key '%.64s'; pass each key in KEYS", name))
-}
-
-// reserveFor reserves memory for a command that combines collections. The others decode at most two at a time, and the
-// number of workers limits that memory.
-func (s *script) reserveFor(p *plan, values []*value) error {
-	if !p.combines {
-		return nil
-	}
-	more := max(0, p.decodingBytes(values)-s.reserved)
-	s.reserved += more
-	return s.limits.hold(more)
+	return noFlags
 }
 
 // scriptTime returns a script's limit on CPU time. The rest of the timeout is for the queue, the read and the commit.
@@ -462,9 +332,10 @@ func (s *Server) runScript(timeout time.Duration, run *sandbox.Script) (resp.Rep
 
 // evalWithoutKeys runs a script that needs no job.
 func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
-	p, err := c.plan(c.server.commands[strings.ToLower(string(args[0]))], c.client.database, args, nil)
+	cmd := c.server.commands[strings.ToLower(string(args[0]))]
+	p, err := c.plan(cmd, c.client.database, args, nil)
 	if err != nil {
-		return c.errorReply(err, severalSlots)
+		return c.errorReplyWithoutMoved(err)
 	}
 
 	call := c.newCall()
@@ -478,7 +349,7 @@ func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
 	p.bind(&limits)
 	reply := p.onCopies(nil)
 	if limits.err != nil {
-		return c.errorReply(limits.err, severalSlots)
+		return c.errorReplyWithoutMoved(limits.err)
 	}
 	return reply
 }

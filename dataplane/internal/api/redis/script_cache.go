@@ -27,6 +27,7 @@ type scriptCache struct {
 	bytes        int // the size of newer
 }
 
+// add caches a script unless it is too large, and returns its digest in any case.
 func (sc *scriptCache) add(text []byte) (digest string) {
 	digest = interpreter.Digest(text)
 	if _, ok := sc.get(digest); !ok && len(text) <= maxScriptBytes {
@@ -69,16 +70,17 @@ func (sc *scriptCache) flush() {
 	sc.older = nil
 }
 
-// withScript turns EVALSHA into EVAL, so that a queued command keeps its script even if the cache evicts it. For a
-// script without keys, it returns a command that runs without a plan.
+// withScript authorizes a scripting command, and returns the command to run in its place. It turns EVALSHA into EVAL,
+// so that a queued command keeps its script even if the cache evicts it. A script without keys runs without a plan.
 func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, error) {
 	if err := c.checkScripting(cmd); err != nil {
 		return cmd, args, err
 	}
+	// A queued SCRIPT LOAD runs after the commit, when its failure could no longer abort the transaction.
 	if cmd.name == "script|load" && c.multi.isOpen && len(args[2]) > maxScriptBytes {
 		return cmd, args, errScriptTooLarge
 	}
-	if cmd.keys != countedKeys {
+	if !cmd.isEval() {
 		return cmd, args, nil
 	}
 
@@ -99,7 +101,7 @@ func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, erro
 }
 
 // cacheScript caches the text in an accepted command. It does not wait for the run, because the next command of a
-// pipeline may name the script.
+// pipeline may name the script. It skips an invalid command, whose run reports the error.
 func (c *conn) cacheScript(cmd *command, args [][]byte) {
 	switch {
 	case cmd.name == "eval", cmd.name == "eval_ro":
@@ -115,14 +117,15 @@ func (c *conn) cacheScript(cmd *command, args [][]byte) {
 
 func (c *conn) scriptLoad(args [][]byte) resp.Reply {
 	if _, err := parseHeader(args[2]); err != nil {
-		return c.errorReply(err, severalSlots)
+		return c.errorReplyWithoutMoved(err)
 	}
 
+	// Without a Call function, the worker only compiles the script.
 	call := c.newCall()
 	reply, err := c.server.runScript(call.TimeLeft(), &sandbox.Script{Role: c.client.session.Role(), Text: args[2]})
 	switch {
 	case err != nil:
-		return c.errorReply(err, severalSlots)
+		return c.errorReplyWithoutMoved(err)
 	case reply.IsError():
 		return reply
 	}
@@ -144,7 +147,7 @@ func (c *conn) scriptFlush(args [][]byte) resp.Reply {
 		return resp.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
 	}
 	if err := denied(c.client.session.CheckPrefix(access.Write, "")); err != nil {
-		return c.errorReply(err, severalSlots)
+		return c.errorReplyWithoutMoved(err)
 	}
 
 	c.askOtherNodes(flushRequest)

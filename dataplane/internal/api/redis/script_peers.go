@@ -16,10 +16,12 @@ const flushRequest = "flush"
 // ScriptCall sends a request to HandleScriptRequest of another node, and returns the reply, or nil.
 type ScriptCall func(ctx context.Context, to partition.NodeID, request string, timeout time.Duration) []byte
 
-// HandleScriptRequest returns the cached script that another node asks for, or nil. It does not block.
+// HandleScriptRequest empties the cache, or returns the cached script that another node asks for, or nil. It does not
+// block.
 func (s *Server) HandleScriptRequest(request string) []byte {
 	if request == flushRequest {
 		s.scripts.flush()
+		return nil
 	}
 	text, _ := s.scripts.get(request)
 	return text
@@ -45,7 +47,7 @@ func (c *conn) findScript(name []byte) ([]byte, bool) {
 func (c *conn) askOtherNodes(request string) {
 	s := c.server
 	m := s.backend.Map()
-	timeout := min(s.limits.Timeout/3-c.memoryWait, c.timeLeft())
+	timeout := min(s.limits.Timeout/3-c.timeWaited, c.timeLeft())
 	if m == nil || s.callNode == nil || timeout <= 0 {
 		return
 	}
@@ -53,7 +55,7 @@ func (c *conn) askOtherNodes(request string) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	defer cancel()
-	defer func() { c.memoryWait += time.Since(began) }()
+	defer func() { c.timeWaited += time.Since(began) }()
 
 	// Every node may reply with a script. Without memory for them, the client gets NOSCRIPT and sends the text itself.
 	memory := s.requests.ResponseMemory.NewReservation()
@@ -65,14 +67,17 @@ func (c *conn) askOtherNodes(request string) {
 
 	var calls sync.WaitGroup
 	for i := range m.Nodes {
-		if id := m.Nodes[i].ID; id != s.backend.Self() && s.backend.NodeState(id) == "live" {
-			calls.Go(func() {
-				if text := s.callNode(ctx, id, request, timeout); interpreter.Digest(text) == request {
-					s.scripts.add(text)
-					cancel()
-				}
-			})
+		id := m.Nodes[i].ID
+		if id == s.backend.Self() || s.backend.NodeState(id) != "live" {
+			continue
 		}
+		calls.Go(func() {
+			// No reply matches a flushRequest, which therefore waits for all nodes.
+			if text := s.callNode(ctx, id, request, timeout); interpreter.Digest(text) == request {
+				s.scripts.add(text)
+				cancel()
+			}
+		})
 	}
 	calls.Wait()
 }

@@ -21,11 +21,12 @@ func usesDataInScripts(name string) bool {
 	switch featureOf[name] {
 	case "pub/sub", "functions": // no subscriber can miss a message, and scripts cannot call functions
 		return false
-	case "":
+	case "": // the command belongs to no missing feature
 		isOfModule := strings.Contains(name, ".")
 		return isOfModule || slices.Contains([]string{"delex", "dump", "migrate", "restore"}, name)
+	default:
+		return true
 	}
-	return true
 }
 
 // unknown returns the reply for a command that Holdfast lacks. err is the error of its lookup.
@@ -47,12 +48,13 @@ func (s *script) unknown(args [][]byte, err error) resp.Reply {
 func (s *script) notAllowed(cmd *command, args [][]byte) resp.Reply {
 	text := "This Redis command is not allowed from script: '" + cmd.name + "'"
 	switch parent, _, _ := strings.Cut(cmd.name, "|"); {
-	case cmd.usesData() && cmd.keys == keyRange{}:
+	case cmd.usesData() && cmd.keys == keyRange{}: // for example, KEYS or FLUSHDB
 		return s.reject(unsupported(status.UnsupportedNested, text))
 	case slices.Contains(onlyInRedisScripts, parent):
 		return s.failProbe(args, unsupported(status.UnsupportedNested, text))
+	default: // Redis rejects the command too
+		return resp.Error("ERR " + text)
 	}
-	return resp.Error("ERR " + text)
 }
 
 // failProbe returns an error that counts as a rejection only if the script does not catch it.
@@ -83,14 +85,26 @@ func (s *script) checkPermission(args [][]byte, own drafts) resp.Reply {
 		return resp.Error("ERR Invalid command passed to redis.acl_check_cmd()")
 	}
 
-	isPermitted := !cmd.usesData()
-	if cmd.plan != nil && (cmd.flags&writes == 0 || s.verbs&access.Write != 0) {
-		keys, err := cmd.storedKeys(s.database, args)
-		isPermitted = err == nil && !slices.ContainsFunc(keys, func(key []byte) bool { return own[string(key)] == nil })
-	}
-	if !isPermitted {
+	if !s.isKnownToPermit(cmd, args, own) {
 		const text = "acl_check_cmd knows only what the script may do with its declared keys"
 		return s.failProbe(args, unsupported(status.UnsupportedKey, text))
 	}
 	return resp.OK
+}
+
+// isKnownToPermit reports whether a command uses no data, or only declared keys in a way that the script may.
+func (s *script) isKnownToPermit(cmd *command, args [][]byte, own drafts) bool {
+	if cmd.plan == nil {
+		return !cmd.usesData()
+	}
+	if cmd.flags&writes != 0 && s.verbs&access.Write == 0 {
+		return false
+	}
+
+	keys, err := cmd.storedKeys(s.database, args)
+	if err != nil {
+		return false
+	}
+	isUndeclared := func(key []byte) bool { return own[string(key)] == nil }
+	return !slices.ContainsFunc(keys, isUndeclared)
 }

@@ -162,7 +162,8 @@ func NewServer(o Options) *Server {
 func (s *Server) Serve(l net.Listener, port Port) error {
 	l = s.requests.Guard(l, "Redis", maxPause, []byte(tlsRequired))
 	defer l.Close()
-	if !s.unlessClosing(func() { s.listeners = append(s.listeners, l) }) {
+	isAdded := s.unlessClosing(func() { s.listeners = append(s.listeners, l) })
+	if !isAdded {
 		return nil
 	}
 
@@ -211,10 +212,11 @@ func (s *Server) isAccepting() bool {
 func (s *Server) unlessClosing(f func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.isClosing {
-		f()
+	if s.isClosing {
+		return false
 	}
-	return !s.isClosing
+	f()
+	return true
 }
 
 func (s *Server) openConns() []*conn {
@@ -251,13 +253,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 
 // Close calls Shutdown with a timeout of 2 s. Then it abandons the commands in progress, and closes all connections.
 func (s *Server) Close() {
-	// The second round gives the abandoned commands time to send their replies.
-	for _, grace := range []time.Duration{closeGrace, lingerTime} {
-		ctx, cancel := context.WithTimeout(context.Background(), grace)
-		_ = s.Shutdown(ctx) // the next step ends what is left
-		cancel()
-		s.cancel()
-	}
+	s.shutdownWithin(closeGrace)
+	s.cancel()
+	s.shutdownWithin(lingerTime) // the abandoned commands need time to send their replies
 
 	for _, c := range s.openConns() {
 		c.output.abort()
@@ -266,8 +264,20 @@ func (s *Server) Close() {
 	s.workers.Close()
 }
 
+func (s *Server) shutdownWithin(timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	_ = s.Shutdown(ctx) // after a timeout, Close ends what is left
+}
+
 func (s *Server) connCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.conns)
+}
+
+func (s *Server) acceptedCount() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lastID
 }

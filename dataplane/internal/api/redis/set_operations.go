@@ -59,7 +59,12 @@ func leastScore(total, next float64) float64 {
 	return total
 }
 
-func greatestScore(total, next float64) float64 { return -leastScore(-total, -next) }
+func greatestScore(total, next float64) float64 {
+	if next > total {
+		return next
+	}
+	return total
+}
 
 func zeroIfNaN(score float64) float64 {
 	if math.IsNaN(score) {
@@ -155,13 +160,13 @@ func (op setOperation) planSets(r invocation) (plan, error) {
 		if err != nil {
 			return resp.Null, err
 		}
-		return pack(result, whole(result).of(result), nameColumn, resp.Set), nil
+		return pack(result, whole(result).positionsIn(result), nameColumn, resp.Set), nil
 	}).combining(), nil
 }
 
 // planSetsStore parses SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
 func (op setOperation) planSetsStore(r invocation) (plan, error) {
-	return r.onCollections(storing(0), func(v []*value) (resp.Reply, error) {
+	return r.onCollections(storing(firstKey), func(v []*value) (resp.Reply, error) {
 		result, err := op.onSets(v[1:])
 		if err != nil {
 			return resp.Null, err
@@ -174,7 +179,7 @@ func planSInterCard(r invocation) (plan, error) {
 	if n, ok := resp.ParseInt(r.args[1]); !ok || n < 1 {
 		return plan{}, errNoKeys
 	}
-	if len(r.keys) == 0 {
+	if len(r.keys) == 0 { // keysOf returns none if their number exceeds the arguments
 		return plan{}, errTooFewKeys
 	}
 	limit, err := parseCardinalityLimit(r.args[2+len(r.keys):])
@@ -201,8 +206,14 @@ func parseCardinalityLimit(options [][]byte) (limit int64, err error) {
 			return 0, err
 		}
 	}
-	return cmp.Or(limit, math.MaxInt64), nil
+	return unlimitedIfZero(limit), nil
 }
+
+// These are the indexes of the argument that gives the number of keys.
+const (
+	countAfterName   = 1 // as in ZUNION numkeys
+	countAfterTarget = 2 // as in ZUNIONSTORE destination numkeys
+)
 
 // optionsAfterKeys checks the number of keys in args[countAt], and returns the arguments that follow the keys.
 func (r invocation) optionsAfterKeys(countAt int) ([][]byte, error) {
@@ -260,8 +271,11 @@ func (op setOperation) parseOptions(options [][]byte, keys int, allowsScores boo
 // onSortedSets returns the result for values that must be sorted sets or sets. The result is not sorted yet.
 func (op setOperation) onSortedSets(values []*value, o scoreOptions) (*collection.Collection, error) {
 	operands, err := decodeOperands(values, collection.SortedSet, collection.Set)
-	if err = cmp.Or(err, o.err); err != nil {
+	if err != nil {
 		return nil, err
+	}
+	if o.err != nil {
+		return nil, o.err
 	}
 
 	for i, weight := range o.weights {
@@ -272,31 +286,34 @@ func (op setOperation) onSortedSets(values []*value, o scoreOptions) (*collectio
 
 // planSortedSets parses ZUNION, ZINTER and ZDIFF.
 func (op setOperation) planSortedSets(r invocation) (plan, error) {
-	options, err := r.optionsAfterKeys(1)
+	options, err := r.optionsAfterKeys(countAfterName)
 	if err != nil {
 		return plan{}, err
 	}
 
-	o := op.parseOptions(options, len(r.keys), true)
+	const allowsScores = true
+	o := op.parseOptions(options, len(r.keys), allowsScores)
 	return r.onCollections(reading, func(v []*value) (resp.Reply, error) {
 		result, err := op.onSortedSets(v, o)
 		if err != nil {
 			return resp.Null, err
 		}
 		result.Sort()
-		return pack(result, whole(result).of(result), o.parts, o.parts.shape()), nil
+		return pack(result, whole(result).positionsIn(result), o.parts, o.parts.shape()), nil
 	}).combining(), nil
 }
 
 // planSortedSetsStore parses ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
 func (op setOperation) planSortedSetsStore(r invocation) (plan, error) {
-	options, err := r.optionsAfterKeys(2)
+	options, err := r.optionsAfterKeys(countAfterTarget)
 	if err != nil {
 		return plan{}, err
 	}
 
-	o := op.parseOptions(options, len(r.keys)-1, false)
-	return r.onCollections(storing(0), func(v []*value) (resp.Reply, error) {
+	const allowsScores = false
+	sources := len(r.keys) - 1
+	o := op.parseOptions(options, sources, allowsScores)
+	return r.onCollections(storing(firstKey), func(v []*value) (resp.Reply, error) {
 		result, err := op.onSortedSets(v[1:], o)
 		if err != nil {
 			return resp.Null, err
@@ -306,7 +323,7 @@ func (op setOperation) planSortedSetsStore(r invocation) (plan, error) {
 }
 
 func planZInterCard(r invocation) (plan, error) {
-	options, err := r.optionsAfterKeys(1)
+	options, err := r.optionsAfterKeys(countAfterName)
 	if err != nil {
 		return plan{}, err
 	}

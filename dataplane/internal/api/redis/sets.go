@@ -13,13 +13,13 @@ func setCommands() []*command {
 	const t = collection.Set
 	return []*command{
 		forKeys("scard", 2, reads, oneKey, planLen(t), "Returns the number of members."),
-		forKeys("sismember", 3, reads, oneKey, isMember.planOne(t), "Returns whether a set contains a member."),
-		forKeys("smismember", -3, reads, oneKey, isMember.planMany(t),
+		forKeys("sismember", 3, reads, oneKey, membership.planOne(t), "Returns whether a set contains a member."),
+		forKeys("smismember", -3, reads, oneKey, membership.planMany(t),
 			"Returns whether a set contains each of the given members."),
 		forKeys("smembers", 2, reads, oneKey, planAll(t, nameColumn, resp.Set), "Returns all members."),
 		forKeys("sscan", -3, reads, oneKey, planScan(t, nameColumn),
 			"Returns the members that match a pattern, in one page."),
-		forKeys("srandmember", -2, reads, oneKey, planRandom(t, "", 0), "Returns random members."),
+		forKeys("srandmember", -2, reads, oneKey, planRandom(t, columnOption{}), "Returns random members."),
 
 		forKeys("sadd", -3, writes|acquires, oneKey, planSAdd, "Adds members."),
 		forKeys("srem", -3, writes|releases, oneKey, planRemove(t), "Removes members."),
@@ -40,7 +40,7 @@ func setCommands() []*command {
 }
 
 func planSAdd(r invocation) (plan, error) {
-	return r.on(collection.Set, modifying, func(s *collection.Collection) resp.Reply {
+	return r.onCollection(collection.Set, modifying, func(s *collection.Collection) resp.Reply {
 		before := s.Len()
 		for _, member := range r.args[2:] {
 			s.Add(member)
@@ -54,12 +54,12 @@ func planSPop(r invocation) (plan, error) {
 		return plan{}, errSyntax
 	}
 	if len(r.args) == 2 {
-		return r.on(collection.Set, modifying, func(s *collection.Collection) resp.Reply {
+		return r.onCollection(collection.Set, modifying, func(s *collection.Collection) resp.Reply {
 			if s.Len() == 0 {
 				return resp.Null
 			}
 			i := rand.IntN(s.Len())
-			reply := copyOf(s.Name(i))
+			reply := clonedReply(s.Name(i))
 			s.DeleteAt(i)
 			return reply
 		}), nil
@@ -69,7 +69,7 @@ func planSPop(r invocation) (plan, error) {
 	if err != nil {
 		return plan{}, err
 	}
-	return r.on(collection.Set, modifying, func(s *collection.Collection) resp.Reply {
+	return r.onCollection(collection.Set, modifying, func(s *collection.Collection) resp.Reply {
 		popped := sample(s, count)
 		reply := pack(s, slices.Values(popped), nameColumn, resp.Set)
 		s.DeleteAt(popped...)
@@ -80,8 +80,11 @@ func planSPop(r invocation) (plan, error) {
 func planSMove(r invocation) (plan, error) {
 	return r.onCollections(modifying, func(v []*value) (resp.Reply, error) {
 		source, err := v[0].decode(collection.Set)
-		if err != nil || source.Len() == 0 {
-			return resp.Int(0), err
+		if err != nil {
+			return resp.Null, err
+		}
+		if source.Len() == 0 { // as in Redis, the type of the target does not matter then
+			return resp.Int(0), nil
 		}
 		target, err := v[1].decode(collection.Set)
 		if err != nil {
@@ -89,16 +92,19 @@ func planSMove(r invocation) (plan, error) {
 		}
 
 		i, isFound := source.Find(r.args[3])
-		if !isFound || v[0] == v[1] {
+		isSameKey := v[0] == v[1]
+		if !isFound || isSameKey {
 			return resp.Bool(isFound), nil
 		}
 
 		// An error from either store aborts the whole job, so the member is neither lost nor duplicated.
 		source.DeleteAt(i)
 		target.Add(r.args[3])
+		var targetErr error
 		if target.IsChanged() {
-			err = r.store(v[1], target)
+			targetErr = r.store(v[1], target)
 		}
-		return resp.Int(1), cmp.Or(err, r.store(v[0], source))
+		sourceErr := r.store(v[0], source)
+		return resp.Int(1), cmp.Or(targetErr, sourceErr)
 	}), nil
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
@@ -23,14 +24,19 @@ type endpoint struct {
 	host   string
 	port   int
 	isSelf bool
-	ranges [][2]int // the first and the last slot of each range
+	ranges []slotRange
+}
+
+// slotRange includes both of its ends.
+type slotRange struct {
+	first, last int
 }
 
 // addr returns the address as Redis writes it, which is without brackets even for IPv6.
 func (e *endpoint) addr() string { return e.host + ":" + strconv.Itoa(e.port) }
 
-// nodeName derives the ID by which Redis clients know a node.
-func nodeName(m *partition.Map, node partition.NodeID) string {
+// redisNodeID derives the ID by which Redis clients know a node.
+func redisNodeID(m *partition.Map, node partition.NodeID) string {
 	sum := sha256.Sum256([]byte(m.ClusterID + "/" + string(node)))
 	return hex.EncodeToString(sum[:20])
 }
@@ -47,7 +53,7 @@ func (s *Server) endpointOf(m *partition.Map, id partition.NodeID) *endpoint {
 	if err != nil {
 		return nil
 	}
-	return &endpoint{node: id, id: nodeName(m, id), host: host, port: port, isSelf: id == s.backend.Self()}
+	return &endpoint{node: id, id: redisNodeID(m, id), host: host, port: port, isSelf: id == s.backend.Self()}
 }
 
 // slotTable assigns each slot to the node that cluster clients should ask for it.
@@ -82,9 +88,9 @@ func (s *Server) slotTable(m *partition.Map) (t slotTable) {
 		// Begin a new range, or extend the owner's last one.
 		width := partition.Slots / len(m.Partitions)
 		if id == 0 || t.owners[id-1] != e {
-			e.ranges = append(e.ranges, [2]int{id * width, 0})
+			e.ranges = append(e.ranges, slotRange{first: id * width})
 		}
-		e.ranges[len(e.ranges)-1][1] = (id+1)*width - 1
+		e.ranges[len(e.ranges)-1].last = (id+1)*width - 1
 		t.owners = append(t.owners, e)
 	}
 	return t
@@ -108,27 +114,45 @@ func moved(slot int, addr string) movedError {
 
 func isMoved(err error) bool { return errors.As(err, new(movedError)) }
 
+// errorReplyWithoutMoved returns the reply for a failed command that belongs to no slot, and so cannot be redirected.
+func (c *conn) errorReplyWithoutMoved(failure error) resp.Reply {
+	return c.errorReply(failure, severalSlots)
+}
+
 // redirect returns MOVED if another node is the primary of a slot. If that node is down, redirect returns nil, and
 // this node forwards the command itself.
 func (s *Server) redirect(slot int) error {
 	for hasWaited := false; ; hasWaited = true {
 		m := s.backend.Map()
-		if m == nil || !m.Placed() || configurationOf(m, slot).Primary == s.backend.Self() {
-			return nil
-		}
-		primary := s.endpointOf(m, configurationOf(m, slot).Primary)
+		primary := s.remotePrimary(m, slot)
 		if primary == nil {
 			return nil
 		}
 
 		// Give a new map time to spread. A primary without it would send the client back, and clients give up after a
 		// few redirections.
-		left := mapSpreadTime - s.newestMap.age(m.Version)
+		left := mapSpreadTime - s.newestMap.observe(m.Version)
 		if left <= 0 || hasWaited {
 			return moved(slot, primary.addr())
 		}
 		wait.Sleep(s.ctx, left)
 	}
+}
+
+// remotePrimary returns the primary of a slot, or nil unless that is another node which clients can reach.
+func (s *Server) remotePrimary(m *partition.Map, slot int) *endpoint {
+	if m == nil || !m.Placed() {
+		return nil
+	}
+	return s.remoteEndpoint(m, configurationOf(m, slot).Primary)
+}
+
+// remoteEndpoint is like endpointOf, but returns nil for this node.
+func (s *Server) remoteEndpoint(m *partition.Map, id partition.NodeID) *endpoint {
+	if id == s.backend.Self() {
+		return nil
+	}
+	return s.endpointOf(m, id)
 }
 
 // otherAddr returns the address of another live node for a slot, or "". It prefers the slot's primary, and then
@@ -140,18 +164,14 @@ func (s *Server) otherAddr(slot int) string {
 	}
 
 	first := int(configurationOf(m, slot).ID)
-	for i := range len(m.Partitions) + len(m.Nodes) {
-		var id partition.NodeID
-		if i < len(m.Partitions) {
-			id = m.Partitions[(first+i)%len(m.Partitions)].Primary
-		} else {
-			id = m.Nodes[i-len(m.Partitions)].ID
+	for i := range m.Partitions {
+		primary := m.Partitions[(first+i)%len(m.Partitions)].Primary
+		if e := s.remoteEndpoint(m, primary); e != nil {
+			return e.addr()
 		}
-
-		if id == s.backend.Self() {
-			continue
-		}
-		if e := s.endpointOf(m, id); e != nil {
+	}
+	for i := range m.Nodes {
+		if e := s.remoteEndpoint(m, m.Nodes[i].ID); e != nil {
 			return e.addr()
 		}
 	}
@@ -165,7 +185,8 @@ type mapAge struct {
 	seenAt  time.Time
 }
 
-func (a *mapAge) age(version uint64) time.Duration {
+// observe records the version of a map, and returns for how long the newest one has been known.
+func (a *mapAge) observe(version uint64) (age time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 

@@ -48,7 +48,7 @@ func TestSlots(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		m := n.Map()
-		ids := strings.NewReplacer("ID1", nodeName(m, "n1"), "ID2", nodeName(m, "n2"), "ID3", nodeName(m, "n3"))
+		ids := strings.NewReplacer("ID1", redisNodeID(m, "n1"), "ID2", redisNodeID(m, "n2"), "ID3", redisNodeID(m, "n3"))
 		n.dial(ClusterPort).run(ids.Replace(`
 				CLUSTER SLOTS  -> [[:0 :8191 ["n1" :16379 "ID1" []]] [:8192 :12287 ["n2" :16379 "ID2" []]] [:12288 :16383 ["n3" :16379 "ID3" []]]]
 				CLUSTER SHARDS -> [["slots" [:0 :8191] "nodes" [["id" "ID1" "port" :16379 "ip" "n1" "endpoint" "n1" ` +

@@ -19,15 +19,18 @@ type sortQuery struct {
 	targetAt                          int // the position of the argument after STORE, or 0
 }
 
+func (q sortQuery) stores() bool { return q.targetAt > 0 }
+
 // sortItem is an element, with the number that it stands for.
 type sortItem struct {
 	text   []byte
 	number float64
 }
 
-func parseSort(args [][]byte, mayStore bool) (q sortQuery, err error) {
-	q.count = -1
-	for i := 2; i < len(args) && err == nil; i++ {
+// parseSort parses SORT or SORT_RO. After an error, it returns the options up to that point.
+func parseSort(command string, args [][]byte) (q sortQuery, err error) {
+	q.count = -1 // a negative count keeps all elements
+	for i := 2; i < len(args); i++ {
 		rest := args[i+1:]
 		switch word := args[i]; {
 		case is(word, "asc"), is(word, "desc"):
@@ -35,47 +38,49 @@ func parseSort(args [][]byte, mayStore bool) (q sortQuery, err error) {
 		case is(word, "alpha"):
 			q.isAlpha = true
 		case is(word, "limit") && len(rest) >= 2:
-			q.offset, q.count, err = parseSpan(rest)
+			if q.offset, q.count, err = parseSpan(rest); err != nil {
+				return q, err
+			}
 			i += 2
 		case len(rest) == 0:
-			err = errSyntax
-		case is(word, "store") && mayStore:
+			return q, errSyntax
+		case is(word, "store") && command == "sort":
 			i++
 			q.targetAt = i
-		case is(word, "by") && !bytes.Contains(rest[0], []byte("*")):
+		case is(word, "by") && !bytes.Contains(rest[0], []byte("*")): // a constant, as in BY nosort, disables sorting
 			q.keepsOrder = true
 			i++
-		case is(word, "get") && is(rest[0], "#"):
+		case is(word, "get") && is(rest[0], "#"): // # stands for the element itself
 			q.repeats++
 			i++
 		case is(word, "get") && !bytes.Contains(rest[0], []byte("*")):
 			const format = "SORT takes only # after GET, not the constant '%.64s'; " +
 				"Redis returns nil for it, so omit that GET"
-			err = unsupported(status.UnsupportedKey, fmt.Sprintf(format, rest[0]))
+			return q, unsupported(status.UnsupportedKey, fmt.Sprintf(format, rest[0]))
 		case is(word, "by"), is(word, "get"):
 			const format = "the pattern '%.64s' of SORT names undeclared keys; " +
 				"read them with MGET, and sort in the client"
-			err = unsupported(status.UnsupportedKey, fmt.Sprintf(format, rest[0]))
+			return q, unsupported(status.UnsupportedKey, fmt.Sprintf(format, rest[0]))
 		default:
-			err = errSyntax
+			return q, errSyntax
 		}
 	}
-	return q, err
+	return q, nil
 }
 
 func planSort(r invocation) (plan, error) {
-	q, err := parseSort(r.args, r.name == "sort")
+	q, err := parseSort(r.name, r.args)
 	if err != nil {
 		return plan{}, err
 	}
 
-	f := form(reading)
-	if q.targetAt > 0 {
-		f = storing(1)
+	build := planBuilder(reading)
+	if q.stores() {
+		build = storing(secondKey)
 	}
-	isRepeatable := q.targetAt > 0 || r.isInScript
+	isRepeatable := q.stores() || r.isInScript
 
-	return r.onCollections(f, func(v []*value) (resp.Reply, error) {
+	return r.onCollections(build, func(v []*value) (resp.Reply, error) {
 		c, err := v[0].decode(collection.List, collection.Set, collection.SortedSet)
 		if err != nil {
 			return resp.Null, err
@@ -88,24 +93,27 @@ func planSort(r invocation) (plan, error) {
 			return resp.Null, err
 		}
 
-		var reply resp.Packer
-		result := collection.New(collection.List)
 		kept := whole(c).limit(max(0, q.offset), q.count)
-		for _, item := range items[kept.start:kept.end] {
-			for range max(1, q.repeats) {
-				if q.targetAt > 0 {
-					right.push(result, item.text)
-				} else {
-					reply.AddBytes(item.text)
-				}
-			}
-		}
+		items = items[kept.start:kept.end]
 
-		if q.targetAt > 0 {
-			return r.storeResult(v[1], result)
+		if q.stores() {
+			list := collection.New(collection.List)
+			q.emit(items, func(text []byte) { right.push(list, text) })
+			return r.storeResult(v[1], list)
 		}
+		var reply resp.Packer
+		q.emit(items, reply.AddBytes)
 		return reply.As(resp.Array), nil
 	}).combining(), nil
+}
+
+// emit passes each item to add: once, or once for each GET #.
+func (q sortQuery) emit(items []sortItem, add func(text []byte)) {
+	for _, item := range items {
+		for range max(1, q.repeats) {
+			add(item.text)
+		}
+	}
 }
 
 // sort returns all elements in order. If the result must be repeatable, a set is sorted as text even when the query
@@ -135,7 +143,7 @@ func (q sortQuery) sort(c *collection.Collection, isRepeatable bool) ([]sortItem
 			return cmp.Or(cmp.Compare(a.number, b.number), bytes.Compare(a.text, b.text))
 		})
 	}
-	if q.isDescending && (sorts || !isSet) {
+	if q.isDescending && (sorts || !isSet) { // an unsorted set has no order to reverse
 		slices.Reverse(items)
 	}
 	return items, nil

@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"cmp"
 	"math"
 	"slices"
 
@@ -34,7 +33,8 @@ func sortedSetCommands() []*command {
 			"Returns the members in a lexicographical range, from the last."),
 		forKeys("zscan", -3, reads, oneKey, planScan(t, nameColumn|scoreTextColumn),
 			"Returns the members that match a pattern, in one page."),
-		forKeys("zrandmember", -2, reads, oneKey, planRandom(t, "withscores", scoreColumn), "Returns random members."),
+		forKeys("zrandmember", -2, reads, oneKey, planRandom(t, columnOption{word: "withscores", column: scoreColumn}),
+			"Returns random members."),
 
 		forKeys("zadd", -4, writes, oneKey, planZAdd, "Adds members, or changes their scores."),
 		forKeys("zincrby", 4, writes, oneKey, planZAdd, "Adds to the score of a member."),
@@ -88,7 +88,7 @@ func (s side) planZRank(r invocation) (plan, error) {
 		return plan{}, errSyntax
 	}
 
-	return r.on(collection.SortedSet, reading, func(z *collection.Collection) resp.Reply {
+	return r.onCollection(collection.SortedSet, reading, func(z *collection.Collection) resp.Reply {
 		switch i, ok := z.Find(r.args[2]); {
 		case ok && withScore:
 			return resp.Array(resp.Int(s.position(z, i)), scoreReply(z.Score(i)))
@@ -129,8 +129,8 @@ func (a *zadd) takeOption(arg []byte) bool {
 	return true
 }
 
-// planZAdd parses ZADD and ZINCRBY.
-func planZAdd(r invocation) (plan, error) {
+// parseZAdd parses ZADD and ZINCRBY.
+func parseZAdd(r invocation) (*zadd, error) {
 	a := &zadd{incr: r.name == "zincrby", pairs: r.args[2:]}
 	for len(a.pairs) > 0 && a.takeOption(a.pairs[0]) {
 		a.pairs = a.pairs[1:]
@@ -138,26 +138,34 @@ func planZAdd(r invocation) (plan, error) {
 
 	switch {
 	case len(a.pairs) == 0 || len(a.pairs)%2 == 1:
-		return plan{}, errSyntax
+		return nil, errSyntax
 	case a.nx && a.xx:
-		return plan{}, replyError("ERR XX and NX options at the same time are not compatible")
+		return nil, replyError("ERR XX and NX options at the same time are not compatible")
 	case a.gt && a.lt, a.nx && (a.gt || a.lt):
-		return plan{}, replyError("ERR GT, LT, and/or NX options at the same time are not compatible")
+		return nil, replyError("ERR GT, LT, and/or NX options at the same time are not compatible")
 	case a.incr && len(a.pairs) > 2:
-		return plan{}, replyError("ERR INCR option supports a single increment-element pair")
+		return nil, replyError("ERR INCR option supports a single increment-element pair")
 	}
 
 	for pair := range slices.Chunk(a.pairs, 2) {
 		score, ok := collection.ParseScore(pair[0])
 		if !ok {
-			return plan{}, errNotAFloat
+			return nil, errNotAFloat
 		}
 		a.scores = append(a.scores, score)
+	}
+	return a, nil
+}
+
+func planZAdd(r invocation) (plan, error) {
+	a, err := parseZAdd(r)
+	if err != nil {
+		return plan{}, err
 	}
 
 	p := r.onUnsorted(collection.SortedSet, modifying, a.run)
 	switch {
-	case a.nx:
+	case a.nx: // like SET with NX, it can acquire an application's lock
 		p.order = acquires
 	case a.xx: // like SET with XX, it can extend or end a lease
 		p.order = locking
@@ -165,6 +173,8 @@ func planZAdd(r invocation) (plan, error) {
 	return p, nil
 }
 
+// run replies with the number of new members, to which CH adds the changed ones. With INCR, it replies with the new
+// score, or with null if a condition has failed.
 func (a *zadd) run(z *collection.Collection) resp.Reply {
 	counted := 0
 	for n, score := range a.scores {
@@ -192,7 +202,7 @@ func (a *zadd) run(z *collection.Collection) resp.Reply {
 		}
 
 		if isChange {
-			z.SetScore(member, cmp.Or(score, 0)) // -0 is stored as 0
+			z.SetScore(member, withoutNegativeZero(score))
 		}
 		if a.incr {
 			return scoreReply(score)
@@ -208,6 +218,13 @@ func (a *zadd) run(z *collection.Collection) resp.Reply {
 	return resp.Int(counted)
 }
 
+func withoutNegativeZero(score float64) float64 {
+	if score == 0 {
+		return 0
+	}
+	return score
+}
+
 func (s side) planZPop(r invocation) (p plan, err error) {
 	count := int64(1)
 	shape := resp.Array
@@ -221,9 +238,9 @@ func (s side) planZPop(r invocation) (p plan, err error) {
 		shape = resp.Pairs
 	}
 
-	return r.on(collection.SortedSet, modifying, func(z *collection.Collection) resp.Reply {
+	return r.onCollection(collection.SortedSet, modifying, func(z *collection.Collection) resp.Reply {
 		popped := outermost(z, s, count)
-		reply := pack(z, popped.of(z), nameColumn|scoreColumn, shape)
+		reply := pack(z, popped.positionsIn(z), nameColumn|scoreColumn, shape)
 		popped.deleteFrom(z)
 		return reply
 	}), nil
@@ -236,7 +253,7 @@ func (k rangeKind) planCount(r invocation) (plan, error) {
 		return plan{}, err
 	}
 
-	return r.on(collection.SortedSet, reading, func(z *collection.Collection) resp.Reply {
+	return r.onCollection(collection.SortedSet, reading, func(z *collection.Collection) resp.Reply {
 		return resp.Int(find(z).len())
 	}), nil
 }
@@ -248,7 +265,7 @@ func (k rangeKind) planRemove(r invocation) (plan, error) {
 		return plan{}, err
 	}
 
-	return r.on(collection.SortedSet, modifying, func(z *collection.Collection) resp.Reply {
+	return r.onCollection(collection.SortedSet, modifying, func(z *collection.Collection) resp.Reply {
 		found := find(z)
 		found.deleteFrom(z)
 		return resp.Int(found.len())
@@ -262,11 +279,12 @@ type rangeQuery struct {
 	withScores bool
 }
 
-// parse parses the bounds and the options of a command.
+// parse stores the options of a command in q, and returns the selector for its bounds, which are the first two args.
 func (q *rangeQuery) parse(name string, args [][]byte) (find selector, err error) {
-	mayChoose := name == "zrange" || name == "zrangestore"
+	const noLimit = -1
+	isGeneric := name == "zrange" || name == "zrangestore" // options choose the kind and the direction
 	offset := int64(0)
-	count := int64(-1)
+	count := int64(noLimit)
 	for i := 2; i < len(args); i++ {
 		switch word := args[i]; {
 		case name != "zrangestore" && is(word, "withscores"):
@@ -276,11 +294,11 @@ func (q *rangeQuery) parse(name string, args [][]byte) (find selector, err error
 				return nil, err
 			}
 			i += 2
-		case mayChoose && q.from == left && is(word, "rev"):
+		case isGeneric && q.from == left && is(word, "rev"):
 			q.from = right
-		case mayChoose && q.kind == byRank && is(word, "byscore"):
+		case isGeneric && q.kind == byRank && is(word, "byscore"):
 			q.kind = byScore
-		case mayChoose && q.kind == byRank && is(word, "bylex"):
+		case isGeneric && q.kind == byRank && is(word, "bylex"):
 			q.kind = byName
 		default:
 			return nil, errSyntax
@@ -288,7 +306,7 @@ func (q *rangeQuery) parse(name string, args [][]byte) (find selector, err error
 	}
 
 	switch {
-	case q.kind == byRank && count != -1:
+	case q.kind == byRank && count != noLimit:
 		return nil, errSyntax + ", LIMIT is only supported in combination with either BYSCORE or BYLEX"
 	case q.kind == byRank:
 		return q.kind.parse(args, q.from)
@@ -313,8 +331,8 @@ func (q rangeQuery) planRange(r invocation) (plan, error) {
 	if q.withScores {
 		parts |= scoreColumn
 	}
-	return r.on(collection.SortedSet, reading, func(z *collection.Collection) resp.Reply {
-		return pack(z, find(z).of(z), parts, parts.shape())
+	return r.onCollection(collection.SortedSet, reading, func(z *collection.Collection) resp.Reply {
+		return pack(z, find(z).positionsIn(z), parts, parts.shape())
 	}), nil
 }
 
@@ -324,7 +342,7 @@ func planZRangeStore(r invocation) (plan, error) {
 		return plan{}, err
 	}
 
-	return r.onCollections(storing(0), func(v []*value) (resp.Reply, error) {
+	return r.onCollections(storing(firstKey), func(v []*value) (resp.Reply, error) {
 		// Decode a private copy of the source, which is then trimmed to the range.
 		v[1].encode()
 		source := *v[1]

@@ -1,9 +1,7 @@
 package redis
 
 import (
-	"bytes"
 	"math"
-	"math/big"
 	"slices"
 	"strconv"
 	"time"
@@ -13,7 +11,7 @@ import (
 )
 
 // forString makes a plan reject a collection. The primary compares values without their types, so a write becomes
-// a function on copies.
+// a function that this node runs on its copy of the key.
 func (p plan) forString() plan {
 	return plan{verbs: p.verbs, order: p.order, needsNoData: p.needsNoData, onCopies: func(v []*value) resp.Reply {
 		if v[0].format.IsCollection() {
@@ -31,7 +29,7 @@ func planMGet(invocation) (plan, error) {
 	return reading(func(values []*value) resp.Reply {
 		items := make([]resp.Reply, len(values))
 		for i, v := range values {
-			if !v.format.IsCollection() {
+			if !v.format.IsCollection() { // as in Redis, MGET returns null for another type
 				items[i] = v.reply()
 			}
 		}
@@ -64,7 +62,7 @@ func planGetRange(r invocation) (plan, error) {
 		if first > last || isReversed {
 			return resp.Bytes(nil)
 		}
-		return copyOf(v[0].data[first : last+1])
+		return clonedReply(v[0].data[first : last+1])
 	}).forString(), nil
 }
 
@@ -81,11 +79,13 @@ func oneIfApplied(r *transaction.Result) resp.Reply {
 
 // setOptions are the options of SET and GETEX.
 type setOptions struct {
-	check      transaction.Check // its Condition is zero for an unconditional command
+	check      transaction.Check
 	returnsOld bool
 	expiry     string // the option that decides the expiry, or ""
-	time       []byte
+	expiryArg  []byte // the argument of that option
 }
+
+func (o setOptions) isConditional() bool { return o.check.Condition != 0 }
 
 // parseSetOptions parses options, accepting only the allowed ones. An option may repeat, as in Redis, except for IFEQ,
 // as in Valkey.
@@ -111,12 +111,12 @@ func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error)
 		switch {
 		case name == "get":
 			o.returnsOld = true
-		case isCondition && (o.check.Condition == 0 || isAllowedRepeat):
+		case isCondition && (!o.isConditional() || isAllowedRepeat):
 			o.check = transaction.Check{Condition: condition, Value: argument}
 		case !isCondition && (o.expiry == "" || o.expiry == name):
 			o.expiry = name
-			o.time = argument
-		default:
+			o.expiryArg = argument
+		default: // the option contradicts an earlier one
 			return o, errSyntax
 		}
 	}
@@ -148,7 +148,7 @@ func planGetSet(r invocation) (plan, error) {
 // planSetEx returns the parser of SETEX or PSETEX.
 func planSetEx(expiry string) func(invocation) (plan, error) {
 	return func(r invocation) (plan, error) {
-		return setOptions{expiry: expiry, time: r.args[2]}.plan(r, r.args[3], okOrNull)
+		return setOptions{expiry: expiry, expiryArg: r.args[2]}.plan(r, r.args[3], okOrNull)
 	}
 }
 
@@ -165,7 +165,7 @@ func (o setOptions) plan(r invocation, data []byte, replyTo func(*transaction.Re
 
 	var checks []transaction.Check
 	o.check.Key = op.Key
-	if o.check.Condition != 0 {
+	if o.isConditional() {
 		checks = append(checks, o.check)
 	}
 
@@ -189,7 +189,7 @@ func (o setOptions) operation(r *invocation) (transaction.Op, error) {
 		return transaction.Op{Action: transaction.Put, KeepTTL: o.expiry == "keepttl"}, nil
 	}
 
-	ttl, err := unit.parsePositive(o.time, r)
+	ttl, err := unit.parsePositive(o.expiryArg, r)
 	if err != nil {
 		return transaction.Op{}, err
 	}
@@ -199,17 +199,18 @@ func (o setOptions) operation(r *invocation) (transaction.Op, error) {
 	return transaction.Op{Action: transaction.Put, TTL: ttl}, nil
 }
 
-// order returns what a SET can do to a lock. One that looks at the old value can swap "free" and "taken".
+// order returns what a SET can do to an application's lock (see lock_order.go). One that looks at the old value can
+// swap "free" and "taken".
 func (o setOptions) order(action transaction.Action) flags {
 	switch {
 	case o.check.Condition == transaction.Absent:
 		return acquires
-	case o.check.Condition != 0 || o.returnsOld:
+	case o.isConditional() || o.returnsOld:
 		return locking
 	case action == transaction.Delete:
 		return releases
 	}
-	return 0
+	return noFlags
 }
 
 // withOldValue returns a plan that applies a write, and replies with the previous value.
@@ -253,7 +254,7 @@ func (o setOptions) planAll(
 			op.Value = pairs[2*i+1]
 		}
 		ops = append(ops, op)
-		if o.check.Condition != 0 {
+		if o.isConditional() {
 			checks = append(checks, transaction.Check{Key: key, Condition: o.check.Condition})
 		}
 	}
@@ -314,7 +315,7 @@ func planGetEx(r invocation) (plan, error) {
 	unit, expires := timeUnits[o.expiry]
 	if expires {
 		order = releases // a shorter TTL may end before the earlier writes commit
-		if ttl, err = unit.parsePositive(o.time, &r); err != nil {
+		if ttl, err = unit.parsePositive(o.expiryArg, &r); err != nil {
 			return plan{}, err
 		}
 	}
@@ -323,43 +324,11 @@ func planGetEx(r invocation) (plan, error) {
 		old := v[0].reply()
 		if expires && v[0].exists {
 			v[0].expireIn(ttl)
-		} else if v[0].ttl != noTTL {
+		} else if v[0].ttl != noTTL { // the option is PERSIST, because a missing key has no TTL
 			v[0].setTTL(noTTL)
 		}
 		return old
 	}).forString().ordered(order), nil
-}
-
-// planIncrement returns the parser of INCR and INCRBY, or of DECR and DECRBY.
-func planIncrement(sign int64) func(invocation) (plan, error) {
-	return func(r invocation) (p plan, err error) {
-		delta := int64(1)
-		if len(r.args) > 2 {
-			if delta, err = parseInt(r.args[2]); err != nil {
-				return plan{}, err
-			}
-		}
-		if sign < 0 && delta == math.MinInt64 {
-			return plan{}, replyError("ERR decrement would overflow")
-		}
-
-		op := transaction.Op{Action: transaction.Increment, Key: r.keys[0], Delta: sign * delta, KeepTTL: true}
-		return writing(nil, []transaction.Op{op}, sum), nil
-	}
-}
-
-// sum returns the reply to an increment.
-func sum(r *transaction.Result) resp.Reply {
-	switch r.Rejection {
-	case transaction.NotRejected:
-		return resp.Int(r.Operations[0].Sum)
-	case transaction.WrongType:
-		return errWrongType.reply()
-	case transaction.Overflow:
-		return errOverflow.reply()
-	default:
-		return errNotAnInteger.reply()
-	}
 }
 
 // changingPart returns the plan of a command that changes a part of a value.
@@ -391,15 +360,18 @@ const maxRedisString = 512 << 20
 
 func planSetRange(r invocation) (plan, error) {
 	offset, err := parseInt(r.args[2])
+	if err != nil {
+		return plan{}, err
+	}
+
+	// The errors for the size are replies of the plan, so that a wrong type is reported first.
 	part := r.args[3]
 	switch {
-	case err != nil:
-		return plan{}, err
 	case offset < 0:
 		return plan{}, replyError("ERR offset is out of range")
 	case len(part) == 0:
 		return changingPart(func(v *value) resp.Reply { return resp.Int(len(v.data)) }), nil
-	case offset > int64(maxRedisString-len(part)):
+	case offset > int64(maxRedisString-len(part)): // unlike a limit of Holdfast, this error aborts no transaction
 		return changingPart(func(*value) resp.Reply { return resp.Error("ERR " + valueTooLarge(r.maxValue).text) }), nil
 	case offset > int64(r.maxValue-len(part)):
 		return changingPart(func(*value) resp.Reply { return valueTooLarge(r.maxValue).reply() }), nil
@@ -415,69 +387,4 @@ func planSetRange(r invocation) (plan, error) {
 	})
 	p.growth = end
 	return p, nil
-}
-
-// Redis computes with the long double of x86-64, which these constants describe.
-const (
-	floatBits        = 64 // the size of the mantissa
-	minFloatExponent = -16444
-	maxFloatExponent = 16384
-	floatDecimals    = 17      // Redis formats a result with this many decimals, and trims trailing zeros
-	floatTextLimit   = 5 << 10 // Redis parses only texts that are shorter than this
-)
-
-// parseFloat parses a long double as Redis does. It drops the sign of an infinity, which all callers reject.
-func parseFloat(text []byte) (f *big.Float, ok bool) {
-	if len(text) >= floatTextLimit {
-		return nil, false
-	}
-
-	unsigned := bytes.TrimLeft(text, "+-")
-	if len(text)-len(unsigned) <= 1 && (is(unsigned, "inf") || is(unsigned, "infinity")) {
-		return new(big.Float).SetInf(false), true
-	}
-
-	base := 10
-	if len(unsigned) > 2 && is(unsigned[:2], "0x") && !bytes.Contains(text, []byte("_")) {
-		base = 0 // the prefix decides
-	} else if bytes.ContainsAny(text, "pP") { // package big would accept a binary exponent after a decimal number
-		return nil, false
-	}
-
-	f, _, err := big.ParseFloat(string(text), base, floatBits, big.ToNearestEven)
-	if err != nil || f.IsInf() {
-		return nil, false
-	}
-	exponent := f.MantExp(nil)
-	return f, minFloatExponent <= exponent && exponent <= maxFloatExponent
-}
-
-func planIncrByFloat(r invocation) (plan, error) {
-	delta, isFloat := parseFloat(r.args[2])
-	return changingPart(func(v *value) resp.Reply {
-		old := new(big.Float)
-		ok := true
-		if v.exists {
-			old, ok = parseFloat(v.data)
-		}
-		if !ok || !isFloat {
-			return errNotAFloat.reply()
-		}
-		return addFloats(old, delta, v.setData)
-	}), nil
-}
-
-// addFloats stores and returns the sum of old and delta, provided that it is finite. It overwrites old.
-func addFloats(old, delta *big.Float, store func(text []byte)) resp.Reply {
-	if old.IsInf() || delta.IsInf() || old.Add(old, delta).MantExp(nil) > maxFloatExponent {
-		return resp.Error("ERR increment would produce NaN or Infinity")
-	}
-
-	text := old.Append(nil, 'f', floatDecimals)
-	text = bytes.TrimSuffix(bytes.TrimRight(text, "0"), []byte("."))
-	if string(text) == "-0" {
-		text = text[1:]
-	}
-	store(text)
-	return resp.Bytes(text)
 }

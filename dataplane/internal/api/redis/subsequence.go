@@ -18,7 +18,7 @@ type subsequenceOptions struct {
 }
 
 func parseSubsequenceOptions(args [][]byte) (o subsequenceOptions, err error) {
-	for i := 0; i < len(args) && err == nil; i++ {
+	for i := 0; i < len(args); i++ {
 		switch {
 		case is(args[i], "len"):
 			o.wantsLength = true
@@ -28,16 +28,18 @@ func parseSubsequenceOptions(args [][]byte) (o subsequenceOptions, err error) {
 			o.wantsRangeLengths = true
 		case is(args[i], "minmatchlen") && i+1 < len(args):
 			i++
-			o.minRangeLength, err = parseInt(args[i])
+			if o.minRangeLength, err = parseInt(args[i]); err != nil {
+				return o, err
+			}
 		default:
-			err = errSyntax
+			return o, errSyntax
 		}
 	}
 
-	if err == nil && o.wantsLength && o.wantsRanges {
-		err = replyError("ERR If you want both the length and indexes, please just use IDX.")
+	if o.wantsLength && o.wantsRanges {
+		return o, replyError("ERR If you want both the length and indexes, please just use IDX.")
 	}
-	return o, err
+	return o, nil
 }
 
 func planLCS(r invocation) (plan, error) {
@@ -119,6 +121,9 @@ func (o subsequenceOptions) reply(a []byte, ranges []commonRange) resp.Reply {
 
 	var matches []resp.Reply
 	for _, r := range ranges {
+		if int64(r.length) < o.minRangeLength {
+			continue
+		}
 		match := []resp.Reply{
 			resp.Array(resp.Int(r.inA), resp.Int(r.inA+r.length-1)),
 			resp.Array(resp.Int(r.inB), resp.Int(r.inB+r.length-1)),
@@ -126,9 +131,7 @@ func (o subsequenceOptions) reply(a []byte, ranges []commonRange) resp.Reply {
 		if o.wantsRangeLengths {
 			match = append(match, resp.Int(r.length))
 		}
-		if int64(r.length) >= o.minRangeLength {
-			matches = append(matches, resp.Array(match...))
-		}
+		matches = append(matches, resp.Array(match...))
 	}
 	return resp.Map(resp.Text("matches"), resp.Array(matches...), resp.Text("len"), resp.Int(len(common)))
 }

@@ -12,6 +12,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
+// A job that reads keys and writes them back must retry if another client changes one in between. For a contended key
+// it therefore takes a turn: a short time in which the primaries delay other writes of its keys.
+
 // contendedTime is how long after a conflict the jobs for a key begin with a turn.
 const contendedTime = time.Second
 
@@ -19,19 +22,19 @@ const contendedTime = time.Second
 // costs a needless turn. It is safe for concurrent use.
 type conflicts [4096]atomic.Int64
 
-func (c *conflicts) of(key []byte) *atomic.Int64 {
+func (c *conflicts) contendedUntil(key []byte) *atomic.Int64 {
 	return &c[maphash.Bytes(keySeed, key)%uint64(len(c))]
 }
 
 func (c *conflicts) note(key []byte, now replica.Time) {
-	c.of(key).Store(int64(now.Add(contendedTime)))
+	c.contendedUntil(key).Store(int64(now.Add(contendedTime)))
 }
 
-// firstOf returns the lowest of the keys that is contended, or nil if none is.
-func (c *conflicts) firstOf(keys [][]byte, now replica.Time) (first []byte) {
+// lowestContended returns the lowest of the keys that is contended, or nil if none is.
+func (c *conflicts) lowestContended(keys [][]byte, now replica.Time) (first []byte) {
 	for _, key := range keys {
 		isLower := first == nil || bytes.Compare(key, first) < 0
-		if isLower && int64(now) < c.of(key).Load() {
+		if isLower && int64(now) < c.contendedUntil(key).Load() {
 			first = key
 		}
 	}
@@ -44,18 +47,21 @@ type turn struct {
 	keys []*value // the primaries may hold back the writes of these keys
 }
 
+// newTurnID returns a random ID other than 0, which would mean no turn.
+func newTurnID() uint64 { return rand.Uint64() | 1 }
+
 // needsTurn reports whether the job should take a turn, because it would probably lose against other writers. lost is
 // the number of attempts that it has already lost.
 func (j *job) needsTurn(lost int) bool {
 	if j.isWatched { // after one conflict, EXEC usually returns null, and writes nothing
 		return lost > 1
 	}
-	return lost > 0 || j.server.conflicts.firstOf(j.keys, j.server.backend.Now()) != nil
+	return lost > 0 || j.server.conflicts.lowestContended(j.keys, j.server.backend.Now()) != nil
 }
 
 // takeTurn waits until the primaries hold back other writes of the keys.
 func (j *job) takeTurn(values []*value) error {
-	j.turn = &turn{id: rand.Uint64() | 1, keys: slices.Clip(values)} // an ID of 0 would mean no turn
+	j.turn = &turn{id: newTurnID(), keys: slices.Clip(values)}
 	op := readOf(values)
 	op.Turn = replica.Turn{ID: j.turn.id, Step: replica.TakeTurn}
 	return failed(j.do(op).Failure)
@@ -64,7 +70,8 @@ func (j *job) takeTurn(values []*value) error {
 // extendTurn adds the keys that are free now to the turn, and returns them. It never waits for a key, which could
 // deadlock because the job already holds others. If a reply comes too late, that key's turn expires unused.
 func (j *job) extendTurn(values []*value) (added []*value) {
-	for i, r := range j.stepTurn(replica.TryTurn, values, 1) {
+	const bundleSize = 1 // each key is granted or rejected on its own
+	for i, r := range j.stepTurn(replica.TryTurn, values, bundleSize) {
 		if r.Response.Outcome == replica.Decided {
 			added = append(added, values[i])
 		}
@@ -84,13 +91,14 @@ func (j *job) cancelTurn() {
 // briefCall returns a call with little time, so that one silent primary does not fail a whole group.
 func (j *job) briefCall() request.Call { return j.call.Within(j.server.limits.Timeout / 8) }
 
-// stepTurn sends a step for each bundle of at most size keys.
-func (j *job) stepTurn(step replica.TurnStep, values []*value, size int) []request.Result {
+// stepTurn sends a step of the turn to the primaries, in bundles of keys that share a partition. It returns the result
+// of each bundle.
+func (j *job) stepTurn(step replica.TurnStep, values []*value, bundleSize int) []request.Result {
 	gets := getsOf(values)
-	bundles := j.bundle(gets, size)
+	bundles := j.makeBundles(gets, bundleSize)
 	ops := make([]replica.Operation, len(bundles))
 	for i, b := range bundles {
-		ops[i] = transactOperation(b.of(gets))
+		ops[i] = transactOperation(b.transactionOf(gets))
 		ops[i].Turn = replica.Turn{ID: j.turn.id, Step: step}
 	}
 

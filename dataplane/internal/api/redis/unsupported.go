@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -30,7 +29,7 @@ func (e unsupportedError) Error() string { return resp.UnsupportedCode + e.text 
 
 func (e unsupportedError) reply() resp.Reply { return resp.Unsupported(e.text) }
 
-// replyFor converts an error into a reply. limitIn can recover an unsupportedError from the result.
+// replyFor converts an error into a reply. limitErrorOf can recover an unsupportedError from the result.
 func replyFor(err error) resp.Reply {
 	if e, ok := errors.AsType[unsupportedError](err); ok {
 		return e.reply()
@@ -43,9 +42,9 @@ func isUnsupported(err error) bool {
 	return ok
 }
 
-// limitIn returns the error of a reply from resp.Unsupported, or nil. Functions on copies and workers report their
-// limits as such replies.
-func limitIn(reply *resp.Reply) error {
+// limitErrorOf returns the error of a reply from resp.Unsupported, or nil. Running commands and scripts can only
+// return replies, so they report an exceeded limit in this way.
+func limitErrorOf(reply *resp.Reply) error {
 	if !reply.IsUnsupported() {
 		return nil
 	}
@@ -56,7 +55,9 @@ func limitIn(reply *resp.Reply) error {
 // or a transaction therefore wins.
 func withCommand(err error, name string) error {
 	if e, ok := errors.AsType[unsupportedError](err); ok {
-		e.command = cmp.Or(e.command, name)
+		if e.command == "" {
+			e.command = name
+		}
 		return e
 	}
 	return err
@@ -103,10 +104,13 @@ func unknownCommand(words [][]byte, name string) error {
 	if slices.Contains(probes, parent) {
 		return replyError("ERR " + text)
 	}
-	if !slices.Contains(otherMissingCommands, parent) {
-		parent = status.OtherCommand
+
+	// The metrics use only known names, so that a client cannot add series.
+	label := status.OtherCommand
+	if slices.Contains(otherMissingCommands, parent) {
+		label = parent
 	}
-	return withCommand(unsupported(status.UnsupportedCommand, text), parent)
+	return withCommand(unsupported(status.UnsupportedCommand, text), label)
 }
 
 // featureOf maps each command in missingFeatures to its feature.

@@ -14,8 +14,11 @@ import (
 // because WATCH had the permission, and EXEC must compare the ETag.
 func (c *conn) writeOnlyKeys(m *multi, plans []plan) (keys map[string]bool) {
 	for i := range plans {
+		if plans[i].verbs != access.Write { // any other plan has required the permission to read
+			continue
+		}
 		for _, key := range plans[i].keys {
-			if plans[i].verbs != access.Write || c.mayRead(key) || m.findWatched(key) != nil {
+			if c.mayRead(key) || m.findWatched(key) != nil {
 				continue
 			}
 			if keys == nil {
@@ -31,8 +34,8 @@ func (c *conn) mayRead(key []byte) bool {
 	return c.client.session == nil || c.client.session.MayRead(string(key))
 }
 
-// readable marks the copies of write-only keys as unread, and returns the others.
-func (j *job) readable(copies []*value) []*value {
+// excludeWriteOnly marks the job's copies of write-only keys as unread, and returns the others.
+func (j *job) excludeWriteOnly(copies []*value) []*value {
 	if j.writeOnly == nil {
 		return copies
 	}

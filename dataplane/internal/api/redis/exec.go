@@ -1,0 +1,265 @@
+package redis
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
+// maxTransactionWork limits the bytes that the commands of a transaction copy and return.
+const maxTransactionWork = 4 * transaction.MaxBytes
+
+// exec adds the transaction to the pipeline, as one job that runs all commands on local copies of their keys.
+func (c *conn) exec() error {
+	m := c.multi
+	if !m.isOpen {
+		return replyError("ERR EXEC without MULTI")
+	}
+
+	c.multi = multi{}
+	c.memory.command += m.bytes
+	j, err := c.transactionJob(&m)
+	if err != nil {
+		return err
+	}
+
+	c.pipeline.add(j)
+
+	// A command without keys may change the connection's state, so it must run before the next command is read.
+	mayChangeConn := func(q queuedCommand) bool { return q.plan == nil && q.flags&deferred == 0 }
+	if slices.ContainsFunc(m.queued, mayChangeConn) {
+		c.pipeline.run()
+	}
+	return nil
+}
+
+// planQueued returns a plan for each queued command. The plan is zero for a command without keys, and for one that has
+// failed to parse, whose error is in replies.
+func (c *conn) planQueued(m *multi) (plans []plan, replies []resp.Reply, err error) {
+	plans = make([]plan, len(m.queued))
+	replies = make([]resp.Reply, len(m.queued))
+	for i, q := range m.queued {
+		// A script without keys is queued without a parser, so use the table's entry. Such a script must run before
+		// the commit too, because it may use an undeclared key.
+		cmd := c.server.commands[q.name]
+		if cmd.plan == nil {
+			continue
+		}
+
+		keys, _ := cmd.storedKeys(q.database, q.args) // queue has checked them
+		switch p, planErr := c.plan(cmd, q.database, q.args, keys); {
+		case planErr == nil:
+			plans[i] = p
+		case abortsTransaction(planErr), errors.Is(planErr, errNoScript):
+			// A missing script aborts too, because the cache may have evicted one that Redis would have kept.
+			return nil, nil, withCommand(planErr, q.name)
+		default:
+			replies[i] = replyFor(planErr)
+		}
+	}
+	return plans, replies, nil
+}
+
+// transactionJob plans the queued commands, and combines them into one job.
+func (c *conn) transactionJob(m *multi) (job, error) {
+	if err := m.checkComplete(); err != nil {
+		return job{}, err
+	}
+	plans, replies, err := c.planQueued(m)
+	if err != nil {
+		return job{}, err
+	}
+
+	run := func(values []*value) resp.Reply { return m.run(plans, replies, values) }
+	j := job{plan: modifying(run), isWatched: len(m.watched) > 0}
+	j.name = "exec"
+	j.verbs = access.Read // the job writes only if one of its commands does
+	j.keys = m.watchedKeys()
+	for i := range plans {
+		p := &plans[i]
+		j.verbs |= p.verbs
+		j.keys = append(j.keys, p.keys...)
+		j.growth += p.growth
+		j.combines = j.combines || p.combines
+		j.hidesAbsence = j.hidesAbsence || p.hidesAbsence
+	}
+
+	if j.isWatched { // a conditional write can change the state of a lock
+		j.order = locking
+	} else {
+		j.order = transactionOrder(plans)
+		j.blind = newBlindWrite(plans, replies, j.keys)
+	}
+	j.bind = m.bindAll(plans)
+	j.writeOnly = c.writeOnlyKeys(m, plans)
+
+	if len(j.keys) > 0 {
+		j.slot = slotOf(j.keys)
+	} else {
+		j.reply = resp.Array(slices.Clone(replies)...) // the plan must not keep what completeTransaction adds
+	}
+	if err := c.admitAtomic(j.keys, j.slot); err != nil {
+		return job{}, err
+	}
+	j.complete = func(done *job) { c.completeTransaction(m, done) }
+	return j, nil
+}
+
+// completeTransaction runs the commands without keys, in the time that the job has left.
+func (c *conn) completeTransaction(m *multi, j *job) {
+	if m.exceeded != nil {
+		j.reply = c.errorReply(fmt.Errorf("%w. The whole transaction is discarded", m.exceeded), j.slot)
+		return
+	}
+
+	timeLeft := c.timeLeft()
+	if len(j.keys) > 0 {
+		timeLeft = j.call.TimeLeft()
+	}
+	c.execDeadline = time.Now().Add(timeLeft)
+	defer func() { c.execDeadline = time.Time{} }()
+
+	prepaid := m.bytes                // the memory of the commands is enough for most replies
+	room := m.bytes + maxKeylessReply // a short command such as CLUSTER SLOTS may have a very long reply
+	isFull := false
+	replies := j.reply.Items // there are none if the transaction has not run
+	for i := range replies {
+		q := m.queued[i]
+
+		// A job with keys has also run the scripts without keys: see planQueued.
+		hasRun := q.plan != nil || (len(j.keys) > 0 && c.server.commands[q.name].plan != nil)
+		if hasRun {
+			continue
+		}
+		if isFull && q.name != "select" { // the client's later commands rely on a SELECT
+			replies[i] = resp.Error("ERR the replies of the transaction are too large; send this command outside MULTI")
+			continue
+		}
+
+		replies[i] = q.run(c, q.args)
+		room -= replies[i].Size()
+		prepaid -= replies[i].Footprint()
+		if err := c.replyMemory.setHeld(max(0, -prepaid)); err != nil || room < 0 {
+			isFull = true
+		}
+	}
+}
+
+// bindAll returns the function that passes the job's limits to the transaction and its plans. It returns nil if the
+// transaction consists of one cheap command.
+func (m *multi) bindAll(plans []plan) func(*jobLimits) {
+	if len(plans) == 1 && plans[0].bind == nil && plans[0].growth == 0 {
+		return nil
+	}
+	return func(l *jobLimits) {
+		m.limits = l
+		for i := range plans {
+			if bind := plans[i].bind; bind != nil {
+				bind(l)
+			}
+		}
+	}
+}
+
+// checkLimits returns the error that ends the transaction after a command. It reserves memory for what the command
+// leaves behind, so that long transactions cannot accumulate any: built is the size of its new collections and packed
+// replies, and replied is the size of all replies so far, which may keep values that have since been replaced.
+func (m *multi) checkLimits(built, replied int) error {
+	l := m.limits
+	switch {
+	case l == nil:
+		return nil
+	case l.err != nil:
+		return l.err
+	case l.timeLeft() <= 0:
+		l.err = errSlowCommands
+	default:
+		if l.err = l.hold(built); l.err == nil {
+			l.err = l.holdReply(replied)
+		}
+	}
+	return l.err
+}
+
+func dataBytes(values []*value) (size int) {
+	for _, v := range values {
+		size += v.size()
+	}
+	return size
+}
+
+// run runs the commands that have plans, and returns all replies. values contains the watched keys, followed by the
+// keys of each plan.
+func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Reply {
+	m.exceeded = nil
+	for i, w := range m.watched {
+		if w.hasChanged || values[i].etag != w.etag {
+			return resp.NullArray
+		}
+	}
+
+	replies = slices.Clone(replies) // after a failure, the job has no memory to keep them
+	work := 0
+	replied := 0
+	rest := values[len(m.watched):]
+	for i := range plans {
+		p := &plans[i]
+		if p.write == nil && p.onCopies == nil { // the command has no plan
+			continue
+		}
+
+		own := rest[:len(p.keys)]
+		rest = rest[len(p.keys):]
+		before := dataBytes(own)
+		replies[i] = p.apply(own)
+		if m.limits != nil {
+			m.limits.cache.update(own)
+		}
+
+		size := replies[i].Size()
+		work += size
+		replied += size
+		if p.combines || (p.growth > 0 && !p.decodes) { // the deadline limits the other commands for collections
+			work += dataBytes(own)
+		}
+
+		m.exceeded = p.abortReason(&replies[i])
+		if work > maxTransactionWork {
+			m.exceeded = withCommand(errTooLarge, "exec")
+		}
+		built := p.builtBytes(dataBytes(own)-before, &replies[i], size)
+		limitErr := m.checkLimits(built, replied)
+		if err := cmp.Or(m.exceeded, limitErr); err != nil {
+			return replyFor(err)
+		}
+	}
+	return resp.Array(replies...)
+}
+
+// builtBytes returns what a command has allocated beyond the growth that its job reserved in advance.
+func (p *plan) builtBytes(actualGrowth int, reply *resp.Reply, replySize int) int {
+	if p.growth <= 0 {
+		return 0
+	}
+	built := max(0, actualGrowth-p.growth)
+	if reply.IsAggregate() {
+		built += replySize
+	}
+	return built
+}
+
+// abortReason returns an error if a command has not done what Redis would do, so that its transaction must not commit.
+func (p *plan) abortReason(reply *resp.Reply) error {
+	if p.script != nil && p.script.hasDroppedWrites {
+		cause := strings.TrimSuffix(reply.Content(), ".")
+		return withCommand(overLimit("a script has failed after a write: "+cause), p.name)
+	}
+	return withCommand(limitErrorOf(reply), p.name)
+}

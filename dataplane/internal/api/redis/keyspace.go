@@ -1,0 +1,227 @@
+package redis
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/database"
+)
+
+// scope describes the keys that a command addresses without listing them.
+type scope struct {
+	database     database.Number
+	isEverything bool   // the scope is all keys of all databases
+	pattern      []byte // the names match this pattern
+}
+
+// matching returns the keys of the connection's database that match a pattern.
+func (c *conn) matching(pattern []byte) scope {
+	return scope{database: c.client.database, pattern: pattern}
+}
+
+// permission returns the check that a caller has verbs for the whole scope.
+func (s scope) permission(verbs access.Verbs) func(*access.Caller) error {
+	return func(c *access.Caller) error {
+		if s.isEverything {
+			return c.CheckPrefix(verbs, "")
+		}
+		return c.CheckDatabase(verbs, s.database, string(literalPrefix(s.pattern)))
+	}
+}
+
+// keyspace reads the keys of a scope.
+type keyspace struct {
+	scope
+	call       request.Call
+	partitions []partition.ID // sorted
+	types      typeFilter
+	query      listing.Query // its prefix is common to all stored keys of the scope
+	memory     *replyMemory  // covers the current page, and the keys of the reply
+}
+
+// openKeyspace authorizes the caller, and returns the keys of a scope that the port serves.
+func (c *conn) openKeyspace(s scope, permission func(*access.Caller) error) (*keyspace, error) {
+	if len(s.pattern) > request.MaxKeySize {
+		return nil, overLimit("a pattern is limited to " + strconv.Itoa(request.MaxKeySize) + " bytes")
+	}
+	if err := denied(c.client.session.Check(permission)); err != nil {
+		return nil, err
+	}
+
+	k := &keyspace{scope: s, call: c.newCall(), memory: &c.replyMemory}
+	k.query.Prefix = s.database.Key(literalPrefix(s.pattern))
+	if s.database == 0 && database.IsReserved(k.query.Prefix) {
+		return nil, errReservedKey
+	}
+
+	m, failure := k.call.Map()
+	if failure != nil {
+		return nil, failure
+	}
+	if err := k.memory.hold(len(m.Partitions) * partitionListBytes); err != nil {
+		return nil, err
+	}
+	k.query.ByDatabase = !s.isEverything && hasDatabases(m)
+	k.partitions = c.partitionsFor(m, k.query.Prefix)
+	return k, nil
+}
+
+// partitionsFor returns the partitions that the connection's port serves, and that may contain keys with a prefix.
+func (c *conn) partitionsFor(m *partition.Map, prefix []byte) (ids []partition.ID) {
+	var slots slotTable
+	if c.port == ClusterPort {
+		slots = c.server.slotTable(m)
+	}
+	only, hasTag := partition.OfPrefix(prefix, len(m.Partitions))
+	for id := range partition.ID(len(m.Partitions)) {
+		mayMatch := !hasTag || id == only
+		if mayMatch && (c.port == StandalonePort || slots.isOwn(id)) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// forKeyspace runs a command on the keys of a scope, and turns an error into its reply.
+func (c *conn) forKeyspace(verbs access.Verbs, s scope, run func(*keyspace) (resp.Reply, error)) resp.Reply {
+	k, err := c.openKeyspace(s, s.permission(verbs))
+	if err != nil {
+		return c.errorReplyWithoutMoved(err)
+	}
+
+	reply, err := run(k)
+	if err != nil {
+		return c.errorReplyWithoutMoved(err)
+	}
+	return reply
+}
+
+// list returns the next keys of some partitions. It also reserves the memory that appendMatches needs for them.
+func (k *keyspace) list(partitions []partition.ID, after []byte, limit int) (listing.Page, error) {
+	q := k.query
+	q.After = after
+	q.Limit = limit
+	page, failure := k.call.List(q, partitions, k.memory.reservation, k.memory.held)
+	if failure != nil {
+		return listing.Page{}, failure
+	}
+
+	if err := k.memory.reserve(2*page.Bytes() + len(page.Items)*listedKeyBytes); err != nil {
+		return listing.Page{}, err
+	}
+	page.More = page.More && len(page.Items) > 0 // callers continue after the page's last key
+	return page, nil
+}
+
+// match returns the client's name for a stored key, and whether the scope includes the key. A page can contain keys of
+// other databases if this node's map predates cluster version 3.
+func (s *scope) match(key []byte) (name []byte, ok bool) {
+	db, name, ok := database.Split(key)
+	if s.isEverything {
+		return name, true
+	}
+	return name, ok && db == s.database && matches(s.pattern, name)
+}
+
+// appendMatches appends the keys of a page that match the pattern, and have not expired.
+func (k *keyspace) appendMatches(keys []resp.Reply, page *listing.Page) []resp.Reply {
+	for i := range page.Items {
+		item := &page.Items[i]
+		hasExpired := item.HasTTL && item.ExpiresIn <= 0
+		if name, ok := k.match(item.Name); ok && !hasExpired && k.types.admits(item) {
+			keys = append(keys, resp.Text(string(name))) // copy the name, so that the page can be freed
+			k.memory.held += len(name) + listedKeyBytes
+		}
+	}
+	return keys
+}
+
+// lastKey returns a copy of a page's last key, which does not keep the page in memory.
+func lastKey(page *listing.Page) []byte { return bytes.Clone(page.Items[len(page.Items)-1].Name) }
+
+var everyKey = []byte("*")
+
+// allKeys implements KEYS.
+func (c *conn) allKeys(args [][]byte) resp.Reply {
+	return c.forKeyspace(access.List, c.matching(args[1]), func(k *keyspace) (resp.Reply, error) {
+		var keys []resp.Reply
+		var after []byte
+		for {
+			page, err := k.list(k.partitions, after, maxPage)
+			if err != nil {
+				return resp.Null, err
+			}
+
+			keys = k.appendMatches(keys, &page)
+			switch {
+			case len(keys) > c.server.limits.MaxKeys:
+				return resp.Null, overLimit(fmt.Sprintf("more than %d keys match; use SCAN, or raise --redis-max-keys",
+					c.server.limits.MaxKeys))
+			case !page.More:
+				return resp.Array(keys...), nil
+			case k.call.TimeLeft() < c.server.limits.Timeout/4:
+				return resp.Null, overLimit("there are too many keys to look at in time; " +
+					"use SCAN, or a pattern that begins with a prefix")
+			}
+			after = lastKey(&page)
+		}
+	})
+}
+
+// randomKeyChoices is the number of keys among which RANDOMKEY chooses.
+const randomKeyChoices = 100
+
+// randomKey returns one of the first keys of a random partition, or of all partitions if that one is empty.
+func (c *conn) randomKey([][]byte) resp.Reply {
+	return c.forKeyspace(access.List, c.matching(everyKey), func(k *keyspace) (resp.Reply, error) {
+		if len(k.partitions) == 0 {
+			return resp.Null, nil
+		}
+
+		i := rand.IntN(len(k.partitions))
+		for _, partitions := range [][]partition.ID{k.partitions[i : i+1], k.partitions} {
+			keys, err := k.firstKeys(partitions)
+			if err != nil {
+				return resp.Null, err
+			}
+			if len(keys) > 0 {
+				return keys[rand.IntN(len(keys))], nil
+			}
+		}
+		return resp.Null, nil
+	})
+}
+
+// firstKeys returns the keys of the first page in which not all have expired.
+func (k *keyspace) firstKeys(partitions []partition.ID) ([]resp.Reply, error) {
+	var after []byte
+	for {
+		page, err := k.list(partitions, after, randomKeyChoices)
+		if err != nil {
+			return nil, err
+		}
+
+		if keys := k.appendMatches(nil, &page); len(keys) > 0 || !page.More {
+			return keys, nil
+		}
+		after = lastKey(&page)
+	}
+}
+
+func (c *conn) dbSize([][]byte) resp.Reply {
+	return c.forKeyspace(access.List, c.matching(everyKey), func(k *keyspace) (resp.Reply, error) {
+		const withExpiring = false
+		keys, _, failure := k.call.Count(k.partitions, withExpiring)
+		if failure != nil {
+			return resp.Null, failure
+		}
+		return resp.Int(keys[k.database]), nil
+	})
+}

@@ -1,0 +1,177 @@
+package redis
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/partition/database"
+)
+
+// call runs a command for the script. The script continues after a rejection, because the only way to stop it would be
+// to kill its worker.
+func (s *script) call(args [][]byte, own drafts) resp.Reply {
+	if s.rejection != nil {
+		return replyFor(s.rejection)
+	}
+
+	s.failedProbe = nil
+	reply := s.runCommand(args, own)
+	if s.failedProbe != nil { // the script may catch this error
+		return reply
+	}
+	if err := cmp.Or(s.rejection, limitErrorOf(&reply)); err != nil {
+		s.rejection = withCommand(err, s.limits.server.commands.nameOf(args))
+	}
+	return reply
+}
+
+func (s *script) reject(e unsupportedError) resp.Reply {
+	s.rejection = e
+	return e.reply()
+}
+
+// runCommand checks a command, and replies to it directly if it uses no keys.
+func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
+	if len(args) > 1 && is(args[0], interpreter.PermissionCheck) {
+		return s.checkPermission(args[1:], own)
+	}
+	cmd, err := s.limits.server.commands.lookUp(args)
+	if err != nil {
+		return s.unknown(args, err)
+	}
+
+	switch {
+	case !cmd.acceptsArity(len(args)):
+		return resp.Error("ERR Wrong number of args calling Redis command from script")
+	case slices.ContainsFunc(args, func(arg []byte) bool { return len(arg) > s.maxValue }):
+		return s.reject(overLimit(fmt.Sprintf("the command is too large; the limit is %d bytes per value", s.maxValue)))
+	case cmd.name == "time":
+		return timeReply(s.limits.server.requests.ClusterClock.Now())
+	case cmd.name == "echo", cmd.name == "ping" && len(args) == 2:
+		return resp.Bytes(args[1])
+	case cmd.name == "ping" && len(args) == 1:
+		return resp.Status("PONG")
+	case cmd.name == "ping":
+		return wrongArity(cmd.name).reply()
+	case cmd.name == "select":
+		return s.selectDatabase(args[1])
+	case cmd.plan == nil || cmd.isEval():
+		return s.notAllowed(cmd, args)
+	case cmd.flags&writes != 0 && s.verbs&access.Write == 0:
+		return resp.Error("ERR Write commands are not allowed from read-only scripts.")
+	}
+	return s.runForKeys(cmd, args, own)
+}
+
+// runForKeys parses a command, and runs it on the drafts of its keys.
+func (s *script) runForKeys(cmd *command, args [][]byte, own drafts) resp.Reply {
+	keys, err := cmd.storedKeys(s.database, args)
+	if err != nil {
+		return replyFor(err)
+	}
+	values := make([]*value, len(keys))
+	for i, key := range keys {
+		if values[i] = own[string(key)]; values[i] == nil {
+			return s.reject(s.undeclared(key))
+		}
+	}
+
+	p, err := cmd.parse(invocation{
+		args:       args,
+		database:   s.database,
+		backend:    s.limits.server.backend,
+		clock:      s.limits.server.requests.ClusterClock,
+		isInScript: true,
+		maxValue:   s.maxValue,
+	}, keys)
+	if e, ok := errors.AsType[unsupportedError](err); ok {
+		return s.reject(e)
+	}
+	if err != nil {
+		return replyFor(err)
+	}
+	mayRemove := removesElements(p.order|cmd.flags, cmd.name, args)
+	return s.runPlan(&p, values, mayRemove)
+}
+
+// runPlan runs a parsed command, and accounts for its work and memory.
+func (s *script) runPlan(p *plan, values []*value, mayRemove bool) resp.Reply {
+	if err := s.reserveFor(p, values); err != nil {
+		s.rejection = err
+		return replyFor(err)
+	}
+	if p.growth > 0 {
+		for _, v := range values {
+			s.work += p.workOn(v)
+		}
+	}
+
+	used := drafts(copiesByKey(values))
+	before := used.newBytes()
+	reply := s.apply(p, values, mayRemove)
+	s.limits.cache.update(values)
+	if p.decodes {
+		s.work += reply.Size()
+	}
+	s.newBytes += used.newBytes() - before
+	return reply
+}
+
+// workOn estimates the work, in the unit of maxScriptWork, that a plan with a growth spends on one of its values.
+func (p *plan) workOn(v *value) int {
+	const searchSpeedup = 16 // at worst, a command searches or moves all elements, which is faster than parsing them
+	if v.decoded == nil || p.combines {
+		return v.size()
+	}
+	return max(v.decoded.Len(), v.size()/searchSpeedup)
+}
+
+// undeclared returns the error for a stored key that the script has not declared.
+func (s *script) undeclared(key []byte) unsupportedError {
+	db, name, _ := database.Split(key)
+	if db != s.database {
+		return errOtherDatabase
+	}
+	return unsupported(status.UnsupportedKey,
+		fmt.Sprintf("Script attempted to access the undeclared key '%.64s'; pass each key in KEYS", name))
+}
+
+// reserveFor reserves memory for a command that combines collections. The others decode at most two at a time, and the
+// number of workers limits that memory.
+func (s *script) reserveFor(p *plan, values []*value) error {
+	if !p.combines {
+		return nil
+	}
+	more := max(0, p.decodingBytes(values)-s.reserved)
+	s.reserved += more
+	return s.limits.hold(more)
+}
+
+// apply runs a command on drafts, and notes each change that may have released a lock.
+func (s *script) apply(p *plan, values []*value, mayRemove bool) resp.Reply {
+	if p.isRead() {
+		return p.apply(values)
+	}
+
+	before := map[*value]value{}
+	for _, v := range values {
+		before[v] = *v
+	}
+
+	reply := p.apply(values)
+	for v, old := range before {
+		if isRelease(&old, v, mayRemove) {
+			if s.released == nil {
+				s.released = map[*value]bool{}
+			}
+			s.released[v] = true
+		}
+	}
+	return reply
+}

@@ -1,0 +1,118 @@
+package redis
+
+import (
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// maxBundle is how many keys of a split command may share an operation. Every cluster version allows that many.
+	maxBundle = transaction.MaxKeysBeforeVersion3
+	// maxBundledKeys limits the keys of all bundles that run at a time, so that they fit into the smallest inbox.
+	maxBundledKeys = 8 << 10
+)
+
+// writeEach runs a split command, whose writes need not be atomic. It returns errPartial if it fails after some of them
+// may have been applied.
+func (j *job) writeEach() (resp.Reply, error) {
+	writes := j.write.Then
+	bundleSize := 1
+	if len(writes) > maxOperations && writes[0].Action == transaction.Delete {
+		// One log entry per key would take longer than the timeout.
+		bundleSize = maxBundle
+	}
+
+	all := transaction.Result{
+		FailedCheck: transaction.NoFailedCheck,
+		Operations:  make([]transaction.OperationResult, len(writes)),
+	}
+	for rest := j.makeBundles(writes, bundleSize); len(rest) > 0; {
+		bundles := firstRound(rest)
+		rest = rest[len(bundles):]
+		if err := j.writeBundles(bundles, all.Operations); err != nil {
+			if j.written == notWritten {
+				return resp.Null, err
+			}
+			j.written = inDoubt
+			return resp.Null, errPartial
+		}
+
+		// Each round of a large deletion gets a new timeout, because a cache's clear() must not fail due to its size.
+		if bundleSize > 1 {
+			j.call = j.call.Renewed()
+		}
+	}
+	return j.replyTo(&all), nil
+}
+
+// writeBundles sends bundles concurrently, and stores the result of each write at its index in out. If any bundles
+// fail, it returns the last error.
+func (j *job) writeBundles(bundles []bundle, out []transaction.OperationResult) (failure error) {
+	ops := make([]replica.Operation, len(bundles))
+	results := make([]request.Result, len(bundles))
+	for i, b := range bundles {
+		// Neither a single write nor a bundle of deletes can be too large.
+		ops[i], _ = operationFor(b.transactionOf(j.write.Then), j.hidesAbsence)
+	}
+	j.call.Do(ops, results)
+
+	for i := range ops {
+		result, err := j.resultOf(&ops[i], &results[i])
+		if err != nil {
+			failure = err
+			continue
+		}
+		for n, r := range result.Operations {
+			out[bundles[i][n]] = r
+		}
+	}
+	return failure
+}
+
+// A bundle lists the indexes of operations whose keys are in the same partition.
+type bundle []int
+
+// transactionOf returns a transaction with the bundle's part of ops.
+func (b bundle) transactionOf(ops []transaction.Op) *transaction.Transaction {
+	t := &transaction.Transaction{Then: make([]transaction.Op, len(b))}
+	for n, i := range b {
+		t.Then[n] = ops[i]
+	}
+	return t
+}
+
+// firstRound returns as many of the first bundles as may run at the same time.
+func firstRound(bundles []bundle) []bundle {
+	keys := 0
+	for i, b := range bundles {
+		keys += len(b)
+		if i == maxOperations || keys > maxBundledKeys {
+			return bundles[:i]
+		}
+	}
+	return bundles
+}
+
+// makeBundles divides operations into bundles of up to size. Without a map, only keys of the same slot share a bundle.
+func (j *job) makeBundles(ops []transaction.Op, size int) (bundles []bundle) {
+	partitions := partition.Slots
+	if m := j.server.backend.Map(); m != nil && m.Placed() {
+		partitions = len(m.Partitions)
+	}
+
+	newest := map[partition.ID]int{} // the index of each partition's newest bundle
+	for i := range ops {
+		id := partition.Of(ops[i].Key, partitions)
+		at, ok := newest[id]
+		if !ok || len(bundles[at]) == size {
+			at = len(bundles)
+			newest[id] = at
+			bundles = append(bundles, nil)
+		}
+		bundles[at] = append(bundles[at], i)
+	}
+	return bundles
+}

@@ -1,0 +1,138 @@
+package redis
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// watchedKey is a key with the ETag that WATCH has read. The ETag is zero if the key had no value.
+type watchedKey struct {
+	key  []byte
+	etag entry.ETag
+	// hasChanged is set when a later command of the connection sees a different ETag. Only the command that is
+	// currently running for the key may access it.
+	hasChanged bool
+}
+
+func (c *conn) unwatch([][]byte) resp.Reply {
+	c.multi = multi{}
+	return resp.OK
+}
+
+// watch reads the ETags of keys. A key that is watched already keeps its first ETag.
+func (c *conn) watch(args [][]byte) resp.Reply {
+	if c.multi.isOpen {
+		return resp.Error("ERR WATCH inside MULTI is not allowed")
+	}
+	keys, _, err := c.locate(c.server.commands["watch"], args)
+	if err != nil {
+		c.multi.watchErr = err
+		return c.errorReplyWithoutMoved(err)
+	}
+
+	slot := c.multi.slotWith(keys)
+	if err := c.watchKeys(keys, slot); err != nil {
+		c.multi.watchErr = err
+		return c.errorReply(err, slot)
+	}
+	return resp.OK
+}
+
+// watchKeys reads the keys that are not watched yet, and adds them to the transaction.
+func (c *conn) watchKeys(keys [][]byte, slot int) error {
+	_, distinct := newCopies(keys)
+	added := slices.DeleteFunc(distinct, func(v *value) bool { return c.multi.findWatched(v.key) != nil })
+	if err := cmp.Or(c.checkSlot(slot), c.checkKeyCount(len(c.multi.watched)+len(added))); err != nil {
+		return err
+	}
+	for _, key := range keys {
+		if err := c.client.session.CheckKey(access.Read, string(key)); err != nil {
+			return denied(err)
+		}
+	}
+	if err := c.reserveSplit(keys); err != nil {
+		return err
+	}
+
+	// The job only loads the ETags, so its plan needs no function. It may read them separately, because EXEC compares
+	// all of them at one moment.
+	j := job{plan: inspecting(nil), slot: slot, isSplit: true}
+	j.begin(c.server, c.newCall(), minShare)
+	defer j.memory.release()
+	if err := j.load(added); err != nil {
+		return err
+	}
+	c.multi.addWatched(added)
+	return nil
+}
+
+// slotWith returns the slot that further keys share with the first watched key, or severalSlots.
+func (m *multi) slotWith(keys [][]byte) int {
+	slot := slotOf(keys)
+	if len(m.watched) > 0 && slotOf([][]byte{m.watched[0].key}) != slot {
+		return severalSlots
+	}
+	return slot
+}
+
+func (m *multi) addWatched(values []*value) {
+	if m.watchedAt == nil {
+		m.watchedAt = map[string]int{}
+	}
+	for _, v := range values {
+		m.watchedAt[string(v.key)] = len(m.watched)
+		m.watched = append(m.watched, watchedKey{key: v.key, etag: v.etag})
+		m.bytes += resp.ArgumentOverhead + cap(v.key) + len(v.key) // watchedAt keeps a second copy
+	}
+}
+
+// isConditional reports whether the client has sent WATCH, with or without success.
+func (m *multi) isConditional() bool { return len(m.watched) > 0 || m.watchErr != nil }
+
+// allowsMoved reports whether a command may be redirected with MOVED. After WATCH it may not, because the client would
+// retry its transaction at the other node without the WATCH.
+func (m *multi) allowsMoved() bool {
+	if m.isOpen {
+		return !m.isConditional()
+	}
+	return len(m.watched) == 0
+}
+
+// findWatched returns nil if the key is not watched.
+func (m *multi) findWatched(key []byte) *watchedKey {
+	if at, ok := m.watchedAt[string(key)]; ok {
+		return &m.watched[at]
+	}
+	return nil
+}
+
+func (m *multi) watchedKeys() (keys [][]byte) {
+	for _, w := range m.watched {
+		keys = append(keys, w.key)
+	}
+	return keys
+}
+
+// observe makes a plan record any change that it sees in a watched key. EXEC alone would not notice that a missing key
+// was set and deleted again, although the client may have read the value in between and acted on it.
+func (m *multi) observe(p *plan) {
+	run := p.onCopies
+	if len(m.watched) == 0 || run == nil {
+		return
+	}
+
+	// Capture the current watches, because the connection may begin its next transaction before the plan runs.
+	current := multi{watched: m.watched, watchedAt: m.watchedAt}
+	p.onCopies = func(values []*value) resp.Reply {
+		for _, v := range values {
+			if w := current.findWatched(v.key); w != nil && v.etag != w.etag {
+				w.hasChanged = true
+			}
+		}
+		return run(values)
+	}
+}
