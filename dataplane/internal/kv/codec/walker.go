@@ -41,12 +41,13 @@ func Uint[T ~uint8 | ~uint32 | ~uint64](w *Walker, v *T, field string) {
 
 // Int visits a number that may be negative, as a zigzag varint.
 func Int[T ~int | ~int64](w *Walker, v *T, field string) {
-	n := uint64(*v)<<1 ^ uint64(int64(*v)>>63)
-	Uint(w, &n, field)
+	// Zigzag encoding maps 0, -1, 1, -2, ... to 0, 1, 2, 3, ..., so that small negative numbers stay short.
+	zigzag := uint64(*v)<<1 ^ uint64(int64(*v)>>63)
+	Uint(w, &zigzag, field)
 	if w.IsDecoding {
-		signed := int64(n>>1) ^ -int64(n&1)
+		signed := int64(zigzag>>1) ^ -int64(zigzag&1)
 		*v = T(signed)
-		w.Check(int64(*v) == signed, field)
+		w.Check(int64(*v) == signed, field) // an int may have only 32 bits
 	}
 }
 
@@ -130,7 +131,9 @@ func Bytes(w *Walker, v *[]byte, field string) {
 
 // OptionalBytes is like Bytes, but distinguishes nil from empty.
 func OptionalBytes(w *Walker, v *[]byte, field string) {
-	if isPresent := *v != nil; Bool(w, &isPresent, field) {
+	isPresent := *v != nil
+	Bool(w, &isPresent, field)
+	if isPresent {
 		Bytes(w, v, field)
 	}
 }
@@ -148,7 +151,8 @@ func Array(w *Walker, v []byte, field string) {
 // decoder allocates that value.
 func Optional[T any](w *Walker, v **T, field string) bool {
 	isPresent := *v != nil
-	if Bool(w, &isPresent, field) && w.IsDecoding {
+	Bool(w, &isPresent, field)
+	if isPresent && w.IsDecoding {
 		*v = new(T)
 	}
 	return isPresent
@@ -164,7 +168,8 @@ func List[T any](w *Walker, list *[]T, field string) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
 		n := len(*list)
 		if w.IsDecoding {
-			n = w.Count(1, field)
+			const minElementBytes = 1
+			n = w.Count(minElementBytes, field)
 			if n > 0 {
 				*list = make([]T, 0, min(n, maxReserved))
 			}
@@ -174,7 +179,8 @@ func List[T any](w *Walker, list *[]T, field string) iter.Seq[*T] {
 
 		for i := 0; i < n && w.err == nil; i++ {
 			if w.IsDecoding {
-				*list = append(*list, *new(T))
+				var zero T
+				*list = append(*list, zero)
 			}
 			if !yield(&(*list)[i]) {
 				return
