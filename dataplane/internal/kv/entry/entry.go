@@ -5,15 +5,9 @@ package entry
 
 import (
 	"bytes"
-	"encoding/binary"
-	"errors"
-	"fmt"
-	"strconv"
-	"strings"
 	"time"
 	"unsafe"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -136,6 +130,9 @@ func (e *Entry) ItemCount() int {
 	return len(e.writes())
 }
 
+// KeyString returns the entry's key as a string, without a copy. That is safe because entries never change.
+func (e *Entry) KeyString() string { return unsafe.String(unsafe.SliceData(e.Key), len(e.Key)) }
+
 // Version returns the version of the value that a Put sets.
 func (e *Entry) Version() Version {
 	return Version{Sequence: e.Sequence, Expires: e.Expires, Format: e.Format}
@@ -182,10 +179,12 @@ func (e *Entry) Place(at Position, logged LoggedTime) {
 // Clone returns an entry that shares no memory with e.
 func (e *Entry) Clone() *Entry {
 	c := *e
+
+	// One allocation holds both key and value. The key's capacity ends where the value begins.
 	data := bytes.Join([][]byte{e.Key, e.Value}, nil)
-	k := len(e.Key)
-	c.Key = data[:k:k]
-	c.Value = data[k:]
+	keyEnd := len(e.Key)
+	c.Key = data[:keyEnd:keyEnd]
+	c.Value = data[keyEnd:]
 	if len(c.Key) == 0 {
 		c.Key = nil
 	}
@@ -213,7 +212,9 @@ func (e *Entry) Result() Result {
 // IdempotencyResult returns what a partition remembers about the entry. Idempotency must be set.
 func (e *Entry) IdempotencyResult() IdempotencyResult {
 	r := IdempotencyResult{Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result()}
-	if e.Kind == Remember { // a partition that is younger than the result keeps the result longer
+	if e.Kind == Remember {
+		// Backdate a restored result, so that it is forgotten at e.Expires. Logged time cannot be negative, so a
+		// partition that is younger than the result keeps the result longer.
 		r.LoggedAt = max(e.Expires, IdempotencyRetention) - IdempotencyRetention
 	}
 	return r
@@ -226,44 +227,6 @@ type LoggedTime uint64
 
 // Never is the expiry time of a value without a TTL.
 const Never LoggedTime = 0
-
-// IdempotencyRetention is how long a result is remembered for an Idempotency-Key: 10 minutes
-// (rule Q2).
-const IdempotencyRetention LoggedTime = 10 * 60 * 1000
-
-// IdempotencyID is a hash of the caller, the key and the Idempotency-Key. Its last two bytes are the key's hash slot,
-// so that a restore finds the result's partition in a cluster of any size.
-type IdempotencyID [16]byte
-
-// NewIdempotencyID builds an ID from a hash, and from the request's key or hash tag.
-func NewIdempotencyID(hash, key []byte) (id IdempotencyID) {
-	copy(id[:], hash)
-	binary.BigEndian.PutUint16(id[len(id)-2:], partition.SlotOf(key))
-	return id
-}
-
-// Partition returns the partition of the request's key.
-func (id IdempotencyID) Partition(partitions int) partition.ID {
-	slot := int(binary.BigEndian.Uint16(id[len(id)-2:])) % partition.Slots
-	return partition.ID(slot * partitions / partition.Slots)
-}
-
-// Fingerprint is a hash of a request's method, key, body, conditions and ttl. Two requests
-// with the same IdempotencyID but different fingerprints are different requests.
-type Fingerprint [16]byte
-
-// Idempotency identifies a request with an Idempotency-Key (rule Q2).
-type Idempotency struct {
-	ID          IdempotencyID
-	Fingerprint Fingerprint
-}
-
-// IdempotencyResult is the remembered result of a request with an Idempotency-Key.
-type IdempotencyResult struct {
-	Fingerprint Fingerprint
-	LoggedAt    LoggedTime
-	Result      Result
-}
 
 // Version describes a key's current value.
 type Version struct {
@@ -301,138 +264,6 @@ type Record struct {
 	// partition's configuration in that epoch.
 	Adopted       partition.Epoch
 	Configuration *partition.Configuration
-	// Mark is the copy's mark from this record on. It is ignored if Entry is set.
+	// Mark states whether the replica is known to be corrupt, from this record on. It is ignored if Entry is set.
 	Mark partition.Mark
-}
-
-// KeyString returns the entry's key as a string, without a copy. That is safe because entries never change.
-func (e *Entry) KeyString() string { return unsafe.String(unsafe.SliceData(e.Key), len(e.Key)) }
-
-// ETag identifies one value of a key forever. All values that one transaction sets have the same ETag.
-// String returns it as text.
-type ETag struct {
-	Lineage  uint32 // the partition's lineage
-	Sequence uint64 // the entry that set the value
-}
-
-// Walk encodes or decodes the ETag, as a field of a message.
-func (t *ETag) Walk(w *codec.Walker) {
-	codec.Fixed32(w, &t.Lineage, "lineage")
-	codec.Uint(w, &t.Sequence, "sequence")
-}
-
-// ErrBadETag is wrapped by the errors of ParseETag.
-var ErrBadETag = errors.New(`not a Holdfast ETag such as "0badcafe-17"`)
-
-// String returns the ETag as it appears in HTTP headers, with quotes: "0badcafe-17". The
-// lineage has 8 hexadecimal digits, the sequence is decimal.
-func (t ETag) String() string { return string(t.AppendTo(make([]byte, 0, 32))) }
-
-// AppendTo appends the result of String.
-func (t ETag) AppendTo(b []byte) []byte {
-	b = append(b, '"')
-	for shift := 28; shift >= 0; shift -= 4 {
-		b = append(b, "0123456789abcdef"[t.Lineage>>shift&0xf])
-	}
-	b = append(b, '-')
-	b = strconv.AppendUint(b, t.Sequence, 10)
-	return append(b, '"')
-}
-
-// ParseETag parses the result of String. Weak ETags and those of other servers are errors
-// that wrap ErrBadETag.
-func ParseETag(s string) (ETag, error) {
-	bad := func() (ETag, error) { return ETag{}, fmt.Errorf("%w: %q", ErrBadETag, s) }
-	if len(s) < len(`"00000000-0"`) {
-		return bad()
-	}
-	const dash = len(`"00000000`)
-	if s[0] != '"' || s[dash] != '-' || s[len(s)-1] != '"' {
-		return bad()
-	}
-
-	lineage, err := strconv.ParseUint(s[1:dash], 16, 32)
-	if err != nil {
-		return bad()
-	}
-	sequence, err := strconv.ParseUint(s[dash+1:len(s)-1], 10, 64)
-	if err != nil {
-		return bad()
-	}
-
-	t := ETag{Lineage: uint32(lineage), Sequence: sequence}
-	if t.String() != s { // s contains upper case letters, or leading zeros
-		return bad()
-	}
-	return t, nil
-}
-
-// Format tells clients how to read a value. It is the Content-Type, optionally followed by a line feed and the
-// Content-Encoding. The format is empty if the writer sent neither header. Holdfast interprets only
-// the formats of collections.
-type Format string
-
-// These are the formats of the collections of Redis clients. Sets and sorted sets need cluster version 3.
-const (
-	HashFormat      Format = "application/vnd.holdfast.hash+json"
-	ListFormat      Format = "application/vnd.holdfast.list+json"
-	SetFormat       Format = "application/vnd.holdfast.set+json"
-	SortedSetFormat Format = "application/vnd.holdfast.zset+json"
-)
-
-const (
-	// MaxCollectionBytes limits a collection that Redis commands can use.
-	MaxCollectionBytes = 1 << 20
-	// LargeCollectionBytes is the size above which a collection is reported to operators.
-	LargeCollectionBytes = MaxCollectionBytes / 2
-)
-
-// IsLargeCollection reports whether a value of this format and size is a collection above LargeCollectionBytes.
-func (f Format) IsLargeCollection(size int) bool {
-	return size > LargeCollectionBytes && f.IsCollection()
-}
-
-// IsCollection reports whether the value is a hash, a list, a set or a sorted set.
-func (f Format) IsCollection() bool {
-	switch f {
-	case HashFormat, ListFormat, SetFormat, SortedSetFormat:
-		return true
-	default:
-		return false
-	}
-}
-
-const (
-	// MaxFormatField is the greatest length of a Content-Type or a Content-Encoding, in bytes.
-	MaxFormatField = 255
-	maxFormatSize  = 2*MaxFormatField + 1
-)
-
-// NewFormat returns the format of a value. An empty argument means that there is no such field.
-func NewFormat(contentType, contentEncoding string) Format {
-	if contentEncoding == "" {
-		return Format(contentType)
-	}
-	return Format(contentType + "\n" + contentEncoding)
-}
-
-// ContentType returns the Content-Type, or "" if there is none.
-func (f Format) ContentType() string {
-	contentType, _, _ := strings.Cut(string(f), "\n")
-	return contentType
-}
-
-// ContentEncoding returns the Content-Encoding, or "" if there is none.
-func (f Format) ContentEncoding() string {
-	_, contentEncoding, _ := strings.Cut(string(f), "\n")
-	return contentEncoding
-}
-
-// IsValidFormatSize reports whether an encoded format may have this length.
-func IsValidFormatSize(size uint64) bool { return size > 0 && size <= maxFormatSize }
-
-// Walk encodes or decodes the format, as a field of a message.
-func (f *Format) Walk(w *codec.Walker) {
-	codec.String(w, f, "format")
-	w.Check(len(*f) <= maxFormatSize, "format")
 }

@@ -137,11 +137,11 @@ func (u *Unfinished) Apply(e *Entry) {
 	case Prepare:
 		(*u)[s.ID] = e
 	case Decide:
-		record := NewDecide(*s, "", nil)
+		record := newEntry(Decide, &transaction{step: new(*s)})
 		record.ClusterVersion = e.ClusterVersion
 		record.Place(e.Position, e.LoggedAt)
 		(*u)[s.ID] = record
-	default:
+	default: // a Finish removes a lock, and a Forget removes a commit record
 		delete(*u, s.ID)
 	}
 }
