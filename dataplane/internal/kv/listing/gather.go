@@ -44,55 +44,58 @@ const largeItemOverhead = 4096
 // other partitions. A partition that no node can serve yet is retried until ctx is done: a page never
 // lacks one. A large value gets its own page. ctx must have a deadline.
 //
-// Gather calls hold whenever the memory that it needs changes, with the new total in bytes. It needs a whole
-// page for a node only while it asks that node. The last call is for the returned page.
-func Gather(ctx context.Context, c Cluster, q *Query, hold func(bytes int) bool) (Page, error) {
+// Gather calls reserve whenever the memory that it needs changes, with the new total in bytes, and fails with
+// ErrNoMemory if reserve returns false. It needs a whole page for a node only while it asks that node. The last call
+// is for the returned page.
+func Gather(ctx context.Context, c Cluster, q *Query, reserve func(bytes int) bool) (Page, error) {
 	m := c.Map()
 	if m == nil || len(m.Partitions) == 0 {
 		return Page{}, ErrNotPlaced
 	}
 	if id, ok := onlyPartition(q, len(m.Partitions)); ok {
-		return GatherFrom(ctx, c, q, []partition.ID{id}, hold)
+		return GatherFrom(ctx, c, q, []partition.ID{id}, reserve)
 	}
 
 	all := make([]partition.ID, len(m.Partitions))
 	for i := range all {
 		all[i] = partition.ID(i)
 	}
-	return GatherFrom(ctx, c, q, all, hold)
+	return GatherFrom(ctx, c, q, all, reserve)
 }
 
 // GatherFrom is like Gather, but lists only the given partitions. The page is empty if none of them can contain keys
 // that match the query. GatherFrom does not modify partitions.
 func GatherFrom(
-	ctx context.Context, c Cluster, q *Query, partitions []partition.ID, hold func(bytes int) bool,
+	ctx context.Context, c Cluster, q *Query, partitions []partition.ID, reserve func(bytes int) bool,
 ) (Page, error) {
 	m := c.Map()
 	if m == nil || len(m.Partitions) == 0 {
 		return Page{}, ErrNotPlaced
 	}
-	count := len(m.Partitions)
-	if id, ok := onlyPartition(q, count); ok {
+	partitionCount := len(m.Partitions)
+	if id, ok := onlyPartition(q, partitionCount); ok {
 		partitions = slices.DeleteFunc(slices.Clone(partitions), func(other partition.ID) bool { return other != id })
 	}
 
 	for {
-		pages, err := ask(ctx, c, q, partitions, hold)
+		pages, err := collectPages(ctx, c, q, partitions, reserve)
 		if err != nil {
 			return Page{}, err
 		}
 		page := Combine(q, pages)
 		if len(page.Items) == 0 || !page.Items[0].IsOmitted {
-			return page, nil // the items share the memory of all pages, which ask has left reserved
+			return page, nil // the items share the memory of all pages, which collectPages has left reserved
 		}
 
 		// The first value was too large for a page, so fetch it alone. Its partition is listed again, because another
 		// key may come first by now.
 		large := &page.Items[0]
-		one := *q
-		one.Limit = 1
-		one.MaxBytes = large.Size + largeItemOverhead
-		if pages, err = ask(ctx, c, &one, []partition.ID{partition.Of(large.Name, count)}, hold); err != nil {
+		single := *q
+		single.Limit = 1
+		single.MaxBytes = large.Size + largeItemOverhead
+		id := partition.Of(large.Name, partitionCount)
+		pages, err = collectPages(ctx, c, &single, []partition.ID{id}, reserve)
+		if err != nil {
 			return Page{}, err
 		}
 
@@ -111,7 +114,7 @@ func GatherFrom(
 // expiring counts the keys with a TTL. It is nil unless withExpiring is set and the cluster version is at least 3.
 func Count(
 	ctx context.Context, c Cluster, partitions []partition.ID, withExpiring bool,
-) (sum database.Sizes, expiring *database.Sizes, _ error) {
+) (sum database.Sizes, expiring *database.Sizes, err error) {
 	m := c.Map()
 	if m == nil || len(m.Partitions) == 0 {
 		return sum, nil, ErrNotPlaced
@@ -123,7 +126,8 @@ func Count(
 		expiring = new(database.Sizes)
 	}
 
-	pages, err := ask(ctx, c, q, partitions, func(int) bool { return true })
+	reserveNothing := func(int) bool { return true } // the pages of a count contain no items
+	pages, err := collectPages(ctx, c, q, partitions, reserveNothing)
 	if err != nil {
 		return sum, expiring, err
 	}
@@ -184,35 +188,39 @@ func bytesOf(pages []Page) (n int) {
 	return n
 }
 
-// ask returns pages that together cover all the missing partitions. It retries until ctx is done.
-func ask(
-	ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold func(int) bool,
+// collectPages returns pages that together cover all the missing partitions. It retries until ctx is done.
+func collectPages(
+	ctx context.Context, c Cluster, q *Query, missing []partition.ID, reserve func(int) bool,
 ) (pages []Page, err error) {
 	if len(missing) == 0 {
 		return nil, nil
 	}
-	holdFor := func(nodes int) bool { return hold(bytesOf(pages) + nodes*q.MaxPageBytes()) }
 
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
-		if !holdFor(1) {
+		// This node lists whatever it can serve itself.
+		if !reserve(bytesOf(pages) + q.MaxPageBytes()) {
 			return nil, ErrNoMemory
 		}
-		page, others := c.List(ctx, c.Self(), q, missing)
-		if len(others) < len(missing) {
-			pages = append(pages, page)
+		localPage, remote := c.List(ctx, c.Self(), q, missing)
+		if len(remote) < len(missing) {
+			pages = append(pages, localPage)
 		}
 
-		groups, unasked := byPrimary(c, others)
+		// The primaries list the rest.
+		groups, unasked := byPrimary(c, remote)
 		divided := q.dividedAmong(len(groups))
-		if !hold(bytesOf(pages) + len(groups)*divided.MaxPageBytes()) {
+		if !reserve(bytesOf(pages) + len(groups)*divided.MaxPageBytes()) {
 			return nil, ErrNoMemory
 		}
-		pages, others = askPrimaries(ctx, c, divided, groups, pages)
-		if !holdFor(0) {
+		var unserved []partition.ID
+		pages, unserved = askPrimaries(ctx, c, divided, groups, pages)
+
+		// Adjust the reservation to the actual size of the pages.
+		if !reserve(bytesOf(pages)) {
 			return nil, ErrNoMemory
 		}
 
-		missing = append(unasked, others...)
+		missing = append(unasked, unserved...)
 		if len(missing) == 0 {
 			return pages, nil
 		}
@@ -243,7 +251,7 @@ func byPrimary(
 	return groups, missing
 }
 
-// askPrimaries asks nodes for their partitions, all at once. It adds their pages, and returns the
+// askPrimaries asks nodes for their partitions, all at once. It returns pages with theirs appended, and the
 // partitions that are still missing.
 func askPrimaries(
 	ctx context.Context, c Cluster, q *Query, groups map[partition.NodeID][]partition.ID, pages []Page,
@@ -251,14 +259,14 @@ func askPrimaries(
 	type result struct {
 		page      Page
 		hasServed bool
-		others    []partition.ID
+		unserved  []partition.ID
 	}
 
 	results := make(chan result, len(groups))
 	for node, ids := range groups {
 		go func() {
-			page, others := c.List(ctx, node, q, ids)
-			results <- result{page: page, hasServed: len(others) < len(ids), others: others}
+			page, unserved := c.List(ctx, node, q, ids)
+			results <- result{page: page, hasServed: len(unserved) < len(ids), unserved: unserved}
 		}()
 	}
 
@@ -267,7 +275,7 @@ func askPrimaries(
 		if r.hasServed {
 			pages = append(pages, r.page)
 		}
-		missing = append(missing, r.others...)
+		missing = append(missing, r.unserved...)
 	}
 	return pages, missing
 }

@@ -56,11 +56,11 @@ func Merge(q *Query, sources []Source) (Page, error) {
 	b := builder{limit: q.Limit, maxBytes: q.MaxBytes}
 	for len(m.sources) > 0 {
 		s := m.sources[0]
-		more, err := m.take(s, &b)
+		fits, err := m.take(s, &b)
 		if err != nil {
 			return Page{}, &SourceError{s, err}
 		}
-		if !more {
+		if !fits {
 			return Page{Items: b.items, More: true}, nil
 		}
 
@@ -103,25 +103,35 @@ func (m *merger) isWanted(s Source) bool {
 	return !m.query.IsKey || len(k) == len(m.query.Prefix)
 }
 
-// take adds the current key of a source to the page, and moves the source. more is false if the page
-// is full.
-func (m *merger) take(s Source, b *builder) (more bool, err error) {
+// take adds the current key of a source to the page, and advances the source. fits is false if the page is full.
+func (m *merger) take(s Source, b *builder) (fits bool, err error) {
+	// The keys of the other Redis databases lie in a reserved range, which a list of database 0 skips.
 	if m.query.ByDatabase && database.IsReserved(s.Key()) && !database.IsReserved(m.query.Prefix) {
 		return true, s.Seek([]byte(database.ReservedEnd))
 	}
+	if prefix := m.query.commonPrefixOf(s.Key()); prefix != nil {
+		return takeCommonPrefix(s, b, bytes.Clone(prefix))
+	}
+	return m.takeKey(s, b)
+}
 
-	if group := m.query.groupOf(s.Key()); group != nil {
-		item := Item{Name: bytes.Clone(group), IsPrefix: true}
-		if !b.isLast(item.Name) && !b.add(item) {
+// takeCommonPrefix adds a common prefix to the page, and advances the source past all keys with that prefix.
+func takeCommonPrefix(s Source, b *builder, prefix []byte) (fits bool, err error) {
+	if !b.endsWithPrefix(prefix) { // otherwise another source has already added it
+		if !b.tryAdd(Item{Name: prefix, IsPrefix: true}) {
 			return false, nil
 		}
-		next, ok := afterPrefix(item.Name)
-		if !ok {
-			next = bytes.Repeat([]byte{0xff}, maxKey+1) // no key is greater
-		}
-		return true, s.Seek(next)
 	}
 
+	next, ok := afterPrefix(prefix)
+	if !ok {
+		next = bytes.Repeat([]byte{0xff}, maxKeyBytes+1) // no key is greater
+	}
+	return true, s.Seek(next)
+}
+
+// takeKey is take for a key that is listed itself.
+func (m *merger) takeKey(s Source, b *builder) (fits bool, err error) {
 	if b.isFull() {
 		return false, nil
 	}
@@ -134,16 +144,17 @@ func (m *merger) take(s Source, b *builder) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	item.IsOmitted = m.query.Values && item.Size > room
 	needsOwnPage := item.IsOmitted && len(b.items) > 0
-	if needsOwnPage || !b.add(item) {
+	if needsOwnPage || !b.tryAdd(item) {
 		return false, nil
 	}
 	return true, s.Next()
 }
 
-// maxKey is the length of the longest key, in bytes.
-const maxKey = 1024
+// maxKeyBytes is the length of the longest key, in bytes.
+const maxKeyBytes = 1024
 
 // builder collects the items of a page.
 type builder struct {
@@ -154,14 +165,14 @@ type builder struct {
 
 func (b *builder) isFull() bool { return len(b.items) >= b.limit }
 
-// isLast reports whether the page ends with this common prefix.
-func (b *builder) isLast(name []byte) bool {
+// endsWithPrefix reports whether the page ends with this common prefix.
+func (b *builder) endsWithPrefix(name []byte) bool {
 	n := len(b.items)
 	return n > 0 && b.items[n-1].IsPrefix && bytes.Equal(b.items[n-1].Name, name)
 }
 
-// add adds an item if it fits, and reports whether it did. The first item always fits, if necessary without its value.
-func (b *builder) add(item Item) bool {
+// tryAdd adds an item if it fits. The first item always fits, if necessary without its value.
+func (b *builder) tryAdd(item Item) bool {
 	if b.isFull() {
 		return false
 	}
@@ -208,7 +219,7 @@ func Combine(q *Query, pages []Page) Page {
 		}
 		item := pages[first].Items[next[first]]
 		next[first]++
-		if item.IsPrefix && b.isLast(item.Name) {
+		if item.IsPrefix && b.endsWithPrefix(item.Name) {
 			continue
 		}
 
@@ -217,7 +228,10 @@ func Combine(q *Query, pages []Page) Page {
 		if isBeyondBound || needsOwnPage {
 			break
 		}
-		if !b.add(item) || item.IsOmitted {
+		if !b.tryAdd(item) {
+			break
+		}
+		if item.IsOmitted { // nothing may follow it on its page
 			break
 		}
 	}

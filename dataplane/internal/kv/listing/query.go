@@ -105,24 +105,24 @@ func (q *Query) start() ([]byte, bool) {
 	if q.After == nil || bytes.Compare(q.After, q.Prefix) < 0 {
 		return q.Prefix, true
 	}
-	if group := q.groupOf(q.After); group != nil {
-		return afterPrefix(group)
+	if prefix := q.commonPrefixOf(q.After); prefix != nil {
+		return afterPrefix(prefix)
 	}
-	return append(bytes.Clone(q.After), 0), true
+	return successor(q.After), true
 }
 
 // End returns the smallest key that follows all keys of the query, or nil if there is none. A source that stops
 // there need not skip the deleted keys of other prefixes.
 func (q *Query) End() []byte {
 	if q.IsKey {
-		return append(bytes.Clone(q.Prefix), 0)
+		return successor(q.Prefix)
 	}
 	end, _ := afterPrefix(q.Prefix)
 	return end
 }
 
-// groupOf returns the common prefix that replaces a key in the page, or nil if the key is listed itself.
-func (q *Query) groupOf(key []byte) []byte {
+// commonPrefixOf returns the common prefix that replaces a key in the page, or nil if the key is listed itself.
+func (q *Query) commonPrefixOf(key []byte) []byte {
 	if len(q.Delimiter) == 0 || !bytes.HasPrefix(key, q.Prefix) {
 		return nil
 	}
@@ -132,6 +132,9 @@ func (q *Query) groupOf(key []byte) []byte {
 	}
 	return key[:len(q.Prefix)+at+len(q.Delimiter)]
 }
+
+// successor returns the smallest key that is greater than key.
+func successor(key []byte) []byte { return append(bytes.Clone(key), 0) }
 
 // afterPrefix returns the smallest key that is greater than all keys with a prefix. It returns false
 // if there is none.
