@@ -18,6 +18,9 @@ const (
 	valueOverhead           = 40
 )
 
+// Each walk function below defines a format for both directions, because a codec.Walker either encodes or decodes the
+// fields that it visits.
+
 // Encode returns the encoding of a transaction.
 func (t *Transaction) Encode() []byte {
 	w := codec.Walker{Out: make([]byte, 0, t.size())}
@@ -63,7 +66,7 @@ func (t *Transaction) walk(w *codec.Walker) {
 	}
 	walkBranch(w, &t.Then)
 	walkBranch(w, &t.Else)
-	w.Check(!t.ReturnCurrent || !Writes(t.Else), "return current")
+	w.Check(!t.ReturnCurrent || !Writes(t.Else), "return current") // see Transaction.ReturnCurrent
 }
 
 func (c *Check) walk(w *codec.Walker) {
@@ -76,7 +79,7 @@ func (c *Check) walk(w *codec.Walker) {
 		c.ETag.Walk(w)
 	case HasValue:
 		codec.Bytes(w, &c.Value, "value")
-	case Absent, Exists:
+	case Absent, Exists: // these conditions have no operand
 	}
 }
 
@@ -107,7 +110,7 @@ func (o *Op) walk(w *codec.Walker) {
 		codec.Bytes(w, &o.Value, "value")
 	case Increment:
 		codec.Int(w, &o.Delta, "delta")
-	case Get, Delete, Touch:
+	case Get, Delete, Touch: // these actions have no operand
 	}
 }
 

@@ -21,8 +21,8 @@ type Part struct {
 	Votes *Vote
 }
 
-// HomeKey returns the first key of the highest hash slot. Its partition is the transaction's home, unless the driver
-// prefers a hot key (rule X12).
+// HomeKey returns the first key of the highest hash slot. Its partition is the transaction's home, which decides
+// whether the transaction commits, unless package twophase prefers the partition of a hot key (rule X12).
 func (t *Transaction) HomeKey() (home []byte) {
 	highest := -1
 	for key := range t.Keys {

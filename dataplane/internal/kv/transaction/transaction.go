@@ -124,12 +124,12 @@ func (t *Transaction) ItemCount() int { return len(t.Checks) + len(t.Then) + len
 // IsTooLarge reports whether the keys, values and formats exceed MaxBytes together. Each key counts once, so the limit
 // does not depend on the checks that a client or the node adds.
 func (t *Transaction) IsTooLarge() bool {
-	if t.size() <= MaxBytes {
+	if t.size() <= MaxBytes { // this upper bound saves sorting the keys
 		return false
 	}
 
 	size := t.valueBytes()
-	for _, key := range slices.CompactFunc(slices.SortedFunc(t.Keys, bytes.Compare), bytes.Equal) {
+	for _, key := range sortedDistinct(t.Keys) {
 		size += len(key)
 	}
 	return size > MaxBytes
@@ -148,10 +148,15 @@ func (t *Transaction) LargestValue() (size int) {
 // ReadOf returns the transaction that gets each of the keys once, in sorted order.
 func ReadOf(keys iter.Seq[[]byte]) *Transaction {
 	t := new(Transaction)
-	for _, key := range slices.CompactFunc(slices.SortedFunc(keys, bytes.Compare), bytes.Equal) {
+	for _, key := range sortedDistinct(keys) {
 		t.Then = append(t.Then, Op{Action: Get, Key: key})
 	}
 	return t
+}
+
+func sortedDistinct(keys iter.Seq[[]byte]) [][]byte {
+	sorted := slices.SortedFunc(keys, bytes.Compare)
+	return slices.CompactFunc(sorted, bytes.Equal)
 }
 
 // Keys calls yield for the key of each check and operation. A key may be yielded more than once.
@@ -162,14 +167,16 @@ func (t *Transaction) Keys(yield func(key []byte) bool) {
 // Reads is like Keys, but also reports whether the primary may need the key's value rather than just its version.
 func (t *Transaction) Reads(yield func(key []byte, readsValue bool) bool) {
 	for i := range t.Checks {
-		if !yield(t.Checks[i].Key, t.ReturnCurrent || t.Checks[i].Condition == HasValue) {
+		readsValue := t.ReturnCurrent || t.Checks[i].Condition == HasValue
+		if !yield(t.Checks[i].Key, readsValue) {
 			return
 		}
 	}
 
 	for _, branch := range [2][]Op{t.Then, t.Else} {
 		for i := range branch {
-			if !yield(branch[i].Key, branch[i].Action != Put && branch[i].Action != Delete) {
+			readsValue := branch[i].Action != Put && branch[i].Action != Delete
+			if !yield(branch[i].Key, readsValue) {
 				return
 			}
 		}

@@ -35,7 +35,7 @@ func Merge(votes ...*Vote) *Vote {
 		if v == nil {
 			continue
 		}
-		if v.FailedCheck != NoFailedCheck && (all.FailedCheck == NoFailedCheck || v.FailedCheck < all.FailedCheck) {
+		if v.failsBefore(all) {
 			all.FailedCheck = v.FailedCheck
 			all.Current = v.Current
 		}
@@ -47,6 +47,14 @@ func Merge(votes ...*Vote) *Vote {
 	slices.SortFunc(all.Then, byIndex)
 	slices.SortFunc(all.Else, byIndex)
 	return all
+}
+
+// failsBefore reports whether a check of v has failed, and precedes every failed check of other.
+func (v *Vote) failsBefore(other *Vote) bool {
+	if v.FailedCheck == NoFailedCheck {
+		return false
+	}
+	return other.FailedCheck == NoFailedCheck || v.FailedCheck < other.FailedCheck
 }
 
 // OmitValues removes the values of every branch in which they total more than maxSize bytes. Zero means no limit.
@@ -118,14 +126,15 @@ func (v *Vote) Result() (r *Result, writes bool) {
 		}
 
 		r.Operations = append(r.Operations, e.OperationResult)
-		writes = e.Writes
+		writes = e.Writes // the operations of a branch either all read or all write
 	}
 	return r, writes
 }
 
 // OmittedSize returns the total size of the result's values if any of them was omitted, and zero otherwise.
 func (v *Vote) OmittedSize() int {
-	if !v.Current.IsOmitted && !slices.ContainsFunc(v.chosen(), func(e Effect) bool { return e.IsOmitted }) {
+	isOmitted := func(e Effect) bool { return e.IsOmitted }
+	if !v.Current.IsOmitted && !slices.ContainsFunc(v.chosen(), isOmitted) {
 		return 0
 	}
 	return v.ResultSize(v.FailedCheck)
@@ -139,7 +148,7 @@ func (v *Vote) ResultSize(failedCheck int) int {
 		return sizeOf(v.Then)
 	case v.FailedCheck:
 		return v.Current.Size + sizeOf(v.Else)
-	default:
+	default: // the check failed in another partition, whose vote supplies Current
 		return sizeOf(v.Else)
 	}
 }
