@@ -69,6 +69,9 @@ func sizeOf(events []Event) (size int) {
 	return size
 }
 
+// encodingVariants is the number of different encodings that a message can cache.
+const encodingVariants = 2
+
 // Content is the payload of a message, which all watches of a group share. It is immutable.
 type Content struct {
 	Events []Event
@@ -87,8 +90,8 @@ type Content struct {
 	encodings struct {
 		sync.Mutex
 		room   int // the remaining bytes that the hub has reserved for encodings
-		isDone [2]bool
-		data   [2][]byte
+		isDone [encodingVariants]bool
+		data   [encodingVariants][]byte
 	}
 }
 
@@ -152,20 +155,20 @@ type Target struct {
 	IgnoreTTL bool
 }
 
-// Range returns the partitions that may contain the target's keys. all is the cluster's number of partitions.
-func (t *Target) Range(all int) (first partition.ID, count int) {
+// Range returns the partitions that may contain the target's keys.
+func (t *Target) Range(clusterPartitions int) (first partition.ID, count int) {
 	if t.IsKey {
-		return partition.Of([]byte(t.Text), all), 1
+		return partition.Of([]byte(t.Text), clusterPartitions), 1
 	}
-	if id, ok := partition.OfPrefix([]byte(t.Text), all); ok {
+	if id, ok := partition.OfPrefix([]byte(t.Text), clusterPartitions); ok {
 		return id, 1
 	}
-	return 0, all
+	return 0, clusterPartitions
 }
 
 // Partitions returns the number of partitions in the target's Range.
-func (t *Target) Partitions(all int) int {
-	_, count := t.Range(all)
+func (t *Target) Partitions(clusterPartitions int) int {
+	_, count := t.Range(clusterPartitions)
 	return count
 }
 
@@ -195,21 +198,21 @@ func (e *Event) sharesEntryWith(other *Event) bool {
 // split returns the events in parts of at most about maxMessageBytes. The changes of one entry stay
 // together, because a transaction's changes in one partition are atomic.
 func split(events []Event) (parts [][]Event) {
-	size := 0
-	start := 0
-	entryStart := 0
+	partBytes := 0
+	partStart := 0
+	entryStart := 0 // the first event of the current entry
 	for i := range events {
 		e := &events[i]
 		if i == 0 || !e.sharesEntryWith(&events[i-1]) {
 			entryStart = i
 		}
 
-		size += e.size()
-		if size > maxMessageBytes && entryStart > start {
-			parts = append(parts, events[start:entryStart])
-			start = entryStart
-			size = sizeOf(events[start : i+1])
+		partBytes += e.size()
+		if partBytes > maxMessageBytes && entryStart > partStart {
+			parts = append(parts, events[partStart:entryStart])
+			partStart = entryStart
+			partBytes = sizeOf(events[partStart : i+1])
 		}
 	}
-	return append(parts, events[start:])
+	return append(parts, events[partStart:])
 }

@@ -30,6 +30,7 @@ func (m *Memory) coversChanges(bytes int) bool {
 }
 
 // holdChanges reserves memory for this many bytes of changes, with slack so that the next batch probably fits too.
+// It is needed only if coversChanges returns false, so m is never nil.
 func (m *Memory) holdChanges(bytes int) bool {
 	m.changes = bytes + min(bytes, maxMessageBytes)
 	return m.update()
@@ -51,6 +52,7 @@ func (m *Memory) releaseData() {
 	}
 }
 
+// update reserves the current total, and reports whether it succeeded.
 func (m *Memory) update() bool {
 	total := m.offsets + m.page + m.changes
 	if total <= freeMemory {

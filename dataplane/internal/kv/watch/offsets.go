@@ -81,35 +81,39 @@ func ParseCursor(text string, partitions int) (*Cursor, error) {
 	if err != nil || len(b) < cursorHeaderBytes {
 		return nil, ErrBadCursor
 	}
-	if b[0] < cursorVersion || b[0] > maxCursorVersion {
+	version := b[0]
+	if version < cursorVersion || version > maxCursorVersion {
 		return nil, ErrBadCursor
 	}
-	if b[0] != cursorVersion {
+	if version != cursorVersion {
 		return &Cursor{}, nil
 	}
 
-	c := &Cursor{lineages: binary.LittleEndian.Uint64(b[1:]), sequences: make([]uint64, 0, min(partitions, len(b)))}
+	c := &Cursor{
+		lineages:  binary.LittleEndian.Uint64(b[1:]),
+		sequences: make([]uint64, 0, min(partitions, len(b))),
+	}
 	for b = b[cursorHeaderBytes:]; len(b) > 0; {
 		sequence, n := binary.Uvarint(b)
 		isPadded := n > 1 && b[n-1] == 0
 		if n <= 0 || isPadded {
 			return nil, ErrBadCursor
 		}
-		if len(c.sequences) == partitions {
+		if len(c.sequences) == partitions { // the cursor is from a cluster with more partitions
 			return &Cursor{}, nil
 		}
 		c.sequences = append(c.sequences, sequence)
 		b = b[n:]
 	}
 
-	if len(c.sequences) != partitions {
+	if len(c.sequences) != partitions { // the cursor is from a cluster with fewer partitions
 		return &Cursor{}, nil
 	}
 	return c, nil
 }
 
-// resolve returns the offsets of a cursor. It returns false if a partition's lineage has changed, which means that the
-// watch saw a different history of that partition.
+// resolve returns the offsets of a cursor, with the lineages of now, the current offsets. It returns false if a
+// partition's lineage has changed, which means that the watch saw a different history of that partition.
 func (c *Cursor) resolve(now *Offsets) (*Offsets, bool) {
 	if len(c.sequences) != len(now.List) || c.lineages != now.lineages() {
 		return nil, false
