@@ -73,7 +73,8 @@ func (o *Options) Scale(limit int) int {
 	if o.BufferBytes == 0 {
 		return limit
 	}
-	return limit * min(max(o.BufferBytes, MinBufferBytes), MaxBufferBytes) / MaxBufferBytes
+	bufferBytes := min(max(o.BufferBytes, MinBufferBytes), MaxBufferBytes)
+	return limit * bufferBytes / MaxBufferBytes
 }
 
 // Result describes a complete capture.

@@ -117,7 +117,7 @@ func TestOpenSnapshotsAreLimited(t *testing.T) {
 			<-time.After(time.Millisecond) // the timeouts expire one after the other
 		}
 		<-time.After(sessionTimeout / 2)
-		s.sessions.keep([]uint64{3})
+		s.sessions.keepAlive([]uint64{3})
 		<-time.After(sessionTimeout * 3 / 4)
 		s.sessions.mu.Lock()
 		if len(s.sessions.open) != 1 || s.sessions.open[3] == nil {

@@ -15,8 +15,8 @@ const (
 	partitionTimeout = 2 * time.Minute
 	// skipAfter is how long a partial capture waits for a partition that no replica serves. It covers a failover.
 	skipAfter = 15 * time.Second
-	// maxCopies is how many times a partition's copy may start.
-	maxCopies = 10
+	// maxCopyAttempts is how many times a partition's copy may start.
+	maxCopyAttempts = 10
 	// maxRetryDoublings caps the growth of the pause before a copy starts over.
 	maxRetryDoublings = 4
 	// avoidFor is how long Run prefers other replicas to those of a node that has failed.
@@ -34,7 +34,7 @@ const (
 	skipped                // a partial capture has given the partition up
 )
 
-// partitionCopy is the progress of one partition.
+// partitionCopy tracks the copying of one partition: a snapshot, and the log entries that follow it.
 type partitionCopy struct {
 	id        partition.ID
 	stage     stage
@@ -44,7 +44,7 @@ type partitionCopy struct {
 	entries   []byte // a piece that is not written yet
 
 	source        *source
-	turn          int       // the index of source among the partition's replicas
+	replicaIndex  int       // the index of source among the partition's replicas, modulo their number
 	misses        int       // how many replicas in a row have lacked the next entries
 	behindSince   time.Time // when the copy fell behind its replica, or zero if it is up to date
 	failingSince  time.Time // when requests began to fail, or zero if the last one succeeded
@@ -52,7 +52,7 @@ type partitionCopy struct {
 	unservedSince time.Time // like failingSince, but ignoring failures of the connection to the cluster
 }
 
-// source is a node whose replicas the capture can read.
+// sourceFor is a node whose replicas the capture can read.
 type source struct {
 	node        partition.NodeID
 	failedAt    time.Time
@@ -62,37 +62,41 @@ type source struct {
 	hasMore     bool      // the last reply had no room for all entries
 }
 
-func (r *run) source(node partition.NodeID) *source {
+// sourceFor returns the source for a node, which it creates on first use.
+func (r *run) sourceFor(node partition.NodeID) *source {
 	if r.sources[node] == nil {
 		r.sources[node] = &source{node: node}
 	}
 	return r.sources[node]
 }
 
-// choose sets a copy's source to the next in-sync replica, preferring nodes that have not failed recently. The primary
-// comes last. If no replica is in sync, the request names no node, and fails at whichever node receives it.
-func (r *run) choose(c *partitionCopy) {
+// chooseSource sets a copy's source to the next in-sync replica, preferring nodes that have not failed recently. The
+// primary comes last. If no replica is in sync, the request names no node, and fails at whichever node receives it.
+func (r *run) chooseSource(c *partitionCopy) {
 	replicas := r.layout.replicas[c.id]
 	if len(replicas) == 0 {
-		c.source = r.source("")
+		c.source = r.sourceFor("")
 		return
 	}
 
-	at := func(turn int) *source { return r.source(r.layout.nodes[replicas[turn%len(replicas)]]) }
+	sourceAt := func(index int) *source {
+		node := r.layout.nodes[replicas[index%len(replicas)]]
+		return r.sourceFor(node)
+	}
 	for i := range replicas {
-		if time.Since(at(c.turn+i).failedAt) >= avoidFor {
-			c.turn += i
+		if time.Since(sourceAt(c.replicaIndex+i).failedAt) >= avoidFor {
+			c.replicaIndex += i
 			break
 		}
 	}
-	c.source = at(c.turn)
+	c.source = sourceAt(c.replicaIndex)
 }
 
-// chooseNext switches a copy to another replica, if there is one.
-func (r *run) chooseNext(c *partitionCopy) {
+// chooseNextSource switches a copy to another replica, if there is one.
+func (r *run) chooseNextSource(c *partitionCopy) {
 	r.isLayoutStale = true
-	c.turn++
-	r.choose(c)
+	c.replicaIndex++
+	r.chooseSource(c)
 }
 
 // isNodeError reports whether the target node failed, as opposed to the connection to the cluster.
@@ -116,9 +120,10 @@ func (r *run) noteFailure(c *partitionCopy, since *time.Time, from *source, err 
 // restart queues a partition for a new snapshot from another replica. This invalidates the point in time, because the
 // snapshot may be newer.
 func (r *run) restart(c *partitionCopy, reason error) {
+	// In a full capture, an attempt that has read nothing does not count. partitionTimeout limits those.
 	if c.stage != unread || r.IsPartial {
 		c.restarts++
-		if c.restarts >= maxCopies {
+		if c.restarts >= maxCopyAttempts {
 			r.giveUp(c, fmt.Errorf("%s was copied %d times without success: %w", c.id, c.restarts, reason))
 			return
 		}
@@ -128,14 +133,16 @@ func (r *run) restart(c *partitionCopy, reason error) {
 
 	r.discard(c)
 	c.retryAt = time.Now().Add(retryPause << min(c.restarts, maxRetryDoublings))
-	r.chooseNext(c)
+	r.chooseNextSource(c)
 
 	switch {
 	case r.IsPartial:
 		c.probe()
-	case isNodeError(reason): // the wait behind other partitions would use up partitionTimeout
+	case isNodeError(reason):
+		// Retry this copy first, because a wait behind other partitions would use up partitionTimeout.
 		r.waiting = slices.Insert(r.waiting, 0, c)
-	default: // a replica has replied
+	default:
+		// A replica has replied, so the partition is no longer failing.
 		r.waiting = append(r.waiting, c)
 		c.failingSince = time.Time{}
 	}
@@ -150,7 +157,8 @@ func (c *partitionCopy) probe() {
 
 // giveUp skips a partition if the capture is partial and another partition remains. Otherwise it ends the run.
 func (r *run) giveUp(c *partitionCopy, reason error) {
-	if !r.IsPartial || len(r.skipped)+1 == len(r.copies) {
+	isOnlyOneLeft := len(r.skipped)+1 == len(r.copies)
+	if !r.IsPartial || isOnlyOneLeft {
 		r.stop(reason)
 		return
 	}
@@ -160,8 +168,8 @@ func (r *run) giveUp(c *partitionCopy, reason error) {
 	r.discard(c)
 	c.stage = skipped
 	c.at = Point{}
-	at, _ := slices.BinarySearch(r.skipped, c.id)
-	r.skipped = slices.Insert(r.skipped, at, c.id)
+	i, _ := slices.BinarySearch(r.skipped, c.id)
+	r.skipped = slices.Insert(r.skipped, i, c.id)
 }
 
 // discard drops a copy's progress, and with it the point in time.
@@ -171,7 +179,7 @@ func (r *run) discard(c *partitionCopy) {
 		r.transfers = slices.Delete(r.transfers, i, i+1)
 	}
 
-	r.unwritten -= len(c.entries)
+	r.unwrittenBytes -= len(c.entries)
 	c.stage = unread
 	c.continues = false
 	c.entries = nil

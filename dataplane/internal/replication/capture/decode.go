@@ -59,12 +59,7 @@ func Decode(
 		writes:    map[string]*entry.Entry{},
 		ended:     map[entry.TransactionID]bool{},
 	}
-	corrupt := func(err error) error {
-		if d.visitorErr != nil {
-			return d.visitorErr
-		}
-		return fmt.Errorf("%s: %w: %w", id, ErrCorrupt, err)
-	}
+	corrupt := func(err error) error { return fmt.Errorf("%s: %w: %w", id, ErrCorrupt, err) }
 
 	for piece, err := range entries {
 		if err != nil {
@@ -81,6 +76,9 @@ func Decode(
 			return err
 		}
 		if err := decodeChunks(&chunks, piece); err != nil {
+			if d.visitorErr != nil {
+				return d.visitorErr
+			}
 			return corrupt(err)
 		}
 	}
@@ -99,8 +97,11 @@ func decodeChunks(d *partitionfile.SnapshotDecoder, piece []byte) error {
 		if r.Err() != nil {
 			return r.Err()
 		}
-		if err := d.Decode(chunk); err != nil || len(r.Rest()) == 0 {
+		if err := d.Decode(chunk); err != nil {
 			return err
+		}
+		if len(r.Rest()) == 0 {
+			return nil
 		}
 	}
 }
@@ -117,19 +118,20 @@ type decoder struct {
 	at         Point
 	decisions  entry.Decisions
 	visitor    Visitor
-	visitorErr error
+	visitorErr error // the visitor's error, which Decode must not mistake for a corrupt snapshot
 
-	first, last Point                   // the state before the first entry, without its epoch, and after the last
-	writes      map[string]*entry.Entry // the newest write of each key
-	keys        []string                // the keys of writes that the visitor has not received yet, sorted
-	results     partitionfile.IdempotencyResults
+	beforeEntries Point                   // the state before the first entry, without its epoch
+	afterEntries  Point                   // the state after the last entry
+	writes        map[string]*entry.Entry // the newest write of each key
+	keys          []string                // the keys of writes that the visitor has not received yet, sorted
+	results       partitionfile.IdempotencyResults
 
 	unfinished entry.Unfinished             // the locks and commit records at the point
 	ended      map[entry.TransactionID]bool // the snapshot's locks and commit records that later entries remove
 	isResolved bool                         // resolveLocks has run
 }
 
-func (d *decoder) hasEntries() bool { return d.last.Position.Sequence > 0 }
+func (d *decoder) hasEntries() bool { return d.afterEntries.Position.Sequence > 0 }
 
 func (d *decoder) addEntries(piece []byte) error {
 	if len(piece) <= hashBytes {
@@ -146,13 +148,13 @@ func (d *decoder) addEntries(piece []byte) error {
 		rest = left
 
 		if !d.hasEntries() {
-			d.first = Point{Position: entry.Position{Sequence: e.Sequence - 1}, Hash: hash}
-		} else if e.Sequence != d.last.Position.Sequence+1 || hash != d.last.Hash {
-			return fmt.Errorf("entry %d does not follow entry %d", e.Sequence, d.last.Position.Sequence)
+			d.beforeEntries = Point{Position: entry.Position{Sequence: e.Sequence - 1}, Hash: hash}
+		} else if e.Sequence != d.afterEntries.Position.Sequence+1 || hash != d.afterEntries.Hash {
+			return fmt.Errorf("entry %d does not follow entry %d", e.Sequence, d.afterEntries.Position.Sequence)
 		}
 
 		hash = partitionfile.NextHash(hash, &e)
-		d.last = Point{Position: e.Position, Hash: hash}
+		d.afterEntries = Point{Position: e.Position, Hash: hash}
 		d.results.Remember(&e)
 		d.addStep(&e)
 		for i := range e.WriteCount() {
@@ -166,12 +168,12 @@ func (d *decoder) addEntries(piece []byte) error {
 func (d *decoder) addStep(e *entry.Entry) {
 	switch e.Kind {
 	case entry.Prepare:
-		e = e.Clone()
+		e = e.Clone() // the lock outlives the piece that e points into
 	case entry.Finish, entry.Forget:
 		if id := e.Step().ID; d.unfinished[id] == nil {
 			d.ended[id] = true
 		}
-	default:
+	default: // other entries need no preparation
 	}
 	d.unfinished.Apply(e)
 }
@@ -191,30 +193,40 @@ func (d *decoder) resolveLocks() {
 	d.keys = slices.Sorted(maps.Keys(d.writes))
 	d.isResolved = true
 
+	if d.visitor.Undecided != nil {
+		d.visitUndecided()
+	}
+}
+
+// visitUndecided reports the pending writes of transactions without a commit record.
+func (d *decoder) visitUndecided() {
 	for _, e := range d.unfinished.Entries() {
-		if d.visitor.Undecided != nil && e.Kind == entry.Prepare && d.decisions.Of(e.Step()) == entry.Abort {
-			for _, key := range e.Lock().WrittenKeys() {
-				d.visitor.Undecided(key, e.Step().Home)
-			}
+		if e.Kind != entry.Prepare || d.decisions.Of(e.Step()) != entry.Abort {
+			continue
+		}
+		for _, key := range e.Lock().WrittenKeys() {
+			d.visitor.Undecided(key, e.Step().Home)
 		}
 	}
 }
 
 // verify checks that snapshot and entries lead to the point.
 func (d *decoder) verify(id partition.ID, chunks *partitionfile.SnapshotDecoder) error {
-	of, lineage, position, hash := chunks.State()
-	switch {
-	case !chunks.IsComplete():
+	snapshotPartition, lineage, position, hash := chunks.State()
+	if !chunks.IsComplete() {
 		return errors.New("the snapshot is truncated")
-	case of != id:
-		return fmt.Errorf("the snapshot belongs to %s", of)
-	case !d.hasEntries():
-	case position.Sequence != d.first.Position.Sequence || hash != d.first.Hash:
-		return fmt.Errorf("entry %d does not follow the snapshot, which ends with entry %d",
-			d.first.Position.Sequence+1, position.Sequence)
-	default:
-		position = d.last.Position
-		hash = d.last.Hash
+	}
+	if snapshotPartition != id {
+		return fmt.Errorf("the snapshot belongs to %s", snapshotPartition)
+	}
+
+	if d.hasEntries() {
+		if position.Sequence != d.beforeEntries.Position.Sequence || hash != d.beforeEntries.Hash {
+			return fmt.Errorf("entry %d does not follow the snapshot, which ends with entry %d",
+				d.beforeEntries.Position.Sequence+1, position.Sequence)
+		}
+		position = d.afterEntries.Position
+		hash = d.afterEntries.Hash
 	}
 
 	if err := verifyPoint(Point{Lineage: lineage, Position: position, Hash: hash}, d.at); err != nil {
@@ -229,7 +241,7 @@ func (d *decoder) verify(id partition.ID, chunks *partitionfile.SnapshotDecoder)
 
 // verifyPoint checks that a copy ends with the state that the primary reported.
 func verifyPoint(got, want Point) error {
-	got.Now = want.Now
+	got.Now = want.Now // a copy does not track the time
 	if got == want {
 		return nil
 	}
@@ -252,22 +264,28 @@ func (d *decoder) onValue(key, value []byte, v entry.Version) error {
 
 // visitWrites visits the values of entries up to a key, or all if the key is nil.
 func (d *decoder) visitWrites(upTo []byte) error {
-	if !d.isResolved { // a snapshot begins with its locks
+	if !d.isResolved { // all locks are known by now, because a snapshot lists them before its values
 		d.resolveLocks()
 	}
 
-	for ; len(d.keys) > 0 && (upTo == nil || d.keys[0] <= string(upTo)); d.keys = d.keys[1:] {
-		if e := d.writes[d.keys[0]]; e.Kind == entry.Put {
+	for len(d.keys) > 0 {
+		key := d.keys[0]
+		if upTo != nil && key > string(upTo) {
+			break
+		}
+		if e := d.writes[key]; e.Kind == entry.Put {
 			if err := d.visitValue(e.Key, e.Value, e.Version()); err != nil {
 				return err
 			}
 		}
+		d.keys = d.keys[1:]
 	}
 	return nil
 }
 
 func (d *decoder) visitValue(key, value []byte, v entry.Version) error {
-	if d.visitor.Value != nil && (v.Expires == entry.Never || v.Expires > d.at.Now) {
+	isLive := v.Expires == entry.Never || v.Expires > d.at.Now
+	if d.visitor.Value != nil && isLive {
 		d.visitorErr = d.visitor.Value(Value{Key: key, Value: value, Format: v.Format, TTL: v.TimeLeft(d.at.Now)})
 	}
 	return d.visitorErr
@@ -281,11 +299,14 @@ func (d *decoder) onResult(id entry.IdempotencyID, r entry.IdempotencyResult) er
 }
 
 func (d *decoder) visitResult(id entry.IdempotencyID, r entry.IdempotencyResult) error {
+	// The visitor receives all values before the first result.
 	if err := d.visitWrites(nil); err != nil {
 		return err
 	}
-	if end := r.LoggedAt + entry.IdempotencyRetention; d.visitor.Remembered != nil && end > d.at.Now {
-		ttl := time.Duration(end-d.at.Now) * time.Millisecond
+
+	expires := r.LoggedAt + entry.IdempotencyRetention
+	if d.visitor.Remembered != nil && expires > d.at.Now {
+		ttl := time.Duration(expires-d.at.Now) * time.Millisecond
 		d.visitorErr = d.visitor.Remembered(Remembered{ID: id, Fingerprint: r.Fingerprint, Result: r.Result, TTL: ttl})
 	}
 	return d.visitorErr

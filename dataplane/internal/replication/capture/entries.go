@@ -35,15 +35,23 @@ var (
 
 // following is the part of a run that reads entries.
 type following struct {
-	follows   int // the requests in flight
-	unwritten int // the total size of all partitionCopy.entries
+	followsInFlight int // the requests in flight
+	unwrittenBytes  int // the total size of all partitionCopy.entries
 }
 
 // followed is a partition in a request for entries.
 type followed struct {
 	copy     *partitionCopy
-	restarts int
+	restarts int // copy.restarts when the request was sent
 }
+
+// culprit is what a failed request is attributed to.
+type culprit uint8
+
+const (
+	blameConnection culprit = iota // the connection to the cluster; another replica would not help
+	blameReplica                   // the replica or its node
+)
 
 // needsEntries reports whether a copy may lack entries.
 func (r *run) needsEntries(c *partitionCopy) bool {
@@ -67,23 +75,24 @@ func (r *run) requestEntries() {
 			due[s] = nil
 		}
 	}
-	if len(due) == 0 || r.follows >= r.Scale(maxFollows) {
+	if len(due) == 0 || r.followsInFlight >= r.Scale(maxFollows) {
 		return
 	}
 
 	for i := range r.copies {
 		c := &r.copies[i]
 		if list, ok := due[c.source]; ok && r.needsEntries(c) {
-			due[c.source] = append(list, followed{c, c.restarts})
+			due[c.source] = append(list, followed{copy: c, restarts: c.restarts})
 		}
 	}
 
 	for s, list := range due {
 		switch {
 		case len(list) == 0 && now.Sub(s.announcedAt) < announceInterval:
+			// The node needs no request in this interval.
 			s.askedAt = now
 			s.hasMore = false
-		case r.follows < r.Scale(maxFollows):
+		case r.followsInFlight < r.Scale(maxFollows):
 			r.follow(s, list)
 		}
 	}
@@ -111,59 +120,86 @@ func (r *run) follow(s *source, list []followed) {
 
 	s.inFlight = true
 	s.announcedAt = time.Now()
-	r.follows++
-	r.start(q, func(response *reply, err error) {
+	r.followsInFlight++
+	r.askAsync(q, func(response *reply, err error) {
 		s.inFlight = false
 		s.askedAt = time.Now()
 		s.hasMore = false
-		r.follows--
+		r.followsInFlight--
 
-		result := new(watch.PollResult)
-		if err == nil {
-			result, err = wire.DecodePollResult(response.data)
+		if err != nil {
+			r.failPoll(s, list, err)
+		} else {
+			r.takePollResult(s, list, response.data)
 		}
-		if isNodeError(err) {
-			s.failedAt = time.Now()
+
+		if r.unwrittenBytes > r.Scale(MaxBufferBytes) {
+			r.writeAllEntries()
 		}
-		r.takeResult(s, list, result, err)
 	})
 }
 
-// takeResult handles a node's reply for each of its partitions.
-func (r *run) takeResult(s *source, list []followed, result *watch.PollResult, err error) {
-	batches := map[partition.ID]*watch.Batch{}
-	others := map[partition.ID]bool{}
-	size := 0
-	if err == nil {
-		for i := range result.Batches {
-			batches[result.Batches[i].Partition] = &result.Batches[i]
-		}
-		size = result.EntryBytes()
-		for _, id := range result.Others {
-			others[id] = true
-		}
+// isOutdated reports whether a copy has restarted, or has stopped needing entries, since the request was sent.
+func (r *run) isOutdated(f followed) bool {
+	return f.copy.restarts != f.restarts || !r.needsEntries(f.copy)
+}
+
+// failPoll handles a failed request for each of its partitions.
+func (r *run) failPoll(s *source, list []followed, err error) {
+	blame := blameConnection
+	if isNodeError(err) {
+		blame = blameReplica
+		s.failedAt = time.Now()
 	}
 
 	for _, f := range list {
-		switch c := f.copy; {
-		case c.restarts != f.restarts || !r.needsEntries(c): // the reply is outdated
-		case err != nil:
-			r.failFollow(c, s, err, isNodeError(err))
+		if !r.isOutdated(f) {
+			r.failFollow(f.copy, s, err, blame)
+		}
+	}
+}
+
+// takePollResult handles a node's reply for each of its partitions.
+func (r *run) takePollResult(s *source, list []followed, encoded []byte) {
+	result, err := wire.DecodePollResult(encoded)
+	if err != nil {
+		r.failPoll(s, list, err)
+		return
+	}
+
+	batches := map[partition.ID]*watch.Batch{}
+	for i := range result.Batches {
+		batches[result.Batches[i].Partition] = &result.Batches[i]
+	}
+	unserved := map[partition.ID]bool{}
+	for _, id := range result.Others {
+		unserved[id] = true
+	}
+	isReplyFull := result.EntryBytes() > maxFollowBytes
+
+	for _, f := range list {
+		if r.isOutdated(f) {
+			continue
+		}
+
+		c := f.copy
+		switch {
 		case batches[c.id] != nil:
 			r.takeBatch(c, s, batches[c.id])
-		case !others[c.id]: // the replica is serving, and there is nothing new
+		case !unserved[c.id]: // the replica is serving, and there is nothing new
 			r.takeBatch(c, s, &watch.Batch{Lineage: c.at.Lineage, Last: c.at.Position.Sequence, IsServing: true})
-		case size > maxFollowBytes: // the reply was full
+		case isReplyFull:
 			s.hasMore = true
 			c.noteBehind()
 		default:
-			r.failFollow(c, s, errNoReplica, true)
+			r.failFollow(c, s, errNoReplica, blameReplica)
 		}
 	}
+}
 
-	if r.unwritten > r.Scale(MaxBufferBytes) {
-		r.writeAllEntries()
-	}
+func (c *partitionCopy) noteCaughtUp() {
+	c.failingSince = time.Time{}
+	c.behindSince = time.Time{}
 }
 
 func (c *partitionCopy) noteBehind() {
@@ -172,11 +208,14 @@ func (c *partitionCopy) noteBehind() {
 	}
 }
 
-// failFollow handles a failed request for a partition's entries. triesAnother is set if the replica is to blame.
-func (r *run) failFollow(c *partitionCopy, s *source, err error, triesAnother bool) {
+// failFollow handles a failed request for a partition's entries.
+func (r *run) failFollow(c *partitionCopy, s *source, err error, blame culprit) {
 	c.noteBehind()
 	r.noteFailure(c, &c.failingSince, s, err)
-	if c.unservedSince.Before(c.failingSince) || !triesAnother {
+
+	// A broken connection says nothing about the partition, so it must not cause a partial capture to skip it.
+	isFirstFailure := c.unservedSince.Before(c.failingSince)
+	if isFirstFailure || blame == blameConnection {
 		c.unservedSince = time.Now()
 	}
 
@@ -184,8 +223,8 @@ func (r *run) failFollow(c *partitionCopy, s *source, err error, triesAnother bo
 		r.giveUp(c, fmt.Errorf("no replica has served %s for %v: %w", c.id, skipAfter, err))
 		return
 	}
-	if triesAnother {
-		r.chooseNext(c)
+	if blame == blameReplica {
+		r.chooseNextSource(c)
 	}
 }
 
@@ -197,10 +236,9 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 	case c.stage != comparing && sameLineage && len(b.Entries) > 0:
 		r.takeEntries(c, s, b)
 	case !b.IsServing:
-		r.failFollow(c, s, errNotServing, true)
+		r.failFollow(c, s, errNotServing, blameReplica)
 	case c.stage == comparing:
-		c.failingSince = time.Time{}
-		c.behindSince = time.Time{}
+		c.noteCaughtUp()
 		c.continues = sameLineage && b.Last == c.at.Position.Sequence
 		if c.continues {
 			c.stage = copied // the primary reports its hash at the point in time
@@ -215,13 +253,12 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 		if c.misses >= len(r.layout.replicas[c.id]) {
 			r.restart(c, errMissing)
 		} else {
-			r.failFollow(c, s, errMissing, true)
+			r.failFollow(c, s, errMissing, blameReplica)
 		}
 	case r.points != nil && time.Since(r.heldAt) >= maxLag:
-		r.failFollow(c, s, errBehind, true)
-	default:
-		c.failingSince = time.Time{}
-		c.behindSince = time.Time{}
+		r.failFollow(c, s, errBehind, blameReplica)
+	default: // a serving replica has nothing new
+		c.noteCaughtUp()
 	}
 }
 
@@ -238,7 +275,7 @@ func (r *run) takeEntries(c *partitionCopy, s *source, b *watch.Batch) {
 			r.restart(c, fmt.Errorf("node %q sent entry %d after entry %d", s.node, e.Sequence, last))
 			return
 		}
-		r.add(c, e)
+		r.bufferEntry(c, e)
 	}
 
 	if c.at.Position.Sequence < b.Last {
@@ -249,15 +286,16 @@ func (r *run) takeEntries(c *partitionCopy, s *source, b *watch.Batch) {
 	}
 }
 
-func (r *run) add(c *partitionCopy, e *entry.Entry) {
-	r.unwritten -= len(c.entries)
+// bufferEntry appends an entry to the copy's next piece, and writes the piece once it is full.
+func (r *run) bufferEntry(c *partitionCopy, e *entry.Entry) {
+	sizeBefore := len(c.entries)
 	if c.entries == nil {
 		c.entries = beginEntries(c.at.Hash)
 	}
 	c.entries = e.AppendTo(c.entries)
 	c.at.Position = e.Position
 	c.at.Hash = partitionfile.NextHash(c.at.Hash, e)
-	r.unwritten += len(c.entries)
+	r.unwrittenBytes += len(c.entries) - sizeBefore
 
 	if len(c.entries) >= maxPieceBytes {
 		r.writeEntries(c)
@@ -266,7 +304,7 @@ func (r *run) add(c *partitionCopy, e *entry.Entry) {
 
 func (r *run) writeEntries(c *partitionCopy) {
 	if c.entries != nil {
-		r.unwritten -= len(c.entries)
+		r.unwrittenBytes -= len(c.entries)
 		r.emit(Piece{Partition: c.id, IsEntries: true, Data: c.entries})
 		c.entries = nil
 	}

@@ -25,7 +25,7 @@ const (
 	kindRelease                     // the end of a snapshot that is no longer wanted
 	kindFollow                      // the entries of many partitions
 	kindPointInTime                 // one attempt to find a point in time
-	kindHold                        // a request of such an attempt
+	kindHold                        // within such an attempt, a node's primaries are to pause or resume their commits
 )
 
 // timeout returns how long a node waits for another node. The first piece of a snapshot needs a flush.
@@ -46,7 +46,8 @@ type request struct {
 	acceptsIsolated bool           // even a node that reaches no other node may serve the request
 	skipped         []partition.ID // kindPointInTime: the partitions that are not held, sorted
 
-	session   uint64 // kindPiece, kindRelease: the caller's random number for the snapshot
+	// These fields are for kindPiece and kindRelease.
+	session   uint64 // the caller's random number for the snapshot
 	partition partition.ID
 	index     uint64 // the pieces of a snapshot count from 0
 	maxBytes  int    // the piece ends with the chunk that reaches this size
@@ -54,12 +55,13 @@ type request struct {
 	poll     []byte   // kindFollow: an encoded watch.Poll
 	sessions []uint64 // kindFollow: the snapshots that the caller still wants
 
-	hold hold.Request
+	hold hold.Request // kindHold
 }
 
 // encode returns the request, which begins with the cluster version of its format. The reply uses the same one.
 func (q *request) encode() []byte {
-	w := codec.Walker{Out: partition.AppendClusterVersion([]byte{wire.CaptureRequest}, partition.FirstClusterVersion)}
+	header := partition.AppendClusterVersion([]byte{wire.CaptureRequest}, partition.FirstClusterVersion)
+	w := codec.Walker{Out: header}
 	q.walk(&w)
 	return w.Out
 }
@@ -69,13 +71,13 @@ func decodeRequest(b []byte) (*request, error) {
 	if !wire.IsCapture(b) {
 		return nil, errors.New("this is not a backup request; use holdfast backup create")
 	}
-	_, b, err := partition.ReadClusterVersion(b[1:])
+	_, body, err := partition.ReadClusterVersion(b[1:]) // b[0] is wire.CaptureRequest
 	if err != nil {
 		return nil, err
 	}
 
 	var w codec.Walker
-	w.Decode("request of a backup", errMalformed, b)
+	w.Decode("request of a backup", errMalformed, body)
 	q := new(request)
 	q.walk(&w)
 	return q, w.End()
@@ -89,7 +91,7 @@ func (q *request) walk(w *codec.Walker) {
 	codec.Bool(w, &q.acceptsIsolated, "accepts isolated")
 
 	switch q.kind {
-	case kindLayout:
+	case kindLayout: // the request has no further fields
 	case kindPointInTime:
 		for id := range codec.List(w, &q.skipped, "skipped") {
 			codec.Uint(w, id, "partition")
@@ -164,29 +166,35 @@ func decodeReply(b []byte) (*reply, error) {
 
 func (r *reply) walk(w *codec.Walker) {
 	codec.String(w, &r.failure, "failure")
-	codec.String(w, &r.layout.cluster, "cluster")
-	for node := range codec.List(w, &r.layout.nodes, "nodes") {
+	r.layout.walk(w)
+	codec.Bytes(w, &r.data, "data")
+	for held := range codec.List(w, &r.holds, "replies") {
+		walkHoldReply(w, held)
+	}
+}
+
+func (l *layout) walk(w *codec.Walker) {
+	codec.String(w, &l.cluster, "cluster")
+	for node := range codec.List(w, &l.nodes, "nodes") {
 		codec.String(w, node, "node")
 	}
-	for replicas := range codec.List(w, &r.layout.replicas, "partitions") {
+	for replicas := range codec.List(w, &l.replicas, "partitions") {
 		for i := range codec.List(w, replicas, "replicas") {
 			codec.Uint(w, i, "replica")
-			w.Check(uint64(*i) < uint64(len(r.layout.nodes)), "replica")
+			w.Check(uint64(*i) < uint64(len(l.nodes)), "replica")
 		}
 	}
+}
 
-	codec.Bytes(w, &r.data, "data")
-
-	for held := range codec.List(w, &r.holds, "replies") {
-		codec.Uint(w, &held.Result, "result")
-		w.Check(held.Result <= replica.Held, "result")
-		codec.Fixed32(w, &held.Point.Lineage, "lineage")
-		codec.Uint(w, &held.Point.Position.Sequence, "sequence")
-		codec.Uint(w, &held.Point.Position.Epoch, "epoch")
-		codec.Fixed64(w, &held.Point.Hash, "hash")
-		codec.Uint(w, &held.Point.Now, "logged time")
-		for d := range codec.List(w, &held.Decisions, "commit records") {
-			d.Walk(w)
-		}
+func walkHoldReply(w *codec.Walker, held *hold.Reply) {
+	codec.Uint(w, &held.Result, "result")
+	w.Check(held.Result <= replica.Held, "result")
+	codec.Fixed32(w, &held.Point.Lineage, "lineage")
+	codec.Uint(w, &held.Point.Position.Sequence, "sequence")
+	codec.Uint(w, &held.Point.Position.Epoch, "epoch")
+	codec.Fixed64(w, &held.Point.Hash, "hash")
+	codec.Uint(w, &held.Point.Now, "logged time")
+	for d := range codec.List(w, &held.Decisions, "commit records") {
+		d.Walk(w)
 	}
 }

@@ -44,7 +44,7 @@ type run struct {
 	layout          layout
 	layoutAt        time.Time // when the layout was last requested
 	isLayoutStale   bool      // something has failed since then
-	acceptsIsolated bool      // see request.acceptsIsolated; it is constant after begin
+	acceptsIsolated bool      // see request.acceptsIsolated; only fetchFirstLayout changes it
 
 	copies  []partitionCopy // by partition
 	skipped []partition.ID  // sorted
@@ -52,6 +52,7 @@ type run struct {
 	snapshots
 	following
 
+	// The point in time comes from a hold: a brief interval in which no primary commits.
 	points      []Point         // the point in time, by partition, or nil while there is no valid one
 	decisions   entry.Decisions // the commit records at points
 	heldAt      time.Time
@@ -77,26 +78,42 @@ func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*R
 	defer cancel()
 	defer r.endTransfers()
 
-	if err := r.begin(); err != nil {
+	l, err := r.fetchFirstLayout()
+	if err != nil {
 		return nil, err
 	}
+	r.planCopies(l)
 
-	ticks := time.NewTicker(tickInterval)
-	defer ticks.Stop()
-	for !r.step() && r.err == nil {
-		select {
-		case handle := <-r.replies:
-			handle()
-		case <-ticks.C:
-		case <-ctx.Done():
-			r.stop(context.Cause(ctx))
-		}
-	}
+	r.loop()
 	r.writeAllEntries()
 	if r.err != nil {
 		return nil, r.err
 	}
+	return r.result(), nil
+}
 
+// loop handles replies and ticks until the capture is complete or r.err is set.
+func (r *run) loop() {
+	ticks := time.NewTicker(tickInterval)
+	defer ticks.Stop()
+
+	for r.err == nil {
+		isComplete := r.step()
+		if isComplete || r.err != nil {
+			return
+		}
+
+		select {
+		case handle := <-r.replies:
+			handle()
+		case <-ticks.C:
+		case <-r.ctx.Done():
+			r.stop(context.Cause(r.ctx))
+		}
+	}
+}
+
+func (r *run) result() *Result {
 	result := &Result{
 		ClusterID: r.cluster,
 		Time:      r.heldAt,
@@ -108,10 +125,10 @@ func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*R
 	for i := range r.copies {
 		result.Continues[i] = r.copies[i].continues
 	}
-	return result, nil
+	return result
 }
 
-// stop ends the run, unless err is nil.
+// stop ends the run with an error. Only the first error is kept.
 func (r *run) stop(err error) {
 	if r.err == nil {
 		r.err = err
@@ -120,41 +137,51 @@ func (r *run) stop(err error) {
 
 // emit passes a piece to the caller.
 func (r *run) emit(p Piece) {
-	if r.err == nil {
-		r.stop(r.write(p))
+	if r.err != nil {
+		return
+	}
+	if err := r.write(p); err != nil {
+		r.stop(err)
 	}
 }
 
-// begin learns the partitions, and plans their copies.
-func (r *run) begin() error {
-	for end := time.Now().Add(startTimeout); ; {
+// fetchFirstLayout asks for the layout, and retries for startTimeout. A partial capture then tries for as long again,
+// and also accepts a node that reaches no other node.
+func (r *run) fetchFirstLayout() (layout, error) {
+	deadline := time.Now().Add(startTimeout)
+	for {
 		response, err := r.ask(r.ctx, &request{kind: kindLayout})
 		if err == nil {
-			r.cluster = response.layout.cluster
-			r.copies = make([]partitionCopy, len(response.layout.replicas))
-			r.setLayout(response.layout)
-			break
+			return response.layout, nil
 		}
 
-		if r.IsPartial && !r.acceptsIsolated && time.Now().After(end) { // an isolated node is better than none
+		if r.IsPartial && !r.acceptsIsolated && time.Now().After(deadline) {
 			r.acceptsIsolated = true
-			end = time.Now().Add(startTimeout)
+			deadline = time.Now().Add(startTimeout)
 		}
-		if errors.Is(err, ErrRejected) || time.Now().After(end) {
-			return fmt.Errorf("read the partitions of the cluster: %w", err)
+		if errors.Is(err, ErrRejected) || time.Now().After(deadline) {
+			return layout{}, fmt.Errorf("read the partitions of the cluster: %w", err)
 		}
 		if !wait.Sleep(r.ctx, retryPause) {
-			return context.Cause(r.ctx)
+			return layout{}, context.Cause(r.ctx)
 		}
 	}
+}
+
+// planCopies adopts the first layout, and decides how the copy of each partition begins.
+func (r *run) planCopies(l layout) {
+	r.cluster = l.cluster
+	r.copies = make([]partitionCopy, len(l.replicas))
+	r.setLayout(l)
 
 	previous := r.Previous
+	mayReuse := previous != nil && previous.ClusterID == r.cluster && len(previous.Points) == len(r.copies)
 	for i := range r.copies {
 		c := &r.copies[i]
 		c.id = partition.ID(i)
-		r.choose(c)
+		r.chooseSource(c)
 		switch {
-		case previous != nil && previous.ClusterID == r.cluster && len(previous.Points) == len(r.copies):
+		case mayReuse:
 			c.stage = comparing
 			c.at = previous.Points[i]
 		case r.IsPartial:
@@ -163,7 +190,6 @@ func (r *run) begin() error {
 			r.waiting = append(r.waiting, c)
 		}
 	}
-	return nil
 }
 
 func (r *run) setLayout(l layout) {
@@ -173,7 +199,7 @@ func (r *run) setLayout(l layout) {
 	}
 	r.layout = l
 	for _, node := range l.nodes {
-		r.source(node)
+		r.sourceFor(node)
 	}
 }
 
@@ -192,8 +218,8 @@ func (r *run) ask(ctx context.Context, q *request) (*reply, error) {
 	return decodeReply(b)
 }
 
-// start makes a call in the background. The run's goroutine calls handle.
-func (r *run) start(q *request, handle func(*reply, error)) {
+// askAsync makes a call in the background. The run's goroutine calls handle.
+func (r *run) askAsync(q *request, handle func(*reply, error)) {
 	r.calls.Go(func() {
 		response, err := r.ask(r.ctx, q)
 		next := func() { handle(response, err) }
@@ -209,10 +235,6 @@ func (r *run) start(q *request, handle func(*reply, error)) {
 
 // step begins all work that is due, and reports whether the capture is complete.
 func (r *run) step() (isComplete bool) {
-	if r.err != nil {
-		return false
-	}
-
 	if r.points == nil && r.mayHold() {
 		r.hold()
 	}
@@ -232,7 +254,7 @@ func (r *run) refreshLayout() {
 	}
 	r.isLayoutStale = false
 	r.layoutAt = time.Now()
-	r.start(&request{kind: kindLayout}, func(response *reply, err error) {
+	r.askAsync(&request{kind: kindLayout}, func(response *reply, err error) {
 		if err == nil { // otherwise the next failure triggers another refresh
 			r.setLayout(response.layout)
 		}
@@ -242,11 +264,12 @@ func (r *run) refreshLayout() {
 // mayHold reports whether all partitions are copied, and close to their replicas.
 func (r *run) mayHold() bool {
 	now := time.Now()
-	if len(r.waiting)+len(r.transfers) > 0 || now.Before(r.nextHoldAt) {
+	if len(r.waiting) > 0 || len(r.transfers) > 0 || now.Before(r.nextHoldAt) {
 		return false
 	}
 	return !slices.ContainsFunc(r.copies, func(c partitionCopy) bool {
-		return c.stage < copied || (!c.behindSince.IsZero() && now.Sub(c.behindSince) >= maxLag)
+		isLagging := !c.behindSince.IsZero() && now.Sub(c.behindSince) >= maxLag
+		return c.stage < copied || isLagging
 	})
 }
 
@@ -254,25 +277,35 @@ func (r *run) mayHold() bool {
 // lie beyond that point.
 func (r *run) hold() {
 	response, err := r.ask(r.ctx, &request{kind: kindPointInTime, skipped: r.skipped})
-	if err == nil && len(response.holds) != len(r.copies) {
-		err = fmt.Errorf("got %d positions for %d partitions", len(response.holds), len(r.copies))
+	if err != nil {
+		r.failHold(err)
+		return
+	}
+	if len(response.holds) != len(r.copies) {
+		r.failHold(fmt.Errorf("got %d positions for %d partitions", len(response.holds), len(r.copies)))
+		return
 	}
 
+	r.points = make([]Point, len(response.holds))
+	r.decisions = entry.Decisions{}
+	r.heldAt = time.Now()
+	r.failedHolds = 0
+	for i := range response.holds {
+		r.points[i] = response.holds[i].Point
+		if records := response.holds[i].Decisions; len(records) > 0 {
+			r.decisions[partition.ID(i)] = records
+		}
+	}
+}
+
+// failHold schedules the next attempt to find a point in time, or ends the run.
+func (r *run) failHold(err error) {
 	r.failedHolds++
 	switch {
-	case err == nil:
-		r.points = make([]Point, len(response.holds))
-		r.decisions = entry.Decisions{}
-		r.heldAt = time.Now()
-		r.failedHolds = 0
-		for i := range response.holds {
-			r.points[i] = response.holds[i].Point
-			if records := response.holds[i].Decisions; len(records) > 0 {
-				r.decisions[partition.ID(i)] = records
-			}
-		}
-	case errors.Is(err, ErrRejected), r.ctx.Err() != nil:
-		r.stop(cmp.Or(context.Cause(r.ctx), err))
+	case r.ctx.Err() != nil:
+		r.stop(context.Cause(r.ctx))
+	case errors.Is(err, ErrRejected):
+		r.stop(err)
 	case r.failedHolds >= hold.MaxAttempts:
 		r.stop(fmt.Errorf("the primaries could not all be held at once in %d attempts: %w", r.failedHolds, err))
 	default:

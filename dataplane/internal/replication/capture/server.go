@@ -24,13 +24,14 @@ type Node interface {
 	Map() *partition.Map
 	// IsIsolated reports whether the node depends on other nodes but reaches none, so the caller should try elsewhere.
 	IsIsolated(m *partition.Map) bool
-	// Tail is replica.ExecutorGroup.Tail.
+	// Tail returns the unapplied entries of a stranded primary: a new primary that cannot commit, because too few
+	// replicas are in sync.
 	Tail(id partition.ID) []*entry.Entry
 	// Forward passes a request to Server.Handle on another node, at most once.
 	Forward(
 		ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration,
 	) ([]byte, error)
-	// Hold passes a request to this node's replicas.
+	// Hold pauses or resumes the commits of this node's primaries.
 	Hold(q *hold.Request) []hold.Reply
 	// Changes replies to a poll at once. The result ends with the batch that exceeds maxBytes.
 	Changes(p *watch.Poll, maxBytes int) *watch.PollResult
@@ -49,7 +50,7 @@ var (
 // Server serves the requests of Run on one node. It is safe for concurrent use.
 type Server struct {
 	node     Node
-	sessions sessions
+	sessions sessionTable
 
 	mu       sync.Mutex // mu guards isClosed, and the start of goroutines
 	isClosed bool
@@ -58,7 +59,7 @@ type Server struct {
 
 // NewServer returns a server. Call Close at the end.
 func NewServer(n Node) *Server {
-	return &Server{node: n, sessions: sessions{open: map[uint64]*session{}}}
+	return &Server{node: n, sessions: sessionTable{open: map[uint64]*session{}}}
 }
 
 // Close waits for the local work that Call started, and ends all snapshots. It must not run concurrently with Handle.
@@ -78,23 +79,35 @@ func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
 	}
 
 	m := s.node.Map()
-	switch {
-	case m == nil, !m.Placed(), !q.acceptsIsolated && s.node.IsIsolated(m):
-		return nil, errNotReady
-	case q.cluster != "" && q.cluster != m.ClusterID:
-		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, and the backup began in cluster %s; "+
-			"name the nodes of one cluster", ErrRejected, s.node.Self(), m.ClusterID, q.cluster)
-	case q.highest < m.ClusterVersion:
-		// The caller would mistake entries in the new format for damage, and try other replicas for minutes.
-		tooOld := &partition.ClusterVersionError{Needed: m.ClusterVersion.Mark(), Highest: q.highest}
-		return nil, fmt.Errorf("%w: %w", ErrRejected, tooOld)
-	case q.kind == kindHold: // a caller could repeat it, or never resume
-		return nil, fmt.Errorf("%w: only nodes may hold primaries", ErrRejected)
-	case q.kind == kindPointInTime:
+	if err := s.checkCall(q, m); err != nil {
+		return nil, err
+	}
+
+	if q.kind == kindPointInTime {
 		// The primaries must resume even if the caller disconnects.
 		return s.findPointInTime(context.WithoutCancel(ctx), m, q.skipped)
 	}
 	return s.ask(ctx, q, q.kind.timeout()), nil
+}
+
+// checkCall returns an error if this node must not accept the request of a Call.
+func (s *Server) checkCall(q *request, m *partition.Map) error {
+	switch {
+	case m == nil || !m.Placed():
+		return errNotReady
+	case !q.acceptsIsolated && s.node.IsIsolated(m):
+		return errNotReady
+	case q.cluster != "" && q.cluster != m.ClusterID:
+		return fmt.Errorf("%w: node %s belongs to cluster %s, and the backup began in cluster %s; "+
+			"name the nodes of one cluster", ErrRejected, s.node.Self(), m.ClusterID, q.cluster)
+	case q.highest < m.ClusterVersion:
+		// The caller would mistake entries in the new format for damage, and try other replicas for minutes.
+		tooOld := &partition.ClusterVersionError{Needed: m.ClusterVersion.Mark(), Highest: q.highest}
+		return fmt.Errorf("%w: %w", ErrRejected, tooOld)
+	case q.kind == kindHold: // a caller could repeat it, or never resume
+		return fmt.Errorf("%w: only nodes may hold primaries", ErrRejected)
+	}
+	return nil
 }
 
 // ask returns the reply of the node that a request names.
@@ -102,7 +115,9 @@ func (s *Server) ask(ctx context.Context, q *request, timeout time.Duration) []b
 	if q.to == "" || q.to == s.node.Self() {
 		return s.handleWithin(ctx, q, timeout).encode()
 	}
-	b, err := s.node.Forward(ctx, q.to, q.encode(), q.kind == kindHold, timeout)
+
+	isUrgent := q.kind == kindHold // writes wait for as long as the hold lasts
+	b, err := s.node.Forward(ctx, q.to, q.encode(), isUrgent, timeout)
 	if err != nil {
 		return failed(fmt.Errorf("no reply to the request that node %s forwarded: %w", s.node.Self(), err)).encode()
 	}
@@ -195,7 +210,7 @@ func (s *Server) follow(q *request, m *partition.Map) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.sessions.keep(q.sessions)
+	s.sessions.keepAlive(q.sessions)
 	result := s.node.Changes(p, maxFollowBytes)
 	s.addTails(m, p, result)
 	return wire.AppendPollResult(nil, result), nil
@@ -212,7 +227,9 @@ func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollRes
 	size := result.EntryBytes()
 	for i := range result.Batches {
 		b := &result.Batches[i]
-		if c, ok := m.Partition(b.Partition); !ok || b.IsServing || c.Primary != s.node.Self() {
+		c, ok := m.Partition(b.Partition)
+		mayBeStranded := ok && !b.IsServing && c.Primary == s.node.Self()
+		if !mayBeStranded {
 			continue
 		}
 		tail := s.node.Tail(b.Partition)
@@ -221,11 +238,15 @@ func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollRes
 		}
 
 		at := offsets[b.Partition]
-		hasApplied := at.Lineage == b.Lineage && at.Sequence >= b.Last
+		callerReachedTail := at.Lineage == b.Lineage && at.Sequence >= b.Last
 		b.IsServing = true
 		b.Last += uint64(len(tail))
+		if !callerReachedTail {
+			continue
+		}
+
 		for _, e := range tail {
-			if hasApplied && e.Sequence > at.Sequence && size <= maxFollowBytes {
+			if e.Sequence > at.Sequence && size <= maxFollowBytes {
 				b.Entries = append(b.Entries, e)
 				size += e.Size()
 			}
@@ -246,14 +267,12 @@ func (s *Server) findPointInTime(ctx context.Context, m *partition.Map, skipped 
 	send = func(requests []hold.Request) {
 		for _, q := range requests {
 			wg.Go(func() {
-				var holds []hold.Reply
-				r, err := decodeReply(s.ask(ctx, &request{kind: kindHold, to: q.To, hold: q}, q.Timeout()))
-				if err == nil {
-					holds = r.holds
-				}
+				holds, err := s.askHold(ctx, q)
+
 				mu.Lock()
 				defer mu.Unlock()
-				send(attempt.Reply(q, holds, err))
+				followUps := attempt.Reply(q, holds, err)
+				send(followUps)
 			})
 		}
 	}
@@ -270,4 +289,14 @@ func (s *Server) findPointInTime(ctx context.Context, m *partition.Map, skipped 
 		r.holds[i] = hold.Reply{Result: replica.Held, Point: p, Decisions: attempt.Decisions()[partition.ID(i)]}
 	}
 	return r.encode(), nil
+}
+
+// askHold sends one request of an attempt to its node.
+func (s *Server) askHold(ctx context.Context, q hold.Request) ([]hold.Reply, error) {
+	encoded := s.ask(ctx, &request{kind: kindHold, to: q.To, hold: q}, q.Timeout())
+	r, err := decodeReply(encoded)
+	if err != nil {
+		return nil, err
+	}
+	return r.holds, nil
 }

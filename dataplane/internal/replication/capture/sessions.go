@@ -15,7 +15,7 @@ import (
 type Snapshot interface {
 	// Next returns the next chunk.
 	Next() ([]byte, error)
-	// IsComplete reports whether Next has returned the last chunk.
+	// IsComplete reports whether Next has returned the final chunk.
 	IsComplete() bool
 	Close() error
 }
@@ -37,157 +37,195 @@ const (
 
 var errNoSession = errors.New("the snapshot has ended, or the node has restarted")
 
-// sessions tracks the open snapshots of a node. It is safe for concurrent use.
-type sessions struct {
+// sessionTable tracks the open snapshots of a node. It is safe for concurrent use.
+type sessionTable struct {
 	mu    sync.Mutex
 	open  map[uint64]*session
-	large []*session // the sessions whose last piece is large, oldest first
+	large []*session // the sessions whose cached piece is large, oldest first
 }
 
-// session is a snapshot that a caller reads piece by piece.
-type session struct {
-	snapshot Snapshot
-	idle     *time.Timer // the timer that ends an idle session
-
-	mu    sync.Mutex // mu is held while a piece is read, because a caller may retry its request meanwhile
-	count uint64     // the number of pieces read so far
-	err   error      // why the snapshot cannot be read
-
-	last atomic.Pointer[[]byte] // the last piece, whose reply may get lost; nil if it was dropped
-}
-
-// piece returns a piece of a snapshot: the next one, or the last one again. The first request begins the snapshot.
-// The last piece ends it, so a caller that misses this reply begins again.
-func (s *sessions) piece(n Node, q *request) ([]byte, error) {
-	sess := s.get(q.session)
-	if sess == nil && q.index == 0 {
-		snapshot, err := n.Snapshot(q.partition)
-		if err != nil {
-			return nil, err
-		}
-		if sess, err = s.add(q.session, snapshot); err != nil {
-			return nil, errors.Join(err, snapshot.Close())
-		}
-	}
-	if sess == nil {
-		return nil, errNoSession
-	}
-
-	piece, isLast, err := sess.read(q.index, min(q.maxBytes, maxPieceBytes))
+// piece returns the next piece of a snapshot or, for a retry, the previous one again. The final piece ends the
+// session, so a caller that misses that reply must start over.
+func (t *sessionTable) piece(n Node, q *request) ([]byte, error) {
+	s, err := t.findOrBegin(n, q)
 	if err != nil {
-		s.end(q.session)
 		return nil, err
 	}
 
-	if isLast {
-		s.end(q.session)
+	piece, isFinal, err := s.read(q.index, min(q.maxBytes, maxPieceBytes))
+	if err != nil {
+		t.end(q.session)
+		return nil, err
+	}
+
+	if isFinal {
+		t.end(q.session)
 	} else {
-		s.limitLargePieces(sess, len(piece))
+		t.limitLargePieces(s, len(piece))
 	}
 	return piece, nil
 }
 
-// limitLargePieces notes the size of a session's last piece, and drops the oldest large piece if there are too many.
-// If the reply with that piece was lost, the caller copies the partition again.
-func (s *sessions) limitLargePieces(sess *session, size int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	s.large = slices.DeleteFunc(s.large, func(other *session) bool { return other == sess })
-	if size > 2*maxPieceBytes {
-		s.large = append(s.large, sess)
+// findOrBegin returns the session of a request. The request for the first piece begins it.
+func (t *sessionTable) findOrBegin(n Node, q *request) (*session, error) {
+	if s := t.touch(q.session); s != nil {
+		return s, nil
 	}
-	if len(s.large) > maxLargePieces {
-		s.large[0].last.Store(nil)
-		s.large = slices.Delete(s.large, 0, 1)
+	if q.index != 0 {
+		return nil, errNoSession
+	}
+
+	snapshot, err := n.Snapshot(q.partition)
+	if err != nil {
+		return nil, err
+	}
+	s, err := t.add(q.session, snapshot)
+	if err != nil {
+		return nil, errors.Join(err, snapshot.Close())
+	}
+	return s, nil
+}
+
+// limitLargePieces notes the size of a session's cached piece, and drops the oldest large piece if there are too many.
+// If the reply with that piece was lost, the caller copies the partition again.
+func (t *sessionTable) limitLargePieces(s *session, size int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	t.large = slices.DeleteFunc(t.large, func(other *session) bool { return other == s })
+	if size > 2*maxPieceBytes {
+		t.large = append(t.large, s)
+	}
+	if len(t.large) > maxLargePieces {
+		t.large[0].cached.Store(nil)
+		t.large = slices.Delete(t.large, 0, 1)
 	}
 }
 
-func (s *session) read(index uint64, maxBytes int) (piece []byte, isLast bool, err error) {
+// touch restarts the timeout of a session, and returns the session. It returns nil for an unknown ID.
+func (t *sessionTable) touch(id uint64) *session {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	s := t.open[id]
+	if s != nil {
+		s.idle.Reset(sessionTimeout)
+	}
+	return s
+}
+
+// keepAlive restarts the timeouts of sessions.
+func (t *sessionTable) keepAlive(ids []uint64) {
+	for _, id := range ids {
+		t.touch(id)
+	}
+}
+
+func (t *sessionTable) add(id uint64, snapshot Snapshot) (*session, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	switch {
+	case t.open[id] != nil:
+		return nil, errors.New("another request has already started this snapshot")
+	case len(t.open) >= maxSessions:
+		return nil, fmt.Errorf("the node already has %d snapshots open for backups", maxSessions)
+	}
+
+	s := &session{
+		snapshot: snapshot,
+		idle:     time.AfterFunc(sessionTimeout, func() { t.end(id) }),
+	}
+	t.open[id] = s
+	return s, nil
+}
+
+// end closes a session, if it is still open.
+func (t *sessionTable) end(id uint64) {
+	t.mu.Lock()
+	s := t.open[id]
+	delete(t.open, id)
+	t.mu.Unlock()
+
+	if s != nil {
+		s.close()
+	}
+}
+
+// close ends all sessions. None may begin afterwards.
+func (t *sessionTable) close() {
+	t.mu.Lock()
+	all := t.open
+	t.open = nil
+	t.mu.Unlock()
+
+	for _, s := range all {
+		s.close()
+	}
+}
+
+// session is a snapshot that a caller reads in pieces, each of which consists of one or more chunks.
+type session struct {
+	snapshot Snapshot
+	idle     *time.Timer // the timer that ends an idle session
+
+	mu        sync.Mutex // mu is held while a piece is read, because a caller may retry its request meanwhile
+	nextIndex uint64     // the index of the next piece
+	err       error      // why the snapshot cannot be read
+
+	// cached is the most recent piece, in case its reply gets lost. It is atomic so that the table can drop it
+	// without waiting for a read.
+	cached atomic.Pointer[[]byte]
+}
+
+// read returns the piece with an index, which must be the next piece or the cached one.
+func (s *session) read(index uint64, maxBytes int) (piece []byte, isFinal bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	if s.err != nil {
 		return nil, false, s.err
 	}
-	if last := s.last.Load(); last != nil && index+1 == s.count {
-		return *last, s.snapshot.IsComplete(), nil
+	if cached := s.cached.Load(); cached != nil && index+1 == s.nextIndex {
+		return *cached, s.snapshot.IsComplete(), nil
 	}
-	if index != s.count {
+	if index != s.nextIndex {
 		return nil, false, fmt.Errorf("the request is for piece %d of the snapshot, and the next one is %d",
-			index, s.count)
+			index, s.nextIndex)
 	}
 
-	s.last.Store(nil)
+	s.cached.Store(nil) // the caller has evidently received it
+	piece, isFinal, err = s.fillPiece(maxBytes)
+	if err != nil {
+		s.err = err
+		return nil, false, err
+	}
+	s.nextIndex++
+	s.cached.Store(new(piece))
+	return piece, isFinal, nil
+}
+
+// fillPiece reads chunks until the snapshot ends, the piece reaches maxBytes, or maxPieceTime has passed.
+func (s *session) fillPiece(maxBytes int) (piece []byte, isFinal bool, _ error) {
 	began := time.Now()
-	for isFull := false; !isFull && !isLast; {
-		var chunk []byte
-		if chunk, s.err = s.snapshot.Next(); s.err != nil {
-			return nil, false, s.err
+	for {
+		chunk, err := s.snapshot.Next()
+		if err != nil {
+			return nil, false, err
 		}
 		piece = codec.AppendString(piece, chunk)
-		isFull = len(piece) >= maxBytes || time.Since(began) >= maxPieceTime
-		isLast = s.snapshot.IsComplete()
-	}
-	s.count++
-	s.last.Store(new(piece))
-	return piece, isLast, nil
-}
 
-// get returns a session and restarts its timeout. It returns nil for an unknown ID.
-func (s *sessions) get(id uint64) *session {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	sess := s.open[id]
-	if sess != nil {
-		sess.idle.Reset(sessionTimeout)
-	}
-	return sess
-}
-
-// keep restarts the timeouts of sessions.
-func (s *sessions) keep(ids []uint64) {
-	for _, id := range ids {
-		s.get(id)
-	}
-}
-
-func (s *sessions) add(id uint64, snapshot Snapshot) (*session, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	switch {
-	case s.open[id] != nil:
-		return nil, errors.New("another request has already started this snapshot")
-	case len(s.open) >= maxSessions:
-		return nil, fmt.Errorf("the node already has %d snapshots open for backups", maxSessions)
-	}
-	s.open[id] = &session{snapshot: snapshot, idle: time.AfterFunc(sessionTimeout, func() { s.end(id) })}
-	return s.open[id], nil
-}
-
-func (s *sessions) end(id uint64) {
-	s.mu.Lock()
-	sess := s.open[id]
-	delete(s.open, id)
-	s.mu.Unlock()
-	if sess != nil {
-		sess.close()
-	}
-}
-
-func (s *sessions) close() {
-	s.mu.Lock()
-	all := s.open
-	s.open = nil
-	s.mu.Unlock()
-	for _, sess := range all {
-		sess.close()
+		if s.snapshot.IsComplete() {
+			return piece, true, nil
+		}
+		if len(piece) >= maxBytes || time.Since(began) >= maxPieceTime {
+			return piece, false, nil
+		}
 	}
 }
 
 func (s *session) close() {
 	s.idle.Stop()
-	s.last.Store(nil)
+	s.cached.Store(nil)
 	_ = s.snapshot.Close() // the snapshot was only read, so an error loses nothing
 }

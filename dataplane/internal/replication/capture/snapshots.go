@@ -1,7 +1,6 @@
 package capture
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -49,29 +48,42 @@ type transfer struct {
 	chunks   partitionfile.SnapshotDecoder
 	inFlight bool
 	retryAt  time.Time
-	// failingSince is like partitionCopy.failingSince, but replies with entries do not clear it: a proxy may let
-	// only those through.
+	// failingSince is like partitionCopy.failingSince, but a successful request for entries does not clear it.
+	// Otherwise the run would never end behind a proxy that passes entries and rejects pieces.
 	failingSince time.Time
+}
+
+// beginTransfers takes partitions from the head of the queue, for as long as the limits allow another snapshot.
+func (r *run) beginTransfers(now time.Time) {
+	limit := r.Scale(maxTransfers)
+	if r.Rate > 0 {
+		allowedByRate := int(max(1, r.Rate/minTransferRate))
+		limit = min(limit, allowedByRate)
+	}
+
+	for len(r.transfers) < limit && len(r.waiting) > 0 {
+		c := r.waiting[0]
+		if now.Before(c.retryAt) {
+			return
+		}
+		r.chooseSource(c) // its node may have failed meanwhile
+		if r.countTransfers(c.source) >= maxTransfersPerNode {
+			return
+		}
+
+		r.waiting = r.waiting[1:]
+		r.transfers = append(r.transfers, &transfer{copy: c, source: c.source, session: rand.Uint64()})
+	}
 }
 
 // requestPieces begins snapshots, and asks for their next pieces as far as the rate allows.
 func (r *run) requestPieces() {
 	now := time.Now()
-	transfers := r.Scale(maxTransfers)
+	r.beginTransfers(now)
+
 	maxBytes := maxPieceBytes
 	if r.Rate > 0 {
-		transfers = min(transfers, int(max(1, r.Rate/minTransferRate)))
 		maxBytes = int(min(maxPieceBytes, float64(r.Rate)*burst.Seconds()))
-	}
-
-	for len(r.transfers) < transfers && len(r.waiting) > 0 && !now.Before(r.waiting[0].retryAt) {
-		c := r.waiting[0]
-		r.choose(c) // its node may have failed meanwhile
-		if r.countTransfers(c.source) >= maxTransfersPerNode {
-			break
-		}
-		r.waiting = r.waiting[1:]
-		r.transfers = append(r.transfers, &transfer{copy: c, source: c.source, session: rand.Uint64()})
 	}
 
 	for _, t := range r.transfers {
@@ -89,19 +101,27 @@ func (r *run) requestPieces() {
 			index:     t.pieces,
 			maxBytes:  maxBytes,
 		}
-		r.start(q, func(response *reply, err error) { r.takePiece(t, response, err) })
+		r.askAsync(q, func(response *reply, err error) { r.takePiece(t, response, err) })
 	}
 }
 
 // hasRoomForPiece reports whether one more piece may be in flight.
 func (s *snapshots) hasRoomForPiece() bool {
-	pieces := 1
+	inFlight := 0
 	for _, t := range s.transfers {
 		if t.inFlight {
-			pieces++
+			inFlight++
 		}
 	}
-	return pieces == 1 || pieces*cmp.Or(s.pieceBytes, largestPiece) <= maxBytesInFlight
+	if inFlight == 0 {
+		return true
+	}
+
+	expectedBytes := s.pieceBytes
+	if expectedBytes == 0 { // no piece has arrived yet
+		expectedBytes = largestPiece
+	}
+	return (inFlight+1)*expectedBytes <= maxBytesInFlight
 }
 
 func (s *snapshots) countTransfers(from *source) (count int) {
@@ -115,46 +135,58 @@ func (s *snapshots) countTransfers(from *source) (count int) {
 
 // takePiece handles the reply to a request for a piece.
 func (r *run) takePiece(t *transfer, response *reply, err error) {
-	at := slices.Index(r.transfers, t)
-	if at < 0 {
+	index := slices.Index(r.transfers, t)
+	if index < 0 {
 		return // the partition's copy has begun again
 	}
 
-	c := t.copy
 	t.inFlight = false
-	if err == nil {
-		err = t.decode(response.data)
-	}
 	if err != nil {
-		r.noteFailure(c, &c.failingSince, t.source, err)
-		r.noteFailure(c, &t.failingSince, t.source, err)
-		t.retryAt = time.Now().Add(retryPause)
-		if isNodeError(err) { // after any other error, the node can resend the piece
-			t.source.failedAt = time.Now()
-			r.restart(c, fmt.Errorf("snapshot of node %q: %w", t.source.node, err))
-		}
+		r.failPiece(t, err)
+		return
+	}
+	if err := t.decode(response.data); err != nil {
+		r.failPiece(t, err)
 		return
 	}
 
 	r.charge(len(response.data))
 	r.pieceBytes = max(len(response.data), r.pieceBytes-r.pieceBytes/pieceSizeDecay)
-	r.emit(Piece{Partition: c.id, IsFirst: t.pieces == 0, Data: response.data})
-	t.pieces++
-	if t.pieces == 1 {
+
+	c := t.copy
+	isFirst := t.pieces == 0
+	r.emit(Piece{Partition: c.id, IsFirst: isFirst, Data: response.data})
+	if isFirst { // the snapshot's position is known now, so the entries after it can be requested
 		_, c.at.Lineage, c.at.Position, c.at.Hash = t.chunks.State()
 	}
-
-	c.stage = copied
+	t.pieces++
 	c.failingSince = time.Time{}
 	t.failingSince = time.Time{}
-	r.transfers = slices.Delete(r.transfers, at, at+1)
-	if !t.chunks.IsComplete() {
+
+	// An unfinished transfer moves to the end of the list, so that the others are served first.
+	r.transfers = slices.Delete(r.transfers, index, index+1)
+	if t.chunks.IsComplete() {
+		c.stage = copied
+	} else {
 		c.stage = copying
 		r.transfers = append(r.transfers, t)
 	}
 }
 
-// decode verifies a piece.
+// failPiece restarts the copy if the node has failed. After any other error, the same piece is requested again.
+func (r *run) failPiece(t *transfer, err error) {
+	c := t.copy
+	r.noteFailure(c, &c.failingSince, t.source, err)
+	r.noteFailure(c, &t.failingSince, t.source, err)
+	t.retryAt = time.Now().Add(retryPause)
+
+	if isNodeError(err) {
+		t.source.failedAt = time.Now()
+		r.restart(c, fmt.Errorf("snapshot of node %q: %w", t.source.node, err))
+	}
+}
+
+// decode passes a piece to the transfer's decoder, which verifies it. A bad piece counts as a failure of the node.
 func (t *transfer) decode(piece []byte) error {
 	if err := decodeChunks(&t.chunks, piece); err != nil {
 		return nodeError(err.Error())
@@ -174,7 +206,8 @@ func (r *run) charge(bytes int) {
 	if earliest := time.Now().Add(-burst); r.throttledUntil.Before(earliest) {
 		r.throttledUntil = earliest
 	}
-	r.throttledUntil = r.throttledUntil.Add(time.Duration(float64(bytes) / float64(r.Rate) * float64(time.Second)))
+	delay := time.Duration(float64(bytes) / float64(r.Rate) * float64(time.Second))
+	r.throttledUntil = r.throttledUntil.Add(delay)
 }
 
 // release ends a snapshot on its node, even if the run's context is done.
