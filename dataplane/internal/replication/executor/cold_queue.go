@@ -10,12 +10,12 @@ import (
 // maxColdWaiters limits the requests for keys that wait in a ColdQueue, because each occupies a goroutine.
 const maxColdWaiters = 4096
 
-// ColdQueues are the cold queues of a node.
+// ColdQueues are the queues of a node for cold requests, which need data that is not in the page cache.
 type ColdQueues struct {
 	// Keys is for ordinary reads and writes.
 	Keys *ColdQueue
-	// Locking is for the parts of a transaction. They get their own queue because, while one part waits, the locks or
-	// turns of the others may block requests for cached keys.
+	// Locking is for the parts of a transaction. They get their own queue because, while one part waits, the keys that
+	// the others have locked or reserved may block requests that need no disk.
 	Locking *ColdQueue
 	// Lists is for lists, which read hundreds of pages each. Only a few may wait, because each holds the memory for its
 	// response.
@@ -24,11 +24,13 @@ type ColdQueues struct {
 
 // NewColdQueues returns a node's queues. readers is how many requests for keys may read from the disk concurrently.
 func NewColdQueues(readers int, m *metrics.Counters) ColdQueues {
-	lists := max(1, readers/4)
+	lockingReaders := max(1, readers/2)
+	listReaders := max(1, readers/4)
+	maxListWaiters := 4 * listReaders
 	return ColdQueues{
 		Keys:    newColdQueue(readers, maxColdWaiters, m),
-		Locking: newColdQueue(max(1, readers/2), maxColdWaiters, m),
-		Lists:   newColdQueue(lists, 4*lists, m),
+		Locking: newColdQueue(lockingReaders, maxColdWaiters, m),
+		Lists:   newColdQueue(listReaders, maxListWaiters, m),
 	}
 }
 
@@ -55,7 +57,8 @@ func newColdQueue(readers, maxWaiters int, m *metrics.Counters) *ColdQueue {
 // closed, or if only an eighth of timeLeft remains, because a write that began later would end with an unknown outcome.
 func (q *ColdQueue) Do(cancel <-chan struct{}, timeLeft time.Duration, read func()) bool {
 	start := time.Now()
-	isAdmitted := q.tryAcquire() || q.acquire(cancel, timeLeft-timeLeft/8)
+	maxWait := timeLeft - timeLeft/8
+	isAdmitted := q.tryAcquire() || q.acquire(cancel, maxWait)
 	q.metrics.ColdQueueSeconds.Observe(time.Since(start).Seconds())
 	if !isAdmitted {
 		q.metrics.OperationsRejected[metrics.RejectedByColdQueue].Inc()
@@ -79,8 +82,9 @@ func (q *ColdQueue) tryAcquire() bool {
 }
 
 func (q *ColdQueue) acquire(cancel <-chan struct{}, timeout time.Duration) bool {
+	waiters := q.waiters.Add(1)
 	defer q.waiters.Add(-1)
-	if q.waiters.Add(1) > q.maxWaiters {
+	if waiters > q.maxWaiters {
 		return false
 	}
 

@@ -4,6 +4,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
+// An operation of a few bytes can make a primary copy megabytes of stored values: a get copies a value into its
+// response, and a touch, which sets a new TTL, copies it into the log. This file accounts for that memory.
+
 // maxCopiedPerBatch is the number of bytes after which a batch copies no more stored values, so that beacons and small
 // operations do not wait for a burst of large reads.
 const maxCopiedPerBatch = 4 << 20
@@ -19,30 +22,40 @@ func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
 
 	r := op.Tag.(*request)
 	r.rewritten = c.Logged
-	more := max(0, operationSize(&op)+bytes-r.size) // an operation that has waited is evaluated again
-	hasRoom := e.hasRoomForCopies(r, more) && e.hasRoomForLock(&op, c)
-	isBatchFull := e.copied >= maxCopiedPerBatch || (e.copied > 0 && !hasRoom) // the batch's responses free memory
 
-	// An operation that has just ended its turn at a hot key would lose the key to the next one while it waits.
+	// An operation that has waited is evaluated again, and may have been charged already.
+	extraBytes := max(0, operationSize(&op)+bytes-r.size)
+	hasRoom := e.hasRoomForCopies(r, extraBytes) && e.hasRoomForLock(&op, c)
+	mayHaveRoomLater := e.copied > 0 && !hasRoom // the responses of this batch will free memory
+	isBatchFull := e.copied >= maxCopiedPerBatch || mayHaveRoomLater
+
+	// A turn gives one node brief exclusive access to a hot key. An operation that has just ended its turn would lose
+	// the key to the next one while it waits.
 	mayWait := op.Turn.Step != replica.EndTurn
-	switch {
-	case mayWait && isBatchFull:
+	if mayWait && isBatchFull {
 		e.takeBack(r)
 		e.enqueue(&op, r)
-	case !hasRoom:
+		return false
+	}
+	if !hasRoom {
 		e.takeBack(r)
 		e.shed(&op)
-	case mayWait && c.Logged >= replica.LargeValue && !e.large.admitRewrite(e.Now(), &op):
-		// A touch counts while it waits, like a PUT. Otherwise a burst would queue until it times out, and later PUTs
-		// could take its memory.
-		e.takeBack(r)
-		e.grow(r, more)
-	default:
-		e.grow(r, more)
-		e.copied += bytes
-		return true
+		return false
 	}
-	return false
+
+	if mayWait && c.Logged >= replica.LargeValue {
+		if isAdmitted := e.large.admitRewrite(e.Now(), &op); !isAdmitted {
+			// The touch now waits among the large writes, and is charged meanwhile, like a PUT. Otherwise a burst
+			// would queue until it times out, and later PUTs could take its memory.
+			e.takeBack(r)
+			e.grow(r, extraBytes)
+			return false
+		}
+	}
+
+	e.grow(r, extraBytes)
+	e.copied += bytes
+	return true
 }
 
 // hasRoomForCopies reports whether a request may grow by that many bytes. Because the largest transaction exceeds the
@@ -66,12 +79,13 @@ func (e *Executor) hasRoomForLock(op *replica.Operation, c replica.Copies) bool 
 	return int64(locked) <= e.InboxBytes
 }
 
+// grow charges additional bytes to a request.
 func (e *Executor) grow(r *request, bytes int64) {
 	r.size += bytes
 	e.held.Add(bytes)
 }
 
-// takeBack undoes propose.
+// takeBack withdraws a request from its replica, which has logged nothing for it. It undoes Executor.propose.
 func (e *Executor) takeBack(r *request) {
 	e.requests.remove(r)
 	if r.reservation != nil {

@@ -151,19 +151,19 @@ func (e *Executor) Run(stop <-chan struct{}) {
 
 	var b batch
 	for {
-		tick := false
+		isTickDue := false
 		select {
 		case <-stop:
 			e.shutDown(b)
 			return
 		case <-e.ticker.C:
-			tick = true
+			isTickDue = true
 		case <-e.inbox.wake:
 			runtime.Gosched() // goroutines that are about to add inputs go first, so batches get larger
 		}
 
 		b = e.inbox.take(b)
-		e.step(&b, tick)
+		e.step(&b, isTickDue)
 	}
 }
 
@@ -172,14 +172,14 @@ func (e *Executor) Run(stop <-chan struct{}) {
 func (e *Executor) shutDown(b batch) {
 	e.inbox.close()
 	b = e.inbox.take(b)
-	t := e.Now()
+	now := e.Now()
 	for _, f := range b.events {
-		f(t)
+		f(now)
 	}
 
 	for _, list := range [][]replica.Operation{e.large.waiting, b.operations} {
 		for i := range list {
-			list[i].Tag.(*request).reject(&list[i])
+			list[i].Tag.(*request).rejectClosing(&list[i])
 		}
 	}
 	e.requests.drain((*request).abandon)
@@ -191,103 +191,123 @@ func (e *Executor) shutDown(b batch) {
 // handles the batch, that reading falls a little behind the clock. The lag is safe: a lease begins
 // before its beacon is sent, a new primary waits longer for promises to expire, and handleOutput checks
 // the leases behind responses with a newer time.
-func (e *Executor) step(b *batch, tick bool) {
-	t := e.Now()
-	e.stepAt.Store(int64(t))
+func (e *Executor) step(b *batch, isTickDue bool) {
+	now := e.Now()
+	e.stepAt.Store(int64(now))
 	defer e.stepAt.Store(int64(replica.NoTime))
 	e.Metrics.ExecutorSteps.Inc()
 	e.copied = 0
 
 	for _, f := range b.events {
-		f(t)
+		f(now)
 	}
-	for _, list := range [][]peer.Message{b.beacons.list, b.messages.list} {
-		for i := range list {
-			if m := &list[i]; e.admitMessage(&m.Message) {
-				e.touch(m.Group).Step(t, m.From, &m.Message)
-			}
-		}
-	}
+	e.stepMessages(now, b.beacons.list)
+	e.stepMessages(now, b.messages.list)
 	for _, s := range b.synced {
-		e.touch(s.group).Synced(t, s.after, s.upTo)
+		e.touch(s.group).Synced(now, s.after, s.upTo)
 	}
 
-	if tick {
-		for _, op := range e.large.removeLate(t) {
+	if isTickDue {
+		for _, op := range e.large.removeLate(now) {
 			e.shed(&op)
 		}
 	}
-	for op, ok := e.large.next(t); ok; op, ok = e.large.next(t) {
-		e.propose(t, &op)
-	}
-	for i := range b.operations {
-		if op := &b.operations[i]; e.large.admit(t, op) {
-			e.propose(t, op)
-		}
-	}
+	e.proposeAll(now, b.operations)
 
-	if tick {
-		e.tick(t)
+	if isTickDue {
+		e.tick(now)
 	}
 	e.handleOutput()
-	e.scheduleTick(t, tick)
+	e.scheduleTick(now, isTickDue)
+}
+
+func (e *Executor) stepMessages(now replica.Time, messages []peer.Message) {
+	for i := range messages {
+		if m := &messages[i]; e.admitMessage(&m.Message) {
+			e.touch(m.Group).Step(now, m.From, &m.Message)
+		}
+	}
+}
+
+// proposeAll proposes the waiting large writes that fit now, and then the new operations. New large writes that do
+// not fit are queued.
+func (e *Executor) proposeAll(now replica.Time, operations []replica.Operation) {
+	for {
+		op, ok := e.large.next(now)
+		if !ok {
+			break
+		}
+		e.propose(now, &op)
+	}
+
+	for i := range operations {
+		if op := &operations[i]; e.large.admit(now, op) {
+			e.propose(now, op)
+		}
+	}
 }
 
 // scheduleTick sets the time of the next tick after a batch. Idle executor groups need four ticks a second, and each
 // wake-up of the process takes some 100 µs of CPU time.
-func (e *Executor) scheduleTick(t replica.Time, ticked bool) {
-	soonest := t.Add(TickInterval)
+func (e *Executor) scheduleTick(now replica.Time, ticked bool) {
+	soonest := now.Add(TickInterval)
 	if !ticked && e.tickAt <= soonest {
 		return
 	}
 
-	next := e.groups[0].NextTick()
-	for _, g := range e.groups[1:] {
-		next = min(next, g.NextTick())
-	}
-	if len(e.large.waiting) > 0 {
-		next = soonest // no input marks the end of a reservation
-	}
-	next = max(next, soonest)
-
+	next := max(e.nextWork(soonest), soonest)
 	if ticked || next < e.tickAt {
 		e.tickAt = next
-		e.ticker.Reset(next.Sub(e.Now())) // a delay from t would add the duration of the batch
+		e.ticker.Reset(next.Sub(e.Now())) // a delay from the start of the batch would add its duration
 		for _, g := range e.groups {
 			g.PlanTick(next)
 		}
 	}
 
-	if !ticked {
-		return
+	if ticked {
+		e.ticks++
+		isGoingIdle := next > soonest
+		if isGoingIdle || e.ticks%ticksPerStatus == 0 {
+			e.PublishStatus()
+		}
 	}
-	e.ticks++
-	if e.ticks%ticksPerStatus == 0 || next > soonest {
-		e.PublishStatus()
+}
+
+// nextWork returns when a group or a waiting large write next needs a tick.
+func (e *Executor) nextWork(soonest replica.Time) replica.Time {
+	next := e.groups[0].NextTick()
+	for _, g := range e.groups[1:] {
+		next = min(next, g.NextTick())
 	}
+	if len(e.large.waiting) > 0 {
+		return soonest // no input marks the end of a reservation
+	}
+	return next
 }
 
 // tick lets all executor groups check their timers, and sets their limits.
-func (e *Executor) tick(t replica.Time) {
+func (e *Executor) tick(now replica.Time) {
 	pressure := e.Host.Backpressure()
 	limit := e.Host.LearnerLimit()
-	e.each(func(group *replica.ExecutorGroup) {
-		group.SetBackpressure(t, pressure)
-		group.SetLearnerLogLimit(t, limit)
-		group.Tick(t)
-		group.AllowCatchUp(t, e.Throttle.TakeEntries(group.CatchUpBacklog()))
+	e.touchEach(func(group *replica.ExecutorGroup) {
+		group.SetBackpressure(now, pressure)
+		group.SetLearnerLogLimit(now, limit)
+		group.Tick(now)
+
+		allowance := e.Throttle.TakeEntries(group.CatchUpBacklog())
+		group.AllowCatchUp(now, allowance)
 	})
 }
 
-func (e *Executor) propose(t replica.Time, op *replica.Operation) {
+func (e *Executor) propose(now replica.Time, op *replica.Operation) {
 	r := op.Tag.(*request)
 	e.requests.add(r)
 	group := e.touch(replica.ExecutorGroupOf(op.Partition))
-	group.Propose(t, *op)
+	group.Propose(now, *op)
 
 	// The transaction that holds the lock may need the reserved room for its next large part.
 	if r.reservation != nil && group.WaitsForLock(op) {
-		e.large.release(t, r.reservation)
+		e.large.release(now, r.reservation)
 	}
 }
 
@@ -301,8 +321,8 @@ func (e *Executor) touch(number int) *replica.ExecutorGroup {
 	return g.ExecutorGroup
 }
 
-// each calls f with every group of the executor.
-func (e *Executor) each(f func(*replica.ExecutorGroup)) {
+// touchEach calls f with every group of the executor.
+func (e *Executor) touchEach(f func(*replica.ExecutorGroup)) {
 	for _, g := range e.groups {
 		f(e.touch(g.number))
 	}
@@ -314,21 +334,21 @@ func (e *Executor) handleOutput() {
 	for _, g := range e.touched {
 		g.TakeOutput(&g.output)
 		if len(g.output.Records) > 0 {
-			e.write(g)
+			e.appendToWAL(g)
 		}
 		e.outbox.add(g.number, g.output.Messages)
 	}
 	e.outbox.flush()
 
 	// Response.CheckLease needs a clock reading from after the responses were produced. One reading serves them all.
-	t := replica.NoTime
+	now := replica.NoTime
 	for _, g := range e.touched {
 		g.touched = false
 		for i := range g.output.Responses {
-			if t == replica.NoTime && g.output.Responses[i].Leased {
-				t = e.Now()
+			if now == replica.NoTime && g.output.Responses[i].Leased {
+				now = e.Now()
 			}
-			e.respond(t, &g.output.Responses[i])
+			e.respond(now, &g.output.Responses[i])
 		}
 		e.completed.Add(uint64(len(g.output.Responses)))
 		e.passOn(&g.output)
@@ -338,13 +358,13 @@ func (e *Executor) handleOutput() {
 	e.touched = e.touched[:0]
 }
 
-// write appends an executor group's records to the WAL. The WAL reads the slice until the records are synced,
+// appendToWAL appends an executor group's records to the WAL. The WAL reads the slice until the records are synced,
 // so the group gets another slice for its next records.
-func (e *Executor) write(g *ownedGroup) {
+func (e *Executor) appendToWAL(g *ownedGroup) {
 	number := g.number
-	last := g.output.LastRecord
 	records := g.output.Records
-	before := last - uint64(len(records))
+	upTo := g.output.LastRecord
+	after := upTo - uint64(len(records))
 
 	g.output.Records = nil
 	if spare, ok := recordsPool.Get().(*[]entry.Record); ok {
@@ -356,7 +376,7 @@ func (e *Executor) write(g *ownedGroup) {
 	e.unsynced.Add(bytes)
 	e.WAL.Append(records, func() {
 		e.unsynced.Add(-bytes)
-		e.inbox.addSynced(number, before, last)
+		e.inbox.addSynced(number, after, upTo)
 		records = emptied(records)
 		recordsPool.Put(&records)
 	})
@@ -365,7 +385,7 @@ func (e *Executor) write(g *ownedGroup) {
 // recordsPool recycles empty slices of records.
 var recordsPool sync.Pool
 
-func (e *Executor) respond(t replica.Time, response *replica.Response) {
+func (e *Executor) respond(now replica.Time, response *replica.Response) {
 	r := response.Tag.(*request)
 	e.requests.remove(r)
 	if r.reservation != nil {
@@ -379,10 +399,10 @@ func (e *Executor) respond(t replica.Time, response *replica.Response) {
 		e.Metrics.OperationsRejected[metrics.RejectedByMemory].Inc()
 	case replica.DiskFull:
 		e.Metrics.OperationsRejected[metrics.RejectedByDisk].Inc()
-	default:
+	default: // the operation was not rejected for lack of resources
 	}
 
-	r.respond(response.CheckLease(t))
+	r.respond(response.CheckLease(now))
 }
 
 // passOn passes observations, overdue transactions, proposals and snapshot requests to the node.
@@ -394,11 +414,12 @@ func (e *Executor) passOn(o *replica.Output) {
 		e.Host.Recover(overdue)
 	}
 	for _, change := range o.Changes {
-		e.Coordinators.ProposeNotify(change, func() { // no coordinator has received the proposal (C1)
-			e.tell(change.Partition, func(group *replica.ExecutorGroup, t replica.Time) {
-				group.ChangeNotSent(t, change)
+		onDropped := func() { // no coordinator has received the proposal (C1)
+			e.tell(change.Partition, func(group *replica.ExecutorGroup, now replica.Time) {
+				group.ChangeNotSent(now, change)
 			})
-		})
+		}
+		e.Coordinators.ProposeNotify(change, onDropped)
 	}
 	for _, read := range o.RetainedReads {
 		e.readRetained(read)

@@ -14,7 +14,7 @@ const (
 	// took seconds to acknowledge, and their primaries removed them.
 	maxLargeBytes = 8 << 20
 	// maxReservation limits how long a large write delays others, including its pause. A write that takes longer is
-	// waiting for an unresponsive node, and a longer pause would outlast turns and locks.
+	// waiting for an unresponsive node, and a longer pause would outlast the locks of a waiting transaction.
 	maxReservation = time.Second
 	// pauseFactor is how long a reservation lasts after its write's response, as a multiple of the write's duration.
 	pauseFactor = 1.5
@@ -54,7 +54,7 @@ func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
 	return l.reserveOrQueue(now, op)
 }
 
-// admitRewrite is admit for an operation whose touches have turned out to log large values.
+// admitRewrite is admit for an operation that sets new TTLs, and has turned out to log large stored values again.
 func (l *largeWrites) admitRewrite(now replica.Time, op *replica.Operation) bool {
 	if r := op.Tag.(*request).reservation; r != nil {
 		r.bytes = writeSize(op)
@@ -66,30 +66,36 @@ func (l *largeWrites) admitRewrite(now replica.Time, op *replica.Operation) bool
 // writeSize returns an operation's share of maxLargeBytes.
 func writeSize(op *replica.Operation) int { return op.Weight() + op.Tag.(*request).rewritten }
 
+// reserveOrQueue reports whether the operation has received a reservation. Otherwise it is now waiting.
 func (l *largeWrites) reserveOrQueue(now replica.Time, op *replica.Operation) bool {
-	if len(l.waiting) > 0 || !l.fits(now, op) {
-		op.Tag.(*request).queuedAt = now
-		l.waiting = append(l.waiting, *op)
+	if len(l.waiting) == 0 && l.tryReserve(now, op) {
+		return true
+	}
+	op.Tag.(*request).queuedAt = now
+	l.waiting = append(l.waiting, *op)
+	return false
+}
+
+// tryReserve drops the reservations that have ended, and adds one for the operation if there is room.
+func (l *largeWrites) tryReserve(now replica.Time, op *replica.Operation) bool {
+	l.reservations = slices.DeleteFunc(l.reservations, func(r *reservation) bool { return now >= r.until })
+	if !l.fits(op) {
 		return false
 	}
-	l.reserve(now, op)
+
+	r := &reservation{bytes: writeSize(op), since: now, until: now.Add(maxReservation)}
+	op.Tag.(*request).reservation = r
+	l.reservations = append(l.reservations, r)
 	return true
 }
 
-// fits drops the reservations that have ended, and reports whether the others leave room for the operation.
-func (l *largeWrites) fits(now replica.Time, op *replica.Operation) bool {
-	l.reservations = slices.DeleteFunc(l.reservations, func(r *reservation) bool { return now >= r.until })
+// fits reports whether the reservations leave room for the operation. A lone write always fits.
+func (l *largeWrites) fits(op *replica.Operation) bool {
 	bytes := writeSize(op)
 	for _, r := range l.reservations {
 		bytes += r.bytes
 	}
 	return len(l.reservations) == 0 || bytes <= maxLargeBytes
-}
-
-func (l *largeWrites) reserve(now replica.Time, op *replica.Operation) {
-	r := &reservation{bytes: writeSize(op), since: now, until: now.Add(maxReservation)}
-	op.Tag.(*request).reservation = r
-	l.reservations = append(l.reservations, r)
 }
 
 // release ends a reservation, now or after a pause. It never revives one that has already ended.
@@ -104,15 +110,14 @@ func (l *largeWrites) release(now replica.Time, r *reservation) {
 	}
 }
 
-// next dequeues the first waiting write, if it fits.
+// next dequeues the first waiting write and reserves its bytes, if it fits.
 func (l *largeWrites) next(now replica.Time) (op replica.Operation, ok bool) {
-	if len(l.waiting) == 0 || !l.fits(now, &l.waiting[0]) {
+	if len(l.waiting) == 0 || !l.tryReserve(now, &l.waiting[0]) {
 		return replica.Operation{}, false
 	}
 	op = l.waiting[0]
 	l.waiting[0] = replica.Operation{}
 	l.waiting = l.waiting[1:]
-	l.reserve(now, &op)
 	return op, true
 }
 

@@ -15,7 +15,7 @@ type request struct {
 	size    int64                                    // bytes in memory
 	maxSize int                                      // MaxValueSize of the operation
 
-	rewritten   int          // the bytes that the operation's touches log; zero until a replica evaluates them
+	rewritten   int          // the bytes of stored values that the operation logs again; zero until it is evaluated
 	queuedAt    replica.Time // when a large write began to wait in largeWrites
 	reservation *reservation // a large write's share in largeWrites while its replica handles it
 
@@ -39,8 +39,11 @@ func (e *Executor) SubmitForwarded(op replica.Operation, reply func(body []byte)
 func (e *Executor) submit(op replica.Operation, r *request) {
 	r.size = operationSize(&op)
 	op.Tag = r
-	switch held := e.held.Add(r.size); {
-	case held > e.limitFor(&op) && held > r.size: // a lone operation always fits, even one that exceeds the inbox
+	held := e.held.Add(r.size)
+	isAlone := held <= r.size // a lone operation always fits, even one that exceeds the inbox
+
+	switch {
+	case held > e.limitFor(&op) && !isAlone:
 		e.shed(&op)
 	case e.needsDisk(&op):
 		e.submitCold(op, r)
@@ -60,7 +63,7 @@ func (e *Executor) shed(op *replica.Operation) {
 func (e *Executor) enqueue(op *replica.Operation, r *request) {
 	if !e.inbox.addOperation(op) {
 		e.held.Add(-r.size)
-		r.reject(op)
+		r.rejectClosing(op)
 	}
 }
 
@@ -110,9 +113,9 @@ func (r *request) rejectOverloaded(op *replica.Operation) {
 	r.finish(&replica.Response{Outcome: replica.Overloaded, Partition: op.Partition}, routing.Replied)
 }
 
-// reject ends an operation that was not logged, because the node is closing. The sender may
-// retry.
-func (r *request) reject(op *replica.Operation) {
+// rejectClosing ends an operation that was not logged, because the node is closing. The sender may retry. Another node
+// receives TimedOut, because that outcome means that the attempt was not logged.
+func (r *request) rejectClosing(op *replica.Operation) {
 	if r.done != nil {
 		r.done(replica.Response{}, routing.NeverSent)
 		return

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/hold"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -33,7 +32,9 @@ func (s Set) askGroup(id partition.ID, query func(*replica.ExecutorGroup, replic
 // forEachGroup calls f with every group, on the goroutine of its executor.
 func (s Set) forEachGroup(f func(group *replica.ExecutorGroup, now replica.Time)) {
 	for _, e := range s {
-		e.inbox.addEvent(func(t replica.Time) { e.each(func(group *replica.ExecutorGroup) { f(group, t) }) })
+		e.inbox.addEvent(func(t replica.Time) {
+			e.touchEach(func(group *replica.ExecutorGroup) { f(group, t) })
+		})
 	}
 }
 
@@ -42,7 +43,7 @@ func (s Set) SetMap(m *partition.Map) {
 	stamp := m.Stamp()
 	for _, e := range s {
 		e.inbox.addEvent(func(t replica.Time) {
-			e.each(func(group *replica.ExecutorGroup) { group.SetMap(t, m) })
+			e.touchEach(func(group *replica.ExecutorGroup) { group.SetMap(t, m) })
 			e.stamp.Store(&stamp)
 		})
 	}
@@ -88,8 +89,11 @@ func (s Set) Fence() {
 // (L4). It waits for the executors.
 func (s Set) BeginShutdown() {
 	s.forEachGroup(func(group *replica.ExecutorGroup, t replica.Time) { group.BeginShutdown(t) })
-	for _, e := range s { // no heartbeat may say that the node has resigned while a view still allows reads (C5)
-		e.ask(func(replica.Time) bool { return true })
+
+	// Wait until every executor has handled that event. No heartbeat may say that the node has resigned while a
+	// replica still allows reads (C5).
+	for _, e := range s {
+		e.await(func(replica.Time) {})
 	}
 }
 
@@ -97,6 +101,7 @@ func (s Set) BeginShutdown() {
 // It waits for the executors.
 func (s Set) GrantsSettled() bool {
 	for _, e := range s {
+		// The question is negated because a stopped executor answers false, and must count as settled.
 		isUnsettled := e.ask(func(t replica.Time) bool {
 			return slices.ContainsFunc(e.groups, func(group *ownedGroup) bool { return !group.GrantsSettled(t) })
 		})
@@ -107,20 +112,20 @@ func (s Set) GrantsSettled() bool {
 	return true
 }
 
-// Hold passes a request to the replicas of its partitions, and waits for their replies. The executors handle it
-// concurrently. A stopped executor rejects the request.
+// Hold pauses or resumes the commits of some primaries for a backup, and waits for their replies. The executors handle
+// the request concurrently. A stopped executor rejects it.
 func (s Set) Hold(q *hold.Request) []hold.Reply {
 	replies := make([]hold.Reply, len(q.Partitions))
 	var wg sync.WaitGroup
 	for _, e := range s {
 		wg.Go(func() {
-			e.ask(func(t replica.Time) bool {
+			e.await(func(t replica.Time) {
 				for i, id := range q.Partitions {
 					if s.Of(id) == e {
-						replies[i] = q.Reply(e.touch(replica.ExecutorGroupOf(id)), t, id, partitionfile.NextHash)
+						group := e.touch(replica.ExecutorGroupOf(id))
+						replies[i] = q.Reply(group, t, id, partitionfile.NextHash)
 					}
 				}
-				return true
 			})
 		})
 	}
@@ -129,12 +134,12 @@ func (s Set) Hold(q *hold.Request) []hold.Reply {
 	return replies
 }
 
-// Tail returns the tail of a stranded primary, or nil: see replica.ExecutorGroup.Tail. It waits for an executor.
+// Tail returns the entries that a new primary cannot commit for lack of in-sync replicas, or nil: see
+// replica.ExecutorGroup.Tail. It waits for an executor.
 func (s Set) Tail(id partition.ID) (tail []*entry.Entry) {
 	e := s.Of(id)
-	e.ask(func(replica.Time) bool {
+	e.await(func(replica.Time) {
 		tail = e.touch(replica.ExecutorGroupOf(id)).Tail(id)
-		return true
 	})
 	return tail
 }
@@ -144,14 +149,13 @@ func (s Set) Tail(id partition.ID) (tail []*entry.Entry) {
 // that version (see replica.ExecutorGroup.Freeze). Replicas waits for the executors.
 func (s Set) Replicas(frozenUpTo uint64) (all []partition.StoredReplica) {
 	for _, e := range s {
-		e.ask(func(replica.Time) bool {
+		e.await(func(replica.Time) {
 			e.Freeze(frozenUpTo)
 			for _, group := range e.groups {
 				group.Copies(func(c replica.Copy) {
 					all = append(all, c.Stored())
 				})
 			}
-			return true
 		})
 	}
 	return all
@@ -218,11 +222,10 @@ func (s Set) AbortSnapshotInstall(meta replica.SnapshotMeta) {
 // replica uses the new state, or when the executor has stopped.
 func (s Set) FinishSnapshotInstall(meta replica.SnapshotMeta, state *storage.Partition) {
 	e := s.Of(meta.Partition)
-	e.ask(func(t replica.Time) bool {
+	e.await(func(t replica.Time) {
 		e.Published.Install(meta.Partition, state)
 		meta.LoggedAt = state.Logged()
 		e.touch(replica.ExecutorGroupOf(meta.Partition)).FinishSnapshotInstall(t, meta, state)
-		return true
 	})
 }
 
@@ -239,133 +242,4 @@ func (s Set) VerifiedLogs() (ids []partition.ID) {
 	}
 	slices.Sort(ids)
 	return ids
-}
-
-// Status describes the replicas of an executor, for heartbeats and metrics. It is immutable, and
-// replaced within 100 ms of a change.
-type Status struct {
-	// These fields count the replicas in each role. NotServing counts primaries in a takeover.
-	Serving, NotServing, Secondaries, Learners int
-
-	LogBytes         int64  // the size of the replicas' logs in memory
-	LearnerBytes     int    // the largest amount of log that a primary retains only for a learner
-	Uncommitted      uint64 // the largest number of uncommitted entries in one partition
-	PendingTakeovers []PendingTakeover
-	CatchingUp       []mapclient.Learner // this node's learners, without the progress of their snapshots
-	Corrupt          []mapclient.CorruptReplica
-	Unverified       []partition.ID
-	WaitingLogs      []mapclient.WaitingLog
-	SlowNodes        []partition.NodeID // the nodes that delay writes, possibly with duplicates
-	Transactions     []Transactions     // only primaries with locks or commit records
-}
-
-// Transactions describes the unfinished transactions of a partition.
-type Transactions struct {
-	Partition partition.ID
-	replica.TransactionStatus
-}
-
-// PendingTakeover is a partition that this node should serve as primary, and does not serve yet.
-type PendingTakeover struct {
-	Partition partition.ID
-	Epoch     partition.Epoch
-	Since     replica.Time
-}
-
-// ticksPerStatus is the number of ticks between two updates of the status, while a replica has work. A
-// heartbeat comes every 250 ms.
-const ticksPerStatus = 4
-
-// Status returns the latest status.
-func (e *Executor) Status() *Status { return e.status.Load() }
-
-// Completed returns how many operations the executor has completed.
-func (e *Executor) Completed() uint64 { return e.completed.Load() }
-
-// HeldBytes returns the memory of operations that are accepted and not completed.
-func (e *Executor) HeldBytes() int64 { return e.held.Load() }
-
-// PublishStatus updates the status. It must be called before Run, or on the executor's goroutine.
-func (e *Executor) PublishStatus() {
-	var s Status
-	for _, group := range e.groups {
-		quiescent := group.AwakeStatuses(func(r replica.Status) { s.add(&r) })
-		s.Serving += quiescent.Serving
-		s.Secondaries += quiescent.Secondaries
-		s.LogBytes += quiescent.LogBytes
-		s.SlowNodes = append(s.SlowNodes, group.SlowNodes()...)
-	}
-	e.status.Store(&s)
-}
-
-func (s *Status) add(r *replica.Status) {
-	s.LogBytes += int64(r.LogBytes)
-	switch {
-	case r.Role == replica.Serving:
-		s.Serving++
-	case r.Role >= replica.Waiting:
-		s.NotServing++
-	case r.Role == replica.Secondary:
-		s.Secondaries++
-	case r.Role == replica.Learner:
-		s.Learners++
-		s.CatchingUp = append(s.CatchingUp, mapclient.Learner{
-			Partition:         r.Partition,
-			Epoch:             r.Epoch,
-			DurableSequence:   r.Durable,
-			CommittedSequence: r.KnownCommitted,
-		})
-	}
-
-	if r.Role >= replica.Committing && r.Last > r.Committed {
-		s.Uncommitted = max(s.Uncommitted, r.Last-r.Committed)
-	}
-	// A new primary below min-in-sync cannot complete its takeover, but its locks already block reads.
-	if r.Role >= replica.Committing && r.Transactions.Locks+r.Transactions.CommitRecords > 0 {
-		s.Transactions = append(s.Transactions, Transactions{r.Partition, r.Transactions})
-	}
-	if r.NotServingSince != replica.NoTime {
-		takeover := PendingTakeover{Partition: r.Partition, Epoch: r.Epoch, Since: r.NotServingSince}
-		s.PendingTakeovers = append(s.PendingTakeovers, takeover)
-	}
-
-	if r.Mark != partition.Unmarked {
-		corrupt := mapclient.CorruptReplica{Partition: r.Partition, Epoch: r.MarkEpoch, Mark: r.Mark}
-		s.Corrupt = append(s.Corrupt, corrupt)
-	}
-	if r.Unverified {
-		s.Unverified = append(s.Unverified, r.Partition)
-	}
-	if r.WaitedFor > 0 {
-		waiting := mapclient.WaitingLog{Partition: r.Partition, Epoch: r.Epoch, End: r.LogEnd, For: r.WaitedFor}
-		s.WaitingLogs = append(s.WaitingLogs, waiting)
-	}
-	for i := range r.Learners {
-		s.LearnerBytes = max(s.LearnerBytes, r.Learners[i].RetainedBytes)
-	}
-}
-
-// Sum returns the sum of a value over the latest status of each executor.
-func Sum[N int | int64](s Set, value func(*Status) N) (sum N) {
-	for _, e := range s {
-		sum += value(e.Status())
-	}
-	return sum
-}
-
-// Max returns the largest value over the latest status of each executor.
-func Max[N int | uint64](s Set, value func(*Status) N) (largest N) {
-	for _, e := range s {
-		largest = max(largest, value(e.Status()))
-	}
-	return largest
-}
-
-// SlowNodes returns the nodes that this node's primaries measure as slow, sorted.
-func (s Set) SlowNodes() (nodes []partition.NodeID) {
-	for _, e := range s {
-		nodes = append(nodes, e.Status().SlowNodes...)
-	}
-	slices.Sort(nodes)
-	return slices.Compact(nodes)
 }

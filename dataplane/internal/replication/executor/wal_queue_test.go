@@ -16,7 +16,7 @@ func TestSlowWALLimitsEntriesOfOtherNodes(t *testing.T) {
 	small := &entry.Entry{Value: make([]byte, 1<<10)}
 	fill := func(with *entry.Entry) (bytes int) {
 		for bytes < 1<<30 && e.admitMessage(&replica.Message{Entries: []*entry.Entry{with}}) {
-			e.write(&ownedGroup{output: replica.Output{Records: []entry.Record{{Entry: with}}}})
+			e.appendToWAL(&ownedGroup{output: replica.Output{Records: []entry.Record{{Entry: with}}}})
 			bytes += len(with.Value)
 		}
 		return bytes
