@@ -50,6 +50,9 @@ func (q *Request) Reply(
 	}
 
 	point, result := g.Hold(now, q.ID, id)
+
+	// A new primary without enough in-sync replicas cannot apply the tail of its log. The point includes the tail,
+	// because an earlier primary may have acknowledged those entries (B4).
 	for _, e := range g.Tail(id) {
 		point.Position = e.Position
 		point.Hash = nextHash(point.Hash, e)
@@ -71,7 +74,7 @@ type Attempt struct {
 // partitions, which must be sorted.
 func Begin(id uint64, m *partition.Map, skipped ...partition.ID) (*Attempt, []Request) {
 	a := &Attempt{points: make([]replica.Point, len(m.Partitions)), decisions: entry.Decisions{}}
-	index := map[partition.NodeID]int{}
+	indexOf := map[partition.NodeID]int{} // each node's index in a.holds
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		if _, isSkipped := slices.BinarySearch(skipped, c.ID); isSkipped {
@@ -81,13 +84,12 @@ func Begin(id uint64, m *partition.Map, skipped ...partition.ID) (*Attempt, []Re
 			return &Attempt{err: fmt.Errorf("%s has no primary", c.ID)}, nil
 		}
 
-		at, ok := index[c.Primary]
-		if !ok {
-			at = len(a.holds)
-			index[c.Primary] = len(a.holds)
+		if _, ok := indexOf[c.Primary]; !ok {
+			indexOf[c.Primary] = len(a.holds)
 			a.holds = append(a.holds, Request{To: c.Primary, ID: id})
 		}
-		a.holds[at].Partitions = append(a.holds[at].Partitions, c.ID)
+		q := &a.holds[indexOf[c.Primary]]
+		q.Partitions = append(q.Partitions, c.ID)
 	}
 	return a, a.holds
 }
@@ -98,8 +100,11 @@ func (a *Attempt) Reply(q Request, replies []Reply, err error) []Request {
 	if a.err == nil {
 		a.err = a.record(&q, replies, err)
 	}
+
+	// No primary may continue before the last one has stopped (B2), so only the last reply to a hold yields requests.
+	// The primaries resume even if the attempt has failed.
 	a.replies++
-	if a.replies != len(a.holds) { // no primary may continue before the last one has stopped (B2)
+	if a.replies != len(a.holds) {
 		return nil
 	}
 
@@ -112,11 +117,12 @@ func (a *Attempt) Reply(q Request, replies []Reply, err error) []Request {
 }
 
 func (a *Attempt) record(q *Request, replies []Reply, err error) error {
-	if err == nil && len(replies) != len(q.Partitions) {
-		err = fmt.Errorf("got %d replies for %d partitions", len(replies), len(q.Partitions))
-	}
 	if err != nil {
 		return fmt.Errorf("%s on node %s: %w", q.Partitions[0], q.To, err)
+	}
+	if len(replies) != len(q.Partitions) {
+		return fmt.Errorf("%s on node %s: got %d replies for %d partitions",
+			q.Partitions[0], q.To, len(replies), len(q.Partitions))
 	}
 
 	for i, id := range q.Partitions {
