@@ -46,6 +46,7 @@ func (h *handshake) walk(w *codec.Walker) {
 	codec.Uint(w, &h.ClusterVersions.Cluster.ClusterVersion, "cluster version")
 	codec.String(w, &h.ClusterVersions.Cluster.Release, "release")
 
+	// A beacon names its executor group by number, so both nodes must agree on how many there are.
 	groups := uint8(replica.ExecutorGroups)
 	codec.Uint(w, &groups, "executor groups")
 	w.Check(groups == replica.ExecutorGroups, "executor groups")
@@ -90,7 +91,8 @@ func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
 	if err := verifyPeer(h, cluster, m); err != nil {
 		return err
 	}
-	if n, _ := m.Node(h.Self.Node); h.Self.Incarnation != n.Incarnation() && h.Addr != n.PeerAddr {
+	n, _ := m.Node(h.Self.Node) // verifyPeer has found the node
+	if h.Self.Incarnation != n.Incarnation() && h.Addr != n.PeerAddr {
 		return fmt.Errorf("node %s is %w: got %s, want %s; it has just moved, or belongs to a copy of the cluster",
 			n.ID, errOtherAddr, h.Addr, n.PeerAddr)
 	}
@@ -137,8 +139,8 @@ func (c *Config) newHandshake() handshake {
 
 // verifyInMap checks that the map contains the other node with its store, and no later incarnation of
 // that node. The error is sent to the other node, so the text must not contain this cluster's ID.
-func verifyInMap(h *handshake, cluster string, m *partition.Map) error {
-	if h.Cluster != cluster {
+func verifyInMap(h *handshake, clusterID string, m *partition.Map) error {
+	if h.Cluster != clusterID {
 		return fmt.Errorf("node %s %w, %q", h.Self.Node, errCluster, h.Cluster)
 	}
 

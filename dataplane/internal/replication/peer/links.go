@@ -1,21 +1,12 @@
 package peer
 
 import (
-	"bytes"
-	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
-	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/wire"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -86,180 +77,6 @@ func (l *Links) Unreachable(atLeast time.Duration) []partition.NodeID {
 	return out
 }
 
-// replyGrace is how long to wait for a response after the operation's deadline. The other node
-// responds at the deadline, and the response takes time to arrive.
-const replyGrace = 500 * time.Millisecond
-
-// classOf returns the link of an operation. Entries must not wait behind a large request or reply.
-func classOf(op *replica.Operation) Class {
-	switch {
-	case op.Action.EndsTransaction(): // operations that wait for a lock may have filled the other connections (X7)
-		return Beacon
-	case op.ValueSize() >= replica.LargeValue, replySize(op) > replica.LargeValue:
-		return Large
-	}
-	return Data
-}
-
-// Forward sends an operation to another node. Forward calls done once, on any goroutine: with the
-// response, or with what is known about the operation.
-func (l *Links) Forward(to partition.NodeID, op *replica.Operation, done func(replica.Response, routing.Delivery)) {
-	link := l.Get(to, classOf(op))
-	remaining := op.Deadline.Sub(l.Now())
-	if link == nil || remaining <= 0 || !link.Connected() { // retries must not encode a large part in vain
-		done(replica.Response{}, routing.NeverSent)
-		return
-	}
-
-	frame := frames.Get().(*[]byte)
-	var detached []wire.DetachedValue
-	*frame = wire.AppendOperationDetached((*frame)[:0], &detached, op, remaining)
-	link.CallShared(*frame, Shared(detached), remaining+replyGrace, func(reply []byte, err error) {
-		response, delivery := decodeResponse(reply, err)
-		if errors.Is(err, transport.ErrBacklog) {
-			l.Metrics.OperationsRejected[metrics.RejectedByLink].Inc()
-		}
-		done(response, delivery)
-	})
-	release(frame)
-}
-
-// decodeResponse returns the response in a reply. If there is none, the delivery says whether the other
-// node may have logged the operation.
-func decodeResponse(reply []byte, err error) (replica.Response, routing.Delivery) {
-	switch {
-	case errors.Is(err, transport.ErrBacklog): // one of the two nodes has too many bytes waiting
-		return replica.Response{Outcome: replica.Overloaded}, routing.Replied
-	case errors.Is(err, transport.ErrDown), errors.Is(err, transport.ErrTooLarge):
-		return replica.Response{}, routing.NeverSent
-	case err != nil:
-		return replica.Response{}, routing.MaybeSent
-	case len(reply) == 0: // the other node rejected the request, and did not log the operation
-		return replica.Response{}, routing.NeverSent
-	}
-
-	decode := wire.DecodeResponse
-	if len(reply) > transport.OwnedBodySize {
-		decode = wire.DecodeResponseInPlace
-	}
-	response, err := decode(reply)
-	if err != nil {
-		return replica.Response{}, routing.MaybeSent
-	}
-	return response, routing.Replied
-}
-
-// Reply responds to a forwarded operation. reply must copy the body.
-func Reply(reply func(body []byte), response *replica.Response) {
-	frame := frames.Get().(*[]byte)
-	*frame = wire.AppendResponse((*frame)[:0], response)
-	reply(*frame)
-	release(frame)
-}
-
-// Shared returns the values that an encoding left out, for the transport. The transport writes the values
-// at their place in the frame without a copy.
-func Shared(detached []wire.DetachedValue) []transport.Shared {
-	if len(detached) == 0 {
-		return nil
-	}
-	out := make([]transport.Shared, len(detached))
-	for i, d := range detached {
-		out[i] = transport.Shared{Offset: d.Offset, Bytes: d.Value}
-	}
-	return out
-}
-
-// frames recycles the buffers for operations and their responses.
-var frames = sync.Pool{New: func() any { return new([]byte) }}
-
-// keptFrame is the size of the largest buffer that is reused, in bytes.
-const keptFrame = 1 << 20
-
-func release(frame *[]byte) {
-	if cap(*frame) <= keptFrame {
-		frames.Put(frame)
-	}
-}
-
-// List asks another node for a page of keys. It also returns the partitions that the page does not cover, which is all
-// of them if there is no reply. It uses only half of the time until ctx's deadline, to leave time for another node.
-func (l *Links) List(
-	ctx context.Context, to partition.NodeID, q *listing.Query, partitions []partition.ID,
-) (listing.Page, []partition.ID) {
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		return listing.Page{}, partitions
-	}
-
-	reply, err := l.Call(ctx, to, Large, wire.AppendListRequest(nil, q, partitions), time.Until(deadline)/2)
-	if err != nil {
-		return listing.Page{}, partitions
-	}
-	page, others, err := wire.DecodePage(reply)
-	if err != nil {
-		return listing.Page{}, partitions
-	}
-	return page, others
-}
-
-// pollGrace is how long to wait for the reply to a poll after the poll's own time.
-const pollGrace = time.Second
-
-// Poll asks another node for changes. Poll calls done once, on any goroutine: with nil if there is no reply.
-func (l *Links) Poll(to partition.NodeID, p *watch.Poll, done func(*watch.PollResult)) {
-	link := l.Get(to, Large)
-	if link == nil {
-		done(nil)
-		return
-	}
-
-	link.Call(wire.AppendPoll(nil, p), p.Wait+pollGrace, func(reply []byte, err error) {
-		if err != nil || len(reply) == 0 {
-			done(nil)
-			return
-		}
-		r, err := wire.DecodePollResult(reply)
-		if err != nil {
-			r = nil
-		}
-		done(r)
-	})
-}
-
-// errRejected is the error of an empty reply.
-var errRejected = errors.New("the node rejected the request")
-
-// Call sends a request to another node, and waits for the reply, which the caller owns.
-func (l *Links) Call(
-	ctx context.Context, to partition.NodeID, c Class, request []byte, timeout time.Duration,
-) ([]byte, error) {
-	link := l.Get(to, c)
-	if link == nil {
-		return nil, transport.ErrDown
-	}
-
-	var reply []byte
-	done := make(chan error, 1)
-	link.Call(request, timeout, func(body []byte, err error) {
-		reply = body
-		if len(body) <= transport.OwnedBodySize {
-			reply = bytes.Clone(body)
-		}
-		if err == nil && len(body) == 0 {
-			err = errRejected
-		}
-		done <- err
-	})
-
-	select {
-	case err := <-done:
-		return reply, err
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
-	}
-}
-
 // SetMap dials the nodes that are new in the map, and closes the links to nodes that are gone or whose address or store
 // has changed. It does not block.
 func (l *Links) SetMap(m *partition.Map) {
@@ -269,28 +86,28 @@ func (l *Links) SetMap(m *partition.Map) {
 		return
 	}
 
-	old := maps.Clone(*l.nodes.Load())
+	obsolete := maps.Clone(*l.nodes.Load()) // the loop removes the nodes whose links are kept
 	next := make(remotes, len(m.Nodes))
 	for i := range m.Nodes {
 		n := m.Nodes[i]
 		if n.ID == l.Self.Node || n.PeerAddr == "" {
 			continue
 		}
-		r := old[n.ID]
+		r := obsolete[n.ID]
 		if r == nil || r.node.Store != n.Store || r.node.PeerAddr != n.PeerAddr {
 			next[n.ID] = l.dial(n)
 			continue
 		}
 		r.retryIfRestarted(n.Incarnation())
 		next[n.ID] = r
-		delete(old, n.ID)
+		delete(obsolete, n.ID)
 	}
 
 	l.nodes.Store(&next)
-	for id := range old {
+	for id := range obsolete {
 		l.onChange(id, false)
 	}
-	l.closeInBackground(old)
+	l.closeInBackground(obsolete)
 }
 
 // retryIfRestarted ends the pause before the next attempt to connect, if the node has restarted.
@@ -304,6 +121,7 @@ func (r *remote) retryIfRestarted(incarnation partition.Incarnation) {
 	}
 }
 
+// dial creates one link of each class to a node.
 func (l *Links) dial(n partition.Node) *remote {
 	r := &remote{node: n, incarnation: n.Incarnation(), downSince: time.Now()}
 	for c := Data; c <= lastClass; c++ {
@@ -313,25 +131,9 @@ func (l *Links) dial(n partition.Node) *remote {
 			MaxMessage:       maxFrame,
 			SendBuffer:       sendBuffer,
 			SharedSendBuffer: l.sendBuffers[c],
-			Handshake: func() []byte {
-				h := l.newHandshake()
-				h.Class = c
-				h.Target = n.ID
-				h.TargetStore = n.Store
-				if self, known := l.Cluster.Map().Node(l.Self.Node); known {
-					h.Addr = self.PeerAddr
-				}
-				return h.append(nil)
-			},
+			Handshake:        func() []byte { return l.encodeHandshake(&n, c) },
 			Verify: func(theirs []byte, peer *certs.Peer) (any, error) {
-				h, err := decodeHandshake(theirs)
-				if err != nil {
-					return nil, err
-				}
-				if err := peer.Check(certs.Node, string(h.Self.Node)); err != nil {
-					return nil, err
-				}
-				return nil, verifyListener(&h, l.Cluster, &n)
+				return nil, l.verifyHandshake(&n, theirs, peer)
 			},
 		}
 
@@ -349,6 +151,30 @@ func (l *Links) dial(n partition.Node) *remote {
 	return r
 }
 
+// encodeHandshake returns the handshake for a new connection to target.
+func (l *Links) encodeHandshake(target *partition.Node, c Class) []byte {
+	h := l.newHandshake()
+	h.Class = c
+	h.Target = target.ID
+	h.TargetStore = target.Store
+	if self, known := l.Cluster.Map().Node(l.Self.Node); known {
+		h.Addr = self.PeerAddr
+	}
+	return h.append(nil)
+}
+
+// verifyHandshake checks that a handshake and its certificate both belong to target.
+func (l *Links) verifyHandshake(target *partition.Node, encoded []byte, peer *certs.Peer) error {
+	h, err := decodeHandshake(encoded)
+	if err != nil {
+		return err
+	}
+	if err := peer.Check(certs.Node, string(h.Self.Node)); err != nil {
+		return err
+	}
+	return verifyListener(&h, l.Cluster, target)
+}
+
 // closeInBackground closes links without waiting until their last bytes are sent.
 func (l *Links) closeInBackground(gone remotes) {
 	for _, r := range gone {
@@ -362,7 +188,8 @@ func (l *Links) closeInBackground(gone remotes) {
 func (l *Links) Close() {
 	l.mu.Lock()
 	l.closed = true
-	l.closeInBackground(*l.nodes.Swap(&remotes{}))
+	all := l.nodes.Swap(&remotes{})
+	l.closeInBackground(*all)
 	l.mu.Unlock()
 	l.closing.Wait()
 }
@@ -387,7 +214,10 @@ func (h linkHandler) Request(_ transport.Conn, _ []byte, reply func(body []byte)
 func (l *Links) setConnected(r *remote, c transport.Conn, up bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if (*l.nodes.Load())[r.node.ID] != r || (!up && r.conn != c) {
+
+	isLinkReplaced := (*l.nodes.Load())[r.node.ID] != r
+	isOldConnection := !up && r.conn != c
+	if isLinkReplaced || isOldConnection {
 		return
 	}
 

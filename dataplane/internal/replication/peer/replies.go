@@ -42,7 +42,7 @@ func (m *replyMemory) close() {
 type replyFunc = func(body []byte)
 
 // reserve waits until there is memory for a reply. It returns a wrapper for reply that releases the memory once the
-// reply is written.
+// reply is written. If the wait times out, ok is false, and reply is returned unchanged for the rejection.
 func (m *replyMemory) reserve(s *Session, size int, reply replyFunc) (_ replyFunc, ok bool) {
 	if size <= replica.LargeValue {
 		return reply, true
@@ -50,11 +50,12 @@ func (m *replyMemory) reserve(s *Session, size int, reply replyFunc) (_ replyFun
 
 	ctx, cancel := context.WithTimeout(m.ctx, maxReplyWait)
 	defer cancel()
-	bytes := min(int64(size), m.perSession)
-	if s.replies.Acquire(ctx, bytes) != nil {
+
+	bytes := min(int64(size), m.perSession) // a larger request could never be granted
+	if err := s.replies.Acquire(ctx, bytes); err != nil {
 		return reply, false
 	}
-	if m.all.Acquire(ctx, bytes) != nil {
+	if err := m.all.Acquire(ctx, bytes); err != nil {
 		s.replies.Release(bytes)
 		return reply, false
 	}
@@ -80,5 +81,7 @@ func replySize(op *replica.Operation) int {
 // wait outside the executor's budget. Neither do the steps of a commit, because the operations that hold the memory
 // may be waiting for their locks.
 func waitsForReplyMemory(op *replica.Operation) bool {
-	return replySize(op) > replica.LargeValue && op.Action <= replica.Inspect && op.Weight() < replica.LargeValue
+	hasLargeReply := replySize(op) > replica.LargeValue
+	isCommitStep := op.Action > replica.Inspect
+	return hasLargeReply && !isCommitStep && op.Weight() < replica.LargeValue
 }
