@@ -11,13 +11,13 @@ import (
 
 // A replica's epoch never falls, not even below the one that an earlier incarnation stored. Otherwise it could
 // acknowledge entries to a deposed primary (W4). A new configuration ends what held only in the old epoch: waiting
-// verdicts, the change in flight, the attempts in doubt, and a follower's match and grant.
+// responses, the change in flight, the attempts in doubt, and a follower's match and grant.
 //
 //   - A node acts in no epoch before the map names its incarnation, because a restart may have lost entries that a
 //     primary counts on (W4). A superseded process stops permanently, so two processes never act as one node (F1).
 //   - A former primary reports its logged writes as unknown, because its successor may still commit them (Q4).
-//   - A node deletes a copy only if enough other replicas are in sync, and never for a configuration older than the
-//     copy. So an outdated map cannot delete a copy that is needed (K3).
+//   - A node deletes its copy of a partition's data only if enough other replicas are in sync, and never for a
+//     configuration older than the copy. So an outdated map cannot delete a copy that is needed (K3).
 
 // mapState is what the executor group knows about the partition map.
 type mapState struct {
@@ -65,14 +65,11 @@ func (g *ExecutorGroup) SetMap(now Time, m *partition.Map) {
 			continue
 		}
 
-		r := g.replicas[c.ID]
-		if r == nil && !c.Contains(g.cfg.Self.Node) {
+		if g.replicas[c.ID] == nil && !c.Contains(g.cfg.Self.Node) {
 			continue
 		}
-		if r == nil {
-			r = g.replica(c.ID)
-		}
 
+		r := g.replica(c.ID)
 		r.wake()
 		r.followMap(c)
 		r.applyMove(m)
@@ -131,10 +128,11 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	r.wake()
 	old := r.conf
 	c = c.Clone() // a pointer into the map would keep the whole map in memory
-	c.Primary = r.group.shared(c.Primary)
+	c.Primary = r.group.intern(c.Primary)
 	r.conf = c
 	r.adoptedAt = r.group.now
-	if old == nil && r.state != nil && c.Epoch >= r.adopted+partition.RecoveryEpochGap {
+	isFirstSinceLoad := old == nil && r.state != nil
+	if isFirstSinceLoad && c.Epoch >= r.adopted+partition.RecoveryEpochGap {
 		r.unverified = true // restored coordinators cannot tell whether a cleanly stopped directory is an old copy (T4)
 	}
 
@@ -196,8 +194,11 @@ func (r *replica) adoptAsPrimary(old *partition.Configuration) {
 		r.startTakeover(old)
 	case r.role != Waiting:
 		r.startTakeover(old)
-	case !r.promisesCoverGrants(old):
-		r.unknownGrantsUntil = r.group.now.Add(r.group.cfg.Timings.Promise)
+	default:
+		// The replica keeps waiting in the new epoch, but may have missed grants in between (L6).
+		if !r.promisesCoverGrants(old) {
+			r.unknownGrantsUntil = r.group.now.Add(r.group.cfg.Timings.Promise)
+		}
 	}
 }
 
@@ -226,8 +227,8 @@ func (r *replica) adoptAsFollower(old *partition.Configuration) {
 	}
 }
 
-// persistAdoption writes the adopted epoch, its configuration and the mark to the WAL. The coordinators can
-// recover a lost map from these records.
+// persistAdoption writes the adopted epoch, its configuration and any mark of corruption to the WAL. The coordinators
+// can recover a lost map from these records.
 func (r *replica) persistAdoption() {
 	r.group.writeRecords(r, entry.Position{}, r.adopted, entry.Record{
 		Partition:     r.id,
@@ -250,9 +251,13 @@ func (r *replica) openState() {
 // adoptLineage handles a new lineage, which an operator or a recovery assigns. In-sync and eligible copies join it with
 // their data. Any other copy keeps its old lineage, even on disk, and is obsolete unless crossSwitchpoints admits it.
 func (r *replica) adoptLineage() {
+	if r.lineage == r.conf.Lineage {
+		return
+	}
+
+	isChosenByRecovery := r.conf.InSync(r.self()) && len(r.conf.Replicas)+len(r.conf.Eligible) == 1
 	switch {
-	case r.lineage == r.conf.Lineage:
-	case r.conf.InSync(r.self()) && len(r.conf.Replicas)+len(r.conf.Eligible) == 1: // a recovery has chosen this copy
+	case isChosenByRecovery:
 		r.preserved = false
 		r.lineage = r.conf.Lineage
 		if _, isAccepted := r.switchpointTo(r.lineage); !isAccepted { // only an operator accepts a marked copy
@@ -342,7 +347,7 @@ func (r *replica) tryDrop() {
 	if r.isWriting() || r.release.pending {
 		return
 	}
-	if !r.crossSwitchpoints() {
+	if mayDelete := r.crossSwitchpoints(); !mayDelete {
 		return
 	}
 
@@ -370,7 +375,7 @@ func (r *replica) isWriting() bool {
 func (r *replica) forgetCopy() {
 	invariant.Assert(r.role == Idle || r.role == Learner, "an in-sync copy is never discarded (C9, K3)", r)
 
-	r.clearDirtyKeys(r.applied + 1)
+	r.untrackEntriesFrom(r.applied + 1)
 	r.transactions.reset(nil)
 	r.localData = localData{
 		adopted:        r.adopted,

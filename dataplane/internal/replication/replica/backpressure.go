@@ -15,7 +15,8 @@ import (
 // A full node would stop more writes than a dead one, so the primary removes it (C11). It does so only when the full
 // disk actually blocks a write, and min-in-sync other replicas have room: disks of the same size fill up together, and
 // a removal would then cost a replica for almost no gain. A full disk still accepts deletes, which free its space. It
-// also accepts renewals, so that an application that fills the disks does not make the others lose their locks.
+// also accepts renewals of small values with a TTL, so that an application that fills the disks does not make the
+// others lose their locks.
 
 // Backpressure is the set of resources that a node lacks for more writes, and its Slowdown.
 type Backpressure uint8
@@ -52,7 +53,8 @@ func BacklogPressure(backlog float64) (b Backpressure) {
 	if backlog >= 1 {
 		b |= MemoryPressure
 	}
-	return b.WithSlowdown(Slowdown(math.Ceil(min(backlog, 1) * float64(MaxSlowdown))))
+	level := math.Ceil(min(backlog, 1) * float64(MaxSlowdown))
+	return b.WithSlowdown(Slowdown(level))
 }
 
 // Slowdown returns how much writes are slowed.
@@ -121,7 +123,7 @@ const notRejected Outcome = 0
 // rejection returns the outcome of a write that is rejected, or notRejected.
 func (r *replica) rejection(op *Operation) Outcome {
 	switch b := r.backpressure(); {
-	case b&DiskPressure != 0 && op.Action != Delete && !r.mayRenewWith(op):
+	case b&DiskPressure != 0 && op.Action != Delete && !r.isAllowedRenewal(op):
 		return DiskFull
 	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && r.loggedSize(op) >= LargeValue:
 		return Overloaded
@@ -138,15 +140,18 @@ func (r *replica) loggedSize(op *Operation) int {
 	return size
 }
 
-// rejectionOf is rejection for the writes of a transaction.
-func (r *replica) rejectionOf(writes []entry.Entry) Outcome {
+// transactionRejection is rejection for the writes of a transaction.
+func (r *replica) transactionRejection(writes []entry.Entry) Outcome {
 	b := r.backpressure()
 	size := 0
 	for i := range writes {
 		w := &writes[i]
 		size += len(w.Key) + len(w.Value)
-		meetsFullDisk := b&DiskPressure != 0 && w.Kind != entry.Delete
-		if meetsFullDisk && (w.Expires == entry.Never || !r.mayRenew(w.Key, len(w.Value)+len(w.Format))) {
+		if b&DiskPressure == 0 || w.Kind == entry.Delete {
+			continue
+		}
+		isRenewal := w.Expires != entry.Never && r.mayRenew(w.Key, len(w.Value)+len(w.Format))
+		if !isRenewal {
 			return DiskFull
 		}
 	}
@@ -160,8 +165,8 @@ func (r *replica) rejectionOf(writes []entry.Entry) Outcome {
 // maxRenewalBytes is the size of the largest value, with its format, that a full disk lets clients renew.
 const maxRenewalBytes = 1 << 10
 
-// mayRenewWith is mayRenew for a write of one key. A Touch carries no value, so it never enlarges the stored one.
-func (r *replica) mayRenewWith(op *Operation) bool {
+// isAllowedRenewal is mayRenew for a write of one key. A Touch carries no value, so it never enlarges the stored one.
+func (r *replica) isAllowedRenewal(op *Operation) bool {
 	hasTTL := op.TTL > 0 || op.KeepTTL
 	return op.Action != Remember && hasTTL && r.mayRenew(op.Key, len(op.Value)+len(op.Format))
 }
@@ -179,8 +184,11 @@ func (r *replica) mayRenew(key []byte, size int) bool {
 	}
 
 	valueSize, err := r.newestSize(key)
+	if err != nil {
+		return false
+	}
 	oldSize := valueSize + len(version.Format)
-	return err == nil && size <= oldSize && oldSize <= maxRenewalBytes
+	return size <= oldSize && oldSize <= maxRenewalBytes
 }
 
 // needsExhaustedDisk reports whether a node that must log this primary's entries has space only for deletes.
@@ -213,10 +221,13 @@ func (r *replica) rejectOrQueue(op *Operation, outcome Outcome) {
 
 func (r *replica) isAvoidingFull() bool { return r.avoidingFullSince != NoTime }
 
-// checkFullDisks retries the writes that rejectOrQueue queued, once there is nothing left to wait for.
-func (r *replica) checkFullDisks() {
+// retryAfterFullDisk retries the writes that rejectOrQueue queued, once there is nothing left to wait for.
+func (r *replica) retryAfterFullDisk() {
+	if !r.isAvoidingFull() {
+		return
+	}
+
 	switch {
-	case !r.isAvoidingFull():
 	case r.removableFullNode() == noNode:
 		r.avoidingFullSince = NoTime
 		r.retryQueue()
@@ -226,7 +237,7 @@ func (r *replica) checkFullDisks() {
 }
 
 // removableFullNode returns an in-sync node with a full disk, provided that min-in-sync others have room, or else
-// noNode. A marked primary removes no node, because the full one may hold the only intact copy (C9).
+// noNode. A corrupt primary removes no node, because the full one may hold the only intact copy (C9).
 func (r *replica) removableFullNode() partition.NodeID {
 	if r.isMarked() || len(r.nodesWithRoom()) < r.conf.MinInSync {
 		return noNode
@@ -253,16 +264,19 @@ func (r *replica) nodesWithRoom() (nodes []partition.NodeID) {
 // remove it (C11).
 func (r *replica) avoidFull() {
 	full := r.removableFullNode()
-	reason := fmt.Sprintf("the disk of %s is full", full)
-
-	switch full {
-	case noNode:
-	case r.self():
-		successors := r.nodesWithRoom()
-		r.handOver(successors[int(r.id)%len(successors)], reason)
-	default:
-		r.removeReplica(full, reason)
+	if full == noNode {
+		return
 	}
+
+	reason := fmt.Sprintf("the disk of %s is full", full)
+	if full != r.self() {
+		r.removeReplica(full, reason)
+		return
+	}
+
+	// The choice depends on the partition, so that one node does not get all primaries.
+	successors := r.nodesWithRoom()
+	r.handOver(successors[int(r.id)%len(successors)], reason)
 }
 
 // isFullLearner reports whether a learner gets no entries, and is not added, because its disk is full. The primary

@@ -88,6 +88,14 @@ func (g *ExecutorGroup) sendBeacons() {
 	g.beacons.nextAt = g.now - g.now%interval + interval
 	g.beacons.lastID++ // all beacons of this call share the ID
 
+	recipients := g.collectClaims()
+	for _, node := range slices.SortedFunc(maps.Keys(recipients), compareNodes) {
+		g.sendBeacon(node, recipients[node])
+	}
+}
+
+// collectClaims builds the claims for each node, and issues the read grants in them.
+func (g *ExecutorGroup) collectClaims() map[partition.NodeID]*recipient {
 	recipients := map[partition.NodeID]*recipient{}
 	for _, r := range g.sorted {
 		if !r.isPrimary() || r.adoptedDurable < r.conf.Epoch {
@@ -109,20 +117,21 @@ func (g *ExecutorGroup) sendBeacons() {
 			to.replicas.add(r)
 		}
 	}
+	return recipients
+}
 
-	for _, node := range slices.SortedFunc(maps.Keys(recipients), compareNodes) {
-		to := recipients[node]
-		b := &Beacon{ID: g.beacons.lastID, Lease: g.cfg.Timings.Lease, SentAt: g.now, Claims: to.claims.list()}
-		if reply := g.beacons.lastReplies[node]; reply.from == g.peers[node] {
-			b.LastReply = reply.beaconID
-		}
-
-		cutoff := g.beaconCutoff()
-		sent := slices.DeleteFunc(g.beacons.sent[node], func(old sentBeacon) bool { return old.at < cutoff })
-		latest := sentBeacon{id: b.ID, at: g.now, claims: b.Claims, replicas: to.replicas.list()}
-		g.beacons.sent[node] = append(sent, latest)
-		g.send(node, Message{Kind: BeaconMessage, Beacon: b})
+// sendBeacon sends one node its beacon, and remembers the beacon for the reply.
+func (g *ExecutorGroup) sendBeacon(node partition.NodeID, to *recipient) {
+	b := &Beacon{ID: g.beacons.lastID, Lease: g.cfg.Timings.Lease, SentAt: g.now, Claims: to.claims.list()}
+	if reply := g.beacons.lastReplies[node]; reply.from == g.peers[node] {
+		b.LastReply = reply.beaconID
 	}
+
+	cutoff := g.beaconCutoff()
+	sent := slices.DeleteFunc(g.beacons.sent[node], func(old sentBeacon) bool { return old.at < cutoff })
+	latest := sentBeacon{id: b.ID, at: g.now, claims: b.Claims, replicas: to.replicas.list()}
+	g.beacons.sent[node] = append(sent, latest)
+	g.send(node, Message{Kind: BeaconMessage, Beacon: b})
 }
 
 // recipient is a node whose beacon is being built. It caches the facts that every claim needs.
@@ -158,7 +167,7 @@ func (l *reusedList[T]) add(v T) {
 	if l.length == len(l.all) {
 		l.all = append(l.all, v)
 	} else if l.all[l.length] != v {
-		l.all = append(l.list(), v)
+		l.all = append(l.list(), v) // the lists diverge here, so this append makes a copy
 	}
 	l.length++
 }
@@ -174,15 +183,7 @@ func (g *ExecutorGroup) onBeaconReply(from Peer, reply *BeaconReply) {
 	}
 	sent := g.beacons.sent[from.Node][at]
 
-	if last := g.beacons.lastReplies[from.Node]; last.from != from || last.beaconID < sent.id {
-		g.beacons.lastReplies[from.Node] = peerReply{
-			from:         from,
-			beaconID:     sent.id,
-			backpressure: reply.Backpressure,
-			shuttingDown: reply.ShuttingDown || (last.from == from && last.shuttingDown),
-			starting:     reply.Starting,
-		}
-	}
+	g.beacons.noteReply(from, reply)
 	if reply.ShuttingDown {
 		g.dropGrantsTo(from)
 	}
@@ -209,16 +210,39 @@ func (g *ExecutorGroup) onBeaconReply(from Peer, reply *BeaconReply) {
 		}
 
 		if pr := r.progressOf(from.Node); pr != nil && pr.store == from.Store {
-			hadLease := r.hasLease()
-			pr.lease.until = max(pr.lease.until, sent.at.Add(g.cfg.Timings.Lease))
-			pr.lease.repliedAt = g.runTime()
-			g.schedule.slots[r.slot].dueAt = r.dueAt()
-			r.publish()
-			if !hadLease && r.hasLease() { // a retry is useless otherwise, and the queue can be long
-				r.retryLeaseWaiters()
-				r.retryQueue()
-			}
+			r.extendLease(pr, sent.at.Add(g.cfg.Timings.Lease))
 		}
+	}
+}
+
+// noteReply records what a node reports about itself, unless a newer reply has overtaken this one.
+func (b *beacons) noteReply(from Peer, reply *BeaconReply) {
+	previous := b.lastReplies[from.Node]
+	isSameProcess := previous.from == from
+	if isSameProcess && previous.beaconID >= reply.ID {
+		return
+	}
+
+	b.lastReplies[from.Node] = peerReply{
+		from:         from,
+		beaconID:     reply.ID,
+		backpressure: reply.Backpressure,
+		shuttingDown: reply.ShuttingDown || (isSameProcess && previous.shuttingDown),
+		starting:     reply.Starting,
+	}
+}
+
+// extendLease records the lease from one replica, and resumes the operations that were waiting for it.
+func (r *replica) extendLease(pr *progress, until Time) {
+	hadLease := r.hasLease()
+	pr.lease.until = max(pr.lease.until, until)
+	pr.lease.repliedAt = r.group.runTime()
+	r.group.schedule.slots[r.slot].dueAt = r.dueAt()
+	r.publish()
+
+	if !hadLease && r.hasLease() { // a retry is useless otherwise, and the queue can be long
+		r.retryLeaseWaiters()
+		r.retryQueue()
 	}
 }
 
@@ -252,9 +276,9 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 	if g.shuttingDown {
 		received.recordShutdown(b)
 	}
-	newest := b.ID > received.highestID
+	isNewest := b.ID > received.highestID
 	received.highestID = max(received.highestID, b.ID)
-	since, known := received.repliedAt(b.LastReply)
+	grantStart, isStartKnown := received.repliedAt(b.LastReply)
 	tooLong := b.Lease > g.cfg.Timings.Lease // the promise could outlast the startup wait after a restart (L5)
 	length := g.promiseDuration(b.Lease)
 
@@ -266,6 +290,7 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 			continue
 		}
 
+		// The previous beacon's list usually saves the lookup in the map.
 		var r *replica
 		if i < len(received.replicas) && received.replicas[i].id == c.Partition {
 			r = received.replicas[i]
@@ -284,8 +309,8 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 		}
 
 		r.promise(from, c.Epoch, length)
-		if newest && !g.shuttingDown {
-			r.receiveGrant(from, c, b.SentAt.Sub(c.LoggedOrigin), since, known)
+		if isNewest && !g.shuttingDown {
+			r.receiveGrant(from, c, b.SentAt.Sub(c.LoggedOrigin), grantStart, isStartKnown)
 		}
 	}
 
@@ -337,23 +362,23 @@ func (r *receivedBeacons) recordReply(id uint64, at, cutoff Time) {
 		return
 	}
 
-	r.replies = slices.DeleteFunc(r.replies, func(a sentReply) bool {
-		if a.at < cutoff {
-			r.forgottenID = max(r.forgottenID, a.id)
+	for _, reply := range r.replies {
+		if reply.at < cutoff {
+			r.forgottenID = max(r.forgottenID, reply.id)
 		}
-		return a.at < cutoff
-	})
+	}
+	r.replies = slices.DeleteFunc(r.replies, func(reply sentReply) bool { return reply.at < cutoff })
 	r.replies = append(r.replies, sentReply{id: id, at: at})
 }
 
 // repliedAt returns when this node first replied to a beacon, or false if that time is unknown.
 func (r *receivedBeacons) repliedAt(id uint64) (Time, bool) {
-	for _, a := range r.replies {
-		if a.id == id {
-			return a.at, true
+	for _, reply := range r.replies {
+		if reply.id == id {
+			return reply.at, true
 		}
 	}
-	return 0, false
+	return NoTime, false
 }
 
 // recordShutdown records the first beacon that got a reply with ShuttingDown, and whether the sender has

@@ -34,8 +34,8 @@ func (r *replica) trim(flushed uint64) {
 	retention := r.retention()
 	upTo := r.flushed
 	for _, pr := range r.progress {
-		if retained, ok := pr.retained(r.group.now); ok {
-			upTo = min(upTo, retained)
+		if after, ok := pr.needsLogAfter(r.group.now); ok {
+			upTo = min(upTo, after)
 		}
 	}
 
@@ -45,6 +45,7 @@ func (r *replica) trim(flushed uint64) {
 		return
 	}
 
+	// Drop the fewest entries that bring the log within the limit.
 	excess := sort.Search(int(upTo-base), func(n int) bool {
 		return r.log.bytes(base+uint64(n), last) <= retention
 	})
@@ -83,16 +84,17 @@ func (g *ExecutorGroup) SetLearnerLogLimit(now Time, bytes int) {
 	g.learnerLogLimit = bytes
 }
 
-// retainedFor returns how many bytes of flushed entries stay in memory for the learner alone.
-func (r *replica) retainedFor(pr *progress) int {
-	from, retains := pr.retained(r.group.now)
+// bytesKeptFor returns how many bytes of flushed entries stay in memory for the learner alone.
+func (r *replica) bytesKeptFor(pr *progress) int {
+	from, retains := pr.needsLogAfter(r.group.now)
 	if pr.inSync || !retains || from >= r.flushed {
 		return 0
 	}
 
 	from = max(from, r.log.base.Sequence)
-	beyond := r.log.bytes(from, r.log.last().Sequence) - r.retention()
-	return max(0, min(beyond, r.log.bytes(from, r.flushed)))
+	beyondRetention := r.log.bytes(from, r.log.last().Sequence) - r.retention()
+	flushedBytes := r.log.bytes(from, r.flushed)
+	return max(0, min(beyondRetention, flushedBytes))
 }
 
 // pauseSlowLearners pauses the learners that are slower than the writes. A learner that is being added is exempt,
@@ -106,7 +108,7 @@ func (r *replica) pauseSlowLearners() {
 			continue
 		}
 
-		retained := r.retainedFor(pr)
+		retained := r.bytesKeptFor(pr)
 		lag := r.log.bytes(pr.match, r.log.last().Sequence)
 		mustGainGround := retained != 0 && pr.state == stateReplicate && !r.isThrottledCatchUp(pr)
 		if !mustGainGround || lag < pr.pace.minLag {
@@ -126,9 +128,7 @@ func (r *replica) pauseLearner(pr *progress, retained int) {
 	pause := r.group.cfg.Timings.ReadmitBackoff << min(pr.pace.pauses, maxBackoffDoublings)
 	pr.pace = pace{pauses: pr.pace.pauses + 1, pausedUntil: r.group.now.Add(pause), minLagAt: r.group.now}
 
-	pr.state = stateProbe
-	pr.match = 0
-	pr.lastSent = 0
+	pr.becomeProbe()
 	pr.ackTimer = stopwatch{}
 	pr.snapshot.id = noID
 	pr.snapshot.started = false
@@ -142,61 +142,4 @@ func (r *replica) pauseLearner(pr *progress, retained int) {
 		Reason:    fmt.Sprintf("slower than the writes: %d bytes of log were kept in memory for it", retained),
 		Pause:     pause,
 	})
-}
-
-// throttle limits how fast primaries send the backlog to the incoming replicas of moves: the entries
-// that were in the log when replication started. New entries are not throttled, or a learner would
-// never catch up with fast writers. Returning replicas are not throttled either, because acknowledged
-// writes are one copy short until such a replica is back in sync.
-type throttle struct {
-	limited   bool
-	available int  // the bytes that may be sent; negative if the last message exceeded the allowance
-	throttled bool // a learner is waiting for a larger allowance
-}
-
-// AllowCatchUp lets the group send that many more bytes of backlog. Unlimited removes the limit, which is the default.
-func (g *ExecutorGroup) AllowCatchUp(now Time, bytes int) {
-	g.advanceClock(now)
-	t := &g.throttle
-	t.limited = bytes >= 0
-	if t.limited {
-		t.available += bytes
-	} else {
-		t.available = 0
-	}
-
-	if !t.throttled || (t.limited && t.available <= 0) {
-		return
-	}
-	t.throttled = false
-	for _, r := range g.sorted {
-		if r.throttled {
-			r.throttled = false
-			r.queueSend()
-		}
-	}
-}
-
-// CatchUpBacklog returns how many bytes AllowCatchUp must allow before the whole backlog can be sent, or zero if no
-// learner is waiting.
-func (g *ExecutorGroup) CatchUpBacklog() (bytes int) {
-	if !g.throttle.throttled {
-		return 0
-	}
-
-	for _, r := range g.sorted {
-		if !r.throttled || !r.isPrimary() {
-			continue
-		}
-		for _, pr := range r.progress {
-			if r.isThrottledCatchUp(pr) {
-				bytes += r.log.bytes(pr.next-1, min(pr.backlogEnd, r.log.last().Sequence))
-			}
-		}
-	}
-
-	if bytes > 0 {
-		bytes += max(0, -g.throttle.available)
-	}
-	return bytes
 }

@@ -26,12 +26,20 @@ type change struct {
 	partition.Change
 	proposedAt, retryAt Time
 	possiblySent        int // the number of proposals that a coordinator may have received, or may still receive
-	addsReplica         bool
+	kind                changeKind
 	raisesEpochOnly     bool // the change is no longer wanted, so the primary proposes only a higher epoch
 
 	accused    []partition.NodeID // the unresponsive nodes that the change removes
 	allRespond bool               // all accused nodes are responding again
 }
+
+// changeKind distinguishes the changes that enlarge the in-sync set from all others.
+type changeKind uint8
+
+const (
+	addsNoReplica changeKind = iota
+	addsReplicas
+)
 
 // addReplicaTimeout is how long the addition of a replica may take before the primary proposes a
 // change that only raises the epoch: the replica may have failed (C1).
@@ -51,7 +59,7 @@ func (r *replica) maybeProposeChange() {
 	}
 	if r.change != nil {
 		r.reconsiderRemoval()
-		r.resendChange()
+		r.sendChangeIfDue()
 		return
 	}
 	if r.group.now < r.nextChangeAt {
@@ -70,16 +78,19 @@ func (r *replica) maybeProposeChange() {
 		return
 	}
 
+	if r.role != Serving {
+		return
+	}
+
 	switch {
-	case r.role != Serving:
 	case len(r.attempts) >= maxRequestsInDoubt:
-		r.proposeChange(r.conf.Replicas, r.self(), "many writes are in doubt", false)
+		r.proposeChange(r.conf.Replicas, r.self(), "many writes are in doubt", addsNoReplica)
 	case r.isAvoidingFull():
 		r.avoidFull()
 	case r.move.successor != noNode:
 		r.handOver(r.move.successor, fmt.Sprintf("move: hand over to %s", r.move.successor))
 	case r.move.outgoing != noNode:
-		if !r.isMarked() { // the outgoing copy may be the only intact one (C9)
+		if !r.isMarked() { // if this replica is corrupt, the outgoing one may be the only intact one (C9)
 			r.removeReplica(r.move.outgoing, fmt.Sprintf("move: remove %s", r.move.outgoing))
 		}
 	default:
@@ -92,7 +103,7 @@ func (r *replica) proposeRemoval(accused []partition.NodeID) {
 	kept := slices.DeleteFunc(slices.Clone(r.conf.Replicas), func(c partition.Replica) bool {
 		return slices.Contains(accused, c.Node)
 	})
-	r.proposeChange(kept, r.self(), "the primary gets no response from "+joinNodes(accused), false)
+	r.proposeChange(kept, r.self(), "the primary gets no response from "+joinNodes(accused), addsNoReplica)
 	r.change.accused = accused
 }
 
@@ -105,13 +116,13 @@ func (r *replica) proposeAddition(learners []*progress) {
 		names[i] = pr.node
 	}
 	slices.SortFunc(added, func(a, b partition.Replica) int { return compareNodes(a.Node, b.Node) })
-	r.proposeChange(added, r.self(), "caught up: "+joinNodes(names), true)
+	r.proposeChange(added, r.self(), "caught up: "+joinNodes(names), addsReplicas)
 }
 
 // proposeChange puts a change in flight. Commits and leases need an added learner from now on, because a coordinator
 // may add it at any moment (L7).
 func (r *replica) proposeChange(
-	replicas []partition.Replica, primary partition.NodeID, reason string, addsReplica bool,
+	replicas []partition.Replica, primary partition.NodeID, reason string, kind changeKind,
 ) {
 	invariant.Assert(r.change == nil, "only one change is in flight (C1)", r)
 
@@ -132,23 +143,23 @@ func (r *replica) proposeChange(
 			Proposer:  r.self(),
 			Reason:    reason,
 		},
-		proposedAt:  r.group.now,
-		retryAt:     r.group.now,
-		addsReplica: addsReplica,
+		proposedAt: r.group.now,
+		retryAt:    r.group.now,
+		kind:       kind,
 	}
 	r.publish()
-	r.resendChange()
+	r.sendChangeIfDue()
 }
 
-// resendChange proposes the change again, with identical content, or proposes only a higher epoch.
-func (r *replica) resendChange() {
+// sendChangeIfDue proposes the change in flight, with identical content each time, or proposes only a higher epoch.
+func (r *replica) sendChangeIfDue() {
 	c := r.change
 	if r.group.now < c.retryAt {
 		return
 	}
 	c.retryAt = r.group.now.Add(r.group.cfg.Timings.ChangeRetry)
 
-	if c.addsReplica && r.group.now.Sub(c.proposedAt) >= addReplicaTimeout {
+	if c.kind == addsReplicas && r.group.now.Sub(c.proposedAt) >= addReplicaTimeout {
 		c.raisesEpochOnly = true
 	}
 	if !c.raisesEpochOnly {
@@ -157,14 +168,15 @@ func (r *replica) resendChange() {
 		return
 	}
 
-	out := c.Change
-	out.Replicas = r.conf.Replicas
-	out.Promoted = nil
-	out.Reason = "addition abandoned"
-	if !c.addsReplica {
-		out.Reason = "responds again: " + joinNodes(c.accused)
+	epochOnly := c.Change
+	epochOnly.Replicas = r.conf.Replicas
+	epochOnly.Promoted = nil
+	if c.kind == addsReplicas {
+		epochOnly.Reason = "addition abandoned"
+	} else {
+		epochOnly.Reason = "responds again: " + joinNodes(c.accused)
 	}
-	r.group.out.Changes = append(r.group.out.Changes, out)
+	r.group.out.Changes = append(r.group.out.Changes, epochOnly)
 }
 
 func joinNodes(nodes []partition.NodeID) string {
@@ -224,7 +236,7 @@ func (r *replica) removeReplica(node partition.NodeID, reason string) {
 		return
 	}
 	kept := slices.DeleteFunc(slices.Clone(r.conf.Replicas), func(c partition.Replica) bool { return c.Node == node })
-	r.proposeChange(kept, r.self(), reason, false)
+	r.proposeChange(kept, r.self(), reason, addsNoReplica)
 }
 
 // ChangeNotSent reports that one proposal of Output.Changes was never sent to a coordinator, and
@@ -256,7 +268,7 @@ func (r *replica) changeNotSent(notSent *partition.Change) {
 
 	r.change = nil
 	r.nextChangeAt = r.group.now.Add(r.group.cfg.Timings.ChangeRetry)
-	r.blockCommits() // a learner that was to be added may still hold a grant from its time in sync
+	r.updateCommitBlock() // a learner that was to be added may still hold a grant from its time in sync
 	r.publish()
 	r.resumeCommits()
 }
@@ -290,67 +302,4 @@ func (r *replica) resumeCommits() {
 	r.retryLeaseWaiters()
 	r.retryQueue()
 	r.queueSend()
-}
-
-// moveTargets lists the nodes involved in this partition's move, as the primary sees it. Any field may be noNode.
-type moveTargets struct {
-	successor partition.NodeID // the next primary
-	outgoing  partition.NodeID // the replica that will leave the in-sync set
-	incoming  partition.NodeID // the learner that will join the in-sync set
-	movedAway partition.NodeID // the replica that has left or is about to leave, and must not be added again
-}
-
-// applyMove takes the partition's move from the map. From now on the primary gives no read grants
-// that the next change would have to wait for.
-func (r *replica) applyMove(m *partition.Map) {
-	last := r.move
-	r.move = r.targetsOfMove(m)
-
-	if r.move.incoming != last.incoming {
-		r.throttled = false
-		r.queueSend() // the throttle may no longer apply to a learner
-	}
-	if r.move.successor != last.successor || r.move.outgoing != last.outgoing {
-		r.group.beacons.due = true
-	}
-}
-
-func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
-	move, isMoving := m.Move(r.id)
-	if !isMoving || r.conf == nil || r.conf.Primary != r.self() {
-		return t
-	}
-
-	t.successor = partition.Successor(move, r.conf)
-	t.outgoing = partition.OutgoingReplica(move, r.conf)
-	if move.To == noNode || r.conf.InSync(move.To) {
-		t.movedAway = move.From
-	} else {
-		t.incoming = move.To
-	}
-	return t
-}
-
-// handOver proposes another primary if these conditions hold:
-//
-//   - All read grants have expired or were returned, so the successor waits for no grant (L4).
-//   - The successor is in sync, stores every committed entry, and has replied in this epoch. A successor
-//     that missed epochs may not know their grants, and would then block commits (L6).
-//   - The successor may take partitions over. A node that started recently may not (L5).
-func (r *replica) handOver(successor partition.NodeID, reason string) {
-	reply := r.group.beacons.lastReplies[successor]
-	if reply.from != r.group.peers[successor] || reply.starting {
-		return
-	}
-
-	pr := r.progressOf(successor)
-	if pr == nil || !pr.inSync {
-		return
-	}
-	isUpToDate := pr.knowsEpoch && pr.state == stateReplicate && pr.match >= r.committed
-	if !isUpToDate || r.hasOutstandingGrants() {
-		return
-	}
-
-	r.proposeChange(r.conf.Replicas, successor, reason, false)
 }

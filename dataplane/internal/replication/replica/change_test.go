@@ -283,10 +283,10 @@ func TestGrantBindsAfterChangeIsWithdrawn(t *testing.T) { // C1, C3
 	c.acceptChanges = false
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	r := c.nodes["n1"].group.replicas[0]
-	r.proposeChange(slices.Clone(c.m.Partitions[0].Replicas), "n1", "adds n3", true)
+	r.proposeChange(slices.Clone(c.m.Partitions[0].Replicas), "n1", "adds n3", addsReplicas)
 	r.change.Replicas = append(r.change.Replicas, c.m.Partitions[0].Learners...)
 	r.grants = issuedGrants{{node: "n3", epoch: 1, holder: c.nodes["n3"].self.Incarnation, until: c.now.Add(time.Second)}}
-	r.blockCommits()
+	r.updateCommitBlock()
 	if r.commitsBlockedUntil != 0 {
 		t.Fatal("commits are blocked by the grant of a replica whose acknowledgement they need")
 	}

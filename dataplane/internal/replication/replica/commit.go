@@ -84,12 +84,14 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 	upTo := r.durable
 	wait := CommitWait{Cause: WaitOwnDisk}
 	for _, pr := range r.progress {
+		if pr.match >= upTo {
+			continue
+		}
 		switch {
-		case pr.match >= upTo:
 		case r.mustWaitFor(pr):
 			upTo = pr.match
 			wait = CommitWait{Cause: WaitReplica, Node: pr.node}
-		case pr.finish.until != NoTime:
+		case pr.approach.until != NoTime: // the learner has almost caught up (K2)
 			upTo = pr.match
 			wait = CommitWait{Cause: WaitLearner, Node: pr.node}
 		}
@@ -229,8 +231,9 @@ func (r *replica) inSyncCount() int {
 	return n
 }
 
-// blockCommits blocks commits until every grant has expired whose holder is not required to acknowledge them.
-func (r *replica) blockCommits() {
+// updateCommitBlock recomputes until when commits are blocked: until every grant has expired whose holder is not
+// required to acknowledge them.
+func (r *replica) updateCommitBlock() {
 	if !r.isPrimary() {
 		return
 	}
@@ -253,7 +256,10 @@ func (r *replica) blockCommits() {
 func (r *replica) waitsForAllNodes() bool {
 	for i := range r.group.current.Nodes {
 		id := r.group.current.Nodes[i].ID
-		if pr := r.progressOf(id); id != r.self() && (pr == nil || !r.mustWaitFor(pr)) {
+		if id == r.self() {
+			continue
+		}
+		if pr := r.progressOf(id); pr == nil || !r.mustWaitFor(pr) {
 			return false
 		}
 	}
@@ -329,80 +335,3 @@ func (p *primary) replicasWith(sequence uint64) (n int) {
 
 // maxReusedWaiters is the size of the largest array of waiters that a replica keeps for its next writes.
 const maxReusedWaiters = 4
-
-// uncommittedIndex indexes a primary's uncommitted entries by key, request ID and idempotency key.
-type uncommittedIndex struct {
-	uncommitted            map[string]*entry.Entry // the newest entry of each key
-	uncommittedRequests    map[entry.RequestID]*entry.Entry
-	uncommittedIdempotency map[entry.IdempotencyID]*entry.Entry
-	unindexedUpTo          uint64 // entries up to this one are in none of the maps
-	// lastDelete is the last indexed entry that removes a value. It serves as the version of absent keys (X11).
-	lastDelete uint64
-}
-
-// indexUncommitted indexes all uncommitted entries of the log.
-func (r *replica) indexUncommitted() {
-	r.uncommitted = map[string]*entry.Entry{}
-	r.uncommittedRequests = map[entry.RequestID]*entry.Entry{}
-	r.uncommittedIdempotency = nil
-	r.unindexedUpTo = r.committed
-
-	for s := r.committed + 1; ; s++ {
-		e := r.log.at(s)
-		if e == nil {
-			return
-		}
-		r.indexEntry(e)
-	}
-}
-
-func (r *replica) indexEntry(e *entry.Entry) {
-	for i := range e.WriteCount() {
-		w := e.Write(i)
-		r.uncommitted[w.KeyString()] = w
-		if w.Kind == entry.Delete && w.Existed {
-			r.lastDelete = e.Sequence
-		}
-	}
-
-	if !e.Request.IsZero() {
-		r.uncommittedRequests[e.Request] = e
-	}
-	r.indexIdempotency(e)
-}
-
-// unindexUpTo removes the entries up to sequence, which are committed and applied now.
-func (r *replica) unindexUpTo(sequence uint64) {
-	for s := sequence; len(r.uncommitted)+len(r.uncommittedRequests)+len(r.uncommittedIdempotency) > 0; s-- {
-		e := r.log.at(s)
-		if e == nil || s <= r.unindexedUpTo {
-			break
-		}
-
-		for i := range e.WriteCount() {
-			if w := e.Write(i); r.uncommitted[string(w.Key)] == w {
-				delete(r.uncommitted, string(w.Key))
-			}
-		}
-		if r.uncommittedRequests[e.Request] == e {
-			delete(r.uncommittedRequests, e.Request)
-		}
-		r.unindexIdempotency(e)
-	}
-	r.unindexedUpTo = sequence
-}
-
-func (r *replica) indexIdempotency(e *entry.Entry) {
-	if e.Idempotency != nil {
-		if r.uncommittedIdempotency == nil {
-			r.uncommittedIdempotency = map[entry.IdempotencyID]*entry.Entry{}
-		}
-		r.uncommittedIdempotency[e.Idempotency.ID] = e
-	}
-}
-
-func (r *replica) unindexIdempotency(e *entry.Entry) {
-	if e.Idempotency != nil && r.uncommittedIdempotency[e.Idempotency.ID] == e {
-		delete(r.uncommittedIdempotency, e.Idempotency.ID)
-	}
-}

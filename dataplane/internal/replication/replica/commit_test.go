@@ -43,7 +43,7 @@ func TestStatusSaysWhyWriteDoesNotCommit(t *testing.T) { // W3
 		{"n1", func(c *cluster) {
 			holdAppendsTo(c, "n4")
 			c.addLearner("n4")
-			c.nodes["n1"].group.replicas[0].progressOf("n4").finish.until = c.now.Add(learnerWait)
+			c.nodes["n1"].group.replicas[0].progressOf("n4").approach.until = c.now.Add(learnerWait)
 		}, CommitWait{Cause: WaitLearner, Node: "n4"}},
 	} {
 		t.Run(test.want.Cause.String(), func(t *testing.T) {

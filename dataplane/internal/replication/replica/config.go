@@ -179,7 +179,7 @@ type State interface {
 	// Hash returns the rolling hash of all applied entries. Replicas that applied the same entries
 	// have the same hash.
 	Hash() uint64
-	// ForgetDamage is called when an operator clears the copy's mark. Keys that are not found count as absent again.
+	// ForgetDamage is called when an operator accepts a corrupt copy. Keys that are not found count as absent again.
 	ForgetDamage()
 	// RetainLog sets whether the entries that are applied from now on stay on disk after their flush (K4). Turning it
 	// off discards them. Storage may also discard them at any time.
@@ -198,8 +198,8 @@ type Copy struct {
 	LoggedAt      entry.LoggedTime         // the logged time of State
 	Log           []*entry.Entry           // the entries after Applied, without gaps, all of them synced
 	State         State
-	Mark          partition.Mark
-	Verified      bool // the log was verified at a clean stop, and has lost nothing since (T4)
+	Mark          partition.Mark // whether the data is known to be corrupt
+	Verified      bool           // the log was verified at a clean stop, and has lost nothing since (T4)
 }
 
 // Stored returns the copy as a registration reports it.

@@ -18,8 +18,10 @@ type Copies struct {
 
 // reserve reports whether the primary may copy values for an operation. If not, the driver took the operation back.
 func (r *replica) reserve(op *Operation, c Copies) bool {
-	reserve := r.group.cfg.Reserve
-	return c == Copies{} || reserve == nil || reserve(*op, c)
+	if c == (Copies{}) || r.group.cfg.Reserve == nil {
+		return true
+	}
+	return r.group.cfg.Reserve(*op, c)
 }
 
 // hasRoomFor reports whether the operation's sender has memory for values of that size.

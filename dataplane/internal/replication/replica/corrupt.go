@@ -2,6 +2,9 @@ package replica
 
 import "github.com/holdfast-io/holdfast/partition"
 
+// A copy is a replica's data on disk, and a mark is the durable record that a copy is corrupt: damaged if a checksum
+// fails, or diverged if its data is wrong although the checksums match.
+//
 // A copy never goes backwards, so a corrupt one is discarded only after the coordinators have removed it in a higher
 // epoch (C9). The copy may have acknowledged entries in the epoch in which it was marked. If it were emptied in that
 // epoch, a change in flight could still add it to the in-sync set. The steps are:
@@ -69,7 +72,10 @@ func (r *replica) tryDiscard() {
 	if !r.isObsolete() || r.isWriting() || r.group.frozenUpTo != NotFrozen {
 		return
 	}
-	if !r.crossSwitchpoints() || !r.isObsolete() {
+	if mayDelete := r.crossSwitchpoints(); !mayDelete {
+		return
+	}
+	if !r.isObsolete() { // crossSwitchpoints has moved the copy to the current lineage
 		return
 	}
 

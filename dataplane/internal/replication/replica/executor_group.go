@@ -72,7 +72,7 @@ type ExecutorGroup struct {
 	learnerLogLimit  int       // the most bytes of log that stay in memory for one learner alone
 	preparedBytes    lockBytes // the size of the locks of all replicas
 	lastSnapshotID   uint64    // the highest ID of this incarnation's snapshot requests
-	nextSweep        int       // index among the visited replicas where the next sweep of expired values starts
+	sweepStart       int       // index among the visited replicas where the next sweep of expired values starts
 
 	lastRecord uint64     // the number of the last record handed out
 	unsynced   []unsynced // the records on their way to the disk, sorted by number
@@ -131,7 +131,7 @@ func (g *ExecutorGroup) Load(c Copy) {
 	r.flushed = c.Applied.Sequence
 
 	if r.isDiverged() {
-		r.publish() // stale reads need no view
+		r.publish() // without a view that forbids them, readers would serve stale reads
 	}
 }
 
@@ -156,11 +156,13 @@ func (g *ExecutorGroup) Step(now Time, from Peer, m *Message) {
 			g.onBeaconReply(from, m.Reply)
 		}
 	default:
-		if g.owns(m.Partition) {
-			if r := g.replica(m.Partition); !r.installingSnapshot {
-				r.wake()
-				r.step(from, m)
-			}
+		if !g.owns(m.Partition) {
+			return
+		}
+		// During an installation, whatever the replica logged would be lost with its old files.
+		if r := g.replica(m.Partition); !r.installingSnapshot {
+			r.wake()
+			r.step(from, m)
 		}
 	}
 }
@@ -173,7 +175,9 @@ func (g *ExecutorGroup) Propose(now Time, op Operation) {
 		g.out.Responses = append(g.out.Responses, Response{Tag: op.Tag, Partition: op.Partition, Outcome: NotPrimary})
 		return
 	}
-	if r := g.replica(op.Partition); !g.pacing.delay(r, &op) {
+
+	r := g.replica(op.Partition)
+	if isDelayed := g.pacing.delay(r, &op); !isDelayed {
 		r.admit(&op)
 	}
 }
@@ -183,7 +187,7 @@ func (r *replica) admit(op *Operation) {
 	r.wake()
 	r.propose(*op)
 	if op.Turn.Step == EndTurn || op.Turn.Step == CancelTurn {
-		r.retryLockQueue()
+		r.retryLockQueue() // other operations may have waited for the keys of this turn
 	}
 }
 
@@ -215,6 +219,9 @@ func (g *ExecutorGroup) SetConnected(now Time, node partition.NodeID, up bool) {
 	}
 }
 
+// LockedBytes returns the size of the locks of all replicas, with their pending writes.
+func (g *ExecutorGroup) LockedBytes() int { return g.preparedBytes.total }
+
 // owns reports whether the partition belongs to this executor group.
 func (g *ExecutorGroup) owns(id partition.ID) bool {
 	return int(id) < g.current.Settings.Partitions && (g.cfg.Owns == nil || g.cfg.Owns(id))
@@ -238,16 +245,19 @@ func (g *ExecutorGroup) replica(id partition.ID) *replica {
 
 	g.replicas[id] = r
 	at, _ := slices.BinarySearchFunc(g.sorted, id, func(r *replica, id partition.ID) int {
-		return int(int64(r.id) - int64(id))
+		return cmp.Compare(r.id, id)
 	})
 	g.sorted = slices.Insert(g.sorted, at, r)
 	return r
 }
 
-// shared interns a node's ID, so that all replicas of the executor group use the same string. Beacons compare the IDs
+// intern interns a node's ID, so that all replicas of the executor group use the same string. Beacons compare the IDs
 // for every partition, and a separate copy per replica would cost a cache miss.
-func (g *ExecutorGroup) shared(node partition.NodeID) partition.NodeID {
-	return cmp.Or(g.peers[node].Node, node)
+func (g *ExecutorGroup) intern(node partition.NodeID) partition.NodeID {
+	if interned := g.peers[node].Node; interned != noNode {
+		return interned
+	}
+	return node
 }
 
 func compareNodes(a, b partition.NodeID) int { return strings.Compare(string(a), string(b)) }
@@ -305,51 +315,3 @@ func (g *ExecutorGroup) TakeOutput(out *Output) {
 	*out = g.out
 	g.out = empty
 }
-
-// queueSend makes the next TakeOutput call sendPending.
-func (r *replica) queueSend() {
-	if !r.sendQueued {
-		r.sendQueued = true
-		r.group.sendQueue = append(r.group.sendQueue, r)
-	}
-}
-
-// sendPending sends the entries that other replicas lack, or the acknowledgement that is due.
-func (r *replica) sendPending() {
-	switch r.role {
-	case Secondary, Learner:
-		r.sendAck()
-	case Comparing, Committing, Serving:
-		r.broadcastAppend()
-	case Idle, Waiting:
-	}
-}
-
-func (r *replica) respond(response Response) {
-	response.Partition = r.id
-	response.Lineage = r.lineage
-	if r.conf != nil {
-		response.Epoch = r.conf.Epoch
-	}
-	r.group.out.Responses = append(r.group.out.Responses, response)
-}
-
-func (r *replica) send(to partition.NodeID, m Message) {
-	if m.Kind == Ack {
-		r.assertMayAck(m.Last.Sequence)
-	}
-
-	m.Partition = r.id
-	if m.Epoch == noEpoch {
-		m.Epoch = r.conf.Epoch
-	}
-	r.group.send(to, m)
-}
-
-func (g *ExecutorGroup) send(to partition.NodeID, m Message) {
-	m.ClusterVersion = g.clusterVersion
-	g.out.Messages = append(g.out.Messages, Envelope{To: to, Message: m})
-}
-
-// LockedBytes returns the size of the locks of all replicas, with their pending writes.
-func (g *ExecutorGroup) LockedBytes() int { return g.preparedBytes.total }

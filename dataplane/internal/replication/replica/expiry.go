@@ -51,10 +51,11 @@ func (g *ExecutorGroup) sweepExpired(due []*replica) {
 	remaining := g.cfg.ExpiryBatch
 	for i := range due {
 		if remaining <= 0 {
-			g.nextSweep += i // the next tick starts here
+			g.sweepStart += i // the next tick starts here
 			return
 		}
-		remaining -= due[(g.nextSweep+i)%len(due)].sweepExpired(remaining)
+		r := due[(g.sweepStart+i)%len(due)]
+		remaining -= r.sweepExpired(remaining)
 	}
 }
 
@@ -72,7 +73,12 @@ func (r *replica) nextSweep() Time {
 		return never
 	}
 
-	left := min(next-min(next, r.clock.last), entry.LoggedTime(timeEntryInterval/time.Millisecond))
+	if next <= r.clock.last {
+		return r.clock.at
+	}
+
+	// The sweep also logs the time at regular intervals.
+	left := min(next-r.clock.last, toLoggedTime(timeEntryInterval))
 	return r.clock.at.Add(time.Duration(left) * time.Millisecond)
 }
 
@@ -107,6 +113,7 @@ func (r *replica) sweepExpired(limit int) int {
 		return 0
 	}
 	if next > r.loggedNow() {
+		// Nothing has expired yet. An occasional no-op entry keeps a restart from prolonging the TTLs.
 		if r.group.now.Sub(r.clock.at) >= timeEntryInterval {
 			r.appendOwnEntry(nil, &entry.Entry{Kind: entry.Noop})
 		}
@@ -129,6 +136,8 @@ func (r *replica) sweepKey(key []byte) {
 		r.transactions.locks.deferExpiry(key)
 		return
 	}
+
+	// A key that cannot be read is skipped, because storage reports the damage itself.
 	version, ok, err := r.newestVersion(key)
 	if err == nil && ok && r.isExpired(version) {
 		r.deleteExpired(key)

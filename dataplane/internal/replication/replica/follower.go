@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -55,11 +54,13 @@ func (r *replica) onFetch(from Peer, m *Message) {
 	if m.Previous.Sequence < r.log.base.Sequence || !r.log.has(m.Previous) {
 		reply.Mismatch = true
 		reply.First = r.log.base.Sequence + 1
-		if seq := r.log.findConflictByEpoch(m.Previous); seq < m.Previous.Sequence {
-			reply.Previous, _ = r.log.position(seq)
-		} else {
-			reply.Previous, _ = r.log.position(max(seq, 1) - 1)
+
+		// The hint must lie before the requested position, so that the next Fetch makes progress.
+		hint := r.log.findConflictByEpoch(m.Previous)
+		if hint >= m.Previous.Sequence && hint > 0 {
+			hint--
 		}
+		reply.Previous, _ = r.log.position(hint)
 	} else {
 		reply.Entries = r.log.after(m.Previous.Sequence, r.group.cfg.MaxAppendBytes)
 		reply.Large = slices.ContainsFunc(reply.Entries, hasLargeValue)
@@ -90,7 +91,9 @@ func (r *replica) onAppend(from Peer, m *Message) {
 	r.matched = max(r.matched, last)
 	r.accepted = max(r.accepted, last)
 	r.leaderCommit = max(r.leaderCommit, m.Committed)
-	r.primaryEnd = cmp.Or(r.primaryEnd, m.Last.Sequence)
+	if r.primaryEnd == noSequence {
+		r.primaryEnd = m.Last.Sequence
+	}
 	r.maybeVerify()
 	r.applyCommitted()
 
@@ -100,15 +103,20 @@ func (r *replica) onAppend(from Peer, m *Message) {
 		r.state.SetLoggedNow(r.loggedNow())
 	}
 
+	r.scheduleAck(r.ackUrgencyFor(m))
+}
+
+// ackUrgencyFor returns how soon an accepted Append must be acknowledged.
+func (r *replica) ackUrgencyFor(m *Message) ackUrgency {
 	isPrimaryWaiting := m.Configuration != nil || !r.ackedSinceProbe
 	isAlreadySynced := len(m.Entries) > 0 && r.matched <= r.durable
 	switch {
 	case isPrimaryWaiting || isAlreadySynced:
-		r.scheduleAck(ackNow)
+		return ackNow
 	case len(m.Entries) > 0:
-		r.scheduleAck(ackWhenSynced)
+		return ackWhenSynced
 	default:
-		r.scheduleAck(ackLater)
+		return ackLater
 	}
 }
 
@@ -124,7 +132,7 @@ func (r *replica) rejectAppend(from Peer, m *Message) {
 
 	seq := r.log.findConflictByEpoch(m.Previous)
 	if seq >= m.Previous.Sequence && seq > r.log.base.Sequence {
-		seq = m.Previous.Sequence - 1
+		seq = m.Previous.Sequence - 1 // the logs are known to differ at Previous itself
 	}
 	hint, _ := r.log.position(seq)
 	r.accepted = min(r.accepted, seq)
@@ -192,7 +200,8 @@ func (r *replica) scheduleAck(urgency ackUrgency) {
 
 // tickAck sends the acknowledgements that are due.
 func (r *replica) tickAck() {
-	if r.ackDue == ackWhenSynced || (r.ackDue == ackLater && r.group.now.Sub(r.ackDueSince) >= r.commitAckDelay()) {
+	hasWaitedEnough := r.ackDue == ackLater && r.group.now.Sub(r.ackDueSince) >= r.commitAckDelay()
+	if r.ackDue == ackWhenSynced || hasWaitedEnough {
 		r.scheduleAck(ackNow)
 	}
 }

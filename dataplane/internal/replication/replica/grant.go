@@ -57,24 +57,32 @@ func (r *replica) dropGrants(hasEnded func(issuedGrant) bool) bool {
 	return len(r.grants) < before
 }
 
+// releaseGrants is dropGrants, and also stops commits from waiting for the dropped grants.
+func (r *replica) releaseGrants(hasEnded func(issuedGrant) bool) {
+	if hasDropped := r.dropGrants(hasEnded); hasDropped {
+		r.updateCommitBlock()
+	}
+}
+
 // grantMargin allows for late beacons. A grant counts from the holder's reply to the previous beacon, so it must last
 // two beacon intervals plus this margin until the next grant arrives. A longer grant would delay writes when its holder
 // fails (C3).
 const grantMargin = 100 * time.Millisecond
 
-// issueGrant returns the duration of the read grant in a beacon, or NoGrant.
-func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Duration {
+// issueGrant records a read grant for the next beacon to a replica, and returns its duration, or NoGrant.
+func (r *replica) issueGrant(pr *progress, to *recipient, beaconID uint64) time.Duration {
 	if !r.mayGrant(pr, to) {
 		return NoGrant
 	}
 
 	now := r.group.now
 	until, _ := r.lease()
-	for _, l := range r.progress {
+	for _, other := range r.progress {
 		// A learner that has caught up limits grants too, so that no grant is given without the
 		// learner's promise shortly before the addition (L7).
-		if !r.mustWaitFor(l) && now < l.lease.until && r.isCaughtUp(l) {
-			until = min(until, l.lease.until)
+		isCaughtUpLearner := !r.mustWaitFor(other) && r.isCaughtUp(other)
+		if isCaughtUpLearner && now < other.lease.until {
+			until = min(until, other.lease.until)
 		}
 	}
 	if until <= now {
@@ -83,12 +91,19 @@ func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Du
 
 	length := min(until.Sub(now), 2*r.group.cfg.Timings.BeaconInterval+grantMargin)
 	outstandingUntil := now.Add(r.group.promiseDuration(length))
-	for _, l := range r.progress {
-		if !r.mustWaitFor(l) && l.lease.until < until {
-			l.lease.unpromisedUntil = max(l.lease.unpromisedUntil, outstandingUntil)
+
+	// A learner whose promise does not cover the grant must not be added before the grant ends (L7).
+	for _, other := range r.progress {
+		if !r.mustWaitFor(other) && other.lease.until < until {
+			other.lease.unpromisedUntil = max(other.lease.unpromisedUntil, outstandingUntil)
 		}
 	}
 
+	r.recordGrant(pr, beaconID, outstandingUntil)
+	return length
+}
+
+func (r *replica) recordGrant(pr *progress, beaconID uint64, until Time) {
 	i := r.grants.index(pr.node)
 	if i < 0 {
 		i = len(r.grants)
@@ -97,9 +112,8 @@ func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Du
 	g := &r.grants[i]
 	g.epoch = r.conf.Epoch
 	g.holder = pr.incarnation
-	g.beaconID = beacon
-	g.until = max(outstandingUntil, g.until)
-	return length
+	g.beaconID = beaconID
+	g.until = max(until, g.until)
 }
 
 // mayGrant reports whether the replica may get a read grant now.
@@ -109,10 +123,8 @@ func (r *replica) mayGrant(pr *progress, to *recipient) bool {
 		return false
 	case pr.state != stateReplicate, pr.match < max(r.noopSequence, r.committed), pr.incarnation != to.incarnation:
 		return false // the keys of entries that the replica lacks would look clean (R1)
-	case r.recallingGrants, r.isAvoidingFull(), r.isMarked(),
-		r.move.successor != noNode, r.move.outgoing == pr.node,
-		r.group.hasSlowDisk(), to.isSlow && r.mayRemoveSlow(pr):
-		return false // an upcoming change would have to wait for the grant
+	case r.expectsChange(pr, to):
+		return false // the change would have to wait for the grant
 	}
 
 	// The grants of an earlier incarnation, at another address, must expire first.
@@ -125,6 +137,13 @@ func (r *replica) mayGrant(pr *progress, to *recipient) bool {
 	}
 	_, stays := partition.FindReplica(r.change.Replicas, pr.node)
 	return stays
+}
+
+// expectsChange reports whether a handover, the replica's removal or the addition of a learner is imminent.
+func (r *replica) expectsChange(pr *progress, to *recipient) bool {
+	mayLosePrimary := r.isMarked() || r.move.successor != noNode || r.group.hasSlowDisk()
+	mayRemove := r.isAvoidingFull() || r.move.outgoing == pr.node || (to.isSlow && r.mayRemoveSlow(pr))
+	return mayLosePrimary || mayRemove || r.recallingGrants
 }
 
 // receiveGrant accepts the read grant in a claim. A claim without a grant ends earlier grants.
@@ -150,9 +169,7 @@ func (r *replica) receiveGrant(from Peer, c *Claim, logged time.Duration, since 
 // dropStaleGrants forgets the grants to a process that replies in a higher epoch, because the adoption
 // of that epoch ended the grants. Another incarnation's reply says nothing about these grants.
 func (r *replica) dropStaleGrants(from Peer) {
-	if r.dropGrants(func(g issuedGrant) bool { return g.isHeldBy(from) && g.epoch < r.conf.Epoch }) {
-		r.blockCommits()
-	}
+	r.releaseGrants(func(g issuedGrant) bool { return g.isHeldBy(from) && g.epoch < r.conf.Epoch })
 }
 
 // dropGrantsOfExited forgets the grants to processes that have exited. A node that stays in sync with a new
@@ -168,17 +185,13 @@ func (r *replica) dropGrantsOfExited(old *partition.Configuration) {
 // dropReturnedGrant forgets the grants to a process that replied to a later claim without a grant:
 // that claim ended the grants.
 func (r *replica) dropReturnedGrant(from Peer, beaconID uint64) {
-	if r.dropGrants(func(g issuedGrant) bool { return g.isHeldBy(from) && g.beaconID < beaconID }) {
-		r.blockCommits()
-	}
+	r.releaseGrants(func(g issuedGrant) bool { return g.isHeldBy(from) && g.beaconID < beaconID })
 }
 
 // dropGrantsTo forgets all grants to a process that is shutting down, and therefore accepts no more.
 func (g *ExecutorGroup) dropGrantsTo(from Peer) {
 	for _, r := range g.sorted {
-		if r.dropGrants(func(grant issuedGrant) bool { return grant.isHeldBy(from) }) {
-			r.blockCommits()
-		}
+		r.releaseGrants(func(grant issuedGrant) bool { return grant.isHeldBy(from) })
 	}
 }
 

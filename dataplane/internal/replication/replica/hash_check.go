@@ -13,8 +13,9 @@ import (
 // fault or a bug made a replica apply different entries. A replica that is already past that sequence skips the check,
 // because comparing different sequences would accuse healthy replicas.
 //
-// A replica is marked only if it differs from a majority of all in-sync replicas, not just of those that replied. A
-// marked copy is discarded, so a guess could destroy the correct one. Without a majority, the primary only reports.
+// A replica is marked as corrupt only if it differs from a majority of all in-sync replicas, not just of those that
+// replied. Its data is then discarded, so a guess could destroy the correct one. Without a majority, the primary only
+// reports.
 
 // hashCheckTimeout is how long a primary waits for the hashes of one check.
 const hashCheckTimeout = 5 * time.Second
@@ -34,8 +35,25 @@ type hashCheck struct {
 	hashes    map[partition.NodeID]uint64
 }
 
-// checkHashes starts a check, or ends the one under way.
-func (r *replica) checkHashes() {
+// tickHashCheck starts a check, or ends the one under way.
+func (r *replica) tickHashCheck() {
+	c := &r.hashCheck
+	now := r.group.now
+	if c.sequence != noSequence {
+		if now.Sub(c.startedAt) >= hashCheckTimeout || r.hasAllHashes() {
+			r.compareHashes()
+		}
+		return
+	}
+
+	hasSomethingToCompare := r.log.last().Sequence > 0 && len(r.conf.Replicas) > 1
+	if now >= c.nextAt && hasSomethingToCompare {
+		r.startHashCheck()
+	}
+}
+
+// startHashCheck asks all in-sync replicas for their hashes at the end of the log.
+func (r *replica) startHashCheck() {
 	c := &r.hashCheck
 	interval := r.group.cfg.Timings.HashCheckInterval
 	now := r.group.now
@@ -45,32 +63,25 @@ func (r *replica) checkHashes() {
 		interval = interval / hashCheckPhases * time.Duration(1+r.id%hashCheckPhases)
 	}
 
-	switch {
-	case c.sequence != noSequence:
-		if now.Sub(c.startedAt) >= hashCheckTimeout || r.hasAllHashes() {
-			r.compareHashes()
-		}
-	case now >= c.nextAt && r.log.last().Sequence > 0 && len(r.conf.Replicas) > 1:
-		*c = hashCheck{
-			nextAt:    now.Add(interval),
-			startedAt: now,
-			sequence:  r.log.last().Sequence,
-			hashes:    map[partition.NodeID]uint64{},
-		}
-		for _, pr := range r.progress {
-			if pr.inSync {
-				r.send(pr.node, Message{Kind: HashCheck, Last: r.log.last()})
-			}
-		}
-		r.maybeReportHash()
+	*c = hashCheck{
+		nextAt:    now.Add(interval),
+		startedAt: now,
+		sequence:  r.log.last().Sequence,
+		hashes:    map[partition.NodeID]uint64{},
 	}
+	for _, pr := range r.progress {
+		if pr.inSync {
+			r.send(pr.node, Message{Kind: HashCheck, Last: r.log.last()})
+		}
+	}
+	r.maybeReportHash()
 }
 
-// nextHashCheck returns when checkHashes must run next.
+// nextHashCheck returns when tickHashCheck must run next.
 func (r *replica) nextHashCheck() Time {
 	switch {
 	case r.hashCheck.sequence != noSequence:
-		return NoTime
+		return NoTime // a running check needs every tick
 	case len(r.conf.Replicas) == 1:
 		return never
 	}
@@ -120,22 +131,12 @@ func (r *replica) compareHashes() {
 	c := r.hashCheck
 	r.hashCheck.sequence = noSequence
 	r.hashCheck.hashes = nil
-
-	counts := map[uint64]int{}
-	majority := uint64(0)
-	for _, node := range r.conf.Replicas {
-		if hash, ok := c.hashes[node.Node]; ok {
-			counts[hash]++
-			if counts[hash] > counts[majority] {
-				majority = hash
-			}
-		}
-	}
-
-	observation := Observation{Partition: r.id, Sequence: c.sequence, HashCount: len(c.hashes)}
 	if len(c.hashes) < 2 {
 		return
 	}
+
+	counts, mostCommon := r.countHashes(c.hashes)
+	observation := Observation{Partition: r.id, Sequence: c.sequence, HashCount: len(c.hashes)}
 	if len(counts) == 1 {
 		observation.Kind = HashesEqual
 		r.report(observation)
@@ -143,13 +144,13 @@ func (r *replica) compareHashes() {
 	}
 
 	observation.Kind = HashesDiffer
-	if 2*counts[majority] > len(r.conf.Replicas) {
-		observation.CorruptNode = r.firstOutlier(c.hashes, majority)
+	if isMajority := 2*counts[mostCommon] > len(r.conf.Replicas); isMajority {
+		observation.CorruptNode = r.firstOutlier(c.hashes, mostCommon)
 	}
 	r.report(observation)
 
 	switch observation.CorruptNode {
-	case noNode:
+	case noNode: // without a majority, an operator must decide
 	case r.self():
 		r.markCorrupt(partition.Diverged, corruptHashReason(c.sequence))
 	default:
@@ -157,6 +158,20 @@ func (r *replica) compareHashes() {
 		checked := entry.Position{Sequence: c.sequence, Epoch: r.conf.Epoch}
 		r.send(observation.CorruptNode, Message{Kind: MarkCorrupt, Last: checked})
 	}
+}
+
+// countHashes returns how many in-sync replicas have reported each hash.
+func (r *replica) countHashes(hashes map[partition.NodeID]uint64) (counts map[uint64]int, mostCommon uint64) {
+	counts = map[uint64]int{}
+	for _, c := range r.conf.Replicas {
+		if hash, ok := hashes[c.Node]; ok {
+			counts[hash]++
+			if counts[hash] > counts[mostCommon] {
+				mostCommon = hash
+			}
+		}
+	}
+	return counts, mostCommon
 }
 
 // firstOutlier returns the first replica whose hash differs from that of the majority. The next

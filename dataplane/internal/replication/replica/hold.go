@@ -14,7 +14,8 @@ import (
 // committed in the meantime (B2).
 //
 // A hold stops only commits, and expires after MaxHold, so a failed backup cannot stop the writes (B3). A primary that
-// cannot commit its no-op entry adds its tail, which may be the last copy of acknowledged writes (B4).
+// cannot commit its no-op entry adds its unapplied entries, its tail, which may be the last copy of acknowledged
+// writes (B4).
 
 // MaxHold is how long a hold lasts without a Resume, on the node's own clock. The next tick then commits (B3).
 const MaxHold = 200 * time.Millisecond
@@ -100,8 +101,8 @@ func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID) (Point, HoldRe
 
 	r.wake()
 	r.hold = hold{id: id, since: g.now}
-	at, _ := r.log.position(r.applied)
-	return Point{Lineage: r.lineage, Position: at, Hash: r.state.Hash(), Now: r.loggedNow()}, Held
+	applied, _ := r.log.position(r.applied) // the log is never trimmed beyond the applied entry
+	return Point{Lineage: r.lineage, Position: applied, Hash: r.state.Hash(), Now: r.loggedNow()}, Held
 }
 
 // Resume ends a hold. Held means that no primary has committed an entry of the partition since Hold (B2). The

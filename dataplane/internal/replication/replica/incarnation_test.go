@@ -54,7 +54,7 @@ func TestGrantsOfEarlierIncarnationBindAfterReadmission(t *testing.T) { // L6, L
 	grant := r.grants.to("n3")
 	grant.until = until // longer than real grants, so that the node is in sync before it expires
 	r.grants[r.grants.index("n3")] = grant
-	r.blockCommits()
+	r.updateCommitBlock()
 	conf := func(conf *partition.Configuration) {
 		conf.Replicas = append(conf.Replicas, conf.Learners...)
 		conf.Learners = nil

@@ -105,6 +105,6 @@ func (r *replica) assertMayLogStep(e *entry.Entry, step *entry.Step) {
 		invariant.Assert(isOpen && known.Kind == entry.Prepare, "a Finish ends an open lock (X7)", r)
 	case entry.Forget:
 		invariant.Assert(isOpen && known.Kind == entry.Decide, "a Forget ends an open commit record (X8)", r)
-	default:
+	default: // no other kind of entry has a step
 	}
 }

@@ -31,7 +31,7 @@ func TestAssertionsStopForbiddenSteps(t *testing.T) {
 	try := func(number uint64) entry.Step {
 		return entry.Step{ID: entry.TransactionID{Origin: 1, Counter: number}, HomeEpoch: 1}
 	}
-	propose := func(r *replica) { r.proposeChange(r.conf.Replicas, "n1", "test", false) }
+	propose := func(r *replica) { r.proposeChange(r.conf.Replicas, "n1", "test", addsNoReplica) }
 	addLaggingLearner := func(r *replica) {
 		propose(r)
 		r.progress[0].inSync = false

@@ -55,10 +55,10 @@ func (t *transactionTable) appended(e *entry.Entry) {
 			t.byID = map[entry.TransactionID]*unfinished{}
 		}
 		t.byID[e.Step().ID] = &unfinished{Entry: e}
-		t.locks.count(e, 1)
+		t.locks.adjust(e, +1)
 	case entry.Finish, entry.Forget:
 		t.setEnd(e.Step().ID, e.Sequence)
-	default:
+	default: // the entry is not part of two-phase commit
 	}
 }
 
@@ -69,7 +69,7 @@ func (t *transactionTable) truncated(e *entry.Entry) {
 		t.remove(e.Step().ID)
 	case entry.Finish, entry.Forget:
 		t.setEnd(e.Step().ID, noSequence)
-	default:
+	default: // the entry is not part of two-phase commit
 	}
 }
 
@@ -89,7 +89,7 @@ func (t *transactionTable) setEnd(id entry.TransactionID, sequence uint64) {
 func (t *transactionTable) remove(id entry.TransactionID) {
 	if u := t.byID[id]; u != nil {
 		delete(t.byID, id)
-		t.locks.count(u.Entry, -1)
+		t.locks.adjust(u.Entry, -1)
 	}
 }
 
@@ -112,7 +112,8 @@ type Overdue struct {
 // RecoveryInterval is how often a replica reports an Overdue again.
 const RecoveryInterval = time.Second
 
-// takeOverdue returns the committed entries whose recovery is due, in the order of the log.
+// takeOverdue returns the committed entries whose recovery is due, in the order of the log. It does not return them
+// again for RecoveryInterval.
 func (t *transactionTable) takeOverdue(now Time, committed uint64, needsRecovery func(*unfinished) bool) []*unfinished {
 	var due []*unfinished
 	for _, u := range t.byID {
@@ -189,8 +190,8 @@ type lockTable struct {
 	expired []string
 }
 
-// count adds the lock of an entry if n is 1, and removes it if n is -1. It ignores entries without a lock.
-func (l *lockTable) count(e *entry.Entry, n int) {
+// adjust adds the lock of an entry if delta is +1, and removes it if delta is -1. It ignores entries without a lock.
+func (l *lockTable) adjust(e *entry.Entry, delta int) {
 	if e.Lock() == nil {
 		return
 	}
@@ -199,18 +200,18 @@ func (l *lockTable) count(e *entry.Entry, n int) {
 		l.written = map[string]int{}
 	}
 
-	l.groupBytes.add(e.Step().ID, n*e.Size())
+	l.groupBytes.add(e.Step().ID, delta*e.Size())
 	for _, key := range e.Lock().Keys {
-		l.countKey(l.keys, key, n)
+		l.adjustKey(l.keys, key, delta)
 	}
 	for _, key := range e.Lock().WrittenKeys() {
-		l.published.count(key, n)
-		l.countKey(l.written, key, n)
+		l.published.count(key, delta)
+		l.adjustKey(l.written, key, delta)
 	}
 }
 
-func (l *lockTable) countKey(counts map[string]int, key []byte, n int) {
-	counts[string(key)] += n
+func (l *lockTable) adjustKey(counts map[string]int, key []byte, delta int) {
+	counts[string(key)] += delta
 	if counts[string(key)] == 0 {
 		delete(counts, string(key))
 		l.hasFreed = true
@@ -257,92 +258,4 @@ func hasKeyOf(keys map[string]int, op *Operation) bool {
 		}
 	}
 	return false
-}
-
-// lockQueue holds a primary's operations that are waiting for locks or turns, in order of arrival.
-type lockQueue struct {
-	operations []Operation
-	keys       map[string]int // the keys of these operations
-}
-
-func (q *lockQueue) add(op *Operation) {
-	if q.keys == nil {
-		q.keys = map[string]int{}
-	}
-	q.operations = append(q.operations, *op)
-	for key := range op.keys {
-		q.keys[string(key)]++
-	}
-}
-
-func (q *lockQueue) hasKey(key []byte) bool { return q.keys[string(key)] > 0 }
-
-// take empties the queue.
-func (q *lockQueue) take() []Operation {
-	operations := q.operations
-	*q = lockQueue{}
-	return operations
-}
-
-func (q *lockQueue) hasTimedOut(now Time) bool {
-	return slices.ContainsFunc(q.operations, func(op Operation) bool { return now >= op.Deadline })
-}
-
-// isBlocked reports whether an operation must wait for a lock or a turn.
-func (r *replica) isBlocked(op *Operation) bool {
-	return r.transactions.locks.blocks(op) || r.turns.blocks(op)
-}
-
-// isNextFor reports whether an operation may acquire its keys. It must not be blocked, and it may overtake waiting
-// operations only if it holds the turn.
-func (r *replica) isNextFor(op *Operation) bool {
-	return !r.isBlocked(op) && (!hasKeyOf(r.lockQueue.keys, op) || r.turns.isHeldBy(op))
-}
-
-// awaitLock queues an operation until a lock or a turn ends.
-func (r *replica) awaitLock(op *Operation) {
-	if op.lateAt == NoTime {
-		op.lateAt = r.group.now.Add(op.Deadline.Sub(r.group.now) / 2)
-	}
-	r.lockQueue.add(op)
-}
-
-// waitsForLock queues an operation if it is blocked, and reports whether it has done so (X3).
-func (r *replica) waitsForLock(op *Operation) bool {
-	isBlocked := r.isBlocked(op)
-	if isBlocked {
-		r.awaitLock(op)
-	} else if op.Turn.Step == EndTurn {
-		r.endTurn(op)
-	}
-	return isBlocked
-}
-
-// retryLockQueue retries the operations that are waiting for locks. Those that can run without locking go first,
-// because they delay no other operation. Those that have waited for half of their time go last. Otherwise a long queue
-// would give its keys only to transactions that time out before they commit (X10).
-func (r *replica) retryLockQueue() {
-	r.transactions.locks.hasFreed = false
-
-	waiting := r.lockQueue.take()
-	later := waiting[:0]
-	for _, op := range waiting {
-		if op.Action == Prepare || op.Turn.Step == TakeTurn || r.isBlocked(&op) {
-			later = append(later, op)
-		} else {
-			r.propose(op)
-		}
-	}
-
-	var late []Operation
-	for _, op := range later {
-		if r.group.now >= op.lateAt {
-			late = append(late, op)
-		} else {
-			r.propose(op)
-		}
-	}
-	for _, op := range late {
-		r.propose(op)
-	}
 }

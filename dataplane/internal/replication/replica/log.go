@@ -47,7 +47,7 @@ func (r *replica) logBytes() int { return r.log.bytes(r.log.base.Sequence, r.log
 func (r *replica) truncateFrom(sequence uint64) {
 	invariant.Assert(sequence > r.committed, "a committed entry is never truncated (T2)", r)
 
-	r.clearDirtyKeys(max(sequence, r.applied+1))
+	r.untrackEntriesFrom(max(sequence, r.applied+1))
 	r.clock = loggedClock{at: r.group.now} // the removed entries may be ahead of those that replace them (Q5)
 	r.log.truncate(sequence - 1)
 	r.diskTimer = stopwatch{}
@@ -55,9 +55,9 @@ func (r *replica) truncateFrom(sequence uint64) {
 	r.accepted = min(r.accepted, sequence-1)
 }
 
-// clearDirtyKeys undoes the effect on the dirty and locked keys of all entries from sequence on. These entries must be
-// unapplied.
-func (r *replica) clearDirtyKeys(sequence uint64) {
+// untrackEntriesFrom undoes the effect on the dirty and locked keys of all entries from sequence on. These entries
+// must be unapplied.
+func (r *replica) untrackEntriesFrom(sequence uint64) {
 	for s := sequence; ; s++ {
 		e := r.log.at(s)
 		if e == nil {
@@ -74,7 +74,7 @@ type unsynced struct {
 	replica *replica
 	last    entry.Position  // the last entry in the records, or zero
 	adopted partition.Epoch // the epoch that the records adopt, or noEpoch
-	mark    partition.Mark  // the mark of the copy after the records
+	mark    partition.Mark  // whether the replica is recorded as corrupt after the records
 }
 
 // writeRecords hands records of one replica to the driver.
@@ -102,16 +102,16 @@ func (g *ExecutorGroup) Synced(now Time, after, upTo uint64) {
 		return cmp.Compare(run.record, record)
 	})
 
-	n := first
-	for n < len(g.unsynced) && g.unsynced[n].record <= upTo {
-		run := g.unsynced[n]
+	end := first
+	for end < len(g.unsynced) && g.unsynced[end].record <= upTo {
+		run := g.unsynced[end]
 		run.replica.wake()
 		run.replica.markDurable = run.mark
 		run.replica.synced(run.last, run.adopted)
-		n++
+		end++
 	}
 
-	g.unsynced = slices.Delete(g.unsynced, first, n)
+	g.unsynced = slices.Delete(g.unsynced, first, end)
 }
 
 // synced records that the entries up to last, or the adoption of an epoch, have reached the disk. It then resumes the
@@ -143,7 +143,7 @@ func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
 		r.compareLogs()
 	case Committing, Serving:
 		r.maybeCommit()
-	case Idle:
+	case Idle: // nothing was waiting for the disk
 	}
 	r.queueSend()
 }
@@ -424,10 +424,11 @@ func (d *DirtyKeys) remove(e *entry.Entry) {
 	}
 }
 
-func (d *DirtyKeys) count(key []byte, n int) {
+// count adds delta to a key's counter. A negative delta wraps around, which subtracts it.
+func (d *DirtyKeys) count(key []byte, delta int) {
 	if d.counts.Load() == nil {
 		d.counts.Store(new([dirtyKeyCounters]atomic.Uint32))
 	}
-	d.total.Add(uint32(n))
-	d.counts.Load()[counterOf(key)].Add(uint32(n))
+	d.total.Add(uint32(delta))
+	d.counts.Load()[counterOf(key)].Add(uint32(delta))
 }

@@ -13,8 +13,7 @@ import (
 //
 // Senders retry on the strength of an Outcome, so "nothing was logged" must be a proof. An operation is logged only in
 // the epoch that it names, and before its deadline. Once a write is logged, its outcome is Done or Unknown. Otherwise a
-// retry could apply it twice (Q4). A Prepare differs: its vote is a verdict, so NotPrimary or TimedOut may leave a
-// lock.
+// retry could apply it twice (Q4). A Prepare is the exception: even NotPrimary or TimedOut may leave its lock behind.
 //
 // A response that relies on the lease is valid only after CheckLease, because the process may have paused since the
 // replica gave the response (L3, W5).
@@ -139,8 +138,8 @@ func (op *Operation) Weight() int {
 	return op.ValueSize() + itemBytes*op.Transaction.ItemCount()
 }
 
-// IsClientWrite reports whether the operation may log an entry that a client waits for. A turn is not such a
-// write, but the operation that ends it may be.
+// IsClientWrite reports whether the operation may log an entry that a client waits for. Taking a Turn only reserves
+// keys, but the operation that ends it may be such a write.
 func (op *Operation) IsClientWrite() bool {
 	return !op.onlyReads() && !op.Action.EndsTransaction() && !op.Turn.Begins()
 }

@@ -28,7 +28,7 @@ type progress struct {
 	retainedSend retainedSend
 	snapshot     snapshotSend
 	pace         pace
-	finish       finish
+	approach     finalApproach
 	ackTimer     stopwatch
 }
 
@@ -58,9 +58,9 @@ type replication struct {
 	lastSent   uint64  // the highest entry sent so far; a Reject resets it to zero
 	sentCommit uint64  // the committed sequence that the replica was sent
 
-	lastLarge  uint64 // the last entry with a large value that was sent
-	lastBulk   uint64 // the last entry that was sent with Message.Large
-	backlogEnd uint64 // the end of the log when replication started; the entries up to there are throttled
+	lastLarge       uint64 // the last entry with a large value that was sent
+	lastOnLargeLink uint64 // the last entry that was sent with Message.Large
+	backlogEnd      uint64 // the end of the log when replication started; the entries up to there are throttled
 }
 
 // logProbe is the state of a request for the end of a replica's log.
@@ -88,17 +88,25 @@ func (r *replica) progressOf(node partition.NodeID) *progress {
 	return nil
 }
 
+// membership says whether a configuration lists a replica as in sync or as a learner.
+type membership uint8
+
+const (
+	asLearner membership = iota
+	asInSync
+)
+
 // updateProgress makes the list match the configuration.
 func (r *replica) updateProgress() {
 	var all []*progress
 	for _, c := range r.conf.Replicas {
 		if c.Node != r.self() {
-			all = append(all, r.nextProgress(c, true))
+			all = append(all, r.nextProgress(c, asInSync))
 		}
 	}
 	for _, c := range r.conf.Learners {
 		if c.Node != r.self() {
-			all = append(all, r.nextProgress(c, false))
+			all = append(all, r.nextProgress(c, asLearner))
 		}
 	}
 
@@ -106,29 +114,30 @@ func (r *replica) updateProgress() {
 	r.progress = all
 }
 
-// nextProgress returns the progress of a replica for the next epoch. It starts afresh if the node's store or
-// incarnation has changed.
-func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
-	pr := r.progressOf(c.Node)
-	current := r.group.peers[c.Node].Incarnation
-	isSameStore := pr != nil && pr.store == c.Store
-	isSameProcess := false
-	if isSameStore {
-		awaitsFirstReply := inSync && pr.incarnation.IsZero()
-		isSameProcess = pr.incarnation == current || awaitsFirstReply
+// carryOverProgress returns a replica's existing progress, or a fresh one if its store or incarnation has changed.
+func (r *replica) carryOverProgress(c partition.Replica, inSync bool) *progress {
+	old := r.progressOf(c.Node)
+	if old == nil || old.store != c.Store {
+		return &progress{node: r.group.intern(c.Node), store: c.Store}
 	}
 
-	if !isSameProcess {
-		fresh := &progress{node: r.group.shared(c.Node), store: c.Store}
-		if isSameStore {
-			fresh.lease.unpromisedUntil = pr.lease.unpromisedUntil
-			if inSync { // the node restarted at the same address, so its startup wait keeps its promises (L5)
-				fresh.lease.until = pr.lease.until
-			}
-		}
-		pr = fresh
+	awaitsFirstReply := inSync && old.incarnation.IsZero()
+	if old.incarnation == r.group.peers[c.Node].Incarnation || awaitsFirstReply {
+		return old
 	}
 
+	fresh := &progress{node: r.group.intern(c.Node), store: c.Store}
+	fresh.lease.unpromisedUntil = old.lease.unpromisedUntil
+	if inSync { // the node restarted at the same address, so its startup wait keeps its promises (L5)
+		fresh.lease.until = old.lease.until
+	}
+	return fresh
+}
+
+// nextProgress prepares the progress of a replica for the next epoch.
+func (r *replica) nextProgress(c partition.Replica, m membership) *progress {
+	inSync := m == asInSync
+	pr := r.carryOverProgress(c, inSync)
 	if pr.state == stateRetained { // no reply to the message of the old epoch will count
 		pr.state = stateProbe
 	}
@@ -175,7 +184,14 @@ func (r *replica) recordReply(from Peer) *progress {
 	return pr
 }
 
-// resendUnacked resends everything that is not acknowledged.
+// becomeProbe forgets how far the logs match, so that the primary asks the replica again.
+func (pr *progress) becomeProbe() {
+	pr.state = stateProbe
+	pr.match = 0
+	pr.lastSent = 0
+}
+
+// resendUnacked makes the next send start again at the first entry that is not acknowledged.
 func (pr *progress) resendUnacked(now Time) {
 	if pr.state == stateReplicate {
 		pr.next = pr.resumePoint() + 1
@@ -198,8 +214,9 @@ func (rp *replication) sendFrom(sequence uint64) {
 	rp.inflight = false
 }
 
-// retained returns the sequence after which entries must stay in memory for the replica, or false if it needs none.
-func (pr *progress) retained(now Time) (uint64, bool) {
+// needsLogAfter returns the sequence after which entries must stay in memory for the replica, or false if it
+// needs none.
+func (pr *progress) needsLogAfter(now Time) (uint64, bool) {
 	switch pr.state {
 	case stateReplicate:
 		return pr.match, true

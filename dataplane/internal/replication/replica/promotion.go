@@ -39,12 +39,12 @@ func (r *replica) mayBeAdded(pr *progress) bool {
 	return r.mayReadmit(pr.node) && r.isSteady(pr) && !r.isFullLearner(pr)
 }
 
-// finish tracks the last phase of a catch-up. In a busy partition a learner may always be one entry behind, so
-// commits wait for a learner that is close (K2).
-type finish struct {
-	mark     uint64 // the committed sequence at markedAt, or noSequence
-	markedAt Time
-	until    Time // commits wait for the learner until then, unless it is NoTime
+// finalApproach tracks the last phase of a catch-up. In a busy partition a learner may always be one entry behind, so
+// commits wait for a learner that is close (K2). The primary finds that out by timing how soon it reaches a target.
+type finalApproach struct {
+	target      uint64 // the committed sequence at targetSetAt, or noSequence
+	targetSetAt Time
+	until       Time // commits wait for the learner until then, unless it is NoTime
 }
 
 const (
@@ -60,21 +60,24 @@ func (r *replica) awaitLearners() {
 	mayAdd := r.role == Serving && r.change == nil && now >= r.nextChangeAt
 
 	for _, pr := range r.progress {
-		f := &pr.finish
-		isAwaited := f.until != NoTime
+		a := &pr.approach
+		isAwaited := a.until != NoTime
+		hasTimedOut := isAwaited && now >= a.until
 		switch {
-		case !mayAdd, !r.isWorthAwaiting(pr), isAwaited && now >= f.until:
-			*f = finish{}
+		case !mayAdd || !r.isWorthAwaiting(pr) || hasTimedOut:
+			*a = finalApproach{}
 			if isAwaited {
 				r.maybeCommit()
 			}
-		case isAwaited, pr.match < f.mark:
+		case isAwaited || pr.match < a.target:
 			// The wait or the measurement is still running.
-		case f.mark != noSequence && now.Sub(f.markedAt) <= closeLearnerLag:
-			f.until = now.Add(learnerWait)
+		case a.target != noSequence && now.Sub(a.targetSetAt) <= closeLearnerLag:
+			// The learner has reached the target in time.
+			a.until = now.Add(learnerWait)
 		default:
-			f.mark = r.committed
-			f.markedAt = now
+			// Start a new measurement.
+			a.target = r.committed
+			a.targetSetAt = now
 		}
 	}
 }
@@ -122,7 +125,8 @@ func (r *replica) recordRemoval(node partition.NodeID) {
 // removal within a minute costs nothing. After each further removal the wait doubles (K3).
 func (r *replica) mayReadmit(node partition.NodeID) bool {
 	removed := r.removals[node].times
-	if len(removed) < 2 || r.removals[node].peer != r.group.peers[node] || r.needsReplicas() {
+	hasRestarted := r.removals[node].peer != r.group.peers[node]
+	if len(removed) < 2 || hasRestarted || r.needsReplicas() {
 		return true
 	}
 

@@ -28,19 +28,28 @@ func (r *replica) propose(op Operation) {
 		r.respond(Response{Tag: op.Tag, Outcome: NotPrimary, Configuration: r.conf})
 	case op.Action == Get:
 		r.read(op)
-	case r.isEndedAttempt(&op):
+	default:
+		r.proposeWrite(&op)
+	}
+}
+
+// proposeWrite dispatches any operation other than a Get.
+func (r *replica) proposeWrite(op *Operation) {
+	isSuperseded := r.noteAttempt(op)
+	switch {
+	case isSuperseded:
 		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
 	case op.Turn.Begins():
-		r.takeTurn(&op)
+		r.takeTurn(op)
 	case op.Turn.Step == CancelTurn:
-		r.endTurn(&op)
+		r.endTurn(op)
 		r.respond(Response{Tag: op.Tag, Outcome: Decided})
 	case op.Action == Transact:
-		r.transact(op)
+		r.transact(*op)
 	case op.Action.IsTwoPhase():
-		twoPhase{r}.handle(&op)
+		twoPhase{r}.handle(op)
 	default:
-		r.write(op)
+		r.write(*op)
 	}
 }
 
@@ -90,12 +99,15 @@ func (r *replica) write(op Operation) {
 		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return
 	}
+
+	// An expired value is deleted first, so that the write finds the key absent.
 	if ok && r.isExpired(current) {
 		if r.isCommitStalled() {
 			r.queue = append(r.queue, op)
 			return
 		}
-		current = entry.Version{Sequence: r.deleteExpired(op.Key).Sequence}
+		deletion := r.deleteExpired(op.Key)
+		current = entry.Version{Sequence: deletion.Sequence}
 		ok = false
 	}
 
@@ -150,7 +162,7 @@ func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 	case Remember:
 		e.Kind = entry.Remember
 		e.Key = nil
-		e.Existed = op.Value[0] == 1
+		e.Existed = op.Value[0] == 1 // see Remember for the layout of the value
 		e.Value = op.Value[1:]
 	case Touch:
 		if !r.reserve(op, Copies{Logged: r.loggedSize(op)}) {
@@ -164,7 +176,7 @@ func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 		e.Refreshed = true
 		e.Value = value
 		e.Format = version.Format
-	default:
+	default: // a Put needs no adjustment
 	}
 
 	if op.TTL > 0 {
@@ -205,7 +217,9 @@ func (r *replica) appendOwnEntry(op *Operation, e *entry.Entry) {
 	r.assertMayCreate(e)
 
 	e.ClusterVersion = r.group.clusterVersion
-	e.Place(entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}, r.clock.advance(r.group.now))
+	position := entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}
+	loggedAt := r.clock.advance(r.group.now)
+	e.Place(position, loggedAt)
 	r.appendEntry(e)
 	r.indexEntry(e)
 	r.group.pacing.charge(r, op, e)
@@ -234,10 +248,10 @@ func (r *replica) newestValue(key []byte) ([]byte, entry.Version, error) {
 // proposes a higher epoch, which ends all attempts.
 const maxRequestsInDoubt = 10_000
 
-// isEndedAttempt records the operation's attempt, and reports whether a later attempt of its request has
+// noteAttempt records the operation's attempt, and reports whether a later attempt of its request has
 // arrived in this epoch. Then the operation must not be logged: the later attempt may have been
 // rejected with "not applied" (Q4).
-func (r *replica) isEndedAttempt(op *Operation) bool {
+func (r *replica) noteAttempt(op *Operation) (isSuperseded bool) {
 	latest := r.attempts[op.Request]
 	if op.Attempt > latest {
 		r.recordAttempt(op.Request, op.Attempt)

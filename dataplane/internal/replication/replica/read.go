@@ -109,15 +109,15 @@ func (v *View) renew(until, origin Time, horizon entry.LoggedTime) {
 // publish brings the View of readers outside the executor up to date.
 func (r *replica) publish() {
 	epoch := noEpoch
-	serving := r.role == Serving
-	until := NoTime
-	origin := r.grantOrigin
-	alone := false
-	diverged := r.isDiverged() || r.preserved
 	if r.conf != nil {
 		epoch = r.conf.Epoch
 	}
+	serving := r.role == Serving
+	diverged := r.isDiverged() || r.preserved // a preserved copy may have applied uncommitted entries
 
+	until := NoTime
+	origin := r.grantOrigin
+	alone := false
 	if serving {
 		until, alone = r.lease()
 		origin = r.clock.origin()
@@ -178,37 +178,36 @@ func (r *replica) read(op Operation) {
 		Format:    version.Format,
 		ExpiresIn: version.TimeLeft(r.loggedNow()),
 	}
-	switch {
-	case !ok:
+	if !ok {
 		response.Outcome = NotFound
-	case !r.copyFound(&op, &response):
+		r.respondLeased(response)
 		return
 	}
-	r.respondLeased(response)
+	r.respondFound(&op, &response)
 }
 
-// copyFound adds the value, or only its size, to the response to a Get. It returns false if it has responded that
-// storage failed, or if the driver has taken the operation back.
-func (r *replica) copyFound(op *Operation, response *Response) bool {
+// respondFound completes the response to a Get with the value, or with only its size, and responds.
+func (r *replica) respondFound(op *Operation, response *Response) {
 	size, err := r.state.ValueSize(op.Key)
 	if err != nil {
 		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-		return false
+		return
 	}
 	if !op.hasRoomFor(size) {
 		response.OmittedSize = size
-		return true
+		r.respondLeased(*response)
+		return
 	}
 
 	if !r.reserve(op, Copies{Returned: size}) {
-		return false
+		return // the driver has taken the operation back
 	}
 	response.Value, _, _, err = r.state.Get(op.Key)
 	if err != nil {
 		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-		return false
+		return
 	}
-	return true
+	r.respondLeased(*response)
 }
 
 // lease returns when this primary's lease expires: the earliest expiry of the leases that commits need
@@ -218,7 +217,7 @@ func (r *replica) lease() (until Time, alone bool) {
 		return NoTime, false // the coordinators may promote an eligible replica, which has promised nothing (C5, C9)
 	}
 
-	until = 0
+	until = NoTime
 	alone = true
 	for _, pr := range r.progress {
 		if !r.mustWaitFor(pr) {
@@ -295,13 +294,13 @@ func (r *replica) retryLeaseWaiters() {
 // rejectUnlogged rejects all operations whose verdicts wait. Nothing was logged for these operations,
 // so their senders may retry.
 func (r *replica) rejectUnlogged() {
-	rejected := func(w waiter) bool {
+	rejectIfUnlogged := func(w waiter) (isRejected bool) {
 		if w.verdict == nil {
 			return false
 		}
 		r.respond(Response{Tag: w.tag, Outcome: NotPrimary, Configuration: r.conf})
 		return true
 	}
-	r.waiters = slices.DeleteFunc(r.waiters, rejected)
-	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, rejected)
+	r.waiters = slices.DeleteFunc(r.waiters, rejectIfUnlogged)
+	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, rejectIfUnlogged)
 }

@@ -11,7 +11,8 @@ import (
 //
 //   - follower lasts for one epoch, because the next primary's log may differ (W4).
 //   - primary lasts until the replica steps down. Another primary may then replace what the others have acknowledged.
-//   - localData lasts as long as the copy. Only the adopted epoch and the table of dirty keys outlive it.
+//   - localData lasts as long as the copy, which is the partition's data on this node's disk. Only the adopted epoch
+//     and the table of dirty keys outlive it.
 //   - obligations outlive the role and the copy, because other nodes serve reads under these promises and grants.
 //
 // step passes on only messages of the replica's own epoch. Otherwise a deposed primary could still commit (W4).
@@ -228,7 +229,7 @@ func (r *replica) step(from Peer, m *Message) {
 		r.onHashReply(from, m)
 	case MarkCorrupt:
 		r.onMarkCorrupt(from, m)
-	case WrongEpoch, BeaconMessage, BeaconReplyMessage:
+	case WrongEpoch, BeaconMessage, BeaconReplyMessage: // these were handled above, or by the executor group
 	}
 }
 
@@ -243,14 +244,15 @@ func (r *replica) tick() {
 	case Committing, Serving:
 		r.expireHold()
 		r.unblockCommits()
-		r.checkProgress()
+		r.tickProgress()
 		r.awaitLearners()
 		r.recallGrants()
-		r.checkFullDisks()
+		r.retryAfterFullDisk()
 		r.maybeProposeChange()
 		if r.role == Serving {
-			r.checkHashes()
-			twoPhase{r}.reportOverdue(0)
+			r.tickHashCheck()
+			const noDelay = 0
+			twoPhase{r}.reportOverdue(noDelay)
 		}
 	case Idle:
 		r.tryRelease()
@@ -279,7 +281,8 @@ func (r *replica) timeOutOperations() {
 	}
 
 	now := r.group.now
-	if r.turns.expire(now) || r.transactions.locks.hasFreed || r.lockQueue.hasTimedOut(now) {
+	hasTurnExpired := r.turns.expire(now)
+	if hasTurnExpired || r.transactions.locks.hasFreed || r.lockQueue.hasTimedOut(now) {
 		r.retryLockQueue()
 	}
 
@@ -291,17 +294,17 @@ func (r *replica) timeOutOperations() {
 		return true
 	})
 
-	timedOut := func(w waiter) bool {
+	respondIfLate := func(w waiter) (isLate bool) {
 		if now < w.deadline {
 			return false
 		}
 		outcome := Unknown
-		if w.verdict != nil {
+		if w.verdict != nil { // nothing was logged
 			outcome = TimedOut
 		}
 		r.respond(Response{Tag: w.tag, Outcome: outcome})
 		return true
 	}
-	r.waiters = slices.DeleteFunc(r.waiters, timedOut)
-	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, timedOut)
+	r.waiters = slices.DeleteFunc(r.waiters, respondIfLate)
+	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, respondIfLate)
 }

@@ -22,29 +22,41 @@ func (r *replica) broadcastAppend() {
 
 	for _, pr := range r.progress {
 		switch {
-		case pr.state == stateSnapshot || pr.state == stateRetained || r.isPaused(pr):
-		case pr.state == stateProbe || r.role == Comparing:
-			if r.role == Comparing && (!r.comparesWith(pr) || pr.probe.replied) {
-				continue
+		case pr.state == stateSnapshot || pr.state == stateRetained:
+			// The replica is catching up from disk, which the driver takes care of.
+		case r.isPaused(pr):
+			// The learner was slower than the writes, and receives nothing for now.
+		case r.role == Comparing:
+			if r.comparesWith(pr) && !pr.probe.replied {
+				r.maybeProbe(pr)
 			}
-			if pr.probe.sentAt == NoTime || r.group.now.Sub(pr.probe.sentAt) >= r.group.cfg.Timings.ResendAfter {
-				pr.probe.sentAt = r.group.now
-				r.send(pr.node, Message{Kind: Probe, Configuration: r.configurationFor(pr)})
-			}
+		case pr.state == stateProbe:
+			r.maybeProbe(pr)
 		default:
 			r.sendEntries(pr)
 		}
 	}
 
 	if r.mayUpdateCommits() {
-		r.updateCommits()
+		r.sendCommitUpdates()
+	}
+}
+
+// maybeProbe asks a replica for the end of its log, unless it was asked recently.
+func (r *replica) maybeProbe(pr *progress) {
+	if pr.probe.sentAt == NoTime || r.group.now.Sub(pr.probe.sentAt) >= r.group.cfg.Timings.ResendAfter {
+		pr.probe.sentAt = r.group.now
+		r.send(pr.node, Message{Kind: Probe, Configuration: r.configurationFor(pr)})
 	}
 }
 
 // sendEntries sends all entries from next on, within MaxInflightBytes and the throttle.
 func (r *replica) sendEntries(pr *progress) {
 	last := r.log.last().Sequence
-	for pr.next <= last && !(pr.awaitingMatch && pr.inflight) {
+	for pr.next <= last {
+		if pr.awaitingMatch && pr.inflight { // one message at a time, until the logs are known to match
+			return
+		}
 		if pr.next-1 < r.log.base.Sequence || r.isFullLearner(pr) {
 			r.requestSnapshot(pr)
 			return
@@ -89,9 +101,9 @@ func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 	}
 	// Entries after a large entry take the same connection until the large entry is acknowledged. On a
 	// faster connection the later entries would arrive first, and be rejected because of the gap.
-	large = large || pr.match < pr.lastBulk
+	large = large || pr.match < pr.lastOnLargeLink
 	if large {
-		pr.lastBulk = pr.next - 1
+		pr.lastOnLargeLink = pr.next - 1
 	}
 
 	pr.sentCommit = r.committed
@@ -115,10 +127,9 @@ func hasLargeValue(e *entry.Entry) bool { return len(e.Value) >= LargeValue }
 // learnerIdleTimeout is how long entries stay in memory for a learner without progress.
 const learnerIdleTimeout = 10 * time.Second
 
-// checkProgress resends unacknowledged messages, and sends commit updates to idle replicas.
-func (r *replica) checkProgress() {
+// tickProgress resends unacknowledged messages, and sends commit updates to idle replicas.
+func (r *replica) tickProgress() {
 	now := r.group.now
-	last := r.log.last().Sequence
 	for _, pr := range r.progress {
 		switch pr.state {
 		case stateProbe:
@@ -126,28 +137,31 @@ func (r *replica) checkProgress() {
 				r.queueSend()
 			}
 		case stateReplicate:
-			if pr.match >= last {
-				pr.progressAt = r.group.runTime()
-			}
-			r.waitForThrottle(pr)
-			if !pr.inSync && r.group.ranSince(pr.progressAt) > learnerIdleTimeout {
-				// The primary keeps no more entries for the learner.
-				pr.state = stateProbe
-				pr.match = 0
-				pr.lastSent = 0
-				continue
-			}
-
-			if pr.inflight && now.Sub(pr.sentAt) >= r.resendTimeout(pr) {
-				pr.resendUnacked(now)
-				r.queueSend()
-			}
-			r.updateCommit(pr)
+			r.tickReplicating(pr)
 		case stateRetained:
-			r.checkRetainedSend(pr)
-		case stateSnapshot:
+			r.timeOutRetainedSend(pr)
+		case stateSnapshot: // the driver reports when the snapshot ends
 		}
 	}
+}
+
+// tickReplicating is tickProgress for a replica that receives entries from memory.
+func (r *replica) tickReplicating(pr *progress) {
+	if pr.match >= r.log.last().Sequence {
+		pr.progressAt = r.group.runTime()
+	}
+	r.waitForThrottle(pr) // a learner that only waits for the throttle must not count as idle
+	if !pr.inSync && r.group.ranSince(pr.progressAt) > learnerIdleTimeout {
+		pr.becomeProbe() // the primary keeps no more entries for the learner
+		return
+	}
+
+	now := r.group.now
+	if pr.inflight && now.Sub(pr.sentAt) >= r.resendTimeout(pr) {
+		pr.resendUnacked(now)
+		r.queueSend()
+	}
+	r.sendCommitUpdate(pr)
 }
 
 // resendTimeout returns how long the primary waits for the acknowledgement of the entries in flight to a replica.
@@ -165,18 +179,21 @@ func (r *replica) mayUpdateCommits() bool {
 	return r.role >= Committing && (last == NoTime || r.group.now.Sub(last) >= commitUpdateInterval)
 }
 
-// updateCommits tells idle replicas what is committed.
-func (r *replica) updateCommits() {
+// sendCommitUpdates tells idle replicas what is committed.
+func (r *replica) sendCommitUpdates() {
 	for _, pr := range r.progress {
-		if pr.state == stateReplicate && pr.knowsEpoch && r.updateCommit(pr) {
+		if pr.state != stateReplicate || !pr.knowsEpoch {
+			continue
+		}
+		if isSent := r.sendCommitUpdate(pr); isSent {
 			r.group.commitsUpdatedAt = r.group.now
 		}
 	}
 }
 
-// updateCommit tells an idle replica what is committed, and what the epoch is. The reply also confirms
-// how far the logs match. updateCommit returns false if there is nothing to tell or to confirm.
-func (r *replica) updateCommit(pr *progress) bool {
+// sendCommitUpdate tells an idle replica what is committed, and what the epoch is. The reply also confirms
+// how far the logs match. The result is false if nothing was sent.
+func (r *replica) sendCommitUpdate(pr *progress) bool {
 	last := r.log.last().Sequence
 	isUnconfirmed := pr.match < last && pr.next > last
 	isCurrent := pr.sentCommit >= r.committed && pr.knowsEpoch && !isUnconfirmed
@@ -300,13 +317,14 @@ func (r *replica) isThrottledCatchUp(pr *progress) bool {
 	return isIncoming && pr.state == stateReplicate && pr.next <= pr.backlogEnd
 }
 
-// waitForThrottle reports whether the next entry must wait for AllowCatchUp. The wait does not
-// count as a lack of progress if the learner has acknowledged all entries that were sent.
+// waitForThrottle reports whether the next entry must wait for AllowCatchUp, and if so registers the wait. The wait
+// does not count as a lack of progress if the learner has acknowledged all entries that were sent.
 func (r *replica) waitForThrottle(pr *progress) bool {
-	if t := &r.group.throttle; !r.isThrottledCatchUp(pr) || !t.limited || t.available > 0 {
+	isExhausted := r.group.throttle.limited && r.group.throttle.available <= 0
+	if !isExhausted || !r.isThrottledCatchUp(pr) {
 		return false
 	}
-	r.group.throttle.throttled = true
+	r.group.throttle.hasWaiters = true
 	r.throttled = true
 	if pr.lastSent <= pr.match {
 		pr.progressAt = r.group.runTime()

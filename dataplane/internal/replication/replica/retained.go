@@ -66,7 +66,8 @@ func (r *replica) updateRetention() {
 		incoming = move.To // a new replica begins with a snapshot
 	}
 	isOther := func(c partition.Replica) bool { return c.Node != r.self() && c.Node != incoming }
-	r.state.RetainLog(slices.ContainsFunc(r.conf.Learners, isOther) || slices.ContainsFunc(r.conf.Eligible, isOther))
+	isAnyMissing := slices.ContainsFunc(r.conf.Learners, isOther) || slices.ContainsFunc(r.conf.Eligible, isOther)
+	r.state.RetainLog(isAnyMissing)
 }
 
 // catchUpFromDisk requests retained entries, or else a snapshot, for a learner whose log ends before the log in memory.
@@ -107,17 +108,22 @@ func (g *ExecutorGroup) ownerOf(read RetainedRead) (*replica, *progress) {
 	return r, pr
 }
 
+func (g *ExecutorGroup) isReadWanted(read RetainedRead) bool {
+	_, pr := g.ownerOf(read)
+	return pr != nil
+}
+
 // startRetainedRead hands the next read to the driver once the current one has ended.
 func (g *ExecutorGroup) startRetainedRead() {
 	q := &g.retainedReads
 	for skipped := 0; skipped < min(len(q.waiting), maxSkippedReads); {
-		if _, busy := g.ownerOf(q.current); busy != nil {
+		if g.isReadWanted(q.current) {
 			return
 		}
 
 		read := q.waiting[0]
 		q.waiting = q.waiting[1:]
-		if _, pr := g.ownerOf(read); pr == nil {
+		if !g.isReadWanted(read) {
 			continue
 		}
 
@@ -187,18 +193,22 @@ func (r *replica) onRetainedReply(pr *progress, m *Message) {
 
 	switch {
 	case m.Kind == Ack && m.Last.Sequence >= send.last.Sequence:
-		if q := &r.group.retainedReads; r.group.now.Sub(send.sentAt) < send.deadline.Sub(send.sentAt)/4 {
-			q.backoff = max(0, q.backoff-1)
+		// A quick reply shows that the timeout is longer than the link needs.
+		timeout := send.deadline.Sub(send.sentAt)
+		isQuick := r.group.now.Sub(send.sentAt) < timeout/4
+		if q := &r.group.retainedReads; isQuick && q.backoff > 0 {
+			q.backoff--
 		}
 		r.startReplicating(pr, send.last)
 	case m.Kind == Reject && m.Previous == send.previous:
 		r.startReplicating(pr, m.Last)
+	default: // the reply is for an earlier message
 	}
 }
 
-// checkRetainedSend gives up on a silent learner or on a message without a reply, so that other learners get their
+// timeOutRetainedSend gives up on a silent learner or on a message without a reply, so that other learners get their
 // turn. A probe then finds out how much has arrived.
-func (r *replica) checkRetainedSend(pr *progress) {
+func (r *replica) timeOutRetainedSend(pr *progress) {
 	g := r.group
 	switch {
 	case g.ranSince(pr.lease.repliedAt) > g.cfg.Timings.SecondaryTimeout:

@@ -131,16 +131,21 @@ func (r *replica) mayRemoveSlow(pr *progress) bool {
 	if r.group.hasSlowDisk() || len(r.conf.Replicas) <= r.conf.MinInSync {
 		return false
 	}
-	if r.isMarked() { // the slow copy may be the only intact one (C9)
+	if r.isMarked() { // this replica is corrupt, so the slow one may be the only intact one (C9)
 		return false
 	}
 
-	return !slices.ContainsFunc(r.progress, func(other *progress) bool {
+	for _, other := range r.progress {
 		if other == pr || !r.group.isSlow(other.node) {
+			continue
+		}
+		isAlreadyRemoved := !other.inSync
+		isSlower := r.group.ackTime(other.node) > r.group.ackTime(pr.node)
+		if isAlreadyRemoved || isSlower {
 			return false
 		}
-		return !other.inSync || r.group.ackTime(other.node) > r.group.ackTime(pr.node)
-	})
+	}
+	return true
 }
 
 // quickerReplica returns an in-sync replica on a node that is much quicker than this node's disk, or noNode. The

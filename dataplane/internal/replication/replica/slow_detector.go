@@ -238,17 +238,18 @@ func (h *ackHistory) standsOut(others []*ackHistory, enough int) bool {
 		return false
 	}
 
-	similar := upperMedian(stalls) / 2
+	// A stall of another node counts if it is at least half as long as this node's typical one.
+	threshold := upperMedian(stalls) / 2
 	shares := make([]float64, len(others))
 	for i, o := range others {
-		shares[i] = o.shareFrom(similar)
+		shares[i] = o.shareAtLeast(threshold)
 	}
 	otherStalls := upperMedian(shares) * float64(len(h.rounds)) // the others may have been measured in fewer rounds
 	return len(stalls)-int(otherStallWeight*otherStalls) >= enough
 }
 
-// shareFrom returns the share of the rounds in which the node took at least that long.
-func (h *ackHistory) shareFrom(ackTime time.Duration) float64 {
+// shareAtLeast returns the share of the rounds in which the node took at least that long.
+func (h *ackHistory) shareAtLeast(ackTime time.Duration) float64 {
 	count := 0
 	for _, r := range h.rounds {
 		if r.ackTime >= ackTime {

@@ -11,7 +11,8 @@ import (
 // the protocol need not know of it. A write that is rejected here was not looked up, so its response has no epoch and
 // proves nothing about earlier attempts (Q4).
 //
-// Reads are not delayed. Nor is an operation that ends a turn or a transaction, because others wait for its keys.
+// Reads are not delayed. Nor is an operation that ends a transaction or a Turn (a brief reservation of keys), because
+// others wait for its keys.
 
 // Slowdown measures how far a node's flushes lag its writes. Each level halves the rate at which an executor group logs
 // entries for that node. The backlog thus grows until all groups together write as fast as the node flushes, and no
@@ -103,7 +104,8 @@ func (p *pacing) delay(r *replica, op *Operation) bool {
 		return false
 	}
 	pacer := p.pacerOf(op)
-	if pacer.isDue(now) && !slices.ContainsFunc(p.delayed, func(w delayedWrite) bool { return w.pacer == pacer }) {
+	sharesPacer := func(w delayedWrite) bool { return w.pacer == pacer }
+	if pacer.isDue(now) && !slices.ContainsFunc(p.delayed, sharesPacer) {
 		return false
 	}
 	if op.Action == Put && r.rejection(op) != notRejected {
@@ -135,7 +137,7 @@ func (op *Operation) takesKeys() bool { return op.Action == Prepare || op.Turn.S
 // releaseDelayed proposes the delayed writes that the pacer allows, and rejects those that have waited too long.
 func (g *ExecutorGroup) releaseDelayed() {
 	longDelayed := 0
-	g.pacing.delayed = slices.DeleteFunc(g.pacing.delayed, func(w delayedWrite) bool {
+	tryRelease := func(w delayedWrite) (isReleased bool) {
 		r := g.replicas[w.Partition]
 		isDue := w.pacer.isDue(g.now) || !r.isSlowed()
 		if isDue && g.now.Sub(w.since) >= longDelay {
@@ -145,7 +147,7 @@ func (g *ExecutorGroup) releaseDelayed() {
 
 		switch {
 		case g.fenced:
-			g.Propose(g.now, w.Operation)
+			g.Propose(g.now, w.Operation) // a fenced group rejects it
 		case isDue:
 			r.admit(&w.Operation)
 		case g.now >= w.rejectAt: // the response has no epoch, because the request ID was not looked up (Q4)
@@ -154,8 +156,9 @@ func (g *ExecutorGroup) releaseDelayed() {
 			return false
 		}
 		return true
-	})
+	}
 
+	g.pacing.delayed = slices.DeleteFunc(g.pacing.delayed, tryRelease)
 	if len(g.pacing.delayed) == 0 {
 		g.pacing.delayed = nil // the array may be large
 	}
@@ -164,7 +167,7 @@ func (g *ExecutorGroup) releaseDelayed() {
 // charge counts a primary's new entry. op is nil if no operation asked for the entry.
 func (p *pacing) charge(r *replica, op *Operation, e *entry.Entry) {
 	pacer := p.pacerOf(op)
-	if e.Kind == entry.Delete && e.Request.IsZero() {
+	if isExpiry := e.Kind == entry.Delete && e.Request.IsZero(); isExpiry {
 		pacer = &p.expiries
 	}
 	pacer.charge(r.group.now, r.backpressure().Slowdown(), e)

@@ -9,10 +9,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A snapshot never takes a copy backwards. Only a learner installs one, and only if the snapshot is ahead of every
-// entry that the learner has accepted. Otherwise a late snapshot could remove entries that a primary counts on (K1).
-// During the installation the replica ignores messages, because what it wrote meanwhile would be lost with the old
-// copy.
+// A snapshot never takes a replica's data, its copy, backwards. Only a learner installs one, and only if the snapshot
+// is ahead of every entry that the learner has accepted. Otherwise a late snapshot could remove entries that a primary
+// counts on (K1). During the installation the replica ignores messages, because what it wrote meanwhile would be lost
+// with the old copy.
 //
 // From the start of a snapshot, the primary keeps all later entries in memory. Otherwise the learner of a busy
 // partition would need one snapshot after another. Every request carries a unique ID, so that parts of two snapshots
@@ -34,7 +34,7 @@ type snapshotSend struct {
 	retainAfter uint64 // once the snapshot has started, the entries after this sequence stay in memory for the learner
 	retainUntil Time   // after the snapshot, these entries stay until this time, or until the learner replies
 	failures    int    // the number of failures in a row
-	failedAt    Time
+	endedAt     Time   // when the latest snapshot ended
 }
 
 // requestSnapshot requests a snapshot for a learner whose log ends before the primary's log in memory
@@ -45,10 +45,8 @@ func (r *replica) requestSnapshot(pr *progress) {
 	if pr.inSync || pr.state == stateSnapshot || r.role < Committing {
 		return
 	}
-	if pr.snapshot.failures > 0 && r.group.now.Sub(pr.snapshot.failedAt) < r.snapshotRetryDelay(pr) {
-		pr.state = stateProbe
-		pr.match = 0
-		pr.lastSent = 0
+	if pr.snapshot.failures > 0 && r.group.now.Sub(pr.snapshot.endedAt) < r.snapshotRetryDelay(pr) {
+		pr.becomeProbe()
 		return
 	}
 
@@ -112,11 +110,12 @@ func (g *ExecutorGroup) FinishSnapshotSend(now Time, request SnapshotRequest, er
 	}
 	pr.probe.sentAt = g.now // the next probe is delayed, so that a failure is not repeated at once
 
-	pr.snapshot.failures++
-	if err == nil {
+	if err != nil {
+		pr.snapshot.failures++
+	} else {
 		pr.snapshot.failures = 0
 	}
-	pr.snapshot.failedAt = g.now
+	pr.snapshot.endedAt = g.now
 }
 
 // The limits of snapshotRetryDelay. A snapshot of a damaged file fails each time, so retries become
@@ -149,8 +148,8 @@ type SnapshotMeta struct {
 	EstimatedBytes int64            // the rough size of all chunks, for progress displays and the check of disk space
 }
 
-// WantsSnapshot reports whether a learner on this node can use a snapshot. A marked copy takes none, because it must be
-// discarded first (C9).
+// WantsSnapshot reports whether a learner on this node can use a snapshot. A corrupt copy takes none, because it must
+// be discarded first (C9).
 func (g *ExecutorGroup) WantsSnapshot(meta SnapshotMeta) bool {
 	r := g.replicas[meta.Partition]
 	if r == nil || r.role != Learner {
@@ -193,20 +192,20 @@ func (g *ExecutorGroup) FinishSnapshotInstall(now Time, meta SnapshotMeta, state
 	invariant.Assert(r.installingSnapshot || g.fenced, "a snapshot replaces only a copy that accepted it (K1)", r)
 	r.wake()
 
-	at := meta.Applied.Sequence
 	r.state = state
 	r.lineage = meta.Lineage
 	r.installingSnapshot = false
-	r.clearDirtyKeys(r.applied + 1)
+	r.untrackEntriesFrom(r.applied + 1)
 	r.transactions.reset(state.Unfinished())
 	r.log.reset(meta.Applied)
 	r.clock = loggedClock{last: meta.LoggedAt, at: g.now, entry: meta.LoggedAt} // the old copy's time may be ahead (Q5)
 
-	r.durable = at
-	r.committed = at
-	r.applied = at
-	r.flushed = at
-	r.accepted = at
+	sequence := meta.Applied.Sequence
+	r.durable = sequence
+	r.committed = sequence
+	r.applied = sequence
+	r.flushed = sequence
+	r.accepted = sequence
 	r.follower = follower{}
 
 	// Entries of the old copy that are synced from now on say nothing about the new one.

@@ -8,10 +8,12 @@ import (
 
 // This file defines what an executor group reports about its replicas. Reading a status changes nothing.
 //
-// Most fields are for operators and metrics, but heartbeats carry some, and the coordinators act on those. A mark is
-// reported only when it is on disk, so that a restart cannot bring the removed copy back unmarked (C9). Unverified
-// keeps the coordinators from removing the only complete log (T4). LogEnd is set only when the whole log is on disk,
-// because it may become a switchpoint (T5).
+// Most fields are for operators and metrics, but heartbeats carry some, and the coordinators act on those:
+//
+//   - Mark says that the replica is corrupt. It is reported only when it is on disk, so that a restart cannot bring
+//     the removed replica back as healthy (C9).
+//   - Unverified keeps the coordinators from removing the only complete log (T4).
+//   - LogEnd is set only when the whole log is on disk, because a new lineage may begin there (T5).
 
 // Status describes a replica for operators, metrics and invariants.
 type Status struct {
@@ -149,53 +151,9 @@ func (r *replica) learnerStatuses() []LearnerStatus {
 			Last:             r.log.last().Sequence,
 			SnapshotInFlight: pr.state == stateSnapshot,
 			Promoting:        r.mustWaitFor(pr),
-			RetainedBytes:    r.retainedFor(pr),
+			RetainedBytes:    r.bytesKeptFor(pr),
 			PausedUntil:      pr.pace.pausedUntil,
 		})
 	}
 	return out
-}
-
-// ObservationKind identifies the subject of an Observation.
-type ObservationKind uint8
-
-const (
-	// HashesEqual means that all replicas that replied to a hash check have the same hash.
-	HashesEqual ObservationKind = iota + 1
-	// HashesDiffer means that the hashes of these replicas differ. If CorruptNode is empty, there is no
-	// majority: an operator must compare the replicas.
-	HashesDiffer
-	// CorruptReplica means that this node's copy has been marked (C9).
-	CorruptReplica
-	// InvalidEntries means that Sender sent entries with a gap or out of order. No entry was written.
-	InvalidEntries
-	// LearnerPaused means that Learner was slower than the writes. The primary retries after Pause.
-	LearnerPaused
-	// SlowNode means that the node Slow delays writes. Partition is not set.
-	SlowNode
-	// HoldEnded means that a backup suspended a primary's commits for the duration Pause (B1).
-	HoldEnded
-)
-
-// Observation is something that a replica or its executor group has noticed. The driver counts and logs it.
-type Observation struct {
-	Kind        ObservationKind
-	Partition   partition.ID
-	Sequence    uint64
-	HashCount   int              // HashesEqual, HashesDiffer: how many replicas replied
-	CorruptNode partition.NodeID // HashesDiffer: the replica to be replaced, if any
-	Reason      string           // CorruptReplica, LearnerPaused
-	Sender      partition.NodeID // InvalidEntries
-	Learner     partition.NodeID // LearnerPaused
-	Pause       time.Duration    // LearnerPaused, HoldEnded
-	Slow        partition.NodeID // SlowNode
-	AckTime     time.Duration    // SlowNode: how long the node takes to write entries to disk
-}
-
-func (r *replica) report(o Observation) {
-	r.group.out.Observations = append(r.group.out.Observations, o)
-}
-
-func (r *replica) reportInvalidEntries(from Peer, m *Message) {
-	r.report(Observation{Kind: InvalidEntries, Partition: r.id, Sequence: m.Previous.Sequence, Sender: from.Node})
 }

@@ -6,7 +6,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// An unverified log does not wait forever for a machine that stays away (T5):
+// After a crash, a log is unverified: it may have lost its end, which only another replica's log can reveal. Such a log
+// does not wait forever for a machine that stays away (T5):
 //
 //  1. The replica fetches any newer entries from the learners, and reports the end of its log.
 //  2. The coordinators accept that log. It begins a new lineage, and its end is the switchpoint.
@@ -55,7 +56,7 @@ func (r *replica) switchpointTo(lineage uint32) (partition.Switchpoint, bool) {
 
 // crossSwitchpoints handles a copy of an old lineage that the map does not rely on. The copy joins the current lineage
 // if that lineage contains all its committed entries. The result is false as long as the copy must not be deleted.
-func (r *replica) crossSwitchpoints() bool {
+func (r *replica) crossSwitchpoints() (mayDelete bool) {
 	if r.lineage == r.conf.Lineage {
 		return true
 	}

@@ -72,7 +72,7 @@ func (r *replica) maybeBecomePrimary() {
 	r.tookOverAt = r.group.now
 	r.progress = nil
 	r.updateProgress()
-	r.blockCommits()
+	r.updateCommitBlock()
 
 	r.group.beacons.due = true
 	r.compareLogs()
@@ -84,7 +84,7 @@ func (r *replica) maybeBecomePrimary() {
 func (r *replica) continueAsPrimary(old *partition.Configuration) {
 	r.dropGrantsOfExited(old)
 	r.updateProgress()
-	r.blockCommits()
+	r.updateCommitBlock()
 	r.dropStaleHashes(old)
 	for _, c := range old.Replicas {
 		if !r.conf.InSync(c.Node) && c.Node != r.move.movedAway {
@@ -156,7 +156,7 @@ func (r *replica) compareLogs() {
 	}
 
 	newest := r.log.last()
-	holder := noNode
+	holder := noNode // the node with the newest log, unless that is this node
 	hasEligibleLog := false
 	for _, pr := range r.progress {
 		if pr.inSync && !pr.probe.replied {
@@ -174,13 +174,21 @@ func (r *replica) compareLogs() {
 	}
 
 	switch {
-	case holder == noNode && r.needsEligibleLog() && !hasEligibleLog:
+	case holder != noNode:
+		r.fetchNewerLog(holder)
+	case r.needsEligibleLog() && !hasEligibleLog: // keep probing until an eligible replica replies
 		r.fetchingFrom = noNode
 		r.queueSend()
-	case holder == noNode && r.hasLostAcceptedLog():
+	case r.hasLostAcceptedLog():
 		r.markCorrupt(partition.Diverged, "the log has lost entries since the coordinators accepted it")
-	case holder == noNode:
+	default:
 		r.startCommitting()
+	}
+}
+
+// fetchNewerLog asks holder for the entries that this log lacks, or asks again if the reply is overdue.
+func (r *replica) fetchNewerLog(holder partition.NodeID) {
+	switch {
 	case r.fetchingFrom != holder:
 		r.fetch(holder, r.log.last())
 	case r.group.now.Sub(r.fetchSentAt) >= r.group.cfg.Timings.ResendAfter:
@@ -227,16 +235,7 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 	}
 
 	if m.Mismatch {
-		at := r.log.findConflictByEpoch(m.Previous)
-		position, ok := r.log.position(at)
-		if !ok || position.Sequence+1 < m.First {
-			// The missing entries are no longer in the other replica's memory, so this replica cannot be primary. The
-			// coordinators see the mark, and choose another one.
-			reason := fmt.Sprintf("the log lacks entries that %s no longer has in memory", from.Node)
-			r.markCorrupt(partition.Diverged, reason)
-			return
-		}
-		r.fetch(from.Node, position)
+		r.onFetchMismatch(from, m)
 		return
 	}
 
@@ -245,14 +244,16 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 		return
 	}
 	if !r.log.has(m.Previous) {
-		return
+		return // compareLogs repeats the fetch
 	}
 
 	for _, e := range m.Entries {
 		if r.log.has(e.Position) {
 			continue
 		}
-		if e.Sequence <= r.committed || e.Sequence > r.log.last().Sequence+1 {
+		replacesCommitted := e.Sequence <= r.committed
+		leavesGap := e.Sequence > r.log.last().Sequence+1
+		if replacesCommitted || leavesGap {
 			return
 		}
 		r.truncateFrom(e.Sequence)
@@ -262,6 +263,20 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 
 	r.fetchingFrom = noNode
 	r.compareLogs()
+}
+
+// onFetchMismatch fetches again from an earlier position, where the logs may match.
+func (r *replica) onFetchMismatch(from Peer, m *Message) {
+	mayMatchAt := r.log.findConflictByEpoch(m.Previous)
+	position, ok := r.log.position(mayMatchAt)
+	if !ok || position.Sequence+1 < m.First {
+		// The missing entries are no longer in the other replica's memory, so this replica cannot be primary. The
+		// coordinators learn that it is corrupt, and choose another one.
+		reason := fmt.Sprintf("the log lacks entries that %s no longer has in memory", from.Node)
+		r.markCorrupt(partition.Diverged, reason)
+		return
+	}
+	r.fetch(from.Node, position)
 }
 
 // startCommitting logs the no-op entry of the new primary, and sends the log to all replicas (T2,

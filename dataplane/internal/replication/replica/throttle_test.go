@@ -156,7 +156,7 @@ func TestSilentLearnerIsDroppedUnderThrottle(t *testing.T) { // K1
 			t.Fatalf("n3 is still in state replicate after %v", c.now.Sub(began))
 		}
 	}
-	if _, held := pr.retained(c.now); held {
+	if _, held := pr.needsLogAfter(c.now); held {
 		t.Error("n3's entries are still kept in memory")
 	}
 }

@@ -1,12 +1,9 @@
 package replica
 
 import (
-	"fmt"
 	"math"
 	"slices"
 	"time"
-
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
 // A tick visits only the replicas with work due, because visiting all of them took 19 % of a core on an idle node
@@ -75,7 +72,8 @@ type runTime struct {
 }
 
 func (g *ExecutorGroup) runTime() runTime {
-	return runTime{ran: time.Duration(min(g.now, g.schedule.plannedTick)) - g.schedule.lostTime, at: g.now}
+	stoppedAt := min(g.now, g.schedule.plannedTick)
+	return runTime{ran: time.Duration(stoppedAt) - g.schedule.lostTime, at: g.now}
 }
 
 // ranSince returns how much of the time since t counts against a timeout.
@@ -182,16 +180,20 @@ func (r *replica) dueAt() Time {
 // any tick. Only a replica in a steady state is quiescent: all of its operations, messages and changes have ended.
 func (r *replica) quiescentUntil() Time {
 	switch {
-	case r.hasWaitingOperations(), r.release.pending, r.isMarked(), r.unverified, r.isHeld(), r.isAvoidingFull():
-		return NoTime
-	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone && len(r.transactions.byID) == 0:
+	case r.hasWaitingOperations(), r.release.pending, r.isHeld(), r.isAvoidingFull():
+		return NoTime // a timeout or a resend is pending
+	case r.isMarked(), r.unverified:
+		return NoTime // the status must keep reporting the problem
+	case r.role == Idle && r.state == nil:
 		return never
+	case r.role == Secondary && r.ackDue == ackNone && len(r.transactions.byID) == 0:
+		return never // only input gives this secondary work
 	case r.role != Serving, r.change != nil, r.move != moveTargets{}, r.group.hasSlowDisk():
 		return NoTime // the role or the configuration may be about to change
 	case len(r.transactions.byID) > 0, len(r.turns) > 0, len(r.attempts) >= maxRequestsInDoubt:
 		return NoTime // requests have left state that must be cleaned up
 	case r.commitBlocked, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):
-		return NoTime
+		return NoTime // replication has not settled
 	}
 
 	if at := min(r.nextHashCheck(), r.nextSweep()); at > r.group.now {
@@ -235,77 +237,8 @@ func (g *ExecutorGroup) AwakeStatuses(yield func(Status)) (sum Quiescent) {
 			sum.Serving++
 		case Secondary:
 			sum.Secondaries++
-		default:
+		default: // an idle replica is not counted
 		}
 	}
 	return sum
-}
-
-// CheckSkipped visits each replica that the tick at now has skipped, or all replicas if there was no such tick.
-// It returns an error if a visit has any effect. Tests and the simulator call CheckSkipped; a node does not.
-func (g *ExecutorGroup) CheckSkipped(now Time) error {
-	g.advanceClock(now)
-	for _, slot := range g.schedule.slots {
-		r := slot.replica
-		if g.fenced || (slot.dueAt == NoTime && g.schedule.lastTick == g.now) {
-			continue
-		}
-
-		before := r.effects()
-		before.role = slot.role
-		before.logBytes = slot.logBytes
-		var array [4]progress // the usual number of replicas then needs no allocation
-		saved := array[:0]
-		for _, pr := range r.progress {
-			saved = append(saved, *pr)
-		}
-
-		r.tick()
-		r.sweepExpired(1)
-		r.pauseSlowLearners()
-
-		for i, pr := range r.progress {
-			pr.progressAt = saved[i].progressAt // this field may differ, because wake sets it
-			if *pr != saved[i] {
-				return fmt.Errorf("%s was skipped, but a visit changes %+v to %+v", r.id, saved[i], *pr)
-			}
-		}
-		if after := r.effects(); after != before {
-			return fmt.Errorf("%s was skipped, but a visit changes %+v to %+v", r.id, before, after)
-		}
-	}
-	return nil
-}
-
-// effects captures what a visit can change, apart from the progress of other replicas.
-type effects struct {
-	role      Role
-	logBytes  int
-	last      entry.Position
-	committed uint64
-	follower  follower
-	release   release
-	change    *change
-	hashing   uint64
-	flags     [6]bool
-	outputs   int
-}
-
-func (r *replica) effects() effects {
-	o := &r.group.out
-	return effects{
-		role:      r.role,
-		logBytes:  r.logBytes(),
-		last:      r.log.last(),
-		committed: r.committed,
-		follower:  r.follower,
-		release:   r.release,
-		change:    r.change,
-		hashing:   r.hashCheck.sequence,
-		flags: [...]bool{
-			r.state == nil, r.sendQueued, r.commitBlocked, r.recallingGrants, r.throttled, r.group.beacons.due,
-		},
-		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) +
-			len(o.RetainedReads) + len(o.SnapshotRequests) + len(o.Observations) + len(o.Overdue),
-	}
 }

@@ -14,7 +14,8 @@ import (
 // expired values are deleted first, so that all keys are evaluated at one logged time.
 //
 // The entry stores the result, so a retry returns the same one. A transaction without writes may have read uncommitted
-// entries. Its verdict waits for the newest of them, or it could report a value that a failover loses (W5).
+// entries. Its response, called a verdict, waits for the newest of them, or it could report a value that a failover
+// loses (W5).
 
 // transact evaluates a transaction, and logs the effect of the chosen branch. If the branch writes nothing, the
 // response is a verdict.
@@ -23,7 +24,7 @@ func (r *replica) transact(op Operation) {
 		r.queue = append(r.queue, op)
 		return
 	}
-	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) || !r.mayEvaluate(&op) {
+	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) || !r.beginEvaluation(&op) {
 		return
 	}
 
@@ -46,7 +47,7 @@ func (r *replica) transact(op Operation) {
 	if !r.reserve(&op, Copies{Logged: ev.touched}) {
 		return
 	}
-	if r.copyTouched(writes) != nil {
+	if err := r.copyTouched(writes); err != nil {
 		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return
 	}
@@ -59,23 +60,26 @@ func (r *replica) transact(op Operation) {
 func (ev *evaluation) respondWithResult(op *Operation, branch []transaction.Op) {
 	verdict := Response{Tag: op.Tag, Outcome: Decided}
 	size := ev.result.Size() + ev.bytes
-	switch {
-	case !op.hasRoomFor(ev.bytes):
+	if !op.hasRoomFor(ev.bytes) {
 		verdict.OmittedSize = size
-	case !ev.reserve(op, Copies{Returned: size}):
+		ev.respondUnlogged(op, ev.newest, verdict)
 		return
-	case ev.copyResult(op.Transaction, branch) != nil:
+	}
+
+	if !ev.reserve(op, Copies{Returned: size}) {
+		return // the driver has taken the operation back
+	}
+	if err := ev.copyResult(op.Transaction, branch); err != nil {
 		ev.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return
-	default:
-		verdict.Value = ev.result.Encode()
 	}
+	verdict.Value = ev.result.Encode()
 	ev.respondUnlogged(op, ev.newest, verdict)
 }
 
 // mayLog reports whether the writes of a transaction may be logged now. If not, the operation is rejected or queued.
 func (r *replica) mayLog(op *Operation, writes []entry.Entry) bool {
-	if outcome := r.rejectionOf(writes); outcome != notRejected {
+	if outcome := r.transactionRejection(writes); outcome != notRejected {
 		r.rejectOrQueue(op, outcome)
 		return false
 	}
@@ -95,9 +99,9 @@ func (r *replica) logTransaction(op *Operation, e *entry.Entry) {
 	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 }
 
-// mayEvaluate reports whether no key of a transaction is locked, and logs the deletion of its expired values. If the
-// result is false, the operation is rejected or queued.
-func (r *replica) mayEvaluate(op *Operation) bool {
+// beginEvaluation reports whether no key of a transaction is locked, and logs the deletion of its expired values.
+// If the result is false, the operation is rejected or queued.
+func (r *replica) beginEvaluation(op *Operation) bool {
 	if r.waitsForLock(op) {
 		return false
 	}
@@ -159,8 +163,11 @@ func (ev *evaluation) choose(t *transaction.Transaction) ([]transaction.Op, erro
 		ev.result.FailedCheck = i
 		if t.ReturnCurrent {
 			ev.result.Current, err = ev.current(c.Key)
+			if err != nil {
+				return nil, err
+			}
 		}
-		return t.Else, err
+		return t.Else, nil
 	}
 	return t.Then, nil
 }
@@ -178,16 +185,29 @@ func (ev *evaluation) holds(c *transaction.Check) (bool, error) {
 		return ok, nil
 	case transaction.HasETag:
 		return ok && c.ETag == entry.ETag{Lineage: ev.lineage, Sequence: version.Sequence}, nil
-	default:
+	default: // transaction.HasValue
 		if !ok {
 			return false, nil
 		}
-		if size, err := ev.newestSize(c.Key); err != nil || size != len(c.Value) {
-			return false, err
-		}
-		value, _, err := ev.newestValue(c.Key)
-		return string(value) == string(c.Value), err
+		return ev.hasValue(c.Key, c.Value)
 	}
+}
+
+// hasValue reports whether an existing key has the given value. It reads the value only if the lengths match.
+func (ev *evaluation) hasValue(key, want []byte) (bool, error) {
+	size, err := ev.newestSize(key)
+	if err != nil {
+		return false, err
+	}
+	if size != len(want) {
+		return false, nil
+	}
+
+	value, _, err := ev.newestValue(key)
+	if err != nil {
+		return false, err
+	}
+	return string(value) == string(want), nil
 }
 
 // current describes the value of a failed check's key. It returns nil if the key has no value.
@@ -250,16 +270,22 @@ func (ev *evaluation) runOne(
 	if o.Writes() {
 		w := entry.Entry{Kind: entry.Put, Key: o.Key, Existed: ok, Format: o.Format}
 		rejection, err = ev.fill(&w, o, version, result)
+		if err != nil {
+			return nil, rejection, err
+		}
 		ev.bytes += len(w.Value)
 		writes = append(writes, w)
 	} else if ok {
 		result.Value, err = ev.describe(o.Key, version)
+		if err != nil {
+			return nil, rejection, err
+		}
 	}
 
 	if rejection == transaction.NotRejected && ev.bytes > transaction.MaxBytes {
 		rejection = transaction.TooLarge
 	}
-	return writes, rejection, err
+	return writes, rejection, nil
 }
 
 func (ev *evaluation) reject(why transaction.Rejection, operation int) {
@@ -280,28 +306,26 @@ func (ev *evaluation) fill(
 		w.Expires = version.Expires
 	}
 
-	switch o.Action {
-	case transaction.Put:
+	switch {
+	case o.Action == transaction.Put:
 		w.Value = o.Value
-		return transaction.NotRejected, nil
-	case transaction.Touch:
-		if w.Existed {
-			size, err := ev.newestSize(o.Key)
-			ev.bytes += size
-			ev.touched += size
-			w.Refreshed = true
-			w.Format = version.Format
+	case o.Action == transaction.Increment:
+		return ev.increment(w, o, version, result)
+	case o.Action == transaction.Touch && w.Existed:
+		// copyTouched fills in the value once its memory is reserved.
+		size, err := ev.newestSize(o.Key)
+		if err != nil {
 			return transaction.NotRejected, err
 		}
-	case transaction.Increment:
-		return ev.increment(w, o, version, result)
-	default:
+		ev.bytes += size
+		ev.touched += size
+		w.Refreshed = true
+		w.Format = version.Format
+	default: // a delete, or a touch of an absent key
+		w.Kind = entry.Delete
+		w.Expires = entry.Never
+		w.Format = ""
 	}
-
-	// What remains is a delete, or a touch of an absent key.
-	w.Kind = entry.Delete
-	w.Expires = entry.Never
-	w.Format = ""
 	return transaction.NotRejected, nil
 }
 
@@ -316,8 +340,12 @@ func (ev *evaluation) increment(
 		if version.Format.IsCollection() {
 			return transaction.WrongType, nil
 		}
-		if size, err := ev.newestSize(o.Key); err != nil || size > maxIntegerLength {
-			return transaction.NotAnInteger, err
+		size, err := ev.newestSize(o.Key)
+		if err != nil {
+			return transaction.NotRejected, err
+		}
+		if size > maxIntegerLength {
+			return transaction.NotAnInteger, nil
 		}
 
 		value, _, err := ev.newestValue(o.Key)

@@ -87,16 +87,18 @@ func (op *Operation) onlyReads() bool {
 	return op.Action == Get || op.Action == Inspect
 }
 
-// takeTurn begins a turn when a Prepare could lock the keys.
+// takeTurn begins a turn when a Prepare could lock the keys. Until then, TakeTurn waits and TryTurn is rejected.
 func (r *replica) takeTurn(op *Operation) {
 	until := r.group.now.Add(MaxTurn)
-	switch isNext := r.isNextFor(op); {
+	isNext := r.isNextFor(op)
+	acceptsWrites := r.role >= Serving && !r.isBelowMinInSync()
+	switch {
 	case op.Turn.Step == TakeTurn && !isNext:
 		r.awaitLock(op)
 		return
 	case op.Turn.Step == TakeTurn:
-		until = min(until, op.Deadline)
-	case !isNext || r.role < Serving || r.isBelowMinInSync():
+		until = min(until, op.Deadline) // the operation may have waited, and its sender gives up at the deadline
+	case !isNext || !acceptsWrites: // TryTurn
 		r.respond(Response{Tag: op.Tag, Outcome: Aborted})
 		return
 	}

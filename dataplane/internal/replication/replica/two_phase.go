@@ -9,6 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
+// One partition of a transaction, its home, decides whether it commits. The others, its participants, lock their keys
+// and vote. A verdict is a response that waits for the entries that it relies on, and for the lease (see read.go).
+//
 // The commit of the home's Decide is the only event that commits a transaction across partitions (X4). A participant
 // votes only when its lock is committed, with the writes of both branches, so no failover keeps it from finishing (X1).
 // A repeated Prepare never locks again after its Finish, or the writes could be applied twice.
@@ -43,7 +46,7 @@ func (p twoPhase) handle(op *Operation) {
 		p.resolve(op)
 	case Finish:
 		p.end(op, entry.Prepare)
-	default:
+	default: // Forget
 		p.end(op, entry.Decide)
 	}
 }
@@ -51,7 +54,7 @@ func (p twoPhase) handle(op *Operation) {
 // inspect votes without locking. The verdict carries a sequence that rises with each change of a key, so a driver that
 // sees the same sequence twice knows that no key has changed (X11).
 func (p twoPhase) inspect(op *Operation) {
-	if !p.mayEvaluate(op) {
+	if !p.beginEvaluation(op) {
 		return
 	}
 	b := p.evaluate(op)
@@ -59,6 +62,8 @@ func (p twoPhase) inspect(op *Operation) {
 		return
 	}
 
+	// An absent key has no sequence of its own. Its deletion is no later than the last one that this primary knows of,
+	// or else precedes the no-op entry.
 	if b.hasAbsentKey {
 		b.newest = max(b.newest, p.noopSequence, p.lastDelete)
 	}
@@ -84,7 +89,7 @@ func (p twoPhase) prepare(op *Operation) {
 		return
 	}
 
-	if !p.mayEvaluate(op) {
+	if !p.beginEvaluation(op) {
 		return
 	}
 	b := p.evaluate(op)
@@ -92,7 +97,8 @@ func (p twoPhase) prepare(op *Operation) {
 		return
 	}
 
-	b.lock.Keys = slices.CompactFunc(slices.SortedFunc(op.Transaction.Keys, bytes.Compare), bytes.Equal)
+	sortedKeys := slices.SortedFunc(op.Transaction.Keys, bytes.Compare)
+	b.lock.Keys = slices.CompactFunc(sortedKeys, bytes.Equal)
 	e := entry.NewPrepare(op.Part.Step, b.lock)
 	e.Request = op.Request
 	e.LowestOpen = op.LowestOpen
@@ -129,7 +135,7 @@ func (p twoPhase) decide(op *Operation) {
 		p.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: Aborted})
 		return
 	}
-	if p.respondToKnownIdempotencyKey(op) || !p.mayEvaluate(op) {
+	if p.respondToKnownIdempotencyKey(op) || !p.beginEvaluation(op) {
 		return
 	}
 
@@ -137,8 +143,8 @@ func (p twoPhase) decide(op *Operation) {
 	if b == nil {
 		return
 	}
-	result, writes := transaction.Merge(b.vote, op.Part.Votes).Result()
-	if !writes {
+	result, hasWrites := transaction.Merge(b.vote, op.Part.Votes).Result()
+	if !hasWrites {
 		p.votedOn = max(p.votedOn, b.newest)
 		p.respondVote(op, b.vote, b.newest)
 		return
@@ -165,7 +171,8 @@ func (p twoPhase) resolve(op *Operation) {
 	}
 
 	if p.conf.Epoch == step.HomeEpoch {
-		p.recordAttempt(entry.RequestID(step.ID), 1) // this bars the Decide for the rest of the epoch
+		const anyAttempt = 1
+		p.recordAttempt(entry.RequestID(step.ID), anyAttempt) // this bars the Decide for the rest of the epoch
 	}
 	// A vote of the home holds only when the entries that it relies on commit. Its try needs the locks until then.
 	p.respondUnlogged(op, p.votedOn, Response{Tag: op.Tag, Outcome: Aborted})
@@ -177,9 +184,9 @@ func (p twoPhase) end(op *Operation, kind entry.Kind) {
 	switch u := p.transactions.find(kind, step.ID); {
 	case p.isCommitStalled():
 		p.queue = append(p.queue, *op)
-	case u == nil:
+	case u == nil: // there is nothing left to remove
 		p.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: Done, Replicas: p.replicasWith(p.committed)})
-	case u.endedBy != noSequence:
+	case u.endedBy != noSequence: // an earlier attempt has logged the entry
 		p.addWaiter(waiter{sequence: u.endedBy, tag: op.Tag, deadline: op.Deadline})
 	case kind == entry.Prepare:
 		if u.age(p.loggedNow()) >= u.Step().Timeout {
@@ -268,7 +275,7 @@ func (p twoPhase) evaluate(op *Operation) *ballot {
 	if !p.reserve(op, Copies{Returned: b.vote.ValueBytes(), Logged: b.touched}) {
 		return nil
 	}
-	if b.copyValues(&op.Part.Transaction) != nil {
+	if err := b.copyValues(&op.Part.Transaction); err != nil {
 		p.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return nil
 	}
@@ -303,7 +310,7 @@ func (b *ballot) cast(part *transaction.Part) (err error) {
 	}
 
 	if transaction.Writes(t.Then) != transaction.Writes(t.Else) {
-		b.bytes = b.vote.Current.Size
+		b.bytes = b.vote.Current.Size // the branches do not share the size limit, so Then no longer counts
 	}
 	b.vote.Else, b.lock.Else, err = b.effects(t.Else, part.ElseIndexes)
 	return err
@@ -313,22 +320,22 @@ func (b *ballot) cast(part *transaction.Part) (err error) {
 func (b *ballot) effects(
 	branch []transaction.Op, indexes []int,
 ) (effects []transaction.Effect, writes []entry.Entry, err error) {
-	touched := b.touched
+	touchedBefore := b.touched
 	for i := range branch {
 		e := transaction.Effect{Index: indexes[i], Writes: branch[i].Writes()}
-		before := b.bytes
+		bytesBefore := b.bytes
 		writes, e.Rejection, err = b.runOne(writes, &branch[i], &e.OperationResult)
 		if err != nil {
 			return nil, nil, err
 		}
 
 		if e.Rejection != transaction.NotRejected {
-			b.bytes = before
-			b.touched = touched
+			b.bytes = bytesBefore
+			b.touched = touchedBefore
 			e.Value = nil
 			return append(effects, e), nil, nil
 		}
-		e.Size = b.bytes - before
+		e.Size = b.bytes - bytesBefore
 		effects = append(effects, e)
 	}
 	return effects, writes, nil

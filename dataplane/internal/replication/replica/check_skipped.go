@@ -1,0 +1,87 @@
+package replica
+
+import (
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+)
+
+// CheckSkipped visits each replica that the tick at now has skipped, or all replicas if there was no such tick.
+// It returns an error if a visit has any effect. Tests and the simulator call CheckSkipped; a node does not.
+func (g *ExecutorGroup) CheckSkipped(now Time) error {
+	g.advanceClock(now)
+	for _, slot := range g.schedule.slots {
+		wasVisited := slot.dueAt == NoTime && g.schedule.lastTick == g.now
+		if g.fenced || wasVisited {
+			continue
+		}
+		if err := checkVisit(slot); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkVisit visits a quiescent replica, and returns an error if that has any effect.
+func checkVisit(slot slot) error {
+	r := slot.replica
+
+	// The slot's cached values take the place of the real ones, so that an outdated cache is noticed too.
+	before := r.effects()
+	before.role = slot.role
+	before.logBytes = slot.logBytes
+	var array [4]progress // the usual number of replicas then needs no allocation
+	saved := array[:0]
+	for _, pr := range r.progress {
+		saved = append(saved, *pr)
+	}
+
+	r.tick()
+	const maxKeys = 1 // one deletion suffices as an effect
+	r.sweepExpired(maxKeys)
+	r.pauseSlowLearners()
+
+	for i, pr := range r.progress {
+		pr.progressAt = saved[i].progressAt // this field may differ, because wake sets it
+		if *pr != saved[i] {
+			return fmt.Errorf("%s was skipped, but a visit changes %+v to %+v", r.id, saved[i], *pr)
+		}
+	}
+	if after := r.effects(); after != before {
+		return fmt.Errorf("%s was skipped, but a visit changes %+v to %+v", r.id, before, after)
+	}
+	return nil
+}
+
+// effects captures what a visit can change, apart from the progress of other replicas.
+type effects struct {
+	role      Role
+	logBytes  int
+	last      entry.Position
+	committed uint64
+	follower  follower
+	release   release
+	change    *change
+	hashing   uint64
+	flags     [6]bool
+	outputs   int
+}
+
+func (r *replica) effects() effects {
+	o := &r.group.out
+	return effects{
+		role:      r.role,
+		logBytes:  r.logBytes(),
+		last:      r.log.last(),
+		committed: r.committed,
+		follower:  r.follower,
+		release:   r.release,
+		change:    r.change,
+		hashing:   r.hashCheck.sequence,
+		flags: [...]bool{
+			r.state == nil, r.sendQueued, r.commitBlocked, r.recallingGrants, r.throttled, r.group.beacons.due,
+		},
+		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) +
+			len(o.RetainedReads) + len(o.SnapshotRequests) + len(o.Observations) + len(o.Overdue),
+	}
+}

@@ -1,0 +1,99 @@
+package replica
+
+import (
+	"slices"
+)
+
+// lockQueue holds a primary's operations that are waiting for locks or turns, in order of arrival. A Turn reserves keys
+// like a lock, but only briefly and in memory.
+type lockQueue struct {
+	operations []Operation
+	keys       map[string]int // the keys of these operations
+}
+
+func (q *lockQueue) add(op *Operation) {
+	if q.keys == nil {
+		q.keys = map[string]int{}
+	}
+	q.operations = append(q.operations, *op)
+	for key := range op.keys {
+		q.keys[string(key)]++
+	}
+}
+
+func (q *lockQueue) hasKey(key []byte) bool { return q.keys[string(key)] > 0 }
+
+// take empties the queue.
+func (q *lockQueue) take() []Operation {
+	operations := q.operations
+	*q = lockQueue{}
+	return operations
+}
+
+func (q *lockQueue) hasTimedOut(now Time) bool {
+	return slices.ContainsFunc(q.operations, func(op Operation) bool { return now >= op.Deadline })
+}
+
+// isBlocked reports whether an operation must wait for a lock or a turn.
+func (r *replica) isBlocked(op *Operation) bool {
+	return r.transactions.locks.blocks(op) || r.turns.blocks(op)
+}
+
+// isNextFor reports whether an operation may acquire its keys. It must not be blocked, and it may overtake waiting
+// operations only if it holds the turn.
+func (r *replica) isNextFor(op *Operation) bool {
+	if r.isBlocked(op) {
+		return false
+	}
+	wouldOvertake := hasKeyOf(r.lockQueue.keys, op)
+	return !wouldOvertake || r.turns.isHeldBy(op)
+}
+
+// awaitLock queues an operation until a lock or a turn ends.
+func (r *replica) awaitLock(op *Operation) {
+	if op.lateAt == NoTime {
+		op.lateAt = r.group.now.Add(op.Deadline.Sub(r.group.now) / 2)
+	}
+	r.lockQueue.add(op)
+}
+
+// waitsForLock queues an operation if it is blocked, and reports whether it has done so (X3). Otherwise the operation
+// is about to be evaluated, which is the moment at which EndTurn takes effect.
+func (r *replica) waitsForLock(op *Operation) bool {
+	isBlocked := r.isBlocked(op)
+	if isBlocked {
+		r.awaitLock(op)
+	} else if op.Turn.Step == EndTurn {
+		r.endTurn(op)
+	}
+	return isBlocked
+}
+
+// retryLockQueue retries the operations that are waiting for locks. Those that can run without locking go first,
+// because they delay no other operation. Those that have waited for half of their time go last. Otherwise a long queue
+// would give its keys only to transactions that time out before they commit (X10).
+func (r *replica) retryLockQueue() {
+	r.transactions.locks.hasFreed = false
+
+	waiting := r.lockQueue.take()
+	contending := waiting[:0]
+	for _, op := range waiting {
+		if op.takesKeys() || r.isBlocked(&op) {
+			contending = append(contending, op)
+		} else {
+			r.propose(op)
+		}
+	}
+
+	var late []Operation
+	for _, op := range contending {
+		if r.group.now >= op.lateAt {
+			late = append(late, op)
+		} else {
+			r.propose(op)
+		}
+	}
+	for _, op := range late {
+		r.propose(op)
+	}
+}
