@@ -83,11 +83,18 @@ func (r *Request) Attempts() int { return r.attempts }
 // Next returns what to do now. The caller calls Next at the start, after Responded and Failed,
 // when a newer map arrives, and at Decision.Until. m may be nil.
 func (r *Request) Next(now replica.Time, m *partition.Map) Decision {
-	switch {
-	case r.finished:
+	if r.finished {
 		return r.result
-	case r.last.inFlight && !r.abandonOldPrimary(now, m):
-		return r.waitForResponse(now)
+	}
+	if r.last.inFlight {
+		if !r.hasPrimaryChanged(now, m) {
+			return r.waitForResponse(now)
+		}
+		// The old primary may be dead. Since it may also have logged the write, the outcome is in doubt.
+		r.abandonAttempt(now)
+	}
+
+	switch {
 	case now >= r.deadline:
 		return r.finishWithoutResponse(r.reason)
 	case m == nil:
@@ -109,9 +116,8 @@ func (r *Request) Next(now replica.Time, m *partition.Map) Decision {
 	return r.send(now, c)
 }
 
-// abandonOldPrimary gives up the attempt in flight if the map now names another primary, because the old one may be
-// dead. Since it may also have logged the write, the outcome is in doubt.
-func (r *Request) abandonOldPrimary(now replica.Time, m *partition.Map) bool {
+// hasPrimaryChanged reports whether a check of the map is due, and finds another primary than that of the last attempt.
+func (r *Request) hasPrimaryChanged(now replica.Time, m *partition.Map) bool {
 	isCheckDue := now >= r.last.nextMapCheck && now < r.deadline
 	if !isCheckDue || m == nil || !isPlaced(m) {
 		return false
@@ -121,12 +127,13 @@ func (r *Request) abandonOldPrimary(now replica.Time, m *partition.Map) bool {
 	if c == nil || c.Epoch <= r.last.epoch {
 		return false
 	}
-	if c.Primary == r.last.to || c.Primary == "" {
-		return false
-	}
+	return c.Primary != r.last.to && c.Primary != ""
+}
 
-	r.Failed(now, true)
-	return true
+// abandonAttempt stops waiting for the attempt in flight, if there is one.
+func (r *Request) abandonAttempt(now replica.Time) {
+	const maybeSent = true
+	r.Failed(now, maybeSent)
 }
 
 // configuration returns the partition's newest known configuration, from the map or from a
@@ -154,6 +161,7 @@ func (r *Request) send(now replica.Time, c *partition.Configuration) Decision {
 	until := min(r.last.nextMapCheck, r.deadline.Add(DeadlineGrace))
 	d := Decision{Step: Send, To: c.Primary, Epoch: c.Epoch, Until: until}
 	if r.inDoubt == c.Epoch {
+		// A lost attempt of this epoch may still arrive. The number lets the primary reject it (rule Q4).
 		d.Attempt = r.attempts
 	}
 	return d
@@ -179,7 +187,7 @@ func (r *Request) waitForResponse(now replica.Time) Decision {
 		}
 		return Decision{Step: WaitForResponse, Until: min(r.last.nextMapCheck, until)}
 	}
-	r.Failed(now, true)
+	r.abandonAttempt(now)
 	return r.finishWithoutResponse(NoResponse)
 }
 
@@ -289,7 +297,7 @@ func (r *Request) Failed(now replica.Time, maybeSent bool) {
 // Abandon ends the request because the caller stops waiting. Abandon returns what is known of the
 // outcome. An attempt in flight may still be applied.
 func (r *Request) Abandon(now replica.Time) Decision {
-	r.Failed(now, true)
+	r.abandonAttempt(now)
 	if r.finished {
 		return r.result
 	}
