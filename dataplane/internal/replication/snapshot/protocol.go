@@ -10,10 +10,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
-
-	"github.com/klauspost/compress/zstd"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -43,22 +40,22 @@ const idleTimeout = 6 * time.Hour
 // The first byte of a reply is one of these codes. replyFailed is followed by an error text, and replyResumeAt by the
 // number of parts received.
 const (
-	replyOK       = 1
-	replyUnwanted = 2 // the learner cannot use the snapshot
-	replyFailed   = 3
-	replyResumeAt = 4
-	replyUnknown  = 5 // the receiver has no such transfer on this connection
-	replyNoSpace  = 6
+	replyOK         = 1
+	replyUnwanted   = 2 // the learner cannot use the snapshot
+	replyFailed     = 3
+	replyResumeAt   = 4
+	replyNoTransfer = 5 // the receiver has no such transfer on this connection
+	replyNoSpace    = 6
 )
 
 var (
-	errUnwanted  = errors.New("the learner does not need the snapshot")
-	errIdle      = errors.New("the sender stopped sending")
-	errAborted   = errors.New("the sender aborted the transfer")
-	errFailed    = errors.New("the receiver rejected a part")
-	errMalformed = errors.New("malformed")
-	errUnknown   = errors.New("the receiver has no such transfer")
-	errEnded     = errors.New("the receiver ended the transfer: " +
+	errUnwanted   = errors.New("the learner does not need the snapshot")
+	errIdle       = errors.New("the sender stopped sending")
+	errAborted    = errors.New("the sender aborted the transfer")
+	errFailed     = errors.New("the receiver rejected a part")
+	errMalformed  = errors.New("malformed")
+	errNoTransfer = errors.New("the receiver has no such transfer")
+	errEnded      = errors.New("the receiver ended the transfer: " +
 		"a newer one began, its connection did not come back, or the node is closing")
 	errTooMany = errors.New("the node is already receiving too many snapshots")
 	errNoSpace = errors.New("the snapshot does not fit on the disk")
@@ -123,8 +120,8 @@ func encodeReply(err error) []byte {
 		return []byte{replyOK}
 	case errors.Is(err, errUnwanted):
 		return []byte{replyUnwanted}
-	case errors.Is(err, errUnknown):
-		return []byte{replyUnknown}
+	case errors.Is(err, errNoTransfer):
+		return []byte{replyNoTransfer}
 	case errors.Is(err, errNoSpace):
 		return []byte{replyNoSpace}
 	}
@@ -132,17 +129,21 @@ func encodeReply(err error) []byte {
 }
 
 func decodeReply(b []byte) error {
-	switch {
-	case len(b) == 1 && b[0] == replyOK:
-		return nil
-	case len(b) == 1 && b[0] == replyUnwanted:
-		return errUnwanted
-	case len(b) == 1 && b[0] == replyUnknown:
-		return errUnknown
-	case len(b) == 1 && b[0] == replyNoSpace:
-		return errNoSpace
-	case len(b) > 0 && b[0] == replyFailed:
+	if len(b) > 0 && b[0] == replyFailed {
 		return fmt.Errorf("%w: %s", errFailed, b[1:])
+	}
+
+	if len(b) == 1 {
+		switch b[0] {
+		case replyOK:
+			return nil
+		case replyUnwanted:
+			return errUnwanted
+		case replyNoTransfer:
+			return errNoTransfer
+		case replyNoSpace:
+			return errNoSpace
+		}
 	}
 	return fmt.Errorf("snapshot reply: %w", errMalformed)
 }
@@ -160,7 +161,7 @@ func decodeResumeReply(b []byte) (received uint64, err error) {
 	if err := decodeReply(b); err != nil {
 		return 0, err
 	}
-	return 0, fmt.Errorf("snapshot reply: %w", errMalformed)
+	return 0, fmt.Errorf("snapshot reply: %w", errMalformed) // replyOK does not answer a partResume
 }
 
 // Counter counts the transfers of a node.
@@ -179,84 +180,3 @@ func outcomeOf(err error) string {
 	}
 	return "failed"
 }
-
-// The first byte of a chunk on the wire is the encoding of the rest.
-const (
-	chunkPlain = 0
-	chunkZstd  = 1
-)
-
-// maxChunk limits the size of a decompressed chunk, in bytes. The largest chunk contains the lock of the largest
-// transaction.
-const maxChunk = 64 << 20
-
-// Compressor compresses and decompresses the chunks of snapshots. It is safe for concurrent use.
-type Compressor struct {
-	encoder *zstd.Encoder
-	decoder *zstd.Decoder
-}
-
-// NewCompressor returns a compressor. Close stops its goroutines.
-func NewCompressor() (*Compressor, error) {
-	// The encoder uses the fastest level, because the network or a disk should be the limit, not the
-	// CPU. With the default window, each sender would keep 8 MiB.
-	encoder, err := zstd.NewWriter(nil,
-		zstd.WithEncoderLevel(zstd.SpeedFastest),
-		zstd.WithEncoderConcurrency(maxSenders),
-		zstd.WithEncoderCRC(false),
-		zstd.WithWindowSize(largeChunk),
-		zstd.WithLowerEncoderMem(true),
-	)
-	if err != nil {
-		return nil, fmt.Errorf("snapshot compression: %w", err)
-	}
-
-	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(maxReceived), zstd.WithDecoderMaxMemory(maxChunk))
-	if err != nil {
-		return nil, fmt.Errorf("snapshot compression: %w", err)
-	}
-	return &Compressor{encoder, decoder}, nil
-}
-
-// compress appends a chunk to b. It compresses the chunk if compression saves at least a tenth.
-func (c *Compressor) compress(b, chunk []byte) []byte {
-	start := len(b)
-	b = slices.Grow(b, 1+c.encoder.MaxEncodedSize(len(chunk)))
-	b = c.encoder.EncodeAll(chunk, append(b, chunkZstd))
-	if len(b)-start > len(chunk)-len(chunk)/10 {
-		b = append(append(b[:start], chunkPlain), chunk...)
-	}
-	return b
-}
-
-// largeChunk is the size above which a chunk is not copied needlessly, and its buffers are not kept.
-const largeChunk = 512 << 10
-
-// isLarge reports whether b, an output of compress, may contain a large chunk.
-func isLarge(b []byte) bool {
-	var h zstd.Header
-	isCompressed := len(b) > 0 && b[0] == chunkZstd && h.Decode(b[1:]) == nil
-	return len(b) > largeChunk || (isCompressed && h.FrameContentSize > largeChunk)
-}
-
-// decompress returns the chunk. The chunk may share memory with b.
-func (c *Compressor) decompress(b []byte) ([]byte, error) {
-	if len(b) == 0 {
-		return nil, fmt.Errorf("snapshot chunk: %w: it is empty", errMalformed)
-	}
-
-	switch b[0] {
-	case chunkPlain:
-		return b[1:], nil
-	case chunkZstd:
-		chunk, err := c.decoder.DecodeAll(b[1:], nil)
-		if err != nil {
-			return nil, fmt.Errorf("snapshot chunk: %w: %w", errMalformed, err)
-		}
-		return chunk, nil
-	}
-	return nil, fmt.Errorf("snapshot chunk: %w: unknown encoding %d", errMalformed, b[0])
-}
-
-// Close stops the compressor's goroutines.
-func (c *Compressor) Close() { c.decoder.Close() }

@@ -30,7 +30,7 @@ func TestReplyRoundTrip(t *testing.T) {
 	for _, test := range []struct{ sent, want error }{
 		{nil, nil},
 		{errUnwanted, errUnwanted},
-		{errUnknown, errUnknown},
+		{errNoTransfer, errNoTransfer},
 		{errTooMany, errFailed},
 	} {
 		if got := decodeReply(encodeReply(test.sent)); !errors.Is(got, test.want) {
@@ -49,8 +49,8 @@ func TestResumeReplyRoundTrip(t *testing.T) {
 	if parts, err := decodeResumeReply(encodeResumeReply(1 << 40)); parts != 1<<40 || err != nil {
 		t.Errorf("got %d, %v, want %d", parts, err, 1<<40)
 	}
-	if _, err := decodeResumeReply(encodeReply(errUnknown)); !errors.Is(err, errUnknown) {
-		t.Errorf("unknown transfer: got %v, want %v", err, errUnknown)
+	if _, err := decodeResumeReply(encodeReply(errNoTransfer)); !errors.Is(err, errNoTransfer) {
+		t.Errorf("unknown transfer: got %v, want %v", err, errNoTransfer)
 	}
 	for _, b := range [][]byte{nil, {replyResumeAt}, {replyOK}, append(encodeResumeReply(1), 0)} {
 		if _, err := decodeResumeReply(b); err == nil {
@@ -157,7 +157,7 @@ func TestEncodingIsFixed(t *testing.T) {
 	}{
 		{appendMeta(appendPart(nil, partBegin, id), &meta), "0106000000070000000000000008090000000a0b18"},
 		{[]byte{byte(partChunk), byte(partEnd), byte(partResume), byte(partAbort), chunkPlain, chunkZstd}, "020304050001"},
-		{slices.Concat(encodeReply(nil), encodeReply(errUnwanted), encodeReply(errUnknown), encodeReply(errors.New("no"))), "010205036e6f"},
+		{slices.Concat(encodeReply(nil), encodeReply(errUnwanted), encodeReply(errNoTransfer), encodeReply(errors.New("no"))), "010205036e6f"},
 		{encodeResumeReply(13), "040d00000000000000"},
 	} {
 		if got := hex.EncodeToString(test.got); got != test.want {

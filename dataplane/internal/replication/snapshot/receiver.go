@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -15,8 +14,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// maxReceived limits how many snapshots a node receives concurrently.
-const maxReceived = 32
+// maxIncoming limits how many snapshots a node receives concurrently.
+const maxIncoming = 32
 
 // maxWaitingParts is how many parts of one transfer may wait: one from a connection that broke, and
 // a resume from each connection after it.
@@ -25,7 +24,7 @@ const maxWaitingParts = 4
 // ReceiverConfig contains the parts of a node that a Receiver uses.
 type ReceiverConfig struct {
 	Partitions int // the number of partitions in the cluster
-	// Memory limits the open transfers, because each may hold a value of the largest size. Zero means maxReceived.
+	// Memory is how many bytes the open transfers may hold, at one value of the largest size each. Zero means no limit.
 	Memory      int64
 	Learners    Learners
 	Destination Destination
@@ -36,9 +35,10 @@ type ReceiverConfig struct {
 // maxOpen returns how many snapshots the node receives concurrently. The limit always suffices for two sending nodes.
 func (c *ReceiverConfig) maxOpen() int {
 	if c.Memory == 0 {
-		return maxReceived
+		return maxIncoming
 	}
-	return int(min(max(c.Memory/peer.MaxValue, 2*maxSenders), maxReceived))
+	affordable := c.Memory / peer.MaxValue
+	return int(min(max(affordable, 2*maxSenders), maxIncoming))
 }
 
 // Learners are the replicas on this node that snapshots replace. The methods may block.
@@ -68,7 +68,7 @@ type Receiver struct {
 	ReceiverConfig
 	idleTimeout time.Duration
 	goroutines  sync.WaitGroup
-	largeTurn   chan struct{} // a semaphore for one large chunk at a time, because writing one makes two more copies
+	largeSlot   chan struct{} // a semaphore for one large chunk at a time, because writing one makes two more copies
 
 	mu     sync.Mutex
 	closed bool
@@ -93,7 +93,7 @@ func NewReceiver(c ReceiverConfig) *Receiver {
 	return &Receiver{
 		ReceiverConfig: c,
 		idleTimeout:    idleTimeout,
-		largeTurn:      make(chan struct{}, 1),
+		largeSlot:      make(chan struct{}, 1),
 		open:           map[incomingKey]*incoming{},
 		latest:         map[partition.ID]chan struct{}{},
 		tooLarge:       map[partition.ID]replica.SnapshotMeta{},
@@ -119,9 +119,9 @@ func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte
 		return
 	}
 
-	in := r.find(key, from, kind, body)
+	in := r.attach(key, from, kind, body)
 	if in == nil {
-		reply(encodeReply(errUnknown))
+		reply(encodeReply(errNoTransfer))
 		return
 	}
 
@@ -136,10 +136,10 @@ func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte
 	}
 }
 
-// find returns the transfer that a part belongs to, or nil if there is none on this connection.
+// attach returns the transfer that a part belongs to, or nil if there is none on this connection.
 // partResume and partAbort move the transfer to their connection, unless the transfer already uses a
 // later connection. The caller holds mu.
-func (r *Receiver) find(key incomingKey, from *peer.Session, kind partKind, body []byte) *incoming {
+func (r *Receiver) attach(key incomingKey, from *peer.Session, kind partKind, body []byte) *incoming {
 	in := r.open[key]
 	if in == nil {
 		return nil
@@ -187,7 +187,12 @@ func (r *Receiver) begin(key incomingKey, from *peer.Session, body []byte, first
 // requested later. The caller holds mu.
 func (r *Receiver) endEarlier(key incomingKey, meta *replica.SnapshotMeta) error {
 	for other, in := range r.open {
-		if other.partition == key.partition && in.isLaterThan(other.peer, key.peer, meta) {
+		if other.partition != key.partition {
+			continue
+		}
+		// IDs are comparable only within one incarnation of a sender.
+		isLaterFromSameSender := other.peer == key.peer && in.meta.ID > meta.ID
+		if in.meta.Epoch > meta.Epoch || isLaterFromSameSender {
 			return errUnwanted
 		}
 	}
@@ -283,38 +288,6 @@ func (r *Receiver) Close() {
 	r.goroutines.Wait()
 }
 
-// incoming is the receiver's side of one snapshot.
-type incoming struct {
-	meta     replica.SnapshotMeta
-	session  *peer.Session // the transfer uses this connection; Receiver.mu guards the field
-	bytes    atomic.Int64  // the size of the received chunks
-	parts    chan incomingPart
-	hasSpace bool // reserveSpace has accepted the transfer; Receiver.mu guards the field
-
-	// Only the transfer's goroutine uses the fields below.
-	received uint64             // parts that were handled without an error
-	files    *storage.Installer // nil before the first part, and after the last
-}
-
-// incomingPart is a part with the function that replies to it.
-type incomingPart struct {
-	kind  partKind
-	body  []byte
-	reply func([]byte)
-}
-
-func newIncoming(meta replica.SnapshotMeta, from *peer.Session, first incomingPart) *incoming {
-	in := &incoming{meta: meta, session: from, parts: make(chan incomingPart, maxWaitingParts)}
-	in.parts <- first
-	return in
-}
-
-// isLaterThan reports whether this transfer was requested after another one: in a later epoch, or
-// later by the same incarnation.
-func (in *incoming) isLaterThan(from, other replica.Peer, meta *replica.SnapshotMeta) bool {
-	return in.meta.Epoch > meta.Epoch || (from == other && in.meta.ID > meta.ID)
-}
-
 // receive handles the parts of a transfer until it ends. It replies to each part when the part is
 // written.
 func (r *Receiver) receive(in *incoming) error {
@@ -335,13 +308,17 @@ func (r *Receiver) receive(in *incoming) error {
 			if !open {
 				return errEnded
 			}
-			err := r.handlePart(in, p)
-			if err == nil && p.kind != partResume {
+			if err := r.handlePart(in, p); err != nil {
+				p.reply(encodeReply(err))
+				return err
+			}
+
+			if p.kind != partResume { // a partResume only asks for this count
 				in.received++
 			}
-			in.reply(p, err)
-			if err != nil || p.kind == partEnd {
-				return err
+			in.acknowledge(p)
+			if p.kind == partEnd {
+				return nil
 			}
 		}
 		idle.Reset(r.idleTimeout)
@@ -364,8 +341,9 @@ func (r *Receiver) handlePart(in *incoming, p incomingPart) error {
 		return nil
 	case p.kind == partAbort:
 		return errAborted
+	default: // partEnd, because decodePart has rejected unknown kinds
+		return r.install(in)
 	}
-	return r.install(in)
 }
 
 // createFiles creates the files for a snapshot, if the learner wants it and it fits on the disk.
@@ -387,8 +365,8 @@ func (r *Receiver) createFiles(in *incoming) error {
 
 func (r *Receiver) write(in *incoming, body []byte) error {
 	if isLarge(body) {
-		r.largeTurn <- struct{}{}
-		defer func() { <-r.largeTurn }()
+		r.largeSlot <- struct{}{}
+		defer func() { <-r.largeSlot }()
 	}
 
 	chunk, err := r.Compressor.decompress(body)
@@ -416,25 +394,4 @@ func (r *Receiver) install(in *incoming) error {
 	}
 	r.Learners.FinishSnapshotInstall(in.meta, state)
 	return nil
-}
-
-// reply replies to a part with its result.
-func (in *incoming) reply(p incomingPart, err error) {
-	if p.kind == partResume && err == nil {
-		p.reply(encodeResumeReply(in.received))
-		return
-	}
-	p.reply(encodeReply(err))
-}
-
-// replyToLateParts replies to the parts that came after the transfer had ended with err. A partResume may
-// come after the last part, if the reply to that part was lost.
-func (in *incoming) replyToLateParts(err error) {
-	for p := range in.parts {
-		if err == nil && p.kind != partResume {
-			p.reply(encodeReply(errUnknown))
-			continue
-		}
-		in.reply(p, err)
-	}
 }

@@ -33,8 +33,8 @@ func TestTransferResumesAtBrokenPart(t *testing.T) {
 				if at == parts-1 && how == replyLost {
 					// The receiver has forgotten the transfer. The primary learns from the learner's next reply
 					// that it succeeded.
-					if !errors.Is(err, errUnknown) {
-						t.Errorf("got %v, want %v", err, errUnknown)
+					if !errors.Is(err, errNoTransfer) {
+						t.Errorf("got %v, want %v", err, errNoTransfer)
 					}
 					return
 				}

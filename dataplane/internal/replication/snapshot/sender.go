@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"slices"
 	"sync"
@@ -103,7 +102,7 @@ func (s *Sender) Wait() { s.goroutines.Wait() }
 
 // maxWorkers returns how many workers there may be for the next transfer. The caller holds mu.
 func (s *Sender) maxWorkers() int {
-	if len(s.waiting) > 0 && s.waiting[0].parts > 0 {
+	if len(s.waiting) > 0 && s.waiting[0].hasBegun() {
 		return maxSenders + maxResumed
 	}
 	return maxSenders
@@ -119,24 +118,40 @@ func (s *Sender) startWorker() {
 
 // work sends snapshots until the queue is empty.
 func (s *Sender) work() {
-	for {
-		s.mu.Lock()
-		if len(s.waiting) == 0 || s.ctx.Err() != nil || s.workers > s.maxWorkers() {
-			s.workers--
-			s.mu.Unlock()
-			return // if ctx is done, storage closes the snapshots that are open
-		}
-		t := s.waiting[0]
-		s.waiting = s.waiting[1:]
-		s.mu.Unlock()
-
-		err := s.sendParts(t)
-		if t.countStop(err) {
-			s.goroutines.Go(func() { s.resume(t) }) // this worker sends others in the meantime
+	for t := s.dequeue(); t != nil; t = s.dequeue() {
+		if err := s.sendParts(t); err != nil {
+			s.resumeOrFail(t, err)
 			continue
 		}
-		s.finish(t, err)
+		s.succeed(t)
 	}
+}
+
+// dequeue returns a worker's next transfer. If it returns nil, the worker is no longer counted, and must exit.
+func (s *Sender) dequeue() *transfer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	isClosing := s.ctx.Err() != nil // storage then closes the snapshots that are open
+	isSurplus := s.workers > s.maxWorkers()
+	if len(s.waiting) == 0 || isClosing || isSurplus {
+		s.workers--
+		return nil
+	}
+
+	t := s.waiting[0]
+	s.waiting = s.waiting[1:]
+	return t
+}
+
+// resumeOrFail handles a transfer that err has stopped.
+func (s *Sender) resumeOrFail(t *transfer, err error) {
+	t.countStop(err)
+	if !t.mayResume(err) {
+		s.fail(t, err)
+		return
+	}
+	s.goroutines.Go(func() { s.resume(t) }) // the worker sends others in the meantime
 }
 
 // sendParts sends the parts of a transfer, from the latest one on.
@@ -165,7 +180,7 @@ func (s *Sender) sendParts(t *transfer) error {
 				return err
 			}
 		}
-		if t.isLast {
+		if t.isFinal {
 			return nil
 		}
 
@@ -178,33 +193,50 @@ func (s *Sender) sendParts(t *transfer) error {
 	}
 }
 
-// resume waits for another connection, and asks for the number of received parts. Then resume queues
-// the transfer: after transfers that resumed earlier, and before transfers that have not begun.
+// resume finds out where an interrupted transfer must continue, and queues it again.
 func (s *Sender) resume(t *transfer) {
-	received, err := backoff.Retry(s.ctx, func() (uint64, error) {
-		received, err := s.queryReceived(t)
-		if err != nil && !isConnectionError(err) {
-			err = backoff.Permanent(err)
-		}
-		return received, err
-	}, backoff.WithBackOff(newResumeBackOff()), backoff.WithMaxElapsedTime(resumeTimeout))
-	if err == nil {
-		err = t.resumeAt(received)
+	received, err := s.awaitReceived(t)
+	if err != nil {
+		s.fail(t, err)
+		return
 	}
-	if err != nil || t.isComplete() {
-		s.finish(t, err)
+	if err := t.resumeAt(received); err != nil {
+		s.fail(t, err)
+		return
+	}
+	if t.isComplete() { // only the reply to the final part was lost
+		s.succeed(t)
 		return
 	}
 
 	s.Counter.CountSnapshot("out", "resumed")
+	s.requeue(t)
+}
+
+// requeue queues a transfer after those that resumed earlier, and before those that have not begun.
+func (s *Sender) requeue(t *transfer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	at := slices.IndexFunc(s.waiting, func(other *transfer) bool { return other.parts == 0 })
+
+	at := slices.IndexFunc(s.waiting, func(other *transfer) bool { return !other.hasBegun() })
 	if at < 0 {
 		at = len(s.waiting)
 	}
 	s.waiting = slices.Insert(s.waiting, at, t)
 	s.startWorker()
+}
+
+// awaitReceived retries queryReceived until the connection is back, for at most resumeTimeout.
+func (s *Sender) awaitReceived(t *transfer) (uint64, error) {
+	query := func() (uint64, error) {
+		received, err := s.queryReceived(t)
+		if err != nil && !isConnectionError(err) {
+			return 0, backoff.Permanent(err)
+		}
+		return received, err
+	}
+	return backoff.Retry(s.ctx, query,
+		backoff.WithBackOff(newResumeBackOff()), backoff.WithMaxElapsedTime(resumeTimeout))
 }
 
 func newResumeBackOff() backoff.BackOff {
@@ -240,7 +272,7 @@ func (s *Sender) call(link transport.Link, body []byte) ([]byte, error) {
 		replied <- result{bytes.Clone(reply), err} // reply is valid only during this call
 	}
 
-	if len(body) > largeChunk {
+	if len(body) > largeChunk { // the connection shares a large part instead of copying it
 		link.CallShared(nil, []transport.Shared{{Bytes: body}}, partTimeout, done)
 	} else {
 		link.Call(body, partTimeout, done)
@@ -254,17 +286,25 @@ func (s *Sender) call(link transport.Link, body []byte) ([]byte, error) {
 	}
 }
 
-// finish ends a transfer. If the transfer failed, finish asks the receiver to delete the received parts.
-func (s *Sender) finish(t *transfer, err error) {
+func (s *Sender) succeed(t *transfer) {
 	t.close()
-	if link := s.Links.Get(t.request.To, peer.Bulk); err != nil && t.parts > 0 && link != nil {
-		link.Call(appendPart(nil, partAbort, t.id()), partTimeout, func([]byte, error) {})
+	s.reportEnd(t, nil)
+}
+
+// fail ends a transfer, and asks the receiver to delete the parts that it has.
+func (s *Sender) fail(t *transfer, cause error) {
+	t.close()
+	if link := s.Links.Get(t.request.To, peer.Bulk); link != nil && t.hasBegun() {
+		ignoreReply := func([]byte, error) {} // without the abort, the receiver times out
+		link.Call(appendPart(nil, partAbort, t.id()), partTimeout, ignoreReply)
 	}
 
-	if err != nil {
-		err = fmt.Errorf("snapshot of %v: %w", t.request.Partition, err)
-	}
+	err := fmt.Errorf("snapshot of %v: %w", t.request.Partition, cause)
 	s.logFailure(t.request, err)
+	s.reportEnd(t, err)
+}
+
+func (s *Sender) reportEnd(t *transfer, err error) {
 	s.Counter.CountSnapshot("out", outcomeOf(err))
 	s.Primaries.FinishSnapshotSend(t.request, err)
 }
@@ -274,125 +314,11 @@ func (s *Sender) finish(t *transfer, err error) {
 func (s *Sender) logFailure(r replica.SnapshotRequest, err error) {
 	level := slog.LevelWarn
 	switch {
-	case err == nil, errors.Is(err, errUnwanted), errors.Is(err, context.Canceled):
+	case errors.Is(err, errUnwanted), errors.Is(err, context.Canceled):
 		return
 	case isConnectionError(err), errors.Is(err, errNoSpace):
 		level = slog.LevelDebug
 	}
 	s.Logger.Log(s.ctx, level, "snapshot not sent; the primary will probe the learner again",
 		slog.String("partition", r.Partition.String()), slog.String("node", string(r.To)), slog.Any("err", err))
-}
-
-// transfer is the sender's side of one snapshot. One goroutine at a time uses it.
-type transfer struct {
-	request  replica.SnapshotRequest
-	snapshot *storage.Snapshot // set by open
-	meta     replica.SnapshotMeta
-
-	part      []byte // the latest part
-	parts     uint64 // the number of encoded parts, the latest included
-	isLast    bool   // the latest part is partEnd
-	delivered bool   // the latest part arrived, although its reply was lost
-
-	// These fields count the failures since the latest part was encoded.
-	breaks int // the connection broke
-	stops  int // the transfer stopped for any reason
-}
-
-func (t *transfer) id() transferID {
-	return transferID{partition: t.request.Partition, number: t.request.ID}
-}
-
-// open opens the snapshot, and encodes the first part.
-func (t *transfer) open(source Source) (err error) {
-	if t.snapshot, err = source.Snapshot(t.request.Partition); err != nil {
-		return err
-	}
-
-	t.meta = replica.SnapshotMeta{
-		Partition:      t.request.Partition,
-		Epoch:          t.request.Epoch,
-		ID:             t.request.ID,
-		Lineage:        t.snapshot.Lineage,
-		Applied:        t.snapshot.Applied,
-		EstimatedBytes: t.snapshot.EstimatedBytes,
-	}
-	t.part = t.metaPart(partBegin)
-	t.parts = 1
-	return nil
-}
-
-// metaPart encodes a part with the metadata: partBegin or partResume.
-func (t *transfer) metaPart(kind partKind) []byte {
-	return appendMeta(appendPart(nil, kind, t.id()), &t.meta)
-}
-
-// next encodes the next part: a chunk, or the end. The throttle counts a chunk before its compression,
-// because the throttle also protects the receiver's disk.
-func (t *transfer) next(ctx context.Context, c *Compressor, throttle *Throttle) error {
-	if cap(t.part) > largeChunk {
-		t.part = nil // a connection may still share the buffer
-	}
-
-	chunk, err := t.snapshot.Next()
-	switch {
-	case errors.Is(err, io.EOF):
-		t.part = appendPart(t.part[:0], partEnd, t.id())
-		t.isLast = true
-	case err != nil:
-		return fmt.Errorf("read: %w", err)
-	default:
-		if err := throttle.wait(ctx, len(chunk)); err != nil {
-			return err
-		}
-		t.part = c.compress(appendPart(t.part[:0], partChunk, t.id()), chunk)
-	}
-
-	t.parts++
-	t.breaks = 0
-	t.stops = 0
-	t.delivered = false
-	return nil
-}
-
-// countStop counts a failure to send the latest part, and reports whether the transfer may resume.
-func (t *transfer) countStop(err error) (mayResume bool) {
-	if errors.Is(err, transport.ErrBroken) || errors.Is(err, transport.ErrBacklog) {
-		t.breaks++
-	}
-	t.stops++
-
-	isTransient := isConnectionError(err) || errors.Is(err, errUnknown)
-	hasTriesLeft := t.breaks <= maxBreaks && t.stops <= maxStops
-	return t.parts > 1 && hasTriesLeft && isTransient
-}
-
-// isConnectionError reports whether a part failed only because the connection is down or congested.
-func isConnectionError(err error) bool {
-	isDown := errors.Is(err, errNoLink) || errors.Is(err, transport.ErrDown) || errors.Is(err, transport.ErrBroken)
-	return isDown || errors.Is(err, transport.ErrBacklog)
-}
-
-// resumeAt prepares the transfer to continue after the given number of received parts. That number covers all parts if
-// only a reply was lost, and otherwise all but the latest.
-func (t *transfer) resumeAt(received uint64) error {
-	switch received {
-	case t.parts:
-		t.delivered = true
-	case t.parts - 1:
-		t.delivered = false
-	default:
-		return fmt.Errorf("%w: the receiver has %d parts, want %d or %d", errMalformed, received, t.parts-1, t.parts)
-	}
-	return nil
-}
-
-// isComplete reports whether the last part was delivered.
-func (t *transfer) isComplete() bool { return t.isLast && t.delivered }
-
-// close closes the snapshot. It may be called more than once.
-func (t *transfer) close() {
-	if t.snapshot != nil {
-		_ = t.snapshot.Close() // the snapshot was only read
-	}
 }

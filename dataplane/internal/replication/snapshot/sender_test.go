@@ -85,7 +85,7 @@ func (l *forgetfulLink) Call(body []byte, _ time.Duration, done func([]byte, err
 	switch partKind(body[0]) {
 	case partChunk:
 		l.chunks++
-		done(encodeReply(errUnknown), nil)
+		done(encodeReply(errNoTransfer), nil)
 	case partResume:
 		done(encodeResumeReply(1), nil)
 	case partBegin, partEnd, partAbort:
@@ -99,8 +99,8 @@ func TestStopsAtOnePartAreLimited(t *testing.T) {
 	link := &forgetfulLink{}
 	p.link = func(partition.NodeID) transport.Link { return link }
 	p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
-	if err := <-p.finished; !errors.Is(err, errUnknown) || link.chunks != maxStops+1 {
-		t.Errorf("got %v after %d attempts, want %v after %d", err, link.chunks, errUnknown, maxStops+1)
+	if err := <-p.finished; !errors.Is(err, errNoTransfer) || link.chunks != maxStops+1 {
+		t.Errorf("got %v after %d attempts, want %v after %d", err, link.chunks, errNoTransfer, maxStops+1)
 	}
 }
 
@@ -163,7 +163,7 @@ func TestFailedTransferIsAborted(t *testing.T) {
 	if err := failed.open(p); err != nil {
 		t.Fatal(err)
 	}
-	p.sender.finish(failed, storage.ErrCorrupt)
+	p.sender.fail(failed, storage.ErrCorrupt)
 	<-p.finished
 	if !slices.Contains(kinds, partAbort) {
 		t.Errorf("parts sent: got %v, want partAbort among them", kinds)

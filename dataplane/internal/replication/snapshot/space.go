@@ -3,12 +3,13 @@ package snapshot
 import "github.com/holdfast-io/holdfast/partition"
 
 // reserveSpace rejects a snapshot that would fill the disk, counting what the other accepted snapshots have yet to
-// write. The learner's old file frees nothing until the snapshot is complete. A snapshot may use the headroom, because
-// a replica that is already placed on this node must be able to catch up.
+// write. The learner's old file frees nothing until the snapshot is complete. A snapshot may use the space that moves
+// leave free for writes, because a replica that is already placed on this node must be able to catch up.
 func (r *Receiver) reserveSpace(in *incoming) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	// LacksSpace reports only a snapshot that would not fit even alone.
 	space := r.Destination.SpaceForSnapshot(in.meta.Partition, in.meta.EstimatedBytes)
 	delete(r.tooLarge, in.meta.Partition)
 	if in.meta.EstimatedBytes > space {

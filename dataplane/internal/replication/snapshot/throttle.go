@@ -29,7 +29,9 @@ func pieceBytes(rate int64) int {
 	if rate <= noLimit {
 		return maxPiece
 	}
-	return min(maxPiece, max(1, burstBytes(rate)/(2*(maxSenders+maxResumed))))
+	const maxSnapshots = maxSenders + maxResumed
+	share := burstBytes(rate) / 2 / maxSnapshots
+	return min(maxPiece, max(1, share))
 }
 
 // burstBytes returns the size of a burst at a rate in bytes per second.
@@ -51,17 +53,18 @@ func NewThrottle() *Throttle {
 func (t *Throttle) Rate() int64 { return t.rate.Load() }
 
 // SetRate sets the limit in bytes per second. Zero means no limit.
-func (t *Throttle) SetRate(bytes int64) {
-	if t.rate.Swap(bytes) == bytes {
+func (t *Throttle) SetRate(bytesPerSecond int64) {
+	if previous := t.rate.Swap(bytesPerSecond); previous == bytesPerSecond {
 		return
 	}
 
 	limit := rate.Inf
-	if bytes > noLimit {
-		limit = rate.Limit(bytes)
+	if bytesPerSecond > noLimit {
+		limit = rate.Limit(bytesPerSecond)
 	}
 	t.limiter.SetLimit(limit)
-	t.limiter.SetBurst(max(maxPiece, burstBytes(bytes))) // the burst is never smaller than a piece that already waits
+	// The burst must never be smaller than a piece that already waits.
+	t.limiter.SetBurst(max(maxPiece, burstBytes(bytesPerSecond)))
 }
 
 // wait waits until the node may send the given bytes of a snapshot.
@@ -85,10 +88,15 @@ func (t *Throttle) TakeEntries(bytes int) int {
 		return replica.Unlimited
 	}
 
+	// Entries get their priority by overdrawing the limiter by up to one burst, which the snapshots then wait out.
 	now := time.Now()
-	n := min(bytes, int(t.limiter.TokensAt(now))+burstBytes(limit), t.limiter.Burst())
-	if n <= 0 || !t.limiter.ReserveN(now, n).OK() {
+	available := int(t.limiter.TokensAt(now)) + burstBytes(limit)
+	allowed := min(bytes, available, t.limiter.Burst())
+	if allowed <= 0 {
 		return 0
 	}
-	return n
+	if reservation := t.limiter.ReserveN(now, allowed); !reservation.OK() {
+		return 0
+	}
+	return allowed
 }
