@@ -9,6 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A try is one run of two-phase commit: Prepare locks the keys in the participants, Decide commits in the home
+// partition, Finish applies the participants' writes, and Forget removes the home's commit record.
+//
 // A transaction writes in all of its partitions, or in none. The driver keeps that true in each try:
 //
 //   - It sends the Decide only with the vote of every participant. So all locks are committed before the home can
@@ -46,7 +49,8 @@ func AcceptsWrites(node Node, c *partition.Configuration) bool {
 	return c.Primary != "" && len(c.Replicas) >= c.MinInSync && node.Reaches(c.Primary)
 }
 
-// beginFirstTry takes a turn first if the transaction is wide, because a conflict would cost it too much (X14).
+// beginFirstTry begins the commit. A wide transaction, which spans many partitions, would pay too much for a conflict.
+// It therefore first takes a turn, in which the primaries briefly delay other writes of its keys (X14).
 func (d *Driver) beginFirstTry() {
 	if d.request.Turn.ID == 0 && d.isWide() {
 		d.takeOwnTurn()
@@ -157,13 +161,20 @@ func (d *Driver) decide() {
 // takeDecision commits or aborts. Any verdict other than a commit or an unknown outcome proves that no attempt at the
 // Decide was logged, or ever will be (Q4). An unknown outcome leaves the locks to recovery.
 func (d *Driver) takeDecision(verdict routing.Decision) {
-	switch outcome := outcomeOf(&verdict); {
-	case outcome == replica.Done:
+	switch {
+	case outcomeOf(&verdict) == replica.Done:
 		d.commit(verdict)
-		return
 	case verdict.Verdict == routing.OutcomeUnknown && !d.request.Transaction.IsReadOnly():
 		d.conclude(d.step.Home, verdict)
-		return
+	default:
+		d.takeUnloggedDecision(verdict)
+		d.abort()
+	}
+}
+
+// takeUnloggedDecision either sets the result or prepares the next try, after a Decide that has written nothing.
+func (d *Driver) takeUnloggedDecision(verdict routing.Decision) {
+	switch outcome := outcomeOf(&verdict); {
 	case outcome == replica.Aborted && verdict.Response.Epoch == d.step.HomeEpoch:
 		d.step.Timeout *= 2            // recovery aborted this try, so the next one asks for more time (X9)
 		d.nextHome = d.lastPartition() // a try with a hot home could be preempted again and again (X12)
@@ -171,14 +182,17 @@ func (d *Driver) takeDecision(verdict routing.Decision) {
 	case outcome == replica.Aborted:
 		d.step.HomeEpoch = verdict.Response.Epoch // this node's map may be old
 	case outcome == replica.Duplicate:
+		// An earlier request with this Idempotency-Key has committed, and the client receives its result.
 		verdict.Response.Outcome = replica.Done
 		d.conclude(d.step.Home, verdict)
-	case d.home().takeVote(&verdict):
-		d.concludeWithVotes(verdict)
 	default:
-		d.fail(d.step.Home, verdict)
+		// The home returns a vote if the chosen branch writes nowhere.
+		if hasVoted := d.home().takeVote(&verdict); hasVoted {
+			d.concludeWithVotes(verdict)
+		} else {
+			d.fail(d.step.Home, verdict)
+		}
 	}
-	d.abort()
 }
 
 // abort removes the try's locks and its turn, and leaves any that it cannot remove to recovery. Another try follows
@@ -223,7 +237,7 @@ func (d *Driver) commit(decided routing.Decision) {
 			decided.Response.Replicas = min(decided.Response.Replicas, finished.Replicas)
 		}
 
-		d.conclude(d.step.Home, decided)
+		d.conclude(d.step.Home, decided) // an unknown outcome from above takes precedence
 		d.forget(verdicts)
 	})
 }

@@ -1,6 +1,6 @@
 // Package twophase drives transactions across partitions: two-phase commit with presumed abort (Mohan, Lindsay and
-// Obermarck, 1986), in which one of the transaction's partitions decides. A Driver says which operations to send
-// next. The node's request layer and the simulator route them.
+// Obermarck, 1986). One of the transaction's partitions, its home, decides. The others are its participants. A Driver
+// says which operations to send next. The node's request layer and the simulator route them.
 //
 // The package is pure: it uses no goroutines, no clock and no I/O. DESIGN.md explains the rules X1 to X14.
 package twophase
@@ -38,7 +38,7 @@ const (
 	minUnmeasuredShare = 4 << 10
 	// cleanupTimeout is the time for a round that no client waits for. Recovery repeats a round that has failed.
 	cleanupTimeout = 2 * replica.RecoveryInterval
-	// noValues is the MaxValueSize of a vote whose values are not needed.
+	// noValues is the MaxValueSize of a vote whose values are not needed. Zero would mean no limit.
 	noValues = 1
 )
 
@@ -56,7 +56,8 @@ type Node interface {
 	NewTransactionID() entry.TransactionID
 	// HotKey returns a key that the transaction shares with many others, or nil. Any of its keys is a safe answer.
 	HotKey(*transaction.Transaction) []byte
-	// IsWide reports whether a transaction with this many partitions takes a turn for its next try. Any answer is safe.
+	// IsWide reports whether a transaction with this many partitions should first take a turn, which briefly delays
+	// other writes of its keys. Any answer is safe.
 	IsWide(partitions int) bool
 }
 
@@ -118,8 +119,9 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 		d.members = append(d.members, member{id: id, part: parts[id]})
 	}
 
-	d.step = entry.Step{Home: d.home().id, Timeout: LockTimeout * time.Duration(1+len(d.members)/partitionsPerTimeout)}
-	d.isOrdered = len(d.participants()) == 1
+	timeout := LockTimeout * time.Duration(1+len(d.members)/partitionsPerTimeout)
+	d.step = entry.Step{Home: d.home().id, Timeout: timeout}
+	d.isOrdered = len(d.participants()) == 1 // a single Prepare is trivially in order
 	d.preferHotHome(partitions)
 	d.nextHome = d.step.Home
 
@@ -139,7 +141,8 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 // the request's MaxValueSize once in total, not once per partition.
 func (d *Driver) unmeasuredShare(parts int) int {
 	whole := d.request.MaxValueSize
-	return min(whole, max(minUnmeasuredShare, 2*whole/parts))
+	twiceEqualShare := 2 * whole / parts
+	return min(whole, max(minUnmeasuredShare, twiceEqualShare))
 }
 
 // askPrimaries starts the transaction. If its values could exceed the node's reservation, it measures them first.
@@ -211,7 +214,8 @@ func (d *Driver) send(action replica.Action, to partition.ID, part transaction.P
 
 // deadline returns the deadline of a new operation.
 func (d *Driver) deadline() replica.Time {
-	if d.result != nil || d.request.Transaction == nil {
+	isRecovery := d.request.Transaction == nil
+	if d.result != nil || isRecovery {
 		return d.node.Now().Add(cleanupTimeout)
 	}
 	return d.request.Deadline
@@ -239,10 +243,10 @@ func (d *Driver) conclude(id partition.ID, decision routing.Decision) {
 func (d *Driver) fail(id partition.ID, verdict routing.Decision) {
 	switch outcomeOf(&verdict) {
 	case replica.Overloaded, replica.DiskFull, replica.InProgress, replica.KeyReused:
+		d.conclude(id, verdict) // these rejections apply to the whole transaction as they are
 	default:
-		verdict = withoutResponse(routing.Unavailable, verdict)
+		d.conclude(id, withoutResponse(routing.Unavailable, verdict))
 	}
-	d.conclude(id, verdict)
 }
 
 // concludeWithVotes sets the result of a transaction that has written nothing. home is the home's vote.
@@ -263,7 +267,7 @@ func (d *Driver) concludeWithVotes(home routing.Decision) {
 	switch {
 	case response.OmittedSize == 0:
 		response.Value = result.Encode()
-	case response.OmittedSize > minUnmeasuredShare && len(d.members) > 2:
+	case response.OmittedSize > minUnmeasuredShare && len(d.members) > 2: // each of two parts may use the whole size
 		// The retry must measure the parts, because one of them may need more than its unmeasuredShare.
 		response.OmittedSize = max(response.OmittedSize, replica.LargeValue+1)
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The home is always the last of the members, and the participants stay in the order of partitions. Prepares wait for
-// locks in that order, so they form no cycle (X10).
+// The home is the partition that decides a transaction. It is always the last of the members, and the participants stay
+// in the order of partitions. Prepares wait for locks in that order, so they form no cycle (X10).
 //
 // A home holds no lock, so transactions that share a key of their home do not wait for each other. Any partition may be
 // the home without harm to atomicity. But a hot home may come before a participant, and its Decide could then wait in a
@@ -30,7 +30,7 @@ func (d *Driver) hasClusterVersion3() bool {
 	return m != nil && m.ClusterVersion >= partition.ClusterVersion3
 }
 
-// lastPartition returns the home that is last in the order of locks.
+// lastPartition returns the transaction's highest partition, which is last in the order of locks.
 func (d *Driver) lastPartition() partition.ID { return slices.MaxFunc(d.members, byPartition).id }
 
 // setHome makes a partition the home of the next try, by moving it to the end of the members.
@@ -42,10 +42,11 @@ func (d *Driver) setHome(id partition.ID) {
 	slices.SortFunc(d.members, byPartition)
 	at := slices.IndexFunc(d.members, func(m member) bool { return m.id == id })
 	home := d.members[at]
-	d.members = append(slices.Delete(d.members, at, at+1), home)
+	d.members = slices.Delete(d.members, at, at+1)
+	d.members = append(d.members, home)
 
 	d.step.Home = id
-	d.step.HomeEpoch = 0
+	d.step.HomeEpoch = 0 // beginTry looks up the epoch of the new home
 }
 
 func byPartition(a, b member) int { return cmp.Compare(a.id, b.id) }

@@ -1,7 +1,6 @@
 package twophase
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -27,7 +26,7 @@ type localRead struct {
 }
 
 // mayReadLocally reports whether the transaction consists only of gets, and this node is in sync for all of them. A
-// read within a turn is excluded, because it must also see uncommitted writes.
+// read within a turn (see turn.go) is excluded, because it must also see uncommitted writes.
 func (d *Driver) mayReadLocally() bool {
 	t := d.request.Transaction
 	hasOnlyGets := t.IsReadOnly() && len(t.Checks) == 0 && len(t.Else) == 0
@@ -38,9 +37,12 @@ func (d *Driver) mayReadLocally() bool {
 // begin reads all keys. If a value is large, or a replica cannot serve it, the driver asks the primaries.
 func (r *localRead) begin() {
 	gets := r.request.Transaction.Then
-	size := min(cmp.Or(r.request.MaxValueSize, replica.LargeValue), replica.LargeValue)
+	totalBytes := replica.LargeValue
+	if r.request.MaxValueSize != 0 {
+		totalBytes = min(totalBytes, r.request.MaxValueSize)
+	}
 	for i := range gets {
-		r.get(i, max(noValues, size/len(gets)))
+		r.get(i, max(noValues, totalBytes/len(gets)))
 	}
 
 	r.then(func(verdicts []routing.Decision) {
@@ -52,10 +54,13 @@ func (r *localRead) begin() {
 				absent = append(absent, i)
 			case outcome == replica.Found && verdicts[i].Response.OmittedSize == 0:
 				present = append(present, i)
+			default: // the read has failed, or the value is too large
+				r.askPrimaries()
+				return
 			}
 		}
 
-		if len(absent) > 1 || len(absent)+len(present) < len(gets) {
+		if len(absent) > 1 {
 			r.askPrimaries()
 			return
 		}
@@ -63,15 +68,16 @@ func (r *localRead) begin() {
 	})
 }
 
-// readAgain repeats the given gets, and continues with next if their keys are unchanged.
-func (r *localRead) readAgain(gets []int, next func()) {
-	for _, i := range gets {
+// readAgain repeats the gets with the given indexes, and continues with next if their keys are unchanged.
+func (r *localRead) readAgain(indexes []int, next func()) {
+	for _, i := range indexes {
 		r.get(i, noValues)
 	}
 
 	r.then(func(verdicts []routing.Decision) {
-		for n, i := range gets {
-			if outcomeOf(&verdicts[n]) != outcomeOf(&r.first[i]) || versionOf(&verdicts[n]) != versionOf(&r.first[i]) {
+		for i, index := range indexes {
+			first, second := &r.first[index], &verdicts[i]
+			if outcomeOf(second) != outcomeOf(first) || versionOf(second) != versionOf(first) {
 				r.askPrimaries()
 				return
 			}

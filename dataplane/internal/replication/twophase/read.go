@@ -23,7 +23,7 @@ func (d *Driver) measure() {
 		fits := all.ResultSize(all.FailedCheck) <= d.request.MaxValueSize
 		for _, m := range d.members {
 			m.part.MaxValueSize = max(noValues, d.request.MaxValueSize/len(d.members))
-			if fits {
+			if fits { // otherwise the values are omitted, and the result reports the size that they need
 				m.part.MaxValueSize += m.vote.ResultSize(all.FailedCheck)
 			}
 		}
@@ -68,7 +68,8 @@ func (d *Driver) validate() {
 		}
 
 		if isUnchanged {
-			d.concludeWithVotes(verdicts[len(verdicts)-1])
+			homeVerdict := verdicts[len(verdicts)-1]
+			d.concludeWithVotes(homeVerdict)
 		} else {
 			d.awaitPartitions(d.beginFirstTry)
 		}

@@ -18,7 +18,7 @@ import (
 // cleanupTimeout, and produces no Result.
 func Recover(node Node, o replica.Overdue) *Driver {
 	d := &Driver{node: node, step: o.Step}
-	d.step.Participants = nil
+	d.step.Participants = nil // only a Decide carries them
 
 	// A participant holds a lock, and must first learn the decision.
 	if o.Partition != o.Step.Home {
@@ -41,12 +41,14 @@ func Recover(node Node, o replica.Overdue) *Driver {
 func (d *Driver) resolve() {
 	d.send(replica.Resolve, d.step.Home, transaction.Part{})
 	d.then(func(verdicts []routing.Decision) {
-		branch := verdicts[0].Response.Value
+		branch := verdicts[0].Response.Value // a commit is reported as one byte, the entry.Branch
+		isValidBranch := len(branch) == 1 && entry.Branch(branch[0]) <= entry.Else
 		switch outcome := outcomeOf(&verdicts[0]); {
 		case outcome == replica.Aborted:
 			d.finish(entry.Abort)
-		case outcome == replica.Decided && len(branch) == 1 && entry.Branch(branch[0]) <= entry.Else:
+		case outcome == replica.Decided && isValidBranch:
 			d.finish(entry.Branch(branch[0]))
+		default: // without a verdict, the lock stays until the next recovery
 		}
 		d.then(ignore)
 	})

@@ -8,14 +8,21 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
+// A turn is a short time in which a primary delays other writes of some keys, so that the turn's holder meets no
+// conflict. Unlike a lock, it is not logged.
+//
 // A driver waits for the turn in a partition only while it holds no turn in a later one, so turns and locks form no
 // cycle (X10). It tries many partitions at once, and releases those after the first rejection. This would not work with
 // locks, because a late Finish could remove a lock that was taken again. It is safe with turns, because no outcome
 // depends on them (X14).
 
-// growth is how many partitions a driver tries at once after a wait, and the factor for each later round. A driver
-// that has waited will probably meet another conflict soon.
-const growth = 4
+const (
+	// fanOutAfterWait is how many partitions a driver tries at once after a wait. The number is small, because a driver
+	// that has waited will probably meet another conflict soon.
+	fanOutAfterWait = 4
+	// fanOutGrowth multiplies that number after each round without a conflict.
+	fanOutGrowth = 4
+)
 
 // acquisition takes one turn in several partitions.
 type acquisition struct {
@@ -83,7 +90,7 @@ func (a *acquisition) try(from, count int) {
 		case from == 0: // the first round asks all partitions
 			a.next()
 		default:
-			a.proceed(from+len(asked), growth*count)
+			a.proceed(from+len(asked), fanOutGrowth*count)
 		}
 	})
 }
@@ -103,17 +110,18 @@ func (a *acquisition) wait(at int) {
 		for i := at + 1; i < len(a.wanted); i++ {
 			a.wanted[i].mayHaveTurn = false
 		}
-		a.proceed(at+1, growth)
+		a.proceed(at+1, fanOutAfterWait)
 	})
 }
 
 // proceed continues with wanted[from:]. At the end, it renews a turn that might expire before it is used.
 func (a *acquisition) proceed(from, count int) {
 	isOld := a.node.Now().Sub(a.renewedAt) > replica.MaxTurn/2
+	canRenew := len(a.wanted) > 1 && a.hasClusterVersion3()
 	switch {
 	case from < len(a.wanted):
 		a.try(from, count)
-	case isOld && len(a.wanted) > 1 && a.hasClusterVersion3():
+	case isOld && canRenew:
 		a.tryAll()
 	default:
 		a.next()
