@@ -87,9 +87,9 @@ func walkMessage(w *codec.Walker, m *replica.Message) {
 	codec.Uint(w, &m.Partition, "partition")
 	codec.Uint(w, &m.Epoch, "epoch")
 	if m.ClusterVersion.IsTrial() { // the trial version changes the layout, so that tests can exercise an upgrade
-		again := m.Epoch
-		codec.Fixed64(w, &again, "trial")
-		w.Check(again == m.Epoch, "trial")
+		repeatedEpoch := m.Epoch
+		codec.Fixed64(w, &repeatedEpoch, "trial")
+		w.Check(repeatedEpoch == m.Epoch, "trial")
 	}
 
 	walkOptionalConfiguration(w, &m.Configuration)
@@ -100,13 +100,18 @@ func walkMessage(w *codec.Walker, m *replica.Message) {
 	codec.Bool(w, &m.Mismatch, "mismatch")
 	codec.Uint(w, &m.Logged, "logged time")
 
-	switch {
-	case m.Kind == replica.HashReply:
+	switch m.Kind {
+	case replica.HashReply:
 		codec.Fixed64(w, &m.Hash, "hash")
-	case m.Kind == replica.BeaconMessage && codec.Optional(w, &m.Beacon, "beacon"):
-		walkBeacon(w, m.Beacon)
-	case m.Kind == replica.BeaconReplyMessage && codec.Optional(w, &m.Reply, "beacon reply"):
-		walkBeaconReply(w, m.Reply, m.ClusterVersion)
+	case replica.BeaconMessage:
+		if codec.Optional(w, &m.Beacon, "beacon") {
+			walkBeacon(w, m.Beacon)
+		}
+	case replica.BeaconReplyMessage:
+		if codec.Optional(w, &m.Reply, "beacon reply") {
+			walkBeaconReply(w, m.Reply, m.ClusterVersion)
+		}
+	default: // the other kinds have no fields of their own
 	}
 }
 
@@ -174,7 +179,8 @@ func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
 		return nil
 	}
 
-	b := r.Bytes(uint64(r.Uint32("entries")), "entries")
+	length := r.Uint32("entries")
+	b := r.Bytes(uint64(length), "entries")
 	if n > len(b)/minEntrySize {
 		r.Fail("entries")
 		return nil

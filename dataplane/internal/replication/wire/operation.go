@@ -12,6 +12,14 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
+// ownership says whether a decoder may keep its input.
+type ownership bool
+
+const (
+	borrowedInput ownership = false
+	ownedInput    ownership = true
+)
+
 // AppendOperation appends the encoding of an operation, without its Tag. It encodes the remaining
 // time in place of the deadline, because clocks of different nodes are not compared.
 func AppendOperation(dst []byte, op *replica.Operation, remaining time.Duration) []byte {
@@ -41,16 +49,16 @@ func AppendOperationDetached(
 // which the operation's deadline is set. The operation shares no memory with b. An empty
 // value is nil.
 func DecodeOperation(b []byte, now replica.Time) (replica.Operation, error) {
-	return decodeOperation(b, now, false)
+	return decodeOperation(b, now, borrowedInput)
 }
 
 // DecodeOperationInPlace is like DecodeOperation, but takes ownership of b. A value that fills at least half of b is
 // not copied, and points into b.
 func DecodeOperationInPlace(b []byte, now replica.Time) (replica.Operation, error) {
-	return decodeOperation(b, now, true)
+	return decodeOperation(b, now, ownedInput)
 }
 
-func decodeOperation(b []byte, now replica.Time, isOwned bool) (op replica.Operation, err error) {
+func decodeOperation(b []byte, now replica.Time, input ownership) (op replica.Operation, err error) {
 	var w codec.Walker
 	var remaining time.Duration
 	var valueSize int
@@ -62,25 +70,36 @@ func decodeOperation(b []byte, now replica.Time, isOwned bool) (op replica.Opera
 		return replica.Operation{}, err
 	}
 
-	if !isOwned || valueSize < len(b)/2 {
+	if input == borrowedInput || valueSize < len(b)/2 {
 		op.Key, op.Value = copyKeyValue(op.Key, op.Value)
 	} else if len(op.Key) == 0 {
-		op.Key = nil
+		op.Key = nil // as in copyKeyValue
 	}
 
-	switch {
-	case op.Action == replica.Transact:
-		op.Transaction, err = transaction.Decode(op.Value)
-	case op.Action.IsTwoPhase():
-		op.Part, err = transaction.DecodePart(op.Value)
-	}
-	if err != nil {
+	if err := decodeTransaction(&op); err != nil {
 		return replica.Operation{}, fmt.Errorf("operation: %w: %w", ErrMalformed, err)
 	}
-	if op.Part != nil {
-		op.Transaction = &op.Part.Transaction
-	}
 	return op, nil
+}
+
+// decodeTransaction decodes the value of an operation that carries a transaction, or a part of one.
+func decodeTransaction(op *replica.Operation) error {
+	switch {
+	case op.Action == replica.Transact:
+		t, err := transaction.Decode(op.Value)
+		if err != nil {
+			return err
+		}
+		op.Transaction = t
+	case op.Action.IsTwoPhase():
+		part, err := transaction.DecodePart(op.Value)
+		if err != nil {
+			return err
+		}
+		op.Part = part
+		op.Transaction = &part.Transaction
+	}
+	return nil
 }
 
 // walkOperation visits all fields except the bytes of the value, which come last.
@@ -197,12 +216,12 @@ func copyKeyValue(key, value []byte) (k, v []byte) {
 	}
 
 	b := bytes.Join([][]byte{key, value}, nil) // make would clear the memory first
-	at := len(key)
-	if at > 0 {
-		k = b[:at:at]
+	keyEnd := len(key)
+	if len(key) > 0 {
+		k = b[:keyEnd:keyEnd]
 	}
-	if at < len(b) {
-		v = b[at:len(b):len(b)]
+	if len(value) > 0 {
+		v = b[keyEnd:len(b):len(b)]
 	}
 	return k, v
 }
