@@ -21,6 +21,7 @@ type write struct {
 	before     []byte
 	sizeBefore int64
 	bytes      int64 // the number of bytes that were written or cut off
+	isResize   bool  // the change set the size to offset, and wrote nothing
 }
 
 // read must be called with i.mu held.
@@ -91,6 +92,7 @@ func (i *inode) resize(size int64) syscall.Errno {
 	if err := i.recordWrite(size, i.mu.size, max(0, i.mu.size-size)); err != nil {
 		return fs.ToErrno(err)
 	}
+	i.mu.writes[len(i.mu.writes)-1].isResize = true
 	return fs.ToErrno(i.setSize(size))
 }
 
@@ -114,8 +116,9 @@ func (i *inode) setSize(size int64) error {
 	return nil
 }
 
-// syncContent makes all writes up to a number durable.
-func (i *inode) syncContent(last uint64) {
+// syncContent makes all writes up to a number durable. With dataOnly, it models the least that fdatasync may do:
+// a file that was extended keeps only the size that is required to read the written bytes.
+func (i *inode) syncContent(last uint64, dataOnly bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 
@@ -123,7 +126,30 @@ func (i *inode) syncContent(last uint64) {
 	for n < len(i.mu.writes) && i.mu.writes[n].number <= last {
 		n++
 	}
-	i.mu.writes = slices.Clone(i.mu.writes[n:]) // the copy frees the memory of the synced writes
+
+	var unsynced []write
+	if dataOnly && n > 0 {
+		if size, required := sizesAfter(i.mu.writes[:n]); required < size {
+			unsynced = []write{{number: last, offset: size, sizeBefore: required, isResize: true}}
+		}
+	}
+	i.mu.writes = slices.Concat(unsynced, i.mu.writes[n:]) // the copy frees the memory of the synced writes
+}
+
+// sizesAfter returns a file's size after some changes, and what the size would be if only writes could extend it.
+func sizesAfter(writes []write) (size, required int64) {
+	size = writes[0].sizeBefore
+	required = size
+	for _, w := range writes {
+		if w.isResize {
+			size = w.offset
+			required = min(required, size)
+		} else {
+			required = max(required, w.offset+w.bytes)
+			size = max(size, required)
+		}
+	}
+	return size, required
 }
 
 // loseWrites undoes the writes that are not synced, except for sizes and sectors that

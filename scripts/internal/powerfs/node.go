@@ -182,7 +182,9 @@ func (n *node) Link(ctx context.Context, target fs.InodeEmbedder, name string, o
 
 // Fsync makes all changes from before the call durable: a file's content, or a
 // directory's names.
-func (n *node) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
+func (n *node) Fsync(_ context.Context, _ fs.FileHandle, flags uint32) syscall.Errno {
+	const dataOnly = 1 // FUSE_FSYNC_FDATASYNC
+
 	var last uint64
 	errno := n.inspect(func() syscall.Errno { // with FS.mu held, no rename is half done
 		n.inode.mu.Lock()
@@ -199,7 +201,7 @@ func (n *node) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
 		case n.inode.isDir():
 			n.inode.syncEntries(last)
 		default:
-			n.inode.syncContent(last)
+			n.inode.syncContent(last, flags&dataOnly != 0)
 		}
 		return 0
 	})

@@ -130,6 +130,34 @@ func TestContentIsAsOfLastSync(t *testing.T) {
 	}
 }
 
+func TestFdatasyncCoversOnlyTheWrittenBytes(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		lastSync func(fd int) error
+		want     string
+	}{
+		"fdatasync": {syscall.Fdatasync, "abcd"},
+		"fsync":     {syscall.Fsync, "abcd\x00\x00"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f, p := mount(t)
+			path := filepath.Join(p, "file")
+			file, err := os.Create(path)
+			must(t, err, syncDir(p), file.Truncate(6))
+
+			for _, text := range []string{"ab", "cd"} {
+				_, err = file.WriteString(text)
+				must(t, err, syscall.Fdatasync(int(file.Fd())))
+			}
+			must(t, c.lastSync(int(file.Fd())), file.Close())
+
+			lose(t, f)
+			wantFile(t, path, c.want)
+		})
+	}
+}
+
 func TestSyncCoversEarlierWritesOfOneFile(t *testing.T) {
 	t.Parallel()
 	f, p := mount(t)
