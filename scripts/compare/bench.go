@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
@@ -25,7 +24,7 @@ type benchCommand struct {
 	Valkey  string `default:"valkey-server" help:"The Valkey server. valkey-cli must be in the same directory."`
 	Dir     string `help:"Directory for data and logs, which are kept there. Default: a temporary directory."`
 	Out     string `default:"bin/bench" help:"Directory for the results and the plot."`
-	Publish bool   `help:"Also replace the results in README.md and docs/reference."`
+	Publish bool   `help:"Also replace the results in docs/reference."`
 	speed.Method
 	peerFlags
 }
@@ -98,23 +97,18 @@ func (b *benchCommand) measureRates(ctx context.Context, dir string, r *speed.Re
 	if err != nil {
 		return err
 	}
-	starting, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
-	for _, s := range []*bench.System{etcd, valkey} {
-		for _, p := range s.Processes {
-			if err := p.Start(); err != nil {
-				return err
-			}
-			defer p.Stop(0)
+
+	return etcd.whileRunning(ctx, func() error {
+		clients := dialAll(etcd.Targets)
+		defer clients.close()
+
+		etcdSystem := &speed.System{Name: "etcd", Processes: etcd.Processes, NewCall: clients.newCall}
+		valkeySystem := &speed.System{Name: "Valkey", Processes: valkey.Processes, SlotsAddr: valkey.Targets[0]}
+		valkeySystem.BesideWrites = func(ctx context.Context) error {
+			return requestAcknowledgements(ctx, valkey.Targets[:redisShards])
 		}
-	}
-	if err := errors.Join(valkey.Ready(starting), etcd.Ready(starting)); err != nil {
-		return err
-	}
-	clients := dialAll(etcd.Targets)
-	defer clients.close()
-	return r.MeasureRates(ctx, filepath.Join(dir, "rates"),
-		&speed.System{Name: "etcd", Processes: etcd.Processes, NewCall: clients.newCall},
-		&speed.System{Name: "Valkey", Processes: valkey.Processes, SlotsAddr: valkey.Targets[0],
-			BesideWrites: func(ctx context.Context) error { return requestAcknowledgements(ctx, valkey.Targets[:redisShards]) }})
+		return valkey.whileRunning(ctx, func() error {
+			return r.MeasureRates(ctx, filepath.Join(dir, "rates"), etcdSystem, valkeySystem)
+		})
+	})
 }

@@ -17,7 +17,7 @@ import (
 // etcdGRPC uses etcd's own client.
 type etcdGRPC struct {
 	client   *clientv3.Client
-	isShared bool // other stores use the client too, so it lasts until the process exits
+	isShared bool // other stores use the client too, so Close leaves it open
 }
 
 // dial returns a client of one server. The client connects when it needs to.

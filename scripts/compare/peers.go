@@ -15,15 +15,50 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
-	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
-	"github.com/holdfast-io/holdfast/scripts/internal/load"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // peerFlags are the flags of the systems that are not Holdfast.
 type peerFlags struct {
 	Etcd string `default:"etcd" help:"The etcd server. make builds it, and sets this flag."`
+}
+
+// A peer is a cluster of another store.
+type peer struct {
+	Targets   []string // the servers, as host:port
+	Processes []*cluster.Process
+	Ready     func(context.Context) error // waits until requests succeed
+}
+
+func (p *peer) start() error {
+	for _, process := range p.Processes {
+		if err := process.Start(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *peer) kill() {
+	for _, process := range p.Processes {
+		process.Stop(0)
+	}
+}
+
+// whileRunning starts the servers, calls use once they are ready, and then kills them.
+func (p *peer) whileRunning(ctx context.Context, use func() error) error {
+	defer p.kill()
+	if err := p.start(); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	if err := p.Ready(ctx); err != nil {
+		return err
+	}
+	return use()
 }
 
 // printVersion prints the version of a server, and what its results mean.
@@ -36,7 +71,7 @@ func printVersion(name, binary, meaning string) error {
 }
 
 // newEtcd returns three members on the loopback device.
-func (f *peerFlags) newEtcd(dir string) (*bench.System, error) {
+func (f *peerFlags) newEtcd(dir string) (*peer, error) {
 	s, err := f.newEtcdAt(dir, slices.Repeat([]etcdPlace{{host: "127.0.0.1", data: dir}}, 3))
 	if err != nil {
 		return nil, err
@@ -55,9 +90,14 @@ func etcdName(index int) string { return "e" + strconv.Itoa(index+1) }
 
 // newEtcdAt returns a member for each place. They have etcd's defaults, except for the flags, and for a higher
 // limit of the store's size: a long run would reach the default.
-func (f *peerFlags) newEtcdAt(logs string, places []etcdPlace, flags ...string) (*bench.System, error) {
-	s := &bench.System{Client: load.Config{Etcd: true}}
-	s.Ready = s.WaitForWrites
+func (f *peerFlags) newEtcdAt(logs string, places []etcdPlace, flags ...string) (*peer, error) {
+	s := new(peer)
+	s.Ready = func(ctx context.Context) error {
+		clients := dialAll(s.Targets)
+		defer clients.close()
+		return wait.Until(ctx, "each member applies a write", clients.writeEach)
+	}
+
 	var peers, initial []string
 	for i, place := range places {
 		addresses, err := cluster.FreeAddresses(2)
@@ -90,13 +130,13 @@ const redisShards = 3
 
 // newRedisCluster returns a cluster of Redis or Valkey, with a number of replicas for each primary. Its Ready
 // creates the cluster, so call it once.
-func newRedisCluster(dir, server, cli string, replicas int) (*bench.System, error) {
+func newRedisCluster(dir, server, cli string, replicas int) (*peer, error) {
 	count := redisShards * (1 + replicas)
 	addresses, err := cluster.FreeAddresses(2 * count)
 	if err != nil {
 		return nil, err
 	}
-	s := &bench.System{Targets: addresses[:count]}
+	s := &peer{Targets: addresses[:count]}
 	for i, target := range s.Targets {
 		name := "r" + strconv.Itoa(i+1)
 		host, port, _ := net.SplitHostPort(target)

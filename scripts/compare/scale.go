@@ -14,7 +14,6 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/machine"
 	"github.com/holdfast-io/holdfast/scripts/internal/scale"
 	"github.com/holdfast-io/holdfast/scripts/internal/speed"
-	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // scaleCommand measures the picture of the README. docs/reference/benchmarks.md explains the method.
@@ -102,23 +101,12 @@ func (s *scaleCommand) newRentedEtcd(dir string, spec machine.Spec, nodes int) (
 		System:   &speed.System{Name: "etcd", Processes: etcd.Processes, NewCall: clients.newCall},
 		Machines: region,
 		Nodes:    etcd.Processes,
-		Start: func() error {
-			for _, p := range etcd.Processes {
-				if err := p.Start(); err != nil {
-					return err
-				}
-			}
-			return nil
-		},
-		Ready: func(ctx context.Context) error {
-			return wait.Until(ctx, "each member applies a write", clients.writeEach)
-		},
-		Term: clients.term,
+		Start:    etcd.start,
+		Ready:    etcd.Ready,
+		Term:     clients.term,
 		Close: func() {
 			clients.close()
-			for _, p := range etcd.Processes {
-				p.Stop(0)
-			}
+			etcd.kill()
 			if err := region.Close(); err != nil {
 				fmt.Fprintln(os.Stderr, "remove the machines:", err)
 			}

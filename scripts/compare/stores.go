@@ -12,7 +12,6 @@ import (
 	"github.com/redis/go-redis/v9"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
@@ -98,7 +97,7 @@ func withRedisStore(ctx context.Context, dir, binaries string, use func(*store) 
 
 // redisStore makes each of the first three servers the primary again after a fault. Otherwise an application
 // with one address would get MOVED forever.
-func redisStore(system *bench.System) *store {
+func redisStore(system *peer) *store {
 	primaries := system.Targets[:3]
 	s := &store{addresses: primaries, clusterAddresses: primaries, servers: system.Processes[:3], tag: "{b}"} // slot 3300
 	s.settle = func(ctx context.Context, i int) error {

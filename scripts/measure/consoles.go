@@ -6,58 +6,63 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
-	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/speed"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // consolesCommand compares the CPU time of requests with and without open consoles, in pairs of rounds on one
 // cluster. Two clusters of the same binary differ by more than consoles cost.
 type consolesCommand struct {
-	Consoles    int           `default:"5" help:"Open consoles, spread over all nodes."`
-	Pairs       int           `default:"10" help:"Pairs of rounds."`
-	Duration    time.Duration `default:"3s" help:"Duration of a round."`
-	Connections int           `default:"64" help:"Connections of the load."`
-	bench.ClusterFlags
+	Consoles     int    `default:"5" help:"Open consoles, spread over all nodes."`
+	Build        string `default:"bin/holdfast" help:"The build to measure, as for the command builds."`
+	Dir          string `help:"Directory for data and logs, which are kept there. Default: a temporary directory."`
+	speed.Method `set:"round=2s"`
 }
 
 // viewPaths are the paths that the Overview, Partitions and Hot keys ask for every 10 s.
 var viewPaths = [][]string{{"/v1/caller", "/v1/traffic"}, {"/v1/caller", "/v1/load"}, {"/v1/caller", "/v1/hot-keys", "/v1/load"}}
 
-// Run prints a line for PUT and one for GET.
+// Run prints a table for PUT and one for GET.
 func (c *consolesCommand) Run(ctx context.Context) error {
-	b := &bench.Requests{Keys: 20000, ValueSize: 100, Duration: c.Duration, WarmUp: 300 * time.Millisecond}
-	return bench.WithSystems(ctx, []string{"holdfast"}, c.Options(3), nil, func(systems []*bench.System) error {
-		if err := b.Fill(ctx, systems); err != nil {
-			return err
-		}
-		fmt.Printf("CPU of all servers for a request, in %d pairs of rounds\n\n         without  %d consoles   median   lowest  highest\n", c.Pairs, c.Consoles)
-		return systems[0].WhileResumed(ctx, func() error {
-			return errors.Join(c.compare(ctx, b, systems[0], "put"), c.compare(ctx, b, systems[0], "get"))
+	builds := []speed.Build{{Name: "Holdfast", Spec: c.Build}}
+	return cli.InDirectory(c.Dir, false, func(dir string) error {
+		return speed.WithBuilds(dir, builds, func(systems []*speed.System) error {
+			if err := c.Fill(ctx, systems[0]); err != nil {
+				return err
+			}
+			return errors.Join(c.compare(ctx, systems[0], "put"), c.compare(ctx, systems[0], "get"))
 		})
 	})
 }
 
-// compare prints the line of an operation.
-func (c *consolesCommand) compare(ctx context.Context, b *bench.Requests, s *bench.System, operation string) error {
-	var cpu [2][]float64 // µs, without and with consoles
-	var excess []float64 // percent
-	for pair := range c.Pairs {
-		for _, i := range []int{pair % 2, 1 - pair%2} { // the order alternates
-			var f bench.Stats
-			err := withConsoles(ctx, s.Targets, i*c.Consoles, func() error { return b.Measure(ctx, s, operation, c.Connections, &f) })
-			if err != nil {
-				return err
-			}
-			cpu[i] = append(cpu[i], float64(f.CPUEach().Nanoseconds())/1000)
-		}
-		excess = append(excess, 100*(cpu[1][pair]/cpu[0][pair]-1))
+// compare prints the table of a workload.
+func (c *consolesCommand) compare(ctx context.Context, s *speed.System, name string) error {
+	workload, err := speed.FindWorkload(name)
+	if err != nil {
+		return err
 	}
-	fmt.Printf("%-4s %8.1f µs %8.1f µs %+6.1f %% %+6.1f %% %+6.1f %%\n", operation, bench.Median(cpu[0]), bench.Median(cpu[1]),
-		bench.Median(excess), slices.Min(excess), slices.Max(excess))
+	clients, err := c.Connect(ctx, s, workload)
+	if err != nil {
+		return err
+	}
+	defer clients.Close()
+
+	alone := &speed.Trial{System: s, Workload: workload, Driver: speed.Repeating(clients.Calls)}
+	watched := &speed.Trial{System: s, Workload: workload}
+	watched.Workload.Title += fmt.Sprintf(" with %d consoles", c.Consoles)
+	watched.Driver = func(ctx context.Context, d time.Duration, measure speed.Meter) error {
+		return withConsoles(ctx, s.HTTPAddresses(), c.Consoles, func() error { return alone.Driver(ctx, d, measure) })
+	}
+
+	trials := []*speed.Trial{alone, watched}
+	if err := c.InTurn(ctx, trials); err != nil {
+		return err
+	}
+	fmt.Println(speed.RateTable(trials) + speed.Warnings(trials))
 	return nil
 }
 
@@ -81,7 +86,7 @@ func pollLikeConsole(ctx context.Context, target string, view []string) error {
 	defer client.CloseIdleConnections()
 	for second := 0; ; second++ {
 		paths := []string{"/v1/status"}
-		if second%10 == 1 { // the warm-up is over
+		if second%10 == 1 { // early enough to fall into every round
 			paths = append(paths, view...)
 		}
 		for _, path := range paths {

@@ -11,7 +11,6 @@ import (
 
 type loadCommand struct {
 	Targets     []string      `default:"localhost:7070" help:"Servers, as host:port."`
-	Etcd        bool          `help:"The servers have etcd's HTTP gateway."`
 	Connections int           `default:"64" help:"Connections, spread over the servers."`
 	Rate        float64       `help:"Requests to start each second. 0: each connection sends the next one at once."`
 	Reads       float64       `help:"Share of reads, 0 to 1."`
@@ -27,7 +26,7 @@ type loadCommand struct {
 // Run sends the requests and prints the result.
 func (l *loadCommand) Run(ctx context.Context) error {
 	r, err := bench.RunLoad(ctx, load.Config{
-		Targets: l.Targets, Etcd: l.Etcd, Connections: l.Connections, Rate: l.Rate, Reads: l.Reads, Duration: l.Duration, Count: l.Count,
+		Targets: l.Targets, Connections: l.Connections, Rate: l.Rate, Reads: l.Reads, Duration: l.Duration, Count: l.Count,
 		Keys: l.Keys, InOrder: l.InOrder, KeyPrefix: l.KeyPrefix, ValueSize: l.ValueSize, Timeout: l.Timeout,
 	})
 	if r == nil {

@@ -20,7 +20,6 @@ import (
 // Config says which requests to send, where and for how long.
 type Config struct {
 	Targets     []string // host:port; connections are spread over them evenly
-	Etcd        bool     // the targets have etcd's HTTP gateway, not Holdfast's API
 	Connections int
 	Rate        float64       // requests to start each second; 0: each connection sends the next one at once
 	Reads       float64       // share of reads, 0 to 1

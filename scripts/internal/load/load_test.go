@@ -2,7 +2,6 @@ package load_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -19,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// store is a key-value server with Holdfast's paths and etcd's.
+// store is a key-value server with Holdfast's paths.
 type store struct {
 	mu       sync.Mutex
 	values   map[string]string
@@ -41,7 +40,7 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case s.failing && s.requests%7 == 0:
 		panic(http.ErrAbortHandler)
 	case !ok:
-		s.serveEtcd(w, r.URL.Path, body)
+		w.WriteHeader(http.StatusBadRequest)
 	case r.Method == http.MethodPut:
 		s.values[key] = string(body)
 		w.WriteHeader(http.StatusCreated)
@@ -50,22 +49,6 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		io.WriteString(w, s.values[key])
 	}
-}
-
-func (s *store) serveEtcd(w http.ResponseWriter, path string, body []byte) {
-	var entry struct{ Key, Value []byte }
-	if err := json.Unmarshal(body, &entry); err != nil {
-		w.WriteHeader(http.StatusBadRequest)
-		return
-	}
-	if path == "/v3/kv/put" {
-		s.values[string(entry.Key)] = string(entry.Value)
-	}
-	response := map[string]any{}
-	if s.values[string(entry.Key)] != "" {
-		response["kvs"] = []any{entry}
-	}
-	json.NewEncoder(w).Encode(response)
 }
 
 func serve(t *testing.T, h http.Handler) []string {
@@ -77,25 +60,20 @@ func serve(t *testing.T, h http.Handler) []string {
 
 func TestEveryKeyIsWrittenAndRead(t *testing.T) {
 	t.Parallel()
-	for name, etcd := range map[string]bool{"holdfast": false, "etcd": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := &store{values: map[string]string{}}
-			c := load.Config{Targets: serve(t, s), Etcd: etcd, Connections: 7, Count: 500, Keys: 500, InOrder: true, ValueSize: 5000}
-			result, err := load.Run(t.Context(), c)
-			if err != nil || result.Failed() != 0 || result.Puts.Count() != 500 || len(s.values) != 500 {
-				t.Fatalf("writes: %+v, %v; %d keys are stored, want 500", result, err, len(s.values))
-			}
-			c.Reads = 1
-			result, err = load.Run(t.Context(), c)
-			if err != nil || result.Failed() != 0 || result.Misses != 0 || result.Gets.Count() != 500 {
-				t.Fatalf("reads: %+v, %v; want 500", result, err)
-			}
-			c.KeyPrefix = "absent-"
-			if result, err = load.Run(t.Context(), c); err != nil || result.Misses != 500 {
-				t.Fatalf("reads of absent keys: %d misses, %v; want 500", result.Misses, err)
-			}
-		})
+	s := &store{values: map[string]string{}}
+	c := load.Config{Targets: serve(t, s), Connections: 7, Count: 500, Keys: 500, InOrder: true, ValueSize: 5000}
+	result, err := load.Run(t.Context(), c)
+	if err != nil || result.Failed() != 0 || result.Puts.Count() != 500 || len(s.values) != 500 {
+		t.Fatalf("writes: %+v, %v; %d keys are stored, want 500", result, err, len(s.values))
+	}
+	c.Reads = 1
+	result, err = load.Run(t.Context(), c)
+	if err != nil || result.Failed() != 0 || result.Misses != 0 || result.Gets.Count() != 500 {
+		t.Fatalf("reads: %+v, %v; want 500", result, err)
+	}
+	c.KeyPrefix = "absent-"
+	if result, err = load.Run(t.Context(), c); err != nil || result.Misses != 500 {
+		t.Fatalf("reads of absent keys: %d misses, %v; want 500", result.Misses, err)
 	}
 }
 

@@ -1,9 +1,7 @@
 package load
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 	"math/rand/v2"
@@ -34,26 +32,16 @@ func (r *run) request(ctx context.Context, conn *Conn, number int, due time.Time
 // send sends a request. found reports whether a read returned a value.
 func (r *run) send(conn *Conn, key string, read bool) (found bool, err error) {
 	request := Request{Method: http.MethodPut, Path: "/v1/kv/" + key, Body: r.value}
-	switch {
-	case r.Etcd:
-		entry := map[string][]byte{"key": []byte(key), "value": r.value}
-		request.Method = http.MethodPost
-		request.Path = "/v3/kv/put"
-		if read {
-			request.Path = "/v3/kv/range" // etcd's reads are linearizable by default
-			delete(entry, "value")
-		}
-		request.Body, _ = json.Marshal(entry) // etcd wants base64, which byte slices become
-	case read:
+	if read {
 		request.Method = http.MethodGet
 		request.Body = nil
 	}
-	body, err := conn.Do(&request)
+	_, err = conn.Do(&request)
 	var status *StatusError
 	if read && errors.As(err, &status) && status.Status == http.StatusNotFound {
 		return false, nil
 	}
-	return err == nil && (!r.Etcd || bytes.Contains(body, []byte(`"kvs"`))), err
+	return err == nil, err
 }
 
 func (r *run) record(read, found bool, err error, took time.Duration) {

@@ -144,8 +144,8 @@ func (r *Report) summary() string {
 func (r *Report) Markdown() string {
 	rows := results.Table{{"workload", "system", "rate", "p50", "p99", "CPU", "flushed keys", "memory"}}
 	for _, t := range trialsOf(r.rates) {
-		rows = append(rows, []string{t.Workload.Title, t.System.Name, t.rateText(), fmt.Sprintf("%.1f ms", t.latencies.Milliseconds(50)),
-			fmt.Sprintf("%.1f ms", t.latencies.Milliseconds(99)), t.cpuText(), t.each(t.counters.flushedKeys), t.memoryText()})
+		rows = append(rows, []string{t.Workload.Title, t.System.Name, t.rateText(), t.latencyText(50),
+			t.latencyText(99), t.cpuText(), t.each(t.counters.flushedKeys), t.memoryText()})
 	}
 	text := fmt.Sprintf("%s\n%s\n\nOne system at a time:\n\n%s\nAll clusters of a table at the same time:\n", r.summary(), r.Machine, rows)
 	for _, c := range r.costs {
@@ -167,22 +167,9 @@ func (r *Report) Save(dir string) error {
 	return os.WriteFile(filepath.Join(dir, plotName), []byte(r.plot()), 0o644)
 }
 
-// behind returns the rows of the README, which has the workloads in which Holdfast is furthest behind.
-func (r *Report) behind() (rows [][]string) {
-	for _, c := range r.rates {
-		if w := c.build.Workload; w == workloads["txn"] || w.Pipeline > 1 {
-			rows = append(rows, []string{w.Title, c.build.rateText(), c.base.System.Name + ": " + c.base.rateText()})
-		}
-	}
-	return rows
-}
-
-// Publish replaces the results in the README and the benchmarks page of the repository at root.
+// Publish replaces the results in the benchmarks page of the repository at root.
 func (r *Report) Publish(root string) error {
 	if err := results.Publish(filepath.Join(root, "docs/reference/benchmarks.md"), "make bench", r.Markdown()); err != nil {
-		return err
-	}
-	if err := results.PublishRows(filepath.Join(root, "README.md"), r.behind()); err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(root, "docs/reference", plotName), []byte(r.plot()), 0o644)

@@ -24,7 +24,7 @@ type Method struct {
 	Keys        int           `default:"100000" help:"Number of different keys."`
 	ValueSize   int           `default:"100" help:"Bytes of a value."`
 	Rounds      int           `default:"8" help:"Rounds of each measurement. Four times as many halve the spread."`
-	Duration    time.Duration `default:"400ms" help:"Duration of a round, for each system in it."`
+	Duration    time.Duration `default:"${round=400ms}" help:"Duration of a round, for each system in it."`
 
 	agingWrites int // the random writes after the fill; 0: half of Keys
 }
@@ -56,10 +56,25 @@ func (m *Method) value() []byte {
 	return value
 }
 
+// A Driver runs one round with requests of its own, on data that its creator has written. It passes the round to
+// measure, so whatever it does before and after that call does not count.
+type Driver func(ctx context.Context, d time.Duration, measure Meter) error
+
+// A Meter runs a round, and records its results and its cost.
+type Meter func(round func() (*load.Round, error)) error
+
+// Repeating returns a driver that repeats the calls as fast as the system responds.
+func Repeating(calls []load.Call) Driver {
+	return func(ctx context.Context, d time.Duration, measure Meter) error {
+		return measure(func() (*load.Round, error) { return load.Repeat(ctx, load.Pace{Duration: d}, calls) })
+	}
+}
+
 // Trial is a workload on a system, with its results.
 type Trial struct {
 	System   *System
 	Workload Workload
+	Driver   Driver // if set, it replaces the requests and the data of Workload
 
 	rounds      []sample
 	latencies   load.Latencies
@@ -91,7 +106,9 @@ func (m *Method) InTurn(ctx context.Context, trials []*Trial) error { return m.m
 func (m *Method) measure(ctx context.Context, trials []*Trial, atOnce int) error {
 	fmt.Fprintln(os.Stderr, "measuring", trials[len(trials)-1].Workload.Title)
 	// If one cluster of Holdfast needs other data, all get new data, so that they have the same history.
-	stale := slices.DeleteFunc(slices.Clone(trials), func(t *Trial) bool { return t.System.filled == t.Workload.aging() })
+	stale := slices.DeleteFunc(slices.Clone(trials), func(t *Trial) bool {
+		return t.Driver != nil || t.System.filled == t.Workload.aging()
+	})
 	if slices.ContainsFunc(stale, func(t *Trial) bool { return t.System.cluster != nil }) {
 		stale = trials
 	}
@@ -108,7 +125,10 @@ func (m *Method) measure(ctx context.Context, trials []*Trial, atOnce int) error
 	if err := forEach(ctx, trials, atOnce, m.begin); err != nil {
 		return err
 	}
-	round := func(ctx context.Context, t *Trial) error { return t.addRound(ctx, m.Duration*time.Duration(atOnce)) }
+	round := func(ctx context.Context, t *Trial) error {
+		record := func(run func() (*load.Round, error)) error { return t.addRound(ctx, run) }
+		return t.drive(ctx, m.Duration*time.Duration(atOnce), record)
+	}
 	for range m.Rounds {
 		if err := forEach(ctx, trials, atOnce, round); err != nil {
 			return err
@@ -199,10 +219,17 @@ func (m *Method) begin(ctx context.Context, t *Trial) (err error) {
 	if t.epochs, err = s.waitInSync(ctx); err != nil {
 		return err
 	}
-	if t.clients, err = m.Connect(ctx, s, t.Workload); err != nil {
+	if t.Driver == nil {
+		if t.clients, err = m.Connect(ctx, s, t.Workload); err != nil {
+			return err
+		}
+	}
+
+	discard := func(run func() (*load.Round, error)) error {
+		_, err := run()
 		return err
 	}
-	if _, err := s.repeat(ctx, t.Workload, load.Pace{Duration: m.Duration}, t.clients.Calls); err != nil {
+	if err := t.drive(ctx, m.Duration, discard); err != nil {
 		return err
 	}
 	if _, err := s.finishFlushes(ctx); err != nil {
@@ -211,7 +238,17 @@ func (m *Method) begin(ctx context.Context, t *Trial) (err error) {
 	return s.addCounters(ctx, &t.counters, -1)
 }
 
-func (t *Trial) addRound(ctx context.Context, d time.Duration) error {
+// drive runs one round.
+func (t *Trial) drive(ctx context.Context, d time.Duration, measure Meter) error {
+	if t.Driver != nil {
+		return t.Driver(ctx, d, measure)
+	}
+	return measure(func() (*load.Round, error) {
+		return t.System.repeat(ctx, t.Workload, load.Pace{Duration: d}, t.clients.Calls)
+	})
+}
+
+func (t *Trial) addRound(ctx context.Context, run func() (*load.Round, error)) error {
 	s := t.System
 	before, err := bench.CPUTime(s.Processes)
 	if err != nil {
@@ -220,7 +257,7 @@ func (t *Trial) addRound(ctx context.Context, d time.Duration) error {
 	var stats bench.Stats
 	var round *load.Round
 	err = stats.Add(s.Processes, func() (_ *load.Round, err error) {
-		round, err = s.repeat(ctx, t.Workload, load.Pace{Duration: d}, t.clients.Calls)
+		round, err = run()
 		return round, err
 	})
 	if err != nil {

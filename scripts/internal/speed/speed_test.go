@@ -1,6 +1,7 @@
 package speed
 
 import (
+	"context"
 	"encoding/xml"
 	"io"
 	"math"
@@ -50,6 +51,25 @@ func TestLateFlushesLowerTheRate(t *testing.T) {
 	t.Parallel()
 	if s := (sample{1000, 1, 2}).extendedTo(2.5); s.rate() != 800 || s.cpu != 2.5 {
 		t.Errorf("got %+v, want 800 operations a second", s)
+	}
+}
+
+func TestDriversReplaceTheWorkload(t *testing.T) {
+	t.Parallel()
+	trial := func(elapsed time.Duration) *Trial {
+		round := &load.Round{Elapsed: elapsed}
+		round.All.Record(elapsed)
+		return &Trial{System: new(System), Driver: func(_ context.Context, _ time.Duration, measure Meter) error {
+			return measure(func() (*load.Round, error) { return round, nil })
+		}}
+	}
+
+	trials := []*Trial{trial(time.Second), trial(time.Second / 4)}
+	if err := (&Method{Rounds: 3}).InTurn(t.Context(), trials); err != nil {
+		t.Fatal(err)
+	}
+	if table := RateTable(trials); len(trials[0].rounds) != 3 || !strings.Contains(table, "4.00 ± 0.00") {
+		t.Errorf("want 3 rounds without the warm-up, and four times the rate; got %d and\n%s", len(trials[0].rounds), table)
 	}
 }
 
@@ -133,29 +153,20 @@ func TestPublishReplacesOnlyTheResults(t *testing.T) {
 	c.build.System.cluster = &cluster.Cluster{}
 	root := t.TempDir()
 	os.MkdirAll(filepath.Join(root, "docs/reference"), 0o755)
-	pages := map[string]string{}
-	for _, name := range []string{"README.md", "docs/reference/benchmarks.md"} {
-		page, _ := os.ReadFile("../../../" + name)
-		pages[name] = string(page)
-		os.WriteFile(filepath.Join(root, name), page, 0o644)
-	}
+	const benchmarks = "docs/reference/benchmarks.md"
+	original, _ := os.ReadFile("../../../" + benchmarks)
+	os.WriteFile(filepath.Join(root, benchmarks), original, 0o644)
 	for range 2 {
 		if err := (&Report{rates: []comparison{c}}).Publish(root); err != nil {
 			t.Fatal(err)
 		}
 	}
-	const benchmarks = "docs/reference/benchmarks.md"
-	before, _, _ := strings.Cut(pages[benchmarks], "<!-- make bench: begin -->")
-	_, after, _ := strings.Cut(pages[benchmarks], "<!-- make bench: end -->")
-	for name, wanted := range map[string][]string{
-		benchmarks:  {before, after, "| **3.00 ± 0.00** | 2.00 ± 0.00 | 1.10 ± 0.00 |", "set changed; repeat", "caused no flush;"},
-		"README.md": {"| Transaction of 2 PUTs | 300/s | etcd: 100/s |\n"},
-	} {
-		page, _ := os.ReadFile(filepath.Join(root, name))
-		for _, want := range wanted {
-			if n := strings.Count(string(page), want); n != 1 {
-				t.Errorf("%s has %.60q %d times, want once", name, want, n)
-			}
+	before, _, _ := strings.Cut(string(original), "<!-- make bench: begin -->")
+	_, after, _ := strings.Cut(string(original), "<!-- make bench: end -->")
+	page, _ := os.ReadFile(filepath.Join(root, benchmarks))
+	for _, want := range []string{before, after, "| **3.00 ± 0.00** | 2.00 ± 0.00 | 1.10 ± 0.00 |", "set changed; repeat", "caused no flush;"} {
+		if n := strings.Count(string(page), want); n != 1 {
+			t.Errorf("the page has %.60q %d times, want once", want, n)
 		}
 	}
 	plot, _ := os.ReadFile(filepath.Join(root, "docs/reference", plotName))

@@ -40,6 +40,9 @@ func NewSystem(name string, c *cluster.Cluster) *System {
 	return &System{Name: name, Processes: c.Processes(), SlotsAddr: c.Nodes[0].RedisClusterAddr, cluster: c}
 }
 
+// HTTPAddresses returns the addresses of the nodes. The system must be Holdfast.
+func (s *System) HTTPAddresses() []string { return s.cluster.HTTPAddresses() }
+
 // buildHelp says how a flag names a build.
 const buildHelp = "the path of a binary, and after commas any of: partitions=N, secure, VARIABLE=VALUE, --node-flag=VALUE"
 

@@ -13,6 +13,10 @@ func (t *Trial) rateText() string   { return humanize.Comma(int64(t.sum().rate()
 func (t *Trial) cpuText() string    { return fmt.Sprintf("%.1f µs", t.sum().cpuEach()*1e6) }
 func (t *Trial) memoryText() string { return fmt.Sprintf("%d MiB", t.memory>>20) }
 
+func (t *Trial) latencyText(percentile float64) string {
+	return fmt.Sprintf("%.1f ms", t.latencies.Milliseconds(percentile))
+}
+
 // each returns a counter for each operation.
 func (t *Trial) each(count float64) string {
 	if t.System.cluster == nil {
@@ -33,6 +37,23 @@ func CostTable(trials []*Trial) string {
 		c := t.counters
 		rows = append(rows, []string{t.Workload.Title, t.System.Name, t.cpuText(), times,
 			t.each(c.allocations), t.each(c.messages), t.each(c.commits), t.each(c.flushedKeys), t.memoryText()})
+	}
+	return rows.String()
+}
+
+// RateTable compares the rates and CPU times of trials that ran in turn with those of the first trial.
+func RateTable(trials []*Trial) string {
+	rows := results.Table{{"workload", "system", "rate", "times the first", "p50", "p99", "CPU", "times the first"}}
+	for i, t := range trials {
+		var rateRatio, cpuRatio string
+		if i > 0 {
+			rateRatio = t.over(trials[0], sample.rate).String()
+			cpuRatio = t.over(trials[0], sample.cpuEach).String()
+		}
+		rows = append(rows, []string{
+			t.Workload.Title, t.System.Name, t.rateText(), rateRatio,
+			t.latencyText(50), t.latencyText(99), t.cpuText(), cpuRatio,
+		})
 	}
 	return rows.String()
 }
