@@ -27,7 +27,7 @@ func Publish(path, command, text string) error {
 }
 
 // PublishRows replaces the ends of rows in a page's tables. The first cell of each row says which one: the page must
-// have that cell once. So several commands can keep one table up to date.
+// have that cell once.
 func PublishRows(path string, rows [][]string) error {
 	content, err := os.ReadFile(path)
 	if err != nil {
@@ -76,10 +76,11 @@ text { font: 13px system-ui, -apple-system, "Segoe UI", Helvetica, Arial, sans-s
 .card { fill: #fff; stroke: #d1d9e0 } .rule { fill: #d1d9e0 } .track { fill: #eff2f5 }
 .build { fill: #0969da } .old { fill: #a5cdf7 } .other { fill: #8c959f }
 .curve { fill: none; stroke-width: 2.5; stroke-linejoin: round } .build-curve { stroke: #0969da } .other-curve { stroke: #8c959f }
+.ideal { stroke: #8c959f; stroke-dasharray: 4 4 } .range { stroke: #1f2328 }
 @media (prefers-color-scheme: dark) {
 text { fill: #f0f6fc } .note { fill: #9198a1 } .ratio, .build { fill: #4493f8 }
 .card { fill: #0d1117; stroke: #3d444d } .rule { fill: #3d444d } .track { fill: #1c222b } .old { fill: #24497a } .other { fill: #6e7681 }
-.build-curve { stroke: #4493f8 } .other-curve { stroke: #6e7681 }
+.build-curve { stroke: #4493f8 } .other-curve { stroke: #6e7681 } .range { stroke: #f0f6fc }
 }
 </style>
 `
@@ -112,6 +113,11 @@ func (c *Canvas) Curve(class string, points []image.Point) {
 		fmt.Fprintf(&c.elements, "<circle class=%q cx=\"%d\" cy=\"%d\" r=\"4\"/>\n", class, p.X, p.Y)
 	}
 	fmt.Fprintf(&c.elements, "<polyline class=\"curve %s-curve\" points=%q/>\n", class, strings.Join(path, " "))
+}
+
+// Line draws a thin line.
+func (c *Canvas) Line(class string, from, to image.Point) {
+	fmt.Fprintf(&c.elements, "<path class=%q d=\"M%d,%d L%d,%d\"/>\n", class, from.X, from.Y, to.X, to.Y)
 }
 
 // Box draws a rectangle.

@@ -12,6 +12,8 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+	"github.com/holdfast-io/holdfast/scripts/internal/machine"
 	"github.com/holdfast-io/holdfast/scripts/internal/results"
 )
 
@@ -19,6 +21,8 @@ const (
 	plotName = "scale.svg"
 	// leastBusy is the part of its CPU share that a node of Holdfast uses if that share limits the rate.
 	leastBusy = 0.9
+	// maxModelExcess is the factor by which CPU time may plausibly raise a latency above the sum of its waits.
+	maxModelExcess = 2
 )
 
 // titles names the workloads in the tables and the plot.
@@ -46,15 +50,55 @@ func times(factor float64) string    { return fmt.Sprintf("× %.2f", factor) }
 
 func (r *Report) mostNodes() int { return r.Nodes[len(r.Nodes)-1] }
 
-// speedup divides the median rate with a number of nodes by that with the fewest.
-func (r *Report) speedup(store, workload string, nodes int) float64 {
-	return r.byNodes[subject{store, nodes, workload}].rate() / r.byNodes[subject{store, r.Nodes[0], workload}].rate()
+// speedups returns, for each run, the rate with a number of nodes divided by the same run's rate with the fewest.
+func (r *Report) speedups(store, workload string, nodes int) []float64 {
+	ratios := r.byNodes[subject{store, nodes, workload}].values((*sample).rate)
+	for run, base := range r.byNodes[subject{store, r.Nodes[0], workload}] {
+		ratios[run] /= base.rate()
+	}
+	return ratios
+}
+
+func (r *Report) speedupText(store, workload string, nodes int) string {
+	if nodes == r.Nodes[0] {
+		return ""
+	}
+	ratios := r.speedups(store, workload, nodes)
+	return fmt.Sprintf("× %.1f %s", bench.Median(ratios), rangeOf(ratios))
+}
+
+// latencies returns the median latency of each run across zones, in milliseconds.
+func (r *Report) latencies(store, workload string) []float64 {
+	return r.acrossZones[subject{store, zones, workload}].values((*sample).p50)
+}
+
+func (r *Report) latencyText(store, workload string) string {
+	latencies := r.latencies(store, workload)
+	return milliseconds(bench.Median(latencies)) + " " + rangeOf(latencies)
+}
+
+func rangeOf(values []float64) string {
+	return fmt.Sprintf("(%.1f–%.1f)", slices.Min(values), slices.Max(values))
+}
+
+// modelCheck compares the latency of Holdfast's PUT with the waits that the model is meant to impose. Most PUTs are
+// forwarded to the primary, which syncs its WAL and then waits for the other replicas to sync theirs.
+func (r *Report) modelCheck() string {
+	calculated := (2*r.RoundTrip + 2*machine.Rented.Latency).Seconds() * 1000
+	measured := bench.Median(r.latencies(r.Stores[0].Name, "put"))
+
+	text := fmt.Sprintf("A forwarded PUT waits for two round trips and two disk writes, which add up to %s of the measured %s.\n",
+		milliseconds(calculated), milliseconds(measured))
+	if measured < calculated || measured > maxModelExcess*calculated {
+		text += "\n**Warning:** the latency does not match the calculation. The host is busy, or the model is wrong.\n"
+	}
+	return text
 }
 
 func (r *Report) nodesTable() string {
 	table := results.Table{{
 		"request", "store", "nodes", "rate", fmt.Sprint("times ", r.Nodes[0], " nodes"), "lowest and highest rate",
-		"share used", "most forgiven", "failed", "map changes in each run",
+		"share used", "most forgiven", "failed", "map changes",
 	}}
 	var warnings strings.Builder
 	for _, workload := range []string{"put", "get"} {
@@ -64,7 +108,7 @@ func (r *Report) nodesTable() string {
 				busy := s.median(func(one *sample) float64 { return one.cpu / r.CPU })
 				forgiven := slices.Max(s.values(func(one *sample) float64 { return one.forgiven / r.CPU }))
 				table = append(table, []string{
-					titles[workload], store.Name, strconv.Itoa(nodes), perSecond(s.rate()), times(r.speedup(store.Name, workload, nodes)),
+					titles[workload], store.Name, strconv.Itoa(nodes), perSecond(s.rate()), r.speedupText(store.Name, workload, nodes),
 					s.spread((*sample).rate, count), percent(busy), percent(forgiven), s.failed(), s.changes(),
 				})
 				if i == 0 && busy < leastBusy {
@@ -79,17 +123,18 @@ func (r *Report) nodesTable() string {
 }
 
 func (r *Report) zonesTable() string {
-	table := results.Table{{"request", "store", "p50", "lowest and highest p50", "p99", "failed", "map changes in each run"}}
+	table := results.Table{{"request", "store", "p50", "p99", "failed", "map changes"}}
 	for _, workload := range zonesWorkloads {
 		for _, store := range r.Stores {
 			s := r.acrossZones[subject{store.Name, zones, workload}]
 			table = append(table, []string{
-				titles[workload], store.Name, milliseconds(s.p50()), s.spread((*sample).p50, milliseconds), milliseconds(s.median((*sample).p99)),
+				titles[workload], store.Name, r.latencyText(store.Name, workload), milliseconds(s.median((*sample).p99)),
 				s.failed(), s.changes(),
 			})
 		}
 	}
-	return fmt.Sprintf("Latency, with one node in each of three zones, and round trips of %s:\n\n%s", r.roundTripText(), table)
+	return fmt.Sprintf("Latency, with one node in each of three zones, and round trips of %s:\n\n%s\n%s",
+		r.roundTripText(), table, r.modelCheck())
 }
 
 func (r *Report) roundTripText() string { return fmt.Sprintf("%g ms", r.RoundTrip.Seconds()*1000) }
@@ -129,7 +174,7 @@ func (r *Report) sections() (all []section) {
 	footer := fmt.Sprintf("\nEach figure is the median of %d runs. %s\n", r.Runs, r.Host)
 	var parts []string
 	if r.hasPlot() {
-		parts = append(parts, fmt.Sprintf("![%s; the tables have the figures](%s)\n", plotTitle, plotName))
+		parts = append(parts, fmt.Sprintf("![%s; the tables list the figures](%s)\n", plotTitle, plotName))
 	}
 	if r.byNodes != nil {
 		parts = append(parts, r.nodesTable())
@@ -190,21 +235,15 @@ func (r *Report) Publish(root string) error {
 
 // summary returns the rows of the README.
 func (r *Report) summary() (rows [][]string) {
-	ours := r.Stores[0].Name
-	theirs := r.Stores[1].Name
+	ours, theirs := r.Stores[0].Name, r.Stores[1].Name
+	most := r.mostNodes()
 	for _, workload := range nodesWorkloads {
-		rows = append(rows, []string{
-			fmt.Sprintf("%ss a second, %d nodes against %d", titles[workload], r.mostNodes(), r.Nodes[0]),
-			times(r.speedup(ours, workload, r.mostNodes())), theirs + ": " + times(r.speedup(theirs, workload, r.mostNodes())),
-		})
+		label := fmt.Sprintf("%s throughput, from %d to %d nodes", titles[workload], r.Nodes[0], most)
+		rows = append(rows, []string{label, r.speedupText(ours, workload, most), r.speedupText(theirs, workload, most)})
 	}
-	labels := map[string]string{"get": "median latency of a GET", "put": "median latency of a PUT", "txn": "the same across zones, median latency"}
-	for workload, label := range labels {
-		rows = append(rows, []string{
-			label,
-			milliseconds(r.acrossZones[subject{ours, zones, workload}].p50()),
-			theirs + ": " + milliseconds(r.acrossZones[subject{theirs, zones, workload}].p50()),
-		})
+	for _, workload := range []string{"get", "put", "txn"} {
+		label := "Latency of a " + titles[workload]
+		rows = append(rows, []string{label, r.latencyText(ours, workload), r.latencyText(theirs, workload)})
 	}
 	return rows
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
@@ -76,11 +75,11 @@ func (s series) failed() string {
 	return strconv.FormatUint(sum, 10)
 }
 
-// changes formats the map changes of each run.
+// changes formats the number of map changes in all runs.
 func (s series) changes() string {
-	var each []string
+	var sum uint64
 	for _, one := range s {
-		each = append(each, strconv.FormatUint(one.changes, 10))
+		sum += one.changes
 	}
-	return strings.Join(each, ", ")
+	return strconv.FormatUint(sum, 10)
 }

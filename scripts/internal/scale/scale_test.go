@@ -48,6 +48,7 @@ func newReport() *Report {
 			r.byNodes[subject{"etcd", nodes, workload}] = newSeries(200, time.Millisecond, 0.05)
 		}
 	}
+	r.byNodes[subject{"Holdfast", 12, "put"}][0].Elapsed *= 2
 	r.byNodes[subject{"Holdfast", 6, "get"}] = newSeries(600, time.Millisecond, 0.05)
 	for _, workload := range zonesWorkloads {
 		r.acrossZones[subject{"Holdfast", zones, workload}] = newSeries(100, 77*time.Millisecond, 0)
@@ -69,9 +70,13 @@ func newReport() *Report {
 func TestPublishReplacesTheResults(t *testing.T) {
 	t.Parallel()
 	pages := map[string][]string{
-		"README.md": {"| PUTs a second, 12 nodes against 3 | × 4.00 | etcd: × 1.00 |", "| median latency of a PUT | 77.1 ms | etcd: 33.0 ms |"},
+		"README.md": {
+			"| PUT throughput, from 3 to 12 nodes | × 4.0 (2.0–4.0) | × 1.0 (1.0–1.0) |",
+			"| Latency of a PUT | 77.1 ms (77.1–77.1) | 33.0 ms (33.0–33.0) |",
+		},
 		"docs/reference/benchmarks.md": {
-			"| PUT | Holdfast | 12 | 1,200/s | × 4.00 | 120 to 1,201 | 100 % | 5 % | 1 | 7, 0, 0 |",
+			"| PUT | Holdfast | 12 | 1,200/s | × 4.0 (2.0–4.0) | 60 to 1,201 | 100 % | 5 % | 1 | 7 |",
+			"5.4 ms of the measured 77.1 ms", "**Warning:** the latency does not match",
 			"**Warning:** GET, 6 nodes", "the CPU share did not limit the rate",
 			"| script | 200/s | 100/s | **0.50** | 1.0 ms | 2 |",
 			"| MULTI with a shared hash | 16 | 160/s | × 2.00 | 1.0 ms | 1 |",
