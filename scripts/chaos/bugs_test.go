@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay/overlaytest"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
 )
 
@@ -42,7 +43,7 @@ func TestBugsCompile(t *testing.T) {
 		edited = append(edited, overlay.Mutation{Name: b.name, Edits: b.edits})
 	}
 	_, errOwners := overlay.Write(t.TempDir(), recordOwners)
-	if err := errors.Join(overlay.Check(".", edited), errOwners); err != nil {
+	if err := errors.Join(overlaytest.Check(".", edited), errOwners); err != nil {
 		t.Error(err)
 	}
 }

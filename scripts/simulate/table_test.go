@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay/overlaytest"
 )
 
 const root = "../.."
@@ -24,7 +25,7 @@ func TestTableFitsSources(t *testing.T) {
 		names[r.name] = true
 		all = append(all, r.mutation())
 	}
-	if err := overlay.Check(root, all); err != nil {
+	if err := overlaytest.Check(root, all); err != nil {
 		t.Error(err)
 	}
 }

@@ -21,9 +21,15 @@ const NoAssertions = "noassertions"
 // Edit replaces a text that the file must have exactly once.
 type Edit struct{ File, Old, New string }
 
-// apply returns the edited texts by the absolute names of their files. An edit applies to the result of
+// Mutation is a planted bug.
+type Mutation struct {
+	Name  string
+	Edits []Edit // the files are relative to the module's root
+}
+
+// Apply returns the edited texts by the absolute names of their files. An edit applies to the result of
 // earlier edits of the same file.
-func apply(edits []Edit) (map[string]string, error) {
+func Apply(edits []Edit) (map[string]string, error) {
 	texts := map[string]string{}
 	for _, e := range edits {
 		source, err := filepath.Abs(e.File)
@@ -47,7 +53,7 @@ func apply(edits []Edit) (map[string]string, error) {
 
 // Write writes edited copies of the files into dir, and returns the path for the -overlay flag.
 func Write(dir string, edits []Edit) (string, error) {
-	texts, err := apply(edits)
+	texts, err := Apply(edits)
 	if err != nil {
 		return "", fmt.Errorf("overlay: %w", err)
 	}

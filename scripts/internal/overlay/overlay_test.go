@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay/overlaytest"
 )
 
 func TestEditsOfOneFileAddUp(t *testing.T) {
@@ -47,7 +48,7 @@ func TestCheckRejectsInvalidMutation(t *testing.T) {
 	t.Parallel()
 	for replacement, isValid := range map[string]bool{"os.ReadFile(e.File)": true, "os.ReadEverything(source)": false} {
 		m := overlay.Mutation{Name: replacement, Edits: []overlay.Edit{{File: "overlay.go", Old: "os.ReadFile(source)", New: replacement}}}
-		if err := overlay.Check(".", []overlay.Mutation{m}); (err == nil) != isValid {
+		if err := overlaytest.Check(".", []overlay.Mutation{m}); (err == nil) != isValid {
 			t.Errorf("%s: got %v, want an error only if the edit does not compile", replacement, err)
 		}
 	}

@@ -1,4 +1,6 @@
-package overlay
+// Package overlaytest checks that planted bugs still compile. It is separate from package overlay so that the tools
+// need not build Go's type checker, which only their tests use.
+package overlaytest
 
 import (
 	"bytes"
@@ -17,18 +19,14 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-)
 
-// Mutation is a planted bug.
-type Mutation struct {
-	Name  string
-	Edits []Edit // the files are relative to the module's root
-}
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
+)
 
 // Check reports every mutation whose edits do not fit the sources, change nothing, or do not
 // compile. Such a mutation proves nothing. root is the module's root. Packages are checked one
 // by one, so Check does not notice that an edit breaks another package.
-func Check(root string, mutations []Mutation) error {
+func Check(root string, mutations []overlay.Mutation) error {
 	root, err := filepath.Abs(root)
 	if err != nil {
 		return fmt.Errorf("check mutations: %w", err)
@@ -67,7 +65,7 @@ type listedPackage struct {
 	DepOnly                 bool
 }
 
-func newChecker(root string, mutations []Mutation) (*checker, error) {
+func newChecker(root string, mutations []overlay.Mutation) (*checker, error) {
 	dirs := map[string]bool{}
 	for i := range mutations {
 		for _, e := range mutations[i].Edits {
@@ -116,7 +114,7 @@ func (c *checker) parse(p *listedPackage) error {
 }
 
 // check applies a mutation's edits, and type-checks the packages that they change.
-func (c *checker) check(m *Mutation) error {
+func (c *checker) check(m *overlay.Mutation) error {
 	edits := slices.Clone(m.Edits)
 	for i := range edits {
 		if edits[i].Old == edits[i].New {
@@ -124,7 +122,7 @@ func (c *checker) check(m *Mutation) error {
 		}
 		edits[i].File = filepath.Join(c.root, edits[i].File)
 	}
-	edited, err := apply(edits)
+	edited, err := overlay.Apply(edits)
 	if err != nil {
 		return err
 	}
