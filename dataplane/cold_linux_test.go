@@ -47,6 +47,7 @@ func (c *testCluster) evict() {
 		unix.Syscall(unix.SYS_MADVISE, m.StartAddr, m.EndAddr-m.StartAddr, unix.MADV_DONTNEED)
 		file, err := os.Open(m.Pathname)
 		check(err)
+		check(file.Sync()) // dirty pages cannot be evicted, and this binary may skip syncs
 		check(unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED))
 		file.Close()
 	}

@@ -26,7 +26,7 @@ func WriteFileAtomic(path string, content []byte) error {
 func WriteAndRename(ctx context.Context, temporary *os.File, path string, content []byte) error {
 	_, err := temporary.Write(content)
 	if err == nil {
-		err = temporary.Sync()
+		err = Sync(temporary)
 	}
 	if err := errors.Join(err, temporary.Close(), ctx.Err()); err != nil {
 		return err
@@ -44,7 +44,7 @@ func SyncDir(dir string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.Sync(), d.Close())
+	return errors.Join(Sync(d), d.Close())
 }
 
 // MakeDir creates a directory and any missing parents, and syncs their directory entries. Otherwise a power loss

@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -39,11 +40,16 @@ func (d *demo) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if d.cluster, err = cluster.New(cluster.Options{Dir: dir, Nodes: 10, Secure: d.Secure}); err != nil {
+	binary, err := chooseBinary(ctx, dir)
+	if err != nil {
+		return errors.Join(err, os.RemoveAll(dir))
+	}
+	if d.cluster, err = cluster.New(cluster.Options{Binary: binary, Dir: dir, Nodes: 10, Secure: d.Secure}); err != nil {
 		return err
 	}
 	err = d.show(ctx)
 	d.user.close()
+	d.cluster.Kill()() // handovers and flushes would only take time
 	d.cluster.Close()
 	if err != nil {
 		return fmt.Errorf("%w\nData and logs are in %s", err, dir)

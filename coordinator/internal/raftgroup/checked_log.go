@@ -45,6 +45,7 @@ func (s *checkedLog) open(dir string, readOnly bool) error {
 	return guardFile(func() (err error) {
 		s.BoltStore, err = raftboltdb.New(raftboltdb.Options{
 			Path:        filepath.Join(dir, raftFile),
+			NoSync:      datadir.SkipsSyncs(),
 			BoltOptions: &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType, ReadOnly: readOnly},
 		})
 		return err

@@ -100,7 +100,7 @@ func (t *progressTracker) write(p progress) error {
 	if _, err := t.file.WriteAt(fmt.Appendf(nil, "%-*s", progressSize, raw), 0); err != nil {
 		return err
 	}
-	return t.file.Sync()
+	return datadir.Sync(t.file)
 }
 
 func (t *progressTracker) close() error {

@@ -97,7 +97,7 @@ func openRaftFiles(dir string, tracker *progressTracker, log hclog.Logger, onDam
 	}
 
 	// A killed process may have left writes that are not synced. The progress file must not get ahead of them.
-	err = errors.Join(f.log.Sync(), datadir.SyncDir(f.snapshots.dir), datadir.SyncDir(dir))
+	err = errors.Join(datadir.Sync(f.log), datadir.SyncDir(f.snapshots.dir), datadir.SyncDir(dir))
 	if err == nil {
 		err = tracker.open(dir)
 	}

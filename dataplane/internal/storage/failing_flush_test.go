@@ -24,6 +24,7 @@ import (
 type faultyDB struct {
 	file    **os.File
 	writeAt *func([]byte, int64) (int, error)
+	noSync  *bool
 	path    string
 }
 
@@ -32,6 +33,7 @@ func newFaultyDB(db *bbolt.DB) faultyDB {
 	return faultyDB{
 		file:    (**os.File)(unsafe.Pointer(v.FieldByName("file").UnsafeAddr())),
 		writeAt: (*func([]byte, int64) (int, error))(unsafe.Pointer(v.FieldByName("ops").FieldByName("writeAt").UnsafeAddr())),
+		noSync:  &db.NoSync,
 		path:    db.Path(),
 	}
 }
@@ -52,6 +54,7 @@ func (f faultyDB) failWrite(n int, fault error, count *int) {
 
 // failSync makes the sync after the n-th write fail, and all later ones.
 func (f faultyDB) failSync(t *testing.T, n int) {
+	*f.noSync = false // even if this binary skips syncs
 	write := *f.writeAt
 	count := 0
 	*f.writeAt = func(b []byte, offset int64) (int, error) {

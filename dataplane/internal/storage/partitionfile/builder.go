@@ -3,6 +3,8 @@ package partitionfile
 import (
 	"errors"
 	"os"
+
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 )
 
 const (
@@ -102,7 +104,7 @@ func (b *fileBuilder) write(last bool) error {
 		return nil
 	}
 	b.unsynced = 0
-	return b.file.db.Sync()
+	return datadir.Sync(b.file.db)
 }
 
 func (b *fileBuilder) commit() error {

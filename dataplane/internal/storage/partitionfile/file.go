@@ -20,6 +20,7 @@ import (
 	bboltErrors "go.etcd.io/bbolt/errors"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
@@ -178,7 +179,7 @@ func (f *File) Rename(path string) error {
 }
 
 // Sync makes the transactions of an earlier process durable.
-func (f *File) Sync() error { return f.handle.Sync() }
+func (f *File) Sync() error { return datadir.Sync(f.handle) }
 
 // RewriteMetaPages writes bbolt's meta pages again, and syncs them. If an earlier process exited because a
 // sync failed, a meta page may exist only in the page cache, although the kernel treats it as synced. No other
@@ -341,6 +342,7 @@ func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err erro
 	}
 
 	db.AllocSize = GrowStep
+	db.NoSync = datadir.SkipsSyncs()
 	return db, handle, nil
 }
 

@@ -27,6 +27,9 @@ func (f *testFile) evictUnnoticed() {
 	if err := f.view(ForRequest, func(tx *mappedTx) error { return unix.Madvise(tx.data, unix.MADV_DONTNEED) }); err != nil {
 		f.t.Fatal(err)
 	}
+	if err := f.handle.Sync(); err != nil { // dirty pages cannot be evicted, and this binary may skip syncs
+		f.t.Fatal(err)
+	}
 	disk.DropPageCache(f.handle)
 }
 

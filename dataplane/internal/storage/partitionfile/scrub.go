@@ -10,6 +10,7 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -35,7 +36,7 @@ func (f *File) BeginScrub(id partition.ID, generation uint64, memory *PageMemory
 
 	err := s.checkMetaPages()
 	if disk.IsCorrupt(err) && s.direct != nil {
-		_ = s.direct.Sync() // see Step for why a sync precedes the second attempt
+		_ = datadir.Sync(s.direct) // see Step for why a sync precedes the second attempt
 		err = s.checkMetaPages()
 	}
 	if err != nil {
@@ -111,7 +112,7 @@ func (s *Scrub) Step(batch int64) (read int64, done bool, err error) {
 		// Flushed pages may not be on the disk yet, so the scrub syncs and reads again before it
 		// reports corruption. It ignores an error of this sync, because the next flush gets the
 		// same error on its own descriptor.
-		_ = s.direct.Sync()
+		_ = datadir.Sync(s.direct)
 		s.freelist = nil // the freelist was read before the sync
 		done, err = s.scrubBatch()
 	}

@@ -176,7 +176,7 @@ func (l *Log) sync(segments []segment) error {
 		if err != nil {
 			return err
 		}
-		if err := disk.JoinClose(file.Sync(), file); err != nil {
+		if err := disk.JoinClose(datadir.Sync(file), file); err != nil {
 			return err
 		}
 	}

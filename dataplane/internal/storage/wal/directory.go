@@ -73,7 +73,14 @@ type WritableFile interface {
 // osFile is a WritableFile of the operating system.
 type osFile struct{ *os.File }
 
-func (f osFile) SyncData() error { return disk.SyncData(f.File) }
+func (f osFile) Sync() error { return datadir.Sync(f.File) }
+
+func (f osFile) SyncData() error {
+	if datadir.SkipsSyncs() {
+		return nil
+	}
+	return disk.SyncData(f.File)
+}
 
 // OS is the file system of the operating system.
 type OS struct{}

@@ -1,0 +1,36 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+)
+
+// maxSyncTime is the slowest sync at which one drive can stand in for the disks of all servers. Their syncs queue up
+// behind each other, so at 20 ms the coordinators cannot store their votes before an election times out.
+const maxSyncTime = 3 * time.Millisecond
+
+const skipSyncs = "-ldflags=-X=github.com/holdfast-io/holdfast/coordinator/datadir.unsafeSkipSyncs=true"
+
+// chooseBinary returns the normal binary, unless the drive of dir is too slow for the demo. In that case it builds
+// one in dir that skips syncs. A killed process still loses nothing, because its writes remain in the page cache.
+func chooseBinary(ctx context.Context, dir string) (string, error) {
+	syncTime := bench.SyncTime(dir)
+	if syncTime <= maxSyncTime {
+		return cluster.Binary()
+	}
+
+	fmt.Printf("A sync takes %v on this drive, which is too slow to share among 15 servers.\n", syncTime.Round(time.Millisecond))
+	fmt.Println("The demo therefore uses a temporary build that skips syncs, which matter only if the power fails.")
+	binary := filepath.Join(dir, "holdfast")
+	build := exec.CommandContext(ctx, "go", "build", skipSyncs, "-o", binary, "github.com/holdfast-io/holdfast/cmd/holdfast")
+	if output, err := build.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build the demo's binary: %w: %s", err, output)
+	}
+	return binary, nil
+}
