@@ -56,14 +56,17 @@ step() {
 
 quick() {
   export GOGC=${GOGC:-400}
-  local short=true walk=1s
+  local slow walk=1s
+  slow=$(grep '^Test' scripts/slow-tests.txt | paste -s -d '|' -)
+  # In virtual time, more threads spend much of their CPU time waking each other up.
+  local unit=(-short -skip "^($slow)\$" -cpu 1)
   if [[ -n "${FULL:-}" ]]; then
-    short=false
+    unit=(-short=false)
     walk=3s
   fi
   echo "The first run compiles all tests, which takes minutes. Later runs repeat only what has changed."
   step "build" "the binary compiles" make build
-  step "unit tests" "packages and documents are correct" scripts/test.sh unit -short="$short"
+  step "unit tests" "packages and documents are correct" scripts/test.sh unit "${unit[@]}"
   step "simulation" "random faults break no guarantee" go run ./scripts/simulate -minutes 0.05
   step "random walk" "damaged disks lose nothing" scripts/test.sh walk -search "$walk"
   step "kill -9" "a real node dies, and no write is lost" scripts/test.sh kill

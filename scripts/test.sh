@@ -32,27 +32,19 @@ packages() {
   go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed "s|^$(go list -m)|.|" | grep -E "^\./($1)$" | grep -Ev "^\./($2)$"
 }
 
-# go_test ARGUMENT... is go test. Only its verbose output names skipped tests, so most of that is removed again.
+# go_test ARGUMENT... is go test, but reports packages as they finish and records skipped tests, except with -v.
 go_test() {
   [[ -z "$run_with" ]] || set -- -count=1 -exec "$run_with" "$@"
-  if [[ -z "${SKIPPED:-}" ]]; then
+  if [[ " $* " == *" -v "* && -z "${SKIPPED:-}" ]]; then
     go test "$@"
-    return
+  else
+    go test -json "$@" | go run ./scripts/testreport
   fi
-  go test -v "$@" | awk -v skipped="$SKIPPED" '
-    function flush() { for (t in lines) printf "%s", lines[t]; split("", lines); fflush() }
-    /^=== / { test = $3; next }
-    /^ *--- SKIP: / && lines[$3] !~ /it needs HOLDFAST_NIGHTLY=1/ { reason = lines[$3]; gsub(/^ +|\n/, "", reason); print $3 " (" reason ")" >>skipped }
-    /^ *--- (PASS|SKIP): / { delete lines[$3]; test = ""; next }
-    /^ok / { split("", lines); print; fflush(); next }
-    /^FAIL\t/ { flush(); print; next }
-    { lines[test] = lines[test] $0 "\n" }
-    END { flush() }'
 }
 
 # use_memory_for_files moves temporary files to a memory file system, if there is a suitable one.
 use_memory_for_files() {
-  # No test can see whether a sync reaches the disk. Without the wait for it, storage takes half the time.
+  [[ -z "${TMPDIR:-}" ]] || return 0 # the user has chosen a directory
   # Each node of a test reserves about 100 MB, and go test runs its binaries from the same directory.
   if grep ' /dev/shm ' /proc/mounts 2>/dev/null | tail -1 | grep -qv noexec && [[ -w /dev/shm && "$(df -Pk /dev/shm | awk 'NR == 2 { print $4 }')" -gt 5000000 ]]; then
     export TMPDIR=/dev/shm
@@ -69,9 +61,12 @@ shift || true
 case "$kind" in
   unit)
     use_memory_for_files
+    # No unit test can see whether a sync reaches the disk, so they skip most syncs. All other kinds make them.
+    skip_syncs="-ldflags=-X=$(go list -m)/coordinator/datadir.unsafeSkipSyncs=true"
     list=$(packages '.*' 'dataplane/simulation.*|scripts/.*')
     echo "testing $(($(wc -l <<<"$list") + 1)) packages" # scripts/check.sh shows the progress
-    go_test -p 4 -parallel 4 "$@" $list ./scripts/documents # tests that wait leave the CPUs to others
+    # Tests that wait leave the CPUs to others.
+    go_test -toolexec "'$PWD/scripts/test-toolexec.sh'" "$skip_syncs" -p 4 -parallel 4 "$@" $list ./scripts/documents
     ;;
   race)
     list=$(packages '.*' "$sequential|$planting|scripts/(documents|processtest)")

@@ -75,6 +75,11 @@ func anchors(document string) map[string]bool {
 func TestLinksLeadSomewhere(t *testing.T) {
 	t.Parallel()
 	documents := readDocuments(t)
+	headings := map[string]map[string]bool{}
+	for path, document := range documents {
+		headings[path] = anchors(document)
+	}
+
 	for path, document := range documents {
 		for _, m := range link.FindAllStringSubmatch(fenced.ReplaceAllString(document, ""), -1) {
 			if strings.Contains(m[1], "://") {
@@ -89,7 +94,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 				t.Errorf("%s links to %s, which does not exist", path, m[1])
 				continue
 			}
-			if anchor != "" && !anchors(documents[target])[anchor] {
+			if anchor != "" && !headings[target][anchor] {
 				t.Errorf("%s links to %s, but %s has no such heading", path, m[1], target)
 			}
 		}
@@ -111,6 +116,17 @@ func TestNamedTestsExist(t *testing.T) {
 			}
 		}
 	}
+
+	slow, err := os.ReadFile("../slow-tests.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(slow)) {
+		if test := strings.TrimSpace(line); !strings.HasPrefix(test, "#") && !exists[test] {
+			t.Errorf("scripts/slow-tests.txt names %s, which does not exist", test)
+		}
+	}
+
 	name := regexp.MustCompile("`((?:Test|Fuzz|Benchmark)[A-Z]\\w*)`")
 	for path, document := range readDocuments(t) {
 		for _, m := range name.FindAllStringSubmatch(document, -1) {
