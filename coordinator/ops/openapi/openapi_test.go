@@ -92,7 +92,7 @@ func sentProblems(t *testing.T) map[string]bool {
 		t.Fatal(err)
 	}
 	definition := regexp.MustCompile(
-		`(?:problem\{|ErrorResponse\{|problem\(w,)\s*(?:Status:\s*)?(\d+|http\.Status\w+),\s*(?:Code:\s*)?"([a-z-]+)"`)
+		`(?:problem\{|new\w*Problem\(|ErrorResponse\{|problem\(w,)\s*(?:Status:\s*)?(\d+|http\.Status\w+),\s*(?:Code:\s*)?"([a-z-]+)"`)
 	problems := map[string]bool{}
 	sources = append(sources,
 		"../../../dataplane/internal/api/gateway/problem.go",
