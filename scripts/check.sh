@@ -58,8 +58,7 @@ quick() {
   export GOGC=${GOGC:-400}
   local slow walk=1s
   slow=$(grep '^Test' scripts/slow-tests.txt | paste -s -d '|' -)
-  # In virtual time, more threads spend much of their CPU time waking each other up.
-  local unit=(-short -skip "^($slow)\$" -cpu 1)
+  local unit=(-short -skip "^($slow)\$")
   if [[ -n "${FULL:-}" ]]; then
     unit=(-short=false)
     walk=3s
