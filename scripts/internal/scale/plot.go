@@ -121,7 +121,8 @@ func (r *Report) drawCurves(c *results.Canvas, left int, workload string) {
 			medians[i] = bench.Median(ratios)
 			points = append(points, axes.at(nodes, medians[i]).Add(aside))
 
-			lowest, highest := axes.at(nodes, slices.Min(ratios)), axes.at(nodes, slices.Max(ratios))
+			lowest := axes.at(nodes, slices.Min(ratios))
+			highest := axes.at(nodes, slices.Max(ratios))
 			c.Line(markClasses[i]+"-curve", lowest.Add(aside), highest.Add(aside))
 		}
 		c.Curve(markClasses[i], points)

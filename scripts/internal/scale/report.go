@@ -235,7 +235,8 @@ func (r *Report) Publish(root string) error {
 
 // summary returns the rows of the README.
 func (r *Report) summary() (rows [][]string) {
-	ours, theirs := r.Stores[0].Name, r.Stores[1].Name
+	ours := r.Stores[0].Name
+	theirs := r.Stores[1].Name
 	most := r.mostNodes()
 	for _, workload := range nodesWorkloads {
 		label := fmt.Sprintf("%s throughput, from %d to %d nodes", titles[workload], r.Nodes[0], most)
