@@ -377,3 +377,17 @@ func FuzzOpen(f *testing.F) {
 		must(t, write(l), verify(l), l.Close())
 	})
 }
+
+// SyncData need not store the size of a new segment, and Open rejects a segment that is too short.
+func TestSizeOfNewSegmentIsDurable(t *testing.T) {
+	t.Parallel()
+	files := faultfiles.New()
+	o := options(t.TempDir(), files)
+	o.SegmentSize = 2 << 20 // more than the zeros that are written ahead
+	must(t, wal.Create(o, batch(1)))
+	must(t, files.Forget(o.Dir, o.Dir, func() bool { return false }))
+
+	l, err := open(o)
+	must(t, err)
+	must(t, l.Close())
+}
