@@ -1,7 +1,6 @@
 package partition
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -119,7 +118,7 @@ func isS3URL(text string) bool {
 // Backups is the state of the backup schedule. Its times are in Unix milliseconds.
 type Backups struct {
 	Since int64      `json:"since"` // when the URL or the interval was last set, or the map was recovered
-	Turn  NodeID     `json:"turn"`  // see Map.BackupNode
+	Turn  NodeID     `json:"turn"`  // the node that should take the next backup; see Map.BackupNode
 	Last  LastBackup `json:"last,omitzero"`
 	// Failure explains why the last attempt, made by FailedNode, failed. Both are empty after a success.
 	Failure    string `json:"failure,omitempty"`
@@ -167,12 +166,21 @@ func (m *Map) firstInSyncNode(isPreferred func(NodeID) bool) NodeID {
 			}
 		}
 	}
-	return cmp.Or(preferred, lowest)
+
+	if preferred != "" {
+		return preferred
+	}
+	return lowest
 }
 
 // IsBackupOverdue reports whether the next scheduled backup is late by more than half an interval.
 func (m *Map) IsBackupOverdue(now time.Time) bool {
-	every := m.Settings.Backup.Interval()
-	waited := now.Sub(time.UnixMilli(max(m.Backups.Since, m.Backups.Last.Time)))
-	return every > 0 && waited > every+max(every/2, minBackupGrace)
+	interval := m.Settings.Backup.Interval()
+	if interval <= 0 {
+		return false
+	}
+
+	waitingSince := time.UnixMilli(max(m.Backups.Since, m.Backups.Last.Time))
+	grace := max(interval/2, minBackupGrace)
+	return now.Sub(waitingSince) > interval+grace
 }

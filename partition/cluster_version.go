@@ -76,7 +76,8 @@ type ClusterVersionMark struct {
 func (m ClusterVersionMark) Check() error {
 	// Files of older builds name a release, but lack the key "cluster_version". Callers verify the checksum first.
 	lacksKey := m.ClusterVersion == 0 && slices.Contains(releases[:], m.Release)
-	if !lacksKey && m.ClusterVersion <= FirstClusterVersion && m.Release != releases[m.ClusterVersion] {
+	namesWrongRelease := m.ClusterVersion <= FirstClusterVersion && m.Release != releases[m.ClusterVersion]
+	if namesWrongRelease && !lacksKey {
 		return ErrNoClusterVersion
 	}
 
@@ -122,8 +123,10 @@ func AppendClusterVersion(b []byte, v ClusterVersion) []byte {
 	if v <= FirstClusterVersion {
 		return append(b, byte(FirstClusterVersion))
 	}
+
 	release := v.Mark().Release
-	return append(append(b, byte(v), byte(len(release))), release...)
+	b = append(b, byte(v), byte(len(release)))
+	return append(b, release...)
 }
 
 // ReadClusterVersion parses the header written by AppendClusterVersion and returns the remaining bytes. The error is a
@@ -139,12 +142,19 @@ func ReadClusterVersion(b []byte) (v ClusterVersion, rest []byte, err error) {
 		return FirstClusterVersion, b[1:], nil
 	case mark.ClusterVersion < FirstClusterVersion:
 		return 0, nil, &ClusterVersionError{Needed: mark, Highest: highestClusterVersion}
-	case len(b) < 2 || b[1] > maxReleaseSize || len(b) < 2+int(b[1]):
+	}
+
+	const nameStart = 2 // the name follows the cluster version and the name's length
+	if len(b) < nameStart {
+		return 0, nil, ErrNoClusterVersion
+	}
+	nameSize := int(b[1])
+	nameEnd := nameStart + nameSize
+	if nameSize > maxReleaseSize || len(b) < nameEnd {
 		return 0, nil, ErrNoClusterVersion
 	}
 
-	nameEnd := 2 + int(b[1])
-	mark.Release = string(b[2:nameEnd])
+	mark.Release = string(b[nameStart:nameEnd])
 	return mark.ClusterVersion, b[nameEnd:], mark.Check()
 }
 

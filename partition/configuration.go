@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // ID is the number of a partition, from 0 to the number of partitions minus one.
@@ -59,8 +60,8 @@ func (c *Configuration) Clone() *Configuration {
 	if c == nil {
 		return nil
 	}
-	own := *c
-	return &own
+	clone := *c
+	return &clone
 }
 
 // FindReplica returns the replica on a node from a list of replicas.
@@ -94,6 +95,12 @@ func (c *Configuration) IsLearner(node NodeID) bool {
 	return ok
 }
 
+// IsEligible reports whether the node has an eligible replica.
+func (c *Configuration) IsEligible(node NodeID) bool {
+	_, found := FindReplica(c.Eligible, node)
+	return found
+}
+
 // Contains reports whether any of the four lists names the node.
 func (c *Configuration) Contains(node NodeID) bool {
 	_, isUnavailable := FindReplica(c.Unavailable, node)
@@ -105,65 +112,25 @@ func (c *Configuration) Contains(node NodeID) bool {
 func compareReplicas(a, b Replica) int { return cmp.Compare(a.Node, b.Node) }
 
 // Equal reports whether two configurations are the same in every field.
-func (c *Configuration) Equal(d *Configuration) bool {
-	if c == d {
+func (c *Configuration) Equal(other *Configuration) bool {
+	if c == other {
 		return true
 	}
 
-	return c.ID == d.ID &&
-		c.Epoch == d.Epoch &&
-		c.Lineage == d.Lineage &&
-		c.Primary == d.Primary &&
-		c.MinInSync == d.MinInSync &&
-		slices.Equal(c.Replicas, d.Replicas) &&
-		slices.Equal(c.Learners, d.Learners) &&
-		slices.Equal(c.Eligible, d.Eligible) &&
-		slices.Equal(c.Unavailable, d.Unavailable)
-}
-
-// IsEligible reports whether the node has an eligible replica.
-func (c *Configuration) IsEligible(node NodeID) bool {
-	_, found := FindReplica(c.Eligible, node)
-	return found
+	return c.ID == other.ID &&
+		c.Epoch == other.Epoch &&
+		c.Lineage == other.Lineage &&
+		c.Primary == other.Primary &&
+		c.MinInSync == other.MinInSync &&
+		slices.Equal(c.Replicas, other.Replicas) &&
+		slices.Equal(c.Learners, other.Learners) &&
+		slices.Equal(c.Eligible, other.Eligible) &&
+		slices.Equal(c.Unavailable, other.Unavailable)
 }
 
 // Complete returns a new list of the replicas that hold every acknowledged write: first those in sync, then the
 // eligible ones.
 func (c *Configuration) Complete() []Replica { return slices.Concat(c.Replicas, c.Eligible) }
-
-// StoredReplica is a replica that a node found on its disk, as it reports it to the
-// coordinators. For a replica that cannot be opened, Epoch and Lineage are zero. Without such a report,
-// the coordinators would assume that the node has deleted the replica, or never had it.
-type StoredReplica struct {
-	Partition ID
-	Epoch     Epoch // the highest epoch that the node has adopted
-	Lineage   uint32
-	// Configuration is the one that the node adopted in Epoch. It is nil if the
-	// replica is lost, or if its application stores none.
-	Configuration *Configuration
-	Mark          Mark
-}
-
-// IsLost reports whether the node could not open the replica.
-func (r StoredReplica) IsLost() bool { return r.Lineage == 0 }
-
-// Mark records what is known to be wrong with a copy of a partition. A node stores the mark with the copy and reports
-// it to the coordinators (rule C9). A higher mark is worse.
-type Mark uint8
-
-const (
-	// Unmarked means that no corruption is known.
-	Unmarked Mark = iota
-	// Damaged means that a part of the copy fails its checksums. The rest is intact.
-	Damaged
-	// Diverged means that the copy differs from the committed data although its checksums match. It serves nothing.
-	Diverged
-)
-
-// String returns the mark's name in lower case.
-func (m Mark) String() string {
-	return [...]string{"unmarked", "damaged", "diverged"}[min(m, Diverged)]
-}
 
 // Promoted is a learner that a change adds to the in-sync replicas.
 type Promoted struct {
@@ -188,98 +155,12 @@ type Change struct {
 	Reason   string     `json:"reason"`   // an explanation for operators
 }
 
-// Move is one rebalancing step of a partition. It adds a replica on To, waits until that
-// replica is in sync, and then removes the replica on From. A move therefore never lowers the
-// number of in-sync replicas below what the partition had before. A move with Primary only
-// transfers the primary role.
-type Move struct {
-	Partition ID `json:"partition"`
-	// From is the node that loses its replica; "" if the move only adds one.
-	From NodeID `json:"from,omitempty"`
-	// To is the node that gets a replica; "" if the move only removes one.
-	To NodeID `json:"to,omitempty"`
-	// Primary is the next primary if the move only transfers the primary role, and "" otherwise.
-	Primary NodeID `json:"primary,omitempty"`
-	Reason  string `json:"reason"` // an explanation for operators
-	// StartVersion is the version of the map in which the move started; 0 in a plan.
-	StartVersion uint64 `json:"start_version,omitempty"`
-}
-
-// String describes the move without its reason: "partition-5: move a replica from n1 to
-// n4".
-func (v Move) String() string {
-	switch {
-	case v.Primary != "":
-		return fmt.Sprintf("%v: transfer the primary role to %s", v.Partition, v.Primary)
-	case v.From == "":
-		return fmt.Sprintf("%v: add a replica on %s", v.Partition, v.To)
-	case v.To == "":
-		return fmt.Sprintf("%v: remove the replica on %s", v.Partition, v.From)
+// ParseID parses the name of a partition: "partition-5" or "5".
+func ParseID(s string) (ID, error) {
+	digits := strings.TrimPrefix(s, "partition-")
+	v, err := strconv.ParseUint(digits, 10, 32)
+	if err != nil || strconv.FormatUint(v, 10) != digits {
+		return 0, fmt.Errorf("partition %q: want a number, or a name like %q", s, ID(5))
 	}
-	return fmt.Sprintf("%v: move a replica from %s to %s", v.Partition, v.From, v.To)
-}
-
-// Involves reports whether the move names the node.
-func (v Move) Involves(node NodeID) bool {
-	return v.From == node || v.To == node || v.Primary == node
-}
-
-// compareMoves is the sort order of the moves of a map.
-func compareMoves(a, b Move) int { return cmp.Compare(a.Partition, b.Partition) }
-
-// OutgoingReplica returns the replica that the partition's primary should remove now to
-// complete a move, or "". The replica is removed once its replacement is in sync and
-// min-in-sync replicas remain. It is never the primary: the primary hands over first.
-func OutgoingReplica(move *Move, c *Configuration) NodeID {
-	if move.From == "" || move.From == c.Primary || !c.InSync(move.From) {
-		return ""
-	}
-
-	awaitsReplacement := move.To != "" && !c.InSync(move.To)
-	tooFewRemain := len(c.Replicas)-1 < max(1, c.MinInSync)
-	if awaitsReplacement || tooFewRemain {
-		return ""
-	}
-	return move.From
-}
-
-// Successor returns the replica that the partition's primary should hand over to now for a
-// move, or "". That is the move's Primary, or the replica that replaces the current
-// primary, once it is in sync. If the move only removes the primary's replica, it is
-// another in-sync replica.
-func Successor(move *Move, c *Configuration) NodeID {
-	switch {
-	case move.Primary != "":
-		if move.Primary != c.Primary && c.InSync(move.Primary) {
-			return move.Primary
-		}
-	case move.From != c.Primary || move.From == "":
-		// The move does not affect the primary.
-	case move.To != "":
-		if c.InSync(move.To) {
-			return move.To
-		}
-	default:
-		for _, r := range c.Replicas {
-			if r.Node != move.From {
-				return r.Node
-			}
-		}
-	}
-	return ""
-}
-
-// OwnerSession identifies the lease under which one incarnation of a node owns partitions.
-// A node that lets its lease expire continues with a new session ID.
-type OwnerSession struct {
-	ID          uint64 // a random number
-	Node        NodeID
-	Incarnation Incarnation
-}
-
-// OwnerToken is a partition that a node owns, with the fencing token of that ownership. A later
-// owner of the partition always has a higher token.
-type OwnerToken struct {
-	Partition ID
-	Token     uint64
+	return ID(v), nil
 }

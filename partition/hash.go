@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"encoding"
 	"fmt"
-	"strconv"
-	"strings"
 	"unsafe"
 )
 
@@ -104,14 +102,4 @@ func HashTag(key []byte) []byte {
 		return tag[:end]
 	}
 	return key
-}
-
-// ParseID parses the name of a partition: "partition-5" or "5".
-func ParseID(s string) (ID, error) {
-	digits := strings.TrimPrefix(s, "partition-")
-	v, err := strconv.ParseUint(digits, 10, 32)
-	if err != nil || strconv.FormatUint(v, 10) != digits {
-		return 0, fmt.Errorf("partition %q: want a number, or a name like %q", s, ID(5))
-	}
-	return ID(v), nil
 }

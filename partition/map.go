@@ -8,7 +8,9 @@ package partition
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 )
 
 // Map is one version of the partition map. It is immutable.
@@ -29,46 +31,6 @@ type Map struct {
 	Backups        Backups           `json:"backups,omitzero"`
 	// Switchpoints are sorted by partition, and then by age. None is removed, because a copy may return at any time.
 	Switchpoints []Switchpoint `json:"switchpoints,omitempty" cluster_version:"3"`
-}
-
-// Restore is the cluster's latest restore of a backup. The zero value means that there has been none.
-type Restore struct {
-	Backup     string       `json:"backup"`     // the ID of the backup
-	Partitions int          `json:"partitions"` // the backup's partitions below this number are restored
-	ID         string       `json:"id"`         // random, so that two restores of one backup differ
-	Phase      RestorePhase `json:"phase"`
-}
-
-// RestorePhase is the stage that a restore has reached.
-type RestorePhase string
-
-// The phases of a restore. During the first three, the cluster rejects all other clients.
-const (
-	RestoreChecking RestorePhase = "checking" // nothing is written yet, and the cluster may contain clients' keys
-	RestoreWriting  RestorePhase = "writing"  // the cluster contains only keys from the backup
-	RestoreUnknown  RestorePhase = "unknown"  // the map was recovered, so the restore may have ended long ago
-	RestoreComplete RestorePhase = "complete"
-	RestoreRejected RestorePhase = "rejected" // the cluster was not empty, so nothing was written
-	RestoreAborted  RestorePhase = "aborted"
-)
-
-// RestoreStep begins a restore, records its progress, or ends it.
-type RestoreStep struct {
-	Restore  Restore `json:"restore"`
-	Previous string  `json:"previous,omitempty"` // in the first step, the ID of the previous restore, if any
-}
-
-// IsRunning reports whether the restore is in progress.
-func (r Restore) IsRunning() bool {
-	return r.Phase == RestoreChecking || r.Phase == RestoreWriting || r.Phase == RestoreUnknown
-}
-
-// Admits reports whether the cluster serves requests that carry this restore ID. Ordinary clients use the ID "".
-func (r Restore) Admits(id string) bool {
-	if !r.IsRunning() {
-		return id == ""
-	}
-	return id == r.ID && r.Phase != RestoreUnknown
 }
 
 // Stamp identifies a map and its history. After a restore from a backup, the coordinators
@@ -137,60 +99,23 @@ func (m *Map) ActiveNodes() (count int) {
 	return count
 }
 
-// RebalanceSettings limit rebalancing. An operator can change them at any time.
-type RebalanceSettings struct {
-	Paused bool `json:"paused"` // no move starts; moves in progress finish
-	// MaxConcurrentMoves limits the moves in progress in the cluster,
-	// MaxConcurrentMovesPerNode those that involve the same node. Zero means that no move
-	// starts.
-	MaxConcurrentMoves        int `json:"max_concurrent_moves"`
-	MaxConcurrentMovesPerNode int `json:"max_concurrent_moves_per_node"`
-	// Throttle limits the rebalancing traffic that each node sends, in bytes per second.
-	// Zero means no limit.
-	Throttle int64 `json:"throttle"`
-}
-
-// Upper limits of the fields of RebalanceSettings.
-const (
-	ConcurrentMovesLimit = 1<<31 - 1
-	ThrottleLimit        = 1<<62 - 1
-)
-
-// DefaultRebalance holds the settings of a new cluster. The throttle is a quarter of the bandwidth of a basic
-// cloud disk; docs/operate/capacity.md lists the resulting repair times. Even 1,000 nodes reach the per-node
-// limit at 2,000 moves, so the cluster-wide limit only bounds the size of a map change.
-var DefaultRebalance = RebalanceSettings{MaxConcurrentMoves: 4096, MaxConcurrentMovesPerNode: 4, Throttle: 32 << 20}
-
-// RebalanceChange changes some of the rebalance settings. A nil field keeps its setting, so
-// that concurrent changes of different settings do not undo each other.
-type RebalanceChange struct {
-	Paused                    *bool  `json:"paused,omitempty"`
-	MaxConcurrentMoves        *int   `json:"max_concurrent_moves,omitempty"`
-	MaxConcurrentMovesPerNode *int   `json:"max_concurrent_moves_per_node,omitempty"`
-	Throttle                  *int64 `json:"throttle,omitempty"`
-}
-
-// AsChange returns a change that sets every field to r's value.
-func (r RebalanceSettings) AsChange() RebalanceChange {
-	return RebalanceChange{
-		Paused:                    &r.Paused,
-		MaxConcurrentMoves:        &r.MaxConcurrentMoves,
-		MaxConcurrentMovesPerNode: &r.MaxConcurrentMovesPerNode,
-		Throttle:                  &r.Throttle,
+// PlacementStatus describes what the first placement is waiting for. It completes a sentence that
+// starts with "the cluster" or "the first placement". silent lists the nodes from which the
+// coordinators receive no heartbeats.
+func (m *Map) PlacementStatus(silent []NodeID) string {
+	var silentNodes []string
+	for i := range m.Nodes {
+		if id := m.Nodes[i].ID; slices.Contains(silent, id) {
+			silentNodes = append(silentNodes, string(id))
+		}
 	}
-}
 
-// ApplyTo returns r with the change applied.
-func (c RebalanceChange) ApplyTo(r RebalanceSettings) RebalanceSettings {
-	setIfGiven(&r.Paused, c.Paused)
-	setIfGiven(&r.MaxConcurrentMoves, c.MaxConcurrentMoves)
-	setIfGiven(&r.MaxConcurrentMovesPerNode, c.MaxConcurrentMovesPerNode)
-	setIfGiven(&r.Throttle, c.Throttle)
-	return r
-}
-
-func setIfGiven[T any](field, to *T) {
-	if to != nil {
-		*field = *to
+	switch {
+	case len(m.Nodes) < m.Settings.ExpectNodes:
+		return fmt.Sprintf("waits for %d nodes, has %d", m.Settings.ExpectNodes, len(m.Nodes))
+	case len(m.Nodes)-len(silentNodes) < m.Settings.ExpectNodes:
+		return fmt.Sprintf("waits for %d live nodes, has %d: the leading coordinator receives no heartbeats from %s",
+			m.Settings.ExpectNodes, len(m.Nodes)-len(silentNodes), strings.Join(silentNodes, ", "))
 	}
+	return "has all nodes: the partitions are being placed"
 }

@@ -39,7 +39,7 @@ func fewestMoves(m *Map) int {
 // zones and weights, either of two numbers is balanced.
 func (p *plan) allowedRange(node int) (low, high int) {
 	for i := range p.nodes {
-		if p.weights[i] != p.weights[0] || !p.spread.shareAll(i, 0) {
+		if p.weights[i] != p.weights[0] || !p.spread.inSameDomains(i, 0) {
 			return p.quota[node], p.quota[node]
 		}
 	}

@@ -84,8 +84,8 @@ func (n *Node) Clone() *Node {
 	if n == nil {
 		return nil
 	}
-	own := *n
-	return &own
+	clone := *n
+	return &clone
 }
 
 // Equal reports whether two nodes are the same in every field.
@@ -108,67 +108,6 @@ func (n *Node) Equal(o *Node) bool {
 		n.Trial == o.Trial &&
 		n.MetadataRevision == o.MetadataRevision &&
 		maps.Equal(n.Metadata, o.Metadata)
-}
-
-// IncarnationID is the random number that one incarnation of a node draws. It tells apart
-// two incarnations with the same number: a copy of a data directory reuses the stored
-// counter, but draws a different random number. Zero means "none". The text form is 16 hexadecimal
-// digits.
-type IncarnationID uint64
-
-// String returns the ID as 16 hexadecimal digits.
-func (s IncarnationID) String() string { return StoreID(s).String() }
-
-// MarshalText implements encoding.TextMarshaler.
-func (s IncarnationID) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (s *IncarnationID) UnmarshalText(text []byte) error {
-	var id StoreID
-	if id.UnmarshalText(text) != nil {
-		return fmt.Errorf("incarnation ID %q: want 16 hexadecimal digits", text)
-	}
-	*s = IncarnationID(id)
-	return nil
-}
-
-// Incarnation identifies one start of a node's process on one store: Number counts the
-// starts on that store, and ID is random. The zero value means "none". The text format is
-// "7-00c0ffee00c0ffee".
-type Incarnation struct {
-	Number uint64
-	ID     IncarnationID
-}
-
-// IsZero reports whether s is the zero value, "none".
-func (s Incarnation) IsZero() bool { return s == Incarnation{} }
-
-// String returns the number, a hyphen and the ID.
-func (s Incarnation) String() string { return strconv.FormatUint(s.Number, 10) + "-" + s.ID.String() }
-
-// MarshalText implements encoding.TextMarshaler.
-func (s Incarnation) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (s *Incarnation) UnmarshalText(text []byte) error {
-	number, id, _ := strings.Cut(string(text), "-")
-	v, err := strconv.ParseUint(number, 10, 64)
-	if err != nil {
-		return fmt.Errorf("incarnation %q: want a number, a hyphen and 16 hexadecimal digits", text)
-	}
-
-	if err := s.ID.UnmarshalText([]byte(id)); err != nil {
-		return fmt.Errorf("incarnation %q: %w", text, err)
-	}
-	s.Number = v
-	return nil
-}
-
-// SupersededBy reports whether current, the incarnation that the map names for the same
-// store, has replaced s. It returns false if s has the higher number, which means that the map
-// does not reflect the registration of s yet.
-func (s Incarnation) SupersededBy(current Incarnation) bool {
-	return s.Number < current.Number || (s.Number == current.Number && s.ID != current.ID)
 }
 
 // Incarnation returns the incarnation that the map names for the node.
@@ -197,72 +136,6 @@ func (n *Node) SameAddress(o *Node) bool {
 		return n.PeerAddr == o.PeerAddr
 	}
 	return n.HTTPAddr == o.HTTPAddr && maps.Equal(n.Services, o.Services)
-}
-
-// IsSuperseded reports whether the map next replaces self, an incarnation that old or an
-// earlier map named. This is the case if next names another store for the node, or an incarnation of
-// the same store that supersedes self (see Incarnation.SupersededBy).
-//
-// Two kinds of maps do not replace self:
-//
-//   - A map with a lower version, or with an earlier incarnation of the store. It comes
-//     from coordinators that were restored from a backup.
-//   - A map without the node. The reply to the node's next registration says whether it
-//     was removed.
-func IsSuperseded(old, next *Map, self *Node) bool {
-	after, known := next.Node(self.ID)
-	if !known || next.Version <= old.Version {
-		return false
-	}
-	if after.Store == self.Store && !self.Incarnation().SupersededBy(after.Incarnation()) {
-		return false
-	}
-
-	before, known := old.Node(self.ID)
-	return !known || before.Store != after.Store || before.Incarnation() != after.Incarnation()
-}
-
-// Membership is the coordinators' plan for a node: whether it receives a share of the
-// replicas, and whether it stays in the map.
-type Membership uint8
-
-const (
-	// Active nodes hold their share of the replicas.
-	Active Membership = iota
-	// Draining nodes stay in the map. Their replicas move to other nodes.
-	Draining
-	// Removing nodes leave the map once their replicas have moved to other nodes.
-	Removing
-	// Replaced nodes were unreachable for longer than the coordinators' replace-after.
-	// Other nodes get their replicas. The node becomes active again when it returns.
-	Replaced
-)
-
-var membershipNames = [...]string{"active", "draining", "removing", "replaced"}
-
-// String returns the membership in lower case, as in JSON.
-func (m Membership) String() string {
-	if int(m) >= len(membershipNames) {
-		return fmt.Sprintf("membership-%d", uint8(m))
-	}
-	return membershipNames[m]
-}
-
-// IsValid reports whether m is one of the constants.
-func (m Membership) IsValid() bool { return int(m) < len(membershipNames) }
-
-// MarshalText implements encoding.TextMarshaler.
-func (m Membership) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (m *Membership) UnmarshalText(text []byte) error {
-	for i, name := range membershipNames {
-		if name == string(text) {
-			*m = Membership(i)
-			return nil
-		}
-	}
-	return fmt.Errorf("membership %q: want active, draining, removing or replaced", text)
 }
 
 // MaxMetadataSize is the maximum size of a node's metadata: the bytes of all keys and values.

@@ -5,7 +5,6 @@ import (
 	"container/heap"
 	"fmt"
 	"slices"
-	"strings"
 )
 
 // Place computes the first placement: every partition gets epoch 1, as many replicas as the
@@ -31,14 +30,14 @@ func Place(nodes []Node, s Settings, newLineage func() uint32) ([]Configuration,
 
 	p := newPlacer(nodes, s)
 	p.setQuotas()
-	sets := make([][]int, s.Partitions)
-	for i := range sets {
-		sets[i] = p.placeNext(s.Partitions - i)
+	replicaSets := make([][]int, s.Partitions)
+	for i := range replicaSets {
+		replicaSets[i] = p.placeNext(s.Partitions - i)
 	}
-	primaries := choosePrimaries(sets, p.weights, nil)
+	primaries := choosePrimaries(replicaSets, p.weights, nil /* current */)
 
 	out := make([]Configuration, s.Partitions)
-	for i, set := range sets {
+	for i, set := range replicaSets {
 		c := Configuration{ID: ID(i), Epoch: 1, Primary: p.nodes[primaries[i]].ID, MinInSync: s.MinInSync}
 		for c.Lineage == 0 {
 			c.Lineage = newLineage()
@@ -52,29 +51,8 @@ func Place(nodes []Node, s Settings, newLineage func() uint32) ([]Configuration,
 	return out, nil
 }
 
-// PlacementStatus describes what the first placement is waiting for. It completes a sentence that
-// starts with "the cluster" or "the first placement". silent lists the nodes from which the
-// coordinators receive no heartbeats.
-func (m *Map) PlacementStatus(silent []NodeID) string {
-	var silentNodes []string
-	for i := range m.Nodes {
-		if id := m.Nodes[i].ID; slices.Contains(silent, id) {
-			silentNodes = append(silentNodes, string(id))
-		}
-	}
-
-	switch {
-	case len(m.Nodes) < m.Settings.ExpectNodes:
-		return fmt.Sprintf("waits for %d nodes, has %d", m.Settings.ExpectNodes, len(m.Nodes))
-	case len(m.Nodes)-len(silentNodes) < m.Settings.ExpectNodes:
-		return fmt.Sprintf("waits for %d live nodes, has %d: the leading coordinator receives no heartbeats from %s",
-			m.Settings.ExpectNodes, len(m.Nodes)-len(silentNodes), strings.Join(silentNodes, ", "))
-	}
-	return "has all nodes: the partitions are being placed"
-}
-
 // placer chooses the nodes for one partition after the other. It refers to nodes by their
-// index in nodes.
+// index in nodes. A domain is a failure domain: a zone or a machine.
 //
 // Each node has a quota of replicas, fixed in advance. While k partitions are left, the
 // rest can be placed exactly if no node's quota exceeds k and no domain's quota exceeds
@@ -120,7 +98,7 @@ func newPlacer(nodes []Node, s Settings) *placer {
 }
 
 func (p *placer) setQuotas() {
-	p.quota = computeQuotas(p.weights, p.spread, p.total, p.factor, nil)
+	p.quota = computeQuotas(p.weights, p.spread, p.total, p.factor, nil /* current */)
 	p.domainQuota = p.spread.newCounts()
 	for i, q := range p.quota {
 		p.spread.add(p.domainQuota, i, q)
@@ -142,8 +120,9 @@ func (p *placer) placeNext(remaining int) []int {
 
 	// Do the same for domains. Machines come first, because their replicas count towards their zones too.
 	for depth, l := range slices.Backward(p.spread) {
-		for domain, q := range p.domainQuota[depth] {
-			for l.count(p.chosen, domain) < q-l.limit*(remaining-1) {
+		for domain, quota := range p.domainQuota[depth] {
+			roomLater := l.limit * (remaining - 1)
+			for l.count(p.chosen, domain) < quota-roomLater {
 				p.choose(p.leastShared(func(i int) bool { return l.domain[i] == domain }))
 			}
 		}
@@ -173,21 +152,21 @@ func (p *placer) choose(i int) {
 // the nodes chosen so far. Among equals it returns the node with the highest quota.
 func (p *placer) leastShared(allowed func(i int) bool) int {
 	best := noNode
-	bestScore := 0
-	for i, q := range p.quota {
-		isCandidate := q != 0 && !p.isChosen[i] && allowed(i)
+	fewestShared := 0
+	for i, quota := range p.quota {
+		isCandidate := quota != 0 && !p.isChosen[i] && allowed(i)
 		if !isCandidate || !p.spread.allows(p.chosen, i, noNode) {
 			continue
 		}
 
-		score := 0
+		shared := 0
 		for _, j := range p.chosen {
-			score += p.sharedPartitions[i][j]
+			shared += p.sharedPartitions[i][j]
 		}
-		isBetter := best == noNode || cmp.Or(cmp.Compare(score, bestScore), cmp.Compare(p.quota[best], q)) < 0
-		if isBetter {
+		winsTie := best != noNode && shared == fewestShared && quota > p.quota[best]
+		if best == noNode || shared < fewestShared || winsTie {
 			best = i
-			bestScore = score
+			fewestShared = shared
 		}
 	}
 	return best
@@ -199,53 +178,60 @@ func (p *placer) leastShared(allowed func(i int) bool) int {
 // currently holds more than its quota, so that it can keep its replicas. If the limits leave
 // too little room, the quotas add up to less than total*factor.
 func computeQuotas(weights []int, s spread, total, factor int, current []int) []int {
-	d := &quotaHeap{weights: weights, current: current, quota: make([]int, len(weights))}
+	h := &quotaHeap{weights: weights, current: current, quota: make([]int, len(weights))}
 	inDomain := s.newCounts()
 	for i := range weights {
-		d.queue = append(d.queue, i)
+		h.queue = append(h.queue, i)
 	}
-	heap.Init(d)
+	heap.Init(h)
 
-	for assigned := 0; assigned < total*factor && len(d.queue) > 0; {
-		best := d.queue[0]
-		if d.quota[best] == total || s.isSaturated(inDomain, best, total) {
-			heap.Pop(d)
+	for assigned := 0; assigned < total*factor && len(h.queue) > 0; {
+		best := h.queue[0]
+		if h.quota[best] == total || s.isSaturated(inDomain, best, total) {
+			heap.Pop(h)
 			continue
 		}
 
-		d.quota[best]++
+		h.quota[best]++
 		s.add(inDomain, best, 1)
 		assigned++
-		heap.Fix(d, 0)
+		heap.Fix(h, 0)
 	}
-	return d.quota
+	return h.quota
 }
 
 // quotaHeap is a heap of the nodes that may still get replicas.
 type quotaHeap struct {
-	weights, current, quota []int
-	queue                   []int
+	weights []int
+	current []int // the replicas that each node holds now; nil in the first placement
+	quota   []int // the replicas assigned to each node so far
+	queue   []int // the nodes, in heap order
 }
 
-func (d *quotaHeap) Len() int      { return len(d.queue) }
-func (d *quotaHeap) Swap(i, j int) { d.queue[i], d.queue[j] = d.queue[j], d.queue[i] }
-func (d *quotaHeap) Push(x any)    { d.queue = append(d.queue, x.(int)) }
+func (h *quotaHeap) Len() int      { return len(h.queue) }
+func (h *quotaHeap) Swap(i, j int) { h.queue[i], h.queue[j] = h.queue[j], h.queue[i] }
+func (h *quotaHeap) Push(x any)    { h.queue = append(h.queue, x.(int)) }
 
-func (d *quotaHeap) Pop() any {
-	last := d.queue[len(d.queue)-1]
-	d.queue = d.queue[:len(d.queue)-1]
+func (h *quotaHeap) Pop() any {
+	last := h.queue[len(h.queue)-1]
+	h.queue = h.queue[:len(h.queue)-1]
 	return last
 }
 
 // Less compares (quota+1)/weight without dividing.
-func (d *quotaHeap) Less(i, j int) bool {
-	a, b := d.queue[i], d.queue[j]
-	if x, y := (d.quota[a]+1)*d.weights[b], (d.quota[b]+1)*d.weights[a]; x != y {
-		return x < y
+func (h *quotaHeap) Less(i, j int) bool {
+	a, b := h.queue[i], h.queue[j]
+	loadA := (h.quota[a] + 1) * h.weights[b]
+	loadB := (h.quota[b] + 1) * h.weights[a]
+	if loadA != loadB {
+		return loadA < loadB
 	}
-	if d.current != nil {
-		if x, y := d.current[a] > d.quota[a], d.current[b] > d.quota[b]; x != y {
-			return x
+
+	if h.current != nil {
+		aHoldsMore := h.current[a] > h.quota[a]
+		bHoldsMore := h.current[b] > h.quota[b]
+		if aHoldsMore != bHoldsMore {
+			return aHoldsMore
 		}
 	}
 	return a < b

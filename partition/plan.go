@@ -2,7 +2,6 @@ package partition
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 )
 
@@ -137,12 +136,12 @@ type plan struct {
 	replicaCount []int   // the length of hosted for each node
 	quota        []int   // the replicas that each node should have
 
-	sizes    []int64 // the bytes of each partition
-	space    []Space // the space of each node, after the planned moves
-	blocked  [][]int // the nodes of each partition whose learners lack the space to catch up
-	shedding []Move  // the moves that free disk space; their partitions are pinned
-	unplaced []Unplaced
-	needs    []need
+	sizes    []int64    // the bytes of each partition
+	space    []Space    // the space of each node, after the planned moves
+	blocked  [][]int    // the nodes of each partition whose learners lack the space to catch up
+	shedding []Move     // the moves that free disk space; their partitions are pinned
+	unplaced []Unplaced // the replicas that fit on no node, as reported to operators
+	needs    []need     // the same replicas, as the input of clearSpace
 
 	writeRepairs []Move // the moves of partitions that reject writes; their partitions are pinned
 
@@ -156,30 +155,8 @@ func newPlan(m *Map, o PlanOptions) *plan {
 	}
 
 	for i := range m.Nodes {
-		n := &m.Nodes[i]
-		if n.Membership != Active {
-			continue
-		}
-
-		p.index[n.ID] = len(p.nodes)
-		p.nodes = append(p.nodes, n)
-		p.weights = append(p.weights, n.Weight.thousandths())
-
-		full := o.IsFull != nil && o.IsFull(n.ID)
-		mayLead := !full && (o.IsLive == nil || o.IsLive(n.ID))
-		p.mayLead = append(p.mayLead, mayLead)
-		p.accepts = append(p.accepts, mayLead)
-		p.full = append(p.full, full)
-
-		unreachable := o.IsUnreachable != nil && o.IsUnreachable(n.ID)
-		p.unreachable = append(p.unreachable, unreachable)
-
-		avoid := o.ShouldAvoid != nil && o.ShouldAvoid(n.ID)
-		if mayLead && avoid {
-			p.avoided = append(p.avoided, len(p.nodes)-1)
-		}
-		if !mayLead || avoid || unreachable {
-			p.allMayLead = false
+		if n := &m.Nodes[i]; n.Membership == Active {
+			p.addNode(n, o)
 		}
 	}
 
@@ -189,6 +166,30 @@ func newPlan(m *Map, o PlanOptions) *plan {
 	p.loadPlacement(o)
 	p.setQuotas()
 	return p
+}
+
+// addNode gives an active node the next index, and records its state.
+func (p *plan) addNode(n *Node, o PlanOptions) {
+	full := o.IsFull != nil && o.IsFull(n.ID)
+	mayLead := !full && (o.IsLive == nil || o.IsLive(n.ID))
+	unreachable := o.IsUnreachable != nil && o.IsUnreachable(n.ID)
+	avoid := o.ShouldAvoid != nil && o.ShouldAvoid(n.ID)
+
+	index := len(p.nodes)
+	p.index[n.ID] = index
+	p.nodes = append(p.nodes, n)
+	p.weights = append(p.weights, n.Weight.thousandths())
+	p.mayLead = append(p.mayLead, mayLead)
+	p.accepts = append(p.accepts, mayLead) // later steps of the plan exclude more nodes
+	p.full = append(p.full, full)
+	p.unreachable = append(p.unreachable, unreachable)
+
+	if mayLead && avoid {
+		p.avoided = append(p.avoided, index)
+	}
+	if !mayLead || avoid || unreachable {
+		p.allMayLead = false
+	}
 }
 
 // setQuotas computes the quotas from the planned replicas.
@@ -219,17 +220,19 @@ func (p *plan) loadPlacement(o PlanOptions) {
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
 		move, isMoving := inProgress[c.ID]
-		p.pinned[i] = isMoving || len(c.Replicas) == 0 || c.Primary == ""
+		hasNoSource := len(c.Replicas) == 0 || c.Primary == ""
+		p.pinned[i] = isMoving || hasNoSource
 
 		for _, list := range [2][]Replica{c.Replicas, c.Learners} {
 			for _, r := range list {
 				n, isActive := p.index[r.Node]
-				switch {
-				case !isActive || (isMoving && r.Node == move.From):
-				// The replica is leaving.
-				case c.IsLearner(r.Node) && cannotCatchUp(c.ID, n):
+				isLeaving := !isActive || (isMoving && r.Node == move.From)
+				if isLeaving {
+					continue
+				}
+				if c.IsLearner(r.Node) && cannotCatchUp(c.ID, n) {
 					p.blocked[i] = append(p.blocked[i], n)
-				default:
+				} else {
 					p.current[i] = append(p.current[i], n)
 				}
 			}
@@ -271,142 +274,25 @@ func (p *plan) addReplica(id ID, node int) {
 	p.planned[id] = append(p.planned[id], node)
 	p.hosted[node] = append(p.hosted[node], id)
 	p.replicaCount[node]++
-	p.space[node].Available -= int64(p.moveCost(id, node)) * p.sizes[id]
+	p.space[node].Available -= p.extraBytes(id, node)
 }
 
 func (p *plan) removeReplica(id ID, node int) {
 	p.planned[id] = slices.DeleteFunc(p.planned[id], func(n int) bool { return n == node })
-	at := slices.Index(p.hosted[node], id)
-	p.hosted[node][at] = p.hosted[node][len(p.hosted[node])-1]
-	p.hosted[node] = p.hosted[node][:len(p.hosted[node])-1]
+
+	hosted := p.hosted[node]
+	last := len(hosted) - 1
+	hosted[slices.Index(hosted, id)] = hosted[last]
+	p.hosted[node] = hosted[:last]
+
 	p.replicaCount[node]--
-	p.space[node].Available += int64(p.moveCost(id, node)) * p.sizes[id]
+	p.space[node].Available += p.extraBytes(id, node)
 }
 
-// urgency is the class of a move. More urgent moves come first in a plan.
-type urgency uint8
-
-const (
-	missingReplica urgency = iota // a partition lacks a replica
-	shortOfSpace                  // a node gives a replica away before its disk is full
-	mustLeave                     // a replica must leave its node
-	unevenLoad                    // the nodes' shares are uneven
-	urgencyCount
-)
-
-// moves returns the planned moves, the most urgent first.
-func (p *plan) moves() []Move {
-	byUrgency := [urgencyCount][]Move{missingReplica: slices.Clip(p.writeRepairs), shortOfSpace: p.shedding}
-	for i := range p.planned {
-		if p.pinned[i] {
-			continue
-		}
-		c := &p.m.Partitions[i]
-		for _, v := range p.partitionMoves(c) {
-			var u urgency
-			u, v.Reason = p.classify(c, v)
-			byUrgency[u] = append(byUrgency[u], v)
-		}
+// extraBytes returns the disk space that a planned replica needs beyond what the node uses now.
+func (p *plan) extraBytes(id ID, node int) int64 {
+	if slices.Contains(p.current[id], node) {
+		return 0
 	}
-	return slices.Concat(byUrgency[:]...)
-}
-
-// partitionMoves returns the moves that lead to the planned nodes of a partition. Each
-// move pairs a node to add with one to remove, until one of the two lists runs out.
-func (p *plan) partitionMoves(c *Configuration) (out []Move) {
-	added := p.nodesOnlyInFirst(p.planned[c.ID], p.current[c.ID])
-	removed := p.outgoingNodes(c, p.planned[c.ID])
-
-	for n := range max(len(added), len(removed)) {
-		v := Move{Partition: c.ID}
-		if n < len(added) {
-			v.To = added[n]
-		}
-		if n < len(removed) {
-			v.From = removed[n]
-		}
-
-		if v.To == "" && !p.isSpare(c, v.From) {
-			continue // there is no other node, so the replica stays
-		}
-		out = append(out, v)
-	}
-	return out
-}
-
-// isSpare reports whether a partition is fully replicated even without its replica on node. Learners without disk
-// space do not count, because the leader would cancel the removal and the next plan would start it again. An
-// eligible replica is never spare, because it may have to become primary (rule C5).
-func (p *plan) isSpare(c *Configuration, node NodeID) bool {
-	if c.IsEligible(node) {
-		return false
-	}
-
-	others := len(p.current[c.ID])
-	if n, isActive := p.index[node]; isActive && slices.Contains(p.current[c.ID], n) {
-		others--
-	}
-	return others >= p.factor && len(c.Replicas)+len(c.Learners) > p.m.Settings.ReplicationFactor
-}
-
-// nodesOnlyInFirst returns the nodes that are in a and not in b.
-func (p *plan) nodesOnlyInFirst(a, b []int) (out []NodeID) {
-	for _, n := range a {
-		if !slices.Contains(b, n) {
-			out = append(out, p.nodes[n].ID)
-		}
-	}
-	return out
-}
-
-// outgoingNodes returns the nodes that have a replica of the partition but are not in the
-// planned set. Nodes that are not active come first.
-func (p *plan) outgoingNodes(c *Configuration, planned []int) (out []NodeID) {
-	var active []NodeID
-	for _, list := range [2][]Replica{c.Replicas, c.Learners} {
-		for _, r := range list {
-			n, isActive := p.index[r.Node]
-			switch {
-			case !isActive:
-				out = append(out, r.Node)
-			case !slices.Contains(planned, n):
-				active = append(active, r.Node)
-			}
-		}
-	}
-	return append(out, active...)
-}
-
-// classify returns the urgency of a move and its reason for operators.
-func (p *plan) classify(c *Configuration, v Move) (u urgency, reason string) {
-	if v.From == "" {
-		replicas := len(c.Replicas) + len(c.Learners)
-		return missingReplica, fmt.Sprintf("it has %d of %d replicas", replicas, p.m.Settings.ReplicationFactor)
-	}
-
-	if n, known := p.m.Node(v.From); known && n.Membership != Active {
-		if n.Membership == Replaced {
-			return missingReplica, fmt.Sprintf("%s has been down for too long", v.From)
-		}
-		return mustLeave, fmt.Sprintf("%s is %v", v.From, n.Membership)
-	}
-
-	from := p.index[v.From]
-	if v.To == "" {
-		return mustLeave, fmt.Sprintf("it has more than %d replicas", p.factor)
-	}
-	if p.full[from] && !c.InSync(v.From) {
-		return missingReplica, fmt.Sprintf("the disk of %s is full and its replica is not in sync", v.From)
-	}
-	if slices.Contains(p.blocked[c.ID], from) {
-		return missingReplica, fmt.Sprintf("%s lacks the disk space to catch up", v.From)
-	}
-
-	to := p.index[v.To]
-	for _, l := range p.spread {
-		if l.domain[from] != l.domain[to] && l.isExceeded(p.current[c.ID], from) {
-			return mustLeave, fmt.Sprintf("%s %q has too many of its replicas", l.kind, l.names[l.domain[from]])
-		}
-	}
-	return unevenLoad, fmt.Sprintf("%s has less than its share", v.To)
+	return p.sizes[id]
 }

@@ -17,15 +17,24 @@ type need struct {
 // clearSpace moves replicas away from a node, so that a later plan can give it a replica that fits nowhere now.
 // It returns that node, or "".
 func (p *plan) clearSpace(isSpaceChanging bool) NodeID {
+	// Space that an earlier plan has freed is reserved, so the remaining steps must not fill it.
 	for n := range p.nodes {
-		p.accepts[n] = p.accepts[n] && !p.space[n].IsCleared
+		if p.space[n].IsCleared {
+			p.accepts[n] = false
+		}
 	}
+
+	// Other moves, whether recent or planned, may free the space by themselves.
 	if len(p.needs) == 0 || isSpaceChanging || len(p.moves()) > 0 {
 		return ""
 	}
 
-	for _, need := range p.needs[:min(len(p.needs), maxNeeds)] {
-		if id, node := p.nodeToClear(need); node != noNode && p.clearNode(node, id) {
+	for _, unmet := range p.needs[:min(len(p.needs), maxNeeds)] {
+		id, node := p.nodeToClear(unmet)
+		if node == noNode {
+			continue
+		}
+		if p.clearNode(node, id) {
 			p.accepts[node] = false
 			return p.nodes[node].ID
 		}
@@ -36,13 +45,13 @@ func (p *plan) clearSpace(isSpaceChanging bool) NodeID {
 // nodeToClear picks the smallest partition of a need that would fit on some node if that node were emptier. Among
 // such nodes, it returns the one with the most available space. Clearing only adds to that space, so the next plan
 // chooses the same node.
-func (p *plan) nodeToClear(need need) (ID, int) {
-	for _, id := range slices.Backward(need.ids) {
+func (p *plan) nodeToClear(unmet need) (ID, int) {
+	for _, id := range slices.Backward(unmet.ids) {
 		best := noNode
 		for n, space := range p.space {
 			isUsable := p.mayLead[n] && !space.IsUnreliable && !slices.Contains(p.avoided, n)
-			canHold := isUsable && space.Available < p.sizes[id] && p.sizes[id] <= space.Capacity
-			if !canHold || !p.keepsSpread(id, n, need.from) {
+			fitsOnceCleared := space.Available < p.sizes[id] && p.sizes[id] <= space.Capacity
+			if !isUsable || !fitsOnceCleared || !p.keepsSpread(id, n, unmet.from) {
 				continue
 			}
 			if best == noNode || space.Available > p.space[best].Available {
@@ -59,18 +68,19 @@ func (p *plan) nodeToClear(need need) (ID, int) {
 
 // clearNode plans moves that free enough space on node for the partition, and reports whether it succeeded.
 func (p *plan) clearNode(node int, id ID) bool {
-	before := len(p.shedding)
+	firstMove := len(p.shedding)
 	reason := fmt.Sprintf("%s needs the disk space for %v", p.nodes[node].ID, id)
-	if p.giveAway(node, p.sizes[id]-p.space[node].Available, reason) <= 0 {
+	bytesMissing := p.giveAway(node, p.sizes[id]-p.space[node].Available, reason)
+	if bytesMissing <= 0 {
 		return true
 	}
 
 	// The moves do not free enough space, so undo them.
-	for _, v := range p.shedding[before:] {
-		p.removeReplica(v.Partition, p.index[v.To])
-		p.addReplica(v.Partition, node)
-		p.pinned[v.Partition] = false
+	for _, move := range p.shedding[firstMove:] {
+		p.removeReplica(move.Partition, p.index[move.To])
+		p.addReplica(move.Partition, node)
+		p.pinned[move.Partition] = false
 	}
-	p.shedding = p.shedding[:before]
+	p.shedding = p.shedding[:firstMove]
 	return false
 }

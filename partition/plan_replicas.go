@@ -1,20 +1,19 @@
 package partition
 
 import (
-	"cmp"
 	"slices"
 )
 
 // addMissing adds replicas to partitions that have too few. Avoided nodes, and then domains
 // at their limit, get only replicas that no other node can take.
 func (p *plan) addMissing() {
-	p.setAccepts(p.avoided, false)
+	p.excludeAvoided()
 	p.addWhere(func(ID) bool { return true }, p.addOne)
 
-	p.setAccepts(p.avoided, true)
+	p.includeAvoided()
 	p.addWhere(p.isUnderReplicated, p.addOne)
 	p.addWhere(p.isUnderReplicated, p.addBeyondLimit)
-	p.setAccepts(p.avoided, false)
+	p.excludeAvoided()
 }
 
 // addBeyondLimit adds a replica in a zone or machine that is already at its limit, choosing the one
@@ -36,8 +35,13 @@ func (p *plan) addBeyondLimit(id ID) bool {
 // a node that already holds the partition, and then the one that is furthest below its quota.
 func (p *plan) leastCrowded(id ID, set []int, allowed func(n int) bool) int {
 	isBetter := func(a, b int) bool {
-		order := cmp.Or(p.spread.compareCrowding(set, a, b), p.moveCost(id, a)-p.moveCost(id, b))
-		return order < 0 || (order == 0 && p.hasMoreExcess(b, a))
+		if order := p.spread.compareCrowding(set, a, b); order != 0 {
+			return order < 0
+		}
+		if extraMoves := p.moveCost(id, a) - p.moveCost(id, b); extraMoves != 0 {
+			return extraMoves < 0
+		}
+		return p.hasMoreExcess(b, a)
 	}
 
 	best := noNode
@@ -49,9 +53,17 @@ func (p *plan) leastCrowded(id ID, set []int, allowed func(n int) bool) int {
 	return best
 }
 
-func (p *plan) setAccepts(nodes []int, accepts bool) {
-	for _, n := range nodes {
-		p.accepts[n] = accepts
+// excludeAvoided keeps new replicas off the nodes that PlanOptions.ShouldAvoid selects.
+func (p *plan) excludeAvoided() {
+	for _, n := range p.avoided {
+		p.accepts[n] = false
+	}
+}
+
+// includeAvoided undoes excludeAvoided.
+func (p *plan) includeAvoided() {
+	for _, n := range p.avoided {
+		p.accepts[n] = true
 	}
 }
 
@@ -60,7 +72,7 @@ func (p *plan) setAccepts(nodes []int, accepts bool) {
 func (p *plan) isUnderReplicated(id ID) bool {
 	count := len(p.current[id])
 	for _, r := range p.m.Partitions[id].Replicas {
-		if _, stays := p.index[r.Node]; !stays {
+		if _, isActive := p.index[r.Node]; !isActive {
 			count++
 		}
 	}
@@ -96,7 +108,11 @@ func (p *plan) addOne(id ID) bool {
 	}
 
 	for n := range p.nodes {
-		if p.replicaCount[n] == p.quota[n] && p.canPlace(id, n, noNode) && p.raiseQuota(n) {
+		isCandidate := p.replicaCount[n] == p.quota[n] && p.canPlace(id, n, noNode)
+		if !isCandidate {
+			continue
+		}
+		if p.tryRaiseQuota(n) {
 			p.addReplica(id, n)
 			return true
 		}
@@ -118,28 +134,12 @@ func (p *plan) addOne(id ID) bool {
 	return true
 }
 
-// maxFailedSearchWork limits the product of a plan's failed chain searches and its number of partitions. If the nodes
-// below their quotas lack disk space, the search fails for every missing replica, after visiting all replicas.
-const maxFailedSearchWork = 1 << 16
-
-// addByChain adds a replica by a chain of moves that ends at a node below its quota.
-func (p *plan) addByChain(id ID) bool {
-	if p.failedSearches*len(p.planned) >= maxFailedSearchWork {
-		return false
-	}
-	if p.applyCheapestChain(p.searchFromPartition(id)) {
-		return true
-	}
-	p.failedSearches++
-	return false
-}
-
-// raiseQuota swaps a node's quota with that of an equivalent node whose quota is one higher and not
+// tryRaiseQuota swaps a node's quota with that of an equivalent node whose quota is one higher and not
 // used up, which leaves the placement as even as before. It returns false if there is no such node.
-func (p *plan) raiseQuota(node int) bool {
+func (p *plan) tryRaiseQuota(node int) bool {
 	for n := range p.nodes {
-		isEqual := p.spread.shareAll(n, node) && p.weights[n] == p.weights[node]
-		if isEqual && p.quota[n] == p.quota[node]+1 && p.replicaCount[n] < p.quota[n] {
+		isEquivalent := p.spread.inSameDomains(n, node) && p.weights[n] == p.weights[node]
+		if isEquivalent && p.quota[n] == p.quota[node]+1 && p.replicaCount[n] < p.quota[n] {
 			p.quota[n], p.quota[node] = p.quota[node], p.quota[n]
 			return true
 		}
@@ -195,16 +195,25 @@ func (p *plan) isInSync(id ID, node int) bool { return p.m.Partitions[id].InSync
 // balance moves replicas from nodes above their quota to nodes below it.
 func (p *plan) balance() {
 	for n := range p.nodes {
-		p.accepts[n] = p.accepts[n] && !p.space[n].IsUnreliable
+		if p.space[n].IsUnreliable {
+			p.accepts[n] = false
+		}
 	}
 
 	// Direct moves are cheap to find, so use them up before searching for chains.
 	for to := range p.nodes {
-		for p.accepts[to] && p.replicaCount[to] < p.quota[to] && p.moveDirectly(to) {
+		for p.accepts[to] && p.replicaCount[to] < p.quota[to] {
+			if !p.moveDirectly(to) {
+				break
+			}
 		}
 	}
 
-	for p.applyCheapestChain(p.searchFromOverloaded()) {
+	for {
+		search := p.searchFromOverloaded()
+		if !p.applyCheapestChain(search) {
+			return
+		}
 	}
 }
 
@@ -245,145 +254,4 @@ func (p *plan) partitionToGive(from, to int) (id ID, ok bool) {
 		}
 	}
 	return id, ok
-}
-
-// hop moves a partition's replica from one node to another, as a part of a chain.
-type hop struct {
-	id       ID
-	from, to int // from is noNode if the replica is only added
-}
-
-// label is the cheapest known way to get one more replica onto a node.
-type label struct {
-	cost    int
-	hop     hop
-	reached bool
-}
-
-// pathSearch searches for the cheapest chain of hops that ends at a node below its quota. A
-// hop to a node that does not hold the partition now costs one move, and a hop away from a node
-// that received it in this plan saves one. The search thus revises earlier decisions of
-// the plan where that is cheaper. This is the successive shortest path algorithm for
-// minimum-cost flows (Ahuja, Magnanti and Orlin, Network Flows, 1993, ch. 9).
-type pathSearch struct {
-	p      *plan
-	labels []label
-	queue  []int
-}
-
-// searchFromPartition starts a search at a partition that lacks a replica.
-func (p *plan) searchFromPartition(id ID) *pathSearch {
-	s := &pathSearch{p: p, labels: make([]label, len(p.nodes))}
-	for n := range p.nodes {
-		if p.canPlace(id, n, noNode) {
-			s.relax(n, p.moveCost(id, n), hop{id: id, from: noNode, to: n})
-		}
-	}
-	return s
-}
-
-// searchFromOverloaded starts a search at all nodes above their quota.
-func (p *plan) searchFromOverloaded() *pathSearch {
-	s := &pathSearch{p: p, labels: make([]label, len(p.nodes))}
-	for n := range p.nodes {
-		if p.replicaCount[n] > p.quota[n] {
-			s.relax(n, 0, hop{from: noNode, to: noNode})
-		}
-	}
-	return s
-}
-
-// moveCost returns the number of moves required to put a partition on a node: 0 if it is
-// already there, and 1 otherwise.
-func (p *plan) moveCost(id ID, node int) int {
-	if slices.Contains(p.current[id], node) {
-		return 0
-	}
-	return 1
-}
-
-// relax records a way to a node if it is the cheapest so far.
-func (s *pathSearch) relax(node, cost int, by hop) {
-	if l := &s.labels[node]; !l.reached || cost < l.cost {
-		*l = label{cost: cost, hop: by, reached: true}
-		if !slices.Contains(s.queue, node) {
-			s.queue = append(s.queue, node)
-		}
-	}
-}
-
-// applyCheapestChain finds the cheapest chain and applies it to the plan. It returns false
-// if there is none.
-func (p *plan) applyCheapestChain(s *pathSearch) bool {
-	// Earlier decisions can create a cycle with a negative cost. The limit ends the search.
-	maxSteps := 8 * len(p.nodes) * len(p.nodes)
-	for steps := 0; len(s.queue) > 0 && steps < maxSteps; steps++ {
-		node := s.queue[0]
-		s.queue = s.queue[1:]
-		s.expand(node)
-	}
-
-	best := noNode
-	for n := range p.nodes {
-		l := &s.labels[n]
-		canEndChain := l.reached && p.accepts[n] && p.replicaCount[n] < p.quota[n]
-		if canEndChain && (best == noNode || l.cost < s.labels[best].cost) {
-			best = n
-		}
-	}
-	if best == noNode {
-		return false
-	}
-	return s.applyChain(best)
-}
-
-// expand tries to move each replica of a node to every other node.
-func (s *pathSearch) expand(node int) {
-	p := s.p
-	cost := s.labels[node].cost
-	for _, id := range p.hosted[node] {
-		if p.pinned[id] {
-			continue
-		}
-
-		saved := p.moveCost(id, node)
-		for to := range p.nodes {
-			total := cost + p.moveCost(id, to) - saved
-			isCheaper := !s.labels[to].reached || total < s.labels[to].cost
-			if isCheaper && p.canPlace(id, to, node) {
-				s.relax(to, total, hop{id: id, from: node, to: to})
-			}
-		}
-	}
-}
-
-// applyChain applies the chain that ends at a node, starting with its last hop. It stops at
-// a hop that earlier hops of the chain made impossible, and where the chain returns to a
-// node. The hops applied until then are valid on their own.
-func (s *pathSearch) applyChain(end int) bool {
-	p := s.p
-	moved := false
-	seen := map[int]bool{}
-
-	for node := end; !seen[node]; {
-		seen[node] = true
-		h := s.labels[node].hop
-		if h.to == noNode {
-			return moved
-		}
-		if !p.canPlace(h.id, h.to, h.from) || (h.from != noNode && !slices.Contains(p.planned[h.id], h.from)) {
-			return moved
-		}
-
-		if h.from != noNode {
-			p.removeReplica(h.id, h.from)
-		}
-		p.addReplica(h.id, h.to)
-		moved = true
-		if h.from == noNode {
-			return true
-		}
-		node = h.from
-	}
-	return moved
 }

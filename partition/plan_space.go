@@ -75,10 +75,10 @@ func (p *plan) keepUnreplaced() {
 
 // lacksSpace reports whether a live node could get a replica of the partition if it had the space.
 func (p *plan) lacksSpace(id ID) bool {
-	inAnyDomain := p.isUnderReplicated(id)
+	mayExceedSpread := p.isUnderReplicated(id) // see addBeyondLimit
 	for n := range p.nodes {
 		isTooSmall := p.mayLead[n] && !slices.Contains(p.planned[id], n) && !p.fits(id, n)
-		if isTooSmall && (inAnyDomain || p.keepsSpread(id, n, noNode)) {
+		if isTooSmall && (mayExceedSpread || p.keepsSpread(id, n, noNode)) {
 			return true
 		}
 	}
@@ -104,19 +104,26 @@ func (p *plan) addUnplaced(n need, reason string) {
 
 // shed moves replicas away from the nodes that are short of space.
 func (p *plan) shed() {
-	for i := range p.planned {
-		for _, list := range [2][]int{p.current[i], p.blocked[i]} {
-			for _, n := range list {
-				if !p.pinned[i] && len(p.planned[i]) == p.factor && !slices.Contains(p.planned[i], n) {
-					p.space[n].Shortage -= p.sizes[i] // the replica leaves anyway
-				}
-			}
-		}
-	}
-
+	p.deductOutgoingFromShortages()
 	for n := range p.nodes {
 		if p.space[n].Shortage > 0 {
 			p.shedFrom(n)
+		}
+	}
+}
+
+// deductOutgoingFromShortages reduces each node's shortage by the replicas that the plan already takes from it.
+func (p *plan) deductOutgoingFromShortages() {
+	for i := range p.planned {
+		if p.pinned[i] || len(p.planned[i]) != p.factor {
+			continue
+		}
+		for _, holders := range [2][]int{p.current[i], p.blocked[i]} {
+			for _, n := range holders {
+				if !slices.Contains(p.planned[i], n) {
+					p.space[n].Shortage -= p.sizes[i]
+				}
+			}
 		}
 	}
 }
@@ -181,8 +188,8 @@ func (p *plan) targetWithMostSpace(id ID, from int) int {
 
 	best := noNode
 	for n, space := range p.space {
-		mayReturn := space.IsUnreliable && p.space[from].IsUnreliable
-		if mayReturn || !p.canPlace(id, n, from) {
+		bothUnreliable := space.IsUnreliable && p.space[from].IsUnreliable
+		if bothUnreliable || !p.canPlace(id, n, from) {
 			continue
 		}
 		if best == noNode || isBetter(space, p.space[best]) {
@@ -190,45 +197,4 @@ func (p *plan) targetWithMostSpace(id ID, from int) int {
 		}
 	}
 	return best
-}
-
-// obstacles explains why the planned placement is not balanced.
-func (p *plan) obstacles() (out []string) {
-	for n, node := range p.nodes {
-		var text string
-		switch {
-		case p.full[n]:
-			text = "has a full disk"
-		case p.space[n].Shortage > 0:
-			text = "is short of disk space, and no other node can take more of its replicas now"
-		case !p.mayLead[n]:
-			text = "gets nothing now: it is not live, or a copy to it is stuck or has failed"
-		case slices.Contains(p.avoided, n):
-			text = "gets only repairs now: it is slow, or a move to it was cancelled"
-		case p.replicaCount[n] >= p.quota[n]:
-			continue
-		case p.space[n].IsUnreliable:
-			text = "was short of disk space repeatedly, so it gets its share later, or after its restart"
-		case p.space[n].IsCleared:
-			text = "keeps its disk space for a partition that fits nowhere"
-		case p.space[n].Available < slices.Max(p.sizes):
-			text = fmt.Sprintf("has disk space for only %d of its share of %d replicas", p.replicaCount[n], p.quota[n])
-		default:
-			text = fmt.Sprintf("gets only %d of its share of %d replicas: no other replica can move there now",
-				p.replicaCount[n], p.quota[n])
-		}
-		out = append(out, fmt.Sprintf("%s %s", node.ID, text))
-	}
-
-	incomplete := 0
-	for i := range p.planned {
-		if len(p.planned[i]) < p.m.Settings.ReplicationFactor {
-			incomplete++
-		}
-	}
-	if incomplete > 0 {
-		out = append(out, fmt.Sprintf("%d of %d partitions cannot get all their replicas on active nodes now",
-			incomplete, len(p.planned)))
-	}
-	return out
 }

@@ -117,7 +117,7 @@ func checkBalanced(t rapid.TB, m *Map) {
 			t.Errorf("%s has %d replicas, want %d", p.nodes[a].ID, p.replicaCount[a], p.quota[a])
 		}
 		for b := range p.nodes {
-			if p.spread.shareAll(a, b) && p.weights[a] == p.weights[b] && p.replicaCount[a] > p.replicaCount[b]+1 {
+			if p.spread.inSameDomains(a, b) && p.weights[a] == p.weights[b] && p.replicaCount[a] > p.replicaCount[b]+1 {
 				t.Errorf("%s has %d replicas, %s has %d", p.nodes[a].ID, p.replicaCount[a], p.nodes[b].ID, p.replicaCount[b])
 			}
 			if len(p.spread) == 1 && p.spread[0].limit == p.factor && p.weights[a] == p.weights[b] && primaries[p.nodes[a].ID] > primaries[p.nodes[b].ID]+1 {

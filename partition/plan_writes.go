@@ -40,19 +40,27 @@ func (p *plan) repairWrites(o PlanOptions) (repairs WriteRepairs) {
 			continue
 		}
 
-		lost := slices.DeleteFunc(slices.Clone(p.planned[i]), func(n int) bool {
-			return p.isInSync(c.ID, n) || !o.IsLost(p.nodes[n].ID)
-		})
-		switch {
-		case len(lost) == 0:
+		lost := p.lostLearners(c.ID, o.IsLost)
+		if len(lost) == 0 {
 			continue
-		case p.replaceLost(c.ID, lost):
+		}
+		if p.replaceLost(c.ID, lost) {
 			repairs.Planned++
-		default:
+		} else {
 			repairs.NoTarget++
 		}
 	}
 	return repairs
+}
+
+// lostLearners returns the nodes that hold a learner of the partition and have been down for too long.
+func (p *plan) lostLearners(id ID, isLost func(NodeID) bool) (lost []int) {
+	for _, n := range p.planned[id] {
+		if !p.isInSync(id, n) && isLost(p.nodes[n].ID) {
+			lost = append(lost, n)
+		}
+	}
+	return lost
 }
 
 // countUsable counts the replicas that are in sync, and the learners that can catch up.
@@ -70,21 +78,17 @@ func (p *plan) countUsable(c *Configuration) int {
 // as possible, but may exceed the limit of its zone or machine.
 func (p *plan) replaceLost(id ID, lost []int) bool {
 	remaining := slices.DeleteFunc(slices.Clone(p.planned[id]), func(n int) bool { return slices.Contains(lost, n) })
-	lacksSpace := false
-	to := p.leastCrowded(id, remaining, func(n int) bool {
-		if !p.accepts[n] || p.m.Partitions[id].Contains(p.nodes[n].ID) {
-			return false
-		}
-		lacksSpace = lacksSpace || !p.fits(id, n)
-		return p.fits(id, n)
-	})
+	isCandidate := func(n int) bool { return p.accepts[n] && !p.m.Partitions[id].Contains(p.nodes[n].ID) }
+	to := p.leastCrowded(id, remaining, func(n int) bool { return isCandidate(n) && p.fits(id, n) })
 	if to == noNode {
-		if lacksSpace {
+		onlyLacksSpace := p.leastCrowded(id, remaining, isCandidate) != noNode
+		if onlyLacksSpace {
 			p.addUnplaced(need{ids: []ID{id}, from: lost[0]}, "it rejects writes")
 		}
 		return false
 	}
 
+	// The new replica is added first, so that it counts when prefersRemoving compares zones and machines.
 	p.addReplica(id, to)
 	from := lost[0]
 	for _, n := range lost[1:] {

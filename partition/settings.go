@@ -67,7 +67,9 @@ func (c SettingsChange) ApplyTo(s Settings) (Settings, error) {
 		next.Revision++
 	}
 
-	if c.MinInSync == nil && next.ReplicationFactor >= 1 && next.MinInSync > next.ReplicationFactor {
+	// Validate would blame min-in-sync for this conflict, although the change does not touch it.
+	factorIsTooLow := next.ReplicationFactor >= 1 && next.ReplicationFactor < next.MinInSync
+	if factorIsTooLow && c.MinInSync == nil {
 		return next, fmt.Errorf(
 			"replication factor %d is below min-in-sync %d, which was set by hand: lower min-in-sync first",
 			next.ReplicationFactor, next.MinInSync)

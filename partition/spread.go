@@ -1,7 +1,6 @@
 package partition
 
 import (
-	"cmp"
 	"slices"
 )
 
@@ -13,6 +12,49 @@ type level struct {
 	limit  int      // the maximum number of a partition's replicas in one domain
 }
 
+// domainKey identifies a failure domain within its level.
+type domainKey struct {
+	zone, name string
+	node       NodeID // set only for a node whose machine is unknown
+}
+
+func zoneKey(n *Node) domainKey { return domainKey{name: n.Zone} }
+
+func machineKey(n *Node) domainKey {
+	if n.Machine == "" {
+		return domainKey{node: n.ID}
+	}
+	return domainKey{zone: n.Zone, name: n.Machine}
+}
+
+// newLevel puts nodes with the same key into the same domain. The limit starts at one replica.
+func newLevel(kind string, nodes []*Node, keyOf func(*Node) domainKey) level {
+	l := level{kind: kind, limit: 1}
+	domains := map[domainKey]int{}
+	for _, n := range nodes {
+		key := keyOf(n)
+		if _, seen := domains[key]; !seen {
+			domains[key] = len(l.names)
+			l.names = append(l.names, key.name)
+		}
+		l.domain = append(l.domain, domains[key])
+	}
+	return l
+}
+
+// count returns how many nodes of a set are in a domain.
+func (l *level) count(set []int, domain int) (count int) {
+	for _, n := range set {
+		if l.domain[n] == domain {
+			count++
+		}
+	}
+	return count
+}
+
+// isExceeded reports whether a node's domain contains too many members of set.
+func (l *level) isExceeded(set []int, node int) bool { return l.count(set, l.domain[node]) > l.limit }
+
 // spread limits how many replicas of a partition may share a failure domain. Each domain lies within one domain of
 // the previous level. Zones come first, followed by machines only if two nodes share a machine.
 type spread []level
@@ -22,31 +64,8 @@ type spread []level
 //
 // Nodes without a zone form one zone. A node without a machine counts as a machine of its own.
 func newSpread(nodes []*Node, factor int) spread {
-	type key struct {
-		zone, name string
-		node       NodeID
-	}
-	divide := func(kind string, keyOf func(*Node) key) level {
-		l := level{kind: kind, limit: 1}
-		numbers := map[key]int{}
-		for _, n := range nodes {
-			k := keyOf(n)
-			if _, seen := numbers[k]; !seen {
-				numbers[k] = len(l.names)
-				l.names = append(l.names, k.name)
-			}
-			l.domain = append(l.domain, numbers[k])
-		}
-		return l
-	}
-
-	s := spread{divide("zone", func(n *Node) key { return key{name: n.Zone} })}
-	machines := divide("machine", func(n *Node) key {
-		if n.Machine == "" {
-			return key{node: n.ID}
-		}
-		return key{zone: n.Zone, name: n.Machine}
-	})
+	s := spread{newLevel("zone", nodes, zoneKey)}
+	machines := newLevel("machine", nodes, machineKey)
 	if len(machines.names) < len(nodes) {
 		s = append(s, machines)
 	}
@@ -71,16 +90,6 @@ func (s spread) hasRoomFor(factor int) bool {
 	return len(set) == factor
 }
 
-// count returns how many nodes of a set are in a domain.
-func (l *level) count(set []int, domain int) (count int) {
-	for _, n := range set {
-		if l.domain[n] == domain {
-			count++
-		}
-	}
-	return count
-}
-
 // allows reports whether node may join set. replaced is the member that leaves in exchange, or noNode.
 func (s spread) allows(set []int, node, replaced int) bool {
 	for i := range s {
@@ -93,9 +102,6 @@ func (s spread) allows(set []int, node, replaced int) bool {
 	return true
 }
 
-// isExceeded reports whether a node's domain contains too many members of set.
-func (l *level) isExceeded(set []int, node int) bool { return l.count(set, l.domain[node]) > l.limit }
-
 // countExceeded returns how many of a node's domains contain too many members of set.
 func (s spread) countExceeded(set []int, node int) (count int) {
 	for i := range s {
@@ -107,16 +113,18 @@ func (s spread) countExceeded(set []int, node int) (count int) {
 }
 
 // compareCrowding is negative if a's zone contains fewer members of set than b's zone. Machines break ties.
-func (s spread) compareCrowding(set []int, a, b int) (order int) {
+func (s spread) compareCrowding(set []int, a, b int) int {
 	for i := range s {
 		l := &s[i]
-		order = cmp.Or(order, l.count(set, l.domain[a])-l.count(set, l.domain[b]))
+		if order := l.count(set, l.domain[a]) - l.count(set, l.domain[b]); order != 0 {
+			return order
+		}
 	}
-	return order
+	return 0
 }
 
-// shareAll reports whether two nodes are in the same domain at every level.
-func (s spread) shareAll(a, b int) bool {
+// inSameDomains reports whether two nodes are in the same domain at every level.
+func (s spread) inSameDomains(a, b int) bool {
 	return !slices.ContainsFunc(s, func(l level) bool { return l.domain[a] != l.domain[b] })
 }
 

@@ -14,7 +14,10 @@ type LogEnd struct {
 // After reports whether e is newer than other, comparing epochs first and then sequences. A log that is not newer
 // contains no committed entry that the other log lacks (Ongaro and Ousterhout 2014, section 5.4.1).
 func (e LogEnd) After(other LogEnd) bool {
-	return cmp.Or(cmp.Compare(e.Epoch, other.Epoch), cmp.Compare(e.Sequence, other.Sequence)) > 0
+	if e.Epoch != other.Epoch {
+		return e.Epoch > other.Epoch
+	}
+	return e.Sequence > other.Sequence
 }
 
 // Switchpoint records that a partition continued from an unverified log under a new lineage (rule T5). The two

@@ -32,31 +32,17 @@ func (m *Map) Validate() error {
 		v.checkPartition(i, &m.Partitions[i])
 	}
 
+	if err := m.Rebalance.Validate(); err != nil {
+		v.errs = append(v.errs, err)
+	}
 	v.checkMoves()
 	return errors.Join(v.errs...)
-}
-
-// Validate reports all settings that are out of range in one error.
-func (r RebalanceSettings) Validate() error {
-	var errs []error
-	least := min(r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode)
-	most := max(r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode)
-	if least < 0 || most > ConcurrentMovesLimit {
-		errs = append(errs, fmt.Errorf("%d concurrent moves, %d per node: want 0 (none) to %d",
-			r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode, ConcurrentMovesLimit))
-	}
-
-	if r.Throttle < 0 || r.Throttle > ThrottleLimit {
-		errs = append(errs, fmt.Errorf("throttle of %d bytes per second: want 0 (no limit) to %d",
-			r.Throttle, int64(ThrottleLimit)))
-	}
-	return errors.Join(errs...)
 }
 
 // validator collects the violations found in a map.
 type validator struct {
 	m      *Map
-	stores map[NodeID]StoreID
+	stores map[NodeID]StoreID // filled by checkNodes, which must run before checkPartition
 	errs   []error
 }
 
@@ -88,10 +74,6 @@ func (v *validator) checkNodes() {
 }
 
 func (v *validator) checkMoves() {
-	if err := v.m.Rebalance.Validate(); err != nil {
-		v.errs = append(v.errs, err)
-	}
-
 	for i, move := range v.m.Moves {
 		if i > 0 && v.m.Moves[i-1].Partition >= move.Partition {
 			v.addError("moves are not sorted, or %v has two", move.Partition)
@@ -114,10 +96,10 @@ func (v *validator) checkPartition(index int, c *Configuration) {
 		v.addError("%v: epoch %d, lineage %d and min-in-sync %d must be set", c.ID, c.Epoch, c.Lineage, c.MinInSync)
 	}
 
-	v.checkReplicas(c, "replicas", c.Replicas, true)
-	v.checkReplicas(c, "learners", c.Learners, true)
-	v.checkReplicas(c, "eligible", c.Eligible, true)
-	v.checkReplicas(c, "unavailable", c.Unavailable, false)
+	v.checkReplicas(c, "replicas", c.Replicas, currentStore)
+	v.checkReplicas(c, "learners", c.Learners, currentStore)
+	v.checkReplicas(c, "eligible", c.Eligible, currentStore)
+	v.checkReplicas(c, "unavailable", c.Unavailable, anyStore)
 
 	if c.Primary != "" && !c.InSync(c.Primary) {
 		v.addError("%v: primary %q is not in sync", c.ID, c.Primary)
@@ -141,14 +123,23 @@ func (v *validator) checkPartition(index int, c *Configuration) {
 	}
 }
 
-// checkReplicas checks the order of a list of replicas. If mustBeCurrent is set, the map
-// must name each node with the same store; lost replicas need not be current.
-func (v *validator) checkReplicas(c *Configuration, name string, list []Replica, mustBeCurrent bool) {
+// storeRule specifies which store a replica may name.
+type storeRule uint8
+
+const (
+	currentStore storeRule = iota // the store that the map names for the node
+	anyStore                      // also a store that the node has lost
+)
+
+// checkReplicas checks the order and the stores of a list of replicas.
+func (v *validator) checkReplicas(c *Configuration, name string, list []Replica, rule storeRule) {
 	for i, r := range list {
 		if i > 0 && list[i-1].Node >= r.Node {
 			v.addError("%v: %s are not sorted, or name node %q twice", c.ID, name, r.Node)
 		}
-		if store, known := v.stores[r.Node]; mustBeCurrent && (!known || store != r.Store) {
+		store, known := v.stores[r.Node]
+		isCurrent := known && store == r.Store
+		if rule == currentStore && !isCurrent {
 			v.addError("%v: %s name store %v of node %q, which the map does not have", c.ID, name, r.Store, r.Node)
 		}
 		if r.Store == NoStore {

@@ -38,15 +38,16 @@ type Event struct {
 
 // SetPrefix stores prefix in Prefix if it is valid UTF-8, and in PrefixBase64 otherwise.
 func (e *Event) SetPrefix(prefix string) {
-	e.Prefix = prefix
-	e.PrefixBase64 = nil
-	if !utf8.ValidString(prefix) {
+	if utf8.ValidString(prefix) {
+		e.Prefix = prefix
+		e.PrefixBase64 = nil
+	} else {
 		e.Prefix = ""
 		e.PrefixBase64 = []byte(prefix)
 	}
 }
 
-// RawPrefix returns the prefix of a deletion, or "".
+// RawPrefix returns the prefix of a deletion, or "". At most one of the two fields is set.
 func (e *Event) RawPrefix() string { return e.Prefix + string(e.PrefixBase64) }
 
 // Events is the response to /v1/events.
