@@ -41,9 +41,9 @@ type Client struct {
 
 	acceptance
 	connections  atomic.Pointer[[]*coordinator]
-	announced    atomic.Pointer[[]knownCoordinator] // see group
+	announced    atomic.Pointer[[]knownCoordinator] // the members of the coordinators' group, as last announced
 	generation   atomic.Uint64                      // the newest known generation of the coordinators
-	groupChanged chan struct{}                      // a signal wakes storeGroups
+	groupChanged chan struct{}                      // a signal wakes storeGroupLoop
 	keepalive    atomic.Pointer[protocol.Keepalive] // the last one from the followed coordinator
 	stream       mapStream
 	mapUpdate    sync.Mutex // held while a received map is compared with newest and replaces it
@@ -54,22 +54,6 @@ type Client struct {
 	policies     rbacPolicies
 }
 
-// Layer is a library on top of the client that must act in step with it. Its methods must not block.
-type Layer interface {
-	// TakeMap receives each map before Map returns it. If the map fences the node, OnFenced has already run.
-	TakeMap(next *partition.Map)
-	// AppliedMap returns the newest map that the application has acted on. Heartbeats report it.
-	AppliedMap() partition.Stamp
-	// HealthChanged is called when a keepalive reports a change of the leader or of the suspected nodes.
-	HealthChanged()
-	// TakeHints receives the hints of another node. It returns the hints to send in reply.
-	TakeHints(hints protocol.CopyHints) protocol.CopyHints
-	// AmendRegistration may change a registration before it is sent. frozenUpTo is as in Config.CurrentReplicas.
-	AmendRegistration(r *protocol.Register, frozenUpTo uint64)
-	// Registered is called when the coordinators have accepted the last registration.
-	Registered()
-}
-
 // Join makes the process a node of the cluster. It returns once the partition map names this incarnation of
 // the node. ctx limits only this wait: the Client works until Close. The errors are those of WaitAccepted.
 func Join(ctx context.Context, config Config) (*Client, error) {
@@ -77,7 +61,7 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 		return nil, fmt.Errorf("join the cluster: %w", err)
 	}
 
-	c := New(context.Background(), config, nil)
+	c := New(context.Background(), config, nil /* layer */)
 	c.Start()
 	if err := c.WaitAccepted(ctx); err != nil {
 		err = fmt.Errorf("join the cluster as node %s: %w", config.NodeID, err)
@@ -118,7 +102,7 @@ func New(ctx context.Context, config Config, layer Layer) *Client {
 func (c *Client) Start() {
 	if c.config.CoordinatorsFile != "" {
 		c.loadGroup()
-		c.wg.Go(c.storeGroups)
+		c.wg.Go(c.storeGroupLoop)
 	}
 
 	c.connect()
@@ -146,8 +130,8 @@ func (c *Client) Close(ctx context.Context) error {
 	c.closing.Do(func() {
 		go func() {
 			c.wg.Wait() // no goroutine adds a connection after this wait
-			for _, l := range c.coordinators() {
-				_ = l.conn.Close()
+			for _, coord := range c.coordinators() {
+				_ = coord.conn.Close()
 			}
 			close(c.closed)
 		}()
@@ -173,7 +157,11 @@ func (c *Client) ClusterID() string { return cmp.Or(c.Map().ClusterID, c.config.
 func (c *Client) Changed() <-chan struct{} { return *c.changed.Load() }
 
 // Notify wakes all goroutines that wait for Changed.
-func (c *Client) Notify() { close(*c.changed.Swap(new(make(chan struct{})))) }
+func (c *Client) Notify() {
+	next := make(chan struct{})
+	previous := c.changed.Swap(&next)
+	close(*previous)
+}
 
 // WaitMap waits for a map with a version above after. It returns an error if ctx is done or the Client is closed
 // first.
@@ -197,8 +185,12 @@ func (c *Client) WaitMap(ctx context.Context, after uint64) error {
 // WaitAccepted waits until the map names this incarnation, and then calls Config.OnAccepted. Its other errors are
 // those of WaitFor.
 func (c *Client) WaitAccepted(ctx context.Context) error {
-	if err := c.WaitFor(ctx, c.namesSelf); err != nil || c.config.OnAccepted == nil {
+	if err := c.WaitFor(ctx, c.namesSelf); err != nil {
 		return err
+	}
+
+	if c.config.OnAccepted == nil {
+		return nil
 	}
 	if err := c.config.OnAccepted(c.Map().Version); err != nil {
 		return fmt.Errorf("call Config.OnAccepted: %w", err)
@@ -247,9 +239,9 @@ func (c *Client) registrationError() error {
 func (c *Client) publish(m *partition.Map) {
 	c.stream.endFreeze(m.Version)
 	if c.config.IsFollower {
-		c.rejected.Store(nil)
+		c.rejected.Store(nil) // a follower never registers, so a map is its only sign of acceptance
 	} else {
-		c.fenceIfSuperseded(m)
+		c.updateFencing(m)
 	}
 
 	c.layer.TakeMap(m)
@@ -272,22 +264,6 @@ func (c *Client) deliverMaps() {
 		case <-changed:
 		}
 	}
-}
-
-// noLayer is the Layer of an application that uses the client directly.
-type noLayer struct{ c *Client }
-
-func (noLayer) TakeMap(*partition.Map)                                 {}
-func (noLayer) HealthChanged()                                         {}
-func (noLayer) TakeHints(protocol.CopyHints) (none protocol.CopyHints) { return none }
-func (noLayer) AmendRegistration(*protocol.Register, uint64)           {}
-func (noLayer) Registered()                                            {}
-
-func (l noLayer) AppliedMap() partition.Stamp {
-	if l.c.config.OnMap == nil {
-		return l.c.Map().Stamp()
-	}
-	return l.c.delivered.Load().Stamp()
 }
 
 // pause waits for a duration, or until the client is closed. wake ends the pause early, and may be nil.

@@ -6,7 +6,6 @@ import (
 	"os"
 	"slices"
 
-	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 )
 
@@ -20,67 +19,20 @@ type coordinatorsFile struct {
 	Generation   uint64             `json:"generation"`
 }
 
-// knownCoordinator is a member of the coordinators' group.
-type knownCoordinator struct {
-	ID       string `json:"id"`
-	PeerAddr string `json:"peer_addr"`
-}
-
-// group returns the members that the coordinators have announced last, or nil.
-func (c *Client) group() []knownCoordinator {
-	if members := c.announced.Load(); members != nil {
-		return *members
-	}
-	return nil
-}
-
-// updateMembers learns the group's members from a keepalive of the followed coordinator.
-func (c *Client) updateMembers(m *protocol.Keepalive) {
-	// A coordinator with an old map may have been restored, or may have come back beside the real group. Its list can
-	// therefore add members, but not remove any.
-	var members []knownCoordinator
-	if m.FrozenSince != 0 || m.Version < max(c.Map().Version, c.config.AcceptedMapVersion) {
-		members = slices.Clone(c.group())
-	}
-	for _, one := range m.Coordinators {
-		if known := (knownCoordinator{one.ID, one.PeerAddr}); !slices.Contains(members, known) {
-			members = append(members, known)
-		}
+func readCoordinatorsFile(path string) (coordinatorsFile, error) {
+	raw, err := os.ReadFile(path)
+	if err != nil {
+		return coordinatorsFile{}, err
 	}
 
-	// A coordinator without a leader may know an outdated list, or still be waiting to be added.
-	last := c.group()
-	isTrusted := m.Leader != "" || last == nil
-	if isTrusted && len(members) > 0 && !slices.Equal(last, members) {
-		c.announced.Store(&members)
-		signal(c.stream.check)
-		signal(c.groupChanged)
-	}
-}
-
-// observeGeneration learns the generation from a keepalive of any coordinator. It returns false if the sender leads an
-// earlier generation, which happens if the client connected before it knew of the later one.
-func (c *Client) observeGeneration(from *coordinator, m *protocol.Keepalive) bool {
-	sender, _ := from.identity()
-	if c.ClusterID() == "" || (sender.ClusterID != c.ClusterID() && from != c.stream.coordinator()) {
-		return true // the sender may belong to another cluster
-	}
-
-	for known := c.generation.Load(); m.Generation > known; known = c.generation.Load() {
-		c.generation.CompareAndSwap(known, m.Generation)
-		signal(c.groupChanged)
-	}
-	return m.Leader != sender.Name || m.Generation >= c.generation.Load()
+	var f coordinatorsFile
+	err = datadir.DecodeJSON(raw, &f)
+	return f, err
 }
 
 // loadGroup reads Config.CoordinatorsFile. Without a usable file, the client begins with Config.Coordinators.
 func (c *Client) loadGroup() {
-	var f coordinatorsFile
-	raw, err := os.ReadFile(c.config.CoordinatorsFile)
-	if err == nil {
-		err = datadir.DecodeJSON(raw, &f)
-	}
-
+	f, err := readCoordinatorsFile(c.config.CoordinatorsFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -97,10 +49,11 @@ func (c *Client) loadGroup() {
 	}
 }
 
-// storeGroups writes Config.CoordinatorsFile after each change of the group. It runs on its own goroutine,
+// storeGroupLoop writes Config.CoordinatorsFile after each change of the group. It runs on its own goroutine,
 // because the disk may be slow.
-func (c *Client) storeGroups() {
-	if c.WaitMap(c.ctx, 0) != nil { // the first map names the cluster
+func (c *Client) storeGroupLoop() {
+	// The file names the cluster, which is known only from the first map on.
+	if err := c.WaitMap(c.ctx, 0 /* after */); err != nil {
 		return
 	}
 
@@ -113,7 +66,7 @@ func (c *Client) storeGroups() {
 
 		if err := c.storeGroup(); err != nil {
 			c.log.Warn("addresses of the coordinators not stored; retrying", "err", err)
-			c.pause(warnInterval, nil)
+			c.pause(warnInterval, nil /* wake */)
 			signal(c.groupChanged)
 		}
 	}

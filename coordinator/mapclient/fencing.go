@@ -83,6 +83,8 @@ func (c *Client) Err() error {
 	if reason := c.fenced.Load(); reason != nil {
 		return reason
 	}
+
+	// A map that names this incarnation overrules a rejected registration, but not a rejected handshake.
 	if rejected := c.rejected.Load(); rejected != nil && (rejected.HandshakeRejected || !c.namesSelf(c.Map())) {
 		return rejected
 	}
@@ -110,10 +112,10 @@ func (c *Client) permanentRejection() *RejectedError {
 	return nil
 }
 
-// fenceIfSuperseded fences this process if the next map names another incarnation of the
-// node. publish calls fenceIfSuperseded before the map becomes current, so the process stops acting as the
+// updateFencing fences this process if the next map names another incarnation of the node, and records its
+// acceptance if the map names this one. It runs before the map becomes current, so the process stops acting as the
 // node before the client asks the coordinators.
-func (c *Client) fenceIfSuperseded(next *partition.Map) {
+func (c *Client) updateFencing(next *partition.Map) {
 	self := partition.Node{
 		ID:                c.config.NodeID,
 		Store:             c.config.Store,
@@ -135,29 +137,34 @@ func (c *Client) fenceIfSuperseded(next *partition.Map) {
 	case c.namesSelf(next):
 		c.accepted.Store(true)
 		c.supersededAt.Store(notSuperseded)
-		if reason := c.fenced.Load(); reason != nil && c.rejected.Load() != reason && !c.isFinal.Load() {
-			c.fenced.CompareAndSwap(reason, nil) // the coordinators have accepted this incarnation again
-		}
+		c.liftProvisionalFence()
+	}
+}
+
+// liftProvisionalFence ends a fence that only an earlier map has caused. One that comes from the coordinators'
+// rejection or from Fence stays.
+func (c *Client) liftProvisionalFence() {
+	reason := c.fenced.Load()
+	isProvisional := reason != nil && c.rejected.Load() != reason && !c.isFinal.Load()
+	if isProvisional {
+		c.fenced.CompareAndSwap(reason, nil) // a reason that was stored meanwhile stays
 	}
 }
 
 // fence stops this process from acting as its node. Only the first call runs
 // Config.OnFenced.
 func (c *Client) fence(reason *RejectedError) {
-	if c.fenced.Swap(reason) == nil && c.config.OnFenced != nil {
+	previous := c.fenced.Swap(reason)
+	if previous == nil && c.config.OnFenced != nil {
 		c.config.OnFenced(reason)
 	}
 }
 
 // handleRejection records a rejection and wakes Join. It fences a node that is permanently rejected.
 func (c *Client) handleRejection(reason *RejectedError) {
-	switch last := c.rejected.Swap(reason); {
-	case last != nil && *last == *reason: // this rejection is already logged
-	case reason.Temporary:
-		c.log.Error("coordinators do not accept this process yet; retrying", "node", c.config.NodeID, "err", reason)
-	default:
-		c.log.Error("coordinators rejected this process permanently; not retrying",
-			"node", c.config.NodeID, "err", reason)
+	previous := c.rejected.Swap(reason)
+	if previous == nil || *previous != *reason {
+		c.logRejection(reason)
 	}
 
 	if !c.config.IsFollower && !reason.Temporary {
@@ -167,4 +174,12 @@ func (c *Client) handleRejection(reason *RejectedError) {
 	if c.config.OnRejected != nil {
 		c.config.OnRejected(reason)
 	}
+}
+
+func (c *Client) logRejection(reason *RejectedError) {
+	if reason.Temporary {
+		c.log.Error("coordinators do not accept this process yet; retrying", "node", c.config.NodeID, "err", reason)
+		return
+	}
+	c.log.Error("coordinators rejected this process permanently; not retrying", "node", c.config.NodeID, "err", reason)
 }

@@ -5,44 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
-)
-
-// Report is the content of a node's heartbeat.
-type Report = protocol.Report
-
-// CorruptReplica is a replica that a heartbeat reports as corrupt.
-type CorruptReplica = liveness.CorruptReplica
-
-// WaitingLog is an unverified log in a heartbeat.
-type WaitingLog = liveness.WaitingLog
-
-// Learner is the progress of a learner in a heartbeat.
-type Learner = liveness.Learner
-
-// ReplicaSize is the disk space that a replica takes.
-type ReplicaSize = liveness.ReplicaSize
-
-// MaxLargestReplicas limits the sizes in a heartbeat.
-const MaxLargestReplicas = liveness.MaxLargestReplicas
-
-// NotServing is a partition that a heartbeat reports as not served yet.
-type NotServing = liveness.NotServing
-
-// Notice is a finding that only the node knows. A heartbeat carries at most MaxNotices.
-type Notice = liveness.Notice
-
-// MaxNotices limits the notices of a heartbeat.
-const MaxNotices = liveness.MaxNotices
-
-// The kinds of notices.
-const (
-	ReplicaCorrupt      = liveness.ReplicaCorrupt
-	LearnerPaused       = liveness.LearnerPaused
-	CertificateExpiring = liveness.CertificateExpiring
-	KeyHot              = liveness.KeyHot
-	TooManyConnections  = liveness.TooManyConnections
 )
 
 // heartbeatInterval is the time between heartbeats. The coordinators suspect a node that
@@ -80,12 +43,12 @@ func (c *Client) sendHeartbeat(pending *undeliveredMap, gap *leaderGap) {
 		r.MapHistory = applied.History
 	}
 	r.Load.LargestReplicas = keepLargest(r.Load.LargestReplicas)
-	r.MapPending = pending.pendingFor(time.Now(), r.MapVersion, c.Map().Version)
-	r.Leaderless = gap.length(time.Now(), c.stream.leaderAt())
+	r.MapPending = pending.observe(time.Now(), r.MapVersion, c.Map().Version)
+	r.Leaderless = gap.observe(time.Now(), c.stream.leaderAt())
 
 	body := protocol.EncodeAt(c.Map().ClusterVersion, protocol.Heartbeat{Report: r})
-	for _, l := range c.coordinators() {
-		_ = l.conn.Send(body) // a disconnected coordinator gets the next heartbeat
+	for _, coord := range c.coordinators() {
+		_ = coord.conn.Send(body) // a disconnected coordinator gets the next heartbeat
 	}
 }
 
@@ -105,9 +68,10 @@ type undeliveredMap struct {
 	seen    time.Time
 }
 
-// pendingFor returns how long a newer map has been waiting for the application. acted is the version of the
-// last map that the application acted on, and newest is that of the newest known map.
-func (u *undeliveredMap) pendingFor(now time.Time, acted, newest uint64) time.Duration {
+// observe returns how long a newer map has been waiting for the application. acted is the version of the
+// last map that the application acted on, and newest is that of the newest known map. Once the application has
+// acted on the tracked map, observe starts to track the newest one.
+func (u *undeliveredMap) observe(now time.Time, acted, newest uint64) time.Duration {
 	if acted >= u.version {
 		u.version = newest
 		u.seen = now
@@ -133,15 +97,17 @@ type leaderGap struct {
 	endedAt  time.Time
 }
 
-// length returns the length of the gap that continues or has just ended, or 0. leaderAt is the time of the
-// last report of a leader.
-func (g *leaderGap) length(now, leaderAt time.Time) time.Duration {
+// observe records leaderAt, the time of the latest report of a leader. It returns the length of the gap that
+// continues or has just ended, or 0.
+func (g *leaderGap) observe(now, leaderAt time.Time) time.Duration {
 	if leaderAt.IsZero() {
 		return 0
 	}
 
-	if ended := leaderAt.Sub(g.leaderAt); !g.leaderAt.IsZero() && ended > minLeaderGap+heartbeatInterval {
-		g.last = ended
+	// Reports are sampled once per heartbeat, so they can seem one interval further apart than they were.
+	betweenReports := leaderAt.Sub(g.leaderAt)
+	if !g.leaderAt.IsZero() && betweenReports > minLeaderGap+heartbeatInterval {
+		g.last = betweenReports
 		g.endedAt = now
 	}
 	g.leaderAt = leaderAt

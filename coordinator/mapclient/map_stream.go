@@ -27,17 +27,17 @@ type mapStream struct {
 	check chan struct{} // a signal wakes supervise
 	mu    struct {
 		sync.Mutex
-		connections map[*coordinator]transport.Conn // each connected coordinator has an entry
-		coordinator *coordinator
-		conn        transport.Conn // the stream's connection; nil while the stream is down
-		streamCount uint64         // the number of streams started
-		freeze      freeze         // the freeze that the stream currently reports
-		recovered   freeze         // the freeze that a new map has ended
-		lastMessage time.Time      // when the stream last delivered anything
-		lastLeader  time.Time      // when a keepalive last named a leader, or the stream began
-		leaderAt    time.Time      // when a keepalive last named a leader
-		lastCurrent time.Time      // when a keepalive last had a map at least as new as the client's
-		newer       newerMap
+		connections     map[*coordinator]transport.Conn // each connected coordinator has an entry
+		coordinator     *coordinator
+		conn            transport.Conn // the stream's connection; nil while the stream is down
+		streamCount     uint64         // the number of streams started
+		freeze          freeze         // the freeze that the stream currently reports
+		recovered       freeze         // the freeze that a new map has ended
+		lastMessage     time.Time      // when the stream last delivered anything
+		leaderWaitStart time.Time      // like leaderAt, but also reset by a new stream and by each chunk of a map
+		leaderAt        time.Time      // when a keepalive last named a leader
+		lastCurrent     time.Time      // when a keepalive last had a map at least as new as the client's
+		newer           newerMap
 	}
 }
 
@@ -79,60 +79,34 @@ func (s *mapStream) coordinator() *coordinator {
 // coordinator whose map is newer than the client's own version, and otherwise takes the next connected one in
 // the configured order, which may be the followed coordinator again. It returns false if the
 // stream is healthy or no coordinator is connected.
-func (s *mapStream) chooseOther(links []*coordinator, now time.Time, own uint64) (*coordinator, transport.Conn, bool) {
+func (s *mapStream) chooseOther(
+	links []*coordinator, now time.Time, ownVersion uint64,
+) (*coordinator, transport.Conn, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	newer := s.mu.newer
-	isOvertaken := newer.version > own && now.Sub(newer.since) >= newerMapTimeout && newer.from != s.mu.coordinator
+	isOverdue := newer.version > ownVersion && now.Sub(newer.since) >= newerMapTimeout
+	isOvertaken := isOverdue && newer.from != s.mu.coordinator
 	if conn := s.mu.connections[newer.from]; isOvertaken && conn != nil {
 		return newer.from, conn, true
 	}
 
 	isActive := s.mu.conn != nil && now.Sub(s.mu.lastMessage) < silenceTimeout
-	hasLeader := now.Sub(s.mu.lastLeader) < silenceTimeout
+	hasLeader := now.Sub(s.mu.leaderWaitStart) < silenceTimeout
 	isCurrent := now.Sub(s.mu.lastCurrent) < lagTimeout
 	if isActive && hasLeader && isCurrent {
 		return nil, nil, false
 	}
 
-	at := slices.Index(links, s.mu.coordinator)
+	followed := slices.Index(links, s.mu.coordinator)
 	for i := range links {
-		l := links[(at+1+i)%len(links)]
-		if conn := s.mu.connections[l]; conn != nil {
-			return l, conn, true
+		candidate := links[(followed+1+i)%len(links)]
+		if conn := s.mu.connections[candidate]; conn != nil {
+			return candidate, conn, true
 		}
 	}
 	return nil, nil, false
-}
-
-// recordActivity records a message of the followed stream. It returns false if conn is not
-// the followed connection.
-func (c *Client) recordActivity(conn transport.Conn, m protocol.Message) bool {
-	now := time.Now()
-	c.stream.mu.Lock()
-	defer c.stream.mu.Unlock()
-	if c.stream.mu.conn != conn {
-		return false
-	}
-
-	c.stream.mu.lastMessage = now
-	switch m := m.(type) {
-	case protocol.Chunk:
-		// No keepalives arrive while a map is being sent, so a chunk stands in for them.
-		c.stream.mu.lastLeader = now
-		c.stream.mu.lastCurrent = now
-		c.stream.mu.newer.since = now // this chunk may belong to the newer map
-	case protocol.Keepalive:
-		if m.Leader != "" {
-			c.stream.mu.lastLeader = now
-			c.stream.mu.leaderAt = now
-		}
-		if m.Version >= c.Map().Version || m.FrozenSince != 0 {
-			c.stream.mu.lastCurrent = now
-		}
-	}
-	return true
 }
 
 // leaderAt returns when the followed coordinator last reported that there is a leader.
@@ -144,20 +118,20 @@ func (s *mapStream) leaderAt() time.Time {
 
 // recordNewerMap records that a coordinator has a newer map than this client. It ignores
 // coordinators that went back to an old map, and those without a leader.
-func (s *mapStream) recordNewerMap(from *coordinator, m *protocol.Keepalive, own uint64) {
+func (s *mapStream) recordNewerMap(from *coordinator, m *protocol.Keepalive, ownVersion uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	isNewer := m.Version > own && m.Leader != "" && m.FrozenSince == 0
+	isNewer := m.Version > ownVersion && m.Leader != "" && m.FrozenSince == 0
 	if !isNewer || from == s.mu.coordinator {
 		return
 	}
 
 	switch newer := &s.mu.newer; {
-	case newer.version <= own:
+	case newer.version <= ownVersion: // the client has caught up with the previous record
 		*newer = newerMap{from: from, version: m.Version, since: time.Now()}
 		signal(s.check)
-	case s.mu.connections[newer.from] == nil:
+	case s.mu.connections[newer.from] == nil: // replace a disconnected source without restarting the timeout
 		newer.from = from
 	}
 }
@@ -174,9 +148,9 @@ func (s *mapStream) recordFreeze(m *protocol.Keepalive) bool {
 		reported = freeze{stream: s.mu.streamCount, id: m.FrozenSince, version: m.Version}
 	}
 
-	fresh := reported != s.mu.freeze
+	changed := reported != s.mu.freeze
 	s.mu.freeze = reported
-	return fresh
+	return changed
 }
 
 // endFreeze is called before a new map becomes current. A frozen map changes only when an operator recovers it, so
@@ -191,6 +165,60 @@ func (s *mapStream) endFreeze(version uint64) {
 	}
 }
 
+// nextCheck returns the time until chooseOther could first find a problem, unless an event wakes supervise.
+// Messages of the followed coordinator only postpone its limits.
+func (s *mapStream) nextCheck(now time.Time, ownVersion uint64) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	next := now.Add(superviseMax)
+	checkBy := func(limit time.Time) {
+		if limit.Before(next) {
+			next = limit
+		}
+	}
+
+	if s.mu.conn != nil {
+		checkBy(s.mu.lastMessage.Add(silenceTimeout))
+		checkBy(s.mu.leaderWaitStart.Add(silenceTimeout))
+		checkBy(s.mu.lastCurrent.Add(lagTimeout))
+	}
+	if s.mu.newer.version > ownVersion {
+		checkBy(s.mu.newer.since.Add(newerMapTimeout))
+	}
+	return max(next.Sub(now), superviseMin)
+}
+
+// recordActivity records a message of the followed stream. It returns false if conn is not
+// the followed connection.
+func (c *Client) recordActivity(conn transport.Conn, m protocol.Message) bool {
+	now := time.Now()
+	c.stream.mu.Lock()
+	defer c.stream.mu.Unlock()
+	if c.stream.mu.conn != conn {
+		return false
+	}
+
+	c.stream.mu.lastMessage = now
+	switch m := m.(type) {
+	case protocol.Chunk:
+		// No keepalives arrive while a map is being sent, so a chunk stands in for them.
+		c.stream.mu.leaderWaitStart = now
+		c.stream.mu.lastCurrent = now
+		c.stream.mu.newer.since = now // this chunk may belong to the newer map
+	case protocol.Keepalive:
+		if m.Leader != "" {
+			c.stream.mu.leaderWaitStart = now
+			c.stream.mu.leaderAt = now
+		}
+		// A frozen map is expected to be older than the client's, so it does not count as lag.
+		if m.Version >= c.Map().Version || m.FrozenSince != 0 {
+			c.stream.mu.lastCurrent = now
+		}
+	}
+	return true
+}
+
 // startStream requests the stream on a connection and stops the previous one.
 func (c *Client) startStream(from *coordinator, conn transport.Conn) {
 	now := time.Now()
@@ -200,7 +228,7 @@ func (c *Client) startStream(from *coordinator, conn transport.Conn) {
 	c.stream.mu.conn = conn
 	c.stream.mu.streamCount++
 	c.stream.mu.lastMessage = now
-	c.stream.mu.lastLeader = now
+	c.stream.mu.leaderWaitStart = now
 	c.stream.mu.lastCurrent = now
 	c.stream.mu.newer.since = now
 	if c.stream.mu.newer.from == from {
@@ -208,6 +236,7 @@ func (c *Client) startStream(from *coordinator, conn transport.Conn) {
 	}
 	c.stream.mu.Unlock()
 
+	// If a message is lost, the new stream stays silent and supervise replaces it; the old one is ignored.
 	if old != nil && old != conn {
 		_ = old.Send(protocol.Encode(protocol.Follow{Stop: true}))
 	}
@@ -241,60 +270,12 @@ func (c *Client) supervise() {
 		now := time.Now()
 		c.updateCoordinators()
 		c.reportUnreachable(now)
-		if l, conn, change := c.stream.chooseOther(c.coordinators(), now, c.Map().Version); change {
-			c.startStream(l, conn)
+		next, conn, shouldSwitch := c.stream.chooseOther(c.coordinators(), now, c.Map().Version)
+		if shouldSwitch {
+			c.startStream(next, conn)
 		}
 		c.checkHandshakeRejections()
 
 		timer.Reset(c.stream.nextCheck(time.Now(), c.Map().Version))
 	}
-}
-
-// checkHandshakeRejections records that all coordinators reject this process's connections, or no longer do.
-func (c *Client) checkHandshakeRejections() {
-	reason, all := c.allRejected()
-	last := c.rejected.Load()
-	wasTemporary := last != nil && last.HandshakeRejected && last.Temporary
-
-	switch {
-	case all && last == nil:
-		c.handleRejection(&RejectedError{
-			Node:              c.config.NodeID,
-			Reason:            reason,
-			Temporary:         c.accepted.Load(), // a process that was accepted before carries on, as in an outage
-			HandshakeRejected: true,
-		})
-	case c.wasRemoved() && c.permanentRejection() == nil:
-		c.handleRejection(&RejectedError{
-			Node:    c.config.NodeID,
-			Reason:  "the map does not name the node any more, and every coordinator rejects its certificate",
-			Removed: true,
-		})
-	case !all && wasTemporary:
-		c.rejected.CompareAndSwap(last, nil)
-	}
-}
-
-// nextCheck returns the time until chooseOther could first find a problem, unless an event wakes supervise.
-// Messages of the followed coordinator only postpone its limits.
-func (s *mapStream) nextCheck(now time.Time, own uint64) time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	next := now.Add(superviseMax)
-	earliest := func(limit time.Time) {
-		if limit.Before(next) {
-			next = limit
-		}
-	}
-
-	if s.mu.conn != nil {
-		earliest(s.mu.lastMessage.Add(silenceTimeout))
-		earliest(s.mu.lastLeader.Add(silenceTimeout))
-		earliest(s.mu.lastCurrent.Add(lagTimeout))
-	}
-	if s.mu.newer.version > own {
-		earliest(s.mu.newer.since.Add(newerMapTimeout))
-	}
-	return max(next.Sub(now), superviseMin)
 }

@@ -19,12 +19,13 @@ type streamHandler struct {
 // Up implements transport.Handler. The client follows this coordinator if there is no stream, or if conn
 // replaces the stream's connection.
 func (h streamHandler) Up(conn transport.Conn) {
-	h.c.stream.mu.Lock()
-	idle := h.c.stream.mu.conn == nil || h.c.stream.mu.conn == h.c.stream.mu.connections[h.from]
-	h.c.stream.mu.connections[h.from] = conn
-	h.c.stream.mu.Unlock()
+	stream := &h.c.stream
+	stream.mu.Lock()
+	shouldFollow := stream.mu.conn == nil || stream.mu.conn == stream.mu.connections[h.from]
+	stream.mu.connections[h.from] = conn
+	stream.mu.Unlock()
 
-	if idle {
+	if shouldFollow {
 		h.c.startStream(h.from, conn)
 	}
 	signal(h.c.stream.check)
@@ -73,9 +74,15 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 		h.c.stream.recordNewerMap(h.from, &m, h.c.Map().Version)
 	}
 
-	if h.c.recordActivity(conn, m) { // otherwise the client follows another stream now
+	isFollowed := h.c.recordActivity(conn, m)
+	if isFollowed {
 		h.handleStream(conn, m)
 	}
+}
+
+// Request implements transport.Handler. Coordinators send no requests.
+func (h streamHandler) Request(_ transport.Conn, _ []byte, reply func([]byte)) {
+	reply(protocol.Encode(protocol.Reply{Code: protocol.Invalid, Text: "a client accepts no requests"}))
 }
 
 // closeMalformed closes a connection that delivered an undecodable message. If the reason is that this binary is too
@@ -96,11 +103,15 @@ func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
 		if !ok {
 			return
 		}
-		var err error
-		if m, err = s.chunks.Add(chunk); err != nil {
+		assembled, err := s.chunks.Add(chunk)
+		if err != nil {
 			h.closeMalformed(conn, err)
 			return
 		}
+		if assembled == nil { // more chunks follow
+			return
+		}
+		m = assembled
 	}
 
 	switch m := m.(type) {
@@ -129,11 +140,6 @@ func (c *Client) takeKeepalive(m *protocol.Keepalive) {
 	if last == nil || last.Leader != m.Leader || !slices.Equal(last.SuspectedNodes, m.SuspectedNodes) {
 		c.layer.HealthChanged()
 	}
-}
-
-// Request implements transport.Handler. Coordinators send no requests.
-func (h streamHandler) Request(_ transport.Conn, _ []byte, reply func([]byte)) {
-	reply(protocol.Encode(protocol.Reply{Code: protocol.Invalid, Text: "a client accepts no requests"}))
 }
 
 // takeSnapshot replaces the map.

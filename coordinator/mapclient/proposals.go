@@ -1,7 +1,6 @@
 package mapclient
 
 import (
-	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -73,9 +72,9 @@ func (p *proposalQueue) take() []Proposal {
 // of that field. Only the primary of a partition can add a learner to the in-sync replicas.
 func (c *Client) Propose(proposals ...Proposal) { c.proposals.add(proposals...) }
 
-// ProposeNotify is Propose for one change.
+// ProposeNotify is Propose for one change. See Proposal.Dropped for when it calls dropped.
 func (c *Client) ProposeNotify(change partition.Change, dropped func()) {
-	c.Propose(Proposal{change, dropped})
+	c.Propose(Proposal{Change: change, Dropped: dropped})
 }
 
 // sendProposals sends the queued proposals until the client is closed.
@@ -93,8 +92,8 @@ func (c *Client) sendProposals() {
 // may start. It drops the proposals if no coordinator is connected. A fenced client sends nothing.
 func (c *Client) sendWaiting() {
 	waiting := c.proposals.take()
-	l := c.BestCoordinator()
-	if l == nil || c.fenced.Load() != nil {
+	link := c.BestCoordinator()
+	if link == nil || c.fenced.Load() != nil {
 		dropAll(waiting)
 		return
 	}
@@ -102,8 +101,9 @@ func (c *Client) sendWaiting() {
 		return
 	}
 
-	longest := batchInterval + time.Duration(len(waiting))*timePerChange
-	c.pause(longest, c.sendTogether(l, waiting))
+	ended := c.sendTogether(link, waiting)
+	maxWait := batchInterval + time.Duration(len(waiting))*timePerChange
+	c.pause(maxWait, ended)
 }
 
 func dropAll(proposals []Proposal) {
@@ -115,7 +115,7 @@ func dropAll(proposals []Proposal) {
 }
 
 // sendTogether sends proposals in one request. It closes the returned channel when the request has ended.
-func (c *Client) sendTogether(l transport.Link, proposals []Proposal) <-chan struct{} {
+func (c *Client) sendTogether(link transport.Link, proposals []Proposal) <-chan struct{} {
 	ended := make(chan struct{})
 	changes := make([]partition.Change, len(proposals))
 	for i := range proposals {
@@ -123,7 +123,7 @@ func (c *Client) sendTogether(l transport.Link, proposals []Proposal) <-chan str
 		changes[i].Proposer = c.config.NodeID
 	}
 
-	Request(l, protocol.ProposeChanges{Changes: changes}, func(reply protocol.Reply, err error) {
+	Request(link, protocol.ProposeChanges{Changes: changes}, func(reply protocol.Reply, err error) {
 		defer close(ended)
 		if neverSent(err) {
 			dropAll(proposals)
@@ -141,23 +141,4 @@ func neverSent(err error) bool {
 	return errors.Is(err, transport.ErrDown) ||
 		errors.Is(err, transport.ErrBacklog) ||
 		errors.Is(err, transport.ErrTooLarge)
-}
-
-// RecordBackup tells the coordinators of an attempt at a scheduled backup. It returns false if the caller should retry.
-func (c *Client) RecordBackup(ctx context.Context, r partition.BackupReport) (isSettled bool) {
-	return c.record(ctx, protocol.RecordBackupRequest{Report: r})
-}
-
-// RecordDeletions tells the coordinators who has deleted ranges of keys. It returns false if the caller should retry.
-// Below cluster version 3, which has no such events, it sends nothing.
-func (c *Client) RecordDeletions(ctx context.Context, node partition.NodeID, all []partition.Deletion) bool {
-	if c.Map().ClusterVersion < partition.ClusterVersion3 {
-		return true
-	}
-	return c.record(ctx, protocol.RecordDeletionsRequest{Node: node, Deletions: all})
-}
-
-func (c *Client) record(ctx context.Context, m protocol.Message) (isSettled bool) {
-	reply, err := c.Call(ctx, m)
-	return err == nil && reply.Code != protocol.Retry && reply.Code != protocol.OutcomeUnknown
 }

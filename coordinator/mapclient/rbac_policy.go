@@ -20,11 +20,11 @@ type rbacPolicies struct {
 	wake   chan struct{}                 // a signal wakes storeRBACPolicies
 }
 
-func (a *rbacPolicies) init(stored *access.Policy) {
-	a.wake = make(chan struct{}, 1)
+func (p *rbacPolicies) init(stored *access.Policy) {
+	p.wake = make(chan struct{}, 1)
 	if stored != nil {
-		a.newest.Store(stored)
-		a.stored.Store(stored.Version)
+		p.newest.Store(stored)
+		p.stored.Store(stored.Version)
 	}
 }
 
@@ -76,14 +76,14 @@ func (c *Client) storeRBACPolicies() {
 		p := c.policies.newest.Load()
 		if err := c.config.OnRBACPolicy(p); err != nil {
 			c.log.Error("RBAC policy not stored; retrying", "version", p.Version, "err", err)
-			c.pause(storePolicyRetry, nil)
+			c.pause(storePolicyRetry, nil /* wake */)
 			signal(c.policies.wake)
 			continue
 		}
 
 		c.policies.stored.Store(p.Version)
-		for _, l := range c.coordinators() {
-			c.reportRBACPolicyVersion(l.conn)
+		for _, coord := range c.coordinators() {
+			c.reportRBACPolicyVersion(coord.conn)
 		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
@@ -24,22 +23,25 @@ const (
 // registers once each time the coordinators went back to an old map, to report this node's
 // replicas.
 func (c *Client) registerLoop() {
-	first := true
-	reported := noFreeze
-	logged := "" // the last reply that was logged as a warning
+	isFirst := true      // the coordinators have not accepted a registration yet
+	reported := noFreeze // the freeze for which the node has reported its replicas
+	lastWarning := ""
 
 	for c.ctx.Err() == nil && c.permanentRejection() == nil {
 		changed := c.Changed()
 		m := c.Map()
 		frozen := c.stream.freeze()
-		first = first && !c.accepted.Load() // the reply to the first registration may be lost
+		if isFirst && c.accepted.Load() { // the reply to the first registration was lost
+			isFirst = false
+		}
 		isDone := c.isRegistered(m)
 		if frozen != noFreeze {
 			isDone = c.namesSelf(m) && reported == frozen
 		}
 
 		// The first registration does not wait for a map.
-		if isDone || (!first && m.Version == 0) {
+		awaitsMap := !isFirst && m.Version == 0
+		if isDone || awaitsMap {
 			select {
 			case <-changed:
 			case <-c.ctx.Done():
@@ -47,16 +49,23 @@ func (c *Client) registerLoop() {
 			continue
 		}
 
-		reply, err := c.register(first, frozen)
-		var rejection *RejectedError
+		reply, err := c.register(isFirst, frozen)
+		rejection, isRejected := errors.AsType[*RejectedError](err)
 		switch {
-		case errors.As(err, &rejection) && rejection.Temporary && c.namesSelf(m):
+		case err == nil:
+			isFirst = false
+			reported = frozen
+			c.rejected.Store(nil)
+			c.registerError.Store(nil)
+			c.waitRegistered(reply.Version)
+
+		case isRejected && rejection.Temporary && c.namesSelf(m):
 			c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map",
 				"node", c.config.NodeID, "err", rejection)
 			reported = frozen
 			c.pause(rejectedRetry, changed)
 
-		case errors.As(err, &rejection):
+		case isRejected:
 			c.handleRejection(rejection)
 			if !rejection.Temporary {
 				return // this incarnation will never be accepted
@@ -68,22 +77,15 @@ func (c *Client) registerLoop() {
 				c.pause(rejectedRetry, changed)
 			}
 
-		case err != nil:
+		default: // the request failed, or the coordinators asked for a retry
 			level := slog.LevelDebug
-			if reply.Text != "" && reply.Text != logged {
+			if reply.Text != "" && reply.Text != lastWarning {
 				level = slog.LevelWarn
-				logged = reply.Text
+				lastWarning = reply.Text
 			}
 			c.log.Log(c.ctx, level, "registration failed; retrying", "node", c.config.NodeID, "err", err)
 			c.registerError.Store(&err)
-			c.pause(registerRetry, nil)
-
-		default:
-			first = false
-			reported = frozen
-			c.rejected.Store(nil)
-			c.registerError.Store(nil)
-			c.waitRegistered(reply.Version)
+			c.pause(registerRetry, nil /* wake */)
 		}
 	}
 }
@@ -100,24 +102,24 @@ func (c *Client) isRegistered(m *partition.Map) bool {
 
 // register sends one registration. If the coordinators went back to an old map, the registration reports
 // the node's current replicas.
-func (c *Client) register(first bool, frozen freeze) (protocol.Reply, error) {
+func (c *Client) register(isFirst bool, frozen freeze) (protocol.Reply, error) {
 	if c.BestCoordinator() == nil {
 		return protocol.Reply{}, errNotConnected
 	}
 
 	current := c.Map()
-	replicas := c.config.StoredReplicas
-	frozenUpTo := NotFrozen
 	if c.stream.freeze() != frozen {
 		return protocol.Reply{}, errors.New("the coordinators' map was recovered, or is another one")
 	}
 
+	frozenUpTo := NotFrozen
 	if frozen != noFreeze {
 		// The next map to adopt is the recovered one, which has a higher version than both.
 		frozenUpTo = max(current.Version, frozen.version)
 	}
 
-	if !first && c.config.CurrentReplicas != nil {
+	replicas := c.config.StoredReplicas
+	if !isFirst && c.config.CurrentReplicas != nil {
 		replicas = c.config.CurrentReplicas(frozenUpTo)
 		if frozenUpTo != NotFrozen && c.Map().Version > frozenUpTo {
 			return protocol.Reply{}, errors.New("the map changed while CurrentReplicas ran")
@@ -127,59 +129,61 @@ func (c *Client) register(first bool, frozen freeze) (protocol.Reply, error) {
 	request := c.registration(current, replicas)
 	c.layer.AmendRegistration(&request, frozenUpTo)
 	reply, err := c.Call(c.ctx, request)
-	switch {
-	case err != nil:
+	if err != nil {
 		return reply, err
-	case reply.Code == protocol.OK:
-		c.layer.Registered()
-		return reply, nil
-	case reply.Code == protocol.Retry, reply.Code == protocol.OutcomeUnknown:
-		return reply, errors.New(reply.Text)
 	}
 
-	return reply, &RejectedError{
-		Node:               c.config.NodeID,
-		Reason:             reply.Text,
-		HighestIncarnation: reply.HighestIncarnation,
-		Removed:            reply.Code == protocol.NodeRemoved,
-		Temporary:          reply.Code == protocol.Wait,
+	switch reply.Code {
+	case protocol.OK:
+		c.layer.Registered()
+		return reply, nil
+	case protocol.Retry, protocol.OutcomeUnknown:
+		return reply, errors.New(reply.Text)
+	default:
+		return reply, &RejectedError{
+			Node:               c.config.NodeID,
+			Reason:             reply.Text,
+			HighestIncarnation: reply.HighestIncarnation,
+			Removed:            reply.Code == protocol.NodeRemoved,
+			Temporary:          reply.Code == protocol.Wait,
+		}
 	}
 }
 
 // registration returns the request that registers this incarnation with its replicas.
 func (c *Client) registration(current *partition.Map, replicas []partition.StoredReplica) protocol.Register {
-	o := &c.config
-	m := protocol.Register{
+	config := &c.config
+	request := protocol.Register{
 		Node: partition.Node{
-			ID:                    o.NodeID,
-			Store:                 o.Store,
-			IncarnationNumber:     o.Incarnation.Number,
-			IncarnationID:         o.Incarnation.ID,
-			Zone:                  o.Zone,
-			Machine:               o.Machine,
-			HTTPAddr:              o.HTTPAddr,
-			PeerAddr:              o.PeerAddr,
-			Services:              o.Services,
+			ID:                    config.NodeID,
+			Store:                 config.Store,
+			IncarnationNumber:     config.Incarnation.Number,
+			IncarnationID:         config.Incarnation.ID,
+			Zone:                  config.Zone,
+			Machine:               config.Machine,
+			HTTPAddr:              config.HTTPAddr,
+			PeerAddr:              config.PeerAddr,
+			Services:              config.Services,
 			HighestClusterVersion: partition.HighestClusterVersion(),
 		},
 		ClusterID:            c.ClusterID(),
-		Application:          o.Application,
+		Application:          config.Application,
 		Replicas:             replicas,
-		Settings:             o.Settings,
-		AcceptedIncarnation:  o.AcceptedIncarnation,
-		AcceptedMapVersion:   o.AcceptedMapVersion,
-		LaterIncarnations:    o.LaterIncarnations,
+		Settings:             config.Settings,
+		AcceptedIncarnation:  config.AcceptedIncarnation,
+		AcceptedMapVersion:   config.AcceptedMapVersion,
+		LaterIncarnations:    config.LaterIncarnations,
 		SupersededMapVersion: c.supersededAt.Load(),
 		MapStamp:             current.Stamp(),
 		ClusterVersion:       c.clusterVersion(),
-		Stateless:            o.CurrentReplicas == nil,
-		ServesAddressChecks:  o.ServesAddressChecks,
+		Stateless:            config.CurrentReplicas == nil,
+		ServesAddressChecks:  config.ServesAddressChecks,
 	}
 
 	if current.Placed() { // the empty map of recreated coordinators only echoes their flags, which may be wrong
-		m.Settings = current.Settings
+		request.Settings = current.Settings
 	}
-	return m
+	return request
 }
 
 // waitRegistered waits until the map names this incarnation or advances beyond version, but at most for
@@ -190,25 +194,4 @@ func (c *Client) waitRegistered(version uint64) {
 
 	// The result does not matter, because registerLoop looks at the map again.
 	_ = c.WaitFor(ctx, func(m *partition.Map) bool { return c.isRegistered(m) || m.Version > version })
-}
-
-// AddressCheckStream is the first byte of a connection with which a coordinator checks a
-// node's peer address. Pass the byte to transport.Options.Streams: see
-// Config.ServesAddressChecks.
-const AddressCheckStream = protocol.AddressCheckStream
-
-// ServeAddressCheck replies to an address check with the identity of this incarnation, and
-// closes the connection.
-func ServeAddressCheck(conn net.Conn, store partition.StoreID, incarnation partition.Incarnation) {
-	_ = conn.SetDeadline(time.Now().Add(time.Second))
-	_, _ = conn.Write(protocol.AddressCheckReply(store, incarnation)) // the coordinator retries a check without a reply
-	_ = conn.Close()
-}
-
-// IsClusterHandshake reports whether a handshake comes from a Client. A server that
-// receives such a handshake is not a coordinator, but is listed in that client's Config.Coordinators by
-// mistake.
-func IsClusterHandshake(handshake []byte) bool {
-	_, err := protocol.DecodeHandshake(handshake)
-	return err == nil
 }

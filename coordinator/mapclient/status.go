@@ -34,35 +34,35 @@ type CoordinatorStatus struct {
 // reported.
 func (c *Client) Status() Status {
 	out := Status{LeaderAt: c.stream.leaderAt()}
-	known := map[string]protocol.CoordinatorAddrs{}
+	announced := map[string]protocol.CoordinatorAddrs{}
 	if keepalive := c.keepalive.Load(); keepalive != nil {
 		for _, m := range keepalive.Coordinators {
-			known[m.PeerAddr] = m
+			announced[m.PeerAddr] = m
 		}
 		out.Suspected = keepalive.SuspectedNodes
 		out.Leader = keepalive.Leader
 	}
 
-	live := false
-	for _, l := range c.coordinators() {
+	anyConnected := false
+	for _, coord := range c.coordinators() {
 		s := CoordinatorStatus{
-			ID:       known[l.addr].ID,
-			PeerAddr: l.addr,
-			HTTPAddr: known[l.addr].HTTPAddr,
-			Err:      l.conn.Err(),
-			Unlisted: !l.isIn(c.group()),
+			ID:       announced[coord.addr].ID,
+			PeerAddr: coord.addr,
+			HTTPAddr: announced[coord.addr].HTTPAddr,
+			Err:      coord.conn.Err(),
+			Unlisted: !coord.isIn(c.group()),
 		}
-		if h, connected := l.identity(); connected {
+		if h, connected := coord.identity(); connected {
 			s.ID = h.Name
 			s.HTTPAddr = h.HTTPAddr
 			s.Connected = true
-			live = true
+			anyConnected = true
 		}
 		out.Coordinators = append(out.Coordinators, s)
 	}
 
-	if !live {
-		out.Leader = ""
+	if !anyConnected {
+		out.Leader = "" // the last keepalive is outdated
 	}
 	return out
 }
@@ -70,9 +70,9 @@ func (c *Client) Status() Status {
 // ConnectErrors returns why coordinators are disconnected.
 func (s Status) ConnectErrors() error {
 	var errs []error
-	for _, l := range s.Coordinators {
-		if l.Err != nil {
-			errs = append(errs, fmt.Errorf("coordinator at %s: %w", l.PeerAddr, l.Err))
+	for _, coord := range s.Coordinators {
+		if coord.Err != nil {
+			errs = append(errs, fmt.Errorf("coordinator at %s: %w", coord.PeerAddr, coord.Err))
 		}
 	}
 	return errors.Join(errs...)
@@ -85,19 +85,24 @@ func (c *Client) Keepalive() *protocol.Keepalive { return c.keepalive.Load() }
 // Config.OnCoordinatorStatus after each change.
 func (c *Client) reportUnreachable(now time.Time) {
 	changed := false
-	for _, l := range c.coordinators() {
-		err := l.conn.Err()
-		isWarningDue := l.warned.IsZero() || (now.Sub(l.warned) >= warnInterval && l.isIn(c.group()))
+	for _, coord := range c.coordinators() {
+		err := coord.conn.Err()
+		isFirstWarning := coord.warnedAt.IsZero()
+		isWarningDue := isFirstWarning || (now.Sub(coord.warnedAt) >= warnInterval && coord.isIn(c.group()))
 		switch {
-		case l.conn.Connected():
-			changed = changed || !l.wasConnected
-			l.wasConnected = true
-			l.warned = time.Time{}
+		case coord.conn.Connected():
+			if !coord.wasConnected {
+				changed = true
+			}
+			coord.wasConnected = true
+			coord.warnedAt = time.Time{}
 		case err != nil && isWarningDue:
-			changed = changed || l.wasConnected || l.warned.IsZero()
-			l.wasConnected = false
-			l.warned = now
-			c.log.Warn("coordinator unreachable; retrying", "addr", l.addr, "err", err)
+			if coord.wasConnected || isFirstWarning {
+				changed = true
+			}
+			coord.wasConnected = false
+			coord.warnedAt = now
+			c.log.Warn("coordinator unreachable; retrying", "addr", coord.addr, "err", err)
 		}
 	}
 

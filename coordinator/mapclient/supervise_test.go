@@ -23,7 +23,7 @@ func TestNextCheckOfStream(t *testing.T) {
 		"not connected":    {func(s *mapStream) { s.mu.conn = nil }, superviseMax},
 		"connected":        {func(*mapStream) {}, silenceTimeout},
 		"silent":           {func(s *mapStream) { s.mu.lastMessage = now.Add(-600 * time.Millisecond) }, silenceTimeout - 600*time.Millisecond},
-		"without a leader": {func(s *mapStream) { s.mu.lastLeader = now.Add(-700 * time.Millisecond) }, silenceTimeout - 700*time.Millisecond},
+		"without a leader": {func(s *mapStream) { s.mu.leaderWaitStart = now.Add(-700 * time.Millisecond) }, silenceTimeout - 700*time.Millisecond},
 		"with an old map":  {func(s *mapStream) { s.mu.lastCurrent = now.Add(-1500 * time.Millisecond) }, lagTimeout - 1500*time.Millisecond},
 		"another coordinator has a newer map": {func(s *mapStream) {
 			s.mu.newer = newerMap{version: version + 1, since: now.Add(-100 * time.Millisecond)}
@@ -36,7 +36,7 @@ func TestNextCheckOfStream(t *testing.T) {
 		s := &mapStream{}
 		s.mu.conn = transport.Conn(&sentMessages{})
 		s.mu.lastMessage = now
-		s.mu.lastLeader = now
+		s.mu.leaderWaitStart = now
 		s.mu.lastCurrent = now
 		test.change(s)
 		if got := s.nextCheck(now, version); got != test.want {

@@ -1,0 +1,95 @@
+package mapclient
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
+)
+
+var errNotConnected = errors.New("no coordinator is connected")
+
+// requestTimeout limits one request. A leader that hangs is replaced sooner.
+const requestTimeout = 2 * time.Second
+
+// Request sends a request to a coordinator, and calls done with the reply. done must not block.
+func Request(to transport.Link, m protocol.Message, done func(protocol.Reply, error)) {
+	// The coordinator gives up a little earlier, so that its explanation arrives before our own timeout.
+	request := protocol.TimedRequest{Timeout: requestTimeout - requestTimeout/10, Request: encodeRequest(to, m)}
+	to.Call(protocol.Encode(request), requestTimeout, func(raw []byte, err error) {
+		if err != nil {
+			done(protocol.Reply{}, err)
+			return
+		}
+		done(decodeReply(raw))
+	})
+}
+
+func decodeReply(raw []byte) (protocol.Reply, error) {
+	decoded, err := protocol.Decode(raw)
+	if err != nil {
+		return protocol.Reply{}, err
+	}
+
+	reply, isReply := decoded.(protocol.Reply)
+	if !isReply {
+		return protocol.Reply{}, protocol.ErrMalformed
+	}
+	return reply, nil
+}
+
+// encodeRequest encodes a registration in the newest format that both sides know, because a new node has no map
+// that names the cluster version. The leader drops the fields that the cluster version lacks.
+func encodeRequest(to transport.Link, m protocol.Message) []byte {
+	_, isRegistration := m.(protocol.Register)
+	if s, isConnected := to.Identity().(*session); isConnected && isRegistration {
+		return protocol.EncodeAt(min(s.theirs.ClusterVersions.Highest, partition.HighestClusterVersion()), m)
+	}
+	return protocol.Encode(m)
+}
+
+// Call sends a request to the best coordinator, and waits for the reply.
+func (c *Client) Call(ctx context.Context, m protocol.Message) (protocol.Reply, error) {
+	to := c.BestCoordinator()
+	if to == nil {
+		return protocol.Reply{}, errNotConnected
+	}
+
+	type outcome struct {
+		reply protocol.Reply
+		err   error
+	}
+	replied := make(chan outcome, 1)
+	Request(to, m, func(reply protocol.Reply, err error) { replied <- outcome{reply, err} })
+
+	select {
+	case o := <-replied:
+		return o.reply, o.err
+	case <-ctx.Done():
+		return protocol.Reply{}, ctx.Err()
+	case <-c.ctx.Done():
+		return protocol.Reply{}, ErrClosed
+	}
+}
+
+// RecordBackup tells the coordinators of an attempt at a scheduled backup. It returns false if the caller should retry.
+func (c *Client) RecordBackup(ctx context.Context, r partition.BackupReport) (isSettled bool) {
+	return c.record(ctx, protocol.RecordBackupRequest{Report: r})
+}
+
+// RecordDeletions tells the coordinators who has deleted ranges of keys. It returns false if the caller should retry.
+// Below cluster version 3, which has no such events, it sends nothing.
+func (c *Client) RecordDeletions(ctx context.Context, node partition.NodeID, all []partition.Deletion) bool {
+	if c.Map().ClusterVersion < partition.ClusterVersion3 {
+		return true
+	}
+	return c.record(ctx, protocol.RecordDeletionsRequest{Node: node, Deletions: all})
+}
+
+func (c *Client) record(ctx context.Context, m protocol.Message) (isSettled bool) {
+	reply, err := c.Call(ctx, m)
+	return err == nil && reply.Code != protocol.Retry && reply.Code != protocol.OutcomeUnknown
+}
