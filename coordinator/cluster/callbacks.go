@@ -66,11 +66,12 @@ var runCallbackName = runtime.FuncForPC(reflect.ValueOf(runCallback).Pointer()).
 // isCallback reports whether its caller runs inside a callback of a client. Such a caller
 // must not wait until all callbacks have returned.
 func isCallback() bool {
+	const skip = 2 // runtime.Callers and isCallback
 	callers := make([]uintptr, 64)
-	n := runtime.Callers(2, callers)
-	for n == len(callers) {
+	n := runtime.Callers(skip, callers)
+	for n == len(callers) { // the stack may be deeper than the buffer
 		callers = make([]uintptr, 2*n)
-		n = runtime.Callers(2, callers)
+		n = runtime.Callers(skip, callers)
 	}
 
 	frames := runtime.CallersFrames(callers[:n])
@@ -117,7 +118,7 @@ func (c *Client) callHook(
 	// The hook runs on its own goroutine, so that runtime.Goexit cannot end ours.
 	result := make(chan error, 1)
 	go func() {
-		err := errHookExited
+		err := errHookExited // replaced if the hook returns or panics
 		defer func() {
 			if p := recover(); p != nil {
 				err = fmt.Errorf("hook panicked: %v\n%s", p, debug.Stack())
@@ -141,57 +142,5 @@ func newHookRetry() *backoff.ExponentialBackOff {
 		InitialInterval: hookRetryMin,
 		MaxInterval:     hookRetryMax,
 		Multiplier:      backoff.DefaultMultiplier,
-	}
-}
-
-// subscription calls one lifecycle hook with its events, in order and one at a time. It
-// retries a failed call with exponential backoff; later events wait.
-type subscription[E any] struct {
-	c    *Client
-	name string // the name in log lines
-	hook func(ctx context.Context, e E) error
-
-	mu      sync.Mutex
-	queue   []E
-	running bool
-}
-
-// add queues events. Only the goroutine of deliverMaps calls add. That goroutine exits before
-// Close waits for the hooks.
-func (s *subscription[E]) add(events ...E) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.queue = append(s.queue, events...)
-	if len(s.queue) > 0 && !s.running && s.c.ctx.Err() == nil {
-		s.running = true
-		s.c.hooks.wg.Go(s.run)
-	}
-}
-
-func (s *subscription[E]) run() {
-	retry := newHookRetry()
-	for {
-		s.mu.Lock()
-		if len(s.queue) == 0 || s.c.ctx.Err() != nil {
-			s.running = false
-			s.mu.Unlock()
-			return
-		}
-		e := s.queue[0]
-		s.mu.Unlock()
-
-		err := s.c.callHook(s.c.ctx, s.name, func() {}, func(ctx context.Context, _ *hookCall) error {
-			return s.hook(ctx, e)
-		})
-		if err != nil {
-			s.c.log.Warn("hook failed; retrying", "hook", s.name, "err", err)
-			s.c.pause(retry.NextBackOff())
-			continue
-		}
-
-		retry.Reset()
-		s.mu.Lock()
-		s.queue = s.queue[1:]
-		s.mu.Unlock()
 	}
 }

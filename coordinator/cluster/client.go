@@ -72,15 +72,19 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 		c.log.Info("nothing to copy: learners on this node are promoted without a hook", "node", config.NodeID)
 	}
 
-	err = c.maps.WaitAccepted(ctx)
-	if err == nil {
-		err = c.maps.WaitFor(ctx, func(m *partition.Map) bool { return c.namesSelf(m) && c.lease.isValid() })
-	}
-	if err != nil {
+	if err := c.waitJoined(ctx); err != nil {
 		err = fmt.Errorf("join the cluster as node %s: %w", config.NodeID, err)
 		return nil, errors.Join(err, c.Close(context.WithoutCancel(ctx)))
 	}
 	return c, nil
+}
+
+// waitJoined waits until the map names this incarnation and, in an ephemeral cluster, the node holds its lease.
+func (c *Client) waitJoined(ctx context.Context) error {
+	if err := c.maps.WaitAccepted(ctx); err != nil {
+		return err
+	}
+	return c.maps.WaitFor(ctx, func(m *partition.Map) bool { return c.namesSelf(m) && c.lease.isValid() })
 }
 
 // Follow follows the partition map without making the process a node. It returns after receiving
@@ -171,7 +175,10 @@ func (c *Client) namesSelf(m *partition.Map) bool {
 // released them, so that the next owners can begin at once.
 func (c *Client) Close(ctx context.Context) error {
 	inCallback := isCallback()
-	c.owners.closeAll(ctx, !inCallback)
+	c.owners.closeAll()
+	if !inCallback {
+		c.owners.waitReleased(ctx)
+	}
 	c.lease.resign(ctx)
 	c.cancel()
 

@@ -166,18 +166,27 @@ var errNoReplication = errors.New("the Config does not say how data is replicate
 	"A server without data sets NothingToCopy. See docs/use/library.md#why-lookups-are-not-enough")
 
 func (c *Config) validateReplication() error {
-	host, port, _ := net.SplitHostPort(c.PeerAddr) // a malformed address has no port
-	switch {
-	case c.Storage == nil && !c.NothingToCopy && c.Protocol == nil:
-		return errNoReplication
-	case c.Storage == nil:
+	if c.Storage == nil {
+		if !c.NothingToCopy && c.Protocol == nil {
+			return errNoReplication
+		}
 		return nil
-	case c.NothingToCopy, c.Protocol != nil && !reflect.ValueOf(*c.Protocol).IsZero():
+	}
+
+	hasProtocolFields := c.Protocol != nil && !reflect.ValueOf(*c.Protocol).IsZero()
+	if c.NothingToCopy || hasProtocolFields {
 		return errors.New("the client manages a Storage itself: leave NothingToCopy and Protocol empty")
-	case host == "", net.ParseIP(host).IsUnspecified(), port == "", port == "0":
+	}
+
+	host, port, _ := net.SplitHostPort(c.PeerAddr) // a malformed address has no port
+	hasHost := host != "" && !net.ParseIP(host).IsUnspecified()
+	hasPort := port != "" && port != "0"
+	if !hasHost || !hasPort {
 		return fmt.Errorf("PeerAddr %q: a Storage needs the host and the port at which the other servers reach this "+
 			"one", c.PeerAddr)
-	case c.Network == nil || transport.ReachesOtherMachines(c.Network):
+	}
+
+	if c.Network == nil || transport.ReachesOtherMachines(c.Network) {
 		return transport.CheckExposure(c.Certificates, c.Insecure, c.ListenAddr)
 	}
 	return nil
@@ -213,11 +222,16 @@ func (c Config) forMapClient() mapclient.Config {
 }
 
 func (c Config) withDefaults() Config {
-	c.Protocol = new(*cmp.Or(c.Protocol, &ProtocolConfig{})) // the caller's ProtocolConfig must not change
+	var protocolConfig ProtocolConfig // a copy, because the caller's must not change
+	if c.Protocol != nil {
+		protocolConfig = *c.Protocol
+	}
+	c.Protocol = &protocolConfig
+
 	if c.Protocol.Store == 0 {
 		c.startsEmpty = true
-		c.Protocol.Store = randomStore()
-		c.Protocol.Incarnation = partition.Incarnation{Number: 1, ID: partition.IncarnationID(randomStore())}
+		c.Protocol.Store = partition.StoreID(randomID())
+		c.Protocol.Incarnation = partition.Incarnation{Number: 1, ID: partition.IncarnationID(randomID())}
 	}
 
 	c.HookTimeout = cmp.Or(c.HookTimeout, DefaultHookTimeout)
@@ -230,12 +244,13 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-func randomStore() partition.StoreID {
+// randomID returns a random number other than zero, which means "none" in every kind of ID.
+func randomID() uint64 {
 	for {
 		var b [8]byte
 		_, _ = rand.Read(b[:]) // Read never returns an error
 		if v := binary.LittleEndian.Uint64(b[:]); v != 0 {
-			return partition.StoreID(v)
+			return v
 		}
 	}
 }

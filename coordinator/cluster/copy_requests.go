@@ -21,12 +21,14 @@ const (
 
 // copyRequests sends this node's requests to the primaries: as a learner, the node requests
 // copies, and reports finished ones. It is idle while this node is not a learner.
+//
+// The requests travel as hints: messages that a coordinator forwards, and that may be lost and are therefore resent.
 type copyRequests struct {
 	c    *Client
 	wake chan struct{}
 
 	// The fields below belong to the goroutine of run.
-	turn         int       // selects the coordinator that forwards the next hints
+	rotation     int       // selects the coordinator that forwards the next hints
 	noHooksSince time.Time // when this node became a learner without hooks
 	warned       bool
 }
@@ -40,8 +42,8 @@ func (r *copyRequests) init(c *Client) {
 func (r *copyRequests) wakeUp() { signal(r.wake) }
 
 func (r *copyRequests) run() {
-	var again <-chan time.Time
-	wait := requestRetryMin
+	var resend <-chan time.Time
+	delay := requestRetryMin
 	for {
 		select {
 		case <-r.c.ctx.Done():
@@ -50,20 +52,20 @@ func (r *copyRequests) run() {
 			if !r.c.gather(r.wake) {
 				return
 			}
-			wait = requestRetryMin
-		case <-again:
+			delay = requestRetryMin
+		case <-resend:
 		}
 
-		again = nil
+		resend = nil
 		if r.send() {
-			again = time.After(wait)
-			wait = min(2*wait, requestRetryMax)
+			resend = time.After(delay)
+			delay = min(2*delay, requestRetryMax)
 		}
 	}
 }
 
-// send sends all requests once. It returns false if there are none.
-func (r *copyRequests) send() bool {
+// send sends all requests once. It must be called again while there are requests, or a warning is still to come.
+func (r *copyRequests) send() (callAgain bool) {
 	requests, missingHooks := r.c.hooks.hints()
 	r.warnWithoutHooks(missingHooks)
 
@@ -83,8 +85,8 @@ func (r *copyRequests) nextCoordinator() transport.Link {
 	if len(links) == 0 {
 		return nil
 	}
-	r.turn++
-	return links[r.turn%len(links)]
+	r.rotation++
+	return links[r.rotation%len(links)]
 }
 
 // warnWithoutHooks logs once that a learner waits for a hook, because the application may have
@@ -140,14 +142,5 @@ func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.Co
 func (c *Client) sendHints(via transport.Link, to protocol.NodeIncarnation, list []protocol.CopyHint) {
 	if via != nil && len(list) > 0 {
 		_ = via.Send(protocol.Encode(protocol.CopyHints{From: c.incarnation(), To: to, List: list}))
-	}
-}
-
-// incarnation returns the identity of this incarnation.
-func (c *Client) incarnation() protocol.NodeIncarnation {
-	return protocol.NodeIncarnation{
-		Node:        c.config.NodeID,
-		Store:       c.config.Protocol.Store,
-		Incarnation: c.config.Protocol.Incarnation,
 	}
 }

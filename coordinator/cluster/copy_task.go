@@ -57,58 +57,30 @@ func (task *copyTask) cancelCopy() {
 func (h *partitionHooks) runHooks(task *copyTask) {
 	retry := newHookRetry()
 	for {
-		h.mu.Lock()
-		isWanted := h.hasWork(task) && h.c.ctx.Err() == nil
-		if !isWanted || !h.c.copies.useForCopy(task.event.Partition, task.event.New.Lineage) {
-			// If a drop hook is in the way, endDrop starts a new worker.
-			task.running = false
-			h.mu.Unlock()
+		step, ok := h.beginStep(task)
+		if !ok {
 			return
 		}
 
-		event := task.event
-		attempt := task.attempt
-		hook := h.mu.hooks[task.hooksDone]
-		ctx, cancel := context.WithCancel(h.c.ctx)
-		task.cancel = cancel
-		if task.restarted == nil {
-			task.restarted = make(chan struct{})
-		}
-		restarted := task.restarted
-		h.mu.Unlock()
-
-		err := h.call(ctx, hook, event, func(p byteProgress) {
+		err := h.call(step.ctx, step.hook, step.event, func(p byteProgress) {
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			if task.attempt == attempt {
+			if task.attempt == step.attempt {
 				task.copied = p
 			}
 		})
-		cancel()
-
-		if err == nil {
-			h.c.copies.addCopied(event.Partition)
-		}
-		h.c.releaseCopy(event.Partition)
-
-		h.mu.Lock()
-		task.cancel = nil
-		isSameAttempt := task.attempt == attempt
-		if isSameAttempt && err == nil {
-			task.hooksDone++
-		}
-		h.mu.Unlock()
+		isSameAttempt := h.endStep(task, step, err)
 
 		switch {
 		case err == nil:
 			retry.Reset()
 			h.c.copyRequests.wakeUp()
 		case isSameAttempt:
-			h.c.log.Warn("partition hook failed; retrying", "partition", event.Partition.String(), "epoch", event.Epoch,
-				"err", err)
+			h.c.log.Warn("partition hook failed; retrying",
+				"partition", step.event.Partition.String(), "epoch", step.event.Epoch, "err", err)
 			select {
 			case <-h.c.ctx.Done():
-			case <-restarted:
+			case <-step.restarted:
 			case <-time.After(retry.NextBackOff()):
 			}
 		default:
@@ -117,8 +89,67 @@ func (h *partitionHooks) runHooks(task *copyTask) {
 	}
 }
 
-// call calls one hook as soon as a slot is free. A hook that times out gives up its slot even if
-// it keeps running.
+// copyStep is one call of a hook, with the state of its task when the call began.
+type copyStep struct {
+	ctx       context.Context
+	cancel    context.CancelFunc
+	hook      CopyHook
+	event     CopyEvent
+	attempt   int
+	restarted <-chan struct{}
+}
+
+// beginStep prepares the call of a task's next hook, and protects the data from deletion until endStep. If it
+// returns false, the task's goroutine must exit.
+func (h *partitionHooks) beginStep(task *copyTask) (copyStep, bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	if !h.hasWork(task) || h.c.ctx.Err() != nil {
+		task.running = false
+		return copyStep{}, false
+	}
+	if !h.c.copies.useForCopy(task.event.Partition, task.event.New.Lineage) {
+		task.running = false // the drop hook is running; endDrop starts a new goroutine
+		return copyStep{}, false
+	}
+
+	ctx, cancel := context.WithCancel(h.c.ctx)
+	task.cancel = cancel
+	if task.restarted == nil {
+		task.restarted = make(chan struct{})
+	}
+	return copyStep{
+		ctx:       ctx,
+		cancel:    cancel,
+		hook:      h.mu.hooks[task.hooksDone],
+		event:     task.event,
+		attempt:   task.attempt,
+		restarted: task.restarted,
+	}, true
+}
+
+// endStep records the result of a hook. The hook counts as done only if the task was not restarted meanwhile.
+func (h *partitionHooks) endStep(task *copyTask, step copyStep, hookErr error) (isSameAttempt bool) {
+	step.cancel()
+	succeeded := hookErr == nil
+	if succeeded {
+		h.c.copies.markHeld(step.event.Partition)
+	}
+	h.c.releaseCopy(step.event.Partition)
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	task.cancel = nil
+	isSameAttempt = task.attempt == step.attempt
+	if isSameAttempt && succeeded {
+		task.hooksDone++
+	}
+	return isSameAttempt
+}
+
+// call calls one hook as soon as one of the maxConcurrentHooks slots is free. A hook that times out gives up its
+// slot even if it keeps running.
 func (h *partitionHooks) call(ctx context.Context, hook CopyHook, e CopyEvent, report func(byteProgress)) error {
 	select {
 	case h.slots <- struct{}{}:

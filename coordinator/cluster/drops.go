@@ -57,11 +57,13 @@ func (c *Client) isUnneeded(id partition.ID, own *localCopy) bool {
 	m := c.Map() // load the map before checking Fenced, which is set before the map that causes it is published
 	cur, placed := m.Partition(id)
 	switch {
-	case !placed, !c.namesSelf(m), c.maps.Fenced() != nil:
+	case !placed, !c.namesSelf(m), c.maps.Fenced() != nil: // the map proves nothing about this process's data
 		return false
 	case m.Version <= c.copies.mu.reportedAt: // the coordinators have gone back to an old map
 		return false
-	case cur.Contains(c.config.NodeID), len(cur.Replicas) < m.Settings.ReplicationFactor:
+	case cur.Contains(c.config.NodeID):
+		return false
+	case len(cur.Replicas) < m.Settings.ReplicationFactor:
 		return false
 	case own.lineage != noLineage && own.lineage != cur.Lineage: // the partition was recovered without this copy
 		return false
@@ -81,10 +83,10 @@ func (c *Client) unneededCopies() (out []partition.ID) {
 	return out
 }
 
-// startDrop marks a copy as being deleted. It returns false if the copy is needed or in use.
+// tryMarkDropping marks a copy as being deleted. It returns false if the copy is needed or in use.
 // Accept, Write and the copy hooks check the mark under the same lock. Callers that loaded their
 // map before have either recorded their epoch or use, or they see the mark.
-func (c *Client) startDrop(id partition.ID) bool {
+func (c *Client) tryMarkDropping(id partition.ID) bool {
 	c.copies.mu.Lock()
 	defer c.copies.mu.Unlock()
 
@@ -93,7 +95,7 @@ func (c *Client) startDrop(id partition.ID) bool {
 		return false
 	}
 	if own.users > 0 {
-		own.waits = true
+		own.dropWaits = true
 		return false
 	}
 
@@ -101,14 +103,17 @@ func (c *Client) startDrop(id partition.ID) bool {
 	return true
 }
 
-// finishDrop removes the mark.
-func (c *Client) finishDrop(id partition.ID, deleted bool) {
+// clearDropping removes the mark of tryMarkDropping. The copy counts as incomplete if the hook has failed, or if the
+// node has been given a role in the partition again.
+func (c *Client) clearDropping(id partition.ID, deleted bool) {
 	c.copies.mu.Lock()
 	defer c.copies.mu.Unlock()
 	own := c.copies.get(id)
-	own.state = copyIncomplete
-	if cur, placed := c.Map().Partition(id); deleted && placed && !cur.Contains(c.config.NodeID) {
+	cur, placed := c.Map().Partition(id)
+	if deleted && placed && !cur.Contains(c.config.NodeID) {
 		own.state = copyDropped
+	} else {
+		own.state = copyIncomplete
 	}
 }
 
@@ -130,7 +135,7 @@ func (h *partitionHooks) updateDrops() {
 
 	for _, id := range h.c.unneededCopies() {
 		if _, exists := h.mu.drops[id]; !exists {
-			h.mu.drops[id] = nil
+			h.mu.drops[id] = nil // the entry prevents a second goroutine; there is no hook to cancel yet
 			h.wg.Go(func() { h.runDrop(id) })
 		}
 	}
@@ -157,8 +162,9 @@ func (h *partitionHooks) runDrop(id partition.ID) {
 			return hook(ctx, id)
 		})
 		release()
-		h.endDrop(id, err == nil)
-		if err == nil {
+		deleted := err == nil
+		h.endDrop(id, deleted)
+		if deleted {
 			return
 		}
 
@@ -172,7 +178,9 @@ func (h *partitionHooks) runDrop(id partition.ID) {
 func (h *partitionHooks) beginDrop(id partition.ID) (context.Context, DropHook) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.c.ctx.Err() != nil || h.mu.dropHook == nil || !h.c.startDrop(id) {
+
+	mayDrop := h.c.ctx.Err() == nil && h.mu.dropHook != nil
+	if !mayDrop || !h.c.tryMarkDropping(id) {
 		delete(h.mu.drops, id)
 		return nil, nil
 	}
@@ -193,12 +201,13 @@ func (h *partitionHooks) endDrop(id partition.ID, deleted bool) {
 
 	cancel := h.mu.drops[id]
 	cancel()
-	h.mu.drops[id] = nil
 	if deleted {
 		delete(h.mu.drops, id)
+	} else {
+		h.mu.drops[id] = nil // runDrop retries
 	}
 
-	h.c.finishDrop(id, deleted)
+	h.c.clearDropping(id, deleted)
 	if task := h.mu.tasks[id]; task != nil {
 		h.startWorker(task)
 	}

@@ -173,7 +173,7 @@ func TestDropEndsLeadership(t *testing.T) {
 		if *calls != 1 {
 			t.Fatalf("got %d calls, want 1", *calls)
 		}
-		called, err := l.write(t.Context(), true, func(context.Context, *Write) error { return nil })
+		called, err := l.write(t.Context(), takeoverWrite, func(context.Context, *Write) error { return nil })
 		if called || !errors.Is(err, ErrNotPrimary) {
 			t.Errorf("got %t, %v from a write after the drop, want ErrNotPrimary", called, err)
 		}

@@ -19,22 +19,25 @@ const maxHandoverPause = time.Second
 func (c *Client) moveProposals() (proposals []mapclient.Proposal, waits bool) {
 	m := c.Map()
 	for i := range m.Moves {
-		switch change, wanted := c.changeForMove(m, &m.Moves[i]); {
-		case !wanted:
+		change, wanted := c.changeForMove(m, &m.Moves[i])
+		if !wanted {
 			continue
-		case change.Primary == c.config.NodeID || c.leaderships.readyToHandOver(time.Now(), change.Partition):
-			proposals = append(proposals, mapclient.Proposal{Change: change})
-		default:
-			waits = true
 		}
+
+		isHandover := change.Primary != c.config.NodeID
+		if isHandover && !c.leaderships.prepareHandover(time.Now(), change.Partition) {
+			waits = true
+			continue
+		}
+		proposals = append(proposals, mapclient.Proposal{Change: change})
 	}
 	return proposals, waits
 }
 
 // changeForMove returns the change with which this node, as the primary, advances a move: a handover to the
 // successor, or the removal of the outgoing replica.
-func (c *Client) changeForMove(m *partition.Map, v *partition.Move) (change partition.Change, wanted bool) {
-	p, placed := m.Partition(v.Partition)
+func (c *Client) changeForMove(m *partition.Map, move *partition.Move) (change partition.Change, wanted bool) {
+	p, placed := m.Partition(move.Partition)
 	if !placed || p.Primary != c.config.NodeID || !c.namesSelf(m) {
 		return change, false
 	}
@@ -46,27 +49,33 @@ func (c *Client) changeForMove(m *partition.Map, v *partition.Move) (change part
 		Replicas:  p.Replicas,
 		Proposer:  c.config.NodeID,
 	}
-	if successor := partition.Successor(v, p); successor != "" {
+	if successor := partition.Successor(move, p); successor != "" {
 		change.Primary = successor
 		change.Reason = fmt.Sprintf("hands over to %s", successor)
 		return change, true
 	}
 
-	outgoing := partition.OutgoingReplica(v, p)
+	outgoing := partition.OutgoingReplica(move, p)
+	if outgoing == "" {
+		return partition.Change{}, false
+	}
 	isOutgoing := func(r partition.Replica) bool { return r.Node == outgoing }
 	change.Replicas = slices.DeleteFunc(slices.Clone(p.Replicas), isOutgoing)
 	change.Reason = fmt.Sprintf("the replica on %s moves away", outgoing)
-	return change, outgoing != ""
+	return change, true
 }
 
-// readyToHandOver reports whether a partition can be handed over now: no write is open, or
-// the pause for new writes is over.
-func (l *leaderships) readyToHandOver(now time.Time, id partition.ID) bool {
+// prepareHandover pauses a partition's new writes, and reports whether it can be handed over now: no write is open,
+// or the pause is over.
+func (l *leaderships) prepareHandover(now time.Time, id partition.ID) bool {
 	lead, err := l.leadership(id)
-	return err != nil || lead.readyToHandOver(now)
+	if err != nil {
+		return true // without a leadership, there are no writes to wait for
+	}
+	return lead.prepareHandover(now)
 }
 
-func (l *leadership) readyToHandOver(now time.Time) bool {
+func (l *leadership) prepareHandover(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 

@@ -23,7 +23,7 @@ func TestHandoverWaitsForOpenWrites(t *testing.T) {
 			})
 		}()
 		synctest.Wait()
-		if c.leaderships.readyToHandOver(time.Now(), 0) {
+		if c.leaderships.prepareHandover(time.Now(), 0) {
 			t.Error("ready to hand over while a write is open")
 		}
 		go func() {
@@ -45,7 +45,7 @@ func TestHandoverWaitsForOpenWrites(t *testing.T) {
 		default:
 			t.Error("no wake-up after the last write")
 		}
-		if !c.leaderships.readyToHandOver(time.Now(), 0) {
+		if !c.leaderships.prepareHandover(time.Now(), 0) {
 			t.Error("not ready to hand over, although no write is open")
 		}
 		m := mapAtEpoch(6, nil)
@@ -65,7 +65,7 @@ func TestHandoverPauseIsLimited(t *testing.T) {
 		c := newPrimary(t)
 		write(t, c)
 		began := time.Now()
-		if !c.leaderships.readyToHandOver(began, 0) {
+		if !c.leaderships.prepareHandover(began, 0) {
 			t.Error("not ready to hand over, although no write is open")
 		}
 		write(t, c)
@@ -81,7 +81,7 @@ func TestHandoverPauseIsLimited(t *testing.T) {
 			})
 		}()
 		synctest.Wait()
-		if !c.leaderships.readyToHandOver(time.Now(), 0) {
+		if !c.leaderships.prepareHandover(time.Now(), 0) {
 			t.Error("not ready to hand over after the pause")
 		}
 		write(t, c)

@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/resolver"
-	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
@@ -93,7 +92,7 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	waiting, cancel := context.WithTimeout(r.Context(), cmp.Or(f.RetryTimeout, DefaultRetryTimeout))
+	retryCtx, cancel := context.WithTimeout(r.Context(), cmp.Or(f.RetryTimeout, DefaultRetryTimeout))
 	defer cancel()
 	r, err := keepBody(r)
 	if err != nil {
@@ -105,28 +104,18 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	tried := false
 	for {
 		version := f.Client.Map().Version
-		route, err := f.Client.Protocol().Route(r.Context(), key, "")
-		switch {
-		case err != nil:
-			// There is no primary yet, so wait for one below.
-		case route.Local:
+		route, err := f.Client.Protocol().Route(r.Context(), key, "" /* forwarded */)
+		if err == nil {
 			tried = true
-			if err = f.Handler(w, r, route.Partition); err == nil {
-				return
-			}
-			if !isNotServed(r, err) {
-				respondWithError(w, err)
-				return
-			}
-		default:
-			tried = true
-			if err = f.forward(w, r, route); err == nil {
+			err = f.serveAt(w, r, route)
+			if err == nil {
 				return
 			}
 		}
 
+		// There is no primary, or the primary did not serve the request.
 		isBodyConsumed := tried && r.GetBody == nil
-		if isBodyConsumed || !f.Client.waitToRetry(waiting, version) {
+		if isBodyConsumed || !f.Client.waitToRetry(retryCtx, version) {
 			w.Header().Set("Retry-After", "1")
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -137,12 +126,34 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// serveAt makes one attempt at the primary. If it returns an error, it has not responded, and the request may be
+// retried.
+func (f HTTPForwarder) serveAt(w http.ResponseWriter, r *http.Request, route Route) error {
+	if route.Local {
+		return f.serveLocally(w, r, route.Partition)
+	}
+	return f.forward(w, r, route)
+}
+
+// serveLocally calls Handler. It returns the errors that allow a retry, and responds to all others.
+func (f HTTPForwarder) serveLocally(w http.ResponseWriter, r *http.Request, p *Partition) error {
+	err := f.Handler(w, r, p)
+	if err == nil {
+		return nil
+	}
+	if isNotServed(r, err) {
+		return err
+	}
+	respondWithError(w, err)
+	return nil
+}
+
 // waitToRetry waits for the next map, or for forwardRetryInterval. It returns false once the retry timeout has expired.
-func (c *Client) waitToRetry(waiting context.Context, version uint64) bool {
-	ctx, cancel := context.WithTimeout(waiting, forwardRetryInterval)
+func (c *Client) waitToRetry(retryCtx context.Context, version uint64) bool {
+	ctx, cancel := context.WithTimeout(retryCtx, forwardRetryInterval)
 	defer cancel()
 	err := c.WaitMap(ctx, version)
-	return waiting.Err() == nil && !errors.Is(err, errClosed)
+	return retryCtx.Err() == nil && !errors.Is(err, errClosed)
 }
 
 // isNotServed reports whether an error of a handler means that the request had no effect, and that
@@ -170,19 +181,21 @@ func respondWithError(w http.ResponseWriter, err error) {
 // serveForwarded serves a request that another server has forwarded, or rejects the request.
 func (f HTTPForwarder) serveForwarded(w http.ResponseWriter, r *http.Request, forwarded string) {
 	route, err := f.Client.Protocol().Route(r.Context(), f.Key(r), forwarded)
-	if err == nil {
-		w.Header().Set(ReceiverHeader, forwarded)
-		err = f.Handler(w, r, route.Partition)
-		if err != nil && !isNotServed(r, err) {
-			respondWithError(w, err)
-			return
-		}
+	if err != nil {
+		rejectForwarded(w, err)
+		return
 	}
 
-	if err != nil { // the sender retries the request
-		w.Header().Del(ReceiverHeader)
-		http.Error(w, err.Error(), http.StatusMisdirectedRequest)
+	w.Header().Set(ReceiverHeader, forwarded)
+	if err := f.serveLocally(w, r, route.Partition); err != nil {
+		rejectForwarded(w, err)
 	}
+}
+
+// rejectForwarded tells the sender that its request had no effect, so that the sender retries it.
+func rejectForwarded(w http.ResponseWriter, err error) {
+	w.Header().Del(ReceiverHeader)
+	http.Error(w, err.Error(), http.StatusMisdirectedRequest)
 }
 
 // keepBody returns the request with its body in memory, so that the request can be resent. A large body
@@ -209,7 +222,7 @@ func keepBody(r *http.Request) (*http.Request, error) {
 
 // forward forwards a request to another node. If the node did not serve the request, forward returns an error
 // and has not responded.
-func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Route) (failed error) {
+func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Route) (notServed error) {
 	target, err := serviceURL(route.Node, f.Service)
 	if err != nil {
 		return err
@@ -237,22 +250,23 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 				return nil
 			case response.StatusCode == http.StatusMisdirectedRequest:
 				return errNotServed
+			default:
+				return errOtherNode
 			}
-			return errOtherNode
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			err = fmt.Errorf("forward the request to %s at %s: %w", route.Node.ID, target.Host, err)
-			var network *net.OpError
-			dialFailed := errors.As(err, &network) && network.Op == "dial"
+			var opErr *net.OpError
+			dialFailed := errors.As(err, &opErr) && opErr.Op == "dial"
 			if errors.Is(err, errNotServed) || dialFailed || sent.hasNoConnection() {
-				failed = err
+				notServed = err
 				return
 			}
 			http.Error(w, err.Error(), http.StatusBadGateway)
 		},
 	}
 	proxy.ServeHTTP(w, r.WithContext(ctx))
-	return failed
+	return notServed
 }
 
 // forwardedRequest is a request on its way to another node. If a machine loses its power or its network,
@@ -272,40 +286,9 @@ func (q *forwardedRequest) watch(ctx context.Context) (context.Context, context.
 	return q.client.untilFailed(ctx, q.to, func() bool { return !q.responded.Load() })
 }
 
-// untilFailed returns a context that is cancelled if a node fails while the caller waits for it.
-func (c *Client) untilFailed(
-	ctx context.Context, n *Node, isWaiting func() bool,
-) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	check := time.AfterFunc(primaryCheckInterval, func() {
-		for ctx.Err() == nil && isWaiting() {
-			if c.hasFailed(n) {
-				cancel(errNodeFailed)
-			}
-			wait.Sleep(ctx, primaryCheckInterval)
-		}
-	})
-
-	return ctx, func() {
-		check.Stop()
-		cancel(nil)
-	}
-}
-
 // hasNoConnection reports whether the request was certainly not sent. It is false if the transport does
 // not report its connections.
 func (q *forwardedRequest) hasNoConnection() bool { return q.dialed.Load() && !q.connected.Load() }
-
-// hasFailed reports whether the coordinators suspect a node, or know a later incarnation of it.
-func (c *Client) hasFailed(n *Node) bool {
-	known, _ := c.Map().Node(n.ID)
-	if known == nil || !sameIncarnation(known, n) {
-		return true
-	}
-
-	last := c.maps.Keepalive()
-	return last != nil && slices.Contains(last.SuspectedNodes, n.ID)
-}
 
 // serviceURL returns the URL of a node's service.
 func serviceURL(n *Node, service string) (*url.URL, error) {
@@ -315,11 +298,11 @@ func serviceURL(n *Node, service string) (*url.URL, error) {
 	}
 
 	target, err := url.Parse(addr)
-	if err == nil && target.Host == "" {
-		err = errors.New("there is no address")
-	}
 	if err != nil {
 		return nil, fmt.Errorf("node %s, service %q: %w", n.ID, service, err)
+	}
+	if target.Host == "" {
+		return nil, fmt.Errorf("node %s, service %q: there is no address", n.ID, service)
 	}
 	return target, nil
 }

@@ -40,8 +40,11 @@ func (c *Client) Delete(ctx context.Context, key string) error {
 // call. Like Put, it needs the primary and min-in-sync replicas, and retries for up to 10 seconds.
 func (c *Client) Get(ctx context.Context, key string) (value []byte, found bool, err error) {
 	read, err := c.kv.do(ctx, kvRequest{Kind: readRequest, Change: Change{Key: key}})
-	if err != nil || read.Deleted {
+	if err != nil {
 		return nil, false, err
+	}
+	if read.Deleted {
+		return nil, false, nil
 	}
 	return bytes.Clone(read.Value), true, nil
 }
@@ -75,7 +78,7 @@ func newNodeClient(config Config) (*Client, error) {
 	c.kv = k
 	storage.fence = func(err error) { c.maps.Fence(&RejectedError{Node: config.NodeID, Cause: err}) }
 	c.Protocol().OnCopy(func(ctx context.Context, e CopyEvent) error { return k.replica(e.Partition).copy(ctx, e) })
-	c.OnDrop(nil)
+	c.OnDrop(nil) // even without a hook of the application, this registers the deletion from the Storage
 
 	k.peers = newKVPeers(k)
 	if err := k.peers.listen(); err != nil {
@@ -155,8 +158,12 @@ func (k *kv) do(ctx context.Context, r kvRequest) (Change, error) {
 	for {
 		version := k.c.Map().Version
 		result, err := k.attempt(ctx, r)
+		if err == nil {
+			return result, nil
+		}
+
 		mayBeApplied := r.Kind == writeRequest && errors.Is(err, ErrOutcomeUnknown)
-		if err == nil || mayBeApplied || errors.Is(err, ErrFenced) {
+		if mayBeApplied || errors.Is(err, ErrFenced) {
 			return result, err
 		}
 		if !k.c.waitToRetry(ctx, version) {
@@ -180,8 +187,9 @@ func (k *kv) attempt(ctx context.Context, r kvRequest) (Change, error) {
 	return reply.Change, err
 }
 
-// serveAsPrimary runs a request when it is its turn. Once started, the request continues even if ctx is done, because
-// callers with short deadlines would otherwise keep a dead target from ever being marked as failed.
+// serveAsPrimary runs a request once the partition's earlier requests have ended. From then on, the request continues
+// even if ctx is done, because callers with short deadlines would otherwise keep a dead target from ever being marked
+// as failed.
 func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
 	own := k.replica(p.Number)
 	if err := own.turn.Acquire(ctx, 1); err != nil {
@@ -195,17 +203,18 @@ func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Ch
 	}
 
 	var result Change
+	var writeErr error
 	done := make(chan struct{})
 	go func() {
 		defer exit()
 		defer close(done)
 		defer own.turn.Release(1)
-		result, err = k.write(detached, p, r)
+		result, writeErr = k.write(detached, p, r)
 	}()
 
 	select {
 	case <-done:
-		return result, err
+		return result, writeErr
 	case <-ctx.Done():
 		return Change{}, fmt.Errorf("%w: %w", ErrOutcomeUnknown, ctx.Err())
 	}
@@ -236,8 +245,11 @@ func (k *kv) write(ctx context.Context, p *Partition, r *kvRequest) (Change, err
 		}
 		return own.apply(ctx, &update)
 	})
-	if err != nil || r.Kind == writeRequest {
+	if err != nil {
 		return Change{}, err
+	}
+	if r.Kind == writeRequest {
+		return Change{}, nil // only a read has a result
 	}
 	return change, nil
 }
@@ -251,9 +263,13 @@ func (k *kv) replicate(ctx context.Context, w *Write, update kvRequest) error {
 	for _, target := range w.Targets() {
 		sending.Go(func() error {
 			_, err := k.peers.call(limited, target, update)
-			if err == nil || errors.Is(err, ErrStaleEpoch) || ctx.Err() != nil {
-				return err
+			if err == nil {
+				return nil
 			}
+			if errors.Is(err, ErrStaleEpoch) || ctx.Err() != nil {
+				return err // neither another epoch nor a cancelled write is the target's fault
+			}
+
 			k.c.log.Warn("replica did not store a write; it must copy the partition again",
 				"partition", w.Partition.ID, "node", target.ID, "err", err)
 			w.MarkFailed(target)
@@ -289,8 +305,11 @@ func (k *kv) serve(ctx context.Context, r *kvRequest) (reply kvReply, err error)
 // withDrop returns a hook that deletes a partition from the Storage, and then calls the application's hook, if any.
 func (k *kv) withDrop(hook DropHook) DropHook {
 	return func(ctx context.Context, id PartitionID) error {
-		if err := k.replica(id).drop(ctx); err != nil || hook == nil {
+		if err := k.replica(id).drop(ctx); err != nil {
 			return err
+		}
+		if hook == nil {
+			return nil
 		}
 		return hook(ctx, id)
 	}

@@ -49,33 +49,39 @@ func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
 		return nil, fmt.Errorf("read the metadata in Config.Storage: %w", err)
 	}
 
-	s := &i.stored
-	if s.Store == 0 {
-		*s = storedIdentity{NodeID: config.NodeID, Store: randomStore()}
+	stored := &i.stored
+	if stored.Store == partition.NoStore {
+		*stored = storedIdentity{NodeID: config.NodeID, Store: partition.StoreID(randomID())}
 	}
-	config.startsEmpty = s.ClusterID == "" // saveMap sets the ID before any data is stored
-	if s.NodeID != config.NodeID {
+	config.startsEmpty = stored.ClusterID == "" // saveMap sets the ID before any data is stored
+	if stored.NodeID != config.NodeID {
 		return nil, fmt.Errorf("the data in Config.Storage belongs to node %s: use that NodeID, or an empty Storage",
-			s.NodeID)
+			stored.NodeID)
 	}
 
-	s.HighestIncarnation++
-	incarnation := partition.Incarnation{Number: s.HighestIncarnation, ID: partition.IncarnationID(randomStore())}
+	stored.HighestIncarnation++
+	incarnation := partition.Incarnation{Number: stored.HighestIncarnation, ID: partition.IncarnationID(randomID())}
+	if excess := len(stored.LaterIncarnations) - maxLaterIncarnations; excess > 0 {
+		stored.LaterIncarnations = stored.LaterIncarnations[excess:]
+	}
 	config.Protocol = &ProtocolConfig{
-		Store:               s.Store,
+		Store:               stored.Store,
 		Incarnation:         incarnation,
-		ClusterID:           s.ClusterID,
-		Settings:            s.Settings,
+		ClusterID:           stored.ClusterID,
+		Settings:            stored.Settings,
 		StoredReplicas:      replicas,
-		AcceptedIncarnation: s.AcceptedIncarnation,
-		AcceptedMapVersion:  s.AcceptedMapVersion,
-		LaterIncarnations:   s.LaterIncarnations[max(0, len(s.LaterIncarnations)-maxLaterIncarnations):],
+		AcceptedIncarnation: stored.AcceptedIncarnation,
+		AcceptedMapVersion:  stored.AcceptedMapVersion,
+		LaterIncarnations:   stored.LaterIncarnations,
 		OnAccepted:          func(mapVersion uint64) error { return i.accept(incarnation, mapVersion) },
 	}
 
-	s.LaterIncarnations = append(config.Protocol.LaterIncarnations, incarnation)
-	err = i.save()
-	return i, err
+	// Until the coordinators accept this incarnation, the next start must report it too.
+	stored.LaterIncarnations = append(stored.LaterIncarnations, incarnation)
+	if err := i.save(); err != nil {
+		return nil, err
+	}
+	return i, nil
 }
 
 // load reads the stored identity, and returns the stored replicas.
@@ -148,6 +154,8 @@ func (i *identity) markIncomplete(id PartitionID) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.lastMap = nil // that map may already have reassigned the partition to this server, so it must be saved again
+
+	// An incomplete replica has neither an epoch nor a lineage.
 	return i.save(StoredReplica{Partition: id})
 }
 

@@ -22,15 +22,16 @@ const (
 // kvRequest is a message to another server.
 type kvRequest struct {
 	Kind      requestKind
-	Receiver  string
+	Receiver  string // the process that the request is for; see Protocol.CheckReceiver
 	Route     string // the Route.String of a forwarded request
 	Partition PartitionID
-	Origin    origin
-	Sequence  uint64
-	Change    Change
+	Origin    origin // the configuration under which the primary sent an update
+	Sequence  uint64 // the Write.Sequence of an update
+	Change    Change // a read sets only the key
 	From      string // the first key of a page
 }
 
+// replyCode reports whether a request took effect. The zero value makes no promise.
 type replyCode uint8
 
 const (
@@ -82,11 +83,13 @@ func encodeMessage(message any) (b []byte) {
 // decodeRequest decodes a request. It also validates the key and the value, because an error from the Storage would
 // fence this server.
 func decodeRequest(b []byte) (r kvRequest, err error) {
-	err = codec.NewDecoderBytes(b, &msgpack).Decode(&r)
-	if err == nil && r.Kind != pageRequest {
-		err = r.Change.validate()
+	if err := codec.NewDecoderBytes(b, &msgpack).Decode(&r); err != nil {
+		return r, err
 	}
-	return r, err
+	if r.Kind == pageRequest { // the request carries no change
+		return r, nil
+	}
+	return r, r.Change.validate()
 }
 
 // decodeReply decodes and validates a reply. An invalid one is turned into an unknown outcome.

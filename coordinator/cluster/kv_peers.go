@@ -43,6 +43,7 @@ func newKVPeers(k *kv) *kvPeers {
 	return p
 }
 
+// verifyPeer implements transport.Options.Verify. It returns no identity, because each request names its receiver.
 func verifyPeer(handshake []byte, peer *certs.Peer) (any, error) {
 	if peer != nil && peer.Identity.Role != certs.Node {
 		return nil, fmt.Errorf("the certificate belongs to %s, want that of a node", peer.Subject)
@@ -74,21 +75,27 @@ func (p *kvPeers) link(addr string) transport.Link {
 	defer p.mu.Unlock()
 
 	if p.links[addr] == nil {
-		for old, link := range p.links {
-			if !slices.ContainsFunc(p.k.c.Map().Nodes, func(n Node) bool { return n.PeerAddr == old }) {
-				delete(p.links, old)
-				p.closing.Go(func() { _ = link.Close() })
-			}
-		}
+		p.closeUnusedLinks()
 		p.links[addr] = p.network.Dial(addr, p.options)
 	}
 	return p.links[addr]
 }
 
+// closeUnusedLinks closes the links to addresses that no node of the map has. The caller holds mu.
+func (p *kvPeers) closeUnusedLinks() {
+	for addr, link := range p.links {
+		if !slices.ContainsFunc(p.k.c.Map().Nodes, func(n Node) bool { return n.PeerAddr == addr }) {
+			delete(p.links, addr)
+			p.closing.Go(func() { _ = link.Close() })
+		}
+	}
+}
+
 // call sends a request, and waits until the reply arrives, ctx is done, or the server has failed. The error wraps
 // ErrOutcomeUnknown if the server may have received the request.
 func (p *kvPeers) call(ctx context.Context, to *Node, r kvRequest) (kvReply, error) {
-	ctx, cancel := p.k.c.untilFailed(ctx, to, func() bool { return true })
+	alwaysWaiting := func() bool { return true }
+	ctx, cancel := p.k.c.untilFailed(ctx, to, alwaysWaiting)
 	defer cancel()
 
 	r.Receiver = Receiver(to)
@@ -128,17 +135,22 @@ func send(ctx context.Context, link transport.Link, body []byte) (reply kvReply,
 	case err == nil:
 		return decodeReply(encoded), true
 	case errors.Is(err, transport.ErrDown), errors.Is(err, transport.ErrBacklog):
-		return kvReply{Code: notApplied, Error: cmp.Or(link.Err(), err).Error()}, false
+		if linkErr := link.Err(); linkErr != nil { // this error explains why the link is down
+			err = linkErr
+		}
+		return kvReply{Code: notApplied, Error: err.Error()}, false
+	default: // the server may have received the request
+		return kvReply{Code: outcomeUnknown, Error: err.Error()}, true
 	}
-	return kvReply{Code: outcomeUnknown, Error: err.Error()}, true
 }
 
 // Request implements transport.Handler.
 func (p *kvPeers) Request(_ transport.Conn, body []byte, sendReply func([]byte)) {
 	respond := func(reply kvReply, err error) {
-		reply.Code = applied
 		if err != nil {
 			reply = errorReply(err)
+		} else {
+			reply.Code = applied
 		}
 		sendReply(encodeMessage(&reply))
 	}

@@ -55,7 +55,7 @@ func newKVReplica(k *kv, id PartitionID) *kvReplica {
 	return &kvReplica{k: k, id: id, name: id.String(), turn: semaphore.NewWeighted(1), lock: semaphore.NewWeighted(1)}
 }
 
-func (r *kvReplica) locked(ctx context.Context, use func() error) error {
+func (r *kvReplica) withLock(ctx context.Context, use func() error) error {
 	if err := r.lock.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -63,14 +63,15 @@ func (r *kvReplica) locked(ctx context.Context, use func() error) error {
 	return use()
 }
 
-// accepted calls use under the lock, unless this server knows of a later primary than the one at the origin.
-func (r *kvReplica) accepted(ctx context.Context, at origin, use func() error) error {
+// withAccepted calls use under the lock, unless this server knows of a later primary than the one at the origin.
+// Before that, it stores the map and, in an ephemeral cluster, deletes the data of an earlier lineage.
+func (r *kvReplica) withAccepted(ctx context.Context, at origin, use func() error) error {
 	c := r.k.c
 	if err := r.awaitEpoch(ctx, at.Epoch); err != nil {
 		return err
 	}
 
-	return r.locked(ctx, func() error {
+	return r.withLock(ctx, func() error {
 		p, err := c.GetPartitionByID(r.id)
 		if err != nil {
 			return err
@@ -112,7 +113,7 @@ func (r *kvReplica) awaitEpoch(ctx context.Context, epoch Epoch) error {
 }
 
 func (r *kvReplica) get(ctx context.Context, at origin, key string) (stored Change, err error) {
-	err = r.accepted(ctx, at, func() error {
+	err = r.withAccepted(ctx, at, func() error {
 		stored, err = r.k.storage.get(r.name, key)
 		return err
 	})
@@ -121,7 +122,7 @@ func (r *kvReplica) get(ctx context.Context, at origin, key string) (stored Chan
 
 // apply stores an update. The update of a read usually changes nothing, in which case no sync is needed.
 func (r *kvReplica) apply(ctx context.Context, update *kvRequest) error {
-	return r.accepted(ctx, update.Origin, func() error {
+	return r.withAccepted(ctx, update.Origin, func() error {
 		if update.Sequence <= r.sequence {
 			return errSuperseded
 		}
@@ -132,8 +133,11 @@ func (r *kvReplica) apply(ctx context.Context, update *kvRequest) error {
 		}
 
 		stored, err := r.k.storage.get(r.name, change.Key)
-		if err != nil || (stored.Deleted == change.Deleted && bytes.Equal(stored.Value, change.Value)) {
+		if err != nil {
 			return err
+		}
+		if stored.Deleted == change.Deleted && bytes.Equal(stored.Value, change.Value) {
+			return nil
 		}
 		return r.k.storage.apply(r.name, change)
 	})
@@ -154,7 +158,7 @@ func (r *kvReplica) readPage(ctx context.Context, from string) (page, error) {
 
 	result := page{Origin: originOf(p)}
 	size := 0
-	err = r.accepted(ctx, result.Origin, func() error {
+	err = r.withAccepted(ctx, result.Origin, func() error {
 		return r.k.storage.scan(r.name, from, func(key string, value []byte) bool {
 			if size >= maxPageBytes || len(result.Records) == maxPageKeys {
 				result.Next = key
@@ -171,19 +175,13 @@ func (r *kvReplica) readPage(ctx context.Context, from string) (page, error) {
 // copy is a learner's CopyHook. It never clears the replica first, because an eligible replica must keep every
 // acknowledged write at all times.
 func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
-	track := func(ctx context.Context, updated map[string]bool) error {
-		return r.locked(ctx, func() error {
-			r.sequence = max(r.sequence, e.Sequence)
-			r.updated = updated
-			return nil
-		})
-	}
-	defer func() { _ = track(context.WithoutCancel(ctx), nil) }() // this fails only if the context is done
+	// Stop tracking at the end. That can fail only if its context is done.
+	defer func() { _ = r.trackUpdates(context.WithoutCancel(ctx), e.Sequence, nil) }()
 
 	from := ""
 	var copied int64
 	for {
-		if err := track(ctx, map[string]bool{}); err != nil {
+		if err := r.trackUpdates(ctx, e.Sequence, map[string]bool{}); err != nil {
 			return err
 		}
 		reply, err := r.k.peers.call(ctx, e.CopyFrom, kvRequest{Kind: pageRequest, Partition: r.id, From: from})
@@ -191,17 +189,29 @@ func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
 			return fmt.Errorf("request a page: %w", err)
 		}
 
-		err = r.accepted(ctx, reply.Page.Origin, func() error { return r.storePage(from, &reply.Page) })
-		if err != nil || reply.Page.Next == "" {
+		err = r.withAccepted(ctx, reply.Page.Origin, func() error { return r.storePage(from, &reply.Page) })
+		if err != nil {
 			return err
+		}
+		if reply.Page.Next == "" {
+			return nil
 		}
 
 		for _, record := range reply.Page.Records {
 			copied += int64(len(record.Key) + len(record.Value))
 		}
-		e.ReportProgress(copied, 0)
+		e.ReportProgress(copied, 0) // the total is unknown
 		from = reply.Page.Next
 	}
+}
+
+// trackUpdates makes apply record its keys in updated, which may be nil, and reject updates from before the copy.
+func (r *kvReplica) trackUpdates(ctx context.Context, copySequence uint64, updated map[string]bool) error {
+	return r.withLock(ctx, func() error {
+		r.sequence = max(r.sequence, copySequence)
+		r.updated = updated
+		return nil
+	})
 }
 
 // storePage makes a range equal to the primary's, except for the keys that were updated since the page was
@@ -236,7 +246,7 @@ func (r *kvReplica) storePage(from string, p *page) error {
 }
 
 func (r *kvReplica) drop(ctx context.Context) error {
-	return r.locked(ctx, func() error {
+	return r.withLock(ctx, func() error {
 		if err := r.k.identity.markIncomplete(r.id); err != nil {
 			return err
 		}

@@ -12,21 +12,21 @@ import (
 // layer connects the library with the client of the coordinators. It implements mapclient.Layer.
 type layer struct {
 	c *Client
-	// registeredFrom is when the last registration was sent, by Config.Clock. Only the goroutine that registers
+	// registrationSentAt is when the last registration was sent, by Config.Clock. Only the goroutine that registers
 	// uses the field.
-	registeredFrom time.Duration
+	registrationSentAt time.Duration
 }
 
 // newMapClient returns the client of the coordinators. It calls the application's functions through c.callbacks, so
 // that they may call Close.
 func newMapClient(c *Client) *mapclient.Client {
-	own := &c.config
+	app := &c.config
 	config := c.config.forMapClient()
 	config.Report = c.report
 
 	config.OnFenced = func(reason error) {
-		if own.OnFenced != nil {
-			c.callbacks.call("OnFenced", func() { own.OnFenced(reason) })
+		if app.OnFenced != nil {
+			c.callbacks.call("OnFenced", func() { app.OnFenced(reason) })
 		}
 		c.leaderships.endAll()
 		c.owners.fence(reason)
@@ -37,20 +37,20 @@ func newMapClient(c *Client) *mapclient.Client {
 		if c.kv != nil {
 			_ = c.kv.identity.skipIncarnations(reason.HighestIncarnation) // an error fences the server
 		}
-		if own.OnRejected != nil {
-			c.callbacks.call("OnRejected", func() { own.OnRejected(reason) })
+		if app.OnRejected != nil {
+			c.callbacks.call("OnRejected", func() { app.OnRejected(reason) })
 		}
 	}
 
-	if own.OnCoordinatorStatus != nil {
+	if app.OnCoordinatorStatus != nil {
 		config.OnCoordinatorStatus = func(all []CoordinatorStatus) {
-			c.callbacks.call("OnCoordinatorStatus", func() { own.OnCoordinatorStatus(all) })
+			c.callbacks.call("OnCoordinatorStatus", func() { app.OnCoordinatorStatus(all) })
 		}
 	}
-	if own.Protocol.CurrentReplicas != nil {
+	if app.Protocol.CurrentReplicas != nil {
 		config.CurrentReplicas = func(frozenUpTo uint64) (replicas []StoredReplica) {
 			c.keepCopies(frozenUpTo)
-			c.callbacks.call("CurrentReplicas", func() { replicas = own.Protocol.CurrentReplicas(frozenUpTo) })
+			c.callbacks.call("CurrentReplicas", func() { replicas = app.Protocol.CurrentReplicas(frozenUpTo) })
 			return replicas
 		}
 	}
@@ -79,7 +79,7 @@ func (l *layer) HealthChanged() { l.c.redeliver() }
 func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
 	c := l.c
 	reply := protocol.CopyHints{From: c.incarnation(), To: m.From}
-	if m.To != reply.From {
+	if m.To != c.incarnation() { // the hints are for another process
 		return reply
 	}
 
@@ -101,22 +101,26 @@ func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
 // omits every copy for which the drop hook was called.
 func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
 	c := l.c
-	described := c.metadata.Load()
+	current := c.metadata.Load()
 	r.Node.Services = c.config.Services
 	r.Node.Weight = c.config.Weight
-	r.Node.Metadata = described.values
-	r.Node.MetadataRevision = described.revision
+	r.Node.Metadata = current.values
+	r.Node.MetadataRevision = current.revision
 	r.StartsEmpty = c.config.startsEmpty
 
 	c.keepCopies(frozenUpTo)
 	hasJoined := c.namesSelf(c.Map()) || c.maps.Fenced() != nil // until then, ProtocolConfig.StoredReplicas is current
-	if frozenUpTo != mapclient.NotFrozen && c.config.Protocol.CurrentReplicas == nil && hasJoined {
+	isFrozen := frozenUpTo != mapclient.NotFrozen
+	if isFrozen && hasJoined && c.config.Protocol.CurrentReplicas == nil {
 		r.Replicas = c.replicasInMap()
 	}
 
 	r.Replicas = c.copies.withoutDropped(r.Replicas)
-	l.registeredFrom = c.config.Clock()
+	l.registrationSentAt = c.config.Clock()
 }
+
+// Registered implements mapclient.Layer. An accepted registration renews the node's lease.
+func (l *layer) Registered() { l.c.lease.extend(l.registrationSentAt) }
 
 // keepCopies forbids dropping any copy while the coordinators' map is frozen.
 func (c *Client) keepCopies(frozenUpTo uint64) {
@@ -125,9 +129,6 @@ func (c *Client) keepCopies(frozenUpTo uint64) {
 		c.redeliver() // the delivery cancels the contexts of running drop hooks
 	}
 }
-
-// Registered implements mapclient.Layer.
-func (l *layer) Registered() { l.c.lease.extend(l.registeredFrom) }
 
 // replicasInMap returns the replicas that the newest map assigns to this incarnation. It stands in for
 // ProtocolConfig.CurrentReplicas if the application does not set that.
@@ -162,46 +163,11 @@ func (c *Client) report() (r Report) {
 	}
 
 	if c.kv != nil {
-		r.OldestFsync = max(r.OldestFsync, c.kv.storage.oldestCall())
+		r.OldestFsync = max(r.OldestFsync, c.kv.storage.longestOverrun())
 		r.Learners = append(slices.Clip(r.Learners), c.kv.emptyLearners()...)
 	}
 
 	r.Load.Operations += c.requests.Load()
 	r.Leaving = r.Leaving || c.leaving.Load()
 	return r
-}
-
-// redeliver passes the current map to the hooks again, for example to a new hook.
-func (c *Client) redeliver() { signal(c.redelivery) }
-
-// deliverMaps passes each new map to OnMap and to the hooks, in order.
-func (c *Client) deliverMaps() {
-	var last *partition.Map
-	again := false
-	for {
-		changed := c.maps.Changed()
-		m := c.Map()
-		isNew := m != last && m.Version > 0
-		last = m
-
-		if isNew && c.kv != nil {
-			_ = c.kv.identity.saveMap(c) // an error fences the server
-		}
-		if isNew && c.config.OnMap != nil {
-			c.callbacks.call("OnMap", func() { c.config.OnMap(m) })
-		}
-		if isNew || again {
-			c.hooks.handleMap(m)
-			c.lifecycle.handleMap(m, c.healthOf(m))
-		}
-
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-changed:
-			again = false
-		case <-c.redelivery:
-			again = true
-		}
-	}
 }

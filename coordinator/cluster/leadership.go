@@ -49,14 +49,14 @@ type leadership struct {
 	}
 }
 
-func newLeadership(c *Client, p *Partition, last uint64) *leadership {
+func newLeadership(c *Client, p *Partition, lastSequence uint64) *leadership {
 	l := &leadership{c: c, id: p.Number, since: p.Epoch, takeoverLock: make(chan struct{}, 1)}
 	l.mu.p = p
 	l.mu.changed = make(chan struct{})
 	l.mu.open = make(map[*Write]context.CancelFunc)
 	l.mu.learners = make(map[partition.NodeID]*learner)
 	l.mu.failedNodes = make(map[partition.NodeID]bool)
-	l.mu.lastSequence = last
+	l.mu.lastSequence = lastSequence
 
 	for _, n := range p.learners {
 		l.mu.learners[n.ID] = &learner{node: n}
@@ -70,24 +70,38 @@ func (l *leadership) advance(p *Partition) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	was := l.mu.p
+	previous := l.mu.p
 	switch {
-	case l.mu.ended || !l.c.isSelf(p.primary) || p.Configuration.Lineage != was.Configuration.Lineage:
+	case l.mu.ended, !l.c.isSelf(p.primary):
 		return false
-	case p.Epoch == was.Epoch:
+	case p.Configuration.Lineage != previous.Configuration.Lineage:
+		return false
+	case p.Epoch == previous.Epoch:
 		l.mu.p = p
 		return true
-	case p.Epoch != was.Epoch+1:
+	case p.Epoch != previous.Epoch+1:
 		return false // another node may have been primary in between
 	}
+
 	l.mu.p = p
 	l.mu.pendingAdditions = 0
+	l.carryOverLearners(previous, p)
+	for id := range l.mu.failedNodes {
+		if !p.Configuration.InSync(id) {
+			delete(l.mu.failedNodes, id)
+		}
+	}
+	l.notify()
+	return true
+}
 
-	// A learner keeps its copy across the epoch, unless it restarted or failed a write.
+// carryOverLearners sets the learners of a new epoch. A learner keeps its copy, unless it restarted or failed a
+// write. The caller holds mu.
+func (l *leadership) carryOverLearners(previous, p *Partition) {
 	learners := make(map[partition.NodeID]*learner, len(p.learners))
 	for _, n := range p.learners {
 		lr := l.mu.learners[n.ID]
-		if lr == nil || !sameIncarnation(lr.node, n) || was.Configuration.InSync(n.ID) {
+		if lr == nil || !sameIncarnation(lr.node, n) || previous.Configuration.InSync(n.ID) {
 			lr = &learner{node: n} // a replica that was in sync until now starts a new copy too
 		}
 		lr.maybeInSync = false
@@ -97,14 +111,6 @@ func (l *leadership) advance(p *Partition) bool {
 		learners[n.ID] = lr
 	}
 	l.mu.learners = learners
-
-	for id := range l.mu.failedNodes {
-		if !p.Configuration.InSync(id) {
-			delete(l.mu.failedNodes, id)
-		}
-	}
-	l.notify()
-	return true
 }
 
 // end ends the leadership and cancels its open writes. It returns the last issued sequence.
@@ -143,10 +149,9 @@ func (l *leadership) exhausted() bool {
 	return l.mu.lastSequence+1 >= (uint64(l.mu.p.Epoch)+1)<<sequenceBits
 }
 
-// wantedChange returns the change that this primary needs now. Removing failed replicas
-// comes first, then a new epoch if the sequences are exhausted, then promoting finished
-// learners.
-func (l *leadership) wantedChange() (partition.Change, bool) {
+// prepareProposal returns the change that this primary needs now, which the caller must propose. Removing failed
+// replicas comes first, then a new epoch if the sequences are exhausted, then promoting finished learners.
+func (l *leadership) prepareProposal() (partition.Change, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.ended {
@@ -166,13 +171,19 @@ func (l *leadership) wantedChange() (partition.Change, bool) {
 		// A learner that was merely proposed is not in Replicas, so its failure only raises the epoch.
 		hasFailed := func(r partition.Replica) bool { return l.mu.failedNodes[r.Node] }
 		out.Replicas = slices.DeleteFunc(slices.Clone(conf.Replicas), hasFailed)
-		out.Reason = fmt.Sprintf("%s did not store a write", joined(l.mu.failedNodes))
+		out.Reason = fmt.Sprintf("%s did not store a write", formatNodes(l.mu.failedNodes))
 		return out, true
 	case l.exhausted():
 		out.Reason = "the epoch has no sequences left"
 		return out, true
+	default:
+		return l.addPromotions(out)
 	}
+}
 
+// addPromotions adds the learners that have finished their copies to a change, and treats them as possibly in sync
+// from now on. It returns false if there are none. The caller holds mu.
+func (l *leadership) addPromotions(out partition.Change) (partition.Change, bool) {
 	ready := map[partition.NodeID]bool{}
 	for id, lr := range l.mu.learners {
 		if !lr.copyReady {
@@ -190,16 +201,16 @@ func (l *leadership) wantedChange() (partition.Change, bool) {
 	l.mu.pendingAdditions++
 	slices.SortFunc(out.Replicas, func(a, b partition.Replica) int { return cmp.Compare(a.Node, b.Node) })
 	slices.SortFunc(out.Promoted, func(a, b partition.Promoted) int { return cmp.Compare(a.Node, b.Node) })
-	out.Reason = fmt.Sprintf("%s has finished its copy", joined(ready))
+	out.Reason = fmt.Sprintf("%s has finished its copy", formatNodes(ready))
 	return out, true
 }
 
-// joined returns the sorted nodes as text, for partition.Change.Reason.
-func joined(nodes map[partition.NodeID]bool) string {
-	var words []string
+// formatNodes returns the sorted nodes as text, for partition.Change.Reason.
+func formatNodes(nodes map[partition.NodeID]bool) string {
+	var names []string
 	for id := range nodes {
-		words = append(words, string(id))
+		names = append(names, string(id))
 	}
-	slices.Sort(words)
-	return strings.Join(words, ", ")
+	slices.Sort(names)
+	return strings.Join(names, ", ")
 }

@@ -93,7 +93,7 @@ func proposedReplicas(t *testing.T, c *Client) []partition.NodeID {
 	if err != nil {
 		t.Fatal(err)
 	}
-	change, wanted := l.wantedChange()
+	change, wanted := l.prepareProposal()
 	if !wanted {
 		return nil
 	}
@@ -255,8 +255,8 @@ func TestDroppedProposalsReleaseWrites(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			change, _ := l.wantedChange()
-			l.wantedChange()
+			change, _ := l.prepareProposal()
+			l.prepareProposal()
 			w := write(t, c)
 			w.MarkFailed(w.Targets()[1])
 			for range one.dropped {

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -51,7 +50,12 @@ func (l *leaderships) handleMap(v *view) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, lead := range l.mu.active {
-		if _, placed := v.m.Partition(id); !placed || !lead.advance(l.c.partitions.partition(v, id)) {
+		if _, placed := v.m.Partition(id); !placed {
+			l.remove(id, lead)
+			continue
+		}
+		continues := lead.advance(l.c.partitions.partition(v, id))
+		if !continues {
 			l.remove(id, lead)
 		}
 	}
@@ -102,7 +106,10 @@ func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 // does not know this yet, handleRequest returns its sequence and true.
 func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol.CopyHint) (uint64, bool) {
 	lead, err := l.leadership(hint.Partition)
-	if err != nil || l.c.copies.isDropping(hint.Partition) {
+	if err != nil {
+		return noSequence, false // this node is not the primary, and the learner resends its request
+	}
+	if l.c.copies.isDropping(hint.Partition) {
 		// A partition may start empty on a node that is still deleting its old data, which must not be copied.
 		return noSequence, false
 	}
@@ -115,23 +122,23 @@ func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol
 }
 
 // run proposes the changes that the partitions need. It is idle while they need none. A change for writes or
-// learners takes precedence over one for a move.
+// learners takes precedence over one for a move, because a later proposal for a partition replaces an earlier one.
 func (l *leaderships) run() {
 	defer l.endAll()
 	for {
 		newMap := l.c.maps.Changed()
-		proposals, waits := l.c.moveProposals()
+		proposals, handoverWaits := l.c.moveProposals()
 		for _, lead := range l.all() {
-			if change, wanted := lead.wantedChange(); wanted {
+			if change, wanted := lead.prepareProposal(); wanted {
 				dropped := func() { lead.proposalDropped(&change) }
 				proposals = append(proposals, mapclient.Proposal{Change: change, Dropped: dropped})
 			}
 		}
 
-		var again <-chan time.Time
-		if waits || len(proposals) > 0 {
+		var resend <-chan time.Time
+		if handoverWaits || len(proposals) > 0 {
 			l.c.maps.Propose(proposals...)
-			again = time.After(proposeInterval)
+			resend = time.After(proposeInterval)
 		}
 
 		select {
@@ -139,7 +146,7 @@ func (l *leaderships) run() {
 			return
 		case <-newMap:
 		case <-l.wake:
-		case <-again:
+		case <-resend:
 		}
 		if !l.c.gather(l.wake) {
 			return
@@ -158,77 +165,4 @@ func (l *leaderships) endAll() {
 	for _, lead := range l.all() {
 		lead.end()
 	}
-}
-
-// TakeoverHook brings the in-sync replicas of a partition to the state of this node: see
-// Protocol.OnTakeover.
-type TakeoverHook func(ctx context.Context, w *Write) error
-
-// OnTakeover registers the hook that runs after this node has become a partition's primary,
-// before its first Write. Write waits for the hook. There is one such hook: a second call
-// replaces the first.
-//
-// The hook brings every target of w to this node's state: it replaces all data of the
-// target below w.Sequence. The target rejects the data if Accept rejects w.Epoch. The hook
-// calls w.MarkFailed for each target that fails, and returns nil when all others are done.
-// If the hook returns an error, that Write fails, and the next Write calls the hook again.
-//
-// Without the hook, a read after a failover may return an older value than an earlier read.
-// The old primary may have sent its last, unacknowledged writes to only some replicas, so
-// one primary could return these writes while the next does not.
-func (pr Protocol) OnTakeover(hook TakeoverHook) {
-	l := &pr.c.leaderships
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.mu.takeover = hook
-}
-
-// takeoverHook returns the hook, or nil. It logs a missing hook once.
-func (l *leaderships) takeoverHook() TakeoverHook {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.mu.takeover == nil && l.mu.warnNoTakeover {
-		l.mu.warnNoTakeover = false
-		l.c.log.Warn("no takeover hook: after a failover, reads may return older values than before; "+
-			"register one with Protocol.OnTakeover", "node", l.c.config.NodeID)
-	}
-	return l.mu.takeover
-}
-
-// ensureTakenOver runs the takeover hook once in a leadership.
-func (l *leadership) ensureTakenOver(ctx context.Context) error {
-	if l.isTakenOver() {
-		return nil
-	}
-
-	select {
-	case l.takeoverLock <- struct{}{}:
-		defer func() { <-l.takeoverLock }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if l.isTakenOver() {
-		return nil
-	}
-
-	if hook := l.c.leaderships.takeoverHook(); hook != nil {
-		err := errNotStored
-		for errors.Is(err, errNotStored) { // the hook runs again if a learner was promoted meanwhile
-			_, err = l.write(ctx, true, hook)
-		}
-		if err != nil {
-			return err
-		}
-	}
-
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.mu.takenOver = true
-	return nil
-}
-
-func (l *leadership) isTakenOver() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.mu.takenOver
 }

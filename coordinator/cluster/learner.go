@@ -26,18 +26,19 @@ type learner struct {
 	copyReady    bool // the learner has finished the copy
 	maybeInSync  bool // the learner's promotion was proposed in this epoch, and may have been applied
 
-	failures int
-	retry    time.Time // the primary ignores requests before this time
+	failures int       // the number of copies that were invalidated
+	retryAt  time.Time // the primary ignores requests before this time
 }
 
 // reset invalidates the copy. The learner starts another one with its next request.
-func (l *learner) reset(now time.Time) {
+func (lr *learner) reset(now time.Time) {
 	const maxDoublings = 16 // keeps the shift from overflowing
-	l.retry = now.Add(min(learnerRetryMin<<min(l.failures, maxDoublings), learnerRetryMax))
-	l.failures++
-	l.copySequence = noSequence
-	l.copyOpened = false
-	l.copyReady = false
+	delay := learnerRetryMin << min(lr.failures, maxDoublings)
+	lr.retryAt = now.Add(min(delay, learnerRetryMax))
+	lr.failures++
+	lr.copySequence = noSequence
+	lr.copyOpened = false
+	lr.copyReady = false
 }
 
 // handleRequest handles a learner's request. If the copy is open and the learner does not know this yet,
@@ -51,7 +52,7 @@ func (l *leadership) handleRequest(
 	lr := l.mu.learners[from.Node]
 	isKnownLearner := lr != nil && protocol.IncarnationOf(lr.node) == from
 	isCurrentEpoch := !l.mu.ended && hint.Epoch == l.mu.p.Epoch
-	if !isKnownLearner || !isCurrentEpoch || now.Before(lr.retry) {
+	if !isKnownLearner || !isCurrentEpoch || now.Before(lr.retryAt) {
 		return noSequence, false, false
 	}
 
@@ -66,11 +67,13 @@ func (l *leadership) handleRequest(
 		return noSequence, false, false
 	}
 
-	if hint.Sequence == lr.copySequence {
-		lr.copyReady = lr.copyReady || hint.Kind == protocol.CopyFinished
-		return noSequence, false, lr.copyReady
+	if hint.Sequence != lr.copySequence { // the learner does not know of this copy yet
+		return lr.copySequence, true, false
 	}
-	return lr.copySequence, true, false
+	if hint.Kind == protocol.CopyFinished {
+		lr.copyReady = true
+	}
+	return noSequence, false, lr.copyReady
 }
 
 // endedBefore reports whether all writes below a sequence have ended. The caller holds mu.
@@ -87,7 +90,8 @@ func (l *leadership) endedBefore(sequence uint64) bool {
 // to the learners. The caller holds mu.
 func (l *leadership) openCopies() (out map[protocol.NodeIncarnation][]protocol.CopyHint) {
 	for _, lr := range l.mu.learners {
-		if lr.copySequence == noSequence || lr.copyOpened || !l.endedBefore(lr.copySequence) {
+		waitsToOpen := lr.copySequence != noSequence && !lr.copyOpened
+		if !waitsToOpen || !l.endedBefore(lr.copySequence) {
 			continue
 		}
 		lr.copyOpened = true

@@ -9,39 +9,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// WaitReady waits until every replica that the map gives this node is in sync. In a rolling
-// restart, call WaitReady before you stop the next node. The error wraps ctx's error, or
-// ErrFenced.
-//
-// The map of an ephemeral cluster forgets the replicas of a node that has exited. In such a cluster,
-// WaitReady waits until every partition has all its replicas again.
-func (c *Client) WaitReady(ctx context.Context) error {
-	if err := c.maps.WaitFor(ctx, c.isReady); err != nil {
-		return fmt.Errorf("wait until %s is in sync: %w", c.config.NodeID, err)
-	}
-	return nil
-}
-
-func (c *Client) isReady(m *partition.Map) bool {
-	if !m.Placed() || !c.namesSelf(m) {
-		return false
-	}
-
-	wanted := 0
-	if m.Settings.Ephemeral {
-		wanted = min(m.Settings.ReplicationFactor, m.ActiveNodes())
-	}
-	for i := range m.Partitions {
-		if p := &m.Partitions[i]; p.IsLearner(c.config.NodeID) || len(p.Replicas) < wanted {
-			return false
-		}
-	}
-	return true
-}
-
 // maxLeavePause limits how long Leave pauses new writes. The limit leaves time for a heartbeat, and for the
 // coordinators to name other primaries.
 const maxLeavePause = 5 * time.Second
+
+// leavePollInterval is how often Leave checks whether the open writes and the handovers have ended.
+const leavePollInterval = 5 * time.Millisecond
 
 // Leave hands this node's partitions over to other nodes, and then closes the client. Call Leave before a
 // planned stop, while the server still serves requests. Clients then need not wait until the coordinators
@@ -71,7 +44,7 @@ func (c *Client) Leave(ctx context.Context) error {
 // successors.
 func (c *Client) handOver(ctx context.Context) error {
 	began := time.Now()
-	ticks := time.NewTicker(5 * time.Millisecond)
+	ticks := time.NewTicker(leavePollInterval)
 	defer ticks.Stop()
 
 	for {
@@ -105,8 +78,12 @@ func (l *leaderships) pauseWrites(m *partition.Map, until time.Time) (idle bool)
 		if m.Partitions[i].Primary != l.c.config.NodeID {
 			continue
 		}
-		if lead, err := l.leadership(m.Partitions[i].ID); err == nil {
-			idle = lead.pauseWrites(until) && idle
+		lead, err := l.leadership(m.Partitions[i].ID)
+		if err != nil {
+			continue // without a leadership, there are no writes to pause
+		}
+		if !lead.pauseWrites(until) {
+			idle = false
 		}
 	}
 	return idle
@@ -128,7 +105,8 @@ func (c *Client) hasHandedOver(m *partition.Map) bool {
 		if m.Settings.Ephemeral && len(p.Replicas) == 1 {
 			continue // the partition starts empty elsewhere when this node has left
 		}
-		if p.Primary == c.config.NodeID || (p.InSync(c.config.NodeID) && len(p.Replicas) > p.MinInSync) {
+		isRemovable := p.InSync(c.config.NodeID) && len(p.Replicas) > p.MinInSync
+		if p.Primary == c.config.NodeID || isRemovable {
 			return false
 		}
 	}

@@ -77,7 +77,7 @@ func (c *Client) OnNodeEvent(hook func(ctx context.Context, e NodeEvent) error) 
 	last := &partition.Map{}
 
 	c.observe(func(m *partition.Map, _ Health) {
-		for _, d := range partition.Diff(&partition.Map{Nodes: last.Nodes}, &partition.Map{Nodes: m.Nodes}).Nodes {
+		for _, d := range diffNodes(last, m) {
 			// Clone the nodes, so that an event that is queued for a long time does not keep its map alive.
 			e := NodeEvent{Node: d.New.Clone(), Previous: d.Old.Clone(), Version: m.Version}
 			switch {
@@ -97,15 +97,20 @@ func (c *Client) OnNodeEvent(hook func(ctx context.Context, e NodeEvent) error) 
 	})
 }
 
+// diffNodes returns the nodes that differ between two maps, without the cost of comparing their partitions.
+func diffNodes(before, after *partition.Map) []partition.NodeDiff {
+	return partition.Diff(&partition.Map{Nodes: before.Nodes}, &partition.Map{Nodes: after.Nodes}).Nodes
+}
+
 // OnRebalanceEvent registers a hook that is called when the first move starts and when the
 // last move has ended. It is called like the hook of OnNodeEvent.
 func (c *Client) OnRebalanceEvent(hook func(ctx context.Context, e RebalanceEvent) error) {
 	s := &subscription[RebalanceEvent]{c: c, name: "rebalance", hook: hook}
-	moving := false
+	wasMoving := false
 	c.observe(func(m *partition.Map, _ Health) {
-		if now := len(m.Moves) > 0; now != moving {
-			moving = now
-			s.add(RebalanceEvent{Started: now, Moves: m.Moves, Version: m.Version})
+		if isMoving := len(m.Moves) > 0; isMoving != wasMoving {
+			wasMoving = isMoving
+			s.add(RebalanceEvent{Started: isMoving, Moves: m.Moves, Version: m.Version})
 		}
 	})
 }
@@ -141,15 +146,15 @@ type PrimaryEvent struct {
 // for work that must not run at two servers.
 func (c *Client) OnPrimaryEvent(hook func(ctx context.Context, e PrimaryEvent) error) {
 	s := &subscription[PrimaryEvent]{c: c, name: "primary", hook: hook}
-	primary := make(map[partition.ID]bool)
+	wasPrimary := make(map[partition.ID]bool)
 
 	c.observe(func(m *partition.Map, _ Health) {
-		isNode := c.namesSelf(m) && c.mayLead()
+		mayLead := c.namesSelf(m) && c.mayLead()
 		for i := range m.Partitions {
 			p := &m.Partitions[i]
-			isPrimary := isNode && p.Primary == c.config.NodeID
-			if isPrimary != primary[p.ID] {
-				primary[p.ID] = isPrimary
+			isPrimary := mayLead && p.Primary == c.config.NodeID
+			if isPrimary != wasPrimary[p.ID] {
+				wasPrimary[p.ID] = isPrimary
 				s.add(PrimaryEvent{Partition: p.ID, Epoch: p.Epoch, IsPrimary: isPrimary})
 			}
 		}

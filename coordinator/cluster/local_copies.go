@@ -1,8 +1,6 @@
 package cluster
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 	"sync"
 
@@ -26,11 +24,11 @@ type localCopy struct {
 	state copyState
 	// epoch is the highest epoch that this process has accepted or stored a copy of. It need not be
 	// durable, because the map that names the next incarnation will contain higher epochs.
-	epoch   partition.Epoch
-	lineage uint32 // noLineage if the copy is corrupt
-	copied  uint32 // the lineage of the data from a primary or from the store, or noLineage
-	users   int    // the number of running Write functions, takeover hooks and copy hooks
-	waits   bool   // the drop hook waits for the users
+	epoch         partition.Epoch
+	lineage       uint32 // noLineage if the copy is corrupt
+	copiedLineage uint32 // the lineage of the data from a primary or from the store, or noLineage
+	users         int    // the number of running Write functions, takeover hooks and copy hooks
+	dropWaits     bool   // the drop hook waits for the users
 }
 
 // noLineage is the lineage of data that does not exist, or that is corrupt.
@@ -55,7 +53,7 @@ func (l *localCopies) init(stored []StoredReplica) {
 		own.state = copyHeld
 		own.epoch = stored[i].Epoch
 		own.lineage = stored[i].Lineage
-		own.copied = stored[i].Lineage
+		own.copiedLineage = stored[i].Lineage
 	}
 }
 
@@ -93,6 +91,7 @@ func (l *localCopies) addRoles(m *partition.Map, self partition.NodeID) {
 		case copyDropped:
 			own.state = copyIncomplete
 		case copyHeld, copyIncomplete, copyDropping:
+			// These states already allow for data.
 		}
 	}
 }
@@ -117,7 +116,7 @@ func (l *localCopies) useForCopy(id partition.ID, lineage uint32) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.get(id).copied = lineage
+	l.get(id).copiedLineage = lineage
 	return true
 }
 
@@ -125,25 +124,11 @@ func (l *localCopies) useForCopy(id partition.ID, lineage uint32) bool {
 func (l *localCopies) copiedLineage(id partition.ID) uint32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.get(id).copied
+	return l.get(id).copiedLineage
 }
 
-// releaseCopy ends a use of a partition's data: see localCopies.use.
-func (c *Client) releaseCopy(id partition.ID) {
-	c.copies.mu.Lock()
-	own := c.copies.get(id)
-	own.users--
-	proceed := own.waits && own.users == 0
-	own.waits = own.waits && !proceed
-	c.copies.mu.Unlock()
-
-	if proceed {
-		c.redeliver() // the delivery calls the drop hook
-	}
-}
-
-// addCopied records that a copy hook has returned nil.
-func (l *localCopies) addCopied(id partition.ID) {
+// markHeld records that a copy hook has returned nil.
+func (l *localCopies) markHeld(id partition.ID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.get(id).state = copyHeld
@@ -166,68 +151,25 @@ func (l *localCopies) keepUntilAfter(version uint64) {
 func (l *localCopies) withoutDropped(reported []StoredReplica) []StoredReplica {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	wasDropped := func(r StoredReplica) bool { return l.get(r.Partition).state >= copyIncomplete }
+	wasDropped := func(r StoredReplica) bool {
+		state := l.get(r.Partition).state
+		return state == copyIncomplete || state == copyDropping || state == copyDropped
+	}
 	return slices.DeleteFunc(slices.Clone(reported), wasDropped)
 }
 
-var (
-	// ErrStaleEpoch means that this node knows a later epoch of the partition.
-	ErrStaleEpoch = errors.New("stale epoch")
-	// ErrNotReplica means that in the newest map, this incarnation has neither an in-sync
-	// replica nor a learner of the partition.
-	ErrNotReplica = errors.New("this node has no replica of the partition")
-)
-
-// Accept checks whether this node may store data that a primary sent in the given epoch.
-// If so, it remembers the epoch and returns nil.
-//
-// A receiver must call Accept for writes, copies and takeovers while holding the lock that
-// protects its data. This ensures that no data from an old epoch is stored after a later primary
-// has read the data. The primary must also call Accept before it stores a write locally.
-//
-// The error wraps ErrStaleEpoch if this node knows a later epoch, ErrNotReplica if the node has
-// no replica of the partition or its hook of OnDrop still runs, ErrFenced if the node was fenced, and
-// ErrNotPlaced if its map has no placement yet. In an ephemeral cluster, a node whose
-// lease has expired has no replica; the error then wraps ErrLeaseExpired too.
-func (pr Protocol) Accept(p *Partition, epoch partition.Epoch) error {
-	c := pr.c
-	if p == nil {
-		return fmt.Errorf("accept: %w", ErrNotPlaced)
-	}
-
-	m := c.Map() // load the map before checking Fenced, which is set before the map that causes it is published
-	if err := c.Fenced(); err != nil {
-		return fmt.Errorf("accept for %s: %w", p.ID, err)
-	}
-	cur, placed := m.Partition(p.Number)
-	if !placed {
-		return fmt.Errorf("accept for %s: %w", p.ID, ErrNotPlaced)
-	}
-
-	var expired error
-	if !c.lease.isValid() { // the partition may have started empty elsewhere
-		expired = ErrLeaseExpired
-	}
-
+// releaseCopy ends a use of a partition's data: see localCopies.use.
+func (c *Client) releaseCopy(id partition.ID) {
 	c.copies.mu.Lock()
-	defer c.copies.mu.Unlock()
-	own := c.copies.get(p.Number)
-	if known := max(cur.Epoch, own.epoch); epoch < known {
-		stale := fmt.Errorf("accept for %s at epoch %d: %w, the current epoch is %d", p.ID, epoch, ErrStaleEpoch, known)
-		return errors.Join(stale, expired)
+	own := c.copies.get(id)
+	own.users--
+	unblocksDrop := own.dropWaits && own.users == 0
+	if unblocksDrop {
+		own.dropWaits = false
 	}
-	if expired != nil {
-		return fmt.Errorf("accept for %s at epoch %d: %w: %w", p.ID, epoch, ErrNotReplica, expired)
-	}
-	if !c.namesSelf(m) || (!cur.InSync(c.config.NodeID) && !cur.IsLearner(c.config.NodeID)) {
-		return fmt.Errorf("accept for %s at epoch %d: %w", p.ID, epoch, ErrNotReplica)
-	}
-	if own.state == copyDropping {
-		return fmt.Errorf("accept for %s at epoch %d: %w: %w", p.ID, epoch, ErrNotReplica, errDropping)
-	}
+	c.copies.mu.Unlock()
 
-	own.state = copyHeld
-	own.epoch = epoch
-	own.lineage = cur.Lineage
-	return nil
+	if unblocksDrop {
+		c.redeliver() // the delivery calls the drop hook
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -63,11 +64,11 @@ func (c *Client) GetPartitionByID(id partition.ID) (*Partition, error) {
 // newest map, as primary or secondary. It returns none for this node after it has been fenced.
 func (c *Client) GetPartitionsForNode(node partition.NodeID) []*Partition {
 	v := c.current.Load()
-	var out []*Partition
 	if node == c.config.NodeID && c.maps.Fenced() != nil {
 		return nil
 	}
 
+	var out []*Partition
 	for i := range v.m.Partitions {
 		if v.m.Partitions[i].InSync(node) {
 			out = append(out, c.partitions.partition(v, partition.ID(i)))
@@ -130,4 +131,13 @@ func (c *Client) isSelf(n *Node) bool {
 // sameIncarnation reports whether two nodes are the same incarnation of the same node.
 func sameIncarnation(a, b *Node) bool {
 	return a.ID == b.ID && a.Store == b.Store && a.Incarnation() == b.Incarnation()
+}
+
+// incarnation returns the identity of this incarnation.
+func (c *Client) incarnation() protocol.NodeIncarnation {
+	return protocol.NodeIncarnation{
+		Node:        c.config.NodeID,
+		Store:       c.config.Protocol.Store,
+		Incarnation: c.config.Protocol.Incarnation,
+	}
 }

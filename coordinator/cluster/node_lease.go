@@ -32,14 +32,18 @@ func (l *nodeLease) extend(sentAt time.Duration) {
 
 // update lets lookups and hooks know whether the lease has expired.
 func (l *nodeLease) update() {
-	if lapsed := !l.isValid(); l.lapsed.Swap(lapsed) != lapsed {
-		if lapsed {
-			l.c.log.Warn("the lease of this node has expired; it is not a primary until the coordinators renew it",
-				"node", l.c.config.NodeID)
-		}
-		l.c.maps.Notify()
-		l.c.redeliver()
+	lapsed := !l.isValid()
+	wasLapsed := l.lapsed.Swap(lapsed)
+	if lapsed == wasLapsed {
+		return
 	}
+
+	if lapsed {
+		l.c.log.Warn("the lease of this node has expired; it is not a primary until the coordinators renew it",
+			"node", l.c.config.NodeID)
+	}
+	l.c.maps.Notify()
+	l.c.redeliver()
 }
 
 // handleMap is called with each map before it becomes current. An ephemeral cluster removes a node
@@ -50,12 +54,14 @@ func (l *nodeLease) handleMap(next *partition.Map) {
 	}
 
 	c := l.c
-	if !l.required.Swap(true) {
+	wasRequired := l.required.Swap(true)
+	if !wasRequired {
 		l.lapsed.Store(!l.isValid())
-		signal(c.owners.wake)
+		signal(c.owners.wake) // the loop that renews ownerships renews this lease too
 	}
 
-	if c.namesSelf(c.Map()) && !c.namesSelf(next) && c.ctx.Err() == nil {
+	isRemoved := c.namesSelf(c.Map()) && !c.namesSelf(next)
+	if isRemoved && c.ctx.Err() == nil {
 		reason := fmt.Sprintf("map version %d does not have this node any more: "+
 			"it was cut off from the coordinators for longer than its lease", next.Version)
 		c.maps.Fence(&RejectedError{Node: c.config.NodeID, Reason: reason})
@@ -73,13 +79,7 @@ func (l *nodeLease) resign(ctx context.Context) {
 	l.Resign()
 	l.update()
 
-	o := &l.c.owners
-	o.mu.Lock()
-	r := o.mu.holder.Renew(l.c.config.Clock())
-	r.Resign = true
-	replied := o.send(r)
-	o.mu.Unlock()
-
+	replied := l.c.owners.sendResignation()
 	select {
 	case <-replied:
 	case <-ctx.Done():

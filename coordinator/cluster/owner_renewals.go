@@ -18,6 +18,8 @@ const (
 	// still has an owner. The pause doubles each time.
 	minOwnerPause = 10 * time.Millisecond
 	maxOwnerPause = 250 * time.Millisecond
+	// idleOwnerPause is how long the loop sleeps while there is nothing to renew. Own wakes it earlier.
+	idleOwnerPause = time.Hour
 )
 
 // renewals schedules the next renewal. All times are readings of Config.Clock.
@@ -34,7 +36,7 @@ func (r *renewals) hurry(now time.Duration) {
 	r.requestAt = min(r.requestAt, now+minOwnerPause)
 }
 
-// dueAt returns when the next renewal is due.
+// dueAt returns when the next renewal is due. It is due sooner if it carries requests to acquire or give up partitions.
 func (r *renewals) dueAt(hasRequests bool) time.Duration {
 	at := r.sentAt + renewInterval
 	if r.pending > 0 {
@@ -65,7 +67,7 @@ func (o *owners) run() {
 			return
 		}
 
-		wait, watchesMap := o.renewIfDue()
+		wait, watchesMap := o.maintainLeases()
 		if !watchesMap {
 			newMap = nil
 		}
@@ -93,9 +95,9 @@ func (o *owners) endMoved(m *partition.Map) {
 	})
 }
 
-// renewIfDue sends a renewal if one is due. It returns how long the next step can wait, and whether
-// a new map may require an earlier step.
-func (o *owners) renewIfDue() (wait time.Duration, watchesMap bool) {
+// maintainLeases ends the ownerships whose lease has expired, and sends a renewal if one is due. It returns how long
+// the next call can wait, and whether a new map may require an earlier one.
+func (o *owners) maintainLeases() (wait time.Duration, watchesMap bool) {
 	o.mu.Lock()
 	now := o.c.config.Clock()
 	lost := o.mu.holder.Expire(now)
@@ -124,7 +126,7 @@ func (o *owners) renewIfDue() (wait time.Duration, watchesMap bool) {
 	o.endLost(lost)
 	lease.update()
 	if isIdle {
-		return time.Hour, watchesMap
+		return idleOwnerPause, watchesMap
 	}
 	return wait, watchesMap
 }
@@ -135,11 +137,21 @@ func (o *owners) updateWanted() {
 	m := o.c.Map()
 	o.mu.holder.Want(func(yield func(partition.ID) bool) {
 		for id := range o.mu.waiting {
-			if o.mayOwn(m, id) && o.mu.working[id] == nil && !yield(id) {
+			isWanted := o.mayOwn(m, id) && o.mu.working[id] == nil
+			if isWanted && !yield(id) {
 				return
 			}
 		}
 	})
+}
+
+// sendResignation sends a last renewal, which gives up the node's lease.
+func (o *owners) sendResignation() (replied <-chan struct{}) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	r := o.mu.holder.Renew(o.c.config.Clock())
+	r.Resign = true
+	return o.send(r)
 }
 
 // send sends a renewal to the leader, or to another coordinator if earlier ones got no reply. It
@@ -152,7 +164,7 @@ func (o *owners) send(r ownership.SentRenewal) (replied chan struct{}) {
 	}
 	o.mu.pending++
 	if link == nil || o.c.maps.Fenced() != nil {
-		return replied
+		return replied // the channel stays open, as if the renewal had been lost
 	}
 
 	mapclient.Request(link, protocol.RenewOwnership{Renewal: r.Renewal}, func(reply protocol.Reply, err error) {
@@ -161,13 +173,13 @@ func (o *owners) send(r ownership.SentRenewal) (replied chan struct{}) {
 			o.c.log.Debug("lease of owned partitions not renewed; retrying", "reason", reply.Text, "err", err)
 			return
 		}
-		o.take(&r, &reply.Ownership)
+		o.handleReply(&r, &reply.Ownership)
 	})
 	return replied
 }
 
-// take handles the reply to a renewal.
-func (o *owners) take(r *ownership.SentRenewal, reply *ownership.Reply) {
+// handleReply begins and ends ownerships according to the reply to a renewal, and schedules the next request.
+func (o *owners) handleReply(r *ownership.SentRenewal, reply *ownership.Reply) {
 	if reply.NodeRenewed {
 		o.c.lease.extend(r.SentAt)
 	}

@@ -15,12 +15,12 @@ import (
 // owners tracks this process's ownerships, and the calls of Own that are waiting for one.
 type owners struct {
 	c       *Client
-	wake    chan struct{} // Own and Release signal when they want a renewal
-	closing context.Context
+	wake    chan struct{}   // Own and Release signal when they want a renewal
+	closing context.Context // done once no new ownership may begin
 	close   context.CancelFunc
 	mu      struct {
 		sync.Mutex
-		holder  *ownership.Holder
+		holder  *ownership.Holder             // the state of the lease protocol
 		waiting map[partition.ID][]*ownerCall // the oldest call comes first
 		working map[partition.ID]*Ownership   // the ownerships that the application has not released yet
 		changed chan struct{}                 // closed by notifyChanged when working or holder changes
@@ -40,8 +40,7 @@ func (o *owners) init(c *Client) {
 	o.wake = make(chan struct{}, 1)
 	o.closing, o.close = context.WithCancel(c.ctx)
 
-	newSessionID := func() uint64 { return uint64(randomStore()) }
-	o.mu.holder = ownership.NewHolder(c.config.NodeID, c.config.Protocol.Incarnation, newSessionID)
+	o.mu.holder = ownership.NewHolder(c.config.NodeID, c.config.Protocol.Incarnation, randomID)
 	o.mu.waiting = map[partition.ID][]*ownerCall{}
 	o.mu.working = map[partition.ID]*Ownership{}
 	o.mu.changed = make(chan struct{})
@@ -61,8 +60,11 @@ func (o *owners) acquire(ctx context.Context, id partition.ID) (*Ownership, erro
 	signal(o.wake)
 
 	select {
-	case granted := <-call.granted:
-		return granted, call.fenced
+	case granted, ok := <-call.granted:
+		if !ok {
+			return nil, call.fenced
+		}
+		return granted, nil
 	case <-ctx.Done():
 	case <-o.closing.Done():
 	}
@@ -82,7 +84,7 @@ func (o *owners) stopWaiting(id partition.ID, call *ownerCall) error {
 	if len(o.mu.waiting[id]) == 0 {
 		delete(o.mu.waiting, id)
 	}
-	working := o.mu.working[id]
+	isUnreleased := o.mu.working[id] != nil
 	o.mu.Unlock()
 
 	select {
@@ -93,17 +95,22 @@ func (o *owners) stopWaiting(id partition.ID, call *ownerCall) error {
 	default:
 	}
 	signal(o.wake)
+	return o.explainWait(id, isUnreleased)
+}
 
+// explainWait returns why this process cannot own a partition yet.
+func (o *owners) explainWait(id partition.ID, isUnreleased bool) error {
 	p, _ := o.c.Map().Partition(id)
 	switch {
-	case working != nil:
+	case isUnreleased:
 		return errors.New("this process has not released its last ownership")
 	case p == nil || p.Primary == "":
 		return errors.New("the partition has no primary")
 	case p.Primary != o.c.config.NodeID:
 		return fmt.Errorf("node %s is the primary", p.Primary)
+	default:
+		return errors.New("the coordinators have not replied, or the last owner's lease has not expired")
 	}
-	return errors.New("the coordinators have not replied, or the last owner's lease has not expired")
 }
 
 // mayOwn reports whether this process may begin an ownership of the partition now. The caller holds
@@ -163,7 +170,7 @@ func (o *owners) release(own *Ownership) {
 	own.end(errReleased)
 }
 
-// notifyChanged wakes closeAll. The caller holds mu.
+// notifyChanged wakes waitReleased. The caller holds mu.
 func (o *owners) notifyChanged() {
 	close(o.mu.changed)
 	o.mu.changed = make(chan struct{})
@@ -197,20 +204,25 @@ func (o *owners) fence(reason error) {
 	o.endAll(func(partition.ID) error { return reason })
 }
 
-// closeAll ends all ownerships. If wait is set, closeAll returns when the coordinators know that the
-// application has released the ownerships, when the lease has expired, or when ctx is done.
-func (o *owners) closeAll(ctx context.Context, wait bool) {
+// closeAll ends all ownerships, and prevents new ones.
+func (o *owners) closeAll() {
 	o.close()
 	o.endAll(func(partition.ID) error { return errClosed })
+}
 
+// waitReleased follows closeAll. It returns when the coordinators know that the application has released its
+// ownerships, when the lease has expired, or when ctx is done.
+func (o *owners) waitReleased(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, ownership.Lease)
 	defer cancel()
-	for wait {
+
+	for {
 		o.mu.Lock()
 		o.updateWanted() // nothing is wanted any more
 		changed := o.mu.changed
-		canNotify := o.c.maps.Fenced() == nil && !o.mu.holder.IsIdle()
-		done := (len(o.mu.working) == 0 && !canNotify) || o.mu.holder.Remaining(o.c.config.Clock()) == 0
+		mustTellCoordinators := o.c.maps.Fenced() == nil && !o.mu.holder.IsIdle()
+		allReleased := len(o.mu.working) == 0 && !mustTellCoordinators
+		done := allReleased || o.mu.holder.Remaining(o.c.config.Clock()) == 0
 		o.mu.Unlock()
 		if done {
 			return

@@ -25,7 +25,7 @@ func askForZero(t *testing.T, c *Client) (*ownerCall, ownership.SentRenewal) {
 
 // grant replies to a renewal: the node owns partition 0.
 func grant(c *Client, r *ownership.SentRenewal, token uint64) {
-	c.owners.take(r, &ownership.Reply{Changed: true, Owned: []partition.OwnerToken{{Partition: 0, Token: token}}})
+	c.owners.handleReply(r, &ownership.Reply{Changed: true, Owned: []partition.OwnerToken{{Partition: 0, Token: token}}})
 }
 
 // Such an ownership would never end.
@@ -33,7 +33,7 @@ func TestLateGrantDoesNotBegin(t *testing.T) {
 	t.Parallel()
 	for name, event := range map[string]func(c *Client, thenGrant func()){
 		"after Close": func(c *Client, thenGrant func()) {
-			c.owners.closeAll(t.Context(), false)
+			c.owners.closeAll()
 			thenGrant()
 		},
 		"while the process is being fenced": func(c *Client, thenGrant func()) {
@@ -124,9 +124,13 @@ func TestCloseDoesNotWaitForRequests(t *testing.T) {
 	grant(c, &r, 7)
 	(<-call.granted).Release()
 	_, r = askForZero(t, c)
-	c.owners.take(&r, &ownership.Reply{Changed: true, Matches: true})
+	c.owners.handleReply(&r, &ownership.Reply{Changed: true, Matches: true})
 	closed := make(chan struct{})
-	go func() { defer close(closed); c.owners.closeAll(t.Context(), true) }()
+	go func() {
+		defer close(closed)
+		c.owners.closeAll()
+		c.owners.waitReleased(t.Context())
+	}()
 	select {
 	case <-closed:
 	case <-time.After(ownership.Lease / 2):

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -56,12 +55,14 @@ type partitionCache struct {
 
 // partition returns the Partition of a view. Only the first lookup of a partition allocates.
 func (c *partitionCache) partition(v *view, id partition.ID) *Partition {
-	at := &v.table()[id]
-	if p := at.Load(); p != nil {
+	entry := &v.table()[id]
+	if p := entry.Load(); p != nil {
 		return p
 	}
-	at.CompareAndSwap(nil, c.newPartition(v.m, &v.m.Partitions[id]))
-	return at.Load()
+
+	// If lookups race, all of them return the Partition that was stored first.
+	entry.CompareAndSwap(nil, c.newPartition(v.m, &v.m.Partitions[id]))
+	return entry.Load()
 }
 
 // viewOf returns the view of the map that follows last. It prepares every Partition that was looked up
@@ -109,8 +110,12 @@ func changedNodes(last, next *partition.Map) map[partition.NodeID]bool {
 	}
 
 	changed := make(map[partition.NodeID]bool)
-	for _, d := range partition.Diff(&partition.Map{Nodes: last.Nodes}, &partition.Map{Nodes: next.Nodes}).Nodes {
-		changed[cmp.Or(d.Old, d.New).ID] = true
+	for _, d := range diffNodes(last, next) {
+		if d.Old != nil {
+			changed[d.Old.ID] = true
+		} else {
+			changed[d.New.ID] = true
+		}
 	}
 	return changed
 }
@@ -122,24 +127,24 @@ func namesAny(c *partition.Configuration, nodes map[partition.NodeID]bool) bool 
 
 // newPartition copies a partition from a map.
 func (c *partitionCache) newPartition(m *partition.Map, cur *partition.Configuration) *Partition {
-	own := cur.Clone()
-	p := &Partition{ID: own.ID.String(), Number: own.ID, Epoch: own.Epoch, Configuration: own}
+	conf := cur.Clone()
+	p := &Partition{ID: conf.ID.String(), Number: conf.ID, Epoch: conf.Epoch, Configuration: conf}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, r := range own.Replicas {
+	for _, r := range conf.Replicas {
 		n := c.node(m, r)
 		switch {
 		case n == nil:
 			continue
-		case r.Node == own.Primary:
+		case r.Node == conf.Primary:
 			p.primary = n
 		default:
 			p.replicas = append(p.replicas, n)
 		}
 	}
 
-	for _, r := range own.Learners {
+	for _, r := range conf.Learners {
 		if n := c.node(m, r); n != nil {
 			p.learners = append(p.learners, n)
 		}
@@ -161,7 +166,7 @@ func (c *partitionCache) node(m *partition.Map, r partition.Replica) *Node {
 	if c.mu.nodes == nil {
 		c.mu.nodes = make(map[partition.NodeID]*Node)
 	}
-	own := n.Clone()
-	c.mu.nodes[r.Node] = own
-	return own
+	clone := n.Clone()
+	c.mu.nodes[r.Node] = clone
+	return clone
 }

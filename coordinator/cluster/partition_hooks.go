@@ -71,7 +71,7 @@ func (pr Protocol) OnCopy(hook CopyHook) {
 	c.copyRequests.wakeUp()
 }
 
-// partitionHooks runs the hooks that copy partitions.
+// partitionHooks runs the hooks that copy and delete partitions.
 type partitionHooks struct {
 	c     *Client
 	slots chan struct{} // holds one token for each running hook
@@ -122,7 +122,7 @@ func (h *partitionHooks) handleMap(m *partition.Map) {
 			before, _ := last.Partition(cur.ID)
 			h.startCopy(task, m, cur, before)
 		case task != nil && task.running:
-			task.cancelCopy()
+			task.cancelCopy() // the task stays until its goroutine has exited, so that hooks never overlap
 		case task != nil:
 			delete(h.mu.tasks, cur.ID)
 		}
@@ -225,60 +225,3 @@ func (h *partitionHooks) progress() (out []liveness.Learner) {
 
 // waitDone waits until all hooks have returned. The client's context must be done.
 func (h *partitionHooks) waitDone() { h.wg.Wait() }
-
-// OnPartitionChange registers a hook that is called when this node is assigned a partition. copyTo is this node, and
-// copyFrom is the node that holds the data. If copyFrom is nil, there is nothing to copy: the partition was placed
-// for the first time, or starts empty because all its replicas are lost. If an operator recovers a partition from
-// this node's own data, the hook is not called.
-//
-// With a Config.Storage, the client has copied the partition before it calls the hook. Otherwise the hook may copy it.
-// In both cases the new replica is in sync only after a call has returned. A server that replicates writes itself
-// should use Protocol.OnCopy instead, which also specifies which writes the copy must include.
-func (c *Client) OnPartitionChange(hook func(partitionID string, copyFrom, copyTo *Node)) {
-	c.Protocol().OnCopy(func(_ context.Context, e CopyEvent) error {
-		hook(e.Partition.String(), e.CopyFrom, e.CopyTo)
-		return nil
-	})
-
-	// A partition that starts empty is not copied, so it must be detected in the maps.
-	s := &subscription[partition.ID]{c: c, name: "placement", hook: func(_ context.Context, id partition.ID) error {
-		if !c.copies.use(id) {
-			return errDropping
-		}
-		defer c.releaseCopy(id)
-		if self, known := c.Self(); known {
-			hook(id.String(), nil, self)
-		}
-		return nil
-	}}
-
-	seen := make(map[partition.ID]placement)
-	c.observe(func(m *partition.Map, _ Health) {
-		for i := range m.Partitions {
-			p := &m.Partitions[i]
-			last := seen[p.ID]
-			inSync := p.InSync(c.config.NodeID)
-			if inSync && last.lineage != p.Lineage && c.startsEmpty(m, p, last) {
-				s.add(p.ID)
-			}
-			seen[p.ID] = placement{lineage: p.Lineage, held: last.held || inSync}
-		}
-	})
-}
-
-// placement is what a hook of OnPartitionChange knows about a partition. The zero value means that the
-// hook has not seen the partition.
-type placement struct {
-	lineage uint32
-	held    bool // this node was in sync
-}
-
-// startsEmpty reports whether this in-sync replica begins a new lineage without any earlier data. It cannot
-// rely on seeing the lineage's first epoch, because the client may have missed that map.
-func (c *Client) startsEmpty(m *partition.Map, p *partition.Configuration, last placement) bool {
-	copied := c.copies.copiedLineage(p.ID)
-	if m.Settings.Ephemeral { // a new lineage has no old data
-		return copied != p.Lineage
-	}
-	return p.Epoch == 1 || (copied == noLineage && !last.held)
-}

@@ -90,58 +90,43 @@ func (c *Client) explainNoPrimary(p *Partition) error {
 
 // acceptForwarded checks that a forwarded request is for this process, and that this process is the primary.
 func (c *Client) acceptForwarded(ctx context.Context, key, forwarded string) (Route, error) {
-	i := max(0, strings.LastIndexByte(forwarded, '/'))
-	if err := c.Protocol().CheckReceiver(forwarded[:i]); err != nil {
+	var receiverText, epochText string // both stay empty if the text is malformed, which CheckReceiver rejects
+	if slash := strings.LastIndexByte(forwarded, '/'); slash >= 0 {
+		receiverText = forwarded[:slash]
+		epochText = forwarded[slash+1:]
+	}
+
+	if err := c.Protocol().CheckReceiver(receiverText); err != nil {
 		return Route{}, fmt.Errorf("accept a forwarded request: %w", err)
 	}
-	epoch, err := strconv.ParseUint(forwarded[i+1:], 10, 64)
+	epoch, err := strconv.ParseUint(epochText, 10, 64)
 	if err != nil {
 		return Route{}, fmt.Errorf("accept a forwarded request: %w: the epoch is malformed: %w", ErrMisdirected, err)
 	}
+	return c.waitUntilPrimary(ctx, key, epoch)
+}
 
+// waitUntilPrimary returns a local route once this process is the key's primary. It fails if the process is not the
+// primary in the sender's epoch, or if the map with that epoch does not arrive in time.
+func (c *Client) waitUntilPrimary(ctx context.Context, key string, epoch uint64) (Route, error) {
 	ctx, cancel := context.WithTimeout(ctx, routeTimeout)
 	defer cancel()
+
 	for {
 		version := c.Map().Version
-		p, err := c.GetPartition(key)
+		p, lookupErr := c.GetPartition(key) // a later map may bring the first placement, so an error is not final
 		switch {
-		case err == nil && c.IsPrimary(p):
+		case lookupErr == nil && c.IsPrimary(p):
 			return Route{Partition: p, Node: p.primary, Local: true}, nil
-		case err == nil && uint64(p.Epoch) >= epoch:
+		case lookupErr == nil && uint64(p.Epoch) >= epoch:
 			return Route{}, fmt.Errorf("accept a forwarded request: %s at epoch %d: %w", p.ID, p.Epoch, ErrNotPrimary)
 		}
 
 		// The sender knows a later epoch, in which this process may be the primary.
 		isNewer := func(*partition.Map) bool { return c.Map().Version > version }
 		if c.Fenced() != nil || c.maps.WaitFor(ctx, isNewer) != nil {
-			err = errors.Join(ErrNotPrimary, err)
+			err := errors.Join(ErrNotPrimary, lookupErr)
 			return Route{}, fmt.Errorf("accept a forwarded request for epoch %d: %w", epoch, err)
 		}
 	}
-}
-
-// ReceiverHeader is the HTTP header that names the process that a request is for, with the text of
-// Receiver or of Route.String. The receiver echoes the header in the response.
-const ReceiverHeader = "Holdfast-Receiver"
-
-// ErrMisdirected means that a message was meant for another process, and had no effect here. This happens when
-// a process, possibly of another cluster, takes over the address of one that has exited.
-var ErrMisdirected = errors.New("the message is for another process")
-
-// Receiver returns a name for a node's process that is safe to use in an HTTP header. A server sends it
-// with every message to that node, and the receiving process passes it to CheckReceiver.
-func Receiver(n *Node) string { return receiver(n.ID, n.Store, n.Incarnation()) }
-
-func receiver(id partition.NodeID, store partition.StoreID, incarnation partition.Incarnation) string {
-	return string(id) + "/" + store.String() + "/" + incarnation.String()
-}
-
-// CheckReceiver returns an error that wraps ErrMisdirected if the text of Receiver names a different process. Then
-// this process must not act on the message.
-func (pr Protocol) CheckReceiver(text string) error {
-	c := pr.c
-	if text != receiver(c.config.NodeID, c.config.Protocol.Store, c.config.Protocol.Incarnation) {
-		return fmt.Errorf("%w: for %.100q, not for this process of node %s", ErrMisdirected, text, c.config.NodeID)
-	}
-	return nil
 }

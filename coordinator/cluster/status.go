@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"context"
+	"fmt"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
@@ -86,4 +88,34 @@ func (c *Client) healthOf(m *partition.Map) Health {
 		}
 	}
 	return h
+}
+
+// WaitReady waits until every replica that the map gives this node is in sync. In a rolling
+// restart, call WaitReady before you stop the next node. The error wraps ctx's error, or
+// ErrFenced.
+//
+// The map of an ephemeral cluster forgets the replicas of a node that has exited. In such a cluster,
+// WaitReady waits until every partition has all its replicas again.
+func (c *Client) WaitReady(ctx context.Context) error {
+	if err := c.maps.WaitFor(ctx, c.isReady); err != nil {
+		return fmt.Errorf("wait until %s is in sync: %w", c.config.NodeID, err)
+	}
+	return nil
+}
+
+func (c *Client) isReady(m *partition.Map) bool {
+	if !m.Placed() || !c.namesSelf(m) {
+		return false
+	}
+
+	minReplicas := 0
+	if m.Settings.Ephemeral {
+		minReplicas = min(m.Settings.ReplicationFactor, m.ActiveNodes())
+	}
+	for i := range m.Partitions {
+		if p := &m.Partitions[i]; p.IsLearner(c.config.NodeID) || len(p.Replicas) < minReplicas {
+			return false
+		}
+	}
+	return true
 }

@@ -56,8 +56,11 @@ func (c *Change) validate() error {
 	return nil
 }
 
-// bulkAllowance is how long a Scan or a Drop may take before the server counts as slow.
-const bulkAllowance = time.Minute
+// A call's allowance is how long it may run before its time counts towards the server being slow.
+const (
+	noAllowance   = 0           // for Get and Apply
+	bulkAllowance = time.Minute // for Scan and Drop
+)
 
 // guardedStorage makes the failures of a Storage visible to the cluster: errors, and calls that hang.
 type guardedStorage struct {
@@ -68,7 +71,7 @@ type guardedStorage struct {
 
 func (s *guardedStorage) get(partition, key string) (Change, error) {
 	stored := Change{Key: key}
-	err := s.call("Get", partition, 0, func() error {
+	err := s.call("Get", partition, noAllowance, func() error {
 		value, found, err := s.storage.Get(partition, key)
 		stored.Value = value
 		stored.Deleted = !found
@@ -79,7 +82,8 @@ func (s *guardedStorage) get(partition, key string) (Change, error) {
 
 func (s *guardedStorage) apply(partition string, changes ...Change) error {
 	for batch := range slices.Chunk(changes, maxPageKeys) {
-		if err := s.call("Apply", partition, 0, func() error { return s.storage.Apply(partition, batch) }); err != nil {
+		err := s.call("Apply", partition, noAllowance, func() error { return s.storage.Apply(partition, batch) })
+		if err != nil {
 			return err
 		}
 	}
@@ -89,13 +93,17 @@ func (s *guardedStorage) apply(partition string, changes ...Change) error {
 // scan also checks that the keys are in order, because a copy would otherwise silently lose some.
 func (s *guardedStorage) scan(partition, from string, yield func(key string, value []byte) bool) error {
 	var errOrder error
-	wantsMore := true
+	previous := from
+	wantsMore := true // once false, yield is not called again even if the Storage continues
 	checked := func(key string, value []byte) bool {
-		if key < from {
-			errOrder = fmt.Errorf("key %q follows %q, want ascending order", key, from)
+		if key < previous {
+			errOrder = fmt.Errorf("key %q follows %q, want ascending order", key, previous)
+			wantsMore = false
 		}
-		from = key
-		wantsMore = wantsMore && errOrder == nil && yield(key, value)
+		previous = key
+		if wantsMore {
+			wantsMore = yield(key, value)
+		}
 		return wantsMore
 	}
 
@@ -125,8 +133,8 @@ func (s *guardedStorage) call(method, partition string, allowance time.Duration,
 	return err
 }
 
-// oldestCall returns how long the oldest running call has exceeded its allowance.
-func (s *guardedStorage) oldestCall() (age time.Duration) {
+// longestOverrun returns how long the oldest running call has exceeded its allowance.
+func (s *guardedStorage) longestOverrun() (age time.Duration) {
 	for _, deadline := range s.running.Range {
 		age = max(age, time.Since(deadline.(time.Time)))
 	}

@@ -53,10 +53,11 @@ func (w *Write) MarkFailed(node *Node) {
 	defer l.mu.Unlock()
 
 	lr := l.mu.learners[node.ID]
+	mayBeInSync := l.mu.p.Configuration.InSync(node.ID) || (lr != nil && lr.maybeInSync)
 	switch {
 	case l.mu.ended || node.ID == l.c.config.NodeID:
 		return
-	case l.mu.p.Configuration.InSync(node.ID), lr != nil && lr.maybeInSync:
+	case mayBeInSync:
 		l.mu.failedNodes[node.ID] = true
 		l.notify()
 		l.c.leaderships.wakeUp()
@@ -104,10 +105,10 @@ func (pr Protocol) Write(ctx context.Context, p *Partition, function func(ctx co
 	}
 
 	l, err := c.leaderships.leadership(p.Number)
-	switch {
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("write: %w", err)
-	case p.Epoch < l.since:
+	}
+	if p.Epoch < l.since {
 		return fmt.Errorf("write %s: looked up at epoch %d, primary since epoch %d: %w",
 			p.ID, p.Epoch, l.since, ErrStaleEpoch)
 	}
@@ -119,18 +120,18 @@ func (pr Protocol) Write(ctx context.Context, p *Partition, function func(ctx co
 	if err := l.ensureTakenOver(ctx); err != nil {
 		return fmt.Errorf("write %s: take over: %w", p.ID, err)
 	}
-	called, err := l.write(ctx, false, function)
-	if err == nil && !c.lease.isValid() { // the partition may have started empty elsewhere
-		err = ErrLeaseExpired
-	}
 
-	switch {
-	case err == nil:
-		return nil
-	case called:
-		return fmt.Errorf("write %s: %w: %w", p.ID, ErrOutcomeUnknown, err)
+	called, err := l.write(ctx, regularWrite, function)
+	if err != nil {
+		if called {
+			return fmt.Errorf("write %s: %w: %w", p.ID, ErrOutcomeUnknown, err)
+		}
+		return fmt.Errorf("write %s: %w", p.ID, err)
 	}
-	return fmt.Errorf("write %s: %w", p.ID, err)
+	if !c.lease.isValid() { // the partition may have started empty elsewhere
+		return fmt.Errorf("write %s: %w: %w", p.ID, ErrOutcomeUnknown, ErrLeaseExpired)
+	}
+	return nil
 }
 
 const (
@@ -140,14 +141,21 @@ const (
 	rejectedRetryPause = 20 * time.Millisecond
 )
 
-// write makes one write. A takeover goes to the in-sync replicas only. called reports whether the
-// function was called.
+// writeKind decides the targets of a write.
+type writeKind uint8
+
+const (
+	regularWrite  writeKind = iota // the in-sync replicas, and the learners that have requested a copy
+	takeoverWrite                  // only the in-sync replicas
+)
+
+// write makes one write. called reports whether the function was called.
 //
 // After each change of the partition, the primary and the targets learn the new epoch at slightly
 // different times, and a target may reject the write meanwhile. The write is then retried with a
 // new sequence, unless another node is the primary.
 func (l *leadership) write(
-	ctx context.Context, takeover bool, function func(ctx context.Context, w *Write) error,
+	ctx context.Context, kind writeKind, function func(ctx context.Context, w *Write) error,
 ) (called bool, err error) {
 	if !l.c.copies.use(l.id) {
 		return false, fmt.Errorf("%w: %w", ErrNotPrimary, errDropping)
@@ -156,7 +164,7 @@ func (l *leadership) write(
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	w, err := l.begin(ctx, cancel, takeover, false)
+	w, err := l.begin(ctx, cancel, kind, false /* isRetry */)
 	if err != nil {
 		return false, err
 	}
@@ -174,11 +182,14 @@ func (l *leadership) write(
 			giveUp = time.Now().Add(rejectedRetryPeriod)
 		}
 		isRejected := errors.Is(err, ErrStaleEpoch) || errors.Is(err, ErrNotReplica)
-		if !isRejected || time.Now().After(giveUp) || !l.waitAfterRejection(ctx, w.Epoch) {
+		if !isRejected || time.Now().After(giveUp) {
+			return true, err
+		}
+		if !l.waitAfterRejection(ctx, w.Epoch) {
 			return true, err
 		}
 
-		next, beginErr := l.begin(ctx, cancel, takeover, true)
+		next, beginErr := l.begin(ctx, cancel, kind, true /* isRetry */)
 		if beginErr != nil {
 			return true, errors.Join(err, beginErr)
 		}
@@ -192,11 +203,11 @@ func (l *leadership) write(
 func (l *leadership) waitAfterRejection(ctx context.Context, epoch partition.Epoch) bool {
 	l.mu.Lock()
 	changed := l.mu.changed
-	known := l.mu.p.Epoch > epoch
+	hasLaterEpoch := l.mu.p.Epoch > epoch
 	ended := l.mu.ended
 	l.mu.Unlock()
 
-	if !known && !ended {
+	if !hasLaterEpoch && !ended {
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -209,11 +220,16 @@ func (l *leadership) waitAfterRejection(ctx context.Context, epoch partition.Epo
 // begin opens a write. It waits while a failed replica is being removed, while a handover
 // pauses new writes, and while the epoch has no sequences left. The pause does not apply to a
 // retried write, because the handover waits for that write.
-func (l *leadership) begin(ctx context.Context, cancel context.CancelFunc, takeover, isRetry bool) (*Write, error) {
+func (l *leadership) begin(
+	ctx context.Context, cancel context.CancelFunc, kind writeKind, isRetry bool,
+) (*Write, error) {
 	for {
-		w, changed, pause, err := l.tryBegin(ctx, cancel, takeover, isRetry)
-		if w != nil || err != nil {
-			return w, err
+		w, changed, pause, err := l.tryBegin(ctx, cancel, kind, isRetry)
+		if err != nil {
+			return nil, err
+		}
+		if w != nil {
+			return w, nil
 		}
 
 		var pauseEnded <-chan time.Time
@@ -223,7 +239,7 @@ func (l *leadership) begin(ctx context.Context, cancel context.CancelFunc, takeo
 		select {
 		case <-changed:
 		case <-pauseEnded:
-		case <-ctx.Done():
+		case <-ctx.Done(): // the next tryBegin returns the error
 		case <-l.c.ctx.Done():
 			return nil, errClosed
 		}
@@ -233,7 +249,7 @@ func (l *leadership) begin(ctx context.Context, cancel context.CancelFunc, takeo
 // tryBegin opens a write if that is possible now. If tryBegin returns neither a write nor an
 // error, the caller retries when changed is closed or the pause is over.
 func (l *leadership) tryBegin(
-	ctx context.Context, cancel context.CancelFunc, takeover, isRetry bool,
+	ctx context.Context, cancel context.CancelFunc, kind writeKind, isRetry bool,
 ) (w *Write, changed <-chan struct{}, pause time.Duration, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -262,7 +278,7 @@ func (l *leadership) tryBegin(
 	}
 
 	w = &Write{Partition: p, Epoch: p.Epoch, Sequence: sequence, l: l, targets: p.replicas}
-	if !takeover {
+	if kind == regularWrite {
 		w.targets = l.targets(p)
 	}
 	l.mu.open[w] = cancel
@@ -293,10 +309,13 @@ func (l *leadership) waitReplicated(ctx context.Context, w *Write) error {
 		l.mu.Lock()
 		changed := l.mu.changed
 		err := l.failure(w)
-		waits := err == nil && len(l.mu.failedNodes) > 0
+		awaitsRemoval := len(l.mu.failedNodes) > 0
 		l.mu.Unlock()
-		if !waits {
+		if err != nil {
 			return err
+		}
+		if !awaitsRemoval {
+			return nil
 		}
 
 		select {
@@ -322,7 +341,7 @@ func (l *leadership) failure(w *Write) error {
 	if len(p.Configuration.Replicas) < p.Configuration.MinInSync {
 		return l.tooFewInSync()
 	}
-	if len(p.replicas)+1 != len(p.Configuration.Replicas) {
+	if len(p.replicas)+1 != len(p.Configuration.Replicas) { // p.replicas omits the primary
 		return fmt.Errorf("the map lacks a node of the replicas %v", p.Configuration.Replicas)
 	}
 
@@ -339,7 +358,7 @@ func (l *leadership) finish(w *Write) {
 	l.mu.Lock()
 	delete(l.mu.open, w)
 	if len(l.mu.open) == 0 && l.mu.pausedEpoch == l.mu.p.Epoch {
-		l.c.leaderships.wakeUp()
+		l.c.leaderships.wakeUp() // a handover was waiting for this write
 	}
 	opened := l.openCopies()
 	l.mu.Unlock()
