@@ -24,9 +24,10 @@ type call struct {
 }
 
 const (
-	slotBits = 24
-	maxCalls = 1<<slotBits - 1
-	never    = math.MaxInt64
+	slotBits = 24 // the low bits of an ID are the slot, and the others its generation
+	slotMask = 1<<slotBits - 1
+	maxCalls = slotMask
+	never    = math.MaxInt64 // a deadline that never passes
 )
 
 func newCallTable() callTable { return callTable{earliest: never} }
@@ -57,7 +58,7 @@ func (t *callTable) add(done func([]byte, error), deadline int64, offset uint64)
 // remove removes a call and returns its done function, or nil if there is no call with that
 // ID.
 func (t *callTable) remove(id uint64) func([]byte, error) {
-	slot := int(id & maxCalls)
+	slot := int(id & slotMask)
 	if slot >= len(t.slots) || uint64(t.slots[slot].generation) != id>>slotBits {
 		return nil
 	}

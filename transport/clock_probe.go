@@ -26,15 +26,26 @@ func (c *conn) handlePing(body []byte) {
 	switch {
 	case len(body) == probeSize:
 		reply := append(make([]byte, 0, probeReplySize), body...)
-		c.sendPing(binary.LittleEndian.AppendUint64(reply, uint64(c.options.Clock.Local().UnixNano())))
-
+		reply = binary.LittleEndian.AppendUint64(reply, uint64(c.options.Clock.Local().UnixNano()))
+		c.sendPing(reply)
 	case len(body) == probeReplySize && c.options.measuresClock():
-		sentAt := int64(binary.LittleEndian.Uint64(body))
-		reading := time.Unix(0, int64(binary.LittleEndian.Uint64(body[probeSize:])))
-		if owner, counts := c.options.ClockOwner(c.identity); counts && sentAt >= 0 && sentAt <= c.now() {
-			c.options.Clock.Observe(owner, reading, c.started.Add(time.Duration(sentAt)))
-		}
+		c.recordProbeReply(body)
 	}
+}
+
+// recordProbeReply passes the peer's reading of its wall clock to Options.Clock.
+func (c *conn) recordProbeReply(body []byte) {
+	owner, counts := c.options.ClockOwner(c.identity)
+	if !counts {
+		return
+	}
+
+	sentAt := int64(binary.LittleEndian.Uint64(body))
+	if sentAt < 0 || sentAt > c.now() { // this connection cannot have sent such a probe
+		return
+	}
+	reading := time.Unix(0, int64(binary.LittleEndian.Uint64(body[probeSize:])))
+	c.options.Clock.Observe(owner, reading, c.started.Add(time.Duration(sentAt)))
 }
 
 func (o *Options) measuresClock() bool { return o.Clock != nil && o.ClockOwner != nil }
@@ -44,6 +55,6 @@ func (c *conn) sendPing(body []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.closing && c.err == nil && c.queues[PriorityUrgent].bytes < maxProbeBacklog {
-		c.enqueue(PriorityUrgent, pingFrame, 0, body)
+		c.enqueue(PriorityUrgent, pingFrame, noID, body)
 	}
 }

@@ -107,14 +107,20 @@ func (c *conn) serve(ctx context.Context) {
 		if renew == nil {
 			renew = c.askForRenewal
 		}
-		defer c.secured.Watch(renew, c.fail)()
+		stopWatching := c.secured.Watch(renew, c.fail)
+		defer stopWatching()
 	}
 
 	c.options.Handler.Up(c)
-	c.fail(c.readFrames())
+	readErr := c.readFrames()
+	c.fail(readErr)
 	c.reader.releaseLarge()
 	wg.Wait()
+	c.reportClosed()
+}
 
+// reportClosed frees the queues of a closed connection, fails its pending calls, and calls Handler.Down.
+func (c *conn) reportClosed() {
 	c.mu.Lock()
 	sent, unsent := c.calls.removeAll(c.takenBytes)
 	err := c.err
@@ -158,20 +164,10 @@ func (c *conn) fail(err error) {
 func (c *conn) readFrames() error {
 	for {
 		if c.reader.openLarge > 0 {
-			c.pieceDeadline.Store(c.reader.deadline(c.now(), int64(c.options.frameTimeout())))
+			c.pieceDeadline.Store(c.reader.armDeadlines(c.now(), int64(c.options.frameTimeout())))
 		}
 		k, id, body, err := c.reader.next()
-
-		// Suspend the deadlines, because the time until the next read must not count against the peer.
-		if c.frameDeadline.Load() != noDeadline {
-			c.frameDeadline.Store(noDeadline)
-		}
-		var suspendedAt int64
-		if c.pieceDeadline.Load() != noDeadline {
-			c.pieceDeadline.Store(noDeadline)
-			suspendedAt = c.now()
-		}
-
+		suspendedAt := c.suspendDeadlines()
 		if errors.Is(err, io.EOF) {
 			return errors.New("the peer closed the connection")
 		}
@@ -182,36 +178,54 @@ func (c *conn) readFrames() error {
 			return err
 		}
 
-		switch k {
-		case messageFrame:
-			c.options.Handler.Message(c, body)
-		case requestFrame, discardedRequest:
-			if err := c.handleRequest(id, body, k == discardedRequest); err != nil {
-				return err
-			}
-		case replyFrame:
-			c.endCall(id, body, nil)
-		case rejectRequestFrame:
-			c.endCall(id, nil, ErrBacklog)
-		case replyLostFrame:
-			c.endCall(id, nil, ErrBroken)
-		case renewFrame:
-			// Ignoring the frame on a new connection limits a peer to one renewal per second. The peer will resend it.
-			if c.onRenew != nil && c.now() > int64(time.Second) {
-				c.onRenew()
-			}
-		case pingFrame:
-			c.handlePing(body)
-		case largeMessageFrame, pieceFrame:
-			// The message is not complete yet.
-		default:
-			return fmt.Errorf("%w: unexpected frame of kind %d after the handshake", ErrProtocol, k)
+		if err := c.handleFrame(k, id, body); err != nil {
+			return err
 		}
-
 		if suspendedAt != 0 && c.reader.openLarge > 0 {
 			c.reader.extendDeadlines(c.now() - suspendedAt)
 		}
 	}
+}
+
+// suspendDeadlines clears the read deadlines, because the time until the next read must not count against the peer.
+// It returns the current time if a large message had a deadline, and 0 otherwise.
+func (c *conn) suspendDeadlines() (suspendedAt int64) {
+	if c.frameDeadline.Load() != noDeadline {
+		c.frameDeadline.Store(noDeadline)
+	}
+	if c.pieceDeadline.Load() == noDeadline {
+		return 0
+	}
+	c.pieceDeadline.Store(noDeadline)
+	return c.now()
+}
+
+// handleFrame acts on one frame. An error closes the connection.
+func (c *conn) handleFrame(k kind, id uint64, body []byte) error {
+	switch k {
+	case messageFrame:
+		c.options.Handler.Message(c, body)
+	case requestFrame, discardedRequest:
+		return c.handleRequest(id, body, k == discardedRequest)
+	case replyFrame:
+		c.endCall(id, body, nil)
+	case rejectRequestFrame:
+		c.endCall(id, nil, ErrBacklog)
+	case replyLostFrame:
+		c.endCall(id, nil, ErrBroken)
+	case renewFrame:
+		// Ignoring the frame on a new connection limits a peer to one renewal per second. The peer will resend it.
+		if c.onRenew != nil && c.now() > int64(time.Second) {
+			c.onRenew()
+		}
+	case pingFrame:
+		c.handlePing(body)
+	case largeMessageFrame, pieceFrame:
+		// The message is not complete yet.
+	default:
+		return fmt.Errorf("%w: unexpected frame of kind %d after the handshake", ErrProtocol, k)
+	}
+	return nil
 }
 
 // askForRenewal asks the dialing side to replace the connection.
@@ -219,7 +233,7 @@ func (c *conn) askForRenewal() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.closing && c.err == nil {
-		c.enqueue(PriorityNormal, renewFrame, 0, nil)
+		c.enqueue(PriorityNormal, renewFrame, noID, nil)
 	}
 }
 
@@ -232,20 +246,18 @@ func (c *conn) endCall(id uint64, reply []byte, err error) {
 	}
 }
 
-// frameTimeout is the time limit for a frame and for the next piece of a large message.
-func (o *Options) frameTimeout() time.Duration { return 3 * o.IdleTimeout }
-
 // Read implements io.Reader for the frame reader. It records when the peer last sent data,
 // and sets the deadline of a frame that is incomplete.
 func (c *conn) Read(b []byte) (int, error) {
-	if c.reader.end > c.reader.start && c.frameDeadline.Load() == noDeadline {
+	isInsideFrame := c.reader.end > c.reader.start
+	if isInsideFrame && c.frameDeadline.Load() == noDeadline {
 		c.frameDeadline.Store(c.now() + int64(c.options.frameTimeout()))
 	}
 
 	n, err := c.nc.Read(b)
 	now := c.now()
-	if err := c.checkIdle(now); err != nil {
-		return 0, err
+	if idleErr := c.checkIdle(now); idleErr != nil {
+		return 0, idleErr
 	}
 	c.lastRead.Store(now)
 	return n, err

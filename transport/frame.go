@@ -34,6 +34,7 @@ const (
 	headerSize   = 16
 	idBits       = 56
 	idMask       = 1<<idBits - 1
+	noID         = 0 // the ID of a frame that belongs to no call
 
 	// announcementSize is the body length of a largeMessageFrame: priority, kind and a 4-byte size.
 	announcementSize = 6
@@ -48,13 +49,14 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // kind and ID, and the body.
 func appendFrame(dst []byte, k kind, id uint64, body []byte, shared ...Shared) []byte {
 	start := len(dst)
-	dst = append(dst, 0, 0, 0, 0)
+	dst = append(dst, 0, 0, 0, 0) // room for the checksum
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(body)+sharedBytes(shared)))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(k)<<idBits|id)
 
 	at := 0
 	for _, s := range shared {
-		dst = append(append(dst, body[at:s.Offset]...), s.Bytes...)
+		dst = append(dst, body[at:s.Offset]...)
+		dst = append(dst, s.Bytes...)
 		at = s.Offset
 	}
 	dst = append(dst, body[at:]...)
@@ -93,8 +95,8 @@ func (f *frameReader) next() (k kind, id uint64, body []byte, err error) {
 	if k == 0 || k > lastKind {
 		return 0, 0, nil, fmt.Errorf("%w: frame of unknown kind %d", ErrProtocol, k)
 	}
-	if most := min(f.maxBody, pieceBytes); length > most {
-		return 0, 0, nil, fmt.Errorf("%w: frame of %d bytes, the limit is %d", ErrProtocol, length, most)
+	if limit := min(f.maxBody, pieceBytes); length > limit {
+		return 0, 0, nil, fmt.Errorf("%w: frame of %d bytes, the limit is %d", ErrProtocol, length, limit)
 	}
 
 	if k == pieceFrame {
@@ -131,7 +133,7 @@ func (f *frameReader) peek(n int) ([]byte, error) {
 		read, err := f.r.Read(f.buf[f.end:])
 		f.end += read
 		if err != nil && f.end-f.start < n {
-			if f.end > f.start {
+			if f.end > f.start { // the stream may end only between frames
 				err = unexpectedEOF(err)
 			}
 			return nil, err
@@ -153,7 +155,7 @@ func (f *frameReader) makeRoom(n int) {
 	switch {
 	case f.buf == nil, f.underused > shrinkAfter:
 		f.resize(minBufferSize)
-	case n > len(f.buf) && held == len(f.buf):
+	case n > len(f.buf) && held == len(f.buf): // grow only once the peer has filled the buffer
 		f.resize(min(2*held, max(n, minBufferSize)))
 	case f.start > 0 && (held == 0 || lacksRoomAtEnd):
 		copy(f.buf, f.buf[f.start:f.end])
@@ -176,149 +178,4 @@ func unexpectedEOF(err error) error {
 		return io.ErrUnexpectedEOF
 	}
 	return err
-}
-
-// assembly is a large message that is being received. Each priority has at most one at a
-// time.
-type assembly struct {
-	kind        kind
-	id          uint64
-	size        int // 0 while no message is being assembled
-	body        []byte
-	received    int   // the bytes that have arrived
-	reserved    int   // the bytes of the shared buffer that body holds
-	isDiscarded bool  // the shared buffer was full, so body contains only the latest pieces
-	deadline    int64 // when the next piece is due; noDeadline until set
-}
-
-// missing returns the number of bytes that are still to arrive.
-func (a *assembly) missing() int { return a.size - a.received }
-
-// discardedRequest stands in for a request that the reader had no memory for. It never appears on the wire.
-const discardedRequest = lastKind + 1
-
-// makeRoomForPiece lets a body grow to its full size, or begins to discard the message. A reply is never discarded,
-// because this side has asked for it.
-func (f *frameReader) makeRoomForPiece(a *assembly) {
-	if a.kind != replyFrame {
-		if a.isDiscarded || !f.shared.tryReserve(a.size) {
-			a.isDiscarded = true
-			a.body = a.body[:0]
-			return
-		}
-		a.reserved = a.size
-	}
-	a.body = append(make([]byte, 0, a.size), a.body...)
-}
-
-// releaseLarge frees the incomplete messages of a connection that has closed.
-func (f *frameReader) releaseLarge() {
-	for i := range f.largeMessages {
-		f.shared.release(f.largeMessages[i].reserved)
-		f.largeMessages[i] = assembly{}
-	}
-}
-
-// startLarge handles the announcement of a large message.
-func (f *frameReader) startLarge(id uint64, body []byte) error {
-	if len(body) != announcementSize || body[0] >= byte(priorityCount) {
-		return fmt.Errorf("%w: malformed announcement of a large message, %d bytes", ErrProtocol, len(body))
-	}
-
-	a := &f.largeMessages[body[0]]
-	k := kind(body[1])
-	size := int(binary.LittleEndian.Uint32(body[2:]))
-	mayBeLarge := k == messageFrame || k == requestFrame || k == replyFrame
-	switch {
-	case a.size > 0:
-		return fmt.Errorf("%w: a large message starts before the previous one has ended", ErrProtocol)
-	case !mayBeLarge || size <= pieceBytes:
-		return fmt.Errorf("%w: a message of kind %d and %d bytes must not come in pieces", ErrProtocol, k, size)
-	case size > f.maxBody:
-		return fmt.Errorf("%w: message of %d bytes, the limit is %d", ErrProtocol, size, f.maxBody)
-	}
-
-	*a = assembly{kind: k, id: id, size: size, body: make([]byte, 0, min(size, initialAllocation))}
-	f.openLarge++
-	return nil
-}
-
-// readPiece reads a piece of length bytes into its message. header is the header of the
-// piece's frame. readPiece returns the message when it is complete, and pieceFrame
-// otherwise.
-func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id uint64, body []byte, err error) {
-	stream := binary.LittleEndian.Uint64(header[kindOffset:]) & idMask
-	if stream >= uint64(priorityCount) || length == 0 || length > f.largeMessages[stream].missing() {
-		return 0, 0, nil, fmt.Errorf("%w: a piece of %d bytes does not belong to a message", ErrProtocol, length)
-	}
-
-	a := &f.largeMessages[stream]
-	if len(a.body)+length > cap(a.body) {
-		f.makeRoomForPiece(a)
-	}
-
-	// Take what is already buffered, and read the rest straight into the message to avoid a copy.
-	room := a.body[len(a.body) : len(a.body)+length]
-	n := copy(room, f.buf[f.start:f.end])
-	f.start += n
-	for n < length {
-		read, err := f.r.Read(room[n:])
-		n += read
-		if err != nil && n < length {
-			return 0, 0, nil, unexpectedEOF(err)
-		}
-	}
-
-	sum := crc32.Update(crc32.Checksum(header[lengthOffset:], castagnoli), castagnoli, room)
-	if sum != binary.LittleEndian.Uint32(header[:]) {
-		return 0, 0, nil, fmt.Errorf("%w: wrong checksum of a piece of %d bytes", ErrProtocol, length)
-	}
-
-	a.deadline = noDeadline
-	a.body = a.body[:len(a.body)+length]
-	a.received += length
-	if a.missing() > 0 {
-		return pieceFrame, 0, nil, nil
-	}
-
-	whole := *a
-	*a = assembly{}
-	f.openLarge--
-	f.shared.release(whole.reserved)
-
-	switch {
-	case !whole.isDiscarded:
-		return whole.kind, whole.id, whole.body, nil
-	case whole.kind == requestFrame:
-		return discardedRequest, whole.id, nil, nil
-	}
-	return pieceFrame, 0, nil, nil
-}
-
-// deadline returns the earliest time by which a large message must continue, or noDeadline.
-// Messages without a deadline are first given one of now plus timeout.
-func (f *frameReader) deadline(now, timeout int64) (earliest int64) {
-	for i := range f.largeMessages {
-		a := &f.largeMessages[i]
-		if a.size == 0 {
-			continue
-		}
-		if a.deadline == noDeadline {
-			a.deadline = now + timeout
-		}
-		if earliest == noDeadline || a.deadline < earliest {
-			earliest = a.deadline
-		}
-	}
-	return earliest
-}
-
-// extendDeadlines extends the deadlines of all large messages by the time in which this
-// side did not read.
-func (f *frameReader) extendDeadlines(by int64) {
-	for i := range f.largeMessages {
-		if f.largeMessages[i].deadline != noDeadline {
-			f.largeMessages[i].deadline += by
-		}
-	}
 }

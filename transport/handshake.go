@@ -28,7 +28,7 @@ func clientHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 	if err != nil {
 		return nil, err
 	}
-	_, err = nc.Write(appendFrame(nil, acceptFrame, 0, nil))
+	_, err = nc.Write(appendFrame(nil, acceptFrame, noID, nil))
 	return identity, err
 }
 
@@ -48,9 +48,12 @@ func serverHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 
 // expectFrame returns the body of the next frame, which must be of kind want, or a rejection.
 func expectFrame(in *frameReader, want kind, name string) ([]byte, error) {
-	switch k, id, body, err := in.next(); {
-	case err != nil:
+	k, id, body, err := in.next()
+	if err != nil {
 		return nil, unexpectedEOF(err)
+	}
+
+	switch {
 	case k == rejectHandshakeFrame:
 		return nil, &RejectedError{Code: RejectCode(id), Reason: string(body), ByPeer: true}
 	case k != want:
@@ -65,7 +68,7 @@ func sendHandshake(nc net.Conn, o *Options) error {
 	if len(ours) > maxHandshake {
 		return fmt.Errorf("handshake of %d bytes, the limit is %d: %w", len(ours), maxHandshake, ErrTooLarge)
 	}
-	_, err := nc.Write(appendFrame([]byte(preamble), handshakeFrame, 0, ours))
+	_, err := nc.Write(appendFrame([]byte(preamble), handshakeFrame, noID, ours))
 	return err
 }
 
@@ -85,7 +88,8 @@ func verifyHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 		return nil, err
 	}
 
-	identity, err := o.Verify(append([]byte(nil), body...), peer)
+	theirs := append([]byte(nil), body...) // the reader reuses its buffer
+	identity, err := o.Verify(theirs, peer)
 	if err != nil {
 		if peer != nil && !errors.Is(err, ErrNotJoined) {
 			o.Logger.Warn("handshake rejected", "addr", nc.RemoteAddr().String(),
@@ -131,6 +135,7 @@ func newVerifiedConn(o *Options, nc, raw net.Conn, secured *certs.Conn, in *fram
 	}
 	c.outputQueued.L = &c.mu
 
+	// The reader may have buffered frames already, so it stays in use, now with the connection's timeouts and limits.
 	in.r = c
 	in.shared = o.SharedReceiveBuffer
 	in.maxBody = o.MaxMessage

@@ -14,6 +14,11 @@ const pieceBytes = 256 << 10
 // keep the slice without copying it.
 const OwnedBodySize = pieceBytes
 
+// initialAllocation is the initial size of a large message's receive buffer. The buffer grows to the full
+// length only when this much has arrived, so a peer that only claims a large message costs
+// little.
+const initialAllocation = 1 << 20
+
 // Shared is a part of a message that is not copied when the message is queued. The caller
 // must never modify the bytes again.
 type Shared struct {
@@ -71,13 +76,13 @@ type piece struct {
 	body   [][]byte
 }
 
-// nextPiece takes the next n bytes, or the rest of the message.
-func (l *largeMessage) nextPiece(priority Priority, n int) (p piece, size int) {
-	for n > size && len(l.parts) > 0 {
+// nextPiece takes the next limit bytes, or the rest of the message.
+func (l *largeMessage) nextPiece(priority Priority, limit int) (p piece, size int) {
+	for size < limit && len(l.parts) > 0 {
 		part := l.parts[0]
-		if more := n - size; len(part) > more {
-			l.parts[0] = part[more:]
-			part = part[:more]
+		if room := limit - size; len(part) > room {
+			l.parts[0] = part[room:]
+			part = part[:room]
 		} else {
 			l.parts = l.parts[1:]
 		}
@@ -106,7 +111,12 @@ func (p *piece) addChecksum() {
 // takePieces appends the next pieces of a large message to batch, until the batch reaches limit
 // bytes.
 func (q *queue) takePieces(priority Priority, l *largeMessage, batch net.Buffers, limit int) net.Buffers {
-	for l.remaining > 0 && (q.writing == 0 || q.writing+min(l.remaining, pieceBytes) <= limit) {
+	for l.remaining > 0 {
+		exceedsLimit := q.writing+min(l.remaining, pieceBytes) > limit
+		if exceedsLimit && q.writing != 0 { // an empty batch always takes one piece
+			break
+		}
+
 		if l.remaining > l.size { // nothing was taken yet
 			batch = append(batch, l.announcement(priority))
 			l.remaining -= headerSize
@@ -115,13 +125,9 @@ func (q *queue) takePieces(priority Priority, l *largeMessage, batch net.Buffers
 
 		p, size := l.nextPiece(priority, pieceBytes)
 		q.pieces = append(q.pieces, p)
-		batch = append(append(batch, p.header), p.body...)
+		batch = append(batch, p.header)
+		batch = append(batch, p.body...)
 		q.writing += size
 	}
 	return batch
 }
-
-// initialAllocation is the initial size of a large message's receive buffer. The buffer grows to the full
-// length only when this much has arrived, so a peer that only claims a large message costs
-// little.
-const initialAllocation = 1 << 20

@@ -41,21 +41,16 @@ func newLink(addr string, o Options, dial dialFunc) *link {
 func (l *link) run(ctx context.Context) {
 	wait := newBackoff()
 	for ctx.Err() == nil {
-		c, err := l.connect(ctx)
-		switch {
-		case err == nil:
-			for next := c; next != nil; {
-				next = l.serveUntilReplaced(ctx, next)
+		first, err := l.connect(ctx)
+		if err == nil {
+			for c := first; c != nil; {
+				c = l.serveUntilReplaced(ctx, c)
 			}
-			if c.now() > int64(wait.MaxInterval) {
+			if connectedFor := time.Since(first.started); connectedFor > wait.MaxInterval {
 				wait.Reset()
 			}
-		case ctx.Err() == nil:
-			err = fmt.Errorf("connect to %s: %w", l.addr, err)
-			l.err.Store(&err)
-			if l.options.OnDialError != nil {
-				l.options.OnDialError(err)
-			}
+		} else if ctx.Err() == nil { // an attempt that Close has interrupted is not a failure
+			l.reportDialError(fmt.Errorf("connect to %s: %w", l.addr, err))
 		}
 
 		if !waitBackoff(ctx, wait, l.retryNow) {
@@ -64,10 +59,17 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
+func (l *link) reportDialError(err error) {
+	l.err.Store(&err)
+	if l.options.OnDialError != nil {
+		l.options.OnDialError(err)
+	}
+}
+
 // serveUntilReplaced serves a connection on another goroutine, and returns nil when it closes. If a certificate
 // requires the connection to be replaced first, it returns the replacement instead. The old connection then
 // closes by itself once its requests are answered.
-func (l *link) serveUntilReplaced(ctx context.Context, c *conn) (next *conn) {
+func (l *link) serveUntilReplaced(ctx context.Context, c *conn) *conn {
 	c.onClose = func(err error) {
 		l.err.Store(&err)
 		l.current.CompareAndSwap(c, nil) // another connection may have replaced this one
@@ -118,7 +120,7 @@ func signal(c chan<- struct{}) {
 }
 
 // connect opens one connection, including TLS and the handshake.
-func (l *link) connect(ctx context.Context) (c *conn, err error) {
+func (l *link) connect(ctx context.Context) (*conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.options.DialTimeout)
 	defer cancel()
 
@@ -129,15 +131,21 @@ func (l *link) connect(ctx context.Context) (c *conn, err error) {
 
 	// Closing the connection ends the handshake if ctx is done first.
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
-	defer func() {
-		if !stop() && err == nil {
-			err = ctx.Err()
-		}
-		if err != nil {
-			_ = raw.Close()
-		}
-	}()
+	c, err := l.handshake(ctx, raw)
+	wasInterrupted := !stop()
+	if err != nil {
+		_ = raw.Close()
+		return nil, err
+	}
+	if wasInterrupted {
+		_ = raw.Close()
+		return nil, ctx.Err()
+	}
+	return c, nil
+}
 
+// handshake runs the handshakes of TLS and of the transport protocol on a dialed connection.
+func (l *link) handshake(ctx context.Context, raw net.Conn) (*conn, error) {
 	nc, secured, err := secureClient(ctx, raw, l.options.Certificates)
 	if err != nil {
 		return nil, err
@@ -146,6 +154,7 @@ func (l *link) connect(ctx context.Context) (c *conn, err error) {
 	in := newFrameReader(nc)
 	identity, err := clientHandshake(nc, in, &l.options, peerOf(secured))
 	if err != nil {
+		// If ctx has closed the connection, the error of the read or write hides the cause.
 		switch {
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
 			err = fmt.Errorf("no reply to the handshake: the process hangs, or the address is not a peer port: %w",

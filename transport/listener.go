@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
 	"golang.org/x/time/rate"
 )
 
@@ -81,7 +80,7 @@ func (l *listener) accept() {
 		}
 		// Most likely the process is out of file descriptors. Waiting helps.
 		l.options.Logger.Error("accepting a connection failed; retrying", "addr", l.Addr(), "err", err)
-		if !waitBackoff(l.ctx, wait, nil) {
+		if !waitBackoff(l.ctx, wait, nil /* skip */) {
 			return
 		}
 	}
@@ -90,7 +89,8 @@ func (l *listener) accept() {
 // admit starts serving a new connection, or closes it if its address has reached the limit.
 func (l *listener) admit(raw net.Conn) {
 	held := &slots{}
-	if l.acquire(held, l.byAddress, SourceNetwork(raw.RemoteAddr().String())) != nil {
+	source := SourceNetwork(raw.RemoteAddr().String())
+	if err := l.acquire(held, l.byAddress, source); err != nil { // acquire logs the error
 		_ = raw.Close()
 		return
 	}
@@ -108,6 +108,95 @@ func (l *listener) acquire(held *slots, limiter *Limiter, source string) error {
 	}
 	held.releases = append(held.releases, func() { limiter.Release(source) })
 	return nil
+}
+
+// addUnverified adds a connection whose handshake has not finished. At the limit, the listener closes the
+// oldest such connection: an honest peer needs only milliseconds, so this keeps an attacker from blocking
+// new peers. If the listener is closed, addUnverified closes the new connection and returns false.
+func (l *listener) addUnverified(raw net.Conn) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.ctx.Err() != nil {
+		_ = raw.Close()
+		return false
+	}
+
+	if len(l.unverified) >= l.options.MaxUnverified {
+		_ = l.unverified[0].Close() // this stops the connection's goroutine
+		l.unverified = l.unverified[1:]
+	}
+	l.unverified = append(l.unverified, raw)
+	return true
+}
+
+func (l *listener) removeUnverified(raw net.Conn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unverified = slices.DeleteFunc(l.unverified, func(nc net.Conn) bool { return nc == raw })
+}
+
+// serve serves a connection, which holds its slots until it closes.
+func (l *listener) serve(raw net.Conn, held *slots) {
+	c, stream, err := l.negotiate(raw, held)
+	l.removeUnverified(raw)
+	if err != nil {
+		_ = raw.Close()
+		l.options.Logger.Debug("connection closed: the handshake failed", "addr", raw.RemoteAddr().String(), "err", err)
+		held.release()
+		return
+	}
+	if stream != nil {
+		go stream() // Close does not wait for a stream, whose countedConn releases the slots
+		return
+	}
+
+	defer held.release()
+	c.serve(l.ctx)
+}
+
+// negotiate determines which protocol a new connection uses. It returns a conn for the transport protocol. For a
+// protocol in Options.Streams, it returns a function that serves the connection instead.
+func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(), err error) {
+	if err := raw.SetDeadline(time.Now().Add(l.options.DialTimeout)); err != nil {
+		return nil, nil, err
+	}
+	nc, secured, first, err := l.secureServer(raw)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	peer := peerOf(secured)
+	if peer != nil {
+		if err := l.acquire(held, l.byPeer, peer.Identity.String()); err != nil {
+			return nil, nil, err
+		}
+	}
+
+	if first != firstByte {
+		serveStream := l.options.Streams[first]
+		if serveStream == nil && isHTTP(first) {
+			return nil, nil, l.rejectHTTP(nc)
+		}
+		if serveStream == nil {
+			return nil, nil, fmt.Errorf("%w: no protocol starts with byte %#02x", ErrProtocol, first)
+		}
+
+		if err := raw.SetDeadline(time.Time{}); err != nil {
+			return nil, nil, err
+		}
+		if secured != nil {
+			watchStream(secured) // the watch ends when the stream is closed
+		}
+		return nil, func() { serveStream(&countedConn{nc, held}, peer) }, nil
+	}
+
+	in := newFrameReader(Unread(nc, first))
+	identity, err := serverHandshake(nc, in, &l.options, peer)
+	if err != nil {
+		return nil, nil, err
+	}
+	c, err = newVerifiedConn(&l.options, nc, raw, secured, in, identity)
+	return c, nil, err
 }
 
 // slots are the limiter slots that one connection holds.
@@ -135,117 +224,4 @@ type countedConn struct {
 func (c *countedConn) Close() error {
 	c.held.release()
 	return c.Conn.Close()
-}
-
-// addUnverified adds a connection whose handshake has not finished. At the limit, the listener closes the
-// oldest such connection: an honest peer needs only milliseconds, so this keeps an attacker from blocking
-// new peers.
-func (l *listener) addUnverified(raw net.Conn) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.ctx.Err() != nil {
-		_ = raw.Close()
-		return false
-	}
-
-	if len(l.unverified) >= l.options.MaxUnverified {
-		_ = l.unverified[0].Close() // this stops the connection's goroutine
-		l.unverified = l.unverified[1:]
-	}
-	l.unverified = append(l.unverified, raw)
-	return true
-}
-
-func (l *listener) removeUnverified(raw net.Conn) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.unverified = slices.DeleteFunc(l.unverified, func(nc net.Conn) bool { return nc == raw })
-}
-
-// serve serves a connection, which holds its slots until it closes.
-func (l *listener) serve(raw net.Conn, held *slots) {
-	c, stream, err := l.negotiate(raw, held)
-	l.removeUnverified(raw)
-	if stream == nil {
-		defer held.release()
-	}
-
-	switch {
-	case err != nil:
-		_ = raw.Close()
-		l.options.Logger.Debug("connection closed: the handshake failed", "addr", raw.RemoteAddr().String(), "err", err)
-	case stream != nil:
-		go stream()
-	default:
-		c.serve(l.ctx)
-	}
-}
-
-// negotiate determines which protocol a new connection uses. It returns a conn for the transport protocol. For a
-// protocol in Options.Streams, it returns a function that serves the connection instead.
-func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(), err error) {
-	if err := raw.SetDeadline(time.Now().Add(l.options.DialTimeout)); err != nil {
-		return nil, nil, err
-	}
-	nc, secured, first, err := l.secureServer(raw)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	peer := peerOf(secured)
-	if peer != nil {
-		if err := l.acquire(held, l.byPeer, peer.Identity.String()); err != nil {
-			return nil, nil, err
-		}
-	}
-
-	if first != firstByte {
-		take := l.options.Streams[first]
-		if take == nil && isHTTP(first) {
-			return nil, nil, l.rejectHTTP(nc)
-		}
-		if take == nil {
-			return nil, nil, fmt.Errorf("%w: no protocol starts with byte %#02x", ErrProtocol, first)
-		}
-
-		if err := raw.SetDeadline(time.Time{}); err != nil {
-			return nil, nil, err
-		}
-		if secured != nil {
-			watchStream(secured) // the watch ends when the stream is closed
-		}
-		return nil, func() { take(&countedConn{nc, held}, peer) }, nil
-	}
-
-	in := newFrameReader(Unread(nc, first))
-	identity, err := serverHandshake(nc, in, &l.options, peer)
-	if err != nil {
-		return nil, nil, err
-	}
-	c, err = newVerifiedConn(&l.options, nc, raw, secured, in, identity)
-	return c, nil, err
-}
-
-func newBackoff() *backoff.ExponentialBackOff {
-	return &backoff.ExponentialBackOff{
-		InitialInterval:     20 * time.Millisecond,
-		MaxInterval:         time.Second,
-		Multiplier:          2,
-		RandomizationFactor: 0.3,
-	}
-}
-
-// waitBackoff waits for the next interval. A value from skip ends the wait and resets the
-// backoff. waitBackoff returns false if ctx is done.
-func waitBackoff(ctx context.Context, wait *backoff.ExponentialBackOff, skip <-chan struct{}) bool {
-	timer := time.NewTimer(wait.NextBackOff())
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-	case <-skip:
-		wait.Reset()
-	}
-	return true
 }

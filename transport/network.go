@@ -2,10 +2,8 @@ package transport
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -50,14 +48,9 @@ func (n network) DialStream(
 
 	// Closing the connection ends the handshake if ctx is done first.
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
-	nc, secured, err := secureClient(ctx, raw, certificates)
-	if err == nil && secured != nil {
-		err = verify(secured.Peer())
-	}
-	if err == nil {
-		_, err = nc.Write([]byte{kind})
-	}
-	if !stop() && err == nil {
+	nc, secured, err := openStream(ctx, raw, kind, certificates, verify)
+	wasInterrupted := !stop()
+	if wasInterrupted && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
@@ -69,6 +62,26 @@ func (n network) DialStream(
 		watchStream(secured) // the watch ends when the stream is closed
 	}
 	return nc, nil
+}
+
+// openStream secures a dialed connection, verifies the peer, and selects the protocol. secured is nil without TLS.
+func openStream(
+	ctx context.Context, raw net.Conn, kind byte, certificates *certs.Store, verify func(*certs.Peer) error,
+) (nc net.Conn, secured *certs.Conn, err error) {
+	nc, secured, err = secureClient(ctx, raw, certificates)
+	if err != nil {
+		return nil, nil, err
+	}
+	if secured != nil {
+		if err := verify(secured.Peer()); err != nil {
+			return nil, nil, err
+		}
+	}
+
+	if _, err := nc.Write([]byte{kind}); err != nil {
+		return nil, nil, err
+	}
+	return nc, secured, nil
 }
 
 // userTimeout closes an accepted connection whose peer has vanished. Linux would retransmit its data for 15 minutes.
@@ -87,44 +100,4 @@ func (tcp) Listen(addr string) (net.Listener, error) { return ListenTCP(addr) }
 
 func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return resolver.Dial(ctx, "tcp", addr)
-}
-
-// ErrExposed means that a process without TLS would talk to other machines.
-var ErrExposed = errors.New("other machines can reach it, and nothing is encrypted or authenticated: " +
-	"set --certs-dir, or --insecure to accept that")
-
-// CheckExposure returns an error if using addrs would expose an unprotected process. Without certificates, only
-// loopback addresses are allowed, unless insecure is set. Empty addresses are ignored.
-func CheckExposure(certificates *certs.Store, insecure bool, addrs ...string) error {
-	if certificates != nil && insecure {
-		return errors.New("--insecure and --certs-dir are mutually exclusive")
-	}
-	if certificates != nil || insecure {
-		return nil
-	}
-
-	for _, addr := range addrs {
-		if addr != "" && !IsLoopback(addr) {
-			return fmt.Errorf("address %s: %w", addr, ErrExposed)
-		}
-	}
-	return nil
-}
-
-// IsLoopback reports whether an address, "host:port", can be reached from this machine only.
-func IsLoopback(addr string) bool {
-	host, _, _ := net.SplitHostPort(addr)
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || (err == nil && ip.Unmap().IsLoopback())
-}
-
-// ReachesOtherMachines reports whether n is the real TCP network. The addresses of an in-memory network are
-// just names, and expose nothing.
-func ReachesOtherMachines(n Network) bool {
-	known, ok := n.(network)
-	if !ok {
-		return false
-	}
-	_, isTCP := known.streams.(tcp)
-	return isTCP
 }

@@ -123,3 +123,6 @@ func (discardHandler) Up(Conn)                                      {}
 func (discardHandler) Down(Conn, error)                             {}
 func (discardHandler) Message(Conn, []byte)                         {}
 func (discardHandler) Request(_ Conn, _ []byte, reply func([]byte)) { reply(nil) }
+
+// frameTimeout is the time limit for a frame and for the next piece of a large message.
+func (o *Options) frameTimeout() time.Duration { return 3 * o.IdleTimeout }

@@ -8,6 +8,13 @@ import (
 	"time"
 )
 
+// These limits of a backlog are multiples of SendBuffer and SharedSendBuffer.
+const (
+	sendBacklogFactor  = 1 // new messages and requests are rejected
+	replyBacklogFactor = 2 // replies are dropped too
+	fatalBacklogFactor = 3 // the connection is closed
+)
+
 // Send implements Conn.
 func (c *conn) Send(body []byte) error { return c.SendPriority(PriorityNormal, body) }
 
@@ -21,7 +28,7 @@ func (c *conn) SendPriority(priority Priority, body []byte, shared ...Shared) er
 	c.mu.Lock()
 	err := c.checkQueue(priority, size)
 	if err == nil {
-		c.enqueue(priority, messageFrame, 0, body, shared...)
+		c.enqueue(priority, messageFrame, noID, body, shared...)
 	}
 	c.mu.Unlock()
 	return err
@@ -52,7 +59,8 @@ func (c *conn) queueCall(body []byte, shared []Shared, timeout time.Duration, do
 		return err
 	}
 
-	id, ok := c.calls.add(done, deadline, c.takenBytes+uint64(c.queues[PriorityNormal].bytes))
+	offset := c.takenBytes + uint64(c.queues[PriorityNormal].bytes)
+	id, ok := c.calls.add(done, deadline, offset)
 	if !ok {
 		return ErrBacklog
 	}
@@ -72,7 +80,8 @@ func (c *conn) checkQueue(priority Priority, size int) error {
 	}
 
 	held := c.queues[priority].backlog()
-	if (held > 0 && held+headerSize+size > c.options.SendBuffer) || c.exceedsShared(held, 1) {
+	isFull := held > 0 && held+headerSize+size > c.options.SendBuffer // an empty queue accepts any message
+	if isFull || c.exceedsShared(held, sendBacklogFactor) {
 		return ErrBacklog
 	}
 	return nil
@@ -108,20 +117,24 @@ func (c *conn) handleRequest(id uint64, body []byte, isDiscarded bool) error {
 	c.mu.Lock()
 	backlog := c.backlog()
 	held := c.requestBytes.Load()
-	hasBacklog := backlog > c.options.SendBuffer || c.exceedsShared(backlog, 1)
+	hasBacklog := backlog > c.options.SendBuffer || c.exceedsShared(backlog, sendBacklogFactor)
 	isBufferFull := held > 0 && held+cost > int64(c.options.RequestBuffer)
 	isRejected := isDiscarded || hasBacklog || isBufferFull
 	if isRejected {
 		c.enqueue(PriorityNormal, rejectRequestFrame, id, nil)
 	}
-	err := c.err
+	connErr := c.err
 	c.mu.Unlock()
 
-	switch {
-	case backlog > 3*c.options.SendBuffer+c.options.MaxMessage: // replies alone cannot cause such a backlog
+	// Replies alone cannot cause such a backlog.
+	if backlog > fatalBacklogFactor*c.options.SendBuffer+c.options.MaxMessage {
 		return fmt.Errorf("%w: the peer sends requests, and does not read their rejections", ErrProtocol)
-	case err != nil, isRejected:
-		return err
+	}
+	if connErr != nil {
+		return connErr
+	}
+	if isRejected {
+		return nil
 	}
 
 	c.requestBytes.Add(cost)
@@ -141,14 +154,17 @@ func (c *conn) queueReply(id uint64, body []byte, cost int64) {
 	c.requestBytes.Add(-cost)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch {
-	case c.err != nil || c.closing:
-		// Nobody is left to receive the reply.
-	case len(body) > c.options.MaxMessage, c.backlog() > 2*c.options.SendBuffer, c.exceedsShared(c.backlog(), 2):
-		c.enqueue(PriorityNormal, replyLostFrame, id, nil)
-	default:
-		c.enqueue(PriorityNormal, replyFrame, id, body)
+	if c.err != nil || c.closing {
+		return // nobody is left to receive the reply
 	}
+
+	backlog := c.backlog()
+	isFull := backlog > replyBacklogFactor*c.options.SendBuffer || c.exceedsShared(backlog, replyBacklogFactor)
+	if isFull || len(body) > c.options.MaxMessage {
+		c.enqueue(PriorityNormal, replyLostFrame, id, nil)
+		return
+	}
+	c.enqueue(PriorityNormal, replyFrame, id, body)
 }
 
 // writeQueued writes the queued data until the connection closes. Before a small write, the writer yields
@@ -169,7 +185,7 @@ func (c *conn) writeQueued() {
 		if c.err != nil {
 			return
 		}
-		if c.queuedBytes() == 0 {
+		if c.queuedBytes() == 0 { // the connection is closing, and everything is written
 			c.closeWrite()
 			return
 		}
@@ -247,7 +263,7 @@ func (c *conn) writeBatch(batch net.Buffers) error {
 
 // closeWrite closes the outgoing stream. The reader then has until the deadline that Close
 // has set to see the end of the peer's stream. Closing the socket at once could discard
-// data that the peer has not read yet. The caller holds mu.
+// data that the peer has not read yet. The caller holds mu, which closeWrite releases meanwhile.
 func (c *conn) closeWrite() {
 	half, ok := c.nc.(interface{ CloseWrite() error })
 	c.mu.Unlock()
@@ -255,136 +271,4 @@ func (c *conn) closeWrite() {
 	if !ok || half.CloseWrite() != nil {
 		c.fail(ErrClosed)
 	}
-}
-
-// Priority decides which messages are written first. Messages of the same priority keep
-// their order.
-type Priority uint8
-
-const (
-	// PriorityNormal is the priority of Send, and of requests and replies.
-	PriorityNormal Priority = iota
-	// PriorityHigh takes turns with PriorityNormal, up to 1 MiB each, so it does not wait
-	// for a backlog of normal messages.
-	PriorityHigh
-	// PriorityUrgent goes before everything else that is queued. It is meant for small
-	// messages that must not be late.
-	PriorityUrgent
-	priorityCount
-)
-
-// chunkBytes is the size of a buffer of small frames.
-const chunkBytes = 256 << 10
-
-// queueItem is either a buffer of whole frames or a large message.
-type queueItem struct {
-	frames []byte
-	large  *largeMessage // nil for a buffer of frames
-}
-
-// queue holds the data of one priority that waits to be written. A long queue is never
-// copied to grow, and uses little more memory than its content. The connection's lock
-// guards the fields, except for pieces, which belong to the writer.
-type queue struct {
-	items       []queueItem
-	bytes       int      // total size of items
-	writing     int      // bytes being written
-	inFlight    [][]byte // buffers being written
-	pieces      []piece  // pieces being written
-	freeBuffers [][]byte // empty buffers for reuse
-	underused   int      // consecutive uses that needed little of a large buffer
-}
-
-// backlog returns the number of bytes that are not written yet.
-func (q *queue) backlog() int { return q.bytes + q.writing }
-
-// add appends a message, as a frame or as a large message.
-func (q *queue) add(k kind, id uint64, body []byte, shared ...Shared) {
-	size := headerSize + len(body) + sharedBytes(shared)
-	q.bytes += size
-	if size > headerSize+pieceBytes {
-		q.items = append(q.items, queueItem{large: newLargeMessage(k, id, body, shared)})
-		return
-	}
-
-	last := len(q.items) - 1
-	if last < 0 || q.items[last].large != nil || len(q.items[last].frames)+size > chunkBytes {
-		q.items = append(q.items, queueItem{frames: q.buffer()})
-		last++
-	}
-	q.items[last].frames = appendFrame(q.items[last].frames, k, id, body, shared...)
-}
-
-// buffer returns an empty buffer for frames, or nil if none can be reused.
-func (q *queue) buffer() []byte {
-	n := len(q.freeBuffers)
-	if n == 0 {
-		return nil
-	}
-	b := q.freeBuffers[n-1]
-	q.freeBuffers = q.freeBuffers[:n-1]
-	return b
-}
-
-// takeBatch moves the next data to batch, at most limit bytes. It takes at least one item,
-// even if that exceeds the limit.
-func (q *queue) takeBatch(priority Priority, batch net.Buffers, limit int) net.Buffers {
-	n := 0
-	for ; n < len(q.items); n++ {
-		item := &q.items[n]
-		if item.large != nil {
-			batch = q.takePieces(priority, item.large, batch, limit)
-			if item.large.remaining > 0 {
-				break
-			}
-			continue
-		}
-
-		if q.writing > 0 && q.writing+len(item.frames) > limit {
-			break
-		}
-		q.writing += len(item.frames)
-		q.inFlight = append(q.inFlight, item.frames)
-		batch = append(batch, item.frames)
-	}
-
-	rest := copy(q.items, q.items[n:])
-	clear(q.items[rest:])
-	q.items = q.items[:rest]
-	q.bytes -= q.writing
-	return batch
-}
-
-// finishBatch ends the write that takeBatch started. It keeps at most two buffers for
-// reuse.
-func (q *queue) finishBatch() {
-	for i, b := range q.inFlight {
-		if cap(b) <= 2*chunkBytes && len(q.freeBuffers) < 2 {
-			if b = q.recycle(b); b != nil {
-				q.freeBuffers = append(q.freeBuffers, b[:0])
-			}
-		}
-		q.inFlight[i] = nil
-	}
-
-	clear(q.pieces)
-	q.inFlight = q.inFlight[:0]
-	q.pieces = q.pieces[:0]
-	q.writing = 0
-}
-
-// recycle returns the buffer if it should be reused. A large buffer that was mostly empty
-// for a while is released.
-func (q *queue) recycle(b []byte) []byte {
-	if cap(b) <= minBufferSize || len(b) > cap(b)/4 {
-		q.underused = 0
-		return b
-	}
-
-	q.underused++
-	if q.underused < shrinkAfter {
-		return b
-	}
-	q.underused = 0
-	return nil
 }

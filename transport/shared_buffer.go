@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"slices"
 	"sync/atomic"
 )
 
@@ -20,7 +19,10 @@ func (b *SharedBuffer) tryReserve(bytes int) bool {
 	if b == nil {
 		return true
 	}
-	if used := b.used.Add(int64(bytes)); used > max(b.limit, int64(bytes)) {
+
+	used := b.used.Add(int64(bytes))
+	wasEmpty := used <= int64(bytes)
+	if used > b.limit && !wasEmpty {
 		b.release(bytes)
 		return false
 	}
@@ -55,43 +57,4 @@ func (c *conn) chargeBacklog() {
 func (c *conn) exceedsShared(backlog int, factor int64) bool {
 	shared := c.options.SharedSendBuffer
 	return backlog > privateBacklog && shared != nil && shared.used.Load() > factor*shared.limit
-}
-
-// writeWaiter is a callback that runs once the normal-priority bytes up to position are written.
-type writeWaiter struct {
-	position uint64
-	done     func()
-}
-
-// AfterWrite calls done once the replies currently queued on a connection no longer occupy memory, because they
-// were written or the connection closed. The connection must be one that was passed to a Handler. done must
-// neither block nor use the connection.
-func AfterWrite(on Conn, done func()) {
-	c, ok := on.(*conn)
-	if !ok { // other implementations have no queue
-		done()
-		return
-	}
-
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.backlog() == 0 {
-		done()
-		return
-	}
-
-	position := c.takenBytes + uint64(c.queues[PriorityNormal].bytes)
-	c.writeWaiters = append(c.writeWaiters, writeWaiter{position: position, done: done})
-}
-
-// releaseWritten accounts for the bytes that have left the queues. The caller holds mu, and no write is in progress.
-func (c *conn) releaseWritten() {
-	c.chargeBacklog()
-	c.writeWaiters = slices.DeleteFunc(c.writeWaiters, func(w writeWaiter) bool {
-		isWritten := w.position <= c.takenBytes || c.backlog() == 0
-		if isWritten {
-			w.done()
-		}
-		return isWritten
-	})
 }

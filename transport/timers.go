@@ -48,6 +48,8 @@ const (
 	minRetirement = 200 * time.Millisecond
 	// maxRetirement is how long such a connection waits for the replies to its requests.
 	maxRetirement = 30 * time.Second
+	// retirementCheckInterval is how often such a connection checks whether it can close.
+	retirementCheckInterval = minRetirement / 4
 )
 
 // retire marks the connection as replaced by another one. It closes once all its requests
@@ -60,9 +62,9 @@ func (c *conn) retire() {
 	signal(c.wake)
 }
 
-// checkRetired closes a retired connection that is not needed any more. It returns when the
+// closeIfRetired closes a retired connection that is not needed any more. It returns when the
 // next check is due. The caller holds mu.
-func (c *conn) checkRetired(now int64) (next int64) {
+func (c *conn) closeIfRetired(now int64) (next int64) {
 	if c.retiredAt == notRetired {
 		return never
 	}
@@ -72,7 +74,7 @@ func (c *conn) checkRetired(now int64) (next int64) {
 	if age := time.Duration(now - c.retiredAt); (age >= minRetirement && !isUsed) || age >= maxRetirement {
 		c.close()
 	}
-	return now + int64(minRetirement/4)
+	return now + int64(retirementCheckInterval)
 }
 
 // checkTimers handles all timeouts that are due and returns the time of the next check.
@@ -94,7 +96,8 @@ func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64
 		}
 	}
 
-	next = min(c.calls.earliest, lastRead+idle, c.checkRetired(now))
+	nextRetirementCheck := c.closeIfRetired(now)
+	next = min(c.calls.earliest, lastRead+idle, nextRetirementCheck)
 	switch {
 	case c.writing:
 		if now-lastWrite >= idle {
@@ -103,7 +106,7 @@ func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64
 		next = min(next, lastWrite+idle)
 	case now-lastWrite >= pingInterval:
 		if !c.closing && c.queuedBytes() == 0 {
-			c.enqueue(PriorityNormal, pingFrame, 0, nil)
+			c.enqueue(PriorityNormal, pingFrame, noID, nil)
 		}
 		next = min(next, now+pingInterval)
 	default:

@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -36,16 +35,15 @@ func secureClient(ctx context.Context, raw net.Conn, certificates *certs.Store) 
 	}
 
 	c, err := certificates.Client(ctx, raw)
-	if err == nil {
-		return c, c, nil
+	if err != nil {
+		// A listener without certificates replies with a rejection in plain text.
+		var plain tls.RecordHeaderError
+		if errors.As(err, &plain) && strings.HasPrefix(string(plain.RecordHeader[:]), preamble) {
+			return nil, nil, &RejectedError{Reason: errNoTLS.Error(), ByPeer: true}
+		}
+		return nil, nil, err
 	}
-
-	// A listener without certificates replies with a rejection in plain text.
-	var plain tls.RecordHeaderError
-	if errors.As(err, &plain) && strings.HasPrefix(string(plain.RecordHeader[:]), preamble) {
-		return nil, nil, &RejectedError{Reason: errNoTLS.Error(), ByPeer: true}
-	}
-	return nil, nil, err
+	return c, c, nil
 }
 
 // secureServer runs the TLS handshake of an accepted connection. Without certificates, secured is
@@ -102,26 +100,5 @@ func (l *listener) rejectHTTP(nc net.Conn) error {
 	return fmt.Errorf("%w: an HTTP client has connected to the wrong port", ErrProtocol)
 }
 
-// DrainConn closes the outgoing stream, and reads up to 64 KiB of what the peer has sent. Otherwise the kernel would
-// discard the last reply when it closes the connection.
-func DrainConn(nc net.Conn) {
-	if half, ok := nc.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
-		_, _ = io.Copy(io.Discard, io.LimitReader(nc, maxHandshake))
-	}
-}
-
 // watchStream closes a connection of another protocol as soon as a certificate requires it to be replaced or closed.
 func watchStream(c *certs.Conn) { c.Watch(c.Abort, func(error) { c.Abort() }) }
-
-// Unread returns a connection that first yields a byte that the caller already read from nc, and then the rest of nc.
-func Unread(nc net.Conn, first byte) net.Conn {
-	return unreadConn{nc, io.MultiReader(bytes.NewReader([]byte{first}), nc)}
-}
-
-type unreadConn struct {
-	net.Conn
-	reader io.Reader
-}
-
-// Read implements net.Conn.
-func (c unreadConn) Read(b []byte) (int, error) { return c.reader.Read(b) }

@@ -18,7 +18,7 @@ const (
 	// larger budget, there is one builder for every bytesPerBuilder.
 	minBuilders     = 4
 	bytesPerBuilder = 2 << 20
-	// builderTimeout is how long a request waits for its turn. A builder may itself wait 1.5 s for other servers.
+	// builderTimeout is how long a request waits to become a builder. A builder may wait 1.5 s for other servers.
 	builderTimeout = 5 * time.Second
 	// documentChunk is how many bytes are written at a time, so that the budget sees the client's progress.
 	documentChunk = 32 << 10
@@ -31,15 +31,16 @@ var overloaded = httpguard.ErrorResponse{
 }
 
 // Documents bounds the memory of HTTP responses whose size is known only after they are built, such as the events or
-// the RBAC policy. A few requests of each route build their response at a time, and each keeps its turn until the
-// memory for the result is reserved. It is safe for concurrent use.
+// the RBAC policy. Only a few requests of each route may build their response at a time. This permission, a turn,
+// lasts until the memory for the result is reserved. It is safe for concurrent use.
 type Documents struct{ budget *Budget }
 
 // NewDocuments limits the responses that clients are reading to size bytes in total. A response that is larger than
 // that is sent alone. isCongested may be nil; see Budget.IsCongested.
 func NewDocuments(size int64, isCongested func() bool) *Documents {
+	// A Budget requires metrics, but those of documents are not exported.
 	unregistered := prometheus.NewGauge(prometheus.GaugeOpts{Name: "unregistered"})
-	memory := NewMemory(size, 0, 0, unregistered, unregistered)
+	memory := NewMemory(size, 0 /* forSmall */, 0 /* oldestExtra */, unregistered, unregistered)
 	memory.IsCongested = isCongested
 	return &Documents{memory}
 }
@@ -74,7 +75,7 @@ type documentWriter struct {
 func (w *documentWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // Write implements http.ResponseWriter. The wait for memory ends, because other clients either read or are stopped.
-func (w *documentWriter) Write(b []byte) (written int, err error) {
+func (w *documentWriter) Write(b []byte) (int, error) {
 	memory := w.budget.NewReservation()
 	defer memory.Release()
 	for len(b) > SmallBodySize && !memory.Grow(w.ctx, len(b), MemoryTimeout) {
@@ -84,13 +85,20 @@ func (w *documentWriter) Write(b []byte) (written int, err error) {
 	}
 	w.endTurn()
 
+	// A deadline in the past interrupts a blocked write.
 	stop := func() { _ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Unix(1, 0)) }
-	for n := 0; err == nil && written < len(b); written += n {
+	written := 0
+	for written < len(b) {
+		chunk := b[written:min(len(b), written+documentChunk)]
 		memory.BeginClientWait(stop)
-		n, err = w.ResponseWriter.Write(b[written:min(len(b), written+documentChunk)])
+		n, err := w.ResponseWriter.Write(chunk)
 		memory.EndClientWait(n)
+		written += n
+		if err != nil {
+			return written, err
+		}
 	}
-	return written, err
+	return written, nil
 }
 
 // Buffered returns a handler that writes the response of next in one piece. Because Limit ends a turn at the first

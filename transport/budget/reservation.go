@@ -10,7 +10,7 @@ import (
 type Reservation struct {
 	budget   *Budget
 	bytes    int64
-	stop     func()
+	stop     func()    // the argument of BeginClientWait; nil outside such a wait
 	transfer *Transfer // nil until the reservation becomes large or must wait
 }
 
@@ -33,17 +33,21 @@ func (r *Reservation) Grow(ctx context.Context, bytes int, timeout time.Duration
 		return true
 	}
 
-	if r.transfer == nil && (r.bytes+more > SmallBodySize || !r.budget.TryReserve(more)) {
+	if r.transfer == nil {
+		// A small reservation needs no transfer as long as the memory is free.
+		isSmall := r.bytes+more <= SmallBodySize
+		if isSmall && r.budget.TryReserve(more) {
+			r.bytes += more
+			return true
+		}
 		r.transfer = r.budget.addHolding(r.bytes, r.stop)
 	}
-	if r.transfer != nil {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		if !r.budget.Reserve(ctx, r.transfer, more) {
-			return false
-		}
-	}
 
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if !r.budget.Reserve(ctx, r.transfer, more) {
+		return false
+	}
 	r.bytes += more
 	return true
 }
@@ -71,13 +75,14 @@ func (r *Reservation) Shrink(bytes int) {
 	size := min(int64(bytes), r.bytes)
 	if r.transfer == nil {
 		r.budget.Release(r.bytes - size)
-	} else {
-		r.budget.Shrink(r.transfer, size)
+		r.bytes = size
+		return
 	}
+	r.budget.Shrink(r.transfer, size)
 
 	// A small reservation needs its transfer only to remember how slow the client has been.
-	isTransferNeeded := r.transfer != nil && (size > SmallBodySize || r.transfer.clientTime != 0)
-	if r.transfer != nil && (size == 0 || !isTransferNeeded) {
+	isTransferNeeded := size > SmallBodySize || r.transfer.clientTime != 0
+	if size == 0 || !isTransferNeeded {
 		r.budget.Remove(r.transfer)
 		r.transfer = nil
 	}
@@ -97,7 +102,7 @@ func (r *Reservation) Release() {
 func (r *Reservation) BeginClientWait(stop func()) {
 	r.stop = stop
 	if r.transfer == nil && r.bytes > 0 {
-		r.transfer = r.budget.addHolding(r.bytes, nil)
+		r.transfer = r.budget.addHolding(r.bytes, nil /* stop */)
 	}
 	if r.transfer != nil {
 		r.budget.resumeClock(r.transfer, stop)

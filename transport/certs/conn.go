@@ -1,29 +1,15 @@
 package certs
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
-)
-
-const (
-	// renewSpread is the time over which the connections of a process are renewed after its
-	// certificate has changed. Including the wait for the next check, renewal takes at most 5 s.
-	renewSpread = 3 * time.Second
-	// renewBefore is how long before a certificate expires its connections are renewed. For a
-	// short-lived certificate, it is capped at a tenth of the remaining lifetime.
-	renewBefore = time.Minute
-	// untrustedTimeout is how long a connection stays open after its peer's CA is removed from
-	// ca.crt. This gives the peer time to open another connection with its new certificate.
-	untrustedTimeout = 40 * time.Second
 )
 
 // FirstByte is the first byte of every TLS connection. Neither Holdfast's protocols nor HTTP requests start with
@@ -70,14 +56,14 @@ type Conn struct {
 	chain []*x509.Certificate // the peer's chain; empty for an HTTP client without a certificate
 	peer  *Peer               // nil if the certificate names no identity in this cluster
 
-	mu        sync.Mutex // guards the fields below
-	verified  *set       // the set that last verified the chain
-	expires   time.Time  // when the chain expires
-	invalid   error      // why the chain is not valid
-	untrusted time.Time  // when the chain's CA was first found missing
-	renewAt   time.Time  // zero if the connection needs no renewal
-	renew     func()     // may be nil
-	end       func(error)
+	mu             sync.Mutex  // guards the fields below
+	verified       *set        // the set that last verified the chain
+	expires        time.Time   // when the chain expires
+	invalid        error       // why the chain is not valid
+	untrustedSince time.Time   // when the chain's CA was first found missing
+	renewAt        time.Time   // zero if the connection needs no renewal
+	renew          func()      // see Watch; may be nil
+	end            func(error) // see Watch
 }
 
 // Server runs the TLS handshake of the accepting side of a connection between processes. The other
@@ -121,19 +107,19 @@ func (c *Conn) handshake(ctx context.Context, secured *tls.Conn) (*Conn, error) 
 // verifyProcess checks the certificate of another process. Package tls calls the method before the handshake ends.
 func (c *Conn) verifyProcess(state tls.ConnectionState) error {
 	if err := c.verifyChain(state.PeerCertificates); err != nil {
-		return c.logRejection(err)
+		return c.recordRejection(err)
 	}
 	if err := c.identify(); err != nil {
-		return c.logRejection(err)
+		return c.recordRejection(err)
 	}
 
 	if cluster := c.peer.Identity.Cluster; cluster != c.set.identity.Cluster {
-		return c.logRejection(fmt.Errorf("the certificate belongs to another cluster, %q", cluster))
+		return c.recordRejection(fmt.Errorf("the certificate belongs to another cluster, %q", cluster))
 	}
 	return nil
 }
 
-// verifyChain checks the peer's certificates.
+// verifyChain checks the peer's certificates, and stores them for later checks.
 func (c *Conn) verifyChain(chain []*x509.Certificate) (err error) {
 	if len(chain) == 0 {
 		return errors.New("the other side has no certificate: start both processes with --certs-dir")
@@ -145,7 +131,7 @@ func (c *Conn) verifyChain(chain []*x509.Certificate) (err error) {
 	return err
 }
 
-// identify sets the peer from its certificate.
+// identify sets the peer from its certificate. A revoked certificate sets the peer too, but returns an error.
 func (c *Conn) identify() error {
 	identity, err := IdentityOf(c.chain[0])
 	if err != nil {
@@ -175,12 +161,8 @@ func ownerOf(c *x509.Certificate) string {
 	return c.Subject.String()
 }
 
-// logRejection logs why a peer's certificate was rejected, and returns err. The peer is not told the reason.
-func (c *Conn) logRejection(err error) error {
-	if err == nil {
-		return nil
-	}
-
+// recordRejection counts and logs the rejection of a peer's certificate, and returns err. The peer is not told why.
+func (c *Conn) recordRejection(err error) error {
 	c.store.rejected.Add(1)
 	r := Rejection{Addr: c.remote, Err: err}
 	if len(c.chain) > 0 {
@@ -188,7 +170,11 @@ func (c *Conn) logRejection(err error) error {
 		r.Serial = serialOf(c.chain[0])
 	}
 
-	if report := c.store.onRejection.Load(); report == nil || (*report)(r) {
+	mayLog := true
+	if report := c.store.onRejection.Load(); report != nil {
+		mayLog = (*report)(r)
+	}
+	if mayLog {
 		c.store.log.Warn("TLS handshake rejected because of the other side's certificate",
 			"addr", r.Addr, "identity", r.Identity, "serial", r.Serial, "reason", err.Error())
 	}
@@ -225,91 +211,6 @@ func (c *Conn) check(now time.Time) error {
 		c.invalid = fmt.Errorf("the certificate, or that of its CA, expired at %s", expiry)
 	}
 	return c.invalid
-}
-
-// Watch checks the certificates of both sides every second until stop is called. It calls end when
-// the connection must close, and renew when another connection should replace this one. renew may be nil,
-// and is called again every few seconds. Neither function may block.
-func (c *Conn) Watch(renew func(), end func(reason error)) (stop func()) {
-	c.mu.Lock()
-	c.renew = renew
-	c.end = end
-	if expires := c.earliestExpiry(); !expires.IsZero() {
-		c.renewAt = expires.Add(-min(renewBefore, time.Until(expires)/10))
-	}
-	c.mu.Unlock()
-
-	c.store.mu.Lock()
-	defer c.store.mu.Unlock()
-	c.store.conns[c] = struct{}{}
-	return c.unwatch
-}
-
-func (c *Conn) unwatch() {
-	c.store.mu.Lock()
-	defer c.store.mu.Unlock()
-	delete(c.store.conns, c)
-}
-
-// earliestExpiry returns when the first certificate of the two sides expires.
-func (c *Conn) earliestExpiry() time.Time {
-	if c.set.own == nil || (len(c.chain) > 0 && c.expires.Before(c.set.expires)) {
-		return c.expires
-	}
-	return c.set.expires
-}
-
-// recheck calls end if a certificate is no longer valid, or renew if a renewal is due.
-func (c *Conn) recheck(now time.Time) {
-	c.mu.Lock()
-	err := c.check(now)
-	switch {
-	case errors.Is(err, errUnknownCA):
-		if c.untrusted.IsZero() {
-			c.untrusted = now
-		}
-		c.renewSoon(now)
-		if now.Sub(c.untrusted) < untrustedTimeout {
-			err = nil
-		}
-	case err == nil && c.set.own != nil && now.After(c.set.expires):
-		err = errors.New("the certificate of this process expired")
-	}
-
-	latest := c.store.current.Load()
-	isOwnReplaced := latest != c.set && !bytes.Equal(latest.files.certificate, c.set.files.certificate)
-	if isOwnReplaced {
-		c.renewSoon(now)
-	}
-
-	renew := c.renew
-	end := c.end
-	if c.renewAt.IsZero() || now.Before(c.renewAt) {
-		renew = nil
-	} else {
-		c.renewAt = now.Add(c.renewWithin(now)) // schedule another attempt in case this one fails
-	}
-	c.mu.Unlock()
-
-	switch {
-	case err != nil:
-		end(err)
-	case renew != nil:
-		renew()
-	}
-}
-
-// renewSoon schedules a renewal, unless one is due in the next few seconds. The caller holds mu.
-func (c *Conn) renewSoon(now time.Time) {
-	if within := c.renewWithin(now); c.renewAt.IsZero() || c.renewAt.After(now.Add(within)) {
-		c.renewAt = now.Add(rand.N(within))
-	}
-}
-
-// renewWithin returns the time within which a renewal should happen: renewSpread, or half of the
-// time that is left. The caller holds mu.
-func (c *Conn) renewWithin(now time.Time) time.Duration {
-	return max(min(renewSpread, c.earliestExpiry().Sub(now)/2), time.Millisecond)
 }
 
 // Abort closes the underlying connection without blocking. The Store stops tracking the connection at once, even

@@ -16,12 +16,12 @@ func CheckKeyMode(path string) error {
 		return err
 	}
 
-	others := os.FileMode(0o077)
+	forbidden := os.FileMode(0o077)
 	if owner, ok := info.Sys().(*syscall.Stat_t); ok && owner.Uid == 0 && os.Geteuid() != 0 {
-		others = 0o037
+		forbidden = 0o037
 	}
 
-	if mode := info.Mode().Perm(); mode&others != 0 {
+	if mode := info.Mode().Perm(); mode&forbidden != 0 {
 		return fmt.Errorf("%s has mode %04o, so other users can read the key: run chmod 600 %s", path, mode, path)
 	}
 	return nil

@@ -48,12 +48,12 @@ func readFiles(dir string, role Role) (f files, err error) {
 		}
 	}
 
-	certificate, key := Files(role)
+	certificateFile, keyFile := Files(role)
 	if f.caCerts, err = readFile(dir, CAFile); err != nil {
 		return f, err
 	}
 
-	f.certificate, err = readFile(dir, certificate)
+	f.certificate, err = readFile(dir, certificateFile)
 	if role == Client && errors.Is(err, fs.ErrNotExist) {
 		return f, nil
 	}
@@ -61,10 +61,10 @@ func readFiles(dir string, role Role) (f files, err error) {
 		return f, err
 	}
 
-	if f.key, err = readFile(dir, key); err != nil {
+	if f.key, err = readFile(dir, keyFile); err != nil {
 		return f, err
 	}
-	return f, CheckKeyMode(filepath.Join(dir, key))
+	return f, CheckKeyMode(filepath.Join(dir, keyFile))
 }
 
 // maxFileSize limits a file, in bytes.
@@ -97,32 +97,18 @@ var (
 // that begin with #.
 func parseCertificates(text []byte) (all []*x509.Certificate, err error) {
 	for {
-		// Check the text before the next block.
-		begin := bytes.Index(text, beginMark)
-		between := text
-		if begin >= 0 {
-			between = text[:begin]
+		before, _, hasBlock := bytes.Cut(text, beginMark)
+		if err := checkOnlyComments(before); err != nil {
+			return nil, err
 		}
-		for line := range bytes.Lines(between) {
-			if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '#' {
-				return nil, fmt.Errorf(
-					"%.40q is not part of a certificate: the file is damaged, or this needs a # in front", line)
-			}
-		}
-		if begin < 0 {
+		if !hasBlock {
 			return all, nil
 		}
 
-		// Find the end of the block. pem.Decode would silently skip a truncated one.
-		text = text[begin:]
-		end := bytes.Index(text, endMark)
-		if next := bytes.Index(text[1:], beginMark); end < 0 || (next >= 0 && next+1 < end) {
+		text = text[len(before):]
+		end, isComplete := blockEnd(text)
+		if !isComplete {
 			return nil, fmt.Errorf("certificate %d has no end: the file is truncated", len(all)+1)
-		}
-		if newline := bytes.IndexByte(text[end:], '\n'); newline >= 0 {
-			end += newline + 1
-		} else {
-			end = len(text)
 		}
 
 		block, rest := pem.Decode(text[:end])
@@ -136,4 +122,32 @@ func parseCertificates(text []byte) (all []*x509.Certificate, err error) {
 		all = append(all, certificate)
 		text = text[end:]
 	}
+}
+
+// checkOnlyComments returns an error unless every line of text is blank or a comment.
+func checkOnlyComments(text []byte) error {
+	for line := range bytes.Lines(text) {
+		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '#' {
+			return fmt.Errorf(
+				"%.40q is not part of a certificate: the file is damaged, or this needs a # in front", line)
+		}
+	}
+	return nil
+}
+
+// blockEnd returns the offset after the PEM block at the start of text. It detects a truncated block, which
+// pem.Decode would silently skip.
+func blockEnd(text []byte) (end int, isComplete bool) {
+	end = bytes.Index(text, endMark)
+	if end < 0 {
+		return 0, false
+	}
+	if next := bytes.Index(text[1:], beginMark); next >= 0 && next+1 < end { // the end belongs to a later block
+		return 0, false
+	}
+
+	if newline := bytes.IndexByte(text[end:], '\n'); newline >= 0 {
+		return end + newline + 1, true
+	}
+	return len(text), true
 }

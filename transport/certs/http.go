@@ -40,15 +40,20 @@ func (c *Conn) verifyHTTPClient(state tls.ConnectionState) error {
 		return nil
 	}
 	if err := c.verifyChain(state.PeerCertificates); err != nil {
-		return c.logRejection(err)
+		return c.recordRejection(err)
 	}
 
+	// A browser may offer any certificate of the same CA. Without an identity in this cluster, the client is
+	// anonymous, whatever identify returns.
 	err := c.identify()
 	if c.peer == nil || c.peer.Identity.Cluster != c.set.identity.Cluster {
-		c.peer = nil // a browser may offer any certificate of the same CA
+		c.peer = nil
 		return nil
 	}
-	return c.logRejection(err)
+	if err != nil {
+		return c.recordRejection(err)
+	}
+	return nil
 }
 
 // DialHTTP connects to an HTTP server with TLS. Use it as http.Transport.DialTLSContext.
@@ -83,7 +88,9 @@ func checkServerRole(ctx context.Context, c *tls.Conn) error {
 	if err != nil {
 		return nil //nolint:nilerr // the server's certificate has no identity
 	}
-	if err := (&Peer{Identity: identity}).Check(role, ""); err != nil {
+	const anyName = ""
+	server := Peer{Identity: identity}
+	if err := server.Check(role, anyName); err != nil {
 		return fmt.Errorf("%w: %w", ErrWrongServer, err)
 	}
 	return nil
@@ -106,15 +113,15 @@ func (s *Store) handshakeWithServer(ctx context.Context, raw net.Conn, addr stri
 		return nil, err
 	}
 
-	secured := tls.Client(raw, s.clientHTTP(host))
+	secured := tls.Client(raw, s.httpClientConfig(host))
 	if err := secured.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
 	return secured, checkServerRole(ctx, secured)
 }
 
-// clientHTTP returns the configuration for one connection to an HTTP server.
-func (s *Store) clientHTTP(host string) *tls.Config {
+// httpClientConfig returns the configuration for one connection to an HTTP server.
+func (s *Store) httpClientConfig(host string) *tls.Config {
 	current := s.current.Load()
 	c := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: current.pool, ServerName: host}
 	if current.own != nil {

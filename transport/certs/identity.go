@@ -85,7 +85,10 @@ func ValidateCluster(name string) error {
 }
 
 // IsHostName reports whether a string can be the name of a host in a certificate.
-func IsHostName(s string) bool { return isName(s) && !strings.Contains("."+s+".", "..") }
+func IsHostName(s string) bool {
+	hasEmptyLabel := strings.HasPrefix(s, ".") || strings.HasSuffix(s, ".") || strings.Contains(s, "..")
+	return isName(s) && !hasEmptyLabel
+}
 
 func isName(s string) bool {
 	return s != "" && len(s) <= maxNameSize && !strings.ContainsFunc(s, isInvalidInName)

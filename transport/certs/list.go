@@ -36,10 +36,10 @@ func List(dir string) ([]Certificate, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", filepath.Join(dir, name), err)
 		}
-		for i, c := range found {
-			if i > 0 && name != CAFile {
-				break
-			}
+		if name != CAFile && len(found) > 1 {
+			found = found[:1] // the others are intermediate certificates
+		}
+		for _, c := range found {
 			all = append(all, describe(name, c))
 		}
 	}
@@ -51,7 +51,7 @@ func List(dir string) ([]Certificate, error) {
 }
 
 func describe(file string, c *x509.Certificate) Certificate {
-	hosts := append([]string{}, c.DNSNames...)
+	hosts := append([]string{}, c.DNSNames...) // never nil, so that the JSON contains a list
 	for _, ip := range c.IPAddresses {
 		hosts = append(hosts, ip.String())
 	}

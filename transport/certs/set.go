@@ -81,36 +81,43 @@ func (s *set) addOwn(c *Config, now time.Time) error {
 	s.chain = chain
 	s.serial = serialOf(chain[0])
 
-	// Collect the remaining errors, so that the operator can fix them all at once.
-	errs := []error{checkDates(chain[0], now)}
-	if errs[0] == nil {
-		for _, usage := range usages(c.Role) {
-			var err error
-			if s.expires, err = s.verifyChain(chain, usage, now); err != nil {
-				errs = append(errs, err)
-			}
-		}
-	}
-
-	s.identity, err = IdentityOf(chain[0])
-	if err == nil {
-		err = c.checkIdentity(s.identity)
-	}
-	errs = append(errs, err)
-
-	for _, host := range c.Hosts {
-		if err := chain[0].VerifyHostname(host); err != nil {
-			errs = append(errs, fmt.Errorf("clients use the host %s, which is not in the certificate: %w", host, err))
-		}
-	}
-
-	if err := errors.Join(errs...); err != nil {
+	if err := s.verifyOwn(c, now); err != nil {
 		return errorf("%w", err)
 	}
 	return nil
 }
 
-// checkIdentity returns an error if this process's certificate was issued to someone else.
+// verifyOwn checks the certificate of this process, and records its expiry and identity. It reports all errors, so
+// that the operator can fix them at once.
+func (s *set) verifyOwn(c *Config, now time.Time) error {
+	leaf := s.chain[0]
+	var errs []error
+	if err := checkDates(leaf, now); err != nil {
+		errs = append(errs, err) // verifyChain would only repeat this error
+	} else {
+		for _, usage := range usages(c.Role) {
+			s.expires, err = s.verifyChain(s.chain, usage, now)
+			errs = append(errs, err)
+		}
+	}
+
+	if identity, err := IdentityOf(leaf); err != nil {
+		errs = append(errs, err)
+	} else {
+		s.identity = identity
+		errs = append(errs, c.checkIdentity(identity))
+	}
+
+	for _, host := range c.Hosts {
+		if err := leaf.VerifyHostname(host); err != nil {
+			errs = append(errs, fmt.Errorf("clients use the host %s, which is not in the certificate: %w", host, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// checkIdentity returns an error if this process's certificate was issued to someone else. An empty Cluster or Name
+// accepts any.
 func (c *Config) checkIdentity(got Identity) error {
 	want := Identity{Cluster: cmp.Or(c.Cluster, got.Cluster), Role: c.Role, Name: cmp.Or(c.Name, got.Name)}
 	if got != want {
@@ -168,8 +175,8 @@ var errUnknownCA = errors.New("no CA in " + CAFile + " has signed the certificat
 
 // explainInvalid translates a verification error into terms that an operator can act on.
 func explainInvalid(c *x509.Certificate, err error, usage x509.ExtKeyUsage, now time.Time) error {
-	if err := checkDates(c, now); err != nil {
-		return err
+	if dateErr := checkDates(c, now); dateErr != nil {
+		return dateErr
 	}
 
 	var unknown x509.UnknownAuthorityError

@@ -227,7 +227,13 @@ var errRevoked = errors.New("the certificate is revoked")
 // checkRevoked returns errRevoked if a peer's certificate, or another certificate that the peer has sent, is
 // revoked.
 func (s *Store) checkRevoked(p *Peer) error {
-	if r := s.revocations.Load(); r != nil && ((*r).Revoked(p) || slices.ContainsFunc(p.issuers, (*r).Revoked)) {
+	source := s.revocations.Load()
+	if source == nil {
+		return nil
+	}
+
+	revocations := *source
+	if revocations.Revoked(p) || slices.ContainsFunc(p.issuers, revocations.Revoked) {
 		return errRevoked
 	}
 	return nil
@@ -271,37 +277,4 @@ func (s *Store) checkConns(now time.Time) {
 	for _, c := range all {
 		c.recheck(now)
 	}
-}
-
-// Stats are the statistics of a Store at one moment. Package certmetrics exports the stats to Prometheus.
-type Stats struct {
-	ReloadFailed bool                     // the files are not valid, so older certificates are in use
-	Rejected     uint64                   // handshakes that failed because of the other side's certificate
-	Expiries     map[FileSerial]time.Time // the expiry of each certificate in use
-	Connections  map[string]int           // open connections, by the serial number of this process's certificate
-}
-
-// FileSerial names a certificate in the directory of a Store.
-type FileSerial struct{ File, Serial string }
-
-// Stats returns the Store's stats.
-func (s *Store) Stats() Stats {
-	out := Stats{
-		ReloadFailed: s.reloadFailed.Load(),
-		Rejected:     s.rejected.Load(),
-		Expiries:     map[FileSerial]time.Time{},
-		Connections:  map[string]int{s.current.Load().serial: 0},
-	}
-
-	s.mu.Lock()
-	for c := range s.conns {
-		out.Connections[c.set.serial]++
-	}
-	s.mu.Unlock()
-	delete(out.Connections, "") // a client may have no certificate
-
-	for certificate, validity := range s.Validities() {
-		out.Expiries[certificate] = validity.Until
-	}
-	return out
 }

@@ -49,6 +49,22 @@ func (b bounds) advancedTo(now time.Time) bounds {
 	return bounds{at: now, earliest: b.earliest.Add(age - drift), latest: b.latest.Add(age + drift)}
 }
 
+// overlaps reports whether two bounds for the same moment can both be true.
+func (b bounds) overlaps(other bounds) bool {
+	return !b.earliest.After(other.latest) && !b.latest.Before(other.earliest)
+}
+
+// intersect narrows b to the times that other allows too.
+func (b bounds) intersect(other bounds) bounds {
+	if other.earliest.After(b.earliest) {
+		b.earliest = other.earliest
+	}
+	if other.latest.Before(b.latest) {
+		b.latest = other.latest
+	}
+	return b
+}
+
 // Clock is one server's view of the cluster time. It is safe for concurrent use. Local, Now and Offset treat a nil
 // Clock as the local wall clock.
 type Clock struct {
@@ -74,7 +90,7 @@ func (c *Clock) localAt(now time.Time) time.Time {
 	if c == nil {
 		return now
 	}
-	return now.Round(0).Add(time.Duration(c.skew.Load()))
+	return now.Round(0).Add(time.Duration(c.skew.Load())) // Round(0) strips the monotonic reading
 }
 
 // Now returns the cluster time. Like any wall clock, it can jump.
@@ -89,6 +105,7 @@ func (c *Clock) Offset() time.Duration {
 	return local.Sub(cluster)
 }
 
+// read returns the local time, and the cluster time: the local time, limited to the range of the median.
 func (c *Clock) read() (local, cluster time.Time) {
 	now := time.Now()
 	local = c.localAt(now)
@@ -102,10 +119,10 @@ func (c *Clock) read() (local, cluster time.Time) {
 	}
 
 	age := now.Sub(median.at)
-	switch then := local.Add(-age); {
-	case then.Before(median.earliest):
+	switch localAtRefresh := local.Add(-age); {
+	case localAtRefresh.Before(median.earliest):
 		return local, median.earliest.Add(age)
-	case then.After(median.latest):
+	case localAtRefresh.After(median.latest):
 		return local, median.latest.Add(age)
 	}
 	return local, local
@@ -123,13 +140,8 @@ func (c *Clock) Observe(server Server, reading, sentAt time.Time) {
 	// the server's clock was set.
 	known, isKnown := c.others[server]
 	known = known.advancedTo(now)
-	if isKnown && !known.earliest.After(measured.latest) && !known.latest.Before(measured.earliest) {
-		if known.earliest.After(measured.earliest) {
-			measured.earliest = known.earliest
-		}
-		if known.latest.Before(measured.latest) {
-			measured.latest = known.latest
-		}
+	if isKnown && known.overlaps(measured) {
+		measured = measured.intersect(known)
 	} else {
 		c.median.Store(nil)
 	}
@@ -163,7 +175,7 @@ func (c *Clock) refresh() *bounds {
 	defer c.mu.Unlock()
 	now := time.Now()
 	if median := c.median.Load(); median != nil && now.Sub(median.at) < refreshInterval {
-		return median
+		return median // another goroutine has just refreshed it
 	}
 
 	early := []vote{{distantPast, c.self.weight()}}
@@ -188,7 +200,8 @@ type vote struct {
 	weight int
 }
 
-// weightedMedian sorts the votes. A tie goes to the earlier time, with which nothing expires too soon.
+// weightedMedian sorts the votes and returns their median. A tie goes to the earlier time, with which nothing
+// expires too soon.
 func weightedMedian(votes []vote) time.Time {
 	slices.SortFunc(votes, func(a, b vote) int { return a.time.Compare(b.time) })
 	total := 0
@@ -197,8 +210,10 @@ func weightedMedian(votes []vote) time.Time {
 	}
 
 	i := 0
-	for sum := votes[0].weight; 2*sum < total; sum += votes[i].weight {
+	weightSoFar := votes[0].weight
+	for 2*weightSoFar < total {
 		i++
+		weightSoFar += votes[i].weight
 	}
 	return votes[i].time
 }

@@ -27,9 +27,13 @@ func ConnOf(c net.Conn) (out Conn) {
 // IsOverLimit reports whether the connection exceeds the limit. If so, the server should send an error and close it.
 func (c Conn) IsOverLimit() bool { return c.limited != nil && c.limited.isOverLimit }
 
-// MarkAuthenticated notes that the client has presented a valid credential, so its connection keeps its slot.
+// MarkAuthenticated notes that the client has presented a valid credential. Its connection is then never evicted to
+// make room for another; see ConnLimiter.EvictsAnonymous.
 func (c Conn) MarkAuthenticated() {
-	if c.limited == nil || c.limited.isAuthenticated.Swap(true) {
+	if c.limited == nil {
+		return
+	}
+	if wasAuthenticated := c.limited.isAuthenticated.Swap(true); wasAuthenticated {
 		return
 	}
 

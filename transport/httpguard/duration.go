@@ -21,7 +21,7 @@ func ParseDuration(text string) (time.Duration, error) {
 		rest = "0"
 	}
 
-	n, err := strconv.ParseUint(days, 10, 16)
+	n, err := strconv.ParseUint(days, 10, 16) // a 16-bit number of days fits into a Duration
 	if err != nil {
 		return 0, invalidDuration(text)
 	}

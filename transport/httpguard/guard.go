@@ -104,14 +104,17 @@ func CheckCertificate(w http.ResponseWriter, r *http.Request) *ErrorResponse {
 		return nil
 	}
 
-	err := errors.New("the certificate cannot be checked")
-	if c != nil {
-		err = c.secured.Err()
+	if c == nil { // Serve has not accepted the connection
+		return rejectCertificate(w, errors.New("the certificate cannot be checked"))
 	}
-	if err == nil {
-		return nil
+	if err := c.secured.Err(); err != nil {
+		return rejectCertificate(w, err)
 	}
+	return nil
+}
 
+// rejectCertificate returns the response to an invalid certificate, and makes it the connection's last one.
+func rejectCertificate(w http.ResponseWriter, err error) *ErrorResponse {
 	w.Header().Set("Connection", "close")
 	return &ErrorResponse{
 		Status: http.StatusUnauthorized,

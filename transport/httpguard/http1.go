@@ -40,31 +40,32 @@ func (c *http1Conn) Read(b []byte) (n int, err error) {
 		return 0, c.rejectHeader()
 	}
 
-	isWithheld := len(c.withheld) > 0
-	if isWithheld {
+	fromWithheld := len(c.withheld) > 0
+	if fromWithheld {
 		n = copy(b, c.withheld)
 	} else {
 		n, err = c.Conn.Read(b)
 	}
 
-	// A buffered read during a request may contain the next header, so it is limited too.
-	size := n
+	// Deliver just enough lines to exceed the limit, and withhold the rest. A buffered read during a request may
+	// contain the next header, so it is limited too.
+	delivered := n
 	if isHeader || len(b) <= readAhead {
 		var lines int
-		size, lines = firstLines(b[:n], maxHeaderLines+1)
+		delivered, lines = firstLines(b[:n], maxHeaderLines+1)
 		if isHeader {
 			c.headerLines.Add(int32(lines))
 		}
 	}
 
 	switch {
-	case isWithheld:
-		c.withheld = c.withheld[size:]
-	case size < n:
-		c.withheld = bytes.Clone(b[size:n])
+	case fromWithheld:
+		c.withheld = c.withheld[delivered:]
+	case delivered < n:
+		c.withheld = bytes.Clone(b[delivered:n])
 		err = nil // the connection returns its error again after these bytes
 	}
-	return size, err
+	return delivered, err
 }
 
 // firstLines returns the length of the first limit lines of text, and the number of newlines in them.

@@ -28,8 +28,8 @@ func http2Config(limits ConnLimits, writeTimeout time.Duration) *http.HTTP2Confi
 	}
 }
 
-// http2Conn charges each request before net/http reads it. It also stops reading from a client that has stopped
-// reading, because net/http would queue a reply to each of 10,000 frames.
+// http2Conn counts the memory of each request towards the streamLimit before net/http reads it. It also stops reading
+// from a client that has stopped reading, because net/http would queue a reply to each of 10,000 frames.
 type http2Conn struct {
 	net.Conn
 	*httpState
@@ -62,7 +62,10 @@ func (c *http2Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 
 	// TLS returns what it has buffered even after Close, so the rejection must last.
-	c.isRejected = c.isRejected || !c.headers.read(b[:n])
+	if !c.isRejected {
+		isAccepted := c.headers.read(b[:n])
+		c.isRejected = !isAccepted
+	}
 	if c.isRejected {
 		_ = c.guard.limited.Conn.Close() // the connection's goroutine then calls Close
 		return 0, errNoResponse

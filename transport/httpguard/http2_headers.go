@@ -12,6 +12,8 @@ const (
 	http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 	frameHeaderSize   = 9
+	frameKindOffset   = 3
+	frameFlagsOffset  = 4
 	frameHeaders      = 0x1
 	frameContinuation = 0x9
 	flagEndHeaders    = 0x4
@@ -41,32 +43,35 @@ type headerCounts struct {
 }
 
 func newHeaderReader(maxBytes int, onRequest func(headerBytes int) bool) *headerReader {
-	c := &headerReader{onRequest: onRequest, preface: http2Preface}
-	c.decoder = hpack.NewDecoder(headerTableSize, c.request.add)
-	c.decoder.SetMaxStringLength(2 * maxBytes)
-	return c
+	r := &headerReader{onRequest: onRequest, preface: http2Preface}
+	r.decoder = hpack.NewDecoder(headerTableSize, r.request.add)
+	r.decoder.SetMaxStringLength(2 * maxBytes)
+	return r
 }
 
 // read takes the next bytes of the connection, and returns false if the connection must be closed.
-func (c *headerReader) read(b []byte) bool {
+func (r *headerReader) read(b []byte) bool {
 	// Without the preface, net/http would fall back to HTTP/1, and the client would escape the limits of http1Conn.
-	size := min(len(b), len(c.preface))
-	if string(b[:size]) != c.preface[:size] {
+	prefaceSize := min(len(b), len(r.preface))
+	if string(b[:prefaceSize]) != r.preface[:prefaceSize] {
 		return false
 	}
-	c.preface = c.preface[size:]
+	r.preface = r.preface[prefaceSize:]
+	b = b[prefaceSize:]
 
-	for b = b[size:]; len(b) > 0; b = b[size:] {
-		if c.skip > 0 {
-			size = min(len(b), c.skip)
-			c.skip -= size
+	for len(b) > 0 {
+		if r.skip > 0 {
+			skipped := min(len(b), r.skip)
+			r.skip -= skipped
+			b = b[skipped:]
 			continue
 		}
 
 		// net/http ends the connection at the header of a frame that is too large, so the buffer stays small.
-		size = min(len(b), c.missing())
-		c.frame = append(c.frame, b[:size]...)
-		if len(c.frame) >= frameHeaderSize && !c.readFrame() {
+		size := min(len(b), r.missing())
+		r.frame = append(r.frame, b[:size]...)
+		b = b[size:]
+		if len(r.frame) >= frameHeaderSize && !r.readFrame() {
 			return false
 		}
 	}
@@ -74,36 +79,39 @@ func (c *headerReader) read(b []byte) bool {
 }
 
 // missing returns the number of bytes needed to complete the current frame's header or, after that, its payload.
-func (c *headerReader) missing() int {
+func (r *headerReader) missing() int {
 	size := frameHeaderSize
-	if len(c.frame) >= frameHeaderSize {
-		size += int(binary.BigEndian.Uint32(c.frame) >> 8) // the length occupies the first three bytes
+	if len(r.frame) >= frameHeaderSize {
+		size += int(binary.BigEndian.Uint32(r.frame) >> 8) // the length occupies the first three bytes
 	}
-	return size - len(c.frame)
+	return size - len(r.frame)
 }
 
-// readFrame skips the current frame, or decodes its fields once it is complete.
-func (c *headerReader) readFrame() bool {
-	kind := c.frame[3]
-	flags := c.frame[4]
+// readFrame skips the current frame, or decodes its fields once it is complete. Its result is that of read.
+func (r *headerReader) readFrame() bool {
+	kind := r.frame[frameKindOffset]
+	flags := r.frame[frameFlagsOffset]
 	if kind != frameHeaders && kind != frameContinuation {
-		c.skip = c.missing()
-		c.frame = c.frame[:0]
+		r.skip = r.missing()
+		r.frame = r.frame[:0]
 		return true
 	}
-	if c.missing() > 0 {
+	if r.missing() > 0 {
 		return true
 	}
 
-	fields, ok := fieldsOf(kind, flags, c.frame[frameHeaderSize:])
-	c.frame = c.frame[:0]
+	fields, ok := fieldsOf(kind, flags, r.frame[frameHeaderSize:])
+	r.frame = r.frame[:0]
 	if !ok {
 		return false
 	}
-	if _, err := c.decoder.Write(fields); err != nil {
+	if _, err := r.decoder.Write(fields); err != nil {
 		return false
 	}
-	return flags&flagEndHeaders == 0 || c.endHeader()
+	if flags&flagEndHeaders == 0 {
+		return true // a continuation frame follows
+	}
+	return r.endHeader()
 }
 
 // fieldsOf returns the payload of a frame without its padding and priority.
@@ -123,23 +131,27 @@ func fieldsOf(kind, flags byte, payload []byte) (fields []byte, ok bool) {
 	return payload[start:end], true
 }
 
-func (c *headerReader) endHeader() bool {
-	r := c.request
-	c.request = headerCounts{}
+// endHeader reports a complete request header to onRequest. Its result is that of read.
+func (r *headerReader) endHeader() bool {
+	counts := r.request
+	r.request = headerCounts{}
 
 	// A single Trailer field can name thousands of fields, and net/http builds a map of them.
-	if c.decoder.Close() != nil || r.trailers > maxHeaderFields {
+	if r.decoder.Close() != nil || counts.trailers > maxHeaderFields {
 		return false
 	}
-	return !r.isRequest || c.onRequest(r.bytes+fieldMemory*r.trailers)
+	if !counts.isRequest {
+		return true
+	}
+	return r.onRequest(counts.bytes + fieldMemory*counts.trailers)
 }
 
-func (r *headerCounts) add(field hpack.HeaderField) {
-	r.bytes += fieldMemory + len(field.Name) + len(field.Value)
+func (c *headerCounts) add(field hpack.HeaderField) {
+	c.bytes += fieldMemory + len(field.Name) + len(field.Value)
 	switch field.Name {
 	case ":method":
-		r.isRequest = true
+		c.isRequest = true
 	case "trailer":
-		r.trailers += 1 + strings.Count(field.Value, ",")
+		c.trailers += 1 + strings.Count(field.Value, ",")
 	}
 }

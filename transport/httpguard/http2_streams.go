@@ -20,9 +20,10 @@ const (
 	handlerWait = 100 * time.Millisecond
 )
 
-// streamLimit bounds the memory of HTTP/2 streams that no slot covers, which is the case before Admit and again
-// between the end of the handler and the last byte of the response. A client can keep 250 streams per connection in
-// these states. When the limit is exceeded, the connection that holds the most is closed, starting with anonymous ones.
+// streamLimit bounds the memory of HTTP/2 streams that hold no slot of the connection limit. That is the case before
+// Admit, and again between the end of the handler and the last byte of the response. A client can keep 250 streams
+// per connection in these states. When the limit is exceeded, the connection that holds the most is closed, starting
+// with anonymous ones.
 type streamLimit struct {
 	limit int
 
@@ -34,6 +35,29 @@ type streamLimit struct {
 func newStreamLimit(maxConns int) *streamLimit {
 	limit := max(maxConns, 2*MaxConcurrentStreams) * unsentResponseMemory
 	return &streamLimit{limit: limit, accounts: map[*streamAccount]struct{}{}}
+}
+
+// remove stops counting an account. The caller holds mu.
+func (l *streamLimit) remove(a *streamAccount) {
+	l.bytes -= a.bytes
+	a.bytes = 0
+	delete(l.accounts, a)
+}
+
+// worstAccount returns the account whose connection should be closed first. The caller holds mu.
+func (l *streamLimit) worstAccount() (worst *streamAccount) {
+	highestRank := 0
+	for a := range l.accounts {
+		rank := a.bytes
+		if rank > 0 && !a.conn.isAuthenticated.Load() {
+			rank += l.bytes // rank it above every authenticated connection
+		}
+		if rank > highestRank {
+			worst = a
+			highestRank = rank
+		}
+	}
+	return worst
 }
 
 // streamAccount is the part of a streamLimit that one connection holds.
@@ -61,13 +85,13 @@ func (a *streamAccount) open(headerBytes int) bool {
 	size := newStreamMemory + headerBytes
 	l := a.shared
 	l.mu.Lock()
-	isAhead := len(a.pending) > 0 && l.bytes > l.limit/2
+	outrunsHandlers := len(a.pending) > 0 && l.bytes > l.limit/2
 	at, _ := slices.BinarySearch(a.pending, size)
 	a.pending = slices.Insert(a.pending, at, size)
 	l.mu.Unlock()
 
 	// A burst of an ordinary client is slowed down before it reaches the limit.
-	if isAhead {
+	if outrunsHandlers {
 		select {
 		case <-a.progress:
 		case <-time.After(handlerWait):
@@ -96,8 +120,11 @@ func (a *streamAccount) settle() {
 // chargeUntilSent charges a response until its stream is closed. Call it at the end of the handler.
 func (a *streamAccount) chargeUntilSent(w http.ResponseWriter, r *http.Request) {
 	notifier, ok := w.(http.CloseNotifier) //nolint:staticcheck // the request's context ends before its stream does
+	if !ok {
+		return
+	}
 	size := unsentResponseMemory + headerMemory(r)
-	if !ok || !a.charge(size) {
+	if isOpen := a.charge(size); !isOpen {
 		return
 	}
 
@@ -132,29 +159,6 @@ func (a *streamAccount) close() {
 	a.shared.mu.Lock()
 	defer a.shared.mu.Unlock()
 	a.shared.remove(a)
-}
-
-// remove stops counting an account. The caller holds mu.
-func (l *streamLimit) remove(a *streamAccount) {
-	l.bytes -= a.bytes
-	a.bytes = 0
-	delete(l.accounts, a)
-}
-
-// worstAccount returns the account whose connection should be closed first. The caller holds mu.
-func (l *streamLimit) worstAccount() (worst *streamAccount) {
-	most := 0
-	for a := range l.accounts {
-		bytes := a.bytes
-		if bytes > 0 && !a.conn.isAuthenticated.Load() {
-			bytes += l.bytes // rank it above every authenticated connection
-		}
-		if bytes > most {
-			worst = a
-			most = bytes
-		}
-	}
-	return worst
 }
 
 // headerMemory returns roughly the memory of a request's header, in bytes.

@@ -126,21 +126,37 @@ func (in Input) checkField(r *http.Request, name string, lines []string) *ErrorR
 // checkWriteField is stricter than RFC 9110, which allows a server to ignore most of these fields. A part of a value
 // would then replace the whole value, or a write would be applied without its condition, or twice.
 func (in Input) checkWriteField(h http.Header, name string, lines []string) *ErrorResponse {
-	switch {
-	case name == "If-None-Match", name == "If-Range", name == "If",
-		name == "If-Unmodified-Since" && h["If-Match"] == nil, // an ETag replaces the time (RFC 9110, section 13.2.2)
-		name == "If-Modified-Since" && h["If-None-Match"] == nil:
+	switch name {
+	case "If-None-Match", "If-Range", "If":
 		return in.requireHonoured(name, badCondition, conditionAdvice)
-	case name == "Idempotency-Key":
+	case "If-Unmodified-Since":
+		if h["If-Match"] == nil { // an ETag replaces the time (RFC 9110, section 13.2.2)
+			return in.requireHonoured(name, badCondition, conditionAdvice)
+		}
+	case "If-Modified-Since":
+		if h["If-None-Match"] == nil {
+			return in.requireHonoured(name, badCondition, conditionAdvice)
+		}
+
+	case "Idempotency-Key":
 		return in.requireHonoured(name, badIdempotencyKey, retryAdvice)
-	case name == "Holdfast-Operation-Id":
+	case "Holdfast-Operation-Id":
 		return in.requireHonoured(name, badHeader, retryAdvice)
-	case name == "Content-Encoding" && !isOnly(lines, "identity"):
-		return in.requireHonoured(name, badHeader, "only the PUT of a value takes it")
-	case name == "Content-Range", name == "Range", name == "Upload-Complete" && !isOnly(lines, "?1"):
+
+	case "Content-Encoding":
+		if !isOnly(lines, "identity") {
+			return in.requireHonoured(name, badHeader, "only the PUT of a value takes it")
+		}
+	case "Content-Range", "Range":
 		return rejectPart(name)
-	case name == "Content-Type" && slices.ContainsFunc(lines, isByteRanges):
-		return rejectPart("multipart/byteranges")
+	case "Upload-Complete":
+		if !isOnly(lines, "?1") { // "?1" means true in a structured field (RFC 8941)
+			return rejectPart(name)
+		}
+	case "Content-Type":
+		if slices.ContainsFunc(lines, isByteRanges) {
+			return rejectPart("multipart/byteranges")
+		}
 	}
 	return nil
 }

@@ -48,11 +48,10 @@ func ValidateOrigins(origins []string) error {
 	var errs []error
 	for _, origin := range origins {
 		canonical, err := canonicalOrigin(origin)
-		if err == nil && canonical != origin {
-			err = fmt.Errorf("want %s, as a browser sends it", canonical)
-		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("allowed-origins %q: %w", origin, err))
+		} else if canonical != origin {
+			errs = append(errs, fmt.Errorf("allowed-origins %q: want %s, as a browser sends it", origin, canonical))
 		}
 	}
 	return errors.Join(errs...)

@@ -23,7 +23,7 @@ const (
 // A probe goroutine measures the wait in the run queue. While that is long, connections take turns after each read and
 // write: a few go to the end of the run queue, and the others sleep in FIFO order. No CPU is left idle.
 type pacer struct {
-	turns   chan struct{}
+	turns   chan struct{} // holds a token for each connection that waits in the run queue
 	created time.Time
 
 	// The times are durations since created.
@@ -41,7 +41,8 @@ func (p *pacer) now() time.Duration { return time.Since(p.created) }
 // pace returns when the caller's connection may continue.
 func (p *pacer) pace(now time.Duration) {
 	// A punctual probe proves nothing while all turns are taken, because pacing itself keeps the run queue short.
-	if !p.isProbeLate(now) && len(p.turns) < cap(p.turns) {
+	isProbeLate := p.pollProbe(now)
+	if !isProbeLate && len(p.turns) < cap(p.turns) {
 		return
 	}
 
@@ -51,8 +52,8 @@ func (p *pacer) pace(now time.Duration) {
 	<-p.turns
 }
 
-// isProbeLate reports whether the current probe has waited too long. It starts the next probe if one is due.
-func (p *pacer) isProbeLate(now time.Duration) bool {
+// pollProbe reports whether the current probe has waited too long. It starts the next probe if one is due.
+func (p *pacer) pollProbe(now time.Duration) (isLate bool) {
 	isProbing := p.isProbing.Load()
 	probedAt := p.probedAt.Load()
 	age := now - time.Duration(probedAt)
@@ -60,6 +61,7 @@ func (p *pacer) isProbeLate(now time.Duration) bool {
 		return age > maxSchedulingDelay
 	}
 
+	// Of several concurrent callers, only the one that updates probedAt starts a probe.
 	if age > probeInterval && p.probedAt.CompareAndSwap(probedAt, int64(now)) {
 		p.isProbing.Store(true)
 		go func() {

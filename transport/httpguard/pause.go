@@ -40,14 +40,18 @@ func (l *Listener) startTicks(limit time.Duration) {
 func (l *Listener) tick() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.pauses.drainTicks = max(0, l.pauses.drainTicks-1)
+
+	if l.pauses.drainTicks > 0 {
+		l.pauses.drainTicks--
+	}
 	l.closeAllIfPaused()
 	if !l.closed || len(l.conns) > 0 {
 		time.AfterFunc(l.pauses.interval, l.tick)
 	}
 }
 
-// closeAllIfPaused closes all connections if the process has not run for too long. The caller holds mu.
+// closeAllIfPaused closes all connections if the process has not run for too long, and records that it is running
+// now. The caller holds mu.
 func (l *Listener) closeAllIfPaused() {
 	now := l.clock()
 	if pause := now - time.Duration(l.pauses.ranAt.Load()); pause >= l.pauses.limit {

@@ -63,7 +63,7 @@ func (s *secureListener) accept() {
 	for {
 		raw, err := s.Listener.Accept()
 		if err == nil {
-			s.goroutines.Go(func() { s.serve(raw) })
+			s.goroutines.Go(func() { s.secureAndDeliver(raw) })
 			continue
 		}
 		if !s.deliver(acceptResult{err: err}) {
@@ -82,8 +82,8 @@ func (s *secureListener) deliver(r acceptResult) bool {
 	}
 }
 
-// serve runs the handshake of a connection.
-func (s *secureListener) serve(raw net.Conn) {
+// secureAndDeliver runs the handshake of a connection, and then hands the connection to Accept.
+func (s *secureListener) secureAndDeliver(raw net.Conn) {
 	c := &clientConn{Conn: raw, raw: raw}
 	if err := s.handshake(c); err != nil {
 		s.Logger.Debug("connection closed: the TLS handshake failed",
@@ -92,7 +92,7 @@ func (s *secureListener) serve(raw net.Conn) {
 		return
 	}
 
-	secured := securedConn{c.secured, c}
+	secured := securedConn{Conn: c.secured, client: c}
 	if c.secured.Peer() != nil {
 		ConnOf(secured).MarkAuthenticated()
 	}
@@ -117,7 +117,7 @@ func (s *secureListener) handshake(c *clientConn) error {
 	c.Conn = transport.Unread(c.raw, first[0])
 
 	var err error
-	if s.PlainReply == nil {
+	if isHTTP := s.PlainReply == nil; isHTTP {
 		c.secured, err = s.Certificates.ServerHTTP(ctx, c)
 	} else {
 		c.secured, err = s.Certificates.ServerForClient(ctx, c)

@@ -35,7 +35,7 @@ func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 
 	connState := server.ConnState
 	server.ConnState = func(c net.Conn, state http.ConnState) {
-		if state == http.StateIdle {
+		if state == http.StateIdle { // the next bytes begin a new header
 			c.(httpConn).state().headerLines.Store(0)
 		}
 		if connState != nil {
@@ -43,8 +43,11 @@ func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 		}
 	}
 
-	maxHeaderBytes := cmp.Or(server.MaxHeaderBytes, http.DefaultMaxHeaderBytes)
-	return server.Serve(httpListener{Secure(l, o), maxHeaderBytes, newStreamLimit(l.Limit())})
+	return server.Serve(httpListener{
+		Listener:       Secure(l, o),
+		maxHeaderBytes: cmp.Or(server.MaxHeaderBytes, http.DefaultMaxHeaderBytes),
+		streams:        newStreamLimit(l.Limit()),
+	})
 }
 
 // httpConn is a connection as net/http sees it.
@@ -117,6 +120,7 @@ func (h guardedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	r.TLS = state.tls
 
 	if state.isHTTP2() {
+		// The stream counts towards the streamLimit until Admit settles it, and again after the handler has returned.
 		settle := sync.OnceFunc(state.streams.settle)
 		defer settle()
 		defer state.streams.chargeUntilSent(w, r)

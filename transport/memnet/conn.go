@@ -46,19 +46,33 @@ type deadline struct {
 
 func (d deadline) passed() bool { return !d.at.IsZero() && !time.Now().Before(d.at) }
 
+// set changes the deadline. When the deadline passes, a timer wakes the blocked reads and writes. The
+// caller holds mu.
+func (d *deadline) set(t time.Time, f *flow) {
+	if d.timer != nil {
+		d.timer.Stop()
+	}
+
+	*d = deadline{at: t}
+	if !t.IsZero() {
+		d.timer = time.AfterFunc(time.Until(t), f.wake)
+	}
+	f.cond.Broadcast()
+}
+
 // connect returns both ends of a new connection. The caller holds mu.
 func (n *Network) connect(from, to string, listener hostAddr) (client, server *conn) {
-	there := &flow{network: n, route: route{from, to}}
-	back := &flow{network: n, route: route{to, from}}
-	for _, f := range []*flow{there, back} {
+	toServer := &flow{network: n, route: route{from, to}}
+	toClient := &flow{network: n, route: route{to, from}}
+	for _, f := range []*flow{toServer, toClient} {
 		f.cond.L = &n.mu
 		n.flows[f] = struct{}{}
 	}
 
 	n.lastPort++
 	local := hostAddr(fmt.Sprintf("%s:%d", from, n.lastPort))
-	return &conn{in: back, out: there, local: local, remote: listener},
-		&conn{in: there, out: back, local: listener, remote: local}
+	return &conn{in: toClient, out: toServer, local: local, remote: listener},
+		&conn{in: toServer, out: toClient, local: listener, remote: local}
 }
 
 // fail breaks the connection in this direction. The caller holds mu.
@@ -167,19 +181,19 @@ func (c *conn) Write(b []byte) (written int, err error) {
 			return written, f.err
 		case f.writeDeadline.passed():
 			return written, os.ErrDeadlineExceeded
-		case f.readerClosed && !f.network.isBlocked(c.in.route):
+		case f.readerClosed && !f.network.isBlocked(c.in.route): // the peer's reset needs the route back
 			return written, syscall.EPIPE
 		case f.dropNext:
 			f.fail(syscall.ECONNRESET)
 			c.in.fail(syscall.ECONNRESET)
-			return len(b), nil
+			return len(b), nil // as with TCP, the writer does not notice the loss yet
 		case f.size >= Window:
 			f.cond.Wait()
 			continue
 		}
 
 		n := min(len(b)-written, Window-f.size)
-		f.send(b[written:written+n], false)
+		f.send(b[written:written+n], false /* end */)
 		written += n
 	}
 	return written, nil
@@ -198,7 +212,7 @@ func (c *conn) Close() error {
 	c.endStream()
 	c.in.readerClosed = true
 	c.in.cond.Broadcast()
-	if c.out.readerClosed {
+	if c.out.readerClosed { // both ends are closed now
 		delete(n.flows, c.in)
 		delete(n.flows, c.out)
 	}
@@ -226,7 +240,7 @@ func (c *conn) CloseWrite() error {
 func (c *conn) endStream() {
 	if !c.out.writeClosed && c.out.err == nil {
 		c.out.writeClosed = true
-		c.out.send(nil, true)
+		c.out.send(nil, true /* end */)
 	}
 }
 
@@ -262,18 +276,4 @@ func (c *conn) SetWriteDeadline(t time.Time) error {
 	}
 	c.out.writeDeadline.set(t, c.out)
 	return nil
-}
-
-// set changes the deadline. When the deadline passes, a timer wakes the blocked reads and writes. The
-// caller holds mu.
-func (d *deadline) set(t time.Time, f *flow) {
-	if d.timer != nil {
-		d.timer.Stop()
-	}
-
-	*d = deadline{at: t}
-	if !t.IsZero() {
-		d.timer = time.AfterFunc(time.Until(t), f.wake)
-	}
-	f.cond.Broadcast()
 }

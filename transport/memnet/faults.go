@@ -92,9 +92,9 @@ func (n *Network) ResumeAll() {
 // isBlocked reports whether a route is cut or one of its hosts is paused. The caller holds
 // mu.
 func (n *Network) isBlocked(r route) bool {
-	_, from := n.paused[r.from]
-	_, to := n.paused[r.to]
-	return from || to || n.faults[r].cut
+	_, isSenderPaused := n.paused[r.from]
+	_, isReceiverPaused := n.paused[r.to]
+	return isSenderPaused || isReceiverPaused || n.faults[r].cut
 }
 
 func (n *Network) updateFault(from, to string, update func(f *fault)) {

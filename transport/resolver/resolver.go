@@ -6,7 +6,6 @@
 package resolver
 
 import (
-	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -52,7 +51,7 @@ func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 func (r *resolver) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	var d net.Dialer
 	host, port, err := net.SplitHostPort(address)
-	if err != nil || host == "" || isIP(host) {
+	if err != nil || host == "" || isIP(host) { // there is no name to resolve; the dialer reports a malformed address
 		return d.DialContext(ctx, network, address)
 	}
 
@@ -70,7 +69,9 @@ func (r *resolver) dial(ctx context.Context, network, address string) (net.Conn,
 		if err == nil {
 			return conn, nil
 		}
-		firstErr = cmp.Or(firstErr, err)
+		if firstErr == nil {
+			firstErr = err
+		}
 	}
 	return nil, firstErr
 }
@@ -83,7 +84,10 @@ func isIP(host string) bool {
 // resolve returns the host's current addresses, or its last known ones if the lookup is slow or fails.
 func (r *resolver) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	r.mu.Lock()
-	n := r.startLookup(ctx, host)
+	n := r.entryFor(host)
+	if n.done == nil {
+		r.startLookup(ctx, host, n)
+	}
 	done := n.done
 	var fallback <-chan time.Time
 	if n.addrs != nil {
@@ -111,23 +115,25 @@ func (r *resolver) resolve(ctx context.Context, host string) ([]netip.Addr, erro
 	return n.addrs, nil
 }
 
-// startLookup starts a lookup of the host unless one is under way. The caller holds mu.
-func (r *resolver) startLookup(ctx context.Context, host string) *name {
-	n := r.names[host]
-	if n == nil {
-		for other := range r.names {
-			if len(r.names) < maxNames {
-				break
-			}
-			delete(r.names, other)
-		}
-		n = &name{}
-		r.names[host] = n
-	}
-	if n.done != nil {
+// entryFor returns what is known of a host. A new entry evicts a random one at the limit. The caller holds mu.
+func (r *resolver) entryFor(host string) *name {
+	if n := r.names[host]; n != nil {
 		return n
 	}
 
+	for other := range r.names {
+		if len(r.names) < maxNames {
+			break
+		}
+		delete(r.names, other)
+	}
+	n := &name{}
+	r.names[host] = n
+	return n
+}
+
+// startLookup looks the host up in the background, and stores the result in n. The caller holds mu.
+func (r *resolver) startLookup(ctx context.Context, host string, n *name) {
 	n.done = make(chan struct{})
 	n.startedAt = time.Now()
 	go func() {
@@ -144,5 +150,4 @@ func (r *resolver) startLookup(ctx context.Context, host string) *name {
 		close(n.done)
 		n.done = nil
 	}()
-	return n
 }

@@ -19,10 +19,12 @@ func Eventually(t testing.TB, what string, condition func() bool) {
 func Within(t testing.TB, timeout time.Duration, what string, condition func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(timeout)
-	for interval := time.Millisecond; !condition(); interval = min(interval+interval/8, 5*time.Millisecond) {
+	interval := time.Millisecond
+	for !condition() {
 		if time.Now().After(deadline) {
 			t.Fatalf("timed out after %v waiting for: %s", timeout, what)
 		}
 		<-time.After(interval)
+		interval = min(interval+interval/8, 5*time.Millisecond)
 	}
 }
