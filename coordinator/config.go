@@ -205,9 +205,12 @@ func (c Config) Validate() error {
 	if err := raftgroup.SettingsWithDefaults(c.Settings).Validate(); err != nil {
 		errs = append(errs, err)
 	}
-	if n := c.Settings.Partitions; n > 0 && n <= partition.MaxPartitions && n&(n-1) != 0 {
-		// Only a power of two gives every partition the same number of hash slots.
-		addError("%d partitions: want a power of two, such as %d", n, 1<<(bits.Len(uint(n))-1))
+	// Only a power of two gives every partition the same number of hash slots.
+	partitions := c.Settings.Partitions
+	isInRange := partitions > 0 && partitions <= partition.MaxPartitions
+	if isInRange && bits.OnesCount(uint(partitions)) != 1 {
+		nextLower := 1 << (bits.Len(uint(partitions)) - 1)
+		addError("%d partitions: want a power of two, such as %d", partitions, nextLower)
 	}
 	if c.Settings.Ephemeral && (c.Application == "" || c.Application == DefaultApplication) {
 		addError("ephemeral: data nodes store their data; want an application of your own")
@@ -233,21 +236,21 @@ func (c *Config) validateSecurity() error {
 
 // validateMembers returns the errors in initial-cluster.
 func validateMembers(members map[string]string) (errs []error) {
-	addError := func(format string, args ...any) { errs = append(errs, fmt.Errorf("initial-cluster"+format, args...)) }
+	addError := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 
 	idOf := map[string]string{}
 	for id, addr := range members {
 		if err := raftgroup.CheckAddr(addr); err != nil {
-			addError(": %s=%s: %w", id, addr, err)
+			addError("initial-cluster: %s=%s: %w", id, addr, err)
 		}
 		if other, duplicate := idOf[addr]; duplicate {
-			addError(": %s and %s have the same address %s", other, id, addr)
+			addError("initial-cluster: %s and %s have the same address %s", other, id, addr)
 		}
 		idOf[addr] = id
 	}
 
 	if n := len(members); n == 0 || n > raftgroup.MaxMembers {
-		addError(" has %d members: want 1 to %d", n, raftgroup.MaxMembers)
+		addError("initial-cluster has %d members: want 1 to %d", n, raftgroup.MaxMembers)
 	}
 	return errs
 }

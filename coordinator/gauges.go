@@ -134,7 +134,7 @@ func reportMemberFaults(members []mapjson.Coordinator, report func(member, fault
 		case "leader":
 			leader = member.ID
 		case "follower":
-		// The member is healthy.
+			// The member is healthy.
 		case "joining":
 			voters--
 			report(member.ID, member.State)

@@ -188,16 +188,20 @@ func (p *peerPort) handleTimed(
 ) {
 	sender, _ := conn.Identity().(protocol.Handshake)
 	m, err := protocol.Decode(request)
-	if err == nil && sender.Role != protocol.RoleCoordinator { // a coordinator checks each request before forwarding
-		err = checkRole(sender, m)
-	}
 	if err != nil {
 		p.rejectMalformed(conn, err, reply)
 		return
 	}
+	if sender.Role != protocol.RoleCoordinator { // a coordinator checks each request before forwarding
+		if err := checkRole(sender, m); err != nil {
+			p.rejectMalformed(conn, err, reply)
+			return
+		}
+	}
 
 	setProposer(sender, m)
-	p.serveRequest(max(timeout, time.Millisecond), m, reply, handle)
+	timeout = max(timeout, time.Millisecond) // zero would mean protocol.DefaultTimeout
+	p.serveRequest(timeout, m, reply, handle)
 }
 
 // setProposer overwrites the proposer of a node's changes with the real sender, so that a learner cannot
@@ -294,8 +298,7 @@ func checkRole(sender protocol.Handshake, m protocol.Message) error {
 	case protocol.RecordDeletionsRequest:
 		allowed = isNode && string(m.Node) == sender.Name
 	case protocol.Register:
-		incarnation := protocol.NodeIncarnation{Node: m.Node.ID, Store: m.Node.Store, Incarnation: m.Node.Incarnation()}
-		allowed = isNode && incarnation == sender.NodeIncarnation()
+		allowed = isNode && protocol.IncarnationOf(&m.Node) == sender.NodeIncarnation()
 	}
 
 	if !allowed {

@@ -50,8 +50,9 @@ func (rt *router) requestContext(ctx context.Context, timeout time.Duration) (co
 // Once an attempt has had an unknown outcome, a later Retry does not prove that the request was not applied.
 // Unless a definite result follows, route therefore reports the unknown outcome.
 func (rt *router) route(ctx context.Context, m protocol.Message) protocol.Reply {
-	r, _ := rt.routeFor(ctx, m, func() error { return nil })
-	return r
+	allowAll := func() error { return nil }
+	reply, _ := rt.routeChecked(ctx, m, allowAll) // only the check can cause an error
+	return reply
 }
 
 // RouteCommand implements admin.Router.
@@ -60,17 +61,17 @@ func (rt *router) RouteCommand(
 ) (protocol.Reply, error) {
 	ctx, cancel := rt.requestContext(ctx, timeout)
 	defer cancel()
-	return rt.routeFor(ctx, m, check)
+	return rt.routeChecked(ctx, m, check)
 }
 
-// routeFor is like route, but calls check to authorize the caller before each attempt. The caller may lose its
+// routeChecked is like route, but calls check to authorize the caller before each attempt. The caller may lose its
 // permission while the request waits for a leader, and a coordinator that has just started uses an old RBAC policy
-// until it hears from one. routeFor returns the error of check only if nothing can have been applied.
-func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func() error) (protocol.Reply, error) {
-	var unknown *protocol.Reply
+// until it hears from one. routeChecked returns the error of check only if nothing can have been applied.
+func (rt *router) routeChecked(ctx context.Context, m protocol.Message, check func() error) (protocol.Reply, error) {
+	var unknown *protocol.Reply // the last reply with an unknown outcome
 	for {
 		leading := rt.member.Leading()
-		version := rt.fsm.RBACPolicyVersion() // read the version first, so that check uses at least this policy
+		policyVersion := rt.fsm.RBACPolicyVersion() // read the version first, so that check uses at least this policy
 		if err := check(); err != nil {
 			if unknown != nil {
 				return *unknown, nil
@@ -78,43 +79,47 @@ func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func()
 			return protocol.Reply{}, err
 		}
 
-		var r protocol.Reply
+		var reply protocol.Reply
 		if leading {
-			r = rt.handleAsLeader(ctx, m)
+			reply = rt.handleAsLeader(ctx, m)
 		} else {
-			request := protocol.EncodeAt(max(partition.FirstClusterVersion, rt.fsm.Map().ClusterVersion), m)
-			r = rt.member.Forward(ctx, request, version)
+			// The map has no cluster version until the cluster is created.
+			clusterVersion := max(partition.FirstClusterVersion, rt.fsm.Map().ClusterVersion)
+			request := protocol.EncodeAt(clusterVersion, m)
+			reply = rt.member.Forward(ctx, request, policyVersion)
 		}
 
-		switch r.Code {
+		switch reply.Code {
 		case protocol.Retry:
 			// This attempt was not applied.
 		case protocol.OutcomeUnknown:
-			unknown = &r
+			unknown = &reply
 		case protocol.OK, protocol.Rejected, protocol.Invalid, protocol.NodeRemoved,
 			protocol.OperationReused, protocol.Wait, protocol.UnknownRole:
-			return r, nil
+			return reply, nil
 		}
 
 		if !wait.Sleep(ctx, raftgroup.RetryInterval) {
 			if unknown != nil {
 				return *unknown, nil
 			}
-			return r, nil
+			return reply, nil
 		}
 	}
 }
 
 // handleForwarded handles a request that another coordinator forwarded. That coordinator authorized the
 // caller, but perhaps against an old RBAC policy, from before the caller lost its permission.
-func (rt *router) handleForwarded(ctx context.Context, m protocol.Message, version uint64) protocol.Reply {
+func (rt *router) handleForwarded(ctx context.Context, m protocol.Message, policyVersion uint64) protocol.Reply {
 	if !rt.member.Leading() {
 		return rt.member.NotLeaderReply()
 	}
 
-	if lost := rt.fsm.PermissionsLostAt(); rt.isAuthorizing && admin.IsCommand(m) && version < lost {
+	required := rt.fsm.PermissionsLostAt()
+	needsPermission := rt.isAuthorizing && admin.IsCommand(m)
+	if needsPermission && policyVersion < required {
 		text := fmt.Sprintf("this coordinator has RBAC policy %d, and needs version %d, which removes permissions",
-			version, lost)
+			policyVersion, required)
 		return protocol.Reply{Code: protocol.Retry, Text: text}
 	}
 	return rt.handleAsLeader(ctx, m)
@@ -143,6 +148,7 @@ func (rt *router) handleAsLeader(ctx context.Context, m protocol.Message) protoc
 		return rt.loops.HandleReport(m)
 	case protocol.RenewOwnership:
 		return rt.loops.RenewOwnership(ctx, &m.Renewal)
+	default: // the request is an admin command, or invalid
+		return rt.commands.Handle(ctx, m)
 	}
-	return rt.commands.Handle(ctx, m)
 }
