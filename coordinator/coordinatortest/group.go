@@ -112,8 +112,8 @@ func (g *Group) PeerAddrs() []string {
 // Config returns the configuration with which a coordinator starts.
 func (g *Group) Config(id string) coordinator.Config {
 	initial := make(map[string]string)
-	for _, id := range g.IDs {
-		initial[id] = PeerAddr(id)
+	for _, member := range g.IDs {
+		initial[member] = PeerAddr(member)
 	}
 
 	c := coordinator.Config{

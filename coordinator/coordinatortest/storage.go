@@ -29,7 +29,8 @@ func TestStorage(s cluster.Storage, reopen func() (cluster.Storage, error)) erro
 		})
 	}
 
-	for round := range 2 {
+	// Each round ends by dropping one of the partitions with similar names.
+	for _, dropped := range models[1:] {
 		var changing errgroup.Group
 		for _, m := range models {
 			changing.Go(func() error { return m.change(s) })
@@ -39,7 +40,6 @@ func TestStorage(s cluster.Storage, reopen func() (cluster.Storage, error)) erro
 		}
 
 		// Dropping a partition twice, or one that never existed, must succeed too.
-		dropped := models[1+round]
 		for _, name := range []string{dropped.name, dropped.name, "partition-7"} {
 			if err := s.Drop(name); err != nil {
 				return fmt.Errorf("call Drop(%q): %w", name, err)
@@ -72,6 +72,11 @@ const (
 	// manyKeysStep is the batch that contains manyKeys additional keys.
 	manyKeysStep = batchesPerRound - 1
 	manyKeys     = 1100
+	// maxBatchKeys limits the awkward keys of a batch. One in deletionOdds of their changes is a deletion.
+	maxBatchKeys = 10
+	deletionOdds = 4
+	// shortScanKeys is the limit of the scan that stops early.
+	shortScanKeys = 2
 	// maxShownKeys limits the keys that an error lists.
 	maxShownKeys = 20
 )
@@ -126,9 +131,9 @@ func (m *partitionModel) change(s cluster.Storage) (err error) {
 // drawChanges returns a random batch of changes, and applies it to the model.
 func (m *partitionModel) drawChanges(step int) (changes []cluster.Change) {
 	shuffled := m.random.Perm(len(awkwardKeys))
-	count := 1 + m.random.IntN(10)
+	count := 1 + m.random.IntN(maxBatchKeys)
 	for _, i := range shuffled[:count] {
-		c := cluster.Change{Key: awkwardKeys[i], Deleted: m.random.IntN(4) == 0}
+		c := cluster.Change{Key: awkwardKeys[i], Deleted: m.random.IntN(deletionOdds) == 0}
 		size := valueSizes[m.random.IntN(len(valueSizes))]
 		if !c.Deleted {
 			for range size {
@@ -148,9 +153,10 @@ func (m *partitionModel) drawChanges(step int) (changes []cluster.Change) {
 	}
 
 	for _, c := range changes {
-		m.want[c.Key] = bytes.Clone(c.Value)
 		if c.Deleted {
 			delete(m.want, c.Key)
+		} else {
+			m.want[c.Key] = bytes.Clone(c.Value)
 		}
 	}
 	return changes
@@ -179,10 +185,12 @@ func (m *partitionModel) compare(s cluster.Storage) (values [][]byte, err error)
 		values = append(values, got)
 	}
 
+	// The full scan asks for one key more than there should be, to notice a surplus key.
 	if err := m.compareScan(s, "", len(m.want)+1); err != nil {
 		return nil, err
 	}
-	return values, m.compareScan(s, awkwardKeys[m.random.IntN(len(awkwardKeys))], 2)
+	from := awkwardKeys[m.random.IntN(len(awkwardKeys))]
+	return values, m.compareScan(s, from, shortScanKeys)
 }
 
 // compareScan scans up to limit keys, starting at from, and compares them with the model.
