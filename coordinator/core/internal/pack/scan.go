@@ -78,16 +78,16 @@ var families = [...]family{
 	mapShape:    mapFamily,
 }
 
-// scanner walks an encoded value alongside the layout of its Go type. The library cannot limit memory, and
-// it accepts more than the encoder writes, so the scanner reads all input first.
+// scanner walks an encoded value alongside the layout of its Go type. The MessagePack library cannot limit memory,
+// and it accepts more than the encoder writes, so the scanner reads all input first.
 type scanner struct {
 	b      []byte
 	at     int   // the offset of the next byte
 	memory int64 // the bytes that the decoded slices, maps and pointers take
 
-	// repairs means that b is the library's output. The scanner then copies b to out, and replaces
+	// normalizes means that b is the library's output. The scanner then copies b to out, and replaces
 	// what it would reject in an input.
-	repairs        bool
+	normalizes     bool
 	out            []byte
 	copied         int                      // the offset in b up to which out is complete
 	clusterVersion partition.ClusterVersion // the cluster version of out
@@ -108,9 +108,9 @@ func checkEncoding(b []byte, l *layout) (size int, err error) {
 // appendNormalized appends the library's encoding of a value to out. Empty slices and maps become nil,
 // invalid UTF-8 is replaced, and the fields of later cluster versions than out's are dropped.
 func appendNormalized(out, encoded []byte, l *layout) []byte {
-	s := scanner{b: encoded, repairs: true, out: slices.Grow(out, len(encoded))}
+	s := scanner{b: encoded, normalizes: true, out: slices.Grow(out, len(encoded))}
 	if len(out) > 0 {
-		s.clusterVersion = partition.ClusterVersion(out[0])
+		s.clusterVersion = partition.ClusterVersion(out[0]) // see Begin
 	}
 	if err := s.scan(l, maxDepth); err != nil {
 		panic(fmt.Sprintf("pack: byte %d of the library's encoding: %v", s.at, err))
@@ -119,7 +119,7 @@ func appendNormalized(out, encoded []byte, l *layout) []byte {
 }
 
 // scan reads one value. The layout is nil in a field that this binary does not know.
-func (s *scanner) scan(l *layout, depth int) error {
+func (s *scanner) scan(l *layout, depthLeft int) error {
 	start := s.at
 	f, n, err := s.readHeader()
 	if err != nil {
@@ -142,35 +142,40 @@ func (s *scanner) scan(l *layout, depth int) error {
 	case f != families[l.shape], l.shape == arrayShape && int64(n) != l.size:
 		return errWrongType
 	case n == 0 && l.isList():
-		if !s.repairs {
+		if !s.normalizes {
 			return errEmptyNotNil
 		}
 		s.replace(start, nilByte)
 		return nil
 	}
 
-	isOwnStruct := s.repairs && f == arrayFamily && len(l.fields) > 0
-	if isOwnStruct && l.fields[n-1].since > s.clusterVersion {
-		return s.dropLaterFields(start, l, depth)
+	isEncodingStruct := s.normalizes && f == arrayFamily && len(l.fields) > 0
+	if isEncodingStruct && l.fields[n-1].since > s.clusterVersion { // the last field is the newest
+		return s.dropLaterFields(start, l, depthLeft)
 	}
 	if f == arrayFamily || f == mapFamily {
-		return s.scanElements(l, n, depth)
+		return s.scanElements(l, n, depthLeft)
 	}
+	return s.scanBytes(start, l, n)
+}
 
+// scanBytes reads the n bytes of the scalar or string whose header begins at start.
+func (s *scanner) scanBytes(start int, l *layout, n int) error {
 	body := s.b[s.at : s.at+n]
 	s.at += n
 	if l != nil && l.shape == textShape && !utf8.Valid(body) {
-		if !s.repairs {
+		if !s.normalizes {
 			return errInvalidText
 		}
-		s.replace(start, Append(nil, strings.ToValidUTF8(string(body), "\uFFFD"))...)
+		valid := strings.ToValidUTF8(string(body), "\uFFFD")
+		s.replace(start, Append(nil, valid)...)
 	}
 	return nil
 }
 
 // scanElements reads the n values of an array, or the n keys and values of a map.
-func (s *scanner) scanElements(l *layout, n, depth int) error {
-	if depth == 0 {
+func (s *scanner) scanElements(l *layout, n, depthLeft int) error {
+	if depthLeft == 0 {
 		return errTooDeep
 	}
 
@@ -192,7 +197,7 @@ func (s *scanner) scanElements(l *layout, n, depth int) error {
 		if i < len(fields) {
 			next = fields[i].layout
 		}
-		if err := s.scan(next, depth-1); err != nil {
+		if err := s.scan(next, depthLeft-1); err != nil {
 			return err
 		}
 	}
@@ -200,31 +205,32 @@ func (s *scanner) scanElements(l *layout, n, depth int) error {
 }
 
 // dropLaterFields copies the struct whose header begins at start, without the fields of later cluster versions.
-func (s *scanner) dropLaterFields(start int, l *layout, depth int) error {
+func (s *scanner) dropLaterFields(start int, l *layout, depthLeft int) error {
 	kept := slices.IndexFunc(l.fields, func(f field) bool { return f.since > s.clusterVersion })
 	if kept <= maxFixArray {
 		s.replace(start, fixArray|byte(kept))
 	} else {
 		s.replace(start, array16, byte(kept>>8), byte(kept))
 	}
-	if err := s.scanElements(l, kept, depth); err != nil {
+	if err := s.scanElements(l, kept, depthLeft); err != nil {
 		return err
 	}
 
 	// Skip the remaining fields with a scanner that copies nothing, and cut them from the output.
-	end := s.at
+	firstDropped := s.at
 	rest := scanner{b: s.b, at: s.at}
-	if err := rest.scanElements(nil, len(l.fields)-kept, depth); err != nil {
+	if err := rest.scanElements(nil, len(l.fields)-kept, depthLeft); err != nil {
 		return err
 	}
 	s.at = rest.at
-	s.replace(end)
+	s.replace(firstDropped)
 	return nil
 }
 
 // replace puts other bytes in the place of the value that begins at start and was just read.
 func (s *scanner) replace(start int, replacement ...byte) {
-	s.out = append(append(s.out, s.b[s.copied:start]...), replacement...)
+	s.out = append(s.out, s.b[s.copied:start]...)
+	s.out = append(s.out, replacement...)
 	s.copied = s.at
 }
 
