@@ -84,11 +84,11 @@ func IncarnationOf(n *partition.Node) NodeIncarnation {
 
 // incarnationState is what one incarnation of a node has reported.
 type incarnationState struct {
-	lastHeartbeat   time.Duration
-	continuousSince time.Duration // the start of the current unbroken run of heartbeats
-	report          Report        // the report of the last heartbeat
-	appliedSince    time.Duration // when hasApplied last changed
-	hasApplied      bool          // the node's map is at or above placedVersion
+	lastHeartbeat     time.Duration
+	continuousSince   time.Duration // the start of the current unbroken run of heartbeats
+	report            Report        // the report of the last heartbeat
+	hasPlacementSince time.Duration // when hasPlacement last changed
+	hasPlacement      bool          // the node's map is at or above placedVersion
 }
 
 // nodeState is what the detector knows about a node of the map.
@@ -151,6 +151,7 @@ func (d *Detector) resetAfterPause(now time.Duration) {
 	}
 }
 
+// reset restarts all timeouts, and drops the results that were cached under the old ones.
 func (d *Detector) reset(now time.Duration) {
 	d.resetAt = now
 	d.lastTick = now
@@ -177,9 +178,10 @@ func (d *Detector) Heartbeat(now time.Duration, key NodeIncarnation, r Report) {
 	process.lastHeartbeat = now
 	process.report = r
 
-	if applied := d.placedVersion != 0 && r.MapVersion >= d.placedVersion; applied != process.hasApplied {
-		process.hasApplied = applied
-		process.appliedSince = now
+	hasPlacement := d.placedVersion != 0 && r.MapVersion >= d.placedVersion
+	if hasPlacement != process.hasPlacement {
+		process.hasPlacement = hasPlacement
+		process.hasPlacementSince = now
 	}
 	if n := d.nodes[key.Node]; n != nil {
 		n.everHeard = true
@@ -221,6 +223,7 @@ func (d *Detector) observe(now time.Duration, m *partition.Map) {
 	}
 }
 
+// observeNode starts tracking the incarnation that the map names for a node.
 func (d *Detector) observeNode(now time.Duration, mapNode *partition.Node) {
 	n := d.nodes[mapNode.ID]
 	switch {
@@ -231,9 +234,10 @@ func (d *Detector) observeNode(now time.Duration, mapNode *partition.Node) {
 		n.incarnation = IncarnationOf(mapNode)
 		n.registeredAt = now
 	default:
-		return
+		return // the incarnation is already tracked
 	}
 
+	// Heartbeats may have arrived before the node appeared in the map.
 	for key := range d.incarnations {
 		if key.Node == mapNode.ID {
 			n.everHeard = true
@@ -267,8 +271,8 @@ func (d *Detector) newerVersionSince(version uint64) (time.Duration, bool) {
 	return 0, false
 }
 
-// forgetIncarnations drops silent incarnations and old claims, and nodes that are not in the map.
-func (d *Detector) forgetIncarnations(now time.Duration, m *partition.Map) {
+// forgetStale drops silent incarnations and old claims, and nodes that are not in the map.
+func (d *Detector) forgetStale(now time.Duration, m *partition.Map) {
 	for key, process := range d.incarnations {
 		n, known := m.Node(key.Node)
 		isInMap := known && IncarnationOf(n) == key
@@ -288,67 +292,4 @@ func (d *Detector) forgetIncarnations(now time.Duration, m *partition.Map) {
 			delete(d.nodes, id)
 		}
 	}
-}
-
-// mapComparison records whether the map in a node's last heartbeat belongs to the coordinators' history.
-type mapComparison struct {
-	at          time.Duration
-	sameHistory bool
-}
-
-// RecordMapComparison records whether the map that a node has applied belongs to the coordinators'
-// own history.
-func (d *Detector) RecordMapComparison(now time.Duration, node partition.NodeID, sameHistory bool) {
-	d.ensureStarted(now)
-	d.comparisons[node] = mapComparison{at: now, sameHistory: sameHistory}
-}
-
-// AllMapsCompared reports whether every node is known to hold a map from the coordinators' history.
-// Until then a new leader must not change the map. Once true, the result stays true until the next
-// call of BecameLeader.
-//
-// A node that is silent for mapCompareTimeout does not delay the result. The silence counts
-// from the election, so that a live node has time to connect. If the node's last map before the
-// election had the same history, up to a quarter of the timeout may lie before the election. A node
-// that is known to be dead is not waited for.
-func (d *Detector) AllMapsCompared(now time.Duration, m *partition.Map) bool {
-	d.ensureStarted(now)
-	if d.mapsCompared {
-		return true
-	}
-
-	for i := range m.Nodes {
-		id := m.Nodes[i].ID
-		c := d.comparisons[id]
-		since := d.electedAt
-		if last := d.previousComparisons[id]; last.sameHistory {
-			since = max(last.at, d.electedAt-mapCompareTimeout/4)
-		}
-		if !c.sameHistory && now-max(c.at, since) < mapCompareTimeout && !d.isKnownDead(&m.Nodes[i]) {
-			return false
-		}
-	}
-
-	d.mapsCompared = true
-	return true
-}
-
-// isKnownDead reports whether a node was silent for neverHeardAfter before the election, while another
-// node was heard. If no node was heard, this coordinator itself may have been cut off.
-func (d *Detector) isKnownDead(n *partition.Node) bool {
-	if _, isHeard := d.comparisons[n.ID]; isHeard {
-		return false
-	}
-
-	silentSince := max(d.startedAt, d.previousComparisons[n.ID].at)
-	if process := d.incarnations[IncarnationOf(n)]; process != nil {
-		silentSince = max(silentSince, process.lastHeartbeat)
-	}
-
-	for _, other := range d.previousComparisons {
-		if other.at-silentSince >= neverHeardAfter {
-			return true
-		}
-	}
-	return false
 }

@@ -3,17 +3,14 @@ package liveness
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
-
-	"github.com/fvbommel/sortorder"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // Tick returns the commands that the leader should propose for its newest map: one state.FailNode
-// for each failed node that is still in sync, primaries for partitions without one, losses of marked
+// for each failed node that is still in sync, primaries for partitions without one, losses of corrupt
 // replicas, and confirmations. Until a command has changed the map, the next Tick returns the command again.
 // That is harmless, because commands are compare-and-sets.
 func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
@@ -34,7 +31,7 @@ func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 func (d *Detector) Watch(now time.Duration, m *partition.Map) map[partition.NodeID]Health {
 	d.resetAfterPause(now)
 	d.lastTick = now
-	d.forgetIncarnations(now, m)
+	d.forgetStale(now, m)
 	return d.Survey(now, m)
 }
 
@@ -81,12 +78,14 @@ func (s situation) equal(o situation) bool {
 
 // failoverPlanner computes the changes that follow from the nodes' health.
 type failoverPlanner struct {
-	m              *partition.Map
-	health         map[partition.NodeID]Health
-	isReadyToLead  func(partition.NodeID) bool
-	primaryCounts  map[partition.NodeID]int // the primaries of each node, with the choices made so far
+	m             *partition.Map
+	health        map[partition.NodeID]Health
+	isReadyToLead func(partition.NodeID) bool
+	primaryCounts map[partition.NodeID]int // the primaries of each node, with the choices made so far
+
+	// The planner collects its results in these fields.
 	failures       map[partition.NodeID]*state.FailNode
-	withoutPrimary []partition.Change
+	withoutPrimary []partition.Change // new primaries for partitions that have none
 	losses         []state.Loss
 }
 
@@ -99,13 +98,10 @@ func (d *Detector) planner(now time.Duration, m *partition.Map, health map[parti
 	}
 }
 
-// plan returns the commands for all partitions. Each partition is changed at most once.
+// plan returns the commands for all partitions.
 func (p *failoverPlanner) plan() []state.Command {
 	for i := range p.m.Partitions {
-		c := &p.m.Partitions[i]
-		if !p.planPromotion(c) && !p.planResignation(c) && !p.planFailover(c) {
-			p.planLoss(c)
-		}
+		p.planPartition(&p.m.Partitions[i])
 	}
 
 	var commands []state.Command
@@ -123,13 +119,28 @@ func (p *failoverPlanner) plan() []state.Command {
 	return commands
 }
 
+// planPartition adds at most one change of a partition, because a second one would name an outdated epoch.
+func (p *failoverPlanner) planPartition(c *partition.Configuration) {
+	if p.planPromotion(c) {
+		return
+	}
+	if p.planResignation(c) {
+		return
+	}
+	if p.planFailover(c) {
+		return
+	}
+	p.planLoss(c)
+}
+
 // planFailover removes failed replicas, and names a new primary if necessary. It reports whether it added a
 // change. If no live or leaving node would be primary, the partition stays as it is.
 func (p *failoverPlanner) planFailover(configuration *partition.Configuration) bool {
 	removed := p.removedReplicas(configuration)
 	failed := failedNode(configuration, removed)
 	primary := configuration.Primary
-	if (failed == "" && primary != "") || len(configuration.Replicas) == 0 {
+	isHealthy := failed == "" && primary != ""
+	if isHealthy || len(configuration.Replicas) == 0 {
 		return false
 	}
 
@@ -169,7 +180,8 @@ func (p *failoverPlanner) planFailover(configuration *partition.Configuration) b
 	return true
 }
 
-// givesUpCopy reports whether a change removes a replica that does not become eligible (rule C5).
+// givesUpCopy reports whether a change removes a replica from which the partition cannot be recovered later. A
+// removed replica stays eligible for promotion only if fewer than min-in-sync remain (rule C5).
 func givesUpCopy(c *partition.Configuration, change *partition.Change) bool {
 	return len(change.Replicas) < len(c.Replicas) && len(change.Replicas) >= c.MinInSync
 }
@@ -221,8 +233,9 @@ func (p *failoverPlanner) removedReplicas(c *partition.Configuration) (removed m
 			return failed
 		case node == c.Primary:
 			return stalledPrimary
+		default:
+			return stalled
 		}
-		return stalled
 	}
 
 	if !slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return rank(r.Node) != healthy }) {
@@ -230,9 +243,10 @@ func (p *failoverPlanner) removedReplicas(c *partition.Configuration) (removed m
 	}
 
 	removed = map[partition.NodeID]bool{}
-	for turn := range healthy {
+	for currentRank := failed; currentRank < healthy; currentRank++ {
 		for _, r := range c.Replicas {
-			if rank(r.Node) == turn && (turn == failed || len(c.Replicas)-len(removed) > c.MinInSync) {
+			canSpareOne := len(c.Replicas)-len(removed) > c.MinInSync
+			if rank(r.Node) == currentRank && (currentRank == failed || canSpareOne) {
 				removed[r.Node] = true
 			}
 		}
@@ -314,71 +328,6 @@ func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Re
 	return best
 }
 
-// maxConfirmAttempts is how often a leader proposes to confirm a node's replicas. A proposal may
-// be lost, and the detector does not learn whether it was applied.
-const maxConfirmAttempts = 3
-
-// proposeConfirmations returns a command that names the nodes whose replicas of the first
-// placement are on disk. The state machine then treats a missing replica as lost.
-//
-// A node qualifies when it applied the placement long enough ago and all its partitions are served,
-// because a partition is served only after every in-sync replica has written the primary's no-op
-// entry to disk.
-func (d *Detector) proposeConfirmations(
-	now time.Duration, m *partition.Map, health map[partition.NodeID]Health,
-) []state.Command {
-	var ready []partition.Replica
-	for i := range m.Nodes {
-		n := d.nodes[m.Nodes[i].ID]
-		process := d.incarnations[IncarnationOf(&m.Nodes[i])]
-		if process == nil || !process.hasApplied || health[m.Nodes[i].ID].State != Live {
-			continue
-		}
-		isDue := n.confirmAttempts < maxConfirmAttempts && now >= n.nextConfirm
-		if isDue && now-process.appliedSince > confirmAfter {
-			ready = append(ready, partition.Replica{Node: m.Nodes[i].ID, Store: m.Nodes[i].Store})
-		}
-	}
-
-	if len(ready) > 0 {
-		waiting := d.nodesWithUnserved(m, health)
-		ready = slices.DeleteFunc(ready, func(r partition.Replica) bool { return waiting[r.Node] })
-	}
-	if len(ready) == 0 {
-		return nil
-	}
-
-	for _, r := range ready {
-		n := d.nodes[r.Node]
-		n.confirmAttempts++
-		n.nextConfirm = now + 2*confirmAfter
-	}
-	return []state.Command{state.ConfirmReplicas{Nodes: ready}}
-}
-
-// nodesWithUnserved returns the nodes that are in sync for a partition that is not known to be served.
-func (d *Detector) nodesWithUnserved(m *partition.Map, health map[partition.NodeID]Health) map[partition.NodeID]bool {
-	unserved := map[partition.ID]bool{}
-	for i := range m.Nodes {
-		if process := d.incarnations[IncarnationOf(&m.Nodes[i])]; process != nil {
-			for _, s := range process.report.NotServing {
-				unserved[s.Partition] = true
-			}
-		}
-	}
-
-	nodes := map[partition.NodeID]bool{}
-	for i := range m.Partitions {
-		c := &m.Partitions[i]
-		if health[c.Primary].State != Live || unserved[c.ID] {
-			for _, r := range c.Replicas {
-				nodes[r.Node] = true
-			}
-		}
-	}
-	return nodes
-}
-
 // EvaluateAccusation checks a change that a node proposes against the heartbeats, and returns the
 // change to commit (rule C4).
 //
@@ -410,127 +359,5 @@ func (d *Detector) EvaluateAccusation(
 	if len(c.Replicas) >= current.MinInSync {
 		return c, true
 	}
-
-	health := d.surveyForAccusations(now, m)
-	var alive []partition.Replica     // the accused replicas that the coordinators can reach
-	var remaining []partition.Replica // the in-sync set if the accuser is removed instead
-	for _, r := range current.Replicas {
-		if _, stays := partition.FindReplica(c.Replicas, r.Node); stays {
-			if r.Node != c.Proposer {
-				remaining = append(remaining, r)
-			}
-			continue
-		}
-
-		if health[r.Node].Mark(c.Partition) == partition.Diverged {
-			continue // a diverged replica could not become primary
-		}
-		switch d.accusedState(now, m, health, r.Node) {
-		case Live:
-			alive = append(alive, r)
-			remaining = append(remaining, r)
-		case Unknown:
-			return partition.Change{}, false
-		case Suspected, Leaving: // the accused node is removed
-		}
-	}
-	if len(alive) == 0 {
-		return c, true
-	}
-
-	// The accusation is false, so one of the accused replaces the accuser.
-	if d.accused.version != m.Version {
-		d.accused = accusedCounts{version: m.Version, primaries: m.PrimaryCounts()}
-	}
-	p := d.planner(now, m, health)
-	p.primaryCounts = d.accused.primaries
-	primary := p.choosePrimary(c.Partition, alive)
-	p.primaryCounts[primary]++
-
-	return partition.Change{
-		Partition: c.Partition,
-		Epoch:     c.Epoch,
-		Primary:   primary,
-		Replicas:  remaining,
-		Reason: fmt.Sprintf("%s does not reach %s, but the coordinators do: its own connections are broken",
-			c.Proposer, joinNodes(alive)),
-	}, true
-}
-
-// accusationSurvey is the result of a Survey, with its arguments.
-type accusationSurvey struct {
-	now    time.Duration
-	m      *partition.Map
-	health map[partition.NodeID]Health
-}
-
-// surveyForAccusations returns a Survey that all changes of one batch share. When a zone that holds two replicas of
-// each partition fails, the primaries propose thousands of changes, and heartbeats wait while these are evaluated.
-func (d *Detector) surveyForAccusations(now time.Duration, m *partition.Map) map[partition.NodeID]Health {
-	if d.lastSurvey.now != now || d.lastSurvey.m != m {
-		d.lastSurvey = accusationSurvey{now: now, m: m, health: d.Survey(now, m)}
-	}
-	return d.lastSurvey.health
-}
-
-// proposerCanVerify is canVerify for a primary's own change. It reads only the reports that it needs, because a
-// Survey for each of thousands of changes would take too long.
-func (d *Detector) proposerCanVerify(now time.Duration, m *partition.Map, c *partition.Change) bool {
-	health := make(map[partition.NodeID]Health, len(c.Replicas))
-	for _, r := range c.Replicas {
-		if n, known := m.Node(r.Node); known {
-			health[n.ID] = d.withReport(now, n, Health{})
-		}
-	}
-	if health[c.Proposer].hasRecentHeartbeat {
-		return canVerify(c, health)
-	}
-
-	// A leader that is cut off from the nodes still receives proposals through its followers, but it cannot
-	// tell which nodes are running.
-	return len(c.Replicas) > 1 || d.isVerified(m, c.Partition, c.Proposer)
-}
-
-// isVerified reports whether a heartbeat of the node's incarnation shows that its log of a partition is verified.
-func (d *Detector) isVerified(m *partition.Map, id partition.ID, node partition.NodeID) bool {
-	n, _ := m.Node(node)
-	report, heard := d.Report(IncarnationOf(n))
-	return heard && !slices.Contains(report.UnverifiedReplicas, id)
-}
-
-// accusedCounts counts the primaries of each node in one version of the map, including those that accusations have
-// chosen since. This spreads the new primaries when an isolated node accuses the replicas of all its partitions.
-type accusedCounts struct {
-	version   uint64
-	primaries map[partition.NodeID]int
-}
-
-// accusedState returns the state of an accused node. A live node counts as Unknown if its last heartbeat is older
-// than aliveWithin: a primary takes longer than that to notice a lost replica, so only a newer heartbeat proves that
-// the node was alive after the accuser lost it. A node that is waiting for its disk also counts as Unknown.
-func (d *Detector) accusedState(
-	now time.Duration, m *partition.Map, health map[partition.NodeID]Health, id partition.NodeID,
-) State {
-	if health[id].isStalled {
-		return Unknown
-	}
-	n, known := m.Node(id)
-	if !known || health[id].State != Live {
-		return health[id].State
-	}
-
-	process := d.incarnations[IncarnationOf(n)]
-	if max(now-process.lastHeartbeat, process.report.OldestFsync) >= aliveWithin {
-		return Unknown
-	}
-	return Live
-}
-
-func joinNodes(replicas []partition.Replica) string {
-	out := make([]string, len(replicas))
-	for i, r := range replicas {
-		out[i] = string(r.Node)
-	}
-	slices.SortFunc(out, sortorder.NaturalCompare)
-	return strings.Join(out, ", ")
+	return d.judgeAccused(now, m, current, c)
 }

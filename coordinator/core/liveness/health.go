@@ -69,10 +69,10 @@ type Health struct {
 	failedFor time.Duration
 }
 
-// Mark returns the mark that the node reports for its replica of a partition.
+// Mark returns the kind of corruption that the node reports for its replica of a partition, or partition.Unmarked.
 func (h Health) Mark(id partition.ID) partition.Mark { return h.corruptReplica(id).Mark }
 
-// IsCorrupt reports whether the node's replica of a partition is marked.
+// IsCorrupt reports whether the node's replica of a partition is marked as damaged or diverged.
 func (h Health) IsCorrupt(id partition.ID) bool { return h.Mark(id) != partition.Unmarked }
 
 // IsUnverified reports whether the node's log of a partition may have lost its tail (rule T4).
@@ -86,7 +86,7 @@ func (h Health) HasNoSpaceFor(id partition.ID) bool {
 	return h.DiskFull || slices.ContainsFunc(h.Learners, func(l Learner) bool { return l.NoSpace && l.Partition == id })
 }
 
-// CanBeLastCopy reports whether the map may rely on the node's replica alone: it is live, unmarked and verified.
+// CanBeLastCopy reports whether the map may rely on the node's replica alone: it is live, intact and verified.
 func (h Health) CanBeLastCopy(id partition.ID) bool {
 	return h.State == Live && !h.IsCorrupt(id) && !h.IsUnverified(id)
 }
@@ -143,7 +143,7 @@ func (d *Detector) Survey(now time.Duration, m *partition.Map) map[partition.Nod
 	}
 
 	// Whether a primary is to blame for not serving depends on the states of the other nodes, so this comes second.
-	for id, reason := range d.notServing(now, m, health) {
+	for id, reason := range d.trackUnserved(now, m, health) {
 		health[id] = Health{State: Suspected, Reason: reason}
 	}
 
@@ -210,12 +210,6 @@ func (d *Detector) addReports(now time.Duration, m *partition.Map, health map[pa
 	}
 }
 
-// unservedPartition is a partition that its primary does not serve although it could.
-type unservedPartition struct {
-	epoch partition.Epoch
-	since time.Duration
-}
-
 // evaluateHeartbeats returns a node's state according to its own heartbeats.
 func (d *Detector) evaluateHeartbeats(now time.Duration, mapNode *partition.Node) Health {
 	n := d.nodes[mapNode.ID]
@@ -232,7 +226,11 @@ func (d *Detector) evaluateHeartbeats(now time.Duration, mapNode *partition.Node
 		reason := fmt.Sprintf("no heartbeat for over %v", suspectAfter)
 		return Health{State: Suspected, NoHeartbeat: true, Reason: reason, failedFor: silent}
 	}
-	if min(process.report.OldestFsync, now-process.continuousSince) > suspectAfter {
+
+	// After a pause, a process reports a slow fsync or seems stuck for a moment. These reports therefore count only
+	// once heartbeats are steady.
+	isSteady := now-process.continuousSince > suspectAfter
+	if isSteady && process.report.OldestFsync > suspectAfter {
 		return Health{
 			State:     Suspected,
 			Reason:    fmt.Sprintf("an fsync takes over %v", suspectAfter),
@@ -241,12 +239,11 @@ func (d *Detector) evaluateHeartbeats(now time.Duration, mapNode *partition.Node
 			failedFor: process.report.OldestFsync,
 		}
 	}
-
-	// A process seems stuck for a moment after a pause, so the report counts only once heartbeats are steady.
-	if process.report.Stuck && now-process.continuousSince > suspectAfter {
+	if isSteady && process.report.Stuck {
 		return Health{State: Suspected, Reason: "its replicas are stuck"}
 	}
-	if reason := d.mapLag(process, n); reason != "" {
+
+	if reason := d.mapLagReason(process, n); reason != "" {
 		return Health{State: Suspected, Reason: reason}
 	}
 
@@ -274,70 +271,22 @@ func (d *Detector) evaluateUnheard(now time.Duration, n *nodeState) Health {
 	return Health{State: Suspected, NoHeartbeat: true, Reason: reason}
 }
 
-// mapLag returns the reason to suspect a node that has not applied the newest map, or "" if there is none.
+// mapLagReason returns the reason to suspect a node that has not applied the newest map, or "" if there is none.
 //
 // The map may not have reached the node because the coordinator that it follows is behind. In that
 // case the node is given time to find another coordinator. Maps from before the incarnation
 // registered do not count.
-func (d *Detector) mapLag(process *incarnationState, n *nodeState) string {
+func (d *Detector) mapLagReason(process *incarnationState, n *nodeState) string {
 	since, behind := d.newerVersionSince(process.report.MapVersion)
-	switch lag := process.lastHeartbeat - max(since, n.registeredAt); {
-	case !behind:
+	if !behind {
 		return ""
-	case min(lag, process.report.MapPending) > suspectAfter:
+	}
+
+	switch lag := process.lastHeartbeat - max(since, n.registeredAt); {
+	case lag > suspectAfter && process.report.MapPending > suspectAfter:
 		return fmt.Sprintf("it has not applied the newest map for over %v", suspectAfter)
 	case lag > mapUnreachedAfter:
 		return fmt.Sprintf("no newer map has reached it for over %v", mapUnreachedAfter)
 	}
 	return ""
-}
-
-// notServing returns the nodes that do not serve a partition although they are its primary, each
-// with the reason. Only partitions for which couldServe returns true count.
-func (d *Detector) notServing(
-	now time.Duration, m *partition.Map, health map[partition.NodeID]Health,
-) map[partition.NodeID]string {
-	failing := map[partition.NodeID]string{}
-	current := map[partition.ID]unservedPartition{}
-	for i := range m.Nodes {
-		n := &m.Nodes[i]
-		if health[n.ID].State != Live {
-			continue
-		}
-
-		for _, s := range d.incarnations[IncarnationOf(n)].report.NotServing {
-			c, placed := m.Partition(s.Partition)
-			isCurrent := placed && c.Epoch == s.Epoch && c.Primary == n.ID
-			if !isCurrent || !couldServe(c, health) {
-				continue
-			}
-
-			unserved, known := d.unservedPartitions[s.Partition]
-			if !known || unserved.epoch != s.Epoch {
-				unserved = unservedPartition{epoch: s.Epoch, since: now}
-			}
-			current[s.Partition] = unserved
-			if s.For > notServingAfter && now-unserved.since > notServingAfter {
-				failing[n.ID] = fmt.Sprintf("it has not served %v for over %v", s.Partition, notServingAfter)
-			}
-		}
-	}
-
-	d.unservedPartitions = current
-	return failing
-}
-
-// couldServe reports whether a healthy primary would serve the partition, and another replica could
-// take over. A primary cannot serve below min-in-sync, and may be waiting for the removal of a
-// replica that is not live.
-func couldServe(c *partition.Configuration, health map[partition.NodeID]Health) bool {
-	if len(c.Replicas) < max(2, c.MinInSync) {
-		return false
-	}
-	for _, r := range c.Replicas {
-		if health[r.Node].State != Live {
-			return false
-		}
-	}
-	return true
 }

@@ -42,23 +42,25 @@ func (d *Detector) EvaluateClaim(
 
 	key := IncarnationOf(claimant)
 	current, exists := m.Node(claimant.ID)
-	if !exists || IncarnationOf(current) == key || !d.isContested(now, claimant, current, connected) {
+	replacesAnother := exists && IncarnationOf(current) != key
+	if !replacesAnother || !d.isContested(now, claimant, current, connected) {
 		delete(d.claims, key)
 		return ClaimGranted, partition.Incarnation{}
 	}
 
-	c := d.claims[key]
-	if c == nil || c.against != IncarnationOf(current) {
-		c = &identityClaim{against: IncarnationOf(current), claimedAt: now}
-		d.claims[key] = c
+	claim := d.claims[key]
+	if claim == nil || claim.against != IncarnationOf(current) {
+		claim = &identityClaim{against: IncarnationOf(current), claimedAt: now}
+		d.claims[key] = claim
 	}
-	c.lastAttempt = now
+	claim.lastAttempt = now
 
-	silentSince := max(c.claimedAt, d.resetAt)
-	if process := d.incarnations[c.against]; process != nil && process.lastHeartbeat > c.claimedAt {
+	if process := d.incarnations[claim.against]; process != nil && process.lastHeartbeat > claim.claimedAt {
 		delete(d.claims, key)
 		return ClaimRejected, partition.Incarnation{}
 	}
+
+	silentSince := max(claim.claimedAt, d.resetAt)
 	if now-silentSince <= suspectAfter {
 		return ClaimPending, partition.Incarnation{}
 	}
@@ -87,39 +89,37 @@ func (d *Detector) isSilent(now time.Duration, p NodeIncarnation) bool {
 	return process != nil && now-process.lastHeartbeat > suspectAfter
 }
 
-// ReadyToLead returns the live nodes that may take over the primaries of a registering node. It omits
-// nodes that have only just registered, because they could serve no sooner. As a result, a cluster
-// that restarts as a whole keeps its primaries where they were.
+// ReadyToLead returns the live nodes that the state machine must consider when a node registers. There are two kinds:
 //
-// A node that registers at another address becomes a learner wherever these nodes are in sync, so
-// their copies must be good enough to be the last ones (rule T4).
-//
-// The result always contains a live node at the address of the registering one, because the state
-// machine must reject that registration.
+//   - Nodes that may take over the primaries of the registering node. Those that have only just registered are
+//     omitted, because they could serve no sooner, so a cluster that restarts as a whole keeps its primaries.
+//   - A node at the address of the registering one, whether or not it is ready, so that the state machine can
+//     reject a registration at the address of another live node.
 func (d *Detector) ReadyToLead(now time.Duration, m *partition.Map, registering *partition.Node) []partition.NodeID {
 	known, exists := m.Node(registering.ID)
 	hasMoved := exists && !registering.SameAddress(known)
 	health := d.Survey(now, m)
 
-	var ready []partition.NodeID
+	var nodes []partition.NodeID
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		if health[n.ID].State != Live {
 			continue
 		}
 
-		isReady := d.isReadyToLead(now, n.ID)
-		if hasMoved && needsCopyOf(m, n.ID, health[n.ID], registering.ID) {
-			isReady = false
-		}
-		if isReady || n.PeerAddr == registering.PeerAddr {
-			ready = append(ready, n.ID)
+		// A node that has moved to another address becomes a learner wherever n is in sync. That may leave n with
+		// the only in-sync replica, which must therefore be neither corrupt nor unverified (rule T4).
+		needsRegistering := hasMoved && needsCopyOf(m, n.ID, health[n.ID], registering.ID)
+		canTakeOver := d.isReadyToLead(now, n.ID) && !needsRegistering
+		addressConflicts := n.PeerAddr == registering.PeerAddr
+		if canTakeOver || addressConflicts {
+			nodes = append(nodes, n.ID)
 		}
 	}
-	return ready
+	return nodes
 }
 
-// needsCopyOf reports whether node holds a marked or unverified in-sync replica of a partition for which other
+// needsCopyOf reports whether node holds a corrupt or unverified in-sync replica of a partition for which other
 // is in sync or eligible.
 func needsCopyOf(m *partition.Map, node partition.NodeID, h Health, other partition.NodeID) bool {
 	return slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool {
@@ -140,5 +140,6 @@ func (d *Detector) isReadyToLead(now time.Duration, id partition.NodeID) bool {
 // wait.
 func (d *Detector) isSettled(now time.Duration, id partition.NodeID) bool {
 	n := d.nodes[id]
-	return n.registeredAt == 0 || now-n.registeredAt >= settleTime
+	knownFromStart := n.registeredAt == 0
+	return knownFromStart || now-n.registeredAt >= settleTime
 }

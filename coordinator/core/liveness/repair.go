@@ -7,8 +7,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// planLoss removes one marked replica of a partition if a better copy is live (rule C9). Only a mark that was
-// reported in the current epoch counts, because the copy may have been replaced since an earlier one.
+// planLoss removes one corrupt replica of a partition if a better copy is live (rule C9). A node marks such a replica
+// as damaged or, which is worse, as diverged. Only a mark that was reported in the current epoch counts, because the
+// copy may have been replaced since an earlier one.
 func (p *failoverPlanner) planLoss(c *partition.Configuration) {
 	for _, r := range slices.Concat(c.Replicas, c.Learners) {
 		report := p.health[r.Node].corruptReplica(c.ID)
@@ -73,11 +74,12 @@ func (p *failoverPlanner) planResignation(c *partition.Configuration) bool {
 
 	node := c.Replicas[0].Node
 	h := p.health[node]
-	mayHandOver := h.hasRecentHeartbeat && countLive(c.Learners, p.health) > 0
+	mayHandOver := h.hasRecentHeartbeat && countLive(c.Learners, p.health) > 0 // a learner may still catch up
 	if !h.hasResigned || mayHandOver {
 		return false
 	}
 
+	// The change names no primary and no in-sync replicas.
 	p.addChange(node, partition.Change{Partition: c.ID, Epoch: c.Epoch})
 	return true
 }

@@ -30,7 +30,7 @@ type Report struct {
 
 	// Learners is the progress of the node's learners.
 	Learners []Learner `json:"learners,omitempty"`
-	// CorruptReplicas lists the marked replicas that the node has not discarded yet, sorted by partition.
+	// CorruptReplicas lists the corrupt replicas that the node has not discarded yet, sorted by partition.
 	CorruptReplicas []CorruptReplica `json:"corrupt_replicas,omitempty"`
 	// UnverifiedReplicas lists the partitions whose logs may have lost their tail before the node started, and
 	// were not compared with another log since (rule T4). The list is sorted.

@@ -9,6 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// After a crash, a replica's log is unverified: it may have lost its tail, so it must be compared with another log
+// before the partition serves again. This file decides when to stop waiting for that other log.
+
 // AwaitsComparison reports whether a partition is unavailable because the node's replica is in sync but unverified,
 // and none of the replicas that it could be compared with is running or responding (rule T4).
 func AwaitsComparison(c *partition.Configuration, node partition.NodeID, health map[partition.NodeID]Health) bool {
@@ -58,7 +61,11 @@ func EndWaits(m *partition.Map, health map[partition.NodeID]Health, replaceAfter
 		node := m.Nodes[i].ID
 		for _, l := range health[node].waitingLogs {
 			c, placed := m.Partition(l.Partition)
-			if !placed || l.For < replaceAfter || 1+countLive(c.Learners, health) < c.MinInSync {
+			if !placed || l.For < replaceAfter {
+				continue
+			}
+			liveReplicas := 1 + countLive(c.Learners, health) // the waiting replica counts too
+			if liveReplicas < c.MinInSync {
 				continue
 			}
 			if accepted, ok := AcceptableLog(c, node, health); ok && !mayRespondSoon(c, node, health, replaceAfter) {
@@ -83,10 +90,12 @@ func mayRespondSoon(
 ) bool {
 	return slices.ContainsFunc(slices.Concat(c.Replicas, c.Learners), func(r partition.Replica) bool {
 		h := health[r.Node]
-		if r.Node == waiting || (h.State == Suspected && h.NoHeartbeat) {
+		isDown := h.State == Suspected && h.NoHeartbeat
+		if r.Node == waiting || isDown {
 			return false
 		}
 
+		// Only a replica with every acknowledged write is worth the full wait.
 		grace := min(replaceAfter, neverHeardAfter)
 		if c.InSync(r.Node) || c.IsEligible(r.Node) {
 			grace = replaceAfter

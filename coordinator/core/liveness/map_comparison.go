@@ -1,0 +1,76 @@
+package liveness
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// mapComparison records whether the map in a node's last heartbeat belongs to the coordinators' history.
+type mapComparison struct {
+	at          time.Duration
+	sameHistory bool
+}
+
+// RecordMapComparison records whether the map that a node has applied belongs to the coordinators'
+// own history.
+func (d *Detector) RecordMapComparison(now time.Duration, node partition.NodeID, sameHistory bool) {
+	d.ensureStarted(now)
+	d.comparisons[node] = mapComparison{at: now, sameHistory: sameHistory}
+}
+
+// AllMapsCompared reports whether every node is known to hold a map from the coordinators' history.
+// Until then a new leader must not change the map. Once true, the result stays true until the next
+// call of BecameLeader. A node that is known to be dead, or silent for mapCompareTimeout, does not delay the result.
+func (d *Detector) AllMapsCompared(now time.Duration, m *partition.Map) bool {
+	d.ensureStarted(now)
+	if d.mapsCompared {
+		return true
+	}
+
+	for i := range m.Nodes {
+		if d.awaitsMapOf(now, &m.Nodes[i]) {
+			return false
+		}
+	}
+
+	d.mapsCompared = true
+	return true
+}
+
+// awaitsMapOf reports whether the leader must keep waiting for the node to report a map from the coordinators' history.
+func (d *Detector) awaitsMapOf(now time.Duration, n *partition.Node) bool {
+	latest := d.comparisons[n.ID]
+	if latest.sameHistory {
+		return false
+	}
+
+	// Silence counts from the election, so that a live node has time to connect. If the node's last map before the
+	// election had the same history, up to a quarter of the timeout may lie before the election.
+	waitingSince := d.electedAt
+	if previous := d.previousComparisons[n.ID]; previous.sameHistory {
+		waitingSince = max(previous.at, d.electedAt-mapCompareTimeout/4)
+	}
+	silence := now - max(latest.at, waitingSince)
+	return silence < mapCompareTimeout && !d.isKnownDead(n)
+}
+
+// isKnownDead reports whether a node was silent for neverHeardAfter before the election, while another
+// node was heard. If no node was heard, this coordinator itself may have been cut off.
+func (d *Detector) isKnownDead(n *partition.Node) bool {
+	if _, isHeard := d.comparisons[n.ID]; isHeard {
+		return false
+	}
+
+	silentSince := max(d.startedAt, d.previousComparisons[n.ID].at)
+	if process := d.incarnations[IncarnationOf(n)]; process != nil {
+		silentSince = max(silentSince, process.lastHeartbeat)
+	}
+
+	for _, other := range d.previousComparisons {
+		if other.at-silentSince >= neverHeardAfter {
+			return true
+		}
+	}
+	return false
+}
