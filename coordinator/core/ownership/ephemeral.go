@@ -41,10 +41,14 @@ func (l *Lessor) Registered(now time.Duration, m *partition.Map, n *partition.No
 
 // renewNode renews the lease of a node, and reports whether the node may continue.
 func (l *Lessor) renewNode(now time.Duration, m *partition.Map, r *Renewal) bool {
+	if !m.Settings.Ephemeral {
+		return false
+	}
+
 	p := process{r.Session.Node, r.Session.Incarnation}
 	n, known := m.Node(p.node)
 	isInMap := known && n.Incarnation() == p.incarnation
-	if _, ended := l.nodes.ended[p]; ended || !isInMap || !m.Settings.Ephemeral {
+	if _, ended := l.nodes.ended[p]; ended || !isInMap {
 		return false
 	}
 
@@ -105,23 +109,9 @@ func (l *Lessor) LostPartitions(
 		return nil
 	}
 
-	isLive := func(r partition.Replica) bool { return slices.Contains(live, r.Node) }
-	var lost []*partition.Configuration
-	anyLeft := false
-	for i := range m.Partitions {
-		c := &m.Partitions[i]
-		anyLeft = anyLeft || slices.ContainsFunc(c.Replicas, isLive)
-		if len(c.Replicas) == 0 {
-			lost = append(lost, c)
-		}
-	}
-
-	if anyLeft {
-		l.nodes.lostAt = notLost
-	} else if l.nodes.lostAt == notLost {
-		l.nodes.lostAt = now
-	}
-	if l.nodes.lostAt != notLost && len(live) < m.Settings.ExpectNodes && now-l.nodes.lostAt < gatherTime {
+	l.nodes.observeTotalLoss(now, m, live)
+	isGathering := l.nodes.lostAt != notLost && now-l.nodes.lostAt < gatherTime
+	if isGathering && len(live) < m.Settings.ExpectNodes {
 		return nil
 	}
 
@@ -131,7 +121,12 @@ func (l *Lessor) LostPartitions(
 	}
 
 	var empty state.PlaceEmpty
-	for _, c := range lost {
+	for i := range m.Partitions {
+		c := &m.Partitions[i]
+		if len(c.Replicas) > 0 {
+			continue
+		}
+
 		if id, found := l.successor(now, m, c, live); found {
 			commands = append(commands, state.RecoverPartition{Partition: c.ID, Node: id, Epoch: c.Epoch})
 			continue
@@ -140,24 +135,46 @@ func (l *Lessor) LostPartitions(
 			continue // wait until the eligible node returns or its lease expires
 		}
 
-		n := candidates.next()
-		next := partition.Configuration{
-			ID:        c.ID,
-			Epoch:     c.Epoch + 1,
-			Primary:   n.ID,
-			Replicas:  []partition.Replica{{Node: n.ID, Store: n.Store}},
-			MinInSync: c.MinInSync,
-		}
-		for next.Lineage == 0 || next.Lineage == c.Lineage {
-			next.Lineage = newLineage()
-		}
-		empty.Configurations = append(empty.Configurations, next)
+		primary := candidates.assignPrimary()
+		empty.Configurations = append(empty.Configurations, emptyConfiguration(c, primary, newLineage))
 	}
 
 	if len(empty.Configurations) > 0 {
 		commands = append(commands, empty)
 	}
 	return commands
+}
+
+// observeTotalLoss updates lostAt.
+func (l *nodeLeases) observeTotalLoss(now time.Duration, m *partition.Map, live []partition.NodeID) {
+	isLive := func(r partition.Replica) bool { return slices.Contains(live, r.Node) }
+	for i := range m.Partitions {
+		if slices.ContainsFunc(m.Partitions[i].Replicas, isLive) {
+			l.lostAt = notLost
+			return
+		}
+	}
+
+	if l.lostAt == notLost {
+		l.lostAt = now
+	}
+}
+
+// emptyConfiguration returns the configuration in which a lost partition restarts on n, with a new lineage.
+func emptyConfiguration(
+	lost *partition.Configuration, n *partition.Node, newLineage func() uint32,
+) partition.Configuration {
+	next := partition.Configuration{
+		ID:        lost.ID,
+		Epoch:     lost.Epoch + 1,
+		Primary:   n.ID,
+		Replicas:  []partition.Replica{{Node: n.ID, Store: n.Store}},
+		MinInSync: lost.MinInSync,
+	}
+	for next.Lineage == 0 || next.Lineage == lost.Lineage {
+		next.Lineage = newLineage()
+	}
+	return next
 }
 
 // successor returns a node with an eligible replica of a lost partition, preferably a live one. A node that is not
@@ -177,8 +194,9 @@ func (l *Lessor) successor(
 			continue
 		}
 		p := process{n.ID, n.Incarnation()}
-		last, renews := l.nodes.renewed[p]
-		if _, ended := l.nodes.ended[p]; renews && !ended && now-last < Lease/2 {
+		renewedAt, hasLease := l.nodes.renewed[p]
+		keepsRenewing := hasLease && now-renewedAt < Lease/2
+		if _, ended := l.nodes.ended[p]; keepsRenewing && !ended {
 			return r.Node, true
 		}
 	}
@@ -201,10 +219,11 @@ func newCandidates(m *partition.Map, live []partition.NodeID) *candidates {
 	return c
 }
 
-// next returns the node with the fewest primaries for its weight, and counts another primary for that node.
-func (c *candidates) next() *partition.Node {
+// assignPrimary returns the node with the fewest primaries for its weight, and counts another primary for that node.
+func (c *candidates) assignPrimary() *partition.Node {
 	best := c.nodes[0]
 	for _, n := range c.nodes[1:] {
+		// Cross-multiplying compares the two ratios without rounding.
 		if partition.Weight(c.primaries[n.ID]+1)*best.Weight < partition.Weight(c.primaries[best.ID]+1)*n.Weight {
 			best = n
 		}

@@ -18,7 +18,7 @@ type Holder struct {
 	lease   *lease // nil until the session's first renewal is answered
 	wanted  map[partition.ID]struct{}
 	owned   map[partition.ID]*Ownership
-	highest map[partition.ID]uint64 // the last token of each partition
+	highest map[partition.ID]uint64 // the highest token under which the node has owned each partition
 
 	// releases and revocations are resent until the leader has applied them.
 	releases    tokenSet
@@ -109,7 +109,7 @@ func (h *Holder) end(o *Ownership) {
 
 // IsIdle reports whether there is nothing to renew or to ask for.
 func (h *Holder) IsIdle() bool {
-	return len(h.wanted)+len(h.owned)+len(h.releases)+len(h.revocations) == 0
+	return len(h.owned) == 0 && !h.HasRequests()
 }
 
 // HasRequests reports whether the next renewal asks for a change.
@@ -163,39 +163,41 @@ func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 
 // Take processes the reply to a renewal. It returns the ownerships that began and those that ended.
 // A reply that comes late or out of order is ignored.
-func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Reply) (gained, lost []*Ownership) {
+func (h *Holder) Take(now time.Duration, renewal *SentRenewal, reply *Reply) (gained, lost []*Ownership) {
 	lost = h.Expire(now)
-	isOutdated := r.Session != h.session || r.number <= h.replied
+	isOutdated := renewal.Session != h.session || renewal.number <= h.replied
 	// A matching digest says nothing about ownerships that began after the renewal was sent.
-	missesNewest := a.Matches && r.gained != h.gained
+	missesNewest := reply.Matches && renewal.gained != h.gained
 	if isOutdated || missesNewest {
 		return nil, lost
 	}
 
-	end := r.SentAt + Lease
+	end := renewal.SentAt + Lease
 	if h.lease == nil {
 		if now >= end {
-			return nil, lost
+			return nil, lost // the lease expired before the reply arrived
 		}
 		h.lease = newLease(end)
 	} else {
 		h.lease.extend(now, end)
 	}
 
-	h.replied = r.number
-	if a.Changed {
-		h.releases.remove(r.Release)
-		h.revocations.remove(r.Revoke)
+	h.replied = renewal.number
+	if reply.Changed {
+		h.releases.remove(renewal.Release)
+		h.revocations.remove(renewal.Revoke)
 	}
-	if a.Matches {
+	if reply.Matches {
 		return nil, lost
 	}
-	return h.adopt(a, lost)
+
+	// The leader's list replaces the node's own.
+	lost = append(lost, h.endUnlisted(reply.Owned)...)
+	return h.beginListed(reply), lost
 }
 
-// adopt replaces the node's ownerships with the leader's list.
-func (h *Holder) adopt(a *Reply, lost []*Ownership) (gained, allLost []*Ownership) {
-	list := a.Owned
+// endUnlisted ends and returns the ownerships that the leader's list lacks.
+func (h *Holder) endUnlisted(list []partition.OwnerToken) (lost []*Ownership) {
 	listed := make(tokenSet, len(list))
 	for _, t := range list {
 		listed[t] = struct{}{}
@@ -207,14 +209,20 @@ func (h *Holder) adopt(a *Reply, lost []*Ownership) (gained, allLost []*Ownershi
 			lost = append(lost, o)
 		}
 	}
+	return lost
+}
 
-	for _, t := range list {
-		if o := h.owned[t.Partition]; o != nil || h.releases.has(t) || h.revocations.has(t) {
+// beginListed begins and returns the ownerships that are new in the leader's list. It releases the unusable ones.
+func (h *Holder) beginListed(reply *Reply) (gained []*Ownership) {
+	for _, t := range reply.Owned {
+		isGivenUp := h.releases.has(t) || h.revocations.has(t)
+		if h.owned[t.Partition] != nil || isGivenUp {
 			continue
 		}
 
 		_, wanted := h.wanted[t.Partition]
-		if !wanted || t.Token <= h.highest[t.Partition] || t.Token < a.FirstToken {
+		isStale := t.Token <= h.highest[t.Partition] || t.Token < reply.FirstToken
+		if !wanted || isStale {
 			h.releases[t] = struct{}{} // this is safe, because no work was started under the token
 			continue
 		}
@@ -226,5 +234,5 @@ func (h *Holder) adopt(a *Reply, lost []*Ownership) (gained, allLost []*Ownershi
 		h.owned[t.Partition] = o
 		gained = append(gained, o)
 	}
-	return gained, lost
+	return gained
 }

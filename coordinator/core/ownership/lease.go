@@ -27,9 +27,12 @@ func (l *lease) isValid(now time.Duration) bool {
 		if int64(now) < expiry {
 			return true
 		}
+		if expiry == expiredPermanently {
+			return false
+		}
 
 		// Make the expiry permanent, and check again if a concurrent extend got there first.
-		if expiry == expiredPermanently || l.expiry.CompareAndSwap(expiry, expiredPermanently) {
+		if l.expiry.CompareAndSwap(expiry, expiredPermanently) {
 			return false
 		}
 	}
@@ -39,7 +42,10 @@ func (l *lease) isValid(now time.Duration) bool {
 func (l *lease) extend(now, expiry time.Duration) {
 	for l.isValid(now) {
 		old := l.expiry.Load()
-		if old == expiredPermanently || int64(expiry) <= old || l.expiry.CompareAndSwap(old, int64(expiry)) {
+		if old == expiredPermanently || int64(expiry) <= old {
+			return
+		}
+		if l.expiry.CompareAndSwap(old, int64(expiry)) {
 			return
 		}
 	}

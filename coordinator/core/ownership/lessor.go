@@ -14,10 +14,10 @@ const noOwner = 0
 // Lessor is what the leading coordinator remembers about leases. It is not safe for concurrent
 // use. All times are readings of the coordinator's clock.
 type Lessor struct {
-	grantsFrom time.Duration
+	grantsFrom time.Duration // see NewLessor
 
 	term    uint64
-	leadsAt time.Duration
+	leadsAt time.Duration // when this term began
 	// firstToken separates the tokens of earlier terms, which are lower, from those of this term.
 	firstToken uint64
 	// renewed stores the time of each session's last renewal or reply, by session ID.
@@ -91,7 +91,8 @@ func (l *Lessor) Reply(now time.Duration, m *partition.Map, owners []state.Owner
 	var digest uint64
 	for id := range owners {
 		o := &owners[id]
-		if o.Token == noOwner || o.Revoked || o.Session != r.Session {
+		isHeldBySession := o.Token != noOwner && o.Session == r.Session
+		if !isHeldBySession || o.Revoked {
 			continue
 		}
 		if _, ended := l.ended[o.Token]; ended {
@@ -101,12 +102,13 @@ func (l *Lessor) Reply(now time.Duration, m *partition.Map, owners []state.Owner
 		digest += Digest(o.Token)
 	}
 
-	a := Reply{NodeRenewed: l.renewNode(now, m, r), Matches: digest == r.Digest}
-	if !a.Matches {
-		a.Owned = owned
-		a.FirstToken = l.firstToken
+	nodeRenewed := l.renewNode(now, m, r)
+	reply := Reply{NodeRenewed: nodeRenewed, Matches: digest == r.Digest}
+	if !reply.Matches {
+		reply.Owned = owned
+		reply.FirstToken = l.firstToken
 	}
-	return a
+	return reply
 }
 
 // Expired returns the command that ends all ownerships whose leases have certainly expired, and

@@ -28,7 +28,10 @@ func (l *NodeLease) Extend(sentAt time.Duration) {
 	expiry := int64(sentAt + Lease)
 	for {
 		old := l.expiry.Load()
-		if old == resigned || expiry <= old || l.expiry.CompareAndSwap(old, expiry) {
+		if old == resigned || expiry <= old {
+			return
+		}
+		if l.expiry.CompareAndSwap(old, expiry) {
 			return
 		}
 	}
