@@ -1,10 +1,8 @@
 package protocol
 
 import (
-	"fmt"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/core/ownership"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -164,108 +162,4 @@ type Reply struct {
 	Body               []byte          // JSON for the operator
 	Ownership          ownership.Reply // the reply to RenewOwnership, if the code is OK
 	Term               uint64          // the reply to ConfirmTerm
-}
-
-// AdminAction is what an admin command does.
-type AdminAction uint8
-
-// The actions. Their numbers are part of the protocol.
-const (
-	ActionDrain AdminAction = iota + 1
-	ActionUndrain
-	ActionRemove
-	ActionWeight
-	ActionRebalance
-	ActionAddCoordinator
-	ActionRemoveCoordinator
-	ActionAcceptStart
-	ActionCancelMoves
-	ActionNewLineage
-	ActionFinishUpgrade
-	ActionHoldUpgrade
-	ActionSettings
-	ActionRestore
-	ActionMoveCoordinator
-)
-
-var adminActionNames = [...]string{
-	ActionDrain:             "drain",
-	ActionUndrain:           "undrain",
-	ActionRemove:            "remove",
-	ActionWeight:            "weight",
-	ActionRebalance:         "rebalance",
-	ActionAddCoordinator:    "add coordinator",
-	ActionRemoveCoordinator: "remove coordinator",
-	ActionAcceptStart:       "recover node",
-	ActionCancelMoves:       "cancel moves",
-	ActionNewLineage:        "recover lineage",
-	ActionFinishUpgrade:     "upgrade finish",
-	ActionHoldUpgrade:       "upgrade hold",
-	ActionSettings:          "settings set",
-	ActionRestore:           "backup restore",
-	ActionMoveCoordinator:   "move coordinator",
-}
-
-// String returns the action's name, as on the command line.
-func (a AdminAction) String() string {
-	if a == 0 || int(a) >= len(adminActionNames) {
-		return fmt.Sprintf("action %d", uint8(a))
-	}
-	return adminActionNames[a]
-}
-
-// AdminRequest is an operator's command about a node, a coordinator or settings.
-type AdminRequest struct {
-	Action AdminAction
-	Node   partition.NodeID // the ID of the node or of the coordinator
-	// With ActionRemove, DiskLost means that the node is permanently stopped and its replicas are given up.
-	// With ActionAddCoordinator, it means that the coordinator replaces the member with the same ID.
-	DiskLost bool
-	// Confirmed is required to remove a node with DiskLost. Without it, the reply only describes what
-	// may be lost.
-	Confirmed bool
-	Weight    partition.Weight          // the argument of ActionWeight
-	Rebalance partition.RebalanceChange // the argument of ActionRebalance
-	Store     partition.StoreID         // the argument of ActionAcceptStart; it may be NoStore if only one store waits
-	Moves     []partition.ID            // the partitions for ActionCancelMoves; an empty list means all
-	// Operation is the operation ID. The same command with the same ID is applied once.
-	Operation string
-	// IncarnationNumber is the incarnation that the operator saw before removing a node with DiskLost.
-	// Zero means the current one.
-	IncarnationNumber uint64
-	Settings          partition.SettingsChange // the argument of ActionSettings
-	Restore           partition.RestoreStep    // the argument of ActionRestore
-	PeerAddr          string                   // the argument of ActionAddCoordinator and ActionMoveCoordinator
-}
-
-// RecoverPartitionRequest is an operator's command for a partition without a primary.
-type RecoverPartitionRequest struct {
-	Partition     partition.ID
-	Node          partition.NodeID // the new primary; "" for the best one
-	AllowDataLoss bool             // the leader may promote a replica that lacks acknowledged writes
-	// Confirmed is required to recover with AllowDataLoss. Without it, the reply only describes what
-	// may be lost.
-	Confirmed bool
-	// Epoch is the partition's epoch as the operator saw it. Zero means the current one.
-	Epoch partition.Epoch
-	// Operation is the operation ID. The same command with the same ID is applied once.
-	Operation string
-}
-
-// RecoverMapRequest is an operator's command to rebuild a frozen map from the nodes' reports.
-type RecoverMapRequest struct {
-	// ReportsRevision identifies the reports that the operator saw in a preview. Zero means the current ones.
-	ReportsRevision uint64
-	LostNodes       []partition.NodeID // the nodes whose disks are given up
-	Confirmed       bool               // without this flag, the reply is a preview
-	// Operation is the operation ID. The same command with the same ID is applied once.
-	Operation string
-}
-
-// ChangeRBACPolicyRequest is an operator's change of the RBAC policy. The leader fills in its timestamps.
-type ChangeRBACPolicyRequest struct {
-	Change access.Change `codec:"-"` // Change follows the message, with its kind
-	TTL    time.Duration // the lifetime of a new token, or 0 if the token does not expire
-	// Operation is the operation ID. The same command with the same ID is applied once.
-	Operation string
 }
