@@ -33,7 +33,9 @@ func (i *idleness) observe(now time.Duration, health NodeHealth) {
 	})
 
 	for id, h := range health {
-		i.requests += h.Operations - min(h.Operations, i.operations[id]) // a restart resets the count
+		if previous := i.operations[id]; h.Operations > previous { // a restart resets the count
+			i.requests += h.Operations - previous
+		}
 		i.operations[id] = h.Operations
 	}
 

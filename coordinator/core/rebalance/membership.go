@@ -24,13 +24,30 @@ type DownNode struct {
 //
 // now must not advance while the coordinator is paused, because it could not notice a return during that time.
 func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health NodeHealth) (commands []state.Command) {
-	suspectedSince := map[nodeIncarnation]time.Duration{}
-	var down []DownNode
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		if n.Membership == partition.Replaced && health[n.ID].State == liveness.Live {
 			commands = append(commands, setMembership(n, partition.Active))
 		}
+	}
+
+	down := r.trackSuspected(now, m, health)
+	r.down = decideOutcomes(m, health, down)
+	for _, d := range r.down {
+		n, _ := m.Node(d.Node)
+		isDue := d.In == 0 && d.Outcome == partition.OutcomeReplaced
+		if isDue && n.Membership == partition.Active {
+			commands = append(commands, setMembership(n, partition.Replaced))
+		}
+	}
+	return commands
+}
+
+// trackSuspected updates suspectedSince, and returns the suspected nodes without their outcomes.
+func (r *Rebalancer) trackSuspected(now time.Duration, m *partition.Map, health NodeHealth) (down []DownNode) {
+	suspectedSince := map[nodeIncarnation]time.Duration{}
+	for i := range m.Nodes {
+		n := &m.Nodes[i]
 		if health[n.ID].State != liveness.Suspected {
 			continue
 		}
@@ -45,15 +62,7 @@ func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health 
 	}
 
 	r.suspectedSince = suspectedSince
-	r.down = decideOutcomes(m, health, down)
-
-	for _, d := range r.down {
-		n, _ := m.Node(d.Node)
-		if d.In == 0 && d.Outcome == partition.OutcomeReplaced && n.Membership == partition.Active {
-			commands = append(commands, setMembership(n, partition.Replaced))
-		}
-	}
-	return commands
+	return down
 }
 
 // decideOutcomes sets the outcome of each suspected node, and sorts the nodes by their remaining time.
@@ -81,7 +90,7 @@ func decideOutcomes(m *partition.Map, health NodeHealth, down []DownNode) []Down
 }
 
 // lostWithin returns the PlanOptions.IsLost that will apply after the given time if the nodes stay down. It returns
-// nil if no node will be lost by then.
+// nil if no node will be lost by then. A node is lost if it has been down for replaceAfter, but is not replaced.
 func lostWithin(down []DownNode, within time.Duration) func(partition.NodeID) bool {
 	lost := map[partition.NodeID]bool{}
 	for _, d := range down {
@@ -98,8 +107,9 @@ func lostWithin(down []DownNode, within time.Duration) func(partition.NodeID) bo
 
 // WriteRepairs returns what plans will do for the partitions that reject writes, if the suspected nodes stay down.
 func (s PlanState) WriteRepairs(m *partition.Map) partition.WriteRepairs {
+	const forever = math.MaxInt64
 	later := s.Options
-	later.IsLost = lostWithin(s.Down, math.MaxInt64)
+	later.IsLost = lostWithin(s.Down, forever)
 	return partition.PlanWriteRepairs(m, later)
 }
 
@@ -117,15 +127,15 @@ func isLargeLoss(m *partition.Map, health NodeHealth, zone string) bool {
 			continue
 		}
 
-		isDown := 0
-		if health[n.ID].State == liveness.Suspected {
-			isDown = 1
-		}
 		all++
-		down += isDown
 		if n.Zone == zone {
 			inZone++
-			downInZone += isDown
+		}
+		if health[n.ID].State == liveness.Suspected {
+			down++
+			if n.Zone == zone {
+				downInZone++
+			}
 		}
 	}
 

@@ -14,26 +14,30 @@ func (r *Rebalancer) partitionsToAdjust(now time.Duration, m *partition.Map, hea
 		return nil
 	}
 
-	// Skip this map in future ticks, unless the loop finds a partition that still differs from the setting.
-	r.adjustedMap = m
-	factor := min(m.Settings.ReplicationFactor, m.ActiveNodes())
+	allAdjusted := true
+	wantedReplicas := min(m.Settings.ReplicationFactor, m.ActiveNodes())
 	for i := 0; i < len(m.Partitions) && len(ids) < state.MaxAdjustedPartitions; i++ {
 		c := &m.Partitions[i]
 		if !state.CanAdjustMinInSync(c, &m.Settings) {
 			continue
 		}
 
-		r.adjustedMap = nil
+		allAdjusted = false
 		switch {
 		case !r.cooldown.unchangedSince(c.ID, now-cooldownTime):
 			// Wait until the primary has learned of the last change.
-		case c.MinInSync < m.Settings.MinInSync && countCopied(m, c) < factor:
+		case c.MinInSync < m.Settings.MinInSync && countCopied(m, c) < wantedReplicas:
 			// Wait for the copies, because until then the failure of any replica would stop writes.
 		case len(c.Eligible) > 0 && !health[c.Primary].CanBeLastCopy(c.ID):
 			// Wait, because the eligible replicas may be the only ones with all acknowledged writes.
 		default:
 			ids = append(ids, c.ID)
 		}
+	}
+
+	r.adjustedMap = nil
+	if allAdjusted {
+		r.adjustedMap = m // later ticks skip this map
 	}
 	return ids
 }

@@ -116,8 +116,8 @@ func New(replaceAfter time.Duration) *Rebalancer {
 // map, the next Tick may return the same command again. That is harmless, because each command names
 // the state that it was computed from.
 func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth) []state.Command {
-	commands, failed := r.watch(now, m, health)
-	for _, id := range failed {
+	commands, failedTargets := r.observe(now, m, health)
+	for _, id := range failedTargets {
 		r.avoided.afterFailure[id] = now + cancelAfter
 	}
 
@@ -139,15 +139,15 @@ func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth
 // Watch replaces Tick on coordinators that do not lead, and makes no plan. It does not blame nodes for failed
 // copies, because a coordinator whose log is behind sees no move make progress.
 func (r *Rebalancer) Watch(now time.Duration, m *partition.Map, health NodeHealth) {
-	r.watch(now, m, health)
+	r.observe(now, m, health)
 	r.unplaced = nil
 }
 
-// watch updates all timers. It returns the commands that need no plan, and the nodes to which a
+// observe updates all timers. It returns the commands that need no plan, and the nodes to which a
 // copy failed.
-func (r *Rebalancer) watch(
+func (r *Rebalancer) observe(
 	now time.Duration, m *partition.Map, health NodeHealth,
-) (commands []state.Command, failed []partition.NodeID) {
+) (commands []state.Command, failedTargets []partition.NodeID) {
 	r.stalls.advance(now)
 	commands = r.updateReplaced(r.stalls.watchedTime, m, health)
 	if !m.Placed() {
@@ -161,43 +161,32 @@ func (r *Rebalancer) watch(
 	r.cooldown.observe(now, m)
 	r.stalls.observe(m, health)
 
-	ends, failed := r.finishedMoves(r.stalls.watchedTime, m, health)
+	ends, failedTargets := r.finishedMoves(r.stalls.watchedTime, m, health)
 	if len(ends) > 0 {
 		commands = append(commands, state.EndMoves{Moves: ends})
 	}
-	return append(commands, removeEmptyNodes(m)...), failed
+	return append(commands, removeEmptyNodes(m)...), failedTargets
 }
 
 // beginMoves makes a plan and returns its first moves, as many as the limits allow.
 func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health NodeHealth) []partition.Move {
 	r.throttle.advance(now, r.idleness.limits(now, m))
-	limits := newMoveLimits(m, r.throttle, func(v *partition.Move) bool { return r.isStuck(v, health) })
+	limits := newMoveLimits(m, r.throttle, func(move *partition.Move) bool { return r.isStuck(move, health) })
 	if m.Rebalance.Paused || limits.remaining <= 0 {
 		r.unplaced = nil
 		return nil
 	}
 
 	options := r.planOptions(now, m, health)
-	allAccept := len(r.cutLinks) == 0 // every node can take replicas and primary roles
-	lacksSpace := false
 	for i := range m.Nodes {
-		id := m.Nodes[i].ID
-		if health[id].State == liveness.Unknown {
+		if health[m.Nodes[i].ID].State == liveness.Unknown {
 			return nil // the node's state will soon be known, and would change the plan
-		}
-
-		accepts := options.IsLive(id) && !options.IsFull(id) && !options.ShouldAvoid(id)
-		if !accepts || len(health[id].CorruptReplicas) > 0 {
-			allAccept = false
-		}
-		rejectedCopy := slices.ContainsFunc(health[id].Learners, func(l liveness.Learner) bool { return l.NoSpace })
-		if rejectedCopy || options.Space[id].Shortage > 0 {
-			lacksSpace = true
 		}
 	}
 
 	// Planning is expensive, so skip it if nothing has changed since a plan without moves.
-	isStillIdle := now < r.idleUntil || (r.idleUntil == 0 && !lacksSpace)
+	allAccept := r.allNodesAccept(m, health, &options)
+	isStillIdle := now < r.idleUntil || (r.idleUntil == 0 && !anyNodeLacksSpace(m, health, &options))
 	if allAccept && r.idleMap == m && isStillIdle {
 		return nil
 	}
@@ -208,6 +197,30 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 	return r.chooseMoves(now, m, health, plan.Moves, limits)
 }
 
+// allNodesAccept reports whether every node can take replicas and primary roles.
+func (r *Rebalancer) allNodesAccept(m *partition.Map, health NodeHealth, options *partition.PlanOptions) bool {
+	for i := range m.Nodes {
+		id := m.Nodes[i].ID
+		accepts := options.IsLive(id) && !options.IsFull(id) && !options.ShouldAvoid(id)
+		if !accepts || len(health[id].CorruptReplicas) > 0 {
+			return false
+		}
+	}
+	return len(r.cutLinks) == 0
+}
+
+// anyNodeLacksSpace reports whether a node is short of disk space, or has rejected a copy that does not fit.
+func anyNodeLacksSpace(m *partition.Map, health NodeHealth, options *partition.PlanOptions) bool {
+	for i := range m.Nodes {
+		id := m.Nodes[i].ID
+		rejectedCopy := slices.ContainsFunc(health[id].Learners, func(l liveness.Learner) bool { return l.NoSpace })
+		if rejectedCopy || options.Space[id].Shortage > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // rememberPlan records which partitions fit nowhere, and how long this map can go without another plan.
 func (r *Rebalancer) rememberPlan(now time.Duration, m *partition.Map, plan *partition.Explanation, allAccept bool) {
 	r.unplaced = nil
@@ -215,9 +228,10 @@ func (r *Rebalancer) rememberPlan(now time.Duration, m *partition.Map, plan *par
 		r.unplaced = plan.Unplaced
 	}
 
+	hasMoves := len(r.recent) > 0 || len(m.Moves) > 0 || len(plan.Moves) > 0
 	if plan.Cleared != "" {
 		r.cleared[plan.Cleared] = true
-	} else if len(r.recent)+len(m.Moves)+len(plan.Moves)+len(plan.Unplaced) == 0 {
+	} else if !hasMoves && len(plan.Unplaced) == 0 {
 		clear(r.cleared)
 	}
 
@@ -226,7 +240,8 @@ func (r *Rebalancer) rememberPlan(now time.Duration, m *partition.Map, plan *par
 	if allAccept && len(plan.Moves) == 0 {
 		r.idleMap = m
 	}
-	if len(plan.Obstacles)+len(plan.Unplaced)+len(r.recent) > 0 {
+	dependsOnSpace := len(plan.Obstacles) > 0 || len(plan.Unplaced) > 0 || len(r.recent) > 0
+	if dependsOnSpace {
 		r.idleUntil = now + spacePlanInterval
 	}
 }
@@ -247,8 +262,8 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 	}
 
 	for i := range m.Moves {
-		if v := &m.Moves[i]; r.isStuck(v, health) {
-			live[v.To] = false
+		if move := &m.Moves[i]; r.isStuck(move, health) {
+			live[move.To] = false // the target of a stuck move receives no further replicas
 		}
 	}
 
@@ -279,7 +294,7 @@ type PlanState struct {
 // PlanState returns the plan state after the last Tick or Watch. The caller must not change health afterwards.
 func (r *Rebalancer) PlanState(now time.Duration, m *partition.Map, health NodeHealth) PlanState {
 	mean := r.sizesOf(m, health).mean
-	o := PlanState{
+	result := PlanState{
 		Options:    r.planOptions(now, m, health),
 		StuckMoves: r.StuckMoves(m, health),
 		Unplaced:   r.unplaced,
@@ -288,28 +303,29 @@ func (r *Rebalancer) PlanState(now time.Duration, m *partition.Map, health NodeH
 
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID
-		space, isLimited := o.Options.Space[id]
+		space, isLimited := result.Options.Space[id]
 		if isLimited && space.Available < mean && health[id].State == liveness.Live {
-			o.NoSpace = append(o.NoSpace, id)
+			result.NoSpace = append(result.NoSpace, id)
 		}
 	}
-	return o
+	return result
 }
 
 // chooseMoves returns the planned moves that may begin now, in the order of the plan.
 func (r *Rebalancer) chooseMoves(
 	now time.Duration, m *partition.Map, health NodeHealth, planned []partition.Move, limits *moveLimits,
 ) (moves []partition.Move) {
-	for _, v := range planned {
-		c, _ := m.Partition(v.Partition)
-		isSafe := r.cooldown.unchangedSince(v.Partition, now-cooldownTime) && !removesNeededReplica(c, &v, health)
-		if isSafe && limits.tryBegin(&v) {
-			moves = append(moves, v)
+	for _, move := range planned {
+		c, _ := m.Partition(move.Partition)
+		isSafe := r.cooldown.unchangedSince(move.Partition, now-cooldownTime) && !removesNeededReplica(c, &move, health)
+		if isSafe && limits.tryBegin(&move) {
+			moves = append(moves, move)
 			continue
 		}
 
 		// Handovers must keep their order, except for those away from a full or unreachable node.
-		if v.Primary != "" && !health[c.Primary].DiskFull && len(health[c.Primary].UnreachableFrom) == 0 {
+		isUrgent := health[c.Primary].DiskFull || len(health[c.Primary].UnreachableFrom) > 0
+		if isHandover(&move) && !isUrgent {
 			break
 		}
 	}

@@ -29,7 +29,8 @@ type shortageRecord struct {
 func (s shortages) observe(now time.Duration, m *partition.Map, health NodeHealth) {
 	maps.DeleteFunc(s, func(id partition.NodeID, r shortageRecord) bool {
 		n, known := m.Node(id)
-		return !known || n.IncarnationNumber != r.incarnation || now-r.at > 2*maxBackoff
+		isSameProcess := known && n.IncarnationNumber == r.incarnation
+		return !isSameProcess || now-r.at > 2*maxBackoff
 	})
 
 	for i := range m.Nodes {
@@ -40,7 +41,9 @@ func (s shortages) observe(now time.Duration, m *partition.Map, health NodeHealt
 
 		r := s[n.ID]
 		if r.isRefilled {
-			r.backoff = min(maxBackoff, max(r.backoff, backoffFactor*(now-r.at)))
+			sinceLastShortage := now - r.at
+			r.backoff = max(r.backoff, backoffFactor*sinceLastShortage)
+			r.backoff = min(r.backoff, maxBackoff)
 		}
 		s[n.ID] = shortageRecord{incarnation: n.IncarnationNumber, at: now, backoff: r.backoff}
 	}

@@ -2,6 +2,7 @@ package rebalance
 
 import (
 	"maps"
+	"math"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
@@ -34,7 +35,7 @@ func (r *Rebalancer) rememberMoves(now time.Duration, m *partition.Map, health N
 
 	sizes := r.sizesOf(m, health)
 	for i := range moves {
-		if v := &moves[i]; v.Primary == "" {
+		if v := &moves[i]; !isHandover(v) {
 			r.shortages.noteMoveTo(v.To)
 			r.recent[replicaMove{v.Partition, v.From, v.To}] = recentMove{at: now, bytes: sizes.of(v.Partition)}
 		}
@@ -49,28 +50,33 @@ type sizes struct {
 	moved  map[partition.ID]int64 // the sizes from the recent moves
 }
 
-func (r *Rebalancer) sizesOf(m *partition.Map, health NodeHealth) sizes {
+// countReplicas returns the number of in-sync replicas on each node. It caches the result for the latest map.
+func (r *Rebalancer) countReplicas(m *partition.Map) map[partition.NodeID]int64 {
 	if r.countedMap != m {
 		r.countedMap = m
 		r.replicaCounts = map[partition.NodeID]int64{}
 		for i := range m.Partitions {
-			for _, c := range m.Partitions[i].Replicas {
-				r.replicaCounts[c.Node]++
+			for _, replica := range m.Partitions[i].Replicas {
+				r.replicaCounts[replica.Node]++
 			}
 		}
 	}
+	return r.replicaCounts
+}
 
+func (r *Rebalancer) sizesOf(m *partition.Map, health NodeHealth) sizes {
+	replicaCounts := r.countReplicas(m)
 	var stored, replicas int64
 	for id, h := range health {
-		if count := r.replicaCounts[id]; count > 0 && h.StoredBytes > 0 {
+		if count := replicaCounts[id]; count > 0 && h.StoredBytes > 0 {
 			stored += int64(h.StoredBytes)
 			replicas += count
 		}
 	}
 
 	moved := map[partition.ID]int64{}
-	for v, known := range r.recent {
-		moved[v.partition] = max(moved[v.partition], known.bytes)
+	for move, recent := range r.recent {
+		moved[move.partition] = max(moved[move.partition], recent.bytes)
 	}
 	return sizes{moved: moved, m: m, health: health, mean: stored / max(1, replicas)}
 }
@@ -90,14 +96,12 @@ func (s sizes) of(id partition.ID) int64 {
 // ofReplica estimates the size of a replica from the list of its node's largest replicas. A replica that is missing
 // from a full list is no larger than the smallest one listed.
 func (s sizes) ofReplica(id partition.ID, largest []liveness.ReplicaSize) int64 {
-	smallest := s.mean
-	for i, r := range largest {
+	smallest := int64(math.MaxInt64)
+	for _, r := range largest {
 		if r.Partition == id {
 			return int64(r.Bytes)
 		}
-		if i == 0 || int64(r.Bytes) < smallest {
-			smallest = int64(r.Bytes)
-		}
+		smallest = min(smallest, int64(r.Bytes))
 	}
 
 	if len(largest) < liveness.MaxLargestReplicas {
@@ -106,14 +110,16 @@ func (s sizes) ofReplica(id partition.ID, largest []liveness.ReplicaSize) int64 
 	return smallest
 }
 
-// spaceOf returns the disk space of the nodes that report a headroom. Because heartbeats lag behind the map, it
-// adjusts their figures for the recent moves (D2 to D4).
+// spaceOf returns the disk space of the nodes that report a headroom, which is the space that moves must leave free
+// for writes. Because heartbeats lag behind the map, spaceOf adjusts their figures for the recent moves (D2 to D4).
 func (r *Rebalancer) spaceOf(now time.Duration, s sizes) map[partition.NodeID]partition.Space {
 	incoming := map[partition.NodeID]int64{}
 	outgoing := map[partition.NodeID]int64{}
 	for v := range r.recent {
 		size := s.of(v.partition)
 		incoming[v.to] += size
+
+		// A stuck move may never free the space of its outgoing replica.
 		if move, isMoving := s.m.Move(v.partition); !isMoving || !r.isStuck(move, s.health) {
 			outgoing[v.from] += size
 		}
