@@ -10,8 +10,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// An accepted log may lack acknowledged writes, whose sequence numbers the partition would then reuse. Accepting a
-// log therefore begins a new lineage, in which no earlier ETag matches (rule T5).
+// A log is unverified if its node has crashed, and the log has not been compared with another one since. If it is
+// accepted anyway, it may lack acknowledged writes, whose sequence numbers the partition would then reuse. Accepting a
+// log therefore begins a new lineage, in which no earlier ETag matches (rule T5). The switchpoint records where the
+// accepted log ended.
 //
 // The lineage and its switchpoint enter the map together. Without the switchpoint, another copy could not tell whether
 // it may join the lineage or must preserve some entries. A log is accepted only in the epoch in which it was reported,
@@ -38,11 +40,12 @@ func (t *txn) acceptLogs(c AcceptLogs) (r Result) {
 	}
 
 	for _, l := range c.Logs {
-		r.Partitions = append(r.Partitions, PartitionResult{Partition: l.Partition, Err: t.acceptLog(l)})
+		err := t.acceptLog(l)
+		r.Partitions = append(r.Partitions, PartitionResult{Partition: l.Partition, Err: err})
 	}
 
-	// If every log was skipped, the command fails with the first reason.
-	if len(t.switchpoints) == 0 && len(c.Logs) > 0 {
+	allSkipped := len(c.Logs) > 0 && len(t.switchpoints) == 0
+	if allSkipped {
 		r.Err = r.Partitions[0].Err
 	}
 	return r
@@ -69,7 +72,8 @@ func (t *txn) acceptLog(l AcceptedLog) error {
 // deriveLineage returns a lineage that is deterministic but as good as a random one, because the history's hash is
 // different for every command, even after the coordinators are restored from a backup.
 func (t *txn) deriveLineage(c *partition.Configuration) uint32 {
-	return uint32(xxhash.Sum64String(fmt.Sprintf("%d/%d", t.bookkeeping.History.Hash, c.Lineage)))
+	seed := fmt.Sprintf("%d/%d", t.bookkeeping.History.Hash, c.Lineage)
+	return uint32(xxhash.Sum64String(seed))
 }
 
 // mergeSwitchpoints returns a new list in the order of partition.Map.Switchpoints.
@@ -88,7 +92,7 @@ func (n *eventRecorder) acceptLogs(c AcceptLogs, r Result) {
 		if r.Partitions[i].Err != nil {
 			continue
 		}
-		n.gather("accepted-log", l.Node, l.Partition, 0, func() (Event, string) {
+		n.gather("accepted-log", l.Node, l.Partition, noDuration, func() (one Event, many string) {
 			e := Event{
 				Kind:     "recovery",
 				Severity: severityWarning,

@@ -6,9 +6,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The map records the last scheduled backup and the node whose turn is next. Alerts rely on this record, so it must
-// never hide that backups have stopped. A report therefore counts only for the schedule's current URL, and no backup
-// is dated later than its log entry.
+// The map records the last scheduled backup, and the node whose turn it is to make the next one. Alerts rely on this
+// record, so it must never hide that backups have stopped. A report therefore counts only for the schedule's current
+// URL, and no backup is dated later than its log entry.
 //
 // Because a report may arrive late or twice, an older backup never replaces a newer one, and only the node whose turn
 // it is can pass the turn on.
@@ -27,16 +27,20 @@ func (t *txn) recordBackup(r partition.BackupReport) error {
 	next := t.old.Backups
 	r.Made.Time = min(r.Made.Time, now)
 	next.Since = min(next.Since, now)
-	isNewer := r.Made.Time >= next.Last.Time || next.Last.Time > now
-	if r.Made.Name != "" && r.Made.Name != next.Last.Name && isNewer {
+
+	isAnotherBackup := r.Made.Name != "" && r.Made.Name != next.Last.Name
+	isNewer := r.Made.Time >= next.Last.Time
+	lastIsMisdated := next.Last.Time > now
+	if isAnotherBackup && (isNewer || lastIsMisdated) {
 		next.Last = r.Made
 	}
 
 	if r.Node == t.old.BackupNode() {
-		next.Turn = r.Node
 		next.Failure = r.Failure
-		next.FailedNode = ""
-		if r.Failure != "" {
+		if r.Failure == "" {
+			next.Turn = r.Node
+			next.FailedNode = ""
+		} else {
 			next.Turn = t.old.NextBackupNode(r.Node)
 			next.FailedNode = r.Node
 		}

@@ -14,7 +14,7 @@ import (
 //     one takes effect, and a late change has no effect (rule C1).
 //   - A new primary must have been in sync or eligible. Only the primary promotes a learner, naming its store and
 //     incarnation, because only the primary knows what that process has on disk (rule K2).
-//   - A marked copy is never removed if it is the last one that is in sync or eligible (rule C9).
+//   - A copy that is marked as corrupt is never removed if it is the last one that is in sync or eligible (rule C9).
 //
 // An unsafe recovery is the exception. It begins a new lineage, because it reuses the sequence numbers of lost writes.
 
@@ -69,6 +69,7 @@ func (t *txn) changePartition(c *partition.Change) error {
 	t.completeMoveWith(cur, &next)
 	t.setPartition(next)
 
+	// A node can propose a change only if it has adopted a configuration of the partition.
 	if c.Proposer != "" {
 		t.bookkeeping.markAdopted(c.Partition)
 	}
@@ -162,6 +163,7 @@ func (t *txn) partitionInEpoch(
 	return cur, nil
 }
 
+// loseMarked accepts or rejects each loss of a corrupt replica on its own.
 func (t *txn) loseMarked(losses []Loss) []PartitionResult {
 	results := make([]PartitionResult, len(losses))
 	for i, l := range losses {
@@ -170,7 +172,7 @@ func (t *txn) loseMarked(losses []Loss) []PartitionResult {
 	return results
 }
 
-// applyLoss removes one marked replica, unless no other replica is in sync or eligible.
+// applyLoss removes one corrupt replica, unless no other replica is in sync or eligible.
 func (t *txn) applyLoss(l Loss) error {
 	cur, err := t.unchangedPartition(l.Partition, l.Epoch)
 	if err != nil {
@@ -211,7 +213,7 @@ func (t *txn) recoverPartition(c RecoverPartition) error {
 	}
 
 	next := reconfigure(cur, []partition.Replica{r}, r.Node)
-	t.applyOverride(cur, next, r, false)
+	t.applyOverride(cur, next, r, safeRecovery)
 	return nil
 }
 
@@ -222,7 +224,7 @@ func (t *txn) unsafeRecoverPartition(c UnsafeRecoverPartition) error {
 	if err != nil {
 		return err
 	}
-	if c.Lineage == 0 || c.Lineage == cur.Lineage {
+	if !isNewLineage(cur, c.Lineage) {
 		return fmt.Errorf("unsafe recovery of %v: %w: lineage %d is not new", c.Partition, ErrInvalid, c.Lineage)
 	}
 
@@ -241,20 +243,28 @@ func (t *txn) unsafeRecoverPartition(c UnsafeRecoverPartition) error {
 		Replicas:  []partition.Replica{r},
 		Learners:  exclude(all, []partition.Replica{r}),
 	}
-	t.applyOverride(cur, next, r, true)
+	t.applyOverride(cur, next, r, unsafeRecovery)
 	t.restartRestore(c.Lineage)
 	return nil
 }
 
+// recoveryKind tells whether a recovery may lose acknowledged writes.
+type recoveryKind uint8
+
+const (
+	safeRecovery recoveryKind = iota
+	unsafeRecovery
+)
+
 // applyOverride sets the partition's configuration and records the override. An ephemeral cluster keeps no record,
 // because its recoveries are automatic and the list would grow without limit.
 func (t *txn) applyOverride(
-	cur *partition.Configuration, next partition.Configuration, r partition.Replica, unsafe bool,
+	cur *partition.Configuration, next partition.Configuration, r partition.Replica, kind recoveryKind,
 ) {
 	if !t.old.Settings.Ephemeral {
 		t.bookkeeping.Overrides = append(slices.Clip(t.bookkeeping.Overrides), Override{
 			Index:     t.index,
-			Unsafe:    unsafe,
+			Unsafe:    kind == unsafeRecovery,
 			Partition: cur.ID,
 			Replica:   r,
 			Epoch:     next.Epoch,
@@ -265,56 +275,4 @@ func (t *txn) applyOverride(
 
 	t.bookkeeping.markAdopted(cur.ID)
 	t.setPartition(next)
-}
-
-// NewLineage gives every partition a new lineage. In-sync and eligible replicas keep their data, and earlier
-// ETags and cursors match nothing. An operator runs it after the whole cluster was restored from a backup,
-// because the partitions then reuse their sequence numbers.
-type NewLineage struct {
-	Mask uint32 // a random number that is combined with each lineage by XOR
-}
-
-func (t *txn) newLineage(c NewLineage) error {
-	switch {
-	case t.old.Application != DataNodeApplication:
-		return fmt.Errorf("%w: the cluster serves application %q, whose servers would copy all their data again",
-			ErrInvalid, t.old.Application)
-	case !t.old.Placed():
-		return ErrNotPlaced
-	}
-
-	for _, p := range t.old.Partitions {
-		if p.Primary == "" {
-			return fmt.Errorf("%w: %v has no primary; see holdfast status, then retry the command", ErrStale, p.ID)
-		}
-		if c.Mask == 0 || c.Mask == p.Lineage {
-			return fmt.Errorf("%w: the random number does not fit; retry the command", ErrInvalid)
-		}
-	}
-
-	for _, p := range t.old.Partitions {
-		p.Epoch++
-		p.Lineage ^= c.Mask
-		t.setPartition(p)
-	}
-	t.bookkeeping.LineageMasks = append(slices.Clip(t.bookkeeping.LineageMasks), c.Mask)
-	return nil
-}
-
-// continuesLineage reports whether a replica holds the data of the partition's lineage. Its node may have
-// stopped before learning of a NewLineage, or of the unsafe recovery that chose the replica.
-func (m *bookkeeping) continuesLineage(
-	c *partition.Configuration, r partition.Replica, stored *partition.StoredReplica,
-) bool {
-	// Walk back through the earlier lineages by undoing the masks, newest first.
-	lineage := c.Lineage
-	for i := len(m.LineageMasks); ; i-- {
-		if stored.Lineage == lineage || m.isOverrideSource(c.ID, lineage, r, stored.Epoch) {
-			return true
-		}
-		if i == 0 {
-			return false
-		}
-		lineage ^= m.LineageMasks[i-1]
-	}
 }

@@ -92,7 +92,8 @@ func (u Upgrade) Behind(m *partition.Map) (highest partition.ClusterVersion, nam
 
 // RaiseAt returns when the leader will raise the cluster version, or false if it does not plan to.
 func (u Upgrade) RaiseAt(m *partition.Map) (access.Time, bool) {
-	return u.Since + access.Time(UpgradeDelay.Milliseconds()), u.Common > m.ClusterVersion && !u.Held
+	isPlanned := u.Common > m.ClusterVersion && !u.Held
+	return u.Since + access.Time(UpgradeDelay.Milliseconds()), isPlanned
 }
 
 // Due returns the command that raises the cluster version, and whether the leader should propose it now.
@@ -104,17 +105,24 @@ func (u Upgrade) Due(m *partition.Map, now access.Time) (SetClusterVersion, bool
 // Finish returns an operator's command that raises the cluster version immediately and releases a hold. It fails if
 // only some of the processes know a higher cluster version.
 func (u Upgrade) Finish(m *partition.Map) (SetClusterVersion, error) {
-	if highest, behind := u.Behind(m); u.Common <= m.ClusterVersion && highest > m.ClusterVersion {
+	highest, behind := u.Behind(m)
+	isPartlyUpgraded := u.Common <= m.ClusterVersion && highest > m.ClusterVersion
+	if isPartlyUpgraded {
 		slices.SortFunc(behind, sortorder.NaturalCompare)
-		names := strings.Join(behind[:min(len(behind), maxEventNodes)], ", ")
-		if more := len(behind) - maxEventNodes; more > 0 {
-			names += fmt.Sprintf(" and %d more", more)
-		}
 		return SetClusterVersion{}, fmt.Errorf("cluster version %d is unknown to %s: "+
-			"start them with the new release, or remove them from the cluster", highest, names)
+			"start them with the new release, or remove them from the cluster", highest, abbreviateNames(behind))
 	}
 
-	return SetClusterVersion{From: m.ClusterVersion, To: max(m.ClusterVersion, u.Common).Mark(), ByOperator: true}, nil
+	target := max(m.ClusterVersion, u.Common)
+	return SetClusterVersion{From: m.ClusterVersion, To: target.Mark(), ByOperator: true}, nil
+}
+
+// abbreviateNames lists as many names as an event would, and counts the rest.
+func abbreviateNames(names []string) string {
+	if len(names) <= maxEventNodes {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:maxEventNodes], ", "), len(names)-maxEventNodes)
 }
 
 // update recomputes Common after a command that may have changed it. Until a coordinator is recorded, Common
@@ -195,7 +203,7 @@ func (m *Machine) checkOwnClusterVersion(c Command) error {
 func (n *eventRecorder) setClusterVersion(c SetClusterVersion) {
 	text := fmt.Sprintf("Cluster version raised from %d to %d: releases before %s cannot run any more",
 		c.From, c.To.ClusterVersion, c.To.Release)
-	if c.To.ClusterVersion == c.From {
+	if c.To.ClusterVersion == c.From { // the command only released a hold
 		text = fmt.Sprintf("Cluster version not held: it is %d, "+
 			"and is raised a day after all processes know a higher one", c.From)
 	}

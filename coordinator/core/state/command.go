@@ -64,7 +64,8 @@ type RegisterNode struct {
 	StartsEmpty bool
 	// ClusterVersion is the highest cluster version that the node has stored or seen in a map.
 	ClusterVersion partition.ClusterVersion
-	Trial          bool `cluster_version:"trial"` // the registration counts in Node.Trial
+	// Trial exists only to test upgrades. It makes the registration count in Node.Trial.
+	Trial bool `cluster_version:"trial"`
 }
 
 // SetMetadata changes the metadata of a node. Each incarnation numbers its changes, so that a late command cannot
@@ -110,7 +111,7 @@ type FailNode struct {
 	Silence   time.Duration
 }
 
-// LoseReplicas treats marked replicas as lost, so that none becomes primary while a better copy exists (rule C9). Each
+// LoseReplicas treats corrupt replicas as lost, so that none becomes primary while a better copy exists (rule C9). Each
 // becomes a learner that is not eligible, regardless of min-in-sync, and its node then discards the copy. Each loss is
 // accepted or rejected on its own.
 type LoseReplicas struct {

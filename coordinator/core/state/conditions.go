@@ -150,21 +150,7 @@ func (s EventState) HasCapacityFor(kind ConditionKind) bool {
 
 // record applies a RecordEvents command.
 func (l *eventLog) record(m *partition.Map, c RecordEvents) {
-	if e := c.Election; e.Term != 0 && e.Term != l.Term {
-		l.Term = e.Term
-		event := Event{
-			Kind:    "coordinator",
-			Subject: e.Leader,
-			Text:    fmt.Sprintf("Elected leader in term %d", e.Term),
-			Took:    e.Leaderless,
-		}
-		if e.IsOutage {
-			event.Severity = severityWarning
-			event.Code = "no-leader"
-			event.Text += ". Before, the coordinators had no leader, so no failover was possible"
-		}
-		l.add(event)
-	}
+	l.recordElection(c.Election)
 
 	for _, e := range c.Ended {
 		l.end(m, e)
@@ -179,6 +165,27 @@ func (l *eventLog) record(m *partition.Map, c RecordEvents) {
 			l.begin(m, begun)
 		}
 	}
+}
+
+// recordElection adds the event of an election, once per term.
+func (l *eventLog) recordElection(e Election) {
+	if e.Term == 0 || e.Term == l.Term {
+		return
+	}
+
+	l.Term = e.Term
+	event := Event{
+		Kind:    "coordinator",
+		Subject: e.Leader,
+		Text:    fmt.Sprintf("Elected leader in term %d", e.Term),
+		Took:    e.Leaderless,
+	}
+	if e.IsOutage {
+		event.Severity = severityWarning
+		event.Code = "no-leader"
+		event.Text += ". Before, the coordinators had no leader, so no failover was possible"
+	}
+	l.add(event)
 }
 
 func (l *eventLog) findCondition(kind ConditionKind, subject string) (int, bool) {
@@ -196,9 +203,11 @@ func (l *eventLog) begin(m *partition.Map, c Condition) {
 	c.Since = l.Now
 
 	// A finding that became more severe replaces its milder condition, but keeps the start time.
-	for milder := c.Kind - 1; c.Kind.IsFinding() && milder.IsFinding(); milder-- {
-		if before, wasActive := l.forget(milder, c.Subject); wasActive {
-			c.Since = before.Since
+	if c.Kind.IsFinding() {
+		for milder := c.Kind - 1; milder >= FindingInfo; milder-- {
+			if before, wasActive := l.forget(milder, c.Subject); wasActive {
+				c.Since = before.Since
+			}
 		}
 	}
 
@@ -208,7 +217,11 @@ func (l *eventLog) begin(m *partition.Map, c Condition) {
 	case isActive && l.Conditions[i].HasSpreadTo(c.Partitions):
 		c.Since = l.Conditions[i].Since
 		l.Conditions[i] = c
-	case isActive, !isKnownKind, !(EventState{Conditions: l.Conditions}).HasCapacityFor(c.Kind):
+	case isActive:
+		return // there is nothing new to report
+	case !isKnownKind:
+		return // this binary cannot describe the condition
+	case !(EventState{Conditions: l.Conditions}).HasCapacityFor(c.Kind):
 		return
 	default:
 		l.Conditions = slices.Insert(l.Conditions, i, c)
@@ -269,56 +282,65 @@ func (l *eventLog) forget(kind ConditionKind, subject string) (Condition, bool) 
 
 // endSettled ends the conditions that the map shows to be over: a node has caught up, or is drained.
 func (l *eventLog) endSettled(m *partition.Map) {
-	var open []Condition
+	var derived []Condition
 	for _, c := range l.Conditions {
 		if !c.Kind.IsReported() {
-			open = append(open, c)
+			derived = append(derived, c)
 		}
 	}
-	if len(open) == 0 {
+	if len(derived) == 0 {
 		return
 	}
 
-	anyDraining := slices.ContainsFunc(open, func(c Condition) bool { return c.Kind == draining })
-	isBehind, hasReplicas := replicaHolders(m, anyDraining)
-	for _, c := range open {
+	isBehind := nodesBehind(m)
+	var hasReplicas map[partition.NodeID]bool
+	if slices.ContainsFunc(derived, func(c Condition) bool { return c.Kind == draining }) {
+		hasReplicas = replicaHolders(m) // this takes much longer, and only drains need it
+	}
+
+	for _, c := range derived {
 		n, known := m.Node(partition.NodeID(c.Subject))
 		switch {
 		case !known:
 			l.forget(c.Kind, c.Subject)
 		case c.Kind == outOfSync && isBehind[n.ID], c.Kind == draining && hasReplicas[n.ID]:
-		// The condition persists.
+			continue // the condition persists
 		case c.Kind == outOfSync && n.Membership != partition.Active:
 			// The node's learners may have moved away rather than caught up.
 			l.forget(c.Kind, c.Subject)
 		default:
-			l.endBatches()
+			l.endBatches() // the events that led to the end come first
 			l.end(m, ConditionEnd{Kind: c.Kind, Subject: c.Subject})
 		}
 	}
 }
 
-// replicaHolders returns the nodes that hold a learner which is not the target of a move. If all is true, it also
-// finds the nodes that hold any replica, which takes much longer.
-func replicaHolders(m *partition.Map, all bool) (isBehind, hasReplicas map[partition.NodeID]bool) {
-	isBehind = map[partition.NodeID]bool{}
-	hasReplicas = map[partition.NodeID]bool{}
+// nodesBehind returns the nodes that hold a learner which is not the target of a move.
+func nodesBehind(m *partition.Map) map[partition.NodeID]bool {
+	isBehind := map[partition.NodeID]bool{}
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		for _, r := range c.Learners {
 			if move, moving := m.Move(c.ID); !moving || move.To != r.Node {
 				isBehind[r.Node] = true
 			}
-			hasReplicas[r.Node] = true
-		}
-
-		if all {
-			for _, r := range c.Replicas {
-				hasReplicas[r.Node] = true
-			}
 		}
 	}
-	return isBehind, hasReplicas
+	return isBehind
+}
+
+// replicaHolders returns the nodes that hold an in-sync replica or a learner.
+func replicaHolders(m *partition.Map) map[partition.NodeID]bool {
+	holders := map[partition.NodeID]bool{}
+	for i := range m.Partitions {
+		for _, r := range m.Partitions[i].Replicas {
+			holders[r.Node] = true
+		}
+		for _, r := range m.Partitions[i].Learners {
+			holders[r.Node] = true
+		}
+	}
+	return holders
 }
 
 // nodeNamed returns a list of the one node with this name, or nil if the map contains no such node.

@@ -66,18 +66,18 @@ func (l *eventLog) recordDeletions(c RecordDeletions) {
 }
 
 func (l *eventLog) makeRoomForDeletion() {
-	count, i := FindDeletionToDrop(len(l.Events), func(i int) (kind, subject string) {
+	deletions, victim := FindDeletionToDrop(len(l.Events), func(i int) (kind, subject string) {
 		return l.Events[i].Kind, l.Events[i].Subject
 	})
-	if count >= MaxDeletionEvents {
-		l.Events = slices.Delete(l.Events, i, i+1)
+	if deletions >= MaxDeletionEvents {
+		l.Events = slices.Delete(l.Events, victim, victim+1)
 	}
 }
 
 // FindDeletionToDrop counts the deletions among n events, of which event 0 is the oldest. It also returns the index
 // of the oldest deletion by the busiest caller. An application that keeps clearing its cache thus displaces its own
 // events, rather than the record of an operator's mistake.
-func FindDeletionToDrop(n int, event func(i int) (kind, subject string)) (count, index int) {
+func FindDeletionToDrop(n int, event func(i int) (kind, subject string)) (deletions, index int) {
 	counts := map[string]int{}
 	oldest := map[string]int{}
 	busiest := ""
@@ -91,13 +91,13 @@ func FindDeletionToDrop(n int, event func(i int) (kind, subject string)) (count,
 		if counts[caller] == 0 {
 			oldest[caller] = i
 		}
-		count++
+		deletions++
 		counts[caller]++
 		if counts[caller] > counts[busiest] {
 			busiest = caller
 		}
 	}
-	return count, oldest[busiest]
+	return deletions, oldest[busiest]
 }
 
 func describeDeletion(d partition.Deletion) string {

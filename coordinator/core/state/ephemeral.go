@@ -40,7 +40,7 @@ const maxExpiredNodes = 256
 
 // checkEphemeral decides whether an incarnation may join an ephemeral cluster. known is the node in the map, or nil.
 func (t *txn) checkEphemeral(known *partition.Node, c *RegisterNode) error {
-	_, expired := t.lastIncarnation(c.Node.ID, c.Node.Store)
+	_, expired := t.lastIncarnation(c.Node.ID, c.Node.Store) // expireNode retires the store
 	switch {
 	case expired:
 		return fmt.Errorf("%w: its lease has expired, and it was removed; start the process again", ErrOldIncarnation)
@@ -60,7 +60,8 @@ func (t *txn) checkEphemeral(known *partition.Node, c *RegisterNode) error {
 func (m *Machine) CheckLease(c *RegisterNode) error {
 	t := &txn{old: m.Map(), bookkeeping: &m.bookkeeping}
 	known, exists := t.old.Node(c.Node.ID)
-	if !t.old.Settings.Ephemeral || !exists || known.Incarnation() == c.Node.Incarnation() {
+	replacesAnother := exists && known.Incarnation() != c.Node.Incarnation()
+	if !t.old.Settings.Ephemeral || !replacesAnother {
 		return nil
 	}
 	if t.bookkeeping.Frozen.IsFrozen() || t.showsForeignHistory(c) {
@@ -70,22 +71,24 @@ func (m *Machine) CheckLease(c *RegisterNode) error {
 	if err := t.checkEphemeral(known, c); errors.Is(err, ErrPreviousMayRun) {
 		return err
 	}
-	return nil
+	return nil // the machine reports any other error when it applies the registration
 }
 
 func (t *txn) expireNode(c ExpireNode) error {
 	n, known := t.old.Node(c.Node)
+	isCurrent := known && n.Incarnation() == c.Incarnation
 	switch {
 	case !t.old.Settings.Ephemeral:
 		return fmt.Errorf("expire node %q: %w: the cluster is not ephemeral", c.Node, ErrInvalid)
-	case c.AppliedTerm != c.Term, !known, n.Incarnation() != c.Incarnation:
+	case c.AppliedTerm != c.Term || !isCurrent:
 		return fmt.Errorf("expire incarnation %v of node %q in term %d: %w", c.Incarnation, c.Node, c.Term, ErrStale)
 	}
 
 	t.deleteNodeWithReplicas(n, c.LiveNodes)
 	t.bookkeeping.retireStore(n)
-	excess := max(0, len(t.bookkeeping.RetiredStores)-maxExpiredNodes)
-	t.bookkeeping.RetiredStores = t.bookkeeping.RetiredStores[excess:]
+	if excess := len(t.bookkeeping.RetiredStores) - maxExpiredNodes; excess > 0 {
+		t.bookkeeping.RetiredStores = t.bookkeeping.RetiredStores[excess:]
+	}
 
 	for i := range t.partitions {
 		t.partitions[i].Unavailable = nil // an ephemeral replica never comes back
@@ -123,7 +126,7 @@ func (t *txn) checkEmpty(next *partition.Configuration) error {
 		return fmt.Errorf("%w: want min-in-sync %d", ErrInvalid, cur.MinInSync)
 	case len(cur.Replicas)+len(cur.Eligible) > 0:
 		return fmt.Errorf("%w: it still has replicas", ErrStale)
-	case next.Lineage == 0, next.Lineage == cur.Lineage, !listsOnlyPrimary(next):
+	case !isNewLineage(cur, next.Lineage) || !listsOnlyPrimary(next):
 		return fmt.Errorf("%w: want a new lineage, and one replica that is the primary", ErrInvalid)
 	}
 

@@ -2,6 +2,7 @@ package state
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -26,6 +27,9 @@ const (
 	// maxBatches limits the events that still collect partitions.
 	maxBatches = 64
 )
+
+// noDuration is the Took of an event that measures no time.
+const noDuration time.Duration = 0
 
 // The severities of events.
 const (
@@ -99,12 +103,14 @@ func (l *eventLog) add(e Event) {
 	if e.Severity == "" {
 		e.Severity = severityInfo
 	}
-	e.ID = max(l.lastID()+1, uint64(max(0, l.Now)))
+	unixMilli := uint64(max(0, l.Now))
+	e.ID = max(l.lastID()+1, unixMilli)
 
 	e.Subject = printable(e.Subject, partition.MaxNameSize)
 	e.Text = printable(e.Text, maxEventText)
 	e.Took = max(0, e.Took)
-	e.Nodes = slices.DeleteFunc(firstOf(e.Nodes, maxEventNodes), func(n partition.NodeID) bool { return !n.IsValid() })
+	e.Nodes = firstOf(e.Nodes, maxEventNodes)
+	e.Nodes = slices.DeleteFunc(e.Nodes, func(n partition.NodeID) bool { return !n.IsValid() })
 	e.Partitions = firstOf(e.Partitions, maxEventPartitions)
 
 	for len(l.Events) >= MaxEvents {
@@ -136,12 +142,8 @@ func (l *eventLog) dropOne() {
 func (l *eventLog) gather(
 	code string, node partition.NodeID, id partition.ID, took time.Duration, begin func() (one Event, many string),
 ) *Event {
-	i := len(l.Batches) - 1
-	for i >= 0 && (l.Batches[i].Code != code || l.Batches[i].Event.Subject != string(node)) {
-		i--
-	}
-
-	if i < 0 {
+	b := l.findBatch(code, node)
+	if b == nil {
 		if len(l.Batches) >= maxBatches {
 			l.endBatches()
 		}
@@ -149,11 +151,10 @@ func (l *eventLog) gather(
 		e.Time = l.Now
 		e.Subject = string(node)
 		e.Text = printable(e.Text, maxEventText)
-		i = len(l.Batches)
 		l.Batches = append(l.Batches, eventBatch{Code: code, Event: e, Many: printable(many, maxEventText)})
+		b = &l.Batches[len(l.Batches)-1]
 	}
 
-	b := &l.Batches[i]
 	b.Count++
 	b.Event.Took = max(b.Event.Took, took)
 	if len(b.Event.Partitions) < maxEventPartitions {
@@ -162,12 +163,23 @@ func (l *eventLog) gather(
 	return &b.Event
 }
 
+// findBatch returns the open batch with this code and node, or nil.
+func (l *eventLog) findBatch(code string, node partition.NodeID) *eventBatch {
+	for i := len(l.Batches) - 1; i >= 0; i-- {
+		if b := &l.Batches[i]; b.Code == code && b.Event.Subject == string(node) {
+			return b
+		}
+	}
+	return nil
+}
+
 // endBatches turns all batches into events.
 func (l *eventLog) endBatches() {
 	for _, b := range l.Batches {
 		if b.Count > 1 {
-			b.Event.Text = count(b.Count, "", b.Many)
+			b.Event.Text = strconv.Itoa(b.Count) + " " + b.Many
 		} else if b.Event.Kind == "move" && len(b.Event.Partitions) == 1 {
+			// The text of a single move already names its nodes, but not its partition.
 			b.Event.Subject = b.Event.Partitions[0].String()
 		}
 		l.add(b.Event)
@@ -185,12 +197,13 @@ func (l *eventLog) since(t access.Time) time.Duration {
 // texts that operators print in their terminals.
 func printable(text string, size int) string {
 	text = strings.ToValidUTF8(text[:min(len(text), size)], "")
-	return strings.Clone(strings.Map(func(r rune) rune {
+	text = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return ' '
 		}
 		return r
-	}, text))
+	}, text)
+	return strings.Clone(text) // a substring would keep the whole original in memory
 }
 
 // firstOf returns a copy of the first n elements, or nil.

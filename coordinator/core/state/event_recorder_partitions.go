@@ -33,16 +33,16 @@ func (n *eventRecorder) failNode(c FailNode, r Result) {
 func (n *eventRecorder) changes(list []partition.Change, r Result, failure *FailNode) {
 	for i := range list {
 		if r.Partitions[i].Err == nil {
-			n.partition(list[i].Partition, list[i].Reason, failure)
+			n.recordPartition(list[i].Partition, causeOf(&list[i], failure))
 		}
 	}
 }
 
-// losses records the accepted losses of marked replicas.
+// losses records the accepted losses of corrupt replicas.
 func (n *eventRecorder) losses(list []Loss, r Result) {
 	for i, loss := range list {
 		if r.Partitions[i].Err == nil {
-			n.partition(loss.Partition, fmt.Sprintf("the copy is corrupt on %s", loss.Node), nil)
+			n.recordPartition(loss.Partition, changeCause{reason: fmt.Sprintf("the copy is corrupt on %s", loss.Node)})
 		}
 	}
 }
@@ -51,48 +51,63 @@ func (n *eventRecorder) losses(list []Loss, r Result) {
 func (n *eventRecorder) allPartitions(reason string) {
 	for i := range n.old.Partitions {
 		if n.old.Partitions[i].Epoch != n.next.Partitions[i].Epoch {
-			n.partition(partition.ID(i), reason, nil)
+			n.recordPartition(partition.ID(i), changeCause{reason: reason})
 		}
 	}
 }
 
-// partition records a partition's new primary, and its replicas that are no longer in sync.
-func (n *eventRecorder) partition(id partition.ID, reason string, failure *FailNode) {
+// changeCause is why a partition changed.
+type changeCause struct {
+	reason     string
+	isShutdown bool          // a node is shutting down
+	isFailure  bool          // a node has failed
+	silence    time.Duration // how long ago that node failed
+}
+
+// causeOf returns the cause of a change. failure is nil unless the change is part of a FailNode.
+func causeOf(change *partition.Change, failure *FailNode) changeCause {
+	switch {
+	case failure == nil:
+		return changeCause{reason: change.Reason}
+	case failure.Suspicion == nil:
+		return changeCause{reason: string(failure.Node) + " is shutting down", isShutdown: true}
+	default: // the suspicion's own event gives the details
+		return changeCause{reason: string(failure.Node) + " has failed", isFailure: true, silence: failure.Silence}
+	}
+}
+
+// recordPartition records a partition's new primary, and its replicas that are no longer in sync.
+func (n *eventRecorder) recordPartition(id partition.ID, cause changeCause) {
 	before, after := &n.old.Partitions[id], &n.next.Partitions[id]
 
 	severity := severityWarning
-	took := time.Duration(0)
-	isShutdown := failure != nil && failure.Suspicion == nil
-	if isShutdown {
+	if cause.isShutdown {
 		severity = severityInfo
-		reason = string(failure.Node) + " is shutting down"
-	} else if failure != nil {
-		took = failure.Silence
-		reason = string(failure.Node) + " has failed" // the suspicion's own event gives the details
 	}
 
 	gather := func(code string, e Event, node partition.NodeID, took time.Duration, one, many string) {
 		n.gather(code, node, id, took, func() (Event, string) {
 			e.Nodes = []partition.NodeID{node}
-			e.Text = withReason("1 "+one, reason)
-			return e, withReason(many, reason)
+			e.Text = withReason("1 "+one, cause.reason)
+			return e, withReason(many, cause.reason)
 		})
 	}
 
 	move, moving := n.old.Move(id)
 	switch {
 	case before.Primary == after.Primary:
-	// There was no failover.
+		// There was no failover.
 	case after.Primary == "":
-		gather("no-primary", Event{Kind: "failover", Severity: severityCritical}, before.Primary, 0,
+		gather("no-primary", Event{Kind: "failover", Severity: severityCritical}, before.Primary, noDuration,
 			"partition has no primary", "partitions have no primary")
-	case isShutdown:
-		gather("handover", Event{Kind: "restart"}, before.Primary, 0,
+	case cause.isShutdown:
+		gather("handover", Event{Kind: "restart"}, before.Primary, noDuration,
 			"partition was handed over", "partitions were handed over")
-	case failure == nil && moving && partition.Successor(move, before) == after.Primary:
-	// The move's own event covers this handover.
+	case !cause.isFailure && moving && partition.Successor(move, before) == after.Primary:
+		// The move's own event covers this handover.
 	default:
-		gather("new-primary", Event{Kind: "failover", Severity: severity}, cmp.Or(before.Primary, after.Primary), took,
+		subject := cmp.Or(before.Primary, after.Primary) // the partition may have had no primary
+		gather("new-primary", Event{Kind: "failover", Severity: severity}, subject, cause.silence,
 			"partition has a new primary", "partitions have a new primary")
 	}
 
@@ -100,7 +115,7 @@ func (n *eventRecorder) partition(id partition.ID, reason string, failure *FailN
 		if !after.IsLearner(r.Node) {
 			continue
 		}
-		gather("out-of-sync", Event{Kind: "replica", Severity: severity}, r.Node, 0,
+		gather("out-of-sync", Event{Kind: "replica", Severity: severity}, r.Node, noDuration,
 			"replica is out of sync", "replicas are out of sync")
 		if _, isActive := n.findCondition(outOfSync, string(r.Node)); !isActive {
 			n.begin(n.next, Condition{Kind: outOfSync, Subject: string(r.Node)})
@@ -114,63 +129,79 @@ func (n *eventRecorder) moves(c Command) {
 		return
 	}
 
-	cancelled := map[partition.ID]string{}
-	ends, _ := c.(EndMoves)
-	for _, e := range ends.Moves {
-		if e.Cancel {
-			cancelled[e.Partition] = cmp.Or(e.Reason, "it cannot be completed")
-		}
-	}
-
+	cancelled := cancelReasons(c)
 	diff := partition.Diff(&partition.Map{Moves: n.old.Moves}, &partition.Map{Moves: n.next.Moves}).Moves
 	for _, d := range diff {
 		if d.Old != nil {
 			n.endMove(d.Old, cancelled[d.Old.Partition])
 		}
 		if d.New != nil {
-			n.gatherMove(d.New, moveBegun, d.New.Reason, 0)
+			n.gatherMove(d.New, moveBegun, d.New.Reason, noDuration)
 			if i, known := n.findMoveStart(d.New); !known {
 				n.MoveStarts = slices.Insert(n.MoveStarts, i, moveStart{Version: d.New.StartVersion, Time: n.Now})
 			}
 		}
 	}
 
-	// Forget the start times that no move refers to any more.
 	if len(diff) > 0 {
-		inProgress := map[uint64]bool{}
-		for i := range n.next.Moves {
-			inProgress[n.next.Moves[i].StartVersion] = true
-		}
-		n.MoveStarts = slices.DeleteFunc(n.MoveStarts, func(s moveStart) bool { return !inProgress[s.Version] })
+		n.pruneMoveStarts()
 	}
 }
 
-func (l *eventLog) findMoveStart(v *partition.Move) (int, bool) {
-	return slices.BinarySearchFunc(l.MoveStarts, v.StartVersion, func(s moveStart, version uint64) int {
+// cancelReasons returns the reason for each move that a command cancels explicitly. No reason is empty.
+func cancelReasons(c Command) map[partition.ID]string {
+	ends, ok := c.(EndMoves)
+	if !ok {
+		return nil
+	}
+
+	reasons := map[partition.ID]string{}
+	for _, e := range ends.Moves {
+		if e.Cancel {
+			reasons[e.Partition] = cmp.Or(e.Reason, "it cannot be completed")
+		}
+	}
+	return reasons
+}
+
+// pruneMoveStarts forgets the start times that no move refers to any more.
+func (n *eventRecorder) pruneMoveStarts() {
+	inProgress := map[uint64]bool{}
+	for i := range n.next.Moves {
+		inProgress[n.next.Moves[i].StartVersion] = true
+	}
+	n.MoveStarts = slices.DeleteFunc(n.MoveStarts, func(s moveStart) bool { return !inProgress[s.Version] })
+}
+
+func (l *eventLog) findMoveStart(move *partition.Move) (int, bool) {
+	return slices.BinarySearchFunc(l.MoveStarts, move.StartVersion, func(s moveStart, version uint64) int {
 		return cmp.Compare(s.Version, version)
 	})
 }
 
 // endMove records the end of a move. If cancelReason is empty, the new map shows whether the move was completed.
-func (n *eventRecorder) endMove(v *partition.Move, cancelReason string) {
+func (n *eventRecorder) endMove(move *partition.Move, cancelReason string) {
 	took := time.Duration(0)
-	if i, known := n.findMoveStart(v); known {
+	if i, known := n.findMoveStart(move); known {
 		took = n.since(n.MoveStarts[i].Time)
 	}
 
-	c, placed := n.next.Partition(v.Partition)
-	if cancelReason == "" && placed && reflectsMove(c, v) {
-		n.gatherMove(v, moveCompleted, "", took)
-		return
+	c, placed := n.next.Partition(move.Partition)
+	switch {
+	case cancelReason != "":
+		n.gatherMove(move, moveCancelled, cancelReason, took)
+	case placed && reflectsMove(c, move):
+		n.gatherMove(move, moveCompleted, "" /* reason */, took)
+	default:
+		n.gatherMove(move, moveCancelled, "one of its nodes was removed, or is active again", took)
 	}
-	n.gatherMove(v, moveCancelled, cmp.Or(cancelReason, "one of its nodes was removed, or is active again"), took)
 }
 
 // reflectsMove reports whether a configuration is what the move set out to reach.
-func reflectsMove(c *partition.Configuration, v *partition.Move) bool {
-	hasArrived := v.To == "" || c.InSync(v.To)
-	hasHandedOver := v.Primary == "" || c.Primary == v.Primary
-	return hasArrived && hasHandedOver && !c.Contains(v.From)
+func reflectsMove(c *partition.Configuration, move *partition.Move) bool {
+	hasArrived := move.To == "" || c.InSync(move.To)
+	hasHandedOver := move.Primary == "" || c.Primary == move.Primary
+	return hasArrived && hasHandedOver && !c.Contains(move.From)
 }
 
 // moveStep is what happened to a move. The code is a part of eventBatch.Code; the text is human-readable.
@@ -183,33 +214,35 @@ var (
 )
 
 // gatherMove adds a move to the batch of its target node or, for a removal, of its source.
-func (n *eventRecorder) gatherMove(v *partition.Move, step moveStep, reason string, took time.Duration) {
-	node := cmp.Or(v.To, v.Primary, v.From)
+func (n *eventRecorder) gatherMove(move *partition.Move, step moveStep, reason string, took time.Duration) {
+	node := cmp.Or(move.To, move.Primary, move.From)
+
+	// In these formats, argument 1 is the source of the move, and argument 2 is node.
 	code := "move-replica"
 	one := "Move of a replica from %[1]s to %[2]s"
 	many := "moves of replicas to %[2]s"
 	switch {
-	case v.Primary != "":
+	case move.Primary != "":
 		code = "move-primary"
 		one = "Move of the primary to %[2]s"
 		many = "moves of primaries to %[2]s"
-	case v.From == "":
+	case move.From == "":
 		one = "Move of a new replica to %[2]s"
-	case v.To == "":
+	case move.To == "":
 		code = "remove-replica"
 		one = "Removal of the replica on %[2]s"
 		many = "removals of replicas on %[2]s"
 	}
 
-	e := n.gather(code+"/"+step.code, node, v.Partition, took, func() (Event, string) {
+	e := n.gather(code+"/"+step.code, node, move.Partition, took, func() (Event, string) {
 		describe := func(format string) string {
-			return withReason(n.withOperator(fmt.Sprintf(format, v.From, node)+" "+step.text), reason)
+			return withReason(n.withOperator(fmt.Sprintf(format, move.From, node)+" "+step.text), reason)
 		}
 		return Event{Kind: "move", Nodes: []partition.NodeID{node}, Text: describe(one)}, describe(many)
 	})
 
-	if v.From != "" && len(e.Nodes) < maxEventNodes && !slices.Contains(e.Nodes, v.From) {
-		e.Nodes = append(e.Nodes, v.From)
+	if move.From != "" && len(e.Nodes) < maxEventNodes && !slices.Contains(e.Nodes, move.From) {
+		e.Nodes = append(e.Nodes, move.From)
 	}
 }
 

@@ -28,7 +28,7 @@ type FrozenMap struct {
 }
 
 // IsFrozen reports whether the map is frozen.
-func (b FrozenMap) IsFrozen() bool { return b.Since != 0 }
+func (f FrozenMap) IsFrozen() bool { return f.Since != 0 }
 
 // RecoveryReport is what a node reports about itself and its disk while the map is frozen.
 type RecoveryReport struct {
@@ -78,11 +78,11 @@ func (t *txn) reportForeignMap(stamp partition.Stamp) {
 		return
 	}
 
-	b := &t.bookkeeping.Frozen
+	frozen := &t.bookkeeping.Frozen
 	t.freeze()
-	if stamp.Version > b.HighestVersion {
-		b.HighestVersion = stamp.Version
-		b.ReportsRevision = t.index
+	if stamp.Version > frozen.HighestVersion {
+		frozen.HighestVersion = stamp.Version
+		frozen.ReportsRevision = t.index
 	}
 }
 
@@ -145,33 +145,34 @@ func (t *txn) isForeignReplica(replica partition.StoredReplica) bool {
 // registerWhileFrozen records what a node reports. The registration is rejected until RecoverMap.
 // incarnationErr is the result of checkIncarnation.
 func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnationErr error) Result {
+	result := Result{Err: ErrMapFrozen}
 	conflicting := errors.Is(incarnationErr, ErrConflictingIncarnations)
-	if incarnationErr != nil && !conflicting && !errors.Is(incarnationErr, ErrMapFrozen) {
-		return Result{Err: incarnationErr}
-	}
-
-	r := Result{Err: ErrMapFrozen}
 	approved := conflicting && t.isApprovedAboveConflict(c)
-	if incarnationErr != nil && !approved {
-		r = Result{Err: incarnationErr, HighestIncarnation: t.addUnsettled(c, conflicting, false)}
-	}
-
-	// The report of a directory with a conflicting history counts only after an operator approves it.
-	if conflicting && !approved {
+	switch {
+	case incarnationErr == nil || approved:
+		// The data directory raises no questions.
+	case conflicting:
+		// The report of a directory with a conflicting history counts only after an operator approves it.
+		highest := t.addUnsettled(c, historiesConflict)
 		if t.showsForeignHistory(c) {
 			t.freeze()
 		}
-		return r
+		return Result{Err: incarnationErr, HighestIncarnation: highest}
+	case errors.Is(incarnationErr, ErrMapFrozen):
+		t.addUnsettled(c, mapIsOlder)
+		result.Err = incarnationErr
+	default:
+		return Result{Err: incarnationErr}
 	}
 
-	n.Weight = c.Node.Weight
+	n.Weight = c.Node.Weight // without the default, so that the recovery can keep the weight in the map
 	if err := t.recordReport(n, c, approved); err != nil {
-		if known, ok := t.old.Node(n.ID); ok && known.Store == n.Store && known.Incarnation() == n.Incarnation() {
+		if isInMap(t.old, &n) {
 			err = fmt.Errorf("%w; until then: %w", ErrMapFrozen, err) // the node waits, because it may be the right one
 		}
 		return Result{Err: err}
 	}
-	return r
+	return result
 }
 
 // checkFirstReport rejects a new store at an address other than the node's address in the map, because it could be
@@ -195,13 +196,13 @@ func (t *txn) checkFirstReport(n *partition.Node, c *RegisterNode) error {
 // directory, although its history conflicts with the map's.
 func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) error {
 	t.freeze()
-	b := &t.bookkeeping.Frozen
-	b.HighestVersion = max(b.HighestVersion, c.MapStamp.Version, c.AcceptedMapVersion)
+	frozen := &t.bookkeeping.Frozen
+	frozen.HighestVersion = max(frozen.HighestVersion, c.MapStamp.Version, c.AcceptedMapVersion)
 
-	i, known := b.reportIndex(n.ID)
+	i, known := frozen.reportIndex(n.ID)
 	var err error
 	if known {
-		err = checkNextReport(&b.Reports[i].Node, &n, c)
+		err = checkNextReport(&frozen.Reports[i].Node, &n, c)
 	} else {
 		err = t.checkFirstReport(&n, c)
 	}
@@ -221,18 +222,18 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 		r.AddressChanged = true
 		r.Approved = true
 	} else {
-		t.detectAddressChange(&r, c)
+		t.noteAddressChange(&r, c)
 	}
-	if known && b.Reports[i].equal(&r) {
+	if known && frozen.Reports[i].equal(&r) {
 		return nil
 	}
 
-	b.ReportsRevision = t.index
-	b.Reports = slices.Clone(b.Reports)
+	frozen.ReportsRevision = t.index
+	frozen.Reports = slices.Clone(frozen.Reports)
 	if known {
-		b.Reports[i] = r
+		frozen.Reports[i] = r
 	} else {
-		b.Reports = slices.Insert(b.Reports, i, r)
+		frozen.Reports = slices.Insert(frozen.Reports, i, r)
 	}
 	return nil
 }
@@ -265,8 +266,9 @@ func (t *txn) latestNode(id partition.NodeID) (*partition.Node, bool) {
 	return t.old.Node(id)
 }
 
-// detectAddressChange sets AddressChanged and Approved of a new report.
-func (t *txn) detectAddressChange(r *RecoveryReport, c *RegisterNode) {
+// noteAddressChange sets AddressChanged and Approved of a new report. If the node's earlier process may still be
+// running, it also lists the incarnation for an operator's approval.
+func (t *txn) noteAddressChange(r *RecoveryReport, c *RegisterNode) {
 	n := &r.Node
 	if previous, reported := t.bookkeeping.Frozen.report(n.ID); reported && previous.Node.Store == n.Store {
 		r.AddressChanged = previous.AddressChanged
@@ -278,24 +280,25 @@ func (t *txn) detectAddressChange(r *RecoveryReport, c *RegisterNode) {
 	if !isRestart {
 		return
 	}
-	if n.SameAddress(previous) && c.SilentIncarnation != previous.Incarnation() {
+	previousHasExited := n.SameAddress(previous) && c.SilentIncarnation != previous.Incarnation()
+	if previousHasExited {
 		return
 	}
 
 	r.AddressChanged = true
-	t.addUnsettled(c, false, true)
+	t.addUnsettled(c, addressHasChanged)
 	r.Approved = t.isApproved(c)
 }
 
 // approveReports marks the reports of an incarnation that an operator has approved. The map
 // changes only with RecoverMap.
 func (t *txn) approveReports(unsettled *UnsettledIncarnation) {
-	b := &t.bookkeeping.Frozen
-	b.ReportsRevision = t.index
-	b.Reports = slices.Clone(b.Reports)
+	frozen := &t.bookkeeping.Frozen
+	frozen.ReportsRevision = t.index
+	frozen.Reports = slices.Clone(frozen.Reports)
 
-	for i := range b.Reports {
-		r := &b.Reports[i]
+	for i := range frozen.Reports {
+		r := &frozen.Reports[i]
 		sameStore := r.Node.ID == unsettled.Node && r.Node.Store == unsettled.Store
 		if sameStore && r.Node.Incarnation() == unsettled.Incarnation && r.AddressChanged {
 			r.Approved = true
@@ -304,32 +307,30 @@ func (t *txn) approveReports(unsettled *UnsettledIncarnation) {
 }
 
 // reportIndex returns the position of a node's report in the list, or where to insert it.
-func (b *FrozenMap) reportIndex(id partition.NodeID) (int, bool) {
-	return slices.BinarySearchFunc(b.Reports, id, func(r RecoveryReport, id partition.NodeID) int {
+func (f *FrozenMap) reportIndex(id partition.NodeID) (int, bool) {
+	return slices.BinarySearchFunc(f.Reports, id, func(r RecoveryReport, id partition.NodeID) int {
 		return cmp.Compare(r.Node.ID, id)
 	})
 }
 
-func (b *FrozenMap) report(id partition.NodeID) (*RecoveryReport, bool) {
-	i, found := b.reportIndex(id)
+func (f *FrozenMap) report(id partition.NodeID) (*RecoveryReport, bool) {
+	i, found := f.reportIndex(id)
 	if !found {
 		return nil, false
 	}
-	return &b.Reports[i], true
+	return &f.Reports[i], true
 }
 
 // WithReported returns the map with the registering node replaced by its latest report. While the map is frozen,
 // that report is what the leader must compare a new incarnation with. WithReported returns m itself if the node has
 // not reported, or if the registering incarnation is the one in the map.
-func (b *FrozenMap) WithReported(m *partition.Map, registering *partition.Node) *partition.Map {
-	r, reported := b.report(registering.ID)
-	known, ok := m.Node(registering.ID)
-	isInMap := ok && known.Store == registering.Store && known.Incarnation() == registering.Incarnation()
-	if !reported || isInMap {
+func (f *FrozenMap) WithReported(m *partition.Map, registering *partition.Node) *partition.Map {
+	r, reported := f.report(registering.ID)
+	if !reported || isInMap(m, registering) {
 		return m
 	}
 
-	t := &txn{old: m}
+	t := &txn{old: m} // a scratch transaction copies the list of nodes and keeps it sorted
 	t.setNode(r.Node)
 	next := *m
 	next.Nodes = t.nodes

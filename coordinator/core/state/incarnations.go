@@ -111,12 +111,12 @@ func (t *txn) checkIncarnation(c *RegisterNode) error {
 	case last.Number < c.AcceptedIncarnation.Number:
 		return fmt.Errorf("%w: it has incarnation %v, and the data directory has the later accepted incarnation %v",
 			ErrMapFrozen, last, c.AcceptedIncarnation)
+	default:
+		// The numbers are equal but the IDs differ, so the map and the directory belong to different histories.
+		return fmt.Errorf("%w: %v and %v. To use this directory: holdfast recover node %s --store %v. "+
+			"To use the map: start the node with an empty data directory"+keepOldDirectory,
+			ErrConflictingIncarnations, last, c.AcceptedIncarnation, n.ID, n.Store)
 	}
-
-	// The numbers are equal but the IDs differ, so the map and the directory belong to different histories.
-	return fmt.Errorf("%w: %v and %v. To use this directory: holdfast recover node %s --store %v. "+
-		"To use the map: start the node with an empty data directory"+keepOldDirectory,
-		ErrConflictingIncarnations, last, c.AcceptedIncarnation, n.ID, n.Store)
 }
 
 // checkAboveConflict rejects an incarnation of an approved directory if the conflicting history
@@ -137,7 +137,7 @@ func (t *txn) findOnlyReplica(node partition.NodeID, liveNodes []partition.NodeI
 	isOtherLive := func(r partition.Replica) bool { return r.Node != node && slices.Contains(liveNodes, r.Node) }
 	for i := range t.old.Partitions {
 		c := &t.old.Partitions[i]
-		if isCounted(c, node) && !slices.ContainsFunc(c.Replicas, isOtherLive) {
+		if isInSyncOrEligible(c, node) && !slices.ContainsFunc(c.Replicas, isOtherLive) {
 			return c.ID, true
 		}
 	}
@@ -158,9 +158,20 @@ func (u *UnsettledIncarnation) continues(c *RegisterNode) bool {
 	return u.Incarnation == c.Node.Incarnation() || slices.Contains(c.LaterIncarnations, u.Incarnation)
 }
 
+// unsettledCause is why an incarnation could not register: see UnsettledIncarnation.
+type unsettledCause uint8
+
+const (
+	mapIsOlder unsettledCause = iota
+	historiesConflict
+	addressHasChanged
+)
+
 // addUnsettled remembers an incarnation for the operator. It returns the number that the node's
 // next incarnation must exceed, 0 if any will do.
-func (t *txn) addUnsettled(c *RegisterNode, conflicting, addressChanged bool) (highest uint64) {
+func (t *txn) addUnsettled(c *RegisterNode, cause unsettledCause) (highest uint64) {
+	conflicting := cause == historiesConflict
+	addressChanged := cause == addressHasChanged
 	last, _ := t.lastIncarnation(c.Node.ID, c.Node.Store)
 	unsettled := UnsettledIncarnation{
 		Node:                c.Node.ID,
@@ -253,25 +264,14 @@ func (t *txn) adoptDirectory(unsettled *UnsettledIncarnation) {
 	n.IncarnationNumber = unsettled.AcceptedIncarnation.Number
 	n.IncarnationID = unsettled.AcceptedIncarnation.ID
 
-	b := &nodeUpdate{txn: t, node: n}
+	update := &nodeUpdate{txn: t, node: n}
 	if exists && known.Store != unsettled.Store {
 		t.bookkeeping.retireStore(known)
-		b.replaceStore()
+		update.replaceStore()
 	} else {
-		b.demoteReplicas()
+		update.demoteReplicas()
 	}
 	t.setNode(n)
-}
-
-// demoteReplicas turns the node's replicas into learners wherever another node is in sync, because what the map
-// knows about them comes from the conflicting history.
-func (b *nodeUpdate) demoteReplicas() {
-	for i := range b.old.Partitions {
-		cur := &b.old.Partitions[i]
-		if isCounted(cur, b.node.ID) && hasOtherInSync(cur, b.node.ID) {
-			b.setPartition(b.choosePrimary(b.demote(cur)))
-		}
-	}
 }
 
 func (m *bookkeeping) unsettledIncarnation(
@@ -292,7 +292,11 @@ func (m *bookkeeping) setUnsettled(u UnsettledIncarnation) {
 	} else {
 		list = slices.Insert(list, i, u)
 	}
-	m.Unsettled = list[max(0, len(list)-maxUnsettled):]
+
+	if excess := len(list) - maxUnsettled; excess > 0 {
+		list = list[excess:]
+	}
+	m.Unsettled = list
 }
 
 // allStores stands for every store of a node.

@@ -42,6 +42,8 @@ func (t *txn) setMembership(c SetMembership) error {
 	if c.Membership == n.Membership {
 		return nil
 	}
+
+	// A node may become active however few others are.
 	if err := t.checkRemainingNodes(c.Node); c.Membership != partition.Active && err != nil {
 		return fmt.Errorf("set node %q to %v: %w", c.Node, c.Membership, err)
 	}
@@ -109,7 +111,10 @@ func (t *txn) setMetadata(c SetMetadata) error {
 // cancelMovesFrom cancels the moves of a node's replicas, because the node is active again.
 func (t *txn) cancelMovesFrom(node partition.NodeID) {
 	for _, move := range slices.Clone(t.old.Moves) {
-		if c, placed := t.partition(move.Partition); move.From == node && placed && c.Contains(node) {
+		if move.From != node {
+			continue
+		}
+		if c, placed := t.partition(move.Partition); placed && c.Contains(node) {
 			t.cancelMove(c, move)
 		}
 	}
@@ -153,7 +158,7 @@ func (t *txn) deleteNodeWithReplicas(n *partition.Node, liveNodes []partition.No
 
 	for _, move := range slices.Clone(t.old.Moves) {
 		if move.Involves(n.ID) {
-			t.setMove(move.Partition, nil)
+			t.deleteMove(move.Partition)
 		}
 	}
 

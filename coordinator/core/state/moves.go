@@ -43,7 +43,7 @@ func (t *txn) beginMove(move partition.Move) error {
 	}
 
 	move.StartVersion = t.index
-	t.setMove(move.Partition, &move)
+	t.setMove(move)
 
 	if move.To != "" {
 		n, _ := t.old.Node(move.To)
@@ -67,7 +67,7 @@ func (t *txn) checkMove(c *partition.Configuration, move *partition.Move) error 
 		return nil
 	}
 
-	if (move.From == "" && move.To == "") || move.From == move.To {
+	if move.From == move.To { // this includes a move that names no node
 		return fmt.Errorf("%w: it moves nothing", ErrInvalid)
 	}
 	if move.From != "" && !c.InSync(move.From) && !c.IsLearner(move.From) {
@@ -121,13 +121,14 @@ func (t *txn) endMove(e *MoveEnd) error {
 // cancelMove deletes a move and its incoming learner. The incoming replica stays if it is already
 // in sync, is eligible, or is the only one left.
 func (t *txn) cancelMove(c *partition.Configuration, move partition.Move) {
-	t.setMove(move.Partition, nil)
+	t.deleteMove(move.Partition)
 
 	learner, ok := partition.FindReplica(c.Learners, move.To)
 	if !ok {
 		return
 	}
-	if _, eligible := partition.FindReplica(c.Eligible, move.To); eligible || len(c.Replicas)+len(c.Learners) == 1 {
+	isOnlyReplica := len(c.Replicas)+len(c.Learners) == 1
+	if c.IsEligible(move.To) || isOnlyReplica {
 		return
 	}
 
@@ -156,11 +157,11 @@ func (t *txn) completeMove(c *partition.Configuration, move partition.Move) erro
 		return fmt.Errorf("%w: %d replicas would remain in sync, min-in-sync is %d",
 			ErrMoveNotDone, len(c.Replicas)-1, c.MinInSync)
 	}
-	if _, eligible := partition.FindReplica(c.Eligible, move.From); eligible {
+	if c.IsEligible(move.From) {
 		return fmt.Errorf("%w: %q is eligible", ErrMoveNotDone, move.From)
 	}
 
-	t.setMove(move.Partition, nil)
+	t.deleteMove(move.Partition)
 	if !isInSync && !c.IsLearner(move.From) {
 		return nil // there is no outgoing replica to remove
 	}
@@ -193,7 +194,7 @@ func (t *txn) completeMoveWith(cur, next *partition.Configuration) {
 	}
 
 	next.Learners = exclude(next.Learners, []partition.Replica{{Node: move.From}})
-	t.setMove(cur.ID, nil)
+	t.deleteMove(cur.ID)
 }
 
 func (t *txn) setRebalance(c SetRebalance) error {

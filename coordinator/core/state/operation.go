@@ -116,22 +116,26 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 		recorder.emit(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncate(c.Event)})
 	}
 
-	after := m.Map()
-	operation.Version = after.Version
-	operation.Rebalance = after.Rebalance
-	operation.ClusterVersion = after.ClusterVersion
-	if n, exists := after.Node(c.Node); exists {
-		operation.Membership = n.Membership
-		operation.Weight = n.Weight
-	}
-	if p, placed := after.Partition(c.Partition); placed {
-		operation.Epoch = p.Epoch
-	}
-
+	operation.describeMap(m.Map(), &c)
 	m.bookkeeping.setOperation(operation)
 	return Result{Operation: &operation}
 }
 
+// describeMap copies from the map after a command what the operator's response shows.
+func (o *OperationRecord) describeMap(after *partition.Map, c *AdminCommand) {
+	o.Version = after.Version
+	o.Rebalance = after.Rebalance
+	o.ClusterVersion = after.ClusterVersion
+	if n, exists := after.Node(c.Node); exists {
+		o.Membership = n.Membership
+		o.Weight = n.Weight
+	}
+	if p, placed := after.Partition(c.Partition); placed {
+		o.Epoch = p.Epoch
+	}
+}
+
+// truncate cuts a text to maxOperationText bytes without leaving half a character.
 func truncate(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxOperationText)], "")
 }
@@ -153,7 +157,10 @@ func (m *bookkeeping) setOperation(o OperationRecord) {
 	m.Operations = append(slices.Clip(m.Operations), o)
 	if len(m.Operations) > MaxOperations {
 		isExpendable := func(o OperationRecord) bool { return o.RemovedStore == partition.NoStore || o.Rejected != "" }
-		i := max(0, slices.IndexFunc(m.Operations[:MaxOperations], isExpendable))
+		i := slices.IndexFunc(m.Operations[:MaxOperations], isExpendable)
+		if i < 0 {
+			i = 0 // all are removals, so the oldest of them goes
+		}
 		m.Operations = slices.Delete(m.Operations, i, i+1) // this is safe in place, because append made a copy
 	}
 }

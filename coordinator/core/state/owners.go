@@ -60,23 +60,23 @@ func (m *Machine) NeededOwnerChanges(c ChangeOwners) (needed ChangeOwners, ok bo
 		return !t.canAcquire(id, &c.Session)
 	})
 	c.Release = slices.DeleteFunc(slices.Clone(c.Release), func(o partition.OwnerToken) bool {
-		return !t.owns(o)
+		return !t.isCurrentToken(o)
 	})
 	c.Revoke = slices.DeleteFunc(slices.Clone(c.Revoke), func(o partition.OwnerToken) bool {
-		return !t.owns(o) || t.owner(o.Partition).Revoked
+		return !t.isCurrentToken(o) || t.owner(o.Partition).Revoked
 	})
 	return c, len(c.Acquire)+len(c.Release)+len(c.Revoke) > 0
 }
 
 func (t *txn) changeOwners(c ChangeOwners) {
 	for _, o := range c.Revoke {
-		if t.owns(o) {
+		if t.isCurrentToken(o) {
 			t.revokeOwner(o.Partition)
 		}
 	}
 
 	for _, o := range c.Release {
-		if t.owns(o) {
+		if t.isCurrentToken(o) {
 			t.setOwner(o.Partition, Owner{})
 		}
 	}
@@ -96,7 +96,7 @@ func (t *txn) endOwners(c EndOwners) error {
 	}
 
 	for _, o := range c.Tokens {
-		if t.owns(o) {
+		if t.isCurrentToken(o) {
 			t.setOwner(o.Partition, Owner{})
 		}
 	}
@@ -108,7 +108,9 @@ func (t *txn) endOwners(c EndOwners) error {
 func (t *txn) revokeMovedOwners(next *partition.Map) {
 	for i := range t.bookkeeping.Owners {
 		id := partition.ID(i)
-		if o := t.owner(id); !o.IsZero() && !o.Revoked && !isPrimary(next, id, &o.Session) {
+		o := t.owner(id)
+		isActive := !o.IsZero() && !o.Revoked
+		if isActive && !isPrimary(next, id, &o.Session) {
 			t.revokeOwner(id)
 		}
 	}
@@ -129,8 +131,8 @@ func isPrimary(m *partition.Map, id partition.ID, s *partition.OwnerSession) boo
 	return known && n.Incarnation() == s.Incarnation
 }
 
-// owns reports whether the token belongs to the partition's current owner.
-func (t *txn) owns(o partition.OwnerToken) bool {
+// isCurrentToken reports whether the token belongs to the partition's current owner.
+func (t *txn) isCurrentToken(o partition.OwnerToken) bool {
 	return o.Token != 0 && t.owner(o.Partition).Token == o.Token
 }
 
@@ -167,7 +169,8 @@ func (m *bookkeeping) validateOwners(c *partition.Map) error {
 		return fmt.Errorf("%w: owners of %d partitions are remembered, the map has %d",
 			ErrInvalid, n, len(c.Partitions))
 	}
-	if i := slices.IndexFunc(m.Owners, func(o Owner) bool { return o.Token == 0 && o != Owner{} }); i >= 0 {
+	lacksToken := func(o Owner) bool { return o.Token == 0 && o != Owner{} }
+	if i := slices.IndexFunc(m.Owners, lacksToken); i >= 0 {
 		return fmt.Errorf("%w: the owner of %v has no token", ErrInvalid, partition.ID(i))
 	}
 	return nil

@@ -36,15 +36,15 @@ type recoveryPlanner struct {
 	lowestSetting int                // the result of lowestMinInSync
 }
 
-// counts reports whether a node's report is used. The report of a revoked node is not, as an attacker may have sent it.
-func (v *recoveryPlanner) counts(id partition.NodeID) bool {
+// trusts reports whether a node's report is used. The report of a revoked node is not, as an attacker may have sent it.
+func (v *recoveryPlanner) trusts(id partition.NodeID) bool {
 	return !v.lostNodes[id] && !v.bookkeeping.rbacPolicy().IsRevoked(access.NodeSubject(string(id)), "")
 }
 
-// report returns a node's report, if it counts.
+// report returns the report of a trusted node.
 func (v *recoveryPlanner) report(id partition.NodeID) (*RecoveryReport, bool) {
-	r, counts := v.reportOf[id]
-	return r, counts
+	r, found := v.reportOf[id]
+	return r, found
 }
 
 // planNodes returns the nodes of the new map: those that have reported, as they run now, and the
@@ -87,41 +87,20 @@ type partitionSource struct {
 // findSources returns the source of each partition: the highest configuration that a node has
 // adopted. The map's own configuration counts like an adopted one.
 func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
-	count := len(v.old.Partitions)
+	partitions := len(v.old.Partitions)
 	reportsReplicas := func(r *RecoveryReport) bool { return len(r.Replicas) > 0 }
-	if count == 0 && (v.bookkeeping.Recreated || slices.ContainsFunc(v.reports, reportsReplicas)) {
-		count = v.old.Settings.Partitions // the map is from before the first placement
+	if partitions == 0 && (v.bookkeeping.Recreated || slices.ContainsFunc(v.reports, reportsReplicas)) {
+		partitions = v.old.Settings.Partitions // the map is from before the first placement
 	}
 
 	if err := v.checkSettings(); err != nil {
 		return nil, err
 	}
 
-	out := make([]partitionSource, count)
-	for i := range out {
-		s := &out[i]
-		if cur, placed := v.old.Partition(partition.ID(i)); placed {
-			s.configuration = cur
-			s.highestEpoch = cur.Epoch
-		}
-
-		for j := range v.bookkeeping.Frozen.Reports {
-			r := &v.bookkeeping.Frozen.Reports[j]
-			replica, ok := r.replica(partition.ID(i))
-			if !ok {
-				continue
-			}
-			s.highestEpoch = max(s.highestEpoch, replica.Epoch)
-			if _, counts := v.report(r.Node.ID); counts {
-				v.considerReplica(s, replica)
-			}
-		}
-
-		if s.configuration == nil && len(v.lostNodes) > 0 {
-			s.isEmpty = true
-			s.configuration = v.placeEmpty(partition.ID(i))
-		}
-		if s.configuration == nil {
+	sources := make([]partitionSource, partitions)
+	for i := range sources {
+		sources[i] = v.findSource(partition.ID(i))
+		if sources[i].configuration == nil {
 			return nil, fmt.Errorf("%w: no node has reported a replica of %v, "+
 				"and the map is from before the first placement. "+
 				"%s, start the nodes that have one, or name the nodes whose disks are lost with --lost. "+
@@ -129,50 +108,37 @@ func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 				ErrNoReplica, partition.ID(i), retryAdvice)
 		}
 	}
-	return out, nil
+	return sources, nil
 }
 
-// checkSettings verifies that recreated coordinators were started with the number of partitions that the nodes
-// know. A different number would assign keys to the wrong partitions.
-func (v *recoveryPlanner) checkSettings() error {
-	if !v.bookkeeping.Recreated || len(v.old.Partitions) > 0 {
-		return nil
+// findSource returns the source of one partition. Its configuration is nil if none is known, and no lost node
+// explains that.
+func (v *recoveryPlanner) findSource(id partition.ID) partitionSource {
+	var s partitionSource
+	if cur, placed := v.old.Partition(id); placed {
+		s.configuration = cur
+		s.highestEpoch = cur.Epoch
 	}
 
-	configured := v.old.Settings
-	known := false // some node has reported the settings
-	count := 0     // the number of partitions that the reported replicas imply
 	for i := range v.bookkeeping.Frozen.Reports {
 		r := &v.bookkeeping.Frozen.Reports[i]
-		if !v.counts(r.Node.ID) && !v.lostNodes[r.Node.ID] {
-			continue // the node's certificates are revoked
-		}
-		for _, c := range r.Replicas {
-			count = max(count, int(c.Partition)+1)
-		}
-
-		s := r.Settings
-		if s == (partition.Settings{}) {
+		replica, ok := r.replica(id)
+		if !ok {
 			continue
 		}
-		known = true
-		if s.Partitions != configured.Partitions {
-			return fmt.Errorf("%w: node %s knows other settings of the cluster; "+
-				"start the coordinators again with empty data directories and --partitions %d",
-				ErrInvalid, r.Node.ID, s.Partitions)
+
+		// Even the epoch of an untrusted report must not be reused.
+		s.highestEpoch = max(s.highestEpoch, replica.Epoch)
+		if _, trusted := v.report(r.Node.ID); trusted {
+			v.considerReplica(&s, replica)
 		}
 	}
 
-	if !known && count == 0 {
-		return fmt.Errorf("%w: no node has reported a replica yet. %s, start the nodes that are missing",
-			ErrNoReplica, retryAdvice)
+	if s.configuration == nil && len(v.lostNodes) > 0 {
+		s.isEmpty = true
+		s.configuration = v.placeEmpty(id)
 	}
-	if !known && count != configured.Partitions {
-		return fmt.Errorf("%w: the coordinators were started for %d partitions, "+
-			"and the last one on any node that has reported is %v. %s, start the nodes that are missing",
-			ErrNoReplica, configured.Partitions, partition.ID(max(0, count-1)), retryAdvice)
-	}
-	return nil
+	return s
 }
 
 // considerReplica makes the configuration of a reported replica the source, if it is higher.
@@ -254,18 +220,18 @@ func (v *recoveryPlanner) planPartition(
 		MinInSync: base.MinInSync,
 	}
 
-	var moved []partition.Replica     // these are intact, but at another address
-	var restarted []partition.Replica // these must be copied again
+	var moved []partition.Replica    // these are intact, but at another address
+	var recopied []partition.Replica // these must be copied again
 	for _, m := range base.Replicas {
 		switch r, reported := v.report(m.Node); {
 		case s.isForked:
 			// No replica stays in sync, because an operator must choose between the histories.
-		case v.hasCountedReplica(base, m) && !v.isOutdated(base, m) && v.hasMoved(m):
+		case v.isUpToDate(base, m) && v.hasMoved(m):
 			moved = append(moved, m)
-		case v.hasCountedReplica(base, m) && !v.isOutdated(base, m):
+		case v.isUpToDate(base, m):
 			next.Replicas = append(next.Replicas, m)
 		case reported:
-			restarted = append(restarted, partition.Replica{Node: m.Node, Store: r.Node.Store})
+			recopied = append(recopied, partition.Replica{Node: m.Node, Store: r.Node.Store})
 		}
 	}
 
@@ -280,7 +246,7 @@ func (v *recoveryPlanner) planPartition(
 	if len(next.Replicas) < next.MinInSync && !s.isForked && !v.mayHaveLostWrites(s) {
 		next.Eligible = v.planEligible(base, &next)
 	}
-	next.Learners = v.planLearners(base, &next, union(restarted, exclude(moved, next.Replicas)))
+	next.Learners = v.planLearners(base, &next, union(recopied, exclude(moved, next.Replicas)))
 	if hasNoReplica(&next) {
 		s.isEmpty = true
 		next.Learners = v.placeEmpty(base.ID).Learners
@@ -309,7 +275,7 @@ func (v *recoveryPlanner) planEligible(base, next *partition.Configuration) []pa
 	var eligible, moved []partition.Replica
 	for _, m := range union(base.Eligible, base.Replicas) {
 		switch {
-		case !v.hasCountedReplica(base, m) || next.InSync(m.Node):
+		case !v.hasSurvived(base, m) || next.InSync(m.Node):
 			// The replica is gone, or is still in sync.
 		case v.hasMoved(m):
 			moved = append(moved, m)
@@ -327,49 +293,54 @@ func (v *recoveryPlanner) planEligible(base, next *partition.Configuration) []pa
 	return eligible
 }
 
-// hasCountedReplica reports whether a replica that is in sync or eligible in the source still exists. Its node must
+// hasSurvived reports whether a replica that is in sync or eligible in the source still exists. Its node must
 // have reported the same store, and a replica of the same lineage that was in sync or eligible in the configuration
 // it last adopted. A stateless application reports its replicas while it runs, but none after a restart.
-func (v *recoveryPlanner) hasCountedReplica(from *partition.Configuration, m partition.Replica) bool {
-	r, reported := v.report(m.Node)
-	if !reported || r.Node.Store != m.Store {
+func (v *recoveryPlanner) hasSurvived(source *partition.Configuration, replica partition.Replica) bool {
+	r, reported := v.report(replica.Node)
+	if !reported || r.Node.Store != replica.Store {
 		return false
 	}
 
-	replica, ok := r.replica(from.ID)
-	if !ok || replica.IsLost() {
+	stored, ok := r.replica(source.ID)
+	if !ok || stored.IsLost() {
 		return false
 	}
-	if replica.Lineage != from.Lineage {
+	if stored.Lineage != source.Lineage {
 		// An unsafe recovery may have chosen the replica, whose node has not learned of that yet.
-		return len(from.Replicas) == 1 && from.InSync(m.Node) && replica.Epoch < from.Epoch
+		return len(source.Replicas) == 1 && source.InSync(replica.Node) && stored.Epoch < source.Epoch
 	}
 
 	// A replica that was lost after the backup, and then copied again, was a learner.
-	adopted := replica.Configuration
-	return adopted != nil && (adopted.Equal(from) || isCounted(adopted, m.Node))
+	adopted := stored.Configuration
+	return adopted != nil && (adopted.Equal(source) || isInSyncOrEligible(adopted, replica.Node))
+}
+
+// isUpToDate reports whether a replica of the source still exists, and shows no sign of being an earlier copy.
+func (v *recoveryPlanner) isUpToDate(source *partition.Configuration, replica partition.Replica) bool {
+	return v.hasSurvived(source, replica) && !v.isOutdated(source, replica)
 }
 
 // isOutdated reports whether the replica has not adopted the source, while another in-sync replica
 // has. Its data directory may have been restored from an earlier copy.
-func (v *recoveryPlanner) isOutdated(from *partition.Configuration, m partition.Replica) bool {
-	return !v.hasAdopted(from, m) && slices.ContainsFunc(from.Replicas, func(other partition.Replica) bool {
-		return v.hasCountedReplica(from, other) && v.hasAdopted(from, other)
+func (v *recoveryPlanner) isOutdated(source *partition.Configuration, replica partition.Replica) bool {
+	return !v.hasAdopted(source, replica) && slices.ContainsFunc(source.Replicas, func(other partition.Replica) bool {
+		return v.hasSurvived(source, other) && v.hasAdopted(source, other)
 	})
 }
 
 // hasAdopted reports whether the replica's node has adopted exactly this configuration.
-func (v *recoveryPlanner) hasAdopted(from *partition.Configuration, m partition.Replica) bool {
-	r, reported := v.report(m.Node)
+func (v *recoveryPlanner) hasAdopted(source *partition.Configuration, replica partition.Replica) bool {
+	r, reported := v.report(replica.Node)
 	if !reported {
 		return false
 	}
-	replica, ok := r.replica(from.ID)
-	return ok && replica.Configuration != nil && replica.Configuration.Equal(from)
+	stored, ok := r.replica(source.ID)
+	return ok && stored.Configuration != nil && stored.Configuration.Equal(source)
 }
 
-// isCounted reports whether the node's replica is in sync or eligible in the configuration.
-func isCounted(c *partition.Configuration, node partition.NodeID) bool {
+// isInSyncOrEligible reports whether the node's replica is in sync or eligible in the configuration.
+func isInSyncOrEligible(c *partition.Configuration, node partition.NodeID) bool {
 	_, eligible := partition.FindReplica(c.Eligible, node)
 	return eligible || c.InSync(node)
 }

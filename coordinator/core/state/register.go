@@ -27,30 +27,19 @@ func (t *txn) registerNode(c RegisterNode) Result {
 	n.Metadata = maps.Clone(n.Metadata)
 	n.Membership = partition.Active
 
-	if n.ID == "" || n.Store == 0 || n.IncarnationNumber == 0 {
-		return Result{Err: fmt.Errorf("%w: node ID %q, store %v and incarnation %d must be set",
-			ErrInvalid, n.ID, n.Store, n.IncarnationNumber)}
-	}
-	if err := t.checkClusterVersion(&n); err != nil {
+	if err := t.checkMayJoin(&n, &c); err != nil {
 		return Result{Err: err}
 	}
-	if slices.ContainsFunc(t.bookkeeping.RemovedStores, func(r partition.Replica) bool { return r.Store == n.Store }) {
-		return Result{Err: fmt.Errorf("%w; to add it again, start it with an empty data directory"+keepOldDirectory,
-			ErrStoreRemoved)}
-	}
-	if !t.bookkeeping.Frozen.IsFrozen() {
-		if err := t.checkNotTaken(&n, &c); err != nil {
-			return Result{Err: err}
-		}
-	}
 
+	// A mismatch of incarnations is not rejected yet, because it may prove that the map is the one that is old.
 	incarnationErr := t.checkIncarnation(&c)
-	if t.bookkeeping.Frozen.IsFrozen() || t.showsForeignHistory(&c) || errors.Is(incarnationErr, ErrMapFrozen) {
+	mapIsOld := t.bookkeeping.Frozen.IsFrozen() || t.showsForeignHistory(&c) || errors.Is(incarnationErr, ErrMapFrozen)
+	if mapIsOld {
 		return t.registerWhileFrozen(n, &c, incarnationErr)
 	}
 
 	known, exists := t.old.Node(n.ID)
-	if exists && known.Store == n.Store && known.Incarnation() == n.Incarnation() {
+	if isInMap(t.old, &n) {
 		// The registration is a retry.
 		t.bookkeeping.forgetUnsettled(n.ID, n.Store)
 		t.addMachine(known, n.Machine)
@@ -70,16 +59,45 @@ func (t *txn) registerNode(c RegisterNode) Result {
 		}
 	}
 
-	if err := t.checkRegistration(&n, known, &c, incarnationErr); err != nil {
-		r := Result{Err: err}
-		conflicting := errors.Is(err, ErrConflictingIncarnations)
-		onlyReplica := errors.Is(err, ErrOnlyReplica)
-		if conflicting || onlyReplica {
-			r.HighestIncarnation = t.addUnsettled(&c, conflicting, onlyReplica)
-		}
-		return r
+	if incarnationErr != nil {
+		return t.rejectRegistration(&c, incarnationErr)
+	}
+	if err := t.checkRegistration(&n, known, &c); err != nil {
+		return t.rejectRegistration(&c, err)
 	}
 	return Result{Partitions: t.acceptRegistration(n, known, &c)}
+}
+
+// checkMayJoin makes the checks that do not depend on the node's earlier incarnations.
+func (t *txn) checkMayJoin(n *partition.Node, c *RegisterNode) error {
+	if n.ID == "" || n.Store == 0 || n.IncarnationNumber == 0 {
+		return fmt.Errorf("%w: node ID %q, store %v and incarnation %d must be set",
+			ErrInvalid, n.ID, n.Store, n.IncarnationNumber)
+	}
+	if err := t.checkClusterVersion(n); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(t.bookkeeping.RemovedStores, func(r partition.Replica) bool { return r.Store == n.Store }) {
+		return fmt.Errorf("%w; to add it again, start it with an empty data directory"+keepOldDirectory,
+			ErrStoreRemoved)
+	}
+
+	if t.bookkeeping.Frozen.IsFrozen() {
+		return nil // the stores and addresses in a frozen map may be outdated
+	}
+	return t.checkNotTaken(n, c)
+}
+
+// rejectRegistration returns the result for err. It remembers the incarnation if an operator could approve it.
+func (t *txn) rejectRegistration(c *RegisterNode, err error) Result {
+	r := Result{Err: err}
+	switch {
+	case errors.Is(err, ErrConflictingIncarnations):
+		r.HighestIncarnation = t.addUnsettled(c, historiesConflict)
+	case errors.Is(err, ErrOnlyReplica):
+		t.addUnsettled(c, addressHasChanged)
+	}
+	return r
 }
 
 // membershipOnReturn returns the membership of a node that registers again. A replaced node becomes active, and any
@@ -117,6 +135,8 @@ func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *Reg
 	}
 
 	t.bookkeeping.forgetUnsettled(n.ID, allStores)
+
+	// Node.Trial counts registrations. It exists only to test upgrades.
 	n.Trial = 0
 	if t.old.ClusterVersion.IsTrial() && c.Trial {
 		n.Trial = 1
@@ -160,15 +180,13 @@ func (t *txn) checkNotTaken(n *partition.Node, c *RegisterNode) error {
 }
 
 // checkRegistration decides whether the incarnation may replace the one in the map. known is nil
-// for a new node. incarnationErr is the result of checkIncarnation.
-func (t *txn) checkRegistration(n, known *partition.Node, c *RegisterNode, incarnationErr error) error {
-	if incarnationErr != nil {
-		return incarnationErr
-	}
-
+// for a new node.
+func (t *txn) checkRegistration(n, known *partition.Node, c *RegisterNode) error {
 	switch {
-	case known == nil, c.SilentIncarnation.IsZero() && n.SameAddress(known):
+	case known == nil:
 		return nil
+	case c.SilentIncarnation.IsZero() && n.SameAddress(known):
+		return nil // the earlier process has exited
 	case known.Store != n.Store && !n.SameAddress(known):
 		return fmt.Errorf("%w: store %v at %s, not %v at %s. "+
 			"If this node replaces a machine that is permanently gone with its disk: "+
@@ -251,18 +269,18 @@ func (b *nodeUpdate) restartReplica(cur *partition.Configuration) partition.Conf
 	replica, reported := b.replicas[cur.ID]
 	self := partition.Replica{Node: b.node.ID, Store: b.node.Store}
 	usable := reported && !replica.IsLost() && b.bookkeeping.continuesLineage(cur, self, &replica)
-	counted := isCounted(cur, b.node.ID)
+	isReliedOn := isInSyncOrEligible(cur, b.node.ID)
 	switch {
-	case counted && usable:
+	case isReliedOn && usable:
 		b.bookkeeping.markAdopted(cur.ID)
-	case counted && (reported || !b.bookkeeping.mayLackReplica(cur.ID, b.node.ID, b.node.Store)):
+	case isReliedOn && (reported || !b.bookkeeping.mayLackReplica(cur.ID, b.node.ID, b.node.Store)):
 		err := fmt.Errorf("register node %q, %v: %w, or a corrupt one, "+
 			"where the map has it in sync or eligible: it is copied again", b.node.ID, cur.ID, ErrNoReplica)
 		b.lostReplicas = append(b.lostReplicas, PartitionResult{Partition: cur.ID, Err: err})
 		return b.choosePrimary(loseReplica(cur, b.node.ID, b.node.Store))
 	}
 
-	if b.addressChanged && counted && b.hasLiveInSync(cur) {
+	if b.addressChanged && isReliedOn && b.hasLiveInSync(cur) {
 		return b.choosePrimary(b.demote(cur))
 	}
 
@@ -385,5 +403,22 @@ func (b *nodeUpdate) addEmptyLearners() {
 		next.Epoch = before.Epoch + 1 // a command raises an epoch only once
 		next.Learners = []partition.Replica{{Node: b.node.ID, Store: b.node.Store}}
 		b.setPartition(next)
+	}
+}
+
+// isInMap reports whether the map names exactly this store and incarnation of a node.
+func isInMap(m *partition.Map, n *partition.Node) bool {
+	known, ok := m.Node(n.ID)
+	return ok && known.Store == n.Store && known.Incarnation() == n.Incarnation()
+}
+
+// demoteReplicas turns the node's replicas into learners wherever another node is in sync, because what the map
+// knows about them comes from the conflicting history.
+func (b *nodeUpdate) demoteReplicas() {
+	for i := range b.old.Partitions {
+		cur := &b.old.Partitions[i]
+		if isInSyncOrEligible(cur, b.node.ID) && hasOtherInSync(cur, b.node.ID) {
+			b.setPartition(b.choosePrimary(b.demote(cur)))
+		}
 	}
 }

@@ -49,14 +49,15 @@ func (t *txn) setRestore(c SetRestore) error {
 		return fmt.Errorf("%w: the cluster has had another restore meanwhile, or is another cluster; "+
 			"see holdfast events", ErrStale)
 	case isNew:
-	// The restore begins.
+		// The restore begins.
 	case next.Phase == current.Phase && next.Partitions <= current.Partitions:
 		return nil // the step is late or a duplicate
 	case !slices.Contains(earlierPhases[next.Phase], current.Phase):
 		return fmt.Errorf("%w: the restore of backup %s is in the phase %q", ErrStale, current.Backup, current.Phase)
 	}
 
-	if next.Phase != partition.RestoreWriting && next.Phase != partition.RestoreRejected {
+	needsNewLineage := next.Phase != partition.RestoreWriting && next.Phase != partition.RestoreRejected
+	if needsNewLineage {
 		if err := t.newLineage(NewLineage{Mask: c.Mask}); err != nil {
 			return err
 		}

@@ -39,7 +39,8 @@ func (t *txn) changeSettings(c ChangeSettings) error {
 	}
 
 	active := t.old.ActiveNodes()
-	if t.old.Placed() && next.ReplicationFactor > max(active, t.old.Settings.ReplicationFactor) {
+	raisesFactor := next.ReplicationFactor > t.old.Settings.ReplicationFactor
+	if t.old.Placed() && raisesFactor && next.ReplicationFactor > active {
 		return fmt.Errorf("%w: replication factor %d needs as many active nodes, and the cluster has %d; "+
 			"start more nodes first", ErrInvalid, next.ReplicationFactor, active)
 	}
@@ -59,7 +60,9 @@ func (t *txn) changeSettings(c ChangeSettings) error {
 
 // CanAdjustMinInSync reports whether a partition's min-in-sync differs from the setting and can be adjusted now.
 func CanAdjustMinInSync(c *partition.Configuration, s *partition.Settings) bool {
-	return s.MinInSync < c.MinInSync || (s.MinInSync > c.MinInSync && len(c.Replicas) >= s.MinInSync)
+	lowers := s.MinInSync < c.MinInSync
+	canRaise := s.MinInSync > c.MinInSync && len(c.Replicas) >= s.MinInSync
+	return lowers || canRaise
 }
 
 func (t *txn) adjustMinInSync(c AdjustMinInSync) {
@@ -77,52 +80,6 @@ func (t *txn) adjustMinInSync(c AdjustMinInSync) {
 		}
 		t.setPartition(next)
 	}
-}
-
-// planSettings returns the settings of the recovered map, which are the newest that any node reported. With the
-// backup's settings, the rebalancer would undo later changes and delete replicas. The flags of recreated
-// coordinators are used only if no node knows the settings.
-func (v *recoveryPlanner) planSettings() partition.Settings {
-	newest := v.old.Settings
-	areFlags := v.areSettingsFlags()
-	for _, r := range v.reports {
-		s := r.Settings
-		s.Partitions = newest.Partitions
-		s.Ephemeral = newest.Ephemeral
-		if s.Validate() == nil && (areFlags || s.Revision > newest.Revision) {
-			newest = s
-			areFlags = false
-		}
-	}
-	return newest
-}
-
-// areSettingsFlags reports whether the map's settings are only the flags of recreated coordinators.
-func (v *recoveryPlanner) areSettingsFlags() bool { return v.bookkeeping.Recreated && !v.old.Placed() }
-
-// lowestMinInSync returns the lowest min-in-sync that may have been set since the backup. Earlier values matter
-// because a partition with too few in-sync replicas keeps its low number even after the setting is raised.
-func (v *recoveryPlanner) lowestMinInSync() int {
-	lowest := v.newSettings.MinInSync
-	revisions := map[uint64]bool{}
-	if !v.areSettingsFlags() {
-		lowest = min(lowest, v.old.Settings.MinInSync)
-		revisions[v.old.Settings.Revision] = true
-	}
-	for _, r := range v.reports {
-		if s := r.Settings; s.MinInSync > 0 && s.Revision >= v.old.Settings.Revision {
-			lowest = min(lowest, s.MinInSync)
-			revisions[s.Revision] = true
-		}
-	}
-
-	// A revision that neither the map nor a node knows could have set any number.
-	for revision := range revisions {
-		if revision < v.newSettings.Revision && !revisions[revision+1] {
-			return 1
-		}
-	}
-	return lowest
 }
 
 // describeSettings names the settings that differ.

@@ -67,16 +67,7 @@ func (t *txn) commit() *partition.Map {
 		next.ClusterID = t.created.ClusterID
 		next.Application = t.created.Application
 		next.Settings = t.created.Settings
-		next.Rebalance = partition.DefaultRebalance
-		if next.ClusterVersion < partition.ClusterVersion3 {
-			next.Rebalance.Throttle = throttleOfClusterVersion2
-		}
-		if t.created.Settings.Ephemeral {
-			// Moves are unrestricted, because every restarted server must be refilled and the data is in memory.
-			next.Rebalance.MaxConcurrentMoves = partition.ConcurrentMovesLimit
-			next.Rebalance.MaxConcurrentMovesPerNode = partition.ConcurrentMovesLimit
-			next.Rebalance.Throttle = 0
-		}
+		next.Rebalance = initialRebalance(&t.created.Settings, next.ClusterVersion)
 	}
 
 	if t.nodes != nil {
@@ -105,6 +96,25 @@ func (t *txn) commit() *partition.Map {
 	}
 	return &next
 }
+
+// initialRebalance returns the rebalancing settings of a new cluster.
+func initialRebalance(s *partition.Settings, clusterVersion partition.ClusterVersion) partition.RebalanceSettings {
+	r := partition.DefaultRebalance
+	if clusterVersion < partition.ClusterVersion3 {
+		r.Throttle = throttleOfClusterVersion2
+	}
+	if s.Ephemeral {
+		// Moves are unrestricted, because every restarted server must be refilled and the data is in memory.
+		r.MaxConcurrentMoves = partition.ConcurrentMovesLimit
+		r.MaxConcurrentMovesPerNode = partition.ConcurrentMovesLimit
+		r.Throttle = 0
+	}
+	return r
+}
+
+// throttleOfClusterVersion2 is the default throttle of release 0.2.0. It must not change, because all releases must
+// derive the same map from the same log.
+const throttleOfClusterVersion2 = 8 << 20
 
 // partition returns a partition's configuration, including the command's changes so far.
 func (t *txn) partition(id partition.ID) (*partition.Configuration, bool) {
@@ -160,24 +170,34 @@ func (t *txn) move(id partition.ID) (*partition.Move, bool) {
 	return m.Move(id)
 }
 
-// setMove sets a partition's move, or deletes it if v is nil.
-func (t *txn) setMove(id partition.ID, v *partition.Move) {
+// setMove adds or replaces a partition's move.
+func (t *txn) setMove(move partition.Move) {
+	t.copyMovesOnce()
+	if i, known := findMove(t.moves, move.Partition); known {
+		t.moves[i] = move
+	} else {
+		t.moves = slices.Insert(t.moves, i, move)
+	}
+}
+
+func (t *txn) deleteMove(id partition.ID) {
+	t.copyMovesOnce()
+	if i, known := findMove(t.moves, id); known {
+		t.moves = slices.Delete(t.moves, i, i+1)
+	}
+}
+
+func (t *txn) copyMovesOnce() {
 	if !t.movesChanged {
 		t.moves = slices.Clone(t.old.Moves)
 		t.movesChanged = true
 	}
+}
 
-	i, known := slices.BinarySearchFunc(t.moves, id, func(o partition.Move, id partition.ID) int {
+func findMove(moves []partition.Move, id partition.ID) (index int, found bool) {
+	return slices.BinarySearchFunc(moves, id, func(o partition.Move, id partition.ID) int {
 		return cmp.Compare(o.Partition, id)
 	})
-	switch {
-	case v == nil && known:
-		t.moves = slices.Delete(t.moves, i, i+1)
-	case known:
-		t.moves[i] = *v
-	case v != nil:
-		t.moves = slices.Insert(t.moves, i, *v)
-	}
 }
 
 // fewestPrimaries returns the allowed candidate that is primary of the fewest partitions, counting the command's
@@ -266,7 +286,3 @@ func union(a, b []partition.Replica) []partition.Replica {
 	slices.SortFunc(out, func(x, y partition.Replica) int { return strings.Compare(string(x.Node), string(y.Node)) })
 	return out
 }
-
-// throttleOfClusterVersion2 is the default throttle of release 0.2.0. It must not change, because all releases must
-// derive the same map from the same log.
-const throttleOfClusterVersion2 = 8 << 20
