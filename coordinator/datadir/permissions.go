@@ -15,13 +15,14 @@ func Restrict(dir string, log *slog.Logger) {
 		return // the server reports the error when it opens the directory
 	}
 	isPrivate := info.Mode().Perm()&0o077 == 0
-	if isPrivate || info.Mode()&fs.ModeSticky != 0 {
+	isSticky := info.Mode()&fs.ModeSticky != 0
+	if isPrivate || isSticky {
 		return
 	}
 
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return
+		return // the directory may be a shared one
 	}
 	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool {
 		return e.Name() == PermitFile || e.Name() == "lost+found" // every new ext4 file system contains lost+found

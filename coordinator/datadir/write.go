@@ -24,11 +24,8 @@ func WriteFileAtomic(path string, content []byte) error {
 // directory of path. It closes that file, but does not remove it after an error. If ctx is done before the rename,
 // path keeps its old content.
 func WriteAndRename(ctx context.Context, temporary *os.File, path string, content []byte) error {
-	_, err := temporary.Write(content)
-	if err == nil {
-		err = Sync(temporary)
-	}
-	if err := errors.Join(err, temporary.Close(), ctx.Err()); err != nil {
+	writeErr := writeAndSync(temporary, content)
+	if err := errors.Join(writeErr, temporary.Close(), ctx.Err()); err != nil {
 		return err
 	}
 
@@ -36,6 +33,13 @@ func WriteAndRename(ctx context.Context, temporary *os.File, path string, conten
 		return err
 	}
 	return SyncDir(filepath.Dir(path))
+}
+
+func writeAndSync(f *os.File, content []byte) error {
+	if _, err := f.Write(content); err != nil {
+		return err
+	}
+	return Sync(f)
 }
 
 // SyncDir makes the names in a directory durable.
@@ -59,21 +63,28 @@ func MakeDir(path string) error {
 	}
 
 	err := os.Mkdir(path, 0o700)
-	exists := errors.Is(err, fs.ErrExist)
-	if err != nil && !exists {
+	existed := errors.Is(err, fs.ErrExist)
+	if err != nil && !existed {
 		return err
 	}
 
 	// Sync even if the directory exists, because an earlier process may have crashed before this step.
 	err = SyncDir(parent)
-	isOffLimits := errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL)
 	switch {
-	case !isOffLimits:
-		return err
-	case exists: // the operator created the directory, in a parent that is unreadable or read-only
+	case err == nil:
 		return nil
+	case !isOffLimits(err):
+		return err
+	case existed: // the operator created the directory, in a parent that is unreadable or read-only
+		return nil
+	default:
+		// The directory is removed again, or the next call would mistake it for one that the operator created.
+		advice := fmt.Errorf("create %s in advance, because this process cannot sync its parent: %w", path, err)
+		return errors.Join(advice, os.Remove(path))
 	}
+}
 
-	err = fmt.Errorf("create %s in advance, because this process cannot sync its parent: %w", path, err)
-	return errors.Join(err, os.Remove(path))
+// isOffLimits reports whether an error of SyncDir means that the process is not able or allowed to sync the directory.
+func isOffLimits(err error) bool {
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL)
 }
