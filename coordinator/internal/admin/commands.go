@@ -172,23 +172,44 @@ func (c *Commands) recordRejection(ctx context.Context, op *operation, reason er
 	return recorded, err
 }
 
+// applyOrReject commits a planned step or, if the planning has failed, records planErr as the operation's rejection.
+func (c *Commands) applyOrReject(
+	ctx context.Context, op *operation, step state.AdminCommand, planErr error,
+) (state.OperationRecord, error) {
+	if planErr != nil {
+		return c.recordRejection(ctx, op, planErr)
+	}
+	return c.applyOperation(ctx, op, step)
+}
+
 // operationReply builds the reply to an admin command. It calls body for the result only if the command was applied.
 func operationReply(
 	op *operation, recorded state.OperationRecord, err error, body func(state.OperationRecord) any,
 ) protocol.Reply {
-	switch {
-	case err != nil:
+	if err != nil {
 		return raftgroup.ErrorReply(op.name, err)
-	case recorded.Rejected != "":
+	}
+	return recordedReply(op, recorded, body)
+}
+
+// recordedReply is operationReply for a command whose outcome is recorded.
+func recordedReply(op *operation, recorded state.OperationRecord, body func(state.OperationRecord) any) protocol.Reply {
+	if recorded.Rejected != "" {
 		return protocol.Reply{Code: protocol.Rejected, Text: op.name + ": " + recorded.Rejected}
 	}
 	return okReply(recorded.Version, body(recorded))
+}
+
+// failureReply returns the reply to a command or a preview that has failed without being recorded.
+func failureReply(op *operation, code protocol.Code, err error) protocol.Reply {
+	return protocol.Reply{Code: code, Text: fmt.Sprintf("%s: %v", op.name, err)}
 }
 
 // okReply returns the reply to a successful command or preview.
 func okReply(version uint64, body any) protocol.Reply {
 	raw, err := json.Marshal(body)
 	if err != nil {
+		// The command may have been applied, so the reply must not claim that it failed.
 		return protocol.Reply{Code: protocol.OutcomeUnknown, Text: err.Error()}
 	}
 	return protocol.Reply{Code: protocol.OK, Version: version, Body: raw}

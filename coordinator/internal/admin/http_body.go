@@ -35,7 +35,8 @@ func decodeBody(w http.ResponseWriter, r *http.Request, into any) error {
 // not mean all partitions. Grants are exempt, since holdfast backup restore up to 0.3.0 sends null for an empty list.
 var rejectNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, into any) error {
 	_, isGrants := into.(*[]access.Grant)
-	if d.PeekKind() == 'n' && !isGrants {
+	isNull := d.PeekKind() == 'n'
+	if isNull && !isGrants {
 		return errors.New("it is null; leave it out")
 	}
 	return errors.ErrUnsupported // fall back to the default decoding

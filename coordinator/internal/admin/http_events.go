@@ -32,7 +32,9 @@ func (s *Server) getEvents(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNotModified)
 		return
 	}
-	writeJSON(w, events.Filter(filter).HidePrefixes(s.Authorizer.Session(r).MayList))
+
+	caller := s.Authorizer.Session(r)
+	writeJSON(w, events.Filter(filter).HidePrefixes(caller.MayList))
 }
 
 // Events returns the events that a coordinator has applied, newest first.
@@ -40,31 +42,36 @@ func Events(f *fsm.FSM) mapjson.Events {
 	list := f.Events()
 	out := mapjson.Events{Events: make([]mapjson.Event, len(list))}
 	for i, e := range list {
-		// Empty lists must not appear as null in JSON.
-		if e.Nodes == nil {
-			e.Nodes = []partition.NodeID{}
-		}
-		if e.Partitions == nil {
-			e.Partitions = []partition.ID{}
-		}
-
-		event := mapjson.Event{
-			ID:         e.ID,
-			Time:       time.UnixMilli(int64(e.Time)).UTC(),
-			Kind:       e.Kind,
-			Severity:   e.Severity,
-			Subject:    e.Subject,
-			Nodes:      e.Nodes,
-			Partitions: e.Partitions,
-			Text:       e.Text,
-			Took:       mapjson.Seconds(e.Took),
-			Code:       e.Code,
-		}
-		event.SetPrefix(string(e.Prefix))
-		out.Events[len(list)-1-i] = event
+		out.Events[len(list)-1-i] = describeEvent(e)
 		out.LastEvent = e.ID
 	}
 	return out
+}
+
+// describeEvent converts an event to its JSON form.
+func describeEvent(e state.Event) mapjson.Event {
+	// Empty lists must not appear as null in JSON.
+	if e.Nodes == nil {
+		e.Nodes = []partition.NodeID{}
+	}
+	if e.Partitions == nil {
+		e.Partitions = []partition.ID{}
+	}
+
+	event := mapjson.Event{
+		ID:         e.ID,
+		Time:       time.UnixMilli(int64(e.Time)).UTC(),
+		Kind:       e.Kind,
+		Severity:   e.Severity,
+		Subject:    e.Subject,
+		Nodes:      e.Nodes,
+		Partitions: e.Partitions,
+		Text:       e.Text,
+		Took:       mapjson.Seconds(e.Took),
+		Code:       e.Code,
+	}
+	event.SetPrefix(string(e.Prefix))
+	return event
 }
 
 // RejectedProcesses returns the nodes and coordinators that the leader rejects, sorted by name.

@@ -94,6 +94,8 @@ func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
 		n.DivergedReplicas = slices.DeleteFunc(report.CorruptPartitions(), func(id partition.ID) bool {
 			return h.Mark(id) != partition.Diverged
 		})
+
+		// An unverified replica is listed only if its partition is unavailable because of it.
 		for _, id := range h.UnverifiedReplicas {
 			if c, placed := m.Partition(id); placed && liveness.AwaitsComparison(c, n.ID, health) {
 				n.UnverifiedReplicas = append(n.UnverifiedReplicas, id)
@@ -167,108 +169,29 @@ func getOpenAPI(w http.ResponseWriter, _ *http.Request) {
 	_, _ = w.Write(openapi.Document)
 }
 
+// overridesJSON is the response to GET /v1/overrides.
+type overridesJSON struct {
+	Overrides []state.Override             `json:"overrides"`
+	Unsettled []state.UnsettledIncarnation `json:"unsettled_incarnations"`
+}
+
 // getOverrides returns the recoveries that operators have made, and the incarnations that await an operator's decision.
 func (s *Server) getOverrides(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, map[string]any{"overrides": s.FSM.Overrides(), "unsettled_incarnations": s.FSM.Unsettled()})
+	writeJSON(w, overridesJSON{Overrides: s.FSM.Overrides(), Unsettled: s.FSM.Unsettled()})
 }
 
-// getStatus returns the handler of a health check that passes whenever the server can respond.
-func getStatus(status string) http.HandlerFunc {
-	return func(w http.ResponseWriter, _ *http.Request) {
-		writeJSON(w, map[string]string{"status": status})
-	}
-}
-
-func (s *Server) getReady(w http.ResponseWriter, r *http.Request) {
-	if err := s.Member.Ready(); err != nil {
-		reason := "the coordinator is not ready"
-		if s.Authorizer.Session(r).MayView() {
-			reason = err.Error()
-		}
-		problem(w, http.StatusServiceUnavailable, "not-ready", reason)
-		return
-	}
-	writeJSON(w, map[string]string{"status": "ready"})
-}
-
-// cachedResponses are the responses that are expensive to compute for a large map.
+// cachedResponses are the responses that are expensive to compute for a large map. Their keys are weak pointers, so
+// that a cache does not keep an old map in memory.
 type cachedResponses struct {
 	partitions httpguard.ResponseCache[weak.Pointer[partition.Map]]
 	plan       httpguard.ResponseCache[planKey]
 	planCount  planCount
 }
 
-// planKey identifies a plan's input. Because the nodes' health can change while the map does not, a cached plan is
-// valid for only one second.
-type planKey struct {
-	forMap weak.Pointer[partition.Map]
-	second int64
-}
-
-// getPlan returns the planned moves, with reasons.
-func (s *Server) getPlan(w http.ResponseWriter, _ *http.Request) {
-	m := s.FSM.Map()
-	key := planKey{weak.Make(m), int64(s.Scope.Now() / time.Second)}
-	writeJSON(w, json.RawMessage(s.responses.plan.Get(key, func() []byte {
-		return httpguard.MarshalJSON(mapjson.PlanOf(m, partition.Explain(m, s.Rebalancer.PlanState().Options)))
-	})))
-}
-
 // getSettings returns the cluster's settings, and counts the partitions that do not comply with them yet.
 func (s *Server) getSettings(w http.ResponseWriter, _ *http.Request) {
 	adoptedVersion := func(n *partition.Node) uint64 { return s.Detector.Report(n).MapVersion }
 	writeJSON(w, mapjson.SettingsOf(s.FSM.Map(), adoptedVersion))
-}
-
-// getMoves returns the moves under way, with their progress.
-func (s *Server) getMoves(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.moves(s.FSM.Map())) }
-
-func (s *Server) moves(m *partition.Map) mapjson.Moves {
-	moves := mapjson.MovesOf(m, s.learnerProgress)
-	planState := s.Rebalancer.PlanState()
-	moves.NoSpace = planState.NoSpace
-	moves.Unplaced = planState.Unplaced
-
-	if len(planState.Down) > 0 {
-		moves.Forecast = &mapjson.Forecast{WriteRepairs: planState.WriteRepairs(m)}
-	}
-	for _, n := range planState.Down {
-		forecast := mapjson.NodeForecast{Node: n.Node, Outcome: n.Outcome, In: mapjson.Seconds(n.In)}
-		moves.Forecast.Nodes = append(moves.Forecast.Nodes, forecast)
-		if n.Outcome == partition.OutcomeLargeLoss && n.In == 0 {
-			moves.NotReplaced = append(moves.NotReplaced, n.Node)
-		}
-	}
-
-	for i := range moves.Moves {
-		moves.Moves[i].StuckReason = planState.StuckMoves[moves.Moves[i].Partition]
-	}
-	return moves
-}
-
-// learnerProgress returns the progress that a learner's node has reported.
-func (s *Server) learnerProgress(id partition.ID, node partition.NodeID) mapjson.Progress {
-	n, known := s.FSM.Map().Node(node)
-	if !known {
-		return mapjson.Progress{}
-	}
-
-	report := s.Detector.Report(n)
-	var p mapjson.Progress
-	for _, l := range report.Learners {
-		if l.Partition == id {
-			p = mapjson.Progress{
-				DurableSequence:   l.DurableSequence,
-				CommittedSequence: l.CommittedSequence,
-				CopiedBytes:       l.CopiedBytes,
-				TotalBytes:        l.TotalBytes,
-			}
-		}
-	}
-	if report.Load.DiskFull {
-		p.WaitReason = "waits for free disk space on " + string(node)
-	}
-	return p
 }
 
 // ownerJSON is an owned partition in the response to GET /v1/owners.
@@ -294,10 +217,10 @@ func (s *Server) getOwners(w http.ResponseWriter, _ *http.Request) {
 			})
 		}
 	}
-	writeJSON(w, map[string]any{"owners": out})
+	writeJSON(w, map[string][]ownerJSON{"owners": out})
 }
 
 // getRecoverMap returns whether the map is frozen, and previews its recovery.
 func (s *Server) getRecoverMap(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, s.Commands.previewMapRecovery(nil))
+	writeJSON(w, s.Commands.previewMapRecovery(nil /* lost */))
 }

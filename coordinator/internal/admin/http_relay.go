@@ -14,12 +14,12 @@ import (
 // otherPaths returns the handler for paths that match no route. It serves the console, and relays requests that are
 // meant for a data node.
 func (s *Server) otherPaths(hasConsole bool) http.HandlerFunc {
-	handler := func(w http.ResponseWriter, r *http.Request) {
+	serveLocally := func(w http.ResponseWriter, r *http.Request) {
 		detail := "a coordinator has no route " + r.URL.Path + "; /v1/openapi.yaml lists all routes"
 		problem(w, http.StatusNotFound, "no-such-route", detail)
 	}
 	if hasConsole {
-		handler = console.Handler(handler)
+		serveLocally = console.Handler(serveLocally)
 	}
 
 	relay := &httprelay.Relay{
@@ -29,11 +29,11 @@ func (s *Server) otherPaths(hasConsole bool) http.HandlerFunc {
 		Receivers:  s.dataNodes,
 		Logger:     s.log,
 	}
-	relaying := relay.Handler(handler)
+	relaying := relay.Handler(serveLocally)
 
 	return func(w http.ResponseWriter, r *http.Request) {
 		if application := s.FSM.Map().Application; application != "" && application != state.DataNodeApplication {
-			handler(w, r) // relaying would reveal the caller's token to another application's servers
+			serveLocally(w, r) // relaying would reveal the caller's token to another application's servers
 			return
 		}
 		relaying(w, r)

@@ -1,141 +1,18 @@
 package admin
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
-	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // nodeHealth is the failure detector's view of all nodes.
 type nodeHealth = map[partition.NodeID]liveness.Health
-
-// runAdminCommand applies or previews an admin command on the leader.
-func (c *Commands) runAdminCommand(ctx context.Context, req protocol.AdminRequest) protocol.Reply {
-	op := adminOperation(&req)
-	response := func(recorded state.OperationRecord) any { return newAdminResult(&op, recorded) }
-	recorded, found, err := c.lookUpOperation(&op)
-	if err != nil || (found && !recorded.Unfinished) {
-		return operationReply(&op, recorded, err, response)
-	}
-	if changesVoters(req.Action) {
-		recorded, err = c.changeVoters(ctx, &op, &req)
-		return operationReply(&op, recorded, err, response)
-	}
-
-	m := c.FSM.Map()
-	if m.ClusterID == "" {
-		return raftgroup.ErrorReply(op.name, state.ErrNoCluster)
-	}
-	if c.FSM.IsFrozen() && req.Action != protocol.ActionAcceptStart {
-		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
-	}
-
-	// A coordinator may just have restarted with a different binary, so refresh what each one supports.
-	if req.Action == protocol.ActionFinishUpgrade {
-		if err := c.Member.RecordClusterVersions(ctx); err != nil {
-			text := fmt.Sprintf("%s: record the cluster versions of the coordinators: %v", op.name, err)
-			return protocol.Reply{Code: protocol.Retry, Text: text}
-		}
-	}
-
-	preview := adminjson.Result{
-		Node:           req.Node,
-		Operation:      req.Operation,
-		Version:        m.Version,
-		Rebalance:      m.Rebalance,
-		ClusterVersion: m.ClusterVersion,
-	}
-	previewOnly := req.Action == protocol.ActionRemove && req.DiskLost && !req.Confirmed
-	command, err := c.planAdminCommand(m, &req, &preview)
-	switch {
-	case previewOnly && err != nil:
-		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", op.name, err)}
-	case previewOnly:
-		return okReply(m.Version, preview)
-	case err != nil:
-		recorded, err = c.recordRejection(ctx, &op, err)
-	default:
-		c.avoidCancelledTargets(m, command)
-		recorded, err = c.applyOperation(ctx, &op, state.AdminCommand{Command: command, Note: preview.MayLose})
-	}
-
-	if err == nil && recorded.Rejected == "" {
-		c.log.Info("admin command applied", "command", op.name, "operation", op.id)
-	}
-	return operationReply(&op, recorded, err, response)
-}
-
-// adminOperation returns the command's operation. The fingerprint does not depend on whether the
-// command is a preview, or which incarnation was previewed: a caller that retries a command may
-// preview it again.
-func adminOperation(req *protocol.AdminRequest) operation {
-	op := operation{name: req.Action.String(), id: req.Operation, node: req.Node}
-	if isReplacement(req) {
-		op.name = "replace coordinator"
-	}
-	if req.Node != "" {
-		op.name += " " + string(req.Node)
-	}
-	if req.PeerAddr != "" {
-		op.name += " at " + req.PeerAddr
-	}
-
-	request := *req
-	request.Operation = ""
-	request.Confirmed = false
-	request.IncarnationNumber = 0
-	op.fingerprint = fingerprintOf(request)
-	return op
-}
-
-// newAdminResult returns the result of an applied command.
-func newAdminResult(op *operation, recorded state.OperationRecord) adminjson.Result {
-	return adminjson.Result{
-		Version:        recorded.Version,
-		Node:           op.node,
-		Membership:     recorded.Membership,
-		Weight:         recorded.Weight,
-		Rebalance:      recorded.Rebalance,
-		ClusterVersion: recorded.ClusterVersion,
-		Done:           true,
-		MayLose:        recorded.Note,
-		Operation:      recorded.ID,
-	}
-}
-
-// planAdminCommand translates a request into a command for the state machine, and fills in the preview.
-func (c *Commands) planAdminCommand(
-	m *partition.Map, req *protocol.AdminRequest, preview *adminjson.Result,
-) (state.Command, error) {
-	switch req.Action {
-	case protocol.ActionRebalance:
-		return state.SetRebalance{Change: req.Rebalance}, validateRebalance(m, &req.Rebalance)
-	case protocol.ActionSettings:
-		return state.ChangeSettings{Change: req.Settings}, nil
-	case protocol.ActionAcceptStart:
-		return c.chooseIncarnation(req)
-	case protocol.ActionNewLineage:
-		return state.NewLineage{Mask: newLineage(0)}, checkUnmarked(m, c.Detector.Health(m))
-	case protocol.ActionFinishUpgrade:
-		return c.FSM.Upgrade().Finish(m)
-	case protocol.ActionHoldUpgrade:
-		return state.HoldClusterVersion{}, nil
-	case protocol.ActionRestore:
-		return state.SetRestore{Step: req.Restore, Mask: newLineage(0)}, nil
-	case protocol.ActionCancelMoves:
-		return cancelMoves(m, req.Moves)
-	default:
-		return c.planNodeCommand(m, req, preview)
-	}
-}
 
 // planNodeCommand is the part of planAdminCommand for requests that refer to a node in the map.
 func (c *Commands) planNodeCommand(
@@ -186,7 +63,8 @@ func (c *Commands) planDiskRemoval(
 		preview.MayLose += "; the node is live: without --lost its replicas move away first"
 	case liveness.Unknown:
 		preview.MayLose += "; the node may be live: the coordinators still wait for its first heartbeat"
-	default:
+	case liveness.Suspected, liveness.Leaving:
+		// The node is down or going down, as the operator expects.
 	}
 
 	return state.RemoveNode{
@@ -245,19 +123,6 @@ func leavesDoubtfulReplicas(c *partition.Configuration, id partition.NodeID, hea
 	return len(nodes) > 1 && slices.Contains(nodes, id) && !slices.ContainsFunc(nodes, isOtherIntact)
 }
 
-// minThrottle is the lowest throttle that an admin command may set, in bytes per second. At 64 KiB/s
-// the largest value takes two minutes.
-const minThrottle = 64 << 10
-
-// validateRebalance returns an error if a change of the rebalancing settings is not allowed.
-func validateRebalance(m *partition.Map, change *partition.RebalanceChange) error {
-	if t := change.Throttle; t != nil && *t > 0 && *t < minThrottle {
-		return fmt.Errorf("throttle of %d bytes a second: want %d (64 KiB) or more, or 0 for no limit; "+
-			"holdfast moves pause stops all moves", *t, minThrottle)
-	}
-	return change.ApplyTo(m.Rebalance).Validate()
-}
-
 // chooseIncarnation returns the command that accepts an incarnation awaiting the operator's decision. An incarnation
 // waits if its data directory's history conflicts with the map, or if it holds the only replica of a partition and
 // runs at a new address.
@@ -294,53 +159,4 @@ func nodeIDs(m *partition.Map) (ids []partition.NodeID) {
 		ids = append(ids, m.Nodes[i].ID)
 	}
 	return ids
-}
-
-var errNoMoves = errors.New("no such move is under way")
-
-// cancelMoves returns the command that cancels the moves of some partitions, or all moves if no
-// partition is named.
-func cancelMoves(m *partition.Map, partitions []partition.ID) (state.Command, error) {
-	var end state.EndMoves
-	for _, move := range m.Moves {
-		if len(partitions) == 0 || slices.Contains(partitions, move.Partition) {
-			end.Moves = append(end.Moves, state.MoveEnd{
-				Partition:    move.Partition,
-				StartVersion: move.StartVersion,
-				Cancel:       true,
-				Reason:       "cancelled by the operator",
-			})
-		}
-	}
-
-	if len(end.Moves) == 0 {
-		return nil, fmt.Errorf("%w; the map has %d moves", errNoMoves, len(m.Moves))
-	}
-	return end, nil
-}
-
-// avoidCancelledTargets keeps the rebalancer from beginning the same moves again. It must run before
-// the command is committed, so that no plan is made in between.
-func (c *Commands) avoidCancelledTargets(m *partition.Map, command state.Command) {
-	end, ok := command.(state.EndMoves)
-	if !ok {
-		return
-	}
-	for _, e := range end.Moves {
-		if v, moving := m.Move(e.Partition); moving && v.To != "" {
-			c.Rebalancer.Avoid(v.To)
-		}
-	}
-}
-
-// checkUnmarked rejects a new lineage while any replica is marked as corrupt. If that replica were its partition's last
-// copy, it would mistake the new lineage for an unsafe recovery and clear its mark.
-func checkUnmarked(m *partition.Map, health nodeHealth) error {
-	for _, id := range nodeIDs(m) {
-		if marked := health[id].CorruptReplicas; len(marked) > 0 {
-			return fmt.Errorf("%w: %v is corrupt on %s; see holdfast status, and retry after the repair",
-				state.ErrStale, marked[0].Partition, id)
-		}
-	}
-	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/internal/streams"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition"
@@ -43,7 +44,9 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) adminjson.MapReco
 			continue // the report of a revoked node does not count
 		}
 		out.Reported = append(out.Reported, n.ID)
-		if known, ok := m.Node(n.ID); !ok || known.Store != n.Store || known.Incarnation() != n.Incarnation() {
+		known, ok := m.Node(n.ID)
+		isRegistered := ok && known.Store == n.Store && known.Incarnation() == n.Incarnation()
+		if !isRegistered {
 			out.Waiting = append(out.Waiting, n.ID)
 		}
 	}
@@ -59,13 +62,21 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) adminjson.MapReco
 	out.Settings = plan.Settings
 	out.UnapprovedNodes = append(out.UnapprovedNodes, plan.UnapprovedNodes...)
 
+	addRecoveredPartitions(&out, &plan)
+	return out
+}
+
+// addRecoveredPartitions lists in a preview the partitions that the plan affects. A partition is frozen if its replicas
+// have adopted another configuration than the one in the coordinators' map.
+func addRecoveredPartitions(out *adminjson.MapRecovery, plan *state.RecoveryPlan) {
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
 		isFrozen := !p.Source.Equal(&p.Before)
 		if isFrozen {
 			out.FrozenPartitions = append(out.FrozenPartitions, p.After.ID)
 		}
-		if isFrozen || p.MayLose != "" || !slices.Equal(p.Before.Replicas, p.After.Replicas) {
+		changesReplicas := !slices.Equal(p.Before.Replicas, p.After.Replicas)
+		if isFrozen || changesReplicas || p.MayLose != "" {
 			out.Partitions = append(out.Partitions, adminjson.MapRecoveryPartition{
 				ID:       p.After.ID,
 				Epoch:    p.Before.Epoch,
@@ -78,62 +89,64 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) adminjson.MapReco
 			})
 		}
 	}
-	return out
 }
 
 // recoverMap applies or previews holdfast recover map on the leader.
-func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest) protocol.Reply {
+func (c *Commands) recoverMap(ctx context.Context, req protocol.RecoverMapRequest) protocol.Reply {
 	op := operation{
 		name:        "recover map",
-		id:          m.Operation,
-		fingerprint: fingerprintOf(protocol.RecoverMapRequest{LostNodes: m.LostNodes}),
+		id:          req.Operation,
+		fingerprint: fingerprintOf(protocol.RecoverMapRequest{LostNodes: req.LostNodes}),
 	}
-	recorded, found, err := c.lookUpOperation(&op)
+	recorded, found, lookUpErr := c.lookUpOperation(&op)
 
 	// A repeated command is also answered from the preview, which depends on the nodes' RBAC policies.
 	c.Nodes.WaitForOffers(ctx)
-	done := c.previewMapRecovery(m.LostNodes)
+	preview := c.previewMapRecovery(req.LostNodes)
 	response := func(recorded state.OperationRecord) any {
+		done := preview
 		done.Done = true
 		done.Frozen = false
 		done.Version = recorded.Version
 		done.Operation = recorded.ID
 		return done
 	}
-	if err != nil || found {
-		return operationReply(&op, recorded, err, response)
+	if lookUpErr != nil {
+		return raftgroup.ErrorReply(op.name, lookUpErr)
+	}
+	if found {
+		return recordedReply(&op, recorded, response)
 	}
 
-	preview := done
 	preview.Operation = op.id
-	command, err := c.planMapRecovery(&m, &preview)
-
-	// A preview lists missing and unapproved nodes instead of failing because of them.
-	awaitsNodes := errors.Is(err, state.ErrReportsMissing) || errors.Is(err, state.ErrOnlyReplica)
-	switch {
-	case !m.Confirmed && err != nil && !awaitsNodes:
-		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", op.name, err)}
-	case !m.Confirmed:
+	command, planErr := c.planMapRecovery(&req, &preview)
+	if !req.Confirmed {
+		// A preview lists missing and unapproved nodes instead of failing because of them.
+		awaitsNodes := errors.Is(planErr, state.ErrReportsMissing) || errors.Is(planErr, state.ErrOnlyReplica)
+		if planErr != nil && !awaitsNodes {
+			return failureReply(&op, protocol.Invalid, planErr)
+		}
 		return okReply(preview.Version, preview)
-	case err != nil:
-		recorded, err = c.recordRejection(ctx, &op, err)
-	default:
-		recorded, err = c.applyOperation(ctx, &op, state.AdminCommand{Command: command})
 	}
 
-	if err == nil && recorded.Rejected == "" {
+	recorded, err := c.applyOrReject(ctx, &op, state.AdminCommand{Command: command}, planErr)
+	if err != nil {
+		return raftgroup.ErrorReply(op.name, err)
+	}
+
+	if recorded.Rejected == "" {
 		c.log.Warn("map recovered by the operator",
 			"version", recorded.Version, "partitions", len(preview.Partitions),
 			"lost", preview.Lost, "operation", op.id)
 	}
-	return operationReply(&op, recorded, err, response)
+	return recordedReply(&op, recorded, response)
 }
 
 // planMapRecovery returns the state machine's command for a recovery.
 func (c *Commands) planMapRecovery(
-	m *protocol.RecoverMapRequest, preview *adminjson.MapRecovery,
+	req *protocol.RecoverMapRequest, preview *adminjson.MapRecovery,
 ) (state.Command, error) {
-	unknownNodes := c.unknownNodes(m.LostNodes)
+	unknownNodes := c.unknownNodes(req.LostNodes)
 	switch {
 	case !preview.Frozen:
 		return nil, state.ErrMapNotFrozen
@@ -141,7 +154,7 @@ func (c *Commands) planMapRecovery(
 		return nil, errors.New(preview.Problem)
 	case len(unknownNodes) > 0:
 		return nil, fmt.Errorf("%w: --lost names %s", state.ErrUnknownNode, joinIDs(unknownNodes))
-	case m.ReportsRevision != 0 && m.ReportsRevision != preview.ReportsRevision:
+	case req.ReportsRevision != 0 && req.ReportsRevision != preview.ReportsRevision:
 		return nil, fmt.Errorf("%w: another node has reported; "+
 			"look at the new preview with --dry-run, then retry the command", state.ErrStale)
 	case len(preview.Missing) > 0:
@@ -160,7 +173,7 @@ func (c *Commands) planMapRecovery(
 	}
 	return state.RecoverMap{
 		ReportsRevision: preview.ReportsRevision,
-		LostNodes:       m.LostNodes,
+		LostNodes:       req.LostNodes,
 		RBACPolicy:      choice.Policy,
 	}, nil
 }
@@ -169,7 +182,8 @@ func (c *Commands) planMapRecovery(
 // only for data nodes with authorization on, because no other server stores one.
 func (c *Commands) chooseRBACPolicy(preview *adminjson.MapRecovery) streams.RBACPolicyChoice {
 	isLost := func(id partition.NodeID) bool { return slices.Contains(preview.Lost, id) }
-	choice := c.Nodes.ChooseRBACPolicy(slices.DeleteFunc(slices.Clone(preview.Reported), isLost))
+	remaining := slices.DeleteFunc(slices.Clone(preview.Reported), isLost)
+	choice := c.Nodes.ChooseRBACPolicy(remaining)
 	if !c.IsAuthorizing || c.FSM.Map().Application != state.DataNodeApplication {
 		choice.Unknown = nil
 	}
@@ -178,34 +192,35 @@ func (c *Commands) chooseRBACPolicy(preview *adminjson.MapRecovery) streams.RBAC
 
 // checkRBACPolicyChoice returns an error if the recovery could undo a revocation. A newer policy on a minority of the
 // nodes is either the last copy of a change or a forgery, and only the operator knows which.
-func checkRBACPolicyChoice(c *streams.RBACPolicyChoice) error {
+func checkRBACPolicyChoice(choice *streams.RBACPolicyChoice) error {
 	switch {
-	case len(c.Unknown) > 0:
+	case len(choice.Unknown) > 0:
 		return fmt.Errorf("the leader has not received the users and tokens of %s; start these nodes and retry, "+
-			"or name each with --lost if its disk is lost or its key is stolen", joinIDs(c.Unknown))
-	case len(c.Newer) == 0:
+			"or name each with --lost if its disk is lost or its key is stolen", joinIDs(choice.Unknown))
+	case len(choice.Newer) == 0:
 		return nil
-	case c.Policy == nil:
+	case choice.Policy == nil:
 		return fmt.Errorf("the coordinators have older users and tokens than %s; "+
 			"name a node with --lost if its key is stolen; otherwise retry, and if the error stays, "+
-			"start new coordinators with empty directories and --cluster-id", joinIDs(c.Newer))
+			"start new coordinators with empty directories and --cluster-id", joinIDs(choice.Newer))
 	}
 
-	isTrusted := func(id partition.NodeID) bool { return !c.Policy.IsRevoked(access.NodeSubject(string(id)), "") }
-	if revoked := slices.DeleteFunc(slices.Clone(c.Newer), isTrusted); len(revoked) > 0 {
+	isTrusted := func(id partition.NodeID) bool { return !choice.Policy.IsRevoked(access.NodeSubject(string(id)), "") }
+	if revoked := slices.DeleteFunc(slices.Clone(choice.Newer), isTrusted); len(revoked) > 0 {
 		return fmt.Errorf("the newer users and tokens of %s may be forged, "+
 			"because their certificates are revoked according to %s; "+
-			"stop each revoked node, and name it with --lost", joinIDs(revoked), joinIDs(c.From))
+			"stop each revoked node, and name it with --lost", joinIDs(revoked), joinIDs(choice.From))
 	}
 	return fmt.Errorf("the newest users and tokens are only on %s, and more nodes have older ones: %s; "+
 		"name a node with --lost if its key is stolen; otherwise compare the nodes' rbac-policy.json, "+
 		"because the newest may be forged; only if an admin has made every change in it, "+
-		"copy it into the data directories of the other nodes, and restart them", joinIDs(c.Newer), joinIDs(c.From))
+		"copy it into the data directories of the other nodes, and restart them",
+		joinIDs(choice.Newer), joinIDs(choice.From))
 }
 
 // unknownNodes returns those of the lost nodes that appear neither in the map nor in any report.
 func (c *Commands) unknownNodes(lost []partition.NodeID) []partition.NodeID {
-	all := c.previewMapRecovery(nil)
+	all := c.previewMapRecovery(nil /* lost */)
 	if all.Problem != "" {
 		return nil // the backup is older than the first placement, and names no nodes with replicas
 	}

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -31,51 +30,56 @@ var (
 )
 
 // recoverPartition applies or previews the recovery of a partition on the leader.
-func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverPartitionRequest) protocol.Reply {
-	op := recoverOperation(&m)
+func (c *Commands) recoverPartition(ctx context.Context, req protocol.RecoverPartitionRequest) protocol.Reply {
+	op := recoverOperation(&req)
 	response := func(recorded state.OperationRecord) any { return c.newPartitionRecovery(&op, recorded) }
 	recorded, found, err := c.lookUpOperation(&op)
-	if err != nil || found {
-		return operationReply(&op, recorded, err, response)
+	if err != nil {
+		return raftgroup.ErrorReply(op.name, err)
+	}
+	if found {
+		return recordedReply(&op, recorded, response)
 	}
 	if c.FSM.IsFrozen() {
 		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
 	}
 
 	current := c.FSM.Map()
-	command, preview, err := c.planPartitionRecovery(current, &m)
-	preview.Operation = op.id
-	previewOnly := m.AllowDataLoss && !m.Confirmed
+	command, preview, planErr := c.planPartitionRecovery(current, &req)
+	previewOnly := req.AllowDataLoss && !req.Confirmed
 	switch {
-	case errors.Is(err, errStillComparing), errors.Is(err, errUnknownState):
-		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: %v", op.name, err)}
-	case previewOnly && err != nil:
-		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", op.name, err)}
+	case errors.Is(planErr, errStillComparing), errors.Is(planErr, errUnknownState):
+		// These obstacles pass by themselves, and a recorded rejection would make the retry fail too.
+		return failureReply(&op, protocol.Retry, planErr)
+	case previewOnly && planErr != nil:
+		return failureReply(&op, protocol.Invalid, planErr)
 	case previewOnly:
+		preview.Operation = op.id
 		preview.Next = "resend the request with confirm: true to apply it"
 		return okReply(current.Version, preview)
-	case err != nil:
-		recorded, err = c.recordRejection(ctx, &op, err)
-	default:
-		step := state.AdminCommand{Command: command, Node: preview.Node, Note: preview.MayLose}
-		recorded, err = c.applyOperation(ctx, &op, step)
 	}
 
-	if err == nil && recorded.Rejected == "" {
-		c.log.Warn("partition recovered by the operator", "partition", m.Partition.String(), "node", recorded.Node,
-			"unsafe", m.AllowDataLoss, "epoch", recorded.Epoch, "operation", op.id)
+	step := state.AdminCommand{Command: command, Node: preview.Node, Note: preview.MayLose}
+	recorded, err = c.applyOrReject(ctx, &op, step, planErr)
+	if err != nil {
+		return raftgroup.ErrorReply(op.name, err)
 	}
-	return operationReply(&op, recorded, err, response)
+
+	if recorded.Rejected == "" {
+		c.log.Warn("partition recovered by the operator", "partition", req.Partition.String(), "node", recorded.Node,
+			"unsafe", req.AllowDataLoss, "epoch", recorded.Epoch, "operation", op.id)
+	}
+	return recordedReply(&op, recorded, response)
 }
 
 // recoverOperation returns the command's operation. The fingerprint does not depend on the node and the
 // epoch, because a preview may have chosen them.
-func recoverOperation(m *protocol.RecoverPartitionRequest) operation {
-	op := operation{name: "recover " + m.Partition.String(), id: m.Operation, partition: m.Partition}
-	if m.AllowDataLoss {
+func recoverOperation(req *protocol.RecoverPartitionRequest) operation {
+	op := operation{name: "recover " + req.Partition.String(), id: req.Operation, partition: req.Partition}
+	if req.AllowDataLoss {
 		op.name += " with data loss"
 	}
-	request := protocol.RecoverPartitionRequest{Partition: m.Partition, AllowDataLoss: m.AllowDataLoss}
+	request := protocol.RecoverPartitionRequest{Partition: req.Partition, AllowDataLoss: req.AllowDataLoss}
 	op.fingerprint = fingerprintOf(request)
 	return op
 }
@@ -100,19 +104,19 @@ func (c *Commands) newPartitionRecovery(op *operation, recorded state.OperationR
 
 // planPartitionRecovery returns the state machine's command for a recovery, and its preview.
 func (c *Commands) planPartitionRecovery(
-	current *partition.Map, m *protocol.RecoverPartitionRequest,
+	current *partition.Map, req *protocol.RecoverPartitionRequest,
 ) (state.Command, adminjson.PartitionRecovery, error) {
-	preview := adminjson.PartitionRecovery{Partition: m.Partition, Node: m.Node, MayLose: "nothing"}
-	config, ok := current.Partition(m.Partition)
+	preview := adminjson.PartitionRecovery{Partition: req.Partition, Node: req.Node, MayLose: "nothing"}
+	config, ok := current.Partition(req.Partition)
 	switch {
 	case !ok && current.Placed():
 		return nil, preview, fmt.Errorf("there is no such partition: want one from 0 to %d", len(current.Partitions)-1)
 	case !ok:
 		return nil, preview, state.ErrNotPlaced
-	case m.Epoch != 0 && m.Epoch != config.Epoch:
+	case req.Epoch != 0 && req.Epoch != config.Epoch:
 		return nil, preview, fmt.Errorf("%w: the partition is in epoch %d, and the preview was for epoch %d",
-			state.ErrStale, config.Epoch, m.Epoch)
-	case current.Settings.Ephemeral && m.AllowDataLoss: // the old primary may keep serving until its lease expires
+			state.ErrStale, config.Epoch, req.Epoch)
+	case current.Settings.Ephemeral && req.AllowDataLoss: // the old primary may keep serving until its lease expires
 		return nil, preview, fmt.Errorf("%w: the cluster is ephemeral: "+
 			"the partition starts empty by itself, some 4 s after its last server has exited", state.ErrInvalid)
 	}
@@ -120,18 +124,18 @@ func (c *Commands) planPartitionRecovery(
 	preview.Epoch = config.Epoch
 	health := c.Detector.Health(current)
 	isUnknown := func(r partition.Replica) bool { return health[r.Node].State == liveness.Unknown }
-	if !m.AllowDataLoss && slices.ContainsFunc(config.Complete(), isUnknown) {
+	if !req.AllowDataLoss && slices.ContainsFunc(config.Complete(), isUnknown) {
 		return nil, preview, errUnknownState
 	}
-	if hasWorkingPrimary(config, health) && config.Primary != m.Node {
+	if hasWorkingPrimary(config, health) && config.Primary != req.Node {
 		return nil, preview, errNothingToRecover
 	}
 
-	if m.AllowDataLoss {
+	if req.AllowDataLoss {
 		return c.planUnsafeRecovery(config, health, preview)
 	}
 	for _, r := range config.Replicas {
-		isSelected := m.Node == "" || m.Node == r.Node
+		isSelected := req.Node == "" || req.Node == r.Node
 		if isSelected && liveness.AwaitsComparison(config, r.Node, health) {
 			preview.Node = r.Node
 			return planAcceptance(current.ClusterVersion, config, health, preview)
@@ -177,8 +181,10 @@ func planSafeRecovery(
 ) (state.Command, adminjson.PartitionRecovery, error) {
 	isCorrupt := func(r partition.Replica) bool { return health[r.Node].IsCorrupt(config.ID) }
 	intact := slices.DeleteFunc(slices.Clone(config.Eligible), isCorrupt)
-	preview.Node = cmp.Or(preview.Node, firstLive(intact, health))
-	_, eligible := partition.FindReplica(config.Eligible, preview.Node)
+	if preview.Node == "" {
+		preview.Node = firstLive(intact, health)
+	}
+	eligible := config.IsEligible(preview.Node)
 
 	switch {
 	case len(config.Eligible) == 0 && preview.Node == "":
@@ -245,6 +251,9 @@ func newLineage(old uint32) uint32 {
 	}
 }
 
+// newLineageMask returns a random number other than zero, for state.NewLineage.
+func newLineageMask() uint32 { return newLineage(0 /* old */) }
+
 func joinNodes(replicas []partition.Replica) string { return joinIDs(partition.NodeIDs(replicas)) }
 
 func joinIDs(ids []partition.NodeID) string {
@@ -254,102 +263,4 @@ func joinIDs(ids []partition.NodeID) string {
 	}
 	slices.SortFunc(out, sortorder.NaturalCompare)
 	return strings.Join(out, ", ")
-}
-
-// candidate is a replica that an unsafe recovery could promote.
-type candidate struct {
-	node         partition.NodeID
-	live         bool
-	inSync       bool
-	eligible     bool
-	corrupt      bool
-	unverified   bool
-	hasReported  bool   // the node has reported the replica's progress in this epoch
-	entries      uint64 // the log entries that the replica stores
-	knownEntries uint64 // the log entries that the replica knows to be committed
-}
-
-// String returns the node's name.
-func (a candidate) String() string { return string(a.node) }
-
-// recoveryCandidates returns the replicas that an unsafe recovery could promote, best first: live
-// ones, then those in sync, then eligible ones, then intact ones, then those with the most entries.
-func (c *Commands) recoveryCandidates(config *partition.Configuration, health nodeHealth) []candidate {
-	var out []candidate
-	for _, r := range append(slices.Clone(config.Replicas), config.Learners...) {
-		v := candidate{node: r.Node, live: health[r.Node].State == liveness.Live, inSync: config.InSync(r.Node)}
-		_, v.eligible = partition.FindReplica(config.Eligible, r.Node)
-		v.corrupt = health[r.Node].IsCorrupt(config.ID)
-		v.unverified = health[r.Node].IsUnverified(config.ID)
-		v.entries, v.knownEntries, v.hasReported = c.learnerEntries(config, r.Node)
-		out = append(out, v)
-	}
-
-	prefer := func(a, b bool) int {
-		switch {
-		case a == b:
-			return 0
-		case a:
-			return -1
-		}
-		return 1
-	}
-	slices.SortStableFunc(out, func(a, b candidate) int {
-		return cmp.Or(prefer(a.live, b.live), prefer(a.inSync, b.inSync), prefer(a.eligible, b.eligible),
-			prefer(!a.corrupt, !b.corrupt), cmp.Compare(b.entries, a.entries))
-	})
-	return out
-}
-
-// unreportedCandidates returns the candidates that might be better than the first one, but are down or have not
-// reported their progress. None can be better if the first is in sync, eligible, or the only candidate.
-func unreportedCandidates(candidates []candidate) []candidate {
-	if best := candidates[0]; len(candidates) == 1 || best.inSync || best.eligible {
-		return nil
-	}
-	return slices.DeleteFunc(slices.Clone(candidates), func(v candidate) bool { return v.live && v.hasReported })
-}
-
-// learnerEntries returns how many log entries a node's learner stores, and how many it knows to be committed, as
-// reported in the partition's current epoch.
-func (c *Commands) learnerEntries(
-	config *partition.Configuration, node partition.NodeID,
-) (stored, committed uint64, reported bool) {
-	n, ok := c.FSM.Map().Node(node)
-	if !ok {
-		return 0, 0, false
-	}
-
-	report := c.Detector.Report(n)
-	for _, l := range report.Learners {
-		if l.Partition == config.ID && l.Epoch == config.Epoch {
-			return l.DurableSequence, l.CommittedSequence, true
-		}
-	}
-	return 0, 0, false
-}
-
-// possibleLoss describes what may be lost if this replica is promoted.
-func (a candidate) possibleLoss() string {
-	text := "every write acknowledged since this replica was last in sync"
-	switch {
-	case a.corrupt && (a.inSync || a.eligible):
-		text = "whatever is corrupt in this replica"
-	case a.corrupt:
-		text += ", and whatever is corrupt in it"
-	case a.unverified && (a.inSync || a.eligible):
-		text = "the last writes before its node restarted, if the disk has damaged the end of the WAL; " +
-			"a learner may still have them, so first copy its data directory for holdfast recover salvage"
-	case a.inSync:
-		text = "no acknowledged write, because the replica is in sync"
-	case a.eligible:
-		text = "no acknowledged write, because the replica is eligible; recover is enough"
-	case a.knownEntries > a.entries:
-		text += fmt.Sprintf(" (it has %d of %d log entries that it knows of)", a.entries, a.knownEntries)
-	}
-
-	if !a.live {
-		text += fmt.Sprintf("; node %s is not live, so the partition waits for it", a.node)
-	}
-	return text + ". All other replicas are rebuilt from this one"
 }

@@ -33,7 +33,7 @@ func keyHolders(nodes []partition.Node, coordinators raftgroup.Group) (holders [
 	}
 
 	for _, c := range coordinators {
-		add(certs.Coordinator, c.ID, c.DialAddr(), "")
+		add(certs.Coordinator, c.ID, c.DialAddr(), "" /* machine */)
 	}
 	for i := range nodes {
 		add(certs.Node, string(nodes[i].ID), nodes[i].PeerAddr, nodes[i].Machine)
@@ -49,7 +49,8 @@ func validOnSameMachine(subject string, holders []keyHolder, policy *access.Poli
 	}
 
 	for _, h := range holders {
-		if h.subject != subject && h.sharesMachineWith(holders[i]) && !policy.IsRevoked(h.subject, "") {
+		isNeighbor := h.subject != subject && h.sharesMachineWith(holders[i])
+		if isNeighbor && !policy.IsRevoked(h.subject, "" /* serial */) {
 			subjects = append(subjects, h.subject)
 		}
 	}
@@ -65,7 +66,8 @@ func (c *Commands) sharedMachineWarnings(change access.Change) []string {
 	}
 
 	subject := revocation.Revocation.Subject
-	others := validOnSameMachine(subject, keyHolders(c.FSM.Map().Nodes, c.Member.Members()), c.FSM.RBACPolicy())
+	holders := keyHolders(c.FSM.Map().Nodes, c.Member.Members())
+	others := validOnSameMachine(subject, holders, c.FSM.RBACPolicy())
 	if len(others) == 0 {
 		return nil
 	}

@@ -41,7 +41,8 @@ func isReplacement(req *protocol.AdminRequest) bool {
 // changeVoters adds, replaces, moves or removes a coordinator. It runs on the leader.
 //
 // A change takes several steps. The operation is recorded as unfinished before the first one, so that a retry continues
-// where the last attempt stopped, and never removes a data directory that joined in the meantime.
+// where the last attempt stopped, and never removes a data directory that joined in the meantime. If that record comes
+// back as finished, another attempt has completed the operation, and this one returns its result.
 func (c *Commands) changeVoters(
 	ctx context.Context, op *operation, req *protocol.AdminRequest,
 ) (state.OperationRecord, error) {
@@ -53,29 +54,36 @@ func (c *Commands) changeVoters(
 			raftgroup.ErrNotApplied, ctx.Err())
 	}
 
-	known, _, err := c.lookUpOperation(op) // a copy of this request may have finished
-	if err != nil || (known.ID != "" && !known.Unfinished) {
-		return known, err
+	recorded, found, err := c.lookUpOperation(op)
+	if err != nil {
+		return state.OperationRecord{}, err
+	}
+	if found && !recorded.Unfinished {
+		return recorded, nil // a duplicate of this request has finished in the meantime
 	}
 
 	switch {
 	case isReplacement(req):
-		known, err = c.replaceCoordinator(ctx, op, known, req.PeerAddr)
+		recorded, err = c.replaceCoordinator(ctx, op, recorded, req.PeerAddr)
 	case req.Action == protocol.ActionAddCoordinator:
-		known, err = c.addCoordinator(ctx, op, known, req.PeerAddr)
+		recorded, err = c.addCoordinator(ctx, op, recorded, req.PeerAddr)
 	case req.Action == protocol.ActionMoveCoordinator:
-		known, err = c.moveCoordinator(ctx, op, known, req.PeerAddr)
+		recorded, err = c.moveCoordinator(ctx, op, recorded, req.PeerAddr)
 	default:
-		known, err = c.removeCoordinator(ctx, op, known)
+		recorded, err = c.removeCoordinator(ctx, op, recorded)
 	}
 
 	if errors.As(err, new(rejection)) {
 		return c.recordRejection(ctx, op, err)
 	}
-	if err == nil && known.Rejected == "" {
+	if err != nil {
+		return recorded, err
+	}
+
+	if recorded.Rejected == "" {
 		c.log.Warn("admin command applied", "command", op.name, "operation", op.id)
 	}
-	return known, err
+	return recorded, nil
 }
 
 // removeCoordinator removes a coordinator from the group, if a majority of the remaining ones is ready.
@@ -137,19 +145,20 @@ func (c *Commands) addCoordinator(
 ) (state.OperationRecord, error) {
 	members := c.Member.Members()
 	m, isMember := members.Find(string(op.node))
-	var err error
-	switch {
-	case !isMember:
-		m, err = c.checkAddition(ctx, members, string(op.node), addr)
-	case m.Addr != addr || (!m.Joining && !progress.Unfinished):
-		err = rejectf("it is a member already, at %s. "+
+	mayResume := m.Addr == addr && (m.Joining || progress.Unfinished)
+	if isMember && !mayResume {
+		return progress, rejectf("it is a member already, at %s. "+
 			"If its data directory is lost, run holdfast coordinators replace %s %s", m.DialAddr(), m.ID, addr)
 	}
-	if err != nil {
-		return progress, err
+	if !isMember {
+		newcomer, err := c.checkAddition(ctx, members, string(op.node), addr)
+		if err != nil {
+			return progress, err
+		}
+		m = newcomer
 	}
 
-	progress, err = c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true})
+	progress, err := c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true})
 	if err != nil || !progress.Unfinished {
 		return progress, err
 	}
@@ -180,9 +189,11 @@ func (c *Commands) replaceCoordinator(
 	}
 
 	running, err := c.probe(ctx, members, m.ID, addr)
-	switch {
-	case err != nil:
+	if err != nil {
 		return progress, err
+	}
+
+	switch {
 	case running.Store != m.Store:
 		if err := c.removeLostDirectory(ctx, op, m, addr); err != nil {
 			return progress, err
@@ -194,8 +205,9 @@ func (c *Commands) replaceCoordinator(
 			"run holdfast coordinators move %s %s", m.ID, addr)
 	case !m.Joining && !progress.Unfinished:
 		return c.applyOperation(ctx, op, state.AdminCommand{}) // nothing is left to do
+	default:
+		return c.addCoordinator(ctx, op, progress, addr) // an earlier attempt stopped during the addition
 	}
-	return c.addCoordinator(ctx, op, progress, addr)
 }
 
 // removeLostDirectory removes a member, provided that the coordinator at addr can take its place. The removal is a
@@ -330,7 +342,8 @@ func (c *Commands) finishMove(
 	ctx context.Context, op *operation, m raftgroup.GroupMember,
 ) (state.OperationRecord, error) {
 	unmet, err := c.voters.Survey(ctx, memberTimeout, func(replies raftgroup.Replies) error {
-		if m.ID == c.ID && replies[m.ID].LiveNodes == 0 && len(c.FSM.Map().Nodes) > 0 {
+		noNodeReachesLeader := m.ID == c.ID && replies[m.ID].LiveNodes == 0
+		if noNodeReachesLeader && len(c.FSM.Map().Nodes) > 0 {
 			return errors.New("no node reaches it: " +
 				"restart the nodes one after another, with that address in --coordinators")
 		}
@@ -365,11 +378,11 @@ func (c *Commands) probe(ctx context.Context, members raftgroup.Group, id, addr 
 	h, err := c.voters.Probe(ctx, id, addr)
 	switch {
 	case errors.Is(err, transport.ErrRejected):
-		err = rejection{err}
+		return h, rejection{err}
 	case err != nil:
-		err = rejectf("%w; start it there, then retry the command", err)
+		return h, rejectf("%w; start it there, then retry the command", err)
 	}
-	return h, err
+	return h, nil
 }
 
 // finishOperation commits the last step of an operation and records an event for it.
@@ -378,8 +391,8 @@ func (c *Commands) finishOperation(ctx context.Context, op *operation, event str
 	if err := c.Member.RecordClusterVersions(ctx); err != nil {
 		return state.OperationRecord{}, markPartlyApplied(err)
 	}
-	known, err := c.applyOperation(ctx, op, state.AdminCommand{Event: event})
-	return known, markPartlyApplied(err)
+	recorded, err := c.applyOperation(ctx, op, state.AdminCommand{Event: event})
+	return recorded, markPartlyApplied(err)
 }
 
 // markPartlyApplied replaces raftgroup.ErrNotApplied by raftgroup.ErrOutcomeUnknown, because earlier steps of the
