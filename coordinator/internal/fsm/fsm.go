@@ -22,7 +22,7 @@ import (
 // concurrent use.
 type FSM struct {
 	current           atomic.Pointer[partition.Map]
-	changed           chan struct{}                 // changed is signalled after a change, for the map stream
+	mapChanged        chan struct{}                 // mapChanged is signalled after a change, for the map stream
 	policy            atomic.Pointer[access.Policy] // nil before the cluster exists
 	permissionsLostAt atomic.Uint64                 // see PermissionsLostAt
 	policyChanged     chan struct{}                 // policyChanged is signalled after a change, for the policy stream
@@ -42,7 +42,7 @@ type FSM struct {
 // onPolicy is called with each new RBAC policy before the change is acknowledged, and must not block.
 func New(onFailure func(error), onPolicy func(*access.Policy)) *FSM {
 	f := &FSM{
-		changed:       make(chan struct{}, 1),
+		mapChanged:    make(chan struct{}, 1),
 		policyChanged: make(chan struct{}, 1),
 		onFailure:     onFailure,
 		onPolicy:      onPolicy,
@@ -58,7 +58,7 @@ func (f *FSM) Map() *partition.Map { return f.current.Load() }
 
 // MapChanged returns a channel that is signalled after a change of the map. Only the map stream
 // receives from the channel.
-func (f *FSM) MapChanged() <-chan struct{} { return f.changed }
+func (f *FSM) MapChanged() <-chan struct{} { return f.mapChanged }
 
 // RBACPolicy returns the newest RBAC policy applied here, or nil before the cluster exists.
 func (f *FSM) RBACPolicy() *access.Policy { return f.policy.Load() }
@@ -71,8 +71,8 @@ func (f *FSM) PermissionsLostAt() uint64 { return f.permissionsLostAt.Load() }
 
 // RBACPolicyVersion returns the version of the newest RBAC policy applied here, or 0.
 func (f *FSM) RBACPolicyVersion() uint64 {
-	if t := f.policy.Load(); t != nil {
-		return t.Version
+	if policy := f.policy.Load(); policy != nil {
+		return policy.Version
 	}
 	return 0
 }
@@ -101,33 +101,42 @@ func (f *FSM) Apply(l *raft.Log) any {
 		return state.Result{Err: f.mu.err}
 	}
 
-	f.publish(false)
+	f.publish(fromEntry)
 	return r
 }
 
 // apply applies an entry to the state machine. It returns a panic as an error.
 func (f *FSM) apply(l *raft.Log) (r state.Result, err error) {
 	defer lifecycle.RecoverTo(&err)
-	// Raft replicates the leader's time with the entry.
-	return f.mu.machine.ApplyEntry(l.Term, l.Index, max(0, access.TimeOf(l.AppendedAt)), l.Data)
+
+	// Raft replicates the leader's time with the entry. An entry without a time must not yield a negative one.
+	appendedAt := max(0, access.TimeOf(l.AppendedAt))
+	return f.mu.machine.ApplyEntry(l.Term, l.Index, appendedAt, l.Data)
 }
 
-// publish makes the state machine's map and RBAC policy visible to readers. isRestored means that they come from a
-// snapshot, which hides any intermediate changes. The caller holds mu.
-func (f *FSM) publish(isRestored bool) {
+// stateSource is where a new state comes from.
+type stateSource uint8
+
+const (
+	fromEntry    stateSource = iota
+	fromSnapshot             // a snapshot hides any intermediate changes
+)
+
+// publish makes the state machine's map and RBAC policy visible to readers. The caller holds mu.
+func (f *FSM) publish(source stateSource) {
 	f.generation.Store(f.mu.machine.Generation())
-	f.publishPolicy(isRestored)
+	f.publishPolicy(source)
 	f.publishMap()
 }
 
-func (f *FSM) publishPolicy(isRestored bool) {
+func (f *FSM) publishPolicy(source stateSource) {
 	p := f.mu.machine.RBACPolicy()
 	earlier := f.policy.Load()
 	if p == earlier {
 		return
 	}
 
-	isComparable := earlier != nil && !isRestored
+	isComparable := earlier != nil && source == fromEntry
 	if p != nil && (!isComparable || !p.KeepsPermissions(earlier)) {
 		f.permissionsLostAt.Store(p.Version)
 	}
@@ -151,7 +160,7 @@ func (f *FSM) publishMap() {
 	close(f.mu.nextMap)
 	f.mu.nextMap = make(chan struct{})
 	select {
-	case f.changed <- struct{}{}:
+	case f.mapChanged <- struct{}{}:
 	default:
 	}
 }
@@ -185,7 +194,7 @@ func (f *FSM) Restore(r io.ReadCloser) (err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.machine = m
-	f.publish(true)
+	f.publish(fromSnapshot)
 	return nil
 }
 
@@ -214,14 +223,14 @@ func (f *FSM) Removal(store partition.StoreID) (begun, finished bool) {
 	return f.mu.machine.Removal(store)
 }
 
-// Overrides returns the recoveries by operators.
+// Overrides returns the recoveries by operators. The list is never nil, so that it does not become null in JSON.
 func (f *FSM) Overrides() []state.Override {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]state.Override{}, f.mu.machine.Overrides()...)
 }
 
-// Unsettled returns the incarnations that wait for the operator.
+// Unsettled returns the incarnations that wait for the operator. The list is never nil.
 func (f *FSM) Unsettled() []state.UnsettledIncarnation {
 	f.mu.Lock()
 	defer f.mu.Unlock()
