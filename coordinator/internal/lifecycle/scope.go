@@ -190,23 +190,6 @@ func (s *Scope) WaitTick(interval time.Duration) bool {
 	return s.ctx.Err() == nil
 }
 
-// TimeLeft returns the time until the deadline of ctx, at most limit. The result is above zero,
-// because Raft treats zero as no limit.
-func TimeLeft(ctx context.Context, limit time.Duration) time.Duration {
-	if deadline, bounded := ctx.Deadline(); bounded {
-		limit = min(limit, time.Until(deadline))
-	}
-	return max(limit, time.Millisecond)
-}
-
-// ShareOf returns how long one step of several may take: limit, or half of the time that ctx has left.
-func ShareOf(ctx context.Context, limit time.Duration) time.Duration {
-	if deadline, bounded := ctx.Deadline(); bounded {
-		limit = min(limit, time.Until(deadline)/2)
-	}
-	return max(limit, time.Millisecond)
-}
-
 // pendingSteps tracks the running steps that may block, so that the errors of Start and Close can name
 // the one that hangs.
 type pendingSteps struct {
@@ -221,16 +204,16 @@ type pendingStep struct {
 
 // Step runs a step that uses the disk or waits for other processes. PendingSteps lists it while it runs.
 func (s *Scope) Step(name string, do func() error) error {
-	w := &s.steps
+	pending := &s.steps
 	step := &pendingStep{name, time.Now()}
-	w.mu.Lock()
-	w.steps = append(w.steps, step)
-	w.mu.Unlock()
+	pending.mu.Lock()
+	pending.steps = append(pending.steps, step)
+	pending.mu.Unlock()
 
 	defer func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.steps = slices.DeleteFunc(w.steps, func(other *pendingStep) bool { return other == step })
+		pending.mu.Lock()
+		defer pending.mu.Unlock()
+		pending.steps = slices.DeleteFunc(pending.steps, func(other *pendingStep) bool { return other == step })
 	}()
 
 	return do()
@@ -238,13 +221,13 @@ func (s *Scope) Step(name string, do func() error) error {
 
 // PendingSteps returns the steps under way with their durations, or "".
 func (s *Scope) PendingSteps() string {
-	w := &s.steps
+	pending := &s.steps
 	now := time.Now()
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	pending.mu.Lock()
+	defer pending.mu.Unlock()
 
 	var steps []string
-	for _, step := range w.steps {
+	for _, step := range pending.steps {
 		steps = append(steps, fmt.Sprintf("%s (%v)", step.name, now.Sub(step.since).Round(time.Millisecond)))
 	}
 	slices.Sort(steps)
