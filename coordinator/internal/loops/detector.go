@@ -57,7 +57,7 @@ func (d *Detector) LiveNodes() []partition.NodeID {
 	return d.mu.detector.Live(d.scope.Now(), d.fsm.Map())
 }
 
-// ReadyToLead returns the live nodes that may take over the primaries of a registering node.
+// ReadyToLead returns the live nodes that matter for a registration: see liveness.Detector.ReadyToLead.
 func (d *Detector) ReadyToLead(node *partition.Node) []partition.NodeID {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -72,13 +72,13 @@ func (d *Detector) SuspectedNodes(m *partition.Map) []partition.NodeID {
 		live[id] = true
 	}
 
-	var out []partition.NodeID
+	var suspected []partition.NodeID
 	for i := range m.Nodes {
 		if !live[m.Nodes[i].ID] {
-			out = append(out, m.Nodes[i].ID)
+			suspected = append(suspected, m.Nodes[i].ID)
 		}
 	}
-	return out
+	return suspected
 }
 
 // EvaluateClaim decides whether a registering incarnation may replace the one in the map: see
@@ -137,8 +137,8 @@ func (d *Detector) evaluateChanges(changes []partition.Change) []partition.Chang
 	defer d.mu.Unlock()
 	now := d.scope.Now()
 	for i := range changes {
-		if v, decided := d.mu.detector.EvaluateAccusation(now, m, changes[i]); decided {
-			evaluated = append(evaluated, v)
+		if change, decided := d.mu.detector.EvaluateAccusation(now, m, changes[i]); decided {
+			evaluated = append(evaluated, change)
 		}
 	}
 	return evaluated

@@ -1,10 +1,7 @@
 package loops
 
 import (
-	"cmp"
 	"context"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
@@ -29,29 +26,8 @@ const (
 	connectTime = 3 * time.Second
 )
 
-// quietTime returns how long a condition must be absent before it ends. A condition that flaps faster than
-// that produces only one pair of events.
-func quietTime(kind state.ConditionKind) time.Duration {
-	switch kind {
-	case state.NodeDown, state.CoordinatorDown:
-		return time.Second
-	case state.MoveStuck, state.LearnerPaused:
-		// These are not visible all the time: a new leader takes 30 s to find a stuck move, and a primary
-		// retries a paused learner only later.
-		return time.Minute
-	case state.FindingInfo, state.FindingWarning, state.FindingCritical:
-		// Many findings depend on the load, which comes in bursts.
-		return time.Minute
-	case state.ProcessRejected:
-		// The process has exited, and the operator needs time to see why.
-		return 10 * time.Minute
-	default:
-		return 10 * time.Second
-	}
-}
-
 // eventsLoop lets the leader record the events that the state machine cannot see. It commits only when
-// something changes, and no other loop waits for it.
+// something changes, and no other loop waits for it. The upkeep of the cluster version shares its ticks.
 func (l *Loops) eventsLoop() {
 	var r *recorder
 	for l.Scope.WaitTick(eventsInterval) {
@@ -78,16 +54,17 @@ func (l *Loops) recordEvents(r *recorder, now time.Duration) {
 		return // the nodes are still connecting
 	}
 
-	v := l.survey(now-r.electedAt >= connectTime)
+	hadTimeToConnect := now-r.electedAt >= connectTime
+	observed := l.survey(hadTimeToConnect)
 	if isFrozen { // the map names incarnations that may have exited long ago
-		v.forgetNodes()
+		observed.forgetNodes()
 	}
 	recorded := l.FSM.EventState()
-	v.addFindings(l.Findings(), recorded.Conditions)
+	observed.addFindings(l.Findings(), recorded.Conditions)
 
-	command, isNeeded := r.command(now, recorded, v)
+	command, isNeeded := r.command(now, recorded, observed)
 	if recorded.Term != r.term {
-		gap := v.leaderless()
+		gap := observed.leaderless()
 		isOutage := gap > max(minOutage, 4*l.LeaderTimeout)
 		command.Election = state.Election{Leader: l.ID, Term: r.term, Leaderless: gap, IsOutage: isOutage}
 		isNeeded = true
@@ -118,13 +95,15 @@ func (l *Loops) ownReport() protocol.CoordinatorReport {
 // finding that persists appears in the next report too.
 func (l *Loops) sendReport() {
 	report := l.ownReport()
-	if len(report.Rejections) == 0 && report.CertificateExpires == 0 && report.ConnectionLimit == 0 {
+	isEmpty := len(report.Rejections) == 0 && report.CertificateExpires == 0 && report.ConnectionLimit == 0
+	if isEmpty {
 		return
 	}
 
 	ctx, cancel := context.WithTimeout(l.Scope.Context(), time.Second)
 	defer cancel()
-	l.Member.Forward(ctx, protocol.Encode(report), 0)
+	const noPolicyVersion = 0 // only admin commands are authorized against an RBAC policy
+	l.Member.Forward(ctx, protocol.Encode(report), noPolicyVersion)
 }
 
 // HandleReport queues another coordinator's report for the leader's next survey.
@@ -137,105 +116,32 @@ func (l *Loops) HandleReport(report protocol.CoordinatorReport) protocol.Reply {
 	}
 }
 
-// survey returns the conditions that this coordinator sees now.
-func (l *Loops) survey(withCoordinators bool) *survey {
+// survey returns the conditions that this coordinator sees now. It consumes the pending reports of coordinators, and
+// judges whether they are reachable only if the leader has had time to connect to them.
+func (l *Loops) survey(hadTimeToConnect bool) *survey {
 	m := l.FSM.Map()
-	v := newSurvey(m, l.Detector.Health(m))
+	observed := newSurvey(m, l.Detector.Health(m))
 	for i := range m.Nodes {
-		v.addNode(&m.Nodes[i], l.Detector.Report(&m.Nodes[i]))
+		observed.addNode(&m.Nodes[i], l.Detector.Report(&m.Nodes[i]))
 	}
-	v.addStuckMoves(l.PlanState().StuckMoves)
+	observed.addStuckMoves(l.PlanState().StuckMoves)
 
-	v.addCoordinator(l.ownReport())
+	observed.addCoordinator(l.ownReport())
 	for range len(l.reports) {
-		v.addCoordinator(<-l.reports)
+		observed.addCoordinator(<-l.reports)
 	}
 
 	for _, c := range l.Member.Coordinators() {
 		switch {
-		case !withCoordinators:
-			v.unknown[c.ID] = true
+		case !hadTimeToConnect:
+			observed.unknown[c.ID] = true
 		case c.State == "unreachable":
-			v.unknown[c.ID] = true
-			v.add(state.CoordinatorDown, c.ID, "The leader does not reach it")
+			observed.unknown[c.ID] = true
+			observed.add(state.CoordinatorDown, c.ID, "The leader does not reach it")
 		case c.State == "empty":
-			v.unknown[c.ID] = true
-			v.add(state.CoordinatorDown, c.ID, "It runs with an empty data directory, and has no vote")
+			observed.unknown[c.ID] = true
+			observed.add(state.CoordinatorDown, c.ID, "It runs with an empty data directory, and has no vote")
 		}
 	}
-	return v
-}
-
-// conditionKey identifies a condition.
-type conditionKey struct {
-	kind    state.ConditionKind
-	subject string
-}
-
-// recorder compares what one leader sees with the conditions in the replicated state. Its times are readings of
-// the coordinator's monotonic clock.
-type recorder struct {
-	term      uint64
-	electedAt time.Duration
-	seen      map[conditionKey]sighting // the conditions of the replicated state
-	batchesAt time.Duration             // the last time at which there was no batch, or the batches were ended
-}
-
-// sighting is when a leader last saw a condition, and when it last reported the condition.
-type sighting struct{ seenAt, reportedAt time.Duration }
-
-func newRecorder(term uint64, now time.Duration) *recorder {
-	return &recorder{term: term, electedAt: now, batchesAt: now}
-}
-
-// command returns the command that records the differences. It returns false if there are none.
-func (r *recorder) command(
-	now time.Duration, recorded state.EventState, v *survey,
-) (c state.RecordEvents, isNeeded bool) {
-	fresh := maps.Clone(v.conditions) // the loop leaves only the conditions that must be reported
-	seen := make(map[conditionKey]sighting, len(recorded.Conditions))
-	for _, open := range recorded.Conditions {
-		if !open.Kind.IsReported() {
-			continue
-		}
-
-		key := conditionKey{open.Kind, open.Subject}
-		s, known := r.seen[key]
-		if !known {
-			s = sighting{seenAt: now, reportedAt: now}
-		}
-
-		// A recorded condition is reported again only if it has spread.
-		current, persists := fresh[key]
-		if persists && now-s.reportedAt >= spreadInterval && open.HasSpreadTo(current.Partitions) {
-			s.reportedAt = now
-		} else {
-			delete(fresh, key)
-		}
-
-		// It ends after being absent for a while. If its subject is not reporting, it is assumed to persist.
-		if persists || (v.unknown[open.Subject] && open.Kind != state.ProcessRejected) {
-			s.seenAt = now
-		} else if now-s.seenAt >= quietTime(open.Kind) && len(c.Ended) < maxConditionChanges {
-			c.Ended = append(c.Ended, state.ConditionEnd{Kind: open.Kind, Subject: open.Subject, Ago: now - s.seenAt})
-		}
-		seen[key] = s
-	}
-	r.seen = seen
-
-	for _, key := range slices.SortedFunc(maps.Keys(fresh), compareConditions) {
-		if recorded.HasCapacityFor(key.kind) && len(c.Begun) < maxConditionChanges {
-			c.Begun = append(c.Begun, *fresh[key])
-		}
-	}
-
-	isNeeded = len(c.Begun)+len(c.Ended) > 0 || (recorded.HasBatches && now-r.batchesAt >= batchTime)
-	if isNeeded || !recorded.HasBatches {
-		r.batchesAt = now
-	}
-	return c, isNeeded
-}
-
-func compareConditions(a, b conditionKey) int {
-	return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.subject, b.subject))
+	return observed
 }

@@ -16,13 +16,13 @@ func (l *Loops) HandleHeartbeat(sender protocol.Handshake, report protocol.Repor
 	l.Metrics.Heartbeats.Inc()
 
 	nodeMap := partition.Stamp{Version: report.MapVersion, History: report.MapHistory}
-	known := l.FSM.CompareStamp(nodeMap) == state.KnownStamp
-	if !known {
+	isMapKnown := l.FSM.CompareStamp(nodeMap) == state.KnownStamp
+	if !isMapKnown {
 		l.Member.DetectRestore(nodeMap) // the node may follow another coordinator's map stream
 	}
 
 	process := sender.NodeIncarnation()
-	previous := l.Detector.heartbeat(process, report, known)
+	previous := l.Detector.heartbeat(process, report, isMapKnown)
 	l.logCorruptReplicas(process.Node, &previous, &report)
 }
 
@@ -84,31 +84,36 @@ func (l *Loops) commitDetectorCommands(commands []state.Command) {
 // commitDetectorCommand commits one command and logs the outcome. After a failure, the next tick proposes it again.
 func (l *Loops) commitDetectorCommand(command state.Command) {
 	result, err := l.Member.CommitInternal(command)
+	if err != nil {
+		l.logUncommitted(command, err)
+		return
+	}
 
-	switch v := command.(type) {
+	switch command := command.(type) {
 	case state.FailNode:
-		if err != nil {
-			l.log.Warn("failed node not removed from its partitions; retrying", "node", v.Node, "err", err)
-			return
-		}
 		l.Metrics.Failovers.Inc()
-		l.log.Warn("failed node removed from its partitions", "node", v.Node,
-			"incarnation_number", v.IncarnationNumber, "partitions", len(v.Changes), "reason", v.Changes[0].Reason)
-		l.logChangeResults(v.Changes, result)
+		l.log.Warn("failed node removed from its partitions", "node", command.Node,
+			"incarnation_number", command.IncarnationNumber, "partitions", len(command.Changes),
+			"reason", command.Changes[0].Reason)
+		l.logChangeResults(command.Changes, result)
 	case state.ChangePartitions:
-		if err == nil {
-			l.logChangeResults(v.Changes, result)
-		}
+		l.logChangeResults(command.Changes, result)
 	case state.PlacePartitions:
-		if err != nil {
-			l.log.Warn("first placement not committed; retrying", "err", err)
-			return
-		}
-		l.log.Info("partitions placed for the first time", "partitions", len(v.Configurations))
+		l.log.Info("partitions placed for the first time", "partitions", len(command.Configurations))
+	}
+}
+
+// logUncommitted logs why a command of the detector was not committed.
+func (l *Loops) logUncommitted(command state.Command, err error) {
+	switch command := command.(type) {
+	case state.FailNode:
+		l.log.Warn("failed node not removed from its partitions; retrying", "node", command.Node, "err", err)
+	case state.ChangePartitions:
+		// Changes of partitions are logged only once they are committed.
+	case state.PlacePartitions:
+		l.log.Warn("first placement not committed; retrying", "err", err)
 	default:
-		if err != nil {
-			l.log.Warn("command of the failure detector not committed; retrying", "err", err)
-		}
+		l.log.Warn("command of the failure detector not committed; retrying", "err", err)
 	}
 }
 

@@ -28,41 +28,45 @@ type Leases struct {
 func NewLeases(scope *lifecycle.Scope) *Leases { return &Leases{scope: scope} }
 
 // Init is called before Raft starts. isNew means that no earlier leader can have granted a lease.
-func (o *Leases) Init(isNew bool) {
+func (ls *Leases) Init(isNew bool) {
 	grantsFrom := ownership.Expiry
 	if isNew {
 		grantsFrom = 0
 	}
 
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.lessor = ownership.NewLessor(grantsFrom)
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	ls.lessor = ownership.NewLessor(grantsFrom)
 }
 
 // BecameLeader forgets the leases of earlier terms.
-func (o *Leases) BecameLeader(term uint64, owners []state.Owner) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.lessor.BecameLeader(o.scope.Now(), term, owners)
+func (ls *Leases) BecameLeader(term uint64, owners []state.Owner) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	ls.lessor.BecameLeader(ls.scope.Now(), term, owners)
 }
 
 // changes returns the command for the changes that a renewal requests, and the term in which the renewal arrived.
-func (o *Leases) changes(r *ownership.Renewal) (state.ChangeOwners, uint64) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.lessor.Changes(o.scope.Now(), r, uint64(time.Now().UnixMicro())), o.lessor.Term()
+func (ls *Leases) changes(r *ownership.Renewal) (state.ChangeOwners, uint64) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	wallClock := uint64(time.Now().UnixMicro())
+	command := ls.lessor.Changes(ls.scope.Now(), r, wallClock)
+	return command, ls.lessor.Term()
 }
 
 // Registered reports whether a registered node may act in an ephemeral cluster.
-func (o *Leases) Registered(m *partition.Map, n *partition.Node) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.lessor.Registered(o.scope.Now(), m, n)
+func (ls *Leases) Registered(m *partition.Map, n *partition.Node) bool {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	return ls.lessor.Registered(ls.scope.Now(), m, n)
 }
 
 // RenewOwnership handles a node's renewal on the leader.
 func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protocol.Reply {
 	changes, term := l.Leases.changes(r)
+
+	// The lease is renewed even if its changes fail. The node then resends them with its next renewal.
 	var commitErr error
 	if needed, ok := l.FSM.NeededOwnerChanges(changes); ok {
 		_, commitErr = l.Member.Commit(ctx, needed)
@@ -83,8 +87,9 @@ func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protoc
 		Code:      protocol.OK,
 		Ownership: l.Leases.lessor.Reply(l.Scope.Now(), l.FSM.Map(), l.FSM.Owners(), r),
 	}
-	reply.Ownership.Changed = commitErr == nil
-	if commitErr != nil {
+	if commitErr == nil {
+		reply.Ownership.Changed = true
+	} else {
 		reply.Text = fmt.Sprintf("change owners: %v", commitErr)
 	}
 	return reply

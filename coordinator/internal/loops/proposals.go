@@ -47,19 +47,19 @@ func (l *Loops) commitChanges(changes []partition.Change) error {
 // logChangeResults logs and counts the results of committed changes. Stale changes are frequent and
 // harmless, so they are only counted.
 func (l *Loops) logChangeResults(changes []partition.Change, result state.Result) {
-	for i, v := range result.Partitions {
+	for i, outcome := range result.Partitions {
 		switch {
-		case v.Err == nil && i < len(changes):
+		case outcome.Err == nil && i < len(changes):
 			l.Metrics.Changes.WithLabelValues("accepted").Inc()
-			l.log.Info("partition changed", "partition", v.Partition.String(), "epoch", epochOf(v.Current),
+			l.log.Info("partition changed", "partition", outcome.Partition.String(), "epoch", epochOf(outcome.Current),
 				"primary", changes[i].Primary, "replicas", partition.NodeIDs(changes[i].Replicas),
 				"node", changes[i].Proposer, "reason", changes[i].Reason)
-		case errors.Is(v.Err, state.ErrStale):
+		case errors.Is(outcome.Err, state.ErrStale):
 			l.Metrics.Changes.WithLabelValues("stale").Inc()
-		case v.Err != nil:
+		case outcome.Err != nil:
 			l.Metrics.Changes.WithLabelValues("rejected").Inc()
 			l.log.Warn("change of a partition rejected",
-				"partition", v.Partition.String(), "epoch", epochOf(v.Current), "err", v.Err)
+				"partition", outcome.Partition.String(), "epoch", epochOf(outcome.Current), "err", outcome.Err)
 		}
 	}
 }
@@ -95,9 +95,11 @@ func newProposals(apply func([]partition.Change) error) *proposals {
 	return &proposals{apply: apply, wake: make(chan struct{}, 1)}
 }
 
-// commit adds changes to the next batch. It returns when the batch is committed, or ctx is done.
-func (p *proposals) commit(ctx context.Context, changes []partition.Change) error {
+// enqueue adds changes to the next batch, unless it already contains them, and returns that batch.
+func (p *proposals) enqueue(changes []partition.Change) *batch {
 	p.mu.Lock()
+	defer p.mu.Unlock()
+
 	b := p.mu.batch
 	if b == nil {
 		b = &batch{encoded: make(map[string]struct{}), done: make(chan struct{})}
@@ -110,8 +112,12 @@ func (p *proposals) commit(ctx context.Context, changes []partition.Change) erro
 			b.changes = append(b.changes, c)
 		}
 	}
-	p.mu.Unlock()
+	return b
+}
 
+// commit adds changes to the next batch. It returns when the batch is committed, or ctx is done.
+func (p *proposals) commit(ctx context.Context, changes []partition.Change) error {
+	b := p.enqueue(changes)
 	select {
 	case p.wake <- struct{}{}:
 	default:
@@ -139,7 +145,7 @@ func (p *proposals) run(ctx context.Context) {
 		p.mu.batch = nil
 		p.mu.Unlock()
 		if b == nil {
-			continue
+			continue // the previous round already took the changes that caused this wake-up
 		}
 
 		b.err = p.apply(b.changes)

@@ -32,17 +32,17 @@ type cancelledTargets struct {
 	nodes []partition.NodeID
 }
 
-func (u *cancelledTargets) add(id partition.NodeID) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.nodes = append(u.nodes, id)
+func (t *cancelledTargets) add(id partition.NodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.nodes = append(t.nodes, id)
 }
 
-func (u *cancelledTargets) take() []partition.NodeID {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	nodes := u.nodes
-	u.nodes = nil
+func (t *cancelledTargets) take() []partition.NodeID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	nodes := t.nodes
+	t.nodes = nil
 	return nodes
 }
 
@@ -67,7 +67,7 @@ func (l *Loops) rebalanceLoop() {
 		if !l.mayChangeMap() {
 			health := l.Detector.Health(m)
 			rebalancer.Watch(l.Scope.Now(), m, health)
-			l.rebalancing.planState.Store(new(rebalancer.PlanState(l.Scope.Now(), m, health)))
+			l.publishPlanState(m, health)
 			continue
 		}
 
@@ -76,7 +76,7 @@ func (l *Loops) rebalanceLoop() {
 		}
 		health := l.Detector.Health(m)
 		commands := rebalancer.Tick(l.Scope.Now(), m, health)
-		l.rebalancing.planState.Store(new(rebalancer.PlanState(l.Scope.Now(), m, health)))
+		l.publishPlanState(m, health)
 
 		for _, command := range commands {
 			result, err := l.Member.CommitInternal(command)
@@ -85,14 +85,22 @@ func (l *Loops) rebalanceLoop() {
 	}
 }
 
-// logMoves logs the moves that began or ended between two maps. Most moves end with the change that
+// publishPlanState updates what PlanState returns.
+func (l *Loops) publishPlanState(m *partition.Map, health rebalance.NodeHealth) {
+	planState := l.rebalancing.rebalancer.PlanState(l.Scope.Now(), m, health)
+	l.rebalancing.planState.Store(&planState)
+}
+
+// logMoves logs and counts the moves that began or ended between two maps. Most moves end with the change that
 // removes the outgoing replica, not with a command of the rebalancer.
 func (l *Loops) logMoves(before, after *partition.Map) {
 	if len(before.Moves)+len(after.Moves) == 0 || before == after {
 		return
 	}
 
-	for _, d := range partition.Diff(&partition.Map{Moves: before.Moves}, &partition.Map{Moves: after.Moves}).Moves {
+	// Diff is given only the moves, so that it does not compare all partitions.
+	diff := partition.Diff(&partition.Map{Moves: before.Moves}, &partition.Map{Moves: after.Moves})
+	for _, d := range diff.Moves {
 		if d.Old != nil {
 			l.Metrics.Moves.WithLabelValues("ended", moveKind(d.Old)).Inc()
 			l.log.Info("move ended", "move", d.Old.String())
@@ -105,8 +113,8 @@ func (l *Loops) logMoves(before, after *partition.Map) {
 }
 
 // moveKind returns the value of the metric label "kind" for a move.
-func moveKind(v *partition.Move) string {
-	if v.Primary != "" {
+func moveKind(move *partition.Move) string {
+	if move.Primary != "" {
 		return "primary"
 	}
 	return "replica"
@@ -146,10 +154,11 @@ func (l *Loops) logRebalanceCommand(m *partition.Map, command state.Command, res
 		l.log.Info("node removed from the map: it has no replicas left", "node", v.Node)
 	case state.EndMoves:
 		for i, e := range v.Moves {
-			known, ok := m.Move(e.Partition)
-			if ok && e.Cancel && result.Partitions[i].Err == nil {
-				l.Metrics.Moves.WithLabelValues("cancelled", moveKind(known)).Inc()
-				l.log.Info("move cancelled", "move", known.String(), "reason", e.Reason)
+			move, found := m.Move(e.Partition)
+			wasCancelled := e.Cancel && result.Partitions[i].Err == nil
+			if found && wasCancelled {
+				l.Metrics.Moves.WithLabelValues("cancelled", moveKind(move)).Inc()
+				l.log.Info("move cancelled", "move", move.String(), "reason", e.Reason)
 			}
 		}
 	}

@@ -17,11 +17,11 @@ import (
 
 // survey collects the conditions that the leader sees at one moment.
 type survey struct {
-	m          *partition.Map
-	health     map[partition.NodeID]liveness.Health
-	conditions map[conditionKey]*state.Condition
-	unknown    map[string]bool // subjects that are not reporting, whose conditions are assumed to persist
-	gaps       []time.Duration // the Leaderless of each live node
+	m               *partition.Map
+	health          map[partition.NodeID]liveness.Health
+	conditions      map[conditionKey]*state.Condition
+	unknown         map[string]bool // subjects that are not reporting, whose conditions are assumed to persist
+	leaderlessTimes []time.Duration // the Leaderless of each live node
 }
 
 // maxSurveyedPartitions limits the partitions of a condition. A heartbeat may name millions.
@@ -32,19 +32,19 @@ func newSurvey(m *partition.Map, health map[partition.NodeID]liveness.Health) *s
 }
 
 // add adds a condition. If the subject already has a condition of that kind, only the partitions are added.
-func (v *survey) add(kind state.ConditionKind, subject, text string, partitions ...partition.ID) {
+func (s *survey) add(kind state.ConditionKind, subject, text string, partitions ...partition.ID) {
 	key := conditionKey{kind, subject}
-	c := v.conditions[key]
+	c := s.conditions[key]
 	if c == nil {
 		c = &state.Condition{Kind: kind, Subject: subject, Text: text}
-		if n, known := v.m.Node(partition.NodeID(subject)); known {
+		if n, known := s.m.Node(partition.NodeID(subject)); known {
 			c.IncarnationNumber = n.IncarnationNumber
 		}
-		v.conditions[key] = c
+		s.conditions[key] = c
 	}
 
 	for _, id := range partitions {
-		_, placed := v.m.Partition(id)
+		_, placed := s.m.Partition(id)
 		if placed && len(c.Partitions) < maxSurveyedPartitions && !slices.Contains(c.Partitions, id) {
 			c.Partitions = append(c.Partitions, id)
 		}
@@ -52,79 +52,83 @@ func (v *survey) add(kind state.ConditionKind, subject, text string, partitions 
 }
 
 // addNode adds the conditions that follow from a node's health and its last heartbeat.
-func (v *survey) addNode(n *partition.Node, report liveness.Report) {
+func (s *survey) addNode(n *partition.Node, report liveness.Report) {
 	id := string(n.ID)
-	h := v.health[n.ID]
+	h := s.health[n.ID]
 	if c := h.Suspicion(n); c != nil {
 		if report.Leaving && c.Kind == state.NodeDown {
 			c.Text = "Stopped"
 		}
-		v.add(c.Kind, id, c.Text)
+		s.add(c.Kind, id, c.Text)
 	}
 	if h.State != liveness.Live {
-		v.unknown[id] = true
+		s.unknown[id] = true
 		return
 	}
 
-	v.gaps = append(v.gaps, report.Leaderless)
+	s.leaderlessTimes = append(s.leaderlessTimes, report.Leaderless)
 	if h.DiskFull {
-		v.add(state.DiskFull, id, "The disk is full: the node takes no writes")
+		s.add(state.DiskFull, id, "The disk is full: the node takes no writes")
 	}
 	if len(h.ReportedSlowBy) > 0 {
-		v.add(state.NodeSlow, id, "Delays writes: its disk or its process is slow")
+		s.add(state.NodeSlow, id, "Delays writes: its disk or its process is slow")
 	}
 
-	for _, r := range report.CorruptReplicas[:min(len(report.CorruptReplicas), maxSurveyedPartitions)] {
-		v.addNotice(id, liveness.Notice{Kind: state.ReplicaCorrupt, Partition: r.Partition})
+	surveyed := min(len(report.CorruptReplicas), maxSurveyedPartitions)
+	for _, r := range report.CorruptReplicas[:surveyed] {
+		s.addNotice(id, liveness.Notice{Kind: state.ReplicaCorrupt, Partition: r.Partition})
 	}
 	for _, notice := range report.Notices {
-		v.addNotice(id, notice)
+		s.addNotice(id, notice)
 	}
 }
 
 // addNotice adds the condition for a node's notice. The texts are composed here, so that a node cannot choose them.
-func (v *survey) addNotice(node string, n liveness.Notice) {
+func (s *survey) addNotice(node string, n liveness.Notice) {
 	switch n.Kind {
 	case state.ReplicaCorrupt:
 		const text = "Corrupt data found: the replica is copied again as soon as an intact one is live"
-		v.add(n.Kind, node, text, n.Partition)
+		s.add(n.Kind, node, text, n.Partition)
 	case state.LearnerPaused:
-		if c, placed := v.m.Partition(n.Partition); placed && string(c.Primary) == node && c.IsLearner(n.Learner) {
+		// Only a partition's primary may report its learners.
+		c, placed := s.m.Partition(n.Partition)
+		isFromPrimary := placed && string(c.Primary) == node
+		if isFromPrimary && c.IsLearner(n.Learner) {
 			const text = "Learner paused: writes arrive faster than it stores them. Its primary retries later"
-			v.add(n.Kind, string(n.Learner), text, n.Partition)
+			s.add(n.Kind, string(n.Learner), text, n.Partition)
 		}
 	case state.CertificateExpiring:
-		v.add(n.Kind, node, "A certificate expires on "+time.Unix(n.Value, 0).UTC().Format("2006-01-02 at 15:04 UTC"))
+		s.add(n.Kind, node, "A certificate expires on "+time.Unix(n.Value, 0).UTC().Format("2006-01-02 at 15:04 UTC"))
 	case state.KeyHot:
 		text := fmt.Sprintf("A key of %v is hot: it gets %d requests per second at this node", n.Partition, n.Value)
-		v.add(n.Kind, node, text, n.Partition)
+		s.add(n.Kind, node, text, n.Partition)
 	case state.TooManyConnections:
 		const format = "Rejects connections of clients: its limit is %d, and one address gets at most half"
-		v.add(n.Kind, node, fmt.Sprintf(format, n.Value))
+		s.add(n.Kind, node, fmt.Sprintf(format, n.Value))
 	default:
 		// Nodes may not report any other kind.
 	}
 }
 
 // addCoordinator adds what a coordinator reports.
-func (v *survey) addCoordinator(r protocol.CoordinatorReport) {
+func (s *survey) addCoordinator(r protocol.CoordinatorReport) {
 	for name, reason := range r.Rejections {
-		v.add(state.ProcessRejected, name, "Rejected: "+reason)
+		s.add(state.ProcessRejected, name, "Rejected: "+reason)
 	}
 	if r.CertificateExpires != 0 {
-		v.addNotice(r.Coordinator, liveness.Notice{Kind: state.CertificateExpiring, Value: r.CertificateExpires})
+		s.addNotice(r.Coordinator, liveness.Notice{Kind: state.CertificateExpiring, Value: r.CertificateExpires})
 	}
 	if r.ConnectionLimit != 0 {
-		v.addNotice(r.Coordinator, liveness.Notice{Kind: state.TooManyConnections, Value: r.ConnectionLimit})
+		s.addNotice(r.Coordinator, liveness.Notice{Kind: state.TooManyConnections, Value: r.ConnectionLimit})
 	}
 }
 
 // addStuckMoves adds one condition for each node that is the target of stuck moves.
-func (v *survey) addStuckMoves(reasons map[partition.ID]string) {
+func (s *survey) addStuckMoves(reasons map[partition.ID]string) {
 	for _, id := range slices.Sorted(maps.Keys(reasons)) {
-		if move, moving := v.m.Move(id); moving {
+		if move, moving := s.m.Move(id); moving {
 			target := cmp.Or(move.To, move.Primary, move.From)
-			v.add(state.MoveStuck, string(target), fmt.Sprintf("The move of %v is stuck: %s", id, reasons[id]), id)
+			s.add(state.MoveStuck, string(target), fmt.Sprintf("The move of %v is stuck: %s", id, reasons[id]), id)
 		}
 	}
 }
@@ -136,7 +140,7 @@ var findingKinds = map[status.Severity]state.ConditionKind{
 }
 
 // addFindings adds a condition for each finding. A finding that has become milder continues its recorded condition.
-func (v *survey) addFindings(findings []status.Finding, recorded []state.Condition) {
+func (s *survey) addFindings(findings []status.Finding, recorded []state.Condition) {
 	for _, f := range findings {
 		kind := findingKinds[f.Severity]
 		for _, c := range recorded {
@@ -144,26 +148,30 @@ func (v *survey) addFindings(findings []status.Finding, recorded []state.Conditi
 				kind = max(kind, c.Kind)
 			}
 		}
-		v.add(kind, f.Code, strings.TrimSuffix(f.Title, "."))
+		s.add(kind, f.Code, strings.TrimSuffix(f.Title, "."))
 	}
 }
 
 // forgetNodes makes the conditions of all nodes of the map unknown.
-func (v *survey) forgetNodes() {
-	for i := range v.m.Nodes {
-		v.unknown[string(v.m.Nodes[i].ID)] = true
+func (s *survey) forgetNodes() {
+	for i := range s.m.Nodes {
+		s.unknown[string(s.m.Nodes[i].ID)] = true
 	}
-	maps.DeleteFunc(v.conditions, func(key conditionKey, _ *state.Condition) bool {
-		return v.unknown[key.subject] && key.kind != state.ProcessRejected
-	})
+	maps.DeleteFunc(s.conditions, func(key conditionKey, _ *state.Condition) bool { return s.isUnobservable(key) })
+}
+
+// isUnobservable reports whether the survey cannot tell if a condition holds, because its subject is not reporting.
+// Rejections are always observable, since the coordinators report them.
+func (s *survey) isUnobservable(key conditionKey) bool {
+	return s.unknown[key.subject] && key.kind != state.ProcessRejected
 }
 
 // leaderless returns how long the nodes knew of no leader. It uses the median, because a single node may
 // have been cut off, or may be lying.
-func (v *survey) leaderless() time.Duration {
-	if len(v.gaps) == 0 {
+func (s *survey) leaderless() time.Duration {
+	if len(s.leaderlessTimes) == 0 {
 		return 0
 	}
-	slices.Sort(v.gaps)
-	return v.gaps[len(v.gaps)/2]
+	slices.Sort(s.leaderlessTimes)
+	return s.leaderlessTimes[len(s.leaderlessTimes)/2]
 }

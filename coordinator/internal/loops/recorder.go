@@ -1,0 +1,108 @@
+package loops
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+)
+
+// conditionKey identifies a condition.
+type conditionKey struct {
+	kind    state.ConditionKind
+	subject string
+}
+
+// recorder compares what one leader sees with the conditions in the replicated state. Its times are readings of
+// the coordinator's monotonic clock.
+type recorder struct {
+	term      uint64
+	electedAt time.Duration
+	seen      map[conditionKey]sighting // the conditions of the replicated state
+	batchesAt time.Duration             // the last time at which there was no batch, or the batches were ended
+}
+
+// sighting is when a leader last saw a condition, and when it last reported the condition.
+type sighting struct{ seenAt, reportedAt time.Duration }
+
+func newRecorder(term uint64, now time.Duration) *recorder {
+	return &recorder{term: term, electedAt: now, batchesAt: now}
+}
+
+// command returns the command that records the differences, or false if there are none. It also updates the sightings.
+func (r *recorder) command(
+	now time.Duration, recorded state.EventState, observed *survey,
+) (c state.RecordEvents, isNeeded bool) {
+	toReport := maps.Clone(observed.conditions) // the loop leaves only the conditions that must be reported
+	seen := make(map[conditionKey]sighting, len(recorded.Conditions))
+	for _, active := range recorded.Conditions {
+		if !active.Kind.IsReported() {
+			continue
+		}
+
+		key := conditionKey{active.Kind, active.Subject}
+		last, known := r.seen[key]
+		if !known {
+			last = sighting{seenAt: now, reportedAt: now}
+		}
+
+		// A recorded condition is reported again only if it has spread.
+		current, persists := toReport[key]
+		if persists && now-last.reportedAt >= spreadInterval && active.HasSpreadTo(current.Partitions) {
+			last.reportedAt = now
+		} else {
+			delete(toReport, key)
+		}
+
+		// It ends after being absent for a while. If its subject is not reporting, it is assumed to persist.
+		if persists || observed.isUnobservable(key) {
+			last.seenAt = now
+		} else if now-last.seenAt >= quietTime(active.Kind) && len(c.Ended) < maxConditionChanges {
+			end := state.ConditionEnd{Kind: active.Kind, Subject: active.Subject, Ago: now - last.seenAt}
+			c.Ended = append(c.Ended, end)
+		}
+		seen[key] = last
+	}
+	r.seen = seen
+
+	for _, key := range slices.SortedFunc(maps.Keys(toReport), compareConditions) {
+		if recorded.HasCapacityFor(key.kind) && len(c.Begun) < maxConditionChanges {
+			c.Begun = append(c.Begun, *toReport[key])
+		}
+	}
+
+	// Any RecordEvents closes the open batches of events, so an empty one is needed when they are due.
+	batchesAreDue := recorded.HasBatches && now-r.batchesAt >= batchTime
+	isNeeded = len(c.Begun) > 0 || len(c.Ended) > 0 || batchesAreDue
+	if isNeeded || !recorded.HasBatches {
+		r.batchesAt = now
+	}
+	return c, isNeeded
+}
+
+func compareConditions(a, b conditionKey) int {
+	return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.subject, b.subject))
+}
+
+// quietTime returns how long a condition must be absent before it ends. A condition that flaps faster than
+// that produces only one pair of events.
+func quietTime(kind state.ConditionKind) time.Duration {
+	switch kind {
+	case state.NodeDown, state.CoordinatorDown:
+		return time.Second
+	case state.MoveStuck, state.LearnerPaused:
+		// These are not visible all the time: a new leader takes 30 s to find a stuck move, and a primary
+		// retries a paused learner only later.
+		return time.Minute
+	case state.FindingInfo, state.FindingWarning, state.FindingCritical:
+		// Many findings depend on the load, which comes in bursts.
+		return time.Minute
+	case state.ProcessRejected:
+		// The process has exited, and the operator needs time to see why.
+		return 10 * time.Minute
+	default:
+		return 10 * time.Second
+	}
+}
