@@ -84,8 +84,8 @@ func (m *Set) Register(id string, registerer prometheus.Registerer) error {
 
 // registerAll registers all collectors or none.
 func registerAll(r prometheus.Registerer, collectors []prometheus.Collector) error {
-	for i, v := range collectors {
-		if err := r.Register(v); err != nil {
+	for i, collector := range collectors {
+		if err := r.Register(collector); err != nil {
 			for _, registered := range collectors[:i] {
 				r.Unregister(registered)
 			}
@@ -96,15 +96,15 @@ func registerAll(r prometheus.Registerer, collectors []prometheus.Collector) err
 }
 
 func (m *Set) counter(name, help string) prometheus.Counter {
-	v := prometheus.NewCounter(prometheus.CounterOpts{Name: prefix + name, Help: help})
-	m.collectors = append(m.collectors, v)
-	return v
+	collector := prometheus.NewCounter(prometheus.CounterOpts{Name: prefix + name, Help: help})
+	m.collectors = append(m.collectors, collector)
+	return collector
 }
 
 func (m *Set) counterVec(name, help string, labels ...string) *prometheus.CounterVec {
-	v := prometheus.NewCounterVec(prometheus.CounterOpts{Name: prefix + name, Help: help}, labels)
-	m.collectors = append(m.collectors, v)
-	return v
+	collector := prometheus.NewCounterVec(prometheus.CounterOpts{Name: prefix + name, Help: help}, labels)
+	m.collectors = append(m.collectors, collector)
+	return collector
 }
 
 // Gauge adds a metric that is computed when it is read. Call Gauge before Register.
@@ -140,8 +140,8 @@ func (m *Set) Unregister() {
 	if m.registerer == nil {
 		return
 	}
-	for _, v := range m.collectors {
-		m.registerer.Unregister(v)
+	for _, collector := range m.collectors {
+		m.registerer.Unregister(collector)
 	}
 }
 
