@@ -52,12 +52,11 @@ func PermitBootstrap(dir string) error {
 }
 
 func permitBootstrap(dir string) error {
-	m, err := readRecord(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	hasGroup, err := belongsToGroup(dir)
+	if err != nil {
 		return err
 	}
-	hasGroup := err == nil && len(m.InitialMembers) > 0
-	if hasGroup || findRaftFile(dir) != "" {
+	if hasGroup {
 		return errors.New("the directory already belongs to a group of coordinators: " +
 			"a cluster is bootstrapped only once, in an empty directory")
 	}
@@ -68,13 +67,25 @@ func permitBootstrap(dir string) error {
 	return datadir.WriteFileAtomic(filepath.Join(dir, permitFile), nil)
 }
 
+// belongsToGroup reports whether member.json names a group, or Raft has files in the directory.
+func belongsToGroup(dir string) (bool, error) {
+	record, err := readRecord(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return findRaftFile(dir) != "", nil
+	}
+	if err != nil {
+		return false, err
+	}
+	return record.hasGroup() || findRaftFile(dir) != "", nil
+}
+
 // lacksPermit reports whether permitFile is required to bootstrap a group, but is missing.
 func (d *directory) lacksPermit() bool {
 	if !needsPermit(d.config.InitialCluster, d.config.ClusterID) {
 		return false
 	}
 	_, err := os.Stat(filepath.Join(d.config.DataDir, permitFile))
-	return err != nil
+	return err != nil // a permit that cannot be seen does not count
 }
 
 // removePermit removes permitFile, if it exists. A coordinator calls it as soon as it knows of a group.

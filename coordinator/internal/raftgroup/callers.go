@@ -31,11 +31,11 @@ type caller struct {
 // record remembers a caller, and reports whether it is new or has changed. A node never leaves its
 // cluster, so a handshake without a cluster counts only if it comes from another data directory.
 func (c *callers) record(h protocol.Handshake) bool {
-	name := h.Name
+	var name string // all followers share the empty name
 	switch h.Role {
 	case protocol.RoleNode:
+		name = h.Name
 	case protocol.RoleFollower:
-		name = ""
 		if h.ClusterID == "" {
 			return false // a follower without a cluster may follow any
 		}
@@ -50,12 +50,12 @@ func (c *callers) record(h protocol.Handshake) bool {
 	}
 
 	previous, known := c.byNode[name]
-	switch {
-	case !known && len(c.byNode) >= maxCallers:
+	if !known && len(c.byNode) >= maxCallers {
 		return false
-	case known && previous.clusterID == h.ClusterID && previous.store == h.Store:
-		return false
-	case known && h.ClusterID == "" && previous.store == h.Store:
+	}
+	sameDirectory := known && previous.store == h.Store
+	namesNewCluster := h.ClusterID != "" && h.ClusterID != previous.clusterID
+	if sameDirectory && !namesNewCluster {
 		return false
 	}
 
@@ -91,40 +91,6 @@ func (c *callers) foreignTo(clusterID string) (foreign []protocol.ForeignNode, u
 
 	slices.SortFunc(foreign, func(a, b protocol.ForeignNode) int { return strings.Compare(a.Node, b.Node) })
 	return foreign, unassigned
-}
-
-// maxRejections limits the rejected processes that wait for TakeRejections.
-const maxRejections = 32
-
-// rejections are the reasons for which processes were rejected, by name.
-type rejections struct {
-	mu     sync.Mutex
-	byName map[string]string
-}
-
-// NoteRejection remembers that a node or a coordinator was rejected because of its settings, cluster or address.
-func (d *Discovery) NoteRejection(name, reason string) {
-	r := &d.rejections
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	if r.byName == nil {
-		r.byName = map[string]string{}
-	}
-	if len(r.byName) < maxRejections && partition.NodeID(name).IsValid() {
-		r.byName[name] = fmt.Sprintf("%.1000s", reason)
-	}
-}
-
-// TakeRejections returns the reasons for the rejections since the last call, by name.
-func (d *Discovery) TakeRejections() map[string]string {
-	r := &d.rejections
-	r.mu.Lock()
-
-	defer r.mu.Unlock()
-	taken := r.byName
-	r.byName = nil
-	return taken
 }
 
 // ForeignCallers returns this coordinator's callers from other clusters.
@@ -184,7 +150,7 @@ func recreateSteps(clusterID string) string {
 func (d *Discovery) canCreateCluster() bool { return d.canBootstrapCluster(d.askPeers()) }
 
 // canBootstrapCluster reports whether a new cluster may be created, given the replies of the other
-// members. That requires that no caller belongs to another cluster.
+// members. That requires that no caller belongs to another cluster. It records such callers for BootstrapBlocked.
 func (d *Discovery) canBootstrapCluster(replies map[string]protocol.DiscoveryResponse) bool {
 	foreign := d.allForeignCallers(replies)
 	d.setBootstrapBlockers(foreign)
@@ -202,13 +168,16 @@ func (d *Discovery) canBootstrapCluster(replies map[string]protocol.DiscoveryRes
 
 	// The nodes of an existing cluster retry about once a second, so give them time to call. The wait ends early
 	// once the expected number of new nodes has called.
-	_, unassigned := d.callers.foreignTo("")
-	return d.scope.Now() >= d.config.BootstrapDelay || unassigned >= SettingsWithDefaults(d.config.Settings).ExpectNodes
+	_, newNodes := d.callers.foreignTo("" /* clusterID */)
+	hasWaited := d.scope.Now() >= d.config.BootstrapDelay
+	return hasWaited || newNodes >= SettingsWithDefaults(d.config.Settings).ExpectNodes
 }
 
 // setBootstrapBlockers remembers the callers that prevent the creation of a cluster, and logs them when they change.
 func (d *Discovery) setBootstrapBlockers(list []protocol.ForeignNode) {
-	if last := d.blockers.Swap(&list); len(list) > 0 && (last == nil || !slices.Equal(*last, list)) {
+	previous := d.blockers.Swap(&list)
+	hasChanged := previous == nil || !slices.Equal(*previous, list)
+	if hasChanged && len(list) > 0 {
 		d.log.Error("no cluster is created", "err", d.errForeignCallers(list))
 	}
 }
@@ -218,7 +187,7 @@ func (d *Discovery) BootstrapBlocked() error {
 	waiting := d.waiting.Load()
 	awaitsOperator := waiting != nil && waiting.awaitsOperator
 	if d.ClusterID() != "" || d.dir.record().isAdded() || awaitsOperator {
-		return nil
+		return nil // a cluster exists, or this coordinator is not the one to create it
 	}
 
 	if list := d.ForeignCallers(); len(list) > 0 {

@@ -21,7 +21,7 @@ import (
 )
 
 // checkedLog stores Raft's log, term and vote in raft.db. It adds checksums, and records each write in the progress
-// file.
+// file, which reveals a raft.db that was rolled back to an earlier state.
 type checkedLog struct {
 	*raftboltdb.BoltStore
 	progress *progressTracker
@@ -127,8 +127,11 @@ func (s *checkedLog) GetLog(index uint64, log *raft.Log) error {
 		return err
 	}
 
-	sum := l.Extensions[:min(checksumSize, len(l.Extensions))]
-	l.Extensions = l.Extensions[len(sum):]
+	if len(l.Extensions) < checksumSize {
+		return datadir.ErrWrongChecksum
+	}
+	sum := l.Extensions[:checksumSize]
+	l.Extensions = l.Extensions[checksumSize:]
 	if !bytes.Equal(sum, entryChecksum(index, &l)) {
 		return datadir.ErrWrongChecksum
 	}
@@ -147,7 +150,7 @@ func (s *checkedLog) StoreLogs(logs []*raft.Log) error {
 	last := s.progress.get().LastEntry
 	stored := make([]*raft.Log, len(logs))
 	for i, l := range logs {
-		stored[i] = new(*l)
+		stored[i] = new(*l) // Raft keeps using its own entry, which must not gain the checksum
 		stored[i].Extensions = append(entryChecksum(l.Index, l), l.Extensions...)
 		last = state.RaftPosition{Term: l.Term, Index: l.Index}
 	}
@@ -165,7 +168,8 @@ func (s *checkedLog) DeleteRange(from, to uint64) error {
 	defer s.writing.Unlock()
 
 	if last := s.progress.get().LastEntry.Index; from <= last && last <= to {
-		kept, err := s.position(max(from, 1) - 1)
+		lastKeptIndex := max(from, 1) - 1
+		kept, err := s.position(lastKeptIndex)
 		if err != nil {
 			return errDamaged(raftFile, err)
 		}
@@ -183,7 +187,7 @@ func (s *checkedLog) Get(key []byte) ([]byte, error) {
 	return slices.Clone(s.vote.Values[string(key)]), nil
 }
 
-// Set implements raft.StableStore. It writes even an unchanged value, because a probe must reach the disk.
+// Set implements raft.StableStore. It writes even an unchanged value, because failStop.probe uses it to test the disk.
 func (s *checkedLog) Set(key, value []byte) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -213,8 +217,11 @@ func (s *checkedLog) storeVote(v voteRecord) error {
 // GetUint64 implements raft.StableStore.
 func (s *checkedLog) GetUint64(key []byte) (uint64, error) {
 	value, err := s.Get(key)
-	if err != nil || value == nil {
+	if err != nil {
 		return 0, err
+	}
+	if value == nil {
+		return 0, nil // Raft expects zero for a key that was never set
 	}
 	return strconv.ParseUint(string(value), 10, 64)
 }

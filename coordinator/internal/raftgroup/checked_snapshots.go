@@ -59,9 +59,11 @@ func (s *checkedSnapshots) verifiedList() ([]*raft.SnapshotMeta, error) {
 	var index uint64
 	if len(list) > 0 {
 		index = list[0].Index
-		if list[0], _, err = s.Open(list[0].ID); err != nil {
+		verified, _, err := s.Open(list[0].ID) // the content is in memory, so there is nothing to close
+		if err != nil {
 			return nil, err
 		}
+		list[0] = verified // its size excludes the checksum
 	}
 
 	if want := s.progress.get().SnapshotIndex; index < want {
@@ -93,14 +95,20 @@ func (s *checkedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 
 // Create implements raft.SnapshotStore.
 func (s *checkedSnapshots) Create(
-	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport,
+	version raft.SnapshotVersion, index, term uint64, config raft.Configuration, configIndex uint64, t raft.Transport,
 ) (raft.SnapshotSink, error) {
-	sink, err := s.store.Create(v, index, term, c, at, t)
+	sink, err := s.store.Create(version, index, term, config, configIndex, t)
 	if err != nil {
 		return nil, err
 	}
 
-	meta := raft.SnapshotMeta{Version: v, Index: index, Term: term, Configuration: c, ConfigurationIndex: at}
+	meta := raft.SnapshotMeta{
+		Version:            version,
+		Index:              index,
+		Term:               term,
+		Configuration:      config,
+		ConfigurationIndex: configIndex,
+	}
 	if _, err := sink.Write(metaChecksum(&meta)); err != nil {
 		return nil, errors.Join(err, sink.Cancel())
 	}
@@ -144,12 +152,19 @@ func (s checkedSink) Close() error { return s.commit() }
 // syncDirs syncs a directory and all directories below it. It skips those that disappear meanwhile.
 func syncDirs(root string) error {
 	return filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		if err == nil && entry.IsDir() {
-			err = datadir.SyncDir(path)
+		if err != nil {
+			return ignoreNotExist(err)
 		}
-		if errors.Is(err, fs.ErrNotExist) {
+		if !entry.IsDir() {
 			return nil
 		}
-		return err
+		return ignoreNotExist(datadir.SyncDir(path))
 	})
+}
+
+func ignoreNotExist(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }

@@ -2,13 +2,10 @@ package raftgroup
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
@@ -66,20 +63,30 @@ func (mb *Member) bootstrapClusterVersion() partition.ClusterVersion {
 
 	// Wait for the links to the others. The coordinator that started last may have bootstrapped the group over its
 	// own links, before this one could connect to it.
-	end := mb.scope.Now() + bootstrapClusterVersionWait
+	deadline := mb.scope.Now() + bootstrapClusterVersionWait
 	for id := range mb.voters.Stores() {
-		for id != mb.config.ID && mb.scope.Now() < end {
-			if _, connected := mb.handshakeOf(id); connected || !mb.scope.WaitTick(RetryInterval) {
-				break
-			}
+		if id != mb.config.ID {
+			mb.awaitLink(id, deadline)
 		}
 	}
 
 	clusterVersion := partition.HighestClusterVersion()
-	for _, p := range mb.coordinatorClusterVersions(nil) {
+	for _, p := range mb.coordinatorClusterVersions(nil /* recorded */) {
 		clusterVersion = min(clusterVersion, p.Highest)
 	}
 	return clusterVersion
+}
+
+// awaitLink waits until another member is connected, the deadline has passed, or the coordinator stops.
+func (mb *Member) awaitLink(id string, deadline time.Duration) {
+	for mb.scope.Now() < deadline {
+		if _, connected := mb.handshakeOf(id); connected {
+			return
+		}
+		if !mb.scope.WaitTick(RetryInterval) {
+			return
+		}
+	}
 }
 
 // clusterVersion returns the cluster version, as far as this coordinator knows.
@@ -113,81 +120,4 @@ func (d *directory) raiseClusterVersion(clusterVersion partition.ClusterVersion)
 		return nil
 	}
 	return d.update(func(m *memberRecord) { m.ClusterVersionMark = max(m.ClusterVersion, clusterVersion).Mark() })
-}
-
-// admit records the cluster version of an entry or a snapshot before it is written. If this binary does not know that
-// cluster version, the coordinator stops.
-func (d *directory) admit(encoded []byte) error {
-	clusterVersion, _, err := partition.ReadClusterVersion(encoded)
-	if err == nil {
-		err = d.raiseClusterVersion(clusterVersion)
-	} else if !errors.As(err, new(*partition.ClusterVersionError)) {
-		return nil // the data is malformed, which the state machine will report
-	}
-
-	if err != nil {
-		d.scope.Fail(fmt.Errorf("store Raft's log or snapshot: %w", err))
-	}
-	return err
-}
-
-// admittingLog is a log that passes each command to directory.admit before storing it.
-type admittingLog struct {
-	raft.LogStore
-	dir *directory
-}
-
-// StoreLog implements raft.LogStore.
-func (s admittingLog) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
-
-// StoreLogs implements raft.LogStore.
-func (s admittingLog) StoreLogs(logs []*raft.Log) error {
-	for _, l := range logs {
-		if l.Type != raft.LogCommand {
-			continue
-		}
-		if err := s.dir.admit(l.Data); err != nil {
-			return err
-		}
-	}
-	return s.LogStore.StoreLogs(logs)
-}
-
-// admittingSnapshots is a snapshot store that passes each snapshot to directory.admit before completing it.
-type admittingSnapshots struct {
-	raft.SnapshotStore
-	dir *directory
-}
-
-// Create implements raft.SnapshotStore.
-func (s admittingSnapshots) Create(
-	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport,
-) (raft.SnapshotSink, error) {
-	sink, err := s.SnapshotStore.Create(v, index, term, c, at, t)
-	if err != nil {
-		return nil, err
-	}
-	return &admittingSink{SnapshotSink: sink, dir: s.dir}, nil
-}
-
-// admittingSink retains the first bytes of a snapshot, and admits them in Close, before the snapshot becomes visible.
-type admittingSink struct {
-	raft.SnapshotSink
-	dir  *directory
-	head []byte
-}
-
-// Write implements raft.SnapshotSink.
-func (s *admittingSink) Write(b []byte) (int, error) {
-	const headSize = 64 // enough for a cluster version and the name of its release
-	s.head = append(s.head, b[:min(len(b), headSize-len(s.head))]...)
-	return s.SnapshotSink.Write(b)
-}
-
-// Close implements raft.SnapshotSink.
-func (s *admittingSink) Close() error {
-	if err := s.dir.admit(s.head); err != nil {
-		return errors.Join(err, s.Cancel())
-	}
-	return s.SnapshotSink.Close()
 }

@@ -76,7 +76,7 @@ func TestDirectoryOfLaterClusterVersionIsRejected(t *testing.T) {
 		[]byte(`{"cluster_version": 99, "release": "7.0.0", "id": ["of another type"]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := loadRecord(dir, "c1"); err == nil || !strings.Contains(err.Error(), `needs holdfast release "7.0.0"`) {
+	if _, err := readOrCreateRecord(dir, "c1"); err == nil || !strings.Contains(err.Error(), `needs holdfast release "7.0.0"`) {
 		t.Errorf("got %v, want an error that names the release", err)
 	}
 }
@@ -93,7 +93,7 @@ func TestDirectoryOfWithdrawnClusterVersionIsRejectedUnchanged(t *testing.T) {
 		if err := os.WriteFile(path, []byte(record), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := loadRecord(dir, "c1"); !errors.As(err, new(*partition.ClusterVersionError)) || !strings.Contains(err.Error(), "holdfast export") {
+		if _, err := readOrCreateRecord(dir, "c1"); !errors.As(err, new(*partition.ClusterVersionError)) || !strings.Contains(err.Error(), "holdfast export") {
 			t.Errorf("%s: got %v, want a ClusterVersionError that names the way out", record, err)
 		}
 		if got, err := os.ReadFile(path); err != nil || string(got) != record {

@@ -30,10 +30,12 @@ const enqueueTimeout = time.Second
 // is applied or ctx is done. Its error either wraps ErrNotApplied or ErrOutcomeUnknown, or is the state
 // machine's reason for rejecting the command.
 func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Result, error) {
-	g := mb.running.Load()
-	if g == nil || g.raft.State() == raft.Shutdown {
+	running := mb.running.Load()
+	if running == nil || running.raft.State() == raft.Shutdown {
 		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, errNotRunning)
 	}
+
+	// A frozen map is already known to be old, and the state machine protects it.
 	if changesMap(command) && !mb.CanChangeMap() && !mb.fsm.IsFrozen() {
 		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, errMapUnconfirmed)
 	}
@@ -45,8 +47,8 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 
 	start := time.Now()
 	var future raft.ApplyFuture
-	err = g.ask(ctx, func() raft.Future {
-		future = g.raft.Apply(raw, lifecycle.TimeLeft(ctx, enqueueTimeout))
+	err = running.ask(ctx, func() raft.Future {
+		future = running.raft.Apply(raw, lifecycle.TimeLeft(ctx, enqueueTimeout))
 		return future
 	})
 	if err != nil {
@@ -131,44 +133,44 @@ func (mb *Member) announceLoop() {
 }
 
 // barrier returns when this coordinator has applied everything that was in its log before the call.
-func (mb *Member) barrier(ctx context.Context, g *runningRaft) error {
+func (mb *Member) barrier(ctx context.Context, running *runningRaft) error {
 	ctx, cancel := context.WithTimeout(ctx, mb.config.RequestTimeout)
 	defer cancel()
-	return g.ask(ctx, func() raft.Future { return g.raft.Barrier(lifecycle.TimeLeft(ctx, enqueueTimeout)) })
+	return running.ask(ctx, func() raft.Future { return running.raft.Barrier(lifecycle.TimeLeft(ctx, enqueueTimeout)) })
 }
 
 // ask makes a request to Raft, and waits for the result or until ctx is done. Raft cannot cancel a request, so a
 // goroutine remains until Raft replies.
-func (g *runningRaft) ask(ctx context.Context, request func() raft.Future) error {
+func (rr *runningRaft) ask(ctx context.Context, request func() raft.Future) error {
 	// Count the request before checking ctx. Because ctx is cancelled before close begins, close then either waits
 	// for this request or prevents it.
-	g.pending.Add(1)
+	rr.pending.Add(1)
 	if err := ctx.Err(); err != nil {
-		g.pending.Add(-1)
+		rr.pending.Add(-1)
 		return fmt.Errorf("%w: %w", ErrNotApplied, err)
 	}
 
 	future := request()
 	replied := make(chan error, 1)
 	go func() {
-		defer g.pending.Add(-1)
+		defer rr.pending.Add(-1)
 		replied <- future.Error()
 	}()
 
 	select {
 	case err := <-replied:
-		return outcome(err)
+		return classifyRaftError(err)
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", ErrOutcomeUnknown, ctx.Err())
 	}
 }
 
-// outcome wraps Raft's error in ErrNotApplied or ErrOutcomeUnknown.
+// classifyRaftError wraps Raft's error in ErrNotApplied or ErrOutcomeUnknown.
 //
 // Raft returns the first three errors only for commands that are not in its log. ErrLeadershipLost is
 // for commands in the log, which the next leader may commit. ErrRaftShutdown and errors of the disk
 // can mean either.
-func outcome(err error) error {
+func classifyRaftError(err error) error {
 	switch {
 	case err == nil:
 		return nil

@@ -59,12 +59,29 @@ func (d *directory) open() (err error) {
 		return err
 	}
 
-	m, err := loadRecord(d.config.DataDir, d.config.ID)
+	m, err := readOrCreateRecord(d.config.DataDir, d.config.ID)
 	if err != nil {
 		return err
 	}
 	d.current.Store(m)
-	return m.checkProgress(d.config.DataDir, &d.progress, d.log)
+	return d.initProgress(m)
+}
+
+// initProgress loads the progress file, which is a lower bound on the content of the other files, and raises it to the
+// revision of member.json. It fails if member.json is below the bound.
+func (d *directory) initProgress(m *memberRecord) error {
+	loadErr := d.progress.load(d.config.DataDir)
+	hasRaftRun := !errors.Is(loadErr, fs.ErrNotExist)
+	if m.isOlderThan(d.progress.get(), hasRaftRun) {
+		return errDamaged(filepath.Join(d.config.DataDir, memberFile), errors.New("it is older than the other files"))
+	}
+
+	if loadErr != nil && m.RaftStarted {
+		// This is tolerated, because a power loss can tear the file's in-place write, and the other files hold all
+		// the data.
+		d.log.Warn("progress file cannot be read; rebuilding it from the other files", "err", loadErr)
+	}
+	return d.progress.update(func(p *progress) { p.MemberRevision = m.Revision })
 }
 
 // record returns the content of member.json.
@@ -108,7 +125,7 @@ type memberRecord struct {
 	// RaftStarted is written before Raft runs for the first time. From then on Raft's files must exist.
 	RaftStarted bool `json:"started,omitempty"`
 	// RestoredThrough is the last Raft entry of a backup that release 0.2.0 marked as restored. It is reset to zero
-	// once the group has recorded the restore. loadRecord rejects a directory that is still marked.
+	// once the group has recorded the restore. readOrCreateRecord rejects a directory that is still marked.
 	RestoredThrough state.RaftPosition `json:"restored,omitzero"`
 	// ClusterID, Application and Settings are the values with which the cluster was created. They are set once
 	// this member has applied the creation.
@@ -122,9 +139,12 @@ func (m memberRecord) identity() protocol.CoordinatorIdentity {
 	return protocol.CoordinatorIdentity{ID: m.ID, Store: m.Store}
 }
 
+// hasGroup reports whether this directory has bootstrapped or joined a group.
+func (m memberRecord) hasGroup() bool { return len(m.InitialMembers) != 0 }
+
 // isAdded reports whether this directory has joined a group that others had bootstrapped.
 func (m memberRecord) isAdded() bool {
-	return len(m.InitialMembers) > 0 && !m.InitialMembers.has(m.identity())
+	return m.hasGroup() && !m.InitialMembers.has(m.identity())
 }
 
 // groupToken returns the token that Raft's connections begin with. It identifies the group.
@@ -136,19 +156,12 @@ func (m *memberRecord) groupToken() uint64 {
 	return h.Sum64()
 }
 
-// loadRecord reads member.json, or creates it in an empty directory.
-func loadRecord(dir, id string) (*memberRecord, error) {
+// readOrCreateRecord reads member.json, or creates it in an empty directory.
+func readOrCreateRecord(dir, id string) (*memberRecord, error) {
 	m, err := readRecord(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		if name := findRaftFile(dir); name != "" {
-			return nil, errDamaged(filepath.Join(dir, memberFile), fmt.Errorf("it is missing, but %s exists", name))
-		}
-		m := &memberRecord{ClusterVersionMark: partition.FirstClusterVersion.Mark(), ID: id, Store: newStoreID()}
-		if err := m.save(dir); err != nil {
-			return nil, err
-		}
-		return m, nil
+		return createRecord(dir, id)
 	case err != nil:
 		return nil, fmt.Errorf("open the coordinator's directory: %w", err)
 	case m.ID != id:
@@ -157,6 +170,19 @@ func loadRecord(dir, id string) (*memberRecord, error) {
 		return nil, fmt.Errorf("open %s: release 0.2.0 has marked the directory as restored, "+
 			"but later releases cannot restore coordinators from a backup. "+
 			"Finish the restore with 0.2.0, or %s", dir, recreateSteps(m.ClusterID))
+	}
+	return m, nil
+}
+
+// createRecord writes the first member.json, unless other files show that an earlier one was lost.
+func createRecord(dir, id string) (*memberRecord, error) {
+	if name := findRaftFile(dir); name != "" {
+		return nil, errDamaged(filepath.Join(dir, memberFile), fmt.Errorf("it is missing, but %s exists", name))
+	}
+
+	m := &memberRecord{ClusterVersionMark: partition.FirstClusterVersion.Mark(), ID: id, Store: newStoreID()}
+	if err := m.save(dir); err != nil {
+		return nil, err
 	}
 	return m, nil
 }
@@ -171,19 +197,9 @@ func findRaftFile(dir string) string {
 	return ""
 }
 
-// checkProgress loads the progress file, and returns an error if member.json is older than it records. An unreadable
-// progress file is tolerated, because a power loss can tear its in-place write and the other files hold all the data.
-func (m *memberRecord) checkProgress(dir string, tracker *progressTracker, log *slog.Logger) error {
-	err := tracker.load(dir)
-	hasRaftRun := !errors.Is(err, fs.ErrNotExist)
-	if m.Revision < tracker.get().MemberRevision || (hasRaftRun && !m.RaftStarted) {
-		return errDamaged(filepath.Join(dir, memberFile), errors.New("it is older than the other files"))
-	}
-
-	if err != nil && m.RaftStarted {
-		log.Warn("progress file cannot be read; rebuilding it from the other files", "err", err)
-	}
-	return tracker.update(func(p *progress) { p.MemberRevision = m.Revision })
+// isOlderThan reports whether the progress file proves that member.json was rolled back.
+func (m *memberRecord) isOlderThan(p progress, hasRaftRun bool) bool {
+	return m.Revision < p.MemberRevision || (hasRaftRun && !m.RaftStarted)
 }
 
 // readRecord reads member.json.
@@ -195,20 +211,32 @@ func readRecord(dir string) (*memberRecord, error) {
 	}
 
 	m := new(memberRecord)
-	err = datadir.DecodeJSON(raw, m)
+	decodeErr := datadir.DecodeJSON(raw, m)
+	if errors.Is(decodeErr, datadir.ErrWrongChecksum) {
+		return nil, errDamaged(path, decodeErr)
+	}
 
 	// An unsupported cluster version must not be reported as damage, although decoding may fail for it: its fields
 	// can differ, and older formats lack the checksum.
-	if !errors.Is(err, datadir.ErrWrongChecksum) && json.Unmarshal(raw, &m.ClusterVersionMark) == nil {
-		if err := m.Check(); errors.As(err, new(*partition.ClusterVersionError)) {
-			return nil, fmt.Errorf("read %s: %w", path, err)
-		}
+	if err := checkRecordVersion(raw); err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
-
-	if err != nil {
-		return nil, errDamaged(path, err)
+	if decodeErr != nil {
+		return nil, errDamaged(path, decodeErr)
 	}
 	return m, nil
+}
+
+// checkRecordVersion returns an error only if member.json legibly names a cluster version that is not supported.
+func checkRecordVersion(raw []byte) error {
+	var mark partition.ClusterVersionMark
+	if isLegible := json.Unmarshal(raw, &mark) == nil; !isLegible {
+		return nil
+	}
+	if err := mark.Check(); errors.As(err, new(*partition.ClusterVersionError)) {
+		return err
+	}
+	return nil
 }
 
 // saveRevision saves the record as the next revision, and records that revision in the progress file.

@@ -107,7 +107,8 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		}
 
 		d.waiting.Store(&decision)
-		if (timeout != noTimeout && d.allUnreachable(decision)) || ctx.Err() != nil {
+		givesUpEarly := timeout != noTimeout && d.allUnreachable(decision)
+		if givesUpEarly || ctx.Err() != nil {
 			return fmt.Errorf("%w: waiting for %v", errGroupIncomplete, decision.missing)
 		}
 		if time.Now().After(nextWarning) {
@@ -141,8 +142,11 @@ func (d *Discovery) askAndDecide(self protocol.CoordinatorIdentity) (groupDecisi
 	}
 
 	decision, err := decideGroup(self, d.config.InitialCluster, d.candidates(), replies)
-	if err != nil || groupExists {
-		return decision, err
+	if err != nil {
+		return groupDecision{}, err
+	}
+	if groupExists {
+		return decision, nil
 	}
 
 	// A group that has fallen silent still exists, so this coordinator must not bootstrap another one.
@@ -156,7 +160,7 @@ func (d *Discovery) askAndDecide(self protocol.CoordinatorIdentity) (groupDecisi
 }
 
 // checkNewGroup returns the decision to bootstrap a new group if nothing forbids it, and otherwise a decision to wait.
-// The permit comes last, so a coordinator asks for it only if it has found no sign of an existing cluster.
+// The operator's permit comes last, so a coordinator asks for it only if it has found no sign of an existing cluster.
 func (d *Discovery) checkNewGroup(
 	bootstrap groupDecision, replies map[string]protocol.DiscoveryResponse,
 ) groupDecision {
@@ -206,14 +210,15 @@ func (d *Discovery) allUnreachable(waiting groupDecision) bool {
 	return true
 }
 
-// askPeers asks all connected members who they are, and returns their replies.
+// askPeers asks all connected members who they are, and returns their replies. A member whose call fails, or whose
+// reply is malformed, counts as silent.
 func (d *Discovery) askPeers() map[string]protocol.DiscoveryResponse {
 	replies := make(map[string]protocol.DiscoveryResponse)
 	own := d.dir.record()
 	request := protocol.Encode(protocol.DiscoveryRequest{
 		Self:         own.identity(),
 		ForeignNodes: d.ForeignCallers(),
-		HasGroup:     len(own.InitialMembers) > 0,
+		HasGroup:     own.hasGroup(),
 	})
 
 	var wg sync.WaitGroup
@@ -245,58 +250,58 @@ func (d *Discovery) askPeers() map[string]protocol.DiscoveryResponse {
 	return replies
 }
 
-// discoveryRequests remembers the requests of other members that lack a group. Such a request is as informative as
-// a reply, and it often arrives earlier, because this member's own link may be waiting to reconnect.
-type discoveryRequests struct {
-	wake chan struct{} // wake is signalled after a request with new content
-
-	mu sync.Mutex
-	// replies stores each request, converted to the reply that its sender would give.
-	replies map[string]protocol.DiscoveryResponse
-	// callers stores the peer addresses of the coordinators of an existing cluster that have called.
-	callers map[string]string
-}
-
-func newDiscoveryRequests() *discoveryRequests {
-	return &discoveryRequests{
-		wake:    make(chan struct{}, 1),
-		replies: map[string]protocol.DiscoveryResponse{},
-		callers: map[string]string{},
+// describe returns what this coordinator tells others about itself and its group.
+func (mb *Member) describe() protocol.DiscoveryResponse {
+	own := mb.dir.record()
+	response := protocol.DiscoveryResponse{
+		Self:              own.identity(),
+		InitialMembers:    own.InitialMembers.encode(),
+		Members:           mb.Members().encode(),
+		ClusterID:         own.ClusterID,
+		ExistingClusterID: mb.config.ClusterID,
+		ForeignNodes:      mb.discovery.ForeignCallers(),
 	}
-}
 
-// record remembers a request, and wakes discover if the request is new.
-func (a *discoveryRequests) record(m protocol.DiscoveryRequest) {
-	a.mu.Lock()
-	previous, known := a.replies[m.Self.ID]
-	a.replies[m.Self.ID] = protocol.DiscoveryResponse{Self: m.Self, ForeignNodes: m.ForeignNodes}
-	a.mu.Unlock()
-
-	if known && previous.Self == m.Self && slices.Equal(previous.ForeignNodes, m.ForeignNodes) {
-		return // otherwise two waiting members would wake each other all the time
+	// A coordinator with wrong settings is about to stop, so it must not appear ready.
+	if mb.Ready() == nil && own.ClusterID != "" && mb.dir.checkSettings(own) == nil {
+		response.Applied = mb.appliedIndex()
 	}
-	select {
-	case a.wake <- struct{}{}:
-	default:
-	}
-}
+	response.LiveNodes = len(mb.detector.LiveNodes())
 
-// addCaller remembers a coordinator of a cluster.
-func (a *discoveryRequests) addCaller(id, addr string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if _, known := a.callers[id]; addr != "" && (known || len(a.callers) < 2*MaxMembers) {
-		a.callers[id] = addr
-	}
-}
-
-// addMissing substitutes the remembered requests for the replies that are missing.
-func (a *discoveryRequests) addMissing(replies map[string]protocol.DiscoveryResponse) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for id, s := range a.replies {
-		if _, replied := replies[id]; !replied {
-			replies[id] = s
+	addrs := mb.addresses()
+	for id, p := range mb.peers.all() {
+		if p.link.Connected() && p.addr == addrs[id] { // after a move, the old link lasts until the next tick
+			response.Connected = append(response.Connected, id)
 		}
 	}
+	slices.Sort(response.Connected)
+	return response
+}
+
+// HandleDiscovery replies to another coordinator's request. It does not block, and may call reply later.
+func (mb *Member) HandleDiscovery(request protocol.DiscoveryRequest, reply func(protocol.DiscoveryResponse)) {
+	_, isNamed := mb.config.InitialCluster[request.Self.ID]
+	if isNamed && !request.HasGroup && !mb.dir.record().hasGroup() {
+		mb.discovery.requests.record(request)
+	}
+	response := mb.describe()
+
+	// That the requester is missing from our configuration proves nothing, because this coordinator may have an old
+	// directory or belong to a second group. There must also be a command that removed it.
+	begun, finished := mb.fsm.Removal(request.Self.Store)
+	isMissing := request.HasGroup && begun && !mb.Members().has(request.Self)
+	response.Removed = isMissing && finished
+	needsConfirmation := isMissing && !finished
+	if !needsConfirmation || !mb.Leading() {
+		reply(response)
+		return
+	}
+
+	// The removal is unfinished, so only the leader can confirm it. The barrier proves that the configuration is
+	// committed, and that no newer leader exists.
+	mb.scope.Go(func() {
+		isCommitted := mb.barrier(mb.scope.Context(), mb.running.Load()) == nil
+		response.Removed = isCommitted && !mb.Members().has(request.Self)
+		reply(response)
+	})
 }

@@ -3,7 +3,6 @@ package raftgroup
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -13,7 +12,7 @@ import (
 // errDiskStalled means that a write of Raft's log takes too long.
 var errDiskStalled = errors.New("the disk of the Raft log is stalled")
 
-// probeInterval is how long a leader's disk may be idle before the leader writes a probe.
+// probeInterval is how long a leader's disk may be idle before the leader writes a dummy value to test it.
 const probeInterval = 500 * time.Millisecond
 
 // stallResetAfter is how long after giving up leadership the stall limit returns to its configured
@@ -28,7 +27,7 @@ const maxStallFactor = 16
 // disk: its main loop waits for the write, while other goroutines continue sending heartbeats.
 type writeTimer struct {
 	mu        sync.Mutex
-	lastWrite uint64
+	lastWrite uint64               // the number of the latest write
 	pending   map[uint64]time.Time // when each unfinished write began, by number
 	idleSince time.Time            // when the last write ended
 }
@@ -38,33 +37,33 @@ func newWriteTimer() *writeTimer {
 }
 
 // begin notes the beginning of a write. The caller calls end after the write.
-func (l *writeTimer) begin() (end func()) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (t *writeTimer) begin() (end func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-	l.lastWrite++
-	number := l.lastWrite
-	l.pending[number] = time.Now()
+	t.lastWrite++
+	number := t.lastWrite
+	t.pending[number] = time.Now()
 
 	return func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.pending, number)
-		l.idleSince = time.Now()
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		delete(t.pending, number)
+		t.idleSince = time.Now()
 	}
 }
 
 // writeState returns how long the oldest unfinished write has been waiting or, if there is none, how
 // long the disk has been idle.
-func (l *writeTimer) writeState(now time.Time) (waiting, idle time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (t *writeTimer) writeState(now time.Time) (waiting, idle time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-	for _, since := range l.pending {
+	for _, since := range t.pending {
 		waiting = max(waiting, now.Sub(since))
 	}
-	if len(l.pending) == 0 {
-		idle = now.Sub(l.idleSince)
+	if len(t.pending) == 0 {
+		idle = now.Sub(t.idleSince)
 	}
 	return waiting, idle
 }
@@ -75,52 +74,63 @@ func (mb *Member) diskLoop() {
 	stallLimit := mb.config.DiskStallTimeout
 	var yieldedAt time.Time
 	for mb.scope.WaitTick(mb.config.TickInterval) {
-		g := mb.running.Load()
-		if g == nil {
+		running := mb.running.Load()
+		if running == nil {
 			continue
 		}
-		mb.updateFollowerLag(g)
+		mb.updateFollowerLag(running)
 
-		waiting, idle := g.stores.writes.writeState(time.Now())
-		if idle > probeInterval && g.raft.State() == raft.Leader {
-			mb.scope.Go(g.stores.probe)
+		waiting, idle := running.stores.writes.writeState(time.Now())
+		if idle > probeInterval && running.raft.State() == raft.Leader {
+			mb.scope.Go(running.stores.probe)
 		}
 
 		if time.Since(yieldedAt) > stallResetAfter {
 			stallLimit = mb.config.DiskStallTimeout
 		}
-		if waiting == 0 {
-			g.layer.resume()
-		}
 
 		switch {
 		case waiting > stallLimit:
-			if mb.yieldLeadership(g, waiting) {
+			if hasYielded := mb.yieldLeadership(running, waiting); hasYielded {
 				stallLimit = min(2*stallLimit, maxStallFactor*mb.config.DiskStallTimeout)
 				yieldedAt = time.Now()
 			}
-		case waiting == 0 && mb.leadership.diskStalled.Load():
-			select {
-			case mb.leadership.diskResumed <- struct{}{}:
-			default: // leadershipLoop has not handled the previous signal yet
-			}
+		case waiting == 0:
+			mb.noteDiskIdle(running)
 		}
+	}
+}
+
+// noteDiskIdle reopens Raft's connections and, after a stall, tells leadershipLoop that the disk responds again.
+func (mb *Member) noteDiskIdle(running *runningRaft) {
+	running.layer.resume()
+	if !mb.leadership.diskStalled.Load() {
+		return
+	}
+
+	select {
+	case mb.leadership.diskResumed <- struct{}{}:
+	default: // leadershipLoop has not handled the previous signal yet
 	}
 }
 
 // yieldLeadership marks the disk as stalled. If this coordinator is the leader, it also closes Raft's connections
 // so that the others elect a new one, and reports whether this call did so.
-func (mb *Member) yieldLeadership(g *runningRaft, waiting time.Duration) bool {
-	isLeader := g.raft.State() == raft.Leader
-	if mb.leadership.diskStalled.CompareAndSwap(false, true) {
+func (mb *Member) yieldLeadership(running *runningRaft, waiting time.Duration) bool {
+	isLeader := running.raft.State() == raft.Leader
+	if wasStalled := mb.leadership.diskStalled.Swap(true); !wasStalled {
 		mb.log.Error("the disk of the Raft log is stalled: this coordinator does not lead until it recovers",
 			"waiting", waiting, "leading", isLeader)
 	}
-	return isLeader && g.layer.pause()
+
+	if !isLeader {
+		return false
+	}
+	return running.layer.pause()
 }
 
 // resumeAfterStall lets this coordinator lead again. Another one may have been elected meanwhile.
-func (mb *Member) resumeAfterStall(g *runningRaft) {
+func (mb *Member) resumeAfterStall(running *runningRaft) {
 	if !mb.leadership.diskStalled.Load() {
 		return
 	}
@@ -128,8 +138,8 @@ func (mb *Member) resumeAfterStall(g *runningRaft) {
 	mb.leadership.ready.Store(false)
 	mb.leadership.diskStalled.Store(false)
 	mb.log.Info("the disk of Raft's log responds again")
-	if g.raft.State() == raft.Leader {
-		mb.becomeLeader(g)
+	if running.raft.State() == raft.Leader {
+		mb.becomeLeader(running)
 	}
 }
 
@@ -148,61 +158,10 @@ func (mb *Member) diskStallError() error {
 
 // DiskWait returns how long the oldest unfinished write of Raft's log has been waiting, or 0.
 func (mb *Member) DiskWait() time.Duration {
-	g := mb.running.Load()
-	if g == nil {
+	running := mb.running.Load()
+	if running == nil {
 		return 0
 	}
-	waiting, _ := g.stores.writes.writeState(time.Now())
+	waiting, _ := running.stores.writes.writeState(time.Now())
 	return waiting
-}
-
-// lagAfter is how long a follower may lack a committed entry before it counts as lagging.
-const lagAfter = 3 * time.Second
-
-// followerLag is what a leader knows about the other coordinators' logs.
-type followerLag struct {
-	mu      sync.Mutex
-	awaited map[string]awaitedEntry // keyed by coordinator ID; empty unless this coordinator leads
-}
-
-// awaitedEntry is an entry that a follower should store soon.
-type awaitedEntry struct {
-	index uint64
-	since time.Time
-}
-
-// update compares each follower's last entry with the one that is awaited. Once a follower reaches
-// that entry, the newest committed entry becomes its next target.
-func (l *followerLag) update(now time.Time, followers []string, committed uint64, lastIndexes map[string]uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	awaited := make(map[string]awaitedEntry, len(followers))
-	for _, id := range followers {
-		entry, known := l.awaited[id]
-		if !known || lastIndexes[id] >= entry.index {
-			entry = awaitedEntry{index: committed, since: now}
-		}
-		awaited[id] = entry
-	}
-	l.awaited = awaited
-}
-
-// isLagging reports whether a follower has lacked a committed entry for longer than lagAfter.
-func (l *followerLag) isLagging(id string, now time.Time) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	entry, known := l.awaited[id]
-	return known && now.Sub(entry.since) > lagAfter
-}
-
-// updateFollowerLag updates the followers' lag on the leader.
-func (mb *Member) updateFollowerLag(g *runningRaft) {
-	if g.raft.State() != raft.Leader {
-		mb.leadership.followerLag.update(time.Now(), nil, 0, nil) // only a leader has followers
-		return
-	}
-
-	followers := slices.DeleteFunc(mb.Members().IDs(), func(id string) bool { return id == mb.config.ID })
-	mb.leadership.followerLag.update(time.Now(), followers, g.raft.CommitIndex(), g.transport.followerIndexes())
 }

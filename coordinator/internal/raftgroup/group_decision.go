@@ -85,7 +85,7 @@ func decideGroup(
 		case reply.Self.ID != id:
 			return groupDecision{}, fmt.Errorf("initial-cluster has %s=%s, but the coordinator at that address is %q",
 				id, asked[id], reply.Self.ID)
-		case initial[id] != "":
+		case initial[id] != "": // a coordinator that has merely called does not become an initial member
 			group = append(group, GroupMember{ID: id, Store: reply.Self.Store, Addr: initial[id]})
 		}
 	}
@@ -110,22 +110,22 @@ func existingGroup(
 	sameDirectory := func(a, b GroupMember) bool { return a.ID == b.ID && a.Store == b.Store }
 
 	var initialMembers, members Group
-	isFree := false
+	idIsFree := false
 	for _, id := range slices.Sorted(maps.Keys(replies)) {
-		theirs := decodeGroup(replies[id].InitialMembers)
-		current := decodeGroup(replies[id].Members)
-		if len(theirs) == 0 {
+		theirInitial := decodeGroup(replies[id].InitialMembers)
+		theirCurrent := decodeGroup(replies[id].Members)
+		if len(theirInitial) == 0 {
 			continue
 		}
-		if initialMembers != nil && !slices.EqualFunc(initialMembers, theirs, sameDirectory) {
+		if initialMembers != nil && !slices.EqualFunc(initialMembers, theirInitial, sameDirectory) {
 			return groupDecision{}, errors.New("the others belong to different groups: check initial-cluster of each")
 		}
-		initialMembers = theirs
+		initialMembers = theirInitial
 
-		if _, isTaken := current.Find(self.ID); !isTaken {
-			isFree = true
-		} else if current.has(self) {
-			members = current
+		if _, isTaken := theirCurrent.Find(self.ID); !isTaken {
+			idIsFree = true
+		} else if theirCurrent.has(self) {
+			members = theirCurrent
 		}
 	}
 
@@ -133,12 +133,13 @@ func existingGroup(
 	case initialMembers.has(self) && !slices.Equal(initialMembers.IDs(), want):
 		return groupDecision{}, fmt.Errorf("initial-cluster names %s, but the others have bootstrapped a group of %s",
 			strings.Join(want, ", "), strings.Join(initialMembers.IDs(), ", "))
-	case initialMembers.has(self):
+	case initialMembers.has(self): // this is an initial member that starts late
 		return groupDecision{initialMembers: initialMembers, members: initialMembers}, nil
-	case members != nil:
+	case members != nil: // an operator has added this directory
 		return groupDecision{initialMembers: initialMembers, members: members}, nil
-	case isFree:
+	case idIsFree:
 		return groupDecision{awaitsOperator: true}, nil
+	default: // all members know the ID with another directory
+		return groupDecision{awaitsOperator: true, isEmptied: true}, nil
 	}
-	return groupDecision{awaitsOperator: true, isEmptied: true}, nil
 }

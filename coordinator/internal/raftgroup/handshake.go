@@ -47,7 +47,8 @@ func (d *Discovery) verifyCaller(raw []byte, peer *certs.Peer) (any, error) {
 	}
 
 	h, _ := identity.(protocol.Handshake)
-	if h.Role == protocol.RoleCoordinator && h.ClusterID != "" && len(d.dir.record().InitialMembers) == 0 {
+	isFromExistingGroup := h.Role == protocol.RoleCoordinator && h.ClusterID != ""
+	if isFromExistingGroup && !d.dir.record().hasGroup() {
 		if p := d.peers.all()[h.Name]; p == nil || !p.link.Connected() {
 			d.requests.addCaller(h.Name, h.PeerAddr)
 		}
@@ -55,7 +56,7 @@ func (d *Discovery) verifyCaller(raw []byte, peer *certs.Peer) (any, error) {
 	return identity, nil
 }
 
-// verifyHandshake checks the other side's handshake. Its error is sent to the other side.
+// verifyHandshake checks the other side's handshake, and records what it reveals. Its error is sent to the other side.
 func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 	h, err := protocol.DecodeHandshake(raw)
 	if err != nil {
@@ -73,15 +74,7 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 			d.log.Error("node of another cluster rejected: it has the wrong --coordinators or the wrong data directory",
 				"node", h.Name, "cluster", d.ClusterID(), "other_cluster", h.ClusterID)
 		}
-		if h.Role != protocol.RoleFollower { // a follower has no name, and no part in the cluster
-			d.NoteRejection(h.Name, fmt.Sprintf("it belongs to cluster %s. "+
-				"It has the wrong addresses of coordinators, or the wrong data directory", h.ClusterID))
-		}
-
-		// The error omits this cluster's ID, because the caller could use it to get in.
-		err := fmt.Errorf("coordinator %s belongs to another cluster than %s, which belongs to cluster %s",
-			d.config.ID, h.Name, h.ClusterID)
-		return nil, transport.WithRejectCode(transport.RejectOtherCluster, err)
+		return nil, d.rejectForeign(h)
 	}
 
 	if err := d.checkClusterVersions(h); err != nil {
@@ -89,17 +82,37 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 		return nil, fmt.Errorf("coordinator %s rejects %s: %w", d.config.ID, h.Name, withVersionCode(err))
 	}
 
-	// A newer generation suggests that this data directory is outdated. See checkGeneration.
-	if h.ClusterID == d.ClusterID() && h.Generation > d.generation() {
-		switch h.Role {
-		case protocol.RoleCoordinator:
-			d.coordinatorGeneration.Store(h.Generation)
-		case protocol.RoleNode:
-			d.nodeGeneration.Store(h.Generation)
-		case protocol.RoleFollower: // a follower must not be able to change anything
-		}
-	}
+	d.noteGeneration(h)
 	return h, nil
+}
+
+// rejectForeign records the rejection of a process that belongs to another cluster, and returns the error for it.
+func (d *Discovery) rejectForeign(h protocol.Handshake) error {
+	if h.Role != protocol.RoleFollower { // a follower has no name, and no part in the cluster
+		d.NoteRejection(h.Name, fmt.Sprintf("it belongs to cluster %s. "+
+			"It has the wrong addresses of coordinators, or the wrong data directory", h.ClusterID))
+	}
+
+	// The error omits this cluster's ID, because the caller could use it to get in.
+	err := fmt.Errorf("coordinator %s belongs to another cluster than %s, which belongs to cluster %s",
+		d.config.ID, h.Name, h.ClusterID)
+	return transport.WithRejectCode(transport.RejectOtherCluster, err)
+}
+
+// noteGeneration remembers a newer generation for checkGeneration. The generation rises with each change of the group,
+// so a newer one suggests that this data directory is outdated.
+func (d *Discovery) noteGeneration(h protocol.Handshake) {
+	if h.ClusterID != d.ClusterID() || h.Generation <= d.generation() {
+		return
+	}
+
+	switch h.Role {
+	case protocol.RoleCoordinator:
+		d.coordinatorGeneration.Store(h.Generation)
+	case protocol.RoleNode:
+		d.nodeGeneration.Store(h.Generation)
+	case protocol.RoleFollower: // a follower must not be able to change anything
+	}
 }
 
 // withVersionCode adds RejectBinaryTooOld to an error that a newer binary would fix.

@@ -25,19 +25,19 @@ type leadership struct {
 
 // Leader returns the ID of the leader that this member knows, or "".
 func (mb *Member) Leader() string {
-	g := mb.running.Load()
-	if g == nil {
+	running := mb.running.Load()
+	if running == nil {
 		return ""
 	}
-	_, id := g.raft.LeaderWithID()
+	_, id := running.raft.LeaderWithID()
 	name, _ := splitStore(id)
 	return name
 }
 
 // LeaderAt returns when this member last led or heard from a leader. It is zero if the member never did.
 func (mb *Member) LeaderAt() time.Time {
-	if g := mb.running.Load(); g != nil {
-		return g.raft.LastContact()
+	if running := mb.running.Load(); running != nil {
+		return running.raft.LastContact()
 	}
 	return time.Time{}
 }
@@ -50,60 +50,56 @@ func (mb *Member) Leading() bool {
 
 // Term returns the latest Raft term that this coordinator knows, or 0 if Raft is not running.
 func (mb *Member) Term() uint64 {
-	g := mb.running.Load()
-	if g == nil || g.raft.State() == raft.Shutdown {
+	running := mb.running.Load()
+	if running == nil || running.raft.State() == raft.Shutdown {
 		return 0
 	}
-	return g.raft.CurrentTerm()
+	return running.raft.CurrentTerm()
 }
 
 // leadershipLoop bootstraps or joins the group if necessary, and then follows Raft's elections.
 func (mb *Member) leadershipLoop() {
 	if mb.running.Load() == nil {
 		if err := mb.discoverGroup(); err != nil {
-			if mb.scope.Context().Err() == nil {
-				mb.scope.Fail(err)
+			if isStopping := mb.scope.Context().Err() != nil; !isStopping {
+				mb.scope.Fail(fmt.Errorf("join the group of coordinators: %w", err))
 			}
 			return
 		}
 	}
 
-	g := mb.running.Load()
+	running := mb.running.Load()
 	for {
 		select {
 		case <-mb.scope.Context().Done():
 			return
-		case isLeader := <-g.leaderCh:
+		case isLeader := <-running.leaderCh:
 			mb.leadership.ready.Store(false)
 			mb.log.Info("leadership changed", "leading", isLeader)
 			if isLeader {
-				mb.becomeLeader(g)
+				mb.becomeLeader(running)
 			}
 		case <-mb.leadership.diskResumed:
-			mb.resumeAfterStall(g)
+			mb.resumeAfterStall(running)
 		}
 	}
 }
 
 // discoverGroup waits for the other members without a timeout, and starts Raft.
 func (mb *Member) discoverGroup() error {
-	err := mb.discovery.discover(mb.scope.Context(), noTimeout)
-	if err == nil {
-		err = mb.startGroup()
+	if err := mb.discovery.discover(mb.scope.Context(), noTimeout); err != nil {
+		return err
 	}
-	if err != nil {
-		return fmt.Errorf("join the group of coordinators: %w", err)
-	}
-	return nil
+	return mb.startGroup()
 }
 
 // becomeLeader makes this coordinator ready to lead, once it has applied everything that was committed
 // before its election. The first leader of the group creates the cluster.
-func (mb *Member) becomeLeader(g *runningRaft) {
-	isLeader := func() bool { return g.raft.State() == raft.Leader && mb.scope.Context().Err() == nil }
+func (mb *Member) becomeLeader(running *runningRaft) {
+	isLeader := func() bool { return running.raft.State() == raft.Leader && mb.scope.Context().Err() == nil }
 	for isLeader() {
-		term := g.raft.CurrentTerm()
-		if err := mb.barrier(mb.scope.Context(), g); err != nil {
+		term := running.raft.CurrentTerm()
+		if err := mb.barrier(mb.scope.Context(), running); err != nil {
 			mb.log.Warn("new leader has not caught up; retrying", "err", err)
 			mb.scope.Sleep(RetryInterval)
 			continue
@@ -115,12 +111,12 @@ func (mb *Member) becomeLeader(g *runningRaft) {
 			mb.scope.Sleep(RetryInterval)
 		}
 		mb.detector.BecameLeader()
-		if mb.fsm.Map().ClusterID == "" && (!mb.discovery.canCreateCluster() || !mb.createCluster()) {
+		if exists := mb.ensureCluster(); !exists {
 			mb.scope.Sleep(RetryInterval)
 			continue
 		}
 
-		if g.raft.State() != raft.Leader || g.raft.CurrentTerm() != term {
+		if running.raft.State() != raft.Leader || running.raft.CurrentTerm() != term {
 			continue // this coordinator was elected again, and other leaders may have led in between
 		}
 
@@ -132,12 +128,29 @@ func (mb *Member) becomeLeader(g *runningRaft) {
 	}
 }
 
+// ensureCluster creates the cluster if that is necessary and allowed. It reports whether the cluster exists afterwards.
+func (mb *Member) ensureCluster() bool {
+	if mb.fsm.Map().ClusterID != "" {
+		return true
+	}
+	if !mb.discovery.canCreateCluster() {
+		return false
+	}
+	return mb.createCluster()
+}
+
+// leadsIn reports whether this coordinator believes that it leads in a term.
+func (mb *Member) leadsIn(term uint64) bool { return mb.Leading() && mb.Term() == term }
+
 // ConfirmTerm reports whether this coordinator leads in a term, and a majority is still in that term.
 func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 	voters := mb.Members().Voting()
 	votes := ownership.NewTermVotes(term, len(voters))
-	if !mb.Leading() || votes.Add(mb.config.ID, mb.Term()) { // its own vote suffices if the group has one member
-		return mb.Leading() && mb.Term() == term
+	if !mb.Leading() {
+		return false
+	}
+	if hasMajority := votes.Add(mb.config.ID, mb.Term()); hasMajority { // the group has a single voter
+		return mb.leadsIn(term)
 	}
 
 	type vote struct {
@@ -166,8 +179,8 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 	for range asked {
 		select {
 		case v := <-replies:
-			if votes.Add(v.member, v.term) {
-				return mb.Leading() && mb.Term() == term
+			if hasMajority := votes.Add(v.member, v.term); hasMajority {
+				return mb.leadsIn(term)
 			}
 		case <-ctx.Done():
 			return false
@@ -183,13 +196,13 @@ const transferTimeout = 2 * time.Second
 // TransferLeadership hands leadership over to another member if this one leads. If that fails, the
 // others elect a leader by themselves. A member with a stalled disk has given up leadership already.
 func (mb *Member) TransferLeadership(ctx context.Context) {
-	g := mb.running.Load()
-	isLeader := g != nil && g.raft.State() == raft.Leader && !mb.leadership.diskStalled.Load()
+	running := mb.running.Load()
+	isLeader := running != nil && running.raft.State() == raft.Leader && !mb.leadership.diskStalled.Load()
 	if !isLeader || ctx.Err() != nil {
 		return
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, transferTimeout))
 	defer cancel()
-	_ = g.ask(ctx, func() raft.Future { return g.raft.LeadershipTransfer() })
+	_ = running.ask(ctx, func() raft.Future { return running.raft.LeadershipTransfer() })
 }

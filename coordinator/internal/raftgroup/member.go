@@ -113,6 +113,8 @@ func New(c Config) *Member {
 		requests:    newDiscoveryRequests(),
 		members:     mb.Members,
 		updatePeers: mb.updatePeers,
+
+		// Only the random ID matters in a coordinator's incarnation, and newStoreID draws a suitable one.
 		incarnation: partition.Incarnation{Number: 1, ID: partition.IncarnationID(newStoreID())},
 	}
 
@@ -158,7 +160,7 @@ const discoveryTimeout = time.Second
 // Join starts Raft if the group exists, or can be bootstrapped within discoveryTimeout. Otherwise it returns
 // nil, and leadershipLoop continues waiting.
 func (mb *Member) Join(ctx context.Context) error {
-	if len(mb.dir.record().InitialMembers) == 0 {
+	if !mb.dir.record().hasGroup() {
 		err := mb.scope.Step("reach the other coordinators", func() error {
 			return mb.discovery.discover(ctx, lifecycle.ShareOf(ctx, discoveryTimeout))
 		})
@@ -178,20 +180,20 @@ func (mb *Member) startGroup() error {
 		return err
 	}
 	if mb.dir.record().isAdded() {
-		mb.leases.Init(false) // the coordinators that it joins may just have been restored
+		mb.leases.Init(false /* isNew */) // the coordinators that it joins may just have been restored
 	}
 
-	var g *runningRaft
+	var running *runningRaft
 	err := mb.scope.Step("start Raft", func() (err error) {
-		g, err = mb.startRaft()
+		running, err = mb.startRaft()
 		return err
 	})
 	if err != nil {
 		return err
 	}
 
-	mb.running.Store(g)
-	return mb.scope.CloseOnStop(func() error { return mb.scope.Step("stop Raft", g.close) })
+	mb.running.Store(running)
+	return mb.scope.CloseOnStop(func() error { return mb.scope.Step("stop Raft", running.close) })
 }
 
 // Start starts the goroutines that run until the coordinator stops.
@@ -213,8 +215,8 @@ func (mb *Member) Ready() error {
 		return err
 	}
 
-	g := mb.running.Load()
-	if g == nil {
+	running := mb.running.Load()
+	if running == nil {
 		return mb.discovery.waitReason(mb.config.ID)
 	}
 	if err := mb.diskStallError(); err != nil {
@@ -226,7 +228,7 @@ func (mb *Member) Ready() error {
 		return errNoLeader
 	case mb.fsm.Map().ClusterID == "":
 		return errors.New("the cluster is being created")
-	case g.raft.State() == raft.Follower && time.Since(g.raft.LastContact()) > 2*mb.config.LeaderTimeout:
+	case running.raft.State() == raft.Follower && time.Since(running.raft.LastContact()) > 2*mb.config.LeaderTimeout:
 		return errNoLeader // Raft has not noticed yet that the leader is gone
 	}
 	return nil

@@ -1,115 +1,33 @@
 package raftgroup
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"strings"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
-	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 )
 
 // ErrRemoved means that this coordinator's data directory no longer belongs to any member of the group.
 var ErrRemoved = errors.New("the coordinator was removed from its group")
 
-// GroupMember is a coordinator in Raft's configuration.
-type GroupMember struct {
-	ID    string            `json:"id"`
-	Store partition.StoreID `json:"store_id"`
-	Addr  string            `json:"peer_addr"`
-	// FlagAddr overrides Addr if the operator has changed the member's address in this coordinator's
-	// initial-cluster. It is cleared when Addr changes.
-	FlagAddr string `json:"flag_addr,omitempty"`
-	Joining  bool   `json:"joining,omitempty"` // the member receives the log, but cannot vote yet
-}
-
-// DialAddr returns the address at which this coordinator calls the member.
-func (m GroupMember) DialAddr() string { return cmp.Or(m.FlagAddr, m.Addr) }
-
-// CheckAddr returns an error if addr cannot be the peer address of a member.
-func CheckAddr(addr string) error {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return err
-	}
-
-	if host == "" || net.ParseIP(host).IsUnspecified() {
-		return errors.New("other coordinators cannot reach this address; want a host")
-	}
-	if port == "" || strings.Contains(addr, "/") {
-		return errors.New("want HOST:PORT")
-	}
-	return nil
-}
-
-// Group is an immutable list of members, sorted by ID.
-type Group []GroupMember
-
-func sortGroup(g Group) Group {
-	slices.SortFunc(g, func(a, b GroupMember) int { return cmp.Compare(a.ID, b.ID) })
-	return g
-}
-
-// Find returns the member with an ID.
-func (g Group) Find(id string) (GroupMember, bool) {
-	if i := slices.IndexFunc(g, func(m GroupMember) bool { return m.ID == id }); i >= 0 {
-		return g[i], true
-	}
-	return GroupMember{}, false
-}
-
-// has reports whether a coordinator is a member with that data directory.
-func (g Group) has(c protocol.CoordinatorIdentity) bool {
-	m, found := g.Find(c.ID)
-	return found && m.Store == c.Store
-}
-
-// IDs returns the IDs of all members.
-func (g Group) IDs() (ids []string) {
-	for _, m := range g {
-		ids = append(ids, m.ID)
-	}
-	return ids
-}
-
-// Voting returns the members that can vote.
-func (g Group) Voting() Group {
-	return slices.DeleteFunc(slices.Clone(g), func(m GroupMember) bool { return m.Joining })
-}
-
-func (g Group) encode() (out []protocol.GroupMember) {
-	for _, m := range g {
-		out = append(out, protocol.GroupMember{ID: m.ID, Store: m.Store, PeerAddr: m.DialAddr()})
-	}
-	return out
-}
-
-func decodeGroup(members []protocol.GroupMember) (g Group) {
-	for _, m := range members {
-		g = append(g, GroupMember{ID: m.ID, Store: m.Store, Addr: m.PeerAddr})
-	}
-	return sortGroup(g)
-}
-
 // Members returns the members in Raft's newest configuration. It falls back to member.json while Raft is not running
 // or its configuration lacks this coordinator, which happens while a joining coordinator replays the earlier
 // configurations. The result is empty until the coordinator belongs to a group.
 func (mb *Member) Members() Group {
 	own := mb.dir.record()
-	g := mb.running.Load()
-	if g == nil {
+	running := mb.running.Load()
+	if running == nil {
 		return own.Members
 	}
 
 	var members Group
-	for _, s := range g.raft.GetConfiguration().Configuration().Servers { // GetConfiguration neither blocks nor fails
+	config := running.raft.GetConfiguration().Configuration() // GetConfiguration neither blocks nor fails
+	for _, s := range config.Servers {
 		m := GroupMember{Addr: string(s.Address), Joining: s.Suffrage != raft.Voter}
 		m.ID, m.Store = splitStore(s.ID)
 		if saved, _ := own.Members.Find(m.ID); saved.Store == m.Store && saved.Addr == m.Addr {
@@ -127,17 +45,17 @@ func (mb *Member) Members() Group {
 // withChangedFlags applies to the members those addresses that differ between two values of initial-cluster.
 // Unchanged flags thus never undo a move, while a group that was restored or copied to other machines never calls
 // the old ones. To guarantee the latter, flags that keep no member at its address must name all members.
-func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
+func (g Group) withChangedFlags(before, after map[string]string) (Group, error) {
 	next := slices.Clone(g)
 	kept := 0
 	var unnamed []string
 	for i, m := range g {
-		switch addr, isNamed := now[m.ID]; {
+		switch addr, isNamed := after[m.ID]; {
 		case !isNamed:
 			unnamed = append(unnamed, m.ID)
 		case addr == before[m.ID] || addr == m.DialAddr():
 			kept++
-		case addr == m.Addr:
+		case addr == m.Addr: // the flag has returned to the address in Raft's configuration
 			next[i].FlagAddr = ""
 			kept++
 		default:
@@ -146,7 +64,7 @@ func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
 	}
 
 	hasNewAddr := false // this includes an initial member that is no longer a member
-	for id, addr := range now {
+	for id, addr := range after {
 		hasNewAddr = hasNewAddr || addr != before[id]
 	}
 	if kept == 0 && hasNewAddr && len(unnamed) > 0 {
@@ -159,7 +77,7 @@ func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
 // applyChangedFlags updates member.json with the addresses that the operator changed since the last start.
 func (d *directory) applyChangedFlags() error {
 	own := d.record()
-	if len(own.InitialMembers) == 0 || maps.Equal(own.InitialCluster, d.config.InitialCluster) {
+	if !own.hasGroup() || maps.Equal(own.InitialCluster, d.config.InitialCluster) {
 		return nil
 	}
 
@@ -190,11 +108,16 @@ func (mb *Member) membersLoop() {
 		}
 
 		mb.updatePeers()
-		err := mb.saveMembers()
+		if err := mb.saveMembers(); err != nil {
+			mb.scope.Fail(err)
+			return
+		}
+
+		var err error
 		if mb.Leader() != "" {
 			sawLeader = true
-			err = cmp.Or(err, mb.checkGeneration())
-		} else if err == nil {
+			err = mb.checkGeneration()
+		} else {
 			err = mb.checkMembership(sawLeader)
 		}
 		if err != nil {
@@ -219,8 +142,9 @@ func (mb *Member) saveMembers() error {
 	})
 }
 
-// checkGeneration returns an error if this coordinator leads although another process knows a later generation. A
-// node is believed only while no node sends heartbeats, so that a stolen node key cannot stop a working leader.
+// checkGeneration returns an error if this coordinator leads although another process knows a later generation, that
+// is, a later change of the group. A node is believed only while no node sends heartbeats, so that a stolen node key
+// cannot stop a working leader.
 func (mb *Member) checkGeneration() error {
 	d := mb.discovery
 	if !mb.Leading() {
@@ -228,17 +152,18 @@ func (mb *Member) checkGeneration() error {
 	}
 
 	// A node's claim can be discarded after each check, because the node keeps calling.
-	named := d.coordinatorGeneration.Load()
-	if byNode := d.nodeGeneration.Swap(0); byNode > named && len(mb.detector.LiveNodes()) == 0 {
-		named = byNode
+	claimed := d.coordinatorGeneration.Load()
+	byNode := d.nodeGeneration.Swap(0)
+	if byNode > claimed && len(mb.detector.LiveNodes()) == 0 {
+		claimed = byNode
 	}
-	if named <= d.generation() {
+	if claimed <= d.generation() {
 		return nil
 	}
 
 	// Compare again after a barrier, when the leader has applied every generation of its own group.
 	isCaughtUp := mb.barrier(mb.scope.Context(), mb.running.Load()) == nil
-	if !isCaughtUp || named <= d.generation() {
+	if !isCaughtUp || claimed <= d.generation() {
 		return nil
 	}
 	return fmt.Errorf("data directory %s is older than the last change or restore of the coordinators, "+

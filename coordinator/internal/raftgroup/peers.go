@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
-	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -158,8 +157,8 @@ func (mb *Member) acceptRaftConn(conn net.Conn, peer *certs.Peer) {
 		return
 	}
 
-	if g := mb.running.Load(); g != nil {
-		g.layer.handleConn(conn)
+	if running := mb.running.Load(); running != nil {
+		running.layer.handleConn(conn)
 		return
 	}
 	_ = conn.Close()
@@ -168,8 +167,11 @@ func (mb *Member) acceptRaftConn(conn net.Conn, peer *certs.Peer) {
 // checkRaftCaller returns an error unless a certificate belongs to another member. While no leader is known, any
 // coordinator's certificate is accepted, because the leader may have been added while this coordinator was down.
 func (mb *Member) checkRaftCaller(peer *certs.Peer) error {
-	if err := peer.Check(certs.Coordinator, ""); err != nil || peer == nil {
+	if err := peer.Check(certs.Coordinator, "" /* any name */); err != nil {
 		return err
+	}
+	if peer == nil {
+		return nil // the connection does not use TLS
 	}
 	if _, isMember := mb.Members().Find(peer.Identity.Name); !isMember && mb.Leader() != "" {
 		return fmt.Errorf("coordinator %s is not a member of the group", peer.Identity.Name)
@@ -199,89 +201,6 @@ func (mb *Member) SendToPeers(m protocol.Message) {
 	}
 }
 
-type operatorKey struct{}
-
-// WithOperator adds the name of an admin command's caller to its context. Forward passes the name on to the leader.
-func WithOperator(ctx context.Context, name string) context.Context {
-	return context.WithValue(ctx, operatorKey{}, name)
-}
-
-// OperatorOf returns the name that WithOperator set, or "".
-func OperatorOf(ctx context.Context) string {
-	name, _ := ctx.Value(operatorKey{}).(string)
-	return name
-}
-
-// Forward sends a request to the leader, and returns the reply. The version is that of the RBAC policy against which
-// the caller was authorized.
-func (mb *Member) Forward(ctx context.Context, request []byte, version uint64) protocol.Reply {
-	leader := mb.Leader()
-	p, ok := mb.peers.all()[leader]
-	if !ok {
-		return mb.NotLeaderReply()
-	}
-
-	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
-	forwarded := protocol.Encode(protocol.ForwardedRequest{
-		Timeout:           left,
-		Request:           request,
-		RBACPolicyVersion: version,
-		Operator:          OperatorOf(ctx),
-	})
-	replied := make(chan protocol.Reply, 1)
-	p.link.Call(forwarded, left, func(raw []byte, err error) {
-		replied <- forwardedReply(leader, raw, err)
-	})
-
-	select {
-	case r := <-replied:
-		return r
-	case <-ctx.Done():
-		return forwardedReply(leader, nil, ctx.Err())
-	}
-}
-
-// forwardedReply returns the leader's reply. If there is none, the outcome is unknown, unless the
-// request was certainly not sent.
-func forwardedReply(leader string, raw []byte, err error) protocol.Reply {
-	if err == nil {
-		var r protocol.Reply
-		if r, err = decodeReply(raw); err == nil {
-			return r
-		}
-	}
-
-	code := protocol.OutcomeUnknown
-	wasNotSent := errors.Is(err, transport.ErrDown) ||
-		errors.Is(err, transport.ErrBacklog) ||
-		errors.Is(err, transport.ErrTooLarge)
-	if wasNotSent {
-		code = protocol.Retry
-	}
-	return protocol.Reply{Code: code, Text: fmt.Sprintf("ask coordinator %s, the leader: %v", leader, err)}
-}
-
-func decodeReply(raw []byte) (protocol.Reply, error) {
-	m, err := protocol.Decode(raw)
-	if err != nil {
-		return protocol.Reply{}, err
-	}
-	r, ok := m.(protocol.Reply)
-	if !ok {
-		return protocol.Reply{}, fmt.Errorf("%w: got %T, want a reply", protocol.ErrMalformed, m)
-	}
-	return r, nil
-}
-
-// NotLeaderReply returns Retry, with the reason why this coordinator cannot reach a leader.
-func (mb *Member) NotLeaderReply() protocol.Reply {
-	text := errNoLeader.Error()
-	if reason := mb.Ready(); reason != nil {
-		text = reason.Error()
-	}
-	return protocol.Reply{Code: protocol.Retry, Text: text}
-}
-
 // Coordinators returns the state of all coordinators in this one's view, sorted by ID.
 func (mb *Member) Coordinators() []mapjson.Coordinator {
 	leader := mb.Leader()
@@ -290,30 +209,31 @@ func (mb *Member) Coordinators() []mapjson.Coordinator {
 
 	var out []mapjson.Coordinator
 	for _, id := range slices.Sorted(maps.Keys(addrs)) {
-		v := mapjson.Coordinator{ID: id, PeerAddr: addrs[id], State: "follower"}
 		member, isMember := members.Find(id)
-		isEmpty := false
-		switch h, connected := mb.handshakeOf(id); {
-		case id == mb.config.ID:
-			v.HTTPAddr = mb.discovery.httpAddr
-		case connected:
-			v.HTTPAddr = h.HTTPAddr
-			isEmpty = isMember && h.Store != member.Store && h.ClusterID == ""
-		default:
-			v.State = "unreachable"
+		h, connected := mb.handshakeOf(id)
+		isSelf := id == mb.config.ID
+		hasEmptyDirectory := connected && isMember && h.Store != member.Store && h.ClusterID == ""
+
+		coordinator := mapjson.Coordinator{ID: id, PeerAddr: addrs[id], HTTPAddr: h.HTTPAddr}
+		if isSelf {
+			coordinator.HTTPAddr = mb.discovery.httpAddr
 		}
 
 		switch {
-		case isEmpty:
-			v.State = "empty"
+		case hasEmptyDirectory:
+			coordinator.State = "empty"
 		case id == leader:
-			v.State = "leader"
+			coordinator.State = "leader"
 		case member.Joining:
-			v.State = "joining"
-		case v.State == "follower" && mb.leadership.followerLag.isLagging(id, time.Now()):
-			v.State = "lagging"
+			coordinator.State = "joining"
+		case !isSelf && !connected:
+			coordinator.State = "unreachable"
+		case mb.leadership.followerLag.isLagging(id, time.Now()):
+			coordinator.State = "lagging"
+		default:
+			coordinator.State = "follower"
 		}
-		out = append(out, v)
+		out = append(out, coordinator)
 	}
 	return out
 }

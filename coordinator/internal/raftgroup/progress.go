@@ -97,7 +97,9 @@ func (t *progressTracker) write(p progress) error {
 	if err != nil {
 		return err
 	}
-	if _, err := t.file.WriteAt(fmt.Appendf(nil, "%-*s", progressSize, raw), 0); err != nil {
+
+	padded := fmt.Appendf(nil, "%-*s", progressSize, raw)
+	if _, err := t.file.WriteAt(padded, 0); err != nil {
 		return err
 	}
 	return datadir.Sync(t.file)

@@ -33,11 +33,11 @@ func (d *directory) createRaftFiles(conf *raft.Config) error {
 	}
 
 	store := &checkedLog{progress: &d.progress}
-	if err := store.open(dir, false); err != nil {
+	if err := store.open(dir, false /* readOnly */); err != nil {
 		return err
 	}
-	err := initRaftLog(store, conf, d.record())
-	if err := errors.Join(err, store.Close(), datadir.SyncDir(dir)); err != nil {
+	initErr := initRaftLog(store, conf, d.record())
+	if err := errors.Join(initErr, store.Close(), datadir.SyncDir(dir)); err != nil {
 		return err
 	}
 
@@ -63,7 +63,8 @@ func initRaftLog(store *checkedLog, conf *raft.Config, m memberRecord) error {
 // after openRaftFiles has returned.
 func openRaftFiles(dir string, tracker *progressTracker, log hclog.Logger, onDamage func(error)) (*raftFiles, error) {
 	// Keep only one snapshot. The log after an older one is incomplete, or contains entries that were never committed.
-	store, err := raft.NewFileSnapshotStoreWithLogger(dir, 1, log)
+	const retainedSnapshots = 1
+	store, err := raft.NewFileSnapshotStoreWithLogger(dir, retainedSnapshots, log)
 	if err != nil {
 		return nil, fmt.Errorf("open Raft's snapshots in %s: %w", dir, err)
 	}
@@ -77,18 +78,11 @@ func openRaftFiles(dir string, tracker *progressTracker, log hclog.Logger, onDam
 		},
 	}
 
-	// The first check is read-only, so a damaged file stays unchanged.
-	if err := f.log.open(dir, true); err != nil {
-		if info, errStat := os.Stat(filepath.Join(dir, raftFile)); errStat == nil && info.Size() == 0 {
-			err = errors.New("it is empty") // bbolt reports only that it cannot initialize the file
-		}
-		return nil, errDamaged(filepath.Join(dir, raftFile), err)
-	}
-	if err := errors.Join(f.verify(dir), f.log.Close()); err != nil {
+	if err := f.verifyReadOnly(dir); err != nil {
 		return nil, err
 	}
 
-	if err := f.log.open(dir, false); err != nil {
+	if err := f.log.open(dir, false /* readOnly */); err != nil {
 		return nil, fmt.Errorf("open Raft's log %s: %w", filepath.Join(dir, raftFile), err)
 	}
 	// Verify again, because opening writes to the file, which can overwrite a used page if the free list is damaged.
@@ -96,15 +90,36 @@ func openRaftFiles(dir string, tracker *progressTracker, log hclog.Logger, onDam
 		return nil, errors.Join(err, f.Close())
 	}
 
-	// A killed process may have left writes that are not synced. The progress file must not get ahead of them.
-	err = errors.Join(datadir.Sync(f.log), datadir.SyncDir(f.snapshots.dir), datadir.SyncDir(dir))
-	if err == nil {
-		err = tracker.open(dir)
-	}
-	if err != nil {
+	if err := f.startRecordingProgress(dir); err != nil {
 		return nil, errors.Join(fmt.Errorf("record the progress in %s: %w", dir, err), f.Close())
 	}
 	return f, nil
+}
+
+// verifyReadOnly opens, verifies and closes the log without writing to it, so that a damaged file stays unchanged.
+func (f *raftFiles) verifyReadOnly(dir string) error {
+	path := filepath.Join(dir, raftFile)
+	if err := f.log.open(dir, true /* readOnly */); err != nil {
+		if isEmptyFile(path) { // bbolt reports only that it cannot initialize the file
+			return errDamaged(path, errors.New("it is empty"))
+		}
+		return errDamaged(path, err)
+	}
+	return errors.Join(f.verify(dir), f.log.Close())
+}
+
+func isEmptyFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Size() == 0
+}
+
+// startRecordingProgress opens the progress file, which is a lower bound on the content of the other files.
+func (f *raftFiles) startRecordingProgress(dir string) error {
+	// A killed process may have left writes that are not synced. The progress file must not get ahead of them.
+	if err := errors.Join(datadir.Sync(f.log), datadir.SyncDir(f.snapshots.dir), datadir.SyncDir(dir)); err != nil {
+		return err
+	}
+	return f.log.progress.open(dir)
 }
 
 // verify reads the files, and raises the progress in memory to what they contain.

@@ -165,7 +165,7 @@ func (files image) load(t *testing.T) (string, error) {
 // runHistory returns the directory before Raft's first start, and after each write of history.
 func runHistory(t *testing.T) []image {
 	dir := t.TempDir()
-	_, err := loadRecord(dir, "c1")
+	_, err := readOrCreateRecord(dir, "c1")
 	must(t, err)
 	images := []image{readImage(t, dir)}
 	must(t, withStore(dir, func(s testStore) error {

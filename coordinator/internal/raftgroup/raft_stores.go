@@ -96,8 +96,11 @@ func (s *failStop) LastIndex() (index uint64, err error) {
 // the coordinator stops.
 func (s *failStop) GetLog(index uint64, log *raft.Log) error {
 	err := guardFile(func() error { return s.LogStore.GetLog(index, log) })
-	if err == nil || (errors.Is(err, raft.ErrLogNotFound) && !s.isMissing(index)) {
-		return err
+	if err == nil {
+		return nil
+	}
+	if errors.Is(err, raft.ErrLogNotFound) && !s.shouldExist(index) {
+		return err // Raft can handle an entry that was compacted, or is not written yet
 	}
 
 	_ = s.fail(fmt.Errorf("read entry %d of Raft's log: %w", index, errDamaged(raftFile, err)))
@@ -105,11 +108,14 @@ func (s *failStop) GetLog(index uint64, log *raft.Log) error {
 	return nil
 }
 
-// isMissing reports whether an entry that was not found should exist. Raft deletes entries only after
+// shouldExist reports whether the log must contain an entry. Raft deletes entries only after
 // applying them, or after installing a snapshot that contains them.
-func (s *failStop) isMissing(index uint64) bool {
+func (s *failStop) shouldExist(index uint64) bool {
 	last, err := s.LastIndex()
-	return err != nil || (index <= last && index > s.applied())
+	if err != nil {
+		return true // the log is unreadable, so the entry's absence cannot be trusted
+	}
+	return index <= last && index > s.applied()
 }
 
 // StoreLog implements raft.LogStore.
@@ -152,7 +158,7 @@ func (s *failStop) Set(key, value []byte) error {
 // failure by blocking until the coordinator stops, and then returns nil. That is safe, since Set and StoreLogs fail
 // from then on, and Raft can neither vote nor append.
 func (s *failStop) SetUint64(key []byte, value uint64) error {
-	if s.write("term", func() error { return s.StableStore.SetUint64(key, value) }) != nil {
+	if err := s.write("term", func() error { return s.StableStore.SetUint64(key, value) }); err != nil {
 		<-s.stopped
 	}
 	return nil

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"maps"
 	"net"
 	"sync"
 	"time"
@@ -23,7 +22,7 @@ const raftStreamKind = 'R'
 const streamHeaderTimeout = 3 * time.Second
 
 // streamLayer implements raft.StreamLayer on the peer port. Its connections begin with raftStreamKind
-// and the group's token, so that members of two groups never vote together.
+// and the group's token, a hash of its initial members, so that members of two groups never vote together.
 type streamLayer struct {
 	addr     streamAddr // the advertised address
 	token    uint64
@@ -65,14 +64,6 @@ func (s *streamLayer) resume() {
 	s.mu.paused = false
 }
 
-type streamAddr string
-
-// Network implements net.Addr.
-func (a streamAddr) Network() string { return "tcp" }
-
-// String implements net.Addr.
-func (a streamAddr) String() string { return string(a) }
-
 func newStreamLayer(
 	addr string,
 	token uint64,
@@ -98,7 +89,7 @@ func newStreamLayer(
 func (s *streamLayer) handleConn(c net.Conn) {
 	tracked, err := s.track(c)
 	if err != nil {
-		return
+		return // Raft is paused or stopped, and track has closed the connection
 	}
 
 	_ = c.SetReadDeadline(time.Now().Add(streamHeaderTimeout))
@@ -201,64 +192,10 @@ func (c *raftConn) Close() error {
 	return c.Conn.Close()
 }
 
-// raftTransport extends Raft's network transport. It tracks the followers' progress, and it stops heartbeats before
-// Raft's store is closed. Raft handles heartbeats on the connections' goroutines, which its Shutdown does not wait
-// for, and would panic on a closed store.
-type raftTransport struct {
-	*raft.NetworkTransport
+type streamAddr string
 
-	heartbeatMu sync.Mutex // heartbeatMu is held while a heartbeat is handled
+// Network implements net.Addr.
+func (a streamAddr) Network() string { return "tcp" }
 
-	mu          sync.RWMutex
-	stopped     bool
-	lastIndexes map[string]uint64 // the index of the last entry in each follower's log
-}
-
-// SetHeartbeatHandler implements raft.Transport.
-func (t *raftTransport) SetHeartbeatHandler(handle func(raft.RPC)) {
-	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		// A heartbeat with a new term waits for the disk. Others that waited behind it would each hold
-		// a connection, and would write older terms after newer ones.
-		if !t.heartbeatMu.TryLock() {
-			rpc.Respond(nil, errDiskStalled)
-			return
-		}
-		defer t.heartbeatMu.Unlock()
-
-		t.mu.RLock()
-		defer t.mu.RUnlock()
-		if t.stopped {
-			rpc.Respond(nil, raft.ErrRaftShutdown)
-			return
-		}
-		handle(rpc)
-	})
-}
-
-// stopHeartbeats waits for the heartbeat that is being handled, and rejects all later ones.
-func (t *raftTransport) stopHeartbeats() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.stopped = true
-}
-
-// followerIndexes returns the index of the last entry in each follower's log.
-func (t *raftTransport) followerIndexes() map[string]uint64 {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return maps.Clone(t.lastIndexes)
-}
-
-// AppendEntries implements raft.Transport.
-func (t *raftTransport) AppendEntries(
-	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
-) error {
-	err := t.NetworkTransport.AppendEntries(id, target, args, resp)
-	if err == nil && resp.Success {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		name, _ := splitStore(id)
-		t.lastIndexes[name] = resp.LastLog
-	}
-	return err
-}
+// String implements net.Addr.
+func (a streamAddr) String() string { return string(a) }

@@ -28,30 +28,38 @@ const detectRestorePause = 100 * time.Millisecond
 // If the leader has applied everything committed and still does not know that map, the two belong to
 // different histories, and the leader freezes its own map. Processes with a newer map keep theirs.
 func (mb *Member) DetectRestore(seen partition.Stamp) {
-	g := mb.running.Load()
-	if g == nil || !mb.Leading() {
+	running := mb.running.Load()
+	if running == nil || !mb.Leading() {
 		return
 	}
 	if frozen := mb.fsm.FrozenMap(); frozen.IsFrozen() && frozen.HighestVersion >= seen.Version {
 		return // there is nothing new to record
 	}
-	if !mb.leadership.detectingRestore.CompareAndSwap(false, true) {
+	if isRunning := mb.leadership.detectingRestore.Swap(true); isRunning {
 		return
 	}
 
 	mb.scope.Go(func() {
 		defer mb.leadership.detectingRestore.Store(false)
-		if err := mb.barrier(mb.scope.Context(), g); err != nil {
-			return
+		if err := mb.barrier(mb.scope.Context(), running); err != nil {
+			return // the process's next heartbeat causes another attempt
 		}
 
-		version := mb.fsm.Map().Version
-		if mb.fsm.CompareStamp(seen) != state.KnownStamp {
-			if _, err := mb.CommitInternal(state.ReportForeignMap{Stamp: seen}); err == nil {
-				mb.log.Error("the coordinators have an older map than the nodes: "+
-					"it is frozen until holdfast recover map", "version", version, "seen", seen.Version)
-			}
-		}
+		mb.freezeIfUnknown(seen)
 		mb.scope.Sleep(detectRestorePause)
 	})
+}
+
+// freezeIfUnknown freezes the map, unless the one that another process has seen belongs to the same history.
+func (mb *Member) freezeIfUnknown(seen partition.Stamp) {
+	version := mb.fsm.Map().Version
+	if mb.fsm.CompareStamp(seen) == state.KnownStamp {
+		return
+	}
+
+	if _, err := mb.CommitInternal(state.ReportForeignMap{Stamp: seen}); err != nil {
+		return // the next call of DetectRestore retries
+	}
+	mb.log.Error("the coordinators have an older map than the nodes: "+
+		"it is frozen until holdfast recover map", "version", version, "seen", seen.Version)
 }

@@ -46,7 +46,11 @@ func (mb *Member) createCluster() bool {
 		mb.log.Warn("cluster not created; retrying", "err", err)
 		return false
 	}
+	mb.logClusterCreated(&command)
+	return true
+}
 
+func (mb *Member) logClusterCreated(command *state.CreateCluster) {
 	_, unassigned := mb.discovery.callers.foreignTo(command.ClusterID)
 	if command.Recreated {
 		mb.log.Warn("coordinators recreated for an existing cluster: the map is frozen until holdfast recover map",
@@ -59,18 +63,13 @@ func (mb *Member) createCluster() bool {
 			"while a node is down, its partitions accept no writes",
 			"replication_factor", s.ReplicationFactor, "min_in_sync", s.MinInSync)
 	}
-	return true
 }
 
 // saveClusterSettings waits until this member has applied the cluster's creation, and writes the
 // settings to member.json. It stops the coordinator if its configuration contradicts an immutable setting.
 func (mb *Member) saveClusterSettings() {
-	for next := mb.fsm.NextMap(); mb.fsm.Map().ClusterID == ""; next = mb.fsm.NextMap() {
-		select {
-		case <-mb.scope.Context().Done():
-			return
-		case <-next:
-		}
+	if exists := mb.awaitCluster(); !exists {
+		return
 	}
 	mb.scope.Go(mb.warnOfIgnoredSettings)
 
@@ -79,16 +78,33 @@ func (mb *Member) saveClusterSettings() {
 		return
 	}
 
-	err := mb.dir.update(func(v *memberRecord) {
-		v.ClusterID = m.ClusterID
-		v.Application = m.Application
-		v.Settings = m.Settings
+	err := mb.dir.update(func(record *memberRecord) {
+		record.ClusterID = m.ClusterID
+		record.Application = m.Application
+		record.Settings = m.Settings
 	})
-	if err == nil {
-		err = mb.dir.checkSettings(mb.dir.record())
-	}
 	if err != nil {
 		mb.scope.Fail(err)
+		return
+	}
+	if err := mb.dir.checkSettings(mb.dir.record()); err != nil {
+		mb.scope.Fail(err)
+	}
+}
+
+// awaitCluster waits until this member has applied the cluster's creation. It returns false if the coordinator stops.
+func (mb *Member) awaitCluster() bool {
+	for {
+		nextMap := mb.fsm.NextMap() // this comes first, so that no map is missed
+		if mb.fsm.Map().ClusterID != "" {
+			return true
+		}
+
+		select {
+		case <-mb.scope.Context().Done():
+			return false
+		case <-nextMap:
+		}
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -45,27 +44,32 @@ func (v *Voters) Stores() map[string]partition.StoreID {
 	return stores
 }
 
+// anyConfiguration is the prevIndex with which Raft applies a change of the members unconditionally.
+const anyConfiguration = 0
+
 // Put adds a member, changes its address, or gives a joining member its vote.
 func (v *Voters) Put(ctx context.Context, m GroupMember) error {
 	return v.change(ctx, func(r *raft.Raft, timeout time.Duration) raft.Future {
 		if m.Joining {
-			return r.AddNonvoter(serverID(m.ID, m.Store), raft.ServerAddress(m.Addr), 0, timeout)
+			return r.AddNonvoter(serverID(m.ID, m.Store), raft.ServerAddress(m.Addr), anyConfiguration, timeout)
 		}
-		return r.AddVoter(serverID(m.ID, m.Store), raft.ServerAddress(m.Addr), 0, timeout)
+		return r.AddVoter(serverID(m.ID, m.Store), raft.ServerAddress(m.Addr), anyConfiguration, timeout)
 	})
 }
 
 // Remove removes another member.
 func (v *Voters) Remove(ctx context.Context, m GroupMember) error {
 	return v.change(ctx, func(r *raft.Raft, timeout time.Duration) raft.Future {
-		return r.RemoveServer(serverID(m.ID, m.Store), 0, timeout)
+		return r.RemoveServer(serverID(m.ID, m.Store), anyConfiguration, timeout)
 	})
 }
 
 func (v *Voters) change(ctx context.Context, request func(*raft.Raft, time.Duration) raft.Future) error {
-	g := v.mb.running.Load()
+	running := v.mb.running.Load()
 	defer v.mb.updatePeers()
-	return g.ask(ctx, func() raft.Future { return request(g.raft, lifecycle.TimeLeft(ctx, enqueueTimeout)) })
+	return running.ask(ctx, func() raft.Future {
+		return request(running.raft, lifecycle.TimeLeft(ctx, enqueueTimeout))
+	})
 }
 
 // Probe connects to coordinator id at an address, and returns its handshake. It tries until ctx is done, or until
@@ -81,8 +85,10 @@ func (v *Voters) Probe(ctx context.Context, id, addr string) (protocol.Handshake
 			return h, fmt.Errorf("%s %q runs there", h.Role, h.Name)
 		case connected:
 			return h, nil
-		case errors.Is(err, transport.ErrRejected), ctx.Err() != nil && err != nil:
+		case errors.Is(err, transport.ErrRejected):
 			return h, err
+		case ctx.Err() != nil && err != nil:
+			return h, err // the last failure to connect explains more than the timeout
 		case ctx.Err() != nil:
 			return h, errors.New("nothing responds there")
 		}
@@ -110,7 +116,7 @@ type Replies map[string]protocol.DiscoveryResponse
 
 // IsReady reports whether a member is ready and has applied the survey's entry. Being connected is not enough, as
 // the member may be paused or its disk may have stalled.
-func (a Replies) IsReady(id string) bool { return a[id].Applied != 0 }
+func (r Replies) IsReady(id string) bool { return r[id].Applied != 0 }
 
 // Survey commits an entry, and then polls the other members. After each round it calls check with their replies and
 // the leader's own.
@@ -119,91 +125,48 @@ func (a Replies) IsReady(id string) bool { return a[id].Applied != 0 }
 // that the entry was not committed, or that the term has ended.
 func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(Replies) error) (unmet, err error) {
 	mb := v.mb
-	g := mb.running.Load()
+	running := mb.running.Load()
 	term := mb.Term()
-	if err := mb.barrier(ctx, g); err != nil {
+	if err := mb.barrier(ctx, running); err != nil {
 		return nil, err
 	}
-	index := g.raft.CommitIndex()
+	index := running.raft.CommitIndex()
 	mb.announceCommit()
 
 	ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, timeout))
 	defer cancel()
 	for {
-		replies := Replies{} // earlier replies do not count: a member may have failed since
-		members := mb.Members()
-		latest := mb.discovery.askPeers()
-		latest[mb.config.ID] = mb.describe()
-		for id, reply := range latest {
-			if reply.Applied < index {
-				reply.Applied = 0 // see IsReady
-			}
-			if reply.Self.ID == id && members.has(reply.Self) {
-				replies[id] = reply
-			}
-		}
-
+		// Earlier replies do not count: a member may have failed since.
+		replies := v.poll(index)
 		if mb.Term() != term { // another leader may have changed the group
 			return nil, fmt.Errorf("%w: leadership has changed", ErrNotApplied)
 		}
-		if unmet = check(replies); unmet == nil || ctx.Err() != nil {
+
+		unmet = check(replies)
+		if unmet == nil {
+			return nil, nil
+		}
+		if isTimeUp := ctx.Err() != nil; isTimeUp {
 			return unmet, nil
 		}
 		mb.scope.Sleep(RetryInterval)
 	}
 }
 
-// describe returns what this coordinator tells others about itself and its group.
-func (mb *Member) describe() protocol.DiscoveryResponse {
-	own := mb.dir.record()
-	response := protocol.DiscoveryResponse{
-		Self:              own.identity(),
-		InitialMembers:    own.InitialMembers.encode(),
-		Members:           mb.Members().encode(),
-		ClusterID:         own.ClusterID,
-		ExistingClusterID: mb.config.ClusterID,
-		ForeignNodes:      mb.discovery.ForeignCallers(),
-	}
+// poll returns the current replies of the members. Only those that have applied the entry at index count as ready.
+func (v *Voters) poll(index uint64) Replies {
+	members := v.mb.Members()
+	received := v.mb.discovery.askPeers()
+	received[v.mb.config.ID] = v.mb.describe()
 
-	// A coordinator with wrong settings is about to stop, so it must not appear ready.
-	if mb.Ready() == nil && own.ClusterID != "" && mb.dir.checkSettings(own) == nil {
-		response.Applied = mb.appliedIndex()
-	}
-	response.LiveNodes = len(mb.detector.LiveNodes())
-
-	addrs := mb.addresses()
-	for id, p := range mb.peers.all() {
-		if p.link.Connected() && p.addr == addrs[id] { // after a move, the old link lasts until the next tick
-			response.Connected = append(response.Connected, id)
+	replies := Replies{}
+	for id, reply := range received {
+		if reply.Applied < index {
+			reply.Applied = 0 // see IsReady
+		}
+		if reply.Self.ID == id && members.has(reply.Self) {
+			replies[id] = reply
 		}
 	}
-	slices.Sort(response.Connected)
-	return response
-}
-
-// HandleDiscovery replies to another coordinator's request. It does not block, and may call reply later.
-func (mb *Member) HandleDiscovery(request protocol.DiscoveryRequest, reply func(protocol.DiscoveryResponse)) {
-	_, isNamed := mb.config.InitialCluster[request.Self.ID]
-	if isNamed && !request.HasGroup && len(mb.dir.record().InitialMembers) == 0 {
-		mb.discovery.requests.record(request)
-	}
-	response := mb.describe()
-
-	// That the requester is missing from our configuration proves nothing, because this coordinator may have an old
-	// directory or belong to a second group. There must also be a command that removed it.
-	begun, finished := mb.fsm.Removal(request.Self.Store)
-	isMissing := request.HasGroup && begun && !mb.Members().has(request.Self)
-	response.Removed = isMissing && finished
-	if response.Removed || !isMissing || !mb.Leading() {
-		reply(response)
-		return
-	}
-
-	// The removal is unfinished, so only the leader can confirm it. The barrier proves that the configuration is
-	// committed, and that no newer leader exists.
-	mb.scope.Go(func() {
-		isCommitted := mb.barrier(mb.scope.Context(), mb.running.Load()) == nil
-		response.Removed = isCommitted && !mb.Members().has(request.Self)
-		reply(response)
-	})
+	return replies
 }
