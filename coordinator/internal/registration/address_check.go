@@ -144,14 +144,14 @@ type slowAddressChecks struct {
 	timedOut map[partition.Incarnation]bool
 }
 
-// replyCode returns the reply code for a failed address check: Retry after the first timeout,
+// noteFailure records a failed address check, and returns its reply code: Retry after the incarnation's first timeout,
 // otherwise Wait.
-func (s *slowAddressChecks) replyCode(of partition.Incarnation, err error) protocol.Code {
+func (s *slowAddressChecks) noteFailure(incarnation partition.Incarnation, err error) protocol.Code {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	isTimeout := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
-	if !isTimeout || s.timedOut[of] {
+	if !isTimeout || s.timedOut[incarnation] {
 		return protocol.Wait
 	}
 
@@ -161,6 +161,6 @@ func (s *slowAddressChecks) replyCode(of partition.Incarnation, err error) proto
 	if s.timedOut == nil {
 		s.timedOut = map[partition.Incarnation]bool{}
 	}
-	s.timedOut[of] = true
+	s.timedOut[incarnation] = true
 	return protocol.Retry
 }

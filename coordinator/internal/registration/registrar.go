@@ -8,9 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
@@ -119,7 +116,7 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol
 	// then never learn that it was removed.
 	if !r.State.IsFrozen() && !r.State.IsRemoved(m.Node.ID, m.Node.Store) {
 		if err := r.checkAddresses(ctx, current, &m); err != nil {
-			code := r.slowAddressChecks.replyCode(m.Node.Incarnation(), err)
+			code := r.slowAddressChecks.noteFailure(m.Node.Incarnation(), err)
 			return protocol.Reply{Code: code, Text: err.Error()}, err
 		}
 		// The earlier incarnation may have sent a heartbeat meanwhile.
@@ -141,7 +138,7 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol
 		Settings:            m.Settings,
 		StartsEmpty:         m.StartsEmpty,
 		ClusterVersion:      m.ClusterVersion,
-		Trial:               true,
+		Trial:               true, // only the trial cluster version of upgrade tests encodes this field
 	})
 }
 
@@ -157,16 +154,18 @@ func (r *Registrar) commit(ctx context.Context, command state.RegisterNode) (pro
 	}
 
 	result, err := r.Member.Commit(ctx, command)
-	if errors.Is(err, state.ErrMapFrozen) {
-		r.Logger.Warn("node has reported its replicas, and waits for holdfast recover map",
-			"node", node.ID, "store", node.Store.String(), "incarnation", node.Incarnation().String(), "err", err)
-	}
 	if err != nil {
+		if errors.Is(err, state.ErrMapFrozen) {
+			r.Logger.Warn("node has reported its replicas, and waits for holdfast recover map",
+				"node", node.ID, "store", node.Store.String(), "incarnation", node.Incarnation().String(), "err", err)
+		}
+
 		reply := protocol.Reply{
 			Code:               registrationCode(err),
 			Text:               err.Error(),
 			HighestIncarnation: result.HighestIncarnation,
 		}
+		// The reply may be reused only if the attempt has changed nothing that it depends on.
 		if reply.Code == protocol.Wait && r.situationOf(command) == situation {
 			r.rejections.set(node.Store, situation, reply)
 		}
@@ -209,9 +208,9 @@ func (r *Registrar) checkPreviousIncarnation(
 		text := fmt.Sprintf("its incarnation %v runs at %s, or on a copy of the data directory: "+
 			"stop one of the two processes", previous.Incarnation(), previous.Address())
 		return silent, &protocol.Reply{Code: protocol.Rejected, Text: text}
-	case liveness.ClaimGranted:
+	default:
+		return silent, nil
 	}
-	return silent, nil
 }
 
 const (
@@ -294,7 +293,9 @@ func checkIdentity(current *partition.Map, m *protocol.Register) *protocol.Reply
 // A map older than the one that the sender saw proves nothing, because the coordinators must have been restored since.
 func supersededBy(current *partition.Map, m *protocol.Register) (*partition.Node, bool) {
 	n, known := current.Node(m.Node.ID)
-	if m.SupersededMapVersion == 0 || current.Version < m.SupersededMapVersion || !known {
+	isAsking := m.SupersededMapVersion != 0
+	mapIsOlder := current.Version < m.SupersededMapVersion
+	if !isAsking || mapIsOlder || !known {
 		return nil, false
 	}
 	return n, n.Store != m.Node.Store || m.Node.Incarnation().SupersededBy(n.Incarnation())
@@ -311,86 +312,5 @@ func registrationCode(err error) protocol.Code {
 	case errors.Is(err, state.ErrInvalid):
 		return protocol.Invalid
 	}
-	return raftgroup.ErrorReply("", err).Code
-}
-
-// SetMetadata changes the metadata of the sending node.
-func (r *Registrar) SetMetadata(ctx context.Context, m protocol.SetMetadataRequest) protocol.Reply {
-	operation := fmt.Sprintf("set the metadata of node %s", m.Sender.Node)
-	if err := partition.ValidateMetadata(m.Metadata); err != nil {
-		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
-	}
-
-	command := state.SetMetadata{
-		Node:        m.Sender.Node,
-		Store:       m.Sender.Store,
-		Incarnation: m.Sender.Incarnation,
-		Metadata:    m.Metadata,
-		Revision:    m.Revision,
-	}
-	if _, err := r.Member.Commit(ctx, command); err != nil {
-		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
-	}
-	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
-}
-
-// RecordBackup records the sending node's attempt at a scheduled backup.
-func (r *Registrar) RecordBackup(ctx context.Context, m protocol.RecordBackupRequest) protocol.Reply {
-	if _, err := r.Member.Commit(ctx, state.RecordBackup(m)); err != nil {
-		return raftgroup.ErrorReply("record a backup", err)
-	}
-	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
-}
-
-// RecordDeletions records the events of a node's deletions.
-func (r *Registrar) RecordDeletions(ctx context.Context, m protocol.RecordDeletionsRequest) protocol.Reply {
-	if r.State.Map().ClusterVersion < partition.ClusterVersion3 { // the entry would stop a coordinator of 0.2.0
-		return protocol.Reply{Code: protocol.Rejected, Text: "record deletions: the cluster version is below 3"}
-	}
-
-	if _, err := r.Member.Commit(ctx, state.RecordDeletions(m)); err != nil {
-		return raftgroup.ErrorReply("record deletions", err)
-	}
-	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
-}
-
-// rejections caches the reply to the last registration of each store that must wait for an operator. Such a node
-// retries every second, with up to 1.2 MB. As long as nothing changes, the cache keeps these retries out of Raft's log.
-type rejections struct {
-	mu   sync.Mutex
-	last map[partition.StoreID]rejectedRegistration
-}
-
-type rejectedRegistration struct {
-	situation uint64
-	reply     protocol.Reply
-}
-
-// maxRejections limits the remembered registrations. Beyond it, all are forgotten.
-const maxRejections = 4096
-
-// situationOf returns a hash of a registration and of everything that its rejection depends on.
-func (r *Registrar) situationOf(command state.RegisterNode) uint64 {
-	raw, _ := state.Encode(command) // Commit will report any error
-	h := xxhash.New()
-	_, _ = h.Write(raw)
-	fmt.Fprint(h, r.State.Map().Stamp(), r.State.FrozenMap().Since, r.State.Unsettled())
-	return h.Sum64()
-}
-
-func (r *rejections) get(store partition.StoreID, situation uint64) (protocol.Reply, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	last, known := r.last[store]
-	return last.reply, known && last.situation == situation
-}
-
-func (r *rejections) set(store partition.StoreID, situation uint64, reply protocol.Reply) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	if r.last == nil || len(r.last) >= maxRejections {
-		r.last = map[partition.StoreID]rejectedRegistration{}
-	}
-	r.last[store] = rejectedRegistration{situation, reply}
+	return raftgroup.ErrorReply("" /* operation */, err).Code
 }

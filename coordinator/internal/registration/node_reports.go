@@ -1,0 +1,51 @@
+package registration
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// SetMetadata changes the metadata of the sending node.
+func (r *Registrar) SetMetadata(ctx context.Context, m protocol.SetMetadataRequest) protocol.Reply {
+	operation := fmt.Sprintf("set the metadata of node %s", m.Sender.Node)
+	if err := partition.ValidateMetadata(m.Metadata); err != nil {
+		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
+	}
+
+	command := state.SetMetadata{
+		Node:        m.Sender.Node,
+		Store:       m.Sender.Store,
+		Incarnation: m.Sender.Incarnation,
+		Metadata:    m.Metadata,
+		Revision:    m.Revision,
+	}
+	if _, err := r.Member.Commit(ctx, command); err != nil {
+		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
+	}
+	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
+}
+
+// RecordBackup records the sending node's attempt at a scheduled backup.
+func (r *Registrar) RecordBackup(ctx context.Context, m protocol.RecordBackupRequest) protocol.Reply {
+	if _, err := r.Member.Commit(ctx, state.RecordBackup(m)); err != nil {
+		return raftgroup.ErrorReply("record a backup", err)
+	}
+	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
+}
+
+// RecordDeletions records the events of a node's deletions.
+func (r *Registrar) RecordDeletions(ctx context.Context, m protocol.RecordDeletionsRequest) protocol.Reply {
+	if r.State.Map().ClusterVersion < partition.ClusterVersion3 { // the entry would stop a coordinator of 0.2.0
+		return protocol.Reply{Code: protocol.Rejected, Text: "record deletions: the cluster version is below 3"}
+	}
+
+	if _, err := r.Member.Commit(ctx, state.RecordDeletions(m)); err != nil {
+		return raftgroup.ErrorReply("record deletions", err)
+	}
+	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
+}
