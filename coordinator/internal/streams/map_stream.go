@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -51,14 +52,14 @@ type mapStream struct {
 	}
 
 	// The fields below belong to the sending goroutine.
-	last          *partition.Map
-	deltas        []encodedDelta // each delta continues the previous one
-	snapshot      []byte         // the encoded map with snapshotStamp
-	snapshotStamp partition.Stamp
-	frozen        bool                      // the last keepalive reported a frozen map
-	keepalive     []byte                    // the last keepalive, encoded
-	newKeepalive  time.Time                 // when keepalive last changed
-	translated    struct{ from, to []byte } // the last result of translate
+	last               *partition.Map
+	deltas             []encodedDelta // each delta continues the previous one
+	snapshot           []byte         // the encoded map with snapshotStamp
+	snapshotStamp      partition.Stamp
+	frozen             bool                      // the last keepalive reported a frozen map
+	keepalive          []byte                    // the last keepalive, encoded
+	keepaliveChangedAt time.Time                 // when keepalive last changed
+	translated         struct{ from, to []byte } // the last result of translate
 }
 
 type encodedDelta struct {
@@ -155,6 +156,7 @@ func (s *mapStream) run(ctx context.Context, changed <-chan struct{}, interval t
 
 	var retry <-chan time.Time
 	for {
+		isKeepaliveDue := false
 		select {
 		case <-ctx.Done():
 			return
@@ -162,19 +164,26 @@ func (s *mapStream) run(ctx context.Context, changed <-chan struct{}, interval t
 		case <-s.wake:
 		case <-retry:
 		case <-keepalives.C:
-			s.update()
-			keepalive := s.source.keepalive(s.last)
-			s.frozen = keepalive.FrozenSince != 0
-			if encoded := protocol.Encode(keepalive); !bytes.Equal(encoded, s.keepalive) {
-				s.keepalive = encoded
-				s.newKeepalive = time.Now()
-			}
-			retry = s.sendAll(s.keepalive)
-			continue
+			isKeepaliveDue = true
 		}
 
 		s.update()
-		retry = s.sendAll(nil)
+		if isKeepaliveDue {
+			s.updateKeepalive()
+			retry = s.sendAll(s.keepalive)
+		} else {
+			retry = s.sendAll(nil /* keepalive */)
+		}
+	}
+}
+
+// updateKeepalive encodes the current keepalive, and notes the time if it has changed.
+func (s *mapStream) updateKeepalive() {
+	keepalive := s.source.keepalive(s.last)
+	s.frozen = keepalive.FrozenSince != 0
+	if encoded := protocol.Encode(keepalive); !bytes.Equal(encoded, s.keepalive) {
+		s.keepalive = encoded
+		s.keepaliveChangedAt = time.Now()
 	}
 }
 
@@ -191,7 +200,7 @@ func (s *mapStream) update() {
 	} else {
 		d := protocol.EncodeAt(m.ClusterVersion, protocol.MapDelta{Delta: partition.NewDelta(s.last, m)})
 		if len(s.deltas) == maxDeltas {
-			s.deltas = append(s.deltas[:0:0], s.deltas[maxDeltas/2:]...)
+			s.deltas = slices.Clone(s.deltas[maxDeltas/2:]) // copying frees the older half
 		}
 		s.deltas = append(s.deltas, encodedDelta{from: s.last.Stamp(), to: m.Stamp(), body: d})
 	}
@@ -221,10 +230,8 @@ func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 		}
 
 		err := s.catchUp(f, mayBeStale)
-		if err == nil && keepalive != nil && s.needsKeepalive(f, now) {
-			if err = f.conn.Send(keepalive); err == nil {
-				f.keepaliveAt = now
-			}
+		if err == nil && keepalive != nil {
+			err = s.sendKeepalive(f, keepalive, now)
 		}
 
 		switch {
@@ -248,10 +255,22 @@ func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 	return nil
 }
 
+// sendKeepalive sends a keepalive to a follower that needs it. The caller holds mu.
+func (s *mapStream) sendKeepalive(f *follower, keepalive []byte, now time.Time) error {
+	if !s.needsKeepalive(f, now) {
+		return nil
+	}
+	if err := f.conn.Send(keepalive); err != nil {
+		return err
+	}
+	f.keepaliveAt = now
+	return nil
+}
+
 // needsKeepalive reports whether the current keepalive should be sent to a follower. The caller holds mu.
 func (s *mapStream) needsKeepalive(f *follower, now time.Time) bool {
 	if f.keepaliveOnly {
-		return f.keepaliveAt.Before(s.newKeepalive) || now.Sub(f.keepaliveAt) >= unchangedKeepaliveInterval
+		return f.keepaliveAt.Before(s.keepaliveChangedAt) || now.Sub(f.keepaliveAt) >= unchangedKeepaliveInterval
 	}
 	return !f.foreign || s.frozen
 }
@@ -278,11 +297,14 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 	if f.have == newest && !f.wantsSnapshot {
 		return nil
 	}
-	if !f.verified && !s.verify(f) {
-		return nil
+	if !f.verified {
+		s.verify(f)
+	}
+	if !f.verified {
+		return nil // the follower's map is newer, or from another history
 	}
 	if mayBeStale && f.have.Version > 0 {
-		return nil
+		return nil // the follower may hold a newer map than the frozen one
 	}
 
 	if f.retryAt.IsZero() && !f.wantsSnapshot {
@@ -313,9 +335,8 @@ func (s *mapStream) sendSnapshot(f *follower) error {
 	return err
 }
 
-// verify compares the follower's map with this history, and reports whether the follower may receive newer
-// maps. The caller holds mu.
-func (s *mapStream) verify(f *follower) bool {
+// verify compares the follower's map with this history, and records the result in f. The caller holds mu.
+func (s *mapStream) verify(f *follower) {
 	switch s.source.compareStamp(f.have) {
 	case state.KnownStamp:
 		f.verified = true
@@ -326,7 +347,6 @@ func (s *mapStream) verify(f *follower) bool {
 		f.foreign = true
 		s.source.onUnknownMap(f.conn, f.have)
 	}
-	return f.verified
 }
 
 // deltaIndex returns the index of the delta that continues a map, or len(s.deltas) if there is none.
@@ -365,7 +385,7 @@ func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error 
 // translate re-encodes a snapshot or a delta for a process that only follows the map and does not know its cluster
 // version. A node that is too old receives the message unchanged, and stops.
 func (s *mapStream) translate(body []byte, to transport.Conn) ([]byte, error) {
-	clusterVersion := partition.ClusterVersion(body[0])
+	clusterVersion := partition.ClusterVersion(body[0]) // every encoding begins with its cluster version
 	if clusterVersion == partition.FirstClusterVersion {
 		return body, nil
 	}

@@ -207,7 +207,7 @@ func TestUnchangedKeepalivesAreRareForOtherNodes(t *testing.T) {
 		"changed before":         {300 * time.Millisecond, 400 * time.Millisecond, false},
 	} {
 		s := newMapStream(mapSource{})
-		s.newKeepalive = now.Add(-test.changed)
+		s.keepaliveChangedAt = now.Add(-test.changed)
 		f := &follower{keepaliveOnly: true, keepaliveAt: now.Add(-test.last)}
 		if got := s.needsKeepalive(f, now); got != test.want {
 			t.Errorf("%s: got %t, want %t", name, got, test.want)

@@ -1,18 +1,13 @@
 package streams
 
 import (
-	"cmp"
 	"context"
 	"maps"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
-	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
-	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 )
@@ -38,8 +33,14 @@ func (s *Streams) adoptPolicy(node string, p *access.Policy) {
 		s.policyOffers.add(partition.NodeID(node), p) // holdfast recover map decides
 		return
 	}
-	if !s.Member.Leading() || s.FSM.CheckAdoptRBACPolicy(p) != nil || !s.adoptingPolicy.CompareAndSwap(false, true) {
+	if !s.Member.Leading() {
 		return
+	}
+	if err := s.FSM.CheckAdoptRBACPolicy(p); err != nil {
+		return // the policy is not newer, or the coordinators have not signed it
+	}
+	if isBusy := s.adoptingPolicy.Swap(true); isBusy {
+		return // the leader asks for the policy again if it is still newer
 	}
 
 	s.Scope.Go(func() {
@@ -53,9 +54,9 @@ func (s *Streams) adoptPolicy(node string, p *access.Policy) {
 	})
 }
 
-// confirmPolicy tells the other coordinators which RBAC policy this one enforces, so that a change can wait until
+// confirmPolicyLoop tells the other coordinators which RBAC policy this one enforces, so that a change can wait until
 // all of them enforce it. While there is a leader, it also confirms to the Authorizer that the policy is current.
-func (s *Streams) confirmPolicy() {
+func (s *Streams) confirmPolicyLoop() {
 	ticks := time.NewTicker(policyRetryInterval)
 	defer ticks.Stop()
 
@@ -100,135 +101,4 @@ func (s *Streams) WaitRBACPolicyStored(
 	ctx context.Context, version uint64, enforcers func() []string,
 ) (missing []string) {
 	return s.policies.waitStored(ctx, version, enforcers)
-}
-
-// policyOffers collects the RBAC policies of the nodes after the coordinators have lost theirs (see
-// state.Machine.HasLostRBACPolicy). Only the leader receives them.
-type policyOffers struct {
-	mu       sync.Mutex
-	policies map[partition.NodeID]*access.Policy
-}
-
-// maxOfferedVersion limits the version of an offered policy. holdfast recover map continues above that version, so
-// one near the highest valid version would produce a snapshot that no coordinator can read.
-const maxOfferedVersion = 1 << 61
-
-// add records a node's policy, unless its version is implausible.
-func (o *policyOffers) add(node partition.NodeID, p *access.Policy) {
-	if p.Version > maxOfferedVersion {
-		return
-	}
-
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.policies == nil || len(o.policies) >= maxClaims {
-		o.policies = map[partition.NodeID]*access.Policy{}
-	}
-	o.policies[node] = p
-}
-
-// choose returns the policy that most of these nodes hold, and their names, so that one node with a stolen key
-// cannot outvote two others. On a tie, it returns the newest policy.
-func (o *policyOffers) choose(nodes []partition.NodeID) (p *access.Policy, from []partition.NodeID) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-
-	owners := map[string][]partition.NodeID{}
-	policies := map[string]*access.Policy{}
-	for _, id := range slices.Sorted(maps.Keys(o.policies)) {
-		encoded, err := o.policies[id].Encode()
-		if err == nil && slices.Contains(nodes, id) {
-			owners[string(encoded)] = append(owners[string(encoded)], id)
-			policies[string(encoded)] = o.policies[id]
-		}
-	}
-	if len(policies) == 0 {
-		return nil, nil
-	}
-
-	best := slices.MaxFunc(slices.Sorted(maps.Keys(policies)), func(a, b string) int {
-		return cmp.Or(
-			cmp.Compare(len(owners[a]), len(owners[b])),
-			cmp.Compare(policies[a].Version, policies[b].Version),
-		)
-	})
-	return policies[best], owners[best]
-}
-
-// version returns the version of the policy that a node sent, or 0.
-func (o *policyOffers) version(node partition.NodeID) uint64 {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if p := o.policies[node]; p != nil {
-		return p.Version
-	}
-	return 0
-}
-
-// unsentPolicies returns the connected nodes that claim a newer RBAC policy than the coordinators', but have not
-// sent it yet.
-func (s *Streams) unsentPolicies() (nodes []partition.NodeID) {
-	for name, version := range s.policies.newerVersions() {
-		if id := partition.NodeID(name); s.policyOffers.version(id) < version {
-			nodes = append(nodes, id)
-		}
-	}
-	return nodes
-}
-
-// WaitForOffers waits until the nodes with a newer RBAC policy have sent it, because a new leader starts without any
-// offers. The wait is short, since a node with a stolen key may never send its policy.
-func (s *Streams) WaitForOffers(ctx context.Context) {
-	if !s.FSM.HasLostRBACPolicy() {
-		return
-	}
-
-	timeout := min(2*policyRetryInterval, lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)/2)
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-
-	ticks := time.NewTicker(raftgroup.RetryInterval)
-	defer ticks.Stop()
-	for len(s.unsentPolicies()) > 0 {
-		select {
-		case <-ticks.C:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// RBACPolicyChoice describes which RBAC policy would apply after a recovery of the map. Because the recovery
-// overwrites the policies of all nodes, it could undo a revocation unless Unknown and Newer are empty.
-type RBACPolicyChoice struct {
-	Policy  *access.Policy     // nil if the coordinators keep theirs
-	From    []partition.NodeID // the nodes that hold Policy
-	Unknown []partition.NodeID // the nodes whose policy this leader has not seen
-	Newer   []partition.NodeID // the nodes with a newer policy than the one that would apply
-}
-
-// ChooseRBACPolicy compares the RBAC policies of these nodes.
-func (s *Streams) ChooseRBACPolicy(nodes []partition.NodeID) (c RBACPolicyChoice) {
-	connected := s.ReportedNodes()
-	newer := s.policies.newerVersions()
-	isLost := s.FSM.HasLostRBACPolicy()
-	if isLost {
-		c.Policy, c.From = s.policyOffers.choose(nodes)
-	}
-
-	for _, id := range nodes {
-		var sent uint64
-		if isLost { // otherwise an offer is from an earlier recovery
-			sent = s.policyOffers.version(id)
-		}
-
-		claimed := newer[string(id)]
-		switch {
-		case !isLost && claimed > 0, c.Policy != nil && sent > c.Policy.Version:
-			c.Newer = append(c.Newer, id)
-		case sent < claimed, sent == 0 && !connected[string(id)]:
-			c.Unknown = append(c.Unknown, id)
-		}
-	}
-	return c
 }

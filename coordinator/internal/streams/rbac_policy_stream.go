@@ -29,23 +29,23 @@ type policyStream struct {
 	current   func() *access.Policy // current returns nil before the cluster exists
 	isLeading func() bool
 	wake      chan struct{} // wake is signalled if a node may lack something
-	published chan struct{} // published is signalled after a change, for confirmPolicy
+	published chan struct{} // published is signalled after a change, for confirmPolicyLoop
 
 	mu struct {
 		sync.Mutex
-		nodes   map[transport.Conn]*policyNode
+		nodes   map[transport.Conn]*policyHolder
 		changed chan struct{} // changed is closed when a node has stored another version, or has disconnected
 		// claims records when each node first claimed a newer policy. Reconnecting does not reset the time.
 		claims map[string]time.Time
 	}
 }
 
-// policyNode is a connected node or coordinator that authorizes requests.
-type policyNode struct {
-	name   string
-	stored uint64 // the version on the server's disk
-	sent   uint64 // the version that was last sent on this connection
-	isPeer bool   // the server is another coordinator, which learns the policy from Raft's log
+// policyHolder is a connected node or coordinator that authorizes requests.
+type policyHolder struct {
+	name          string
+	stored        uint64 // the version on the server's disk
+	sent          uint64 // the version that was last sent on this connection
+	isCoordinator bool   // the server is another coordinator, which learns the policy from Raft's log
 }
 
 func newPolicyStream(current func() *access.Policy, isLeading func() bool) *policyStream {
@@ -55,7 +55,7 @@ func newPolicyStream(current func() *access.Policy, isLeading func() bool) *poli
 		wake:      make(chan struct{}, 1),
 		published: make(chan struct{}, 1),
 	}
-	s.mu.nodes = map[transport.Conn]*policyNode{}
+	s.mu.nodes = map[transport.Conn]*policyHolder{}
 	s.mu.changed = make(chan struct{})
 	s.mu.claims = map[string]time.Time{}
 	return s
@@ -68,7 +68,7 @@ func (s *policyStream) setStored(conn transport.Conn, sender protocol.Handshake,
 
 	n := s.mu.nodes[conn]
 	if n == nil {
-		n = &policyNode{name: sender.Name, isPeer: sender.Role == protocol.RoleCoordinator}
+		n = &policyHolder{name: sender.Name, isCoordinator: sender.Role == protocol.RoleCoordinator}
 		s.mu.nodes[conn] = n
 	}
 	n.stored = version
@@ -82,9 +82,9 @@ func (s *policyStream) setStored(conn transport.Conn, sender protocol.Handshake,
 }
 
 // noteClaim records when a node first claims a newer policy. The caller holds mu.
-func (s *policyStream) noteClaim(n *policyNode) {
+func (s *policyStream) noteClaim(n *policyHolder) {
 	p := s.current()
-	claimsNewer := !n.isPeer && p != nil && n.stored > p.Version
+	claimsNewer := !n.isCoordinator && p != nil && n.stored > p.Version
 	if _, known := s.mu.claims[n.name]; known || !claimsNewer {
 		return
 	}
@@ -146,7 +146,7 @@ func (s *policyStream) sendAll() {
 	var policy []byte // the policy is encoded once for all nodes
 	for conn, n := range s.mu.nodes {
 		switch {
-		case n.isPeer:
+		case n.isCoordinator:
 			continue
 		case n.stored > p.Version && s.isLeading():
 			// The message is resent until the node has replied.
@@ -155,9 +155,12 @@ func (s *policyStream) sendAll() {
 			if policy == nil {
 				policy = protocol.Encode(protocol.RBACPolicy{Policy: p})
 			}
-			if err := conn.Send(policy); err == nil {
+			switch err := conn.Send(policy); {
+			case err == nil:
 				n.sent = p.Version
-			} else if !errors.Is(err, transport.ErrBacklog) {
+			case errors.Is(err, transport.ErrBacklog):
+				// The connection is full, so the next round retries.
+			default:
 				_ = conn.Close() // the connection is broken, and the node will reconnect
 			}
 		}
@@ -171,7 +174,7 @@ func (s *policyStream) newerThan(version uint64) string {
 	defer s.mu.Unlock()
 
 	for _, n := range s.mu.nodes {
-		if n.stored > version && !n.isPeer && time.Since(s.mu.claims[n.name]) < adoptTimeout {
+		if n.stored > version && !n.isCoordinator && time.Since(s.mu.claims[n.name]) < adoptTimeout {
 			return n.name
 		}
 	}
@@ -185,7 +188,7 @@ func (s *policyStream) reported() map[string]bool {
 
 	out := map[string]bool{}
 	for _, n := range s.mu.nodes {
-		if !n.isPeer {
+		if !n.isCoordinator {
 			out[n.name] = true
 		}
 	}
@@ -200,7 +203,7 @@ func (s *policyStream) newerVersions() map[string]uint64 {
 
 	versions := map[string]uint64{}
 	for _, n := range s.mu.nodes {
-		if !n.isPeer && p != nil && n.stored > p.Version {
+		if !n.isCoordinator && p != nil && n.stored > p.Version {
 			versions[n.name] = max(versions[n.name], n.stored)
 		}
 	}
@@ -208,27 +211,29 @@ func (s *policyStream) newerVersions() map[string]uint64 {
 }
 
 // waitStored waits until all connected servers have stored a version, or ctx is done. It returns the sorted names
-// of those that have not, including any enforcers that are not connected.
+// of those that have not, including any enforcers that are not connected. Enforcers are the servers that authorize
+// requests with the policy.
 func (s *policyStream) waitStored(ctx context.Context, version uint64, enforcers func() []string) []string {
 	for {
 		missing, connected, changed := s.progress(version)
-		isComplete := len(missing) == 0
+		isComplete := len(missing) == 0 // disconnected servers are reported, but not waited for
 		for _, name := range enforcers() {
 			if !connected[name] {
 				missing = append(missing, name)
 			}
 		}
 
-		if !isComplete {
-			select {
-			case <-changed:
-				continue
-			case <-ctx.Done():
-			}
+		slices.Sort(missing)
+		missing = slices.Compact(missing)
+		if isComplete {
+			return missing
 		}
 
-		slices.Sort(missing)
-		return slices.Compact(missing)
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return missing
+		}
 	}
 }
 
@@ -248,7 +253,7 @@ func (s *policyStream) progress(version uint64) (missing []string, connected map
 	connected = map[string]bool{}
 	for _, n := range s.mu.nodes {
 		connected[n.name] = true
-		isAhead := n.stored > newest && !n.isPeer // such a node ignores the coordinators' policy
+		isAhead := n.stored > newest && !n.isCoordinator // such a node ignores the coordinators' policy
 		if n.stored < version || isAhead {
 			missing = append(missing, n.name)
 		}

@@ -70,7 +70,7 @@ func (s *Streams) Start() {
 	s.Scope.Go(func() { s.policies.run(s.Scope.Context(), s.FSM.RBACPolicyChanged()) })
 	s.Scope.Go(s.removedNodesLoop)
 	if s.Authorizer != nil {
-		s.Scope.Go(s.confirmPolicy)
+		s.Scope.Go(s.confirmPolicyLoop)
 	}
 }
 
