@@ -20,8 +20,10 @@ type attempt struct {
 	server    string // a base URL
 	number    int    // the first attempt has number 1
 	hasOthers bool   // there are other servers to try
-	isClosing bool   // the response closed its connection, which suggests that the node is about to stop
-	hasMaxAge bool   // a healthy node closed the connection merely because of its age
+
+	// send sets these fields if the server closes the connection after its response.
+	serverMayStop bool // the server gave no harmless reason, which suggests that it is about to stop
+	reachedMaxAge bool // a healthy node closed the connection merely because of its age
 }
 
 // tryOnce makes one attempt and classifies its result. It returns the response after a
@@ -29,12 +31,8 @@ type attempt struct {
 func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 	op := at.op
 	resp, err := c.send(ctx, at)
-	if !errors.Is(ctx.Err(), context.Canceled) {
-		// A request that arrives while a node closes its port gets no response, so switch to another node early.
-		c.servers.observe(at.server, err == nil && !resp.fromIntermediary && !at.isClosing)
-	}
-
 	if err != nil {
+		c.recordHealth(ctx, at, nil)
 		e := &Error{Operation: op.name, Key: op.key, Cause: err, Kind: op.kindWithoutResponse(), retryable: true}
 		if errors.Is(err, errNotSent) {
 			e.Kind = op.kindNotApplied()
@@ -42,11 +40,26 @@ func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 		return nil, e
 	}
 
-	e := op.classify(resp)
-	if e != nil && !errors.Is(e.Kind, ErrNotFound) && !errors.Is(e.Kind, ErrNotModified) {
-		resp = nil
+	c.recordHealth(ctx, at, resp)
+	failure := op.classify(resp)
+	if failure == nil {
+		return resp, nil
 	}
-	return resp, e
+	if errors.Is(failure.Kind, ErrNotFound) || errors.Is(failure.Kind, ErrNotModified) {
+		return resp, failure
+	}
+	return nil, failure
+}
+
+// recordHealth tells the server list whether to avoid the attempt's server. resp is nil if no response came.
+func (c *Client) recordHealth(ctx context.Context, at *attempt, resp *response) {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return // the caller gave up, which says nothing about the server
+	}
+
+	// A request that arrives while a node closes its port gets no response, so switch to another node early.
+	isHealthy := resp != nil && !resp.fromIntermediary && !at.serverMayStop
+	c.servers.observe(at.server, isHealthy)
 }
 
 // send sends the request and reads the response. If the error wraps errNotSent, the server
@@ -94,7 +107,7 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 	}
 	defer resp.Body.Close()
 
-	at.hasMaxAge = resp.Header.Get("Holdfast-Close-Reason") == reasonMaxAge
-	at.isClosing = resp.Close && !at.hasMaxAge
+	at.reachedMaxAge = resp.Header.Get("Holdfast-Close-Reason") == reasonMaxAge
+	at.serverMayStop = resp.Close && !at.reachedMaxAge
 	return readResponse(resp, at.op, stall)
 }

@@ -43,44 +43,50 @@ func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error)
 
 	results := make([]OpResult, len(operations))
 	pending := make([]int, len(operations))
-	delays := newDelays(firstRetryDelay, maxRetryDelay)
 	for i := range pending {
 		pending[i] = i
 	}
 
+	delays := newDelays(firstRetryDelay, maxRetryDelay)
 	for len(pending) > 0 {
 		if err := c.sendBatch(ctx, operations, pending, results); err != nil {
 			if len(pending) == len(operations) {
-				return nil, err
+				return nil, err // no operation has a final result, so the batch fails as a whole
 			}
-			noteUnknown(err, operations, pending, results)
+			markUnknown(err, operations, pending, results)
 			break
 		}
 
 		var pause time.Duration
 		pending, pause = retryableOps(pending, results)
-		if len(pending) == 0 || pauseBeforeWrite(ctx, max(pause, delays.NextBackOff()), batchGrace) != nil {
+		if len(pending) == 0 {
 			break
+		}
+		pause = max(pause, delays.NextBackOff())
+		if err := pauseBeforeWrite(ctx, pause, batchGrace); err != nil {
+			break // the pending operations keep the errors of this round
 		}
 	}
 	return results, newBatchError(results)
 }
 
-// noteUnknown handles a retry that failed as a whole. If its outcome is unknown, so is that of the pending
+// markUnknown handles a retry that failed as a whole. If its outcome is unknown, so is that of the pending
 // operations. Otherwise their earlier results remain valid.
-func noteUnknown(err error, operations []Op, pending []int, results []OpResult) {
+func markUnknown(err error, operations []Op, pending []int, results []OpResult) {
 	var e *Error
 	if !errors.As(err, &e) || !e.isUnknown() {
 		return
 	}
 
 	for _, i := range pending {
-		o := &operations[i]
-		one := *e
-		one.Operation = o.name
-		one.Key = o.key
-		one.Kind = (&operation{write: o.isWrite()}).kindWithoutResponse()
-		results[i] = OpResult{Err: &one}
+		op := &operations[i]
+		opErr := *e
+		opErr.Operation = op.name
+		opErr.Key = op.key
+		if !op.isWrite() {
+			opErr.Kind = ErrUnavailable // only a write can have an unknown outcome
+		}
+		results[i] = OpResult{Err: &opErr}
 	}
 }
 
@@ -125,6 +131,11 @@ func retryableOps(pending []int, results []OpResult) (again []int, pause time.Du
 	return again, pause
 }
 
+// batchRequest is the JSON of a batch.
+type batchRequest struct {
+	Operations []map[string]any `json:"operations"`
+}
+
 // sendBatch runs the pending operations and sets their results. If it fails, it leaves the results unchanged.
 func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, results []OpResult) error {
 	running := make([]Op, len(pending))
@@ -132,14 +143,15 @@ func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, 
 		running[n] = operations[i]
 	}
 	objects, writes := jsonOf(running)
-	body, err := json.Marshal(map[string]any{"operations": objects})
+	body, err := json.Marshal(batchRequest{Operations: objects})
 	if err != nil {
 		return fmt.Errorf("batch: %w", err)
 	}
 
-	op := newPostOperation("batch", batchRoute, body, writes, nil)
-	op.once = writes
-	response, _, err := doJSON[struct{ Results []opResult }](ctx, c, op)
+	op := newPostOperation("batch", batchRoute, body)
+	op.write = writes
+	op.lacksIdempotency = writes // a batch has no Idempotency-Key
+	response, _, err := doJSON[struct{ Results []resultJSON }](ctx, c, op)
 	if err != nil {
 		return err
 	}
@@ -159,7 +171,7 @@ func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, 
 }
 
 // batchResult returns the result of an operation of a batch.
-func (o *Op) batchResult(r *opResult) OpResult {
+func (o *Op) batchResult(r *resultJSON) OpResult {
 	op := operation{name: o.name, key: o.key, write: o.isWrite()}
 	e := &Error{
 		Operation: o.name,

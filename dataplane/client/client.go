@@ -43,32 +43,33 @@ type Client struct {
 
 // New returns a client. It does not connect yet. The error lists everything that is wrong
 // with the configuration.
-func New(c Config) (*Client, error) {
-	c, err := c.withDefaults()
+func New(config Config) (*Client, error) {
+	config, err := config.normalize()
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)
 	}
 
-	out := &Client{
-		servers:  newServerList(c.Servers, c.RoundRobin),
-		failFast: c.FailFast,
-		timeout:  c.Timeout,
-		header:   c.Header,
-	}
-	out.watches.limit = int64(c.MaxWatches)
-	out.http = connections{
-		transport:    c.Transport,
-		certificates: c.Certificates,
-		token:        c.Token,
-		tls:          c.TLS,
-		maxIdle:      c.MaxIdleConnsPerServer,
+	c := &Client{
+		servers:  newServerList(config.Servers, config.RoundRobin),
+		failFast: config.FailFast,
+		timeout:  config.Timeout,
+		header:   config.Header,
+		watches:  watchLimit{limit: int64(config.MaxWatches)},
+		http: connections{
+			transport:    config.Transport,
+			certificates: config.Certificates,
+			token:        config.Token,
+			tls:          config.TLS,
+			maxIdle:      config.MaxIdleConnsPerServer,
+		},
 	}
 
-	if c.Routing == Direct {
-		scheme, _, _ := strings.Cut(c.Servers[0], "://")
-		out.router = newDirectRouter(out, scheme)
+	if config.Routing == Direct {
+		// The map lists addresses without a scheme, so assume that all nodes use that of the first server.
+		scheme, _, _ := strings.Cut(config.Servers[0], "://")
+		c.router = newDirectRouter(c, scheme)
 	}
-	return out, nil
+	return c, nil
 }
 
 // Close closes idle connections and cancels the client's background requests. The client must
@@ -115,6 +116,7 @@ func (c *Client) Locate(ctx context.Context, key string) (*mapjson.Location, err
 	return getJSON[mapjson.Location](ctx, c, "locate", key, "/v1/locate/"+url.PathEscape(key))
 }
 
+// getJSON fetches and decodes the document at path. Errors mention the name, and the subject unless it is empty.
 func getJSON[T any](ctx context.Context, c *Client, name, subject, path string) (*T, error) {
 	op := newOperation(name, http.MethodGet, path, nil)
 	op.key = subject

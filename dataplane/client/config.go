@@ -75,47 +75,69 @@ type Config struct {
 // Idempotency-Keys would make different writes look the same.
 var optionHeaders = []string{"Content-Encoding", "Content-Type", idempotencyHeader, "If-Match", "If-None-Match"}
 
-// withDefaults returns the configuration with defaults, and with the servers as base URLs. The error
+// normalize validates the configuration, and returns it with its defaults and with the servers as base URLs. The error
 // lists everything that is wrong.
-func (c Config) withDefaults() (Config, error) {
+func (c Config) normalize() (Config, error) {
+	errs := c.checkFields()
+
+	servers, serverErrs := c.baseURLs()
+	errs = append(errs, serverErrs...)
+	if c.Token != nil {
+		errs = append(errs, c.Token.Validate())
+	}
+	header, headerErrs := c.commonHeader()
+	errs = append(errs, headerErrs...)
+
+	c.Servers = servers
+	c.Header = header
+	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
+	c.MaxWatches = cmp.Or(c.MaxWatches, defaultMaxWatches)
+	c.MaxIdleConnsPerServer = cmp.Or(c.MaxIdleConnsPerServer, defaultMaxIdleConns)
+	return c, errors.Join(errs...)
+}
+
+// checkFields returns an error for each field that is missing, out of range or in conflict with another.
+func (c Config) checkFields() []error {
 	var errs []error
 	if len(c.Servers) == 0 {
 		errs = append(errs, errors.New("no servers: name at least one node as HOST:PORT"))
 	}
-
-	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
-	c.MaxWatches = cmp.Or(c.MaxWatches, defaultMaxWatches)
 	if c.Timeout < 0 {
 		errs = append(errs, fmt.Errorf("timeout %v: it must not be negative", c.Timeout))
 	}
 	if c.MaxWatches < 0 {
 		errs = append(errs, fmt.Errorf("%d watches: the limit must not be negative", c.MaxWatches))
 	}
+
 	hasTransportOptions := c.Certificates != nil || c.TLS != nil || c.MaxIdleConnsPerServer != 0
 	if c.Transport != nil && hasTransportOptions {
 		errs = append(errs, errors.New(
 			"transport: it replaces Certificates, TLS and MaxIdleConnsPerServer; set them in the transport"))
 	}
-	c.MaxIdleConnsPerServer = cmp.Or(c.MaxIdleConnsPerServer, defaultMaxIdleConns)
+	return errs
+}
 
+// baseURLs returns the base URL of each valid server, and an error for each of the others.
+func (c Config) baseURLs() (servers []string, errs []error) {
 	scheme := "http"
 	if c.Certificates != nil {
 		scheme = "https"
 	}
 
-	servers := make([]string, len(c.Servers))
-	for i, text := range c.Servers {
-		var err error
-		servers[i], err = c.parseServer(text, scheme)
-		errs = append(errs, err)
+	for _, text := range c.Servers {
+		server, err := c.parseServer(text, scheme)
+		if err != nil {
+			errs = append(errs, err)
+			continue
+		}
+		servers = append(servers, server)
 	}
-	c.Servers = servers
+	return servers, errs
+}
 
-	if c.Token != nil {
-		errs = append(errs, c.Token.Validate())
-	}
-
-	header := http.Header{"User-Agent": {defaultUserAgent}}
+// commonHeader returns the header that is sent with every request, and an error for each invalid field.
+func (c Config) commonHeader() (header http.Header, errs []error) {
+	header = http.Header{"User-Agent": {defaultUserAgent}}
 	for name, values := range c.Header {
 		name = http.CanonicalHeaderKey(name)
 		if slices.Contains(optionHeaders, name) {
@@ -126,16 +148,17 @@ func (c Config) withDefaults() (Config, error) {
 		}
 		header[name] = slices.Clone(values)
 	}
-	c.Header = header
-
-	return c, errors.Join(errs...)
+	return header, errs
 }
 
 // parseServer is like ParseServer, but also checks that the token may be sent to the server.
 func (c Config) parseServer(text, scheme string) (string, error) {
 	server, err := ParseServer(text, scheme)
-	if err != nil || c.Token == nil {
-		return server, err
+	if err != nil {
+		return "", err
+	}
+	if c.Token == nil {
+		return server, nil
 	}
 
 	u, err := url.Parse(server)
@@ -165,14 +188,21 @@ func ParseServer(text, scheme string) (string, error) {
 	}
 
 	u, err := url.Parse(full)
-	if err == nil && u.User != nil {
+	if err != nil {
+		return "", malformedServerError(text)
+	}
+	if u.User != nil {
 		return "", fmt.Errorf("server %q: want an address without a user and a password; "+
 			"authenticate with a token or a certificate", u.Host)
 	}
-	if err != nil || !isBaseURL(u) {
-		return "", fmt.Errorf("server %q: want HOST:PORT, http://HOST:PORT or https://HOST:PORT", text)
+	if !isBaseURL(u) {
+		return "", malformedServerError(text)
 	}
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host}).String(), nil
+}
+
+func malformedServerError(text string) error {
+	return fmt.Errorf("server %q: want HOST:PORT, http://HOST:PORT or https://HOST:PORT", text)
 }
 
 // isBaseURL reports whether u consists of nothing but an HTTP or HTTPS scheme and a host.

@@ -31,12 +31,14 @@ type pool struct {
 	generation any // identifies the pool's certificates
 }
 
-// do sends a request. A request that begins on a replaced pool makes that pool keep its idle connections
-// again, so do closes them once more.
+// do sends a request on the current pool.
 func (c *connections) do(req *http.Request) (*http.Response, error) {
 	used := c.current()
 	resp, err := used.Do(req)
-	if used != &c.latest.Load().Client {
+
+	// A request makes net/http keep idle connections again, even if their pool was closed in the meantime.
+	wasReplaced := used != &c.latest.Load().Client
+	if wasReplaced {
 		used.CloseIdleConnections()
 	}
 	return resp, err
@@ -50,22 +52,25 @@ func (c *connections) current() *http.Client {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p := c.latest.Load()
+	old := c.latest.Load()
 	generation := c.generation()
-	if p == nil || p.generation != generation {
-		old := p
-		p = &pool{generation: generation, Client: http.Client{
-			Transport:     c.roundTripper(),
-			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		}}
-		c.latest.Store(p)
-		if old != nil {
-			old.CloseIdleConnections() // the call also closes busy connections once they are idle
-		}
+	if old != nil && old.generation == generation {
+		return &old.Client // another request has replaced the pool already
 	}
-	return &p.Client
+
+	fresh := &pool{generation: generation, Client: http.Client{
+		Transport: c.roundTripper(),
+		// Following a redirect would reveal the token to another server.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}}
+	c.latest.Store(fresh)
+	if old != nil {
+		old.CloseIdleConnections() // the call also closes busy connections once they are idle
+	}
+	return &fresh.Client
 }
 
+// generation returns an opaque value that changes whenever the certificates do.
 func (c *connections) generation() any {
 	if c.certificates == nil {
 		return nil
@@ -114,7 +119,7 @@ func (c *connections) newTransport() *http.Transport {
 	return t
 }
 
-// close closes the idle connections.
+// close closes the idle connections, unless they belong to the caller's transport.
 func (c *connections) close() {
 	if p := c.latest.Load(); p != nil && c.transport == nil {
 		p.CloseIdleConnections()
@@ -128,8 +133,9 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	conn, err := dialTCP(ctx, network, address)
-	if err == nil {
-		limitSendBuffer(conn)
+	if err != nil {
+		return nil, err
 	}
-	return conn, err
+	limitSendBuffer(conn)
+	return conn, nil
 }

@@ -79,16 +79,18 @@ func (d *directRouter) serverFor(ctx context.Context, key string, write bool) st
 	if time.Since(t.fetchedAt) > maxMapAge {
 		d.refresh()
 	}
-	if len(t.primaries) == 0 {
+	if len(t.primaries) == 0 { // the cluster has not placed its partitions yet
 		d.refresh()
 		return ""
 	}
 
 	id := partition.Of([]byte(key), len(t.primaries))
-	if write || len(t.replicas[id]) == 0 {
+	replicas := t.replicas[id]
+	if write || len(replicas) == 0 {
 		return t.primaries[id]
 	}
-	return t.replicas[id][int(d.nextReplica.Add(1))%len(t.replicas[id])]
+	next := int(d.nextReplica.Add(1))
+	return replicas[next%len(replicas)]
 }
 
 // awaitFirstMap waits for the first map, for at most a quarter of the operation's time.
@@ -140,13 +142,7 @@ func (d *directRouter) refresh() <-chan struct{} {
 	d.refreshing = done
 	d.lastRefresh = time.Now()
 	d.refreshes.Go(func() {
-		ctx, cancel := context.WithTimeout(d.ctx, refreshTimeout)
-		defer cancel()
-		if t, err := d.fetch(ctx); err == nil {
-			if old := d.table.Load(); old == nil || t.version >= old.version {
-				d.table.Store(t)
-			}
-		}
+		d.updateTable()
 
 		d.mu.Lock()
 		d.refreshing = nil
@@ -154,6 +150,20 @@ func (d *directRouter) refresh() <-chan struct{} {
 		close(done)
 	})
 	return done
+}
+
+// updateTable fetches the map and adopts it, unless it is older than the current one.
+func (d *directRouter) updateTable() {
+	ctx, cancel := context.WithTimeout(d.ctx, refreshTimeout)
+	defer cancel()
+	fetched, err := d.fetch(ctx)
+	if err != nil {
+		return // a stale table costs only a hop, because nodes forward what they cannot serve
+	}
+
+	if old := d.table.Load(); old == nil || fetched.version >= old.version {
+		d.table.Store(fetched)
+	}
 }
 
 func (d *directRouter) fetch(ctx context.Context) (*routingTable, error) {

@@ -87,13 +87,13 @@ func (e *Error) describe() string {
 		text = fmt.Sprintf("%s (%d %s)", text, e.Status, e.Code)
 	}
 
-	var earlier *Error
-	switch {
-	case errors.As(e.Cause, &earlier) && text == "":
-		return earlier.describe()
-	case earlier != nil:
+	if earlier, ok := errors.AsType[*Error](e.Cause); ok {
+		if text == "" {
+			return earlier.describe()
+		}
 		return earlier.describe() + "; result of a later attempt: " + text
-	case e.Cause != nil && text == "":
+	}
+	if text == "" && e.Cause != nil {
 		return e.Cause.Error()
 	}
 	return text

@@ -35,15 +35,15 @@ type DeleteResult struct {
 // Get returns the key's value. If the key has none, the error wraps ErrNotFound. With IfNoneMatch, the error may
 // wrap ErrNotModified. After any error the Value is nil.
 func (c *Client) Get(ctx context.Context, key string, options ...Option) (*Value, error) {
-	return newValue(c.do(ctx, newKeyOperation("get", http.MethodGet, key, nil, options)))
-}
-
-// newValue returns the result of a read.
-func newValue(resp *response, err error) (*Value, error) {
+	resp, err := c.do(ctx, newKeyOperation("get", http.MethodGet, key, nil, options))
 	if err != nil {
 		return nil, err
 	}
+	return newValue(resp), nil
+}
 
+// newValue returns the result of a successful read.
+func newValue(resp *response) *Value {
 	return &Value{
 		Data:            resp.body,
 		ETag:            resp.header.Get("ETag"),
@@ -51,14 +51,14 @@ func newValue(resp *response, err error) (*Value, error) {
 		Info:            resp.info,
 		ContentType:     resp.header.Get("Content-Type"),
 		ContentEncoding: resp.header.Get("Content-Encoding"),
-	}, nil
+	}
 }
 
 // Put sets the key to the value. The key must be 1 to 1024 bytes long, and the value at most 8 MiB. The value must not
 // change until Put returns.
 func (c *Client) Put(ctx context.Context, key string, value []byte, options ...Option) (*PutResult, error) {
 	if value == nil {
-		value = []byte{}
+		value = []byte{} // nil would mean a request without a body
 	}
 
 	resp, err := c.do(ctx, newKeyOperation("put", http.MethodPut, key, value, options))

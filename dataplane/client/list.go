@@ -70,14 +70,18 @@ func (c *Client) List(ctx context.Context, prefix string, options ...Option) ite
 			}
 
 			arrivedAt := time.Now()
-			for _, i := range page.merged() {
-				if !yield(i.aged(arrivedAt), nil) { // the application may be slow
+			for _, item := range page.merged() {
+				// TTLs keep running while the application processes the earlier items.
+				if !yield(item.aged(arrivedAt), nil) {
 					return
 				}
 			}
-			if !page.advance(op) {
+
+			next := page.nextKey()
+			if next == "" {
 				return
 			}
+			op.query.Set("after", next)
 		}
 	}
 }
@@ -97,9 +101,12 @@ func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Opt
 			return deleted, err
 		}
 		deleted += page.Deleted
-		if !page.advance(op) {
+
+		next := page.nextKey()
+		if next == "" {
 			return deleted, nil
 		}
+		op.query.Set("after", next)
 	}
 }
 
@@ -108,7 +115,7 @@ func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Opt
 func newListOperation(name, method, prefix string, options []Option) *operation {
 	op := newOperation(name, method, listRoute, options)
 	op.write = method == http.MethodDelete
-	op.once = method == http.MethodDelete
+	op.lacksIdempotency = method == http.MethodDelete
 	op.query.Set("prefix", prefix)
 	return op
 }
@@ -155,11 +162,9 @@ type listPage struct {
 	Deleted              int        `json:"deleted"` // set in place of Items for DeletePrefix
 }
 
-// advance makes the operation ask for the page after this one. It returns false after the last page.
-func (p *listPage) advance(op *operation) bool {
-	next := mapjson.Key{Text: p.Next, Base64: p.NextBase64}.Bytes()
-	op.query.Set("after", string(next))
-	return len(next) > 0
+// nextKey returns the key after which the next page begins, or "" if this is the last page.
+func (p *listPage) nextKey() string {
+	return string(mapjson.Key{Text: p.Next, Base64: p.NextBase64}.Bytes())
 }
 
 // merged returns the items and common prefixes of the page in the order of their keys.
@@ -175,7 +180,8 @@ func (p *listPage) merged() []Item {
 		out = append(out, p.Items[i].item())
 	}
 
-	if len(p.Items) < len(out) {
+	hasPrefixes := len(out) > len(p.Items)
+	if hasPrefixes { // the items alone are in order already
 		slices.SortFunc(out, func(a, b Item) int { return strings.Compare(a.Key, b.Key) })
 	}
 	return out

@@ -17,12 +17,12 @@ import (
 // A transaction's changes in one partition become visible together. Changes of different partitions become visible
 // in any order, even those of one transaction. Give keys one hash tag if readers must see them change together.
 type Mirror struct {
-	view      atomic.Pointer[View]
-	currentAt atomic.Pointer[time.Time]
-	cancel    context.CancelCauseFunc
-	ready     chan struct{} // closed when the copy is complete for the first time
-	done      chan struct{} // closed when the mirror has ended
-	err       error         // why the mirror has ended; read it only after done is closed
+	view        atomic.Pointer[View]
+	confirmedAt atomic.Pointer[time.Time] // when a message last confirmed that the view is up to date
+	cancel      context.CancelCauseFunc
+	ready       chan struct{} // closed when the copy is complete for the first time
+	done        chan struct{} // closed when the mirror has ended
+	err         error         // why the mirror has ended; read it only after done is closed
 
 	next viewBuilder // only the mirror's goroutine uses next
 }
@@ -49,10 +49,13 @@ func (c *Client) Mirror(ctx context.Context, prefix string, options ...Option) (
 	running, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	m := &Mirror{cancel: cancel, ready: make(chan struct{}), done: make(chan struct{})}
 	now := time.Now()
-	m.currentAt.Store(&now)
+	m.confirmedAt.Store(&now)
 	go func() {
 		defer close(m.done)
-		m.err = w.run(running, m.take)
+		m.err = w.run(running, func(events []Event) bool {
+			m.apply(events)
+			return true // a mirror ends its watch by cancelling the context
+		})
 	}()
 
 	select {
@@ -94,6 +97,7 @@ func (m *Mirror) Views(ctx context.Context) iter.Seq2[*View, error] {
 				yield(nil, contextError(ctx))
 				return
 			case <-m.done:
+				// If the mirror published another view before it ended, yield that one first.
 				if m.View() == v {
 					yield(nil, m.err)
 					return
@@ -106,26 +110,30 @@ func (m *Mirror) Views(ctx context.Context) iter.Seq2[*View, error] {
 // Age returns how old the contents may be: the time since the last message that confirmed them. The cluster
 // sends one every 10 s while nothing changes. A larger age means that the connection is lost, or that a node
 // does not know the newest changes.
-func (m *Mirror) Age() time.Duration { return elapsed(*m.currentAt.Load()) }
+func (m *Mirror) Age() time.Duration { return elapsed(*m.confirmedAt.Load()) }
 
-// take applies the events of a message.
-func (m *Mirror) take(events []Event) bool {
+// apply applies the events of a message, and publishes a new view if they have changed the contents.
+func (m *Mirror) apply(events []Event) {
 	now := time.Now()
 	hasChanged := false
 	isBehind := false
 	for i := range events {
-		hasChanged = m.next.apply(&events[i], now) || hasChanged
-		isBehind = isBehind || len(events[i].Behind) > 0
+		if m.next.apply(&events[i], now) {
+			hasChanged = true
+		}
+		if len(events[i].Behind) > 0 {
+			isBehind = true
+		}
 	}
 
 	if !m.next.isComplete {
-		return true // readers keep the earlier contents
+		return // readers keep the earlier contents
 	}
 	if !isBehind {
-		m.currentAt.Store(&now)
+		m.confirmedAt.Store(&now)
 	}
 	if !hasChanged {
-		return true
+		return
 	}
 
 	old := m.view.Swap(m.next.view())
@@ -134,7 +142,6 @@ func (m *Mirror) take(events []Event) bool {
 	} else {
 		close(old.replaced)
 	}
-	return true
 }
 
 // View is the contents of a Mirror between two changes. It never changes, and is safe for concurrent use.
@@ -144,7 +151,7 @@ type View struct {
 	replaced chan struct{} // closed when the mirror has a newer view
 }
 
-// mirrorItem is immutable.
+// A mirrorItem is an immutable Item with its time of arrival, from which its TTL counts.
 type mirrorItem struct {
 	Item
 	receivedAt time.Time
@@ -187,13 +194,14 @@ func (b *viewBuilder) apply(e *Event, now time.Time) (hasChanged bool) {
 	case EventItem, EventPut:
 		item := e.Item
 		if e.Refreshed {
+			// Only the TTL has changed, so the event carries no value.
 			old, ok := b.keys.Get(e.Key)
 			if !ok {
 				return false
 			}
 			item.Value = old.Value
 		}
-		b.keys.Set(e.Key, &mirrorItem{item, now})
+		b.keys.Set(e.Key, &mirrorItem{Item: item, receivedAt: now})
 	case EventDelete:
 		b.keys.Delete(e.Key)
 	case EventBookmark:

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -66,11 +68,17 @@ func (o *Op) json() map[string]any {
 // optionMembers converts options to members of a JSON object, named after the header fields and parameters
 // that they would set. The server rejects members that do not apply.
 func optionMembers(options []Option) map[string]any {
-	op := newOperation("", "", "", options)
+	// An option can only modify a request, so apply the options to a blank one and see what they have set.
+	op := &operation{header: http.Header{}, query: url.Values{}}
+	for _, option := range options {
+		option(op)
+	}
+
 	out := map[string]any{}
 	for _, fields := range []map[string][]string{op.header, op.query} {
 		for name, values := range fields {
-			out[strings.ReplaceAll(strings.ToLower(name), "-", "_")] = values[0]
+			member := strings.ReplaceAll(strings.ToLower(name), "-", "_") // If-Match becomes if_match
+			out[member] = values[0]
 		}
 	}
 
@@ -106,8 +114,8 @@ type OpResult struct {
 	Err error
 }
 
-// opResult is the JSON of an operation's result.
-type opResult struct {
+// resultJSON is the JSON of an operation's result.
+type resultJSON struct {
 	Status          int             `json:"status"` // only the results of a batch have a status
 	Existed         bool            `json:"existed"`
 	ETag            string          `json:"etag"`
@@ -121,7 +129,7 @@ type opResult struct {
 }
 
 // value returns the value that a read has found, or nil.
-func (r *opResult) value() *Value {
+func (r *resultJSON) value() *Value {
 	if r.ETag == "" {
 		return nil
 	}
@@ -140,7 +148,7 @@ func (r *opResult) value() *Value {
 }
 
 // result returns the result of a successful operation.
-func (r *opResult) result(o *Op) (out OpResult, err error) {
+func (r *resultJSON) result(o *Op) (out OpResult, err error) {
 	out = OpResult{Existed: r.Existed, ETag: r.ETag}
 	switch o.name {
 	case "get":

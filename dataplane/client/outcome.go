@@ -59,7 +59,8 @@ func (op *operation) classify(resp *response) *Error {
 	return e
 }
 
-// classifyStatus derives the error's kind, and whether it is retryable, from its status and code.
+// classifyStatus derives the error's kind, and whether it is retryable, from its status and code. If the status
+// proves nothing about the outcome, the error is left as it is.
 func (op *operation) classifyStatus(e *Error) {
 	switch {
 	case e.Status == http.StatusNotFound && e.Code == "key-not-found":
@@ -90,30 +91,38 @@ func rejectionOf(status int) error {
 
 // isSuccess reports whether the response is a documented success of the operation.
 func (op *operation) isSuccess(resp *response) bool {
-	switch {
-	case resp.fromIntermediary:
+	if resp.fromIntermediary {
 		return false
-	case !op.hasTimeout(): // the operation asks about the cluster, or lists keys
+	}
+	if !op.namesKeys() {
 		return resp.status == http.StatusOK
-	case resp.info.Node == "": // a coordinator has no values
-		return false
-	case op.method == http.MethodPost:
+	}
+	if resp.info.Node == "" {
+		return false // only nodes serve keys, so this is a coordinator
+	}
+
+	hasETag := resp.header.Get("ETag") != ""
+	switch op.method {
+	case http.MethodPost:
 		return resp.status == http.StatusOK
-	case op.method == http.MethodPut:
-		return (resp.status == http.StatusOK || resp.status == http.StatusCreated) && resp.header.Get("ETag") != ""
-	case op.method == http.MethodPatch:
-		return resp.status == http.StatusOK && resp.header.Get("ETag") != ""
-	case op.method == http.MethodDelete:
+	case http.MethodPut:
+		return (resp.status == http.StatusOK || resp.status == http.StatusCreated) && hasETag
+	case http.MethodPatch:
+		return resp.status == http.StatusOK && hasETag
+	case http.MethodDelete:
 		existed := resp.header.Get("Holdfast-Existed")
 		isDocumented := existed == "true" || existed == "false" || existed == "unknown"
 		return resp.status == http.StatusNoContent && isDocumented
+	default: // GET
+		return resp.status == http.StatusOK && hasETag && hasStoredEncoding(resp)
 	}
+}
 
-	// A proxy may have encoded or decoded the value.
+// hasStoredEncoding reports whether a value has arrived as it was stored. A proxy may have encoded or decoded it.
+func hasStoredEncoding(resp *response) bool {
 	coding := resp.header.Get("Content-Encoding")
 	stored := resp.header.Get("Holdfast-Content-Encoding")
-	isUnaltered := coding == stored || (coding == "identity" && stored == "")
-	return resp.status == http.StatusOK && resp.header.Get("ETag") != "" && isUnaltered
+	return coding == stored || (coding == "identity" && stored == "")
 }
 
 // isNotApplied reports whether an error status of a Holdfast server means that the write was
@@ -140,9 +149,9 @@ func isRetryable(status int) bool {
 	return false
 }
 
-// isPermanent reports whether the response came from a server that is not Holdfast, and is not a
-// temporary error of a proxy.
-func (e *Error) isPermanent() bool {
+// isFromWrongServer reports whether the address seems to belong to a service other than Holdfast. The gateway errors
+// of a proxy do not count, because a node may be behind it.
+func (e *Error) isFromWrongServer() bool {
 	switch e.Status {
 	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return false

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// These are the paths of requests. hasTimeout names the paths that take a timeout.
+// These are the paths of requests.
 const (
 	keyRoute   = "/v1/kv/" // the key follows this prefix
 	listRoute  = "/v1/kv"
@@ -26,9 +26,9 @@ const (
 	// responseGrace is how much longer the client waits than it asks the server to wait, so that
 	// the server's response arrives before the client gives up.
 	responseGrace = 300 * time.Millisecond
-	// slowConnection is the upload rate, in bytes per second, by which the grace is extended for large bodies.
+	// slowUploadRate is the upload rate, in bytes per second, by which the grace is extended for large bodies.
 	// The server's timeout starts only once the body has arrived.
-	slowConnection = 10 << 20
+	slowUploadRate = 10 << 20
 	// batchGrace replaces responseGrace for a batch. A busy server takes longer to build that response, and a late
 	// one loses the results of all operations.
 	batchGrace = time.Second
@@ -56,14 +56,14 @@ type operation struct {
 	body   []byte
 	header http.Header
 	query  url.Values
-	write  bool
-	// once means that the servers cannot recognise a retried request: a write that may have
+	write  bool // the operation may change keys
+	// lacksIdempotency means that the servers cannot recognise a retried request: a write that may have
 	// been applied is not retried.
-	once bool
-	// earlier is an attempt at the same write with an unknown outcome, before this operation.
+	lacksIdempotency bool
+	// earlier is set if a previous call of Txn.Do sent the same write, with an unknown outcome.
 	earlier unknownAttempt
-	// waits means that the server responds after a change, or after maxWait.
-	waits bool
+	// isLongPoll means that the server responds after a change, or after maxWait.
+	isLongPoll bool
 }
 
 // newOperation returns a read without a body. Its name is for errors.
@@ -87,11 +87,10 @@ func newKeyOperation(name, method, key string, body []byte, options []Option) *o
 	return op
 }
 
-// newPostOperation returns a request with a JSON body.
-func newPostOperation(name, path string, body []byte, write bool, options []Option) *operation {
+// newPostOperation returns a request with a JSON body. It counts as a read unless the caller sets write.
+func newPostOperation(name, path string, body []byte, options ...Option) *operation {
 	op := newOperation(name, http.MethodPost, path, options)
 	op.body = body
-	op.write = write
 	op.header.Set("Content-Type", "application/json")
 	return op
 }
@@ -99,8 +98,9 @@ func newPostOperation(name, path string, body []byte, write bool, options []Opti
 // isKeyOperation reports whether the operation reads or writes a single key.
 func (op *operation) isKeyOperation() bool { return strings.HasPrefix(op.path, keyRoute) }
 
-// hasTimeout reports whether the client tells the server how long to wait for a primary.
-func (op *operation) hasTimeout() bool {
+// namesKeys reports whether the operation reads or writes keys that it names one by one, unlike a list, a watch
+// or a query about the cluster. Only such an operation tells the server how long to wait for a primary.
+func (op *operation) namesKeys() bool {
 	return op.isKeyOperation() || op.path == batchRoute || op.path == txnRoute
 }
 
@@ -120,27 +120,34 @@ func (at *attempt) url(ctx context.Context) (address string, serverTimeout time.
 	if at.op.path == listRoute {
 		return address + "?" + at.op.query.Encode(), 0
 	}
-	if !at.op.hasTimeout() {
+	if !at.op.namesKeys() {
 		return address, 0
 	}
 
-	deadline, _ := ctx.Deadline()
-	left := time.Until(deadline)
-	grace := responseGrace
-	if at.op.path == batchRoute {
-		grace = batchGrace
-	}
-	grace += time.Duration(len(at.op.body)) * time.Second / slowConnection
-	serverTimeout = min(max(left-min(grace, left/4), time.Millisecond), maxServerTimeout)
-
+	serverTimeout = at.op.serverTimeout(ctx)
 	parameter := "timeout"
-	if at.op.waits {
+	if at.op.isLongPoll {
 		parameter = "wait"
 		serverTimeout = min(serverTimeout, maxWait)
 	}
 	query := maps.Clone(at.op.query)
 	query.Set(parameter, serverTimeout.Round(time.Microsecond).String())
 	return address + "?" + query.Encode(), serverTimeout
+}
+
+// serverTimeout returns how long the server may take so that its response still arrives before ctx's deadline.
+func (op *operation) serverTimeout(ctx context.Context) time.Duration {
+	deadline, _ := ctx.Deadline()
+	left := time.Until(deadline)
+
+	grace := responseGrace
+	if op.path == batchRoute {
+		grace = batchGrace
+	}
+	grace += time.Duration(len(op.body)) * time.Second / slowUploadRate
+	grace = min(grace, left/4) // the server gets most of a short deadline
+
+	return min(max(left-grace, time.Millisecond), maxServerTimeout)
 }
 
 // fillRequest sets the request's header and body.
@@ -168,7 +175,7 @@ func (op *operation) fillRequest(req *http.Request, common http.Header, body *re
 	req.GetBody = func() (io.ReadCloser, error) {
 		return io.NopCloser(&bodyReader{requestBody: body, rest: op.body}), nil
 	}
-	req.Body, _ = req.GetBody()
+	req.Body, _ = req.GetBody() // the function above never fails
 }
 
 // errAttemptEnded ends the sending of a body whose attempt has ended.

@@ -89,10 +89,13 @@ func readResponse(resp *http.Response, op *operation, stall *stallDetector) (*re
 		return nil, errors.New("read response: it has no length: a proxy has removed it")
 	}
 
+	// An incomplete body does no harm if it would only be quoted, or if the header contains the whole result.
+	headerSuffices := op.write && op.isKeyOperation() && resp.StatusCode/100 == 2
+	needsBody := !out.fromIntermediary && !headerSuffices
+
 	var err error
 	out.body, err = io.ReadAll(body)
-	headerSuffices := op.write && op.isKeyOperation() && resp.StatusCode/100 == 2
-	if err != nil && !out.fromIntermediary && !headerSuffices {
+	if err != nil && needsBody {
 		return nil, fmt.Errorf("read response: %w", stall.explain(err))
 	}
 	return out, nil
@@ -160,6 +163,7 @@ func (i ResponseInfo) ParseRoute() (Route, bool) {
 		return r, false
 	}
 
+	// The hop with a role in parentheses served the request. The hop after it lists the nodes that it called.
 	for n, hop := range strings.Split(i.Route, " > ") {
 		name, role, hasRole := strings.Cut(strings.TrimSuffix(hop, ")"), " (")
 		if n == 0 {

@@ -38,11 +38,11 @@ type retrier struct {
 	startedAt time.Time
 	delays    *backoff.ExponentialBackOff
 
-	attempts  int
-	unknown   unknownAttempt
-	lastErr   *Error
-	reached   bool // a server has received an attempt
-	hasMaxAge bool // the connection of the last attempt has reached its maximum age
+	attempts      int
+	unknown       unknownAttempt
+	lastErr       *Error
+	reachedServer bool // a server has received an attempt
+	reachedMaxAge bool // the server closed the last attempt's connection because of its age
 }
 
 // do executes the operation. It tries one server after another until one gives a final
@@ -87,7 +87,7 @@ func (c *Client) newRetrier(ctx context.Context, op *operation) *retrier {
 func (r *retrier) restart(ctx context.Context) {
 	last := (r.attempts - 1) % len(r.servers)
 	r.servers = slices.Concat(r.servers[last:], r.servers[:last])
-	if r.hasMaxAge {
+	if r.reachedMaxAge {
 		r.servers, r.target = r.client.serverOrder(ctx, r.op)
 	}
 
@@ -121,7 +121,7 @@ func (r *retrier) try(ctx context.Context) (*response, *Error) {
 
 	startedAt := time.Now()
 	resp, e := r.tryWithinWindow(ctx, &at)
-	r.hasMaxAge = at.hasMaxAge
+	r.reachedMaxAge = at.reachedMaxAge
 	if r.target != "" && at.server == r.target {
 		r.client.router.observe(resp, e, r.op.write)
 	}
@@ -130,21 +130,31 @@ func (r *retrier) try(ctx context.Context) (*response, *Error) {
 		resp.info.Duration = time.Since(r.startedAt)
 		resp.info.Attempts = r.attempts
 	}
-	if resp != nil && e != nil {
-		e.Info = resp.info
-	}
 	if e == nil {
 		resp.info.unknown = r.unknown.err
 		return resp, nil
 	}
+	if resp != nil { // the error is ErrNotFound or ErrNotModified
+		e.Info = resp.info
+	}
+	return resp, r.recordFailure(e, startedAt)
+}
 
+// recordFailure notes a failed attempt, and returns the error of the operation so far.
+func (r *retrier) recordFailure(e *Error, startedAt time.Time) *Error {
+	r.unknown.record(e, startedAt)
+	combined := r.unknown.combine(e)
 	if e.Code == codeTokenRequired {
-		return resp, skipServer(r.lastErr, r.unknown.combine(e, startedAt), r.attempts < len(r.servers))
+		hasUntried := r.attempts < len(r.servers)
+		return skipServer(r.lastErr, combined, hasUntried)
 	}
-	if !errors.Is(e, errNotSent) && (r.op.write || !e.isPermanent()) {
-		r.reached = true
+
+	// A write may have reached a node even though another server responded, such as a proxy.
+	wasSent := !errors.Is(e, errNotSent)
+	if wasSent && (r.op.write || !e.isFromWrongServer()) {
+		r.reachedServer = true
 	}
-	return resp, r.unknown.combine(e, startedAt)
+	return combined
 }
 
 // codeTokenRequired means that a server would have to relay the request, which it cannot do without a token.
@@ -174,8 +184,8 @@ func (r *retrier) tryWithinWindow(ctx context.Context, at *attempt) (*response, 
 // the final error instead.
 func (r *retrier) prepareRetry(ctx context.Context, e *Error) error {
 	triedAll := r.attempts >= len(r.servers)
-	mayApplyTwice := r.op.once && r.unknown.err != nil
-	failsFast := r.client.failFast && triedAll && !r.reached
+	mayApplyTwice := r.op.lacksIdempotency && r.unknown.err != nil
+	failsFast := r.client.failFast && triedAll && !r.reachedServer
 	if !e.retryable || mayApplyTwice || failsFast {
 		return e
 	}
@@ -185,7 +195,7 @@ func (r *retrier) prepareRetry(ctx context.Context, e *Error) error {
 
 	r.lastErr = e
 	pause := retryDelay(e)
-	if triedAll {
+	if triedAll { // back off only when no untried server is left
 		pause = max(pause, r.delays.NextBackOff())
 	}
 	if err := r.wait(ctx, pause); err != nil {
@@ -236,32 +246,33 @@ type unknownAttempt struct {
 	since time.Time
 }
 
+// record remembers a failed attempt if it is the first one with an unknown outcome.
+func (a *unknownAttempt) record(e *Error, startedAt time.Time) {
+	if e.isUnknown() && a.err == nil {
+		a.err = e
+		a.since = startedAt
+	}
+}
+
 // combine returns the error of the whole write after a failed attempt. Once the outcome of any attempt
 // is unknown, so is that of the write.
-func (d *unknownAttempt) combine(e *Error, startedAt time.Time) *Error {
-	switch {
-	case e.isUnknown():
-		if d.err == nil {
-			d.err = e
-			d.since = startedAt
-		}
-		return e
-	case d.err == nil:
+func (a *unknownAttempt) combine(e *Error) *Error {
+	if e.isUnknown() || a.err == nil {
 		return e
 	}
 
 	unknown := *e
 	unknown.Kind = ErrOutcomeUnknown
-	unknown.Cause = d.err
+	unknown.Cause = a.err
 	return &unknown
 }
 
 // retryTimeLeft returns how long the write may still be retried.
-func (d *unknownAttempt) retryTimeLeft() time.Duration {
-	if d.err == nil {
+func (a *unknownAttempt) retryTimeLeft() time.Duration {
+	if a.err == nil {
 		return math.MaxInt64
 	}
-	return retryWindow - elapsed(d.since)
+	return retryWindow - elapsed(a.since)
 }
 
 // elapsed returns the time since a moment. It uses the monotonic clock or the wall clock, whichever advanced
@@ -297,13 +308,15 @@ func retryDelay(e *Error) time.Duration {
 
 // moreInformative chooses between the errors of the last two attempts. If the deadline cut the last attempt short,
 // the previous error is more useful, unless it would hide that the last attempt may have been applied.
-func moreInformative(lastErr, e *Error) *Error {
-	isLastUseful := lastErr != nil && lastErr.Code != codeTokenRequired
-	if !isLastUseful || e.Status != 0 {
-		return e
+func moreInformative(previous, latest *Error) *Error {
+	if previous == nil || previous.Code == codeTokenRequired {
+		return latest
 	}
-	if !e.isUnknown() || lastErr.isUnknown() {
-		return lastErr
+
+	gotResponse := latest.Status != 0
+	wouldHideUnknown := latest.isUnknown() && !previous.isUnknown()
+	if gotResponse || wouldHideUnknown {
+		return latest
 	}
-	return e
+	return previous
 }

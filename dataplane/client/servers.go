@@ -43,31 +43,41 @@ func (l *serverList) order(mayRetry bool) []string {
 		start = int(l.next.Add(1) % uint32(len(l.urls)))
 	}
 
-	type avoided struct {
+	type avoidedServer struct {
 		url   string
 		until int64
 	}
-	first := make([]string, 0, len(l.urls))
-	var last []avoided
+	ordered := make([]string, 0, len(l.urls))
+	var avoided []avoidedServer
 	now := int64(time.Since(l.createdAt))
 	for i := range l.urls {
 		url := l.urls[(start+i)%len(l.urls)]
 		until := l.avoidUntil[url].Load()
+		if until == 0 {
+			ordered = append(ordered, url)
+			continue
+		}
 
-		// The compare-and-swap ensures that only one operation probes the server.
-		isProbeDue := mayRetry && len(first) == 0 && now >= until
-		if until == 0 || (isProbeDue && l.avoidUntil[url].CompareAndSwap(until, now+int64(avoidTime))) {
-			first = append(first, url)
+		// Only the first server is certain to be tried, so only that one can be probed.
+		isProbeDue := mayRetry && len(ordered) == 0 && now >= until
+		if isProbeDue && l.claimProbe(url, until, now) {
+			ordered = append(ordered, url)
 		} else {
-			last = append(last, avoided{url, until})
+			avoided = append(avoided, avoidedServer{url: url, until: until})
 		}
 	}
 
-	slices.SortStableFunc(last, func(a, b avoided) int { return cmp.Compare(a.until, b.until) })
-	for _, s := range last {
-		first = append(first, s.url)
+	slices.SortStableFunc(avoided, func(a, b avoidedServer) int { return cmp.Compare(a.until, b.until) })
+	for _, server := range avoided {
+		ordered = append(ordered, server.url)
 	}
-	return first
+	return ordered
+}
+
+// claimProbe makes all other operations avoid a server for another avoidTime, so that only the caller probes it.
+// It returns false if another operation has changed the server's time since the caller read it as until.
+func (l *serverList) claimProbe(url string, until, now int64) bool {
+	return l.avoidUntil[url].CompareAndSwap(until, now+int64(avoidTime))
 }
 
 // isAvoided reports whether a configured server has failed to respond, or was about to stop, within avoidTime.
@@ -78,11 +88,14 @@ func (l *serverList) isAvoided(url string) bool {
 
 // observe notes whether a server has responded to an attempt.
 func (l *serverList) observe(url string, hasResponded bool) {
-	switch until := l.avoidUntil[url]; {
-	case until == nil: // direct routing has chosen the server
-	case !hasResponded:
+	until, isConfigured := l.avoidUntil[url]
+	if !isConfigured {
+		return // direct routing has chosen the server
+	}
+
+	if !hasResponded {
 		until.Store(int64(time.Since(l.createdAt) + avoidTime))
-	case until.Load() != 0:
+	} else if until.Load() != 0 {
 		until.Store(0)
 	}
 }
@@ -90,8 +103,9 @@ func (l *serverList) observe(url string, hasResponded bool) {
 // serverOrder returns the servers in the order in which an operation tries them. target is the first
 // server if the map has chosen that server, and "" otherwise.
 func (c *Client) serverOrder(ctx context.Context, op *operation) (servers []string, target string) {
-	servers = c.servers.order(!op.once)
-	if c.router == nil || !op.hasTimeout() || op.key == "" {
+	mayRetry := !op.lacksIdempotency
+	servers = c.servers.order(mayRetry)
+	if c.router == nil || !op.namesKeys() || op.key == "" {
 		return servers, ""
 	}
 

@@ -24,12 +24,13 @@ const (
 // stallTimeout returns how long the attempt waits without progress.
 func stallTimeout(at *attempt, serverTimeout time.Duration) time.Duration {
 	timeout := clusterReadTimeout
-	if at.op.hasTimeout() {
+	if at.op.namesKeys() {
 		timeout = serverTimeout + serverTimeoutMargin
 	}
 
-	mayTakeLong := at.op.waits || at.op.path == batchRoute // a batch waits for the slowest of its partitions
-	if at.hasOthers && !at.op.once && !mayTakeLong {
+	mayTakeLong := at.op.isLongPoll || at.op.path == batchRoute // a batch waits for the slowest of its partitions
+	canTryElsewhere := at.hasOthers && !at.op.lacksIdempotency
+	if canTryElsewhere && !mayTakeLong {
 		timeout = min(timeout, attemptTimeout*time.Duration(at.number))
 	}
 	return timeout
@@ -56,6 +57,8 @@ type stallDetector struct {
 func newStallDetector(ctx context.Context, timeout time.Duration) (context.Context, *stallDetector) {
 	s := &stallDetector{timeout: timeout, lastProgress: time.Now()}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
+
+	// The lock keeps an early check from running before s.timer is set.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.timer = time.AfterFunc(timeout/checksPerTimeout, s.check)
@@ -85,6 +88,7 @@ func (s *stallDetector) progress() {
 	s.lastProgress = time.Now()
 }
 
+// check runs on the timer. It cancels the attempt if it has stalled, and otherwise schedules the next check.
 func (s *stallDetector) check() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -20,7 +20,7 @@ const (
 	// maxMessageBytes limits a message. The largest one carries a transaction with 8 MiB of values, whose JSON
 	// may be several times as long.
 	maxMessageBytes = 64 << 20
-	linesType       = "application/x-ndjson"
+	ndjsonType      = "application/x-ndjson"
 )
 
 // A stream is an endless response with one JSON object per line, on a connection of its own. Only one goroutine
@@ -59,26 +59,27 @@ func (c *Client) openStream(ctx context.Context, at *attempt, timeout time.Durat
 }
 
 // responseError converts a response to an error, or to nil if it is a stream from a node.
-func (s *stream) responseError(op *operation, resp *http.Response) *Error {
-	res := newResponse(resp)
-	isStream := strings.HasPrefix(res.header.Get("Content-Type"), linesType)
-	if res.status == http.StatusOK && res.info.Node != "" && isStream {
+func (s *stream) responseError(op *operation, httpResp *http.Response) *Error {
+	resp := newResponse(httpResp)
+	isStream := strings.HasPrefix(resp.header.Get("Content-Type"), ndjsonType)
+	if resp.status == http.StatusOK && resp.info.Node != "" && isStream {
 		return nil
 	}
 
 	s.limit.N = maxProblemBytes
-	if res.fromIntermediary {
+	if resp.fromIntermediary {
 		s.limit.N = maxQuoteBytes
 	}
-	res.body, _ = io.ReadAll(&s.limit) // a part of the explanation is better than none
-	if e := op.classify(res); e != nil {
+	resp.body, _ = io.ReadAll(&s.limit) // a part of the explanation is better than none
+	if e := op.classify(resp); e != nil {
 		return e
 	}
-	return op.streamError(errors.New(res.describe()))
+	return op.streamError(errors.New(resp.describe())) // the status is 200, but this is not a node's stream
 }
 
 // request sends the request, and returns the response's header.
 func (s *stream) request(c *Client, at *attempt) (*http.Response, error) {
+	// Track whether the request may have been sent. Without tracing, assume that it was.
 	var sent atomic.Bool
 	sent.Store(!c.http.isTraced())
 	ctx := httptrace.WithClientTrace(s.ctx, &httptrace.ClientTrace{
@@ -97,8 +98,9 @@ func (s *stream) request(c *Client, at *attempt) (*http.Response, error) {
 		if !sent.Load() {
 			err = fmt.Errorf("%w: %w", errNotSent, err)
 		}
+		return nil, err
 	}
-	return resp, err
+	return resp, nil
 }
 
 // close ends the request.

@@ -51,6 +51,7 @@ func (t *Token) current() (string, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.file != "" && (t.text == "" || time.Since(t.readAt) > tokenFileMaxAge) {
+		// A failed read matters only if there is no earlier token to fall back on.
 		if err := t.read(); err != nil && t.text == "" {
 			return "", err
 		}
@@ -68,8 +69,9 @@ func (t *Token) expire() {
 	t.readAt = time.Time{}
 }
 
-// renewed returns the token's text if the text differs from the one that a server has rejected.
-func (t *Token) renewed(rejected string) (text string, isNew bool) {
+// reloadAfterRejection reads the file again, unless another request has replaced the rejected text already. It returns
+// the current text, and whether that differs from the rejected one.
+func (t *Token) reloadAfterRejection(rejected string) (text string, isNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.file != "" && t.text == rejected {
@@ -116,35 +118,30 @@ type tokenTransport struct {
 
 // RoundTrip implements http.RoundTripper.
 func (t *tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	text, err := t.token.current()
-	if err == nil {
-		err = checkTokenURL(r.URL)
-	}
+	text, err := t.textFor(r.URL)
 	if err != nil {
 		if r.Body != nil {
-			_ = r.Body.Close()
+			_ = r.Body.Close() // a RoundTripper must close the body even if it fails
 		}
 		return nil, err
 	}
 
 	resp, err := t.next.RoundTrip(withToken(r, text))
-	if err != nil || resp.StatusCode != http.StatusUnauthorized || !isFromHoldfast(resp) {
-		return resp, err
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode != http.StatusUnauthorized || !isFromHoldfast(resp) {
+		return resp, nil
 	}
 
 	// The token was rejected. Retry if there is a new one and the body can be sent again.
-	text, isNew := t.token.renewed(text)
+	text, isNew := t.token.reloadAfterRejection(text)
 	if !isNew {
 		return resp, nil
 	}
 	again := withToken(r, text)
-	if r.Body != nil && r.Body != http.NoBody {
-		if r.GetBody == nil {
-			return resp, nil
-		}
-		if again.Body, err = r.GetBody(); err != nil {
-			return resp, nil //nolint:nilerr // the rejection is the result
-		}
+	if !rewindBody(again) {
+		return resp, nil
 	}
 
 	_, _ = io.CopyN(io.Discard, resp.Body, maxProblemBytes) // only a drained connection can be used again
@@ -152,11 +149,40 @@ func (t *tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return t.next.RoundTrip(again)
 }
 
+// textFor returns the token's text, provided that it is valid and may be sent to u.
+func (t *tokenTransport) textFor(u *url.URL) (string, error) {
+	text, err := t.token.current()
+	if err != nil {
+		return "", err
+	}
+	if err := checkTokenURL(u); err != nil {
+		return "", err
+	}
+	return text, nil
+}
+
 // CloseIdleConnections closes the idle connections of the transport below. http.Client calls this method.
 func (t *tokenTransport) CloseIdleConnections() {
 	if next, ok := t.next.(interface{ CloseIdleConnections() }); ok {
 		next.CloseIdleConnections()
 	}
+}
+
+// rewindBody gives a request a fresh copy of its body, if it has one. It returns false if that is impossible.
+func rewindBody(r *http.Request) bool {
+	if r.Body == nil || r.Body == http.NoBody {
+		return true
+	}
+	if r.GetBody == nil {
+		return false
+	}
+
+	body, err := r.GetBody()
+	if err != nil {
+		return false
+	}
+	r.Body = body
+	return true
 }
 
 func withToken(r *http.Request, text string) *http.Request {

@@ -97,20 +97,29 @@ type TxnResult struct {
 func (t *Txn) Do(ctx context.Context, options ...Option) (*TxnResult, error) {
 	startedAt := time.Now()
 	out, err := t.do(ctx, options)
-	if e, ok := errors.AsType[*Error](err); ok && e.isUnknown() && t.unknown.err == nil {
-		t.unknown = unknownAttempt{e, startedAt}
+	if e, ok := errors.AsType[*Error](err); ok {
+		t.unknown.record(e, startedAt)
 	}
 	return out, err
 }
 
-func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
+// txnRequest is the JSON of a transaction.
+type txnRequest struct {
+	Checks        []map[string]any `json:"checks"`
+	Else          []map[string]any `json:"else"`
+	ReturnCurrent bool             `json:"return_current"`
+	Then          []map[string]any `json:"then"`
+}
+
+// newOperation encodes the transaction as a request.
+func (t *Txn) newOperation(options []Option) (*operation, error) {
 	then, thenWrites := jsonOf(t.then)
 	elseOps, elseWrites := jsonOf(t.elseOps)
-	body, err := json.Marshal(map[string]any{
-		"checks":         t.checksJSON(),
-		"then":           then,
-		"else":           elseOps,
-		"return_current": t.returnCurrent,
+	body, err := json.Marshal(txnRequest{
+		Checks:        t.checksJSON(),
+		Then:          then,
+		Else:          elseOps,
+		ReturnCurrent: t.returnCurrent,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("txn: %w", err)
@@ -118,11 +127,22 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 
 	writes := thenWrites || elseWrites
 	if writes {
+		// The caller's options come last, so that they can replace the random key.
 		options = append([]Option{IdempotencyKey(t.idempotencyKey)}, options...)
 	}
-	op := newPostOperation("txn", txnRoute, body, writes, options)
+	op := newPostOperation("txn", txnRoute, body, options...)
+	op.write = writes
 	op.key = t.homeKey()
 	op.earlier = t.unknown
+	return op, nil
+}
+
+// do sends the transaction and interprets the response.
+func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
+	op, err := t.newOperation(options)
+	if err != nil {
+		return nil, err
+	}
 	if t.isDone {
 		return nil, op.invalidError("this transaction has run; make another one for the next")
 	}
@@ -147,8 +167,9 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 		}
 	}
 
-	isFinal := !out.Succeeded && t.checks[out.FailedCheck].isFinal
-	if writes && !isFinal {
+	// An earlier attempt may still arrive and write, unless a check has failed that can never hold again.
+	failedForGood := !out.Succeeded && t.checks[out.FailedCheck].isFinal
+	if op.write && !failedForGood {
 		didWrite := slices.ContainsFunc(ran, func(o Op) bool { return o.isWrite() })
 		if err := info.unknownOutcomeError(op, didWrite); err != nil {
 			return nil, err
@@ -162,8 +183,8 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 
 // unknownOutcomeError returns an error if a transaction has written nothing, but an earlier attempt may still write.
 // Servers remember only what was written.
-func (i *ResponseInfo) unknownOutcomeError(op *operation, hasWritten bool) error {
-	if hasWritten || i.unknown == nil {
+func (i *ResponseInfo) unknownOutcomeError(op *operation, didWrite bool) error {
+	if didWrite || i.unknown == nil {
 		return nil
 	}
 	return &Error{
@@ -178,10 +199,10 @@ func (i *ResponseInfo) unknownOutcomeError(op *operation, hasWritten bool) error
 
 // txnResponse is the JSON of a transaction's result.
 type txnResponse struct {
-	Succeeded   bool       `json:"succeeded"`
-	FailedCheck int        `json:"failed_check"`
-	Current     opResult   `json:"current"`
-	Results     []opResult `json:"results"`
+	Succeeded   bool         `json:"succeeded"`
+	FailedCheck int          `json:"failed_check"`
+	Current     resultJSON   `json:"current"`
+	Results     []resultJSON `json:"results"`
 }
 
 // result returns the result for the application. branch contains the operations that ran.
@@ -239,7 +260,8 @@ func (t *Txn) homeKey() (home string) {
 // same options as Txn.Do. To retry the transaction after ErrOutcomeUnknown, use IdempotencyKey.
 func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Option) ([]byte, ResponseInfo, error) {
 	options = append([]Option{IdempotencyKey(rand.Text())}, options...)
-	op := newPostOperation("txn", txnRoute, transaction, true, options)
+	op := newPostOperation("txn", txnRoute, transaction, options...)
+	op.write = true // the JSON is sent unparsed, so assume that it writes
 	resp, err := c.do(ctx, op)
 	if err != nil {
 		return nil, ResponseInfo{}, err
@@ -250,7 +272,8 @@ func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Opt
 	return resp.body, resp.info, nil
 }
 
-// hasWritten reports whether the branch that ran contains writes.
+// hasWritten reports whether the branch that ran contains writes. If in doubt it returns false, which leaves an unknown
+// outcome unknown.
 func hasWritten(transaction, result []byte) bool {
 	type operations []struct {
 		Name string `json:"op"`

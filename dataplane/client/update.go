@@ -34,13 +34,19 @@ func (c *Client) Update(
 		}
 
 		writes, err := compute(values)
-		if err != nil || len(writes) == 0 {
+		if err != nil {
 			return err
+		}
+		if len(writes) == 0 {
+			return nil
 		}
 
 		result, err := c.Txn().If(checks...).Then(writes...).Do(ctx)
-		if err != nil || result.Succeeded {
+		if err != nil {
 			return err
+		}
+		if result.Succeeded {
+			return nil
 		}
 
 		pause := conflictDelay(round, time.Since(began), time.Until(deadline))
@@ -66,12 +72,16 @@ func conflictDelay(round int, took, timeLeft time.Duration) time.Duration {
 		maxPause         = 4 * time.Second
 		maxShrinkFactor  = 16
 	)
-	longest := min(firstPauseRounds*took, maxPause) / time.Duration(min(round, maxShrinkFactor))
-	return rand.N(max(firstRetryDelay, min(longest, timeLeft/3)))
+	firstPause := min(firstPauseRounds*took, maxPause)
+	longest := firstPause / time.Duration(min(round, maxShrinkFactor))
+	longest = min(longest, timeLeft/3) // leave time for further rounds
+	return rand.N(max(longest, firstRetryDelay))
 }
 
-// readForUpdate returns the values of keys, and checks that hold while the keys are unchanged. The final checks come
-// first, because a response names only the first check that fails.
+// readForUpdate returns the values of keys, and checks that hold while the keys are unchanged.
+//
+// An ETag never returns, so a failed ETag check proves that no delayed attempt can still write, whereas a key can
+// become absent again. The ETag checks therefore come first: a response names only the first check that fails.
 func (c *Client) readForUpdate(ctx context.Context, keys []string) (map[string]*Value, []Check, error) {
 	if len(keys) == 0 { // a node rejects an empty transaction
 		return map[string]*Value{}, nil, nil

@@ -27,7 +27,7 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 	defer c.watches.remove()
 
 	op := newKeyOperation("wait", http.MethodGet, key, nil, options)
-	op.waits = true
+	op.isLongPoll = true
 	if etag != "" {
 		IfNoneMatch(etag)(op)
 	}
@@ -35,31 +35,38 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 		return nil, e
 	}
 
-	choosing, cancel := c.withDefaultTimeout(ctx)
-	r := c.newRetrier(choosing, op)
+	// ctx may have no deadline, but direct routing needs one while it waits for the map.
+	routingCtx, cancel := c.withDefaultTimeout(ctx)
+	r := c.newRetrier(routingCtx, op)
 	cancel()
 
-	for ; ; r.restart(ctx) {
-		value, err := r.waitOnce(ctx)
+	for {
+		resp, err := r.waitOnce(ctx)
+		if err == nil {
+			return newValue(resp), nil
+		}
+
 		isUnchanged := errors.Is(err, ErrNotModified) || (etag == "" && errors.Is(err, ErrNotFound))
 		if !isUnchanged {
-			return value, err
-		}
-		if err := waitEnd(ctx, err); err != nil {
 			return nil, err
 		}
+		if timeoutErr := checkWaitDeadline(ctx, err); timeoutErr != nil {
+			return nil, timeoutErr
+		}
+		r.restart(ctx)
 	}
 }
 
 // waitOnce makes one long poll of at most maxWait. Its deadline leaves time to retry on another server.
-func (r *retrier) waitOnce(ctx context.Context) (*Value, error) {
+func (r *retrier) waitOnce(ctx context.Context) (*response, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxWait+r.client.timeout)
 	defer cancel()
-	return newValue(r.run(ctx))
+	return r.run(ctx)
 }
 
-// waitEnd returns the error of a Wait that has no time left for another request, or nil if time is left.
-func waitEnd(ctx context.Context, unchanged error) error {
+// checkWaitDeadline returns nil if time is left for another poll. Otherwise it returns unchanged, the error of the
+// latest poll, together with the reason for giving up.
+func checkWaitDeadline(ctx context.Context, unchanged error) error {
 	var e *Error
 	if !errors.As(unchanged, &e) {
 		return unchanged

@@ -11,14 +11,14 @@ import (
 // watchProgress tracks how much of a watch the application has seen. It turns messages into events, dropping
 // the changes that a stream replays and adding an EventResync where a stream starts over.
 type watchProgress struct {
-	cursor   string // the next stream continues here, or starts over if cursor is ""
-	isSynced bool   // cursors are valid, which they are not between EventResync and EventSynced
-	hasKeys  bool   // the application has received something that a resync replaces
+	cursor      string // the next stream continues here, or starts over if cursor is ""
+	isSynced    bool   // cursors are valid, which they are not between EventResync and EventSynced
+	hasContents bool   // the application has received more than bookmarks since the last EventResync
 	// seen holds, for each partition, the sequence of the last change that the application has received.
-	seen       map[partition.ID]uint64
-	hasStarted bool // the application has received an event
-	isFirst    bool // the next message is the first one of its stream
-	behind     behindCount
+	seen           map[partition.ID]uint64
+	hasStarted     bool // the application has received an event
+	isFirstMessage bool // the next message is the first one of its stream
+	behind         behindCount
 }
 
 func newWatchProgress(cursor string) watchProgress {
@@ -30,42 +30,52 @@ func newWatchProgress(cursor string) watchProgress {
 	}
 }
 
-// take returns a message's events for the application. If the stream must end, it also returns the reason.
-func (p *watchProgress) take(m *watchMessage) (events []Event, end *streamEnd) {
-	if p.isFirst && p.cursor == "" && p.hasKeys {
+// advance records a message, and returns its events for the application. If the stream must end, it also returns the
+// reason.
+func (p *watchProgress) advance(m *watchMessage) (events []Event, end *streamEnd) {
+	startsOver := p.isFirstMessage && p.cursor == ""
+	if startsOver && p.hasContents {
 		events = append(events, p.resync())
 	}
 
 	for i := range m.Events {
 		e := &m.Events[i]
+		if e.Type == "end" {
+			end = e.end(p.isFirstMessage)
+			continue
+		}
+
 		kind := eventKinds[e.Type]
 		switch kind {
 		case EventPut, EventDelete:
 			if p.isDuplicate(e, events) {
 				continue
 			}
+			p.seen[e.Partition] = e.Sequence
 		case EventResync:
 			events = append(events, p.resync())
 			continue
 		case EventSynced:
 			p.isSynced = true
 		case EventBookmark:
-			if !p.isFirst && p.behind.isTooLong(len(e.Behind) > 0) {
+			isBehind := len(e.Behind) > 0
+			if !p.isFirstMessage && p.behind.record(isBehind) {
 				reason := fmt.Sprintf("the node may lack the newest changes of %d partitions", len(e.Behind))
 				end = &streamEnd{reason: reason}
 			}
 		case EventItem:
+			// The initial contents have no sequences to track.
 		default:
-			if e.Type == "end" {
-				end = e.end(p.isFirst)
-			}
 			continue // the event may come from a later version
 		}
 
-		p.hasKeys = p.hasKeys || kind != EventBookmark
+		if kind != EventBookmark {
+			p.hasContents = true
+		}
 		events = append(events, e.event(kind, p.cursor))
 	}
 
+	// The cursor covers the whole message, so only its last event may carry it.
 	if p.isSynced && m.Cursor != "" {
 		p.cursor = m.Cursor
 		if len(events) > 0 {
@@ -74,7 +84,7 @@ func (p *watchProgress) take(m *watchMessage) (events []Event, end *streamEnd) {
 	}
 
 	p.hasStarted = p.hasStarted || len(events) > 0
-	p.isFirst = false
+	p.isFirstMessage = false
 	return events, end
 }
 
@@ -82,23 +92,19 @@ func (p *watchProgress) take(m *watchMessage) (events []Event, end *streamEnd) {
 func (p *watchProgress) resync() Event {
 	p.cursor = ""
 	p.isSynced = false
-	p.hasKeys = false
+	p.hasContents = false
 	clear(p.seen)
 	return Event{Kind: EventResync}
 }
 
-// isDuplicate reports whether the application has already received a change, and records it otherwise. Duplicates
+// isDuplicate reports whether the application has already received a change. Duplicates
 // arise because a stream replays everything after its cursor. before holds the preceding events of the same message,
 // which are needed because a transaction's changes in one partition share a sequence.
 func (p *watchProgress) isDuplicate(e *watchEvent, before []Event) bool {
 	if n := len(before); n > 0 && before[n-1].Partition == e.Partition && before[n-1].Sequence == e.Sequence {
 		return false
 	}
-	if e.Sequence <= p.seen[e.Partition] {
-		return true
-	}
-	p.seen[e.Partition] = e.Sequence
-	return false
+	return e.Sequence <= p.seen[e.Partition]
 }
 
 // maxBehindLimit caps behindCount.limit at about five minutes' worth of bookmarks.
@@ -112,8 +118,8 @@ type behindCount struct {
 	limit int
 }
 
-// isTooLong counts a bookmark, and reports whether the watch should try another node.
-func (b *behindCount) isTooLong(isBehind bool) bool {
+// record counts a bookmark, and reports whether the watch should try another node.
+func (b *behindCount) record(isBehind bool) (shouldSwitch bool) {
 	if !isBehind {
 		*b = behindCount{limit: 1}
 		return false
@@ -164,9 +170,9 @@ func (e *watchEvent) event(kind EventKind, cursor string) Event {
 
 // streamEnd is the error of a stream that should not continue.
 type streamEnd struct {
-	reason     string
-	hasMaxAge  bool          // the stream ended because of its age, not because of a failure
-	retryAfter time.Duration // how long the node asked the client to wait before the next stream
+	reason        string
+	reachedMaxAge bool          // the stream ended because of its age, not because of a failure
+	retryAfter    time.Duration // how long the node asked the client to wait before the next stream
 }
 
 // Error implements error.
@@ -174,12 +180,12 @@ func (e *streamEnd) Error() string { return e.reason }
 
 // end returns why the node has ended the stream. A node that rejects the stream at once does not delay an
 // attempt at the next node.
-func (e *watchEvent) end(isFirst bool) *streamEnd {
+func (e *watchEvent) end(isFirstMessage bool) *streamEnd {
 	end := &streamEnd{
-		reason:    fmt.Sprintf("the node has ended the watch: %s (%s)", e.Detail, e.Reason),
-		hasMaxAge: e.Reason == reasonMaxAge,
+		reason:        fmt.Sprintf("the node has ended the watch: %s (%s)", e.Detail, e.Reason),
+		reachedMaxAge: e.Reason == reasonMaxAge,
 	}
-	if !isFirst {
+	if !isFirstMessage {
 		end.retryAfter = time.Duration(e.RetryAfter)
 	}
 	return end

@@ -10,6 +10,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/cenkalti/backoff/v5"
+
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -35,16 +37,38 @@ type watcher struct {
 	target        target
 	request       map[string]any // the JSON members that the requests of all streams share
 	progress      watchProgress
-	servers       []string
 	startDeadline time.Time // the first message must have come by this time
-	reached       bool      // a node has received a request
+
+	servers       []string // the streams use the servers in this order, and start again at the end
+	serverIndex   int      // the index of the current stream's server
+	failures      int      // the number of failed streams, by which the timeout for opening the next one grows
+	delays        *backoff.ExponentialBackOff
+	reachedServer bool // a node has received a request
 	lastErr       *Error
 }
 
 func (c *Client) newWatcher(t target, options []Option) *watcher {
-	request := optionMembers(options)
-	cursor, _ := request["cursor"].(string)
+	request, cursor := newWatchRequest(t, options)
+	w := &watcher{
+		client:        c,
+		target:        t,
+		request:       request,
+		progress:      newWatchProgress(cursor),
+		startDeadline: time.Now().Add(c.timeout),
+		delays:        newDelays(firstStreamDelay, maxStreamDelay),
+	}
+	w.chooseServers()
+	return w
+}
+
+// newWatchRequest returns the JSON members that all streams share, and the cursor of the first stream. The request
+// is a map so that every option reaches the server, which rejects those that do not apply.
+func newWatchRequest(t target, options []Option) (request map[string]any, cursor string) {
+	request = optionMembers(options)
+	cursor, _ = request["cursor"].(string)
 	delete(request, "cursor")
+
+	// Options set strings, but these members are booleans in JSON.
 	for _, name := range []string{"values", "initial"} {
 		if request[name] != nil {
 			request[name] = true
@@ -60,15 +84,15 @@ func (c *Client) newWatcher(t target, options []Option) *watcher {
 	} else {
 		request[name+"_base64"] = []byte(t.text)
 	}
+	return request, cursor
+}
 
-	return &watcher{
-		client:        c,
-		target:        t,
-		request:       request,
-		progress:      newWatchProgress(cursor),
-		servers:       c.servers.order(true),
-		startDeadline: time.Now().Add(c.timeout),
-	}
+// chooseServers makes the next stream start with the server that the client currently prefers.
+func (w *watcher) chooseServers() {
+	const mayRetry = true // a watch only reads
+	w.servers = w.client.servers.order(mayRetry)
+	w.serverIndex = 0
+	w.failures = 0
 }
 
 // run passes the events of each message to deliver until deliver returns false. If the watch ends first, run
@@ -79,43 +103,54 @@ func (w *watcher) run(ctx context.Context, deliver func([]Event) bool) error {
 	}
 	defer w.client.watches.remove()
 
-	delays := newDelays(firstStreamDelay, maxStreamDelay)
-	for n := 0; ; n++ {
+	for {
 		startedAt := time.Now()
-		e := w.follow(ctx, n, deliver)
+		e := w.follow(ctx, deliver)
 		if e == nil {
 			return nil
 		}
 
-		if end, ok := errors.AsType[*streamEnd](e.Cause); ok && end.hasMaxAge {
-			delays.Reset()
-			w.servers = w.client.servers.order(true)
-			n = -1 // the next stream is number 0, as in a new watch
-		} else if time.Since(startedAt) >= backoffResetTime {
-			delays.Reset()
-			n %= len(w.servers)
-		}
-
-		if err := w.prepareRetry(ctx, e, n+1, delays.NextBackOff()); err != nil {
+		w.switchServer(e, time.Since(startedAt))
+		if err := w.prepareRetry(ctx, e); err != nil {
 			return err
 		}
 		w.client.http.token.expire() // streams often end because the token was replaced
 	}
 }
 
+// switchServer selects the server of the next stream, after a stream has ended with e.
+func (w *watcher) switchServer(e *Error, lasted time.Duration) {
+	if end, ok := errors.AsType[*streamEnd](e.Cause); ok && end.reachedMaxAge {
+		// Nothing has failed, so proceed as a new watch would.
+		w.delays.Reset()
+		w.chooseServers()
+		return
+	}
+
+	if lasted >= backoffResetTime {
+		// The stream was healthy, so forget the earlier rounds through the servers.
+		w.delays.Reset()
+		w.failures %= len(w.servers)
+	}
+	w.failures++
+	w.serverIndex = (w.serverIndex + 1) % len(w.servers)
+}
+
 // prepareRetry waits until the next stream is due. If the watch must not be retried, it returns the final error.
-func (w *watcher) prepareRetry(ctx context.Context, e *Error, attempts int, delay time.Duration) error {
+func (w *watcher) prepareRetry(ctx context.Context, e *Error) error {
+	delay := w.delays.NextBackOff()
+	hasUntried := w.failures < len(w.servers)
 	if e.Code == codeTokenRequired {
-		e = skipServer(w.lastErr, e, attempts < len(w.servers))
-	} else {
-		w.reached = w.reached || (!errors.Is(e, errNotSent) && !e.isPermanent())
+		e = skipServer(w.lastErr, e, hasUntried)
+	} else if !errors.Is(e, errNotSent) && !e.isFromWrongServer() {
+		w.reachedServer = true
 	}
 	w.lastErr = e
 
 	if ctx.Err() != nil {
 		return e.withStopReason(contextError(ctx))
 	}
-	failsFast := w.client.failFast && attempts >= len(w.servers) && !w.reached
+	failsFast := w.client.failFast && !hasUntried && !w.reachedServer
 	if !e.retryable || failsFast {
 		return e
 	}
@@ -135,28 +170,28 @@ func (w *watcher) prepareRetry(ctx context.Context, e *Error, attempts int, dela
 
 var errStartTimeout = fmt.Errorf("no node has begun the watch in time: %w", context.DeadlineExceeded)
 
-// follow opens stream number n, and delivers its events until the stream ends. follow returns nil if deliver has
-// returned false.
-func (w *watcher) follow(ctx context.Context, n int, deliver func([]Event) bool) *Error {
+// follow opens a stream, and delivers its events until the stream ends. It returns nil if deliver has returned false.
+func (w *watcher) follow(ctx context.Context, deliver func([]Event) bool) *Error {
 	op := w.operation()
-	server := w.servers[n%len(w.servers)]
-	s, e := w.client.openStream(ctx, &attempt{op: op, server: server}, w.openTimeout(n+1))
-	if ctx.Err() == nil {
-		w.client.servers.observe(server, e == nil || e.Status != 0)
+	server := w.servers[w.serverIndex]
+	s, e := w.client.openStream(ctx, &attempt{op: op, server: server}, w.openTimeout())
+	if ctx.Err() == nil { // if the caller gave up, the result says nothing about the server
+		hasResponded := e == nil || e.Status != 0
+		w.client.servers.observe(server, hasResponded)
 	}
 	if e != nil {
 		return e
 	}
 	defer s.close()
 
-	w.progress.isFirst = true
+	w.progress.isFirstMessage = true
 	for {
 		var m watchMessage
 		if err := s.next(&m); err != nil {
 			return op.streamError(err)
 		}
 
-		events, end := w.progress.take(&m)
+		events, end := w.progress.advance(&m)
 		if len(events) > 0 && !deliver(events) {
 			return nil
 		}
@@ -168,11 +203,11 @@ func (w *watcher) follow(ctx context.Context, n int, deliver func([]Event) bool)
 	}
 }
 
-// openTimeout returns how long to wait for a server. It grows with the attempts.
-func (w *watcher) openTimeout(attempts int) time.Duration {
+// openTimeout returns how long to wait for a server. It grows with each failure.
+func (w *watcher) openTimeout() time.Duration {
 	timeout := maxSilence
 	if len(w.servers) > 1 {
-		timeout = min(timeout, time.Duration(attempts)*attemptTimeout)
+		timeout = min(timeout, time.Duration(w.failures+1)*attemptTimeout)
 	}
 	if !w.progress.hasStarted {
 		timeout = min(timeout, time.Until(w.startDeadline))
@@ -188,8 +223,8 @@ func (w *watcher) operation() *operation {
 	}
 
 	encoded, _ := json.Marshal(body) // this cannot fail, because body contains only strings, bytes and booleans
-	op := newPostOperation("watch", watchRoute, encoded, false, nil)
-	op.header.Set("Accept", linesType)
+	op := newPostOperation("watch", watchRoute, encoded)
+	op.header.Set("Accept", ndjsonType)
 	op.key = w.target.text
 	return op
 }

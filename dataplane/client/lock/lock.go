@@ -53,15 +53,19 @@ type Options struct {
 	Value string
 }
 
-// keys are the keys of a lock.
-type keys struct{ name, lock, token string }
+// keys are the keys of a lock. They share a hash tag, so they are in one partition.
+type keys struct {
+	name  string // the lock's name, for errors
+	lock  string // the key that exists while the lock has an owner
+	token string // the key that stores the latest fencing token
+}
 
 func keysOf(name string) (keys, error) {
 	if name == "" || strings.ContainsAny(name, "{}") {
 		return keys{}, fmt.Errorf("lock %q: %w: want a name that is not empty and has no braces",
 			name, client.ErrInvalid)
 	}
-	return keys{name, "{" + name + "}lock", "{" + name + "}token"}, nil
+	return keys{name: name, lock: "{" + name + "}lock", token: "{" + name + "}token"}, nil
 }
 
 // Lock is a lock that this client has acquired. It is safe for concurrent use.
@@ -90,13 +94,14 @@ func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lo
 
 	for {
 		l, err := TryAcquire(ctx, c, name, o)
+		if err == nil {
+			return l, nil
+		}
 		if errors.Is(err, ErrLocked) {
 			_, err = c.Wait(ctx, k.lock, "*") // the wait ends when the key has no value
 		}
 
 		switch {
-		case l != nil:
-			return l, nil
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("acquire lock %q: %w", name, ctx.Err())
 		case err == nil, errors.Is(err, client.ErrNotFound):
@@ -127,38 +132,48 @@ func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (
 		return nil, fmt.Errorf("lock %q: %w: TTL %v: want at least %v", name, client.ErrInvalid, o.TTL, minTTL)
 	}
 
-	isUnchanged, delta, err := k.nextToken(ctx, c)
-	if err != nil {
+	if err := l.claim(ctx); err != nil {
+		// The key may have been written, so do not make others wait for it.
+		if errors.Is(err, ErrLost) || errors.Is(err, client.ErrOutcomeUnknown) {
+			_ = l.delete(ctx) // if the deletion fails, the key expires
+		}
 		return nil, fmt.Errorf("acquire lock %q: %w", name, err)
+	}
+
+	l.stopped = make(chan struct{})
+	l.ctx, l.end = context.WithCancelCause(context.WithoutCancel(ctx))
+	go l.renew()
+	return l, nil
+}
+
+// claim writes the lock's key and raises the fencing token in one transaction.
+func (l *Lock) claim(ctx context.Context) error {
+	tokenUnchanged, delta, err := l.keys.nextToken(ctx, l.client)
+	if err != nil {
+		return err
 	}
 
 	sentAt := time.Now()
 	l.sentAt.Store(&sentAt)
-	attempt, cancel := context.WithTimeout(ctx, l.ttl) // a later response would be of no use
+	ctx, cancel := context.WithTimeout(ctx, l.ttl) // a later response would be of no use
 	defer cancel()
-	result, err := c.Txn().
-		If(client.Absent(k.lock), isUnchanged).
-		Then(client.PutOp(k.lock, l.value, client.TTL(l.ttl)), client.IncrementOp(k.token, delta)).
-		Do(attempt)
-
-	switch {
-	case err == nil && !result.Succeeded:
-		err = ErrLocked
-	case err == nil && l.timeLeft() <= 0:
-		err = ErrLost
-	case err == nil:
-		l.token = result.Results[1].Sum
-		l.stopped = make(chan struct{})
-		l.ctx, l.end = context.WithCancelCause(context.WithoutCancel(ctx))
-		go l.renew()
-		return l, nil
+	result, err := l.client.Txn().
+		If(client.Absent(l.keys.lock), tokenUnchanged).
+		Then(client.PutOp(l.keys.lock, l.value, client.TTL(l.ttl)), client.IncrementOp(l.keys.token, delta)).
+		Do(ctx)
+	if err != nil {
+		return err
+	}
+	if !result.Succeeded {
+		return ErrLocked
+	}
+	if l.timeLeft() <= 0 {
+		return ErrLost
 	}
 
-	// The key may have been written, so do not make others wait for it.
-	if errors.Is(err, ErrLost) || errors.Is(err, client.ErrOutcomeUnknown) {
-		_ = l.delete(ctx) // if the deletion fails, the key expires
-	}
-	return nil, fmt.Errorf("acquire lock %q: %w", name, err)
+	increment := result.Results[1]
+	l.token = increment.Sum
+	return nil
 }
 
 // nextToken returns the delta that raises the token to the current time in microseconds, and at least by one. A mere
@@ -219,7 +234,8 @@ func (l *Lock) delete(ctx context.Context) error {
 func (l *Lock) timeLeft() time.Duration {
 	sentAt := *l.sentAt.Load()
 	now := time.Now()
-	return l.ttl*4/5 - max(now.Sub(sentAt), now.Round(0).Sub(sentAt.Round(0)))
+	elapsed := max(now.Sub(sentAt), now.Round(0).Sub(sentAt.Round(0))) // Round(0) selects the wall clock
+	return l.ttl*4/5 - elapsed
 }
 
 // renew renews the lock after each quarter of its TTL, until the lock is lost or released.
@@ -238,8 +254,10 @@ func (l *Lock) renew() {
 		cancel()
 
 		switch {
-		case err != nil, l.Err() != nil:
-			// The next round retries a failed renewal. A late one must not revive a lost lock.
+		case err != nil:
+			continue // the next round retries
+		case l.Err() != nil:
+			return // a late renewal must not revive a lost lock
 		case result.Succeeded:
 			l.sentAt.Store(&sentAt)
 		default:

@@ -41,9 +41,9 @@ func (k keys) read(ctx context.Context, c *client.Client) (owner Owner, etag str
 		return Owner{}, "", nil
 	}
 
-	_, owner.Value, _ = strings.Cut(string(lock.Data), " ")
+	_, owner.Value, _ = strings.Cut(string(lock.Data), " ") // a random ID precedes the owner's value
 	if token != nil {
-		owner.Token, _ = strconv.ParseInt(string(token.Data), 10, 64)
+		owner.Token, _ = strconv.ParseInt(string(token.Data), 10, 64) // malformed text yields 0
 	}
 	if owner.Token <= 0 {
 		return Owner{}, "", fmt.Errorf("read lock %q: %s has no token; another client has written the lock's keys",
@@ -57,27 +57,46 @@ func (k keys) read(ctx context.Context, c *client.Client) (owner Owner, etag str
 func Observe(ctx context.Context, c *client.Client, name string) iter.Seq2[Owner, error] {
 	return func(yield func(Owner, error) bool) {
 		k, err := keysOf(name)
-		last := Owner{Token: -1} // differs from every real result, so that the first one is always yielded
-		for err == nil {
-			var owner Owner
-			var etag string
-			owner, etag, err = k.read(ctx, c)
-			if err == nil {
-				if owner != last && !yield(owner, nil) {
-					return
-				}
-				last = owner
-				_, err = c.Wait(ctx, k.lock, etag, client.IgnoreTTL())
-			}
+		if err != nil {
+			yield(Owner{}, err)
+			return
+		}
 
+		// resumeAfter handles the result of a request, and reports whether to read the owner again.
+		resumeAfter := func(err error) bool {
 			switch {
 			case ctx.Err() != nil:
-				return
+				return false
+			case err == nil:
+				return true
 			case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrNotModified), isTemporary(err):
+				// The lock is free, the wait has timed out, or a node has failed.
 				wait.Sleep(ctx, retryDelay)
-				err = nil
+				return true
+			default:
+				yield(Owner{}, err)
+				return false
 			}
 		}
-		yield(Owner{}, err)
+
+		previous := Owner{Token: -1} // differs from every real result, so that the first one is always yielded
+		for {
+			owner, etag, err := k.read(ctx, c)
+			if err != nil {
+				if resumeAfter(err) {
+					continue
+				}
+				return
+			}
+			if owner != previous && !yield(owner, nil) {
+				return
+			}
+			previous = owner
+
+			_, err = c.Wait(ctx, k.lock, etag, client.IgnoreTTL()) // a renewal changes only the TTL
+			if !resumeAfter(err) {
+				return
+			}
+		}
 	}
 }
