@@ -2,7 +2,6 @@ package admin
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -114,7 +113,8 @@ func (op *operation) attempt(ctx context.Context, to *Server, timeout time.Durat
 	// A coordinator echoes the operation ID once it has accepted the request. A response without the ID may come
 	// from a proxy, and then says nothing about the outcome.
 	isEchoed := op.id == "" || resp.Header.Get(adminjson.OperationHeader) == op.id
-	if !isEchoed && requestErrorClass(resp.StatusCode) == nil {
+	wasTurnedAway := requestErrorClass(resp.StatusCode) != nil
+	if !isEchoed && !wasTurnedAway {
 		return fmt.Errorf("%s: status %d, but not from a coordinator that got this command", req.URL, resp.StatusCode)
 	}
 	return decodeResponse(resp, result)
@@ -169,14 +169,16 @@ func (op *operation) recordFailure(err error) error {
 	case response.Status == http.StatusConflict:
 		return withClass(ErrRejected, response)
 	case response.Status == http.StatusServiceUnavailable && response.Code == "unavailable":
-		return nil
+		return nil // this attempt was not applied, and another coordinator may be able to run the command
 	case requestClass != nil && op.inDoubt != nil:
 		// The coordinator did not look up the operation ID, so an earlier attempt may still have been applied.
 		return nil
+	case requestClass != nil:
+		return withClass(requestClass, response)
 	case response.Status/100 == 4:
-		return withClass(cmp.Or(requestClass, ErrInvalid), response)
+		return withClass(ErrInvalid, response)
 	default:
-		op.inDoubt = response
+		op.inDoubt = response // no other status proves that the command was not applied
 		return nil
 	}
 }

@@ -65,6 +65,7 @@ func (c *Client) EntryNodes(ctx context.Context) ([]*Server, error) {
 	return c.advertised(nodes)
 }
 
+// advertised returns the nodes at the addresses under which they have registered.
 func (c *Client) advertised(nodes *mapjson.Nodes) ([]*Server, error) {
 	if len(nodes.Nodes) == 0 {
 		return nil, withClass(ErrUnavailable, errors.New("no node has joined the cluster yet"))

@@ -28,7 +28,7 @@ func (s *Server) WaitCompacted(ctx context.Context) (partition.NodeID, *adminjso
 		switch {
 		case err != nil:
 			return "", nil, err
-		case status.Number == 0:
+		case status.Number == 0: // the node has run no compaction since it started
 			return "", nil, errors.New("the node restarted; start the compaction again")
 		case !status.Running:
 			return node, status, nil
@@ -56,6 +56,7 @@ func (s *Server) EmptyQuarantine(ctx context.Context) (partition.NodeID, *adminj
 func askNode[Response any](ctx context.Context, s *Server, method, path string) (partition.NodeID, *Response, error) {
 	var response Response
 	sender, err := s.request(ctx, method, path, &response)
+	// A coordinator responds with an error too, but naming the mistake is more helpful.
 	if sender.Node == "" && sender.Coordinator != "" {
 		return "", nil, withClass(ErrInvalid, fmt.Errorf("%s is a coordinator, not a data node", sender.Coordinator))
 	}

@@ -46,6 +46,11 @@ func (c *Client) nodesSince(ctx context.Context, minVersion uint64) ([]Node, err
 		return nil, withClass(ErrUnavailable, err)
 	}
 
+	return countReplicas(listed, partitions), nil
+}
+
+// countReplicas returns the listed nodes with the number of replicas that each holds.
+func countReplicas(listed *mapjson.Nodes, partitions *mapjson.Partitions) []Node {
 	primaries := map[partition.NodeID]int{}
 	replicas := map[partition.NodeID]int{}
 	learners := map[partition.NodeID]int{}
@@ -63,7 +68,7 @@ func (c *Client) nodesSince(ctx context.Context, minVersion uint64) ([]Node, err
 	for i, n := range listed.Nodes {
 		nodes[i] = Node{Node: n, Primaries: primaries[n.ID], Replicas: replicas[n.ID], Learners: learners[n.ID]}
 	}
-	return nodes, nil
+	return nodes
 }
 
 func (c *Client) sortedNodes(ctx context.Context) (*mapjson.Nodes, error) {
@@ -126,6 +131,7 @@ func (c *Client) waitForNode(
 		node, err := c.nodeAfter(ctx, change)
 		switch {
 		case err != nil:
+			// Tolerate a brief outage, or a server whose map does not include the change yet.
 			if time.Since(respondedAt) > c.config.Timeout {
 				return err
 			}

@@ -132,6 +132,7 @@ func decodeResponse(resp *http.Response, into any) error {
 
 	switch into := into.(type) {
 	case nil:
+		// The caller wants only the status.
 	case *[]byte:
 		*into = body
 	default:

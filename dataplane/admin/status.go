@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"iter"
 	"net/url"
@@ -40,7 +39,9 @@ func (c *Client) Coordinators(ctx context.Context) (members []mapjson.Coordinato
 		return nil, "", err
 	}
 
-	cluster = cmp.Or(c.leaderView(ctx, cluster), cluster)
+	if view := c.leaderView(ctx, cluster); view != nil {
+		cluster = view
+	}
 	slices.SortStableFunc(cluster.Coordinators, func(a, b mapjson.Coordinator) int {
 		return sortorder.NaturalCompare(a.ID, b.ID)
 	})
@@ -77,6 +78,7 @@ func (c *Client) Events(ctx context.Context, filter mapjson.EventFilter) (*mapjs
 func (c *Client) FollowEvents(ctx context.Context, filter mapjson.EventFilter) iter.Seq2[[]mapjson.Event, error] {
 	return func(yield func([]mapjson.Event, error) bool) {
 		servers := c.Servers()
+		// The coordinators are merely additional sources, so carry on if they cannot be found.
 		if coordinators, err := c.coordinators(ctx); err == nil {
 			servers = append(servers, coordinators...)
 		}
