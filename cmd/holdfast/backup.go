@@ -35,6 +35,15 @@ func (u *bucketURL) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
+// openRepository returns the repository at a URL, without encryption keys.
+func openRepository(url string) (backup.Repository, error) {
+	b, err := bucket.Open(url)
+	if err != nil {
+		return backup.Repository{}, err
+	}
+	return backup.Repository{Bucket: b}, nil
+}
+
 // keyFile is a flag that names a file with encryption keys.
 type keyFile struct{ keys backup.Keys }
 
@@ -95,6 +104,12 @@ func speedText(bytes int64, began time.Time) string {
 	return fmt.Sprintf("%v, %.1f MB/s", took.Round(10*time.Millisecond), float64(bytes)/1e6/took.Seconds())
 }
 
+// newWarningLog returns a log that prints warnings and errors as text on standard error. The caller closes it.
+func newWarningLog(t *terminal) *logging.Log {
+	const asJSON = false
+	return logging.New(t.err, slog.LevelWarn, asJSON)
+}
+
 type backupCreateCommand struct {
 	serverFlags
 	repositoryArgument
@@ -126,7 +141,7 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, cluster *adm
 	if err != nil {
 		return err
 	}
-	logs := logging.New(t.err, slog.LevelWarn, false)
+	logs := newWarningLog(t)
 	defer logs.Close()
 	m, err := c.repository().Create(ctx, source, backup.Options{
 		Name:      name,
@@ -162,9 +177,9 @@ type backupListCommand struct {
 
 // Run lists the backups, oldest first. If some manifests are unreadable, it lists the others and then fails.
 func (c *backupListCommand) Run(ctx context.Context, t *terminal) error {
-	all, err := c.repository().List(ctx)
-	if len(all) == 0 && err != nil {
-		return err
+	all, listErr := c.repository().List(ctx)
+	if len(all) == 0 && listErr != nil {
+		return listErr
 	}
 	if len(all) == 0 && !c.JSON {
 		fmt.Fprintln(t.err, "There is no backup at this URL. "+
@@ -186,7 +201,8 @@ func (c *backupListCommand) Run(ctx context.Context, t *terminal) error {
 	}
 
 	backups := append([]backup.Summary{}, all...) // an empty list must not appear as null in JSON
-	return errors.Join(c.printTable(t, map[string]any{"backups": backups}, rows), err)
+	printErr := c.printTable(t, map[string]any{"backups": backups}, rows)
+	return errors.Join(printErr, listErr)
 }
 
 type backupPinCommand struct {

@@ -9,18 +9,8 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
-	"github.com/holdfast-io/holdfast/dataplane/backup"
-	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
 	"github.com/holdfast-io/holdfast/partition"
 )
-
-func openRepository(url string) (backup.Repository, error) {
-	b, err := bucket.Open(url)
-	if err != nil {
-		return backup.Repository{}, err
-	}
-	return backup.Repository{Bucket: b}, nil
-}
 
 type backupInitCommand struct {
 	URL string `arg:"" name:"url" help:"An existing directory, or s3://BUCKET/PREFIX."`
@@ -70,7 +60,7 @@ func backupsText(s *status.Status) string {
 	case b.Last == nil:
 		return keyText(fmt.Sprintf("none yet; %v", b.Schedule))
 	default:
-		age := max(0, s.Time.Sub(b.Last.Time)).Round(time.Second)
+		age := max(0, s.Time.Sub(b.Last.Time)).Round(time.Second) // the times may come from different clocks
 		return keyText(fmt.Sprintf("last %s, %v ago, %v; %v", b.Last.Name, age, byteSize(b.Last.Bytes), b.Schedule))
 	}
 }
@@ -123,7 +113,8 @@ type scheduleOffCommand struct{ adminFlags }
 
 // Run removes the schedule.
 func (c *scheduleOffCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
-	result, err := cluster.ChangeSettings(ctx, partition.SettingsChange{Backup: &partition.BackupSchedule{}})
+	noSchedule := &partition.BackupSchedule{} // nil would leave the schedule unchanged
+	result, err := cluster.ChangeSettings(ctx, partition.SettingsChange{Backup: noSchedule})
 	if err != nil {
 		return err
 	}

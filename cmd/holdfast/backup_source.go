@@ -31,22 +31,32 @@ func newRemoteSource(ctx context.Context, cluster *admin.Client) (*remoteSource,
 
 // Describe implements backup.Source.
 func (s *remoteSource) Describe(ctx context.Context) (backup.Cluster, error) {
+	metadata, err := s.fetchMetadata(ctx)
+	if err != nil {
+		return backup.Cluster{}, err
+	}
+
+	return backup.Cluster{
+		ID:             metadata.Cluster.ID,
+		Settings:       metadata.Cluster.Settings,
+		ClusterVersion: metadata.Cluster.ClusterVersion,
+		Restore:        metadata.Cluster.Restore,
+		RBACPolicy:     metadata.RBACPolicy,
+	}, nil
+}
+
+// fetchMetadata asks the nodes for the cluster's metadata, and retries while none of them is available.
+func (s *remoteSource) fetchMetadata(ctx context.Context) (*admin.BackupMetadata, error) {
 	for attempt := 1; ; attempt++ {
 		metadata, err := s.cluster.BackupMetadata(ctx, s.nodes)
-		if errors.Is(err, admin.ErrUnavailable) && attempt < describeAttempts && wait.Sleep(ctx, pollInterval) {
-			continue
-		}
-		if err != nil {
-			return backup.Cluster{}, err
+		if err == nil {
+			return metadata, nil
 		}
 
-		return backup.Cluster{
-			ID:             metadata.Cluster.ID,
-			Settings:       metadata.Cluster.Settings,
-			ClusterVersion: metadata.Cluster.ClusterVersion,
-			Restore:        metadata.Cluster.Restore,
-			RBACPolicy:     metadata.RBACPolicy,
-		}, nil
+		mayRetry := errors.Is(err, admin.ErrUnavailable) && attempt < describeAttempts
+		if !mayRetry || !wait.Sleep(ctx, pollInterval) {
+			return nil, err
+		}
 	}
 }
 

@@ -59,18 +59,27 @@ func (c *bundleCreateCommand) Run(t *terminal) error {
 	}
 
 	if isNew {
-		fmt.Fprintf(t.out, "Created the new cluster %s in %s.\n", c.Name, dir)
-		if len(t.clusterNames()) > 1 {
-			fmt.Fprintln(t.out, "With several clusters, commands now require --cluster or HOLDFAST_CLUSTER.")
-		}
-		if c.CAKey == "" {
-			fmt.Fprintf(t.out,
-				"Back up that directory and keep it off the servers: anyone with its %s can add nodes.\n",
-				certs.CAKeyFile)
-		}
-		fmt.Fprintln(t.out)
+		c.printNewCluster(t, dir)
 	}
+	return c.printBundles(t, written)
+}
 
+// printNewCluster tells the user where the new cluster's files are, and how to look after them.
+func (c *bundleCreateCommand) printNewCluster(t *terminal, dir string) {
+	fmt.Fprintf(t.out, "Created the new cluster %s in %s.\n", c.Name, dir)
+	if len(t.clusterNames()) > 1 {
+		fmt.Fprintln(t.out, "With several clusters, commands now require --cluster or HOLDFAST_CLUSTER.")
+	}
+	if c.CAKey == "" {
+		fmt.Fprintf(t.out,
+			"Back up that directory and keep it off the servers: anyone with its %s can add nodes.\n",
+			certs.CAKeyFile)
+	}
+	fmt.Fprintln(t.out)
+}
+
+// printBundles lists the files, followed by the command that installs them.
+func (c *bundleCreateCommand) printBundles(t *terminal, written []bundle.Written) error {
 	rows := table{{"FILE", "FOR", "CONTENT"}}
 	for _, w := range written {
 		rows.add(w.File, w.For, w.Content)
@@ -83,7 +92,7 @@ func (c *bundleCreateCommand) Run(t *terminal) error {
 	if c.Renew {
 		install = "holdfast bundle install --renew FILE"
 	}
-	_, err = fmt.Fprintf(t.out, "\nInstall a .tar file with: %s\n"+
+	_, err := fmt.Fprintf(t.out, "\nInstall a .tar file with: %s\n"+
 		"The files contain private keys: delete them afterwards.\n", install)
 	return err
 }

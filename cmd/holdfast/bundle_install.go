@@ -44,9 +44,14 @@ func (c *bundleInstallCommand) Run(ctx context.Context, t *terminal) error {
 		if t.configDir == "" {
 			return usageError(errNoConfigDir)
 		}
-		return c.write(t, b, filepath.Join(t.configDir, b.Cluster), nil)
+		var currentUser bundle.Owners // without owners, the files belong to the user of this process
+		return c.write(t, b, filepath.Join(t.configDir, b.Cluster), currentUser)
 	}
+	return c.installOnMachine(ctx, t, b)
+}
 
+// installOnMachine installs a machine's bundle. Unless this is a renewal, it also starts the servers.
+func (c *bundleInstallCommand) installOnMachine(ctx context.Context, t *terminal, b *bundle.Bundle) error {
 	owners, err := serviceUsers(t.machineDir, b.Config)
 	if err != nil {
 		return usageError(err)
@@ -209,14 +214,17 @@ func (c *bundleInstallCommand) showCluster(
 		}
 
 		s, err := cluster.Status(ctx)
-		isHealthy := err == nil && !s.IsDegraded()
-		if !isHealthy && wait.Sleep(waiting, pollInterval) {
-			continue
-		}
-
 		if err != nil {
+			if wait.Sleep(waiting, pollInterval) {
+				continue
+			}
 			return fmt.Errorf("%w\nThe servers have started, but have not joined a cluster. "+
 				"Firewalls must allow the ports 7071 and 7081. To see why, run: %s", err, showLog)
+		}
+
+		// A cluster that is still degraded after the timeout is shown as it is.
+		if s.IsDegraded() && wait.Sleep(waiting, pollInterval) {
+			continue
 		}
 		printStatus(t.out, s)
 		return nil
@@ -236,8 +244,8 @@ func findObstacle(ctx context.Context, cluster *admin.Client, coordinators []str
 
 		switch _, err := coordinator.Cluster(ctx); {
 		case err == nil:
-			return ""
-		case responseStatus(err) == 0:
+			return "" // the cluster exists already
+		case responseStatus(err) == 0: // the coordinator did not respond
 			missing = append(missing, "  "+err.Error())
 		case len(coordinators) == 1 && responseStatus(err) == http.StatusServiceUnavailable:
 			return "The only coordinator has no cluster. " +

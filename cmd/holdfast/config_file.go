@@ -98,7 +98,7 @@ func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 
 		// The sections of other commands are validated and then discarded.
 		target := configValues{}
-		isTopLevel := selected != nil && selected.Parent.Parent == nil
+		isTopLevel := selected != nil && selected.Parent.Parent == nil // "node", but not "recover node"
 		if isTopLevel && name == selected.Name {
 			target = out
 		}
@@ -121,7 +121,7 @@ func decodeDocument(text []byte) (map[string]any, error) {
 
 // add stores the values of a section and returns all errors in it.
 func (s configValues) add(section string, values map[string]any, command *kong.Node) (errs []error) {
-	for _, key := range slices.Sorted(maps.Keys(values)) {
+	for _, key := range slices.Sorted(maps.Keys(values)) { // sorted, so that the errors have a stable order
 		flag := findFlag(command, key)
 		if flag == nil {
 			errs = append(errs, fmt.Errorf("%s%s: holdfast %s has no such flag", section, key, command.Name))
@@ -167,47 +167,61 @@ func findFlag(command *kong.Node, name string) *kong.Flag {
 
 // flagText converts a YAML value to the text of the flag on a command line.
 func flagText(value any, flag *kong.Flag) (string, error) {
-	scalar := anyScalar
-	if isTextFlag(flag.Target.Type()) {
-		scalar = stringScalar
-	}
-
 	switch v := value.(type) {
 	case []any:
-		if !flag.IsSlice() && !flag.IsMap() {
-			return "", errors.New("want one value, not a list")
-		}
-		if flag.IsSlice() && flag.Tag.Sep != ',' && len(v) > 1 { // the flag would take the joined list as one value
-			return "", errors.New("want one value; for more, repeat the flag on the command line")
-		}
-
-		parts := make([]string, len(v))
-		for i, one := range v {
-			text, err := scalar(one)
-			if err != nil {
-				return "", err
-			}
-			parts[i] = text
-		}
-		return strings.Join(parts, ","), nil
-	case map[any]any:
-		return "", errors.New("a key is a number: quote it")
+		return sequenceText(v, flag)
 	case map[string]any:
-		if !flag.IsMap() {
-			return "", errors.New("want one value, not a mapping")
-		}
-
-		var parts []string
-		for _, key := range slices.Sorted(maps.Keys(v)) {
-			text, err := scalar(v[key])
-			if err != nil {
-				return "", err
-			}
-			parts = append(parts, key+"="+text)
-		}
-		return strings.Join(parts, ","), nil
+		return mappingText(v, flag)
+	case map[any]any: // the decoder uses this type if a key is not a string
+		return "", errors.New("a key is a number: quote it")
+	default:
+		return scalarText(value, flag)
 	}
-	return scalar(value)
+}
+
+// sequenceText converts a YAML sequence to "a,b".
+func sequenceText(elements []any, flag *kong.Flag) (string, error) {
+	if !flag.IsSlice() && !flag.IsMap() {
+		return "", errors.New("want one value, not a list")
+	}
+	keepsCommas := flag.IsSlice() && flag.Tag.Sep != ',' // the flag would take the joined list as one value
+	if keepsCommas && len(elements) > 1 {
+		return "", errors.New("want one value; for more, repeat the flag on the command line")
+	}
+
+	parts := make([]string, len(elements))
+	for i, element := range elements {
+		text, err := scalarText(element, flag)
+		if err != nil {
+			return "", err
+		}
+		parts[i] = text
+	}
+	return strings.Join(parts, ","), nil
+}
+
+// mappingText converts a YAML mapping to "a=1,b=2".
+func mappingText(pairs map[string]any, flag *kong.Flag) (string, error) {
+	if !flag.IsMap() {
+		return "", errors.New("want one value, not a mapping")
+	}
+
+	var parts []string
+	for _, key := range slices.Sorted(maps.Keys(pairs)) {
+		text, err := scalarText(pairs[key], flag)
+		if err != nil {
+			return "", err
+		}
+		parts = append(parts, key+"="+text)
+	}
+	return strings.Join(parts, ","), nil
+}
+
+func scalarText(value any, flag *kong.Flag) (string, error) {
+	if isTextFlag(flag.Target.Type()) {
+		return stringScalar(value)
+	}
+	return anyScalar(value)
 }
 
 // isTextFlag reports whether a flag, or each element of it, is text.

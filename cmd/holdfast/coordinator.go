@@ -47,11 +47,11 @@ type failureFlags struct {
 
 // Run runs the coordinator until ctx is done or it fails.
 func (c *coordinatorCommand) Run(ctx context.Context, t *terminal) error {
-	err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("replace-after", c.ReplaceAfter))
+	err := errors.Join(c.validateAddresses(c.HTTPAddr, c.PeerAddr), checkAboveZero("replace-after", c.ReplaceAfter))
 	if err != nil {
 		return usageError(err)
 	}
-	log, closeLog := c.open(t, func(l *commandLine) logFlags { return l.Coordinator.logFlags })
+	log, closeLog := c.openLog(t, func(l *commandLine) logFlags { return l.Coordinator.logFlags })
 	defer closeLog()
 
 	config := c.config(log)
@@ -89,11 +89,11 @@ func runCoordinator(ctx context.Context, config coordinator.Config) error {
 
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), coordinator.CloseTimeout)
 	defer cancel()
-	err = running.Close(closing)
+	closeErr := running.Close(closing)
 	if failure := running.Err(); failure != nil {
-		return failure
+		return failure // why the coordinator stopped matters more than how it closed
 	}
-	return err
+	return closeErr
 }
 
 func (c *coordinatorCommand) config(log *slog.Logger) coordinator.Config {
@@ -108,7 +108,7 @@ func (c *coordinatorCommand) config(log *slog.Logger) coordinator.Config {
 		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr,
 		AdvertisePeerAddr: c.AdvertisePeerAddr,
 
-		Authorization: c.settings(),
+		Authorization: c.authorizationSettings(),
 		AllowedHosts:  c.AllowedHosts,
 		Insecure:      c.Insecure,
 

@@ -116,33 +116,46 @@ func (d *debugArchive) visit(ctx context.Context, expected string, server *admin
 	}
 }
 
+// collect identifies the process at a server's address, and downloads its files unless another visit has done so.
 func (d *debugArchive) collect(ctx context.Context, expected string, server *admin.Server) {
 	// The first response reveals which process is really at this address.
 	clusterFile := admin.ClusterDiagnostic()
 	clusterJSON, sender, err := server.Download(ctx, clusterFile)
 	name, isNode := processName(sender)
 	if name == "" {
-		d.add(expected, nil, cmp.Or(err, errors.New("the server's ID is not valid")))
+		if err == nil {
+			err = errors.New("the server's ID is not valid")
+		}
+		d.addMissing(expected, err)
 		return
 	}
-	if name != expected && expected != server.URL() {
-		d.add(expected, nil, fmt.Errorf("%s responds at %s", name, server.URL()))
+	isExpectedByName := expected != server.URL()
+	if isExpectedByName && name != expected {
+		d.addMissing(expected, fmt.Errorf("%s responds at %s", name, server.URL()))
 	}
 
-	isNew, wantsView := d.claim(name, isNode)
+	isNew, wantsView := d.register(name, isNode)
 	if !isNew {
 		return
 	}
 	d.add(name+"/"+clusterFile.Name, clusterJSON, err)
 
-	files := admin.ProcessDiagnostics()
 	if wantsView {
 		nodesFile := admin.NodesDiagnostic()
 		nodesJSON, _, err := server.Download(ctx, nodesFile)
 		d.visitMembers(ctx, clusterJSON, nodesJSON)
-		if !d.add(name+"/"+nodesFile.Name, nodesJSON, err) {
+		d.add(name+"/"+nodesFile.Name, nodesJSON, err)
+		if isUnanswered(err) {
 			return
 		}
+	}
+	d.download(ctx, name, server, d.remainingFiles(isNode, wantsView))
+}
+
+// remainingFiles lists the files to download from a process once it has been identified.
+func (d *debugArchive) remainingFiles(isNode, wantsView bool) []admin.Diagnostic {
+	files := admin.ProcessDiagnostics()
+	if wantsView {
 		files = append(files, admin.ViewDiagnostics()...)
 	}
 	if !isNode {
@@ -151,16 +164,24 @@ func (d *debugArchive) collect(ctx context.Context, expected string, server *adm
 	if d.cpuProfile > 0 {
 		files = append(files, admin.CPUProfile(d.cpuProfile))
 	}
+	return files
+}
 
+// download adds files to a process's directory. It gives up as soon as the process fails to respond.
+func (d *debugArchive) download(ctx context.Context, process string, server *admin.Server, files []admin.Diagnostic) {
 	d.downloads <- struct{}{}
 	defer func() { <-d.downloads }()
 	for _, file := range files {
 		content, _, err := server.Download(ctx, file)
-		if !d.add(name+"/"+file.Name, content, err) {
+		d.add(process+"/"+file.Name, content, err)
+		if isUnanswered(err) {
 			return
 		}
 	}
 }
+
+// isUnanswered reports whether a request has failed without any response from the server.
+func isUnanswered(err error) bool { return err != nil && responseStatus(err) == 0 }
 
 // processName returns the name of a process's directory in the archive, or "" if its ID is missing or unsafe.
 func processName(sender admin.Sender) (name string, isNode bool) {
@@ -173,8 +194,9 @@ func processName(sender admin.Sender) (name string, isNode bool) {
 	return "", false
 }
 
-// claim reports whether a process has responded for the first time, and whether to fetch its view of the cluster.
-func (d *debugArchive) claim(name string, isNode bool) (isNew, wantsView bool) {
+// register records that a process has responded. It reports whether that is the first time, and whether to fetch
+// the process's view of the cluster.
+func (d *debugArchive) register(name string, isNode bool) (isNew, wantsView bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if slices.Contains(d.result.Processes, name) {
@@ -207,31 +229,35 @@ func (d *debugArchive) visitMembers(ctx context.Context, clusterJSON, nodesJSON 
 	for name, addr := range addrs {
 		server, err := d.cluster.Server(addr)
 		if err != nil {
-			d.add(name, nil, errors.New("its HTTP address is not known"))
+			d.addMissing(name, errors.New("its HTTP address is not known"))
 			continue
 		}
 		d.visit(ctx, name, server)
 	}
 }
 
-// add stores a file, or records why the file or a whole process is missing. It returns false if the process did not
-// respond at all, in which case the caller skips its remaining files.
-func (d *debugArchive) add(name string, content []byte, err error) (hasResponded bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if err == nil {
-		d.files++
-		d.write(name, content)
-		return true
+// add stores the result of a download: the file, or the reason why it is missing.
+func (d *debugArchive) add(name string, content []byte, err error) {
+	if err != nil {
+		d.addMissing(name, err)
+		return
 	}
 
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.files++
+	d.write(name, content)
+}
+
+// addMissing records why a file or a whole process is missing.
+func (d *debugArchive) addMissing(name string, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	d.lastErr = err
 	d.result.Missing[name] = err.Error()
-	hasResponded = responseStatus(err) != 0
-	if !hasResponded {
+	if isUnanswered(err) {
 		d.result.Missing[name] += "; its remaining files were skipped"
 	}
-	return hasResponded
 }
 
 // write adds a file. The caller holds mu.
@@ -240,7 +266,9 @@ func (d *debugArchive) write(name string, content []byte) {
 	if err == nil {
 		_, err = w.Write(content)
 	}
-	d.writeErr = cmp.Or(d.writeErr, err)
+	if d.writeErr == nil { // finish reports the first error
+		d.writeErr = err
+	}
 }
 
 // finish adds the summary and closes the archive. All visits must have ended.
@@ -262,5 +290,9 @@ func (d *debugArchive) finish() error {
 		return err
 	}
 	d.write("summary.json", summary)
-	return cmp.Or(d.writeErr, d.zip.Close())
+	closeErr := d.zip.Close()
+	if d.writeErr != nil {
+		return d.writeErr
+	}
+	return closeErr
 }

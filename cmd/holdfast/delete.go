@@ -16,9 +16,9 @@ type deleteCommand struct {
 }
 
 // Run deletes the key. Like the HTTP API, it succeeds even if the key does not exist.
-func (c *deleteCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+func (c *deleteCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
 	if c.Prefix != nil {
-		return c.deletePrefix(ctx, t, server, *c.Prefix)
+		return c.deletePrefix(ctx, t, kv, *c.Prefix)
 	}
 	if c.Key == "" {
 		return usageErrorf("give a key, or --prefix")
@@ -28,16 +28,16 @@ func (c *deleteCommand) Run(ctx context.Context, t *terminal, server *client.Cli
 	if err != nil {
 		return err
 	}
-	deleted, err := server.Delete(ctx, c.Key, append(options, c.dataFlags.options()...)...)
+	deleted, err := kv.Delete(ctx, c.Key, append(options, c.dataFlags.options()...)...)
 	if err != nil {
 		return dataError(err)
 	}
 
 	out := newDataResult(c.Key, deleted.Info)
 	out.Existed = &deleted.Existed
-	route := explainRoute(deleted.Info, deleted.Existed)
+	route := explainWrite(deleted.Info)
 	if !deleted.Existed {
-		route += "\nthe key did not exist"
+		route = explainRead(deleted.Info) + "\nthe key did not exist"
 	}
 	return c.printWrite(t, out, route)
 }
@@ -46,7 +46,7 @@ func (c *deleteCommand) Run(ctx context.Context, t *terminal, server *client.Cli
 const previewedKeys = 10
 
 // deletePrefix deletes all keys with a prefix. Without --yes, it first shows some of them and asks for confirmation.
-func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, server *client.Client, prefix string) error {
+func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, kv *client.Client, prefix string) error {
 	if prefix == "" { // this is most likely an unset shell variable
 		return usageErrorf("--prefix is empty, which means all keys; nothing was deleted")
 	}
@@ -57,16 +57,19 @@ func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, server *c
 	}
 
 	if !c.Yes {
-		count, err := previewKeys(ctx, t, server, prefix)
-		if err != nil || count == 0 {
+		count, err := previewKeys(ctx, t, kv, prefix)
+		if err != nil {
 			return err
+		}
+		if count == 0 {
+			return nil
 		}
 		if err := t.confirm(ctx); err != nil {
 			return err
 		}
 	}
 
-	deleted, err := server.DeletePrefix(ctx, prefix)
+	deleted, err := kv.DeletePrefix(ctx, prefix)
 	if err != nil {
 		progress := plural(deleted, "key was deleted", "keys were deleted")
 		return dataError(fmt.Errorf("%w; %s, run the command again to delete the others", err, progress))
@@ -79,9 +82,9 @@ func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, server *c
 }
 
 // previewKeys prints the number of keys with a prefix, followed by the first few.
-func previewKeys(ctx context.Context, t *terminal, server *client.Client, prefix string) (count int, err error) {
+func previewKeys(ctx context.Context, t *terminal, kv *client.Client, prefix string) (count int, err error) {
 	var first []string
-	for item, err := range server.List(ctx, prefix) {
+	for item, err := range kv.List(ctx, prefix) {
 		if err != nil {
 			return 0, dataError(err)
 		}

@@ -251,8 +251,8 @@ func mustParse(t *testing.T, args []string) *commandLine {
 		*idle = cmp.Or(*idle, time.Minute) // only the chosen command has its defaults
 	}
 	for _, err := range []error{
-		line.Coordinator.validate(orLocal(line.Coordinator.HTTPAddr), orLocal(line.Coordinator.PeerAddr)),
-		line.Node.validate(orLocal(line.Node.HTTPAddr), orLocal(line.Node.PeerAddr)),
+		line.Coordinator.validateAddresses(orLocal(line.Coordinator.HTTPAddr), orLocal(line.Coordinator.PeerAddr)),
+		line.Node.validateAddresses(orLocal(line.Node.HTTPAddr), orLocal(line.Node.PeerAddr)),
 		transport.CheckExposure(nil, line.Coordinator.Insecure, line.Coordinator.HTTPAddr, line.Coordinator.PeerAddr),
 		transport.CheckExposure(nil, line.Node.Insecure, line.Node.HTTPAddr, line.Node.PeerAddr),
 	} {

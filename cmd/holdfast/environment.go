@@ -29,7 +29,7 @@ func cleanEnvironment(commands *kong.Node) error {
 		switch {
 		case mistake != "" && isFlag: // credentials are exempt, because they may contain any character
 			errs = append(errs, fmt.Errorf("environment variable %s: %s", name, mistake))
-		case value == "":
+		case value == "": // an empty variable counts as unset
 			errs = append(errs, os.Unsetenv(name))
 		case value != raw:
 			errs = append(errs, os.Setenv(name, value))
@@ -63,8 +63,9 @@ func parseVariable(raw string) (value, mistake string) {
 		quote = value[:1]
 	}
 
+	isQuoted := quote != "" && strings.Count(value, quote) == 2 && strings.HasSuffix(value, quote)
 	switch {
-	case quote != "" && strings.Count(value, quote) == 2 && strings.HasSuffix(value, quote):
+	case isQuoted:
 		value = value[1 : len(value)-1]
 	case trailingComment.MatchString(raw):
 		return value, "the value ends with a comment; Docker and systemd allow a comment only on a line of its own"
@@ -72,6 +73,7 @@ func parseVariable(raw string) (value, mistake string) {
 		return value, "the value has a misplaced quote; put one pair around the whole value, or none"
 	}
 
+	// Within single quotes, a shell would not have expanded the reference either.
 	if quote != "'" && variableReference.MatchString(value) {
 		return value, "the value refers to another variable with $, which was not expanded; write the value in full"
 	}

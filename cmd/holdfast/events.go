@@ -37,8 +37,11 @@ func (c *eventsCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cli
 		return printJSON(t.out, events)
 	}
 	printer := &eventPrinter{out: t.out, asJSON: c.JSON}
-	if err := printer.print(events.Events); err != nil || !c.Follow {
+	if err := printer.print(events.Events); err != nil {
 		return err
+	}
+	if !c.Follow {
+		return nil
 	}
 
 	filter.After = events.LastEvent

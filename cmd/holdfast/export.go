@@ -6,14 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"slices"
 	"time"
 
 	"github.com/go-json-experiment/json"
 
-	"github.com/holdfast-io/holdfast/cmd/internal/logging"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -33,7 +31,8 @@ type exportLine struct {
 }
 
 func newExportLine(i *client.Item) exportLine {
-	line := exportLine{listedItem: newListedItem(i, true)}
+	const withValue = true
+	line := exportLine{listedItem: newListedItem(i, withValue)}
 	if i.HasTTL {
 		line.ExpiresIn = nil
 		line.ExpiresAt = new(time.Now().Add(i.ExpiresIn).UTC().Truncate(time.Millisecond))
@@ -50,34 +49,41 @@ type exportCommand struct {
 
 // Run prints one key with its value per line. Without --snapshot, a key that changes during the export may appear
 // with either its old or its new value.
-func (c *exportCommand) Run(ctx context.Context, t *terminal, server *client.Client, cluster *admin.Client) error {
+func (c *exportCommand) Run(ctx context.Context, t *terminal, kv *client.Client, cluster *admin.Client) error {
 	w := exportWriter{out: bufio.NewWriter(t.out)}
 	if c.Snapshot || c.Partial {
 		return c.exportSnapshot(ctx, t, cluster, &w)
 	}
 
-	for item, err := range server.List(ctx, c.Prefix, client.WithValues()) {
-		isUnavailable := exitCodeOf(dataError(err)) == exitNotApplied
-		if w.keys == 0 && isUnavailable && isBelowMinInSync(ctx, server) {
-			fmt.Fprintln(t.err, err)
-			fmt.Fprintln(t.err, "Partitions have too few replicas in sync, so the export continues as with --snapshot.")
-			return c.exportSnapshot(ctx, t, cluster, &w)
-		}
-
-		if err == nil {
-			err = w.write(&item)
-		}
+	for item, err := range kv.List(ctx, c.Prefix, client.WithValues()) {
 		if err != nil {
+			return c.handleListError(ctx, t, kv, cluster, &w, err)
+		}
+		if err := w.write(&item); err != nil {
 			return errors.Join(dataError(err), w.out.Flush())
 		}
 	}
 	return w.finish()
 }
 
-// isBelowMinInSync reports whether any partition is short of in-sync replicas. Its primary may then be stranded, in
-// which case it still serves backups but not lists.
-func isBelowMinInSync(ctx context.Context, server *client.Client) bool {
-	all, err := server.Partitions(ctx)
+// handleListError falls back to a snapshot if that may succeed where the list has failed, and no key has been printed
+// yet. Otherwise it ends the export with the error.
+func (c *exportCommand) handleListError(
+	ctx context.Context, t *terminal, kv *client.Client, cluster *admin.Client, w *exportWriter, listErr error,
+) error {
+	isUnavailable := exitCodeOf(dataError(listErr)) == exitNotApplied
+	if w.keys == 0 && isUnavailable && isBelowMinInSync(ctx, kv) {
+		fmt.Fprintln(t.err, listErr)
+		fmt.Fprintln(t.err, "Partitions have too few replicas in sync, so the export continues as with --snapshot.")
+		return c.exportSnapshot(ctx, t, cluster, w)
+	}
+	return errors.Join(dataError(listErr), w.out.Flush())
+}
+
+// isBelowMinInSync reports whether any partition is short of in-sync replicas. A new primary then cannot commit its
+// first entry, in which case it still serves backups but not lists.
+func isBelowMinInSync(ctx context.Context, kv *client.Client) bool {
+	all, err := kv.Partitions(ctx)
 	if err != nil {
 		return false
 	}
@@ -107,14 +113,20 @@ func (c *exportCommand) exportSnapshot(
 		return err
 	}
 
-	logs := logging.New(t.err, slog.LevelWarn, false)
+	logs := newWarningLog(t)
 	defer logs.Close()
 	options := backup.Options{Name: "export", Rate: snapshotRate, IsPartial: c.Partial, Logger: logs.Logger}
 	m, err := r.Create(ctx, source, options)
 	if err != nil {
 		return backupError(err)
 	}
+	return c.exportBackup(ctx, r, m, w)
+}
 
+// exportBackup prints the keys of a backup that have the prefix.
+func (c *exportCommand) exportBackup(
+	ctx context.Context, r backup.Repository, m *backup.Manifest, w *exportWriter,
+) error {
 	visitor := backup.Visitor{Value: func(v backup.Value) error {
 		if !bytes.HasPrefix(v.Key, []byte(c.Prefix)) {
 			return nil
@@ -171,12 +183,14 @@ func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
 		return item, false, fmt.Errorf("line %.80q: %w", line, err)
 	}
 
+	lacksKey := len(item.Bytes()) == 0 || item.IsPrefix
+	lacksValue := item.Value == nil && item.ValueBase64 == nil
 	switch {
 	case item.Text != "" && item.Base64 != nil:
 		err = fmt.Errorf("line %.80q has both key and key_base64: leave one out", line)
 	case item.Value != nil && item.ValueBase64 != nil:
 		err = fmt.Errorf("line %.80q has both value and value_base64: leave one out", line)
-	case len(item.Bytes()) == 0, item.IsPrefix, item.Value == nil && item.ValueBase64 == nil:
+	case lacksKey, lacksValue:
 		err = fmt.Errorf("line %.80q has no key or no value: use the output of holdfast export", line)
 	case item.ExpiresIn != nil:
 		err = fmt.Errorf("line %.80q uses expires_in, which lacks a start time: "+

@@ -146,3 +146,43 @@ func (d *directory) Decode(ctx *kong.DecodeContext) error {
 	*d = directory(path)
 	return nil
 }
+
+// decodePairs decodes NAME=VALUE,... for a map. kong's own decoder keeps only the last value of a name.
+func decodePairs(ctx *kong.DecodeContext, target reflect.Value) error {
+	token, err := ctx.Scan.PopValue("list")
+	if err != nil {
+		return err
+	}
+	if target.IsNil() {
+		target.Set(reflect.MakeMap(target.Type()))
+	}
+
+	pairs := target.Interface().(map[string]string)
+	for _, pair := range kong.SplitEscaped(token.String(), ',') {
+		name, value, ok := strings.Cut(pair, "=")
+		if !ok {
+			return fmt.Errorf("%q: want %s", pair, ctx.Value.Tag.PlaceHolder)
+		}
+		if first, isRepeated := pairs[name]; isRepeated && first != value {
+			return fmt.Errorf("%s is both %s and %s; name it once", name, first, value)
+		}
+		pairs[name] = value
+	}
+	return nil
+}
+
+// decodeRawString takes a string from the command line byte for byte. kong's own decoder goes
+// through JSON, which changes keys and values that are not UTF-8.
+func decodeRawString(ctx *kong.DecodeContext, target reflect.Value) error {
+	token, err := ctx.Scan.PopValue("string")
+	if err != nil {
+		return err
+	}
+
+	text := token.String()
+	if ctx.Value.IsSlice() {
+		text = strings.TrimSpace(text) // "a:1, b:2"
+	}
+	target.SetString(text)
+	return nil
+}

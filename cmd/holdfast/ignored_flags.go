@@ -18,17 +18,7 @@ var groupNeeds = map[string]string{"redis": "redis-addr", "authorization": "cert
 // Two struct tags control the check. "excludes" lists flags that must not accompany this one on the command line;
 // kong's own "xor" would also object to a default from the environment. "empty" declares the empty value meaningful.
 func ignoredFlags(parsed *kong.Context) (errs []error) {
-	onCommandLine := map[string]int{}
-	inFile := map[string]bool{}
-	for _, p := range parsed.Path {
-		switch {
-		case p.Flag == nil:
-		case p.Resolved:
-			inFile[p.Flag.Name] = true
-		default:
-			onCommandLine[p.Flag.Name]++
-		}
-	}
+	onCommandLine, inFile := givenFlags(parsed)
 	hasValue := map[string]bool{}
 	for _, flag := range parsed.Flags() {
 		hasValue[flag.Name] = !flag.Target.IsZero()
@@ -63,6 +53,24 @@ func ignoredFlags(parsed *kong.Context) (errs []error) {
 	return errs
 }
 
+// givenFlags returns how often each flag appears on the command line, and which flags the configuration file sets.
+func givenFlags(parsed *kong.Context) (onCommandLine map[string]int, inFile map[string]bool) {
+	onCommandLine = map[string]int{}
+	inFile = map[string]bool{}
+	for _, p := range parsed.Path {
+		if p.Flag == nil {
+			continue // this is a command or an argument
+		}
+		if p.Resolved { // the configuration file is the only resolver
+			inFile[p.Flag.Name] = true
+		} else {
+			onCommandLine[p.Flag.Name]++
+		}
+	}
+	return onCommandLine, inFile
+}
+
+// neededFlag returns the name of the flag without which this one has no effect, or "".
 func neededFlag(flag *kong.Flag) string {
 	if flag.Group == nil {
 		return ""
@@ -80,28 +88,4 @@ func looksAbsent(flag *kong.Flag) bool {
 		return flag.Target.Len() == 0 && len(flag.Envs) == 0 // an empty flag may override an environment variable
 	}
 	return flag.Target.IsZero()
-}
-
-// decodePairs decodes NAME=VALUE,... for a map. kong's own decoder keeps only the last value of a name.
-func decodePairs(ctx *kong.DecodeContext, target reflect.Value) error {
-	token, err := ctx.Scan.PopValue("list")
-	if err != nil {
-		return err
-	}
-	if target.IsNil() {
-		target.Set(reflect.MakeMap(target.Type()))
-	}
-
-	pairs := target.Interface().(map[string]string)
-	for _, pair := range kong.SplitEscaped(token.String(), ',') {
-		name, value, ok := strings.Cut(pair, "=")
-		if !ok {
-			return fmt.Errorf("%q: want %s", pair, ctx.Value.Tag.PlaceHolder)
-		}
-		if first, isRepeated := pairs[name]; isRepeated && first != value {
-			return fmt.Errorf("%s is both %s and %s; name it once", name, first, value)
-		}
-		pairs[name] = value
-	}
-	return nil
 }

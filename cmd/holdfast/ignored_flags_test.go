@@ -84,7 +84,7 @@ func TestServersWarnOfIgnoredFlags(t *testing.T) {
 		if _, err := parseCommand(&line, term); err != nil {
 			t.Fatalf("%s: %v", flags, err)
 		}
-		_, closeLog := line.Node.open(term, func(l *commandLine) logFlags { return l.Node.logFlags })
+		_, closeLog := line.Node.openLog(term, func(l *commandLine) logFlags { return l.Node.logFlags })
 		closeLog()
 		if got := log.String(); !strings.Contains(got, want) || strings.Contains(got, "ignored") != (want != "") {
 			t.Errorf("%s: got the log %q, want %q", flags, got, want)

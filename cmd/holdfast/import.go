@@ -20,21 +20,21 @@ type importCommand struct {
 }
 
 // Run imports keys from an export file or from Redis.
-func (c *importCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+func (c *importCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
 	switch {
 	case c.From != "" && c.File != "":
 		return usageErrorf("--from replaces the file; leave one out")
 	case c.From != "":
-		return c.runFromRedis(ctx, t, server)
+		return c.runFromRedis(ctx, t, kv)
 	case strings.Contains(c.File, "://"): // the error from opening it as a file would reveal the URL's password
 		return usageErrorf("a URL needs its flag: holdfast import --from URL")
 	}
-	return c.importFile(ctx, t, server)
+	return c.importFile(ctx, t, kv)
 }
 
 // importFile imports an export file, carrying on after failures. It prints the lines that failed, followed by the end
 // marker if the input was complete, so that its output is itself an export that can be imported again.
-func (c *importCommand) importFile(ctx context.Context, t *terminal, server *client.Client) error {
+func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.Client) error {
 	in, err := t.openInput(c.File)
 	if err != nil {
 		return err
@@ -42,7 +42,7 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, server *cli
 	defer in.Close()
 
 	progress := newImportProgress(t, "import", sizeOf(in))
-	complete, err := importLines(ctx, in, importer.New(server), progress)
+	complete, err := importLines(ctx, in, importer.New(kv), progress)
 	progress.close()
 
 	// Report what was imported even if the import then failed.

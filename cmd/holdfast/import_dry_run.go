@@ -40,7 +40,8 @@ func (c *keyCensus) add(k *redissource.Key) {
 
 	if size := len(k.Record.Value); collection.IsLarge(k.Record.ContentType, size) {
 		c.large++
-		c.largest = append(c.largest, largeCollection{fmt.Sprintf("db %d, %s %q", k.Database, k.Type, k.Name), size})
+		name := fmt.Sprintf("db %d, %s %q", k.Database, k.Type, k.Name)
+		c.largest = append(c.largest, largeCollection{name: name, bytes: size})
 		slices.SortStableFunc(c.largest, func(a, b largeCollection) int { return cmp.Compare(b.bytes, a.bytes) })
 		c.largest = c.largest[:min(len(c.largest), maxNamedCollections)]
 	}
@@ -74,18 +75,28 @@ func (c *importCommand) checkRedis(ctx context.Context, t *terminal, source *red
 	checks = append(checks, checkScripts(usage)...)
 	checks = append(checks, checkEviction(usage, census.withoutTTL), checkNotifications(usage))
 	checks = append(checks, checkServers(usage)...)
+	return c.reportChecks(t, checks)
+}
 
+// reportChecks prints the report. It exits with exitDegraded if a check has found a problem.
+func (c *importCommand) reportChecks(t *terminal, checks []sourceCheck) error {
+	var err error
 	if c.JSON {
 		err = printJSONLine(t.out, map[string]any{"checks": checks, "verdict": verdictOf(checks)})
 	} else {
 		err = printChecks(t.out, checks)
 	}
-	if err == nil && countResults(checks, checkProblem) > 0 {
+	if err != nil {
+		return err
+	}
+
+	if countResults(checks, checkProblem) > 0 {
 		return exitCode(exitDegraded)
 	}
-	return err
+	return nil
 }
 
+// checkKeys reports how many keys fit into Holdfast, how many do not, and how many Redis refused to return.
 func checkKeys(census *keyCensus, fit, unfit, denied int) sourceCheck {
 	check := sourceCheck{Name: "Keys", Result: checkOK, Summary: plural(fit, "key fits", "keys fit") + "."}
 	if unfit > 0 {
@@ -105,6 +116,7 @@ func checkKeys(census *keyCensus, fit, unfit, denied int) sourceCheck {
 	return check
 }
 
+// checkCollections returns a note about the collections that are close to the size limit, if there are any.
 func checkCollections(census *keyCensus) []sourceCheck {
 	if census.large == 0 {
 		return nil

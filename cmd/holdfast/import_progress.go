@@ -33,12 +33,12 @@ type importProgress struct {
 
 	mu       sync.Mutex // mu guards the fields below
 	out      io.Writer
-	position int64
+	position int64 // in the unit of total
 	shownAt  time.Time
-	done     int
-	expired  int
-	unfit    int
-	failed   int
+	done     int   // keys that succeeded
+	expired  int   // keys that were skipped because their TTL had run out
+	unfit    int   // Redis keys that Holdfast cannot store
+	failed   int   // keys with any other error
 	firstErr error // the error of the first key that failed
 }
 
@@ -62,7 +62,7 @@ func newImportProgress(t *terminal, name string, total int64) *importProgress {
 		mpb.PrependDecorators(decor.Name(name, decor.WCSyncSpaceR)),
 		mpb.AppendDecorators(position, timeLeft),
 	)
-	p.bar.SetTotal(total, false)
+	p.bar.SetTotal(total, keepBarRunning)
 	return p
 }
 
@@ -118,7 +118,7 @@ func (p *importProgress) show() {
 // close removes the bar.
 func (p *importProgress) close() {
 	if p.bars != nil {
-		p.bar.Abort(true)
+		p.bar.Abort(eraseBar)
 		p.bars.Wait()
 	}
 }

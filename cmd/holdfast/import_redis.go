@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/importer"
 	"github.com/holdfast-io/holdfast/dataplane/importer/redissource"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
@@ -75,7 +76,7 @@ func sourceError(err error) error {
 func (f redisSourceFlags) isOffline() bool { return f.DryRun }
 
 // runFromRedis copies all keys from Redis. If a key fails or does not fit, it prints the key's name and carries on.
-func (c *importCommand) runFromRedis(ctx context.Context, t *terminal, server *client.Client) error {
+func (c *importCommand) runFromRedis(ctx context.Context, t *terminal, kv *client.Client) error {
 	source, err := c.openSource(ctx)
 	if err != nil {
 		return err
@@ -83,15 +84,37 @@ func (c *importCommand) runFromRedis(ctx context.Context, t *terminal, server *c
 	if c.DryRun {
 		return c.checkRedis(ctx, t, source)
 	}
-	target, err := server.Cluster(ctx)
+	target, err := kv.Cluster(ctx)
 	if err != nil {
 		return dataError(err)
 	}
 
 	fmt.Fprintf(t.err, "Importing %s from %v.\n", plural(source.Keys(), "key", "keys"), source)
 	p := newImportProgress(t, "import", int64(source.Keys()))
-	to := importer.New(server)
-	err = source.Read(ctx, target.ClusterVersion, func(k redissource.Key) {
+	err = c.copyKeys(ctx, source, importer.New(kv), target.ClusterVersion, p)
+	p.close()
+
+	fmt.Fprintf(t.err, "%s.\n", plural(p.done, "key imported", "keys imported"))
+	if p.expired > 0 {
+		fmt.Fprintf(t.err, "%s during the import.\n", plural(p.expired, "key has expired", "keys have expired"))
+	}
+
+	if ctx.Err() != nil {
+		return exitErrorf(exitNotApplied, "the import is incomplete: %w", errInterrupted)
+	}
+	if err != nil {
+		return sourceError(fmt.Errorf("the import is incomplete: %w", err))
+	}
+	return skippedKeysError(p)
+}
+
+// copyKeys imports every key of the source, and records each result in p. It fails only if it cannot read the source.
+func (c *importCommand) copyKeys(
+	ctx context.Context, source *redissource.Source, to *importer.Importer, version partition.ClusterVersion,
+	p *importProgress,
+) error {
+	defer to.Wait(ctx)
+	return source.Read(ctx, version, func(k redissource.Key) {
 		done := func(err error) {
 			// After a signal, naming only the keys in flight would suggest that all others were imported.
 			if err == nil || ctx.Err() == nil {
@@ -104,20 +127,12 @@ func (c *importCommand) runFromRedis(ctx context.Context, t *terminal, server *c
 		}
 		to.Add(ctx, k.Record, done)
 	})
-	to.Wait(ctx)
-	p.close()
+}
 
-	fmt.Fprintf(t.err, "%s.\n", plural(p.done, "key imported", "keys imported"))
-	if p.expired > 0 {
-		fmt.Fprintf(t.err, "%s during the import.\n", plural(p.expired, "key has expired", "keys have expired"))
-	}
-
+// skippedKeysError returns nil if no key of a finished import has failed, and all have fit.
+func skippedKeysError(p *importProgress) error {
 	skipped := plural(p.failed+p.unfit, "key was", "keys were")
 	switch {
-	case ctx.Err() != nil:
-		return exitErrorf(exitNotApplied, "the import is incomplete: %w", errInterrupted)
-	case err != nil:
-		return sourceError(fmt.Errorf("the import is incomplete: %w", err))
 	case errors.Is(p.firstErr, client.ErrPermissionDenied), errors.As(p.firstErr, new(redissource.ConfigError)):
 		return usageErrorf("%s not imported; first error: %w", skipped, p.firstErr)
 	case p.failed > 0:
@@ -145,7 +160,8 @@ func (c *importCommand) noteKey(p *importProgress, k *redissource.Key, err error
 		err = redissource.UnfitError(err.Error())
 	}
 
-	p.note(1, err, func() string {
+	const size = 1 // the progress through Redis is measured in keys
+	p.note(size, err, func() string {
 		if !c.JSON {
 			return fmt.Sprintf("db %d, key %q: %v", k.Database, k.Name, err)
 		}

@@ -2,10 +2,9 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -89,53 +88,61 @@ type getCommand struct {
 }
 
 // Run prints the value, byte for byte.
-func (c *getCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+func (c *getCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
 	options := c.options()
 	if c.Stale {
 		options = append(options, client.Stale())
 	}
-	v, err := server.Get(ctx, c.Key, options...)
-	absent := errors.Is(err, client.ErrNotFound)
-	if err != nil && !absent {
+	v, err := kv.Get(ctx, c.Key, options...)
+	if e, ok := errors.AsType[*client.Error](err); ok && errors.Is(e, client.ErrNotFound) {
+		return c.reportAbsent(t, e)
+	}
+	if err != nil {
 		return dataError(err)
 	}
 
-	// Even for an absent key, --verbose and --json report which node answered.
-	if notFound, ok := errors.AsType[*client.Error](err); ok {
-		v = &client.Value{Info: notFound.Info}
+	if c.Verbose {
+		fmt.Fprintln(t.err, explainRead(v.Info))
 	}
-	if v != nil && c.Verbose {
-		fmt.Fprintln(t.err, explainRoute(v.Info, false))
-	}
-	if absent && !c.JSON {
-		return dataError(err)
-	}
-
 	if c.JSON {
-		err = printJSON(t.out, newGetResult(c.Key, v, absent))
+		err = printJSON(t.out, newGetResult(c.Key, v))
 	} else {
 		_, err = t.out.Write(v.Data)
 	}
-	if err != nil { // the default exit code would claim that the key does not exist
-		return exitErrorf(exitNotApplied, "print the value: %w", err)
-	}
-	if absent {
-		return exitCode(exitFailure)
+	if err != nil {
+		return getOutputError(err)
 	}
 	return nil
 }
 
-func newGetResult(key string, v *client.Value, absent bool) dataResult {
+// reportAbsent returns the error for a key without a value. --verbose and --json still report which node answered.
+func (c *getCommand) reportAbsent(t *terminal, notFound *client.Error) error {
+	if c.Verbose {
+		fmt.Fprintln(t.err, explainRead(notFound.Info))
+	}
+	if !c.JSON {
+		return dataError(notFound)
+	}
+
+	out := newDataResult(c.Key, notFound.Info)
+	out.Found = new(false)
+	if err := printJSON(t.out, out); err != nil {
+		return getOutputError(err)
+	}
+	return exitCode(exitFailure)
+}
+
+// getOutputError avoids the default exit code, which would claim that the key does not exist.
+func getOutputError(err error) error { return exitErrorf(exitNotApplied, "print the value: %w", err) }
+
+func newGetResult(key string, v *client.Value) dataResult {
 	out := newDataResult(key, v.Info)
-	found := !absent
-	out.Found = &found
+	out.Found = new(true)
 	out.ETag = v.ETag
 	out.ContentType = v.ContentType
 	out.Encoding = v.ContentEncoding
 	out.ExpiresIn = mapjson.Seconds(v.ExpiresIn)
-	if found {
-		out.valueJSON = newValueJSON(v.Data)
-	}
+	out.valueJSON = newValueJSON(v.Data)
 	return out
 }
 
@@ -181,12 +188,29 @@ type putCommand struct {
 }
 
 // Run sets the key.
-func (c *putCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+func (c *putCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
 	options, err := c.writeFlags.options()
 	if err != nil {
 		return err
 	}
+	options = slices.Concat(options, c.valueOptions(), c.dataFlags.options())
+	value, err := c.value(ctx, t)
+	if err != nil {
+		return err
+	}
 
+	written, err := kv.Put(ctx, c.Key, value, options...)
+	if err != nil {
+		return dataError(err)
+	}
+	out := newDataResult(c.Key, written.Info)
+	out.Created = &written.Created
+	out.ETag = written.ETag
+	return c.printWrite(t, out, explainWrite(written.Info))
+}
+
+// valueOptions returns the options for the value's expiry and format.
+func (c *putCommand) valueOptions() (options []client.Option) {
 	if c.TTL != nil { // pass even 0 on, so that the server rejects it instead of storing the value forever
 		options = append(options, client.TTL(*c.TTL))
 	}
@@ -199,27 +223,20 @@ func (c *putCommand) Run(ctx context.Context, t *terminal, server *client.Client
 	if c.ContentEncoding != "" {
 		options = append(options, client.ContentEncoding(c.ContentEncoding))
 	}
+	return options
+}
 
+// value returns the value from the argument or from standard input.
+func (c *putCommand) value(ctx context.Context, t *terminal) ([]byte, error) {
 	// Reading standard input must be explicit. Otherwise, in a shell loop over a file, an empty variable would turn
 	// the rest of the file into the value.
 	if c.Value == nil {
-		return usageErrorf(`the value is missing; use "" for an empty value, or - to read standard input`)
+		return nil, usageErrorf(`the value is missing; use "" for an empty value, or - to read standard input`)
 	}
-	value := []byte(*c.Value)
 	if *c.Value == "-" {
-		if value, err = t.readValue(ctx); err != nil {
-			return err
-		}
+		return t.readValue(ctx)
 	}
-
-	written, err := server.Put(ctx, c.Key, value, append(options, c.dataFlags.options()...)...)
-	if err != nil {
-		return dataError(err)
-	}
-	out := newDataResult(c.Key, written.Info)
-	out.Created = &written.Created
-	out.ETag = written.ETag
-	return c.printWrite(t, out, explainRoute(written.Info, true))
+	return []byte(*c.Value), nil
 }
 
 type touchCommand struct {
@@ -230,94 +247,17 @@ type touchCommand struct {
 }
 
 // Run changes when the value expires.
-func (c *touchCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+func (c *touchCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
 	options, err := c.writeFlags.options()
 	if err != nil {
 		return err
 	}
-	touched, err := server.Touch(ctx, c.Key, time.Duration(c.TTL), append(options, c.dataFlags.options()...)...)
+	touched, err := kv.Touch(ctx, c.Key, time.Duration(c.TTL), append(options, c.dataFlags.options()...)...)
 	if err != nil {
 		return dataError(err)
 	}
 
 	out := newDataResult(c.Key, touched.Info)
 	out.ETag = touched.ETag
-	return c.printWrite(t, out, explainRoute(touched.Info, true))
-}
-
-// maxTransactionBytes limits how much input is read. It exceeds what a node accepts, so that the node rejects an
-// oversized transaction and states its own limit.
-const maxTransactionBytes = 24<<20 + 1
-
-type txnCommand struct {
-	dataFlags
-	IdempotencyKey *string `env:"-" placeholder:"NAME" computed:"a random name" help:"Name that makes retries safe: repeating the transaction with the same name within 10 minutes applies it only once."`
-	File           string  `arg:"" optional:"" help:"File with the transaction as JSON: checks, then and else. Omit it or use - to read standard input."`
-}
-
-// Help returns the details for --help.
-func (*txnCommand) Help() string {
-	return `A transaction can involve up to 4,096 keys in any partitions. If a check fails, the exit code is 3. Example:
-
-  {"checks":[{"key":"ada","value":"100"}],
-   "then":[{"op":"increment","key":"ada","delta":-70},
-           {"op":"increment","key":"bob","delta":70}]}`
-}
-
-// Run executes a transaction and prints its result. Both use the JSON format of the HTTP API.
-func (c *txnCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
-	in, err := t.openInput(c.File)
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	transaction, err := readInterruptibly(ctx, func() ([]byte, error) {
-		return io.ReadAll(io.LimitReader(in, maxTransactionBytes))
-	})
-	if err != nil {
-		return exitErrorf(exitNotApplied, "read the transaction: %w; nothing was changed", err)
-	}
-
-	options := c.options()
-	if c.IdempotencyKey != nil {
-		options = append(options, client.IdempotencyKey(*c.IdempotencyKey))
-	}
-	response, info, err := server.TxnJSON(ctx, transaction, options...)
-	if err != nil {
-		return dataError(err)
-	}
-
-	if c.Verbose {
-		fmt.Fprintln(t.err, explainTransaction(info))
-	}
-	if _, err := t.out.Write(response); err != nil {
-		return err
-	}
-
-	var result struct {
-		Succeeded bool `json:"succeeded"`
-	}
-	if err := json.Unmarshal(response, &result); err != nil {
-		return fmt.Errorf("response of the node: %w", err)
-	}
-	if !result.Succeeded {
-		return exitCode(exitPrecondition)
-	}
-	return nil
-}
-
-// explainTransaction is explainRoute for a transaction.
-func explainTransaction(r client.ResponseInfo) string {
-	route, _ := r.ParseRoute()
-	took := milliseconds(r.Duration)
-	switch {
-	case route.Primaries != "":
-		return fmt.Sprintf("received and driven by %s; ran on %s; %s is the home; %s",
-			r.Node, route.Primaries, r.Partition, took)
-	case len(route.StoredBy) > 0:
-		return explainRoute(r, true)
-	case route.ServedBy != "":
-		return fmt.Sprintf("received by %s; ran on %s (%s); %s", r.Node, route.ServedBy, r.Partition, took)
-	}
-	return fmt.Sprintf("received by %s; %s", r.Node, took) // the caller is not permitted to see the route
+	return c.printWrite(t, out, explainWrite(touched.Info))
 }

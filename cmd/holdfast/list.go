@@ -54,16 +54,16 @@ func newListedItem(item *client.Item, withValue bool) listedItem {
 }
 
 // Run prints the keys.
-func (c *listCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+func (c *listCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
 	if c.Limit < 0 {
 		return usageErrorf("--limit %d: want 0 or more", c.Limit)
 	}
 	out := bufio.NewWriter(t.out)
-	err := c.print(ctx, server, out)
+	err := c.print(ctx, kv, out)
 	return errors.Join(err, out.Flush())
 }
 
-func (c *listCommand) print(ctx context.Context, server *client.Client, out *bufio.Writer) error {
+func (c *listCommand) print(ctx context.Context, kv *client.Client, out *bufio.Writer) error {
 	options := []client.Option{client.After(c.After)}
 	if c.Delimiter != "" {
 		options = append(options, client.Delimiter(c.Delimiter))
@@ -76,7 +76,7 @@ func (c *listCommand) print(ctx context.Context, server *client.Client, out *buf
 	}
 
 	printed := 0
-	for item, err := range server.List(ctx, c.Prefix, options...) {
+	for item, err := range kv.List(ctx, c.Prefix, options...) {
 		if err != nil {
 			return dataError(err)
 		}

@@ -103,8 +103,11 @@ func (c *removeCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cli
 	if c.Lost {
 		remove = c.removeLost
 	}
-	if err := remove(ctx, t, cluster); err != nil || !c.Revoke {
+	if err := remove(ctx, t, cluster); err != nil {
 		return err
+	}
+	if !c.Revoke {
+		return nil
 	}
 
 	result, err := c.forPart(cluster, "revoke").RevokeCertificates(ctx, admin.CertificateSubject("node/"+c.Node))

@@ -89,7 +89,11 @@ func (c *movesListCommand) Run(ctx context.Context, t *terminal, cluster *admin.
 	if c.JSON {
 		return printJSON(t.out, moves)
 	}
+	return printMoves(t, moves)
+}
 
+// printMoves prints a table of the moves in progress, followed by the limits.
+func printMoves(t *terminal, moves *mapjson.Moves) error {
 	var rows table
 	if len(moves.Moves) > 0 {
 		rows.add("PARTITION", "FROM", "TO", "STEP", "PROGRESS", "REASON")
@@ -110,7 +114,7 @@ func (c *movesListCommand) Run(ctx context.Context, t *terminal, cluster *admin.
 	if limits.Paused {
 		paused = " New moves are paused: run holdfast moves resume to continue."
 	}
-	_, err = fmt.Fprintf(t.out, "%s in progress.%s Limits: %d moves at a time, %d for each node, %s.\n",
+	_, err := fmt.Fprintf(t.out, "%s in progress.%s Limits: %d moves at a time, %d for each node, %s.\n",
 		plural(len(moves.Moves), "move", "moves"), paused,
 		limits.MaxConcurrentMoves, limits.MaxConcurrentMovesPerNode, throttleText(limits.Throttle))
 	return err
@@ -141,8 +145,9 @@ func (c *movesListCommand) watch(ctx context.Context, t *terminal, cluster *admi
 			left = plan.InProgress + len(plan.Moves)
 		}
 
-		quiet++
-		if left > 0 {
+		if left == 0 {
+			quiet++
+		} else {
 			quiet = 0
 		}
 		if !wait.Sleep(ctx, pollInterval) {
@@ -150,7 +155,7 @@ func (c *movesListCommand) watch(ctx context.Context, t *terminal, cluster *admi
 		}
 	}
 
-	display.close()
+	display.close() // remove the bars before printing; closing twice is harmless
 	_, err := fmt.Fprintln(t.out, "No moves left.")
 	return err
 }
@@ -162,9 +167,12 @@ func allowsNewMoves(s partition.RebalanceSettings) bool {
 // progressText describes how much of the snapshot or the log the incoming replica has received. It returns "-" if
 // the move is not copying anything.
 func progressText(move mapjson.Move) string {
+	if move.Step != mapjson.StepCopy {
+		return "-"
+	}
+
 	p := move.Progress
 	switch {
-	case move.Step != mapjson.StepCopy:
 	case p.WaitReason != "":
 		return p.WaitReason
 	case p.TotalBytes > 0:

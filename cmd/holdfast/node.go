@@ -91,10 +91,11 @@ type shutdownFlags struct {
 	ShutdownTimeout time.Duration  `placeholder:"DURATION" default:"10s" help:"Maximum time after --shutdown-delay for handing over partitions and finishing requests. With 0, the node exits immediately."`
 }
 
-// Run runs the node until ctx is done, its disk fails, or the coordinators reject it.
-func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
-	err := errors.Join(
-		c.validate(c.HTTPAddr, c.PeerAddr),
+// validateFlags reports the errors in the flags that dataplane.Config cannot detect, because it treats 0 as the
+// default.
+func (c *nodeCommand) validateFlags() error {
+	return errors.Join(
+		c.validateAddresses(c.HTTPAddr, c.PeerAddr),
 		checkAboveZero("max-cold-reads", c.MaxColdReads),
 		checkAboveZero("expiry-rate", c.ExpiryRate),
 		checkAboveZero("hash-check-interval", c.HashCheckInterval),
@@ -105,13 +106,17 @@ func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 		checkAboveZero("redis-max-keys", c.RedisMaxKeys),
 		checkAboveZero("redis-script-workers", c.RedisScriptWorkers),
 	)
-	if err != nil {
+}
+
+// Run runs the node until ctx is done, its disk fails, or the coordinators reject it.
+func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
+	if err := c.validateFlags(); err != nil {
 		return usageError(err)
 	}
 
 	running, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	log, closeLog := c.open(t, func(l *commandLine) logFlags { return l.Node.logFlags })
+	log, closeLog := c.openLog(t, func(l *commandLine) logFlags { return l.Node.logFlags })
 	defer closeLog()
 
 	config := c.config(log, fail)
@@ -154,7 +159,8 @@ func (c *nodeCommand) runNode(ctx, running context.Context, config dataplane.Con
 	}
 
 	<-running.Done()
-	if ctx.Err() == nil {
+	hasFailed := ctx.Err() == nil // no signal has arrived
+	if hasFailed {
 		return errors.Join(context.Cause(running), closeFailed(node.Close))
 	}
 
@@ -188,12 +194,12 @@ const defaultShutdownDelay = 5 * time.Second
 
 // shutdownDelay returns the value of --shutdown-delay or its default.
 func (c *nodeCommand) shutdownDelay() time.Duration {
-	host, _, _ := net.SplitHostPort(c.HTTPAddr) // validate has checked the address
+	host, _, _ := net.SplitHostPort(c.HTTPAddr) // validateAddresses has checked the address
 	switch {
 	case c.ShutdownDelay != nil:
 		return *c.ShutdownDelay
 	case host == "localhost" || net.ParseIP(host).IsLoopback():
-		return 0
+		return 0 // no load balancer on another machine can reach this node
 	}
 	return defaultShutdownDelay
 }
@@ -226,7 +232,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 			AtomicMultiKey:   c.RedisAtomicMultiKey,
 		},
 
-		Authorization:  c.settings(),
+		Authorization:  c.authorizationSettings(),
 		AllowedHosts:   c.AllowedHosts,
 		AllowedOrigins: c.AllowedOrigins,
 		Insecure:       c.Insecure,

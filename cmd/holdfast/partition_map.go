@@ -52,7 +52,7 @@ type partitionsCommand struct {
 }
 
 // Run lists the partitions.
-func (c *partitionsCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+func (c *partitionsCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
 	only := partition.ID(0)
 	if c.Partition != "" {
 		id, err := partition.ParseID(c.Partition)
@@ -62,7 +62,7 @@ func (c *partitionsCommand) Run(ctx context.Context, t *terminal, server *client
 		only = id
 	}
 
-	response, err := server.Partitions(ctx)
+	response, err := kv.Partitions(ctx)
 	if err != nil {
 		return dataError(err)
 	}
@@ -87,8 +87,8 @@ type locateCommand struct {
 }
 
 // Run shows the partition of a key.
-func (c *locateCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
-	location, err := server.Locate(ctx, c.Key)
+func (c *locateCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
+	location, err := kv.Locate(ctx, c.Key)
 	if err != nil {
 		return dataError(err)
 	}

@@ -19,19 +19,19 @@ import (
 // barWidth is the width of a progress bar, in columns.
 const barWidth = 40
 
+// These name the boolean arguments of mpb's Bar.SetTotal and Bar.Abort.
+const (
+	keepBarRunning = false
+	completeBar    = true
+	eraseBar       = true
+)
+
 // moveDisplay shows moves as progress bars on a terminal. Elsewhere, it prints one line when a move starts and another
 // when it ends.
 type moveDisplay struct {
 	w      io.Writer
 	bars   *mpb.Progress // nil if w is not a terminal
 	active map[partition.ID]*displayedMove
-}
-
-type displayedMove struct {
-	move mapjson.Move
-	rate status.RateEstimator
-	bar  *mpb.Bar
-	text atomic.Pointer[string] // the bar's own goroutine reads the text
 }
 
 func newMoveDisplay(w io.Writer) *moveDisplay {
@@ -52,80 +52,89 @@ func isTerminal(w io.Writer) bool {
 }
 
 // update shows the current moves, and ends those that are gone.
-func (s *moveDisplay) update(moves *mapjson.Moves) {
+func (d *moveDisplay) update(moves *mapjson.Moves) {
 	current := map[partition.ID]bool{}
 	for _, move := range moves.Moves {
 		current[move.Partition] = true
-		known := s.active[move.Partition]
+		known := d.active[move.Partition]
 		if known != nil && known.move.StartVersion != move.StartVersion { // the partition has begun another move
-			s.finished(known)
+			d.showEnd(known)
 			known = nil
 		}
 
 		if known == nil {
 			known = &displayedMove{move: move}
 			known.text.Store(&move.Step) // the bar may be drawn before its first update
-			s.active[move.Partition] = known
-			s.started(known)
+			d.active[move.Partition] = known
+			d.showStart(known)
 		}
 		known.update(move)
 	}
 
-	for id, known := range s.active {
+	for id, known := range d.active {
 		if !current[id] {
-			s.finished(known)
-			delete(s.active, id)
+			d.showEnd(known)
+			delete(d.active, id)
 		}
 	}
 }
 
-func (m *displayedMove) update(move mapjson.Move) {
-	m.move = move
-	text := move.Step
-	if done := progressText(move); done != "-" {
-		text += " " + done + rateText(m.rate.Update(time.Now(), move.Progress))
-	}
-	m.text.Store(&text)
-
-	if m.bar != nil {
-		done, total := status.Done(move.Progress)
-		m.bar.SetTotal(max(1, total), false)
-		m.bar.SetCurrent(done)
-	}
-}
-
-func (s *moveDisplay) started(m *displayedMove) {
-	if s.bars == nil {
-		fmt.Fprintf(s.w, "started %v (%s)\n", m.move.Move, m.move.Reason)
+func (d *moveDisplay) showStart(m *displayedMove) {
+	if d.bars == nil {
+		fmt.Fprintf(d.w, "started %v (%s)\n", m.move.Move, m.move.Reason)
 		return
 	}
-	m.bar = s.bars.AddBar(0,
+	m.bar = d.bars.AddBar(0,
 		mpb.BarRemoveOnComplete(),
 		mpb.PrependDecorators(decor.Name(m.move.String(), decor.WCSyncSpaceR)),
 		mpb.AppendDecorators(decor.Any(func(decor.Statistics) string { return *m.text.Load() }, decor.WCSyncSpaceR)),
 	)
 }
 
-func (s *moveDisplay) finished(m *displayedMove) {
+func (d *moveDisplay) showEnd(m *displayedMove) {
 	if m.bar != nil {
-		m.bar.SetTotal(-1, true) // this completes the bar at its current position
+		m.bar.SetTotal(-1, completeBar) // a negative total stands for the bar's current position
 		return
 	}
-	fmt.Fprintf(s.w, "ended   %v\n", m.move.Move)
+	fmt.Fprintf(d.w, "ended   %v\n", m.move.Move)
 }
 
 // close removes all bars.
-func (s *moveDisplay) close() {
-	for id, m := range s.active {
+func (d *moveDisplay) close() {
+	for id, m := range d.active {
 		if m.bar != nil {
-			m.bar.Abort(true)
+			m.bar.Abort(eraseBar)
 		}
-		delete(s.active, id)
+		delete(d.active, id)
 	}
 
-	if s.bars != nil {
-		s.bars.Wait()
-		s.bars = nil
+	if d.bars != nil {
+		d.bars.Wait()
+		d.bars = nil
+	}
+}
+
+// displayedMove is one move of a moveDisplay.
+type displayedMove struct {
+	move mapjson.Move
+	rate status.RateEstimator
+	bar  *mpb.Bar               // nil without a terminal
+	text atomic.Pointer[string] // the bar's own goroutine reads the text
+}
+
+func (m *displayedMove) update(move mapjson.Move) {
+	m.move = move
+	text := move.Step
+	if copied := progressText(move); copied != "-" { // "-" means that nothing is being copied
+		rate, timeLeft := m.rate.Update(time.Now(), move.Progress)
+		text += " " + copied + rateText(rate, timeLeft)
+	}
+	m.text.Store(&text)
+
+	if m.bar != nil {
+		done, total := status.Done(move.Progress)
+		m.bar.SetTotal(max(1, total), keepBarRunning)
+		m.bar.SetCurrent(done)
 	}
 }
 

@@ -27,17 +27,16 @@ func (c *recoverMapCommand) Run(ctx context.Context, t *terminal, cluster *admin
 	if preview.Done { // an earlier command with this operation ID was applied
 		return c.printRecovered(t, preview)
 	}
-	if c.DryRun && c.JSON {
-		return printJSON(t.out, preview)
+	if c.DryRun {
+		if c.JSON {
+			return printJSON(t.out, preview)
+		}
+		printMapRecovery(t.out, preview)
+		return checkReports(preview)
 	}
 
-	// The preview is the output of a dry run, but only part of the prompt otherwise.
-	out := t.err
-	if c.DryRun {
-		out = t.out
-	}
-	printMapRecovery(out, preview)
-	if err := checkReports(preview); err != nil || c.DryRun {
+	printMapRecovery(t.err, preview) // here the preview is part of the prompt, not the output
+	if err := checkReports(preview); err != nil {
 		return err
 	}
 	if !c.Yes {

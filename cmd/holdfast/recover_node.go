@@ -47,8 +47,7 @@ func (c *recoverNodeCommand) Run(ctx context.Context, t *terminal, cluster *admi
 		c.Node+" may start with that data directory. Its replicas are updated from others that are in sync")
 }
 
-// acceptAll accepts every node that is waiting because its address has changed. It skips nodes with conflicting
-// histories or several data directories, because each of those requires an individual decision.
+// acceptAll accepts every node that is waiting because its address has changed.
 func (c *recoverNodeCommand) acceptAll(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	current, err := cluster.Status(ctx)
 	if err != nil {
@@ -58,20 +57,7 @@ func (c *recoverNodeCommand) acceptAll(ctx context.Context, t *terminal, cluster
 		return exitErrorf(exitNotApplied, "no coordinator responds, so nothing was changed; name one with --server")
 	}
 
-	directories := map[partition.NodeID]int{}
-	for _, start := range current.WaitingStarts {
-		directories[start.Node]++
-	}
-	var starts []state.UnsettledIncarnation
-	for _, start := range current.WaitingStarts {
-		if start.Conflicting || directories[start.Node] > 1 {
-			fmt.Fprintf(t.err, "%s with store %v is left out: see holdfast status\n", start.Node, start.Store)
-			continue
-		}
-		starts = append(starts, start)
-		fmt.Fprintf(t.err, "%s runs at %s\n", start.Node, start.PeerAddr)
-	}
-
+	starts := previewAcceptable(t, current.WaitingStarts)
 	if len(starts) > 0 && !c.Yes {
 		fmt.Fprintln(t.err, "The processes at the earlier addresses must be permanently stopped. "+
 			"If they are running, these nodes are a copy of the cluster.")
@@ -89,4 +75,23 @@ func (c *recoverNodeCommand) acceptAll(ctx context.Context, t *terminal, cluster
 		results = append(results, done)
 	}
 	return c.printResult(t, results, "Accepted "+plural(len(results), "node", "nodes")+".")
+}
+
+// previewAcceptable prints the waiting nodes, and returns those that --all accepts. It skips nodes with conflicting
+// histories or several data directories, because each of those requires an individual decision.
+func previewAcceptable(t *terminal, waiting []state.UnsettledIncarnation) (acceptable []state.UnsettledIncarnation) {
+	directories := map[partition.NodeID]int{}
+	for _, start := range waiting {
+		directories[start.Node]++
+	}
+
+	for _, start := range waiting {
+		if start.Conflicting || directories[start.Node] > 1 {
+			fmt.Fprintf(t.err, "%s with store %v is left out: see holdfast status\n", start.Node, start.Store)
+			continue
+		}
+		acceptable = append(acceptable, start)
+		fmt.Fprintf(t.err, "%s runs at %s\n", start.Node, start.PeerAddr)
+	}
+	return acceptable
 }

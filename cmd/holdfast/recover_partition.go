@@ -27,8 +27,9 @@ const tornTransactionsText = "If writes are lost, half of a transaction across p
 
 // Run brings one waiting partition, or all of them, back into service.
 func (c *recoverPartitionCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	hasPartition := c.Partition != ""
 	switch {
-	case c.All == (c.Partition != ""): // an unset shell variable must not mean all partitions
+	case c.All == hasPartition: // both or neither; an unset shell variable must not mean all partitions
 		return usageErrorf("give either a partition or --all")
 	case c.All && c.AllowDataLoss:
 		return c.recoverAllUnsafely(ctx, t, cluster)
@@ -79,6 +80,7 @@ func (c *recoverPartitionCommand) recoverAll(ctx context.Context, t *terminal, c
 		promoted, err := c.forPartition(cluster, p.ID).RecoverPartition(ctx, p.ID, partition.NodeID(c.Node))
 		switch {
 		case errors.Is(err, admin.ErrRejected):
+			// Without the partition's name, equal reasons can be printed together.
 			reasons[p.ID] = strings.TrimPrefix(err.Error(), fmt.Sprintf("recover %v: ", p.ID))
 		case err != nil:
 			return fmt.Errorf("stopped after %s: %w", plural(len(results), "partition", "partitions"), err)
@@ -87,10 +89,29 @@ func (c *recoverPartitionCommand) recoverAll(ctx context.Context, t *terminal, c
 		}
 	}
 
-	// Report a rejection only if the partition has not recovered on its own in the meantime.
-	if waiting, err = cluster.WaitingPartitions(ctx); err != nil {
+	anyRejected, err := printRemainingRejections(ctx, t, cluster, reasons)
+	if err != nil {
 		return err
 	}
+
+	for i, promoted := range results {
+		if results[i], err = c.acceptLog(ctx, cluster, promoted); err != nil {
+			return err
+		}
+	}
+	return c.printRecoveries(t, results, anyRejected)
+}
+
+// printRemainingRejections prints why recoveries were rejected, except for partitions that have recovered on their own
+// in the meantime. It reports whether it printed any.
+func printRemainingRejections(
+	ctx context.Context, t *terminal, cluster *admin.Client, reasons map[partition.ID]string,
+) (anyRejected bool, err error) {
+	waiting, err := cluster.WaitingPartitions(ctx)
+	if err != nil {
+		return false, err
+	}
+
 	rejections := newPartitionGroups()
 	for _, p := range waiting {
 		if reason, isRejected := reasons[p.ID]; isRejected {
@@ -98,13 +119,7 @@ func (c *recoverPartitionCommand) recoverAll(ctx context.Context, t *terminal, c
 		}
 	}
 	rejections.print(t, "rejected: ")
-
-	for i, promoted := range results {
-		if results[i], err = c.acceptLog(ctx, cluster, promoted); err != nil {
-			return err
-		}
-	}
-	return c.printRecoveries(t, results, len(rejections.texts) > 0)
+	return len(rejections.texts) > 0, nil
 }
 
 // acceptLog completes a recovery and returns its final result. If the promoted replica's node had crashed, the replica
@@ -183,7 +198,8 @@ func (c *recoverPartitionCommand) previewAll(
 		preview, err := c.forPartition(cluster, p.ID).PreviewUnsafeRecovery(ctx, p.ID, partition.NodeID(c.Node))
 		switch {
 		case errors.Is(err, admin.ErrRejected):
-			rejections.add(strings.TrimPrefix(err.Error(), fmt.Sprintf("recover %v with data loss: ", p.ID)), p.ID)
+			reason := strings.TrimPrefix(err.Error(), fmt.Sprintf("recover %v with data loss: ", p.ID))
+			rejections.add(reason, p.ID)
 		case err != nil:
 			return nil, false, err
 		case preview.Node == p.AbsentPrimary:

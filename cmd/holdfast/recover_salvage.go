@@ -47,6 +47,7 @@ func (c *recoverSalvageCommand) Run(ctx context.Context, t *terminal) (err error
 			return usageErrorf("--uncertain: want a new file: %w", openErr)
 		}
 		defer func() {
+			// A failed close replaces the result, because an exitCode in it would suppress the message.
 			if closeErr := file.Close(); closeErr != nil {
 				err = closeErr
 			}
@@ -60,7 +61,11 @@ func (c *recoverSalvageCommand) Run(ctx context.Context, t *terminal) (err error
 	if err := errors.Join(out.certain.finish(), out.uncertain.finish()); err != nil {
 		return err
 	}
+	return c.printSummary(t, &out)
+}
 
+// printSummary counts the salvaged values. It exits with exitDegraded if there was a warning.
+func (c *recoverSalvageCommand) printSummary(t *terminal, out *salvageOutput) error {
 	certain := plural(out.certain.keys, "value is certain", "values are certain")
 	fmt.Fprintf(t.err, "%s, %d uncertain.\n", certain, out.uncertain.keys)
 	if out.uncertain.keys > 0 && c.Uncertain == "" {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,7 +88,10 @@ func parseCommand(line *commandLine, t *terminal) (*kong.Context, error) {
 	}
 	parsed, err := parser.Parse(t.args)
 	if err != nil {
-		return nil, cmp.Or(checkOldRecover(withoutConfigFlag(t.args)), err)
+		if advice := checkOldRecover(withoutConfigFlag(t.args)); advice != nil {
+			return nil, advice
+		}
+		return nil, err
 	}
 
 	ignored := ignoredFlags(parsed)
@@ -112,7 +114,13 @@ func runParsed(ctx context.Context, t *terminal, parsed *kong.Context, transport
 	if isOffline(command) {
 		return parsed.Run(t, (*client.Client)(nil))
 	}
+	return runClientCommand(ctx, t, parsed, command, transport)
+}
 
+// runClientCommand connects to the command's cluster, runs the command, and adds advice to its error.
+func runClientCommand(
+	ctx context.Context, t *terminal, parsed *kong.Context, command clientCommand, transport http.RoundTripper,
+) error {
 	chosen, err := applyTarget(ctx, t, parsed, command.credentials())
 	if err != nil {
 		return err
@@ -184,7 +192,7 @@ func onlyCommand(args []string) kong.Option {
 	}
 
 	if !isNamed {
-		return kong.IgnoreFields()
+		return kong.IgnoreFields() // keep all commands
 	}
 	return kong.IgnoreFields(`^commandLine\.(` + strings.Join(others, "|") + `)$`)
 }
@@ -214,20 +222,4 @@ func usageHint(err error) string {
 		return fmt.Sprintf("; put arguments that begin with - after --: %s -- ...", selected.FullPath())
 	}
 	return ""
-}
-
-// decodeRawString takes a string from the command line byte for byte. kong's own decoder goes
-// through JSON, which changes keys and values that are not UTF-8.
-func decodeRawString(ctx *kong.DecodeContext, target reflect.Value) error {
-	token, err := ctx.Scan.PopValue("string")
-	if err != nil {
-		return err
-	}
-
-	text := token.String()
-	if ctx.Value.IsSlice() {
-		text = strings.TrimSpace(text) // "a:1, b:2"
-	}
-	target.SetString(text)
-	return nil
 }

@@ -46,15 +46,15 @@ func (f addressFlags) machine(peer string) string {
 	if f.Machine != "" || transport.IsLoopback(peer) {
 		return f.Machine
 	}
-	host, _, _ := net.SplitHostPort(peer) // validate has checked the address
+	host, _, _ := net.SplitHostPort(peer) // validateAddresses has checked the address
 	return strings.ToLower(host)
 }
 
-// validate reports all errors in the flags.
-func (f addressFlags) validate(http, peer string) error {
+// validateAddresses reports all errors in the flags, given the addresses that the server listens on.
+func (f addressFlags) validateAddresses(httpAddr, peerAddr string) error {
 	return errors.Join(
-		validateAddressPair("http-addr", http, "advertise-http-addr", f.AdvertiseHTTPAddr),
-		validateAddressPair("peer-addr", peer, "advertise-peer-addr", f.AdvertisePeerAddr),
+		validateAddressPair("http-addr", httpAddr, "advertise-http-addr", f.AdvertiseHTTPAddr),
+		validateAddressPair("peer-addr", peerAddr, "advertise-peer-addr", f.AdvertisePeerAddr),
 		checkAboveZero("http-idle-timeout", f.HTTPIdleTimeout))
 }
 
@@ -130,23 +130,33 @@ func warnInsecure(log *slog.Logger) {
 	_ = log.Handler().Handle(context.Background(), warning) // our handler never fails
 }
 
+// validateSecurity checks that the flags can be combined.
+func (f securityFlags) validateSecurity() error {
+	hasCerts := f.CertsDir != ""
+	switch {
+	case !hasCerts && f.ClusterName != "":
+		return usageErrorf("--cluster-name needs --certs-dir")
+	case hasCerts && f.Insecure:
+		return usageErrorf("--insecure and --certs-dir are mutually exclusive")
+	case hasCerts && f.ClusterName == "":
+		return usageErrorf("--certs-dir needs --cluster-name, the name of the cluster in its certificates")
+	}
+	return nil
+}
+
 // openCertificates opens the server's certificates, which must cover the advertised addresses, and reloads them on
 // SIGHUP. The store is nil without --certs-dir. The caller calls closeStore after the server has stopped.
 func (f securityFlags) openCertificates(
 	role certs.Role, id string, log *slog.Logger, registry prometheus.Registerer, advertised ...string,
 ) (store *certs.Store, closeStore func(), err error) {
-	switch {
-	case f.CertsDir == "" && f.ClusterName != "":
-		return nil, nil, usageErrorf("--cluster-name needs --certs-dir")
-	case f.CertsDir == "" && f.Insecure:
-		warnInsecure(log)
+	if err := f.validateSecurity(); err != nil {
+		return nil, nil, err
+	}
+	if f.CertsDir == "" {
+		if f.Insecure {
+			warnInsecure(log)
+		}
 		return nil, func() {}, nil
-	case f.CertsDir == "":
-		return nil, func() {}, nil
-	case f.Insecure:
-		return nil, nil, usageErrorf("--insecure and --certs-dir are mutually exclusive")
-	case f.ClusterName == "":
-		return nil, nil, usageErrorf("--certs-dir needs --cluster-name, the name of the cluster in its certificates")
 	}
 
 	var hosts []string
@@ -183,8 +193,9 @@ type authorizationFlags struct {
 	RBACPolicyTimeout time.Duration `placeholder:"DURATION" default:"0" help:"Time without contact with the coordinators after which tokens are rejected with status 503, because they may have been revoked. With 0, they remain valid."`
 }
 
-// settings converts the flags. It leaves Enabled unset, because certificates turn authorization on by themselves.
-func (f authorizationFlags) settings() httpaccess.Settings {
+// authorizationSettings converts the flags. It leaves Enabled unset, because certificates turn authorization on by
+// themselves.
+func (f authorizationFlags) authorizationSettings() httpaccess.Settings {
 	s := httpaccess.Settings{AuditLog: f.AuditLog, PolicyTimeout: f.RBACPolicyTimeout}
 	for _, n := range f.TrustedProxies {
 		s.TrustedProxies = append(s.TrustedProxies, netip.Prefix(n))
@@ -198,9 +209,9 @@ type logFlags struct {
 	LogFormat string     `placeholder:"FORMAT" default:"text" enum:"text,json" help:"Format of the log."`
 }
 
-// open opens the server's log. From then on, the server survives the loss of its terminal or of the log's reader.
+// openLog opens the server's log. From then on, the server survives the loss of its terminal or of the log's reader.
 // SIGHUP parses the configuration again to reload the log level, which flags extracts from the result.
-func (f logFlags) open(t *terminal, flags func(*commandLine) logFlags) (log *slog.Logger, closeLog func()) {
+func (f logFlags) openLog(t *terminal, flags func(*commandLine) logFlags) (log *slog.Logger, closeLog func()) {
 	signal.Ignore(syscall.SIGPIPE)
 	logger := logging.New(t.err, f.LogLevel, f.LogFormat == "json")
 	for _, err := range t.ignoredFlags {

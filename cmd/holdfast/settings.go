@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,7 +41,8 @@ func (c *settingsListCommand) Run(ctx context.Context, t *terminal, cluster *adm
 		return err
 	}
 
-	if left := partitionsLeft(s, true); left != "" {
+	const withReplicas = true
+	if left := partitionsLeft(s, withReplicas); left != "" {
 		fmt.Fprintf(t.out, "Partitions: %s.\n", left)
 	}
 	return nil
@@ -56,6 +56,7 @@ func minInSyncText(s partition.Settings) string {
 }
 
 // partitionsLeft describes the partitions that do not comply with the settings yet. It returns "" if all do.
+// Their numbers of replicas count only if withReplicas is set.
 func partitionsLeft(s *mapjson.Settings, withReplicas bool) string {
 	var parts []string
 	if withReplicas && s.TooFewReplicas > 0 {
@@ -87,6 +88,8 @@ func (c *settingsSetCommand) Run(ctx context.Context, t *terminal, cluster *admi
 	if err != nil {
 		return err
 	}
+
+	// expect-nodes matters only before the partitions are placed, so there is nothing to wait for.
 	if c.Detach || change.ExpectNodes != nil {
 		text := fmt.Sprintf("%s is set to %s. To follow the change: holdfast settings", c.Name, c.Value)
 		return c.printResult(t, done, text)
@@ -152,10 +155,12 @@ func (c *settingsSetCommand) wait(
 	for {
 		s, err := cluster.Settings(ctx)
 		switch {
-		case err != nil && time.Since(respondedAt) > c.Timeout:
-			return nil, c.waitError(err)
-		case err != nil, s.Version < version:
-		// The coordinator is unreachable or lagging, so try again.
+		case err != nil:
+			if time.Since(respondedAt) > c.Timeout {
+				return nil, c.waitError(err)
+			}
+		case s.Version < version:
+			// This coordinator is lagging, so try again.
 		case !isInEffect(change, s.Settings):
 			return nil, fmt.Errorf("%s has a different value now, because %w", c.Name, admin.ErrSuperseded)
 		default:
@@ -165,12 +170,16 @@ func (c *settingsSetCommand) wait(
 			if !allComply {
 				version = s.Version
 			}
-			left := partitionsLeft(s, change.ReplicationFactor != nil)
+			withReplicas := change.ReplicationFactor != nil
+			left := partitionsLeft(s, withReplicas)
 			allComply = left == ""
 			if allComply && s.AdoptedVersion >= version {
 				return &s.Settings, nil
 			}
-			progress.show(cmp.Or(left, "some primaries have not adopted the change"))
+			if allComply {
+				left = "some primaries have not adopted the change"
+			}
+			progress.show(left)
 		}
 
 		if !wait.Sleep(ctx, pollInterval) {

@@ -26,19 +26,23 @@ func (c *statusCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cli
 	}
 
 	if c.JSON {
-		err = printJSON(t.out, s)
+		if err := printJSON(t.out, s); err != nil {
+			return err
+		}
 	} else {
 		printStatus(t.out, s)
 	}
-	if err == nil && s.IsDegraded() {
+
+	if s.IsDegraded() {
 		return exitCode(exitDegraded)
 	}
-	return err
+	return nil
 }
 
 func printStatus(w io.Writer, s *status.Status) {
 	c := &s.Cluster
-	if c.ID != "" {
+	clusterExists := c.ID != ""
+	if clusterExists {
 		fmt.Fprintf(w, "Cluster %s, application %s, cluster version %d, map version %d\n\n",
 			c.ID, c.Application, c.ClusterVersion, c.MapVersion)
 	}
@@ -49,7 +53,7 @@ func printStatus(w io.Writer, s *status.Status) {
 		fmt.Fprintf(w, "%-12s  %s\n", title, nodeState(&s.Nodes[i]))
 		title = ""
 	}
-	if c.ID != "" {
+	if clusterExists {
 		fmt.Fprintf(w, "Partitions    %d with %s each; a write needs %d in sync\n", s.Served.Partitions,
 			plural(c.Settings.ReplicationFactor, "replica", "replicas"), c.Settings.MinInSync)
 	}
@@ -91,13 +95,13 @@ func printFinding(w io.Writer, f *status.Finding) {
 
 func coordinatorStates(c *mapjson.Cluster) string {
 	var states []string
-	for _, one := range c.Coordinators {
-		text := cmp.Or(one.ID, one.PeerAddr)
+	for _, member := range c.Coordinators {
+		text := cmp.Or(member.ID, member.PeerAddr)
 		switch {
-		case one.ID != "" && one.ID == c.Leader:
+		case member.ID != "" && member.ID == c.Leader:
 			text += " (leader)"
-		case one.State != "follower" && one.State != "leader":
-			text += " (" + one.State + ")"
+		case member.State != "follower" && member.State != "leader": // only an unusual state is worth printing
+			text += " (" + member.State + ")"
 		}
 		states = append(states, text)
 	}

@@ -38,7 +38,7 @@ type target struct {
 	identity certs.Config // identity.Dir is empty if the cluster uses no certificates
 	hint     string       // advice for the user if no server accepts a connection
 
-	hasDefault bool // one of the servers listens at defaultServer
+	listensAtDefault bool // one of the servers listens at defaultServer
 }
 
 // userConfigDir returns the directory that stores the user's clusters, or "" if it is unknown. The location is the
@@ -88,16 +88,21 @@ func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f crede
 	if f.Cluster != "" {
 		clusterSource = sourceOf(parsed, flags["cluster"])
 	}
-	overridesCluster := func(flag *kong.Flag) bool { return sourceOf(parsed, flag) >= max(clusterSource, fromFile) }
+	overridesCluster := func(flag *kong.Flag) bool {
+		from := sourceOf(parsed, flag)
+		return from != fromDefault && from >= clusterSource
+	}
 	hasServer := overridesCluster(server)
 	hasCerts := overridesCluster(flags["certs-dir"])
 
 	switch {
 	case f.Cluster != "":
 		chosen, err = t.namedTarget(f.Cluster)
-	case hasServer && !hasCerts:
+	case hasCerts:
+		// The user has supplied the certificates, so no installed cluster is involved.
+	case hasServer:
 		chosen = t.targetWithServer(server.Target.Interface().([]string))
-	case !hasServer && !hasCerts:
+	default:
 		chosen, err = t.onlyTarget(ctx)
 	}
 	if err != nil {
@@ -144,7 +149,7 @@ func (t *terminal) namedTarget(name string) (target, error) {
 	chosen := target{identity: certs.Config{Dir: dir, Role: certs.Client}}
 	if k := c.Kubernetes; k != nil {
 		chosen.servers = []string{defaultServer}
-		chosen.hasDefault = true
+		chosen.listensAtDefault = true
 		chosen.hint = fmt.Sprintf("Cluster %s runs in Kubernetes. "+
 			"Forward its port: kubectl port-forward -n %s service/holdfast 7070", name, k.Namespace)
 		return chosen, nil
@@ -155,7 +160,7 @@ func (t *terminal) namedTarget(name string) (target, error) {
 		bundle.Addresses(c.Coordinators, bundle.CoordinatorPort),
 	)
 	chosen.nodes = len(c.Nodes)
-	chosen.hasDefault = slices.Contains(chosen.servers, defaultServer)
+	chosen.listensAtDefault = slices.Contains(chosen.servers, defaultServer)
 	chosen.hosts = hostsOf(chosen.servers)
 	chosen.hint = fmt.Sprintf("The servers of cluster %s are in %s. "+
 		"Check that their bundles are installed, and that firewalls allow these ports.",
@@ -173,23 +178,22 @@ func (t *terminal) targetWithServer(servers []string) target {
 		return target{}
 	}
 
-	hasHosts := func(c target) bool {
-		return !slices.ContainsFunc(hosts, func(host string) bool { return !slices.Contains(c.hosts, host) })
-	}
 	var found []target
 	for _, name := range t.clusterNames() {
-		if c, err := t.namedTarget(name); err == nil && hasHosts(c) {
+		if c, err := t.namedTarget(name); err == nil && c.hasHosts(hosts) {
 			found = append(found, c)
 		}
 	}
 
-	if own, err := t.machineTarget(); len(found) == 0 && err == nil && hasHosts(own) {
-		return own
+	switch len(found) {
+	case 0:
+		if own, err := t.machineTarget(); err == nil && own.hasHosts(hosts) {
+			return own
+		}
+	case 1:
+		return found[0]
 	}
-	if len(found) != 1 {
-		return target{}
-	}
-	return found[0]
+	return target{}
 }
 
 // hostsOf returns the hosts of the valid addresses.
@@ -205,6 +209,8 @@ func hostsOf(servers []string) (hosts []string) {
 
 // onlyTarget returns the user's only cluster, or else the servers of this machine.
 func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
+	// An error is returned last, because an installed cluster makes that of the machine irrelevant, and because an
+	// ambiguity takes precedence.
 	own, err := t.machineTarget()
 	chosen := own
 	ambiguity := "a command without flags may mean this machine's servers, or another one at " + defaultServer +
@@ -212,6 +218,7 @@ func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
 
 	switch names := t.clusterNames(); len(names) {
 	case 0:
+		// Keep this machine's servers.
 	case 1:
 		if len(own.servers) > 0 && own.identity.Cluster != names[0] {
 			return target{}, fmt.Errorf(
@@ -227,7 +234,7 @@ func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
 	}
 
 	// A command that is meant for holdfast dev must not change a production cluster.
-	isDefaultKnown := chosen.hasDefault || own.hasDefault
+	isDefaultKnown := chosen.listensAtDefault || own.listensAtDefault
 	if len(chosen.servers) > 0 && !isDefaultKnown && t.acceptsConnections(ctx, defaultServer) {
 		return target{}, errors.New(ambiguity)
 	}
@@ -285,39 +292,50 @@ func readMachineConfig(path string) (bundle.Config, error) {
 // server, which grants them the viewer role.
 func targetOfConfig(config bundle.Config) target {
 	own := target{hint: "This machine's servers are not running. To see why, run: " + showLog}
-	add := func(s *bundle.ServerConfig, role certs.Role, port string) {
-		if len(own.servers) == 0 && s.CertsDir != "" {
-			own.identity = certs.Config{Dir: s.CertsDir, Cluster: s.ClusterName, Role: role, Name: s.ID}
-			if s.ClusterName == "" { // the name is configured elsewhere, so commands can use only the server's ca.crt
-				own.identity = certs.Config{Dir: s.CertsDir, Role: certs.Client}
-			}
-		}
-
-		address := cmp.Or(s.AdvertiseHTTPAddr, s.HTTPAddr, ":"+port)
-		if host, port, err := net.SplitHostPort(address); err == nil && isUnspecified(host) {
-			address = net.JoinHostPort("127.0.0.1", port)
-		}
-		own.servers = append(own.servers, address)
-	}
-
 	if config.Node != nil {
-		add(config.Node, certs.Node, bundle.NodePort)
+		own.addServer(config.Node, certs.Node, bundle.NodePort)
 		own.nodes = 1
 		// An invalid address is for the node to report.
 		host, port, _ := net.SplitHostPort(cmp.Or(config.Node.HTTPAddr, defaultServer))
 		listensOnLoopback := isUnspecified(host) || host == "127.0.0.1" || host == "localhost"
-		own.hasDefault = listensOnLoopback && port == bundle.NodePort
+		own.listensAtDefault = listensOnLoopback && port == bundle.NodePort
 	}
 	if config.Coordinator != nil {
-		add(config.Coordinator, certs.Coordinator, bundle.CoordinatorPort)
+		own.addServer(config.Coordinator, certs.Coordinator, bundle.CoordinatorPort)
 	}
 
 	own.hosts = hostsOf(own.servers)
 	return own
 }
 
+// addServer adds a server of this machine. The first server also supplies the identity.
+func (c *target) addServer(s *bundle.ServerConfig, role certs.Role, defaultPort string) {
+	if len(c.servers) == 0 && s.CertsDir != "" {
+		c.identity = certs.Config{Dir: s.CertsDir, Cluster: s.ClusterName, Role: role, Name: s.ID}
+		if s.ClusterName == "" { // the name is configured elsewhere, so commands can use only the server's ca.crt
+			c.identity = certs.Config{Dir: s.CertsDir, Role: certs.Client}
+		}
+	}
+
+	address := cmp.Or(s.AdvertiseHTTPAddr, s.HTTPAddr, ":"+defaultPort)
+	if host, port, err := net.SplitHostPort(address); err == nil && isUnspecified(host) {
+		address = net.JoinHostPort("127.0.0.1", port)
+	}
+	c.servers = append(c.servers, address)
+}
+
+// hasHosts reports whether all of the hosts belong to the cluster.
+func (c *target) hasHosts(hosts []string) bool {
+	for _, host := range hosts {
+		if !slices.Contains(c.hosts, host) {
+			return false
+		}
+	}
+	return true
+}
+
 // explain adds advice to errors that result from the choice of this target.
-func (c target) explain(err error) error {
+func (c *target) explain(err error) error {
 	netErr, isNetErr := errors.AsType[*net.OpError](err)
 	status := responseStatus(err)
 	actsAsServer := c.identity.Cluster != "" // only a server's identity names its cluster

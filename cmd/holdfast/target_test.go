@@ -196,7 +196,7 @@ func TestServersAcceptTheConfigurationOfBundles(t *testing.T) {
 			return line
 		}
 		node := parse("node").Node
-		if err := node.validate(node.HTTPAddr, node.PeerAddr); err != nil {
+		if err := node.validateAddresses(node.HTTPAddr, node.PeerAddr); err != nil {
 			t.Error(err)
 		}
 		if node.Zone != zone || node.ClusterName != "007" || node.RedisAddr == "" || node.Coordinators[0] != "[2001:db8::1]:7081" {

@@ -126,7 +126,8 @@ func (t *table) add(cells ...any) { *t = append(*t, cells) }
 
 // print aligns the columns, and prints "-" for an empty cell.
 func (t table) print(w io.Writer) error {
-	aligned := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	const columnGap = 2
+	aligned := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	for _, row := range t {
 		cells := make([]string, len(row))
 		for i, cell := range row {

@@ -89,6 +89,12 @@ func partitionList(ids []partition.ID) string {
 	return text
 }
 
+// explainRead describes the route of a request that stored nothing.
+func explainRead(r client.ResponseInfo) string { return explainRoute(r, false /* wrote */) }
+
+// explainWrite describes the route of a write, including the nodes that stored it.
+func explainWrite(r client.ResponseInfo) string { return explainRoute(r, true /* wrote */) }
+
 // explainRoute describes the route of a request, for the flag -v. The route "n4 > n2 (primary) > n1, n3"
 // becomes: received by n4, which has no replica of partition-12; forwarded to n2, the primary; stored on
 // n2, n1 and n3; 1.2 ms.

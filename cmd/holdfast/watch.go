@@ -36,25 +36,25 @@ type watchedEvent struct {
 }
 
 // Run prints changes until the user stops the command. If a node fails, the watch resumes on another one.
-func (c *watchCommand) Run(ctx context.Context, t *terminal, named *client.Client, cluster *admin.Client) error {
+func (c *watchCommand) Run(ctx context.Context, t *terminal, configured *client.Client, cluster *admin.Client) error {
 	if c.Key != nil && c.Prefix != "" {
 		return usageErrorf("--key and --prefix are mutually exclusive; give one of them")
 	}
-	server, err := withFallbackNodes(ctx, named, cluster.DataConfig())
+	kv, err := withFallbackNodes(ctx, configured, cluster.DataConfig())
 	if err != nil {
 		return err
 	}
-	defer server.Close()
+	defer kv.Close()
 
 	out := bufio.NewWriter(t.out)
-	for e, err := range c.events(ctx, server) {
+	for e, err := range c.events(ctx, kv) {
 		if ctx.Err() != nil { // the user has stopped the command
 			break
 		}
-		if err == nil {
-			err = c.print(t, out, &e)
-		}
 		if err != nil {
+			return errors.Join(dataError(err), out.Flush())
+		}
+		if err := c.print(t, out, &e); err != nil {
 			return errors.Join(dataError(err), out.Flush())
 		}
 	}
@@ -62,9 +62,9 @@ func (c *watchCommand) Run(ctx context.Context, t *terminal, named *client.Clien
 }
 
 // withFallbackNodes returns a client that falls back to the cluster's other nodes if those in config fail.
-func withFallbackNodes(ctx context.Context, named *client.Client, config client.Config) (*client.Client, error) {
+func withFallbackNodes(ctx context.Context, configured *client.Client, config client.Config) (*client.Client, error) {
 	// If the nodes cannot be listed, the watch itself reports the problem.
-	if nodes, err := named.Nodes(ctx); err == nil {
+	if nodes, err := configured.Nodes(ctx); err == nil {
 		scheme, _, _ := strings.Cut(config.Servers[0], "://")
 		for _, node := range nodes.Nodes {
 			if address := scheme + "://" + node.HTTPAddr; !slices.Contains(config.Servers, address) {
@@ -73,11 +73,11 @@ func withFallbackNodes(ctx context.Context, named *client.Client, config client.
 		}
 	}
 
-	server, err := client.New(config)
-	return server, usageError(err)
+	kv, err := client.New(config)
+	return kv, usageError(err)
 }
 
-func (c *watchCommand) events(ctx context.Context, server *client.Client) iter.Seq2[client.Event, error] {
+func (c *watchCommand) events(ctx context.Context, kv *client.Client) iter.Seq2[client.Event, error] {
 	var options []client.Option
 	if c.Values {
 		options = append(options, client.WithValues())
@@ -87,9 +87,9 @@ func (c *watchCommand) events(ctx context.Context, server *client.Client) iter.S
 	}
 
 	if c.Key != nil {
-		return server.WatchKey(ctx, *c.Key, options...)
+		return kv.WatchKey(ctx, *c.Key, options...)
 	}
-	return server.Watch(ctx, c.Prefix, options...)
+	return kv.Watch(ctx, c.Prefix, options...)
 }
 
 // print writes an event. It flushes changes immediately, but buffers the initial listing.
@@ -104,11 +104,14 @@ func (c *watchCommand) print(t *terminal, out *bufio.Writer, e *client.Event) er
 	} else {
 		err = c.printText(t, out, e)
 	}
-
-	if err == nil && e.Kind != client.EventItem {
-		err = out.Flush()
+	if err != nil {
+		return err
 	}
-	return err
+
+	if e.Kind == client.EventItem {
+		return nil
+	}
+	return out.Flush()
 }
 
 func (c *watchCommand) printText(t *terminal, out *bufio.Writer, e *client.Event) error {
@@ -142,18 +145,18 @@ func newWatchedEvent(e *client.Event, withValue bool) watchedEvent {
 
 	item := newListedItem(&e.Item, withValue && e.Value != nil)
 	out.Key = &item.Key
-	out.listedItem = &item
 	if e.Kind != client.EventItem {
 		out.Partition = &e.Partition
 		out.Sequence = e.Sequence
 	}
 
-	if e.Kind == client.EventDelete {
-		out.listedItem = nil
+	switch {
+	case e.Kind != client.EventDelete:
+		out.listedItem = &item
+	case e.Expired:
+		out.Reason = "expired"
+	default:
 		out.Reason = "deleted"
-		if e.Expired {
-			out.Reason = "expired"
-		}
 	}
 	return out
 }

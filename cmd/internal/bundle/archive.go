@@ -15,6 +15,9 @@ import (
 // can also be unpacked by hand on a machine without systemd.
 type archive map[string][]byte
 
+// archiveRoot is the directory of the files at the top of an archive.
+const archiveRoot = ""
+
 // maxArchiveSize limits how much is read from a file that may not be a bundle at all.
 const maxArchiveSize = 4 << 20
 

@@ -9,7 +9,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/netip"
 	"os"
@@ -187,17 +186,24 @@ func (c *Cluster) addNodes(machines []Server) (added []Server, err error) {
 		c.Nodes = append(c.Nodes, m)
 		added = append(added, m)
 
-		first := c.Nodes[0]
-		if (m.Zone == "") != (first.Zone == "") {
-			return nil, fmt.Errorf("only one of %s and %s has a zone: write HOST=ZONE for all machines, or for none",
-				first.Host, m.Host)
-		}
-		if isLoopback(m) != isLoopback(first) {
-			return nil, fmt.Errorf("only one of %s and %s is a loopback address, which other machines cannot reach",
-				first.Host, m.Host)
+		if err := checkCompatible(c.Nodes[0], m); err != nil {
+			return nil, err
 		}
 	}
 	return added, nil
+}
+
+// checkCompatible returns an error if two machines cannot be in the same cluster.
+func checkCompatible(a, b Server) error {
+	if (a.Zone == "") != (b.Zone == "") {
+		return fmt.Errorf("only one of %s and %s has a zone: write HOST=ZONE for all machines, or for none",
+			a.Host, b.Host)
+	}
+	if isLoopback(a) != isLoopback(b) {
+		return fmt.Errorf("only one of %s and %s is a loopback address, which other machines cannot reach",
+			a.Host, b.Host)
+	}
+	return nil
 }
 
 func isLoopback(s Server) bool { return transport.IsLoopback(net.JoinHostPort(s.Host, NodePort)) }
@@ -219,12 +225,7 @@ func (c *Cluster) placeCoordinators() {
 		size = 1
 	}
 	for _, n := range slices.Concat(firstInZone, others)[:size] {
-		c.Coordinators = append(c.Coordinators, Server{ID: "c" + strings.TrimPrefix(n.ID, "n"), Host: n.Host})
+		id := "c" + strings.TrimPrefix(n.ID, "n") // c4 shares a machine with n4
+		c.Coordinators = append(c.Coordinators, Server{ID: id, Host: n.Host})
 	}
-}
-
-// exists reports whether a path exists. In doubt it returns true, so that the caller's next step reports the error.
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return !errors.Is(err, fs.ErrNotExist)
 }

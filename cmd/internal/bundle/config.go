@@ -77,7 +77,7 @@ func (c *Cluster) configOf(node Server) Config {
 	if c.Partitions != 0 {
 		config.Coordinator.Other["partitions"] = c.Partitions
 	}
-	if len(c.Nodes) < groupSize {
+	if len(c.Nodes) < groupSize { // the default of three replicas would not fit
 		config.Coordinator.Other["replication-factor"] = len(c.Nodes)
 	}
 	return config
@@ -95,7 +95,7 @@ func (c *Cluster) serverConfig(role string, s Server, httpPort, peerPort string)
 		Other:       map[string]any{},
 	}
 
-	if host != s.Host {
+	if host != s.Host { // the server listens on all interfaces
 		config.AdvertiseHTTPAddr = net.JoinHostPort(s.Host, httpPort)
 		config.AdvertisePeerAddr = net.JoinHostPort(s.Host, peerPort)
 	}

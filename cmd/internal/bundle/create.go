@@ -109,12 +109,15 @@ func (r Request) validate() error {
 
 // openCluster loads the description of an existing cluster, or starts that of a new one.
 func (c *creation) openCluster() (err error) {
-	switch {
-	case !c.isNew && c.Partitions != 0:
-		return fmt.Errorf("--partitions applies only to a new cluster, and %s exists", c.dir)
-	case !c.isNew:
+	if !c.isNew {
+		if c.Partitions != 0 {
+			return fmt.Errorf("--partitions applies only to a new cluster, and %s exists", c.dir)
+		}
 		c.cluster, err = Load(c.dir)
 		return err
+	}
+
+	switch {
 	case c.Renew:
 		return fmt.Errorf("this computer has no cluster %s: %s does not exist",
 			c.Name, filepath.Join(c.dir, ClusterFile))
@@ -294,7 +297,7 @@ func (c *creation) addAdmin() error {
 	}
 
 	content := archive{ClusterFile: c.cluster.encode()}
-	if err := c.issue(content, "", certs.Client, adminName); err != nil {
+	if err := c.issue(content, archiveRoot, certs.Client, adminName); err != nil {
 		return err
 	}
 	c.addOutput(adminName+".tar", "administrators", "client "+adminName, content.encode())
@@ -328,8 +331,9 @@ func (c *creation) addToClusterDir(name string, content []byte) {
 	c.files = append(c.files, file{path: filepath.Join(c.dir, name), content: content})
 }
 
-func (c *creation) addOutput(suffix, receiver, description string, content []byte) {
-	path := filepath.Join(c.Out, c.Name+"-"+suffix)
-	c.files = append(c.files, file{path: path, content: content})
-	c.written = append(c.written, Written{File: path, For: receiver, Content: description})
+// addOutput adds a file for Request.Out, along with its entry in Create's result.
+func (c *creation) addOutput(suffix, audience, description string, content []byte) {
+	name := filepath.Join(c.Out, c.Name+"-"+suffix)
+	c.files = append(c.files, file{path: name, content: content})
+	c.written = append(c.written, Written{File: name, For: audience, Content: description})
 }

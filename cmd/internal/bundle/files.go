@@ -45,6 +45,12 @@ func writeAll(files []file) error {
 	return nil
 }
 
+// exists reports whether a path exists. In doubt it returns true, so that the caller's next step reports the error.
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
 // undoLog collects the functions that revert the changes made so far.
 type undoLog []func() error
 
@@ -134,10 +140,16 @@ func (f file) writeAtomically() error {
 
 // makeDir creates the file's directory and its parents, if they are missing.
 func (f file) makeDir(dir string, undo *undoLog) error {
+	_, err := os.Stat(dir)
+	if err == nil {
+		return nil
+	}
 	parent := filepath.Dir(dir)
-	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || dir == parent {
+	isRoot := dir == parent
+	if !errors.Is(err, fs.ErrNotExist) || isRoot {
 		return err
 	}
+
 	if err := f.makeDir(parent, undo); err != nil {
 		return err
 	}

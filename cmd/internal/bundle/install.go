@@ -20,9 +20,9 @@ type Bundle struct {
 	Cluster string // the cluster's name
 	Config  Config
 
-	files    archive
-	settings string // ConfigFile or ClusterFile
-	holders  []holder
+	files        archive
+	settingsFile string // ConfigFile or ClusterFile
+	holders      []holder
 }
 
 // A holder is a server or a client for which the bundle contains a certificate.
@@ -72,7 +72,7 @@ func (b *Bundle) readMachine() (err error) {
 	}
 
 	b.Cluster = b.Config.Node.ClusterName
-	b.settings = ConfigFile
+	b.settingsFile = ConfigFile
 	b.addHolder("node", certs.Node, b.Config.Node.ID)
 	if c := b.Config.Coordinator; c != nil {
 		b.addHolder("coordinator", certs.Coordinator, c.ID)
@@ -87,8 +87,8 @@ func (b *Bundle) readAdmin() error {
 	}
 
 	b.Cluster = c.Name
-	b.settings = ClusterFile
-	b.addHolder("", certs.Client, adminName)
+	b.settingsFile = ClusterFile
+	b.addHolder(archiveRoot, certs.Client, adminName)
 	return nil
 }
 
@@ -133,9 +133,9 @@ func (b *Bundle) certificates(dir string, owners Owners) (files []file) {
 func (b *Bundle) Install(dir string, owners Owners) error {
 	// The settings are written first, so that dir is created with their owner and mode rather than a certificate's.
 	settings := file{
-		path:     filepath.Join(dir, b.settings),
-		content:  b.files[b.settings],
-		isPublic: b.settings == ConfigFile,
+		path:     filepath.Join(dir, b.settingsFile),
+		content:  b.files[b.settingsFile],
+		isPublic: b.settingsFile == ConfigFile,
 	}
 
 	var missing []file
@@ -175,6 +175,7 @@ func (b *Bundle) checkInstalled(h holder, dir string) error {
 	if err != nil {
 		return fmt.Errorf("--renew needs an installed bundle: %w", err)
 	}
+	// The holder's own certificate is listed last, after those of the CAs.
 	if owner := installed[len(installed)-1].Owner; owner != h.identity.String() {
 		return fmt.Errorf("%s has the certificate of %s, but the bundle is for %s", dir, owner, h.identity)
 	}

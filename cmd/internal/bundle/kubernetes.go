@@ -1,7 +1,6 @@
 package bundle
 
 import (
-	"cmp"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -34,8 +33,12 @@ func (c *creation) addSecrets() error {
 		c.cluster.Kubernetes = &Kubernetes{Namespace: c.Namespace, Hosts: c.Hosts}
 	}
 	k := c.cluster.Kubernetes
-	firstNode := k.Nodes
-	k.Nodes = cmp.Or(c.Pods, k.Nodes, groupSize)
+	firstNode := k.Nodes // the nodes before this one have their secrets already
+	if c.Pods != 0 {
+		k.Nodes = c.Pods
+	} else if k.Nodes == 0 {
+		k.Nodes = groupSize // by default, there are as many nodes as coordinators
+	}
 
 	var owners []certs.Identity
 	if c.isNew || c.Renew {
@@ -60,8 +63,8 @@ func (c *creation) addSecrets() error {
 	return nil
 }
 
+// checkKubernetes validates a request for a cluster in Kubernetes.
 func (c *creation) checkKubernetes() error {
-	k := c.cluster.Kubernetes
 	switch {
 	case c.Pods < 0 || c.Pods > maxPods:
 		return fmt.Errorf("--nodes %d: want 1 to %d", c.Pods, maxPods)
@@ -72,10 +75,16 @@ func (c *creation) checkKubernetes() error {
 	case c.isNew && !namespaceName.MatchString(c.Namespace):
 		return fmt.Errorf("--kubernetes %q: want a namespace of up to 63 lower-case letters, digits and '-'",
 			c.Namespace)
-	case c.isNew:
-		return nil
+	case !c.isNew:
+		return c.checkSameDeployment()
+	}
+	return nil
+}
 
-		// A request for an existing cluster must agree with how that cluster was created.
+// checkSameDeployment checks that a request for an existing cluster agrees with how that cluster was created.
+func (c *creation) checkSameDeployment() error {
+	k := c.cluster.Kubernetes
+	switch {
 	case k == nil:
 		return fmt.Errorf("cluster %s runs on machines: give the cluster in Kubernetes another name", c.Name)
 	case c.Namespace != "" && c.Namespace != k.Namespace:
@@ -108,7 +117,7 @@ func (c *creation) secret(owner certs.Identity) (map[string]any, error) {
 	}
 
 	files := archive{}
-	if err := c.issue(files, "", owner.Role, owner.Name, hosts...); err != nil {
+	if err := c.issue(files, archiveRoot, owner.Role, owner.Name, hosts...); err != nil {
 		return nil, err
 	}
 

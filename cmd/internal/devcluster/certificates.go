@@ -37,9 +37,11 @@ func CreateCertificates(dir string, l *Layout) (clientDir string, err error) {
 		identityIn[certificatesPath(dir, s.Name)] = certs.Identity{Role: certs.Node, Name: s.Name}
 	}
 
+	const overwrite = false // the old certificates were removed above
+	var extraHosts []string // every certificate covers localhost anyway
 	for path, identity := range identityIn {
 		identity.Cluster = clusterName
-		if _, err := authority.Write(path, identity, nil, ca.DefaultLeafLifetime, false); err != nil {
+		if _, err := authority.Write(path, identity, extraHosts, ca.DefaultLeafLifetime, overwrite); err != nil {
 			return "", err
 		}
 	}

@@ -107,12 +107,13 @@ func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
 		return fmt.Errorf("coordinator %s: %w", a.Name, err)
 	}
 
-	c.coordinators = append(c.coordinators, server{a.Name, func() error {
+	closeCoordinator := func() error {
 		// A disk that hangs must not keep the process from exiting.
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), coordinator.CloseTimeout)
 		defer cancel()
 		return running.Close(closing)
-	}})
+	}
+	c.coordinators = append(c.coordinators, server{name: a.Name, close: closeCoordinator})
 	return nil
 }
 
@@ -128,9 +129,12 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 		if c.cfg.Redis {
 			c.addRedis(&config, i)
 		}
-		if config.Certificates, errs[i] = c.openCertificates(certs.Node, a.Name, config.Registerer); errs[i] != nil {
+		certificates, err := c.openCertificates(certs.Node, a.Name, config.Registerer)
+		if err != nil {
+			errs[i] = err
 			continue
 		}
+		config.Certificates = certificates
 
 		starting.Go(func() {
 			nodes[i], errs[i] = dataplane.Start(ctx, config)
@@ -143,7 +147,7 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 
 	for i, n := range nodes {
 		if n != nil {
-			c.nodes = append(c.nodes, server{all[i].Name, n.Close})
+			c.nodes = append(c.nodes, server{name: all[i].Name, close: n.Close})
 			c.redisAddrs = append(c.redisAddrs, n.RedisAddr())
 		}
 	}
@@ -160,12 +164,12 @@ func (c *Cluster) addRedis(config *dataplane.Config, index int) {
 		clusterPort = c.cfg.RedisPort + index + dataplane.RedisClusterPortOffset
 	}
 	if clusterPort > math.MaxUint16 {
-		clusterPort = 0
+		clusterPort = 0 // take any free port
 	}
 	config.RedisAddr = loopback(port)
 	config.RedisClusterAddr = loopback(clusterPort)
 
-	// If a Redis port is taken, fall back to the next free one.
+	// If a Redis port is taken, fall back to the next free one. Despite its name, ListenHTTP also opens these ports.
 	wanted := map[string]int{config.RedisAddr: port, config.RedisClusterAddr: clusterPort}
 	config.ListenHTTP = func(addr string) (net.Listener, error) {
 		first, isRedis := wanted[addr]

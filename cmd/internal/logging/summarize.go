@@ -73,6 +73,22 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 		return h.next.Handle(ctx, r)
 	}
 
+	parsed := h.parse(r)
+	if h.hold(parsed, h.next) {
+		return nil
+	}
+	return h.next.Handle(ctx, r)
+}
+
+// A parsedRecord is a record together with what the summarizer needs to know about it.
+type parsedRecord struct {
+	slog.Record
+	groupKey   string      // equal for all records of a recordGroup
+	attributes []slog.Attr // copies that remain valid after Handle returns
+	partition  string      // "" if the record is not about a partition
+}
+
+func (h *handler) parse(r slog.Record) parsedRecord {
 	key := strings.Builder{}
 	fmt.Fprint(&key, r.Level, r.Message, h.scope)
 	attributes := make([]slog.Attr, 0, r.NumAttrs())
@@ -88,11 +104,7 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 		}
 		return true
 	})
-
-	if h.hold(key.String(), h.next, r, attributes, partition) {
-		return nil
-	}
-	return h.next.Handle(ctx, r)
+	return parsedRecord{Record: r, groupKey: key.String(), attributes: attributes, partition: partition}
 }
 
 // snapshotValue converts an arbitrary Go value to text, because the value could change before the summary is written.
@@ -106,40 +118,41 @@ func snapshotValue(v slog.Value) slog.Value {
 
 // hold adds a record to its group for the next summary. It returns false if the caller must write the
 // record now.
-func (s *summarizer) hold(
-	key string, next slog.Handler, record slog.Record, attributes []slog.Attr, partition string,
-) bool {
+func (s *summarizer) hold(record parsedRecord, next slog.Handler) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return false
 	}
 
+	key := record.groupKey
 	g := s.groups[key]
 	if g == nil {
 		g = &recordGroup{}
 		s.groups[key] = g
 		wait := summaryInterval
-		if partition != "" {
+		if record.partition != "" {
 			wait = partitionDelay
 		}
 		g.timer = time.AfterFunc(wait, func() { s.flush(key, g) })
 
 		// Only a record about a partition waits for others, and not if it is an error, which may be the last line
 		// before the process exits.
-		if partition == "" || record.Level >= slog.LevelError {
+		if record.partition == "" || record.Level >= slog.LevelError {
 			return false
 		}
 	}
 
 	g.next = next
-	g.add(record, attributes, partition)
+	g.add(record)
 	return true
 }
 
 // add merges a record into the pending summary. The caller holds the summarizer's lock.
-func (g *recordGroup) add(record slog.Record, attributes []slog.Attr, partition string) {
+func (g *recordGroup) add(record parsedRecord) {
+	attributes := record.attributes
 	if g.pending > 0 {
+		// A summary shows only what is true of all its records, apart from the latest error.
 		attributes = slices.DeleteFunc(attributes, func(a slog.Attr) bool {
 			isError := a.Key == "err" || a.Key == "error"
 			return !isError && !slices.ContainsFunc(g.attributes, a.Equal)
@@ -149,8 +162,8 @@ func (g *recordGroup) add(record slog.Record, attributes []slog.Attr, partition 
 	g.pending++
 	g.last = slog.NewRecord(record.Time, record.Level, record.Message, record.PC)
 	g.attributes = attributes
-	if partition != "" && !slices.Contains(g.partitions, partition) {
-		g.partitions = append(g.partitions, partition)
+	if record.partition != "" && !slices.Contains(g.partitions, record.partition) {
+		g.partitions = append(g.partitions, record.partition)
 	}
 }
 

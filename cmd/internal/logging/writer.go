@@ -39,17 +39,21 @@ func (w *Writer) Write(lines []byte) (int, error) {
 	w.buffer = append(w.buffer, lines...)
 	if w.drained == nil {
 		w.drained = make(chan struct{})
-		go w.write() // the goroutine exits when the buffer is empty
+		go w.drain()
 	}
 	return len(lines), nil
 }
 
 var newline = []byte("\n")
 
-func (w *Writer) write() {
+// drain writes the waiting lines until the buffer is empty.
+func (w *Writer) drain() {
 	for lines := w.take(); len(lines) > 0; lines = w.take() {
-		_, err := w.to.Write(lines)
-		if lost := w.count(lines, err); lost > 0 {
+		if _, err := w.to.Write(lines); err != nil {
+			w.addLost(lines)
+			continue
+		}
+		if lost := w.takeLost(); lost > 0 {
 			w.onLost(lost)
 		}
 	}
@@ -69,17 +73,18 @@ func (w *Writer) take() []byte {
 	return lines
 }
 
-// count records the outcome of a write. After a failure, it counts the lines as lost. After a success, it returns and
-// resets the number of lines lost so far.
-func (w *Writer) count(lines []byte, err error) (lost int) {
+// addLost counts lines that could not be written.
+func (w *Writer) addLost(lines []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err != nil {
-		w.lost += bytes.Count(lines, newline)
-		return 0
-	}
+	w.lost += bytes.Count(lines, newline)
+}
 
-	lost = w.lost
+// takeLost returns and resets the number of lines lost so far.
+func (w *Writer) takeLost() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	lost := w.lost
 	w.lost = 0
 	return lost
 }

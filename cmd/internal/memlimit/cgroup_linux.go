@@ -53,8 +53,11 @@ func cgroupMemoryLimit(root string) (int64, error) {
 
 // stricter returns the lower of two limits, where 0 means no limit.
 func stricter(a, b int64) int64 {
-	if a == 0 || b == 0 {
-		return max(a, b)
+	if a == 0 {
+		return b
+	}
+	if b == 0 {
+		return a
 	}
 	return min(a, b)
 }
@@ -62,10 +65,11 @@ func stricter(a, b int64) int64 {
 // memoryCgroup returns the name of the file that holds memory limits in a mounted hierarchy, and the process's cgroup
 // there. The name is empty if the mount does not control the process's memory.
 func memoryCgroup(m *procfs.MountInfo, groups []procfs.Cgroup) (file, group string) {
-	isMember := func(g procfs.Cgroup) bool { return g.HierarchyID == 0 }
+	var isMember func(procfs.Cgroup) bool
 	switch m.FSType {
 	case "cgroup2":
 		file = "memory.max"
+		isMember = func(g procfs.Cgroup) bool { return g.HierarchyID == 0 } // the ID of v2's only hierarchy
 	case "cgroup":
 		if _, ok := m.SuperOptions["memory"]; !ok {
 			return "", ""

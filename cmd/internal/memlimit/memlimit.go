@@ -32,6 +32,13 @@ func ApplyToNode(c *dataplane.Config, nodes int) error {
 		return err
 	}
 
+	logBudgets(c, limit)
+	setSoftLimit(softLimit(c, limit, nodes))
+	c.OnMap = followClusterSize(*c, limit, nodes, setSoftLimit)
+	return nil
+}
+
+func logBudgets(c *dataplane.Config, limit int64) {
 	limitText := "none"
 	if limit != 0 {
 		limitText = mib(limit)
@@ -42,17 +49,13 @@ func ApplyToNode(c *dataplane.Config, nodes int) error {
 	}
 	attrs = append(attrs, "connections", c.Limits.ConnLimits().MaxConns)
 	c.Logger.Info("memory budgets", attrs...)
-
-	setSoftLimit(softLimit(c, limit, nodes))
-	c.OnMap = followClusterSize(*c, limit, nodes, setSoftLimit)
-	return nil
 }
 
 // followClusterSize returns a callback that accounts for the extra connections when the cluster outgrows the planned
 // number of nodes. It raises the soft limit as far as the cgroup allows. Beyond that it can only warn, because the
 // budgets of a running node cannot shrink.
 func followClusterSize(
-	c dataplane.Config, limit int64, nodes int, setSoftLimit func(bytes int64),
+	c dataplane.Config, limit int64, nodes int, applySoftLimit func(bytes int64),
 ) func(*partition.Map) {
 	return func(m *partition.Map) {
 		if len(m.Nodes) <= nodes {
@@ -65,7 +68,7 @@ func followClusterSize(
 				"restart this node with a higher --cluster-size"
 			c.Logger.Warn(warning, "nodes", nodes, "cgroup_limit", mib(limit))
 		}
-		setSoftLimit(softLimit(&c, limit, nodes))
+		applySoftLimit(softLimit(&c, limit, nodes))
 	}
 }
 
@@ -136,7 +139,8 @@ func TuneGC(ctx context.Context) {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	tick := time.NewTicker(tuneInterval)
 	defer tick.Stop()
-	for current := 0; ; {
+	current := 0 // the value of GOGC that was set last
+	for {
 		metrics.Read(live)
 		percent := gogcFor(live[0].Value.Uint64())
 		tolerance := current / 10 // changing GOGC stops the world, so ignore small differences
