@@ -79,8 +79,11 @@ func loadSite(source fs.FS) (*site, error) {
 	s := &site{files: map[string]*file{}}
 	sum := sha256.New()
 	err := fs.WalkDir(source, "page", func(name string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
+		if err != nil {
 			return err
+		}
+		if entry.IsDir() {
+			return nil
 		}
 		content, err := fs.ReadFile(source, name)
 		if err != nil {
@@ -95,7 +98,7 @@ func loadSite(source fs.FS) (*site, error) {
 		return nil, err
 	}
 	s.hash = fmt.Sprintf("%.8x", sum.Sum(nil))
-	delete(s.files, "index.html")
+	delete(s.files, "index.html") // only the rendered template is served
 
 	t, err := template.ParseFS(source, "page/index.html")
 	if err != nil {
@@ -177,9 +180,11 @@ func (f *file) write(w http.ResponseWriter, r *http.Request) {
 }
 
 func acceptsGzip(r *http.Request) bool {
-	for coding := range strings.SplitSeq(strings.ReplaceAll(r.Header.Get("Accept-Encoding"), " ", ""), ",") {
+	accepted := strings.ReplaceAll(r.Header.Get("Accept-Encoding"), " ", "")
+	for coding := range strings.SplitSeq(accepted, ",") {
 		if name, weight, hasWeight := strings.Cut(coding, ";q="); strings.EqualFold(name, "gzip") {
-			return !hasWeight || strings.Trim(weight, "0.") != ""
+			isRefused := hasWeight && strings.Trim(weight, "0.") == "" // q=0, q=0.0 and so on
+			return !isRefused
 		}
 	}
 	return false
@@ -194,7 +199,9 @@ func policies(r *http.Request) []string {
 	if !policyHost.MatchString(r.Host) {
 		return []string{policy("'self'"), policy("*:*" + filesPrefix)} // a script must satisfy both
 	}
-	return []string{policy(strings.TrimSuffix(URL(r.Host, r.TLS != nil), "/") + filesPrefix)}
+	hasTLS := r.TLS != nil
+	origin := strings.TrimSuffix(URL(r.Host, hasTLS), "/")
+	return []string{policy(origin + filesPrefix)}
 }
 
 func policy(files string) string {

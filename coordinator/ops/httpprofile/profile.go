@@ -65,8 +65,9 @@ var busy = make(chan struct{}, 1)
 // busyTimeout is how long a request waits for another one. Most profiles take milliseconds.
 const busyTimeout = 500 * time.Millisecond
 
-// begin waits until no other profile is in progress. It returns false after busyTimeout.
-func begin(ctx context.Context) bool {
+// acquireProfiler waits until no other profile is in progress. It returns false after busyTimeout. Otherwise the caller
+// must call releaseProfiler.
+func acquireProfiler(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, busyTimeout)
 	defer cancel()
 
@@ -77,6 +78,8 @@ func begin(ctx context.Context) bool {
 		return false
 	}
 }
+
+func releaseProfiler() { <-busy }
 
 // Handler returns the handler of Route. Set isOpen if the server does not authenticate callers, in which case
 // profiles are served only to its own machine.
@@ -94,15 +97,23 @@ func Handler(isOpen bool) http.HandlerFunc {
 			badSeconds.Write(w)
 		case !hasValidOptions(r):
 			badOption.Write(w)
-		case !begin(r.Context()):
-			w.Header().Set("Retry-After", "1")
-			inProgress.Write(w)
 		default:
-			defer func() { <-busy }()
-			w.Header().Set("Cache-Control", "no-store")
-			serve(w, r)
+			serveExclusively(w, r, serve)
 		}
 	}
+}
+
+// serveExclusively takes a profile, unless another one stays in progress for too long.
+func serveExclusively(w http.ResponseWriter, r *http.Request, serve http.HandlerFunc) {
+	if !acquireProfiler(r.Context()) {
+		w.Header().Set("Retry-After", "1")
+		inProgress.Write(w)
+		return
+	}
+	defer releaseProfiler()
+
+	w.Header().Set("Cache-Control", "no-store")
+	serve(w, r)
 }
 
 // hasValidSeconds checks the duration. It cannot be combined with debug, which selects a text format.
@@ -110,11 +121,11 @@ func hasValidSeconds(r *http.Request) bool {
 	if !r.Form.Has("seconds") {
 		return true
 	}
-
-	seconds, err := strconv.Atoi(r.Form.Get("seconds"))
 	if r.Form.Has("debug") {
 		return false
 	}
+
+	seconds, err := strconv.Atoi(r.Form.Get("seconds"))
 	return err == nil && seconds >= 1 && seconds <= maxSeconds
 }
 
@@ -137,15 +148,16 @@ func hasValidOptions(r *http.Request) bool {
 
 // handlerOf returns the handler of a profile, or nil if there is no such profile.
 func handlerOf(profile string) http.HandlerFunc {
-	switch {
-	case profile == "profile":
+	switch profile {
+	case "profile":
 		return pprof.Profile
-	case profile == "trace":
+	case "trace":
 		return pprof.Trace
-	case slices.Contains([]string{"allocs", "block", "goroutine", "heap", "mutex", "threadcreate"}, profile):
+	case "allocs", "block", "goroutine", "heap", "mutex", "threadcreate":
 		return func(w http.ResponseWriter, r *http.Request) {
 			if r.Form.Has("seconds") && (profile == "block" || profile == "mutex") {
-				defer recordWaits()()
+				stop := recordWaits()
+				defer stop()
 			}
 			if profile == "allocs" && r.Form.Get("gc") == "1" {
 				runtime.GC() // net/http/pprof does this only for heap
@@ -159,10 +171,12 @@ func handlerOf(profile string) http.HandlerFunc {
 // recordWaits makes the runtime record where goroutines wait, until the caller calls stop. The recording
 // costs too much to be always on.
 func recordWaits() (stop func()) {
-	runtime.SetBlockProfileRate(int(10 * time.Microsecond))
-	fraction := runtime.SetMutexProfileFraction(10)
+	const blockedTimePerSample = 10 * time.Microsecond
+	const contentionsPerSample = 10
+	runtime.SetBlockProfileRate(int(blockedTimePerSample))
+	previous := runtime.SetMutexProfileFraction(contentionsPerSample)
 	return func() {
 		runtime.SetBlockProfileRate(0)
-		runtime.SetMutexProfileFraction(fraction)
+		runtime.SetMutexProfileFraction(previous)
 	}
 }

@@ -84,6 +84,7 @@ func NewClient(certificates *certs.Store, dial DialFunc) *Client {
 // Close closes the idle connections. Requests in progress end with their contexts.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
+// serverKey is the context key under which send passes the Server to connect.
 type serverKey struct{}
 
 // connect opens a connection to a request's server. The certificate must belong to that server, but its host
@@ -94,20 +95,27 @@ func (c *Client) connect(ctx context.Context, network, _ string) (net.Conn, erro
 	defer cancel()
 
 	raw, err := c.dial(ctx, network, to.Addr)
-	if err != nil || c.certificates == nil {
-		return raw, err
+	if err != nil {
+		return nil, err
+	}
+	if c.certificates == nil {
+		return raw, nil
 	}
 
 	secured, err := c.certificates.Client(ctx, raw)
-	if err == nil {
-		err = secured.Peer().Check(to.Role, to.ID)
-	}
 	if err != nil {
 		_ = raw.Close()
 		return nil, err
 	}
+	if err := secured.Peer().Check(to.Role, to.ID); err != nil {
+		_ = raw.Close()
+		return nil, err
+	}
 
-	secured.Watch(func() { go c.Close() }, func(error) { secured.Abort() }) // the watch ends with the connection
+	// Replace idle connections when the certificates change, and abort this one when it is no longer valid.
+	closeIdle := func() { go c.Close() }
+	abort := func(error) { secured.Abort() }
+	secured.Watch(closeIdle, abort) // the watch ends with the connection
 	return secured, nil
 }
 

@@ -23,7 +23,8 @@ type Metric struct {
 }
 
 // row captures the name, type, labels and meaning of a metric.
-var row = regexp.MustCompile("^\\| `(\\w+)` \\| (counter|gauge|histogram|summary) \\|([^|]*)\\| ([^|]+) \\|$")
+var row = regexp.MustCompile("^\\| `(?P<name>\\w+)` \\| (?P<type>counter|gauge|histogram|summary) " +
+	`\|(?P<labels>[^|]*)\| (?P<meaning>[^|]+) \|$`)
 
 // Read returns the metrics of the document at path, by name. It fails the test for a malformed row.
 func Read(t testing.TB, path string) map[string]Metric {
@@ -47,15 +48,17 @@ func Read(t testing.TB, path string) map[string]Metric {
 		if cells == nil {
 			t.Fatalf("%s: want name, type, labels and meaning, got %s", path, line)
 		}
-		if _, exists := metrics[cells[1]]; exists {
-			t.Fatalf("%s lists %s twice", path, cells[1])
+		cell := func(column string) string { return cells[row.SubexpIndex(column)] }
+		name := cell("name")
+		if _, exists := metrics[name]; exists {
+			t.Fatalf("%s lists %s twice", path, name)
 		}
 
-		metrics[cells[1]] = Metric{
-			Name:           cells[1],
-			Type:           cells[2],
-			Labels:         parseLabels(cells[3]),
-			AppearsLater:   strings.Contains(cells[4], "Appears "),
+		metrics[name] = Metric{
+			Name:           name,
+			Type:           cell("type"),
+			Labels:         parseLabels(cell("labels")),
+			AppearsLater:   strings.Contains(cell("meaning"), "Appears "),
 			OnNodes:        strings.Contains(section, "nodes"),
 			OnCoordinators: strings.Contains(section, "coordinators"),
 		}

@@ -76,6 +76,7 @@ func (d *diagnosis) checkSchedule(b *Backups) {
 	}
 
 	if b.IsOverdue {
+		// Record which code this one replaces, so that no event announces the end of the failure.
 		d.out.superseded = append(d.out.superseded, f.Code)
 		f.Code = "backup-overdue"
 		f.Title = "The scheduled backup is overdue."

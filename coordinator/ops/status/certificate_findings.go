@@ -1,7 +1,6 @@
 package status
 
 import (
-	"cmp"
 	"fmt"
 	"net"
 	"slices"
@@ -62,22 +61,29 @@ func (d *diagnosis) reportedCertificates() (servers []serverCertificate, authori
 	for _, c := range d.out.Cluster.Coordinators {
 		if r := d.coordinators[c.ID].value; r != nil {
 			authorities = append(authorities, r.Certificates.ca())
-			servers = append(servers, serverCertificate{certs.Coordinator, c.ID, c.HTTPAddr, r.Certificates.own()})
+			servers = append(servers, serverCertificate{
+				role: certs.Coordinator, id: c.ID, addr: c.HTTPAddr, Validity: r.Certificates.own(),
+			})
 		}
 	}
 
 	for i := range d.out.Nodes {
 		n := &d.out.Nodes[i]
 		if r := d.nodes[string(n.ID)].value; r != nil {
-			// Release 0.3.0 reports only Stats.CertificateExpires.
-			expiry := cmp.Or(r.Certificates, CertificateExpiry{Own: r.Stats.CertificateExpires})
+			expiry := r.Certificates
+			if expiry == (CertificateExpiry{}) {
+				expiry.Own = r.Stats.CertificateExpires // release 0.3.0 reports only this
+			}
 			authorities = append(authorities, expiry.ca())
-			servers = append(servers, serverCertificate{certs.Node, string(n.ID), n.HTTPAddr, expiry.own()})
+			servers = append(servers, serverCertificate{
+				role: certs.Node, id: string(n.ID), addr: n.HTTPAddr, Validity: expiry.own(),
+			})
 		}
 	}
 	return servers, authorities
 }
 
+// checkCertificates reports the CAs and the servers' certificates that expire soon.
 func (d *diagnosis) checkCertificates() {
 	servers, authorities := d.reportedCertificates()
 	expiring := slices.DeleteFunc(servers, func(c serverCertificate) bool {

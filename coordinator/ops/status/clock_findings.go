@@ -47,15 +47,19 @@ func (d *diagnosis) skewedClocks() (clocks []skewedClock, nodes []partition.Node
 	toDuration := func(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
 	for i := range d.out.Nodes {
 		n := &d.out.Nodes[i]
-		if r := d.nodes[string(n.ID)].value; r != nil && toDuration(r.ClockOffset).Abs() >= skewNote {
-			clocks = append(clocks, skewedClock{"node " + string(n.ID), n.Machine, toDuration(r.ClockOffset)})
+		r := d.nodes[string(n.ID)].value
+		if r == nil {
+			continue
+		}
+		if offset := toDuration(r.ClockOffset); offset.Abs() >= skewNote {
+			clocks = append(clocks, skewedClock{server: "node " + string(n.ID), machine: n.Machine, offset: offset})
 			nodes = append(nodes, n.ID)
 		}
 	}
 
 	for _, r := range d.reports() {
 		if offset := toDuration(r.ClockOffset); offset.Abs() >= skewNote {
-			clocks = append(clocks, skewedClock{"coordinator " + r.ID, r.Machine, offset})
+			clocks = append(clocks, skewedClock{server: "coordinator " + r.ID, machine: r.Machine, offset: offset})
 		}
 	}
 

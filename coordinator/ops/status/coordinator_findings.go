@@ -16,9 +16,9 @@ import (
 )
 
 // coordinatorsIn returns the names of the coordinators that are in the given state.
-func (d *diagnosis) coordinatorsIn(state string) (names []string) {
+func (d *diagnosis) coordinatorsIn(wantedState string) (names []string) {
 	for _, c := range d.out.Cluster.Coordinators {
-		if c.State == state {
+		if c.State == wantedState {
 			names = append(names, cmp.Or(c.ID, c.PeerAddr))
 		}
 	}
@@ -48,13 +48,24 @@ func (d *diagnosis) checkLeader() {
 		return
 	}
 
-	var missing []string
-	for _, one := range c.Coordinators {
-		if err := d.coordinators[one.ID].err; one.State == "unreachable" || errors.Is(err, context.DeadlineExceeded) {
-			missing = append(missing, cmp.Or(one.ID, one.PeerAddr))
+	d.add(d.withLeaderlessEffects(d.noLeaderFinding()))
+}
+
+// missingCoordinators returns the coordinators that this server cannot reach, or that did not respond in time.
+func (d *diagnosis) missingCoordinators() (names []string) {
+	for _, c := range d.out.Cluster.Coordinators {
+		timedOut := errors.Is(d.coordinators[c.ID].err, context.DeadlineExceeded)
+		if c.State == "unreachable" || timedOut {
+			names = append(names, cmp.Or(c.ID, c.PeerAddr))
 		}
 	}
+	return names
+}
 
+// noLeaderFinding explains why no coordinator leads, and how to restore a majority.
+func (d *diagnosis) noLeaderFinding() Finding {
+	c := &d.out.Cluster
+	missing := d.missingCoordinators()
 	majority := len(c.Coordinators)/2 + 1
 	f := Finding{
 		Code:     "no-leader",
@@ -75,7 +86,7 @@ func (d *diagnosis) checkLeader() {
 		f.Detail += fmt.Sprintf(" %s cannot reach %s.", d.self, list(missing))
 	}
 
-	if lacking := majority - (len(c.Coordinators) - len(missing)); lacking > 0 {
+	if reachable := len(c.Coordinators) - len(missing); reachable < majority {
 		f.ToDo = fmt.Sprintf("Start %s, with the same data %s. A leader needs %d of the %d coordinators. "+
 			"Do not restart nodes until one leads.",
 			list(missing), english.PluralWord(len(missing), "directory", "directories"), majority, len(c.Coordinators))
@@ -92,7 +103,11 @@ func (d *diagnosis) checkLeader() {
 			f.Runbook = "Most coordinators are lost"
 		}
 	}
+	return f
+}
 
+// withLeaderlessEffects adapts the finding about a missing leader to what this server knows of the consequences.
+func (d *diagnosis) withLeaderlessEffects(f Finding) Finding {
 	switch {
 	case d.report.ID != "" && d.report.isFromLeader():
 		f.Title = fmt.Sprintf("%s does not hear the leading coordinator, %s.", d.self, d.report.ID)
@@ -100,7 +115,7 @@ func (d *diagnosis) checkLeader() {
 		f.Wait = d.self + " keeps retrying."
 		f.ToDo = fmt.Sprintf("If this persists, check the network from %s to the coordinators' peer addresses.", d.self)
 		f.Risk = ""
-	case c.ID == "": // a coordinator that starts without a leader does not apply its log
+	case d.out.Cluster.ID == "": // a coordinator that starts without a leader does not apply its log
 		f.Severity = Critical
 		f.Wait = "Running nodes keep serving, but a node that starts serves nothing."
 		f.Risk = ""
@@ -111,7 +126,7 @@ func (d *diagnosis) checkLeader() {
 	default:
 		f.Wait = "Partitions that reject requests do not recover."
 	}
-	d.add(f)
+	return f
 }
 
 // blockedBootstrapFinding explains why coordinators with empty data directories do not create a cluster.
@@ -165,11 +180,13 @@ func (d *diagnosis) checkCoordinators() {
 		return
 	}
 
-	add := func(code, state, title string, todo func(name string) string) {
-		names := d.coordinatorsIn(state)
-		if state == "unreachable" {
-			names = slices.DeleteFunc(names, d.isRejected) // checkRejections gives better advice for these
-		}
+	d.checkCoordinatorStates()
+	d.checkEvenVoters()
+}
+
+// checkCoordinatorStates adds one finding for each unhealthy state that a coordinator is in.
+func (d *diagnosis) checkCoordinatorStates() {
+	add := func(code string, names []string, title string, todo func(name string) string) {
 		if len(names) > 0 {
 			d.add(Finding{
 				Code:     code,
@@ -183,35 +200,45 @@ func (d *diagnosis) checkCoordinators() {
 		}
 	}
 
-	add("coordinator-down", "unreachable", "unreachable.", func(name string) string {
+	// checkRejections gives better advice for a coordinator that is rejected.
+	down := slices.DeleteFunc(d.coordinatorsIn("unreachable"), d.isRejected)
+	add("coordinator-down", down, "unreachable.", func(name string) string {
 		return fmt.Sprintf("Start %s again, with the same data directory. "+
 			"If it exits or runs already, check its log and its network. "+
 			"If the directory is lost, start it with an empty one.", name)
 	})
+
 	const emptyTitle = "running with an empty data directory, and without a vote."
-	add("coordinator-empty", "empty", emptyTitle, func(name string) string {
+	add("coordinator-empty", d.coordinatorsIn("empty"), emptyTitle, func(name string) string {
 		i := slices.IndexFunc(d.out.Cluster.Coordinators, func(c mapjson.Coordinator) bool { return c.ID == name })
 		return fmt.Sprintf("If the directory of %s is lost: `holdfast coordinators replace %[1]s %s`. "+
 			"Otherwise restart it with that directory.", name, d.out.Cluster.Coordinators[i].PeerAddr)
 	})
-	add("coordinator-lags", "lagging", "seconds behind the leader.", func(name string) string {
+
+	add("coordinator-lags", d.coordinatorsIn("lagging"), "seconds behind the leader.", func(name string) string {
 		return fmt.Sprintf("Check the disk and the network of %s.", name)
 	})
-	add("coordinator-joins", "joining", "being added, without a vote so far.", func(name string) string {
+
+	const joiningTitle = "being added, without a vote so far."
+	add("coordinator-joins", d.coordinatorsIn("joining"), joiningTitle, func(name string) string {
 		return fmt.Sprintf("If this persists, rerun `holdfast coordinators add` or `replace` "+
 			"to see what %s waits for, or run `holdfast coordinators remove %[1]s`.", name)
 	})
+}
 
-	if n := len(d.out.Cluster.Coordinators) - len(d.coordinatorsIn("joining")); n > 0 && n%2 == 0 {
+// checkEvenVoters warns of an even number of voters.
+func (d *diagnosis) checkEvenVoters() {
+	voters := len(d.out.Cluster.Coordinators) - len(d.coordinatorsIn("joining"))
+	if voters > 0 && voters%2 == 0 {
 		d.add(Finding{
 			Code:     "coordinators-even",
 			Severity: Warning,
 			Runbook:  "One coordinator lags or fails",
-			Title:    fmt.Sprintf("The group has %d coordinators.", n),
+			Title:    fmt.Sprintf("The group has %d coordinators.", voters),
 			ToDo:     "Complete the change with `holdfast coordinators add` or `holdfast coordinators remove`.",
 			Wait:     "The group works.",
 			Risk: fmt.Sprintf("A leader needs %d of them, so the group survives no more failures than with one "+
-				"coordinator fewer.", n/2+1),
+				"coordinator fewer.", voters/2+1),
 		})
 	}
 }
@@ -223,7 +250,10 @@ func (d *diagnosis) isRejected(name string) bool {
 
 // checkReports warns if no coordinator has responded, because the status then lacks everything that only they know.
 func (d *diagnosis) checkReports() {
-	if d.out.Cluster.Leader == "" || d.report.ID != "" || len(d.coordinators) == 0 {
+	hasLeader := d.out.Cluster.Leader != "" // checkLeader reports the opposite
+	hasAsked := len(d.coordinators) > 0
+	hasReport := d.report.ID != ""
+	if !hasLeader || !hasAsked || hasReport {
 		return
 	}
 

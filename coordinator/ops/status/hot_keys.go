@@ -73,6 +73,23 @@ func mergeHotKeys(parts *gatheredParts) *HotKeys {
 // MergeKeys sums the rates of keys with the same non-empty name. It returns the union of the top limit keys by requests
 // and the top limit keys by traffic, sorted by requests. The result is never nil.
 func MergeKeys(keys []HotKey, limit int) []HotKey {
+	top := topKeys(sumByName(keys), limit)
+	slices.SortStableFunc(top, mostRequestsFirst)
+	for i := range top {
+		k := &top[i]
+		k.Requests = Round(k.Requests)
+		k.Traffic = Round(k.Traffic)
+		k.ReadShare = Round(k.ReadShare)
+	}
+	return top
+}
+
+func mostRequestsFirst(a, b HotKey) int { return cmp.Compare(b.Requests, a.Requests) }
+func mostTrafficFirst(a, b HotKey) int  { return cmp.Compare(b.Traffic, a.Traffic) }
+
+// sumByName combines the entries for the same key. Those with hidden names stay separate, because they may be
+// different keys.
+func sumByName(keys []HotKey) []HotKey {
 	merged := []HotKey{}
 	indices := map[string]int{}
 	for _, k := range keys {
@@ -89,26 +106,25 @@ func MergeKeys(keys []HotKey, limit int) []HotKey {
 			m.Traffic += k.Traffic
 		}
 	}
-
-	// Keep the top keys by traffic, plus any others that are among the top keys by requests.
-	slices.SortStableFunc(merged, func(a, b HotKey) int { return cmp.Compare(b.Traffic, a.Traffic) })
-	byRequests := func(a, b HotKey) int { return cmp.Compare(b.Requests, a.Requests) }
-	if len(merged) > limit {
-		slices.SortStableFunc(merged[limit:], byRequests)
-		candidates := merged[:min(len(merged), 2*limit)]
-		least := slices.SortedFunc(slices.Values(candidates), byRequests)[limit-1].Requests
-		others := slices.DeleteFunc(candidates[limit:], func(k HotKey) bool { return k.Requests < least })
-		merged = append(merged[:limit], others...)
-	}
-
-	slices.SortStableFunc(merged, byRequests)
-	for i := range merged {
-		k := &merged[i]
-		k.Requests = Round(k.Requests)
-		k.Traffic = Round(k.Traffic)
-		k.ReadShare = Round(k.ReadShare)
-	}
 	return merged
+}
+
+// topKeys returns the top limit keys by traffic, plus any others that are among the top limit keys by requests.
+// It reuses the memory of keys.
+func topKeys(keys []HotKey, limit int) []HotKey {
+	slices.SortStableFunc(keys, mostTrafficFirst)
+	if len(keys) <= limit {
+		return keys
+	}
+
+	ranking := slices.SortedFunc(slices.Values(keys), mostRequestsFirst)
+	minRequests := ranking[limit-1].Requests
+
+	others := keys[limit:]
+	slices.SortStableFunc(others, mostRequestsFirst)
+	others = others[:min(len(others), limit)] // ties must not make the result grow without bound
+	others = slices.DeleteFunc(others, func(k HotKey) bool { return k.Requests < minRequests })
+	return append(keys[:limit], others...)
 }
 
 // Round rounds a rate or a share to three decimal places, which keeps the JSON short. The result is finite and not

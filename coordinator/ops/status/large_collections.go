@@ -90,12 +90,13 @@ func (d *diagnosis) checkLargeCollections() {
 	}
 
 	d.out.largeCollections = largest
+	listNone := func(string) bool { return false } // withKeys adds the names for each caller
 	d.add(Finding{
 		Code:     largeCollectionsCode,
 		Severity: Info,
 		Runbook:  "A collection is nearly full",
 		Title:    count + " half of the limit of 1 MiB.",
-		Detail:   largest.describe(func(string) bool { return false }),
+		Detail:   largest.describe(listNone),
 		ToDo:     "If a collection keeps growing, remove old elements, or split it over several keys.",
 		Risk:     "At 1,024 KiB, each command that adds to the collection fails with UNSUPPORTED.",
 	})

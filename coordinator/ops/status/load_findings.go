@@ -21,6 +21,41 @@ func isAtLimit(err error) bool {
 	return isStatusErr && statusErr.Code == tooManyConnections
 }
 
+// connectionPressure describes a server that is at or near its limit of connections.
+type connectionPressure struct {
+	severity Severity
+	detail   string
+	hasEased bool // the server has rejected connections, but has few now
+}
+
+// connectionPressureOf returns nil if a node has connections to spare.
+func (d *diagnosis) connectionPressureOf(n *Node) *connectionPressure {
+	if isAtLimit(d.nodes[string(n.ID)].err) {
+		detail := fmt.Sprintf("%s has rejected a connection of %s.", n.ID, d.self)
+		return &connectionPressure{severity: Critical, detail: detail}
+	}
+	stats := n.Stats
+	if stats == nil {
+		return nil
+	}
+
+	if stats.RejectedConnections > 0 {
+		detail := fmt.Sprintf("%s has %d of %d connections, and has rejected %d in the last minute.",
+			n.ID, stats.Connections, stats.MaxConnections, stats.RejectedConnections)
+		// A single address may hold half of the limit. Below a quarter, the excess must have been closed since.
+		if 4*stats.Connections < stats.MaxConnections {
+			return &connectionPressure{severity: Info, detail: detail, hasEased: true}
+		}
+		return &connectionPressure{severity: Critical, detail: detail}
+	}
+
+	if stats.MaxConnections > 0 && 10*stats.Connections >= 9*stats.MaxConnections { // 90 % are in use
+		detail := fmt.Sprintf("%s has %d of %d connections.", n.ID, stats.Connections, stats.MaxConnections)
+		return &connectionPressure{severity: Info, detail: detail}
+	}
+	return nil
+}
+
 // checkConnections finds the servers that reject connections. Such a server may also reject the request for its
 // stats, which is just as good evidence.
 func (d *diagnosis) checkConnections() {
@@ -38,33 +73,22 @@ func (d *diagnosis) checkConnections() {
 		names = append(names, name)
 		addrs = append(addrs, addr)
 		details = append(details, detail)
-		if f.Severity != Critical && severity != Info {
+		if f.Severity != Critical && severity != Info { // keep the worst severity
 			f.Severity = severity
 		}
 	}
 
 	for i := range d.out.Nodes {
 		n := &d.out.Nodes[i]
-		switch own := n.Stats; {
-		case isAtLimit(d.nodes[string(n.ID)].err):
-			add(string(n.ID), n.HTTPAddr, Critical, fmt.Sprintf("%s has rejected a connection of %s.", n.ID, d.self))
-		case own != nil && own.RejectedConnections > 0:
-			severity := Critical
-			// A single address may hold half of the limit. Below a quarter, the excess must have been closed since.
-			if 4*own.Connections < own.MaxConnections {
-				severity = Info
-				mildTitle = "been at or near the limit of connections in the last minute"
-			}
-			detail := fmt.Sprintf("%s has %d of %d connections, and has rejected %d in the last minute.",
-				n.ID, own.Connections, own.MaxConnections, own.RejectedConnections)
-			add(string(n.ID), n.HTTPAddr, severity, detail)
-		case own != nil && own.MaxConnections > 0 && 10*own.Connections >= 9*own.MaxConnections: // 90 % are in use
-			detail := fmt.Sprintf("%s has %d of %d connections.", n.ID, own.Connections, own.MaxConnections)
-			add(string(n.ID), n.HTTPAddr, Info, detail)
-		default:
+		pressure := d.connectionPressureOf(n)
+		if pressure == nil {
 			continue
 		}
+		add(string(n.ID), n.HTTPAddr, pressure.severity, pressure.detail)
 		f.Nodes = append(f.Nodes, n.ID)
+		if pressure.hasEased {
+			mildTitle = "been at or near the limit of connections in the last minute"
+		}
 	}
 
 	for _, c := range d.out.Cluster.Coordinators {
@@ -216,7 +240,7 @@ func (d *diagnosis) checkOldLocks() {
 	var oldest time.Duration
 	for _, id := range nodes {
 		for _, l := range d.byID[id].Stats.OldLocks {
-			cause := l.Home
+			cause := l.Home // the partition that decides whether the transaction commits
 			waitsFor := cause.String()
 			if c, ok := d.local.Map.Partition(l.Partition); ok && len(c.Replicas) < c.MinInSync {
 				cause = l.Partition // the partition cannot log the end of its own lock

@@ -156,6 +156,7 @@ func (d *diagnosis) describeAbsence(n *Node) string {
 	for i := range d.events.Events {
 		e := &d.events.Events[i]
 		isFailover := e.Kind == "failover" && e.Subject == string(n.ID) && e.Took > 0
+		// The failover belongs to this absence unless it was recorded more than a second earlier.
 		if isFailover && e.Time.After(since.Add(-time.Second)) {
 			took := time.Duration(e.Took).Seconds()
 			return fmt.Sprintf("%s Other nodes took over its primaries in %.1f s.", text, took)
@@ -172,11 +173,11 @@ func (d *diagnosis) downSince(n *Node) (since time.Time, isKnown bool) {
 			continue
 		case e.Code == "node-down" && e.Kind == "node":
 			return e.Time, true
-		case e.Kind == "restart" || (e.Kind == "node" && e.Took > 0):
-			return since, false
+		case e.Kind == "restart" || (e.Kind == "node" && e.Took > 0): // the node has returned
+			return time.Time{}, false
 		}
 	}
-	return since, false
+	return time.Time{}, false
 }
 
 // describeReplacement puts the rebalancer's forecast for nodes that stay down into words. It returns "" for nodes
@@ -312,90 +313,119 @@ func (d *diagnosis) checkPeerAddresses() {
 	})
 }
 
+const freeSpaceAdvice = "Free disk space, delete keys, or add a node."
+
 // checkDisks finds the disks that are full, and those without room for another replica.
 func (d *diagnosis) checkDisks() {
-	const freeSpaceAdvice = "Free disk space, delete keys, or add a node."
-	if full := d.nodesWhere(func(n *Node) bool { return n.DiskFull && !isDown(n.State) }); len(full) > 0 {
-		f := Finding{
-			Code:     "disk-full",
-			Severity: Warning,
-			Nodes:    full,
-			Runbook:  "Writes fail with 507: the disk is full",
-			Title:    listInto(full, "The disk of node %s is full.", "The disks of nodes %s are full."),
-			Detail: d.eachNode(full, func(n *Node) string {
-				free := fmt.Sprintf("%s has %d MiB free, too little for its `--disk-reserve`.", n.ID, n.DiskFree>>20)
-				return sentences(free, describeDiskUsage(n))
-			}),
-			ToDo: fmt.Sprintf("%s `holdfast quarantine empty --server %[2]s` deletes the files of corrupt "+
-				"replicas, and `holdfast compact --server %[2]s` regains the space of deleted values.",
-				freeSpaceAdvice, d.byID[full[0]].HTTPAddr),
-			Wait: "Reads and deletes continue, and so do writes while enough other replicas have room. " +
-				"A node returns by itself when it has free space.",
-		}
-		f.Detail = sentences(f.Detail, d.describeLargestDatabases(full))
-		if d.needsFullDisk {
-			f.Severity = Critical
-			f.Title += " Writes to " + itsOrTheir(full) + " partitions get status 507."
-		}
-		d.addCause(f)
+	d.checkFullDisks()
+	d.checkSpaceForMoves()
+}
+
+func (d *diagnosis) checkFullDisks() {
+	full := d.nodesWhere(func(n *Node) bool { return n.DiskFull && !isDown(n.State) })
+	if len(full) == 0 {
+		return
 	}
 
-	tight := d.nodesWhere(func(n *Node) bool { return !n.DiskFull && slices.Contains(d.report.Moves.NoSpace, n.ID) })
-	if len(tight) > 0 {
-		f := Finding{
-			Code:     "no-space",
-			Severity: Info,
-			Nodes:    tight,
-			Title:    "Moves and repairs would wait for free space.",
-			ToDo:     freeSpaceAdvice,
-			Detail: fmt.Sprintf("No further replica of average size fits on %s, "+
-				"because `--disk-headroom` stays free for writes.", list(tight)),
-			Risk:    "When a disk is full, writes get status 507.",
-			Runbook: "Writes fail with 507: the disk is full",
-		}
-		if d.out.Served.ReplicasInSync < d.out.Served.Replicas {
-			f.Severity = Warning
-			f.Title = "Repairs may wait for free space."
-		}
-		d.add(f)
+	f := Finding{
+		Code:     "disk-full",
+		Severity: Warning,
+		Nodes:    full,
+		Runbook:  "Writes fail with 507: the disk is full",
+		Title:    listInto(full, "The disk of node %s is full.", "The disks of nodes %s are full."),
+		Detail: d.eachNode(full, func(n *Node) string {
+			free := fmt.Sprintf("%s has %d MiB free, too little for its `--disk-reserve`.", n.ID, n.DiskFree>>20)
+			return sentences(free, describeDiskUsage(n))
+		}),
+		ToDo: fmt.Sprintf("%s `holdfast quarantine empty --server %[2]s` deletes the files of corrupt "+
+			"replicas, and `holdfast compact --server %[2]s` regains the space of deleted values.",
+			freeSpaceAdvice, d.byID[full[0]].HTTPAddr),
+		Wait: "Reads and deletes continue, and so do writes while enough other replicas have room. " +
+			"A node returns by itself when it has free space.",
 	}
+	f.Detail = sentences(f.Detail, d.describeLargestDatabases(full))
+	if d.needsFullDisk {
+		f.Severity = Critical
+		f.Title += " Writes to " + itsOrTheir(full) + " partitions get status 507."
+	}
+	d.addCause(f)
+}
+
+func (d *diagnosis) checkSpaceForMoves() {
+	tight := d.nodesWhere(func(n *Node) bool { return !n.DiskFull && slices.Contains(d.report.Moves.NoSpace, n.ID) })
+	if len(tight) == 0 {
+		return
+	}
+
+	f := Finding{
+		Code:     "no-space",
+		Severity: Info,
+		Nodes:    tight,
+		Title:    "Moves and repairs would wait for free space.",
+		ToDo:     freeSpaceAdvice,
+		Detail: fmt.Sprintf("No further replica of average size fits on %s, "+
+			"because `--disk-headroom` stays free for writes.", list(tight)),
+		Risk:    "When a disk is full, writes get status 507.",
+		Runbook: "Writes fail with 507: the disk is full",
+	}
+	if d.out.Served.ReplicasInSync < d.out.Served.Replicas {
+		f.Severity = Warning
+		f.Title = "Repairs may wait for free space."
+	}
+	d.add(f)
 }
 
 // corruptionRetention is how long a corrupt replica is still reported after its replacement, as the cause may persist.
 const corruptionRetention = time.Hour
 
+const hardwareAdvice = "Check the disk and the memory of %s, for example with `smartctl -a DEVICE` and `dmesg`."
+
 // checkCorruptReplicas reports the nodes that hold corrupt replicas, and those that recently did.
 func (d *diagnosis) checkCorruptReplicas() {
-	const cause = "Check the disk and the memory of %s, for example with `smartctl -a DEVICE` and `dmesg`."
-	f := Finding{
+	d.checkCurrentCorruption()
+	d.checkRecentCorruption()
+}
+
+// newCorruptionFinding returns the parts that both findings about corruption share.
+func newCorruptionFinding() Finding {
+	return Finding{
 		Code:    "corrupt-replica",
 		Runbook: "A replica is corrupt",
 		Risk:    "A machine that has changed data once may do so again.",
 	}
+}
 
-	if f.Nodes = d.nodesWhere(func(n *Node) bool { return len(n.CorruptReplicas) > 0 }); len(f.Nodes) > 0 {
-		f.Severity = Warning
-		f.Title = listInto(f.Nodes, "Node %s has", "Nodes %s have") + " corrupt data."
-		f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
-			count := plural(len(n.CorruptReplicas), "corrupt replica", "corrupt replicas")
-			return fmt.Sprintf("%s has %s: %s.", n.ID, count, list(n.CorruptReplicas))
-		})
-		f.ToDo = fmt.Sprintf(cause+" If other nodes are down, start them. "+
-			"`holdfast partitions --partition %v` shows the other replicas. "+
-			"If all are corrupt, keep their directories for `holdfast recover salvage`.",
-			d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].CorruptReplicas[0])
-		f.Wait = "A corrupt replica is replaced as soon as an intact one with all writes is live. " +
-			"The last copy is kept."
-		if ids := d.withoutIntactReplica(); len(ids) > 0 {
-			f.Severity = Critical
-			f.Title = sentences(f.Title, partitionsHave(ids, "no intact replica"))
-			f.Wait = "Requests for the damaged keys fail. No repair starts without an intact replica."
-		}
-		d.addCause(f)
+func (d *diagnosis) checkCurrentCorruption() {
+	f := newCorruptionFinding()
+	f.Nodes = d.nodesWhere(func(n *Node) bool { return len(n.CorruptReplicas) > 0 })
+	if len(f.Nodes) == 0 {
+		return
 	}
 
+	f.Severity = Warning
+	f.Title = listInto(f.Nodes, "Node %s has", "Nodes %s have") + " corrupt data."
+	f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
+		count := plural(len(n.CorruptReplicas), "corrupt replica", "corrupt replicas")
+		return fmt.Sprintf("%s has %s: %s.", n.ID, count, list(n.CorruptReplicas))
+	})
+	f.ToDo = fmt.Sprintf(hardwareAdvice+" If other nodes are down, start them. "+
+		"`holdfast partitions --partition %v` shows the other replicas. "+
+		"If all are corrupt, keep their directories for `holdfast recover salvage`.",
+		d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].CorruptReplicas[0])
+	f.Wait = "A corrupt replica is replaced as soon as an intact one with all writes is live. " +
+		"The last copy is kept."
+	if ids := d.withoutIntactReplica(); len(ids) > 0 {
+		f.Severity = Critical
+		f.Title = sentences(f.Title, partitionsHave(ids, "no intact replica"))
+		f.Wait = "Requests for the damaged keys fail. No repair starts without an intact replica."
+	}
+	d.addCause(f)
+}
+
+// checkRecentCorruption reports the nodes whose corrupt replicas are gone, but were found within corruptionRetention.
+func (d *diagnosis) checkRecentCorruption() {
+	f := newCorruptionFinding()
 	var past []*mapjson.Event
-	f.Nodes = nil
 	for _, e := range d.recentEvents(f.Code, corruptionRetention) {
 		if n := d.byID[partition.NodeID(e.Subject)]; n != nil && len(n.CorruptReplicas) == 0 {
 			past = append(past, e)
@@ -404,17 +434,18 @@ func (d *diagnosis) checkCorruptReplicas() {
 			}
 		}
 	}
-
-	if len(past) > 0 {
-		f.Severity = Info
-		f.Title = listInto(f.Nodes, "Node %s", "Nodes %s") + " had corrupt data in the last hour."
-		f.Detail = each(past, func(e *mapjson.Event) string {
-			return fmt.Sprintf("%s found it %s, in %s.", e.Subject, d.ago(e.Time), list(e.Partitions))
-		})
-		f.ToDo = fmt.Sprintf(cause+" To see the damaged files: `holdfast quarantine list --server %s`.",
-			d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
-		f.Wait = "The damaged replicas have been removed, unless a recovery with `--allow-data-loss` has accepted " +
-			"them. A last copy stays in the quarantine for `holdfast recover salvage`. This note ends after an hour."
-		d.addCause(f)
+	if len(past) == 0 {
+		return
 	}
+
+	f.Severity = Info
+	f.Title = listInto(f.Nodes, "Node %s", "Nodes %s") + " had corrupt data in the last hour."
+	f.Detail = each(past, func(e *mapjson.Event) string {
+		return fmt.Sprintf("%s found it %s, in %s.", e.Subject, d.ago(e.Time), list(e.Partitions))
+	})
+	f.ToDo = fmt.Sprintf(hardwareAdvice+" To see the damaged files: `holdfast quarantine list --server %s`.",
+		d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
+	f.Wait = "The damaged replicas have been removed, unless a recovery with `--allow-data-loss` has accepted " +
+		"them. A last copy stays in the quarantine for `holdfast recover salvage`. This note ends after an hour."
+	d.addCause(f)
 }

@@ -26,28 +26,10 @@ func (d *diagnosis) countPartitions() {
 	served.Replicas = len(m.Partitions) * m.Settings.ReplicationFactor
 
 	for i := range m.Partitions {
-		p := underReplicatedPartition{Configuration: &m.Partitions[i]}
-		fullDisks := 0
-		if n := d.byID[p.Primary]; n != nil {
-			n.Primaries++
-		}
-		for _, r := range p.Learners {
-			if n := d.byID[r.Node]; n != nil {
-				n.Learners++
-			}
-		}
-
-		for _, r := range p.Replicas {
-			if n := d.byID[r.Node]; n != nil {
-				n.Replicas++
-				if !isDown(n.State) {
-					p.inSync++
-				}
-				if !isDown(n.State) && n.DiskFull {
-					fullDisks++
-				}
-			}
-		}
+		c := &m.Partitions[i]
+		d.countReplicasByNode(c)
+		running, fullDisks := d.countRunningReplicas(c)
+		p := underReplicatedPartition{Configuration: c, inSync: running}
 
 		// A primary needs leases from all in-sync replicas, and only a new map takes one out of the set.
 		canGetLeases := p.inSync > 0 && (d.canChangeMap() || p.inSync == len(p.Replicas))
@@ -69,6 +51,38 @@ func (d *diagnosis) countPartitions() {
 			d.underReplicated = append(d.underReplicated, p)
 		}
 	}
+}
+
+// countReplicasByNode adds a partition's primary, learners and in-sync replicas to the counts of their nodes.
+func (d *diagnosis) countReplicasByNode(c *partition.Configuration) {
+	if n := d.byID[c.Primary]; n != nil {
+		n.Primaries++
+	}
+	for _, r := range c.Learners {
+		if n := d.byID[r.Node]; n != nil {
+			n.Learners++
+		}
+	}
+	for _, r := range c.Replicas {
+		if n := d.byID[r.Node]; n != nil {
+			n.Replicas++
+		}
+	}
+}
+
+// countRunningReplicas counts the in-sync replicas whose nodes are not down, and those among them with a full disk.
+func (d *diagnosis) countRunningReplicas(c *partition.Configuration) (running, fullDisks int) {
+	for _, r := range c.Replicas {
+		n := d.byID[r.Node]
+		if n == nil || isDown(n.State) {
+			continue
+		}
+		running++
+		if n.DiskFull {
+			fullDisks++
+		}
+	}
+	return running, fullDisks
 }
 
 // isBlocked reports whether a partition cannot serve because its only running replica is unverified (rule T4), or
@@ -223,20 +237,22 @@ func (d *diagnosis) takeUnderReplicated(nodes []partition.NodeID) (taken []under
 	for _, id := range nodes {
 		isCause[id] = d.byID[id] != nil
 	}
-	isOut := func(r partition.Replica) bool { return isCause[r.Node] }
+	isOnNodes := func(r partition.Replica) bool { return isCause[r.Node] }
 	isSilent := func(r partition.Replica) bool { return isCause[r.Node] && isDown(d.byID[r.Node].State) }
 
-	d.underReplicated = slices.DeleteFunc(d.underReplicated, func(p underReplicatedPartition) bool {
-		isOutOfSync := slices.ContainsFunc(p.Learners, isOut) ||
-			slices.ContainsFunc(p.Eligible, isOut) ||
-			slices.ContainsFunc(p.Unavailable, isOut)
+	var remaining []underReplicatedPartition
+	for _, p := range d.underReplicated {
+		isOutOfSync := slices.ContainsFunc(p.Learners, isOnNodes) ||
+			slices.ContainsFunc(p.Eligible, isOnNodes) ||
+			slices.ContainsFunc(p.Unavailable, isOnNodes)
 		isBlockedPrimary := isCause[p.Primary] && !p.canRead
-		lacks := slices.ContainsFunc(p.Replicas, isSilent) || isOutOfSync || isBlockedPrimary
-		if lacks {
+		if slices.ContainsFunc(p.Replicas, isSilent) || isOutOfSync || isBlockedPrimary {
 			taken = append(taken, p)
+		} else {
+			remaining = append(remaining, p)
 		}
-		return lacks
-	})
+	}
+	d.underReplicated = remaining
 	return taken
 }
 
@@ -318,13 +334,16 @@ func partitionsHave(ids []partition.ID, what string) string {
 
 // riskOfNextFailure describes how many of the partitions would reject writes if one more node failed.
 func (d *diagnosis) riskOfNextFailure(affected []underReplicatedPartition) string {
-	needed := map[partition.NodeID]int{}
+	stoppedBy := map[partition.NodeID]int{} // how many partitions each node's failure would stop
 	most := 0
 	for _, p := range affected {
+		if p.inSync > p.MinInSync {
+			continue // the partition has a replica to spare
+		}
 		for _, r := range p.Replicas {
-			if n := d.byID[r.Node]; p.inSync <= p.MinInSync && n != nil && !isDown(n.State) {
-				needed[r.Node]++
-				most = max(most, needed[r.Node])
+			if n := d.byID[r.Node]; n != nil && !isDown(n.State) {
+				stoppedBy[r.Node]++
+				most = max(most, stoppedBy[r.Node])
 			}
 		}
 	}
@@ -405,34 +424,43 @@ func (d *diagnosis) checkPlacement() {
 
 // checkMoves reports stuck moves and paused rebalancing.
 func (d *diagnosis) checkMoves() {
+	d.checkStuckMoves()
+	d.checkPausedMoves()
+}
+
+func (d *diagnosis) checkStuckMoves() {
 	stuck := slices.DeleteFunc(slices.Clone(d.out.Moves), func(v Move) bool { return v.StuckReason == "" })
-	if len(stuck) > 0 {
-		f := Finding{
-			Code:     "stuck-move",
-			Severity: Warning,
-			Title:    plural(len(stuck), "move is", "moves are") + " stuck.",
-			Runbook:  movesRunbook,
-			Detail:   each(stuck, func(v Move) string { return fmt.Sprintf("%v: %s.", v.Move.Move, v.StuckReason) }),
-			Wait:     "A stuck move is cancelled after 10 minutes, and planned again.",
-			Risk:     "No data is at risk. Other moves and repairs may wait for the same nodes.",
-		}
-
-		command := "holdfast moves cancel"
-		for _, v := range stuck[:min(len(stuck), maxListed)] {
-			command += " " + v.Partition.String()
-			if n := v.To; n != "" && !slices.Contains(f.Nodes, n) {
-				f.Nodes = append(f.Nodes, n)
-			}
-		}
-
-		if len(f.Nodes) > 0 {
-			f.ToDo = fmt.Sprintf("Check the disk and the network of %s.", list(f.Nodes))
-		}
-		f.ToDo = sentences(f.ToDo, "`holdfast moves` shows the progress and the throttle. "+
-			"To cancel now: `"+command+"`.")
-		d.add(f)
+	if len(stuck) == 0 {
+		return
 	}
 
+	f := Finding{
+		Code:     "stuck-move",
+		Severity: Warning,
+		Title:    plural(len(stuck), "move is", "moves are") + " stuck.",
+		Runbook:  movesRunbook,
+		Detail:   each(stuck, func(v Move) string { return fmt.Sprintf("%v: %s.", v.Move.Move, v.StuckReason) }),
+		Wait:     "A stuck move is cancelled after 10 minutes, and planned again.",
+		Risk:     "No data is at risk. Other moves and repairs may wait for the same nodes.",
+	}
+
+	command := "holdfast moves cancel"
+	for _, v := range stuck[:min(len(stuck), maxListed)] {
+		command += " " + v.Partition.String()
+		if n := v.To; n != "" && !slices.Contains(f.Nodes, n) {
+			f.Nodes = append(f.Nodes, n)
+		}
+	}
+
+	if len(f.Nodes) > 0 {
+		f.ToDo = fmt.Sprintf("Check the disk and the network of %s.", list(f.Nodes))
+	}
+	f.ToDo = sentences(f.ToDo, "`holdfast moves` shows the progress and the throttle. "+
+		"To cancel now: `"+command+"`.")
+	d.add(f)
+}
+
+func (d *diagnosis) checkPausedMoves() {
 	if d.out.Rebalance.Paused {
 		d.add(Finding{
 			Code:     "moves-paused",

@@ -31,7 +31,7 @@ type poller[T any] struct {
 	workers  *workers
 	client   *httprelay.Client
 	interval time.Duration // the minimum time between two rounds
-	slots    chan struct{}
+	slots    chan struct{} // a semaphore that enforces maxRequests
 	limiter  *rate.Limiter
 	query    func(httprelay.Server) string // if set, returns a server-specific suffix for the path
 
@@ -55,7 +55,7 @@ type response[T any] struct {
 	value         *T
 	err           error
 	at            time.Time // when the request ended
-	failingSince  time.Time
+	failingSince  time.Time // when the current series of failures began; meaningful only if err is set
 	askedAt       time.Time
 	cooldownUntil time.Time
 	isPending     bool
@@ -101,8 +101,10 @@ func (p *poller[T]) poll(
 	for _, s := range servers {
 		result := known[s]
 		inCooldown := result.value != nil && s.ID != alwaysPolled && now.Before(result.cooldownUntil)
-		isDue := !inCooldown && !result.isPending
-		if isDue && p.client != nil && p.limiter.AllowN(now, 1) {
+		if inCooldown || result.isPending || p.client == nil {
+			continue
+		}
+		if p.limiter.AllowN(now, 1) {
 			result.askedAt = now
 			result.cooldownUntil = now.Add(cooldownTime)
 			p.startRequest(s, path, result, &awaited)
@@ -174,7 +176,8 @@ func (p *poller[T]) ask(s httprelay.Server, path string, result *response[T]) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	result.at = time.Now()
-	if result.err == nil {
+	wasFailing := result.err != nil
+	if !wasFailing {
 		result.failingSince = result.at
 	}
 	result.value = value

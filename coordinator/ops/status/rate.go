@@ -53,9 +53,11 @@ func (e *RateEstimator) Update(now time.Time, p mapjson.Progress) (rate float64,
 	if e.inBytes {
 		rate = max(0, float64(last.done-first.done)/elapsed)
 	}
-	if gain := float64(first.left-last.left) / elapsed; gain > 0 && last.left > 0 {
+
+	catchUpRate := float64(first.left-last.left) / elapsed // how fast the remainder shrinks
+	if catchUpRate > 0 && last.left > 0 {
 		const longest = 365 * 24 * 60 * 60 // seconds; a copy that hardly gains would overflow a Duration
-		seconds := min(float64(last.left)/gain, longest)
+		seconds := min(float64(last.left)/catchUpRate, longest)
 		left = max(time.Second, time.Duration(seconds*float64(time.Second)).Round(time.Second))
 	}
 	return rate, left

@@ -109,7 +109,8 @@ func (d *diagnosis) machineOfMostCoordinators() (machine string, ids []string) {
 // checkZones finds the zones whose loss would stop writes.
 func (d *diagnosis) checkZones() {
 	m := d.local.Map
-	if !slices.ContainsFunc(m.Nodes, func(n partition.Node) bool { return n.Zone != m.Nodes[0].Zone }) {
+	hasSeveralZones := slices.ContainsFunc(m.Nodes, func(n partition.Node) bool { return n.Zone != m.Nodes[0].Zone })
+	if !hasSeveralZones {
 		return
 	}
 
@@ -119,7 +120,7 @@ func (d *diagnosis) checkZones() {
 		return
 	}
 
-	spare := m.Settings.ReplicationFactor - m.Settings.MinInSync
+	spare := m.Settings.ReplicationFactor - m.Settings.MinInSync   // above 0, or countStopped would have found nothing
 	minZones := (m.Settings.ReplicationFactor + spare - 1) / spare // no zone may hold more than the spare replicas
 	d.add(Finding{
 		Code:     "zone-risk",
@@ -188,7 +189,13 @@ func (d *diagnosis) dominantNode(load func(*Stats) float64) (dominant *Node, tot
 		}
 	}
 
-	if weights == 0 || load(dominant.Stats) <= total*max(0.5, unevenFactor*float64(dominant.Weight)/weights) {
+	if weights == 0 {
+		return nil, total
+	}
+
+	const half = 0.5
+	unevenShare := unevenFactor * float64(dominant.Weight) / weights
+	if load(dominant.Stats) <= total*max(half, unevenShare) {
 		return nil, total
 	}
 	return dominant, total

@@ -19,20 +19,12 @@ var EventParameters = []string{"after", "limit", "node", "partition", "kind"}
 // AddRoutes adds the routes that describe the whole cluster.
 func (g *Gatherer) AddRoutes(r httpaccess.Routes) {
 	r.WithParameters("fresh").Add("GET /v1/status", httpaccess.CanView, g.getStatus)
-	r.Add("GET /v1/traffic", httpaccess.CanView, g.merged("traffic", func(parts *gatheredParts, _ *http.Request) any {
-		now := time.Now()
-		return g.traffic.merge(parts, now, now.Sub(g.started))
-	}))
-	r.Add("GET /v1/load", httpaccess.CanView, g.merged("load", func(parts *gatheredParts, _ *http.Request) any {
-		return mergeLoad(parts)
-	}))
-	r.Add("GET /v1/hot-keys", httpaccess.CanView, g.merged("hot-keys", func(parts *gatheredParts, r *http.Request) any {
-		keys := mergeHotKeys(parts)
-		keys.HideNames(g.config.Authorizer.Session(r).MayList)
-		return keys
-	}))
+	r.Add("GET /v1/traffic", httpaccess.CanView, g.mergingHandler("traffic", g.trafficResponse))
+	r.Add("GET /v1/load", httpaccess.CanView, g.mergingHandler("load", loadResponse))
+	r.Add("GET /v1/hot-keys", httpaccess.CanView, g.mergingHandler("hot-keys", g.hotKeysResponse))
 
-	if g.config.OwnReport == nil {
+	isNode := g.config.OwnReport == nil
+	if isNode {
 		// Only nodes need this route, because a coordinator serves the events from its own state.
 		r.WithParameters(EventParameters...).Add("GET /v1/events", httpaccess.CanView, g.getEvents)
 	} else {
@@ -45,6 +37,7 @@ func (g *Gatherer) getStatus(w http.ResponseWriter, r *http.Request) {
 	timeout := pageTimeout
 	switch r.URL.Query().Get("fresh") {
 	case "", "false":
+		// The caller accepts a recent status.
 	case "true":
 		maxAge = 0
 		timeout = fullTimeout
@@ -62,8 +55,8 @@ func (g *Gatherer) getStatus(w http.ResponseWriter, r *http.Request) {
 	writeBody(w, r, body)
 }
 
-// merged returns a handler that gathers a part of the nodes' reports, and responds with the result of merge.
-func (g *Gatherer) merged(part string, merge func(*gatheredParts, *http.Request) any) http.HandlerFunc {
+// mergingHandler returns a handler that gathers a part of the nodes' reports, and responds with the result of merge.
+func (g *Gatherer) mergingHandler(part string, merge func(*gatheredParts, *http.Request) any) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		parts, err := g.parts(r.Context(), part)
 		if err != nil {
@@ -72,6 +65,19 @@ func (g *Gatherer) merged(part string, merge func(*gatheredParts, *http.Request)
 		}
 		writeJSON(w, r, merge(parts, r))
 	}
+}
+
+func (g *Gatherer) trafficResponse(parts *gatheredParts, _ *http.Request) any {
+	now := time.Now()
+	return g.traffic.merge(parts, now, now.Sub(g.started))
+}
+
+func loadResponse(parts *gatheredParts, _ *http.Request) any { return mergeLoad(parts) }
+
+func (g *Gatherer) hotKeysResponse(parts *gatheredParts, r *http.Request) any {
+	keys := mergeHotKeys(parts)
+	keys.HideNames(g.config.Authorizer.Session(r).MayList)
+	return keys
 }
 
 // getEvents responds from the local copy of the events, which remains available while all coordinators are down.
@@ -90,7 +96,8 @@ func (g *Gatherer) getEvents(w http.ResponseWriter, r *http.Request) {
 
 	current.wait(r.Context(), fullTimeout)
 	g.coordinatorReports(local) // this updates g.events
-	writeJSON(w, r, g.events.all().Filter(filter).HidePrefixes(g.config.Authorizer.Session(r).MayList))
+	events := g.events.all().Filter(filter)
+	writeJSON(w, r, events.HidePrefixes(g.config.Authorizer.Session(r).MayList))
 }
 
 func (g *Gatherer) getCoordinatorReport(w http.ResponseWriter, r *http.Request) {

@@ -107,6 +107,14 @@ func (d *diagnosis) checkHTTPAddresses() {
 
 // checkSettings finds the settings that are allowed, but seldom intended.
 func (d *diagnosis) checkSettings() {
+	d.checkSpareReplicas()
+	d.checkPendingMinInSync()
+	d.checkMoveLimits()
+	d.checkInsecureServers()
+}
+
+// checkSpareReplicas finds the settings under which the failure of a single node stops writes.
+func (d *diagnosis) checkSpareReplicas() {
 	m := d.local.Map
 	switch s := m.Settings; {
 	case s.ReplicationFactor == 1:
@@ -134,8 +142,13 @@ func (d *diagnosis) checkSettings() {
 				"`holdfast settings set replication-factor N`.",
 		})
 	}
+}
 
-	if n := mapjson.SettingsOf(m, func(*partition.Node) uint64 { return 0 }).OtherMinInSync; n > 0 {
+// checkPendingMinInSync counts the partitions whose min-in-sync does not match the cluster's setting yet.
+func (d *diagnosis) checkPendingMinInSync() {
+	m := d.local.Map
+	noAdoptedVersion := func(*partition.Node) uint64 { return 0 } // the count does not depend on these versions
+	if n := mapjson.SettingsOf(m, noAdoptedVersion).OtherMinInSync; n > 0 {
 		d.add(Finding{
 			Code:     "min-in-sync-pending",
 			Severity: Info,
@@ -147,7 +160,11 @@ func (d *diagnosis) checkSettings() {
 				"and enough of them are in sync.",
 		})
 	}
+}
 
+// checkMoveLimits finds the limits that allow no move at all.
+func (d *diagnosis) checkMoveLimits() {
+	m := d.local.Map
 	if r := m.Rebalance; m.Placed() && (r.MaxConcurrentMoves == 0 || r.MaxConcurrentMovesPerNode == 0) {
 		usual := partition.DefaultRebalance
 		d.add(Finding{
@@ -160,7 +177,9 @@ func (d *diagnosis) checkSettings() {
 				sizeArgument(r.Throttle), usual.MaxConcurrentMoves, usual.MaxConcurrentMovesPerNode),
 		})
 	}
+}
 
+func (d *diagnosis) checkInsecureServers() {
 	if servers := d.insecureServers(); len(servers) > 0 {
 		d.add(Finding{
 			Code:     "insecure",
@@ -182,8 +201,19 @@ func (d *diagnosis) checkUpgrade() {
 		return
 	}
 
+	const code = "upgrade"
+	if u.HighestClusterVersion == clusterVersion { // there is nothing to upgrade to, only a hold
+		d.add(Finding{
+			Code:     code,
+			Severity: Info,
+			Title:    fmt.Sprintf("The cluster version is held at %d.", clusterVersion),
+			ToDo:     "Nothing, if you finish upgrades by hand. `holdfast upgrade finish` ends the hold.",
+		})
+		return
+	}
+
 	f := Finding{
-		Code:     "upgrade",
+		Code:     code,
 		Severity: Info,
 		Title: fmt.Sprintf("An upgrade from cluster version %d to %d is under way.",
 			clusterVersion, u.HighestClusterVersion),
@@ -198,13 +228,6 @@ func (d *diagnosis) checkUpgrade() {
 	}
 
 	switch {
-	case u.HighestClusterVersion == clusterVersion:
-		f = Finding{
-			Code:     f.Code,
-			Severity: Info,
-			Title:    fmt.Sprintf("The cluster version is held at %d.", clusterVersion),
-			ToDo:     "Nothing, if you finish upgrades by hand. `holdfast upgrade finish` ends the hold.",
-		}
 	case u.Held:
 		f.Wait = "The cluster version is held, so a rollback stays possible until `holdfast upgrade finish`."
 	case u.RaiseAt.IsZero():

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -58,11 +59,11 @@ func (d *diagnosis) describeLargestDatabases(nodes []partition.NodeID) string {
 	total := max(1, sizes.Sum())
 	var largest []string
 	for range maxNamed {
-		n := slices.Index(sizes[:], slices.Max(sizes[:]))
-		if percent := 100 * sizes[n] / total; percent > 0 {
-			largest = append(largest, fmt.Sprintf("%d %% in database %d", percent, n))
+		db := slices.Index(sizes[:], slices.Max(sizes[:]))
+		if percent := 100 * sizes[db] / total; percent > 0 {
+			largest = append(largest, fmt.Sprintf("%d %% in database %d", percent, db))
 		}
-		sizes[n] = 0
+		sizes[db] = 0 // the next iteration finds the next largest
 	}
 
 	if len(largest) == 0 {
@@ -158,7 +159,7 @@ func (d *diagnosis) checkLargePartitions() {
 		return
 	}
 
-	slices.SortStableFunc(nodes, func(a, b partition.NodeID) int { return int(share(b) - share(a)) })
+	slices.SortStableFunc(nodes, func(a, b partition.NodeID) int { return cmp.Compare(share(b), share(a)) })
 	if share(nodes[0]) >= largePartitionPercent {
 		f.Severity = Warning
 	}

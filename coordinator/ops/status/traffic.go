@@ -54,7 +54,7 @@ type trafficSums struct {
 
 // trafficCursor tracks which of a node's steps the sums include.
 type trafficCursor struct {
-	run   string
+	run   string    // identifies the node's numbering of its steps: see NodeTraffic.Run
 	next  int64     // the first step that is not included yet
 	shift int64     // a step's slot is its number plus shift
 	at    time.Time // when the last added report arrived
@@ -86,27 +86,41 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.
 	end := current
 	missing := slices.Clone(parts.Missing)
 	for i, r := range parts.Reports {
-		if r.Traffic == nil || !s.add(r.Node, r.Traffic, parts.ArrivedAt[i], now) {
+		isComplete := false
+		if r.Traffic != nil {
+			isComplete = s.add(r.Node, r.Traffic, parts.ArrivedAt[i], now)
+		}
+		if !isComplete {
 			missing = append(missing, r.Node)
 			continue
 		}
-		c := s.cursors[r.Node]
-		end = max(current-maxLateSlots, min(end, c.next+c.shift)) // a slot that lacks a node would look like a drop
-	}
-	slices.Sort(missing)
 
+		// A slot that lacks a node would look like a drop in traffic, so end before it.
+		c := s.cursors[r.Node]
+		end = min(end, c.next+c.shift)
+	}
+	end = max(end, current-maxLateSlots)
+	slices.Sort(missing)
+	s.prune(now)
+
+	out := &Traffic{MissingNodes: missing}
+	for slot := end - TrafficSteps; slot < end; slot++ {
+		isKnown := slot >= s.first
+		out.appendSlot(slot, s.slots[slot], isKnown)
+	}
+	return out
+}
+
+// prune drops the slots outside the last hour, and the cursors of nodes that have not reported for two hours. The
+// caller holds mu.
+func (s *trafficSums) prune(now time.Time) {
+	current := now.Unix() / stepSeconds
 	maps.DeleteFunc(s.slots, func(slot int64, _ *Counts) bool {
 		return slot < current-maxLateSlots-TrafficSteps || slot > current+1
 	})
 	maps.DeleteFunc(s.cursors, func(_ partition.NodeID, c trafficCursor) bool {
 		return now.Sub(c.at) > 2*TrafficSteps*TrafficStep
 	})
-
-	out := &Traffic{MissingNodes: missing}
-	for slot := end - TrafficSteps; slot < end; slot++ {
-		out.append(slot, s.slots[slot], slot >= s.first)
-	}
-	return out
 }
 
 // add adds the new steps of a report. It returns false if steps are missing between the sums and the report. The caller
@@ -117,9 +131,7 @@ func (s *trafficSums) add(node partition.NodeID, t *NodeTraffic, arrivedAt, now 
 		return true
 	}
 
-	began := now.Add(-now.Sub(arrivedAt) - time.Duration(t.Age)) // the wall clock may have been set since the arrival
-	slot := float64(began.UnixMilli()) / float64(TrafficStep.Milliseconds())
-	if c.run != t.Run {
+	if c.run != t.Run { // the node has restarted its numbering
 		c = trafficCursor{run: t.Run}
 		isKnown = false
 	}
@@ -127,28 +139,36 @@ func (s *trafficSums) add(node partition.NodeID, t *NodeTraffic, arrivedAt, now 
 		return false
 	}
 
-	if !isKnown || math.Abs(slot-float64(t.Next+c.shift)) > maxSlotDrift {
-		c.shift = int64(math.Round(slot)) - t.Next
+	// Align the node's step in progress with the slot in which it began.
+	began := now.Add(-now.Sub(arrivedAt) - time.Duration(t.Age)) // the wall clock may have been set since the arrival
+	exactSlot := float64(began.UnixMilli()) / float64(TrafficStep.Milliseconds())
+	drift := math.Abs(exactSlot - float64(t.Next+c.shift))
+	if !isKnown || drift > maxSlotDrift {
+		c.shift = int64(math.Round(exactSlot)) - t.Next
 	}
 
+	firstNew := max(c.next, t.Next-TrafficSteps)
 	for i := range t.Steps {
-		if step := &t.Steps[i]; step.Number >= max(c.next, t.Next-TrafficSteps) && step.Number < t.Next {
-			if s.slots[step.Number+c.shift] == nil {
-				s.slots[step.Number+c.shift] = &Counts{}
-			}
-			s.slots[step.Number+c.shift].Add(&step.Counts, 1)
+		step := &t.Steps[i]
+		if step.Number < firstNew || step.Number >= t.Next {
+			continue
 		}
+		slot := step.Number + c.shift
+		if s.slots[slot] == nil {
+			s.slots[slot] = &Counts{}
+		}
+		s.slots[slot].Add(&step.Counts, +1)
 	}
 
 	c.next = max(c.next, t.Next)
 	c.at = arrivedAt
 	s.cursors[node] = c
-	s.first = min(s.first, c.shift)
+	s.first = min(s.first, c.shift) // shift is the slot of the node's step 0
 	return true
 }
 
-// append appends a slot. c is nil if the slot has no requests.
-func (t *Traffic) append(slot int64, c *Counts, isKnown bool) {
+// appendSlot appends a slot. c is nil if the slot has no requests, and isKnown is false if no known node ran then.
+func (t *Traffic) appendSlot(slot int64, c *Counts, isKnown bool) {
 	if c == nil {
 		c = &Counts{}
 	}
@@ -197,5 +217,6 @@ func (b *Buckets) quantile(q float64) *float64 {
 		lower = upper
 		upper *= LatencyFactor
 	}
-	return new(max(1, math.Round(lower*1e6)) / 1e6)
+	microseconds := max(1, math.Round(lower*1e6))
+	return new(microseconds / 1e6)
 }

@@ -52,7 +52,8 @@ func queryProbes(parameters openapi3.Parameters) []probe {
 
 func headerProbes(method, path string, parameters openapi3.Parameters) (probes []probe) {
 	names := []string{"If-Match", "Last-Event-ID"}
-	if method != http.MethodGet && path != "/v1/watch" {
+	isRead := method == http.MethodGet || path == "/v1/watch"
+	if !isRead {
 		names = append(names, "If-None-Match", "If-Unmodified-Since", "If-Modified-Since", "If-Range", "Range",
 			"Content-Range", "Content-Encoding", "Idempotency-Key", "Holdfast-Operation-Id")
 	}
@@ -88,6 +89,8 @@ func bodyProbes(operation *openapi3.Operation, parameters openapi3.Parameters) [
 		{body: "{}]", want: "not valid JSON"},
 		{body: "null", want: "object"},
 	}
+
+	// Fields of other commands must be rejected, and so must the operation's own fields in the wrong case.
 	foreign := []string{"unknown", "lost", "confirm", "weight", "incarnation", "store_id"}
 	for name := range fields {
 		foreign = append(foreign, strings.ToUpper(name))
