@@ -27,6 +27,12 @@ const (
 	commandUnknown    // the command may have been applied, or may still be
 )
 
+// attemptReply is the reply to one attempt at a command. The zero value means that the attempt was not applied.
+type attemptReply struct {
+	result       *state.OperationRecord
+	maybeApplied bool // there is no result, but the attempt may be in the log
+}
+
 // adminCommand tracks a command that the operator has issued. Every attempt carries the same
 // operation ID, and attempts continue until one of them returns a result.
 type adminCommand struct {
@@ -65,31 +71,31 @@ func (a *adminCommand) attempt() {
 	w := a.w
 	via := w.coordinators[w.pick(coordinatorCount)]
 	if !via.up {
-		a.retryOrGiveUp(false)
+		a.retryOrGiveUp(attemptReply{})
 		return
 	}
 
 	replied := false
-	reply := func(applied *state.OperationRecord, maybeApplied bool) {
+	reply := func(r attemptReply) {
 		if !w.healed && w.chance(w.profile.unreliableAdmin) {
 			w.coverage[adminRepliesLost]++
 			return
 		}
 
-		first := !replied
+		isAwaited := !replied
 		replied = true
 		switch {
-		case applied != nil:
-			a.handleResult(applied)
-		case first:
-			a.retryOrGiveUp(maybeApplied)
+		case r.result != nil: // even a late result counts
+			a.handleResult(r.result)
+		case isAwaited:
+			a.retryOrGiveUp(r)
 		}
 	}
 
 	w.after(adminAttemptTimeout, func() {
 		if !replied {
 			replied = true
-			a.retryOrGiveUp(true)
+			a.retryOrGiveUp(attemptReply{maybeApplied: true})
 		}
 	})
 
@@ -107,18 +113,18 @@ func (a *adminCommand) attempt() {
 
 // forward sends an attempt to the leader that the coordinator knows. Without a leader the
 // attempt is not applied.
-func (a *adminCommand) forward(via *coordinator, reply func(*state.OperationRecord, bool)) {
+func (a *adminCommand) forward(via *coordinator, reply func(attemptReply)) {
 	w := a.w
 	leader := via.knownLeader()
 	switch leader {
 	case nil:
-		reply(nil, false)
+		reply(attemptReply{})
 	case via:
 		a.handleAtLeader(via, reply)
 	default:
 		w.net.send(via.index, leader.index, func() {
-			a.handleAtLeader(leader, func(o *state.OperationRecord, maybeApplied bool) {
-				w.net.send(leader.index, via.index, func() { reply(o, maybeApplied) })
+			a.handleAtLeader(leader, func(r attemptReply) {
+				w.net.send(leader.index, via.index, func() { reply(r) })
 			})
 		})
 	}
@@ -127,13 +133,13 @@ func (a *adminCommand) forward(via *coordinator, reply func(*state.OperationReco
 // handleAtLeader proposes the command, or replies with the result of an earlier attempt.
 // The leader may skip that lookup: the state machine must find a retried operation anyway,
 // because two attempts can be in the log at the same time.
-func (a *adminCommand) handleAtLeader(leader *coordinator, reply func(*state.OperationRecord, bool)) {
+func (a *adminCommand) handleAtLeader(leader *coordinator, reply func(attemptReply)) {
 	if !leader.up || !leader.isLeading {
-		reply(nil, false)
+		reply(attemptReply{})
 		return
 	}
 	if o, known := leader.machine.Operation(a.id); known && a.w.chance(0.5) {
-		reply(&o, false)
+		reply(attemptReply{result: &o})
 		return
 	}
 
@@ -143,10 +149,10 @@ func (a *adminCommand) handleAtLeader(leader *coordinator, reply func(*state.Ope
 	}
 	leader.propose(c, func(result *state.Result) {
 		if result == nil {
-			reply(nil, true)
+			reply(attemptReply{maybeApplied: true})
 			return
 		}
-		reply(result.Operation, false)
+		reply(attemptReply{result: result.Operation})
 	})
 }
 
@@ -197,7 +203,7 @@ func (a *adminCommand) handleResult(o *state.OperationRecord) {
 		if remembered && outcome == commandApplied {
 			a.w.fail("%s was reported as not applied, and was applied", a)
 		}
-	case commandApplied, commandRejected:
+	case commandApplied, commandRejected: // the result repeats an earlier one
 	}
 
 	if a.maybeApplied {
@@ -208,11 +214,14 @@ func (a *adminCommand) handleResult(o *state.OperationRecord) {
 // retryOrGiveUp retries a command without a result, or ends it. Once an attempt may have
 // been applied, the command's outcome is unknown, even if later attempts are surely not
 // applied.
-func (a *adminCommand) retryOrGiveUp(maybeApplied bool) {
+func (a *adminCommand) retryOrGiveUp(failed attemptReply) {
 	w := a.w
-	a.maybeApplied = a.maybeApplied || maybeApplied
+	a.maybeApplied = a.maybeApplied || failed.maybeApplied
+	if a.outcome != commandPending {
+		return
+	}
+
 	switch {
-	case a.outcome != commandPending:
 	case w.now < a.deadline:
 		w.coverage[adminRetried]++
 		w.after(w.between(20*time.Millisecond, 700*time.Millisecond), func() {

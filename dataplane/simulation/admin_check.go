@@ -84,19 +84,20 @@ func (w *world) checkRecovery(id partition.ID, seenMap, before *partition.Map) {
 
 // checkNodeChange checks that a command changed one setting of a node and left the rest alone.
 func (w *world) checkNodeChange(id partition.NodeID, before, after *partition.Map, change func(*partition.Node)) {
-	was, _ := before.Node(id)
-	is, known := after.Node(id)
-	if was == nil || !known {
+	old, _ := before.Node(id)
+	got, known := after.Node(id)
+	if old == nil || !known {
 		w.fail("a command that changes a setting of %s adds or removes the node", id)
 		return
 	}
 
-	want := *was
+	want := *old
 	change(&want)
-	sameSettings := want.Membership == is.Membership && want.Weight == is.Weight
-	sameProcess := want.Store == is.Store && want.IncarnationNumber == is.IncarnationNumber
+	sameSettings := want.Membership == got.Membership && want.Weight == got.Weight
+	sameProcess := want.Store == got.Store && want.IncarnationNumber == got.IncarnationNumber
 	if !sameSettings || !sameProcess {
-		w.fail("%s is %v with weight %v, want %v with %v", id, is.Membership, is.Weight, want.Membership, want.Weight)
+		w.fail("%s is %v with weight %v, want %v with %v",
+			id, got.Membership, got.Weight, want.Membership, want.Weight)
 	}
 }
 

@@ -11,6 +11,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A backup finds its point in time with a hold: one node, the driver, asks all primaries to stop committing for a
+// moment, and to report their positions. Each position is the point of its partition.
+
 const (
 	// backupInterval is the mean time between two attempts to find a point in time, while faults are injected.
 	backupInterval = 700 * time.Millisecond
@@ -53,7 +56,7 @@ func (w *world) findPointInTime(done func(error)) {
 		return
 	}
 
-	var began uint64
+	var commitsBefore uint64
 	id := w.random.Uint64()
 	attempt, requests := hold.Begin(id, p.currentMap)
 	var send func([]hold.Request)
@@ -68,14 +71,14 @@ func (w *world) findPointInTime(done func(error)) {
 		points, err := attempt.Result()
 		w.logf("%s ends a hold: %v, error %v", n.id, points, err)
 		if err == nil {
-			moment := w.checkPointInTime(id, points, began)
+			moment := w.checkPointInTime(id, points, commitsBefore)
 			w.checkBackup(id, points, attempt.Decisions(), moment)
 		}
 		done(err)
 	}
 
 	p.later(0, func() { // a paused driver begins later, with its old map
-		began = w.coverage[entriesCommitted]
+		commitsBefore = w.coverage[entriesCommitted]
 		send(requests)
 	})
 }
@@ -85,7 +88,7 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Reply, error)) {
 	w := p.n.w
 	to := p.machineOf(q.To)
 	isOpen := true
-	once := func(replies []hold.Reply, err error) {
+	replyOnce := func(replies []hold.Reply, err error) {
 		if isOpen {
 			isOpen = false
 			reply(replies, err)
@@ -104,7 +107,7 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Reply, error)) {
 		delay = w.between(0, 5*replica.MaxHold)
 		timeout += delay
 	}
-	p.later(timeout, func() { once(nil, errNoReply) })
+	p.later(timeout, func() { replyOnce(nil, errNoReply) })
 
 	carry(p.n.index, to, func() {
 		if !w.nodes[to].up {
@@ -113,11 +116,13 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Reply, error)) {
 		other := w.nodes[to].process
 		other.later(delay, func() {
 			replies := other.handleHold(&q)
-			carry(to, p.n.index, func() { p.later(0, func() { once(replies, nil) }) })
+			carry(to, p.n.index, func() { p.later(0, func() { replyOnce(replies, nil) }) })
 		})
 	})
 }
 
+// handleHold passes a request to the replicas. A primary with too few in-sync replicas is stranded, and its backup
+// includes its tail of unapplied entries. The checks need these tails, so handleHold records them.
 func (p *process) handleHold(q *hold.Request) []hold.Reply {
 	w := p.n.w
 	replies := make([]hold.Reply, len(q.Partitions))
@@ -134,7 +139,7 @@ func (p *process) handleHold(q *hold.Request) []hold.Reply {
 			w.coverage[holdsOver]++
 		case replica.HoldNoLease:
 			w.coverage[holdsWithoutLease]++
-		default:
+		default: // the other results have no counter
 		}
 	}
 
@@ -151,29 +156,29 @@ func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began u
 	until := uint64(math.MaxUint64)
 	for id, p := range points {
 		t := w.truth[id]
-		at := p.Position.Sequence
+		sequence := p.Position.Sequence
 		if t.recoveredAt != never {
 			continue // an unsafe recovery has replaced the partition's history
 		}
 
 		if tail := w.tails[heldPartition{attempt, t.id}]; tail != nil {
 			w.coverage[tailsHeld]++
-			first, next := t.commitsAroundTail(tail, at)
+			first, next := t.commitsAroundTail(tail, sequence)
 			from = max(from, first)
 			until = min(until, next)
 			continue
 		}
 
-		inLog := at > 0 && at <= uint64(len(t.log)) && t.log[at-1].Position == p.Position
-		hashMatches := inLog && (t.hashes[at-1] == p.Hash || w.hadCorruptHash(t.id))
-		if !hashMatches || t.log[at-1].LoggedAt > p.Now {
+		inLog := sequence > 0 && sequence <= uint64(len(t.log)) && t.log[sequence-1].Position == p.Position
+		hashMatches := inLog && (t.hashes[sequence-1] == p.Hash || w.hadCorruptHash(t.id))
+		if !hashMatches || t.log[sequence-1].LoggedAt > p.Now {
 			w.fail("a backup has %s at %+v, which is no committed state", t.id, p)
 			return 0
 		}
 
-		from = max(from, t.commitNumbers[at-1])
-		if at < uint64(len(t.log)) {
-			until = min(until, t.commitNumbers[at])
+		from = max(from, t.commitNumbers[sequence-1])
+		if sequence < uint64(len(t.log)) {
+			until = min(until, t.commitNumbers[sequence])
 		}
 	}
 
@@ -196,21 +201,21 @@ type heldPartition struct {
 // The tail itself may commit later, or never (B4).
 func (t *groundTruth) commitsAroundTail(tail []*entry.Entry, end uint64) (applied, lacked uint64) {
 	committed := uint64(len(t.log))
-	at := min(tail[0].Sequence-1, committed)
-	if at > 0 {
-		applied = t.commitNumbers[at-1]
+	included := min(tail[0].Sequence-1, committed)
+	if included > 0 {
+		applied = t.commitNumbers[included-1]
 	}
 
 	for _, e := range tail {
-		if at < min(end, committed) && t.log[at].Position == e.Position {
-			at++
+		if included < min(end, committed) && t.log[included].Position == e.Position {
+			included++
 		}
 	}
 
-	if at == committed {
+	if included == committed {
 		return applied, math.MaxUint64
 	}
-	return applied, t.commitNumbers[at]
+	return applied, t.commitNumbers[included]
 }
 
 // checkBackupProbe checks that a backup was possible after the faults.

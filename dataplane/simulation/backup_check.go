@@ -8,7 +8,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// dataBackup is the result of a successful hold.
+// dataBackup is what a backup would contain: the log of each partition up to its point, the position that its primary
+// has reported.
 type dataBackup struct {
 	w         *world
 	logs      [][]*entry.Entry // the entries of each partition, up to its point
@@ -23,7 +24,7 @@ func (w *world) checkBackup(attempt uint64, points []replica.Point, decisions en
 	}
 
 	b := dataBackup{w: w, decisions: decisions}
-	hasTail := false
+	hasTail := false // a primary with too few in-sync replicas has added its unapplied entries
 	for id, t := range w.truth {
 		if tail := w.tails[heldPartition{attempt, t.id}]; tail != nil {
 			hasTail = true
@@ -47,11 +48,12 @@ func (b *dataBackup) checkValues(t *groundTruth, store contents) {
 	w := b.w
 	restored := t.stateAfter(b.logs[t.id])
 	for _, e := range restored.Unfinished() {
-		switch {
-		case e.Kind != entry.Prepare:
-		case b.decisions.Of(e.Step()) == entry.Abort:
+		if e.Kind != entry.Prepare {
+			continue // a commit record has no pending writes
+		}
+		if b.decisions.Of(e.Step()) == entry.Abort {
 			w.coverage[backupLocksDropped]++
-		default:
+		} else {
 			w.coverage[backupLocksApplied]++
 		}
 	}
@@ -96,7 +98,7 @@ func (b *dataBackup) checkBranches(t *groundTruth) {
 				b.w.fail("a backup ends %s of %s with branch %d, want %d as at its home",
 					describeEntry(e), t.id, got, want)
 			}
-		default:
+		default: // a Finish is checked with its Prepare, and the other entries choose no branch
 		}
 	}
 }

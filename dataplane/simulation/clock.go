@@ -50,5 +50,5 @@ func (c *clock) timeUntil(now instant, t replica.Time) time.Duration {
 	if left <= 0 {
 		return 0
 	}
-	return time.Duration(float64(left)/c.rate) + 1
+	return time.Duration(float64(left)/c.rate) + 1 // round up, so that a timer never fires early
 }

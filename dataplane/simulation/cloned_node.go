@@ -43,9 +43,9 @@ func (w *world) machineOf(id partition.NodeID) *node {
 // map.
 func (p *process) machineOf(id partition.NodeID) int {
 	w := p.n.w
-	if s := w.spare(); s.id == id && p.currentMap != nil {
-		if mapped, known := p.currentMap.Node(id); known && mapped.PeerAddr == s.peerAddr() {
-			return s.index
+	if spare := w.spare(); spare.id == id && p.currentMap != nil {
+		if mapped, known := p.currentMap.Node(id); known && mapped.PeerAddr == spare.peerAddr() {
+			return spare.index
 		}
 	}
 	return w.nodeIndex(id)
@@ -71,14 +71,14 @@ func (n *node) isAtMappedAddress() bool {
 // useMappedAddress moves the node to the address that the map lists for it.
 func (n *node) useMappedAddress() {
 	if mapped, known := n.w.raft.machine.Map().Node(n.id); known {
-		_, _ = fmt.Sscanf(mapped.PeerAddr, string(n.id)+"-%d:7071", &n.address)
+		_, _ = fmt.Sscanf(mapped.PeerAddr, string(n.id)+"-%d:7071", &n.address) // the inverse of peerAddr
 	}
 }
 
 // startClone starts a copy of a running node's directory on the spare machine.
 func (w *world) startClone(n *node) {
-	s := w.spare()
-	if !s.isIdle() || w.profile.unsafeRecovery {
+	spare := w.spare()
+	if !spare.isIdle() || w.profile.unsafeRecovery {
 		return
 	}
 	isRunning := n.up && !n.isReplaced() && !n.process.shuttingDown
@@ -87,25 +87,26 @@ func (w *world) startClone(n *node) {
 	}
 
 	w.coverage[faultClonedDirectory]++
-	s.id = n.id
-	s.disk = n.disk.clone()
-	s.address = w.newAddress()
-	w.logf("a clone of %s is started at %s", n.id, s.peerAddr())
+	spare.id = n.id
+	spare.disk = n.disk.clone()
+	spare.address = w.newAddress()
+	w.logf("a clone of %s is started at %s", n.id, spare.peerAddr())
 
 	switch w.pick(3) {
 	case 0:
 		n.pause(w.between(w.timings.Lease, 4*time.Second))
 	case 1:
 		w.isolateNode(n)
+	default: // the node's own process runs undisturbed
 	}
 
 	for _, other := range w.regularNodes() {
-		if other.up && other.id != s.id {
-			other.process.dial(s.index)
+		if other.up && other.id != spare.id {
+			other.process.dial(spare.index)
 		}
 	}
 
-	w.after(w.between(0, 300*time.Millisecond), s.start)
+	w.after(w.between(0, 300*time.Millisecond), spare.start)
 	w.after(w.between(2*time.Second, 8*time.Second), w.resolveClone)
 }
 
@@ -113,26 +114,26 @@ func (w *world) startClone(n *node) {
 // its directory becomes the node's, and moves to the node's machine. Otherwise the clone is
 // stopped.
 func (w *world) resolveClone() {
-	s := w.spare()
-	if s.isIdle() {
+	spare := w.spare()
+	if spare.isIdle() {
 		return
 	}
 
-	base := w.nodes[w.nodeIndex(s.id)]
-	accepted := s.isAcceptedClone()
-	s.crash(false)
+	original := w.nodes[w.nodeIndex(spare.id)]
+	accepted := spare.isAcceptedClone()
+	spare.crash(processExit)
 	if accepted {
 		w.coverage[clonesAccepted]++
-		base.adoptDisk(s.disk)
+		original.adoptDisk(spare.disk)
 	} else {
 		w.coverage[clonesStopped]++
-		base.stoppedClones = append(base.stoppedClones, s.disk)
-		base.cloneStoppedAt = w.now
+		original.stoppedClones = append(original.stoppedClones, spare.disk)
+		original.cloneStoppedAt = w.now
 	}
 
-	s.id = ""
-	s.disk = w.newDisk()
-	base.start()
+	spare.id = ""
+	spare.disk = w.newDisk()
+	original.start()
 }
 
 // adoptDisk makes another directory the node's own, and starts a process on it at a new
@@ -140,7 +141,7 @@ func (w *world) resolveClone() {
 func (n *node) adoptDisk(d *disk) {
 	w := n.w
 	w.logf("%s uses its cloned directory from now on", n.id)
-	n.crash(false)
+	n.crash(processExit)
 
 	w.lostDisks = append(w.lostDisks, n.disk)
 	n.disk = d
@@ -164,7 +165,7 @@ func (w *world) correctAddresses() {
 		}
 
 		w.logf("%s starts at the address that the map has", n.id)
-		n.crash(false)
+		n.crash(processExit)
 		n.useMappedAddress()
 		n.start()
 	}
@@ -212,9 +213,9 @@ func (w *world) adoptLateClones() {
 // isAcceptedClone reports whether the map names an incarnation of the clone.
 func (n *node) isAcceptedClone() bool {
 	mapped, known := n.w.raft.machine.Map().Node(n.id)
-	base := n.w.nodes[n.w.nodeIndex(n.id)]
+	original := n.w.nodes[n.w.nodeIndex(n.id)]
 	return known && n.disk.incarnations.contains(mapped.Incarnation()) &&
-		!base.disk.incarnations.contains(mapped.Incarnation())
+		!original.disk.incarnations.contains(mapped.Incarnation())
 }
 
 // stopIfReplacedByClone stops the process if a clone has replaced it, and reports whether it did.
@@ -226,7 +227,7 @@ func (p *process) stopIfReplacedByClone() bool {
 	}
 
 	w.coverage[processesReplacedByClone]++
-	p.later(w.between(0, time.Second), func() { p.n.crash(false) })
+	p.later(w.between(0, time.Second), func() { p.n.crash(processExit) })
 	return true
 }
 

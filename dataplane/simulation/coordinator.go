@@ -27,13 +27,16 @@ type coordinator struct {
 	highestClusterVersion partition.ClusterVersion // the same for the running binary
 	isLeading             bool                     // Raft elected the coordinator, which has since caught up
 	isVerifying           bool                     // the coordinator verifies its leadership, to compare a node's map
-	restoreMark           state.RaftPosition       // the last entry of a restored and marked directory, or notMarked
+	restoreMark           state.RaftPosition       // the last entry, if the directory is marked as restored
 	clock                 clock
 	detector              *liveness.Detector
 	rebalancer            *rebalance.Rebalancer
 	// snapshotInterval is the number of entries between two snapshots of the state machine.
 	snapshotInterval int
 }
+
+// ignoreResult is the reply function of a proposal whose result nobody awaits.
+func ignoreResult(*state.Result) {}
 
 func (w *world) newCoordinator(i int) *coordinator {
 	c := &coordinator{w: w, index: len(w.nodes) + i, clock: w.newClock(), snapshotInterval: 20 + w.pick(300)}
@@ -86,39 +89,48 @@ func (c *coordinator) runLeader(term uint64) {
 		return
 	}
 
-	propose := func(command state.Command) { c.propose(command, func(*state.Result) {}) }
 	m := c.machine.Map()
 	switch {
 	case m.ClusterID == "":
-		propose(state.CreateCluster{
+		create := state.CreateCluster{
 			ClusterID:      "simulated",
 			Application:    "holdfast",
 			Settings:       w.settings,
 			ClusterVersion: oldBinary,
-		})
+		}
+		c.propose(create, ignoreResult)
 	case !m.Placed():
 		w.proposePlacement(m)
-	case c.machine.FrozenMap().Since != 0: // a frozen map must not change
+	case c.machine.FrozenMap().Since != 0: // after a restore, the map must not change until it is recovered
 	default:
-		if w.profile.upgrades {
-			c.recordClusterVersions()
-		}
-		for _, command := range c.detector.Tick(c.now(), m) {
-			w.coverage[nodesSuspected]++
-			propose(command)
-		}
-		if w.profile.rebalancing {
-			for _, command := range c.rebalancer.Tick(c.now(), m, c.detector.Survey(c.now(), m)) {
-				propose(command)
-			}
-		}
+		c.maintainMap(m)
 	}
 
-	d := leaderTickInterval
+	delay := leaderTickInterval
 	if !w.healed && w.chance(w.profile.lateTicks) {
-		d = w.between(100*time.Millisecond, 900*time.Millisecond)
+		delay = w.between(100*time.Millisecond, 900*time.Millisecond)
 	}
-	w.after(d, func() { c.runLeader(term) })
+	w.after(delay, func() { c.runLeader(term) })
+}
+
+// maintainMap proposes what the failure detector and the rebalancer ask for.
+func (c *coordinator) maintainMap(m *partition.Map) {
+	w := c.w
+	if w.profile.upgrades {
+		c.recordClusterVersions()
+	}
+
+	for _, command := range c.detector.Tick(c.now(), m) {
+		w.coverage[nodesSuspected]++
+		c.propose(command, ignoreResult)
+	}
+
+	if w.profile.rebalancing {
+		survey := c.detector.Survey(c.now(), m)
+		for _, command := range c.rebalancer.Tick(c.now(), m, survey) {
+			c.propose(command, ignoreResult)
+		}
+	}
 }
 
 // proposePlacement proposes the first placement when enough nodes have registered.
@@ -136,4 +148,30 @@ func (w *world) proposePlacement(m *partition.Map) {
 	w.placementProposed = true
 	w.after(time.Second, func() { w.placementProposed = false })
 	w.raft.propose(state.PlacePartitions{Configurations: placed})
+}
+
+// knownLeader returns the leader that the coordinator knows of, which may be itself, or nil.
+func (c *coordinator) knownLeader() *coordinator {
+	if c.isRaftLeader && !c.isLeading {
+		return nil
+	}
+	return c.raftLeader
+}
+
+// forwardToLeader runs a function at the leader, for a request that came to this
+// coordinator.
+func (c *coordinator) forwardToLeader(run func(leader *coordinator)) {
+	leader := c.knownLeader()
+	switch leader {
+	case nil:
+		c.w.coverage[proposalsWithoutLeader]++
+	case c:
+		run(c)
+	default:
+		c.w.net.sendOnce(c.index, leader.index, func() {
+			if leader.up && leader.isLeading {
+				run(leader)
+			}
+		})
+	}
 }

@@ -5,9 +5,12 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
+
+// Coordinators that are restored from a backup have an outdated map. They must freeze it, which stops all changes,
+// until it is recovered from the nodes' reports. They learn of the restore either from a mark that the operator has
+// put on their directories, or from a node with a map that they do not know.
 
 // How the operator restores the coordinators.
 const (
@@ -68,12 +71,12 @@ func (w *world) restoreFromBackup() {
 		marked = false
 	}
 
-	last := w.now.add(9 * time.Second)
+	waitUntil := w.now.add(9 * time.Second)
 	var try func()
 	try = func() {
 		// Without marks, only the nodes can reveal the restore, so wait until they are all reachable.
 		reliesOnNodes := !marked && !recreate
-		if reliesOnNodes && !w.isUndisturbed() && w.now < last {
+		if reliesOnNodes && !w.isUndisturbed() && w.now < waitUntil {
 			w.after(50*time.Millisecond, try)
 			return
 		}
@@ -83,7 +86,9 @@ func (w *world) restoreFromBackup() {
 			return
 		}
 
-		marked = marked || (!recreate && !w.isUndisturbed())
+		if reliesOnNodes && !w.isUndisturbed() { // the wait was in vain
+			marked = true
+		}
 		w.coverage[faultCoordinatorsRestored]++
 		if recreate {
 			w.coverage[faultCoordinatorsRecreated]++
@@ -154,7 +159,11 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 	if !marked {
 		w.restore.undisturbedUntil = w.now.add(undisturbedTime)
 	}
+	w.restoreDirectories(b, marked)
+}
 
+// restoreDirectories gives each stopped coordinator its directory from a backup, and schedules its start.
+func (w *world) restoreDirectories(b *backup, marked bool) {
 	w.restore.marked = 0
 	w.restore.reported = false
 	w.restore.lastTerm = 0
@@ -185,7 +194,7 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 func lastReportIndex(log []*logEntry) int {
 	var last state.RaftPosition
 	for i, e := range log {
-		c, _ := state.Decode(e.command)
+		c, _ := state.Decode(e.command) // a barrier has no command
 		if report, ok := c.(state.ReportRestore); ok && !last.IsAfter(report.LastEntry) {
 			last = state.RaftPosition{Term: e.term, Index: uint64(i + 1)}
 		}
@@ -238,15 +247,15 @@ func (w *world) checkRestoreReported() {
 // reportRestored asks the leader to commit the mark of this coordinator's directory, and retries
 // until the mark is committed.
 func (c *coordinator) reportRestored() {
-	last := c.restoreMark
-	if last.Index == 0 {
+	mark := c.restoreMark
+	if mark.Index == 0 {
 		return
 	}
 
 	if c.up {
 		c.forwardToLeader(func(leader *coordinator) {
-			leader.propose(state.ReportRestore{LastEntry: last}, func(done *state.Result) {
-				if done != nil && c.restoreMark == last {
+			leader.propose(state.ReportRestore{LastEntry: mark}, func(done *state.Result) {
+				if done != nil && c.restoreMark == mark {
 					c.restoreMark = notMarked
 					c.publishMap() // a marked coordinator sends no map
 				}
@@ -254,58 +263,6 @@ func (c *coordinator) reportRestored() {
 		})
 	}
 	c.w.after(50*time.Millisecond, c.reportRestored)
-}
-
-// reportIfMapFrozen reports the node's copies if its coordinator's map is frozen, and lacks
-// that report.
-func (p *process) reportIfMapFrozen() {
-	w := p.n.w
-	if p.mapCoordinator == noCoordinator || p.currentMap == nil {
-		return
-	}
-
-	c := w.coordinators[p.mapCoordinator-len(w.nodes)]
-	if !c.up || !w.net.isConnected(p.n.index, c.index) {
-		return
-	}
-
-	if b := c.machine.FrozenMap(); b.Since != 0 && p.isRegistered() && !p.hasReportedTo(&b) {
-		p.reportCopies(c.machine.Map().Version)
-	}
-}
-
-// compareMap compares the map that a node uses with the history of this coordinator's map. If
-// the leader never committed the node's map, the coordinators may have been restored. The leader
-// first commits a barrier, which proves that it still leads and has applied everything. Then it
-// reports the foreign map.
-func (c *coordinator) compareMap(node partition.NodeID, have partition.Stamp) {
-	isKnown := c.machine.CompareStamp(have) == state.KnownStamp
-	c.detector.RecordMapComparison(c.now(), node, isKnown)
-
-	frozen := c.machine.FrozenMap()
-	isReported := frozen.Since != 0 && frozen.HighestVersion >= have.Version
-	canVerify := c.isLeading && !c.isVerifying
-	if isKnown || isReported || !canVerify {
-		return
-	}
-
-	c.isVerifying = true
-	c.barrier(func(caughtUp *state.Result) {
-		c.isVerifying = false
-		if caughtUp != nil && c.machine.CompareStamp(have) != state.KnownStamp {
-			c.propose(state.ReportForeignMap{Stamp: have}, func(*state.Result) {})
-		}
-	})
-}
-
-// mayPropose reports whether a leader may propose a command now. A leader must not change the map
-// until it has compared the maps of all nodes.
-func (c *coordinator) mayPropose(command state.Command) bool {
-	switch command.(type) {
-	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap:
-		return true
-	}
-	return c.machine.FrozenMap().Since != 0 || (c.isLeading && c.detector.AllMapsCompared(c.now(), c.machine.Map()))
 }
 
 // advanceBeyond makes the restored coordinators apply commands until their map reaches a
@@ -343,56 +300,4 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 		b.members[i].term = term
 		b.members[i].log = slices.Clip(r.log)
 	}
-}
-
-// hasReportedTo reports whether the coordinators have this incarnation's report.
-func (p *process) hasReportedTo(b *state.FrozenMap) bool {
-	for i := range b.Reports {
-		if n := &b.Reports[i].Node; n.ID == p.n.id && n.Store == p.self.Store && n.Incarnation() == p.self.Incarnation {
-			return true
-		}
-	}
-	return false
-}
-
-// reportCopies reports what the node has adopted to coordinators whose map is frozen at a
-// version. From then on the node adopts nothing before the next map.
-func (p *process) reportCopies(frozen uint64) {
-	p.reportedCopies = p.reportedCopies[:0]
-	frozenUpTo := frozen
-	if p.currentMap != nil {
-		frozenUpTo = max(frozenUpTo, p.currentMap.Version)
-	}
-
-	p.forEachGroup(func(g *replica.ExecutorGroup, _ replica.Time) {
-		g.Freeze(frozenUpTo)
-		g.Copies(func(c replica.Copy) {
-			p.reportedCopies = append(p.reportedCopies, c.Stored())
-		})
-	})
-
-	r := p.registration()
-	p.sendToLeader(func(c *coordinator) {
-		r.LiveNodes = c.detector.Live(c.now(), c.machine.Map())
-		c.propose(r, func(*state.Result) {})
-	})
-}
-
-// recoverMap plays the operator for a frozen map, by running holdfast recover map once all
-// nodes have reported. It returns false if the map is not frozen.
-func (w *world) recoverMap() bool {
-	leader := w.raft.leader()
-	if leader == nil || leader.machine.FrozenMap().Since == 0 {
-		return false
-	}
-	if p, err := leader.machine.PlanRecovery(nil); err == nil && len(p.MissingNodes) == 0 {
-		leader.propose(state.RecoverMap{ReportsRevision: p.ReportsRevision}, func(*state.Result) {})
-	}
-	return true
-}
-
-func (w *world) recordMapRecovered(after *partition.Map) {
-	w.restore.mapBehind = false
-	w.coverage[mapsRecovered]++
-	w.logf("the map is recovered, version %d", after.Version)
 }

@@ -9,6 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A copy is a replica's data on a disk. It can be corrupt in three ways: its rolling hash is wrong, a part of its file
+// is unreadable, or it has adopted a foreign configuration, which comes from a duplicate of the whole cluster.
+
 // replacementTime is added to the recovery time of schedules with corrupt copies. It is also how long
 // such a copy may stay in sync when nothing else happens.
 const replacementTime = 8 * time.Second
@@ -30,8 +33,8 @@ func (w *world) pickIntactCopy(n *node, fault string) *diskCopy {
 	if !n.up || !holdsCopy || !w.canWipe(n) {
 		return nil
 	}
-	for id := range w.settings.Partitions {
-		if w.hasCorruptCopy(partition.ID(id)) {
+	for other := range w.settings.Partitions {
+		if w.hasCorruptCopy(partition.ID(other)) {
 			return nil
 		}
 	}
@@ -45,7 +48,7 @@ func (w *world) pickIntactCopy(n *node, fault string) *diskCopy {
 func (w *world) corruptHash(n *node) {
 	if c := w.pickIntactCopy(n, "a wrong hash"); c != nil {
 		w.coverage[faultHashCorruption]++
-		c.hashCorruption = w.random.Uint64() | 1
+		c.hashCorruption = w.random.Uint64() | 1 // never intactHash
 	}
 }
 
@@ -58,22 +61,22 @@ func (w *world) damageFile(n *node) {
 	}
 }
 
-// hearCopy injects a pending fault: just before the node receives a map that makes it a learner, it receives a
-// configuration of the same epoch from a copy of the cluster. That configuration names no primary, because no
-// guarantee would hold with two primaries in one epoch.
-func (p *process) hearCopy(m *partition.Map) {
+// injectForeignConfiguration injects a pending fault: just before the node receives a map that makes it a learner, it
+// receives a foreign configuration of the same epoch. That configuration names no primary, because no guarantee would
+// hold with two primaries in one epoch.
+func (p *process) injectForeignConfiguration(m *partition.Map) {
 	n := p.n
 	w := n.w
-	if !n.hearsCopy || w.healed || !p.isRegistered() {
+	if !n.awaitsForeignConfiguration || w.healed || !p.isRegistered() {
 		return
 	}
 
 	for _, c := range m.Partitions {
 		_, eligible := partition.FindReplica(c.Eligible, n.id)
-		d := &n.disk.copies[c.ID]
+		stored := &n.disk.copies[c.ID]
 		becomesLearner := c.IsLearner(n.id) && !eligible && c.Primary != ""
-		holdsOlderCopy := d.exists && !n.disk.isDropping(c.ID) && d.adopted < c.Epoch
-		if !n.hearsCopy || !becomesLearner || !holdsOlderCopy {
+		holdsOlderCopy := stored.exists && !n.disk.isDropping(c.ID) && stored.adopted < c.Epoch
+		if !n.awaitsForeignConfiguration || !becomesLearner || !holdsOlderCopy {
 			continue
 		}
 
@@ -82,7 +85,7 @@ func (p *process) hearCopy(m *partition.Map) {
 		foreign.Replicas = nil
 		foreign.Unavailable = c.Replicas
 		sender, _ := m.Node(c.Primary)
-		n.hearsCopy = false
+		n.awaitsForeignConfiguration = false
 		w.foreignConfigurations = append(w.foreignConfigurations, foreign)
 		w.coverage[faultForeignConfiguration]++
 		w.logf("%s hears from a copy of the cluster: %s", n.id, describeConfiguration(foreign))
@@ -91,9 +94,10 @@ func (p *process) hearCopy(m *partition.Map) {
 			if s, _ := g.Status(c.ID); s.Epoch >= c.Epoch || p.states[c.ID] == nil || n.disk.isDropping(c.ID) {
 				return // the replica has moved on while this input waited
 			}
-			d.isForeign = true
-			g.Step(now, replica.Peer{Node: sender.ID, Store: sender.Store, Incarnation: sender.Incarnation()},
-				&replica.Message{Kind: replica.WrongEpoch, Partition: c.ID, Epoch: c.Epoch, Configuration: foreign})
+			stored.isForeign = true
+			from := replica.Peer{Node: sender.ID, Store: sender.Store, Incarnation: sender.Incarnation()}
+			msg := replica.Message{Kind: replica.WrongEpoch, Partition: c.ID, Epoch: c.Epoch, Configuration: foreign}
+			g.Step(now, from, &msg)
 			g.SetMap(now, m) // the replica gets the map before it can pass the configuration on
 		})
 	}
@@ -120,6 +124,7 @@ func (s *replicaState) readFile(key []byte) error {
 	return errDamagedFile
 }
 
+// isInIntactPart reports whether a key is in the half of a damaged file that can still be read.
 func isInIntactPart(key []byte) bool { return len(key) > 0 && key[len(key)-1]%2 == 0 }
 
 // hasOnlyDamagedReplicas reports whether all in-sync replicas have damaged files. None can make a snapshot,
@@ -174,40 +179,6 @@ func (w *world) checkCorruptRemoved() {
 	}
 }
 
-// handleObservation checks and counts an observation.
-func (p *process) handleObservation(o replica.Observation) {
-	w := p.n.w
-	n := p.n
-	w.logf("%s observation %d: %s at sequence %d, %d hashes compared, corrupt node %q, slow node %q",
-		n.id, o.Kind, o.Partition, o.Sequence, o.HashCount, o.CorruptNode, o.Slow)
-
-	switch o.Kind {
-	case replica.HoldEnded: // only the metrics of a node use it
-	case replica.HashesEqual:
-		w.coverage[hashesEqual]++
-	case replica.HashesDiffer:
-		w.coverage[hashesDiffer]++
-		if !w.hadCorruptHash(o.Partition) {
-			w.fail("%s finds that copies of %s differ, but all are equal", n.id, o.Partition)
-		}
-	case replica.LearnerPaused:
-		w.coverage[learnersPaused]++
-	case replica.SlowNode:
-		if o.Slow == n.id {
-			w.coverage[slowDisksFound]++
-		} else {
-			w.coverage[slowNodesFound]++
-		}
-	case replica.CorruptReplica:
-		w.corruptAt[o.Partition] = w.now
-		if !n.disk.copies[o.Partition].isCorrupt() && !slices.Contains(p.group(o.Partition).justDropped, o.Partition) {
-			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, o.Partition, o.Reason)
-		}
-	case replica.InvalidEntries:
-		w.fail("%s sends %s entries of %s with a gap after sequence %d", o.Sender, n.id, o.Partition, o.Sequence)
-	}
-}
-
 // hasCorruptCopy reports whether some copy of the partition is corrupt.
 func (w *world) hasCorruptCopy(id partition.ID) bool {
 	return slices.ContainsFunc(w.nodes, func(n *node) bool {
@@ -218,7 +189,7 @@ func (w *world) hasCorruptCopy(id partition.ID) bool {
 // hadCorruptHash reports whether some copy of the partition has, or had, a wrong hash. A
 // primary that was paused may report the difference after the copy is gone.
 func (w *world) hadCorruptHash(id partition.ID) bool {
-	has := func(d *disk) bool { return d != nil && d.copies[id].hashCorruption != intactHash }
-	return w.lostWrongHash[id] || slices.ContainsFunc(w.lostDisks, has) ||
-		slices.ContainsFunc(w.nodes, func(n *node) bool { return has(n.disk) || has(n.originalDisk) })
+	isWrongOn := func(d *disk) bool { return d != nil && d.copies[id].hashCorruption != intactHash }
+	isWrongAt := func(n *node) bool { return isWrongOn(n.disk) || isWrongOn(n.originalDisk) }
+	return w.lostWrongHash[id] || slices.ContainsFunc(w.lostDisks, isWrongOn) || slices.ContainsFunc(w.nodes, isWrongAt)
 }

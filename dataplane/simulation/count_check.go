@@ -26,31 +26,31 @@ func (t *groundTruth) recordAck(p *process, epoch partition.Epoch) {
 }
 
 // checkReplicaCount checks that a response does not overstate how many other nodes stored its entry (rule W6).
-func (t *groundTruth) checkReplicaCount(by *process, a *replica.Response) {
-	if a.Result.Sequence == 0 || a.Outcome != replica.Done {
-		if a.Replicas != 0 {
-			t.w.fail("%s counts %d replicas of %s in a response without an entry", by.n.id, a.Replicas, t.id)
+func (t *groundTruth) checkReplicaCount(by *process, resp *replica.Response) {
+	if resp.Result.Sequence == 0 || resp.Outcome != replica.Done {
+		if resp.Replicas != 0 {
+			t.w.fail("%s counts %d replicas of %s in a response without an entry", by.n.id, resp.Replicas, t.id)
 		}
 		return
 	}
-	if t.recoveredAt != never && a.Lineage != t.lineage {
+	if t.recoveredAt != never && resp.Lineage != t.lineage {
 		return // the copies may have entries that an unsafe recovery has lost
 	}
 
-	have := 0
+	storedBy := 0
 	for node, copies := range t.acknowledged {
-		if node != by.n.id && t.anyHas(copies, a.Result.Sequence) {
-			have++
+		if node != by.n.id && t.anyContains(copies, resp.Result.Sequence) {
+			storedBy++
 		}
 	}
-	if a.Replicas > have {
+	if resp.Replicas > storedBy {
 		t.w.fail("%s says that %d other replicas have sequence %d of %s, but %d had it on disk",
-			by.n.id, a.Replicas, a.Result.Sequence, t.id, have)
+			by.n.id, resp.Replicas, resp.Result.Sequence, t.id, storedBy)
 	}
 }
 
-// anyHas reports whether one of the copies contains the committed log up to a sequence.
-func (t *groundTruth) anyHas(copies []acknowledgedCopy, sequence uint64) bool {
+// anyContains reports whether one of the copies contains the committed log up to a sequence.
+func (t *groundTruth) anyContains(copies []acknowledgedCopy, sequence uint64) bool {
 	for i := range slices.Backward(copies) {
 		if copies[i].matchCommitted(t) >= sequence {
 			return true
@@ -61,7 +61,8 @@ func (t *groundTruth) anyHas(copies []acknowledgedCopy, sequence uint64) bool {
 
 // checkExisted checks the Existed flag of a committed write, which storage relies on to count keys.
 func (t *groundTruth) checkExisted(k *keyHistory, write *entry.Entry) {
-	if had := len(k.versions) > 0 && k.versions[len(k.versions)-1].present; write.Existed != had {
-		t.w.fail("%s of %s says that its key had a value: %t, want %t", describeEntry(write), t.id, write.Existed, had)
+	want := len(k.versions) > 0 && k.versions[len(k.versions)-1].present
+	if write.Existed != want {
+		t.w.fail("%s of %s says that its key had a value: %t, want %t", describeEntry(write), t.id, write.Existed, want)
 	}
 }

@@ -7,33 +7,34 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // Coverage counts the events that occurred in schedules: faults, messages, responses and checks.
 type Coverage [counters]uint64
 
 // Add adds the counts of another schedule.
-func (c *Coverage) Add(d *Coverage) {
+func (c *Coverage) Add(other *Coverage) {
 	for i := range c {
-		c[i] += d[i]
+		c[i] += other[i]
 	}
 }
 
 // String lists one count per line, followed by the names of all events that never happened.
 func (c *Coverage) String() string {
-	var b, zero strings.Builder
+	var text, unseen strings.Builder
 	for i, n := range c {
 		if n == 0 {
-			fmt.Fprintf(&zero, " %s;", counterNames[i])
+			fmt.Fprintf(&unseen, " %s;", counterNames[i])
 			continue
 		}
-		fmt.Fprintf(&b, "%12d %s\n", n, counterNames[i])
+		fmt.Fprintf(&text, "%12d %s\n", n, counterNames[i])
 	}
 
-	if zero.Len() > 0 {
-		fmt.Fprintf(&b, "never:%s\n", strings.TrimSuffix(zero.String(), ";"))
+	if unseen.Len() > 0 {
+		fmt.Fprintf(&text, "never:%s\n", strings.TrimSuffix(unseen.String(), ";"))
 	}
-	return b.String()
+	return text.String()
 }
 
 // Faults returns how many faults had an effect.
@@ -56,8 +57,8 @@ func (c *Coverage) Undecided() (undecided, all uint64) {
 // Acknowledged returns how many writes a primary acknowledged.
 func (c *Coverage) Acknowledged() uint64 { return c[responsesDone] }
 
-func (c *Coverage) countResponse(a *replica.Response) {
-	switch a.Outcome {
+func (c *Coverage) countResponse(resp *replica.Response) {
+	switch resp.Outcome {
 	case replica.Done:
 		c[responsesDone]++
 	case replica.Found, replica.NotFound, replica.Decided:
@@ -80,7 +81,7 @@ func (c *Coverage) countResponse(a *replica.Response) {
 		c[responsesExpired]++
 	case replica.Overloaded, replica.DiskFull:
 		c[responsesBackpressure]++
-		if a.Epoch == 0 {
+		if resp.Epoch == 0 {
 			c[responsesSlowed]++
 		}
 	case replica.Voted:
@@ -112,10 +113,12 @@ func (c *Coverage) countMessage(m *replica.Message) {
 		c[sentReleases]++
 	case replica.ProbeReply, replica.Append, replica.Ack, replica.BeaconMessage, replica.BeaconReplyMessage,
 		replica.HashCheck, replica.HashReply, replica.MarkCorrupt:
+		// These kinds count only in the total.
 	}
 }
 
-func (c *Coverage) countCommand(_ state.Command, r state.Result) {
+// countRejections counts a rejected command, or its rejected changes of single partitions.
+func (c *Coverage) countRejections(r state.Result) {
 	if r.Err != nil {
 		c[commandsRejected]++
 		if errors.Is(r.Err, state.ErrOldIncarnation) {
@@ -128,5 +131,50 @@ func (c *Coverage) countCommand(_ state.Command, r state.Result) {
 		if v.Err != nil {
 			c[commandsRejected]++
 		}
+	}
+}
+
+// countMoves counts the moves that a command began, completed or cancelled.
+func (c *Coverage) countMoves(command state.Command, before, after *partition.Map, r state.Result) {
+	if a, admin := command.(state.AdminCommand); admin {
+		command = a.Command
+	}
+
+	begun := 0
+	ended := 0
+	for _, d := range partition.Diff(&partition.Map{Moves: before.Moves}, &partition.Map{Moves: after.Moves}).Moves {
+		if d.Old != nil {
+			ended++
+		}
+		if d.New != nil {
+			begun++
+		}
+	}
+	c[movesBegun] += uint64(begun)
+
+	switch v := command.(type) {
+	case state.SetMembership:
+		if v.Membership == partition.Replaced && r.Err == nil {
+			c[nodesReplaced]++
+		}
+		if v.PreviousMembership == partition.Replaced && v.Membership == partition.Active && r.Err == nil {
+			c[nodesReinstated]++
+		}
+		c[movesCancelled] += uint64(ended)
+	case state.RemoveNode:
+		if r.Err == nil {
+			c[nodesRemoved]++
+		}
+		c[movesCancelled] += uint64(ended)
+	case state.EndMoves:
+		for i := range v.Moves {
+			if v.Moves[i].Cancel && i < len(r.Partitions) && r.Partitions[i].Err == nil {
+				ended--
+				c[movesCancelled]++
+			}
+		}
+		c[movesDone] += uint64(ended)
+	default:
+		c[movesDone] += uint64(ended)
 	}
 }

@@ -3,7 +3,9 @@ package simulation
 import (
 	"fmt"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -26,7 +28,7 @@ func describe(from partition.NodeID, e *replica.Envelope) string {
 			s += fmt.Sprintf(" rejects %s", r.Partition)
 		}
 		return s
-	default:
+	default: // all other messages are about one partition
 	}
 
 	s += fmt.Sprintf(" %s epoch %d previous %d/%d last %d/%d committed %d", m.Partition, m.Epoch,
@@ -34,8 +36,8 @@ func describe(from partition.NodeID, e *replica.Envelope) string {
 	if m.Mismatch {
 		s += " mismatch"
 	}
-	for _, e := range m.Entries {
-		s += " " + describeEntry(e)
+	for _, sent := range m.Entries {
+		s += " " + describeEntry(sent)
 	}
 	return s
 }
@@ -65,8 +67,14 @@ var kindNames = map[replica.MessageKind]string{
 }
 
 var entryNames = map[entry.Kind]string{
-	entry.Noop: "no-op", entry.Put: "put", entry.Delete: "delete", entry.Transaction: "transaction",
-	entry.Prepare: "prepare", entry.Decide: "decide", entry.Finish: "finish", entry.Forget: "forget",
+	entry.Noop:        "no-op",
+	entry.Put:         "put",
+	entry.Delete:      "delete",
+	entry.Transaction: "transaction",
+	entry.Prepare:     "prepare",
+	entry.Decide:      "decide",
+	entry.Finish:      "finish",
+	entry.Forget:      "forget",
 }
 
 var actionNames = map[replica.Action]string{
@@ -96,4 +104,67 @@ func (q *request) String() string {
 
 func describeStep(s *entry.Step) string {
 	return fmt.Sprintf("try %.4s.%d.%d branch %d", s.ID.Origin, s.ID.Incarnation, s.ID.Counter, s.Branch)
+}
+
+func describeResult(r state.Result) string {
+	s := ""
+	if r.Err != nil {
+		s = r.Err.Error()
+	}
+	for _, v := range r.Partitions {
+		if v.Err != nil {
+			s += "; " + v.Err.Error()
+		}
+	}
+	return s
+}
+
+func describeConfiguration(c *partition.Configuration) string {
+	return fmt.Sprintf("%s epoch %d min-in-sync %d primary %q in sync %v learners %v eligible %v unavailable %v",
+		c.ID, c.Epoch, c.MinInSync, c.Primary,
+		partition.NodeIDs(c.Replicas), partition.NodeIDs(c.Learners),
+		partition.NodeIDs(c.Eligible), partition.NodeIDs(c.Unavailable))
+}
+
+// describePartition returns a partition's configuration, and the status of each replica.
+func (w *world) describePartition(id partition.ID) string {
+	m := w.raft.machine.Map()
+	c, ok := m.Partition(id)
+	if !ok {
+		return "not placed"
+	}
+
+	s := describeConfiguration(c)
+	for _, n := range w.nodes {
+		if !n.up {
+			continue
+		}
+		if status, ok := n.process.replicasWith(id).Status(id); ok {
+			s += fmt.Sprintf("; %s: %s epoch %d %v", n.id, status.Role, status.Epoch, status.Mark)
+			s += fmt.Sprintf(" log %d to %d durable %d committed %d queued %d",
+				status.FirstSequence, status.Last, status.Durable, status.Committed, status.QueuedOperations)
+			if status.CommitWait.Cause != replica.NoWait {
+				s += fmt.Sprintf(" commits wait for %+v", status.CommitWait)
+			}
+		}
+	}
+	return s
+}
+
+func describeTransaction(t *transaction.Transaction) string {
+	if t == nil {
+		return ""
+	}
+
+	s := ""
+	for i := range t.Checks {
+		s += fmt.Sprintf(" check %s %d", t.Checks[i].Key, t.Checks[i].Condition)
+	}
+	for i, branch := range [2][]transaction.Op{t.Then, t.Else} {
+		s += [...]string{" then", " else"}[i]
+		for j := range branch {
+			s += fmt.Sprintf(" %d(%s %q %+d)", branch[j].Action, branch[j].Key, branch[j].Value, branch[j].Delta)
+		}
+	}
+	return s
 }

@@ -64,7 +64,7 @@ func (w *world) restoreDirectory(n *node) {
 	}
 
 	w.coverage[faultRestoredDirectory]++
-	n.crash(false)
+	n.crash(processExit)
 	n.originalDisk = n.disk
 	n.disk = b.clone()
 	w.logf("the directory of %s is restored from a copy made before incarnation %v",
@@ -86,7 +86,7 @@ func (n *node) restoreOriginalDisk() {
 	if n.originalDisk == nil {
 		return
 	}
-	n.crash(false)
+	n.crash(processExit)
 	n.disk = n.originalDisk
 	n.originalDisk = nil
 	n.w.logf("%s gets its original directory back", n.id)
@@ -101,7 +101,11 @@ func (w *world) moveDirectory(n *node) {
 	}
 
 	w.coverage[faultMovedDirectory]++
-	n.crash(w.chance(0.5))
+	kind := processExit
+	if w.chance(0.5) {
+		kind = powerLoss
+	}
+	n.crash(kind)
 	n.address = w.newAddress()
 	w.logf("%s moves to another address", n.id)
 	w.restart(n, w.drawDuration(3*time.Second))

@@ -6,7 +6,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
-	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -35,27 +34,7 @@ type pendingRecord struct {
 	entry.Record
 	opened, dropped bool           // an empty copy begins, or a copy ends
 	group           *executorGroup // nil in a record of storage itself
-	ticket          uint64
-}
-
-// intactHash is the hashCorruption of a copy whose rolling hash is right.
-const intactHash = 0
-
-// diskCopy is a partition's copy on a disk: its file, and its entries in the WAL.
-type diskCopy struct {
-	exists  bool
-	damaged bool // the copy was damaged and is gone
-	lineage uint32
-	adopted partition.Epoch
-	// configuration belongs to the adopted epoch.
-	configuration  *partition.Configuration
-	file           *replicaState  // an immutable state
-	log            []*entry.Entry // the log has no gaps, and may begin before the end of file
-	matched        uint64         // this copy is known to equal the committed log up to here
-	unreadable     bool           // a part of the file is damaged: see damageFile
-	isForeign      bool           // the copy has adopted a configuration from a copy of the cluster
-	mark           partition.Mark
-	hashCorruption uint64 // XOR with this value changes the rolling hash, unless the value is intactHash
+	ticket          uint64         // the record's number among those of its group
 }
 
 func (w *world) newDisk() *disk {
@@ -134,23 +113,23 @@ func (d *disk) reorderPending() int {
 	}
 
 	large := w.pick(len(d.pending))
-	var now, later []pendingRecord
+	var included, postponed []pendingRecord
 	for i, r := range d.pending {
 		if i >= large && r.Partition == d.pending[large].Partition {
-			later = append(later, r)
+			postponed = append(postponed, r)
 			continue
 		}
-		if len(later) > 0 {
+		if len(postponed) > 0 {
 			w.coverage[recordsReordered]++
 		}
-		now = append(now, r)
+		included = append(included, r)
 	}
 
-	if len(now) == 0 {
+	if len(included) == 0 {
 		return len(d.pending)
 	}
-	d.pending = append(now, later...)
-	return len(now)
+	d.pending = append(included, postponed...)
+	return len(included)
 }
 
 // ticketRange is a run of an executor group's records: those after one ticket, up to and including
@@ -183,38 +162,43 @@ func (d *disk) sync(p *process) {
 	d.syncing = true
 	w := d.w
 	n := p.n
-	pid := p.n.pid
+	pid := n.pid
 	batch := d.reorderPending()
 	w.after(d.syncTime(), func() {
 		if !n.up || n.pid != pid || n.disk != d {
 			return
 		}
-
-		d.syncing = false
-		synced := make([][]ticketRange, len(p.groups))
-		for i, group := range p.groups {
-			synced[i] = group.ticketRanges(d.pending[:batch])
-		}
-		for i := range d.pending[:batch] {
-			d.write(&d.pending[i])
-		}
-		d.pending = append(d.pending[:0], d.pending[batch:]...)
-		d.oldestPending = w.now
-
-		for i, group := range p.groups {
-			if len(synced[i]) == 0 {
-				continue
-			}
-			p.later(w.between(0, 50*time.Microsecond), func() {
-				group.input(func(g *replica.ExecutorGroup, now replica.Time) {
-					for _, s := range synced[i] {
-						g.Synced(now, s.after, s.upTo)
-					}
-				})
-			})
-		}
+		d.finishSync(p, batch)
 		d.sync(p)
 	})
+}
+
+// finishSync makes the first batch records of pending durable, and notifies their executor groups.
+func (d *disk) finishSync(p *process, batch int) {
+	w := d.w
+	d.syncing = false
+	synced := make([][]ticketRange, len(p.groups))
+	for i, group := range p.groups {
+		synced[i] = group.ticketRanges(d.pending[:batch])
+	}
+	for i := range d.pending[:batch] {
+		d.write(&d.pending[i])
+	}
+	d.pending = append(d.pending[:0], d.pending[batch:]...)
+	d.oldestPending = w.now
+
+	for i, group := range p.groups {
+		if len(synced[i]) == 0 {
+			continue
+		}
+		p.later(w.between(0, 50*time.Microsecond), func() {
+			group.input(func(g *replica.ExecutorGroup, now replica.Time) {
+				for _, s := range synced[i] {
+					g.Synced(now, s.after, s.upTo)
+				}
+			})
+		})
+	}
 }
 
 // discardEntries removes the entries from the partition's pending records, because the copy
@@ -299,59 +283,6 @@ func (d *disk) write(r *pendingRecord) {
 	if r.Entry != nil {
 		c.append(d, r.Entry)
 	}
-}
-
-func (c *diskCopy) append(d *disk, e *entry.Entry) {
-	first := c.file.applied.Sequence + 1
-	if len(c.log) > 0 {
-		first = c.log[0].Sequence
-	}
-
-	switch end := first + uint64(len(c.log)); {
-	case e.Sequence > end && e.Sequence <= c.file.applied.Sequence+1: // the file covers the gap
-		c.log = []*entry.Entry{e}
-	case e.Sequence > end:
-		d.w.fail("the log of %s has a gap: sequence %d follows %d", c.file.id, e.Sequence, end-1)
-	case e.Sequence < first: // the file already contains the entry
-		c.log = nil
-	default:
-		c.log = append(c.log[:e.Sequence-first:e.Sequence-first], e)
-	}
-	c.matched = min(c.matched, e.Sequence-1)
-}
-
-// setFile replaces the partition's file, and removes the log entries that the file covers, except
-// the last keep ones.
-func (c *diskCopy) setFile(t *replicaState, keep uint64) {
-	c.file = t
-	cut := 0
-	for cut < len(c.log) && c.log[cut].Sequence+keep <= t.applied.Sequence {
-		cut++
-	}
-	c.log = append([]*entry.Entry(nil), c.log[cut:]...)
-}
-
-// matchCommitted returns the sequence up to which this copy equals the committed log.
-func (c *diskCopy) matchCommitted(t *groundTruth) uint64 {
-	if !c.exists {
-		return 0
-	}
-
-	at := c.file.applied
-	if at.Sequence > c.matched && at.Sequence <= uint64(len(t.log)) && t.log[at.Sequence-1].Position == at {
-		c.matched = at.Sequence
-	}
-	if len(c.log) == 0 {
-		return c.matched
-	}
-
-	for first := c.log[0].Sequence; c.matched < uint64(len(t.log)); c.matched++ {
-		at := c.matched + 1 - first
-		if c.matched+1 < first || at >= uint64(len(c.log)) || !model.SameEntry(c.log[at], t.log[c.matched]) {
-			break
-		}
-	}
-	return c.matched
 }
 
 // loadCopies returns the copies that a starting process finds.

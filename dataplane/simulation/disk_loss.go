@@ -38,14 +38,14 @@ func (w *world) hasOtherCopies(n *node, excused func(c *partition.Configuration)
 		for _, list := range [2][]partition.Replica{c.Replicas, c.Eligible} {
 			for _, r := range list {
 				other := w.machineOf(r.Node)
-				d := &other.disk.copies[i]
-				isLost := other.disk.store != r.Store || d.damaged
+				stored := &other.disk.copies[i]
+				isLost := other.disk.store != r.Store || stored.damaged
 				isDisplaced := !other.isAtMappedAddress() || other.isReplaced()
-				isOtherCorrupt := other != n && d.isCorrupt()
+				isOtherCorrupt := other != n && stored.isCorrupt()
 				if isLost || isDisplaced || isOtherCorrupt {
-					return false
+					return false // an earlier fault is not repaired yet
 				}
-				if other != n && d.exists {
+				if other != n && stored.exists {
 					others++
 				}
 			}
@@ -75,7 +75,7 @@ func (w *world) injectWipe(n *node) {
 
 // wipe stops a node's process and replaces the disk by an empty one.
 func (n *node) wipe() {
-	n.crash(true)
+	n.crash(powerLoss)
 	n.originalDisk = nil
 	n.backup = nil
 	n.useMappedAddress() // an empty disk must start where the lost one ran
@@ -93,11 +93,17 @@ func (w *world) damageCopy(n *node) {
 	}
 
 	w.coverage[faultDamagedCopy]++
-	n.crash(false)
-	w.lostDisks = append(w.lostDisks, &disk{w: w, copies: slices.Clone(n.disk.copies)})
-	n.disk.copies[id] = diskCopy{damaged: true}
+	n.crash(processExit)
+	n.loseCopy(id)
 	w.logf("the copy of %s at %s is damaged", partition.ID(id), n.id)
 	w.restart(n, w.drawDuration(3*time.Second))
+}
+
+// loseCopy removes a partition's copy from the disk. The checks still remember what it contained.
+func (n *node) loseCopy(id int) {
+	w := n.w
+	w.lostDisks = append(w.lostDisks, &disk{w: w, copies: slices.Clone(n.disk.copies)})
+	n.disk.copies[id] = diskCopy{damaged: true}
 }
 
 // loseAllInSync damages all in-sync copies of a partition, provided that another copy exists. The
@@ -119,9 +125,8 @@ func (w *world) loseAllInSync() {
 	w.logf("all in-sync copies of %s are lost", c.ID)
 	for _, r := range c.Replicas {
 		n := w.nodes[w.nodeIndex(r.Node)]
-		n.crash(true)
-		w.lostDisks = append(w.lostDisks, &disk{w: w, copies: slices.Clone(n.disk.copies)})
-		n.disk.copies[id] = diskCopy{damaged: true}
+		n.crash(powerLoss)
+		n.loseCopy(id)
 		w.restart(n, w.drawDuration(3*time.Second))
 	}
 }

@@ -50,6 +50,7 @@ func (w *world) drawTwoPhase(p *profile) {
 		p.spanning = 0.1
 	case 1:
 		w.stressTransactions()
+	default: // no transaction spans partitions
 	}
 	if p.spanning > 0 {
 		p.turns = w.oneOf(0, 0, 0.2)

@@ -40,38 +40,38 @@ func (c *coordinator) isBlocked() bool { return c.stalledUntil > c.w.now && len(
 func (c *coordinator) sendRaftHeartbeats() {
 	w := c.w
 	reached := 0
-	all := 0
-	for i, o := range w.coordinators {
-		if !o.voter {
+	voters := 0
+	for i, other := range w.coordinators {
+		if !other.voter {
 			continue
 		}
-		all++
-		if o == c {
+		voters++
+		if other == c {
 			reached++
 			continue
 		}
 
-		p := &c.peers[i]
-		if o.up && !w.net.isCut(c.index, o.index) {
-			accepts := o.acceptLeader(c)
-			replies := !w.net.isCut(o.index, c.index)
+		progress := &c.peers[i]
+		if other.up && !w.net.isCut(c.index, other.index) {
+			accepts := other.acceptLeader(c)
+			replies := !w.net.isCut(other.index, c.index)
 			switch {
 			case accepts && replies:
-				p.lastHeard = w.now
-			case replies && o.term > c.term && !c.isBlocked():
+				progress.lastHeard = w.now
+			case replies && other.term > c.term && !c.isBlocked():
 				c.stepDown()
 				return
 			}
-			if p.matched < len(c.log) || o.committed < c.committed {
-				c.replicate(o)
+			if progress.matched < len(c.log) || other.committed < c.committed {
+				c.replicate(other)
 			}
 		}
-		if w.now <= p.lastHeard.add(raftLease) {
+		if w.now <= progress.lastHeard.add(raftLease) {
 			reached++
 		}
 	}
 
-	if reached <= all/2 && !c.isBlocked() {
+	if reached <= voters/2 && !c.isBlocked() {
 		w.coverage[raftLeasesLost]++
 		w.logf("%s has lost its majority", c.name())
 		c.stepDown()
@@ -112,28 +112,28 @@ func (c *coordinator) campaign() {
 		return
 	}
 
-	var voters []*coordinator
+	var supporters []*coordinator
 	term := c.term
-	all := 0
-	for _, o := range w.coordinators {
-		if !o.voter {
+	voters := 0
+	for _, other := range w.coordinators {
+		if !other.voter {
 			continue
 		}
-		all++
-		isReachable := o.up && w.net.isConnected(c.index, o.index)
-		if o == c || (isReachable && o.grantsVote(c)) {
-			voters = append(voters, o)
-			term = max(term, o.term)
+		voters++
+		isReachable := other.up && w.net.isConnected(c.index, other.index)
+		if other == c || (isReachable && other.grantsVote(c)) {
+			supporters = append(supporters, other)
+			term = max(term, other.term)
 		}
 	}
-	if len(voters) <= all/2 {
+	if len(supporters) <= voters/2 {
 		return
 	}
 
-	for _, o := range voters {
-		o.term = term + 1
-		o.raftLeader = nil
-		o.resetElectionTimer()
+	for _, other := range supporters {
+		other.term = term + 1
+		other.raftLeader = nil
+		other.resetElectionTimer()
 	}
 	c.becomeRaftLeader()
 }
@@ -179,14 +179,14 @@ func (c *coordinator) becomeRaftLeader() {
 	c.barrier(func(done *state.Result) { c.startLeading(term, done) })
 }
 
-// startLeading begins to lead the coordinators. If the leader's directory is marked as
-// restored, the leader first commits that mark.
-func (c *coordinator) startLeading(term uint64, caughtUp *state.Result) {
+// startLeading begins to lead the coordinators. committed is the result of the leader's barrier, or nil if that must be
+// retried. If an operator has marked the leader's directory as restored, the leader first commits that mark.
+func (c *coordinator) startLeading(term uint64, committed *state.Result) {
 	w := c.w
 	switch {
 	case !c.up || !c.isRaftLeader || c.term != term:
 		return
-	case caughtUp == nil:
+	case committed == nil:
 		w.after(25*time.Millisecond, c.whileRunning(func() {
 			c.barrier(func(done *state.Result) { c.startLeading(term, done) })
 		}))
@@ -194,9 +194,9 @@ func (c *coordinator) startLeading(term uint64, caughtUp *state.Result) {
 	}
 
 	c.detector.BecameLeader(c.now())
-	if last := c.restoreMark; last.Index != 0 {
-		c.propose(state.ReportRestore{LastEntry: last}, func(done *state.Result) {
-			if done != nil && c.restoreMark == last {
+	if mark := c.restoreMark; mark.Index != 0 {
+		c.propose(state.ReportRestore{LastEntry: mark}, func(done *state.Result) {
+			if done != nil && c.restoreMark == mark {
 				c.restoreMark = notMarked
 				c.publishMap() // a marked coordinator sends no map
 			}

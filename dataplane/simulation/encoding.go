@@ -34,14 +34,14 @@ func (w *world) decodeOperation(body []byte, now replica.Time) replica.Operation
 }
 
 // recodeResponse encodes a response, and decodes it as the forwarding node does.
-func (w *world) recodeResponse(a replica.Response) replica.Response {
-	tag := a.Tag
-	a, err := wire.DecodeResponse(recordMessage(w, "response", a.Outcome, wire.AppendResponse(nil, &a)))
+func (w *world) recodeResponse(sent replica.Response) replica.Response {
+	body := recordMessage(w, "response", sent.Outcome, wire.AppendResponse(nil, &sent))
+	received, err := wire.DecodeResponse(body)
 	if err != nil {
 		w.fail("decode a response: %v", err)
 	}
-	a.Tag = tag
-	return a
+	received.Tag = sent.Tag // the tag is not encoded
+	return received
 }
 
 // recodeRecord encodes a record of the WAL, and decodes it as a replay does.
@@ -113,17 +113,24 @@ func (w *world) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 	}
 }
 
-// recodeMap returns a streamed map as the node decodes it. The stream sends the whole map,
-// or a delta from the node's current one.
-func (w *world) recodeMap(have, m *partition.Map, full bool) *partition.Map {
-	if have == nil || full {
+// mapEncoding is the form in which a stream sends a map.
+type mapEncoding uint8
+
+const (
+	asDelta    mapEncoding = iota // the difference from the node's current map, if there is one
+	asSnapshot                    // the whole map
+)
+
+// recodeMap returns a streamed map as the node decodes it.
+func (w *world) recodeMap(current, m *partition.Map, encoding mapEncoding) *partition.Map {
+	if current == nil || encoding == asSnapshot {
 		return recodeAt(w, m.ClusterVersion, protocol.MapSnapshot{Map: m}).Map
 	}
 
-	d := recodeAt(w, m.ClusterVersion, protocol.MapDelta{Delta: partition.NewDelta(have, m)}).Delta
-	next, err := have.Apply(d)
+	delta := recodeAt(w, m.ClusterVersion, protocol.MapDelta{Delta: partition.NewDelta(current, m)}).Delta
+	next, err := current.Apply(delta)
 	if err != nil {
-		w.fail("apply the delta from map version %d to %d: %v", have.Version, m.Version, err)
+		w.fail("apply the delta from map version %d to %d: %v", current.Version, m.Version, err)
 		return m
 	}
 	return next

@@ -111,17 +111,18 @@ func (g *executorGroup) input(do func(g *replica.ExecutorGroup, now replica.Time
 		g.processOutput()
 	default:
 		g.isBatching = true
-		d := w.between(0, 2*time.Millisecond)
+		delay := w.between(0, 2*time.Millisecond)
 		if !w.healed && w.chance(veryBusyChance) {
-			d = w.between(0, 50*time.Millisecond)
+			delay = w.between(0, 50*time.Millisecond)
 		}
-		p.later(d, func() {
+		p.later(delay, func() {
 			g.isBatching = false
 			g.processOutput()
 		})
 	}
 }
 
+// processOutput does what the replicas ask for: it writes their records, and sends their messages and responses.
 func (g *executorGroup) processOutput() {
 	p := g.p
 	w := p.n.w
@@ -138,7 +139,7 @@ func (g *executorGroup) processOutput() {
 	for i := range out.Messages {
 		m := &out.Messages[i].Message
 		if m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage {
-			m.Partition = partition.ID(g.number)
+			m.Partition = partition.ID(g.number) // see groupFor
 		}
 		if m.Kind == replica.Ack {
 			w.truth[m.Partition].recordAck(p, m.Epoch)
@@ -146,8 +147,8 @@ func (g *executorGroup) processOutput() {
 		p.send(&out.Messages[i])
 	}
 
-	for _, a := range out.Responses {
-		p.settleResponse(a)
+	for _, resp := range out.Responses {
+		p.settleResponse(resp)
 	}
 	if len(out.Changes) > 0 {
 		p.sendProposals(out.Changes)
@@ -166,5 +167,39 @@ func (g *executorGroup) processOutput() {
 	}
 
 	g.justDropped = nil
-	w.checkCommitted(p)
+	w.checkCommitted()
+}
+
+// handleObservation checks and counts an observation.
+func (p *process) handleObservation(o replica.Observation) {
+	w := p.n.w
+	n := p.n
+	w.logf("%s observation %d: %s at sequence %d, %d hashes compared, corrupt node %q, slow node %q",
+		n.id, o.Kind, o.Partition, o.Sequence, o.HashCount, o.CorruptNode, o.Slow)
+
+	switch o.Kind {
+	case replica.HoldEnded: // only the metrics of a node use it
+	case replica.HashesEqual:
+		w.coverage[hashesEqual]++
+	case replica.HashesDiffer:
+		w.coverage[hashesDiffer]++
+		if !w.hadCorruptHash(o.Partition) {
+			w.fail("%s finds that copies of %s differ, but all are equal", n.id, o.Partition)
+		}
+	case replica.LearnerPaused:
+		w.coverage[learnersPaused]++
+	case replica.SlowNode:
+		if o.Slow == n.id {
+			w.coverage[slowDisksFound]++
+		} else {
+			w.coverage[slowNodesFound]++
+		}
+	case replica.CorruptReplica:
+		w.corruptAt[o.Partition] = w.now
+		if !n.disk.copies[o.Partition].isCorrupt() && !slices.Contains(p.group(o.Partition).justDropped, o.Partition) {
+			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, o.Partition, o.Reason)
+		}
+	case replica.InvalidEntries:
+		w.fail("%s sends %s entries of %s with a gap after sequence %d", o.Sender, n.id, o.Partition, o.Sequence)
+	}
 }

@@ -32,22 +32,23 @@ func (t *groundTruth) checkExpiry(k *keyHistory, e *entry.Entry) {
 		return // an unsafe recovery discarded the value
 	}
 
-	was := &k.versions[len(k.versions)-2]
-	if !was.present || was.put.Expires == 0 {
+	expired := &k.versions[len(k.versions)-2]
+	if !expired.present || expired.put.Expires == 0 {
 		w.fail("%s: %q expires at sequence %d, but has no value with a TTL (value present: %v)",
-			t.id, e.Key, e.Sequence, was.present)
+			t.id, e.Key, e.Sequence, expired.present)
 		return
 	}
-	if was.put.Expires > e.LoggedAt {
+	if expired.put.Expires > e.LoggedAt {
 		w.fail("%s: %q expires at sequence %d in logged time %d, want %d or later",
-			t.id, e.Key, e.Sequence, e.LoggedAt, was.put.Expires)
+			t.id, e.Key, e.Sequence, e.LoggedAt, expired.put.Expires)
 	}
 
-	c := was.ttlFrom
+	c := expired.ttlFrom
 	if c == nil {
 		return
 	}
-	shortest := time.Duration(float64(c.ttl-2*time.Millisecond) / maxClockRate)
+	const rounding = 2 * time.Millisecond // logged time counts whole milliseconds
+	shortest := time.Duration(float64(c.ttl-rounding) / maxClockRate)
 	if age := time.Duration(w.now - c.startedAt); age < shortest {
 		w.fail("%s: the value of %s expires after %v, want at least %v", t.id, c, age, shortest)
 	}
@@ -78,13 +79,13 @@ func (t *groundTruth) checkHorizon(reader *process, v *replica.View) {
 func (t *groundTruth) checkUnexpired(q *request, v *replica.View, read entry.Version) {
 	w := t.w
 	w.coverage[localReadsWithTTL]++
-	for _, s := range t.key(q.op.Key).versions {
-		if s.sequence != read.Sequence || s.put.Epoch != v.Epoch || t.recoveredAt != never {
+	for _, version := range t.key(q.op.Key).versions {
+		if version.sequence != read.Sequence || version.put.Epoch != v.Epoch || t.recoveredAt != never {
 			continue
 		}
-		longest := time.Duration(float64(read.TimeLeft(s.put.LoggedAt)) / minClockRate)
-		if age := time.Duration(w.now - s.at); age > longest {
-			w.fail("%s finds the value with sequence %d after %v, want at most %v", q, s.sequence, age, longest)
+		longest := time.Duration(float64(read.TimeLeft(version.put.LoggedAt)) / minClockRate)
+		if age := time.Duration(w.now - version.at); age > longest {
+			w.fail("%s finds the value with sequence %d after %v, want at most %v", q, version.sequence, age, longest)
 		}
 	}
 }
@@ -97,27 +98,27 @@ func (t *groundTruth) checkRefreshed(k *keyHistory, e *entry.Entry) {
 	}
 
 	t.w.coverage[valuesRefreshed]++
-	if was := &k.versions[n-1]; !was.present || !bytes.Equal(was.value, e.Value) || was.put.Format != e.Format {
+	if old := &k.versions[n-1]; !old.present || !bytes.Equal(old.value, e.Value) || old.put.Format != e.Format {
 		t.w.fail("%s: sequence %d changes only the expiry of %q, but its value is %q of format %q, "+
 			"and was %q of format %q (value present: %v)",
-			t.id, e.Sequence, e.Key, e.Value, e.Format, was.value, was.put.Format, was.present)
+			t.id, e.Sequence, e.Key, e.Value, e.Format, old.value, old.put.Format, old.present)
 	}
 }
 
 // checkKeptExpiry checks that a write with keepTTL inherits the expiry of the previous value, or never expires if
-// there was none. It returns the call that chose the expiry. The write e is part of the log entry whole.
-func (t *groundTruth) checkKeptExpiry(k *keyHistory, whole, e *entry.Entry) *call {
-	c := t.w.callOf(whole)
+// there was none. It returns the call that chose the expiry. e is one of the writes of the log entry parent.
+func (t *groundTruth) checkKeptExpiry(k *keyHistory, parent, e *entry.Entry) *call {
+	c := t.w.callOf(parent)
 	isPut := e.Kind == entry.Put && !e.Refreshed
 	if c == nil || !c.keepTTL || !isPut {
 		return c
 	}
 
 	want := entry.Never
-	from := c
+	chosenBy := c
 	if n := len(k.versions); n > 0 && k.versions[n-1].present {
 		want = k.versions[n-1].put.Expires
-		from = k.versions[n-1].ttlFrom
+		chosenBy = k.versions[n-1].ttlFrom
 	}
 	if e.Expires != want {
 		t.w.fail("%s: %s gives %q the expiry %d at sequence %d, want %d", t.id, c, e.Key, e.Expires, e.Sequence, want)
@@ -125,16 +126,16 @@ func (t *groundTruth) checkKeptExpiry(k *keyHistory, whole, e *entry.Entry) *cal
 
 	if want != entry.Never {
 		t.w.coverage[expiriesKept]++
-		evaluated := whole
-		if whole.Kind == entry.Finish {
-			evaluated = findStep(t.log, entry.Prepare, whole.Step().ID)
+		evaluated := parent
+		if parent.Kind == entry.Finish {
+			evaluated = findStep(t.log, entry.Prepare, parent.Step().ID)
 		}
 		if evaluated == nil || want <= evaluated.LoggedAt {
 			t.w.fail("%s: %s keeps the expiry %d of %q, which has passed in logged time %d",
 				t.id, c, want, e.Key, e.LoggedAt)
 		}
 	}
-	return from
+	return chosenBy
 }
 
 // expiryGrace is how long a value may outlive its TTL after all faults have ended: for a
@@ -145,17 +146,22 @@ const expiryGrace = 4 * time.Second
 // clock. The TTL counts from the latest of three events: the write, the end of all faults,
 // and the start of the partition's only copy. While no copy runs, the partition's time
 // stands still.
-func (w *world) isOverdue(t *groundTruth, s *keyVersion, at instant) bool {
-	if !s.present || s.put.Expires == 0 || !w.healed {
+func (w *world) isOverdue(t *groundTruth, v *keyVersion, at instant) bool {
+	if !v.present || v.put.Expires == 0 || !w.healed {
 		return false
 	}
 
-	c := s.ttlFrom
-	since := max(s.at, max(w.healedAt, t.lastCopyStartedAt).add(expiryGrace))
-	return c != nil && at > since.add(time.Duration(float64(c.ttl)/minClockRate)+300*time.Millisecond)
+	if v.ttlFrom == nil {
+		return false
+	}
+
+	const margin = 300 * time.Millisecond
+	clockRunsFrom := max(w.healedAt, t.lastCopyStartedAt).add(expiryGrace)
+	longestTTL := time.Duration(float64(v.ttlFrom.ttl) / minClockRate)
+	return at > max(v.at, clockRunsFrom).add(longestTTL+margin)
 }
 
-// recordLastCopyStart records the start of a node that has the only running copy of a
+// recordLastCopyStart records the start of a node that hosts the only running copy of a
 // partition, among the in-sync and eligible ones.
 func (n *node) recordLastCopyStart() {
 	w := n.w
@@ -198,8 +204,8 @@ func (w *world) expirySpans(k *key) (out []*span) {
 		return nil
 	}
 
-	for _, s := range t.key(k.name).versions {
-		if !isExpiry(t.log[s.sequence-1]) {
+	for _, version := range t.key(k.name).versions {
+		if !isExpiry(t.log[version.sequence-1]) {
 			continue
 		}
 		c := &call{
@@ -208,11 +214,11 @@ func (w *world) expirySpans(k *key) (out []*span) {
 			key:        k,
 			action:     replica.Delete,
 			outcome:    callApplied,
-			sequence:   s.sequence,
+			sequence:   version.sequence,
 			existed:    true,
-			returnedAt: s.at,
+			returnedAt: version.at,
 		}
-		out = append(out, &span{call: c, start: 0, end: int64(s.at) << tieBits})
+		out = append(out, &span{call: c, start: 0, end: int64(version.at) << tieBits})
 	}
 	return out
 }

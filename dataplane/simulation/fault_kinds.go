@@ -66,10 +66,10 @@ type faultKind struct {
 }
 
 var faultTable = [faultKinds]faultKind{
-	kindPause:     {name: "pause", atNode: func(w *world, n *node) { w.injectPause(n, false) }},
-	kindLongPause: {name: "long pause", atNode: func(w *world, n *node) { w.injectPause(n, true) }},
-	kindCrash:     {name: "crash", atNode: func(w *world, n *node) { w.injectCrash(n, false) }},
-	kindPowerLoss: {name: "power loss", atNode: func(w *world, n *node) { w.injectCrash(n, true) }},
+	kindPause:     {name: "pause", atNode: func(w *world, n *node) { w.injectPause(n, kindPause) }},
+	kindLongPause: {name: "long pause", atNode: func(w *world, n *node) { w.injectPause(n, kindLongPause) }},
+	kindCrash:     {name: "crash", atNode: func(w *world, n *node) { w.injectCrash(n, processExit) }},
+	kindPowerLoss: {name: "power loss", atNode: func(w *world, n *node) { w.injectCrash(n, powerLoss) }},
 	kindCrashAll:  {name: "crash of all nodes", anywhere: (*world).crashAll},
 	kindShutdown:  {name: "graceful shutdown", atNode: func(_ *world, n *node) { n.shutDown() }},
 	kindClockRate: {name: "changed clock rate", atNode: (*world).injectClockRate},
@@ -89,7 +89,7 @@ var faultTable = [faultKinds]faultKind{
 
 	kindForeignConfiguration: {
 		name:   "configuration from a copy of the cluster",
-		atNode: func(_ *world, n *node) { n.hearsCopy = true },
+		atNode: func(_ *world, n *node) { n.awaitsForeignConfiguration = true },
 	},
 
 	kindRestoredDirectory: {name: "restored data directory", atNode: (*world).restoreDirectory},
@@ -97,8 +97,9 @@ var faultTable = [faultKinds]faultKind{
 	kindClonedDirectory:   {name: "cloned data directory", atNode: (*world).startClone},
 	kindDuplicateNode:     {name: "second process with the node's ID", atNode: (*world).replaceProcess},
 
-	kindCutOneWay:           {name: "one-way cut", atNode: func(w *world, n *node) { w.cutLink(n.index, false) }},
-	kindCutBothWays:         {name: "two-way cut", atNode: func(w *world, n *node) { w.cutLink(n.index, true) }},
+	kindCutOneWay:   {name: "one-way cut", atNode: func(w *world, n *node) { w.cutLink(n.index, kindCutOneWay) }},
+	kindCutBothWays: {name: "two-way cut", atNode: func(w *world, n *node) { w.cutLink(n.index, kindCutBothWays) }},
+
 	kindIsolation:           {name: "isolation", atNode: (*world).isolateNode},
 	kindSplit:               {name: "network split", atNode: (*world).splitNetwork},
 	kindReset:               {name: "reset connections", atNode: (*world).resetConnections},
@@ -127,27 +128,21 @@ var faultTable = [faultKinds]faultKind{
 		anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorIsolated) },
 	},
 
-	kindStaleLeader: {name: "isolated leader with a stalled disk", anywhere: (*world).isolateStalledLeader},
-	kindFollowerStalled: {
-		name:     "stalled disk of a follower",
-		anywhere: func(w *world) { w.stallCoordinator(false) },
-	},
-	kindLeaderStalled: {
-		name:     "stalled disk of the leader",
-		anywhere: func(w *world) { w.stallCoordinator(true) },
-	},
+	kindStaleLeader:          {name: "isolated leader with a stalled disk", anywhere: (*world).isolateStalledLeader},
+	kindFollowerStalled:      {name: "stalled disk of a follower", anywhere: (*world).stallFollower},
+	kindLeaderStalled:        {name: "stalled disk of the leader", anywhere: (*world).stallLeader},
 	kindCoordinatorsRestored: {name: "coordinators restored from a backup", anywhere: (*world).restoreFromBackup},
 
 	kindMovePrimary: {
 		name:     "unneeded move of a primary",
-		anywhere: func(w *world) { w.injectSpuriousChange(false) },
+		anywhere: func(w *world) { w.injectSpuriousChange(kindMovePrimary) },
 	},
 	kindFalseSuspicion: {
 		name:     "unneeded removal of a replica",
-		anywhere: func(w *world) { w.injectSpuriousChange(true) },
+		anywhere: func(w *world) { w.injectSpuriousChange(kindFalseSuspicion) },
 	},
-	kindDrain:      {name: "drain", atNode: func(w *world, n *node) { w.drain(n, false) }},
-	kindRemove:     {name: "removal", atNode: func(w *world, n *node) { w.drain(n, true) }},
+	kindDrain:      {name: "drain", atNode: (*world).drainNode},
+	kindRemove:     {name: "removal", atNode: (*world).removeNode},
 	kindPauseMoves: {name: "paused rebalancing", anywhere: (*world).pauseMoves},
 	kindUpgrade:    {name: "step of an upgrade", atNode: (*world).stepUpgrade},
 	kindWeight:     {name: "changed weight", atNode: (*world).changeWeight},

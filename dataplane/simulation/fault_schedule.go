@@ -77,5 +77,5 @@ func (w *world) drawFaultKind() int {
 		}
 		x -= weight
 	}
-	return kindPause
+	return kindPause // only a rounding error or the failure above leads here
 }

@@ -31,9 +31,13 @@ func (w *world) pickNode() *node {
 }
 
 // isTakingOver reports whether the node is taking over a partition.
-func (p *process) isTakingOver() (yes bool) {
-	p.statuses(func(s replica.Status) { yes = yes || (s.Role >= replica.Waiting && s.Role < replica.Serving) })
-	return yes
+func (p *process) isTakingOver() (found bool) {
+	p.statuses(func(s replica.Status) {
+		if s.Role >= replica.Waiting && s.Role < replica.Serving { // these roles are the stages of a takeover
+			found = true
+		}
+	})
+	return found
 }
 
 // drawDuration draws how long a fault lasts. Half of the faults are short.
@@ -61,34 +65,34 @@ func (w *world) injectFault(number int) {
 	kind.anywhere(w)
 }
 
-// injectPause pauses a node. A long pause outlasts the leases.
-func (w *world) injectPause(n *node, long bool) {
-	c := faultPause
-	d := w.drawDuration(900 * time.Millisecond)
-	if long {
-		c = faultLongPause
-		d = w.between(w.timings.Lease, 4*time.Second)
+// injectPause pauses a node. kind is kindPause, or kindLongPause for a pause that outlasts the leases.
+func (w *world) injectPause(n *node, kind int) {
+	counted := faultPause
+	duration := w.drawDuration(900 * time.Millisecond)
+	if kind == kindLongPause {
+		counted = faultLongPause
+		duration = w.between(w.timings.Lease, 4*time.Second)
 	}
 
 	if n.up && !n.paused {
-		w.coverage[c]++
-		n.pause(d)
+		w.coverage[counted]++
+		n.pause(duration)
 	}
 }
 
 // injectCrash crashes a node now, or between its next write and the sync of that write.
-func (w *world) injectCrash(n *node, powerLoss bool) {
+func (w *world) injectCrash(n *node, kind crashKind) {
 	crash := func() {
 		if !n.up {
 			return
 		}
-		if powerLoss {
+		if kind == powerLoss {
 			w.coverage[faultPowerLoss]++
 			w.cutPowerOfNeighbors(n)
 		} else {
 			w.coverage[faultCrash]++
 		}
-		n.crash(powerLoss)
+		n.crash(kind)
 		w.restart(n, w.drawDuration(5*time.Second))
 	}
 
@@ -104,7 +108,7 @@ func (w *world) crashAll() {
 	w.coverage[faultCrashAll]++
 	for _, n := range w.nodes {
 		if n.up {
-			n.crash(true)
+			n.crash(powerLoss)
 			w.restart(n, w.drawDuration(2*time.Second))
 		}
 	}
@@ -137,7 +141,7 @@ func (w *world) injectSlowDisk(n *node) {
 // applyBackpressure leaves a node short of memory or disk space for a while, even across restarts.
 func (w *world) applyBackpressure(n *node) {
 	w.coverage[faultBackpressure]++
-	n.pressedSince = w.now
+	n.backpressureSince = w.now
 	d := w.drawDuration(4 * time.Second)
 	n.backpressure = replica.Backpressure(1 + w.pick(int(replica.AllBackpressure)))
 	if w.pick(2) == 0 { // simulated clients write too little for the lower levels
@@ -147,14 +151,14 @@ func (w *world) applyBackpressure(n *node) {
 	w.logf("%s is short of memory or disk space (%d) for %v", n.id, n.backpressure, d)
 	n.reportBackpressure()
 	w.after(d, func() {
-		n.backpressure = 0
+		n.backpressure = replica.NoBackpressure
 		n.reportBackpressure()
 	})
 }
 
 // isTouchOnFullDisk reports whether a request is a touch that cannot have been logged before the node's disk was full.
 func (n *node) isTouchOnFullDisk(q *request) bool {
-	isNewTouch := q.op.Action == replica.Touch && q.op.Idempotency == nil && q.call.startedAt > n.pressedSince
+	isNewTouch := q.op.Action == replica.Touch && q.op.Idempotency == nil && q.call.startedAt > n.backpressureSince
 	return isNewTouch && n.backpressure&replica.DiskPressure != 0
 }
 
@@ -170,8 +174,8 @@ func (n *node) reportBackpressure() {
 }
 
 // injectSpuriousChange makes the coordinators change a partition needlessly: they move its
-// primary, or remove a replica that works.
-func (w *world) injectSpuriousChange(remove bool) {
+// primary (kindMovePrimary), or remove a replica that works (kindFalseSuspicion).
+func (w *world) injectSpuriousChange(kind int) {
 	m := w.raft.machine.Map()
 	if !m.Placed() || w.restore.mapBehind {
 		return
@@ -187,10 +191,11 @@ func (w *world) injectSpuriousChange(remove bool) {
 		Replicas:  slices.Clone(c.Replicas),
 		Reason:    "injected fault",
 	}
-	at := w.pick(len(c.Replicas))
+	remove := kind == kindFalseSuspicion
+	victim := w.pick(len(c.Replicas))
 	if remove {
 		w.coverage[faultFalseSuspicion]++
-		change.Replicas = slices.Delete(change.Replicas, at, at+1)
+		change.Replicas = slices.Delete(change.Replicas, victim, victim+1)
 	} else {
 		w.coverage[faultMovePrimary]++
 	}
@@ -218,7 +223,7 @@ func (w *world) heal() {
 		}
 		n.disk.slowUntil = 0
 		n.disk.verySlowUntil = 0
-		n.backpressure = 0
+		n.backpressure = replica.NoBackpressure
 		n.start()
 		n.reportBackpressure()
 		n.resume()

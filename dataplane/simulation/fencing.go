@@ -55,10 +55,10 @@ func (g *executorGroup) checkFencedOutput(out *replica.Output) {
 		return
 	}
 	for i := range out.Responses {
-		a := &out.Responses[i]
-		if a.Outcome != replica.Unknown && a.Outcome != replica.NotPrimary && a.Outcome != replica.TimedOut {
+		resp := &out.Responses[i]
+		if resp.Outcome != replica.Unknown && resp.Outcome != replica.NotPrimary && resp.Outcome != replica.TimedOut {
 			p.n.w.fail("%s is superseded, but responds to an operation on %s with outcome %d",
-				p.n.id, a.Partition, a.Outcome)
+				p.n.id, resp.Partition, resp.Outcome)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func (p *process) abandonRequests() {
 		return
 	}
 	for len(p.requests) > 0 {
-		p.requests[0].abandonIfFenced()
+		p.requests[0].abandonIfFenced() // this removes the request from the list
 	}
 }
 
@@ -99,6 +99,7 @@ func (w *world) pauseOrIsolate(n *node) {
 		n.pause(w.between(0, 4*time.Second))
 	case 1:
 		w.isolateNode(n)
+	default: // the node runs undisturbed
 	}
 }
 
@@ -119,7 +120,8 @@ func (w *world) replaceProcess(n *node) {
 	n.replacedPID = n.pid
 	w.logf("a second process with another disk registers as %s", n.id)
 	w.pauseOrIsolate(n)
-	w.registerSecondProcess(n, false)
+	const isClone = false
+	w.registerSecondProcess(n, isClone)
 }
 
 // isReplaced reports whether a second process registers with the node's ID. The
@@ -131,7 +133,7 @@ func (n *node) isReplaced() bool {
 
 // registerSecondProcess registers a second process with the node's ID: on a clone of the
 // directory at another address, or with a disk of its own at the node's address.
-func (w *world) registerSecondProcess(n *node, copied bool) {
+func (w *world) registerSecondProcess(n *node, isClone bool) {
 	mapped, _ := w.raft.machine.Map().Node(n.id)
 	second := *mapped
 	second.IncarnationID = partition.IncarnationID(w.random.Uint64() | 1)
@@ -143,7 +145,7 @@ func (w *world) registerSecondProcess(n *node, copied bool) {
 		}
 	}
 
-	if copied {
+	if isClone {
 		w.mapNamesMissingProcess = true
 		r.AcceptedIncarnation = mapped.Incarnation()
 		r.SilentIncarnation = mapped.Incarnation()

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -112,10 +114,10 @@ type removal struct {
 }
 
 // countRemovals counts the replicas that a change removes from the in-sync set.
-func (w *world) countRemovals(old, now *partition.Configuration) {
+func (w *world) countRemovals(old, next *partition.Configuration) {
 	for _, r := range old.Replicas {
-		if !now.InSync(r.Node) {
-			w.removals[removal{now.ID, r.Node}]++
+		if !next.InSync(r.Node) {
+			w.removals[removal{next.ID, r.Node}]++
 		}
 	}
 }
@@ -123,11 +125,15 @@ func (w *world) countRemovals(old, now *partition.Configuration) {
 // isReadmissionDelayed reports whether the partition lacks only replicas that were removed
 // more than once. Their primary delays them (rule K3).
 func (w *world) isReadmissionDelayed(c *partition.Configuration) bool {
-	waiting := slices.DeleteFunc(slices.Clone(c.Learners), func(r partition.Replica) bool {
-		return w.removals[removal{c.ID, r.Node}] < 2
-	})
+	waiting := 0
+	for _, r := range c.Learners {
+		if w.removals[removal{c.ID, r.Node}] > 1 {
+			waiting++
+		}
+	}
+
 	want := min(w.replicationFactor(), len(c.Replicas)+len(c.Learners))
-	return len(waiting) > 0 && len(c.Replicas)+len(waiting) >= want
+	return waiting > 0 && len(c.Replicas)+waiting >= want
 }
 
 // checkFullyReplicated checks that every partition has all its replicas in sync, if there
@@ -152,5 +158,41 @@ func (w *world) checkFullyReplicated() {
 			return
 		}
 	}
-	w.coverage[schedulesFullyReplicated] = 1
+	w.coverage[schedulesFullyReplicated] = 1 // the check may run twice in a schedule
+}
+
+// probeTransactions writes all keys in one transaction, and reads them in another. All nodes do so at once.
+func (w *world) probeTransactions(n *node) {
+	if w.profile.spanning == 0 || w.needsOperator() {
+		return
+	}
+
+	for _, action := range [2]transaction.Action{transaction.Touch, transaction.Get} {
+		t := new(transaction.Transaction)
+		for i := range w.keys {
+			t.Then = append(t.Then, transaction.Op{Action: action, Key: w.keys[i].name})
+		}
+		c := &call{w: w, index: len(w.calls), timeout: probeTimeout, probe: true}
+		c.useTransaction(t)
+		w.sendCall(c, n)
+	}
+}
+
+// needsOperator reports whether the partition may never serve all its keys again without an operator.
+func (t *groundTruth) needsOperator() bool {
+	return t.w.dataLossExpected(t.id) || t.w.hasOnlyDamagedReplicas(t.id)
+}
+
+// needsOperator reports whether any partition needs an operator.
+func (w *world) needsOperator() bool {
+	return !w.raft.machine.Map().Placed() || slices.ContainsFunc(w.truth, (*groundTruth).needsOperator)
+}
+
+// waitsForLostHome reports whether a key has a lock that only an operator can end.
+func (w *world) waitsForLostHome(k *key) bool {
+	t := w.truth[k.partition]
+	return slices.ContainsFunc(t.stateAfter(t.log).Unfinished(), func(e *entry.Entry) bool {
+		return e.Kind == entry.Prepare && w.truth[e.Step().Home].needsOperator() &&
+			slices.ContainsFunc(e.Lock().Keys, k.hasName)
+	})
 }

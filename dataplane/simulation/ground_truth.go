@@ -1,12 +1,8 @@
 package simulation
 
 import (
-	"bytes"
-	"time"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -56,9 +52,6 @@ type keyVersion struct {
 	ttlFrom  *call // the call that chose when the value expires, if any
 }
 
-// whenCommitted is the event for checkCopies at a commit.
-const whenCommitted = "at a commit"
-
 func newGroundTruth(w *world, id partition.ID) *groundTruth {
 	return &groundTruth{
 		w:            w,
@@ -102,8 +95,12 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 		}
 		return
 	}
+	t.commit(by, e)
+}
 
-	// This replica is the first to apply the entry, which extends the committed log.
+// commit extends the committed log by an entry that a replica is the first to apply, and checks its effects.
+func (t *groundTruth) commit(by *replicaState, e *entry.Entry) {
+	w := t.w
 	t.log = append(t.log, e)
 	t.hashes = append(t.hashes, by.hash)
 	t.committedBy = by.owner
@@ -113,6 +110,17 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 		w.coverage[noOpEntries]++
 	}
 
+	t.recordWrites(e)
+	w.reference.commit(t.id, e)
+	w.maybeRecoverEarly(t.id, e)
+	t.checkIdempotency(e)
+	t.recordRequest(e)
+	t.checkCopies("at a commit")
+	t.checkEnoughDisks()
+}
+
+// recordWrites checks the writes of a committed entry, and adds them to the histories of their keys.
+func (t *groundTruth) recordWrites(e *entry.Entry) {
 	for i := range e.WriteCount() {
 		write := e.Write(i)
 		k := t.key(write.Key)
@@ -123,33 +131,33 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 			sequence: e.Sequence,
 			present:  write.Kind == entry.Put,
 			value:    write.Value,
-			at:       w.now,
+			at:       t.w.now,
 			put:      write,
 			ttlFrom:  ttlFrom,
 		})
 		t.checkExpiry(k, e)
 	}
+}
 
-	w.reference.commit(t.id, e)
-	w.maybeRecoverEarly(t.id, e)
-	t.checkIdempotency(e)
-	if !e.Request.IsZero() {
-		if at, twice := t.requests[e.Request]; twice {
-			w.fail("request %d of store %s is applied twice to %s: at sequences %d and %d",
-				e.Request.Counter, e.Request.Origin, t.id, at, e.Sequence)
-		}
-		if c := t.notApplied[e.Request]; c != nil && c.startedAt >= t.recoveredAt {
-			w.fail("%s returned \"not applied\", but is applied at sequence %d", c, e.Sequence)
-		}
-		t.requests[e.Request] = e.Sequence
+// recordRequest records the request of a committed entry, which must neither be applied nor be rejected before.
+func (t *groundTruth) recordRequest(e *entry.Entry) {
+	if e.Request.IsZero() {
+		return
 	}
 
-	t.checkCopies(whenCommitted)
+	w := t.w
+	if at, twice := t.requests[e.Request]; twice {
+		w.fail("request %d of store %s is applied twice to %s: at sequences %d and %d",
+			e.Request.Counter, e.Request.Origin, t.id, at, e.Sequence)
+	}
+	if c := t.notApplied[e.Request]; c != nil && c.startedAt >= t.recoveredAt {
+		w.fail("%s returned \"not applied\", but is applied at sequence %d", c, e.Sequence)
+	}
+	t.requests[e.Request] = e.Sequence
 }
 
 // checkCopies checks that every in-sync and eligible replica stores all committed entries on
-// disk. At a commit, they must also be on at least min-in-sync disks. The argument names the event
-// for the failure message.
+// disk. The argument names the event for the failure message.
 func (t *groundTruth) checkCopies(when string) {
 	w := t.w
 	m := w.raft.machine.Map()
@@ -168,7 +176,13 @@ func (t *groundTruth) checkCopies(when string) {
 	if err != nil {
 		w.fail("%s, %s: %v", t.id, when, err)
 	}
-	if when != whenCommitted {
+}
+
+// checkEnoughDisks checks that the entry that has just been committed is on at least min-in-sync disks.
+func (t *groundTruth) checkEnoughDisks() {
+	w := t.w
+	c, isPlaced := w.raft.machine.Map().Partition(t.id)
+	if !isPlaced {
 		return
 	}
 
@@ -180,7 +194,7 @@ func (t *groundTruth) checkCopies(when string) {
 	}
 	for _, d := range w.lostDisks {
 		if d.copies[t.id].matchCommitted(t) == uint64(len(t.log)) {
-			disks++ // the disk had the entry before the disk was lost
+			disks++ // the disk stored the entry before the disk was lost
 		}
 	}
 
@@ -195,7 +209,7 @@ func (t *groundTruth) checkCopies(when string) {
 
 // checkCommitted runs after every step of a process. If the process committed an entry, no
 // primary of an older epoch may be able to serve a read at this instant.
-func (w *world) checkCommitted(p *process) {
+func (w *world) checkCommitted() {
 	for _, t := range w.truth {
 		if t.committedBy == nil {
 			continue
@@ -213,7 +227,7 @@ func (w *world) checkCommitted(p *process) {
 }
 
 // checkExclusive checks that no other process would serve the partition in an older epoch,
-// and that every secondary with a read grant has all committed entries in its log (rule
+// and that every secondary with a read grant stores all committed entries in its log (rule
 // R1).
 func (t *groundTruth) checkExclusive(p *process, epoch partition.Epoch) {
 	w := t.w
@@ -240,116 +254,6 @@ func (t *groundTruth) checkView(p *process, v *replica.View) {
 	}
 }
 
-// checkResponse checks a primary's response to a write: the write must be committed, with the
-// result that the response reports.
-func (t *groundTruth) checkResponse(q *request, a replica.Response) {
-	w := t.w
-	if a.Outcome != replica.Done || a.Result.Sequence == 0 {
-		return
-	}
-
-	at, ok := t.requests[q.op.Request]
-	if e := t.idempotentEntry(q.op.Idempotency, a.Result.Sequence); e != nil && e.Request != q.op.Request {
-		w.coverage[responsesReplayed]++
-		at = e.Sequence
-		ok = true
-	}
-
-	if !ok && q.call.startedAt < t.recoveredAt {
-		return // an old primary replays the result of a write that an unsafe recovery has lost
-	}
-	if !ok {
-		w.fail("%s is acknowledged at sequence %d, but was never committed", q.call, a.Result.Sequence)
-		return
-	}
-	if at != a.Result.Sequence || t.log[at-1].Existed != a.Result.Existed {
-		w.fail("%s returned %+v, but was applied at sequence %d: %s", q.call, a.Result, at, describeEntry(t.log[at-1]))
-	}
-}
-
-// recordNotApplied records a write that returned "not applied". It must never be
-// applied.
-func (t *groundTruth) recordNotApplied(c *call) {
-	if at, ok := t.requests[c.request]; ok {
-		t.w.fail("%s returned \"not applied\", but was applied at sequence %d", c, at)
-	}
-	t.notApplied[c.request] = c
-}
-
-// checkReturned checks a response that reaches a client. The key must have been in the state
-// that the response shows at some time since the call.
-func (t *groundTruth) checkReturned(c *call) {
-	w := t.w
-	k := t.key(c.key.name)
-	if c.startedAt < t.recoveredAt {
-		return
-	}
-	if c.action != replica.Get && c.outcome == callApplied && c.sequence != 0 {
-		k.lastSeen = max(k.lastSeen, c.sequence)
-		t.lastSeen = max(t.lastSeen, c.sequence)
-		return // checkResponse has checked the write
-	}
-
-	// Find the newest version that fits the response, and the sequence that replaced that version.
-	fits := false
-	until := ^uint64(0)
-	for i := len(k.versions) - 1; i >= 0 && !fits; i-- {
-		s := &k.versions[i]
-		fits = c.sequence == 0
-		if s.present {
-			fits = c.sequence == s.sequence
-		}
-		sameValue := bytes.Equal(s.value, c.readValue) && s.put.Format == c.readFormat
-		if fits && c.outcome == callFound && !sameValue {
-			w.fail("%s returns %q of format %q, but the value with sequence %d is %q of format %q",
-				c, c.readValue, c.readFormat, s.sequence, s.value, s.put.Format)
-		}
-		if !fits {
-			until = s.sequence
-		}
-	}
-
-	k.lastSeen = max(k.lastSeen, c.sequence)
-	t.lastSeen = max(t.lastSeen, c.sequence)
-	if c.probe && c.outcome == callFound && c.sequence != 0 {
-		for i := range k.versions {
-			if s := &k.versions[i]; s.sequence == c.sequence && w.isOverdue(t, s, c.startedAt) {
-				w.fail("%s finds the value with sequence %d, whose TTL has passed", c, c.sequence)
-			}
-		}
-	}
-
-	switch {
-	case !fits && c.sequence != 0:
-		w.fail("%s returns sequence %d, which was never committed", c, c.sequence)
-	case until <= c.minSequence: // a client had seen the newer version before the call
-		w.fail("%s returns sequence %d, but a client had seen sequence %d before the call, and %d replaced it",
-			c, c.sequence, c.minSequence, until)
-	}
-}
-
-// recordFinished records the end of a request at the node that received it. After "not
-// applied" the write must never be applied.
-func (w *world) recordFinished(q *request, v routing.Verdict, a replica.Response) {
-	notApplied := v == routing.Unavailable || (v == routing.Responded && wroteNothing(&a))
-	if notApplied && !q.call.isRead() {
-		w.truth[q.op.Partition].recordNotApplied(q.call)
-	}
-}
-
-// wroteNothing reports whether a response promises that the request changed nothing.
-func wroteNothing(a *replica.Response) bool {
-	switch a.Outcome {
-	case replica.NotFound, replica.PreconditionFailed, replica.Decided,
-		replica.InProgress, replica.KeyReused, replica.Overloaded, replica.DiskFull:
-		return true
-	case replica.Done:
-		return a.Result.Sequence == 0
-	default:
-		return false
-	}
-}
-
 // checkDisks checks all copies after a node's crash has lost what was not synced.
 func (w *world) checkDisks(n *node) {
 	for _, t := range w.truth {
@@ -357,17 +261,11 @@ func (w *world) checkDisks(n *node) {
 	}
 }
 
-// maxMessagesPerSecond is far above what the clients' calls generate. Only a feedback loop, in which
-// messages cause ever more messages, can reach it.
-const maxMessagesPerSecond = 20_000
-
-// checkMessageRate checks the number of messages between replicas in the current second.
-func (w *world) checkMessageRate() {
-	if second := w.now / instant(time.Second); second != w.currentSecond {
-		w.currentSecond = second
-		w.sentBeforeSecond = w.coverage[messagesSent]
+// versionsUpTo returns the key's versions up to a sequence.
+func (k *keyHistory) versionsUpTo(sequence uint64) []keyVersion {
+	n := len(k.versions)
+	for n > 0 && k.versions[n-1].sequence > sequence {
+		n--
 	}
-	if w.coverage[messagesSent]-w.sentBeforeSecond > maxMessagesPerSecond {
-		w.fail("replicas sent more than %d messages in one second", maxMessagesPerSecond)
-	}
+	return k.versions[:n:n]
 }

@@ -20,34 +20,35 @@ type register struct{ sequence, latest uint64 }
 
 // registerModel is the model of one key. A span is both input and output.
 var registerModel = porcupine.Model{
-	Init: func() any { return register{} },
-	Step: func(state, input, _ any) (bool, any) {
-		s := input.(*span)
-		now := state.(register)
-		if s.isPlaced && s.previousWrite != now.latest {
-			return false, now
-		}
-
-		switch s.outcome {
-		case callFound:
-			return now.sequence == s.sequence, now
-		case callAbsent:
-			return now.sequence == 0, now
-		case callConditionFailed:
-			return now.sequence == s.sequence && !s.conditionHolds(now.sequence), now
-		default: // an applied write
-			switch {
-			case s.sequence == 0: // a delete that found no value
-				return now.sequence == 0, now
-			case !s.conditionHolds(now.sequence) || s.existed != (now.sequence != 0):
-				return false, now
-			case s.isDelete():
-				return true, register{0, s.sequence}
-			}
-			return true, register{s.sequence, s.sequence}
-		}
-	},
+	Init:  func() any { return register{} },
+	Step:  func(state, input, _ any) (bool, any) { return state.(register).step(input.(*span)) },
 	Equal: func(a, b any) bool { return a.(register) == b.(register) },
+}
+
+// step reports whether a call can take effect in this state, and returns the state after it.
+func (r register) step(s *span) (isLegal bool, next register) {
+	if s.isPlaced && s.previousWrite != r.latest {
+		return false, r
+	}
+
+	switch s.outcome {
+	case callFound:
+		return r.sequence == s.sequence, r
+	case callAbsent:
+		return r.sequence == 0, r
+	case callConditionFailed:
+		return r.sequence == s.sequence && !s.conditionHolds(r.sequence), r
+	default: // an applied write
+		switch {
+		case s.sequence == 0: // a delete that found no value
+			return r.sequence == 0, r
+		case !s.conditionHolds(r.sequence) || s.existed != (r.sequence != 0):
+			return false, r
+		case s.isDelete():
+			return true, register{latest: s.sequence}
+		}
+		return true, register{sequence: s.sequence, latest: s.sequence}
+	}
 }
 
 func (c *call) isDelete() bool { return c.action == replica.Delete }
@@ -70,15 +71,14 @@ func (c *call) conditionHolds(sequence uint64) bool {
 	return len(c.condition.IfMatch) == 0
 }
 
-// checkHistories checks that the calls of each key are linearizable. A write with an
-// unknown outcome may take effect at any time after its call. It is part of the history if,
-// and only if, it is in the committed log.
-func (w *world) checkHistories() {
+// callSpans returns the history of each key, without transactions and expiries. A write with an unknown outcome may
+// take effect at any time after its call. It is part of the history if, and only if, it is in the committed log.
+func (w *world) callSpans() map[*key][]*span {
 	histories := map[*key][]*span{}
 	for _, c := range w.calls {
 		s := &span{call: c, start: int64(c.startedAt) << tieBits, end: int64(c.returnedAt) << tieBits}
 		if w.truth[c.key.partition].recoveredAt != never || c.transaction != nil {
-			continue // an unsafe recovery discarded some of the history; transactions follow below
+			continue // an unsafe recovery discarded some of the history, or transactionSpans covers the call
 		}
 
 		if s.isWrite() && w.truth[c.key.partition].log[c.sequence-1].Request != c.request {
@@ -100,7 +100,12 @@ func (w *world) checkHistories() {
 			histories[c.key] = append(histories[c.key], s)
 		}
 	}
+	return histories
+}
 
+// checkHistories checks that the calls of each key are linearizable.
+func (w *world) checkHistories() {
+	histories := w.callSpans()
 	for i := range w.keys {
 		k := &w.keys[i]
 		histories[k] = append(histories[k], w.expirySpans(k)...)
@@ -153,8 +158,8 @@ func runPorcupine(history []*span) porcupine.CheckResult {
 	return porcupine.CheckOperationsTimeout(registerModel, operations, historyTimeout)
 }
 
-// resolveOutcome looks up a write with an unknown outcome in the committed log, and reports
-// whether it was applied.
+// resolveOutcome looks up a write with an unknown outcome in the committed log. If the write is there, resolveOutcome
+// gives the call its result and returns true.
 func (c *call) resolveOutcome() bool {
 	t := c.w.truth[c.key.partition]
 	at, applied := t.requests[c.request]

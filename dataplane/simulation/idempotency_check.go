@@ -15,28 +15,28 @@ func (t *groundTruth) checkIdempotency(e *entry.Entry) {
 		return
 	}
 
-	all := t.idempotent[e.Idempotency.ID]
-	if n := len(all); n > 0 && all[n-1].LoggedAt+idempotencyRetention > e.LoggedAt {
-		was := all[n-1]
+	entries := t.idempotent[e.Idempotency.ID]
+	if n := len(entries); n > 0 && entries[n-1].LoggedAt+idempotencyRetention > e.LoggedAt {
+		earlier := entries[n-1]
 		t.w.fail("%s: idempotency key %x is applied twice: at sequence %d (logged time %d) and %d (logged time %d)",
-			t.id, e.Idempotency.ID[:8], was.Sequence, was.LoggedAt, e.Sequence, e.LoggedAt)
+			t.id, e.Idempotency.ID[:8], earlier.Sequence, earlier.LoggedAt, e.Sequence, e.LoggedAt)
 	}
 
-	t.idempotent[e.Idempotency.ID] = append(all, e)
+	t.idempotent[e.Idempotency.ID] = append(entries, e)
 	if e.Kind == entry.Decide && !t.w.reference.isVoid {
 		t.checkOtherHomes(e)
 	}
 }
 
-// checkOtherHomes checks that no participant of a Decide has been the home of the same request, unless that record had
-// expired when the participant locked its keys (rule X12).
+// checkOtherHomes checks that a retried transaction has not committed before with another home, the partition that
+// decides it. That is allowed only if the record there had expired when the retry locked its keys (rule X12).
 func (t *groundTruth) checkOtherHomes(decide *entry.Entry) {
 	for _, id := range decide.Step().Participants {
 		other := t.w.truth[id]
 		lock := findStep(other.log, entry.Prepare, decide.Step().ID)
-		for _, was := range other.idempotent[decide.Idempotency.ID] {
-			isRemembered := lock != nil && was.LoggedAt+idempotencyRetention > lock.LoggedAt
-			if isRemembered && was.Idempotency.Fingerprint == decide.Idempotency.Fingerprint {
+		for _, earlier := range other.idempotent[decide.Idempotency.ID] {
+			isRemembered := lock != nil && earlier.LoggedAt+idempotencyRetention > lock.LoggedAt
+			if isRemembered && earlier.Idempotency.Fingerprint == decide.Idempotency.Fingerprint {
 				t.w.fail("idempotency key %x is applied twice: with the homes %s and %s",
 					decide.Idempotency.ID[:8], id, t.id)
 			}
@@ -52,7 +52,7 @@ func (w *world) partitionsOf(c *call) (all []*groundTruth) {
 	return all
 }
 
-// idempotentEntry returns the committed entry with a sequence, if the entry has this
+// idempotentEntry returns the committed entry with a sequence, if the entry carries this
 // Idempotency-Key and comes from the same request. Otherwise the result is nil.
 func (t *groundTruth) idempotentEntry(i *entry.Idempotency, sequence uint64) *entry.Entry {
 	if i == nil {

@@ -30,6 +30,8 @@ func (w *world) runLastingFault() {
 	}
 
 	w.hasLastingFault = true
+
+	// From now on the lineage may change, and the checks compare only the sequences of ETags.
 	for i := range w.keys {
 		w.keys[i].etags = nil
 	}
@@ -85,7 +87,7 @@ func (w *world) loseMachine(nodes []*node) []*node {
 		if isClean {
 			n.shutDown()
 		} else {
-			n.crash(true)
+			n.crash(powerLoss)
 		}
 		if c := coordinators[n]; c != nil {
 			c.stop()
@@ -96,7 +98,7 @@ func (w *world) loseMachine(nodes []*node) []*node {
 	absent := nodes[w.pick(len(nodes))]
 	w.logf("%s stays down", absent.id)
 	nodes = slices.DeleteFunc(nodes, func(n *node) bool { return n == absent })
-	accepted := w.coverage[logsAccepted]
+	acceptedBefore := w.coverage[logsAccepted]
 	for _, n := range nodes {
 		n.staysDown = false
 		n.start()
@@ -114,7 +116,7 @@ func (w *world) loseMachine(nodes []*node) []*node {
 	}
 
 	w.runFor(lastingRecoveryTime)
-	if isClean && w.coverage[logsAccepted] > accepted {
+	if isClean && w.coverage[logsAccepted] > acceptedBefore {
 		w.fail("NOT SERVING: a partition has waited for %s after a clean stop", absent.id)
 	}
 	return nodes
@@ -127,21 +129,21 @@ func (w *world) loseSeveralNodes(nodes []*node) []*node {
 	w.profile.rebalancing = true
 	w.runCallsFor(time.Second)
 
-	count := len(nodes)
+	lostCount := len(nodes)
 	for _, c := range w.raft.machine.Map().Partitions {
-		count = min(count, len(c.Replicas)-1, len(nodes)-c.MinInSync)
+		lostCount = min(lostCount, len(c.Replicas)-1, len(nodes)-c.MinInSync)
 	}
 
-	for _, n := range nodes[:count] {
+	for _, n := range nodes[:lostCount] {
 		w.logf("%s stays down", n.id)
 		n.staysDown = true
-		n.crash(true)
+		n.crash(powerLoss)
 		w.runCallsFor(w.drawDuration(500 * time.Millisecond))
 	}
 
 	w.runCallsFor(w.profile.replaceAfter)
 	w.runFor(lastingRecoveryTime)
-	return nodes[count:]
+	return nodes[lostCount:]
 }
 
 // recoverFrom runs holdfast recover partition wherever the absent node is the only in-sync replica. The

@@ -65,7 +65,7 @@ func (p *process) disconnect(to int) {
 		p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetConnected(now, l.node, false) })
 	}
 	for _, q := range p.requestsTo(to) {
-		q.failAttempt(true)
+		q.failAttempt()
 	}
 	for _, o := range slices.Clone(p.outgoing) {
 		if o.to == to {
@@ -95,7 +95,7 @@ func (p *process) unreachableNodes() (ids []partition.NodeID) {
 // disconnectPeers closes the links to a process that has exited. Usually the peers notice at
 // once, by a reset. After a power loss, or through a cut, they notice after seconds of
 // silence.
-func (w *world) disconnectPeers(dead *node, silent bool) {
+func (w *world) disconnectPeers(dead *node, kind crashKind) {
 	pid := dead.pid
 	for _, other := range w.nodes {
 		if other == dead || !other.up {
@@ -103,11 +103,11 @@ func (w *world) disconnectPeers(dead *node, silent bool) {
 		}
 
 		p := other.process
-		d := w.between(100*time.Microsecond, 5*time.Millisecond)
-		if silent || !w.net.isConnected(dead.index, other.index) {
-			d = w.between(500*time.Millisecond, 4*time.Second)
+		delay := w.between(100*time.Microsecond, 5*time.Millisecond)
+		if kind == powerLoss || !w.net.isConnected(dead.index, other.index) {
+			delay = w.between(500*time.Millisecond, 4*time.Second)
 		}
-		p.later(d, func() {
+		p.later(delay, func() {
 			if l := &p.links[dead.index]; l.up && l.pid == pid {
 				p.disconnect(dead.index)
 			}
@@ -119,23 +119,26 @@ func (w *world) disconnectPeers(dead *node, silent bool) {
 // other.
 func (w *world) breakCutLinks(a, b int, d time.Duration) {
 	if a >= len(w.nodes) || b >= len(w.nodes) {
+		return // coordinators have no links
+	}
+
+	w.maybeBreakLink(a, b, d)
+	w.maybeBreakLink(b, a, d)
+}
+
+// maybeBreakLink breaks one direction of a link during a cut that lasts for d, unless the link survives.
+func (w *world) maybeBreakLink(from, to int, d time.Duration) {
+	const survivalChance = 0.3
+	n := w.nodes[from]
+	if !n.up || w.chance(survivalChance) {
 		return
 	}
 
-	const survivalChance = 0.3
-	for _, pair := range [2][2]int{{a, b}, {b, a}} {
-		n := w.nodes[pair[0]]
-		to := pair[1]
-		if !n.up || w.chance(survivalChance) {
-			continue
+	p := n.process
+	pid := n.process.links[to].pid
+	p.later(w.between(10*time.Millisecond, d+d/4), func() {
+		if p.links[to].pid == pid && !w.net.isConnected(from, to) {
+			p.disconnect(to)
 		}
-
-		p := n.process
-		pid := n.process.links[to].pid
-		p.later(w.between(10*time.Millisecond, d+d/4), func() {
-			if p.links[to].pid == pid && !w.net.isConnected(pair[0], pair[1]) {
-				p.disconnect(to)
-			}
-		})
-	}
+	})
 }

@@ -24,12 +24,12 @@ func (p *process) list(id partition.ID, seen uint64) {
 		return
 	}
 
-	t := p.states[id]
+	state := p.states[id]
 	p.maybePauseBefore(func() {
-		listed := t.clone(nil)
+		listed := state.clone(nil)
 		p.maybePauseBefore(func() {
 			after := p.views[id]
-			if p.states[id] != t || !stillAllowsRead(before, after, p.now()) || p.isFenced() {
+			if p.states[id] != state || !stillAllowsRead(before, after, p.now()) || p.isFenced() {
 				return
 			}
 
@@ -73,9 +73,10 @@ func (t *groundTruth) checkList(by *process, listed *replicaState, seen uint64) 
 			continue
 		}
 		present++
-		if v := listed.find([]byte(name)); v == nil || v.version.Sequence != versions[len(versions)-1].sequence {
+		want := versions[len(versions)-1].sequence
+		if v := listed.find([]byte(name)); v == nil || v.version.Sequence != want {
 			t.w.fail("%s lists %s as it was at sequence %d, without the value of %s from sequence %d",
-				by.n.id, t.id, listed.applied.Sequence, name, versions[len(versions)-1].sequence)
+				by.n.id, t.id, listed.applied.Sequence, name, want)
 		}
 	}
 

@@ -46,11 +46,11 @@ func (c *coordinator) sendMap(p *process) {
 	session := p.mapSession
 	p.later(time.Duration(p.mapArrives-w.now), func() {
 		switch {
-		case p.mapSession != session:
+		case p.mapSession != session: // the stream has closed
 		case w.chance(missedDeltaChance):
-			p.receiveMap(c.machine.Map(), true)
+			p.receiveMap(c.machine.Map(), asSnapshot)
 		default:
-			p.receiveMap(m, false)
+			p.receiveMap(m, asDelta)
 		}
 	})
 }
@@ -80,9 +80,9 @@ type mapSource struct {
 	caughtUpAt  instant // when the coordinator's map was last as new as the node's
 }
 
-// checkMapStream ends the map stream if its coordinator has no leader or an old map. The
+// closeOutdatedMapStream ends the map stream if its coordinator has no leader or an old map. The
 // next heartbeat opens another one.
-func (p *process) checkMapStream() {
+func (p *process) closeOutdatedMapStream() {
 	w := p.n.w
 	if p.mapCoordinator == noCoordinator {
 		return
@@ -102,28 +102,47 @@ func (p *process) checkMapStream() {
 	}
 }
 
-// knownLeader returns the leader that the coordinator knows of, which may be itself, or nil.
-func (c *coordinator) knownLeader() *coordinator {
-	if c.isRaftLeader && !c.isLeading {
-		return nil
+// openMapStream opens a map stream to a random coordinator, if that coordinator can be reached.
+func (p *process) openMapStream() {
+	w := p.n.w
+	c := w.coordinators[w.pick(coordinatorCount)]
+	if p.mapCoordinator != noCoordinator {
+		return
 	}
-	return c.raftLeader
+	if !c.up || !w.net.isConnected(p.n.index, c.index) {
+		return // the next heartbeat retries
+	}
+
+	p.mapCoordinator = c.index
+	p.mapSession++
+	p.mapSource = mapSource{hadLeaderAt: w.now, caughtUpAt: w.now}
+	c.sendMap(p)
 }
 
-// forwardToLeader runs a function at the leader, for a request that came to this
-// coordinator.
-func (c *coordinator) forwardToLeader(run func(leader *coordinator)) {
-	leader := c.knownLeader()
-	switch leader {
-	case nil:
-		c.w.coverage[proposalsWithoutLeader]++
-	case c:
-		run(c)
-	default:
-		c.w.net.sendOnce(c.index, leader.index, func() {
-			if leader.up && leader.isLeading {
-				run(leader)
-			}
-		})
+func (p *process) closeMapStream(from int) {
+	if p.mapCoordinator != from {
+		return
+	}
+	p.n.w.coverage[mapStreamsBroken]++
+	p.mapCoordinator = noCoordinator
+	p.mapSession++
+}
+
+// maintainMapStream replaces a map stream that is dead or outdated.
+func (p *process) maintainMapStream() {
+	// It may take the node several heartbeats to notice that its map stream is dead.
+	const noticeChance = 0.4
+
+	w := p.n.w
+	if source := p.mapCoordinator; source != noCoordinator {
+		isDead := !w.coordinators[source-len(w.nodes)].up || !w.net.isConnected(source, p.n.index)
+		if isDead && w.chance(noticeChance) {
+			p.closeMapStream(source)
+		}
+	}
+
+	p.closeOutdatedMapStream()
+	if p.mapCoordinator == noCoordinator {
+		p.openMapStream()
 	}
 }

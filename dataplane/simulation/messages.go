@@ -25,14 +25,14 @@ func (p *process) send(e *replica.Envelope) {
 	w.coverage.countMessage(&m)
 	w.checkMessageRate()
 
-	index := p.n.index
+	from := p.n.index
 	body := recordMessage(w, "message", m.Kind, wire.AppendMessage(nil, &m))
 	p.withBeaconFaults(&m, func() {
 		if d := w.nodes[to].learnerDelay(&m); d > 0 {
-			w.after(d, func() { w.net.send(index, to, p.delivery(body, l, to)) })
+			w.after(d, func() { w.net.send(from, to, p.delivery(body, l, to)) })
 			return
 		}
-		w.net.send(index, to, p.delivery(body, l, to))
+		w.net.send(from, to, p.delivery(body, l, to))
 	})
 }
 
@@ -57,8 +57,8 @@ func (p *process) withBeaconFaults(m *replica.Message, send func()) {
 func (p *process) delivery(body []byte, l link, to int) func() {
 	w := p.n.w
 	from := p.self
-	pid := p.n.pid
-	index := p.n.index
+	senderPID := p.n.pid
+	senderIndex := p.n.index
 	other := w.nodes[to]
 
 	return func() {
@@ -66,19 +66,34 @@ func (p *process) delivery(body []byte, l link, to int) func() {
 			return
 		}
 
-		q := other.process
-		q.later(0, func() {
-			if pid < q.newestPIDs[index] {
+		receiver := other.process
+		receiver.later(0, func() {
+			if senderPID < receiver.newestPIDs[senderIndex] {
 				w.coverage[messagesOutdated]++
 				return
 			}
-			q.newestPIDs[index] = pid
+			receiver.newestPIDs[senderIndex] = senderPID
 
 			m := w.decodeMessage(body) // a duplicate must be a separate value
-			if !q.checkClusterVersion(m.ClusterVersion, "a message") {
+			if !receiver.checkClusterVersion(m.ClusterVersion, "a message") {
 				return
 			}
-			q.groupFor(&m).input(func(g *replica.ExecutorGroup, now replica.Time) { g.Step(now, from, &m) })
+			receiver.groupFor(&m).input(func(g *replica.ExecutorGroup, now replica.Time) { g.Step(now, from, &m) })
 		})
+	}
+}
+
+// maxMessagesPerSecond is far above what the clients' calls generate. Only a feedback loop, in which
+// messages cause ever more messages, can reach it.
+const maxMessagesPerSecond = 20_000
+
+// checkMessageRate checks the number of messages between replicas in the current second.
+func (w *world) checkMessageRate() {
+	if second := w.now / instant(time.Second); second != w.currentSecond {
+		w.currentSecond = second
+		w.sentBeforeSecond = w.coverage[messagesSent]
+	}
+	if w.coverage[messagesSent]-w.sentBeforeSecond > maxMessagesPerSecond {
+		w.fail("replicas sent more than %d messages in one second", maxMessagesPerSecond)
 	}
 }

@@ -42,11 +42,11 @@ func (n *network) cut(from, to int, d time.Duration) {
 	if from == to {
 		return
 	}
-	at := from*n.size + to
-	n.activeCuts[at]++
+	i := from*n.size + to
+	n.activeCuts[i]++
 	n.w.after(d, func() {
-		if n.activeCuts[at] > 0 { // heal may have removed the cut
-			n.activeCuts[at]--
+		if n.activeCuts[i] > 0 { // heal may have removed the cut
+			n.activeCuts[i]--
 		}
 	})
 }

@@ -2,14 +2,15 @@ package simulation
 
 import "time"
 
-// cutLink cuts a machine off from another one, in one direction or in both.
-func (w *world) cutLink(from int, both bool) {
+// cutLink cuts a machine off from another one. kind is kindCutOneWay or kindCutBothWays.
+func (w *world) cutLink(from, kind int) {
 	to := w.pick(w.net.size)
 	if to == from {
 		to = (to + 1) % w.net.size
 	}
 
 	d := w.drawDuration(5 * time.Second)
+	both := kind == kindCutBothWays
 	if both {
 		w.coverage[faultCutBothWays]++
 		w.net.cut(from, to, d)

@@ -18,7 +18,7 @@ type node struct {
 	nodeDirectories
 	binary partition.ClusterVersion // the highest cluster version of the installed binary, which the next start runs
 
-	machine   string   // the machine that the node shares with others, or ""
+	machine   string   // the --machine label, which makes nodes fail together, or ""
 	address   int      // the number of the address that the node runs at
 	process   *process // the latest process
 	up        bool     // the process has not exited, but may be paused
@@ -28,12 +28,15 @@ type node struct {
 	startedAt instant  // when process started
 	pid       uint64   // pid counts the processes, over all disks
 
-	replacedPID  uint64 // the process whose node ID was given to a second process
-	pendingCrash func() // the crash runs soon after the next write, usually before the write is synced
-	hearsCopy    bool   // a copy of the cluster reaches the node when the node next becomes a learner
-	backpressure replica.Backpressure
-	pressedSince instant         // the backpressure began at this time
+	replacedPID  uint64          // the process whose node ID was given to a second process
+	pendingCrash func()          // the crash runs soon after the next write, usually before the write is synced
 	throttle     learnerThrottle // the throttle of the link to learners on this node
+
+	// awaitsForeignConfiguration is set until the node next becomes a learner: see injectForeignConfiguration.
+	awaitsForeignConfiguration bool
+
+	backpressure      replica.Backpressure
+	backpressureSince instant
 }
 
 // nodeDirectories are other versions of a node's data directory. Each may be nil.
@@ -46,8 +49,12 @@ type nodeDirectories struct {
 
 func (w *world) newNode(index int) *node {
 	return &node{
-		w: w, index: index, id: partition.NodeID(fmt.Sprintf("n%d", index+1)),
-		clock: w.newClock(), disk: w.newDisk(), binary: w.drawBinary(),
+		w:      w,
+		index:  index,
+		id:     partition.NodeID(fmt.Sprintf("n%d", index+1)),
+		clock:  w.newClock(),
+		disk:   w.newDisk(),
+		binary: w.drawBinary(),
 	}
 }
 
@@ -103,8 +110,16 @@ func (n *node) start() {
 	p.later(scrubInterval, p.scrub)
 }
 
+// crashKind is the way in which a process ends.
+type crashKind uint8
+
+const (
+	processExit crashKind = iota // the kernel resets the connections, so peers notice at once
+	powerLoss                    // peers notice only the silence
+)
+
 // crash kills the process. The disk keeps what was synced, and maybe more.
-func (n *node) crash(powerLoss bool) {
+func (n *node) crash(kind crashKind) {
 	if !n.up {
 		return
 	}
@@ -120,7 +135,7 @@ func (n *node) crash(powerLoss bool) {
 		q.loseConnection()
 	}
 	n.process.loseWatchers()
-	w.disconnectPeers(n, powerLoss)
+	w.disconnectPeers(n, kind)
 	w.checkDisks(n)
 }
 

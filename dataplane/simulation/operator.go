@@ -31,29 +31,33 @@ func (w *world) runOperator() {
 	w.correctAddresses()
 
 	for i := range m.Partitions {
-		c := &m.Partitions[i]
-		unusable := w.onlyUnusableReplica(c)
-		canIntervene := w.healed && w.raft.leader() != nil
-		switch {
-		case len(c.Eligible) > 0:
-			r := c.Eligible[w.pick(len(c.Eligible))]
-			if len(c.Replicas) == 0 && !w.healed { // the command races the coordinators' own promotion
-				w.runAdminCommand(state.RecoverPartition{Partition: c.ID, Node: r.Node, Epoch: c.Epoch})
-			}
-		case len(c.Replicas) == 0 && w.profile.unsafeRecovery:
-			w.recoverUnsafely(c)
-		case unusable != nil && c.MinInSync == 1 && canIntervene:
-			w.profile.unsafeRecovery = true // with min-in-sync 1 no replica is eligible, so this is the only way
-			w.stopForRecovery(unusable)
-			w.recoverUnsafely(c)
+		w.recoverPartition(&m.Partitions[i])
+	}
+}
+
+// recoverPartition runs the command that recovers a partition, if it lacks a usable in-sync replica.
+func (w *world) recoverPartition(c *partition.Configuration) {
+	unusable := w.onlyUnusableReplica(c)
+	canIntervene := w.healed && w.raft.leader() != nil
+	switch {
+	case len(c.Eligible) > 0:
+		r := c.Eligible[w.pick(len(c.Eligible))]
+		if len(c.Replicas) == 0 && !w.healed { // the command races the coordinators' own promotion
+			w.runAdminCommand(state.RecoverPartition{Partition: c.ID, Node: r.Node, Epoch: c.Epoch})
 		}
+	case len(c.Replicas) == 0 && w.profile.unsafeRecovery:
+		w.recoverUnsafely(c)
+	case unusable != nil && c.MinInSync == 1 && canIntervene:
+		w.profile.unsafeRecovery = true // with min-in-sync 1 no replica is eligible, so this is the only way
+		w.stopForRecovery(unusable)
+		w.recoverUnsafely(c)
 	}
 }
 
 // stopReplacedSolePrimary keeps an assumption of rule C5: the operator stops the only in-sync replica before a new
 // disk takes its ID and address. That replica reads without a lease, so the protocol cannot fence it.
-func (w *world) stopReplacedSolePrimary(old, now *partition.Configuration) {
-	if len(old.Replicas) != 1 || len(now.Replicas) > 0 || len(now.Eligible) == 0 {
+func (w *world) stopReplacedSolePrimary(old, next *partition.Configuration) {
+	if len(old.Replicas) != 1 || len(next.Replicas) > 0 || len(next.Eligible) == 0 {
 		return
 	}
 
@@ -67,7 +71,7 @@ func (w *world) stopReplacedSolePrimary(old, now *partition.Configuration) {
 
 // stopForRecovery stops the node of an unusable replica for a while, as the runbook does before a recovery.
 func (w *world) stopForRecovery(n *node) {
-	n.crash(false)
+	n.crash(processExit)
 	w.restart(n, 2*time.Second)
 }
 

@@ -99,7 +99,7 @@ func (p *process) whileRunning(run func()) func() {
 	pid := n.pid
 	return func() {
 		switch {
-		case !n.up || n.pid != pid:
+		case !n.up || n.pid != pid: // the process has exited
 		case n.paused:
 			n.deferred = append(n.deferred, run)
 		default:
@@ -152,9 +152,9 @@ func (p *process) Open(id partition.ID, lineage uint32) replica.State {
 		p.endCopy(id)
 	}
 	p.n.disk.openCopy(id, lineage)
-	t := &replicaState{w: p.n.w, owner: p, id: id, lineage: lineage, history: p.watches.log.Begin(0)}
-	p.states[id] = t
-	return t
+	state := &replicaState{w: p.n.w, owner: p, id: id, lineage: lineage, history: p.watches.log.Begin(0)}
+	p.states[id] = state
+	return state
 }
 
 // Drop implements replica.Driver.
@@ -174,24 +174,28 @@ func (p *process) Preserve(partition.ID) bool {
 
 // endCopy checks and records the deletion or replacement of a copy.
 func (p *process) endCopy(id partition.ID) {
-	p.n.w.logf("%s deletes its copy of %s", p.n.id, id)
-	m := p.n.w.raft.machine.Map()
-	if c, placed := m.Partition(id); placed && !p.n.w.restore.mapBehind && p.n.isLatestIn(m) {
-		if err := model.CheckDiscard(c, partition.Replica{Node: p.n.id, Store: p.self.Store}); err != nil {
-			p.n.w.fail("%s: %v", id, err)
+	n := p.n
+	w := n.w
+	w.logf("%s deletes its copy of %s", n.id, id)
+	m := w.raft.machine.Map()
+	if c, placed := m.Partition(id); placed && !w.restore.mapBehind && n.isLatestIn(m) {
+		if err := model.CheckDiscard(c, partition.Replica{Node: n.id, Store: p.self.Store}); err != nil {
+			w.fail("%s: %v", id, err)
 		}
 	}
 
-	if p.n.disk.copies[id].hashCorruption != intactHash {
-		p.n.w.lostWrongHash[id] = true
+	ended := n.disk.copies[id]
+	if ended.hashCorruption != intactHash {
+		w.lostWrongHash[id] = true
 	}
-	if p.n.disk.copies[id].isCorrupt() {
+	if ended.isCorrupt() {
 		g := p.group(id)
 		g.justDropped = append(g.justDropped, id)
+
 		// A paused primary may still commit an entry that this copy has acknowledged.
-		lost := &disk{w: p.n.w, copies: make([]diskCopy, len(p.n.disk.copies))}
-		lost.copies[id] = p.n.disk.copies[id]
-		p.n.w.lostDisks = append(p.n.w.lostDisks, lost)
+		lost := &disk{w: w, copies: make([]diskCopy, len(n.disk.copies))}
+		lost.copies[id] = ended
+		w.lostDisks = append(w.lostDisks, lost)
 	}
 }
 
@@ -236,20 +240,21 @@ func (p *process) flushOne() {
 
 	p.checkUnfinished(state)
 	image := state.clone(nil)
-	disk := p.n.disk
+	d := p.n.disk
 	n := p.n
 	pid := n.pid
 	w.after(w.between(time.Millisecond, 50*time.Millisecond), func() {
 		if !n.up || n.pid != pid {
 			return
 		}
-		c := &disk.copies[id]
+		c := &d.copies[id]
 		if p.states[id] != state || c.lineage != state.lineage || c.file.applied.Sequence > image.applied.Sequence {
 			return // a snapshot has replaced the file or the copy meanwhile
 		}
 
 		w.coverage[flushes]++
-		c.setFile(image, uint64(w.pick(4)))
+		keptEntries := uint64(w.pick(4)) // the WAL may still contain a few flushed entries
+		c.setFile(image, keptEntries)
 		p.later(0, func() { p.replicasWith(id).Trim(id, image.applied.Sequence) })
 	})
 }

@@ -73,7 +73,7 @@ type twoPhaseProfile struct {
 	lateSteps       float64 // share of a driver's operations that begin up to 1.5 s late
 	stoppedDrivers  float64 // share of rounds before which a driver stops
 	earlyRecoveries float64 // share of locks and commit records whose recovery begins at once
-	turns           float64 // share of writes that first take a turn
+	turns           float64 // share of writes that first ask the primaries to delay other writes of their keys
 }
 
 type operatorProfile struct {

@@ -49,7 +49,7 @@ func (c *coordinator) reviewChanges(changes []partition.Change) {
 	}
 
 	if len(reviewed) > 0 {
-		c.propose(state.ChangePartitions{Changes: reviewed}, func(*state.Result) {})
+		c.propose(state.ChangePartitions{Changes: reviewed}, ignoreResult)
 	}
 }
 

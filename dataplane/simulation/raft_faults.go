@@ -2,8 +2,6 @@ package simulation
 
 import (
 	"time"
-
-	"github.com/holdfast-io/holdfast/coordinator/core/state"
 )
 
 const (
@@ -20,12 +18,12 @@ func (w *world) cutCoordinators(kind int) {
 		w.coordinators[(c.position()+1)%coordinatorCount],
 		w.coordinators[(c.position()+2)%coordinatorCount],
 	}
-	first := w.pick(2)
+	chosen := w.pick(2)
 
 	switch kind {
 	case kindCoordinatorCutOneWay:
 		w.coverage[faultCoordinatorCutOneWay]++
-		from, to := c, others[first]
+		from, to := c, others[chosen]
 		if w.chance(0.5) {
 			from, to = to, from
 		}
@@ -33,7 +31,7 @@ func (w *world) cutCoordinators(kind int) {
 		w.net.cut(from.index, to.index, d)
 	case kindCoordinatorCutBothWays:
 		w.coverage[faultCoordinatorCutBothWays]++
-		w.disconnectCoordinators(c, others[first], d)
+		w.disconnectCoordinators(c, others[chosen], d)
 	case kindCoordinatorIsolated:
 		w.coverage[faultCoordinatorIsolated]++
 		for _, o := range others {
@@ -144,19 +142,20 @@ func (w *world) injectCoordinatorOutage() {
 	w.suspendLeadership(w.between(time.Second, 8*time.Second))
 }
 
-// stallCoordinator stalls the disk of the leader or of a follower.
-func (w *world) stallCoordinator(isLeader bool) {
-	leader := w.raft.leader()
-	switch {
-	case isLeader && leader != nil:
+// stallLeader stalls the disk of the leader, if there is one.
+func (w *world) stallLeader() {
+	if leader := w.raft.leader(); leader != nil {
 		w.coverage[faultLeaderStalled]++
 		w.stallDisk(leader, w.drawDuration(maxLeaderStall))
-	case !isLeader:
-		c := w.coordinators[w.pick(coordinatorCount)]
-		if c != leader && c.up {
-			w.coverage[faultFollowerStalled]++
-			w.stallDisk(c, w.drawDuration(5*time.Second))
-		}
+	}
+}
+
+// stallFollower stalls the disk of a random coordinator, if that is a running follower.
+func (w *world) stallFollower() {
+	c := w.coordinators[w.pick(coordinatorCount)]
+	if c.up && c != w.raft.leader() {
+		w.coverage[faultFollowerStalled]++
+		w.stallDisk(c, w.drawDuration(5*time.Second))
 	}
 }
 
@@ -168,7 +167,7 @@ func (w *world) stallDisk(c *coordinator, d time.Duration) {
 	w.logf("the disk of %s stalls for %v", c.name(), d)
 	c.stalledUntil = max(c.stalledUntil, w.now.add(d))
 	if c.isRaftLeader {
-		c.barrier(func(*state.Result) {}) // Raft's main loop always has something to write
+		c.barrier(ignoreResult) // Raft's main loop always has something to write
 	}
 }
 

@@ -1,10 +1,7 @@
 package simulation
 
 import (
-	"fmt"
-
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -40,7 +37,7 @@ func (r *raftGroup) propose(c state.Command) {
 		r.w.coverage[proposalsWithoutLeader]++
 		return
 	}
-	leader.propose(c, func(*state.Result) {})
+	leader.propose(c, ignoreResult)
 }
 
 // isRegistrationPending reports whether a registration of the node may still be applied.
@@ -90,7 +87,7 @@ func (r *raftGroup) commit(term uint64, log []*logEntry) {
 	}
 }
 
-// checkLeader checks that a new leader has all committed entries.
+// checkLeader checks that a new leader stores all committed entries.
 func (r *raftGroup) checkLeader(c *coordinator) {
 	if n := len(r.log); n > 0 && (len(c.log) < n || c.log[n-1] != r.log[n-1]) {
 		r.w.fail("%s is elected, but its log of %d entries lacks some of the %d committed ones",
@@ -111,13 +108,13 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 		w.fail("apply %T: %v", c, err)
 	}
 	after := r.machine.Map()
-	w.checkClusterVersion(c, upgrade, frozen, before, after)
+	w.checkVersionChange(c, upgrade, frozen, before, after)
 	if w.trace.text {
 		w.logf("coordinators apply %T %s", c, describeResult(result))
 	}
 
 	w.coverage[logsAccepted] += uint64(len(after.Switchpoints) - len(before.Switchpoints))
-	w.coverage.countCommand(c, result)
+	w.coverage.countRejections(result)
 	w.coverage.countMoves(c, before, after, result)
 
 	w.checkCommand(c, before, after)
@@ -125,119 +122,7 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 	if w.restore.count == 0 && r.machine.FrozenMap().Since != 0 {
 		w.fail("the coordinators freeze their map after %T, but were never restored", c)
 	}
-	if after == before {
-		return
+	if after != before {
+		w.checkMapChange(c, frozen.Reports, before, after)
 	}
-
-	_, recovers := c.(state.RecoverMap)
-	if recovers {
-		w.recordMapRecovered(after)
-		w.checkRecoveredSettings(after, frozen.Reports)
-	}
-	w.trace.mix(uint64(w.now), after.Version)
-	if err := after.Validate(); err != nil {
-		w.fail("the map is invalid after %T: %v", c, err)
-	}
-
-	for i := range after.Partitions {
-		now := &after.Partitions[i]
-		if i >= len(before.Partitions) {
-			continue
-		}
-		old := &before.Partitions[i]
-		if now.Epoch == old.Epoch {
-			continue
-		}
-		w.checkPartitionChange(old, now, recovers)
-	}
-}
-
-// checkPartitionChange checks a partition's change, and counts its kind.
-func (w *world) checkPartitionChange(old, now *partition.Configuration, recovers bool) {
-	if w.trace.text {
-		w.logf("map: %s", describeConfiguration(now))
-	}
-
-	switch {
-	case now.Epoch < old.Epoch:
-		w.fail("the epoch of %s goes back from %d to %d", now.ID, old.Epoch, now.Epoch)
-	case now.Epoch > old.Epoch+1 && !recovers:
-		w.fail("one command raises the epoch of %s from %d to %d, want by 1", now.ID, old.Epoch, now.Epoch)
-	case now.Lineage != old.Lineage && w.mayChangeLineage(): // nothing may be lost
-		w.coverage[faultNewLineage]++
-	case now.Lineage != old.Lineage && !w.profile.unsafeRecovery && !recovers:
-		w.fail("%s has a new lineage without an unsafe recovery", now.ID)
-	case now.Lineage != old.Lineage:
-		w.coverage[unsafeRecoveries]++
-		w.truth[now.ID].startLineage(old, now)
-	}
-
-	w.configuredAt[now.ID] = w.now
-	w.stopReplacedSolePrimary(old, now)
-
-	switch {
-	case now.Primary != old.Primary:
-		w.coverage[primariesMoved]++
-	case len(now.Replicas) < len(old.Replicas):
-		w.coverage[replicasRemoved]++
-	case len(now.Replicas) > len(old.Replicas):
-		w.coverage[replicasAdded]++
-	default:
-		w.coverage[epochsRaised]++
-	}
-	if len(now.Eligible) > 0 {
-		w.coverage[configurationsWithEligible]++
-	}
-	if len(now.Replicas) == 0 {
-		w.coverage[configurationsWithoutReplica]++
-	}
-
-	w.checkMinInSyncChange(old, now, recovers)
-	w.countRemovals(old, now)
-	w.truth[now.ID].checkCopies("after a change of the map")
-}
-
-func describeResult(r state.Result) string {
-	s := ""
-	if r.Err != nil {
-		s = r.Err.Error()
-	}
-	for _, v := range r.Partitions {
-		if v.Err != nil {
-			s += "; " + v.Err.Error()
-		}
-	}
-	return s
-}
-
-func describeConfiguration(c *partition.Configuration) string {
-	return fmt.Sprintf("%s epoch %d min-in-sync %d primary %q in sync %v learners %v eligible %v unavailable %v",
-		c.ID, c.Epoch, c.MinInSync, c.Primary,
-		partition.NodeIDs(c.Replicas), partition.NodeIDs(c.Learners), partition.NodeIDs(c.Eligible),
-		partition.NodeIDs(c.Unavailable))
-}
-
-// describePartition returns a partition's configuration, and the status of each replica.
-func (w *world) describePartition(id partition.ID) string {
-	m := w.raft.machine.Map()
-	c, ok := m.Partition(id)
-	if !ok {
-		return "not placed"
-	}
-
-	s := describeConfiguration(c)
-	for _, n := range w.nodes {
-		if !n.up {
-			continue
-		}
-		if status, ok := n.process.replicasWith(id).Status(id); ok {
-			s += fmt.Sprintf("; %s: %s epoch %d %v log %d to %d durable %d committed %d queued %d", n.id, status.Role,
-				status.Epoch, status.Mark, status.FirstSequence, status.Last, status.Durable,
-				status.Committed, status.QueuedOperations)
-			if status.CommitWait.Cause != replica.NoWait {
-				s += fmt.Sprintf(" commits wait for %+v", status.CommitWait)
-			}
-		}
-	}
-	return s
 }

@@ -33,7 +33,7 @@ func (c *coordinator) propose(command state.Command, reply func(*state.Result)) 
 	}
 
 	e := &logEntry{command: raw}
-	if register, is := command.(state.RegisterNode); is {
+	if register, ok := command.(state.RegisterNode); ok {
 		e.registeredNode = register.Node.ID
 	}
 	if newest := w.raft.leader(); newest != nil && newest.term > c.term {
@@ -46,15 +46,18 @@ func (c *coordinator) propose(command state.Command, reply func(*state.Result)) 
 // before.
 func (c *coordinator) barrier(reply func(*state.Result)) { c.enqueue(&logEntry{}, reply) }
 
+// enqueue queues an entry for the leader's disk.
 func (c *coordinator) enqueue(e *logEntry, reply func(*state.Result)) {
 	w := c.w
-	d := w.between(500*time.Microsecond, 6*time.Millisecond)
+	writeTime := w.between(500*time.Microsecond, 6*time.Millisecond)
 	if !w.healed && w.chance(w.profile.slowCommits) {
-		d += w.between(0, 600*time.Millisecond)
+		writeTime += w.between(0, 600*time.Millisecond)
 	}
 
-	// Commands that have waited for longer are dropped, and take no disk time.
-	c.writesDoneAt = min(max(c.writesDoneAt, w.now), w.now.add(enqueueTimeout)).add(d)
+	// Commands that have waited for longer than enqueueTimeout are dropped, and take no disk time.
+	diskFreeAt := max(c.writesDoneAt, w.now)
+	beginsAt := min(diskFreeAt, w.now.add(enqueueTimeout))
+	c.writesDoneAt = beginsAt.add(writeTime)
 	c.pendingWrites = append(c.pendingWrites, pendingWrite{
 		entry:      e,
 		proposedAt: w.now,
@@ -112,15 +115,15 @@ func (c *coordinator) replicate(to *coordinator) {
 
 	p.inFlight = true
 	term := c.term
-	pid := c.pid
-	receiver := to.pid
+	senderPID := c.pid
+	receiverPID := to.pid
 	w.after(w.between(time.Millisecond, 6*time.Millisecond), func() {
-		if c.pid == pid {
+		if c.pid == senderPID {
 			p.inFlight = false
 		}
 
 		// The message arrives even if the leader has exited or stepped down meanwhile.
-		canReceive := to.up && to.pid == receiver && to.stalledUntil <= w.now
+		canReceive := to.up && to.pid == receiverPID && to.stalledUntil <= w.now
 		arrives := canReceive && !w.net.isCut(c.index, to.index)
 		if c.term == term && arrives && to.acceptLeader(c) {
 			to.acceptLog(c)
@@ -150,8 +153,8 @@ func (c *coordinator) acceptLog(leader *coordinator) {
 const snapshotThreshold = 40
 
 // countOverwritten counts the commands that are not in a later leader's log.
-func (c *coordinator) countOverwritten(by []*logEntry) {
-	for i := len(c.log) - 1; i >= 0 && (i >= len(by) || by[i] != c.log[i]); i-- {
+func (c *coordinator) countOverwritten(leaderLog []*logEntry) {
+	for i := len(c.log) - 1; i >= 0 && (i >= len(leaderLog) || leaderLog[i] != c.log[i]); i-- {
 		if c.log[i].command != nil {
 			c.w.coverage[commandsLost]++
 		}
@@ -160,17 +163,17 @@ func (c *coordinator) countOverwritten(by []*logEntry) {
 
 // handleAppendReply handles a member's reply at the leader. The leader commits an entry
 // from its own term once a majority has stored it.
-func (c *coordinator) handleAppendReply(by *coordinator, n int) {
+func (c *coordinator) handleAppendReply(follower *coordinator, stored int) {
 	w := c.w
 	term := c.term
 	w.after(w.between(200*time.Microsecond, 2*time.Millisecond), c.whileRunning(func() {
-		if !c.isRaftLeader || c.term != term || w.net.isCut(by.index, c.index) {
+		if !c.isRaftLeader || c.term != term || w.net.isCut(follower.index, c.index) {
 			return
 		}
 
-		p := &c.peers[by.position()]
+		p := &c.peers[follower.position()]
 		p.lastHeard = w.now
-		p.matched = max(p.matched, n)
+		p.matched = max(p.matched, stored)
 		for n := p.matched; n > c.committed && n <= len(c.log) && c.log[n-1].term == term; n-- {
 			if c.isOnMajority(n) {
 				w.raft.commit(term, c.log[:n])
@@ -181,18 +184,18 @@ func (c *coordinator) handleAppendReply(by *coordinator, n int) {
 	}))
 }
 
-// isOnMajority reports whether a majority of the voters has the first n entries on disk.
+// isOnMajority reports whether a majority of the voters stores the first n entries on disk.
 func (c *coordinator) isOnMajority(n int) bool {
-	have := 0
-	all := 0
+	storedBy := 0
+	voters := 0
 	for i, o := range c.w.coordinators {
 		if !o.voter {
 			continue
 		}
-		all++
+		voters++
 		if o == c || c.peers[i].matched >= n {
-			have++
+			storedBy++
 		}
 	}
-	return have > all/2
+	return storedBy > voters/2
 }

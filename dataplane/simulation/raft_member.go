@@ -64,7 +64,7 @@ type raftLeaderState struct {
 // peer is what a leader knows about another member.
 type peer struct {
 	lastHeard instant // when the follower's last reply came
-	matched   int     // number of entries that both logs have
+	matched   int     // number of entries that both logs share
 	inFlight  bool    // a message to the follower has no reply yet
 }
 
@@ -111,7 +111,7 @@ func (w *world) loseCoordinator() {
 }
 
 // canChangeMembers reports whether a change of the members would commit: the leader and all
-// other voters, except one, have every committed entry.
+// other voters, except one, store every committed entry.
 func (r *raftGroup) canChangeMembers(leader, except *coordinator) bool {
 	if leader == nil || leader == except || leader.committed < len(r.log) {
 		return false
@@ -159,8 +159,8 @@ func (w *world) addCoordinator(c *coordinator) {
 	c.start()
 }
 
-// checkCoordinatorsEqual checks at the end that lost coordinators were replaced, and that
-// all coordinators have the same state.
+// checkCoordinatorsEqual checks at the end that lost coordinators were replaced, and that all coordinators reach the
+// same state. It applies the last few entries at those that are slightly behind.
 func (w *world) checkCoordinatorsEqual() {
 	for _, c := range w.coordinators {
 		if !c.voter || c.isDiskLost {

@@ -8,8 +8,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// drain drains a node for a while, or removes it, if enough active nodes remain.
-func (w *world) drain(n *node, remove bool) {
+// canSpare reports whether enough active nodes would remain without a node of the map.
+func (w *world) canSpare(n *node) bool {
 	m := w.raft.machine.Map()
 	others := 0
 	for i := range m.Nodes {
@@ -17,16 +17,26 @@ func (w *world) drain(n *node, remove bool) {
 			others++
 		}
 	}
-	if _, known := m.Node(n.id); !known || !m.Placed() || others < m.Settings.ReplicationFactor {
+	_, known := m.Node(n.id)
+	return known && m.Placed() && others >= m.Settings.ReplicationFactor
+}
+
+// removeNode begins to remove a node. Half of the removals are cancelled.
+func (w *world) removeNode(n *node) {
+	if !w.canSpare(n) {
 		return
 	}
 
-	if remove {
-		w.coverage[faultRemove]++
-		w.runAdminCommand(state.SetMembership{Node: n.id, Membership: partition.Removing})
-		if w.chance(0.5) {
-			w.cancelRemovalLate(n.id, w.now.add(8*time.Second))
-		}
+	w.coverage[faultRemove]++
+	w.runAdminCommand(state.SetMembership{Node: n.id, Membership: partition.Removing})
+	if w.chance(0.5) {
+		w.cancelRemovalLate(n.id, w.now.add(8*time.Second))
+	}
+}
+
+// drainNode drains a node for a while.
+func (w *world) drainNode(n *node) {
+	if !w.canSpare(n) {
 		return
 	}
 
@@ -42,13 +52,14 @@ func (w *world) drain(n *node, remove bool) {
 func (w *world) cancelRemovalLate(id partition.NodeID, until instant) {
 	m := w.raft.machine.Map()
 	hostsReplica := slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool { return c.Contains(id) })
-	if n, known := m.Node(id); !known || n.Membership != partition.Removing || hostsReplica {
-		if w.now < until {
-			w.after(5*time.Millisecond, func() { w.cancelRemovalLate(id, until) })
-		}
-		return
+	n, known := m.Node(id)
+	isLastMoment := known && n.Membership == partition.Removing && !hostsReplica
+	switch {
+	case isLastMoment:
+		w.runAdminCommand(state.SetMembership{Node: id, Membership: partition.Active})
+	case w.now < until:
+		w.after(5*time.Millisecond, func() { w.cancelRemovalLate(id, until) })
 	}
-	w.runAdminCommand(state.SetMembership{Node: id, Membership: partition.Active})
 }
 
 // changeWeight changes a node's weight, often at the same time as other commands about the
@@ -82,20 +93,13 @@ func (w *world) pauseMoves() {
 	}
 
 	w.coverage[faultPauseMoves]++
-	limits := partition.RebalanceSettings{MaxConcurrentMoves: 1 + w.pick(3), MaxConcurrentMovesPerNode: 1}
-	paused := true
-	resumed := false
+	limits := partition.RebalanceChange{MaxConcurrentMoves: new(1 + w.pick(3)), MaxConcurrentMovesPerNode: new(1)}
 
 	// Two commands at the same time change different settings: neither may undo the other.
-	w.runAdminCommand(state.SetRebalance{Change: partition.RebalanceChange{Paused: &paused}})
-	w.runAdminCommand(state.SetRebalance{
-		Change: partition.RebalanceChange{
-			MaxConcurrentMoves:        &limits.MaxConcurrentMoves,
-			MaxConcurrentMovesPerNode: &limits.MaxConcurrentMovesPerNode,
-		},
-	})
+	w.runAdminCommand(state.SetRebalance{Change: partition.RebalanceChange{Paused: new(true)}})
+	w.runAdminCommand(state.SetRebalance{Change: limits})
 	w.after(w.drawDuration(4*time.Second), func() {
-		w.runAdminCommand(state.SetRebalance{Change: partition.RebalanceChange{Paused: &resumed}})
+		w.runAdminCommand(state.SetRebalance{Change: partition.RebalanceChange{Paused: new(false)}})
 	})
 }
 
@@ -117,49 +121,4 @@ func (p *process) rejoinWithEmptyDisk() {
 		n.wipe()
 		n.start()
 	})
-}
-
-// countMoves counts the moves that a command began, completed or cancelled.
-func (c *Coverage) countMoves(command state.Command, before, after *partition.Map, r state.Result) {
-	if a, admin := command.(state.AdminCommand); admin {
-		command = a.Command
-	}
-
-	begun := 0
-	ended := 0
-	for _, d := range partition.Diff(&partition.Map{Moves: before.Moves}, &partition.Map{Moves: after.Moves}).Moves {
-		if d.Old != nil {
-			ended++
-		}
-		if d.New != nil {
-			begun++
-		}
-	}
-	c[movesBegun] += uint64(begun)
-
-	switch v := command.(type) {
-	case state.SetMembership:
-		if v.Membership == partition.Replaced && r.Err == nil {
-			c[nodesReplaced]++
-		}
-		if v.PreviousMembership == partition.Replaced && v.Membership == partition.Active && r.Err == nil {
-			c[nodesReinstated]++
-		}
-		c[movesCancelled] += uint64(ended)
-	case state.RemoveNode:
-		if r.Err == nil {
-			c[nodesRemoved]++
-		}
-		c[movesCancelled] += uint64(ended)
-	case state.EndMoves:
-		for i := range v.Moves {
-			if v.Moves[i].Cancel && i < len(r.Partitions) && r.Partitions[i].Err == nil {
-				ended--
-				c[movesCancelled]++
-			}
-		}
-		c[movesDone] += uint64(ended)
-	default:
-		c[movesDone] += uint64(ended)
-	}
 }

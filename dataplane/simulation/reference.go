@@ -2,7 +2,6 @@ package simulation
 
 import (
 	"bytes"
-	"cmp"
 	"math"
 	"slices"
 	"sort"
@@ -70,13 +69,19 @@ func (r *reference) commit(id partition.ID, e *entry.Entry) {
 		if decide == nil {
 			r.w.coverage[locksAborted]++
 		}
-	default:
+	default: // the other entries change no value
 	}
+}
+
+// latest returns the current version of a key.
+func (r *reference) latest(name []byte) keyVersion {
+	store := r.at(r.now())
+	return store(name)
 }
 
 func (r *reference) write(v keyVersion) *referenceVersion {
 	name := v.put.Key
-	if r.at(r.now())(name).sequence == awaitsFinish {
+	if r.latest(name).sequence == awaitsFinish {
 		r.w.fail("%s is written, but its partition lacks the write of a transaction that has committed before", name)
 	}
 	added := &referenceVersion{keyVersion: v, key: r.w.keyNamed(name), since: r.now()}
@@ -125,19 +130,23 @@ func (r *reference) checkPart(id partition.ID, e *entry.Entry, writes []*referen
 }
 
 // checkResponse checks a response that reaches a client.
-func (r *reference) checkResponse(c *call, a *replica.Response) {
+func (r *reference) checkResponse(c *call, resp *replica.Response) {
+	if r.isVoid || c.outcome == callUnknown {
+		return
+	}
+
 	switch {
-	case r.isVoid || c.outcome == callUnknown:
 	case c.committedAs != nil && c.outcome != callApplied:
 		r.w.fail("%s ends with %q, but has committed with %s",
 			c, callOutcomeNames[c.outcome], describeEntry(c.committedAs))
-	case c.outcome == callNotApplied:
+	case c.outcome == callNotApplied: // the response reveals nothing about the store
 	case c.outcome == callDecided:
-		r.checkDecided(c, a)
+		r.checkDecided(c, resp)
 	case c.transaction != nil:
-		r.checkAcknowledged(c, a)
+		r.checkAcknowledged(c, resp)
 	case c.outcome != callApplied || c.sequence == 0:
 		r.checkRead(c)
+	default: // groundTruth.checkResponse has checked the write of a single key
 	}
 }
 
@@ -165,8 +174,8 @@ func (r *reference) checkRead(c *call) {
 }
 
 // checkDecided checks a transaction that has written nothing.
-func (r *reference) checkDecided(c *call, a *replica.Response) {
-	got, err := transaction.DecodeResult(a.Value)
+func (r *reference) checkDecided(c *call, resp *replica.Response) {
+	got, err := transaction.DecodeResult(resp.Value)
 	fits := err == nil && r.fitsSince(c, func(store contents) bool {
 		want, writes := store.evaluate(c.transaction)
 		return len(writes) == 0 && sameResult(got, want)
@@ -175,10 +184,13 @@ func (r *reference) checkDecided(c *call, a *replica.Response) {
 		r.w.fail("%s has the result %+v (error %v), which the reference store has not given since the call",
 			c, got, err)
 	}
-
-	if c.idempotency == nil {
-		return
+	if c.idempotency != nil {
+		r.checkNotRemembered(c)
 	}
+}
+
+// checkNotRemembered checks that a transaction was not evaluated although the result of its Idempotency-Key was known.
+func (r *reference) checkNotRemembered(c *call) {
 	for _, home := range r.w.partitionsOf(c) {
 		for _, first := range home.idempotent[c.idempotency.ID] {
 			committedBeforeCall := home.commitNumbers[first.Sequence-1] <= c.startMoment
@@ -192,18 +204,21 @@ func (r *reference) checkDecided(c *call, a *replica.Response) {
 
 // checkAcknowledged checks the acknowledgement of a committed transaction, or of a retry of one. From now on, lists
 // and watches must show all its writes (rule X8).
-func (r *reference) checkAcknowledged(c *call, a *replica.Response) {
+func (r *reference) checkAcknowledged(c *call, resp *replica.Response) {
 	w := r.w
-	e := cmp.Or(w.truth[a.Partition].idempotentEntry(c.idempotency, c.sequence), c.committedAs)
-	if e == nil || e.Result() != a.Result {
-		w.fail("%s is acknowledged with %+v, but has not committed with that result", c, a.Result)
+	e := w.truth[resp.Partition].idempotentEntry(c.idempotency, c.sequence)
+	if e == nil {
+		e = c.committedAs
+	}
+	if e == nil || e.Result() != resp.Result {
+		w.fail("%s is acknowledged with %+v, but has not committed with that result", c, resp.Result)
 	}
 
 	for _, v := range r.commits[e] {
 		if v.sequence == awaitsFinish {
 			w.fail("%s is acknowledged, but a list of %s would lack its write of %s", c, v.key.partition, v.key.name)
 		}
-		w.truth[v.key.partition].sawKey(v.key.name, v.sequence)
+		w.truth[v.key.partition].recordSeen(v.key.name, v.sequence)
 	}
 }
 
@@ -213,7 +228,7 @@ func (r *reference) checkComplete() {
 		return
 	}
 	for _, k := range r.w.keys {
-		if r.at(r.now())(k.name).sequence == awaitsFinish {
+		if r.latest(k.name).sequence == awaitsFinish {
 			r.w.fail("%s has never got a committed transaction's write of %s", k.partition, k.name)
 		}
 	}

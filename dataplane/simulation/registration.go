@@ -6,10 +6,8 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
-	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
-	"github.com/holdfast-io/holdfast/dataplane/simulation/internal/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -49,30 +47,29 @@ func (p *process) register() {
 	}
 
 	r := p.registration()
-	p.sendToLeader(func(c *coordinator) {
-		frozen := c.machine.FrozenMap()
-		m := frozen.WithReported(c.machine.Map(), &r.Node)
-		verdict, silent := c.detector.EvaluateClaim(c.now(), m, &r.Node, c.hasConnectionTo(&r.Node))
-		switch verdict {
-		case liveness.ClaimPending:
-			return
-		case liveness.ClaimRejected:
-			c.w.coverage[clonesRejected]++
-			c.w.logf("incarnation %v of %s at %s is rejected: the coordinators still hear from the earlier one",
-				p.self.Incarnation, p.n.id, r.Node.PeerAddr)
-			if p.n == c.w.spare() {
-				c.w.after(c.w.between(0, 100*time.Millisecond), c.w.resolveClone)
-			}
-			return
-		case liveness.ClaimGranted:
-		}
+	p.sendToLeader(func(c *coordinator) { c.handleRegistration(p, r) })
+	p.later(w.between(100*time.Millisecond, 400*time.Millisecond), p.register)
+}
 
+// handleRegistration proposes a registration at the leader, unless an earlier process of the node may still run.
+func (c *coordinator) handleRegistration(p *process, r state.RegisterNode) {
+	frozen := c.machine.FrozenMap()
+	m := frozen.WithReported(c.machine.Map(), &r.Node)
+	verdict, silent := c.detector.EvaluateClaim(c.now(), m, &r.Node, c.hasConnectionTo(&r.Node))
+	switch verdict {
+	case liveness.ClaimPending: // the process will ask again
+	case liveness.ClaimRejected:
+		c.w.coverage[clonesRejected]++
+		c.w.logf("incarnation %v of %s at %s is rejected: the coordinators still hear from the earlier one",
+			p.self.Incarnation, p.n.id, r.Node.PeerAddr)
+		if p.n == c.w.spare() {
+			c.w.after(c.w.between(0, 100*time.Millisecond), c.w.resolveClone)
+		}
+	case liveness.ClaimGranted:
 		r.SilentIncarnation = silent
 		r.LiveNodes = c.detector.Live(c.now(), c.machine.Map())
-		c.propose(r, func(*state.Result) {})
-	})
-
-	p.later(w.between(100*time.Millisecond, 400*time.Millisecond), p.register)
+		c.propose(r, ignoreResult)
+	}
 }
 
 // registration returns what the node registers with.
@@ -127,37 +124,15 @@ func (p *process) isRegistered() bool {
 	return ok && n.Store == p.self.Store && n.Incarnation() == p.self.Incarnation
 }
 
-// openMapStream opens a map stream to a random coordinator, if that coordinator can be reached.
-func (p *process) openMapStream() {
-	w := p.n.w
-	c := w.coordinators[w.pick(coordinatorCount)]
-	if p.mapCoordinator != noCoordinator {
-		return
-	}
-	if !c.up || !w.net.isConnected(p.n.index, c.index) {
-		return // the next heartbeat retries
-	}
-
-	p.mapCoordinator = c.index
-	p.mapSession++
-	p.mapSource = mapSource{hadLeaderAt: w.now, caughtUpAt: w.now}
-	c.sendMap(p)
-}
-
-func (p *process) closeMapStream(from int) {
-	if p.mapCoordinator != from {
-		return
-	}
-	p.n.w.coverage[mapStreamsBroken]++
-	p.mapCoordinator = noCoordinator
-	p.mapSession++
-}
-
 // receiveMap handles a map from the stream. It ignores a map that is not newer.
-func (p *process) receiveMap(m *partition.Map, full bool) {
-	if (p.currentMap == nil || m.Version > p.currentMap.Version) && !p.rejectsMap(m) {
-		p.adoptMap(p.n.w.recodeMap(p.currentMap, m, full))
+func (p *process) receiveMap(m *partition.Map, encoding mapEncoding) {
+	if p.currentMap != nil && m.Version <= p.currentMap.Version {
+		return
 	}
+	if isTooOld := p.restartIfTooOld(m); isTooOld {
+		return
+	}
+	p.adoptMap(p.n.w.recodeMap(p.currentMap, m, encoding))
 }
 
 // adoptMap makes a newer map the node's current one.
@@ -181,7 +156,7 @@ func (p *process) adoptMap(m *partition.Map) {
 	}
 
 	p.detectSuperseded(m)
-	p.hearCopy(m)
+	p.injectForeignConfiguration(m)
 	p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetMap(now, m) })
 	p.abandonRequests()
 	p.disconnectMoved()
@@ -210,62 +185,7 @@ func (p *process) restartUnregistered() {
 
 	n.w.coverage[lateRegistrations]++
 	p.later(time.Second, func() {
-		n.crash(false)
+		n.crash(processExit)
 		n.start()
 	})
-}
-
-// heartbeat sends the node's health to all coordinators.
-func (p *process) heartbeat() {
-	w := p.n.w
-	p.later(heartbeatInterval, p.heartbeat)
-	if p.isFenced() {
-		return // a fenced process must not act as the node
-	}
-
-	// It may take the node several heartbeats to notice that its map stream is dead.
-	const noticeChance = 0.4
-	if source := p.mapCoordinator; source != noCoordinator {
-		isDead := !w.coordinators[source-len(w.nodes)].up || !w.net.isConnected(source, p.n.index)
-		if isDead && w.chance(noticeChance) {
-			p.closeMapStream(source)
-		}
-	}
-	p.checkMapStream()
-	if p.mapCoordinator == noCoordinator {
-		p.openMapStream()
-	}
-	p.reportIfMapFrozen()
-
-	report := recodeAt(w, oldBinary, protocol.Heartbeat{Report: p.healthReport()}).Report
-	for _, c := range w.coordinators {
-		w.net.send(p.n.index, c.index, func() {
-			if c.up {
-				c.compareMap(p.n.id, partition.Stamp{Version: report.MapVersion, History: report.MapHistory})
-				c.detector.Heartbeat(c.now(), liveness.NodeIncarnation(p.self), report)
-			}
-		})
-	}
-}
-
-// healthReport returns the node's health, as heartbeats carry it.
-func (p *process) healthReport() liveness.Report {
-	pending := p.n.disk.pendingTime()
-	// A record may have waited for the end of the previous sync too.
-	r := liveness.Report{
-		OldestFsync:    pending,
-		OldestUnsynced: 2 * pending,
-		Leaving:        p.grantsReleased,
-		Resigned:       p.grantsReleased,
-	}
-	r.Load.Operations = uint64(time.Duration(p.n.w.now).Milliseconds()) // the cluster is never idle, so moves are paced
-	r.IntactWAL = p.n.w.mayChangeLineage()
-	r.UnreachableNodes = p.unreachableNodes()
-
-	if p.currentMap != nil {
-		r.MapVersion = p.currentMap.Version
-		r.MapHistory = p.currentMap.History
-	}
-	model.ReportReplicas(&r, p.now(), p.statuses)
-	return r
 }

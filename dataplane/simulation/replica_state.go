@@ -155,15 +155,15 @@ func (s *replicaState) IdempotencyResult(id entry.IdempotencyID) (entry.Idempote
 
 // Request implements replica.State.
 func (s *replicaState) Request(id entry.RequestID) (result entry.Result, applied, forgotten bool) {
-	o := s.requestLog(id, false)
-	if o == nil {
+	log := s.findRequestLog(id)
+	if log == nil {
 		return entry.Result{}, false, false
 	}
-	if id.Counter < o.lowestOpen {
+	if id.Counter < log.lowestOpen {
 		return entry.Result{}, false, true
 	}
 
-	for _, r := range o.results {
+	for _, r := range log.results {
 		if r.counter == id.Counter {
 			return r.result, true, false
 		}
@@ -171,17 +171,18 @@ func (s *replicaState) Request(id entry.RequestID) (result entry.Result, applied
 	return entry.Result{}, false, false
 }
 
-func (s *replicaState) requestLog(id entry.RequestID, create bool) *requestLog {
+// findRequestLog returns the results of the incarnation that has issued a request, or nil.
+func (s *replicaState) findRequestLog(id entry.RequestID) *requestLog {
 	for i := range s.requests {
 		log := &s.requests[i]
 		if log.store == id.Origin && log.incarnation == id.Incarnation && log.incarnationID == id.IncarnationID {
 			return log
 		}
 	}
+	return nil
+}
 
-	if !create {
-		return nil
-	}
+func (s *replicaState) addRequestLog(id entry.RequestID) *requestLog {
 	s.requests = append(s.requests, requestLog{
 		store:         id.Origin,
 		incarnation:   id.Incarnation,
@@ -203,7 +204,7 @@ func (s *replicaState) SetLoggedNow(entry.LoggedTime) {}
 // is committed.
 func (s *replicaState) Apply(entries []*entry.Entry) {
 	if model.IsPreserved(s.owner.views[s.id], s.owner.currentMap, s.id) {
-		return
+		return // the replica only keeps these entries for the quarantine, and they may be uncommitted
 	}
 
 	for _, e := range entries {
@@ -223,9 +224,12 @@ func (s *replicaState) apply(e *entry.Entry) {
 	s.applied = e.Position
 	s.logged = max(s.logged, e.LoggedAt)
 	if e.Idempotency != nil {
-		s.idempotency = append(s.idempotency, idempotencyResult{e.Idempotency.ID, entry.IdempotencyResult{
-			Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result(),
-		}})
+		result := entry.IdempotencyResult{
+			Fingerprint: e.Idempotency.Fingerprint,
+			LoggedAt:    e.LoggedAt,
+			Result:      e.Result(),
+		}
+		s.idempotency = append(s.idempotency, idempotencyResult{e.Idempotency.ID, result})
 	}
 
 	s.hash = hashEntry(s.hash, e)
@@ -234,24 +238,24 @@ func (s *replicaState) apply(e *entry.Entry) {
 		s.write(e.Write(i))
 	}
 
-	if e.Request.IsZero() {
-		return
+	if !e.Request.IsZero() {
+		s.rememberResult(e)
+	}
+}
+
+// rememberResult stores the result of an entry's request, and forgets those of requests that their origin has closed.
+func (s *replicaState) rememberResult(e *entry.Entry) {
+	log := s.findRequestLog(e.Request)
+	if log == nil {
+		log = s.addRequestLog(e.Request)
 	}
 
-	// Remember the result, and forget those of requests that their origin has closed.
-	o := s.requestLog(e.Request, true)
-	if e.LowestOpen > o.lowestOpen {
-		o.lowestOpen = e.LowestOpen
-		kept := o.results[:0]
-		for _, r := range o.results {
-			if r.counter >= o.lowestOpen {
-				kept = append(kept, r)
-			}
-		}
-		o.results = kept
+	if e.LowestOpen > log.lowestOpen {
+		log.lowestOpen = e.LowestOpen
+		log.results = slices.DeleteFunc(log.results, func(r requestResult) bool { return r.counter < log.lowestOpen })
 	}
-	if e.Request.Counter >= o.lowestOpen {
-		o.results = append(o.results, requestResult{e.Request.Counter, e.Result()})
+	if e.Request.Counter >= log.lowestOpen {
+		log.results = append(log.results, requestResult{e.Request.Counter, e.Result()})
 	}
 }
 
@@ -263,7 +267,7 @@ func (s *replicaState) write(e *entry.Entry) {
 		v.version = e.Version()
 	case e.Kind == entry.Put:
 		s.values = append(s.values, storedValue{string(e.Key), e.Value, e.Version()})
-	case v != nil:
+	case v != nil: // a delete
 		last := len(s.values) - 1
 		*v = s.values[last]
 		s.values = s.values[:last]
@@ -272,15 +276,15 @@ func (s *replicaState) write(e *entry.Entry) {
 
 func hashEntry(hash uint64, e *entry.Entry) uint64 {
 	t := trace{hash: hash}
-	results := uint64(0)
+	flags := uint64(0)
 	if e.Existed {
-		results = 1
+		flags = 1
 	}
 	if e.Refreshed {
-		results |= 2
+		flags |= 2
 	}
 
-	t.mix(e.Sequence, uint64(e.Epoch), uint64(e.Kind)|uint64(e.ClusterVersion)<<8, results, e.LowestOpen,
+	t.mix(e.Sequence, uint64(e.Epoch), uint64(e.Kind)|uint64(e.ClusterVersion)<<8, flags, e.LowestOpen,
 		uint64(e.LoggedAt), uint64(e.Expires))
 	t.mixBytes([]byte(e.Format))
 	t.mix(uint64(e.Request.Origin), e.Request.Incarnation, uint64(e.Request.IncarnationID), e.Request.Counter)

@@ -72,7 +72,7 @@ func (q *request) start() {
 		return
 	}
 
-	action := replica.Get
+	action := replica.Get // a read-only transaction is routed like any other read
 	if !c.isRead() {
 		action = c.action
 		q.op.Request = p.newRequestID()
@@ -126,27 +126,32 @@ func (p *process) readLocally(q *request) {
 		return
 	}
 
-	t := p.states[id]
+	state := p.states[id]
 	p.maybePauseBefore(func() {
-		value, version, found, err := t.Get(q.op.Key)
+		value, version, found, err := state.Get(q.op.Key)
 		if err != nil {
 			q.advance()
 			return
 		}
 
-		a := replica.Response{Outcome: replica.NotFound, Partition: id, Epoch: before.Epoch, Lineage: before.Lineage}
+		resp := replica.Response{
+			Outcome:   replica.NotFound,
+			Partition: id,
+			Epoch:     before.Epoch,
+			Lineage:   before.Lineage,
+		}
 		if found {
-			a.Outcome = replica.Found
-			a.Value = value
-			a.Format = version.Format
-			a.Result.Sequence = version.Sequence
+			resp.Outcome = replica.Found
+			resp.Value = value
+			resp.Format = version.Format
+			resp.Result.Sequence = version.Sequence
 		}
 
 		p.maybePauseBefore(func() {
 			after := p.views[id]
 			now := p.now()
 			switch {
-			case p.states[id] != t || !stillAllowsRead(before, after, now):
+			case p.states[id] != state || !stillAllowsRead(before, after, now):
 				w.coverage[localReadsRejected]++
 				q.advance()
 				return
@@ -165,7 +170,7 @@ func (p *process) readLocally(q *request) {
 			if found && version.Expires != entry.Never {
 				w.truth[id].checkUnexpired(q, after, version)
 			}
-			q.finish(routing.Responded, a)
+			q.finish(routing.Responded, resp)
 		})
 	})
 }
@@ -237,10 +242,17 @@ func (q *request) send(d routing.Decision) {
 		p.later(0, func() { p.execute(op) })
 		return
 	}
+	q.forward(a, op)
+}
 
+// forward sends the operation of an attempt to another machine.
+func (q *request) forward(a *attempt, op replica.Operation) {
+	p := q.p
+	w := p.n.w
 	l := p.links[a.to]
 	if !l.up {
-		q.endAttempt(a, func(now replica.Time) { q.routing.Failed(now, false) })
+		const maybeSent = false
+		q.endAttempt(a, func(now replica.Time) { q.routing.Failed(now, maybeSent) })
 		return
 	}
 
@@ -251,11 +263,11 @@ func (q *request) send(d routing.Decision) {
 		if !other.up || other.pid != l.pid {
 			return
 		}
-		o := other.process
-		o.later(0, func() {
-			op := w.decodeOperation(body, o.now())
-			op.Tag = a
-			o.execute(op)
+		receiver := other.process
+		receiver.later(0, func() {
+			received := w.decodeOperation(body, receiver.now())
+			received.Tag = a
+			receiver.execute(received)
 		})
 	}
 
@@ -276,57 +288,59 @@ func (p *process) execute(op replica.Operation) {
 }
 
 // settleResponse makes the last check of a replica's response, and delivers the response.
-func (p *process) settleResponse(a replica.Response) {
-	if a.Leased {
-		p.maybePauseBefore(func() { p.deliverResponse(a.CheckLease(p.now())) })
+func (p *process) settleResponse(resp replica.Response) {
+	if resp.Leased {
+		p.maybePauseBefore(func() { p.deliverResponse(resp.CheckLease(p.now())) })
 		return
 	}
-	p.deliverResponse(a)
+	p.deliverResponse(resp)
 }
 
-func (p *process) deliverResponse(a replica.Response) {
+func (p *process) deliverResponse(resp replica.Response) {
 	w := p.n.w
-	t := a.Tag.(*attempt)
-	w.coverage.countResponse(&a)
-	if a.Outcome == replica.Done && p.n.isTouchOnFullDisk(t.q) {
+	a := resp.Tag.(*attempt)
+	w.coverage.countResponse(&resp)
+	if resp.Outcome == replica.Done && p.n.isTouchOnFullDisk(a.q) {
 		w.coverage[valuesRenewedOnFullDisk]++
 	}
 
-	truth := w.truth[a.Partition]
-	if t.q.op.Action.IsTwoPhase() {
-		truth.checkStepResponse(p, t.q, a)
+	truth := w.truth[resp.Partition]
+	if a.q.op.Action.IsTwoPhase() {
+		truth.checkStepResponse(p, a.q, resp)
 	} else {
-		truth.checkResponse(t.q, a)
-		truth.checkReplicaCount(p, &a)
+		truth.checkResponse(a.q, resp)
+		truth.checkReplicaCount(p, &resp)
 	}
 
-	if t.q.p == p {
-		p.later(0, func() { t.q.handleResponse(t, a) })
+	if a.q.p == p {
+		p.later(0, func() { a.q.handleResponse(a, resp) })
 		return
 	}
 
-	q := t.q
-	a = w.recodeResponse(a)
+	q := a.q
+	resp = w.recodeResponse(resp)
 	w.net.sendOnce(p.n.index, q.p.n.index, func() {
 		q.p.later(0, func() {
-			if l := q.p.links[t.to]; l.up && l.pid == p.n.pid {
-				q.handleResponse(t, a)
+			if l := q.p.links[a.to]; l.up && l.pid == p.n.pid {
+				q.handleResponse(a, resp)
 			}
 		})
 	})
 }
 
-func (q *request) handleResponse(t *attempt, a replica.Response) {
-	q.endAttempt(t, func(now replica.Time) { q.routing.Responded(now, a) })
+func (q *request) handleResponse(a *attempt, resp replica.Response) {
+	q.endAttempt(a, func(now replica.Time) { q.routing.Responded(now, resp) })
 }
 
-// failAttempt ends the attempt without a response.
-func (q *request) failAttempt(maybeSent bool) {
+// failAttempt ends an attempt whose connection has broken.
+func (q *request) failAttempt() {
+	const maybeSent = true
 	q.endAttempt(q.attempt, func(now replica.Time) { q.routing.Failed(now, maybeSent) })
 }
 
-func (q *request) endAttempt(t *attempt, report func(now replica.Time)) {
-	if q.done || t == nil || q.attempt != t {
+// endAttempt reports the end of an attempt to routing, unless a later attempt has superseded it.
+func (q *request) endAttempt(a *attempt, report func(now replica.Time)) {
+	if q.done || a == nil || q.attempt != a {
 		return
 	}
 	q.attempt = nil
@@ -368,7 +382,7 @@ func (p *process) retryWaiting() {
 }
 
 // finish responds to the client or the driver. The request's ID is closed from then on.
-func (q *request) finish(v routing.Verdict, a replica.Response) {
+func (q *request) finish(verdict routing.Verdict, resp replica.Response) {
 	q.done = true
 	q.wakeID++
 	p := q.p
@@ -377,11 +391,11 @@ func (q *request) finish(v routing.Verdict, a replica.Response) {
 	}
 
 	if q.onVerdict != nil {
-		q.onVerdict(routing.Decision{Step: routing.Finish, Verdict: v, Response: a})
+		q.onVerdict(routing.Decision{Step: routing.Finish, Verdict: verdict, Response: resp})
 		return
 	}
-	p.n.w.recordFinished(q, v, a)
-	q.call.respond(v, a)
+	p.n.w.recordFinished(q, verdict, resp)
+	q.call.respond(verdict, resp)
 }
 
 // loseConnection ends a request whose process has exited. The client knows nothing about the

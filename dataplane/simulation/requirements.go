@@ -61,9 +61,9 @@ var requirements = []requirement{
 // dropImpossibleFaults removes the kinds of fault that would have no effect in the
 // schedule.
 func (p *profile) dropImpossibleFaults() {
-	for _, n := range requirements {
-		if !n.isMet(p) {
-			for _, kind := range n.kinds {
+	for _, r := range requirements {
+		if !r.isMet(p) {
+			for _, kind := range r.kinds {
 				p.faultWeights[kind] = 0
 			}
 		}
@@ -73,13 +73,13 @@ func (p *profile) dropImpossibleFaults() {
 // checkRequirements fails a schedule that enables a fault which cannot have any effect.
 // Otherwise the schedule would seem to survive that fault.
 func (w *world) checkRequirements() {
-	for _, n := range requirements {
-		if n.isMet(&w.profile) {
+	for _, r := range requirements {
+		if r.isMet(&w.profile) {
 			continue
 		}
-		for _, kind := range n.kinds {
+		for _, kind := range r.kinds {
 			if w.profile.faultWeights[kind] > 0 {
-				w.fail("fault %q has no effect in this schedule: it needs %s", faultTable[kind].name, n.name)
+				w.fail("fault %q has no effect in this schedule: it needs %s", faultTable[kind].name, r.name)
 			}
 		}
 	}

@@ -92,7 +92,10 @@ func run(o Options, adjust func(w *world)) Result {
 
 // runAndCheck runs the schedule until end, and then a check. It stops at the first failure.
 func (w *world) runAndCheck(end instant, check func()) {
-	for !w.hasFailed() && w.step(end) {
+	for !w.hasFailed() {
+		if hasRun := w.step(end); !hasRun {
+			break
+		}
 	}
 	if !w.hasFailed() {
 		check()

@@ -51,12 +51,12 @@ func (s *scheduler) at(t instant, run func()) {
 	// Sift the new event up the heap.
 	i := len(h) - 1
 	for i > 0 {
-		up := (i - 1) / 2
-		if h[up].before(&h[i]) {
+		parent := (i - 1) / 2
+		if h[parent].before(&h[i]) {
 			break
 		}
-		h[up], h[i] = h[i], h[up]
-		i = up
+		h[parent], h[i] = h[i], h[parent]
+		i = parent
 	}
 	s.events = h
 }
@@ -64,12 +64,19 @@ func (s *scheduler) at(t instant, run func()) {
 // step runs the next event. It returns false if there is none before end. Time in which the
 // cluster was suspended does not count.
 func (s *scheduler) step(end instant) bool {
-	h := s.events
-	if len(h) == 0 || h[0].at > end.add(s.suspended) {
+	if len(s.events) == 0 || s.events[0].at > end.add(s.suspended) {
 		return false
 	}
 
-	// Pop the earliest event: move the last one to the root, and sift it down.
+	next := s.popEarliest()
+	s.now = next.at
+	next.run()
+	return true
+}
+
+// popEarliest removes the root of the heap. It moves the last event there, and sifts it down.
+func (s *scheduler) popEarliest() event {
+	h := s.events
 	next := h[0]
 	last := len(h) - 1
 	h[0] = h[last]
@@ -77,9 +84,9 @@ func (s *scheduler) step(end instant) bool {
 	h = h[:last]
 	for i := 0; ; {
 		least := i
-		for _, down := range [2]int{2*i + 1, 2*i + 2} {
-			if down < last && h[down].before(&h[least]) {
-				least = down
+		for _, child := range [2]int{2*i + 1, 2*i + 2} {
+			if child < last && h[child].before(&h[least]) {
+				least = child
 			}
 		}
 		if least == i {
@@ -89,10 +96,7 @@ func (s *scheduler) step(end instant) bool {
 		i = least
 	}
 	s.events = h
-
-	s.now = next.at
-	next.run()
-	return true
+	return next
 }
 
 // suspendAll lets time pass without any event: processes, disks and messages stand still.

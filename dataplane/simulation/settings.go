@@ -36,20 +36,23 @@ func (w *world) replicationFactor() int { return w.raft.machine.Map().Settings.R
 
 // checkMinInSyncChange checks the min-in-sync of a partition's next configuration (rule C10). A recovery of the map
 // may bring back any value from the lost history.
-func (w *world) checkMinInSyncChange(old, now *partition.Configuration, recovers bool) {
-	w.lowestMinInSync = min(w.lowestMinInSync, now.MinInSync)
+func (w *world) checkMinInSyncChange(old, next *partition.Configuration, recovers bool) {
+	w.lowestMinInSync = min(w.lowestMinInSync, next.MinInSync)
 	if len(old.Replicas)+len(old.Eligible) > 0 {
-		w.truth[now.ID].lastMinInSync = old.MinInSync
+		w.truth[next.ID].lastMinInSync = old.MinInSync
+	}
+
+	if next.MinInSync == old.MinInSync || recovers {
+		return
 	}
 
 	switch want := w.raft.machine.Map().Settings.MinInSync; {
-	case now.MinInSync == old.MinInSync || recovers:
-	case now.MinInSync != want:
-		w.fail("%s gets min-in-sync %d, want %d as in the settings", now.ID, now.MinInSync, want)
-	case now.MinInSync < old.MinInSync:
+	case next.MinInSync != want:
+		w.fail("%s gets min-in-sync %d, want %d as in the settings", next.ID, next.MinInSync, want)
+	case next.MinInSync < old.MinInSync:
 		w.coverage[minInSyncLowered]++
-	case len(now.Replicas) < now.MinInSync:
-		w.fail("min-in-sync rises with too few replicas: %s", describeConfiguration(now))
+	case len(next.Replicas) < next.MinInSync:
+		w.fail("min-in-sync rises with too few replicas: %s", describeConfiguration(next))
 	default:
 		w.coverage[minInSyncRaised]++
 	}

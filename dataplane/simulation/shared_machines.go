@@ -12,8 +12,8 @@ import (
 const (
 	// sharedMachinesShare is the share of schedules whose nodes name their machines, and share them.
 	sharedMachinesShare = 0.25
-	// machineChanges is the share of starts at which a node has moved to another machine.
-	machineChanges = 0.2
+	// machineChangeChance is the share of starts at which a node has moved to another machine.
+	machineChangeChance = 0.2
 	// spreadTime is how long a healthy cluster may need to spread its replicas over the machines.
 	spreadTime = time.Minute
 )
@@ -35,7 +35,7 @@ func (n *node) chooseMachine() {
 		return
 	}
 
-	if n.machine == "" || (!w.healed && w.chance(machineChanges)) {
+	if n.machine == "" || (!w.healed && w.chance(machineChangeChance)) {
 		n.machine = fmt.Sprintf("m%d", 1+w.pick(w.profile.machines))
 		w.logf("%s runs on %s", n.id, n.machine)
 	}
@@ -60,7 +60,7 @@ func (w *world) cutPowerOfNeighbors(n *node) {
 	for _, o := range n.neighbors() {
 		if o.up {
 			w.coverage[neighborsCrashed]++
-			o.crash(true)
+			o.crash(powerLoss)
 			w.restart(o, w.drawDuration(5*time.Second))
 		}
 	}
@@ -112,7 +112,8 @@ func (w *world) findCrowded() string {
 // once, if each partition can take writes without them. It returns the nodes that must serve.
 func (w *world) loseSharedMachine(nodes []*node) []*node {
 	w.profile.rebalancing = true
-	for end := w.now.add(spreadTime); w.findCrowded() != "" && w.now < end && !w.hasFailed(); {
+	deadline := w.now.add(spreadTime)
+	for w.findCrowded() != "" && w.now < deadline && !w.hasFailed() {
 		w.runFor(time.Second)
 	}
 	if crowded := w.findCrowded(); crowded != "" {
@@ -130,7 +131,7 @@ func (w *world) loseSharedMachine(nodes []*node) []*node {
 	w.logf("%s stays down", lost.machine)
 	for _, n := range append(lost.neighbors(), lost) {
 		n.staysDown = true
-		n.crash(true)
+		n.crash(powerLoss)
 	}
 
 	w.runCallsFor(2 * time.Second)

@@ -46,14 +46,16 @@ func (p *process) awaitHandover(until instant) {
 		case w.now < until:
 			p.awaitHandover(until)
 			return
+		default: // the handover has timed out
 		}
 
 		p.n.disk.verifiedLogs = p.verifiedLogs()
-		p.n.crash(false)
+		p.n.crash(processExit)
 		w.restart(p.n, w.drawDuration(4*time.Second))
 	})
 }
 
+// verifiedLogs returns the partitions whose logs are known to be complete, which a clean stop records.
 func (p *process) verifiedLogs() (ids []partition.ID) {
 	for _, g := range p.groups {
 		g.replicas.Copies(func(c replica.Copy) {

@@ -16,19 +16,20 @@ type learnerThrottle struct {
 	busyUntil      instant // when all entries sent so far have passed
 }
 
-// slowLearner throttles the link to a learner for a while. If there is no learner, slowLearner removes a
-// replica from an in-sync set, which makes that replica a learner.
-func (w *world) slowLearner(n *node) {
+// slowLearner throttles the link to the last learner in the map for a while. If there is no learner, it removes a
+// replica of the fallback node from an in-sync set, which makes that replica a learner.
+func (w *world) slowLearner(fallback *node) {
 	m := w.raft.machine.Map()
 	if !m.Placed() {
 		return
 	}
 
-	learner := false
+	n := fallback
+	foundLearner := false
 	for i := range m.Partitions {
 		for _, r := range m.Partitions[i].Learners {
 			n = w.machineOf(r.Node)
-			learner = true
+			foundLearner = true
 		}
 	}
 
@@ -36,7 +37,7 @@ func (w *world) slowLearner(n *node) {
 	n.throttle = learnerThrottle{until: w.now.add(w.drawDuration(8 * time.Second)), bytesPerSecond: 200 + w.pick(5000)}
 	w.logf("learners at %s receive %d bytes per second until %v",
 		n.id, n.throttle.bytesPerSecond, time.Duration(n.throttle.until))
-	if !learner {
+	if !foundLearner {
 		w.removeReplica(m, n.id)
 	}
 }
@@ -122,9 +123,10 @@ func (w *world) notePausedLearners() {
 		p := w.machineOf(c.Primary).process
 		s, _ := p.replicasWith(c.ID).Status(c.ID)
 		for _, l := range s.Learners {
-			if left := l.PausedUntil.Sub(p.now()); l.PausedUntil != 0 && left+w.recoveryPeriod > probeTime {
+			pauseLeft := l.PausedUntil.Sub(p.now())
+			if l.PausedUntil != 0 && pauseLeft+w.recoveryPeriod > probeTime {
 				w.pausedLearners[c.ID]++
-				w.longestPause = max(w.longestPause, left)
+				w.longestPause = max(w.longestPause, pauseLeft)
 			}
 		}
 	}

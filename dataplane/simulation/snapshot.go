@@ -55,7 +55,7 @@ func (p *process) sendReliably(to int, pid uint64, d time.Duration, arrive func(
 		other := w.nodes[to]
 		connected := p.isAlive() && l.up && l.pid == pid
 		switch {
-		case !other.up || other.pid != pid:
+		case !other.up || other.pid != pid: // the receiver has exited
 		case connected && !w.net.isConnected(p.n.index, to):
 			p.sendReliably(to, pid, w.between(50*time.Millisecond, time.Second), arrive)
 		case connected || w.chance(0.5):
@@ -70,7 +70,7 @@ func (p *process) replyReliably(to int, pid uint64, arrive func()) {
 	w := p.n.w
 	p.later(w.net.delay(), func() {
 		switch l := &p.links[to]; {
-		case !l.up || l.pid != pid:
+		case !l.up || l.pid != pid: // the reply is lost with the connection
 		case !w.net.isConnected(p.n.index, to):
 			p.replyReliably(to, pid, arrive)
 		default:

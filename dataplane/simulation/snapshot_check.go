@@ -12,36 +12,36 @@ import (
 // state at its position.
 func (t *groundTruth) checkSnapshot(by *process, image *replicaState) {
 	w := t.w
-	at := image.applied.Sequence
+	sequence := image.applied.Sequence
 	log := t.log
 
 	// After an unsafe recovery, a snapshot of the old lineage is compared with the history from before.
-	old := t.recoveredAt != never && image.lineage != t.lineage
+	isOldLineage := t.recoveredAt != never && image.lineage != t.lineage
 	atSource := by.n.id == t.recoverySource
-	isKept := image.lineage == t.before.lineage && (atSource || at <= uint64(len(t.before.log)))
+	isKept := image.lineage == t.before.lineage && (atSource || sequence <= uint64(len(t.before.log)))
 	switch {
-	case old && !isKept:
+	case isOldLineage && !isKept:
 		return // the history of this snapshot is no longer known
-	case old && !atSource:
+	case isOldLineage && !atSource:
 		log = t.before.log
-	case old:
+	case isOldLineage: // the recovered node gains entries that the recovery had given up
 		if s, ok := by.replicasWith(t.id).Status(t.id); ok && s.Lineage == t.lineage {
 			w.fail("%s installs a snapshot of %s with lineage %08x, but has adopted lineage %08x",
 				by.n.id, t.id, image.lineage, t.lineage)
 			return
 		}
-		t.extendRecovered(at)
+		t.extendRecovered(sequence)
 		log = t.log
 	}
 
-	if at > uint64(len(log)) {
+	if sequence > uint64(len(log)) {
 		w.fail("%s installs a snapshot of %s at sequence %d, but the last committed one is %d",
-			by.n.id, t.id, at, len(log))
+			by.n.id, t.id, sequence, len(log))
 		return
 	}
-	if difference := t.stateAfter(log[:at]).difference(image); difference != "" {
+	if difference := t.stateAfter(log[:sequence]).difference(image); difference != "" {
 		w.fail("%s installs a snapshot of %s at sequence %d that differs from the committed state in %s",
-			by.n.id, t.id, at, difference)
+			by.n.id, t.id, sequence, difference)
 	}
 }
 

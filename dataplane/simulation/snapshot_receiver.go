@@ -23,19 +23,7 @@ type incomingSnapshot struct {
 // receivePart handles the next part of a snapshot. The last part installs the snapshot.
 func (p *process) receivePart(o *outgoingSnapshot, connection uint64, number snapshotPart) error {
 	if number == partBegin {
-		p.incoming = slices.DeleteFunc(p.incoming, func(other *incomingSnapshot) bool {
-			return other.key.partition == o.request.Partition
-		})
-		if !p.replicasWith(o.meta.Partition).WantsSnapshot(o.meta) {
-			return errUnwanted
-		}
-		p.incoming = append(p.incoming, &incomingSnapshot{
-			key:        o.key(),
-			meta:       o.meta,
-			connection: connection,
-			received:   1,
-		})
-		return nil
+		return p.beginSnapshot(o, connection)
 	}
 
 	in := p.findIncoming(o.key())
@@ -55,6 +43,19 @@ func (p *process) receivePart(o *outgoingSnapshot, connection uint64, number sna
 		return errUnwanted
 	}
 	p.installSnapshot(in.meta, in.image)
+	return nil
+}
+
+// beginSnapshot handles the first part, which replaces any unfinished snapshot of the same partition.
+func (p *process) beginSnapshot(o *outgoingSnapshot, connection uint64) error {
+	p.incoming = slices.DeleteFunc(p.incoming, func(other *incomingSnapshot) bool {
+		return other.key.partition == o.request.Partition
+	})
+	if !p.replicasWith(o.meta.Partition).WantsSnapshot(o.meta) {
+		return errUnwanted
+	}
+
+	p.incoming = append(p.incoming, &incomingSnapshot{key: o.key(), meta: o.meta, connection: connection, received: 1})
 	return nil
 }
 
@@ -79,7 +80,7 @@ func (in *incomingSnapshot) addPart(o *outgoingSnapshot, number snapshotPart) er
 	case partOtherValues:
 		in.image.requests = from.requests
 		in.image.idempotency = from.idempotency
-	case partBegin, partEnd:
+	case partBegin, partEnd: // these parts carry no state
 	}
 
 	for i := range from.values {
@@ -127,7 +128,31 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 		w.fail("%s wants a snapshot of %s, but does not start to install it", p.n.id, meta.Partition)
 	}
 	w.truth[meta.Partition].checkSnapshot(p, image)
+	p.replaceDiskCopy(meta, image)
 
+	w.coverage[snapshotsInstalled]++
+	w.logf("%s installs a snapshot of %s at sequence %d epoch %d",
+		p.n.id, meta.Partition, meta.Applied.Sequence, meta.Applied.Epoch)
+	w.truth[meta.Partition].checkCopies("after the installation of a snapshot")
+
+	p.states[meta.Partition] = nil // the old state must not be flushed any more
+	delay := w.between(0, 5*time.Millisecond)
+	if w.chance(slowInstallChance) {
+		delay = w.between(0, 3*time.Second)
+	}
+	p.later(delay, func() {
+		state := image.clone(p)
+		meta.LoggedAt = state.logged
+		p.states[meta.Partition] = state
+		p.group(meta.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) {
+			g.FinishSnapshotInstall(now, meta, state)
+		})
+		p.checkUnfinished(state)
+	})
+}
+
+// replaceDiskCopy makes a snapshot the partition's file, which also ends any corruption of the old one.
+func (p *process) replaceDiskCopy(meta replica.SnapshotMeta, image *replicaState) {
 	p.n.disk.discardEntries(meta.Partition)
 	c := &p.n.disk.copies[meta.Partition]
 	if c.isCorrupt() {
@@ -135,7 +160,7 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 		g.justDropped = append(g.justDropped, meta.Partition)
 	}
 	if c.hashCorruption != intactHash {
-		w.lostWrongHash[meta.Partition] = true
+		p.n.w.lostWrongHash[meta.Partition] = true
 	}
 
 	if !c.exists || c.lineage != meta.Lineage {
@@ -144,29 +169,9 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	p.n.disk.neutralizeRecords(meta.Partition, meta.Lineage)
 	c.file = image
 	c.log = nil
-	c.mark = partition.Unmarked // the record that discards a marked copy may have been pending
+	c.mark = partition.Unmarked // the record that discards a corrupt copy may have been pending
 	c.hashCorruption = intactHash
 	c.unreadable = false
 	c.isForeign = false
 	c.matched = min(c.matched, meta.Applied.Sequence)
-
-	w.coverage[snapshotsInstalled]++
-	w.logf("%s installs a snapshot of %s at sequence %d epoch %d",
-		p.n.id, meta.Partition, meta.Applied.Sequence, meta.Applied.Epoch)
-	w.truth[meta.Partition].checkCopies("after the installation of a snapshot")
-
-	p.states[meta.Partition] = nil // the old state must not be flushed any more
-	d := w.between(0, 5*time.Millisecond)
-	if w.chance(slowInstallChance) {
-		d = w.between(0, 3*time.Second)
-	}
-	p.later(d, func() {
-		t := image.clone(p)
-		meta.LoggedAt = t.logged
-		p.states[meta.Partition] = t
-		p.group(meta.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) {
-			g.FinishSnapshotInstall(now, meta, t)
-		})
-		p.checkUnfinished(t)
-	})
 }

@@ -26,43 +26,43 @@ type outgoingSnapshot struct {
 }
 
 // sendSnapshot sends a partition's state to a learner, after a delay until a slot is free.
-func (p *process) sendSnapshot(o replica.SnapshotRequest) {
+func (p *process) sendSnapshot(req replica.SnapshotRequest) {
 	w := p.n.w
 	w.coverage[snapshotsRequested]++
 	p.later(w.between(0, w.profile.snapshotTime/4), func() {
 		isWanted := false
-		p.group(o.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) {
-			isWanted = g.StartSnapshotSend(now, o)
+		p.group(req.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) {
+			isWanted = g.StartSnapshotSend(now, req)
 		})
-		s := &outgoingSnapshot{p: p, request: o, to: p.machineOf(o.To)}
+		o := &outgoingSnapshot{p: p, request: req, to: p.machineOf(req.To)}
 		if !isWanted {
-			s.finish(errUnwanted)
+			o.finish(errUnwanted)
 			return
 		}
 
-		t := p.states[o.Partition]
-		if t == nil || !p.links[s.to].up || t.readFile(nil) != nil {
-			s.finish(errSnapshotBroken)
+		state := p.states[req.Partition]
+		if state == nil || !p.links[o.to].up || state.readFile(nil) != nil {
+			o.finish(errSnapshotBroken)
 			return
 		}
 
-		s.image = t.clone(nil)
-		s.image.RetainLog(false)
-		status, _ := p.replicasWith(o.Partition).Status(o.Partition)
-		s.image.lineage = status.Lineage
-		s.meta = replica.SnapshotMeta{
-			Partition: o.Partition,
-			Epoch:     o.Epoch,
+		o.image = state.clone(nil)
+		o.image.RetainLog(false)
+		status, _ := p.replicasWith(req.Partition).Status(req.Partition)
+		o.image.lineage = status.Lineage
+		o.meta = replica.SnapshotMeta{
+			Partition: req.Partition,
+			Epoch:     req.Epoch,
 			Lineage:   status.Lineage,
-			ID:        o.ID,
-			Applied:   t.applied,
+			ID:        req.ID,
+			Applied:   state.applied,
 		}
 
 		w.logf("%s sends snapshot %d of %s at sequence %d to %s",
-			p.n.id, o.ID, o.Partition, s.meta.Applied.Sequence, o.To)
-		p.outgoing = append(p.outgoing, s)
-		s.connection = p.links[s.to].id
-		s.sendNext()
+			p.n.id, req.ID, req.Partition, o.meta.Applied.Sequence, req.To)
+		p.outgoing = append(p.outgoing, o)
+		o.connection = p.links[o.to].id
+		o.sendNext()
 	})
 }
 
@@ -79,10 +79,10 @@ func (o *outgoingSnapshot) sendNext() {
 	}
 
 	pause := w.between(0, w.profile.snapshotTime/2)
-	d := w.net.delay() + w.between(0, w.profile.snapshotTime/2)
+	transit := w.net.delay() + w.between(0, w.profile.snapshotTime/2)
 	if w.pendingInterruptions > 0 && !w.healed {
 		w.pendingInterruptions--
-		w.after(w.between(0, (pause+d)*5/4), o.injectInterruption)
+		w.after(w.between(0, (pause+transit)*5/4), o.injectInterruption)
 	}
 
 	o.isThrottled = true
@@ -102,25 +102,27 @@ func (o *outgoingSnapshot) sendNext() {
 			w.coverage[snapshotsReconnected]++
 			o.connection = l.id
 		}
-		o.sendPart(d)
+		o.sendPart(transit)
 	})
 }
 
-func (o *outgoingSnapshot) sendPart(d time.Duration) {
+func (o *outgoingSnapshot) sendPart(transit time.Duration) {
 	p := o.p
 	connection := o.connection
 	number := o.nextPart
 	pid := p.links[o.to].pid
 
-	p.sendReliably(o.to, pid, d, func(q *process) {
-		err := q.receivePart(o, connection, number)
+	p.sendReliably(o.to, pid, transit, func(receiver *process) {
+		err := receiver.receivePart(o, connection, number)
 		p.replyReliably(o.to, pid, func() {
 			switch {
-			case connection != o.connection:
+			case connection != o.connection: // the sender has given up this connection
 			case errors.Is(err, errUnknownSnapshot) && number != partBegin:
 				o.handleDisconnect() // the receiver knows the snapshot by an earlier connection
-			case err != nil || number == partEnd:
+			case err != nil:
 				o.finish(err)
+			case number == partEnd:
+				o.finish(nil)
 			default:
 				o.nextPart++
 				o.sendNext()
@@ -142,7 +144,7 @@ func (o *outgoingSnapshot) injectInterruption() {
 	w.coverage[faultSnapshotInterrupted]++
 	w.logf("the snapshot of %s to %s is interrupted", o.request.Partition, to.id)
 	if to.up && w.chance(0.5) {
-		to.crash(false)
+		to.crash(processExit)
 		w.restart(to, w.between(20*time.Millisecond, time.Second))
 		return
 	}
@@ -190,8 +192,8 @@ func (o *outgoingSnapshot) queryProgress() {
 
 	connection := l.id
 	o.connection = connection
-	p.sendReliably(o.to, l.pid, w.net.delay(), func(q *process) {
-		received, err := q.resumeSnapshot(o.key(), o.meta, connection)
+	p.sendReliably(o.to, l.pid, w.net.delay(), func(receiver *process) {
+		received, err := receiver.resumeSnapshot(o.key(), o.meta, connection)
 		p.replyReliably(o.to, l.pid, func() {
 			if connection == o.connection {
 				o.resume(received, err)

@@ -12,6 +12,9 @@ const tieBits = 20
 // endOfTime is later than any time in a history.
 const endOfTime int64 = 1 << 62
 
+// noWrite is the previousWrite of a call that precedes all writes of its key.
+const noWrite = 0
+
 // span is a call, and the time within which it took effect.
 type span struct {
 	*call
@@ -35,9 +38,15 @@ func narrowSpans(history, writes []*span) bool {
 		}
 	}
 
-	// Forward pass: no call takes effect before those that must precede it have started.
+	raiseStarts(writes, reads)
+	lowerEnds(writes, reads)
+	return !slices.ContainsFunc(history, func(s *span) bool { return s.start > s.end })
+}
+
+// raiseStarts ensures that no call takes effect before those that must precede it have started.
+func raiseStarts(writes []*span, reads map[uint64][]*span) {
 	earliest := int64(0)
-	follow := func(sequence uint64) {
+	narrowReadsOf := func(sequence uint64) {
 		for _, r := range reads[sequence] {
 			r.start = max(r.start, earliest+1)
 		}
@@ -45,16 +54,18 @@ func narrowSpans(history, writes []*span) bool {
 			earliest = max(earliest, r.start)
 		}
 	}
-	follow(0)
+	narrowReadsOf(noWrite)
 	for _, s := range writes {
 		s.start = max(s.start, earliest+1)
 		earliest = s.start
-		follow(s.sequence)
+		narrowReadsOf(s.sequence)
 	}
+}
 
-	// Backward pass: no call takes effect after those that must follow it have ended.
+// lowerEnds ensures that no call takes effect after those that must follow it have ended.
+func lowerEnds(writes []*span, reads map[uint64][]*span) {
 	latest := endOfTime
-	precede := func(sequence uint64) {
+	narrowReadsOf := func(sequence uint64) {
 		before := latest
 		for _, r := range reads[sequence] {
 			r.end = min(r.end, before-1)
@@ -62,13 +73,11 @@ func narrowSpans(history, writes []*span) bool {
 		}
 	}
 	for _, s := range slices.Backward(writes) {
-		precede(s.sequence)
+		narrowReadsOf(s.sequence)
 		s.end = min(s.end, latest-1)
 		latest = s.end
 	}
-	precede(0)
-
-	return !slices.ContainsFunc(history, func(s *span) bool { return s.start > s.end })
+	narrowReadsOf(noWrite)
 }
 
 // orderWrites returns the writes of a history in the order of their sequences. It sets
@@ -116,7 +125,7 @@ func guessPositions(history, writes []*span) {
 			isAbsent := i < 0 || writes[i].isDelete()
 			if isAbsent && begins < s.end && s.start < ends {
 				s.isPlaced = true
-				s.previousWrite = 0
+				s.previousWrite = noWrite
 				if i >= 0 {
 					s.previousWrite = writes[i].sequence
 				}

@@ -50,7 +50,7 @@ func (c *coordinator) apply() {
 		}
 	}
 
-	c.checkOwnClusterVersion()
+	c.restartIfTooOld()
 	if c.applied-c.snapshotIndex >= c.snapshotInterval {
 		c.snapshot = c.machine.Snapshot()
 		c.snapshotIndex = c.applied
@@ -71,6 +71,7 @@ func (c *coordinator) checkMachine(e *logEntry) {
 	}
 }
 
+// snapshotHash hashes the whole state. It sets the lowest bit, so that the result differs from notHashed.
 func snapshotHash(m *state.Machine) uint64 { return xxhash.Sum64(m.Snapshot()) | 1 }
 
 // decodeCommand decodes the command of a log entry, as each coordinator does.

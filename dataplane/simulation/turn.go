@@ -10,6 +10,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
+// A turn is a short time in which a primary delays other writes of some keys, so that one node can read them and
+// write them back.
+
 // startInTurn takes a turn for a write's keys, as a node does for a contended command. The write then ends the turn,
 // or follows its cancellation. Sometimes the node abandons both. No check knows about turns, because they only delay.
 func (q *request) startInTurn() {

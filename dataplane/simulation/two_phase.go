@@ -15,7 +15,8 @@ import (
 // wideChance is the probability that a driver treats a transaction as wide.
 const wideChance = 0.3
 
-// transactionDriver does what the request layer does around a twophase.Driver.
+// transactionDriver does what the request layer does around a twophase.Driver, which runs two-phase commit in rounds
+// of operations.
 type transactionDriver struct {
 	p            *process
 	call         *call // nil in a recovery
@@ -151,29 +152,24 @@ func (d *transactionDriver) route(op replica.Operation, onVerdict func(routing.D
 	}
 
 	p.later(delay, func() {
-		if op.Action == replica.Get {
+		q := &request{p: p, call: d.call, op: op, onVerdict: onVerdict}
+		switch op.Action {
+		case replica.Get:
 			w.coverage[transactionGets]++
-			q := &request{p: p, call: d.call, op: op, onVerdict: onVerdict}
-			q.open(op.Action)
+			q.open(replica.Get)
 			p.readLocally(q)
-			return
-		}
-
-		if op.Action == replica.Transact { // a step of a turn
+		case replica.Transact: // it only asks the primary to delay competing writes, or to stop that
 			w.coverage[turnsOfDrivers]++
-			q := &request{p: p, call: d.call, op: op, onVerdict: onVerdict}
 			q.open(replica.Get)
 			q.advance()
-			return
+		default: // a step of two-phase commit
+			q.op.Request = p.newRequestID()
+			if op.Action == replica.Decide {
+				w.callsByRequest[q.op.Request] = d.call
+			}
+			q.open(op.Action)
+			q.advance()
 		}
-
-		op.Request = p.newRequestID()
-		if op.Action == replica.Decide {
-			w.callsByRequest[op.Request] = d.call
-		}
-		q := &request{p: p, call: d.call, op: op, onVerdict: onVerdict}
-		q.open(op.Action)
-		q.advance()
 	})
 }
 
@@ -194,102 +190,4 @@ func (d *transactionDriver) respond(r *twophase.Result) {
 	}
 
 	d.call.respond(r.Decision.Verdict, r.Decision.Response)
-}
-
-// checkStepResponse checks a primary's response to an operation of two-phase commit.
-func (t *groundTruth) checkStepResponse(by *process, q *request, a replica.Response) {
-	w := t.w
-	if w.trace.text {
-		w.logf("%s responds to %s with outcome %d, sequence %d", by.n.id, q, a.Outcome, a.Result.Sequence)
-	}
-
-	switch step := &q.op.Part.Step; {
-	case q.op.Action.EndsTransaction() && (a.Outcome == replica.Overloaded || a.Outcome == replica.DiskFull):
-		w.fail("backpressure at %s rejects %s, so keys stay locked", by.n.id, q)
-	case q.op.Action == replica.Decide || a.Outcome == replica.Duplicate:
-		if a.Outcome == replica.Duplicate {
-			a.Outcome = replica.Done
-		}
-		t.checkResponse(q, a)
-	case a.Outcome == replica.Done && a.Result.Sequence == 0:
-		finish := findStep(t.log, entry.Finish, step.ID)
-		if finish == nil || step.Branch == entry.Abort || w.reference.isVoid {
-			return // no client gets the number of replicas
-		}
-		a.Result.Sequence = finish.Sequence
-	}
-	t.checkReplicaCount(by, &a)
-}
-
-// findStep returns the entry of the given kind that belongs to a try, or nil if the log contains none.
-func findStep(log []*entry.Entry, kind entry.Kind, id entry.TransactionID) *entry.Entry {
-	for _, e := range slices.Backward(log) {
-		if e.Kind == kind && e.Step().ID == id {
-			return e
-		}
-	}
-	return nil
-}
-
-// probeTransactions writes all keys in one transaction, and reads them in another. All nodes do so at once.
-func (w *world) probeTransactions(n *node) {
-	if w.profile.spanning == 0 || w.needsOperator() {
-		return
-	}
-
-	for _, action := range [2]transaction.Action{transaction.Touch, transaction.Get} {
-		t := new(transaction.Transaction)
-		for i := range w.keys {
-			t.Then = append(t.Then, transaction.Op{Action: action, Key: w.keys[i].name})
-		}
-		c := &call{w: w, index: len(w.calls), timeout: probeTimeout, probe: true}
-		c.useTransaction(t)
-		w.sendCall(c, n)
-	}
-}
-
-// needsOperator reports whether the partition may never serve all its keys again without an operator.
-func (t *groundTruth) needsOperator() bool {
-	return t.w.dataLossExpected(t.id) || t.w.hasOnlyDamagedReplicas(t.id)
-}
-
-// needsOperator reports whether any partition needs an operator.
-func (w *world) needsOperator() bool {
-	return !w.raft.machine.Map().Placed() || slices.ContainsFunc(w.truth, (*groundTruth).needsOperator)
-}
-
-// waitsForLostHome reports whether a key has a lock that only an operator can end.
-func (w *world) waitsForLostHome(k *key) bool {
-	t := w.truth[k.partition]
-	return slices.ContainsFunc(t.stateAfter(t.log).Unfinished(), func(e *entry.Entry) bool {
-		return e.Kind == entry.Prepare && w.truth[e.Step().Home].needsOperator() &&
-			slices.ContainsFunc(e.Lock().Keys, k.hasName)
-	})
-}
-
-// checkTransactionsEnded checks at the end that no lock or commit record remains.
-func (w *world) checkTransactionsEnded() {
-	if w.needsOperator() {
-		return
-	}
-	for _, t := range w.truth {
-		for _, e := range t.stateAfter(t.log).Unfinished() {
-			w.fail("NOT FINISHED: %s of %s remains after all faults: %+v", describeEntry(e), t.id, *e.Step())
-		}
-	}
-}
-
-// checkUnfinished checks that a replica knows the locks and commit records of its state. Only unapplied entries may
-// add others (rule X2).
-func (p *process) checkUnfinished(state *replicaState) {
-	s, ok := p.replicasWith(state.id).Status(state.id)
-	if !ok || s.Applied != state.applied.Sequence {
-		return
-	}
-
-	others := s.Transactions.Locks + s.Transactions.CommitRecords - len(state.unfinished)
-	if others < 0 || uint64(others) > s.Last-s.Applied {
-		p.n.w.fail("%s has %+v in %s, but %d locks and commit records in its state, and %d unapplied entries",
-			p.n.id, s.Transactions, state.id, len(state.unfinished), s.Last-s.Applied)
-	}
 }

@@ -62,7 +62,7 @@ func TestTransactionsSurviveNodeFailure(t *testing.T) {
 	runSeeds(t, 4, func(w *world) {
 		withoutFaults(w, func() {
 			failed = w.machineOf(w.raft.machine.Map().Partitions[w.seed-1].Primary)
-			failed.crash(true)
+			failed.crash(powerLoss)
 		})
 		w.profile.spanning = 0.1
 	}, func(w *world, _ *Result) { checkSlowest(t, slowestCall(t, w, failed), 5*time.Second) })

@@ -17,40 +17,46 @@ const operatorTimeout = 5 * time.Second
 // choose a copy that the first has just invalidated.
 func (w *world) recoverUnsafely(c *partition.Configuration) {
 	t := w.truth[c.ID]
-	if t.recoveryRequestedAt != 0 && w.now < t.recoveryRequestedAt.add(operatorTimeout) {
+	if t.recoveryRequestedAt != never && w.now < t.recoveryRequestedAt.add(operatorTimeout) {
 		return
 	}
 
-	var best *node
-	at := uint64(0)
-	for _, n := range w.nodes {
-		d := &n.disk.copies[c.ID]
-		r, learner := partition.FindReplica(c.Learners, n.id)
-		holdsCopy := learner && n.disk.store == r.Store && d.exists
+	source := t.findLongestLog(c)
+	if source == nil {
+		return
+	}
+
+	t.recoveryRequestedAt = w.now
+	w.runAdminCommand(state.UnsafeRecoverPartition{
+		Partition: c.ID,
+		Node:      source.id,
+		Lineage:   w.random.Uint32() | 1, // never zero
+		Epoch:     c.Epoch,
+	})
+}
+
+// findLongestLog returns the running learner that stores the most committed entries, or nil.
+func (t *groundTruth) findLongestLog(c *partition.Configuration) (best *node) {
+	bestMatched := uint64(0)
+	for _, n := range t.w.nodes {
+		stored := &n.disk.copies[c.ID]
+		r, isLearner := partition.FindReplica(c.Learners, n.id)
+		holdsCopy := isLearner && n.disk.store == r.Store && stored.exists
 		if !n.up || !holdsCopy {
 			continue
 		}
 
-		has := d.matchCommitted(w.truth[c.ID])
-		state := n.process.states[c.ID]
-		if state == nil || state.applied.Sequence > has {
+		matched := stored.matchCommitted(t)
+		loaded := n.process.states[c.ID]
+		if loaded == nil || loaded.applied.Sequence > matched {
 			continue // the copy has an older lineage, whose history is not kept
 		}
-		if best == nil || has > at {
+		if best == nil || matched > bestMatched {
 			best = n
-			at = has
+			bestMatched = matched
 		}
 	}
-
-	if best != nil {
-		t.recoveryRequestedAt = w.now
-		w.runAdminCommand(state.UnsafeRecoverPartition{
-			Partition: c.ID,
-			Node:      best.id,
-			Lineage:   w.random.Uint32() | 1,
-			Epoch:     c.Epoch,
-		})
-	}
+	return best
 }
 
 // newLineage does what an operator does after a restore. Here nothing was restored, so the checks notice
@@ -67,8 +73,8 @@ func (w *world) mayChangeLineage() bool {
 func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 	w := t.w
 	n := w.nodes[w.nodeIndex(c.Primary)]
-	has := n.disk.copies[t.id].matchCommitted(t)
-	w.logf("%s is recovered from %s: %d of %d committed entries remain", t.id, n.id, has, len(t.log))
+	kept := n.disk.copies[t.id].matchCommitted(t)
+	w.logf("%s is recovered from %s: %d of %d committed entries remain", t.id, n.id, kept, len(t.log))
 
 	t.recoverySource = n.id
 	t.lineage = c.Lineage
@@ -76,18 +82,22 @@ func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 	w.reference.isVoid = true
 	t.before = beforeRecovery{
 		lineage:  old.Lineage,
-		kept:     has,
+		kept:     kept,
 		log:      t.log,
 		hashes:   t.hashes,
 		versions: map[*keyHistory][]keyVersion{},
 	}
+	t.truncate(kept)
+}
 
-	// Forget everything that the recovered copy lacks.
-	for _, e := range t.log[has:] {
+// truncate forgets the committed history after the first kept entries.
+func (t *groundTruth) truncate(kept uint64) {
+	w := t.w
+	for _, e := range t.log[kept:] {
 		delete(t.requests, e.Request)
 	}
-	t.log = t.log[:has:has]
-	t.hashes = t.hashes[:has:has]
+	t.log = t.log[:kept:kept]
+	t.hashes = t.hashes[:kept:kept]
 	clear(t.idempotent)
 	for _, e := range t.log {
 		if e.Idempotency != nil {
@@ -96,23 +106,23 @@ func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 	}
 	for _, k := range t.keys {
 		t.before.versions[k] = k.versions
-		k.versions = k.versionsUpTo(has)
+		k.versions = k.versionsUpTo(kept)
 		k.lastSeen = 0
 	}
 
 	for _, other := range w.nodes {
 		d := &other.disk.copies[t.id]
-		d.matched = min(d.matched, has)
+		d.matched = min(d.matched, kept)
 	}
 	for _, d := range w.lostDisks {
-		d.copies[t.id].matched = min(d.copies[t.id].matched, has)
+		d.copies[t.id].matched = min(d.copies[t.id].matched, kept)
 	}
 }
 
 // beforeRecovery is a partition's committed history before an unsafe recovery.
 type beforeRecovery struct {
 	lineage  uint32
-	kept     uint64 // the recovered copy had the history up to this sequence
+	kept     uint64 // the recovered copy contained the history up to this sequence
 	log      []*entry.Entry
 	hashes   []uint64
 	versions map[*keyHistory][]keyVersion
@@ -126,20 +136,20 @@ func (t *groundTruth) isNextLost(e *entry.Entry) bool {
 
 // extendRecovered extends the true state by entries from before the recovery: the recovered
 // node got a snapshot or commits that were on their way, before the node knew about the recovery.
-func (t *groundTruth) extendRecovered(at uint64) {
-	has := uint64(len(t.log))
-	if has != t.before.kept {
+func (t *groundTruth) extendRecovered(upTo uint64) {
+	kept := uint64(len(t.log))
+	if kept != t.before.kept {
 		t.w.fail("%s has new entries after its recovery, but its copy is replaced by an earlier snapshot", t.id)
 		return
 	}
-	if at <= has || at > uint64(len(t.before.log)) {
+	if upTo <= kept || upTo > uint64(len(t.before.log)) {
 		return
 	}
 
-	t.before.kept = at
+	t.before.kept = upTo
 	t.w.coverage[recoveriesExtended]++
-	t.w.logf("%s: %d of %d committed entries remain after late messages", t.id, at, len(t.before.log))
-	for _, e := range t.before.log[has:at] {
+	t.w.logf("%s: %d of %d committed entries remain after late messages", t.id, upTo, len(t.before.log))
+	for _, e := range t.before.log[kept:upTo] {
 		if !e.Request.IsZero() {
 			t.requests[e.Request] = e.Sequence
 		}
@@ -148,19 +158,10 @@ func (t *groundTruth) extendRecovered(at uint64) {
 		}
 	}
 
-	t.log = t.before.log[:at:at]
-	t.hashes = t.before.hashes[:at:at]
-	for k, changes := range t.before.versions {
-		k.versions = changes
-		k.versions = k.versionsUpTo(at)
+	t.log = t.before.log[:upTo:upTo]
+	t.hashes = t.before.hashes[:upTo:upTo]
+	for k, versions := range t.before.versions {
+		k.versions = versions
+		k.versions = k.versionsUpTo(upTo)
 	}
-}
-
-// versionsUpTo returns the key's versions up to a sequence.
-func (k *keyHistory) versionsUpTo(sequence uint64) []keyVersion {
-	n := len(k.versions)
-	for n > 0 && k.versions[n-1].sequence > sequence {
-		n--
-	}
-	return k.versions[:n:n]
 }

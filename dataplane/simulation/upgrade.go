@@ -46,7 +46,7 @@ func (w *world) drawBinary() partition.ClusterVersion {
 func (w *world) stepUpgrade(n *node) {
 	w.coverage[faultUpgrade]++
 	m := w.raft.machine.Map()
-	u := w.raft.machine.Upgrade()
+	upgrade := w.raft.machine.Upgrade()
 	oldNode := slices.IndexFunc(w.regularNodes(), func(n *node) bool { return n.binary == oldBinary })
 	oldCoordinator := slices.IndexFunc(w.coordinators, func(c *coordinator) bool { return c.binary == oldBinary })
 
@@ -63,11 +63,11 @@ func (w *world) stepUpgrade(n *node) {
 	case x < holdVersionBelow:
 		w.runAdminCommand(state.HoldClusterVersion{})
 	case x < finishUpgradeBelow:
-		if finish, err := u.Finish(m); err == nil {
+		if finish, err := upgrade.Finish(m); err == nil {
 			w.runAdminCommand(finish)
 		}
 	default:
-		if due, isDue := u.Due(m, math.MaxInt64); isDue { // the proposal may be late
+		if due, isDue := upgrade.Due(m, math.MaxInt64); isDue { // the proposal may be late
 			w.after(w.drawDuration(4*time.Second), func() { w.raft.propose(due) })
 		}
 	}
@@ -80,7 +80,7 @@ func (w *world) install(n *node, binary partition.ClusterVersion) {
 	if w.chance(gracefulRestartChance) {
 		n.shutDown()
 	} else {
-		w.injectCrash(n, false)
+		w.injectCrash(n, processExit)
 	}
 }
 
@@ -90,7 +90,8 @@ func (w *world) installAtCoordinator(c *coordinator, binary partition.ClusterVer
 	w.crashCoordinator(c)
 }
 
-// replaceIfTooOld reports whether a binary is too old for a cluster version. The operator then installs the new one.
+// replaceIfTooOld installs the new binary if the running one is too old for a cluster version, as an operator would.
+// It reports whether it did.
 func (w *world) replaceIfTooOld(
 	running partition.ClusterVersion,
 	installed *partition.ClusterVersion,
@@ -104,9 +105,8 @@ func (w *world) replaceIfTooOld(
 	return true
 }
 
-// rejectsMap reports whether the process is too old for a map. The process then exits, and the operator starts the
-// new binary.
-func (p *process) rejectsMap(m *partition.Map) bool {
+// restartIfTooOld restarts the process with the new binary if it is too old for a map, and reports whether it does.
+func (p *process) restartIfTooOld(m *partition.Map) bool {
 	n := p.n
 	if !n.w.replaceIfTooOld(p.highestClusterVersion, &n.binary, m.ClusterVersion) {
 		return false
@@ -114,7 +114,7 @@ func (p *process) rejectsMap(m *partition.Map) bool {
 
 	p.checkClusterVersion(m.ClusterVersion, "a map")
 	p.later(100*time.Millisecond, func() {
-		n.crash(false)
+		n.crash(processExit)
 		n.start()
 	})
 	return true
@@ -161,14 +161,16 @@ func (c *coordinator) recordClusterVersions() {
 	}
 
 	if !slices.Equal(clusterVersions, recorded) {
-		c.propose(state.RecordCoordinators{Coordinators: clusterVersions}, func(*state.Result) {})
+		c.propose(state.RecordCoordinators{Coordinators: clusterVersions}, ignoreResult)
 	}
 }
 
-// checkOwnClusterVersion restarts a coordinator that was rolled back to the old binary just before the cluster
+// restartIfTooOld restarts a coordinator that was rolled back to the old binary just before the cluster
 // version was raised.
-func (c *coordinator) checkOwnClusterVersion() {
-	if w := c.w; w.replaceIfTooOld(c.highestClusterVersion, &c.binary, c.machine.Map().ClusterVersion) {
+func (c *coordinator) restartIfTooOld() {
+	w := c.w
+	isTooOld := w.replaceIfTooOld(c.highestClusterVersion, &c.binary, c.machine.Map().ClusterVersion)
+	if isTooOld {
 		c.highestClusterVersion = newBinary
 		w.after(0, func() {
 			if w.allowsFaults() {
@@ -178,12 +180,9 @@ func (c *coordinator) checkOwnClusterVersion() {
 	}
 }
 
-// checkClusterVersion checks what a command did to the cluster version. u and frozen are from before the command.
-func (w *world) checkClusterVersion(
-	c state.Command,
-	u state.Upgrade,
-	frozen state.FrozenMap,
-	before, after *partition.Map,
+// checkVersionChange checks what a command did to the cluster version. u and frozen are from before the command.
+func (w *world) checkVersionChange(
+	c state.Command, u state.Upgrade, frozen state.FrozenMap, before, after *partition.Map,
 ) {
 	w.highestClusterVersion = max(w.highestClusterVersion, after.ClusterVersion)
 	if _, recovers := c.(state.RecoverMap); recovers && after != before {

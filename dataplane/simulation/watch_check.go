@@ -12,10 +12,10 @@ import (
 
 // watchHistory is what a watching client knows, and what the checks remember of that client.
 type watchHistory struct {
-	have      map[string]uint64 // the sequence of each key's value
-	isSynced  bool              // the client has received the initial contents and now follows changes
-	seen      []seenChanges     // indexed by partition
-	notBefore []uint64          // what another client had seen of each partition when the watch was asked for
+	values     map[string]uint64 // the sequence of each key's value
+	isSynced   bool              // the client has received the initial contents and now follows changes
+	partitions []seenChanges     // indexed by partition
+	notBefore  []uint64          // what another client had seen of each partition when the watch was asked for
 }
 
 // seenChanges is how far a client has seen a partition's changes.
@@ -35,14 +35,14 @@ func (h *watchHistory) connect(t *watcher) {
 
 	if t.cursor == "" {
 		*h = watchHistory{
-			have:      map[string]uint64{},
-			seen:      make([]seenChanges, w.settings.Partitions),
-			notBefore: h.notBefore,
+			values:     map[string]uint64{},
+			partitions: make([]seenChanges, w.settings.Partitions),
+			notBefore:  h.notBefore,
 		}
 		return
 	}
 	for i, at := range t.at.List { // the changes after the cursor are replayed
-		h.seen[t.at.First+partition.ID(i)] = seenChanges{upTo: at.Sequence, isAll: true}
+		h.partitions[t.at.First+partition.ID(i)] = seenChanges{upTo: at.Sequence, isAll: true}
 	}
 }
 
@@ -61,13 +61,13 @@ func (t *watcher) receive(c *watch.Content) error {
 			t.cursor = ""
 			h.connect(t)
 		case watch.Item:
-			h.have[string(e.Item.Name)] = e.Item.ETag.Sequence
+			h.values[string(e.Item.Name)] = e.Item.ETag.Sequence
 		case watch.Changed:
 			t.checkChange(e)
 		case watch.Synced:
 			t.w.coverage[watchesSynced]++
 			t.checkSynced(c.Offsets)
-		default:
+		default: // a bookmark only moves the cursor
 		}
 	}
 
@@ -89,9 +89,9 @@ func (t *watcher) checkChange(e *watch.Event) {
 	h := &t.seen
 	sequence := e.Write.Sequence
 	w.coverage[changesWatched]++
-	h.have[string(e.Write.Key)] = sequence
+	h.values[string(e.Write.Key)] = sequence
 	if e.Write.Kind == entry.Delete {
-		delete(h.have, string(e.Write.Key))
+		delete(h.values, string(e.Write.Key))
 	}
 
 	if !t.isChecked(e.Partition) {
@@ -107,7 +107,7 @@ func (t *watcher) checkChange(e *watch.Event) {
 	if !h.isSynced {
 		return
 	}
-	s := &h.seen[e.Partition]
+	s := &h.partitions[e.Partition]
 	key := string(e.Write.Key)
 	isRepeated := sequence == s.upTo && (s.isAll || slices.Contains(s.shown, key))
 	if sequence < s.upTo || isRepeated {
@@ -134,7 +134,7 @@ func hasWrite(e, write *entry.Entry) bool {
 // sequence.
 func (t *watcher) checkNothingMissed(id partition.ID, upTo uint64) {
 	truth := t.w.truth[id]
-	seen := &t.seen.seen[id]
+	seen := &t.seen.partitions[id]
 	for s := max(1, seen.upTo); s <= min(upTo, uint64(len(truth.log))); s++ {
 		e := truth.log[s-1]
 		for i := range e.WriteCount() {
@@ -160,43 +160,43 @@ func (t *watcher) isWatched(w *entry.Entry) bool {
 }
 
 // checkLineages checks that a client is told to begin again before it gets changes of another lineage.
-func (t *watcher) checkLineages(p *watch.Offsets) {
-	for i := range p.List {
-		if t.cursor != "" && t.at.List[i].Lineage != p.List[i].Lineage {
-			t.w.fail("a watch at %s continues in another lineage of %s", t.p.n.id, p.First+partition.ID(i))
+func (t *watcher) checkLineages(offsets *watch.Offsets) {
+	for i := range offsets.List {
+		if t.cursor != "" && t.at.List[i].Lineage != offsets.List[i].Lineage {
+			t.w.fail("a watch at %s continues in another lineage of %s", t.p.n.id, offsets.First+partition.ID(i))
 		}
 	}
 }
 
 // checkOffsets checks a cursor: the client must have seen every change up to the cursor.
-func (t *watcher) checkOffsets(p *watch.Offsets) {
+func (t *watcher) checkOffsets(offsets *watch.Offsets) {
 	if !t.seen.isSynced {
 		return
 	}
 
-	for i, at := range p.List {
-		id := p.First + partition.ID(i)
+	for i, at := range offsets.List {
+		id := offsets.First + partition.ID(i)
 		if !t.isChecked(id) {
 			continue
 		}
-		if at.Sequence < t.seen.seen[id].upTo {
+		if at.Sequence < t.seen.partitions[id].upTo {
 			continue // a watch that is continued there replays some changes
 		}
 		t.checkNothingMissed(id, at.Sequence)
-		t.seen.seen[id] = seenChanges{upTo: at.Sequence, isAll: true}
+		t.seen.partitions[id] = seenChanges{upTo: at.Sequence, isAll: true}
 	}
 }
 
-// checkSynced checks that the client has exactly the keys that the partitions had at the offsets, and
+// checkSynced checks that the client holds exactly the keys that the partitions had at the offsets, and
 // that these include what any client had seen before the watch was asked for.
-func (t *watcher) checkSynced(p *watch.Offsets) {
+func (t *watcher) checkSynced(offsets *watch.Offsets) {
 	w := t.w
 	h := &t.seen
 	h.isSynced = true
 
-	for i, at := range p.List {
-		id := p.First + partition.ID(i)
-		h.seen[id] = seenChanges{upTo: at.Sequence, isAll: true}
+	for i, at := range offsets.List {
+		id := offsets.First + partition.ID(i)
+		h.partitions[id] = seenChanges{upTo: at.Sequence, isAll: true}
 		if !t.isChecked(id) {
 			continue
 		}
@@ -205,23 +205,29 @@ func (t *watcher) checkSynced(p *watch.Offsets) {
 				t.p.n.id, at.Sequence, id, h.notBefore[id])
 		}
 
-		if !t.initial {
+		if t.initial {
+			t.checkInitialContents(id, at.Sequence)
+		}
+	}
+}
+
+// checkInitialContents checks the client's values of the watched keys against a partition's state at a sequence.
+func (t *watcher) checkInitialContents(id partition.ID, sequence uint64) {
+	w := t.w
+	for k := range w.keys {
+		name := string(w.keys[k].name)
+		if w.keys[k].partition != id || (t.target.IsKey && name != t.target.Text) {
 			continue
 		}
-		for k := range w.keys {
-			name := string(w.keys[k].name)
-			if w.keys[k].partition != id || (t.target.IsKey && name != t.target.Text) {
-				continue
-			}
 
-			want := uint64(0)
-			if v := w.truth[id].versionAt([]byte(name), at.Sequence); v.present {
-				want = v.sequence
-			}
-			if got := h.have[name]; got != want && !(t.target.IgnoreTTL && want != 0) {
-				w.fail("a watch at %s is synced at sequence %d of %s with %s from sequence %d, want %d",
-					t.p.n.id, at.Sequence, id, name, got, want)
-			}
+		want := uint64(0)
+		if v := w.truth[id].versionAt([]byte(name), sequence); v.present {
+			want = v.sequence
+		}
+		mayLackRefresh := t.target.IgnoreTTL && want != 0 // a new TTL changes the sequence without an event
+		if got := t.seen.values[name]; got != want && !mayLackRefresh {
+			w.fail("a watch at %s is synced at sequence %d of %s with %s from sequence %d, want %d",
+				t.p.n.id, sequence, id, name, got, want)
 		}
 	}
 }
@@ -258,12 +264,11 @@ func (w *world) checkWatchersFollow() {
 				}
 
 				latest := &k.versions[len(k.versions)-1]
-				isMissing := t.isWatched(latest.put) && latest.sequence > t.seen.seen[id].upTo
+				isMissing := t.isWatched(latest.put) && latest.sequence > t.seen.partitions[id].upTo
 				if isMissing && w.now > latest.at.add(watchGrace) {
 					w.fail("NOT FOLLOWING: a watch of %q at %s has not seen the change of %q "+
 						"at sequence %d of %s after %v",
-						t.target.Text, t.p.n.id, name, latest.sequence, partition.ID(id),
-						time.Duration(w.now-latest.at))
+						t.target.Text, t.p.n.id, name, latest.sequence, truth.id, time.Duration(w.now-latest.at))
 					return
 				}
 			}

@@ -72,7 +72,7 @@ type recovery struct {
 
 	hasLastingFault bool // see runLastingFault
 
-	tails map[heldPartition][]*entry.Entry // what stranded primaries had when they were held
+	tails map[heldPartition][]*entry.Entry // the unapplied entries that backups include: see handleHold
 
 	pausedLearners map[partition.ID]int // see notePausedLearners
 	longestPause   time.Duration        // the longest time that was left of these learners' pauses
@@ -97,6 +97,7 @@ type checkState struct {
 	sentBeforeSecond uint64  // messages before that second
 }
 
+// newWorld draws a schedule. adjust, if not nil, may change it before the cluster is built.
 func newWorld(o Options, adjust func(w *world)) *world {
 	w := &world{scheduler: newScheduler(o.Seed), faultSchedule: newFaultSchedule(o.Seed, o.OnlyFaults), seed: o.Seed}
 	w.callsByRequest = map[entry.RequestID]*call{}
@@ -127,7 +128,14 @@ func newWorld(o Options, adjust func(w *world)) *world {
 		adjust(w)
 	}
 	w.checkRequirements()
+	w.buildCluster()
 
+	w.logf("seed %d: %d nodes, %+v, %+v", o.Seed, w.profile.nodes, w.settings, w.profile)
+	return w
+}
+
+// buildCluster creates the machines, partitions and keys that the profile and the settings call for.
+func (w *world) buildCluster() {
 	w.corruptAt = make([]instant, w.settings.Partitions)
 	w.configuredAt = make([]instant, w.settings.Partitions)
 	w.profile.groups = max(1, w.profile.groups)
@@ -149,9 +157,6 @@ func newWorld(o Options, adjust func(w *world)) *world {
 		name := fmt.Appendf(nil, "key-%d", i)
 		w.keys = append(w.keys, key{name: name, partition: partition.Of(name, w.settings.Partitions)})
 	}
-
-	w.logf("seed %d: %d nodes, %+v, %+v", o.Seed, w.profile.nodes, w.settings, w.profile)
-	return w
 }
 
 // hasFailed reports whether a check has failed.
@@ -166,7 +171,7 @@ func (w *world) fail(format string, args ...any) {
 	w.logf("CHECK FAILED %s", w.failure)
 }
 
-// nodeIndex returns the index of a node's machine from the node ID.
+// nodeIndex returns the index of a node's machine: 0 for "n1", and so on.
 func (w *world) nodeIndex(id partition.NodeID) int {
 	n := 0
 	for _, c := range id[1:] {

@@ -25,9 +25,8 @@ func checkCoverage(logs []raftLog) error {
 			}
 
 			if m.Map() != before || !slices.Equal(m.Owners(), owners) {
-				missing = slices.DeleteFunc(missing, func(name string) bool {
-					return name == fmt.Sprintf("%T", command)
-				})
+				covered := fmt.Sprintf("%T", command)
+				missing = slices.DeleteFunc(missing, func(name string) bool { return name == covered })
 			}
 		}
 	}

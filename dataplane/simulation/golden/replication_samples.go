@@ -11,7 +11,11 @@ import (
 // function encodes and decodes each of them, so they keep their bytes even if two fields have swapped places.
 func replicationSamples() map[string][]byte {
 	configuration := &partition.Configuration{
-		ID: 1, Epoch: 2, Lineage: 3, Primary: "n1", MinInSync: 4,
+		ID:          1,
+		Epoch:       2,
+		Lineage:     3,
+		Primary:     "n1",
+		MinInSync:   4,
 		Replicas:    []partition.Replica{{Node: "n1", Store: 5}},
 		Learners:    []partition.Replica{{Node: "n2", Store: 6}},
 		Eligible:    []partition.Replica{{Node: "n3", Store: 7}},
@@ -22,6 +26,7 @@ func replicationSamples() map[string][]byte {
 		return wire.AppendMessage(nil, &m)
 	}
 
+	const timeout = 16
 	return map[string][]byte{
 		"message with entries": message(replica.Message{
 			Kind:          replica.Append,
@@ -64,20 +69,29 @@ func replicationSamples() map[string][]byte {
 			},
 		}),
 		"message with a slowdown": wire.AppendMessage(nil, &replica.Message{
-			Kind: replica.BeaconReplyMessage, ClusterVersion: partition.ClusterVersion3,
+			Kind:           replica.BeaconReplyMessage,
+			ClusterVersion: partition.ClusterVersion3,
 			Reply: &replica.BeaconReply{
 				ID:           3,
 				Backpressure: replica.DiskPressure.WithSlowdown(replica.MaxSlowdown - 1),
 			},
 		}),
 		"operation": wire.AppendOperation(nil, &replica.Operation{
-			Action: replica.Put, Partition: 3, Epoch: 4, LowestOpen: 5, Attempt: 6, TTL: 7, MaxValueSize: 8,
-			Request:     entry.RequestID{Origin: 9, Incarnation: 10, IncarnationID: 11, Counter: 12},
-			Turn:        replica.Turn{ID: 13, Step: replica.EndTurn},
-			Idempotency: sampleIdempotency(),
-			Condition:   replica.Condition{IfMatch: []entry.ETag{{Lineage: 14, Sequence: 15}}, IfNoneMatchAny: true},
-			Format:      "text/plain", Key: []byte("key"), Value: []byte("value"),
-		}, 16),
+			Action:       replica.Put,
+			Partition:    3,
+			Epoch:        4,
+			LowestOpen:   5,
+			Attempt:      6,
+			TTL:          7,
+			MaxValueSize: 8,
+			Request:      entry.RequestID{Origin: 9, Incarnation: 10, IncarnationID: 11, Counter: 12},
+			Turn:         replica.Turn{ID: 13, Step: replica.EndTurn},
+			Idempotency:  sampleIdempotency(),
+			Condition:    replica.Condition{IfMatch: []entry.ETag{{Lineage: 14, Sequence: 15}}, IfNoneMatchAny: true},
+			Format:       "text/plain",
+			Key:          []byte("key"),
+			Value:        []byte("value"),
+		}, timeout),
 		"response": wire.AppendResponse(nil, &replica.Response{
 			Outcome:       replica.Found,
 			Partition:     3,

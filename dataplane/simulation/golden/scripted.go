@@ -18,6 +18,20 @@ import (
 // scriptTerm is the term of all entries of a script.
 const scriptTerm = 3
 
+// The numbers of the nodes.
+const (
+	n1 = 1 + iota
+	n2
+	n3
+	n4
+)
+
+// The lineage with which all partitions begin, and the one after a loss of their data.
+const (
+	firstLineage  = 7
+	secondLineage = 8
+)
+
 func scriptNode(i int) partition.Node {
 	return partition.Node{
 		ID:                    partition.NodeID(fmt.Sprint("n", i)),
@@ -65,15 +79,16 @@ func startScript(isEphemeral bool) []state.Command {
 	}
 	return append(script,
 		state.PlacePartitions{Configurations: []partition.Configuration{
-			scriptPartition(0, 1, 7, 1, 2),
-			scriptPartition(1, 1, 7, 1, 3),
-			scriptPartition(2, 1, 7, 2, 1),
-			scriptPartition(3, 1, 7, 2, 3),
+			scriptPartition(0, 1, firstLineage, n1, n2),
+			scriptPartition(1, 1, firstLineage, n1, n3),
+			scriptPartition(2, 1, firstLineage, n2, n1),
+			scriptPartition(3, 1, firstLineage, n2, n3),
 		}},
-		state.ConfirmReplicas{Nodes: scriptPartition(0, 1, 7, 1, 2, 3).Replicas},
+		state.ConfirmReplicas{Nodes: scriptPartition(0, 1, firstLineage, n1, n2, n3).Replicas},
 	)
 }
 
+// acquire returns the command with which a node asks to own partitions, at a time of the leader's clock.
 func acquire(node int, clock uint64, ids ...partition.ID) state.ChangeOwners {
 	n := scriptNode(node)
 	return state.ChangeOwners{
@@ -92,22 +107,23 @@ func expire(node int, term uint64, live ...partition.NodeID) state.ExpireNode {
 	return state.ExpireNode{Node: n.ID, Incarnation: n.Incarnation(), LiveNodes: live, Term: term}
 }
 
+// ownersScript acquires, releases and revokes the ownership of partitions.
 func ownersScript() []state.Command {
-	restarted := scriptNode(2)
+	restarted := scriptNode(n2)
 	restarted.IncarnationNumber++
 	restarted.IncarnationID++
 
 	return append(startScript(false),
-		acquire(1, 100, 0, 1, 2), // n1 is not the primary of the last one
-		acquire(2, 50, 2, 3),     // the clock has gone back
-		acquire(1, 200, 0),       // the partition has an owner
+		acquire(n1, 100, 0, 1, 2), // n1 is not the primary of the last one
+		acquire(n2, 50, 2, 3),     // the clock has gone back
+		acquire(n1, 200, 0),       // the partition has an owner
 		state.ChangeOwners{Release: token(0, 99)},
 		state.ChangeOwners{Release: token(0, 100)},
 		state.ChangeOwners{Revoke: token(1, 101)},
 		state.EndOwners{Term: scriptTerm - 1, Tokens: token(1, 101)},
 		state.EndOwners{Term: scriptTerm, Tokens: token(1, 101)},
-		acquire(1, 300, 0, 1),
-		expire(1, scriptTerm), // the cluster is not ephemeral
+		acquire(n1, 300, 0, 1),
+		expire(n1, scriptTerm), // the cluster is not ephemeral
 		state.RegisterNode{
 			Node:                restarted,
 			AcceptedIncarnation: partition.Incarnation{Number: 1, ID: 2000},
@@ -116,28 +132,29 @@ func ownersScript() []state.Command {
 	)
 }
 
+// ephemeralScript lets nodes without a disk expire, and places their partitions anew.
 func ephemeralScript() []state.Command {
-	successor := scriptNode(1)
+	successor := scriptNode(n1)
 	successor.Store = 201
 	successor.IncarnationID++
 	join := state.RegisterNode{Node: successor, StartsEmpty: true, Stateless: true}
 
 	return append(startScript(true),
-		acquire(1, 100, 0, 1),
-		state.RegisterNode{Node: scriptNode(4)}, // the node has a store
-		join,                                    // the earlier incarnation has a lease
-		expire(1, scriptTerm-1, "n2", "n3"),
-		expire(1, scriptTerm, "n2", "n3"),
-		state.RegisterNode{Node: scriptNode(1), StartsEmpty: true, Stateless: true}, // the incarnation has expired
+		acquire(n1, 100, 0, 1),
+		state.RegisterNode{Node: scriptNode(n4)}, // the node has a store
+		join,                                     // the earlier incarnation has a lease
+		expire(n1, scriptTerm-1, "n2", "n3"),
+		expire(n1, scriptTerm, "n2", "n3"),
+		state.RegisterNode{Node: scriptNode(n1), StartsEmpty: true, Stateless: true}, // the incarnation has expired
 		join,
-		expire(2, scriptTerm, "n3"), // partitions 0 and 2 lose their last replica
+		expire(n2, scriptTerm, "n3"), // partitions 0 and 2 lose their last replica
 		state.PlaceEmpty{Configurations: []partition.Configuration{
-			scriptPartition(0, 4, 8, 3),
-			scriptPartition(1, 3, 8, 3), // the partition has a replica
-			scriptPartition(2, 4, 7, 3), // the lineage is not new
+			scriptPartition(0, 4, secondLineage, n3),
+			scriptPartition(1, 3, secondLineage, n3), // the partition has a replica
+			scriptPartition(2, 4, firstLineage, n3),  // the lineage is not new
 		}},
 		state.EndOwners{Term: scriptTerm, Tokens: token(0, 100)},
-		acquire(3, 200, 0),
+		acquire(n3, 200, 0),
 	)
 }
 
@@ -177,7 +194,7 @@ func acceptedLogsScript() []state.Command {
 // resignationScript lets the only in-sync replica of a partition resign. Its node starts once without its disk, and
 // then with it.
 func resignationScript() []state.Command {
-	resigned := scriptPartition(0, 4, 7, 1, 2)
+	resigned := scriptPartition(0, 4, firstLineage, n1, n2)
 	resigned.Eligible = resigned.Replicas
 	resigned.Learners = resigned.Replicas
 	resigned.Unavailable = resigned.Replicas[:1]
@@ -185,10 +202,10 @@ func resignationScript() []state.Command {
 	resigned.Primary = ""
 	resigned.MinInSync = 2
 
-	withoutDisk := scriptNode(1)
+	withoutDisk := scriptNode(n1)
 	withoutDisk.Store = 201
 	withoutDisk.IncarnationID++
-	withDisk := scriptNode(1)
+	withDisk := scriptNode(n1)
 	withDisk.IncarnationNumber++
 	withDisk.IncarnationID += 2
 
@@ -207,8 +224,11 @@ func resignationScript() []state.Command {
 		state.ChangePartitions{Changes: []partition.Change{{Partition: 0, Epoch: 3}}},
 		state.RegisterNode{Node: withoutDisk},
 		state.RegisterNode{
-			Node: withDisk, AcceptedIncarnation: partition.Incarnation{Number: 1, ID: 1000},
-			Replicas: []partition.StoredReplica{{Partition: 0, Epoch: 4, Lineage: 7, Configuration: &resigned}},
+			Node:                withDisk,
+			AcceptedIncarnation: partition.Incarnation{Number: 1, ID: 1000},
+			Replicas: []partition.StoredReplica{
+				{Partition: 0, Epoch: 4, Lineage: firstLineage, Configuration: &resigned},
+			},
 		},
 	)
 }
@@ -217,7 +237,7 @@ func resignationScript() []state.Command {
 func machineScript() []state.Command {
 	script := startScript(false)
 	for _, machine := range []string{"m1", "m2"} { // only the first one counts
-		n := scriptNode(1)
+		n := scriptNode(n1)
 		n.Machine = machine
 		script = append(script, state.RegisterNode{Node: n})
 	}

@@ -51,21 +51,21 @@ func CheckApplied(committed []*entry.Entry, e *entry.Entry) error {
 	return nil
 }
 
-// IsPreserved reports whether a copy may apply uncommitted entries: its lineage has ended at a switchpoint, and no
-// reader sees it (T5).
+// IsPreserved reports whether a replica may apply uncommitted entries, because it only keeps them for the quarantine.
+// The coordinators have ended its lineage at an earlier point of the log, so no reader sees them (T5).
 func IsPreserved(v *replica.View, m *partition.Map, id partition.ID) bool {
 	isDiverged := v != nil && v.Diverged
 	return isDiverged && len(m.SwitchpointsOf(id)) > 0 && v.Lineage != m.Partitions[id].Lineage
 }
 
-// CheckComplete checks that each in-sync and eligible replica has all committed entries on disk (W3, C5). onDisk
-// returns how many of them a replica has, and false if a fault has removed some.
+// CheckComplete checks that each in-sync and eligible replica stores all committed entries on disk (W3, C5). onDisk
+// returns how many of them a replica stores, and false if a fault has removed some.
 func CheckComplete(c *partition.Configuration, committed uint64, onDisk func(partition.Replica) (uint64, bool)) error {
 	for _, list := range [2][]partition.Replica{c.Replicas, c.Eligible} {
 		for _, r := range list {
-			if has, isIntact := onDisk(r); isIntact && has < committed {
+			if stored, isIntact := onDisk(r); isIntact && stored < committed {
 				return fmt.Errorf("%s has %d of %d committed entries on disk (epoch %d, in sync %v, eligible %v)",
-					r.Node, has, committed, c.Epoch, partition.NodeIDs(c.Replicas), partition.NodeIDs(c.Eligible))
+					r.Node, stored, committed, c.Epoch, partition.NodeIDs(c.Replicas), partition.NodeIDs(c.Eligible))
 			}
 		}
 	}

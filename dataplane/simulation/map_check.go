@@ -1,0 +1,75 @@
+package simulation
+
+import (
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// checkMapChange checks the map that a command has produced. reports are what the nodes had reported before the
+// command, for a recovery of the map.
+func (w *world) checkMapChange(c state.Command, reports []state.RecoveryReport, before, after *partition.Map) {
+	_, recovers := c.(state.RecoverMap)
+	if recovers {
+		w.recordMapRecovered(after)
+		w.checkRecoveredSettings(after, reports)
+	}
+	w.trace.mix(uint64(w.now), after.Version)
+	if err := after.Validate(); err != nil {
+		w.fail("the map is invalid after %T: %v", c, err)
+	}
+
+	for i := range min(len(before.Partitions), len(after.Partitions)) {
+		old := &before.Partitions[i]
+		next := &after.Partitions[i]
+		if next.Epoch != old.Epoch {
+			w.checkPartitionChange(old, next, recovers)
+		}
+	}
+}
+
+// checkPartitionChange checks a partition's change, and counts its kind.
+func (w *world) checkPartitionChange(old, next *partition.Configuration, recovers bool) {
+	if w.trace.text {
+		w.logf("map: %s", describeConfiguration(next))
+	}
+
+	switch {
+	case next.Epoch < old.Epoch:
+		w.fail("the epoch of %s goes back from %d to %d", next.ID, old.Epoch, next.Epoch)
+	case next.Epoch > old.Epoch+1 && !recovers:
+		w.fail("one command raises the epoch of %s from %d to %d, want by 1", next.ID, old.Epoch, next.Epoch)
+	case next.Lineage != old.Lineage && w.mayChangeLineage(): // nothing may be lost
+		w.coverage[faultNewLineage]++
+	case next.Lineage != old.Lineage && !w.profile.unsafeRecovery && !recovers:
+		w.fail("%s has a new lineage without an unsafe recovery", next.ID)
+	case next.Lineage != old.Lineage:
+		w.coverage[unsafeRecoveries]++
+		w.truth[next.ID].startLineage(old, next)
+	}
+
+	w.configuredAt[next.ID] = w.now
+	w.stopReplacedSolePrimary(old, next)
+	w.countPartitionChange(old, next)
+	w.checkMinInSyncChange(old, next, recovers)
+	w.countRemovals(old, next)
+	w.truth[next.ID].checkCopies("after a change of the map")
+}
+
+func (w *world) countPartitionChange(old, next *partition.Configuration) {
+	switch {
+	case next.Primary != old.Primary:
+		w.coverage[primariesMoved]++
+	case len(next.Replicas) < len(old.Replicas):
+		w.coverage[replicasRemoved]++
+	case len(next.Replicas) > len(old.Replicas):
+		w.coverage[replicasAdded]++
+	default:
+		w.coverage[epochsRaised]++
+	}
+	if len(next.Eligible) > 0 {
+		w.coverage[configurationsWithEligible]++
+	}
+	if len(next.Replicas) == 0 {
+		w.coverage[configurationsWithoutReplica]++
+	}
+}

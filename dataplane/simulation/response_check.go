@@ -1,0 +1,120 @@
+package simulation
+
+import (
+	"bytes"
+	"math"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+)
+
+// checkResponse checks a primary's response to a write: the write must be committed, with the
+// result that the response reports.
+func (t *groundTruth) checkResponse(q *request, resp replica.Response) {
+	w := t.w
+	if resp.Outcome != replica.Done || resp.Result.Sequence == 0 {
+		return
+	}
+
+	sequence, isCommitted := t.requests[q.op.Request]
+	if e := t.idempotentEntry(q.op.Idempotency, resp.Result.Sequence); e != nil && e.Request != q.op.Request {
+		w.coverage[responsesReplayed]++
+		sequence = e.Sequence
+		isCommitted = true
+	}
+
+	if !isCommitted && q.call.startedAt < t.recoveredAt {
+		return // an old primary replays the result of a write that an unsafe recovery has lost
+	}
+	if !isCommitted {
+		w.fail("%s is acknowledged at sequence %d, but was never committed", q.call, resp.Result.Sequence)
+		return
+	}
+	if sequence != resp.Result.Sequence || t.log[sequence-1].Existed != resp.Result.Existed {
+		w.fail("%s returned %+v, but was applied at sequence %d: %s",
+			q.call, resp.Result, sequence, describeEntry(t.log[sequence-1]))
+	}
+}
+
+// recordNotApplied records a write that returned "not applied". It must never be
+// applied.
+func (t *groundTruth) recordNotApplied(c *call) {
+	if at, ok := t.requests[c.request]; ok {
+		t.w.fail("%s returned \"not applied\", but was applied at sequence %d", c, at)
+	}
+	t.notApplied[c.request] = c
+}
+
+// checkReturned checks a response that reaches a client. The key must have been in the state
+// that the response shows at some time since the call.
+func (t *groundTruth) checkReturned(c *call) {
+	w := t.w
+	k := t.key(c.key.name)
+	if c.startedAt < t.recoveredAt {
+		return
+	}
+	if c.action != replica.Get && c.outcome == callApplied && c.sequence != 0 {
+		k.lastSeen = max(k.lastSeen, c.sequence)
+		t.lastSeen = max(t.lastSeen, c.sequence)
+		return // checkResponse has checked the write
+	}
+
+	// Find the newest version that fits the response, and the sequence that replaced that version.
+	fits := false
+	replacedAt := uint64(math.MaxUint64)
+	for i := len(k.versions) - 1; i >= 0 && !fits; i-- {
+		v := &k.versions[i]
+		fits = c.sequence == 0
+		if v.present {
+			fits = c.sequence == v.sequence
+		}
+		sameValue := bytes.Equal(v.value, c.readValue) && v.put.Format == c.readFormat
+		if fits && c.outcome == callFound && !sameValue {
+			w.fail("%s returns %q of format %q, but the value with sequence %d is %q of format %q",
+				c, c.readValue, c.readFormat, v.sequence, v.value, v.put.Format)
+		}
+		if !fits {
+			replacedAt = v.sequence
+		}
+	}
+
+	k.lastSeen = max(k.lastSeen, c.sequence)
+	t.lastSeen = max(t.lastSeen, c.sequence)
+	if c.probe && c.outcome == callFound && c.sequence != 0 {
+		for i := range k.versions {
+			if v := &k.versions[i]; v.sequence == c.sequence && w.isOverdue(t, v, c.startedAt) {
+				w.fail("%s finds the value with sequence %d, whose TTL has passed", c, c.sequence)
+			}
+		}
+	}
+
+	switch {
+	case !fits && c.sequence != 0:
+		w.fail("%s returns sequence %d, which was never committed", c, c.sequence)
+	case replacedAt <= c.minSequence: // a client had seen the newer version before the call
+		w.fail("%s returns sequence %d, but a client had seen sequence %d before the call, and %d replaced it",
+			c, c.sequence, c.minSequence, replacedAt)
+	}
+}
+
+// recordFinished records the end of a request at the node that received it. After "not
+// applied" the write must never be applied.
+func (w *world) recordFinished(q *request, verdict routing.Verdict, resp replica.Response) {
+	notApplied := verdict == routing.Unavailable || (verdict == routing.Responded && wroteNothing(&resp))
+	if notApplied && !q.call.isRead() {
+		w.truth[q.op.Partition].recordNotApplied(q.call)
+	}
+}
+
+// wroteNothing reports whether a response promises that the request changed nothing.
+func wroteNothing(resp *replica.Response) bool {
+	switch resp.Outcome {
+	case replica.NotFound, replica.PreconditionFailed, replica.Decided,
+		replica.InProgress, replica.KeyReused, replica.Overloaded, replica.DiskFull:
+		return true
+	case replica.Done:
+		return resp.Result.Sequence == 0
+	default:
+		return false
+	}
+}

@@ -1,0 +1,258 @@
+package simulation
+
+import (
+	"bytes"
+	"math"
+	"strconv"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+)
+
+// checkTransaction checks a transaction within one partition, even while the reference store is void.
+// If the transaction was logged, evaluating it against the committed state before its entry must yield the same
+// result and exactly the entry's writes. Otherwise the result must match the committed state at some moment
+// since the call began.
+func (t *groundTruth) checkTransaction(c *call, resp *replica.Response) {
+	w := t.w
+	if t.recoveredAt != never {
+		return // an unsafe recovery discarded some of the history
+	}
+
+	encoded := resp.Value
+	if resp.Outcome == replica.Done {
+		encoded = []byte(resp.Result.Details)
+	}
+	got, err := transaction.DecodeResult(encoded)
+	if err != nil {
+		w.fail("%s: decode the result: %v", c, err)
+		return
+	}
+
+	if resp.Outcome == replica.Done {
+		w.coverage[transactionsApplied]++
+		want, writes := t.contentsAt(resp.Result.Sequence - 1).evaluate(c.transaction)
+		if !sameResult(got, want) {
+			w.fail("%s has result %+v at sequence %d, want %+v", c, got, resp.Result.Sequence, want)
+		}
+		t.checkWrites(c, t.log[resp.Result.Sequence-1], writes)
+		for key := range c.transaction.Keys {
+			t.recordSeen(key, resp.Result.Sequence)
+		}
+		return
+	}
+
+	w.coverage[transactionsDecided]++
+	for at := c.partitionSequence; at <= uint64(len(t.log)); at++ {
+		want, writes := t.contentsAt(at).evaluate(c.transaction)
+		if len(writes) > 0 || !sameResult(got, want) {
+			continue
+		}
+		for key := range c.transaction.Keys {
+			t.recordSeen(key, at)
+		}
+		return
+	}
+	w.fail("%s has result %+v, which no committed state between sequences %d and %d gives",
+		c, got, c.partitionSequence, len(t.log))
+}
+
+// recordSeen notes that a client has seen a key as it was at a sequence.
+func (t *groundTruth) recordSeen(name []byte, at uint64) {
+	k := t.key(name)
+	if versions := k.versionsUpTo(at); len(versions) > 0 {
+		newest := versions[len(versions)-1].sequence
+		k.lastSeen = max(k.lastSeen, newest)
+		t.lastSeen = max(t.lastSeen, newest)
+	}
+}
+
+// checkWrites checks that an entry changes the keys of a transaction as expected, and no others.
+func (t *groundTruth) checkWrites(c *call, e *entry.Entry, want []keyVersion) {
+	for i := range want {
+		if i >= e.WriteCount() {
+			break
+		}
+		got := e.Write(i)
+		sameKind := (got.Kind == entry.Put) == want[i].present
+		if !sameKind || !bytes.Equal(got.Value, want[i].value) || !bytes.Equal(got.Key, want[i].put.Key) {
+			t.w.fail("%s writes %s %q to %q at sequence %d, want %q (present: %v) in %q",
+				c, entryNames[got.Kind], got.Value, got.Key, e.Sequence,
+				want[i].value, want[i].present, want[i].put.Key)
+		}
+	}
+
+	if e.WriteCount() != len(want) {
+		t.w.fail("%s has %d writes at sequence %d, want %d", c, e.WriteCount(), e.Sequence, len(want))
+	}
+}
+
+// contents returns the version of each key in some state. The zero version has no value.
+type contents func(name []byte) keyVersion
+
+// contentsAt returns the committed state after a sequence.
+func (t *groundTruth) contentsAt(sequence uint64) contents {
+	return func(name []byte) keyVersion { return t.versionAt(name, sequence) }
+}
+
+// satisfies reports whether a check holds for this version of its key.
+func (v keyVersion) satisfies(c *transaction.Check) bool {
+	switch c.Condition {
+	case transaction.Absent:
+		return !v.present
+	case transaction.Exists:
+		return v.present
+	case transaction.HasETag:
+		return v.present && v.sequence == c.ETag.Sequence
+	case transaction.HasValue:
+		return v.present && bytes.Equal(v.value, c.Value)
+	}
+	return false
+}
+
+// evaluate returns the result of a transaction, and the writes of its branch. It shares no code with the product.
+func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Result, []keyVersion) {
+	result := &transaction.Result{FailedCheck: -1}
+
+	// The first check that fails selects the Else branch.
+	branch := tx.Then
+	for i := range tx.Checks {
+		c := &tx.Checks[i]
+		current := versionOf(c.Key)
+		if !current.satisfies(c) {
+			result.FailedCheck = i
+			branch = tx.Else
+			if tx.ReturnCurrent && current.present {
+				result.Current = &transaction.Value{Sequence: current.sequence, Data: current.value}
+			}
+			break
+		}
+	}
+
+	// A branch uses each key at most once, so every operation sees the state from before the transaction.
+	var writes []keyVersion
+	for i := range branch {
+		o := &branch[i]
+		current := versionOf(o.Key)
+		r := transaction.OperationResult{Existed: current.present}
+		next := keyVersion{put: &entry.Entry{Key: o.Key}}
+		switch o.Action {
+		case transaction.Get:
+			if current.present {
+				r.Value = &transaction.Value{Sequence: current.sequence, Data: current.value}
+			}
+		case transaction.Put:
+			next.present = true
+			next.value = o.Value
+		case transaction.Touch:
+			next.present = current.present
+			next.value = current.value
+		case transaction.Increment:
+			text := "0"
+			if current.present {
+				text = string(current.value)
+			}
+			old, err := strconv.ParseInt(text, 10, 64)
+			if err != nil {
+				return rejected(result, transaction.NotAnInteger, i), nil
+			}
+			sum := old + o.Delta
+			if overflows := (sum > old) != (o.Delta > 0); overflows {
+				return rejected(result, transaction.Overflow, i), nil
+			}
+			r.Sum = sum
+			next.present = true
+			next.value = []byte(strconv.FormatInt(sum, 10))
+		case transaction.Delete: // next has no value
+		}
+
+		result.Operations = append(result.Operations, r)
+		if o.Writes() {
+			writes = append(writes, next)
+		}
+	}
+	return result, writes
+}
+
+// rejected returns the result of a transaction that is rejected because of the operation at an index.
+func rejected(partial *transaction.Result, why transaction.Rejection, index int) *transaction.Result {
+	return &transaction.Result{FailedCheck: partial.FailedCheck, Rejection: why, Rejected: index}
+}
+
+// versionAt returns the version of a key after a sequence. The zero version has no value.
+func (t *groundTruth) versionAt(name []byte, at uint64) keyVersion {
+	if versions := t.key(name).versionsUpTo(at); len(versions) > 0 {
+		return versions[len(versions)-1]
+	}
+	return keyVersion{}
+}
+
+func sameResult(a, b *transaction.Result) bool {
+	sameChecks := a.FailedCheck == b.FailedCheck && sameValue(a.Current, b.Current)
+	sameRejection := a.Rejection == b.Rejection && a.Rejected == b.Rejected
+	if !sameChecks || !sameRejection || len(a.Operations) != len(b.Operations) {
+		return false
+	}
+
+	for i := range a.Operations {
+		x, y := &a.Operations[i], &b.Operations[i]
+		if x.Existed != y.Existed || x.Sum != y.Sum || !sameValue(x.Value, y.Value) {
+			return false
+		}
+	}
+	return true
+}
+
+func sameValue(a, b *transaction.Value) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Sequence == b.Sequence && bytes.Equal(a.Data, b.Data)
+}
+
+// transactionSpans returns the writes of committed transactions to a key, as calls of their own.
+func (w *world) transactionSpans(k *key) (out []*span) {
+	t := w.truth[k.partition]
+	if t.recoveredAt != never {
+		return nil
+	}
+
+	for _, e := range t.log {
+		c := w.callOf(e)
+		if c == nil || c.transaction == nil {
+			continue
+		}
+		for i := range e.WriteCount() {
+			write := e.Write(i)
+			if !bytes.Equal(write.Key, k.name) {
+				continue
+			}
+
+			action := replica.Put
+			end := int64(math.MaxInt64)
+			if write.Kind == entry.Delete {
+				action = replica.Delete
+			}
+			if c.outcome == callApplied && c.sequence == e.Sequence && e.Kind != entry.Finish {
+				end = int64(c.returnedAt) << tieBits
+			}
+			out = append(out, &span{
+				call: &call{
+					w:          w,
+					index:      c.index,
+					key:        k,
+					action:     action,
+					outcome:    callApplied,
+					sequence:   e.Sequence,
+					existed:    write.Existed,
+					startedAt:  c.startedAt,
+					returnedAt: c.returnedAt,
+				},
+				start: int64(c.startedAt) << tieBits,
+				end:   end,
+			})
+		}
+	}
+	return out
+}
