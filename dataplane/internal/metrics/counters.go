@@ -13,9 +13,9 @@ type Counters struct {
 	Records          prometheus.Counter
 	ExecutorSteps    prometheus.Counter
 
-	Reads               [reads]prometheus.Counter      // the reads of this node's clients
-	OperationsRejected  [rejections]prometheus.Counter // the index is a Rejection
-	OperationsForwarded prometheus.Counter             // the operations that other nodes forwarded to this one
+	Reads               [readCount]prometheus.Counter      // the reads of this node's clients
+	OperationsRejected  [rejectionCount]prometheus.Counter // the index is a Rejection
+	OperationsForwarded prometheus.Counter                 // the operations that other nodes forwarded to this one
 
 	ColdQueueLength  prometheus.Gauge
 	ColdQueueSeconds prometheus.Histogram
@@ -43,10 +43,10 @@ const (
 	RejectedByMemory                     // a node that must log the write had too little memory
 	RejectedByDisk                       // a node that must log the write had too little disk space
 	RejectedByColdQueue                  // too many requests waited for the disk
-	rejections
+	rejectionCount
 )
 
-var rejectionNames = [rejections]string{"inbox", "link", "memory", "disk", "cold"}
+var rejectionNames = [rejectionCount]string{"inbox", "link", "memory", "disk", "cold"}
 
 // Read records whether a node served a linearizable read from its own replica, or why not.
 type Read int
@@ -58,15 +58,15 @@ const (
 	ReadTTL                   // sent to the primary, which decides whether the value has expired
 	ReadCold                  // sent to the primary, which may be this node: the key is not in the page cache
 	ReadLocal                 // served by this node
-	reads
+	readCount
 )
 
-var readNames = [reads]string{"forwarded", "dirty", "ttl", "cold", "local"}
+var readNames = [readCount]string{"forwarded", "dirty", "ttl", "cold", "local"}
 
 // NewCounters registers the counters of a data node. messageKinds lists the names of the replication
 // messages, by kind.
 func NewCounters(r *Registry, messageKinds []string) *Counters {
-	n := &Counters{
+	c := &Counters{
 		MessagesDropped: r.Counter("replication_messages_dropped_total",
 			"Replication messages dropped because an executor's inbox was full."),
 		ExecutorSteps: r.Counter("executor_steps_total", "Batches of inputs that the executors have handled."),
@@ -105,18 +105,27 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 		CoordinatorConnected: r.GaugeVec("coordinator_connected",
 			"1 if this node is connected to the coordinator at that address, otherwise 0.", "addr"),
 	}
+	c.registerMessages(r, messageKinds)
+	c.registerOutcomes(r)
+	return c
+}
 
+// registerMessages registers the counters of replication messages.
+func (c *Counters) registerMessages(r *Registry, messageKinds []string) {
 	messages := r.CounterVec("replication_messages_total",
 		"Replication messages, by direction (in, out) and kind.", "direction", "kind")
-	n.MessagesSent = make([]prometheus.Counter, len(messageKinds))
-	n.MessagesReceived = make([]prometheus.Counter, len(messageKinds))
+	c.MessagesSent = make([]prometheus.Counter, len(messageKinds))
+	c.MessagesReceived = make([]prometheus.Counter, len(messageKinds))
 	for kind, name := range messageKinds {
 		if name != "" {
-			n.MessagesSent[kind] = messages.WithLabelValues("out", name)
-			n.MessagesReceived[kind] = messages.WithLabelValues("in", name)
+			c.MessagesSent[kind] = messages.WithLabelValues("out", name)
+			c.MessagesReceived[kind] = messages.WithLabelValues("in", name)
 		}
 	}
+}
 
+// registerOutcomes registers the counters of reads, rejections and hash checks, with each value of their labels.
+func (c *Counters) registerOutcomes(r *Registry) {
 	routes := r.CounterVec("reads_total",
 		"Linearizable reads of this node's clients. Route local: served by this node's replica. "+
 			"Others were sent to the primary, because "+
@@ -124,7 +133,7 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 			"the key is not in the page cache (cold), "+
 			"or this node has neither a lease nor a read grant (forwarded).", "route")
 	for read, name := range readNames {
-		n.Reads[read] = routes.WithLabelValues(name)
+		c.Reads[read] = routes.WithLabelValues(name)
 	}
 
 	rejected := r.CounterVec("operations_rejected_total",
@@ -133,17 +142,16 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 			"too many requests wait for the disk (cold), "+
 			"or a node that must log the write has too little memory or disk space (memory, disk).", "cause")
 	for cause, name := range rejectionNames {
-		n.OperationsRejected[cause] = rejected.WithLabelValues(name)
+		c.OperationsRejected[cause] = rejected.WithLabelValues(name)
 	}
 
 	checks := r.CounterVec("hash_checks_total",
 		"Comparisons of the hashes of a partition's replicas, by result.", "result")
-	n.HashesEqual = checks.WithLabelValues("equal")
-	n.HashesDiffer = checks.WithLabelValues("different")
-	return n
+	c.HashesEqual = checks.WithLabelValues("equal")
+	c.HashesDiffer = checks.WithLabelValues("different")
 }
 
 // CountSnapshot counts a snapshot by its direction and outcome.
-func (n *Counters) CountSnapshot(direction, outcome string) {
-	n.snapshots.WithLabelValues(direction, outcome).Inc()
+func (c *Counters) CountSnapshot(direction, outcome string) {
+	c.snapshots.WithLabelValues(direction, outcome).Inc()
 }

@@ -21,9 +21,11 @@ const (
 // failureSeries describes the most recent run of requests that failed in close succession.
 type failureSeries struct {
 	sync.Mutex
-	began, last, expires time.Duration
-	count                int
-	statuses             []int
+	began    time.Duration // when the earliest of the requests arrived
+	last     time.Duration // when the latest one failed
+	expires  time.Duration // a request that arrives later begins a new series
+	count    int
+	statuses []int // the distinct HTTP statuses
 }
 
 // CountFailures counts requests that have just failed with an HTTP status. took is how long their clients waited.
@@ -33,13 +35,14 @@ func (r *Recorder) CountFailures(httpStatus, count int, took time.Duration) {
 	defer s.Unlock()
 
 	now := r.config.Now()
-	if s.count == 0 || now-took > s.expires {
-		s.began = now - took
+	arrived := now - took
+	if s.count == 0 || arrived > s.expires {
+		s.began = arrived
 		s.count = 0
 		s.statuses = nil
 	}
 
-	s.began = min(s.began, now-took)
+	s.began = min(s.began, arrived)
 	s.last = now
 	s.expires = max(s.expires, now+min(failureGap+took, maxFailureWait))
 	s.count += count

@@ -13,6 +13,8 @@ import (
 )
 
 const (
+	// The recorder measures in steps of status.TrafficStep.
+	//
 	// A key is hot if it receives hotRate operations per second during a step, and hotShare of all operations. It
 	// stays hot down to half of both, so that a key near the thresholds does not cause an event in every step.
 	hotRate  = 200
@@ -53,7 +55,9 @@ type partitionCounter struct{ requests, bytes atomic.Int64 }
 func Count[Key string | []byte](r *Recorder, key Key, o Operation) {
 	counters := r.partitions.Load()
 	for counters == nil || int(o.Partition) >= len(*counters) {
-		r.partitions.CompareAndSwap(counters, new(make([]partitionCounter, max(o.Partitions, int(o.Partition)+1))))
+		// If another goroutine replaces the counters first, this one uses the other's.
+		fresh := make([]partitionCounter, max(o.Partitions, int(o.Partition)+1))
+		r.partitions.CompareAndSwap(counters, &fresh)
 		counters = r.partitions.Load()
 	}
 
@@ -100,7 +104,8 @@ func (r *Recorder) recentPartitions() []amount {
 
 	all := make([]amount, len(*counters))
 	for i := range all {
-		all[i] = amount{float64((*counters)[i].requests.Load()), float64((*counters)[i].bytes.Load())}
+		c := &(*counters)[i]
+		all[i] = amount{requests: float64(c.requests.Load()), bytes: float64(c.bytes.Load())}
 	}
 
 	for _, step := range r.recent {
@@ -126,7 +131,8 @@ func sum(amounts []amount) (total amount) {
 // the same sum (threshold sampling: Duffield, Lund and Thorup, "Learn more, sample less", 2005).
 func (r *Recorder) PartitionRates(nodes int) []status.PartitionRate {
 	r.mu.Lock()
-	window := r.window(r.advance()).Seconds()
+	now := r.advance()
+	window := r.window(now).Seconds()
 	all := r.recentPartitions()
 	r.mu.Unlock()
 
@@ -153,7 +159,8 @@ func (r *Recorder) PartitionRates(nodes int) []status.PartitionRate {
 // HotKeys returns the keys with the most requests and the most bytes in the last minute, with their names.
 func (r *Recorder) HotKeys() *status.HotKeys {
 	r.mu.Lock()
-	window := r.window(r.advance())
+	now := r.advance()
+	window := r.window(now)
 	total := sum(r.recentPartitions())
 	counts := r.sampler.peek()
 	for _, step := range r.recent {
@@ -197,14 +204,14 @@ func findHot(step *recentStep, took time.Duration, before *status.HotPartition) 
 	}
 
 	c := &step.keys[i]
-	factor := 1.0
+	hysteresis := 1.0
 	if before != nil && before.Partition == c.partition {
-		factor = 0.5
+		hysteresis = 0.5
 	}
 
 	rate := c.requests / took.Seconds()
-	share := c.requests / max(c.requests, sum(step.partitions).requests)
-	if rate < factor*hotRate || share < factor*hotShare {
+	share := c.requests / max(c.requests, sum(step.partitions).requests) // the estimate may exceed the exact total
+	if rate < hysteresis*hotRate || share < hysteresis*hotShare {
 		return nil
 	}
 	return &status.HotPartition{Partition: c.partition, Requests: status.Round(rate), Share: status.Round(share)}

@@ -37,7 +37,7 @@ type Config struct {
 // Recorder divides the time of a node into steps, and keeps what has happened in each. It is safe for concurrent use.
 type Recorder struct {
 	config    Config
-	run       string
+	run       string // a random ID for this numbering of the steps, which a saved hour carries across a restart
 	started   time.Time
 	startedAt time.Duration // the value of started on the monotonic clock
 	origin    time.Duration // step 0 began at this time of the monotonic clock
@@ -47,13 +47,13 @@ type Recorder struct {
 	failures   failureSeries
 	hot        atomic.Pointer[status.HotPartition]
 
-	mu      sync.Mutex
-	next    int64         // the number of the step in progress
-	began   reading       // the reading at the start of that step
-	marks   [2]reading    // Rates measures from the older, first mark
-	hour    []status.Step // the finished steps with requests
-	earlier []status.Step // the steps of earlier processes; the step of a restart appears once per process
-	recent  []recentStep  // the finished steps of the last minute
+	mu        sync.Mutex
+	current   int64         // the number of the step in progress
+	began     reading       // the reading at the start of that step
+	baselines [2]reading    // Rates measures from the first reading, which the second one will replace
+	hour      []status.Step // the finished steps with requests
+	earlier   []status.Step // the steps of earlier processes; the step of a restart appears once per process
+	recent    []recentStep  // the finished steps of the last minute
 }
 
 // reading is a snapshot of the totals at one time of the monotonic clock.
@@ -86,7 +86,7 @@ func NewRecorder(c Config) *Recorder {
 	r.origin = r.startedAt - r.started.Sub(r.started.Truncate(status.TrafficStep))
 	r.resume(c.Saved)
 	r.began = r.read(r.startedAt)
-	r.marks = [2]reading{r.began, r.began}
+	r.baselines = [2]reading{r.began, r.began}
 	return r
 }
 
@@ -107,7 +107,7 @@ func (r *Recorder) Run(ctx context.Context) {
 
 		r.mu.Lock()
 		now := r.advance()
-		timer.Reset(r.startOf(r.next+1) - now)
+		timer.Reset(r.startOf(r.current+1) - now)
 		r.mu.Unlock()
 	}
 }
@@ -120,41 +120,48 @@ func (r *Recorder) startOf(step int64) time.Duration {
 // all requests are attributed to that step, and the steps of the pause stay empty. The caller holds mu.
 func (r *Recorder) advance() (now time.Duration) {
 	now = r.config.Now()
-	next := int64((now - r.origin) / status.TrafficStep)
-	if next <= r.next {
+	current := int64((now - r.origin) / status.TrafficStep)
+	if current <= r.current {
 		return now
 	}
 
+	r.beginStep(current, now)
+	return now
+}
+
+// beginStep stores the step in progress, forgets old steps, and begins the step numbered current. The caller holds mu.
+func (r *Recorder) beginStep(current int64, now time.Duration) {
 	ended := r.read(now)
 	if step := r.stepUntil(ended.Counts); step.Counts != (status.Counts{}) {
 		r.hour = append(r.hour, step)
 	}
-	details := recentStep{number: r.next, partitions: r.takePartitions(), keys: r.sampler.take()}
+	details := recentStep{number: r.current, partitions: r.takePartitions(), keys: r.sampler.take()}
 	// The first step may be short, and a short burst must not count as a high rate.
-	r.hot.Store(findHot(&details, max(status.TrafficStep, now-r.began.at), r.hot.Load()))
+	took := max(status.TrafficStep, now-r.began.at)
+	r.hot.Store(findHot(&details, took, r.hot.Load()))
 
-	isOld := func(s status.Step) bool { return s.Number < next-status.TrafficSteps }
+	isOld := func(s status.Step) bool { return s.Number < current-status.TrafficSteps }
 	r.hour = slices.DeleteFunc(r.hour, isOld)
 	r.earlier = slices.DeleteFunc(r.earlier, isOld)
 	r.recent = append(r.recent, details)
-	r.recent = slices.DeleteFunc(r.recent, func(s recentStep) bool { return s.number < next-recentSteps })
+	r.recent = slices.DeleteFunc(r.recent, func(s recentStep) bool { return s.number < current-recentSteps })
 
-	r.next = next
+	r.current = current
 	r.began = ended
-	r.mark(ended)
-	return now
+	r.updateBaselines(ended)
 }
 
 // stepUntil returns the step in progress, given the present totals. The caller holds mu.
 func (r *Recorder) stepUntil(totals status.Counts) status.Step {
-	totals.Add(&r.began.Counts, -1)
-	return status.Step{Number: r.next, Counts: totals}
+	const subtract = -1
+	totals.Add(&r.began.Counts, subtract)
+	return status.Step{Number: r.current, Counts: totals}
 }
 
-// mark adds a reading to the marks if the newer one is at least rateWindow old. The caller holds mu.
-func (r *Recorder) mark(now reading) {
-	if now.at-r.marks[1].at >= rateWindow {
-		r.marks = [2]reading{r.marks[1], now}
+// updateBaselines shifts a reading into the baselines if the newer one is at least rateWindow old. The caller holds mu.
+func (r *Recorder) updateBaselines(now reading) {
+	if now.at-r.baselines[1].at >= rateWindow {
+		r.baselines = [2]reading{r.baselines[1], now}
 	}
 }
 
@@ -166,9 +173,9 @@ func (r *Recorder) Rates() (requests, cores float64) {
 
 	at := r.advance()
 	now := r.read(at)
-	r.mark(now)
+	r.updateBaselines(now)
 
-	since := &r.marks[0]
+	since := &r.baselines[0]
 	seconds := max(rateWindow, at-since.at).Seconds()
 	requests = float64(now.Requests()-since.Requests()) / seconds
 	cores = (now.cpu - since.cpu).Seconds() / seconds
@@ -182,7 +189,7 @@ func (r *Recorder) RejectedConnections(total int64) int {
 
 	r.advance()
 	rejected := max(0, total-r.began.RejectedConnections)
-	for i := len(r.hour) - 1; i >= 0 && r.hour[i].Number >= r.next-recentSteps; i-- {
+	for i := len(r.hour) - 1; i >= 0 && r.hour[i].Number >= r.current-recentSteps; i-- {
 		rejected += r.hour[i].RejectedConnections
 	}
 	return int(rejected)
@@ -202,12 +209,12 @@ func (r *Recorder) Traffic(run string, from int64) *status.NodeTraffic {
 	out := &status.NodeTraffic{
 		Run:   r.run,
 		From:  from,
-		Next:  r.next,
-		Age:   mapjson.Seconds(now - r.startOf(r.next)),
+		Next:  r.current,
+		Age:   mapjson.Seconds(now - r.startOf(r.current)),
 		Steps: []status.Step{},
 	}
 	for _, step := range slices.Concat(r.earlier, r.hour) {
-		if step.Number >= from && step.Number < r.next {
+		if step.Number >= from && step.Number < r.current {
 			out.Steps = append(out.Steps, step)
 		}
 	}
@@ -216,5 +223,5 @@ func (r *Recorder) Traffic(run string, from int64) *status.NodeTraffic {
 
 // window returns the time that the recent steps and the step in progress cover. The caller holds mu.
 func (r *Recorder) window(now time.Duration) time.Duration {
-	return max(time.Second, now-max(r.startedAt, r.startOf(r.next-recentSteps)))
+	return max(time.Second, now-max(r.startedAt, r.startOf(r.current-recentSteps)))
 }

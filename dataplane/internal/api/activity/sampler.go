@@ -42,21 +42,24 @@ type keyCount struct {
 	isPipelined bool
 }
 
+func (c *keyCount) addSample(o *Operation, bytes, scale float64) {
+	c.add(amount{requests: scale, bytes: scale * bytes})
+	c.partition = o.Partition
+	c.samples++
+	c.clients.add(o.From)
+	c.isPipelined = c.isPipelined || o.IsPipelined
+	if o.IsRead {
+		c.reads += scale
+	}
+}
+
 // add adds a sample that stands for scale operations.
 func (s *sampler) add(key string, o *Operation, bytes, scale float64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	for _, c := range [2]*keyCount{s.byRequests.add(key, scale), s.byBytes.add(key, scale*bytes)} {
-		c.add(amount{scale, scale * bytes})
-		c.partition = o.Partition
-		c.samples++
-		c.clients.add(o.From)
-		c.isPipelined = c.isPipelined || o.IsPipelined
-		if o.IsRead {
-			c.reads += scale
-		}
-	}
+	s.byRequests.add(key, scale).addSample(o, bytes, scale)
+	s.byBytes.add(key, scale*bytes).addSample(o, bytes, scale)
 
 	s.samples++
 	if s.samples%samplesPerLevel == 0 {
@@ -178,7 +181,10 @@ func (c *clients) add(addr string) {
 	if c.areSeveral || addr == c.last {
 		return
 	}
-	c.areSeveral = c.last != "" && (addr == c.before || hostOf(addr) != hostOf(c.last))
+	if c.last != "" {
+		alternates := addr == c.before
+		c.areSeveral = alternates || hostOf(addr) != hostOf(c.last)
+	}
 	c.before = c.last
 	c.last = addr
 }

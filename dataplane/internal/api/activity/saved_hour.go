@@ -21,7 +21,7 @@ const (
 
 // SavedHour carries a node's history of the last hour across a restart. The zero value is an empty history.
 type SavedHour struct {
-	Run     string        `json:"run"`
+	Run     string        `json:"run"`     // identifies the numbering of the steps
 	At      time.Time     `json:"at"`      // only the wall clock tells how long the node was down
 	Elapsed time.Duration `json:"elapsed"` // the time from the start of step 0 to At
 	Steps   []status.Step `json:"steps"`   // the last step may be unfinished
@@ -75,6 +75,6 @@ func (r *Recorder) resume(h SavedHour) {
 
 	r.run = h.Run
 	r.origin = r.startedAt - pause - h.Elapsed
-	r.next = int64((r.startedAt - r.origin) / status.TrafficStep)
+	r.current = int64((r.startedAt - r.origin) / status.TrafficStep)
 	r.earlier = h.Steps
 }

@@ -120,10 +120,13 @@ func (c *Call) Map() (*partition.Map, *Error) {
 	}
 
 	m, err := c.service.PlacedMap()
-	if err == nil && m.Restore.IsRunning() {
+	if err != nil {
+		return nil, err
+	}
+	if m.Restore.IsRunning() {
 		return nil, ErrRestoring
 	}
-	return m, err
+	return m, nil
 }
 
 // Do runs operations concurrently and independently, and sets their results. It sets the partitions and the
@@ -131,10 +134,7 @@ func (c *Call) Map() (*partition.Map, *Error) {
 // zero or come from ReadLocal.
 func (c *Call) Do(ops []replica.Operation, results []Result) {
 	began := time.Now()
-	m, err := c.Map()
-	if err == nil {
-		err = c.run(len(m.Partitions), ops, results)
-	}
+	err := c.run(ops, results)
 
 	took := time.Since(began)
 	for i := range ops {
@@ -154,9 +154,14 @@ const SizeOnly = 1
 
 // run serves reads from this node's replicas if possible, and forwards the other operations. Only forwarded ones
 // count against RunningOperations, so a local read never waits for other clients.
-func (c *Call) run(partitions int, ops []replica.Operation, results []Result) *Error {
-	s := c.service
-	sent := make([]int, 0, 16)
+func (c *Call) run(ops []replica.Operation, results []Result) *Error {
+	m, err := c.Map()
+	if err != nil {
+		return err
+	}
+
+	partitions := len(m.Partitions)
+	unserved := make([]int, 0, 16) // indexes of ops; a short list stays on the stack
 	for i := range ops {
 		op := &ops[i]
 		op.Partition = partition.Of(homeKey(op), partitions)
@@ -165,35 +170,41 @@ func (c *Call) run(partitions int, ops []replica.Operation, results []Result) *E
 			c.readLocal(op, &results[i], partitions)
 		}
 		if results[i].local != servedLocally {
-			sent = append(sent, i)
+			unserved = append(unserved, i)
 		}
 	}
-	if len(sent) == 0 {
+	if len(unserved) == 0 {
 		return nil
 	}
+	return c.forward(ops, results, unserved, partitions)
+}
 
+// forward sends the operations with the given indexes to their primaries, and sets their results.
+func (c *Call) forward(ops []replica.Operation, results []Result, indexes []int, partitions int) *Error {
+	s := c.service
 	running := s.RunningOperations.NewReservation()
 	defer running.Release()
-	if len(sent) > 1 && !running.Grow(c.ctx, len(sent), c.TimeLeft()) {
+	isBatch := len(indexes) > 1
+	if isBatch && !running.Grow(c.ctx, len(indexes), c.TimeLeft()) {
 		return ErrOverloaded
 	}
 
-	sent = c.rejectLate(ops, results, sent)
-	if len(sent) == 0 {
+	indexes = c.rejectLate(ops, results, indexes)
+	if len(indexes) == 0 {
 		return nil
 	}
 
-	f := s.AcquireForwarder(0)
+	f := s.AcquireForwarder(NoBody)
 	defer f.Finish()
-	f.Operations = slices.Grow(f.Operations, len(sent))
-	for _, i := range sent {
+	f.Operations = slices.Grow(f.Operations, len(indexes))
+	for _, i := range indexes {
 		f.Add(ops[i])
 	}
 	f.abandonAt = c.deadline
 	f.Run(c.ctx, s.Backend.Now())
 
-	for n, i := range sent {
-		o := &f.Operations[n]
+	for position, i := range indexes {
+		o := &f.Operations[position]
 		results[i] = c.result(o)
 		if results[i].Failure == nil {
 			c.countServed(&ops[i], &results[i].Response, s.RouteOf(o), partitions)
@@ -217,13 +228,14 @@ func (c *Call) rejectLate(ops []replica.Operation, results []Result, indexes []i
 	return timely
 }
 
+// result converts the verdict of a forwarded operation.
 func (c *Call) result(o *Forwarded) Result {
 	switch d := &o.Decision; {
 	case d.Verdict == routing.OutcomeUnknown:
 		return Result{Failure: o.failure(ErrOutcomeUnknown)}
 	case d.Verdict != routing.Responded:
 		if d.Reason == routing.Abandoned && c.TimeLeft() <= 0 {
-			d.Reason = routing.NoResponse
+			d.Reason = routing.NoResponse // the timeout has ended the operation, not a shutdown or a restore
 		}
 		return Result{Failure: NewUnavailable(c.service.UnavailableReason(o, c.timeout))}
 	case d.Response.Outcome == replica.Overloaded:
@@ -243,6 +255,7 @@ func (c *Call) List(
 	q.MaxBytes = MaxNodePage
 	failure = c.query(func(ctx context.Context) (err error) {
 		page, err = listing.GatherFrom(ctx, c.service.Backend, &q, partitions, func(bytes int) bool {
+			// The reservation follows the size of the page in both directions.
 			memory.Shrink(kept + bytes)
 			return memory.Grow(ctx, kept+bytes, budget.MemoryTimeout)
 		})

@@ -124,24 +124,17 @@ func (d *Deletions) sumOf(key deletionKey) *deletionSum {
 	return d.sums[key]
 }
 
-// take returns and resets up to limit of the oldest sums that are due at the given time. It also forgets idle
-// deletions.
+// take returns and resets up to limit of the oldest sums that are due at the given time.
 func (d *Deletions) take(at time.Time, limit int) (taken []deletionSum) {
 	now := time.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.forgetIdle(now)
 
 	var due []*deletionSum
-	for key, s := range d.sums {
-		switch {
-		case s.Requests > 0 && !s.due.After(at):
+	for _, s := range d.sums {
+		if s.Requests > 0 && !s.due.After(at) {
 			due = append(due, s)
-		case s.Requests == 0 && now.Sub(s.last) > maxDeletionDelay:
-			delete(d.sums, key)
-			d.byCaller[key.caller]--
-			if d.byCaller[key.caller] == 0 {
-				delete(d.byCaller, key.caller)
-			}
 		}
 	}
 
@@ -155,13 +148,32 @@ func (d *Deletions) take(at time.Time, limit int) (taken []deletionSum) {
 	return taken
 }
 
+// forgetIdle removes the sums that are reported and have seen no request for a long time. The caller holds mu.
+func (d *Deletions) forgetIdle(now time.Time) {
+	for key, s := range d.sums {
+		if s.Requests > 0 || now.Sub(s.last) <= maxDeletionDelay {
+			continue
+		}
+
+		delete(d.sums, key)
+		d.byCaller[key.caller]--
+		if d.byCaller[key.caller] == 0 {
+			delete(d.byCaller, key.caller)
+		}
+	}
+}
+
 // Run reports the deletions until ctx is done, and then makes one attempt with those that are left. send returns false
 // if Run should retry.
 func (d *Deletions) Run(ctx context.Context, send func(context.Context, []partition.Deletion) (isSettled bool)) {
 	var unsent []deletionSum
 	report := func(ctx context.Context, due time.Time) (isSent bool) {
-		unsent = append(unsent, d.take(due, partition.MaxDeletions-len(unsent))...)
-		if len(unsent) == 0 || !send(ctx, reportOf(unsent)) {
+		taken := d.take(due, partition.MaxDeletions-len(unsent))
+		unsent = append(unsent, taken...)
+		if len(unsent) == 0 {
+			return false
+		}
+		if isSettled := send(ctx, reportOf(unsent)); !isSettled {
 			return false
 		}
 		unsent = nil
@@ -175,10 +187,10 @@ func (d *Deletions) Run(ctx context.Context, send func(context.Context, []partit
 	}
 
 	// The node is shutting down, so report everything that is left, whether it is due or not.
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), deletionInterval)
+	shutdown, cancel := context.WithTimeout(context.WithoutCancel(ctx), deletionInterval)
 	defer cancel()
 	for isSent := true; isSent; {
-		isSent = report(last, time.Now().Add(maxDeletionDelay))
+		isSent = report(shutdown, time.Now().Add(maxDeletionDelay))
 	}
 }
 

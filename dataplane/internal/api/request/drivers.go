@@ -14,7 +14,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// driverGroup tracks the goroutines of drivers, which may outlive their requests. It is safe for concurrent use.
+// driverGroup tracks the goroutines of drivers. A driver runs the two-phase commit of one transaction, and may outlive
+// its request. The group is safe for concurrent use.
 type driverGroup struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -33,10 +34,11 @@ func newDriverGroup() *driverGroup {
 func (g *driverGroup) start(run func()) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.isClosed {
-		g.running.Go(run)
+	if g.isClosed {
+		return false
 	}
-	return !g.isClosed
+	g.running.Go(run)
+	return true
 }
 
 // close waits for the goroutines, and cancels them after the grace period.
@@ -64,8 +66,9 @@ func (n driverNode) HotKey(t *transaction.Transaction) []byte {
 	return n.popularity.hotKey(n.Now(), t.Keys)
 }
 
-// wideTransaction is the number of partitions from which a transaction begins by taking a turn. The turn costs one
-// round trip, whereas a conflict would cost one sequential commit per partition.
+// wideTransaction is the number of partitions from which a transaction begins by taking a turn, in which the primaries
+// briefly delay other writes of its keys. The turn costs one round trip, whereas a conflict would cost one sequential
+// commit per partition.
 const wideTransaction = 9
 
 // IsWide implements twophase.Node.
@@ -74,7 +77,7 @@ func (driverNode) IsWide(partitions int) bool { return partitions >= wideTransac
 // Reaches implements twophase.Node.
 func (n driverNode) Reaches(id partition.NodeID) bool { return n.NodeState(id) != "unreachable" }
 
-// NewTransactionID implements twophase.Node.
+// NewTransactionID implements twophase.Node. It borrows a request ID only for its uniqueness, so it closes it at once.
 func (n driverNode) NewTransactionID() entry.TransactionID {
 	id, _ := n.OpenRequest()
 	n.CloseRequest(id)
@@ -99,7 +102,7 @@ func (s *Service) MayTryTurn(keys [][]byte) bool {
 func (s *Service) routeRound(
 	ctx context.Context, round []replica.Operation, abandonAt replica.Time, targets map[partition.ID]partition.NodeID,
 ) []routing.Decision {
-	f := s.AcquireForwarder(0)
+	f := s.AcquireForwarder(NoBody)
 	defer f.Finish()
 
 	now := s.Backend.Now()

@@ -48,11 +48,12 @@ type Forwarder struct {
 	refs     atomic.Int32
 	reserved atomic.Int64 // the body's share of RequestMemory, in bytes
 
-	wake    chan struct{} // signals that results may be available
-	taken   []attemptEnd  // takeEnds swaps this list with ends
-	mu      sync.Mutex
-	ends    []attemptEnd
-	awaited int // the length of ends at which the handler wakes; zero while it is not waiting
+	wake      chan struct{} // signals that results may be available
+	takenEnds []attemptEnd  // the ends that the handler is processing; takeEnds swaps this list with ends
+
+	mu          sync.Mutex
+	ends        []attemptEnd // the ends that the backend has reported since takeEnds
+	awaitedEnds int          // the length of ends at which the handler wakes; zero while it is not waiting
 }
 
 // Tracer observes the attempts of a Forwarder.
@@ -103,6 +104,9 @@ func newForwarder(s *Service) *Forwarder {
 	return f
 }
 
+// NoBody is the argument of AcquireForwarder for a request that has reserved no memory for a body.
+const NoBody = 0
+
 // AcquireForwarder returns an empty forwarder, which takes over the duty to release the reserved bytes of
 // RequestMemory. The caller must call Finish.
 func (s *Service) AcquireForwarder(reserved int64) *Forwarder {
@@ -144,13 +148,14 @@ func (f *Forwarder) unref() {
 	}
 	f.service.RequestMemory.Release(f.reserved.Load())
 
+	// isSending remains set only if Backend.Send has panicked, after which the forwarder is not safe to reuse.
 	if cap(f.Operations) > maxPooledOperations || f.isSending {
 		return
 	}
 
 	clear(f.Operations)
 	clear(f.ends)
-	clear(f.taken)
+	clear(f.takenEnds)
 	f.Operations = f.Operations[:0]
 	f.ends = f.ends[:0]
 	f.Tracer = nil
@@ -172,7 +177,7 @@ func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 		}
 
 		f.pending++
-		action := replica.Get
+		action := replica.Get // a read-only transaction is routed like any other read
 		if !IsRead(&o.Op) {
 			action = o.Op.Action
 			o.isOpen = true
@@ -237,8 +242,8 @@ func (f *Forwarder) wait(ctx context.Context, now replica.Time) {
 	}
 
 	f.mu.Lock()
-	f.awaited = f.pending
-	if len(f.ends) >= f.awaited {
+	f.awaitedEnds = f.pending
+	if len(f.ends) >= f.awaitedEnds {
 		f.signal()
 	}
 	f.mu.Unlock()
@@ -269,7 +274,8 @@ func (f *Forwarder) hasAttemptInFlight() bool {
 func (f *Forwarder) waitMap(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if f.service.Backend.WaitMap(ctx, f.mapVersion) != nil && f.service.Backend.Fenced() == nil {
+	err := f.service.Backend.WaitMap(ctx, f.mapVersion)
+	if err != nil && f.service.Backend.Fenced() == nil {
 		<-ctx.Done() // the node receives no maps now; without this wait, Run would spin
 	}
 	f.wakeAt = atOnce
@@ -282,28 +288,29 @@ func (f *Forwarder) step(now replica.Time) {
 		f.advanceAll(now)
 		return
 	}
-	for i := range f.taken {
-		f.advance(now, f.taken[i].index)
+	for i := range f.takenEnds {
+		f.advance(now, f.takenEnds[i].index)
 	}
 }
 
 // takeEnds gives the results of the attempts that have ended to their operations.
 func (f *Forwarder) takeEnds(now replica.Time) {
-	clear(f.taken)
-	f.taken = f.taken[:0]
+	clear(f.takenEnds)
+	f.takenEnds = f.takenEnds[:0]
 	f.mu.Lock()
-	f.taken, f.ends = f.ends, f.taken
-	f.awaited = 0
+	f.takenEnds, f.ends = f.ends, f.takenEnds
+	f.awaitedEnds = 0
 	f.mu.Unlock()
 
-	for i := range f.taken {
-		end := &f.taken[i]
+	for i := range f.takenEnds {
+		end := &f.takenEnds[i]
 		switch o := &f.Operations[end.index]; {
 		case o.attempt != end.attempt: // a later attempt has superseded this one
 		case end.delivery == routing.Replied:
 			o.request.Responded(now, end.response)
 		default:
-			o.request.Failed(now, end.delivery != routing.NeverSent)
+			maybeSent := end.delivery != routing.NeverSent
+			o.request.Failed(now, maybeSent)
 		}
 	}
 }
@@ -348,7 +355,7 @@ func (f *Forwarder) advance(now replica.Time, index int) {
 		f.send(index)
 	case routing.WaitForMap:
 		f.mapVersion = min(f.mapVersion, d.MapVersion)
-	case routing.WaitForResponse:
+	case routing.WaitForResponse: // only wakeAt changes
 	case routing.Finish:
 		f.pending--
 		f.closeRequest(o)
@@ -380,7 +387,7 @@ func (f *Forwarder) send(index int) {
 func (f *Forwarder) addEnd(end *attemptEnd) {
 	f.mu.Lock()
 	f.ends = append(f.ends, *end)
-	isLast := len(f.ends) == f.awaited
+	isLast := len(f.ends) == f.awaitedEnds
 	f.mu.Unlock()
 	if isLast || !end.isFinal() {
 		f.signal()

@@ -9,18 +9,21 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// keyGate lets only one of this node's wide transactions at a time ask for a given key. The others wait here, where
-// they hold no turn and send no messages, so that many competing clients cost the primaries no more than a few (X14).
+// keyGate queues this node's wide transactions, which span many partitions. Each of them begins by asking the primaries
+// for a turn, a short time in which other writes of its keys are delayed. The gate lets only one at a time ask for a
+// given key. The others wait here, where they hold no turn and send no messages, so that many competing clients cost
+// the primaries no more than a few (X14).
+//
 // The gate affects only the timing of transactions, not their results. It is safe for concurrent use.
 type keyGate struct {
-	mu      sync.Mutex
-	held    map[string]bool
-	waiting []*gateEntry  // in the order of arrival
-	usual   time.Duration // a moving average of the time for which entries have held their keys
+	mu       sync.Mutex
+	held     map[string]bool
+	waiting  []*gateEntry  // in the order of arrival
+	meanHold time.Duration // a moving average of the time for which entries have held their keys
 }
 
-// usualSmoothing is the inverse of the weight that a new sample has in keyGate.usual.
-const usualSmoothing = 8
+// holdSmoothing is the inverse of the weight that a new sample has in keyGate.meanHold.
+const holdSmoothing = 8
 
 // gateEntry is a transaction that waits at the gate, or has passed it and holds its keys.
 type gateEntry struct {
@@ -68,7 +71,7 @@ func (g *keyGate) remove(e *gateEntry) {
 		for _, key := range e.keys {
 			delete(g.held, string(key))
 		}
-		g.usual += (time.Since(e.admittedAt) - g.usual) / usualSmoothing
+		g.meanHold += (time.Since(e.admittedAt) - g.meanHold) / holdSmoothing
 	}
 	g.admit()
 }
@@ -77,10 +80,10 @@ func (g *keyGate) remove(e *gateEntry) {
 // usual holding time. Because it might time out before it commits, a late entry may not take a key that a timely one
 // is waiting for. The caller holds mu.
 func (g *keyGate) admit() {
-	limit := time.Now().Add(g.usual * 3 / 2)
+	expectedEnd := time.Now().Add(g.meanHold * 3 / 2)
 	var timely, late []*gateEntry
 	for _, e := range g.waiting {
-		if e.deadline.After(limit) {
+		if e.deadline.After(expectedEnd) {
 			timely = append(timely, e)
 		} else if !slices.ContainsFunc(e.keys, g.isHeld) { // this usually leaves late empty, so wanted is not built
 			late = append(late, e)
@@ -104,15 +107,15 @@ func (g *keyGate) admit() {
 // entry that must wait, so that no entry starves. The caller holds mu.
 func (g *keyGate) admitFrom(entries []*gateEntry, reserved map[string]bool) {
 	isTaken := func(key []byte) bool { return g.isHeld(key) || reserved[string(key)] }
-	isFirst := true
+	mayReserve := true
 	for _, e := range entries {
 		if !slices.ContainsFunc(e.keys, isTaken) {
 			g.held = withKeys(g.held, e.keys)
 			g.waiting = slices.DeleteFunc(g.waiting, func(other *gateEntry) bool { return other == e })
 			e.admittedAt = time.Now()
 			close(e.admitted)
-		} else if isFirst {
-			isFirst = false
+		} else if mayReserve {
+			mayReserve = false
 			reserved = withKeys(reserved, e.keys)
 		}
 	}

@@ -45,7 +45,7 @@ func TestGateLetsNoEntryStarve(t *testing.T) {
 func TestLateEntryDoesNotWaitForOtherKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g := keyGate{usual: 40 * time.Millisecond}
+		g := keyGate{meanHold: 40 * time.Millisecond}
 		leave := <-enterLater(t, &g, "a", time.Minute)
 		late := enterLater(t, &g, "a", 100*time.Millisecond)
 		enterLater(t, &g, "b", time.Minute)
@@ -63,7 +63,7 @@ func TestLateEntryDoesNotWaitForOtherKeys(t *testing.T) {
 func TestGatePrefersEntriesWithTimeLeft(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g := keyGate{usual: 40 * time.Millisecond}
+		g := keyGate{meanHold: 40 * time.Millisecond}
 		leave := <-enterLater(t, &g, "a", time.Minute)
 		late := enterLater(t, &g, "a", 100*time.Millisecond)
 		<-time.After(60 * time.Millisecond)

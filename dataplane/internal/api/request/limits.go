@@ -23,7 +23,7 @@ const (
 	// budgets.
 	SmallTransaction = 384
 	// ItemBytes is roughly the memory that a node needs to drive one check or operation of a transaction: its decoded
-	// form, and its copies in the turn, the part, the vote and the result.
+	// form, and its copies in the messages of two-phase commit and in the result.
 	ItemBytes = 1 << 10
 	// MaxNodePage is roughly the largest part of a page that one node adds, in bytes.
 	MaxNodePage = 1 << 20
@@ -77,7 +77,7 @@ func (l Limits) WithDefaults() Limits {
 	l.WriteStallTimeout = cmp.Or(l.WriteStallTimeout, time.Minute)
 	l.MaxWatches = cmp.Or(l.MaxWatches, 8_000)
 	l.MaxInitialReads = cmp.Or(l.MaxInitialReads, 16)
-	l.MaxConnections = cmp.Or(l.MaxConnections, max(10_000, l.MaxWatches/4*5))
+	l.MaxConnections = cmp.Or(l.MaxConnections, max(10_000, l.MaxWatches/4*5)) // watches may take four fifths
 	l.DefaultTimeout = cmp.Or(l.DefaultTimeout, 10*time.Second)
 	l.MaxTimeout = cmp.Or(l.MaxTimeout, time.Minute)
 	return l

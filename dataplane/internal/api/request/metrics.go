@@ -149,7 +149,13 @@ func newMetrics(r *metrics.Registry) *Metrics {
 		batchesRejected: r.Counter("gateway_batches_rejected_total",
 			"Batches and large transactions rejected because too many operations were running."),
 	}
+	m.registerRequests(r)
+	m.registerTransactions(r)
+	return m
+}
 
+// registerRequests registers the metrics of requests, with every combination of their labels.
+func (m *Metrics) registerRequests(r *metrics.Registry) {
 	requests := r.CounterVec("gateway_requests_total",
 		"Client requests for keys, by method and outcome.", "method", "outcome")
 	duration := r.HistogramVec("gateway_request_duration_seconds",
@@ -174,9 +180,6 @@ func newMetrics(r *metrics.Registry) *Metrics {
 	for route, label := range routeNames {
 		m.served[route] = served.WithLabelValues(label)
 	}
-
-	m.registerTransactions(r)
-	return m
 }
 
 func (m *Metrics) registerTransactions(r *metrics.Registry) {
@@ -196,7 +199,8 @@ func (m *Metrics) registerTransactions(r *metrics.Registry) {
 		"Partitions of the transactions that this node drives, summed over the transactions.")
 }
 
-// countTransaction counts the result of a driver.
+// countTransaction counts the result of a transaction across partitions. The outcome Decided means that it was
+// evaluated, and wrote nothing.
 func (m *Metrics) countTransaction(r *twophase.Result) {
 	m.transactionRetries.Add(float64(max(0, r.Tries-1)))
 	switch d := &r.Decision; {
@@ -225,7 +229,7 @@ func (o Outcome) IsFailure() bool { return failureStatuses[o] != 0 }
 
 // CountRequest counts a request that has ended.
 func (m *Metrics) CountRequest(method Method, o Outcome, took time.Duration) {
-	m.CountCancelled(method, o, took)
+	m.observe(method, o, took)
 	if o.IsFailure() {
 		if method == MethodWait || method == MethodWatch { // the client has asked for the wait
 			took = 0
@@ -234,8 +238,14 @@ func (m *Metrics) CountRequest(method Method, o Outcome, took time.Duration) {
 	}
 }
 
-// CountCancelled counts a request that its client has cancelled. Unlike CountRequest, it never leads to a finding.
+// CountCancelled counts a request that its client has cancelled. Unlike CountRequest, it never leads to a finding in
+// holdfast status.
 func (m *Metrics) CountCancelled(method Method, o Outcome, took time.Duration) {
+	m.observe(method, o, took)
+}
+
+// observe adds a request to the Prometheus metrics.
+func (m *Metrics) observe(method Method, o Outcome, took time.Duration) {
 	m.requests[method][o].Inc()
 	if method != MethodWatch { // the client chooses the duration of a watch
 		m.duration[method].Observe(took.Seconds())

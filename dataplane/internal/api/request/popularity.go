@@ -44,10 +44,12 @@ func (p *popularity) hotKey(now replica.Time, keys iter.Seq[[]byte]) (hot []byte
 
 		p.counts[slot]++
 		count := p.counts[slot]
-		second = max(second, min(count, highest))
 		if count > highest {
+			second = highest
 			highest = count
 			hot = key
+		} else if count > second {
+			second = count
 		}
 	}
 

@@ -27,9 +27,14 @@ func (s *Service) UnavailableReason(o *Forwarded, waited time.Duration) string {
 		return "other transactions for the same keys took longer than " + timeout
 	case routing.Abandoned:
 		return s.AbandonReason()
-	default: // the primary is reachable
+	default:
+		return s.reachablePrimaryReason(o, timeout)
 	}
+}
 
+// reachablePrimaryReason explains why a primary that this node can reach has not served an operation.
+func (s *Service) reachablePrimaryReason(o *Forwarded, timeout string) string {
+	name := o.Op.Partition.String()
 	if m := s.Backend.Map(); m != nil && !IsRead(&o.Op) && int(o.Op.Partition) < len(m.Partitions) {
 		if c := &m.Partitions[o.Op.Partition]; len(c.Replicas) < c.MinInSync {
 			return fmt.Sprintf("%s accepts no writes: it has %d in-sync replicas and needs %d",
@@ -71,10 +76,13 @@ func (s *Service) NewestMap() (*partition.Map, *Error) {
 // PlacedMap is like NewestMap, but also fails if the partitions have not been placed yet.
 func (s *Service) PlacedMap() (*partition.Map, *Error) {
 	m, err := s.NewestMap()
-	if err == nil && len(m.Partitions) == 0 {
+	if err != nil {
+		return nil, err
+	}
+	if len(m.Partitions) == 0 {
 		return nil, NewUnavailable(s.NotPlacedReason())
 	}
-	return m, err
+	return m, nil
 }
 
 // NotPlacedReason explains why the partitions have not been placed yet.

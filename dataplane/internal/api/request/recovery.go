@@ -12,7 +12,8 @@ import (
 // maxRecoveryWorkers limits the running recoveries of one recoveryQueue.
 const maxRecoveryWorkers = 16
 
-// recoveries tracks the overdue locks and commit records that this node is trying to resolve (X9). It is safe for
+// recoveries tracks what unfinished two-phase commits have left behind, and what this node is trying to resolve: locks
+// at participants, and commit records at the home, the partition that decides a transaction (X9). It is safe for
 // concurrent use.
 type recoveries struct {
 	workers *driverGroup
@@ -51,7 +52,7 @@ func newRecoveries() *recoveries {
 // block.
 func (s *Service) Recover(o replica.Overdue) {
 	class := recoveryClass{home: o.Step.Home, isLock: o.Partition != o.Step.Home}
-	if s.recoveries.add(class, o) {
+	if needsWorker := s.recoveries.add(class, o); needsWorker {
 		s.recoveries.workers.start(func() { s.recoverAll(class) })
 	}
 }
@@ -66,11 +67,13 @@ func (s *Service) recoverAll(class recoveryClass) {
 			return
 		}
 
-		if !o.IsPreempted {
+		if !o.IsPreempted { // the metric counts only what has timed out
 			s.Metrics.recoveries.Inc()
 		}
-		for d := twophase.Recover(s.driverNode(), o); len(d.Round()) > 0; {
-			d.Advance(s.routeRound(ctx, d.Round(), never, nil))
+		driver := twophase.Recover(s.driverNode(), o)
+		for len(driver.Round()) > 0 {
+			verdicts := s.routeRound(ctx, driver.Round(), never, nil)
+			driver.Advance(verdicts)
 		}
 		r.remove(o)
 	}
@@ -100,7 +103,7 @@ func (r *recoveries) add(class recoveryClass, o replica.Overdue) bool {
 	return true
 }
 
-// take returns the oldest recovery of a queue. If there is none, the worker must exit.
+// take returns the oldest recovery of a queue. If there is none, take deregisters the calling worker, which must exit.
 func (r *recoveries) take(class recoveryClass) (o replica.Overdue, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

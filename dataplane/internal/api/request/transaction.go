@@ -16,21 +16,21 @@ import (
 // resultOverhead is roughly what the encoding of a result adds to each value, in bytes.
 const resultOverhead = 128
 
-// operationsPerPart is the number of operations charged for each partition of a large transaction: its turn, its
-// Prepare and its Finish.
+// operationsPerPart is the number of operations charged for each partition of a large transaction: its Prepare, its
+// Finish, and its request for a turn, in which the primary briefly delays competing writes.
 const operationsPerPart = 3
 
 // notSent is the verdict of an operation that this node has given up before its first attempt.
 var notSent = routing.Decision{Step: routing.Finish, Verdict: routing.Unavailable, Reason: routing.Abandoned}
 
-// drivenTransaction is a transaction across partitions. Its driver runs on a separate goroutine, so that it removes
-// its locks even if the client disconnects.
+// drivenTransaction is a transaction across partitions. Its driver, which runs two-phase commit in rounds of
+// operations, has a separate goroutine, so that it removes its locks even if the client disconnects.
 type drivenTransaction struct {
 	service    *Service
 	op         replica.Operation
 	partitions int          // the number of partitions in the cluster
 	abandonAt  replica.Time // the result is due at this time
-	isLate     bool         // the transaction has spent most of its time at the gate
+	isLate     bool         // the transaction has spent most of its time waiting at the keyGate
 
 	// The handler may read result and targets when done is closed.
 	done    chan struct{}
@@ -52,6 +52,7 @@ func (f *Forwarder) startDriver(ctx context.Context, o *Forwarded) bool {
 		return false
 	}
 
+	// This verdict stands if no driver starts.
 	o.Decision = notSent
 	if !isPlaced { // the node was fenced after the request had arrived
 		return true
@@ -105,8 +106,8 @@ func (f *Forwarder) awaitDriver(ctx context.Context, o *Forwarded) {
 // run drives the transaction to its end. ctx belongs to the request.
 func (t *drivenTransaction) run(ctx context.Context) {
 	s := t.service
-	d := twophase.Begin(s.driverNode(), t.partitions, t.op)
-	leaveGate := t.passGate(ctx, d.Round())
+	driver := twophase.Begin(s.driverNode(), t.partitions, t.op)
+	leaveGate := t.passGate(ctx, driver.Round())
 	if leaveGate == nil {
 		t.reject(routing.Decision{Step: routing.Finish, Verdict: routing.Unavailable, Reason: routing.Contended})
 		return
@@ -129,15 +130,15 @@ func (t *drivenTransaction) run(ctx context.Context) {
 		return
 	}
 
-	for d.Result() == nil {
-		d.Advance(t.route(ctx, d.Round()))
+	for driver.Result() == nil {
+		driver.Advance(t.route(ctx, driver.Round()))
 	}
-	t.publish(*d.Result())
+	t.publish(*driver.Result())
 	leaveGate()
 
 	// The remaining rounds only clean up, so the client does not wait for them.
-	for len(d.Round()) > 0 {
-		d.Advance(s.routeRound(s.drivers.ctx, d.Round(), never, nil))
+	for len(driver.Round()) > 0 {
+		driver.Advance(s.routeRound(s.drivers.ctx, driver.Round(), never, nil))
 	}
 }
 
@@ -153,14 +154,14 @@ func (t *drivenTransaction) runningOperations(parts int) int {
 }
 
 // passGate waits at the node's gate if the first round asks for a wide turn. The result is that of keyGate.enter.
-func (t *drivenTransaction) passGate(ctx context.Context, first []replica.Operation) (leave func()) {
-	if len(first) < wideTransaction || !first[0].Turn.Begins() {
+func (t *drivenTransaction) passGate(ctx context.Context, firstRound []replica.Operation) (leave func()) {
+	if len(firstRound) < wideTransaction || !firstRound[0].Turn.Begins() {
 		return func() {}
 	}
 
 	var keys [][]byte
-	for i := range first {
-		keys = slices.AppendSeq(keys, first[i].Transaction.Keys)
+	for i := range firstRound {
+		keys = slices.AppendSeq(keys, firstRound[i].Transaction.Keys)
 	}
 
 	timeout := t.timeLeft()
@@ -191,8 +192,10 @@ func countParts(t *transaction.Transaction, partitions int) int {
 // cancelled with the request, because an abandoned Prepare could lock its keys after the abort.
 func (t *drivenTransaction) route(ctx context.Context, round []replica.Operation) []routing.Decision {
 	action := round[0].Action
-	if action != replica.Finish && !t.mayContinue(action) {
-		return slices.Repeat([]routing.Decision{notSent}, len(round))
+	if action != replica.Finish { // Finish removes the locks, so it runs even if the handler has given up
+		if isAwaited := t.announceRound(action); !isAwaited {
+			return slices.Repeat([]routing.Decision{notSent}, len(round))
+		}
 	}
 
 	if action == replica.Prepare || action == replica.Decide || action == replica.Finish {
@@ -226,8 +229,8 @@ func (t *drivenTransaction) readLocally(round []replica.Operation) []routing.Dec
 	return verdicts
 }
 
-// mayContinue records the next round, and reports whether the handler still waits.
-func (t *drivenTransaction) mayContinue(next replica.Action) bool {
+// announceRound records whether the next round may commit, and reports whether the handler still waits.
+func (t *drivenTransaction) announceRound(next replica.Action) (isAwaited bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mayCommit = next == replica.Decide && !t.op.Transaction.IsReadOnly()
@@ -246,14 +249,19 @@ func (t *drivenTransaction) abandon() routing.Decision {
 	return verdict
 }
 
+// refineReason replaces the driver's reason for a failure if this node knows a more specific one.
+func (t *drivenTransaction) refineReason(d *routing.Decision) {
+	if d.Reason == routing.Abandoned && t.service.Backend.Now() >= t.abandonAt {
+		d.Reason = routing.NoResponse
+	}
+	if t.hasLostToCompetitors(d) {
+		d.Reason = routing.Contended
+	}
+}
+
 // publish passes the result to the handler.
 func (t *drivenTransaction) publish(r twophase.Result) {
-	if r.Decision.Reason == routing.Abandoned && t.service.Backend.Now() >= t.abandonAt {
-		r.Decision.Reason = routing.NoResponse
-	}
-	if t.hasLostToCompetitors(&r.Decision) {
-		r.Decision.Reason = routing.Contended
-	}
+	t.refineReason(&r.Decision)
 
 	resp := &r.Decision.Response
 	if resp.OmittedSize > 0 { // votes count only values, but MaxValueSize limits the encoding
@@ -261,7 +269,7 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 	}
 	resp.OmitLongValue(t.op.MaxValueSize)
 
-	if !t.op.Turn.Begins() {
+	if !t.op.Turn.Begins() { // a request for a turn only precedes the client's transaction
 		t.service.Metrics.countTransaction(&r)
 	}
 	t.result = r
