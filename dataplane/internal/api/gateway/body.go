@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"errors"
 	"io"
 	"net"
@@ -37,7 +36,8 @@ type body struct {
 // readBody reads a request body of up to limit bytes. The caller may lose its permissions while a slow body
 // arrives, so readBody renews the session before the handler authorizes the keys.
 func (e *exchange) readBody(limit int64) *problem {
-	if err := (bodyReader{e, limit}).read(); err != nil {
+	reader := bodyReader{exchange: e, limit: limit}
+	if err := reader.read(); err != nil {
 		return bodyProblem(err, limit)
 	}
 	if e.gateway.authorizer == nil || time.Since(e.startedAt) < slowBodyTime {
@@ -96,9 +96,9 @@ func (b bodyReader) read() error {
 func (b bodyReader) reserveSmall(size int64) bool {
 	memory := b.gateway.requests.RequestMemory
 	if !memory.TryReserve(size) {
-		t := memory.Add(func() {})
-		defer memory.Remove(t)
-		if !memory.Reserve(b.r.Context(), t, size) {
+		transfer := memory.Add(func() {}) // no read is in progress, so there is nothing to interrupt
+		defer memory.Remove(transfer)
+		if !memory.Reserve(b.r.Context(), transfer, size) {
 			return false
 		}
 	}
@@ -136,18 +136,21 @@ func (b bodyReader) readPart(part []byte) (n int, err error) {
 		n, err = b.r.Body.Read(part)
 		return nil // a read error must not fail the writer, which still has to send the response
 	})
-	return n, cmp.Or(writeErr, err)
+	if writeErr != nil {
+		return n, writeErr
+	}
+	return n, err
 }
 
 // readLarge reads a large body, or one of unknown length.
 func (b bodyReader) readLarge() error {
 	conn := http.NewResponseController(b.w)
-	t := b.gateway.requests.RequestMemory.Add(func() {
+	transfer := b.gateway.requests.RequestMemory.Add(func() {
 		_ = conn.SetReadDeadline(aLongTimeAgo) // if this fails, the body's own deadline ends the read
 	})
 
-	err := b.readGrowing(t, conn)
-	if stopped := b.gateway.requests.RequestMemory.Remove(t); stopped {
+	err := b.readGrowing(transfer, conn)
+	if stopped := b.gateway.requests.RequestMemory.Remove(transfer); stopped {
 		// Even if the whole body arrived just in time, the expired deadline may have failed a read on the
 		// connection. net/http then cancels this request and all later ones, so the connection must be closed.
 		if !b.w.isHTTP2 {
@@ -165,7 +168,7 @@ func (b bodyReader) readLarge() error {
 }
 
 // readGrowing reads the body into a buffer that grows as the body arrives.
-func (b bodyReader) readGrowing(t *budget.Transfer, conn *http.ResponseController) error {
+func (b bodyReader) readGrowing(transfer *budget.Transfer, conn *http.ResponseController) error {
 	limit := b.limit
 	if b.r.ContentLength > 0 {
 		limit = b.r.ContentLength
@@ -178,20 +181,23 @@ func (b bodyReader) readGrowing(t *budget.Transfer, conn *http.ResponseControlle
 				return expectEOF(b.r.Body)
 			}
 			// The deadline must not expire while the body waits for memory.
-			t.IfNotStopped(func() { _ = conn.SetReadDeadline(noDeadline) })
-			hasRoom = b.grow(t, limit)
+			transfer.IfNotStopped(func() { _ = conn.SetReadDeadline(noDeadline) })
+			hasRoom = b.grow(transfer, limit)
 		}
-		t.IfNotStopped(func() {
+
+		// Restore the deadline even if there is no memory, because the rest of the body is still drained.
+		transfer.IfNotStopped(func() {
 			// If the deadline cannot be set, the server's ReadTimeout applies.
-			_ = conn.SetReadDeadline(b.gateway.bodyDeadline(t.ActiveSince(), t.Transferred()))
+			_ = conn.SetReadDeadline(b.gateway.bodyDeadline(transfer.ActiveSince(), transfer.Transferred()))
 		})
 		if !hasRoom {
 			return overloaded
 		}
 
-		n, err := b.readPart(b.body.bytes[len(b.body.bytes):cap(b.body.bytes)])
+		free := b.body.bytes[len(b.body.bytes):cap(b.body.bytes)]
+		n, err := b.readPart(free)
 		b.body.bytes = b.body.bytes[:len(b.body.bytes)+n]
-		t.AddProgress(n)
+		transfer.AddProgress(n)
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -203,14 +209,14 @@ func (b bodyReader) readGrowing(t *budget.Transfer, conn *http.ResponseControlle
 
 // grow quadruples the buffer, or extends it to the declared length once preallocateAfter bytes have arrived. It
 // reports whether the memory could be reserved.
-func (b bodyReader) grow(t *budget.Transfer, limit int64) bool {
+func (b bodyReader) grow(transfer *budget.Transfer, limit int64) bool {
 	size := max(4*int64(cap(b.body.bytes)), budget.SmallBodySize)
 	if size > limit || (b.r.ContentLength > 0 && len(b.body.bytes) >= preallocateAfter) {
 		size = limit
 	}
 
 	more := size - int64(cap(b.body.bytes))
-	if !b.gateway.requests.RequestMemory.Reserve(b.r.Context(), t, more) {
+	if !b.gateway.requests.RequestMemory.Reserve(b.r.Context(), transfer, more) {
 		return false
 	}
 	b.body.reserved += more

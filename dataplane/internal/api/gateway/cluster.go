@@ -17,6 +17,7 @@ func (g *Gateway) getPartitions(w http.ResponseWriter, _ *http.Request) {
 		return
 	}
 
+	// The JSON is cached for each map. The key is a weak pointer, so that the cache keeps no old map in memory.
 	encode := func() []byte { return httpguard.MarshalJSON(mapjson.PartitionsOf(m)) }
 	writeBody(w, jsonType, g.partitionsJSON.Get(weak.Make(m), encode))
 }
@@ -87,20 +88,4 @@ func (g *Gateway) requireMap(w http.ResponseWriter) *partition.Map {
 		problemOf(err).write(w)
 	}
 	return m
-}
-
-func writeJSON(w http.ResponseWriter, value any) {
-	writeBody(w, jsonType, httpguard.MarshalJSON(value))
-}
-
-// writeBody sends a successful response.
-func writeBody(w http.ResponseWriter, contentType []string, body []byte) {
-	setBodyHeaders(w.Header(), contentType, len(body))
-	_, _ = w.Write(body) // if the write fails, the client has disconnected
-}
-
-func setBodyHeaders(h http.Header, contentType []string, length int) {
-	h[headerCacheControl] = noStore
-	h[headerContentType] = contentType
-	h[headerContentLength] = []string{formatLength(length)}
 }

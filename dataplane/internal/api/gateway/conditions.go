@@ -15,15 +15,17 @@ var foreignETag entry.ETag
 // maxForeignTags is the length beyond which a list of tags accepts no more copies of foreignETag.
 const maxForeignTags = 16
 
-// These are the two comparisons of RFC 9110, section 8.8.3.2.
+// comparison is one of the two ways to compare entity tags in RFC 9110, section 8.8.3.2.
+type comparison uint8
+
 const (
-	compareStrong = false
-	compareWeak   = true
+	compareStrong comparison = iota
+	compareWeak
 )
 
 // parseETags parses the header lines of a condition, which is either `*` or a list of entity tags. A tag that can
 // never match becomes foreignETag: one from another server, or a weak one under strong comparison.
-func parseETags(lines []string, weak bool) (tags []entry.ETag, star, ok bool) {
+func parseETags(lines []string, compare comparison) (tags []entry.ETag, star, ok bool) {
 	if len(lines) == 1 && strings.Trim(lines[0], " \t") == "*" {
 		return nil, true, true
 	}
@@ -36,18 +38,18 @@ func parseETags(lines []string, weak bool) (tags []entry.ETag, star, ok bool) {
 				break
 			}
 
-			tag, isWeak, after, ok := cutETag(rest)
+			text, isWeak, after, ok := cutETag(rest)
 			if !ok {
 				return nil, false, false
 			}
-			t, err := entry.ParseETag(tag)
-			if err != nil || (isWeak && !weak) {
-				t = foreignETag
+			tag, err := entry.ParseETag(text)
+			if err != nil || (isWeak && compare == compareStrong) {
+				tag = foreignETag
 			}
 
 			// Foreign tags can be far shorter than an ETag in memory, and they never match, so a long list drops them.
-			if t != foreignETag || len(tags) < maxForeignTags {
-				tags = append(tags, t)
+			if tag != foreignETag || len(tags) < maxForeignTags {
+				tags = append(tags, tag)
 			}
 			rest = after
 		}
@@ -74,10 +76,7 @@ func hasWeakTag(lines []string) bool {
 
 // cutETag splits the first entity tag from a list. The remainder is either empty or begins with a comma.
 func cutETag(s string) (tag string, weak bool, after string, ok bool) {
-	if after, found := strings.CutPrefix(s, "W/"); found {
-		weak = true
-		s = after
-	}
+	s, weak = strings.CutPrefix(s, "W/")
 	if s == "" || s[0] != '"' {
 		return "", false, "", false
 	}

@@ -51,6 +51,7 @@ var batchMembers = map[string]members{
 	"remember": memberValueBase64 | memberTTL,
 }
 
+// batchActions maps the names of operations to actions. A restore uses "remember" to store an idempotency record.
 var batchActions = map[string]replica.Action{
 	"get":      replica.Get,
 	"put":      replica.Put,
@@ -75,7 +76,7 @@ func parseBatch(body []byte) (operations []replica.Operation, p *problem) {
 	operations = make([]replica.Operation, len(b.Operations))
 	seen := make(map[string]int, len(operations))
 	for i := range b.Operations {
-		if err := b.Operations[i].fill(&operations[i]); err != nil {
+		if err := b.Operations[i].fillBatch(&operations[i]); err != nil {
 			return nil, badOperation.withf("operation %d is not valid: %v. Nothing was applied", i, err)
 		}
 
@@ -88,8 +89,8 @@ func parseBatch(body []byte) (operations []replica.Operation, p *problem) {
 	return operations, nil
 }
 
-// fill validates o as an operation of a batch, and stores it in op.
-func (o *jsonOperation) fill(op *replica.Operation) (err error) {
+// fillBatch validates o as an operation of a batch, and stores it in op.
+func (o *jsonOperation) fillBatch(op *replica.Operation) (err error) {
 	if err = o.checkMembers(batchMembers); err != nil {
 		return err
 	}
@@ -108,7 +109,7 @@ func (o *jsonOperation) fill(op *replica.Operation) (err error) {
 		return err
 	}
 	if op.Action == replica.Remember {
-		return splitResult(op)
+		return unpackIdempotencyRecord(op)
 	}
 
 	op.KeepTTL = o.KeepTTL != nil
@@ -121,11 +122,10 @@ func (o *jsonOperation) fill(op *replica.Operation) (err error) {
 
 // newBatchResult returns the result of an operation that was run.
 func newBatchResult(op *replica.Operation, condition *replica.Condition, d *routing.Decision) batchResult {
-	switch d.Verdict {
-	case routing.Responded:
-	case routing.OutcomeUnknown:
+	if d.Verdict == routing.OutcomeUnknown {
 		return problemResult(outcomeUnknown)
-	default:
+	}
+	if d.Verdict != routing.Responded {
 		return problemResult(unavailable)
 	}
 
@@ -143,7 +143,7 @@ func newBatchResult(op *replica.Operation, condition *replica.Condition, d *rout
 		return out
 	case replica.PreconditionFailed:
 		out := problemResult(preconditionFailed)
-		if resp.Result.Sequence != 0 {
+		if resp.Result.Sequence != 0 { // the key has a value
 			out.ETag = etagOf(resp).String()
 		}
 		return out

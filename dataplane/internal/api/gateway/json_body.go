@@ -18,7 +18,7 @@ import (
 // afterwards with a more helpful error.
 const maxJSONElements = 10 * maxBatchOperations
 
-// parseJSONHeader parses the query and the header of a batch or a transaction.
+// parseJSONHeader checks all that precedes the body of a batch or a transaction: the query, the header and the caller.
 func (e *exchange) parseJSONHeader() (idempotencyKey string, p *problem) {
 	q, p := e.gateway.parseQuery(e.r, e.method)
 	if p != nil {
@@ -45,10 +45,10 @@ func checkJSONType(r *http.Request) *problem {
 	return nil
 }
 
-// rejectNull rejects null, and lists longer than maxJSONElements. A client that sends "if_match":null
+// strictValues rejects null, and lists longer than maxJSONElements. A client that sends "if_match":null
 // has lost an ETag, and does not mean an unconditional write. Because the check accounts for half the time of
 // decoding a large body, decodeJSON skips it for bodies that cannot fail it.
-var rejectNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, _ any) error {
+var strictValues = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, _ any) error {
 	if d.PeekKind() == 'n' {
 		return errNull
 	}
@@ -62,7 +62,7 @@ var rejectNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.D
 func decodeJSON(body []byte, into any) *problem {
 	var options []json.Options
 	if bytes.Contains(body, []byte("null")) || bytes.Count(body, []byte("{")) > maxJSONElements {
-		options = append(options, rejectNull)
+		options = append(options, strictValues)
 	}
 	if err := httpguard.DecodeJSON(body, into, options...); err != nil {
 		return badBody.with(err.Error() + ". Nothing was applied")

@@ -6,14 +6,12 @@ import (
 	"maps"
 	"math/bits"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
-	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // jsonKey is a key in a JSON request, in one of its two formats.
@@ -74,7 +72,7 @@ type jsonOperation struct {
 	Delta           *int64  `json:"delta,omitempty"`
 }
 
-// members is a set of optional members of an operation.
+// members is a set of the optional JSON members of an operation.
 type members uint16
 
 const (
@@ -103,8 +101,8 @@ var memberNames = [...]string{
 	"delta",
 }
 
-// members returns the optional members that are present in the operation.
-func (o *jsonOperation) members() (m members) {
+// presentMembers returns the optional members that the client has sent.
+func (o *jsonOperation) presentMembers() (m members) {
 	present := [len(memberNames)]bool{
 		o.Value != nil, o.ValueBase64 != nil,
 		o.TTL != nil, o.KeepTTL != nil,
@@ -130,8 +128,8 @@ func (o *jsonOperation) checkMembers(allowed map[string]members) error {
 		return fmt.Errorf("op %s is not valid here; use one of %s", quoteInput(o.Op), names)
 	}
 
-	if other := o.members() &^ meaningful; other != 0 {
-		name := memberNames[bits.TrailingZeros16(uint16(other))]
+	if unexpected := o.presentMembers() &^ meaningful; unexpected != 0 {
+		name := memberNames[bits.TrailingZeros16(uint16(unexpected))]
 		return fmt.Errorf("%s has no meaning for %s; leave it out", name, o.Op)
 	}
 	return nil
@@ -176,63 +174,4 @@ func (o *jsonOperation) condition() (c replica.Condition, err error) {
 		}
 	}
 	return c, nil
-}
-
-// operationResult is the result of an operation of a batch or a transaction.
-type operationResult struct {
-	Existed         *bool  // whether the key existed before the operation
-	ETag            string // the ETag of the current value
-	ContentType     string
-	ContentEncoding string
-	ExpiresIn       *mapjson.Seconds
-	Value           []byte // nil if the result has no value
-}
-
-func valueResult(tag entry.ETag, f entry.Format, expiresIn time.Duration, value []byte) operationResult {
-	out := operationResult{ETag: tag.String(), ContentType: f.ContentType(), ContentEncoding: f.ContentEncoding()}
-	if expiresIn > 0 {
-		out.ExpiresIn = new(mapjson.Seconds(expiresIn))
-	}
-	out.Value = value
-	if value == nil {
-		out.Value = []byte{}
-	}
-	return out
-}
-
-// resultBytes is roughly the size of a result in JSON, without its value.
-const resultBytes = 64
-
-// write writes the result as an object.
-func (r *operationResult) write(w *jsonWriter) {
-	start := len(w.buffer)
-	w.buffer = r.appendMembers(w.buffer)
-	hasMembers := len(w.buffer) > start
-	if hasMembers {
-		w.buffer[start] = '{' // the brace replaces the first comma
-	} else {
-		w.text("{")
-	}
-
-	if r.Value != nil {
-		if hasMembers {
-			w.text(",")
-		}
-		w.value(r.Value)
-	}
-	w.text("}")
-}
-
-// appendMembers appends all members but the value, each after a comma.
-func (r *operationResult) appendMembers(to []byte) []byte {
-	if r.Existed != nil {
-		to = strconv.AppendBool(append(to, `,"existed":`...), *r.Existed)
-	}
-	to = appendOptional(to, "etag", r.ETag)
-	to = appendOptional(to, "content_type", r.ContentType)
-	to = appendOptional(to, "content_encoding", r.ContentEncoding)
-	if r.ExpiresIn != nil {
-		to = r.ExpiresIn.AppendJSON(append(to, `,"expires_in":`...))
-	}
-	return to
 }

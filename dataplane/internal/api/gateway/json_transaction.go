@@ -106,7 +106,7 @@ func invalidItem(list string, index int, err error) *problem {
 // checkKeys rejects a transaction with more keys than cluster version v allows.
 func checkKeys(t *transaction.Transaction, v partition.ClusterVersion) *problem {
 	limit := transaction.MaxKeysAt(v)
-	if t.ItemCount() <= limit {
+	if t.ItemCount() <= limit { // there are no more keys than checks and operations
 		return nil
 	}
 
@@ -173,12 +173,13 @@ func (o *jsonOperation) fillTransaction(to *transaction.Op) (err error) {
 			return errors.New("an increment needs a delta, such as 1")
 		}
 		to.Delta = *o.Delta
-	default:
+	default: // the other actions take no operand
 	}
 
 	if to.TTL, err = o.ttl(); err != nil {
 		return err
 	}
+	// An increment keeps the expiry of its counter unless it sets a new one.
 	to.KeepTTL = o.KeepTTL != nil || (to.Action == transaction.Increment && o.TTL == nil)
 	to.HasFormat = o.ContentType != nil || o.ContentEncoding != nil
 	to.Format, err = o.format()

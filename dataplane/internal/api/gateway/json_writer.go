@@ -19,6 +19,14 @@ const (
 	valuePiece = 3 << 10
 )
 
+// byteEncoding is the way in which a JSON string represents bytes.
+type byteEncoding uint8
+
+const (
+	encodeAsText byteEncoding = iota // the bytes must be UTF-8
+	encodeAsBase64
+)
+
 // jsonWriter encodes a response piece by piece. JSON takes up to six times the size of keys, and more than twice that
 // of values, so a whole response would need far more memory than was reserved for its data.
 type jsonWriter struct {
@@ -30,8 +38,10 @@ type jsonWriter struct {
 
 // newJSONWriter returns a writer for about size bytes of data. Its buffer is a small fraction of a large size.
 func newJSONWriter(size int, send func([]byte) error) *jsonWriter {
-	flushAt := min(max(size/8, minJSONBuffer), writeChunkSize-2*valuePiece)
-	return &jsonWriter{buffer: make([]byte, 0, min(size, flushAt+2*valuePiece)), flushAt: flushAt, send: send}
+	const slack = 2 * valuePiece // room for the piece that takes the buffer beyond flushAt
+	flushAt := max(size/8, minJSONBuffer)
+	flushAt = min(flushAt, writeChunkSize-slack)
+	return &jsonWriter{buffer: make([]byte, 0, min(size, flushAt+slack)), flushAt: flushAt, send: send}
 }
 
 // text writes JSON syntax as it is.
@@ -63,8 +73,9 @@ func (w *jsonWriter) members(value any) {
 
 // value writes the member "value" if the bytes are text, and "value_base64" otherwise.
 func (w *jsonWriter) value(value []byte) {
-	asText := isPlain(value) || isText(value)
-	if asText {
+	encoding := encodeAsBase64
+	if isPlain(value) || isText(value) { // the first check is much faster
+		encoding = encodeAsText
 		w.text(`"value":"`)
 	} else {
 		w.text(`"value_base64":"`)
@@ -72,10 +83,11 @@ func (w *jsonWriter) value(value []byte) {
 
 	for len(value) > 0 && w.err == nil {
 		size := min(len(value), valuePiece)
-		for asText && size < len(value) && !utf8.RuneStart(value[size]) {
+		// A piece of text must not end within a character.
+		for encoding == encodeAsText && size < len(value) && !utf8.RuneStart(value[size]) {
 			size--
 		}
-		w.buffer = appendEncoded(w.buffer, value[:size], asText)
+		w.buffer = appendEncoded(w.buffer, value[:size], encoding)
 		w.flushIfFull()
 		value = value[size:]
 	}
@@ -97,12 +109,12 @@ func (w *jsonWriter) flush() {
 }
 
 // appendString appends a short member of an object: as text, which must be UTF-8, or in base64.
-func appendString(to []byte, name string, s []byte, asText bool) []byte {
+func appendString(to []byte, name string, s []byte, encoding byteEncoding) []byte {
 	to = append(append(to, '"'), name...)
-	if !asText {
+	if encoding == encodeAsBase64 {
 		to = append(to, "_base64"...)
 	}
-	to = appendEncoded(append(to, `":"`...), s, asText)
+	to = appendEncoded(append(to, `":"`...), s, encoding)
 	return append(to, '"')
 }
 
@@ -111,18 +123,19 @@ func appendOptional(to []byte, name, text string) []byte {
 	if text == "" {
 		return to
 	}
-	return appendString(append(to, ','), name, []byte(text), true)
+	return appendString(append(to, ','), name, []byte(text), encodeAsText)
 }
 
 // appendEncoded appends s as the contents of a JSON string, without the quotes.
-func appendEncoded(to, s []byte, asText bool) []byte {
+func appendEncoded(to, s []byte, encoding byteEncoding) []byte {
 	start := len(to)
 	switch {
-	case !asText:
+	case encoding == encodeAsBase64:
 		return base64.StdEncoding.AppendEncode(to, s)
 	case isPlain(s):
 		return append(to, s...)
-	case bytes.Contains(s, []byte("\u2028")[:2]): // some clients take U+2028 and U+2029 for the end of a line
+	case bytes.Contains(s, []byte("\xe2\x80")):
+		// These bytes begin U+2028 and U+2029, which some clients take for line ends. This encoder escapes them.
 		to = append(to, bytes.TrimSpace(httpguard.MarshalJSON(string(s)))...)
 	default:
 		to, _ = jsontext.AppendQuote(to, s) // AppendQuote fails only if s is not UTF-8

@@ -39,6 +39,7 @@ func (req *listRequest) serveDeletion() (p *problem) {
 		return p
 	}
 
+	// From here on the request is recorded even if it fails, because it may have deleted some keys.
 	var counts deletionCounts
 	defer func() { req.noteDeletion(counts.deleted, p != nil) }()
 
@@ -111,16 +112,16 @@ type deletionCounts struct {
 }
 
 // problem returns the error of a deletion of the given number of keys, or nil.
-func (c *deletionCounts) problem(keys int) *problem {
-	failed := fmt.Sprintf("%d of %d keys", c.unknown+c.unavailable+c.overloaded, keys)
+func (c *deletionCounts) problem(total int) *problem {
+	keys := fmt.Sprintf("%d of %d keys", c.unknown+c.unavailable+c.overloaded, total)
 	switch {
 	case c.unknown > 0:
-		return outcomeUnknown.with(failed + " may not have been deleted; retry the request")
+		return outcomeUnknown.with(keys + " may not have been deleted; retry the request")
 	case c.unavailable > 0:
-		return unavailable.with(failed + " were not deleted, because their partitions are unavailable; " +
+		return unavailable.with(keys + " were not deleted, because their partitions are unavailable; " +
 			"retry the request")
 	case c.overloaded > 0:
-		return overloaded.with(failed + " were not deleted, because a node is short of memory " +
+		return overloaded.with(keys + " were not deleted, because a node is short of memory " +
 			"or its disk is overloaded; retry the request after Retry-After")
 	}
 	return nil
@@ -133,10 +134,10 @@ func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout t
 		return deletionCounts{unavailable: len(items)}
 	}
 
-	f := g.requests.AcquireForwarder(0)
+	f := g.requests.AcquireForwarder(request.NoBody)
 	now := g.backend.Now()
 	defer f.Finish()
-	httpguard.AbortIfPaused(ctx)
+	httpguard.AbortIfPaused(ctx) // the deadline below would not count an earlier pause of the process
 
 	f.Operations = slices.Grow(f.Operations, len(items))
 	for i := range items {

@@ -42,8 +42,8 @@ func writePage(w *jsonWriter, page *listing.Page, after []byte) {
 	}
 	w.text("]")
 
-	writePrefixes(w, "common_prefixes", textPrefixes, true)
-	writePrefixes(w, "common_prefixes_base64", binaryPrefixes, false)
+	writePrefixes(w, "common_prefixes", textPrefixes, encodeAsText)
+	writePrefixes(w, "common_prefixes_base64", binaryPrefixes, encodeAsBase64)
 	if page.More {
 		w.members(newListNext(after))
 	}
@@ -51,7 +51,7 @@ func writePage(w *jsonWriter, page *listing.Page, after []byte) {
 }
 
 // writePrefixes writes a member with a list of common prefixes, unless the list is empty.
-func writePrefixes(w *jsonWriter, name string, prefixes [][]byte, asText bool) {
+func writePrefixes(w *jsonWriter, name string, prefixes [][]byte, encoding byteEncoding) {
 	if len(prefixes) == 0 {
 		return
 	}
@@ -59,7 +59,7 @@ func writePrefixes(w *jsonWriter, name string, prefixes [][]byte, asText bool) {
 	w.text(`,"` + name + `":[`)
 	for i, prefix := range prefixes {
 		w.separate(i)
-		w.buffer = appendEncoded(append(w.buffer, '"'), prefix, asText)
+		w.buffer = appendEncoded(append(w.buffer, '"'), prefix, encoding)
 		w.text(`"`)
 	}
 	w.text("]")
@@ -96,25 +96,31 @@ func writeLines(w *jsonWriter, page *listing.Page) {
 
 // writeItem writes the members that describe a key, without braces. It encodes them by hand, because a page contains
 // up to 10,000 items and encoding/json takes at least three times as long.
-func writeItem(w *jsonWriter, i *listing.Item) {
-	to := appendString(w.buffer, "key", i.Name, isPlain(i.Name) || utf8.Valid(i.Name))
+func writeItem(w *jsonWriter, item *listing.Item) {
+	keyEncoding := encodeAsBase64
+	if isPlain(item.Name) || utf8.Valid(item.Name) {
+		keyEncoding = encodeAsText
+	}
+	to := appendString(w.buffer, "key", item.Name, keyEncoding)
 
 	// An ETag brings its own quotes, each of which needs a backslash in front.
-	to = i.ETag.AppendTo(append(to, `,"etag":"\`...))
-	to = append(to[:len(to)-1], `\"","size":`...)
-	to = strconv.AppendInt(to, int64(i.Size), 10)
+	to = append(to, `,"etag":"\`...)
+	to = item.ETag.AppendTo(to)
+	to = to[:len(to)-1] // drop the closing quote, which is added again with its backslash
+	to = append(to, `\"","size":`...)
+	to = strconv.AppendInt(to, int64(item.Size), 10)
 
-	if i.Format != "" {
-		to = appendOptional(to, "content_type", i.Format.ContentType())
-		to = appendOptional(to, "content_encoding", i.Format.ContentEncoding())
+	if item.Format != "" {
+		to = appendOptional(to, "content_type", item.Format.ContentType())
+		to = appendOptional(to, "content_encoding", item.Format.ContentEncoding())
 	}
-	if i.HasTTL {
-		to = mapjson.Seconds(i.ExpiresIn).AppendJSON(append(to, `,"expires_in":`...))
+	if item.HasTTL {
+		to = mapjson.Seconds(item.ExpiresIn).AppendJSON(append(to, `,"expires_in":`...))
 	}
 	w.buffer = to
 
-	if i.Value != nil {
+	if item.Value != nil {
 		w.text(",")
-		w.value(i.Value)
+		w.value(item.Value)
 	}
 }

@@ -59,9 +59,9 @@ func queryValues(r *http.Request) (url.Values, *problem) {
 	}
 
 	for name, list := range values {
-		text, isBase64 := strings.CutSuffix(name, "_base64")
-		if len(list) > 1 || (isBase64 && values.Has(text)) {
-			return nil, badParameter.with("the query has " + quoteInput(text) + " more than once; send it once")
+		baseName, isBase64 := strings.CutSuffix(name, "_base64")
+		if len(list) > 1 || (isBase64 && values.Has(baseName)) {
+			return nil, badParameter.with("the query has " + quoteInput(baseName) + " more than once; send it once")
 		}
 	}
 	return values, nil
@@ -83,7 +83,7 @@ func parameterBytes(name, value string) ([]byte, *problem) {
 // timeout must not silently mean the default.
 func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p *problem) {
 	q.timeout = g.limits.DefaultTimeout
-	if r.URL.RawQuery == "" && method != request.MethodPatch {
+	if r.URL.RawQuery == "" && method != request.MethodPatch { // a PATCH requires a ttl
 		return q, nil
 	}
 
@@ -92,43 +92,9 @@ func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p
 		return q, p
 	}
 
-	for name, list := range values {
-		var err error
-		switch name {
-		case "timeout":
-			if q.timeout, err = parseTimeout(list[0], g.limits.MaxTimeout); err != nil {
-				return q, badTimeout.with(err.Error())
-			}
-		case "consistency":
-			q.stale = list[0] == "stale"
-			isValid := list[0] == "linearizable" || (q.stale && method == request.MethodGet)
-			if !isValid {
-				return q, badConsistency
-			}
-		case "ttl":
-			if method != request.MethodPut && method != request.MethodPatch {
-				return q, badTTL.with("ttl is only supported for PUT and PATCH; leave it out")
-			}
-			if q.ttl, err = parseTTL(list[0]); err != nil {
-				return q, badTTL.with(err.Error())
-			}
-		case "keep_ttl":
-			q.keepTTL = true
-			if method != request.MethodPut || list[0] != "true" || values.Has("ttl") {
-				return q, badTTL.with("keep_ttl can only be true, in a PUT without ttl")
-			}
-		case "wait":
-			if q.wait, err = parseWait(list[0]); err != nil {
-				return q, badTimeout.with(err.Error())
-			}
-		case "ignore":
-			q.ignoreTTL = list[0] == "ttl"
-			if !q.ignoreTTL {
-				return q, badParameter.with("ignore " + quoteInput(list[0]) + " is not supported; use ttl")
-			}
-		default:
-			return q, badParameter.withf("unknown query parameter %s; "+
-				"use timeout, consistency, ttl, keep_ttl, wait or ignore", quoteInput(name))
+	for name := range values {
+		if p = g.parseParameter(&q, name, values, method); p != nil {
+			return q, p
 		}
 	}
 
@@ -139,6 +105,49 @@ func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p
 		return q, badTTL.with("a PATCH changes the ttl of a value; add one such as ?ttl=30s, or ?ttl=none")
 	}
 	return q, nil
+}
+
+// parseParameter stores the named one of the values in q.
+func (g *Gateway) parseParameter(q *query, name string, values url.Values, method request.Method) *problem {
+	value := values.Get(name)
+	var err error
+	switch name {
+	case "timeout":
+		if q.timeout, err = parseTimeout(value, g.limits.MaxTimeout); err != nil {
+			return badTimeout.with(err.Error())
+		}
+	case "consistency":
+		q.stale = value == "stale"
+		isValid := value == "linearizable" || (q.stale && method == request.MethodGet)
+		if !isValid {
+			return badConsistency
+		}
+	case "ttl":
+		if method != request.MethodPut && method != request.MethodPatch {
+			return badTTL.with("ttl is only supported for PUT and PATCH; leave it out")
+		}
+		if q.ttl, err = parseTTL(value); err != nil {
+			return badTTL.with(err.Error())
+		}
+	case "keep_ttl":
+		q.keepTTL = true
+		if method != request.MethodPut || value != "true" || values.Has("ttl") {
+			return badTTL.with("keep_ttl can only be true, in a PUT without ttl")
+		}
+	case "wait":
+		if q.wait, err = parseWait(value); err != nil {
+			return badTimeout.with(err.Error())
+		}
+	case "ignore":
+		q.ignoreTTL = value == "ttl"
+		if !q.ignoreTTL {
+			return badParameter.with("ignore " + quoteInput(value) + " is not supported; use ttl")
+		}
+	default:
+		return badParameter.withf("unknown query parameter %s; "+
+			"use timeout, consistency, ttl, keep_ttl, wait or ignore", quoteInput(name))
+	}
+	return nil
 }
 
 // parseTTL parses a duration, or "none" for noTTL.
@@ -181,6 +190,7 @@ func checkWait(values url.Values, method request.Method) *problem {
 	case !values.Has("wait") && values.Has("ignore"):
 		return badParameter.with("ignore has no meaning without wait; leave it out")
 	case !values.Has("wait"):
+		return nil
 	case method != request.MethodGet:
 		return badParameter.with("wait is only supported for GET and HEAD; leave it out")
 	case values.Has("timeout"):
@@ -246,7 +256,7 @@ func parseFormat(h http.Header) (f entry.Format, p *problem) {
 		return f, badFormat.with("the value has several Content-Types; send one. Nothing was applied")
 	}
 
-	f, err := newFormat(strings.Join(types, ""), strings.Join(encodings, ", "))
+	f, err := newFormat(h.Get(headerContentType), strings.Join(encodings, ", "))
 	if err != nil {
 		return f, badFormat.with(err.Error() + ". Nothing was applied")
 	}

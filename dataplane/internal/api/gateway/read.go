@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"net/http"
 	"strconv"
 
@@ -26,18 +25,20 @@ func (g *Gateway) get(w http.ResponseWriter, r *http.Request) {
 	req := readRequest{keyRequest: g.newKeyRequest(w, r, request.MethodGet)}
 	q, p := req.parseHeader()
 	if p == nil && q.wait != noWait {
-		serveWait(req, q)
+		serveWait(req, q) // serveWait finishes the request
 		return
 	}
 
 	defer req.finish()
-	if p == nil {
-		p = req.awaitPartition(req.key)
+	if p != nil {
+		req.fail(p)
+		return
 	}
-	if p == nil {
-		p = req.read()
+	if p := req.awaitPartition(req.key); p != nil {
+		req.fail(p)
+		return
 	}
-	req.fail(p)
+	req.fail(req.read()) // fail ignores nil
 }
 
 // parseHeader parses the path, the query and the header fields, and authorizes the caller.
@@ -76,13 +77,14 @@ func (req *readRequest) count(resp *replica.Response) {
 	if req.outcome == request.OutcomeOK && req.r.Method != http.MethodHead {
 		size = len(resp.Value)
 	}
-	activity.Count(req.gateway.requests.Activity, req.key, req.operation(true, size))
+	const isRead = true
+	activity.Count(req.gateway.requests.Activity, req.key, req.operation(isRead, size))
 }
 
 // fetch reads the key from a replica. A large value takes two reads: the first returns only the size, and the second
 // returns the value once memory has been reserved for it.
 func (req *readRequest) fetch(resp *replica.Response) *problem {
-	f := req.gateway.requests.AcquireForwarder(0)
+	f := req.gateway.requests.AcquireForwarder(request.NoBody)
 	defer f.Finish()
 
 	f.KeyBuffer = append(f.KeyBuffer[:0], req.key...)
@@ -95,11 +97,18 @@ func (req *readRequest) fetch(resp *replica.Response) *problem {
 
 	req.trace.endPhase(phaseBody)
 	for {
-		if p := req.fetchOnce(f, resp); p != nil || !req.needsValue(resp) {
+		if p := req.fetchOnce(f, resp); p != nil {
 			return p
 		}
+		if !req.needsValue(resp) {
+			return nil
+		}
+
 		if !req.reserveResponse(resp.OmittedSize) {
-			return cmp.Or(lostPermission(req.r.Context()), overloaded)
+			if denial := lostPermission(req.r.Context()); denial != nil {
+				return denial
+			}
+			return overloaded
 		}
 		op.MaxValueSize = resp.OmittedSize
 	}
@@ -121,7 +130,10 @@ func (req *readRequest) fetchOnce(f *request.Forwarder, resp *replica.Response) 
 	}
 
 	forwarded, p := req.forward(f)
-	if p = cmp.Or(lostPermission(req.r.Context()), p); p != nil {
+	if denial := lostPermission(req.r.Context()); denial != nil { // the caller's role may change during the wait
+		return denial
+	}
+	if p != nil {
 		return p
 	}
 	*resp = *forwarded
@@ -168,8 +180,10 @@ func (req *readRequest) respond(resp *replica.Response) *problem {
 		return nil
 	}
 
+	// A large value may take so long to send that the caller loses its permission meanwhile.
 	if req.memory != nil {
-		defer req.stopWhenDenied(readPermission(req.key))()
+		endCheck := req.stopWhenDenied(readPermission(req.key))
+		defer endCheck()
 	}
 	req.writeBody(resp.Value)
 	return nil

@@ -30,11 +30,15 @@ func (e *exchange) reserveResponse(size int) bool {
 	e.w.expectLongWait()
 	memory := e.gateway.requests.ResponseMemory
 	if e.memory == nil {
-		e.memory = memory.Add(nil)
+		e.memory = memory.Add(nil) // the budget cannot abort the response before beginSending
 	}
 
-	more := min(int64(size), e.gateway.limits.ResponseMemory) - e.memory.Reserved()
-	return more <= 0 || memory.Reserve(e.r.Context(), e.memory, more)
+	wanted := min(int64(size), e.gateway.limits.ResponseMemory) // a larger reservation could never succeed
+	missing := wanted - e.memory.Reserved()
+	if missing <= 0 {
+		return true
+	}
+	return memory.Reserve(e.r.Context(), e.memory, missing)
 }
 
 // shrinkResponse reduces the response's reservation to at most size bytes.
@@ -61,7 +65,10 @@ func (e *exchange) reserveForDecoding(items int) bool {
 	if len(e.body.bytes) > budget.SmallBodySize {
 		size += len(e.body.bytes)
 	}
-	return size == 0 || e.reserveResponse(size)
+	if size == 0 {
+		return true
+	}
+	return e.reserveResponse(size)
 }
 
 // freeItems is how many checks and operations belong to the fixed cost of a connection.

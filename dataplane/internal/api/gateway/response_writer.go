@@ -81,9 +81,10 @@ func (w *responseWriter) Write(b []byte) (n int, err error) {
 
 	for {
 		err = w.within(w.timeout, func() error {
-			m, err := w.ResponseWriter.Write(b[n:min(len(b), n+writeChunkSize)])
-			n += m
-			return err
+			chunk := b[n:min(len(b), n+writeChunkSize)]
+			written, writeErr := w.ResponseWriter.Write(chunk)
+			n += written
+			return writeErr
 		})
 		if err != nil || n == len(b) {
 			return n, err
@@ -110,10 +111,11 @@ func (w *responseWriter) within(timeout time.Duration, write func() error) error
 	}
 
 	w.hasServerDeadline = false
-	if w.beginWrite(timeout) {
+	if hasTime := w.beginWrite(timeout); hasTime {
 		w.err = write()
 	}
-	if !w.endWrite() && w.err == nil {
+	endedInTime := w.endWrite()
+	if !endedInTime && w.err == nil {
 		w.err = os.ErrDeadlineExceeded
 	}
 	return w.err
@@ -170,7 +172,7 @@ func (w *responseWriter) endWithin(d time.Duration) {
 // endAt limits the write in progress, and all later writes. The caller holds mu.
 func (w *responseWriter) endAt(t time.Time) {
 	w.endsAt = earlier(w.endsAt, t)
-	if t.Before(w.deadline) {
+	if t.Before(w.deadline) { // never true between writes, because noDeadline is the zero time
 		w.deadline = t
 		w.setDeadline(t)
 	}

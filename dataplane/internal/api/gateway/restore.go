@@ -42,25 +42,27 @@ func (e *exchange) checkRestore(m *partition.Map) *problem {
 	case !m.Restore.Admits(id):
 		return notRestoring
 	}
+
+	// The request belongs to the running restore.
 	return denied(e.session().Check(func(c *access.Caller) error { return c.CheckCapability(access.Admin) }))
 }
 
 // EndWatchesForRestore ends the open watches, whose clients must not see a partially restored backup.
 func (g *Gateway) EndWatchesForRestore() { g.watches.endOpen(endOf(restoring)) }
 
-// splitResult unpacks the value of a Remember operation, which consists of an idempotency ID, a fingerprint, and the
-// result for the replica to store.
-func splitResult(op *replica.Operation) error {
+// unpackIdempotencyRecord splits the value of a Remember operation, with which a restore brings back an idempotency
+// record. The value consists of an ID, a fingerprint, and the result for the replica to store.
+func unpackIdempotencyRecord(op *replica.Operation) error {
 	var record entry.Idempotency
-	size := len(record.ID) + len(record.Fingerprint)
+	headerSize := len(record.ID) + len(record.Fingerprint)
 	maxTTL := time.Duration(entry.IdempotencyRetention) * time.Millisecond
-	if len(op.Value) <= size || op.TTL <= 0 || op.TTL > maxTTL {
+	if len(op.Value) <= headerSize || op.TTL <= 0 || op.TTL > maxTTL {
 		return errors.New("a remember needs a result from a backup, and a ttl of at most 10m")
 	}
 
 	copy(record.ID[:], op.Value)
 	copy(record.Fingerprint[:], op.Value[len(record.ID):])
 	op.Idempotency = &record
-	op.Value = op.Value[size:]
+	op.Value = op.Value[headerSize:]
 	return nil
 }

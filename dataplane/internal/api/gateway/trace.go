@@ -98,10 +98,14 @@ func (t *trace) routeText(self partition.NodeID, role []string, resp *replica.Re
 		text = fmt.Sprintf("%s (%s)", self, role[0])
 	}
 
-	separator := " > "
 	isStored := resp.Outcome == replica.Done && resp.Result.Sequence != 0
+	if !isStored {
+		return text
+	}
+
+	separator := " > "
 	for _, r := range t.replicas {
-		if isStored && r.Node != t.target {
+		if r.Node != t.target {
 			text = text + separator + string(r.Node)
 			separator = ", "
 		}
@@ -113,7 +117,8 @@ func (t *trace) routeText(self partition.NodeID, role []string, resp *replica.Re
 const maxRoutePartitions = 8
 
 // transactionRoute returns the primaries of a transaction across partitions, as in
-// "n4 (driver) > n2 (partition-3), n1 (partition-9)". The home is the last one, if the transaction has reached it.
+// "n4 (driver) > n2 (partition-3), n1 (partition-9)". A long list is shortened in the middle, because its last
+// partition is usually the home, which decides whether the transaction commits.
 func (t *trace) transactionRoute(self partition.NodeID) string {
 	var parts []string
 	for _, id := range slices.Sorted(maps.Keys(t.targets)) {

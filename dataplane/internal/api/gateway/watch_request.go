@@ -33,91 +33,100 @@ type watchBody struct {
 
 // parse parses a request for a watch. The cursor stays a string, because only a node with a map can parse it.
 func (s *stream) parse() (q watch.Request, p *problem) {
-	var w watchBody
+	var params watchBody
 	invalid := badParameter
 	if s.r.Method == http.MethodPost {
 		invalid = badBody
-		w, p = s.parseBody()
+		params, p = s.parseBody()
 	} else {
-		w, p = parseWatchQuery(s.r)
+		params, p = parseWatchQuery(s.r)
 	}
 	if p != nil {
 		return q, p
 	}
 
-	if q.Target, p = w.target(invalid); p != nil {
+	if q.Target, p = params.target(invalid); p != nil {
 		return q, p
 	}
-	if !isCursorText(w.Cursor) { // the stream may send the cursor back before the node can parse it
+	if !isCursorText(params.Cursor) { // the stream may send the cursor back before the node can parse it
 		return q, badCursor
 	}
 
-	q.Values = w.Values
-	q.Initial = w.Initial
-	s.values = w.Values
-	s.position = w.Cursor
+	q.Values = params.Values
+	q.Initial = params.Initial
+	s.values = params.Values
+	s.position = params.Cursor
 	return q, nil
 }
 
 // parseWatchQuery parses the query of a GET.
-func parseWatchQuery(r *http.Request) (w watchBody, p *problem) {
+func parseWatchQuery(r *http.Request) (params watchBody, p *problem) {
 	values, p := queryValues(r)
 	if p != nil {
-		return w, p
+		return params, p
 	}
 
 	for name, list := range values {
-		switch value := list[0]; {
-		case name == "prefix":
-			w.Prefix = new(jsonText(value))
-		case name == "key":
-			w.Key = new(jsonText(value))
-		case name == "prefix_base64" || name == "key_base64":
-			decoded, p := parameterBytes(name, value)
-			if p != nil {
-				return w, p
-			}
-			if name == "key_base64" {
-				w.KeyBase64 = &decoded
-			} else {
-				w.PrefixBase64 = &decoded
-			}
-		case name == "values" && (value == "true" || value == "false"):
-			w.Values = value == "true"
-		case name == "initial" && (value == "true" || value == "false"):
-			w.Initial = value == "true"
-		case name == "ignore":
-			w.Ignore = &value
-		default:
-			return w, badParameter.withf("the query parameter %s is not supported; use prefix, key, values=true, "+
-				"initial=true and ignore=ttl, and send a cursor as Last-Event-ID", quoteInput(name+"="+value))
+		if p := params.setParameter(name, list[0]); p != nil {
+			return params, p
 		}
 	}
 
 	switch ids := r.Header[headerLastEventID]; {
 	case len(ids) > 1:
-		return w, badCursor.with("the request has several Last-Event-ID headers; send one")
+		return params, badCursor.with("the request has several Last-Event-ID headers; send one")
 	case len(ids) == 1:
-		w.Cursor = strings.TrimSpace(ids[0])
+		params.Cursor = strings.TrimSpace(ids[0])
 	}
-	return w, nil
+	return params, nil
+}
+
+// setParameter stores a query parameter in the member of the same name.
+func (b *watchBody) setParameter(name, value string) *problem {
+	isBool := value == "true" || value == "false"
+	switch {
+	case name == "prefix":
+		b.Prefix = new(jsonText(value))
+	case name == "key":
+		b.Key = new(jsonText(value))
+	case name == "prefix_base64" || name == "key_base64":
+		decoded, p := parameterBytes(name, value)
+		if p != nil {
+			return p
+		}
+		if name == "key_base64" {
+			b.KeyBase64 = &decoded
+		} else {
+			b.PrefixBase64 = &decoded
+		}
+	case name == "values" && isBool:
+		b.Values = value == "true"
+	case name == "initial" && isBool:
+		b.Initial = value == "true"
+	case name == "ignore":
+		b.Ignore = &value
+	default:
+		return badParameter.withf("the query parameter %s is not supported; use prefix, key, values=true, "+
+			"initial=true and ignore=ttl, and send a cursor as Last-Event-ID", quoteInput(name+"="+value))
+	}
+	return nil
 }
 
 // parseBody reads and parses the body of a POST.
-func (s *stream) parseBody() (w watchBody, p *problem) {
+func (s *stream) parseBody() (params watchBody, p *problem) {
 	if s.r.URL.RawQuery != "" {
-		return w, badParameter.with("a POST takes no query; send everything in the body")
+		return params, badParameter.with("a POST takes no query; send everything in the body")
 	}
 	if p = checkJSONType(s.r); p != nil {
-		return w, p
+		return params, p
 	}
 
 	defer s.releaseBody()
 	if p = s.readBody(maxWatchBytes); p != nil {
-		return w, p
+		return params, p
 	}
-	p = decodeJSON(s.body.bytes, &w)
-	return w, p
+	p = decodeJSON(s.body.bytes, &params)
+	return params, p
 }
 
 // isCursorText reports whether text consists only of characters that can occur in a cursor.
@@ -127,19 +136,15 @@ func isCursorText(text string) bool {
 }
 
 // target returns what to watch. invalid is the problem for a wrong parameter or member.
-func (w *watchBody) target(invalid *problem) (t watch.Target, p *problem) {
+func (b *watchBody) target(invalid *problem) (t watch.Target, p *problem) {
 	given := 0
-	set := func(text *[]byte, isKey bool) {
+	for _, text := range []*[]byte{(*[]byte)(b.Prefix), b.PrefixBase64, (*[]byte)(b.Key), b.KeyBase64} {
 		if text != nil {
 			given++
 			t.Text = string(*text)
-			t.IsKey = isKey
 		}
 	}
-	set((*[]byte)(w.Prefix), false)
-	set(w.PrefixBase64, false)
-	set((*[]byte)(w.Key), true)
-	set(w.KeyBase64, true)
+	t.IsKey = b.Key != nil || b.KeyBase64 != nil
 
 	switch {
 	case given != 1:
@@ -149,10 +154,10 @@ func (w *watchBody) target(invalid *problem) (t watch.Target, p *problem) {
 		return t, emptyKey.with("the key is empty; use 1 to 1024 bytes")
 	case len(t.Text) > request.MaxKeySize:
 		return t, keyTooLong.with("the key or prefix is too long; the limit is 1024 bytes")
-	case w.Ignore != nil && *w.Ignore != "ttl":
-		return t, invalid.with("ignore " + quoteInput(*w.Ignore) + " is not supported; use ttl")
+	case b.Ignore != nil && *b.Ignore != "ttl":
+		return t, invalid.with("ignore " + quoteInput(*b.Ignore) + " is not supported; use ttl")
 	}
 
-	t.IgnoreTTL = w.Ignore != nil
+	t.IgnoreTTL = b.Ignore != nil
 	return t, nil
 }
