@@ -82,7 +82,7 @@ func (c Capability) IsValid() bool { return int(c) < len(capabilityNames) }
 
 // includes reports whether c allows everything that needed allows.
 func (c Capability) includes(needed Capability) bool {
-	outranks := needed < c && c < Admin
+	outranks := needed < c && c < Admin // Backup comes after Admin, but includes nothing else
 	return c == needed || c == Admin || outranks
 }
 

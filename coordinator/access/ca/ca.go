@@ -83,7 +83,7 @@ func (a *CA) KeyPEM() ([]byte, error) { return encodeKey(a.key) }
 
 // IsIn reports whether the content of a ca.crt includes this CA.
 func (a *CA) IsIn(text []byte) bool {
-	return findKey(text, a.certificate.RawSubjectPublicKeyInfo) != nil
+	return findCertificate(text, a.certificate.RawSubjectPublicKeyInfo) != nil
 }
 
 // Issue returns a new certificate and its key, both in PEM format. hosts are the host names and IP
@@ -94,7 +94,28 @@ func (a *CA) Issue(
 	if err := identity.Validate(); err != nil {
 		return nil, nil, err
 	}
+	template, err := a.leafTemplate(identity, hosts, lifetime)
+	if err != nil {
+		return nil, nil, err
+	}
 
+	privateKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	issued, err := sign(template, a.certificate, privateKey.Public(), a.key)
+	if err != nil {
+		return nil, nil, err
+	}
+	key, err = encodeKey(privateKey)
+	if err != nil {
+		return nil, nil, err
+	}
+	return encodeCertificate(issued), key, nil
+}
+
+// leafTemplate returns the unsigned certificate of a process or a client.
+func (a *CA) leafTemplate(identity certs.Identity, hosts []string, lifetime time.Duration) (*x509.Certificate, error) {
 	role := string(identity.Role)
 	subject := pkix.Name{Organization: []string{organization}, CommonName: role + " " + identity.Name}
 	template := newTemplate(subject, lifetime)
@@ -111,23 +132,10 @@ func (a *CA) Issue(
 	}
 	for _, host := range hosts {
 		if err := addHost(template, host); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
-
-	secret, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, nil, err
-	}
-	issued, err := sign(template, a.certificate, secret.Public(), a.key)
-	if err != nil {
-		return nil, nil, err
-	}
-	key, err = encodeKey(secret)
-	if err != nil {
-		return nil, nil, err
-	}
-	return encodeCertificate(issued), key, nil
+	return template, nil
 }
 
 // addHost adds a host name or an IP address to a certificate's alternative names, unless it is already listed.
@@ -165,7 +173,8 @@ func newTemplate(subject pkix.Name, lifetime time.Duration) *x509.Certificate {
 func newSerial() *big.Int {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // Read never fails
-	b[0] = b[0]&0x7f | 1
+	b[0] &= 0x7f           // DER would spend another byte on a number whose highest bit is set
+	b[0] |= 1              // the number must not be zero
 	return new(big.Int).SetBytes(b[:])
 }
 

@@ -70,20 +70,24 @@ func Open(keyFile string, dirs ...string) (*CA, error) {
 		return nil, fmt.Errorf("%s: %w", keyFile, err)
 	}
 
-	for _, dir := range append([]string{filepath.Dir(keyFile)}, dirs...) {
-		text, err := os.ReadFile(filepath.Join(dir, certs.CAFile))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	searched := append([]string{filepath.Dir(keyFile)}, dirs...)
+	for _, dir := range searched {
+		certificates, err := os.ReadFile(filepath.Join(dir, certs.CAFile))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
 			return nil, err
 		}
-		if certificate := findKey(text, public); certificate != nil {
+		if certificate := findCertificate(certificates, public); certificate != nil {
 			return &CA{certificate: certificate, key: key}, nil
 		}
 	}
 	return nil, fmt.Errorf("%s contains no certificate for the key %s", certificateBeside(keyFile), keyFile)
 }
 
-// findKey returns the certificate of a public key from a PEM file, or nil.
-func findKey(text, public []byte) *x509.Certificate {
+// findCertificate returns the certificate of a public key from a PEM file, or nil.
+func findCertificate(text, public []byte) *x509.Certificate {
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil && bytes.Equal(c.RawSubjectPublicKeyInfo, public) {
 			return c
@@ -113,21 +117,29 @@ func (a *CA) Write(
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
+	if err := a.ensureCAFile(dir); err != nil {
+		return "", err
+	}
 
+	keyErr := writeFile(filepath.Join(dir, keyName), key)
+	certificateErr := writeFile(path, certificate)
+	return path, errors.Join(keyErr, certificateErr)
+}
+
+// ensureCAFile creates ca.crt in a directory, or checks that the existing file includes this CA.
+func (a *CA) ensureCAFile(dir string) error {
 	caFile := filepath.Join(dir, certs.CAFile)
 	text, err := os.ReadFile(caFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		err = writeFile(caFile, a.CertificatePEM())
-	case err == nil && !a.IsIn(text):
-		err = fmt.Errorf("%s does not contain the CA that signs the new certificate: "+
+		return writeFile(caFile, a.CertificatePEM())
+	case err != nil:
+		return err
+	case !a.IsIn(text):
+		return fmt.Errorf("%s does not contain the CA that signs the new certificate: "+
 			"add its certificate to the file first", caFile)
 	}
-	if err != nil {
-		return "", err
-	}
-
-	return path, errors.Join(writeFile(filepath.Join(dir, keyName), key), writeFile(path, certificate))
+	return nil
 }
 
 // writeFile atomically replaces a file with one that only its owner can read.

@@ -12,10 +12,10 @@ import (
 // with one line at a time, and never concurrently.
 type auditFile struct {
 	io.WriteCloser
-	log     *slog.Logger
-	onError func() // onError counts a lost line, and may be nil
-	errors  rate.Sometimes
-	isTorn  bool // the file ends in the middle of a line
+	log      *slog.Logger
+	onError  func() // onError counts a lost line, and may be nil
+	logLimit rate.Sometimes
+	isTorn   bool // the file ends in the middle of a line
 }
 
 func newAuditFile(f io.WriteCloser, server *Server) *auditFile {
@@ -23,7 +23,7 @@ func newAuditFile(f io.WriteCloser, server *Server) *auditFile {
 		WriteCloser: f,
 		log:         server.Logger,
 		onError:     server.OnAuditError,
-		errors:      rate.Sometimes{Interval: time.Minute},
+		logLimit:    rate.Sometimes{Interval: time.Minute},
 	}
 }
 
@@ -39,13 +39,18 @@ func (f *auditFile) Write(line []byte) (int, error) {
 	if n > 0 {
 		f.isTorn = text[n-1] != '\n'
 	}
-	if err == nil {
-		return len(line), nil
+	if err != nil {
+		f.reportLostLine(err)
+		return 0, err
 	}
+	return len(line), nil
+}
 
-	f.errors.Do(func() { f.log.Error("writing the audit log failed; lines are lost until it works again", "err", err) })
+func (f *auditFile) reportLostLine(err error) {
+	f.logLimit.Do(func() {
+		f.log.Error("writing the audit log failed; lines are lost until it works again", "err", err)
+	})
 	if f.onError != nil {
 		f.onError()
 	}
-	return 0, err
 }

@@ -31,7 +31,7 @@ func IsRelayed(r *http.Request) bool { return r.Header[relayHeader] != nil }
 // MarkRelayed marks the outgoing request out as the relayed copy of the incoming request in.
 func (a *Authorizer) MarkRelayed(in, out *http.Request) {
 	address := in.RemoteAddr
-	if a != nil {
+	if a != nil { // a server without authorization has no Authorizer
 		address = a.callerAddr(in)
 	}
 	out.Header.Set(relayHeader, address)
