@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/netip"
 	"runtime"
 	"slices"
 	"strconv"
@@ -105,8 +104,7 @@ type Config struct {
 	// node. A replica that misses more needs a snapshot.
 	WALRetention int64
 	// LearnerMemory limits the logs in memory, in bytes. Above the limit the node pauses the learners
-	// that keep entries in memory. Default: three times the larger of the two limits above, at least
-	// 192 MiB.
+	// that keep entries in memory. Default: three times MemtableSize, at least 192 MiB.
 	LearnerMemory int64
 	// InboxBytes limits the operations that wait for one executor, in bytes. Operations above the
 	// limit are rejected before they are logged.
@@ -249,23 +247,31 @@ func defaultExecutors(cpus int) int {
 // sharedSettings returns the flags that holdfast status compares between nodes. It leaves out addresses, and the sizes
 // and rates that depend on the machine.
 func (c *Config) sharedSettings() map[string]string {
-	presence := map[bool]string{true: "set", false: "not set"}
 	origins := strings.Join(slices.Sorted(slices.Values(c.AllowedOrigins)), ",")
 	return map[string]string{
-		"zone":                   presence[c.Zone != ""],
-		"redis-addr":             presence[c.RedisAddr != ""],
-		"redis-disable-flush":    presence[c.Redis.DisableFlush],
-		"redis-atomic-multi-key": presence[c.Redis.AtomicMultiKey],
+		"zone":                   describePresence(c.Zone != ""),
+		"redis-addr":             describePresence(c.RedisAddr != ""),
+		"redis-disable-flush":    describePresence(c.Redis.DisableFlush),
+		"redis-atomic-multi-key": describePresence(c.Redis.AtomicMultiKey),
 		"redis-max-keys":         strconv.Itoa(c.Redis.MaxKeys),
 		"redis-timeout":          c.Redis.Timeout.String(),
 		"http-idle-timeout":      c.Limits.IdleTimeout.String(),
-		"allowed-origins":        cmp.Or(origins, presence[false]),
-		"audit-log":              presence[c.Authorization.AuditLog != ""],
-		"trusted-proxies":        presence[len(c.Authorization.TrustedProxies) > 0],
+		"allowed-origins":        cmp.Or(origins, notSet),
+		"audit-log":              describePresence(c.Authorization.AuditLog != ""),
+		"trusted-proxies":        describePresence(len(c.Authorization.TrustedProxies) > 0),
 		"rbac-policy-timeout":    c.Authorization.PolicyTimeout.String(),
 		"hash-check-interval":    c.Timings.HashCheckInterval.String(),
 		"slow-replica-after":     max(0, c.Timings.SlowReplicaAfter).String(),
 	}
+}
+
+const notSet = "not set"
+
+func describePresence(isSet bool) string {
+	if isSet {
+		return "set"
+	}
+	return notSet
 }
 
 func setDefault[T comparable](field *T, value T) {
@@ -333,7 +339,8 @@ func (c Config) Validate() error {
 	errorIf(c.Executors < 1 || c.Executors > replica.ExecutorGroups,
 		"executors: got %d, want 1 to %d", c.Executors, replica.ExecutorGroups)
 
-	errorIf(c.Timings.Promise*9 < c.Timings.Lease*11, // clock rates may differ by 10 %
+	// A promise must outlast the lease even if its clock runs 10 % fast and the primary's clock 10 % slow.
+	errorIf(c.Timings.Promise*9 < c.Timings.Lease*11,
 		"timings: got a promise of %v, want at least 11/9 of the lease of %v", c.Timings.Promise, c.Timings.Lease)
 	errorIf(c.Timings.BeaconInterval <= 0 || c.Timings.BeaconInterval*2 > c.Timings.Lease,
 		"timings: got a beacon interval of %v, want at most half of the lease of %v",
@@ -355,71 +362,4 @@ func (c *Config) checkSecurity() error {
 		exposed = append(exposed, c.PeerAddr, c.AdvertisePeerAddr)
 	}
 	return transport.CheckExposure(c.Certificates, c.Insecure, exposed...)
-}
-
-// ErrAdvertise means that other processes cannot connect to an address, because it names no host.
-var ErrAdvertise = errors.New("cannot be advertised")
-
-// checkAddress checks that addr is a host and a port.
-func checkAddress(addr string) error {
-	_, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return fmt.Errorf("address %q: want host:port", addr)
-	}
-	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-		return fmt.Errorf("address %q: port %q is not a number up to 65535", addr, port)
-	}
-	return nil
-}
-
-// checkAdvertised checks a listen address and its advertised address. An error names the flag of the
-// wrong address.
-func checkAdvertised(listenFlag, listen, advertiseFlag, advertise string) error {
-	if err := checkAddress(listen); err != nil {
-		return fmt.Errorf("%s: %w", listenFlag, err)
-	}
-	if advertise == "" {
-		if isUnspecified(listen) {
-			return fmt.Errorf("%s: %s listens on every address, which %w; set --%s to an address that others can reach",
-				listenFlag, listen, ErrAdvertise, advertiseFlag)
-		}
-		return nil
-	}
-
-	if err := checkAddress(advertise); err != nil {
-		return fmt.Errorf("%s: %w", advertiseFlag, err)
-	}
-	if isUnspecified(advertise) {
-		return fmt.Errorf("%s: %s %w; want an address that others can reach", advertiseFlag, advertise, ErrAdvertise)
-	}
-	return nil
-}
-
-// isUnspecified reports whether an address names no host: "", 0.0.0.0 or ::.
-func isUnspecified(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil || host == "" {
-		return true
-	}
-	ip, err := netip.ParseAddr(host)
-	return err == nil && ip.Unmap().IsUnspecified()
-}
-
-// advertisedAddr returns the address that others connect to: advertise, or listen if it is empty.
-// Port 0 is replaced by the port of bound, the listener's actual address.
-func advertisedAddr(listen, advertise, bound string) (string, error) {
-	if advertise == "" {
-		advertise = listen
-	}
-	host, port, err := net.SplitHostPort(advertise)
-	if err != nil {
-		return "", fmt.Errorf("advertised address %q: %w", advertise, err)
-	}
-
-	if port == "0" {
-		if _, port, err = net.SplitHostPort(bound); err != nil {
-			return "", fmt.Errorf("bound address %q: %w", bound, err)
-		}
-	}
-	return net.JoinHostPort(host, port), nil
 }

@@ -34,21 +34,27 @@ func (b backend) Isolated() error {
 
 // detectIsolation keeps DataNode.isolated up to date, until the node is fenced or closes.
 func (n *DataNode) detectIsolation() {
-	failed := 0
-	for next := time.Now(); wait.Sleep(n.fence.ctx, time.Until(next)); {
-		next = time.Now().Add(isolationInterval)
-		failed++
-		if m := n.cluster.Map(); !m.Placed() || n.canServeAny(m) {
-			failed = 0
+	failedChecks := 0
+	nextCheck := time.Now()
+	for wait.Sleep(n.fence.ctx, time.Until(nextCheck)) {
+		nextCheck = time.Now().Add(isolationInterval)
+		if m := n.cluster.Map(); m.Placed() && !n.canServeAny(m) {
+			failedChecks++
+		} else {
+			failedChecks = 0
 		}
+		n.setIsolated(failedChecks >= isolationChecks)
+	}
+}
 
-		isIsolated := failed >= isolationChecks
-		switch wasIsolated := n.isolated.Swap(isIsolated); {
-		case isIsolated && !wasIsolated:
-			n.cfg.Logger.Warn("node is isolated: it can serve no partition; /readyz and PING fail until it can")
-		case wasIsolated && !isIsolated:
-			n.cfg.Logger.Info("node is no longer isolated")
-		}
+// setIsolated stores whether the node is isolated, and logs a change.
+func (n *DataNode) setIsolated(isIsolated bool) {
+	wasIsolated := n.isolated.Swap(isIsolated)
+	switch {
+	case isIsolated && !wasIsolated:
+		n.cfg.Logger.Warn("node is isolated: it can serve no partition; /readyz and PING fail until it can")
+	case wasIsolated && !isIsolated:
+		n.cfg.Logger.Info("node is no longer isolated")
 	}
 }
 
@@ -57,8 +63,9 @@ func (n *DataNode) canServeAny(m *partition.Map) bool {
 	return n.published.MayReadAny(n.cfg.Clock()) || n.hasStrandedPrimary(m) || n.reachesServingPrimary(m)
 }
 
-// hasStrandedPrimary reports whether this node has a stranded primary with a lease. Such a primary serves backups and
-// reads of clean keys, but only through its executor, so its view does not show the lease.
+// hasStrandedPrimary reports whether this node has a primary that holds a lease, but cannot finish its takeover because
+// too few replicas are in sync. It still serves backups and reads of keys without pending writes. It does so only
+// through its executor, so its published view does not show the lease.
 func (n *DataNode) hasStrandedPrimary(m *partition.Map) bool {
 	for i := range m.Partitions {
 		p := &m.Partitions[i]

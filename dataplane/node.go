@@ -122,6 +122,16 @@ func (n *DataNode) Done() <-chan struct{} { return n.failed.Done() }
 // coordinators reject the node.
 func (n *DataNode) Err() error { return context.Cause(n.failed) }
 
+// hasStarted reports whether startReplicas has succeeded. Unlike ready, it stays true when the node closes.
+func (n *DataNode) hasStarted() bool {
+	select {
+	case <-n.started:
+		return true
+	default:
+		return false
+	}
+}
+
 // fail ends the node's service permanently. It does not block.
 func (n *DataNode) fail(err error) {
 	n.failOnce.Do(func() {
@@ -135,12 +145,36 @@ func (n *DataNode) fail(err error) {
 	})
 }
 
+// start is Start with a replaceable way to join the cluster, for tests.
 func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 	c = c.WithDefaults()
 	if err := c.Validate(); err != nil {
 		return nil, fmt.Errorf("node configuration: %w", err)
 	}
 
+	n := newDataNode(c)
+	defer n.endJoinWait()
+
+	steps := []func(context.Context) error{
+		n.registerMetrics,
+		n.openStorage,
+		n.listen, // the node listens before it joins, because it registers its actual ports
+		n.startRequestService,
+		n.serveHTTP,
+		n.serveRedis,
+		func(ctx context.Context) error { return n.join(ctx, join) },
+		n.startReplicas,
+	}
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return nil, errors.Join(fmt.Errorf("start node %s: %w", c.NodeID, err), n.Close())
+		}
+	}
+	return n, nil
+}
+
+// newDataNode returns a node that has opened neither its data directory nor any port.
+func newDataNode(c Config) *DataNode {
 	n := &DataNode{
 		cfg:        c,
 		cluster:    &clusterState{hasMap: make(chan struct{})},
@@ -158,33 +192,22 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 	n.failed, n.setFailed = context.WithCancelCause(context.Background())
 	n.fence.ctx, n.fence.cancel = context.WithCancel(n.ctx)
 	n.joinWait, n.endJoinWait = context.WithTimeout(n.fence.ctx, joinTimeout)
-	defer n.endJoinWait()
-
-	for _, step := range []func(context.Context) error{
-		n.openStorage,
-		n.listen, // the node listens before it joins, because it registers its actual ports
-		n.startRequestService,
-		n.serveHTTP,
-		n.serveRedis,
-		func(ctx context.Context) error { return n.join(ctx, join) },
-		n.startReplicas,
-	} {
-		if err := step(ctx); err != nil {
-			return nil, errors.Join(fmt.Errorf("start node %s: %w", c.NodeID, err), n.Close())
-		}
-	}
-	return n, nil
+	return n
 }
 
-// openStorage opens the data directory, and recovers its replicas.
-func (n *DataNode) openStorage(context.Context) error {
+// registerMetrics registers the node's counters. It creates the backup scheduler, which registers its own.
+func (n *DataNode) registerMetrics(context.Context) error {
 	n.metrics = metrics.NewCounters(n.registry, replica.MessageKindNames())
 	n.backups = backup.NewScheduler(n.cfg.OpenRepository, backupSource{backend{n}}, n.cfg.Logger, n.registry)
 	n.backups.BufferBytes = int(n.cfg.MemtableSize / 8)
 	if err := n.registry.Err(); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
+	return nil
+}
 
+// openStorage opens the data directory, and recovers its replicas.
+func (n *DataNode) openStorage(context.Context) error {
 	n.history = history.NewLog(n.cfg.WatchHistory)
 	datadir.Restrict(n.cfg.DataDir, n.cfg.Logger)
 	engine, err := storage.Open(storage.Options{

@@ -54,15 +54,18 @@ func (l *noticeLog) add(now replica.Time, notice mapclient.Notice) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.list = append(l.list, timedNotice{notice, now})
-	l.list = slices.Delete(l.list, 0, max(0, len(l.list)-mapclient.MaxNotices))
+	if len(l.list) > mapclient.MaxNotices {
+		l.list = slices.Delete(l.list, 0, 1)
+	}
 }
 
+// recent returns the notices that are younger than noticeLifetime.
 func (l *noticeLog) recent(now replica.Time) (list []mapclient.Notice) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, one := range l.list {
-		if now.Sub(one.at) < noticeLifetime {
-			list = append(list, one.notice)
+	for _, logged := range l.list {
+		if now.Sub(logged.at) < noticeLifetime {
+			list = append(list, logged.notice)
 		}
 	}
 	return list

@@ -1,7 +1,6 @@
 package dataplane
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -73,7 +72,10 @@ func (b backend) Ready() error {
 	if err := b.cluster.client().Err(); err != nil {
 		return fmt.Errorf("waiting for the coordinators: %w", err)
 	}
-	return cmp.Or(b.catchUp.check(m, b.cfg.NodeID, b.serves), b.Isolated())
+	if err := b.catchUp.check(m, b.cfg.NodeID, b.serves); err != nil {
+		return err
+	}
+	return b.Isolated()
 }
 
 // InSync implements gateway.Backend.
@@ -118,7 +120,8 @@ func (c *catchUp) begin(m *partition.Map, self partition.NodeID) {
 	}
 }
 
-// check returns an error while a partition is pending, and while the node is being removed.
+// check drops the partitions that are done. It returns an error while others are pending, and while the node is being
+// removed.
 func (c *catchUp) check(m *partition.Map, self partition.NodeID, serves func(*partition.Configuration) bool) error {
 	if node, ok := m.Node(self); !ok || node.Membership == partition.Removing {
 		return errRemoving
@@ -148,28 +151,25 @@ func (c *catchUp) check(m *partition.Map, self partition.NodeID, serves func(*pa
 func checkRedundancy(
 	m *partition.Map, self partition.NodeID, suspected []partition.NodeID, serves func(*partition.Configuration) bool,
 ) error {
-	possible := min(m.Settings.ReplicationFactor, m.ActiveNodes())
-	behind := 0
-	endangered := 0
-	wanted := 0
+	mostReplicas := min(m.Settings.ReplicationFactor, m.ActiveNodes())
+	behind := 0      // the partitions that this node should serve, but does not
+	endangered := 0  // the partitions that cannot spare another node
+	highestWant := 0 // the most in-sync replicas that one of the latter should have
 	for i := range m.Partitions {
 		p := &m.Partitions[i]
-		live := 0
-		for _, r := range p.Replicas {
-			if !slices.Contains(suspected, r.Node) {
-				live++
-			}
-		}
-
 		isMissing := p.IsLearner(self) && len(p.Replicas) < m.Settings.ReplicationFactor
 		if isMissing || (p.InSync(self) && !serves(p)) {
 			behind++
 		}
 
-		want := max(p.MinInSync, min(p.MinInSync+1, possible))
-		if live < want || p.Primary == "" || slices.Contains(suspected, p.Primary) {
+		want := p.MinInSync
+		if want < mostReplicas {
+			want++ // one to spare
+		}
+		lacksPrimary := p.Primary == "" || slices.Contains(suspected, p.Primary)
+		if lacksPrimary || countLive(p.Replicas, suspected) < want {
 			endangered++
-			wanted = max(wanted, want)
+			highestWant = max(highestWant, want)
 		}
 	}
 
@@ -178,7 +178,17 @@ func checkRedundancy(
 		return fmt.Errorf("%d partitions of this node are not in sync", behind)
 	case endangered > 0:
 		return fmt.Errorf("%d partitions of the cluster have no primary, or fewer than %d replicas in sync; "+
-			"stopping another node could interrupt writes", endangered, wanted)
+			"stopping another node could interrupt writes", endangered, highestWant)
 	}
 	return nil
+}
+
+// countLive counts the replicas whose nodes the coordinators do not suspect.
+func countLive(replicas []partition.Replica, suspected []partition.NodeID) (live int) {
+	for _, r := range replicas {
+		if !slices.Contains(suspected, r.Node) {
+			live++
+		}
+	}
+	return live
 }

@@ -42,39 +42,46 @@ func (n *DataNode) RedisClusterAddr() string { return n.redis.clusterAddr }
 // setRedisDefaults derives the addresses of the cluster port. It leaves errors to checkRedis.
 func (c *Config) setRedisDefaults() {
 	c.Redis = c.Redis.WithDefaults()
-	host, text, _ := net.SplitHostPort(c.RedisAddr)
-	port, err := strconv.ParseUint(text, 10, 16)
+	host, portText, _ := net.SplitHostPort(c.RedisAddr)
+	port, err := strconv.ParseUint(portText, 10, 16)
 	if err != nil {
 		return
 	}
 
-	if port != 0 {
+	if port != 0 { // if the first port is chosen freely, so is the second
 		port += RedisClusterPortOffset
 	}
 	if port <= math.MaxUint16 {
 		setDefault(&c.RedisClusterAddr, net.JoinHostPort(host, strconv.FormatUint(port, 10)))
 	}
+	c.setAdvertisedRedisDefault()
+}
 
+// setAdvertisedRedisDefault derives the address that clients of Redis Cluster connect to.
+func (c *Config) setAdvertisedRedisDefault() {
 	if checkAddress(c.RedisClusterAddr) != nil {
 		return
 	}
-	host, text, _ = net.SplitHostPort(c.RedisClusterAddr)
+	host, portText, _ := net.SplitHostPort(c.RedisClusterAddr)
 	if isUnspecified(c.RedisClusterAddr) {
 		host, _, _ = net.SplitHostPort(cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr))
 	}
-	setDefault(&c.AdvertiseRedisClusterAddr, net.JoinHostPort(host, text))
+	setDefault(&c.AdvertiseRedisClusterAddr, net.JoinHostPort(host, portText))
 }
 
 // checkRedis returns the first error in the Redis addresses.
 func (c *Config) checkRedis() error {
-	switch err := checkAddress(c.RedisAddr); {
-	case c.RedisAddr == "" && c.RedisClusterAddr == "" && c.AdvertiseRedisClusterAddr == "":
+	if c.RedisAddr == "" {
+		if c.RedisClusterAddr != "" || c.AdvertiseRedisClusterAddr != "" {
+			return errors.New("redis-addr: not set; --redis-cluster-addr and --advertise-redis-cluster-addr need it")
+		}
 		return nil
-	case c.RedisAddr == "":
-		return errors.New("redis-addr: not set; --redis-cluster-addr and --advertise-redis-cluster-addr need it")
-	case err != nil:
+	}
+
+	if err := checkAddress(c.RedisAddr); err != nil {
 		return fmt.Errorf("redis-addr: %w", err)
-	case c.RedisClusterAddr == "":
+	}
+	if c.RedisClusterAddr == "" {
 		return fmt.Errorf("redis-cluster-addr: not set, and no port is %d above that of %s",
 			RedisClusterPortOffset, c.RedisAddr)
 	}
@@ -120,7 +127,7 @@ func (n *DataNode) serveRedisPort(addr string, port redis.Port) (bound string, e
 	return l.Addr().String(), nil
 }
 
-// callForScript is a redis.ScriptCall.
+// callForScript sends a request about a Lua script to another node. It is a redis.ScriptCall.
 func (n *DataNode) callForScript(
 	ctx context.Context, to partition.NodeID, request string, timeout time.Duration,
 ) []byte {

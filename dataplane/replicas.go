@@ -2,7 +2,6 @@ package dataplane
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -14,7 +13,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/snapshot"
-	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
@@ -69,13 +67,18 @@ func (n *DataNode) startReplicas(context.Context) error {
 		n.fenceReplicas()
 	}
 
+	n.logStart()
+	close(n.started)
+	return nil
+}
+
+// logStart logs the addresses at which the node serves.
+func (n *DataNode) logStart() {
 	advertised, _ := advertisedAddr(n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr, n.HTTPAddr()) // join has validated these
 	n.cfg.Logger.Info("node started", slog.String("node", string(n.cfg.NodeID)),
 		slog.String("addr", n.HTTPAddr()), slog.String("peer_addr", n.PeerAddr()),
 		slog.String("console", console.URL(advertised, n.cfg.Certificates != nil)))
 	n.logRedis()
-	close(n.started)
-	return nil
 }
 
 // createExecutors creates the executors, and divides the executor groups among them.
@@ -119,9 +122,9 @@ func (s *sharedSlowDetector) update(now replica.Time, times replica.AckTimes) (r
 	return s.detector.Update(now, times)
 }
 
-// flushedLogShare is the share of the memtables' size that stays in memory after a flush, for replicas that are slightly
-// behind. It is small because the entries for a missing replica are retained on disk.
-const flushedLogShare = 64
+// flushedLogDivisor gives the fraction of the memtables' size that stays in memory after a flush, for replicas that are
+// slightly behind. The fraction is small because the entries for a missing replica are retained on disk.
+const flushedLogDivisor = 64
 
 func (n *DataNode) executorGroupConfig(group int, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
 	return replica.Config{
@@ -130,7 +133,7 @@ func (n *DataNode) executorGroupConfig(group int, startedAt replica.Time, earlie
 		Timings:        n.cfg.Timings,
 		StartedAt:      startedAt,
 		EarlierPromise: earlierPromise,
-		LogRetention:   int(min(n.cfg.MemtableSize, n.cfg.WALRetention) / flushedLogShare / replica.ExecutorGroups),
+		LogRetention:   int(min(n.cfg.MemtableSize, n.cfg.WALRetention) / flushedLogDivisor / replica.ExecutorGroups),
 		ExpiryBatch:    expiryBatch(n.cfg.ExpiryRate),
 		Owns:           func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == group },
 		Driver:         replicaHost{n},
@@ -166,22 +169,29 @@ func (n *DataNode) loadReplicas() error {
 	return nil
 }
 
+// runExecutors starts the executors' goroutines. It passes on a freeze that began during the join, so that no replica
+// adopts a configuration while the coordinators recover their map.
 func (n *DataNode) runExecutors() {
 	n.freeze.Lock()
 	defer n.freeze.Unlock()
 	for _, e := range n.executors {
 		e.Freeze(n.freeze.version)
-		e.PublishStatus() // even the first heartbeat must include the marks and the unverified replicas
+		e.PublishStatus() // even the first heartbeat must include the corrupt and the unverified replicas
 		n.workers.Go(func() { e.Run(n.stop) })
 	}
 	n.freeze.executorsRunning = true
 }
 
-// trustVerifiedWAL records a new or damaged WAL as intact as soon as all logs are verified, because any records that
-// it lost no longer matter then (T5).
+// trustVerifiedWAL records a new or damaged WAL as intact as soon as all logs are verified, that is, compared with
+// those of other replicas. Any records that the WAL lost no longer matter then (T5).
 func (n *DataNode) trustVerifiedWAL() {
 	const poll, retry = 250 * time.Millisecond, time.Minute
-	for delay := time.Duration(0); !n.storage.HasIntactWAL() && wait.Sleep(n.ctx, delay); {
+	var delay time.Duration
+	for !n.storage.HasIntactWAL() {
+		if !wait.Sleep(n.ctx, delay) {
+			return
+		}
+
 		delay = poll
 		if n.reliesOnUnverifiedLog() {
 			continue
@@ -197,82 +207,13 @@ func (n *DataNode) trustVerifiedWAL() {
 // stay unverified for a long time, but nothing relies on them until they have caught up.
 func (n *DataNode) reliesOnUnverifiedLog() bool {
 	m := n.cluster.client().Map()
-	counts := func(id partition.ID) bool {
+	isReliedOn := func(id partition.ID) bool {
 		c, placed := m.Partition(id)
 		return !placed || c.InSync(n.cfg.NodeID) || c.IsEligible(n.cfg.NodeID)
 	}
 	return slices.ContainsFunc(n.executors, func(e *executor.Executor) bool {
-		return slices.ContainsFunc(e.Status().Unverified, counts)
+		return slices.ContainsFunc(e.Status().Unverified, isReliedOn)
 	})
-}
-
-// replicaHost is the part of the node that the executors and their groups use. The embedded DataNode
-// provides Fenced.
-type replicaHost struct{ *DataNode }
-
-// Open implements replica.Driver.
-func (n replicaHost) Open(id partition.ID, lineage uint32) replica.State {
-	state := n.storage.CreatePartition(id, lineage)
-	n.published.Install(id, state)
-	return state
-}
-
-// Publish implements replica.Driver.
-func (n replicaHost) Publish(id partition.ID, view *replica.View) {
-	if n.published.Publish(id, view) {
-		n.metrics.Takeovers.Inc()
-	}
-}
-
-// Drop implements replica.Driver. It does not wait for the disk.
-func (n replicaHost) Drop(id partition.ID) {
-	finish := n.storage.BeginDrop(id)
-	n.published.Remove(id)
-	n.workers.Go(func() {
-		switch err := finish(); {
-		case err == nil:
-			n.metrics.ReplicasDeleted.Inc()
-			n.cfg.Logger.Info("replica deleted, because its partition has moved away",
-				slog.String("partition", id.String()))
-		case !errors.Is(err, storage.ErrClosed):
-			n.cfg.Logger.Error("replica not deleted; retrying after the next start of the node",
-				slog.String("partition", id.String()), slog.Any("err", err))
-		}
-	})
-}
-
-// Preserve implements replica.Driver.
-func (n replicaHost) Preserve(id partition.ID) bool { return n.storage.Preserve(id) }
-
-// Recover implements executor.Host.
-func (n replicaHost) Recover(o replica.Overdue) { n.requestService.Recover(o) }
-
-// Backpressure implements executor.Host. Primaries on other nodes get the same flags in the replies to
-// their beacons.
-func (n replicaHost) Backpressure() replica.Backpressure {
-	s := replica.BacklogPressure(n.storage.FlushBacklog())
-	if n.storage.DiskFull() {
-		s |= replica.DiskPressure
-	}
-	if n.storage.DiskSpaceLow() && !n.storage.DiskExhausted() {
-		s |= replica.LowDiskSpace
-	}
-	return s
-}
-
-// logBytes returns how many bytes the logs of all replicas take in memory.
-func (n *DataNode) logBytes() int64 {
-	return executor.Sum(n.executors, func(s *executor.Status) int64 { return s.LogBytes })
-}
-
-// LearnerLimit implements executor.Host. There is a limit only while the logs in memory exceed
-// Config.LearnerMemory. The limit is one byte less than the longest log that is kept for a learner, so
-// that this learner is paused first (K1).
-func (n replicaHost) LearnerLimit() int {
-	if n.logBytes() <= n.cfg.LearnerMemory {
-		return replica.Unlimited
-	}
-	return executor.Max(n.executors, func(s *executor.Status) int { return s.LearnerBytes }) - 1
 }
 
 // snapshots groups the components that copy partitions between nodes.
@@ -324,9 +265,7 @@ func (n *DataNode) onCorruption(id partition.ID, err error) {
 // isFullyReplicated reports whether the newest map shows all replicas of a partition in sync. A map from before the
 // registration does not count, because it still lists the replicas that were found lost at startup.
 func (n *DataNode) isFullyReplicated(id partition.ID) bool {
-	select {
-	case <-n.started:
-	default:
+	if !n.hasStarted() {
 		return false
 	}
 

@@ -90,22 +90,28 @@ func (n *DataNode) Leave(ctx context.Context) {
 	case <-ctx.Done():
 	case <-n.Done():
 	}
+	n.drainPorts(ctx)
+}
 
+// drainPorts closes the HTTP and Redis ports concurrently, and waits for the requests in progress.
+func (n *DataNode) drainPorts(ctx context.Context) {
 	redisStopped := make(chan error, 1)
 	go func() { redisStopped <- n.redis.shutdown(ctx) }()
-	if err := errors.Join(n.gateway.Shutdown(ctx), <-redisStopped); err != nil {
+	httpErr := n.gateway.Shutdown(ctx)
+	redisErr := <-redisStopped
+	if err := errors.Join(httpErr, redisErr); err != nil {
 		n.cfg.Logger.Warn("requests still in progress at the end of the shutdown; closing the node",
 			slog.String("node", string(n.cfg.NodeID)), slog.Any("err", err))
 	}
 }
 
-// settleGrants ends all read grants. A grant that its holder does not return expires within the duration of a
-// promise.
+// settleGrants ends all read grants, by which primaries let secondaries serve reads. A grant that its holder does not
+// return expires within Timings.Promise.
 func (n *DataNode) settleGrants(ctx context.Context) {
 	n.executors.BeginShutdown()
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timings.Promise)
 	defer cancel()
-	n.poll(ctx, n.executors.GrantsSettled)
+	n.poll(ctx, n.executors.GrantsSettled) // the shutdown continues after a timeout too
 	n.leaving.grantsSettled.Store(true)
 }
 
@@ -172,7 +178,7 @@ func (n *DataNode) Close() error {
 // before the parts that it uses.
 func (n *DataNode) close() error {
 	var errs []error
-	note := func(part string, err error) {
+	addError := func(part string, err error) {
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", part, err))
 		}
@@ -186,7 +192,7 @@ func (n *DataNode) close() error {
 		n.redis.server.Close()
 	}
 	if n.gateway != nil {
-		note("gateway", n.gateway.Close())
+		addError("gateway", n.gateway.Close())
 	}
 	if n.requestService != nil {
 		n.requestService.Close()
@@ -196,14 +202,14 @@ func (n *DataNode) close() error {
 	n.cancel()
 	n.deletionReporter.Wait()
 	if c := n.cluster.client(); c != nil {
-		note("coordinators", c.Close(context.Background()))
+		addError("coordinators", c.Close(context.Background()))
 	}
 
 	if n.snapshots.sender != nil {
 		n.snapshots.sender.Wait()
 	}
 	if n.closeListener != nil {
-		note("peer listener", n.closeListener())
+		addError("peer listener", n.closeListener())
 	}
 	if n.snapshots.receiver != nil {
 		n.snapshots.receiver.Close()
@@ -219,7 +225,7 @@ func (n *DataNode) close() error {
 		n.links.Close()
 	}
 	if n.storage != nil {
-		note("storage", n.storage.CloseVerified(n.verifiedLogs()))
+		addError("storage", n.storage.CloseVerified(n.verifiedLogs()))
 	}
 
 	n.background.Wait()
@@ -231,9 +237,7 @@ func (n *DataNode) close() error {
 // verifiedLogs returns the partitions whose logs are known to be complete, so that the next start need not compare
 // them with other replicas (T4). The executors must have stopped.
 func (n *DataNode) verifiedLogs() []partition.ID {
-	select {
-	case <-n.started:
-	default:
+	if !n.hasStarted() {
 		return nil
 	}
 	if n.Fenced() != nil { // another process may have acknowledged later entries for this node

@@ -18,17 +18,23 @@ import (
 // and no error in it stops the node.
 const trafficFile = "traffic.json.gz"
 
-// loadHour returns the hour that the previous process has saved, or an empty one.
-func (n *DataNode) loadHour() (h activity.SavedHour) {
-	f, err := os.Open(filepath.Join(n.cfg.DataDir, trafficFile))
-	if err == nil {
-		defer f.Close()
-		h, err = activity.DecodeHour(f)
-	}
+// loadHour returns the last hour of traffic that the previous process has saved, or an empty one.
+func (n *DataNode) loadHour() activity.SavedHour {
+	h, err := readHour(filepath.Join(n.cfg.DataDir, trafficFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.cfg.Logger.Info("saved traffic not readable; the charts lack this node's last hour", slog.Any("err", err))
 	}
 	return h
+}
+
+// readHour reads a saved hour. After an error, the hour is empty.
+func readHour(path string) (activity.SavedHour, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return activity.SavedHour{}, err
+	}
+	defer f.Close()
+	return activity.DecodeHour(f)
 }
 
 // saveHourLoop saves the last hour once per chart step and when the node closes, if the hour has changed.
