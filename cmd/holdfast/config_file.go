@@ -26,8 +26,12 @@ var serverCommands = []string{"coordinator", "node"}
 
 // BeforeResolve loads the file. kong calls it once the command is known.
 func (f configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
+	if ctx.Selected() == nil {
+		return nil // the parser reports the missing command
+	}
+
 	given := slices.ContainsFunc(ctx.Path, func(p *kong.Path) bool { return p.Flag == trace.Flag })
-	isServer := ctx.Selected() != nil && slices.Contains(serverCommands, ctx.Selected().Name)
+	isServer := slices.Contains(serverCommands, ctx.Selected().Name)
 	if !given && !isServer {
 		return nil
 	}
@@ -98,7 +102,7 @@ func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 
 		// The sections of other commands are validated and then discarded.
 		target := configValues{}
-		isTopLevel := selected != nil && selected.Parent.Parent == nil // "node", but not "recover node"
+		isTopLevel := selected.Parent.Parent == nil // "node", but not "recover node"
 		if isTopLevel && name == selected.Name {
 			target = out
 		}

@@ -170,3 +170,10 @@ func FuzzConfig(f *testing.F) {
 		}
 	})
 }
+
+func TestConfigFileWithoutCommandIsRejected(t *testing.T) {
+	t.Parallel()
+	if _, err := parseArgs(t, "--config", writeConfig(t, "log-level: debug\n")); err == nil {
+		t.Error("got no error, want one about the missing command")
+	}
+}
