@@ -278,6 +278,7 @@ func TestHTTP2ClientThatDoesNotReadIsNotRead(t *testing.T) {
 		var err error
 		for err == nil {
 			_, err = c.Write(pings)
+			synctest.Wait() // on one CPU, the queue could otherwise fill before the server's writer has run
 		}
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("got %v, want the write to block", err)
