@@ -22,6 +22,10 @@ func shrink(o Options, adjust func(w *world)) (r Result, runs int) {
 		shrunk := false
 		for at := 0; at < len(remaining); {
 			o.OnlyFaults = slices.Concat(remaining[:at], remaining[min(at+size, len(remaining)):])
+			if o.OnlyFaults == nil {
+				o.OnlyFaults = []int{} // nil would mean all faults
+			}
+
 			smaller := run(o, adjust)
 			runs++
 			if smaller.Failure == "" {
