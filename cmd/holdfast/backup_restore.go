@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,8 +69,10 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	if err != nil {
 		return err
 	}
+	// A backup stays protected from deletion after a failure that another attempt can resume.
 	mayResume := false
 	defer func() { endReading(mayResume) }()
+
 	job, err := c.prepare(ctx, t, cluster, manifest)
 	if err != nil {
 		return err
@@ -80,7 +81,11 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	var written backup.Totals
 	var kept int64
 	if c.Prefix != nil {
-		written, kept, err = job.Prefix(ctx, *c.Prefix, *cmp.Or(c.To, c.Prefix), c.existing())
+		destination := *c.Prefix
+		if c.To != nil {
+			destination = *c.To
+		}
+		written, kept, err = job.Prefix(ctx, *c.Prefix, destination, c.existing())
 	} else {
 		written, err = c.restoreAll(ctx, t, cluster, job, current)
 	}
@@ -94,7 +99,7 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	case isInvalidRequest(err):
 		return usageError(err)
 	case err != nil:
-		mayResume = true // keep the backup protected for the next attempt
+		mayResume = true
 		return err
 	}
 	return c.printRestored(t, written, kept, began)
@@ -155,6 +160,7 @@ func (c *backupRestoreCommand) restoreAll(
 	isPolicyPending := false
 	switch {
 	case names.isEmpty():
+		// The backup contains no policy to restore.
 	case !c.RBACPolicy:
 		fmt.Fprintln(t.err, names, "They are restored only with --rbac-policy, and not after the restore is complete.")
 	case current.Security != mapjson.SecurityTLS:

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,21 +41,29 @@ func (c *backupVerifyCommand) Run(ctx context.Context, t *terminal) error {
 	if c.Name != "" {
 		return c.verify(ctx, t, c.Name)
 	}
-	all, err := c.repository().List(ctx)
-	if len(all) == 0 {
-		return cmp.Or(err, errors.New("there is no backup at this URL"))
+
+	// List returns the readable backups even if others are unreadable.
+	readable, listErr := c.repository().List(ctx)
+	if len(readable) == 0 {
+		if listErr != nil {
+			return listErr
+		}
+		return errors.New("there is no backup at this URL")
 	}
-	return errors.Join(c.verify(ctx, t, all[len(all)-1].Name), err)
+
+	newest := readable[len(readable)-1]
+	return errors.Join(c.verify(ctx, t, newest.Name), listErr)
 }
 
 func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name string) error {
 	began := time.Now()
 	r := c.repository()
-	m, end, err := c.beginReading(ctx, t, name)
+	m, endReading, err := c.beginReading(ctx, t, name)
 	if err != nil {
 		return err
 	}
-	defer end(false)
+	const mayResume = false
+	defer endReading(mayResume)
 
 	// A DamageError comes with valid totals for the intact partitions.
 	totals, inDoubt, err := r.Verify(ctx, m)
@@ -88,7 +95,11 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 		result.Restored = true
 		text += "\nA cluster on this machine was restored from the backup, and contained every key."
 	}
-	return cmp.Or(c.printResult(t, result, text), partialError(m))
+
+	if err := c.printResult(t, result, text); err != nil {
+		return err
+	}
+	return partialError(m)
 }
 
 // intactText describes a backup that has passed verification.
@@ -167,7 +178,9 @@ func trialRestore(ctx context.Context, t *terminal, r backup.Repository, m *back
 	}
 	defer func() { err = errors.Join(err, remove()) }()
 
-	layout, err := devcluster.LoadLayout(dir, 1, minTrialPort+rand.IntN(maxTrialPort-minTrialPort))
+	const nodes = 1
+	firstPort := minTrialPort + rand.IntN(maxTrialPort-minTrialPort)
+	layout, err := devcluster.LoadLayout(dir, nodes, firstPort)
 	if err != nil {
 		return err
 	}
@@ -208,7 +221,7 @@ func trialRestore(ctx context.Context, t *terminal, r backup.Repository, m *back
 	}
 
 	job := newRestore(t, cluster, r, m)
-	job.AllowsWeaker = true
+	job.AllowsWeaker = true // a single node may not reach the original replication factor
 	_, err = job.All(ctx)
 	return err
 }

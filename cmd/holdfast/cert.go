@@ -160,8 +160,9 @@ func (c *certListCommand) Run(t *terminal) error {
 	}
 
 	rows := table{{"FILE", "OWNER", "EXPIRES", "SERIAL", "HOSTS"}}
-	for _, one := range all {
-		rows.add(one.File, one.Owner, one.NotAfter.Format(time.DateOnly), one.Serial, strings.Join(one.Hosts, " "))
+	for _, cert := range all {
+		expires := cert.NotAfter.Format(time.DateOnly)
+		rows.add(cert.File, cert.Owner, expires, cert.Serial, strings.Join(cert.Hosts, " "))
 	}
 	return c.printTable(t, map[string]any{"certificates": all}, rows)
 }

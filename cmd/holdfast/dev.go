@@ -135,7 +135,7 @@ func runDevCluster(ctx context.Context, out io.Writer, config devcluster.Config,
 	defer func() { err = errors.Join(err, servers.Close()) }()
 	err = serveDevCluster(running, out, servers, guide)
 	if ctx.Err() != nil {
-		return nil
+		return nil // the user stopped the cluster, so err only reports the cancellation
 	}
 	return err
 }
@@ -226,18 +226,24 @@ type devGuide struct {
 
 // print prints the servers' addresses, and commands to try.
 func (g devGuide) print(w io.Writer) {
-	scheme := "http"
-	redisScheme := "redis"
-	curl := "curl"
-	redisCLI := "redis-cli"
-	if g.clientDir != "" {
-		scheme = "https"
-		redisScheme = "rediss"
-		tlsFlags := fmt.Sprintf(" --cacert $c/%s --cert $c/%s --key $c/%s",
-			certs.CAFile, certs.ClientFile, certs.ClientKeyFile)
-		curl += tlsFlags
-		redisCLI += " --tls" + tlsFlags
+	g.printAddresses(w)
+	g.printExamples(w)
+	g.printEnvironment(w)
+	fmt.Fprintln(w, "\nPress Ctrl-C to stop.")
+}
+
+func (g devGuide) usesTLS() bool { return g.clientDir != "" }
+
+func (g devGuide) schemes() (httpScheme, redisScheme string) {
+	if g.usesTLS() {
+		return "https", "rediss"
 	}
+	return "http", "redis"
+}
+
+// printAddresses lists the servers, and explains how browsers reach them.
+func (g devGuide) printAddresses(w io.Writer) {
+	scheme, redisScheme := g.schemes()
 
 	fmt.Fprintf(w, "Holdfast is running: %d coordinators and %s in this process.\n\n",
 		len(g.Coordinators), plural(len(g.Nodes), "node", "nodes"))
@@ -249,7 +255,7 @@ func (g devGuide) print(w io.Writer) {
 	}
 
 	fmt.Fprintf(w, "\nOpen the console in a browser: %s://%s/\n", scheme, g.Nodes[0].HTTP)
-	if g.clientDir != "" {
+	if g.usesTLS() {
 		caFile := filepath.Join(g.clientDir, certs.CAFile)
 		fmt.Fprintf(w, "The browser must trust %s, and the console asks for a token.\n", caFile)
 	}
@@ -258,24 +264,38 @@ func (g devGuide) print(w io.Writer) {
 	} else {
 		fmt.Fprintln(w, "Your own web pages need a flag, such as --allowed-origins http://localhost:5173.")
 	}
+}
 
+// printExamples names the data directory, and prints requests to try.
+func (g devGuide) printExamples(w io.Writer) {
 	deletion := ""
 	if g.isTemporary {
 		deletion = " It is deleted when the cluster stops."
 	}
 	fmt.Fprintf(w, "\nThe data is in %s.%s Send requests to any node:\n\n", g.dir, deletion)
 
-	node := func(i int) string { return scheme + "://" + g.Nodes[i%len(g.Nodes)].HTTP }
-	if g.clientDir != "" {
+	curl := "curl"
+	redisCLI := "redis-cli"
+	if g.usesTLS() {
 		fmt.Fprintf(w, "  c=%s\n", g.clientDir)
+		tlsFlags := fmt.Sprintf(" --cacert $c/%s --cert $c/%s --key $c/%s",
+			certs.CAFile, certs.ClientFile, certs.ClientKeyFile)
+		curl += tlsFlags
+		redisCLI += " --tls" + tlsFlags
 	}
+
+	scheme, _ := g.schemes()
+	node := func(i int) string { return scheme + "://" + g.Nodes[i%len(g.Nodes)].HTTP }
 	fmt.Fprintf(w, "  %s -X PUT -d 'hello' %s/v1/kv/greeting\n", curl, node(0))
 	fmt.Fprintf(w, "  %s -i -H 'Holdfast-Explain: 1' %s/v1/kv/greeting\n", curl, node(1))
 	fmt.Fprintf(w, "  %s %s/v1/locate/greeting\n", curl, node(2))
 	_, port, _ := net.SplitHostPort(g.redis[0])
 	fmt.Fprintf(w, "  %s -p %s get greeting\n", redisCLI, port)
+}
 
-	if g.clientDir != "" {
+// printEnvironment prints the variables that direct holdfast commands to this cluster, if any are required.
+func (g devGuide) printEnvironment(w io.Writer) {
+	if g.usesTLS() {
 		fmt.Fprint(w, "\nFor holdfast commands in another terminal:\n\n")
 		fmt.Fprintf(w, "  export HOLDFAST_CERTS_DIR=%s\n\n", g.clientDir)
 		fmt.Fprintln(w, "holdfast token create --role admin creates a token for other clients.")
@@ -285,5 +305,4 @@ func (g devGuide) print(w io.Writer) {
 			strings.Join(g.clusters, ", "))
 		fmt.Fprintf(w, "  export HOLDFAST_SERVER=%s\n", g.Nodes[0].HTTP)
 	}
-	fmt.Fprintln(w, "\nPress Ctrl-C to stop.")
 }

@@ -118,8 +118,11 @@ type roleSetCommand struct {
 
 // Validate is called by kong.
 func (c *roleSetCommand) Validate() error {
+	if c.Database == nil {
+		return nil
+	}
+
 	switch {
-	case c.Database == nil:
 	case *c.Database < 0 || *c.Database >= database.Count:
 		return fmt.Errorf("--database: %d, want 0 to %d", *c.Database, database.Count-1)
 	case len(c.Grant) == 0:

@@ -55,7 +55,8 @@ type tokenRevokeCommand struct {
 // Run revokes a token, given its ID or its full text.
 func (c *tokenRevokeCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	// Given several tokens in one argument, the command would silently revoke only the first.
-	if strings.Count(c.ID, "_") > 2 {
+	const underscoresPerToken = 2
+	if strings.Count(c.ID, "_") > underscoresPerToken {
 		return usageErrorf("the argument is not one token; give one token or its ID, and repeat the command for others")
 	}
 
