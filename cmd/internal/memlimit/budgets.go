@@ -99,22 +99,11 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 	adjustable := slices.DeleteFunc(slices.Clone(budgets), func(b budget) bool {
 		return *b.field(c) != *b.field(&defaults)
 	})
-	shrinkToFit := func(learnerFactor int64) bool {
-		for percent := int64(100); percent >= 0; percent -= budgetStepPercent {
-			for _, b := range adjustable {
-				*b.field(c) = max(b.smallest, *b.field(&defaults)*percent/100)
-			}
-			c.LearnerMemory = max(minLearnerMemory, learnerFactor*c.MemtableSize)
-			if memoryNeeded(c, limit, nodes) <= usable(limit) {
-				return true
-			}
-		}
-		return false
-	}
-
 	for {
-		if shrinkToFit(normalLearnerFactor) || shrinkToFit(reducedLearnerFactor) {
-			return nil
+		for _, learnerFactor := range []int64{normalLearnerFactor, reducedLearnerFactor} {
+			if shrinkBudgets(c, adjustable, learnerFactor, limit, nodes) {
+				return nil
+			}
 		}
 		if c.Executors <= 1 {
 			break
@@ -127,6 +116,22 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 		"raise the limit, or lower --cluster-size, --max-watches, --memtable-size, "+
 		"--request-memory, --response-memory, --inbox-memory or --watch-history",
 		mib(limit), mib(required))
+}
+
+// shrinkBudgets lowers the adjustable budgets step by step from their defaults, and stops as soon as the node fits
+// the limit. If it never does, the budgets are left at their floors.
+func shrinkBudgets(c *dataplane.Config, adjustable []budget, learnerFactor, limit int64, nodes int) (fits bool) {
+	defaults := dataplane.Config{}.WithDefaults()
+	for percent := int64(100); percent >= 0; percent -= budgetStepPercent {
+		for _, b := range adjustable {
+			*b.field(c) = max(b.smallest, *b.field(&defaults)*percent/100)
+		}
+		c.LearnerMemory = max(minLearnerMemory, learnerFactor*c.MemtableSize)
+		if memoryNeeded(c, limit, nodes) <= usable(limit) {
+			return true
+		}
+	}
+	return false
 }
 
 func runsScripts(c *dataplane.Config) bool { return c.RedisAddr != "" && !c.Redis.DisableScripts }
