@@ -19,10 +19,12 @@ const (
 // Apply uses the time only to drop the tokens that expired keepExpired earlier. If the change does not fit otherwise,
 // Admit therefore returns a time that drops all expired tokens, but no valid one.
 func (p *Policy) Admit(c Change, now Time, limit int) (Time, error) {
-	if err := p.checkChange(c, now, limit); !errors.Is(err, errPolicyFull) {
-		return now, err
+	err := p.checkChange(c, now, limit)
+	if errors.Is(err, errPolicyFull) {
+		dropAllExpired := now + keepExpired
+		return dropAllExpired, p.checkChange(c, dropAllExpired, limit)
 	}
-	return now + keepExpired, p.checkChange(c, now+keepExpired, limit)
+	return now, err
 }
 
 // checkChange returns an error if Apply rejects a change, or if the change would take space from revocations.

@@ -43,7 +43,8 @@ func (i Identity) IsServer() bool {
 	return strings.HasPrefix(i.Name, nodePrefix) || strings.HasPrefix(i.Name, coordinatorPrefix)
 }
 
-// Caller is the sender of a request, with its permissions in one version of the policy. It is immutable.
+// Caller is the sender of a request, with its permissions in one version of the policy. Only DropPermissions
+// modifies it.
 type Caller struct {
 	kind      string // "token/" for a token, or "" for a certificate
 	name      string
@@ -77,9 +78,11 @@ func (c *Caller) IsServer() bool { return c.identity.IsServer() }
 // ExpiresAt returns when the caller's credential expires. 0 means never.
 func (c *Caller) ExpiresAt() Time { return c.expiresAt }
 
+func (c *Caller) presentedCertificate() bool { return c.kind == "" }
+
 // TokenID returns the ID of the caller's token, or "" if the caller presented a certificate.
 func (c *Caller) TokenID() string {
-	if c.kind == "" {
+	if c.presentedCertificate() {
 		return ""
 	}
 	return c.name
@@ -140,6 +143,8 @@ func (p *Policy) Authenticate(i Identity, now Time) (Caller, error) {
 		if at, found := find(p.Users, user, userName); found {
 			c.role, _ = p.Role(p.Users[at].Role)
 		}
+	default:
+		// A follower of the map is authenticated, but is given no role.
 	}
 	return c, nil
 }
@@ -147,7 +152,7 @@ func (p *Policy) Authenticate(i Identity, now Time) (Caller, error) {
 // Renew authenticates a caller of an earlier policy again, and returns it with its permissions in this policy.
 // It fails with the errors of Authenticate and AuthenticateToken.
 func (p *Policy) Renew(c *Caller, now Time) (Caller, error) {
-	if c.kind == "" {
+	if c.presentedCertificate() {
 		return p.Authenticate(c.identity, now)
 	}
 	if p == nil {
@@ -199,7 +204,7 @@ func (c *Caller) CheckKey(v Verbs, key string) error {
 func (c *Caller) CheckPrefix(v Verbs, prefix string) error {
 	granted := c.verbsFor(prefix)
 	scope := ""
-	if strings.HasPrefix(database.Reserved, prefix) {
+	if coversOtherDatabases := strings.HasPrefix(database.Reserved, prefix); coversOtherDatabases {
 		granted = c.grantingRole().verbsEverywhere()
 		scope = ", which includes all databases"
 	}

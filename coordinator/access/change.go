@@ -82,7 +82,10 @@ func (p *Policy) WithRevocations(more []Revocation, limit int) *Policy {
 		}
 	}
 
-	if len(next.Revocations) == len(p.Revocations) || next.Validate() != nil || next.CheckSize(limit) != nil {
+	if len(next.Revocations) == len(p.Revocations) {
+		return p // all of them were revoked already
+	}
+	if next.Validate() != nil || next.CheckSize(limit) != nil {
 		return p
 	}
 	return &next
@@ -127,8 +130,9 @@ func (c SetRole) apply(p *Policy) error {
 func (c DeleteRole) apply(p *Policy) (err error) {
 	users := without(p.Users, func(u *User) bool { return u.Role == c.Name })
 	tokens := without(p.Tokens, func(k *Token) bool { return k.Role == c.Name })
-	if used := len(p.Users) - len(users) + len(p.Tokens) - len(tokens); used > 0 && !c.Force {
-		return fmt.Errorf("role %.80q: %w: %d; force deletes these too", c.Name, ErrRoleInUse, used)
+	holders := (len(p.Users) - len(users)) + (len(p.Tokens) - len(tokens))
+	if holders > 0 && !c.Force {
+		return fmt.Errorf("role %.80q: %w: %d; force deletes these too", c.Name, ErrRoleInUse, holders)
 	}
 
 	p.Users = users

@@ -282,7 +282,8 @@ func (r *Role) validate() error {
 	}
 
 	for _, g := range r.Grants {
-		if g.Verbs == 0 || g.Verbs&^AllVerbs != 0 || len(g.Prefix) > MaxPrefixSize {
+		hasValidVerbs := g.Verbs != 0 && g.Verbs&^AllVerbs == 0
+		if !hasValidVerbs || len(g.Prefix) > MaxPrefixSize {
 			return fmt.Errorf("%w: role %s: want a prefix of at most %d bytes, and one or more verbs, for each grant",
 				ErrInvalid, r.Name, MaxPrefixSize)
 		}
