@@ -110,17 +110,10 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 	}
 
 	if server.Certificates != nil {
-		var err error
-		if a.release, err = server.Certificates.Reserve(); err != nil {
+		if err := a.enforceRevocations(server.Certificates); err != nil {
 			a.Close()
 			return nil, err
 		}
-
-		server.Certificates.SetRevocations(a)
-		server.Certificates.OnRejection(func(r certs.Rejection) bool {
-			a.uses.noteRejection(r.Serial, a.now().UTC())
-			return a.denials.noteCertificate(&r)
-		})
 	}
 
 	if settings.PolicyTimeout > 0 {
@@ -129,6 +122,20 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 		a.policyAgeTimer = time.AfterFunc(policyAgeInterval, a.enforcePolicyAge)
 	}
 	return a, nil
+}
+
+// enforceRevocations makes the store reject the certificates that the policy revokes, and report its rejections.
+func (a *Authorizer) enforceRevocations(store *certs.Store) (err error) {
+	if a.release, err = store.Reserve(); err != nil {
+		return err
+	}
+
+	store.SetRevocations(a)
+	store.OnRejection(func(r certs.Rejection) bool {
+		a.uses.noteRejection(r.Serial, a.now().UTC())
+		return a.denials.noteCertificate(&r)
+	})
+	return nil
 }
 
 // now returns the time by which credentials expire.
@@ -258,20 +265,7 @@ func (a *Authorizer) Require(permission Permission, next http.HandlerFunc) http.
 	}
 	return func(w http.ResponseWriter, r *http.Request) {
 		s := &Session{authorizer: a, request: r, permission: permission}
-		err := s.identifyRequest()
-		if err == nil {
-			httpguard.RequestConn(r.Context()).MarkAuthenticated()
-		}
-
-		switch {
-		case permission.isPublic:
-			err = nil
-		case err == nil:
-			err = s.caller.CheckCapability(permission.capability)
-		case permission.capability != access.NoCapability:
-			err = fmt.Errorf("%w; the path needs the capability %s", err, permission.capability)
-		}
-		if err != nil {
+		if err := s.authorizeRoute(); err != nil {
 			a.deny(w, s, err)
 			return
 		}
@@ -288,13 +282,40 @@ func (a *Authorizer) Require(permission Permission, next http.HandlerFunc) http.
 	}
 }
 
+// authorizeRoute identifies the caller of an HTTP request, and checks the permission that the route requires. It also
+// identifies the callers of public routes, whose handlers may reveal more to those with a role.
+func (s *Session) authorizeRoute() error {
+	required := s.permission
+	if err := s.identifyRequest(); err != nil {
+		switch {
+		case required.isPublic:
+			return nil
+		case required.capability != access.NoCapability:
+			return fmt.Errorf("%w; the path needs the capability %s", err, required.capability)
+		default:
+			return err
+		}
+	}
+
+	httpguard.RequestConn(s.request.Context()).MarkAuthenticated()
+	if required.isPublic {
+		return nil
+	}
+	return s.caller.CheckCapability(required.capability)
+}
+
 // shouldAudit reports whether an authorized HTTP request belongs in the audit log, which records admin commands.
 func (a *Authorizer) shouldAudit(s *Session) bool {
 	isRead := s.request.Method == http.MethodGet || s.request.Method == http.MethodHead
 	if isRead || s.permission.capability < access.Operate {
 		return false
 	}
-	return !s.permission.isBulk || !a.denials.isDuplicate(s.caller.String())
+
+	// A bulk command makes thousands of requests, so only the first of each caller in a window is audited.
+	if s.permission.isBulk {
+		return !a.denials.isDuplicate(s.caller.String())
+	}
+	return true
 }
 
 // deny responds with an error. The response is delayed if the caller has sent many invalid tokens.
@@ -325,7 +346,8 @@ func (a *Authorizer) NoteDenial(r *http.Request, denial *httpguard.ErrorResponse
 	if a.server.OnDenied != nil {
 		a.server.OnDenied(denial.Code)
 	}
-	a.denials.note(s.address(), false, errors.New(denial.Code+": "+denial.Detail), s.attributes)
+	const countsAsWrongCredential = false
+	a.denials.note(s.address(), countsAsWrongCredential, errors.New(denial.Code+": "+denial.Detail), s.attributes)
 }
 
 type identityKey struct{}

@@ -34,7 +34,8 @@ type Credential struct {
 // a job that runs once a day.
 func (c *Credential) isInUse(now time.Time) bool {
 	const minIdle, maxIdle = 10 * time.Second, 48 * time.Hour
-	return now.Sub(c.LastUsed) < min(max(c.Lifetime()/50, minIdle), maxIdle)
+	allowedIdle := min(max(c.Lifetime()/50, minIdle), maxIdle)
+	return now.Sub(c.LastUsed) < allowedIdle
 }
 
 // Urgency returns the stage that the credential had at its last use. A credential that was replaced in time therefore
@@ -84,16 +85,21 @@ type credentialUses struct {
 
 var useSeed = maphash.MakeSeed()
 
-// isDue reports whether a use must be recorded, which is the case about once a second, and at the first denial.
-func (u *credentialUses) isDue(id string, isExpired bool, now access.Time) bool {
+// claimRecording reports whether the caller must record this use of a credential. It picks about one use a second,
+// and the first one after the credential has expired.
+func (u *credentialUses) claimRecording(id string, isExpired bool, now access.Time) bool {
 	hash := maphash.String(useSeed, id)
 	slot := &u.recorded[hash%uint64(len(u.recorded))]
 
-	mark := hash + uint64(now/1000)
+	// The stamp changes every second, and when the credential expires.
+	stamp := hash + uint64(now/1000)
 	if isExpired {
-		mark = ^mark
+		stamp = ^stamp
 	}
-	return slot.Load() != mark && slot.Swap(mark) != mark
+	if slot.Load() == stamp {
+		return false // the common case avoids a write to shared memory
+	}
+	return slot.Swap(stamp) != stamp
 }
 
 func (u *credentialUses) record(key credentialKey, c Credential) {
@@ -141,8 +147,9 @@ func (u *credentialUses) keepInUse(policy *access.Policy, now time.Time) (inUse 
 
 // noteUse records that a caller used its credential. err is the result of the authentication.
 func (a *Authorizer) noteUse(c *access.Caller, err error, now access.Time) {
-	isExpired := err != nil && errors.Is(err, access.ErrExpired)
-	if c.ExpiresAt() == access.Never || (err != nil && !isExpired) {
+	isExpired := errors.Is(err, access.ErrExpired)
+	isInvalid := err != nil && !isExpired
+	if isInvalid || c.ExpiresAt() == access.Never {
 		return
 	}
 	if id := c.TokenID(); id != "" {
@@ -150,8 +157,11 @@ func (a *Authorizer) noteUse(c *access.Caller, err error, now access.Time) {
 		return
 	}
 
-	// Servers report their own certificates.
-	if i := c.Identity(); !i.IsServer() && a.uses.isDue(i.Serial, isExpired, now) {
+	i := c.Identity()
+	if i.IsServer() {
+		return // servers report their own certificates
+	}
+	if a.uses.claimRecording(i.Serial, isExpired, now) {
 		a.uses.record(credentialKey{serial: i.Serial}, Credential{
 			Subject:  i.Name,
 			Validity: certs.Validity{From: i.ValidFrom.UTC(), Until: i.ExpiresAt.UTC()},
@@ -162,7 +172,7 @@ func (a *Authorizer) noteUse(c *access.Caller, err error, now access.Time) {
 
 // noteTokenUse records the use of a token whose secret was correct.
 func (a *Authorizer) noteTokenUse(id string, isExpired bool, now access.Time) {
-	if !a.uses.isDue(id, isExpired, now) {
+	if !a.uses.claimRecording(id, isExpired, now) {
 		return
 	}
 	if token, found := a.policy.Load().Token(id); found {

@@ -54,75 +54,75 @@ type window struct {
 }
 
 // close summarizes all open windows and closes the audit log.
-func (f *denials) close() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *denials) close() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	f.closed = true
-	for address, w := range f.from {
+	d.closed = true
+	for address, w := range d.from {
 		w.end.Stop()
-		f.summarize(address, w)
+		d.summarize(address, w)
 	}
 
-	if f.auditFile != nil {
-		_ = f.auditFile.Close() // writes are unbuffered, so their errors were already reported
+	if d.auditFile != nil {
+		_ = d.auditFile.Close() // writes are unbuffered, so their errors were already reported
 	}
 }
 
 // note counts a denied request. The first denials of a window are logged immediately, and the rest are summarized
-// when it ends. isFailure means that the caller sent an invalid token or certificate. attributes describes the
+// when it ends. isInvalid means that the caller sent an invalid token or certificate. attributes describes the
 // request for the audit log.
-func (f *denials) note(address string, isFailure bool, err error, attributes func(more ...any) []any) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *denials) note(address string, isInvalid bool, err error, attributes func(more ...any) []any) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	address, w := f.window(address)
+	address, w := d.openWindow(address)
 	if w == nil {
 		return
 	}
 
-	if isFailure {
+	if isInvalid {
 		w.failed++
 		if w.failed == 1 {
-			f.log.Warn("client with a wrong credential denied; more from this address are counted for a minute",
+			d.log.Warn("client with a wrong credential denied; more from this address are counted for a minute",
 				slog.String("addr", address), slog.Any("err", err))
 		}
 	}
 
 	w.denied++
 	if w.denied <= auditedDenials {
-		f.audit.Warn("denied", attributes(slog.Any("err", err))...)
+		d.audit.Warn("denied", attributes(slog.Any("err", err))...)
 	}
 }
 
 // isDuplicate records a caller, and reports whether that caller was already seen in the current window.
-func (f *denials) isDuplicate(caller string) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *denials) isDuplicate(caller string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	if time.Since(f.callersSince) >= denialWindow {
-		f.callers = map[string]bool{}
-		f.callersSince = time.Now()
+	if time.Since(d.callersSince) >= denialWindow {
+		d.callers = map[string]bool{}
+		d.callersSince = time.Now()
 	}
 
-	isKnown := f.callers[caller]
-	f.callers[caller] = true
+	isKnown := d.callers[caller]
+	d.callers[caller] = true
 	return isKnown
 }
 
 // noteCertificate counts a rejected certificate, and reports whether the server may log the rejection.
-func (f *denials) noteCertificate(r *certs.Rejection) (mayLog bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *denials) noteCertificate(r *certs.Rejection) (mayLog bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	_, w := f.window(transport.SourceNetwork(r.Addr))
+	_, w := d.openWindow(transport.SourceNetwork(r.Addr))
 	if w == nil {
 		return true
 	}
 
 	w.denied++
 	if w.denied <= auditedDenials {
-		f.audit.Warn("certificate rejected",
+		d.audit.Warn("certificate rejected",
 			slog.String("claims", r.Identity),
 			slog.String("serial", r.Serial),
 			slog.String("addr", r.Addr),
@@ -133,52 +133,52 @@ func (f *denials) noteCertificate(r *certs.Rejection) (mayLog bool) {
 	return w.certs <= loggedCertificates
 }
 
-// window returns the window of an address, and the name under which it is counted. Beyond maxAddresses, all new
+// openWindow finds or starts the window of an address, and returns it with its name. Beyond maxAddresses, all new
 // addresses share one window. The window is nil after close. The caller holds mu.
-func (f *denials) window(address string) (string, *window) {
-	if f.from[address] == nil && len(f.from) >= maxAddresses {
+func (d *denials) openWindow(address string) (string, *window) {
+	if d.from[address] == nil && len(d.from) >= maxAddresses {
 		address = "others"
 	}
 
-	w := f.from[address]
-	if w == nil && !f.closed {
+	w := d.from[address]
+	if w == nil && !d.closed {
 		w = &window{}
 		w.end = time.AfterFunc(denialWindow, func() {
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			if f.from[address] == w {
-				f.summarize(address, w)
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			if d.from[address] == w {
+				d.summarize(address, w)
 			}
 		})
-		f.from[address] = w
+		d.from[address] = w
 	}
 	return address, w
 }
 
 // summarize ends a window. The caller holds mu.
-func (f *denials) summarize(address string, w *window) {
-	delete(f.from, address)
+func (d *denials) summarize(address string, w *window) {
+	delete(d.from, address)
 
 	if w.failed > 1 {
-		f.log.Warn("requests with wrong credentials denied within a minute",
+		d.log.Warn("requests with wrong credentials denied within a minute",
 			slog.String("addr", address), slog.Int("requests", w.failed))
 	}
 	if w.certs > loggedCertificates {
-		f.log.Warn("TLS handshakes rejected within a minute because of the other side's certificate",
+		d.log.Warn("TLS handshakes rejected within a minute because of the other side's certificate",
 			slog.String("addr", address), slog.Int("handshakes", w.certs))
 	}
 	if w.denied > auditedDenials {
-		f.audit.Warn("denied, and not listed",
+		d.audit.Warn("denied, and not listed",
 			slog.String("addr", address), slog.Int("requests", w.denied-auditedDenials))
 	}
 }
 
 // delay waits if the address has sent many wrong tokens.
-func (f *denials) delay(ctx context.Context, address string) {
-	f.mu.Lock()
-	_, w := f.window(address)
+func (d *denials) delay(ctx context.Context, address string) {
+	d.mu.Lock()
+	_, w := d.openWindow(address)
 	mustWait := w != nil && w.failed > freeFailures
-	f.mu.Unlock()
+	d.mu.Unlock()
 
 	if mustWait {
 		wait.Sleep(ctx, failureDelay)

@@ -48,7 +48,7 @@ func (s *Session) identifyRequest() error {
 		if len(lines) > 1 || !strings.EqualFold(scheme, "Bearer") {
 			return errBadHeader
 		}
-		return s.identify(token, true)
+		return s.identifyByToken(token)
 	}
 
 	// A browser presents its certificate no matter which page sends the request.
@@ -59,41 +59,57 @@ func (s *Session) identifyRequest() error {
 	if IsRelayed(s.request) || s.permission.needsToken {
 		return errTokenRequired
 	}
-	return s.identify("", false)
+	return s.identifyByCertificate()
 }
 
 // identify authenticates the caller by its token or, if there is none, by its certificate.
-func (s *Session) identify(token string, hasToken bool) (err error) {
-	p := s.authorizer.policy.Load()
-	now := s.authorizer.now()
-
+func (s *Session) identify(token string, hasToken bool) error {
 	if hasToken {
-		if err := s.authorizer.checkPolicyAge(); err != nil {
-			return err
-		}
+		return s.identifyByToken(token)
+	}
+	return s.identifyByCertificate()
+}
 
-		s.hasToken = true
-		token = strings.TrimSpace(token)
-		if s.caller, err = p.AuthenticateToken(token, now); err != nil {
-			s.claim = access.TokenSubject(token)
-		}
+// identifyByToken authenticates the caller by a bearer token.
+func (s *Session) identifyByToken(token string) (err error) {
+	policy := s.authorizer.policy.Load()
+	now := s.authorizer.now()
+	if err := s.authorizer.checkPolicyAge(); err != nil {
+		return err
+	}
 
-		s.authorizer.noteUse(&s.caller, err, now)
-		if errors.Is(err, access.ErrExpired) { // s.caller is empty, so noteUse recorded nothing
-			s.authorizer.noteTokenUse(access.TokenID(token), true, now)
+	s.hasToken = true
+	token = strings.TrimSpace(token)
+	if s.caller, err = policy.AuthenticateToken(token, now); err != nil {
+		s.claim = access.TokenSubject(token)
+
+		// Operators are warned about an expired token that clients still send.
+		if isExpired := errors.Is(err, access.ErrExpired); isExpired {
+			s.authorizer.noteTokenUse(access.TokenID(token), isExpired, now)
 		}
 		return err
 	}
 
+	s.authorizer.noteUse(&s.caller, nil, now)
+	return nil
+}
+
+// identifyByCertificate authenticates the caller by the certificate of its connection.
+func (s *Session) identifyByCertificate() (err error) {
+	policy := s.authorizer.policy.Load()
+	now := s.authorizer.now()
 	identity, ok := s.identity()
 	if !ok {
 		return ErrNoCredential
 	}
-	if s.caller, err = p.Authenticate(identity, now); err != nil {
+
+	if s.caller, err = policy.Authenticate(identity, now); err != nil {
 		s.claim = identity.Name
+		return err
 	}
-	s.authorizer.noteUse(&s.caller, err, now)
-	return err
+
+	s.authorizer.noteUse(&s.caller, nil, now)
+	return nil
 }
 
 // identity returns the identity in the caller's certificate. ok is false if the caller presented none.

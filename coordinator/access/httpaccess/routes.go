@@ -111,8 +111,8 @@ func (r Routes) Add(route string, permission Permission, handler http.HandlerFun
 	method, pattern, _ := strings.Cut(route, " ")
 
 	mayBeLarge := method == http.MethodGet || permission.isBulk || r.hasLargeResponses
-	isDocument := mayBeLarge && !permission.isForKeys && !permission.isPublic
-	if isDocument && r.documents != nil {
+	sharesMemory := mayBeLarge && !permission.isForKeys && !permission.isPublic // see WithMemory
+	if sharesMemory && r.documents != nil {
 		handler = r.documents.Limit(handler)
 	}
 

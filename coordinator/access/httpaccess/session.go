@@ -88,7 +88,8 @@ func (s *Session) Renew() error {
 
 	// Every Redis command comes here, and the policy rarely changes between two of them.
 	policy := s.authorizer.policy.Load()
-	if policy != nil && policy == s.renewedBy && s.useIfUnexpired() {
+	isSamePolicy := policy != nil && policy == s.renewedBy
+	if isSamePolicy && s.useIfUnexpired() {
 		return nil
 	}
 
@@ -168,7 +169,8 @@ func (s *Session) noteDenial(err error) error {
 
 // noteAndDelay calls noteDenial, and then delays a caller that has sent many invalid tokens.
 func (s *Session) noteAndDelay(ctx context.Context, err error) error {
-	if isWrongCredential(s.noteDenial(err)) {
+	err = s.noteDenial(err)
+	if isWrongCredential(err) {
 		s.authorizer.denials.delay(ctx, s.address())
 	}
 	return err
@@ -272,24 +274,42 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 
 // reauthorize ends the request if it is no longer permitted. The authorizer's lock must be held.
 func (l *longRequest) reauthorize() {
+	if err := l.checkPermission(); err != nil {
+		l.end(&lostPermission{error: err, note: l.note})
+	}
+}
+
+// checkPermission runs the request's check against the current policy.
+func (l *longRequest) checkPermission() error {
 	renewed, err := l.authorizer.renew(&l.caller, l.hasToken)
-	if err == nil {
-		err = l.check(&renewed)
-	}
 	if err != nil {
-		l.end(&lostPermission{err, l.note})
+		return err
 	}
+	return l.check(&renewed)
+}
+
+// end cancels the request and stops tracking it. The authorizer's lock must be held.
+func (l *longRequest) end(reason error) {
+	delete(l.authorizer.sessions, l)
+	if l.expiry != nil {
+		l.expiry.Stop()
+	}
+	l.cancel(reason)
 }
 
 // renew authenticates a caller again, against the current policy.
 func (a *Authorizer) renew(c *access.Caller, hasToken bool) (access.Caller, error) {
 	now := a.now()
 	renewed, err := a.policy.Load().Renew(c, now)
-	a.noteUse(c, err, now)
-	if err == nil && hasToken {
-		err = a.checkPolicyAge()
+	a.noteUse(c, err, now) // the use of an expired credential counts too
+	if err != nil {
+		return access.Caller{}, err
 	}
-	return renewed, err
+
+	if hasToken {
+		return renewed, a.checkPolicyAge()
+	}
+	return renewed, nil
 }
 
 // lostPermission is the cause with which a context of Follow ends.
@@ -312,13 +332,4 @@ func LostPermission(ctx context.Context) error {
 	// The denial is noted here, because reauthorize holds a lock and must not wait for the audit log.
 	lost.note(lost.error)
 	return lost.error
-}
-
-// end cancels the request and stops tracking it. The authorizer's lock must be held.
-func (l *longRequest) end(reason error) {
-	delete(l.authorizer.sessions, l)
-	if l.expiry != nil {
-		l.expiry.Stop()
-	}
-	l.cancel(reason)
 }
