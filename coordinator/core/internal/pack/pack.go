@@ -75,21 +75,23 @@ func NewDecoder(b []byte) *Decoder {
 	return d
 }
 
-// readNumber reads the number of a kind. It returns 0 after an error.
-func (d *Decoder) readNumber() uint8 {
-	switch {
-	case d.err != nil:
-		// Keep the first error.
-	case len(d.rest) == 0:
-		d.err = errTruncated
-	case d.rest[0] > maxFixInt:
-		d.err = fmt.Errorf("got byte %#x, want a kind", d.rest[0])
-	default:
-		n := d.rest[0]
-		d.rest = d.rest[1:]
-		return n
+// readKind reads the number of a kind (see Kinds). It returns 0 after an error.
+func (d *Decoder) readKind() uint8 {
+	if d.err != nil {
+		return 0
 	}
-	return 0
+	if len(d.rest) == 0 {
+		d.err = errTruncated
+		return 0
+	}
+
+	kind := d.rest[0]
+	if kind > maxFixInt {
+		d.err = fmt.Errorf("got byte %#x, want a kind", kind)
+		return 0
+	}
+	d.rest = d.rest[1:]
+	return kind
 }
 
 // Read decodes the next value into a pointer to a zero struct. Fields that were added by a later release are
@@ -165,7 +167,7 @@ func (k Kinds[T]) Append(b []byte, v T) []byte {
 
 // Read decodes a kind and its value. It returns nil for kind 0, and if the decoder has failed.
 func (k Kinds[T]) Read(d *Decoder) (v T) {
-	kind := int(d.readNumber())
+	kind := int(d.readKind())
 	if kind == 0 {
 		return v
 	}
