@@ -24,7 +24,9 @@ type Format map[string]bool
 func AddKinds[T any](f Format, kinds pack.Kinds[T]) {
 	for kind, v := range kinds {
 		if t := reflect.TypeOf(v); t != nil {
-			f[fmt.Sprintf("%v kind %02d %s", reflect.TypeFor[T](), kind, f.Add(t))] = true
+			description := f.Add(t)
+			line := fmt.Sprintf("%v kind %02d %s", reflect.TypeFor[T](), kind, description)
+			f[line] = true
 		}
 	}
 }
@@ -151,12 +153,16 @@ func (n *filler) fill(v reflect.Value) {
 	case kind == reflect.Array:
 		n.fill(v.Index(v.Len() - 1))
 	default:
-		for field, value := range v.Fields() {
-			if field.Name == "Role" && value.Kind() == reflect.String { // a policy rejects unknown roles
-				value.SetString("viewer")
-			} else if isEncoded(field) {
-				n.fill(value)
-			}
+		n.fillStruct(v)
+	}
+}
+
+func (n *filler) fillStruct(v reflect.Value) {
+	for field, value := range v.Fields() {
+		if field.Name == "Role" && value.Kind() == reflect.String { // a policy rejects unknown roles
+			value.SetString("viewer")
+		} else if isEncoded(field) {
+			n.fill(value)
 		}
 	}
 }
