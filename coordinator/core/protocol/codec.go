@@ -87,6 +87,8 @@ func Encode(m Message) []byte { return EncodeAt(partition.FirstClusterVersion, m
 // EncodeAt returns the message in the format of a cluster version. Two equal messages have equal encodings.
 func EncodeAt(clusterVersion partition.ClusterVersion, m Message) []byte {
 	b := messages.Append(pack.Begin(clusterVersion), m)
+
+	// The change is an interface value, so it follows the message with a kind of its own.
 	if m, ok := m.(ChangeRBACPolicyRequest); ok {
 		b = pack.RBACPolicyChanges.Append(b, m.Change)
 	}
