@@ -35,8 +35,9 @@ func (n *eventRecorder) recordCommand(c Command, r Result) {
 	case BeginMoves, EndMoves:
 		// n.moves records these below.
 	default:
+		// A batch merges similar events of consecutive commands. The events of other commands stay separate.
 		n.endBatches()
-		n.command(c, r)
+		n.recordUnbatched(c, r)
 		n.endBatches()
 	}
 
@@ -46,8 +47,8 @@ func (n *eventRecorder) recordCommand(c Command, r Result) {
 	}
 }
 
-// command records the events of a command that is not part of a batch.
-func (n *eventRecorder) command(c Command, r Result) {
+// recordUnbatched records the events of a command that is not part of a batch.
+func (n *eventRecorder) recordUnbatched(c Command, r Result) {
 	switch c := c.(type) {
 	case RecordEvents:
 		n.record(n.next, c)
@@ -65,13 +66,13 @@ func (n *eventRecorder) command(c Command, r Result) {
 		n.emitFor(c.Node, Event{Kind: "recovery", Text: "Data directory accepted"})
 	default:
 		if n.next != n.old {
-			n.mapChange(c, r)
+			n.recordMapChange(c, r)
 		}
 	}
 }
 
-// mapChange records the events of a command that changed the map.
-func (n *eventRecorder) mapChange(c Command, r Result) {
+// recordMapChange records the events of a command that changed the map.
+func (n *eventRecorder) recordMapChange(c Command, r Result) {
 	switch c := c.(type) {
 	case CreateCluster:
 		text := fmt.Sprintf("Created with %s, replication factor %d and min-in-sync %d",
@@ -107,12 +108,12 @@ func (n *eventRecorder) mapChange(c Command, r Result) {
 	case ExpireNode:
 		n.removeNode(c.Node, Event{Text: "Removed: its lease has expired"})
 	default:
-		n.recovery(c, r)
+		n.recordRecovery(c, r)
 	}
 }
 
-// recovery records the event of a command that recovers partitions or the map.
-func (n *eventRecorder) recovery(c Command, r Result) {
+// recordRecovery records the event of a command that recovers partitions or the map. It ignores other commands.
+func (n *eventRecorder) recordRecovery(c Command, r Result) {
 	e := Event{Kind: "recovery", Subject: "cluster"}
 	switch c := c.(type) {
 	case RecoverPartition:
@@ -193,7 +194,8 @@ func (n *eventRecorder) registerNode(c *RegisterNode, r Result) {
 	if down, wasDown := n.forget(NodeDown, string(id)); wasDown {
 		e.Took = n.since(down.Since)
 	}
-	if before.Store != c.Node.Store && !c.StartsEmpty && !c.Stateless {
+	shouldKeepData := !c.StartsEmpty && !c.Stateless
+	if shouldKeepData && before.Store != c.Node.Store {
 		e.Severity = severityWarning
 		e.Text = "Restarted with another data directory: all its replicas are copied again"
 	}

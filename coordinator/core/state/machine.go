@@ -134,7 +134,9 @@ func (m *Machine) apply(index uint64, c Command, operator string) Result {
 	if next := t.commit(); next != t.old {
 		m.publish(t, c, next)
 	}
-	if _, records := c.(RecordCoordinators); records || t.nodes != nil {
+	_, changesCoordinators := c.(RecordCoordinators)
+	changesNodes := t.nodes != nil
+	if changesCoordinators || changesNodes {
 		m.bookkeeping.Upgrade.update(m.Map(), m.bookkeeping.Events.Now)
 	}
 	if t.owners != nil {
@@ -395,7 +397,8 @@ func Restore(b []byte) (*Machine, error) {
 
 // validate checks what the machine relies on when it applies commands.
 func (m *bookkeeping) validate(c *partition.Map) error {
-	if len(m.Adopted) != (len(c.Partitions)+63)/64 {
+	const bitsPerWord = 64 // Adopted is a bitmap with one bit for each partition
+	if len(m.Adopted) != (len(c.Partitions)+bitsPerWord-1)/bitsPerWord {
 		return fmt.Errorf("%w: the marks of adopted partitions have %d words for %d partitions",
 			ErrInvalid, len(m.Adopted), len(c.Partitions))
 	}

@@ -48,6 +48,8 @@ func (m *bookkeeping) rbacPolicy() *access.Policy {
 	return m.RBACPolicy
 }
 
+func (m *bookkeeping) hasSigningKey() bool { return m.SigningKey != (access.SigningKey{}) }
+
 // MaxPolicySize returns the size of the largest RBAC policy that all binaries of a cluster version accept, in bytes.
 func MaxPolicySize(v partition.ClusterVersion) int {
 	if v < partition.ClusterVersion4 {
@@ -59,7 +61,8 @@ func MaxPolicySize(v partition.ClusterVersion) int {
 func (t *txn) changePolicy(c ChangeRBACPolicy) error {
 	b := t.bookkeeping
 	current := b.rbacPolicy()
-	next, err := current.Apply(c.Change, max(t.index, current.Version+1), c.Time)
+	version := max(t.index, current.Version+1) // an adopted or recovered policy may be ahead of the log
+	next, err := current.Apply(c.Change, version, c.Time)
 	if err != nil {
 		return err
 	}
@@ -68,7 +71,7 @@ func (t *txn) changePolicy(c ChangeRBACPolicy) error {
 	}
 
 	// No key is chosen while the map is frozen, because the nodes may hold a policy that was signed with another one.
-	if b.SigningKey == (access.SigningKey{}) && !b.Frozen.IsFrozen() {
+	if !b.hasSigningKey() && !b.Frozen.IsFrozen() {
 		b.SigningKey = c.SigningKey
 	}
 	b.setPolicy(next)
@@ -78,7 +81,7 @@ func (t *txn) changePolicy(c ChangeRBACPolicy) error {
 // setPolicy stores a policy, and signs it if there is a key.
 func (m *bookkeeping) setPolicy(p *access.Policy) {
 	m.RBACPolicy = p
-	if m.SigningKey != (access.SigningKey{}) {
+	if m.hasSigningKey() {
 		m.RBACPolicy = p.Signed(m.SigningKey)
 	}
 }
@@ -101,7 +104,7 @@ func (m *bookkeeping) checkAdoptPolicy(p *access.Policy) error {
 	if current := m.rbacPolicy().Version; p.Version <= current {
 		return fmt.Errorf("adopt RBAC policy %d: %w: it has version %d", p.Version, ErrStale, current)
 	}
-	if m.SigningKey == (access.SigningKey{}) || !p.HasSignature(m.SigningKey) {
+	if !m.hasSigningKey() || !p.HasSignature(m.SigningKey) {
 		return fmt.Errorf("adopt RBAC policy %d: %w", p.Version, ErrBadSignature)
 	}
 	return nil
@@ -113,8 +116,10 @@ func (m *bookkeeping) checkAdoptPolicy(p *access.Policy) error {
 func (m *Machine) HasLostRBACPolicy() bool { return m.bookkeeping.hasLostPolicy() }
 
 func (m *bookkeeping) hasLostPolicy() bool {
-	isRestored := m.Frozen.Since == m.LastRestore.Index || (m.Recreated && m.RecoveredVersion == 0)
-	return m.Frozen.IsFrozen() && isRestored && m.SigningKey == (access.SigningKey{})
+	frozenByRestore := m.Frozen.Since == m.LastRestore.Index
+	frozenByRecreation := m.Recreated && m.RecoveredVersion == 0
+	lostState := m.Frozen.IsFrozen() && (frozenByRestore || frozenByRecreation)
+	return lostState && !m.hasSigningKey()
 }
 
 // restorePolicy adopts the RBAC policy of a RecoverMap. Certificates that were revoked while the map was
