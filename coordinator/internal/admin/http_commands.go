@@ -75,7 +75,7 @@ func (s *Server) serveCommand(w http.ResponseWriter, r *http.Request, m protocol
 	caller.SetCommand(commandName(m))
 	ctx := raftgroup.WithOperator(r.Context(), caller.Name())
 	reply, err := s.Router.RouteCommand(ctx, timeout, m, caller.CheckAgain)
-	if err != nil {
+	if err != nil { // only CheckAgain fails this way; all other failures are replies
 		caller.Deny(w, err)
 		return
 	}

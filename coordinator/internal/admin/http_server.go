@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -129,13 +128,14 @@ func (s *Server) Listen() error {
 	limited.EvictsAnonymous = s.Authorizer != nil
 	limited.OnRejected = func() {
 		s.Metrics.ConnectionsRejected.Inc()
-		s.rejection.Store(&rejectedConnection{s.Scope.Now(), limited.Limit()})
+		s.rejection.Store(&rejectedConnection{at: s.Scope.Now(), limit: limited.Limit()})
 	}
 
+	const hasConsole = true
 	s.addr = l.Addr().String()
 	s.listener = limited
 	s.server = &http.Server{
-		Handler:           s.checkClient(s.Handler(true)),
+		Handler:           s.checkClient(s.Handler(hasConsole)),
 		ReadHeaderTimeout: readHeaderTimeout,
 		ReadTimeout:       readTimeout,
 		WriteTimeout:      writeTimeout,
@@ -187,8 +187,12 @@ func (s *Server) AdvertisedAddr() string { return cmp.Or(s.AdvertiseAddr, s.addr
 func (s *Server) close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = errors.Join(s.listener.Close(), s.server.Shutdown(ctx), s.server.Close())
-	return nil // requests that were cut off are not a failure
+
+	// The errors are ignored, because requests that were cut off are not a failure of the coordinator.
+	_ = s.listener.Close()
+	_ = s.server.Shutdown(ctx)
+	_ = s.server.Close()
+	return nil
 }
 
 // checkClient rejects a request if its Host header names another server, if its certificate is no longer valid, or if
@@ -226,7 +230,8 @@ func (s *Server) Handler(hasConsole bool) http.Handler {
 
 	responseMemory := cmp.Or(s.MemoryLimit/responseMemoryShare, defaultResponseMemory)
 	isCongested := func() bool { return s.listener != nil && s.listener.IsCongested() }
-	s.addRoutes(s.Authorizer.Routes(r, s.otherPaths(hasConsole)).WithMemory(responseMemory, isCongested))
+	routes := s.Authorizer.Routes(r, s.otherPaths(hasConsole))
+	s.addRoutes(routes.WithMemory(responseMemory, isCongested))
 	return r
 }
 

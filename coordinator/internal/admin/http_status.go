@@ -117,15 +117,19 @@ func (s *Server) countPlannedMoves() *int {
 		p.count = nil
 	}
 
-	p.isRunning = s.Scope.Go(func() {
-		count := len(partition.Plan(m, s.Rebalancer.PlanState().Options))
-
-		p.Lock()
-		defer p.Unlock()
-		p.count = &count
-		p.isRunning = false
-		took := s.Scope.Now() - now
-		p.next = now + max(minPlanInterval, planIntervalFactor*took)
-	})
+	p.isRunning = s.Scope.Go(func() { s.refreshPlanCount(m, now) }) // false if the coordinator is stopping
 	return p.count
+}
+
+// refreshPlanCount plans the moves for a map, stores their number, and schedules the next refresh.
+func (s *Server) refreshPlanCount(m *partition.Map, began time.Duration) {
+	count := len(partition.Plan(m, s.Rebalancer.PlanState().Options))
+
+	p := &s.responses.planCount
+	p.Lock()
+	defer p.Unlock()
+	p.count = &count
+	p.isRunning = false
+	took := s.Scope.Now() - began
+	p.next = began + max(minPlanInterval, planIntervalFactor*took)
 }

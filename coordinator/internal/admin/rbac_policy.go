@@ -36,7 +36,7 @@ var errAuthorizationOff = errors.New("authorization is off, so users, tokens and
 func (c *Commands) changePolicy(ctx context.Context, m protocol.ChangeRBACPolicyRequest) protocol.Reply {
 	op := operation{name: policyChangeName(m.Change), id: m.Operation}
 	request := m
-	request.Operation = ""
+	request.Operation = "" // the fingerprint covers the content of the command, but not its ID
 	op.fingerprint = fingerprintOf(request)
 
 	recorded, found, err := c.lookUpOperation(&op)
@@ -50,6 +50,7 @@ func (c *Commands) changePolicy(ctx context.Context, m protocol.ChangeRBACPolicy
 		return operationReply(&op, recorded, err, nil)
 	}
 
+	// Stop waiting for the nodes early enough for the reply to reach the caller.
 	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
 	margin := min(left/5, maxReplyMargin)
 	ctx, cancel := context.WithTimeout(ctx, min(storePolicyTimeout, left-margin))
@@ -131,22 +132,8 @@ func (c *Commands) applyPolicyChange(
 
 	current := c.FSM.RBACPolicy()
 	now := access.TimeOf(c.Clock.Now())
-	switch {
-	case current == nil:
-		return state.OperationRecord{}, state.ErrNoCluster
-	case !c.IsAuthorizing:
-		return state.OperationRecord{}, errAuthorizationOff
-	case c.FSM.IsFrozen() && !state.IsRBACPolicyChangeAllowedWhileFrozen(m.Change):
-		return state.OperationRecord{}, state.ErrMapFrozen
-	}
-
-	if err := c.checkNodesReported(current); err != nil {
+	if err := c.checkPolicyMayChange(current, m.Change); err != nil {
 		return state.OperationRecord{}, err
-	}
-	if node := c.Nodes.NodeWithNewerRBACPolicy(current.Version); node != "" {
-		return state.OperationRecord{}, fmt.Errorf(
-			"%w: node %s has a newer RBAC policy, which the coordinators take over first",
-			raftgroup.ErrNotApplied, node)
 	}
 
 	change := withTimes(m.Change, now, m.TTL)
@@ -162,9 +149,31 @@ func (c *Commands) applyPolicyChange(
 		return c.recordRejection(ctx, op, err)
 	}
 
+	// The state machine cannot draw random numbers, so each change offers a signing key in case there is none yet.
 	command := state.ChangeRBACPolicy{Change: change, Time: appliedAt}
 	_, _ = rand.Read(command.SigningKey[:]) // rand.Read never fails
 	return c.applyOperation(ctx, op, state.AdminCommand{Command: command})
+}
+
+// checkPolicyMayChange returns an error if the state of the cluster does not allow the change at present.
+func (c *Commands) checkPolicyMayChange(current *access.Policy, change access.Change) error {
+	switch {
+	case current == nil:
+		return state.ErrNoCluster
+	case !c.IsAuthorizing:
+		return errAuthorizationOff
+	case c.FSM.IsFrozen() && !state.IsRBACPolicyChangeAllowedWhileFrozen(change):
+		return state.ErrMapFrozen
+	}
+
+	if err := c.checkNodesReported(current); err != nil {
+		return err
+	}
+	if node := c.Nodes.NodeWithNewerRBACPolicy(current.Version); node != "" {
+		return fmt.Errorf("%w: node %s has a newer RBAC policy, which the coordinators take over first",
+			raftgroup.ErrNotApplied, node)
+	}
+	return nil
 }
 
 // timeForDroppingTokens returns the time that a change uses to decide which expired tokens to drop. Because dropping a
@@ -185,7 +194,7 @@ func (c *Commands) timeForDroppingTokens(policy *access.Policy, now access.Time)
 // identity, or the intermediate CA that signed it, could cost the coordinators the majority that is required to undo
 // the revocation. Revoking a CA in ca.crt does nothing, because each process trusts that file regardless of the policy.
 func (c *Commands) checkRevocation(change access.Change) error {
-	revocation, _ := change.(access.RevokeCertificate)
+	revocation, _ := change.(access.RevokeCertificate) // any other change yields an empty subject, which passes
 	subject := revocation.Revocation.Subject
 	if c.Certificates != nil && c.Certificates.IsCA(subject) {
 		return fmt.Errorf("%w: %s is the certificate of a CA: remove it from %s of all processes instead",
