@@ -79,13 +79,13 @@ type Relay struct {
 
 // Handler relays the requests for the Paths, and calls next for all others. A request is relayed only once, so
 // wrong addresses cannot make a loop. The caller has checked the Host and Origin headers.
-func (y *Relay) Handler(next http.HandlerFunc) http.HandlerFunc {
-	slots := make(chan struct{}, cmp.Or(y.MaxRequests, maxRequests))
-	relay := y.Authorizer.Require(httpaccess.HasToken, func(w http.ResponseWriter, r *http.Request) {
+func (rl *Relay) Handler(next http.HandlerFunc) http.HandlerFunc {
+	slots := make(chan struct{}, cmp.Or(rl.MaxRequests, maxRequests))
+	relay := rl.Authorizer.Require(httpaccess.HasToken, func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case slots <- struct{}{}:
 			defer func() { <-slots }()
-			y.serve(w, r)
+			rl.serve(w, r)
 		case <-time.After(slotTimeout):
 			w.Header().Set("Retry-After", "1")
 			overloaded.Write(w)
@@ -95,7 +95,7 @@ func (y *Relay) Handler(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		path := r.URL.EscapedPath() + "/"
 		coversPath := func(prefix string) bool { return strings.HasPrefix(path, prefix+"/") }
-		if httpaccess.IsRelayed(r) || !slices.ContainsFunc(y.Paths, coversPath) {
+		if httpaccess.IsRelayed(r) || !slices.ContainsFunc(rl.Paths, coversPath) {
 			next(w, r)
 			return
 		}
@@ -103,27 +103,28 @@ func (y *Relay) Handler(next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-func (y *Relay) serve(w http.ResponseWriter, r *http.Request) {
-	if r.Method == http.MethodPut && r.ContentLength == 0 && r.Header["Content-Length"] == nil {
+func (rl *Relay) serve(w http.ResponseWriter, r *http.Request) {
+	lacksLength := r.ContentLength == 0 && r.Header["Content-Length"] == nil
+	if r.Method == http.MethodPut && lacksLength {
 		lengthRequired.Write(w) // net/http would add the length 0, and the node would store an empty value
 		return
 	}
 
 	out := newPacedWriter(w, r)
 	defer out.finish()
-	to, err := y.choose(r.Context())
+	to, err := rl.choose(r.Context())
 	if err != nil {
 		writeUnavailable(out, err)
 		return
 	}
 
 	httpguard.AbortIfPaused(r.Context())
-	x := &exchange{relay: y, to: to, header: w.Header()}
+	x := &exchange{relay: rl, to: to, header: w.Header()}
 	proxy := httputil.ReverseProxy{
 		Rewrite:      x.rewrite,
 		Transport:    x,
 		ErrorHandler: x.fail,
-		ErrorLog:     slog.NewLogLogger(y.Logger.Handler(), slog.LevelDebug),
+		ErrorLog:     slog.NewLogLogger(rl.Logger.Handler(), slog.LevelDebug),
 	}
 	proxy.ServeHTTP(out, r)
 }
@@ -131,13 +132,13 @@ func (y *Relay) serve(w http.ResponseWriter, r *http.Request) {
 // choose returns the first receiver that is ready. Failing that, it returns the first that responds at all, whose
 // error will tell the caller what is wrong. Probing keeps the actual request away from a dead or stuck server, which
 // could apply it much later.
-func (y *Relay) choose(ctx context.Context) (Server, error) {
+func (rl *Relay) choose(ctx context.Context) (Server, error) {
 	var notReady []Server
 	var failures []string
-	receivers := slices.DeleteFunc(y.Receivers(), func(s Server) bool { return s.Addr == "" })
+	receivers := slices.DeleteFunc(rl.Receivers(), func(s Server) bool { return s.Addr == "" })
 	for _, s := range receivers[:min(len(receivers), maxProbes)] {
 		probe, cancel := context.WithTimeout(ctx, probeTimeout)
-		err := y.Client.GetJSON(probe, s, "/readyz", nil)
+		err := rl.Client.GetJSON(probe, s, "/readyz", nil)
 		cancel()
 		if err == nil {
 			return s, nil
@@ -201,7 +202,8 @@ var errStuck = errors.New("the server has stopped receiving and sending")
 func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(r.Context()) // the caller's request cancels the context at the latest
 	giveUp := func() { cancel(errStuck) }
-	defer time.AfterFunc(exchangeTimeout, giveUp).Stop()
+	timer := time.AfterFunc(exchangeTimeout, giveUp)
+	defer timer.Stop()
 
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn: func(httptrace.GotConnInfo) { x.isSent.Store(true) },
@@ -215,14 +217,15 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	for name := range response.Header {
 		delete(x.header, name) // ReverseProxy would add a second value
 	}
-	response.Body = &watchedBody{response.Body, giveUp}
+	response.Body = &watchedBody{ReadCloser: response.Body, cancel: giveUp}
 	return response, nil
 }
 
 // fail sends an error response if the receiver has not responded.
 func (x *exchange) fail(w http.ResponseWriter, r *http.Request, err error) {
 	err = fmt.Errorf("%s: %w", x.to, err)
-	if !x.isSent.Load() || r.Method == http.MethodGet || r.Method == http.MethodHead {
+	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+	if isRead || !x.isSent.Load() { // nothing can have been applied
 		writeUnavailable(w, err)
 		return
 	}
@@ -243,7 +246,8 @@ type watchedBody struct {
 
 // Read implements io.Reader.
 func (b *watchedBody) Read(p []byte) (int, error) {
-	defer time.AfterFunc(silenceTimeout, b.cancel).Stop()
+	timer := time.AfterFunc(silenceTimeout, b.cancel)
+	defer timer.Stop()
 	return b.ReadCloser.Read(p)
 }
 
@@ -256,17 +260,19 @@ type pacedWriter struct {
 
 // newPacedWriter ignores errors from setting deadlines, which an application's own server may not support.
 func newPacedWriter(w http.ResponseWriter, r *http.Request) pacedWriter {
-	out := pacedWriter{w, http.NewResponseController(w), r.ProtoMajor >= 2}
+	out := pacedWriter{ResponseWriter: w, controller: http.NewResponseController(w), isHTTP2: r.ProtoMajor >= 2}
 	if r.ContentLength != 0 { // net/http clears this deadline at the end of the body
 		_ = out.controller.SetReadDeadline(time.Now().Add(clientTimeout))
 	}
-	_ = out.controller.SetWriteDeadline(time.Time{})
+	out.clearWriteDeadline()
 	return out
 }
 
 // Write implements http.ResponseWriter.
 func (w pacedWriter) Write(b []byte) (int, error) {
-	defer w.limitWrite()()
+	w.setWriteDeadline()
+	defer w.clearWriteDeadline()
+
 	n, err := w.ResponseWriter.Write(b)
 	if err == nil && w.isHTTP2 { // finish cannot limit the wait for what is buffered
 		err = w.controller.Flush()
@@ -276,19 +282,23 @@ func (w pacedWriter) Write(b []byte) (int, error) {
 
 // FlushError sends what is buffered. http.ResponseController calls it.
 func (w pacedWriter) FlushError() error {
-	defer w.limitWrite()()
+	w.setWriteDeadline()
+	defer w.clearWriteDeadline()
 	return w.controller.Flush()
 }
 
-func (w pacedWriter) limitWrite() (end func()) {
+func (w pacedWriter) setWriteDeadline() {
 	_ = w.controller.SetWriteDeadline(time.Now().Add(clientTimeout))
-	return func() { _ = w.controller.SetWriteDeadline(time.Time{}) }
+}
+
+func (w pacedWriter) clearWriteDeadline() {
+	_ = w.controller.SetWriteDeadline(time.Time{})
 }
 
 // finish limits the time for whatever net/http sends after the handler returns. It does nothing for HTTP/2, where
 // the deadline would outlive the stream.
 func (w pacedWriter) finish() {
 	if !w.isHTTP2 {
-		w.limitWrite()
+		w.setWriteDeadline()
 	}
 }
