@@ -138,15 +138,15 @@ func (f *facts) reports() (all []*CoordinatorReport) {
 
 // bestReport prefers the leader's report, then the one with the newest map, and then the server's own.
 func (f *facts) bestReport() *CoordinatorReport {
-	const isOther, isOwn, isLeader = 0, 1, 2
+	const otherRank, ownRank, leaderRank = 0, 1, 2
 	rank := func(r *CoordinatorReport) int {
 		switch {
 		case r.isFromLeader() && r.ID == f.local.Cluster.Leader:
-			return isLeader
+			return leaderRank
 		case r.ID == f.self:
-			return isOwn
+			return ownRank
 		}
-		return isOther
+		return otherRank
 	}
 
 	reports := f.reports()
@@ -156,7 +156,7 @@ func (f *facts) bestReport() *CoordinatorReport {
 	return slices.MaxFunc(reports, func(a, b *CoordinatorReport) int {
 		byRank := cmp.Compare(rank(a), rank(b))
 		byVersion := cmp.Compare(a.Cluster.MapVersion, b.Cluster.MapVersion)
-		if rank(a) == isLeader || rank(b) == isLeader {
+		if rank(a) == leaderRank || rank(b) == leaderRank {
 			return cmp.Or(byRank, byVersion)
 		}
 		return cmp.Or(byVersion, byRank)
@@ -219,6 +219,12 @@ func (d *diagnosis) describeNodes() {
 		}
 	}
 
+	d.addHeartbeatDetails()
+	d.addStateChangeTimes()
+}
+
+// addHeartbeatDetails completes the nodes with what the best coordinator's report knows about them.
+func (d *diagnosis) addHeartbeatDetails() {
 	for i := range d.report.Nodes {
 		known := &d.report.Nodes[i]
 		if n := d.byID[known.ID]; n != nil {
@@ -236,7 +242,10 @@ func (d *diagnosis) describeNodes() {
 			}
 		}
 	}
+}
 
+// addStateChangeTimes records since when each node has been in its state.
+func (d *diagnosis) addStateChangeTimes() {
 	// The events are ordered newest first, so the first match is the latest change of a node's state.
 	for i := range d.events.Events {
 		e := &d.events.Events[i]

@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// statusInterval and partsInterval are the minimum times between two rounds.
+	// In a round, a poller asks the other servers for their reports. statusInterval is the minimum time between two
+	// rounds for a status, and partsInterval between two rounds for an optional part of the reports.
 	statusInterval = time.Second
 	partsInterval  = 10 * time.Second
 	// maxStatusAge is the maximum age of a round that is served to the console. A later request waits for the next
@@ -129,10 +130,14 @@ func (g *Gatherer) gather(ctx context.Context, maxAge, timeout time.Duration) (L
 	nodes := g.nodes.poll(r.began, "", func() ([]httprelay.Server, string) {
 		return local.liveDataNodes(), "/v1/report"
 	})
-	key := statusKey{round: r, coordinators: r.wait(ctx, timeout), nodes: nodes.wait(ctx, timeout), timeout: timeout}
+	key := statusKey{round: r, timeout: timeout}
+	key.coordinators = r.wait(ctx, timeout)
+	key.nodes = nodes.wait(ctx, timeout)
 
-	local, key.isBehind, err = g.awaitMap(ctx)
-	return local, key, cmp.Or(err, context.Cause(ctx))
+	if local, key.isBehind, err = g.awaitMap(ctx); err != nil {
+		return local, key, err
+	}
+	return local, key, context.Cause(ctx)
 }
 
 // status returns the JSON of a Status whose round began at most maxAge before the call.
@@ -166,6 +171,7 @@ func (g *Gatherer) status(
 		return httpguard.MarshalJSON(s)
 	})
 
+	// The shared response names no keys, because each caller may see only those that it may list.
 	if s := g.latest.Load(); len(s.largeCollections) > 0 {
 		return httpguard.MarshalJSON(s.withKeys(mayList)), nil
 	}
@@ -186,7 +192,8 @@ func (g *Gatherer) awaitMap(ctx context.Context) (local Local, isBehind bool, er
 		return r.Cluster.ID == local.Map.ClusterID && r.Cluster.MapVersion > local.Map.Version
 	}
 
-	for began := time.Now(); ; <-time.After(mapInterval) {
+	began := time.Now()
+	for {
 		if local, err = g.config.Local(); err != nil {
 			return local, false, err
 		}
@@ -194,6 +201,7 @@ func (g *Gatherer) awaitMap(ctx context.Context) (local Local, isBehind bool, er
 		if !isBehind || time.Since(began) >= mapTimeout || ctx.Err() != nil {
 			return local, isBehind, nil
 		}
+		<-time.After(mapInterval)
 	}
 }
 

@@ -32,13 +32,15 @@ func (g *Gatherer) Monitor(ctx context.Context, isLeading func() bool) {
 		case <-ticker.C:
 		}
 
+		// A round that is skipped or fails yields no findings, which restarts the count of each one.
 		var findings []Finding
 		if isLeading() {
 			if local, _, err := g.gather(ctx, statusInterval, fullTimeout); err == nil {
 				findings = findingsToRecord(g.collectFacts(local))
 			}
 		}
-		g.lasting.Store(new(rounds.next(findings)))
+		lasting := rounds.next(findings)
+		g.lasting.Store(&lasting)
 	}
 }
 
@@ -62,8 +64,9 @@ func findingsToRecord(f *facts) []Finding {
 // hasEventsByServer reports whether a finding is recorded only by per-server conditions, which make further events
 // unnecessary.
 func (r *CoordinatorReport) hasEventsByServer(f Finding) bool {
-	return slices.ContainsFunc(r.Conditions, func(c Condition) bool { return c.Code == f.Code }) &&
-		!slices.ContainsFunc(r.Conditions, func(c Condition) bool { return c.Code == f.Code && c.Subject == "" })
+	isForFinding := func(c Condition) bool { return c.Code == f.Code }
+	isForWholeFinding := func(c Condition) bool { return isForFinding(c) && c.Subject == "" }
+	return slices.ContainsFunc(r.Conditions, isForFinding) && !slices.ContainsFunc(r.Conditions, isForWholeFinding)
 }
 
 // LastingFindings returns what Monitor has seen in its last rounds: the worst finding of each code that needs a
@@ -84,7 +87,7 @@ func (r *findingRounds) next(findings []Finding) (lasting []Finding) {
 	for i := range findings {
 		code := findings[i].Code
 		if counts[code] > 0 {
-			continue
+			continue // a worse finding with this code came first
 		}
 		counts[code] = (*r)[code] + 1
 		if counts[code] >= lastingRounds {
