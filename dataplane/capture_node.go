@@ -30,7 +30,8 @@ func (n captureNode) IsIsolated(m *partition.Map) bool {
 // Tail implements capture.Node.
 func (n captureNode) Tail(id partition.ID) []*entry.Entry { return n.executors.Tail(id) }
 
-// Forward implements capture.Node. A hold must not wait behind snapshots.
+// Forward implements capture.Node. An urgent request avoids the link for snapshots, because it may end a hold, the
+// interval in which primaries commit nothing for the sake of a backup.
 func (n captureNode) Forward(
 	ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration,
 ) ([]byte, error) {
@@ -60,6 +61,8 @@ func (n captureNode) Snapshot(id partition.ID) (capture.Snapshot, error) {
 // recordHold counts a hold that has ended. Any executor may call recordHold.
 func (n *DataNode) recordHold(d time.Duration) {
 	n.metrics.Holds.Observe(d.Seconds())
+
+	// Raise the maximum, and try again if another executor has changed it meanwhile.
 	for longest := n.longestHold.Load(); int64(d) > longest; longest = n.longestHold.Load() {
 		n.longestHold.CompareAndSwap(longest, int64(d))
 	}

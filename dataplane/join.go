@@ -141,21 +141,22 @@ func (n *DataNode) currentReplicas(recovered []partition.StoredReplica, frozenUp
 // loadRBACPolicy reads the RBAC policy from the data directory, so that the node can authorize requests before
 // it has reached a coordinator. Without a valid policy, the node waits for a coordinator's policy.
 func (n *DataNode) loadRBACPolicy() {
-	encoded, err := n.storage.RBACPolicy()
-	if encoded == nil && err == nil {
-		return
-	}
-
-	var p *access.Policy
-	if err == nil {
-		p, err = access.Decode(encoded)
-	}
+	p, err := n.readStoredRBACPolicy()
 	if err != nil {
 		n.cfg.Logger.Error("stored users and tokens cannot be read; clients get 503 until a coordinator sends them",
 			slog.Any("err", err))
 		return
 	}
 	n.rbacPolicy = p
+}
+
+// readStoredRBACPolicy returns the policy in the data directory, or nil if none was stored yet.
+func (n *DataNode) readStoredRBACPolicy() (*access.Policy, error) {
+	encoded, err := n.storage.RBACPolicy()
+	if err != nil || encoded == nil {
+		return nil, err
+	}
+	return access.Decode(encoded)
 }
 
 // setRBACPolicy passes a newer policy to the authorizer, and stores it.

@@ -29,8 +29,9 @@ func (n peerNode) Deliver(executor int, c peer.Class, messages []peer.Message, b
 // Operation implements peer.Handler. As for this node's own clients, a read bypasses the executor if possible.
 func (n peerNode) Operation(op replica.Operation, reply func(body []byte)) {
 	if op.Action == replica.Get {
-		if a, read := n.published.Read(&op, n.cfg.Clock); read == metrics.ReadLocal && n.Fenced() == nil {
-			peer.Reply(reply, &a)
+		response, result := n.published.Read(&op, n.cfg.Clock)
+		if result == metrics.ReadLocal && n.Fenced() == nil {
+			peer.Reply(reply, &response)
 			return
 		}
 	}
@@ -79,7 +80,9 @@ func (n peerNode) Poll(p *watch.Poll, done func(*watch.PollResult)) {
 // awaitChanges waits until a followed partition has changed, or until ctx is done.
 func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollResult {
 	for isFirst := true; ; isFirst = false {
-		changed := n.history.Changed()
+		changed := n.history.Changed() // this precedes the check, so that no change is missed
+
+		// Building a result is costly, so after the first attempt it is done only for news, or for the final reply.
 		if isFirst || ctx.Err() != nil || n.hasChanges(p) {
 			if r, isAhead := n.changesOf(p, maxPollBytes); isAhead || ctx.Err() != nil {
 				return r
@@ -123,7 +126,7 @@ func (n *DataNode) changesOf(p *watch.Poll, maxBytes int) (r *watch.PollResult, 
 		if b.IsAheadOf(f) {
 			isAhead = true
 		} else if b.IsServing {
-			continue
+			continue // a partition that the result omits counts as served and unchanged
 		}
 
 		r.Batches = append(r.Batches, b)

@@ -45,8 +45,8 @@ type watchReader struct {
 	request *watch.Request
 }
 
-// Page implements watch.Reader.
-func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
+// Page implements watch.Reader. With offsetsOnly it reads the smallest possible page: one key without its value.
+func (r *watchReader) Page(after []byte, offsetsOnly bool) (listing.Page, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, watchReadTimeout)
 	defer cancel()
 
@@ -59,7 +59,7 @@ func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 		Values:   r.request.Values,
 		Offsets:  true,
 	}
-	if one {
+	if offsetsOnly {
 		q.Limit = 1
 		q.Values = false
 	}
@@ -82,10 +82,15 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 		for _, node := range nodesOf(m.Partitions[id].Replicas, r.cfg.NodeID) {
 			b, ok := r.changesAt(ctx, node, f)
 			switch {
-			case !ok || b.Lineage != lineage || b.Last <= after:
-				unknown++
-			case !b.IsMissing:
-				return b.Entries[:min(uint64(len(b.Entries)), upTo-after)], nil
+			case !ok:
+				unknown++ // the replica did not reply
+			case b.Lineage != lineage || b.Last <= after:
+				unknown++ // the replica has not caught up with the offset
+			case b.IsMissing:
+				// The replica has dropped the entries, so asking it again is pointless.
+			default:
+				count := min(uint64(len(b.Entries)), upTo-after)
+				return b.Entries[:count], nil
 			}
 		}
 
@@ -126,11 +131,12 @@ func (r *watchReader) changesAt(ctx context.Context, node partition.NodeID, f wa
 	defer r.watches.fetches.Release(1)
 
 	replies := make(chan *watch.PollResult, 1)
-	r.links.Poll(node, &watch.Poll{Partitions: []watch.Followed{f}}, func(a *watch.PollResult) { replies <- a })
+	poll := &watch.Poll{Partitions: []watch.Followed{f}}
+	r.links.Poll(node, poll, func(result *watch.PollResult) { replies <- result })
 	select {
-	case a := <-replies:
-		if a != nil && len(a.Batches) == 1 && a.Batches[0].Partition == f.Partition {
-			return a.Batches[0], true
+	case result := <-replies:
+		if result != nil && len(result.Batches) == 1 && result.Batches[0].Partition == f.Partition {
+			return result.Batches[0], true
 		}
 	case <-ctx.Done():
 	}
@@ -152,5 +158,6 @@ func (r *watchReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
 	return nil
 }
 
-// Now implements watch.Reader. It hides the monotonic clock of the backend.
+// Now implements watch.Reader. It replaces the backend's clock for leases, because the hub compares these times with
+// those that Hub.Flush receives from time.Now. They only pace cursors and catch-ups.
 func (r *watchReader) Now() time.Time { return time.Now() }

@@ -97,25 +97,19 @@ func (w *watches) run() {
 		}
 		w.feed(followed)
 
-		interval := pollCheckInterval
-		if w.hub.Flush(time.Now()) {
+		if hadChanges := w.hub.Flush(time.Now()); hadChanges {
 			messages++
-			if messages <= steadyMessages {
-				interval = messageInterval
-			} else {
-				interval = busyInterval
-			}
 		} else {
 			messages = 0
 		}
-		pace.Reset(interval)
+		pace.Reset(watchRoundInterval(messages))
 
 		select {
 		case <-changed:
 		case <-w.hub.Wake():
 		case <-tick:
-		case a := <-w.replies:
-			w.take(a)
+		case reply := <-w.replies:
+			w.takeReply(reply)
 		case <-w.node.ctx.Done():
 			return
 		}
@@ -127,8 +121,20 @@ func (w *watches) run() {
 			return
 		}
 		for len(w.replies) > 0 {
-			w.take(<-w.replies)
+			w.takeReply(<-w.replies)
 		}
+	}
+}
+
+// watchRoundInterval returns the minimum length of a round, given how many consecutive rounds have sent a message.
+func watchRoundInterval(messages int) time.Duration {
+	switch {
+	case messages == 0:
+		return pollCheckInterval
+	case messages <= steadyMessages:
+		return messageInterval
+	default:
+		return busyInterval
 	}
 }
 
@@ -157,6 +163,7 @@ func (w *watches) feed(followed []watch.Followed) {
 		node, found := w.sources.Choose(c, w.node.cfg.NodeID, ok && b.IsServing)
 		switch {
 		case !found:
+			// No replica is reachable, so a later round tries again.
 		case node == w.node.cfg.NodeID:
 			w.takeLocal(f, b, c)
 		default:
@@ -231,31 +238,32 @@ func (w *watches) takeBatch(f watch.Followed, b *watch.Batch, c *partition.Confi
 	if b.IsServing {
 		w.confirmed[f.Partition].Store(int64(w.node.cfg.Clock()))
 	}
-	w.sources.Take(w.hub, f, b, c, w.node.cfg.NodeID, true)
+	const selfServes = true
+	w.sources.Take(w.hub, f, b, c, w.node.cfg.NodeID, selfServes)
 }
 
-// take gives the hub the reply of another node.
-func (w *watches) take(a pollReply) {
+// takeReply gives the hub the reply of another node.
+func (w *watches) takeReply(reply pollReply) {
 	unchanged := map[partition.ID]watch.Followed{}
-	for _, f := range a.poll.Partitions {
+	for _, f := range reply.poll.Partitions {
 		w.asked[f.Partition] = false
 		unchanged[f.Partition] = f
 	}
 
 	m := w.node.cluster.Map()
 	now := w.node.cfg.Clock()
-	if a.result == nil || !m.Placed() {
+	if reply.result == nil || !m.Placed() {
 		return
 	}
 
-	for i := range a.result.Batches {
-		b := &a.result.Batches[i]
+	for i := range reply.result.Batches {
+		b := &reply.result.Batches[i]
 		if f, ok := unchanged[b.Partition]; ok {
 			w.takeBatch(f, b, &m.Partitions[b.Partition])
 			delete(unchanged, b.Partition)
 		}
 	}
-	for _, id := range a.result.Others {
+	for _, id := range reply.result.Others {
 		delete(unchanged, id)
 	}
 
