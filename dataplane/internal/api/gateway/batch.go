@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/activity"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -55,7 +56,8 @@ func (req *batchRequest) serve() *problem {
 	if p := req.execute(); p != nil {
 		return p
 	}
-	defer req.stopWhenDenied(req.valuesPermission)()
+	unfollow := req.stopWhenDenied(req.valuesPermission)
+	defer unfollow()
 
 	size := resultBytes * (1 + len(req.results))
 	for i := range req.results {
@@ -77,7 +79,8 @@ func (req *batchRequest) read() *problem {
 func (req *batchRequest) execute() (p *problem) {
 	// Decoding is too expensive to waste on a batch that is rejected, so the number of opening braces serves as an
 	// upper bound on the number of operations.
-	count := int64(min(max(1, bytes.Count(req.body.bytes, []byte("{"))), maxBatchOperations))
+	braces := bytes.Count(req.body.bytes, []byte("{"))
+	count := int64(min(max(1, braces), maxBatchOperations))
 	running := req.gateway.requests.RunningOperations
 
 	req.w.expectLongWait()
@@ -105,7 +108,8 @@ func (req *batchRequest) execute() (p *problem) {
 	}
 	req.body.bytes = nil // the operations take over the reservation of the body
 
-	if !slices.ContainsFunc(req.operations, func(op replica.Operation) bool { return op.Action != replica.Get }) {
+	isWrite := func(op replica.Operation) bool { return op.Action != replica.Get }
+	if !slices.ContainsFunc(req.operations, isWrite) {
 		req.method = request.MethodReadBatch
 	}
 
@@ -141,17 +145,8 @@ func (req *batchRequest) prepare() *problem {
 		op.Partition = partition.Of(op.Key, len(m.Partitions))
 		op.Deadline = deadline
 
-		if p := denied(s.CheckKey(verbsFor(op.Action, isConditional(&op.Condition)), string(op.Key))); p != nil {
+		if p := req.checkOperation(s, op); p != nil {
 			req.results[i] = problemResult(p)
-			continue
-		}
-		if op.Action == replica.Remember && req.restore == "" {
-			p := badOperation.with("only a restore may send the op remember. Nothing was applied")
-			req.results[i] = problemResult(p)
-			continue
-		}
-		if int64(len(op.Value)) > req.gateway.limits.MaxValueBytes {
-			req.results[i] = problemResult(valueTooLarge)
 			continue
 		}
 
@@ -170,6 +165,21 @@ func (req *batchRequest) prepare() *problem {
 		return overloaded
 	}
 	req.shrinkResponse(req.responseBytes())
+	return nil
+}
+
+// checkOperation returns the problem that keeps one operation from running, or nil.
+func (req *batchRequest) checkOperation(s *httpaccess.Session, op *replica.Operation) *problem {
+	verbs := verbsFor(op.Action, isConditional(&op.Condition))
+	if p := denied(s.CheckKey(verbs, string(op.Key))); p != nil {
+		return p
+	}
+	if op.Action == replica.Remember && req.restore == "" {
+		return badOperation.with("only a restore may send the op remember. Nothing was applied")
+	}
+	if int64(len(op.Value)) > req.gateway.limits.MaxValueBytes {
+		return valueTooLarge
+	}
 	return nil
 }
 
@@ -212,7 +222,7 @@ func (req *batchRequest) runRound(indices []int) {
 				if resp.OmittedSize > 0 {
 					large[i] = resp
 				} else {
-					req.take(i, &routing.Decision{Verdict: routing.Responded, Response: resp})
+					req.recordResult(i, &routing.Decision{Verdict: routing.Responded, Response: resp})
 				}
 				continue
 			}
@@ -225,10 +235,10 @@ func (req *batchRequest) runRound(indices []int) {
 
 	f.Run(req.r.Context(), req.gateway.backend.Now())
 	for n, i := range sent {
-		req.take(i, &f.Operations[n].Decision)
+		req.recordResult(i, &f.Operations[n].Decision)
 	}
 	for _, i := range slices.Sorted(maps.Keys(large)) {
-		req.take(i, &routing.Decision{Verdict: routing.Responded, Response: large[i]})
+		req.recordResult(i, &routing.Decision{Verdict: routing.Responded, Response: large[i]})
 	}
 }
 
@@ -250,18 +260,22 @@ func (req *batchRequest) countResults() {
 }
 
 // valuesPermission returns an error if a caller has lost the permission to read a value in the response.
-func (req *batchRequest) valuesPermission(c *access.Caller) (err error) {
-	for i := 0; err == nil && i < len(req.operations); i++ {
-		if op := &req.operations[i]; op.Action == replica.Get && req.results[i].Status == http.StatusOK {
-			err = c.CheckKey(access.Read, string(op.Key))
+func (req *batchRequest) valuesPermission(c *access.Caller) error {
+	for i := range req.operations {
+		op := &req.operations[i]
+		if op.Action != replica.Get || req.results[i].Status != http.StatusOK {
+			continue
+		}
+		if err := c.CheckKey(access.Read, string(op.Key)); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
-// take records the result of operation i. If the replica omitted a large value that the client needs, take
+// recordResult records the result of operation i. If the replica omitted a large value that the client needs, it
 // schedules another read instead.
-func (req *batchRequest) take(i int, d *routing.Decision) {
+func (req *batchRequest) recordResult(i int, d *routing.Decision) {
 	op := &req.operations[i]
 	condition := &req.conditions[i]
 	isOmitted := d.Verdict == routing.Responded && d.Response.OmittedSize != 0

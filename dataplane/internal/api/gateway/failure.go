@@ -48,7 +48,8 @@ func responseProblem(resp *replica.Response) *problem {
 	}
 }
 
-// responseProblem returns the problem for a response that is not a success, with details of the request.
+// responseProblem returns the problem for a response that is not a success, with details of the request. It also
+// counts the request as served, unless backpressure rejected it.
 func (req *keyRequest) responseProblem(resp *replica.Response) *problem {
 	p := responseProblem(resp)
 	switch p {

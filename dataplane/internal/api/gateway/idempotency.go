@@ -27,15 +27,18 @@ func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency 
 	id := sha256.Sum256(b)
 	out.ID = entry.NewIdempotencyID(id[:], idempotencyScope(op))
 
+	// The fingerprint covers the whole request. The value is hashed in place, because it may be large.
 	h := sha256.New()
-	b = appendField(append(b[:0], byte(op.Action)), op.Key)
+	b = append(b[:0], byte(op.Action))
+	b = appendField(b, op.Key)
 	h.Write(appendNumber(b, uint64(len(op.Value))))
 	h.Write(op.Value)
 
 	b = appendField(b[:0], op.Format)
 	b = appendNumber(b, uint64(op.TTL))
 	c := &op.Condition
-	b = appendNumber(b, uint64(b2i(c.IfMatchAny)|b2i(c.IfNoneMatchAny)<<1|b2i(op.KeepTTL)<<2))
+	flags := b2i(c.IfMatchAny) | b2i(c.IfNoneMatchAny)<<1 | b2i(op.KeepTTL)<<2
+	b = appendNumber(b, uint64(flags))
 	for _, list := range [2][]entry.ETag{c.IfMatch, c.IfNoneMatch} {
 		list = sortedETags(list)
 		b = appendNumber(b, uint64(len(list)))

@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"net/http"
 	"slices"
@@ -43,9 +42,12 @@ func (req *listRequest) serve() (p *problem) {
 		return p
 	}
 	if req.gateway.authorizer != nil {
-		defer req.follow(needed)()
+		unfollow := req.follow(needed)
+		defer unfollow()
+
 		w := req.w
-		defer context.AfterFunc(req.r.Context(), func() { w.endWithin(lastLineTimeout) })()
+		stop := context.AfterFunc(req.r.Context(), func() { w.endWithin(lastLineTimeout) })
+		defer stop()
 	}
 
 	if acceptsLines(req.r) {
@@ -78,16 +80,17 @@ func (req *listRequest) stream() *problem {
 	h[headerCacheControl] = noStore
 	h[headerContentType] = linesType
 
-	req.outcome = request.OutcomeTruncated
-	for ; p == nil; page, p = req.next() {
+	req.outcome = request.OutcomeTruncated // until the last page is sent
+	for p == nil {
 		if req.write(&page) != nil {
-			return nil
+			return nil // the connection is broken, so no problem can be reported
 		}
 		if !page.More {
 			req.outcome = request.OutcomeOK
 			_, _ = req.w.Write(httpguard.MarshalJSON(endLine{End: true})) // if the write fails, the client has gone
 			return nil
 		}
+		page, p = req.next()
 	}
 
 	last := endLine{Error: p.errorResponse().Problem(), listNext: newListNext(req.query.After)}
@@ -103,7 +106,10 @@ func (req *listRequest) next() (page listing.Page, p *problem) {
 	}
 
 	page, p = req.readPage()
-	if p = cmp.Or(lostPermission(req.r.Context()), p); p != nil {
+	if lost := lostPermission(req.r.Context()); lost != nil {
+		return page, lost // this takes precedence, because it cancels the read
+	}
+	if p != nil {
 		return page, p
 	}
 
@@ -122,12 +128,12 @@ func (req *listRequest) readPage() (page listing.Page, p *problem) {
 
 	ctx, cancel := context.WithTimeout(req.r.Context(), req.query.timeout)
 	defer cancel()
-	page, err := listing.Gather(ctx, req.gateway.backend, &req.query.Query, req.hold)
+	page, err := listing.Gather(ctx, req.gateway.backend, &req.query.Query, req.reservePage)
 	return page, problemOf(request.ListError(err))
 }
 
-// hold sets how much memory is reserved for the current page.
-func (req *listRequest) hold(bytes int) bool {
+// reservePage sets how much memory is reserved for the current page.
+func (req *listRequest) reservePage(bytes int) bool {
 	if req.memory != nil && int64(bytes) < req.memory.Reserved() {
 		req.gateway.requests.ResponseMemory.Shrink(req.memory, int64(bytes))
 	}

@@ -16,6 +16,16 @@ import (
 
 // getReport serves the node's own stats, along with the optional parts listed in the parameter "with".
 func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
+	report := g.baseReport(r)
+	if p := g.addReportParts(&report, r); p != nil {
+		p.write(w)
+		return
+	}
+	writeJSON(w, report)
+}
+
+// baseReport returns a report without the optional parts.
+func (g *Gateway) baseReport(r *http.Request) status.Report {
 	report := status.Report{
 		Node:         g.backend.Self(),
 		Stats:        g.stats(),
@@ -29,18 +39,24 @@ func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 		report.DatabaseBytes = g.storage.DatabaseBytes()
 		report.LargeCollections = g.storage.LargeCollections().VisibleTo(g.authorizer.Session(r).MayList)
 	}
+	return report
+}
+
+// addReportParts adds the optional parts that the request asks for.
+func (g *Gateway) addReportParts(report *status.Report, r *http.Request) *problem {
+	const fromStart = ".0" // no run, and step 0
 
 	query := r.URL.Query()
-	run, step, _ := strings.Cut(cmp.Or(query.Get("from"), ".0"), ".")
+	run, step, _ := strings.Cut(cmp.Or(query.Get("from"), fromStart), ".")
 	from, err := strconv.ParseInt(step, 10, 64)
 	if err != nil {
-		badParameter.with("from is not valid; use RUN.NEXT, with run and next of an earlier report's traffic").write(w)
-		return
+		return badParameter.with("from is not valid; use RUN.NEXT, with run and next of an earlier report's traffic")
 	}
 
 	for part := range strings.SplitSeq(query.Get("with"), ",") {
 		switch {
 		case part == "":
+			// Splitting an absent parameter yields one empty part.
 		case part == "traffic" && report.Traffic == nil:
 			report.Traffic = g.requests.Activity.Traffic(run, from)
 		case part == "load" && report.Load == nil:
@@ -49,17 +65,15 @@ func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 			report.HotKeys = g.requests.Activity.HotKeys()
 			report.HotKeys.HideNames(g.authorizer.Session(r).MayList)
 		default:
-			badParameter.withf("the part %s is unknown or repeated; use with=traffic,load,hot-keys, or some of them",
-				quoteInput(part)).write(w)
-			return
+			return badParameter.withf(
+				"the part %s is unknown or repeated; use with=traffic,load,hot-keys, or some of them", quoteInput(part))
 		}
 	}
-	if query.Has("from") && report.Traffic == nil {
-		badParameter.with("from has no meaning without with=traffic; leave it out").write(w)
-		return
-	}
 
-	writeJSON(w, report)
+	if query.Has("from") && report.Traffic == nil {
+		return badParameter.with("from has no meaning without with=traffic; leave it out")
+	}
+	return nil
 }
 
 // HealthStats returns only the stats that can lead to findings, namely those of connections and hot keys. It is called

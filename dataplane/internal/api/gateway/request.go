@@ -66,7 +66,8 @@ const minClientTimeout = 500 * time.Millisecond
 // isCancelled reports whether the client has disconnected because it does not need the response any more.
 func (e *exchange) isCancelled() bool {
 	isOpenEnded := e.method == request.MethodWait || e.method == request.MethodWatch
-	return e.r.Context().Err() != nil && (isOpenEnded || time.Since(e.startedAt) < minClientTimeout)
+	hasDisconnected := e.r.Context().Err() != nil
+	return hasDisconnected && (isOpenEnded || time.Since(e.startedAt) < minClientTimeout)
 }
 
 // fail responds with a problem, unless p is nil.
@@ -137,7 +138,8 @@ func (e *exchange) awaitMap() (*partition.Map, *problem) {
 		defer cancel()
 
 		began := time.Now()
-		_ = backend.WaitMap(ctx, 0) // a map may arrive in the same moment as an error
+		const anyVersion = 0
+		_ = backend.WaitMap(ctx, anyVersion) // servingMap decides, because a map may arrive along with an error
 		e.mapWait = time.Since(began)
 		if p := lostPermission(ctx); p != nil {
 			return nil, p
@@ -304,7 +306,8 @@ func roleOf(c *partition.Configuration, node partition.NodeID) []string {
 	return roleNone
 }
 
-// partitionHeader returns the Holdfast-Partition header of a partition.
+// partitionHeader returns the Holdfast-Partition header of a partition. The first call builds the headers of all
+// partitions, so that later requests allocate nothing.
 func (g *Gateway) partitionHeader(id partition.ID, partitions int) []string {
 	if names := g.partitionHeaders.Load(); names != nil && int(id) < len(*names) {
 		return (*names)[id]

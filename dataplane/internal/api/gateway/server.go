@@ -97,6 +97,13 @@ func (s *server) closeUnusedConns() {
 	}
 }
 
+// shutDownWithinGrace stops accepting connections, and waits up to shutdownGrace for the requests in progress.
+func (s *server) shutDownWithinGrace() error {
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
+	defer cancel()
+	return s.http.Shutdown(ctx)
+}
+
 // ResponseAtPeerPort returns the response for an HTTP client that connects to a node's peer port.
 func ResponseAtPeerPort(node partition.NodeID) []byte {
 	return httpguard.WrongPort.Response(headerNode + ": " + string(node))
@@ -150,17 +157,13 @@ func (g *Gateway) Close() error {
 	g.watches.endAll(endLeaving)
 	g.status.Close()
 
-	ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
-	defer cancel()
-	err := g.server.http.Shutdown(ctx)
+	err := g.server.shutDownWithinGrace()
 	g.server.cancelHandlers()
 	if errors.Is(err, context.DeadlineExceeded) {
-		// Give the cancelled handlers time to send their responses.
-		ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
-		defer cancel()
-		if err = g.server.http.Shutdown(ctx); errors.Is(err, context.DeadlineExceeded) {
-			err = g.server.http.Close() // the remaining clients do not read their responses
-		}
+		err = g.server.shutDownWithinGrace() // give the cancelled handlers time to send their responses
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = g.server.http.Close() // the remaining clients do not read their responses
 	}
 
 	g.server.openConns.Wait()

@@ -212,7 +212,13 @@ func (req *transactionRequest) respond(o *request.Forwarded) *problem {
 		return p.with("the primary sent a result that this node does not understand; " +
 			"run the same version of holdfast everywhere")
 	}
+	return req.respondWithResult(resp, result, len(encoded))
+}
 
+// respondWithResult sends a decoded result, or returns the problem of an operation that the primary rejected.
+func (req *transactionRequest) respondWithResult(
+	resp *replica.Response, result *transaction.Result, encodedSize int,
+) *problem {
 	name := "then"
 	branch := req.transaction.Then
 	if result.FailedCheck >= 0 {
@@ -224,16 +230,19 @@ func (req *transactionRequest) respond(o *request.Forwarded) *problem {
 	// If no operation ran, count the key of the failed check instead, because clients may be competing for it.
 	hasFailedCheck := result.FailedCheck >= 0 && result.FailedCheck < len(req.transaction.Checks)
 	if len(branch) == 0 && hasFailedCheck {
-		req.countKey(req.transaction.Checks[result.FailedCheck].Key, true, 0)
+		const isRead, valueBytes = true, 0
+		req.countKey(req.transaction.Checks[result.FailedCheck].Key, isRead, valueBytes)
 	}
 	if result.Rejection != transaction.NotRejected {
 		return rejectionProblem(result, branch, fmt.Sprintf("%s[%d]", name, result.Rejected))
 	}
 
 	req.setHeaders(resp)
-	defer req.stopWhenDenied(transactionPermission(req.transaction))()
+	unfollow := req.stopWhenDenied(transactionPermission(req.transaction))
+	defer unfollow()
+
 	response := req.response(resp, result, branch)
-	req.respondJSON(len(encoded)+resultBytes*(1+len(branch)), response.write)
+	req.respondJSON(encodedSize+resultBytes*(1+len(branch)), response.write)
 	return nil
 }
 
@@ -318,18 +327,19 @@ func transactionResult(etag string, o *transaction.Op, r *transaction.OperationR
 		if r.Value != nil {
 			out = transactionValue(r.Value)
 		}
-	case transaction.Put, transaction.Increment:
+	case transaction.Put:
 		out.ETag = etag
+	case transaction.Increment:
+		out.ETag = etag
+		out.Value = strconv.AppendInt(nil, r.Sum, 10)
 	case transaction.Touch:
 		if r.Existed {
 			out.ETag = etag
 		}
 	case transaction.Delete:
+		// A deletion reports only whether the key existed.
 	}
 
-	if o.Action == transaction.Increment {
-		out.Value = strconv.AppendInt(nil, r.Sum, 10)
-	}
 	out.Existed = &r.Existed
 	return out
 }

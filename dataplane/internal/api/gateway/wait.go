@@ -33,7 +33,8 @@ func serveWait(read readRequest, q query) {
 	defer req.finish()
 
 	req.w.expectLongWait()
-	defer req.follow(readPermission(req.key))()
+	unfollow := req.follow(readPermission(req.key))
+	defer unfollow()
 	req.fail(req.serve())
 }
 
@@ -46,7 +47,7 @@ func (req *waitRequest) serve() *problem {
 
 	req.timeout += req.wait // this leaves the default timeout for a read at the end of the wait
 	req.deadline = req.gateway.backend.Now().Add(req.timeout - req.mapWait)
-	if !req.readAwaited() { // often there is no need to wait
+	if isOver := req.readAwaited(); !isOver { // often there is no need to wait
 		req.awaitChange()
 	}
 
@@ -79,11 +80,13 @@ func (req *waitRequest) awaitChange() {
 	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}
 	err := g.backend.Watch(waiting, watch.Request{Target: target, Memory: memory}, func(c *watch.Content) error {
 		// Read only once the watch is past its backlog, whose memory the read might otherwise have to wait for.
-		if kind := c.Events[0].Kind; c.More || (kind != watch.Synced && kind != watch.Changed) {
+		kind := c.Events[0].Kind
+		mayHaveChanged := kind == watch.Synced || kind == watch.Changed
+		if c.More || !mayHaveChanged {
 			return nil
 		}
 		req.findPartition(g.backend.Map(), req.key) // the partition may have another primary by now
-		if req.readAwaited() {
+		if isOver := req.readAwaited(); isOver {
 			return errHasResponse
 		}
 		return nil
@@ -92,9 +95,11 @@ func (req *waitRequest) awaitChange() {
 	why = endOfContext(ctx)
 	switch {
 	case errors.Is(err, errHasResponse):
+		// readAwaited has set the response or the problem.
 	case why != nil:
 		req.endEarly(why)
 	case waiting.Err() != nil:
+		// The time is up, so the client receives the key's current state.
 		req.problem = req.fetch(&req.response)
 	case errors.Is(err, listing.ErrNoMemory):
 		req.problem = overloaded

@@ -32,8 +32,10 @@ func (s *stream) serve() *problem {
 	if p = denied(s.session().Check(needed)); p != nil {
 		return p
 	}
-	defer s.follow(needed)()
+	unfollow := s.follow(needed)
+	defer unfollow()
 
+	// A missing map is not the client's fault, so it is reported within the stream.
 	m, mapErr := s.awaitMap()
 	if mapErr == nil {
 		if p = s.setStart(&q, len(m.Partitions)); p != nil {
@@ -85,7 +87,8 @@ func (s *stream) run(q watch.Request) request.Outcome {
 	s.ctx = ctx
 	s.backlog = s.gateway.requests.ResponseMemory.NewReservation()
 	s.lifetime = request.NewLifetime(s.gateway.limits.MaxConnectionAge)
-	defer context.AfterFunc(ctx, func() { s.w.endWithin(endTimeout) })()
+	stop := context.AfterFunc(ctx, func() { s.w.endWithin(endTimeout) })
+	defer stop()
 
 	s.begin()
 	defer s.endRead()
@@ -98,7 +101,7 @@ func (s *stream) run(q watch.Request) request.Outcome {
 	}
 	if err == nil {
 		initial := q.Initial // capturing q would keep its cursor, which can be long, in memory
-		err = s.gateway.backend.Watch(ctx, q, func(c *watch.Content) error { return s.take(c, initial) })
+		err = s.gateway.backend.Watch(ctx, q, func(c *watch.Content) error { return s.deliver(c, initial) })
 	}
 
 	why = s.whyEnded(err)
@@ -124,8 +127,8 @@ func (s *stream) reserveBacklog(bytes int) bool {
 // watches that resume after an interruption need less.
 const freeBacklog = 1 << 20
 
-// take sends a message. If the watch has a large backlog of its own, take waits for its turn.
-func (s *stream) take(c *watch.Content, readsContents bool) error {
+// deliver sends a message. Only a few watches may read a large backlog at a time, so it may first wait for a slot.
+func (s *stream) deliver(c *watch.Content, readsContents bool) error {
 	if err := s.ctx.Err(); err != nil { // the caller may have lost its permission
 		return err
 	}
@@ -138,7 +141,7 @@ func (s *stream) take(c *watch.Content, readsContents bool) error {
 		return err
 	}
 
-	if c.Offsets != nil && !c.More {
+	if isCaughtUp := c.Offsets != nil && !c.More; isCaughtUp {
 		s.endRead()
 		if s.lifetime.IsOver() && s.isResumable() { // the cursor is new, so the next node has little to replay
 			return endMaxAge
@@ -150,8 +153,7 @@ func (s *stream) take(c *watch.Content, readsContents bool) error {
 	return nil
 }
 
-// maxWaitingReads is how many watches may wait for their turn to read initial contents or missed
-// changes.
+// maxWaitingReads is how many watches may wait for a slot to read initial contents or missed changes.
 const maxWaitingReads = 256
 
 // beginRead waits until the watch may read its initial contents or missed changes. While others wait,
@@ -174,7 +176,7 @@ func (s *stream) beginRead() error {
 	return nil
 }
 
-// endRead passes the turn that beginRead acquired, if any, to another watch.
+// endRead releases the slot that beginRead acquired, if any.
 func (s *stream) endRead() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

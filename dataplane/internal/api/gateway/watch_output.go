@@ -15,21 +15,19 @@ type messageOutput struct {
 }
 
 func (s *stream) newOutput(fields ...string) *messageOutput {
-	s.stopIfSlow(true)
+	if s.read != nil {
+		// The budget of initial reads may stop the stream only during a write, so that a slow client is stopped but a
+		// slow cluster is not held against it.
+		s.gateway.initialReads.RestartClock(s.read, s.w.stop)
+	}
 	return &messageOutput{stream: s, fields: fields, deadline: time.Now().Add(messageTimeout)}
 }
 
-// stopIfSlow sets whether the budget of initial reads may stop the stream. That is allowed only during a write, so
-// that a slow client is stopped but a slow cluster is not held against it.
-func (s *stream) stopIfSlow(isWriting bool) {
-	if s.read == nil {
-		return
+// protectFromStop keeps the budget of initial reads from stopping the stream until its next message.
+func (s *stream) protectFromStop() {
+	if s.read != nil {
+		s.gateway.initialReads.RestartClock(s.read, nil)
 	}
-	var stop func()
-	if isWriting {
-		stop = s.w.stop
-	}
-	s.gateway.initialReads.RestartClock(s.read, stop)
 }
 
 // write writes a part of the data. If the stream has already failed, write returns that error instead.
@@ -41,8 +39,12 @@ func (m *messageOutput) write(data []byte) error {
 // finish writes the rest of the data, and sends everything.
 func (m *messageOutput) finish(data []byte) {
 	s := m.stream
-	defer s.stopIfSlow(false)
-	for len(data) > messagePart && m.write(data[:messagePart]) == nil {
+	defer s.protectFromStop()
+
+	for len(data) > messagePart {
+		if err := m.write(data[:messagePart]); err != nil {
+			break // the error remains in s.err
+		}
 		data = data[messagePart:]
 	}
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -85,7 +86,8 @@ func (s *stream) begin() {
 	// Echo the client's ID, because clients that follow the standard strictly forget it at the first empty line of
 	// a connection.
 	retry := retryField(minReconnect + rand.N(reconnectJitter))
-	s.newOutput(append(retry, s.newID()...)...).finish(nil)
+	fields := slices.Concat(retry, s.newID())
+	s.newOutput(fields...).finish(nil)
 }
 
 // retryField returns the field of a server-sent event that sets the client's reconnection delay.
@@ -110,25 +112,14 @@ func (s *stream) send(c *watch.Content) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	isResync := c.Events[0].Kind == watch.Resync
-	switch {
-	case c.Offsets != nil:
-		s.position = c.Offsets.Cursor()
-		s.stopQuiet()
-	case isResync || s.position == noPosition:
-		s.position = noCursor
-	}
+	s.advancePosition(c)
 
-	if isResync && s.quiet == nil {
-		s.quiet = time.AfterFunc(quietInterval, s.sendBookmark)
-	} else if s.quiet != nil {
-		s.quiet.Reset(quietInterval)
-	}
-
+	// The hub drops a message when it runs out of memory. A client that is still reading it would keep it alive.
 	if c.IsDropped() {
 		s.w.stop()
 	}
-	defer c.AfterDrop(s.w.stop)()
+	unregister := c.AfterDrop(s.w.stop)
+	defer unregister()
 
 	m := s.beginMessage()
 	if shared != nil {
@@ -141,14 +132,34 @@ func (s *stream) send(c *watch.Content) error {
 	return s.err
 }
 
+// advancePosition records where the client can resume after a message, and schedules bookmarks for as long as there
+// is no cursor. The caller holds mu.
+func (s *stream) advancePosition(c *watch.Content) {
+	isResync := c.Events[0].Kind == watch.Resync
+	switch {
+	case c.Offsets != nil:
+		s.position = c.Offsets.Cursor()
+		s.stopQuiet()
+	case isResync || s.position == noPosition:
+		s.position = noCursor
+	}
+
+	if s.quiet != nil {
+		s.quiet.Reset(quietInterval)
+	} else if isResync {
+		s.quiet = time.AfterFunc(quietInterval, s.sendBookmark)
+	}
+}
+
 // errTooLargeToShare ends the encoding of a message whose JSON exceeds the room that the hub has left for it.
 var errTooLargeToShare = errors.New("the JSON is too large to be shared")
 
 // sharedJSON returns the JSON that all streams of a message share, or nil if each has to encode it piece by piece.
 func (s *stream) sharedJSON(c *watch.Content) []byte {
-	variant := 0
+	const withoutValues, withValues = 0, 1
+	variant := withoutValues
 	if s.values {
-		variant = 1
+		variant = withValues
 	}
 
 	return c.Encoded(variant, func(room int) (data []byte) {
@@ -209,7 +220,10 @@ func (s *stream) beginMessage(fields ...string) *messageOutput {
 	if s.isLines {
 		return s.newOutput()
 	}
-	return s.newOutput(append(append(fields, s.newID()...), "data: ")...)
+
+	fields = append(fields, s.newID()...)
+	fields = append(fields, "data: ")
+	return s.newOutput(fields...)
 }
 
 // newID returns the ID field for the current position, or nil if that ID was already sent. The caller holds mu.

@@ -68,7 +68,7 @@ func endOfContext(ctx context.Context) (why *watchEnd) {
 		why.minRetry = 500 * time.Millisecond // the client may have a new token
 		return why
 	}
-	errors.As(context.Cause(ctx), &why)
+	why, _ = errors.AsType[*watchEnd](context.Cause(ctx))
 	return why
 }
 
@@ -94,12 +94,13 @@ func (s *watches) begin(ctx context.Context, addr string) (_ context.Context, re
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	slots := s.slots
-	source := transport.SourceNetwork(addr)
-	switch {
-	case s.ended != nil:
+	if s.ended != nil {
 		return nil, nil, s.ended
-	case slots.Acquire(source) != nil:
+	}
+
+	slots := s.slots // setLimit may replace the limiter before the slot is released
+	source := transport.SourceNetwork(addr)
+	if err := slots.Acquire(source); err != nil {
 		return nil, nil, endTooMany
 	}
 

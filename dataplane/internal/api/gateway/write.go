@@ -38,7 +38,9 @@ func (req *writeRequest) serve() *problem {
 	if p := req.readValue(); p != nil {
 		return p
 	}
-	activity.Count(req.gateway.requests.Activity, req.key, req.operation(false, len(req.op.Value)))
+
+	const isRead = false
+	activity.Count(req.gateway.requests.Activity, req.key, req.operation(isRead, len(req.op.Value)))
 
 	f := req.gateway.requests.AcquireForwarder(req.handOverBody())
 	defer f.Finish()
@@ -107,7 +109,8 @@ func (req *writeRequest) authorize() *problem {
 	}
 
 	s := req.session()
-	if p := denied(s.CheckKey(verbsFor(req.op.Action, hasConditionFields(req.r)), req.key)); p != nil {
+	verbs := verbsFor(req.op.Action, hasConditionFields(req.r))
+	if p := denied(s.CheckKey(verbs, req.key)); p != nil {
 		return p
 	}
 
@@ -121,7 +124,8 @@ func (req *writeRequest) authorize() *problem {
 // awaitPartition finds the key's partition. Waiting for the first map does not count against the body's deadline.
 func (req *writeRequest) awaitPartition() *problem {
 	if !req.partition.isKnown() && req.r.ContentLength != 0 {
-		defer req.pauseBody()()
+		resume := req.pauseBody()
+		defer resume()
 	}
 	return req.keyRequest.awaitPartition(req.key)
 }
@@ -145,12 +149,13 @@ func (req *writeRequest) respond(resp *replica.Response) {
 	h := req.setHeaders(resp)
 
 	if req.method == request.MethodDelete {
-		h[headerExisted] = valueFalse
 		switch {
 		case req.hidesExistence:
 			h[headerExisted] = valueUnknown
 		case resp.Result.Existed:
 			h[headerExisted] = valueTrue
+		default:
+			h[headerExisted] = valueFalse
 		}
 		req.w.WriteHeader(http.StatusNoContent)
 		return
