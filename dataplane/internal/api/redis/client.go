@@ -31,7 +31,7 @@ type client struct {
 	addr        string
 	connectedAt time.Time
 	session     *httpaccess.Session     // nil without authorization, and until the caller is known
-	isRevoked   bool                    // the session's token had expired at the last command
+	isRevoked   bool                    // the credential was revoked or expired at the last command
 	lastCommand atomic.Pointer[command] // nil before the first one
 
 	mu                            sync.Mutex
@@ -81,8 +81,12 @@ func (cl *client) identify(command string) error {
 	if errors.Is(err, httpaccess.ErrNoCredential) {
 		return errNoAuth
 	}
+	if err != nil {
+		return denied(err)
+	}
+
 	cl.session.SetCommand(command)
-	return denied(err)
+	return nil
 }
 
 // open authenticates the caller by token or certificate. After an error, the previous session remains in effect.
@@ -155,11 +159,12 @@ func checkName(what string, name []byte) error {
 // okUnless returns OK, or the reply for an error.
 func (c *conn) okUnless(err error) resp.Reply {
 	if err != nil {
-		return c.errorReply(err, severalSlots)
+		return c.errorReplyWithoutMoved(err)
 	}
 	return resp.OK
 }
 
+// auth serves AUTH [username] password. The username is ignored, because the token identifies the caller.
 func (c *conn) auth(args [][]byte) resp.Reply {
 	if len(args) > 3 {
 		return errSyntax.reply()
@@ -169,7 +174,7 @@ func (c *conn) auth(args [][]byte) resp.Reply {
 
 func (c *conn) hello(args [][]byte) resp.Reply {
 	if err := c.client.greet(args[1:]); err != nil {
-		return c.errorReply(err, severalSlots)
+		return c.errorReplyWithoutMoved(err)
 	}
 
 	return resp.Map(
@@ -183,40 +188,52 @@ func (c *conn) hello(args [][]byte) resp.Reply {
 	)
 }
 
-// greet applies the arguments of HELLO. After an error nothing has changed.
-func (cl *client) greet(args [][]byte) (err error) {
-	version := int64(cl.conn.output.Version)
+// helloOptions are the arguments of HELLO. password and name are nil if they were not given.
+type helloOptions struct {
+	version        resp.Version
+	password, name []byte
+}
+
+// parseHelloOptions parses [version [AUTH username password] [SETNAME name]].
+func parseHelloOptions(args [][]byte, current resp.Version) (helloOptions, error) {
+	version := int64(current)
 	if len(args) > 0 {
 		var ok bool
 		if version, ok = resp.ParseInt(args[0]); !ok {
-			return replyError("ERR Protocol version is not an integer or out of range")
+			return helloOptions{}, replyError("ERR Protocol version is not an integer or out of range")
 		}
 		args = args[1:]
 	}
 	if version != 2 && version != 3 {
-		return replyError("NOPROTO unsupported protocol version")
+		return helloOptions{}, replyError("NOPROTO unsupported protocol version")
 	}
 
-	var password, name []byte
+	options := helloOptions{version: resp.Version(version)}
 	for len(args) > 0 {
 		switch {
 		case is(args[0], "auth") && len(args) >= 3:
-			password = args[2]
+			options.password = args[2]
 			args = args[3:]
 		case is(args[0], "setname") && len(args) >= 2:
-			name = args[1]
+			options.name = args[1]
 			args = args[2:]
 		default:
-			return replyError(fmt.Sprintf("ERR Syntax error in HELLO option '%.128s'", args[0]))
+			return helloOptions{}, replyError(fmt.Sprintf("ERR Syntax error in HELLO option '%.128s'", args[0]))
 		}
 	}
-	if err = checkName("Client names", name); err != nil {
+	return options, checkName("Client names", options.name)
+}
+
+// greet applies the arguments of HELLO. After an error nothing has changed.
+func (cl *client) greet(args [][]byte) error {
+	options, err := parseHelloOptions(args, cl.conn.output.Version)
+	if err != nil {
 		return err
 	}
 
 	switch {
-	case password != nil:
-		err = cl.authenticate(password)
+	case options.password != nil:
+		err = cl.authenticate(options.password)
 	case cl.conn.server.requests.Authorizer != nil:
 		err = cl.identify("hello")
 	}
@@ -224,9 +241,9 @@ func (cl *client) greet(args [][]byte) (err error) {
 		return err
 	}
 
-	cl.setVersion(resp.Version(version))
-	if name != nil {
-		cl.update(func() { cl.name = string(name) })
+	cl.setVersion(options.version)
+	if options.name != nil {
+		cl.update(func() { cl.name = string(options.name) })
 	}
 	return nil
 }
@@ -235,7 +252,7 @@ func (c *conn) reset([][]byte) resp.Reply {
 	c.hasFailedSelect = false
 	c.multi = multi{}
 	c.client.session = nil
-	c.client.setVersion(2)
+	c.client.setVersion(2) // a new connection speaks RESP2
 	c.client.update(func() {
 		c.client.name = ""
 		c.client.user = ""
@@ -250,11 +267,11 @@ func (c *conn) quit([][]byte) resp.Reply {
 }
 
 func (c *conn) clientSetName(args [][]byte) resp.Reply {
-	err := checkName("Client names", args[2])
-	if err == nil {
-		c.client.update(func() { c.client.name = string(args[2]) })
+	if err := checkName("Client names", args[2]); err != nil {
+		return c.errorReplyWithoutMoved(err)
 	}
-	return c.okUnless(err)
+	c.client.update(func() { c.client.name = string(args[2]) })
+	return resp.OK
 }
 
 func (c *conn) clientGetName([][]byte) resp.Reply {
@@ -275,11 +292,11 @@ func (c *conn) clientSetInfo(args [][]byte) resp.Reply {
 		return resp.Error(fmt.Sprintf("ERR Unrecognized option '%.128s'", args[2]))
 	}
 
-	err := checkName(string(args[2]), args[3])
-	if err == nil {
-		c.client.update(func() { *field = string(args[3]) })
+	if err := checkName(string(args[2]), args[3]); err != nil {
+		return c.errorReplyWithoutMoved(err)
 	}
-	return c.okUnless(err)
+	c.client.update(func() { *field = string(args[3]) })
+	return resp.OK
 }
 
 func (c *conn) clientID([][]byte) resp.Reply { return resp.Int(c.client.id) }
@@ -288,35 +305,13 @@ func (c *conn) clientInfo([][]byte) resp.Reply { return resp.Verbatim(c.client.d
 
 // clientList lists the Redis clients of this node. A caller that may not view the cluster sees only itself.
 func (c *conn) clientList(args [][]byte) resp.Reply {
-	conns := []*conn{c}
-	if c.client.session.MayView() {
-		if err := c.replyMemory.hold(c.server.connCount() * maxClientLine); err != nil {
-			return c.errorReply(err, severalSlots)
-		}
-		conns = c.server.openConns()
+	visible, err := c.visibleClientConns()
+	if err != nil {
+		return c.errorReplyWithoutMoved(err)
 	}
-
-	switch options := args[2:]; {
-	case len(options) == 2 && is(options[0], "type"):
-		types := []string{"normal", "master", "replica", "slave", "pubsub"}
-		if !slices.Contains(types, strings.ToLower(string(options[1]))) {
-			return resp.Error(fmt.Sprintf("ERR Unknown client type '%.128s'", options[1]))
-		}
-		if !is(options[1], "normal") {
-			conns = nil
-		}
-	case len(options) >= 2 && is(options[0], "id"):
-		isNamed := map[int64]bool{}
-		for _, arg := range options[1:] {
-			id, ok := resp.ParseInt(arg)
-			if !ok {
-				return resp.Error("ERR Invalid client ID")
-			}
-			isNamed[id] = true
-		}
-		conns = slices.DeleteFunc(conns, func(other *conn) bool { return !isNamed[other.client.id] })
-	case len(options) > 0:
-		return errSyntax.reply()
+	conns, err := filterClientList(visible, args[2:])
+	if err != nil {
+		return resp.Error(err.Error())
 	}
 
 	slices.SortFunc(conns, func(a, b *conn) int { return cmp.Compare(a.client.id, b.client.id) })
@@ -325,6 +320,49 @@ func (c *conn) clientList(args [][]byte) resp.Reply {
 		lines.WriteString(other.client.describe())
 	}
 	return resp.Verbatim(lines.String())
+}
+
+// visibleClientConns returns the connections that the caller may list, and reserves memory for their lines.
+func (c *conn) visibleClientConns() ([]*conn, error) {
+	if !c.client.session.MayView() {
+		return []*conn{c}, nil
+	}
+	if err := c.replyMemory.hold(c.server.connCount() * maxClientLine); err != nil {
+		return nil, err
+	}
+	return c.server.openConns(), nil
+}
+
+// filterClientList applies the TYPE or ID option of CLIENT LIST. It modifies conns.
+func filterClientList(conns []*conn, options [][]byte) ([]*conn, error) {
+	switch {
+	case len(options) == 0:
+		return conns, nil
+
+	case len(options) == 2 && is(options[0], "type"):
+		types := []string{"normal", "master", "replica", "slave", "pubsub"}
+		if !slices.Contains(types, strings.ToLower(string(options[1]))) {
+			return nil, replyError(fmt.Sprintf("ERR Unknown client type '%.128s'", options[1]))
+		}
+		if !is(options[1], "normal") {
+			return nil, nil // all clients of a node are normal ones
+		}
+		return conns, nil
+
+	case len(options) >= 2 && is(options[0], "id"):
+		isNamed := map[int64]bool{}
+		for _, arg := range options[1:] {
+			id, ok := resp.ParseInt(arg)
+			if !ok {
+				return nil, replyError("ERR Invalid client ID")
+			}
+			isNamed[id] = true
+		}
+		return slices.DeleteFunc(conns, func(other *conn) bool { return !isNamed[other.client.id] }), nil
+
+	default:
+		return nil, errSyntax
+	}
 }
 
 // clientNoEvict changes nothing: a node closes a connection for memory only while its client is slow.

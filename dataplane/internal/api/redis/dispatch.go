@@ -24,11 +24,7 @@ func (c *conn) dispatch(args [][]byte) {
 	c.server.received.Add(1)
 	cmd, err := c.server.commands.find(args)
 	if err != nil && (is(args[0], "post") || is(args[0], "host:")) {
-		c.server.attacks.Do(func() {
-			c.server.log.Warn("an HTTP request at a Redis port; connection closed, because a web page may have sent it",
-				slog.String("addr", c.client.addr))
-		})
-		c.isClosing = true
+		c.closeAfterHTTPRequest()
 		return
 	}
 
@@ -36,7 +32,7 @@ func (c *conn) dispatch(args [][]byte) {
 	isWatchedExec := isExec && c.multi.isConditional()
 	if isExec && c.multi.database != c.client.database && len(c.multi.watched) == 0 {
 		// The client may already have sent further commands for the database that the transaction selects, so assume
-		// the worst. The queued SELECT clears the mark when it runs.
+		// the worst. The queued SELECT clears hasFailedSelect when it runs.
 		c.hasFailedSelect = true
 	}
 
@@ -55,19 +51,8 @@ func (c *conn) dispatch(args [][]byte) {
 	case cmd == nil && is(args[0], "exec"): // as in Redis, an EXEC with arguments ends the transaction
 		c.multi = multi{}
 		err = replyError("EXECABORT Transaction discarded because of: " + strings.TrimPrefix(err.Error(), "ERR "))
-	case err != nil: // the command is rejected below
-	case c.multi.isOpen && cmd.flags&neverQueued == 0:
-		err = c.queue(cmd, args)
-	case cmd.name == "exec":
-		err = c.exec()
-	case cmd.plan != nil:
-		err = c.addForKeys(cmd, args)
-	case cmd.name == "multi" && len(c.multi.watched) == 0: // transactions overlap like other commands
-		c.pipeline.addReply(cmd.run(c, args))
-	case cmd.flags&deferred != 0:
-		c.pipeline.add(job{complete: func(j *job) { j.reply = cmd.run(c, args) }})
-	default:
-		c.runWithoutKeys(cmd, args)
+	case err == nil:
+		err = c.scheduleCommand(cmd, args)
 	}
 	if err == nil {
 		c.cacheScript(sent, args)
@@ -87,6 +72,34 @@ func (c *conn) dispatch(args [][]byte) {
 	c.isAsking = hasJustAsked || (c.isAsking && c.multi.isOpen)
 }
 
+// closeAfterHTTPRequest closes a connection that speaks HTTP, so that the request's body cannot run as commands.
+func (c *conn) closeAfterHTTPRequest() {
+	c.server.attacks.Do(func() {
+		c.server.log.Warn("an HTTP request at a Redis port; connection closed, because a web page may have sent it",
+			slog.String("addr", c.client.addr))
+	})
+	c.isClosing = true
+}
+
+// scheduleCommand adds an accepted command to the open transaction or the pipeline, or runs it.
+func (c *conn) scheduleCommand(cmd *command, args [][]byte) error {
+	switch {
+	case c.multi.isOpen && cmd.flags&neverQueued == 0:
+		return c.queue(cmd, args)
+	case cmd.name == "exec":
+		return c.exec()
+	case cmd.plan != nil:
+		return c.addForKeys(cmd, args)
+	case cmd.name == "multi" && len(c.multi.watched) == 0: // transactions overlap like other commands
+		c.pipeline.addReply(cmd.run(c, args))
+	case cmd.flags&deferred != 0:
+		c.pipeline.add(job{complete: func(j *job) { j.reply = cmd.run(c, args) }})
+	default:
+		c.runWithoutKeys(cmd, args)
+	}
+	return nil
+}
+
 // runWithoutKeys runs a command after all earlier ones.
 func (c *conn) runWithoutKeys(cmd *command, args [][]byte) {
 	c.pipeline.run()
@@ -100,8 +113,8 @@ func (c *conn) runWithoutKeys(cmd *command, args [][]byte) {
 // reject replies with an error, which also dooms an open transaction. args may be incomplete.
 func (c *conn) reject(args [][]byte, err error) {
 	isSelect := len(args) > 0 && is(args[0], "select")
-	isForSame := len(args) == 2 && is(args[1], strconv.Itoa(int(c.client.database)))
-	if isSelect && !isForSame {
+	namesCurrentDatabase := len(args) == 2 && is(args[1], strconv.Itoa(int(c.client.database)))
+	if isSelect && !namesCurrentDatabase {
 		c.hasFailedSelect = true
 	}
 
@@ -115,7 +128,7 @@ func (c *conn) reject(args [][]byte, err error) {
 	if isUnsupported(err) {
 		err = withCommand(err, c.server.commands.nameOf(args))
 	}
-	c.pipeline.addReply(c.errorReply(err, severalSlots))
+	c.pipeline.addReply(c.errorReplyWithoutMoved(err))
 }
 
 // addForKeys adds a command for keys to the pipeline, or serves it immediately if it is an independent GET.

@@ -80,7 +80,7 @@ func (c *conn) errorReply(err error, slot int) resp.Reply {
 	if !isRetryable(err) {
 		return codedReply(err)
 	}
-	if !c.execDeadline.IsZero() { // a retry would apply the transaction again
+	if isWithinExec := !c.execDeadline.IsZero(); isWithinExec { // a retry would apply the transaction again
 		return resp.Error("ERR the transaction is committed, but the node could not run this command; " +
 			"send it outside MULTI")
 	}
