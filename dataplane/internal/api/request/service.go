@@ -141,7 +141,9 @@ func (s *Service) createBudgets() {
 	largestBody := max(l.MaxValueBytes, MaxTransactionBytes)
 	forSmallBodies := l.RequestMemory / 8
 	s.RequestMemory = budget.NewMemory(l.RequestMemory, forSmallBodies, largestBody, m.requestMemory, m.bodiesRejected)
-	s.ResponseMemory = budget.NewMemory(l.ResponseMemory, 0, responseGrowth, m.responseMemory, m.responsesRejected)
+	const forSmallResponses = 0
+	s.ResponseMemory = budget.NewMemory(
+		l.ResponseMemory, forSmallResponses, responseGrowth, m.responseMemory, m.responsesRejected)
 	s.RequestMemory.IsCongested = s.ConnLimiter.IsCongested
 	s.ResponseMemory.IsCongested = s.ConnLimiter.IsCongested
 
