@@ -259,6 +259,7 @@ func sizeOfWrites(writes []Entry) (size int) {
 	return size
 }
 
+// walk encodes or decodes the parts that an entry of this kind contains, depending on the walker's direction.
 func (t *transaction) walk(w *codec.Walker, kind Kind) {
 	if kind != Transaction {
 		if w.IsDecoding {
@@ -280,6 +281,7 @@ func (t *transaction) walk(w *codec.Walker, kind Kind) {
 	case Finish:
 		walkWrites(w, &t.writes)
 	default:
+		// The other kinds consist of the step alone.
 	}
 }
 
@@ -316,7 +318,8 @@ func (e *Entry) appendWrite(b []byte) []byte {
 	if e.Format != "" {
 		b = codec.AppendString(b, e.Format)
 	}
-	return codec.AppendString(codec.AppendString(b, e.Key), e.Value)
+	b = codec.AppendString(b, e.Key)
+	return codec.AppendString(b, e.Value)
 }
 
 // decodeWrite reverses appendWrite.
