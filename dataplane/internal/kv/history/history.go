@@ -122,21 +122,27 @@ func (h *History) Add(entries []*entry.Entry) {
 	size := 0
 	h.mu.Lock()
 	for _, e := range entries {
-		if len(e.Value) >= largeValue {
-			large := *e // e may be a part of an array with all entries of a message
-			h.blocks = append(h.blocks, block{first: e.Sequence, ends: []uint32{0}, large: &large})
-			size += e.Size() + cap(e.Value) - len(e.Value)
-			continue
-		}
-		if n := len(h.blocks); n == 0 || len(h.blocks[n-1].data) >= fullBlock || h.blocks[n-1].large != nil {
-			h.blocks = append(h.blocks, newBlock(e.Sequence, n > 0))
-		}
-		size += h.blocks[len(h.blocks)-1].add(e)
+		size += h.storeLocked(e)
 	}
 	h.last.Store(last)
 	h.mu.Unlock()
 
 	h.log.add(chunk{history: h, last: last, bytes: int64(size)})
+}
+
+// storeLocked appends an entry to the blocks, and returns how much memory it takes. The caller holds mu.
+func (h *History) storeLocked(e *entry.Entry) (bytes int) {
+	if len(e.Value) >= largeValue {
+		large := *e // e may be a part of an array with all entries of a message
+		h.blocks = append(h.blocks, block{first: e.Sequence, ends: []uint32{0}, large: &large})
+		return e.Size() + cap(e.Value) - len(e.Value)
+	}
+
+	hasBlocks := len(h.blocks) > 0
+	if !hasBlocks || h.blocks[len(h.blocks)-1].isFull() {
+		h.blocks = append(h.blocks, newBlock(e.Sequence, hasBlocks))
+	}
+	return h.blocks[len(h.blocks)-1].add(e)
 }
 
 // add accounts for new entries, drops the oldest ones if there are too many, and wakes the waiters.
@@ -214,7 +220,8 @@ func (h *History) keptAfter(sequence uint64, maxBytes int) (kept []keptEntry, ok
 	if sequence == last {
 		return nil, true
 	}
-	if sequence > last || sequence+1 < h.first || h.log == nil {
+	isDropped := h.log == nil || sequence+1 < h.first
+	if isDropped || sequence > last {
 		return nil, false
 	}
 
@@ -274,6 +281,9 @@ func newBlock(first uint64, busy bool) block {
 	const typicalEntries = 32
 	return block{first: first, data: make([]byte, 0, fullBlock+fullBlock/4), ends: make([]uint32, 0, typicalEntries)}
 }
+
+// isFull reports whether the next entry must begin a new block.
+func (b *block) isFull() bool { return len(b.data) >= fullBlock || b.large != nil }
 
 // add adds an entry, and returns how much memory it takes. That includes its share of the block's unused
 // room and of Log.chunks, which is a third for small entries.
