@@ -22,22 +22,28 @@ const (
 	closeBehind = time.Second
 )
 
+// These values tell flush whether further backlog follows its messages.
+const (
+	backlogContinues = true
+	backlogEnds      = false
+)
+
 // catchUp sends the changes between the client's offsets and the group's offsets. New changes arrive
 // meanwhile, so catchUp continues until the client is close behind. It returns the group's last message
 // at the client's offsets. Unless isNew is set, the client resumed from a cursor, and is sent newer ones along the way.
 func (w *watch) catchUp(isNew bool) (*message, error) {
 	for {
-		last, now, err := w.awaitHub(w.at)
+		last, hubOffsets, err := w.awaitHub(w.at)
 		if err != nil {
 			return nil, err
 		}
 
 		startedAt := w.reader.Now()
-		if err := w.sendMissed(now, isNew); err != nil {
+		if err := w.sendMissed(hubOffsets, isNew); err != nil {
 			return nil, err
 		}
 		w.request.Memory.releaseData()
-		w.at = now
+		w.at = hubOffsets
 
 		if w.reader.Now().Sub(startedAt) < closeBehind {
 			return last, nil
@@ -59,9 +65,11 @@ func (w *watch) sendMissed(upTo *Offsets, isNew bool) error {
 			}
 
 			at.List[i] = next
-			if now := w.reader.Now(); !isNew && hasSent && now.Sub(cursorAt) >= cursorInterval {
+			now := w.reader.Now()
+			isCursorDue := hasSent && now.Sub(cursorAt) >= cursorInterval
+			if isCursorDue && !isNew {
 				cursorAt = now
-				return w.flush(&Offsets{First: at.First, List: slices.Clone(at.List)}, true)
+				return w.flush(&Offsets{First: at.First, List: slices.Clone(at.List)}, backlogContinues)
 			}
 			return nil
 		})
@@ -71,9 +79,9 @@ func (w *watch) sendMissed(upTo *Offsets, isNew bool) error {
 	}
 
 	if isNew || !hasSent {
-		return w.flush(nil, true)
+		return w.flush(nil, backlogContinues)
 	}
-	return w.flush(upTo, false)
+	return w.flush(upTo, backlogEnds)
 }
 
 // eachChange reads the target's changes in a partition between two offsets. It passes them to f in batches, each with
@@ -128,7 +136,7 @@ func (w *watch) queue(events []Event) error {
 	if w.queuedSize < maxMessageBytes {
 		return nil
 	}
-	return w.flush(nil, true)
+	return w.flush(nil, backlogContinues)
 }
 
 // flush sends the queued events, in messages of limited size. The last message carries at as its cursor, unless at is
@@ -165,13 +173,13 @@ func (w *watch) flush(at *Offsets, more bool) error {
 // awaitHub waits until the hub knows the offsets of all partitions, and has reached the offsets at. If
 // at is nil, any offsets will do.
 func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
-	var interval, unknown time.Duration
+	var interval, outage time.Duration
 	for waited := time.Duration(0); ; waited += interval {
 		last, now := w.group.end(w.reader.Now())
 		interval = hubCheckInterval
-		if now == nil {
-			interval = min(max(interval, unknown/8), maxUnknownInterval) // the interval grows with the outage
-			unknown += interval
+		if now == nil { // the offset of some partition is unknown
+			interval = min(max(interval, outage/8), maxUnknownInterval) // the interval grows with the outage
+			outage += interval
 		}
 
 		if now != nil && (at == nil || now.covers(at)) {
@@ -196,7 +204,8 @@ func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
 // checkCursor returns ErrNoHistory if the offsets are ahead of the newest committed entries. Such a
 // cursor is from a lost history, although the lineages are the same.
 func (w *watch) checkCursor(at *Offsets) error {
-	page, err := w.reader.Page(nil, true)
+	const offsetsOnly = true
+	page, err := w.reader.Page(nil, offsetsOnly)
 	if err != nil {
 		return err
 	}

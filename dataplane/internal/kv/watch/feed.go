@@ -129,7 +129,7 @@ func (s *Sources) Take(
 	if b.Lineage != c.Lineage {
 		return // either the replica or the map has not learned of an unsafe recovery yet
 	}
-	if !h.Take(f, b) {
+	if isMissing := h.Take(f, b); !isMissing {
 		delete(s.misses, f.Partition)
 		return
 	}

@@ -73,7 +73,7 @@ func (g *group) leave() {
 			f.groups--
 		}
 	}
-	h.all = nil
+	h.all = nil // the cached offsets may include partitions that are no longer followed
 
 	if len(h.groups) == 0 {
 		h.bytes = 0
@@ -85,13 +85,14 @@ func (g *group) leave() {
 }
 
 // end returns the last message of the group, and the offsets of a watch that has sent that message. The
-// offsets are nil while the offset of a partition is not known.
+// offsets are nil while the offset of a partition is not known. To make the two agree, end first turns the pending
+// events into messages.
 func (g *group) end(now time.Time) (*message, *Offsets) {
 	h := g.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	g.isAbandoned = false
+	g.isAbandoned = false // the caller follows from the tail, which is past any dropped message
 	if len(g.pending) > 0 {
 		h.flush(g, now)
 	}

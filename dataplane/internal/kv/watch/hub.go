@@ -206,7 +206,9 @@ func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
 // of them. Groups share the data of a change, but hundreds of nested prefixes each need an event for it.
 func (h *Hub) isOverrun(g *group) bool {
 	maxEvents := h.limit / eventSize
-	return g.isAbandoned || (h.dispatched >= maxEvents && int64(len(g.pending)*len(h.groups)) >= maxEvents)
+	exceedsLimit := h.dispatched >= maxEvents
+	exceedsShare := int64(len(g.pending)*len(h.groups)) >= maxEvents
+	return g.isAbandoned || (exceedsLimit && exceedsShare)
 }
 
 // dropPending ends the watches of a group as too slow. They can resume at their cursors. The caller holds mu.
@@ -214,7 +216,7 @@ func (h *Hub) dropPending(g *group) {
 	if !g.isAbandoned {
 		g.isAbandoned = true
 		g.pending = nil
-		g.link(newMessage(nil))
+		g.link(newMessage(nil)) // a message without content counts as dropped
 	}
 }
 
@@ -266,7 +268,8 @@ func (h *Hub) flush(g *group, now time.Time) {
 	g.pending = nil
 	for i, events := range parts {
 		c := &Content{Events: events}
-		if i == len(parts)-1 && (g.count == 1 || now.Sub(g.cursorAt) >= cursorInterval) {
+		isCursorDue := g.count == 1 || now.Sub(g.cursorAt) >= cursorInterval
+		if i == len(parts)-1 && isCursorDue {
 			c.Offsets = h.offsetsOf(g)
 		}
 		g.needsCursor = c.Offsets == nil
@@ -298,7 +301,12 @@ func (h *Hub) append(g *group, c *Content) {
 	h.bytes += m.size
 	h.queue = append(h.queue, m)
 	h.unread++
+	h.dropExcessMessages()
+}
 
+// dropExcessMessages drops the oldest messages until the rest fit the limit. It spares those of the current flush,
+// which no watch has had a chance to send. The caller holds mu.
+func (h *Hub) dropExcessMessages() {
 	n := 0
 	for ; h.bytes > h.limit && n < len(h.queue)-h.unread; n++ {
 		h.bytes -= h.queue[n].size

@@ -14,8 +14,8 @@ import (
 // Reader performs the slow operations of a watch. All methods block, and return an error when the watch must end.
 type Reader interface {
 	// Page returns the keys that follow after, or the first keys if after is nil. The page is linearizable, and
-	// includes the offsets of its partitions. If one is true, it contains at most one key.
-	Page(after []byte, one bool) (listing.Page, error)
+	// includes the offsets of its partitions. With offsetsOnly, it contains at most one key, and may omit the value.
+	Page(after []byte, offsetsOnly bool) (listing.Page, error)
 	// Changes returns the entries of a partition after a sequence, in order: all entries up to upTo, or
 	// a prefix of them. It returns ErrNoHistory if all replicas have dropped the entries.
 	Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error)
@@ -133,6 +133,7 @@ func (w *watch) run(resync bool) error {
 		}
 	}
 
+	// From here on the watch shares its group's messages, and requires no memory of its own.
 	w.at = nil
 	w.request.Memory.holdOnlyOffsets(0)
 	return w.follow(last)
@@ -178,7 +179,7 @@ func (w *watch) readInitial() error {
 				return err
 			}
 		}
-		if err := w.flush(nil, true); err != nil {
+		if err := w.flush(nil, backlogContinues); err != nil {
 			return err
 		}
 		w.request.Memory.releaseData()
@@ -191,6 +192,17 @@ func (w *watch) readInitial() error {
 	}
 }
 
+// sendIdleBookmark sends the current cursor, unless a message has arrived after last or an offset is unknown.
+func (w *watch) sendIdleBookmark(last *message) error {
+	newest, offsets := w.group.end(w.reader.Now())
+	if newest != last || offsets == nil {
+		return nil
+	}
+
+	bookmark := Event{Kind: Bookmark, Behind: w.hub.behind(w.group)}
+	return w.send(&Content{Events: []Event{bookmark}, Offsets: offsets})
+}
+
 // follow sends the group's messages that come after last, and bookmarks while there are none.
 func (w *watch) follow(last *message) error {
 	for {
@@ -201,12 +213,7 @@ func (w *watch) follow(last *message) error {
 		select {
 		case <-last.ready:
 		default:
-			end, now := w.group.end(w.reader.Now())
-			if end != last || now == nil {
-				continue
-			}
-			bookmark := Event{Kind: Bookmark, Behind: w.hub.behind(w.group)}
-			if err := w.send(&Content{Events: []Event{bookmark}, Offsets: now}); err != nil {
+			if err := w.sendIdleBookmark(last); err != nil {
 				return err
 			}
 			continue
@@ -215,7 +222,7 @@ func (w *watch) follow(last *message) error {
 		last = last.next
 		c := last.content.Load()
 		switch {
-		case c == nil:
+		case c == nil: // the hub has dropped the message
 			return ErrSlow
 		case c.isBroken:
 			return ErrNoHistory
