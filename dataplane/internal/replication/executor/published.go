@@ -33,11 +33,11 @@ func (p Published) load(id partition.ID) *publishedReplica {
 	if int(id) >= len(p) {
 		return nil
 	}
-	at := p[id].Load()
-	if at != nil && at.view != nil && at.view.Diverged {
+	current := p[id].Load()
+	if current != nil && current.view != nil && current.view.Diverged {
 		return nil
 	}
-	return at
+	return current
 }
 
 // Install publishes the state of a new replica. Its view follows with the next Publish.
@@ -63,20 +63,21 @@ func (p Published) Publish(id partition.ID, view *replica.View) (begins bool) {
 // Serves reports whether this node's replica serves requests in the epoch of the configuration: as
 // primary, or as a secondary with a read grant. A grant also shows that the primary serves.
 func (p Published) Serves(c *partition.Configuration, self partition.NodeID, now replica.Time) bool {
-	at := p[c.ID].Load()
-	if !at.hasView() || at.view.Epoch != c.Epoch {
+	current := p[c.ID].Load()
+	if !current.hasView() || current.view.Epoch != c.Epoch {
 		return false
 	}
 	if c.Primary == self {
-		return at.view.Serving
+		return current.view.Serving
 	}
-	return at.view.MayReadClean(now)
+	return current.view.MayReadClean(now)
 }
 
 // MayReadAny reports whether any replica has a lease or a read grant.
 func (p Published) MayReadAny(now replica.Time) bool {
 	for id := range p {
-		if at := p.load(partition.ID(id)); at != nil && (at.view.MayRead(now) || at.view.MayReadClean(now)) {
+		current := p.load(partition.ID(id))
+		if current != nil && (current.view.MayRead(now) || current.view.MayReadClean(now)) {
 			return true
 		}
 	}
@@ -90,7 +91,7 @@ func (p Published) MayReadAny(now replica.Time) bool {
 // Read takes these steps, in this order (see replica.View):
 //
 //  1. load the published replica
-//  2. check that the key is not locked, and on a secondary that it is clean
+//  2. check that the key is not locked, and on a secondary that it is clean: no unapplied entry changes it
 //  3. read the value
 //  4. load the published replica again, and check that state and epoch are the same
 //  5. read the clock, and check the lease or the grant
@@ -157,21 +158,21 @@ func (p *publishedReplica) validAfter(after *publishedReplica, t replica.Time) b
 // ReadStale reads from this node's replica without a lease, so the value may be old. It returns
 // false if there is no replica. It may wait for the disk.
 func (p Published) ReadStale(op *replica.Operation) (replica.Response, bool) {
-	at := p.load(op.Partition)
-	if at == nil {
+	current := p.load(op.Partition)
+	if current == nil {
 		return replica.Response{}, false
 	}
 
-	response, version, err := lookup(storage.ForRequest, at.state, op)
+	response, version, err := lookup(storage.ForRequest, current.state, op)
 	if err != nil {
 		return replica.Response{}, false
 	}
 	if version.Expires != entry.Never {
-		response.ExpiresIn = version.TimeLeft(at.state.LoggedNow())
+		response.ExpiresIn = version.TimeLeft(current.state.LoggedNow())
 	}
-	if at.view != nil {
-		response.Epoch = at.view.Epoch
-		response.Lineage = at.view.Lineage
+	if current.view != nil {
+		response.Epoch = current.view.Epoch
+		response.Lineage = current.view.Lineage
 	}
 
 	// Check again after the read, because a copy that is being preserved applies uncommitted entries (T5).
@@ -228,11 +229,11 @@ func (p Published) HasChanges(f *watch.Followed) bool {
 	if int(f.Partition) >= len(p) {
 		return false
 	}
-	at := p[f.Partition].Load()
-	if !at.hasView() || !f.IsKnown {
+	current := p[f.Partition].Load()
+	if !current.hasView() || !f.IsKnown {
 		return true
 	}
-	return f.At.Lineage != at.view.Lineage || at.state.History().Last() > f.At.Sequence
+	return f.At.Lineage != current.view.Lineage || current.state.History().Last() > f.At.Sequence
 }
 
 // List returns a linearizable page of the partitions that this node's replicas may serve now, and the
@@ -260,9 +261,10 @@ func (p Published) List(
 		}
 
 		others = append(others, unserved...)
-		var failed *listing.SourceError
-		errors.As(err, &failed) // storage has reported the error
-		valid := partitions[:0:0]
+
+		// A replica whose scan failed is left to other nodes. Storage has already reported the error.
+		failed, _ := errors.AsType[*listing.SourceError](err)
+		var valid []partition.ID
 		isValid := p.validAfter(sources, now)
 		for i, s := range sources {
 			s := s.(*replicaScan)
@@ -288,8 +290,9 @@ func (p Published) List(
 // PrimaryKeys returns the number of keys in the partitions that this node serves as primary.
 func (p Published) PrimaryKeys() (keys int64) {
 	for id := range p {
-		if at := p.load(partition.ID(id)); at.hasView() && at.view.Serving {
-			keys += at.state.Size().Keys
+		current := p.load(partition.ID(id))
+		if current.hasView() && current.view.Serving {
+			keys += current.state.Size().Keys
 		}
 	}
 	return keys
@@ -324,7 +327,7 @@ func (p Published) count(
 		if q.ByDatabase {
 			r.keys, ok, err = databaseSizes(reader, r.before.state, func() bool { return now() < deadline })
 		} else {
-			r.keys[0] = r.before.state.Size().Keys
+			r.keys[0] = r.before.state.Size().Keys // the first element stands for all databases
 		}
 		if ok && q.Expiring {
 			ok = false
@@ -405,16 +408,16 @@ func offsetsOf(sources []listing.Source) []listing.PartitionOffset {
 
 // listable returns a replica whose keys may all be read now, or nil if this node may not serve the partition.
 func (p Published) listable(id partition.ID, stale bool) *publishedReplica {
-	at := p.load(id)
+	current := p.load(id)
 	switch {
 	case stale:
-		return at
-	case !at.hasView():
+		return current
+	case !current.hasView():
 		return nil
-	case at.view.Serving:
-		return at
-	case at.view.GrantUntil() != replica.NoTime && at.view.DirtyKeys.AllClean():
-		return at
+	case current.view.Serving:
+		return current
+	case current.view.GrantUntil() != replica.NoTime && current.view.DirtyKeys.AllClean():
+		return current
 	}
 	return nil
 }
@@ -427,13 +430,13 @@ func (p Published) scanAll(
 	scans = make([]listing.Source, 0, len(partitions))
 	end := q.End()
 	for _, id := range partitions {
-		at := p.listable(id, q.Stale)
-		if at == nil {
+		current := p.listable(id, q.Stale)
+		if current == nil {
 			others = append(others, id)
 			continue
 		}
 
-		s, err := at.state.Scan(reader, end)
+		s, err := current.state.Scan(reader, end)
 		if errors.Is(err, storage.ErrCold) {
 			return scans, nil, err
 		}
@@ -442,9 +445,9 @@ func (p Published) scanAll(
 			continue
 		}
 
-		scan := &replicaScan{Scan: s, id: id, published: at, logged: at.state.LoggedNow()}
-		if at.view != nil {
-			scan.lineage = at.view.Lineage
+		scan := &replicaScan{Scan: s, id: id, published: current, logged: current.state.LoggedNow()}
+		if current.view != nil {
+			scan.lineage = current.view.Lineage
 		}
 		scans = append(scans, scan)
 	}
@@ -457,7 +460,7 @@ type replicaScan struct {
 	id        partition.ID
 	published *publishedReplica
 	lineage   uint32
-	logged    entry.LoggedTime // the logged time at the start of the scan
+	logged    entry.LoggedTime // the logged time current the start of the scan
 }
 
 // Item implements listing.Source.
