@@ -69,7 +69,7 @@ func (l *Listener) Close() error {
 }
 
 // SetMap closes the connections of nodes that are no longer in the map, or that have restarted.
-func (l *Listener) SetMap(m *partition.Map) { l.handler.closeOthers(m) }
+func (l *Listener) SetMap(m *partition.Map) { l.handler.closeDeparted(m) }
 
 // inboundHandler handles the connections that other nodes open. It implements transport.Handler.
 type inboundHandler struct {
@@ -147,6 +147,7 @@ func (h *inboundHandler) Down(c transport.Conn, _ error) {
 func (h *inboundHandler) Message(c transport.Conn, body []byte) {
 	s, ok := c.Identity().(*Session)
 	if !ok || s.class == Bulk {
+		// Links for snapshots carry only requests.
 		return
 	}
 	if h.node.Fenced() != nil || !h.isInMap(c, s) {
@@ -181,7 +182,7 @@ func (h *inboundHandler) Message(c transport.Conn, body []byte) {
 	h.deliver(s)
 }
 
-// isInMap reports whether the other node is still in the map. If that node was removed, or has restarted, isInMap
+// isInMap reports whether the other node is still in the map. If that node was removed, or has restarted, it
 // closes the connection.
 func (h *inboundHandler) isInMap(c transport.Conn, s *Session) bool {
 	m := h.Cluster.Map()
@@ -204,8 +205,8 @@ func (h *inboundHandler) closeUnlessInMap(c transport.Conn, s *Session, m *parti
 	return err == nil
 }
 
-// closeOthers closes the connections of nodes that have left the map, even if those nodes send nothing.
-func (h *inboundHandler) closeOthers(m *partition.Map) {
+// closeDeparted closes the connections of nodes that have left the map, even if those nodes send nothing.
+func (h *inboundHandler) closeDeparted(m *partition.Map) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for c := range h.open {
@@ -247,7 +248,7 @@ func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
 	}
 
 	if m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage {
-		return m.Partition < replica.ExecutorGroups
+		return m.Partition < replica.ExecutorGroups // in these messages, the field names an executor group
 	}
 	return int(m.Partition) < s.partitions
 }
