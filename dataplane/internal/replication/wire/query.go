@@ -49,17 +49,18 @@ func walkListRequest(w *codec.Walker, q *listing.Query, partitions *[]partition.
 	w.Check(q.Limit > 0 && q.MaxBytes > 0, "limits")
 	walkPartitions(w, partitions)
 
-	if continues(w, q.ByDatabase) {
+	// These flags are written only if they are set, so a false one is malformed.
+	if hasTrailingField(w, q.ByDatabase) {
 		w.Check(codec.Bool(w, &q.ByDatabase, "by database"), "by database")
-		if continues(w, q.Expiring) {
+		if hasTrailingField(w, q.Expiring) {
 			w.Check(codec.Bool(w, &q.Expiring, "expiring"), "expiring")
 		}
 	}
 }
 
-// continues reports whether another optional trailing field follows. Cluster version 3 added these fields, and an
+// hasTrailingField reports whether another optional field follows. Cluster version 3 added these fields, and an
 // encoder writes one only if it is set.
-func continues(w *codec.Walker, isSet bool) bool {
+func hasTrailingField(w *codec.Walker, isSet bool) bool {
 	hasMoreInput := w.IsDecoding && w.Err() == nil && len(w.Rest()) > 0
 	return isSet || hasMoreInput
 }
@@ -84,8 +85,8 @@ func walkPage(w *codec.Walker, p *listing.Page, others *[]partition.ID) {
 	codec.Bool(w, &p.More, "more")
 	codec.Uint(w, &p.Count, "count")
 
-	for i := range codec.List(w, &p.Items, "items") {
-		walkItem(w, i)
+	for item := range codec.List(w, &p.Items, "items") {
+		walkItem(w, item)
 	}
 	for at := range codec.List(w, &p.Offsets, "offsets") {
 		codec.Uint(w, &at.Partition, "partition")
@@ -93,9 +94,9 @@ func walkPage(w *codec.Walker, p *listing.Page, others *[]partition.ID) {
 		codec.Uint(w, &at.Sequence, "sequence")
 	}
 
-	if continues(w, p.Databases != nil) {
+	if hasTrailingField(w, p.Databases != nil) {
 		walkSizes(w, &p.Databases)
-		if continues(w, p.Expiring != nil) {
+		if hasTrailingField(w, p.Expiring != nil) {
 			walkSizes(w, &p.Expiring)
 		}
 	}
