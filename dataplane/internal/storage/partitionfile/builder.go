@@ -61,7 +61,9 @@ func (b *fileBuilder) begin() (err error) {
 	if b.tx != nil {
 		return nil
 	}
-	if b.tx, err = b.file.begin(ForMaintenance, true); err != nil {
+
+	const writable = true
+	if b.tx, err = b.file.begin(ForMaintenance, writable); err != nil {
 		return err
 	}
 	b.writer = &bucketWriter{tx: b.tx, sums: b.sums, stats: b.stats}
@@ -82,7 +84,8 @@ func (b *fileBuilder) begin() (err error) {
 // commits it first.
 func (b *fileBuilder) makeRoom() error {
 	if b.tx != nil && b.writer.footprint.bytes > buildBatchMemory {
-		if err := b.write(false); err != nil {
+		const isLast = false
+		if err := b.write(isLast); err != nil {
 			return err
 		}
 	}
@@ -144,6 +147,7 @@ func (b *fileBuilder) finish(meta Meta) error {
 			return err
 		}
 
+		// Unlike the earlier commits, this one must be durable.
 		db := b.file.db
 		db.NoSync = false
 		db.NoGrowSync = false

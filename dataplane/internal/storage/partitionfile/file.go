@@ -121,8 +121,11 @@ func Open(path string, mapSize int64) (f *File, err error) {
 		if size := tx.bolt.Size(); size > info.Size() {
 			return fmt.Errorf("%w: it has %d bytes, want %d", disk.ErrCorrupt, info.Size(), size)
 		}
+
+		// These calls make the view fail if a bucket is missing.
 		tx.requiredCursor(dataBucket)
 		tx.requiredCursor(requestBucket)
+
 		f.committedTx.Store(int64(tx.bolt.ID()))
 		m, err = tx.meta()
 		return err
@@ -219,7 +222,7 @@ func (f *File) Close() error {
 	defer resume()
 	select {
 	case <-f.stuck:
-		return f.release()
+		return f.releaseStuck()
 	default:
 	}
 
@@ -230,13 +233,13 @@ func (f *File) Close() error {
 	case err := <-closed:
 		return err
 	case <-f.stuck:
-		return f.release()
+		return f.releaseStuck()
 	}
 }
 
-// release releases the lock and the descriptor of a stuck file. The lock must be released
+// releaseStuck releases the lock and the descriptor of a stuck file. The lock must be released
 // explicitly, because the memory map would otherwise keep it.
-func (f *File) release() error {
+func (f *File) releaseStuck() error {
 	return errors.Join(lockFile(f.handle, unix.LOCK_UN), f.handle.Close())
 }
 
@@ -274,6 +277,7 @@ func recoverFault(path string, f func() error) (err error) {
 		debug.SetPanicOnFault(previous)
 		switch p := recover().(type) {
 		case nil:
+			// f returned normally.
 		case readFailure:
 			err = withPath(path, p.err)
 		default:
@@ -372,8 +376,9 @@ func classifyOpenError(err error) error {
 // commit fails with ErrMaxSizeReached instead of waiting for the snapshot. The caller holds the
 // write lock, so no snapshot begins before the commit has ended.
 func (f *File) limitGrowth() {
-	f.db.MaxSize = f.mapSize
-	if !f.HasSnapshots() {
+	if f.HasSnapshots() {
+		f.db.MaxSize = f.mapSize
+	} else {
 		f.db.MaxSize = noMaxSize
 	}
 }

@@ -159,14 +159,17 @@ func (s *Scrub) tryBatch() (done bool, err error) {
 		defer s.file.endRead(tx)
 		defer func() { s.scan.end(at, sums) }()
 
-		read := sums
-		to, err := s.readFrom(tx.bolt.ID(), at, &read)
-		if err == nil {
-			at = to
-			sums = read
-			done = to.kind == numBuckets
+		newSums := sums
+		to, err := s.readFrom(tx.bolt.ID(), at, &newSums)
+		if err != nil {
+			return err
 		}
-		return err
+
+		// The deferred call stores the progress.
+		at = to
+		sums = newSums
+		done = to.kind == numBuckets
+		return nil
 	})
 	return done, err
 }
@@ -204,6 +207,7 @@ func (s *Scrub) readTx(txID int) (root uint64, current bool, err error) {
 		return 0, false, err
 	}
 	if !valid || m.txID != uint64(txID) {
+		// Commits alternate between the meta pages. If the other one is newer, a flush may have overwritten this one.
 		next, valid, err := s.pages.readMetaPage(uint64(txID+1) % metaPages)
 		if err == nil && valid && next.txID > uint64(txID) {
 			return 0, false, nil
@@ -248,7 +252,7 @@ func (s *Scrub) readBuckets(
 		if b, exists := buckets[string(bucketNames[at.kind])]; exists {
 			err := w.visitBucket(b)
 			if errors.Is(err, errBatchFull) {
-				return scanPosition{at.kind, w.next}, nil
+				return scanPosition{kind: at.kind, key: w.next}, nil
 			}
 			if err != nil {
 				return at, err
@@ -289,7 +293,8 @@ func (s *Scrub) readMeta(buckets map[string]bucketRoot) (m Meta, err error) {
 		}
 	}
 
-	if found != 1 || m.Partition != s.expected.Partition || m.Generation != s.expected.Generation {
+	isExpectedReplica := m.Partition == s.expected.Partition && m.Generation == s.expected.Generation
+	if found != 1 || !isExpectedReplica {
 		return m, fmt.Errorf("%w: it has %d meta records, of %s, generation %d; want one of %s, generation %d",
 			disk.ErrCorrupt, found, m.Partition, m.Generation, s.expected.Partition, s.expected.Generation)
 	}
