@@ -13,8 +13,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Log is the retained log of one replica. It is safe for concurrent use, but only one Append may run at a time. Only
-// Append and Read wait for the disk.
+// Log is the retained log of one replica: the flushed entries that stay on disk so that a missing replica can catch up
+// without a snapshot. It is safe for concurrent use, but only one Append may run at a time. Only Append and Read wait
+// for the disk.
 type Log struct {
 	store      *Store
 	partition  partition.ID
@@ -98,11 +99,12 @@ func (l *Log) Append(run entry.Run) {
 	for run = l.wanted(run); len(run.Entries) > 0; run = l.wanted(run) {
 		l.store.sweep()
 		seg, err := l.writeSegment(run)
-		l.finishSegment(seg, err == nil)
 		if err != nil {
+			l.discardSegment(seg)
 			l.abandon(err)
 			return
 		}
+		l.finishSegment(seg)
 		written = append(written, seg)
 	}
 
@@ -142,18 +144,27 @@ func (l *Log) writeSegment(run entry.Run) (segment, error) {
 	if !errors.Is(err, os.ErrNotExist) {
 		return seg, err
 	}
+
+	// The directory is created on first use.
 	if err := datadir.MakeDir(l.store.options.Dir); err != nil {
 		return seg, err
 	}
 	return seg, os.WriteFile(l.store.path(seg), content, 0o600)
 }
 
-// finishSegment adds a new segment, unless its write has failed or the log was stopped meanwhile.
-func (l *Log) finishSegment(seg segment, isComplete bool) {
+// discardSegment schedules the removal of a segment whose write has failed.
+func (l *Log) discardSegment(seg segment) {
+	l.store.mu.Lock()
+	defer l.store.mu.Unlock()
+	l.store.obsolete = append(l.store.obsolete, seg)
+}
+
+// finishSegment adds a new segment, unless the log was stopped while it was being written.
+func (l *Log) finishSegment(seg segment) {
 	l.store.mu.Lock()
 	defer l.store.mu.Unlock()
 
-	if !isComplete || !l.isStarted {
+	if !l.isStarted {
 		l.store.obsolete = append(l.store.obsolete, seg)
 		return
 	}
