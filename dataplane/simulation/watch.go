@@ -140,13 +140,16 @@ func (r *watchReader) await(s step) error {
 func (r *watchReader) Now() time.Time { return r.p.wallTime() }
 
 func (r *watchReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
-	for waited := time.Duration(0); waited < atMost; waited += 10 * time.Millisecond {
+	const checkInterval = 10 * time.Millisecond
+
+	sleep := func(resume func()) { r.p.later(checkInterval, resume) }
+	for waited := time.Duration(0); waited < atMost; waited += checkInterval {
 		select {
 		case <-ready:
 			return nil
 		default:
 		}
-		if err := r.await(func(resume func()) { r.p.later(10*time.Millisecond, resume) }); err != nil {
+		if err := r.await(sleep); err != nil {
 			return err
 		}
 	}
@@ -158,24 +161,7 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 	from := watch.Offset{Lineage: lineage, Sequence: after}
 	replied := 0
 	for _, c := range r.p.currentMap.Partitions[id].Replicas {
-		var b *watch.Batch
-		err := r.await(func(resume func()) {
-			done := false
-			once := func(reply *watch.Batch) {
-				if !done {
-					done = true
-					b = reply
-					resume()
-				}
-			}
-			r.p.later(feedTimeout, func() { once(nil) })
-			if c.Node == r.p.n.id {
-				r.p.later(0, func() { once(r.p.readBatch(id, from)) })
-				return
-			}
-			r.p.askForEntries(r.p.machineOf(c.Node), id, from, once)
-		})
-
+		b, err := r.awaitBatch(c.Node, id, from)
 		switch {
 		case err != nil:
 			return nil, err
@@ -194,8 +180,32 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 	return nil, watch.ErrNoHistory
 }
 
+// awaitBatch asks one node for the entries after an offset. The batch is nil if the node lacks the replica, or does
+// not reply in time.
+func (r *watchReader) awaitBatch(node partition.NodeID, id partition.ID, from watch.Offset) (*watch.Batch, error) {
+	var batch *watch.Batch
+	err := r.await(func(resume func()) {
+		done := false
+		finishOnce := func(reply *watch.Batch) {
+			if !done {
+				done = true
+				batch = reply
+				resume()
+			}
+		}
+
+		r.p.later(feedTimeout, func() { finishOnce(nil) })
+		if node == r.p.n.id {
+			r.p.later(0, func() { finishOnce(r.p.readBatch(id, from)) })
+			return
+		}
+		r.p.askForEntries(r.p.machineOf(node), id, from, finishOnce)
+	})
+	return batch, err
+}
+
 // Page reads each partition at some moment, as lists do, and merges what it found.
-func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
+func (r *watchReader) Page(after []byte, offsetsOnly bool) (listing.Page, error) {
 	w := r.p.n.w
 	q := &listing.Query{
 		Prefix:   []byte(r.t.target.Text),
@@ -205,7 +215,7 @@ func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 		MaxBytes: 1 << 20,
 		Values:   true,
 	}
-	if one {
+	if offsetsOnly {
 		q.Limit = 1
 	}
 

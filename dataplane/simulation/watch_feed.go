@@ -20,8 +20,9 @@ type watchFeeds struct {
 const feedTimeout = 500 * time.Millisecond
 
 func (w *world) newWatchFeeds() watchFeeds {
+	const backlogBytes = 1 << 20
 	return watchFeeds{
-		hub:     watch.NewHub(w.settings.Partitions, 1<<20),
+		hub:     watch.NewHub(w.settings.Partitions, backlogBytes),
 		log:     history.NewLog(w.profile.historyBytes),
 		sources: watch.NewSources(),
 		asked:   make([]instant, w.settings.Partitions),
@@ -40,12 +41,13 @@ func (p *process) feedWatches() {
 
 	for _, f := range p.watches.hub.Followed(nil) {
 		if at := p.watches.asked[f.Partition]; at != never && w.now < at.add(feedTimeout) {
-			continue
+			continue // the reply to the previous request may still arrive
 		}
 
 		node, ok := p.watches.sources.Choose(&p.currentMap.Partitions[f.Partition], p.n.id, p.serves(f.Partition))
 		switch {
 		case !ok:
+			// No replica can be asked, so the next round tries again.
 		case node == p.n.id:
 			p.takeBatch(f, p.readBatch(f.Partition, f.At))
 		default:
@@ -95,7 +97,8 @@ func (p *process) askForEntries(to int, id partition.ID, at watch.Offset, reply 
 		q := other.process
 		q.later(0, func() {
 			b := q.readBatch(id, at)
-			w.net.sendOnce(to, p.n.index, func() { p.later(0, func() { reply(b) }) })
+			deliver := func() { p.later(0, func() { reply(b) }) }
+			w.net.sendOnce(to, p.n.index, deliver)
 		})
 	})
 }
