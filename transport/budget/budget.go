@@ -84,12 +84,17 @@ func (b *Budget) WaitingTransfers() int {
 // largeBytes returns how many of a body's n bytes count as large.
 func largeBytes(n int64) int64 { return max(0, n-SmallBodySize) }
 
-// fits reports whether n more bytes are free. large is how many of them count as large. The
-// caller holds mu.
+// withinBudget is the argument of fits for a transfer that may not use oldestExtra.
+const withinBudget = false
+
+// fits reports whether n more bytes are free. large is how many of them count as large, and mayExceed allows the use
+// of oldestExtra. The caller holds mu.
 func (b *Budget) fits(n, large int64, mayExceed bool) bool {
 	// Small bytes fit if there is room in the budget as a whole, or in the part that is kept for them.
 	small := n - large
-	if small > 0 && b.used+small > b.size && b.used-b.usedLarge+small > b.size-b.largeLimit {
+	fitsWhole := b.used+small <= b.size
+	fitsSmallPart := b.used-b.usedLarge+small <= b.size-b.largeLimit
+	if small > 0 && !fitsWhole && !fitsSmallPart {
 		return false
 	}
 
@@ -102,7 +107,8 @@ func (b *Budget) fits(n, large int64, mayExceed bool) bool {
 // TryReserve reserves n bytes for a small body without waiting, and reports whether it succeeded.
 func (b *Budget) TryReserve(n int64) bool {
 	b.mu.Lock()
-	ok := b.fits(n, 0, false)
+	const large = 0
+	ok := b.fits(n, large, withinBudget)
 	if ok {
 		b.used += n
 	}
@@ -120,7 +126,8 @@ func (b *Budget) tryGrow(t *Transfer, from, to int64) bool {
 	large := largeBytes(to) - largeBytes(from)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if (large > 0 && b.waiting > 0) || !b.fits(to-from, large, false) {
+	wouldOvertake := large > 0 && b.waiting > 0
+	if wouldOvertake || !b.fits(to-from, large, withinBudget) {
 		return false
 	}
 
@@ -210,7 +217,7 @@ func (b *Budget) tryGrant(t *Transfer, n int64) bool {
 	if t.requested != notWaiting {
 		return false
 	}
-	<-t.granted
+	<-t.granted // consume the signal, which would otherwise satisfy the next request
 	return true
 }
 
@@ -261,7 +268,8 @@ func (b *Budget) grantWaiting() {
 
 		large := largeBytes(t.reserved+t.requested) - largeBytes(t.reserved)
 		mayExceed := element == b.transfers.Front() && t.reserved > 0
-		if (large > 0 && largeFull) || !b.fits(t.requested, large, mayExceed) {
+		wouldOvertake := large > 0 && largeFull
+		if wouldOvertake || !b.fits(t.requested, large, mayExceed) {
 			largeFull = largeFull || large > 0
 			continue
 		}
