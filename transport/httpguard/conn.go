@@ -126,27 +126,45 @@ func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
 	c := RequestConn(r.Context()).limited
 	isHTTP2 := r.ProtoMajor >= 2
 	switch {
-	case c == nil, !c.isOverLimit && !isHTTP2:
+	case c == nil: // no Listener guards the connection
 		serve()
-		return
+
 	case c.isOverLimit:
 		w.Header().Set("Connection", "close")
-		if c.requests.Add(1) == 1 && slices.Contains(probes, r.URL.Path) {
+		isFirstRequest := c.requests.Add(1) == 1
+		if isFirstRequest && slices.Contains(probes, r.URL.Path) {
 			serve()
-			return
+		} else {
+			rejectOverConnLimit(w, r)
 		}
-	case c.requests.CompareAndSwap(0, 1):
+
+	case isHTTP2:
+		c.admitHTTP2Request(w, r, serve)
+
+	default:
+		serve()
+	}
+}
+
+// admitHTTP2Request serves a request in the connection's slot if that is free, and otherwise in an additional one.
+func (c *limitedConn) admitHTTP2Request(w http.ResponseWriter, r *http.Request, serve func()) {
+	if tookOwnSlot := c.requests.CompareAndSwap(0, 1); tookOwnSlot {
 		defer c.requests.Store(0)
-		serveStream(r, serve)
-		return
-	case c.l.acquireForStream(c):
-		defer c.l.slots.Release(c.from)
 		serveStream(r, serve)
 		return
 	}
 
+	if !c.l.acquireForStream(c) {
+		rejectOverConnLimit(w, r)
+		return
+	}
+	defer c.l.slots.Release(c.from)
+	serveStream(r, serve)
+}
+
+func rejectOverConnLimit(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Retry-After", "1")
-	if isHTTP2 {
+	if r.ProtoMajor >= 2 {
 		w = withoutBody{w}
 	}
 	tooManyConnections.Write(w)

@@ -23,7 +23,7 @@ const authenticationGrace = 2 * time.Second
 // ConnLimiter enforces a connection limit that all ports of a process share. It is safe for concurrent use.
 //
 // ConnLimiter limits connections as transport.Limiter does. A connection beyond the limit may send one
-// request, which Admit rejects unless it is a probe.
+// request, which Admit rejects unless it is a probe, such as a health check.
 type ConnLimiter struct {
 	limits    ConnLimits
 	maxExcess int
@@ -190,16 +190,18 @@ func (l *Listener) acquire(c *limitedConn) bool {
 		err = l.slots.Acquire(c.from)
 	}
 
-	if err != nil {
-		if l.OnRejected != nil {
-			l.OnRejected()
-		}
-		l.rejected.Do(func() {
-			l.log.Warn("too many connections; new ones are rejected, except for probes",
-				"protocol", l.protocol, "err", err)
-		})
+	if err == nil {
+		return true
 	}
-	return err == nil
+
+	if l.OnRejected != nil {
+		l.OnRejected()
+	}
+	l.rejected.Do(func() {
+		l.log.Warn("too many connections; new ones are rejected, except for probes",
+			"protocol", l.protocol, "err", err)
+	})
+	return false
 }
 
 // remove stops counting a connection. It may be called more than once.
