@@ -121,3 +121,13 @@ func TestMiBRoundsUp(t *testing.T) {
 		}
 	}
 }
+
+func TestRetentionIsNoMemoryBudget(t *testing.T) {
+	t.Parallel()
+	for _, retention := range []int64{dataplane.DefaultWALRetention, 100 << 30} {
+		c := dataplane.Config{WALRetention: retention}.WithDefaults()
+		if err := FitBudgets(&c, 512<<20, 3); err != nil || c.WALRetention != retention {
+			t.Errorf("got a retention of %d bytes and error %v, want %d bytes", c.WALRetention, err, retention)
+		}
+	}
+}
