@@ -42,7 +42,7 @@ func (b *blindWrite) run(j *job) {
 		return // the transaction is too large
 	}
 
-	// The rejection comes first, because resultOf also reports a rejection for size as an error.
+	// Check for a rejection before the error, because resultOf reports a transaction that is too large as both.
 	result, err := j.resultOf(&op, j.do(op))
 	if result.Rejection != transaction.NotRejected {
 		return

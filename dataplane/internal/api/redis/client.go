@@ -16,11 +16,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// maxName limits the name of a client or of its library, in bytes.
-const maxName = 256
+// maxNameBytes limits the name of a client or of its library, in bytes.
+const maxNameBytes = 256
 
-// maxClientLine is an upper bound for a line of CLIENT LIST, in bytes.
-const maxClientLine = 3*maxName + 512
+// maxClientLineBytes is an upper bound for a line of CLIENT LIST, in bytes.
+const maxClientLineBytes = 3*maxNameBytes + 512
 
 const errNoAuth replyError = "NOAUTH Authentication required."
 
@@ -32,8 +32,9 @@ type client struct {
 	connectedAt time.Time
 	session     *httpaccess.Session     // nil without authorization, and until the caller is known
 	isRevoked   bool                    // the credential was revoked or expired at the last command
-	lastCommand atomic.Pointer[command] // nil before the first one
+	lastCommand atomic.Pointer[command] // nil before the first command
 
+	// mu guards the fields below. Only the connection's goroutine changes them, so it may read them without the lock.
 	mu                            sync.Mutex
 	name, library, libraryVersion string
 	user                          string
@@ -48,13 +49,16 @@ func (cl *client) init(c *conn) {
 	cl.version = c.output.Version
 }
 
+// requiresAuth reports whether access control is enabled on this node.
+func (s *Server) requiresAuth() bool { return s.requests.Authorizer != nil }
+
 // isTrusted reports whether the client may send large commands, and stay idle.
 func (cl *client) isTrusted() bool {
 	hasSession := cl.session != nil && !cl.isRevoked
-	return hasSession || cl.conn.server.requests.Authorizer == nil || cl.conn.guard.Certificate() != nil
+	return hasSession || !cl.conn.server.requiresAuth() || cl.conn.guard.Certificate() != nil
 }
 
-// begin authorizes the caller of a command against the newest RBAC policy.
+// begin records the start of a command, and checks the caller's credentials against the newest RBAC policy.
 func (cl *client) begin(cmd *command) error {
 	cl.lastCommand.Store(cmd)
 	if err := cl.conn.guard.Err(); err != nil {
@@ -62,13 +66,14 @@ func (cl *client) begin(cmd *command) error {
 		return replyError("NOAUTH your certificate is not valid any more: " + err.Error())
 	}
 
-	if cmd.flags&noAuth != 0 || cl.conn.server.requests.Authorizer == nil {
+	if cmd.flags&noAuth != 0 || !cl.conn.server.requiresAuth() {
 		return nil
 	}
 	return cl.identify(cmd.name)
 }
 
-// identify renews the permissions of the caller. A client with a certificate needs no AUTH.
+// identify renews the caller's session. If there is none, it tries to open one without a token, because a client with
+// a certificate need not send AUTH.
 func (cl *client) identify(command string) error {
 	if cl.session != nil {
 		cl.session.SetCommand(command)
@@ -147,8 +152,8 @@ func (cl *client) describe() string {
 
 // checkName rejects a name that would break the lines of CLIENT LIST.
 func checkName(what string, name []byte) error {
-	if len(name) > maxName {
-		return overLimit(fmt.Sprintf("%s cannot have more than %d bytes.", what, maxName))
+	if len(name) > maxNameBytes {
+		return overLimit(fmt.Sprintf("%s cannot have more than %d bytes.", what, maxNameBytes))
 	}
 	if slices.ContainsFunc(name, func(c byte) bool { return c < '!' || c > '~' }) {
 		return replyError("ERR " + what + " cannot contain spaces, newlines or special characters.")
@@ -234,7 +239,7 @@ func (cl *client) greet(args [][]byte) error {
 	switch {
 	case options.password != nil:
 		err = cl.authenticate(options.password)
-	case cl.conn.server.requests.Authorizer != nil:
+	case cl.conn.server.requiresAuth():
 		err = cl.identify("hello")
 	}
 	if err != nil {
@@ -327,7 +332,7 @@ func (c *conn) visibleClientConns() ([]*conn, error) {
 	if !c.client.session.MayView() {
 		return []*conn{c}, nil
 	}
-	if err := c.replyMemory.hold(c.server.connCount() * maxClientLine); err != nil {
+	if err := c.replyMemory.hold(c.server.connCount() * maxClientLineBytes); err != nil {
 		return nil, err
 	}
 	return c.server.openConns(), nil
@@ -365,7 +370,8 @@ func filterClientList(conns []*conn, options [][]byte) ([]*conn, error) {
 	}
 }
 
-// clientNoEvict changes nothing: a node closes a connection for memory only while its client is slow.
+// clientNoEvict accepts CLIENT NO-EVICT and changes nothing, because a node that is short of memory closes only the
+// connections of slow clients.
 func clientNoEvict(_ *conn, args [][]byte) resp.Reply {
 	if !is(args[2], "on") && !is(args[2], "off") {
 		return errSyntax.reply()

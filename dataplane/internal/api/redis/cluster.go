@@ -38,7 +38,8 @@ func (s *Server) clusterDisabled() resp.Reply {
 		"connect cluster clients to the cluster port, " + where)
 }
 
-// withMap returns a command that describes the cluster.
+// withMap returns the handler of a command that describes the cluster. The handler obtains the partition map and
+// reserves memory for the reply before it calls describe.
 func withMap(describe func(*Server, *partition.Map) resp.Reply) func(*conn, [][]byte) resp.Reply {
 	return func(c *conn, _ [][]byte) resp.Reply {
 		call := c.newCall()

@@ -78,9 +78,12 @@ func (v *value) collectionError(err error) error {
 	return overLimit(fmt.Sprintf("%v (key %q in database %d)", err, name, db))
 }
 
+// hasStaleData reports whether the decoded collection has changes that are not yet encoded in data.
+func (v *value) hasStaleData() bool { return v.changes > 0 }
+
 // encode brings data up to date, and drops the decoded collection.
 func (v *value) encode() {
-	if v.changes > 0 {
+	if v.hasStaleData() {
 		data, err := v.decoded.Encode(collection.MaxBytes)
 		if err != nil {
 			panic(fmt.Sprint("redis: a collection has changed without a check of its size: ", err))
@@ -99,7 +102,7 @@ func encodeAll(values []*value) {
 
 // size returns an upper bound for the length of data after encode.
 func (v *value) size() int {
-	if v.changes > 0 {
+	if v.hasStaleData() {
 		return v.decoded.MaxSize()
 	}
 	return len(v.data)
@@ -157,10 +160,10 @@ func (r invocation) storeResult(v *value, c *collection.Collection) (resp.Reply,
 }
 
 // A planBuilder turns a function on the local copies of keys into a plan, and decides which permissions the plan
-// requires. It is reading, modifying, or a result of storing.
+// requires. The builders are the functions "reading" and "modifying", and those that "storing" returns.
 type planBuilder func(func([]*value) resp.Reply) plan
 
-// These are the indexes of a command's keys, for storing.
+// These indexes tell the function "storing" which of a command's keys is the destination.
 const (
 	firstKey  = 0
 	secondKey = 1
@@ -175,7 +178,7 @@ func storing(target int) planBuilder {
 	}
 }
 
-// onCollections returns the plan of a command for collections.
+// onCollections returns the plan of a command that works on collections. run must decode and store them itself.
 func (r invocation) onCollections(build planBuilder, run func([]*value) (resp.Reply, error)) plan {
 	p := build(func(values []*value) resp.Reply {
 		reply, err := run(values)
@@ -229,7 +232,7 @@ func (p plan) combining() plan {
 // bytes. Most commands decode one collection at a time. Since jobs reserve twice what they hold, there is room for the
 // reply or for a second collection.
 func (p *plan) decodingBytes(values []*value) int {
-	if p.growth == 0 { // every command for collections has a growth
+	if p.growth == 0 { // the command uses no collection, because onCollections always sets a growth
 		return 0
 	}
 

@@ -16,11 +16,12 @@ import (
 const (
 	// maxMatchSteps limits the length of a scan's pattern times the length of all names.
 	maxMatchSteps = 32 << 20
-	// maxRepeats limits a reply of random elements that may repeat, which the size of the collection does not.
+	// maxRepeats limits the number of random elements in a reply. It applies when elements may repeat, because the size
+	// of the collection is then no limit.
 	maxRepeats = 1 << 14
 )
 
-// parser parses a command for keys.
+// A parser turns a command that names keys into a plan, which describes how to run the command.
 type parser = func(invocation) (plan, error)
 
 // planLen returns the parser of HLEN, LLEN, SCARD or ZCARD.
@@ -46,6 +47,7 @@ type lookup struct {
 	missing resp.Reply
 }
 
+// membership replies with 1 if the collection contains a name, and with 0 otherwise.
 var membership = lookup{
 	found:   func(*collection.Collection, int) resp.Reply { return resp.Int(1) },
 	missing: resp.Int(0),
@@ -187,7 +189,7 @@ func planRandom(t collection.Type, option columnOption) parser {
 	}
 }
 
-// parseRandom parses the count of HRANDFIELD or a relative, and the arguments that follow it.
+// parseRandom parses the count of HRANDFIELD, SRANDMEMBER or ZRANDMEMBER, and the arguments that follow it.
 func parseRandom(countArg []byte, rest [][]byte, option columnOption) (count int64, parts columns, err error) {
 	if len(rest) > 0 && option.column == noColumn {
 		return 0, noColumn, errSyntax
@@ -272,6 +274,7 @@ func planMultiPop(
 	}
 }
 
+// parseMultiPop parses the arguments after the keys: the word for a side, optionally followed by "COUNT n".
 func parseMultiPop(options [][]byte, leftWord, rightWord string) (from side, count int64, err error) {
 	if from, err = parseSide(options[0], leftWord, rightWord); err != nil {
 		return from, 0, err

@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 )
 
-// positions are positions of elements, in the order of a reply.
+// positions yields the indexes of elements in a collection, in the order in which a reply lists them.
 type positions = iter.Seq[int]
 
 // side is an end of a list or a sorted set. The lowest scores are at the left.
@@ -109,7 +109,7 @@ func (in interval) deleteFrom(c *collection.Collection) {
 	c.Delete(in.start, in.end)
 }
 
-// keepIn deletes all other elements.
+// keepIn deletes the elements of c that are outside the interval.
 func (in interval) keepIn(c *collection.Collection) {
 	in = in.fromLeft(c)
 	c.Delete(in.end, c.Len())
@@ -226,6 +226,7 @@ func between(c *collection.Collection, from side, near, far bound) interval {
 	return interval{from: from, start: start, end: end}
 }
 
+// parseScoreBound parses a score. A leading "(" makes the bound exclusive.
 func parseScoreBound(arg []byte) (bound, error) {
 	text, isExclusive := bytes.CutPrefix(arg, []byte("("))
 	score, ok := collection.ParseBound(text)
@@ -237,6 +238,7 @@ func parseScoreBound(arg []byte) (bound, error) {
 	return bound{compare: compare, isExclusive: isExclusive}, nil
 }
 
+// parseNameBound parses "-", "+", an inclusive "[name" or an exclusive "(name".
 func parseNameBound(arg []byte) (bound, error) {
 	switch {
 	case is(arg, "-"): // every name is above this bound

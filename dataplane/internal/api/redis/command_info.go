@@ -23,7 +23,7 @@ func (t commandTable) describe() *descriptions {
 	for _, name := range slices.Sorted(maps.Keys(t)) {
 		d.info[name] = infoOf([]*command{t[name]}).Items[0]
 		d.docs[name] = docsOf([]*command{t[name]})
-		if !strings.Contains(name, "|") {
+		if !strings.Contains(name, "|") { // a subcommand is listed inside its parent
 			d.allInfo.Items = append(d.allInfo.Items, d.info[name])
 			d.allDocs.Items = append(d.allDocs.Items, d.docs[name].Items...)
 		}
@@ -90,7 +90,8 @@ func infoOf(commands []*command) resp.Reply {
 	return resp.Array(items...)
 }
 
-// tips tell the clients of a cluster which commands go to all nodes, and how to join the replies.
+// tips contains Redis's command tips, which tell cluster clients which commands to send to all nodes, and how to
+// combine the replies.
 var tips = map[string][]resp.Reply{
 	"dbsize":   {resp.Text("request_policy:all_shards"), resp.Text("response_policy:agg_sum")},
 	"flushdb":  {resp.Text("request_policy:all_shards"), resp.Text("response_policy:all_succeeded")},

@@ -13,15 +13,16 @@ const (
 	// freeCommandBytes is the size of the commands that a connection may hold without a reservation. A small command
 	// therefore runs even when other clients have exhausted the budget.
 	freeCommandBytes = 8 << 10
-	// maxBareCommand is the size up to which a command is read even when no memory is left. If MULTI or EXEC were
-	// skipped, the client would be wrong about which of its later commands are queued.
+	// maxBareCommand is the size up to which a command is read even when no memory is left. It covers MULTI, EXEC and
+	// DISCARD. If one of them were skipped, the client would be wrong about which of its later commands are queued.
 	maxBareCommand = resp.ArgumentOverhead + len("discard")
 	// memoryStep is the unit in which a connection reserves memory for commands.
 	memoryStep = 4 << 10
 	// movedBytes is the size of an entry of pipeline.moved.
 	movedBytes = 160
 
-	// minShare is the smallest share: the size of the values that a command may read without response memory.
+	// minShare is the smallest share. A share is the total size of the values that a command may read without
+	// reserving memory in the node's budget for responses.
 	minShare = 4 << 10
 	// maxShare is divided among the commands of a pipeline if the connection has recently read larger values.
 	maxShare = 64 << 10
@@ -36,7 +37,7 @@ type commandMemory struct {
 	reservation   *budget.Reservation
 	command       int // the size of the command that is being read
 	buffer        int // the size of the reader's large buffer, or 0
-	values        int // the memory behind maxShare, or 0
+	values        int // the memory that is reserved so that the commands can divide maxShare, or 0
 	maxSharesLeft int // how many more pipelines will ask for maxShare
 }
 
@@ -48,7 +49,8 @@ func (m *commandMemory) needed() int {
 	return (bytes + memoryStep - 1) / memoryStep * memoryStep
 }
 
-// tryAdd adds bytes to count, which is one of the terms of needed, provided that the memory is free.
+// tryAdd adds bytes to *count if the memory is free, and reports whether it was. count must point to one of the sizes
+// that m.needed adds up.
 func (m *commandMemory) tryAdd(count *int, bytes int) bool {
 	*count += bytes
 	if m.tryCover() {
@@ -68,7 +70,8 @@ func (m *commandMemory) tryCover() bool {
 	return m.conn.client.isTrusted() && m.reservation.TryGrow(needed)
 }
 
-// cover is like tryCover, but waits for other clients. Before that, it runs the pipeline, which may free enough.
+// cover is like tryCover, but waits until other clients release memory. It first runs the connection's pipeline, which
+// may free enough.
 func (m *commandMemory) cover() bool {
 	if m.tryCover() {
 		return true

@@ -37,8 +37,8 @@ var (
 	evalKeys              = keyRange{countAt: 2} // isEval relies on this range being unique to EVAL
 )
 
-// flags are the properties of a command. acquires, releases and observes refer to the locks that applications build
-// from keys: see lock_order.go.
+// flags are the properties of a command. The flags "acquires", "releases" and "observes" refer to the locks that
+// applications build from keys: see lock_order.go.
 type flags uint16
 
 const (
@@ -63,10 +63,12 @@ func (cmd *command) usesData() bool { return cmd.flags&(reads|writes) != 0 || cm
 // isEval reports whether the command is a form of EVAL.
 func (cmd *command) isEval() bool { return cmd.keys == evalKeys }
 
+// forKeys declares a command that names keys. It is parsed into a plan, which runs in the connection's pipeline.
 func forKeys(name string, arity int, f flags, keys keyRange, parse parser, summary string) *command {
 	return &command{name: name, arity: arity, flags: f, keys: keys, plan: parse, summary: summary}
 }
 
+// withoutKeys declares a command that names no keys, and runs on the connection's goroutine.
 func withoutKeys(name string, arity int, f flags, run func(*conn, [][]byte) resp.Reply, summary string) *command {
 	return &command{name: name, arity: arity, flags: f, run: run, summary: summary}
 }

@@ -12,7 +12,7 @@ import (
 // The table of docs/use/redis.md names each command, and no others. The script with the replies uses each too.
 func TestEachCommandIsDocumentedAndTested(t *testing.T) {
 	t.Parallel()
-	document, err := os.ReadFile("../../../../" + page)
+	document, err := os.ReadFile("../../../../" + docsPage)
 	noError(t, err)
 	script, err := os.ReadFile("../../../testdata/redis_commands.txt")
 	noError(t, err)
@@ -26,7 +26,7 @@ func TestEachCommandIsDocumentedAndTested(t *testing.T) {
 			if i%2 == 1 {
 				documented[name] = true
 				if commands[name] == nil {
-					t.Errorf("%s has %s, which is no command", page, quoted)
+					t.Errorf("%s has %s, which is no command", docsPage, quoted)
 				}
 			}
 		}

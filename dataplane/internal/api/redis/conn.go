@@ -151,7 +151,8 @@ func (c *conn) Read(b []byte) (int, error) {
 
 	c.pipeline.run()
 	c.output.flush()
-	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline continues
+	// If no command is partly received, the client's pipeline has ended, and its failures do not affect the next one.
+	if !c.reader.IsInsideCommand() {
 		c.pipeline.hasFailed = false
 		c.pipeline.moved = nil
 		c.timeWaited = 0
@@ -193,7 +194,7 @@ func (c *conn) awaitInput(b []byte) (n int, err error) {
 // It returns 0 if the commands should run now, as they should on a busy node, where other connections fill the commits.
 func (c *conn) readMore(b []byte) int {
 	p := &c.pipeline
-	hasJobs := p.round != nil && p.waves != 0
+	hasJobs := !p.isEmpty() && p.hasJobForKeys()
 	if !hasJobs || !c.reader.IsInsideCommand() || p.waited >= maxGatherWait {
 		return 0
 	}
@@ -223,7 +224,7 @@ func (c *conn) stopReading() {
 }
 
 // awaitClient calls wait, which blocks on the client and returns the bytes transferred. Only during such a wait may the
-// budgets call stop to take back the connection's memory.
+// node's memory budgets call stop, which closes the connection in order to reclaim its memory.
 func (c *conn) awaitClient(stop func(), wait func() int) {
 	c.forReservations(func(r *budget.Reservation) { r.BeginClientWait(stop) })
 	bytes := wait()
@@ -234,7 +235,7 @@ func (c *conn) awaitClient(stop func(), wait func() int) {
 func (c *conn) forReservations(f func(*budget.Reservation)) {
 	f(c.memory.reservation)
 	f(c.replyMemory.reservation)
-	if c.pipeline.round == nil {
+	if c.pipeline.isEmpty() {
 		return
 	}
 	for i := range c.pipeline.jobs {
@@ -244,9 +245,12 @@ func (c *conn) forReservations(f func(*budget.Reservation)) {
 	}
 }
 
+// isCompletingExec reports whether a transaction has committed, and is now running its commands without keys.
+func (c *conn) isCompletingExec() bool { return !c.execDeadline.IsZero() }
+
 // timeLeft returns how long the current command may still wait. The commands of a transaction share one timeout.
 func (c *conn) timeLeft() time.Duration {
-	if !c.execDeadline.IsZero() {
+	if c.isCompletingExec() {
 		return time.Until(c.execDeadline)
 	}
 	return c.server.limits.Timeout - c.timeWaited
@@ -298,7 +302,7 @@ func (c *conn) linger() {
 		return
 	}
 	if err := half.CloseWrite(); err != nil {
-		return
+		return // the caller closes the socket in any case
 	}
 
 	// stopReading may cause an early timeout, so keep reading until the time is really up.

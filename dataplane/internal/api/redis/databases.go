@@ -96,8 +96,8 @@ func (c *conn) nextDatabase() database.Number {
 	return c.client.database
 }
 
-// storedKeys returns the keys of a command in a database, as the cluster stores them. It is the only way from a
-// client's names to the keys of a job.
+// storedKeys returns the keys of a command as the cluster stores them, with the prefix of their database. Every key
+// that a job uses must come from this function, which also validates the client's names.
 func (cmd *command) storedKeys(db database.Number, args [][]byte) ([][]byte, error) {
 	names := cmd.keysOf(args)
 	target := db // the database of the last key

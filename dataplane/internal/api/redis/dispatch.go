@@ -30,7 +30,7 @@ func (c *conn) dispatch(args [][]byte) {
 
 	isExec := cmd != nil && cmd.name == "exec" && c.multi.isOpen
 	isWatchedExec := isExec && c.multi.isConditional()
-	if isExec && c.multi.database != c.client.database && len(c.multi.watched) == 0 {
+	if isExec && c.multi.database != c.client.database && !c.multi.hasWatchedKeys() {
 		// The client may already have sent further commands for the database that the transaction selects, so assume
 		// the worst. The queued SELECT clears hasFailedSelect when it runs.
 		c.hasFailedSelect = true
@@ -42,7 +42,7 @@ func (c *conn) dispatch(args [][]byte) {
 	if err == nil {
 		err = c.checkDatabase(cmd, args)
 	}
-	sent := cmd
+	sent := cmd // withScript may replace EVALSHA with EVAL
 	if err == nil {
 		cmd, args, err = c.withScript(cmd, args)
 	}
@@ -62,7 +62,7 @@ func (c *conn) dispatch(args [][]byte) {
 		c.multi = multi{}
 	}
 	if isWatchedExec && isRetryable(err) {
-		c.pipeline.add(job{err: err, isWatched: true})
+		c.pipeline.add(job{err: err, isWatched: true}) // the reply is null, so that the client begins again with WATCH
 	} else if err != nil {
 		c.reject(args, err)
 	}
@@ -74,7 +74,7 @@ func (c *conn) dispatch(args [][]byte) {
 
 // closeAfterHTTPRequest closes a connection that speaks HTTP, so that the request's body cannot run as commands.
 func (c *conn) closeAfterHTTPRequest() {
-	c.server.attacks.Do(func() {
+	c.server.httpWarnings.Do(func() {
 		c.server.log.Warn("an HTTP request at a Redis port; connection closed, because a web page may have sent it",
 			slog.String("addr", c.client.addr))
 	})
@@ -90,7 +90,7 @@ func (c *conn) scheduleCommand(cmd *command, args [][]byte) error {
 		return c.exec()
 	case cmd.plan != nil:
 		return c.addForKeys(cmd, args)
-	case cmd.name == "multi" && len(c.multi.watched) == 0: // transactions overlap like other commands
+	case cmd.name == "multi" && !c.multi.hasWatchedKeys(): // the transaction need not wait for earlier commands
 		c.pipeline.addReply(cmd.run(c, args))
 	case cmd.flags&deferred != 0:
 		c.pipeline.add(job{complete: func(j *job) { j.reply = cmd.run(c, args) }})
@@ -110,7 +110,7 @@ func (c *conn) runWithoutKeys(cmd *command, args [][]byte) {
 	}
 }
 
-// reject replies with an error, which also dooms an open transaction. args may be incomplete.
+// reject replies with an error. If a transaction is open, its EXEC will fail too. args may be incomplete.
 func (c *conn) reject(args [][]byte, err error) {
 	isSelect := len(args) > 0 && is(args[0], "select")
 	namesCurrentDatabase := len(args) == 2 && is(args[1], strconv.Itoa(int(c.client.database)))

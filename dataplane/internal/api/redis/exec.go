@@ -24,7 +24,7 @@ func (c *conn) exec() error {
 	}
 
 	c.multi = multi{}
-	c.memory.command += m.bytes
+	c.memory.command += m.bytes // the memory of the queued commands now belongs to EXEC
 	j, err := c.transactionJob(&m)
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	}
 
 	run := func(values []*value) resp.Reply { return m.run(plans, replies, values) }
-	j := job{plan: modifying(run), isWatched: len(m.watched) > 0}
+	j := job{plan: modifying(run), isWatched: m.hasWatchedKeys()}
 	j.name = "exec"
 	j.verbs = access.Read // the job writes only if one of its commands does
 	j.keys = m.watchedKeys()
@@ -112,7 +112,8 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	return j, nil
 }
 
-// completeTransaction runs the commands without keys, in the time that the job has left.
+// completeTransaction runs the queued commands that have no keys, after the job has committed the others. They share
+// what remains of the job's timeout.
 func (c *conn) completeTransaction(m *multi, j *job) {
 	if m.exceeded != nil {
 		j.reply = c.errorReply(fmt.Errorf("%w. The whole transaction is discarded", m.exceeded), j.slot)
@@ -174,7 +175,7 @@ func (m *multi) bindAll(plans []plan) func(*jobLimits) {
 func (m *multi) checkLimits(built, replied int) error {
 	l := m.limits
 	switch {
-	case l == nil:
+	case l == nil: // the transaction is one cheap command: see bindAll
 		return nil
 	case l.err != nil:
 		return l.err
@@ -226,7 +227,8 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 		size := replies[i].Size()
 		work += size
 		replied += size
-		if p.combines || (p.growth > 0 && !p.decodes) { // the deadline limits the other commands for collections
+		// Copying whole values counts as work. Commands that change a collection in place are limited by the deadline.
+		if p.combines || (p.growth > 0 && !p.decodes) {
 			work += dataBytes(own)
 		}
 

@@ -13,7 +13,7 @@ import (
 // timeUnit describes how a command counts time.
 type timeUnit struct {
 	milliseconds int64
-	isAbsolute   bool // the time counts from 1970, by the cluster time
+	isAbsolute   bool // the time is a Unix timestamp, which is compared with the cluster time
 }
 
 var (
@@ -89,9 +89,10 @@ func (u timeUnit) planTTL(r invocation) (plan, error) {
 	}), nil
 }
 
-// releasingTTL is the TTL below which EXPIRE counts as the release of a lock, because the key may expire before the
-// earlier writes commit. A longer TTL outlasts a failover. If every EXPIRE counted, the pipelines of rate limiters
-// would take up to five times as long.
+// releasingTTL is the TTL below which EXPIRE counts as the release of an application's lock, and so waits for the
+// earlier commands of its pipeline (see lock_order.go). Otherwise the key might expire before their writes commit. A
+// longer TTL outlasts a failover. If every EXPIRE waited, the pipelines of rate limiters would take up to five times as
+// long.
 const releasingTTL = 10 * time.Second
 
 // expireOptions are the conditions of EXPIRE and its relatives.

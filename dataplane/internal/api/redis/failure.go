@@ -5,8 +5,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 )
 
-// page is the documentation page to which error messages refer.
-const page = "docs/use/redis.md"
+// docsPage is the documentation page to which error messages refer.
+const docsPage = "docs/use/redis.md"
 
 // replyError is an error whose text is sent as the reply. Clients compare these texts, so they match those of Redis.
 // For a condition that does not exist in Redis, use an unsupportedError.
@@ -46,7 +46,7 @@ var (
 	}
 )
 
-// failed converts e to an error that is nil if e is nil.
+// failed returns e as an error. It avoids wrapping a nil pointer in an interface, which would not compare equal to nil.
 func failed(e *request.Error) error {
 	if e == nil {
 		return nil
@@ -80,7 +80,7 @@ func (c *conn) errorReply(err error, slot int) resp.Reply {
 	if !isRetryable(err) {
 		return codedReply(err)
 	}
-	if isWithinExec := !c.execDeadline.IsZero(); isWithinExec { // a retry would apply the transaction again
+	if c.isCompletingExec() { // a retry would apply the transaction again
 		return resp.Error("ERR the transaction is committed, but the node could not run this command; " +
 			"send it outside MULTI")
 	}

@@ -69,7 +69,7 @@ func (c *conn) flushKeyspace(k *keyspace, record request.DeletedRange) error {
 	return nil
 }
 
-// deleteAll deletes the keys page by page, and counts those that existed in deleted. Each page is allowed the full
+// deleteAll deletes the keys page by page, and adds the number that existed to *deleted. Each page is allowed the full
 // timeout of a command, and is authorized against the newest RBAC policy.
 func (c *conn) deleteAll(k *keyspace, j *job, deleted *int64) error {
 	session := c.client.session

@@ -14,8 +14,8 @@ import (
 
 // canGetAtOnce reports whether a GET would be independent of all earlier commands.
 func (c *conn) canGetAtOnce() bool {
-	isInTransaction := c.multi.isOpen || len(c.multi.watched) > 0
-	return c.pipeline.round == nil && !c.pipeline.hasFailed && !isInTransaction
+	isInTransaction := c.multi.isOpen || c.multi.hasWatchedKeys()
+	return c.pipeline.isEmpty() && !c.pipeline.hasFailed && !isInTransaction
 }
 
 // readCommand returns the next command. The arguments of a GET for getAtOnce may point into the read buffer.

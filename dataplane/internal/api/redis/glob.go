@@ -4,9 +4,10 @@ package redis
 // [a-c] and [^a-c] match one byte of a set, and \ escapes the next byte. The running time is at most proportional to
 // the product of both lengths.
 func matches(pattern, key []byte) bool {
-	var p, k int    // the positions in pattern and key
-	afterStar := -1 // the position in pattern after the last *
-	starEnd := 0    // the position in key up to which that * matches
+	const noStar = -1
+	var p, k int        // the positions in pattern and key
+	afterStar := noStar // the position in pattern after the last *
+	starEnd := 0        // the position in key up to which that * matches
 
 	for k < len(key) {
 		if p < len(pattern) && pattern[p] == '*' {
@@ -25,7 +26,7 @@ func matches(pattern, key []byte) bool {
 		}
 
 		// After a mismatch, let the last * match one more byte, and retry from there.
-		if afterStar < 0 {
+		if afterStar == noStar {
 			return false
 		}
 		starEnd++

@@ -23,12 +23,15 @@ const (
 // maxGroupKeys limits a group of jobs with different keys. Each key beyond the leader's costs a message for its turn.
 const maxGroupKeys = 128
 
-// uncommitted is the ETag of a copy that an earlier job of the group has changed. No WATCH has read it.
+// uncommitted is the ETag of a copy that an earlier job of the group has changed. It differs from every ETag that a
+// WATCH can have read, so an EXEC that watches the key fails.
 var uncommitted = entry.ETag{Sequence: math.MaxUint64}
 
 // A group is a batch of jobs from the same queue that share one read and one commit. They run one after the other on
 // the same local copies of the keys. Only the leader can fail on its own: any other job that meets an error waits for
 // the next group. For contended keys, the leader takes a turn, during which the primaries delay other writes of them.
+//
+// Jobs join a group in chains. A chain is a sequence of jobs from one connection that use the same keys.
 type group struct {
 	leader       *job // the first job; its call and its memory serve the read and the write
 	isAlone      bool // only the leader runs
@@ -58,13 +61,14 @@ func (g *group) run() {
 		return
 	}
 
-	// A blind write can skip the read. That pays off only when no other job wants the same keys, because competing
-	// jobs are faster when they share a commit.
+	// A blind write, which depends on no old value, can skip the read. That pays off only when no other job wants the
+	// same keys, because competing jobs are faster when they share a commit.
 	leaderChain := g.chains[0]
 	if leader.blind != nil && len(leaderChain.jobs) == 1 && !leader.server.queues.hasWaiting(leaderChain.queue) {
 		leader.blind.run(leader)
 	}
 
+	// The jobs in the queue of a shared key have only that key in common, so the group needs room for their other keys.
 	if leaderChain.sharedKey != nil {
 		g.maxExtraKeys = maxGroupKeys - len(leader.keys)
 	}
@@ -288,7 +292,7 @@ func (g *group) commit() error {
 	if err != nil {
 		return err
 	}
-	if j.turn != nil {
+	if j.hasTurn() {
 		op.Turn = replica.Turn{ID: j.turn.id, Step: replica.EndTurn}
 	}
 

@@ -93,8 +93,8 @@ const (
 	nameAndValue = 2
 )
 
-// countedFields checks the number of fields in args[0], and returns the remaining arguments, of which each field takes
-// width.
+// countedFields checks the number of fields in args[0], and returns the remaining arguments. width is the number of
+// arguments for each field.
 func countedFields(args [][]byte, width int) ([][]byte, error) {
 	count, err := parseInt(args[0])
 	if err != nil {
@@ -122,7 +122,8 @@ func parseFieldOptions(args [][]byte, width int, allowed ...string) (o fieldOpti
 	for i, arg := range args[:at] {
 		option := string(appendLower(nil, arg))
 		if _, isTime := timeUnits[option]; isTime && i+1 < at {
-			return o, nil, unsupported(status.UnsupportedCommand, "Holdfast has no expiry of hash fields; see "+page)
+			text := "Holdfast has no expiry of hash fields; see " + docsPage
+			return o, nil, unsupported(status.UnsupportedCommand, text)
 		}
 		if !slices.Contains(allowed, option) {
 			return o, nil, errSyntax
@@ -197,7 +198,7 @@ func planHGetEx(r invocation) (plan, error) {
 	}).ordered(observes), nil
 }
 
-// planHGetDel ignores the word FIELDS, as Valkey does.
+// planHGetDel parses HGETDEL. Like Valkey, it does not check that the argument after the key is the word FIELDS.
 func planHGetDel(r invocation) (plan, error) {
 	fields, err := countedFields(r.args[3:], nameOnly)
 	if err != nil {

@@ -35,8 +35,8 @@ func infoLines(pairs ...any) string {
 	return text.String()
 }
 
-// info implements INFO. It counts the keys only when asked for that section or for all, because clients send INFO on
-// every new connection and a count waits for all partitions.
+// info implements INFO. It counts the keys only if the client asks for the section "keyspace" or for all sections,
+// because clients send INFO on every new connection and a count waits for all partitions.
 func (c *conn) info(args [][]byte) resp.Reply {
 	isNamed := func(names ...string) bool {
 		return slices.ContainsFunc(args[1:], func(arg []byte) bool {

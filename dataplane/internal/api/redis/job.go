@@ -44,6 +44,12 @@ type job struct {
 	written durability
 }
 
+// hasPredecessor reports whether another job precedes this one in its chain.
+func (j *job) hasPredecessor() bool { return j.behind > 0 }
+
+// hasSuccessor reports whether another job follows this one in its chain.
+func (j *job) hasSuccessor() bool { return j.next != 0 }
+
 // durability is how many replicas had synced a write when it was committed, the primary among them.
 type durability int
 
@@ -181,7 +187,7 @@ type jobLimits struct {
 	hold      func(bytes int) error // reserves memory until the job ends
 	holdReply func(size int) error  // see jobMemory.holdReply
 	err       error                 // fails the whole job
-	order     flags                 // the scripts add releases or observes, according to what they have done
+	order     flags                 // scripts add the flag "releases" or "observes", according to what they have done
 	cache     decodedCache
 }
 

@@ -71,6 +71,7 @@ func (m *jobMemory) holdReply(size int, limit timeLimit) error {
 	return m.hold(m.missingForReply(size), limit)
 }
 
+// missingForReply returns how many more bytes the job must hold for a reply of the given size.
 func (m *jobMemory) missingForReply(size int) int { return max(0, size-m.held-minShare) }
 
 // shrinkTo releases what a finished job does not need for its reply.
@@ -92,7 +93,8 @@ func (m *jobMemory) release() {
 	m.held = 0
 }
 
-// timeLimit is the time available for one step of a job. It lets a leader run a job without changing the job's call.
+// timeLimit is the time available for one step of a job. It lets the leader of a group (see group.go) run another job
+// within the leader's own deadline.
 type timeLimit struct {
 	call    *request.Call
 	kept    time.Duration // the part of the call's time that is kept for later steps
@@ -105,8 +107,8 @@ var noWait timeLimit
 // ownTime returns the limit of a job that runs for itself.
 func (j *job) ownTime() timeLimit { return timeLimit{call: &j.call, mayWait: true} }
 
-// followerTime returns the limit for a follower in the group that j leads. Because the other jobs hold memory while
-// they wait for it, a follower never waits for memory, and leaves most of the time for the commit.
+// followerTime returns the limit for another job in the group that j leads. Such a follower never waits for memory,
+// because the rest of the group would hold theirs in the meantime. It also leaves most of the time for the commit.
 func (j *job) followerTime() timeLimit {
 	return timeLimit{call: &j.call, kept: j.call.TimeLeft() * 3 / 4}
 }

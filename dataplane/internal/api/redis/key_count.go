@@ -41,6 +41,7 @@ func (c *conn) split(j *job) error {
 	return c.reserveSplit(j.keys)
 }
 
+// hasAtomicMultiKey reports whether commands such as MGET and DEL are atomic even if their keys are in several slots.
 func (c *conn) hasAtomicMultiKey() bool {
 	return c.port == StandalonePort && c.server.limits.AtomicMultiKey
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// scope describes the keys that a command addresses without listing them.
+// scope describes the keys of a command that does not name them one by one, such as SCAN or FLUSHDB.
 type scope struct {
 	database     database.Number
 	isEverything bool   // the scope is all keys of all databases
 	pattern      []byte // the names match this pattern
 }
 
-// matching returns the keys of the connection's database that match a pattern.
+// matching returns the scope of the keys in the connection's database that match a pattern.
 func (c *conn) matching(pattern []byte) scope {
 	return scope{database: c.client.database, pattern: pattern}
 }
@@ -154,7 +154,7 @@ func (c *conn) allKeys(args [][]byte) resp.Reply {
 		var keys []resp.Reply
 		var after []byte
 		for {
-			page, err := k.list(k.partitions, after, maxPage)
+			page, err := k.list(k.partitions, after, maxPageKeys)
 			if err != nil {
 				return resp.Null, err
 			}
@@ -199,7 +199,7 @@ func (c *conn) randomKey([][]byte) resp.Reply {
 	})
 }
 
-// firstKeys returns the keys of the first page in which not all have expired.
+// firstKeys returns the keys of the first page that contains an unexpired key.
 func (k *keyspace) firstKeys(partitions []partition.ID) ([]resp.Reply, error) {
 	var after []byte
 	for {

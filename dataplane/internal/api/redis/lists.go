@@ -39,7 +39,7 @@ func elementsAt(l *collection.Collection, at positions) resp.Reply {
 	return pack(l, at, valueColumn, resp.Array)
 }
 
-// push adds elements one after the other.
+// push adds elements at this side one after the other, so the last one becomes the outermost.
 func (s side) push(l *collection.Collection, elements ...[]byte) {
 	if s == right {
 		l.Insert(l.Len(), elements...)
@@ -91,7 +91,7 @@ func splitSign(n int64) (side, int64) {
 	return left, n
 }
 
-// unlimitedIfZero converts a limit for which 0 means none.
+// unlimitedIfZero returns limit, or the largest int64 if limit is 0, which in Redis means "no limit".
 func unlimitedIfZero(limit int64) int64 {
 	if limit == 0 {
 		return math.MaxInt64
@@ -268,7 +268,7 @@ func planLInsert(r invocation) (plan, error) {
 		switch {
 		case l.Len() == 0:
 			return resp.Int(0)
-		case pivot == nil:
+		case pivot == nil: // the list does not contain the pivot
 			return resp.Int(-1)
 		case at == left:
 			l.Insert(pivot[0], r.args[4])

@@ -37,7 +37,7 @@ func (j *job) load(values []*value) error {
 	if len(values) == 0 {
 		return nil
 	}
-	if j.turn != nil || (len(values) > 1 && !j.isSplit) {
+	if j.hasTurn() || (len(values) > 1 && !j.isSplit) {
 		return j.loadTogether(values)
 	}
 	return j.loadSeparately(values)
@@ -153,7 +153,7 @@ func getsOf(values []*value) []transaction.Op {
 func (j *job) loadTogether(values []*value) error {
 	op := readOf(values)
 	op.MaxValueSize = j.memory.share
-	if j.turn != nil {
+	if j.hasTurn() {
 		op.Turn.ID = j.turn.id
 	}
 

@@ -8,15 +8,17 @@ import (
 
 // An application's lock protects other keys, but the node cannot tell which key is a lock. A pipeline therefore keeps
 // two rules across all keys: a release follows all earlier commands, and a read follows all earlier acquisitions. It
-// does so by placing a job in a later wave, or behind the other job in a chain (see pipeline).
+// does so by placing a job in a later wave, or behind the other job in a chain. A wave is a set of jobs that run
+// concurrently, and a chain is a sequence of jobs with the same keys that run in order within one wave.
 //
-// Only a run shows whether a script is a release or a read. The pipeline therefore schedules it as a write that may
-// acquire a lock, and discards the run if it has broken a rule. That is safe because a script runs on copies.
+// Whether a script releases a lock or only reads is known only after it has run. The pipeline therefore schedules it as
+// a write that may acquire a lock, and discards the run if it has broken a rule. That is safe because a script runs on
+// local copies of its keys.
 
 // speculation is the state of a job that may run earlier than the lock order turns out to allow.
 type speculation struct {
-	tooEarlyFor flags // which of releases and observes would have made the job wait for another chain
-	actualOrder flags // which of releases and observes the scripts of the last run turned out to do
+	tooEarlyFor flags // which of the flags "releases" and "observes" would have made the job wait for another chain
+	actualOrder flags // which of these two flags turned out to apply to the scripts of the last run
 	hasOnlyRead bool  // the last run was that of a script, and has changed nothing
 	validity    validity
 }
@@ -40,7 +42,7 @@ func (j *job) mustFollow(earlier *job) bool {
 	case j.order&observes != 0:
 		return true
 	}
-	// Scripts that have only read will probably do so again, so they try together.
+	// Scripts that have only read will probably do so again, so they do not wait for each other.
 	return j.hasOnlyRead && !earlier.hasOnlyRead
 }
 
@@ -64,7 +66,8 @@ func (r *round) lockWave(j *job) (wave int) {
 	return wave
 }
 
-// wouldOvertake reports whether a job must follow one that runs concurrently with the chain of last.
+// wouldOvertake reports whether j would break the lock order by joining the chain that ends with last. It would if it
+// must follow a job of another chain in the same wave.
 func (r *round) wouldOvertake(j *job, last *job) bool {
 	if r.lockWave(j) < last.wave {
 		return false
@@ -189,10 +192,11 @@ func removesElements(order flags, name string, args [][]byte) bool {
 // releases nothing, and most rate limiters do no more than that.
 func isRelease(before, after *value, mayRemove bool) bool {
 	expiresSooner := after.ttl != noTTL && (before.ttl == noTTL || after.ttl < before.ttl)
+	isAboutToExpire := expiresSooner && after.ttl < releasingTTL
 	switch {
 	case !before.exists:
 		return false
-	case !after.exists, expiresSooner && after.ttl < releasingTTL:
+	case !after.exists || isAboutToExpire:
 		return true
 	case before.hasSameData(after):
 		return false

@@ -54,7 +54,7 @@ func (b *mergeBackoff) note(hasMerged bool) {
 
 // tryMerge runs the first unfinished jobs as one group if that saves time, and reports whether any has ended.
 func (p *pipeline) tryMerge(wave int, call *request.Call) bool {
-	hasReadAlready := len(p.results) > 0 // see getAtOnce
+	hasReadAlready := len(p.results) > 0 // getAtOnce has left a result, which only runWave can use
 	wavesLeft := p.waves - wave + 1
 	if wavesLeft < minMergedWaves || hasReadAlready {
 		return false
@@ -226,7 +226,8 @@ func (m *mergedRun) tryTurn(wanted []*value) []*value {
 	return wanted[:end]
 }
 
-// limitTo drops the jobs from the first one that needs other copies. If too few would remain, it drops all.
+// limitTo keeps the jobs before the first one that needs a key outside copies. If too few would remain to be worth
+// merging, it drops all.
 func (m *mergedRun) limitTo(copies []*value) {
 	m.byKey = copiesByKey(copies)
 	if end := slices.IndexFunc(m.jobs, m.lacksCopies); end >= 0 {
@@ -272,7 +273,7 @@ func (m *mergedRun) load(copies []*value) []*value {
 		bytes += len(results[i].Response.Value) + missingBytes(&ops[i], &results[i])
 	}
 	if memory.hold(bytes, noWait) != nil {
-		return nil
+		return nil // the jobs run in their waves, where they may wait for memory
 	}
 	readAgain(&call, ops[:count], results[:count])
 
@@ -338,7 +339,7 @@ func (m *mergedRun) dropUnusedKeys() {
 
 	j := m.leader
 	if unused := slices.DeleteFunc(j.turn.keys, func(v *value) bool { return isUsed[v] }); len(unused) > 0 {
-		j.stepTurn(replica.CancelTurn, unused, maxBundle)
+		j.stepTurn(replica.CancelTurn, unused, maxKeysPerBundle)
 	}
 	j.turn.keys = m.copies
 }

@@ -11,7 +11,7 @@ import (
 // into one transaction. Because they are concurrent and read nothing, they may all take effect at one moment, in the
 // order of the queue.
 
-// mergeQueue is the name of that queue. No keySet equals it, because no key is empty.
+// mergeQueue names the queue of overlapping MSETs. It is not the keySet of any command, because no key is empty.
 const mergeQueue keySet = "\x00"
 
 // keysInUse counts the running and waiting MSETs for each key. It is safe for concurrent use.
@@ -58,6 +58,7 @@ func (j *job) isMSetAcrossSlots() bool {
 	return j.name == "mset" && j.slot == severalSlots && !j.isSplit
 }
 
+// runMSetAcrossSlots runs an MSET, together with the others on this node if it shares a key with one of them.
 func (j *job) runMSetAcrossSlots() {
 	j.overlaps = j.server.msets.add(j.write.Then)
 	defer j.server.msets.remove(j.write.Then)
@@ -173,6 +174,7 @@ func (m *mergedWrites) hasRoomFor(writes []transaction.Op) bool {
 	return count <= transaction.MaxKeys && bytes <= maxBytes
 }
 
+// growthBy returns how many bytes w would add. The result is negative if w replaces a longer value.
 func (m *mergedWrites) growthBy(w *transaction.Op) int {
 	if at, isKnown := m.indexes[string(w.Key)]; isKnown {
 		return len(w.Value) - len(m.writes[at].Value)

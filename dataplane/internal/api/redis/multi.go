@@ -48,17 +48,17 @@ func (c *conn) discard([][]byte) resp.Reply {
 }
 
 // checkComplete returns the error for EXEC if the transaction lacks a command or a condition. A retryable error reaches
-// the client as null, so it is returned only after a successful WATCH. Otherwise a pool may have passed the connection
-// to a caller that does not expect null.
+// the client as null, so it is returned only after a successful WATCH. After a failed WATCH, a connection pool may have
+// passed the connection to a caller that does not expect null.
 func (m *multi) checkComplete() error {
 	switch cause := cmp.Or(m.rejection, m.watchErr); {
 	case cause == nil:
 		return nil
-	case len(m.watched) > 0 && isRetryable(cause):
+	case m.hasWatchedKeys() && isRetryable(cause):
 		return cause
 	case m.rejection != nil:
 		return replyError("EXECABORT Transaction discarded because of previous errors.")
-	case len(m.watched) > 0 && isMoved(cause): // see allowsMoved
+	case m.hasWatchedKeys() && isMoved(cause): // after MOVED, the client would retry elsewhere without its WATCH
 		return errEarlierFailure
 	}
 	return replyError("EXECABORT Transaction discarded because a WATCH of this connection has failed; " +

@@ -59,6 +59,7 @@ func transactOperation(t *transaction.Transaction) replica.Operation {
 	return replica.Operation{Action: replica.Transact, Transaction: t, Value: t.Encode()}
 }
 
+// noPlainAction stands for an action that only a transaction can perform.
 const noPlainAction replica.Action = 0
 
 // plainActions maps the actions of a transaction to those of plain operations.

@@ -43,9 +43,9 @@ type output struct {
 	sent      atomic.Int64  // counts the bytes that the writer has written
 	hasFailed atomic.Bool   // nothing more is written
 
-	plain     syscall.RawConn  // nil with TLS, whose writes cannot be tried without blocking
-	writeNext func(fd uintptr) // tryWrite as a method value, which would otherwise be allocated for each write
-	stop      func()           // abort as a method value, for the same reason
+	plain        syscall.RawConn  // nil with TLS, whose writes cannot be tried without blocking
+	tryWriteFunc func(fd uintptr) // tryWrite as a method value, which would otherwise be allocated for each write
+	stop         func()           // abort as a method value, for the same reason
 
 	mu        sync.Mutex
 	queue     [][]byte            // these buffers wait for the writer
@@ -60,7 +60,7 @@ func (o *output) init(c *conn) {
 	o.socket = c.socket
 	o.freed = make(chan struct{}, 1)
 	o.plain = c.guard.PlainSocket()
-	o.writeNext = o.tryWrite
+	o.tryWriteFunc = o.tryWrite
 	o.stop = o.abort
 	o.memory = c.server.requests.ResponseMemory.NewReservation()
 }
@@ -86,7 +86,7 @@ func (o *output) makeRoom() {
 	o.flush()
 	o.Buffer = o.takeBuffer(onlyIfFree)
 	for o.Buffer == nil {
-		if isFreed := o.awaitFreed(); isFreed {
+		if o.awaitFreed() {
 			o.Buffer = o.takeBuffer(onlyIfFree)
 		} else {
 			o.Buffer = o.takeBuffer(stopSlowClients)
@@ -174,10 +174,13 @@ func (o *output) flushLarge() {
 	}
 }
 
+// canWriteInline reports whether a write can be tried without blocking, which is impossible with TLS.
+func (o *output) canWriteInline() bool { return o.plain != nil }
+
 // writeInline writes what the socket accepts immediately, unless earlier replies are waiting. Most replies then need
 // neither a goroutine nor a deadline, which saves 12 % of the CPU time of a single GET.
 func (o *output) writeInline() {
-	if o.plain == nil {
+	if !o.canWriteInline() {
 		return
 	}
 
@@ -185,7 +188,7 @@ func (o *output) writeInline() {
 	isWriting := o.isWriting
 	o.mu.Unlock()
 	if !isWriting && !o.hasFailed.Load() {
-		_ = o.plain.Control(o.writeNext) // the writer gets the rest, and handles all errors
+		_ = o.plain.Control(o.tryWriteFunc) // the writer gets the rest, and handles all errors
 	}
 }
 
@@ -225,7 +228,7 @@ func (o *output) writeAll() {
 		o.release(buffer)
 		select {
 		case o.freed <- struct{}{}:
-		default:
+		default: // an earlier signal is still pending
 		}
 	}
 }
@@ -248,6 +251,7 @@ func (o *output) dequeue() []byte {
 	return buffer
 }
 
+// write sends a buffer at the client's pace, and reports whether it succeeded.
 func (o *output) write(buffer []byte) bool {
 	deadline := time.Now().Add(o.conn.server.requests.Limits.WriteStallTimeout)
 	// Check for a failure last, because the new deadline may have replaced the one that abort set.

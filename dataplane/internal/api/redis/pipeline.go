@@ -41,7 +41,7 @@ type pipeline struct {
 type round struct {
 	jobs              []job
 	places            int           // the number of jobs for which memory is reserved; a power of two
-	unreserved        int           // the workingBytes of the only job for keys
+	unreserved        int           // the working memory of the first job for keys, until a second job reserves it
 	replied           int           // the number of jobs whose replies are in the output
 	waves             int           // the number of waves in the current schedule
 	firstFailed       int           // the index of the first failed job; the jobs before it still run
@@ -60,12 +60,18 @@ type round struct {
 
 var keySeed = maphash.MakeSeed()
 
+// isEmpty reports whether the pipeline has no commands. The fields of its round must not be used then.
+func (p *pipeline) isEmpty() bool { return p.round == nil }
+
+// hasJobForKeys reports whether a job that uses keys is scheduled. Other jobs belong to no wave.
+func (r *round) hasJobForKeys() bool { return r.waves > 0 }
+
 // addReply adds a command whose reply is already known.
 func (p *pipeline) addReply(reply resp.Reply) { p.add(job{reply: reply}) }
 
 // add adds the command that the connection has just read. If memory is short, the earlier commands run first.
 func (p *pipeline) add(j job) {
-	if p.round == nil {
+	if p.isEmpty() {
 		p.begin()
 	}
 	for !p.tryAdmit(&j) { // an empty round admits any job
@@ -77,9 +83,10 @@ func (p *pipeline) add(j job) {
 	j.isDone = len(j.keys) == 0
 	if !j.isDone {
 		p.schedule(&j)
-		j.isLate = j.wave > 1 || j.behind > 0
+		j.isLate = j.wave > 1 || j.hasPredecessor()
 	}
-	if j.write != nil && j.canLead() && !p.conn.mayRead(j.keys[0]) { // a leader would read the key
+	// The leader of a chain reads its key, which it must not do for a caller who may only write: see write_only.go.
+	if j.write != nil && j.canLead() && !p.conn.mayRead(j.keys[0]) {
 		j.writeOnly = map[string]bool{string(j.keys[0]): true}
 	}
 
@@ -145,7 +152,7 @@ func (r *round) joinChain(j *job) {
 
 	last := &r.jobs[i]
 	isInWaveBefore := last.wave == j.wave-1
-	acceptsFollowers := last.behind > 0 || last.canLead()
+	acceptsFollowers := last.hasPredecessor() || last.canLead()
 	if !isInWaveBefore || !acceptsFollowers {
 		return
 	}
@@ -159,7 +166,8 @@ func (r *round) joinChain(j *job) {
 	j.wave = last.wave
 }
 
-// followers returns the jobs that may share the commit of a job. The end of its chain may have been rejected.
+// followers returns the later jobs of j's chain, which may share its commit. It stops at a job that is done already,
+// because the end of the chain may have been rejected after a failure.
 func (r *round) followers(j *job) (jobs []*job) {
 	if !j.canLead() {
 		return nil
@@ -182,7 +190,7 @@ func (r *round) isWaveDone(wave int) bool {
 
 // run runs all commands, and adds their replies to the output, in order.
 func (p *pipeline) run() {
-	if p.round == nil {
+	if p.isEmpty() {
 		return
 	}
 
@@ -222,9 +230,9 @@ func (p *pipeline) beginJobs(wave int, call *request.Call) (others []*job) {
 		switch {
 		case p.followsFailure(j):
 			j.end(errEarlierFailure)
-		case j.behind > 0 && !p.jobs[i-j.behind].isDone:
+		case j.hasPredecessor() && !p.jobs[i-j.behind].isDone:
 			continue // the leader of its chain runs the job
-		case j.next != 0 && j.canLead() && !p.followsFailure(&p.jobs[j.next]):
+		case j.hasSuccessor() && j.canLead() && !p.followsFailure(&p.jobs[j.next]):
 			others = append(others, j) // the job leads a chain
 		default:
 			if op, ok := j.onlyOperation(); ok {
@@ -292,7 +300,7 @@ func (p *pipeline) endSingles() {
 	p.results = p.results[:0]
 }
 
-// readAhead reads the missing values of the singles from an index on, as far as memory is free.
+// readAhead fetches the values that were too large for the first read of p.singles[from:], as far as memory is free.
 func (p *pipeline) readAhead(from int) {
 	ops := p.ops[from:]
 	results := p.results[from:]
@@ -385,7 +393,7 @@ func (p *pipeline) completeReply(j *job) {
 
 // isFirstOfWrites reports whether the next reply is the first one of a pipeline in which writes may follow.
 func (p *pipeline) isFirstOfWrites() bool {
-	if p.round == nil {
+	if p.isEmpty() {
 		return p.conn.reader.IsInsideCommand()
 	}
 

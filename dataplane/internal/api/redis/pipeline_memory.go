@@ -43,8 +43,8 @@ func (p *pipeline) begin() {
 	}
 }
 
-// tryAdmit reserves the memory that a job needs to run together with the earlier ones, if the memory is free. One job
-// for keys is a part of the connection's fixed cost. It is charged when a second one joins.
+// tryAdmit reserves the memory that a job needs to run together with the earlier ones, if the memory is free. A single
+// job for keys counts as a fixed cost of the connection, so its memory is reserved only when a second one joins.
 func (p *pipeline) tryAdmit(j *job) bool {
 	places := p.places
 	if len(p.jobs) == places {
@@ -55,7 +55,7 @@ func (p *pipeline) tryAdmit(j *job) bool {
 	unreserved := p.unreserved
 	if len(j.keys) > 0 {
 		unreserved += p.workingBytes(j)
-		if hasJobForKeys := p.waves > 0; hasJobForKeys {
+		if p.hasJobForKeys() {
 			more += unreserved
 			unreserved = 0
 		}

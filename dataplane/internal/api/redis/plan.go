@@ -17,8 +17,9 @@ type plan struct {
 	verbs access.Verbs // the caller needs these permissions for each key
 	// isSource, if set, reports whether the command only reads the key at an index. That key needs no other permission.
 	isSource func(i int) bool
-	order    flags // which of acquires, releases and observes apply: see lock_order.go
+	order    flags // which of the flags "acquires", "releases" and "observes" apply: see lock_order.go
 
+	// write and replyTo are set only in the first form, and onCopies only in the second.
 	write   *transaction.Transaction // contains each key once, and no Else
 	replyTo func(*transaction.Result) resp.Reply
 	// hidesAbsence means that a deletion is logged even if the key has no value. Otherwise its latency, or WAIT,
@@ -61,7 +62,7 @@ func writing(checks []transaction.Check, ops []transaction.Op, replyTo func(*tra
 	return p
 }
 
-// ordered returns the plan with more of the flags acquires, releases and observes.
+// ordered returns the plan with the given flags added to its order.
 func (p plan) ordered(order flags) plan {
 	p.order |= order
 	return p
@@ -121,7 +122,7 @@ func writeBack(values []*value) *transaction.Transaction {
 	t := &transaction.Transaction{}
 	for _, v := range values {
 		check := transaction.Check{Key: v.key, Condition: transaction.HasETag, ETag: v.etag}
-		if v.etag == (entry.ETag{}) {
+		if v.etag == (entry.ETag{}) { // the key had no value when it was read
 			check.Condition = transaction.Absent
 		}
 		if !v.isUnread {

@@ -31,8 +31,8 @@ const maxSharingKeys = 16
 // sharedKey returns the contended key in whose queue the job should wait, together with jobs whose other keys differ.
 // It returns nil if the job should wait only with jobs for exactly the same keys.
 func (j *job) sharedKey() []byte {
-	// A blind write is faster without a turn, an MSET has a queue of its own, and the ETags of a WATCH would only
-	// grow stale during the wait.
+	// A transaction that reads nothing is faster without a turn, overlapping MSETs have a queue of their own, and the
+	// ETags of a WATCH would only grow stale during the wait.
 	gainsNothing := j.blind != nil || j.overlaps || j.isWatched
 	if gainsNothing || j.writeOnly != nil || len(j.keys) > maxSharingKeys {
 		return nil
@@ -56,6 +56,9 @@ type chain struct {
 	sharedKey []byte // see job.sharedKey
 	queue     keySet // the name of the chain's queue: its shared key, mergeQueue, or else all its keys
 }
+
+// isInSharedQueue reports whether the chain's queue may also contain chains with other keys.
+func (c *chain) isInSharedQueue() bool { return c.queue != c.keys }
 
 // chooseQueue sets the chain's queue, and reports whether it has changed.
 func (c *chain) chooseQueue() bool {
@@ -116,7 +119,7 @@ func (q *queues) lead(c *chain) {
 	name := c.queue
 	defer q.passOn(name, c) // the queue must move on even after a panic
 
-	if isShared := name != c.keys; isShared {
+	if c.isInSharedQueue() {
 		if hasMoved := c.chooseQueue(); hasMoved { // an outage may have begun while the chain was waiting
 			return
 		}

@@ -16,12 +16,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A cursor of SCAN is a number, so it cannot contain a key. It consists of a partition's ID and the hash of the last
+// key that was read there. To continue, a node recalls that key, or searches the partition for the hash.
+
 const (
 	// hashBits is the size of a key's hash in a cursor. With 14 more bits for the partition, a cursor fits into the 53
 	// bits of a float, which is how some clients read it.
 	hashBits = 39
-	// maxPage is the maximum number of keys in a page.
-	maxPage = 10_000
+	// maxPageKeys is the maximum number of keys in a page.
+	maxPageKeys = 10_000
 	// defaultScanCount is the default of the option COUNT.
 	defaultScanCount = 10
 	// scanGrowth limits the partitions of a SCAN's next page, as a multiple of those that it has read.
@@ -45,7 +48,8 @@ func cursorAt(id partition.ID, key []byte) uint64 {
 	return uint64(id)<<hashBits | hash
 }
 
-// cursors remembers the keys of recent cursors. It is safe for concurrent use.
+// cursors remembers the keys of recent cursors. It keeps two maps, and drops the older one when the newer one is full.
+// It is safe for concurrent use.
 type cursors struct {
 	mu           sync.Mutex
 	newer, older map[uint64][]byte
@@ -109,7 +113,7 @@ func parseScan(command string, args [][]byte) (o scanOptions, err error) {
 			return o, replyError("ERR NOSCORES option can only be used in ZSCAN")
 		case is(word, "novalues"), is(word, "noscores"):
 			o.onlyNames = true
-		case i+1 == len(args):
+		case i+1 == len(args): // all options below take an argument
 			return o, errSyntax
 		case is(word, "match"):
 			i++
@@ -129,7 +133,7 @@ func parseScan(command string, args [][]byte) (o scanOptions, err error) {
 			if count < 1 {
 				return o, errSyntax
 			}
-			o.count = int(min(count, maxPage))
+			o.count = int(min(count, maxPageKeys))
 		default:
 			return o, errSyntax
 		}
@@ -154,7 +158,7 @@ func (c *conn) scan(args [][]byte) resp.Reply {
 }
 
 // scan examines about count keys after a cursor, in the order of the partitions. It returns those that match, and the
-// next cursor.
+// next cursor, which is 0 when the scan is complete.
 func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys []resp.Reply, err error) {
 	first, isCovered := slices.BinarySearch(k.partitions, partition.ID(cursor>>hashBits))
 	rest := k.partitions[first:]
@@ -172,7 +176,7 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 		if width > 1 {
 			limit += scanSlack
 		}
-		page, err := k.list(rest[:width], after, min(limit, maxPage))
+		page, err := k.list(rest[:width], after, min(limit, maxPageKeys))
 		if err != nil {
 			return 0, nil, err
 		}
@@ -188,7 +192,7 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 			keys = k.appendMatches(keys, &page)
 			count -= len(page.Items)
 			rest = rest[width:]
-			if after == nil { // the end of a partition says little about the others
+			if after == nil { // only whole partitions are a useful sample of how many keys the others contain
 				stride.advance(width, len(page.Items), count)
 			}
 			after = nil
@@ -236,7 +240,7 @@ func (s *Server) keyOfCursor(k *keyspace, onePartition []partition.ID, cursor ui
 	isAtCursor := func(item listing.Item) bool { return cursorAt(onePartition[0], item.Name) == cursor }
 	var after []byte
 	for k.call.TimeLeft() > s.limits.Timeout/2 {
-		page, err := k.list(onePartition, after, maxPage)
+		page, err := k.list(onePartition, after, maxPageKeys)
 		if err != nil {
 			return nil, err
 		}

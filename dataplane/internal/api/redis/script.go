@@ -63,11 +63,12 @@ type script struct {
 	// rejection is the first unsupportedError of a command, or a lack of memory. It fails the run even if the script
 	// catches it.
 	rejection error
-	// failedProbe is the unsupportedError of the last command, if the script may catch it.
+	// failedProbe is the unsupportedError of the last command, if the script may catch it. Scripts probe for optional
+	// commands in that way: see script_probes.go.
 	failedProbe error
 	// hasDroppedWrites means that the last run has failed after it had changed a key. Redis would keep the change.
 	hasDroppedWrites bool
-	// released contains the drafts that the current run has changed as the release of a lock would.
+	// released contains the drafts whose change in the current run may have released an application's lock.
 	released map[*value]bool
 }
 

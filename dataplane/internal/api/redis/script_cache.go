@@ -100,8 +100,8 @@ func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, erro
 	return cmd, args, nil
 }
 
-// cacheScript caches the text in an accepted command. It does not wait for the run, because the next command of a
-// pipeline may name the script. It skips an invalid command, whose run reports the error.
+// cacheScript caches the script that an accepted command contains, if any. It does not wait for the command to run,
+// because the next one in the pipeline may name the script. It skips an invalid command, whose run reports the error.
 func (c *conn) cacheScript(cmd *command, args [][]byte) {
 	switch {
 	case cmd.name == "eval", cmd.name == "eval_ro":

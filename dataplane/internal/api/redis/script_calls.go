@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// call runs a command for the script. The script continues after a rejection, because the only way to stop it would be
-// to kill its worker.
+// call runs a command for the script on its drafts, which are private copies of the declared keys. After a rejection,
+// the script continues and every command fails, because the only way to stop the script would be to kill its worker.
 func (s *script) call(args [][]byte, own drafts) resp.Reply {
 	if s.rejection != nil {
 		return replyFor(s.rejection)
@@ -31,6 +31,7 @@ func (s *script) call(args [][]byte, own drafts) resp.Reply {
 	return reply
 }
 
+// reject returns the reply for e, and makes the run fail even if the script catches the error.
 func (s *script) reject(e unsupportedError) resp.Reply {
 	s.rejection = e
 	return e.reply()
@@ -53,7 +54,7 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 		return s.reject(overLimit(fmt.Sprintf("the command is too large; the limit is %d bytes per value", s.maxValue)))
 	case cmd.name == "time":
 		return timeReply(s.limits.server.requests.ClusterClock.Now())
-	case cmd.name == "echo", cmd.name == "ping" && len(args) == 2:
+	case cmd.name == "echo" || (cmd.name == "ping" && len(args) == 2):
 		return resp.Bytes(args[1])
 	case cmd.name == "ping" && len(args) == 1:
 		return resp.Status("PONG")
@@ -123,7 +124,7 @@ func (s *script) runPlan(p *plan, values []*value, mayRemove bool) resp.Reply {
 	return reply
 }
 
-// workOn estimates the work, in the unit of maxScriptWork, that a plan with a growth spends on one of its values.
+// workOn estimates the work, in the unit of maxScriptWork, that a plan spends on scanning one of its values.
 func (p *plan) workOn(v *value) int {
 	const searchSpeedup = 16 // at worst, a command searches or moves all elements, which is faster than parsing them
 	if v.decoded == nil || p.combines {

@@ -92,7 +92,8 @@ func (s *script) checkPermission(args [][]byte, own drafts) resp.Reply {
 	return resp.OK
 }
 
-// isKnownToPermit reports whether a command uses no data, or only declared keys in a way that the script may.
+// isKnownToPermit reports whether the script certainly may run a command. That is so if the command uses no data, or
+// uses only declared keys within the script's permissions.
 func (s *script) isKnownToPermit(cmd *command, args [][]byte, own drafts) bool {
 	if cmd.plan == nil {
 		return !cmd.usesData()

@@ -102,23 +102,23 @@ type Options struct {
 
 // Server serves Redis clients. It is safe for concurrent use.
 type Server struct {
-	requests  *request.Service
-	backend   request.Backend
-	limits    Limits
-	version   string
-	log       *slog.Logger
-	startedAt time.Time
-	commands  commandTable
-	cursors   cursors
-	queues    queues
-	conflicts conflicts
-	busyKeys  conflicts // these keys were not free for a merged run
-	msets     keysInUse
-	newestMap mapAge
-	attacks   rate.Sometimes // limits the warnings about HTTP requests
-	received  atomic.Int64   // counts the commands, for INFO
+	requests     *request.Service
+	backend      request.Backend
+	limits       Limits
+	version      string
+	log          *slog.Logger
+	startedAt    time.Time
+	commands     commandTable
+	cursors      cursors
+	queues       queues
+	conflicts    conflicts // other clients have recently changed these keys between a job's read and its write
+	busyKeys     conflicts // these keys were recently in use when a pipeline tried to merge its jobs: see merged_run.go
+	msets        keysInUse
+	newestMap    mapAge
+	httpWarnings rate.Sometimes // limits the warnings about HTTP requests
+	received     atomic.Int64   // counts the commands, for INFO
 
-	descriptions func() *descriptions
+	descriptions func() *descriptions // builds the replies of COMMAND on first use
 
 	scripts        scriptCache
 	workers        *sandbox.Pool
@@ -146,7 +146,7 @@ func NewServer(o Options) *Server {
 		log:            cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
 		startedAt:      time.Now(),
 		commands:       newCommandTable(),
-		attacks:        rate.Sometimes{Interval: time.Minute},
+		httpWarnings:   rate.Sometimes{Interval: time.Minute},
 		callNode:       o.CallNode,
 		workerFailures: rate.Sometimes{Interval: time.Minute},
 		conns:          map[int64]*conn{},

@@ -223,7 +223,7 @@ func (r invocation) optionsAfterKeys(countAt int) ([][]byte, error) {
 		return nil, err
 	case count < 1:
 		return nil, replyError("ERR at least 1 input key is needed for '" + r.name + "' command")
-	case len(r.keys) == 0:
+	case len(r.keys) == 0: // keysOf returns none if their number exceeds the arguments
 		return nil, errSyntax
 	}
 	return r.args[countAt+1+int(count):], nil
@@ -239,6 +239,7 @@ type scoreOptions struct {
 
 var aggregates = map[string]aggregate{"sum": sumOfScores, "min": leastScore, "max": greatestScore}
 
+// parseOptions parses WEIGHTS, AGGREGATE and, if allowsScores is set, WITHSCORES. keys is the number of source keys.
 func (op setOperation) parseOptions(options [][]byte, keys int, allowsScores bool) scoreOptions {
 	o := scoreOptions{join: sumOfScores, parts: nameColumn}
 	for len(options) > 0 {

@@ -96,6 +96,7 @@ func (s *Server) slotTable(m *partition.Map) (t slotTable) {
 	return t
 }
 
+// isOwn reports whether the table assigns a partition to this node.
 func (t *slotTable) isOwn(id partition.ID) bool {
 	return int(id) < len(t.owners) && t.owners[id].isSelf
 }
@@ -156,7 +157,7 @@ func (s *Server) remoteEndpoint(m *partition.Map, id partition.NodeID) *endpoint
 }
 
 // otherAddr returns the address of another live node for a slot, or "". It prefers the slot's primary, and then
-// other primaries, because a node that is stuck or about to stop may look live but soon leads no partition.
+// other primaries, because a node that is stuck or about to stop may look live but is soon primary of no partition.
 func (s *Server) otherAddr(slot int) string {
 	m := s.backend.Map()
 	if m == nil || !m.Placed() {

@@ -42,7 +42,7 @@ func parseSort(command string, args [][]byte) (q sortQuery, err error) {
 				return q, err
 			}
 			i += 2
-		case len(rest) == 0:
+		case len(rest) == 0: // all options below take an argument
 			return q, errSyntax
 		case is(word, "store") && command == "sort":
 			i++

@@ -136,12 +136,13 @@ func parseZAdd(r invocation) (*zadd, error) {
 		a.pairs = a.pairs[1:]
 	}
 
+	compares := a.gt || a.lt
 	switch {
 	case len(a.pairs) == 0 || len(a.pairs)%2 == 1:
 		return nil, errSyntax
 	case a.nx && a.xx:
 		return nil, replyError("ERR XX and NX options at the same time are not compatible")
-	case a.gt && a.lt, a.nx && (a.gt || a.lt):
+	case (a.gt && a.lt) || (a.nx && compares):
 		return nil, replyError("ERR GT, LT, and/or NX options at the same time are not compatible")
 	case a.incr && len(a.pairs) > 2:
 		return nil, replyError("ERR INCR option supports a single increment-element pair")
@@ -218,6 +219,7 @@ func (a *zadd) run(z *collection.Collection) resp.Reply {
 	return resp.Int(counted)
 }
 
+// withoutNegativeZero turns -0, which compares equal to 0, into 0.
 func withoutNegativeZero(score float64) float64 {
 	if score == 0 {
 		return 0
@@ -272,7 +274,8 @@ func (k rangeKind) planRemove(r invocation) (plan, error) {
 	}), nil
 }
 
-// rangeQuery contains the options of ZRANGE and its relatives. The names of the older commands imply kind and from.
+// rangeQuery contains the options of ZRANGE and its relatives. For an older command such as ZREVRANGEBYSCORE, the
+// command table presets the kind and the side.
 type rangeQuery struct {
 	kind       rangeKind
 	from       side

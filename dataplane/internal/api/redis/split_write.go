@@ -8,11 +8,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A split command writes its keys independently, not as one transaction. To save log entries, a large deletion sends
+// the keys of a partition in bundles, each of which is one operation.
+
 const (
-	// maxBundle is how many keys of a split command may share an operation. Every cluster version allows that many.
-	maxBundle = transaction.MaxKeysBeforeVersion3
-	// maxBundledKeys limits the keys of all bundles that run at a time, so that they fit into the smallest inbox.
-	maxBundledKeys = 8 << 10
+	// maxKeysPerBundle is how many keys may share an operation. Every cluster version allows that many.
+	maxKeysPerBundle = transaction.MaxKeysBeforeVersion3
+	// maxKeysInFlight limits the keys of all bundles that run at a time, so that they fit into the smallest inbox.
+	maxKeysInFlight = 8 << 10
 )
 
 // writeEach runs a split command, whose writes need not be atomic. It returns errPartial if it fails after some of them
@@ -22,7 +25,7 @@ func (j *job) writeEach() (resp.Reply, error) {
 	bundleSize := 1
 	if len(writes) > maxOperations && writes[0].Action == transaction.Delete {
 		// One log entry per key would take longer than the timeout.
-		bundleSize = maxBundle
+		bundleSize = maxKeysPerBundle
 	}
 
 	all := transaction.Result{
@@ -30,7 +33,7 @@ func (j *job) writeEach() (resp.Reply, error) {
 		Operations:  make([]transaction.OperationResult, len(writes)),
 	}
 	for rest := j.makeBundles(writes, bundleSize); len(rest) > 0; {
-		bundles := firstRound(rest)
+		bundles := nextBundles(rest)
 		rest = rest[len(bundles):]
 		if err := j.writeBundles(bundles, all.Operations); err != nil {
 			if j.written == notWritten {
@@ -40,7 +43,7 @@ func (j *job) writeEach() (resp.Reply, error) {
 			return resp.Null, errPartial
 		}
 
-		// Each round of a large deletion gets a new timeout, because a cache's clear() must not fail due to its size.
+		// Each step of a large deletion gets a new timeout, because a cache's clear() must not fail due to its size.
 		if bundleSize > 1 {
 			j.call = j.call.Renewed()
 		}
@@ -84,12 +87,12 @@ func (b bundle) transactionOf(ops []transaction.Op) *transaction.Transaction {
 	return t
 }
 
-// firstRound returns as many of the first bundles as may run at the same time.
-func firstRound(bundles []bundle) []bundle {
+// nextBundles returns as many of the first bundles as may run at the same time.
+func nextBundles(bundles []bundle) []bundle {
 	keys := 0
 	for i, b := range bundles {
 		keys += len(b)
-		if i == maxOperations || keys > maxBundledKeys {
+		if i == maxOperations || keys > maxKeysInFlight {
 			return bundles[:i]
 		}
 	}

@@ -199,8 +199,8 @@ func (o setOptions) operation(r *invocation) (transaction.Op, error) {
 	return transaction.Op{Action: transaction.Put, TTL: ttl}, nil
 }
 
-// order returns what a SET can do to an application's lock (see lock_order.go). One that looks at the old value can
-// swap "free" and "taken".
+// order returns what a SET can do to an application's lock (see lock_order.go). A SET that depends on the old value, or
+// returns it, can both acquire and release a lock.
 func (o setOptions) order(action transaction.Action) flags {
 	switch {
 	case o.check.Condition == transaction.Absent:
@@ -269,7 +269,7 @@ func planMSetEx(r invocation) (plan, error) {
 	if count, ok := resp.ParseInt(r.args[1]); !ok || count < 1 || count > math.MaxInt32 {
 		return plan{}, replyError("ERR invalid numkeys value or out of range")
 	}
-	if len(r.keys) == 0 {
+	if len(r.keys) == 0 { // keysOf returns none if their number exceeds the arguments
 		return plan{}, errSyntax
 	}
 

@@ -26,6 +26,7 @@ func (c *conflicts) contendedUntil(key []byte) *atomic.Int64 {
 	return &c[maphash.Bytes(keySeed, key)%uint64(len(c))]
 }
 
+// note marks a key as contended for the next contendedTime.
 func (c *conflicts) note(key []byte, now replica.Time) {
 	c.contendedUntil(key).Store(int64(now.Add(contendedTime)))
 }
@@ -49,6 +50,9 @@ type turn struct {
 
 // newTurnID returns a random ID other than 0, which would mean no turn.
 func newTurnID() uint64 { return rand.Uint64() | 1 }
+
+// hasTurn reports whether the job has asked for a turn and not yet ended it.
+func (j *job) hasTurn() bool { return j.turn != nil }
 
 // needsTurn reports whether the job should take a turn, because it would probably lose against other writers. lost is
 // the number of attempts that it has already lost.
@@ -82,8 +86,8 @@ func (j *job) extendTurn(values []*value) (added []*value) {
 
 // cancelTurn ends a turn that no write has ended. If that fails, the turn expires.
 func (j *job) cancelTurn() {
-	if j.turn != nil {
-		j.stepTurn(replica.CancelTurn, j.turn.keys, maxBundle)
+	if j.hasTurn() {
+		j.stepTurn(replica.CancelTurn, j.turn.keys, maxKeysPerBundle)
 		j.turn = nil
 	}
 }

@@ -95,12 +95,12 @@ func unknownCommand(words [][]byte, name string) error {
 	parent, _, _ := strings.Cut(name, "|")
 	for _, known := range []string{name, parent} {
 		if feature, ok := featureOf[known]; ok {
-			text += ": Holdfast has no " + feature + "; see " + page
+			text += ": Holdfast has no " + feature + "; see " + docsPage
 			return withCommand(unsupported(status.UnsupportedCommand, text), known)
 		}
 	}
 
-	text += "; " + page + " lists the commands of Holdfast"
+	text += "; " + docsPage + " lists the commands of Holdfast"
 	if slices.Contains(probes, parent) {
 		return replyError("ERR " + text)
 	}

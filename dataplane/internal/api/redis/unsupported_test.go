@@ -171,6 +171,6 @@ func TestRejectedScriptsAreNotCached(t *testing.T) {
 func TestLongClientNameIsUnsupported(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		n.dial(StandalonePort).run("CLIENT SETNAME " + strings.Repeat("x", maxName+1) + " -> -UNSUPPORTED ...")
+		n.dial(StandalonePort).run("CLIENT SETNAME " + strings.Repeat("x", maxNameBytes+1) + " -> -UNSUPPORTED ...")
 	})
 }

@@ -33,6 +33,7 @@ type value struct {
 	hasNewData, hasNewTTL bool
 }
 
+// reply returns what GET replies for the value.
 func (v *value) reply() resp.Reply {
 	if !v.exists {
 		return resp.Null
@@ -85,6 +86,7 @@ func (v *value) expireIn(ttl time.Duration) {
 	}
 }
 
+// remove deletes the value. It keeps the ETag that was read, because the commit must still check it.
 func (v *value) remove() {
 	*v = value{key: v.key, etag: v.etag, isUnread: v.isUnread, hasNewData: true, hasNewTTL: true}
 }

@@ -73,7 +73,7 @@ func (c *conn) watchKeys(keys [][]byte, slot int) error {
 // slotWith returns the slot that further keys share with the first watched key, or severalSlots.
 func (m *multi) slotWith(keys [][]byte) int {
 	slot := slotOf(keys)
-	if len(m.watched) > 0 && slotOf([][]byte{m.watched[0].key}) != slot {
+	if m.hasWatchedKeys() && slotOf([][]byte{m.watched[0].key}) != slot {
 		return severalSlots
 	}
 	return slot
@@ -90,8 +90,11 @@ func (m *multi) addWatched(values []*value) {
 	}
 }
 
+// hasWatchedKeys reports whether a WATCH has succeeded.
+func (m *multi) hasWatchedKeys() bool { return len(m.watched) > 0 }
+
 // isConditional reports whether the client has sent WATCH, with or without success.
-func (m *multi) isConditional() bool { return len(m.watched) > 0 || m.watchErr != nil }
+func (m *multi) isConditional() bool { return m.hasWatchedKeys() || m.watchErr != nil }
 
 // allowsMoved reports whether a command may be redirected with MOVED. After WATCH it may not, because the client would
 // retry its transaction at the other node without the WATCH.
@@ -99,7 +102,7 @@ func (m *multi) allowsMoved() bool {
 	if m.isOpen {
 		return !m.isConditional()
 	}
-	return len(m.watched) == 0
+	return !m.hasWatchedKeys()
 }
 
 // findWatched returns nil if the key is not watched.
@@ -121,7 +124,7 @@ func (m *multi) watchedKeys() (keys [][]byte) {
 // was set and deleted again, although the client may have read the value in between and acted on it.
 func (m *multi) observe(p *plan) {
 	run := p.onCopies
-	if len(m.watched) == 0 || run == nil {
+	if !m.hasWatchedKeys() || run == nil {
 		return
 	}
 
