@@ -56,6 +56,7 @@ func (f *keyFile) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
+// repositoryArgument selects the repository of a backup command: all backups at one URL.
 type repositoryArgument struct {
 	EncryptionKeyFile keyFile   `placeholder:"FILE" computed:"no encryption" help:"File with the keys that encrypt and authenticate the backups. If set, unencrypted backups are rejected."`
 	URL               bucketURL `arg:"" name:"url" help:"Location of the backups: a directory, or s3://BUCKET/PREFIX."`
@@ -65,8 +66,9 @@ func (a repositoryArgument) repository() backup.Repository {
 	return backup.Repository{Bucket: a.URL.bucket, Keys: a.EncryptionKeyFile.keys}
 }
 
-// beginReading opens a backup and protects it from deletion until the caller calls end. If the protection cannot be
-// written, as with a read-only URL, it only prints a warning.
+// beginReading opens a backup and protects it from deletion until the caller calls end. If the caller passes mayResume,
+// schedules spare the backup for a while longer, so that the command can be repeated. If the protection cannot be
+// written, as with a read-only URL, beginReading only prints a warning.
 func (a repositoryArgument) beginReading(
 	ctx context.Context, t *terminal, name string,
 ) (m *backup.Manifest, end func(mayResume bool), err error) {
@@ -104,10 +106,10 @@ func speedText(bytes int64, began time.Time) string {
 	return fmt.Sprintf("%v, %.1f MB/s", took.Round(10*time.Millisecond), float64(bytes)/1e6/took.Seconds())
 }
 
-// newWarningLog returns a log that prints warnings and errors as text on standard error. The caller closes it.
-func newWarningLog(t *terminal) *logging.Log {
+// newTextLog returns a log that prints messages of at least the given level on standard error. The caller closes it.
+func newTextLog(t *terminal, level slog.Level) *logging.Log {
 	const asJSON = false
-	return logging.New(t.err, slog.LevelWarn, asJSON)
+	return logging.New(t.err, level, asJSON)
 }
 
 type backupCreateCommand struct {
@@ -141,7 +143,8 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, cluster *adm
 	if err != nil {
 		return err
 	}
-	logs := newWarningLog(t)
+
+	logs := newTextLog(t, slog.LevelWarn)
 	defer logs.Close()
 	m, err := c.repository().Create(ctx, source, backup.Options{
 		Name:      name,
@@ -220,6 +223,7 @@ func (c *backupPinCommand) Run(ctx context.Context, t *terminal) error {
 	return c.printResult(t, map[string]any{"name": c.Name, "pinned": true}, text)
 }
 
+// backupUnpinCommand takes the same flags and arguments as backupPinCommand.
 type backupUnpinCommand backupPinCommand
 
 // Run removes a pin.

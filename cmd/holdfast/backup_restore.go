@@ -28,20 +28,22 @@ type backupRestoreCommand struct {
 	Abort       bool    `env:"-" excludes:"partial,allow-weaker" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
 }
 
+// validate rejects flags that do not belong together.
 func (c *backupRestoreCommand) validate() error {
 	hasPrefix := c.Prefix != nil
 	requiresPrefix := c.To != nil || c.Missing || c.Overwrite
+	mixesModes := (hasPrefix && (c.RBACPolicy || c.Abort)) || (c.RBACPolicy && c.Abort)
 	switch {
 	case requiresPrefix && !hasPrefix:
 		return errors.New(`--to, --missing and --overwrite need --prefix; --prefix "" means all keys`)
-	case hasPrefix && c.RBACPolicy, hasPrefix && c.Abort, c.RBACPolicy && c.Abort:
+	case mixesModes:
 		return errors.New("--prefix, --rbac-policy and --abort are mutually exclusive; give one of them")
 	}
 	return nil
 }
 
-// existing returns how to treat keys that are already in the cluster.
-func (c *backupRestoreCommand) existing() restore.Existing {
+// existingKeysMode returns how to treat keys that are already in the cluster.
+func (c *backupRestoreCommand) existingKeysMode() restore.Existing {
 	switch {
 	case c.Missing:
 		return restore.KeepExisting
@@ -79,13 +81,13 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	}
 
 	var written backup.Totals
-	var kept int64
+	var kept int64 // the existing keys that --missing left unchanged
 	if c.Prefix != nil {
 		destination := *c.Prefix
 		if c.To != nil {
 			destination = *c.To
 		}
-		written, kept, err = job.Prefix(ctx, *c.Prefix, destination, c.existing())
+		written, kept, err = job.Prefix(ctx, *c.Prefix, destination, c.existingKeysMode())
 	} else {
 		written, err = c.restoreAll(ctx, t, cluster, job, current)
 	}
@@ -136,8 +138,8 @@ func (c *backupRestoreCommand) prepare(
 // newRestore sets up the restore of a backup into a cluster, with progress reports on the terminal.
 func newRestore(t *terminal, cluster *admin.Client, r backup.Repository, manifest *backup.Manifest) *restore.Restore {
 	config := cluster.DataConfig()
-	config.RoundRobin = true
-	config.FailFast = false
+	config.RoundRobin = true // spread the writes over the nodes
+	config.FailFast = false  // keep retrying even if all nodes refuse connections
 
 	return &restore.Restore{
 		Repository: r,
@@ -157,7 +159,7 @@ func (c *backupRestoreCommand) restoreAll(
 ) (backup.Totals, error) {
 	manifest := job.Manifest
 	names := policyNamesOf(&manifest.RBACPolicy)
-	isPolicyPending := false
+	isPolicyPending := false // the user asked for the RBAC policy, and this command has not restored it yet
 	switch {
 	case names.isEmpty():
 		// The backup contains no policy to restore.
@@ -176,7 +178,8 @@ func (c *backupRestoreCommand) restoreAll(
 		}
 	}
 
-	if current.Restore.Backup == manifest.ID && current.Restore.Phase == partition.RestoreWriting {
+	isResumed := current.Restore.Backup == manifest.ID && current.Restore.Phase == partition.RestoreWriting
+	if isResumed {
 		fmt.Fprintf(t.err, "The restore continues after %d of %d partitions.\n",
 			current.Restore.Partitions, len(manifest.Partitions))
 	}
@@ -221,6 +224,7 @@ func (c *backupRestoreCommand) printRestored(t *terminal, written backup.Totals,
 func (c *backupRestoreCommand) abort(
 	ctx context.Context, t *terminal, cluster *admin.Client, current partition.Restore,
 ) error {
+	// The cluster records the backup's ID, which begins with the backup's name and a dash.
 	if !strings.HasPrefix(current.Backup, c.Name+"-") {
 		return exitErrorf(exitPrecondition, "the cluster is not restoring backup %s; see holdfast status", c.Name)
 	}

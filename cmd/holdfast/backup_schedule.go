@@ -22,7 +22,9 @@ func (c *backupInitCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return usageError(err)
 	}
-	if isDirectory := !strings.Contains(c.URL, "://"); isDirectory {
+
+	isDirectory := !strings.Contains(c.URL, "://")
+	if isDirectory {
 		if _, err := os.Stat(c.URL); err != nil {
 			return usageErrorf("%w; mount or create the directory first", err)
 		}
@@ -58,10 +60,10 @@ func backupsText(s *status.Status) string {
 	case b == nil:
 		return "no schedule"
 	case b.Last == nil:
-		return keyText(fmt.Sprintf("none yet; %v", b.Schedule))
+		return safeText(fmt.Sprintf("none yet; %v", b.Schedule))
 	default:
 		age := max(0, s.Time.Sub(b.Last.Time)).Round(time.Second) // the times may come from different clocks
-		return keyText(fmt.Sprintf("last %s, %v ago, %v; %v", b.Last.Name, age, byteSize(b.Last.Bytes), b.Schedule))
+		return safeText(fmt.Sprintf("last %s, %v ago, %v; %v", b.Last.Name, age, byteSize(b.Last.Bytes), b.Schedule))
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/devcluster"
-	"github.com/holdfast-io/holdfast/cmd/internal/logging"
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/partition"
@@ -23,7 +22,7 @@ type backupVerifyCommand struct {
 	Restore bool   `env:"-" help:"Also restore the backup into a temporary cluster in TMPDIR, and compare every key."`
 }
 
-// verification is the JSON output of backup verify.
+// verification is the JSON output of "holdfast backup verify".
 type verification struct {
 	backup.Summary
 	Contents   backup.Totals   `json:"contents"`
@@ -32,7 +31,7 @@ type verification struct {
 	Settings   backup.Settings `json:"settings"`
 	Encrypted  bool            `json:"encrypted"`
 	Damaged    []partition.ID  `json:"damaged_partitions,omitempty"`
-	InDoubt    []string        `json:"keys_in_doubt,omitempty"`
+	InDoubt    []string        `json:"keys_in_doubt,omitempty"` // keys that may lack the write of a transaction
 }
 
 // Run verifies the named backup, or the newest one. In the latter case, any unreadable manifest is an error, because
@@ -55,6 +54,7 @@ func (c *backupVerifyCommand) Run(ctx context.Context, t *terminal) error {
 	return errors.Join(c.verify(ctx, t, newest.Name), listErr)
 }
 
+// verify reads one backup and prints the result. It returns an error if the backup is damaged or partial.
 func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name string) error {
 	began := time.Now()
 	r := c.repository()
@@ -134,6 +134,7 @@ type policyNames struct {
 }
 
 func policyNamesOf(p *access.Policy) policyNames {
+	// The lists start out empty, because nil would appear as null in JSON.
 	n := policyNames{Roles: []string{}, Users: []string{}, Tokens: []string{}, Revoked: []string{}}
 	for _, r := range p.Roles {
 		n.Roles = append(n.Roles, r.Name)
@@ -193,10 +194,12 @@ func trialRestore(ctx context.Context, t *terminal, r backup.Repository, m *back
 		return err
 	}
 
+	// A node that fails cancels the restore, and its error becomes the cause of ctx.
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	logs := logging.New(t.err, slog.LevelError, false)
+	logs := newTextLog(t, slog.LevelError)
 	defer logs.Close()
+
 	servers := devcluster.New(devcluster.Config{
 		Dir:         dir,
 		Layout:      layout,
@@ -216,7 +219,7 @@ func trialRestore(ctx context.Context, t *terminal, r backup.Repository, m *back
 		return err
 	}
 	defer disconnect()
-	if err := waitUntilReady(ctx, cluster); err != nil {
+	if err := waitForDevCluster(ctx, cluster); err != nil {
 		return err
 	}
 

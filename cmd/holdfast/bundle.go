@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
+// A bundle is a file with the certificates and the configuration of one machine, or of the administrator.
 type bundleCommand struct {
 	Create  bundleCreateCommand  `cmd:"" help:"Write the certificates and the configuration of a new cluster, or of new machines."`
 	Install bundleInstallCommand `cmd:"" help:"Install a machine's bundle and start its servers, or install the administrator's bundle."`
@@ -38,6 +39,8 @@ func (c *bundleCreateCommand) Run(t *terminal) error {
 	if t.configDir == "" {
 		return usageError(errNoConfigDir)
 	}
+
+	// Find out now whether the cluster is new, because Create writes its ClusterFile.
 	dir := filepath.Join(t.configDir, c.Name)
 	_, statErr := os.Stat(filepath.Join(dir, bundle.ClusterFile))
 	isNew := statErr != nil

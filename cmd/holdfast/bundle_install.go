@@ -40,7 +40,7 @@ func (c *bundleInstallCommand) Run(ctx context.Context, t *terminal) error {
 		return usageErrorf("bundle %s: %w", c.File, err)
 	}
 
-	if isAdminBundle := b.Config.Node == nil; isAdminBundle {
+	if b.Config.Node == nil { // a bundle without a node is the administrator's
 		if t.configDir == "" {
 			return usageError(errNoConfigDir)
 		}
@@ -52,7 +52,7 @@ func (c *bundleInstallCommand) Run(ctx context.Context, t *terminal) error {
 
 // installOnMachine installs a machine's bundle. Unless this is a renewal, it also starts the servers.
 func (c *bundleInstallCommand) installOnMachine(ctx context.Context, t *terminal, b *bundle.Bundle) error {
-	owners, err := serviceUsers(t.machineDir, b.Config)
+	owners, err := certificateOwners(t.machineDir, b.Config)
 	if err != nil {
 		return usageError(err)
 	}
@@ -69,18 +69,19 @@ func (c *bundleInstallCommand) installOnMachine(ctx context.Context, t *terminal
 	return c.start(ctx, t, b.Config)
 }
 
+// write installs the bundle's files in dir or, with --renew, replaces only the certificates there.
 func (c *bundleInstallCommand) write(t *terminal, b *bundle.Bundle, dir string, owners bundle.Owners) error {
-	write := b.Install
-	result := "Installed the bundle of cluster %s in %s.\n"
+	writeFiles := b.Install
+	message := "Installed the bundle of cluster %s in %s.\n"
 	if c.Renew {
-		write = b.Renew
-		result = "Replaced the certificates of cluster %s in %s.\n"
+		writeFiles = b.Renew
+		message = "Replaced the certificates of cluster %s in %s.\n"
 	}
 
-	if err := write(dir, owners); err != nil {
+	if err := writeFiles(dir, owners); err != nil {
 		return usageError(err)
 	}
-	_, err := fmt.Fprintf(t.out, result, b.Cluster, dir)
+	_, err := fmt.Fprintf(t.out, message, b.Cluster, dir)
 	return err
 }
 
@@ -92,8 +93,8 @@ const (
 	nodeUser        = "holdfast"
 )
 
-// serviceUsers returns the owners of the servers' certificates in a machine's directory.
-func serviceUsers(dir string, config bundle.Config) (bundle.Owners, error) {
+// certificateOwners returns the owners of the servers' certificates in a machine's directory.
+func certificateOwners(dir string, config bundle.Config) (bundle.Owners, error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("this is the bundle of a machine: install it there, as root")
 	}
@@ -134,7 +135,7 @@ func lookUpOwner(name string) (*bundle.Owner, error) {
 
 // checkAddress detects a bundle that is meant for another machine, by trying to listen on its host.
 func checkAddress(ctx context.Context, address string) error {
-	host, err := splitAddress(address)
+	host, err := parseHost(address)
 	if err != nil {
 		return err
 	}
@@ -150,6 +151,7 @@ func checkAddress(ctx context.Context, address string) error {
 	return listener.Close()
 }
 
+// checkUnits returns an error unless systemd knows the units of both servers.
 func checkUnits(ctx context.Context) error {
 	if err := systemctl(ctx, "cat", coordinatorUnit, nodeUnit); err != nil {
 		return fmt.Errorf("the servers need systemd and the package's units, as in docs/operate/install.md: %w", err)
@@ -167,9 +169,11 @@ func systemctl(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// start starts the machine's servers and waits for them. It never permits a bootstrap, because the machine may have
-// been reinstalled from its old bundle. Coordinators on three machines bootstrap without a permit, and for a single
-// coordinator, findObstacle tells the operator how to grant one.
+// start starts the machine's servers and waits for them.
+//
+// It never gives a coordinator the permit to bootstrap a new cluster, because the machine may have been reinstalled
+// from its old bundle. Coordinators on three machines bootstrap without a permit, and for a single coordinator,
+// findObstacle tells the operator how to grant one.
 func (c *bundleInstallCommand) start(ctx context.Context, t *terminal, config bundle.Config) error {
 	units := []string{nodeUnit}
 	if config.Coordinator != nil {
@@ -192,7 +196,7 @@ func (c *bundleInstallCommand) start(ctx context.Context, t *terminal, config bu
 	for _, server := range cluster.Servers() {
 		if err := serverStates["startup"].wait(waiting, server); err != nil {
 			return fmt.Errorf("%w\nThe bundle is installed, but a server does not start. To see why, run: %s",
-				err, showLog)
+				err, journalctlLine)
 		}
 	}
 
@@ -205,6 +209,7 @@ func (c *bundleInstallCommand) start(ctx context.Context, t *terminal, config bu
 func (c *bundleInstallCommand) showCluster(
 	ctx context.Context, t *terminal, cluster *admin.Client, coordinators []string,
 ) error {
+	// Only the pauses use the timeout, so that it never cuts off the request whose result is shown.
 	waiting, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	for {
@@ -219,7 +224,7 @@ func (c *bundleInstallCommand) showCluster(
 				continue
 			}
 			return fmt.Errorf("%w\nThe servers have started, but have not joined a cluster. "+
-				"Firewalls must allow the ports 7071 and 7081. To see why, run: %s", err, showLog)
+				"Firewalls must allow the ports 7071 and 7081. To see why, run: %s", err, journalctlLine)
 		}
 
 		// A cluster that is still degraded after the timeout is shown as it is.
@@ -245,7 +250,7 @@ func findObstacle(ctx context.Context, cluster *admin.Client, coordinators []str
 		switch _, err := coordinator.Cluster(ctx); {
 		case err == nil:
 			return "" // the cluster exists already
-		case responseStatus(err) == 0: // the coordinator did not respond
+		case isUnanswered(err):
 			missing = append(missing, "  "+err.Error())
 		case len(coordinators) == 1 && responseStatus(err) == http.StatusServiceUnavailable:
 			return "The only coordinator has no cluster. " +

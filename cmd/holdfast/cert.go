@@ -142,7 +142,7 @@ type certCreateFollowerCommand struct {
 	Name string `arg:"" help:"Name of the process."`
 }
 
-// Run creates the certificate of a follower.
+// Run creates the certificate of a follower, which is a process that only follows the partition map.
 func (c *certCreateFollowerCommand) Run(t *terminal) error {
 	return c.create(t, certs.Follower, c.Name, nil)
 }
@@ -178,6 +178,9 @@ func (s *certSubject) UnmarshalText(text []byte) error {
 	return s.CertificateSubject.UnmarshalText(text)
 }
 
+// isIdentity reports whether the subject is an identity such as node/n3, as opposed to a serial number.
+func (s *certSubject) isIdentity() bool { return strings.Contains(s.String(), "/") }
+
 type certRevokeCommand struct {
 	adminFlags
 	Subject certSubject `arg:"" help:"An identity such as node/n3 or client/ci, to revoke all its certificates, or one serial number from holdfast cert list. Prefix a short serial number with 0x."`
@@ -191,7 +194,7 @@ func (c *certRevokeCommand) Run(ctx context.Context, t *terminal, cluster *admin
 	}
 
 	text := fmt.Sprintf("The certificate %s is revoked.", c.Subject)
-	if isIdentity := strings.Contains(c.Subject.String(), "/"); isIdentity {
+	if c.Subject.isIdentity() {
 		text = fmt.Sprintf("All certificates of %s are revoked, including any created from now on.", c.Subject)
 	}
 	return c.printPolicyChange(t, result, fmt.Sprintf("%s To undo this: holdfast cert unrevoke %s", text, c.Subject))

@@ -30,7 +30,8 @@ type serverFlags struct {
 
 func (f serverFlags) endpoints() ([]string, time.Duration) { return f.Server, f.Timeout }
 
-// An adminCommand changes the cluster. The *admin.Client that it receives already carries its operation ID.
+// An adminCommand changes the cluster. The *admin.Client that it receives already carries its operation ID, by which
+// the coordinators recognize a retry and apply the change only once.
 type adminCommand interface {
 	operationID() string
 }
@@ -43,13 +44,13 @@ type adminFlags struct {
 
 func (f adminFlags) operationID() string { return f.OperationID }
 
-// forPart returns the client for one of several changes that a command makes. Each change requires its own operation
+// forStep returns the client for one of several changes that a command makes. Each change requires its own operation
 // ID, which is derived from --operation-id so that repeating the whole command remains safe.
-func (f adminFlags) forPart(cluster *admin.Client, part string) *admin.Client {
+func (f adminFlags) forStep(cluster *admin.Client, step string) *admin.Client {
 	if f.OperationID == "" {
-		return cluster
+		return cluster // each change gets a random ID
 	}
-	return cluster.WithOperationID(f.OperationID + "-" + part)
+	return cluster.WithOperationID(f.OperationID + "-" + step)
 }
 
 // withRetryHint tells the user how to resolve an unknown outcome. given is the value of --operation-id.

@@ -64,7 +64,7 @@ func TestAddressNeedsValidPort(t *testing.T) {
 		"a:0": true, "a:1": true, "a:65535": true, "[::1]:80": true, ":80": true,
 		"a:65536": false, "a:-1": false, "a:http": false, "a:": false, "a": false,
 	} {
-		if _, err := splitAddress(address); (err == nil) != want {
+		if _, err := parseHost(address); (err == nil) != want {
 			t.Errorf("%q: got error %v, want valid=%v", address, err, want)
 		}
 	}

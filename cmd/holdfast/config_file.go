@@ -30,10 +30,10 @@ func (f configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 		return nil // the parser reports the missing command
 	}
 
-	given := slices.ContainsFunc(ctx.Path, func(p *kong.Path) bool { return p.Flag == trace.Flag })
+	onCommandLine := slices.ContainsFunc(ctx.Path, func(p *kong.Path) bool { return p.Flag == trace.Flag })
 	isServer := slices.Contains(serverCommands, ctx.Selected().Name)
-	if !given && !isServer {
-		return nil
+	if !onCommandLine && !isServer {
+		return nil // the path comes from HOLDFAST_CONFIG, which only servers read
 	}
 
 	path, _ := ctx.FlagValue(trace.Flag).(configFlag)
@@ -41,11 +41,11 @@ func (f configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 	if err != nil {
 		return fmt.Errorf("config: %w", err)
 	}
-	settings, err := parseConfig(text, allCommands(), ctx.Selected())
+	values, err := parseConfig(text, allCommands(), ctx.Selected())
 	if err != nil {
 		return fmt.Errorf("config %s: %w", path, err)
 	}
-	ctx.AddResolver(settings)
+	ctx.AddResolver(values)
 	return nil
 }
 
@@ -55,8 +55,8 @@ type configValues map[string]string
 // Validate implements kong.Resolver. There is nothing left to check after parseConfig.
 func (s configValues) Validate(*kong.Application) error { return nil }
 
-// Resolve implements kong.Resolver. kong calls it for every flag that is not on the command line. An
-// environment variable overrides the file.
+// Resolve implements kong.Resolver. kong calls it for every flag that is not on the command line. It returns nil, which
+// leaves the flag alone, if the file lacks the flag or an environment variable overrides the file.
 func (s configValues) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
 	for _, name := range flag.Envs {
 		if _, set := os.LookupEnv(name); set {
@@ -111,6 +111,7 @@ func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 	return out, errors.Join(errs...)
 }
 
+// decodeDocument decodes a file with at most one YAML document. An empty file is valid.
 func decodeDocument(text []byte) (map[string]any, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	document := map[string]any{}
@@ -123,7 +124,8 @@ func decodeDocument(text []byte) (map[string]any, error) {
 	return document, nil
 }
 
-// add stores the values of a section and returns all errors in it.
+// add stores the values of a section and returns all errors in it. section precedes each key in an error, as in
+// "node.", and is empty for the top level of the file.
 func (s configValues) add(section string, values map[string]any, command *kong.Node) (errs []error) {
 	for _, key := range slices.Sorted(maps.Keys(values)) { // sorted, so that the errors have a stable order
 		flag := findFlag(command, key)
@@ -151,6 +153,7 @@ func isSection(key string, value any, commands map[string]*kong.Node) bool {
 		return true
 	}
 
+	// The value is not a mapping. Unless the key is also a flag, parseConfig reports it as a malformed section.
 	for _, c := range commands {
 		if findFlag(c, key) != nil {
 			return false
@@ -221,6 +224,7 @@ func mappingText(pairs map[string]any, flag *kong.Flag) (string, error) {
 	return strings.Join(parts, ","), nil
 }
 
+// scalarText converts a single YAML value, by the rules for the flag's type.
 func scalarText(value any, flag *kong.Flag) (string, error) {
 	if isTextFlag(flag.Target.Type()) {
 		return stringScalar(value)

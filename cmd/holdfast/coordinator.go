@@ -73,6 +73,7 @@ func (c *coordinatorCommand) Run(ctx context.Context, t *terminal) error {
 	return runCoordinator(ctx, config)
 }
 
+// runCoordinator runs a coordinator until a signal cancels ctx, or until the coordinator stops by itself.
 func runCoordinator(ctx context.Context, config coordinator.Config) error {
 	running, err := coordinator.Start(ctx, config)
 	if err != nil {
@@ -87,6 +88,7 @@ func runCoordinator(ctx context.Context, config coordinator.Config) error {
 	case <-running.Done():
 	}
 
+	// ctx may be done already, so closing gets a deadline of its own.
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), coordinator.CloseTimeout)
 	defer cancel()
 	closeErr := running.Close(closing)

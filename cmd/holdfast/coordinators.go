@@ -73,7 +73,7 @@ type coordinatorsReplaceCommand struct {
 	Address string `arg:"" help:"Its peer address, such as 10.0.0.3:7081."`
 }
 
-// Run replaces a coordinator's data directory.
+// Run readmits a coordinator that has lost its data directory and now runs with an empty one.
 func (c *coordinatorsReplaceCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	result, err := cluster.ReplaceCoordinator(ctx, c.Coordinator, c.Address)
 	if errors.Is(err, admin.ErrUnavailable) {
@@ -105,7 +105,8 @@ type coordinatorsBootstrapCommand struct {
 	outputFlags
 }
 
-// Run writes the bootstrap permit into the directory, without contacting any server.
+// Run writes the bootstrap permit, a file that allows the directory's coordinator to create a new cluster. It does not
+// contact any server.
 func (c *coordinatorsBootstrapCommand) Run(_ context.Context, t *terminal) error {
 	dir := string(c.DataDir)
 	if err := datadir.Prepare(dir, datadir.Coordinator); err != nil {

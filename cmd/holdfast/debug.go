@@ -85,14 +85,14 @@ type debugArchive struct {
 	visits     sync.WaitGroup
 	downloads  chan struct{} // a semaphore that enforces maxDebugDownloads
 
-	mu        sync.Mutex // mu guards the fields below
-	zip       *zip.Writer
-	visited   map[string]bool // keyed by the expected name and the URL
-	nodeViews int
-	files     int
-	lastErr   error // the error of the last request that failed
-	writeErr  error
-	result    debugResult
+	mu       sync.Mutex // mu guards the fields below
+	zip      *zip.Writer
+	visited  map[string]bool // keyed by the expected name and the URL
+	nodes    int             // how many nodes have responded; only the first maxNodeViews are asked for their view
+	files    int             // how many downloads have succeeded
+	lastErr  error           // the error of the last request that failed
+	writeErr error           // the first error from writing the archive
+	result   debugResult
 }
 
 // writeTo writes the archive. It starts with the configured servers, and continues with every process that they list.
@@ -140,10 +140,11 @@ func (d *debugArchive) collect(ctx context.Context, expected string, server *adm
 	}
 	d.add(name+"/"+clusterFile.Name, clusterJSON, err)
 
+	// A process's view of the cluster lists the other processes, which are visited in turn.
 	if wantsView {
 		nodesFile := admin.NodesDiagnostic()
 		nodesJSON, _, err := server.Download(ctx, nodesFile)
-		d.visitMembers(ctx, clusterJSON, nodesJSON)
+		d.visitListed(ctx, clusterJSON, nodesJSON)
 		d.add(name+"/"+nodesFile.Name, nodesJSON, err)
 		if isUnanswered(err) {
 			return
@@ -180,9 +181,6 @@ func (d *debugArchive) download(ctx context.Context, process string, server *adm
 	}
 }
 
-// isUnanswered reports whether a request has failed without any response from the server.
-func isUnanswered(err error) bool { return err != nil && responseStatus(err) == 0 }
-
 // processName returns the name of a process's directory in the archive, or "" if its ID is missing or unsafe.
 func processName(sender admin.Sender) (name string, isNode bool) {
 	if sender.Node.IsValid() {
@@ -205,13 +203,14 @@ func (d *debugArchive) register(name string, isNode bool) (isNew, wantsView bool
 
 	d.result.Processes = append(d.result.Processes, name)
 	if isNode {
-		d.nodeViews++
+		d.nodes++
 	}
-	return true, !isNode || d.nodeViews <= maxNodeViews
+	wantsView = !isNode || d.nodes <= maxNodeViews
+	return true, wantsView
 }
 
-// visitMembers visits the coordinators and nodes listed in two downloaded files.
-func (d *debugArchive) visitMembers(ctx context.Context, clusterJSON, nodesJSON []byte) {
+// visitListed visits the coordinators and nodes listed in two downloaded files.
+func (d *debugArchive) visitListed(ctx context.Context, clusterJSON, nodesJSON []byte) {
 	var cluster mapjson.Cluster
 	var nodes mapjson.Nodes
 	// A file that could not be downloaded simply lists nothing.
@@ -260,7 +259,7 @@ func (d *debugArchive) addMissing(name string, err error) {
 	}
 }
 
-// write adds a file. The caller holds mu.
+// write adds a file. The caller holds mu, unless all visits have ended.
 func (d *debugArchive) write(name string, content []byte) {
 	w, err := d.zip.CreateHeader(&zip.FileHeader{Name: name, Method: zip.Deflate, Modified: time.Now()})
 	if err == nil {

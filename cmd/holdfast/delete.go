@@ -90,7 +90,7 @@ func previewKeys(ctx context.Context, t *terminal, kv *client.Client, prefix str
 		}
 		count++
 		if count <= previewedKeys {
-			first = append(first, keyText(item.Key))
+			first = append(first, safeText(item.Key))
 		}
 	}
 

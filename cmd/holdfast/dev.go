@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/devcluster"
-	"github.com/holdfast-io/holdfast/cmd/internal/logging"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane"
@@ -64,7 +63,7 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 		defer func() { err = errors.Join(err, remove()) }()
 	}
 
-	logs := logging.New(t.err, c.LogLevel, false)
+	logs := newTextLog(t, c.LogLevel)
 	defer logs.Close()
 	if err := datadir.Prepare(dir, datadir.Dev); err != nil {
 		return usageError(err)
@@ -113,7 +112,7 @@ func runDevCluster(ctx context.Context, out io.Writer, config devcluster.Config,
 	defer fail(nil)
 	config.Failed = func(node string, err error) {
 		var rejected *mapclient.RejectedError
-		if errors.As(err, &rejected) && rejected.Removed { // the user ran holdfast remove
+		if errors.As(err, &rejected) && rejected.Removed { // the user ran "holdfast remove"
 			fmt.Fprintf(out, "\nNode %s was removed from the cluster and has stopped. The other nodes continue.\n",
 				node)
 			return
@@ -151,7 +150,7 @@ func serveDevCluster(ctx context.Context, out io.Writer, servers *devcluster.Clu
 	if err := servers.Start(ctx); err != nil {
 		return err
 	}
-	if err := waitUntilReady(ctx, cluster); err != nil {
+	if err := waitForDevCluster(ctx, cluster); err != nil {
 		return err
 	}
 	guide.redis = servers.RedisAddrs()
@@ -178,8 +177,8 @@ func connectToDevCluster(layout *devcluster.Layout, clientDir string) (_ *admin.
 	return connectAs(certs.Config{Dir: clientDir, Role: certs.Client}, config)
 }
 
-// waitUntilReady waits until each of the client's nodes serves requests.
-func waitUntilReady(ctx context.Context, cluster *admin.Client) error {
+// waitForDevCluster waits until each of the client's nodes serves requests.
+func waitForDevCluster(ctx context.Context, cluster *admin.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, devTimeout)
 	defer cancel()
 
@@ -213,7 +212,7 @@ func checkReady(ctx context.Context, node *admin.Server) error {
 	return nil
 }
 
-// devGuide holds the details for the instructions that holdfast dev prints at startup.
+// devGuide holds the details for the instructions that "holdfast dev" prints at startup.
 type devGuide struct {
 	*devcluster.Layout
 	dir         string
@@ -234,6 +233,7 @@ func (g devGuide) print(w io.Writer) {
 
 func (g devGuide) usesTLS() bool { return g.clientDir != "" }
 
+// schemes returns the URL schemes for HTTP and Redis clients, which depend on whether the cluster uses TLS.
 func (g devGuide) schemes() (httpScheme, redisScheme string) {
 	if g.usesTLS() {
 		return "https", "rediss"
@@ -285,11 +285,11 @@ func (g devGuide) printExamples(w io.Writer) {
 	}
 
 	scheme, _ := g.schemes()
-	node := func(i int) string { return scheme + "://" + g.Nodes[i%len(g.Nodes)].HTTP }
-	fmt.Fprintf(w, "  %s -X PUT -d 'hello' %s/v1/kv/greeting\n", curl, node(0))
-	fmt.Fprintf(w, "  %s -i -H 'Holdfast-Explain: 1' %s/v1/kv/greeting\n", curl, node(1))
-	fmt.Fprintf(w, "  %s %s/v1/locate/greeting\n", curl, node(2))
-	_, port, _ := net.SplitHostPort(g.redis[0])
+	nodeURL := func(i int) string { return scheme + "://" + g.Nodes[i%len(g.Nodes)].HTTP }
+	fmt.Fprintf(w, "  %s -X PUT -d 'hello' %s/v1/kv/greeting\n", curl, nodeURL(0))
+	fmt.Fprintf(w, "  %s -i -H 'Holdfast-Explain: 1' %s/v1/kv/greeting\n", curl, nodeURL(1))
+	fmt.Fprintf(w, "  %s %s/v1/locate/greeting\n", curl, nodeURL(2))
+	_, port, _ := net.SplitHostPort(g.redis[0]) // the address is valid, because the node listens at it
 	fmt.Fprintf(w, "  %s -p %s get greeting\n", redisCLI, port)
 }
 

@@ -145,6 +145,7 @@ func (p *eventPrinter) printRow(at, severity, kind, subject, took, text string) 
 	return err
 }
 
+// eventText returns an event's description, followed by the key prefix that the event concerns, if any.
 func eventText(e *mapjson.Event) string {
 	if prefix := e.RawPrefix(); prefix != "" {
 		return fmt.Sprintf("%s. The prefix is %q", e.Text, prefix)
@@ -152,7 +153,7 @@ func eventText(e *mapjson.Event) string {
 	return e.Text
 }
 
-// tookText rounds a duration for a cell of a table.
+// tookText formats an event's duration for the TOOK column. An event without a duration gets a dash.
 func tookText(d time.Duration) string {
 	switch {
 	case d == 0:

@@ -51,11 +51,11 @@ func exitHelp() string {
 	return b.String()
 }
 
-// exitCode is an error that sets the exit code and prints nothing.
-type exitCode int
+// silentExit is an error that sets the exit code and prints nothing.
+type silentExit int
 
 // Error implements error.
-func (e exitCode) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
+func (e silentExit) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
 
 // exitError is an error with its exit code.
 type exitError struct {
@@ -64,7 +64,7 @@ type exitError struct {
 }
 
 // Unwrap returns the error without its exit code.
-func (c exitError) Unwrap() error { return c.error }
+func (e exitError) Unwrap() error { return e.error }
 
 // exitErrorf formats an error that exits with the given code.
 func exitErrorf(code int, format string, args ...any) error {
@@ -84,7 +84,7 @@ func usageError(err error) error {
 
 // exitCodeOf maps an error to an exit code. An explicit code takes precedence over the error's cause.
 func exitCodeOf(err error) int {
-	var silent exitCode
+	var silent silentExit
 	var withCode exitError
 	var rejected *mapclient.RejectedError
 	switch {
@@ -105,8 +105,10 @@ func exitCodeOf(err error) int {
 	case errors.Is(err, admin.ErrInvalid), errors.Is(err, admin.ErrPermissionDenied):
 		return exitUsage
 
-		// Errors that stop a server.
-	case errors.As(err, &rejected) && rejected.Removed, errors.Is(err, coordinator.ErrRemoved):
+	// Errors that stop a server. A node's removal is also a rejection, so it must be matched first.
+	case errors.As(err, &rejected) && rejected.Removed:
+		return exitNodeRemoved
+	case errors.Is(err, coordinator.ErrRemoved):
 		return exitNodeRemoved
 	case errors.As(err, &rejected) && !rejected.Temporary:
 		return exitIncarnationRejected
@@ -137,6 +139,9 @@ func isInvalidRequest(err error) bool {
 	causes := []error{client.ErrInvalid, client.ErrPermissionDenied, admin.ErrInvalid, admin.ErrPermissionDenied}
 	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
+
+// isUnanswered reports whether a request of the admin client has failed without any response from the server.
+func isUnanswered(err error) bool { return err != nil && responseStatus(err) == 0 }
 
 // responseStatus returns the HTTP status behind an error of the admin client, or 0 if no server responded.
 func responseStatus(err error) int {

@@ -20,7 +20,7 @@ func TestExitCodeOfError(t *testing.T) {
 		{nil, exitOK},
 		{errors.New("disk"), exitFailure},
 		{usageError(errors.New("flag")), exitUsage},
-		{exitCode(exitDegraded), exitDegraded},
+		{silentExit(exitDegraded), exitDegraded},
 		{fmt.Errorf("node n1: %w", &mapclient.RejectedError{Node: "n1", Reason: "another incarnation"}), exitIncarnationRejected},
 		{fmt.Errorf("node n1: %w", &mapclient.RejectedError{Node: "n1", Removed: true}), exitNodeRemoved},
 		{fmt.Errorf("node n1: %w", &mapclient.RejectedError{Node: "n1", Temporary: true}), exitFailure},

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"slices"
 	"time"
@@ -85,7 +86,7 @@ func (c *exportCommand) handleListError(
 func isBelowMinInSync(ctx context.Context, kv *client.Client) bool {
 	all, err := kv.Partitions(ctx)
 	if err != nil {
-		return false
+		return false // the caller then reports the error of its list
 	}
 	return slices.ContainsFunc(all.Partitions, func(p mapjson.Partition) bool { return len(p.Replicas) < p.MinInSync })
 }
@@ -113,7 +114,7 @@ func (c *exportCommand) exportSnapshot(
 		return err
 	}
 
-	logs := newWarningLog(t)
+	logs := newTextLog(t, slog.LevelWarn)
 	defer logs.Close()
 	options := backup.Options{Name: "export", Rate: snapshotRate, IsPartial: c.Partial, Logger: logs.Logger}
 	m, err := r.Create(ctx, source, options)
@@ -136,7 +137,7 @@ func (c *exportCommand) exportBackup(
 			Value:           v.Value,
 			Size:            len(v.Value),
 			HasTTL:          v.TTL > 0,
-			ExpiresIn:       v.TTL - time.Since(m.Time),
+			ExpiresIn:       v.TTL - time.Since(m.Time), // the TTL counts from the time of the backup
 			ContentType:     v.Format.ContentType(),
 			ContentEncoding: v.Format.ContentEncoding(),
 		})
@@ -164,6 +165,7 @@ func (w *exportWriter) write(i *client.Item) error {
 	return printJSONLine(w.out, newExportLine(i))
 }
 
+// finish marks the export as complete, and flushes it.
 func (w *exportWriter) finish() error {
 	_, err := w.out.WriteString(exportEnd + "\n")
 	return errors.Join(err, w.out.Flush())
@@ -173,7 +175,7 @@ func (w *exportWriter) finish() error {
 // guessing at their meaning could write the wrong key.
 func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
 	if err := json.Unmarshal([]byte(line), &item, json.RejectUnknownMembers(true)); err != nil {
-		if isExportEnd(line) {
+		if isExportEnd(line) { // the marker fails to decode, because exportLine has no field "end"
 			return item, true, nil
 		}
 		var semantic *json.SemanticError
@@ -190,7 +192,7 @@ func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
 		err = fmt.Errorf("line %.80q has both key and key_base64: leave one out", line)
 	case item.Value != nil && item.ValueBase64 != nil:
 		err = fmt.Errorf("line %.80q has both value and value_base64: leave one out", line)
-	case lacksKey, lacksValue:
+	case lacksKey || lacksValue:
 		err = fmt.Errorf("line %.80q has no key or no value: use the output of holdfast export", line)
 	case item.ExpiresIn != nil:
 		err = fmt.Errorf("line %.80q uses expires_in, which lacks a start time: "+
@@ -208,6 +210,7 @@ func isExportEnd(line string) bool {
 	return err == nil && marker.End
 }
 
+// record converts a line that parseExportLine has accepted into the importer's input.
 func (item *exportLine) record() importer.Record {
 	r := importer.Record{
 		Key:             string(item.Bytes()),

@@ -126,8 +126,8 @@ func (n *network) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// directory is a path that may begin with "~/". The command expands that itself, because a shell does not do so in
-// --data-dir=~/d, and neither do environment or configuration files.
+// directory is the path of a directory or a file, which may begin with "~/". The command expands that itself, because a
+// shell does not do so in --data-dir=~/d, and neither do environment or configuration files.
 type directory string
 
 // Decode implements kong.MapperValue.
@@ -181,7 +181,7 @@ func decodeRawString(ctx *kong.DecodeContext, target reflect.Value) error {
 
 	text := token.String()
 	if ctx.Value.IsSlice() {
-		text = strings.TrimSpace(text) // "a:1, b:2"
+		text = strings.TrimSpace(text) // a list may have spaces after its commas, as in "a:1, b:2"
 	}
 	target.SetString(text)
 	return nil

@@ -10,8 +10,8 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// groupNeeds maps a group of flags to the flag that enables it. Without that flag, the others are ignored.
-var groupNeeds = map[string]string{"redis": "redis-addr", "authorization": "certs-dir", "source": "from"}
+// enablingFlags maps a group of flags to the flag that enables it. Without that flag, the others are ignored.
+var enablingFlags = map[string]string{"redis": "redis-addr", "authorization": "certs-dir", "source": "from"}
 
 // ignoredFlags returns an error for each flag that kong has accepted, but that the command would ignore.
 //
@@ -26,7 +26,8 @@ func ignoredFlags(parsed *kong.Context) (errs []error) {
 
 	for _, flag := range parsed.Flags() {
 		inEnvironment := slices.ContainsFunc(flag.Envs, func(name string) bool { return os.Getenv(name) != "" })
-		if onCommandLine[flag.Name] == 0 && !inFile[flag.Name] && !inEnvironment {
+		isGiven := onCommandLine[flag.Name] > 0 || inFile[flag.Name] || inEnvironment
+		if !isGiven {
 			continue
 		}
 
@@ -40,7 +41,7 @@ func ignoredFlags(parsed *kong.Context) (errs []error) {
 			continue
 		}
 
-		if needed := neededFlag(flag); needed != "" && !hasValue[needed] {
+		if needed := enablingFlagOf(flag); needed != "" && !hasValue[needed] {
 			errs = append(errs, fmt.Errorf("--%s has no effect without --%s; add that flag, or leave this one out",
 				flag.Name, needed))
 		}
@@ -70,21 +71,22 @@ func givenFlags(parsed *kong.Context) (onCommandLine map[string]int, inFile map[
 	return onCommandLine, inFile
 }
 
-// neededFlag returns the name of the flag without which this one has no effect, or "".
-func neededFlag(flag *kong.Flag) string {
+// enablingFlagOf returns the name of the flag without which this one has no effect, or "".
+func enablingFlagOf(flag *kong.Flag) string {
 	if flag.Group == nil {
 		return ""
 	}
-	return groupNeeds[flag.Group.Key]
+	return enablingFlags[flag.Group.Key]
 }
 
 // looksAbsent reports whether a flag's value is indistinguishable from omitting the flag. That is dangerous: with an
 // unset shell variable, --if-match "$etag" would write unconditionally.
 func looksAbsent(flag *kong.Flag) bool {
+	isZeroMeaningful := flag.HasDefault || flag.IsBool() || flag.Tag.Has("empty")
 	switch {
-	case flag.HasDefault, flag.IsBool(), flag.Tag.Has("empty"):
+	case isZeroMeaningful:
 		return false
-	case flag.Target.Kind() == reflect.String, flag.IsCumulative():
+	case flag.Target.Kind() == reflect.String || flag.IsCumulative():
 		return flag.Target.Len() == 0 && len(flag.Envs) == 0 // an empty flag may override an environment variable
 	}
 	return flag.Target.IsZero()

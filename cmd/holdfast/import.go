@@ -25,7 +25,7 @@ func (c *importCommand) Run(ctx context.Context, t *terminal, kv *client.Client)
 	case c.From != "" && c.File != "":
 		return usageErrorf("--from replaces the file; leave one out")
 	case c.From != "":
-		return c.runFromRedis(ctx, t, kv)
+		return c.importRedis(ctx, t, kv)
 	case strings.Contains(c.File, "://"): // the error from opening it as a file would reveal the URL's password
 		return usageErrorf("a URL needs its flag: holdfast import --from URL")
 	}
@@ -84,7 +84,8 @@ func sizeOf(in io.Reader) int64 {
 func importLines(
 	ctx context.Context, in io.Reader, to *importer.Importer, progress *importProgress,
 ) (complete bool, _ error) {
-	defer to.Wait(ctx)
+	defer to.Wait(ctx) // the counts are final only after the last batch
+
 	reader := bufio.NewReader(in)
 	for {
 		line, err := readInterruptibly(ctx, func() (string, error) { return reader.ReadString('\n') })
@@ -107,7 +108,8 @@ func importLines(
 
 // importLine adds a line to the next batch, and reports whether the line ends an export.
 func importLine(ctx context.Context, line string, to *importer.Importer, p *importProgress) (isEnd bool) {
-	done := func(err error) { p.note(len(line)+1, err, func() string { return line }) }
+	size := len(line) + len("\n")
+	done := func(err error) { p.note(size, err, func() string { return line }) }
 	item, isEnd, err := parseExportLine(line)
 	switch {
 	case err != nil:

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// keyCensus summarizes the keys that fit into Holdfast.
+// keyCensus summarizes the Redis keys that fit, meaning that Holdfast can store them.
 type keyCensus struct {
 	byType     map[string]int
 	bytes      int
@@ -26,6 +26,7 @@ type keyCensus struct {
 // maxNamedCollections limits keyCensus.largest.
 const maxNamedCollections = 20
 
+// largeCollection is a hash, a list, a set or a sorted set that exceeds half of the size limit.
 type largeCollection struct {
 	name  string
 	bytes int
@@ -74,7 +75,7 @@ func (c *importCommand) checkRedis(ctx context.Context, t *terminal, source *red
 	checks = append(checks, checkCommands(usage))
 	checks = append(checks, checkScripts(usage)...)
 	checks = append(checks, checkEviction(usage, census.withoutTTL), checkNotifications(usage))
-	checks = append(checks, checkServers(usage)...)
+	checks = append(checks, checkStatistics(usage)...)
 	return c.reportChecks(t, checks)
 }
 
@@ -90,22 +91,22 @@ func (c *importCommand) reportChecks(t *terminal, checks []sourceCheck) error {
 		return err
 	}
 
-	if countResults(checks, checkProblem) > 0 {
-		return exitCode(exitDegraded)
+	if countResults(checks, resultProblem) > 0 {
+		return silentExit(exitDegraded)
 	}
 	return nil
 }
 
 // checkKeys reports how many keys fit into Holdfast, how many do not, and how many Redis refused to return.
 func checkKeys(census *keyCensus, fit, unfit, denied int) sourceCheck {
-	check := sourceCheck{Name: "Keys", Result: checkOK, Summary: plural(fit, "key fits", "keys fit") + "."}
+	check := sourceCheck{Name: "Keys", Result: resultOK, Summary: plural(fit, "key fits", "keys fit") + "."}
 	if unfit > 0 {
-		check.Result = checkProblem
+		check.Result = resultProblem
 		count := plural(unfit, "key does not fit", "keys do not fit")
 		check.Summary = fmt.Sprintf("%s, listed above. %s", count, check.Summary)
 	}
 	if denied > 0 {
-		check.Result = checkProblem
+		check.Result = resultProblem
 		check.Summary = fmt.Sprintf("Redis denies %s, listed above. %s", plural(denied, "key", "keys"), check.Summary)
 	}
 
@@ -125,7 +126,7 @@ func checkCollections(census *keyCensus) []sourceCheck {
 	count := plural(census.large, "collection exceeds", "collections exceed")
 	check := sourceCheck{
 		Name:    "Collections",
-		Result:  checkNote,
+		Result:  resultNote,
 		Summary: count + " half of the limit of 1 MiB. Additions fail at the limit.",
 	}
 	for _, c := range census.largest {
@@ -141,21 +142,22 @@ func checkCollections(census *keyCensus) []sourceCheck {
 func countList(names []string, counts map[string]int) string {
 	items := make([]string, len(names))
 	for i, name := range names {
-		items[i] = fmt.Sprintf("%s (%d)", keyText(name), counts[name])
+		items[i] = fmt.Sprintf("%s (%d)", safeText(name), counts[name])
 	}
 	return strings.Join(items, ", ")
 }
 
+// checkCommands reports the commands that clients have sent to Redis and that Holdfast lacks.
 func checkCommands(u *redissource.Usage) sourceCheck {
-	check := sourceCheck{Name: "Commands", Result: checkOK}
+	check := sourceCheck{Name: "Commands", Result: resultOK}
 	needed, ignored := u.Missing()
 	period := "in the last " + ageText(u.Uptime)
 	switch {
 	case len(needed) > 0:
-		check.Result = checkProblem
+		check.Result = resultProblem
 		check.Summary = "Holdfast lacks commands that were called " + period + "."
 	case u.Unknown.Commands:
-		check.Result = checkUnknown
+		check.Result = resultUnknown
 		check.Summary = "INFO commandstats is not available. Compare the application with docs/use/redis.md#commands."
 	default:
 		check.Summary = "Holdfast supports the commands that were called " + period + "."
@@ -190,33 +192,36 @@ func ageText(d time.Duration) string {
 	return plural(int(d/time.Second), "second", "seconds")
 }
 
+// checkScripts returns a reminder of Holdfast's rule for Lua scripts, if any script has run.
 func checkScripts(u *redissource.Usage) []sourceCheck {
 	if u.ScriptCalls() == 0 {
 		return nil
 	}
 	return []sourceCheck{{
 		Name:    "Scripts",
-		Result:  checkUnknown,
+		Result:  resultUnknown,
 		Summary: fmt.Sprintf("Lua scripts have run %s.", plural(u.ScriptCalls(), "time", "times")),
 		Details: []string{"A script must declare each key in KEYS. Statistics cannot show whether yours do."},
 	}}
 }
 
+// checkEviction reports whether the application may rely on eviction, which Holdfast never performs. The cases are
+// ordered from the strongest evidence to the weakest.
 func checkEviction(u *redissource.Usage, withoutTTL int) sourceCheck {
-	check := sourceCheck{Name: "Eviction", Result: checkProblem}
+	check := sourceCheck{Name: "Eviction", Result: resultProblem}
 	switch {
 	case u.EvictedKeys > 0:
 		check.Summary = fmt.Sprintf("Redis has evicted %s.", plural(u.EvictedKeys, "key", "keys"))
 	case strings.HasPrefix(u.Policy, "allkeys") && withoutTTL > 0:
 		check.Summary = fmt.Sprintf("The policy %s may evict any key.", u.Policy)
 	case u.Policy != "":
-		check.Result = checkNote
+		check.Result = resultNote
 		check.Summary = fmt.Sprintf("The policy is %s, but Redis has evicted nothing.", u.Policy)
 	case u.Unknown.Eviction:
-		check.Result = checkUnknown
+		check.Result = resultUnknown
 		check.Summary = "INFO does not report the eviction policy."
 	default:
-		return sourceCheck{Name: check.Name, Result: checkOK, Summary: "Redis evicts no keys."}
+		return sourceCheck{Name: check.Name, Result: resultOK, Summary: "Redis evicts no keys."}
 	}
 
 	const advice = "Holdfast never evicts: a cache needs TTLs, and disk space for all its keys."
@@ -224,27 +229,29 @@ func checkEviction(u *redissource.Usage, withoutTTL int) sourceCheck {
 	return check
 }
 
+// checkNotifications reports whether Redis sends keyspace notifications, which Holdfast does not.
 func checkNotifications(u *redissource.Usage) sourceCheck {
-	check := sourceCheck{Name: "Notifications", Result: checkOK, Summary: "Keyspace notifications are off."}
+	check := sourceCheck{Name: "Notifications", Result: resultOK, Summary: "Keyspace notifications are off."}
 	switch {
 	case u.Notifications != "":
-		check.Result = checkProblem
-		check.Summary = fmt.Sprintf("Keyspace notifications are on: %s.", pairWord(u.Notifications))
+		check.Result = resultProblem
+		check.Summary = fmt.Sprintf("Keyspace notifications are on: %s.", quoteWord(u.Notifications))
 		check.Details = []string{"Holdfast sends none. Use the watches of the HTTP API."}
 	case u.Unknown.Notifications:
-		check.Result = checkUnknown
+		check.Result = resultUnknown
 		check.Summary = "CONFIG GET is not available. Check that notify-keyspace-events is empty."
 	}
 	return check
 }
 
-func checkServers(u *redissource.Usage) []sourceCheck {
+// checkStatistics lists the Redis servers whose statistics are missing from the other checks, if there are any.
+func checkStatistics(u *redissource.Usage) []sourceCheck {
 	if len(u.Unasked) == 0 {
 		return nil
 	}
 	return []sourceCheck{{
 		Name:    "Statistics",
-		Result:  checkUnknown,
+		Result:  resultUnknown,
 		Summary: "The statistics are incomplete.",
 		Details: u.Unasked,
 	}}

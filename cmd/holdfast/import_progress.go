@@ -25,15 +25,15 @@ const (
 // note is safe for concurrent use. The caller may read the counts after close.
 type importProgress struct {
 	name  string
-	total int64 // the size of the source, in bytes for a file and in keys for Redis, or 0 if unknown
-	log   io.Writer
+	total int64         // the size of the source, in bytes for a file and in keys for Redis, or 0 if unknown
+	log   io.Writer     // receives the progress lines if there is no terminal
 	bars  *mpb.Progress // nil if there is no terminal
-	bar   *mpb.Bar
-	keys  atomic.Int64 // the keys processed so far, which the bar reads from its own goroutine
+	bar   *mpb.Bar      // the only bar in bars, or nil
+	keys  atomic.Int64  // the keys processed so far, which the bar reads from its own goroutine
 
 	mu       sync.Mutex // mu guards the fields below
-	out      io.Writer
-	position int64 // in the unit of total
+	out      io.Writer  // receives one line for each key that failed or does not fit
+	position int64      // in the unit of total
 	shownAt  time.Time
 	done     int   // keys that succeeded
 	expired  int   // keys that were skipped because their TTL had run out
@@ -66,6 +66,7 @@ func newImportProgress(t *terminal, name string, total int64) *importProgress {
 	return p
 }
 
+// describe formats the number of processed keys and, if the total is known, position as a percentage of it.
 func (p *importProgress) describe(position int64) string {
 	text := plural(int(p.keys.Load()), "key", "keys")
 	if p.total > 0 {
@@ -75,8 +76,8 @@ func (p *importProgress) describe(position int64) string {
 }
 
 // note records the result of one key and advances the progress by size, in the unit of total. If the key failed or
-// does not fit, it prints the result of line.
-func (p *importProgress) note(size int, err error, line func() string) {
+// does not fit, it prints the line that failureLine returns.
+func (p *importProgress) note(size int, err error, failureLine func() string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -88,13 +89,13 @@ func (p *importProgress) note(size int, err error, line func() string) {
 		p.expired++
 	case isUnfit:
 		p.unfit++
-		fmt.Fprintln(p.out, line())
+		fmt.Fprintln(p.out, failureLine())
 	default:
 		p.failed++
 		if p.firstErr == nil {
 			p.firstErr = err
 		}
-		fmt.Fprintln(p.out, line())
+		fmt.Fprintln(p.out, failureLine())
 	}
 
 	p.position += int64(size)

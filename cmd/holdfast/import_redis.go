@@ -75,8 +75,8 @@ func sourceError(err error) error {
 // isOffline implements offlineCommand.
 func (f redisSourceFlags) isOffline() bool { return f.DryRun }
 
-// runFromRedis copies all keys from Redis. If a key fails or does not fit, it prints the key's name and carries on.
-func (c *importCommand) runFromRedis(ctx context.Context, t *terminal, kv *client.Client) error {
+// importRedis copies all keys from Redis. If a key fails or does not fit, it prints the key's name and carries on.
+func (c *importCommand) importRedis(ctx context.Context, t *terminal, kv *client.Client) error {
 	source, err := c.openSource(ctx)
 	if err != nil {
 		return err
@@ -113,7 +113,8 @@ func (c *importCommand) copyKeys(
 	ctx context.Context, source *redissource.Source, to *importer.Importer, version partition.ClusterVersion,
 	p *importProgress,
 ) error {
-	defer to.Wait(ctx)
+	defer to.Wait(ctx) // the counts in p are final only after the last batch
+
 	return source.Read(ctx, version, func(k redissource.Key) {
 		done := func(err error) {
 			// After a signal, naming only the keys in flight would suggest that all others were imported.
@@ -129,11 +130,14 @@ func (c *importCommand) copyKeys(
 	})
 }
 
-// skippedKeysError returns nil if no key of a finished import has failed, and all have fit.
+// skippedKeysError reports the keys that a finished import has skipped, or returns nil if there are none. Keys that
+// failed take precedence over keys that Holdfast cannot store, which no retry would import.
 func skippedKeysError(p *importProgress) error {
 	skipped := plural(p.failed+p.unfit, "key was", "keys were")
+	isMisconfigured := errors.Is(p.firstErr, client.ErrPermissionDenied) ||
+		errors.As(p.firstErr, new(redissource.ConfigError))
 	switch {
-	case errors.Is(p.firstErr, client.ErrPermissionDenied), errors.As(p.firstErr, new(redissource.ConfigError)):
+	case isMisconfigured:
 		return usageErrorf("%s not imported; first error: %w", skipped, p.firstErr)
 	case p.failed > 0:
 		return exitErrorf(exitNotApplied, "%s not imported; repeat the import; first error: %w",

@@ -11,13 +11,13 @@ import (
 type checkResult string
 
 const (
-	checkOK      checkResult = "ok"
-	checkNote    checkResult = "note"
-	checkUnknown checkResult = "unknown"
-	checkProblem checkResult = "PROBLEM"
+	resultOK      checkResult = "ok"
+	resultNote    checkResult = "note"
+	resultUnknown checkResult = "unknown"
+	resultProblem checkResult = "PROBLEM"
 )
 
-// sourceCheck is one section of the report that holdfast import --dry-run prints.
+// sourceCheck is one section of the report that "holdfast import --dry-run" prints.
 type sourceCheck struct {
 	Name    string      `json:"check"`
 	Result  checkResult `json:"result"`
@@ -34,11 +34,12 @@ func countResults(checks []sourceCheck, result checkResult) (n int) {
 	return n
 }
 
+// verdictOf sums up the checks in one sentence.
 func verdictOf(checks []sourceCheck) string {
-	if n := countResults(checks, checkProblem); n > 0 {
+	if n := countResults(checks, resultProblem); n > 0 {
 		return fmt.Sprintf("The application may not work unchanged: %s.", plural(n, "problem", "problems"))
 	}
-	if n := countResults(checks, checkUnknown); n > 0 {
+	if n := countResults(checks, resultUnknown); n > 0 {
 		return fmt.Sprintf("No problem found, but %s unknown.", plural(n, "result is", "results are"))
 	}
 	return "No problem found."
@@ -60,7 +61,7 @@ func printChecks(w io.Writer, checks []sourceCheck) error {
 		for _, paragraph := range append([]string{check.Summary}, check.Details...) {
 			for _, line := range wrap(paragraph, reportWidth-reportTextColumn) {
 				fmt.Fprintf(&b, "%-*s%s\n", reportTextColumn, margin, line)
-				margin = ""
+				margin = "" // only a check's first line shows its name and result
 			}
 		}
 	}

@@ -37,7 +37,8 @@ func (f dataFlags) printWrite(t *terminal, result dataResult, route string) erro
 	return nil
 }
 
-// dataResult is the JSON output of a data command.
+// dataResult is the JSON output of "get", "put", "touch" and "delete". Found, Created and Existed are pointers, so that
+// the command that sets one prints it even if it is false, while the other commands omit it.
 type dataResult struct {
 	mapjson.Key
 	Found *bool `json:"found,omitempty"`
@@ -129,10 +130,11 @@ func (c *getCommand) reportAbsent(t *terminal, notFound *client.Error) error {
 	if err := printJSON(t.out, out); err != nil {
 		return getOutputError(err)
 	}
-	return exitCode(exitFailure)
+	return silentExit(exitFailure)
 }
 
-// getOutputError avoids the default exit code, which would claim that the key does not exist.
+// getOutputError reports that "get" could not print its result. It avoids the default exit code, which would claim
+// that the key does not exist.
 func getOutputError(err error) error { return exitErrorf(exitNotApplied, "print the value: %w", err) }
 
 func newGetResult(key string, v *client.Value) dataResult {
@@ -146,13 +148,14 @@ func newGetResult(key string, v *client.Value) dataResult {
 	return out
 }
 
-// writeFlags are the flags of put, touch and delete.
+// writeFlags are the flags of the commands "put", "touch" and "delete".
 type writeFlags struct {
 	IfMatch        []string `env:"-" placeholder:"ETAG" help:"Apply only if the value has one of these ETags. * matches every value."`
 	IfAbsent       bool     `env:"-" help:"Apply only if the key does not exist."`
 	IdempotencyKey *string  `env:"-" placeholder:"NAME" computed:"a random name" help:"Name that makes retries safe: repeating the write with the same name within 10 minutes applies it only once."`
 }
 
+// options converts the flags to the client's options. It returns a usage error for contradictory conditions.
 func (f writeFlags) options() (options []client.Option, err error) {
 	if f.IdempotencyKey != nil {
 		options = append(options, client.IdempotencyKey(*f.IdempotencyKey))

@@ -84,7 +84,7 @@ func (c *listCommand) print(ctx context.Context, kv *client.Client, out *bufio.W
 			return err
 		}
 		printed++
-		if printed == c.Limit {
+		if printed == c.Limit { // a limit of 0 never matches, and so means no limit
 			break
 		}
 	}
@@ -96,7 +96,7 @@ func (c *listCommand) printItem(out *bufio.Writer, item *client.Item) error {
 		return printJSONLine(out, newListedItem(item, c.Values))
 	}
 
-	line := keyText(item.Key)
+	line := safeText(item.Key)
 	if c.Values && !item.IsPrefix {
 		line += "\t" + string(item.Value)
 	}

@@ -37,6 +37,8 @@ func (f nodeSetFlags) nodes(ctx context.Context, cluster *admin.Client) ([]*admi
 
 // forEachNode sends a request to each node in turn and passes the response to show. With --json, it prints all
 // responses as one object instead. A node that fails does not stop the others; the errors are returned at the end.
+//
+// request takes the server before the context, so that a method expression of admin.Server can be passed.
 func forEachNode[T any](
 	ctx context.Context, t *terminal, f nodeSetFlags, nodes []*admin.Server,
 	request func(*admin.Server, context.Context) (partition.NodeID, T, error),
@@ -114,6 +116,7 @@ func compactionSummary(c *adminjson.CompactionStatus) string {
 	return text
 }
 
+// The quarantine is the part of a node's data directory that keeps the files of corrupt replicas for inspection.
 type quarantineCommand struct {
 	List  quarantineListCommand  `cmd:"" default:"withargs" help:"List the quarantined files of corrupt and preserved replicas."`
 	Empty quarantineEmptyCommand `cmd:"" help:"Delete the quarantined files of partitions whose replicas are all in sync."`

@@ -30,7 +30,7 @@ func (f nodeFlags) printDetached(t *terminal, result *adminjson.Result) error {
 // waitError explains that only the wait has failed, and not the command that preceded it.
 func (f nodeFlags) waitError(err error) error {
 	if errors.Is(err, admin.ErrSuperseded) {
-		return err
+		return err // a later command has overridden this one, so there is no progress to follow
 	}
 	return exitErrorf(exitOutcomeUnknown, "%s: the command was applied, but its progress is unknown: %w; "+
 		"to follow it: holdfast moves --watch", f.Node, err)
@@ -110,7 +110,7 @@ func (c *removeCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cli
 		return nil
 	}
 
-	result, err := c.forPart(cluster, "revoke").RevokeCertificates(ctx, admin.CertificateSubject("node/"+c.Node))
+	result, err := c.forStep(cluster, "revoke").RevokeCertificates(ctx, admin.CertificateSubject("node/"+c.Node))
 	if err != nil {
 		return fmt.Errorf("%s is removed, but its certificates are still valid: %w", c.Node, err)
 	}
@@ -118,6 +118,7 @@ func (c *removeCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cli
 	return nil
 }
 
+// drainAndRemove starts the removal and, without --detach, waits until the replicas have moved and the node is gone.
 func (c *removeCommand) drainAndRemove(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	result, err := cluster.RemoveNode(ctx, c.Node)
 	if err != nil {

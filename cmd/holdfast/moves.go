@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
+// A move transfers a replica, or the primary role, from one node to another.
 type movesCommand struct {
 	List     movesListCommand     `cmd:"" default:"withargs" help:"List the moves in progress."`
 	Cancel   movesCancelCommand   `cmd:"" help:"Cancel moves in progress, and delete their unfinished replicas."`
@@ -50,6 +51,7 @@ func (c *movesPlanCommand) Run(ctx context.Context, t *terminal, cluster *admin.
 	return err
 }
 
+// planSummary returns the sentence that follows the list of planned moves.
 func planSummary(plan *mapjson.Plan) string {
 	var text string
 	switch {
@@ -164,11 +166,13 @@ func allowsNewMoves(s partition.RebalanceSettings) bool {
 	return !s.Paused && s.MaxConcurrentMoves > 0 && s.MaxConcurrentMovesPerNode > 0
 }
 
-// progressText describes how much of the snapshot or the log the incoming replica has received. It returns "-" if
-// the move is not copying anything.
+// nothingCopied is the progressText of a move that is not copying anything.
+const nothingCopied = "-"
+
+// progressText describes how much of the snapshot or the log the incoming replica has received.
 func progressText(move mapjson.Move) string {
 	if move.Step != mapjson.StepCopy {
-		return "-"
+		return nothingCopied
 	}
 
 	p := move.Progress
@@ -180,7 +184,7 @@ func progressText(move mapjson.Move) string {
 	case p.CommittedSequence > 0:
 		return fmt.Sprintf("%d of %d entries", p.DurableSequence, p.CommittedSequence)
 	}
-	return "-"
+	return nothingCopied
 }
 
 type movesCancelCommand struct {
@@ -236,19 +240,22 @@ type movesThrottleCommand struct {
 	MaxConcurrentMovesPerNode int       `placeholder:"N" default:"-1" help:"Also limit the moves in progress for each node. -1 keeps the current limit."`
 }
 
+// keepMoveLimit is the default of both --max-concurrent-moves flags. It cannot be 0, which is a valid limit.
+const keepMoveLimit = -1
+
 // Run sets the limits on moves.
 func (c *movesThrottleCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
-	if lowest := min(c.MaxConcurrentMoves, c.MaxConcurrentMovesPerNode); lowest < -1 {
+	if lowest := min(c.MaxConcurrentMoves, c.MaxConcurrentMovesPerNode); lowest < keepMoveLimit {
 		return usageErrorf("a limit of %d moves: want 0 or more, or -1 for no change", lowest)
 	}
 
 	change := partition.RebalanceChange{Throttle: new(int64(c.Rate))}
 	text := "New limits: " + throttleText(int64(c.Rate))
-	if c.MaxConcurrentMoves >= 0 {
+	if c.MaxConcurrentMoves != keepMoveLimit {
 		change.MaxConcurrentMoves = &c.MaxConcurrentMoves
 		text += fmt.Sprintf(", %d moves at a time", c.MaxConcurrentMoves)
 	}
-	if c.MaxConcurrentMovesPerNode >= 0 {
+	if c.MaxConcurrentMovesPerNode != keepMoveLimit {
 		change.MaxConcurrentMovesPerNode = &c.MaxConcurrentMovesPerNode
 		text += fmt.Sprintf(", %d for each node", c.MaxConcurrentMovesPerNode)
 	}
@@ -260,6 +267,7 @@ func (c *movesThrottleCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	return c.printResult(t, result, text+".")
 }
 
+// throttleText describes a limit in bytes per second, where 0 means no limit.
 func throttleText(throttle int64) string {
 	if throttle == 0 {
 		return "no limit on traffic"

@@ -53,6 +53,7 @@ type redisFlags struct {
 	RedisAllowFlush           *bool         `hidden:"" help:"The opposite of --redis-disable-flush, for configurations of release 0.2.0."`
 }
 
+// disablesFlush also honors --redis-allow-flush=false, which configurations of release 0.2.0 may contain.
 func (f *redisFlags) disablesFlush() bool {
 	return f.RedisDisableFlush || (f.RedisAllowFlush != nil && !*f.RedisAllowFlush)
 }
@@ -142,13 +143,13 @@ func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	var tuner sync.WaitGroup
 	tuner.Go(func() { memlimit.TuneGC(tuneCtx) })
 	defer tuner.Wait()
-	defer stopTuning()
+	defer stopTuning() // this runs before Wait, which would otherwise block
 
 	return c.runNode(ctx, running, config)
 }
 
-// runNode runs a node until a signal cancels ctx, or until the node fails. A failure cancels only running, which is
-// derived from ctx, and becomes its cause.
+// runNode runs a node until a signal cancels ctx, or until the node fails. running is derived from ctx. A failure
+// cancels only running, and the node's error becomes the cause of that cancellation.
 func (c *nodeCommand) runNode(ctx, running context.Context, config dataplane.Config) error {
 	node, err := dataplane.Start(running, config)
 	if err != nil {
@@ -161,7 +162,7 @@ func (c *nodeCommand) runNode(ctx, running context.Context, config dataplane.Con
 	<-running.Done()
 	hasFailed := ctx.Err() == nil // no signal has arrived
 	if hasFailed {
-		return errors.Join(context.Cause(running), closeFailed(node.Close))
+		return errors.Join(context.Cause(running), closeFailedNode(node.Close))
 	}
 
 	// Shut down gracefully: give load balancers time to notice, then hand the partitions over.
@@ -175,9 +176,9 @@ func (c *nodeCommand) runNode(ctx, running context.Context, config dataplane.Con
 // failedCloseTimeout is how long a failed node may take to close.
 const failedCloseTimeout = 10 * time.Second
 
-// closeFailed closes a failed node, but gives up after a timeout. The service manager did not ask the process to stop,
-// so it would never kill a process that hangs here.
-func closeFailed(closeNode func() error) error {
+// closeFailedNode closes a failed node, but gives up after a timeout. The service manager did not ask the process to
+// stop, so it would never kill a process that hangs here.
+func closeFailedNode(closeNode func() error) error {
 	closed := make(chan error, 1)
 	go func() { closed <- closeNode() }()
 	select {
@@ -272,7 +273,8 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 	config.Timings.HashCheckInterval = c.HashCheckInterval
 	config.Timings.SlowReplicaAfter = c.SlowReplicaAfter
 	if c.SlowReplicaAfter <= 0 {
-		config.Timings.SlowReplicaAfter = -1 // no replica is ever removed for being slow
+		// The configuration treats 0 as the default, and a negative value as "never remove a slow replica".
+		config.Timings.SlowReplicaAfter = -1
 	}
 	return config
 }

@@ -10,7 +10,7 @@ func TestFailedNodeExitsIfCloseHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang := make(chan error)
 		defer close(hang)
-		if err := closeFailed(func() error { return <-hang }); err == nil {
+		if err := closeFailedNode(func() error { return <-hang }); err == nil {
 			t.Error("got no error, want the timeout")
 		}
 	})

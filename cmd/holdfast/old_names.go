@@ -39,7 +39,7 @@ func checkOldName(words []string) error {
 	return nil
 }
 
-// checkOldRecover returns an error for recover without a subcommand, which release 0.2.0 accepted.
+// checkOldRecover returns an error for "holdfast recover" without a subcommand, which release 0.2.0 accepted.
 func checkOldRecover(words []string) error {
 	lacksSubcommand := len(words) == 1 || (len(words) > 1 && strings.HasPrefix(words[1], "-"))
 	if lacksSubcommand && words[0] == "recover" {

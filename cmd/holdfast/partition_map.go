@@ -53,8 +53,9 @@ type partitionsCommand struct {
 
 // Run lists the partitions.
 func (c *partitionsCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
-	only := partition.ID(0)
-	if c.Partition != "" {
+	isFiltered := c.Partition != ""
+	var only partition.ID
+	if isFiltered {
 		id, err := partition.ParseID(c.Partition)
 		if err != nil {
 			return usageErrorf("--partition: %w", err)
@@ -66,7 +67,7 @@ func (c *partitionsCommand) Run(ctx context.Context, t *terminal, kv *client.Cli
 	if err != nil {
 		return dataError(err)
 	}
-	if c.Partition != "" {
+	if isFiltered {
 		if int(only) >= len(response.Partitions) {
 			return fmt.Errorf("%v does not exist: the cluster has %d partitions, numbered from 0",
 				only, len(response.Partitions))
@@ -76,7 +77,7 @@ func (c *partitionsCommand) Run(ctx context.Context, t *terminal, kv *client.Cli
 
 	rows := table{{"PARTITION", "EPOCH", "PRIMARY", "IN SYNC", "LEARNERS", "ELIGIBLE"}}
 	for _, p := range response.Partitions {
-		rows.add(p.ID, p.Epoch, p.Primary, nodeList(p.Replicas), nodeList(p.Learners), nodeList(p.Eligible))
+		rows.add(p.ID, p.Epoch, p.Primary, nodesCell(p.Replicas), nodesCell(p.Learners), nodesCell(p.Eligible))
 	}
 	return c.printTable(t, response, rows)
 }
@@ -94,6 +95,6 @@ func (c *locateCommand) Run(ctx context.Context, t *terminal, kv *client.Client)
 	}
 
 	text := fmt.Sprintf("%q is in %v: primary %s, in sync %s, epoch %d",
-		c.Key, location.Partition, cmp.Or(location.Primary, "none"), nodeList(location.Replicas), location.Epoch)
+		c.Key, location.Partition, cmp.Or(location.Primary, "none"), nodesCell(location.Replicas), location.Epoch)
 	return c.printResult(t, location, text)
 }

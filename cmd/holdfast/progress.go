@@ -99,7 +99,7 @@ func (d *moveDisplay) showEnd(m *displayedMove) {
 	fmt.Fprintf(d.w, "ended   %v\n", m.move.Move)
 }
 
-// close removes all bars.
+// close removes all bars. It may be called more than once.
 func (d *moveDisplay) close() {
 	for id, m := range d.active {
 		if m.bar != nil {
@@ -122,10 +122,11 @@ type displayedMove struct {
 	text atomic.Pointer[string] // the bar's own goroutine reads the text
 }
 
+// update records the move's latest state, and refreshes its text and its bar.
 func (m *displayedMove) update(move mapjson.Move) {
 	m.move = move
 	text := move.Step
-	if copied := progressText(move); copied != "-" { // "-" means that nothing is being copied
+	if copied := progressText(move); copied != nothingCopied {
 		rate, timeLeft := m.rate.Update(time.Now(), move.Progress)
 		text += " " + copied + rateText(rate, timeLeft)
 	}

@@ -27,7 +27,7 @@ func (t *terminal) printPolicyWarnings(result *adminjson.RBACPolicyResult) {
 	}
 	if len(result.MissingNodes) > 0 {
 		fmt.Fprintf(t.err, "Warning: these servers have not confirmed the change, "+
-			"and may still enforce the old RBAC policy: %s.\n", sortedNodes(result.MissingNodes))
+			"and may still enforce the old RBAC policy: %s.\n", nodesText(result.MissingNodes))
 	}
 }
 
@@ -88,7 +88,7 @@ type roleCommand struct {
 	Delete roleDeleteCommand `cmd:"" help:"Delete a role."`
 }
 
-// grantFlag is a grant on the command line: VERBS:PREFIX.
+// grantFlag is a value of --grant. It has the form VERBS:PREFIX, and permits those verbs for all keys with the prefix.
 type grantFlag struct{ access.Grant }
 
 // Decode implements kong.MapperValue. It takes the prefix byte for byte.
@@ -116,7 +116,7 @@ type roleSetCommand struct {
 	Capability string      `env:"-" enum:"none,view,operate,admin,backup" default:"none" help:"What the role may do with the cluster. The capability operate includes view, admin includes everything, and backup only allows making backups."`
 }
 
-// Validate is called by kong.
+// Validate checks --database. kong calls it after parsing the command line.
 func (c *roleSetCommand) Validate() error {
 	if c.Database == nil {
 		return nil
@@ -138,6 +138,7 @@ func (c *roleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cl
 		return usageError(err)
 	}
 
+	// A grant has no field for a Redis database, so the database's label becomes part of its prefix.
 	databasePrefix := ""
 	if c.Database != nil {
 		databasePrefix = database.Number(*c.Database).Label()
@@ -181,7 +182,7 @@ func (c *roleListCommand) Run(ctx context.Context, t *terminal, cluster *admin.C
 	for _, r := range list.Roles {
 		var grants []string
 		for _, g := range r.Grants {
-			grants = append(grants, fmt.Sprintf("%v:%s", g.Verbs, pairWord(g.Prefix)))
+			grants = append(grants, fmt.Sprintf("%v:%s", g.Verbs, quoteWord(g.Prefix)))
 		}
 		rows.add(r.Name, r.Capability, strings.Join(grants, " "))
 	}

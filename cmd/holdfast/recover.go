@@ -16,7 +16,7 @@ type recoverCommand struct {
 
 type recoverLineageCommand struct{ adminFlags }
 
-// Run gives every partition a new lineage.
+// Run gives every partition a new lineage: the random ID of its history, which is part of every ETag and cursor.
 func (c *recoverLineageCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	result, err := cluster.NewLineage(ctx)
 	if err != nil {

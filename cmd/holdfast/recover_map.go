@@ -45,7 +45,7 @@ func (c *recoverMapCommand) Run(ctx context.Context, t *terminal, cluster *admin
 		}
 	}
 
-	// The revision makes the coordinators reject the request if another node has reported since.
+	// The revision makes the coordinators reject the request if another node has reported since the preview.
 	done, err := cluster.RecoverMap(ctx, c.Lost, preview.ReportsRevision)
 	if err != nil {
 		return err
@@ -58,7 +58,7 @@ func checkReports(p *adminjson.MapRecovery) error {
 	if len(p.Missing) > 0 {
 		return exitErrorf(exitPrecondition, "nodes have not reported yet: %s; if they are running, retry shortly. "+
 			"Otherwise start them, or name each node with --lost whose disk is permanently lost "+
-			"or whose certificate is revoked", sortedNodes(p.Missing))
+			"or whose certificate is revoked", nodesText(p.Missing))
 	}
 
 	if len(p.UnapprovedNodes) > 0 {
@@ -66,7 +66,7 @@ func checkReports(p *adminjson.MapRecovery) error {
 			"nodes have the only replica of a partition and moved to another address: %s. "+
 				"If the process at the old address is permanently stopped, "+
 				"and the data directory is the original and not a copy: holdfast recover node. "+
-				"Otherwise start the node at its old address, or name it with --lost", sortedNodes(p.UnapprovedNodes))
+				"Otherwise start the node at its old address, or name it with --lost", nodesText(p.UnapprovedNodes))
 	}
 	return nil
 }
@@ -78,17 +78,17 @@ func (c *recoverMapCommand) printRecovered(t *terminal, done *adminjson.MapRecov
 // printMapRecovery prints the effects of a recovery.
 func printMapRecovery(w io.Writer, p *adminjson.MapRecovery) {
 	fmt.Fprintf(w, "The coordinators have an old partition map, version %d.\n", p.Version)
-	line := func(title string, ids []partition.NodeID) {
+	printNodes := func(title string, ids []partition.NodeID) {
 		if len(ids) > 0 {
-			fmt.Fprintf(w, "%-30s %s\n", title, sortedNodes(ids))
+			fmt.Fprintf(w, "%-30s %s\n", title, nodesText(ids))
 		}
 	}
-	line("Nodes that reported:", p.Reported)
-	line("Nodes that did not report:", p.Missing)
-	line("Nodes that need approval:", p.UnapprovedNodes)
-	line("Nodes newer than the map:", p.Waiting)
-	line("Nodes declared lost:", p.Lost)
-	line("Users and tokens are those of:", p.RBACPolicyFrom)
+	printNodes("Nodes that reported:", p.Reported)
+	printNodes("Nodes that did not report:", p.Missing)
+	printNodes("Nodes that need approval:", p.UnapprovedNodes)
+	printNodes("Nodes newer than the map:", p.Waiting)
+	printNodes("Nodes declared lost:", p.Lost)
+	printNodes("Users and tokens are those of:", p.RBACPolicyFrom)
 
 	fmt.Fprintf(w, "The cluster continues with replication factor %d and min-in-sync %s.\n",
 		p.Settings.ReplicationFactor, minInSyncText(p.Settings))
@@ -98,7 +98,7 @@ func printMapRecovery(w io.Writer, p *adminjson.MapRecovery) {
 	losses := 0
 	for _, changed := range p.Partitions {
 		primary := cmp.Or(changed.Primary, "none")
-		inSync := cmp.Or(sortedNodes(changed.Replicas), "none")
+		inSync := cmp.Or(nodesText(changed.Replicas), "none")
 		fmt.Fprintf(w, "  %v: epoch %d in the map, %d on the nodes; new primary %s, in sync %s\n",
 			changed.ID, changed.Epoch, changed.Adopted, primary, inSync)
 		if changed.MayLose != "" {

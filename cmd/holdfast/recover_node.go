@@ -53,7 +53,7 @@ func (c *recoverNodeCommand) acceptAll(ctx context.Context, t *terminal, cluster
 	if err != nil {
 		return err
 	}
-	if current.Source == "" {
+	if current.Source == "" { // the status does not come from a coordinator
 		return exitErrorf(exitNotApplied, "no coordinator responds, so nothing was changed; name one with --server")
 	}
 
@@ -66,9 +66,9 @@ func (c *recoverNodeCommand) acceptAll(ctx context.Context, t *terminal, cluster
 		}
 	}
 
-	results := []*adminjson.Result{}
+	results := []*adminjson.Result{} // an empty list must not appear as null in JSON
 	for _, start := range starts {
-		done, err := c.forPart(cluster, string(start.Node)).AcceptStart(ctx, start.Node, start.Store)
+		done, err := c.forStep(cluster, string(start.Node)).AcceptStart(ctx, start.Node, start.Store)
 		if err != nil {
 			return fmt.Errorf("stopped after %s: %w", plural(len(results), "node", "nodes"), err)
 		}

@@ -25,7 +25,9 @@ type recoverPartitionCommand struct {
 const tornTransactionsText = "If writes are lost, half of a transaction across partitions may remain, " +
 	"even in healthy partitions."
 
-// Run brings one waiting partition, or all of them, back into service.
+// Run brings one waiting partition, or all of them, back into service. A partition is waiting if it has no live
+// primary, or if its primary has restarted and needs another replica. A recovery is called unsafe if it may lose
+// acknowledged writes, which requires --allow-data-loss.
 func (c *recoverPartitionCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	hasPartition := c.Partition != ""
 	switch {
@@ -49,7 +51,7 @@ func (c *recoverPartitionCommand) Run(ctx context.Context, t *terminal, cluster 
 
 // forPartition returns the client for recovering one of several partitions, under its own operation ID.
 func (c *recoverPartitionCommand) forPartition(cluster *admin.Client, id partition.ID) *admin.Client {
-	return c.forPart(cluster, strconv.Itoa(int(id)))
+	return c.forStep(cluster, strconv.Itoa(int(id)))
 }
 
 // recoverOne promotes a replica that holds every acknowledged write.
@@ -74,7 +76,7 @@ func (c *recoverPartitionCommand) recoverAll(ctx context.Context, t *terminal, c
 		return err
 	}
 
-	results := []*adminjson.PartitionRecovery{}
+	results := []*adminjson.PartitionRecovery{} // an empty list must not appear as null in JSON
 	reasons := map[partition.ID]string{}
 	for _, p := range waiting {
 		promoted, err := c.forPartition(cluster, p.ID).RecoverPartition(ctx, p.ID, partition.NodeID(c.Node))
@@ -119,7 +121,7 @@ func printRemainingRejections(
 		}
 	}
 	rejections.print(t, "rejected: ")
-	return len(rejections.texts) > 0, nil
+	return !rejections.isEmpty(), nil
 }
 
 // acceptLog completes a recovery and returns its final result. If the promoted replica's node had crashed, the replica
@@ -130,8 +132,8 @@ func (c *recoverPartitionCommand) acceptLog(
 	if !promoted.Unverified {
 		return promoted, nil
 	}
-	part := fmt.Sprintf("%d-log", promoted.Partition)
-	return c.forPart(cluster, part).RecoverPartition(ctx, promoted.Partition, promoted.Node)
+	step := fmt.Sprintf("%d-log", promoted.Partition)
+	return c.forStep(cluster, step).RecoverPartition(ctx, promoted.Partition, promoted.Node)
 }
 
 // recoverOneUnsafely shows the possible data loss, and then promotes the best remaining replica.
@@ -198,6 +200,7 @@ func (c *recoverPartitionCommand) previewAll(
 		preview, err := c.forPartition(cluster, p.ID).PreviewUnsafeRecovery(ctx, p.ID, partition.NodeID(c.Node))
 		switch {
 		case errors.Is(err, admin.ErrRejected):
+			// Without the partition's name, equal reasons can be printed together.
 			reason := strings.TrimPrefix(err.Error(), fmt.Sprintf("recover %v with data loss: ", p.ID))
 			rejections.add(reason, p.ID)
 		case err != nil:
@@ -217,7 +220,7 @@ func (c *recoverPartitionCommand) previewAll(
 		fmt.Fprintln(t.err, tornTransactionsText)
 	}
 	rejections.print(t, "rejected: ")
-	return previews, len(rejections.texts) > 0, nil
+	return previews, !rejections.isEmpty(), nil
 }
 
 // previewText describes what an unsafe recovery would do to a partition.
@@ -249,13 +252,15 @@ func (c *recoverPartitionCommand) printRecoveries(
 
 // partitionGroups groups partitions by their message, so that each message is printed only once.
 type partitionGroups struct {
-	texts      []string
+	texts      []string // the messages, in the order of their first appearance
 	partitions map[string][]partition.ID
 }
 
 func newPartitionGroups() *partitionGroups {
 	return &partitionGroups{partitions: map[string][]partition.ID{}}
 }
+
+func (g *partitionGroups) isEmpty() bool { return len(g.texts) == 0 }
 
 func (g *partitionGroups) add(text string, id partition.ID) {
 	if g.partitions[text] == nil {

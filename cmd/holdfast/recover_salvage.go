@@ -38,7 +38,7 @@ func (c *recoverSalvageCommand) Run(ctx context.Context, t *terminal) (err error
 
 	out := salvageOutput{
 		certain:   exportWriter{out: bufio.NewWriter(t.out)},
-		uncertain: exportWriter{out: bufio.NewWriter(io.Discard)},
+		uncertain: exportWriter{out: bufio.NewWriter(io.Discard)}, // without --uncertain, these are only counted
 		report:    t.err,
 	}
 	if c.Uncertain != "" {
@@ -47,7 +47,7 @@ func (c *recoverSalvageCommand) Run(ctx context.Context, t *terminal) (err error
 			return usageErrorf("--uncertain: want a new file: %w", openErr)
 		}
 		defer func() {
-			// A failed close replaces the result, because an exitCode in it would suppress the message.
+			// A failed close replaces the result. Joined with a silentExit, its message would not be printed.
 			if closeErr := file.Close(); closeErr != nil {
 				err = closeErr
 			}
@@ -72,7 +72,7 @@ func (c *recoverSalvageCommand) printSummary(t *terminal, out *salvageOutput) er
 		fmt.Fprintln(t.err, "The output lacks the uncertain values. To save them, add --uncertain FILE.")
 	}
 	if out.hasWarning {
-		return exitCode(exitDegraded)
+		return silentExit(exitDegraded)
 	}
 	return nil
 }
@@ -120,7 +120,7 @@ func (o *salvageOutput) Item(item salvage.Item) error {
 // Warn implements salvage.Output.
 func (o *salvageOutput) Warn(w salvage.Warning) {
 	o.hasWarning = true
-	if w.Key == "" {
+	if w.Key == "" { // the warning concerns the whole partition
 		fmt.Fprintf(o.report, "%v: %s\n", w.Partition, w.Reason)
 		return
 	}

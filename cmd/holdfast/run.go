@@ -50,9 +50,9 @@ func run(args []string, in io.Reader, out, errOut io.Writer) (code int) {
 // connections to servers without certificates; only tests set it.
 func runCommand(ctx context.Context, t *terminal, transport http.RoundTripper) (code int) {
 	defer func() {
-		// Our Exit function panics, because kong would otherwise carry on after printing the help.
+		// newParser makes kong exit with a panic, because kong would otherwise carry on after printing the help.
 		if r := recover(); r != nil {
-			exited, ok := r.(exitCode)
+			exited, ok := r.(silentExit)
 			if !ok {
 				panic(r)
 			}
@@ -67,7 +67,7 @@ func runCommand(ctx context.Context, t *terminal, transport http.RoundTripper) (
 	}
 
 	err = runParsed(ctx, t, parsed, transport)
-	if err != nil && !errors.As(err, new(exitCode)) { // a bare exitCode means that there is nothing left to print
+	if err != nil && !errors.As(err, new(silentExit)) { // a bare silentExit means that there is nothing left to print
 		stderr := logging.NewWriter(t.err) // a blocked reader must not keep a server from exiting
 		fmt.Fprintf(stderr, "holdfast: %v\n", datadir.Explain(err))
 		stderr.Flush(time.Second)
@@ -134,17 +134,17 @@ func runClientCommand(
 	}
 	defer disconnect()
 
-	keys, err := client.New(cluster.DataConfig())
+	kv, err := client.New(cluster.DataConfig())
 	if err != nil {
 		return usageError(err)
 	}
-	defer keys.Close()
+	defer kv.Close()
 
 	if change, ok := command.(adminCommand); ok {
-		err := parsed.Run(t, keys, cluster.WithOperationID(change.operationID()))
+		err := parsed.Run(t, kv, cluster.WithOperationID(change.operationID()))
 		return chosen.explain(withRetryHint(err, change.operationID()))
 	}
-	return chosen.explain(parsed.Run(t, keys, cluster))
+	return chosen.explain(parsed.Run(t, kv, cluster))
 }
 
 // An offlineCommand is a clientCommand with a mode in which it contacts no server. In that mode, the user need not
@@ -156,12 +156,14 @@ func isOffline(command any) bool {
 	return ok && c.isOffline()
 }
 
+// newParser returns a parser that fills line. Instead of exiting the process, it panics with a silentExit, which
+// runCommand recovers.
 func newParser(line *commandLine, out, errOut io.Writer, options ...kong.Option) *kong.Kong {
 	return kong.Must(line, append(options,
 		kong.Name("holdfast"),
 		kong.Description("A distributed key-value store. Every node serves every request."),
 		kong.Writers(out, errOut),
-		kong.Exit(func(code int) { panic(exitCode(code)) }),
+		kong.Exit(func(code int) { panic(silentExit(code)) }),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true}),
 		kong.Help(printHelp),
 		kong.ValueFormatter(describeValue),

@@ -58,8 +58,10 @@ func (f addressFlags) validateAddresses(httpAddr, peerAddr string) error {
 		checkAboveZero("http-idle-timeout", f.HTTPIdleTimeout))
 }
 
+// validateAddressPair checks a listen address together with its advertised address, which may be empty. Whichever of
+// the two other processes will use must name a specific host.
 func validateAddressPair(listenFlag, listen, advertiseFlag, advertise string) error {
-	host, err := splitAddress(listen)
+	host, err := parseHost(listen)
 	if err != nil {
 		return fmt.Errorf("--%s: %w", listenFlag, err)
 	}
@@ -72,7 +74,7 @@ func validateAddressPair(listenFlag, listen, advertiseFlag, advertise string) er
 		return nil
 	}
 
-	if host, err = splitAddress(advertise); err != nil {
+	if host, err = parseHost(advertise); err != nil {
 		return fmt.Errorf("--%s: %w", advertiseFlag, err)
 	}
 	if isUnspecified(host) {
@@ -82,8 +84,8 @@ func validateAddressPair(listenFlag, listen, advertiseFlag, advertise string) er
 	return nil
 }
 
-// splitAddress returns the host of HOST:PORT.
-func splitAddress(address string) (host string, err error) {
+// parseHost returns the host of HOST:PORT.
+func parseHost(address string) (host string, err error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return "", fmt.Errorf("%q: want HOST:PORT", address)
@@ -109,7 +111,7 @@ func checkAboveZero[T int | time.Duration](flag string, value T) error {
 	return nil
 }
 
-// originFlags let web pages access keys. They are shared by holdfast node and holdfast dev.
+// originFlags let web pages access keys. They are shared by "holdfast node" and "holdfast dev".
 type originFlags struct {
 	AllowedOrigins []string `placeholder:"ORIGIN" limit:"no wildcards" help:"Origins whose web pages may read, write and watch keys, such as http://localhost:5173. By default, none may."`
 }
@@ -162,7 +164,7 @@ func (f securityFlags) openCertificates(
 	var hosts []string
 	for _, address := range advertised {
 		// Invalid addresses are left for Config.Validate to report.
-		if host, err := splitAddress(address); err == nil && !isUnspecified(host) {
+		if host, err := parseHost(address); err == nil && !isUnspecified(host) {
 			hosts = append(hosts, host)
 		}
 	}
@@ -209,9 +211,10 @@ type logFlags struct {
 	LogFormat string     `placeholder:"FORMAT" default:"text" enum:"text,json" help:"Format of the log."`
 }
 
-// openLog opens the server's log. From then on, the server survives the loss of its terminal or of the log's reader.
-// SIGHUP parses the configuration again to reload the log level, which flags extracts from the result.
-func (f logFlags) openLog(t *terminal, flags func(*commandLine) logFlags) (log *slog.Logger, closeLog func()) {
+// openLog opens the server's log, and keeps SIGPIPE and SIGHUP from killing the process, so that the server survives
+// the loss of the log's reader or of its terminal. SIGHUP instead parses the configuration again to reload the log
+// level. flagsOf picks this server's flags from the parsed configuration.
+func (f logFlags) openLog(t *terminal, flagsOf func(*commandLine) logFlags) (log *slog.Logger, closeLog func()) {
 	signal.Ignore(syscall.SIGPIPE)
 	logger := logging.New(t.err, f.LogLevel, f.LogFormat == "json")
 	for _, err := range t.ignoredFlags {
@@ -224,8 +227,9 @@ func (f logFlags) openLog(t *terminal, flags func(*commandLine) logFlags) (log *
 			logger.Error("cannot reload the log level; keeping the current one", "err", err)
 			return
 		}
-		logger.Level.Set(flags(line).LogLevel)
-		logger.Info("log level reloaded", "log_level", flags(line).LogLevel)
+		level := flagsOf(line).LogLevel
+		logger.Level.Set(level)
+		logger.Info("log level reloaded", "log_level", level)
 	})
 
 	return logger.Logger, func() {
@@ -247,7 +251,7 @@ func onHangup(reload func()) (stop func()) {
 	}()
 
 	return func() {
-		signal.Stop(hangups)
+		signal.Stop(hangups) // after Stop, nothing sends on the channel, so it can be closed
 		close(hangups)
 		<-done
 	}

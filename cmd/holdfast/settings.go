@@ -48,6 +48,7 @@ func (c *settingsListCommand) Run(ctx context.Context, t *terminal, cluster *adm
 	return nil
 }
 
+// minInSyncText formats min-in-sync, the number of replicas that must store a write before it is acknowledged.
 func minInSyncText(s partition.Settings) string {
 	if s.FixedMinInSync {
 		return fmt.Sprintf("%d (set by hand)", s.MinInSync)
@@ -156,17 +157,19 @@ func (c *settingsSetCommand) wait(
 		s, err := cluster.Settings(ctx)
 		switch {
 		case err != nil:
+			// Tolerate failed requests for as long as --timeout.
 			if time.Since(respondedAt) > c.Timeout {
 				return nil, c.waitError(err)
 			}
 		case s.Version < version:
 			// This coordinator is lagging, so try again.
-		case !isInEffect(change, s.Settings):
+		case !isIncluded(change, s.Settings):
 			return nil, fmt.Errorf("%s has a different value now, because %w", c.Name, admin.ErrSuperseded)
 		default:
 			respondedAt = time.Now()
 
-			// The primaries must adopt the first map in which all partitions comply, so stop advancing there.
+			// From here on, version is the map version that the primaries must adopt. It follows the newest map
+			// until all partitions comply, and then stays at the first map in which they do.
 			if !allComply {
 				version = s.Version
 			}
@@ -188,23 +191,24 @@ func (c *settingsSetCommand) wait(
 	}
 }
 
+// waitError explains that only the wait has failed, and not the change.
 func (c *settingsSetCommand) waitError(err error) error {
 	return exitErrorf(exitOutcomeUnknown,
 		"%s is set, but may not be in effect yet: %w; to follow the change: holdfast settings", c.Name, err)
 }
 
-// progressInterval is the minimum time between two progress lines.
-const progressInterval = 2 * time.Second
+// settingsProgressInterval is the minimum time between two progress lines.
+const settingsProgressInterval = 2 * time.Second
 
 // settingsProgress prints what a change is still waiting for, without repeating itself.
 type settingsProgress struct {
 	out     io.Writer
-	shown   string
+	shown   string // the last text that was printed, or "" before the first
 	shownAt time.Time
 }
 
 func (p *settingsProgress) show(left string) {
-	if left == p.shown || time.Since(p.shownAt) < progressInterval {
+	if left == p.shown || time.Since(p.shownAt) < settingsProgressInterval {
 		return
 	}
 
@@ -217,8 +221,8 @@ func (p *settingsProgress) show(left string) {
 	p.shownAt = time.Now()
 }
 
-// isInEffect reports whether the settings already include a change, so that applying it again would alter nothing.
-func isInEffect(change partition.SettingsChange, s partition.Settings) bool {
+// isIncluded reports whether the settings already include a change, so that applying it again would alter nothing.
+func isIncluded(change partition.SettingsChange, s partition.Settings) bool {
 	again, _ := change.ApplyTo(s) // if the result is invalid, it also differs from s
 	return again == s
 }

@@ -34,7 +34,7 @@ func (c *statusCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cli
 	}
 
 	if s.IsDegraded() {
-		return exitCode(exitDegraded)
+		return silentExit(exitDegraded)
 	}
 	return nil
 }
@@ -51,7 +51,7 @@ func printStatus(w io.Writer, s *status.Status) {
 	title := "Nodes"
 	for i := range s.Nodes {
 		fmt.Fprintf(w, "%-12s  %s\n", title, nodeState(&s.Nodes[i]))
-		title = ""
+		title = "" // only the first node's line carries the title
 	}
 	if clusterExists {
 		fmt.Fprintf(w, "Partitions    %d with %s each; a write needs %d in sync\n", s.Served.Partitions,
@@ -75,15 +75,16 @@ var severityNames = map[status.Severity]string{
 	status.Info:     "Note",
 }
 
+// printFinding prints a failure, a bad setting or a note, with advice on what to do about it.
 func printFinding(w io.Writer, f *status.Finding) {
-	fmt.Fprintf(w, "\n%s: %s\n", severityNames[f.Severity], keyText(f.Title))
+	fmt.Fprintf(w, "\n%s: %s\n", severityNames[f.Severity], safeText(f.Title))
 	if !f.Since.IsZero() {
 		fmt.Fprintf(w, "  Since: %s\n", f.Since.Local().Format("2006-01-02 15:04:05 MST"))
 	}
 
 	printLine := func(label, text string) {
 		if text != "" {
-			fmt.Fprintf(w, "  %s%s\n", label, keyText(strings.ReplaceAll(text, "\n", "; ")))
+			fmt.Fprintf(w, "  %s%s\n", label, safeText(strings.ReplaceAll(text, "\n", "; ")))
 		}
 	}
 	printLine("", f.Detail)
@@ -93,6 +94,7 @@ func printFinding(w io.Writer, f *status.Finding) {
 	printLine("Runbook: ", f.Runbook)
 }
 
+// coordinatorStates lists the coordinators on one line, as in "c1 (leader), c2, c3".
 func coordinatorStates(c *mapjson.Cluster) string {
 	var states []string
 	for _, member := range c.Coordinators {
@@ -108,6 +110,7 @@ func coordinatorStates(c *mapjson.Cluster) string {
 	return strings.Join(states, ", ")
 }
 
+// nodeState describes a node and its replicas on one line.
 func nodeState(n *status.Node) string {
 	text := fmt.Sprintf("%s is %s", n.ID, n.State) // the reason appears among the findings
 	if n.Membership != partition.Active {

@@ -23,11 +23,11 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// defaultServer is the default of --server, and the address at which holdfast dev listens.
+// defaultServer is the default of --server, and the address at which "holdfast dev" listens.
 const defaultServer = "127.0.0.1:7070"
 
-// showLog is the command that shows why a machine's server is not running.
-const showLog = "journalctl -u 'holdfast-*' -n 20"
+// journalctlLine is the command that shows why a machine's server is not running.
+const journalctlLine = "journalctl -u 'holdfast-*' -n 20"
 
 // A target is a cluster that the command found on its own, and that supplies the defaults of --server and
 // --certs-dir. The zero value leaves both flags alone.
@@ -51,17 +51,19 @@ func userConfigDir() string {
 	return filepath.Join(base, "holdfast")
 }
 
-// source is the origin of a flag's value. A higher source overrides a lower one.
-type source int
+// flagSource is the origin of a flag's value. A higher source overrides a lower one.
+type flagSource int
 
 const (
-	fromDefault source = iota
+	fromDefault flagSource = iota
 	fromFile
 	fromEnvironment
 	fromCommandLine
 )
 
-func sourceOf(parsed *kong.Context, flag *kong.Flag) source {
+// sourceOf returns where a flag's value comes from. kong's path lists the flags of both the command line and the
+// configuration file, and marks the latter as resolved.
+func sourceOf(parsed *kong.Context, flag *kong.Flag) flagSource {
 	i := slices.IndexFunc(parsed.Path, func(p *kong.Path) bool { return p.Flag == flag })
 	switch {
 	case i >= 0 && !parsed.Path[i].Resolved:
@@ -114,7 +116,7 @@ func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f crede
 	}
 	switch {
 	case hasServer:
-		chosen.hint = ""
+		chosen.hint = "" // the advice concerns the cluster's own addresses, which --server replaces
 	case len(chosen.servers) == 0:
 		chosen.hint = "No server is running at " + defaultServer + ", the default. " +
 			"Specify one with --server, choose an installed cluster with --cluster, or start holdfast dev."
@@ -127,6 +129,7 @@ func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f crede
 	return chosen, nil
 }
 
+// clusterNames lists the clusters that the user has created or installed with "holdfast bundle".
 func (t *terminal) clusterNames() []string {
 	if t.configDir == "" {
 		return nil
@@ -169,15 +172,16 @@ func (t *terminal) namedTarget(name string) (target, error) {
 }
 
 // targetWithServer returns the cluster that the servers belong to, provided that exactly one matches. Loopback
-// addresses never match, because they may belong to holdfast dev.
+// addresses never match, because they may belong to "holdfast dev".
 func (t *terminal) targetWithServer(servers []string) target {
 	hosts := hostsOf(servers)
-	isPlain := slices.ContainsFunc(servers, func(server string) bool { return strings.HasPrefix(server, "http://") })
+	lacksTLS := slices.ContainsFunc(servers, func(server string) bool { return strings.HasPrefix(server, "http://") })
 	isLoopback := slices.Contains(hosts, "127.0.0.1") || slices.Contains(hosts, "localhost")
-	if len(hosts) == 0 || isPlain || isLoopback {
+	if len(hosts) == 0 || lacksTLS || isLoopback {
 		return target{}
 	}
 
+	// The user has not named a cluster, so one that cannot be loaded simply does not match.
 	var found []target
 	for _, name := range t.clusterNames() {
 		if c, err := t.namedTarget(name); err == nil && c.hasHosts(hosts) {
@@ -209,8 +213,8 @@ func hostsOf(servers []string) (hosts []string) {
 
 // onlyTarget returns the user's only cluster, or else the servers of this machine.
 func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
-	// An error is returned last, because an installed cluster makes that of the machine irrelevant, and because an
-	// ambiguity takes precedence.
+	// err is deliberately returned only at the end. If the user has installed a cluster, the result of loading that
+	// cluster replaces err. If the choice is ambiguous, the ambiguity is reported instead.
 	own, err := t.machineTarget()
 	chosen := own
 	ambiguity := "a command without flags may mean this machine's servers, or another one at " + defaultServer +
@@ -233,9 +237,9 @@ func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
 			"choose one with --cluster or HOLDFAST_CLUSTER", strings.Join(names, ", "))
 	}
 
-	// A command that is meant for holdfast dev must not change a production cluster.
-	isDefaultKnown := chosen.listensAtDefault || own.listensAtDefault
-	if len(chosen.servers) > 0 && !isDefaultKnown && t.acceptsConnections(ctx, defaultServer) {
+	// A command that is meant for "holdfast dev" must not change a production cluster.
+	ownsDefault := chosen.listensAtDefault || own.listensAtDefault
+	if len(chosen.servers) > 0 && !ownsDefault && t.acceptsConnections(ctx, defaultServer) {
 		return target{}, errors.New(ambiguity)
 	}
 	return chosen, err
@@ -267,7 +271,7 @@ func (t *terminal) machineTarget() (target, error) {
 	}
 	own := targetOfConfig(config)
 	if own.identity.Dir == "" {
-		return own, nil
+		return own, nil // the servers run without TLS, so there are no certificates to check
 	}
 
 	switch _, err := os.Stat(filepath.Join(own.identity.Dir, certs.CAFile)); {
@@ -291,7 +295,7 @@ func readMachineConfig(path string) (bundle.Config, error) {
 // targetOfConfig returns the servers in a machine's configuration. Commands present the certificate of the first
 // server, which grants them the viewer role.
 func targetOfConfig(config bundle.Config) target {
-	own := target{hint: "This machine's servers are not running. To see why, run: " + showLog}
+	own := target{hint: "This machine's servers are not running. To see why, run: " + journalctlLine}
 	if config.Node != nil {
 		own.addServer(config.Node, certs.Node, bundle.NodePort)
 		own.nodes = 1
@@ -348,7 +352,7 @@ func (c *target) explain(err error) error {
 		hint = "On a server, this command requires a token with sufficient permissions in --token-file. " +
 			"Alternatively, run it on the administrator's computer."
 	case actsAsServer && status == http.StatusServiceUnavailable:
-		hint = "To see what this machine's servers are waiting for, run: " + showLog
+		hint = "To see what this machine's servers are waiting for, run: " + journalctlLine
 	}
 
 	if hint == "" {

@@ -69,6 +69,7 @@ func (t *terminal) openInput(file string) (io.ReadCloser, error) {
 // readValue reads a value from standard input. It stops reading once the value exceeds the size limit.
 func (t *terminal) readValue(ctx context.Context) ([]byte, error) {
 	maxSize := dataplane.Limits{}.WithDefaults().MaxValueBytes
+	// One extra byte tells a value that is too large from one that is exactly at the limit.
 	value, err := readInterruptibly(ctx, func() ([]byte, error) { return io.ReadAll(io.LimitReader(t.in, maxSize+1)) })
 	if err != nil {
 		return nil, exitErrorf(exitNotApplied, "read standard input: %w; nothing was changed", err)

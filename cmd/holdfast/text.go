@@ -24,13 +24,13 @@ func plural(n int, one, many string) string {
 	return strconv.Itoa(n) + " " + english.PluralWord(n, one, many)
 }
 
-// nodeList formats nodes for a table cell.
-func nodeList(nodes []partition.NodeID) string {
+// nodesCell formats nodes for a table cell.
+func nodesCell(nodes []partition.NodeID) string {
 	return cmp.Or(strings.Join(sortedNames(nodes), " "), "-")
 }
 
-// sortedNodes formats nodes for use in a sentence.
-func sortedNodes[Name ~string](nodes []Name) string { return strings.Join(sortedNames(nodes), ", ") }
+// nodesText formats nodes for use in a sentence.
+func nodesText[Name ~string](nodes []Name) string { return strings.Join(sortedNames(nodes), ", ") }
 
 // sortedNames returns names in natural order: n2 comes before n10.
 func sortedNames[Name ~string](names []Name) []string {
@@ -47,13 +47,13 @@ func sortedNames[Name ~string](names []Name) []string {
 func pairList(pairs map[string]string) string {
 	var out []string
 	for _, key := range slices.Sorted(maps.Keys(pairs)) {
-		out = append(out, pairWord(key)+"="+pairWord(pairs[key]))
+		out = append(out, quoteWord(key)+"="+quoteWord(pairs[key]))
 	}
 	return strings.Join(out, " ")
 }
 
-// pairWord quotes text unless it is a single printable word.
-func pairWord(text string) string {
+// quoteWord quotes text unless it is a single printable word.
+func quoteWord(text string) string {
 	needsQuotes := func(r rune) bool {
 		isDelimiter := r == ' ' || r == '"'
 		return isDelimiter || r == utf8.RuneError || !strconv.IsPrint(r)
@@ -64,26 +64,26 @@ func pairWord(text string) string {
 	return text
 }
 
-// keyText formats a key for a line of output, quoting it if it contains control characters. Other clients choose the
-// keys, and could otherwise forge additional lines or send escape sequences to the terminal.
-func keyText(key string) string {
-	if strings.ContainsFunc(key, unicode.IsControl) {
-		return strconv.Quote(key)
+// safeText quotes a key or other untrusted text if it contains control characters. Whoever chose the text
+// could otherwise forge additional lines of output, or send escape sequences to the terminal.
+func safeText(text string) string {
+	if strings.ContainsFunc(text, unicode.IsControl) {
+		return strconv.Quote(text)
 	}
-	return key
+	return text
 }
 
-// maxListed is how many partitions a sentence lists.
-const maxListed = 8
+// maxListedPartitions is how many partitions a sentence lists.
+const maxListedPartitions = 8
 
 // partitionList names the first few partitions and counts the rest.
 func partitionList(ids []partition.ID) string {
 	var names []string
-	for _, id := range ids[:min(len(ids), maxListed)] {
+	for _, id := range ids[:min(len(ids), maxListedPartitions)] {
 		names = append(names, id.String())
 	}
 	text := strings.Join(names, ", ")
-	if more := len(ids) - maxListed; more > 0 {
+	if more := len(ids) - maxListedPartitions; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
 	return text
@@ -111,7 +111,7 @@ func explainRoute(r client.ResponseInfo, wrote bool) string {
 	}
 
 	parts := []string{received}
-	route, _ := r.ParseRoute()
+	route, _ := r.ParseRoute() // without a route, only the receiving node is named
 	if route.ServedBy != "" && route.ServedBy != r.Node {
 		server = route.ServedBy
 		parts = append(parts, "forwarded to "+server+", the primary")

@@ -25,7 +25,7 @@ type tokenCreateCommand struct {
 // Run creates a token and prints it.
 func (c *tokenCreateCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	token, err := cluster.CreateToken(ctx, c.Role, c.TTL)
-	if exitCodeOf(err) == exitOutcomeUnknown { // a retry cannot settle this, because it would create another token
+	if exitCodeOf(err) == exitOutcomeUnknown { // a retry would not reveal the outcome, but create another token
 		return exitErrorf(exitOutcomeUnknown, "outcome unknown: token %s may have been created. "+
 			"Its secret is lost: revoke it if holdfast token list shows it, and create another", token.ID)
 	}

@@ -65,12 +65,13 @@ func (c *txnCommand) Run(ctx context.Context, t *terminal, kv *client.Client) er
 		return fmt.Errorf("response of the node: %w", err)
 	}
 	if !result.Succeeded {
-		return exitCode(exitPrecondition)
+		return silentExit(exitPrecondition)
 	}
 	return nil
 }
 
-// explainTransaction is explainRoute for a transaction.
+// explainTransaction is explainRoute for a transaction. If the transaction spans partitions, the receiving node drives
+// its two-phase commit, and the partition that decides whether it commits is called its home.
 func explainTransaction(r client.ResponseInfo) string {
 	route, _ := r.ParseRoute()
 	took := milliseconds(r.Duration)

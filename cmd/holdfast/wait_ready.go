@@ -33,6 +33,7 @@ type serverState struct {
 	next  string // what the user may do when all servers have reached the state
 }
 
+// serverStates maps the values of --for to their states.
 var serverStates = map[string]serverState{
 	"sync":    {admin.InSync, "in sync", "In sync: the next node may be stopped."},
 	"ready":   {admin.Ready, "ready", "Ready: requests may be sent."},

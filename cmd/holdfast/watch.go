@@ -95,7 +95,7 @@ func (c *watchCommand) events(ctx context.Context, kv *client.Client) iter.Seq2[
 // print writes an event. It flushes changes immediately, but buffers the initial listing.
 func (c *watchCommand) print(t *terminal, out *bufio.Writer, e *client.Event) error {
 	if e.Kind == client.EventBookmark {
-		return nil
+		return nil // a bookmark only advances the position from which the watch resumes
 	}
 
 	var err error
@@ -114,6 +114,7 @@ func (c *watchCommand) print(t *terminal, out *bufio.Writer, e *client.Event) er
 	return out.Flush()
 }
 
+// printText prints a change to out. Notices about the watch itself go to standard error.
 func (c *watchCommand) printText(t *terminal, out *bufio.Writer, e *client.Event) error {
 	change := e.Kind.String()
 	switch {
@@ -129,7 +130,7 @@ func (c *watchCommand) printText(t *terminal, out *bufio.Writer, e *client.Event
 		change = "expire"
 	}
 
-	line := fmt.Sprintf("%-7s %s", change, keyText(e.Key))
+	line := fmt.Sprintf("%-7s %s", change, safeText(e.Key))
 	if c.Values && e.Value != nil {
 		line += "\t" + string(e.Value)
 	}
@@ -137,15 +138,16 @@ func (c *watchCommand) printText(t *terminal, out *bufio.Writer, e *client.Event
 	return err
 }
 
+// newWatchedEvent converts an event to its JSON output.
 func newWatchedEvent(e *client.Event, withValue bool) watchedEvent {
 	out := watchedEvent{Type: e.Kind.String(), Created: e.Created, Refreshed: e.Refreshed}
 	if e.Kind == client.EventSynced || e.Kind == client.EventResync {
-		return out
+		return out // these events concern the whole watch, and have no key
 	}
 
 	item := newListedItem(&e.Item, withValue && e.Value != nil)
 	out.Key = &item.Key
-	if e.Kind != client.EventItem {
+	if e.Kind != client.EventItem { // only a change has a position in a log, unlike a key of the initial listing
 		out.Partition = &e.Partition
 		out.Sequence = e.Sequence
 	}
