@@ -1,8 +1,9 @@
-// Package bundle implements holdfast bundle, which sets up a secure cluster. Create writes one bundle per machine, or
-// the secrets for Kubernetes, and one bundle for the administrator. Bundle.Install unpacks a bundle at its destination.
+// Package bundle implements "holdfast bundle", which sets up a secure cluster. A bundle is a file with certificates and
+// a configuration. Create writes one bundle per machine, or the secrets for Kubernetes, and one bundle for the
+// administrator. Bundle.Install unpacks a bundle at its destination.
 //
-// A bundle never contains the CA's key. Nor does it contain a bootstrap permit, because it may be installed again after
-// its machine has lost its disks. The package neither starts servers nor uses the network.
+// A bundle never contains the CA's key. Nor does it permit a coordinator to bootstrap a new cluster, because it may be
+// installed again after its machine has lost its disks. The package neither starts servers nor uses the network.
 package bundle
 
 import (
@@ -52,8 +53,8 @@ const (
 	redisPort           = "6379"
 )
 
-// groupSize is the number of coordinators, provided that there are enough machines.
-const groupSize = 3
+// coordinatorCount is the number of coordinators, provided that there are enough machines.
+const coordinatorCount = 3
 
 // Addresses combines each server's host with a port.
 func Addresses(servers []Server, port string) (addresses []string) {
@@ -88,6 +89,7 @@ func Load(dir string) (*Cluster, error) {
 	return c, nil
 }
 
+// decodeCluster decodes and validates the content of a ClusterFile.
 func decodeCluster(text []byte) (*Cluster, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
@@ -220,8 +222,8 @@ func (c *Cluster) placeCoordinators() {
 		}
 	}
 
-	size := groupSize
-	if len(c.Nodes) < groupSize {
+	size := coordinatorCount
+	if len(c.Nodes) < coordinatorCount {
 		size = 1
 	}
 	for _, n := range slices.Concat(firstInZone, others)[:size] {

@@ -16,13 +16,14 @@ const (
 	DataDir    = "/var/lib/holdfast"
 )
 
-// Config is the part of a machine's ConfigFile that identifies its servers.
+// Config is the part of a machine's ConfigFile that identifies its servers. A field is nil if the machine does not run
+// that server.
 type Config struct {
 	Coordinator *ServerConfig `yaml:"coordinator,omitempty"`
 	Node        *ServerConfig `yaml:"node,omitempty"`
 }
 
-// ServerConfig holds the flags of holdfast node or holdfast coordinator.
+// ServerConfig holds the flags of "holdfast node" or "holdfast coordinator".
 type ServerConfig struct {
 	ID                string `yaml:"id"`
 	ClusterName       string `yaml:"cluster-name"`
@@ -77,12 +78,15 @@ func (c *Cluster) configOf(node Server) Config {
 	if c.Partitions != 0 {
 		config.Coordinator.Other["partitions"] = c.Partitions
 	}
-	if len(c.Nodes) < groupSize { // the default of three replicas would not fit
+
+	const defaultReplicas = 3
+	if len(c.Nodes) < defaultReplicas { // the default replication factor would not fit
 		config.Coordinator.Other["replication-factor"] = len(c.Nodes)
 	}
 	return config
 }
 
+// serverConfig returns the flags that nodes and coordinators have in common. role names the server's subdirectories.
 func (c *Cluster) serverConfig(role string, s Server, httpPort, peerPort string) *ServerConfig {
 	host := listenHost(s)
 	config := &ServerConfig{

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Request describes the bundles to create. Errors refer to its fields by the flags of holdfast bundle create.
+// Request describes the bundles to create. Errors refer to its fields by the flags of "holdfast bundle create".
 type Request struct {
 	Name      string
 	ConfigDir string // the parent of the cluster's directory, which is named after the cluster
@@ -50,13 +50,13 @@ type Written struct {
 // creation collects the files of a request in memory, so that nothing is written unless every step succeeds.
 type creation struct {
 	Request
-	dir     string
+	dir     string // the cluster's directory within ConfigDir
 	cluster *Cluster
-	isNew   bool
+	isNew   bool // dir contained no ClusterFile, so this request creates the cluster
 	ca      *ca.CA
-	trusted []byte // the content of ca.crt, which lists two CAs during a rotation
-	files   []file
-	written []Written
+	trusted []byte    // the content of ca.crt, which lists two CAs during a rotation
+	files   []file    // everything to write, both to dir and to Out
+	written []Written // the result of Create, which describes only the files in Out
 }
 
 // Create writes the bundles for a new cluster, for additional machines, or for renewed certificates. The only file
@@ -107,7 +107,7 @@ func (r Request) validate() error {
 	return errors.Join(errs...)
 }
 
-// openCluster loads the description of an existing cluster, or starts that of a new one.
+// openCluster sets c.cluster to the stored description of the cluster or, for a new cluster, to one without servers.
 func (c *creation) openCluster() (err error) {
 	if !c.isNew {
 		if c.Partitions != 0 {
@@ -129,7 +129,7 @@ func (c *creation) openCluster() (err error) {
 	return nil
 }
 
-// openCA sets c.ca and c.trusted.
+// openCA finds or generates the CA that signs the certificates, and sets c.ca and c.trusted.
 func (c *creation) openCA() error {
 	switch {
 	case !c.isNew:
@@ -269,6 +269,7 @@ func (c *creation) nodesToRenew(machines []Server) ([]Server, error) {
 	return nodes, nil
 }
 
+// addMachine adds the bundle of a node's machine, which also covers the coordinator there, if any.
 func (c *creation) addMachine(node Server) error {
 	config := c.cluster.configOf(node)
 	content := archive{ConfigFile: config.encode()}

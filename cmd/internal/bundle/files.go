@@ -54,8 +54,10 @@ func exists(path string) bool {
 // undoLog collects the functions that revert the changes made so far.
 type undoLog []func() error
 
-func (u *undoLog) created(path string) { *u = append(*u, func() error { return os.Remove(path) }) }
+// addCreated records a new file or directory, which a rollback removes.
+func (u *undoLog) addCreated(path string) { *u = append(*u, func() error { return os.Remove(path) }) }
 
+// run reverts the changes in reverse order, so that each directory is empty when it is removed.
 func (u *undoLog) run() error {
 	var errs []error
 	for _, revert := range slices.Backward(*u) {
@@ -64,6 +66,7 @@ func (u *undoLog) run() error {
 	return errors.Join(errs...)
 }
 
+// write creates or replaces the file, and records in undo how to revert that.
 func (f file) write(undo *undoLog) error {
 	if err := f.makeDir(filepath.Dir(f.path), undo); err != nil {
 		return err
@@ -85,7 +88,7 @@ func (f file) write(undo *undoLog) error {
 	if err != nil {
 		return err
 	}
-	undo.created(f.path)
+	undo.addCreated(f.path)
 	return errors.Join(empty.Close(), f.writeAtomically())
 }
 
@@ -157,7 +160,7 @@ func (f file) makeDir(dir string, undo *undoLog) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	undo.created(dir)
+	undo.addCreated(dir)
 
 	if f.isPublic {
 		if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // the servers must enter it, whatever the umask

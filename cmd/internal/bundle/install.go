@@ -63,6 +63,7 @@ func Read(r io.Reader) (*Bundle, error) {
 	return b, nil
 }
 
+// readMachine fills in the fields of a machine's bundle from its ConfigFile.
 func (b *Bundle) readMachine() (err error) {
 	if b.Config, err = DecodeConfig(b.files[ConfigFile]); err != nil {
 		return fmt.Errorf("%s: %w", ConfigFile, err)
@@ -80,6 +81,7 @@ func (b *Bundle) readMachine() (err error) {
 	return nil
 }
 
+// readAdmin fills in the fields of the administrator's bundle from its ClusterFile.
 func (b *Bundle) readAdmin() error {
 	c, err := decodeCluster(b.files[ClusterFile])
 	if err != nil {
@@ -109,7 +111,7 @@ func (b *Bundle) verify(h holder, trusted []byte) error {
 	}
 
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(trusted)
+	roots.AppendCertsFromPEM(trusted) // if trusted contains no certificate, Verify fails
 	options := x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 	_, err = pair.Leaf.Verify(options)
 	return err
@@ -135,7 +137,7 @@ func (b *Bundle) Install(dir string, owners Owners) error {
 	settings := file{
 		path:     filepath.Join(dir, b.settingsFile),
 		content:  b.files[b.settingsFile],
-		isPublic: b.settingsFile == ConfigFile,
+		isPublic: b.settingsFile == ConfigFile, // both servers read it, and they run as different users
 	}
 
 	var missing []file

@@ -21,6 +21,7 @@ type Kubernetes struct {
 // maxPods keeps a mistyped number from filling the memory with certificates.
 const maxPods = 1000
 
+// namespaceName matches the names that Kubernetes accepts for a namespace.
 var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 
 // addSecrets adds a manifest with one secret for each new pod or, in a renewal, for every pod.
@@ -37,13 +38,15 @@ func (c *creation) addSecrets() error {
 	if c.Pods != 0 {
 		k.Nodes = c.Pods
 	} else if k.Nodes == 0 {
-		k.Nodes = groupSize // by default, there are as many nodes as coordinators
+		k.Nodes = coordinatorCount // by default, there are as many nodes as coordinators
 	}
 
+	// A new cluster and a renewal require all secrets. Otherwise, only the added nodes get one.
 	var owners []certs.Identity
 	if c.isNew || c.Renew {
 		firstNode = 0
-		owners = append(pods(certs.Coordinator, 0, groupSize), certs.Identity{Role: certs.Client, Name: adminName})
+		admin := certs.Identity{Role: certs.Client, Name: adminName}
+		owners = append(pods(certs.Coordinator, 0, coordinatorCount), admin)
 	}
 	owners = append(owners, pods(certs.Node, firstNode, k.Nodes)...)
 	if len(owners) == 0 {
@@ -110,6 +113,7 @@ func (c *creation) secret(owner certs.Identity) (map[string]any, error) {
 	k := c.cluster.Kubernetes
 	var hosts []string
 	if owner.Role != certs.Client {
+		// Clients reach a server by the name of its pod, or by any name of the chart's service.
 		service := "holdfast." + k.Namespace
 		pod := owner.Name + ".holdfast-peers." + k.Namespace + ".svc"
 		hosts = []string{pod, "holdfast", service, service + ".svc", service + ".svc.cluster.local"}
