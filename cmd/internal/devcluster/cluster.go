@@ -60,6 +60,7 @@ type Cluster struct {
 	redisAddrs   []string
 }
 
+// server is a running node or coordinator.
 type server struct {
 	name  string
 	close func() error
@@ -146,7 +147,7 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	starting.Wait()
 
 	for i, n := range nodes {
-		if n != nil {
+		if n != nil { // even if another node failed to start, Close must stop this one
 			c.nodes = append(c.nodes, server{name: all[i].Name, close: n.Close})
 			c.redisAddrs = append(c.redisAddrs, n.RedisAddr())
 		}
@@ -157,14 +158,15 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 // addRedis assigns Redis ports to the node at index. They are not stored in the layout, because a real Redis server
 // may have taken one since the last start.
 func (c *Cluster) addRedis(config *dataplane.Config, index int) {
-	port := 0
-	clusterPort := 0
-	if c.cfg.RedisPort != 0 {
+	const anyPort = 0 // the operating system picks a free port
+	port := anyPort
+	clusterPort := anyPort
+	if c.cfg.RedisPort != anyPort {
 		port = c.cfg.RedisPort + index
 		clusterPort = c.cfg.RedisPort + index + dataplane.RedisClusterPortOffset
 	}
 	if clusterPort > math.MaxUint16 {
-		clusterPort = 0 // take any free port
+		clusterPort = anyPort
 	}
 	config.RedisAddr = loopback(port)
 	config.RedisClusterAddr = loopback(clusterPort)
@@ -229,11 +231,12 @@ func DiskReserve(dir string) (free, reserve int64, err error) {
 	return free, reserveOf(free), nil
 }
 
+// reserveOf returns the bytes that each node keeps free on a disk with the given free bytes.
 func reserveOf(free int64) int64 {
 	const smallDisk = 4 * dataplane.DefaultDiskReserve
-	const smallDiskShare = 16
+	const smallDiskDivisor = 16
 	if free < smallDisk {
-		return free / smallDiskShare
+		return free / smallDiskDivisor
 	}
 	return dataplane.DefaultDiskReserve
 }

@@ -67,6 +67,7 @@ func LoadLayout(dir string, nodes, firstPort int) (*Layout, error) {
 	return l, nil
 }
 
+// createLayout chooses a new layout and stores it in the file at path.
 func createLayout(path string, nodes, firstPort int) (*Layout, error) {
 	l, err := newLayout(nodes, firstPort)
 	if err != nil {
@@ -86,6 +87,7 @@ func createLayout(path string, nodes, firstPort int) (*Layout, error) {
 	return l, nil
 }
 
+// newLayout gives each server two free loopback ports, searching upward from port.
 func newLayout(nodes, port int) (*Layout, error) {
 	l := &Layout{}
 	add := func(servers *[]Addresses, name string) (err error) {
@@ -126,7 +128,7 @@ func freeAddress(port int) (address string, next int, err error) {
 
 // listenFrom listens on the first free loopback port at or above first.
 func listenFrom(first int) (l net.Listener, port int, err error) {
-	err = errors.New("no port left")
+	err = errors.New("no port left") // this is the result if first exceeds the highest port
 	for port = first; port <= math.MaxUint16; port++ {
 		if l, err = transport.ListenTCP(loopback(port)); err == nil {
 			return l, port, nil

@@ -44,7 +44,7 @@ func removeStaleDirs(parent string) {
 	for _, dir := range found {
 		path := filepath.Join(dir, lockFile)
 		if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
-			continue
+			continue // CreateTempDir did not create this directory, or it belongs to another user
 		}
 
 		lock := flock.New(path)
