@@ -40,9 +40,10 @@ type Group struct {
 	// Configure, if set, may change the configuration of each coordinator that starts.
 	Configure func(*coordinator.Config)
 
-	dir     string
-	began   time.Time
-	mu      sync.Mutex
+	dir   string    // the parent of all data directories
+	began time.Time // the origin of the clients' clock
+
+	mu      sync.Mutex // guards running and disks
 	running map[string]*coordinator.Coordinator
 	disks   map[string]*Disk
 }
@@ -97,7 +98,7 @@ func (g *Group) ClusterConfig(node partition.NodeID) cluster.Config {
 // the host apply to its connections.
 func (g *Group) Host(name string) transport.Network { return transport.New(g.Network.Host(name)) }
 
-// PeerAddr returns the peer address of a coordinator.
+// PeerAddr returns the peer address of a coordinator or a node.
 func PeerAddr(id string) string { return id + ":7081" }
 
 // PeerAddrs returns the peer addresses of all coordinators.
@@ -135,6 +136,7 @@ func (g *Group) Config(id string) coordinator.Config {
 		g.Configure(&c)
 	}
 
+	// The faulty disk wraps whatever stores Configure has set up, so that a test can use both.
 	wrap := c.WrapRaftStores
 	c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
 		if wrap != nil {
@@ -225,8 +227,8 @@ func (g *Group) Coordinator(id string) *coordinator.Coordinator {
 // Timeout limits every wait of this package.
 const Timeout = 20 * time.Second
 
-// Eventually waits until condition returns true. It fails the test after Timeout. what
-// names the condition in the failure message.
+// Eventually waits until condition returns true, and fails the test after Timeout. The failure message
+// describes the condition with the text in what.
 func Eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
 	waittest.Within(t, Timeout, what, condition)

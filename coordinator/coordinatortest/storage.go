@@ -106,6 +106,7 @@ func (m *partitionModel) change(s cluster.Storage) (err error) {
 		}
 	}()
 
+	// The values from Get must survive later changes, so they are compared with their clones at the end.
 	var returned, clones [][]byte
 	for step := range batchesPerRound {
 		values, err := m.compare(s)
