@@ -46,6 +46,7 @@ func (l *layout) isList() bool {
 	return l.shape == sliceShape || l.shape == bytesShape || l.shape == mapShape
 }
 
+// field describes one encoded field of a struct.
 type field struct {
 	index  int // the index in the struct
 	layout *layout
@@ -82,7 +83,7 @@ func layoutOf(t reflect.Type) *layout {
 
 	l := &layout{size: int64(t.Size()), check: valueChecks[t]}
 	switch kind := t.Kind(); {
-	case kind == reflect.Bool, kind == reflect.Float64, reflect.Zero(t).CanInt(), reflect.Zero(t).CanUint():
+	case isScalar(t):
 		l.shape = scalarShape
 	case kind == reflect.String:
 		l.shape = textShape
@@ -113,6 +114,12 @@ func layoutOf(t reflect.Type) *layout {
 
 	layouts.Store(t, l)
 	return l
+}
+
+// isScalar reports whether a type is a bool, a float64 or an integer.
+func isScalar(t reflect.Type) bool {
+	zero := reflect.Zero(t)
+	return t.Kind() == reflect.Bool || t.Kind() == reflect.Float64 || zero.CanInt() || zero.CanUint()
 }
 
 // fieldsOf returns the encoded fields of a struct.

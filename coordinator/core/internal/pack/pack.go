@@ -75,20 +75,23 @@ func NewDecoder(b []byte) *Decoder {
 	return d
 }
 
-// readKind reads the number of a kind (see Kinds). It returns 0 after an error.
+// nilKind is the kind of the nil interface. No value follows it in an encoding.
+const nilKind = 0
+
+// readKind reads the number of a kind (see Kinds). It returns nilKind after an error.
 func (d *Decoder) readKind() uint8 {
 	if d.err != nil {
-		return 0
+		return nilKind
 	}
 	if len(d.rest) == 0 {
 		d.err = errTruncated
-		return 0
+		return nilKind
 	}
 
 	kind := d.rest[0]
 	if kind > maxFixInt {
 		d.err = fmt.Errorf("got byte %#x, want a kind", kind)
-		return 0
+		return nilKind
 	}
 	d.rest = d.rest[1:]
 	return kind
@@ -102,6 +105,7 @@ func (d *Decoder) Read(into any) {
 	}
 }
 
+// read checks that the next value is safe to decode, lets the library decode it, and validates the result.
 func (d *Decoder) read(into any) error {
 	v := reflect.ValueOf(into).Elem()
 	l := layoutOf(v.Type())
@@ -154,7 +158,7 @@ var RBACPolicyChanges = Kinds[access.Change]{
 func (k Kinds[T]) Append(b []byte, v T) []byte {
 	t := reflect.TypeOf(v)
 	if t == nil {
-		return append(b, 0)
+		return append(b, nilKind)
 	}
 
 	for kind := range k {
@@ -168,7 +172,7 @@ func (k Kinds[T]) Append(b []byte, v T) []byte {
 // Read decodes a kind and its value. It returns nil for kind 0, and if the decoder has failed.
 func (k Kinds[T]) Read(d *Decoder) (v T) {
 	kind := int(d.readKind())
-	if kind == 0 {
+	if kind == nilKind {
 		return v
 	}
 	if kind >= len(k) || any(k[kind]) == nil {

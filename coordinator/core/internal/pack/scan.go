@@ -34,7 +34,8 @@ var (
 	errInvalidText   = errors.New("a string is not UTF-8")
 )
 
-// family is a group of MessagePack formats.
+// family is a group of MessagePack formats. readHeader relies on the order of the last three constants, which is the
+// order of their formats in the specification.
 type family uint8
 
 const (
@@ -139,7 +140,9 @@ func (s *scanner) scan(l *layout, depthLeft int) error {
 		// An unknown field may be of any type.
 	case f == nilFamily && l.isList():
 		return nil
-	case f != families[l.shape], l.shape == arrayShape && int64(n) != l.size:
+	case f != families[l.shape]:
+		return errWrongType
+	case l.shape == arrayShape && int64(n) != l.size:
 		return errWrongType
 	case n == 0 && l.isList():
 		if !s.normalizes {
@@ -149,6 +152,7 @@ func (s *scanner) scan(l *layout, depthLeft int) error {
 		return nil
 	}
 
+	// l is never nil while the scanner normalizes, because the library's output contains no unknown field.
 	isEncodingStruct := s.normalizes && f == arrayFamily && len(l.fields) > 0
 	if isEncodingStruct && l.fields[n-1].since > s.clusterVersion { // the last field is the newest
 		return s.dropLaterFields(start, l, depthLeft)
@@ -234,6 +238,12 @@ func (s *scanner) replace(start int, replacement ...byte) {
 	s.copied = s.at
 }
 
+// isOneByteScalar reports whether the first byte of a value is the whole value: a small integer or a bool.
+func isOneByteScalar(first byte) bool {
+	isFixInt := first <= maxFixInt || first >= negativeFixInt
+	return isFixInt || first == falseByte || first == trueByte
+}
+
 // readHeader reads the beginning of a value. For an array or a map it returns the number of values that follow, and
 // otherwise the number of bytes. It guarantees that at least n bytes remain, and accepts only the formats that the
 // encoder writes.
@@ -246,8 +256,8 @@ func (s *scanner) readHeader() (f family, n int, err error) {
 
 	var length uint64
 	var lengthBytes int
-	switch {
-	case first <= maxFixInt, first >= negativeFixInt, first == falseByte, first == trueByte:
+	switch { // each range of first bytes begins where the previous case ends, so the order matters
+	case isOneByteScalar(first):
 		return scalarFamily, 0, nil
 	case first == nilByte:
 		return nilFamily, 0, nil
