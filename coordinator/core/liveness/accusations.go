@@ -11,8 +11,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A primary accuses a replica that does not respond by proposing a change that removes the replica. The primary may
+// itself be the node that is cut off, so the leader checks each accusation against the heartbeats.
+
 // judgeAccused is EvaluateAccusation for a primary's change that leaves fewer than min-in-sync replicas. It decides
-// whether to remove the replicas that the primary accuses of having failed, or the primary itself.
+// whether to remove the accused replicas or the primary itself. decided is false if it is too early to tell.
 func (d *Detector) judgeAccused(
 	now time.Duration, m *partition.Map, current *partition.Configuration, c partition.Change,
 ) (change partition.Change, decided bool) {
@@ -44,11 +47,11 @@ func (d *Detector) judgeAccused(
 	}
 
 	// The accusation is false, so one of the accused replaces the accuser.
-	if d.accused.version != m.Version {
-		d.accused = accusedCounts{version: m.Version, primaries: m.PrimaryCounts()}
+	if d.primaryTally.version != m.Version {
+		d.primaryTally = primaryTally{version: m.Version, primaries: m.PrimaryCounts()}
 	}
 	p := d.planner(now, m, health)
-	p.primaryCounts = d.accused.primaries
+	p.primaryCounts = d.primaryTally.primaries
 	primary := p.choosePrimary(c.Partition, alive)
 	p.primaryCounts[primary]++
 
@@ -103,9 +106,9 @@ func (d *Detector) isVerified(m *partition.Map, id partition.ID, node partition.
 	return heard && !slices.Contains(report.UnverifiedReplicas, id)
 }
 
-// accusedCounts counts the primaries of each node in one version of the map, including those that accusations have
+// primaryTally counts the primaries of each node in one version of the map, including those that accusations have
 // chosen since. This spreads the new primaries when an isolated node accuses the replicas of all its partitions.
-type accusedCounts struct {
+type primaryTally struct {
 	version   uint64
 	primaries map[partition.NodeID]int
 }
@@ -131,6 +134,7 @@ func (d *Detector) accusedState(
 	return Live
 }
 
+// joinNodes returns the sorted names of the replicas' nodes, separated by commas.
 func joinNodes(replicas []partition.Replica) string {
 	out := make([]string, len(replicas))
 	for i, r := range replicas {

@@ -32,9 +32,9 @@ const (
 	maxTickDelay = 500 * time.Millisecond
 	// aliveWithin is how recent a heartbeat must be to prove that a node is alive. It spans two heartbeats.
 	aliveWithin = 500 * time.Millisecond
-	// settleTime is how long an incarnation must be in the map before it is ready to lead. The time is
-	// longer than the startup wait (rule L5).
-	settleTime = 2 * time.Second
+	// readyToLeadAfter is how long an incarnation must be in the map before it is ready to lead. It exceeds the
+	// startup wait, during which a node that has just started cannot serve as a primary (rule L5).
+	readyToLeadAfter = 2 * time.Second
 	// mapCompareTimeout is how long a new leader waits for a node to report its map. It is twice the longest
 	// pause between two connection attempts.
 	mapCompareTimeout = 2 * time.Second
@@ -54,20 +54,24 @@ type Detector struct {
 
 	incarnations       map[NodeIncarnation]*incarnationState
 	nodes              map[partition.NodeID]*nodeState
-	versions           []observedVersion
-	placedVersion      uint64 // a map version in which partitions are placed; 0 if there is none yet
+	versions           []observedVersion // the recent versions of the map, oldest first
+	placedVersion      uint64            // a map version in which partitions are placed, or notPlaced
 	unservedPartitions map[partition.ID]unservedPartition
-	claims             map[NodeIncarnation]*identityClaim
+	claims             map[NodeIncarnation]*identityClaim // the processes that wait to replace another incarnation
 
+	// A new leader checks that the nodes' maps belong to its own history: see AllMapsCompared.
 	electedAt           time.Duration // the last call of BecameLeader
 	mapsCompared        bool          // AllMapsCompared has returned true since electedAt
 	comparisons         map[partition.NodeID]mapComparison
 	previousComparisons map[partition.NodeID]mapComparison // the comparisons from before electedAt
 
-	accused       accusedCounts
+	primaryTally  primaryTally
 	lastSurvey    accusationSurvey // a cache, which every heartbeat and reset clears
 	idleSituation situation        // the last situation that required no commands
 }
+
+// notPlaced is the value of Detector.placedVersion until the detector sees a map with placed partitions.
+const notPlaced = 0
 
 // NodeIncarnation identifies a node's process. It includes the incarnation's random ID, because two
 // copies of a data directory can reach the same incarnation number.
@@ -97,7 +101,7 @@ type nodeState struct {
 	registeredAt    time.Duration   // when the detector first saw that incarnation in the map
 	everHeard       bool            // some incarnation sent a heartbeat since the coordinator started
 	confirmAttempts int             // how often this leader has proposed to confirm the node's replicas
-	nextConfirm     time.Duration
+	nextConfirm     time.Duration   // the earliest time for the next such proposal
 }
 
 // New returns a detector that has received no heartbeats. Its timeouts start when it is first used.
@@ -178,7 +182,7 @@ func (d *Detector) Heartbeat(now time.Duration, key NodeIncarnation, r Report) {
 	process.lastHeartbeat = now
 	process.report = r
 
-	hasPlacement := d.placedVersion != 0 && r.MapVersion >= d.placedVersion
+	hasPlacement := d.placedVersion != notPlaced && r.MapVersion >= d.placedVersion
 	if hasPlacement != process.hasPlacement {
 		process.hasPlacement = hasPlacement
 		process.hasPlacementSince = now
@@ -214,7 +218,7 @@ func (d *Detector) observe(now time.Duration, m *partition.Map) {
 		d.versions = append(d.versions, observedVersion{version: m.Version, observedAt: now})
 		d.forgetVersions(now)
 	}
-	if d.placedVersion == 0 && m.Placed() {
+	if d.placedVersion == notPlaced && m.Placed() {
 		d.placedVersion = m.Version
 	}
 

@@ -44,6 +44,7 @@ type situation struct {
 	unverified [][]partition.ID   // one list per node
 }
 
+// nodeSituation contains the scalar fields of a node's Health that a situation compares.
 type nodeSituation struct {
 	state                                      State
 	isStalled, hasRecentHeartbeat, hasResigned bool
@@ -67,6 +68,7 @@ func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation
 	return situation{m: m, states: states, corrupt: corrupt, unverified: unverified}
 }
 
+// equal reports whether two situations are the same. The zero situation equals none, which forces a new plan.
 func (s situation) equal(o situation) bool {
 	if s.m == nil || s.m != o.m {
 		return false
@@ -147,7 +149,7 @@ func (p *failoverPlanner) planFailover(configuration *partition.Configuration) b
 	if primary == "" || removed[primary] {
 		primary = p.successor(configuration, removed)
 	}
-	h := p.health[primary]
+	h := p.health[primary] // the state is Unknown if there is no successor
 	if h.State != Live && h.State != Leaving {
 		return false
 	}
@@ -167,7 +169,7 @@ func (p *failoverPlanner) planFailover(configuration *partition.Configuration) b
 	}
 
 	if givesUpCopy(configuration, &change) && !canVerify(&change, p.health) {
-		return false
+		return false // the remaining log may have lost its tail, and must first be compared with a removed one
 	}
 
 	p.countPrimary(configuration, primary)
@@ -212,8 +214,8 @@ func (p *failoverPlanner) countPrimary(c *partition.Configuration, primary parti
 }
 
 // removedReplicas returns the in-sync replicas to remove. Failed replicas are always removed, but stalled and leaving
-// ones only while min-in-sync others remain: a leaving replica still acknowledges writes, and a stalled one may
-// recover sooner than it could get back in sync.
+// ones only while min-in-sync others remain: a leaving replica still acknowledges writes, and a stalled one, which is
+// waiting for a slow fsync, may recover sooner than it could get back in sync.
 func (p *failoverPlanner) removedReplicas(c *partition.Configuration) (removed map[partition.NodeID]bool) {
 	// Replicas are removed in this order.
 	const (
@@ -255,7 +257,7 @@ func (p *failoverPlanner) removedReplicas(c *partition.Configuration) (removed m
 }
 
 // failedNode returns the node to whose failure a change is attributed: the primary if it is removed,
-// otherwise the first removed replica.
+// otherwise the first removed replica. It returns "" if no replica is removed.
 func failedNode(c *partition.Configuration, removed map[partition.NodeID]bool) partition.NodeID {
 	if removed[c.Primary] {
 		return c.Primary

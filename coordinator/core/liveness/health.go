@@ -45,7 +45,7 @@ type Health struct {
 
 	// UnreachableFrom lists the live nodes that cannot connect to this live node.
 	UnreachableFrom []partition.NodeID
-	// ReportedSlowBy lists the live nodes that find this live node slow. It may list itself.
+	// ReportedSlowBy lists the live nodes that find this live node slow. The list may include the node itself.
 	ReportedSlowBy []partition.NodeID
 
 	// Learners is the progress of the node's learners. Callers must not change it.
@@ -91,7 +91,7 @@ func (h Health) CanBeLastCopy(id partition.ID) bool {
 	return h.State == Live && !h.IsCorrupt(id) && !h.IsUnverified(id)
 }
 
-// corruptReplica returns the report about a replica, or zero.
+// corruptReplica returns the node's report about its replica of a partition, or the zero value if it is not corrupt.
 func (h Health) corruptReplica(id partition.ID) CorruptReplica {
 	i, found := slices.BinarySearchFunc(h.CorruptReplicas, id, func(c CorruptReplica, id partition.ID) int {
 		return cmp.Compare(c.Partition, id)
@@ -194,6 +194,7 @@ func (d *Detector) addReports(now time.Duration, m *partition.Map, health map[pa
 			continue
 		}
 
+		// A live node has sent a heartbeat, so its incarnation is known.
 		report := &d.incarnations[IncarnationOf(&m.Nodes[i])].report
 		for _, other := range report.UnreachableNodes {
 			if h := health[other]; h.State == Live {

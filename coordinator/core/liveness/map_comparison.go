@@ -6,6 +6,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// Coordinators that were restored from a backup hold an old map, and changing it could reuse an epoch. They notice
+// this when a node reports a map that they never had, which is said to belong to another history.
+
 // mapComparison records whether the map in a node's last heartbeat belongs to the coordinators' history.
 type mapComparison struct {
 	at          time.Duration

@@ -133,13 +133,12 @@ func needsCopyOf(m *partition.Map, node partition.NodeID, h Health, other partit
 // would wait for the earlier entries.
 func (d *Detector) isReadyToLead(now time.Duration, id partition.NodeID) bool {
 	report, _ := d.Report(d.nodes[id].incarnation)
-	return d.isSettled(now, id) && report.OldestUnsynced <= suspectAfter
+	return d.isPastStartupWait(now, id) && report.OldestUnsynced <= suspectAfter
 }
 
-// isSettled reports whether a node's incarnation has been in the map for longer than a startup
-// wait.
-func (d *Detector) isSettled(now time.Duration, id partition.NodeID) bool {
+// isPastStartupWait reports whether a node's incarnation has been in the map for longer than a startup wait.
+func (d *Detector) isPastStartupWait(now time.Duration, id partition.NodeID) bool {
 	n := d.nodes[id]
 	knownFromStart := n.registeredAt == 0
-	return knownFromStart || now-n.registeredAt >= settleTime
+	return knownFromStart || now-n.registeredAt >= readyToLeadAfter
 }

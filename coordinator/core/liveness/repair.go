@@ -65,8 +65,9 @@ func (p *failoverPlanner) planPromotion(c *partition.Configuration) bool {
 	return true
 }
 
-// planResignation adds a sole primary that is shutting down to the eligible replicas, so that whichever of them
-// returns first can be promoted (rule C5). It reports whether it added a change.
+// planResignation handles a primary that is the only in-sync replica and has resigned, which means that it is shutting
+// down and has stopped serving reads. The primary joins the eligible replicas, so that whichever of them returns first
+// can be promoted (rule C5). planResignation reports whether it added a change.
 func (p *failoverPlanner) planResignation(c *partition.Configuration) bool {
 	if len(c.Replicas) != 1 || len(c.Eligible) == 0 || p.m.ClusterVersion < partition.ClusterVersion3 {
 		return false

@@ -95,10 +95,10 @@ type Notice struct {
 type NotServing struct {
 	Partition partition.ID    `json:"partition"`
 	Epoch     partition.Epoch `json:"epoch"`
-	For       time.Duration   `json:"for_ns"`
+	For       time.Duration   `json:"for_ns"` // how long the partition has not been served
 }
 
-// Learner is the progress of a learner.
+// Learner is the progress of a replica that is catching up with its primary.
 type Learner struct {
 	Partition         partition.ID    `json:"partition"`
 	Epoch             partition.Epoch `json:"epoch"`
