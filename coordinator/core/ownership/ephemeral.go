@@ -8,6 +8,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// The nodes of an ephemeral cluster keep nothing on disk. Each of them holds a lease, and when that lease expires, the
+// leader removes the node together with its replicas.
+
 // gatherTime is how long the leader waits for all expected nodes after a cluster has lost all its
 // data. Without the wait, the first node to return would be given every partition.
 const gatherTime = 5 * time.Second
@@ -145,7 +148,7 @@ func (l *Lessor) LostPartitions(
 	return commands
 }
 
-// observeTotalLoss updates lostAt.
+// observeTotalLoss records in lostAt since when no live node has held an in-sync replica of any partition.
 func (l *nodeLeases) observeTotalLoss(now time.Duration, m *partition.Map, live []partition.NodeID) {
 	isLive := func(r partition.Replica) bool { return slices.Contains(live, r.Node) }
 	for i := range m.Partitions {
@@ -171,6 +174,7 @@ func emptyConfiguration(
 		Replicas:  []partition.Replica{{Node: n.ID, Store: n.Store}},
 		MinInSync: lost.MinInSync,
 	}
+	// Draw until the lineage is both valid and new, because the state machine rejects any other.
 	for next.Lineage == 0 || next.Lineage == lost.Lineage {
 		next.Lineage = newLineage()
 	}

@@ -12,6 +12,9 @@ import (
 // Holder is what one incarnation of a node knows about its ownerships. It is not safe for
 // concurrent use, but any goroutine may ask whether an Ownership is valid. All times are
 // readings of the node's clock, which also runs while the machine is suspended (package bootclock).
+//
+// All ownerships of a node share one lease. A session lasts as long as that lease is renewed in time, and each
+// ownership has a fencing token that is higher than those of the partition's earlier owners.
 type Holder struct {
 	session partition.OwnerSession
 	random  func() uint64
@@ -100,6 +103,7 @@ func (h *Holder) Revoke(o *Ownership) {
 	}
 }
 
+// end invalidates an ownership. A later ownership of the same partition is not affected.
 func (h *Holder) end(o *Ownership) {
 	o.ended.Store(true)
 	if h.owned[o.Partition] == o {
@@ -157,7 +161,7 @@ func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 	clear(h.owned)
 	h.lease = nil
 	h.session.ID = h.random()
-	h.replied = h.sent
+	h.replied = h.sent // the replies that are still under way belong to the old session
 	return lost
 }
 
@@ -172,6 +176,7 @@ func (h *Holder) Take(now time.Duration, renewal *SentRenewal, reply *Reply) (ga
 		return nil, lost
 	}
 
+	// The lease counts from when the renewal was sent, which is certainly before the leader began to count.
 	end := renewal.SentAt + Lease
 	if h.lease == nil {
 		if now >= end {
@@ -220,6 +225,7 @@ func (h *Holder) beginListed(reply *Reply) (gained []*Ownership) {
 			continue
 		}
 
+		// A token may begin only one ownership, and only if the current leader granted it (see Reply.FirstToken).
 		_, wanted := h.wanted[t.Partition]
 		isStale := t.Token <= h.highest[t.Partition] || t.Token < reply.FirstToken
 		if !wanted || isStale {

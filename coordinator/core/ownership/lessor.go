@@ -14,7 +14,7 @@ const noOwner = 0
 // Lessor is what the leading coordinator remembers about leases. It is not safe for concurrent
 // use. All times are readings of the coordinator's clock.
 type Lessor struct {
-	grantsFrom time.Duration // see NewLessor
+	grantsFrom time.Duration // no node acquires a partition before this time: see NewLessor
 
 	term    uint64
 	leadsAt time.Duration // when this term began
@@ -26,6 +26,7 @@ type Lessor struct {
 	revoked map[uint64]time.Duration
 	// ended contains the tokens that the leader has proposed to end. Replies no longer list them.
 	ended map[uint64]struct{}
+	// nodes tracks the leases of whole nodes, which only an ephemeral cluster uses.
 	nodes nodeLeases
 }
 
@@ -127,8 +128,8 @@ func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwne
 		sessions[o.Session.ID] = true
 		tokens[o.Token] = true
 
-		// Once proposed, an end is repeated until it is applied. The first command may have failed, and the
-		// session may have asked for the partition again since.
+		// Once the leader has proposed to end an ownership, it repeats the proposal until it is applied. The first
+		// command may have failed, and the session may have asked for the partition again since.
 		if _, proposed := l.ended[o.Token]; proposed || now-l.lastListed(o) >= Expiry {
 			l.ended[o.Token] = struct{}{}
 			command.Tokens = append(command.Tokens, partition.OwnerToken{Partition: partition.ID(id), Token: o.Token})

@@ -18,7 +18,7 @@ const resigned = -1
 // IsValid reports whether the node may act in the cluster now.
 func (l *NodeLease) IsValid(now time.Duration) bool { return int64(now) < l.expiry.Load() }
 
-// Remaining returns how long the lease lasts without another renewal.
+// Remaining returns how long the lease lasts without another renewal. The result is negative after the expiry.
 func (l *NodeLease) Remaining(now time.Duration) time.Duration {
 	return time.Duration(l.expiry.Load()) - now
 }
