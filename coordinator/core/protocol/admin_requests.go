@@ -68,8 +68,10 @@ type AdminRequest struct {
 	Confirmed bool
 	Weight    partition.Weight          // the argument of ActionWeight
 	Rebalance partition.RebalanceChange // the argument of ActionRebalance
-	Store     partition.StoreID         // the argument of ActionAcceptStart; it may be NoStore if only one store waits
-	Moves     []partition.ID            // the partitions for ActionCancelMoves; an empty list means all
+	// Store is the data directory that ActionAcceptStart approves. It may be NoStore if only one of the node's
+	// directories is waiting for approval.
+	Store partition.StoreID
+	Moves []partition.ID // the partitions for ActionCancelMoves; an empty list means all
 	// Operation is the operation ID. The same command with the same ID is applied once.
 	Operation string
 	// IncarnationNumber is the incarnation that the operator saw before removing a node with DiskLost.
@@ -106,7 +108,7 @@ type RecoverMapRequest struct {
 
 // ChangeRBACPolicyRequest is an operator's change of the RBAC policy. The leader fills in its timestamps.
 type ChangeRBACPolicyRequest struct {
-	Change access.Change `codec:"-"` // Change follows the message, with its kind
+	Change access.Change `codec:"-"` // EncodeAt appends this interface value separately
 	TTL    time.Duration // the lifetime of a new token, or 0 if the token does not expire
 	// Operation is the operation ID. The same command with the same ID is applied once.
 	Operation string

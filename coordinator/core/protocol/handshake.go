@@ -75,8 +75,8 @@ type DiscoveryRequest struct {
 	HasGroup     bool // the sender has bootstrapped or joined a group
 }
 
-// ForeignNode is a node that connected to a coordinator but belongs to another cluster. It
-// may be a follower, which has no name.
+// ForeignNode is a process that connected to a coordinator but belongs to another cluster. Node is empty if the
+// process only follows the map.
 type ForeignNode struct {
 	Node      string
 	ClusterID string
@@ -107,8 +107,8 @@ type DiscoveryResponse struct {
 	ExistingClusterID string
 	// Removed means that the requester belonged to the group, and that its removal is committed.
 	Removed bool
-	// Applied is the index of the last Raft entry that the sender has applied. It is zero unless the sender
-	// is ready.
+	// Applied is the index of the last Raft entry that the sender has applied. A sender that is not ready
+	// reports zero instead, regardless of what it has applied.
 	Applied      uint64
 	LiveNodes    int      // the number of nodes whose heartbeats the sender receives
 	Connected    []string // the members to which the sender is connected

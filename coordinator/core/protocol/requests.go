@@ -13,7 +13,7 @@ type Register struct {
 	Node        partition.Node
 	ClusterID   string // the cluster that the node's store belongs to, or "" for a new store
 	Application string
-	Replicas    []partition.StoredReplica
+	Replicas    []partition.StoredReplica // all replicas on the node's disk
 	// AcceptedIncarnation is the last incarnation of the store that the coordinators
 	// accepted, according to the data directory; zero if there is none.
 	AcceptedIncarnation partition.Incarnation
@@ -26,14 +26,17 @@ type Register struct {
 	// accepted, or zero if there is none. The reply is Rejected if the other incarnation really replaced
 	// this one. If the coordinators were merely restored from a backup, this one may register again.
 	SupersededMapVersion uint64
-	Stateless            bool            // the application stores no replicas on disk
-	MapStamp             partition.Stamp // the stamp of the newest map that this process has seen
+	// Stateless describes the application: it keeps no replicas on disk, so it has none to report after a restart.
+	Stateless bool
+	MapStamp  partition.Stamp // the stamp of the newest map that this process has seen
 	// Settings are the cluster's settings, as the node knows them; zero if unknown.
 	Settings partition.Settings
 	// ServesAddressChecks means that the application replies on AddressCheckStream and
 	// AddressCheckPath at its advertised addresses. The leader then checks new addresses.
 	ServesAddressChecks bool
-	StartsEmpty         bool // the application has no store: every incarnation starts without data
+	// StartsEmpty describes this process: it has no data from an earlier run. That is also true of the first start
+	// of an application that is not Stateless. An ephemeral cluster admits only nodes that start empty.
+	StartsEmpty bool
 	// ClusterVersion is the highest cluster version that the node has stored or seen in a map.
 	ClusterVersion partition.ClusterVersion
 }
@@ -56,8 +59,8 @@ type RecordDeletionsRequest struct {
 	Deletions []partition.Deletion
 }
 
-// holdfast recover map continues above the highest map version and epochs that any node reports. These limits keep
-// a false report from making the numbers overflow.
+// The command "holdfast recover map" continues above the highest map version and epochs that any node reports. These
+// limits keep a false report from making the numbers overflow.
 const (
 	// maxReported is the highest value that is always accepted.
 	maxReported = 1 << 62
@@ -110,8 +113,8 @@ type TimedRequest struct {
 // ForwardedRequest is a request that a coordinator sends on to the leader, which never
 // forwards it again.
 type ForwardedRequest struct {
-	Timeout time.Duration // as in TimedRequest
-	Request []byte
+	Timeout time.Duration // how long the sender will wait, counted from the arrival of the request
+	Request []byte        // an encoded message
 	// RBACPolicyVersion is the version of the policy against which the sender authorized the caller. The leader
 	// refuses an admin command if any caller has lost a permission since that version.
 	RBACPolicyVersion uint64
@@ -130,10 +133,10 @@ type Code uint8
 const (
 	// OK means that the request was applied.
 	OK Code = iota + 1
-	// Retry means that the request was not applied, and never will be: there was no leader,
-	// or too little time. Retry it.
+	// Retry means that this attempt was not applied, and never will be, because there was no leader or too little
+	// time. It is safe to send the request again.
 	Retry
-	// Rejected means that the request was not applied, and that the same one never will be.
+	// Rejected means that the request was not applied, and that sending it again will not help.
 	Rejected
 	// Invalid means that the request is incorrect, or that its sender may not make it.
 	Invalid

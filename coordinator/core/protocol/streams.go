@@ -30,14 +30,14 @@ type MapSnapshot struct{ Map *partition.Map }
 // MapDelta leads from one map to a later one.
 type MapDelta struct{ Delta partition.Delta }
 
-// Keepalive goes from a coordinator to its followers, several times a second.
+// Keepalive goes from a coordinator to the processes that follow its map, several times a second.
 type Keepalive struct {
 	Version        uint64 // the version of the coordinator's map
 	Leader         string // ID of the leading coordinator, "" if the sender knows of none
 	Coordinators   []CoordinatorAddrs
 	SuspectedNodes []partition.NodeID
-	// FrozenSince is not zero while the map is frozen, because the coordinators went back to
-	// an old map. Each node registers again for each new value, to report its replicas.
+	// FrozenSince is the Raft index at which the map was frozen, or zero if it is not frozen. Coordinators freeze their
+	// map when they find that it is old. Each node registers again for each new value, to report its replicas.
 	FrozenSince uint64
 	Generation  uint64 // the generation of the sender's group
 }
