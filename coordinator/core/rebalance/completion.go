@@ -26,6 +26,8 @@ func (r *Rebalancer) finishedMoves(
 
 		id := moveID{move.Partition, move.StartVersion}
 		end := state.MoveEnd{Partition: move.Partition, StartVersion: move.StartVersion, Reason: "done"}
+
+		// Corruption is checked first, because it cancels even a move that is otherwise done.
 		switch {
 		case removesNeededReplica(c, move, health):
 			end.Cancel = true
@@ -39,7 +41,7 @@ func (r *Rebalancer) finishedMoves(
 				continue
 			}
 
-			end.Reason = r.stuckReason(m, c, move, health)
+			end.Reason = r.giveUpReason(m, c, move, health)
 			if end.Reason == "" {
 				continue // the move is still under way
 			}
@@ -69,9 +71,10 @@ func (r *Rebalancer) finishedMoves(
 	return ends, failedTargets
 }
 
-// canSpareReplica reports whether the primary is live and verified, and also intact if it would be the last copy.
+// canSpareReplica reports whether a partition can do without one of its in-sync replicas. Its primary must be live and
+// verified, and also intact if it would be the last copy.
 func canSpareReplica(c *partition.Configuration, primary liveness.Health) bool {
-	if wouldBeLast := len(c.Replicas) == 2; wouldBeLast {
+	if len(c.Replicas) == 2 { // only the primary would remain
 		return primary.CanBeLastCopy(c.ID)
 	}
 	return primary.State == liveness.Live && !primary.IsUnverified(c.ID)
@@ -79,6 +82,9 @@ func canSpareReplica(c *partition.Configuration, primary liveness.Health) bool {
 
 // isHandover reports whether a move transfers the primary role rather than a replica.
 func isHandover(move *partition.Move) bool { return move.Primary != "" }
+
+// isRemoval reports whether a move only removes a replica, without adding another one.
+func isRemoval(move *partition.Move) bool { return !isHandover(move) && move.To == "" }
 
 // isCopying reports whether the incoming replica of a move is not in sync yet.
 func isCopying(c *partition.Configuration, move *partition.Move) bool {
@@ -130,7 +136,7 @@ func cancelReason(m *partition.Map, c *partition.Configuration, move *partition.
 		// An eligible replica must stay until the partition accepts writes. That may require another copy,
 		// which this move would block.
 		return "the partition needs more replicas in sync first"
-	case move.To == "":
+	case isRemoval(move):
 		return cancelReasonOfRemoval(m, c, move.From, health)
 	}
 

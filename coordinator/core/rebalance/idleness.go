@@ -21,7 +21,7 @@ type idleness struct {
 	operations map[partition.NodeID]uint64 // the last count of each node
 	began      time.Duration               // when the current second began
 	requests   uint64                      // the requests since then
-	busyUntil  time.Duration
+	busyUntil  time.Duration               // the cluster counts as idle from this time on
 }
 
 // observe adds the requests that heartbeats reported since the last call. A node's first count is added in full,
@@ -58,7 +58,7 @@ func (i *idleness) limits(now time.Duration, m *partition.Map) partition.Rebalan
 	// Before cluster version 3, servers built on the library do not count their requests.
 	isIdle := now >= i.busyUntil && m.ClusterVersion >= partition.ClusterVersion3
 	if isIdle && !wantsSlowMoves {
-		limits.Throttle = 0
+		limits.Throttle = unthrottled
 	}
 	return limits
 }

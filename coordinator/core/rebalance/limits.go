@@ -36,6 +36,7 @@ func newMoveLimits(m *partition.Map, throttle *moveThrottle, isStuck func(*parti
 	return l
 }
 
+// countMove adds the weight of a move to each node that takes part in it.
 func (l *moveLimits) countMove(move *partition.Move) {
 	for _, id := range l.busyNodes(move) {
 		l.movesOfNode[id] += l.weight(move)
@@ -118,10 +119,13 @@ func payoffRate(throttle int64) int64 {
 	}
 }
 
+// unthrottled is the throttle that sets no limit.
+const unthrottled = 0
+
 // moveThrottle is a token bucket for each node. It spreads the moves of a node over time.
 type moveThrottle struct {
-	now  time.Duration
-	rate int64 // the bytes per second, or 0 for no limit
+	now  time.Duration // the time of the last advance
+	rate int64         // the bytes per second, or unthrottled
 	// debt is the cost of a node's moves minus what the throttle has paid off since, in bytes. A
 	// node may begin a move while its debt is not above zero. A node without an entry is at minDebt.
 	debt    map[partition.NodeID]float64
@@ -139,14 +143,16 @@ func (t *moveThrottle) advance(now time.Duration, settings partition.RebalanceSe
 
 	for id, owed := range t.debt {
 		t.debt[id] = owed - paid
-		if owed-paid <= t.minDebt || settings.Throttle == 0 {
+		if owed-paid <= t.minDebt || settings.Throttle == unthrottled {
 			delete(t.debt, id)
 		}
 	}
 }
 
 // allows reports whether another move of the node may begin.
-func (t *moveThrottle) allows(id partition.NodeID) bool { return t.rate == 0 || t.debt[id] <= 0 }
+func (t *moveThrottle) allows(id partition.NodeID) bool {
+	return t.rate == unthrottled || t.debt[id] <= 0
+}
 
 // charge adds the cost of a move with that weight to the node's debt.
 func (t *moveThrottle) charge(id partition.NodeID, weight float64) {

@@ -15,12 +15,12 @@ import (
 type DownNode struct {
 	Node    partition.NodeID
 	Outcome partition.Outcome
-	In      time.Duration // the time until replaceAfter has passed
+	In      time.Duration // the time until the outcome takes effect, or 0 if it is due
 }
 
-// updateReplaced returns commands that mark nodes as replaced when they have been down for too long,
-// and as active when they are live again. A node that was only cut off does not register again, so
-// the leader must notice its return.
+// updateReplaced returns commands that mark nodes as replaced when they have been down for too long, so that other
+// nodes receive their replicas, and as active when they are live again. A node that was only cut off does not
+// register again, so the leader must notice its return.
 //
 // now must not advance while the coordinator is paused, because it could not notice a return during that time.
 func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health NodeHealth) (commands []state.Command) {
@@ -70,6 +70,7 @@ func (r *Rebalancer) trackSuspected(now time.Duration, m *partition.Map, health 
 func decideOutcomes(m *partition.Map, health NodeHealth, down []DownNode) []DownNode {
 	slices.SortStableFunc(down, func(a, b DownNode) int { return cmp.Compare(a.In, b.In) })
 
+	// Enough nodes must stay active for the replication factor, so those that are due first use up the spare ones.
 	spare := m.ActiveNodes() - m.Settings.ReplicationFactor
 	for i := range down {
 		d := &down[i]

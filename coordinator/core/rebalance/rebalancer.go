@@ -37,6 +37,9 @@ const (
 	cancelAfter = 10 * time.Minute
 )
 
+// noExpiry is the value of Rebalancer.emptyPlanExpiry if the plan did not depend on disk space.
+const noExpiry = 0
+
 // DefaultReplaceAfter is the default time that a node may be down before its replicas are rebuilt on other nodes.
 const DefaultReplaceAfter = 5 * time.Minute
 
@@ -48,23 +51,23 @@ type NodeHealth = map[partition.NodeID]liveness.Health
 type Rebalancer struct {
 	replaceAfter time.Duration
 
-	// These times are values of stalls.watchedTime.
+	// These times are values of stalls.watchedTime, which does not advance while the process is paused.
 	suspectedSince map[nodeIncarnation]time.Duration
 	removableSince map[moveID]time.Duration // when the outgoing replica stopped being needed
 
 	// nextPlan is the earliest time for the next plan.
 	nextPlan time.Duration
-	// idleMap is a map for which a plan found no moves although all nodes were healthy. If disk space limited that
-	// plan, its result is valid only until idleUntil. Otherwise idleUntil is 0.
-	idleMap   *partition.Map
-	idleUntil time.Duration
+	// emptyPlanMap is a map for which a plan found no moves although all nodes were healthy. If disk space limited
+	// that plan, its result is valid only until emptyPlanExpiry.
+	emptyPlanMap    *partition.Map
+	emptyPlanExpiry time.Duration
 	// adjustedMap is a map in which no partition's min-in-sync can be adjusted.
 	adjustedMap *partition.Map
 	// replicaCounts caches the number of in-sync replicas on each node of countedMap.
 	replicaCounts map[partition.NodeID]int64
 	countedMap    *partition.Map
 
-	unplaced []partition.Unplaced // see PlanState
+	unplaced []partition.Unplaced // the partitions that fit on no disk, as of the last plan
 	down     []DownNode           // the suspected nodes at the last tick; the list is immutable
 
 	throttle  *moveThrottle
@@ -75,7 +78,10 @@ type Rebalancer struct {
 	recent    recentMoves
 	shortages shortages
 	cutLinks  cutLinks
-	cleared   map[partition.NodeID]bool // nodes whose freed space is reserved until every partition fits (D6)
+
+	// cleared contains the nodes whose replicas were moved away to make room for a partition that fits nowhere.
+	// The freed space is reserved until every partition fits (rule D6 in DESIGN.md).
+	cleared map[partition.NodeID]bool
 }
 
 // nodeIncarnation identifies one incarnation of a node.
@@ -186,8 +192,9 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 
 	// Planning is expensive, so skip it if nothing has changed since a plan without moves.
 	allAccept := r.allNodesAccept(m, health, &options)
-	isStillIdle := now < r.idleUntil || (r.idleUntil == 0 && !anyNodeLacksSpace(m, health, &options))
-	if allAccept && r.idleMap == m && isStillIdle {
+	isStillValid := now < r.emptyPlanExpiry ||
+		(r.emptyPlanExpiry == noExpiry && !anyNodeLacksSpace(m, health, &options))
+	if allAccept && r.emptyPlanMap == m && isStillValid {
 		return nil
 	}
 
@@ -235,14 +242,14 @@ func (r *Rebalancer) rememberPlan(now time.Duration, m *partition.Map, plan *par
 		clear(r.cleared)
 	}
 
-	r.idleMap = nil
-	r.idleUntil = 0
+	r.emptyPlanMap = nil
+	r.emptyPlanExpiry = noExpiry
 	if allAccept && len(plan.Moves) == 0 {
-		r.idleMap = m
+		r.emptyPlanMap = m
 	}
 	dependsOnSpace := len(plan.Obstacles) > 0 || len(plan.Unplaced) > 0 || len(r.recent) > 0
 	if dependsOnSpace {
-		r.idleUntil = now + spacePlanInterval
+		r.emptyPlanExpiry = now + spacePlanInterval
 	}
 }
 
@@ -323,7 +330,8 @@ func (r *Rebalancer) chooseMoves(
 			continue
 		}
 
-		// Handovers must keep their order, except for those away from a full or unreachable node.
+		// Handovers must keep their order, or the next plan could undo those that have begun. Only a handover away
+		// from a full or unreachable node may be overtaken.
 		isUrgent := health[c.Primary].DiskFull || len(health[c.Primary].UnreachableFrom) > 0
 		if isHandover(&move) && !isUrgent {
 			break

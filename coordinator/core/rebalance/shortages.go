@@ -15,9 +15,10 @@ const (
 )
 
 // shortages finds the nodes that repeatedly run short of disk space, so that replicas do not move back and forth
-// between them and the others (D7). A node's record is dropped when the node restarts.
+// between them and the others (rule D7 in DESIGN.md). A node's record is dropped when the node restarts.
 type shortages map[partition.NodeID]shortageRecord
 
+// shortageRecord describes the last time that one incarnation of a node was short of disk space.
 type shortageRecord struct {
 	incarnation uint64
 	at          time.Duration // when the node was last short

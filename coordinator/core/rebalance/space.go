@@ -9,6 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// This file estimates the disk space that plans may use. DESIGN.md lists the rules D1 to D7.
+
 // reportDelay is how long heartbeats may take to show the disk space that a move has taken or freed.
 const reportDelay = 2 * time.Second
 
@@ -64,6 +66,7 @@ func (r *Rebalancer) countReplicas(m *partition.Map) map[partition.NodeID]int64 
 	return r.replicaCounts
 }
 
+// sizesOf returns the current estimate of the partitions' sizes.
 func (r *Rebalancer) sizesOf(m *partition.Map, health NodeHealth) sizes {
 	replicaCounts := r.countReplicas(m)
 	var stored, replicas int64
@@ -141,7 +144,8 @@ func (r *Rebalancer) spaceOf(now time.Duration, s sizes) map[partition.NodeID]pa
 	return space
 }
 
-// shortage returns the bytes that a node must free to regain its reserve plus half of the headroom above it.
+// shortage returns the bytes that a node must free to regain its reserve plus half of the headroom above it. The
+// result is zero or negative if the node is not short of space.
 func shortage(h *liveness.Health) int64 {
 	missing := int64(h.ReserveBytes+h.HeadroomBytes)/2 - int64(h.FreeBytes)
 	switch {

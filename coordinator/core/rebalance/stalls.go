@@ -68,7 +68,7 @@ func (s *stalls) observe(m *partition.Map, health NodeHealth) {
 
 		id := moveID{move.Partition, move.StartVersion}
 		previous, known := s.moves[id]
-		current.since = previous.since // only progress may make the two differ
+		current.since = previous.since // so that the comparison below sees only the progress
 		switch {
 		case !known || current != previous:
 			current.since = s.watchedTime
@@ -82,9 +82,8 @@ func (s *stalls) observe(m *partition.Map, health NodeHealth) {
 	s.moves = moves
 }
 
-// withoutProgress returns how long neither the move nor another copy to its target has made
-// progress.
-func (s *stalls) withoutProgress(move *partition.Move) time.Duration {
+// targetStalledFor returns how long neither the move nor another copy to its target has made progress.
+func (s *stalls) targetStalledFor(move *partition.Move) time.Duration {
 	p, known := s.moves[moveID{move.Partition, move.StartVersion}]
 	if !known {
 		return 0
@@ -92,16 +91,16 @@ func (s *stalls) withoutProgress(move *partition.Move) time.Duration {
 	return s.watchedTime - max(p.since, s.lastReceived[move.To])
 }
 
-// withoutAnyProgress is withoutProgress, but copies from the partition's primary to other nodes
+// bothEndsStalledFor is like targetStalledFor, but copies from the partition's primary to other nodes
 // count as progress too.
-func (s *stalls) withoutAnyProgress(c *partition.Configuration, move *partition.Move) time.Duration {
-	return min(s.withoutProgress(move), s.watchedTime-s.lastSent[c.Primary])
+func (s *stalls) bothEndsStalledFor(c *partition.Configuration, move *partition.Move) time.Duration {
+	return min(s.targetStalledFor(move), s.watchedTime-s.lastSent[c.Primary])
 }
 
 // isStuck reports whether a move has made no progress for stuckAfter, or its target's disk
 // is full.
 func (r *Rebalancer) isStuck(move *partition.Move, health NodeHealth) bool {
-	return health[move.To].DiskFull || r.stalls.withoutProgress(move) >= stuckAfter
+	return health[move.To].DiskFull || r.stalls.targetStalledFor(move) >= stuckAfter
 }
 
 // StuckMoves returns the reason for each stuck move, by partition; nil if there is none.
@@ -119,15 +118,15 @@ func (r *Rebalancer) StuckMoves(m *partition.Map, health NodeHealth) map[partiti
 		if health[move.To].DiskFull {
 			stuck[move.Partition] = fmt.Sprintf("the disk of %s is full", move.To)
 		} else {
-			stalledFor := r.stalls.withoutProgress(move)
+			stalledFor := r.stalls.targetStalledFor(move)
 			stuck[move.Partition] = fmt.Sprintf("no progress for %v", stalledFor.Round(time.Second))
 		}
 	}
 	return stuck
 }
 
-// stuckReason returns the reason to cancel a move that could in principle still be completed, or "".
-func (r *Rebalancer) stuckReason(
+// giveUpReason returns the reason to cancel a move that could in principle still be completed, or "" to keep waiting.
+func (r *Rebalancer) giveUpReason(
 	m *partition.Map, c *partition.Configuration, move *partition.Move, health NodeHealth,
 ) string {
 	switch {
@@ -135,7 +134,7 @@ func (r *Rebalancer) stuckReason(
 		return fmt.Sprintf("the disk of %s is full", move.To)
 	case isCopying(c, move) && health[move.To].HasNoSpaceFor(c.ID):
 		return fmt.Sprintf("the copy does not fit on the disk of %s", move.To)
-	case r.stalls.withoutAnyProgress(c, move) >= cancelAfter:
+	case r.stalls.bothEndsStalledFor(c, move) >= cancelAfter:
 		return fmt.Sprintf("no progress for %v", cancelAfter)
 	case !r.isStuck(move, health):
 		return ""
