@@ -84,7 +84,7 @@ func mergeSwitchpoints(old, added []partition.Switchpoint) []partition.Switchpoi
 }
 
 // acceptLogs records one event for each node.
-func (n *eventRecorder) acceptLogs(c AcceptLogs, r Result) {
+func (rec *eventRecorder) acceptLogs(c AcceptLogs, r Result) {
 	const text = "from an unverified log, with new ETags. " +
 		"No write is lost, unless this node's disk has lost synced data"
 
@@ -92,14 +92,14 @@ func (n *eventRecorder) acceptLogs(c AcceptLogs, r Result) {
 		if r.Partitions[i].Err != nil {
 			continue
 		}
-		n.gather("accepted-log", l.Node, l.Partition, noDuration, func() (one Event, many string) {
+		rec.gather("accepted-log", l.Node, l.Partition, noDuration, func() (one Event, many string) {
 			e := Event{
 				Kind:     "recovery",
 				Severity: severityWarning,
 				Nodes:    []partition.NodeID{l.Node},
-				Text:     n.withOperator("1 partition continues " + text),
+				Text:     rec.withOperator("1 partition continues " + text),
 			}
-			return e, n.withOperator("partitions continue " + text)
+			return e, rec.withOperator("partitions continue " + text)
 		})
 	}
 }

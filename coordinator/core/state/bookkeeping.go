@@ -23,7 +23,7 @@ type bookkeeping struct {
 	// Adopted is a bit set of the partitions that some node is known to have adopted.
 	Adopted []uint64
 
-	Frozen  FrozenMap
+	Frozen  FrozenMap // the zero value unless the map has proved to be old
 	History mapHistory
 	// RecoveredVersion is the version of the map after the last RecoverMap; zero if there was
 	// none.
@@ -34,10 +34,10 @@ type bookkeeping struct {
 	LastRestore  RaftPosition
 	LineageMasks []uint32 // the masks of all NewLineage commands, oldest first
 
-	Overrides     []Override
-	RetiredStores []retiredStore         // oldest first
-	RemovedStores []partition.Replica    // oldest first
-	Unsettled     []UnsettledIncarnation // sorted by node and store
+	Overrides     []Override             // the recoveries of partitions, oldest first
+	RetiredStores []retiredStore         // the stores that were replaced or removed, oldest first
+	RemovedStores []partition.Replica    // the stores that may never register again, oldest first
+	Unsettled     []UnsettledIncarnation // the incarnations that wait for an operator, sorted by node and store
 
 	// PlanInputsVersion is the version of the last map that changed a node or a
 	// setting. Moves that were planned from an older map are rejected.
@@ -62,7 +62,7 @@ func (m *Machine) Generation() uint64 { return m.bookkeeping.Generation }
 
 // raiseGeneration raises the generation at least to the entry's time, because restored and recreated coordinators
 // must overtake generations that they do not know about.
-func (m *bookkeeping) raiseGeneration() { m.Generation = max(m.Generation+1, uint64(m.Events.Now)) }
+func (b *bookkeeping) raiseGeneration() { b.Generation = max(b.Generation+1, uint64(b.Events.Now)) }
 
 // retiredStore is a store that was replaced by another one under the same node ID.
 type retiredStore struct {
@@ -74,66 +74,76 @@ type retiredStore struct {
 // startFirstPlacement begins the period in which nodes write their first replicas. During this period, a replica
 // that is missing when its node registers may simply never have been written. The period ends for a node with
 // confirmNode, and for a partition with markAdopted. After that, a missing replica counts as lost.
-func (m *bookkeeping) startFirstPlacement(nodes []partition.Node, partitions int) {
-	m.Unconfirmed = nil
+func (b *bookkeeping) startFirstPlacement(nodes []partition.Node, partitions int) {
+	b.Unconfirmed = nil
 	for _, n := range nodes {
-		m.Unconfirmed = append(m.Unconfirmed, partition.Replica{Node: n.ID, Store: n.Store})
+		b.Unconfirmed = append(b.Unconfirmed, partition.Replica{Node: n.ID, Store: n.Store})
 	}
-	m.Adopted = newBitSet(partitions)
+	b.Adopted = newBitSet(partitions)
 }
 
-func newBitSet(bits int) []uint64 { return make([]uint64, (bits+63)/64) }
+// bitsPerWord is the size of an element of bookkeeping.Adopted.
+const bitsPerWord = 64
 
-func (m *bookkeeping) confirmNode(r partition.Replica) {
-	m.Unconfirmed = slices.DeleteFunc(m.Unconfirmed, func(u partition.Replica) bool { return u == r })
+func newBitSet(bits int) []uint64 { return make([]uint64, (bits+bitsPerWord-1)/bitsPerWord) }
+
+// confirmNode records that a node has written its replicas of the first placement to its store.
+func (b *bookkeeping) confirmNode(r partition.Replica) {
+	b.Unconfirmed = slices.DeleteFunc(b.Unconfirmed, func(u partition.Replica) bool { return u == r })
 }
 
-func (m *bookkeeping) markAdopted(id partition.ID) { m.Adopted[id/64] |= 1 << (id % 64) }
+// markAdopted records that some node has adopted a configuration of the partition.
+func (b *bookkeeping) markAdopted(id partition.ID) {
+	b.Adopted[id/bitsPerWord] |= 1 << (id % bitsPerWord)
+}
 
-func (m *bookkeeping) isAdopted(id partition.ID) bool { return m.Adopted[id/64]&(1<<(id%64)) != 0 }
+func (b *bookkeeping) isAdopted(id partition.ID) bool {
+	return b.Adopted[id/bitsPerWord]&(1<<(id%bitsPerWord)) != 0
+}
 
-func (m *bookkeeping) markAllAdopted(partitions int) {
-	m.Unconfirmed = nil
-	m.Adopted = newBitSet(partitions)
+// markAllAdopted ends the period of the first placement for all nodes and partitions.
+func (b *bookkeeping) markAllAdopted(partitions int) {
+	b.Unconfirmed = nil
+	b.Adopted = newBitSet(partitions)
 	for id := range partitions {
-		m.markAdopted(partition.ID(id))
+		b.markAdopted(partition.ID(id))
 	}
 }
 
 // mayLackReplica reports whether a replica may be missing because it was never written.
-func (m *bookkeeping) mayLackReplica(id partition.ID, node partition.NodeID, store partition.StoreID) bool {
-	return !m.isAdopted(id) && slices.Contains(m.Unconfirmed, partition.Replica{Node: node, Store: store})
+func (b *bookkeeping) mayLackReplica(id partition.ID, node partition.NodeID, store partition.StoreID) bool {
+	return !b.isAdopted(id) && slices.Contains(b.Unconfirmed, partition.Replica{Node: node, Store: store})
 }
 
 // isOverrideSource reports whether an unsafe recovery chose this replica as the source of the
 // partition's lineage, and the replica has not adopted that lineage yet.
-func (m *bookkeeping) isOverrideSource(
+func (b *bookkeeping) isOverrideSource(
 	id partition.ID, lineage uint32, r partition.Replica, epoch partition.Epoch,
 ) bool {
-	return slices.ContainsFunc(m.Overrides, func(o Override) bool {
+	return slices.ContainsFunc(b.Overrides, func(o Override) bool {
 		beganLineage := o.Unsafe && o.Partition == id && o.Lineage == lineage
 		return beganLineage && o.Replica == r && epoch < o.Epoch
 	})
 }
 
 // retireStore remembers the last incarnation of a store that is being replaced or removed.
-func (m *bookkeeping) retireStore(n *partition.Node) {
-	m.RetiredStores = slices.DeleteFunc(m.RetiredStores, func(r retiredStore) bool {
+func (b *bookkeeping) retireStore(n *partition.Node) {
+	b.RetiredStores = slices.DeleteFunc(b.RetiredStores, func(r retiredStore) bool {
 		return r.Node == n.ID && r.Store == n.Store
 	})
-	m.RetiredStores = append(m.RetiredStores, retiredStore{Node: n.ID, Store: n.Store, Incarnation: n.Incarnation()})
+	b.RetiredStores = append(b.RetiredStores, retiredStore{Node: n.ID, Store: n.Store, Incarnation: n.Incarnation()})
 
 	count := 0
-	for _, r := range m.RetiredStores {
+	for _, r := range b.RetiredStores {
 		if r.Node == n.ID {
 			count++
 		}
 	}
 	if count > maxRetiredStores {
-		oldest := slices.IndexFunc(m.RetiredStores, func(r retiredStore) bool { return r.Node == n.ID })
-		m.RetiredStores = slices.Delete(m.RetiredStores, oldest, oldest+1)
+		oldest := slices.IndexFunc(b.RetiredStores, func(r retiredStore) bool { return r.Node == n.ID })
+		b.RetiredStores = slices.Delete(b.RetiredStores, oldest, oldest+1)
 	}
 
 	// The first placement was on the retired store, so there is nothing left to confirm.
-	m.Unconfirmed = slices.DeleteFunc(m.Unconfirmed, func(u partition.Replica) bool { return u.Node == n.ID })
+	b.Unconfirmed = slices.DeleteFunc(b.Unconfirmed, func(u partition.Replica) bool { return u.Node == n.ID })
 }

@@ -70,11 +70,14 @@ func (t *txn) changePartition(c *partition.Change) error {
 	t.setPartition(next)
 
 	// A node can propose a change only if it has adopted a configuration of the partition.
-	if c.Proposer != "" {
+	if !isFromCoordinators(c) {
 		t.bookkeeping.markAdopted(c.Partition)
 	}
 	return nil
 }
+
+// isFromCoordinators reports whether the coordinators proposed a change, rather than a node.
+func isFromCoordinators(c *partition.Change) bool { return c.Proposer == "" }
 
 // checkChange checks everything except the epoch.
 func (t *txn) checkChange(c *partition.Change, cur *partition.Configuration) error {
@@ -82,7 +85,7 @@ func (t *txn) checkChange(c *partition.Change, cur *partition.Configuration) err
 		return nil
 	}
 
-	if c.Proposer != "" && !cur.Contains(c.Proposer) {
+	if !isFromCoordinators(c) && !cur.Contains(c.Proposer) {
 		return fmt.Errorf("%w: node %q has no replica of the partition", ErrProposerNotAllowed, c.Proposer)
 	}
 	if len(c.Replicas) == 0 {
@@ -110,13 +113,13 @@ func promotesEligible(c *partition.Change, cur *partition.Configuration) bool {
 	r, eligible := partition.FindReplica(cur.Eligible, c.Primary)
 	noneInSync := len(cur.Replicas) == 0
 	promotesOnlyEligible := eligible && slices.Equal(c.Replicas, []partition.Replica{r})
-	return c.Proposer == "" && noneInSync && promotesOnlyEligible
+	return isFromCoordinators(c) && noneInSync && promotesOnlyEligible
 }
 
-// retiresSolePrimary reports whether the change is the coordinators' response to a sole in-sync replica that has
-// resigned, which then joins the other eligible replicas (rule C5).
+// retiresSolePrimary reports whether the coordinators remove the only in-sync replica because its node is shutting
+// down and has stopped serving reads. That replica then joins the other eligible replicas (rule C5).
 func (t *txn) retiresSolePrimary(c *partition.Change, cur *partition.Configuration) bool {
-	leavesNone := c.Proposer == "" && c.Primary == "" && len(c.Replicas) == 0
+	leavesNone := isFromCoordinators(c) && c.Primary == "" && len(c.Replicas) == 0
 	isSoleInSync := len(cur.Replicas) == 1 && len(cur.Eligible) > 0
 	return leavesNone && isSoleInSync && t.old.ClusterVersion >= partition.ClusterVersion3
 }
@@ -136,7 +139,7 @@ func (t *txn) checkReplica(c *partition.Change, cur *partition.Configuration, r 
 	if !cur.IsLearner(r.Node) {
 		return fmt.Errorf("%w: node %q is not a learner", ErrNotLearner, r.Node)
 	}
-	if c.Proposer != cur.Primary || c.Proposer == "" {
+	if c.Proposer != cur.Primary || isFromCoordinators(c) {
 		return fmt.Errorf("%w: only the primary %q can add learner %q, not %q",
 			ErrProposerNotAllowed, cur.Primary, r.Node, c.Proposer)
 	}
@@ -163,8 +166,8 @@ func (t *txn) partitionInEpoch(
 	return cur, nil
 }
 
-// loseMarked accepts or rejects each loss of a corrupt replica on its own.
-func (t *txn) loseMarked(losses []Loss) []PartitionResult {
+// applyLosses accepts or rejects each loss of a corrupt replica on its own.
+func (t *txn) applyLosses(losses []Loss) []PartitionResult {
 	results := make([]PartitionResult, len(losses))
 	for i, l := range losses {
 		results[i] = PartitionResult{Partition: l.Partition, Err: t.applyLoss(l)}
@@ -256,8 +259,8 @@ const (
 	unsafeRecovery
 )
 
-// applyOverride sets the partition's configuration and records the override. An ephemeral cluster keeps no record,
-// because its recoveries are automatic and the list would grow without limit.
+// applyOverride sets the configuration of a recovered partition, and records the recovery as an Override. An ephemeral
+// cluster keeps no record, because its recoveries are automatic and the list would grow without limit.
 func (t *txn) applyOverride(
 	cur *partition.Configuration, next partition.Configuration, r partition.Replica, kind recoveryKind,
 ) {

@@ -200,12 +200,12 @@ func (m *Machine) checkOwnClusterVersion(c Command) error {
 }
 
 // setClusterVersion records the event of a SetClusterVersion.
-func (n *eventRecorder) setClusterVersion(c SetClusterVersion) {
+func (rec *eventRecorder) setClusterVersion(c SetClusterVersion) {
 	text := fmt.Sprintf("Cluster version raised from %d to %d: releases before %s cannot run any more",
 		c.From, c.To.ClusterVersion, c.To.Release)
 	if c.To.ClusterVersion == c.From { // the command only released a hold
 		text = fmt.Sprintf("Cluster version not held: it is %d, "+
 			"and is raised a day after all processes know a higher one", c.From)
 	}
-	n.emit(Event{Kind: "setting", Subject: "upgrade", Text: text})
+	rec.emit(Event{Kind: "setting", Subject: "upgrade", Text: text})
 }

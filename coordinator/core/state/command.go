@@ -40,7 +40,7 @@ type RegisterNode struct {
 	Node partition.Node // with Weight 0, a known node keeps its weight, and a new one gets 1
 	// Replicas are all replicas on the node's disk.
 	Replicas []partition.StoredReplica
-	// Stateless means that the application stores no replicas on disk.
+	// Stateless describes the application: it keeps no replicas on disk, so it has none to report after a restart.
 	Stateless bool
 	// MapStamp is the stamp of the newest map that the process has seen.
 	MapStamp partition.Stamp
@@ -60,7 +60,8 @@ type RegisterNode struct {
 	// SilentIncarnation is the map's incarnation of the node, if the leader has found it
 	// silent. Only then may the node register from another address.
 	SilentIncarnation partition.Incarnation
-	// StartsEmpty means that the application has no store: every incarnation starts without data.
+	// StartsEmpty describes this process: it has no data from an earlier run. That is also true of the first start
+	// of an application that is not Stateless. An ephemeral cluster admits only nodes that start empty.
 	StartsEmpty bool
 	// ClusterVersion is the highest cluster version that the node has stored or seen in a map.
 	ClusterVersion partition.ClusterVersion
@@ -230,7 +231,7 @@ type AdminCommand struct {
 	Command    Command `codec:"-"`
 	Rejected   string  // why the leader rejected the request
 	Unfinished bool    // more steps follow
-	// RemovedStore, in the first step of a coordinator's removal, is its data directory.
+	// RemovedStore identifies the data directory of a coordinator that is being removed. The first step sets it.
 	RemovedStore partition.StoreID
 	// Node, Partition and Note are part of the recorded result.
 	Node      partition.NodeID
@@ -238,7 +239,7 @@ type AdminCommand struct {
 	Note      string
 	// Operator names the caller in events, as in "token/k3j9x2". It is empty if authorization is off.
 	Operator string
-	// Event is the text of the event that the last step of a change of the coordinators records.
+	// Event is the text of an event to record. Only the last step of a change of the coordinators sets it.
 	Event string
 }
 

@@ -137,7 +137,7 @@ func Decode(entry []byte) (Command, error) {
 		admin.Command = readCommand(d)
 		c = admin
 	}
-	if err := finish(d); err != nil {
+	if err := finishDecoding(d); err != nil {
 		return nil, fmt.Errorf("decode log entry of %d bytes: %w", len(entry), err)
 	}
 
@@ -157,8 +157,8 @@ func readCommand(d *pack.Decoder) Command {
 	return c
 }
 
-// finish returns the decoder's error, which wraps ErrUnknown if the data was written by a newer release.
-func finish(d *pack.Decoder) error {
+// finishDecoding returns the decoder's error, which wraps ErrUnknown if the data was written by a newer release.
+func finishDecoding(d *pack.Decoder) error {
 	err := d.Finish()
 	if errors.As(err, new(*partition.ClusterVersionError)) || errors.Is(err, pack.ErrUnknownKind) {
 		return fmt.Errorf("%w: %w", ErrUnknown, err)

@@ -75,7 +75,7 @@ const (
 	draining
 )
 
-// These kinds stand for any finding of holdfast status that has no kind of its own. The subject is the finding's
+// These kinds stand for any finding of "holdfast status" that has no kind of its own. The subject is the finding's
 // code. There is at most one condition per code, whose kind reflects the highest severity so far.
 const (
 	FindingInfo ConditionKind = iota + 64
@@ -157,7 +157,8 @@ func (l *eventLog) record(m *partition.Map, c RecordEvents) {
 	}
 
 	for _, begun := range c.Begun {
-		var incarnation uint64
+		// Skip a condition of a node that has restarted or was removed since the leader saw it.
+		var incarnation uint64 // 0 if the subject is not a node
 		if n, known := m.Node(partition.NodeID(begun.Subject)); known {
 			incarnation = n.IncarnationNumber
 		}
@@ -188,6 +189,7 @@ func (l *eventLog) recordElection(e Election) {
 	l.add(event)
 }
 
+// findCondition returns the position of an active condition, or where to insert it.
 func (l *eventLog) findCondition(kind ConditionKind, subject string) (int, bool) {
 	return slices.BinarySearchFunc(l.Conditions, subject, func(c Condition, subject string) int {
 		return cmp.Or(cmp.Compare(c.Subject, subject), cmp.Compare(c.Kind, kind))
@@ -222,7 +224,7 @@ func (l *eventLog) begin(m *partition.Map, c Condition) {
 	case !isKnownKind:
 		return // this binary cannot describe the condition
 	case !(EventState{Conditions: l.Conditions}).HasCapacityFor(c.Kind):
-		return
+		return // see maxRejected
 	default:
 		l.Conditions = slices.Insert(l.Conditions, i, c)
 	}
@@ -280,8 +282,8 @@ func (l *eventLog) forget(kind ConditionKind, subject string) (Condition, bool) 
 	return c, true
 }
 
-// endSettled ends the conditions that the map shows to be over: a node has caught up, or is drained.
-func (l *eventLog) endSettled(m *partition.Map) {
+// endResolved ends the conditions that the map shows to be over: a node has caught up, or is drained.
+func (l *eventLog) endResolved(m *partition.Map) {
 	var derived []Condition
 	for _, c := range l.Conditions {
 		if !c.Kind.IsReported() {
@@ -303,8 +305,10 @@ func (l *eventLog) endSettled(m *partition.Map) {
 		switch {
 		case !known:
 			l.forget(c.Kind, c.Subject)
-		case c.Kind == outOfSync && isBehind[n.ID], c.Kind == draining && hasReplicas[n.ID]:
-			continue // the condition persists
+		case c.Kind == outOfSync && isBehind[n.ID]:
+			continue // the node is still catching up
+		case c.Kind == draining && hasReplicas[n.ID]:
+			continue // the node is still draining
 		case c.Kind == outOfSync && n.Membership != partition.Active:
 			// The node's learners may have moved away rather than caught up.
 			l.forget(c.Kind, c.Subject)

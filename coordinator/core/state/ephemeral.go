@@ -44,7 +44,7 @@ func (t *txn) checkEphemeral(known *partition.Node, c *RegisterNode) error {
 	switch {
 	case expired:
 		return fmt.Errorf("%w: its lease has expired, and it was removed; start the process again", ErrOldIncarnation)
-	case !c.StartsEmpty, len(c.Replicas) > 0:
+	case !c.StartsEmpty || len(c.Replicas) > 0:
 		return fmt.Errorf("%w: the cluster is ephemeral, and the application names a store; "+
 			"leave ProtocolConfig.Store empty, start with an empty Storage, or use a cluster without --ephemeral",
 			ErrInvalid)
@@ -74,6 +74,7 @@ func (m *Machine) CheckLease(c *RegisterNode) error {
 	return nil // the machine reports any other error when it applies the registration
 }
 
+// expireNode removes an incarnation with its replicas, and retires its store so that it cannot register again.
 func (t *txn) expireNode(c ExpireNode) error {
 	n, known := t.old.Node(c.Node)
 	isCurrent := known && n.Incarnation() == c.Incarnation
@@ -81,6 +82,7 @@ func (t *txn) expireNode(c ExpireNode) error {
 	case !t.old.Settings.Ephemeral:
 		return fmt.Errorf("expire node %q: %w: the cluster is not ephemeral", c.Node, ErrInvalid)
 	case c.AppliedTerm != c.Term || !isCurrent:
+		// The leader of another term may have renewed the lease, and another incarnation has a lease of its own.
 		return fmt.Errorf("expire incarnation %v of node %q in term %d: %w", c.Incarnation, c.Node, c.Term, ErrStale)
 	}
 

@@ -23,97 +23,102 @@ type eventRecorder struct {
 	operator  string // the caller of an admin command; "" if there is none, or authorization is off
 }
 
+// mapChanged reports whether the command changed the map. Maps are immutable, so comparing the pointers suffices.
+func (rec *eventRecorder) mapChanged() bool { return rec.next != rec.old }
+
 // recordCommand records the events of a command that was not rejected.
-func (n *eventRecorder) recordCommand(c Command, r Result) {
+func (rec *eventRecorder) recordCommand(c Command, r Result) {
 	switch c := c.(type) {
 	case ChangePartitions:
-		n.changes(c.Changes, r, nil)
+		rec.recordChanges(c.Changes, r, nil /* failure */)
 	case FailNode:
-		n.failNode(c, r)
+		rec.failNode(c, r)
 	case RecordDeletions:
-		n.recordDeletions(c)
+		rec.recordDeletions(c)
 	case BeginMoves, EndMoves:
-		// n.moves records these below.
+		// recordMoves records these below.
 	default:
 		// A batch merges similar events of consecutive commands. The events of other commands stay separate.
-		n.endBatches()
-		n.recordUnbatched(c, r)
-		n.endBatches()
+		rec.endBatches()
+		rec.recordUnbatched(c, r)
+		rec.endBatches()
 	}
 
-	if n.next != n.old {
-		n.moves(c)
-		n.endSettled(n.next)
+	if rec.mapChanged() {
+		rec.recordMoves(c)
+		rec.endResolved(rec.next)
 	}
 }
 
 // recordUnbatched records the events of a command that is not part of a batch.
-func (n *eventRecorder) recordUnbatched(c Command, r Result) {
+func (rec *eventRecorder) recordUnbatched(c Command, r Result) {
 	switch c := c.(type) {
 	case RecordEvents:
-		n.record(n.next, c)
+		rec.record(rec.next, c)
 	case ChangeRBACPolicy:
 		subject, text := describePolicyChange(c.Change)
-		n.emit(Event{Kind: "rbac", Subject: subject, Text: text})
+		rec.emit(Event{Kind: "rbac", Subject: subject, Text: text})
 	case AdoptRBACPolicy:
-		n.emit(Event{Kind: "recovery", Subject: "RBAC policy", Text: "Taken over from a node, which had a newer one"})
+		rec.emit(Event{Kind: "recovery", Subject: "RBAC policy", Text: "Taken over from a node, which had a newer one"})
 	case SetClusterVersion:
-		n.setClusterVersion(c)
+		rec.setClusterVersion(c)
 	case HoldClusterVersion:
-		text := fmt.Sprintf("Cluster version held at %d until holdfast upgrade finish", n.old.ClusterVersion)
-		n.emit(Event{Kind: "setting", Subject: "upgrade", Text: text})
+		text := fmt.Sprintf("Cluster version held at %d until holdfast upgrade finish", rec.old.ClusterVersion)
+		rec.emit(Event{Kind: "setting", Subject: "upgrade", Text: text})
 	case AcceptIncarnation:
-		n.emitFor(c.Node, Event{Kind: "recovery", Text: "Data directory accepted"})
+		rec.emitFor(c.Node, Event{Kind: "recovery", Text: "Data directory accepted"})
 	default:
-		if n.next != n.old {
-			n.recordMapChange(c, r)
+		if rec.mapChanged() {
+			rec.recordMapChange(c, r)
 		}
 	}
 }
 
 // recordMapChange records the events of a command that changed the map.
-func (n *eventRecorder) recordMapChange(c Command, r Result) {
+func (rec *eventRecorder) recordMapChange(c Command, r Result) {
 	switch c := c.(type) {
 	case CreateCluster:
 		text := fmt.Sprintf("Created with %s, replication factor %d and min-in-sync %d",
 			count(c.Settings.Partitions, "partition", "partitions"), c.Settings.ReplicationFactor, c.Settings.MinInSync)
-		n.emit(Event{Kind: "setting", Subject: "cluster", Text: text})
+		rec.emit(Event{Kind: "setting", Subject: "cluster", Text: text})
 	case PlacePartitions:
 		text := count(len(c.Configurations), "partition", "partitions") + " placed for the first time"
-		n.emit(Event{Kind: "replica", Subject: "cluster", Text: text})
+		rec.emit(Event{Kind: "replica", Subject: "cluster", Text: text})
 	case RegisterNode:
-		n.registerNode(&c, r)
+		rec.registerNode(&c, r)
 	case SetMembership:
-		n.setMembership(c)
+		rec.setMembership(c)
 	case SetWeight:
-		before, _ := n.old.Node(c.Node)
+		before, _ := rec.old.Node(c.Node)
 		text := fmt.Sprintf("Weight changed from %v to %v", before.Weight, c.Weight)
-		n.emitFor(c.Node, Event{Kind: "setting", Text: text})
+		rec.emitFor(c.Node, Event{Kind: "setting", Text: text})
 	case SetRebalance:
-		n.emit(Event{Kind: "setting", Subject: "moves", Text: describeRebalance(n.old.Rebalance, n.next.Rebalance)})
+		text := describeRebalance(rec.old.Rebalance, rec.next.Rebalance)
+		rec.emit(Event{Kind: "setting", Subject: "moves", Text: text})
 	case ChangeSettings:
-		n.emit(Event{Kind: "setting", Subject: "cluster", Text: describeSettings(n.old.Settings, n.next.Settings)})
+		text := describeSettings(rec.old.Settings, rec.next.Settings)
+		rec.emit(Event{Kind: "setting", Subject: "cluster", Text: text})
 	case AdjustMinInSync:
-		n.adjustMinInSync()
+		rec.adjustMinInSync()
 	case LoseReplicas:
-		n.losses(c.Losses, r)
+		rec.recordLosses(c.Losses, r)
 	case AcceptLogs:
-		n.acceptLogs(c, r)
+		rec.acceptLogs(c, r)
 	case RemoveNode:
 		e := Event{Text: "Removed from the cluster"}
 		if c.DiskLost {
 			e = Event{Severity: severityWarning, Text: "Removed with its disk: its replicas are given up"}
 		}
-		n.removeNode(c.Node, e)
+		rec.removeNode(c.Node, e)
 	case ExpireNode:
-		n.removeNode(c.Node, Event{Text: "Removed: its lease has expired"})
+		rec.removeNode(c.Node, Event{Text: "Removed: its lease has expired"})
 	default:
-		n.recordRecovery(c, r)
+		rec.recordRecovery(c, r)
 	}
 }
 
 // recordRecovery records the event of a command that recovers partitions or the map. It ignores other commands.
-func (n *eventRecorder) recordRecovery(c Command, r Result) {
+func (rec *eventRecorder) recordRecovery(c Command, r Result) {
 	e := Event{Kind: "recovery", Subject: "cluster"}
 	switch c := c.(type) {
 	case RecoverPartition:
@@ -139,8 +144,9 @@ func (n *eventRecorder) recordRecovery(c Command, r Result) {
 		e.Nodes = c.LostNodes
 		e.Text = "The map was rebuilt from the nodes' reports"
 	case SetRestore:
-		if e.Text = describeRestore(n.old.Restore, n.next.Restore); e.Text == "" {
-			return
+		e.Text = describeRestore(rec.old.Restore, rec.next.Restore)
+		if e.Text == "" {
+			return // the step only reported progress
 		}
 	case NewLineage:
 		e.Text = "All partitions got a new lineage, so earlier ETags and cursors match nothing"
@@ -148,40 +154,41 @@ func (n *eventRecorder) recordRecovery(c Command, r Result) {
 		return
 	}
 
-	n.emit(e)
+	rec.emit(e)
 }
 
 // emit adds an event, with the operator who caused it.
-func (n *eventRecorder) emit(e Event) {
-	e.Text = n.withOperator(e.Text)
-	n.add(e)
+func (rec *eventRecorder) emit(e Event) {
+	e.Text = rec.withOperator(e.Text)
+	rec.add(e)
 }
 
 // emitFor emits an event about a node.
-func (n *eventRecorder) emitFor(node partition.NodeID, e Event) {
+func (rec *eventRecorder) emitFor(node partition.NodeID, e Event) {
 	e.Subject = string(node)
 	e.Nodes = []partition.NodeID{node}
-	n.emit(e)
+	rec.emit(e)
 }
 
-func (n *eventRecorder) withOperator(text string) string {
-	if n.operator == "" {
+func (rec *eventRecorder) withOperator(text string) string {
+	if rec.operator == "" {
 		return text
 	}
-	return text + ", by " + n.operator
+	return text + ", by " + rec.operator
 }
 
-func (n *eventRecorder) registerNode(c *RegisterNode, r Result) {
+// registerNode records that a node has joined or restarted, and which of its replicas were lost.
+func (rec *eventRecorder) registerNode(c *RegisterNode, r Result) {
 	id := c.Node.ID
-	n.forget(ProcessRejected, string(id))
+	rec.forget(ProcessRejected, string(id))
 
-	before, known := n.old.Node(id)
+	before, known := rec.old.Node(id)
 	if !known {
 		e := Event{Kind: "node", Text: "Joined"}
 		if c.Node.Zone != "" {
 			e.Text += " in zone " + c.Node.Zone
 		}
-		n.emitFor(id, e)
+		rec.emitFor(id, e)
 		return
 	}
 
@@ -191,15 +198,15 @@ func (n *eventRecorder) registerNode(c *RegisterNode, r Result) {
 	}
 
 	e := Event{Kind: "restart", Text: "Restarted"}
-	if down, wasDown := n.forget(NodeDown, string(id)); wasDown {
-		e.Took = n.since(down.Since)
+	if down, wasDown := rec.forget(NodeDown, string(id)); wasDown {
+		e.Took = rec.since(down.Since)
 	}
 	shouldKeepData := !c.StartsEmpty && !c.Stateless
 	if shouldKeepData && before.Store != c.Node.Store {
 		e.Severity = severityWarning
 		e.Text = "Restarted with another data directory: all its replicas are copied again"
 	}
-	n.emitFor(id, e)
+	rec.emitFor(id, e)
 
 	if len(r.Partitions) > 0 {
 		lost := Event{Kind: "replica", Severity: severityWarning, Code: conditionEvents[ReplicaCorrupt].code}
@@ -208,13 +215,14 @@ func (n *eventRecorder) registerNode(c *RegisterNode, r Result) {
 		}
 		lost.Text = count(len(r.Partitions), "replica is", "replicas are") +
 			" corrupt or missing after the restart, and will be copied again"
-		n.emitFor(id, lost)
+		rec.emitFor(id, lost)
 	}
 
-	n.allPartitions(string(id) + " has restarted")
+	rec.recordAllPartitions(string(id) + " has restarted")
 }
 
-func (n *eventRecorder) setMembership(c SetMembership) {
+// setMembership records a node's new membership, and tracks a drain as a condition until the node is empty.
+func (rec *eventRecorder) setMembership(c SetMembership) {
 	e := Event{Kind: "node"}
 	switch c.Membership {
 	case partition.Active:
@@ -227,21 +235,21 @@ func (n *eventRecorder) setMembership(c SetMembership) {
 		e.Severity = severityWarning
 		e.Text = "Down for too long: other nodes get its replicas"
 	}
-	n.emitFor(c.Node, e)
+	rec.emitFor(c.Node, e)
 
 	if c.Membership == partition.Draining || c.Membership == partition.Removing {
-		n.begin(n.next, Condition{Kind: draining, Subject: string(c.Node)})
+		rec.begin(rec.next, Condition{Kind: draining, Subject: string(c.Node)})
 	} else {
-		n.forget(draining, string(c.Node))
+		rec.forget(draining, string(c.Node))
 	}
 }
 
 // removeNode records that a node has left the map. Its conditions end without an event.
-func (n *eventRecorder) removeNode(id partition.NodeID, e Event) {
-	n.Conditions = slices.DeleteFunc(n.Conditions, func(c Condition) bool { return c.Subject == string(id) })
+func (rec *eventRecorder) removeNode(id partition.NodeID, e Event) {
+	rec.Conditions = slices.DeleteFunc(rec.Conditions, func(c Condition) bool { return c.Subject == string(id) })
 	e.Kind = "node"
-	n.emitFor(id, e)
-	n.allPartitions(string(id) + " was removed")
+	rec.emitFor(id, e)
+	rec.recordAllPartitions(string(id) + " was removed")
 }
 
 // describeRebalance names the settings that differ.

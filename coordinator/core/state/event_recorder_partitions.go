@@ -17,41 +17,42 @@ import (
 
 // failNode records why a node failed, followed by the consequences. The batches are closed immediately, because
 // operators are waiting to see the failover.
-func (n *eventRecorder) failNode(c FailNode, r Result) {
-	if n.next == n.old {
+func (rec *eventRecorder) failNode(c FailNode, r Result) {
+	if !rec.mapChanged() {
 		return
 	}
 
 	if c.Suspicion != nil {
-		n.begin(n.next, *c.Suspicion)
+		rec.begin(rec.next, *c.Suspicion)
 	}
-	n.changes(c.Changes, r, &c)
-	n.endBatches()
+	rec.recordChanges(c.Changes, r, &c)
+	rec.endBatches()
 }
 
-// changes records the accepted changes. failure is nil unless they were caused by a node that failed or shut down.
-func (n *eventRecorder) changes(list []partition.Change, r Result, failure *FailNode) {
+// recordChanges records the accepted changes. failure is nil unless a node that failed or shut down caused them.
+func (rec *eventRecorder) recordChanges(list []partition.Change, r Result, failure *FailNode) {
 	for i := range list {
 		if r.Partitions[i].Err == nil {
-			n.recordPartition(list[i].Partition, causeOf(&list[i], failure))
+			rec.recordPartition(list[i].Partition, causeOf(&list[i], failure))
 		}
 	}
 }
 
-// losses records the accepted losses of corrupt replicas.
-func (n *eventRecorder) losses(list []Loss, r Result) {
+// recordLosses records the accepted losses of corrupt replicas.
+func (rec *eventRecorder) recordLosses(list []Loss, r Result) {
 	for i, loss := range list {
 		if r.Partitions[i].Err == nil {
-			n.recordPartition(loss.Partition, changeCause{reason: fmt.Sprintf("the copy is corrupt on %s", loss.Node)})
+			reason := fmt.Sprintf("the copy is corrupt on %s", loss.Node)
+			rec.recordPartition(loss.Partition, changeCause{reason: reason})
 		}
 	}
 }
 
-// allPartitions records the changes of a command that may have changed any partition.
-func (n *eventRecorder) allPartitions(reason string) {
-	for i := range n.old.Partitions {
-		if n.old.Partitions[i].Epoch != n.next.Partitions[i].Epoch {
-			n.recordPartition(partition.ID(i), changeCause{reason: reason})
+// recordAllPartitions records the changes of a command that may have changed any partition.
+func (rec *eventRecorder) recordAllPartitions(reason string) {
+	for i := range rec.old.Partitions {
+		if rec.old.Partitions[i].Epoch != rec.next.Partitions[i].Epoch {
+			rec.recordPartition(partition.ID(i), changeCause{reason: reason})
 		}
 	}
 }
@@ -77,23 +78,24 @@ func causeOf(change *partition.Change, failure *FailNode) changeCause {
 }
 
 // recordPartition records a partition's new primary, and its replicas that are no longer in sync.
-func (n *eventRecorder) recordPartition(id partition.ID, cause changeCause) {
-	before, after := &n.old.Partitions[id], &n.next.Partitions[id]
+func (rec *eventRecorder) recordPartition(id partition.ID, cause changeCause) {
+	before, after := &rec.old.Partitions[id], &rec.next.Partitions[id]
 
 	severity := severityWarning
 	if cause.isShutdown {
 		severity = severityInfo
 	}
 
+	// gather adds the partition to a node's batch. one and many are the singular and plural wordings of the event.
 	gather := func(code string, e Event, node partition.NodeID, took time.Duration, one, many string) {
-		n.gather(code, node, id, took, func() (Event, string) {
+		rec.gather(code, node, id, took, func() (Event, string) {
 			e.Nodes = []partition.NodeID{node}
 			e.Text = withReason("1 "+one, cause.reason)
 			return e, withReason(many, cause.reason)
 		})
 	}
 
-	move, moving := n.old.Move(id)
+	move, moving := rec.old.Move(id)
 	switch {
 	case before.Primary == after.Primary:
 		// There was no failover.
@@ -117,34 +119,35 @@ func (n *eventRecorder) recordPartition(id partition.ID, cause changeCause) {
 		}
 		gather("out-of-sync", Event{Kind: "replica", Severity: severity}, r.Node, noDuration,
 			"replica is out of sync", "replicas are out of sync")
-		if _, isActive := n.findCondition(outOfSync, string(r.Node)); !isActive {
-			n.begin(n.next, Condition{Kind: outOfSync, Subject: string(r.Node)})
+		if _, isActive := rec.findCondition(outOfSync, string(r.Node)); !isActive {
+			rec.begin(rec.next, Condition{Kind: outOfSync, Subject: string(r.Node)})
 		}
 	}
 }
 
-// moves records the moves that a command began, completed or cancelled.
-func (n *eventRecorder) moves(c Command) {
-	if len(n.old.Moves)+len(n.next.Moves) == 0 {
+// recordMoves records the moves that a command began, completed or cancelled.
+func (rec *eventRecorder) recordMoves(c Command) {
+	if len(rec.old.Moves)+len(rec.next.Moves) == 0 {
 		return
 	}
 
 	cancelled := cancelReasons(c)
-	diff := partition.Diff(&partition.Map{Moves: n.old.Moves}, &partition.Map{Moves: n.next.Moves}).Moves
+	diff := partition.Diff(&partition.Map{Moves: rec.old.Moves}, &partition.Map{Moves: rec.next.Moves}).Moves
 	for _, d := range diff {
 		if d.Old != nil {
-			n.endMove(d.Old, cancelled[d.Old.Partition])
+			rec.endMove(d.Old, cancelled[d.Old.Partition])
 		}
 		if d.New != nil {
-			n.gatherMove(d.New, moveBegun, d.New.Reason, noDuration)
-			if i, known := n.findMoveStart(d.New); !known {
-				n.MoveStarts = slices.Insert(n.MoveStarts, i, moveStart{Version: d.New.StartVersion, Time: n.Now})
+			rec.gatherMove(d.New, moveBegun, d.New.Reason, noDuration)
+			if i, known := rec.findMoveStart(d.New); !known {
+				start := moveStart{Version: d.New.StartVersion, Time: rec.Now}
+				rec.MoveStarts = slices.Insert(rec.MoveStarts, i, start)
 			}
 		}
 	}
 
 	if len(diff) > 0 {
-		n.pruneMoveStarts()
+		rec.pruneMoveStarts()
 	}
 }
 
@@ -165,12 +168,12 @@ func cancelReasons(c Command) map[partition.ID]string {
 }
 
 // pruneMoveStarts forgets the start times that no move refers to any more.
-func (n *eventRecorder) pruneMoveStarts() {
+func (rec *eventRecorder) pruneMoveStarts() {
 	inProgress := map[uint64]bool{}
-	for i := range n.next.Moves {
-		inProgress[n.next.Moves[i].StartVersion] = true
+	for i := range rec.next.Moves {
+		inProgress[rec.next.Moves[i].StartVersion] = true
 	}
-	n.MoveStarts = slices.DeleteFunc(n.MoveStarts, func(s moveStart) bool { return !inProgress[s.Version] })
+	rec.MoveStarts = slices.DeleteFunc(rec.MoveStarts, func(s moveStart) bool { return !inProgress[s.Version] })
 }
 
 func (l *eventLog) findMoveStart(move *partition.Move) (int, bool) {
@@ -180,20 +183,20 @@ func (l *eventLog) findMoveStart(move *partition.Move) (int, bool) {
 }
 
 // endMove records the end of a move. If cancelReason is empty, the new map shows whether the move was completed.
-func (n *eventRecorder) endMove(move *partition.Move, cancelReason string) {
+func (rec *eventRecorder) endMove(move *partition.Move, cancelReason string) {
 	took := time.Duration(0)
-	if i, known := n.findMoveStart(move); known {
-		took = n.since(n.MoveStarts[i].Time)
+	if i, known := rec.findMoveStart(move); known {
+		took = rec.since(rec.MoveStarts[i].Time)
 	}
 
-	c, placed := n.next.Partition(move.Partition)
+	c, placed := rec.next.Partition(move.Partition)
 	switch {
 	case cancelReason != "":
-		n.gatherMove(move, moveCancelled, cancelReason, took)
+		rec.gatherMove(move, moveCancelled, cancelReason, took)
 	case placed && reflectsMove(c, move):
-		n.gatherMove(move, moveCompleted, "" /* reason */, took)
+		rec.gatherMove(move, moveCompleted, "" /* reason */, took)
 	default:
-		n.gatherMove(move, moveCancelled, "one of its nodes was removed, or is active again", took)
+		rec.gatherMove(move, moveCancelled, "one of its nodes was removed, or is active again", took)
 	}
 }
 
@@ -214,7 +217,7 @@ var (
 )
 
 // gatherMove adds a move to the batch of its target node or, for a removal, of its source.
-func (n *eventRecorder) gatherMove(move *partition.Move, step moveStep, reason string, took time.Duration) {
+func (rec *eventRecorder) gatherMove(move *partition.Move, step moveStep, reason string, took time.Duration) {
 	node := cmp.Or(move.To, move.Primary, move.From)
 
 	// In these formats, argument 1 is the source of the move, and argument 2 is node.
@@ -234,9 +237,9 @@ func (n *eventRecorder) gatherMove(move *partition.Move, step moveStep, reason s
 		many = "removals of replicas on %[2]s"
 	}
 
-	e := n.gather(code+"/"+step.code, node, move.Partition, took, func() (Event, string) {
+	e := rec.gather(code+"/"+step.code, node, move.Partition, took, func() (Event, string) {
 		describe := func(format string) string {
-			return withReason(n.withOperator(fmt.Sprintf(format, move.From, node)+" "+step.text), reason)
+			return withReason(rec.withOperator(fmt.Sprintf(format, move.From, node)+" "+step.text), reason)
 		}
 		return Event{Kind: "move", Nodes: []partition.NodeID{node}, Text: describe(one)}, describe(many)
 	})

@@ -73,6 +73,8 @@ func IsRBACPolicyChangeAllowedWhileFrozen(c access.Change) bool {
 	return false
 }
 
+// reportForeignMap freezes the map if the stamp belongs to a newer map or to another history. It remembers the highest
+// such version, which the recovered map must exceed.
 func (t *txn) reportForeignMap(stamp partition.Stamp) {
 	if t.bookkeeping.History.compare(stamp) == KnownStamp {
 		return
@@ -90,7 +92,7 @@ func (t *txn) reportForeignMap(stamp partition.Stamp) {
 // because they are outdated.
 func (t *txn) reportRestore(c ReportRestore) {
 	if t.bookkeeping.LastRestore.IsAfter(c.LastEntry) {
-		return
+		return // another coordinator has already reported this restore
 	}
 
 	t.bookkeeping.LastRestore = RaftPosition{Term: c.Term, Index: t.index}
@@ -168,7 +170,8 @@ func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnation
 	n.Weight = c.Node.Weight // without the default, so that the recovery can keep the weight in the map
 	if err := t.recordReport(n, c, approved); err != nil {
 		if isInMap(t.old, &n) {
-			err = fmt.Errorf("%w; until then: %w", ErrMapFrozen, err) // the node waits, because it may be the right one
+			// The map names this very incarnation, so it is told to wait for the recovery instead of giving up.
+			err = fmt.Errorf("%w; until then: %w", ErrMapFrozen, err)
 		}
 		return Result{Err: err}
 	}
@@ -225,11 +228,11 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 		t.noteAddressChange(&r, c)
 	}
 	if known && frozen.Reports[i].equal(&r) {
-		return nil
+		return nil // a repeated report must not invalidate the operator's preview
 	}
 
 	frozen.ReportsRevision = t.index
-	frozen.Reports = slices.Clone(frozen.Reports)
+	frozen.Reports = slices.Clone(frozen.Reports) // callers of Machine.FrozenMap may still hold the old list
 	if known {
 		frozen.Reports[i] = r
 	} else {

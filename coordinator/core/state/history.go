@@ -84,10 +84,11 @@ func (h *mapHistory) addStamp(s partition.Stamp) {
 	}
 }
 
+// validate checks the history of a snapshot against the snapshot's map.
 func (h *mapHistory) validate(m *partition.Map) error {
 	n := len(h.RecentStamps)
 	if m.Version == 0 && n == 0 {
-		return nil
+		return nil // the cluster has not been created yet
 	}
 	endsWithCurrent := n > 0 && h.RecentStamps[n-1] == m.Stamp()
 	if !endsWithCurrent || !slices.IsSortedFunc(h.RecentStamps, compareStamps) {
@@ -110,9 +111,9 @@ type epochHash struct {
 
 // recordEpochs remembers the configurations that changed in a new map. If reset is true, it first
 // forgets all earlier ones.
-func (m *bookkeeping) recordEpochs(old, next *partition.Map, reset bool) {
-	if reset || len(m.EpochHashes) != len(next.Partitions) {
-		m.EpochHashes = make([][]epochHash, len(next.Partitions))
+func (b *bookkeeping) recordEpochs(old, next *partition.Map, reset bool) {
+	if reset || len(b.EpochHashes) != len(next.Partitions) {
+		b.EpochHashes = make([][]epochHash, len(next.Partitions))
 	}
 
 	for i := range next.Partitions {
@@ -121,22 +122,22 @@ func (m *bookkeeping) recordEpochs(old, next *partition.Map, reset bool) {
 			continue
 		}
 
-		hashes := m.EpochHashes[i]
+		hashes := b.EpochHashes[i]
 		if len(hashes) == maxEpochHashes {
 			hashes = slices.Delete(hashes, 0, 1)
 		}
-		m.EpochHashes[i] = append(hashes, epochHash{Epoch: c.Epoch, Hash: hashConfiguration(c)})
+		b.EpochHashes[i] = append(hashes, epochHash{Epoch: c.Epoch, Hash: hashConfiguration(c)})
 	}
 }
 
 // isForeignConfiguration reports whether a node has adopted a configuration that the machine
 // never had. It returns false if the epoch is older than those that are remembered.
-func (m *bookkeeping) isForeignConfiguration(replica *partition.StoredReplica) bool {
-	if replica.Configuration == nil || uint64(replica.Partition) >= uint64(len(m.EpochHashes)) {
+func (b *bookkeeping) isForeignConfiguration(replica *partition.StoredReplica) bool {
+	if replica.Configuration == nil || uint64(replica.Partition) >= uint64(len(b.EpochHashes)) {
 		return false
 	}
 
-	hashes := m.EpochHashes[replica.Partition]
+	hashes := b.EpochHashes[replica.Partition]
 	if len(hashes) == 0 || replica.Epoch < hashes[0].Epoch {
 		return false
 	}
@@ -166,10 +167,10 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-func (m *bookkeeping) validateEpochHashes(c *partition.Map) error {
-	if len(m.EpochHashes) != len(c.Partitions) {
+func (b *bookkeeping) validateEpochHashes(m *partition.Map) error {
+	if len(b.EpochHashes) != len(m.Partitions) {
 		return fmt.Errorf("%w: epochs of %d partitions are remembered, the map has %d",
-			ErrInvalid, len(m.EpochHashes), len(c.Partitions))
+			ErrInvalid, len(b.EpochHashes), len(m.Partitions))
 	}
 	return nil
 }

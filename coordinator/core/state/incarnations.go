@@ -34,7 +34,7 @@ type UnsettledIncarnation struct {
 	HighestIncarnation uint64 `json:"highest_incarnation"`
 	// Conflicting means that the map and the directory name different incarnations with the
 	// same number. If neither Conflicting nor AddressChanged is set, the map is older than the
-	// directory, and RecoverMap settles it.
+	// directory, and the incarnation must wait for RecoverMap.
 	Conflicting bool `json:"conflicting"`
 	// AddressChanged means that the incarnation's address differs from the one in the map, and that the node holds
 	// the only current replica of a partition. While the map is frozen, the second condition cannot be checked and
@@ -88,8 +88,10 @@ func (t *txn) checkIncarnation(c *RegisterNode) error {
 	switch {
 	case replaced && last == n.Incarnation():
 		return fmt.Errorf("%w: store %v has replaced this one", ErrOldIncarnation, t.storeOf(n.ID))
-	case last.IsZero() && c.AcceptedIncarnation.IsZero(), last == n.Incarnation():
-		return nil // the store is new, or the registration is a retry
+	case last.IsZero() && c.AcceptedIncarnation.IsZero():
+		return nil // the store is new
+	case last == n.Incarnation():
+		return nil // the registration is a retry
 	case last.Number < c.AcceptedIncarnation.Number && predatesRecovery:
 		return fmt.Errorf("%w: incarnation %v was accepted in map version %d, "+
 			"and recover map continued without it in version %d; "+
@@ -167,8 +169,8 @@ const (
 	addressHasChanged
 )
 
-// addUnsettled remembers an incarnation for the operator. It returns the number that the node's
-// next incarnation must exceed, 0 if any will do.
+// addUnsettled remembers an incarnation that could not register, so that an operator can approve it. After a conflict
+// it returns the number that the node's next incarnation must exceed. Otherwise it returns 0, as any number will do.
 func (t *txn) addUnsettled(c *RegisterNode, cause unsettledCause) (highest uint64) {
 	conflicting := cause == historiesConflict
 	addressChanged := cause == addressHasChanged
@@ -196,7 +198,8 @@ func (t *txn) addUnsettled(c *RegisterNode, cause unsettledCause) (highest uint6
 
 		sameProblem := known.Conflicting == conflicting && known.AddressChanged == unsettled.AddressChanged
 		unsettled.Approved = known.Approved && known.continues(c) && sameProblem
-		if unsettled.Approved { // a registration that comes too early must not raise the number
+		if unsettled.Approved {
+			// Keep the number that was approved, which the node's next incarnation has been told to exceed.
 			unsettled.HighestIncarnation = known.HighestIncarnation
 		}
 	}
@@ -236,6 +239,7 @@ func (t *txn) acceptIncarnation(c AcceptIncarnation) error {
 		return fmt.Errorf("approve node %q with store %v: %w: its data directory now names %v as accepted, not %v",
 			c.Node, c.Store, ErrStale, unsettled.AcceptedIncarnation, c.AcceptedIncarnation)
 	case frozen && !unsettled.Conflicting && !unsettled.AddressChanged:
+		// The only problem is that the map is older than the directory, which RecoverMap resolves.
 		return fmt.Errorf("approve node %q with store %v: %w", c.Node, c.Store, ErrMapFrozen)
 	case unsettled.Approved:
 		return nil
@@ -274,18 +278,21 @@ func (t *txn) adoptDirectory(unsettled *UnsettledIncarnation) {
 	t.setNode(n)
 }
 
-func (m *bookkeeping) unsettledIncarnation(
+// unsettledIncarnation returns the incarnation of a store that is waiting for an operator, if there is one.
+func (b *bookkeeping) unsettledIncarnation(
 	node partition.NodeID, store partition.StoreID,
 ) (UnsettledIncarnation, bool) {
-	i, ok := slices.BinarySearchFunc(m.Unsettled, UnsettledIncarnation{Node: node, Store: store}, compareUnsettled)
+	i, ok := slices.BinarySearchFunc(b.Unsettled, UnsettledIncarnation{Node: node, Store: store}, compareUnsettled)
 	if !ok {
 		return UnsettledIncarnation{}, false
 	}
-	return m.Unsettled[i], true
+	return b.Unsettled[i], true
 }
 
-func (m *bookkeeping) setUnsettled(u UnsettledIncarnation) {
-	list := slices.Clone(m.Unsettled)
+// setUnsettled adds or replaces the entry of a store. It copies the list, which callers of
+// Machine.UnsettledIncarnations may still hold.
+func (b *bookkeeping) setUnsettled(u UnsettledIncarnation) {
+	list := slices.Clone(b.Unsettled)
 	i, known := slices.BinarySearchFunc(list, u, compareUnsettled)
 	if known {
 		list[i] = u
@@ -296,15 +303,15 @@ func (m *bookkeeping) setUnsettled(u UnsettledIncarnation) {
 	if excess := len(list) - maxUnsettled; excess > 0 {
 		list = list[excess:]
 	}
-	m.Unsettled = list
+	b.Unsettled = list
 }
 
 // allStores stands for every store of a node.
 const allStores = partition.NoStore
 
 // forgetUnsettled forgets the unsettled incarnations of a node on one store, or on allStores.
-func (m *bookkeeping) forgetUnsettled(node partition.NodeID, store partition.StoreID) {
-	m.Unsettled = slices.DeleteFunc(slices.Clone(m.Unsettled), func(u UnsettledIncarnation) bool {
+func (b *bookkeeping) forgetUnsettled(node partition.NodeID, store partition.StoreID) {
+	b.Unsettled = slices.DeleteFunc(slices.Clone(b.Unsettled), func(u UnsettledIncarnation) bool {
 		return u.Node == node && (store == allStores || u.Store == store)
 	})
 }

@@ -43,11 +43,11 @@ func (t *txn) newLineage(c NewLineage) error {
 
 // continuesLineage reports whether a replica holds the data of the partition's lineage. Its node may have
 // stopped before learning of a NewLineage, or of the unsafe recovery that chose the replica.
-func (m *bookkeeping) continuesLineage(
+func (b *bookkeeping) continuesLineage(
 	c *partition.Configuration, r partition.Replica, stored *partition.StoredReplica,
 ) bool {
 	holds := func(lineage uint32) bool {
-		return stored.Lineage == lineage || m.isOverrideSource(c.ID, lineage, r, stored.Epoch)
+		return stored.Lineage == lineage || b.isOverrideSource(c.ID, lineage, r, stored.Epoch)
 	}
 	if holds(c.Lineage) {
 		return true
@@ -55,7 +55,7 @@ func (m *bookkeeping) continuesLineage(
 
 	// Walk back through the earlier lineages by undoing the masks, newest first.
 	lineage := c.Lineage
-	for _, mask := range slices.Backward(m.LineageMasks) {
+	for _, mask := range slices.Backward(b.LineageMasks) {
 		lineage ^= mask
 		if holds(lineage) {
 			return true

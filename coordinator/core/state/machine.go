@@ -117,7 +117,7 @@ func (m *Machine) applyEntry(index uint64, at access.Time, entry []byte, c Comma
 	if admin, ok := c.(AdminCommand); ok {
 		return m.applyAdmin(index, admin)
 	}
-	return m.apply(index, c, "")
+	return m.apply(index, c, "" /* operator */)
 }
 
 // apply applies a command, and records its events. operator is the caller of an admin command, or "".
@@ -130,10 +130,12 @@ func (m *Machine) apply(index uint64, c Command, operator string) Result {
 		return Result{Err: fmt.Errorf("apply %T: %w", c, ErrMapFrozen)}
 	}
 
+	// The transaction is committed even if the command is rejected, because commands check before they change anything.
 	r := t.execute(c)
 	if next := t.commit(); next != t.old {
 		m.publish(t, c, next)
 	}
+
 	_, changesCoordinators := c.(RecordCoordinators)
 	changesNodes := t.nodes != nil
 	if changesCoordinators || changesNodes {
@@ -187,7 +189,7 @@ func (t *txn) execute(c Command) Result {
 	case FailNode:
 		return t.failNode(c)
 	case LoseReplicas:
-		return Result{Partitions: t.loseMarked(c.Losses)}
+		return Result{Partitions: t.applyLosses(c.Losses)}
 	case RecoverPartition:
 		return Result{Err: t.recoverPartition(c)}
 	case UnsafeRecoverPartition:
@@ -380,7 +382,7 @@ func Restore(b []byte) (*Machine, error) {
 	var s snapshot
 	d := pack.NewDecoder(b)
 	d.Read(&s)
-	if err := finish(d); err != nil {
+	if err := finishDecoding(d); err != nil {
 		return nil, fmt.Errorf("restore snapshot of %d bytes: %w", len(b), err)
 	}
 	if s.Map == nil || s.Bookkeeping == nil {
@@ -396,18 +398,17 @@ func Restore(b []byte) (*Machine, error) {
 }
 
 // validate checks what the machine relies on when it applies commands.
-func (m *bookkeeping) validate(c *partition.Map) error {
-	const bitsPerWord = 64 // Adopted is a bitmap with one bit for each partition
-	if len(m.Adopted) != (len(c.Partitions)+bitsPerWord-1)/bitsPerWord {
+func (b *bookkeeping) validate(m *partition.Map) error {
+	if len(b.Adopted) != (len(m.Partitions)+bitsPerWord-1)/bitsPerWord {
 		return fmt.Errorf("%w: the marks of adopted partitions have %d words for %d partitions",
-			ErrInvalid, len(m.Adopted), len(c.Partitions))
+			ErrInvalid, len(b.Adopted), len(m.Partitions))
 	}
-	if err := errors.Join(m.History.validate(c), m.validateEpochHashes(c), m.validateOwners(c)); err != nil {
+	if err := errors.Join(b.History.validate(m), b.validateEpochHashes(m), b.validateOwners(m)); err != nil {
 		return err
 	}
 
 	byNode := func(x, y RecoveryReport) int { return cmp.Compare(x.Node.ID, y.Node.ID) }
-	if !slices.IsSortedFunc(m.Frozen.Reports, byNode) {
+	if !slices.IsSortedFunc(b.Frozen.Reports, byNode) {
 		return fmt.Errorf("%w: reports of nodes are not sorted", ErrInvalid)
 	}
 	return nil

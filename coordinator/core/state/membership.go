@@ -26,7 +26,7 @@ func (t *txn) setMembership(c SetMembership) error {
 		return fmt.Errorf("set node %q to %v: %w", c.Node, c.Membership, ErrInvalid)
 	}
 
-	isConditional := c.IncarnationNumber != 0 || c.Store != 0
+	isConditional := c.IncarnationNumber != 0 || c.Store != partition.NoStore
 	sameProcess := c.Store == n.Store && c.IncarnationNumber == n.IncarnationNumber
 	isExpectedMembership := n.Membership == c.PreviousMembership || n.Membership == c.Membership
 	switch {
@@ -43,7 +43,7 @@ func (t *txn) setMembership(c SetMembership) error {
 		return nil
 	}
 
-	// A node may become active however few others are.
+	// Too few other active nodes prevent a node from leaving, but never from becoming active.
 	if err := t.checkRemainingNodes(c.Node); c.Membership != partition.Active && err != nil {
 		return fmt.Errorf("set node %q to %v: %w", c.Node, c.Membership, err)
 	}

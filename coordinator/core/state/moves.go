@@ -6,6 +6,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A move takes a replica from the node From (the outgoing replica) to the node To (the incoming one). One of the two is
+// empty if the move only adds or only removes a replica. A move that names Primary instead hands over the primary role.
+//
 // A move adds before it removes, so that a partition never loses a copy on the way. The outgoing replica is removed
 // only when the incoming one, if any, is in sync and min-in-sync replicas remain. Neither completing nor cancelling a
 // move removes an eligible replica, which may be the last one that holds every write (rule C5).
@@ -30,6 +33,7 @@ func (t *txn) beginMoves(c BeginMoves) Result {
 	return Result{Partitions: results}
 }
 
+// beginMove adds a move to the map, and makes its incoming replica a learner.
 func (t *txn) beginMove(move partition.Move) error {
 	c, placed := t.partition(move.Partition)
 	if !placed {

@@ -30,7 +30,7 @@ type OperationRecord struct {
 	Fingerprint uint64 // the hash of the request
 	// Unfinished means that more steps follow.
 	Unfinished bool
-	// RemovedStore, for a coordinator's removal, is its data directory.
+	// RemovedStore identifies the data directory of the coordinator that the command removes, if any.
 	RemovedStore partition.StoreID
 	// Rejected is the reason why the command was not applied, or "" if it was.
 	Rejected string
@@ -108,7 +108,8 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 		}
 	}
 
-	if c.Unfinished || c.Event != "" { // only changes of the coordinators have such steps
+	// Only a change of the coordinators' group takes several steps or carries its own event.
+	if c.Unfinished || c.Event != "" {
 		m.bookkeeping.raiseGeneration()
 	}
 	if c.Event != "" {
@@ -121,7 +122,7 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 	return Result{Operation: &operation}
 }
 
-// describeMap copies from the map after a command what the operator's response shows.
+// describeMap fills in the fields that the operator's response shows, from the map after the command.
 func (o *OperationRecord) describeMap(after *partition.Map, c *AdminCommand) {
 	o.Version = after.Version
 	o.Rebalance = after.Rebalance
@@ -141,26 +142,26 @@ func truncate(text string) string {
 }
 
 // operationIndex returns the position of an operation in the list, or -1.
-func (m *bookkeeping) operationIndex(id string) int {
-	return slices.IndexFunc(m.Operations, func(o OperationRecord) bool { return o.ID == id })
+func (b *bookkeeping) operationIndex(id string) int {
+	return slices.IndexFunc(b.Operations, func(o OperationRecord) bool { return o.ID == id })
 }
 
 // setOperation adds or replaces an operation. Beyond MaxOperations, it drops the oldest. Removals of
 // coordinators are dropped last, because a removed directory may return at any time.
-func (m *bookkeeping) setOperation(o OperationRecord) {
-	if i := m.operationIndex(o.ID); i >= 0 {
-		m.Operations = slices.Clone(m.Operations)
-		m.Operations[i] = o
+func (b *bookkeeping) setOperation(o OperationRecord) {
+	if i := b.operationIndex(o.ID); i >= 0 {
+		b.Operations = slices.Clone(b.Operations)
+		b.Operations[i] = o
 		return
 	}
 
-	m.Operations = append(slices.Clip(m.Operations), o)
-	if len(m.Operations) > MaxOperations {
+	b.Operations = append(slices.Clip(b.Operations), o)
+	if len(b.Operations) > MaxOperations {
 		isExpendable := func(o OperationRecord) bool { return o.RemovedStore == partition.NoStore || o.Rejected != "" }
-		i := slices.IndexFunc(m.Operations[:MaxOperations], isExpendable)
+		i := slices.IndexFunc(b.Operations[:MaxOperations], isExpendable)
 		if i < 0 {
 			i = 0 // all are removals, so the oldest of them goes
 		}
-		m.Operations = slices.Delete(m.Operations, i, i+1) // this is safe in place, because append made a copy
+		b.Operations = slices.Delete(b.Operations, i, i+1) // this is safe in place, because append made a copy
 	}
 }

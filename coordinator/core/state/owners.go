@@ -23,8 +23,11 @@ type Owner struct {
 	Revoked bool
 }
 
+// noToken is the token of a partition without an owner.
+const noToken = 0
+
 // IsZero reports whether no node owns the partition.
-func (o Owner) IsZero() bool { return o.Token == 0 }
+func (o Owner) IsZero() bool { return o.Token == noToken }
 
 // ChangeOwners changes which partitions a session owns. Each part that no longer fits the map
 // or the owners is skipped, so the command may be retried.
@@ -122,6 +125,7 @@ func (t *txn) canAcquire(id partition.ID, s *partition.OwnerSession) bool {
 	return isPrimary(t.old, id, s) && t.owner(id).IsZero()
 }
 
+// isPrimary reports whether the session belongs to the current incarnation of the partition's primary.
 func isPrimary(m *partition.Map, id partition.ID, s *partition.OwnerSession) bool {
 	p, placed := m.Partition(id)
 	if !placed || p.Primary != s.Node {
@@ -133,7 +137,7 @@ func isPrimary(m *partition.Map, id partition.ID, s *partition.OwnerSession) boo
 
 // isCurrentToken reports whether the token belongs to the partition's current owner.
 func (t *txn) isCurrentToken(o partition.OwnerToken) bool {
-	return o.Token != 0 && t.owner(o.Partition).Token == o.Token
+	return o.Token != noToken && t.owner(o.Partition).Token == o.Token
 }
 
 // owner returns a partition's owner, including the command's changes so far.
@@ -164,13 +168,13 @@ func (t *txn) setOwner(id partition.ID, o Owner) {
 	t.owners[id] = o
 }
 
-func (m *bookkeeping) validateOwners(c *partition.Map) error {
-	if n := len(m.Owners); n != 0 && n != len(c.Partitions) {
+func (b *bookkeeping) validateOwners(m *partition.Map) error {
+	if n := len(b.Owners); n != 0 && n != len(m.Partitions) {
 		return fmt.Errorf("%w: owners of %d partitions are remembered, the map has %d",
-			ErrInvalid, n, len(c.Partitions))
+			ErrInvalid, n, len(m.Partitions))
 	}
-	lacksToken := func(o Owner) bool { return o.Token == 0 && o != Owner{} }
-	if i := slices.IndexFunc(m.Owners, lacksToken); i >= 0 {
+	lacksToken := func(o Owner) bool { return o.Token == noToken && o != Owner{} }
+	if i := slices.IndexFunc(b.Owners, lacksToken); i >= 0 {
 		return fmt.Errorf("%w: the owner of %v has no token", ErrInvalid, partition.ID(i))
 	}
 	return nil

@@ -41,14 +41,14 @@ func (m *Machine) CheckAdoptRBACPolicy(p *access.Policy) error {
 	return m.bookkeeping.checkAdoptPolicy(p)
 }
 
-func (m *bookkeeping) rbacPolicy() *access.Policy {
-	if m.RBACPolicy == nil {
+func (b *bookkeeping) rbacPolicy() *access.Policy {
+	if b.RBACPolicy == nil {
 		return initialPolicy
 	}
-	return m.RBACPolicy
+	return b.RBACPolicy
 }
 
-func (m *bookkeeping) hasSigningKey() bool { return m.SigningKey != (access.SigningKey{}) }
+func (b *bookkeeping) hasSigningKey() bool { return b.SigningKey != (access.SigningKey{}) }
 
 // MaxPolicySize returns the size of the largest RBAC policy that all binaries of a cluster version accept, in bytes.
 func MaxPolicySize(v partition.ClusterVersion) int {
@@ -79,32 +79,32 @@ func (t *txn) changePolicy(c ChangeRBACPolicy) error {
 }
 
 // setPolicy stores a policy, and signs it if there is a key.
-func (m *bookkeeping) setPolicy(p *access.Policy) {
-	m.RBACPolicy = p
-	if m.hasSigningKey() {
-		m.RBACPolicy = p.Signed(m.SigningKey)
+func (b *bookkeeping) setPolicy(p *access.Policy) {
+	b.RBACPolicy = p
+	if b.hasSigningKey() {
+		b.RBACPolicy = p.Signed(b.SigningKey)
 	}
 }
 
 // adoptPolicy replaces the policy with a newer one of the same cluster. Certificates that were revoked while the map
 // was frozen stay revoked, although the newer policy may not list them.
-func (m *bookkeeping) adoptPolicy(p *access.Policy, v partition.ClusterVersion) error {
-	if err := m.checkAdoptPolicy(p); err != nil {
+func (b *bookkeeping) adoptPolicy(p *access.Policy, v partition.ClusterVersion) error {
+	if err := b.checkAdoptPolicy(p); err != nil {
 		return err
 	}
 
-	if m.Frozen.IsFrozen() {
-		p = p.WithRevocations(m.rbacPolicy().Revocations, MaxPolicySize(v))
+	if b.Frozen.IsFrozen() {
+		p = p.WithRevocations(b.rbacPolicy().Revocations, MaxPolicySize(v))
 	}
-	m.setPolicy(p)
+	b.setPolicy(p)
 	return nil
 }
 
-func (m *bookkeeping) checkAdoptPolicy(p *access.Policy) error {
-	if current := m.rbacPolicy().Version; p.Version <= current {
+func (b *bookkeeping) checkAdoptPolicy(p *access.Policy) error {
+	if current := b.rbacPolicy().Version; p.Version <= current {
 		return fmt.Errorf("adopt RBAC policy %d: %w: it has version %d", p.Version, ErrStale, current)
 	}
-	if !m.hasSigningKey() || !p.HasSignature(m.SigningKey) {
+	if !b.hasSigningKey() || !p.HasSignature(b.SigningKey) {
 		return fmt.Errorf("adopt RBAC policy %d: %w", p.Version, ErrBadSignature)
 	}
 	return nil
@@ -115,26 +115,26 @@ func (m *bookkeeping) checkAdoptPolicy(p *access.Policy) error {
 // the policy that the operator reviewed. A node can freeze the map, but it cannot bring about this state.
 func (m *Machine) HasLostRBACPolicy() bool { return m.bookkeeping.hasLostPolicy() }
 
-func (m *bookkeeping) hasLostPolicy() bool {
-	frozenByRestore := m.Frozen.Since == m.LastRestore.Index
-	frozenByRecreation := m.Recreated && m.RecoveredVersion == 0
-	lostState := m.Frozen.IsFrozen() && (frozenByRestore || frozenByRecreation)
-	return lostState && !m.hasSigningKey()
+func (b *bookkeeping) hasLostPolicy() bool {
+	frozenByRestore := b.Frozen.Since == b.LastRestore.Index
+	frozenByRecreation := b.Recreated && b.RecoveredVersion == 0
+	lostState := b.Frozen.IsFrozen() && (frozenByRestore || frozenByRecreation)
+	return lostState && !b.hasSigningKey()
 }
 
 // restorePolicy adopts the RBAC policy of a RecoverMap. Certificates that were revoked while the map was
 // frozen stay revoked.
-func (m *bookkeeping) restorePolicy(p *access.Policy, v partition.ClusterVersion) {
-	current := m.rbacPolicy()
+func (b *bookkeeping) restorePolicy(p *access.Policy, v partition.ClusterVersion) {
+	current := b.rbacPolicy()
 	merged := *p.WithRevocations(current.Revocations, MaxPolicySize(v))
 	merged.Version = max(merged.Version, current.Version+1)
-	m.setPolicy(&merged)
+	b.setPolicy(&merged)
 }
 
 // supersedePolicy raises the version after a RecoverMap, so that a node that returns later cannot bring back a
 // policy from the lost history.
-func (m *bookkeeping) supersedePolicy() {
-	next := *m.rbacPolicy()
+func (b *bookkeeping) supersedePolicy() {
+	next := *b.rbacPolicy()
 	next.Version += recoveryVersionGap
-	m.setPolicy(&next)
+	b.setPolicy(&next)
 }

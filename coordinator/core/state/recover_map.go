@@ -116,7 +116,10 @@ func (t *txn) installRecoveredMap(next *partition.Map, version uint64, policy *a
 
 	t.bookkeeping.Frozen = FrozenMap{}
 	t.bookkeeping.RecoveredVersion = version
-	t.bookkeeping.History.RecentStamps = nil // the nodes still have maps of the lost history
+
+	// The nodes still hold maps of the lost history. Without earlier stamps, those count as too old to be checked,
+	// and do not freeze the map again.
+	t.bookkeeping.History.RecentStamps = nil
 	t.bookkeeping.supersedePolicy()
 }
 
@@ -137,6 +140,7 @@ func newRecoveryPlanner(t *txn, lostNodes []partition.NodeID) *recoveryPlanner {
 			v.reportOf[r.Node.ID] = r
 		}
 	}
+
 	v.newSettings = v.planSettings()
 	v.lowestSetting = v.lowestMinInSync()
 	return v

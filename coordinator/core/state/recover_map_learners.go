@@ -4,9 +4,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// planLearners returns the learners: all eligible replicas, those that are copied again, and other
-// learners of the source up to the replication factor. Moves are dropped with their incoming
-// replicas.
+// planLearners returns the learners of a recovered partition: all eligible replicas, those that are copied again, and
+// other learners of the source up to the replication factor. The source is the configuration that the partition
+// continues from. Moves are dropped with their incoming replicas.
 func (v *recoveryPlanner) planLearners(
 	source, next *partition.Configuration, recopied []partition.Replica,
 ) []partition.Replica {

@@ -32,8 +32,8 @@ type recoveryPlanner struct {
 	// unapproved are the nodes that hold the only replicas of a partition, and have moved to
 	// another address.
 	unapproved    map[partition.NodeID]bool
-	newSettings   partition.Settings // the result of planSettings
-	lowestSetting int                // the result of lowestMinInSync
+	newSettings   partition.Settings // the settings of the recovered map
+	lowestSetting int                // the lowest min-in-sync that may have been set since the backup
 }
 
 // trusts reports whether a node's report is used. The report of a revoked node is not, as an attacker may have sent it.
@@ -59,7 +59,7 @@ func (v *recoveryPlanner) planNodes() []partition.Node {
 		n := r.Node
 		if known, ok := all[n.ID]; ok {
 			n.Membership = membershipOnReturn(known.Membership)
-			if n.Weight == 0 {
+			if n.Weight == unspecifiedWeight {
 				n.Weight = known.Weight
 			}
 		}
@@ -243,6 +243,7 @@ func (v *recoveryPlanner) planPartition(
 		v.requireApproval(moved)
 	}
 
+	// An eligible replica is promoted without an operator, so there may be one only if no write can have been lost.
 	if len(next.Replicas) < next.MinInSync && !s.isForked && !v.mayHaveLostWrites(s) {
 		next.Eligible = v.planEligible(base, &next)
 	}
@@ -252,6 +253,7 @@ func (v *recoveryPlanner) planPartition(
 		next.Learners = v.placeEmpty(base.ID).Learners
 	}
 
+	// A partition without an in-sync replica gets no primary, and instead remembers the replicas that it last had.
 	switch {
 	case len(next.Replicas) == 0 && len(base.Replicas) == 0:
 		next.Unavailable = base.Unavailable

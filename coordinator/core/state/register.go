@@ -18,6 +18,9 @@ import (
 // running. Its replicas then become learners wherever another live node is in sync. If the node holds the only current
 // replica of a partition, an operator must approve the directory.
 
+// unspecifiedWeight in a registration means that a known node keeps its weight, and a new one gets the default.
+const unspecifiedWeight = 0
+
 // registerNode puts a node's new incarnation into the map. While the map is frozen, it only
 // records what the node reports.
 func (t *txn) registerNode(c RegisterNode) Result {
@@ -54,7 +57,7 @@ func (t *txn) registerNode(c RegisterNode) Result {
 	if exists {
 		// The operator's settings survive a restart.
 		n.Membership = membershipOnReturn(known.Membership)
-		if c.Node.Weight == 0 {
+		if c.Node.Weight == unspecifiedWeight {
 			n.Weight = known.Weight
 		}
 	}
@@ -70,7 +73,7 @@ func (t *txn) registerNode(c RegisterNode) Result {
 
 // checkMayJoin makes the checks that do not depend on the node's earlier incarnations.
 func (t *txn) checkMayJoin(n *partition.Node, c *RegisterNode) error {
-	if n.ID == "" || n.Store == 0 || n.IncarnationNumber == 0 {
+	if n.ID == "" || n.Store == partition.NoStore || n.IncarnationNumber == 0 {
 		return fmt.Errorf("%w: node ID %q, store %v and incarnation %d must be set",
 			ErrInvalid, n.ID, n.Store, n.IncarnationNumber)
 	}
@@ -128,7 +131,7 @@ func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *Reg
 		node:           n,
 		liveNodes:      c.LiveNodes,
 		replicas:       make(map[partition.ID]partition.StoredReplica, len(c.Replicas)),
-		addressChanged: exists && c.SilentIncarnation == known.Incarnation(),
+		previousMayRun: exists && c.SilentIncarnation == known.Incarnation(),
 	}
 	for _, replica := range c.Replicas {
 		b.replicas[replica.Partition] = replica
@@ -199,6 +202,7 @@ func (t *txn) checkRegistration(n, known *partition.Node, c *RegisterNode) error
 		return nil // the disk was lost
 	}
 
+	// The earlier process is merely silent, so this directory may be an old copy of the one that it uses.
 	if id, only := t.findOnlyReplica(n.ID, c.LiveNodes); only && !t.isApproved(c) {
 		return fmt.Errorf("%w: %v. Start the node at its known address, %s. "+
 			"Or, if the process there is permanently stopped, and this is its data directory and not a copy: "+
@@ -214,8 +218,8 @@ type nodeUpdate struct {
 	node      partition.Node
 	replicas  map[partition.ID]partition.StoredReplica // the replicas that the node reports
 	liveNodes []partition.NodeID
-	// addressChanged means that the earlier incarnation was only found silent, so it may still be running.
-	addressChanged bool
+	// previousMayRun means that the earlier incarnation was only found silent, so it may still be running.
+	previousMayRun bool
 	lostReplicas   []PartitionResult
 }
 
@@ -230,6 +234,7 @@ func (b *nodeUpdate) replaceStore() { b.loseReplicas(b.node.Store) }
 // removeStore removes the node from all its partitions.
 func (b *nodeUpdate) removeStore() { b.loseReplicas(partition.NoStore) }
 
+// loseReplicas treats all replicas of the node as lost. They become learners on newStore, unless it is NoStore.
 func (b *nodeUpdate) loseReplicas(newStore partition.StoreID) {
 	for i := range b.old.Partitions {
 		cur := &b.old.Partitions[i]
@@ -274,16 +279,19 @@ func (b *nodeUpdate) restartReplica(cur *partition.Configuration) partition.Conf
 	case isReliedOn && usable:
 		b.bookkeeping.markAdopted(cur.ID)
 	case isReliedOn && (reported || !b.bookkeeping.mayLackReplica(cur.ID, b.node.ID, b.node.Store)):
+		// The replica is unusable, or it is missing although the node must have written it.
 		err := fmt.Errorf("register node %q, %v: %w, or a corrupt one, "+
 			"where the map has it in sync or eligible: it is copied again", b.node.ID, cur.ID, ErrNoReplica)
 		b.lostReplicas = append(b.lostReplicas, PartitionResult{Partition: cur.ID, Err: err})
 		return b.choosePrimary(loseReplica(cur, b.node.ID, b.node.Store))
 	}
 
-	if b.addressChanged && isReliedOn && b.hasLiveInSync(cur) {
+	// The directory may be an old copy, so the replica must catch up from another one before it counts again.
+	if b.previousMayRun && isReliedOn && b.hasLiveInSync(cur) {
 		return b.choosePrimary(b.demote(cur))
 	}
 
+	// The replica keeps its place. Another live node takes over as primary if possible, because it can serve sooner.
 	next := *cur
 	next.Epoch++
 	if next.Primary == b.node.ID {
@@ -356,7 +364,8 @@ func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Conf
 	return next, true
 }
 
-// wasLastInSync reports whether the node was in sync, or had resigned, in the configuration that it last adopted.
+// wasLastInSync reports whether the node was in sync in the configuration that it last adopted, or had left the
+// in-sync set empty by shutting down. It also returns true if the node reports no configuration.
 func (b *nodeUpdate) wasLastInSync(adopted *partition.Configuration) bool {
 	if adopted == nil || adopted.InSync(b.node.ID) {
 		return true

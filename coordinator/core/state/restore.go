@@ -17,7 +17,7 @@ import (
 // SetRestore begins restoring the data from a backup, records the progress, or ends the restore.
 type SetRestore struct {
 	Step partition.RestoreStep
-	Mask uint32 // the mask of the NewLineage
+	Mask uint32 // the NewLineage.Mask to use if the step changes the lineages
 }
 
 // earlierPhases maps each phase that a step can request to the phases that it may follow.

@@ -99,10 +99,10 @@ func describeSettings(old, next partition.Settings) string {
 }
 
 // adjustMinInSync records an event once the last partitions have adopted the cluster's min-in-sync.
-func (n *eventRecorder) adjustMinInSync() {
-	want := n.next.Settings.MinInSync
-	if !slices.ContainsFunc(n.next.Partitions, func(c partition.Configuration) bool { return c.MinInSync != want }) {
+func (rec *eventRecorder) adjustMinInSync() {
+	want := rec.next.Settings.MinInSync
+	if !slices.ContainsFunc(rec.next.Partitions, func(c partition.Configuration) bool { return c.MinInSync != want }) {
 		text := fmt.Sprintf("All partitions have min-in-sync %d", want)
-		n.emit(Event{Kind: "setting", Subject: "cluster", Text: text})
+		rec.emit(Event{Kind: "setting", Subject: "cluster", Text: text})
 	}
 }

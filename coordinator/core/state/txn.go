@@ -34,8 +34,8 @@ type txn struct {
 	moves          []partition.Move // the new moves, if movesChanged is set
 	movesChanged   bool
 	switchpoints   []partition.Switchpoint  // the switchpoints that the command adds
-	version        uint64                   // the version of the new map, if RecoverMap chose one
-	clusterVersion partition.ClusterVersion // the cluster version of the new map, if the command raises it
+	version        uint64                   // the version that RecoverMap chose for the new map; otherwise 0
+	clusterVersion partition.ClusterVersion // the cluster version that the command sets; otherwise 0
 
 	primaryCounts map[partition.NodeID]int // nil until fewestPrimaries is called
 }
@@ -187,6 +187,7 @@ func (t *txn) deleteMove(id partition.ID) {
 	}
 }
 
+// copyMovesOnce copies the old map's moves before their first change.
 func (t *txn) copyMovesOnce() {
 	if !t.movesChanged {
 		t.moves = slices.Clone(t.old.Moves)
