@@ -9,9 +9,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A replica's epoch never falls, not even below the one that an earlier incarnation stored. Otherwise it could
-// acknowledge entries to a deposed primary (W4). A new configuration ends what held only in the old epoch: waiting
-// responses, the change in flight, the attempts in doubt, and a follower's match and grant.
+// A replica adopts a configuration when it takes the role that the configuration gives it. Its epoch never falls, not
+// even below the one that an earlier incarnation stored. Otherwise it could acknowledge entries to a deposed primary
+// (W4). An adoption discards what was valid only in the old epoch: the pending responses to operations that logged
+// nothing, the proposed change of the configuration, the record of retried writes, and all state of a follower.
 //
 //   - A node acts in no epoch before the map names its incarnation, because a restart may have lost entries that a
 //     primary counts on (W4). A superseded process stops permanently, so two processes never act as one node (F1).
@@ -43,7 +44,7 @@ func (g *ExecutorGroup) SetMap(now Time, m *partition.Map) {
 		return
 	}
 
-	if g.frozenUpTo != NotFrozen {
+	if g.isFrozen() {
 		if m.Version <= g.frozenUpTo {
 			return // the map was published before the node reported its copies
 		}
@@ -108,11 +109,14 @@ const NotFrozen = 0
 // arrive, and would make the report outdated.
 func (g *ExecutorGroup) Freeze(version uint64) { g.frozenUpTo = max(g.frozenUpTo, version) }
 
+// isFrozen reports whether Freeze keeps the replicas from adopting configurations.
+func (g *ExecutorGroup) isFrozen() bool { return g.frozenUpTo != NotFrozen }
+
 // adopt switches to a newer configuration. The adoption is not yet on disk when adopt returns. Acknowledgements,
-// commits, claims and changes wait for adoptedDurable, because a crash could undo the adoption (W4).
+// commits, beacons and changes wait for isEpochDurable, because a crash could undo the adoption (W4).
 func (r *replica) adopt(c *partition.Configuration) {
 	isNewer := r.conf == nil || c.Epoch > r.conf.Epoch
-	if !isNewer || r.group.frozenUpTo != NotFrozen {
+	if !isNewer || r.group.isFrozen() {
 		return
 	}
 	if c.Epoch < r.adopted {
@@ -131,7 +135,7 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	c.Primary = r.group.intern(c.Primary)
 	r.conf = c
 	r.adoptedAt = r.group.now
-	isFirstSinceLoad := old == nil && r.state != nil
+	isFirstSinceLoad := old == nil && r.hasCopy()
 	if isFirstSinceLoad && c.Epoch >= r.adopted+partition.RecoveryEpochGap {
 		r.unverified = true // restored coordinators cannot tell whether a cleanly stopped directory is an old copy (T4)
 	}
@@ -169,12 +173,13 @@ func (r *replica) switchTo(c *partition.Configuration) {
 // its copy is marked as diverged (C9).
 func (r *replica) followMap(c *partition.Configuration) {
 	isSameEpoch := r.conf != nil && c.Epoch == r.conf.Epoch
-	if !isSameEpoch || r.state == nil || c.Equal(r.conf) {
+	if !isSameEpoch || !r.hasCopy() || c.Equal(r.conf) {
 		r.adopt(c)
 		return
 	}
 
-	// A release would be wrong, because a takeover in another cluster ends no lease in this one (L4).
+	// This replica must not release anyone from a promise, because a takeover in another cluster ends no lease in this
+	// one (L4).
 	r.release = release{}
 	r.markCorrupt(partition.Diverged, fmt.Sprintf("it has followed another configuration of epoch %d than the map's: "+
 		"a copy of this cluster has the same addresses, or the coordinators were restored from old copies", c.Epoch))
@@ -241,15 +246,16 @@ func (r *replica) persistAdoption() {
 
 // openState creates an empty copy, unless the replica already stores one.
 func (r *replica) openState() {
-	if r.state == nil {
+	if !r.hasCopy() {
 		r.lineage = r.conf.Lineage
 		r.state = r.group.cfg.Driver.Open(r.id, r.lineage)
 		r.unverified = r.conf.Epoch > 1 // the WAL may have lost all records of an earlier copy
 	}
 }
 
-// adoptLineage handles a new lineage, which an operator or a recovery assigns. In-sync and eligible copies join it with
-// their data. Any other copy keeps its old lineage, even on disk, and is obsolete unless crossSwitchpoints admits it.
+// adoptLineage handles a new lineage (the ID of a partition's history), which an operator or a recovery assigns.
+// In-sync and eligible copies join it with their data. Any other copy keeps its old lineage, even on disk, and will be
+// discarded unless crossSwitchpoints admits it.
 func (r *replica) adoptLineage() {
 	if r.lineage == r.conf.Lineage {
 		return
@@ -263,7 +269,7 @@ func (r *replica) adoptLineage() {
 		if _, isAccepted := r.switchpointTo(r.lineage); !isAccepted { // only an operator accepts a marked copy
 			r.clearMark()
 		}
-	case r.conf.InSync(r.self()), r.isEligible():
+	case r.conf.InSync(r.self()) || r.isEligible():
 		r.lineage = r.conf.Lineage
 	}
 }
@@ -338,10 +344,10 @@ func (r *replica) fence() {
 	r.publish()
 }
 
-// tryDrop deletes a copy that the map lists in no role. The obligations of this replica stay in memory, and bind a
-// later copy in the same incarnation.
+// tryDrop deletes a copy that the map lists in no role. The replica's promises and read grants stay in memory, because
+// other nodes may still serve reads under them.
 func (r *replica) tryDrop() {
-	if r.role != Idle || r.state == nil || !r.isUnneeded() {
+	if r.role != Idle || !r.hasCopy() || !r.isUnneeded() {
 		return
 	}
 	if r.isWriting() || r.release.pending {
@@ -371,7 +377,7 @@ func (r *replica) isWriting() bool {
 	return r.installingSnapshot || slices.ContainsFunc(r.group.unsynced, isOwn)
 }
 
-// forgetCopy forgets the log, the state and the mark. The adopted epoch stays.
+// forgetCopy forgets the log, the state and any mark of corruption. It keeps the adopted epoch, which must never fall.
 func (r *replica) forgetCopy() {
 	invariant.Assert(r.role == Idle || r.role == Learner, "an in-sync copy is never discarded (C9, K3)", r)
 

@@ -122,10 +122,13 @@ const notRejected Outcome = 0
 
 // rejection returns the outcome of a write that is rejected, or notRejected.
 func (r *replica) rejection(op *Operation) Outcome {
-	switch b := r.backpressure(); {
+	b := r.backpressure()
+	switch {
 	case b&DiskPressure != 0 && op.Action != Delete && !r.isAllowedRenewal(op):
 		return DiskFull
-	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && r.loggedSize(op) >= LargeValue:
+	case b&MemoryPressure != 0:
+		return Overloaded
+	case b&LargeValuePressure != 0 && r.loggedSize(op) >= LargeValue:
 		return Overloaded
 	}
 	return notRejected
@@ -140,7 +143,7 @@ func (r *replica) loggedSize(op *Operation) int {
 	return size
 }
 
-// transactionRejection is rejection for the writes of a transaction.
+// transactionRejection returns the outcome of a transaction whose writes are rejected, or notRejected.
 func (r *replica) transactionRejection(writes []entry.Entry) Outcome {
 	b := r.backpressure()
 	size := 0
@@ -165,7 +168,8 @@ func (r *replica) transactionRejection(writes []entry.Entry) Outcome {
 // maxRenewalBytes is the size of the largest value, with its format, that a full disk lets clients renew.
 const maxRenewalBytes = 1 << 10
 
-// isAllowedRenewal is mayRenew for a write of one key. A Touch carries no value, so it never enlarges the stored one.
+// isAllowedRenewal reports whether a write of one key is a renewal that full disks accept. A Touch carries no value,
+// so it never enlarges the stored one.
 func (r *replica) isAllowedRenewal(op *Operation) bool {
 	hasTTL := op.TTL > 0 || op.KeepTTL
 	return op.Action != Remember && hasTTL && r.mayRenew(op.Key, len(op.Value)+len(op.Format))
@@ -219,6 +223,7 @@ func (r *replica) rejectOrQueue(op *Operation, outcome Outcome) {
 	r.respond(Response{Tag: op.Tag, Outcome: outcome})
 }
 
+// isAvoidingFull reports whether a blocked write has made this primary seek the removal of a node with a full disk.
 func (r *replica) isAvoidingFull() bool { return r.avoidingFullSince != NoTime }
 
 // retryAfterFullDisk retries the writes that rejectOrQueue queued, once there is nothing left to wait for.
@@ -260,8 +265,8 @@ func (r *replica) nodesWithRoom() (nodes []partition.NodeID) {
 	return nodes
 }
 
-// avoidFull proposes to remove a full node. A full primary hands over, and the next write makes its successor
-// remove it (C11).
+// avoidFull proposes to remove a node whose disk is full. If that is this node, the primary hands over instead, and
+// the next blocked write makes its successor propose the removal (C11).
 func (r *replica) avoidFull() {
 	full := r.removableFullNode()
 	if full == noNode {
@@ -287,6 +292,6 @@ func (r *replica) isFullLearner(pr *progress) bool {
 	}
 
 	// If other full disks stop the writes anyway, a learner that is only slightly behind may catch up.
-	takesWrites := r.backpressure()&DiskPressure == 0 || r.removableFullNode() != noNode
-	return takesWrites || r.log.bytes(pr.resumePoint(), r.log.last().Sequence) > r.group.cfg.MaxAppendBytes
+	acceptsWrites := r.backpressure()&DiskPressure == 0 || r.removableFullNode() != noNode
+	return acceptsWrites || r.log.bytes(pr.resumePoint(), r.log.last().Sequence) > r.group.cfg.MaxAppendBytes
 }

@@ -9,15 +9,17 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A primary's lease expires before the promise behind it, so no successor takes over while the old primary still serves
-// reads. One beacon to each node claims all partitions of the executor group (L1), and its reply is the promise:
+// A beacon is the periodic message with which primaries renew their leases. An executor group sends one to each node,
+// with a claim for every partition that it leads there (L1). The reply is a promise not to take these partitions over.
+// The lease expires before the promise, so no successor takes over while the old primary still serves reads:
 //
-//   - The receiver's promise starts when the beacon arrives. It is longer than the lease by the factor G/L (see
-//     Timings), which covers the drift between two clocks (L2).
+//   - The receiver's promise starts when the beacon arrives. It is longer than the lease by the ratio of
+//     Timings.Promise to Timings.Lease, which covers the drift between two clocks (L2).
 //   - The sender's lease starts when it sent the beacon. If it started when the reply arrives, a late reply would give
 //     a lease that outlasts the promise (L3).
 //   - A node that knows a new primary rejects the old one's claims. Otherwise the takeover would wait forever (L4).
-//   - Only the newest beacon gives a read grant, because a delayed one could renew a grant that was recalled (L6).
+//   - A claim may carry a grant, which lets a secondary serve reads. Only the newest beacon's grants count, because a
+//     delayed one could renew a grant that was recalled (L6).
 
 // beacons is the state of an executor group's beacons.
 type beacons struct {
@@ -44,7 +46,7 @@ type peerReply struct {
 	beaconID     uint64
 	backpressure Backpressure
 	shuttingDown bool
-	starting     bool // the node is in its startup wait, so a handover to it would stall (L5)
+	starting     bool // the node started too recently to take partitions over, so a handover to it would stall (L5)
 }
 
 // The interval between two beacons to a node is at least minBeaconInterval, and at least
@@ -98,7 +100,7 @@ func (g *ExecutorGroup) sendBeacons() {
 func (g *ExecutorGroup) collectClaims() map[partition.NodeID]*recipient {
 	recipients := map[partition.NodeID]*recipient{}
 	for _, r := range g.sorted {
-		if !r.isPrimary() || r.adoptedDurable < r.conf.Epoch {
+		if !r.isPrimary() || !r.isEpochDurable() {
 			continue
 		}
 		for _, pr := range r.progress {
@@ -179,7 +181,7 @@ func (l *reusedList[T]) list() []T { return slices.Clip(l.all[:l.length]) }
 func (g *ExecutorGroup) onBeaconReply(from Peer, reply *BeaconReply) {
 	at := slices.IndexFunc(g.beacons.sent[from.Node], func(b sentBeacon) bool { return b.id == reply.ID })
 	if at < 0 {
-		return
+		return // the beacon is too old to extend a lease, or an earlier incarnation sent it
 	}
 	sent := g.beacons.sent[from.Node][at]
 
@@ -331,7 +333,7 @@ func (r *replica) acceptClaim(from Peer, c *Claim) bool {
 	return r.conf.Primary == from.Node
 }
 
-// promiseDuration returns how long the promise for a lease lasts: G/L times as long, rounded up.
+// promiseDuration returns how long the promise for a lease lasts: lease * Timings.Promise / Timings.Lease, rounded up.
 func (g *ExecutorGroup) promiseDuration(lease time.Duration) time.Duration {
 	t := &g.cfg.Timings
 	if lease <= 0 || lease >= t.Lease {

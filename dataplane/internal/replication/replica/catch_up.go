@@ -22,7 +22,7 @@ func (g *ExecutorGroup) Trim(id partition.ID, sequence uint64) {
 	if r := g.replicas[id]; r != nil {
 		r.trim(sequence)
 		g.schedule.slots[r.slot].logBytes = r.logBytes()
-		g.schedule.earliest = NoTime // the driver publishes the size after a tick
+		g.schedule.earliest = NoTime // request a tick, because the driver publishes the log's size only after one
 	}
 }
 
@@ -78,7 +78,7 @@ func (p *pace) reset(now Time) {
 // alone, from the next tick on. The default is Unlimited.
 func (g *ExecutorGroup) SetLearnerLogLimit(now Time, bytes int) {
 	g.advanceClock(now)
-	if bytes < 0 {
+	if bytes <= Unlimited {
 		bytes = math.MaxInt
 	}
 	g.learnerLogLimit = bytes
@@ -103,6 +103,7 @@ func (r *replica) pauseSlowLearners() {
 	if r.role < Committing {
 		return
 	}
+
 	for _, pr := range r.progress {
 		if pr.inSync || r.mustWaitFor(pr) {
 			continue
@@ -110,11 +111,14 @@ func (r *replica) pauseSlowLearners() {
 
 		retained := r.bytesKeptFor(pr)
 		lag := r.log.bytes(pr.match, r.log.last().Sequence)
-		mustGainGround := retained != 0 && pr.state == stateReplicate && !r.isThrottledCatchUp(pr)
-		if !mustGainGround || lag < pr.pace.minLag {
+
+		// The stall timeout restarts whenever the learner reduces its lag, or is not expected to.
+		mustReduceLag := retained != 0 && pr.state == stateReplicate && !r.isThrottledCatchUp(pr)
+		if !mustReduceLag || lag < pr.pace.minLag {
 			pr.pace.minLag = lag
 			pr.pace.minLagAt = r.group.now
 		}
+
 		if retained > r.group.learnerLogLimit || r.group.now.Sub(pr.pace.minLagAt) >= learnerStallTimeout {
 			r.pauseLearner(pr, retained)
 		}

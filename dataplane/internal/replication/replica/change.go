@@ -49,12 +49,12 @@ const addReplicaTimeout = time.Second
 //
 //  1. remove replicas that do not respond;
 //  2. add learners that have caught up;
-//  3. raise the epoch, to end the attempts in doubt;
-//  4. avoid a full node;
-//  5. hand over, or remove a replica, as the map's move says;
+//  3. raise the epoch, so that the primary can forget which attempts of retried writes it must reject;
+//  4. avoid a node whose disk is full;
+//  5. hand over, or remove a replica, if the map moves the partition;
 //  6. avoid a slow node.
 func (r *replica) maybeProposeChange() {
-	if r.adoptedDurable < r.conf.Epoch {
+	if !r.isEpochDurable() {
 		return
 	}
 	if r.change != nil {

@@ -6,8 +6,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// CheckSkipped visits each replica that the tick at now has skipped, or all replicas if there was no such tick.
-// It returns an error if a visit has any effect. Tests and the simulator call CheckSkipped; a node does not.
+// CheckSkipped verifies that ticks skip only replicas without work. It runs the work of a tick (a visit) for each
+// replica that the tick at now has skipped, or for all replicas if there was no such tick, and returns an error if a
+// visit has any effect. Tests and the simulator call CheckSkipped; a node does not.
 func (g *ExecutorGroup) CheckSkipped(now Time) error {
 	g.advanceClock(now)
 	for _, slot := range g.schedule.slots {
@@ -62,9 +63,9 @@ type effects struct {
 	follower  follower
 	release   release
 	change    *change
-	hashing   uint64
-	flags     [6]bool
-	outputs   int
+	hashing   uint64  // the sequence of the running hash check, or noSequence
+	flags     [6]bool // unrelated booleans, which are only compared
+	outputs   int     // the number of items in the executor group's Output
 }
 
 func (r *replica) effects() effects {
@@ -79,7 +80,7 @@ func (r *replica) effects() effects {
 		change:    r.change,
 		hashing:   r.hashCheck.sequence,
 		flags: [...]bool{
-			r.state == nil, r.sendQueued, r.commitBlocked, r.recallingGrants, r.throttled, r.group.beacons.due,
+			!r.hasCopy(), r.sendQueued, r.hasBlockedEntries, r.recallingGrants, r.throttled, r.group.beacons.due,
 		},
 		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) +
 			len(o.RetainedReads) + len(o.SnapshotRequests) + len(o.Observations) + len(o.Overdue),

@@ -40,7 +40,7 @@ const (
 	WaitReplica
 	// WaitLearner means that a learner that is about to catch up has not acknowledged an entry (K2).
 	WaitLearner
-	// WaitHold means that a backup holds the primary (B1).
+	// WaitHold means that a backup has briefly suspended the primary's commits (B1).
 	WaitHold
 )
 
@@ -75,7 +75,7 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 		return r.committed, CommitWait{Cause: WaitGrants}
 	case r.isBelowMinInSync():
 		return r.committed, CommitWait{Cause: WaitMinInSync}
-	case r.adoptedDurable < r.conf.Epoch:
+	case !r.isEpochDurable():
 		return r.committed, CommitWait{Cause: WaitEpoch}
 	case r.isHeld():
 		return r.committed, CommitWait{Cause: WaitHold}
@@ -91,7 +91,7 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 		case r.mustWaitFor(pr):
 			upTo = pr.match
 			wait = CommitWait{Cause: WaitReplica, Node: pr.node}
-		case pr.approach.until != NoTime: // the learner has almost caught up (K2)
+		case pr.approach.isAwaited(): // the learner has almost caught up (K2)
 			upTo = pr.match
 			wait = CommitWait{Cause: WaitLearner, Node: pr.node}
 		}
@@ -110,7 +110,7 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 func (r *replica) maybeCommit() {
 	upTo, wait := r.commitLimit()
 	if wait.Cause == WaitGrants {
-		r.commitBlocked = true
+		r.hasBlockedEntries = true
 	}
 	if upTo > r.committed {
 		r.commit(upTo)
@@ -144,8 +144,8 @@ func (r *replica) commit(upTo uint64) {
 	}
 }
 
-// applyTo applies committed entries up to sequence. If the hash at an earlier sequence is
-// requested, it first applies the entries up to there, and reports the hash.
+// applyTo marks the entries up to sequence as committed, and applies them. If a hash check asks for the hash at an
+// earlier sequence, applyTo stops there first to report it.
 func (r *replica) applyTo(sequence uint64) {
 	r.committed = max(r.committed, sequence)
 	if at := r.hashSequence(); r.applied < at && at < r.committed {
@@ -154,6 +154,7 @@ func (r *replica) applyTo(sequence uint64) {
 	r.apply(r.committed)
 }
 
+// apply applies the entries up to sequence in one step. Unlike applyTo, it does not stop for a hash check.
 func (r *replica) apply(sequence uint64) {
 	if sequence <= r.applied {
 		return
@@ -268,8 +269,8 @@ func (r *replica) waitsForAllNodes() bool {
 
 // unblockCommits commits the waiting entries once the blocking grants have expired.
 func (r *replica) unblockCommits() {
-	if r.commitBlocked && r.group.now >= r.commitsBlockedUntil {
-		r.commitBlocked = false
+	if r.hasBlockedEntries && r.group.now >= r.commitsBlockedUntil {
+		r.hasBlockedEntries = false
 		r.maybeCommit()
 	}
 }
@@ -281,6 +282,9 @@ type waiter struct {
 	deadline Time
 	verdict  *Response // the response if nothing was logged (W5), or nil if the operation logged the entry at sequence
 }
+
+// hasLoggedEntry reports whether the operation waits for its own entry, rather than for one that it has only read.
+func (w *waiter) hasLoggedEntry() bool { return w.verdict == nil }
 
 // addWaiter keeps the waiters sorted by sequence. A new waiter is nearly always the last.
 func (r *replica) addWaiter(w waiter) {
@@ -301,7 +305,7 @@ func (r *replica) respondToWaiters(sequence uint64) {
 	r.waiters = r.waiters[n:]
 
 	for _, w := range done {
-		if w.verdict != nil {
+		if !w.hasLoggedEntry() {
 			r.respondUnderLease(w)
 			continue
 		}

@@ -7,8 +7,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// This file defines what a driver provides to an executor group: the settings, the storage, and the copies that were
-// recovered at startup. The group validates little of this, and relies on the contracts below.
+// This file defines what an executor group requires from its driver, the code that runs it in a node or in the
+// simulator: the settings, the storage, and the replicas' data (their copies) that was recovered at startup. The group
+// validates little of this, and relies on the contracts below.
 //
 // Safety depends on one relation of the timings: Promise must exceed Lease by as much as two clocks can differ.
 // Otherwise a successor could commit while the old primary still serves reads (L2). For the same reason, EarlierPromise
@@ -156,8 +157,8 @@ type State interface {
 	Get(key []byte) ([]byte, entry.Version, bool, error)
 	// ValueSize returns the length of a key's value without reading the value, or zero if there is none.
 	ValueSize(key []byte) (int, error)
-	// Request returns the result of an applied request. forgotten means that the ID is below the
-	// lowest open counter of its origin, so its result is no longer kept.
+	// Request returns the result of an applied request. If forgotten is set, the request's sender has declared it
+	// finished (see Operation.LowestOpen), so its result is no longer kept.
 	Request(id entry.RequestID) (result entry.Result, applied, forgotten bool)
 	// IdempotencyResult returns the result of an applied request with an Idempotency-Key, for
 	// entry.IdempotencyRetention.
@@ -202,7 +203,7 @@ type Copy struct {
 	Verified      bool           // the log was verified at a clean stop, and has lost nothing since (T4)
 }
 
-// Stored returns the copy as a registration reports it.
+// Stored describes the copy for the node's registration with the coordinators.
 func (c *Copy) Stored() partition.StoredReplica {
 	return partition.StoredReplica{
 		Partition:     c.Partition,

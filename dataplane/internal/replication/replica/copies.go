@@ -7,8 +7,8 @@ import (
 
 // An operation of a few bytes can make the primary copy megabytes, either into its response or, for a touch, into the
 // log. The primary therefore first evaluates an operation using only the sizes of the values. It then copies the values
-// that fit into the sender's memory, after its own driver has reserved their total size. Both steps belong to one
-// input, so no value changes in between.
+// that fit into the sender's memory, after its own driver has reserved their total size. Both steps happen in one call
+// to the executor group, so no value changes in between.
 
 // Copies counts the bytes of stored values that a primary copies for one operation.
 type Copies struct {
@@ -16,7 +16,8 @@ type Copies struct {
 	Logged   int // touches write these bytes to the log again
 }
 
-// reserve reports whether the primary may copy values for an operation. If not, the driver took the operation back.
+// reserve reports whether the primary may copy values for an operation. If not, the driver is responsible for the
+// operation again, and the caller must neither log it nor respond.
 func (r *replica) reserve(op *Operation, c Copies) bool {
 	if c == (Copies{}) || r.group.cfg.Reserve == nil {
 		return true
@@ -26,7 +27,8 @@ func (r *replica) reserve(op *Operation, c Copies) bool {
 
 // hasRoomFor reports whether the operation's sender has memory for values of that size.
 func (op *Operation) hasRoomFor(size int) bool {
-	return op.MaxValueSize == 0 || size <= op.MaxValueSize
+	isUnlimited := op.MaxValueSize == 0
+	return isUnlimited || size <= op.MaxValueSize
 }
 
 // newestSize returns the length of the value that newestValue would return.
@@ -77,7 +79,7 @@ func (ev *evaluation) copyResult(t *transaction.Transaction, branch []transactio
 	return nil
 }
 
-// copyValues fills in the values of the lock, and those that the vote has not omitted.
+// copyValues fills in the values that the lock's touches write again, and those that the vote returns.
 func (b *ballot) copyValues(t *transaction.Transaction) error {
 	if current := b.vote.Current.Value; current != nil {
 		if err := b.copyReturned(t.Checks[b.result.FailedCheck].Key, current); err != nil {

@@ -18,7 +18,7 @@ import "github.com/holdfast-io/holdfast/partition"
 // the copy keeps its role until the coordinators remove it.
 func (g *ExecutorGroup) MarkDamaged(now Time, id partition.ID, reason string) {
 	g.advanceClock(now)
-	if r := g.replicas[id]; r != nil && r.state != nil && !r.installingSnapshot {
+	if r := g.replicas[id]; r != nil && r.hasCopy() && !r.installingSnapshot {
 		r.markCorrupt(partition.Damaged, reason)
 	}
 }
@@ -47,7 +47,7 @@ func (r *replica) markCorrupt(mark partition.Mark, reason string) {
 
 // clearMark makes the copy an ordinary one, until corruption is detected again.
 func (r *replica) clearMark() {
-	if r.isMarked() && r.state != nil {
+	if r.isMarked() && r.hasCopy() {
 		r.state.ForgetDamage()
 	}
 	r.mark = partition.Unmarked
@@ -69,7 +69,7 @@ func (r *replica) isObsolete() bool {
 // tryDiscard replaces an obsolete copy with an empty one. It runs only when a message arrives from the primary, so the
 // copy is kept as long as there is no primary that could rebuild it.
 func (r *replica) tryDiscard() {
-	if !r.isObsolete() || r.isWriting() || r.group.frozenUpTo != NotFrozen {
+	if !r.isObsolete() || r.isWriting() || r.group.isFrozen() {
 		return
 	}
 	if mayDelete := r.crossSwitchpoints(); !mayDelete {

@@ -159,7 +159,7 @@ func (g *ExecutorGroup) Step(now Time, from Peer, m *Message) {
 		if !g.owns(m.Partition) {
 			return
 		}
-		// During an installation, whatever the replica logged would be lost with its old files.
+		// While a snapshot is being installed, whatever the replica logged would be lost with its old files.
 		if r := g.replica(m.Partition); !r.installingSnapshot {
 			r.wake()
 			r.step(from, m)
@@ -238,7 +238,7 @@ func (g *ExecutorGroup) replica(id partition.ID) *replica {
 
 	r := &replica{group: g, id: id, slot: len(g.schedule.slots)}
 	g.schedule.slots = append(g.schedule.slots, slot{replica: r})
-	g.schedule.allDue = true // each log may keep less in memory now
+	g.schedule.allDue = true // more replicas now share Config.LogRetention, so the next tick must trim all logs
 	r.dirtyKeys = new(DirtyKeys)
 	r.transactions.locks.groupBytes = &g.preparedBytes
 	r.clock = loggedClock{at: g.now}

@@ -7,11 +7,13 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
-// An expired value is deleted by a log entry, and the primary reports it as gone only once that entry is committed. The
-// next primary's logged time may be behind, so without the entry the value could reappear (Q5, W5).
+// Values expire by logged time, the partition's own clock, which log entries carry from primary to primary. An expired
+// value is deleted by a log entry, and the primary reports it as gone only once that entry is committed. The next
+// primary's logged time may be behind, so without the entry the value could reappear (Q5, W5).
 //
-// The sweep deletes a value only if it is the newest version of its key, because an uncommitted write may have replaced
-// it. A locked key waits, because its transaction has voted on the value (X3).
+// Each tick sweeps: it deletes some expired values that no client has asked for. The sweep deletes a value only if it
+// is the newest version of its key, because an uncommitted write may have replaced it. It postpones a locked key,
+// because the transaction that holds the lock relies on the value (X3).
 
 // readExpired serves a read of a key whose applied value has expired. The response comes from an
 // uncommitted entry, and so waits until that entry commits (W5): a newer entry of the key, or the
@@ -73,7 +75,7 @@ func (r *replica) nextSweep() Time {
 		return never
 	}
 
-	if next <= r.clock.last {
+	if next <= r.clock.last { // a value may have expired already
 		return r.clock.at
 	}
 

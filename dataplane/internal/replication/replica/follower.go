@@ -97,8 +97,9 @@ func (r *replica) onAppend(from Peer, m *Message) {
 	r.maybeVerify()
 	r.applyCommitted()
 
-	// Commit updates carry the logged time, because a snapshot is not necessarily followed by an entry (Q5).
-	if len(m.Entries) == 0 && r.state != nil {
+	// An Append without entries is a commit update. It carries the partition's logged time, because a snapshot is not
+	// necessarily followed by an entry that would (Q5).
+	if len(m.Entries) == 0 && r.hasCopy() {
 		r.clock.observeUpdate(m.Logged, r.group.now)
 		r.state.SetLoggedNow(r.loggedNow())
 	}
@@ -167,7 +168,7 @@ func (r *replica) storeEntries(primary partition.NodeID, m *Message) (last uint6
 // applyCommitted applies the entries that the primary has committed, as far as the entries match and
 // are on disk here.
 func (r *replica) applyCommitted() {
-	if r.state != nil && !r.isDiverged() {
+	if r.hasCopy() && !r.isDiverged() {
 		r.applyTo(min(r.leaderCommit, r.matched, r.durable))
 	}
 }
@@ -208,7 +209,7 @@ func (r *replica) tickAck() {
 
 // sendAck sends the acknowledgement that is due.
 func (r *replica) sendAck() {
-	if r.ackDue != ackNow || r.adoptedDurable < r.conf.Epoch {
+	if r.ackDue != ackNow || !r.isEpochDurable() {
 		return
 	}
 	if r.conf.Primary == noNode || r.isSilent() {

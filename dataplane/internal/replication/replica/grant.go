@@ -11,15 +11,15 @@ import (
 // would otherwise serve old values (L6, C3):
 //
 //   - The holder counts from its own reply to an earlier beacon, so a delay shortens the grant. The primary counts from
-//     when it sends the grant, and extends the duration by the factor G/L (see Timings) to cover clock drift. It
-//     forgets a grant earlier only with proof that the grant has ended.
+//     when it sends the grant, and extends the duration to cover clock drift (see promiseDuration). It forgets a
+//     grant earlier only with proof that the grant has ended.
 //   - A grant never outlasts the primary's lease. A successor whose promises have expired or were released has
 //     therefore waited for all grants too (L4).
 //   - A learner may have promised nothing. It is added only after the grants from that time have ended, because as a
 //     primary it would not wait for them (L7).
 
-// issuedGrant is the state of the read grants that this node gave to another node (L6). The state
-// outlives this node's time as primary, because a release waits for the grants (L4).
+// issuedGrant is the state of the read grants that this node gave to another node (L6). The state outlives this node's
+// time as primary, because the node may release its successor from a promise only after the grants have ended (L4).
 type issuedGrant struct {
 	node     partition.NodeID
 	epoch    partition.Epoch       // the epoch of the last grant
@@ -57,8 +57,8 @@ func (r *replica) dropGrants(hasEnded func(issuedGrant) bool) bool {
 	return len(r.grants) < before
 }
 
-// releaseGrants is dropGrants, and also stops commits from waiting for the dropped grants.
-func (r *replica) releaseGrants(hasEnded func(issuedGrant) bool) {
+// dropGrantsAndUnblock forgets the grants that are no longer valid, and stops commits from waiting for them.
+func (r *replica) dropGrantsAndUnblock(hasEnded func(issuedGrant) bool) {
 	if hasDropped := r.dropGrants(hasEnded); hasDropped {
 		r.updateCommitBlock()
 	}
@@ -118,11 +118,13 @@ func (r *replica) recordGrant(pr *progress, beaconID uint64, until Time) {
 
 // mayGrant reports whether the replica may get a read grant now.
 func (r *replica) mayGrant(pr *progress, to *recipient) bool {
+	isRecipientReady := pr.inSync && to.takesGrants
+	isUpToDate := pr.state == stateReplicate && pr.match >= max(r.noopSequence, r.committed)
 	switch {
-	case r.role != Serving, !pr.inSync, !to.takesGrants:
+	case r.role != Serving || !isRecipientReady:
 		return false
-	case pr.state != stateReplicate, pr.match < max(r.noopSequence, r.committed), pr.incarnation != to.incarnation:
-		return false // the keys of entries that the replica lacks would look clean (R1)
+	case !isUpToDate || pr.incarnation != to.incarnation:
+		return false // the replica would serve old values for the keys of any entries that it lacks (R1)
 	case r.expectsChange(pr, to):
 		return false // the change would have to wait for the grant
 	}
@@ -169,7 +171,7 @@ func (r *replica) receiveGrant(from Peer, c *Claim, logged time.Duration, since 
 // dropStaleGrants forgets the grants to a process that replies in a higher epoch, because the adoption
 // of that epoch ended the grants. Another incarnation's reply says nothing about these grants.
 func (r *replica) dropStaleGrants(from Peer) {
-	r.releaseGrants(func(g issuedGrant) bool { return g.isHeldBy(from) && g.epoch < r.conf.Epoch })
+	r.dropGrantsAndUnblock(func(g issuedGrant) bool { return g.isHeldBy(from) && g.epoch < r.conf.Epoch })
 }
 
 // dropGrantsOfExited forgets the grants to processes that have exited. A node that stays in sync with a new
@@ -185,13 +187,13 @@ func (r *replica) dropGrantsOfExited(old *partition.Configuration) {
 // dropReturnedGrant forgets the grants to a process that replied to a later claim without a grant:
 // that claim ended the grants.
 func (r *replica) dropReturnedGrant(from Peer, beaconID uint64) {
-	r.releaseGrants(func(g issuedGrant) bool { return g.isHeldBy(from) && g.beaconID < beaconID })
+	r.dropGrantsAndUnblock(func(g issuedGrant) bool { return g.isHeldBy(from) && g.beaconID < beaconID })
 }
 
 // dropGrantsTo forgets all grants to a process that is shutting down, and therefore accepts no more.
 func (g *ExecutorGroup) dropGrantsTo(from Peer) {
 	for _, r := range g.sorted {
-		r.releaseGrants(func(grant issuedGrant) bool { return grant.isHeldBy(from) })
+		r.dropGrantsAndUnblock(func(grant issuedGrant) bool { return grant.isHeldBy(from) })
 	}
 }
 
@@ -208,16 +210,15 @@ func (r *replica) hasOutstandingGrants() bool {
 	return r.group.now < max(r.lastGrantExpiry(), r.unknownGrantsUntil)
 }
 
-// hasNoUnpromisedGrants reports whether all grants that were given without the learner's promise
-// have expired (L7).
-func (r *replica) hasNoUnpromisedGrants(pr *progress) bool {
-	return r.group.now >= pr.lease.unpromisedUntil || !r.hasOutstandingGrants()
+// hasUnpromisedGrants reports whether a grant that was given without the learner's promise may still be valid (L7).
+func (r *replica) hasUnpromisedGrants(pr *progress) bool {
+	return r.group.now < pr.lease.unpromisedUntil && r.hasOutstandingGrants()
 }
 
 // recallGrants takes all grants back while they prevent the addition of a learner (L7). A recall takes
-// one round, and so is faster than waiting for the grants to expire.
+// one round of beacons, and so is faster than waiting for the grants to expire.
 func (r *replica) recallGrants() {
-	waitsForGrants := func(pr *progress) bool { return r.isPromotable(pr) && !r.hasNoUnpromisedGrants(pr) }
+	waitsForGrants := func(pr *progress) bool { return r.isPromotable(pr) && r.hasUnpromisedGrants(pr) }
 	needed := r.role == Serving && r.change == nil && slices.ContainsFunc(r.progress, waitsForGrants)
 	if needed && !r.recallingGrants {
 		r.group.beacons.due = true
@@ -235,7 +236,8 @@ func (g *ExecutorGroup) BeginShutdown(now Time) {
 	g.beacons.due = true
 
 	for _, r := range g.sorted {
-		// A primary publishes too, because a sole one resigns so that an eligible replica can succeed it (C5).
+		// A primary publishes its view too. If the partition has eligible replicas, the primary must stop serving
+		// reads, because the coordinators may promote one of them, which has promised nothing (C5).
 		if r.grantUntil != NoTime || r.role == Serving {
 			r.grantUntil = NoTime
 			r.publish()

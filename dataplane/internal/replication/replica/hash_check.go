@@ -15,7 +15,7 @@ import (
 //
 // A replica is marked as corrupt only if it differs from a majority of all in-sync replicas, not just of those that
 // replied. Its data is then discarded, so a guess could destroy the correct one. Without a majority, the primary only
-// reports.
+// reports the mismatch.
 
 // hashCheckTimeout is how long a primary waits for the hashes of one check.
 const hashCheckTimeout = 5 * time.Second
@@ -35,11 +35,13 @@ type hashCheck struct {
 	hashes    map[partition.NodeID]uint64
 }
 
+func (c *hashCheck) isRunning() bool { return c.sequence != noSequence }
+
 // tickHashCheck starts a check, or ends the one under way.
 func (r *replica) tickHashCheck() {
 	c := &r.hashCheck
 	now := r.group.now
-	if c.sequence != noSequence {
+	if c.isRunning() {
 		if now.Sub(c.startedAt) >= hashCheckTimeout || r.hasAllHashes() {
 			r.compareHashes()
 		}
@@ -80,7 +82,7 @@ func (r *replica) startHashCheck() {
 // nextHashCheck returns when tickHashCheck must run next.
 func (r *replica) nextHashCheck() Time {
 	switch {
-	case r.hashCheck.sequence != noSequence:
+	case r.hashCheck.isRunning():
 		return NoTime // a running check needs every tick
 	case len(r.conf.Replicas) == 1:
 		return never
@@ -91,7 +93,7 @@ func (r *replica) nextHashCheck() Time {
 // onHashCheck records the request. A replica that has already applied later entries does not
 // reply.
 func (r *replica) onHashCheck(from Peer, m *Message) {
-	if !r.isFollowing(from) || r.role != Secondary || r.state == nil {
+	if !r.isFollowing(from) || r.role != Secondary || !r.hasCopy() {
 		return
 	}
 	r.hashRequest = m.Last
@@ -102,7 +104,7 @@ func (r *replica) onHashReply(from Peer, m *Message) {
 	if sender := r.recordReply(from); sender == nil || !sender.inSync {
 		return
 	}
-	if r.hashCheck.sequence == noSequence || m.Last.Sequence != r.hashCheck.sequence {
+	if !r.hashCheck.isRunning() || m.Last.Sequence != r.hashCheck.sequence {
 		return
 	}
 	r.hashCheck.hashes[from.Node] = m.Hash
@@ -144,7 +146,7 @@ func (r *replica) compareHashes() {
 	}
 
 	observation.Kind = HashesDiffer
-	if isMajority := 2*counts[mostCommon] > len(r.conf.Replicas); isMajority {
+	if counts[mostCommon] > len(r.conf.Replicas)/2 {
 		observation.CorruptNode = r.firstOutlier(c.hashes, mostCommon)
 	}
 	r.report(observation)

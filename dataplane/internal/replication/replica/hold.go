@@ -9,13 +9,13 @@ import (
 )
 
 // A backup must capture all partitions at one point in time, or it could contain a client's later write without an
-// earlier one. Each primary therefore stops committing, and reports its position (B1). Resume confirms that position
-// only if the hold is still in place and the primary's lease is valid. Without the lease, another primary could have
-// committed in the meantime (B2).
+// earlier one. Each primary therefore suspends its commits, which is called a hold, and reports its position (B1).
+// Resume confirms that position only if the hold is still in place and the primary's lease is valid. Without the lease,
+// another primary could have committed in the meantime (B2).
 //
 // A hold stops only commits, and expires after MaxHold, so a failed backup cannot stop the writes (B3). A primary that
-// cannot commit its no-op entry adds its unapplied entries, its tail, which may be the last copy of acknowledged
-// writes (B4).
+// cannot commit its no-op entry is stranded. The backup then includes that primary's unapplied entries (its tail),
+// because they may be the last copy of acknowledged writes (B4).
 
 // MaxHold is how long a hold lasts without a Resume, on the node's own clock. The next tick then commits (B3).
 const MaxHold = 200 * time.Millisecond
@@ -73,7 +73,7 @@ func (g *ExecutorGroup) Tail(p partition.ID) []*entry.Entry {
 }
 
 // Decisions returns a held primary's commit records as of its applied state and its Tail. A backup needs them because
-// it keeps the writes of a lock only if the lock's home has a commit record (B5).
+// it keeps the pending writes of a transaction only if the partition that decides it has a commit record (B5).
 func (g *ExecutorGroup) Decisions(p partition.ID) []entry.Decision {
 	r := g.replicas[p]
 	if r == nil || !r.isHeld() {

@@ -8,7 +8,7 @@ import (
 // like a lock, but only briefly and in memory.
 type lockQueue struct {
 	operations []Operation
-	keys       map[string]int // the keys of these operations
+	keys       map[string]int // how often each key occurs in these operations
 }
 
 func (q *lockQueue) add(op *Operation) {
@@ -23,7 +23,7 @@ func (q *lockQueue) add(op *Operation) {
 
 func (q *lockQueue) hasKey(key []byte) bool { return q.keys[string(key)] > 0 }
 
-// take empties the queue.
+// take empties the queue, and returns its operations.
 func (q *lockQueue) take() []Operation {
 	operations := q.operations
 	*q = lockQueue{}
@@ -39,9 +39,9 @@ func (r *replica) isBlocked(op *Operation) bool {
 	return r.transactions.locks.blocks(op) || r.turns.blocks(op)
 }
 
-// isNextFor reports whether an operation may acquire its keys. It must not be blocked, and it may overtake waiting
+// mayAcquireKeys reports whether an operation may acquire its keys. It must not be blocked, and it may overtake waiting
 // operations only if it holds the turn.
-func (r *replica) isNextFor(op *Operation) bool {
+func (r *replica) mayAcquireKeys(op *Operation) bool {
 	if r.isBlocked(op) {
 		return false
 	}
@@ -49,8 +49,9 @@ func (r *replica) isNextFor(op *Operation) bool {
 	return !wouldOvertake || r.turns.isHeldBy(op)
 }
 
-// awaitLock queues an operation until a lock or a turn ends.
-func (r *replica) awaitLock(op *Operation) {
+// queueForLock queues an operation until a lock or a turn ends. The first call also sets the time after which
+// retryLockQueue prefers other operations.
+func (r *replica) queueForLock(op *Operation) {
 	if op.lateAt == NoTime {
 		op.lateAt = r.group.now.Add(op.Deadline.Sub(r.group.now) / 2)
 	}
@@ -62,7 +63,7 @@ func (r *replica) awaitLock(op *Operation) {
 func (r *replica) waitsForLock(op *Operation) bool {
 	isBlocked := r.isBlocked(op)
 	if isBlocked {
-		r.awaitLock(op)
+		r.queueForLock(op)
 	} else if op.Turn.Step == EndTurn {
 		r.endTurn(op)
 	}

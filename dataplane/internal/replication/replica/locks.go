@@ -10,6 +10,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// In a transaction across partitions, one partition (the home) decides the outcome. Each of the others logs a Prepare,
+// which locks its keys until a Finish. The home logs a Decide, which remains as the commit record until a Forget.
+//
 // Every replica tracks the locks and commit records in its state and its log, whatever its role. A new primary
 // therefore knows them immediately, and a secondary's readers see the locks too (X2). A lock or record is in effect
 // from when its entry is appended until its Finish or Forget is applied. It never times out, because its transaction
@@ -248,6 +251,7 @@ func (l *lockTable) blocks(op *Operation) bool {
 	return len(l.keys) > 0 && (op.Action == Remember || hasKeyOf(l.keys, op))
 }
 
+// hasKeyOf reports whether any key of the operation has a positive count in keys.
 func hasKeyOf(keys map[string]int, op *Operation) bool {
 	if len(keys) == 0 {
 		return false

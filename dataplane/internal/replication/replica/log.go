@@ -77,7 +77,8 @@ type unsynced struct {
 	mark    partition.Mark  // whether the replica is recorded as corrupt after the records
 }
 
-// writeRecords hands records of one replica to the driver.
+// writeRecords hands WAL records of one replica to the driver. It remembers the last entry and the adopted epoch in
+// them, either of which may be zero, until Synced reports that they are on disk.
 func (g *ExecutorGroup) writeRecords(
 	r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record,
 ) {
@@ -380,7 +381,7 @@ func (r *replica) isExpired(v entry.Version) bool {
 // DirtyKeys tells readers outside the executor which keys have entries that are not applied yet. It counts entries by a
 // hash of their keys, so a clean key may look dirty, but never the other way round.
 //
-// The replica's owner updates the counters. IsClean is safe for concurrent use.
+// Only the goroutine that runs the executor group updates the counters. IsClean is safe for concurrent use.
 type DirtyKeys struct {
 	counts atomic.Pointer[[dirtyKeyCounters]atomic.Uint32] // nil before the first write
 	total  atomic.Uint32
@@ -396,8 +397,8 @@ const (
 // counterOf returns the index of a key's counter. The keys of one partition share some bits of
 // their hash, so the hash is mixed first.
 func counterOf(key []byte) uint64 {
-	const golden = 0x9e3779b97f4a7c15
-	return xxhash.Sum64(key) * golden >> (64 - dirtyKeyBits)
+	const goldenRatio = 0x9e3779b97f4a7c15 // the multiplier of Fibonacci hashing
+	return (xxhash.Sum64(key) * goldenRatio) >> (64 - dirtyKeyBits)
 }
 
 // IsClean reports whether the key has no unapplied entry. A value that is read from the state after

@@ -99,8 +99,8 @@ type Message struct {
 	Last          entry.Position
 	First         uint64 // ProbeReply, FetchReply: the first sequence that is still in memory
 	Committed     uint64
-	Mismatch      bool
-	Hash          uint64 // HashReply
+	Mismatch      bool   // FetchReply: the requested position is not in the log, and Previous is a hint
+	Hash          uint64 // HashReply: the rolling hash of the entries up to Last
 	// Logged is the partition's logged time at the primary, in an Append without entries (Q5).
 	Logged  entry.LoggedTime
 	Entries []*entry.Entry

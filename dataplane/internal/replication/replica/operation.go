@@ -39,7 +39,7 @@ const (
 	Inspect
 	// Prepare evaluates a Part at a participant, and locks its keys (X1).
 	Prepare
-	// Decide evaluates a Part at the home, and commits the transaction (X4).
+	// Decide evaluates a Part at the home, the partition that decides the outcome, and commits the transaction (X4).
 	Decide
 	// Resolve asks the home for its decision (X5).
 	Resolve
@@ -74,9 +74,13 @@ func (c *Condition) holds(v entry.Version, exists bool, lineage uint32) bool {
 	}
 
 	switch {
-	case c.IfMatchAny && !exists, len(c.IfMatch) > 0 && !matches(c.IfMatch):
+	case c.IfMatchAny && !exists:
 		return false
-	case c.IfNoneMatchAny && exists, len(c.IfNoneMatch) > 0 && matches(c.IfNoneMatch):
+	case len(c.IfMatch) > 0 && !matches(c.IfMatch):
+		return false
+	case c.IfNoneMatchAny && exists:
+		return false
+	case len(c.IfNoneMatch) > 0 && matches(c.IfNoneMatch):
 		return false
 	}
 	return true
@@ -106,7 +110,7 @@ type Operation struct {
 	MaxValueSize int
 	Request      entry.RequestID    // the ID of a write; zero for reads (Q3)
 	Idempotency  *entry.Idempotency // the client's Idempotency-Key, or nil (Q2)
-	LowestOpen   uint64             // the lowest open counter of Request's origin and incarnation (Q3)
+	LowestOpen   uint64             // the sender has finished all its requests with a lower counter (Q3)
 	// Attempt counts the attempts of Request, if an earlier attempt in Epoch got no response; otherwise
 	// Attempt is zero. The primary rejects all earlier attempts from then on (Q4).
 	Attempt  int
@@ -173,7 +177,7 @@ const (
 	TimedOut
 	// Unknown means that the write was logged, and that this replica cannot tell whether the write commits.
 	Unknown
-	// Forgotten means that the request ID is below its origin's lowest open counter (Q3).
+	// Forgotten means that the result is no longer kept, because the sender has declared the request finished (Q3).
 	Forgotten
 	// StorageFailed means that this replica cannot read its own storage. Nothing was logged.
 	StorageFailed
@@ -193,7 +197,7 @@ const (
 	// KeyReused means that the Idempotency-Key belongs to a different request. Nothing was logged for
 	// this request (Q2).
 	KeyReused
-	// Decided means that a transaction wrote nothing: its branch is empty, reads, or was rejected.
+	// Decided means that a transaction wrote nothing, because its branch is empty, only reads, or was rejected.
 	// Response.Value contains the encoded transaction.Result or, for a Resolve, the committed entry.Branch.
 	Decided
 	// Voted means that Response.Value contains an encoded transaction.Vote, which relies on the entries up to

@@ -7,9 +7,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Commits rely on each replica's match, so a match must describe the replica's current disk (W2). It becomes invalid
-// when the store changes, and when the incarnation does, because a restart may lose the end of the log. A learner's
-// match also becomes invalid in the next epoch, in which the learner may discard its copy (K2).
+// A replica's match is the last entry that it has acknowledged. Commits rely on it, so it must describe the replica's
+// current disk (W2). It becomes invalid when the store changes, and when the incarnation does, because a restart may
+// lose the end of the log. A learner's match also becomes invalid in the next epoch, in which the learner may discard
+// its data (K2).
 //
 // An in-sync replica keeps its match and its lease from one epoch to the next, so a change does not interrupt the
 // primary (C6). assumedMatch and next only guess what to send, and no commit relies on them.
@@ -49,7 +50,7 @@ type replication struct {
 
 	match         uint64 // entries up to this one match, and are on the replica's disk (W2)
 	next          uint64 // the next entry to send
-	assumedMatch  uint64 // the logs are assumed to match up to here, until a Reject or an Ack settles it
+	assumedMatch  uint64 // the logs are assumed to match up to here, until an Ack confirms or a Reject refutes that
 	awaitingMatch bool   // assumedMatch is unconfirmed, so only one message is sent at a time
 
 	inflight   bool    // a message is awaiting its reply
@@ -79,6 +80,7 @@ type peerLease struct {
 	unpromisedUntil Time
 }
 
+// progressOf returns the progress of the replica on a node, or nil if this replica tracks none.
 func (r *replica) progressOf(node partition.NodeID) *progress {
 	for _, pr := range r.progress {
 		if pr.node == node {
@@ -96,7 +98,7 @@ const (
 	asInSync
 )
 
-// updateProgress makes the list match the configuration.
+// updateProgress rebuilds r.progress for the replicas and learners of the current configuration.
 func (r *replica) updateProgress() {
 	var all []*progress
 	for _, c := range r.conf.Replicas {
@@ -128,7 +130,7 @@ func (r *replica) carryOverProgress(c partition.Replica, inSync bool) *progress 
 
 	fresh := &progress{node: r.group.intern(c.Node), store: c.Store}
 	fresh.lease.unpromisedUntil = old.lease.unpromisedUntil
-	if inSync { // the node restarted at the same address, so its startup wait keeps its promises (L5)
+	if inSync { // the node restarted at the same address, and waits out its earlier promises, so the lease holds (L5)
 		fresh.lease.until = old.lease.until
 	}
 	return fresh

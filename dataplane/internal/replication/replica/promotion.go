@@ -18,7 +18,7 @@ import (
 func (r *replica) promotableLearners() []*progress {
 	var out []*progress
 	for _, pr := range r.progress {
-		if r.isPromotable(pr) && r.hasNoUnpromisedGrants(pr) {
+		if r.isPromotable(pr) && !r.hasUnpromisedGrants(pr) {
 			out = append(out, pr)
 		}
 	}
@@ -33,7 +33,7 @@ func (r *replica) isPromotable(pr *progress) bool {
 // mayBeAdded reports whether a learner may be added once it has caught up.
 func (r *replica) mayBeAdded(pr *progress) bool {
 	hasPromised := r.group.now < pr.lease.until
-	if pr.inSync || !hasPromised || !r.mayReturn(pr.node) {
+	if pr.inSync || !hasPromised || !r.moveAllowsAdding(pr.node) {
 		return false
 	}
 	return r.mayReadmit(pr.node) && r.isSteady(pr) && !r.isFullLearner(pr)
@@ -46,6 +46,9 @@ type finalApproach struct {
 	targetSetAt Time
 	until       Time // commits wait for the learner until then, unless it is NoTime
 }
+
+// isAwaited reports whether commits wait for the learner.
+func (a *finalApproach) isAwaited() bool { return a.until != NoTime }
 
 const (
 	// closeLearnerLag is how soon a learner must acknowledge a committed entry to count as close.
@@ -61,7 +64,7 @@ func (r *replica) awaitLearners() {
 
 	for _, pr := range r.progress {
 		a := &pr.approach
-		isAwaited := a.until != NoTime
+		isAwaited := a.isAwaited()
 		hasTimedOut := isAwaited && now >= a.until
 		switch {
 		case !mayAdd || !r.isWorthAwaiting(pr) || hasTimedOut:
@@ -135,9 +138,9 @@ func (r *replica) mayReadmit(node partition.NodeID) bool {
 	return r.group.now.Sub(last) >= wait
 }
 
-// mayReturn reports whether a learner on the node may be added: the partition has not moved away
-// from the node, or nothing commits without the learner.
-func (r *replica) mayReturn(node partition.NodeID) bool {
+// moveAllowsAdding reports whether the partition's move allows a learner on the node to be added. It does not if the
+// replica is moving away from that node, unless nothing commits without the learner.
+func (r *replica) moveAllowsAdding(node partition.NodeID) bool {
 	return node != r.move.movedAway || r.needsReplicas()
 }
 

@@ -244,8 +244,9 @@ func (r *replica) newestValue(key []byte) ([]byte, entry.Version, error) {
 	return value, version, err
 }
 
-// maxRequestsInDoubt is how many requests in doubt a primary remembers. With more requests the primary
-// proposes a higher epoch, which ends all attempts.
+// maxRequestsInDoubt is how many requests in doubt a primary remembers. A request is in doubt if it was retried after
+// an attempt got no response, so that the earlier attempt may still arrive. At this limit the primary proposes a higher
+// epoch, which invalidates all earlier attempts.
 const maxRequestsInDoubt = 10_000
 
 // noteAttempt records the operation's attempt, and reports whether a later attempt of its request has

@@ -13,8 +13,9 @@ import (
 // without one, a successor may have committed newer values (L3, C2). Until its no-op entry commits, it cannot tell
 // whether its uncommitted entries were acknowledged, so their keys wait (T3).
 //
-// A secondary needs a grant and a clean key: every acknowledged write is in its log, but may not be applied yet (L6,
-// R1). A read at any replica waits for a lock that may change its key, or it could see half of a transaction (X3).
+// A secondary needs the primary's permission (a grant), and the key must be clean, which means that it has no unapplied
+// entry. Every acknowledged write is in the secondary's log, but may not be applied yet (L6, R1). A read at any replica
+// waits for a lock that may change its key, or it could see half of a transaction (X3).
 //
 // Because a process may pause at any moment, a reader loads the value first and checks the lease or grant afterwards,
 // with the clock read last.
@@ -32,7 +33,7 @@ type View struct {
 
 	until   atomic.Int64  // the expiry of the lease if Serving is set, otherwise of the grant
 	origin  atomic.Int64  // the reading of this node's clock that stands for logged time zero
-	horizon atomic.Uint64 // the highest grantHorizon so far
+	horizon atomic.Uint64 // a logged time that the primary cannot pass while the grant is valid
 }
 
 // Until sets the expiry of the view's lease or grant, and returns the view. Only the replica's owner calls Until.
@@ -113,7 +114,7 @@ func (r *replica) publish() {
 		epoch = r.conf.Epoch
 	}
 	serving := r.role == Serving
-	diverged := r.isDiverged() || r.preserved // a preserved copy may have applied uncommitted entries
+	diverged := r.isDiverged() || r.preserved // a copy bound for the quarantine may have applied uncommitted entries
 
 	until := NoTime
 	origin := r.grantOrigin
@@ -295,7 +296,7 @@ func (r *replica) retryLeaseWaiters() {
 // so their senders may retry.
 func (r *replica) rejectUnlogged() {
 	rejectIfUnlogged := func(w waiter) (isRejected bool) {
-		if w.verdict == nil {
+		if w.hasLoggedEntry() {
 			return false
 		}
 		r.respond(Response{Tag: w.tag, Outcome: NotPrimary, Configuration: r.conf})

@@ -100,7 +100,7 @@ type localData struct {
 
 	// unverified means that the log may have lost its end before this incarnation started (T4).
 	unverified         bool
-	preserved          bool // the copy extends beyond a switchpoint, and goes to the quarantine (T5)
+	preserved          bool // the copy has entries that the new lineage lacks, and goes to the quarantine (T5)
 	installingSnapshot bool // storage is replacing the copy
 }
 
@@ -147,12 +147,12 @@ type primary struct {
 
 	avoidingFullSince   Time // when a write began to wait for the removal of a full node (C11), or NoTime
 	commitsBlockedUntil Time // the expiry of the read grants that block commits (C3)
-	commitBlocked       bool // entries wait for commitsBlockedUntil
+	hasBlockedEntries   bool // entries wait for commitsBlockedUntil
 	recallingGrants     bool // grants are recalled, so that a learner can be added (L7)
 	throttled           bool // a learner waits for ExecutorGroup.AllowCatchUp
 
-	// attempts records the latest attempt of each request that is in doubt in this epoch (Q4). It also records the
-	// transactions whose Decide is barred (X5).
+	// attempts records the latest attempt of each request whose earlier attempts may still arrive in this epoch (Q4).
+	// It also records the transactions that were reported as aborted, and whose Decide must be rejected (X5).
 	attempts map[entry.RequestID]int
 	// votedOn is the newest entry that a vote on a Decide relies on. The locks of that transaction must last until
 	// the entry commits (X5).
@@ -166,6 +166,13 @@ type primary struct {
 }
 
 func (r *replica) self() partition.NodeID { return r.group.cfg.Self.Node }
+
+// hasCopy reports whether this node stores data of the partition.
+func (r *replica) hasCopy() bool { return r.state != nil }
+
+// isEpochDurable reports whether the adoption of the current epoch is on disk. Until then a crash could return the
+// replica to an earlier epoch, so it must not act in this one (W4).
+func (r *replica) isEpochDurable() bool { return r.adoptedDurable >= r.conf.Epoch }
 
 // isPrimary reports whether this replica acts as primary: it has waited out its
 // promises. A Waiting replica does not act as primary yet.
@@ -299,7 +306,7 @@ func (r *replica) timeOutOperations() {
 			return false
 		}
 		outcome := Unknown
-		if w.verdict != nil { // nothing was logged
+		if !w.hasLoggedEntry() {
 			outcome = TimedOut
 		}
 		r.respond(Response{Tag: w.tag, Outcome: outcome})

@@ -16,7 +16,7 @@ import (
 
 // broadcastAppend sends each replica a probe, or the replica's missing entries.
 func (r *replica) broadcastAppend() {
-	if r.adoptedDurable < r.conf.Epoch {
+	if !r.isEpochDurable() {
 		return
 	}
 
@@ -57,7 +57,7 @@ func (r *replica) sendEntries(pr *progress) {
 		if pr.awaitingMatch && pr.inflight { // one message at a time, until the logs are known to match
 			return
 		}
-		if pr.next-1 < r.log.base.Sequence || r.isFullLearner(pr) {
+		if r.isTrimmed(pr.next) || r.isFullLearner(pr) {
 			r.requestSnapshot(pr)
 			return
 		}
@@ -77,7 +77,11 @@ func (r *replica) sendEntries(pr *progress) {
 	}
 }
 
-// sendAppend sends entries, starting with next. Without entries it sends a commit update.
+// isTrimmed reports whether the entry with that sequence has been dropped from the log in memory.
+func (r *replica) isTrimmed(sequence uint64) bool { return sequence-1 < r.log.base.Sequence }
+
+// sendAppend sends entries, starting with pr.next. An Append without entries is a commit update, which tells the
+// replica how far the log is committed.
 func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 	previous, ok := r.log.position(pr.next - 1)
 	if !ok {
@@ -145,7 +149,7 @@ func (r *replica) tickProgress() {
 	}
 }
 
-// tickReplicating is tickProgress for a replica that receives entries from memory.
+// tickReplicating checks the timeouts of a replica that receives entries from memory, and sends it a commit update.
 func (r *replica) tickReplicating(pr *progress) {
 	if pr.match >= r.log.last().Sequence {
 		pr.progressAt = r.group.runTime()
@@ -200,7 +204,7 @@ func (r *replica) sendCommitUpdate(pr *progress) bool {
 	if isCurrent || pr.inflight {
 		return false
 	}
-	if r.adoptedDurable < r.conf.Epoch || pr.next-1 < r.log.base.Sequence {
+	if !r.isEpochDurable() || r.isTrimmed(pr.next) {
 		return false
 	}
 
@@ -289,7 +293,7 @@ func (r *replica) onReject(from Peer, m *Message) {
 	switch {
 	case m.Last.Sequence < r.log.base.Sequence:
 		r.catchUpFromDisk(pr, m.Last)
-	case pr.next-1 < r.log.base.Sequence:
+	case r.isTrimmed(pr.next):
 		r.requestSnapshot(pr)
 	default:
 		r.queueSend()
@@ -320,10 +324,10 @@ func (r *replica) isThrottledCatchUp(pr *progress) bool {
 // waitForThrottle reports whether the next entry must wait for AllowCatchUp, and if so registers the wait. The wait
 // does not count as a lack of progress if the learner has acknowledged all entries that were sent.
 func (r *replica) waitForThrottle(pr *progress) bool {
-	isExhausted := r.group.throttle.limited && r.group.throttle.available <= 0
-	if !isExhausted || !r.isThrottledCatchUp(pr) {
+	if !r.group.throttle.isExhausted() || !r.isThrottledCatchUp(pr) {
 		return false
 	}
+
 	r.group.throttle.hasWaiters = true
 	r.throttled = true
 	if pr.lastSent <= pr.match {

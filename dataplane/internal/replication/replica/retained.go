@@ -37,27 +37,28 @@ type retainedSend struct {
 
 func (s *retainedSend) isSent() bool { return s.deadline != NoTime }
 
-// retainedQueue orders the reads of an executor group. A read that is no longer wanted stays until its turn.
+// retainedQueue orders the reads of an executor group. A read that is no longer wanted is dropped only when it reaches
+// the front.
 type retainedQueue struct {
 	lastID  uint64
 	current RetainedRead
 	waiting []RetainedRead
 	pacer   pacer // delays the reads for a learner whose flushes are behind
 
-	// backoff doubles the timeout of messages that many times, so that a slow link does not fill with duplicates.
+	// backoff is how often the timeout of a message is doubled, so that a slow link does not fill with duplicates.
 	backoff int
 }
 
 const (
 	maxRetainedBackoff = 4
-	// maxSkippedReads limits the work of one output while learners are short of memory.
+	// maxSkippedReads limits how many reads one TakeOutput postpones while their learners are short of memory.
 	maxSkippedReads = 16
 )
 
 // updateRetention tells storage whether another replica is missing. Secondaries retain entries too, because any of
 // them may be the primary when that replica returns.
 func (r *replica) updateRetention() {
-	if r.state == nil || r.conf == nil {
+	if !r.hasCopy() || r.conf == nil {
 		return
 	}
 
@@ -148,7 +149,8 @@ func (g *ExecutorGroup) FinishRetainedRead(now Time, read RetainedRead, run entr
 	if pr == nil {
 		return
 	}
-	if read.Sequence <= run.Previous.Sequence || read.Sequence > run.Last().Sequence {
+	lacksRequestedEntry := read.Sequence <= run.Previous.Sequence || read.Sequence > run.Last().Sequence
+	if lacksRequestedEntry {
 		r.requestSnapshot(pr)
 		return
 	}

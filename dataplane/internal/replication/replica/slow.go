@@ -98,7 +98,7 @@ func (g *ExecutorGroup) SlowNodes() (nodes []partition.NodeID) {
 
 // avoidSlow proposes a change if a slow node delays writes: a primary with a slow disk hands over
 // (C8), any other primary removes a slow replica (C7). The removed replica stays a learner, keeps its data,
-// and is added again once its node is steady.
+// and is added again once its node has run at normal speed for Timings.SteadyAfter.
 func (r *replica) avoidSlow() {
 	if r.group.hasSlowDisk() {
 		if to := r.quickerReplica(); to != noNode {

@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// A node counts as slow only if it is much slower than the others, in many rounds, and they do not stall as often.
-// Under a load that slows all nodes, a removal would cost a replica and gain nothing (C7).
+// The detector compares the nodes' acknowledgement times at regular intervals, called rounds. A node counts as slow
+// only if it is much slower than the others in many rounds, and they do not stall as often. Under a load that slows all
+// nodes, a removal would cost a replica and gain nothing (C7).
 //
 // The slow rounds need not be consecutive, because a disk that stalls every few seconds sets the 99th percentile. A
 // node stays slow until it has had no slow round for SteadyAfter, or it would be added and removed again and again. The
-// result only leads to ordinary changes, so a wrong one loses no write.
+// result only leads to ordinary changes of the configuration, so a wrong result loses no write.
 
 const (
 	// slowCheckInterval is the length of a round: the nodes' times are compared at its end.
@@ -42,7 +43,7 @@ type ackSums struct {
 }
 
 func (a *AckTimes) add(peer Peer, took time.Duration) {
-	t := float64(max(took, 1)) // mean divides by the sum
+	t := float64(max(took, time.Nanosecond)) // the time must not be zero, because ackSums.mean divides by the sum
 	a.merge(ackSums{peer: peer, sum: t, squares: t * t})
 }
 
@@ -90,7 +91,7 @@ func NewSlowDetector(self Peer, timings Timings) *SlowDetector {
 // Update adds an executor group's times, and ends the round if it is over. It returns the result of the last round,
 // and an observation for each node that has become slow in this call.
 func (d *SlowDetector) Update(now Time, times AckTimes) (Speeds, []Observation) {
-	if d.timings.SlowReplicaAfter < 0 {
+	if d.timings.SlowReplicaAfter < 0 { // detection is disabled
 		return Speeds{}, nil
 	}
 

@@ -38,11 +38,12 @@ const (
 	maxLongDelayed = 16
 )
 
-// pacer spaces entries by their sizes.
+// pacer limits the rate of entries, in bytes per second. The next entry may be logged or sent at nextAt.
 type pacer struct{ nextAt Time }
 
 func (p *pacer) isDue(now Time) bool { return now >= p.nextAt }
 
+// charge postpones the next entry by the time that e takes at the rate of the slowdown.
 func (p *pacer) charge(now Time, s Slowdown, e *entry.Entry) {
 	if s == NoSlowdown {
 		return
@@ -81,7 +82,8 @@ func (op *Operation) isPaced() bool {
 	return !hasTurn && !op.onlyReads()
 }
 
-// isSlowed reports whether this replica's writes need the pacer. With MemoryPressure it rejects them at once.
+// isSlowed reports whether this replica's writes must wait for a pacer. Under MemoryPressure they do not, because the
+// replica rejects them at once.
 func (r *replica) isSlowed() bool {
 	b := r.backpressure()
 	return r.role == Serving && b.Slowdown() != NoSlowdown && b&MemoryPressure == 0
@@ -132,6 +134,7 @@ func (p *pacing) placeOf(op *Operation) int {
 	return min(at+1, len(p.delayed))
 }
 
+// takesKeys reports whether the operation waits to reserve its keys, with a lock or a turn.
 func (op *Operation) takesKeys() bool { return op.Action == Prepare || op.Turn.Step == TakeTurn }
 
 // releaseDelayed proposes the delayed writes that the pacer allows, and rejects those that have waited too long.
@@ -167,7 +170,7 @@ func (g *ExecutorGroup) releaseDelayed() {
 // charge counts a primary's new entry. op is nil if no operation asked for the entry.
 func (p *pacing) charge(r *replica, op *Operation, e *entry.Entry) {
 	pacer := p.pacerOf(op)
-	if isExpiry := e.Kind == entry.Delete && e.Request.IsZero(); isExpiry {
+	if e.Kind == entry.Delete && e.Request.IsZero() { // the entry deletes an expired value
 		pacer = &p.expiries
 	}
 	pacer.charge(r.group.now, r.backpressure().Slowdown(), e)

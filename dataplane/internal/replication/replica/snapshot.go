@@ -9,10 +9,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A snapshot never takes a replica's data, its copy, backwards. Only a learner installs one, and only if the snapshot
-// is ahead of every entry that the learner has accepted. Otherwise a late snapshot could remove entries that a primary
-// counts on (K1). During the installation the replica ignores messages, because what it wrote meanwhile would be lost
-// with the old copy.
+// A snapshot replaces a replica's data on disk (its copy), and must never replace it with older data. Only a learner
+// installs one, and only if the snapshot is ahead of every entry that the learner has accepted. Otherwise a late
+// snapshot could remove entries that a primary counts on (K1). During the installation the replica ignores messages,
+// because what it wrote meanwhile would be lost with the old copy.
 //
 // From the start of a snapshot, the primary keeps all later entries in memory. Otherwise the learner of a busy
 // partition would need one snapshot after another. Every request carries a unique ID, so that parts of two snapshots

@@ -29,7 +29,7 @@ type Status struct {
 	Mark       partition.Mark   // the mark on disk (C9)
 	MarkEpoch  partition.Epoch  // the epoch in which the coordinators may remove the copy, or zero once they did
 	Unverified bool             // the log may have lost its end, and was not compared with another one yet (T4)
-	WaitedFor  time.Duration    // how long an unverified log has waited in vain for another one, or 0 (T5)
+	WaitedFor  time.Duration    // how long an unverified log has found no other log to compare with, or 0 (T5)
 	LogEnd     partition.LogEnd // the end of that waiting log
 
 	FirstSequence  uint64 // entries up to this one are not in memory
@@ -80,7 +80,7 @@ func (g *ExecutorGroup) Statuses(yield func(Status)) {
 // Lineage, Adopted, Configuration, Mark and Verified are set.
 func (g *ExecutorGroup) Copies(yield func(Copy)) {
 	for _, r := range g.sorted {
-		if r.state != nil {
+		if r.hasCopy() {
 			yield(Copy{
 				Partition:     r.id,
 				Lineage:       r.lineage,
@@ -93,7 +93,7 @@ func (g *ExecutorGroup) Copies(yield func(Copy)) {
 	}
 }
 
-func (r *replica) hasStatus() bool { return r.conf != nil || r.state != nil }
+func (r *replica) hasStatus() bool { return r.conf != nil || r.hasCopy() }
 
 func (r *replica) status() Status {
 	s := Status{
@@ -118,7 +118,7 @@ func (r *replica) status() Status {
 	if r.conf != nil {
 		s.Epoch = r.conf.Epoch
 	}
-	if r.waitsInVain() {
+	if r.lacksLogToCompare() {
 		s.WaitedFor = r.group.now.Sub(r.group.cfg.StartedAt)
 		s.LogEnd = r.logEnd()
 	}

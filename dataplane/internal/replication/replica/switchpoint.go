@@ -16,7 +16,7 @@ import (
 // Such entries may be acknowledged writes that the accepted log has lost, so their copy is not deleted before it is in
 // the quarantine. The new lineage uses their sequences again, so that copy must never join it.
 
-// comparisonTime is how long a replica looks for other logs in an epoch, before it reports that it waits.
+// comparisonTime is how long a replica looks for other logs in an epoch before it reports that it has found none.
 const comparisonTime = 2 * time.Second
 
 func (r *replica) logEnd() partition.LogEnd {
@@ -24,17 +24,17 @@ func (r *replica) logEnd() partition.LogEnd {
 	return partition.LogEnd{Epoch: last.Epoch, Sequence: last.Sequence}
 }
 
-// waitsInVain reports whether this replica found no log that could verify its own, and has synced every entry that it
-// could fetch.
-func (r *replica) waitsInVain() bool {
+// lacksLogToCompare reports whether this replica found no log that could verify its own, and has synced every entry
+// that it could fetch.
+func (r *replica) lacksLogToCompare() bool {
 	if !r.unverified || (r.role != Comparing && r.role != Secondary) {
 		return false
 	}
 
 	// Only at min-in-sync 1 do absent replicas stay in sync, because they would not become eligible.
 	lacksLog := r.needsEligibleLog() || (r.conf.MinInSync == 1 && len(r.conf.Replicas) > 1)
-	isSettled := r.fetchingFrom == noNode && r.durable == r.log.last().Sequence
-	return lacksLog && isSettled && r.group.now.Sub(max(r.adoptedAt, r.tookOverAt)) >= comparisonTime
+	hasSyncedAll := r.fetchingFrom == noNode && r.durable == r.log.last().Sequence
+	return lacksLog && hasSyncedAll && r.group.now.Sub(max(r.adoptedAt, r.tookOverAt)) >= comparisonTime
 }
 
 // hasLostAcceptedLog reports whether the log ends before the switchpoint of its own lineage. Until a second replica

@@ -9,10 +9,11 @@ import (
 
 // A takeover ensures that a new primary holds every acknowledged write, and that no earlier primary still serves:
 //
-//  1. Waiting: its promises expire, and with them the old primary's lease (L4, L5). If it cannot know all grants, its
-//     commits also wait until any grant has expired (L6).
-//  2. Comparing: it fetches the newest in-sync log, because damage may have cut off the end of its own (T1). After a
-//     crash, a sole in-sync replica waits for an eligible log, or until the coordinators accept its own (T4, T5).
+//  1. Waiting: the new primary waits until its promises not to take over have expired, and with them the old primary's
+//     lease (L4, L5). If it cannot know all read grants, its commits also wait until any grant has expired (L6).
+//  2. Comparing: it fetches the newest in-sync log, because damage may have cut off the end of its own (T1). If it has
+//     crashed and no other replica is in sync, it waits for an eligible replica (one that was removed but has every
+//     acknowledged write), or until the coordinators accept its own log (T4, T5).
 //  3. Committing: it logs a no-op entry, which commits all earlier entries. It cannot tell which of them were
 //     acknowledged, so it keeps them all (T2, T3).
 //
@@ -21,7 +22,8 @@ import (
 // takeover is the state of a takeover.
 type takeover struct {
 	takeoverStartedAt Time // when the map named this node as primary
-	// tookOverAt is when Waiting ended. Earlier beacons give no lease, because a release may have ended it (L3).
+	// tookOverAt is when the role Waiting ended. Beacons sent before then give no lease, because their receivers may
+	// have been released from their promises (L3).
 	tookOverAt   Time
 	noopSequence uint64           // the no-op entry that starts this primary's entries (T3)
 	fetchingFrom partition.NodeID // the node whose newer log is being fetched, or noNode
@@ -64,7 +66,7 @@ func (r *replica) maybeBecomePrimary() {
 	if r.role != Waiting || r.isDiverged() || r.installingSnapshot {
 		return
 	}
-	if r.group.inStartupWait() || r.hasActivePromise() || r.adoptedDurable < r.conf.Epoch {
+	if r.group.inStartupWait() || r.hasActivePromise() || !r.isEpochDurable() {
 		return
 	}
 
@@ -142,7 +144,7 @@ func (r *replica) startReplicating(pr *progress, last entry.Position) {
 	pr.pace.reset(r.group.now)
 
 	r.queueSend()
-	if pr.next > r.log.last().Sequence && r.adoptedDurable >= r.conf.Epoch {
+	if pr.next > r.log.last().Sequence && r.isEpochDurable() {
 		r.sendAppend(pr, nil) // no entries are missing, but the logs must be compared
 	}
 }
@@ -151,7 +153,7 @@ func (r *replica) startReplicating(pr *progress, last entry.Position) {
 // eligible replica if needsEligibleLog. If another log is newer, this replica first fetches the entries that it
 // lacks.
 func (r *replica) compareLogs() {
-	if r.role != Comparing || r.adoptedDurable < r.conf.Epoch {
+	if r.role != Comparing || !r.isEpochDurable() {
 		return
 	}
 
@@ -193,7 +195,7 @@ func (r *replica) fetchNewerLog(holder partition.NodeID) {
 		r.fetch(holder, r.log.last())
 	case r.group.now.Sub(r.fetchSentAt) >= r.group.cfg.Timings.ResendAfter:
 		r.fetch(holder, r.log.last())
-		if !r.conf.InSync(holder) { // no change removes a failed learner, so let another one step in
+		if !r.conf.InSync(holder) { // a failed learner is never removed, so ignore its log until it replies again
 			r.progressOf(holder).probe.replied = false
 		}
 	}

@@ -10,6 +10,9 @@ type throttle struct {
 	hasWaiters bool // a learner is waiting for a larger allowance
 }
 
+// isExhausted reports whether the backlog must wait for the next call of AllowCatchUp.
+func (t *throttle) isExhausted() bool { return t.limited && t.available <= 0 }
+
 // AllowCatchUp lets the group send that many more bytes of backlog. Unlimited removes the limit, which is the default.
 func (g *ExecutorGroup) AllowCatchUp(now Time, bytes int) {
 	g.advanceClock(now)
@@ -21,10 +24,10 @@ func (g *ExecutorGroup) AllowCatchUp(now Time, bytes int) {
 		t.available = 0
 	}
 
-	isExhausted := t.limited && t.available <= 0
-	if !t.hasWaiters || isExhausted {
+	if !t.hasWaiters || t.isExhausted() {
 		return
 	}
+
 	t.hasWaiters = false
 	for _, r := range g.sorted {
 		if r.throttled {

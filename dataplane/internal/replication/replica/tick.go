@@ -42,8 +42,8 @@ const (
 	// maxTickDelay is the longest time between two ticks. After a longer time the executor group assumes that the
 	// process was paused, and restarts all timeouts: a paused process receives no replies.
 	maxTickDelay = 500 * time.Millisecond
-	// maxRest is the longest time from a tick to NextTick.
-	maxRest = maxTickDelay / 2
+	// maxSleep is the longest time after a tick for which NextTick lets the driver sleep.
+	maxSleep = maxTickDelay / 2
 	// maxStretch is the factor by which overdue ticks can lengthen a wait for a reply. The ticks of a busy executor are
 	// overdue too, and writes wait for as long as a silent secondary stays in sync (C3).
 	maxStretch = 3
@@ -58,7 +58,7 @@ func (g *ExecutorGroup) NextTick() Time {
 	if isDue || isUnderPressure || !g.registered {
 		return NoTime
 	}
-	return min(g.schedule.earliest, g.beacons.nextAt, g.schedule.lastTick.Add(maxRest))
+	return min(g.schedule.earliest, g.beacons.nextAt, g.schedule.lastTick.Add(maxSleep))
 }
 
 // PlanTick announces that the driver will call Tick by that time, unless it is starved of CPU.
@@ -93,6 +93,7 @@ func (g *ExecutorGroup) Tick(now Time) {
 	}
 
 	if paused {
+		// Time in which this process did not run must not make other nodes look disconnected or slow.
 		for node, c := range g.connections {
 			c.since = g.now
 			g.connections[node] = c
@@ -180,26 +181,46 @@ func (r *replica) dueAt() Time {
 // any tick. Only a replica in a steady state is quiescent: all of its operations, messages and changes have ended.
 func (r *replica) quiescentUntil() Time {
 	switch {
-	case r.hasWaitingOperations(), r.release.pending, r.isHeld(), r.isAvoidingFull():
-		return NoTime // a timeout or a resend is pending
-	case r.isMarked(), r.unverified:
-		return NoTime // the status must keep reporting the problem
-	case r.role == Idle && r.state == nil:
+	case r.hasPendingTimeout():
+		return NoTime
+	case r.isMarked() || r.unverified:
+		return NoTime // the status must keep reporting that the data is corrupt or may be incomplete
+	case r.role == Idle && !r.hasCopy():
 		return never
 	case r.role == Secondary && r.ackDue == ackNone && len(r.transactions.byID) == 0:
 		return never // only input gives this secondary work
-	case r.role != Serving, r.change != nil, r.move != moveTargets{}, r.group.hasSlowDisk():
-		return NoTime // the role or the configuration may be about to change
-	case len(r.transactions.byID) > 0, len(r.turns) > 0, len(r.attempts) >= maxRequestsInDoubt:
-		return NoTime // requests have left state that must be cleaned up
-	case r.commitBlocked, r.committed < r.log.last().Sequence, slices.ContainsFunc(r.progress, r.needsAttention):
-		return NoTime // replication has not settled
+	case r.role != Serving:
+		return NoTime
+	case r.mayReconfigureSoon() || r.hasRequestsToCleanUp() || r.hasPendingReplication():
+		return NoTime
 	}
 
 	if at := min(r.nextHashCheck(), r.nextSweep()); at > r.group.now {
 		return at
 	}
 	return NoTime
+}
+
+// hasPendingTimeout reports whether a tick may have to end a wait or to resend a release.
+func (r *replica) hasPendingTimeout() bool {
+	return r.hasWaitingOperations() || r.release.pending || r.isHeld() || r.isAvoidingFull()
+}
+
+// mayReconfigureSoon reports whether a primary has proposed a change of the configuration, or may be about to.
+func (r *replica) mayReconfigureSoon() bool {
+	isMoving := r.move != moveTargets{}
+	return r.change != nil || isMoving || r.group.hasSlowDisk()
+}
+
+// hasRequestsToCleanUp reports whether requests have left state at a primary that a tick may have to remove.
+func (r *replica) hasRequestsToCleanUp() bool {
+	return len(r.transactions.byID) > 0 || len(r.turns) > 0 || len(r.attempts) >= maxRequestsInDoubt
+}
+
+// hasPendingReplication reports whether a primary has entries to commit, or work to do for another replica.
+func (r *replica) hasPendingReplication() bool {
+	hasEntriesToCommit := r.hasBlockedEntries || r.committed < r.log.last().Sequence
+	return hasEntriesToCommit || slices.ContainsFunc(r.progress, r.needsAttention)
 }
 
 // needsAttention reports whether a primary may have to send something to another replica, or propose a change

@@ -9,9 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-// A transaction in one partition is evaluated in one input, on the newest state, and all its writes form one entry. No
-// other write can come between its checks and its writes, and no failover can keep only a part of them (W1). Its
-// expired values are deleted first, so that all keys are evaluated at one logged time.
+// A transaction in one partition is evaluated without interruption, on the newest state, and all its writes form one
+// entry. No other write can come between its checks and its writes, and no failover can keep only a part of them (W1).
+// Its expired values are deleted first, so that all keys are evaluated at the same time of the partition's clock.
 //
 // The entry stores the result, so a retry returns the same one. A transaction without writes may have read uncommitted
 // entries. Its response, called a verdict, waits for the newest of them, or it could report a value that a failover
@@ -45,7 +45,7 @@ func (r *replica) transact(op Operation) {
 	}
 
 	if !r.reserve(&op, Copies{Logged: ev.touched}) {
-		return
+		return // the driver has taken the operation back
 	}
 	if err := r.copyTouched(writes); err != nil {
 		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
@@ -288,6 +288,7 @@ func (ev *evaluation) runOne(
 	return writes, rejection, nil
 }
 
+// reject records that the operation at that index has made the branch fail, and discards the results so far.
 func (ev *evaluation) reject(why transaction.Rejection, operation int) {
 	ev.result.Rejection = why
 	ev.result.Rejected = operation
@@ -329,9 +330,11 @@ func (ev *evaluation) fill(
 	return transaction.NotRejected, nil
 }
 
+// maxIntegerLength is the length of the longest int64 in decimal.
 const maxIntegerLength = len("-9223372036854775808")
 
-// increment is fill for an Increment. An absent key counts as zero, and a stored integer must be in canonical form.
+// increment stores the effect of an Increment in w. An absent key counts as zero, and a stored integer must be in
+// canonical form.
 func (ev *evaluation) increment(
 	w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult,
 ) (transaction.Rejection, error) {

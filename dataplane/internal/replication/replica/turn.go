@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A node that reads keys, computes and writes them back could lose against plain writes forever. A turn makes the other
-// writes of these keys wait meanwhile (W7).
+// A node that reads keys, computes new values and writes them back must retry if the keys have changed, so a stream of
+// plain writes could starve it. A turn makes the other writes of these keys wait meanwhile (W7).
 //
 // No guarantee depends on a turn. It is only in the primary's memory, and may end at any time, so the write must still
 // check its keys. It ends after MaxTurn, or a dead node would block the keys. Turns and locks wait in one queue, so the
@@ -25,7 +25,7 @@ type Turn struct {
 type TurnStep uint8
 
 const (
-	// KeepTurn changes no turn. The operation does not wait for the turn with its ID.
+	// KeepTurn neither begins nor ends a turn. The operation may write the keys of the turn whose ID it carries.
 	KeepTurn TurnStep = iota
 	// TakeTurn begins a turn for the keys of a read-only Transact, which is not evaluated. The response is Decided.
 	TakeTurn
@@ -87,14 +87,15 @@ func (op *Operation) onlyReads() bool {
 	return op.Action == Get || op.Action == Inspect
 }
 
-// takeTurn begins a turn when a Prepare could lock the keys. Until then, TakeTurn waits and TryTurn is rejected.
+// takeTurn begins a turn if the keys are free and no earlier operation waits for them. Otherwise TakeTurn waits and
+// TryTurn is rejected.
 func (r *replica) takeTurn(op *Operation) {
 	until := r.group.now.Add(MaxTurn)
-	isNext := r.isNextFor(op)
+	isNext := r.mayAcquireKeys(op)
 	acceptsWrites := r.role >= Serving && !r.isBelowMinInSync()
 	switch {
 	case op.Turn.Step == TakeTurn && !isNext:
-		r.awaitLock(op)
+		r.queueForLock(op)
 		return
 	case op.Turn.Step == TakeTurn:
 		until = min(until, op.Deadline) // the operation may have waited, and its sender gives up at the deadline

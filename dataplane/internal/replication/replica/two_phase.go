@@ -76,9 +76,9 @@ func (p twoPhase) prepare(op *Operation) {
 		return
 	}
 
-	if !p.isNextFor(op) {
+	if !p.mayAcquireKeys(op) {
 		if op.Part.MayWait {
-			p.awaitLock(op)
+			p.queueForLock(op)
 		} else {
 			p.respond(Response{Tag: op.Tag, Outcome: Aborted})
 		}
@@ -174,11 +174,12 @@ func (p twoPhase) resolve(op *Operation) {
 		const anyAttempt = 1
 		p.recordAttempt(entry.RequestID(step.ID), anyAttempt) // this bars the Decide for the rest of the epoch
 	}
-	// A vote of the home holds only when the entries that it relies on commit. Its try needs the locks until then.
+	// The home may have voted without logging a Decide. That vote is valid only once the entries that it relies on have
+	// committed, so this response, which lets the participants unlock, waits for them.
 	p.respondUnlogged(op, p.votedOn, Response{Tag: op.Tag, Outcome: Aborted})
 }
 
-// end removes a lock with a Finish, or a commit record with a Forget. kind is that of the entry to remove.
+// end removes a lock with a Finish if kind is entry.Prepare, or a commit record with a Forget if it is entry.Decide.
 func (p twoPhase) end(op *Operation, kind entry.Kind) {
 	step := op.Part.Step
 	switch u := p.transactions.find(kind, step.ID); {
