@@ -35,8 +35,11 @@ const mapCheckInterval = 250 * time.Millisecond
 // in time could fall between the last check and the deadline.
 const finalMapCheckInterval = 50 * time.Millisecond
 
-// notInDoubt is Request.inDoubt while no attempt can be in a log.
+// notInDoubt is the value of Request.inDoubt as long as no attempt can have been logged.
 const notInDoubt partition.Epoch = 0
+
+// noNode is the primary of a configuration that has none.
+const noNode partition.NodeID = ""
 
 // Request is the state of one client request. At most one attempt is in flight. A Request is
 // not safe for concurrent use. Reset starts a request.
@@ -107,7 +110,7 @@ func (r *Request) Next(now replica.Time, m *partition.Map) Decision {
 	switch {
 	case c == nil:
 		return r.finishWithoutResponse(NoSuchPartition)
-	case c.Primary == "":
+	case c.Primary == noNode:
 		r.reason = NoPrimary
 		return r.waitForMap(m, r.deadline)
 	case now < r.retryAt && c.Epoch <= r.last.epoch:
@@ -127,7 +130,7 @@ func (r *Request) hasPrimaryChanged(now replica.Time, m *partition.Map) bool {
 	if c == nil || c.Epoch <= r.last.epoch {
 		return false
 	}
-	return c.Primary != r.last.to && c.Primary != ""
+	return c.Primary != r.last.to && c.Primary != noNode
 }
 
 // abandonAttempt stops waiting for the attempt in flight, if there is one.
@@ -156,7 +159,7 @@ func (r *Request) send(now replica.Time, c *partition.Configuration) Decision {
 	}
 	r.attempts++
 	r.last = attempt{inFlight: true, epoch: c.Epoch, to: c.Primary, nextMapCheck: r.nextMapCheck(now)}
-	r.retryAt = 0
+	r.retryAt = replica.NoTime
 
 	until := min(r.last.nextMapCheck, r.deadline.Add(DeadlineGrace))
 	d := Decision{Step: Send, To: c.Primary, Epoch: c.Epoch, Until: until}
@@ -206,6 +209,7 @@ func (r *Request) finish(d Decision) Decision {
 	return d
 }
 
+// isPlaced reports whether the cluster has created its partitions.
 func isPlaced(m *partition.Map) bool { return len(m.Partitions) > 0 }
 
 // Responded handles the response to the attempt in flight, and ignores responses to attempts that have ended. The
@@ -253,7 +257,7 @@ func (r *Request) Responded(now replica.Time, response replica.Response) {
 	case replica.StorageFailed:
 		r.retryLater(now, ReplicaFailed)
 	case replica.Forgotten:
-		// The request ID was closed, so an earlier attempt may have been applied and its
+		// The primary considers the request finished, so an earlier attempt may have been applied and its
 		// result dropped. No other attempt can find out more.
 		r.markInDoubt()
 		r.finishWithoutResponse(NoResponse)
@@ -323,6 +327,7 @@ func (r *Request) finishWithResponse(response replica.Response) {
 	r.finish(Decision{Step: Finish, Verdict: Responded, Response: response})
 }
 
+// markInDoubt records that the last attempt of a write may have been logged, or may still be.
 func (r *Request) markInDoubt() {
 	if r.isWrite() {
 		r.inDoubt = max(r.inDoubt, r.last.epoch)
