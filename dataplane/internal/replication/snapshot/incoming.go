@@ -21,7 +21,7 @@ type incoming struct {
 	files    *storage.Installer // nil before the first part, and after the last
 }
 
-// incomingPart is a part with the function that replies to it.
+// incomingPart is one request of a transfer, with the function that replies to it.
 type incomingPart struct {
 	kind  partKind
 	body  []byte
@@ -33,6 +33,9 @@ func newIncoming(meta replica.SnapshotMeta, from *peer.Session, first incomingPa
 	in.parts <- first
 	return in
 }
+
+// hasOpenFiles reports whether the snapshot's files have been created, and not yet committed.
+func (in *incoming) hasOpenFiles() bool { return in.files != nil }
 
 // acknowledge replies to a part that has succeeded.
 func (in *incoming) acknowledge(p incomingPart) {

@@ -17,14 +17,15 @@ import (
 // maxIncoming limits how many snapshots a node receives concurrently.
 const maxIncoming = 32
 
-// maxWaitingParts is how many parts of one transfer may wait: one from a connection that broke, and
-// a resume from each connection after it.
+// maxWaitingParts is how many parts (requests) of one transfer may be queued. A sender sends one at a time, but a part
+// from a broken connection may still be queued when each later connection adds a partResume.
 const maxWaitingParts = 4
 
 // ReceiverConfig contains the parts of a node that a Receiver uses.
 type ReceiverConfig struct {
 	Partitions int // the number of partitions in the cluster
-	// Memory is how many bytes the open transfers may hold, at one value of the largest size each. Zero means no limit.
+	// Memory limits the bytes that all open transfers hold, assuming that each holds one value of the largest size.
+	// Zero means no limit.
 	Memory      int64
 	Learners    Learners
 	Destination Destination
@@ -151,7 +152,8 @@ func (r *Receiver) attach(key incomingKey, from *peer.Session, kind partKind, bo
 		}
 	}
 
-	if (kind == partResume || kind == partAbort) && from.Number >= in.session.Number {
+	maySwitchConnection := kind == partResume || kind == partAbort
+	if maySwitchConnection && from.Number >= in.session.Number {
 		in.session = from
 	}
 	if in.session != from {
@@ -224,7 +226,7 @@ func (r *Receiver) start(key incomingKey, in *incoming) {
 	})
 }
 
-// remove removes a transfer that its goroutine has ended.
+// remove forgets a transfer whose goroutine has stopped receiving, and lets the partition's next transfer proceed.
 func (r *Receiver) remove(key incomingKey, in *incoming, done chan struct{}) {
 	close(done)
 	r.mu.Lock()
@@ -237,7 +239,7 @@ func (r *Receiver) remove(key incomingKey, in *incoming, done chan struct{}) {
 	}
 }
 
-// end ends a transfer. The transfer's goroutine stops after the waiting parts. The caller holds mu.
+// end makes a transfer accept no more parts. Its goroutine stops after the queued ones. The caller holds mu.
 func (r *Receiver) end(key incomingKey, in *incoming) {
 	delete(r.open, key)
 	close(in.parts)
@@ -292,7 +294,7 @@ func (r *Receiver) Close() {
 // written.
 func (r *Receiver) receive(in *incoming) error {
 	defer func() {
-		if in.files != nil {
+		if in.hasOpenFiles() {
 			in.files.Abort()
 		}
 	}()
@@ -328,9 +330,9 @@ func (r *Receiver) receive(in *incoming) error {
 // handlePart handles the next part of a transfer. The last one, partEnd, installs the snapshot.
 func (r *Receiver) handlePart(in *incoming, p incomingPart) error {
 	switch {
-	case p.kind == partBegin && in.files == nil:
+	case p.kind == partBegin && !in.hasOpenFiles():
 		return r.createFiles(in)
-	case in.files == nil || p.kind == partBegin:
+	case p.kind == partBegin || !in.hasOpenFiles():
 		return fmt.Errorf("%w: part of kind %d is out of order", errMalformed, p.kind)
 	case p.kind == partChunk:
 		return r.write(in, p.body)

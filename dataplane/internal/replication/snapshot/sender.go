@@ -25,8 +25,8 @@ const (
 	// maxResumed is how many more snapshots a node may send after a reconnect, so that a resumed transfer does
 	// not wait for transfers that began in the meantime.
 	maxResumed = 2
-	// partTimeout is how long the reply to a part may take. The receiver writes and syncs the whole
-	// partition before it replies to the last part.
+	// partTimeout is how long the reply to a part, which is one request of a transfer, may take. The receiver writes
+	// and syncs the whole partition before it replies to the last part.
 	partTimeout = time.Minute
 	// partsPerCheck is the number of parts, of about 64 KiB, after which the sender checks whether the
 	// snapshot is still wanted.
@@ -34,7 +34,7 @@ const (
 	// maxBreaks is how often the connection may break at one part. If only small messages get through,
 	// the transfer would never end, and the primary would keep the log for it.
 	maxBreaks = 3
-	// maxStops is how often a transfer may stop at one part for any reason.
+	// maxStops is how often the sending of one part may fail for any reason, including a broken connection.
 	maxStops = 20
 )
 
@@ -151,10 +151,10 @@ func (s *Sender) resumeOrFail(t *transfer, err error) {
 		s.fail(t, err)
 		return
 	}
-	s.goroutines.Go(func() { s.resume(t) }) // the worker sends others in the meantime
+	s.goroutines.Go(func() { s.resume(t) }) // the worker sends other snapshots in the meantime
 }
 
-// sendParts sends the parts of a transfer, from the latest one on.
+// sendParts sends the remaining parts of a transfer, one at a time. It opens the snapshot if the transfer is new.
 func (s *Sender) sendParts(t *transfer) error {
 	link := s.Links.Get(t.request.To, peer.Bulk)
 	if link == nil {
@@ -295,7 +295,7 @@ func (s *Sender) succeed(t *transfer) {
 func (s *Sender) fail(t *transfer, cause error) {
 	t.close()
 	if link := s.Links.Get(t.request.To, peer.Bulk); link != nil && t.hasBegun() {
-		ignoreReply := func([]byte, error) {} // without the abort, the receiver times out
+		ignoreReply := func([]byte, error) {} // if the abort is lost, the receiver cleans up after a timeout
 		link.Call(appendPart(nil, partAbort, t.id()), partTimeout, ignoreReply)
 	}
 

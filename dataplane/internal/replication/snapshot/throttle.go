@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// burst limits what the node sends at once, expressed as a duration at the current rate.
-	// The node sends a burst after a pause, or for entries, which go before snapshots. A burst delays
-	// all other requests on a busy machine: 3 MiB delayed them by 40 ms on two CPUs.
+	// burst limits what the node sends at once, expressed as a duration at the current rate. Bursts occur after an
+	// idle period, and when log entries take priority over snapshots. A burst delays all other requests on a busy
+	// machine: 3 MiB delayed them by 40 ms on two CPUs.
 	burst = 50 * time.Millisecond
 	// maxPiece is the largest number of bytes that a snapshot reserves at once. A new rate applies
 	// from the next piece on.
@@ -63,7 +63,7 @@ func (t *Throttle) SetRate(bytesPerSecond int64) {
 		limit = rate.Limit(bytesPerSecond)
 	}
 	t.limiter.SetLimit(limit)
-	// The burst must never be smaller than a piece that already waits.
+	// The limiter rejects a request above its burst, so the burst must cover a piece that was sized for the old rate.
 	t.limiter.SetBurst(max(maxPiece, burstBytes(bytesPerSecond)))
 }
 
