@@ -49,10 +49,13 @@ func AcceptsWrites(node Node, c *partition.Configuration) bool {
 	return c.Primary != "" && len(c.Replicas) >= c.MinInSync && node.Reaches(c.Primary)
 }
 
+// hasTurn reports whether the request carries a turn, which either the client or takeOwnTurn has given it.
+func (d *Driver) hasTurn() bool { return d.request.Turn.ID != 0 }
+
 // beginFirstTry begins the commit. A wide transaction, which spans many partitions, would pay too much for a conflict.
 // It therefore first takes a turn, in which the primaries briefly delay other writes of its keys (X14).
 func (d *Driver) beginFirstTry() {
-	if d.request.Turn.ID == 0 && d.isWide() {
+	if !d.hasTurn() && d.isWide() {
 		d.takeOwnTurn()
 	} else {
 		d.beginTry()
@@ -75,6 +78,7 @@ func (d *Driver) beginLaterTry() {
 
 func (d *Driver) isWide() bool { return d.hasClusterVersion3() && d.node.IsWide(len(d.members)) }
 
+// beginTry gives the next try a new ID, and sends its first Prepares.
 func (d *Driver) beginTry() {
 	invariant.Assert(d.result == nil, "no try follows the result (X6)", d)
 
@@ -128,7 +132,7 @@ func (d *Driver) takeVotes(asked []member, verdicts []routing.Decision) bool {
 		m := &asked[i]
 		m.mayHaveLock = true
 		if m.takeVote(&verdicts[i]) {
-			m.mayHaveTurn = false
+			m.mayHaveTurn = false // the Prepare has ended the turn
 			continue
 		}
 
@@ -176,8 +180,10 @@ func (d *Driver) takeDecision(verdict routing.Decision) {
 func (d *Driver) takeUnloggedDecision(verdict routing.Decision) {
 	switch outcome := outcomeOf(&verdict); {
 	case outcome == replica.Aborted && verdict.Response.Epoch == d.step.HomeEpoch:
-		d.step.Timeout *= 2            // recovery aborted this try, so the next one asks for more time (X9)
-		d.nextHome = d.lastPartition() // a try with a hot home could be preempted again and again (X12)
+		// Recovery has aborted this try, so the next one asks for more time (X9). It also returns to the default home,
+		// because a try whose home is the partition of a hot key could be preempted again and again (X12).
+		d.step.Timeout *= 2
+		d.nextHome = d.lastPartition()
 		d.hasHotHome = false
 	case outcome == replica.Aborted:
 		d.step.HomeEpoch = verdict.Response.Epoch // this node's map may be old
@@ -187,7 +193,7 @@ func (d *Driver) takeUnloggedDecision(verdict routing.Decision) {
 		d.conclude(d.step.Home, verdict)
 	default:
 		// The home returns a vote if the chosen branch writes nowhere.
-		if hasVoted := d.home().takeVote(&verdict); hasVoted {
+		if d.home().takeVote(&verdict) {
 			d.concludeWithVotes(verdict)
 		} else {
 			d.fail(d.step.Home, verdict)
@@ -220,7 +226,7 @@ func (d *Driver) abort() {
 // commit applies the participants' writes, and then sets the result.
 func (d *Driver) commit(decided routing.Decision) {
 	result, err := transaction.DecodeResult([]byte(decided.Response.Result.Details))
-	if err != nil {
+	if err != nil { // the chosen branch is unknown, so the locks are left to recovery
 		d.conclude(d.step.Home, withoutResponse(routing.OutcomeUnknown, decided))
 		return
 	}

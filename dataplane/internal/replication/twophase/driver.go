@@ -40,6 +40,8 @@ const (
 	cleanupTimeout = 2 * replica.RecoveryInterval
 	// noValues is the MaxValueSize of a vote whose values are not needed. Zero would mean no limit.
 	noValues = 1
+	// noResponse is the outcome of an operation to which no replica has responded.
+	noResponse replica.Outcome = 0
 )
 
 // Node is the driver's view of the node that runs it.
@@ -156,6 +158,7 @@ func (d *Driver) askPrimaries() {
 	}
 }
 
+// start begins the reads of a read-only transaction, or the two-phase commit of any other.
 func (d *Driver) start() {
 	if d.request.Transaction.IsReadOnly() {
 		d.inspect()
@@ -249,7 +252,8 @@ func (d *Driver) fail(id partition.ID, verdict routing.Decision) {
 	}
 }
 
-// concludeWithVotes sets the result of a transaction that has written nothing. home is the home's vote.
+// concludeWithVotes sets the result of a transaction that has written nothing. home is the verdict that carried the
+// home's vote.
 func (d *Driver) concludeWithVotes(home routing.Decision) {
 	votes := mergeVotes(d.members)
 	result, _ := votes.Result()
@@ -264,11 +268,13 @@ func (d *Driver) concludeWithVotes(home routing.Decision) {
 		response.OmittedSize = votes.OmittedSize()
 	}
 
+	hasReducedShares := len(d.members) > 2 // with only two parts, unmeasuredShare is the whole MaxValueSize
 	switch {
-	case response.OmittedSize == 0:
+	case response.OmittedSize == 0: // no value was omitted
 		response.Value = result.Encode()
-	case response.OmittedSize > minUnmeasuredShare && len(d.members) > 2: // each of two parts may use the whole size
+	case response.OmittedSize > minUnmeasuredShare && hasReducedShares:
 		// The retry must measure the parts, because one of them may need more than its unmeasuredShare.
+		// askPrimaries does so for any size above LargeValue.
 		response.OmittedSize = max(response.OmittedSize, replica.LargeValue+1)
 	}
 	d.conclude(d.step.Home, home)
@@ -282,7 +288,7 @@ func mergeVotes(members []member) *transaction.Vote {
 	return transaction.Merge(votes...)
 }
 
-// takeVote stores the vote in a verdict, and reports whether there was a valid one.
+// takeVote stores the vote that a verdict carries, and reports whether there was a valid one.
 func (m *member) takeVote(verdict *routing.Decision) bool {
 	if outcomeOf(verdict) != replica.Voted {
 		return false
@@ -301,14 +307,15 @@ func versionOf(verdict *routing.Decision) entry.ETag {
 	return entry.ETag{Lineage: verdict.Response.Lineage, Sequence: verdict.Response.Result.Sequence}
 }
 
-// outcomeOf returns the outcome of a verdict's response, or zero if there is no response.
+// outcomeOf returns the outcome of a verdict's response, or noResponse.
 func outcomeOf(verdict *routing.Decision) replica.Outcome {
 	if verdict.Verdict != routing.Responded {
-		return 0
+		return noResponse
 	}
 	return verdict.Response.Outcome
 }
 
+// withoutResponse returns a final decision with the given verdict, and keeps only the reason of its cause.
 func withoutResponse(verdict routing.Verdict, cause routing.Decision) routing.Decision {
 	return routing.Decision{Step: routing.Finish, Verdict: verdict, Reason: cause.Reason}
 }

@@ -10,9 +10,10 @@ import (
 // The home is the partition that decides a transaction. It is always the last of the members, and the participants stay
 // in the order of partitions. Prepares wait for locks in that order, so they form no cycle (X10).
 //
-// A home holds no lock, so transactions that share a key of their home do not wait for each other. Any partition may be
-// the home without harm to atomicity. But a hot home may come before a participant, and its Decide could then wait in a
-// cycle. The driver therefore chooses a hot home only if the primaries preempt such locks (X12).
+// A home holds no lock, so transactions that share a key of their home do not wait for each other. The driver therefore
+// prefers a hot home, which is the partition of a key that many transactions use. Any partition may be the home without
+// harm to atomicity. But a hot home may come before a participant, and its Decide could then wait in a cycle, so the
+// driver chooses one only if the primaries preempt such locks (X12).
 
 // preferHotHome makes the partition of a hot key the home, if the transaction has one.
 func (d *Driver) preferHotHome(partitions int) {

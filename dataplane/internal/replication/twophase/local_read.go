@@ -31,14 +31,14 @@ func (d *Driver) mayReadLocally() bool {
 	t := d.request.Transaction
 	hasOnlyGets := t.IsReadOnly() && len(t.Checks) == 0 && len(t.Else) == 0
 	isRemote := func(m member) bool { return !d.configuration(m.id).InSync(d.node.Self()) }
-	return hasOnlyGets && d.request.Turn.ID == 0 && !slices.ContainsFunc(d.members, isRemote)
+	return hasOnlyGets && !d.hasTurn() && !slices.ContainsFunc(d.members, isRemote)
 }
 
 // begin reads all keys. If a value is large, or a replica cannot serve it, the driver asks the primaries.
 func (r *localRead) begin() {
 	gets := r.request.Transaction.Then
 	totalBytes := replica.LargeValue
-	if r.request.MaxValueSize != 0 {
+	if r.request.MaxValueSize != 0 { // zero means no limit
 		totalBytes = min(totalBytes, r.request.MaxValueSize)
 	}
 	for i := range gets {

@@ -32,7 +32,7 @@ type acquisition struct {
 	next      func()       // the continuation for when all partitions have granted the turn
 }
 
-// takeClientsTurn takes the request's turn, and leaves it to the client.
+// takeClientsTurn takes the turn that the client has asked for. No try follows, because the client uses the turn.
 func (d *Driver) takeClientsTurn() {
 	d.takeTurn(d.members, func() {
 		granted := replica.Response{Outcome: replica.Decided}
@@ -40,7 +40,7 @@ func (d *Driver) takeClientsTurn() {
 	})
 }
 
-// takeOwnTurn takes a turn that the next try ends.
+// takeOwnTurn creates a turn for a request that has none, and begins a try in it. The try's operations end the turn.
 func (d *Driver) takeOwnTurn() {
 	id := d.node.NewTransactionID()
 	unique := uint64(id.Origin) ^ (uint64(id.IncarnationID) + id.Counter)
@@ -48,8 +48,9 @@ func (d *Driver) takeOwnTurn() {
 	d.takeTurnForTry()
 }
 
-// takeTurnForTry takes the request's turn, and begins a try. Transactions that share a hot home must not take turns
-// there. A home that is not the last partition would also break the order of turns.
+// takeTurnForTry takes the request's turn, and begins a try. It leaves out the home in two cases: transactions that
+// share a hot key in their home must not wait for each other there, and a home that is not the last partition would
+// break the order of turns.
 func (d *Driver) takeTurnForTry() {
 	if d.hasHotHome || d.step.Home != d.lastPartition() {
 		d.takeTurn(d.participants(), d.beginTry)
@@ -58,12 +59,13 @@ func (d *Driver) takeTurnForTry() {
 	}
 }
 
+// takeTurn calls next once all wanted partitions have granted the request's turn. A failure ends the transaction.
 func (d *Driver) takeTurn(wanted []member, next func()) {
 	a := &acquisition{Driver: d, wanted: wanted, next: next}
 	a.tryAll()
 }
 
-// tryAll begins the turn, or renews it.
+// tryAll asks all wanted partitions at once, which begins the turn or renews it.
 func (a *acquisition) tryAll() {
 	a.renewedAt = a.node.Now()
 	a.try(0, len(a.wanted))
@@ -140,7 +142,7 @@ func (d *Driver) cancelTurn(members []member) {
 // sendTurn adds an operation for a member's keys to the round.
 func (d *Driver) sendTurn(step replica.TurnStep, m *member) {
 	t := transaction.ReadOf(m.part.Transaction.Keys)
-	m.mayHaveTurn = true // a cancellation may fail too
+	m.mayHaveTurn = true // this holds even for a cancellation, which may fail
 	d.round = append(d.round, replica.Operation{
 		Action:      replica.Transact,
 		Partition:   m.id,
