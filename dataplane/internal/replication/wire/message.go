@@ -23,7 +23,7 @@ var ErrMalformed = errors.New("malformed")
 // lengths and checksum.
 const minEntrySize = 7 + 4
 
-// detachedValueSize is the length, in bytes, from which values are detached.
+// detachedValueSize is the length, in bytes, from which a value becomes a DetachedValue.
 const detachedValueSize = replica.LargeValue
 
 // kindBits is the number of low bits in a message's first number that hold its kind. The rest is the cluster version.
@@ -46,7 +46,7 @@ func AppendMessage(dst []byte, m *replica.Message) []byte {
 }
 
 // AppendMessageDetached is like AppendMessage, but leaves out large values and appends them to
-// detached.
+// detached. If detached is nil, no value is left out.
 func AppendMessageDetached(dst []byte, detached *[]DetachedValue, m *replica.Message) []byte {
 	w := codec.Walker{Out: dst}
 	walkMessage(&w, m)
@@ -186,7 +186,7 @@ func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
 		return nil
 	}
 	if ownedSize == notOwned || len(b) < ownedSize/2 {
-		b = bytes.Clone(b) // make would clear the memory first
+		b = bytes.Clone(b) // this is faster than make and copy, because make clears the memory first
 	}
 
 	values := make([]entry.Entry, n)

@@ -27,6 +27,7 @@ func AppendOperation(dst []byte, op *replica.Operation, remaining time.Duration)
 }
 
 // AppendOperationDetached is like AppendOperation, but leaves out a large value and appends it to detached.
+// If detached is nil, the value is not left out.
 func AppendOperationDetached(
 	dst []byte, detached *[]DetachedValue, op *replica.Operation, remaining time.Duration,
 ) []byte {
@@ -70,10 +71,11 @@ func decodeOperation(b []byte, now replica.Time, input ownership) (op replica.Op
 		return replica.Operation{}, err
 	}
 
+	// A small value is copied even from an owned input, so that it does not keep a much larger buffer alive.
 	if input == borrowedInput || valueSize < len(b)/2 {
 		op.Key, op.Value = copyKeyValue(op.Key, op.Value)
 	} else if len(op.Key) == 0 {
-		op.Key = nil // as in copyKeyValue
+		op.Key = nil // an empty key is nil whether or not it was copied
 	}
 
 	if err := decodeTransaction(&op); err != nil {
@@ -215,7 +217,7 @@ func copyKeyValue(key, value []byte) (k, v []byte) {
 		return nil, nil
 	}
 
-	b := bytes.Join([][]byte{key, value}, nil) // make would clear the memory first
+	b := bytes.Join([][]byte{key, value}, nil) // unlike make, Join does not clear the memory first
 	keyEnd := len(key)
 	if len(key) > 0 {
 		k = b[:keyEnd:keyEnd]

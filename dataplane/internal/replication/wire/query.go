@@ -10,10 +10,20 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// listRequest is the first byte of a request for a page. The first byte of an operation is its action.
-const listRequest = 0x80
+// The first byte of a request identifies its kind. For an operation, that byte is its replica.Action, so the other
+// kinds use values that no action has.
+const (
+	// listRequest is the first byte of a request for a page of keys.
+	listRequest = 0x80
+	// pollRequest is the first byte of a request for the changes of partitions.
+	pollRequest = 0x81
+	// CaptureRequest is the first byte of a backup request. Package capture encodes the rest.
+	CaptureRequest = 0x82
+	// ScriptRequest is the first byte of a request to the cache of Redis scripts. Package redis encodes the rest.
+	ScriptRequest = 0x83
+)
 
-// IsListRequest reports whether a request asks for a page.
+// IsListRequest reports whether a request asks for a page of keys.
 func IsListRequest(b []byte) bool { return len(b) > 0 && b[0] == listRequest }
 
 // AppendListRequest appends the encoding of a query for some partitions.
@@ -127,9 +137,6 @@ func walkItem(w *codec.Walker, i *listing.Item) {
 	codec.OptionalBytes(w, &i.Value, "value")
 }
 
-// pollRequest is the first byte of a request for the changes of partitions: see listRequest.
-const pollRequest = 0x81
-
 // IsPoll reports whether a request asks for the changes of partitions.
 func IsPoll(b []byte) bool { return len(b) > 0 && b[0] == pollRequest }
 
@@ -193,14 +200,8 @@ func walkPollResult(w *codec.Walker, r *watch.PollResult) {
 	}
 }
 
-// CaptureRequest is the first byte of a backup request: see listRequest. Package capture encodes the rest.
-const CaptureRequest = 0x82
-
 // IsCapture reports whether a request belongs to a backup.
 func IsCapture(b []byte) bool { return len(b) > 0 && b[0] == CaptureRequest }
-
-// ScriptRequest is the first byte of a request to the cache of Redis scripts. Package redis encodes the rest.
-const ScriptRequest = 0x83
 
 // IsScriptRequest reports whether a request is for the cache of Redis scripts.
 func IsScriptRequest(b []byte) bool { return len(b) > 0 && b[0] == ScriptRequest }
