@@ -23,7 +23,8 @@ const (
 // ErrCold is returned by a CacheOnly read that would have to wait for the disk.
 var ErrCold = partitionfile.ErrCold
 
-// Load brings a key into the page cache, so that Lookup does not wait for the disk. With withValue, neither does Get.
+// Load brings a key into the page cache, so that Lookup does not wait for the disk. If withValue is set, it also loads
+// the value, so that Get does not wait either.
 // Load returns false if the reader is CacheOnly and the key is cold. It leaves all other errors to Lookup and Get.
 func (p *Partition) Load(reader Reader, key []byte, withValue bool) bool {
 	for {

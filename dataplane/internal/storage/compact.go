@@ -59,6 +59,7 @@ func (e *Engine) newCompaction(id partition.ID) (*compaction, error) {
 	return c, nil
 }
 
+// run copies the file and installs the copy. After an error it discards the copy.
 func (c *compaction) run(throttle func(size int64) error) error {
 	if err := c.copy.Copy(throttle); err != nil {
 		return c.abort(err)
@@ -82,6 +83,8 @@ func (c *compaction) abort(cause error) error {
 func (c *compaction) install() error {
 	c.handle.fileMu.Lock()
 	defer c.handle.fileMu.Unlock()
+
+	// The copy ran without fileMu, so the replica may have been dropped or replaced in the meantime.
 	if c.handle.fileGeneration != c.partition.generation || c.partition.currentFile() != c.source {
 		return errReplaced
 	}

@@ -63,7 +63,7 @@ func newCompactor(e *Engine) *compactor {
 		candidates: map[partition.ID]*compactionCandidate{},
 		requests:   make(chan struct{}, 1),
 	}
-	if c.rate < 0 {
+	if c.rate < 0 { // a negative Options.CompactRate turns automatic compactions off
 		c.rate = defaultCompactRate
 		c.automatic = false
 	}
@@ -146,9 +146,9 @@ func (c *compactor) freeSpace() int64 {
 	return free - c.keepFree
 }
 
-// chooseKeepFree sets keepFree to a quarter of the disk reserve. If the disk is full and need
-// bytes do not fit, keepFree is a sixteenth, which is four WAL segments by default. Flushes of accepted
-// writes may have used the rest, and only a compaction can free space then.
+// chooseKeepFree sets keepFree for a compaction that requires need bytes. It is normally a quarter of the disk reserve.
+// If the disk is full and the compaction does not fit, it is only a sixteenth, which is four WAL segments by default,
+// because flushes of accepted writes may have used the rest, and only a compaction can free space then.
 func (c *compactor) chooseKeepFree(need int64) {
 	c.keepFree = c.engine.options.DiskReserve / 4
 	if need > c.freeSpace() && c.engine.DiskFull() {
@@ -172,7 +172,7 @@ func (c *compactor) compactFiles(threshold compactionThreshold, requested bool) 
 	for i, id := range files {
 		if c.engine.DiskFull() && time.Since(c.lastFlush) >= fullDiskFlushInterval {
 			if !requested {
-				break // deletes since then may have changed the candidates
+				break // run flushes next, and the flushed deletes may change the candidates
 			}
 			c.flushAll()
 		}
@@ -307,7 +307,8 @@ type compactionCandidate struct {
 	file       *partitionfile.File
 	measuredAt *partitionfile.Meta // the file's meta record when Usage was measured; nil until then
 	partitionfile.Usage
-	excess    float64   // the last compaction exceeded CompactedSize by this share: values do not fill their pages
+	// excess is the share by which the last compaction exceeded CompactedSize, because values do not fill their pages.
+	excess    float64
 	notBefore time.Time // the file is not compacted before this time
 }
 

@@ -31,12 +31,12 @@ const (
 type databaseEstimator struct {
 	engine *Engine
 	quit   <-chan struct{}
-	wanted chan struct{}
-	latest atomic.Pointer[database.Sizes]
+	wanted chan struct{}                  // wanted signals that a caller has asked for the estimate
+	latest atomic.Pointer[database.Sizes] // nil before the first estimate, and once the last one is outdated
 }
 
-// DatabaseBytes returns the latest estimate of the bytes in each database, or nil. It starts the next estimate if that
-// is due, but does not wait for it.
+// DatabaseBytes returns the latest estimate of the bytes in each Redis database, or nil if there is no recent one. It
+// starts the next estimate if that is due, but does not wait for it.
 func (e *Engine) DatabaseBytes() *database.Sizes {
 	select {
 	case e.estimator.wanted <- struct{}{}:
@@ -67,6 +67,7 @@ func (d *databaseEstimator) run() {
 	}
 }
 
+// estimate scans the replicas at the points, and scales each result to the bytes that the replica's points represent.
 func (d *databaseEstimator) estimate() *database.Sizes {
 	var estimate database.Sizes
 	spacing := max(1, d.engine.dataStats().Bytes/estimatePoints)

@@ -70,17 +70,17 @@ func (p *Partition) DatabaseSizes() (sizes database.Sizes, ok bool) {
 }
 
 func (p *Partition) databaseSizesLocked() (sizes database.Sizes, ok bool) {
-	sizes = p.reserved.keys
+	sizes = p.databaseKeys.keys
 	sizes[0] = p.sizeLocked().Keys
-	for _, keys := range p.reserved.keys {
+	for _, keys := range p.databaseKeys.keys {
 		sizes[0] -= keys
 	}
-	return sizes, p.reserved.isComplete
+	return sizes, p.databaseKeys.isComplete
 }
 
 // CountDatabases counts the next reserved keys for DatabaseSizes. It returns false at once if another call is counting.
 func (p *Partition) CountDatabases(reader Reader) (hasCounted bool, _ error) {
-	c := &p.reserved
+	c := &p.databaseKeys
 	if !c.scanMu.TryLock() {
 		return false, nil
 	}
@@ -89,6 +89,7 @@ func (p *Partition) CountDatabases(reader Reader) (hasCounted bool, _ error) {
 		return true, nil
 	}
 
+	// The scan runs without mu, so Apply collects the changes that the scan may miss.
 	p.mu.Lock()
 	c.isScanning = true
 	p.mu.Unlock()

@@ -36,15 +36,15 @@ func TestDatabaseSizes(t *testing.T) {
 	}
 	write(remove, one+"0", two+"a") // only the first key is in the counted range
 
-	p.reserved.isScanning = true // the second step runs in parts
+	p.databaseKeys.isScanning = true // the second step runs in parts
 	write(create, two+"before the scan")
-	found, err := p.scanReserved(ForList, p.reserved.next)
+	found, err := p.scanReserved(ForList, p.databaseKeys.next)
 	if err != nil {
 		t.Fatal(err)
 	}
 	write(create, two+"after the scan", one+"after the scan", two+"c")
 	write(remove, two+"b")
-	p.reserved.extend(&found, p.reserved.missed)
+	p.databaseKeys.extend(&found, p.databaseKeys.missed)
 
 	write(create, "b", ".holdfast/db/15/a")
 	write(replace, "b", two+"c")

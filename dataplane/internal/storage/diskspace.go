@@ -106,6 +106,7 @@ func (e *Engine) measureDiskSize() {
 func (e *Engine) SpaceForSnapshot(id partition.ID, bytes int64) int64 {
 	reserve := max(0, e.options.DiskReserve)
 	isReplacedBySmaller := func(f FileSize) bool { return f.Partition == id && bytes < f.Bytes/5*4 }
+
 	switch {
 	case slices.ContainsFunc(e.DiskUsage().Files, isReplacedBySmaller):
 		return e.DiskFree() - reserve/16
@@ -175,7 +176,7 @@ func (e *Engine) noteDiskFull() {
 }
 
 // watchDisk measures the free space, checks that the data directory is still there, and recreates
-// the disk reserve. It returns when quit is closed.
+// the reserve file. It returns when quit is closed.
 func (e *Engine) watchDisk(quit <-chan struct{}) {
 	var reserveRetry, filesMeasured time.Time
 	for {
@@ -203,6 +204,7 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 				e.enforceQuarantineLimit()
 			}
 
+			// The node works without the reserve file, so a failure to create it only leads to a later retry.
 			if !e.DiskFull() && now.After(reserveRetry) {
 				if err := e.ensureReserve(); err != nil {
 					reserveRetry = now.Add(noSpaceDuration)
@@ -280,14 +282,14 @@ func (e *Engine) ensureReserve() error {
 	return f.Close()
 }
 
-// releaseReserve removes the reserve. It returns false if there was none.
+// releaseReserve removes the reserve file. It returns false if the file is missing or cannot be removed.
 func (e *Engine) releaseReserve() bool {
 	e.disk.reserveMu.Lock()
 	defer e.disk.reserveMu.Unlock()
 	if err := os.Remove(e.options.reservePath()); err != nil {
 		return false
 	}
-	_ = datadir.SyncDir(e.options.Dir) // some file systems free the blocks only then
+	_ = datadir.SyncDir(e.options.Dir) // some file systems free the blocks only at this sync
 	e.options.Logger.Warn("disk full: reserve file removed to free space for the WAL", "file", e.options.reservePath())
 	return true
 }

@@ -57,8 +57,8 @@ type Engine struct {
 	disk            diskMonitor
 	memtableBytes   atomic.Int64 // size of all memtables
 	onFlushed       atomic.Pointer[func(id partition.ID, sequence uint64)]
-	intactWAL       atomic.Bool // the value in store.json
-	failed          atomic.Bool
+	intactWAL       atomic.Bool // a copy of storeState.IntactWAL that can be read while store.json is being written
+	failed          atomic.Bool // fail was called, so the process must restart
 	failOnce        sync.Once
 	tasks           sync.WaitGroup // all goroutines of the engine; Close waits for each
 
@@ -79,8 +79,8 @@ type RecoveredReplica struct {
 	Logged        entry.LoggedTime         // logged time of State
 	Log           []*entry.Entry           // the entries after Applied, without gaps; all are synced
 	State         *Partition
-	Mark          partition.Mark
-	Verified      bool // the partition was passed to CloseVerified, and its log has lost nothing since
+	Mark          partition.Mark // whether the replica is known to be corrupt
+	Verified      bool           // the partition was passed to CloseVerified, and its log has lost nothing since
 }
 
 // LostReplica is a replica that was in the data directory and cannot be used. The coordinators
@@ -179,7 +179,7 @@ func (e *Engine) CloseVerified(verified []partition.ID) error {
 	e.mu.Unlock()
 
 	// The flusher may be waiting for the WAL writer, so the writer must first give up any wait for disk space.
-	close(e.writer.stopped)
+	close(e.writer.abortWait)
 	e.flusher.stop()
 	e.writer.stop()
 	e.tasks.Wait()
@@ -195,7 +195,8 @@ func (e *Engine) CloseVerified(verified []partition.ID) error {
 func (e *Engine) recordStop(verified []partition.ID) error {
 	return e.identity.update(func(s *storeState) error {
 		s.WALEnd = e.wal.LastIndex()
-		if len(verified) > 0 && !e.failed.Load() && s.ClusterVersion >= partition.ClusterVersion3 {
+		canStoreVerified := s.ClusterVersion >= partition.ClusterVersion3 // earlier formats lack the field
+		if len(verified) > 0 && !e.failed.Load() && canStoreVerified {
 			s.VerifiedLogs = verified
 		}
 		return nil

@@ -18,8 +18,8 @@ type expiringCount struct {
 	// values that the count has yet to read. readMu is locked before Partition.mu.
 	readMu sync.Mutex
 
-	isActive   bool           // Apply records the writes
-	isComplete bool           // keys includes the file's index
+	isActive   bool           // the count has been requested, so Apply keeps it up to date
+	isComplete bool           // keys also counts the keys in the file's expiry index
 	keys       database.Sizes // the count, which still includes the old values of the keys in replaced
 	replaced   [][]byte       // keys whose value in the file is superseded by a memtable
 }
@@ -159,8 +159,9 @@ func (p *Partition) subtractReplaced(reader Reader, keys [][]byte) (change datab
 	return change, nil
 }
 
-// settleExpiringCount looks up the replaced values before a flush overwrites them. The flush reads the same pages next.
-func (p *Partition) settleExpiringCount() {
+// subtractAllReplaced looks up the replaced values before a flush overwrites them. This costs little, because the
+// flush reads the same pages next.
+func (p *Partition) subtractAllReplaced() {
 	c := &p.expiring
 	c.readMu.Lock()
 	defer c.readMu.Unlock()

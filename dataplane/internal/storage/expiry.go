@@ -12,7 +12,7 @@ import (
 // file by the file's own index. A sweep is one call of Partition.Expired, which reads both. It never waits for the
 // disk, but asks the expiry loader, a goroutine of the engine, to read missing pages for a later sweep.
 
-// maxPops limits how long a sweep blocks the partition.
+// maxPops is how many entries a sweep removes from one expiryHeap. It limits how long the sweep blocks the partition.
 const maxPops = 1000
 
 // expiryHeap holds a memtable's entries with a TTL, with the earliest expiry at the top. An entry that was replaced
@@ -66,6 +66,7 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 	keys = p.immutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool {
 		return p.mutable.entries[string(e.Key)] == nil && p.immutable.entries[string(e.Key)] == e
 	})
+
 	f := p.file
 	scan := p.fileExpiries
 	flushes := p.flushCount
@@ -134,6 +135,7 @@ func runExpiryLoader(loads <-chan expiryLoad, quit <-chan struct{}) {
 	}
 }
 
+// run reads the expired keys only to bring their pages into the page cache. A later sweep returns them.
 func (l expiryLoad) run() {
 	p := l.partition
 	defer p.isLoadingExpired.Store(false)
@@ -154,7 +156,7 @@ func (l expiryLoad) run() {
 	// Skip the unreadable key. It would stay cold forever, and no sweep would get past it.
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.flushCount == flushes {
+	if p.flushCount == flushes { // a flush would have invalidated the scan
 		p.fileExpiries = rest
 	}
 }

@@ -15,7 +15,7 @@ import (
 // flushBatch is a running flush.
 type flushBatch struct {
 	partitionfile.Flush
-	previous   entry.Position          // the last entry of the flush before
+	previous   entry.Position          // the last entry of the previous flush
 	keys       int                     // how many keys the entries change
 	retry      bool                    // an earlier attempt has failed
 	nextExpiry entry.LoggedTime        // the earliest expiry in the file after the flush
@@ -110,7 +110,7 @@ func (e *Engine) writeFile(p *Partition, f *partitionfile.File, b *flushBatch) (
 	b.IsUrgent = e.SlowsWrites()
 	b.BeforeSplit = func() error { return e.awaitLogged(p.id, b.Meta.Applied) }
 
-	p.settleExpiringCount()
+	p.subtractAllReplaced()
 	before := f.FlushedBytes()
 	b.nextExpiry, err = f.Write(&b.Flush, e.options.flushStepBytes)
 	e.metrics.flushedBytes.Add(float64(f.FlushedBytes() - before))
@@ -138,7 +138,8 @@ func (e *Engine) awaitLogged(id partition.ID, last entry.Position) error {
 	return errNotLogged
 }
 
-// handleFlushError handles an error of writeFlush and returns the error of the flush.
+// handleFlushError decides what follows an error of writeFlush: corruption disables the replica's flushes, a transient
+// error postpones this flush, and an unexpected error stops the engine. It returns the error for the caller of flush.
 func (e *Engine) handleFlushError(p *Partition, b *flushBatch, err error) error {
 	if cause := p.checkFlushable(); cause != nil {
 		return cause // the replica was dropped or replaced, and its file closed

@@ -11,6 +11,7 @@ import (
 
 // Flushes are driven by pressure, which is the use of memory or of the WAL relative to its limit, so that 1 means full.
 // A holder is a partition whose unflushed entries keep the oldest WAL segment from being removed.
+// A WAL repair removes the segments in which the scrub has found corruption; see rewrite.go.
 
 const (
 	flushTick = 20 * time.Millisecond
@@ -28,7 +29,8 @@ const (
 	rewriteInterval = 100 * time.Millisecond
 	// flushRetryDelay is the time before a flush or a WAL repair that failed for lack of space is retried.
 	flushRetryDelay = time.Second
-	// measureInterval is how long a result of usefulMemory is cached. With 4,096 replicas it costs more than a flush.
+	// measureInterval is how long a result of usefulMemory is cached. With 4,096 replicas, computing that result costs
+	// more than a flush.
 	measureInterval = 250 * time.Millisecond
 	// noRepair is flusher.repairBefore while no WAL repair runs. No batch has this index.
 	noRepair = 0
@@ -97,8 +99,11 @@ type flushDone struct {
 	sequence   uint64
 }
 
+// isRepairingWAL reports whether a WAL repair is running.
+func (f *flusher) isRepairingWAL() bool { return f.repairBefore != noRepair }
+
 func (f *flusher) run() {
-	defer close(f.done)
+	defer close(f.done) // this runs last, so that stop also waits for the workers
 	f.workers.start()
 	defer f.workers.stop()
 	tick := time.NewTimer(flushTick)
@@ -107,7 +112,7 @@ func (f *flusher) run() {
 	var idleEnded <-chan struct{}
 	for {
 		walCorrupt := f.walCorrupt
-		if f.repairBefore != noRepair {
+		if f.isRepairingWAL() {
 			walCorrupt = nil // each repair preallocates a segment, so a request waits for the running repair
 		}
 
@@ -146,7 +151,7 @@ func (f *flusher) run() {
 // nextTick returns the time until the next check of the pressure.
 func (f *flusher) nextTick() time.Duration {
 	memory, wal := f.pressure()
-	hasWork := max(memory, wal) >= minFlushPressure || f.repairBefore != noRepair || len(f.unchecked) > 0
+	hasWork := max(memory, wal) >= minFlushPressure || f.isRepairingWAL() || len(f.unchecked) > 0
 	if !hasWork {
 		return idleFlushTick
 	}
@@ -181,7 +186,7 @@ func (f *flusher) beginDueWork() {
 			break
 		}
 	}
-	if f.repairBefore != noRepair && f.workers.isIdle() && !time.Now().Before(f.notBefore) {
+	if f.isRepairingWAL() && f.workers.isIdle() && !time.Now().Before(f.notBefore) {
 		f.continueWALRepair()
 	}
 }
@@ -219,7 +224,7 @@ func flushUrgency(pressure float64) float64 {
 // chooseOrRewrite returns the partition to flush at these pressures. If no flush can shorten a WAL that is too long,
 // it rewrites the oldest entries.
 func (f *flusher) chooseOrRewrite(memory, wal float64) (partition.ID, bool) {
-	// Overdue memtables go first until a limit is reached, and last from then on.
+	// Overdue memtables (see overdue.go) have priority until memory or the WAL is full, and come last from then on.
 	pressure := max(memory, wal)
 	if pressure < 1 {
 		if id, found := f.nextOverdue(); found {
@@ -255,13 +260,15 @@ func (f *flusher) endFlush(job flushJob) error {
 	f.workers.release(job)
 	switch err := job.err; {
 	case errors.Is(err, disk.ErrTransient):
-		if _, hasFailedBefore := f.retryAt[job.id]; !hasFailedBefore && !errors.Is(err, errNotLogged) {
+		_, hasFailedBefore := f.retryAt[job.id]
+		isWaitingForWAL := errors.Is(err, errNotLogged)
+		if !hasFailedBefore && !isWaitingForWAL {
 			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds",
 				"partition", job.id.String(), "err", err)
 		}
 		f.retryAt[job.id] = time.Now().Add(flushRetryDelay)
 		f.pauseFor(rewriteInterval) // a smaller partition may fit
-	case errors.Is(err, ErrClosed), errors.Is(err, ErrNoReplica), disk.IsCorrupt(err):
+	case errors.Is(err, ErrClosed) || errors.Is(err, ErrNoReplica) || disk.IsCorrupt(err):
 		// The flush has already reported any corruption. Pause, because the partition may be chosen again.
 		f.pauseFor(flushTick)
 	case err != nil:
@@ -298,9 +305,9 @@ func (f *flusher) isPaused() bool {
 // remove the oldest WAL segment. holders is the result of retention.oldestHolders.
 func (f *flusher) largestHolder(holders map[partition.ID]uint64) (id partition.ID, found bool) {
 	return f.largestWhere(func(id partition.ID, p *Partition) bool {
-		lowest, ok := holders[id]
-		at, _ := p.Applied()
-		return ok && at.Sequence >= lowest
+		firstHeld, isHolder := holders[id]
+		applied, _ := p.Applied()
+		return isHolder && applied.Sequence >= firstHeld // a flush writes only applied entries
 	})
 }
 
@@ -349,9 +356,9 @@ func (f *flusher) handleFlushesDone() {
 func (f *flusher) handleFlushDone(n flushDone) {
 	f.engine.mu.Lock()
 	h := f.engine.handles[n.id]
-	current := h != nil && h.current != nil && h.current.generation == n.generation
+	isCurrentReplica := h != nil && h.current != nil && h.current.generation == n.generation
 	f.engine.mu.Unlock()
-	if !current {
+	if !isCurrentReplica {
 		return
 	}
 
@@ -370,7 +377,7 @@ func (f *flusher) truncateWAL() {
 	if !isSynced {
 		return
 	}
-	if hasDropped := f.engine.retention.dropBefore(first); hasDropped {
+	if f.engine.retention.dropBefore(first) {
 		f.truncateBefore(first)
 	}
 }

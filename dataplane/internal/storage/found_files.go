@@ -17,12 +17,12 @@ import (
 )
 
 // foundFiles are the files that Open finds in partitions/. Which of them are valid is known only once Open has gone
-// on to read the WAL.
+// on to read the WAL. Each recovered replica then claims its file, and the unclaimed files are removed.
 type foundFiles struct {
 	main      map[partition.ID]*foundFile   // the files under their final names
 	receiving map[partition.ID][]*foundFile // the files of snapshots that were being received
 	errs      map[partition.ID]error        // why a main file could not be opened
-	retained  map[partition.ID]uint64       // generations of lost replicas, whose files are kept
+	lost      map[partition.ID]uint64       // the generations of lost replicas, whose files are kept
 }
 
 type foundFile struct {
@@ -43,7 +43,7 @@ func readFiles(dir string, mapSize int64) (*foundFiles, error) {
 		main:      map[partition.ID]*foundFile{},
 		receiving: map[partition.ID][]*foundFile{},
 		errs:      map[partition.ID]error{},
-		retained:  map[partition.ID]uint64{},
+		lost:      map[partition.ID]uint64{},
 	}
 	for _, n := range names {
 		if err := f.read(filepath.Join(dir, n.Name()), mapSize); err != nil {
@@ -114,6 +114,7 @@ func (f *foundFiles) applied(id partition.ID, generation uint64) uint64 {
 	return 0
 }
 
+// find returns the main or received file of a replica's generation, or nil.
 func (f *foundFiles) find(id partition.ID, generation uint64) *foundFile {
 	if m := f.main[id]; m != nil && m.meta.Generation == generation {
 		return m
@@ -200,9 +201,9 @@ func (f *foundFiles) missingReason(id partition.ID) error {
 	return errFileMissing
 }
 
-// retain keeps the file of a lost replica for inspection. The file may be a received file with an
+// keepLost keeps the file of a lost replica for inspection. The file may be a received file with an
 // installed record in the WAL.
-func (f *foundFiles) retain(id partition.ID, generation uint64) { f.retained[id] = generation }
+func (f *foundFiles) keepLost(id partition.ID, generation uint64) { f.lost[id] = generation }
 
 // removeUnclaimed removes the files that no replica uses: those of dropped and replaced replicas,
 // and of unfinished snapshots.
@@ -222,8 +223,8 @@ func (f *foundFiles) removeUnclaimed(dir string, handles map[partition.ID]*parti
 		}
 
 		path := filepath.Join(dir, n.Name())
-		generation, isRetained := f.retained[id]
-		isOfLostReplica := isRetained && (!receiving || path == receivingPath(dir, id, generation))
+		generation, isLost := f.lost[id]
+		isOfLostReplica := isLost && (!receiving || path == receivingPath(dir, id, generation))
 		h := handles[id]
 		isInUse := !receiving && h != nil && h.fileGeneration != noFile
 		if isOfLostReplica || isInUse {

@@ -16,7 +16,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// StoreIdentity identifies the store, node and cluster that a data directory belongs to.
+// StoreIdentity identifies the store, node and cluster that a data directory belongs to. An incarnation is one start of
+// a process on the store, and a promise is a replica's commitment not to accept another primary for some time.
 type StoreIdentity struct {
 	ClusterID   string // "" until BindCluster
 	NodeID      partition.NodeID
@@ -69,7 +70,7 @@ func (e *Engine) AcceptIncarnation(mapVersion uint64) error {
 func (e *Engine) AdvanceIncarnation(number uint64) error {
 	return e.identity.update(func(s *storeState) error {
 		s.IncarnationFloor = max(s.IncarnationFloor, number)
-		s.VerifiedLogs = nil // the logs of the original may have grown
+		s.VerifiedLogs = nil // the logs may have grown since this copy of the directory was made
 		return nil
 	})
 }
@@ -180,7 +181,7 @@ func (f *identityFile) write(state storeState) error {
 		if !isRetriableWithSpace(err) {
 			return err
 		}
-		if hasFreedSpace := f.releaseReserve(); !hasFreedSpace {
+		if !f.releaseReserve() {
 			return err
 		}
 	}

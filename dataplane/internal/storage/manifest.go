@@ -121,7 +121,7 @@ const (
 	discardsEntries // all earlier entries of the partition are void
 )
 
-// apply applies the next record of the WAL.
+// apply applies the next record of the WAL, and returns what the caller must do with the partition's entries.
 func (m *manifest) apply(r *record) effect {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -134,7 +134,7 @@ func (m *manifest) apply(r *record) effect {
 	case adoptedRecord:
 		m.adoptLocked(r)
 	case flushedRecord:
-		m.flushedLocked(r)
+		m.recordFlushLocked(r)
 	case createdRecord, installedRecord, droppedRecord:
 		return m.replaceLocked(r)
 	case checkpointRecord:
@@ -142,7 +142,8 @@ func (m *manifest) apply(r *record) effect {
 		for _, meta := range r.replicas {
 			m.replicas[meta.partition] = meta
 		}
-	case idleRecord, partRecord: // the caller applies the entry that the parts add up to
+	case idleRecord: // the record carries no state
+	case partRecord: // the caller applies the entry that the parts add up to
 	}
 	return noEffect
 }
@@ -159,8 +160,8 @@ func (m *manifest) adoptLocked(r *record) {
 	}
 }
 
-// flushedLocked applies a flushedRecord, unless it belongs to an earlier replica. The caller holds mu.
-func (m *manifest) flushedLocked(r *record) {
+// recordFlushLocked applies a flushedRecord, unless it belongs to an earlier replica. The caller holds mu.
+func (m *manifest) recordFlushLocked(r *record) {
 	if meta := m.replicas[r.partition]; meta.generation == r.generation && meta.exists {
 		meta.hasFile = true
 		meta.flushed = r.applied

@@ -20,10 +20,10 @@ type memtable struct {
 	log         []*entry.Entry              // all applied entries, in order, for the flush
 	bytes       int64                       // memory of log, including replaced entries, and of idempotency
 	idempotency partitionfile.IdempotencyResults
-	expiries    expiryHeap
-	change      sizeChange
-	since       time.Time // when the first entry was applied
-	deletes     int64     // how many of entries are deletes
+	expiries    expiryHeap // the entries with a TTL
+	change      sizeChange // how the entries change the size of the partition's data
+	since       time.Time  // when the first entry was applied
+	deletes     int64      // how many of entries are deletes
 }
 
 // put sets the latest entry of a key.

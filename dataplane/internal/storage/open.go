@@ -169,7 +169,7 @@ func (e *Engine) createWAL() error {
 		return identityLost(fmt.Errorf("it has %s", files[0]))
 	}
 
-	firstBatch := appendRecord(beginBatch(nil), &record{kind: checkpointRecord})
+	firstBatch := appendRecord(reserveBatchHeader(nil), &record{kind: checkpointRecord})
 	err = wal.Create(e.options.walOptions(e.identity.get().WALSalt), firstBatch)
 	if errors.Is(err, wal.ErrNotEmpty) {
 		return identityLost(err)

@@ -114,7 +114,7 @@ const (
 
 	minFlushStepBytes = 32 << 10
 	maxFlushStepBytes = 32 << 20
-	minWorkerMemory   = 4 << 20
+	minWorkerMemory   = 4 << 20 // the least memory that justifies another flush worker
 	minSegmentBytes   = 4 << 10
 	maxSegmentBytes   = 32 << 20
 )
@@ -195,7 +195,8 @@ func defaultFlushWorkers(cpus int, stepMemory int64) int {
 	return max(1, min(cpus/2, int(stepMemory/minWorkerMemory)))
 }
 
-// minFilterMemory suffices for the idempotency records of 15,000 writes a second.
+// minFilterMemory is the least size of the engine's partitionfile.FilterMemory, in bytes. It suffices for the
+// idempotency records of 15,000 writes a second.
 const minFilterMemory = 16 << 20
 
 // pageMemory returns the size of the engine's PageMemory: enough for one step of each worker, and as much again for

@@ -6,8 +6,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A delete takes little memory and little of the WAL, so it causes no pressure. Until it is flushed, however, the old
-// value keeps its disk space and scans must skip the key. A memtable is therefore also flushed when it is overdue.
+// Flushes are normally driven by pressure, which is the use of memory and of the WAL. A delete takes little of either.
+// Until it is flushed, however, the old value keeps its disk space and scans must skip the key. A memtable is therefore
+// also flushed when it is overdue, which means that it has reached one of these limits.
 const (
 	// maxWriteAge applies to all writes, because a small value may replace a large one.
 	maxWriteAge = 3 * time.Minute

@@ -19,15 +19,15 @@ import (
 // It implements replica.State. One goroutine calls Apply and Expired; all other methods are safe
 // for concurrent use.
 type Partition struct {
-	preservation preservation
+	quarantineCopy quarantineCopy // the progress of Engine.Preserve
 
 	id               partition.ID
-	generation       uint64
+	generation       uint64        // distinguishes this replica from earlier ones of the partition in this directory
 	totalBytes       *atomic.Int64 // size of all memtables of the engine
 	filterMemory     *partitionfile.FilterMemory
 	onCorruption     func(partition.ID, error)
-	history          *history.History
-	retained         *retained.Log
+	history          *history.History // the newest applied entries, for watches
+	retained         *retained.Log    // the flushed entries that stay on disk for a missing replica
 	expiryLoads      chan<- expiryLoad
 	isLoadingExpired atomic.Bool  // a request to the expiry loader is queued or running
 	skips            atomic.Int64 // how often scans have skipped a deleted key since the last flush
@@ -42,7 +42,7 @@ type Partition struct {
 	hash         uint64                   // rolling hash of all applied entries
 	requests     partitionfile.Requests   // the results of applied requests, for their retries
 	unfinished   entry.Unfinished         // the locks and commit records of transactions across partitions
-	reserved     reservedCount            // the number of keys in each Redis database
+	databaseKeys reservedCount            // the number of keys in each Redis database
 	expiring     expiringCount            // how many of those keys have a TTL
 	large        largeCollections         // the largest Redis collections
 	fileExpiries partitionfile.ExpiryScan // how far Expired has read the file's expiry index
@@ -115,31 +115,31 @@ func (p *Partition) ValueSize(key []byte) (int, error) {
 	return size, err
 }
 
-// GetUpTo is like Get, but limits the value to maxSize bytes, unless that is partitionfile.AnySize. For a larger
-// value it returns only the size, and allocates nothing.
+// GetUpTo is like Get, but omits a value of more than maxSize bytes, unless maxSize is partitionfile.AnySize. It then
+// returns the value's length as omittedSize, and allocates nothing. If the value fits, omittedSize is 0.
 func (p *Partition) GetUpTo(
 	reader Reader, key []byte, maxSize int,
-) (value []byte, size int, version entry.Version, found bool, err error) {
+) (value []byte, omittedSize int, version entry.Version, found bool, err error) {
 	for {
 		e, f := p.lookupMemory(key)
 		if e != nil {
 			value = e.Value
 			version = e.Version()
 			if maxSize != partitionfile.AnySize && len(value) > maxSize {
-				size = len(value)
+				omittedSize = len(value)
 				value = nil
 			}
-			return value, size, version, e.Kind == entry.Put, nil
+			return value, omittedSize, version, e.Kind == entry.Put, nil
 		}
 		if f == nil {
 			return nil, 0, entry.Version{}, false, nil
 		}
 
-		value, size, version, found, err = f.Get(reader, key, maxSize)
+		value, omittedSize, version, found, err = f.Get(reader, key, maxSize)
 		if p.wasCompacted(f, err) {
 			continue
 		}
-		return value, size, version, found, p.reportError("read", err)
+		return value, omittedSize, version, found, p.reportError("read", err)
 	}
 }
 
@@ -170,8 +170,9 @@ func (p *Partition) IsCorrupt() bool {
 	return f != nil && f.IsCorrupt()
 }
 
-// ForgetDamage implements replica.State. A file that a flush has found corrupt is not flushed before a restart, so
-// ForgetDamage reports that damage again.
+// ForgetDamage implements replica.State. It is called when an operator accepts a corrupt replica, and clears the mark
+// that IsCorrupt reports. If a flush has found the corruption, however, flushes stay disabled until a restart, so
+// ForgetDamage reports that corruption again.
 func (p *Partition) ForgetDamage() {
 	if f := p.currentFile(); f != nil {
 		f.ClearCorrupt()
@@ -196,15 +197,15 @@ func (p *Partition) reportError(operation string, err error) error {
 	return err
 }
 
-// Request returns the result of an applied request. forgotten is true if the request is older than its origin's
-// lowest open request, in which case its result is no longer known.
+// Request returns the result of an applied request. forgotten is true if the request is older than all that its
+// sender still waits for, in which case its result is no longer known.
 func (p *Partition) Request(id entry.RequestID) (result entry.Result, applied, forgotten bool) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	return p.requests.Lookup(id)
 }
 
-// Unfinished implements replica.State.
+// Unfinished implements replica.State. It returns the locks and commit records of transactions across partitions.
 func (p *Partition) Unfinished() []*entry.Entry {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -225,7 +226,7 @@ func (p *Partition) Hash() uint64 {
 	return hash
 }
 
-// Logged returns the logged time of the applied state.
+// Logged returns the logged time of the applied state. Logged time is the partition's own clock, which entries carry.
 func (p *Partition) Logged() entry.LoggedTime {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -236,7 +237,7 @@ func (p *Partition) Logged() entry.LoggedTime {
 func (p *Partition) LoggedNow() entry.LoggedTime {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	if p.loggedSince.IsZero() {
+	if p.loggedSince.IsZero() { // the replica is new, and its clock has not started
 		return p.loggedTime
 	}
 	return p.loggedTime + entry.LoggedTime(time.Since(p.loggedSince)/time.Millisecond)
@@ -280,10 +281,10 @@ func (p *Partition) apply(entries []*entry.Entry) {
 
 		for i := range e.WriteCount() {
 			w := e.Write(i)
-			p.recordExpiring(w)
+			p.recordExpiring(w) // this needs the key's old entry, which put replaces
 			p.mutable.put(w)
 			p.large.record(w.Key, w.Format, len(w.Value))
-			p.reserved.record(w, e.Sequence)
+			p.databaseKeys.record(w, e.Sequence)
 		}
 	}
 

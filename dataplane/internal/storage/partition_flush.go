@@ -26,8 +26,7 @@ func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
 	}
 
 	hasWork := p.applied != p.flushed || (force && p.file == nil)
-	isRunning := p.immutable.entries != nil
-	if p.retired || isRunning || !hasWork {
+	if p.retired || p.hasUnfinishedFlushLocked() || !hasWork {
 		return flushBatch{}, false
 	}
 
@@ -92,7 +91,7 @@ func (p *Partition) resumeFlush(log []*entry.Entry) (rest []*entry.Entry, ok boo
 
 	p.fileStats = m.Unfinished.StatsBefore
 	p.Apply(log[:n])
-	b, _ := p.beginFlush(false /* force */)
+	b, _ := p.beginFlush(false /* force */) // the entries were just applied, so there is something to flush
 	p.postponeFlush(&b)
 	return slices.Clone(log[n:]), true
 }
@@ -115,10 +114,14 @@ func (p *Partition) checkFlushable() error {
 	return p.flushErr
 }
 
+// hasUnfinishedFlushLocked reports whether a flush has begun and has not succeeded yet. The caller holds mu.
+func (p *Partition) hasUnfinishedFlushLocked() bool { return p.immutable.entries != nil }
+
+// isFlushing reports whether a flush is running or awaits its retry.
 func (p *Partition) isFlushing() bool {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	return p.immutable.entries != nil && p.flushErr == nil
+	return p.hasUnfinishedFlushLocked() && p.flushErr == nil
 }
 
 // unflushedSize returns the memory that a flush would free. unflushed is false if there is
@@ -129,5 +132,5 @@ func (p *Partition) unflushedSize() (bytes int64, unflushed bool) {
 	if p.postponed != nil {
 		return p.immutable.bytes, true
 	}
-	return p.mutable.bytes, p.applied != p.flushed && p.immutable.entries == nil
+	return p.mutable.bytes, p.applied != p.flushed && !p.hasUnfinishedFlushLocked()
 }

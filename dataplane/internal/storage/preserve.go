@@ -13,21 +13,25 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A replica that has writes which its partition lacks must be rebuilt from the primary. It is preserved first: a copy
+// stays in the quarantine directory, so that an operator can salvage those writes.
+
 // preservedName is the name format of an empty marker file in the quarantine. While the marker exists, the files of
 // its partition are exempt from the quarantine's limit.
 const preservedName = "%05d.preserved"
 
-// preserveRetry is the time between two attempts to preserve a replica.
-const preserveRetry = 10 * time.Second
+// preserveRetryDelay is the time between two attempts to preserve a replica.
+const preserveRetryDelay = 10 * time.Second
 
-// preservation is the progress of Preserve for one replica.
-type preservation struct {
+// quarantineCopy is the progress of Preserve for one replica.
+type quarantineCopy struct {
 	isRunning atomic.Bool
 	sequence  atomic.Uint64 // the quarantine contains the entries up to here
 }
 
 // Preserve begins to put a replica's applied state into the quarantine, where it stays until EmptyQuarantine. It
-// does not wait for the disk. Later calls report whether the copy is durable; the caller may then end the replica.
+// does not wait for the disk. Later calls report whether the copy is durable, after which the caller may drop or
+// replace the replica.
 func (e *Engine) Preserve(id partition.ID) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -40,11 +44,11 @@ func (e *Engine) Preserve(id partition.ID) bool {
 	p.mu.Lock()
 	sequence := p.applied.Sequence
 	p.mu.Unlock()
-	if p.preservation.sequence.Load() == sequence {
+	if p.quarantineCopy.sequence.Load() == sequence {
 		return true
 	}
 
-	if wasRunning := p.preservation.isRunning.Swap(true); !wasRunning {
+	if wasRunning := p.quarantineCopy.isRunning.Swap(true); !wasRunning {
 		e.tasks.Go(func() { e.preserveWithRetries(h, p, sequence) })
 	}
 	return false
@@ -52,7 +56,7 @@ func (e *Engine) Preserve(id partition.ID) bool {
 
 // preserveWithRetries calls tryPreserve until it succeeds, the replica is gone, or the engine closes.
 func (e *Engine) preserveWithRetries(h *partitionHandle, p *Partition, sequence uint64) {
-	defer p.preservation.isRunning.Store(false)
+	defer p.quarantineCopy.isRunning.Store(false)
 	for {
 		err := e.tryPreserve(h, p)
 		if err == nil {
@@ -63,7 +67,7 @@ func (e *Engine) preserveWithRetries(h *partitionHandle, p *Partition, sequence 
 		}
 		e.options.Logger.Error("replica not preserved in the quarantine, so it is not rebuilt yet; retrying in 10s",
 			"partition", p.id.String(), "err", err)
-		if !sleep(e.flusher.quit, preserveRetry) {
+		if !sleep(e.flusher.quit, preserveRetryDelay) {
 			return
 		}
 	}
@@ -72,7 +76,7 @@ func (e *Engine) preserveWithRetries(h *partitionHandle, p *Partition, sequence 
 	e.options.Logger.Warn(
 		"replica has writes that its partition lacks; preserved in the quarantine, and rebuilt from the primary",
 		"partition", p.id.String(), "file", file)
-	p.preservation.sequence.Store(sequence)
+	p.quarantineCopy.sequence.Store(sequence)
 }
 
 // tryPreserve flushes a replica, and links its file into the quarantine, even if the file is corrupt.

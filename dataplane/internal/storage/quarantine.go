@@ -16,6 +16,7 @@ import (
 
 // QuarantineDir is the name of the quarantine in the data directory. The quarantine keeps the files of lost
 // and discarded replicas, for inspection and salvage. A file stays at least until its partition is fully replicated.
+// A replica is lost if Open cannot use it, and discarded if CreatePartition has replaced it.
 const QuarantineDir = "quarantine"
 
 // quarantineName is the name format of a quarantined partition file: its partition, then its generation.
@@ -76,7 +77,7 @@ func (e *Engine) quarantine(id partition.ID, generation uint64) error {
 // finishDiscard calls quarantineDiscarded as soon as the record that replaces the replica is synced.
 func (e *Engine) finishDiscard(h *partitionHandle, id partition.ID) {
 	if !e.writer.barrier(id) {
-		return
+		return // the WAL writer has exited, so the record may not be durable
 	}
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
@@ -86,7 +87,8 @@ func (e *Engine) finishDiscard(h *partitionHandle, id partition.ID) {
 // quarantineDiscarded moves the partition's file to the quarantine, if CreatePartition has replaced its replica.
 // In that case another node holds a complete copy, so an error does not stop the repair. The caller holds fileMu.
 func (e *Engine) quarantineDiscarded(h *partitionHandle, id partition.ID) {
-	if h.fileGeneration == noFile || h.fileGeneration > h.discarded.Load() {
+	isOfDiscardedReplica := h.fileGeneration != noFile && h.fileGeneration <= h.discarded.Load()
+	if !isOfDiscardedReplica {
 		return
 	}
 

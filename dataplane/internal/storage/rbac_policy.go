@@ -26,7 +26,7 @@ func (e *Engine) SaveRBACPolicy(encoded []byte) error {
 	return nil
 }
 
-// RBACPolicy returns the stored RBAC policy, or nil if there is none. If the policy is damaged, the error
+// RBACPolicy returns the stored RBAC policy, or nil if there is none. If the policy is corrupt, the error
 // wraps ErrCorrupt.
 func (e *Engine) RBACPolicy() ([]byte, error) {
 	path := filepath.Join(e.options.Dir, rbacPolicyFile)

@@ -14,7 +14,7 @@ import (
 
 // A WAL batch is what one group commit writes, and its payload is a sequence of records. Each record consists of the
 // length of its body (4 bytes) and the body. The body contains the kind (1 byte), the partition (uvarint) for kinds
-// below checkpointRecord, and the fields listed for each kind below.
+// below checkpointRecord, and the fields listed for each kind below. A number after a field is its size in bytes.
 const recordHeaderSize = 4
 
 type recordKind uint8
@@ -62,16 +62,16 @@ type record struct {
 	generation    uint64
 	epoch         partition.Epoch
 	configuration *partition.Configuration // the configuration of epoch; nil if it is unknown
-	mark          partition.Mark
-	applied       entry.Position
+	mark          partition.Mark           // whether the replica is known to be corrupt
+	applied       entry.Position           // the last entry in the flushed or installed file
 	entry         *entry.Entry
-	replicas      []replicaMeta
-	offset        uint64 // where part begins in the whole record
+	replicas      []replicaMeta // the content of a checkpoint
+	offset        uint64        // where part begins in the whole record
 	part          []byte
 }
 
-// beginBatch appends space for the header of a batch.
-func beginBatch(dst []byte) []byte { return append(dst, make([]byte, wal.HeaderSize)...) }
+// reserveBatchHeader appends space for the header of a batch.
+func reserveBatchHeader(dst []byte) []byte { return append(dst, make([]byte, wal.HeaderSize)...) }
 
 // appendRecord appends a record with its header.
 func appendRecord(dst []byte, r *record) []byte {

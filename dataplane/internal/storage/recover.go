@@ -35,6 +35,8 @@ func (e *Engine) recoverReplicas() (err error) {
 		applied:   files.applied,
 		logs:      map[partition.ID]*recoveredLog{},
 	}
+
+	// Both store.json and the partition files record how far the WAL had reached. A shorter WAL has lost records.
 	walEnd := max(e.identity.get().WALEnd, files.walEnd(e.identity.get().StoreID))
 	options := e.options.walOptions(e.identity.get().WALSalt)
 	options.OnDamagedEnd = e.distrustWAL
@@ -120,7 +122,7 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 func (e *Engine) addLostReplica(meta replicaMeta, l *recoveredLog, files *foundFiles, reason error) error {
 	e.lost = append(e.lost, LostReplica{Partition: meta.partition, Lineage: meta.lineage, Reason: reason})
 	e.retention.forget(meta.partition)
-	files.retain(meta.partition, meta.generation)
+	files.keepLost(meta.partition, meta.generation)
 	if err := e.quarantine(meta.partition, meta.generation); err != nil {
 		return err
 	}
@@ -155,6 +157,8 @@ func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFile
 		}
 	}
 
+	// The file and the WAL together must contain every entry up to the last recorded flush, and all entries of a flush
+	// that a crash has interrupted.
 	end := p.applied.Sequence + uint64(len(l.entries))
 	isLogComplete := !l.hasGap && end >= meta.flushed.Sequence
 	if isLogComplete {
@@ -227,7 +231,7 @@ func (r *replay) applyBatch(batch wal.StoredBatch) error {
 }
 
 // add adds an entry to a replica's log. The entry replaces all entries from its sequence on, unless it is a
-// copy.
+// copy that a rewrite has made (see copyRecord).
 func (r *replay) add(id partition.ID, e *entry.Entry, isCopy bool) {
 	l := r.logs[id]
 	if l == nil {

@@ -30,11 +30,15 @@ type Remains struct {
 
 	lock     *flock.Flock
 	wal      wal.Options
-	walEnd   uint64
-	walPaths map[uint64]string
+	walEnd   uint64            // a batch that the WAL had reached, according to store.json
+	walPaths map[uint64]string // the paths of the WAL segments, by the index of their first batch
 	files    []remainingFile
 }
 
+// unknownStore is Remains.Store if store.json is damaged or missing.
+const unknownStore partition.StoreID = 0
+
+// remainingFile is a partition file in partitions/ or in the quarantine.
 type remainingFile struct {
 	path                       string
 	partition                  partition.ID
@@ -127,6 +131,7 @@ func ignoreMissing(err error) error {
 	return err
 }
 
+// list finds the partition files and the WAL segments. A quarantined segment counts only if the WAL itself lacks it.
 func (r *Remains) list() error {
 	paths, walErr := wal.Paths(r.wal)
 	quarantined, quarantineErr := os.ReadDir(filepath.Join(r.Dir, QuarantineDir))
@@ -160,7 +165,7 @@ func (r *Remains) list() error {
 		r.WALBytes += info.Size()
 	}
 
-	if r.Store == 0 && len(paths)+len(r.files) == 0 {
+	if r.Store == unknownStore && len(paths)+len(r.files) == 0 {
 		return fmt.Errorf("%s is not the data directory of a node: it has no WAL and no partition file", r.Dir)
 	}
 	return nil
@@ -198,7 +203,8 @@ func (f *remainingFile) states(store partition.StoreID) ([]*partitionfile.Salvag
 		if !s.HasMeta {
 			return f.isReceiving // the snapshot is unfinished
 		}
-		return s.Meta.Partition != f.partition || (store != 0 && s.Meta.Store != store)
+		isOfOtherStore := store != unknownStore && s.Meta.Store != store
+		return s.Meta.Partition != f.partition || isOfOtherStore
 	}), nil
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // remainsReplay assigns each WAL record to a Copy, which is what remains of one generation of a replica. Unlike
-// replay, it continues after a gap, and keeps void entries.
+// replay, it continues after a gap, and keeps the entries that later records have replaced or discarded.
 type remainsReplay struct {
 	isWanted func(partition.ID) bool
 	copies   map[partition.ID][]*Copy // in the order of the WAL
@@ -18,6 +18,7 @@ type remainsReplay struct {
 	parts    partJoiner
 }
 
+// addFile creates the copy for a file. The copy stays in unlogged until a WAL record names its generation.
 func (p *remainsReplay) addFile(f remainingFile, states []*partitionfile.SalvagedState) {
 	c := &Copy{generation: f.generation, IsQuarantined: f.isQuarantined, States: states}
 	if s := states[len(states)-1]; s.HasMeta {
@@ -31,6 +32,7 @@ func (p *remainsReplay) addFile(f remainingFile, states []*partitionfile.Salvage
 	p.unlogged[f.partition] = append(p.unlogged[f.partition], c)
 }
 
+// takeUnlogged removes the copy of a generation from unlogged and returns it, or nil if there is none.
 func (p *remainsReplay) takeUnlogged(id partition.ID, generation uint64) *Copy {
 	for i, c := range p.unlogged[id] {
 		if c.generation == generation {
@@ -53,6 +55,7 @@ func (p *remainsReplay) prependUnlogged() {
 	}
 }
 
+// current returns the partition's latest copy in the WAL so far, or nil.
 func (p *remainsReplay) current(id partition.ID) *Copy {
 	if all := p.copies[id]; len(all) > 0 {
 		return all[len(all)-1]
@@ -114,6 +117,7 @@ func (p *remainsReplay) applyBatch(batch wal.SalvagedBatch) {
 	}
 }
 
+// applyCheckpoint updates the copies from the checkpoint at the start of a WAL segment.
 func (p *remainsReplay) applyCheckpoint(replicas []replicaMeta, beginsWAL bool) {
 	for _, m := range replicas {
 		if !p.isWanted(m.partition) {
@@ -136,6 +140,7 @@ func (p *remainsReplay) applyCheckpoint(replicas []replicaMeta, beginsWAL bool) 
 	}
 }
 
+// apply is the counterpart of manifest.apply, for a record of one partition.
 func (p *remainsReplay) apply(rec *record) {
 	previous := p.current(rec.partition)
 	switch rec.kind {
@@ -158,7 +163,7 @@ func (p *remainsReplay) apply(rec *record) {
 		}
 	default: // the record begins or ends a replica
 		if previous != nil && rec.generation < previous.generation {
-			return
+			return // a later generation has already replaced that replica
 		}
 		c := p.begin(rec.partition, rec.generation, rec.lineage)
 		c.Flushed = rec.applied

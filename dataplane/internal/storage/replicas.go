@@ -14,7 +14,8 @@ import (
 )
 
 // partitionHandle holds a partition's current replica, and guards the partition's file. A handle stays the
-// same when the replica is dropped or replaced.
+// same when the replica is dropped or replaced. Each new replica gets a higher generation, which tells its file and
+// its WAL records from those of earlier replicas.
 type partitionHandle struct {
 	current    *Partition    // the replica, or nil; guarded by Engine.mu
 	generation uint64        // the highest generation that a replica was given; guarded by Engine.mu
@@ -151,9 +152,9 @@ func (e *Engine) currentFiles() (files []*partitionfile.File) {
 	return files
 }
 
-// BeginDrop ends the partition's replica and returns at once. finish waits until the drop is durable,
-// and removes the file. If the process crashes before finish returns, the next Open may recover the
-// replica. The caller may create another replica before it calls finish.
+// BeginDrop takes the partition's replica out of use and returns at once. The returned function, finish, waits until
+// the drop is durable, and removes the file. If the process crashes before finish returns, the next Open may recover
+// the replica. The caller may create another replica before it calls finish.
 func (e *Engine) BeginDrop(id partition.ID) (finish func() error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -105,7 +105,7 @@ func (u *unflushedLog) truncate(sequence uint64) (freed int64) {
 	return freed
 }
 
-// forget removes all entries of a partition whose log is void.
+// forget removes all entries of a partition, so that they no longer keep any WAL segment.
 func (r *retention) forget(id partition.ID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -213,8 +213,8 @@ func (r *retention) firstNeeded() uint64 {
 	return first
 }
 
-// oldestHolders returns the oldest segment that must be kept, and the partitions that need that
-// segment, each with its first entry there.
+// oldestHolders returns the oldest segment that must be kept, and its holders, which are the partitions that need that
+// segment. The map contains the sequence of each holder's first unflushed entry.
 func (r *retention) oldestHolders() (first uint64, holders map[partition.ID]uint64) {
 	first = r.firstNeeded()
 	r.mu.Lock()

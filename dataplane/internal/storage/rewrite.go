@@ -25,6 +25,7 @@ type rewriteProgress struct {
 // rewriteOldest rewrites the entries of the holders, the partitions that need the oldest WAL segment, and
 // truncates the WAL.
 func (f *flusher) rewriteOldest() {
+	// Wait for any queued flushed records first, because they may release the oldest segment without a rewrite.
 	oldest := f.engine.retention.firstNeeded()
 	if !f.engine.writer.barrier() {
 		return
@@ -107,6 +108,7 @@ func (f *flusher) requestWALRepair() {
 	}
 }
 
+// beginWALRepair begins a new segment, and notes that all earlier ones must be removed.
 func (f *flusher) beginWALRepair() {
 	f.engine.writer.append(appendRequest{internal: &record{kind: idleRecord}, newSegment: true})
 	if f.engine.writer.barrier() {
@@ -117,6 +119,7 @@ func (f *flusher) beginWALRepair() {
 // continueWALRepair flushes or rewrites the entries of one partition, or truncates the WAL once
 // no partition needs the old batches. No flush may be running.
 func (f *flusher) continueWALRepair() {
+	// Wait for the flushed record of the previous step, so that its partition no longer counts as a holder.
 	if !f.engine.writer.barrier() {
 		return
 	}

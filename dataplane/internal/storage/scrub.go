@@ -35,7 +35,7 @@ type scrubber struct {
 	quit      chan struct{}
 	owedPause time.Duration                         // the pause owed for the bytes read since the last pause
 	readTime  time.Duration                         // how long reading those bytes took
-	due       time.Time                             // when the bytes read in this pass are due at the rate
+	due       time.Time                             // when a pass at exactly the rate would have come this far
 	pass      struct{ read, total, replicas int64 } // this pass: bytes read, estimated total bytes, replicas visited
 }
 
@@ -64,7 +64,7 @@ func (s *scrubber) rest() time.Duration {
 }
 
 // runPass reads everything once: partition files, the WAL, store.json. It returns false if the
-// engine closes, as do the other methods below.
+// engine closes, as do throttle, scrubPartition, scrubWAL and scrubIdentity.
 func (s *scrubber) runPass() bool {
 	s.due = time.Now()
 	s.owedPause = 0
@@ -83,8 +83,8 @@ func (s *scrubber) runPass() bool {
 }
 
 // throttle pauses so that reading stays within the rate. If reading was slow or waited for a flush, later pauses
-// are shorter, by half at most, until the delay is made up for. A pause is never shorter than the preceding reads:
-// a slow disk has other work.
+// are shorter, by half at most, until the delay is made up for. A pause is never shorter than the preceding reads,
+// so that a slow disk keeps half of its time for other work.
 func (s *scrubber) throttle(bytes int64, took time.Duration) bool {
 	s.pass.read += bytes
 	s.engine.metrics.scrubProgressed(bytes, s.pass.read, s.pass.total)
@@ -129,10 +129,10 @@ func (s *scrubber) scrubFile(id partition.ID) scrubOutcome {
 		return engineClosed
 	}
 	if err != nil {
-		return fileDone
+		return fileDone // the replica is gone
 	}
 
-	// fileMu excludes a running flush, which would not announce its changes.
+	// A flush tells the scrub what it changes only if the scrub began first, so fileMu excludes a running flush.
 	h.fileMu.Lock()
 	f := p.currentFile()
 	if f == nil {

@@ -191,6 +191,7 @@ func (in *Installer) install(p *Partition) error {
 		return err
 	}
 
+	// mu was not held during the I/O, so the partition may have been created, received or dropped again.
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if h.generation != p.generation {
@@ -204,7 +205,8 @@ func (in *Installer) install(p *Partition) error {
 // errSuperseded is returned by an installation if the partition was created, received or dropped in the meantime.
 var errSuperseded = errors.New("a later replica of the partition has replaced it")
 
-// appendInstalled appends the installedRecord and waits for its sync.
+// appendInstalled appends the installedRecord and waits for its sync. It checks the generation and queues the record
+// under the same lock, so that the record cannot follow that of a later replica.
 func (in *Installer) appendInstalled(h *partitionHandle, p *Partition) error {
 	e := in.engine
 	synced := make(chan struct{})

@@ -18,7 +18,7 @@ import (
 // directory wrongly.
 const maxIncarnations = 1000
 
-// storeState is the content of store.json.
+// storeState is the content of store.json. StoreIdentity documents the fields that both types share.
 type storeState struct {
 	partition.ClusterVersionMark        // a binary needs this cluster version to read the directory
 	ClusterID                    string `json:"cluster_id"`
@@ -30,7 +30,7 @@ type storeState struct {
 	Accepted           partition.Incarnation   `json:"accepted"`
 	AcceptedMapVersion uint64                  `json:"accepted_in"`
 	LaterIncarnations  []partition.Incarnation `json:"later_incarnations,omitempty"`
-	// IncarnationFloor is a number that the next incarnation's must exceed.
+	// IncarnationFloor is a lower bound: the number of the next incarnation must exceed it.
 	IncarnationFloor uint64        `json:"incarnation_floor,omitempty"`
 	HeldPromise      time.Duration `json:"held_promise_ns"`
 	// WALSalt identifies the files of this store's WAL. The salt never leaves the node: a client that knows

@@ -15,17 +15,19 @@ const (
 
 // idleTimer measures the time since the last batch was written.
 type idleTimer struct {
-	last      uint64 // index of the last batch, as last seen
-	since     time.Time
-	requested uint64 // the batch after which the last idle record was requested
+	last      uint64    // index of the last batch, as last seen
+	since     time.Time // when that batch was first seen
+	requested uint64    // the batch after which the last idle record was requested
 }
 
-// whileIdle returns a channel that the next append closes, or nil unless the WAL ends with its idle records. It lets
-// goroutines that watch the effects of writes sleep for idlePollInterval at a time.
+// whileIdle returns a channel that the next append closes. It returns nil if the WAL is not idle, because appends are
+// pending or the idle records are not written yet. The channel lets goroutines that watch the effects of writes sleep
+// for idlePollInterval at a time.
 func (w *walWriter) whileIdle() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.wal.LastIndex() != w.lastIdle.Load() || !w.commitStart.IsZero() {
+	endsWithIdleRecords := w.wal.LastIndex() == w.lastIdle.Load()
+	if !endsWithIdleRecords || w.isBusyLocked() {
 		return nil
 	}
 	if w.idleEnded == nil {

@@ -35,8 +35,8 @@ func valueBytes(records []entry.Record) (n int) {
 // writeLarge writes a large request, the following large ones that begin in its last batch, and the small ones
 // that overtake them.
 func (w *walWriter) writeLarge(r appendRequest) error {
-	w.isInLarge = true
-	defer func() { w.isInLarge = false }()
+	w.isWritingLarge = true
+	defer func() { w.isWritingLarge = false }()
 
 	for {
 		for i := range r.records {
@@ -44,6 +44,7 @@ func (w *walWriter) writeLarge(r appendRequest) error {
 				return err
 			}
 		}
+		// The records are in the batch now, so only the callback remains for the next commit.
 		w.added = append(w.added, appendRequest{done: r.done, queuedAt: r.queuedAt})
 
 		if w.isBatchFull(&r) {
@@ -90,11 +91,12 @@ func (w *walWriter) addInParts(r *appendRequest, rec record) error {
 			return err
 		}
 		w.add(record{kind: partRecord, offset: offset, part: part})
-		w.isInParts = true
+		w.isMidRecord = true
 		offset += uint64(len(part))
 	}
-	w.isInParts = false
+	w.isMidRecord = false
 
+	// The parts have no effect on manifest and retention, so the whole record is applied after the last one.
 	w.apply(&rec)
 	return nil
 }
@@ -109,14 +111,16 @@ func (w *walWriter) makeRoom(large *appendRequest) error {
 
 // isBatchFull reports whether the batch that is being gathered must take no more of a large request.
 func (w *walWriter) isBatchFull(large *appendRequest) bool {
-	// A batch that began between two parts could not begin a segment. End it with its record, because no segment
-	// would ever begin if all later batches began between two parts as well.
-	isBetweenRecords := len(w.buf) > 0 && !w.isInParts
+	// A new segment can begin only with a batch that does not start between two parts of a record. If the segment is
+	// full, this batch therefore ends at the record boundary. Otherwise all later batches might start between two
+	// parts, and the segment would grow without limit.
+	isBetweenRecords := len(w.buf) > 0 && !w.isMidRecord
 	if isBetweenRecords && !w.beginsSegment && w.wal.IsSegmentFull() {
 		return true
 	}
 
-	if time.Since(large.queuedAt) > maxPartsAge || time.Since(w.lastSmall) > maxPartsAge {
+	prefersFullBatches := time.Since(large.queuedAt) > maxPartsAge || time.Since(w.lastSmall) > maxPartsAge
+	if prefersFullBatches {
 		return len(w.buf) >= groupCommitBytes
 	}
 	return len(w.buf) >= w.largeBytes/2 // every part is at least this large

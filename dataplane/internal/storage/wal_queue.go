@@ -18,11 +18,14 @@ type appendRequest struct {
 	fillsBlock bool             // the writer adds diskBlockSize bytes of idle records
 
 	large      bool   // small appends of other partitions may overtake this request
-	newBatch   bool   // internal begins a batch
-	newSegment bool   // internal begins a WAL segment
+	newBatch   bool   // the record in internal must begin a new batch
+	newSegment bool   // the record in internal must begin a new WAL segment
 	done       func() // the writer calls done, unless it is nil, once everything is synced
 	queuedAt   time.Time
 }
+
+// isBusyLocked reports whether appends are queued or being written. The caller holds mu.
+func (w *walWriter) isBusyLocked() bool { return !w.commitStart.IsZero() }
 
 // append queues a request. The writer's goroutine calls done once the request is synced, for
 // each partition in the order of the calls. After a failure, or after stop, done is never called.
@@ -35,7 +38,7 @@ func (w *walWriter) append(r appendRequest) {
 	}
 
 	r.queuedAt = time.Now()
-	if w.commitStart.IsZero() { // the writer is idle, so a stall is measured from this append
+	if !w.isBusyLocked() { // a stall is measured from the first append to an idle writer
 		w.commitStart = r.queuedAt
 		w.oldestAppend = r.queuedAt
 	}
@@ -45,7 +48,7 @@ func (w *walWriter) append(r appendRequest) {
 		close(w.idleEnded)
 		w.idleEnded = nil
 	}
-	if len(w.queue) == 1 {
+	if len(w.queue) == 1 { // the writer sleeps only while the queue is empty
 		w.wake.Signal()
 	}
 }
@@ -103,7 +106,7 @@ func (w *walWriter) takeQueue(spare []appendRequest) []appendRequest {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	w.commitStart = time.Time{}
+	w.commitStart = time.Time{} // the previous group commit has ended
 	for len(w.queue) == 0 && !w.closing {
 		w.wake.Wait()
 	}
@@ -171,7 +174,7 @@ const queueAllowance = 3 * time.Second
 func (w *walWriter) stall() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.commitStart.IsZero() {
+	if !w.isBusyLocked() {
 		return 0
 	}
 	return max(time.Since(w.commitStart), time.Since(w.oldestAppend)-queueAllowance)
@@ -181,7 +184,7 @@ func (w *walWriter) stall() time.Duration {
 func (w *walWriter) queueAge() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.commitStart.IsZero() {
+	if !w.isBusyLocked() {
 		return 0
 	}
 	return time.Since(w.oldestAppend)

@@ -41,21 +41,21 @@ type walWriter struct {
 	commitStart  time.Time     // when the running group commit began; zero if the writer is idle
 	oldestAppend time.Time     // when the oldest append that is not synced was queued
 	idleEnded    chan struct{} // the next append closes this channel, which is nil if nobody is waiting
-	closing      bool
+	closing      bool          // stop was called or a write has failed, so further appends are dropped
 
 	// These fields describe the batch that is being gathered. Only the writer's goroutine uses them.
-	buf           []byte
-	recordCount   int
-	hasContent    bool            // the batch contains more than idle records
-	beginsSegment bool            // the batch begins a WAL segment
-	isInLarge     bool            // writeLarge runs, so a large request is the oldest one that is not synced
-	isInParts     bool            // a record lacks its last part, so no WAL segment may begin
-	whole         []byte          // the encoding of the record that is written in parts
-	added         []appendRequest // the large requests that end in the batch, without their records
-	lastSmall     time.Time       // when the last small append with records was queued
+	buf            []byte
+	recordCount    int
+	hasContent     bool            // the batch contains more than idle records
+	beginsSegment  bool            // the batch begins a WAL segment
+	isWritingLarge bool            // writeLarge is running, so its request is the oldest one that is not synced
+	isMidRecord    bool            // only some parts of a large record were added, so no WAL segment may begin
+	whole          []byte          // the encoding of the record that is written in parts
+	added          []appendRequest // the large requests that end in the batch, without their records
+	lastSmall      time.Time       // when the last small append with records was queued
 
-	stopped chan struct{} // Engine.Close closes this channel first, and the writer stops waiting for disk space
-	done    chan struct{} // the writer closes this channel when it exits
+	abortWait chan struct{} // Engine.Close closes this channel first, and the writer stops waiting for disk space
+	done      chan struct{} // the writer closes this channel when it exits
 }
 
 func newWALWriter(
@@ -70,7 +70,7 @@ func newWALWriter(
 		onBlocked:   func(time.Duration, error) {},
 		beforeWrite: func() error { return nil },
 		largeBytes:  largeAppendBytes,
-		stopped:     make(chan struct{}),
+		abortWait:   make(chan struct{}),
 		done:        make(chan struct{}),
 	}
 	w.wake = sync.NewCond(&w.mu)
@@ -91,7 +91,7 @@ func (w *walWriter) run() {
 		if err := w.write(requests); err != nil {
 			w.mu.Lock()
 			w.closing = true
-			w.queue = nil // appends that came since are never written
+			w.queue = nil // the appends that were queued during the failed write are never written
 			w.mu.Unlock()
 			if !errors.Is(err, errStopped) {
 				w.onFailure(err)
@@ -119,7 +119,7 @@ func (w *walWriter) write(requests []appendRequest) error {
 		}
 		notifySynced(requests[reported:i])
 		reported = i
-		if !w.isInLarge {
+		if !w.isWritingLarge {
 			w.mu.Lock()
 			w.oldestAppend = requests[i].queuedAt
 			w.mu.Unlock()
@@ -184,8 +184,8 @@ func (w *walWriter) add(r record) {
 
 // startBatch begins to gather a batch. The first batch of a WAL segment starts with a checkpoint.
 func (w *walWriter) startBatch() {
-	w.buf = beginBatch(w.buf)
-	if w.wal.IsSegmentFull() && !w.isInParts {
+	w.buf = reserveBatchHeader(w.buf)
+	if w.wal.IsSegmentFull() && !w.isMidRecord {
 		w.beginsSegment = true
 	}
 	if w.beginsSegment {
@@ -230,6 +230,7 @@ func (w *walWriter) addInternal(r *appendRequest) error {
 	return nil
 }
 
+// newRecord converts a replica's record, which is either an entry or the adoption of an epoch, to a WAL record.
 func newRecord(r *entry.Record) record {
 	if r.Entry != nil {
 		return record{kind: entryRecord, partition: r.Partition, lineage: r.Lineage, entry: r.Entry}
@@ -291,7 +292,7 @@ func (w *walWriter) writeBatch() error {
 		w.onBlocked(wait, err)
 		select {
 		case <-time.After(wait):
-		case <-w.stopped:
+		case <-w.abortWait:
 			return errStopped
 		}
 	}

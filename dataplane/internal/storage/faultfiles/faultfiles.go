@@ -42,6 +42,10 @@ type unsyncedName struct {
 	content  []byte // the content of a removed file
 }
 
+func (n unsyncedName) isCreation() bool { return n.from == "" }
+
+func (n unsyncedName) isRemoval() bool { return n.to == "" }
+
 // unsyncedWrite is a write together with the content that it replaced.
 type unsyncedWrite struct {
 	offset        int64
@@ -67,7 +71,7 @@ func (f *Files) Create(path string, size int64) (wal.WritableFile, error) {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if _, err := os.Stat(path); err != nil {
+	if _, err := os.Stat(path); err != nil { // the name is new
 		f.names = append(f.names, unsyncedName{to: path})
 	}
 	delete(f.unsynced, path)
@@ -218,9 +222,9 @@ func (f *Files) forgetNames(inImage func(path string) string, keep func() bool) 
 
 		var err error
 		switch {
-		case n.from == "":
+		case n.isCreation():
 			err = os.Remove(inImage(n.to))
-		case n.to == "":
+		case n.isRemoval():
 			err = os.WriteFile(inImage(n.from), n.content, 0o600)
 		default:
 			err = os.Rename(inImage(n.to), inImage(n.from))

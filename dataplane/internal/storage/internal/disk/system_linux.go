@@ -92,7 +92,7 @@ func MissingPages(address uintptr, pages int) (missing uint32) {
 	}
 
 	for i, state := range states {
-		if state&1 == 0 {
+		if state&1 == 0 { // mincore sets the lowest bit for a resident page
 			missing |= 1 << i
 		}
 	}
