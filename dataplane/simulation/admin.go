@@ -69,7 +69,7 @@ func (w *world) runAdminCommand(command state.Command) *adminCommand {
 // nothing, so the command is surely not applied by that attempt.
 func (a *adminCommand) attempt() {
 	w := a.w
-	via := w.coordinators[w.pick(coordinatorCount)]
+	via := w.randomCoordinator()
 	if !via.up {
 		a.retryOrGiveUp(attemptReply{})
 		return
@@ -156,6 +156,7 @@ func (a *adminCommand) handleAtLeader(leader *coordinator, reply func(attemptRep
 	})
 }
 
+// nodeOf returns the node that an admin command concerns, or "" if there is none.
 func nodeOf(c state.Command) partition.NodeID {
 	switch v := c.(type) {
 	case state.SetMembership:
@@ -170,6 +171,7 @@ func nodeOf(c state.Command) partition.NodeID {
 	return ""
 }
 
+// partitionOf returns the partition that an admin command concerns, and whether there is one.
 func partitionOf(c state.Command) (partition.ID, bool) {
 	switch v := c.(type) {
 	case state.RecoverPartition:
@@ -183,7 +185,7 @@ func partitionOf(c state.Command) (partition.ID, bool) {
 // handleResult records the result of the operation, which may come from an earlier attempt.
 func (a *adminCommand) handleResult(o *state.OperationRecord) {
 	// Coordinators that were restored from a backup have forgotten their replies.
-	remembered := a.w.restore.count == 0
+	remembered := !a.w.wereCoordinatorsRestored()
 	if remembered && a.result != nil && *o != *a.result {
 		a.w.fail("%s has the result %+v, and had %+v before", a, *o, *a.result)
 	}
@@ -211,9 +213,8 @@ func (a *adminCommand) handleResult(o *state.OperationRecord) {
 	}
 }
 
-// retryOrGiveUp retries a command without a result, or ends it. Once an attempt may have
-// been applied, the command's outcome is unknown, even if later attempts are surely not
-// applied.
+// retryOrGiveUp retries a command without a result, or gives up once its deadline has passed. If any attempt may have
+// been applied, the command's outcome is unknown, even if all later attempts were certainly not applied.
 func (a *adminCommand) retryOrGiveUp(failed attemptReply) {
 	w := a.w
 	a.maybeApplied = a.maybeApplied || failed.maybeApplied

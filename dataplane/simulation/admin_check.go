@@ -64,7 +64,7 @@ func (w *world) checkCommand(c state.Command, before, after *partition.Map) {
 func (a *adminCommand) recordApplied() {
 	a.applications++
 	switch {
-	case a.w.restore.count > 0: // restored coordinators may have forgotten that they applied the command
+	case a.w.wereCoordinatorsRestored(): // restored coordinators may have forgotten that they applied the command
 	case a.applications > 1:
 		a.w.fail("%s is applied %d times", a, a.applications)
 	case a.outcome == commandNotApplied || a.outcome == commandRejected:

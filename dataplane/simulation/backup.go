@@ -36,12 +36,13 @@ func (w *world) runBackups() {
 	}
 }
 
-// probeBackup retries attempts as a backup does. After the faults one of them must succeed.
-func (w *world) probeBackup(failed int) {
+// probeBackup looks for a point in time after the faults have ended, and retries as a real backup does.
+// checkBackupProbe later requires that one of the attempts has succeeded.
+func (w *world) probeBackup(failures int) {
 	w.findPointInTime(func(err error) {
 		w.backupErr = err
 		if err != nil {
-			w.after(hold.RetryAfter(failed+1), func() { w.probeBackup(failed + 1) })
+			w.after(hold.RetryAfter(failures+1), func() { w.probeBackup(failures + 1) })
 		}
 	})
 }
@@ -86,17 +87,17 @@ func (w *world) findPointInTime(done func(error)) {
 // askToHold sends a request, and calls reply once: with the replies, or after the timeout.
 func (p *process) askToHold(q hold.Request, reply func([]hold.Reply, error)) {
 	w := p.n.w
-	to := p.machineOf(q.To)
-	isOpen := true
+	to := p.machineIndexOf(q.To)
+	replied := false
 	replyOnce := func(replies []hold.Reply, err error) {
-		if isOpen {
-			isOpen = false
+		if !replied {
+			replied = true
 			reply(replies, err)
 		}
 	}
 
 	carry := w.net.sendOnce
-	if q.To == p.n.id {
+	if q.To == p.n.id { // a request to the driver's own node bypasses the network
 		to = p.n.index
 		carry = func(_, _ int, arrive func()) { arrive() }
 	}
@@ -152,12 +153,14 @@ func (p *process) handleHold(q *hold.Request) []hold.Reply {
 // numbering the commits of all partitions. The attempt started after commit number began.
 func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began uint64) uint64 {
 	w.coverage[pointsInTimeFound]++
+
+	// Each partition narrows the range [from, until) of the moments that fit all points.
 	from := began
 	until := uint64(math.MaxUint64)
 	for id, p := range points {
 		t := w.truth[id]
 		sequence := p.Position.Sequence
-		if t.recoveredAt != never {
+		if t.wasUnsafelyRecovered() {
 			continue // an unsafe recovery has replaced the partition's history
 		}
 

@@ -46,7 +46,8 @@ type call struct {
 	action    replica.Action
 	value     []byte
 	condition replica.Condition
-	// transaction is set if the action is Transact. Its home is the partition of key, or that of a hot key.
+	// transaction is set if the action is Transact. Its home, the partition that decides whether it commits, is
+	// that of key unless transactionDriver.HotKey picks another.
 	transaction *transaction.Transaction
 	ttl         time.Duration
 	keepTTL     bool // puts and increments keep the expiry; ttl is zero then
@@ -57,20 +58,20 @@ type call struct {
 	node        *node
 	probe       bool // the call is sent after all faults have ended, and must get a response
 
-	request     entry.RequestID
-	startedAt   instant
-	returnedAt  instant
-	outcome     callOutcome
-	sequence    uint64 // the sequence of the value that was written, found, or compared with the condition
-	existed     bool   // an applied write replaced a value
-	readValue   []byte
-	readFormat  entry.Format
-	minSequence uint64 // the newest sequence of the key that any client had seen before the call
-	// partitionSequence is the same for the whole partition.
-	partitionSequence uint64
-	startMoment       uint64       // see reference.now
-	committedAs       *entry.Entry // the entry that has committed the transaction
-	tries             int          // see twophase.Result
+	request       entry.RequestID
+	startedAt     instant
+	returnedAt    instant
+	outcome       callOutcome
+	sequence      uint64 // the sequence of the value that was written, found, or compared with the condition
+	existed       bool   // an applied write replaced a value
+	readValue     []byte
+	readFormat    entry.Format
+	keySeenBefore uint64 // the newest sequence of the key that any client had seen before the call
+	// partitionSeenBefore is the newest sequence of the whole partition that any client had seen before the call.
+	partitionSeenBefore uint64
+	startMoment         uint64       // the number of commits in all partitions before the call
+	committedAs         *entry.Entry // the entry that has committed the transaction
+	tries               int          // the number of tries of two-phase commit
 }
 
 func (c *call) String() string {
@@ -116,8 +117,8 @@ func (w *world) sendCall(c *call, n *node) {
 
 	c.startedAt = w.now
 	c.startMoment = w.reference.now()
-	c.minSequence = w.truth[c.key.partition].key(c.key.name).lastSeen
-	c.partitionSequence = w.truth[c.key.partition].lastSeen
+	c.keySeenBefore = w.truth[c.key.partition].key(c.key.name).lastSeen
+	c.partitionSeenBefore = w.truth[c.key.partition].lastSeen
 	w.calls = append(w.calls, c)
 	w.coverage[callsMade]++
 
@@ -136,6 +137,8 @@ func (c *call) handleResponse(verdict routing.Verdict, resp replica.Response) {
 	c.checkOutcome(&resp)
 }
 
+// recordOutcome translates a response into what the client knows about its call. The verdict is examined first,
+// because resp counts only if a replica has responded.
 func (c *call) recordOutcome(verdict routing.Verdict, resp *replica.Response) {
 	w := c.w
 	c.returnedAt = w.now
@@ -143,7 +146,7 @@ func (c *call) recordOutcome(verdict routing.Verdict, resp *replica.Response) {
 	case verdict == routing.Unavailable:
 		c.outcome = callNotApplied
 		w.coverage[callsUnavailable]++
-	case verdict == routing.OutcomeUnknown:
+	case verdict == routing.OutcomeUnknown: // the outcome remains callUnknown
 		w.coverage[callsOutcomeUnknown]++
 		if c.isRead() {
 			w.fail("%s: a read has an unknown outcome, want a response or unavailable", c)
@@ -166,7 +169,7 @@ func (c *call) recordOutcome(verdict routing.Verdict, resp *replica.Response) {
 		c.sequence = resp.Result.Sequence
 	case resp.Outcome == replica.InProgress || resp.Outcome == replica.KeyReused:
 		c.outcome = callNotApplied
-	case resp.Outcome == replica.Overloaded, resp.Outcome == replica.DiskFull:
+	case resp.Outcome == replica.Overloaded || resp.Outcome == replica.DiskFull:
 		c.outcome = callNotApplied
 	default:
 		w.fail("%s: the client gets outcome %d, which is internal", c, resp.Outcome)

@@ -39,9 +39,8 @@ func (w *world) machineOf(id partition.NodeID) *node {
 	return w.nodes[w.nodeIndex(id)]
 }
 
-// machineOf returns the index of the machine where a node runs according to this process's
-// map.
-func (p *process) machineOf(id partition.NodeID) int {
+// machineIndexOf returns the index of the machine where a node runs according to this process's map.
+func (p *process) machineIndexOf(id partition.NodeID) int {
 	w := p.n.w
 	if spare := w.spare(); spare.id == id && p.currentMap != nil {
 		if mapped, known := p.currentMap.Node(id); known && mapped.PeerAddr == spare.peerAddr() {
@@ -56,7 +55,7 @@ func (p *process) machineOf(id partition.NodeID) int {
 func (p *process) disconnectMoved() {
 	for to, other := range p.n.w.nodes {
 		isPeer := !other.isIdle() && other.id != p.n.id
-		if p.links[to].up && isPeer && p.machineOf(other.id) != to {
+		if p.links[to].up && isPeer && p.machineIndexOf(other.id) != to {
 			p.disconnect(to)
 		}
 	}
@@ -175,8 +174,8 @@ func (w *world) correctAddresses() {
 // process has exited.
 const maxRegistrationDelay = 5 * time.Second
 
-// cloneMayRegister reports whether a stopped clone may still replace its node, because the
-// clone's registration is on its way. The node's copies would no longer count.
+// cloneMayRegister reports whether a stopped clone may still replace its node, because the clone's registration is
+// still in flight. The replicas on the node's own disk would then no longer be in sync.
 func (w *world) cloneMayRegister() bool {
 	return slices.ContainsFunc(w.regularNodes(), func(n *node) bool {
 		if len(n.stoppedClones) == 0 {
@@ -193,7 +192,7 @@ func (w *world) adoptLateClones() {
 	m := w.raft.machine.Map()
 	for _, n := range w.regularNodes() {
 		mapped, known := m.Node(n.id)
-		if !known || n.originalDisk != nil || !w.spare().isIdle() {
+		if !known || n.runsOnRestoredDisk() || !w.spare().isIdle() {
 			continue
 		}
 		if mapped.Store != n.disk.store || n.disk.incarnations.contains(mapped.Incarnation()) {

@@ -24,7 +24,7 @@ type coordinator struct {
 	pid   uint64 // pid counts the coordinator's processes
 	raftMember
 	binary                partition.ClusterVersion // the highest cluster version of the installed binary
-	highestClusterVersion partition.ClusterVersion // the same for the running binary
+	highestClusterVersion partition.ClusterVersion // the highest cluster version of the running binary
 	isLeading             bool                     // Raft elected the coordinator, which has since caught up
 	isVerifying           bool                     // the coordinator verifies its leadership, to compare a node's map
 	restoreMark           state.RaftPosition       // the last entry, if the directory is marked as restored
@@ -45,6 +45,12 @@ func (w *world) newCoordinator(i int) *coordinator {
 	c.start()
 	return c
 }
+
+// randomCoordinator draws any coordinator, which may be down.
+func (w *world) randomCoordinator() *coordinator { return w.coordinators[w.pick(coordinatorCount)] }
+
+// isClusterCreated reports whether a map is from after the CreateCluster command.
+func isClusterCreated(m *partition.Map) bool { return m.ClusterID != "" }
 
 func (c *coordinator) now() time.Duration { return time.Duration(c.clock.read(c.w.now)) }
 
@@ -91,7 +97,7 @@ func (c *coordinator) runLeader(term uint64) {
 
 	m := c.machine.Map()
 	switch {
-	case m.ClusterID == "":
+	case !isClusterCreated(m):
 		create := state.CreateCluster{
 			ClusterID:      "simulated",
 			Application:    "holdfast",
@@ -101,7 +107,7 @@ func (c *coordinator) runLeader(term uint64) {
 		c.propose(create, ignoreResult)
 	case !m.Placed():
 		w.proposePlacement(m)
-	case c.machine.FrozenMap().Since != 0: // after a restore, the map must not change until it is recovered
+	case isMapFrozen(c.machine): // after a restore, the map must not change until it is recovered
 	default:
 		c.maintainMap(m)
 	}

@@ -21,6 +21,9 @@ const (
 // notMarked is the restoreMark of a directory that is not marked as restored.
 var notMarked state.RaftPosition
 
+// isMarkedRestored reports whether the coordinator's directory carries a restore mark that is not committed yet.
+func (c *coordinator) isMarkedRestored() bool { return c.restoreMark.Index != notMarked.Index }
+
 // coordinatorRestore is the state of coordinators that are restored from an old backup.
 type coordinatorRestore struct {
 	count            uint64  // the number of restores
@@ -32,6 +35,9 @@ type coordinatorRestore struct {
 	lastTerm         uint64  // the latest term in the backup
 	undisturbedUntil instant // no other fault is injected before this instant
 }
+
+// wereCoordinatorsRestored reports whether the coordinators were restored at any time in this schedule.
+func (w *world) wereCoordinatorsRestored() bool { return w.restore.count > 0 }
 
 // backup holds the directories of all coordinators at one point in time.
 type backup struct {
@@ -152,7 +158,7 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 	switch {
 	case marked:
 		w.coverage[faultRestoredMarked]++
-	case m.FrozenMap().Since == 0 && w.chance(0.5):
+	case !isMapFrozen(m) && w.chance(0.5):
 		r.advanceBeyond(b, newest.Version+uint64(w.pick(3)))
 	}
 	w.restore.mapBehind = marked || m.Map().Stamp() != newest.Stamp()
@@ -213,24 +219,23 @@ func (w *world) allowsFaults() bool { return !w.healed && w.now >= w.restore.und
 // isUndisturbed reports whether every node runs, is not about to exit, and has no delayed heartbeats.
 func (w *world) isUndisturbed() bool {
 	isDisturbed := func(n *node) bool {
-		if n.disk.incarnations.latest.Number == 0 {
-			return false // the node has never started
+		if !n.disk.incarnations.hasStarted() {
+			return false
 		}
 		isRunning := n.up && !n.paused
 		return !isRunning || n.pendingCrash != nil || n.process.shuttingDown
 	}
-	isStalled := func(c *coordinator) bool { return c.stalledUntil > w.now }
 
 	return !slices.ContainsFunc(w.nodes, isDisturbed) &&
 		!w.net.hasFaults() &&
-		!slices.ContainsFunc(w.coordinators, isStalled)
+		!slices.ContainsFunc(w.coordinators, (*coordinator).isDiskStalled)
 }
 
 // checkRestoreMarks checks a command that was applied. If all coordinators are marked as
 // restored, they must freeze the map before they apply a new command. Entries that were in
 // the logs of the backup are not new.
 func (w *world) checkRestoreMarks(c state.Command, term uint64, before, after *partition.Map) {
-	w.restore.reported = w.restore.reported || w.raft.machine.FrozenMap().Since != 0
+	w.restore.reported = w.restore.reported || isMapFrozen(w.raft.machine)
 	isNewChange := before != after && term > w.restore.lastTerm
 	if w.restore.marked == coordinatorCount && !w.restore.reported && isNewChange {
 		w.fail("the coordinators are marked as restored, and apply %T before they freeze the map", c)
@@ -248,7 +253,7 @@ func (w *world) checkRestoreReported() {
 // until the mark is committed.
 func (c *coordinator) reportRestored() {
 	mark := c.restoreMark
-	if mark.Index == 0 {
+	if !c.isMarkedRestored() {
 		return
 	}
 

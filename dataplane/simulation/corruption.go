@@ -19,6 +19,9 @@ const replacementTime = 8 * time.Second
 // scrubInterval is how often a process reads all its files.
 const scrubInterval = 2 * time.Second
 
+// wholeFile is the key for which readFile reads all of a file.
+var wholeFile []byte
+
 var errDamagedFile = errors.New("the file is damaged")
 
 func (c *diskCopy) isCorrupt() bool {
@@ -103,8 +106,8 @@ func (p *process) injectForeignConfiguration(m *partition.Map) {
 	}
 }
 
-// readFile fails if the key is in a damaged part of the file. A nil key stands for the whole file. As in a
-// node, the replica learns of the damage a moment later.
+// readFile fails if the key, which may be wholeFile, is in a damaged part of the file. As in a real node, the replica
+// learns of the damage a moment later.
 func (s *replicaState) readFile(key []byte) error {
 	p := s.owner
 	if !p.n.disk.copies[s.id].unreadable || isInIntactPart(key) {
@@ -154,7 +157,7 @@ func (p *process) scrub() {
 	p.later(scrubInterval, p.scrub)
 	for _, s := range p.states {
 		if s != nil {
-			_ = s.readFile(nil) // readFile reports the damage
+			_ = s.readFile(wholeFile) // readFile reports the damage
 		}
 	}
 }

@@ -33,7 +33,7 @@ func (t *groundTruth) checkReplicaCount(by *process, resp *replica.Response) {
 		}
 		return
 	}
-	if t.recoveredAt != never && resp.Lineage != t.lineage {
+	if t.wasUnsafelyRecovered() && resp.Lineage != t.lineage {
 		return // the copies may have entries that an unsafe recovery has lost
 	}
 

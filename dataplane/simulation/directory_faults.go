@@ -22,16 +22,19 @@ func (d *disk) clone() *disk {
 
 // maybeBackUp copies the directory before some of the starts.
 func (n *node) maybeBackUp() {
-	canBackUp := n.originalDisk == nil && n.disk.incarnations.latest.Number > 0
+	canBackUp := !n.runsOnRestoredDisk() && n.disk.incarnations.hasStarted()
 	if canBackUp && (n.backup == nil || n.w.chance(0.5)) {
 		n.backup = n.disk.clone()
 	}
 }
 
+// runsOnRestoredDisk reports whether an earlier copy has taken the place of the node's directory.
+func (n *node) runsOnRestoredDisk() bool { return n.originalDisk != nil }
+
 // mappedDisk returns the directory that the map's incarnation used. While a restored copy
 // runs that the coordinators have not accepted, that is the original directory.
 func (n *node) mappedDisk() *disk {
-	if n.originalDisk != nil && !n.isLatestIn(n.w.raft.machine.Map()) {
+	if n.runsOnRestoredDisk() && !n.isLatestIn(n.w.raft.machine.Map()) {
 		return n.originalDisk
 	}
 	return n.disk
@@ -46,7 +49,7 @@ func (n *node) isLatestIn(m *partition.Map) bool {
 // hasDisputedDisk reports whether some node runs on a restored copy of its directory, or
 // has a clone.
 func (w *world) hasDisputedDisk() bool {
-	return !w.spare().isIdle() || slices.ContainsFunc(w.nodes, func(n *node) bool { return n.originalDisk != nil })
+	return !w.spare().isIdle() || slices.ContainsFunc(w.nodes, (*node).runsOnRestoredDisk)
 }
 
 // restoreDirectory stops a node's process, and starts the next one on a copy of the
@@ -83,7 +86,7 @@ func (w *world) restoreDirectory(n *node) {
 // restoreOriginalDisk stops the process on a restored copy, and puts the original directory
 // back.
 func (n *node) restoreOriginalDisk() {
-	if n.originalDisk == nil {
+	if !n.runsOnRestoredDisk() {
 		return
 	}
 	n.crash(processExit)

@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// disk is a model of a data directory: store.json, the WAL with group commit, and a
-// file for each partition. Its fields up to copies survive a crash.
+// disk is a model of a data directory: store.json, the WAL with group commit, and a file for each partition. What the
+// disk stores of one partition is called a copy. The first group of fields survives a crash.
 type disk struct {
 	w              *world
 	store          partition.StoreID
@@ -38,10 +38,11 @@ type pendingRecord struct {
 }
 
 func (w *world) newDisk() *disk {
-	return &disk{w: w, store: partition.StoreID(w.random.Uint64() | 1), copies: make([]diskCopy, w.settings.Partitions)}
+	return &disk{w: w, store: partition.StoreID(w.drawID()), copies: make([]diskCopy, w.settings.Partitions)}
 }
 
-// append writes an executor group's records and starts a sync. The ticket belongs to the last record.
+// append writes an executor group's records and starts a sync. A group numbers its records with consecutive tickets,
+// and the given ticket is that of the last record.
 func (d *disk) append(p *process, g *executorGroup, records []entry.Record, ticket uint64) {
 	if len(d.pending) == 0 {
 		d.oldestPending = d.w.now
@@ -59,6 +60,7 @@ func (d *disk) append(p *process, g *executorGroup, records []entry.Record, tick
 		})
 	}
 
+	// A crash that was waiting for this write now races with the sync.
 	if crash := p.n.pendingCrash; crash != nil && !d.w.healed {
 		p.n.pendingCrash = nil
 		d.w.after(d.w.between(0, 4*time.Millisecond), crash)
@@ -173,18 +175,18 @@ func (d *disk) sync(p *process) {
 	})
 }
 
-// finishSync makes the first batch records of pending durable, and notifies their executor groups.
-func (d *disk) finishSync(p *process, batch int) {
+// finishSync makes the first count pending records durable, and notifies their executor groups.
+func (d *disk) finishSync(p *process, count int) {
 	w := d.w
 	d.syncing = false
 	synced := make([][]ticketRange, len(p.groups))
 	for i, group := range p.groups {
-		synced[i] = group.ticketRanges(d.pending[:batch])
+		synced[i] = group.ticketRanges(d.pending[:count])
 	}
-	for i := range d.pending[:batch] {
+	for i := range d.pending[:count] {
 		d.write(&d.pending[i])
 	}
-	d.pending = append(d.pending[:0], d.pending[batch:]...)
+	d.pending = append(d.pending[:0], d.pending[count:]...)
 	d.oldestPending = w.now
 
 	for i, group := range p.groups {
@@ -211,6 +213,7 @@ func (d *disk) discardEntries(id partition.ID) {
 	}
 }
 
+// syncTime draws the duration of a sync that begins now.
 func (d *disk) syncTime() time.Duration {
 	w := d.w
 	switch {
@@ -270,14 +273,16 @@ func (d *disk) write(r *pendingRecord) {
 	}
 	c.lineage = r.Lineage
 
-	// A foreign configuration is left out. If a crash made it the last record, the next start would freeze the map,
-	// and only schedules with restored coordinators include an operator who recovers from that.
-	isNewest := r.Adopted > 0 && r.Adopted >= c.adopted
+	// A foreign configuration, which comes from a duplicate of the cluster, is left out. If a crash made it the last
+	// record, the next start would freeze the map, and only schedules with restored coordinators include an operator
+	// who recovers from that.
+	adoptsEpoch := r.Adopted > 0
+	isNewest := adoptsEpoch && r.Adopted >= c.adopted
 	if isNewest && !slices.ContainsFunc(d.w.foreignConfigurations, r.Configuration.Equal) {
 		c.adopted = r.Adopted
 		c.configuration = r.Configuration
 	}
-	if r.Adopted > 0 {
+	if adoptsEpoch {
 		c.mark = r.Mark
 	}
 	if r.Entry != nil {

@@ -17,8 +17,8 @@ func (w *world) canWipe(n *node) bool {
 	return !w.restore.mapBehind && !w.cloneMayRegister() && w.hasOtherCopies(n, noExcuse)
 }
 
-// canMove reports whether a node may start at another address. Its copies do not count after
-// that until they have caught up. The only in-sync replica of a partition may move.
+// canMove reports whether a node may start at another address. Its replicas are then out of sync until they have
+// caught up, so each partition requires another complete copy, unless the node is its only in-sync replica.
 func (w *world) canMove(n *node) bool {
 	return w.hasOtherCopies(n, func(c *partition.Configuration) bool { return c.InSync(n.id) && len(c.Replicas) == 1 })
 }

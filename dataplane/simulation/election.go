@@ -31,9 +31,12 @@ func (w *world) tickRaft() {
 	}
 }
 
+// isDiskStalled reports whether the member's disk currently completes no writes.
+func (c *coordinator) isDiskStalled() bool { return c.stalledUntil > c.w.now }
+
 // isBlocked reports whether Raft's main loop waits for the disk. The member still sends
 // heartbeats, but it notices nothing that happens.
-func (c *coordinator) isBlocked() bool { return c.stalledUntil > c.w.now && len(c.pendingWrites) > 0 }
+func (c *coordinator) isBlocked() bool { return c.isDiskStalled() && len(c.pendingWrites) > 0 }
 
 // sendRaftHeartbeats sends a leader's heartbeat to all other members. A leader steps down
 // if it has not heard from a majority within its lease.
@@ -81,7 +84,7 @@ func (c *coordinator) sendRaftHeartbeats() {
 // acceptLeader handles a leader's heartbeat, and reports whether the member follows that leader. A
 // new term must be written to disk first, so a member with a stalled disk rejects the term.
 func (c *coordinator) acceptLeader(leader *coordinator) bool {
-	if c.term > leader.term || (c.term < leader.term && c.stalledUntil > c.w.now) {
+	if c.term > leader.term || (c.term < leader.term && c.isDiskStalled()) {
 		return false
 	}
 	if c.term < leader.term {
@@ -99,7 +102,8 @@ func (c *coordinator) resetElectionTimer() {
 	c.electionTimeout = c.w.between(raftElectionTimeout, 2*raftElectionTimeout)
 }
 
-// campaign asks for votes if the member has heard from no leader for too long.
+// campaign asks for votes if the member has heard from no leader for too long. The whole election takes place in one
+// step, and terms rise only if the member wins.
 func (c *coordinator) campaign() {
 	w := c.w
 	if c.isRaftLeader || !c.voter || w.now <= c.lastHeard.add(c.electionTimeout) {
@@ -108,7 +112,7 @@ func (c *coordinator) campaign() {
 
 	c.raftLeader = nil
 	c.resetElectionTimer()
-	if c.stalledUntil > w.now || w.now < w.raft.noElectionBefore {
+	if c.isDiskStalled() || w.now < w.raft.noElectionBefore {
 		return
 	}
 
@@ -141,7 +145,7 @@ func (c *coordinator) campaign() {
 // grantsVote reports whether a member votes for a candidate: the member knows no leader, its disk
 // can store the vote, and its log is not newer than the candidate's.
 func (c *coordinator) grantsVote(candidate *coordinator) bool {
-	if c.isRaftLeader || c.raftLeader != nil || c.stalledUntil > c.w.now {
+	if c.isRaftLeader || c.raftLeader != nil || c.isDiskStalled() {
 		return false
 	}
 	own := c.lastLogTerm()
@@ -194,7 +198,8 @@ func (c *coordinator) startLeading(term uint64, committed *state.Result) {
 	}
 
 	c.detector.BecameLeader(c.now())
-	if mark := c.restoreMark; mark.Index != 0 {
+	if c.isMarkedRestored() {
+		mark := c.restoreMark
 		c.propose(state.ReportRestore{LastEntry: mark}, func(done *state.Result) {
 			if done != nil && c.restoreMark == mark {
 				c.restoreMark = notMarked

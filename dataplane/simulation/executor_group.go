@@ -18,8 +18,8 @@ type executorGroup struct {
 	number     int
 	replicas   *replica.ExecutorGroup
 	isBatching bool // the output of earlier inputs is not processed yet
-	// responsesAllowed is set if the next output may still contain responses, because its inputs came before
-	// the map that superseded the process.
+	// responsesAllowed exempts the next output from the rule that a superseded process must not respond. It is set
+	// if that output's inputs came before the map that named another incarnation of the node.
 	responsesAllowed bool
 
 	// justDropped lists the corrupt copies that were deleted or replaced since the last output. The next
@@ -27,8 +27,8 @@ type executorGroup struct {
 	justDropped []partition.ID
 }
 
-// newExecutorGroup makes an executor group without replicas. heldPromise is the longest promise that earlier
-// incarnations gave.
+// newExecutorGroup makes an executor group without replicas. heldPromise is the longest time for which an earlier
+// process on this disk has promised not to accept another primary.
 func (p *process) newExecutorGroup(number int, heldPromise time.Duration) *executorGroup {
 	w := p.n.w
 	g := &executorGroup{p: p, number: number}
@@ -48,8 +48,8 @@ func (p *process) newExecutorGroup(number int, heldPromise time.Duration) *execu
 	return g
 }
 
-// reserve is replica.Config.Reserve. Like an executor without memory, it sometimes takes an operation back after its
-// evaluation, and then proposes it again or rejects it.
+// reserve implements replica.Config.Reserve. Like an executor that is out of memory, it sometimes returns false for
+// an operation that was already evaluated. A little later it proposes that operation again, or rejects it.
 func (p *process) reserve(op replica.Operation, _ replica.Copies) bool {
 	w := p.n.w
 	if w.healed || !w.chance(w.profile.batchedInputs/10) { // only a busy executor lacks memory
@@ -148,7 +148,7 @@ func (g *executorGroup) processOutput() {
 	}
 
 	for _, resp := range out.Responses {
-		p.settleResponse(resp)
+		p.checkLeaseAndDeliver(resp)
 	}
 	if len(out.Changes) > 0 {
 		p.sendProposals(out.Changes)

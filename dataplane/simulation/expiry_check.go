@@ -16,6 +16,10 @@ const (
 	maxClockRate = 1.1
 )
 
+// noCallIndex is the index of a call that no client has made.
+const noCallIndex = -1
+
+// isExpiry reports whether an entry deletes an expired value. Only such deletes belong to no request.
 func isExpiry(e *entry.Entry) bool { return e.Kind == entry.Delete && e.Request.IsZero() }
 
 // checkExpiry checks a committed delete that no client asked for: the value must have a
@@ -33,7 +37,7 @@ func (t *groundTruth) checkExpiry(k *keyHistory, e *entry.Entry) {
 	}
 
 	expired := &k.versions[len(k.versions)-2]
-	if !expired.present || expired.put.Expires == 0 {
+	if !expired.present || expired.put.Expires == entry.Never {
 		w.fail("%s: %q expires at sequence %d, but has no value with a TTL (value present: %v)",
 			t.id, e.Key, e.Sequence, expired.present)
 		return
@@ -54,8 +58,8 @@ func (t *groundTruth) checkExpiry(k *keyHistory, e *entry.Entry) {
 	}
 }
 
-// checkHorizon checks a view that allows a read now: the view must reject a value that has just expired at the
-// serving primary (rule R2).
+// checkHorizon checks a replica's published view that allows a read now. The view must reject a value that has just
+// expired by the serving primary's logged time, which is the partition's own clock (rule R2).
 func (t *groundTruth) checkHorizon(reader *process, v *replica.View) {
 	for _, n := range t.w.nodes {
 		if !n.up {
@@ -80,7 +84,7 @@ func (t *groundTruth) checkUnexpired(q *request, v *replica.View, read entry.Ver
 	w := t.w
 	w.coverage[localReadsWithTTL]++
 	for _, version := range t.key(q.op.Key).versions {
-		if version.sequence != read.Sequence || version.put.Epoch != v.Epoch || t.recoveredAt != never {
+		if version.sequence != read.Sequence || version.put.Epoch != v.Epoch || t.wasUnsafelyRecovered() {
 			continue
 		}
 		longest := time.Duration(float64(read.TimeLeft(version.put.LoggedAt)) / minClockRate)
@@ -147,7 +151,7 @@ const expiryGrace = 4 * time.Second
 // and the start of the partition's only copy. While no copy runs, the partition's time
 // stands still.
 func (w *world) isOverdue(t *groundTruth, v *keyVersion, at instant) bool {
-	if !v.present || v.put.Expires == 0 || !w.healed {
+	if !v.present || v.put.Expires == entry.Never || !w.healed {
 		return false
 	}
 
@@ -200,7 +204,7 @@ func (w *world) checkExpiredRemoved() {
 // effect at some time before it was first applied.
 func (w *world) expirySpans(k *key) (out []*span) {
 	t := w.truth[k.partition]
-	if t.recoveredAt != never {
+	if t.wasUnsafelyRecovered() {
 		return nil
 	}
 
@@ -210,7 +214,7 @@ func (w *world) expirySpans(k *key) (out []*span) {
 		}
 		c := &call{
 			w:          w,
-			index:      -1,
+			index:      noCallIndex,
 			key:        k,
 			action:     replica.Delete,
 			outcome:    callApplied,

@@ -111,7 +111,7 @@ var faultTable = [faultKinds]faultKind{
 	kindCoordinatorOutage: {name: "seconds without a leader", anywhere: (*world).injectCoordinatorOutage},
 	kindCoordinatorCrash: {
 		name:     "crash of a coordinator",
-		anywhere: func(w *world) { w.crashCoordinator(w.coordinators[w.pick(coordinatorCount)]) },
+		anywhere: func(w *world) { w.crashCoordinator(w.randomCoordinator()) },
 	},
 	kindAllCoordinatorsCrash: {name: "crash of all coordinators", anywhere: (*world).crashAllCoordinators},
 	kindCoordinatorDiskLost:  {name: "lost disk of a coordinator", anywhere: (*world).loseCoordinator},

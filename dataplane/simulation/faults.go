@@ -143,6 +143,8 @@ func (w *world) applyBackpressure(n *node) {
 	w.coverage[faultBackpressure]++
 	n.backpressureSince = w.now
 	d := w.drawDuration(4 * time.Second)
+
+	// Draw any combination of shortages. Half of the time, replace it with one of the two strongest slowdowns.
 	n.backpressure = replica.Backpressure(1 + w.pick(int(replica.AllBackpressure)))
 	if w.pick(2) == 0 { // simulated clients write too little for the lower levels
 		n.backpressure = replica.NoBackpressure.WithSlowdown(replica.MaxSlowdown - replica.Slowdown(w.pick(2)))

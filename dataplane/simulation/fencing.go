@@ -25,7 +25,7 @@ func (p *process) detectSuperseded(m *partition.Map) {
 	if sameStore && mapped.Incarnation() == p.self.Incarnation {
 		return
 	}
-	if sameStore && p.n.w.restore.count > 0 && !p.self.Incarnation.SupersededBy(mapped.Incarnation()) {
+	if sameStore && p.n.w.wereCoordinatorsRestored() && !p.self.Incarnation.SupersededBy(mapped.Incarnation()) {
 		return
 	}
 
@@ -50,6 +50,7 @@ func (g *executorGroup) checkFencedOutput(out *replica.Output) {
 			p.n.id, len(out.Messages), len(out.Records), len(out.Changes), len(out.SnapshotRequests))
 	}
 
+	// Responses to inputs from before the new map are still valid.
 	if g.responsesAllowed {
 		g.responsesAllowed = false
 		return
@@ -103,9 +104,8 @@ func (w *world) pauseOrIsolate(n *node) {
 	}
 }
 
-// replaceProcess registers a second process with the node's ID, which has another disk and
-// the node's address. The second process exits at once. The operator starts the first one
-// again after it has found out.
+// replaceProcess registers a second process with the node's ID and address, but with another disk. The second process
+// exits at once. When the first process learns that it was replaced, the operator restarts it.
 func (w *world) replaceProcess(n *node) {
 	_, known := w.raft.machine.Map().Node(n.id)
 	if !known || !n.up || n == w.spare() {
@@ -124,11 +124,12 @@ func (w *world) replaceProcess(n *node) {
 	w.registerSecondProcess(n, isClone)
 }
 
-// isReplaced reports whether a second process registers with the node's ID. The
-// coordinators may not know it yet, but the node's copies are about to stop counting. That is so
-// even if the node has restarted meanwhile: without a leader, a registration may wait a long time.
+// isReplaced reports whether a second process is registering with the node's ID. The coordinators may not know it yet,
+// but the node's replicas are about to leave the in-sync sets. That holds even if the node has restarted meanwhile,
+// because a registration may wait a long time for a leader.
 func (n *node) isReplaced() bool {
-	return n.replacedPID != 0 && (n.pid == n.replacedPID || n.w.raft.isRegistrationPending(n.id))
+	wasEverReplaced := n.replacedPID != 0
+	return wasEverReplaced && (n.pid == n.replacedPID || n.w.raft.isRegistrationPending(n.id))
 }
 
 // registerSecondProcess registers a second process with the node's ID: on a clone of the
@@ -136,7 +137,7 @@ func (n *node) isReplaced() bool {
 func (w *world) registerSecondProcess(n *node, isClone bool) {
 	mapped, _ := w.raft.machine.Map().Node(n.id)
 	second := *mapped
-	second.IncarnationID = partition.IncarnationID(w.random.Uint64() | 1)
+	second.IncarnationID = partition.IncarnationID(w.drawID())
 
 	r := state.RegisterNode{}
 	for _, other := range w.nodes {
@@ -159,7 +160,7 @@ func (w *world) registerSecondProcess(n *node, isClone bool) {
 			})
 		}
 	} else {
-		second.Store = partition.StoreID(w.random.Uint64() | 1)
+		second.Store = partition.StoreID(w.drawID())
 		second.IncarnationNumber = 1
 	}
 

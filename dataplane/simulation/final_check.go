@@ -70,24 +70,24 @@ func (w *world) mayFail(c *call) bool {
 	return w.dataLossExpected(c.key.partition) || w.isStoppedByDamage(c) || w.waitsForLostHome(c.key)
 }
 
-// isRestoredBeforeData reports whether the coordinators were restored to a time before the placement, and no
-// request had been applied. holdfast recover map may then fail permanently, because no node has a replica of some
-// partition. The operator creates a new cluster.
+// isRestoredBeforeData reports whether the coordinators were restored to a time before the placement, and no request
+// had been applied. "holdfast recover map" may then fail permanently, because no node has a replica of some partition.
+// The operator would create a new cluster instead.
 func (w *world) isRestoredBeforeData() bool {
 	isApplied := func(c *call) bool { return c.outcome == callApplied }
-	return w.restore.count > 0 && !w.raft.machine.Map().Placed() && !slices.ContainsFunc(w.calls, isApplied)
+	return w.wereCoordinatorsRestored() && !w.raft.machine.Map().Placed() && !slices.ContainsFunc(w.calls, isApplied)
 }
 
-// isRecoveryLeftToOperator reports whether holdfast recover map fails because a partition has never had a replica. The
-// coordinators cannot tell that from a lost disk.
+// isRecoveryLeftToOperator reports whether "holdfast recover map" fails because a partition has never had a replica.
+// The coordinators cannot tell that from a lost disk.
 func (w *world) isRecoveryLeftToOperator() bool {
 	_, err := w.raft.machine.PlanRecovery(nil)
 	isEmpty := func(t *groundTruth) bool { return len(t.log) == 0 }
 	return errors.Is(err, state.ErrNoReplica) && slices.ContainsFunc(w.truth, isEmpty)
 }
 
-// dataLossExpected reports whether a partition may have lost all copies that count, by the
-// cluster's settings or because an operator has to decide.
+// dataLossExpected reports whether a partition has lost all in-sync and eligible replicas for a reason that is no bug:
+// either the cluster's settings permit the loss, or an operator has to decide which replica to recover.
 //
 // With a min-in-sync of 1, the only in-sync replica's disk may be wiped before the
 // coordinators notice. A recovered map leaves a partition to an unsafe recovery if its last
@@ -100,7 +100,7 @@ func (w *world) dataLossExpected(id partition.ID) bool {
 	}
 
 	const firstRecoveredEpoch = 1 << 20 // only a recovery of the map raises an epoch this far
-	if w.restore.count > 0 && c.Epoch >= firstRecoveredEpoch {
+	if w.wereCoordinatorsRestored() && c.Epoch >= firstRecoveredEpoch {
 		w.coverage[partitionsLeftToUnsafeRecover]++
 		return true
 	}
@@ -188,7 +188,8 @@ func (w *world) needsOperator() bool {
 	return !w.raft.machine.Map().Placed() || slices.ContainsFunc(w.truth, (*groundTruth).needsOperator)
 }
 
-// waitsForLostHome reports whether a key has a lock that only an operator can end.
+// waitsForLostHome reports whether a key is locked by a transaction whose home, the partition that decides it, needs
+// an operator.
 func (w *world) waitsForLostHome(k *key) bool {
 	t := w.truth[k.partition]
 	return slices.ContainsFunc(t.stateAfter(t.log).Unfinished(), func(e *entry.Entry) bool {

@@ -64,6 +64,10 @@ func newGroundTruth(w *world, id partition.ID) *groundTruth {
 	}
 }
 
+// wasUnsafelyRecovered reports whether an unsafe recovery may have discarded a part of the partition's history.
+func (t *groundTruth) wasUnsafelyRecovered() bool { return t.recoveredAt != never }
+
+// key returns the history of a key, and creates an empty one on first use.
 func (t *groundTruth) key(name []byte) *keyHistory {
 	k := t.keys[string(name)]
 	if k == nil {
@@ -77,10 +81,12 @@ func (t *groundTruth) key(name []byte) *keyHistory {
 // committed log, and all others must apply the same entries.
 func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 	w := t.w
-	if t.recoveredAt != never && by.owner.n.id == t.recoverySource && t.isNextLost(e) {
+
+	// The node that an unsafe recovery chose may still apply old entries that were in flight. They survive after all.
+	if t.wasUnsafelyRecovered() && by.owner.n.id == t.recoverySource && t.isNextLost(e) {
 		t.extendRecovered(e.Sequence)
 	}
-	if t.recoveredAt != never && by.lineage != t.lineage && by.owner.n.id != t.recoverySource {
+	if t.wasUnsafelyRecovered() && by.lineage != t.lineage && by.owner.n.id != t.recoverySource {
 		return // the replica does not know about the recovery yet
 	}
 
@@ -139,7 +145,8 @@ func (t *groundTruth) recordWrites(e *entry.Entry) {
 	}
 }
 
-// recordRequest records the request of a committed entry, which must neither be applied nor be rejected before.
+// recordRequest records the request of a committed entry. It checks that the request was neither applied before, nor
+// reported to its client as not applied.
 func (t *groundTruth) recordRequest(e *entry.Entry) {
 	if e.Request.IsZero() {
 		return
@@ -237,7 +244,7 @@ func (t *groundTruth) checkExclusive(p *process, epoch partition.Epoch) {
 		}
 
 		logEnd := uint64(len(t.log))
-		if s, ok := n.process.replicasWith(t.id).Status(t.id); ok && t.recoveredAt == never {
+		if s, ok := n.process.replicasWith(t.id).Status(t.id); ok && !t.wasUnsafelyRecovered() {
 			logEnd = s.Last
 		}
 		err := model.CheckReader(n.process.views[t.id], n.process.now(), logEnd, epoch, uint64(len(t.log)))

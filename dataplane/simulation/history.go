@@ -13,9 +13,11 @@ import (
 // longer are counted: see Coverage.Undecided.
 const historyTimeout = 5 * time.Second
 
-// register is the state of one key: the sequence of its value (0: no value), and that of
-// its latest write. Clients see sequences as ETags, so writes take effect in the order of
-// their sequences. That makes the check fast.
+// noValue is the sequence that stands for a key without a value.
+const noValue = 0
+
+// register is the state of one key: the sequence of its value, or noValue, and the sequence of its latest write.
+// Clients see sequences as ETags, so writes take effect in the order of their sequences. That makes the check fast.
 type register struct{ sequence, latest uint64 }
 
 // registerModel is the model of one key. A span is both input and output.
@@ -35,14 +37,14 @@ func (r register) step(s *span) (isLegal bool, next register) {
 	case callFound:
 		return r.sequence == s.sequence, r
 	case callAbsent:
-		return r.sequence == 0, r
+		return r.sequence == noValue, r
 	case callConditionFailed:
 		return r.sequence == s.sequence && !s.conditionHolds(r.sequence), r
 	default: // an applied write
 		switch {
-		case s.sequence == 0: // a delete that found no value
-			return r.sequence == 0, r
-		case !s.conditionHolds(r.sequence) || s.existed != (r.sequence != 0):
+		case s.sequence == noValue: // a delete that found no value
+			return r.sequence == noValue, r
+		case !s.conditionHolds(r.sequence) || s.existed != (r.sequence != noValue):
 			return false, r
 		case s.isDelete():
 			return true, register{latest: s.sequence}
@@ -53,14 +55,13 @@ func (r register) step(s *span) (isLegal bool, next register) {
 
 func (c *call) isDelete() bool { return c.action == replica.Delete }
 
-// conditionHolds reports whether the call's condition holds for a value with this sequence
-// (0: no value).
+// conditionHolds reports whether the call's condition holds for a value with this sequence, which may be noValue.
 func (c *call) conditionHolds(sequence uint64) bool {
 	switch {
 	case c.condition.IfMatchAny:
-		return sequence != 0
+		return sequence != noValue
 	case c.condition.IfNoneMatchAny:
-		return sequence == 0
+		return sequence == noValue
 	}
 
 	for _, e := range c.condition.IfMatch {
@@ -77,7 +78,7 @@ func (w *world) callSpans() map[*key][]*span {
 	histories := map[*key][]*span{}
 	for _, c := range w.calls {
 		s := &span{call: c, start: int64(c.startedAt) << tieBits, end: int64(c.returnedAt) << tieBits}
-		if w.truth[c.key.partition].recoveredAt != never || c.transaction != nil {
+		if w.truth[c.key.partition].wasUnsafelyRecovered() || c.transaction != nil {
 			continue // an unsafe recovery discarded some of the history, or transactionSpans covers the call
 		}
 

@@ -14,6 +14,9 @@ type incarnations struct {
 	unaccepted      []partition.Incarnation // the later incarnations, except latest
 }
 
+// hasStarted reports whether any process has ever run on the disk.
+func (s *incarnations) hasStarted() bool { return s.latest.Number > 0 }
+
 // startNext begins a new incarnation.
 func (s *incarnations) startNext(id uint64) {
 	if !s.latest.IsZero() && s.latest != s.accepted {

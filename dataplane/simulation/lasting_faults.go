@@ -40,7 +40,7 @@ func (w *world) runLastingFault() {
 	nodes := slices.Clone(w.regularNodes())
 	w.random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	switch s := w.raft.machine.Map().Settings; {
-	case w.profile.machines > 0 && w.chance(sharedMachineLossChance):
+	case w.profile.sharesMachines() && w.chance(sharedMachineLossChance):
 		w.checkServing(w.loseSharedMachine(nodes), "a shared machine stays down")
 	case len(nodes) > s.ReplicationFactor && w.chance(severalNodesLossChance):
 		w.checkServing(w.loseSeveralNodes(nodes), "several nodes stay down")
@@ -51,7 +51,8 @@ func (w *world) runLastingFault() {
 	}
 }
 
-// toleratesOneFault reports whether each partition has two intact disks for each write, and one to spare.
+// toleratesOneFault reports whether the cluster is healthy, and every partition has a min-in-sync of at least two and
+// more in-sync replicas than that.
 func (w *world) toleratesOneFault() bool {
 	mapIsWrong := w.mapNamesMissingProcess || w.restore.mapBehind
 	if w.needsOperator() || w.reference.isVoid || mapIsWrong {
@@ -146,8 +147,8 @@ func (w *world) loseSeveralNodes(nodes []*node) []*node {
 	return nodes[lostCount:]
 }
 
-// recoverFrom runs holdfast recover partition wherever the absent node is the only in-sync replica. The
-// coordinators have not seen it exit, so only an operator knows that it serves no reads (rule C5).
+// recoverFrom runs "holdfast recover partition" wherever the absent node is the only in-sync replica. The coordinators
+// have not seen that node exit, so only an operator knows that it serves no reads (rule C5).
 func (w *world) recoverFrom(absent *node) {
 	for _, c := range w.raft.machine.Map().Partitions {
 		if len(c.Replicas) == 1 && c.Primary == absent.id && len(c.Eligible) > 0 {
@@ -157,8 +158,8 @@ func (w *world) recoverFrom(absent *node) {
 	}
 }
 
-// loseLink cuts the link between the first two nodes. It returns the nodes that must serve: without moves, these
-// two cannot reach each other's primaries.
+// loseLink cuts the link between the first two nodes, and returns the nodes that must serve. Without rebalancing
+// these two are exempt, because neither can reach the primaries on the other.
 func (w *world) loseLink(nodes []*node) []*node {
 	w.coverage[linksLostForever]++
 	a := nodes[0]

@@ -33,7 +33,7 @@ func (p *process) dial(to int) {
 		}
 
 		accepts := other.up && !other.paused && w.net.isConnected(p.n.index, to)
-		if !accepts || p.machineOf(other.id) != to {
+		if !accepts || p.machineIndexOf(other.id) != to {
 			p.dial(to)
 			return
 		}

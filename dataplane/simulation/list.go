@@ -48,8 +48,11 @@ func allowsList(v *replica.View) bool {
 	if v == nil {
 		return false
 	}
-	return v.Serving || (v.GrantUntil() != 0 && v.DirtyKeys.AllClean())
+	return v.Serving || (hasReadGrant(v) && v.DirtyKeys.AllClean())
 }
+
+// hasReadGrant reports whether the primary has permitted a secondary to serve reads. The grant may have expired.
+func hasReadGrant(v *replica.View) bool { return v.GrantUntil() != 0 }
 
 // stillAllowsRead reports whether data that was read between two views may be returned to a client.
 func stillAllowsRead(before, after *replica.View, now replica.Time) bool {
@@ -58,7 +61,7 @@ func stillAllowsRead(before, after *replica.View, now replica.Time) bool {
 
 // checkList checks a list. seen is the newest sequence of the partition that a client had seen before.
 func (t *groundTruth) checkList(by *process, listed *replicaState, seen uint64) {
-	if t.recoveredAt != never {
+	if t.wasUnsafelyRecovered() {
 		return // an unsafe recovery discarded what clients had seen
 	}
 	if listed.applied.Sequence < seen {

@@ -9,6 +9,12 @@ import (
 // Coordinators freeze their map when they find that they were restored from a backup. Each node then reports its
 // copies, the replicas on its disk, and the operator recovers the map from these reports.
 
+// notFrozen is the value of FrozenMap.Since while the map may change.
+const notFrozen = 0
+
+// isMapFrozen reports whether a state machine rejects changes of its map until the map is recovered.
+func isMapFrozen(m *state.Machine) bool { return m.FrozenMap().Since != notFrozen }
+
 // reportIfMapFrozen reports the node's copies if its coordinator's map is frozen, and lacks
 // that report.
 func (p *process) reportIfMapFrozen() {
@@ -22,7 +28,7 @@ func (p *process) reportIfMapFrozen() {
 		return
 	}
 
-	if frozen := c.machine.FrozenMap(); frozen.Since != 0 && p.isRegistered() && !p.hasReportedTo(&frozen) {
+	if frozen := c.machine.FrozenMap(); frozen.Since != notFrozen && p.isRegistered() && !p.hasReportedTo(&frozen) {
 		p.reportCopies(c.machine.Map().Version)
 	}
 }
@@ -36,7 +42,7 @@ func (c *coordinator) compareMap(node partition.NodeID, stamp partition.Stamp) {
 	c.detector.RecordMapComparison(c.now(), node, isKnown)
 
 	frozen := c.machine.FrozenMap()
-	isReported := frozen.Since != 0 && frozen.HighestVersion >= stamp.Version
+	isReported := frozen.Since != notFrozen && frozen.HighestVersion >= stamp.Version
 	canVerify := c.isLeading && !c.isVerifying
 	if isKnown || isReported || !canVerify {
 		return
@@ -58,7 +64,7 @@ func (c *coordinator) mayPropose(command state.Command) bool {
 	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap:
 		return true
 	}
-	return c.machine.FrozenMap().Since != 0 || (c.isLeading && c.detector.AllMapsCompared(c.now(), c.machine.Map()))
+	return isMapFrozen(c.machine) || (c.isLeading && c.detector.AllMapsCompared(c.now(), c.machine.Map()))
 }
 
 // hasReportedTo reports whether the coordinators have received this incarnation's report.
@@ -95,11 +101,11 @@ func (p *process) reportCopies(frozen uint64) {
 	})
 }
 
-// recoverMap plays the operator for a frozen map, by running holdfast recover map once all
+// recoverMap plays the operator for a frozen map, by running "holdfast recover map" once all
 // nodes have reported. It returns false if the map is not frozen.
 func (w *world) recoverMap() bool {
 	leader := w.raft.leader()
-	if leader == nil || leader.machine.FrozenMap().Since == 0 {
+	if leader == nil || !isMapFrozen(leader.machine) {
 		return false
 	}
 	if p, err := leader.machine.PlanRecovery(nil); err == nil && len(p.MissingNodes) == 0 {

@@ -29,11 +29,11 @@ func (c *coordinator) sendMap(p *process) {
 	}
 
 	m := c.machine.Map()
-	if m.ClusterID == "" {
+	if !isClusterCreated(m) {
 		return
 	}
 	if p.currentMap != nil {
-		isRestored := c.machine.FrozenMap().Since != 0 || c.restoreMark.Index != 0
+		isRestored := isMapFrozen(c.machine) || c.isMarkedRestored()
 		if isRestored || c.machine.CompareStamp(p.currentMap.Stamp()) != state.KnownStamp {
 			return // this map might not be a successor of the node's
 		}
@@ -92,7 +92,7 @@ func (p *process) closeOutdatedMapStream() {
 	if c.raftLeader != nil {
 		p.mapSource.hadLeaderAt = w.now
 	}
-	if p.currentMap == nil || c.machine.Map().Version >= p.currentMap.Version || c.machine.FrozenMap().Since != 0 {
+	if p.currentMap == nil || c.machine.Map().Version >= p.currentMap.Version || isMapFrozen(c.machine) {
 		p.mapSource.caughtUpAt = w.now
 	}
 
@@ -105,7 +105,7 @@ func (p *process) closeOutdatedMapStream() {
 // openMapStream opens a map stream to a random coordinator, if that coordinator can be reached.
 func (p *process) openMapStream() {
 	w := p.n.w
-	c := w.coordinators[w.pick(coordinatorCount)]
+	c := w.randomCoordinator()
 	if p.mapCoordinator != noCoordinator {
 		return
 	}

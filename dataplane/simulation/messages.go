@@ -10,7 +10,7 @@ import (
 // send sends a message on the link to its node, if there is one.
 func (p *process) send(e *replica.Envelope) {
 	w := p.n.w
-	to := p.machineOf(e.To)
+	to := p.machineIndexOf(e.To)
 	m := e.Message
 	w.trace.mix(uint64(m.Kind), uint64(to), uint64(m.Epoch), m.Last.Sequence, m.Previous.Sequence, m.Committed)
 	if w.trace.text {

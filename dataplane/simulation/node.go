@@ -28,7 +28,7 @@ type node struct {
 	startedAt instant  // when process started
 	pid       uint64   // pid counts the processes, over all disks
 
-	replacedPID  uint64          // the process whose node ID was given to a second process
+	replacedPID  uint64          // the process whose node ID was given to a second process, or 0 if there was none
 	pendingCrash func()          // the crash runs soon after the next write, usually before the write is synced
 	throttle     learnerThrottle // the throttle of the link to learners on this node
 
@@ -139,6 +139,7 @@ func (n *node) crash(kind crashKind) {
 	w.checkDisks(n)
 }
 
+// pause suspends the process for a while. Its events are deferred until it resumes.
 func (n *node) pause(d time.Duration) {
 	if !n.up || n.paused {
 		return
@@ -154,7 +155,7 @@ func (n *node) pause(d time.Duration) {
 	})
 }
 
-// resume ends a pause. The events that came meanwhile happen in order, or nearly.
+// resume ends a pause, and runs the deferred events. If the network may reorder messages, it sometimes shuffles them.
 func (n *node) resume() {
 	if !n.up || !n.paused {
 		return

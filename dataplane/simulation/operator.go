@@ -11,7 +11,7 @@ import (
 // directories, corrects addresses, and recovers partitions without a usable in-sync or eligible replica.
 func (w *world) runOperator() {
 	w.after(300*time.Millisecond, w.runOperator)
-	asked := w.coordinators[w.pick(coordinatorCount)]
+	asked := w.randomCoordinator()
 	if !asked.up {
 		return
 	}

@@ -83,6 +83,7 @@ func (p *process) loadCopies() {
 		p.checkUnfinished(p.states[c.Partition])
 	}
 
+	// A copy that was lost to damage is reported without an epoch or a lineage.
 	for id := range d.copies {
 		if d.copies[id].damaged {
 			p.reportedCopies = append(p.reportedCopies, partition.StoredReplica{Partition: partition.ID(id)})
@@ -94,6 +95,7 @@ func (p *process) loadCopies() {
 // exited. During a pause the function waits.
 func (p *process) later(d time.Duration, run func()) { p.n.w.after(d, p.whileRunning(run)) }
 
+// whileRunning wraps run so that it is dropped after the process has exited, and deferred during a pause.
 func (p *process) whileRunning(run func()) func() {
 	n := p.n
 	pid := n.pid
@@ -110,6 +112,7 @@ func (p *process) whileRunning(run func()) func() {
 
 func (p *process) now() replica.Time { return p.n.clock.read(p.n.w.now) }
 
+// tick runs the periodic work of all executor groups, and schedules the next tick.
 func (p *process) tick() {
 	w := p.n.w
 	p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) {

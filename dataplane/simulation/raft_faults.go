@@ -12,7 +12,7 @@ const (
 // cutCoordinators cuts a coordinator, usually the leader, off from one of the others or from
 // both.
 func (w *world) cutCoordinators(kind int) {
-	c := w.pickCoordinator()
+	c := w.pickLikelyLeader()
 	d := w.drawDuration(5 * time.Second)
 	others := []*coordinator{
 		w.coordinators[(c.position()+1)%coordinatorCount],
@@ -43,12 +43,12 @@ func (w *world) cutCoordinators(kind int) {
 	}
 }
 
-// pickCoordinator draws a coordinator. Half of the time that is the leader.
-func (w *world) pickCoordinator() *coordinator {
+// pickLikelyLeader draws a coordinator. Half of the time that is the leader.
+func (w *world) pickLikelyLeader() *coordinator {
 	if leader := w.raft.leader(); leader != nil && w.chance(0.5) {
 		return leader
 	}
-	return w.coordinators[w.pick(coordinatorCount)]
+	return w.randomCoordinator()
 }
 
 // disconnectCoordinators cuts two coordinators off from each other.
@@ -152,7 +152,7 @@ func (w *world) stallLeader() {
 
 // stallFollower stalls the disk of a random coordinator, if that is a running follower.
 func (w *world) stallFollower() {
-	c := w.coordinators[w.pick(coordinatorCount)]
+	c := w.randomCoordinator()
 	if c.up && c != w.raft.leader() {
 		w.coverage[faultFollowerStalled]++
 		w.stallDisk(c, w.drawDuration(5*time.Second))

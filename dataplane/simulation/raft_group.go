@@ -119,7 +119,7 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 
 	w.checkCommand(c, before, after)
 	w.checkRestoreMarks(c, e.term, before, after)
-	if w.restore.count == 0 && r.machine.FrozenMap().Since != 0 {
+	if !w.wereCoordinatorsRestored() && isMapFrozen(r.machine) {
 		w.fail("the coordinators freeze their map after %T, but were never restored", c)
 	}
 	if after != before {

@@ -83,9 +83,11 @@ func (c *coordinator) whileRunning(run func()) func() {
 func (c *coordinator) completeWrites() {
 	w := c.w
 	before := len(c.log)
-	for len(c.pendingWrites) > 0 && c.pendingWrites[0].doneAt <= w.now && c.stalledUntil <= w.now {
+	for len(c.pendingWrites) > 0 && c.pendingWrites[0].doneAt <= w.now && !c.isDiskStalled() {
 		next := c.pendingWrites[0]
 		c.pendingWrites = c.pendingWrites[1:]
+
+		// Only a queued write times out, because Raft's main loop took the first one at once.
 		if !next.isFirst && w.now > next.proposedAt.add(enqueueTimeout) {
 			next.reply(nil)
 			continue
@@ -123,7 +125,7 @@ func (c *coordinator) replicate(to *coordinator) {
 		}
 
 		// The message arrives even if the leader has exited or stepped down meanwhile.
-		canReceive := to.up && to.pid == receiverPID && to.stalledUntil <= w.now
+		canReceive := to.up && to.pid == receiverPID && !to.isDiskStalled()
 		arrives := canReceive && !w.net.isCut(c.index, to.index)
 		if c.term == term && arrives && to.acceptLeader(c) {
 			to.acceptLog(c)

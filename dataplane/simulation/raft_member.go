@@ -84,6 +84,7 @@ type pendingResult struct {
 }
 
 // position returns the coordinator's index among the coordinators.
+// The index field, in contrast, counts the machines of the nodes too.
 func (c *coordinator) position() int { return c.index - len(c.w.nodes) }
 
 // name returns the coordinator's ID.
@@ -98,7 +99,7 @@ func (w *world) loseCoordinator() {
 		}
 	}
 
-	c := w.coordinators[w.pick(coordinatorCount)]
+	c := w.randomCoordinator()
 	w.coverage[faultCoordinatorDiskLost]++
 	w.logf("%s loses its disk", c.name())
 	c.stop()

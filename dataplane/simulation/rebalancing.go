@@ -80,7 +80,7 @@ func (w *world) undrainAll(m *partition.Map) {
 			w.runAdminCommand(state.SetMembership{Node: n.ID, Membership: partition.Active})
 		}
 	}
-	if m.ClusterID != "" && m.Rebalance != partition.DefaultRebalance {
+	if isClusterCreated(m) && m.Rebalance != partition.DefaultRebalance {
 		w.runAdminCommand(state.SetRebalance{Change: partition.DefaultRebalance.AsChange()})
 	}
 }
@@ -88,7 +88,7 @@ func (w *world) undrainAll(m *partition.Map) {
 // pauseMoves pauses rebalancing, and limits the number of concurrent moves. After some
 // seconds it resumes.
 func (w *world) pauseMoves() {
-	if w.raft.machine.Map().ClusterID == "" {
+	if !isClusterCreated(w.raft.machine.Map()) {
 		return
 	}
 

@@ -36,7 +36,7 @@ func recordMessage[K any](w *world, family string, kind K, body []byte) []byte {
 	return body
 }
 
-// finishRecording adds the logs. It returns nil if the schedule is not recorded or reached the trial cluster version.
+// finishRecording adds the logs. It returns nil if the schedule is not recorded, or has raised the cluster version.
 func (w *world) finishRecording() *Recording {
 	r := w.recording
 	if r == nil || w.highestClusterVersion != oldBinary {

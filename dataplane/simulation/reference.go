@@ -13,14 +13,15 @@ import (
 )
 
 // reference is a single store of all keys, without partitions or locks. A write takes effect in it when its entry
-// commits, and a transaction when its home's entry does. The store evaluates the client's transaction itself. Each
-// response must fit the store at some moment between call and response: that is strict serializability.
+// commits. A transaction takes effect when its entry commits at its home, the partition that decides it. The store
+// evaluates the client's transaction itself. Each response must match the store at some moment between call and
+// response, which is strict serializability.
 type reference struct {
 	w        *world
 	versions map[string][]*referenceVersion
 	// commits maps the entry that committed a transaction, as stored in the ground truth, to its writes.
 	commits map[*entry.Entry][]*referenceVersion
-	isVoid  bool // an unsafe recovery may have lost a part of any transaction
+	isVoid  bool // the store's checks are off, because an unsafe recovery may have lost a part of any transaction
 }
 
 // referenceVersion is a write in the reference store.
@@ -144,7 +145,7 @@ func (r *reference) checkResponse(c *call, resp *replica.Response) {
 		r.checkDecided(c, resp)
 	case c.transaction != nil:
 		r.checkAcknowledged(c, resp)
-	case c.outcome != callApplied || c.sequence == 0:
+	case !c.isWrite():
 		r.checkRead(c)
 	default: // groundTruth.checkResponse has checked the write of a single key
 	}
@@ -166,7 +167,7 @@ func (r *reference) checkRead(c *call) {
 		if v := store(c.key.name); v.present {
 			return v.sequence == c.sequence
 		}
-		return c.sequence == 0
+		return c.sequence == noValue
 	})
 	if !fits {
 		r.w.fail("%s returns sequence %d, which the reference store has not had since the call", c, c.sequence)

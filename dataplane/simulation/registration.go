@@ -24,7 +24,7 @@ type registrationState struct {
 // coordinator.
 func (p *process) sendToLeader(run func(c *coordinator)) {
 	w := p.n.w
-	via := w.coordinators[w.pick(coordinatorCount)]
+	via := w.randomCoordinator()
 	w.net.send(p.n.index, via.index, func() {
 		if via.up {
 			via.forwardToLeader(run)
@@ -129,7 +129,7 @@ func (p *process) receiveMap(m *partition.Map, encoding mapEncoding) {
 	if p.currentMap != nil && m.Version <= p.currentMap.Version {
 		return
 	}
-	if isTooOld := p.restartIfTooOld(m); isTooOld {
+	if p.restartIfTooOld(m) {
 		return
 	}
 	p.adoptMap(p.n.w.recodeMap(p.currentMap, m, encoding))
@@ -146,7 +146,7 @@ func (p *process) adoptMap(m *partition.Map) {
 	p.n.w.logf("%s has map version %d", p.n.id, m.Version)
 
 	if p.isRegistered() {
-		if p.n.originalDisk != nil {
+		if p.n.runsOnRestoredDisk() {
 			p.n.w.fail("%s: incarnation %v is accepted, but its directory was restored from before incarnation %v",
 				p.n.id, p.self.Incarnation, p.n.originalDisk.incarnations.latest)
 		}

@@ -24,10 +24,10 @@ type replicaState struct {
 	requests    []requestLog
 	idempotency []idempotencyResult
 	unfinished  entry.Unfinished
-	hash        uint64 // rolling hash of all applied entries
-	history     *history.History
-	isRetaining bool
-	retained    entry.Run
+	hash        uint64           // rolling hash of all applied entries
+	history     *history.History // the recent entries that watches read; nil without an owner
+	isRetaining bool             // applied entries are added to retained
+	retained    entry.Run        // the entries that are kept so that a missing replica needs no snapshot
 }
 
 type storedValue struct {
@@ -126,7 +126,7 @@ func (s *replicaState) ValueSize(key []byte) (int, error) {
 // NextExpiry implements replica.State.
 func (s *replicaState) NextExpiry() (next entry.LoggedTime) {
 	for i := range s.values {
-		if e := s.values[i].version.Expires; e != 0 && (next == 0 || e < next) {
+		if e := s.values[i].version.Expires; e != entry.Never && (next == entry.Never || e < next) {
 			next = e
 		}
 	}
@@ -136,7 +136,7 @@ func (s *replicaState) NextExpiry() (next entry.LoggedTime) {
 // Expired implements replica.State.
 func (s *replicaState) Expired(by entry.LoggedTime, limit int) (keys [][]byte, err error) {
 	for i := range s.values {
-		if e := s.values[i].version.Expires; e != 0 && e <= by && len(keys) < limit {
+		if e := s.values[i].version.Expires; e != entry.Never && e <= by && len(keys) < limit {
 			keys = append(keys, []byte(s.values[i].key))
 		}
 	}
@@ -220,6 +220,7 @@ func (s *replicaState) Apply(entries []*entry.Entry) {
 	s.history.Add(entries)
 }
 
+// apply changes the state by one entry. Unlike Apply, it involves neither the checks nor the watches.
 func (s *replicaState) apply(e *entry.Entry) {
 	s.applied = e.Position
 	s.logged = max(s.logged, e.LoggedAt)
@@ -274,14 +275,17 @@ func (s *replicaState) write(e *entry.Entry) {
 	}
 }
 
+// hashEntry returns the rolling hash after one more entry.
 func hashEntry(hash uint64, e *entry.Entry) uint64 {
+	const existedFlag, refreshedFlag = 1, 2
+
 	t := trace{hash: hash}
 	flags := uint64(0)
 	if e.Existed {
-		flags = 1
+		flags = existedFlag
 	}
 	if e.Refreshed {
-		flags |= 2
+		flags |= refreshedFlag
 	}
 
 	t.mix(e.Sequence, uint64(e.Epoch), uint64(e.Kind)|uint64(e.ClusterVersion)<<8, flags, e.LowestOpen,

@@ -19,7 +19,7 @@ const (
 // does what the gateway does around routing.Request.
 type request struct {
 	p             *process
-	call          *call                  // nil in a recovery
+	call          *call                  // nil if the request recovers an unfinished transaction
 	onVerdict     func(routing.Decision) // if nil, the verdict goes to the client
 	op            replica.Operation
 	routing       routing.Request
@@ -32,7 +32,7 @@ type request struct {
 // attempt is one operation that was sent. It is the tag of the operation's response.
 type attempt struct {
 	q  *request
-	to int
+	to int // the index of the primary's machine
 }
 
 // handleCall starts a client's request at this node.
@@ -104,16 +104,17 @@ func (p *process) newRequestID() entry.RequestID {
 	}
 }
 
-// readLocally serves a read without the executor (rules L3, R1 and R2). It reads the published
-// view, the value, the view again, and then the clock. A secondary first checks that the key is
-// clean, and every replica checks that it is not locked (rule X3). The process may pause before the value is
-// read, and before the last check.
+// readLocally serves a read without the executor (rules L3, R1 and R2). It reads the view that the replica has
+// published, the value, the view again, and then the clock. A secondary first checks that the key is clean, which
+// means that it has no unapplied entry. Every replica checks that no transaction has locked the key (rule X3). If any
+// check fails, the read is routed to the primary. The process may pause before the value is read, and before the last
+// check.
 func (p *process) readLocally(q *request) {
 	w := p.n.w
 	id := q.op.Partition
 	before := p.views[id]
 	switch {
-	case before == nil || (!before.Serving && before.GrantUntil() == 0):
+	case before == nil || (!before.Serving && !hasReadGrant(before)):
 		q.advance()
 		return
 	case !before.Serving && !before.DirtyKeys.IsClean(q.op.Key):
@@ -216,6 +217,7 @@ func (q *request) advance() {
 	}
 }
 
+// wakeAt advances the request when the node's clock shows t, unless the request has advanced before.
 func (q *request) wakeAt(t replica.Time) {
 	timer := q.wakeID
 	q.p.later(q.p.n.clock.timeUntil(q.p.n.w.now, t), func() {
@@ -229,7 +231,7 @@ func (q *request) wakeAt(t replica.Time) {
 func (q *request) send(d routing.Decision) {
 	p := q.p
 	w := p.n.w
-	a := &attempt{q: q, to: p.machineOf(d.To)}
+	a := &attempt{q: q, to: p.machineIndexOf(d.To)}
 	q.attempt = a
 	op := q.op
 	op.Epoch = d.Epoch
@@ -287,8 +289,8 @@ func (p *process) execute(op replica.Operation) {
 	p.group(op.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) { g.Propose(now, op) })
 }
 
-// settleResponse makes the last check of a replica's response, and delivers the response.
-func (p *process) settleResponse(resp replica.Response) {
+// checkLeaseAndDeliver delivers a replica's response. If the response relies on the lease, the lease is checked first.
+func (p *process) checkLeaseAndDeliver(resp replica.Response) {
 	if resp.Leased {
 		p.maybePauseBefore(func() { p.deliverResponse(resp.CheckLease(p.now())) })
 		return
@@ -296,6 +298,7 @@ func (p *process) settleResponse(resp replica.Response) {
 	p.deliverResponse(resp)
 }
 
+// deliverResponse checks a response against the committed log, and sends it to the process that made the attempt.
 func (p *process) deliverResponse(resp replica.Response) {
 	w := p.n.w
 	a := resp.Tag.(*attempt)
@@ -364,7 +367,7 @@ func (p *process) requestsTo(to int) []*request {
 func (p *process) lowestOpen() uint64 {
 	lowest := p.lastRequest + 1
 	for _, q := range p.requests {
-		if c := q.op.Request.Counter; c != 0 {
+		if c := q.op.Request.Counter; c != 0 { // plain reads have no request ID
 			lowest = min(lowest, c)
 		}
 	}

@@ -51,9 +51,9 @@ func (t *groundTruth) checkReturned(c *call) {
 	w := t.w
 	k := t.key(c.key.name)
 	if c.startedAt < t.recoveredAt {
-		return
+		return // an unsafe recovery may have discarded what the call saw
 	}
-	if c.action != replica.Get && c.outcome == callApplied && c.sequence != 0 {
+	if c.action != replica.Get && c.isWrite() {
 		k.lastSeen = max(k.lastSeen, c.sequence)
 		t.lastSeen = max(t.lastSeen, c.sequence)
 		return // checkResponse has checked the write
@@ -64,7 +64,7 @@ func (t *groundTruth) checkReturned(c *call) {
 	replacedAt := uint64(math.MaxUint64)
 	for i := len(k.versions) - 1; i >= 0 && !fits; i-- {
 		v := &k.versions[i]
-		fits = c.sequence == 0
+		fits = c.sequence == noValue
 		if v.present {
 			fits = c.sequence == v.sequence
 		}
@@ -80,7 +80,7 @@ func (t *groundTruth) checkReturned(c *call) {
 
 	k.lastSeen = max(k.lastSeen, c.sequence)
 	t.lastSeen = max(t.lastSeen, c.sequence)
-	if c.probe && c.outcome == callFound && c.sequence != 0 {
+	if c.probe && c.outcome == callFound && c.sequence != noValue {
 		for i := range k.versions {
 			if v := &k.versions[i]; v.sequence == c.sequence && w.isOverdue(t, v, c.startedAt) {
 				w.fail("%s finds the value with sequence %d, whose TTL has passed", c, c.sequence)
@@ -89,11 +89,11 @@ func (t *groundTruth) checkReturned(c *call) {
 	}
 
 	switch {
-	case !fits && c.sequence != 0:
+	case !fits && c.sequence != noValue:
 		w.fail("%s returns sequence %d, which was never committed", c, c.sequence)
-	case replacedAt <= c.minSequence: // a client had seen the newer version before the call
+	case replacedAt <= c.keySeenBefore: // a client had seen the newer version before the call
 		w.fail("%s returns sequence %d, but a client had seen sequence %d before the call, and %d replaced it",
-			c, c.sequence, c.minSequence, replacedAt)
+			c, c.sequence, c.keySeenBefore, replacedAt)
 	}
 }
 

@@ -74,7 +74,7 @@ func run(o Options, adjust func(w *world)) Result {
 		clear(w.pausedLearners)
 		w.runAndCheck(end.add(w.longestPause+w.recoveryPeriod), w.checkFullyReplicated)
 	}
-	if adjust == nil { // a scenario has its own faults
+	if adjust == nil { // a test that adjusts the schedule chooses its own faults
 		w.runLastingFault()
 	}
 
@@ -93,7 +93,7 @@ func run(o Options, adjust func(w *world)) Result {
 // runAndCheck runs the schedule until end, and then a check. It stops at the first failure.
 func (w *world) runAndCheck(end instant, check func()) {
 	for !w.hasFailed() {
-		if hasRun := w.step(end); !hasRun {
+		if !w.step(end) {
 			break
 		}
 	}
@@ -102,6 +102,7 @@ func (w *world) runAndCheck(end instant, check func()) {
 	}
 }
 
+// start schedules the starts of the nodes and all phases of the schedule.
 func (w *world) start() {
 	for _, n := range w.regularNodes() {
 		w.after(w.between(0, 300*time.Millisecond), n.start)

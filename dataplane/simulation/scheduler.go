@@ -125,5 +125,8 @@ func (s *scheduler) exponential(mean time.Duration) time.Duration {
 	return time.Duration(s.random.ExpFloat64() * float64(mean))
 }
 
+// drawID draws a random number that is never zero.
+func (s *scheduler) drawID() uint64 { return s.random.Uint64() | 1 }
+
 // pick draws an index below n.
 func (s *scheduler) pick(n int) int { return s.random.IntN(n) }

@@ -73,8 +73,8 @@ func (w *world) checkSettingsFollowed() {
 	m := w.raft.machine.Map()
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		isSettled := w.now > w.configuredAt[c.ID].add(replacementTime) && !w.mapNamesMissingProcess
-		if !isSettled || len(c.Replicas) < m.Settings.ReplicationFactor {
+		isStable := w.now > w.configuredAt[c.ID].add(replacementTime) && !w.mapNamesMissingProcess
+		if !isStable || len(c.Replicas) < m.Settings.ReplicationFactor {
 			continue
 		}
 

@@ -28,10 +28,13 @@ func (w *world) drawMachines() {
 	})
 }
 
+// sharesMachines reports whether the nodes of this schedule name their machines, so that several may share one.
+func (p *profile) sharesMachines() bool { return p.machines > 0 }
+
 // chooseMachine sets the machine of a node's next process.
 func (n *node) chooseMachine() {
 	w := n.w
-	if w.profile.machines == 0 {
+	if !w.profile.sharesMachines() {
 		return
 	}
 

@@ -111,9 +111,9 @@ func (p *process) checkLearnerLimit(g *replica.ExecutorGroup) {
 	})
 }
 
-// notePausedLearners counts each partition's learners whose pause (rule K1) leaves them less than
-// recoveryPeriod until the final checks. The count outlasts a learner's promotion: a partition has one move at a time,
-// so the pause also delays the next move.
+// notePausedLearners counts each partition's learners that may not catch up in time, because their primary has paused
+// them (rule K1) until less than recoveryPeriod before the final checks. The count remains after a learner's
+// promotion: a partition has one move at a time, so the pause also delays the next move.
 func (w *world) notePausedLearners() {
 	for _, c := range w.raft.machine.Map().Partitions {
 		if c.Primary == "" || !w.machineOf(c.Primary).up {
@@ -132,7 +132,7 @@ func (w *world) notePausedLearners() {
 	}
 }
 
-// hasDelayedLearner reports whether paused learners explain what the partition lacks. run checks such a
+// hasDelayedLearner reports whether all replicas that the partition lacks are paused learners. Run checks such a
 // partition again after the pause.
 func (w *world) hasDelayedLearner(c *partition.Configuration) bool {
 	paused := w.pausedLearners[c.ID]

@@ -16,7 +16,7 @@ func (t *groundTruth) checkSnapshot(by *process, image *replicaState) {
 	log := t.log
 
 	// After an unsafe recovery, a snapshot of the old lineage is compared with the history from before.
-	isOldLineage := t.recoveredAt != never && image.lineage != t.lineage
+	isOldLineage := t.wasUnsafelyRecovered() && image.lineage != t.lineage
 	atSource := by.n.id == t.recoverySource
 	isKept := image.lineage == t.before.lineage && (atSource || sequence <= uint64(len(t.before.log)))
 	switch {

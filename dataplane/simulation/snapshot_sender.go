@@ -17,7 +17,7 @@ type outgoingSnapshot struct {
 	request     replica.SnapshotRequest
 	meta        replica.SnapshotMeta
 	image       *replicaState
-	to          int
+	to          int          // the index of the learner's machine
 	connection  uint64       // the ID of the connection, or noConnection while the sender waits for one
 	isThrottled bool         // the throttle delays the next part; the sender notices a break after the delay
 	nextPart    snapshotPart // the first part without a reply
@@ -34,14 +34,14 @@ func (p *process) sendSnapshot(req replica.SnapshotRequest) {
 		p.group(req.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) {
 			isWanted = g.StartSnapshotSend(now, req)
 		})
-		o := &outgoingSnapshot{p: p, request: req, to: p.machineOf(req.To)}
+		o := &outgoingSnapshot{p: p, request: req, to: p.machineIndexOf(req.To)}
 		if !isWanted {
 			o.finish(errUnwanted)
 			return
 		}
 
 		state := p.states[req.Partition]
-		if state == nil || !p.links[o.to].up || state.readFile(nil) != nil {
+		if state == nil || !p.links[o.to].up || state.readFile(wholeFile) != nil {
 			o.finish(errSnapshotBroken)
 			return
 		}
@@ -106,6 +106,7 @@ func (o *outgoingSnapshot) sendNext() {
 	})
 }
 
+// sendPart sends the next part, which arrives after the transit time, and handles the reply.
 func (o *outgoingSnapshot) sendPart(transit time.Duration) {
 	p := o.p
 	connection := o.connection
@@ -160,7 +161,7 @@ func (o *outgoingSnapshot) handleDisconnect() {
 
 	w.coverage[snapshotsInterrupted]++
 	o.connection = noConnection
-	if o.nextPart == partBegin {
+	if o.nextPart == partBegin { // the receiver has confirmed nothing, so there is nothing to resume
 		o.finish(errSnapshotBroken)
 		return
 	}

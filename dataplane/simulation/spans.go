@@ -23,8 +23,8 @@ type span struct {
 	isPlaced      bool   // previousWrite is known
 }
 
-// isWrite reports whether the call changed the key.
-func (s *span) isWrite() bool { return s.outcome == callApplied && s.sequence != 0 }
+// isWrite reports whether the call changed the key. A delete that found no value is applied, but changes nothing.
+func (c *call) isWrite() bool { return c.outcome == callApplied && c.sequence != noValue }
 
 // narrowSpans narrows the spans of a key's history by what the sequences imply: writes take
 // effect in the order of their sequences, and a read takes effect after the write that it
@@ -87,7 +87,7 @@ func orderWrites(history []*span) (writes []*span) {
 		switch {
 		case s.isWrite():
 			writes = append(writes, s)
-		case s.sequence != 0:
+		case s.sequence != noValue:
 			s.previousWrite = s.sequence
 			s.isPlaced = true
 		}

@@ -10,13 +10,13 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// checkTransaction checks a transaction within one partition, even while the reference store is void.
+// checkTransaction checks a transaction within one partition, without relying on the reference store.
 // If the transaction was logged, evaluating it against the committed state before its entry must yield the same
 // result and exactly the entry's writes. Otherwise the result must match the committed state at some moment
 // since the call began.
 func (t *groundTruth) checkTransaction(c *call, resp *replica.Response) {
 	w := t.w
-	if t.recoveredAt != never {
+	if t.wasUnsafelyRecovered() {
 		return // an unsafe recovery discarded some of the history
 	}
 
@@ -44,7 +44,7 @@ func (t *groundTruth) checkTransaction(c *call, resp *replica.Response) {
 	}
 
 	w.coverage[transactionsDecided]++
-	for at := c.partitionSequence; at <= uint64(len(t.log)); at++ {
+	for at := c.partitionSeenBefore; at <= uint64(len(t.log)); at++ {
 		want, writes := t.contentsAt(at).evaluate(c.transaction)
 		if len(writes) > 0 || !sameResult(got, want) {
 			continue
@@ -55,7 +55,7 @@ func (t *groundTruth) checkTransaction(c *call, resp *replica.Response) {
 		return
 	}
 	w.fail("%s has result %+v, which no committed state between sequences %d and %d gives",
-		c, got, c.partitionSequence, len(t.log))
+		c, got, c.partitionSeenBefore, len(t.log))
 }
 
 // recordSeen notes that a client has seen a key as it was at a sequence.
@@ -113,7 +113,8 @@ func (v keyVersion) satisfies(c *transaction.Check) bool {
 
 // evaluate returns the result of a transaction, and the writes of its branch. It shares no code with the product.
 func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Result, []keyVersion) {
-	result := &transaction.Result{FailedCheck: -1}
+	const noFailedCheck = -1
+	result := &transaction.Result{FailedCheck: noFailedCheck}
 
 	// The first check that fails selects the Else branch.
 	branch := tx.Then
@@ -158,7 +159,7 @@ func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Re
 				return rejected(result, transaction.NotAnInteger, i), nil
 			}
 			sum := old + o.Delta
-			if overflows := (sum > old) != (o.Delta > 0); overflows {
+			if (sum > old) != (o.Delta > 0) { // the sum has wrapped around
 				return rejected(result, transaction.Overflow, i), nil
 			}
 			r.Sum = sum
@@ -214,7 +215,7 @@ func sameValue(a, b *transaction.Value) bool {
 // transactionSpans returns the writes of committed transactions to a key, as calls of their own.
 func (w *world) transactionSpans(k *key) (out []*span) {
 	t := w.truth[k.partition]
-	if t.recoveredAt != never {
+	if t.wasUnsafelyRecovered() {
 		return nil
 	}
 

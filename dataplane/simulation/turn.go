@@ -20,7 +20,7 @@ func (q *request) startInTurn() {
 	const abandonBelow, cancelBelow = 0.1, 0.3
 
 	w := q.p.n.w
-	id := w.random.Uint64() | 1
+	id := w.drawID()
 	q.routeInOrder(q.turnOperations(replica.Turn{ID: id, Step: replica.TakeTurn}), func() {
 		switch x := w.random.Float64(); {
 		case x < abandonBelow && w.allowsFaults():

@@ -12,14 +12,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// wideChance is the probability that a driver treats a transaction as wide.
+// wideChance is the probability that a driver treats a transaction as wide, and so first asks the primaries to delay
+// other writes of its keys.
 const wideChance = 0.3
 
 // transactionDriver does what the request layer does around a twophase.Driver, which runs two-phase commit in rounds
 // of operations.
 type transactionDriver struct {
 	p            *process
-	call         *call // nil in a recovery
+	call         *call // nil if the driver recovers an unfinished transaction, for which no client waits
 	driver       *twophase.Driver
 	hasResponded bool
 }
@@ -27,7 +28,7 @@ type transactionDriver struct {
 // Self implements twophase.Node.
 func (d *transactionDriver) Self() partition.NodeID { return d.p.n.id }
 
-// HotKey implements twophase.Node. Any choice must be safe.
+// HotKey implements twophase.Node. It chooses at random, because the protocol must be safe with any key.
 func (d *transactionDriver) HotKey(t *transaction.Transaction) []byte {
 	w := d.p.n.w
 	if w.chance(0.5) {
@@ -37,7 +38,7 @@ func (d *transactionDriver) HotKey(t *transaction.Transaction) []byte {
 	return keys[w.pick(len(keys))]
 }
 
-// IsWide implements twophase.Node. Any choice must be safe.
+// IsWide implements twophase.Node. It chooses at random, because the protocol must be safe either way.
 func (d *transactionDriver) IsWide(int) bool { return d.p.n.w.chance(wideChance) }
 
 // Now implements twophase.Node.
@@ -72,6 +73,7 @@ func (p *process) beginTransaction(c *call, op replica.Operation) {
 	d.runRound()
 }
 
+// recoverTransaction starts a driver that completes or aborts a transaction which another driver left unfinished.
 func (p *process) recoverTransaction(o replica.Overdue) {
 	p.later(0, func() {
 		d := &transactionDriver{p: p}
@@ -93,8 +95,9 @@ func (p *process) handleOverdue(o replica.Overdue) {
 	p.recoverTransaction(o)
 }
 
-// maybeRecoverEarly lets a recovery at any node race with the driver of an entry that has just been committed. No
-// outcome may depend on a timeout. Tries with a doubled timeout are spared, or their locks would outlast the schedule.
+// maybeRecoverEarly lets a recovery at any node race with the driver of an entry that has just been committed, because
+// correctness must not depend on a timeout. It skips retries whose lock timeout has already been doubled, or their
+// locks would outlast the schedule.
 func (w *world) maybeRecoverEarly(id partition.ID, e *entry.Entry) {
 	isUnfinished := e.Kind == entry.Prepare || e.Kind == entry.Decide
 	if !isUnfinished || e.Step().Timeout > twophase.LockTimeout {

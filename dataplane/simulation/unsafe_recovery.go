@@ -9,15 +9,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// operatorTimeout is how long the operator waits for the effect of an unsafe recovery.
-const operatorTimeout = 5 * time.Second
+// unsafeRecoveryTimeout is how long the operator waits for the effect of an unsafe recovery.
+const unsafeRecoveryTimeout = 5 * time.Second
 
 // recoverUnsafely plays the operator's last resort, which is to recover the copy with the longest log.
 // It waits for one recovery to take effect before it requests the next, because the second could
 // choose a copy that the first has just invalidated.
 func (w *world) recoverUnsafely(c *partition.Configuration) {
 	t := w.truth[c.ID]
-	if t.recoveryRequestedAt != never && w.now < t.recoveryRequestedAt.add(operatorTimeout) {
+	if t.recoveryRequestedAt != never && w.now < t.recoveryRequestedAt.add(unsafeRecoveryTimeout) {
 		return
 	}
 
@@ -59,8 +59,8 @@ func (t *groundTruth) findLongestLog(c *partition.Configuration) (best *node) {
 	return best
 }
 
-// newLineage does what an operator does after a restore. Here nothing was restored, so the checks notice
-// anything that the command loses.
+// newLineage gives every partition a new lineage, the ID of its history, as an operator does after a restore. Here
+// nothing was restored, so the checks notice any data that the command loses.
 func (w *world) newLineage() { w.runAdminCommand(state.NewLineage{Mask: w.random.Uint32()}) }
 
 // mayChangeLineage reports whether a partition may get a new lineage and keep its data. Clients then use no ETags,
@@ -69,7 +69,7 @@ func (w *world) mayChangeLineage() bool {
 	return w.hasLastingFault || w.profile.faultWeights[kindNewLineage] > 0
 }
 
-// startLineage makes the state of the recovered copy the true one.
+// startLineage records an unsafe recovery: from now on, the committed log is what the chosen copy contains.
 func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 	w := t.w
 	n := w.nodes[w.nodeIndex(c.Primary)]

@@ -54,16 +54,16 @@ func (w *world) stepUpgrade(n *node) {
 	case x < rollBackNodeBelow:
 		w.install(n, oldBinary)
 	case x < rollBackCoordinatorBelow:
-		w.installAtCoordinator(w.pickCoordinator(), oldBinary)
+		w.installAtCoordinator(w.pickLikelyLeader(), oldBinary)
 	case oldNode >= 0:
 		w.install(w.nodes[oldNode], newBinary)
 	case oldCoordinator >= 0:
 		w.installAtCoordinator(w.coordinators[oldCoordinator], newBinary)
-	case m.ClusterID == "": // the cluster does not exist yet
+	case !isClusterCreated(m): // there is no cluster version to hold or raise yet
 	case x < holdVersionBelow:
 		w.runAdminCommand(state.HoldClusterVersion{})
 	case x < finishUpgradeBelow:
-		if finish, err := upgrade.Finish(m); err == nil {
+		if finish, err := upgrade.Finish(m); err == nil { // otherwise the upgrade cannot be finished now
 			w.runAdminCommand(finish)
 		}
 	default:
@@ -130,7 +130,7 @@ func (p *process) checkClusterVersion(clusterVersion partition.ClusterVersion, w
 	w := p.n.w
 	n, known := w.raft.machine.Map().Node(p.n.id)
 	isAccepted := known && n.Incarnation() == p.self.Incarnation
-	if isAccepted && w.restore.count == 0 {
+	if isAccepted && !w.wereCoordinatorsRestored() {
 		w.fail("%s is in the map with the old binary, and gets %s of cluster version %d", p.n.id, what, clusterVersion)
 	}
 	return false
@@ -169,8 +169,7 @@ func (c *coordinator) recordClusterVersions() {
 // version was raised.
 func (c *coordinator) restartIfTooOld() {
 	w := c.w
-	isTooOld := w.replaceIfTooOld(c.highestClusterVersion, &c.binary, c.machine.Map().ClusterVersion)
-	if isTooOld {
+	if w.replaceIfTooOld(c.highestClusterVersion, &c.binary, c.machine.Map().ClusterVersion) {
 		c.highestClusterVersion = newBinary
 		w.after(0, func() {
 			if w.allowsFaults() {
@@ -201,7 +200,7 @@ func (w *world) checkVersionChange(
 	switch {
 	case after.ClusterVersion < before.ClusterVersion:
 		w.fail("%T lowers the cluster version", c)
-	case after.ClusterVersion > before.ClusterVersion && before.ClusterID != "":
+	case after.ClusterVersion > before.ClusterVersion && isClusterCreated(before):
 		w.coverage[clusterVersionsRaised]++
 		isBehind := func(p state.ProcessClusterVersion) bool { return p.Highest < after.ClusterVersion }
 		coordinatorsReady := len(u.Coordinators) > 0 && !slices.ContainsFunc(u.Coordinators, isBehind)
@@ -212,7 +211,7 @@ func (w *world) checkVersionChange(
 	}
 
 	isTooOld := func(n partition.Node) bool { return n.HighestClusterVersion < after.ClusterVersion }
-	if w.restore.count == 0 && slices.ContainsFunc(after.Nodes, isTooOld) {
+	if !w.wereCoordinatorsRestored() && slices.ContainsFunc(after.Nodes, isTooOld) {
 		w.fail("after %T, the map has a node that does not know its cluster version", c)
 	}
 }

@@ -17,7 +17,7 @@ import (
 type watcher struct {
 	w       *world
 	target  watch.Target
-	initial bool
+	initial bool           // the watch begins with the current values of its keys
 	p       *process       // the process that the watcher is connected to, or nil
 	stop    func()         // stop ends the watch at the node
 	cursor  string         // the last cursor that the watcher got; it is empty before the first
@@ -25,8 +25,11 @@ type watcher struct {
 	seen    watchHistory
 }
 
-// step is what a watch waits for. It calls resume when the watch can continue.
-type step func(resume func())
+// hasCursor reports whether the client can resume its watch, instead of beginning again.
+func (t *watcher) hasCursor() bool { return t.cursor != "" }
+
+// waitFunc schedules the event that a watch waits for. It calls resume when the watch can continue.
+type waitFunc func(resume func())
 
 var errStopped = errors.New("the node has exited")
 
@@ -57,7 +60,7 @@ func (t *watcher) connect() {
 
 	t.p = n.process
 	request := watch.Request{Target: t.target, Initial: t.initial}
-	if t.cursor != "" {
+	if t.hasCursor() {
 		var err error
 		if request.Cursor, err = watch.ParseCursor(t.cursor, t.target.Partitions(w.settings.Partitions)); err != nil {
 			w.fail("a watch does not understand its own cursor %s: %v", t.cursor, err)
@@ -69,15 +72,15 @@ func (t *watcher) connect() {
 
 	// The product's watch blocks, so it runs as a coroutine that yields to the scheduler whenever it waits.
 	p := t.p
-	var next func() (step, bool)
-	next, t.stop = iter.Pull(func(yield func(step) bool) {
+	var next func() (waitFunc, bool)
+	next, t.stop = iter.Pull(func(yield func(waitFunc) bool) {
 		err := p.watches.hub.Run(request, &watchReader{t: t, p: p, yield: yield}, t.receive)
 		w.logf("a watch of %q at %s ends: %v", t.target.Text, p.n.id, err)
 	})
 	var drive func()
 	drive = func() {
 		if t.p != p {
-			return
+			return // the connection has closed
 		}
 		if do, ok := next(); ok {
 			do(drive)
@@ -127,11 +130,12 @@ func (w *world) stopWatchers() {
 type watchReader struct {
 	t     *watcher
 	p     *process
-	yield func(step) bool
+	yield func(waitFunc) bool
 }
 
-func (r *watchReader) await(s step) error {
-	if !r.yield(s) {
+// await suspends the watch until wait resumes it. It returns errStopped if the watch is stopped instead.
+func (r *watchReader) await(wait waitFunc) error {
+	if !r.yield(wait) {
 		return errStopped
 	}
 	return nil
@@ -139,6 +143,7 @@ func (r *watchReader) await(s step) error {
 
 func (r *watchReader) Now() time.Time { return r.p.wallTime() }
 
+// Wait polls the channel in virtual time, because blocking on it would stop the scheduler.
 func (r *watchReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
 	const checkInterval = 10 * time.Millisecond
 
@@ -199,7 +204,7 @@ func (r *watchReader) awaitBatch(node partition.NodeID, id partition.ID, from wa
 			r.p.later(0, func() { finishOnce(r.p.readBatch(id, from)) })
 			return
 		}
-		r.p.askForEntries(r.p.machineOf(node), id, from, finishOnce)
+		r.p.askForEntries(r.p.machineIndexOf(node), id, from, finishOnce)
 	})
 	return batch, err
 }

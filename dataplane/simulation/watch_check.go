@@ -20,12 +20,12 @@ type watchHistory struct {
 
 // seenChanges is how far a client has seen a partition's changes.
 type seenChanges struct {
-	upTo  uint64
-	shown []string // the keys whose changes at upTo were delivered; more may follow
-	isAll bool     // the client has been told that no more keys follow
+	upTo       uint64
+	shown      []string // the keys whose changes at upTo were delivered; more may follow
+	isComplete bool     // the client has been told that no more keys follow
 }
 
-// connect begins a connection at the client's cursor, or from nothing.
+// connect resets the history for a new connection: to the client's cursor, or to an empty history if there is none.
 func (h *watchHistory) connect(t *watcher) {
 	w := t.w
 	h.notBefore = make([]uint64, w.settings.Partitions)
@@ -33,7 +33,7 @@ func (h *watchHistory) connect(t *watcher) {
 		h.notBefore[id] = w.truth[id].lastSeen
 	}
 
-	if t.cursor == "" {
+	if !t.hasCursor() {
 		*h = watchHistory{
 			values:     map[string]uint64{},
 			partitions: make([]seenChanges, w.settings.Partitions),
@@ -42,7 +42,7 @@ func (h *watchHistory) connect(t *watcher) {
 		return
 	}
 	for i, at := range t.at.List { // the changes after the cursor are replayed
-		h.partitions[t.at.First+partition.ID(i)] = seenChanges{upTo: at.Sequence, isAll: true}
+		h.partitions[t.at.First+partition.ID(i)] = seenChanges{upTo: at.Sequence, isComplete: true}
 	}
 }
 
@@ -81,7 +81,7 @@ func (t *watcher) receive(c *watch.Content) error {
 }
 
 // isChecked reports whether a partition's history is known. An unsafe recovery discards some of the history.
-func (t *watcher) isChecked(id partition.ID) bool { return t.w.truth[id].recoveredAt == never }
+func (t *watcher) isChecked(id partition.ID) bool { return !t.w.truth[id].wasUnsafelyRecovered() }
 
 // checkChange checks that a change is committed, and that no earlier change is missing.
 func (t *watcher) checkChange(e *watch.Event) {
@@ -109,7 +109,7 @@ func (t *watcher) checkChange(e *watch.Event) {
 	}
 	s := &h.partitions[e.Partition]
 	key := string(e.Write.Key)
-	isRepeated := sequence == s.upTo && (s.isAll || slices.Contains(s.shown, key))
+	isRepeated := sequence == s.upTo && (s.isComplete || slices.Contains(s.shown, key))
 	if sequence < s.upTo || isRepeated {
 		w.fail("a watch at %s shows %q at sequence %d of %s again: the client has seen sequence %d",
 			t.p.n.id, key, sequence, e.Partition, s.upTo)
@@ -138,7 +138,7 @@ func (t *watcher) checkNothingMissed(id partition.ID, upTo uint64) {
 	for s := max(1, seen.upTo); s <= min(upTo, uint64(len(truth.log))); s++ {
 		e := truth.log[s-1]
 		for i := range e.WriteCount() {
-			isSeen := s == seen.upTo && (seen.isAll || slices.Contains(seen.shown, string(e.Write(i).Key)))
+			isSeen := s == seen.upTo && (seen.isComplete || slices.Contains(seen.shown, string(e.Write(i).Key)))
 			if t.isWatched(e.Write(i)) && !isSeen {
 				t.w.fail("a watch of %q at %s misses the change of %q at sequence %d of %s",
 					t.target.Text, t.p.n.id, e.Write(i).Key, s, id)
@@ -162,7 +162,7 @@ func (t *watcher) isWatched(w *entry.Entry) bool {
 // checkLineages checks that a client is told to begin again before it gets changes of another lineage.
 func (t *watcher) checkLineages(offsets *watch.Offsets) {
 	for i := range offsets.List {
-		if t.cursor != "" && t.at.List[i].Lineage != offsets.List[i].Lineage {
+		if t.hasCursor() && t.at.List[i].Lineage != offsets.List[i].Lineage {
 			t.w.fail("a watch at %s continues in another lineage of %s", t.p.n.id, offsets.First+partition.ID(i))
 		}
 	}
@@ -183,7 +183,7 @@ func (t *watcher) checkOffsets(offsets *watch.Offsets) {
 			continue // a watch that is continued there replays some changes
 		}
 		t.checkNothingMissed(id, at.Sequence)
-		t.seen.partitions[id] = seenChanges{upTo: at.Sequence, isAll: true}
+		t.seen.partitions[id] = seenChanges{upTo: at.Sequence, isComplete: true}
 	}
 }
 
@@ -196,7 +196,7 @@ func (t *watcher) checkSynced(offsets *watch.Offsets) {
 
 	for i, at := range offsets.List {
 		id := offsets.First + partition.ID(i)
-		h.partitions[id] = seenChanges{upTo: at.Sequence, isAll: true}
+		h.partitions[id] = seenChanges{upTo: at.Sequence, isComplete: true}
 		if !t.isChecked(id) {
 			continue
 		}
@@ -220,11 +220,11 @@ func (t *watcher) checkInitialContents(id partition.ID, sequence uint64) {
 			continue
 		}
 
-		want := uint64(0)
+		want := uint64(noValue)
 		if v := w.truth[id].versionAt([]byte(name), sequence); v.present {
 			want = v.sequence
 		}
-		mayLackRefresh := t.target.IgnoreTTL && want != 0 // a new TTL changes the sequence without an event
+		mayLackRefresh := t.target.IgnoreTTL && want != noValue // a new TTL changes the sequence without an event
 		if got := t.seen.values[name]; got != want && !mayLackRefresh {
 			w.fail("a watch at %s is synced at sequence %d of %s with %s from sequence %d, want %d",
 				t.p.n.id, sequence, id, name, got, want)

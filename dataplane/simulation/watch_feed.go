@@ -52,7 +52,7 @@ func (p *process) feedWatches() {
 			p.takeBatch(f, p.readBatch(f.Partition, f.At))
 		default:
 			p.watches.asked[f.Partition] = w.now
-			p.askForEntries(p.machineOf(node), f.Partition, f.At, func(b *watch.Batch) {
+			p.askForEntries(p.machineIndexOf(node), f.Partition, f.At, func(b *watch.Batch) {
 				p.watches.asked[f.Partition] = never
 				p.takeBatch(f, b)
 			})

@@ -70,11 +70,11 @@ type recovery struct {
 	recoveryPeriod time.Duration // the time from healedAt to the final checks
 	backupErr      error         // the result of the last attempt of probeBackup
 
-	hasLastingFault bool // see runLastingFault
+	hasLastingFault bool // a final fault has been injected, which is never healed
 
 	tails map[heldPartition][]*entry.Entry // the unapplied entries that backups include: see handleHold
 
-	pausedLearners map[partition.ID]int // see notePausedLearners
+	pausedLearners map[partition.ID]int // how many learners are paused for too long to catch up in time
 	longestPause   time.Duration        // the longest time that was left of these learners' pauses
 }
 
