@@ -22,13 +22,16 @@ func Restrict(dir string, log *slog.Logger) {
 
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return // the directory may be a shared one
+		return // without its entries, the directory cannot be distinguished from a shared one
 	}
 	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool {
 		return e.Name() == PermitFile || e.Name() == "lost+found" // every new ext4 file system contains lost+found
 	})
-	isOurs := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return owners[Kind(e.Name())] != "" })
-	if len(entries) > 0 && !isOurs {
+	hasServerFile := slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		_, identifiesServer := owners[Kind(e.Name())]
+		return identifiesServer
+	})
+	if len(entries) > 0 && !hasServerFile {
 		return
 	}
 
