@@ -111,7 +111,8 @@ func (c *Commands) Handle(ctx context.Context, m protocol.Message) protocol.Repl
 	return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("the leader does not accept %T", m)}
 }
 
-// operation identifies an admin command, so that it can be retried safely.
+// operation identifies an admin command, so that it can be retried safely. The state machine records each command's
+// result under the operation ID, and a retry with the same ID receives that result instead of being applied again.
 type operation struct {
 	name        string // how errors and logs refer to the command, such as "drain n4"
 	id          string
@@ -124,8 +125,8 @@ type operation struct {
 // differ when the command is retried.
 func fingerprintOf(m protocol.Message) uint64 { return xxhash.Sum64(protocol.Encode(m)) }
 
-// lookUpOperation returns the recorded operation with the same ID, if there is one. It may be
-// unfinished.
+// lookUpOperation returns the recorded operation with the same ID, if there is one. An operation that takes several
+// steps, such as adding a coordinator, may still be unfinished.
 func (c *Commands) lookUpOperation(op *operation) (recorded state.OperationRecord, found bool, err error) {
 	if err := state.ValidateOperationID(op.id); err != nil {
 		return state.OperationRecord{}, false, err
@@ -182,7 +183,7 @@ func (c *Commands) applyOrReject(
 	return c.applyOperation(ctx, op, step)
 }
 
-// operationReply builds the reply to an admin command. It calls body for the result only if the command was applied.
+// operationReply builds the reply to an admin command from err or, if err is nil, from the recorded outcome.
 func operationReply(
 	op *operation, recorded state.OperationRecord, err error, body func(state.OperationRecord) any,
 ) protocol.Reply {
@@ -192,7 +193,7 @@ func operationReply(
 	return recordedReply(op, recorded, body)
 }
 
-// recordedReply is operationReply for a command whose outcome is recorded.
+// recordedReply builds the reply to a command whose outcome is recorded. It calls body only if the command was applied.
 func recordedReply(op *operation, recorded state.OperationRecord, body func(state.OperationRecord) any) protocol.Reply {
 	if recorded.Rejected != "" {
 		return protocol.Reply{Code: protocol.Rejected, Text: op.name + ": " + recorded.Rejected}

@@ -32,7 +32,8 @@ func decodeBody(w http.ResponseWriter, r *http.Request, into any) error {
 }
 
 // rejectNull rejects JSON nulls, because a client that sends "partitions":null has most likely lost its list and does
-// not mean all partitions. Grants are exempt, since holdfast backup restore up to 0.3.0 sends null for an empty list.
+// not mean all partitions. A role's grants are exempt, because up to release 0.3.0, "holdfast backup restore" sends
+// null for an empty list.
 var rejectNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, into any) error {
 	_, isGrants := into.(*[]access.Grant)
 	isNull := d.PeekKind() == 'n'

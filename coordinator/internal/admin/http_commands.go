@@ -62,8 +62,9 @@ func post[Body any](s *Server, parse parseCommand[Body]) http.HandlerFunc {
 
 // serveCommand sends an admin command to the leader, and responds with its result.
 func (s *Server) serveCommand(w http.ResponseWriter, r *http.Request, m protocol.Message, timeout time.Duration) {
-	// This cannot be left to the leader, which may run with authorization on although this coordinator does not.
-	if _, changesPolicy := m.(protocol.ChangeRBACPolicyRequest); changesPolicy && s.Authorizer == nil {
+	// This check cannot be left to the leader, which may have authorization on although this coordinator has it off.
+	_, changesPolicy := m.(protocol.ChangeRBACPolicyRequest)
+	if changesPolicy && !s.isAuthorizing() {
 		problem(w, http.StatusConflict, "rejected", errAuthorizationOff.Error())
 		return
 	}
@@ -97,7 +98,7 @@ func commandName(m protocol.Message) string {
 	return fmt.Sprintf("%T", m)
 }
 
-// adminRequestName is like commandName. For a change of settings, it includes the new values.
+// adminRequestName describes an AdminRequest for the audit log. For a change of settings, it includes the new values.
 func adminRequestName(request *protocol.AdminRequest) string {
 	name := adminOperation(request).name
 	var change any
@@ -117,7 +118,8 @@ func adminRequestName(request *protocol.AdminRequest) string {
 // adminParameters returns a command's operation ID, which is random by default, and its timeout. A timeout of 0
 // stands for protocol.DefaultTimeout.
 func adminParameters(r *http.Request) (operation string, timeout time.Duration, err error) {
-	if operation = r.Header.Get(adminjson.OperationHeader); operation == "" {
+	operation = r.Header.Get(adminjson.OperationHeader)
+	if operation == "" {
 		operation = rand.Text()
 	}
 	if err := state.ValidateOperationID(operation); err != nil {
@@ -154,15 +156,15 @@ func writeAdminReply(w http.ResponseWriter, reply protocol.Reply) {
 	}
 }
 
-// plainCommand is a command without a body. The path may name a node or a coordinator.
+// plainCommand returns the parser of a command without a body. The path may name a node or a coordinator.
 func plainCommand(action protocol.AdminAction) parseCommand[struct{}] {
 	return func(operation, id string, _ struct{}) (protocol.Message, error) {
 		return protocol.AdminRequest{Operation: operation, Action: action, Node: partition.NodeID(id)}, nil
 	}
 }
 
-// removeCommand removes a node, or previews the loss of its disk.
-func removeCommand(operation, id string, body adminjson.RemoveNode) (protocol.Message, error) {
+// removeNodeCommand removes a node, or previews the loss of its disk.
+func removeNodeCommand(operation, id string, body adminjson.RemoveNode) (protocol.Message, error) {
 	if !body.Lost && (body.Confirm || body.Incarnation != 0) {
 		return nil, errors.New(`confirm and incarnation need "lost": true; leave them out to drain and remove the node`)
 	}
@@ -190,7 +192,7 @@ func weightCommand(operation, id string, body adminjson.SetWeight) (protocol.Mes
 	}, nil
 }
 
-// acceptStartCommand accepts a node's data directory.
+// acceptStartCommand approves the data directory of a node whose registration awaits the operator's decision.
 func acceptStartCommand(operation, id string, body adminjson.AcceptStart) (protocol.Message, error) {
 	return protocol.AdminRequest{
 		Operation: operation,
@@ -200,7 +202,7 @@ func acceptStartCommand(operation, id string, body adminjson.AcceptStart) (proto
 	}, nil
 }
 
-// addressCommand completes a request with the ID and the peer address of a coordinator.
+// addressCommand returns a parser that completes a copy of request with the ID and the peer address of a coordinator.
 func addressCommand(request protocol.AdminRequest) parseCommand[adminjson.CoordinatorAddress] {
 	return func(operation, id string, body adminjson.CoordinatorAddress) (protocol.Message, error) {
 		if !partition.NodeID(id).IsValid() {
@@ -247,6 +249,7 @@ func restoreCommand(operation, _ string, step partition.RestoreStep) (protocol.M
 	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionRestore, Restore: step}, nil
 }
 
+// recoverRequest converts the fields that the safe and the unsafe recovery of a partition have in common.
 func recoverRequest(operation string, body adminjson.RecoverPartition) (m protocol.RecoverPartitionRequest, err error) {
 	if body.Partition == nil {
 		return m, errors.New(`partition is missing: want for example {"partition": 5}`)
@@ -259,7 +262,8 @@ func recoverRequest(operation string, body adminjson.RecoverPartition) (m protoc
 	}, nil
 }
 
-// recoverCommand promotes an eligible replica. Since that is safe, there is no preview.
+// recoverCommand promotes an eligible replica, which is no longer in sync but holds every acknowledged write. Since
+// that is safe, there is no preview.
 func recoverCommand(operation, _ string, body adminjson.RecoverPartition) (protocol.Message, error) {
 	return recoverRequest(operation, body)
 }

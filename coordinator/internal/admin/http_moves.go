@@ -32,6 +32,7 @@ func (s *Server) getPlan(w http.ResponseWriter, _ *http.Request) {
 // getMoves returns the moves under way, with their progress.
 func (s *Server) getMoves(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.moves(s.FSM.Map())) }
 
+// moves describes the moves under way, and forecasts what will happen to the replicas of nodes that stay down.
 func (s *Server) moves(m *partition.Map) mapjson.Moves {
 	moves := mapjson.MovesOf(m, s.learnerProgress)
 	planState := s.Rebalancer.PlanState()
@@ -44,7 +45,8 @@ func (s *Server) moves(m *partition.Map) mapjson.Moves {
 	for _, n := range planState.Down {
 		forecast := mapjson.NodeForecast{Node: n.Node, Outcome: n.Outcome, In: mapjson.Seconds(n.In)}
 		moves.Forecast.Nodes = append(moves.Forecast.Nodes, forecast)
-		if n.Outcome == partition.OutcomeLargeLoss && n.In == 0 {
+		isDue := n.In == 0
+		if n.Outcome == partition.OutcomeLargeLoss && isDue {
 			moves.NotReplaced = append(moves.NotReplaced, n.Node)
 		}
 	}

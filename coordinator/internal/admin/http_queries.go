@@ -83,7 +83,7 @@ func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
 	for i := range nodes.Nodes {
 		n := &nodes.Nodes[i]
 		h := health[n.ID]
-		report := s.Detector.Report(&m.Nodes[i])
+		report := s.Detector.Report(&m.Nodes[i]) // both lists of nodes have the same order
 		n.Reason = reasons[n.ID]
 		n.CorruptReplicas = report.CorruptPartitions()
 		n.DiskFree = h.FreeBytes
@@ -95,7 +95,8 @@ func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
 			return h.Mark(id) != partition.Diverged
 		})
 
-		// An unverified replica is listed only if its partition is unavailable because of it.
+		// After a crash, a replica is unverified until its log has been compared with another one. Such a replica
+		// is listed only if it keeps its partition unavailable.
 		for _, id := range h.UnverifiedReplicas {
 			if c, placed := m.Partition(id); placed && liveness.AwaitsComparison(c, n.ID, health) {
 				n.UnverifiedReplicas = append(n.UnverifiedReplicas, id)
@@ -110,6 +111,7 @@ func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, s.cluster(s.FSM.Map()))
 }
 
+// cluster describes the coordinators and the cluster as a whole, in this coordinator's view.
 func (s *Server) cluster(m *partition.Map) mapjson.Cluster {
 	cluster := mapjson.ClusterOf(m, s.Member.Leader(), s.Member.Coordinators())
 	for _, n := range s.Member.Discovery().ForeignCallers() {
@@ -138,6 +140,7 @@ func describeUpgrade(m *partition.Map, u state.Upgrade) *mapjson.Upgrade {
 	return out
 }
 
+// getLocation responds with the partition that stores the key in the request's path.
 func (s *Server) getLocation(w http.ResponseWriter, r *http.Request) {
 	key, err := url.PathUnescape(strings.TrimPrefix(r.URL.EscapedPath(), "/v1/locate/"))
 	if err != nil || key == "" || len(key) > maxKeySize {
@@ -166,7 +169,7 @@ func (s *Server) placementStatus(m *partition.Map) string {
 // getOpenAPI returns the description of the HTTP interface.
 func getOpenAPI(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/yaml")
-	_, _ = w.Write(openapi.Document)
+	_, _ = w.Write(openapi.Document) // a failed write cannot be reported to the client
 }
 
 // overridesJSON is the response to GET /v1/overrides.

@@ -35,7 +35,7 @@ func (s *Server) addRBACRoutes(r httpaccess.Routes) {
 	commands.Add("POST /v1/certificates/unrevoke", httpaccess.CanAdmin, postPolicy(s, unrevokeCertificate))
 }
 
-// getPolicy responds with a part of the RBAC policy.
+// getPolicy returns a handler that responds with a part of the RBAC policy.
 func (s *Server) getPolicy(part func(*access.Policy) any) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		p := s.FSM.RBACPolicy()
@@ -121,7 +121,7 @@ func tokenCommand(operation, _ string, body adminjson.AddToken) (protocol.Messag
 	token := access.Token{ID: body.ID, Role: body.Role, Secret: body.SecretHash}
 	m := protocol.ChangeRBACPolicyRequest{Operation: operation, Change: access.CreateToken{Token: token}}
 	if body.TTL == "" {
-		return m, nil
+		return m, nil // the token never expires
 	}
 
 	ttl, err := httpguard.ParseDuration(body.TTL)

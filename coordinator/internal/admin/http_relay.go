@@ -32,7 +32,8 @@ func (s *Server) otherPaths(hasConsole bool) http.HandlerFunc {
 	relaying := relay.Handler(serveLocally)
 
 	return func(w http.ResponseWriter, r *http.Request) {
-		if application := s.FSM.Map().Application; application != "" && application != state.DataNodeApplication {
+		application := s.FSM.Map().Application // empty until the cluster is created
+		if application != "" && application != state.DataNodeApplication {
 			serveLocally(w, r) // relaying would reveal the caller's token to another application's servers
 			return
 		}

@@ -34,7 +34,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/recover-map", httpaccess.CanView, s.getRecoverMap)
 	r.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
 
-	profiles := httpprofile.Handler(s.Authorizer == nil)
+	profiles := httpprofile.Handler(!s.isAuthorizing())
 	r.WithParameters(httpprofile.Parameters...).Add("GET "+httpprofile.Route, httpaccess.CanAdmin, profiles)
 	r.Add("GET "+httpprofile.SettingsRoute, httpaccess.CanAdmin, httpprofile.SettingsHandler(s.CoordinatorConfig))
 
@@ -63,7 +63,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 
 	// The previews of these commands can be large, because they list partitions.
 	previews := commands.WithLargeResponses()
-	previews.Add("POST /v1/nodes/{id}/remove", httpaccess.CanAdmin, post(s, removeCommand))
+	previews.Add("POST /v1/nodes/{id}/remove", httpaccess.CanAdmin, post(s, removeNodeCommand))
 	previews.Add("POST /v1/recover-map", httpaccess.CanAdmin, post(s, recoverMapCommand))
 	previews.Add("POST /v1/recover", httpaccess.CanAdmin, post(s, recoverCommand))
 	previews.Add("POST /v1/unsafe-recover", httpaccess.CanAdmin, post(s, unsafeRecoverCommand))
@@ -71,10 +71,10 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	s.addRBACRoutes(r)
 	s.status.AddRoutes(r)
 
-	r.Add("GET /livez", httpaccess.Public, getStatus("live"))
+	r.Add("GET /livez", httpaccess.Public, alwaysHealthy("live"))
 	// A started coordinator has opened its data directory, and has waited up to a second for the
 	// others. The next process may then start.
-	r.Add("GET /startupz", httpaccess.Public, getStatus("started"))
+	r.Add("GET /startupz", httpaccess.Public, alwaysHealthy("started"))
 	r.Add("GET /readyz", httpaccess.Public, s.getReady) // only callers with the view capability see the reason
 	scrape := budget.Buffered(promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{}))
 	r.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, scrape)

@@ -30,8 +30,8 @@ import (
 
 // Router delivers admin commands to the leader.
 type Router interface {
-	// RouteCommand returns the leader's reply. It calls check before each attempt, and fails with that function's
-	// error provided that no earlier attempt was applied.
+	// RouteCommand returns the leader's reply. It calls check before each attempt. If check fails, and no earlier
+	// attempt was applied, RouteCommand returns the error of check.
 	RouteCommand(
 		ctx context.Context, timeout time.Duration, m protocol.Message, check func() error,
 	) (protocol.Reply, error)
@@ -89,6 +89,9 @@ func NewServer(c ServerConfig) *Server {
 	return s
 }
 
+// isAuthorizing reports whether this coordinator checks the permissions of its callers.
+func (s *Server) isAuthorizing() bool { return s.Authorizer != nil }
+
 const (
 	maxHTTPConns   = 1000
 	maxHeaderBytes = 16 << 10
@@ -98,7 +101,7 @@ const (
 	readTimeout       = 10 * time.Second
 	writeTimeout      = protocol.MaxRequestTimeout + 5*time.Second
 
-	// Responses that clients are still reading may use one responseMemoryShare-th of the process's memory limit, or
+	// Responses that clients are still reading may use the process's memory limit divided by responseMemoryShare, or
 	// defaultResponseMemory bytes if there is no limit.
 	responseMemoryShare   = 16
 	defaultResponseMemory = 64 << 20
@@ -125,7 +128,7 @@ func (s *Server) Listen() error {
 	limits := httpguard.FitConns(s.MemoryLimit/httpguard.ConnShare, maxHTTPConns)
 	transport.LimitSocketBuffers(l, limits.SocketBuffer)
 	limited := httpguard.NewListener(l, limits, s.Scope.Now, s.log)
-	limited.EvictsAnonymous = s.Authorizer != nil
+	limited.EvictsAnonymous = s.isAuthorizing()
 	limited.OnRejected = func() {
 		s.Metrics.ConnectionsRejected.Inc()
 		s.rejection.Store(&rejectedConnection{at: s.Scope.Now(), limit: limited.Limit()})
@@ -148,8 +151,8 @@ func (s *Server) Listen() error {
 
 // rejectedConnection records when a connection exceeded the limit.
 type rejectedConnection struct {
-	at    time.Duration
-	limit int
+	at    time.Duration // a reading of Scope.Now
+	limit int           // the maximum number of connections at that time
 }
 
 // ReachedConnectionLimit returns the limit if the server has rejected a connection in the last minute, or else 0.
@@ -165,7 +168,7 @@ func (s *Server) ReachedConnectionLimit() int {
 func (s *Server) Start() {
 	s.Scope.Go(func() { s.status.Monitor(s.Scope.Context(), s.Member.Leading) })
 	if s.server == nil {
-		return
+		return // no HTTP address is configured
 	}
 
 	options := httpguard.SecureOptions{
@@ -239,7 +242,7 @@ func (s *Server) Handler(hasConsole bool) http.Handler {
 func (s *Server) checkRequest(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer httpguard.LogPanic(s.log, r)
-		s.setCommonHeaders(w)
+		s.setCommonHeaders(w) // Handler may be served without checkClient
 
 		if rejection := httpguard.CheckOrigin(r); rejection != nil {
 			s.Authorizer.NoteDenial(r, rejection)
@@ -257,7 +260,7 @@ func (s *Server) checkRequest(next http.Handler) http.Handler {
 // writeJSON responds with a value as JSON.
 func writeJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(v)
+	_ = json.NewEncoder(w).Encode(v) // a failed write cannot be reported to the client
 }
 
 func badRequest(w http.ResponseWriter, err error) {

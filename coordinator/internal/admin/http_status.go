@@ -30,6 +30,7 @@ func (s *Server) newGatherer() *status.Gatherer {
 // Findings returns the findings that have persisted for a while, if this coordinator is the leader. It does not block.
 func (s *Server) Findings() []status.Finding { return s.status.LastingFindings() }
 
+// localStatus returns the part of the status that this coordinator knows without asking other servers.
 func (s *Server) localStatus() (status.Local, error) {
 	m := s.FSM.Map()
 	health := s.Detector.Health(m)
@@ -70,7 +71,7 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 		r.RBACPolicyPercent = policy.PercentUsed(access.TimeOf(s.Commands.Clock.Now()))
 	}
 	if s.FSM.IsFrozen() {
-		p := s.Commands.previewMapRecovery(nil)
+		p := s.Commands.previewMapRecovery(nil /* lost */)
 		r.FrozenMap = &status.FrozenMap{
 			FrozenPartitions: p.FrozenPartitions,
 			Waiting:          p.Waiting,
@@ -84,9 +85,9 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 // planCount caches the number of planned moves for status reports.
 type planCount struct {
 	sync.Mutex
-	count     *int
-	isRunning bool
-	next      time.Duration // no plan is made before this time
+	count     *int          // nil if there is no recent plan
+	isRunning bool          // refreshPlanCount is running
+	refreshAt time.Duration // no plan is made before Scope.Now reaches this time
 }
 
 const (
@@ -110,10 +111,10 @@ func (s *Server) countPlannedMoves() *int {
 	now := s.Scope.Now()
 	p.Lock()
 	defer p.Unlock()
-	if p.isRunning || now < p.next {
+	if p.isRunning || now < p.refreshAt {
 		return p.count
 	}
-	if now > p.next+maxPlanDelay {
+	if now > p.refreshAt+maxPlanDelay {
 		p.count = nil
 	}
 
@@ -131,5 +132,5 @@ func (s *Server) refreshPlanCount(m *partition.Map, began time.Duration) {
 	p.count = &count
 	p.isRunning = false
 	took := s.Scope.Now() - began
-	p.next = began + max(minPlanInterval, planIntervalFactor*took)
+	p.refreshAt = began + max(minPlanInterval, planIntervalFactor*took)
 }

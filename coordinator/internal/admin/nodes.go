@@ -42,7 +42,8 @@ func (c *Commands) planNodeCommand(
 	}
 }
 
-// planDiskRemoval returns the command that removes a node whose disk is given up.
+// planDiskRemoval returns the command that removes a node whose disk the operator has declared lost. It describes the
+// possible loss of data in the preview.
 func (c *Commands) planDiskRemoval(
 	m *partition.Map, n *partition.Node, req *protocol.AdminRequest, preview *adminjson.Result,
 ) (state.Command, error) {
@@ -50,7 +51,10 @@ func (c *Commands) planDiskRemoval(
 		return nil, fmt.Errorf("%w: the cluster is ephemeral: stop the process, and its node is removed within 4 s",
 			state.ErrInvalid)
 	}
-	if req.IncarnationNumber != 0 && req.IncarnationNumber != n.IncarnationNumber {
+
+	// A request that names the previewed incarnation must not remove a node that has restarted since.
+	namesIncarnation := req.IncarnationNumber != 0
+	if namesIncarnation && req.IncarnationNumber != n.IncarnationNumber {
 		return nil, fmt.Errorf("%w: the node was restarted: it has incarnation %d, and the preview had %d",
 			state.ErrStale, n.IncarnationNumber, req.IncarnationNumber)
 	}
@@ -79,9 +83,9 @@ func (c *Commands) planDiskRemoval(
 
 // lossWithoutNode describes the worst consequence of giving up a node's disk.
 func lossWithoutNode(m *partition.Map, id partition.NodeID, health nodeHealth) string {
-	onlyReplicas := 0
-	doubtful := 0
-	belowMin := 0
+	onlyReplicas := 0 // partitions of which only this node holds every acknowledged write
+	doubtful := 0     // partitions whose other replicas may lack some of those writes
+	belowMin := 0     // partitions that would be left with fewer replicas than min-in-sync
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		switch {
@@ -114,7 +118,7 @@ func lossWithoutNode(m *partition.Map, id partition.NodeID, health nodeHealth) s
 }
 
 // leavesDoubtfulReplicas reports whether a node holds one of several in-sync or eligible replicas, while all the others
-// are corrupt or unverified.
+// are corrupt or unverified. An unverified replica may have lost the end of its log in a crash.
 func leavesDoubtfulReplicas(c *partition.Configuration, id partition.NodeID, health nodeHealth) bool {
 	nodes := partition.NodeIDs(c.Complete())
 	isOtherIntact := func(n partition.NodeID) bool {

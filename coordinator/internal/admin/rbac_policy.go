@@ -44,10 +44,10 @@ func (c *Commands) changePolicy(ctx context.Context, m protocol.ChangeRBACPolicy
 		recorded, err = c.applyPolicyChange(ctx, &op, &m)
 	}
 	if errors.Is(err, access.ErrUnknownRole) {
-		return protocol.Reply{Code: protocol.UnknownRole, Text: fmt.Sprintf("%s: %v", op.name, err)}
+		return failureReply(&op, protocol.UnknownRole, err)
 	}
 	if err != nil || recorded.Rejected != "" {
-		return operationReply(&op, recorded, err, nil)
+		return operationReply(&op, recorded, err, nil /* body */)
 	}
 
 	// Stop waiting for the nodes early enough for the reply to reach the caller.
@@ -77,7 +77,7 @@ func (c *Commands) checkNodesReported(current *access.Policy) error {
 	all := 0
 	for i := range m.Nodes {
 		id := string(m.Nodes[i].ID)
-		if current.IsRevoked(access.NodeSubject(id), "") {
+		if current.IsRevoked(access.NodeSubject(id), "" /* serial */) {
 			continue
 		}
 		all++
@@ -94,8 +94,8 @@ func (c *Commands) checkNodesReported(current *access.Policy) error {
 }
 
 // enforcers returns the servers that must confirm a change even if they are not connected: the other coordinators and
-// the disconnected data nodes. Servers built on the library do not enforce the policy, but while one is down, only
-// the cluster's application distinguishes it from a data node.
+// the disconnected data nodes. Other applications' servers, which are built on the library, do not enforce the policy.
+// A disconnected server cannot report which kind it is, so the application that the map names decides.
 func (c *Commands) enforcers() (names []string) {
 	for _, id := range c.Member.Members().IDs() {
 		if id != c.ID {
@@ -118,8 +118,8 @@ func (c *Commands) enforcers() (names []string) {
 func (c *Commands) applyPolicyChange(
 	ctx context.Context, op *operation, m *protocol.ChangeRBACPolicyRequest,
 ) (state.OperationRecord, error) {
-	// Admit one change at a time. Several changes that were checked against the same policy could together fill the
-	// space that is reserved for revocations.
+	// Admit one change at a time, except for revocations of certificates. Several changes that were checked against
+	// the same policy could together fill the space that is reserved for those revocations.
 	if _, isRevocation := m.Change.(access.RevokeCertificate); !isRevocation {
 		select {
 		case c.policyChangeSlot <- struct{}{}:
@@ -179,12 +179,12 @@ func (c *Commands) checkPolicyMayChange(current *access.Policy, change access.Ch
 // timeForDroppingTokens returns the time that a change uses to decide which expired tokens to drop. Because dropping a
 // token is irreversible, all tokens are kept unless most servers agree on the time or the policy is nearly full.
 func (c *Commands) timeForDroppingTokens(policy *access.Policy, now access.Time) access.Time {
-	const beforeAllTokens access.Time = 1
+	const beforeAllTokens access.Time = 1 // at this time, no token has expired yet
 	const nearlyFullPercent = 90
 
 	servers := len(c.FSM.Map().Nodes) + len(c.Member.Members())
-	isConfirmed := 2*c.Clock.Agreeing(time.Minute) > servers
-	if isConfirmed || policy.PercentUsed(beforeAllTokens) >= nearlyFullPercent {
+	majorityAgrees := 2*c.Clock.Agreeing(time.Minute) > servers
+	if majorityAgrees || policy.PercentUsed(beforeAllTokens) >= nearlyFullPercent {
 		return now
 	}
 	return beforeAllTokens
@@ -214,7 +214,7 @@ func (c *Commands) checkRevocation(change access.Change) error {
 	return fmt.Errorf("%w: coordinator %s votes: %s", access.ErrInvalid, id, strings.Join(advice, "; "))
 }
 
-// withTimes fills in a change's timestamps from the cluster time.
+// withTimes fills in a change's timestamps from the cluster time. A token with a ttl of 0 never expires.
 func withTimes(change access.Change, now access.Time, ttl time.Duration) access.Change {
 	switch change := change.(type) {
 	case access.CreateToken:

@@ -15,7 +15,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// previewMapRecovery returns what holdfast recover map would do if the given nodes were declared lost.
+// previewMapRecovery returns what "holdfast recover map" would do if the given nodes were declared lost.
+//
+// Coordinators freeze their map when it may be older than the nodes' maps, as after the loss of their data directories.
+// The nodes then report the configurations that they have adopted, and the recovery builds a map from those reports.
 func (c *Commands) previewMapRecovery(lost []partition.NodeID) adminjson.MapRecovery {
 	m := c.FSM.Map()
 	frozen := c.FSM.FrozenMap()
@@ -40,7 +43,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) adminjson.MapReco
 	policy := c.FSM.RBACPolicy()
 	for i := range frozen.Reports {
 		n := &frozen.Reports[i].Node
-		if policy != nil && policy.IsRevoked(access.NodeSubject(string(n.ID)), "") {
+		if policy != nil && policy.IsRevoked(access.NodeSubject(string(n.ID)), "" /* serial */) {
 			continue // the report of a revoked node does not count
 		}
 		out.Reported = append(out.Reported, n.ID)
@@ -91,7 +94,7 @@ func addRecoveredPartitions(out *adminjson.MapRecovery, plan *state.RecoveryPlan
 	}
 }
 
-// recoverMap applies or previews holdfast recover map on the leader.
+// recoverMap applies or previews "holdfast recover map" on the leader.
 func (c *Commands) recoverMap(ctx context.Context, req protocol.RecoverMapRequest) protocol.Reply {
 	op := operation{
 		name:        "recover map",
@@ -100,7 +103,8 @@ func (c *Commands) recoverMap(ctx context.Context, req protocol.RecoverMapReques
 	}
 	recorded, found, lookUpErr := c.lookUpOperation(&op)
 
-	// A repeated command is also answered from the preview, which depends on the nodes' RBAC policies.
+	// The preview depends on the RBAC policies that the nodes offer to the leader. It is computed even for a retried
+	// command, because that reply is built from the preview too.
 	c.Nodes.WaitForOffers(ctx)
 	preview := c.previewMapRecovery(req.LostNodes)
 	response := func(recorded state.OperationRecord) any {
@@ -147,6 +151,7 @@ func (c *Commands) planMapRecovery(
 	req *protocol.RecoverMapRequest, preview *adminjson.MapRecovery,
 ) (state.Command, error) {
 	unknownNodes := c.unknownNodes(req.LostNodes)
+	isPreviewOutdated := req.ReportsRevision != 0 && req.ReportsRevision != preview.ReportsRevision
 	switch {
 	case !preview.Frozen:
 		return nil, state.ErrMapNotFrozen
@@ -154,7 +159,7 @@ func (c *Commands) planMapRecovery(
 		return nil, errors.New(preview.Problem)
 	case len(unknownNodes) > 0:
 		return nil, fmt.Errorf("%w: --lost names %s", state.ErrUnknownNode, joinIDs(unknownNodes))
-	case req.ReportsRevision != 0 && req.ReportsRevision != preview.ReportsRevision:
+	case isPreviewOutdated:
 		return nil, fmt.Errorf("%w: another node has reported; "+
 			"look at the new preview with --dry-run, then retry the command", state.ErrStale)
 	case len(preview.Missing) > 0:
@@ -199,13 +204,15 @@ func checkRBACPolicyChoice(choice *streams.RBACPolicyChoice) error {
 			"or name each with --lost if its disk is lost or its key is stolen", joinIDs(choice.Unknown))
 	case len(choice.Newer) == 0:
 		return nil
-	case choice.Policy == nil:
+	case choice.Policy == nil: // the coordinators would keep their own policy
 		return fmt.Errorf("the coordinators have older users and tokens than %s; "+
 			"name a node with --lost if its key is stolen; otherwise retry, and if the error stays, "+
 			"start new coordinators with empty directories and --cluster-id", joinIDs(choice.Newer))
 	}
 
-	isTrusted := func(id partition.NodeID) bool { return !choice.Policy.IsRevoked(access.NodeSubject(string(id)), "") }
+	isTrusted := func(id partition.NodeID) bool {
+		return !choice.Policy.IsRevoked(access.NodeSubject(string(id)), "" /* serial */)
+	}
 	if revoked := slices.DeleteFunc(slices.Clone(choice.Newer), isTrusted); len(revoked) > 0 {
 		return fmt.Errorf("the newer users and tokens of %s may be forged, "+
 			"because their certificates are revoked according to %s; "+

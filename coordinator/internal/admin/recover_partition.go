@@ -49,7 +49,7 @@ func (c *Commands) recoverPartition(ctx context.Context, req protocol.RecoverPar
 	previewOnly := req.AllowDataLoss && !req.Confirmed
 	switch {
 	case errors.Is(planErr, errStillComparing), errors.Is(planErr, errUnknownState):
-		// These obstacles pass by themselves, and a recorded rejection would make the retry fail too.
+		// These errors are transient. They are not recorded, because a recorded rejection would fail the retry too.
 		return failureReply(&op, protocol.Retry, planErr)
 	case previewOnly && planErr != nil:
 		return failureReply(&op, protocol.Invalid, planErr)
@@ -102,7 +102,8 @@ func (c *Commands) newPartitionRecovery(op *operation, recorded state.OperationR
 	return done
 }
 
-// planPartitionRecovery returns the state machine's command for a recovery, and its preview.
+// planPartitionRecovery returns the state machine's command for a recovery, and its preview. If the request names no
+// node, the plan chooses one, and if it names no epoch, the plan applies to the current one.
 func (c *Commands) planPartitionRecovery(
 	current *partition.Map, req *protocol.RecoverPartitionRequest,
 ) (state.Command, adminjson.PartitionRecovery, error) {
@@ -134,6 +135,8 @@ func (c *Commands) planPartitionRecovery(
 	if req.AllowDataLoss {
 		return c.planUnsafeRecovery(config, health, preview)
 	}
+
+	// An in-sync replica that only waits to compare its log after a crash is preferred to an eligible one.
 	for _, r := range config.Replicas {
 		isSelected := req.Node == "" || req.Node == r.Node
 		if isSelected && liveness.AwaitsComparison(config, r.Node, health) {
@@ -144,8 +147,8 @@ func (c *Commands) planPartitionRecovery(
 	return planSafeRecovery(config, health, preview)
 }
 
-// planAcceptance accepts the log of a crashed replica without comparing it to another one. The coordinators would
-// otherwise do so only after --replace-after, in case a replica with a longer log returns (rule T5).
+// planAcceptance accepts the log of a crashed replica without comparing it to another one. Without this command, the
+// coordinators first wait for the duration of --replace-after, in case a replica with a longer log returns (rule T5).
 func planAcceptance(
 	version partition.ClusterVersion, config *partition.Configuration, health nodeHealth,
 	preview adminjson.PartitionRecovery,
@@ -184,21 +187,22 @@ func planSafeRecovery(
 	if preview.Node == "" {
 		preview.Node = firstLive(intact, health)
 	}
+	hasNoChoice := preview.Node == "" // the operator named no node, and no intact eligible replica is live
 	eligible := config.IsEligible(preview.Node)
 
 	switch {
-	case len(config.Eligible) == 0 && preview.Node == "":
+	case len(config.Eligible) == 0 && hasNoChoice:
 		return nil, preview, fmt.Errorf("%w: no replica is eligible; "+
 			"--allow-data-loss promotes one of the others, and first shows what may be lost", state.ErrNotEligible)
 	case len(config.Eligible) > 0 && len(intact) == 0:
 		return nil, preview, fmt.Errorf("%w on %s; --allow-data-loss promotes it, and first shows what may be lost",
-			errCorruptReplica, joinNodes(config.Eligible))
+			errCorruptReplica, joinReplicaNodes(config.Eligible))
 	case eligible && health[preview.Node].IsCorrupt(config.ID):
 		return nil, preview, fmt.Errorf("%w on %s: choose one of %s",
-			errCorruptReplica, preview.Node, joinNodes(intact))
-	case preview.Node == "", eligible && health[preview.Node].State != liveness.Live:
+			errCorruptReplica, preview.Node, joinReplicaNodes(intact))
+	case hasNoChoice || (eligible && health[preview.Node].State != liveness.Live):
 		return nil, preview, fmt.Errorf("%w of those with eligible replicas (%s): "+
-			"start one of them, then retry the command", errNoLiveNode, joinNodes(intact))
+			"start one of them, then retry the command", errNoLiveNode, joinReplicaNodes(intact))
 	}
 	return state.RecoverPartition{Partition: preview.Partition, Node: preview.Node, Epoch: config.Epoch}, preview, nil
 }
@@ -231,6 +235,7 @@ func (c *Commands) planUnsafeRecovery(
 	return command, preview, nil
 }
 
+// firstLive returns the node of the first replica that is live, or "" if none is.
 func firstLive(replicas []partition.Replica, health nodeHealth) partition.NodeID {
 	for _, r := range replicas {
 		if health[r.Node].State == liveness.Live {
@@ -240,7 +245,7 @@ func firstLive(replicas []partition.Replica, health nodeHealth) partition.NodeID
 	return ""
 }
 
-// newLineage returns a random lineage other than the old one.
+// newLineage returns a random lineage, the ID of a partition's history, that is neither zero nor the old one.
 func newLineage(old uint32) uint32 {
 	for {
 		var b [4]byte
@@ -254,8 +259,12 @@ func newLineage(old uint32) uint32 {
 // newLineageMask returns a random number other than zero, for state.NewLineage.
 func newLineageMask() uint32 { return newLineage(0 /* old */) }
 
-func joinNodes(replicas []partition.Replica) string { return joinIDs(partition.NodeIDs(replicas)) }
+// joinReplicaNodes lists the nodes of some replicas for a message.
+func joinReplicaNodes(replicas []partition.Replica) string {
+	return joinIDs(partition.NodeIDs(replicas))
+}
 
+// joinIDs lists node IDs for a message, in natural order and separated by commas.
 func joinIDs(ids []partition.NodeID) string {
 	var out []string
 	for _, id := range ids {

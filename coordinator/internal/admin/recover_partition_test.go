@@ -45,7 +45,7 @@ func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
 // The best replica is not known while a node has not reported how much its replica has.
 func TestUnreportedCandidates(t *testing.T) {
 	t.Parallel()
-	full := candidate{node: "n1", live: true, hasReported: true, entries: 5}
+	full := candidate{node: "n1", live: true, hasReported: true, storedEntries: 5}
 	empty := candidate{node: "n2", live: true, hasReported: true}
 	for _, test := range []struct {
 		name       string
@@ -53,7 +53,7 @@ func TestUnreportedCandidates(t *testing.T) {
 		want       int
 	}{
 		{"all have reported", []candidate{full, empty}, 0},
-		{"one is not live", []candidate{empty, {node: "n3", hasReported: true, entries: 5}}, 1},
+		{"one is not live", []candidate{empty, {node: "n3", hasReported: true, storedEntries: 5}}, 1},
 		{"one has not reported", []candidate{empty, {node: "n3", live: true}}, 1},
 		{"none is live", []candidate{{node: "n1"}, {node: "n2"}}, 2},
 		{"the best is in sync", []candidate{{node: "n1", live: true, inSync: true}, {node: "n2"}}, 0},

@@ -11,15 +11,15 @@ import (
 
 // candidate is a replica that an unsafe recovery could promote.
 type candidate struct {
-	node         partition.NodeID
-	live         bool
-	inSync       bool
-	eligible     bool
-	corrupt      bool
-	unverified   bool
-	hasReported  bool   // the node has reported the replica's progress in this epoch
-	entries      uint64 // the log entries that the replica stores
-	knownEntries uint64 // the log entries that the replica knows to be committed
+	node             partition.NodeID
+	live             bool
+	inSync           bool
+	eligible         bool // the replica is no longer in sync, but nothing was acknowledged without it
+	corrupt          bool
+	unverified       bool   // the replica's node has crashed, so the log may have lost its tail
+	hasReported      bool   // the node has reported the replica's progress in this epoch
+	storedEntries    uint64 // the log entries that the replica stores
+	committedEntries uint64 // the log entries that the replica knows to be committed
 }
 
 // String returns the node's name.
@@ -40,8 +40,8 @@ func (c candidate) possibleLoss() string {
 		text = "no acknowledged write, because the replica is in sync"
 	case c.eligible:
 		text = "no acknowledged write, because the replica is eligible; recover is enough"
-	case c.knownEntries > c.entries:
-		text += fmt.Sprintf(" (it has %d of %d log entries that it knows of)", c.entries, c.knownEntries)
+	case c.committedEntries > c.storedEntries:
+		text += fmt.Sprintf(" (it has %d of %d log entries that it knows of)", c.storedEntries, c.committedEntries)
 	}
 
 	if !c.live {
@@ -64,7 +64,7 @@ func (c *Commands) recoveryCandidates(config *partition.Configuration, health no
 			corrupt:    h.IsCorrupt(config.ID),
 			unverified: h.IsUnverified(config.ID),
 		}
-		replica.entries, replica.knownEntries, replica.hasReported = c.learnerEntries(config, r.Node)
+		replica.storedEntries, replica.committedEntries, replica.hasReported = c.learnerEntries(config, r.Node)
 		candidates = append(candidates, replica)
 	}
 
@@ -83,7 +83,7 @@ func (c *Commands) recoveryCandidates(config *partition.Configuration, health no
 			trueFirst(a.inSync, b.inSync),
 			trueFirst(a.eligible, b.eligible),
 			trueFirst(!a.corrupt, !b.corrupt),
-			cmp.Compare(b.entries, a.entries),
+			cmp.Compare(b.storedEntries, a.storedEntries),
 		)
 	})
 	return candidates

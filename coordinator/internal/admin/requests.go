@@ -33,6 +33,8 @@ func (c *Commands) runAdminCommand(ctx context.Context, req protocol.AdminReques
 	if m.ClusterID == "" {
 		return raftgroup.ErrorReply(op.name, state.ErrNoCluster)
 	}
+
+	// The recovery of a frozen map may require the operator to approve a node first, so that command stays allowed.
 	if c.FSM.IsFrozen() && req.Action != protocol.ActionAcceptStart {
 		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
 	}
@@ -139,8 +141,8 @@ func (c *Commands) planAdminCommand(
 	}
 }
 
-// minThrottle is the lowest throttle that an admin command may set, in bytes per second. At 64 KiB/s
-// the largest value takes two minutes.
+// minThrottle is the lowest throttle that an admin command may set, in bytes per second. At that rate, copying a value
+// of the maximum size takes two minutes.
 const minThrottle = 64 << 10
 
 // validateRebalance returns an error if a change of the rebalancing settings is not allowed.
@@ -183,8 +185,8 @@ func (c *Commands) avoidCancelledTargets(m *partition.Map, command state.Command
 		return
 	}
 	for _, e := range end.Moves {
-		if v, moving := m.Move(e.Partition); moving && v.To != "" {
-			c.Rebalancer.Avoid(v.To)
+		if move, moving := m.Move(e.Partition); moving && move.To != "" {
+			c.Rebalancer.Avoid(move.To)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// keyHolder is a node or a coordinator, with what the leader knows about its machine.
+// keyHolder is a server that holds a private key, whether a node or a coordinator, and what is known of its machine.
 type keyHolder struct {
 	subject string // such as "node/n3"
 	host    string // the host of the peer address

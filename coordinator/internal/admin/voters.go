@@ -20,7 +20,8 @@ import (
 // be ready before a change. No wait takes more than half of the command's remaining time.
 const memberTimeout = 15 * time.Second
 
-// rejection is the leader's reason not to apply an admin command.
+// rejection is the leader's reason not to apply an admin command. Unlike other errors, changeVoters records it as the
+// operation's final result.
 type rejection struct{ error }
 
 func rejectf(format string, args ...any) error { return rejection{fmt.Errorf(format, args...)} }
@@ -43,6 +44,9 @@ func isReplacement(req *protocol.AdminRequest) bool {
 // A change takes several steps. The operation is recorded as unfinished before the first one, so that a retry continues
 // where the last attempt stopped, and never removes a data directory that joined in the meantime. If that record comes
 // back as finished, another attempt has completed the operation, and this one returns its result.
+//
+// The functions that implement the changes receive the record of earlier attempts as progress, which is the zero value
+// on the first attempt.
 func (c *Commands) changeVoters(
 	ctx context.Context, op *operation, req *protocol.AdminRequest,
 ) (state.OperationRecord, error) {
@@ -116,7 +120,7 @@ func (c *Commands) removeCoordinator(
 		return progress, err
 	case unmet != nil:
 		return progress, rejection{unmet}
-	case m.ID == c.ID:
+	case m.ID == c.ID: // a leader does not remove itself; the next leader handles the retry
 		c.Member.TransferLeadership(ctx)
 		return progress, fmt.Errorf("%w: %s leads, and another coordinator must take over first",
 			raftgroup.ErrNotApplied, m.ID)
@@ -138,8 +142,8 @@ func checkMajority(voters raftgroup.Group, replies raftgroup.Replies) error {
 	return nil
 }
 
-// addCoordinator adds a coordinator as a non-voter, and promotes it only once it is fit to lead. A newcomer that fails
-// in the meantime therefore does not weaken the quorum.
+// addCoordinator adds a coordinator as a non-voter, and promotes it only once it has caught up and is reachable. A
+// newcomer that fails in the meantime therefore does not weaken the quorum.
 func (c *Commands) addCoordinator(
 	ctx context.Context, op *operation, progress state.OperationRecord, addr string,
 ) (state.OperationRecord, error) {
@@ -194,7 +198,7 @@ func (c *Commands) replaceCoordinator(
 	}
 
 	switch {
-	case running.Store != m.Store:
+	case running.Store != m.Store: // the coordinator at addr has a new data directory
 		if err := c.removeLostDirectory(ctx, op, m, addr); err != nil {
 			return progress, err
 		}
@@ -204,7 +208,7 @@ func (c *Commands) replaceCoordinator(
 		return progress, rejectf("it is running there with its original data directory: "+
 			"run holdfast coordinators move %s %s", m.ID, addr)
 	case !m.Joining && !progress.Unfinished:
-		return c.applyOperation(ctx, op, state.AdminCommand{}) // nothing is left to do
+		return c.applyOperation(ctx, op, state.AdminCommand{}) // the directory already votes, so only record success
 	default:
 		return c.addCoordinator(ctx, op, progress, addr) // an earlier attempt stopped during the addition
 	}
@@ -266,7 +270,7 @@ func (c *Commands) promote(ctx context.Context, m raftgroup.GroupMember) error {
 		if !replies.IsReady(m.ID) {
 			return errors.New("it has not caught up; see its log")
 		}
-		if err := c.checkReached(m.ID, replies); err != nil {
+		if err := c.checkReachable(m.ID, replies); err != nil {
 			return err
 		}
 		return checkMajority(voters, replies)
@@ -281,18 +285,18 @@ func (c *Commands) promote(ctx context.Context, m raftgroup.GroupMember) error {
 	return c.voters.Put(ctx, m)
 }
 
-// checkReached returns an error unless the ready members and all live nodes reach a member.
-func (c *Commands) checkReached(member string, replies raftgroup.Replies) error {
-	own := replies[member]
+// checkReachable returns an error unless the ready members and all live nodes reach a member.
+func (c *Commands) checkReachable(member string, replies raftgroup.Replies) error {
+	memberReply := replies[member]
 	for id, other := range replies {
-		isMutual := slices.Contains(own.Connected, id) && slices.Contains(other.Connected, member)
+		isMutual := slices.Contains(memberReply.Connected, id) && slices.Contains(other.Connected, member)
 		if id != member && replies.IsReady(id) && !isMutual {
 			return fmt.Errorf("it and %s do not reach each other", id)
 		}
 	}
 
-	if want := replies[c.ID].LiveNodes; own.LiveNodes < want {
-		return fmt.Errorf("only %d of %d live nodes reach it", own.LiveNodes, want)
+	if want := replies[c.ID].LiveNodes; memberReply.LiveNodes < want {
+		return fmt.Errorf("only %d of %d live nodes reach it", memberReply.LiveNodes, want)
 	}
 	return nil
 }
@@ -306,7 +310,7 @@ func (c *Commands) moveCoordinator(
 	switch {
 	case !isMember:
 		return progress, rejectf("it is not a member of the group; want one of %v", members.IDs())
-	case progress.Unfinished && m.Addr == addr:
+	case progress.Unfinished && m.Addr == addr: // an earlier attempt already changed the address
 		return c.finishMove(ctx, op, m)
 	}
 
@@ -352,7 +356,7 @@ func (c *Commands) finishMove(
 				return fmt.Errorf("%s is not ready; see its log", id)
 			}
 		}
-		return c.checkReached(m.ID, replies)
+		return c.checkReachable(m.ID, replies)
 	})
 
 	if unmet != nil {
