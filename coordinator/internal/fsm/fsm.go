@@ -129,6 +129,7 @@ func (f *FSM) publish(source stateSource) {
 	f.publishMap()
 }
 
+// publishPolicy makes a changed RBAC policy visible to readers. The caller holds mu.
 func (f *FSM) publishPolicy(source stateSource) {
 	p := f.mu.machine.RBACPolicy()
 	earlier := f.policy.Load()
@@ -136,6 +137,7 @@ func (f *FSM) publishPolicy(source stateSource) {
 		return
 	}
 
+	// Assume that a permission was lost, unless a comparison with the policy's direct predecessor proves otherwise.
 	isComparable := earlier != nil && source == fromEntry
 	if p != nil && (!isComparable || !p.KeepsPermissions(earlier)) {
 		f.permissionsLostAt.Store(p.Version)
@@ -146,10 +148,11 @@ func (f *FSM) publishPolicy(source stateSource) {
 	f.policy.Store(p)
 	select {
 	case f.policyChanged <- struct{}{}:
-	default:
+	default: // a signal is already pending
 	}
 }
 
+// publishMap makes a changed map visible to readers, and wakes those that wait for it. The caller holds mu.
 func (f *FSM) publishMap() {
 	m := f.mu.machine.Map()
 	if m == f.current.Load() {
@@ -161,7 +164,7 @@ func (f *FSM) publishMap() {
 	f.mu.nextMap = make(chan struct{})
 	select {
 	case f.mapChanged <- struct{}{}:
-	default:
+	default: // a signal is already pending
 	}
 }
 
@@ -213,7 +216,7 @@ func (f *FSM) Operation(id string) (state.OperationRecord, bool) {
 	return f.mu.machine.Operation(id)
 }
 
-// Generation returns the newest state.Machine.Generation applied here.
+// Generation returns the newest generation applied here. It increases with each change or restore of the Raft group.
 func (f *FSM) Generation() uint64 { return f.generation.Load() }
 
 // Removal reports whether the removal of a coordinator's data directory has begun, and whether it is complete.
@@ -230,7 +233,8 @@ func (f *FSM) Overrides() []state.Override {
 	return append([]state.Override{}, f.mu.machine.Overrides()...)
 }
 
-// Unsettled returns the incarnations that wait for the operator. The list is never nil.
+// Unsettled returns the incarnations of nodes that could not register, because their data directory disagrees with the
+// map or an earlier incarnation may still run. The list is never nil.
 func (f *FSM) Unsettled() []state.UnsettledIncarnation {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -287,7 +291,8 @@ func (f *FSM) CheckLease(c *state.RegisterNode) error {
 	return f.mu.machine.CheckLease(c)
 }
 
-// IsFrozen reports whether the map is frozen until holdfast recover map.
+// IsFrozen reports whether the map may be older than the nodes' maps, and is therefore frozen until an operator runs
+// "holdfast recover map".
 func (f *FSM) IsFrozen() bool { return f.FrozenMap().IsFrozen() }
 
 // FrozenMap returns when the map was frozen, and what the nodes have reported since.
@@ -304,7 +309,8 @@ func (f *FSM) CompareStamp(s partition.Stamp) state.StampRelation {
 	return f.mu.machine.CompareStamp(s)
 }
 
-// HasLostRBACPolicy reports whether the coordinators cannot recognise their own RBAC policies.
+// HasLostRBACPolicy reports whether the coordinators lack the key that signed their RBAC policies, and thus cannot
+// tell a node's copy from a forgery.
 func (f *FSM) HasLostRBACPolicy() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -325,7 +331,7 @@ func (f *FSM) CheckAdoptRBACPolicy(p *access.Policy) error {
 	return f.mu.machine.CheckAdoptRBACPolicy(p)
 }
 
-// PlanRecovery returns what holdfast recover map would change now.
+// PlanRecovery returns what "holdfast recover map" would change now.
 func (f *FSM) PlanRecovery(lost []partition.NodeID) (state.RecoveryPlan, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -338,7 +344,7 @@ type snapshot []byte
 // Persist implements raft.FSMSnapshot.
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
 	if _, err := sink.Write(s); err != nil {
-		_ = sink.Cancel()
+		_ = sink.Cancel() // the write error is the one to report
 		return fmt.Errorf("write Raft snapshot: %w", err)
 	}
 	return sink.Close()
