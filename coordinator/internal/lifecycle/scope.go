@@ -30,7 +30,7 @@ type Scope struct {
 
 	running struct {
 		sync.Mutex
-		ended      bool           // Stop was called, so nothing new may start
+		stopping   bool           // Stop was called, so nothing new may start
 		err        error          // why the coordinator stopped by itself
 		closers    []func() error // see CloseOnStop
 		goroutines sync.WaitGroup
@@ -64,7 +64,7 @@ func (s *Scope) Now() time.Duration { return time.Since(s.startedAt) }
 func (s *Scope) Go(work func()) bool {
 	s.running.Lock()
 	defer s.running.Unlock()
-	if s.running.ended {
+	if s.running.stopping {
 		return false
 	}
 
@@ -98,7 +98,7 @@ func panicError(p any) error { return fmt.Errorf("panic: %v\n%s", p, debug.Stack
 func (s *Scope) CloseOnStop(closer func() error) error {
 	s.running.Lock()
 	defer s.running.Unlock()
-	if s.running.ended {
+	if s.running.stopping {
 		return errors.Join(errStopping, closer())
 	}
 	s.running.closers = append(s.running.closers, closer)
@@ -119,7 +119,7 @@ func (s *Scope) Stop(ctx context.Context, reason error) (first bool) {
 	s.stopOnce.Do(func() {
 		first = true
 		s.running.Lock()
-		s.running.ended = true
+		s.running.stopping = true
 		s.running.err = reason
 		s.running.Unlock()
 
@@ -140,7 +140,7 @@ func (s *Scope) Cancel() { s.cancel() }
 // CloseAndWait runs all closers at the same time, and then waits for all goroutines. If the disk hangs,
 // CloseAndWait returns only when the disk responds.
 func (s *Scope) CloseAndWait() error {
-	closers := s.running.closers // the list does not change after Stop
+	closers := s.running.closers // no lock is needed, because the list does not change after Stop
 	errs := make([]error, len(closers))
 	var closing sync.WaitGroup
 	for i, closer := range closers {
@@ -148,6 +148,7 @@ func (s *Scope) CloseAndWait() error {
 	}
 	closing.Wait()
 
+	// The wait cannot fail. It runs as a step so that PendingSteps names it if it hangs.
 	_ = s.Step("stop goroutines", func() error {
 		s.running.goroutines.Wait()
 		return nil
@@ -205,7 +206,7 @@ type pendingStep struct {
 // Step runs a step that uses the disk or waits for other processes. PendingSteps lists it while it runs.
 func (s *Scope) Step(name string, do func() error) error {
 	pending := &s.steps
-	step := &pendingStep{name, time.Now()}
+	step := &pendingStep{name: name, since: time.Now()}
 	pending.mu.Lock()
 	pending.steps = append(pending.steps, step)
 	pending.mu.Unlock()
