@@ -36,7 +36,8 @@ func (d *Detector) BecameLeader() {
 	d.mu.detector.BecameLeader(d.scope.Now())
 }
 
-// AllMapsCompared reports whether every node either holds a map from the coordinators' history or is silent.
+// AllMapsCompared reports whether every node either is silent or has reported a map that these coordinators issued.
+// A node with any other map would show that the coordinators have lost changes.
 func (d *Detector) AllMapsCompared(m *partition.Map) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -57,7 +58,8 @@ func (d *Detector) LiveNodes() []partition.NodeID {
 	return d.mu.detector.Live(d.scope.Now(), d.fsm.Map())
 }
 
-// ReadyToLead returns the live nodes that matter for a registration: see liveness.Detector.ReadyToLead.
+// ReadyToLead returns the live nodes that may take over the primaries of a registering node, and any live node at the
+// same address. See liveness.Detector.ReadyToLead.
 func (d *Detector) ReadyToLead(node *partition.Node) []partition.NodeID {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -66,7 +68,7 @@ func (d *Detector) ReadyToLead(node *partition.Node) []partition.NodeID {
 
 // SuspectedNodes returns the nodes of the map that are not live, in the map's order.
 func (d *Detector) SuspectedNodes(m *partition.Map) []partition.NodeID {
-	// LiveNodes uses the current map. m may be outdated, and would then reset what the detector knows.
+	// The detector is asked about the current map, because an outdated m would reset what the detector knows.
 	live := map[partition.NodeID]bool{}
 	for _, id := range d.LiveNodes() {
 		live[id] = true
@@ -120,7 +122,7 @@ func (d *Detector) tick(m *partition.Map) []state.Command {
 	return d.mu.detector.Tick(d.scope.Now(), m)
 }
 
-// watch is a tick without commands.
+// watch replaces tick while no command can be committed. It only keeps the nodes' health up to date.
 func (d *Detector) watch(m *partition.Map) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -128,7 +130,7 @@ func (d *Detector) watch(m *partition.Map) {
 }
 
 // evaluateChanges checks the changes that nodes propose against the heartbeats, so that an isolated primary cannot
-// remove healthy replicas (C4). It omits a change if it is too early to decide, and the node proposes it again.
+// remove healthy replicas (rule C4). It omits a change if it is too early to decide, and the node proposes it again.
 func (d *Detector) evaluateChanges(changes []partition.Change) []partition.Change {
 	m := d.fsm.Map()
 	evaluated := make([]partition.Change, 0, len(changes))

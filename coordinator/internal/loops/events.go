@@ -12,9 +12,10 @@ const (
 	// eventsInterval is the time between two surveys of the cluster. It limits events to four entries of
 	// Raft's log per second, whatever the nodes report.
 	eventsInterval = 250 * time.Millisecond
-	// batchTime is how long an event collects partitions.
+	// batchTime is how long an event stays open, so that it can cover more partitions with the same change.
 	batchTime = time.Second
-	// spreadInterval is the shortest time between two events of a condition that spreads to more partitions.
+	// spreadInterval is the shortest time between two events of a condition that spreads to more partitions. A
+	// condition is an ongoing state, such as a full disk.
 	spreadInterval = 10 * time.Second
 	// maxConditionChanges limits the conditions that begin or end in one entry.
 	maxConditionChanges = 256
@@ -26,10 +27,10 @@ const (
 	connectTime = 3 * time.Second
 )
 
-// eventsLoop lets the leader record the events that the state machine cannot see. It commits only when
-// something changes, and no other loop waits for it. The upkeep of the cluster version shares its ticks.
+// eventsLoop lets the leader record the events that the state machine cannot see. It commits only when something
+// changes, and no other loop waits for it. The same loop stores the cluster version, and raises it when that is due.
 func (l *Loops) eventsLoop() {
-	var r *recorder
+	var r *recorder // nil until this coordinator first leads
 	for l.Scope.WaitTick(eventsInterval) {
 		term := l.Member.Term()
 		now := l.Scope.Now()
@@ -63,7 +64,7 @@ func (l *Loops) recordEvents(r *recorder, now time.Duration) {
 	observed.addFindings(l.Findings(), recorded.Conditions)
 
 	command, isNeeded := r.command(now, recorded, observed)
-	if recorded.Term != r.term {
+	if recorded.Term != r.term { // this leader's election has not been recorded yet
 		gap := observed.leaderless()
 		isOutage := gap > max(minOutage, 4*l.LeaderTimeout)
 		command.Election = state.Election{Leader: l.ID, Term: r.term, Leaderless: gap, IsOutage: isOutage}
@@ -134,12 +135,12 @@ func (l *Loops) survey(hadTimeToConnect bool) *survey {
 	for _, c := range l.Member.Coordinators() {
 		switch {
 		case !hadTimeToConnect:
-			observed.unknown[c.ID] = true
+			observed.notReporting[c.ID] = true
 		case c.State == "unreachable":
-			observed.unknown[c.ID] = true
+			observed.notReporting[c.ID] = true
 			observed.add(state.CoordinatorDown, c.ID, "The leader does not reach it")
 		case c.State == "empty":
-			observed.unknown[c.ID] = true
+			observed.notReporting[c.ID] = true
 			observed.add(state.CoordinatorDown, c.ID, "It runs with an empty data directory, and has no vote")
 		}
 	}

@@ -41,7 +41,8 @@ func (l *Loops) logCorruptReplicas(node partition.NodeID, previous, current *pro
 }
 
 // livenessLoop ticks the detector. It never waits for Raft, because a late tick restarts all timeouts of the detector.
-// It plans only when it can commit, because planning the failover of a whole zone keeps heartbeats waiting.
+// It asks for commands only when it can commit them, because heartbeats wait for the detector's lock while the
+// failover of a whole zone is being planned.
 func (l *Loops) livenessLoop() {
 	var isCommitting atomic.Bool
 	for l.Scope.WaitTick(l.TickInterval) {
@@ -117,7 +118,8 @@ func (l *Loops) logUncommitted(command state.Command, err error) {
 	}
 }
 
-// initialPlacement returns the command that places all partitions, once enough nodes are live.
+// initialPlacement returns the command that assigns all partitions to nodes for the first time. It returns nil if they
+// are already placed, or cannot be placed yet.
 func (l *Loops) initialPlacement(m *partition.Map) state.Command {
 	if m.ClusterID == "" || m.Placed() || len(m.Nodes) < m.Settings.ExpectNodes {
 		return nil

@@ -16,7 +16,8 @@ import (
 // ownersInterval is the time between two searches for owners whose leases have expired.
 const ownersInterval = 100 * time.Millisecond
 
-// Leases wraps an ownership.Lessor with the coordinator's clock, and makes it safe for concurrent use.
+// Leases tracks the leases under which servers own partitions exclusively. It wraps an ownership.Lessor with the
+// coordinator's clock, and makes it safe for concurrent use.
 type Leases struct {
 	scope *lifecycle.Scope
 
@@ -29,6 +30,7 @@ func NewLeases(scope *lifecycle.Scope) *Leases { return &Leases{scope: scope} }
 
 // Init is called before Raft starts. isNew means that no earlier leader can have granted a lease.
 func (ls *Leases) Init(isNew bool) {
+	// Coordinators that were restored from a backup may not know all owners, so earlier leases must expire first.
 	grantsFrom := ownership.Expiry
 	if isNew {
 		grantsFrom = 0
@@ -55,7 +57,8 @@ func (ls *Leases) changes(r *ownership.Renewal) (state.ChangeOwners, uint64) {
 	return command, ls.lessor.Term()
 }
 
-// Registered reports whether a registered node may act in an ephemeral cluster.
+// Registered reports whether a node that has just registered may act in the cluster. In an ephemeral cluster, whose
+// servers keep nothing on disk, the call also begins the node's lease.
 func (ls *Leases) Registered(m *partition.Map, n *partition.Node) bool {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -79,7 +82,7 @@ func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protoc
 
 	l.Leases.mu.Lock()
 	defer l.Leases.mu.Unlock()
-	if l.Leases.lessor.Term() != term {
+	if l.Leases.lessor.Term() != term { // this coordinator was elected again, and the lessor has forgotten the renewal
 		return l.Member.NotLeaderReply()
 	}
 

@@ -29,7 +29,7 @@ type Config struct {
 	ExpiringCertificate func() time.Time
 	// ReachedConnectionLimit returns the limit of HTTP connections if one was rejected recently, or else 0.
 	ReachedConnectionLimit func() int
-	// Findings returns the lasting findings of the leader's status. It does not block.
+	// Findings returns the items of "holdfast status" that have persisted for a while. It does not block.
 	Findings func() []status.Finding
 
 	Scope    *lifecycle.Scope
@@ -73,7 +73,7 @@ func (l *Loops) Start() {
 // mayChangeMap reports whether this coordinator leads, and the map is known to be the newest one.
 func (l *Loops) mayChangeMap() bool { return l.Member.CanChangeMap() && !l.FSM.IsFrozen() }
 
-// randomLineage returns a random number for the lineage of a partition.
+// randomLineage returns a random lineage, which is the ID of a partition's history.
 func randomLineage() uint32 {
 	var b [4]byte
 	_, _ = rand.Read(b[:]) // rand.Read never fails

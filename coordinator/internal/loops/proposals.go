@@ -28,8 +28,8 @@ func (l *Loops) Propose(ctx context.Context, m protocol.ProposeChanges) protocol
 	return protocol.Reply{Code: protocol.OK, Version: l.FSM.Map().Version}
 }
 
-// commitChanges commits the proposed changes as one entry, after the detector has checked each accusation against
-// the heartbeats (C4).
+// commitChanges commits the proposed changes as one entry. The detector first checks each proposal to remove a replica
+// against the heartbeats, so that an isolated primary cannot remove healthy replicas (rule C4).
 func (l *Loops) commitChanges(changes []partition.Change) error {
 	evaluated := l.Detector.evaluateChanges(changes)
 	if len(evaluated) == 0 {
@@ -64,6 +64,7 @@ func (l *Loops) logChangeResults(changes []partition.Change, result state.Result
 	}
 }
 
+// epochOf returns the epoch of a configuration for a log line, or 0 if there is no configuration.
 func epochOf(c *partition.Configuration) partition.Epoch {
 	if c == nil {
 		return 0
@@ -74,12 +75,12 @@ func epochOf(c *partition.Configuration) partition.Epoch {
 // proposals collects the changes that nodes propose while an entry is being committed, and commits
 // them together as the next entry. When a node fails, many primaries propose at the same time.
 type proposals struct {
-	apply func([]partition.Change) error
-	wake  chan struct{}
+	apply func([]partition.Change) error // commits the changes of one batch
+	wake  chan struct{}                  // tells run that a batch is waiting
 
 	mu struct {
 		sync.Mutex
-		batch *batch
+		batch *batch // the next batch, or nil if no changes are waiting
 	}
 }
 
@@ -120,7 +121,7 @@ func (p *proposals) commit(ctx context.Context, changes []partition.Change) erro
 	b := p.enqueue(changes)
 	select {
 	case p.wake <- struct{}{}:
-	default:
+	default: // a signal is already pending
 	}
 
 	select {

@@ -49,7 +49,7 @@ func (t *cancelledTargets) take() []partition.NodeID {
 // Avoid keeps the next moves away from a node, because an operator has cancelled a move to it.
 func (l *Loops) Avoid(id partition.NodeID) { l.rebalancing.cancelledTargets.add(id) }
 
-// PlanState returns what the rebalancer planned with at its last tick.
+// PlanState returns the rebalancer's view at its last tick, such as its options and the nodes that are down.
 func (l *Loops) PlanState() *rebalance.PlanState { return l.rebalancing.planState.Load() }
 
 // rebalanceLoop ticks the rebalancer, and commits its commands on the leader. The other coordinators
@@ -131,10 +131,10 @@ func (l *Loops) logRebalanceCommand(m *partition.Map, command state.Command, res
 		return
 	}
 
-	for _, v := range result.Partitions {
-		if v.Err != nil {
+	for _, outcome := range result.Partitions {
+		if outcome.Err != nil {
 			l.log.Warn("rebalancing: change of a partition rejected; planning again",
-				"partition", v.Partition.String(), "err", v.Err)
+				"partition", outcome.Partition.String(), "err", outcome.Err)
 		}
 	}
 

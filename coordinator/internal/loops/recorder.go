@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 )
 
-// conditionKey identifies a condition.
+// conditionKey identifies a condition: an ongoing state, such as a full disk, whose beginning and end are events.
 type conditionKey struct {
 	kind    state.ConditionKind
 	subject string
@@ -20,8 +20,10 @@ type conditionKey struct {
 type recorder struct {
 	term      uint64
 	electedAt time.Duration
-	seen      map[conditionKey]sighting // the conditions of the replicated state
-	batchesAt time.Duration             // the last time at which there was no batch, or the batches were ended
+	seen      map[conditionKey]sighting // one for each condition in the replicated state that the leader reports
+
+	// batchesAt is the last time at which no batch was open. A batch is an event that is still collecting partitions.
+	batchesAt time.Duration
 }
 
 // sighting is when a leader last saw a condition, and when it last reported the condition.
@@ -39,7 +41,7 @@ func (r *recorder) command(
 	seen := make(map[conditionKey]sighting, len(recorded.Conditions))
 	for _, active := range recorded.Conditions {
 		if !active.Kind.IsReported() {
-			continue
+			continue // the leader neither begins nor ends conditions of this kind
 		}
 
 		key := conditionKey{active.Kind, active.Subject}
@@ -48,7 +50,7 @@ func (r *recorder) command(
 			last = sighting{seenAt: now, reportedAt: now}
 		}
 
-		// A recorded condition is reported again only if it has spread.
+		// A recorded condition is reported again only if it has spread to more partitions.
 		current, persists := toReport[key]
 		if persists && now-last.reportedAt >= spreadInterval && active.HasSpreadTo(current.Partitions) {
 			last.reportedAt = now
@@ -56,7 +58,7 @@ func (r *recorder) command(
 			delete(toReport, key)
 		}
 
-		// It ends after being absent for a while. If its subject is not reporting, it is assumed to persist.
+		// A condition ends after being absent for its quietTime. While its subject is silent, it is assumed to persist.
 		if persists || observed.isUnobservable(key) {
 			last.seenAt = now
 		} else if now-last.seenAt >= quietTime(active.Kind) && len(c.Ended) < maxConditionChanges {

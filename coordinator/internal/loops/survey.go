@@ -15,20 +15,26 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// survey collects the conditions that the leader sees at one moment.
+// survey collects the conditions that the leader sees at one moment. A condition is an ongoing state, such as a full
+// disk, and its subject is usually the node or coordinator that it affects.
 type survey struct {
 	m               *partition.Map
 	health          map[partition.NodeID]liveness.Health
 	conditions      map[conditionKey]*state.Condition
-	unknown         map[string]bool // subjects that are not reporting, whose conditions are assumed to persist
-	leaderlessTimes []time.Duration // the Leaderless of each live node
+	notReporting    map[string]bool // silent subjects, whose conditions are assumed to persist
+	leaderlessTimes []time.Duration // how long each live node knew of no leader
 }
 
 // maxSurveyedPartitions limits the partitions of a condition. A heartbeat may name millions.
 const maxSurveyedPartitions = 256
 
 func newSurvey(m *partition.Map, health map[partition.NodeID]liveness.Health) *survey {
-	return &survey{m: m, health: health, conditions: map[conditionKey]*state.Condition{}, unknown: map[string]bool{}}
+	return &survey{
+		m:            m,
+		health:       health,
+		conditions:   map[conditionKey]*state.Condition{},
+		notReporting: map[string]bool{},
+	}
 }
 
 // add adds a condition. If the subject already has a condition of that kind, only the partitions are added.
@@ -62,7 +68,7 @@ func (s *survey) addNode(n *partition.Node, report liveness.Report) {
 		s.add(c.Kind, id, c.Text)
 	}
 	if h.State != liveness.Live {
-		s.unknown[id] = true
+		s.notReporting[id] = true
 		return
 	}
 
@@ -83,7 +89,8 @@ func (s *survey) addNode(n *partition.Node, report liveness.Report) {
 	}
 }
 
-// addNotice adds the condition for a node's notice. The texts are composed here, so that a node cannot choose them.
+// addNotice adds the condition for a notice, which is a problem that only the reporting server can see. The texts are
+// composed here, so that a node cannot choose them.
 func (s *survey) addNotice(node string, n liveness.Notice) {
 	switch n.Kind {
 	case state.ReplicaCorrupt:
@@ -139,23 +146,24 @@ var findingKinds = map[status.Severity]state.ConditionKind{
 	status.Critical: state.FindingCritical,
 }
 
-// addFindings adds a condition for each finding. A finding that has become milder continues its recorded condition.
+// addFindings adds a condition for each finding, that is, each item that "holdfast status" lists. A finding whose
+// severity has dropped continues its recorded condition.
 func (s *survey) addFindings(findings []status.Finding, recorded []state.Condition) {
 	for _, f := range findings {
 		kind := findingKinds[f.Severity]
 		for _, c := range recorded {
 			if c.Kind.IsFinding() && c.Subject == f.Code {
-				kind = max(kind, c.Kind)
+				kind = max(kind, c.Kind) // the kinds of findings are ordered by severity
 			}
 		}
 		s.add(kind, f.Code, strings.TrimSuffix(f.Title, "."))
 	}
 }
 
-// forgetNodes makes the conditions of all nodes of the map unknown.
+// forgetNodes treats all nodes of the map as not reporting, so that their conditions neither begin nor end.
 func (s *survey) forgetNodes() {
 	for i := range s.m.Nodes {
-		s.unknown[string(s.m.Nodes[i].ID)] = true
+		s.notReporting[string(s.m.Nodes[i].ID)] = true
 	}
 	maps.DeleteFunc(s.conditions, func(key conditionKey, _ *state.Condition) bool { return s.isUnobservable(key) })
 }
@@ -163,7 +171,7 @@ func (s *survey) forgetNodes() {
 // isUnobservable reports whether the survey cannot tell if a condition holds, because its subject is not reporting.
 // Rejections are always observable, since the coordinators report them.
 func (s *survey) isUnobservable(key conditionKey) bool {
-	return s.unknown[key.subject] && key.kind != state.ProcessRejected
+	return s.notReporting[key.subject] && key.kind != state.ProcessRejected
 }
 
 // leaderless returns how long the nodes knew of no leader. It uses the median, because a single node may
