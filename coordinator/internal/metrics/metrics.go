@@ -60,7 +60,7 @@ func New() *Set {
 	return m
 }
 
-// Add adds a metric of another package.
+// Add adds a metric of another package. Call Add before Register.
 func (m *Set) Add(metric prometheus.Collector) { m.collectors = append(m.collectors, metric) }
 
 // Register registers all metrics with the set's own registry, and with registerer unless that is nil. It fails if
@@ -112,14 +112,15 @@ func (m *Set) Gauge(name, help string, value func() float64) {
 	m.Add(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help}, value))
 }
 
-// Faults adds a gauge with the labels subject and "fault". When the gauge is read, find reports each current fault
-// once, which becomes a series with the value 1. A healthy cluster thus exports no series, however large it is. Call
-// Faults before Register.
+// Faults adds a gauge with two labels: the one that subject names, and "fault". When the gauge is read, find reports
+// each current fault once, which becomes a series with the value 1. A healthy cluster thus exports no series, however
+// large it is. Call Faults before Register.
 func (m *Set) Faults(name, help, subject string, find func(report func(subject, fault string))) {
 	desc := prometheus.NewDesc(prefix+name, help, []string{subject, "fault"}, nil)
 	m.Add(faults{desc: desc, find: find})
 }
 
+// faults is the collector behind a gauge that Set.Faults has added.
 type faults struct {
 	desc *prometheus.Desc
 	find func(report func(subject, fault string))
