@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// admit records the cluster version of an entry or a snapshot before it is written. If this binary does not know that
-// cluster version, the coordinator stops.
+// admit records the cluster version of an entry or a snapshot in member.json before the data is written, so that a
+// binary that is too old for the data rejects the directory. If this binary is too old itself, the coordinator stops.
 func (d *directory) admit(encoded []byte) error {
 	err := d.raiseClusterVersionFor(encoded)
 	if err != nil {

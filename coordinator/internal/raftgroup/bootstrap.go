@@ -22,8 +22,8 @@ const permitFile = datadir.PermitFile
 //
 // Members on different machines protect each other, because one that still has its directory keeps the others from
 // bootstrapping. Members on the same machine lose their directories together, so a majority on one machine requires
-// the permit. Several members on loopback addresses are exempt, because no other machine can join them. A cluster ID
-// always requires the permit, since the cluster's own nodes then no longer prevent a bootstrap.
+// the permit. Several members on loopback addresses are exempt, because no other machine can join them. With
+// --cluster-id the permit is always required, since that cluster's own nodes then no longer prevent a bootstrap.
 func needsPermit(initial map[string]string, clusterID string) bool {
 	if len(initial) == 1 || clusterID != "" {
 		return true

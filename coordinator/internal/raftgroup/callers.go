@@ -15,12 +15,16 @@ import (
 // maxCallers limits the callers that are remembered.
 const maxCallers = 1024
 
+// followerName is the name that all followers share, because their handshakes contain none. In this file, a follower
+// is a process that only reads the map, not a Raft follower.
+const followerName = ""
+
 // callers are the nodes and followers that have connected to this coordinator since it started, with
 // the clusters that they belong to. Coordinators with empty directories use them to notice an
 // existing cluster.
 type callers struct {
 	mu     sync.Mutex
-	byNode map[string]caller // keyed by node ID; all followers share the key ""
+	byNode map[string]caller // keyed by node ID, or by followerName
 }
 
 type caller struct {
@@ -31,13 +35,13 @@ type caller struct {
 // record remembers a caller, and reports whether it is new or has changed. A node never leaves its
 // cluster, so a handshake without a cluster counts only if it comes from another data directory.
 func (c *callers) record(h protocol.Handshake) bool {
-	var name string // all followers share the empty name
+	name := followerName
 	switch h.Role {
 	case protocol.RoleNode:
 		name = h.Name
 	case protocol.RoleFollower:
 		if h.ClusterID == "" {
-			return false // a follower without a cluster may follow any
+			return false // a follower that names no cluster is no sign of an existing one
 		}
 	case protocol.RoleCoordinator:
 		return false
@@ -123,7 +127,7 @@ func (d *Discovery) allForeignCallers(replies map[string]protocol.DiscoveryRespo
 // errForeignCallers explains why coordinators with empty directories refuse to create a cluster.
 func (d *Discovery) errForeignCallers(list []protocol.ForeignNode) error {
 	first := "a follower of the map"
-	if list[0].Node != "" {
+	if list[0].Node != followerName {
 		first = "node " + list[0].Node
 	}
 	if more := len(list) - 1; more > 0 {
@@ -145,13 +149,13 @@ func recreateSteps(clusterID string) string {
 		"run holdfast coordinators bootstrap for one of them, then run holdfast recover map", cmp.Or(clusterID, "ID"))
 }
 
-// canCreateCluster reports whether this leader may create the cluster. It asks the other members
-// first.
-func (d *Discovery) canCreateCluster() bool { return d.canBootstrapCluster(d.askPeers()) }
+// canCreateCluster asks the other members, and reports whether their replies allow this leader to create the cluster.
+func (d *Discovery) canCreateCluster() bool { return d.repliesAllowCreation(d.askPeers()) }
 
-// canBootstrapCluster reports whether a new cluster may be created, given the replies of the other
-// members. That requires that no caller belongs to another cluster. It records such callers for BootstrapBlocked.
-func (d *Discovery) canBootstrapCluster(replies map[string]protocol.DiscoveryResponse) bool {
+// repliesAllowCreation reports whether a new cluster may be created, given the replies of the other members. No caller
+// may belong to another cluster, and all members must have the same --cluster-id. Callers from other clusters are
+// recorded for BootstrapBlocked.
+func (d *Discovery) repliesAllowCreation(replies map[string]protocol.DiscoveryResponse) bool {
 	foreign := d.allForeignCallers(replies)
 	d.setBootstrapBlockers(foreign)
 	if len(foreign) > 0 {
@@ -186,7 +190,7 @@ func (d *Discovery) setBootstrapBlockers(list []protocol.ForeignNode) {
 func (d *Discovery) BootstrapBlocked() error {
 	waiting := d.waiting.Load()
 	awaitsOperator := waiting != nil && waiting.awaitsOperator
-	if d.ClusterID() != "" || d.dir.record().isAdded() || awaitsOperator {
+	if d.ClusterID() != "" || d.dir.record().wasAddedLater() || awaitsOperator {
 		return nil // a cluster exists, or this coordinator is not the one to create it
 	}
 

@@ -33,7 +33,7 @@ type checkedLog struct {
 // voteRecord contains all values of raft.StableStore. They are stored under one key that always exists, so that a
 // damaged key cannot be mistaken for a vote that was never cast.
 type voteRecord struct {
-	Revision uint64            `json:"revision"`
+	Revision uint64            `json:"revision"` // counts the changes of Values
 	Values   map[string][]byte `json:"values"`
 }
 
@@ -167,7 +167,9 @@ func (s *checkedLog) DeleteRange(from, to uint64) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 
-	if last := s.progress.get().LastEntry.Index; from <= last && last <= to {
+	last := s.progress.get().LastEntry.Index
+	deletesLastEntry := from <= last && last <= to
+	if deletesLastEntry {
 		lastKeptIndex := max(from, 1) - 1
 		kept, err := s.position(lastKeptIndex)
 		if err != nil {
@@ -201,6 +203,7 @@ func (s *checkedLog) Set(key, value []byte) error {
 	return s.storeVote(next)
 }
 
+// storeVote writes the record to raft.db and only then to the progress file, which must never be ahead of raft.db.
 func (s *checkedLog) storeVote(v voteRecord) error {
 	raw, err := datadir.EncodeJSON(v)
 	if err != nil {

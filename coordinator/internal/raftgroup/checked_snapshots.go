@@ -15,8 +15,9 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 )
 
-// checkedSnapshots stores Raft's newest snapshot, and records it in the progress file. Because Raft's store protects
-// only the content with a checksum, checkedSnapshots prefixes the content with a checksum of the metadata.
+// checkedSnapshots stores Raft's newest snapshot, and records its index in the progress file, so that the loss of a
+// snapshot is detected. Because Raft's store protects only the content with a checksum, checkedSnapshots prefixes the
+// content with a checksum of the metadata.
 type checkedSnapshots struct {
 	store    raft.SnapshotStore
 	dir      string
@@ -26,6 +27,7 @@ type checkedSnapshots struct {
 	replacing sync.Mutex // replacing keeps List from mistaking a replaced snapshot for a lost one
 }
 
+// metaChecksum covers the metadata that is known when a snapshot is created, which excludes its ID and size.
 func metaChecksum(m *raft.SnapshotMeta) []byte {
 	h := xxhash.New()
 	fmt.Fprintln(h, int(m.Version), m.Index, m.Term, m.ConfigurationIndex)
@@ -56,7 +58,7 @@ func (s *checkedSnapshots) verifiedList() ([]*raft.SnapshotMeta, error) {
 		return nil, err
 	}
 
-	var index uint64
+	var index uint64 // stays 0 if there is no snapshot
 	if len(list) > 0 {
 		index = list[0].Index
 		verified, _, err := s.Open(list[0].ID) // the content is in memory, so there is nothing to close
@@ -146,7 +148,7 @@ type checkedSink struct {
 	commit func() error
 }
 
-// Close implements raft.SnapshotSink. Both the state machine and Raft call it.
+// Close implements raft.SnapshotSink. Both the state machine and Raft call it, but only the first call commits.
 func (s checkedSink) Close() error { return s.commit() }
 
 // syncDirs syncs a directory and all directories below it. It skips those that disappear meanwhile.

@@ -12,7 +12,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// coordinatorClusterVersions returns the highest cluster version that each voter knows.
+// coordinatorClusterVersions returns the highest cluster version that each member knows. The cluster version is the
+// version of all formats that the cluster's processes write.
 func (mb *Member) coordinatorClusterVersions(recorded []state.ProcessClusterVersion) []state.ProcessClusterVersion {
 	var clusterVersions []state.ProcessClusterVersion
 	for _, id := range slices.Sorted(maps.Keys(mb.voters.Stores())) {
@@ -22,7 +23,7 @@ func (mb *Member) coordinatorClusterVersions(recorded []state.ProcessClusterVers
 	return clusterVersions
 }
 
-// highestClusterVersionOf returns the highest cluster version that a voter knows. For a disconnected voter it falls
+// highestClusterVersionOf returns the highest cluster version that a member knows. For a disconnected member it falls
 // back to the recorded one, and then to the current cluster version.
 func (mb *Member) highestClusterVersionOf(id string, recorded []state.ProcessClusterVersion) partition.ClusterVersion {
 	if id == mb.config.ID {
@@ -52,7 +53,8 @@ func (mb *Member) RecordClusterVersions(ctx context.Context) error {
 	return err
 }
 
-// bootstrapClusterVersionWait is longer than the longest pause of a link between two attempts to connect.
+// bootstrapClusterVersionWait limits how long the first leader waits to learn the other members' cluster versions.
+// It exceeds the longest pause of a link between two attempts to connect.
 const bootstrapClusterVersionWait = 2 * time.Second
 
 // bootstrapClusterVersion returns the cluster version of a new cluster: the highest one that all coordinators know.

@@ -35,7 +35,8 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, errNotRunning)
 	}
 
-	// A frozen map is already known to be old, and the state machine protects it.
+	// A new leader must not change the map before it knows that no node has a newer one. A frozen map is exempt,
+	// because it is already known to be old, and the state machine rejects the commands that are unsafe for it.
 	if changesMap(command) && !mb.CanChangeMap() && !mb.fsm.IsFrozen() {
 		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, errMapUnconfirmed)
 	}
@@ -114,7 +115,7 @@ const (
 func (mb *Member) announceCommit() {
 	select {
 	case mb.leadership.committed <- struct{}{}:
-	default:
+	default: // a signal is already pending
 	}
 }
 
@@ -142,8 +143,8 @@ func (mb *Member) barrier(ctx context.Context, running *runningRaft) error {
 // ask makes a request to Raft, and waits for the result or until ctx is done. Raft cannot cancel a request, so a
 // goroutine remains until Raft replies.
 func (rr *runningRaft) ask(ctx context.Context, request func() raft.Future) error {
-	// Count the request before checking ctx. Because ctx is cancelled before close begins, close then either waits
-	// for this request or prevents it.
+	// Count the request before checking ctx. A stopping coordinator cancels ctx before it calls runningRaft.close,
+	// so either that method waits for this request, or the request is never made.
 	rr.pending.Add(1)
 	if err := ctx.Err(); err != nil {
 		rr.pending.Add(-1)
@@ -167,9 +168,9 @@ func (rr *runningRaft) ask(ctx context.Context, request func() raft.Future) erro
 
 // classifyRaftError wraps Raft's error in ErrNotApplied or ErrOutcomeUnknown.
 //
-// Raft returns the first three errors only for commands that are not in its log. ErrLeadershipLost is
-// for commands in the log, which the next leader may commit. ErrRaftShutdown and errors of the disk
-// can mean either.
+// Raft returns ErrNotLeader, ErrEnqueueTimeout and ErrLeadershipTransferInProgress only for commands that are not in
+// its log. After ErrLeadershipLost the command is in the log, and the next leader may commit it. After ErrRaftShutdown
+// or a disk error, the command may or may not be in the log.
 func classifyRaftError(err error) error {
 	switch {
 	case err == nil:

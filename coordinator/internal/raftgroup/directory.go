@@ -71,7 +71,7 @@ func (d *directory) open() (err error) {
 // revision of member.json. It fails if member.json is below the bound.
 func (d *directory) initProgress(m *memberRecord) error {
 	loadErr := d.progress.load(d.config.DataDir)
-	hasRaftRun := !errors.Is(loadErr, fs.ErrNotExist)
+	hasRaftRun := !errors.Is(loadErr, fs.ErrNotExist) // the file is created when Raft first starts
 	if m.isOlderThan(d.progress.get(), hasRaftRun) {
 		return errDamaged(filepath.Join(d.config.DataDir, memberFile), errors.New("it is older than the other files"))
 	}
@@ -120,7 +120,7 @@ type memberRecord struct {
 	// Generation is the newest generation that this coordinator has applied. It is stored here because, after a
 	// restart, Raft reapplies the log only once there is a leader.
 	Generation uint64 `json:"generation,omitempty"`
-	// InitialCluster is the value of that flag at the last start. See withChangedFlags.
+	// InitialCluster is the value of --initial-cluster at the last start. See withChangedFlags.
 	InitialCluster map[string]string `json:"initial_cluster,omitempty"`
 	// RaftStarted is written before Raft runs for the first time. From then on Raft's files must exist.
 	RaftStarted bool `json:"started,omitempty"`
@@ -142,10 +142,13 @@ func (m memberRecord) identity() protocol.CoordinatorIdentity {
 // hasGroup reports whether this directory has bootstrapped or joined a group.
 func (m memberRecord) hasGroup() bool { return len(m.InitialMembers) != 0 }
 
-// isAdded reports whether this directory has joined a group that others had bootstrapped.
-func (m memberRecord) isAdded() bool {
+// wasAddedLater reports whether this directory has joined a group that others had bootstrapped.
+func (m memberRecord) wasAddedLater() bool {
 	return m.hasGroup() && !m.InitialMembers.has(m.identity())
 }
+
+// isMarkedRestored reports whether release 0.2.0 has left the restore of this directory unfinished.
+func (m memberRecord) isMarkedRestored() bool { return m.RestoredThrough.Index != 0 }
 
 // groupToken returns the token that Raft's connections begin with. It identifies the group.
 func (m *memberRecord) groupToken() uint64 {
@@ -166,7 +169,7 @@ func readOrCreateRecord(dir, id string) (*memberRecord, error) {
 		return nil, fmt.Errorf("open the coordinator's directory: %w", err)
 	case m.ID != id:
 		return nil, fmt.Errorf("open %s: the directory belongs to coordinator %q, not to %q", dir, m.ID, id)
-	case m.RestoredThrough.Index != 0: // its map is old, and this release would not freeze it
+	case m.isMarkedRestored(): // the directory's map is old, and this release would not freeze it
 		return nil, fmt.Errorf("open %s: release 0.2.0 has marked the directory as restored, "+
 			"but later releases cannot restore coordinators from a backup. "+
 			"Finish the restore with 0.2.0, or %s", dir, recreateSteps(m.ClusterID))
@@ -227,11 +230,11 @@ func readRecord(dir string) (*memberRecord, error) {
 	return m, nil
 }
 
-// checkRecordVersion returns an error only if member.json legibly names a cluster version that is not supported.
+// checkRecordVersion returns an error only if member.json can be parsed and names an unsupported cluster version.
 func checkRecordVersion(raw []byte) error {
 	var mark partition.ClusterVersionMark
-	if isLegible := json.Unmarshal(raw, &mark) == nil; !isLegible {
-		return nil
+	if json.Unmarshal(raw, &mark) != nil {
+		return nil // readRecord reports a malformed file as damaged
 	}
 	if err := mark.Check(); errors.As(err, new(*partition.ClusterVersionError)) {
 		return err

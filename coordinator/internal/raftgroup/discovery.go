@@ -48,14 +48,15 @@ type Discovery struct {
 	updatePeers func()                // see Member.updatePeers
 	incarnation partition.Incarnation // distinguishes this process from one that runs on a copy of its directory
 
-	// These store the last generation newer than our own that another coordinator, or a node, named in a handshake.
+	// A generation counts the changes of the group. These fields store the last one that another coordinator, or a
+	// node, named in a handshake, if it was newer than ours. Otherwise they are 0. See Member.checkGeneration.
 	coordinatorGeneration, nodeGeneration atomic.Uint64
 
 	requests   *discoveryRequests
 	callers    callers
 	rejections rejections
 	blockers   atomic.Pointer[[]protocol.ForeignNode] // why no cluster was created at the last attempt
-	waiting    atomic.Pointer[groupDecision]          // nil once the group is bootstrapped
+	waiting    atomic.Pointer[groupDecision]          // why discover waits; nil before its first round and in a group
 }
 
 // waitReason explains what a coordinator without a group is waiting for.
@@ -63,7 +64,7 @@ func (d *Discovery) waitReason(id string) error {
 	switch waiting := d.waiting.Load(); {
 	case waiting == nil:
 		return errGroupIncomplete
-	case waiting.isEmptied:
+	case waiting.isEmptied: // this case comes first, because awaitsOperator is set too
 		return errEmptied(id, d.config.AdvertisePeerAddr)
 	case waiting.awaitsOperator:
 		return fmt.Errorf("coordinator %s is not a member of the group: to add it, run %s",
@@ -97,8 +98,8 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		if err != nil {
 			return err
 		}
-		if decision.initialMembers != nil {
-			defer d.waiting.Store(nil)
+		if decision.hasGroup() {
+			defer d.waiting.Store(nil) // the wait lasts until member.json is written
 			return d.dir.update(func(m *memberRecord) {
 				m.InitialMembers = decision.initialMembers
 				m.Members = decision.members
@@ -153,7 +154,7 @@ func (d *Discovery) askAndDecide(self protocol.CoordinatorIdentity) (groupDecisi
 	if last := d.waiting.Load(); last != nil && last.awaitsOperator {
 		decision = *last
 	}
-	if decision.initialMembers != nil {
+	if decision.hasGroup() {
 		decision = d.checkNewGroup(decision, replies)
 	}
 	return decision, nil
@@ -165,15 +166,15 @@ func (d *Discovery) checkNewGroup(
 	bootstrap groupDecision, replies map[string]protocol.DiscoveryResponse,
 ) groupDecision {
 	switch {
-	case !d.canBootstrapCluster(replies):
-		return groupDecision{}
+	case !d.repliesAllowCreation(replies):
+		return groupDecision{} // wait, and decide again in the next round
 	case d.dir.lacksPermit():
 		return groupDecision{awaitsPermit: true}
 	}
 	return bootstrap
 }
 
-// candidates returns the peer addresses that a coordinator without a group should ask. Besides initial-cluster,
+// candidates returns the peer addresses that a coordinator without a group should ask. Besides --initial-cluster,
 // which may be outdated, they include every coordinator of an existing cluster that has called.
 func (d *Discovery) candidates() map[string]string {
 	addrs := maps.Clone(d.config.InitialCluster)
@@ -260,10 +261,12 @@ func (mb *Member) describe() protocol.DiscoveryResponse {
 		ClusterID:         own.ClusterID,
 		ExistingClusterID: mb.config.ClusterID,
 		ForeignNodes:      mb.discovery.ForeignCallers(),
+		Applied:           notReadyIndex,
 	}
 
-	// A coordinator with wrong settings is about to stop, so it must not appear ready.
-	if mb.Ready() == nil && own.ClusterID != "" && mb.dir.checkSettings(own) == nil {
+	// Only a ready coordinator reports its applied index. One with wrong settings is about to stop, so it is not ready.
+	isReady := mb.Ready() == nil && own.ClusterID != "" && mb.dir.checkSettings(own) == nil
+	if isReady {
 		response.Applied = mb.appliedIndex()
 	}
 	response.LiveNodes = len(mb.detector.LiveNodes())
@@ -286,8 +289,8 @@ func (mb *Member) HandleDiscovery(request protocol.DiscoveryRequest, reply func(
 	}
 	response := mb.describe()
 
-	// That the requester is missing from our configuration proves nothing, because this coordinator may have an old
-	// directory or belong to a second group. There must also be a command that removed it.
+	// A requester is told that it was removed only if a command has removed it. Its absence from our configuration
+	// proves nothing by itself, because this coordinator may have an old directory or belong to a second group.
 	begun, finished := mb.fsm.Removal(request.Self.Store)
 	isMissing := request.HasGroup && begun && !mb.Members().has(request.Self)
 	response.Removed = isMissing && finished

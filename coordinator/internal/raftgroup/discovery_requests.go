@@ -39,11 +39,11 @@ func (r *discoveryRequests) record(m protocol.DiscoveryRequest) {
 	}
 	select {
 	case r.wake <- struct{}{}:
-	default:
+	default: // a signal is already pending
 	}
 }
 
-// addCaller remembers a coordinator of a cluster.
+// addCaller remembers the address of a coordinator that belongs to an existing cluster, so that discovery asks it too.
 func (r *discoveryRequests) addCaller(id, addr string) {
 	if addr == "" {
 		return

@@ -15,9 +15,9 @@ var errDiskStalled = errors.New("the disk of the Raft log is stalled")
 // probeInterval is how long a leader's disk may be idle before the leader writes a dummy value to test it.
 const probeInterval = 500 * time.Millisecond
 
-// stallResetAfter is how long after giving up leadership the stall limit returns to its configured
-// value. Until then the limit doubles with each stall. Otherwise no coordinator could lead if all disks are
-// slow.
+// stallResetAfter is how long after giving up leadership the stall limit returns to Config.DiskStallTimeout. The stall
+// limit is how long a write may take before a leader gives up. It doubles with each stall, because with a fixed limit
+// no coordinator could lead if all disks were slow.
 const stallResetAfter = time.Minute
 
 // maxStallFactor caps the stall limit, as a multiple of its configured value.
@@ -53,9 +53,9 @@ func (t *writeTimer) begin() (end func()) {
 	}
 }
 
-// writeState returns how long the oldest unfinished write has been waiting or, if there is none, how
+// durations returns how long the oldest unfinished write has been waiting or, if there is none, how
 // long the disk has been idle.
-func (t *writeTimer) writeState(now time.Time) (waiting, idle time.Duration) {
+func (t *writeTimer) durations(now time.Time) (waiting, idle time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -76,11 +76,11 @@ func (mb *Member) diskLoop() {
 	for mb.scope.WaitTick(mb.config.TickInterval) {
 		running := mb.running.Load()
 		if running == nil {
-			continue
+			continue // Raft has not started yet
 		}
 		mb.updateFollowerLag(running)
 
-		waiting, idle := running.stores.writes.writeState(time.Now())
+		waiting, idle := running.stores.writes.durations(time.Now())
 		if idle > probeInterval && running.raft.State() == raft.Leader {
 			mb.scope.Go(running.stores.probe)
 		}
@@ -91,11 +91,11 @@ func (mb *Member) diskLoop() {
 
 		switch {
 		case waiting > stallLimit:
-			if hasYielded := mb.yieldLeadership(running, waiting); hasYielded {
+			if mb.yieldLeadership(running, waiting) {
 				stallLimit = min(2*stallLimit, maxStallFactor*mb.config.DiskStallTimeout)
 				yieldedAt = time.Now()
 			}
-		case waiting == 0:
+		case waiting == 0: // no write is pending
 			mb.noteDiskIdle(running)
 		}
 	}
@@ -135,6 +135,7 @@ func (mb *Member) resumeAfterStall(running *runningRaft) {
 		return
 	}
 
+	// Clear ready first, so that Leading stays false until becomeLeader has confirmed the leadership.
 	mb.leadership.ready.Store(false)
 	mb.leadership.diskStalled.Store(false)
 	mb.log.Info("the disk of Raft's log responds again")
@@ -162,6 +163,6 @@ func (mb *Member) DiskWait() time.Duration {
 	if running == nil {
 		return 0
 	}
-	waiting, _ := running.stores.writes.writeState(time.Now())
+	waiting, _ := running.stores.writes.durations(time.Now())
 	return waiting
 }

@@ -23,9 +23,9 @@ func OperatorOf(ctx context.Context) string {
 	return name
 }
 
-// Forward sends a request to the leader, and returns the reply. The version is that of the RBAC policy against which
+// Forward sends a request to the leader, and returns the reply. policyVersion identifies the RBAC policy against which
 // the caller was authorized.
-func (mb *Member) Forward(ctx context.Context, request []byte, version uint64) protocol.Reply {
+func (mb *Member) Forward(ctx context.Context, request []byte, policyVersion uint64) protocol.Reply {
 	leader := mb.Leader()
 	p, ok := mb.peers.all()[leader]
 	if !ok {
@@ -36,7 +36,7 @@ func (mb *Member) Forward(ctx context.Context, request []byte, version uint64) p
 	forwarded := protocol.Encode(protocol.ForwardedRequest{
 		Timeout:           left,
 		Request:           request,
-		RBACPolicyVersion: version,
+		RBACPolicyVersion: policyVersion,
 		Operator:          OperatorOf(ctx),
 	})
 	replied := make(chan protocol.Reply, 1)

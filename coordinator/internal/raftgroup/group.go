@@ -14,10 +14,10 @@ import (
 // GroupMember is a coordinator in Raft's configuration.
 type GroupMember struct {
 	ID    string            `json:"id"`
-	Store partition.StoreID `json:"store_id"`
+	Store partition.StoreID `json:"store_id"` // identifies the member's data directory
 	Addr  string            `json:"peer_addr"`
 	// FlagAddr overrides Addr if the operator has changed the member's address in this coordinator's
-	// initial-cluster. It is cleared when Addr changes.
+	// --initial-cluster flag. It is cleared when Addr changes.
 	FlagAddr string `json:"flag_addr,omitempty"`
 	Joining  bool   `json:"joining,omitempty"` // the member receives the log, but cannot vote yet
 }

@@ -52,12 +52,15 @@ type groupDecision struct {
 	awaitsPermit   bool     // the coordinator would bootstrap the group, but lacks permitFile
 }
 
-// decideGroup decides what a coordinator without Raft state does, given the replies of the others. asked contains the
-// coordinators in initial, and those that have called.
+// hasGroup reports whether the coordinator can bootstrap or join a group, instead of waiting.
+func (d groupDecision) hasGroup() bool { return d.initialMembers != nil }
+
+// decideGroup decides what a coordinator without Raft state does, given the replies of the others. Both maps contain
+// peer addresses by ID: initial is the value of --initial-cluster, and asked adds the coordinators that have called.
 //
-// Because a member writes the IDs of all initial data directories to disk before it starts Raft, a single member of a
-// group is enough to tell a late starter from a wiped member. The group names the current data directory of a late
-// starter, but an earlier directory of a wiped member.
+// An empty directory may belong to a member that starts late, or to one whose directory was emptied. The reply of a
+// single member is enough to tell them apart, because each member stores the IDs of all initial data directories before
+// it starts Raft. The group names the current directory in the first case, but an earlier one in the second.
 //
 // A new group is bootstrapped only if all coordinators reply and none belongs to a group, since a silent one could
 // have voted and committed in an existing group. A coordinator that is not in initial never bootstraps a group.
@@ -67,7 +70,7 @@ func decideGroup(
 	replies map[string]protocol.DiscoveryResponse,
 ) (groupDecision, error) {
 	if anyInGroup(replies) {
-		return existingGroup(self, initial, replies)
+		return decideForExistingGroup(self, initial, replies)
 	}
 	if _, isNamed := initial[self.ID]; !isNamed {
 		return groupDecision{awaitsOperator: true}, nil
@@ -101,21 +104,22 @@ func decideGroup(
 	return groupDecision{initialMembers: group, members: group}, nil
 }
 
-// existingGroup makes the decision when another coordinator already belongs to a group. The members may have applied
-// different changes, and an ID is freed before it is added again. The directory therefore counts as emptied only if
-// all members agree that the ID is taken.
-func existingGroup(
+// decideForExistingGroup makes the decision when another coordinator already belongs to a group. The members may have
+// applied different changes, and an ID is freed before it is added again. The directory therefore counts as emptied
+// only if all members agree that the ID is taken.
+func decideForExistingGroup(
 	self protocol.CoordinatorIdentity, initial map[string]string, replies map[string]protocol.DiscoveryResponse,
 ) (groupDecision, error) {
 	sameDirectory := func(a, b GroupMember) bool { return a.ID == b.ID && a.Store == b.Store }
 
-	var initialMembers, members Group
+	var initialMembers Group
+	var members Group // stays nil unless some reply lists this data directory as a member
 	idIsFree := false
 	for _, id := range slices.Sorted(maps.Keys(replies)) {
 		theirInitial := decodeGroup(replies[id].InitialMembers)
 		theirCurrent := decodeGroup(replies[id].Members)
 		if len(theirInitial) == 0 {
-			continue
+			continue // this peer belongs to no group
 		}
 		if initialMembers != nil && !slices.EqualFunc(initialMembers, theirInitial, sameDirectory) {
 			return groupDecision{}, errors.New("the others belong to different groups: check initial-cluster of each")

@@ -46,7 +46,7 @@ func (d *Discovery) verifyCaller(raw []byte, peer *certs.Peer) (any, error) {
 		return nil, err
 	}
 
-	h, _ := identity.(protocol.Handshake)
+	h, _ := identity.(protocol.Handshake) // verifyHandshake returns no other type
 	isFromExistingGroup := h.Role == protocol.RoleCoordinator && h.ClusterID != ""
 	if isFromExistingGroup && !d.dir.record().hasGroup() {
 		if p := d.peers.all()[h.Name]; p == nil || !p.link.Connected() {
@@ -63,7 +63,7 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 		return nil, fmt.Errorf("coordinator %s: %w", d.config.ID, withVersionCode(err))
 	}
 
-	if err := checkOwner(h, peer); err != nil {
+	if err := checkClaimedIdentity(h, peer); err != nil {
 		d.NoteRejection(peer.Identity.Name, err.Error())
 		return nil, fmt.Errorf("coordinator %s: %w", d.config.ID, err)
 	}
@@ -88,12 +88,12 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 
 // rejectForeign records the rejection of a process that belongs to another cluster, and returns the error for it.
 func (d *Discovery) rejectForeign(h protocol.Handshake) error {
-	if h.Role != protocol.RoleFollower { // a follower has no name, and no part in the cluster
+	if h.Role != protocol.RoleFollower { // a follower only reads the map, and has no name to record
 		d.NoteRejection(h.Name, fmt.Sprintf("it belongs to cluster %s. "+
 			"It has the wrong addresses of coordinators, or the wrong data directory", h.ClusterID))
 	}
 
-	// The error omits this cluster's ID, because the caller could use it to get in.
+	// The error omits this cluster's ID, because the caller could pass the check by repeating that ID.
 	err := fmt.Errorf("coordinator %s belongs to another cluster than %s, which belongs to cluster %s",
 		d.config.ID, h.Name, h.ClusterID)
 	return transport.WithRejectCode(transport.RejectOtherCluster, err)
@@ -111,7 +111,7 @@ func (d *Discovery) noteGeneration(h protocol.Handshake) {
 		d.coordinatorGeneration.Store(h.Generation)
 	case protocol.RoleNode:
 		d.nodeGeneration.Store(h.Generation)
-	case protocol.RoleFollower: // a follower must not be able to change anything
+	case protocol.RoleFollower: // a process that only reads the map must not be able to stop a leader
 	}
 }
 
@@ -134,9 +134,9 @@ var certificateRoles = map[protocol.Role]certs.Role{
 	protocol.RoleCoordinator: certs.Coordinator,
 }
 
-// checkOwner returns an error if a handshake claims a different role or name than the certificate of its
-// connection. A follower's handshake contains no name.
-func checkOwner(h protocol.Handshake, peer *certs.Peer) error {
+// checkClaimedIdentity returns an error if a handshake claims a different role or name than the certificate
+// of its connection. A follower's handshake contains no name.
+func checkClaimedIdentity(h protocol.Handshake, peer *certs.Peer) error {
 	return peer.Check(certificateRoles[h.Role], h.Name)
 }
 

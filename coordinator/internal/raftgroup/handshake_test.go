@@ -27,11 +27,11 @@ func TestHandshakeMustFitCertificate(t *testing.T) {
 		{protocol.Handshake{Role: protocol.RoleFollower}, certs.Node, "n1", false},
 	} {
 		peer := &certs.Peer{Identity: certs.Identity{Cluster: "shop", Role: c.role, Name: c.name}}
-		if err := checkOwner(c.handshake, peer); (err == nil) != c.accepted {
+		if err := checkClaimedIdentity(c.handshake, peer); (err == nil) != c.accepted {
 			t.Errorf("%s %q with the certificate of %s: got %v, want accepted=%t", c.handshake.Role, c.handshake.Name, peer.Identity, err, c.accepted)
 		}
 	}
-	if err := checkOwner(node, nil); err != nil {
+	if err := checkClaimedIdentity(node, nil); err != nil {
 		t.Errorf("without TLS: got %v", err)
 	}
 }

@@ -30,7 +30,7 @@ func (mb *Member) Leader() string {
 		return ""
 	}
 	_, id := running.raft.LeaderWithID()
-	name, _ := splitStore(id)
+	name, _ := parseServerID(id)
 	return name
 }
 
@@ -59,9 +59,9 @@ func (mb *Member) Term() uint64 {
 
 // leadershipLoop bootstraps or joins the group if necessary, and then follows Raft's elections.
 func (mb *Member) leadershipLoop() {
-	if mb.running.Load() == nil {
+	if mb.running.Load() == nil { // Join could not start Raft yet
 		if err := mb.discoverGroup(); err != nil {
-			if isStopping := mb.scope.Context().Err() != nil; !isStopping {
+			if mb.scope.Context().Err() == nil { // a discovery that the shutdown interrupts is no failure
 				mb.scope.Fail(fmt.Errorf("join the group of coordinators: %w", err))
 			}
 			return
@@ -111,13 +111,13 @@ func (mb *Member) becomeLeader(running *runningRaft) {
 			mb.scope.Sleep(RetryInterval)
 		}
 		mb.detector.BecameLeader()
-		if exists := mb.ensureCluster(); !exists {
+		if !mb.ensureCluster() {
 			mb.scope.Sleep(RetryInterval)
 			continue
 		}
 
 		if running.raft.State() != raft.Leader || running.raft.CurrentTerm() != term {
-			continue // this coordinator was elected again, and other leaders may have led in between
+			continue // leadership was lost, and other leaders may have committed entries since the barrier
 		}
 
 		mb.leases.BecameLeader(term, mb.fsm.Owners())
@@ -161,6 +161,7 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 	asked := 0
 	question := protocol.Encode(protocol.ConfirmTerm{})
 	for id, p := range mb.peers.all() {
+		// A vote belongs to a data directory, so a peer is asked only if it is connected with a voter's directory.
 		h, _ := p.link.Identity().(protocol.Handshake)
 		if !voters.has(protocol.CoordinatorIdentity{ID: id, Store: h.Store}) {
 			continue
@@ -168,11 +169,11 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 
 		asked++
 		p.link.Call(question, lifecycle.TimeLeft(ctx, ownership.Lease), func(raw []byte, err error) {
-			reply := protocol.Reply{}
+			var reply protocol.Reply // after any failure its term is 0, which does not count as a vote
 			if err == nil {
-				reply, _ = decodeReply(raw) // a reply without a term does not count
+				reply, _ = decodeReply(raw)
 			}
-			replies <- vote{id, reply.Term}
+			replies <- vote{member: id, term: reply.Term}
 		})
 	}
 

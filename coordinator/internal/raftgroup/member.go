@@ -52,7 +52,7 @@ type Config struct {
 	Leases   Leases
 }
 
-// Detector is the failure detector, as far as a member needs it.
+// Detector is the part of the failure detector that a member uses.
 type Detector interface {
 	// BecameLeader is called when a new leader has applied all earlier entries, before it commits any.
 	BecameLeader()
@@ -85,7 +85,7 @@ type Member struct {
 	peers      *peers
 	discovery  *Discovery
 	voters     *Voters
-	running    atomic.Pointer[runningRaft] // nil until the group is bootstrapped
+	running    atomic.Pointer[runningRaft] // nil until this coordinator belongs to a group and has started Raft
 	leadership leadership
 }
 
@@ -137,7 +137,7 @@ func (mb *Member) OpenDir() error {
 	}
 
 	m := mb.dir.record()
-	isNewCluster := m.ClusterID == "" && !m.isAdded() && mb.config.ClusterID == ""
+	isNewCluster := m.ClusterID == "" && !m.wasAddedLater() && mb.config.ClusterID == ""
 	mb.leases.Init(isNewCluster)
 
 	if err := mb.dir.checkSettings(m); err != nil {
@@ -179,8 +179,9 @@ func (mb *Member) startGroup() error {
 	if err := mb.dir.removePermit(); err != nil {
 		return err
 	}
-	if mb.dir.record().isAdded() {
-		mb.leases.Init(false /* isNew */) // the coordinators that it joins may just have been restored
+	if mb.dir.record().wasAddedLater() {
+		// The group may just have been restored from a backup, which can lack leases that are still valid.
+		mb.leases.Init(false /* isNew */)
 	}
 
 	var running *runningRaft

@@ -29,7 +29,7 @@ func (mb *Member) Members() Group {
 	config := running.raft.GetConfiguration().Configuration() // GetConfiguration neither blocks nor fails
 	for _, s := range config.Servers {
 		m := GroupMember{Addr: string(s.Address), Joining: s.Suffrage != raft.Voter}
-		m.ID, m.Store = splitStore(s.ID)
+		m.ID, m.Store = parseServerID(s.ID)
 		if saved, _ := own.Members.Find(m.ID); saved.Store == m.Store && saved.Addr == m.Addr {
 			m.FlagAddr = saved.FlagAddr
 		}
@@ -42,12 +42,14 @@ func (mb *Member) Members() Group {
 	return sortGroup(members)
 }
 
-// withChangedFlags applies to the members those addresses that differ between two values of initial-cluster.
-// Unchanged flags thus never undo a move, while a group that was restored or copied to other machines never calls
-// the old ones. To guarantee the latter, flags that keep no member at its address must name all members.
+// withChangedFlags returns the members with those addresses that differ between two values of --initial-cluster.
+//
+// Because only differences count, an unchanged flag never undoes "holdfast coordinators move". A flag that keeps no
+// member at its address must name all members, so that a group that was restored or copied to other machines never
+// calls the old ones.
 func (g Group) withChangedFlags(before, after map[string]string) (Group, error) {
 	next := slices.Clone(g)
-	kept := 0
+	kept := 0 // the members that the flag names with an address that was already known
 	var unnamed []string
 	for i, m := range g {
 		switch addr, isNamed := after[m.ID]; {
@@ -63,7 +65,7 @@ func (g Group) withChangedFlags(before, after map[string]string) (Group, error) 
 		}
 	}
 
-	hasNewAddr := false // this includes an initial member that is no longer a member
+	hasNewAddr := false // the addresses of coordinators that have left the group count too
 	for id, addr := range after {
 		hasNewAddr = hasNewAddr || addr != before[id]
 	}
@@ -104,7 +106,7 @@ func (mb *Member) membersLoop() {
 	sawLeader := false
 	for mb.scope.WaitTick(mb.config.TickInterval) {
 		if mb.running.Load() == nil {
-			continue // discover manages the links
+			continue // until Raft has started, Discovery.discover manages the links
 		}
 
 		mb.updatePeers()
@@ -143,7 +145,7 @@ func (mb *Member) saveMembers() error {
 }
 
 // checkGeneration returns an error if this coordinator leads although another process knows a later generation, that
-// is, a later change of the group. A node is believed only while no node sends heartbeats, so that a stolen node key
+// is, a later change of the group. A node's claim counts only while no node sends heartbeats, so that a stolen node key
 // cannot stop a working leader.
 func (mb *Member) checkGeneration() error {
 	d := mb.discovery

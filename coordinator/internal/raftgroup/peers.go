@@ -97,7 +97,7 @@ func (mb *Member) updatePeers() {
 
 	for id, p := range old {
 		if next[id] != p {
-			_ = p.link.Close()
+			_ = p.link.Close() // the link is no longer in use, so an error has no consequence
 		}
 	}
 }

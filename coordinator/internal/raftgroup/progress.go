@@ -43,7 +43,7 @@ const progressSize = 512
 type progressTracker struct {
 	mu      sync.Mutex
 	current progress
-	file    *os.File
+	file    *os.File // nil before open and after close
 }
 
 // load reads the progress file. If that fails, the progress stays zero, a bound that every file satisfies.
@@ -92,6 +92,7 @@ func (t *progressTracker) update(change func(*progress)) error {
 	return nil
 }
 
+// write overwrites the file in place and syncs it. The caller holds mu.
 func (t *progressTracker) write(p progress) error {
 	raw, err := datadir.EncodeJSON(p)
 	if err != nil {

@@ -73,8 +73,8 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 	return running, nil
 }
 
-// wrapStores adds three layers to Raft's files: the check of cluster versions, the application's own wrapper, and the
-// stop after a failure.
+// wrapStores wraps Raft's files in three layers. The innermost checks the cluster version of what is written, the next
+// is the application's Config.WrapStores, and the outermost stops the coordinator when the disk fails.
 func (mb *Member) wrapStores(files *raftFiles) (*failStop, raft.SnapshotStore) {
 	stores := mb.config.WrapStores(Stores{
 		Log:       admittingLog{LogStore: files.log, dir: mb.dir},
@@ -93,7 +93,7 @@ func (mb *Member) wrapStores(files *raftFiles) (*failStop, raft.SnapshotStore) {
 }
 
 // newRaft calls start on a goroutine of its own, because failStop terminates the goroutine that reads a damaged
-// entry. If Raft panics, newRaft returns the panic as an error.
+// entry. Both results are then nil, and failStop holds the error. If Raft panics, the panic is returned as an error.
 func newRaft(start func() (*raft.Raft, error)) (r *raft.Raft, err error) {
 	ended := make(chan struct{})
 	go func() {
@@ -107,8 +107,8 @@ func newRaft(start func() (*raft.Raft, error)) (r *raft.Raft, err error) {
 	return r, err
 }
 
-// appliedIndex returns the index of the last entry that Raft has applied, or the highest possible index while
-// Raft is still starting.
+// appliedIndex returns the index of the last entry that Raft has applied. While Raft is still starting, it returns the
+// highest possible index, so that failStop.shouldExist treats no missing entry as damage.
 func (mb *Member) appliedIndex() uint64 {
 	if running := mb.running.Load(); running != nil {
 		return running.raft.AppliedIndex()
@@ -139,10 +139,10 @@ const replyTimeout = 100 * time.Millisecond
 func (rr *runningRaft) close() error {
 	rr.log.stopping.Store(true)
 	rr.awaitReplies()
-	ended := rr.raft.Shutdown()
-	_ = rr.layer.Close() // this ends Raft's requests, which may be waiting for another member
+	shutdown := rr.raft.Shutdown()
+	_ = rr.layer.Close() // this aborts Raft's requests, which may be waiting for another member
 
-	err := ended.Error()
+	err := shutdown.Error()
 	if err != nil {
 		err = fmt.Errorf("stop Raft: %w", err)
 	}
@@ -159,7 +159,7 @@ func (rr *runningRaft) awaitReplies() {
 
 	since := time.Now()
 	for rr.pending.Load() > 0 && time.Since(since) < replyTimeout {
-		waiting, _ := rr.stores.writes.writeState(time.Now())
+		waiting, _ := rr.stores.writes.durations(time.Now())
 		if waiting > 0 {
 			since = time.Now()
 		}

@@ -46,8 +46,8 @@ func (d *directory) createRaftFiles(conf *raft.Config) error {
 
 // initRaftLog writes the first content of a new raft.db.
 func initRaftLog(store *checkedLog, conf *raft.Config, m memberRecord) error {
-	if m.isAdded() {
-		return store.storeVote(voteRecord{})
+	if m.wasAddedLater() {
+		return store.storeVote(voteRecord{}) // the log stays empty, but a missing vote record would count as damage
 	}
 
 	var group raft.Configuration
@@ -122,7 +122,8 @@ func (f *raftFiles) startRecordingProgress(dir string) error {
 	return f.log.progress.open(dir)
 }
 
-// verify reads the files, and raises the progress in memory to what they contain.
+// verify checks the files against their checksums and the recorded progress. It then raises the progress in memory to
+// what the files contain.
 func (f *raftFiles) verify(dir string) error {
 	list, err := f.snapshots.List()
 	if err != nil {

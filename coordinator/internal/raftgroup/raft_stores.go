@@ -39,7 +39,7 @@ func (s *failStop) firstError() error {
 	return s.err
 }
 
-// fail records a failure, and stops the coordinator if it is the first one.
+// fail records a failure, and stops the coordinator if it is the first one. It always returns the first failure.
 func (s *failStop) fail(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,7 +105,7 @@ func (s *failStop) GetLog(index uint64, log *raft.Log) error {
 
 	_ = s.fail(fmt.Errorf("read entry %d of Raft's log: %w", index, errDamaged(raftFile, err)))
 	runtime.Goexit()
-	return nil
+	return nil // not reached
 }
 
 // shouldExist reports whether the log must contain an entry. Raft deletes entries only after
@@ -164,14 +164,15 @@ func (s *failStop) SetUint64(key []byte, value uint64) error {
 	return nil
 }
 
-// probe writes a value that is never read, to find out whether the disk responds.
+// probe writes a value that is never read, to find out whether the disk responds. Set handles a failure itself.
 func (s *failStop) probe() { _ = s.Set([]byte("probe"), []byte{1}) }
 
 // guardFile runs a function that uses bbolt's file. bbolt panics if a page is damaged. If the disk cannot
 // read a page, or the file was truncated, the mapped memory causes a fault, which would crash the process.
 // guardFile returns both as errors.
 func guardFile(do func() error) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	wasEnabled := debug.SetPanicOnFault(true)
+	defer debug.SetPanicOnFault(wasEnabled)
 	defer func() {
 		if p := recover(); p != nil {
 			err = errDamaged(raftFile, fmt.Errorf("%v", p))

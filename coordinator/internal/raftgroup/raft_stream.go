@@ -18,11 +18,13 @@ import (
 // raftStreamKind is the first byte of Raft's connections to the peer port.
 const raftStreamKind = 'R'
 
-// streamHeaderTimeout is how long a caller may take to send the token and the store that it wants.
+// streamHeaderTimeout is how long a caller may take to send the header of a connection.
 const streamHeaderTimeout = 3 * time.Second
 
-// streamLayer implements raft.StreamLayer on the peer port. Its connections begin with raftStreamKind
-// and the group's token, a hash of its initial members, so that members of two groups never vote together.
+// streamLayer implements raft.StreamLayer on the peer port. After raftStreamKind, each connection begins with a header
+// of two little-endian 64-bit numbers. The first is the group's token, a hash of its initial members, so that members
+// of two groups never vote together. The second is the ID of the data directory that the caller expects, so that no
+// other directory at the same address votes in its place.
 type streamLayer struct {
 	addr     streamAddr // the advertised address
 	token    uint64
@@ -52,7 +54,7 @@ func (s *streamLayer) pause() bool {
 
 	s.mu.paused = true
 	for c := range s.mu.conns {
-		_ = c.Conn.Close()
+		_ = c.Conn.Close() // raftConn.Close would lock mu again
 	}
 	return true
 }
@@ -84,7 +86,7 @@ func newStreamLayer(
 	return s
 }
 
-// handleConn passes a connection of the peer port to Accept, if its token is right. The caller runs it
+// handleConn passes a connection of the peer port to Accept, if its header is right. The caller runs it
 // on its own goroutine.
 func (s *streamLayer) handleConn(c net.Conn) {
 	tracked, err := s.track(c)
@@ -126,12 +128,12 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 // Addr implements net.Listener. It returns the advertised address.
 func (s *streamLayer) Addr() net.Addr { return s.addr }
 
-// Dial implements raft.StreamLayer.
+// Dial implements raft.StreamLayer. The address includes the ID of a data directory: see memberAddresses.ServerAddr.
 func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 
-	addr, store := splitStore(address)
+	addr, store := parseServerID(address)
 	c, err := s.dial(ctx, addr)
 	if err != nil {
 		return nil, err
@@ -166,7 +168,8 @@ func (s *streamLayer) Close() error {
 	return nil
 }
 
-// track adds an open connection to those that Close closes.
+// track registers a connection, so that pause and Close can close it. If the layer is already paused or closed, track
+// closes the connection and returns an error.
 func (s *streamLayer) track(c net.Conn) (net.Conn, error) {
 	r := &raftConn{Conn: c, layer: s}
 	s.mu.Lock()

@@ -25,8 +25,8 @@ type raftTransport struct {
 // SetHeartbeatHandler implements raft.Transport.
 func (t *raftTransport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		// A heartbeat with a new term waits for the disk. Others that waited behind it would each hold
-		// a connection, and would write older terms after newer ones.
+		// A heartbeat with a new term waits for the disk. Further heartbeats are rejected meanwhile, because each
+		// would hold a connection while it waited, and could then write an older term after a newer one.
 		if !t.heartbeatMu.TryLock() {
 			rpc.Respond(nil, errDiskStalled)
 			return
@@ -68,7 +68,7 @@ func (t *raftTransport) AppendEntries(
 	if resp.Success {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		name, _ := splitStore(id)
+		name, _ := parseServerID(id)
 		t.lastIndexes[name] = resp.LastLog
 	}
 	return nil
@@ -93,9 +93,10 @@ type memberAddresses func() Group
 
 // ServerAddr implements raft.ServerAddressProvider.
 func (members memberAddresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
-	name, store := splitStore(id)
+	name, store := parseServerID(id)
 	if m, found := members().Find(name); found {
-		return raft.ServerAddress(serverID(m.DialAddr(), store)), nil // streamLayer.Dial asks for that directory
+		// The address takes the form of a server ID, so that streamLayer.Dial learns which data directory to ask for.
+		return raft.ServerAddress(serverID(m.DialAddr(), store)), nil
 	}
 	return "", fmt.Errorf("coordinator %s is not a member of the group", id)
 }

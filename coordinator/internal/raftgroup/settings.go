@@ -68,14 +68,14 @@ func (mb *Member) logClusterCreated(command *state.CreateCluster) {
 // saveClusterSettings waits until this member has applied the cluster's creation, and writes the
 // settings to member.json. It stops the coordinator if its configuration contradicts an immutable setting.
 func (mb *Member) saveClusterSettings() {
-	if exists := mb.awaitCluster(); !exists {
+	if !mb.awaitCluster() {
 		return
 	}
 	mb.scope.Go(mb.warnOfIgnoredSettings)
 
 	m := mb.fsm.Map()
 	if mb.dir.record().ClusterID == m.ClusterID {
-		return
+		return // an earlier process saved the settings, and OpenDir has checked them
 	}
 
 	err := mb.dir.update(func(record *memberRecord) {
@@ -119,6 +119,7 @@ func (mb *Member) warnOfIgnoredSettings() {
 			continue
 		}
 
+		// A setting that is zero was not given.
 		given := mb.config.Settings
 		current := mb.fsm.Map().Settings
 		factorDiffers := given.ReplicationFactor != 0 && given.ReplicationFactor != current.ReplicationFactor
@@ -132,11 +133,10 @@ func (mb *Member) warnOfIgnoredSettings() {
 	}
 }
 
-// checkSettings compares this coordinator's configuration with what the cluster was created with,
-// if this member knows that already.
+// checkSettings returns an error if this coordinator's configuration contradicts the immutable settings in member.json.
 func (d *directory) checkSettings(m memberRecord) error {
 	if m.ClusterID == "" {
-		return nil
+		return nil // this member has not saved the cluster's settings yet
 	}
 
 	if given := d.config.ClusterID; given != "" && given != m.ClusterID {

@@ -24,8 +24,8 @@ func serverID(id string, store partition.StoreID) raft.ServerID {
 	return raft.ServerID(id + "/" + store.String())
 }
 
-// splitStore is the inverse of serverID. The store is zero if the text contains none.
-func splitStore[T ~string](text T) (name string, store partition.StoreID) {
+// parseServerID is the inverse of serverID. The store is zero if the text contains no valid one.
+func parseServerID[T ~string](text T) (name string, store partition.StoreID) {
 	name, rest, _ := strings.Cut(string(text), "/")
 	_ = store.UnmarshalText([]byte(rest))
 	return name, store
@@ -64,6 +64,8 @@ func (v *Voters) Remove(ctx context.Context, m GroupMember) error {
 	})
 }
 
+// change asks Raft to change its configuration. It updates the links even after an error, because the change may have
+// taken effect nevertheless.
 func (v *Voters) change(ctx context.Context, request func(*raft.Raft, time.Duration) raft.Future) error {
 	running := v.mb.running.Load()
 	defer v.mb.updatePeers()
@@ -111,18 +113,21 @@ func (v *Voters) IsRunning(m GroupMember) bool {
 	return m.ID == v.mb.config.ID || (connected && h.Store == m.Store)
 }
 
+// notReadyIndex is the value of protocol.DiscoveryResponse.Applied for a member that is not ready.
+const notReadyIndex = 0
+
 // Replies are the latest replies of the members in a survey, by ID.
 type Replies map[string]protocol.DiscoveryResponse
 
 // IsReady reports whether a member is ready and has applied the survey's entry. Being connected is not enough, as
 // the member may be paused or its disk may have stalled.
-func (r Replies) IsReady(id string) bool { return r[id].Applied != 0 }
+func (r Replies) IsReady(id string) bool { return r[id].Applied != notReadyIndex }
 
 // Survey commits an entry, and then polls the other members. After each round it calls check with their replies and
 // the leader's own.
 //
-// Survey ends when check returns nil or the timeout expires, and returns the last result of check as unmet. err means
-// that the entry was not committed, or that the term has ended.
+// Survey returns when check succeeds or the timeout expires. unmet is the last result of check, whereas err means that
+// the survey itself has failed, because the entry was not committed or the term has ended.
 func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(Replies) error) (unmet, err error) {
 	mb := v.mb
 	running := mb.running.Load()
@@ -146,7 +151,7 @@ func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(R
 		if unmet == nil {
 			return nil, nil
 		}
-		if isTimeUp := ctx.Err() != nil; isTimeUp {
+		if ctx.Err() != nil {
 			return unmet, nil
 		}
 		mb.scope.Sleep(RetryInterval)
@@ -162,8 +167,9 @@ func (v *Voters) poll(index uint64) Replies {
 	replies := Replies{}
 	for id, reply := range received {
 		if reply.Applied < index {
-			reply.Applied = 0 // see IsReady
+			reply.Applied = notReadyIndex
 		}
+		// A reply counts only if it comes from the member's own data directory.
 		if reply.Self.ID == id && members.has(reply.Self) {
 			replies[id] = reply
 		}
