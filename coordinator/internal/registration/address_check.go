@@ -82,7 +82,7 @@ func (r *Registrar) checkPeerAddr(ctx context.Context, n *partition.Node) error 
 	}
 	defer conn.Close()
 
-	deadline, _ := ctx.Deadline()
+	deadline, _ := ctx.Deadline() // checkAddresses always sets one
 	_ = conn.SetReadDeadline(deadline)
 	var reply [protocol.AddressCheckSize]byte
 	if _, err := io.ReadFull(conn, reply[:]); err != nil {
@@ -96,7 +96,7 @@ func (r *Registrar) checkPeerAddr(ctx context.Context, n *partition.Node) error 
 
 // checkHTTPAddr returns an error if another server, or none, responds at the node's HTTP address. Any
 // response that names the node is enough. The check follows no redirects and uses no proxy, so that it
-// reaches the address itself.
+// reaches the address itself. certificates is nil in a cluster without TLS.
 func checkHTTPAddr(ctx context.Context, n *partition.Node, certificates *certs.Store) error {
 	address := url.URL{Scheme: "http", Host: n.HTTPAddr, Path: protocol.AddressCheckPath}
 	client := http.Client{
@@ -144,8 +144,8 @@ type slowAddressChecks struct {
 	timedOut map[partition.Incarnation]bool
 }
 
-// noteFailure records a failed address check, and returns its reply code: Retry after the incarnation's first timeout,
-// otherwise Wait.
+// noteFailure records a failed address check, and returns its reply code. An incarnation's first timeout yields Retry,
+// so that the node soon tries again. Any other failure yields Wait, which is reported to the operator.
 func (s *slowAddressChecks) noteFailure(incarnation partition.Incarnation, err error) protocol.Code {
 	s.mu.Lock()
 	defer s.mu.Unlock()

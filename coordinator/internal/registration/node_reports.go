@@ -38,9 +38,10 @@ func (r *Registrar) RecordBackup(ctx context.Context, m protocol.RecordBackupReq
 	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
 }
 
-// RecordDeletions records the events of a node's deletions.
+// RecordDeletions records events that tell who has deleted ranges of keys through the sending node.
 func (r *Registrar) RecordDeletions(ctx context.Context, m protocol.RecordDeletionsRequest) protocol.Reply {
-	if r.State.Map().ClusterVersion < partition.ClusterVersion3 { // the entry would stop a coordinator of 0.2.0
+	// Below cluster version 3, a coordinator may still run release 0.2.0, which this command would stop.
+	if r.State.Map().ClusterVersion < partition.ClusterVersion3 {
 		return protocol.Reply{Code: protocol.Rejected, Text: "record deletions: the cluster version is below 3"}
 	}
 

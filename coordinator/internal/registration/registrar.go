@@ -1,6 +1,6 @@
-// Package registration decides, on the leader, whether a new incarnation of a node may enter the map. It
-// makes the checks that need a clock or the network. The state machine makes the others when it applies
-// the command. The package starts no goroutine.
+// Package registration decides, on the leader, whether a new incarnation of a node, which is one start of its process,
+// may enter the map. The package makes the checks that need a clock or the network. The state machine makes the others
+// when it applies the command. The package starts no goroutine.
 package registration
 
 import (
@@ -91,7 +91,8 @@ func (r *Registrar) needsOperator(code protocol.Code, cause error) bool {
 		return false // an ephemeral cluster rejects every process whose lease has expired
 	}
 	if code == protocol.Wait {
-		return !r.State.IsFrozen() // a frozen map makes every node wait
+		// A frozen map is outdated and awaits its recovery. It makes every node wait, so this one is not at fault.
+		return !r.State.IsFrozen()
 	}
 	return code == protocol.Rejected || code == protocol.Invalid
 }
@@ -119,7 +120,7 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol
 			code := r.slowAddressChecks.noteFailure(m.Node.Incarnation(), err)
 			return protocol.Reply{Code: code, Text: err.Error()}, err
 		}
-		// The earlier incarnation may have sent a heartbeat meanwhile.
+		// The address check takes time, during which the previous incarnation may have sent a heartbeat.
 		if silent, rejection = r.checkPreviousIncarnation(&m.Node); rejection != nil {
 			return *rejection, nil
 		}
@@ -148,6 +149,7 @@ func (r *Registrar) commit(ctx context.Context, command state.RegisterNode) (pro
 	if err := r.State.CheckLease(&command); err != nil {
 		return protocol.Reply{Code: registrationCode(err), Text: err.Error()}, err
 	}
+
 	situation := r.situationOf(command)
 	if reply, isDuplicate := r.rejections.get(node.Store, situation); isDuplicate {
 		return reply, nil
@@ -172,12 +174,13 @@ func (r *Registrar) commit(ctx context.Context, command state.RegisterNode) (pro
 		return reply, err
 	}
 
-	for _, v := range result.Partitions {
-		if v.Err != nil {
+	for _, outcome := range result.Partitions {
+		if outcome.Err != nil {
 			r.Logger.Warn("replica of a registered node not accepted",
-				"node", node.ID, "partition", v.Partition.String(), "err", v.Err)
+				"node", node.ID, "partition", outcome.Partition.String(), "err", outcome.Err)
 		}
 	}
+
 	if !r.Leases.Registered(r.State.Map(), node) {
 		const text = "its lease has expired; the coordinators are removing it"
 		return protocol.Reply{Code: protocol.Retry, Text: text}, nil
@@ -188,8 +191,9 @@ func (r *Registrar) commit(ctx context.Context, command state.RegisterNode) (pro
 	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}, nil
 }
 
-// checkPreviousIncarnation returns a rejection unless a registering incarnation may replace the one in the
-// map. It also returns the incarnation in the map if that was merely found silent, and may still be running.
+// checkPreviousIncarnation returns a rejection unless the registering incarnation may replace the previous one, which
+// the map names. If the only evidence is that the previous incarnation sends no heartbeats, it may still be running,
+// and is returned as silent.
 func (r *Registrar) checkPreviousIncarnation(
 	node *partition.Node,
 ) (silent partition.Incarnation, rejection *protocol.Reply) {
@@ -214,8 +218,8 @@ func (r *Registrar) checkPreviousIncarnation(
 }
 
 const (
-	// maxRegistrationSize limits a registration as the leader encodes it, in bytes. An honest one is no larger than
-	// its message, to which the same limit applies. A hostile one can omit fields, and would triple in Raft's log.
+	// maxRegistrationSize limits a registration as the leader encodes it, in bytes. The same limit already applies to
+	// the received message, but a hostile sender can omit fields, so that its registration triples in Raft's log.
 	maxRegistrationSize = 16 << 20
 	// maxNodeSize limits a node's encoded description of itself, in bytes. That part stays in the map, and is sent
 	// to every follower.
@@ -235,7 +239,8 @@ func checkSize(m *protocol.Register) error {
 	return nil
 }
 
-// checkReported returns an error if a map version, a cluster version or an epoch cannot be real.
+// checkReported returns an error if the node reports an implausible map version, cluster version or epoch, or a
+// cluster version that this coordinator does not know.
 func checkReported(current *partition.Map, m *protocol.Register) error {
 	if version := max(m.MapStamp.Version, m.AcceptedMapVersion); !protocol.IsPlausible(version, current.Version) {
 		return fmt.Errorf("%w: map version %d", protocol.ErrMalformed, version)
@@ -249,15 +254,15 @@ func checkReported(current *partition.Map, m *protocol.Register) error {
 
 	for i := range m.Replicas {
 		reported := &m.Replicas[i]
-		own := partition.Epoch(0)
+		epochInMap := partition.Epoch(0)
 		if c, placed := current.Partition(reported.Partition); placed {
-			own = c.Epoch
+			epochInMap = c.Epoch
 		}
 		epoch := reported.Epoch
 		if reported.Configuration != nil {
 			epoch = max(epoch, reported.Configuration.Epoch)
 		}
-		if !protocol.IsPlausible(uint64(epoch), uint64(own)) {
+		if !protocol.IsPlausible(uint64(epoch), uint64(epochInMap)) {
 			return fmt.Errorf("%w: epoch %d of %v", protocol.ErrMalformed, epoch, reported.Partition)
 		}
 	}
@@ -275,7 +280,7 @@ func checkIdentity(current *partition.Map, m *protocol.Register) *protocol.Reply
 	if m.ClusterID != "" && m.ClusterID != current.ClusterID {
 		code := protocol.Rejected
 		if m.MapStamp.Version > 0 {
-			code = protocol.Retry // the node is already serving its own cluster, and must not exit
+			code = protocol.Retry // a node that holds a map is already serving its own cluster, and must not exit
 		}
 		return &protocol.Reply{Code: code, Text: fmt.Sprintf(
 			"its data directory belongs to cluster %s, but these coordinators belong to another one", m.ClusterID)}
@@ -289,8 +294,9 @@ func checkIdentity(current *partition.Map, m *protocol.Register) *protocol.Reply
 	return nil
 }
 
-// supersededBy returns the incarnation that replaced the sender's, if the sender is asking whether it was replaced.
-// A map older than the one that the sender saw proves nothing, because the coordinators must have been restored since.
+// supersededBy returns the map's entry for the node, and whether that entry has replaced the sender. It applies only to
+// a sender that has seen another incarnation in a map, and asks for confirmation. If the current map is older than that
+// one, it proves nothing, because the coordinators must have been restored since.
 func supersededBy(current *partition.Map, m *protocol.Register) (*partition.Node, bool) {
 	n, known := current.Node(m.Node.ID)
 	isAsking := m.SupersededMapVersion != 0

@@ -19,13 +19,14 @@ type rejections struct {
 }
 
 type rejectedRegistration struct {
-	situation uint64
+	situation uint64 // the result of situationOf
 	reply     protocol.Reply
 }
 
 // maxRejections limits the remembered registrations. Beyond it, all are forgotten.
 const maxRejections = 4096
 
+// get returns the cached reply for a store, provided that it was given in the same situation.
 func (r *rejections) get(store partition.StoreID, situation uint64) (protocol.Reply, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -40,7 +41,7 @@ func (r *rejections) set(store partition.StoreID, situation uint64, reply protoc
 	if r.last == nil || len(r.last) >= maxRejections {
 		r.last = map[partition.StoreID]rejectedRegistration{}
 	}
-	r.last[store] = rejectedRegistration{situation, reply}
+	r.last[store] = rejectedRegistration{situation: situation, reply: reply}
 }
 
 // situationOf returns a hash of a registration and of everything that its rejection depends on.
