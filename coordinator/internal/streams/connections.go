@@ -16,10 +16,11 @@ type nodeConns struct {
 	newest map[protocol.NodeIncarnation]transport.Conn // the newest connection of each incarnation
 }
 
+// trackedConn describes an open connection of a node.
 type trackedConn struct {
 	sender     protocol.Handshake
 	since      time.Time
-	wasRemoved bool // the last check found the node removed
+	wasRemoved bool // an earlier call of closeRemoved found that the node was removed from the cluster
 }
 
 func newNodeConns() *nodeConns {
@@ -44,8 +45,8 @@ func (n *nodeConns) remove(conn transport.Conn) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	if node := n.open[conn]; node != nil && n.newest[node.sender.NodeIncarnation()] == conn {
-		delete(n.newest, node.sender.NodeIncarnation())
+	if tracked := n.open[conn]; tracked != nil && n.newest[tracked.sender.NodeIncarnation()] == conn {
+		delete(n.newest, tracked.sender.NodeIncarnation())
 	}
 	delete(n.open, conn)
 }
@@ -73,24 +74,25 @@ func (n *nodeConns) forward(sender protocol.Handshake, m protocol.CopyHints) {
 	_ = conn.Send(protocol.Encode(m))
 }
 
-// removedNodeTime is how long the connection of a removed node stays open, so that the node can learn that it was
+// removedNodeGrace is how long the connection of a removed node stays open, so that the node can learn that it was
 // removed and exit by itself.
-const removedNodeTime = time.Second
+const removedNodeGrace = time.Second
 
-// closeRemoved closes and returns the connections of nodes that the previous call already found removed.
+// closeRemoved closes and returns the connections of nodes that were removed from the cluster. The first call that
+// finds such a node only marks its connection, which gives the node removedNodeGrace until the next call.
 func (n *nodeConns) closeRemoved(isRemoved func(protocol.Handshake) bool) (closed []transport.Conn) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	for conn, node := range n.open {
-		if !isRemoved(node.sender) {
+	for conn, tracked := range n.open {
+		if !isRemoved(tracked.sender) {
 			continue
 		}
-		if node.wasRemoved {
+		if tracked.wasRemoved {
 			_ = conn.Close() // the transport then calls Down, which removes the connection
 			closed = append(closed, conn)
 		}
-		node.wasRemoved = true
+		tracked.wasRemoved = true
 	}
 	return closed
 }
@@ -101,9 +103,9 @@ func (n *nodeConns) connectedFor(d time.Duration) map[string]bool {
 	defer n.mu.Unlock()
 
 	out := map[string]bool{}
-	for _, node := range n.open {
-		if time.Since(node.since) >= d {
-			out[node.sender.Name] = true
+	for _, tracked := range n.open {
+		if time.Since(tracked.since) >= d {
+			out[tracked.sender.Name] = true
 		}
 	}
 	return out
@@ -116,7 +118,7 @@ func (s *Streams) isRemovedSender(sender protocol.Handshake) bool {
 
 // removedNodesLoop closes the connections of removed nodes.
 func (s *Streams) removedNodesLoop() {
-	for s.Scope.WaitTick(removedNodeTime) {
+	for s.Scope.WaitTick(removedNodeGrace) {
 		for _, conn := range s.conns.closeRemoved(s.isRemovedSender) {
 			sender, _ := conn.Identity().(protocol.Handshake)
 			s.log.Info("connection closed: the node was removed from the cluster",

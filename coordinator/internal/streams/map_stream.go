@@ -30,8 +30,9 @@ const (
 
 // mapSource connects a mapStream to its coordinator.
 type mapSource struct {
-	current      func() *partition.Map
-	keepalive    func(*partition.Map) protocol.Keepalive
+	current   func() *partition.Map
+	keepalive func(*partition.Map) protocol.Keepalive
+	// compareStamp tells whether a stamp, which is a map's version and history, belongs to this coordinator's past.
 	compareStamp func(partition.Stamp) state.StampRelation
 	// onUnknownMap is called with the stamp of a follower's map that compareStamp does not know.
 	onUnknownMap func(from transport.Conn, have partition.Stamp)
@@ -52,16 +53,17 @@ type mapStream struct {
 	}
 
 	// The fields below belong to the sending goroutine.
-	last               *partition.Map
+	last               *partition.Map // the map that update took last; its ClusterID is "" until the cluster exists
 	deltas             []encodedDelta // each delta continues the previous one
 	snapshot           []byte         // the encoded map with snapshotStamp
 	snapshotStamp      partition.Stamp
-	frozen             bool                      // the last keepalive reported a frozen map
+	frozen             bool                      // the last keepalive reported that the map awaits its recovery
 	keepalive          []byte                    // the last keepalive, encoded
 	keepaliveChangedAt time.Time                 // when keepalive last changed
 	translated         struct{ from, to []byte } // the last result of translate
 }
 
+// encodedDelta is the message that turns the map with one stamp into the map with another.
 type encodedDelta struct {
 	from, to partition.Stamp
 	body     []byte
@@ -83,7 +85,7 @@ type follower struct {
 	foreign       bool
 	wantsSnapshot bool
 
-	// retryAt is set after the connection was full. The retry sends a snapshot instead of deltas.
+	// retryAt is when sending resumes after the connection was full, and otherwise zero.
 	retryAt time.Time
 	// unsent is a message whose first unsentOffset bytes were sent in chunks. Once the rest is sent,
 	// the follower holds the map with unsentStamp.
@@ -91,6 +93,12 @@ type follower struct {
 	unsentOffset int
 	unsentStamp  partition.Stamp
 }
+
+// isBacklogged reports whether the last attempt to send found the follower's connection full.
+func (f *follower) isBacklogged() bool { return !f.retryAt.IsZero() }
+
+// hasPartialMessage reports whether the follower is waiting for the remaining chunks of a message.
+func (f *follower) hasPartialMessage() bool { return f.unsent != nil }
 
 var errOtherCluster = errors.New("the follower belongs to another cluster")
 
@@ -141,12 +149,7 @@ func (s *mapStream) count() int {
 	return n
 }
 
-func (s *mapStream) wakeUp() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
+func (s *mapStream) wakeUp() { signal(s.wake) }
 
 // run sends each change as soon as changed is signalled, and a keepalive at every interval, until ctx is done.
 func (s *mapStream) run(ctx context.Context, changed <-chan struct{}, interval time.Duration) {
@@ -195,7 +198,7 @@ func (s *mapStream) update() {
 	}
 
 	if m.Version <= s.last.Version || s.last.ClusterID == "" {
-		s.deltas = nil // a restored map, or the first one
+		s.deltas = nil // no delta leads to a restored map, or to the cluster's first one
 		s.resetVerified()
 	} else {
 		d := protocol.EncodeAt(m.ClusterVersion, protocol.MapDelta{Delta: partition.NewDelta(s.last, m)})
@@ -225,7 +228,7 @@ func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 	now := time.Now()
 	mayBeStale := s.source.mayBeStale()
 	for conn, f := range s.mu.followers {
-		if !f.retryAt.IsZero() && now.Before(f.retryAt) {
+		if f.isBacklogged() && now.Before(f.retryAt) {
 			continue
 		}
 
@@ -248,7 +251,7 @@ func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 	}
 
 	for _, f := range s.mu.followers {
-		if !f.retryAt.IsZero() {
+		if f.isBacklogged() {
 			return time.After(slowFollowerRetry)
 		}
 	}
@@ -287,7 +290,7 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 		return errOtherCluster
 	}
 
-	if f.unsent != nil {
+	if f.hasPartialMessage() {
 		if err := s.sendChunks(f); err != nil {
 			return err
 		}
@@ -304,10 +307,11 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 		return nil // the follower's map is newer, or from another history
 	}
 	if mayBeStale && f.have.Version > 0 {
-		return nil // the follower may hold a newer map than the frozen one
+		return nil // the follower holds a map, which may be newer than this coordinator's
 	}
 
-	if f.retryAt.IsZero() && !f.wantsSnapshot {
+	// Deltas are preferred, but a follower that reads too slowly skips them and receives a snapshot.
+	if !f.isBacklogged() && !f.wantsSnapshot {
 		for i := s.deltaIndex(f.have); i < len(s.deltas); i++ {
 			if err := s.send(f, s.deltas[i].body, s.deltas[i].to); err != nil {
 				return err
@@ -329,7 +333,7 @@ func (s *mapStream) sendSnapshot(f *follower) error {
 	}
 
 	err := s.send(f, s.snapshot, newest)
-	if err == nil || f.unsent != nil { // a partly sent snapshot is completed later
+	if err == nil || f.hasPartialMessage() { // a partly sent snapshot is completed later
 		f.wantsSnapshot = false
 	}
 	return err

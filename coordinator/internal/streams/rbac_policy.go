@@ -27,10 +27,11 @@ func (s *Streams) HandleRBACPolicy(conn transport.Conn, sender protocol.Handshak
 	}
 }
 
-// adoptPolicy lets the leader take a newer policy back from a node.
+// adoptPolicy lets the leader adopt a node's policy. A node can hold a newer policy than the coordinators if they were
+// restored from a backup.
 func (s *Streams) adoptPolicy(node string, p *access.Policy) {
 	if s.Member.Leading() && s.FSM.HasLostRBACPolicy() {
-		s.policyOffers.add(partition.NodeID(node), p) // holdfast recover map decides
+		s.policyOffers.add(partition.NodeID(node), p) // "holdfast recover map" chooses among the offers
 		return
 	}
 	if !s.Member.Leading() {
@@ -39,8 +40,8 @@ func (s *Streams) adoptPolicy(node string, p *access.Policy) {
 	if err := s.FSM.CheckAdoptRBACPolicy(p); err != nil {
 		return // the policy is not newer, or the coordinators have not signed it
 	}
-	if isBusy := s.adoptingPolicy.Swap(true); isBusy {
-		return // the leader asks for the policy again if it is still newer
+	if !s.adoptingPolicy.CompareAndSwap(false, true) {
+		return // another adoption is in progress; the leader asks for this policy again if it is still newer
 	}
 
 	s.Scope.Go(func() {
@@ -96,7 +97,8 @@ func (s *Streams) NodeWithNewerRBACPolicy(version uint64) string {
 }
 
 // WaitRBACPolicyStored waits until all connected servers have stored a version of the RBAC policy, or ctx
-// is done. It returns the servers that have not, including any enforcers that are not connected.
+// is done. It returns the servers that have not. enforcers names all servers that authorize requests with the policy;
+// those that are not connected are returned too, but are not waited for.
 func (s *Streams) WaitRBACPolicyStored(
 	ctx context.Context, version uint64, enforcers func() []string,
 ) (missing []string) {

@@ -22,7 +22,7 @@ type policyOffers struct {
 	policies map[partition.NodeID]*access.Policy
 }
 
-// maxOfferedVersion limits the version of an offered policy. holdfast recover map continues above that version, so
+// maxOfferedVersion limits the version of an offered policy. "holdfast recover map" continues above that version, so
 // one near the highest valid version would produce a snapshot that no coordinator can read.
 const maxOfferedVersion = 1 << 61
 
@@ -65,6 +65,7 @@ func (o *policyOffers) choose(nodes []partition.NodeID) (p *access.Policy, from 
 		return nil, nil
 	}
 
+	// The contents are sorted so that a complete tie does not depend on the order of a Go map.
 	best := slices.MaxFunc(slices.Sorted(maps.Keys(policies)), func(a, b string) int {
 		return cmp.Or(
 			cmp.Compare(len(owners[a]), len(owners[b])),
@@ -126,7 +127,8 @@ type RBACPolicyChoice struct {
 	Newer   []partition.NodeID // the nodes with a newer policy than the one that would apply
 }
 
-// ChooseRBACPolicy compares the RBAC policies of these nodes.
+// ChooseRBACPolicy determines which RBAC policy a recovery of the map with these nodes would apply, and which of them
+// may hold a newer one.
 func (s *Streams) ChooseRBACPolicy(nodes []partition.NodeID) (c RBACPolicyChoice) {
 	connected := s.ReportedNodes()
 	newer := s.policies.newerVersions()
@@ -136,12 +138,12 @@ func (s *Streams) ChooseRBACPolicy(nodes []partition.NodeID) (c RBACPolicyChoice
 	}
 
 	for _, id := range nodes {
-		var sent uint64
-		if isLost { // otherwise an offer is from an earlier recovery
+		var sent uint64 // the version that the node has offered, or 0 if it has offered none
+		if isLost {     // otherwise an offer is from an earlier recovery
 			sent = s.policyOffers.version(id)
 		}
 
-		claimed := newer[string(id)]
+		claimed := newer[string(id)] // 0 unless the node reports a newer version than the coordinators'
 		newerThanOwn := !isLost && claimed > 0
 		newerThanChosen := c.Policy != nil && sent > c.Policy.Version
 		isUnsent := sent < claimed

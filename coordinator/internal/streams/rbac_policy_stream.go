@@ -33,7 +33,7 @@ type policyStream struct {
 
 	mu struct {
 		sync.Mutex
-		nodes   map[transport.Conn]*policyHolder
+		holders map[transport.Conn]*policyHolder
 		changed chan struct{} // changed is closed when a node has stored another version, or has disconnected
 		// claims records when each node first claimed a newer policy. Reconnecting does not reset the time.
 		claims map[string]time.Time
@@ -48,6 +48,11 @@ type policyHolder struct {
 	isCoordinator bool   // the server is another coordinator, which learns the policy from Raft's log
 }
 
+// claimsNewerThan reports whether the server is a node that reports a policy above the given version.
+func (h *policyHolder) claimsNewerThan(version uint64) bool {
+	return !h.isCoordinator && h.stored > version
+}
+
 func newPolicyStream(current func() *access.Policy, isLeading func() bool) *policyStream {
 	s := &policyStream{
 		current:   current,
@@ -55,7 +60,7 @@ func newPolicyStream(current func() *access.Policy, isLeading func() bool) *poli
 		wake:      make(chan struct{}, 1),
 		published: make(chan struct{}, 1),
 	}
-	s.mu.nodes = map[transport.Conn]*policyHolder{}
+	s.mu.holders = map[transport.Conn]*policyHolder{}
 	s.mu.changed = make(chan struct{})
 	s.mu.claims = map[string]time.Time{}
 	return s
@@ -66,41 +71,38 @@ func (s *policyStream) setStored(conn transport.Conn, sender protocol.Handshake,
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	n := s.mu.nodes[conn]
-	if n == nil {
-		n = &policyHolder{name: sender.Name, isCoordinator: sender.Role == protocol.RoleCoordinator}
-		s.mu.nodes[conn] = n
+	h := s.mu.holders[conn]
+	if h == nil {
+		h = &policyHolder{name: sender.Name, isCoordinator: sender.Role == protocol.RoleCoordinator}
+		s.mu.holders[conn] = h
 	}
-	n.stored = version
-	s.noteClaim(n)
+	h.stored = version
+	s.noteClaim(h)
 
 	s.notify()
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	signal(s.wake)
 }
 
 // noteClaim records when a node first claims a newer policy. The caller holds mu.
-func (s *policyStream) noteClaim(n *policyHolder) {
+func (s *policyStream) noteClaim(h *policyHolder) {
 	p := s.current()
-	claimsNewer := !n.isCoordinator && p != nil && n.stored > p.Version
-	if _, known := s.mu.claims[n.name]; known || !claimsNewer {
+	claimsNewer := p != nil && h.claimsNewerThan(p.Version)
+	if _, known := s.mu.claims[h.name]; known || !claimsNewer {
 		return
 	}
 
 	if len(s.mu.claims) >= maxClaims {
 		clear(s.mu.claims)
 	}
-	s.mu.claims[n.name] = time.Now()
+	s.mu.claims[h.name] = time.Now()
 }
 
 // remove forgets a connection that has closed.
 func (s *policyStream) remove(conn transport.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.nodes[conn] != nil {
-		delete(s.mu.nodes, conn)
+	if s.mu.holders[conn] != nil {
+		delete(s.mu.holders, conn)
 		s.notify()
 	}
 }
@@ -121,10 +123,7 @@ func (s *policyStream) run(ctx context.Context, changed <-chan struct{}) {
 		case <-ctx.Done():
 			return
 		case <-changed:
-			select {
-			case s.published <- struct{}{}:
-			default:
-			}
+			signal(s.published)
 		case <-s.wake:
 		case <-retries.C:
 		}
@@ -144,20 +143,20 @@ func (s *policyStream) sendAll() {
 	defer s.mu.Unlock()
 
 	var policy []byte // the policy is encoded once for all nodes
-	for conn, n := range s.mu.nodes {
+	for conn, h := range s.mu.holders {
 		switch {
-		case n.isCoordinator:
+		case h.isCoordinator:
 			continue
-		case n.stored > p.Version && s.isLeading():
+		case h.stored > p.Version && s.isLeading():
 			// The message is resent until the node has replied.
 			_ = conn.Send(protocol.Encode(protocol.RBACPolicyVersion{Version: p.Version}))
-		case n.stored < p.Version && n.sent != p.Version:
+		case h.stored < p.Version && h.sent != p.Version:
 			if policy == nil {
 				policy = protocol.Encode(protocol.RBACPolicy{Policy: p})
 			}
 			switch err := conn.Send(policy); {
 			case err == nil:
-				n.sent = p.Version
+				h.sent = p.Version
 			case errors.Is(err, transport.ErrBacklog):
 				// The connection is full, so the next round retries.
 			default:
@@ -173,9 +172,9 @@ func (s *policyStream) newerThan(version uint64) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	for _, n := range s.mu.nodes {
-		if n.stored > version && !n.isCoordinator && time.Since(s.mu.claims[n.name]) < adoptTimeout {
-			return n.name
+	for _, h := range s.mu.holders {
+		if h.claimsNewerThan(version) && time.Since(s.mu.claims[h.name]) < adoptTimeout {
+			return h.name
 		}
 	}
 	return ""
@@ -187,9 +186,9 @@ func (s *policyStream) reported() map[string]bool {
 	defer s.mu.Unlock()
 
 	out := map[string]bool{}
-	for _, n := range s.mu.nodes {
-		if !n.isCoordinator {
-			out[n.name] = true
+	for _, h := range s.mu.holders {
+		if !h.isCoordinator {
+			out[h.name] = true
 		}
 	}
 	return out
@@ -202,9 +201,9 @@ func (s *policyStream) newerVersions() map[string]uint64 {
 	defer s.mu.Unlock()
 
 	versions := map[string]uint64{}
-	for _, n := range s.mu.nodes {
-		if !n.isCoordinator && p != nil && n.stored > p.Version {
-			versions[n.name] = max(versions[n.name], n.stored)
+	for _, h := range s.mu.holders {
+		if p != nil && h.claimsNewerThan(p.Version) {
+			versions[h.name] = max(versions[h.name], h.stored)
 		}
 	}
 	return versions
@@ -251,11 +250,11 @@ func (s *policyStream) progress(version uint64) (missing []string, connected map
 
 	missing = []string{}
 	connected = map[string]bool{}
-	for _, n := range s.mu.nodes {
-		connected[n.name] = true
-		isAhead := n.stored > newest && !n.isCoordinator // such a node ignores the coordinators' policy
-		if n.stored < version || isAhead {
-			missing = append(missing, n.name)
+	for _, h := range s.mu.holders {
+		connected[h.name] = true
+		isAhead := h.claimsNewerThan(newest) // such a node ignores the coordinators' policy
+		if h.stored < version || isAhead {
+			missing = append(missing, h.name)
 		}
 	}
 	return missing, connected, s.mu.changed

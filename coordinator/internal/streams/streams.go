@@ -42,7 +42,7 @@ type Streams struct {
 	maps           *mapStream
 	policies       *policyStream
 	policyOffers   policyOffers
-	adoptingPolicy atomic.Bool // adoptPolicy is running
+	adoptingPolicy atomic.Bool // adoptPolicy is committing a node's policy
 	conns          *nodeConns
 }
 
@@ -107,6 +107,14 @@ func (s *Streams) IsConnected(n *partition.Node) bool { return s.conns.isConnect
 // Followers returns the number of connections that receive the map.
 func (s *Streams) Followers() int { return s.maps.count() }
 
+// signal wakes the goroutine that reads from c, a channel with a buffer of one.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
 // keepalive returns the message that tells followers that the map stream works. It names the leader
 // only if this coordinator is ready, so that followers otherwise look for another coordinator.
 func (s *Streams) keepalive(m *partition.Map) protocol.Keepalive {
@@ -127,8 +135,9 @@ func (s *Streams) keepalive(m *partition.Map) protocol.Keepalive {
 	return keepalive
 }
 
-// checkFollowerMap calls Member.DetectRestore if an unknown map comes from a node. A process that only follows the
-// map is not allowed to change anything, so it must not be able to freeze the map either.
+// checkFollowerMap handles a follower whose map this coordinator does not know. That may mean that the coordinators
+// were restored from a backup, in which case Member.DetectRestore freezes their map. Only nodes count as evidence,
+// because a process that merely follows the map is not allowed to change anything.
 func (s *Streams) checkFollowerMap(from transport.Conn, have partition.Stamp) {
 	sender, _ := from.Identity().(protocol.Handshake)
 	if sender.Role == protocol.RoleNode && protocol.IsPlausible(have.Version, s.FSM.Map().Version) {
