@@ -35,27 +35,30 @@ type Client struct {
 	ctx    context.Context // Close cancels the context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	// closing ensures that only one goroutine drops the connections and then closes closed.
+	// closing ensures that only one goroutine closes the links. That goroutine closes the channel when it is done.
 	closing sync.Once
 	closed  chan struct{}
 
 	acceptance
-	connections  atomic.Pointer[[]*coordinator]
+
+	links        atomic.Pointer[[]*coordinatorLink] // the list is replaced, never modified
 	announced    atomic.Pointer[[]knownCoordinator] // the members of the coordinators' group, as last announced
 	generation   atomic.Uint64                      // the newest known generation of the coordinators
 	groupChanged chan struct{}                      // a signal wakes storeGroupLoop
-	keepalive    atomic.Pointer[protocol.Keepalive] // the last one from the followed coordinator
-	stream       mapStream
-	mapUpdate    sync.Mutex // held while a received map is compared with newest and replaces it
-	newest       atomic.Pointer[partition.Map]
-	delivered    atomic.Pointer[partition.Map] // the last map that Config.OnMap handled
-	changed      atomic.Pointer[chan struct{}] // Notify closes and replaces the channel
-	proposals    proposalQueue
-	policies     rbacPolicies
+
+	keepalive atomic.Pointer[protocol.Keepalive] // the last one from the followed coordinator
+	stream    mapStream
+	mapUpdate sync.Mutex // held while a received map is compared with newest and replaces it
+	newest    atomic.Pointer[partition.Map]
+	delivered atomic.Pointer[partition.Map] // the last map that Config.OnMap handled
+	changed   atomic.Pointer[chan struct{}] // Notify closes and replaces the channel
+
+	proposals proposalQueue
+	policies  rbacPolicies
 }
 
-// Join makes the process a node of the cluster. It returns once the partition map names this incarnation of
-// the node. ctx limits only this wait: the Client works until Close. The errors are those of WaitAccepted.
+// Join makes the process a node of the cluster. It returns once the partition map names this incarnation, that is, this
+// start of the node. ctx limits only this wait: the Client works until Close. The errors are those of WaitAccepted.
 func Join(ctx context.Context, config Config) (*Client, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("join the cluster: %w", err)
@@ -86,13 +89,13 @@ func New(ctx context.Context, config Config, layer Layer) *Client {
 	}
 
 	c.ctx, c.cancel = context.WithCancel(ctx)
-	c.connections.Store(&[]*coordinator{})
+	c.links.Store(&[]*coordinatorLink{})
 	c.newest.Store(&partition.Map{})
 	c.delivered.Store(c.Map())
 	c.changed.Store(new(make(chan struct{})))
 
 	c.stream.check = make(chan struct{}, 1)
-	c.stream.mu.connections = map[*coordinator]transport.Conn{}
+	c.stream.mu.connections = map[*coordinatorLink]transport.Conn{}
 	c.proposals.init()
 	c.policies.init(config.RBACPolicy)
 	return c
@@ -129,9 +132,9 @@ func (c *Client) Close(ctx context.Context) error {
 	c.cancel()
 	c.closing.Do(func() {
 		go func() {
-			c.wg.Wait() // no goroutine adds a connection after this wait
-			for _, coord := range c.coordinators() {
-				_ = coord.conn.Close()
+			c.wg.Wait() // no goroutine adds a link after this wait
+			for _, link := range c.allLinks() {
+				_ = link.transport.Close()
 			}
 			close(c.closed)
 		}()
@@ -153,7 +156,8 @@ func (c *Client) Map() *partition.Map { return c.newest.Load() }
 // returns Config.ClusterID.
 func (c *Client) ClusterID() string { return cmp.Or(c.Map().ClusterID, c.config.ClusterID) }
 
-// Changed returns a channel that is closed with the next map, rejection or call of Notify.
+// Changed returns a channel that is closed with the next map, rejection or call of Notify. To miss no change, call
+// Changed before reading the state.
 func (c *Client) Changed() <-chan struct{} { return *c.changed.Load() }
 
 // Notify wakes all goroutines that wait for Changed.
@@ -235,7 +239,8 @@ func (c *Client) registrationError() error {
 	return nil
 }
 
-// publish makes a map the newest one. The caller holds mapUpdate.
+// publish makes a map the newest one. The map is stored last, so that a replaced node is fenced and the layer is up to
+// date before any goroutine sees it. The caller holds mapUpdate.
 func (c *Client) publish(m *partition.Map) {
 	c.stream.endFreeze(m.Version)
 	if c.config.IsFollower {

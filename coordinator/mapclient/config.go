@@ -37,7 +37,8 @@ type Config struct {
 	// advertises another node's address by mistake.
 	ServesAddressChecks bool
 
-	// The fields below describe the node's store. Store and Incarnation are required for a node.
+	// The fields below describe the node's store, which is the content of its data directory. Store and Incarnation are
+	// required for a node.
 	Store                partition.StoreID
 	Incarnation          partition.Incarnation
 	AcceptedIncarnation  partition.Incarnation
@@ -71,7 +72,7 @@ type Config struct {
 	// ClusterClock, if set, receives measurements of the coordinators' wall clocks.
 	ClusterClock *clusterclock.Clock
 
-	Certificates *certs.Store
+	Certificates *certs.Store // nil in a cluster without TLS
 	Insecure     bool
 	Network      transport.Network
 	Logger       *slog.Logger
@@ -114,8 +115,8 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// checkSecurity returns an error if the certificates belong to another process, or if there are no certificates
-// and other machines can reach the node or a coordinator.
+// checkSecurity returns an error if the certificates belong to another process. Without certificates, it returns an
+// error if other machines can reach the node or a coordinator, unless Insecure is set.
 func (c *Config) checkSecurity(role certs.Role) error {
 	if c.Certificates != nil {
 		if err := c.Certificates.CheckOwner(role, string(c.NodeID)); err != nil {

@@ -9,11 +9,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
-// coordinator is the client's link to one coordinator. The link reconnects whenever its connection breaks.
-type coordinator struct {
+// coordinatorLink is the client's link to one coordinator. A link outlives its connections: it reconnects whenever the
+// current one breaks.
+type coordinatorLink struct {
 	addr       string
 	configured bool // the address comes from Config.Coordinators, not from another coordinator
-	conn       transport.Link
+	transport  transport.Link
 
 	// The fields below belong to the goroutine of supervise.
 	wasConnected bool
@@ -22,57 +23,59 @@ type coordinator struct {
 
 // session is the state of a link that lasts for a single connection.
 type session struct {
-	theirs protocol.Handshake
+	theirs protocol.Handshake      // the coordinator's handshake
 	chunks protocol.ChunkAssembler // only the connection's goroutine uses the field
 }
 
 // identity returns the coordinator's handshake, or false while disconnected.
-func (coord *coordinator) identity() (protocol.Handshake, bool) {
-	if s, ok := coord.conn.Identity().(*session); ok {
+func (link *coordinatorLink) identity() (protocol.Handshake, bool) {
+	if s, ok := link.transport.Identity().(*session); ok {
 		return s.theirs, true
 	}
 	return protocol.Handshake{}, false
 }
 
-// isIn reports whether the connection leads to a member of a group. While the group is unknown, all do.
-func (coord *coordinator) isIn(group []knownCoordinator) bool {
-	return group == nil || slices.ContainsFunc(group, coord.leadsTo)
+// isIn reports whether the link leads to a member of the coordinators' Raft group. A nil group is one that no
+// coordinator has announced yet, so every link is assumed to belong to it.
+func (link *coordinatorLink) isIn(group []knownCoordinator) bool {
+	return group == nil || slices.ContainsFunc(group, link.leadsTo)
 }
 
-// leadsTo reports whether the connection matches a member's address or name.
-func (coord *coordinator) leadsTo(member knownCoordinator) bool {
-	return coord.addr == member.PeerAddr || coord.hasName(member.ID)
+// leadsTo reports whether the link matches a member's address or ID.
+func (link *coordinatorLink) leadsTo(member knownCoordinator) bool {
+	return link.addr == member.PeerAddr || link.isConnectedTo(member.ID)
 }
 
-// hasName reports whether the connection is up and leads to the coordinator with that ID.
-func (coord *coordinator) hasName(id string) bool {
-	h, connected := coord.identity()
+// isConnectedTo reports whether the link is up and leads to the coordinator with that ID.
+func (link *coordinatorLink) isConnectedTo(id string) bool {
+	h, connected := link.identity()
 	return connected && h.Name == id
 }
 
 // connect dials all coordinators of the configuration.
 func (c *Client) connect() {
-	var links []*coordinator
+	var links []*coordinatorLink
 	for _, addr := range c.config.Coordinators {
 		links = append(links, c.dial(addr, true /* configured */))
 	}
-	c.connections.Store(&links)
+	c.links.Store(&links)
 }
 
-func (c *Client) dial(addr string, configured bool) *coordinator {
-	coord := &coordinator{addr: addr, configured: configured}
-	coord.conn = c.config.Network.Dial(addr, transport.Options{
+// dial returns a new link, which connects in the background.
+func (c *Client) dial(addr string, configured bool) *coordinatorLink {
+	link := &coordinatorLink{addr: addr, configured: configured}
+	link.transport = c.config.Network.Dial(addr, transport.Options{
 		Certificates: c.config.Certificates,
 		Handshake:    c.handshake,
 		Verify:       c.verify,
-		Handler:      streamHandler{c: c, from: coord},
+		Handler:      streamHandler{c: c, from: link},
 		Logger:       c.log,
 		OnDialError:  func(error) { signal(c.stream.check) },
 		NoYield:      true, // a heartbeat must not wait for the goroutines of all requests
 		Clock:        c.config.ClusterClock,
 		ClockOwner:   c.clockOwner,
 	})
-	return coord
+	return link
 }
 
 // clockOwner implements transport.Options.ClockOwner.
@@ -81,14 +84,14 @@ func (c *Client) clockOwner(identity any) (clusterclock.Server, bool) {
 	return clusterclock.Server{ID: name, IsCoordinator: true}, c.clusterVersion().HasClusterTime()
 }
 
-// coordinators returns the connections to all known coordinators. The list is immutable.
-func (c *Client) coordinators() []*coordinator { return *c.connections.Load() }
+// allLinks returns the links to all known coordinators. The list is immutable.
+func (c *Client) allLinks() []*coordinatorLink { return *c.links.Load() }
 
 // ConnectedCoordinators returns the links to all coordinators that are connected.
 func (c *Client) ConnectedCoordinators() (links []transport.Link) {
-	for _, coord := range c.coordinators() {
-		if coord.conn.Connected() {
-			links = append(links, coord.conn)
+	for _, link := range c.allLinks() {
+		if link.transport.Connected() {
+			links = append(links, link.transport)
 		}
 	}
 	return links
@@ -102,39 +105,39 @@ func (c *Client) BestCoordinator() transport.Link {
 		leader = keepalive.Leader
 	}
 
-	followed := c.stream.coordinator()
+	followed := c.stream.followed()
 	var fallback transport.Link
-	for _, coord := range c.coordinators() {
-		h, connected := coord.identity()
+	for _, link := range c.allLinks() {
+		h, connected := link.identity()
 		switch {
 		case !connected:
 			continue
 		case leader != "" && h.Name == leader:
-			return coord.conn
-		case fallback == nil || coord == followed:
-			fallback = coord.conn
+			return link.transport
+		case fallback == nil || link == followed:
+			fallback = link.transport
 		}
 	}
 	return fallback
 }
 
-// updateCoordinators dials the coordinators that another one has named, and disconnects
-// from those that left the group. A node sends heartbeats to all coordinators, so that each
-// coordinator can lead. Configured addresses are never removed: restored coordinators may return there.
-func (c *Client) updateCoordinators() {
+// updateLinks dials the members that a coordinator has announced, and closes the links to those that left the group.
+// A node needs a link to every member, because any of them may become leader and must then know its heartbeats.
+// Configured addresses are never removed, because restored coordinators may return there.
+func (c *Client) updateLinks() {
 	group := c.group()
-	var links, removed []*coordinator
-	for _, coord := range c.coordinators() {
-		if coord.configured || (coord.isIn(group) && !c.isDuplicate(coord)) {
-			links = append(links, coord)
+	var links, removed []*coordinatorLink
+	for _, link := range c.allLinks() {
+		if link.configured || (link.isIn(group) && !c.isDuplicate(link)) {
+			links = append(links, link)
 		} else {
-			removed = append(removed, coord)
+			removed = append(removed, link)
 		}
 	}
 
 	dialed := false
 	for _, m := range group {
-		if !slices.ContainsFunc(links, func(coord *coordinator) bool { return coord.leadsTo(m) }) {
+		if !slices.ContainsFunc(links, func(link *coordinatorLink) bool { return link.leadsTo(m) }) {
 			links = append(links, c.dial(m.PeerAddr, false /* configured */))
 			dialed = true
 		}
@@ -143,28 +146,29 @@ func (c *Client) updateCoordinators() {
 		return
 	}
 
-	c.connections.Store(&links)
-	for _, coord := range removed {
-		_ = coord.conn.Close()
+	c.links.Store(&links)
+	for _, link := range removed {
+		_ = link.transport.Close()
 	}
 }
 
-// members returns the connections to members of the group, omitting configured addresses that it no longer uses.
-func (c *Client) members() []*coordinator {
+// memberLinks returns the links to members of the group, omitting configured addresses that the group no longer uses.
+// If that leaves none, it returns all links.
+func (c *Client) memberLinks() []*coordinatorLink {
 	group := c.group()
-	isUnlisted := func(coord *coordinator) bool { return !coord.isIn(group) }
-	links := slices.DeleteFunc(slices.Clone(c.coordinators()), isUnlisted)
+	isUnlisted := func(link *coordinatorLink) bool { return !link.isIn(group) }
+	links := slices.DeleteFunc(slices.Clone(c.allLinks()), isUnlisted)
 	if len(links) > 0 {
 		return links
 	}
-	return c.coordinators() // the new members are about to be dialed
+	return c.allLinks() // the new members are about to be dialed
 }
 
 // isDuplicate reports whether a learned address leads to a coordinator that is configured
 // under another address.
-func (c *Client) isDuplicate(coord *coordinator) bool {
-	h, connected := coord.identity()
-	return connected && slices.ContainsFunc(c.coordinators(), func(other *coordinator) bool {
-		return other.configured && other.hasName(h.Name)
+func (c *Client) isDuplicate(link *coordinatorLink) bool {
+	h, connected := link.identity()
+	return connected && slices.ContainsFunc(c.allLinks(), func(other *coordinatorLink) bool {
+		return other.configured && other.isConnectedTo(h.Name)
 	})
 }

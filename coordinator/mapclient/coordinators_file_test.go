@@ -80,7 +80,7 @@ func TestLeaderOfEarlierGenerationIsDropped(t *testing.T) {
 		generation        uint64
 		isKept            bool
 	}{{"other", "c1", 9, true}, {"own", "c1", 5, true}, {"own", "c2", 6, true}, {"own", "c2", 5, true}, {"own", "c1", 5, false}} {
-		from := &coordinator{conn: identifiedLink{clusterID: step.clusterID}}
+		from := &coordinatorLink{transport: identifiedLink{clusterID: step.clusterID}}
 		if got := c.observeGeneration(from, &protocol.Keepalive{Leader: step.leader, Generation: step.generation}); got != step.isKept {
 			t.Errorf("%+v: got %v", step, got)
 		}

@@ -27,7 +27,7 @@ func TestStaleCoordinatorIsKnownByCode(t *testing.T) {
 		{Code: transport.RejectCodeOf(stale), Reason: "reworded"}: false,
 		{Reason: stale.Error()}:                                   true,
 	} {
-		c.connections.Store(&[]*coordinator{{conn: rejectedLink{rejection: &rejection}}})
+		c.links.Store(&[]*coordinatorLink{{transport: rejectedLink{rejection: &rejection}}})
 		if _, got := c.allRejected(); got != want {
 			t.Errorf("%+v: gives up: got %v, want %v", rejection, got, want)
 		}

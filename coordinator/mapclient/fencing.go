@@ -56,18 +56,20 @@ func (e *RejectedError) Is(target error) bool {
 	return target == ErrFenced && !e.Temporary && e.Node != ""
 }
 
-// acceptance tracks whether this incarnation may act as its node.
+// acceptance tracks whether this incarnation, which is one start of a node's process, may act as its node. An
+// incarnation that must not do so any more is said to be fenced.
 type acceptance struct {
-	rejected atomic.Pointer[RejectedError] // the coordinators' last rejection, or nil if they accept the process
-	fenced   atomic.Pointer[RejectedError] // why the process must not act as its node, or nil if it may
-	accepted atomic.Bool                   // a map has named this incarnation
-	isFinal  atomic.Bool                   // Fence was called, so the client never registers again
+	rejected      atomic.Pointer[RejectedError] // the coordinators' last rejection, or nil if they accept the process
+	fenced        atomic.Pointer[RejectedError] // why the process must not act as its node, or nil if it may
+	accepted      atomic.Bool                   // a map has named this incarnation
+	fencedForever atomic.Bool                   // Fence was called, so the client never registers again
 	// registerError is the error of the last registration, or nil.
 	registerError atomic.Pointer[error]
 	// supersededAt is the version of the map that replaced this incarnation by another, or notSuperseded.
 	supersededAt atomic.Uint64
 }
 
+// notSuperseded is the value of supersededAt while no other incarnation has replaced this one.
 const notSuperseded = 0
 
 // namesSelf reports whether the map names this incarnation of this node.
@@ -97,13 +99,13 @@ func (c *Client) Fenced() *RejectedError { return c.fenced.Load() }
 
 // Fence fences the process permanently. It is for reasons that only a Layer can detect.
 func (c *Client) Fence(reason *RejectedError) {
-	c.isFinal.Store(true)
-	c.fence(reason)
+	c.fencedForever.Store(true)
+	c.setFenced(reason)
 }
 
 // permanentRejection returns why the coordinators will never accept this incarnation, or nil.
 func (c *Client) permanentRejection() *RejectedError {
-	if c.isFinal.Load() {
+	if c.fencedForever.Load() {
 		return c.fenced.Load()
 	}
 	if rejected := c.rejected.Load(); rejected != nil && !rejected.Temporary {
@@ -125,6 +127,7 @@ func (c *Client) updateFencing(next *partition.Map) {
 
 	switch {
 	case c.accepted.Load() && partition.IsSuperseded(c.Map(), next, &self):
+		// Until this incarnation is accepted, the map is expected to name another one, so that case fences nothing.
 		other, _ := next.Node(self.ID)
 		c.supersededAt.Store(next.Version)
 		c.log.Warn("fenced: the map names another incarnation of this node; asking the coordinators",
@@ -132,7 +135,7 @@ func (c *Client) updateFencing(next *partition.Map) {
 			"addr", other.PeerAddr)
 		reason := fmt.Sprintf("map version %d names another incarnation of the node: %v on store %v at %s",
 			next.Version, other.Incarnation(), other.Store, other.Address())
-		c.fence(&RejectedError{Node: self.ID, Reason: reason})
+		c.setFenced(&RejectedError{Node: self.ID, Reason: reason})
 
 	case c.namesSelf(next):
 		c.accepted.Store(true)
@@ -141,19 +144,18 @@ func (c *Client) updateFencing(next *partition.Map) {
 	}
 }
 
-// liftProvisionalFence ends a fence that only an earlier map has caused. One that comes from the coordinators'
-// rejection or from Fence stays.
+// liftProvisionalFence unfences a process that was fenced only because an earlier map named another incarnation. The
+// process stays fenced if the coordinators have rejected it, or if Fence was called.
 func (c *Client) liftProvisionalFence() {
 	reason := c.fenced.Load()
-	isProvisional := reason != nil && c.rejected.Load() != reason && !c.isFinal.Load()
+	isProvisional := reason != nil && c.rejected.Load() != reason && !c.fencedForever.Load()
 	if isProvisional {
 		c.fenced.CompareAndSwap(reason, nil) // a reason that was stored meanwhile stays
 	}
 }
 
-// fence stops this process from acting as its node. Only the first call runs
-// Config.OnFenced.
-func (c *Client) fence(reason *RejectedError) {
+// setFenced stops this process from acting as its node. It calls Config.OnFenced unless the process is fenced already.
+func (c *Client) setFenced(reason *RejectedError) {
 	previous := c.fenced.Swap(reason)
 	if previous == nil && c.config.OnFenced != nil {
 		c.config.OnFenced(reason)
@@ -168,7 +170,7 @@ func (c *Client) handleRejection(reason *RejectedError) {
 	}
 
 	if !c.config.IsFollower && !reason.Temporary {
-		c.fence(reason)
+		c.setFenced(reason)
 	}
 	c.Notify()
 	if c.config.OnRejected != nil {

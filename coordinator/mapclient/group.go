@@ -46,11 +46,12 @@ func (c *Client) updateMembers(m *protocol.Keepalive) {
 	}
 }
 
-// observeGeneration learns the generation from a keepalive of any coordinator. It returns false if the sender leads an
-// earlier generation, which happens if the client connected before it knew of the later one.
-func (c *Client) observeGeneration(from *coordinator, m *protocol.Keepalive) bool {
+// observeGeneration learns the generation, which increases with each change or restore of the group, from a keepalive
+// of any coordinator. It returns false if the sender leads an earlier generation, which happens if the client connected
+// before it knew of the later one.
+func (c *Client) observeGeneration(from *coordinatorLink, m *protocol.Keepalive) bool {
 	sender, _ := from.identity()
-	if c.ClusterID() == "" || (sender.ClusterID != c.ClusterID() && from != c.stream.coordinator()) {
+	if c.ClusterID() == "" || (sender.ClusterID != c.ClusterID() && from != c.stream.followed()) {
 		return true // the sender may belong to another cluster
 	}
 

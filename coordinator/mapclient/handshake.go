@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
+// handshake implements transport.Options.Handshake. It encodes how this process introduces itself to a coordinator.
 func (c *Client) handshake() []byte {
 	role := protocol.RoleNode
 	if c.config.IsFollower {
@@ -37,7 +38,7 @@ func (c *Client) clusterVersion() partition.ClusterVersion {
 	return max(c.config.StoredClusterVersion(), c.Map().ClusterVersion)
 }
 
-// verify implements transport.Options.Verify.
+// verify implements transport.Options.Verify. It checks a coordinator's handshake, and returns a new *session.
 func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 	h, err := protocol.DecodeHandshake(theirs)
 	if err != nil {
@@ -50,6 +51,7 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 		return nil, err
 	}
 
+	// An empty cluster ID or application is not known yet, and therefore matches any.
 	if own := c.ClusterID(); own != "" && h.ClusterID != "" && own != h.ClusterID {
 		return nil, fmt.Errorf("this process belongs to cluster %s, coordinator %s to cluster %s",
 			own, h.Name, h.ClusterID)
@@ -58,11 +60,13 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 		return nil, fmt.Errorf("this process is for application %q, the cluster serves %q", own, h.Application)
 	}
 
+	// A follower may be older than the cluster version, because the coordinators re-encode the map for it.
 	if !c.config.IsFollower {
 		if err := h.ClusterVersions.Check(c.clusterVersion()); err != nil {
 			return nil, err
 		}
 	}
+
 	if h.ClusterID != "" && h.Generation < c.generation.Load() {
 		err := fmt.Errorf("coordinator %s lacks the last change or restore of the coordinators: "+
 			"it lags, or has an old data directory", h.Name)
@@ -75,10 +79,10 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 // the client rejected theirs permanently.
 func (c *Client) allRejected() (string, bool) {
 	reason := ""
-	for _, coord := range c.members() {
-		rejection, isRejected := errors.AsType[*transport.RejectedError](coord.conn.Err())
+	for _, link := range c.memberLinks() {
+		rejection, isRejected := errors.AsType[*transport.RejectedError](link.transport.Err())
 		if !isRejected || rejection.Code == transport.RejectStale {
-			return "", false
+			return "", false // a stale coordinator may merely be lagging, so its rejection is not permanent
 		}
 		reason = rejection.Reason
 	}
@@ -92,11 +96,12 @@ func (c *Client) wasRemoved() bool {
 		return false
 	}
 
-	mayAccept := func(coord *coordinator) bool { return !errors.Is(coord.conn.Err(), certs.ErrRejected) }
-	return !slices.ContainsFunc(c.members(), mayAccept)
+	mayAccept := func(link *coordinatorLink) bool { return !errors.Is(link.transport.Err(), certs.ErrRejected) }
+	return !slices.ContainsFunc(c.memberLinks(), mayAccept)
 }
 
-// checkHandshakeRejections records that all coordinators reject this process's connections, or no longer do.
+// checkHandshakeRejections records a rejection when the handshakes with all coordinators fail, and clears a temporary
+// one when that is no longer the case.
 func (c *Client) checkHandshakeRejections() {
 	reason, rejectedByAll := c.allRejected()
 	last := c.rejected.Load()

@@ -18,7 +18,7 @@ func (c *Client) sendHeartbeats() {
 	ticks := time.NewTicker(heartbeatInterval)
 	defer ticks.Stop()
 
-	var pending undeliveredMap
+	var pending pendingMap
 	var gap leaderGap
 	for {
 		if c.fenced.Load() == nil { // a fenced process must not report for its node
@@ -32,12 +32,12 @@ func (c *Client) sendHeartbeats() {
 	}
 }
 
-func (c *Client) sendHeartbeat(pending *undeliveredMap, gap *leaderGap) {
+func (c *Client) sendHeartbeat(pending *pendingMap, gap *leaderGap) {
 	var r Report
 	if c.config.Report != nil {
 		r = c.config.Report()
 	}
-	if r.MapVersion == 0 {
+	if r.MapVersion == 0 { // the application leaves the version to the client
 		applied := c.layer.AppliedMap()
 		r.MapVersion = applied.Version
 		r.MapHistory = applied.History
@@ -47,8 +47,8 @@ func (c *Client) sendHeartbeat(pending *undeliveredMap, gap *leaderGap) {
 	r.Leaderless = gap.observe(time.Now(), c.stream.leaderAt())
 
 	body := protocol.EncodeAt(c.Map().ClusterVersion, protocol.Heartbeat{Report: r})
-	for _, coord := range c.coordinators() {
-		_ = coord.conn.Send(body) // a disconnected coordinator gets the next heartbeat
+	for _, link := range c.allLinks() {
+		_ = link.transport.Send(body) // a disconnected coordinator gets the next heartbeat
 	}
 }
 
@@ -62,35 +62,36 @@ func keepLargest(sizes []ReplicaSize) []ReplicaSize {
 	return slices.SortedFunc(slices.Values(sizes), largestFirst)[:MaxLargestReplicas]
 }
 
-// undeliveredMap is the oldest known map that the application has not acted on yet.
-type undeliveredMap struct {
+// pendingMap is the oldest known map that the application has not acted on yet.
+type pendingMap struct {
 	version uint64
-	seen    time.Time
+	seen    time.Time // when observe began to track this version
 }
 
 // observe returns how long a newer map has been waiting for the application. acted is the version of the
 // last map that the application acted on, and newest is that of the newest known map. Once the application has
 // acted on the tracked map, observe starts to track the newest one.
-func (u *undeliveredMap) observe(now time.Time, acted, newest uint64) time.Duration {
-	if acted >= u.version {
-		u.version = newest
-		u.seen = now
+func (p *pendingMap) observe(now time.Time, acted, newest uint64) time.Duration {
+	if acted >= p.version {
+		p.version = newest
+		p.seen = now
 	}
 	if acted >= newest {
 		return 0
 	}
-	return now.Sub(u.seen)
+	return now.Sub(p.seen)
 }
 
 const (
-	// minLeaderGap is how long reports of a leader must be absent to count as a gap. It equals two keepalives.
+	// minLeaderGap is how long no keepalive must name a leader for that to count as a gap. It spans two keepalives.
 	minLeaderGap = 500 * time.Millisecond
 	// reportGapFor is how long heartbeats keep reporting a gap after it ends, because the node may not be
 	// connected to the new leader yet.
 	reportGapFor = 5 * time.Second
 )
 
-// leaderGap measures the time without a leader. A coordinator that was down itself cannot know that time.
+// leaderGap measures how long the coordinators have had no leader. Nodes report this time, because a coordinator that
+// was down itself cannot know it.
 type leaderGap struct {
 	leaderAt time.Time     // the last report of a leader
 	last     time.Duration // the length of the last gap that has ended
@@ -101,7 +102,7 @@ type leaderGap struct {
 // continues or has just ended, or 0.
 func (g *leaderGap) observe(now, leaderAt time.Time) time.Duration {
 	if leaderAt.IsZero() {
-		return 0
+		return 0 // no coordinator has reported a leader yet
 	}
 
 	// Reports are sampled once per heartbeat, so they can seem one interval further apart than they were.

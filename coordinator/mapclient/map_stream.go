@@ -27,32 +27,35 @@ type mapStream struct {
 	check chan struct{} // a signal wakes supervise
 	mu    struct {
 		sync.Mutex
-		connections     map[*coordinator]transport.Conn // each connected coordinator has an entry
-		coordinator     *coordinator
-		conn            transport.Conn // the stream's connection; nil while the stream is down
-		streamCount     uint64         // the number of streams started
-		freeze          freeze         // the freeze that the stream currently reports
-		recovered       freeze         // the freeze that a new map has ended
-		lastMessage     time.Time      // when the stream last delivered anything
-		leaderWaitStart time.Time      // like leaderAt, but also reset by a new stream and by each chunk of a map
-		leaderAt        time.Time      // when a keepalive last named a leader
-		lastCurrent     time.Time      // when a keepalive last had a map at least as new as the client's
+		connections map[*coordinatorLink]transport.Conn // the current connection of each link that is up
+		followed    *coordinatorLink                    // nil before the first stream
+		conn        transport.Conn                      // the stream's connection; nil while the stream is down
+		streamCount uint64                              // the number of streams started
+
+		freeze    freeze // the freeze that the stream currently reports
+		recovered freeze // the freeze that a new map has ended
+
+		lastMessage     time.Time // when the stream last delivered anything
+		leaderWaitStart time.Time // like leaderAt, but also reset by a new stream and by each chunk of a map
+		leaderAt        time.Time // when a keepalive last named a leader
+		lastCurrent     time.Time // when a keepalive last had a map at least as new as the client's
 		newer           newerMap
 	}
 }
 
-// newerMap is a coordinator that has a newer map than the followed one has sent.
+// newerMap records that another coordinator has a newer map than the followed one has sent. The record is obsolete once
+// the client's map has reached its version.
 type newerMap struct {
-	from    *coordinator
+	from    *coordinatorLink
 	version uint64
 	since   time.Time
 }
 
-// freeze describes a report that the coordinators went back to an old map. The same
-// backup can be restored twice with the same id. The number of the stream tells the two
-// restores apart, because each restore ends the stream.
+// freeze describes a report that the coordinators went back to an old map, which stays frozen until an operator
+// recovers it. Restoring the same backup twice can yield the same id. The number of the stream tells the two restores
+// apart, because each restore ends the stream.
 type freeze struct {
-	stream  uint64
+	stream  uint64 // the value of streamCount
 	id      uint64 // the value of Keepalive.FrozenSince
 	version uint64 // the version of the coordinators' map
 }
@@ -60,19 +63,19 @@ type freeze struct {
 // noFreeze means that the coordinators' map is not frozen.
 var noFreeze = freeze{}
 
-// freeze returns the last report of the followed stream.
+// freeze returns the freeze that the followed coordinator reports, or noFreeze.
 func (s *mapStream) freeze() freeze {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.freeze
 }
 
-// coordinator returns the followed coordinator, or the last one that was followed. It returns
+// followed returns the link to the followed coordinator, or to the last one that was followed. It returns
 // nil before the first stream.
-func (s *mapStream) coordinator() *coordinator {
+func (s *mapStream) followed() *coordinatorLink {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.coordinator
+	return s.mu.followed
 }
 
 // chooseOther returns a coordinator to switch to if the stream is unhealthy. It prefers a
@@ -80,14 +83,14 @@ func (s *mapStream) coordinator() *coordinator {
 // the configured order, which may be the followed coordinator again. It returns false if the
 // stream is healthy or no coordinator is connected.
 func (s *mapStream) chooseOther(
-	links []*coordinator, now time.Time, ownVersion uint64,
-) (*coordinator, transport.Conn, bool) {
+	links []*coordinatorLink, now time.Time, ownVersion uint64,
+) (*coordinatorLink, transport.Conn, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	newer := s.mu.newer
 	isOverdue := newer.version > ownVersion && now.Sub(newer.since) >= newerMapTimeout
-	isOvertaken := isOverdue && newer.from != s.mu.coordinator
+	isOvertaken := isOverdue && newer.from != s.mu.followed
 	if conn := s.mu.connections[newer.from]; isOvertaken && conn != nil {
 		return newer.from, conn, true
 	}
@@ -99,7 +102,7 @@ func (s *mapStream) chooseOther(
 		return nil, nil, false
 	}
 
-	followed := slices.Index(links, s.mu.coordinator)
+	followed := slices.Index(links, s.mu.followed) // if this is -1, the search begins with the first link
 	for i := range links {
 		candidate := links[(followed+1+i)%len(links)]
 		if conn := s.mu.connections[candidate]; conn != nil {
@@ -118,12 +121,12 @@ func (s *mapStream) leaderAt() time.Time {
 
 // recordNewerMap records that a coordinator has a newer map than this client. It ignores
 // coordinators that went back to an old map, and those without a leader.
-func (s *mapStream) recordNewerMap(from *coordinator, m *protocol.Keepalive, ownVersion uint64) {
+func (s *mapStream) recordNewerMap(from *coordinatorLink, m *protocol.Keepalive, ownVersion uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	isNewer := m.Version > ownVersion && m.Leader != "" && m.FrozenSince == 0
-	if !isNewer || from == s.mu.coordinator {
+	if !isNewer || from == s.mu.followed {
 		return
 	}
 
@@ -136,8 +139,8 @@ func (s *mapStream) recordNewerMap(from *coordinator, m *protocol.Keepalive, own
 	}
 }
 
-// recordFreeze records what a keepalive reports about an old map. It returns false if
-// nothing has changed.
+// recordFreeze records whether a keepalive reports a frozen map, ignoring a freeze that a new map has already ended.
+// It returns false if nothing has changed.
 func (s *mapStream) recordFreeze(m *protocol.Keepalive) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,8 +168,8 @@ func (s *mapStream) endFreeze(version uint64) {
 	}
 }
 
-// nextCheck returns the time until chooseOther could first find a problem, unless an event wakes supervise.
-// Messages of the followed coordinator only postpone its limits.
+// nextCheck returns the time until the first timeout that chooseOther checks can expire. Messages of the followed
+// coordinator only postpone these timeouts, so they need not wake supervise.
 func (s *mapStream) nextCheck(now time.Time, ownVersion uint64) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -220,11 +223,11 @@ func (c *Client) recordActivity(conn transport.Conn, m protocol.Message) bool {
 }
 
 // startStream requests the stream on a connection and stops the previous one.
-func (c *Client) startStream(from *coordinator, conn transport.Conn) {
+func (c *Client) startStream(from *coordinatorLink, conn transport.Conn) {
 	now := time.Now()
 	c.stream.mu.Lock()
 	old := c.stream.mu.conn
-	c.stream.mu.coordinator = from
+	c.stream.mu.followed = from
 	c.stream.mu.conn = conn
 	c.stream.mu.streamCount++
 	c.stream.mu.lastMessage = now
@@ -251,12 +254,11 @@ const (
 	superviseMax = 10 * time.Second
 )
 
-// supervise switches to another coordinator when the followed one is silent, has no leader,
-// or does not advance. supervise runs when a connection or the list of coordinators changes, and when a
-// limit of the stream may have passed: about once a second, because an idle process should
-// rarely wake.
+// supervise switches to another coordinator when the followed one is silent, has no leader, or falls behind. Because
+// an idle process should rarely wake, it checks only when a connection or the list of coordinators changes, and when a
+// timeout of the stream may have expired, which is about once a second.
 func (c *Client) supervise() {
-	timer := time.NewTimer(0)
+	timer := time.NewTimer(0) // the first check runs at once
 	defer timer.Stop()
 
 	for {
@@ -268,9 +270,9 @@ func (c *Client) supervise() {
 		}
 
 		now := time.Now()
-		c.updateCoordinators()
+		c.updateLinks()
 		c.reportUnreachable(now)
-		next, conn, shouldSwitch := c.stream.chooseOther(c.coordinators(), now, c.Map().Version)
+		next, conn, shouldSwitch := c.stream.chooseOther(c.allLinks(), now, c.Map().Version)
 		if shouldSwitch {
 			c.startStream(next, conn)
 		}

@@ -67,7 +67,7 @@ func TestFreezeEndsWithNewMap(t *testing.T) {
 	if late := c.stream.recordFreeze(&old); late || c.stream.freeze().id != 0 {
 		t.Error("the report continues after the recovery")
 	}
-	c.connections.Store(&[]*coordinator{{conn: failingLink{err: transport.ErrDown}}})
+	c.links.Store(&[]*coordinatorLink{{transport: failingLink{err: transport.ErrDown}}})
 	if _, err := c.register(false, reported); err == nil || errors.Is(err, transport.ErrDown) {
 		t.Errorf("got %v, want that nothing is sent for the earlier report", err)
 	}

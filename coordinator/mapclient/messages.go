@@ -13,7 +13,7 @@ import (
 // streamHandler receives the messages of one coordinator. It implements transport.Handler.
 type streamHandler struct {
 	c    *Client
-	from *coordinator
+	from *coordinatorLink
 }
 
 // Up implements transport.Handler. The client follows this coordinator if there is no stream, or if conn
@@ -34,7 +34,7 @@ func (h streamHandler) Up(conn transport.Conn) {
 
 // Down implements transport.Handler.
 func (h streamHandler) Down(conn transport.Conn, _ error) {
-	defer signal(h.c.stream.check)
+	defer signal(h.c.stream.check) // this runs last, so supervise sees the change
 	h.c.stream.mu.Lock()
 	defer h.c.stream.mu.Unlock()
 	if h.c.stream.mu.connections[h.from] == conn { // otherwise another connection has replaced conn
@@ -135,19 +135,19 @@ func (c *Client) takeKeepalive(m *protocol.Keepalive) {
 	last := c.keepalive.Swap(m)
 	c.updateMembers(m)
 	if c.stream.recordFreeze(m) {
-		c.Notify() // the node must report its replicas, or need not wait any more
+		c.Notify() // registerLoop must react when a freeze of the coordinators' map begins or ends
 	}
 	if last == nil || last.Leader != m.Leader || !slices.Equal(last.SuspectedNodes, m.SuspectedNodes) {
 		c.layer.HealthChanged()
 	}
 }
 
-// takeSnapshot replaces the map.
+// takeSnapshot replaces the map with a newer one. A map of another application counts as a rejection.
 func (c *Client) takeSnapshot(s protocol.MapSnapshot) {
 	c.mapUpdate.Lock()
 	defer c.mapUpdate.Unlock()
 
-	cur := c.Map()
+	current := c.Map()
 	if own := c.config.Application; own != "" && own != s.Map.Application {
 		if c.rejected.Load() == nil {
 			reason := fmt.Sprintf("this process is for application %q, the cluster serves %q", own, s.Map.Application)
@@ -156,7 +156,7 @@ func (c *Client) takeSnapshot(s protocol.MapSnapshot) {
 		return
 	}
 
-	if s.Map.Version <= cur.Version {
+	if s.Map.Version <= current.Version {
 		return
 	}
 	c.publish(s.Map)
@@ -167,18 +167,18 @@ func (c *Client) takeDelta(conn transport.Conn, d partition.Delta) {
 	c.mapUpdate.Lock()
 	defer c.mapUpdate.Unlock()
 
-	cur := c.Map()
-	if d.Version <= cur.Version {
+	current := c.Map()
+	if d.Version <= current.Version {
 		return
 	}
 
-	next, err := cur.Apply(d)
+	next, err := current.Apply(d)
 	if err != nil {
 		if !errors.Is(err, partition.ErrGap) {
 			c.log.Warn("map delta does not fit; requesting a snapshot", "err", err)
 		}
-		request := protocol.Follow{Stamp: cur.Stamp(), WantSnapshot: true, ClusterID: c.ClusterID()}
-		_ = conn.Send(protocol.Encode(request))
+		request := protocol.Follow{Stamp: current.Stamp(), WantSnapshot: true, ClusterID: c.ClusterID()}
+		_ = conn.Send(protocol.Encode(request)) // if this fails, the next delta does not fit either, and repeats it
 		return
 	}
 	c.publish(next)

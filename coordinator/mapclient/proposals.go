@@ -12,11 +12,11 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// batchInterval limits how long a pending request delays the next one. Changes that are
+// batchInterval limits how long an unanswered request delays the next one. Changes that are
 // proposed meanwhile are sent together.
 const batchInterval = 250 * time.Millisecond
 
-// timePerChange extends batchInterval for each change of the pending request. Otherwise the retries of thousands of
+// timePerChange extends batchInterval for each change of the unanswered request. Otherwise the retries of thousands of
 // changes arrive faster than a busy coordinator decodes them, and heartbeats wait behind them.
 const timePerChange = 500 * time.Microsecond
 
@@ -59,6 +59,7 @@ func (p *proposalQueue) add(proposals ...Proposal) {
 	signal(p.wake)
 }
 
+// take empties the queue, and returns its proposals in no particular order.
 func (p *proposalQueue) take() []Proposal {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,29 +84,30 @@ func (c *Client) sendProposals() {
 		select {
 		case <-c.ctx.Done():
 		case <-c.proposals.wake:
-			c.sendWaiting()
+			c.sendPending()
 		}
 	}
 }
 
-// sendWaiting sends all queued proposals in one request, and returns when the next request
-// may start. It drops the proposals if no coordinator is connected. A fenced client sends nothing.
-func (c *Client) sendWaiting() {
-	waiting := c.proposals.take()
+// sendPending sends all pending proposals in one request, and returns when the next request may start. It drops them
+// if no coordinator is connected, or if the process is fenced and therefore must not act as its node.
+func (c *Client) sendPending() {
+	pending := c.proposals.take()
 	link := c.BestCoordinator()
 	if link == nil || c.fenced.Load() != nil {
-		dropAll(waiting)
+		dropAll(pending)
 		return
 	}
-	if len(waiting) == 0 {
+	if len(pending) == 0 {
 		return
 	}
 
-	ended := c.sendTogether(link, waiting)
-	maxWait := batchInterval + time.Duration(len(waiting))*timePerChange
+	ended := c.sendTogether(link, pending)
+	maxWait := batchInterval + time.Duration(len(pending))*timePerChange
 	c.pause(maxWait, ended)
 }
 
+// dropAll tells the proposers that their proposals were never sent.
 func dropAll(proposals []Proposal) {
 	for i := range proposals {
 		if dropped := proposals[i].Dropped; dropped != nil {

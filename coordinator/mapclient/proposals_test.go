@@ -28,24 +28,24 @@ func (l failingLink) Call(_ []byte, _ time.Duration, done func([]byte, error)) {
 func TestProposalIsDroppedOnlyIfNeverSent(t *testing.T) {
 	t.Parallel()
 	for name, one := range map[string]struct {
-		links   []*coordinator
+		links   []*coordinatorLink
 		dropped bool
 	}{
 		"no coordinator connected":    {nil, true},
-		"ErrDown":                     {[]*coordinator{{conn: failingLink{err: transport.ErrDown}}}, true},
-		"ErrBacklog":                  {[]*coordinator{{conn: failingLink{err: transport.ErrBacklog}}}, true},
-		"ErrTooLarge":                 {[]*coordinator{{conn: failingLink{err: transport.ErrTooLarge}}}, true},
-		"ErrBroken":                   {[]*coordinator{{conn: failingLink{err: transport.ErrBroken}}}, false},
-		"ErrTimeout":                  {[]*coordinator{{conn: failingLink{err: transport.ErrTimeout}}}, false},
-		"rejected by the coordinator": {[]*coordinator{{conn: failingLink{}}}, false},
+		"ErrDown":                     {[]*coordinatorLink{{transport: failingLink{err: transport.ErrDown}}}, true},
+		"ErrBacklog":                  {[]*coordinatorLink{{transport: failingLink{err: transport.ErrBacklog}}}, true},
+		"ErrTooLarge":                 {[]*coordinatorLink{{transport: failingLink{err: transport.ErrTooLarge}}}, true},
+		"ErrBroken":                   {[]*coordinatorLink{{transport: failingLink{err: transport.ErrBroken}}}, false},
+		"ErrTimeout":                  {[]*coordinatorLink{{transport: failingLink{err: transport.ErrTimeout}}}, false},
+		"rejected by the coordinator": {[]*coordinatorLink{{transport: failingLink{}}}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := newNode(t)
-			c.connections.Store(&one.links)
+			c.links.Store(&one.links)
 			dropped := 0
 			c.ProposeNotify(partition.Change{Partition: 1}, func() { dropped++ })
-			c.sendWaiting()
+			c.sendPending()
 			if got := dropped == 1; got != one.dropped || dropped > 1 {
 				t.Errorf("dropped %d times, want dropped %t", dropped, one.dropped)
 			}
@@ -64,13 +64,13 @@ func TestOnlyLargeProposalsWaitForSlowReply(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newNode(t)
-		c.connections.Store(&[]*coordinator{{conn: slowLink{}}})
+		c.links.Store(&[]*coordinatorLink{{transport: slowLink{}}})
 		for changes, want := range map[partition.ID]bool{100: false, 5000: true} {
 			for id := range changes {
 				c.Propose(Proposal{Change: partition.Change{Partition: id}})
 			}
 			began := time.Now()
-			c.sendWaiting()
+			c.sendPending()
 			if took := time.Since(began); (took == time.Second) != want {
 				t.Errorf("%d changes: the next request may start after %v, want a wait for the reply: %t", changes, took, want)
 			}

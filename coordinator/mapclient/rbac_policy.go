@@ -82,8 +82,8 @@ func (c *Client) storeRBACPolicies() {
 		}
 
 		c.policies.stored.Store(p.Version)
-		for _, coord := range c.coordinators() {
-			c.reportRBACPolicyVersion(coord.conn)
+		for _, link := range c.allLinks() {
+			c.reportRBACPolicyVersion(link.transport)
 		}
 	}
 }

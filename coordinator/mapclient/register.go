@@ -11,17 +11,16 @@ import (
 )
 
 const (
-	// registerRetry is the delay after a failed registration, rejectedRetry the delay after
-	// a temporary rejection.
+	// registerRetry is the delay after a failed registration.
 	registerRetry = 50 * time.Millisecond
+	// rejectedRetry is the delay after a temporary rejection.
 	rejectedRetry = time.Second
 	// registeredTimeout limits the wait for a map that shows the registration.
 	registeredTimeout = 2 * time.Second
 )
 
-// registerLoop registers this incarnation whenever the map does not name the incarnation. The loop also
-// registers once each time the coordinators went back to an old map, to report this node's
-// replicas.
+// registerLoop registers this incarnation of the node whenever the map does not name it. The loop also registers once
+// for each freeze, in which the coordinators have gone back to an old map and need every node to report its replicas.
 func (c *Client) registerLoop() {
 	isFirst := true      // the coordinators have not accepted a registration yet
 	reported := noFreeze // the freeze for which the node has reported its replicas
@@ -34,6 +33,7 @@ func (c *Client) registerLoop() {
 		if isFirst && c.accepted.Load() { // the reply to the first registration was lost
 			isFirst = false
 		}
+
 		isDone := c.isRegistered(m)
 		if frozen != noFreeze {
 			isDone = c.namesSelf(m) && reported == frozen
@@ -60,6 +60,7 @@ func (c *Client) registerLoop() {
 			c.waitRegistered(reply.Version)
 
 		case isRejected && rejection.Temporary && c.namesSelf(m):
+			// The node's own map still names it, so the rejection is not passed on to the application.
 			c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map",
 				"node", c.config.NodeID, "err", rejection)
 			reported = frozen
@@ -78,6 +79,7 @@ func (c *Client) registerLoop() {
 			}
 
 		default: // the request failed, or the coordinators asked for a retry
+			// Retries are frequent, so only a new reason from the coordinators is logged as a warning.
 			level := slog.LevelDebug
 			if reply.Text != "" && reply.Text != lastWarning {
 				level = slog.LevelWarn
@@ -107,6 +109,8 @@ func (c *Client) register(isFirst bool, frozen freeze) (protocol.Reply, error) {
 		return protocol.Reply{}, errNotConnected
 	}
 
+	// The freeze is checked after the map is read, because publish ends it before it stores the recovered map.
+	// Reporting replicas for a freeze that has ended would make them wait for yet another map.
 	current := c.Map()
 	if c.stream.freeze() != frozen {
 		return protocol.Reply{}, errors.New("the coordinators' map was recovered, or is another one")
@@ -180,7 +184,9 @@ func (c *Client) registration(current *partition.Map, replicas []partition.Store
 		ServesAddressChecks:  config.ServesAddressChecks,
 	}
 
-	if current.Placed() { // the empty map of recreated coordinators only echoes their flags, which may be wrong
+	// A map without placed partitions may come from recreated coordinators. Its settings then only echo their flags,
+	// which may be wrong.
+	if current.Placed() {
 		request.Settings = current.Settings
 	}
 	return request

@@ -12,7 +12,7 @@ import (
 
 var errNotConnected = errors.New("no coordinator is connected")
 
-// requestTimeout limits one request. A leader that hangs is replaced sooner.
+// requestTimeout limits one request. The coordinators replace a leader that hangs in less time than this.
 const requestTimeout = 2 * time.Second
 
 // Request sends a request to a coordinator, and calls done with the reply. done must not block.
@@ -76,7 +76,7 @@ func (c *Client) Call(ctx context.Context, m protocol.Message) (protocol.Reply, 
 }
 
 // RecordBackup tells the coordinators of an attempt at a scheduled backup. It returns false if the caller should retry.
-func (c *Client) RecordBackup(ctx context.Context, r partition.BackupReport) (isSettled bool) {
+func (c *Client) RecordBackup(ctx context.Context, r partition.BackupReport) (isDecided bool) {
 	return c.record(ctx, protocol.RecordBackupRequest{Report: r})
 }
 
@@ -89,7 +89,8 @@ func (c *Client) RecordDeletions(ctx context.Context, node partition.NodeID, all
 	return c.record(ctx, protocol.RecordDeletionsRequest{Node: node, Deletions: all})
 }
 
-func (c *Client) record(ctx context.Context, m protocol.Message) (isSettled bool) {
+// record sends a request, and reports whether it was definitely accepted or rejected, so that a retry is pointless.
+func (c *Client) record(ctx context.Context, m protocol.Message) (isDecided bool) {
 	reply, err := c.Call(ctx, m)
 	return err == nil && reply.Code != protocol.Retry && reply.Code != protocol.OutcomeUnknown
 }

@@ -20,7 +20,7 @@ type Status struct {
 	Suspected    []partition.NodeID  // the nodes that the followed coordinator suspects
 }
 
-// CoordinatorStatus is the state of the connection to one coordinator.
+// CoordinatorStatus is the state of the link to one coordinator.
 type CoordinatorStatus struct {
 	ID        string // "" until the client has learned it
 	PeerAddr  string
@@ -30,8 +30,7 @@ type CoordinatorStatus struct {
 	Err       error // why the coordinator is disconnected; nil until the first attempt has ended
 }
 
-// Status returns the state of the connections to the coordinators, and what the coordinators last
-// reported.
+// Status returns the state of the links to the coordinators, and what the coordinators last reported.
 func (c *Client) Status() Status {
 	out := Status{LeaderAt: c.stream.leaderAt()}
 	announced := map[string]protocol.CoordinatorAddrs{}
@@ -44,15 +43,15 @@ func (c *Client) Status() Status {
 	}
 
 	anyConnected := false
-	for _, coord := range c.coordinators() {
+	for _, link := range c.allLinks() {
 		s := CoordinatorStatus{
-			ID:       announced[coord.addr].ID,
-			PeerAddr: coord.addr,
-			HTTPAddr: announced[coord.addr].HTTPAddr,
-			Err:      coord.conn.Err(),
-			Unlisted: !coord.isIn(c.group()),
+			ID:       announced[link.addr].ID,
+			PeerAddr: link.addr,
+			HTTPAddr: announced[link.addr].HTTPAddr,
+			Err:      link.transport.Err(),
+			Unlisted: !link.isIn(c.group()),
 		}
-		if h, connected := coord.identity(); connected {
+		if h, connected := link.identity(); connected {
 			s.ID = h.Name
 			s.HTTPAddr = h.HTTPAddr
 			s.Connected = true
@@ -70,9 +69,9 @@ func (c *Client) Status() Status {
 // ConnectErrors returns why coordinators are disconnected.
 func (s Status) ConnectErrors() error {
 	var errs []error
-	for _, coord := range s.Coordinators {
-		if coord.Err != nil {
-			errs = append(errs, fmt.Errorf("coordinator at %s: %w", coord.PeerAddr, coord.Err))
+	for _, coordinator := range s.Coordinators {
+		if coordinator.Err != nil {
+			errs = append(errs, fmt.Errorf("coordinator at %s: %w", coordinator.PeerAddr, coordinator.Err))
 		}
 	}
 	return errors.Join(errs...)
@@ -81,28 +80,28 @@ func (s Status) ConnectErrors() error {
 // Keepalive returns the last keepalive of the followed coordinator, or nil. The keepalive must not be modified.
 func (c *Client) Keepalive() *protocol.Keepalive { return c.keepalive.Load() }
 
-// reportUnreachable logs unreachable coordinators at once, and again every 10 s if they are members. It calls
-// Config.OnCoordinatorStatus after each change.
+// reportUnreachable logs an unreachable coordinator at once, and again every warnInterval if it is a member of the
+// group. It calls Config.OnCoordinatorStatus if any coordinator has become reachable or unreachable.
 func (c *Client) reportUnreachable(now time.Time) {
 	changed := false
-	for _, coord := range c.coordinators() {
-		err := coord.conn.Err()
-		isFirstWarning := coord.warnedAt.IsZero()
-		isWarningDue := isFirstWarning || (now.Sub(coord.warnedAt) >= warnInterval && coord.isIn(c.group()))
+	for _, link := range c.allLinks() {
+		err := link.transport.Err()
+		isFirstWarning := link.warnedAt.IsZero()
+		isWarningDue := isFirstWarning || (now.Sub(link.warnedAt) >= warnInterval && link.isIn(c.group()))
 		switch {
-		case coord.conn.Connected():
-			if !coord.wasConnected {
+		case link.transport.Connected():
+			if !link.wasConnected {
 				changed = true
 			}
-			coord.wasConnected = true
-			coord.warnedAt = time.Time{}
+			link.wasConnected = true
+			link.warnedAt = time.Time{}
 		case err != nil && isWarningDue:
-			if coord.wasConnected || isFirstWarning {
+			if link.wasConnected || isFirstWarning {
 				changed = true
 			}
-			coord.wasConnected = false
-			coord.warnedAt = now
-			c.log.Warn("coordinator unreachable; retrying", "addr", coord.addr, "err", err)
+			link.wasConnected = false
+			link.warnedAt = now
+			c.log.Warn("coordinator unreachable; retrying", "addr", link.addr, "err", err)
 		}
 	}
 

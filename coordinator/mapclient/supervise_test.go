@@ -78,11 +78,11 @@ func TestRemovedNodeWithRevokedCertificateStops(t *testing.T) {
 			c := newNode(t)
 			c.accepted.Store(true)
 			c.publish(test.next)
-			var links []*coordinator
+			var links []*coordinatorLink
 			for _, err := range test.errs {
-				links = append(links, &coordinator{conn: brokenLink{err: err}})
+				links = append(links, &coordinatorLink{transport: brokenLink{err: err}})
 			}
-			c.connections.Store(&links)
+			c.links.Store(&links)
 			if got := c.wasRemoved(); got != test.want {
 				t.Errorf("got %t, want %t", got, test.want)
 			}
