@@ -82,7 +82,7 @@ func (d *diagnosis) checkSchedule(b *Backups) {
 		f.Title = "The scheduled backup is overdue."
 	}
 
-	if f.Code != "" {
+	if f.Code != "" { // without a code, the backup has neither failed nor become overdue
 		d.add(f)
 	}
 }

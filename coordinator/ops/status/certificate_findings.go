@@ -30,7 +30,7 @@ func (e CertificateExpiry) Near(now time.Time) time.Time {
 	return time.Time{}
 }
 
-// ExpiryOf describes the certificates in a store, which may be nil.
+// ExpiryOf describes the certificates in a store. The store is nil in a cluster without TLS.
 func ExpiryOf(store *certs.Store) CertificateExpiry {
 	if store == nil {
 		return CertificateExpiry{}
@@ -69,7 +69,7 @@ func (d *diagnosis) reportedCertificates() (servers []serverCertificate, authori
 
 	for i := range d.out.Nodes {
 		n := &d.out.Nodes[i]
-		if r := d.nodes[string(n.ID)].value; r != nil {
+		if r := d.nodeReport(n.ID); r != nil {
 			expiry := r.Certificates
 			if expiry == (CertificateExpiry{}) {
 				expiry.Own = r.Stats.CertificateExpires // release 0.3.0 reports only this
@@ -109,7 +109,7 @@ func (d *diagnosis) checkCertificates() {
 	}
 }
 
-// serverCertificatesFinding reports certificates, sorted by urgency.
+// serverCertificatesFinding returns one finding for a non-empty list of certificates, whose most urgent one is first.
 func (d *diagnosis) serverCertificatesFinding(expiring []serverCertificate) Finding {
 	first := expiring[0]
 	host, _, _ := net.SplitHostPort(first.addr)
@@ -134,6 +134,7 @@ func (d *diagnosis) serverCertificatesFinding(expiring []serverCertificate) Find
 	return f
 }
 
+// certificateFinding returns the parts that the findings about CAs and about servers share.
 func (d *diagnosis) certificateFinding(subject string, validity certs.Validity) Finding {
 	f := Finding{
 		Code:     "certificate-expiring",

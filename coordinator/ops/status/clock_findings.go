@@ -15,7 +15,7 @@ const (
 	skewWarning = time.Second
 )
 
-// clusterTime returns the time by which the credentials of clients expire.
+// clusterTime returns the median of the servers' wall clocks, by which the credentials of clients expire.
 func (f *facts) clusterTime() time.Time { return f.now.Add(-f.clockOffset) }
 
 // skewedClock is the wall clock of a server that differs from the cluster time.
@@ -47,7 +47,7 @@ func (d *diagnosis) skewedClocks() (clocks []skewedClock, nodes []partition.Node
 	toDuration := func(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
 	for i := range d.out.Nodes {
 		n := &d.out.Nodes[i]
-		r := d.nodes[string(n.ID)].value
+		r := d.nodeReport(n.ID)
 		if r == nil {
 			continue
 		}
@@ -67,6 +67,7 @@ func (d *diagnosis) skewedClocks() (clocks []skewedClock, nodes []partition.Node
 	return clocks, nodes
 }
 
+// checkClocks reports the servers whose wall clocks differ from the cluster time.
 func (d *diagnosis) checkClocks() {
 	clocks, nodes := d.skewedClocks()
 	if len(clocks) == 0 {

@@ -29,7 +29,7 @@ func (d *diagnosis) coordinatorsIn(wantedState string) (names []string) {
 func (d *diagnosis) emptyCoordinators() (ids []string) {
 	for _, r := range d.reports() {
 		for _, c := range r.Cluster.Coordinators {
-			if c.State == "empty" && !slices.Contains(ids, c.ID) {
+			if c.State == stateEmpty && !slices.Contains(ids, c.ID) {
 				ids = append(ids, c.ID)
 			}
 		}
@@ -55,7 +55,7 @@ func (d *diagnosis) checkLeader() {
 func (d *diagnosis) missingCoordinators() (names []string) {
 	for _, c := range d.out.Cluster.Coordinators {
 		timedOut := errors.Is(d.coordinators[c.ID].err, context.DeadlineExceeded)
-		if c.State == "unreachable" || timedOut {
+		if c.State == stateUnreachable || timedOut {
 			names = append(names, cmp.Or(c.ID, c.PeerAddr))
 		}
 	}
@@ -109,7 +109,7 @@ func (d *diagnosis) noLeaderFinding() Finding {
 // withLeaderlessEffects adapts the finding about a missing leader to what this server knows of the consequences.
 func (d *diagnosis) withLeaderlessEffects(f Finding) Finding {
 	switch {
-	case d.report.ID != "" && d.report.isFromLeader():
+	case d.hasLeaderReport():
 		f.Title = fmt.Sprintf("%s does not hear the leading coordinator, %s.", d.self, d.report.ID)
 		f.Detail = "The leader responds over HTTP, so this status may have an old partition map."
 		f.Wait = d.self + " keeps retrying."
@@ -168,7 +168,7 @@ func (d *diagnosis) checkOwnMap() {
 		ToDo: fmt.Sprintf("Ask another server: `holdfast status --server ADDRESS`. "+
 			"If this persists, check the disk and the network of %s.", d.self),
 	}
-	if d.byID[partition.NodeID(d.self)] != nil {
+	if d.byID[partition.NodeID(d.self)] != nil { // this server is a node
 		f.Runbook = "A node is slow"
 	}
 	d.add(f)
@@ -176,7 +176,7 @@ func (d *diagnosis) checkOwnMap() {
 
 // checkCoordinators adds the findings about individual coordinators, provided that the group has a leader.
 func (d *diagnosis) checkCoordinators() {
-	if d.out.Cluster.Leader == "" {
+	if !d.hasLeader() {
 		return
 	}
 
@@ -201,7 +201,7 @@ func (d *diagnosis) checkCoordinatorStates() {
 	}
 
 	// checkRejections gives better advice for a coordinator that is rejected.
-	down := slices.DeleteFunc(d.coordinatorsIn("unreachable"), d.isRejected)
+	down := slices.DeleteFunc(d.coordinatorsIn(stateUnreachable), d.isRejected)
 	add("coordinator-down", down, "unreachable.", func(name string) string {
 		return fmt.Sprintf("Start %s again, with the same data directory. "+
 			"If it exits or runs already, check its log and its network. "+
@@ -209,18 +209,18 @@ func (d *diagnosis) checkCoordinatorStates() {
 	})
 
 	const emptyTitle = "running with an empty data directory, and without a vote."
-	add("coordinator-empty", d.coordinatorsIn("empty"), emptyTitle, func(name string) string {
+	add("coordinator-empty", d.coordinatorsIn(stateEmpty), emptyTitle, func(name string) string {
 		i := slices.IndexFunc(d.out.Cluster.Coordinators, func(c mapjson.Coordinator) bool { return c.ID == name })
 		return fmt.Sprintf("If the directory of %s is lost: `holdfast coordinators replace %[1]s %s`. "+
 			"Otherwise restart it with that directory.", name, d.out.Cluster.Coordinators[i].PeerAddr)
 	})
 
-	add("coordinator-lags", d.coordinatorsIn("lagging"), "seconds behind the leader.", func(name string) string {
+	add("coordinator-lags", d.coordinatorsIn(stateLagging), "seconds behind the leader.", func(name string) string {
 		return fmt.Sprintf("Check the disk and the network of %s.", name)
 	})
 
 	const joiningTitle = "being added, without a vote so far."
-	add("coordinator-joins", d.coordinatorsIn("joining"), joiningTitle, func(name string) string {
+	add("coordinator-joins", d.coordinatorsIn(stateJoining), joiningTitle, func(name string) string {
 		return fmt.Sprintf("If this persists, rerun `holdfast coordinators add` or `replace` "+
 			"to see what %s waits for, or run `holdfast coordinators remove %[1]s`.", name)
 	})
@@ -228,7 +228,7 @@ func (d *diagnosis) checkCoordinatorStates() {
 
 // checkEvenVoters warns of an even number of voters.
 func (d *diagnosis) checkEvenVoters() {
-	voters := len(d.out.Cluster.Coordinators) - len(d.coordinatorsIn("joining"))
+	voters := len(d.out.Cluster.Coordinators) - len(d.coordinatorsIn(stateJoining))
 	if voters > 0 && voters%2 == 0 {
 		d.add(Finding{
 			Code:     "coordinators-even",
@@ -250,10 +250,8 @@ func (d *diagnosis) isRejected(name string) bool {
 
 // checkReports warns if no coordinator has responded, because the status then lacks everything that only they know.
 func (d *diagnosis) checkReports() {
-	hasLeader := d.out.Cluster.Leader != "" // checkLeader reports the opposite
 	hasAsked := len(d.coordinators) > 0
-	hasReport := d.report.ID != ""
-	if !hasLeader || !hasAsked || hasReport {
+	if !d.hasLeader() || !hasAsked || d.hasReport() { // checkLeader reports a missing leader
 		return
 	}
 
@@ -274,7 +272,9 @@ func (d *diagnosis) checkReports() {
 		ToDo: "Ask a coordinator: `holdfast status --server ADDRESS`. " +
 			"Check the coordinators' `--advertise-http-addr`, and the firewall.",
 	}
-	if d.isShortWait && len(errs) < len(d.coordinators) {
+
+	hasPendingRequests := len(errs) < len(d.coordinators)
+	if d.isShortWait && hasPendingRequests {
 		f.Severity = Info
 		f.Title = "No coordinator has responded yet."
 		f.ToDo = "Wait a second."
@@ -283,7 +283,8 @@ func (d *diagnosis) checkReports() {
 	d.add(f)
 }
 
-// checkFrozenMap finds coordinators that were recreated, or that have an old map.
+// checkFrozenMap finds coordinators that were recreated, or that have an old map. They freeze their map until an
+// operator recovers it from the nodes.
 func (d *diagnosis) checkFrozenMap() {
 	frozen := d.report.FrozenMap
 	if frozen == nil {
@@ -345,7 +346,7 @@ func (d *diagnosis) checkWaitingStarts() {
 		f.Nodes = moved
 		f.Title = fmt.Sprintf("%d nodes run at new addresses, and wait for approval.", len(moved))
 		f.Detail = fmt.Sprintf("They are %s. A copy of a cluster looks the same.", list(moved))
-		f.ToDo = d.approvalOf(moved, "If this is the original, and the earlier processes are stopped: "+
+		f.ToDo = d.approvalAdvice(moved, "If this is the original, and the earlier processes are stopped: "+
 			"`holdfast recover node --all`.")
 		d.addCause(f)
 	}
@@ -360,15 +361,16 @@ func (d *diagnosis) checkWaitingStarts() {
 		}
 		advice := fmt.Sprintf("If the data directory is the right one, and the earlier process is stopped: "+
 			"`holdfast recover node %s --store %v`.", start.Node, start.Store)
-		f.ToDo = d.approvalOf(f.Nodes, advice)
+		f.ToDo = d.approvalAdvice(f.Nodes, advice)
 		d.addCause(f)
 	}
 }
 
-// approvalOf returns the advice to approve the starts of nodes, unless the coordinators may still hear from an earlier
-// process. ifSettled would be too strict: a frozen map needs approvals too.
-func (d *diagnosis) approvalOf(nodes []partition.NodeID, advice string) string {
-	isUnknown := func(id partition.NodeID) bool { return d.byID[id] != nil && d.byID[id].State == unknown }
+// approvalAdvice returns the advice to approve the starts of nodes, unless the coordinators may still hear from an
+// earlier process. It cannot use ifStatesKnown, which withholds all advice while the map is frozen, because starts need
+// approval then too.
+func (d *diagnosis) approvalAdvice(nodes []partition.NodeID, advice string) string {
+	isUnknown := func(id partition.NodeID) bool { return d.byID[id] != nil && d.byID[id].State == stateUnknown }
 	if slices.ContainsFunc(nodes, isUnknown) {
 		return "Wait a few seconds: the coordinators do not know yet whether an earlier process runs."
 	}

@@ -17,7 +17,7 @@ import (
 type facts struct {
 	now          time.Time
 	clockOffset  time.Duration // how far now is ahead of the cluster time
-	self         string
+	self         string        // the ID of this server
 	local        Local
 	coordinators map[string]response[CoordinatorReport] // by ID
 	nodes        map[string]response[Report]
@@ -31,7 +31,7 @@ type facts struct {
 type diagnosis struct {
 	*facts
 	out             *Status
-	report          *CoordinatorReport // the best coordinator's report, or an empty one
+	report          *CoordinatorReport // the result of bestReport; see hasReport
 	byID            map[partition.NodeID]*Node
 	underReplicated []underReplicatedPartition // the partitions that no finding has explained yet
 	needsFullDisk   bool                       // a partition cannot take writes without a full node
@@ -118,13 +118,26 @@ func diagnose(f *facts) *Status {
 	return d.out
 }
 
+// hasReport reports whether any coordinator has responded. If none has, d.report is empty.
+func (d *diagnosis) hasReport() bool { return d.report.ID != "" }
+
+// hasLeaderReport reports whether d.report comes from a coordinator that considers itself the leader.
+func (d *diagnosis) hasLeaderReport() bool { return d.hasReport() && d.report.isFromLeader() }
+
+// hasLeader reports whether this server knows of a leading coordinator.
+func (d *diagnosis) hasLeader() bool { return d.out.Cluster.Leader != "" }
+
+// add appends a finding to the status. Its start defaults to the one that the coordinators have recorded.
 func (d *diagnosis) add(f Finding) {
-	f.Nodes = append([]partition.NodeID{}, f.Nodes...)
+	f.Nodes = append([]partition.NodeID{}, f.Nodes...) // the copy is never nil, so the JSON always contains a list
 	if f.Since.IsZero() {
 		f.Since = d.recordedStart(&f)
 	}
 	d.out.Findings = append(d.out.Findings, f)
 }
+
+// nodeReport returns the report of a node, or nil if the node has not responded.
+func (f *facts) nodeReport(id partition.NodeID) *Report { return f.nodes[string(id)].value }
 
 // reports returns the reports of the coordinators that have responded, sorted by ID.
 func (f *facts) reports() (all []*CoordinatorReport) {
@@ -136,7 +149,8 @@ func (f *facts) reports() (all []*CoordinatorReport) {
 	return all
 }
 
-// bestReport prefers the leader's report, then the one with the newest map, and then the server's own.
+// bestReport prefers the leader's report, then the one with the newest map, and then the server's own. It returns an
+// empty report if no coordinator has responded.
 func (f *facts) bestReport() *CoordinatorReport {
 	const otherRank, ownRank, leaderRank = 0, 1, 2
 	rank := func(r *CoordinatorReport) int {
@@ -169,7 +183,7 @@ func (d *diagnosis) describeCluster() {
 	c.ForeignNodes = nil
 	c.BootstrapBlocked = ""
 	c.Rejected = d.report.Cluster.Rejected
-	if d.report.ID != "" {
+	if d.hasReport() {
 		c.ClusterVersion = d.report.Cluster.ClusterVersion
 		c.Upgrade = d.report.Cluster.Upgrade
 	}
@@ -214,7 +228,7 @@ func (d *diagnosis) describeNodes() {
 		n.Node = own[i]
 		n.Reason = d.local.NodeReasons[n.ID]
 		d.byID[own[i].ID] = n
-		if report := d.nodes[string(n.ID)].value; report != nil {
+		if report := d.nodeReport(n.ID); report != nil {
 			n.Stats = &report.Stats
 		}
 	}
@@ -236,7 +250,7 @@ func (d *diagnosis) addHeartbeatDetails() {
 			n.DivergedReplicas = known.DivergedReplicas
 			n.UnverifiedReplicas = known.UnverifiedReplicas
 			n.IntactWAL = known.IntactWAL
-			if known.State != live || len(known.UnreachableFrom) > 0 {
+			if known.State != stateLive || len(known.UnreachableFrom) > 0 {
 				n.State = known.State
 				n.Reason = known.Reason
 			}
@@ -256,36 +270,41 @@ func (d *diagnosis) addStateChangeTimes() {
 	}
 }
 
-// live is the state of a node that works.
-const live = "live"
+// These are the states of nodes and coordinators that the checks distinguish.
+const (
+	stateLive        = "live"        // the node works
+	stateUnknown     = "unknown"     // a new leader or a restarted coordinator awaits the node's first heartbeat
+	stateSuspected   = "suspected"   // the coordinators believe that the node has failed
+	stateUnreachable = "unreachable" // the reporting server cannot connect to the node or coordinator
+	stateEmpty       = "empty"       // the coordinator runs with an empty data directory
+	stateLagging     = "lagging"     // the coordinator is seconds behind the leader
+	stateJoining     = "joining"     // the coordinator is being added, and has no vote yet
+)
 
-// unknown is the state of a node that has sent no heartbeat to a coordinator that has just started or become leader.
-const unknown = "unknown"
-
-// ifSettled guards advice to give up a node or data. It returns "" unless the leader has determined the state of every
-// node, because a node may be running although this server cannot reach it or a new leader has not heard from it yet.
-func (d *diagnosis) ifSettled(advice string) string {
-	isUndecided := func(n *Node) bool { return n.State == unknown || n.State == "unreachable" }
-	hasLeaderReport := d.report.ID != "" && d.report.isFromLeader()
-	isCurrent := hasLeaderReport && d.canChangeMap() && !d.isBehind
+// ifStatesKnown returns advice if the leader has determined the state of every node, and otherwise "". It guards advice
+// to give up a node or data, because a node may be running although this server cannot reach it or a new leader has not
+// heard from it yet.
+func (d *diagnosis) ifStatesKnown(advice string) string {
+	isUndecided := func(n *Node) bool { return n.State == stateUnknown || n.State == stateUnreachable }
+	isCurrent := d.hasLeaderReport() && d.canChangeMap() && !d.isBehind
 	if !isCurrent || len(d.nodesWhere(isUndecided)) > 0 {
 		return ""
 	}
 	return advice
 }
 
-// ifSilent is like ifSettled, but also requires the nodes to be silent. A node that sends heartbeats is not lost.
+// ifSilent is like ifStatesKnown, but also returns "" if one of the nodes may send heartbeats, and so is not lost.
 func (d *diagnosis) ifSilent(nodes []partition.NodeID, advice string) string {
 	maySendHeartbeats := func(id partition.NodeID) bool { return d.byID[id].Reason.Code != mapjson.ReasonNoHeartbeat }
 	if slices.ContainsFunc(nodes, maySendHeartbeats) {
 		return ""
 	}
-	return d.ifSettled(advice)
+	return d.ifStatesKnown(advice)
 }
 
 // isDown reports whether a node in this state serves nothing, as far as a server knows.
 func isDown(state string) bool {
-	return state == "unreachable" || state == "suspected"
+	return state == stateUnreachable || state == stateSuspected
 }
 
 // nodesWhere returns the IDs of the nodes that meet a condition.
@@ -306,7 +325,7 @@ func (d *diagnosis) eachNode(ids []partition.NodeID, describe func(*Node) string
 // describeMoves takes the moves from a coordinator if possible, because the map does not record their progress.
 func (d *diagnosis) describeMoves() {
 	moves := d.report.Moves.Moves
-	if d.report.Cluster.ID == "" {
+	if d.report.Cluster.ID == "" { // no coordinator that knows the map has responded
 		noProgress := func(partition.ID, partition.NodeID) mapjson.Progress { return mapjson.Progress{} }
 		moves = mapjson.MovesOf(d.local.Map, noProgress).Moves
 	}
@@ -317,9 +336,9 @@ func (d *diagnosis) describeMoves() {
 	}
 }
 
-// findWaitingStarts finds the starts that wait for the operator. A start needs no decision if another
-// incarnation of its node is live. While the map is frozen, only holdfast recover map knows which starts at a new
-// address need approval.
+// findWaitingStarts finds the node processes that need an operator's approval to join, because their address has
+// changed or their history conflicts with the map. No decision is needed if another process of the node is live. While
+// the map is frozen, only the preview of its recovery knows which of the new addresses need approval.
 func (d *diagnosis) findWaitingStarts() {
 	d.out.WaitingStarts = []state.UnsettledIncarnation{}
 	for _, start := range d.report.Unsettled {
@@ -327,7 +346,7 @@ func (d *diagnosis) findWaitingStarts() {
 		frozen := d.report.FrozenMap
 		moved := start.AddressChanged && (frozen == nil || slices.Contains(frozen.UnapprovedNodes, start.Node))
 		needsApproval := (start.Conflicting || moved) && !start.Approved
-		if needsApproval && (n == nil || n.State != live) {
+		if needsApproval && (n == nil || n.State != stateLive) {
 			d.out.WaitingStarts = append(d.out.WaitingStarts, start)
 		}
 	}

@@ -58,7 +58,7 @@ func healthyScene() *scene {
 		if slices.Contains(s.unreachable, id) {
 			return "unreachable"
 		}
-		return live
+		return stateLive
 	}}
 	s.local.Cluster.Security = mapjson.SecurityTLS
 	s.leader = &CoordinatorReport{
@@ -237,8 +237,8 @@ var findingCases = map[string]struct {
 		s.silence(5)
 	}, "info node-replaced", []string{"`holdfast remove n5 --lost`"}},
 	"nodes before their first heartbeats": {func(s *scene) {
-		s.node(2).State = unknown
-		s.node(3).State = unknown
+		s.node(2).State = stateUnknown
+		s.node(3).State = stateUnknown
 	}, "warning node-unknown", []string{"do not know yet whether n2 and n3 run", "Wait a few seconds"}},
 	"small throttle without moves": {func(s *scene) {
 		s.m.Rebalance.Throttle = 64 << 10

@@ -29,13 +29,13 @@ const (
 	// maxStatusAge is the maximum age of a round that is served to the console. A later request waits for the next
 	// round, because a page that polls once a second would otherwise often receive the same status twice.
 	maxStatusAge = 800 * time.Millisecond
-	// pageTimeout is how long a page waits for servers that have not responded. The page polls again soon.
+	// pageTimeout is how long the console's page waits for servers that have not responded. The page polls again soon.
 	pageTimeout = 500 * time.Millisecond
 	// fullTimeout replaces pageTimeout for a caller that asks only once, or rarely.
 	fullTimeout = 1500 * time.Millisecond
 	// mapTimeout is how long a server waits for a map that a coordinator has reported.
 	mapTimeout = 500 * time.Millisecond
-	// mapInterval is how often it checks for that map.
+	// mapInterval is how often the server checks whether that map has arrived.
 	mapInterval = 20 * time.Millisecond
 )
 
@@ -53,6 +53,9 @@ type Config struct {
 	// PlannedMoves returns that part of the report. It is separate because plans are costly, and Monitor needs none.
 	PlannedMoves func() *int
 }
+
+// isCoordinator reports whether the server is a coordinator rather than a node.
+func (c *Config) isCoordinator() bool { return c.OwnReport != nil }
 
 // Local is what a server knows without asking.
 type Local struct {
@@ -80,8 +83,8 @@ type Gatherer struct {
 	response httpguard.ResponseCache[statusKey]
 	rates    map[partition.Move]*RateEstimator // the lock of response guards rates and starts
 	starts   findingStarts
-	latest   atomic.Pointer[Status]    // the status that response has encoded
-	lasting  atomic.Pointer[[]Finding] // the lasting findings, stored by Monitor
+	latest   atomic.Pointer[Status]    // the status whose JSON is cached in response
+	lasting  atomic.Pointer[[]Finding] // the findings that Monitor has seen in several consecutive rounds
 
 	partPollers map[string]*poller[Report] // one poller for each optional part of a report
 	traffic     trafficSums
@@ -90,10 +93,11 @@ type Gatherer struct {
 
 // statusKey identifies the responses from which a status was computed.
 type statusKey struct {
-	round               *round
-	coordinators, nodes bool // whether all of them have responded
-	timeout             time.Duration
-	isBehind            bool // the server lacks a map that a coordinator has reported
+	round            *round
+	coordinatorsDone bool // the round of requests to the coordinators has ended
+	nodesDone        bool // the round of requests to the nodes has ended
+	timeout          time.Duration
+	isBehind         bool // the server lacks a map that a coordinator has reported
 }
 
 // NewGatherer returns an idle Gatherer. The caller must close it.
@@ -113,7 +117,8 @@ func NewGatherer(c Config) *Gatherer {
 // Close cancels the requests to other servers, and waits for their goroutines. It may be called more than once.
 func (g *Gatherer) Close() { g.workers.stop() }
 
-// gather waits for a round that began at most maxAge before the call.
+// gather polls the coordinators and the nodes, in a round that began at most maxAge before the call. It waits for their
+// responses until the round has lasted for timeout. The responses remain in the pollers, where collectFacts reads them.
 func (g *Gatherer) gather(ctx context.Context, maxAge, timeout time.Duration) (Local, statusKey, error) {
 	oldest := time.Now().Add(-maxAge)
 	local, r, err := g.pollCoordinators()
@@ -127,12 +132,12 @@ func (g *Gatherer) gather(ctx context.Context, maxAge, timeout time.Duration) (L
 		return local, statusKey{}, err
 	}
 
-	nodes := g.nodes.poll(r.began, "", func() ([]httprelay.Server, string) {
+	nodes := g.nodes.poll(r.began, "" /* alwaysPolled */, func() ([]httprelay.Server, string) {
 		return local.liveDataNodes(), "/v1/report"
 	})
 	key := statusKey{round: r, timeout: timeout}
-	key.coordinators = r.wait(ctx, timeout)
-	key.nodes = nodes.wait(ctx, timeout)
+	key.coordinatorsDone = r.wait(ctx, timeout)
+	key.nodesDone = nodes.wait(ctx, timeout)
 
 	if local, key.isBehind, err = g.awaitMap(ctx); err != nil {
 		return local, key, err
@@ -153,7 +158,7 @@ func (g *Gatherer) status(
 		f := g.collectFacts(local)
 		f.isShortWait = timeout < fullTimeout
 		f.isBehind = key.isBehind
-		if g.config.OwnReport != nil {
+		if g.config.isCoordinator() {
 			f.coordinators[g.config.Self].value.PlannedMoves = g.config.PlannedMoves()
 		}
 
@@ -178,7 +183,8 @@ func (g *Gatherer) status(
 	return shared, nil
 }
 
-// endCooldowns makes the next round ask all servers. Otherwise it may ask only the leader.
+// endCooldowns makes the next round ask all servers. A round normally skips those that have responded recently, except
+// for the leader.
 func (g *Gatherer) endCooldowns() {
 	g.coordinators.endCooldowns()
 	g.nodes.endCooldowns()
@@ -214,7 +220,8 @@ func (g *Gatherer) pollCoordinators() (Local, *round, error) {
 
 	question := func() (servers []httprelay.Server, path string) {
 		for _, c := range local.Cluster.Coordinators {
-			if isSelf := g.config.OwnReport != nil && c.ID == g.config.Self; !isSelf && c.HTTPAddr != "" {
+			isSelf := g.config.isCoordinator() && c.ID == g.config.Self
+			if !isSelf && c.HTTPAddr != "" {
 				servers = append(servers, httprelay.Server{Role: certs.Coordinator, ID: c.ID, Addr: c.HTTPAddr})
 			}
 		}
@@ -237,7 +244,7 @@ func (l Local) liveDataNodes() (servers []httprelay.Server) {
 // events to g.events.
 func (g *Gatherer) coordinatorReports(local Local) map[string]response[CoordinatorReport] {
 	responses := g.coordinators.responses()
-	if g.config.OwnReport != nil {
+	if g.config.isCoordinator() {
 		responses[g.config.Self] = response[CoordinatorReport]{value: g.config.OwnReport(g.events.all().LastEvent)}
 	}
 
@@ -255,6 +262,7 @@ func (g *Gatherer) coordinatorReports(local Local) map[string]response[Coordinat
 	return responses
 }
 
+// collectFacts returns the inputs of a diagnosis, from the responses that have arrived so far.
 func (g *Gatherer) collectFacts(local Local) *facts {
 	f := &facts{
 		now:          time.Now().UTC().Truncate(time.Millisecond),
@@ -303,7 +311,7 @@ func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, erro
 
 	p := g.partPollers[part]
 	question := func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report?with=" + part }
-	p.poll(time.Now(), "", question).wait(ctx, fullTimeout)
+	p.poll(time.Now(), "" /* alwaysPolled */, question).wait(ctx, fullTimeout)
 
 	out := &gatheredParts{Map: local.Map, Missing: []partition.NodeID{}}
 	responses := p.responses()

@@ -40,6 +40,7 @@ func (k *HotKey) SetName(name string) {
 	}
 }
 
+// name returns the key's name, or "" if it is hidden. At most one of the two fields is set.
 func (k *HotKey) name() string { return k.Key + string(k.KeyBase64) }
 
 // HideNames removes the names of the keys that a caller may not list.

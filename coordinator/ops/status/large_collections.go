@@ -25,6 +25,7 @@ type LargeCollection struct {
 	Bytes     int          `json:"bytes"`
 }
 
+// storedKey returns the key including the prefix of its database, or "" if the key is hidden from the caller.
 func (c LargeCollection) storedKey() string { return c.Text + string(c.Base64) }
 
 func (c LargeCollection) describe() string {
@@ -74,7 +75,7 @@ func (l LargeCollections) describe(mayList func(key string) bool) string {
 func (d *diagnosis) checkLargeCollections() {
 	var largest LargeCollections
 	for i := range d.out.Nodes {
-		if report := d.nodes[string(d.out.Nodes[i].ID)].value; report != nil {
+		if report := d.nodeReport(d.out.Nodes[i].ID); report != nil {
 			for _, c := range report.LargeCollections {
 				largest.Add(c)
 			}

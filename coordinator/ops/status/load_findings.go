@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// tooManyConnections is the code both of a server's error response and of the finding about it.
 const tooManyConnections = "too-many-connections"
 
 // isAtLimit reports whether a server has rejected a request because of its limit of connections.
@@ -42,7 +43,8 @@ func (d *diagnosis) connectionPressureOf(n *Node) *connectionPressure {
 	if stats.RejectedConnections > 0 {
 		detail := fmt.Sprintf("%s has %d of %d connections, and has rejected %d in the last minute.",
 			n.ID, stats.Connections, stats.MaxConnections, stats.RejectedConnections)
-		// A single address may hold half of the limit. Below a quarter, the excess must have been closed since.
+		// A server already rejects a client address that holds half of the limit. If less than a quarter is in use now,
+		// the excess connections must have been closed since.
 		if 4*stats.Connections < stats.MaxConnections {
 			return &connectionPressure{severity: Info, detail: detail, hasEased: true}
 		}
@@ -204,7 +206,7 @@ func (d *diagnosis) checkSlowerDisks() {
 	usual := times[(len(times)-2)/2] // for a slower disk, this is the lower median of the others
 	limit := max(slowerDiskFactor*usual, usual+slowerDiskMargin)
 	nodes := d.nodesWhere(func(n *Node) bool {
-		hasWarning := n.State != live || len(n.ReportedSlowBy) > 0
+		hasWarning := n.State != stateLive || len(n.ReportedSlowBy) > 0
 		return !hasWarning && n.Stats != nil && time.Duration(n.Stats.SyncTime) >= limit
 	})
 	if len(nodes) == 0 {
@@ -287,6 +289,7 @@ func (d *diagnosis) checkFailingRequests() {
 		return
 	}
 	if slices.ContainsFunc(d.out.Findings, func(f Finding) bool { return f.Severity == Critical }) {
+		// The requests still fail, so no event may announce the end of this finding.
 		d.out.superseded = append(d.out.superseded, code)
 		return
 	}

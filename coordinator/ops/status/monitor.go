@@ -10,12 +10,13 @@ import (
 )
 
 const (
-	// monitorInterval is the time between two diagnoses of the leader. A poller keeps its responses for longer.
+	// monitorInterval is the time between two diagnoses on the leader. It is shorter than the time after which a poller
+	// forgets its responses.
 	monitorInterval = 2 * time.Second
-	// lastingRounds is how many consecutive diagnoses must contain a finding before it counts as lasting. A quick
-	// restart stays below that.
+	// lastingRounds is how many consecutive diagnoses must contain a finding before it counts as lasting. The findings
+	// that a quick restart causes disappear sooner.
 	lastingRounds = 3
-	// startsLifetime is how long a server assumes that a finding has continued between two callers.
+	// startsLifetime is the longest gap between two statuses across which a finding is assumed to have continued.
 	startsLifetime = time.Minute
 )
 
@@ -44,14 +45,15 @@ func (g *Gatherer) Monitor(ctx context.Context, isLeading func() bool) {
 	}
 }
 
-// findingsToRecord returns the findings that begin or continue a condition. A superseded finding never begins one,
-// but it continues an existing one so that no event wrongly announces its end.
+// findingsToRecord returns the findings that begin or continue a condition, which is the coordinators' record of an
+// ongoing finding. A finding that a more specific one has superseded never begins a condition, but it continues an
+// existing one so that no event wrongly announces its end.
 func findingsToRecord(f *facts) []Finding {
 	s := diagnose(f)
 	report := f.bestReport()
 	findings := slices.DeleteFunc(s.Findings, report.hasEventsByServer)
 	// A node whose state is merely unknown is not worth an event.
-	findings = slices.DeleteFunc(findings, func(f Finding) bool { return f.Code == nodeUnknown })
+	findings = slices.DeleteFunc(findings, func(f Finding) bool { return f.Code == nodeUnknownCode })
 
 	for _, c := range report.Conditions {
 		if slices.Contains(s.superseded, c.Code) {
@@ -134,7 +136,7 @@ func (d *diagnosis) recordedStart(f *Finding) (since time.Time) {
 
 // findingStarts remembers when the findings in a server's last status began, by code.
 type findingStarts struct {
-	at    time.Time
+	at    time.Time // the time of that status
 	since map[string]time.Time
 }
 

@@ -39,13 +39,13 @@ func (d *diagnosis) listWithHosts(ids []partition.NodeID) string {
 
 // checkUnknownNodes reports the nodes that the coordinators consider neither live nor down yet.
 func (d *diagnosis) checkUnknownNodes() {
-	nodes := d.nodesWhere(func(n *Node) bool { return n.State == unknown && !d.explained[n.ID] })
+	nodes := d.nodesWhere(func(n *Node) bool { return n.State == stateUnknown && !d.explained[n.ID] })
 	if len(nodes) == 0 {
 		return
 	}
 
 	d.addCause(Finding{
-		Code:     nodeUnknown,
+		Code:     nodeUnknownCode,
 		Severity: Warning,
 		Nodes:    nodes,
 		Runbook:  "A process died",
@@ -57,13 +57,13 @@ func (d *diagnosis) checkUnknownNodes() {
 	})
 }
 
-// nodeUnknown is the code of the finding of checkUnknownNodes.
-const nodeUnknown = "node-unknown"
+// nodeUnknownCode is the code of the finding of checkUnknownNodes.
+const nodeUnknownCode = "node-unknown"
 
 // checkAbsentNodes reports all nodes that are not live in one finding, with the partitions that they leave
 // under-replicated.
 func (d *diagnosis) checkAbsentNodes() {
-	absent := d.nodesWhere(func(n *Node) bool { return n.State != live && !d.explained[n.ID] })
+	absent := d.nodesWhere(func(n *Node) bool { return n.State != stateLive && !d.explained[n.ID] })
 	affected := d.takeUnderReplicated(absent)
 	needed := map[partition.NodeID]bool{}
 	for _, p := range affected {
@@ -83,7 +83,7 @@ func (d *diagnosis) checkAbsentNodes() {
 	}
 
 	if len(down) > 0 {
-		d.add(d.withEffects(d.nodesDown(down, affected), affected))
+		d.add(d.withEffects(d.nodesDownFinding(down, affected), affected))
 	}
 	if len(replaced) > 0 {
 		removals := d.eachNode(replaced, func(n *Node) string {
@@ -101,10 +101,11 @@ func (d *diagnosis) checkAbsentNodes() {
 	}
 }
 
-func (d *diagnosis) nodesDown(down []partition.NodeID, affected []underReplicatedPartition) Finding {
-	how := ", with the same data directory"
+// nodesDownFinding returns the finding about nodes that are down. The advice depends on the affected partitions.
+func (d *diagnosis) nodesDownFinding(down []partition.NodeID, affected []underReplicatedPartition) Finding {
+	directoryAdvice := ", with the same data directory"
 	if d.local.Map.Settings.Ephemeral {
-		how = ""
+		directoryAdvice = "" // the nodes keep nothing on disk
 	}
 
 	f := Finding{
@@ -116,11 +117,11 @@ func (d *diagnosis) nodesDown(down []partition.NodeID, affected []underReplicate
 		Detail:   d.eachNode(down, d.describeAbsence),
 		Wait:     d.describeReplacement(down),
 		ToDo: fmt.Sprintf("Start %s again%s. If the process runs, check its log and its network.",
-			d.listWithHosts(down), how),
+			d.listWithHosts(down), directoryAdvice),
 	}
 
 	switch {
-	case d.out.Cluster.Leader == "":
+	case !d.hasLeader():
 		f.ToDo = sentences("Start a majority of the coordinators first.", f.ToDo)
 	case slices.ContainsFunc(affected, func(p underReplicatedPartition) bool { return !p.canRead }):
 		f.Runbook = "A partition has no primary"
@@ -138,7 +139,7 @@ func (d *diagnosis) nodesDown(down []partition.NodeID, affected []underReplicate
 
 // describeAbsence describes how and when the absence of a node was noticed.
 func (d *diagnosis) describeAbsence(n *Node) string {
-	if n.State == "unreachable" {
+	if n.State == stateUnreachable {
 		return fmt.Sprintf("%s cannot connect to %s.", d.self, n.ID)
 	}
 
@@ -167,6 +168,7 @@ func (d *diagnosis) describeAbsence(n *Node) string {
 
 // downSince returns when the coordinators began to suspect a node, unless a later event shows that it has returned.
 func (d *diagnosis) downSince(n *Node) (since time.Time, isKnown bool) {
+	// The events are ordered newest first, so the first match decides.
 	for i := range d.events.Events {
 		switch e := &d.events.Events[i]; {
 		case e.Subject != string(n.ID):
@@ -261,7 +263,8 @@ func describeWriteRepairs(r partition.WriteRepairs, in time.Duration) (text stri
 // checkSlowNodes finds the nodes that delay writes, and those whose disks have stalled.
 func (d *diagnosis) checkSlowNodes() {
 	isStalled := func(n *Node) bool { return n.Reason.Code == mapjson.ReasonSlowFsync }
-	slow := d.nodesWhere(func(n *Node) bool { return isStalled(n) || (n.State == live && len(n.ReportedSlowBy) > 0) })
+	isReportedSlow := func(n *Node) bool { return n.State == stateLive && len(n.ReportedSlowBy) > 0 }
+	slow := d.nodesWhere(func(n *Node) bool { return isStalled(n) || isReportedSlow(n) })
 	if len(slow) == 0 {
 		return
 	}
@@ -351,6 +354,7 @@ func (d *diagnosis) checkFullDisks() {
 	d.addCause(f)
 }
 
+// checkSpaceForMoves finds the disks that still accept writes, but have no room for another replica.
 func (d *diagnosis) checkSpaceForMoves() {
 	tight := d.nodesWhere(func(n *Node) bool { return !n.DiskFull && slices.Contains(d.report.Moves.NoSpace, n.ID) })
 	if len(tight) == 0 {

@@ -85,8 +85,11 @@ func (d *diagnosis) countRunningReplicas(c *partition.Configuration) (running, f
 	return running, fullDisks
 }
 
-// isBlocked reports whether a partition cannot serve because its only running replica is unverified (rule T4), or
-// because its primary is diverged, or is damaged while an eligible replica could replace it (rule C9).
+// isBlocked reports whether a partition cannot serve although it has a running replica. That happens in three cases:
+//   - Its only running replica is unverified, so it may have lost the end of its log in a crash (rule T4).
+//   - Its primary is diverged, which means that the data is wrong although the checksums match (rule C9).
+//   - Its primary is damaged, and an eligible replica could replace it (rule C9). An eligible replica is no longer in
+//     sync, but still has every acknowledged write.
 func (d *diagnosis) isBlocked(c *partition.Configuration) bool {
 	return slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool {
 		n := d.byID[r.Node]
@@ -144,7 +147,7 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 	})
 
 	start := fmt.Sprintf("Start %s. One more replica of each partition is enough.", list(awaited))
-	giveUp := d.ifSettled("If they are permanently gone, accept the risk: " +
+	giveUp := d.ifStatesKnown("If they are permanently gone, accept the risk: " +
 		"`holdfast recover partition --all --allow-data-loss`, which asks first.")
 	f := Finding{
 		Code:     "unverified-replica",
@@ -160,9 +163,10 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 		Risk: "If the end of the WAL is damaged, `--allow-data-loss` loses the last acknowledged writes.",
 	}
 
-	switch suspect := d.nodesWhere(func(n *Node) bool { return len(n.UnverifiedReplicas) > 0 && !n.IntactWAL }); {
+	suspect := d.nodesWhere(func(n *Node) bool { return len(n.UnverifiedReplicas) > 0 && !n.IntactWAL })
+	switch {
 	case len(suspect) == 0:
-		f.ToDo = sentences(start, d.ifSettled("Or end the wait now: `holdfast recover partition --all`."))
+		f.ToDo = sentences(start, d.ifStatesKnown("Or end the wait now: `holdfast recover partition --all`."))
 		f.Wait = fmt.Sprintf("These partitions serve nothing. If enough nodes run for writes, "+
 			"the wait ends %v after the restart.", time.Duration(d.report.ReplaceAfter))
 		f.Risk = "The WAL shows no sign of damage. " +
@@ -204,7 +208,7 @@ func (d *diagnosis) checkPreservedReplicas() {
 
 // canChangeMap reports whether other nodes can take over from one that fails.
 func (d *diagnosis) canChangeMap() bool {
-	return d.out.Cluster.Leader != "" && d.report.FrozenMap == nil
+	return d.hasLeader() && d.report.FrozenMap == nil
 }
 
 // isAllServed reports whether all partitions are known to take reads and writes. A frozen map may be out of date.
@@ -216,16 +220,16 @@ func (d *diagnosis) isAllServed() bool {
 	return len(d.withoutIntactReplica()) == 0 && len(d.failingNodes()) == 0 && len(d.nodesWhere(blocksRequests)) == 0
 }
 
-// blocksRequests reports whether requests may fail because of a node that no failover removes yet: not all nodes
-// reach its primaries, or restarted coordinators still wait for its first heartbeat.
+// blocksRequests reports whether requests may fail because of a node that has not caused a failover yet. Either some
+// nodes cannot reach its primaries, or restarted coordinators are still waiting for its first heartbeat.
 func blocksRequests(n *Node) bool {
 	isUnreachablePrimary := n.Primaries > 0 && len(n.UnreachableFrom) > 0
-	return isUnreachablePrimary || (n.Replicas > 0 && n.State == unknown)
+	return isUnreachablePrimary || (n.Replicas > 0 && n.State == stateUnknown)
 }
 
-// awaitsSolePrimary reports whether the last in-sync replica is down while an eligible one is running. The latter
+// awaitsLastPrimary reports whether the last in-sync replica is down while an eligible one is running. The latter
 // can take over only with an operator's approval (rule C5).
-func (d *diagnosis) awaitsSolePrimary(p underReplicatedPartition) bool {
+func (d *diagnosis) awaitsLastPrimary(p underReplicatedPartition) bool {
 	runs := func(r partition.Replica) bool { return d.byID[r.Node] != nil && !isDown(d.byID[r.Node].State) }
 	return len(p.Replicas) > 0 && p.inSync == 0 && slices.ContainsFunc(p.Eligible, runs)
 }
@@ -238,7 +242,7 @@ func (d *diagnosis) takeUnderReplicated(nodes []partition.NodeID) (taken []under
 		isCause[id] = d.byID[id] != nil
 	}
 	isOnNodes := func(r partition.Replica) bool { return isCause[r.Node] }
-	isSilent := func(r partition.Replica) bool { return isCause[r.Node] && isDown(d.byID[r.Node].State) }
+	isOnDownNode := func(r partition.Replica) bool { return isCause[r.Node] && isDown(d.byID[r.Node].State) }
 
 	var remaining []underReplicatedPartition
 	for _, p := range d.underReplicated {
@@ -246,7 +250,7 @@ func (d *diagnosis) takeUnderReplicated(nodes []partition.NodeID) (taken []under
 			slices.ContainsFunc(p.Eligible, isOnNodes) ||
 			slices.ContainsFunc(p.Unavailable, isOnNodes)
 		isBlockedPrimary := isCause[p.Primary] && !p.canRead
-		if slices.ContainsFunc(p.Replicas, isSilent) || isOutOfSync || isBlockedPrimary {
+		if slices.ContainsFunc(p.Replicas, isOnDownNode) || isOutOfSync || isBlockedPrimary {
 			taken = append(taken, p)
 		} else {
 			remaining = append(remaining, p)
@@ -267,7 +271,7 @@ func (d *diagnosis) addCause(f Finding) {
 // withEffects extends a finding with what its under-replicated partitions can still serve, and what is at risk.
 func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) Finding {
 	var unreadable, unwritable, others []partition.ID
-	needed := 0
+	needed := 0 // the highest min-in-sync of the unwritable partitions
 	for _, p := range affected {
 		switch {
 		case !p.canRead:
@@ -289,6 +293,7 @@ func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) 
 			lacking)
 	}
 
+	// The worst effect determines the severity and the title.
 	switch {
 	case len(unreadable) > 0:
 		f.Severity = Critical
@@ -298,10 +303,10 @@ func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) 
 			risk = "The cluster is ephemeral: a partition starts empty if all its servers have exited."
 		}
 		f.Risk = sentences(risk, f.Risk)
-		if slices.ContainsFunc(affected, d.awaitsSolePrimary) {
+		if slices.ContainsFunc(affected, d.awaitsLastPrimary) {
 			const advice = "To serve without the last primary, make sure that its process is stopped, " +
 				"and run `holdfast recover partition --all`."
-			f.ToDo = sentences(f.ToDo, d.ifSettled(advice))
+			f.ToDo = sentences(f.ToDo, d.ifStatesKnown(advice))
 		}
 	case len(unwritable) > 0:
 		f.Severity = Critical
@@ -379,7 +384,7 @@ func (d *diagnosis) checkOtherPartitions() {
 		f.Runbook = "A partition has no primary"
 		const giveUp = "If their data is lost: `holdfast recover partition --all --allow-data-loss`, which asks first."
 		f.ToDo = sentences("Start the nodes that had the partitions without a primary. "+
-			"If their files are damaged, save the rest with `holdfast recover salvage`.", d.ifSettled(giveUp))
+			"If their files are damaged, save the rest with `holdfast recover salvage`.", d.ifStatesKnown(giveUp))
 		f.Wait = "Only a replica that has every acknowledged write becomes primary without an operator."
 	case len(active) < factor:
 		f.Title = fmt.Sprintf("The cluster has %s for %d replicas of each partition.",

@@ -29,9 +29,9 @@ const (
 // caller polls. It is safe for concurrent use.
 type poller[T any] struct {
 	workers  *workers
-	client   *httprelay.Client
-	interval time.Duration // the minimum time between two rounds
-	slots    chan struct{} // a semaphore that enforces maxRequests
+	client   *httprelay.Client // if this is nil, no server is asked
+	interval time.Duration     // the minimum time between two rounds
+	slots    chan struct{}     // a semaphore that enforces maxRequests
 	limiter  *rate.Limiter
 	query    func(httprelay.Server) string // if set, returns a server-specific suffix for the path
 
@@ -46,7 +46,7 @@ type poller[T any] struct {
 // round is one request to each server that is due.
 type round struct {
 	began time.Time
-	done  chan struct{} // closed when all servers have responded or failed, except those that were already stuck
+	done  chan struct{} // closed when all requests have ended, except those to servers that timed out last time
 }
 
 // response is the result of the last request to a server. Once the first request has ended, either value or err
@@ -56,9 +56,9 @@ type response[T any] struct {
 	err           error
 	at            time.Time // when the request ended
 	failingSince  time.Time // when the current series of failures began; meaningful only if err is set
-	askedAt       time.Time
-	cooldownUntil time.Time
-	isPending     bool
+	askedAt       time.Time // when the last request was started
+	cooldownUntil time.Time // until then, rounds skip the server if it has responded
+	isPending     bool      // a request is in progress
 }
 
 func newPoller[T any](w *workers, client *httprelay.Client, interval time.Duration) *poller[T] {
@@ -115,7 +115,7 @@ func (p *poller[T]) poll(
 		awaited.Wait()
 		close(r.done)
 	})
-	if !started {
+	if !started { // the Gatherer is closed, and callers must not wait for the round
 		close(r.done)
 	}
 
@@ -157,7 +157,7 @@ func (p *poller[T]) endCooldowns() {
 func (p *poller[T]) ask(s httprelay.Server, path string, result *response[T]) {
 	p.slots <- struct{}{} // when the workers stop, all requests fail at once, and free their slots
 	p.mu.Lock()
-	isWanted := p.mu.servers[s] == result
+	isWanted := p.mu.servers[s] == result // the entry may have been dropped during the wait for a slot
 	p.mu.Unlock()
 	if !isWanted { // without this, requests to stuck servers would queue up faster than they time out
 		<-p.slots

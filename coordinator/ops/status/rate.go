@@ -56,8 +56,8 @@ func (e *RateEstimator) Update(now time.Time, p mapjson.Progress) (rate float64,
 
 	catchUpRate := float64(first.left-last.left) / elapsed // how fast the remainder shrinks
 	if catchUpRate > 0 && last.left > 0 {
-		const longest = 365 * 24 * 60 * 60 // seconds; a copy that hardly gains would overflow a Duration
-		seconds := min(float64(last.left)/catchUpRate, longest)
+		const maxSeconds = 365 * 24 * 60 * 60 // the estimate for a copy that barely advances would overflow a Duration
+		seconds := min(float64(last.left)/catchUpRate, maxSeconds)
 		left = max(time.Second, time.Duration(seconds*float64(time.Second)).Round(time.Second))
 	}
 	return rate, left

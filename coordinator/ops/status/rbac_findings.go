@@ -14,6 +14,7 @@ const (
 	policyWarningPercent = 90
 )
 
+// checkRBACPolicy reports an RBAC policy that approaches its size limit.
 func (d *diagnosis) checkRBACPolicy() {
 	percent := d.report.RBACPolicyPercent
 	if percent < policyNotePercent {
@@ -58,6 +59,7 @@ func (d *diagnosis) urgentCredentials() []httpaccess.Credential {
 	return httpaccess.RankCredentials(all, d.clusterTime())
 }
 
+// checkCredentials reports the tokens and client certificates that are in use and expire soon, or have expired.
 func (d *diagnosis) checkCredentials() {
 	urgent := d.urgentCredentials()
 	if len(urgent) == 0 {

@@ -80,7 +80,7 @@ func (d *diagnosis) checkUnsupportedCommands() {
 	counts := map[UnsupportedUse]int{}
 	for i := range d.out.Nodes {
 		id := d.out.Nodes[i].ID
-		if report := d.nodes[string(id)].value; report != nil && len(report.Unsupported) > 0 {
+		if report := d.nodeReport(id); report != nil && len(report.Unsupported) > 0 {
 			nodes = append(nodes, id)
 			for _, u := range report.Unsupported {
 				counts[u.UnsupportedUse] += u.Count

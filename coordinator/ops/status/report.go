@@ -119,8 +119,8 @@ type Stats struct {
 	CertificateExpires time.Time `json:"certificate_expires,omitzero"`
 	// HotPartition is nil unless one key is hot enough to be a finding.
 	HotPartition *HotPartition `json:"hot_partition,omitempty"`
-	// PreservedReplicas counts the partitions with a preserved copy in the quarantine (rule T5). A list could exceed
-	// the size limit of Stats.
+	// PreservedReplicas counts the replicas that are kept in the quarantine because they contain writes that their
+	// partitions lack (rule T5). It is only a count, because a list could exceed the size limit of Stats.
 	PreservedReplicas int `json:"preserved_replicas,omitempty"`
 	// OldLocks describes up to MaxOldLocks partitions that this node serves as primary, the oldest lock first.
 	OldLocks []OldLock `json:"old_locks,omitempty"`

@@ -20,8 +20,8 @@ const singleFailureRunbook = "One failure can stop writes"
 // placement; a node that is down is reported separately.
 func (d *diagnosis) countStopped(domainOf func(*Node) string) map[string]int {
 	m := d.local.Map
-	if m.Settings.MinInSync == m.Settings.ReplicationFactor { // checkSettings reports that
-		return nil
+	if m.Settings.MinInSync == m.Settings.ReplicationFactor {
+		return nil // the loss of any node stops writes, which checkSpareReplicas reports
 	}
 
 	stopped := map[string]int{}
@@ -79,7 +79,7 @@ func (d *diagnosis) checkMachines() {
 		f.Risk = sentences(f.Risk, "Without a leader, no node takes over from one that fails.")
 	}
 
-	if f.Title != "" {
+	if f.Title != "" { // without a title, neither of the two risks applies
 		d.add(f)
 	}
 }
@@ -89,7 +89,7 @@ func (d *diagnosis) machineOfMostCoordinators() (machine string, ids []string) {
 	voters := 0
 	onMachine := map[string][]string{}
 	for _, c := range d.out.Cluster.Coordinators {
-		if c.State == "joining" {
+		if c.State == stateJoining {
 			continue
 		}
 		voters++
@@ -189,7 +189,7 @@ func (d *diagnosis) dominantNode(load func(*Stats) float64) (dominant *Node, tot
 		}
 	}
 
-	if weights == 0 {
+	if weights == 0 { // this includes the case that no node has responded, in which dominant is nil
 		return nil, total
 	}
 

@@ -23,8 +23,7 @@ func (g *Gatherer) AddRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/load", httpaccess.CanView, g.mergingHandler("load", loadResponse))
 	r.Add("GET /v1/hot-keys", httpaccess.CanView, g.mergingHandler("hot-keys", g.hotKeysResponse))
 
-	isNode := g.config.OwnReport == nil
-	if isNode {
+	if !g.config.isCoordinator() {
 		// Only nodes need this route, because a coordinator serves the events from its own state.
 		r.WithParameters(EventParameters...).Add("GET /v1/events", httpaccess.CanView, g.getEvents)
 	} else {
@@ -127,6 +126,7 @@ func writeJSON(w http.ResponseWriter, r *http.Request, value any) {
 	writeBody(w, r, httpguard.MarshalJSON(value))
 }
 
+// writeBody is like writeJSON for a value that is already encoded.
 func writeBody(w http.ResponseWriter, r *http.Request, body []byte) {
 	h := w.Header()
 	etag := `"` + strconv.FormatUint(xxhash.Sum64(body), 16) + `"`

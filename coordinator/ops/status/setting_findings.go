@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	wrongSettings   = "wrong-settings"
-	settingsRunbook = "Settings do not match"
-	silentRunbook   = "A server is silent over HTTP"
-	movesRunbook    = "A move is stuck"
+	wrongSettingsCode = "wrong-settings"
+	settingsRunbook   = "Settings do not match"
+	silentRunbook     = "A server is silent over HTTP"
+	movesRunbook      = "A move is stuck"
 )
 
 // checkRejections finds the processes that the coordinators reject.
@@ -51,7 +51,7 @@ func (d *diagnosis) checkRejections() {
 			ToDo: fmt.Sprintf("Correct the flags or the data directory of %s, and start it again. "+
 				"Its log also explains the rejection.", p.Name),
 		}
-		if slices.Contains(d.coordinatorsIn("unreachable"), p.Name) {
+		if slices.Contains(d.coordinatorsIn(stateUnreachable), p.Name) {
 			f.Severity = Warning
 		}
 		d.addRejection(p.Name, f)
@@ -61,12 +61,12 @@ func (d *diagnosis) checkRejections() {
 // addRejection adds the finding about a rejected process. If a node of that name is absent, the rejection is the
 // cause. Otherwise the cluster lacks nothing, and the process may have exited long ago.
 func (d *diagnosis) addRejection(name string, f Finding) {
-	f.Code = wrongSettings
+	f.Code = wrongSettingsCode
 	f.Runbook = settingsRunbook
 	f.Wait = "The process stays outside the cluster, and changes no data. " +
 		"This message ends ten minutes after its last attempt to join."
 
-	if n := d.byID[partition.NodeID(name)]; n != nil && n.State != live {
+	if n := d.byID[partition.NodeID(name)]; n != nil && n.State != stateLive {
 		f.Nodes = []partition.NodeID{n.ID}
 		f.Severity = Warning
 		f.Detail = sentences(f.Detail, d.describeAbsence(n))
@@ -74,8 +74,8 @@ func (d *diagnosis) addRejection(name string, f Finding) {
 	d.addCause(f)
 }
 
-// silenceLimit is how long a live node may fail to report before that is a finding. A node that has just died
-// fails too, until the coordinators notice.
+// silenceLimit is how long a live node may fail to respond over HTTP before that is a finding. The delay is needed
+// because a node that has just died also counts as live until the coordinators notice.
 const silenceLimit = 5 * time.Second
 
 // checkHTTPAddresses finds the live nodes that do not respond at their advertised addresses.
@@ -85,7 +85,7 @@ func (d *diagnosis) checkHTTPAddresses() {
 	isRecorded := !d.recordedStart(&Finding{Code: code}).IsZero()
 	silent := d.nodesWhere(func(n *Node) bool {
 		r := d.nodes[string(n.ID)]
-		isFailing := n.State == live && r.err != nil && !isAtLimit(r.err)
+		isFailing := n.State == stateLive && r.err != nil && !isAtLimit(r.err)
 		return isFailing && (isRecorded || r.at.Sub(r.failingSince) >= silenceLimit)
 	})
 
@@ -197,12 +197,12 @@ func (d *diagnosis) checkInsecureServers() {
 func (d *diagnosis) checkUpgrade() {
 	clusterVersion := d.out.Cluster.ClusterVersion
 	u := d.out.Cluster.Upgrade
-	if u == nil || d.report.FrozenMap != nil { // the recovery takes the cluster version from the nodes
+	if u == nil || d.report.FrozenMap != nil { // the recovery of a frozen map takes the cluster version from the nodes
 		return
 	}
 
 	const code = "upgrade"
-	if u.HighestClusterVersion == clusterVersion { // there is nothing to upgrade to, only a hold
+	if u.HighestClusterVersion == clusterVersion { // no upgrade is available, but "holdfast upgrade hold" is in effect
 		d.add(Finding{
 			Code:     code,
 			Severity: Info,

@@ -51,7 +51,7 @@ func (d *diagnosis) describeLargestDatabases(nodes []partition.NodeID) string {
 	const maxNamed = 3
 	var sizes database.Sizes
 	for _, id := range nodes {
-		if r := d.nodes[string(id)].value; r != nil && r.DatabaseBytes != nil {
+		if r := d.nodeReport(id); r != nil && r.DatabaseBytes != nil {
 			sizes.Add(r.DatabaseBytes)
 		}
 	}
@@ -111,6 +111,7 @@ func (d *diagnosis) checkNearlyFullDisks() {
 	})
 }
 
+// checkUnplacedPartitions reports the partitions that need a new replica for which no node has enough space.
 func (d *diagnosis) checkUnplacedPartitions() {
 	unplaced := d.report.Moves.Unplaced
 	if len(unplaced) == 0 {
@@ -133,7 +134,8 @@ func (d *diagnosis) checkUnplacedPartitions() {
 	})
 }
 
-// checkLargePartitions looks at the largest replica of each node.
+// checkLargePartitions reports the partitions that exceed the recommended size, or take too much of a disk. It sees
+// only the largest replica of each node.
 func (d *diagnosis) checkLargePartitions() {
 	f := Finding{
 		Code:     "large-partition",

@@ -1,5 +1,5 @@
 // Package status reports the cluster's health, what is wrong with it, and what an operator should do. Nodes and
-// coordinators each run a Gatherer, which queries the other servers while the console or holdfast status polls it.
+// coordinators each run a Gatherer, which queries the other servers while the console or "holdfast status" polls it.
 // Both display its texts unchanged. The leader also polls on its own, in order to record findings as events.
 //
 // The package changes nothing in the cluster, and no request for a key depends on it. See DESIGN.md.
@@ -33,7 +33,7 @@ type Status struct {
 	Served   Served          `json:"served"`
 	Backups  *Backups        `json:"backups,omitempty"` // nil without a schedule
 	Nodes    []Node          `json:"nodes"`
-	// WaitingStarts are the starts of nodes that wait for holdfast recover node.
+	// WaitingStarts lists the node processes that may join only after an operator runs "holdfast recover node".
 	WaitingStarts []state.UnsettledIncarnation `json:"waiting_starts"`
 	Rebalance     partition.RebalanceSettings  `json:"rebalance"`
 	Moves         []Move                       `json:"moves"`
@@ -125,7 +125,7 @@ type CoordinatorReport struct {
 // isFromLeader reports whether the report comes from the leader.
 func (r *CoordinatorReport) isFromLeader() bool { return r.ID == r.Cluster.Leader }
 
-// FrozenMap describes a map that is waiting for holdfast recover map. adminjson.MapRecovery explains the fields.
+// FrozenMap describes a map that is waiting for "holdfast recover map". adminjson.MapRecovery explains the fields.
 type FrozenMap struct {
 	FrozenPartitions []partition.ID     `json:"frozen_partitions"`
 	Waiting          []partition.NodeID `json:"waiting"`

@@ -75,10 +75,13 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.
 
 	// If the wall clock was set or the machine slept, the slots are misplaced. Start over, which makes the nodes
 	// resend their histories.
-	if origin := now.Round(0).Add(-monotonic); s.slots == nil || origin.Sub(s.origin).Abs() > TrafficStep/2 {
+	origin := now.Round(0).Add(-monotonic) // Round(0) strips the monotonic reading, leaving the wall clock
+	isFirstMerge := s.slots == nil
+	clockJumped := origin.Sub(s.origin).Abs() > TrafficStep/2
+	if isFirstMerge || clockJumped {
 		s.origin = origin
 		s.slots = map[int64]*Counts{}
-		s.first = math.MaxInt64
+		s.first = math.MaxInt64 // no node is known yet
 		s.cursors = map[partition.NodeID]trafficCursor{}
 	}
 
