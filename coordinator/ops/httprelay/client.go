@@ -37,8 +37,8 @@ const (
 // Server is a server of the cluster.
 type Server struct {
 	Role certs.Role // certs.Node or certs.Coordinator
-	ID   string
-	Addr string // the advertised HTTP address, HOST:PORT
+	ID   string     // "" if the caller does not know it
+	Addr string     // the advertised HTTP address, HOST:PORT
 }
 
 // String returns a text such as "node n1 at 10.0.0.1:7070".
@@ -57,7 +57,7 @@ type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error
 
 // Client calls other servers. It never uses a proxy, follows no redirect, and is safe for concurrent use.
 type Client struct {
-	certificates *certs.Store
+	certificates *certs.Store // nil in a cluster without TLS
 	dial         DialFunc
 	transport    *http.Transport
 }
@@ -84,6 +84,8 @@ func NewClient(certificates *certs.Store, dial DialFunc) *Client {
 // Close closes the idle connections. Requests in progress end with their contexts.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
+func (c *Client) usesTLS() bool { return c.certificates != nil }
+
 // serverKey is the context key under which send passes the Server to connect.
 type serverKey struct{}
 
@@ -98,7 +100,7 @@ func (c *Client) connect(ctx context.Context, network, _ string) (net.Conn, erro
 	if err != nil {
 		return nil, err
 	}
-	if c.certificates == nil {
+	if !c.usesTLS() {
 		return raw, nil
 	}
 
@@ -135,7 +137,10 @@ func (c *Client) send(to Server, r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, certs.Explain(err)
 	}
-	if id := response.Header.Get(to.idHeader()); id == "" || (to.ID != "" && id != to.ID) {
+
+	responder := response.Header.Get(to.idHeader())
+	isExpected := responder != "" && (to.ID == "" || responder == to.ID)
+	if !isExpected {
 		_ = response.Body.Close()
 		return nil, errOtherServer
 	}

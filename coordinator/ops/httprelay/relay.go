@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// maxRequests limits the requests that a server relays at a time. Each takes a connection and 32 KiB of buffer.
-	// Watches must leave a coordinator most of its 1,000 connections.
-	maxRequests = 256
+	// defaultMaxRequests is the default of Relay.MaxRequests. Each request takes a connection and 32 KiB of buffer, and
+	// relayed watches, which last long, must leave most of a coordinator's 1,000 connections free.
+	defaultMaxRequests = 256
 	// MaxCommands is Relay.MaxRequests for a data node. It is low because all nodes share the connections of one
 	// coordinator, and a command whose connection is refused too late has an unknown outcome.
 	MaxCommands = 16
@@ -78,9 +78,9 @@ type Relay struct {
 }
 
 // Handler relays the requests for the Paths, and calls next for all others. A request is relayed only once, so
-// wrong addresses cannot make a loop. The caller has checked the Host and Origin headers.
+// wrong addresses cannot make a loop. The Host and Origin headers must be checked before the handler runs.
 func (rl *Relay) Handler(next http.HandlerFunc) http.HandlerFunc {
-	slots := make(chan struct{}, cmp.Or(rl.MaxRequests, maxRequests))
+	slots := make(chan struct{}, cmp.Or(rl.MaxRequests, defaultMaxRequests))
 	relay := rl.Authorizer.Require(httpaccess.HasToken, func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case slots <- struct{}{}:
@@ -103,6 +103,7 @@ func (rl *Relay) Handler(next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
+// serve forwards one request to a receiver, and streams the response back.
 func (rl *Relay) serve(w http.ResponseWriter, r *http.Request) {
 	lacksLength := r.ContentLength == 0 && r.Header["Content-Length"] == nil
 	if r.Method == http.MethodPut && lacksLength {
@@ -110,7 +111,7 @@ func (rl *Relay) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	out := newPacedWriter(w, r)
+	out := newDeadlineWriter(w, r)
 	defer out.finish()
 	to, err := rl.choose(r.Context())
 	if err != nil {
@@ -176,9 +177,13 @@ type exchange struct {
 	isSent atomic.Bool // the request may have reached the receiver
 }
 
+// rewrite prepares the outgoing request. It implements httputil.ReverseProxy.Rewrite.
 func (x *exchange) rewrite(r *httputil.ProxyRequest) {
 	x.relay.Authorizer.MarkRelayed(r.In, r.Out)
-	r.Out.URL.RawQuery = r.In.URL.RawQuery // ReverseProxy drops a malformed parameter, such as the prefix of a deletion
+
+	// The query must pass unchanged. ReverseProxy drops malformed parameters, which could remove the prefix that limits
+	// a deletion.
+	r.Out.URL.RawQuery = r.In.URL.RawQuery
 
 	// These fields concern only the relaying server.
 	h := r.Out.Header
@@ -186,8 +191,8 @@ func (x *exchange) rewrite(r *httputil.ProxyRequest) {
 		h.Del(name)
 	}
 
-	// net/http retries requests that carry these fields in canonical form. A 503 to the second attempt would
-	// hide that the first one was applied.
+	// net/http retries requests that carry these fields in canonical form, and a 503 to the second attempt would hide
+	// that the first one was applied. Names in lower case prevent the retry, and mean the same to the receiver.
 	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
 		if values, ok := h[name]; ok {
 			h.Del(name)
@@ -217,7 +222,7 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	for name := range response.Header {
 		delete(x.header, name) // ReverseProxy would add a second value
 	}
-	response.Body = &watchedBody{ReadCloser: response.Body, cancel: giveUp}
+	response.Body = &timeoutBody{ReadCloser: response.Body, cancel: giveUp}
 	return response, nil
 }
 
@@ -238,29 +243,32 @@ func (x *exchange) fail(w http.ResponseWriter, r *http.Request, err error) {
 	}.Write(w)
 }
 
-// watchedBody ends a response whose sender is stuck. An idle watch is not affected, because it sends bookmarks.
-type watchedBody struct {
+// timeoutBody cancels a response that delivers nothing for silenceTimeout. An idle watch is not affected, because it
+// sends periodic bookmarks.
+type timeoutBody struct {
 	io.ReadCloser
 	cancel context.CancelFunc
 }
 
 // Read implements io.Reader.
-func (b *watchedBody) Read(p []byte) (int, error) {
+func (b *timeoutBody) Read(p []byte) (int, error) {
 	timer := time.AfterFunc(silenceTimeout, b.cancel)
 	defer timer.Stop()
 	return b.ReadCloser.Read(p)
 }
 
-// pacedWriter replaces the server's deadline for the whole response by one for each write, because a watch has no end.
-type pacedWriter struct {
+// deadlineWriter replaces the server's deadline for the whole response by one for each write, because the response to
+// a watch has no end.
+type deadlineWriter struct {
 	http.ResponseWriter
 	controller *http.ResponseController
 	isHTTP2    bool
 }
 
-// newPacedWriter ignores errors from setting deadlines, which an application's own server may not support.
-func newPacedWriter(w http.ResponseWriter, r *http.Request) pacedWriter {
-	out := pacedWriter{ResponseWriter: w, controller: http.NewResponseController(w), isHTTP2: r.ProtoMajor >= 2}
+// newDeadlineWriter wraps w, and limits the time for reading the request's body. Like the writer's methods, it ignores
+// errors from setting deadlines, which an application's own server may not support.
+func newDeadlineWriter(w http.ResponseWriter, r *http.Request) deadlineWriter {
+	out := deadlineWriter{ResponseWriter: w, controller: http.NewResponseController(w), isHTTP2: r.ProtoMajor >= 2}
 	if r.ContentLength != 0 { // net/http clears this deadline at the end of the body
 		_ = out.controller.SetReadDeadline(time.Now().Add(clientTimeout))
 	}
@@ -269,35 +277,35 @@ func newPacedWriter(w http.ResponseWriter, r *http.Request) pacedWriter {
 }
 
 // Write implements http.ResponseWriter.
-func (w pacedWriter) Write(b []byte) (int, error) {
+func (w deadlineWriter) Write(b []byte) (int, error) {
 	w.setWriteDeadline()
 	defer w.clearWriteDeadline()
 
 	n, err := w.ResponseWriter.Write(b)
-	if err == nil && w.isHTTP2 { // finish cannot limit the wait for what is buffered
+	if err == nil && w.isHTTP2 { // finish sets no deadline for HTTP/2, so nothing may stay in the buffer
 		err = w.controller.Flush()
 	}
 	return n, err
 }
 
 // FlushError sends what is buffered. http.ResponseController calls it.
-func (w pacedWriter) FlushError() error {
+func (w deadlineWriter) FlushError() error {
 	w.setWriteDeadline()
 	defer w.clearWriteDeadline()
 	return w.controller.Flush()
 }
 
-func (w pacedWriter) setWriteDeadline() {
+func (w deadlineWriter) setWriteDeadline() {
 	_ = w.controller.SetWriteDeadline(time.Now().Add(clientTimeout))
 }
 
-func (w pacedWriter) clearWriteDeadline() {
+func (w deadlineWriter) clearWriteDeadline() {
 	_ = w.controller.SetWriteDeadline(time.Time{})
 }
 
 // finish limits the time for whatever net/http sends after the handler returns. It does nothing for HTTP/2, where
 // the deadline would outlive the stream.
-func (w pacedWriter) finish() {
+func (w deadlineWriter) finish() {
 	if !w.isHTTP2 {
 		w.setWriteDeadline()
 	}

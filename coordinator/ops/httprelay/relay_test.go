@@ -363,7 +363,7 @@ func TestRelayIsBounded(t *testing.T) {
 		c1.relayTo(n1.Server)
 		endless.Store(true)
 		defer b.open(c1, "GET", "/v1/kv/large", nil).Body.Close()
-		for range maxRequests - 1 {
+		for range defaultMaxRequests - 1 {
 			defer b.open(c1, "GET", "/v1/watch", nil).Body.Close()
 		}
 		b.want(429, "overloaded", c1, "GET", "/v1/watch")
