@@ -63,7 +63,7 @@ type MapRecovery struct {
 	Missing  []partition.NodeID `json:"missing"`  // the nodes that must still report or be declared lost
 
 	// UnapprovedNodes hold the only replica of some partition, but run at a new address. An operator must accept them
-	// with holdfast recover node.
+	// with "holdfast recover node".
 	UnapprovedNodes []partition.NodeID `json:"unapproved_nodes"`
 
 	// Waiting lists the nodes whose incarnations the map does not know. They serve only if they received a map earlier.

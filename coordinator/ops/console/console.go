@@ -45,7 +45,7 @@ var contentTypes = map[string]string{
 type file struct {
 	contentType string
 	plain       []byte
-	compressed  func() []byte
+	compressed  func() []byte // compresses plain on the first call
 }
 
 func newFile(name string, content []byte) *file {
@@ -66,7 +66,7 @@ func compress(content []byte) []byte {
 
 // site holds all files of the page. It is immutable.
 type site struct {
-	hash  string // covers the names and contents of all files
+	hash  string // covers all files, and is part of their URLs so that browsers can cache them forever
 	index *file
 	files map[string]*file
 }
@@ -74,7 +74,7 @@ type site struct {
 // embeddedSite loads the page when the first browser asks for it.
 var embeddedSite = sync.OnceValues(func() (*site, error) { return loadSite(embedded) })
 
-// loadSite reads the directory page. Its index.html is a template, in which {{.Base}} is the path of the other files.
+// loadSite reads the directory "page". Its index.html is a template, in which {{.Base}} is the path of the other files.
 func loadSite(source fs.FS) (*site, error) {
 	s := &site{files: map[string]*file{}}
 	sum := sha256.New()
@@ -193,18 +193,20 @@ func acceptsGzip(r *http.Request) bool {
 // policyHost matches the hosts that a policy can name. IPv6 addresses and names with '_' are not among them.
 var policyHost = regexp.MustCompile(`^[A-Za-z0-9-]+(\.[A-Za-z0-9-]+)*(:[0-9]+)?$`)
 
-// policies returns the Content-Security-Policy of the page. 'self' alone would also allow a stored value as a script.
-// Behind a proxy that terminates TLS, the origin has the scheme http, which in a policy also matches https.
+// policies returns the values of the page's Content-Security-Policy header. They allow only the files below
+// filesPrefix, because 'self' alone would also allow a stored value as a script. Behind a proxy that terminates TLS,
+// the origin has the scheme http, which in a policy also matches https.
 func policies(r *http.Request) []string {
 	if !policyHost.MatchString(r.Host) {
-		return []string{policy("'self'"), policy("*:*" + filesPrefix)} // a script must satisfy both
+		return []string{policyAllowing("'self'"), policyAllowing("*:*" + filesPrefix)} // a script must satisfy both
 	}
 	hasTLS := r.TLS != nil
 	origin := strings.TrimSuffix(URL(r.Host, hasTLS), "/")
-	return []string{policy(origin + filesPrefix)}
+	return []string{policyAllowing(origin + filesPrefix)}
 }
 
-func policy(files string) string {
+// policyAllowing returns a Content-Security-Policy that takes scripts and styles only from the source files.
+func policyAllowing(files string) string {
 	return "default-src 'none'; script-src " + files + "; style-src " + files +
 		"; img-src data:; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'"
 }

@@ -35,7 +35,7 @@ var (
 		Code:   "local-only",
 		Detail: "without authorization, a server returns profiles only to its own machine; send the request there",
 	}
-	unknown = httpguard.ErrorResponse{
+	unknownProfile = httpguard.ErrorResponse{
 		Status: http.StatusNotFound,
 		Code:   "no-such-route",
 		Detail: "there is no such profile; use allocs, block, goroutine, heap, mutex, profile, threadcreate or trace",
@@ -81,18 +81,18 @@ func acquireProfiler(ctx context.Context) bool {
 
 func releaseProfiler() { <-busy }
 
-// Handler returns the handler of Route. Set isOpen if the server does not authenticate callers, in which case
-// profiles are served only to its own machine.
-func Handler(isOpen bool) http.HandlerFunc {
+// Handler returns the handler of Route. If localOnly is set, profiles are served only to the server's own machine. A
+// server that does not authenticate its callers must set it.
+func Handler(localOnly bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		serve := handlerOf(chi.URLParam(r, "profile"))
 		_ = r.ParseForm() // after this call, the handler takes no parameters from a body
 
 		switch {
-		case isOpen && !httpguard.IsLocal(r):
+		case localOnly && !httpguard.IsLocal(r):
 			notLocal.Write(w)
 		case serve == nil:
-			unknown.Write(w)
+			unknownProfile.Write(w)
 		case !hasValidSeconds(r):
 			badSeconds.Write(w)
 		case !hasValidOptions(r):
@@ -116,7 +116,7 @@ func serveExclusively(w http.ResponseWriter, r *http.Request, serve http.Handler
 	serve(w, r)
 }
 
-// hasValidSeconds checks the duration. It cannot be combined with debug, which selects a text format.
+// hasValidSeconds checks the parameter "seconds". It cannot be combined with "debug", which selects a text format.
 func hasValidSeconds(r *http.Request) bool {
 	if !r.Form.Has("seconds") {
 		return true
@@ -129,7 +129,7 @@ func hasValidSeconds(r *http.Request) bool {
 	return err == nil && seconds >= 1 && seconds <= maxSeconds
 }
 
-// hasValidOptions reports whether the profile honours debug and gc.
+// hasValidOptions reports whether the parameters "debug" and "gc", if present, are valid for the requested profile.
 func hasValidOptions(r *http.Request) bool {
 	profile := chi.URLParam(r, "profile")
 	if r.Form.Has("debug") {

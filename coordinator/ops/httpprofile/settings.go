@@ -33,14 +33,14 @@ var omittedKinds = []reflect.Kind{reflect.Pointer, reflect.Interface, reflect.Fu
 // settingsOf converts a struct to a map whose keys are the field names in snake case.
 func settingsOf(config reflect.Value) map[string]any {
 	out := map[string]any{}
-	if !config.IsValid() {
+	if !config.IsValid() { // the configuration is nil
 		return out
 	}
 
 	for field, value := range config.Fields() {
 		name := strings.ToLower(wordStart.ReplaceAllString(field.Name, "${1}${3}_${2}${4}"))
 		switch kind := value.Kind(); {
-		case !field.IsExported(), slices.Contains(omittedKinds, kind):
+		case !field.IsExported() || slices.Contains(omittedKinds, kind):
 			continue
 		case kind == reflect.Struct:
 			out[name] = settingsOf(value)

@@ -40,6 +40,7 @@ func CheckInput(t testing.TB, tag string, client *http.Client, url string) {
 	}
 }
 
+// queryProbes returns requests with an unknown, a malformed or a repeated query parameter.
 func queryProbes(parameters openapi3.Parameters) []probe {
 	probes := []probe{{query: "unknown=1", want: "query"}, {query: "a;b", want: "query"}}
 	for _, p := range parameters {
@@ -50,6 +51,7 @@ func queryProbes(parameters openapi3.Parameters) []probe {
 	return probes
 }
 
+// headerProbes returns requests with a header field that the operation does not document, or with a repeated one.
 func headerProbes(method, path string, parameters openapi3.Parameters) (probes []probe) {
 	names := []string{"If-Match", "Last-Event-ID"}
 	isRead := method == http.MethodGet || path == "/v1/watch"
@@ -70,6 +72,8 @@ func headerProbes(method, path string, parameters openapi3.Parameters) (probes [
 	return probes
 }
 
+// bodyProbes returns requests with a body that the operation must reject. It returns none if the operation takes a
+// body other than JSON.
 func bodyProbes(operation *openapi3.Operation, parameters openapi3.Parameters) []probe {
 	fields := map[string]bool{}
 	// Every admin command accepts an empty JSON object, even if it documents no body.
@@ -107,6 +111,7 @@ func bodyProbes(operation *openapi3.Operation, parameters openapi3.Parameters) [
 	return probes
 }
 
+// check sends the probe, and fails the test unless the server rejects it for the expected reason.
 func (p probe) check(t testing.TB, client *http.Client, method, url string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, url+"?"+p.query, strings.NewReader(p.body))

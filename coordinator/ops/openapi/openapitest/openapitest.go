@@ -42,8 +42,8 @@ func Load(t testing.TB) *openapi3.T {
 	return document
 }
 
-// CheckRoutes fails the test unless the operations with a tag are exactly these routes. HEAD may be
-// missing in either, because it works wherever GET does.
+// CheckRoutes fails the test unless the documented operations with the given tag are exactly the served routes. It
+// ignores HEAD, which works wherever GET does.
 func CheckRoutes(t testing.TB, tag string, routes chi.Routes) {
 	t.Helper()
 	documented := map[string]bool{}
@@ -132,6 +132,7 @@ func addFields(structure reflect.Type, all map[string]bool) {
 	}
 }
 
+// checkSame fails the test, and lists the differences, unless the document agrees with what the server implements.
 func checkSame(t testing.TB, what string, documented, served map[string]bool) {
 	t.Helper()
 	if maps.Equal(documented, served) {
