@@ -18,7 +18,8 @@ type storedCopy struct {
 	dir *storage.Remains
 }
 
-// isTrusted is false for a copy that may be in the quarantine because it had diverged.
+// isTrusted reports whether the copy's data can be believed. That is not so if the copy is quarantined and the end of
+// its log is lost, because it may have been quarantined for diverging from the other replicas.
 func (c storedCopy) isTrusted() bool { return !c.IsQuarantined || c.HasEnd }
 
 // applied returns positions that the copy has applied.
@@ -39,6 +40,7 @@ func (c storedCopy) positions() []entry.Position {
 	return all
 }
 
+// end returns the newest position that the copy is known to have reached.
 func (c storedCopy) end() (end entry.Position) {
 	for _, p := range c.positions() {
 		if end.Less(p) {
@@ -50,14 +52,15 @@ func (c storedCopy) end() (end entry.Position) {
 
 func (c storedCopy) hasData() bool { return len(c.Runs)+len(c.States) > 0 }
 
-// history is a partition's log, as far as it can be reconstructed. As in a takeover, the newest log wins.
+// history is a partition's log, as far as it can be reconstructed from the remaining copies. Where their logs differ,
+// the newest one wins, just as when a new primary takes over.
 type history struct {
 	all           []storedCopy             // every copy; those of one directory are in order, the oldest first
-	copies        []storedCopy             // the copies that count
-	obsolete      []storedCopy             // the copies with data of another lineage
+	copies        []storedCopy             // the copies from which the log is reconstructed
+	obsolete      []storedCopy             // the copies of another lineage, whose history a recovery has abandoned
 	configuration *partition.Configuration // the newest one, or nil
 	head          entry.Position           // the newest position that any of copies has reached
-	// reach maps each epoch to a sequence up to which the epoch's entries are known to lead to head.
+	// reach maps each epoch to the sequence up to which its entries are known to be in the log that ends at head.
 	reach   map[partition.Epoch]uint64
 	entries []*entry.Entry // the log in order; entries up to gap are a guess
 	gap     uint64         // the highest sequence whose entry is unknown, or 0
@@ -65,6 +68,13 @@ type history struct {
 	warning string         // why no key is certain, or ""
 }
 
+// hasWarning reports whether something makes all keys of the partition uncertain.
+func (h *history) hasWarning() bool { return h.warning != "" }
+
+// hasGap reports whether any entry between the start of the log and head is unknown.
+func (h *history) hasGap() bool { return h.gap > 0 }
+
+// newHistory reconstructs a partition's log from its copies, and determines how much of it is committed.
 func newHistory(copies []storedCopy, dirs []*storage.Remains) *history {
 	h := &history{all: copies, reach: map[partition.Epoch]uint64{}}
 	h.chooseCopies(copies)
@@ -84,16 +94,16 @@ func newHistory(copies []storedCopy, dirs []*storage.Remains) *history {
 	h.confirm(h.head)
 
 	h.chooseEntries()
-	if h.warning == "" {
+	if !h.hasWarning() {
 		h.warning = h.warningAboutEnd(dirs)
 	}
-	if h.warning == "" {
+	if !h.hasWarning() { // warningAboutEnd has found no doubt either
 		h.commit = max(h.commit, h.sharedSequence())
 	}
 	return h
 }
 
-// confirm records that a position leads to head.
+// confirm records that the entry at a position belongs to the log that ends at head.
 func (h *history) confirm(p entry.Position) { h.reach[p.Epoch] = max(h.reach[p.Epoch], p.Sequence) }
 
 // chooseCopies keeps the copies of the newest lineage. Diverged copies count only if no other has data.
@@ -108,7 +118,7 @@ func (h *history) chooseCopies(copies []storedCopy) {
 		if c.Configuration != nil && (h.configuration == nil || c.Configuration.Epoch > h.configuration.Epoch) {
 			h.configuration = c.Configuration
 		}
-		if c.dir.Store == 0 {
+		if c.dir.Store == partition.NoStore {
 			h.warning = fmt.Sprintf("store.json in %s is damaged or missing", c.dir.Dir)
 		}
 	}
@@ -213,7 +223,7 @@ func (h *history) warningAboutEnd(dirs []*storage.Remains) string {
 
 	minInSync := h.configuration.MinInSync
 	hasIntactHolder := false
-	unknown := map[partition.NodeID]bool{}
+	unknown := map[partition.NodeID]bool{} // the nodes whose logs may have been longer than what remains
 	for _, r := range h.holders() {
 		i := slices.IndexFunc(dirs, func(d *storage.Remains) bool { return d.Store == r.Store })
 		if i < 0 {
@@ -238,8 +248,9 @@ func (h *history) warningAboutEnd(dirs []*storage.Remains) string {
 	return ""
 }
 
-// endOf reports whether the ends of a store's logs are intact, back to its last copy that was in sync or eligible, and
-// whether there is such a copy. An empty learner that replaced a lost copy proves nothing about that copy.
+// endOf examines the copies in a replica's data directory, from the newest one backwards. hasEnd reports whether the
+// end of the newest copy's log is intact. wasComplete reports whether the ends are intact back to a copy that had all
+// acknowledged writes. The newest copy alone is not enough, because it may be an empty replacement of a lost one.
 func (h *history) endOf(r partition.Replica) (hasEnd, wasComplete bool) {
 	for _, c := range slices.Backward(h.all) {
 		if c.dir.Store != r.Store {
@@ -298,7 +309,7 @@ func (h *history) writes(after, upTo uint64) map[string]*entry.Entry {
 	return last
 }
 
-// loggedTime returns the latest logged time of the partition.
+// loggedTime returns the latest known reading of the partition's own clock, by which its values expire.
 func (h *history) loggedTime() (now entry.LoggedTime) {
 	for _, e := range h.entries {
 		now = max(now, e.LoggedAt)

@@ -26,7 +26,7 @@ func (h *history) transactions() (u entry.Unfinished, isComplete bool) {
 // flushedTransactions returns the locks and commit records as of a sequence. It prefers a file that contains all of
 // them and that the log continues without a gap. Otherwise it uses the newest file.
 func (h *history) flushedTransactions() (u entry.Unfinished, sequence uint64, isComplete bool) {
-	if h.gap == 0 {
+	if !h.hasGap() {
 		return nil, 0, true // the log is complete, so no file is needed
 	}
 
@@ -35,7 +35,7 @@ func (h *history) flushedTransactions() (u entry.Unfinished, sequence uint64, is
 		if isIntact && f.isTrusted && f.sequence >= h.gap {
 			return own, f.sequence, true
 		}
-		if i == 0 {
+		if i == 0 { // the newest file is the fallback
 			u = own
 			sequence = min(f.sequence, h.gap)
 		}
@@ -46,14 +46,15 @@ func (h *history) flushedTransactions() (u entry.Unfinished, sequence uint64, is
 // decisions collects the commit records that the partitions hold as homes of transactions.
 type decisions struct {
 	records     entry.Decisions
-	uncommitted map[entry.TransactionID]bool // these commit records may not be committed
-	isKnown     map[partition.ID]bool        // records contains exactly the commit records of these homes
+	uncommitted map[entry.TransactionID]bool // true if the log entry with the commit record may not be committed
+	isKnown     map[partition.ID]bool        // true for a home whose commit records are known exactly
 }
 
 // isCertain reports whether records contains the final decision about a transaction.
 func (d *decisions) isCertain(s *entry.Step) bool { return d.isKnown[s.Home] && !d.uncommitted[s.ID] }
 
-// readDecisions reads all partitions, because a home may be in another pass, or not wanted.
+// readDecisions collects the commit records of all partitions, because a transaction's home need not be among the
+// partitions that are being salvaged at the moment, or at all.
 func (s *Source) readDecisions(ctx context.Context) (*decisions, error) {
 	d := &decisions{
 		records:     entry.Decisions{},
@@ -63,7 +64,7 @@ func (s *Source) readDecisions(ctx context.Context) (*decisions, error) {
 	err := s.eachHistory(ctx, nil /* only */, func(id partition.ID, h *history) error {
 		u, isComplete := h.transactions()
 		d.records[id] = u.Decisions()
-		d.isKnown[id] = isComplete && h.warning == ""
+		d.isKnown[id] = isComplete && !h.hasWarning()
 		for _, record := range d.records[id] {
 			d.uncommitted[record.ID] = u[record.ID].Sequence > h.commit
 		}

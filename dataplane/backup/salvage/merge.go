@@ -46,6 +46,7 @@ type merger struct {
 	isInDoubt map[string]bool            // a transaction may or may not have written these keys
 }
 
+// merge passes the partition's warnings and keys to the output.
 func (m *merger) merge(ctx context.Context) error {
 	h := m.history
 	files, baseWarning := m.chooseBase(ctx)
@@ -72,7 +73,7 @@ func (m *merger) merge(ctx context.Context) error {
 
 	for item := range m.rebuild(ctx, files) {
 		if later[item.Key] != nil {
-			continue
+			continue // the log or a transaction has changed the key since, so writeLater handles it
 		}
 		if err := m.write(item, isBaseIntact); err != nil {
 			return err
@@ -101,7 +102,7 @@ func (m *merger) writeLater(later map[string]*entry.Entry, isBaseIntact bool) er
 	for _, key := range slices.Sorted(maps.Keys(later)) {
 		e := later[key]
 		isCommitted := m.isCommitted(e.Sequence)
-		if !isCommitted && m.warning == "" {
+		if !isCommitted && !m.hasWarning() { // a warning about the whole partition already covers the key
 			m.report(key, "its last write or deletion may not be committed")
 		}
 		if e.Kind != entry.Put {
@@ -125,13 +126,14 @@ func (m *merger) report(key, reason string) {
 	}
 }
 
+// write passes an item to the output, unless its value has expired or is damaged.
 func (m *merger) write(item partitionfile.SalvagedItem, isCertain bool) error {
 	switch v := item.Version; {
 	case v.Expires != entry.Never && v.Expires <= m.now: // the value has expired
 	case !item.HasValue:
 		m.report(item.Key, "its value is damaged in all copies")
 	default:
-		isCertain = isCertain && m.warning == "" && !m.isInDoubt[item.Key]
+		isCertain = isCertain && !m.hasWarning() && !m.isInDoubt[item.Key]
 		return m.out.Item(Item{
 			Key:       item.Key,
 			Value:     item.Value,
@@ -143,20 +145,21 @@ func (m *merger) write(item partitionfile.SalvagedItem, isCertain bool) error {
 	return nil
 }
 
-// chooseBase returns the files for rebuild. It prefers a base that the log continues without a gap, and
-// whose sum proves the rebuilt state. If there is none, warning explains why, and the base is the newest file.
+// chooseBase returns the files for rebuild, with the base first. It prefers a base that the log continues without a
+// gap, and whose checksum matches the rebuilt state. If there is none, warning explains why, and the base is the
+// newest file.
 func (m *merger) chooseBase(ctx context.Context) (files []fileState, warning string) {
-	if m.gap == 0 && m.warning == "" {
+	if !m.hasGap() && !m.hasWarning() {
 		return nil, "" // the log is complete
 	}
 
 	files = m.files()
-	if m.gap > 0 {
+	if m.hasGap() {
 		warning = fmt.Sprintf("no copy has entry %d, which may have changed any earlier key", m.gap)
 	}
 	for i, base := range files {
 		if base.sequence < m.gap {
-			break
+			break // the log does not continue this file, nor the older ones that follow
 		}
 
 		ordered := slices.Concat(files[i:i+1], files[:i], files[i+1:]) // the base moves to the front
@@ -182,6 +185,8 @@ type cursor struct {
 	item     partitionfile.SalvagedItem
 	next     func() (partitionfile.SalvagedItem, bool)
 }
+
+func (c *cursor) isExhausted() bool { return c.item.Key == "" }
 
 func (c *cursor) advance() { c.item, _ = c.next() }
 
@@ -224,13 +229,13 @@ func (m *merger) rebuild(ctx context.Context, files []fileState) iter.Seq[partit
 	}
 }
 
-// lowestKey returns the next key of all sources, or "".
+// lowestKey returns the next key of the files and the log, or "" if all are exhausted.
 func lowestKey(cursors []*cursor, loggedKeys []string) (key string) {
 	if len(loggedKeys) > 0 {
 		key = loggedKeys[0]
 	}
 	for _, c := range cursors {
-		if c.item.Key != "" && (key == "" || c.item.Key < key) {
+		if !c.isExhausted() && (key == "" || c.item.Key < key) {
 			key = c.item.Key
 		}
 	}

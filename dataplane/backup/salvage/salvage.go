@@ -1,6 +1,6 @@
 // Package salvage merges what remains in the data directories of stopped nodes, when no replica is
 // intact. It decides which values are certain: committed, and neither replaced nor deleted since.
-// The command holdfast recover salvage calls it, and it never writes. The rules are described in
+// The command "holdfast recover salvage" calls it. It never writes to the directories. The rules are described in
 // dataplane/internal/storage/DESIGN.md#salvage.
 //
 // This package is not a supported API: it may change in any release.
@@ -51,10 +51,10 @@ type Source struct {
 	Partitions int // 0 if no store.json is intact
 
 	dirs   []*storage.Remains
-	passes int
+	passes int // how many passes over the WALs it takes to stay within passWALBytes
 }
 
-// Open locks the directories.
+// Open locks the data directories, and checks that they belong to one cluster. The caller must close the Source.
 func Open(dirs []string) (*Source, error) {
 	s := &Source{}
 	var walBytes int64
@@ -79,7 +79,7 @@ func Open(dirs []string) (*Source, error) {
 // checkCompatible rejects a directory that duplicates an earlier one, or belongs to another cluster.
 func (s *Source) checkCompatible(r *storage.Remains) error {
 	for _, other := range s.dirs {
-		if r.Store != 0 && r.Store == other.Store {
+		if r.Store != partition.NoStore && r.Store == other.Store {
 			return fmt.Errorf("%s and %s are the same store: give only the newer one", other.Dir, r.Dir)
 		}
 		if r.ClusterID != "" && other.ClusterID != "" && r.ClusterID != other.ClusterID {
