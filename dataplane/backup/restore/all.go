@@ -28,7 +28,7 @@ type fullRestore struct {
 	id, previous string         // the IDs of the restore and of the one before
 	user         *client.Client // an ordinary client, which may not access keys during the restore
 	restorer     *client.Client // a client that sends the restore's ID, and is therefore admitted
-	tags         []string       // one hash tag for each partition of the cluster
+	tags         []string       // by partition of the cluster: a hash tag, such as "{7}", that places a key there
 	written      backup.Totals
 }
 
@@ -49,7 +49,7 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 	if err != nil {
 		return backup.Totals{}, err
 	}
-	if !cluster.Restore.IsRunning() {
+	if !cluster.Restore.IsRunning() { // a resumed restore has passed these checks when it began
 		if err := r.checkClusterVersion(cluster.ClusterVersion); err != nil {
 			return backup.Totals{}, err
 		}
@@ -81,7 +81,9 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 		return f.written, f.explain(ctx, err)
 	}
 
-	_, _ = firstKey(ctx, user, "") // this only waits until a node has received the new map
+	// This read only waits until a node has received the map that admits clients again. The restore is complete even
+	// if the read fails.
+	_, _ = firstKey(ctx, user, "" /* prefix */)
 	return f.written, nil
 }
 
@@ -106,8 +108,8 @@ func (f *fullRestore) explain(ctx context.Context, err error) error {
 		"retry the command, and the restore continues", err)
 }
 
-// resumeOrCreate returns the restore to continue, or a new one. It looks for keys, so that a cluster in use is not
-// disturbed.
+// resumeOrCreate returns the restore to continue, or a new one. It rejects a cluster that contains keys before the
+// restore locks the clients out, so that a cluster in use is not disturbed.
 func (r *Restore) resumeOrCreate(
 	ctx context.Context, user *client.Client, last partition.Restore,
 ) (partition.Restore, error) {
@@ -149,8 +151,8 @@ func (r *Restore) checkSettings(target partition.Settings) error {
 		ErrRejected, source.ReplicationFactor, source.MinInSync, target.ReplicationFactor, target.MinInSync)
 }
 
-// step has the coordinators record the phase of the restore, and how many partitions are complete.
-func (f *fullRestore) step(ctx context.Context, phase partition.RestorePhase, partitions int) error {
+// recordPhase has the coordinators record the phase of the restore, and how many partitions are complete.
+func (f *fullRestore) recordPhase(ctx context.Context, phase partition.RestorePhase, partitions int) error {
 	return f.Step(ctx, partition.RestoreStep{
 		Restore:  partition.Restore{Backup: f.Manifest.ID, Partitions: partitions, ID: f.id, Phase: phase},
 		Previous: f.previous,
@@ -185,7 +187,7 @@ func (f *fullRestore) newBatcher() batcher {
 
 // begin closes the cluster to its clients, and opens it again if a client has written a key by then.
 func (f *fullRestore) begin(ctx context.Context) error {
-	if err := f.step(ctx, partition.RestoreChecking, 0 /* partitions */); err != nil {
+	if err := f.recordPhase(ctx, partition.RestoreChecking, 0 /* partitions */); err != nil {
 		return err
 	}
 	if err := f.fenceClients(ctx); err != nil {
@@ -194,7 +196,7 @@ func (f *fullRestore) begin(ctx context.Context) error {
 
 	err := checkEmpty(ctx, f.restorer, "")
 	if errors.Is(err, ErrRejected) {
-		errReopen := f.step(context.WithoutCancel(ctx), partition.RestoreRejected, 0 /* partitions */)
+		errReopen := f.recordPhase(context.WithoutCancel(ctx), partition.RestoreRejected, 0 /* partitions */)
 		if errReopen != nil {
 			return errReopen
 		}
@@ -202,8 +204,9 @@ func (f *fullRestore) begin(ctx context.Context) error {
 	return err
 }
 
-// fenceClients commits an entry without a key in each partition, in an epoch of the restore. Any write by a
-// client is then committed before that entry, or never. The entry also waits for the locks of transactions.
+// fenceClients ensures that no write of a client is still in flight. In each partition, it commits an entry without a
+// key, under a configuration that already excludes the clients. Any write by a client is then committed before that
+// entry, or never. The entry also waits for the locks of transactions.
 func (f *fullRestore) fenceClients(ctx context.Context) error {
 	b := f.newBatcher()
 	// Storing the result of a random idempotency key produces such an entry.
@@ -221,16 +224,16 @@ func (f *fullRestore) fenceClients(ctx context.Context) error {
 // and ends the restore unless partitions are damaged. The results come last, because they expire soon.
 func (f *fullRestore) writeAll(ctx context.Context, first int) error {
 	count := len(f.Manifest.Partitions)
-	if err := f.step(ctx, partition.RestoreWriting, first); err != nil {
+	if err := f.recordPhase(ctx, partition.RestoreWriting, first); err != nil {
 		return err
 	}
 
 	all := newPasses(f.Restore, f.newBatcher())
 	complete, errKeys := f.writeAndVerifyKeys(ctx, all, first)
 
-	// Record the progress even after a failure. The step also keeps BeforeEnd from running after another call has
-	// ended the restore.
-	errStep := f.step(context.WithoutCancel(ctx), partition.RestoreWriting, complete)
+	// Record the progress even after a failure. This also keeps BeforeEnd from running after another call has ended
+	// the restore.
+	errStep := f.recordPhase(context.WithoutCancel(ctx), partition.RestoreWriting, complete)
 	if errKeys != nil {
 		return errKeys
 	}
@@ -257,19 +260,19 @@ func (f *fullRestore) writeAll(ctx context.Context, first int) error {
 		return all.damage
 	}
 
-	return f.step(ctx, partition.RestoreComplete, count)
+	return f.recordPhase(ctx, partition.RestoreComplete, count)
 }
 
-// writeAndVerifyKeys writes the keys of the partitions from first on, and verifies all keys. Even after an error, all
-// partitions before complete are written.
+// writeAndVerifyKeys writes the keys of the partitions from first on, and verifies all keys. Even with an error, it
+// returns how many consecutive partitions, counted from partition 0, are completely written.
 func (f *fullRestore) writeAndVerifyKeys(ctx context.Context, all *passes, first int) (complete int, err error) {
 	began := time.Now()
-	p := progress{run: f, complete: first, isDone: make([]bool, len(f.Manifest.Partitions)), recordedAt: began}
+	p := resumePoint{run: f, complete: first, isDone: make([]bool, len(f.Manifest.Partitions)), recordedAt: began}
 	err = all.run(ctx, stageKeys, first, func(ctx context.Context, b batcher, id partition.ID) error {
 		if err := f.writeKeys(ctx, b, id, selection{}, &f.written); err != nil {
 			return err
 		}
-		p.add(ctx, id)
+		p.markDone(ctx, id)
 		return nil
 	})
 	if err != nil {
@@ -278,8 +281,9 @@ func (f *fullRestore) writeAndVerifyKeys(ctx context.Context, all *passes, first
 	return p.complete, f.verify(ctx, all, first, began)
 }
 
-// progress counts the partitions whose keys are restored. Its methods are safe for concurrent use.
-type progress struct {
+// resumePoint tracks the partition at which an interrupted restore can continue, while the partitions finish in any
+// order. Its methods are safe for concurrent use.
+type resumePoint struct {
 	run *fullRestore
 
 	mu         sync.Mutex
@@ -288,7 +292,8 @@ type progress struct {
 	recordedAt time.Time
 }
 
-func (p *progress) add(ctx context.Context, id partition.ID) {
+// markDone notes that a partition's keys are written, and periodically has the coordinators record the resume point.
+func (p *resumePoint) markDone(ctx context.Context, id partition.ID) {
 	p.mu.Lock()
 	p.isDone[id] = true
 	for p.complete < len(p.isDone) && p.isDone[p.complete] {
@@ -303,6 +308,6 @@ func (p *progress) add(ctx context.Context, id partition.ID) {
 
 	if isDue {
 		// If this fails, a later attempt merely repeats more work.
-		_ = p.run.step(ctx, partition.RestoreWriting, complete)
+		_ = p.run.recordPhase(ctx, partition.RestoreWriting, complete)
 	}
 }

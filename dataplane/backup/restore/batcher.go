@@ -29,8 +29,8 @@ const (
 // batcher sends operations in batches, one batch at a time. It is not safe for concurrent use.
 type batcher struct {
 	client *client.Client
-	// check, if set, receives the results of each batch.
-	check func([]client.OpResult) error
+	// checkResults, if set, receives the results of each batch.
+	checkResults func([]client.OpResult) error
 	// keepsValues makes put skip keys that already have a value.
 	keepsValues bool
 	// checkRetry, if set, returns an error if a batch that has failed can never succeed.
@@ -101,8 +101,8 @@ func (b *batcher) flush(ctx context.Context) error {
 		b.countKept(results)
 
 		if err == nil {
-			if b.check != nil {
-				return b.check(results)
+			if b.checkResults != nil {
+				return b.checkResults(results)
 			}
 			return nil
 		}
@@ -114,11 +114,11 @@ func (b *batcher) flush(ctx context.Context) error {
 			return err
 		case time.Since(began) > batchRetryTimeout:
 			return fmt.Errorf("the cluster has not accepted a batch for %v: %w", batchRetryTimeout, err)
-		case len(results) > 0 && b.check == nil:
+		case len(results) > 0 && b.checkResults == nil:
 			// Retry only what has failed, because a client may have changed the other keys since.
 			operations = failedOperations(operations, results)
 		default:
-			// Retry the whole batch, because its outcome is unknown, or because check needs all results at once.
+			// Retry the whole batch, because its outcome is unknown, or because checkResults needs all results at once.
 		}
 
 		if b.checkRetry != nil {

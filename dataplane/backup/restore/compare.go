@@ -18,7 +18,8 @@ import (
 // ErrDiffers means that the contents of a cluster differ from those of a backup.
 var ErrDiffers = errors.New("the restored cluster differs from the backup")
 
-// unknownAge stands for the age of the values that another call has written. It is so high that any may have expired.
+// unknownAge stands for the age of the values that an earlier run of the restore has written. It is so high that any
+// value with a TTL may have expired.
 const unknownAge = 100 * 365 * 24 * time.Hour
 
 // keyCounts counts the keys without and with a TTL.
@@ -30,7 +31,7 @@ func (r *Restore) compareKeys(
 	compare func(got *client.Value, want capture.Value) error,
 ) (counts keyCounts, err error) {
 	var want []capture.Value // the values whose reads are pending, in order
-	b.check = func(results []client.OpResult) error {
+	b.checkResults = func(results []client.OpResult) error {
 		batch := want[:len(results)]
 		want = want[len(results):]
 		for i := range results {
@@ -58,9 +59,11 @@ func (r *Restore) compareKeys(
 	return counts, b.flush(ctx)
 }
 
-// verify compares value, format and TTL of each key with the cluster. It writes a partition that differs once more,
-// because the recorded progress would keep a retried command from doing so. Then it checks that the cluster has no
-// other keys. This call has written the partitions from first on, since began.
+// verify compares the value, format and TTL of each key with the cluster, and then checks that the cluster has no other
+// keys. It rewrites a partition that differs, because a retried command would skip that partition as already written.
+//
+// The current run of the restore started with the partition first, at the time began. That bounds how much of their
+// TTLs the values in those partitions may have used up.
 func (f *fullRestore) verify(ctx context.Context, p *passes, first int, began time.Time) error {
 	var lasting, expiring atomic.Int64
 	err := p.run(ctx, stageVerification, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
@@ -121,7 +124,7 @@ func (f *fullRestore) checkNoExtraKeys(ctx context.Context, want keyCounts) erro
 
 // compareValue compares what a cluster has returned, or nil, with a value that was restored at most age ago.
 func compareValue(got *client.Value, want capture.Value, age time.Duration) error {
-	age += time.Second // logged times are rounded, and a new primary may be ahead
+	age += time.Second // the partition's clock for TTLs is rounded, and may be ahead on a new primary
 	wantType := cmp.Or(want.Format.ContentType(), "application/octet-stream")
 
 	difference := ""

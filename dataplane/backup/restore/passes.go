@@ -49,7 +49,7 @@ func (p *passes) run(
 	running, stop := context.WithCancel(ctx)
 	var reporting sync.WaitGroup
 	defer reporting.Wait()
-	defer stop()
+	defer stop() // this runs first, and ends the goroutine that Wait waits for
 	reporting.Go(func() {
 		for p.restore.Progress != nil && wait.Sleep(running, progressInterval) {
 			p.restore.Progress(Progress{Stage: stage, Partitions: first + int(finished.Load()), Items: b.added.Load()})

@@ -113,7 +113,7 @@ func (p Policy) mergeTokens(ctx context.Context, saved []access.Token) error {
 		if token.ExpiresAt != access.Never {
 			left := time.Until(token.ExpiresAt.UTC()).Truncate(time.Second)
 			if left <= 0 {
-				continue
+				continue // the token has expired
 			}
 			request.TTL = left.String()
 		}

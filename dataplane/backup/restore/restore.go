@@ -58,6 +58,7 @@ func firstKey(ctx context.Context, c *client.Client, prefix string) (string, err
 	return "", nil
 }
 
+// checkEmpty returns ErrRejected if the cluster contains a key with the prefix.
 func checkEmpty(ctx context.Context, c *client.Client, prefix string) error {
 	switch key, err := firstKey(ctx, c, prefix); {
 	case err != nil:
@@ -140,7 +141,8 @@ func (r *Restore) writeResults(
 	return b.flush(ctx)
 }
 
-// hashTags returns a hash tag for each partition.
+// hashTags returns a hash tag for each partition: a text such as "{7}" that places every key beginning with it in that
+// partition. It tries consecutive numbers until all partitions are covered.
 func hashTags(partitions int) []string {
 	tags := make([]string, partitions)
 	for n, missing := 0, partitions; missing > 0; n++ {
