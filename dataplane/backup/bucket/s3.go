@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// attemptTimeout limits one request, and one call of a directory. An object of 64 MiB then needs 220 KB/s.
+	// attemptTimeout limits one request to S3, and also one operation on a directory bucket. Transferring an object of
+	// 64 MiB in that time requires 220 KB/s.
 	attemptTimeout = 5 * time.Minute
 	// maxAttempts is how often a request is sent. The pauses between all attempts add up to about half a minute.
 	maxAttempts = 10
@@ -141,14 +142,19 @@ func (s *s3) retry(ctx context.Context, verb, name string, request func(context.
 // classifyS3Error marks the errors that a retry cannot cure as permanent, and translates those that backup.Bucket
 // specifies.
 func classifyS3Error(err error) error {
-	switch s3Err := minio.ToErrorResponse(err); {
+	s3Err := minio.ToErrorResponse(err)
+	isThrottled := s3Err.StatusCode == http.StatusTooManyRequests
+	isInterrupted := s3Err.Code == "RequestTimeout" || s3Err.Code == "IncompleteBody"
+	isClientError := s3Err.StatusCode/100 == 4
+
+	switch {
 	case s3Err.Code == minio.NoSuchKey:
 		return backoff.Permanent(fs.ErrNotExist)
 	case s3Err.StatusCode == http.StatusRequestedRangeNotSatisfiable:
 		return backoff.Permanent(io.ErrUnexpectedEOF)
-	case s3Err.StatusCode == http.StatusTooManyRequests, s3Err.Code == "RequestTimeout", s3Err.Code == "IncompleteBody":
+	case isThrottled || isInterrupted:
 		return err // unlike other client errors, these are worth a retry
-	case s3Err.StatusCode/100 == 4, s3Err.StatusCode == http.StatusInsufficientStorage:
+	case isClientError || s3Err.StatusCode == http.StatusInsufficientStorage:
 		return backoff.Permanent(err)
 	default:
 		return err
@@ -182,7 +188,8 @@ func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, 
 		}
 		defer body.Close()
 
-		if info.Size >= 0 && info.Size < size {
+		isSizeKnown := info.Size >= 0
+		if isSizeKnown && info.Size < size {
 			return backoff.Permanent(io.ErrUnexpectedEOF)
 		}
 		if _, err := io.ReadFull(body, data); err != nil {
@@ -203,7 +210,7 @@ func (s *s3) List(ctx context.Context, dir string) (files map[string]backup.File
 			}
 			files[strings.TrimPrefix(o.Key, s.prefix)] = backup.File{Size: o.Size, Modified: o.LastModified}
 		}
-		return ctx.Err() // a cancelled list just ends
+		return ctx.Err() // a cancellation ends the iterator without an error, and leaves the listing incomplete
 	})
 	if err != nil {
 		return nil, err
