@@ -32,6 +32,7 @@ func deletionClaim(m *Manifest) *claim {
 	return c
 }
 
+// isDeletion reports whether the claim belongs to the deletion of a backup, as opposed to its creation.
 func (c *claim) isDeletion() bool { return len(c.Objects) > 0 }
 
 func (c *claim) store(ctx context.Context, b Bucket) error {
@@ -99,7 +100,8 @@ func (index claimIndex) covering(path string, file File) *claim {
 	candidates = append(candidates, index.byPath[path]...)
 
 	for _, c := range candidates {
-		isCopiedBack := c.isDeletion() && !c.storedAt.IsZero() && file.Modified.After(c.storedAt)
+		isFromBucket := !c.storedAt.IsZero()
+		isCopiedBack := c.isDeletion() && isFromBucket && file.Modified.After(c.storedAt)
 		if !isCopiedBack {
 			return c
 		}

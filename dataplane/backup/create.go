@@ -22,7 +22,7 @@ import (
 type Source interface {
 	// Describe returns the current state of the cluster.
 	Describe(ctx context.Context) (Cluster, error)
-	// Capture is capture.Run for the cluster.
+	// Capture reads all partitions at one point in time, as capture.Run does, and passes their data to write.
 	Capture(ctx context.Context, o capture.Options, write func(capture.Piece) error) (*capture.Result, error)
 }
 
@@ -54,7 +54,8 @@ const (
 )
 
 // Create makes a backup. The manifest is stored last, so a backup is complete or does not exist. After an error,
-// Create tries to remove what it has stored. Its claim file lets a later deletion remove the rest.
+// Create tries to remove what it has stored. A later deletion removes the rest, because Create begins by storing a
+// claim, a file that marks the backup's objects as garbage unless a manifest refers to them.
 func (r Repository) Create(ctx context.Context, source Source, o Options) (*Manifest, error) {
 	s := defaultSizes
 	if o.IsScheduled {
@@ -67,6 +68,7 @@ func (r Repository) Create(ctx context.Context, source Source, o Options) (*Mani
 	return r.create(ctx, source, o, s)
 }
 
+// create is like Create, with explicit sizes of objects and buffers.
 func (r Repository) create(ctx context.Context, source Source, o Options, s sizes) (m *Manifest, err error) {
 	if err := CheckName(o.Name); err != nil {
 		return nil, err
@@ -88,7 +90,8 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 		buffers: map[list][]byte{},
 	}
 
-	// As long as the pending file is renewed, no deletion removes objects that this backup may need.
+	// The pending file announces this backup to other processes. As long as it is renewed, no deletion removes objects
+	// that the backup may need.
 	c.renewedAt.Store(time.Now().UnixNano())
 	if err := r.Bucket.Put(ctx, c.pendingPath(), nil); err != nil {
 		return nil, err
@@ -104,7 +107,7 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 
 	m, err = c.run(running)
 	if errors.Is(err, errManifestSize) && r.manifestLimit() < maxManifestBytes {
-		err = errManifestMemory
+		err = errManifestMemory // the manifest has exceeded this node's limit, which is below that of the format
 	}
 	stop()
 	renewing.Wait()
@@ -120,11 +123,11 @@ type creation struct {
 	source        Source
 	options       Options
 	writer        writer
-	firstNew      int  // the objects before this index belong to the earlier backup
+	firstNew      int  // the writer's objects before this index are reused from an earlier backup
 	mayBeComplete bool // the manifest may be stored, so the objects must stay
 
-	// renewedAt is when the pending file was last renewed in time. It uses the wall clock, which keeps running while
-	// the machine is suspended.
+	// renewedAt is when the pending file was last renewed before it lapsed, in Unix nanoseconds. It uses the wall
+	// clock, which keeps running while the machine is suspended.
 	renewedAt atomic.Int64
 }
 
@@ -181,6 +184,7 @@ func (c *creation) hasLapsed() bool {
 	return time.Since(time.Unix(0, c.renewedAt.Load())) >= pendingTimeout
 }
 
+// run claims the backup's objects, copies the cluster's data into them, and stores the manifest.
 func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	cluster, err := c.describe(ctx)
 	if err != nil {
@@ -217,15 +221,17 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 		return nil, err
 	}
 
-	restore := cluster.Restore
+	restoreBefore := cluster.Restore
 	if cluster, err = c.describe(ctx); err != nil { // the cluster version may have been raised
 		return nil, err
 	}
-	if cluster.Restore != restore {
+	if cluster.Restore != restoreBefore {
 		return nil, fmt.Errorf("backup %s was restored into the cluster meanwhile; retry the command",
 			cluster.Restore.Backup)
 	}
-	// This check follows the capture, because a node's rejection also names the release that the cluster version needs.
+
+	// This binary must know the cluster version. The check follows the capture, because a node that rejects the capture
+	// gives the better error: it also names the release that is required.
 	if err := cluster.ClusterVersion.Mark().Check(); err != nil {
 		return nil, err
 	}
@@ -240,6 +246,7 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	return m, nil
 }
 
+// describe returns the state of the cluster. It fails while a restore is running.
 func (c *creation) describe(ctx context.Context) (Cluster, error) {
 	cluster, err := c.source.Describe(ctx)
 	if err != nil {
@@ -276,7 +283,9 @@ func (c *creation) continueFrom(ctx context.Context, base *Manifest) (*capture.R
 	used := base.usedBytes()
 	isUnfit := func(b Block) bool {
 		o := base.Objects[b.Object]
-		return stored[o.path()].Size != o.Size || 2*used[b.Object] < o.Size
+		isMissing := stored[o.path()].Size != o.Size
+		isMostlyUnused := 2*used[b.Object] < o.Size
+		return isMissing || isMostlyUnused
 	}
 
 	previous := &capture.Result{
@@ -297,6 +306,7 @@ func (c *creation) continueFrom(ctx context.Context, base *Manifest) (*capture.R
 	return previous, nil
 }
 
+// manifest builds the manifest from the result of the capture and the blocks that the writer has stored.
 func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest {
 	m := &Manifest{
 		Summary: Summary{
@@ -360,7 +370,7 @@ func (c *creation) commit(ctx context.Context, m *Manifest) error {
 			"so a deletion may be removing its objects", pendingTimeout)
 	}
 
-	c.mayBeComplete = true
+	c.mayBeComplete = true // this precedes the Put, which may store the file even if it returns an error
 	if err := c.Bucket.Put(ctx, manifestPath(m.Name), data); err != nil {
 		return fmt.Errorf("%w; the manifest may be stored, so the data stays: "+
 			"holdfast backup delete URL removes it unless a backup needs it", err)

@@ -22,7 +22,8 @@ type Deletion struct {
 	IsPostponed bool `json:"postponed"`
 	// Orphans counts the objects that were kept although no manifest names them, because no claim covers them.
 	Orphans int `json:"orphans"`
-	// KeptBytes is the size of the orphans, and of the garbage that their backup may share.
+	// KeptBytes is the size of the orphans, plus that of the garbage that was kept because the orphans' backup may
+	// refer to it.
 	KeptBytes int64 `json:"kept_bytes"`
 }
 
@@ -90,7 +91,7 @@ func (s *sweep) deleteBackup(ctx context.Context, files map[string]File, c *clai
 		return err
 	}
 	if errClaim != nil {
-		_ = c.store(ctx, s.Bucket) // the manifest has freed some space
+		_ = c.store(ctx, s.Bucket) // try once more, because deleting the manifest has freed some space
 	}
 	s.claims = append(s.claims, c)
 	return nil
@@ -98,6 +99,7 @@ func (s *sweep) deleteBackup(ctx context.Context, files map[string]File, c *clai
 
 // run removes the garbage. DESIGN.md explains the order of the steps.
 func (s *sweep) run(ctx context.Context) (Deletion, error) {
+	// The listing begins with all objects, and excludeNamed below reduces it to those that no manifest refers to.
 	unnamed, err := s.Bucket.List(ctx, objectsDir)
 	if err != nil {
 		return Deletion{}, err
@@ -143,7 +145,7 @@ func (s *sweep) run(ctx context.Context) (Deletion, error) {
 	return d, nil
 }
 
-// excludeNamed drops the objects that a manifest refers to from the listing objects. If some manifests cannot be read,
+// excludeNamed deletes from the map objects every object that a manifest refers to. If some manifests cannot be read,
 // it returns the modification time of the newest of them, and their errors.
 func (s *sweep) excludeNamed(
 	ctx context.Context, files, objects map[string]File,
@@ -185,10 +187,11 @@ func (s *sweep) readClaims(ctx context.Context, files map[string]File) error {
 }
 
 // findGarbage returns the paths to remove, in order: a claim follows its objects, so that a crash leaves no orphans.
-// unnamed contains the objects that no manifest refers to, and files is the listing of backupsDir.
+// unnamed contains the objects that no manifest refers to, and files is the listing of backupsDir. unreadAt is the
+// modification time of the newest unreadable manifest, or zero if all were readable.
 func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) (d Deletion, garbage []string) {
 	index := indexClaims(s.claims)
-	var orphanAt time.Time // the time of the newest orphan
+	var orphanAt time.Time // the modification time of the newest orphan; zero if there is none
 	for path, file := range unnamed {
 		if !s.removesOrphans && isObject(path) && index.covering(path, file) == nil {
 			d.Orphans++
@@ -209,7 +212,7 @@ func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) 
 		}
 
 		switch {
-		case mayBeNamed(path, file, unreadAt):
+		case mayBeNamed(path, file, unreadAt): // an unreadable manifest may refer to the object
 			isNeeded[c] = true
 		case c != nil && c.isDeletion() && mayBeNamed(path, file, orphanAt): // the orphan's manifest may still arrive
 			isNeeded[c] = true
@@ -239,8 +242,9 @@ func leftoverFiles(files map[string]File, index claimIndex) (garbage []string) {
 func spentClaims(files map[string]File, index claimIndex, isNeeded map[*claim]bool) (garbage []string) {
 	for _, c := range index.all {
 		_, hasManifest := files[manifestPath(c.Name)]
-		isDeleting := hasManifest && c.isDeletion() && time.Since(c.storedAt) < pendingTimeout // in another process
-		if _, isStored := files[claimPath(c.ID)]; isStored && !isNeeded[c] && !isDeleting {
+		isBeingDeletedElsewhere := hasManifest && c.isDeletion() && time.Since(c.storedAt) < pendingTimeout
+		_, isStored := files[claimPath(c.ID)]
+		if isStored && !isNeeded[c] && !isBeingDeletedElsewhere {
 			garbage = append(garbage, claimPath(c.ID))
 		}
 	}
@@ -280,8 +284,9 @@ func isBusy(files map[string]File) bool {
 	return false
 }
 
-// transientFile matches the files that hold no data, and count only while they are young: a pending file, a reader's
-// file, and the temporary file of these or of a claim. The random part distinguishes them from foreign files.
+// transientFile matches the files that hold no data and expire unless they are renewed: those that announce a running
+// backup or a reader, and the temporary files of these or of a claim. The random part of the name distinguishes them
+// from foreign files.
 var transientFile = regexp.MustCompile(`[.-][A-Z2-7]{10}\.(pending|reader|(pending|reader|claim)\.partial)$`)
 
 // hasExpired reports whether a file in backupsDir is transient and no longer has any effect.

@@ -37,6 +37,9 @@ type Keys []key
 // key is one secret. The nil key leaves data as it is.
 type key []byte
 
+// isPlaintext reports whether k stands for the absence of encryption.
+func (k key) isPlaintext() bool { return k == nil }
+
 // ReadKeys reads a file with one key on each line. The path "" means no keys. Errors never quote the file's contents.
 func ReadKeys(path string) (Keys, error) {
 	if path == "" {
@@ -67,7 +70,7 @@ func ReadKeys(path string) (Keys, error) {
 	return keys, nil
 }
 
-// parseKeys returns nil if any line is invalid.
+// parseKeys decodes the hexadecimal keys of a key file. It returns nil if any of them is invalid.
 func parseKeys(text string) (keys Keys) {
 	for line := range strings.FieldsSeq(text) {
 		k, err := hex.DecodeString(line)
@@ -79,7 +82,7 @@ func parseKeys(text string) (keys Keys) {
 	return keys
 }
 
-// current returns the key of new backups.
+// current returns the key that encrypts new backups, or nil if they are not encrypted.
 func (keys Keys) current() key {
 	if len(keys) == 0 {
 		return nil
@@ -104,7 +107,7 @@ func (k key) cipherOf(path string) (cipher.AEAD, error) {
 // seal encrypts data, and appends it to the contents of a file. The result is valid only at that offset.
 // data may directly follow the contents in the same array.
 func (k key) seal(file []byte, path string, data []byte) ([]byte, error) {
-	if k == nil {
+	if k.isPlaintext() {
 		return append(file, data...), nil
 	}
 	c, err := k.cipherOf(path)
@@ -117,7 +120,7 @@ func (k key) seal(file []byte, path string, data []byte) ([]byte, error) {
 
 // open authenticates and decrypts what seal has put at an offset of a file.
 func (k key) open(path string, offset int64, sealed []byte) ([]byte, error) {
-	if k == nil {
+	if k.isPlaintext() {
 		return sealed, nil
 	}
 	c, err := k.cipherOf(path)
@@ -130,7 +133,7 @@ func (k key) open(path string, offset int64, sealed []byte) ([]byte, error) {
 
 // sealManifest returns the file of an encoded manifest. The checksum only distinguishes damage from a wrong key.
 func (k key) sealManifest(name string, data []byte) ([]byte, error) {
-	if k == nil {
+	if k.isPlaintext() {
 		return data, nil
 	}
 	file, err := k.seal([]byte(encryptedMagic), manifestPath(name), data)
@@ -142,7 +145,7 @@ func (k key) sealManifest(name string, data []byte) ([]byte, error) {
 
 // openManifest decodes the file of a manifest. The manifest remembers the key of its blocks.
 func (keys Keys) openManifest(name string, file []byte, limit int) (*Manifest, error) {
-	end := len(file) - crc32.Size
+	end := len(file) - crc32.Size // an encrypted file consists of the magic, the sealed manifest and a checksum
 	isEncrypted := end >= 0 && bytes.HasPrefix(file[:end], []byte(encryptedMagic))
 	switch {
 	case !isEncrypted:

@@ -22,8 +22,8 @@ const (
 	// maxManifestBytes limits the JSON of a manifest, to 96 blocks for each of 16,384 partitions. A later cluster
 	// version may raise the limit: see checkClusterVersionAtStart.
 	maxManifestBytes = 128 << 20
-	// elementBytes is the JSON size of a typical block. A manifest may contain one list element per this many bytes of
-	// its limit.
+	// elementBytes is the JSON size of a typical block. Dividing a manifest's size limit by it gives the limit on the
+	// number of list elements.
 	elementBytes = 64
 )
 
@@ -39,17 +39,17 @@ type Summary struct {
 	Name                         string    `json:"name"`
 	ID                           string    `json:"id"` // ID differs between two backups of the same name
 	ClusterID                    string    `json:"cluster_id"`
-	Time                         time.Time `json:"time"`      // the point in time
+	Time                         time.Time `json:"time"`      // the backup contains the keys as of this time
 	IsScheduled                  bool      `json:"scheduled"` // a node has made the backup, and will delete it
 	Bytes                        int64     `json:"bytes"`     // the size of all blocks
 	NewBytes                     int64     `json:"new_bytes"` // the size of the blocks that no earlier backup had
 	// Missing lists the partitions that a partial backup lacks, sorted.
 	Missing  []partition.ID `json:"missing_partitions,omitempty"`
-	IsPinned bool           `json:"pinned,omitempty"` // the pin is a file of its own
+	IsPinned bool           `json:"pinned,omitempty"` // a separate file protects the backup from deletion
 }
 
-// outline is the part of a manifest whose format and meaning no cluster version changes, so that a cluster that was
-// rolled back to an older release still lists the later backups, and deletes its own beside them.
+// outline is the part of a manifest whose format and meaning no cluster version changes. It lets a cluster that was
+// rolled back to an older release list the later backups, and keep their objects when it deletes other backups.
 type outline struct {
 	Summary
 	Objects []Object `json:"objects"`
@@ -106,7 +106,8 @@ func (p *Partition) point() capture.Point {
 
 func (p *Partition) blocks() []Block { return slices.Concat(p.Snapshot, p.Entries) }
 
-// Block is a part of an object: some pieces, compressed, and then encrypted if the backup has a key.
+// Block is a part of an object that contains data of one partition. The data is compressed, and then encrypted if the
+// backup has a key.
 type Block struct {
 	Object   int    `json:"object"` // an index of Manifest.Objects
 	Offset   int64  `json:"offset"`
@@ -165,7 +166,7 @@ func manifestSizeError(cause error) error {
 	return fmt.Errorf("write the manifest: %w; raise --rate, so that clients write less during the backup", cause)
 }
 
-// encode rejects a manifest that decodeManifest would reject with the same limit.
+// encode returns the manifest as compressed JSON. It fails if decodeManifest would find the result too large.
 func (m *Manifest) encode(limit int) ([]byte, error) {
 	text, err := json.Marshal(m)
 	if err != nil {
@@ -192,8 +193,8 @@ func decodeWithin(data []byte, limit int) (*Manifest, error) {
 	return m, err
 }
 
-// decodeManifest reads the cluster version first. If that version is later or withdrawn, it returns only the
-// outline: the caller must check the version before it uses more.
+// decodeManifest decodes and validates the output of encode. If this binary does not know the manifest's cluster
+// version, only the fields of outline are set, so the caller must check the version before it uses the others.
 func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	corrupt := func(cause error) error { return fmt.Errorf("%w: its manifest: %w", ErrCorrupt, cause) }
 
@@ -247,12 +248,13 @@ func checkClusterVersionAtStart(text []byte) error {
 	const maxStartBytes = 1 << 10
 	start, _, _ := bytes.Cut(text[:min(len(text), maxStartBytes)], []byte(`,"name":`))
 	var mark partition.ClusterVersionMark
-	_ = json.Unmarshal(slices.Concat(start, []byte("}")), &mark) // any other start leaves no cluster version
+	_ = json.Unmarshal(slices.Concat(start, []byte("}")), &mark) // if the text begins differently, mark stays empty
 	return mark.Check()
 }
 
 var validObjectName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
+// validate checks a decoded manifest, so that its names are safe to use in paths and its indexes are in range.
 func (m *Manifest) validate() error {
 	n := len(m.Partitions)
 	isPowerOfTwo := bits.OnesCount(uint(n)) == 1
@@ -316,9 +318,9 @@ func (m *Manifest) usedBytes() []int64 {
 // the index firstNew on belong to no earlier backup.
 func (m *Manifest) dropUnusedObjects(firstNew int) {
 	var kept []Object
-	index := make([]int, len(m.Objects))
+	newIndex := make([]int, len(m.Objects)) // by an object's old index
 	for i, used := range m.usedBytes() {
-		index[i] = len(kept)
+		newIndex[i] = len(kept)
 		if used > 0 {
 			kept = append(kept, m.Objects[i])
 		}
@@ -330,9 +332,9 @@ func (m *Manifest) dropUnusedObjects(firstNew int) {
 	m.Objects = kept
 
 	for _, p := range m.Partitions {
-		for _, list := range [][]Block{p.Snapshot, p.Entries} {
-			for i := range list {
-				list[i].Object = index[list[i].Object]
+		for _, blocks := range [][]Block{p.Snapshot, p.Entries} {
+			for i := range blocks {
+				blocks[i].Object = newIndex[blocks[i].Object]
 			}
 		}
 	}

@@ -30,7 +30,7 @@ func protectedBy(file string) string {
 		return name
 	}
 	if reader, isReader := strings.CutSuffix(path.Base(file), readerSuffix); isReader {
-		return strings.TrimSuffix(reader, path.Ext(reader))
+		return strings.TrimSuffix(reader, path.Ext(reader)) // the extension is the reader's random suffix
 	}
 	return ""
 }
@@ -72,7 +72,9 @@ func (r Repository) protect(ctx context.Context, name, file string) error {
 
 	err := r.checkExists(ctx, name)
 	if errors.Is(err, ErrNotFound) {
-		_ = r.Bucket.Delete(ctx, file) // no deletion removes a pin: its manifest may still be arriving
+		// The backup was deleted meanwhile. Try to remove the file here, because deletions leave a pin without a
+		// manifest alone, in case its backup is still being copied in.
+		_ = r.Bucket.Delete(ctx, file)
 	}
 	return err
 }

@@ -119,8 +119,9 @@ func (r Repository) pieces(ctx context.Context, m *Manifest, blocks []Block) ite
 // readBlock returns the verified zstd frame of a block. A bad sector counts as damage, but a failing bucket does not.
 func (r Repository) readBlock(ctx context.Context, k key, o Object, b Block) ([]byte, error) {
 	data, err := r.Bucket.Get(ctx, o.path(), b.Offset, b.Size)
+	isDamaged := errors.Is(err, fs.ErrNotExist) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.EIO)
 	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.EIO):
+	case isDamaged:
 		return nil, blockError(o, b, err)
 	case err != nil:
 		return nil, err

@@ -47,10 +47,10 @@ const (
 	backupsDir     = "backups/"
 	objectsDir     = "objects/"
 	manifestSuffix = ".json.gz"
-	pendingSuffix  = ".pending"
-	claimSuffix    = ".claim"
-	pinSuffix      = ".pin"
-	readerSuffix   = ".reader"
+	pendingSuffix  = ".pending" // announces a backup that is being made
+	claimSuffix    = ".claim"   // marks objects as garbage unless a manifest refers to them
+	pinSuffix      = ".pin"     // protects a backup until an operator unpins it
+	readerSuffix   = ".reader"  // protects a backup while it is being read
 	objectSuffix   = ".blocks"
 	// PartialSuffix follows the name of a file while a Bucket writes it.
 	PartialSuffix = ".partial"
@@ -118,7 +118,8 @@ func (r Repository) Open(ctx context.Context, name string) (*Manifest, error) {
 	return m, nil
 }
 
-// open returns a manifest, or only its outline if this binary does not know its cluster version.
+// open reads a manifest, given the listing of backupsDir. Unlike Open, it accepts a cluster version that this binary
+// does not know, in which case only the manifest's summary and objects are set.
 func (r Repository) open(ctx context.Context, files map[string]File, name string) (*Manifest, error) {
 	file, exists := files[manifestPath(name)]
 	if !exists {

@@ -30,7 +30,8 @@ func (k Retention) expired(all []Summary) (old []Summary) {
 	keepNewestPerPeriod(all, isKept, 7*day, k.Weekly)
 
 	for i, b := range all {
-		if !isKept[i] && i < len(all)-k.Last {
+		isAmongLast := i >= len(all)-k.Last
+		if !isKept[i] && !isAmongLast {
 			old = append(old, b)
 		}
 	}
@@ -54,8 +55,9 @@ const maxClockSkew = 10 * time.Minute
 
 var errFuture = errors.New("a backup's time is in the future")
 
-// withoutFuture removes the backups that a fast clock has dated, and reports them. As the newest ones, they would
-// displace all others. They have also taken the names of coming backups. The list is sorted oldest first.
+// withoutFuture drops the backups that are dated in the future from a list that is sorted oldest first. They would
+// otherwise count as the newest ones and displace all others. It reports them with an error, because they also occupy
+// the names of backups that are yet to be made.
 func withoutFuture(all []Summary) ([]Summary, error) {
 	i := slices.IndexFunc(all, func(b Summary) bool { return time.Until(b.Time) > maxClockSkew })
 	if i < 0 {
@@ -67,8 +69,9 @@ func withoutFuture(all []Summary) ([]Summary, error) {
 
 var errIncomplete = errors.New("a backup lacks objects")
 
-// listScheduled returns the scheduled backups of a cluster, the oldest first, and the claim for the deletion of each by
-// its name. It leaves out and reports those that cannot be read, or that lack an object: they may still be arriving.
+// listScheduled returns the scheduled backups of a cluster, the oldest first. claims maps the name of each to the claim
+// that marks its objects as garbage if it is deleted. Backups that cannot be read or lack an object may still be
+// arriving from a copy, so they are left out, and the first of them is reported as an error.
 func (r Repository) listScheduled(
 	ctx context.Context, files map[string]File, clusterID string,
 ) (all []Summary, claims map[string]*claim, _ error) {
@@ -118,7 +121,7 @@ func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Re
 	// These two errors only shorten the list, so the rest is pruned before they are reported.
 	all, claims, errList := r.listScheduled(ctx, files, clusterID)
 	all, errClock := withoutFuture(all)
-	if files, err = r.Bucket.List(ctx, backupsDir); err != nil { // a pin may have come meanwhile
+	if files, err = r.Bucket.List(ctx, backupsDir); err != nil { // a backup may have been pinned meanwhile
 		return Deletion{}, err
 	}
 

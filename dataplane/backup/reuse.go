@@ -15,8 +15,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// findBase returns the cluster's newest backup if its blocks use the current key, or nil. It fails if the keys
-// match none of the backups: a forgotten or wrong key must not produce a backup that is plain, or unreadable.
+// findBase returns the backup whose blocks the new one may reuse, or nil. That is the cluster's newest backup, provided
+// that it uses the current key. findBase fails if the keys match none of the backups, because a forgotten or wrong key
+// must not produce a backup that is unencrypted or unreadable.
 func (c *creation) findBase(ctx context.Context, files map[string]File, clusterID string) (*Manifest, error) {
 	for _, name := range backupNames(files) {
 		m, err := c.open(ctx, files, name)

@@ -32,8 +32,8 @@ type Node interface {
 	Self() partition.NodeID
 	// Map returns the newest map, or nil if the node must not serve.
 	Map() *partition.Map
-	// RecordBackup tells the coordinators of an attempt. It returns false if the caller should retry.
-	RecordBackup(ctx context.Context, r partition.BackupReport) (isSettled bool)
+	// RecordBackup reports an attempt to the coordinators. It returns false if the caller should retry.
+	RecordBackup(ctx context.Context, r partition.BackupReport) bool
 }
 
 // Scheduler makes the backups of the map's schedule. Every node runs one, but the map names a single node whose turn
@@ -49,7 +49,7 @@ type Scheduler struct {
 	began    time.Time // when the node started
 
 	url        string
-	repository Repository // the repository at url; it stays open, because it limits the calls that hang
+	repository Repository // the repository at url; it is reused, so that its limit on hanging calls spans all attempts
 
 	readKeys func(path string) (Keys, error)
 	keyFile  string
@@ -63,8 +63,10 @@ type Scheduler struct {
 // job is a planned backup. A job that differs from the last one needs an attempt.
 type job struct {
 	partition.BackupSchedule
-	name  string
-	since int64 // a copy of Backups.Since, because a recovered map may have lost the last report
+	name string
+	// since is a copy of Backups.Since. It makes the job differ after a recovery of the map, which may have lost the
+	// report of the last backup.
+	since int64
 }
 
 // NewScheduler returns a scheduler, and registers its metrics. If open is nil, all attempts fail.
@@ -92,19 +94,19 @@ func (s *Scheduler) currentJob() (job, bool) {
 
 // Run makes backups until ctx is done. If several were missed, it makes up only for the latest.
 func (s *Scheduler) Run(ctx context.Context) {
-	var unsent *partition.BackupReport
+	var unsent *partition.BackupReport // nil unless a report has yet to reach the coordinators
 	for wait.Sleep(ctx, checkInterval) {
 		j, isMine := s.currentJob()
 		if !isMine {
-			s.done = job{} // if the turn returns, another node may have left a failure in the map
+			// Forget the last success, so that it is reported again if the turn returns: another node may have
+			// recorded a failure in the map by then.
+			s.done = job{}
 		} else if s.isDue(j) {
 			unsent = s.attempt(ctx, j)
 		}
 
-		if unsent != nil {
-			if isSettled := s.report(ctx, *unsent); isSettled {
-				unsent = nil
-			}
+		if unsent != nil && s.tryReport(ctx, *unsent) {
+			unsent = nil
 		}
 	}
 }
@@ -137,7 +139,8 @@ func (s *Scheduler) attempt(ctx context.Context, j job) *partition.BackupReport 
 	return report
 }
 
-func (s *Scheduler) report(ctx context.Context, r partition.BackupReport) (isSettled bool) {
+// tryReport sends a report to the coordinators. It returns false if the report must be sent again.
+func (s *Scheduler) tryReport(ctx context.Context, r partition.BackupReport) bool {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	return s.node.RecordBackup(ctx, r)
@@ -150,7 +153,7 @@ func (s *Scheduler) makeWhileResponsible(ctx context.Context, j job) (partition.
 	ctx, stop := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	defer stop(nil)
+	defer stop(nil) // this runs first, and ends the goroutine that Wait waits for
 	watching.Go(func() {
 		for wait.Sleep(ctx, checkInterval) {
 			// Once the turn has passed, currentJob returns the zero job, whose schedule differs too.
@@ -187,6 +190,7 @@ func (s *Scheduler) repositoryAt(ctx context.Context, url string) (Repository, e
 
 // keysAt reads a key file. A read that hangs is a failure, so that the turn passes to another node.
 func (s *Scheduler) keysAt(ctx context.Context, path string) (Keys, error) {
+	// Each path gets a new semaphore, so that a hanging read of the previous file does not block this one.
 	if s.keyReads == nil || path != s.keyFile {
 		s.keyFile = path
 		s.keyReads = make(chan struct{}, 1)
@@ -206,7 +210,8 @@ func (s *Scheduler) makeAndPrune(
 	if err != nil {
 		return made, err
 	}
-	if r.Keys, err = s.keysAt(ctx, schedule.EncryptionKeyFile); err != nil { // a rotation needs no restart
+	// The keys are read for each backup, so that rotating them requires no restart.
+	if r.Keys, err = s.keysAt(ctx, schedule.EncryptionKeyFile); err != nil {
 		return made, err
 	}
 	cluster, err := s.node.Describe(ctx)
@@ -269,7 +274,7 @@ func (s *Scheduler) createOrOpen(
 	options := Options{Name: name, Rate: rate, IsScheduled: true, BufferBytes: s.BufferBytes, Logger: s.log}
 	m, err := r.Create(ctx, s.node, options)
 	switch {
-	case err == nil: // Prune reports any remains that it cannot remove either
+	case err == nil: // errRemains can be dropped, because Prune tries the removal again and reports its failure
 		s.log.Info("scheduled backup made",
 			slog.String("backup", name), slog.Int64("bytes", m.Bytes), slog.Int64("new_bytes", m.NewBytes))
 		return m, nil

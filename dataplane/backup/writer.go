@@ -31,7 +31,8 @@ const scheduledObjectBytes = 16 << 20
 // compressionWindow replaces the default of zstd, with which the encoder keeps 8 MiB.
 const compressionWindow = 1 << 20
 
-// maxBlockBytes limits a block, before and after its compression. Its last piece may be the largest one.
+// maxBlockBytes limits a block, before and after its compression. It leaves room for a piece of the largest size that
+// is added to a nearly full block.
 const maxBlockBytes = 8<<20 + capture.MaxReplyBytes
 
 var errUnmounted = errors.New("the files of the running backup are gone: " +
@@ -49,8 +50,8 @@ type list struct {
 func snapshotList(id partition.ID) list { return list{partition: id} }
 func entryList(id partition.ID) list    { return list{partition: id, isEntries: true} }
 
-// writer packs pieces into blocks, and blocks into objects. It stores one object while it fills the next. A
-// writer is not safe for concurrent use.
+// writer compresses the pieces of data that a capture delivers into blocks, and concatenates the blocks into objects,
+// which are files in the bucket. It stores one object while it fills the next. It is not safe for concurrent use.
 type writer struct {
 	bucket  Bucket
 	key     key
@@ -58,36 +59,36 @@ type writer struct {
 	sizes   sizes
 	encoder *zstd.Encoder
 
-	objects  []Object // the objects of the earlier backup, and then the new ones
-	blocks   map[list][]Block
-	buffers  map[list][]byte // the pieces that are in no block yet, each with its length
-	packed   int             // the number of new blocks
-	buffered int             // the size of all buffers
-	object   []byte          // the blocks of the next object
-	storing  chan error      // storing receives the result of the running Put; nil if none runs
+	objects       []Object // the objects of the earlier backup, and then the new ones
+	blocks        map[list][]Block
+	buffers       map[list][]byte // the pieces that are in no block yet, each with its length
+	newBlocks     int             // the number of blocks that this backup has packed
+	bufferedBytes int             // the size of all buffers
+	objectData    []byte          // the blocks of the object that is being filled
+	storing       chan error      // storing receives the result of the running Put; nil if none runs
 }
 
 // add buffers the next piece. A partition's first piece discards everything collected for that partition so far.
 func (w *writer) add(ctx context.Context, p capture.Piece) error {
 	if p.IsFirst {
 		for _, l := range []list{snapshotList(p.Partition), entryList(p.Partition)} {
-			w.buffered -= len(w.buffers[l])
+			w.bufferedBytes -= len(w.buffers[l])
 			delete(w.buffers, l)
 			delete(w.blocks, l)
 		}
 	}
 
-	l := list{p.Partition, p.IsEntries}
+	l := list{partition: p.Partition, isEntries: p.IsEntries}
 	before := len(w.buffers[l])
 	w.buffers[l] = codec.AppendString(w.buffers[l], p.Data)
-	w.buffered += len(w.buffers[l]) - before
+	w.bufferedBytes += len(w.buffers[l]) - before
 
 	switch {
 	case len(w.buffers[l]) >= w.sizes.block:
 		return w.pack(ctx, l)
-	case w.buffered > w.sizes.buffered:
+	case w.bufferedBytes > w.sizes.buffered:
 		// Pack only the larger buffers, because small blocks would make the manifest long.
-		averageSize := w.buffered / len(w.buffers)
+		averageSize := w.bufferedBytes / len(w.buffers)
 		return w.packBuffers(ctx, averageSize)
 	}
 	return nil
@@ -108,8 +109,8 @@ func (w *writer) packBuffers(ctx context.Context, minSize int) error {
 // pack turns a buffer into a block.
 func (w *writer) pack(ctx context.Context, l list) error {
 	// A backup whose manifest cannot fit ends now, before the list of its blocks fills the memory.
-	w.packed++
-	if limit := w.sizes.manifest / elementBytes; w.packed > limit {
+	w.newBlocks++
+	if limit := w.sizes.manifest / elementBytes; w.newBlocks > limit {
 		return manifestSizeError(fmt.Errorf("%w: more than %d blocks", errManifestSize, limit))
 	}
 
@@ -120,21 +121,21 @@ func (w *writer) pack(ctx context.Context, l list) error {
 		}
 	}
 
-	offset := len(w.object)
+	offset := len(w.objectData)
 	if err := w.appendBlock(w.buffers[l]); err != nil {
 		return err
 	}
-	block := w.object[offset:]
+	block := w.objectData[offset:]
 	w.blocks[l] = append(w.blocks[l], Block{
 		Object:   len(w.objects),
 		Offset:   int64(offset),
 		Size:     int64(len(block)),
 		Checksum: crc32.Checksum(block, castagnoli),
 	})
-	w.buffered -= len(w.buffers[l])
+	w.bufferedBytes -= len(w.buffers[l])
 	delete(w.buffers, l)
 
-	if len(w.object) < w.sizes.object {
+	if len(w.objectData) < w.sizes.object {
 		return nil
 	}
 	return w.store(ctx)
@@ -142,16 +143,16 @@ func (w *writer) pack(ctx context.Context, l list) error {
 
 // appendBlock compresses and encrypts pieces at the end of the object, without another copy.
 func (w *writer) appendBlock(pieces []byte) (err error) {
-	offset := len(w.object)
-	w.object = slices.Grow(w.object, w.encoder.MaxEncodedSize(len(pieces))+sealOverhead)
-	w.object = w.encoder.EncodeAll(pieces, w.object)
-	w.object, err = w.key.seal(w.object[:offset], w.nextObject().path(), w.object[offset:])
+	offset := len(w.objectData)
+	w.objectData = slices.Grow(w.objectData, w.encoder.MaxEncodedSize(len(pieces))+sealOverhead)
+	w.objectData = w.encoder.EncodeAll(pieces, w.objectData)
+	w.objectData, err = w.key.seal(w.objectData[:offset], w.nextObject().path(), w.objectData[offset:])
 	return err
 }
 
 // nextObject describes the object that is being filled.
 func (w *writer) nextObject() Object {
-	return Object{Name: fmt.Sprintf("%s-%06d", w.id, len(w.objects)), Size: int64(len(w.object))}
+	return Object{Name: fmt.Sprintf("%s-%06d", w.id, len(w.objects)), Size: int64(len(w.objectData))}
 }
 
 // store waits until the previous object is stored, and then begins to store the current one.
@@ -159,7 +160,7 @@ func (w *writer) store(ctx context.Context) error {
 	if err := w.wait(); err != nil {
 		return err
 	}
-	if len(w.object) == 0 {
+	if len(w.objectData) == 0 {
 		return nil
 	}
 
@@ -174,10 +175,10 @@ func (w *writer) store(ctx context.Context) error {
 	}
 
 	o := w.nextObject()
-	data := w.object
+	data := w.objectData
 	done := make(chan error, 1)
 	w.objects = append(w.objects, o)
-	w.object = nil
+	w.objectData = nil
 	w.storing = done
 	go func() { done <- w.bucket.Put(ctx, o.path(), data) }()
 	return nil
