@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// This file contains the low-level requests behind holdfast backup create and holdfast backup restore. To schedule
+// This file contains the low-level requests behind "holdfast backup create" and "holdfast backup restore". To schedule
 // backups, use Client.ChangeSettings instead.
 
 // BackupMetadata is the information that a backup stores besides the keys.

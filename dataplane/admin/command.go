@@ -36,7 +36,7 @@ type command struct {
 	path       string
 	body       any
 	isPreview  bool          // a preview changes nothing, so its outcome is never in doubt
-	minAttempt time.Duration // the time that an attempt may take even if that leaves little for the others
+	minAttempt time.Duration // an attempt gets at least this time, even if that leaves little for other coordinators
 }
 
 // apply sends a command that returns the common result type.
@@ -45,7 +45,8 @@ func (c *Client) apply(ctx context.Context, path string, body any) (*adminjson.R
 }
 
 // send tries the coordinators in turn until one returns the command's result. If every attempt of the first round
-// certainly failed, it gives up. Otherwise it retries until the timeout, because only a result can settle the outcome.
+// certainly failed, it gives up. Otherwise it retries until the timeout, because only a result reveals whether the
+// command was applied.
 func send[Result any](ctx context.Context, c *Client, cmd command) (*Result, error) {
 	body, err := json.Marshal(cmd.body)
 	if err != nil {
@@ -76,7 +77,7 @@ func send[Result any](ctx context.Context, c *Client, cmd command) (*Result, err
 			}
 		}
 
-		if op.inDoubt == nil || !wait.Sleep(ctx, retryInterval) {
+		if !op.mayBeApplied() || !wait.Sleep(ctx, retryInterval) {
 			return nil, op.giveUp()
 		}
 	}
@@ -85,12 +86,15 @@ func send[Result any](ctx context.Context, c *Client, cmd command) (*Result, err
 // An operation tracks the attempts to send one command, which all share an operation ID.
 type operation struct {
 	command
-	id          string
+	id          string // empty for a preview, unless the caller has chosen an ID
 	encodedBody []byte
 
-	lastErr error // the failure of the latest attempt
-	inDoubt error // the failure of the latest attempt that may have been applied, if any
+	lastErr      error // the failure of the latest attempt
+	ambiguousErr error // the failure of the latest attempt that may have been applied, if any
 }
+
+// mayBeApplied reports whether any of the failed attempts may have applied the command.
+func (op *operation) mayBeApplied() bool { return op.ambiguousErr != nil }
 
 // attempt sends the command to one coordinator and decodes the result.
 func (op *operation) attempt(ctx context.Context, to *Server, timeout time.Duration, result any) error {
@@ -113,13 +117,14 @@ func (op *operation) attempt(ctx context.Context, to *Server, timeout time.Durat
 	// A coordinator echoes the operation ID once it has accepted the request. A response without the ID may come
 	// from a proxy, and then says nothing about the outcome.
 	isEchoed := op.id == "" || resp.Header.Get(adminjson.OperationHeader) == op.id
-	wasTurnedAway := requestErrorClass(resp.StatusCode) != nil
-	if !isEchoed && !wasTurnedAway {
+	isInvalidOrDenied := requestErrorClass(resp.StatusCode) != nil
+	if !isEchoed && !isInvalidOrDenied {
 		return fmt.Errorf("%s: status %d, but not from a coordinator that got this command", req.URL, resp.StatusCode)
 	}
 	return decodeResponse(resp, result)
 }
 
+// newRequest builds the request of one attempt. ctx must have a deadline.
 func (op *operation) newRequest(ctx context.Context, to *Server) (*http.Request, error) {
 	deadline, _ := ctx.Deadline()
 	left := time.Until(deadline)
@@ -144,6 +149,7 @@ func (op *operation) newRequest(ctx context.Context, to *Server) (*http.Request,
 	return req, nil
 }
 
+// failedBeforeSending reports whether an error proves that the request never left the client.
 func failedBeforeSending(err error) bool {
 	if netErr, ok := errors.AsType[*net.OpError](err); ok && netErr.Op == "dial" {
 		return true
@@ -160,7 +166,7 @@ func (op *operation) recordFailure(err error) error {
 
 	response, ok := errors.AsType[*ResponseError](err)
 	if !ok || response.Code == "" {
-		op.inDoubt = err // the connection broke, or a proxy responded
+		op.ambiguousErr = err // the connection broke, or a proxy responded
 		return nil
 	}
 
@@ -170,7 +176,7 @@ func (op *operation) recordFailure(err error) error {
 		return withClass(ErrRejected, response)
 	case response.Status == http.StatusServiceUnavailable && response.Code == "unavailable":
 		return nil // this attempt was not applied, and another coordinator may be able to run the command
-	case requestClass != nil && op.inDoubt != nil:
+	case requestClass != nil && op.mayBeApplied():
 		// The coordinator did not look up the operation ID, so an earlier attempt may still have been applied.
 		return nil
 	case requestClass != nil:
@@ -178,15 +184,15 @@ func (op *operation) recordFailure(err error) error {
 	case response.Status/100 == 4:
 		return withClass(ErrInvalid, response)
 	default:
-		op.inDoubt = response // no other status proves that the command was not applied
+		op.ambiguousErr = response // no other status proves that the command was not applied
 		return nil
 	}
 }
 
 // giveUp returns the error of a command for which no attempt produced a result.
 func (op *operation) giveUp() error {
-	if op.inDoubt != nil && !op.isPreview {
-		return &OutcomeUnknownError{OperationID: op.id, Err: op.inDoubt}
+	if op.mayBeApplied() && !op.isPreview {
+		return &OutcomeUnknownError{OperationID: op.id, Err: op.ambiguousErr}
 	}
 	err := fmt.Errorf("no coordinator could run the command, so nothing was changed; retry: %w", op.lastErr)
 	return withClass(ErrUnavailable, err)

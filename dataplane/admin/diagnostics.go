@@ -12,7 +12,7 @@ import (
 
 // A Diagnostic is a file that a server provides for bug reports. None contains keys, values or credentials.
 type Diagnostic struct {
-	// Name is the file's name in the archive of holdfast debug.
+	// Name is the file's name in the archive that "holdfast debug" writes.
 	Name string
 
 	path     string
@@ -72,7 +72,7 @@ func (s *Server) Download(ctx context.Context, file Diagnostic) ([]byte, Sender,
 		var content []byte
 		sender, err := s.requestWithoutTimeout(ctx, http.MethodGet, file.path, &content)
 
-		// Servers that share a process, as in holdfast dev, must take turns recording their profiles.
+		// Servers that share a process, as in "holdfast dev", must take turns recording their profiles.
 		response, ok := errors.AsType[*ResponseError](err)
 		isBusy := ok && response.Code == "profile-in-progress"
 		if !isBusy || !wait.Sleep(ctx, pollInterval) {

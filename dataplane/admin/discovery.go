@@ -111,7 +111,8 @@ func (c *Client) coordinators(ctx context.Context) ([]*Server, error) {
 	return servers, nil
 }
 
-// splitByRole separates the configured servers that identify themselves as coordinators from all others.
+// splitByRole separates the configured servers that identify themselves as coordinators from all others, which include
+// the servers that do not respond.
 func (c *Client) splitByRole(ctx context.Context) (coordinators, others []*Server) {
 	ctx, cancel := context.WithTimeout(ctx, c.probeTimeout())
 	defer cancel()
@@ -161,6 +162,7 @@ func (c *Client) firstResponse(
 }
 
 // timeShare divides the time until the deadline among the remaining servers, so that one that hangs cannot use it up.
+// ctx must have a deadline.
 func timeShare(ctx context.Context, servers int) time.Duration {
 	deadline, _ := ctx.Deadline()
 	return time.Until(deadline) / time.Duration(servers)

@@ -28,7 +28,7 @@ type Node struct {
 
 // Nodes returns the data nodes in natural order, in which n2 precedes n10.
 func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
-	return c.nodesSince(ctx, 0)
+	return c.nodesSince(ctx, 0 /* minVersion */)
 }
 
 // nodesSince is like Nodes, but fails if the server's partition map is older than minVersion.
@@ -139,7 +139,7 @@ func (c *Client) waitForNode(
 			return fmt.Errorf("%s is %v now, because %w", change.Node, node.Membership, ErrSuperseded)
 		case isDone(node):
 			return nil
-		case node == nil:
+		case node == nil: // this case follows isDone, because a removal succeeds when the node is gone
 			return fmt.Errorf("%s is no longer in the cluster, because %w", change.Node, ErrSuperseded)
 		default:
 			respondedAt = time.Now()
@@ -164,7 +164,8 @@ func (c *Client) nodeAfter(ctx context.Context, change *adminjson.Result) (*Node
 	return nil, nil
 }
 
-// reportMoves ignores errors, because a missed progress report should not end a wait.
+// reportMoves passes the current moves to progress, if that is set. It ignores errors, because a missed progress report
+// should not end a wait.
 func (c *Client) reportMoves(ctx context.Context, progress func(*mapjson.Moves)) {
 	if progress == nil {
 		return

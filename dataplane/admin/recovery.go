@@ -93,7 +93,8 @@ func (c *Client) RecoverMap(
 	return send[adminjson.MapRecovery](ctx, c, command{path: "/v1/recover-map", body: request})
 }
 
-// WaitingPartition is a partition that cannot serve, because it lacks a live primary or its replica is unverified.
+// WaitingPartition is a partition that cannot serve, because it lacks a live primary or because its replica is
+// unverified, meaning that its log may have lost entries in a crash.
 type WaitingPartition struct {
 	ID partition.ID
 
@@ -104,7 +105,7 @@ type WaitingPartition struct {
 // WaitingPartitions returns the partitions that are candidates for a recovery. If the coordinators have just started,
 // it first waits up to 10 s longer than the client's timeout for them to learn which nodes are running.
 func (c *Client) WaitingPartitions(ctx context.Context) ([]WaitingPartition, error) {
-	nodes, err := c.settledNodes(ctx)
+	nodes, err := c.waitForNodeStates(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -134,8 +135,8 @@ func (c *Client) WaitingPartitions(ctx context.Context) ([]WaitingPartition, err
 	return waiting, nil
 }
 
-// settledNodes returns the nodes once the coordinators have loaded their map and know which nodes are running.
-func (c *Client) settledNodes(ctx context.Context) ([]mapjson.Node, error) {
+// waitForNodeStates returns the nodes once the coordinators have loaded their map and know which nodes are running.
+func (c *Client) waitForNodeStates(ctx context.Context) ([]mapjson.Node, error) {
 	isUnknown := func(n mapjson.Node) bool { return n.State == "unknown" }
 	deadline := time.Now().Add(coordinatorStartTime + c.config.Timeout)
 	for {

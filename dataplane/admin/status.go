@@ -84,7 +84,7 @@ func (c *Client) FollowEvents(ctx context.Context, filter mapjson.EventFilter) i
 		}
 
 		remaining := filter
-		remaining.Limit = 0
+		remaining.Limit = 0 // a limit would skip events, because each poll continues after the newest one
 		for wait.Sleep(ctx, followInterval) {
 			response, err := query[mapjson.Events](ctx, c, servers, eventsPath(remaining))
 			if ctx.Err() != nil {
