@@ -50,7 +50,8 @@ func (b backend) WaitMap(ctx context.Context, after uint64) error {
 
 // awaitStart waits until the node has joined its cluster and started its replicas.
 func (b backend) awaitStart(ctx context.Context) error {
-	if b.hasStarted() { // joinWait ends after the start too, so the select could choose it
+	// joinWait is also cancelled after a successful start, so the select below could report errNotJoined wrongly.
+	if b.hasStarted() {
 		return nil
 	}
 
@@ -76,7 +77,7 @@ func (b backend) Read(op *replica.Operation) (replica.Response, bool) {
 		b.executors.Of(op.Partition).NoteColdRead(op)
 	}
 
-	// Like the lease, the fence must be checked after the read.
+	// Like the lease, the fence is checked after the read, because the node may have been fenced during the read.
 	return resp, route == metrics.ReadLocal && b.Fenced() == nil
 }
 
@@ -95,6 +96,8 @@ func (b backend) ReadStale(ctx context.Context, op *replica.Operation) (resp rep
 	} else {
 		read()
 	}
+
+	// As in Read, the result is discarded if the node has been fenced meanwhile.
 	return resp, ok && b.Fenced() == nil
 }
 
@@ -111,16 +114,16 @@ func (b backend) Send(to partition.NodeID, op replica.Operation, done func(repli
 }
 
 // OpenRequest implements request.Backend.
-func (b backend) OpenRequest() (id entry.RequestID, lowestOpen uint64) { return b.requests.open() }
+func (b backend) OpenRequest() (id entry.RequestID, lowestOpen uint64) { return b.requestIDs.open() }
 
 // CloseRequest implements request.Backend.
-func (b backend) CloseRequest(id entry.RequestID) { b.requests.close(id.Counter) }
+func (b backend) CloseRequest(id entry.RequestID) { b.requestIDs.close(id.Counter) }
 
 // Coordinators implements gateway.Backend.
 func (b backend) Coordinators() (leader string, all []mapjson.Coordinator) {
 	coordinators := b.coordinatorStatus()
 	for _, c := range coordinators.Coordinators {
-		if c.Unlisted {
+		if c.Unlisted { // the address is configured, but the group has no coordinator there
 			continue
 		}
 

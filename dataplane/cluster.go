@@ -20,8 +20,9 @@ type clusterClient interface {
 	ClusterID() string
 	// ProposeNotify proposes a change. It calls dropped if the change was never sent, and will not be.
 	ProposeNotify(change partition.Change, dropped func())
-	RecordBackup(ctx context.Context, r partition.BackupReport) (isSettled bool)
-	RecordDeletions(ctx context.Context, node partition.NodeID, all []partition.Deletion) (isSettled bool)
+	// RecordBackup and RecordDeletions send a report to the coordinators. They return false if the caller should retry.
+	RecordBackup(ctx context.Context, r partition.BackupReport) bool
+	RecordDeletions(ctx context.Context, node partition.NodeID, all []partition.Deletion) bool
 	Status() mapclient.Status
 	// Err returns why the coordinators do not accept this incarnation now, or nil.
 	Err() error
@@ -30,18 +31,18 @@ type clusterClient interface {
 
 // clusterState holds what the node knows about its cluster. It implements peer.Cluster.
 type clusterState struct {
-	joined       atomic.Pointer[clusterClient] // nil until the node has joined
-	acceptsPeers atomic.Bool                   // the replicas run, so other nodes may connect
-	newest       atomic.Pointer[partition.Map] // nil until the first map
-	hasMap       chan struct{}                 // the first map closes the channel
+	joined         atomic.Pointer[clusterClient] // the coordinators' client; nil until the node has joined
+	acceptsPeers   atomic.Bool                   // the replicas run, so other nodes may connect
+	newest         atomic.Pointer[partition.Map] // nil until the first map
+	firstMapStored chan struct{}                 // setMap closes the channel when it stores the first map
 
 	// coordinators lists which coordinators the node is connected to. It is set as soon as join begins.
 	coordinators atomic.Pointer[[]mapclient.CoordinatorStatus]
 	// rejected is the latest temporary rejection by the coordinators, or nil.
 	rejected atomic.Pointer[mapclient.RejectedError]
 
-	mu    sync.Mutex
-	onMap func(m *partition.Map) // set by follow
+	mu    sync.Mutex             // guards onMap, and keeps its calls in the order of the maps
+	onMap func(m *partition.Map) // nil until follow is called
 }
 
 // client returns the coordinators' client, or nil if the node has not joined.
@@ -52,7 +53,7 @@ func (s *clusterState) client() clusterClient {
 	return nil
 }
 
-// ID implements peer.Cluster.
+// ID implements peer.Cluster. It returns "" until the replicas run, which makes the listener reject handshakes.
 func (s *clusterState) ID() string {
 	if !s.acceptsPeers.Load() {
 		return ""
@@ -68,8 +69,8 @@ func (s *clusterState) Map() *partition.Map { return s.newest.Load() }
 func (s *clusterState) setMap(m *partition.Map) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.newest.Swap(m) == nil {
-		close(s.hasMap)
+	if previous := s.newest.Swap(m); previous == nil {
+		close(s.firstMapStored)
 	}
 	if s.onMap != nil {
 		s.onMap(m)
@@ -169,7 +170,8 @@ func (n *DataNode) reportDeletions() {
 	})
 }
 
-// isConnected reports whether the beacon link to a node has a connection.
+// isConnected reports whether this node is connected to another one. It checks the link that carries the beacons,
+// the periodic messages with which primaries renew their leases.
 func (n *DataNode) isConnected(id partition.NodeID) bool {
 	link := n.links.Get(id, peer.Beacon)
 	return link != nil && link.Connected()

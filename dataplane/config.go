@@ -61,6 +61,12 @@ const (
 // minMaintenanceRate is the lowest rate, in bytes per second, at which a backup's pieces arrive within their timeout.
 const minMaintenanceRate = 8 << 20
 
+// Upper bounds that Config.Validate enforces.
+const (
+	maxDiskHeadroomPercent = 90
+	maxColdReadsLimit      = 1024
+)
+
 // Limits restrict requests and connections. docs/reference/limits.md lists them with their defaults.
 type Limits = request.Limits
 
@@ -80,8 +86,8 @@ type Config struct {
 	AdvertiseHTTPAddr, AdvertisePeerAddr string
 	// RedisAddr is the address to listen on for Redis clients. If it is empty, the node opens no Redis ports.
 	RedisAddr string
-	// RedisClusterAddr is the same for clients of Redis Cluster. Default: RedisAddr, with a port 10000 higher
-	// unless its port is 0.
+	// RedisClusterAddr is the address to listen on for clients of Redis Cluster. Default: RedisAddr, with a port
+	// 10000 higher unless its port is 0.
 	RedisClusterAddr string
 	// AdvertiseRedisClusterAddr is the address that those clients connect to. Default: RedisClusterAddr. If that
 	// listens on every address, the default uses the host of the advertised HTTP address.
@@ -103,8 +109,8 @@ type Config struct {
 	// WALRetention is the disk space for the log that is retained while a replica is missing, in bytes for the whole
 	// node. A replica that misses more needs a snapshot.
 	WALRetention int64
-	// LearnerMemory limits the logs in memory, in bytes. Above the limit the node pauses the learners
-	// that keep entries in memory. Default: three times MemtableSize, at least 192 MiB.
+	// LearnerMemory limits the logs in memory, in bytes. Above the limit, the node pauses the learners (replicas that
+	// are catching up) for which it keeps entries in memory. Default: three times MemtableSize, at least 192 MiB.
 	LearnerMemory int64
 	// InboxBytes limits the operations that wait for one executor, in bytes. Operations above the
 	// limit are rejected before they are logged.
@@ -167,7 +173,8 @@ type Config struct {
 	// caller closes the store after the node. Without certificates, all addresses must be loopback
 	// addresses, unless Insecure is set.
 	Certificates *certs.Store
-	Insecure     bool
+	// Insecure allows a node without Certificates to use addresses that other machines can reach.
+	Insecure bool
 	// Network makes the connections between processes. Default: transport.TCP.
 	Network transport.Network
 	// ListenHTTP opens HTTPAddr and the Redis addresses. Default: over TCP. Tests use a network in memory.
@@ -244,8 +251,8 @@ func defaultExecutors(cpus int) int {
 	return max(cpus/2, 1)
 }
 
-// sharedSettings returns the flags that holdfast status compares between nodes. It leaves out addresses, and the sizes
-// and rates that depend on the machine.
+// sharedSettings returns the flags that "holdfast status" compares between nodes. It leaves out addresses, and the
+// sizes and rates that depend on the machine.
 func (c *Config) sharedSettings() map[string]string {
 	origins := strings.Join(slices.Sorted(slices.Values(c.AllowedOrigins)), ",")
 	return map[string]string{
@@ -267,6 +274,7 @@ func (c *Config) sharedSettings() map[string]string {
 
 const notSet = "not set"
 
+// describePresence describes a flag of which nodes compare only whether it is set, and not its value.
 func describePresence(isSet bool) string {
 	if isSet {
 		return "set"
@@ -319,7 +327,8 @@ func (c Config) Validate() error {
 	errorIf(c.MaintenanceRate < minMaintenanceRate,
 		"maintenance-rate: got %d, want at least %d", c.MaintenanceRate, minMaintenanceRate)
 	errorIf(c.ExpiryRate < 0, "expiry-rate: %d is negative", c.ExpiryRate)
-	errorIf(c.DiskHeadroom < 1 || c.DiskHeadroom > 90, "disk-headroom: got %d, want 1 to 90", c.DiskHeadroom)
+	errorIf(c.DiskHeadroom < 1 || c.DiskHeadroom > maxDiskHeadroomPercent,
+		"disk-headroom: got %d, want 1 to %d", c.DiskHeadroom, maxDiskHeadroomPercent)
 	errorIf(c.QuarantineLimit < 0, "quarantine-limit: %d is negative", c.QuarantineLimit)
 	errorIf(c.WatchHistory < MinWatchHistory,
 		"watch-history: got %d, want at least %d", c.WatchHistory, MinWatchHistory)
@@ -332,7 +341,8 @@ func (c Config) Validate() error {
 	}
 	errorIf(c.Limits.MaxValueBytes > peer.MaxValue,
 		"limits: got values of %d bytes, want at most %d", c.Limits.MaxValueBytes, peer.MaxValue)
-	errorIf(c.MaxColdReads < 1 || c.MaxColdReads > 1024, "max-cold-reads: got %d, want 1 to 1024", c.MaxColdReads)
+	errorIf(c.MaxColdReads < 1 || c.MaxColdReads > maxColdReadsLimit,
+		"max-cold-reads: got %d, want 1 to %d", c.MaxColdReads, maxColdReadsLimit)
 	errorIf(c.InboxBytes < 2*c.Limits.MaxValueBytes,
 		"inbox-memory: got %d, want at least two values of the largest size, %d",
 		c.InboxBytes, 2*c.Limits.MaxValueBytes)

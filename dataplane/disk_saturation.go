@@ -25,6 +25,7 @@ func (n *DataNode) sampleDisk(now replica.Time) {
 	n.saturation.add(now, n.cold.IsSaturated(), n.storage.SlowsWrites())
 }
 
+// add includes a sample in the exponential moving averages, weighted by the time since the previous sample.
 func (s *diskSaturation) add(now replica.Time, readsWait, writesWait bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

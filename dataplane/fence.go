@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 )
 
-// fence records that this incarnation must not serve (F1, F3): the map names another one, or the
-// coordinators reject this one. The data of a fenced node stays as it is.
+// fence records that this incarnation, meaning this start of the node's process, must not serve: either the map names
+// another incarnation, or the coordinators reject this one (F1, F3). The data of a fenced node stays as it is.
 type fence struct {
 	reason atomic.Pointer[error] // nil while the node is not fenced
 	ctx    context.Context       // cancelled when the node is fenced or closes
@@ -50,7 +50,7 @@ func (n *DataNode) Fenced() error {
 // confirmed the reason.
 func (n *DataNode) setFenced(reason error) {
 	reason = fmt.Errorf("%w: %w", errFenced, reason)
-	if n.fence.reason.Swap(&reason) != nil {
+	if previous := n.fence.reason.Swap(&reason); previous != nil {
 		return // the node was fenced before; only the reason is new
 	}
 
@@ -112,8 +112,8 @@ func (n *DataNode) failSoon(err error) {
 	})
 }
 
-// failIfAcceptedAgain fails a fenced node that the coordinators accept again. It asks the coordinators'
-// client, because an older map may arrive after the fence.
+// failIfAcceptedAgain fails a fenced node that the coordinators accept again. It asks the coordinators' client instead
+// of inspecting the map, because an older map that still names this incarnation may arrive after the fence.
 func (n *DataNode) failIfAcceptedAgain() {
 	if n.cluster.client().Err() == nil {
 		n.failSoon(errAcceptedAgain)

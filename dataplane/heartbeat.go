@@ -20,10 +20,12 @@ func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Rep
 	r := mapclient.Report{OldestFsync: n.storage.WALStall(), OldestUnsynced: n.storage.WALQueueAge()}
 	n.reportDisk(&r)
 	r.IntactWAL = n.storage.HasIntactWAL()
+
+	// A node that shuts down asks for its partitions to be handed over only after it has ended its read grants.
 	r.Resigned = n.leaving.grantsSettled.Load()
 
-	// A node that failed may still send heartbeats for a while. Such a node must not count as alive:
-	// the coordinators would believe the heartbeats, and not the accusations of other nodes (C4).
+	// A node that failed may still send heartbeats for a while. It must not count as alive, or the coordinators would
+	// reject the proposals of other nodes to remove its unresponsive replicas (C4).
 	r.Leaving = r.Resigned || n.Err() != nil
 
 	if !n.ready.Load() {
@@ -59,7 +61,8 @@ func (n *DataNode) reportDisk(r *mapclient.Report) {
 	r.Load.FreeBytes = uint64(max(0, n.storage.DiskFree()))
 	r.Load.DiskFull = n.storage.DiskFull()
 
-	// The headroom is a share of the space that this node can use, not of the disk, which others may fill.
+	// The headroom is the space that new replicas must leave free for writes. It is a share of the space that this
+	// node can use, and not of the whole disk, which other programs may fill.
 	stored := usage.FileBytes
 	usable := max(0, stored+n.storage.DiskFree()-n.cfg.DiskReserve)
 	r.Load.StoredBytes = uint64(stored)

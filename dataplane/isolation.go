@@ -32,7 +32,8 @@ func (b backend) Isolated() error {
 	return nil
 }
 
-// detectIsolation keeps DataNode.isolated up to date, until the node is fenced or closes.
+// detectIsolation keeps DataNode.isolated up to date, until the node is fenced or closes. A node is isolated when it
+// can serve no partition, neither from its own replicas nor by forwarding.
 func (n *DataNode) detectIsolation() {
 	failedChecks := 0
 	nextCheck := time.Now()
@@ -64,12 +65,13 @@ func (n *DataNode) canServeAny(m *partition.Map) bool {
 }
 
 // hasStrandedPrimary reports whether this node has a primary that holds a lease, but cannot finish its takeover because
-// too few replicas are in sync. It still serves backups and reads of keys without pending writes. It does so only
-// through its executor, so its published view does not show the lease.
+// too few replicas are in sync. Such a primary still serves backups and reads of keys without pending writes, but only
+// through its executor, so DataNode.published does not show its lease.
 func (n *DataNode) hasStrandedPrimary(m *partition.Map) bool {
 	for i := range m.Partitions {
 		p := &m.Partitions[i]
-		if p.Primary == n.cfg.NodeID && len(p.Replicas) < p.MinInSync && n.executors.Tail(p.ID) != nil {
+		isPrimaryWithTooFewReplicas := p.Primary == n.cfg.NodeID && len(p.Replicas) < p.MinInSync
+		if isPrimaryWithTooFewReplicas && n.executors.Tail(p.ID) != nil { // only a stranded primary returns a tail
 			return true
 		}
 	}
@@ -87,8 +89,10 @@ func (n *DataNode) reachesServingPrimary(m *partition.Map) bool {
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(n.fence.ctx, 2*isolationInterval) // List waits for half of the time
+	// List waits for only half of the time until the deadline, so this timeout gives the probes one interval.
+	ctx, cancel := context.WithTimeout(n.fence.ctx, 2*isolationInterval)
 	defer cancel()
+
 	var isServed atomic.Bool
 	var calls sync.WaitGroup
 	for primary, partitions := range byPrimary {
@@ -96,7 +100,7 @@ func (n *DataNode) reachesServingPrimary(m *partition.Map) bool {
 			probe := &listing.Query{Count: true, Limit: 1, MaxBytes: 1}
 			if _, missing := n.links.List(ctx, primary, probe, partitions); len(missing) < len(partitions) {
 				isServed.Store(true)
-				cancel()
+				cancel() // one serving primary is enough, so the other probes can stop
 			}
 		})
 	}

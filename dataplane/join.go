@@ -21,7 +21,7 @@ func joinCluster(ctx context.Context, c mapclient.Config) (clusterClient, error)
 }
 
 // join registers the node with the coordinators, together with the replicas on its disk.
-func (n *DataNode) join(ctx context.Context, join joinFunc) error {
+func (n *DataNode) join(ctx context.Context, register joinFunc) error {
 	httpAddr, err := advertisedAddr(n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr, n.HTTPAddr())
 	if err != nil {
 		return err
@@ -76,7 +76,7 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 		config.OnRBACPolicy = n.setRBACPolicy
 	}
 
-	c, err := join(ctx, config)
+	c, err := register(ctx, config)
 	if err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
@@ -88,15 +88,15 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 
 	// The client calls OnMap on another goroutine, which may not have run yet.
 	select {
-	case <-n.cluster.hasMap:
+	case <-n.cluster.firstMapStored:
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("join the cluster: wait for the map: %w", context.Cause(ctx))
 	}
 }
 
-// recoveredReplicas returns the replicas that storage found on disk, for the registration. Lost
-// replicas have no lineage.
+// recoveredReplicas returns the replicas that storage found on disk, for the registration. A lost replica is listed
+// with only its partition, which is how StoredReplica.IsLost recognizes it.
 func (n *DataNode) recoveredReplicas() []partition.StoredReplica {
 	var replicas []partition.StoredReplica
 	for _, r := range n.recovered {
@@ -119,8 +119,8 @@ func (n *DataNode) recoveredReplicas() []partition.StoredReplica {
 // version when they start.
 type freeze struct {
 	sync.Mutex
-	version          uint64
-	executorsRunning bool
+	version          uint64 // replica.NotFrozen unless the coordinators have requested a freeze
+	executorsRunning bool   // later freezes go directly to the executors
 }
 
 // currentReplicas lists the replicas for a new registration with coordinators that were restored from an old backup,
@@ -169,8 +169,8 @@ func (n *DataNode) setRBACPolicy(p *access.Policy) error {
 	return n.storage.SaveRBACPolicy(encoded)
 }
 
-// confirmRBACPolicy confirms the policy while the node has contact with coordinators that have a leader.
-// Such coordinators send each change of the policy at once.
+// confirmRBACPolicy periodically tells the authorizer that its policy is still current, so that the policy does not
+// time out. Contact with coordinators that have a leader proves this, because they send each change at once.
 func (n *DataNode) confirmRBACPolicy() {
 	ticks := time.NewTicker(time.Second)
 	defer ticks.Stop()

@@ -37,19 +37,20 @@ func (n *DataNode) listReplicas(
 		})
 	}
 
-	if err != nil || n.Fenced() != nil { // the fence is checked after the read, like the lease
+	// Like the lease, the fence is checked after the read, because the node may have been fenced during the read.
+	if err != nil || n.Fenced() != nil {
 		return listing.Page{}, partitions
 	}
 	return page, unserved
 }
 
-// listFromCache builds a page from the page cache alone, or fails with storage.ErrCold.
+// listFromCache builds a page of keys without reading from the disk, or fails with storage.ErrCold.
 func (n *DataNode) listFromCache(
 	ctx context.Context, q *listing.Query, partitions []partition.ID,
 ) (listing.Page, []partition.ID, error) {
 	select {
-	case n.lists <- struct{}{}:
-		defer func() { <-n.lists }()
+	case n.listSlots <- struct{}{}:
+		defer func() { <-n.listSlots }()
 		return n.published.List(storage.CacheOnly, q, partitions, n.cfg.Clock)
 	case <-ctx.Done():
 		return listing.Page{}, nil, ctx.Err()

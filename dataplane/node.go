@@ -31,6 +31,9 @@ import (
 // ErrClosed means that the node was closed.
 var ErrClosed = errors.New("node is closed")
 
+// backupBufferDivisor gives the size of a scheduled backup's buffer, as a fraction of Config.MemtableSize.
+const backupBufferDivisor = 8
+
 // DataNode is a running data node. Its methods are safe for concurrent use.
 type DataNode struct {
 	cfg        Config
@@ -38,7 +41,7 @@ type DataNode struct {
 	storage    *storage.Engine
 	recovered  []storage.RecoveredReplica // loadReplicas hands the replicas to the executors, and clears the field
 	cluster    *clusterState
-	requests   *requestIDs
+	requestIDs *requestIDs
 	rbacPolicy *access.Policy // the policy of the data directory; nil if none is stored, or authorization is off
 	metrics    *metrics.Counters
 	history    *history.Log // the newest changes of all replicas
@@ -56,27 +59,28 @@ type DataNode struct {
 	redis          redisPorts
 	httpClient     *httprelay.Client // the client for the HTTP ports of other servers
 
-	// startReplicas sets these fields before ready. They do not change afterwards.
-	published executor.Published
-	executors executor.Set
+	// startReplicas sets these fields before it sets ready. They do not change afterwards.
+	published executor.Published // the replicas' state, which any goroutine may read without asking an executor
+	executors executor.Set       // the goroutines that drive the replicas
 	watches   *watches
 
 	clusterClock *clusterclock.Clock
 
-	lists chan struct{} // a semaphore for the pages that are being built
+	listSlots chan struct{} // a semaphore for the pages of keys that are being built
 
-	cold       executor.ColdQueues
+	cold       executor.ColdQueues // reads that miss the page cache wait here for the disk
 	saturation diskSaturation
-	ready      atomic.Bool   // the replicas run
-	started    chan struct{} // startReplicas closes the channel after it has set ready
-	freeze     freeze
-	catchUp    catchUp
-	leaving    leaving
-	fence      fence
 
-	isolated    atomic.Bool // see detectIsolation
+	ready   atomic.Bool   // true while the replicas run; backend.Ready checks further conditions
+	started chan struct{} // startReplicas closes the channel after it has set ready
+	freeze  freeze
+	catchUp catchUp
+	leaving leaving
+	fence   fence
+
+	isolated    atomic.Bool // the node can serve no partition, not even by forwarding
 	noticeLog   noticeLog
-	longestHold atomic.Int64 // the time.Duration of the longest hold of a primary
+	longestHold atomic.Int64 // the longest time.Duration for which a backup has stopped a primary's commits
 	// storedSettings are the cluster's settings in the data directory. After join, only setMap uses the field.
 	storedSettings partition.Settings
 
@@ -96,8 +100,8 @@ type DataNode struct {
 	// deletionReporter makes a last report after ctx is cancelled, so it exits before the coordinators' client closes.
 	deletionReporter sync.WaitGroup
 
-	closing  sync.Once
-	closeErr error
+	closeOnce sync.Once
+	closeErr  error
 }
 
 // Start starts a node, and returns once the coordinators' map names this incarnation. Until then, the HTTP interface
@@ -135,7 +139,7 @@ func (n *DataNode) hasStarted() bool {
 // fail ends the node's service permanently. It does not block.
 func (n *DataNode) fail(err error) {
 	n.failOnce.Do(func() {
-		if n.Fenced() == nil { // setFenced has logged the reason
+		if n.Fenced() == nil { // for a fenced node, setFenced has already logged the reason
 			n.cfg.Logger.Error("node failed; its process must restart", slog.Any("err", err))
 		}
 		n.setFailed(err)
@@ -177,12 +181,12 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 func newDataNode(c Config) *DataNode {
 	n := &DataNode{
 		cfg:        c,
-		cluster:    &clusterState{hasMap: make(chan struct{})},
+		cluster:    &clusterState{firstMapStored: make(chan struct{})},
 		registry:   metrics.NewRegistry(c.Registerer),
 		started:    make(chan struct{}),
 		stop:       make(chan struct{}),
 		leaving:    leaving{done: make(chan struct{})},
-		lists:      newListSlots(),
+		listSlots:  newListSlots(),
 		httpClient: httprelay.NewClient(c.Certificates, c.DialHTTP),
 	}
 	n.clusterClock = clusterclock.New(clusterclock.Server{ID: string(c.NodeID)})
@@ -199,7 +203,7 @@ func newDataNode(c Config) *DataNode {
 func (n *DataNode) registerMetrics(context.Context) error {
 	n.metrics = metrics.NewCounters(n.registry, replica.MessageKindNames())
 	n.backups = backup.NewScheduler(n.cfg.OpenRepository, backupSource{backend{n}}, n.cfg.Logger, n.registry)
-	n.backups.BufferBytes = int(n.cfg.MemtableSize / 8)
+	n.backups.BufferBytes = int(n.cfg.MemtableSize / backupBufferDivisor)
 	if err := n.registry.Err(); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
@@ -239,7 +243,7 @@ func (n *DataNode) openStorage(context.Context) error {
 	n.recovered = engine.TakeRecovered()
 	identity := engine.Identity()
 	n.self = replica.Peer{Node: n.cfg.NodeID, Store: identity.StoreID, Incarnation: identity.Incarnation}
-	n.requests = newRequestIDs(identity.StoreID, identity.Incarnation)
+	n.requestIDs = newRequestIDs(identity.StoreID, identity.Incarnation)
 	if n.cfg.Authorization.Enabled {
 		n.loadRBACPolicy()
 	}

@@ -29,8 +29,10 @@ func (n peerNode) Deliver(executor int, c peer.Class, messages []peer.Message, b
 // Operation implements peer.Handler. As for this node's own clients, a read bypasses the executor if possible.
 func (n peerNode) Operation(op replica.Operation, reply func(body []byte)) {
 	if op.Action == replica.Get {
-		response, result := n.published.Read(&op, n.cfg.Clock)
-		if result == metrics.ReadLocal && n.Fenced() == nil {
+		response, route := n.published.Read(&op, n.cfg.Clock)
+
+		// The fence is checked after the read, because the node may have been fenced during the read.
+		if route == metrics.ReadLocal && n.Fenced() == nil {
 			peer.Reply(reply, &response)
 			return
 		}
@@ -46,8 +48,8 @@ func (n peerNode) Capture(request []byte, reply func(body []byte)) {
 	n.workers.Go(func() { reply(n.captures.Handle(request)) })
 }
 
-// listWait is how long another node's request for a page waits for a slot. The other node then
-// retries, so abandoned requests do not pile up.
+// listWait is how long another node's request for a page of keys may wait for its turn. The other node retries
+// afterwards, so the limit keeps abandoned requests from piling up.
 const listWait = time.Second
 
 // List implements peer.Handler.
@@ -67,7 +69,8 @@ const (
 	pollCheckInterval = 2 * time.Millisecond
 )
 
-// Poll implements peer.Handler.
+// Poll implements peer.Handler. With a poll, another node asks for the changes of the partitions that its clients
+// watch. The reply is delayed until there are changes, or the poll's wait is over.
 func (n peerNode) Poll(p *watch.Poll, done func(*watch.PollResult)) {
 	n.history.MarkWatched()
 	n.background.Go(func() {
@@ -77,19 +80,19 @@ func (n peerNode) Poll(p *watch.Poll, done func(*watch.PollResult)) {
 	})
 }
 
-// awaitChanges waits until a followed partition has changed, or until ctx is done.
+// awaitChanges waits until one of the poll's partitions has changed, or until ctx is done.
 func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollResult {
 	for isFirst := true; ; isFirst = false {
 		changed := n.history.Changed() // this precedes the check, so that no change is missed
 
-		// Building a result is costly, so after the first attempt it is done only for news, or for the final reply.
+		// Building a result is costly, so after the first attempt it is done only for new changes or the final reply.
 		if isFirst || ctx.Err() != nil || n.hasChanges(p) {
 			if r, isAhead := n.changesOf(p, maxPollBytes); isAhead || ctx.Err() != nil {
 				return r
 			}
 		}
 
-		wait.Sleep(ctx, pollCheckInterval)
+		wait.Sleep(ctx, pollCheckInterval) // if ctx is done, the next iteration returns the final reply
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -97,6 +100,7 @@ func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollR
 	}
 }
 
+// hasChanges reports whether one of the poll's partitions has changed. It is much cheaper than changesOf.
 func (n *DataNode) hasChanges(p *watch.Poll) bool {
 	for i := range p.Partitions {
 		if n.published.HasChanges(&p.Partitions[i]) {
@@ -106,8 +110,9 @@ func (n *DataNode) hasChanges(p *watch.Poll) bool {
 	return false
 }
 
-// changesOf returns the changes that this node's replicas hold for the followed partitions, and whether any of them
-// is new to the caller. The result ends with the batch that exceeds maxBytes.
+// changesOf returns the changes that this node's replicas hold for the poll's partitions, and whether any of them
+// is new to the caller. The result ends with the batch that exceeds maxBytes. PollResult.Others lists the partitions
+// that did not fit, and those that this node cannot read.
 func (n *DataNode) changesOf(p *watch.Poll, maxBytes int) (r *watch.PollResult, isAhead bool) {
 	r = &watch.PollResult{}
 	size := 0

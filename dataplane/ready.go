@@ -43,6 +43,7 @@ func (n *DataNode) isStuck() bool { return n.ready.Load() && n.executors.IsStuck
 // Ready implements request.Backend. A node that is ready stays ready if coordinators or other nodes
 // fail, as long as it can serve a partition.
 func (b backend) Ready() error {
+	// Several reasons can apply at once, so the permanent ones come first.
 	switch {
 	case b.Fenced() != nil:
 		return b.Fenced()
@@ -78,7 +79,8 @@ func (b backend) Ready() error {
 	return b.Isolated()
 }
 
-// InSync implements gateway.Backend.
+// InSync implements gateway.Backend. It returns nil if this node is ready, and another node may stop without
+// interrupting writes.
 func (b backend) InSync() error {
 	if err := b.Ready(); err != nil {
 		return err
@@ -154,17 +156,17 @@ func checkRedundancy(
 	mostReplicas := min(m.Settings.ReplicationFactor, m.ActiveNodes())
 	behind := 0      // the partitions that this node should serve, but does not
 	endangered := 0  // the partitions that cannot spare another node
-	highestWant := 0 // the most in-sync replicas that one of the latter should have
+	highestWant := 0 // the most in-sync replicas that an endangered partition should have
 	for i := range m.Partitions {
 		p := &m.Partitions[i]
-		isMissing := p.IsLearner(self) && len(p.Replicas) < m.Settings.ReplicationFactor
-		if isMissing || (p.InSync(self) && !serves(p)) {
+		isNeededLearner := p.IsLearner(self) && len(p.Replicas) < m.Settings.ReplicationFactor
+		if isNeededLearner || (p.InSync(self) && !serves(p)) {
 			behind++
 		}
 
 		want := p.MinInSync
 		if want < mostReplicas {
-			want++ // one to spare
+			want++ // writes must continue when one replica stops
 		}
 		lacksPrimary := p.Primary == "" || slices.Contains(suspected, p.Primary)
 		if lacksPrimary || countLive(p.Replicas, suspected) < want {

@@ -33,6 +33,9 @@ type redisPorts struct {
 	advertised        string // the address that other nodes give to cluster clients
 }
 
+// isEnabled reports whether the node has a Redis server.
+func (r *redisPorts) isEnabled() bool { return r.server != nil }
+
 // RedisAddr returns the address for Redis clients, with its actual port, or "" without Config.RedisAddr.
 func (n *DataNode) RedisAddr() string { return n.redis.addr }
 
@@ -57,7 +60,8 @@ func (c *Config) setRedisDefaults() {
 	c.setAdvertisedRedisDefault()
 }
 
-// setAdvertisedRedisDefault derives the address that clients of Redis Cluster connect to.
+// setAdvertisedRedisDefault derives the address that clients of Redis Cluster connect to. It ignores malformed
+// addresses, because Validate reports them.
 func (c *Config) setAdvertisedRedisDefault() {
 	if checkAddress(c.RedisClusterAddr) != nil {
 		return
@@ -113,6 +117,7 @@ func (n *DataNode) serveRedis(context.Context) (err error) {
 	return err
 }
 
+// serveRedisPort listens on addr, serves it in the background, and returns the address with its actual port.
 func (n *DataNode) serveRedisPort(addr string, port redis.Port) (bound string, err error) {
 	l, err := n.listenForClients(addr)
 	if err != nil {
@@ -138,7 +143,7 @@ func (n *DataNode) callForScript(
 
 // Script implements peer.Handler.
 func (n peerNode) Script(request string) []byte {
-	if !n.ready.Load() || n.redis.server == nil {
+	if !n.ready.Load() || !n.redis.isEnabled() {
 		return nil
 	}
 	return n.redis.server.HandleScriptRequest(request)
@@ -146,7 +151,7 @@ func (n peerNode) Script(request string) []byte {
 
 // services returns what the node registers as partition.Node.Services.
 func (r *redisPorts) services() map[string]string {
-	if r.server == nil {
+	if !r.isEnabled() {
 		return nil
 	}
 	return map[string]string{redis.ClusterService: r.advertised}
@@ -156,7 +161,7 @@ func (r *redisPorts) services() map[string]string {
 // duplicates, which harm only cluster clients, because each node may serve its own machine at a loopback address.
 func (n *DataNode) logRedis() {
 	r := &n.redis
-	if r.server == nil {
+	if !r.isEnabled() {
 		return
 	}
 
@@ -176,7 +181,7 @@ func (n *DataNode) logRedis() {
 
 // shutdown closes the connections once their pending commands are answered.
 func (r *redisPorts) shutdown(ctx context.Context) error {
-	if r.server == nil {
+	if !r.isEnabled() {
 		return nil
 	}
 	return r.server.Shutdown(ctx)

@@ -58,7 +58,8 @@ func (h replicaHost) Backpressure() replica.Backpressure {
 	if h.storage.DiskFull() {
 		pressure |= replica.DiskPressure
 	}
-	// Together with DiskPressure, this flag means that the disk still accepts renewals. An exhausted one does not.
+	// Together with DiskPressure, LowDiskSpace means that the disk still accepts renewals of TTLs, which an exhausted
+	// disk does not.
 	if h.storage.DiskSpaceLow() && !h.storage.DiskExhausted() {
 		pressure |= replica.LowDiskSpace
 	}

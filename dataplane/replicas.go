@@ -24,8 +24,8 @@ func (n *DataNode) startReplicas(context.Context) error {
 	settings := client.Map().Settings
 	earlierPromise := n.storage.Identity().HeldPromise
 
-	// A restarted node must know how long its earlier promises may last, so the duration must be on disk before the
-	// first reply to a beacon (L2).
+	// With each reply to a beacon, a replica promises not to accept another primary for some time. A restarted node
+	// must honor these promises, so their duration must be on disk before the first reply (L2).
 	if err := n.storage.PersistPromise(n.cfg.Timings.Promise); err != nil {
 		return fmt.Errorf("promise: %w", err)
 	}
@@ -63,7 +63,7 @@ func (n *DataNode) startReplicas(context.Context) error {
 	if n.cfg.Authorization.PolicyTimeout > 0 {
 		n.background.Go(n.confirmRBACPolicy) // the node must be ready, or the first confirmation comes a second late
 	}
-	if n.Fenced() != nil { // the fence came during join, when no replicas existed yet
+	if n.Fenced() != nil { // if the node was fenced before it became ready, setFenced has skipped the replicas
 		n.fenceReplicas()
 	}
 
@@ -110,7 +110,8 @@ func (n *DataNode) createExecutors(earlierPromise time.Duration) {
 	}
 }
 
-// sharedSlowDetector lets all executors of a node use one detector. Each executor group calls it once per tick.
+// sharedSlowDetector lets all executors of a node use one detector of slow nodes. Each executor group calls it once
+// per tick.
 type sharedSlowDetector struct {
 	mu       sync.Mutex
 	detector *replica.SlowDetector
@@ -126,6 +127,7 @@ func (s *sharedSlowDetector) update(now replica.Time, times replica.AckTimes) (r
 // slightly behind. The fraction is small because the entries for a missing replica are retained on disk.
 const flushedLogDivisor = 64
 
+// executorGroupConfig returns the configuration of one of the groups into which the node divides its partitions.
 func (n *DataNode) executorGroupConfig(group int, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
 	return replica.Config{
 		Reserve:        n.executors[n.executors.Index(group)].Reserve,
@@ -185,26 +187,31 @@ func (n *DataNode) runExecutors() {
 // trustVerifiedWAL records a new or damaged WAL as intact as soon as all logs are verified, that is, compared with
 // those of other replicas. Any records that the WAL lost no longer matter then (T5).
 func (n *DataNode) trustVerifiedWAL() {
-	const poll, retry = 250 * time.Millisecond, time.Minute
-	var delay time.Duration
+	const (
+		pollDelay  = 250 * time.Millisecond
+		retryDelay = time.Minute
+	)
+
+	var delay time.Duration // the first check happens at once
 	for !n.storage.HasIntactWAL() {
 		if !wait.Sleep(n.ctx, delay) {
 			return
 		}
 
-		delay = poll
+		delay = pollDelay
 		if n.reliesOnUnverifiedLog() {
 			continue
 		}
 		if err := n.storage.TrustWAL(); err != nil {
 			n.cfg.Logger.Warn("WAL not recorded as intact; retrying in 1m", slog.Any("err", err))
-			delay = retry
+			delay = retryDelay
 		}
 	}
 }
 
-// reliesOnUnverifiedLog reports whether an in-sync or eligible replica of this node is unverified. Other copies may
-// stay unverified for a long time, but nothing relies on them until they have caught up.
+// reliesOnUnverifiedLog reports whether this node has an unverified replica that is assumed to contain every
+// acknowledged write, namely an in-sync or eligible one. Other replicas may stay unverified for a long time, but
+// nothing relies on them until they have caught up.
 func (n *DataNode) reliesOnUnverifiedLog() bool {
 	m := n.cluster.client().Map()
 	isReliedOn := func(id partition.ID) bool {
@@ -224,6 +231,7 @@ type snapshots struct {
 	compressor *snapshot.Compressor
 }
 
+// createSnapshots creates the components in n.snapshots. It does not copy any partition yet.
 func (n *DataNode) createSnapshots() (err error) {
 	s := &n.snapshots
 	if s.compressor, err = snapshot.NewCompressor(); err != nil {

@@ -15,7 +15,7 @@ import (
 type leaving struct {
 	withdrawn     atomic.Bool   // Withdraw was called
 	begun         atomic.Bool   // Leave or Close was called
-	grantsSettled atomic.Bool   // heartbeats may ask the coordinators for successors
+	grantsSettled atomic.Bool   // settleGrants has ended the read grants, so heartbeats may request the handover
 	done          chan struct{} // Leave closes the channel at its end
 }
 
@@ -50,7 +50,7 @@ func (n *DataNode) Withdraw(ctx context.Context, delay time.Duration) {
 
 // Leave hands over the node's partitions, so that its shutdown interrupts no request:
 //
-//  1. The replicas end all read grants, as primaries and as secondaries.
+//  1. The replicas end all read grants, by which primaries let secondaries serve reads.
 //  2. The coordinators make other replicas primary, and remove this node's replicas from the in-sync
 //     sets, in one change (L4). The node forwards requests that still arrive.
 //  3. The gateway and the Redis ports accept no more connections, and wait for the requests in progress.
@@ -77,12 +77,12 @@ func (n *DataNode) Leave(ctx context.Context) {
 	defer linger.Stop()
 
 	n.settleGrants(ctx)
-	if !n.poll(ctx, n.isHandedOver) {
+	if !n.waitUntil(ctx, n.isHandedOver) {
 		n.cfg.Logger.Warn("partitions not handed over in time; other nodes take them over after the node has exited",
 			slog.String("node", string(n.cfg.NodeID)))
 	}
 
-	if n.redis.server != nil {
+	if n.redis.isEnabled() {
 		linger.Reset(leaveLinger) // clients of Redis Cluster learn of the handover only now, from MOVED replies
 	}
 	select {
@@ -111,12 +111,12 @@ func (n *DataNode) settleGrants(ctx context.Context) {
 	n.executors.BeginShutdown()
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timings.Promise)
 	defer cancel()
-	n.poll(ctx, n.executors.GrantsSettled) // the shutdown continues after a timeout too
+	n.waitUntil(ctx, n.executors.GrantsSettled) // the shutdown continues after a timeout too
 	n.leaving.grantsSettled.Store(true)
 }
 
-// poll waits until a condition holds. It returns false if ctx is done or the node stops first.
-func (n *DataNode) poll(ctx context.Context, holds func() bool) bool {
+// waitUntil polls a condition until it holds. It returns false if ctx is done or the node stops first.
+func (n *DataNode) waitUntil(ctx context.Context, holds func() bool) bool {
 	ticks := time.NewTicker(leavePoll)
 	defer ticks.Stop()
 	for !holds() {
@@ -138,7 +138,7 @@ func (n *DataNode) poll(ctx context.Context, holds func() bool) bool {
 func (n *DataNode) isHandedOver() bool {
 	m := n.cluster.Map()
 	if !m.Placed() {
-		return true
+		return true // no node has partitions yet
 	}
 	if n.coordinatorStatus().Leader == "" {
 		return true // the map cannot change, so waiting is useless
@@ -170,13 +170,12 @@ func (n *DataNode) hasSuccessor(c *partition.Configuration) bool {
 // Close stops the node, and waits for all its goroutines. First it waits up to 2 s for HTTP requests
 // to finish. The node stays in the map, and may start again.
 func (n *DataNode) Close() error {
-	n.closing.Do(func() { n.closeErr = n.close() })
+	n.closeOnce.Do(func() { n.closeErr = n.closeParts() })
 	return n.closeErr
 }
 
-// close also closes a node whose start failed, so some parts may be missing. Each part closes
-// before the parts that it uses.
-func (n *DataNode) close() error {
+// closeParts closes each part of the node before the parts that it uses. Some parts are nil if the start has failed.
+func (n *DataNode) closeParts() error {
 	var errs []error
 	addError := func(part string, err error) {
 		if err != nil {
@@ -188,7 +187,7 @@ func (n *DataNode) close() error {
 		n.cfg.Logger.Info("node closing", slog.String("node", string(n.cfg.NodeID)))
 	}
 	n.leaving.begun.Store(true) // /readyz fails from now on, but the gateway still serves requests
-	if n.redis.server != nil {
+	if n.redis.isEnabled() {
 		n.redis.server.Close()
 	}
 	if n.gateway != nil {
@@ -200,7 +199,7 @@ func (n *DataNode) close() error {
 
 	n.ready.Store(false)
 	n.cancel()
-	n.deletionReporter.Wait()
+	n.deletionReporter.Wait() // its last report requires the coordinators' client
 	if c := n.cluster.client(); c != nil {
 		addError("coordinators", c.Close(context.Background()))
 	}
@@ -218,6 +217,7 @@ func (n *DataNode) close() error {
 		n.snapshots.compressor.Close()
 	}
 
+	// The workers, which include the executors, use the links and the storage until they have exited.
 	close(n.stop)
 	n.workers.Wait()
 	n.captures.Close()

@@ -29,7 +29,7 @@ func (a storageAdmin) ReplicaSizes() (sizes []status.ReplicaSize) {
 	return sizes
 }
 
-// DatabaseBytes implements gateway.StorageAdmin.
+// DatabaseBytes implements gateway.StorageAdmin. It returns nil unless the disk is full or nearly full.
 func (a storageAdmin) DatabaseBytes() *database.Sizes {
 	_, used, total := a.Disk()
 	isNearlyFull := total > 0 && 100*used/total >= status.DiskWarningPercent

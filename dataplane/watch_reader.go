@@ -38,7 +38,7 @@ func (b backend) Watch(ctx context.Context, q watch.Request, send func(*watch.Co
 	return b.watches.hub.Run(q, r, send)
 }
 
-// watchReader reads what a watch needs. It implements watch.Reader.
+// watchReader reads the initial contents of one watch, and the changes that it has missed. It implements watch.Reader.
 type watchReader struct {
 	backend
 	ctx     context.Context // cancelled when the watch ends
@@ -78,14 +78,14 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 			return nil, watch.ErrNoHistory
 		}
 
-		unknown := 0 // replicas that may still have the entries
+		worthRetrying := 0 // how many replicas may provide the entries in a later attempt
 		for _, node := range nodesOf(m.Partitions[id].Replicas, r.cfg.NodeID) {
 			b, ok := r.changesAt(ctx, node, f)
 			switch {
 			case !ok:
-				unknown++ // the replica did not reply
+				worthRetrying++ // the replica did not reply
 			case b.Lineage != lineage || b.Last <= after:
-				unknown++ // the replica has not caught up with the offset
+				worthRetrying++ // the replica has not caught up with the offset
 			case b.IsMissing:
 				// The replica has dropped the entries, so asking it again is pointless.
 			default:
@@ -94,7 +94,7 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 			}
 		}
 
-		if unknown == 0 {
+		if worthRetrying == 0 {
 			return nil, watch.ErrNoHistory
 		}
 		if !wait.Sleep(ctx, watchRetryInterval) {
@@ -124,7 +124,8 @@ func (r *watchReader) changesAt(ctx context.Context, node partition.NodeID, f wa
 		return r.published.Changes(f, r.cfg.Clock)
 	}
 
-	// The size of a batch is unknown until it has arrived, so the watch cannot reserve it.
+	// The size of a batch is unknown until it has arrived, so the watch cannot reserve memory for it. The node limits
+	// the number of concurrent fetches instead.
 	if r.watches.fetches.Acquire(ctx, 1) != nil {
 		return watch.Batch{}, false
 	}
@@ -158,6 +159,6 @@ func (r *watchReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
 	return nil
 }
 
-// Now implements watch.Reader. It replaces the backend's clock for leases, because the hub compares these times with
-// those that Hub.Flush receives from time.Now. They only pace cursors and catch-ups.
+// Now implements watch.Reader. It shadows backend.Now, which reads the clock for leases, because the hub compares the
+// result with the times that Hub.Flush receives from time.Now. These times affect only the pace of a watch.
 func (r *watchReader) Now() time.Time { return time.Now() }

@@ -14,18 +14,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// watches feeds the watches of this node's clients with changes, both from local replicas and from other nodes.
-// The goroutine that executes run owns sources, asked, announced and probed.
+// watches feeds the watches of this node's clients with changes. It reads the changes from local replicas where it
+// can, and long-polls other nodes for the rest. The goroutine that executes run owns sources, isPolling, announcedAt
+// and probedAt.
 type watches struct {
-	node      *DataNode
-	hub       *watch.Hub
-	sources   *watch.Sources
-	fetches   *semaphore.Weighted // limits the batches that resuming watches fetch from other nodes at a time
-	asked     []bool              // by partition: another node was asked, and has not replied
-	replies   chan pollReply      // the channel has room for the replies to all polls
-	confirmed []atomic.Int64      // by partition: the replica.Time of the last reply from a serving replica
-	announced replica.Time        // when the other nodes were last told that this node has watches
-	probed    time.Time           // when the hub was last asked for probes
+	node        *DataNode
+	hub         *watch.Hub          // distributes the changes to the individual watches
+	sources     *watch.Sources      // chooses the replica that provides each partition's changes
+	fetches     *semaphore.Weighted // limits the batches that resuming watches fetch from other nodes at a time
+	isPolling   []bool              // by partition: a poll was sent to another node, which has not replied yet
+	replies     chan pollReply      // the channel has room for the replies to all polls
+	confirmedAt []atomic.Int64      // by partition: the replica.Time of the last reply from a serving replica
+	announcedAt replica.Time        // when the other nodes were last told that this node has watches
+	probedAt    time.Time           // when probe last looked for watched keys that may have expired
 }
 
 // pollReply is the reply of a node to a poll. The result is nil if the node did not reply.
@@ -45,16 +46,17 @@ const (
 	// pollInterval is how often a node without new changes replies to a poll. All polls end at
 	// multiples of the interval, so that the next poll can combine their partitions.
 	pollInterval = 500 * time.Millisecond
-	// confirmedFor is how long a watch is up to date after a reply from a serving replica.
-	confirmedFor = time.Second
+	// confirmationLifetime is how long a watch counts as up to date after a reply from a serving replica.
+	confirmationLifetime = time.Second
 	// confirmInterval is how often the hub checks a replica without new changes.
-	confirmInterval = confirmedFor / 4
+	confirmInterval = confirmationLifetime / 4
 	// announceInterval is how often a node with watches tells the other nodes, which may have restarted.
 	announceInterval = 5 * time.Second
-	// probeInterval is the shortest time between two rounds of probes. It is less than a tick of run.
+	// probeInterval is the shortest time between two checks for expired keys. It is shorter than the interval of the
+	// ticker in run, so that every tick can check.
 	probeInterval = 200 * time.Millisecond
 	// minWatchBacklog and maxWatchBacklog bound the memory of the messages that wait for slow watches, in bytes.
-	// Between them, it is half of the response memory.
+	// Within these bounds, the limit is half of Limits.ResponseMemory.
 	minWatchBacklog = 12 << 20
 	maxWatchBacklog = 64 << 20
 	// minFetches is the smallest size of watches.fetches. A batch may contain a value of the largest size.
@@ -66,12 +68,12 @@ func newWatches(n *DataNode, partitions int) *watches {
 	sources.Connected = n.isConnected
 	backlog := min(max(n.cfg.Limits.ResponseMemory/2, minWatchBacklog), maxWatchBacklog)
 	w := &watches{
-		node:      n,
-		hub:       watch.NewHub(partitions, backlog),
-		sources:   sources,
-		asked:     make([]bool, partitions),
-		replies:   make(chan pollReply, partitions),
-		confirmed: make([]atomic.Int64, partitions),
+		node:        n,
+		hub:         watch.NewHub(partitions, backlog),
+		sources:     sources,
+		isPolling:   make([]bool, partitions),
+		replies:     make(chan pollReply, partitions),
+		confirmedAt: make([]atomic.Int64, partitions),
 	}
 	w.fetches = semaphore.NewWeighted(max(minFetches, n.cfg.Limits.ResponseMemory/peer.MaxValue))
 	w.hub.Behind = w.behind
@@ -88,9 +90,10 @@ func (w *watches) run() {
 	var followed []watch.Followed
 	messages := 0 // how many consecutive rounds have sent a message
 	for {
-		changed := w.node.history.Changed()
+		changed := w.node.history.Changed() // this precedes feed, so that no change is missed
 		tick := ticks.C
-		if followed = w.hub.Followed(followed[:0]); len(followed) == 0 {
+		followed = w.hub.Followed(followed[:0])
+		if len(followed) == 0 {
 			// Without watches, neither writes nor ticks need to wake this goroutine.
 			changed = nil
 			tick = nil
@@ -152,9 +155,9 @@ func (w *watches) feed(followed []watch.Followed) {
 	w.probe(m, now)
 
 	for _, f := range followed {
-		confirmed := replica.Time(w.confirmed[f.Partition].Load())
-		isConfirmed := now.Sub(confirmed) < confirmInterval
-		if w.asked[f.Partition] || (isConfirmed && !w.node.published.HasChanges(&f)) {
+		confirmedAt := replica.Time(w.confirmedAt[f.Partition].Load())
+		isConfirmed := now.Sub(confirmedAt) < confirmInterval
+		if w.isPolling[f.Partition] || (isConfirmed && !w.node.published.HasChanges(&f)) {
 			continue
 		}
 
@@ -171,7 +174,7 @@ func (w *watches) feed(followed []watch.Followed) {
 				polls[node] = &watch.Poll{}
 			}
 			polls[node].Partitions = append(polls[node].Partitions, f)
-			w.asked[f.Partition] = true
+			w.isPolling[f.Partition] = true
 		}
 	}
 
@@ -184,10 +187,10 @@ func (w *watches) feed(followed []watch.Followed) {
 // announce asks all nodes to keep their full history, because a watch may resume at any of them. The request is
 // encoded as a poll without partitions.
 func (w *watches) announce(m *partition.Map, now replica.Time) {
-	if w.announced != replica.NoTime && now.Sub(w.announced) < announceInterval {
+	if w.announcedAt != replica.NoTime && now.Sub(w.announcedAt) < announceInterval {
 		return
 	}
-	w.announced = now
+	w.announcedAt = now
 	w.node.history.MarkWatched()
 	for i := range m.Nodes {
 		w.node.links.Poll(m.Nodes[i].ID, &watch.Poll{}, func(*watch.PollResult) {})
@@ -196,12 +199,12 @@ func (w *watches) announce(m *partition.Map, now replica.Time) {
 
 // probe reads the watched keys that may have expired, so that their primaries delete them.
 func (w *watches) probe(m *partition.Map, now replica.Time) {
-	if time.Since(w.probed) < probeInterval {
+	if time.Since(w.probedAt) < probeInterval {
 		return
 	}
-	w.probed = time.Now()
+	w.probedAt = time.Now()
 
-	for _, p := range w.hub.DueProbes(w.probed) {
+	for _, p := range w.hub.DueProbes(w.probedAt) {
 		c := &m.Partitions[p.Partition]
 		op := replica.Operation{
 			Action:       replica.Get,
@@ -223,10 +226,16 @@ func (w *watches) probe(m *partition.Map, now replica.Time) {
 func (w *watches) takeLocal(f watch.Followed, b watch.Batch, c *partition.Configuration) {
 	for {
 		w.takeBatch(f, &b, c)
-		if len(b.Entries) == 0 || b.Entries[len(b.Entries)-1].Sequence == b.Last {
+		if len(b.Entries) == 0 {
 			return
 		}
-		f.At.Sequence = b.Entries[len(b.Entries)-1].Sequence
+		lastTaken := b.Entries[len(b.Entries)-1].Sequence
+		if lastTaken == b.Last {
+			return
+		}
+
+		// The batch ended before the replica's newest change, so read the next one.
+		f.At.Sequence = lastTaken
 		var ok bool
 		if b, ok = w.node.published.Changes(f, w.node.cfg.Clock); !ok {
 			return
@@ -234,10 +243,14 @@ func (w *watches) takeLocal(f watch.Followed, b watch.Batch, c *partition.Config
 	}
 }
 
+// takeBatch passes a batch of changes to the hub. A batch from a serving replica also confirms that the partition's
+// watches are up to date.
 func (w *watches) takeBatch(f watch.Followed, b *watch.Batch, c *partition.Configuration) {
 	if b.IsServing {
-		w.confirmed[f.Partition].Store(int64(w.node.cfg.Clock()))
+		w.confirmedAt[f.Partition].Store(int64(w.node.cfg.Clock()))
 	}
+
+	// Take restarts the watches once every replica has lacked the next entries. This node always counts among them.
 	const selfServes = true
 	w.sources.Take(w.hub, f, b, c, w.node.cfg.NodeID, selfServes)
 }
@@ -246,7 +259,7 @@ func (w *watches) takeBatch(f watch.Followed, b *watch.Batch, c *partition.Confi
 func (w *watches) takeReply(reply pollReply) {
 	unchanged := map[partition.ID]watch.Followed{}
 	for _, f := range reply.poll.Partitions {
-		w.asked[f.Partition] = false
+		w.isPolling[f.Partition] = false
 		unchanged[f.Partition] = f
 	}
 
@@ -269,7 +282,7 @@ func (w *watches) takeReply(reply pollReply) {
 
 	// A partition that the reply does not mention is served there, and has not changed.
 	for id := range unchanged {
-		w.confirmed[id].Store(int64(now))
+		w.confirmedAt[id].Store(int64(now))
 	}
 }
 
@@ -277,7 +290,7 @@ func (w *watches) takeReply(reply pollReply) {
 func (w *watches) behind(first partition.ID, count int) (out []partition.ID) {
 	now := w.node.cfg.Clock()
 	for id := first; int(id) < int(first)+count; id++ {
-		if now.Sub(replica.Time(w.confirmed[id].Load())) > confirmedFor {
+		if now.Sub(replica.Time(w.confirmedAt[id].Load())) > confirmationLifetime {
 			out = append(out, id)
 		}
 	}
