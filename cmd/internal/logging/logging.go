@@ -32,6 +32,7 @@ func New(w io.Writer, level slog.Level, json bool) *Log {
 	}
 	l.Logger = slog.New(&handler{next: formatter, summarizer: l.summarizer})
 
+	// This warning goes directly to the formatter, so it is never condensed into a summary.
 	l.writer.onLost = func(lost int) {
 		slog.New(formatter).Warn("log lines lost, because the log could not be written", "lines", lost)
 	}

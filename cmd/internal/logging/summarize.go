@@ -24,7 +24,8 @@ const (
 // differ only in other attributes, such as a duration, are duplicates.
 var identifyingKeys = []string{"addr", "component", "node", "peer", "reason", "server-id"}
 
-// handler writes the first record of a group immediately, and condenses later ones into periodic summaries.
+// handler condenses a group of similar records into periodic summaries. It writes the first record of a group
+// immediately, except that a record about a partition may wait for partitionDelay.
 type handler struct {
 	next  slog.Handler
 	scope string // the attributes and groups of the logger
@@ -69,12 +70,12 @@ func (h *handler) WithGroup(name string) slog.Handler {
 
 // Handle implements slog.Handler.
 func (h *handler) Handle(ctx context.Context, r slog.Record) error {
-	if h.next.Enabled(ctx, slog.LevelDebug) {
+	if h.next.Enabled(ctx, slog.LevelDebug) { // a debug log shows every record
 		return h.next.Handle(ctx, r)
 	}
 
 	parsed := h.parse(r)
-	if h.hold(parsed, h.next) {
+	if h.addToSummary(parsed, h.next) {
 		return nil
 	}
 	return h.next.Handle(ctx, r)
@@ -88,6 +89,9 @@ type parsedRecord struct {
 	partition  string      // "" if the record is not about a partition
 }
 
+func (r *parsedRecord) isAboutPartition() bool { return r.partition != "" }
+
+// parse copies the attributes of a record, and derives the key of its group from them.
 func (h *handler) parse(r slog.Record) parsedRecord {
 	key := strings.Builder{}
 	fmt.Fprint(&key, r.Level, r.Message, h.scope)
@@ -116,9 +120,9 @@ func snapshotValue(v slog.Value) slog.Value {
 	return slog.StringValue(fmt.Sprintf("%+v", v.Any()))
 }
 
-// hold adds a record to its group for the next summary. It returns false if the caller must write the
+// addToSummary adds a record to its group for the next summary. It returns false if the caller must write the
 // record now.
-func (s *summarizer) hold(record parsedRecord, next slog.Handler) bool {
+func (s *summarizer) addToSummary(record parsedRecord, next slog.Handler) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -131,14 +135,14 @@ func (s *summarizer) hold(record parsedRecord, next slog.Handler) bool {
 		g = &recordGroup{}
 		s.groups[key] = g
 		wait := summaryInterval
-		if record.partition != "" {
+		if record.isAboutPartition() {
 			wait = partitionDelay
 		}
 		g.timer = time.AfterFunc(wait, func() { s.flush(key, g) })
 
-		// Only a record about a partition waits for others, and not if it is an error, which may be the last line
-		// before the process exits.
-		if record.partition == "" || record.Level >= slog.LevelError {
+		// The first record of a group waits for others only if it is about a partition. An error does not wait even
+		// then, because it may be the last line before the process exits.
+		if !record.isAboutPartition() || record.Level >= slog.LevelError {
 			return false
 		}
 	}
@@ -162,7 +166,7 @@ func (g *recordGroup) add(record parsedRecord) {
 	g.pending++
 	g.last = slog.NewRecord(record.Time, record.Level, record.Message, record.PC)
 	g.attributes = attributes
-	if record.partition != "" && !slices.Contains(g.partitions, record.partition) {
+	if record.isAboutPartition() && !slices.Contains(g.partitions, record.partition) {
 		g.partitions = append(g.partitions, record.partition)
 	}
 }

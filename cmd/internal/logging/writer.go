@@ -16,9 +16,9 @@ type Writer struct {
 	to     io.Writer
 	onLost func(lines int) // called with the number of dropped lines once writing succeeds again
 
-	mu     sync.Mutex
-	buffer []byte
-	lost   int
+	mu     sync.Mutex // guards the fields below
+	buffer []byte     // the lines that wait to be written
+	lost   int        // the number of lines dropped since the last call of onLost
 
 	// drained is non-nil while the writing goroutine runs, which closes it when the buffer is empty.
 	drained chan struct{}
@@ -95,7 +95,7 @@ func (w *Writer) Flush(timeout time.Duration) {
 	done := w.drained
 	w.mu.Unlock()
 	if done == nil {
-		return
+		return // no goroutine is writing, so the buffer is empty
 	}
 
 	timer := time.NewTimer(timeout)
