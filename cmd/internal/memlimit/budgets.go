@@ -16,11 +16,11 @@ const (
 	// smallestLimit is roughly the lowest memory limit under which a node starts.
 	smallestLimit = 256 << 20
 
-	// baseShare scales the base down under a low limit, to one baseShare-th of the memory above smallestLimit.
+	// baseShare reduces baseMemory under a low limit: the base is at most (limit - smallestLimit) / baseShare.
 	baseShare = 8
 
-	// minLearnerMemory is what the in-memory log requires with the smallest budgets and no learner. It leaves room for
-	// a burst of large values.
+	// minLearnerMemory is the floor of Config.LearnerMemory, which limits the log that a node keeps in memory. Even
+	// with the smallest budgets and no learner, the log requires this much room for a burst of large values.
 	minLearnerMemory = 96 << 20
 
 	// The in-memory log for learners is a multiple of the memtable size.
@@ -51,9 +51,9 @@ const (
 
 // A budget is a part of a node's memory that a flag limits.
 type budget struct {
-	flag     string
-	smallest int64
-	field    func(*dataplane.Config) *int64
+	flag     string                         // the name of the flag, without the leading dashes
+	smallest int64                          // the floor of the budget, in bytes
+	field    func(*dataplane.Config) *int64 // locates the budget in a configuration
 }
 
 var budgets = []budget{
@@ -76,7 +76,7 @@ var budgets = []budget{
 // It also lowers the numbers of connections and script workers. If nothing fits, it leaves the smallest budgets in c
 // and returns an error that states how much memory the node requires.
 func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
-	if limit == 0 {
+	if limit == noLimit {
 		return nil
 	}
 	c.MemoryLimit = limit
@@ -96,6 +96,7 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 		c.Executors = min(c.Executors, executorsWithLowBudgets)
 	}
 
+	// A budget that differs from its default was chosen by the user, and stays as it is.
 	adjustable := slices.DeleteFunc(slices.Clone(budgets), func(b budget) bool {
 		return *b.field(c) != *b.field(&defaults)
 	})
@@ -140,7 +141,7 @@ func runsScripts(c *dataplane.Config) bool { return c.RedisAddr != "" && !c.Redi
 // explicitly accepts that risk. Call it before FitBudgets, which changes the number.
 func lacksScriptMemory(c *dataplane.Config, limit int64) bool {
 	defaults := dataplane.Config{}.WithDefaults()
-	isTooLow := limit != 0 && limit < limitPerWorker
+	isTooLow := limit != noLimit && limit < limitPerWorker
 	return runsScripts(c) && isTooLow && c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers
 }
 
@@ -148,7 +149,7 @@ func lacksScriptMemory(c *dataplane.Config, limit int64) bool {
 // low limit the base is smaller, because its parts shrink along with the budgets.
 func memoryNeeded(c *dataplane.Config, limit int64, nodes int) int64 {
 	base := int64(baseMemory)
-	if limit != 0 {
+	if limit != noLimit {
 		base = min(base, max(0, limit-smallestLimit)/baseShare)
 	}
 	peers := int64(max(0, nodes-nodesInBase)) * peerMemory
@@ -170,7 +171,7 @@ func workerMemory(c *dataplane.Config, limit int64) int64 {
 // the socket buffers, although the cgroup counts them, so garbage must not take their room.
 func softLimit(c *dataplane.Config, limit int64, nodes int) int64 {
 	needed := memoryNeeded(c, limit, nodes)
-	if limit == 0 {
+	if limit == noLimit {
 		return needed
 	}
 	return min(needed, limit/10*softLimitTenths) - workerMemory(c, limit) - c.Limits.ConnLimits().SocketMemory()

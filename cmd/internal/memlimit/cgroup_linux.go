@@ -12,11 +12,11 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// unlimited is a threshold: cgroup v1 reports a number above it when no limit is set.
-const unlimited = 1 << 60
+// v1UnlimitedThreshold identifies a missing limit in cgroup v1, which reports a higher number when no limit is set.
+const v1UnlimitedThreshold = 1 << 60
 
-// cgroupMemoryLimit returns the lowest memory limit in bytes among this process's cgroups and their ancestors, or 0 if
-// there is none. It supports cgroup v1 and v2. root is "/" except in tests.
+// cgroupMemoryLimit returns the lowest memory limit in bytes among this process's cgroups and their ancestors, or
+// noLimit. It supports cgroup v1 and v2. root is "/" except in tests.
 func cgroupMemoryLimit(root string) (int64, error) {
 	system, err := procfs.NewFS(filepath.Join(root, "proc"))
 	if err != nil {
@@ -36,11 +36,11 @@ func cgroupMemoryLimit(root string) (int64, error) {
 		return 0, err
 	}
 
-	lowest := int64(0)
+	lowest := int64(noLimit)
 	for _, m := range mounts {
 		file, group := memoryCgroup(m, groups)
 		if file == "" {
-			continue
+			continue // the mount does not control this process's memory
 		}
 		limit, err := lowestMemoryLimit(filepath.Join(root, m.MountPoint), cgroupInMount(m.Root, group), file)
 		if err != nil {
@@ -51,12 +51,12 @@ func cgroupMemoryLimit(root string) (int64, error) {
 	return lowest, nil
 }
 
-// stricter returns the lower of two limits, where 0 means no limit.
+// stricter returns the lower of two limits, either of which may be noLimit.
 func stricter(a, b int64) int64 {
-	if a == 0 {
+	if a == noLimit {
 		return b
 	}
-	if b == 0 {
+	if b == noLimit {
 		return a
 	}
 	return min(a, b)
@@ -96,8 +96,7 @@ func cgroupInMount(top, group string) string {
 	return "."
 }
 
-// lowestMemoryLimit returns the lowest limit of a cgroup and its ancestors up to the mount, in
-// bytes; 0 means none.
+// lowestMemoryLimit returns the lowest limit in bytes of a cgroup and its ancestors up to the mount, or noLimit.
 func lowestMemoryLimit(mount, group, file string) (lowest int64, err error) {
 	for {
 		text, err := os.ReadFile(filepath.Join(mount, group, file))
@@ -107,7 +106,7 @@ func lowestMemoryLimit(mount, group, file string) (lowest int64, err error) {
 
 		// When no limit is set, cgroup v2 reports "max" instead of a number.
 		limit, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
-		if err == nil && limit < unlimited {
+		if err == nil && limit < v1UnlimitedThreshold {
 			lowest = stricter(lowest, limit)
 		}
 

@@ -2,5 +2,5 @@
 
 package memlimit
 
-// cgroupMemoryLimit returns 0: only Linux has cgroups.
-func cgroupMemoryLimit(string) (int64, error) { return 0, nil }
+// cgroupMemoryLimit returns noLimit, because only Linux has cgroups.
+func cgroupMemoryLimit(string) (int64, error) { return noLimit, nil }

@@ -17,6 +17,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// noLimit is the memory limit of a process whose cgroup sets none.
+const noLimit = 0
+
 // ApplyToNode fits a node's memory budgets to the cgroup's limit, logs them, and sets the Go runtime's soft limit. It
 // fails if the budgets cannot fit. The budgets leave room for the given number of nodes, and c.OnMap is set to detect
 // when the cluster outgrows that number.
@@ -40,7 +43,7 @@ func ApplyToNode(c *dataplane.Config, nodes int) error {
 
 func logBudgets(c *dataplane.Config, limit int64) {
 	limitText := "none"
-	if limit != 0 {
+	if limit != noLimit {
 		limitText = mib(limit)
 	}
 	attrs := []any{"cgroup_limit", limitText}
@@ -63,7 +66,7 @@ func followClusterSize(
 		}
 		nodes = len(m.Nodes)
 
-		if limit != 0 && memoryNeeded(&c, limit, nodes) > usable(limit) {
+		if limit != noLimit && memoryNeeded(&c, limit, nodes) > usable(limit) {
 			const warning = "memory budgets leave no room for the connections to all nodes; " +
 				"restart this node with a higher --cluster-size"
 			c.Logger.Warn(warning, "nodes", nodes, "cgroup_limit", mib(limit))
@@ -76,14 +79,15 @@ func followClusterSize(
 // for socket buffers. It is for processes without memory budgets, such as coordinators. It returns the cgroup's
 // limit in bytes; 0 means none.
 func ApplyToProcess(log *slog.Logger) (limit int64) {
-	if limit = readLimit(log); limit != 0 {
+	limit = readLimit(log)
+	if limit != noLimit {
 		log.Info("memory limit", "cgroup_limit", mib(limit))
 		setSoftLimit(limit / 3 * 2)
 	}
 	return limit
 }
 
-// readLimit returns the memory limit of this process's cgroup in bytes; 0 means none.
+// readLimit returns the memory limit of this process's cgroup in bytes, or noLimit.
 func readLimit(log *slog.Logger) int64 {
 	limit, err := cgroupMemoryLimit("/")
 	if err != nil {
@@ -128,9 +132,9 @@ const (
 	tuneInterval = time.Second
 )
 
-// TuneGC adjusts GOGC to the live memory of the process until ctx is done. The heap may then grow to
-// 96 MiB, or by half of the live memory. The garbage is at most 128 MiB, or a quarter of the live memory if
-// that is more. TuneGC does nothing if the GOGC environment variable is set.
+// TuneGC adjusts GOGC to the live memory of the process until ctx is done. Between two collections, a small heap may
+// grow to 96 MiB, and a larger one by half of its live memory. That growth is capped at 128 MiB, or at a quarter of
+// the live memory if that is more. TuneGC does nothing if the GOGC environment variable is set.
 func TuneGC(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
