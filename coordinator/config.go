@@ -23,7 +23,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// DedicatedLeaderTimeout is the LeaderTimeout for a process that runs nothing else, such as holdfast coordinator.
+// DedicatedLeaderTimeout is the LeaderTimeout for a process that runs nothing else, such as "holdfast coordinator".
 const DedicatedLeaderTimeout = 300 * time.Millisecond
 
 // CloseTimeout is a good limit for Close before a process exits. It suffices unless the disk hangs.
@@ -66,15 +66,15 @@ type Config struct {
 	// and an entry takes effect only if its address has changed since the last start. A single initial member, or a
 	// majority on one host, also requires PermitBootstrap.
 	InitialCluster map[string]string
-	// Settings apply when the cluster is created. Later, Partitions and Ephemeral must be zero or match the
-	// cluster's. The others are ignored then, because an operator can change them.
+	// Settings apply when the cluster is created. On later starts, Partitions and Ephemeral must be zero or match the
+	// cluster's, and the other settings are ignored, because an operator can change them at run time.
 	Settings partition.Settings
 	// Application names the application that the cluster serves. Once the cluster exists, it must be empty or
 	// match the cluster's. Default: DefaultApplication.
 	Application string
-	// ClusterID is the ID of an existing cluster whose coordinators have all lost their
-	// directories. Coordinators with empty directories then continue that cluster, after PermitBootstrap.
-	// Later it must match the cluster's ID. Default: a new cluster.
+	// ClusterID is the ID of an existing cluster whose coordinators have all lost their data directories. After
+	// PermitBootstrap, coordinators with empty directories continue that cluster instead of creating a new one. On
+	// later starts, a ClusterID that is set must match the cluster's ID. Default: a new cluster.
 	ClusterID string
 
 	Timings Timings
@@ -127,9 +127,9 @@ type Timings struct {
 	ReplaceAfter         time.Duration // how long a node may be down before it is replaced; default 5 min
 	DiskStallTimeout     time.Duration // how long a Raft log write may take before the leader steps down; default 1 s
 	HTTPIdleTimeout      time.Duration // how long an HTTP connection stays open without a request; default 2 min
-	// BootstrapDelay is how long coordinators with empty directories wait for nodes of an existing
-	// cluster to call, before they create a new one. It ends early when enough nodes without a cluster
-	// have called. Default 1.5 s; a negative value means no wait.
+	// BootstrapDelay is how long coordinators with empty directories wait for nodes of an existing cluster to connect,
+	// before they create a new cluster. The wait ends early when enough nodes without a cluster have connected.
+	// Default 1.5 s; a negative value means no wait.
 	BootstrapDelay time.Duration
 }
 
@@ -205,9 +205,10 @@ func (c Config) Validate() error {
 	if err := raftgroup.SettingsWithDefaults(c.Settings).Validate(); err != nil {
 		errs = append(errs, err)
 	}
+
 	// Only a power of two gives every partition the same number of hash slots.
 	partitions := c.Settings.Partitions
-	isInRange := partitions > 0 && partitions <= partition.MaxPartitions
+	isInRange := partitions > 0 && partitions <= partition.MaxPartitions // the range was checked above
 	if isInRange && bits.OnesCount(uint(partitions)) != 1 {
 		nextLower := 1 << (bits.Len(uint(partitions)) - 1)
 		addError("%d partitions: want a power of two, such as %d", partitions, nextLower)
@@ -228,7 +229,7 @@ func (c *Config) validateSecurity() error {
 	}
 
 	exposed := []string{c.HTTPAddr, c.AdvertiseHTTPAddr}
-	if c.Network == nil || transport.ReachesOtherMachines(c.Network) {
+	if c.Network == nil || transport.ReachesOtherMachines(c.Network) { // a nil Network stands for TCP
 		exposed = append(exposed, c.PeerAddr, c.AdvertisePeerAddr, c.InitialCluster[c.ID])
 	}
 	return transport.CheckExposure(c.Certificates, c.Insecure, exposed...)

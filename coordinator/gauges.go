@@ -106,12 +106,14 @@ func (c *Coordinator) addMaintenanceGauges() {
 	m.Gauge("moves_paused", "1 while an operator has paused the moves.",
 		func() float64 { return boolValue(c.Map().Rebalance.Paused) })
 
+	const millisPerSecond = 1000
 	m.Gauge("backup_overdue", "1 while the scheduled backup is overdue.",
 		func() float64 { return boolValue(c.Map().IsBackupOverdue(time.Now())) })
 	m.Gauge("backup_last_timestamp_seconds", "Point in time of the last scheduled backup; 0 before the first.",
-		func() float64 { return float64(c.Map().Backups.Last.Time) / 1000 })
+		func() float64 { return float64(c.Map().Backups.Last.Time) / millisPerSecond })
 }
 
+// reportNodeFaults calls report for each fault of each node. A node may have several faults at once.
 func reportNodeFaults(health map[partition.NodeID]liveness.Health, report func(node, fault string)) {
 	for id, h := range health {
 		if h.State == liveness.Suspected {
@@ -126,6 +128,7 @@ func reportNodeFaults(health map[partition.NodeID]liveness.Health, report func(n
 	}
 }
 
+// reportMemberFaults calls report for each coordinator that is neither the leader nor a healthy follower.
 func reportMemberFaults(members []mapjson.Coordinator, report func(member, fault string)) {
 	voters := len(members)
 	leader := ""
@@ -136,13 +139,15 @@ func reportMemberFaults(members []mapjson.Coordinator, report func(member, fault
 		case "follower":
 			// The member is healthy.
 		case "joining":
-			voters--
+			voters-- // a joining member does not vote yet
 			report(member.ID, member.State)
 		default:
 			report(member.ID, member.State)
 		}
 	}
 
+	// An even number of voters tolerates no more failures than one voter fewer would. This fault belongs to the whole
+	// group, so it is reported under the leader's name.
 	if voters%2 == 0 && leader != "" {
 		report(leader, "even-group")
 	}

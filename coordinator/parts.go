@@ -77,11 +77,13 @@ func newCoordinator(config Config) (*Coordinator, error) {
 	return c, err
 }
 
-// expiringCertificate returns the expiry of this coordinator's most urgent certificate if it is near, or else zero.
+// expiringCertificate returns when this coordinator's most urgent certificate expires. It returns the zero time if no
+// certificate expires soon.
 func (c *Coordinator) expiringCertificate() time.Time {
 	return status.ExpiryOf(c.config.Certificates).Near(time.Now())
 }
 
+// newMember creates the part that runs Raft and owns the data directory.
 func (c *Coordinator) newMember(detector *loops.Detector, leases *loops.Leases) *raftgroup.Member {
 	config := c.config
 	t := config.Timings
@@ -116,6 +118,7 @@ func (c *Coordinator) newMember(detector *loops.Detector, leases *loops.Leases) 
 	})
 }
 
+// newLoops creates the part that does the background work. c.member must already exist.
 func (c *Coordinator) newLoops(detector *loops.Detector, leases *loops.Leases) *loops.Loops {
 	t := c.config.Timings
 	return loops.New(loops.Config{
@@ -178,6 +181,7 @@ func (c *Coordinator) newRouter(detector *loops.Detector, leases *loops.Leases) 
 	}
 }
 
+// newHTTPServer creates the part that serves the admin API, the metrics and the console.
 func (c *Coordinator) newHTTPServer(
 	rt *router, detector *loops.Detector, authorizer *httpaccess.Authorizer,
 ) *admin.Server {

@@ -34,7 +34,8 @@ type peerPort struct {
 	requestSlots chan struct{} // a semaphore that limits the requests being served
 }
 
-// clockOwner implements transport.Options.ClockOwner. Only the clocks of the cluster's own servers count.
+// clockOwner implements transport.Options.ClockOwner. It returns the server at the other end of a connection, and
+// reports whether that server's clock counts towards the cluster time. Only the cluster's own servers count.
 func (p *peerPort) clockOwner(identity any) (clusterclock.Server, bool) {
 	sender, _ := identity.(protocol.Handshake)
 	m := p.fsm.Map()
@@ -94,6 +95,7 @@ func (p *peerPort) Message(conn transport.Conn, body []byte) {
 	}
 }
 
+// handleHeartbeat validates a node's heartbeat, and passes it to the failure detector.
 func (p *peerPort) handleHeartbeat(conn transport.Conn, sender protocol.Handshake, report protocol.Report) {
 	if sender.Role != protocol.RoleNode {
 		p.closeMalformed(conn, fmt.Errorf("%w: heartbeat from a %s, want a node", protocol.ErrMalformed, sender.Role))
@@ -105,9 +107,10 @@ func (p *peerPort) handleHeartbeat(conn transport.Conn, sender protocol.Handshak
 		return
 	}
 
-	// The node has obtained a map since its handshake, which named no cluster. A coordinator without a cluster
-	// must learn which one that is, so make the node connect again.
-	if report.MapVersion > 0 && sender.ClusterID == "" && p.discovery.ClusterID() == "" {
+	// If the node has obtained a map since its handshake, it belongs to a cluster that the handshake did not name. A
+	// coordinator without a cluster must learn that cluster's ID, so it forces a new handshake by disconnecting.
+	isHandshakeOutdated := report.MapVersion > 0 && sender.ClusterID == ""
+	if isHandshakeOutdated && p.discovery.ClusterID() == "" {
 		p.discovery.ForgetCaller(sender.Name)
 		_ = conn.Close()
 		return
@@ -152,6 +155,7 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 		p.rejectMalformed(conn, err, reply)
 		return
 	}
+
 	_, isDiscovery := m.(protocol.DiscoveryRequest)
 	if sender.Role == protocol.RoleCoordinator && !isDiscovery && !p.discovery.IsMember(sender) {
 		// The sender may have just been added or removed. Replying Invalid would stop a node whose
@@ -219,11 +223,13 @@ func encodeRetry(reason string) []byte {
 	return protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: reason})
 }
 
+// rejectMalformed replies to a request that violates the protocol, and closes its connection.
 func (p *peerPort) rejectMalformed(conn transport.Conn, err error, reply func([]byte)) {
 	reply(protocol.Encode(protocol.Reply{Code: protocol.Invalid, Text: err.Error()}))
 	p.closeMalformed(conn, err)
 }
 
+// closeMalformed logs a violation of the protocol, and closes the connection.
 func (p *peerPort) closeMalformed(conn transport.Conn, err error) {
 	p.log.Warn("connection closed: the other side violated the protocol", "addr", conn.RemoteAddr(), "err", err)
 	_ = conn.Close()

@@ -19,7 +19,7 @@ import (
 // router delivers each request to the leader and, on the leader, to the part that handles it. It is stateless.
 type router struct {
 	requestTimeout time.Duration
-	isAuthorizing  bool
+	isAuthorizing  bool // callers of admin commands require a permission in the RBAC policy
 
 	scope     *lifecycle.Scope
 	fsm       *fsm.FSM
@@ -66,9 +66,9 @@ func (rt *router) RouteCommand(
 
 // routeChecked is like route, but calls check to authorize the caller before each attempt. The caller may lose its
 // permission while the request waits for a leader, and a coordinator that has just started uses an old RBAC policy
-// until it hears from one. routeChecked returns the error of check only if nothing can have been applied.
+// until it hears from the leader. routeChecked returns the error of check only if nothing can have been applied.
 func (rt *router) routeChecked(ctx context.Context, m protocol.Message, check func() error) (protocol.Reply, error) {
-	var unknown *protocol.Reply // the last reply with an unknown outcome
+	var unknown *protocol.Reply // the last reply with an unknown outcome; nil while nothing can have been applied
 	for {
 		leading := rt.member.Leading()
 		policyVersion := rt.fsm.RBACPolicyVersion() // read the version first, so that check uses at least this policy
@@ -96,7 +96,7 @@ func (rt *router) routeChecked(ctx context.Context, m protocol.Message, check fu
 			unknown = &reply
 		case protocol.OK, protocol.Rejected, protocol.Invalid, protocol.NodeRemoved,
 			protocol.OperationReused, protocol.Wait, protocol.UnknownRole:
-			return reply, nil
+			return reply, nil // the result is definite
 		}
 
 		if !wait.Sleep(ctx, raftgroup.RetryInterval) {
@@ -115,7 +115,7 @@ func (rt *router) handleForwarded(ctx context.Context, m protocol.Message, polic
 		return rt.member.NotLeaderReply()
 	}
 
-	required := rt.fsm.PermissionsLostAt()
+	required := rt.fsm.PermissionsLostAt() // the last version of the policy that removed a permission
 	needsPermission := rt.isAuthorizing && admin.IsCommand(m)
 	if needsPermission && policyVersion < required {
 		text := fmt.Sprintf("this coordinator has RBAC policy %d, and needs version %d, which removes permissions",
