@@ -209,7 +209,7 @@ func TestDeletingRoleDeletesItsUsers(t *testing.T) {
 func TestExpiredTokensAreDropped(t *testing.T) {
 	t.Parallel()
 	policy, _, _ := testPolicy(t)
-	for at, want := range map[Time]int{now + 2000: 2, now + 1001 + keepExpired: 1} {
+	for at, want := range map[Time]int{now + 2000: 2, now + 1001 + keepExpiredMillis: 1} {
 		next, err := policy.Apply(SetUser{User{"x", "reader"}}, 99, at)
 		if err != nil || len(next.Tokens) != want {
 			t.Errorf("%d ms later: got %+v, %v, want %d tokens", at-now, next, err, want)

@@ -16,12 +16,12 @@ const (
 // not part of Apply, whose effect must be the same in every release. limit is the largest policy size that the
 // cluster version allows.
 //
-// Apply uses the time only to drop the tokens that expired keepExpired earlier. If the change does not fit otherwise,
-// Admit therefore returns a time that drops all expired tokens, but no valid one.
+// Apply uses the time only to drop the tokens that have been expired for longer than keepExpiredMillis. If the change
+// does not fit otherwise, Admit therefore returns a later time, which drops all expired tokens but no valid one.
 func (p *Policy) Admit(c Change, now Time, limit int) (Time, error) {
 	err := p.checkChange(c, now, limit)
 	if errors.Is(err, errPolicyFull) {
-		dropAllExpired := now + keepExpired
+		dropAllExpired := now + keepExpiredMillis
 		return dropAllExpired, p.checkChange(c, dropAllExpired, limit)
 	}
 	return now, err
@@ -39,7 +39,7 @@ func (p *Policy) checkChange(c Change, at Time, limit int) error {
 	}
 
 	// A policy that is above the limit already must still be able to shrink.
-	grows := next.size() > p.withoutExpired(at-keepExpired).size()
+	grows := next.size() > p.withoutExpired(at-keepExpiredMillis).size()
 	if grows && next.size() > ordinaryLimit {
 		return fmt.Errorf("%w: %w, except for the space that is reserved for revocations: "+
 			"delete some users, tokens or roles", ErrInvalid, errPolicyFull)

@@ -8,7 +8,7 @@ import (
 
 func TestAdmissionToFullPolicy(t *testing.T) {
 	t.Parallel()
-	const now = 10 * keepExpired
+	const now = 10 * keepExpiredMillis
 	token := func(i int) Token { return Token{ID: fmt.Sprintf("%05d", i), Role: "viewer", ExpiresAt: now + 1} }
 	tokenSize := (&Policy{Tokens: []Token{token(0)}}).size()
 	create := CreateToken{token(99999)}

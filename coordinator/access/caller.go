@@ -11,15 +11,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
+// A subject, which is the name of a caller, begins with one of these prefixes.
 const (
-	clientPrefix      = "client/"
-	nodePrefix        = "node/"
-	coordinatorPrefix = "coordinator/"
-
-	// adminUser is the client that always has the admin role, even when there is no policy or all
-	// coordinators are down.
-	adminUser = "admin"
+	clientPrefix       = "client/"
+	nodePrefix         = "node/"
+	coordinatorPrefix  = "coordinator/"
+	tokenSubjectPrefix = "token/"
 )
+
+// adminUser is the client that always has the admin role, even when there is no policy or all coordinators are down.
+const adminUser = "admin"
 
 // These errors explain why authentication failed. They reveal nothing about the secrets of other callers.
 var (
@@ -46,9 +47,9 @@ func (i Identity) IsServer() bool {
 // Caller is the sender of a request, with its permissions in one version of the policy. Only DropPermissions
 // modifies it.
 type Caller struct {
-	kind      string // "token/" for a token, or "" for a certificate
-	name      string
-	role      *Role // nil if the caller has no permissions
+	kind      string // tokenSubjectPrefix for a token, or "" for a certificate
+	name      string // the ID of the token, or the subject of the certificate
+	role      *Role  // nil if the caller has no permissions
 	expiresAt Time
 
 	identity Identity // set only for a certificate
@@ -75,7 +76,7 @@ func (c *Caller) DropPermissions() { c.role = nil }
 // IsServer reports whether the caller presented the certificate of a node or a coordinator.
 func (c *Caller) IsServer() bool { return c.identity.IsServer() }
 
-// ExpiresAt returns when the caller's credential expires. 0 means never.
+// ExpiresAt returns when the caller's credential expires, or Never.
 func (c *Caller) ExpiresAt() Time { return c.expiresAt }
 
 func (c *Caller) presentedCertificate() bool { return c.kind == "" }
@@ -115,8 +116,8 @@ func (p *Policy) tokenCaller(id string, secret Hash, now Time) (Caller, error) {
 		return Caller{}, fmt.Errorf("the token %w", ErrExpired)
 	}
 
-	role, _ := p.Role(token.Role)
-	return Caller{kind: "token/", name: id, role: role, expiresAt: token.ExpiresAt, secret: secret}, nil
+	role, _ := p.Role(token.Role) // Validate ensures that the role exists
+	return Caller{kind: tokenSubjectPrefix, name: id, role: role, expiresAt: token.ExpiresAt, secret: secret}, nil
 }
 
 // Authenticate returns the caller that a certificate identifies, which the TLS layer must already have verified.
@@ -128,6 +129,7 @@ func (p *Policy) Authenticate(i Identity, now Time) (Caller, error) {
 	user, isClient := strings.CutPrefix(i.Name, clientPrefix)
 	isAdmin := isClient && user == adminUser
 
+	// The order of the cases matters: the admin user needs no policy, but its certificate can expire or be revoked.
 	switch {
 	case i.ExpiresAt != Never && now >= i.ExpiresAt:
 		return Caller{}, fmt.Errorf("the certificate %w", ErrExpired)
@@ -200,11 +202,12 @@ func (c *Caller) CheckKey(v Verbs, key string) error {
 }
 
 // CheckPrefix returns nil if the caller is granted all the verbs for every key with a prefix, and a
-// *DeniedError otherwise. The prefix applies to stored keys, so "" and "." cover all databases.
+// *DeniedError otherwise. The prefix applies to stored keys. Because the keys of all databases but the first are stored
+// under database.Reserved, a prefix of that text, such as "" or ".", requires a grant for all databases.
 func (c *Caller) CheckPrefix(v Verbs, prefix string) error {
 	granted := c.verbsFor(prefix)
 	scope := ""
-	if coversOtherDatabases := strings.HasPrefix(database.Reserved, prefix); coversOtherDatabases {
+	if strings.HasPrefix(database.Reserved, prefix) {
 		granted = c.grantingRole().verbsEverywhere()
 		scope = ", which includes all databases"
 	}

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// minBareSerial is the minimum length of a serial number that does not begin with 0x. A shorter word could be
+// minBareSerialLength is the minimum length of a serial number that does not begin with 0x. A shorter word could be
 // the name of a process, because a name such as c1 is also a hexadecimal number.
-const minBareSerial = 16
+const minBareSerialLength = 16
 
 // CertificateSubject selects the certificates that an operator revokes or unrevokes. It is either an identity such
 // as "client/ci" or the serial number of one certificate. The value is the one stored in Revocation.Subject,
@@ -16,7 +16,7 @@ type CertificateSubject string
 
 // String returns the text that UnmarshalText accepts.
 func (s CertificateSubject) String() string {
-	if !strings.Contains(string(s), "/") && len(s) < minBareSerial {
+	if !strings.Contains(string(s), "/") && len(s) < minBareSerialLength {
 		return "0x" + string(s)
 	}
 	return string(s)
@@ -41,7 +41,7 @@ func (s *CertificateSubject) UnmarshalText(text []byte) error {
 			"or a serial number in hexadecimal, as in 0x3f9a", given)
 	}
 
-	isUnambiguous := hasHexPrefix || strings.Contains(given, ":") || len(given) >= minBareSerial
+	isUnambiguous := hasHexPrefix || strings.Contains(given, ":") || len(given) >= minBareSerialLength
 	if !isUnambiguous {
 		return fmt.Errorf("%q is too short for a serial number without 0x: "+
 			"want coordinator/%s or node/%s for a process, or 0x%s for the certificate with this serial number",

@@ -7,16 +7,17 @@ import (
 )
 
 const (
-	// keepExpired is how long an expired token stays in the policy, in milliseconds. During that time its
-	// users are told that the token has expired, rather than that it is unknown.
-	keepExpired = 24 * 3600 * 1000
+	// keepExpiredMillis is how long an expired token stays in the policy. During that time, clients are told that the
+	// token has expired, rather than that it is unknown.
+	keepExpiredMillis = 24 * 3600 * 1000
 	// maxSuggestedRoles limits the roles that the error for an unknown role lists.
 	maxSuggestedRoles = 20
 	// maxSerialDigits is the length of the longest serial number in hexadecimal. RFC 5280 allows 20 bytes.
 	maxSerialDigits = 40
 )
 
-// Change is a modification of a policy. All implementations are in this file.
+// Change is a modification of a policy. All implementations are in this file. Their apply methods receive a shallow
+// copy of an immutable policy, so they must replace its lists rather than modify them.
 type Change interface{ apply(p *Policy) error }
 
 // SetUser assigns a role to a client, replacing any earlier role.
@@ -50,9 +51,9 @@ type UnrevokeCertificate struct{ Subject string }
 // Apply returns the policy that results from a change. now is the time that Admit returned on the leader.
 // If the change is rejected, the error explains how to correct it.
 func (p *Policy) Apply(c Change, version uint64, now Time) (*Policy, error) {
-	next := *p.withoutExpired(now - keepExpired)
+	next := *p.withoutExpired(now - keepExpiredMillis)
 	next.Version = version
-	next.Signature = Hash{}
+	next.Signature = Hash{} // the old signature does not cover the change
 
 	if err := c.apply(&next); err != nil {
 		return nil, err
@@ -71,13 +72,14 @@ func (p *Policy) withoutExpired(before Time) *Policy {
 }
 
 // WithRevocations returns the policy with additional revocations. If any of them is new, the result is the next
-// version of the policy, without a signature. It returns p unchanged if the result would exceed limit bytes.
+// version of the policy, without a signature. It returns p unchanged if the result would be invalid, or would exceed
+// limit bytes.
 func (p *Policy) WithRevocations(more []Revocation, limit int) *Policy {
 	next := *p
 	next.Version = p.Version + 1
 	next.Signature = Hash{}
 	for _, r := range more {
-		if !p.IsRevoked(r.Subject, "") {
+		if !p.IsRevoked(r.Subject, "" /* serial */) {
 			next.Revocations = with(next.Revocations, r, revokedSubject)
 		}
 	}
@@ -201,7 +203,8 @@ func without[E any](list []E, drop func(*E) bool) []E {
 	return out
 }
 
-// remove returns the list without the element of that name. It returns an error if there is none.
+// remove returns the list without the element of that name. If there is no such element, it returns an error in
+// which what names the kind of element.
 func remove[E any](list []E, name string, nameOf func(*E) string, what string) ([]E, error) {
 	if _, found := find(list, name, nameOf); !found {
 		return nil, fmt.Errorf("%s %.80q: %w", what, name, ErrNotFound)

@@ -75,6 +75,7 @@ const (
 	Backup                  // the caller may copy all keys and the RBAC policy into a backup; only Admin includes it
 )
 
+// capabilityNames is indexed by Capability.
 var capabilityNames = []string{"none", "view", "operate", "admin", "backup"}
 
 // IsValid reports whether this binary knows the capability.

@@ -78,7 +78,7 @@ type Revocation struct {
 	RevokedAt Time   `json:"revoked_at,omitzero"`
 }
 
-// Time is a wall-clock time in milliseconds since 1970. 0 means none.
+// Time is a wall-clock time in milliseconds since 1970. Zero means that the time is unknown or, for an expiry, Never.
 type Time int64
 
 // Never is the expiry of a token or a certificate that does not expire.
@@ -161,9 +161,9 @@ func (p *Policy) KeepsPermissions(earlier *Policy) bool {
 }
 
 // hasAll reports whether a sorted list contains all the wanted entries, unchanged.
-func hasAll[E any](list, wanted []E, nameOf func(*E) string, isSame func(a, b *E) bool) bool {
+func hasAll[E any](list, wanted []E, nameOf func(*E) string, equal func(a, b *E) bool) bool {
 	for i := range wanted {
-		if at, found := find(list, nameOf(&wanted[i]), nameOf); !found || !isSame(&list[at], &wanted[i]) {
+		if at, found := find(list, nameOf(&wanted[i]), nameOf); !found || !equal(&list[at], &wanted[i]) {
 			return false
 		}
 	}
@@ -172,6 +172,7 @@ func hasAll[E any](list, wanted []E, nameOf func(*E) string, isSame func(a, b *E
 
 func isSame[E comparable](a, b *E) bool { return *a == *b }
 
+// These functions return the names by which the lists of a policy are sorted.
 func userName(u *User) string             { return u.Name }
 func tokenID(t *Token) string             { return t.ID }
 func roleName(r *Role) string             { return r.Name }
@@ -234,7 +235,7 @@ func (p *Policy) Validate() error {
 	for _, token := range p.Tokens {
 		_, known := p.Role(token.Role)
 		check(isValidTokenID(token.ID),
-			"token %.80q: want an ID of 1 to %d lower-case letters and digits", token.ID, maxTokenID)
+			"token %.80q: want an ID of 1 to %d lower-case letters and digits", token.ID, maxTokenIDLength)
 		check(known, "token %s has the unknown role %.80q", token.ID, token.Role)
 		check(token.CreatedAt.isValid() && token.ExpiresAt.isValid(),
 			"token %s begins at %d and expires at %d: want milliseconds up to the year 9999",
@@ -356,6 +357,7 @@ func (p *Policy) HasSignature(key SigningKey) bool {
 	return hmac.Equal(p.Signature[:], want[:])
 }
 
+// computeSignature returns the HMAC-SHA256 of the policy's JSON, without any signature that the policy already has.
 func (p *Policy) computeSignature(key SigningKey) (signature Hash) {
 	plain := *p
 	plain.Signature = Hash{}

@@ -20,8 +20,8 @@ type Role struct {
 }
 
 // Grant allows verbs for all keys with a prefix. The empty prefix covers all databases. Any other prefix applies to
-// a single database: the one whose label it begins with, or database 0 if there is no label. For example, "." does
-// not cover ".holdfast/db/1/a".
+// a single Redis database. If the prefix begins with a label such as ".holdfast/db/1/", that is the database which the
+// label names, and otherwise it is database 0. For example, "." does not cover ".holdfast/db/1/a".
 type Grant struct {
 	Prefix string // arbitrary bytes; "" means all keys
 	Verbs  Verbs
@@ -38,10 +38,14 @@ var builtInRoles = []Role{
 // BuiltInRoles returns the roles that exist in every cluster.
 func BuiltInRoles() []Role { return slices.Clone(builtInRoles) }
 
+// Policy.Authenticate assigns these roles without a lookup. The indexes must match the order of builtInRoles.
 var (
 	adminRole  = &builtInRoles[0]
 	viewerRole = &builtInRoles[3]
 )
+
+// coversAllDatabases reports whether the grant applies to every key of every database.
+func (g Grant) coversAllDatabases() bool { return g.Prefix == "" }
 
 // verbsIn returns the verbs that the role grants for all keys of a database whose names begin with a prefix. To
 // check a single key, pass its name as the prefix.
@@ -49,7 +53,7 @@ func (r *Role) verbsIn(db database.Number, prefix string) (verbs Verbs) {
 	for i := range r.Grants {
 		g := &r.Grants[i]
 		grantedDB, grantedPrefix, _ := database.CutLabel(g.Prefix)
-		if g.Prefix == "" || (grantedDB == db && strings.HasPrefix(prefix, grantedPrefix)) {
+		if g.coversAllDatabases() || (grantedDB == db && strings.HasPrefix(prefix, grantedPrefix)) {
 			verbs |= g.Verbs
 		}
 	}
@@ -59,7 +63,7 @@ func (r *Role) verbsIn(db database.Number, prefix string) (verbs Verbs) {
 // verbsEverywhere returns the verbs that the role grants for all keys of all databases.
 func (r *Role) verbsEverywhere() (verbs Verbs) {
 	for _, g := range r.Grants {
-		if g.Prefix == "" {
+		if g.coversAllDatabases() {
 			verbs |= g.Verbs
 		}
 	}

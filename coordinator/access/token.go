@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	tokenPrefix = "hf_"
-	maxTokenID  = 16 // the length of the longest ID
-	idBytes     = 5  // the random bytes in a generated ID
-	secretBytes = 20 // the random bytes in a secret: 160 bits
+	tokenPrefix      = "hf_"
+	maxTokenIDLength = 16 // the length of the longest ID
+	idBytes          = 5  // the random bytes in a generated ID
+	secretBytes      = 20 // the random bytes in a secret: 160 bits
 )
 
 // TokenRandomness is the random input of NewToken.
@@ -38,7 +38,7 @@ func parseToken(text string) (id, secret string, ok bool) {
 }
 
 func isValidTokenID(id string) bool {
-	return id != "" && len(id) <= maxTokenID && consistsOf(id, isLowerOrDigit)
+	return id != "" && len(id) <= maxTokenIDLength && consistsOf(id, isLowerOrDigit)
 }
 
 // TokenID returns the ID of a token, given either that ID or the token's whole text.
@@ -58,9 +58,10 @@ func TokenSubject(text string) string {
 	if !ok {
 		return ""
 	}
-	return "token/" + id
+	return tokenSubjectPrefix + id
 }
 
+// tokenSecrets matches the text of a token. Its group is the part before the secret.
 var tokenSecrets = regexp.MustCompile(`(` + tokenPrefix + `[^_/]*_)[^/]+`)
 
 // HideSecrets redacts the secrets of any tokens in a text, such as a URL path.
