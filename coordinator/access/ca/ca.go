@@ -1,6 +1,6 @@
 // Package ca creates a certificate authority and issues the certificates that package certs loads. It is used by
-// tests and by the commands holdfast bundle, cert and dev. Servers never use it, because anyone who holds the CA's
-// key can add nodes to the cluster.
+// tests and by the commands "holdfast bundle", "holdfast cert" and "holdfast dev". Servers never use it, because anyone
+// who holds the CA's key can add nodes to the cluster.
 //
 // This package is not a supported API: it may change in any release.
 package ca
@@ -60,7 +60,7 @@ func New(cluster string, lifetime time.Duration) (*CA, error) {
 	template.BasicConstraintsValid = true
 	template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 
-	certificate, err := sign(template, template, key.Public(), key)
+	certificate, err := sign(template, template, key.Public(), key) // a CA signs its own certificate
 	if err != nil {
 		return nil, err
 	}
@@ -126,6 +126,7 @@ func (a *CA) leafTemplate(identity certs.Identity, hosts []string, lifetime time
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 	template.URIs = []*url.URL{{Scheme: "holdfast", Host: identity.Cluster, Path: "/" + role + "/" + identity.Name}}
 
+	// Only nodes and coordinators accept connections, so only their certificates are valid for a TLS server.
 	if identity.Role == certs.Node || identity.Role == certs.Coordinator {
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 		hosts = append(slices.Clone(hosts), "localhost", "127.0.0.1", "::1")
@@ -156,6 +157,7 @@ func addHost(template *x509.Certificate, host string) error {
 	return nil
 }
 
+// newTemplate returns the fields that all certificates share: a serial number, the subject and the validity.
 func newTemplate(subject pkix.Name, lifetime time.Duration) *x509.Certificate {
 	now := time.Now()
 

@@ -23,6 +23,8 @@ var ErrExists = errors.New("exists already")
 // if either file exists.
 func Create(keyFile, cluster string, lifetime time.Duration) (*CA, error) {
 	certificateFile := certificateBeside(keyFile)
+
+	// A file that cannot be examined may exist, so any other error of Lstat stops the creation too.
 	for _, path := range []string{keyFile, certificateFile} {
 		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 			exists := fmt.Errorf("%s %w; to replace a CA, create the next one in another directory", path, ErrExists)
@@ -86,7 +88,8 @@ func Open(keyFile string, dirs ...string) (*CA, error) {
 	return nil, fmt.Errorf("%s contains no certificate for the key %s", certificateBeside(keyFile), keyFile)
 }
 
-// findCertificate returns the certificate of a public key from a PEM file, or nil.
+// findCertificate returns the certificate of a public key from a PEM file, or nil. It skips the blocks that are not
+// valid certificates.
 func findCertificate(text, public []byte) *x509.Certificate {
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil && bytes.Equal(c.RawSubjectPublicKeyInfo, public) {
