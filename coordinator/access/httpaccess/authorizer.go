@@ -83,8 +83,8 @@ type Authorizer struct {
 	release     func() // releases Server.Certificates, if that is set
 
 	// mu guards the fields below. It is held while long-running requests are reauthorized.
-	mu       sync.Mutex
-	sessions map[*longRequest]struct{}
+	mu           sync.Mutex
+	longRequests map[*longRequest]struct{} // the running requests that have called Session.Follow
 	// policyAgeTimer calls enforcePolicyAge. It is nil if there is no Settings.PolicyTimeout, and after Close.
 	policyAgeTimer *time.Timer
 }
@@ -98,7 +98,7 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 		server.Logger = slog.New(slog.DiscardHandler)
 	}
 
-	a := &Authorizer{settings: settings, server: server, sessions: map[*longRequest]struct{}{}}
+	a := &Authorizer{settings: settings, server: server, longRequests: map[*longRequest]struct{}{}}
 	a.denials = denials{log: server.Logger, audit: slog.New(slog.DiscardHandler), from: map[string]*window{}}
 	if settings.AuditLog != "" {
 		f, err := os.OpenFile(settings.AuditLog, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
@@ -117,6 +117,7 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 	}
 
 	if settings.PolicyTimeout > 0 {
+		// The timer's function reads policyAgeTimer, so the field is set under the lock.
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.policyAgeTimer = time.AfterFunc(policyAgeInterval, a.enforcePolicyAge)
@@ -153,7 +154,7 @@ func (a *Authorizer) enforcePolicyAge() {
 	}
 
 	if a.checkPolicyAge() != nil {
-		for l := range a.sessions {
+		for l := range a.longRequests {
 			l.reauthorize()
 		}
 	}
@@ -203,7 +204,7 @@ func (a *Authorizer) SetPolicy(p *access.Policy) {
 	}
 
 	a.policy.Store(p)
-	for l := range a.sessions {
+	for l := range a.longRequests {
 		l.reauthorize()
 	}
 }
@@ -311,7 +312,8 @@ func (a *Authorizer) shouldAudit(s *Session) bool {
 		return false
 	}
 
-	// A bulk command makes thousands of requests, so only the first of each caller in a window is audited.
+	// A bulk command, such as a backup, makes thousands of requests. Only each caller's first request in a
+	// denialWindow is audited.
 	if s.permission.isBulk {
 		return !a.denials.isDuplicate(s.caller.String())
 	}
@@ -346,10 +348,11 @@ func (a *Authorizer) NoteDenial(r *http.Request, denial *httpguard.ErrorResponse
 	if a.server.OnDenied != nil {
 		a.server.OnDenied(denial.Code)
 	}
-	const countsAsWrongCredential = false
-	a.denials.note(s.address(), countsAsWrongCredential, errors.New(denial.Code+": "+denial.Detail), s.attributes)
+	err := errors.New(denial.Code + ": " + denial.Detail)
+	a.denials.note(s.address(), false /* hasWrongCredential */, err, s.attributes)
 }
 
+// identityKey is the context key under which WithIdentity stores an identity.
 type identityKey struct{}
 
 // WithIdentity returns a request context that carries the identity in the client's certificate. It is meant for

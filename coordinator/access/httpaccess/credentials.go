@@ -18,7 +18,7 @@ const (
 	maxTrackedCredentials = 10_000
 	// maxReportedCredentials limits the credentials in a server's report and metrics.
 	maxReportedCredentials = 8
-	// recentUse is how long after its last use a credential can be more urgent than certs.StageSoon.
+	// recentUse limits the urgency of an idle credential: this long after its last use, it is at most certs.StageSoon.
 	recentUse = 5 * time.Minute
 )
 
@@ -38,8 +38,8 @@ func (c *Credential) isInUse(now time.Time) bool {
 	return now.Sub(c.LastUsed) < allowedIdle
 }
 
-// Urgency returns the stage that the credential had at its last use. A credential that was replaced in time therefore
-// never becomes urgent, and certs.StageExpired means that requests are being denied.
+// Urgency returns how close the credential was to its expiry at its last use. A credential that was replaced in time
+// therefore never becomes urgent, and certs.StageExpired means that requests are being denied.
 func (c *Credential) Urgency(now time.Time) certs.Stage {
 	stage := c.StageAt(c.LastUsed)
 	switch {
@@ -76,7 +76,8 @@ type credentialKey struct{ token, serial string }
 
 // credentialUses records when credentials were last used. The zero value is ready for concurrent use.
 type credentialUses struct {
-	// recorded contains hashes of a credential and the current second, so that most requests need no lock.
+	// recorded lets most requests skip the lock. Each slot contains a stamp that identifies the credential and the
+	// second of the last recorded use; see claimRecording.
 	recorded [1024]atomic.Uint64
 
 	mu    sync.Mutex
@@ -102,6 +103,7 @@ func (u *credentialUses) claimRecording(id string, isExpired bool, now access.Ti
 	return slot.Swap(stamp) != stamp
 }
 
+// record stores the last use of a credential. It ignores a new credential while maxTrackedCredentials are tracked.
 func (u *credentialUses) record(key credentialKey, c Credential) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -114,8 +116,8 @@ func (u *credentialUses) record(key credentialKey, c Credential) {
 	}
 }
 
-// noteRejection records a failed TLS handshake as the use of an expired certificate. Such a handshake proves nothing,
-// so it counts only for a certificate that was in use before.
+// noteRejection records a failed TLS handshake as the use of an expired certificate. Such a handshake does not prove
+// who the client is, so it counts only for a certificate that was in use before.
 func (u *credentialUses) noteRejection(serial string, now time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -135,7 +137,8 @@ func (u *credentialUses) keepInUse(policy *access.Policy, now time.Time) (inUse 
 	defer u.mu.Unlock()
 	for key, c := range u.byKey {
 		_, exists := policy.Token(key.token)
-		isRevoked := (key.token != "" && !exists) || policy.IsRevoked(c.Subject, key.serial)
+		isTokenRemoved := key.token != "" && !exists
+		isRevoked := isTokenRemoved || policy.IsRevoked(c.Subject, key.serial)
 		if isRevoked || !c.isInUse(now) {
 			delete(u.byKey, key)
 			continue
@@ -194,7 +197,7 @@ func (a *Authorizer) Credentials() []Credential {
 
 	// An open watch depends on its credential, although it sends no requests.
 	a.mu.Lock()
-	for l := range a.sessions {
+	for l := range a.longRequests {
 		a.noteUse(&l.caller, nil, now)
 	}
 	a.mu.Unlock()

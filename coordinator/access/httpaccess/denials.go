@@ -23,8 +23,8 @@ const (
 	freeFailures = 10
 	// failureDelay delays the response to each further failure. Requests with a valid token never wait.
 	failureDelay = time.Second
-	// auditedDenials is how many denied requests of an address the audit log lists in a window. The log
-	// only counts the others.
+	// auditedDenials is how many denied requests of an address the audit log lists in a window. Further denials
+	// appear only as a count in the window's summary.
 	auditedDenials = 100
 	// loggedCertificates is how many rejected certificates of an address the server's log lists in a window.
 	loggedCertificates = 10
@@ -41,16 +41,17 @@ type denials struct {
 	closed bool
 	from   map[string]*window // the open window of each address
 
-	callers      map[string]bool // see isDuplicate
+	// callers contains the callers whose bulk commands have been audited since callersSince; see isDuplicate.
+	callers      map[string]bool
 	callersSince time.Time
 }
 
 // window counts the denials of one address during a denialWindow.
 type window struct {
-	denied int // all denied requests and rejected certificates
-	failed int // requests with an invalid token or certificate
-	certs  int // certificates that were rejected in the TLS handshake
-	end    *time.Timer
+	denied int         // all denied requests and rejected certificates
+	failed int         // requests with an invalid token or certificate
+	certs  int         // certificates that were rejected in the TLS handshake
+	end    *time.Timer // summarizes the window when its time is over
 }
 
 // close summarizes all open windows and closes the audit log.
@@ -70,18 +71,18 @@ func (d *denials) close() {
 }
 
 // note counts a denied request. The first denials of a window are logged immediately, and the rest are summarized
-// when it ends. isInvalid means that the caller sent an invalid token or certificate. attributes describes the
-// request for the audit log.
-func (d *denials) note(address string, isInvalid bool, err error, attributes func(more ...any) []any) {
+// when the window ends. hasWrongCredential means that the caller sent an invalid token or certificate. attributes
+// describes the request for the audit log.
+func (d *denials) note(address string, hasWrongCredential bool, err error, attributes func(more ...any) []any) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
 	address, w := d.openWindow(address)
 	if w == nil {
-		return
+		return // close was called
 	}
 
-	if isInvalid {
+	if hasWrongCredential {
 		w.failed++
 		if w.failed == 1 {
 			d.log.Warn("client with a wrong credential denied; more from this address are counted for a minute",
@@ -117,7 +118,7 @@ func (d *denials) noteCertificate(r *certs.Rejection) (mayLog bool) {
 
 	_, w := d.openWindow(transport.SourceNetwork(r.Addr))
 	if w == nil {
-		return true
+		return true // close was called, so no summary would report the rejection
 	}
 
 	w.denied++
@@ -146,7 +147,7 @@ func (d *denials) openWindow(address string) (string, *window) {
 		w.end = time.AfterFunc(denialWindow, func() {
 			d.mu.Lock()
 			defer d.mu.Unlock()
-			if d.from[address] == w {
+			if d.from[address] == w { // close may have summarized the window already
 				d.summarize(address, w)
 			}
 		})
@@ -155,7 +156,7 @@ func (d *denials) openWindow(address string) (string, *window) {
 	return address, w
 }
 
-// summarize ends a window. The caller holds mu.
+// summarize ends a window, and logs the counts of the denials that were not all logged one by one. The caller holds mu.
 func (d *denials) summarize(address string, w *window) {
 	delete(d.from, address)
 
@@ -199,7 +200,7 @@ func (a *Authorizer) callerAddr(r *http.Request) string {
 		if _, err := netip.ParseAddr(next); err != nil {
 			break
 		}
-		address = net.JoinHostPort(next, "0")
+		address = net.JoinHostPort(next, "0") // the header carries no ports
 	}
 	return address
 }

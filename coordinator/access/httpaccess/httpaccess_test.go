@@ -247,7 +247,7 @@ func TestFollow(t *testing.T) {
 		if w := s.do("GET", "/kv/a/x", "Bearer "+s.token); w.Code != 401 || !strings.Contains(w.Body.String(), "expired") {
 			t.Errorf("got %d %s, want 401 because the token has expired", w.Code, w.Body)
 		}
-		if n := len(s.sessions); n != 0 {
+		if n := len(s.longRequests); n != 0 {
 			t.Errorf("got %d long-running requests left, want 0", n)
 		}
 	})

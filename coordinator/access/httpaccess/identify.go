@@ -84,8 +84,8 @@ func (s *Session) identifyByToken(token string) (err error) {
 		s.claim = access.TokenSubject(token)
 
 		// Operators are warned about an expired token that clients still send.
-		if isExpired := errors.Is(err, access.ErrExpired); isExpired {
-			s.authorizer.noteTokenUse(access.TokenID(token), isExpired, now)
+		if errors.Is(err, access.ErrExpired) {
+			s.authorizer.noteTokenUse(access.TokenID(token), true /* isExpired */, now)
 		}
 		return err
 	}
@@ -115,7 +115,7 @@ func (s *Session) identifyByCertificate() (err error) {
 // identity returns the identity in the caller's certificate. ok is false if the caller presented none.
 func (s *Session) identity() (i access.Identity, ok bool) {
 	switch {
-	case s.request != nil:
+	case s.isHTTP():
 		return identityOf(s.request)
 	case s.client.Certificate != nil:
 		return identityOfPeer(s.client.Certificate), true
@@ -134,7 +134,7 @@ func identityOfPeer(p *certs.Peer) access.Identity {
 
 // address returns the address by which the caller's denials are counted and logged.
 func (s *Session) address() string {
-	if s.request != nil {
+	if s.isHTTP() {
 		return transport.SourceNetwork(s.authorizer.callerAddr(s.request))
 	}
 	return transport.SourceNetwork(s.client.Addr)

@@ -13,9 +13,9 @@ import (
 
 // Permission is what a route requires of its callers when authorization is on.
 type Permission struct {
-	isPublic   bool
-	needsToken bool
-	isForKeys  bool
+	isPublic   bool // callers need no credential
+	needsToken bool // a client certificate does not count as a credential
+	isForKeys  bool // the handler checks each key itself
 	isBulk     bool // one command makes thousands of requests, so each caller is audited only once a minute
 	capability access.Capability
 }
@@ -31,6 +31,7 @@ var (
 	// HasToken requires a valid token, because the request will be relayed.
 	HasToken = Permission{needsToken: true}
 
+	// The remaining permissions require a role with the corresponding capability.
 	CanView    = Permission{capability: access.View}
 	CanOperate = Permission{capability: access.Operate}
 	CanAdmin   = Permission{capability: access.Admin}
@@ -81,8 +82,9 @@ func allowedMethods(router *chi.Mux, path string) string {
 	return strings.Join(methods, ", ")
 }
 
-// WithMemory returns Routes whose responses to GETs and backups share this many bytes. The exceptions are the routes
-// for keys, which reserve memory themselves, and the public ones, whose responses are short or constant.
+// WithMemory returns Routes that limit the total memory of the responses to GET and backup requests to the given
+// number of bytes. The routes for keys are exempt because they reserve memory themselves, and the public routes
+// because their responses are short or constant.
 func (r Routes) WithMemory(bytes int64, isCongested func() bool) Routes {
 	r.documents = budget.NewDocuments(bytes, isCongested)
 	return r

@@ -26,6 +26,10 @@ type Session struct {
 	command    string         // the name from SetCommand
 }
 
+// isHTTP reports whether the session belongs to an HTTP request, rather than to a connection of another protocol.
+func (s *Session) isHTTP() bool { return s.request != nil }
+
+// sessionKey is the context key under which Require stores a request's Session.
 type sessionKey struct{}
 
 // Session returns the session that Require created for a request, or nil if authorization is off. For a request
@@ -86,7 +90,7 @@ func (s *Session) Renew() error {
 		return nil
 	}
 
-	// Every Redis command comes here, and the policy rarely changes between two of them.
+	// This fast path exists because every Redis command calls Renew, and the policy rarely changes between two of them.
 	policy := s.authorizer.policy.Load()
 	isSamePolicy := policy != nil && policy == s.renewedBy
 	if isSamePolicy && s.useIfUnexpired() {
@@ -187,7 +191,7 @@ func (s *Session) SetCommand(name string) {
 func (s *Session) attributes(more ...any) []any {
 	out := []any{slog.String("caller", s.caller.String()), slog.String("addr", s.address())}
 	r := s.request
-	if r != nil {
+	if s.isHTTP() {
 		out = append(out, slog.String("method", r.Method), slog.String("path", access.HideSecrets(r.URL.Path)))
 	} else {
 		out = append(out, slog.String("protocol", s.client.Protocol))
@@ -198,7 +202,7 @@ func (s *Session) attributes(more ...any) []any {
 	}
 	if identity, ok := s.identity(); ok {
 		switch {
-		case r != nil && IsRelayed(r):
+		case s.isHTTP() && IsRelayed(r):
 			out = append(out, slog.String("via", identity.Name))
 		case !s.hasToken && identity.Serial != "":
 			// An operator needs the serial number to revoke a stolen certificate.
@@ -209,7 +213,7 @@ func (s *Session) attributes(more ...any) []any {
 	if s.command != "" {
 		out = append(out, slog.String("command", s.command))
 	}
-	if r != nil && r.Header.Get("Holdfast-Operation-Id") != "" {
+	if s.isHTTP() && r.Header.Get("Holdfast-Operation-Id") != "" {
 		out = append(out, slog.String("operation", r.Header.Get("Holdfast-Operation-Id")))
 	}
 	return append(out, more...)
@@ -252,14 +256,17 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.sessions[l] = struct{}{}
+	a.longRequests[l] = struct{}{}
+
+	// An expiry does not change the policy, so a timer must trigger the reauthorization.
 	if end := s.caller.ExpiresAt(); end != access.Never {
 		l.expiry = time.AfterFunc(end.UTC().Sub(a.server.Clock.Now()), func() {
 			a.mu.Lock()
 			defer a.mu.Unlock()
 			l.reauthorize()
 			if ctx.Err() == nil {
-				l.expiry.Reset(time.Second) // the cluster time has fallen behind the timer
+				// The credential expires by the cluster time, which has fallen behind the local timer.
+				l.expiry.Reset(time.Second)
 			}
 		})
 	}
@@ -290,7 +297,7 @@ func (l *longRequest) checkPermission() error {
 
 // end cancels the request and stops tracking it. The authorizer's lock must be held.
 func (l *longRequest) end(reason error) {
-	delete(l.authorizer.sessions, l)
+	delete(l.authorizer.longRequests, l)
 	if l.expiry != nil {
 		l.expiry.Stop()
 	}
