@@ -48,6 +48,8 @@ func (pr Protocol) Accept(p *Partition, epoch partition.Epoch) error {
 
 	c.copies.mu.Lock()
 	defer c.copies.mu.Unlock()
+
+	// An accepted epoch fences older primaries even before the map with that epoch has arrived.
 	own := c.copies.get(p.Number)
 	if known := max(cur.Epoch, own.epoch); epoch < known {
 		stale := fmt.Errorf("accept for %s at epoch %d: %w, the current epoch is %d", p.ID, epoch, ErrStaleEpoch, known)

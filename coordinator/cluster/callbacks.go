@@ -38,6 +38,7 @@ func (c *callbacks) call(name string, f func()) {
 	runCallback(f)
 }
 
+// add adjusts the number of running calls of a callback by n.
 func (c *callbacks) add(name string, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -61,6 +62,7 @@ func (c *callbacks) names() string {
 // else, which is how isCallback recognizes one.
 func runCallback(f func()) { f() }
 
+// runCallbackName is the name under which runCallback appears in a stack trace.
 var runCallbackName = runtime.FuncForPC(reflect.ValueOf(runCallback).Pointer()).Name()
 
 // isCallback reports whether its caller runs inside a callback of a client. Such a caller
@@ -85,14 +87,14 @@ func isCallback() bool {
 	return false
 }
 
-// hookCall is one call of a hook.
+// hookCall tracks the timeout of one call of a hook.
 type hookCall struct {
-	timeout *time.Timer
-	limit   time.Duration
+	timeout *time.Timer   // cancels the hook's context when it fires
+	limit   time.Duration // how long the hook may run without progress
 }
 
-// progressed restarts the timeout, unless it has already fired.
-func (call *hookCall) progressed() {
+// noteProgress restarts the timeout, unless it has already fired.
+func (call *hookCall) noteProgress() {
 	if call.timeout.Stop() {
 		call.timeout.Reset(call.limit)
 	}

@@ -38,22 +38,22 @@ type Client struct {
 	partitions partitionCache
 	nodes      atomic.Pointer[nodeList] // the last result of Nodes
 	metadata   atomic.Pointer[metadata]
-	requests   atomic.Uint64 // the calls of Route and Write; the coordinators pace moves while it rises
-	leaving    atomic.Bool   // heartbeats ask the coordinators for successors
+	requests   atomic.Uint64 // counts calls of Route and Write; the coordinators pace moves while it rises
+	leaving    atomic.Bool   // set by Leave, so that heartbeats ask the coordinators for other primaries
 
-	callbacks    callbacks
-	hooks        partitionHooks
-	lifecycle    lifecycle
-	copyRequests copyRequests
-	leaderships  leaderships
-	copies       localCopies
-	owners       owners
-	lease        nodeLease
-	kv           *kv // nil without a Config.Storage
+	callbacks    callbacks      // the application's functions that are running
+	hooks        partitionHooks // runs the hooks that copy and delete partitions
+	lifecycle    lifecycle      // derives the events of the other hooks from each map
+	copyRequests copyRequests   // asks the primaries for copies while this node is a learner
+	leaderships  leaderships    // the state of the partitions whose primary is this node
+	copies       localCopies    // the partitions for which this process may hold data
+	owners       owners         // the state behind Own
+	lease        nodeLease      // required only in an ephemeral cluster
+	kv           *kv            // nil without a Config.Storage
 }
 
-// Join makes the process a node of the cluster. It returns once the partition map names this
-// incarnation of the node. ctx limits only this wait: the Client works until Close.
+// Join makes the process a node of the cluster. It returns once the partition map names this incarnation of the node,
+// that is, this start of its process. ctx limits only this wait: the Client works until Close.
 //
 // If the coordinators reject the node permanently, Join returns a [*RejectedError], for which
 // errors.Is(err, ErrFenced) is true. If ctx is done first, the error wraps ctx's error and describes
@@ -174,6 +174,7 @@ func (c *Client) namesSelf(m *partition.Map) bool {
 // Close also cancels the contexts of all ownerships. It waits for up to 3 seconds until the process has
 // released them, so that the next owners can begin at once.
 func (c *Client) Close(ctx context.Context) error {
+	// Give up the ownerships and the lease before c.cancel, while the coordinators can still be told.
 	inCallback := isCallback()
 	c.owners.closeAll()
 	if !inCallback {
@@ -182,6 +183,7 @@ func (c *Client) Close(ctx context.Context) error {
 	c.lease.resign(ctx)
 	c.cancel()
 
+	// The cleanup runs on its own goroutine, because it waits for all callbacks, which may include the caller.
 	c.closing.Do(func() {
 		go func() {
 			_ = c.maps.Close(context.WithoutCancel(ctx)) // Close fails only if its context is done

@@ -89,7 +89,7 @@ type Config struct {
 	// Node.Services.
 	Services map[string]string
 	// Metadata describes this node to other applications and to operators, for example its version
-	// and role. Client.Nodes and holdfast nodes show the metadata, which is limited to 4 KiB, and may
+	// and role. Client.Nodes and "holdfast nodes" show the metadata, which is limited to 4 KiB, and may
 	// change: see Client.SetMetadata.
 	Metadata map[string]string
 
@@ -110,8 +110,8 @@ type Config struct {
 	OnRejected func(*RejectedError)
 	// Report returns the content of each heartbeat, which is sent every 250 ms. Default:
 	// empty reports. The client fills in MapVersion and Learners if they are zero. It adds the calls of Put,
-	// Get, Delete, Route and Write to Load.Operations; HTTPForwarder calls Route. Count other requests there, so
-	// that moves are paced for their sake too.
+	// Get, Delete, Route and Write to Load.Operations; HTTPForwarder calls Route. Count any other requests in that
+	// field too, because the coordinators slow moves down while the cluster is serving requests.
 	Report func() Report
 	// Network carries all connections of the client. Default: transport.TCP().
 	Network transport.Network
@@ -153,18 +153,20 @@ func (c Config) Validate() error {
 	if c.HookTimeout < 0 {
 		errs = append(errs, fmt.Errorf("HookTimeout %v: want a positive duration, or 0 for the default", c.HookTimeout))
 	}
-	if c.Protocol != nil && c.Protocol.Store == 0 && !c.Protocol.AcceptedIncarnation.IsZero() {
+	if c.Protocol != nil && c.Protocol.Store == partition.NoStore && !c.Protocol.AcceptedIncarnation.IsZero() {
 		errs = append(errs, errors.New("Protocol.AcceptedIncarnation is set without a Protocol.Store"))
 	}
 	return errors.Join(errs...)
 }
 
-// errNoReplication stops a server that would replicate with the lookups alone.
+// errNoReplication rejects a Config that sets none of Storage, NothingToCopy and Protocol. Such a server could only
+// send its writes to the nodes that lookups return, which loses writes when a partition moves.
 var errNoReplication = errors.New("the Config does not say how data is replicated. " +
 	"Set Storage, and call Put and Get: " +
 	"a server that sends its writes to GetReplicas loses them when a partition moves. " +
 	"A server without data sets NothingToCopy. See docs/use/library.md#why-lookups-are-not-enough")
 
+// validateReplication checks that the Config chooses a way to replicate, and that a Storage has usable addresses.
 func (c *Config) validateReplication() error {
 	if c.Storage == nil {
 		if !c.NothingToCopy && c.Protocol == nil {
@@ -186,7 +188,7 @@ func (c *Config) validateReplication() error {
 			"one", c.PeerAddr)
 	}
 
-	if c.Network == nil || transport.ReachesOtherMachines(c.Network) {
+	if c.Network == nil || transport.ReachesOtherMachines(c.Network) { // a nil Network stands for TCP
 		return transport.CheckExposure(c.Certificates, c.Insecure, c.ListenAddr)
 	}
 	return nil
@@ -221,6 +223,7 @@ func (c Config) forMapClient() mapclient.Config {
 	}
 }
 
+// withDefaults returns the configuration with its defaults applied. The Protocol of the result is never nil.
 func (c Config) withDefaults() Config {
 	var protocolConfig ProtocolConfig // a copy, because the caller's must not change
 	if c.Protocol != nil {
@@ -228,7 +231,8 @@ func (c Config) withDefaults() Config {
 	}
 	c.Protocol = &protocolConfig
 
-	if c.Protocol.Store == 0 {
+	// A server without a store keeps no data, so each of its starts is the first incarnation of a new store.
+	if c.Protocol.Store == partition.NoStore {
 		c.startsEmpty = true
 		c.Protocol.Store = partition.StoreID(randomID())
 		c.Protocol.Incarnation = partition.Incarnation{Number: 1, ID: partition.IncarnationID(randomID())}

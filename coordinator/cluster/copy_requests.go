@@ -12,9 +12,9 @@ const (
 	// requestRetryMin and requestRetryMax limit the time between two identical requests. The
 	// first ones may come too early, because the primary's map is behind.
 	requestRetryMin, requestRetryMax = 25 * time.Millisecond, 250 * time.Millisecond
-	// noHooksWarning is how long a learner waits for a hook before the client logs a
+	// noHooksWarningDelay is how long a learner waits for a hook before the client logs a
 	// warning.
-	noHooksWarning = 5 * time.Second
+	noHooksWarningDelay = 5 * time.Second
 	// maxHints limits the hints in one message.
 	maxHints = 1024
 )
@@ -29,8 +29,8 @@ type copyRequests struct {
 
 	// The fields below belong to the goroutine of run.
 	rotation     int       // selects the coordinator that forwards the next hints
-	noHooksSince time.Time // when this node became a learner without hooks
-	warned       bool
+	noHooksSince time.Time // when this node became a learner without hooks; zero if it is not one
+	warned       bool      // the missing hooks have been logged
 }
 
 func (r *copyRequests) init(c *Client) {
@@ -41,8 +41,9 @@ func (r *copyRequests) init(c *Client) {
 // wakeUp sends the requests at once.
 func (r *copyRequests) wakeUp() { signal(r.wake) }
 
+// run sends the requests whenever it is woken, and resends them with backoff until none is left.
 func (r *copyRequests) run() {
-	var resend <-chan time.Time
+	var resend <-chan time.Time // nil while there is nothing to resend
 	delay := requestRetryMin
 	for {
 		select {
@@ -79,7 +80,7 @@ func (r *copyRequests) send() (callAgain bool) {
 }
 
 // nextCoordinator rotates through the connected coordinators, so that one that cannot reach
-// the primary causes only a short delay.
+// the primary causes only a short delay. It returns nil if no coordinator is connected.
 func (r *copyRequests) nextCoordinator() transport.Link {
 	links := r.c.maps.ConnectedCoordinators()
 	if len(links) == 0 {
@@ -97,7 +98,7 @@ func (r *copyRequests) warnWithoutHooks(missingHooks bool) {
 		r.noHooksSince = time.Time{}
 	case r.noHooksSince.IsZero():
 		r.noHooksSince = now
-	case !r.warned && now.Sub(r.noHooksSince) >= noHooksWarning:
+	case !r.warned && now.Sub(r.noHooksSince) >= noHooksWarningDelay:
 		r.warned = true
 		r.c.log.Warn("this node stays a learner: register a hook with Protocol.OnCopy, or set Config.NothingToCopy",
 			"node", r.c.config.NodeID)
@@ -111,8 +112,8 @@ func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.Co
 	defer h.mu.Unlock()
 
 	for id, task := range h.mu.tasks {
+		// A request makes the primary send writes, so there must be none while this node cannot store them.
 		if !task.needed || h.c.leaving.Load() || h.c.copies.isDropping(id) {
-			// The primary would send writes that this node cannot store.
 			continue
 		}
 		if len(h.mu.hooks) == 0 && !h.c.config.NothingToCopy {
@@ -125,7 +126,7 @@ func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.Co
 			Epoch:     task.event.Epoch,
 			Sequence:  task.event.Sequence,
 		}
-		if task.event.Sequence != noSequence && task.hooksDone >= len(h.mu.hooks) {
+		if task.isOpened() && task.hooksDone >= len(h.mu.hooks) {
 			hint.Kind = protocol.CopyFinished
 		}
 
@@ -138,7 +139,8 @@ func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.Co
 	return out, false
 }
 
-// sendHints sends hints through a coordinator. They are lost if that fails.
+// sendHints sends hints through a coordinator. They are lost if via is nil or the link fails, which is harmless
+// because learners resend their requests.
 func (c *Client) sendHints(via transport.Link, to protocol.NodeIncarnation, list []protocol.CopyHint) {
 	if via != nil && len(list) > 0 {
 		_ = via.Send(protocol.Encode(protocol.CopyHints{From: c.incarnation(), To: to, List: list}))

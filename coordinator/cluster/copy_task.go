@@ -18,14 +18,18 @@ type copyTask struct {
 	attempt   int  // incremented whenever the copied data may be incomplete
 	hooksDone int  // the number of hooks that have returned nil in this attempt
 	copied    byteProgress
-	running   bool // a goroutine runs the hooks
-	cancel    context.CancelFunc
-	restarted chan struct{} // closed by restart to end the running goroutine's backoff
+	running   bool               // a goroutine runs the hooks
+	cancel    context.CancelFunc // cancels the running hook; nil while none runs
+	restarted chan struct{}      // closed by restart to end the running goroutine's backoff
 }
 
-// remainsValid reports whether the copy stays valid in a new epoch. The primary decides
-// this: it identifies the copy by its sequence, and opens another one if this copy is
-// invalid. A new primary, or a new incarnation of the same one, does not know this copy.
+// isOpened reports whether the primary has opened the copy, which means that all earlier writes are in the primary's
+// data and all later ones are sent to this node.
+func (task *copyTask) isOpened() bool { return task.event.Sequence != noSequence }
+
+// remainsValid reports whether the copy may continue in a new epoch. That requires the same lineage and the same
+// incarnation of the primary, because no other process knows the copy. If the primary considers the copy invalid
+// nevertheless, it opens another one with a higher sequence.
 func (task *copyTask) remainsValid(cur *partition.Configuration, from *Node) bool {
 	return task.needed && cur.Lineage == task.event.New.Lineage && sameIncarnation(from, task.event.CopyFrom)
 }
@@ -47,6 +51,7 @@ func (task *copyTask) restart(sequence uint64) {
 	}
 }
 
+// cancelCopy stops a copy that this node no longer needs.
 func (task *copyTask) cancelCopy() {
 	task.needed = false
 	task.restart(noSequence)
@@ -161,7 +166,7 @@ func (h *partitionHooks) call(ctx context.Context, hook CopyHook, e CopyEvent, r
 
 	return h.c.callHook(ctx, e.Partition.String(), release, func(ctx context.Context, call *hookCall) error {
 		e.reportProgress = func(p byteProgress) {
-			call.progressed()
+			call.noteProgress()
 			report(p)
 		}
 		return hook(ctx, e)

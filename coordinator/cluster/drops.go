@@ -56,14 +56,15 @@ func (c *Client) OnDrop(hook DropHook) {
 func (c *Client) isUnneeded(id partition.ID, own *localCopy) bool {
 	m := c.Map() // load the map before checking Fenced, which is set before the map that causes it is published
 	cur, placed := m.Partition(id)
+	mapAppliesToSelf := placed && c.namesSelf(m) && c.maps.Fenced() == nil
 	switch {
-	case !placed, !c.namesSelf(m), c.maps.Fenced() != nil: // the map proves nothing about this process's data
+	case !mapAppliesToSelf: // the map proves nothing about this process's data
 		return false
 	case m.Version <= c.copies.mu.reportedAt: // the coordinators have gone back to an old map
 		return false
-	case cur.Contains(c.config.NodeID):
+	case cur.Contains(c.config.NodeID): // this node still has a role in the partition
 		return false
-	case len(cur.Replicas) < m.Settings.ReplicationFactor:
+	case len(cur.Replicas) < m.Settings.ReplicationFactor: // too few other nodes hold the data
 		return false
 	case own.lineage != noLineage && own.lineage != cur.Lineage: // the partition was recovered without this copy
 		return false
@@ -76,7 +77,8 @@ func (c *Client) unneededCopies() (out []partition.ID) {
 	c.copies.mu.Lock()
 	defer c.copies.mu.Unlock()
 	for id, own := range c.copies.mu.byID {
-		if (own.state == copyHeld || own.state == copyIncomplete) && c.isUnneeded(id, own) {
+		mayHaveData := own.state == copyHeld || own.state == copyIncomplete
+		if mayHaveData && c.isUnneeded(id, own) {
 			out = append(out, id)
 		}
 	}
@@ -84,8 +86,9 @@ func (c *Client) unneededCopies() (out []partition.ID) {
 }
 
 // tryMarkDropping marks a copy as being deleted. It returns false if the copy is needed or in use.
-// Accept, Write and the copy hooks check the mark under the same lock. Callers that loaded their
-// map before have either recorded their epoch or use, or they see the mark.
+//
+// Accept, Write and the copy hooks check the mark under the same lock. Even if one of them acts on an older map, it
+// has therefore either recorded its epoch or its use of the data before this check, or will see the mark.
 func (c *Client) tryMarkDropping(id partition.ID) bool {
 	c.copies.mu.Lock()
 	defer c.copies.mu.Unlock()
@@ -95,7 +98,7 @@ func (c *Client) tryMarkDropping(id partition.ID) bool {
 		return false
 	}
 	if own.users > 0 {
-		own.dropWaits = true
+		own.dropWaits = true // releaseCopy triggers another attempt
 		return false
 	}
 
@@ -151,7 +154,7 @@ func (h *partitionHooks) runDrop(id partition.ID) {
 		case <-h.c.ctx.Done():
 			return
 		}
-		release := sync.OnceFunc(func() { <-h.slots })
+		release := sync.OnceFunc(func() { <-h.slots }) // a hook that times out releases its slot early
 
 		ctx, hook := h.beginDrop(id)
 		if hook == nil {
@@ -185,8 +188,8 @@ func (h *partitionHooks) beginDrop(id partition.ID) (context.Context, DropHook) 
 		return nil, nil
 	}
 
-	// A Write may have found its leadership before the map changed, and must not begin after the hook has
-	// deleted the data. Looking the leadership up ends it unless the newest map confirms it.
+	// A Write may have found this node to be the primary before the map changed, and must not begin after the hook has
+	// deleted the data. This lookup is made for its side effect: it ends a leadership that the newest map contradicts.
 	_, _ = h.c.leaderships.leadership(id)
 
 	ctx, cancel := context.WithCancel(h.c.ctx)

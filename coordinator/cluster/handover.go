@@ -75,21 +75,25 @@ func (l *leaderships) prepareHandover(now time.Time, id partition.ID) bool {
 	return lead.prepareHandover(now)
 }
 
+// prepareHandover is leaderships.prepareHandover for a partition whose primary is this node.
 func (l *leadership) prepareHandover(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if l.mu.pausedEpoch != l.mu.p.Epoch { // writes are paused at most once per epoch
+	if !l.hasPausedInEpoch() { // a handover pauses writes at most once per epoch
 		l.mu.pausedEpoch = l.mu.p.Epoch
 		l.mu.pauseEnds = now.Add(maxHandoverPause)
 	}
 	return len(l.mu.open) == 0 || !now.Before(l.mu.pauseEnds)
 }
 
-// pauseRemaining returns how long new writes must still wait for a handover. The caller
-// holds mu.
+// hasPausedInEpoch reports whether a pause of new writes has begun in the current epoch. The caller holds mu.
+func (l *leadership) hasPausedInEpoch() bool { return l.mu.pausedEpoch == l.mu.p.Epoch }
+
+// pauseRemaining returns how long new writes must still wait for a handover. The result is zero or negative if they
+// need not wait. The caller holds mu.
 func (l *leadership) pauseRemaining(now time.Time) time.Duration {
-	if l.mu.pausedEpoch != l.mu.p.Epoch {
+	if !l.hasPausedInEpoch() {
 		return 0
 	}
 	return l.mu.pauseEnds.Sub(now)

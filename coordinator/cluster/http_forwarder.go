@@ -30,8 +30,8 @@ const (
 	// forwardRetryInterval is the time after which a request is retried even without a new map. In an
 	// ephemeral cluster, a renewed lease makes a primary available again without changing the map.
 	forwardRetryInterval = 250 * time.Millisecond
-	// primaryCheckInterval is how often a waiting request checks whether its target has failed.
-	primaryCheckInterval = 500 * time.Millisecond
+	// failureCheckInterval is how often a waiting request checks whether its target has failed.
+	failureCheckInterval = 500 * time.Millisecond
 )
 
 // HTTPForwarder is an HTTP handler that serves each request at the primary of its key's partition.
@@ -61,7 +61,7 @@ type HTTPForwarder struct {
 	// request at the next primary, or responds itself.
 	Handler func(w http.ResponseWriter, r *http.Request, p *Partition) error
 	// Transport sends the forwarded requests. The default uses no proxy, and dials with resolver.Dial, so
-	// forwarding continues while the DNS server is silent.
+	// forwarding continues while the DNS server does not respond.
 	Transport http.RoundTripper
 	// RetryTimeout limits the time in which a request is retried. Default: DefaultRetryTimeout.
 	RetryTimeout time.Duration
@@ -103,8 +103,8 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key := f.Key(r)
 	tried := false
 	for {
-		version := f.Client.Map().Version
-		route, err := f.Client.Protocol().Route(r.Context(), key, "" /* forwarded */)
+		version := f.Client.Map().Version // read before routing, so that waitToRetry misses no map
+		route, err := f.Client.Protocol().Route(r.Context(), key, notForwarded)
 		if err == nil {
 			tried = true
 			err = f.serveAt(w, r, route)
@@ -148,7 +148,8 @@ func (f HTTPForwarder) serveLocally(w http.ResponseWriter, r *http.Request, p *P
 	return nil
 }
 
-// waitToRetry waits for the next map, or for forwardRetryInterval. It returns false once the retry timeout has expired.
+// waitToRetry waits for a map after the given version, for at most forwardRetryInterval. It returns false once
+// retryCtx is done or the client is closed.
 func (c *Client) waitToRetry(retryCtx context.Context, version uint64) bool {
 	ctx, cancel := context.WithTimeout(retryCtx, forwardRetryInterval)
 	defer cancel()
@@ -186,7 +187,7 @@ func (f HTTPForwarder) serveForwarded(w http.ResponseWriter, r *http.Request, fo
 		return
 	}
 
-	w.Header().Set(ReceiverHeader, forwarded)
+	w.Header().Set(ReceiverHeader, forwarded) // the echo tells the sender that the intended process has responded
 	if err := f.serveLocally(w, r, route.Partition); err != nil {
 		rejectForwarded(w, err)
 	}
@@ -198,8 +199,8 @@ func rejectForwarded(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), http.StatusMisdirectedRequest)
 }
 
-// keepBody returns the request with its body in memory, so that the request can be resent. A large body
-// stays as it is, and GetBody is nil.
+// keepBody returns the request with its body in memory, so that the request can be resent. A body that is large or of
+// unknown size is not read, and GetBody then remains nil.
 func keepBody(r *http.Request) (*http.Request, error) {
 	if r.Body == nil || r.Body == http.NoBody {
 		r = r.WithContext(r.Context())
@@ -244,6 +245,8 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 		},
 		ModifyResponse: func(response *http.Response) error {
 			sent.responded.Store(true)
+
+			// Only the intended process echoes the header, and only if it has served the request.
 			switch {
 			case response.Header.Get(ReceiverHeader) == receiver:
 				response.Header.Del(ReceiverHeader)
@@ -256,6 +259,8 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			err = fmt.Errorf("forward the request to %s at %s: %w", route.Node.ID, target.Host, err)
+
+			// A retry is safe only if the node rejected the request, or cannot have received it.
 			var opErr *net.OpError
 			dialFailed := errors.As(err, &opErr) && opErr.Op == "dial"
 			if errors.Is(err, errNotServed) || dialFailed || sent.hasNoConnection() {
@@ -272,9 +277,12 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 // forwardedRequest is a request on its way to another node. If a machine loses its power or its network,
 // connections to the machine do not break for minutes, and requests would wait as long.
 type forwardedRequest struct {
-	client                       *Client
-	to                           *Node
-	dialed, connected, responded atomic.Bool
+	client *Client
+	to     *Node
+
+	dialed    atomic.Bool // the transport has asked for a connection
+	connected atomic.Bool // the transport has obtained one
+	responded atomic.Bool // the header of the response has arrived
 }
 
 // watch returns the context of the request. The context is cancelled when the node fails before its response.

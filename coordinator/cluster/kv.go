@@ -49,7 +49,9 @@ func (c *Client) Get(ctx context.Context, key string) (value []byte, found bool,
 	return bytes.Clone(read.Value), true, nil
 }
 
-// kv replicates a Config.Storage by the rules in DESIGN.md.
+// kv implements Put, Get and Delete on top of a Config.Storage. It forwards each request to the key's primary, which
+// sends the change to its targets (the other in-sync replicas and the learners) and then stores it locally. DESIGN.md
+// explains why this is safe.
 type kv struct {
 	c        *Client
 	storage  *guardedStorage
@@ -61,7 +63,7 @@ type kv struct {
 	running  sync.WaitGroup // the calls between enter and exit
 }
 
-// newNodeClient is newClient for Join. With a Storage, the returned client is already listening.
+// newNodeClient creates the client for Join. With a Storage, the returned client already listens for other servers.
 func newNodeClient(config Config) (*Client, error) {
 	if config.Storage == nil {
 		return newClient(context.Background(), config), nil
@@ -88,6 +90,7 @@ func newNodeClient(config Config) (*Client, error) {
 	return c, nil
 }
 
+// replica returns the state of this server's replica of a partition, and creates it on first use.
 func (k *kv) replica(id PartitionID) *kvReplica {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -97,8 +100,8 @@ func (k *kv) replica(id PartitionID) *kvReplica {
 	return k.replicas[id]
 }
 
-// emptyLearners returns the partitions without a primary for which this server certainly holds no data. An unsafe
-// recovery chooses a replica only once it knows what every candidate holds.
+// emptyLearners returns the partitions without a primary for which this server certainly holds no data. Heartbeats
+// report them, because a recovery with data loss chooses a replica only once it knows what every candidate holds.
 func (k *kv) emptyLearners() (out []liveness.Learner) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -114,7 +117,8 @@ func (k *kv) emptyLearners() (out []liveness.Learner) {
 	return out
 }
 
-// enter begins a request. Close cancels the returned context, and waits for exit.
+// enter registers a request, which must call exit when it is done. Client.Close cancels the returned context, and
+// waits for that call.
 func (k *kv) enter(ctx context.Context) (_ context.Context, exit func(), _ error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -134,13 +138,15 @@ func (k *kv) enter(ctx context.Context) (_ context.Context, exit func(), _ error
 
 // close waits for all requests. The client's context must be done.
 func (k *kv) close() {
+	// The lock is a barrier: each call of enter has either added itself to running, or sees that the context is done.
 	k.mu.Lock()
-	k.mu.Unlock() //nolint:staticcheck // every later enter sees that the context is done
+	k.mu.Unlock() //nolint:staticcheck // the critical section is empty on purpose
 	k.running.Wait()
 	k.peers.close()
 }
 
-// do runs a read or a write at the key's primary. It retries while the request has had no effect.
+// do runs a read or a write at the key's primary. It retries while the request has had no effect. k is nil in a client
+// without a Storage.
 func (k *kv) do(ctx context.Context, r kvRequest) (Change, error) {
 	if k == nil {
 		return Change{}, errors.New("the client has no keys: set Config.Storage")
@@ -156,7 +162,7 @@ func (k *kv) do(ctx context.Context, r kvRequest) (Change, error) {
 	defer exit()
 
 	for {
-		version := k.c.Map().Version
+		version := k.c.Map().Version // read before the attempt, so that waitToRetry misses no map
 		result, err := k.attempt(ctx, r)
 		if err == nil {
 			return result, nil
@@ -221,7 +227,7 @@ func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Ch
 }
 
 // write replicates a write. A read replicates the value that it found, as in ABD (Attiya, Bar-Noy and Dolev, 1995),
-// so that no later primary can return an older value and a new primary needs no takeover.
+// so that no later primary can return an older value. A new primary therefore need not reconcile the replicas first.
 func (k *kv) write(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
 	own := k.replica(p.Number)
 	change := r.Change
@@ -281,6 +287,7 @@ func (k *kv) replicate(ctx context.Context, w *Write, update kvRequest) error {
 
 // serve handles the request of another server.
 func (k *kv) serve(ctx context.Context, r *kvRequest) (reply kvReply, err error) {
+	// The request may be meant for an earlier process at this address.
 	if err := k.c.Protocol().CheckReceiver(r.Receiver); err != nil {
 		return reply, err
 	}

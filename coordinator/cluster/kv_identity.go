@@ -38,10 +38,11 @@ type identity struct {
 	mu      sync.Mutex // held across I/O, because calls for one partition must not overlap
 	stored  storedIdentity
 	epochs  map[PartitionID]Epoch // the epoch of each StoredReplica
-	lastMap *partition.Map        // the last map that saveMap has stored
+	lastMap *partition.Map        // the last map that saveMap has stored, or nil if the next call must not be skipped
 }
 
-// openIdentity stores a new incarnation, and completes the configuration for it.
+// openIdentity loads the server's identity, or creates one in an empty Storage. It then stores a new incarnation, which
+// identifies this start of the process, and sets config.Protocol and config.startsEmpty accordingly.
 func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
 	i := &identity{storage: storage, epochs: map[PartitionID]Epoch{}}
 	replicas, err := i.load()
@@ -110,7 +111,8 @@ func (i *identity) accept(incarnation partition.Incarnation, mapVersion uint64) 
 	return i.save()
 }
 
-// skipIncarnations makes the next start exceed a number that another copy of the store has used.
+// skipIncarnations ensures that the next start uses an incarnation number above highest, which another copy of the
+// store has already used.
 func (i *identity) skipIncarnations(highest uint64) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -138,7 +140,8 @@ func (i *identity) saveMap(c *Client) error {
 		}
 	}
 
-	if len(changed) > 0 || i.stored.ClusterID == "" || i.stored.Settings != m.Settings {
+	isFirstMap := i.stored.ClusterID == ""
+	if len(changed) > 0 || isFirstMap || i.stored.Settings != m.Settings {
 		i.stored.ClusterID = m.ClusterID
 		i.stored.Settings = m.Settings
 		if err := i.save(changed...); err != nil {
@@ -159,7 +162,7 @@ func (i *identity) markIncomplete(id PartitionID) error {
 	return i.save(StoredReplica{Partition: id})
 }
 
-// save stores the identity and the given replicas. The caller holds mu.
+// save stores the identity and the given replicas. The caller holds mu, unless the identity is not shared yet.
 func (i *identity) save(replicas ...StoredReplica) error {
 	changes := []Change{jsonChange(identityKey, &i.stored)}
 	for _, r := range replicas {

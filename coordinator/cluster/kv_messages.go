@@ -10,13 +10,14 @@ import (
 // kvProtocol is the handshake between two servers with a Config.Storage. Change it whenever the messages change.
 const kvProtocol = "holdfast-library/1"
 
+// requestKind is the operation that a kvRequest asks for. Zero is invalid.
 type requestKind uint8
 
 const (
 	readRequest      requestKind = iota + 1 // a forwarded Get
 	writeRequest                            // a forwarded Put or Delete
 	replicateRequest                        // an update from the primary
-	pageRequest                             // from a learner to the primary
+	pageRequest                             // a learner asks the primary for the next range of keys to copy
 )
 
 // kvRequest is a message to another server.
@@ -31,7 +32,7 @@ type kvRequest struct {
 	From      string // the first key of a page
 }
 
-// replyCode reports whether a request took effect. The zero value makes no promise.
+// replyCode reports whether a request took effect. A reply without a code counts as an unknown outcome.
 type replyCode uint8
 
 const (
@@ -45,10 +46,12 @@ const (
 type kvReply struct {
 	Code   replyCode
 	Error  string
-	Change Change
-	Page   page
+	Change Change // the result of a readRequest
+	Page   page   // the result of a pageRequest
 }
 
+// errorReply converts an error to a reply. ErrOutcomeUnknown is checked first, because such an error also wraps its
+// cause, which may be one of the others.
 func errorReply(err error) kvReply {
 	code := notApplied
 	switch {
@@ -60,6 +63,7 @@ func errorReply(err error) kvReply {
 	return kvReply{Code: code, Error: err.Error()}
 }
 
+// err converts a reply back to an error, or returns nil if the request was applied.
 func (r *kvReply) err() error {
 	switch r.Code {
 	case applied:

@@ -45,7 +45,8 @@ func newKVPeers(k *kv) *kvPeers {
 
 // verifyPeer implements transport.Options.Verify. It returns no identity, because each request names its receiver.
 func verifyPeer(handshake []byte, peer *certs.Peer) (any, error) {
-	if peer != nil && peer.Identity.Role != certs.Node {
+	usesTLS := peer != nil
+	if usesTLS && peer.Identity.Role != certs.Node {
 		return nil, fmt.Errorf("the certificate belongs to %s, want that of a node", peer.Subject)
 	}
 	if string(handshake) != kvProtocol {
@@ -60,7 +61,7 @@ func (p *kvPeers) listen() (err error) {
 	return err
 }
 
-// close closes all connections. No call may be in progress.
+// close closes all connections. No call may be in progress, which is why close reads links without the lock.
 func (p *kvPeers) close() {
 	for _, link := range p.links {
 		p.closing.Go(func() { _ = link.Close() })
@@ -105,6 +106,7 @@ func (p *kvPeers) call(ctx context.Context, to *Node, r kvRequest) (kvReply, err
 		link.RetryNow()
 	}
 
+	// Only a request that never left this process is sent again, so the server cannot apply it twice.
 	reply, isSent := send(ctx, link, body)
 	for !isSent && wait.Sleep(ctx, resendInterval) {
 		reply, isSent = send(ctx, link, body)
@@ -115,7 +117,8 @@ func (p *kvPeers) call(ctx context.Context, to *Node, r kvRequest) (kvReply, err
 	return reply, nil
 }
 
-// send makes one attempt. It turns a failure of the connection into a reply.
+// send makes one attempt, and turns a failure of the connection into a reply. isSent is false only if the request
+// certainly did not leave this process.
 func send(ctx context.Context, link transport.Link, body []byte) (reply kvReply, isSent bool) {
 	var encoded []byte
 	done := make(chan error, 1)

@@ -12,7 +12,8 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// A page of a copy ends when it reaches one of these limits. The partition's requests wait while it is read.
+// A learner copies a partition in pages, each of which ends at one of these limits. The limits keep the wait short,
+// because the partition's requests are blocked while the primary reads a page.
 const (
 	maxPageBytes = 1 << 20
 	maxPageKeys  = 1024
@@ -36,17 +37,21 @@ type page struct {
 	Next    string // the first key after the range, or "" at the end of the partition
 }
 
+// isLast reports whether the page's range extends to the end of the partition.
+func (p *page) isLast() bool { return p.Next == "" }
+
 // kvReplica is this server's replica of a partition in a Config.Storage.
 type kvReplica struct {
 	k    *kv
 	id   PartitionID
-	name string
-	// turn serializes a primary's requests, so that each ends at all targets before the next begins.
+	name string // the partition's name in the Storage
+	// turn serializes a primary's requests, so that all replicas have finished one request before the next begins.
+	// Like lock, it is a semaphore so that a context can cancel the wait.
 	turn *semaphore.Weighted
-	// lock guards the partition in the Storage, and the fields below. They need not be durable, because a
-	// message reaches only the incarnation that it names.
+	// lock guards the partition in the Storage, and the fields below. These fields need not be durable, because a
+	// restarted server rejects all messages that were meant for its earlier process.
 	lock     *semaphore.Weighted
-	lineage  uint32
+	lineage  uint32          // the ID of the partition's history in the last accepted origin
 	sequence uint64          // the sequence of the last update or copy
 	updated  map[string]bool // the keys that were updated since the request for a page; nil outside a copy
 }
@@ -54,6 +59,9 @@ type kvReplica struct {
 func newKVReplica(k *kv, id PartitionID) *kvReplica {
 	return &kvReplica{k: k, id: id, name: id.String(), turn: semaphore.NewWeighted(1), lock: semaphore.NewWeighted(1)}
 }
+
+// isCopying reports whether a copy from the primary is in progress. The caller holds lock.
+func (r *kvReplica) isCopying() bool { return r.updated != nil }
 
 func (r *kvReplica) withLock(ctx context.Context, use func() error) error {
 	if err := r.lock.Acquire(ctx, 1); err != nil {
@@ -63,8 +71,8 @@ func (r *kvReplica) withLock(ctx context.Context, use func() error) error {
 	return use()
 }
 
-// withAccepted calls use under the lock, unless this server knows of a later primary than the one at the origin.
-// Before that, it stores the map and, in an ephemeral cluster, deletes the data of an earlier lineage.
+// withAccepted calls use under the lock if Protocol.Accept accepts the origin's epoch, which fences earlier primaries.
+// Before the call, it stores the map and, in an ephemeral cluster, deletes the data of an earlier lineage.
 func (r *kvReplica) withAccepted(ctx context.Context, at origin, use func() error) error {
 	c := r.k.c
 	if err := r.awaitEpoch(ctx, at.Epoch); err != nil {
@@ -94,7 +102,7 @@ func (r *kvReplica) withAccepted(ctx context.Context, at origin, use func() erro
 }
 
 // awaitEpoch waits for the sender's map. A replica stores a configuration before the data of its epoch, because
-// holdfast recover map finds the in-sync replicas in the stored configurations.
+// "holdfast recover map" finds the in-sync replicas in the stored configurations.
 func (r *kvReplica) awaitEpoch(ctx context.Context, epoch Epoch) error {
 	isKnown := func(m *Map) bool {
 		p, placed := m.Partition(r.id)
@@ -120,7 +128,8 @@ func (r *kvReplica) get(ctx context.Context, at origin, key string) (stored Chan
 	return stored, err
 }
 
-// apply stores an update. The update of a read usually changes nothing, in which case no sync is needed.
+// apply stores an update from the primary. It skips the write and its sync if the value is already stored, which is
+// the usual case when the primary replicates the value of a read.
 func (r *kvReplica) apply(ctx context.Context, update *kvRequest) error {
 	return r.withAccepted(ctx, update.Origin, func() error {
 		if update.Sequence <= r.sequence {
@@ -128,7 +137,7 @@ func (r *kvReplica) apply(ctx context.Context, update *kvRequest) error {
 		}
 		r.sequence = update.Sequence
 		change := update.Change
-		if r.updated != nil {
+		if r.isCopying() {
 			r.updated[change.Key] = true
 		}
 
@@ -172,10 +181,11 @@ func (r *kvReplica) readPage(ctx context.Context, from string) (page, error) {
 	return result, err
 }
 
-// copy is a learner's CopyHook. It never clears the replica first, because an eligible replica must keep every
-// acknowledged write at all times.
+// copy is the CopyHook with which a learner fetches the partition page by page. It never clears the replica first,
+// because the learner may be an eligible replica: one that is out of sync, but is known to hold every acknowledged
+// write, and must keep them at all times.
 func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
-	// Stop tracking at the end. That can fail only if its context is done.
+	// Stop tracking at the end. trackUpdates cannot fail here, because its context is never cancelled.
 	defer func() { _ = r.trackUpdates(context.WithoutCancel(ctx), e.Sequence, nil) }()
 
 	from := ""
@@ -193,7 +203,7 @@ func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
 		if err != nil {
 			return err
 		}
-		if reply.Page.Next == "" {
+		if reply.Page.isLast() {
 			return nil
 		}
 
@@ -205,7 +215,8 @@ func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
 	}
 }
 
-// trackUpdates makes apply record its keys in updated, which may be nil, and reject updates from before the copy.
+// trackUpdates makes apply reject the updates from before the copy, and record the keys of later ones in updated. A nil
+// map stops the recording.
 func (r *kvReplica) trackUpdates(ctx context.Context, copySequence uint64, updated map[string]bool) error {
 	return r.withLock(ctx, func() error {
 		r.sequence = max(r.sequence, copySequence)
@@ -224,7 +235,7 @@ func (r *kvReplica) storePage(from string, p *page) error {
 
 	// Delete the local keys that the page lacks, and skip those that already match.
 	err := r.k.storage.scan(r.name, from, func(key string, value []byte) bool {
-		if p.Next != "" && key >= p.Next {
+		if !p.isLast() && key >= p.Next {
 			return false
 		}
 		if record, exists := changes[key]; !exists {
@@ -238,6 +249,7 @@ func (r *kvReplica) storePage(from string, p *page) error {
 		return err
 	}
 
+	// An update that arrived after the request may be newer than the page.
 	for key := range r.updated {
 		delete(changes, key)
 	}
@@ -245,6 +257,8 @@ func (r *kvReplica) storePage(from string, p *page) error {
 	return r.k.storage.apply(r.name, slices.SortedFunc(maps.Values(changes), byKey)...)
 }
 
+// drop deletes the replica. It first marks the replica as incomplete, so that a server that crashes halfway does not
+// report the remains as a complete replica.
 func (r *kvReplica) drop(ctx context.Context) error {
 	return r.withLock(ctx, func() error {
 		if err := r.k.identity.markIncomplete(r.id); err != nil {

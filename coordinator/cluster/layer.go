@@ -9,7 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// layer connects the library with the client of the coordinators. It implements mapclient.Layer.
+// layer implements mapclient.Layer, through which the mapclient.Client that talks to the coordinators passes maps and
+// messages to the Client.
 type layer struct {
 	c *Client
 	// registrationSentAt is when the last registration was sent, by Config.Clock. Only the goroutine that registers
@@ -17,8 +18,8 @@ type layer struct {
 	registrationSentAt time.Duration
 }
 
-// newMapClient returns the client of the coordinators. It calls the application's functions through c.callbacks, so
-// that they may call Close.
+// newMapClient returns the mapclient.Client of c. The application's functions are wrapped in c.callbacks, so that they
+// may call Close.
 func newMapClient(c *Client) *mapclient.Client {
 	app := &c.config
 	config := c.config.forMapClient()
@@ -35,7 +36,8 @@ func newMapClient(c *Client) *mapclient.Client {
 
 	config.OnRejected = func(reason *RejectedError) {
 		if c.kv != nil {
-			_ = c.kv.identity.skipIncarnations(reason.HighestIncarnation) // an error fences the server
+			// The error can be ignored, because guardedStorage has already fenced the server with it.
+			_ = c.kv.identity.skipIncarnations(reason.HighestIncarnation)
 		}
 		if app.OnRejected != nil {
 			c.callbacks.call("OnRejected", func() { app.OnRejected(reason) })
@@ -75,7 +77,8 @@ func (l *layer) AppliedMap() partition.Stamp { return l.c.Map().Stamp() }
 // HealthChanged implements mapclient.Layer.
 func (l *layer) HealthChanged() { l.c.redeliver() }
 
-// TakeHints implements mapclient.Layer. If this node is a partition's primary, it replies to requests for copies.
+// TakeHints implements mapclient.Layer. Hints are the messages about copies that a learner and its primary exchange
+// through a coordinator. If this node is the primary, the result contains its replies.
 func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
 	c := l.c
 	reply := protocol.CopyHints{From: c.incarnation(), To: m.From}
@@ -122,7 +125,8 @@ func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
 // Registered implements mapclient.Layer. An accepted registration renews the node's lease.
 func (l *layer) Registered() { l.c.lease.extend(l.registrationSentAt) }
 
-// keepCopies forbids dropping any copy while the coordinators' map is frozen.
+// keepCopies forbids dropping any copy while the coordinators' map is frozen. The coordinators freeze a map that is
+// outdated, and recover it from the copies that the nodes report.
 func (c *Client) keepCopies(frozenUpTo uint64) {
 	if frozenUpTo != mapclient.NotFrozen {
 		c.copies.keepUntilAfter(frozenUpTo)

@@ -12,7 +12,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// sequenceBits is the number of bits of a sequence below the epoch.
+// A sequence is the number that orders the writes and copies of a partition. Its low sequenceBits bits are a counter
+// and its high bits are the epoch, so a later primary always issues higher sequences.
 const sequenceBits = 32
 
 // noSequence stands for a write or a copy that has no sequence yet. Issued sequences are higher.
@@ -40,9 +41,8 @@ type leadership struct {
 		// failedNodes are the nodes that did not store a write although they are, or may be, in sync.
 		// No write is acknowledged until an epoch excludes them.
 		failedNodes map[partition.NodeID]bool
-		// pendingAdditions counts this epoch's proposals that add learners and that a
-		// coordinator may have received.
-		pendingAdditions int
+		// pendingPromotions counts this epoch's proposals to promote learners that a coordinator may have received.
+		pendingPromotions int
 		// pausedEpoch is the epoch in which a handover pauses new writes, until pauseEnds.
 		pausedEpoch partition.Epoch
 		pauseEnds   time.Time
@@ -72,10 +72,10 @@ func (l *leadership) advance(p *Partition) bool {
 
 	previous := l.mu.p
 	switch {
-	case l.mu.ended, !l.c.isSelf(p.primary):
+	case l.mu.ended || !l.c.isSelf(p.primary):
 		return false
 	case p.Configuration.Lineage != previous.Configuration.Lineage:
-		return false
+		return false // the partition was recovered, and has a new history
 	case p.Epoch == previous.Epoch:
 		l.mu.p = p
 		return true
@@ -83,8 +83,9 @@ func (l *leadership) advance(p *Partition) bool {
 		return false // another node may have been primary in between
 	}
 
+	// The next epoch has begun, so the proposals of the previous one can no longer be applied.
 	l.mu.p = p
-	l.mu.pendingAdditions = 0
+	l.mu.pendingPromotions = 0
 	l.carryOverLearners(previous, p)
 	for id := range l.mu.failedNodes {
 		if !p.Configuration.InSync(id) {
@@ -137,15 +138,15 @@ func (l *leadership) notify() {
 // caller holds mu.
 func (l *leadership) nextSequence() uint64 {
 	l.mu.lastSequence = max(l.mu.lastSequence, uint64(l.mu.p.Epoch)<<sequenceBits)
-	if l.exhausted() {
+	if l.isExhausted() {
 		return noSequence
 	}
 	l.mu.lastSequence++
 	return l.mu.lastSequence
 }
 
-// exhausted reports whether the epoch has no sequences left. The caller holds mu.
-func (l *leadership) exhausted() bool {
+// isExhausted reports whether the epoch has no sequences left. The caller holds mu.
+func (l *leadership) isExhausted() bool {
 	return l.mu.lastSequence+1 >= (uint64(l.mu.p.Epoch)+1)<<sequenceBits
 }
 
@@ -173,7 +174,7 @@ func (l *leadership) prepareProposal() (partition.Change, bool) {
 		out.Replicas = slices.DeleteFunc(slices.Clone(conf.Replicas), hasFailed)
 		out.Reason = fmt.Sprintf("%s did not store a write", formatNodes(l.mu.failedNodes))
 		return out, true
-	case l.exhausted():
+	case l.isExhausted():
 		out.Reason = "the epoch has no sequences left"
 		return out, true
 	default:
@@ -198,7 +199,7 @@ func (l *leadership) addPromotions(out partition.Change) (partition.Change, bool
 		return partition.Change{}, false
 	}
 
-	l.mu.pendingAdditions++
+	l.mu.pendingPromotions++
 	slices.SortFunc(out.Replicas, func(a, b partition.Replica) int { return cmp.Compare(a.Node, b.Node) })
 	slices.SortFunc(out.Promoted, func(a, b partition.Promoted) int { return cmp.Compare(a.Node, b.Node) })
 	out.Reason = fmt.Sprintf("%s has finished its copy", formatNodes(ready))

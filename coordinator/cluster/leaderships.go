@@ -21,8 +21,8 @@ var ErrNotPrimary = errors.New("this node is not the partition's primary")
 // another epoch.
 const proposeInterval = 250 * time.Millisecond
 
-// leaderships manages the partitions whose primary is this incarnation, if they have writes or learners. It
-// proposes the changes that they need.
+// leaderships tracks the partitions whose primary is this process, and proposes the changes of configuration that they
+// need. A partition's leadership is created on demand, for example by its first write or by a learner's request.
 type leaderships struct {
 	c    *Client
 	wake chan struct{} // a partition may need a change, or be ready for its handover
@@ -30,8 +30,8 @@ type leaderships struct {
 		sync.Mutex
 		active         map[partition.ID]*leadership
 		lastSequences  map[partition.ID]uint64 // the last sequences issued by leaderships that have ended
-		takeover       TakeoverHook
-		warnNoTakeover bool // a missing takeover hook must still be logged
+		takeover       TakeoverHook            // nil unless the application has called OnTakeover
+		warnNoTakeover bool                    // a missing takeover hook must still be logged
 	}
 }
 
@@ -54,14 +54,13 @@ func (l *leaderships) handleMap(v *view) {
 			l.remove(id, lead)
 			continue
 		}
-		continues := lead.advance(l.c.partitions.partition(v, id))
-		if !continues {
+		if !lead.advance(l.c.partitions.partition(v, id)) {
 			l.remove(id, lead)
 		}
 	}
 }
 
-// remove ends a leadership. The caller holds mu.
+// remove ends a leadership, and remembers its last sequence so that no sequence is issued twice. The caller holds mu.
 func (l *leaderships) remove(id partition.ID, lead *leadership) {
 	l.mu.lastSequences[id] = lead.end()
 	delete(l.mu.active, id)
@@ -126,7 +125,7 @@ func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol
 func (l *leaderships) run() {
 	defer l.endAll()
 	for {
-		newMap := l.c.maps.Changed()
+		newMap := l.c.maps.Changed() // subscribe before reading the map, so that no change is missed
 		proposals, handoverWaits := l.c.moveProposals()
 		for _, lead := range l.all() {
 			if change, wanted := lead.prepareProposal(); wanted {

@@ -30,6 +30,9 @@ type learner struct {
 	retryAt  time.Time // the primary ignores requests before this time
 }
 
+// receivesWrites reports whether the learner has requested a copy that is still valid, and is sent all new writes.
+func (lr *learner) receivesWrites() bool { return lr.copySequence != noSequence }
+
 // reset invalidates the copy. The learner starts another one with its next request.
 func (lr *learner) reset(now time.Time) {
 	const maxDoublings = 16 // keeps the shift from overflowing
@@ -41,8 +44,8 @@ func (lr *learner) reset(now time.Time) {
 	lr.copyReady = false
 }
 
-// handleRequest handles a learner's request. If the copy is open and the learner does not know this yet,
-// handleRequest returns the copy's sequence and open. ready is true if the learner can be promoted.
+// handleRequest handles a learner's request for a copy, or its report that the copy is finished. open is true if the
+// learner must be told that the copy with the returned sequence is open. ready is true if the learner can be promoted.
 func (l *leadership) handleRequest(
 	now time.Time, from protocol.NodeIncarnation, hint protocol.CopyHint,
 ) (sequence uint64, open, ready bool) {
@@ -56,15 +59,15 @@ func (l *leadership) handleRequest(
 		return noSequence, false, false
 	}
 
-	if lr.copySequence == noSequence {
+	if !lr.receivesWrites() {
 		lr.copySequence = l.nextSequence()
 		if lr.copySequence == noSequence {
-			return noSequence, false, false // the learner must wait for the next epoch
+			return noSequence, false, false // the epoch has no sequences left, so the learner must wait for the next
 		}
 		lr.copyOpened = l.endedBefore(lr.copySequence)
 	}
 	if !lr.copyOpened {
-		return noSequence, false, false
+		return noSequence, false, false // openCopies tells the learner when the earlier writes have ended
 	}
 
 	if hint.Sequence != lr.copySequence { // the learner does not know of this copy yet
@@ -90,7 +93,7 @@ func (l *leadership) endedBefore(sequence uint64) bool {
 // to the learners. The caller holds mu.
 func (l *leadership) openCopies() (out map[protocol.NodeIncarnation][]protocol.CopyHint) {
 	for _, lr := range l.mu.learners {
-		waitsToOpen := lr.copySequence != noSequence && !lr.copyOpened
+		waitsToOpen := lr.receivesWrites() && !lr.copyOpened
 		if !waitsToOpen || !l.endedBefore(lr.copySequence) {
 			continue
 		}
@@ -108,9 +111,8 @@ func (l *leadership) openCopies() (out map[protocol.NodeIncarnation][]protocol.C
 	return out
 }
 
-// proposalDropped is called for a proposal that was never sent. If this is true for all
-// proposals of the epoch that add learners, no learner can be in sync. Writes then do not
-// wait for learners that failed.
+// proposalDropped is called for a proposal that was never sent. Once all of this epoch's proposals to promote learners
+// have been dropped, no learner can be in sync, so writes stop waiting for the removal of learners that failed.
 func (l *leadership) proposalDropped(change *partition.Change) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -118,8 +120,8 @@ func (l *leadership) proposalDropped(change *partition.Change) {
 		return
 	}
 
-	l.mu.pendingAdditions--
-	if l.mu.pendingAdditions > 0 {
+	l.mu.pendingPromotions--
+	if l.mu.pendingPromotions > 0 {
 		return
 	}
 

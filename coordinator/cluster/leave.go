@@ -20,11 +20,11 @@ const leavePollInterval = 5 * time.Millisecond
 // planned stop, while the server still serves requests. Clients then need not wait until the coordinators
 // notice that the node is gone.
 //
-// New writes wait meanwhile. Once other nodes are the primaries,
-// Write returns ErrNotPrimary, and the server forwards the request. Open writes are given a second to
-// end. The node stays in the map and may join again. Leave returns an error if ctx is done first, for
-// example because too few other replicas are in sync. In an ephemeral cluster, a partition whose
-// only replica is here starts empty on another node.
+// New writes wait meanwhile, and open writes are given a second to end. Once other nodes are the primaries, Write
+// returns ErrNotPrimary, and the server forwards the request. The node stays in the map and may join again. In an
+// ephemeral cluster, a partition whose only replica is here starts empty on another node.
+//
+// Leave returns an error if ctx is done first, for example because too few other replicas are in sync.
 //
 // The client is closed in any case, but Leave does not wait for hooks after ctx is done.
 // For a follower, Leave is Close.
@@ -40,8 +40,8 @@ func (c *Client) Leave(ctx context.Context) error {
 	return errors.Join(err, c.Close(ctx))
 }
 
-// handOver pauses new writes, tells the coordinators that this node leaves, and waits for its
-// successors.
+// handOver pauses new writes, tells the coordinators that this node leaves, and waits until other nodes have taken
+// over its partitions.
 func (c *Client) handOver(ctx context.Context) error {
 	began := time.Now()
 	ticks := time.NewTicker(leavePollInterval)
@@ -56,6 +56,7 @@ func (c *Client) handOver(ctx context.Context) error {
 			return err
 		}
 
+		// A write that is open during a handover has an unknown outcome, so open writes may end first.
 		isIdle := c.leaderships.pauseWrites(m, began.Add(maxLeavePause))
 		if isIdle || time.Since(began) > maxHandoverPause {
 			c.leaving.Store(true) // the next heartbeat announces that the node is leaving
@@ -89,6 +90,7 @@ func (l *leaderships) pauseWrites(m *partition.Map, until time.Time) (idle bool)
 	return idle
 }
 
+// pauseWrites pauses the partition's new writes in the current epoch. It reports whether no write is open.
 func (l *leadership) pauseWrites(until time.Time) (idle bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -36,7 +36,7 @@ type RebalanceEvent struct {
 	Version uint64           // the version of the map with the change
 }
 
-// lifecycle holds the observers behind the lifecycle hooks.
+// lifecycle holds one observer for each hook that follows the maps, such as those of OnNodeEvent and OnHealthEvent.
 type lifecycle struct {
 	mu   sync.Mutex
 	list []lifecycleObserver
@@ -108,7 +108,8 @@ func (c *Client) OnRebalanceEvent(hook func(ctx context.Context, e RebalanceEven
 	s := &subscription[RebalanceEvent]{c: c, name: "rebalance", hook: hook}
 	wasMoving := false
 	c.observe(func(m *partition.Map, _ Health) {
-		if isMoving := len(m.Moves) > 0; isMoving != wasMoving {
+		isMoving := len(m.Moves) > 0
+		if isMoving != wasMoving {
 			wasMoving = isMoving
 			s.add(RebalanceEvent{Started: isMoving, Moves: m.Moves, Version: m.Version})
 		}
@@ -140,7 +141,7 @@ type PrimaryEvent struct {
 
 // OnPrimaryEvent registers a hook that is called when this node becomes a partition's primary,
 // and when it is not the primary any more. It is called like the hook of OnNodeEvent. If the
-// role changes several times at once, only the last change counts.
+// role changes several times in quick succession, the hook may see only the last change.
 //
 // The events are informational: another node may be the primary already while the hook runs. Use Own
 // for work that must not run at two servers.

@@ -13,8 +13,8 @@ type localCopies struct {
 	mu struct {
 		sync.Mutex
 		byID map[partition.ID]*localCopy
-		// reportedAt is the version of the map with which this node last reported its copies to
-		// coordinators that had gone back to an old map. Their next map may rely on the copies.
+		// reportedAt is the map version up to which no copy may be dropped. It is set when this node reports its
+		// copies to coordinators that have gone back to an old map, because their next map may rely on the copies.
 		reportedAt uint64
 	}
 }
@@ -24,11 +24,16 @@ type localCopy struct {
 	state copyState
 	// epoch is the highest epoch that this process has accepted or stored a copy of. It need not be
 	// durable, because the map that names the next incarnation will contain higher epochs.
-	epoch         partition.Epoch
-	lineage       uint32 // noLineage if the copy is corrupt
-	copiedLineage uint32 // the lineage of the data from a primary or from the store, or noLineage
-	users         int    // the number of running Write functions, takeover hooks and copy hooks
-	dropWaits     bool   // the drop hook waits for the users
+	epoch partition.Epoch
+
+	// A lineage is the ID of a partition's history, which changes when the partition is recovered with data loss.
+	// lineage is the last one in which this node had a role, or noLineage if the copy is corrupt.
+	lineage uint32
+	// copiedLineage is the lineage of the data that came from a primary or from the store, or noLineage.
+	copiedLineage uint32
+
+	users     int  // the number of running Write functions, takeover hooks and copy hooks
+	dropWaits bool // the hook of OnDrop must be called once users reaches zero
 }
 
 // noLineage is the lineage of data that does not exist, or that is corrupt.
@@ -38,11 +43,11 @@ const noLineage = 0
 type copyState uint8
 
 const (
-	copyUnknown    copyState = iota
-	copyHeld                 // the application may have data
-	copyIncomplete           // the drop hook was called, and there may be data left or new data
-	copyDropping             // the drop hook runs
-	copyDropped              // the drop hook has deleted everything
+	copyUnknown    copyState = iota // this process has had neither data nor a role
+	copyHeld                        // the application may have data
+	copyIncomplete                  // the drop hook was called, and there may be data left or new data
+	copyDropping                    // the drop hook runs
+	copyDropped                     // the drop hook has deleted everything
 )
 
 func (l *localCopies) init(stored []StoredReplica) {
@@ -57,7 +62,7 @@ func (l *localCopies) init(stored []StoredReplica) {
 	}
 }
 
-// get returns the copy of a partition. The caller holds mu.
+// get returns the record of a partition's copy, and creates it on first use. The caller holds mu.
 func (l *localCopies) get(id partition.ID) *localCopy {
 	own := l.mu.byID[id]
 	if own == nil {

@@ -50,7 +50,7 @@ func (c *Client) GetPartition(key string) (*Partition, error) {
 // GetPartitionByID returns the partition with the given ID. It is otherwise like
 // GetPartition.
 func (c *Client) GetPartitionByID(id partition.ID) (*Partition, error) {
-	v := c.current.Load()
+	v := c.current.Load() // as in GetPartition, the map must be loaded before the check of Fenced
 	if reason := c.maps.Fenced(); reason != nil {
 		return nil, fmt.Errorf("find %v: %w", id, reason)
 	}
@@ -87,7 +87,8 @@ func (c *Client) IsPrimary(p *Partition) bool {
 	return p != nil && c.isSelf(p.primary) && c.mayLead()
 }
 
-// mayLead reports whether this process is neither fenced nor without a required lease.
+// mayLead reports whether this process may act as a primary: it is not fenced and, in an ephemeral cluster, its lease
+// was valid at the last check.
 func (c *Client) mayLead() bool {
 	return c.maps.Fenced() == nil && !c.lease.lapsed.Load()
 }

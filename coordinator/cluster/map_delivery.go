@@ -12,13 +12,13 @@ func (c *Client) deliverMaps() {
 	var last *partition.Map
 	isRedelivery := false
 	for {
-		changed := c.maps.Changed()
+		changed := c.maps.Changed() // subscribe before reading the map, so that no change is missed
 		m := c.Map()
-		isNew := m != last && m.Version > 0
+		isNew := m != last && m.Version > 0 // version 0 is the empty map with which a client starts
 		last = m
 
 		if isNew && c.kv != nil {
-			_ = c.kv.identity.saveMap(c) // an error fences the server
+			_ = c.kv.identity.saveMap(c) // guardedStorage handles an error by fencing the server
 		}
 		if isNew && c.config.OnMap != nil {
 			c.callbacks.call("OnMap", func() { c.config.OnMap(m) })

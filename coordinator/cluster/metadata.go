@@ -17,9 +17,9 @@ type metadata struct {
 	revision uint64 // the number of SetMetadata calls
 }
 
-// metadataRetry is the time between two attempts to change the metadata. The map usually shows
+// metadataRetryInterval is the time between two attempts to change the metadata. The map usually shows
 // the change a few milliseconds after the first.
-const metadataRetry = 500 * time.Millisecond
+const metadataRetryInterval = 500 * time.Millisecond
 
 // SetMetadata replaces the metadata of this node. It returns once the map of this client shows
 // the change. The last of several concurrent calls wins.
@@ -48,7 +48,7 @@ func (c *Client) SetMetadata(ctx context.Context, values map[string]string) erro
 		sendErr := c.sendMetadata(ctx, next)
 		select {
 		case <-changed:
-		case <-time.After(metadataRetry):
+		case <-time.After(metadataRetryInterval):
 		case <-ctx.Done():
 			return fmt.Errorf("set the metadata: %w", errors.Join(ctx.Err(), sendErr, c.Status().ConnectErrors()))
 		case <-c.ctx.Done():

@@ -8,17 +8,18 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// untilFailed returns a context that is cancelled if a node fails while the caller waits for it.
+// untilFailed returns a context that is cancelled if a node fails while isWaiting returns true. The checks start on a
+// timer, so a request that ends within failureCheckInterval costs no goroutine.
 func (c *Client) untilFailed(
 	ctx context.Context, n *Node, isWaiting func() bool,
 ) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	check := time.AfterFunc(primaryCheckInterval, func() {
+	check := time.AfterFunc(failureCheckInterval, func() {
 		for ctx.Err() == nil && isWaiting() {
 			if c.hasFailed(n) {
 				cancel(errNodeFailed)
 			}
-			wait.Sleep(ctx, primaryCheckInterval)
+			wait.Sleep(ctx, failureCheckInterval)
 		}
 	})
 

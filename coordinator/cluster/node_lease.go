@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// nodeLease is the lease under which this process acts as a node of an ephemeral cluster. Other
-// clusters need none. An expired lease can still be renewed as long as the map names the node.
+// nodeLease is the lease under which this process acts as a node of an ephemeral cluster, whose servers keep nothing
+// on disk. Other clusters need no lease. An expired lease can still be renewed as long as the map names the node.
 type nodeLease struct {
 	c        *Client
 	required atomic.Bool // the cluster is ephemeral

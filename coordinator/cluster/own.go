@@ -20,7 +20,7 @@ var (
 // Ownership is a partition that only this node owns. See [Client.Own].
 type Ownership struct {
 	owners *owners
-	held   *ownership.Ownership
+	held   *ownership.Ownership // the lease protocol's record of this ownership
 	ctx    ownerContext
 }
 
@@ -44,7 +44,7 @@ func (o *Ownership) Context() context.Context { return o.ctx }
 // than once.
 func (o *Ownership) Release() { o.owners.release(o) }
 
-// end cancels the context. The first cause counts.
+// end cancels the context. If end is called more than once, the context keeps the first cause.
 func (o *Ownership) end(cause error) { o.ctx.cancel(cause) }
 
 // ownerContext is a context whose Err also reads the clock.

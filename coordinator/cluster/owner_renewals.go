@@ -22,7 +22,8 @@ const (
 	idleOwnerPause = time.Hour
 )
 
-// renewals schedules the next renewal. All times are readings of Config.Clock.
+// renewals schedules the next renewal. A renewal is the message that extends this process's lease on the partitions
+// that it owns, and that carries its requests to acquire or give up partitions. All times are readings of Config.Clock.
 type renewals struct {
 	sentAt    time.Duration // when the last renewal was sent
 	requestAt time.Duration // requests for changes may be resent from this time on
@@ -49,7 +50,7 @@ func (r *renewals) dueAt(hasRequests bool) time.Duration {
 }
 
 // run renews the lease while the application owns partitions, until the client is closed. It sends nothing while the
-// application neither owns nor wants any.
+// application neither owns nor wants any, unless the cluster is ephemeral and the node's own lease must be renewed.
 func (o *owners) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -69,7 +70,7 @@ func (o *owners) run() {
 
 		wait, watchesMap := o.maintainLeases()
 		if !watchesMap {
-			newMap = nil
+			newMap = nil // no ownership depends on the map, so a new one need not wake the loop
 		}
 		timer.Reset(wait)
 		select {
@@ -104,7 +105,7 @@ func (o *owners) maintainLeases() (wait time.Duration, watchesMap bool) {
 	o.updateWanted()
 	lease := &o.c.lease
 	isIdle := o.mu.holder.IsIdle() && !lease.required.Load()
-	watchesMap = len(o.mu.waiting)+len(o.mu.working) > 0
+	watchesMap = len(o.mu.waiting)+len(o.mu.unreleased) > 0
 
 	due := o.mu.dueAt(o.mu.holder.HasRequests())
 	if !isIdle && now >= due {
@@ -132,12 +133,12 @@ func (o *owners) maintainLeases() (wait time.Duration, watchesMap bool) {
 }
 
 // updateWanted asks for each partition that a call of Own waits for, if this node is the primary
-// and does not work on the partition yet. The caller holds mu.
+// and the application has released any earlier ownership of the partition. The caller holds mu.
 func (o *owners) updateWanted() {
 	m := o.c.Map()
 	o.mu.holder.Want(func(yield func(partition.ID) bool) {
 		for id := range o.mu.waiting {
-			isWanted := o.mayOwn(m, id) && o.mu.working[id] == nil
+			isWanted := o.mayOwn(m, id) && o.mu.unreleased[id] == nil
 			if isWanted && !yield(id) {
 				return
 			}
@@ -200,11 +201,11 @@ func (o *owners) handleReply(r *ownership.SentRenewal, reply *ownership.Reply) {
 	signal(o.wake)
 }
 
-// endLost cancels the contexts of ownerships that the holder has lost.
+// endLost cancels the contexts of the ownerships that have expired, or that the coordinators did not renew.
 func (o *owners) endLost(lost []*ownership.Ownership) {
 	for _, held := range lost {
 		o.mu.Lock()
-		own := o.mu.working[held.Partition]
+		own := o.mu.unreleased[held.Partition]
 		o.mu.Unlock()
 		if own == nil || own.held != held { // the application has released the ownership
 			continue

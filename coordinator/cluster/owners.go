@@ -15,20 +15,20 @@ import (
 // owners tracks this process's ownerships, and the calls of Own that are waiting for one.
 type owners struct {
 	c       *Client
-	wake    chan struct{}   // Own and Release signal when they want a renewal
-	closing context.Context // done once no new ownership may begin
-	close   context.CancelFunc
+	wake    chan struct{}      // Own and Release signal when they want a renewal
+	closing context.Context    // done once no new ownership may begin
+	close   context.CancelFunc // cancels closing
 	mu      struct {
 		sync.Mutex
-		holder  *ownership.Holder             // the state of the lease protocol
-		waiting map[partition.ID][]*ownerCall // the oldest call comes first
-		working map[partition.ID]*Ownership   // the ownerships that the application has not released yet
-		changed chan struct{}                 // closed by notifyChanged when working or holder changes
+		holder     *ownership.Holder             // the state of the lease protocol
+		waiting    map[partition.ID][]*ownerCall // the oldest call comes first
+		unreleased map[partition.ID]*Ownership   // the ownerships that the application has not released yet
+		changed    chan struct{}                 // closed when unreleased or holder changes
 		renewals
 	}
 }
 
-// ownerCall is a call of Own.
+// ownerCall is a call of Own that waits for its ownership.
 type ownerCall struct {
 	ctx     context.Context
 	granted chan *Ownership // buffers one ownership; closed by fence
@@ -42,13 +42,15 @@ func (o *owners) init(c *Client) {
 
 	o.mu.holder = ownership.NewHolder(c.config.NodeID, c.config.Protocol.Incarnation, randomID)
 	o.mu.waiting = map[partition.ID][]*ownerCall{}
-	o.mu.working = map[partition.ID]*Ownership{}
+	o.mu.unreleased = map[partition.ID]*Ownership{}
 	o.mu.changed = make(chan struct{})
 }
 
 // acquire waits until this node owns the partition.
 func (o *owners) acquire(ctx context.Context, id partition.ID) (*Ownership, error) {
 	call := &ownerCall{ctx: ctx, granted: make(chan *Ownership, 1)}
+
+	// Fenced is checked under the lock, so that fence cannot miss a call that is about to wait.
 	o.mu.Lock()
 	if err := o.c.Fenced(); err != nil {
 		o.mu.Unlock()
@@ -84,12 +86,12 @@ func (o *owners) stopWaiting(id partition.ID, call *ownerCall) error {
 	if len(o.mu.waiting[id]) == 0 {
 		delete(o.mu.waiting, id)
 	}
-	isUnreleased := o.mu.working[id] != nil
+	isUnreleased := o.mu.unreleased[id] != nil
 	o.mu.Unlock()
 
 	select {
 	case granted := <-call.granted:
-		if granted != nil {
+		if granted != nil { // nil means that fence has closed the channel
 			o.release(granted)
 		}
 	default:
@@ -113,15 +115,15 @@ func (o *owners) explainWait(id partition.ID, isUnreleased bool) error {
 	}
 }
 
-// mayOwn reports whether this process may begin an ownership of the partition now. The caller holds
-// mu, so closeAll, fence and endMoved see every ownership that has begun before.
+// mayOwn reports whether this process may begin an ownership of the partition now. The caller holds mu, which ensures
+// that an ownership is either rejected here, or is found and ended by a concurrent closeAll, fence or endMoved.
 func (o *owners) mayOwn(m *partition.Map, id partition.ID) bool {
 	p, placed := m.Partition(id)
 	isPrimary := placed && p.Primary == o.c.config.NodeID
 	return isPrimary && o.closing.Err() == nil && o.c.maps.Fenced() == nil
 }
 
-// begin hands a new ownership to the oldest call of Own. The caller holds mu.
+// begin hands a new ownership to the oldest call of Own, or gives it back if no call may have it. The caller holds mu.
 func (o *owners) begin(held *ownership.Ownership) {
 	calls := o.mu.waiting[held.Partition]
 	if len(calls) == 0 || !o.mayOwn(o.c.Map(), held.Partition) {
@@ -135,7 +137,7 @@ func (o *owners) begin(held *ownership.Ownership) {
 		held:   held,
 		ctx:    ownerContext{Context: ctx, cancel: cancel, held: held, clock: o.c.config.Clock},
 	}
-	o.mu.working[held.Partition] = granted
+	o.mu.unreleased[held.Partition] = granted
 	calls[0].granted <- granted
 
 	o.mu.waiting[held.Partition] = calls[1:]
@@ -149,17 +151,19 @@ func (o *owners) begin(held *ownership.Ownership) {
 func (o *owners) revoke(own *Ownership) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.mu.working[own.held.Partition] == own {
+	if o.mu.unreleased[own.held.Partition] == own {
 		o.mu.holder.Revoke(own.held)
 		o.mu.hurry(o.c.config.Clock())
 		signal(o.wake)
 	}
 }
 
+// release implements Ownership.Release. Unlike revoke, it declares that the work has stopped, so that the next owner
+// can begin at once.
 func (o *owners) release(own *Ownership) {
 	o.mu.Lock()
-	if o.mu.working[own.held.Partition] == own {
-		delete(o.mu.working, own.held.Partition)
+	if o.mu.unreleased[own.held.Partition] == own {
+		delete(o.mu.unreleased, own.held.Partition)
 		o.mu.holder.Release(own.held)
 		o.mu.hurry(o.c.config.Clock())
 		o.notifyChanged()
@@ -179,10 +183,10 @@ func (o *owners) notifyChanged() {
 // endAll ends all ownerships for which cause returns an error.
 func (o *owners) endAll(cause func(id partition.ID) error) {
 	o.mu.Lock()
-	working := slices.Collect(maps.Values(o.mu.working))
+	unreleased := slices.Collect(maps.Values(o.mu.unreleased))
 	o.mu.Unlock()
 
-	for _, own := range working {
+	for _, own := range unreleased {
 		if err := cause(own.held.Partition); err != nil {
 			own.end(err)
 		}
@@ -210,8 +214,8 @@ func (o *owners) closeAll() {
 	o.endAll(func(partition.ID) error { return errClosed })
 }
 
-// waitReleased follows closeAll. It returns when the coordinators know that the application has released its
-// ownerships, when the lease has expired, or when ctx is done.
+// waitReleased must be called after closeAll. It returns when the coordinators know that the application has released
+// its ownerships, when the lease has expired, or when ctx is done.
 func (o *owners) waitReleased(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, ownership.Lease)
 	defer cancel()
@@ -221,7 +225,7 @@ func (o *owners) waitReleased(ctx context.Context) {
 		o.updateWanted() // nothing is wanted any more
 		changed := o.mu.changed
 		mustTellCoordinators := o.c.maps.Fenced() == nil && !o.mu.holder.IsIdle()
-		allReleased := len(o.mu.working) == 0 && !mustTellCoordinators
+		allReleased := len(o.mu.unreleased) == 0 && !mustTellCoordinators
 		done := allReleased || o.mu.holder.Remaining(o.c.config.Clock()) == 0
 		o.mu.Unlock()
 		if done {

@@ -23,7 +23,7 @@ type Partition struct {
 	learners []*Node
 }
 
-// view is a map with the Partitions that lookups have found in it.
+// view is one version of the partition map, together with a cache of the Partitions that lookups have created from it.
 type view struct {
 	m          *partition.Map
 	generation uint64                         // incremented when the map's nodes change
@@ -70,15 +70,16 @@ func (c *partitionCache) partition(v *view, id partition.ID) *Partition {
 func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
 	v := &view{m: m, generation: last.generation}
 	changed := changedNodes(last.m, m)
-	if changed != nil {
+	sharesNodes := changed == nil
+	if !sharesNodes {
 		v.generation++
 	}
 
 	found := last.found.Load()
 	if found == nil || len(*found) != len(m.Partitions) {
-		return v
+		return v // there are no earlier lookups to carry over
 	}
-	if changed == nil && &m.Partitions[0] == &last.m.Partitions[0] {
+	if sharesNodes && &m.Partitions[0] == &last.m.Partitions[0] {
 		v.found.Store(found) // maps share their list of partitions unless one has changed
 		return v
 	}
@@ -92,7 +93,7 @@ func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
 
 		before := &last.m.Partitions[i]
 		cur := &m.Partitions[i]
-		isAffectedByNodes := changed != nil && (!before.Equal(cur) || namesAny(cur, changed))
+		isAffectedByNodes := !sharesNodes && (!before.Equal(cur) || namesAny(cur, changed))
 		if before.Epoch != cur.Epoch || isAffectedByNodes {
 			p = c.newPartition(m, cur)
 		}
@@ -102,8 +103,8 @@ func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
 	return v
 }
 
-// changedNodes returns the nodes that differ between two maps. It returns nil if both have the same
-// list: maps share it unless a node has changed.
+// changedNodes returns the nodes that differ between two maps. It returns nil if both maps share one slice of nodes,
+// which consecutive maps do unless a node has changed.
 func changedNodes(last, next *partition.Map) map[partition.NodeID]bool {
 	if len(last.Nodes) == len(next.Nodes) && (len(next.Nodes) == 0 || &last.Nodes[0] == &next.Nodes[0]) {
 		return nil
@@ -120,6 +121,7 @@ func changedNodes(last, next *partition.Map) map[partition.NodeID]bool {
 	return changed
 }
 
+// namesAny reports whether one of the nodes is an in-sync replica or a learner in a configuration.
 func namesAny(c *partition.Configuration, nodes map[partition.NodeID]bool) bool {
 	named := func(r partition.Replica) bool { return nodes[r.Node] }
 	return len(nodes) > 0 && (slices.ContainsFunc(c.Replicas, named) || slices.ContainsFunc(c.Learners, named))

@@ -24,7 +24,7 @@ func (c *Client) OnPartitionChange(hook func(partitionID string, copyFrom, copyT
 	emptyStarts := &subscription[partition.ID]{c: c, name: "placement"}
 	emptyStarts.hook = func(_ context.Context, id partition.ID) error {
 		if !c.copies.use(id) {
-			return errDropping
+			return errDropping // the subscription retries until the old data is deleted
 		}
 		defer c.releaseCopy(id)
 		if self, known := c.Self(); known {
@@ -50,8 +50,8 @@ func (c *Client) OnPartitionChange(hook func(partitionID string, copyFrom, copyT
 // placement is what a hook of OnPartitionChange knows about a partition. The zero value means that the
 // hook has not seen the partition.
 type placement struct {
-	lineage uint32
-	held    bool // this node was in sync
+	lineage uint32 // the ID of the partition's history in the last map
+	held    bool   // this node was in sync in some earlier map
 }
 
 // startsEmpty reports whether this in-sync replica begins a new lineage without any earlier data. It cannot

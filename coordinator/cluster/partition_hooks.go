@@ -39,7 +39,7 @@ type CopyEvent struct {
 type byteProgress struct{ copied, total int64 }
 
 // ReportProgress reports how many bytes the hook has copied, and how many there are in all, or
-// 0 if that is unknown. Operators see both in holdfast moves. A hook that runs for longer
+// 0 if that is unknown. Operators see both in "holdfast moves". A hook that runs for longer
 // than Config.HookTimeout must report progress, or its context is cancelled and the coordinators
 // cancel the move.
 func (e CopyEvent) ReportProgress(copied, total int64) {
@@ -80,9 +80,9 @@ type partitionHooks struct {
 		sync.Mutex
 		hooks   []CopyHook
 		tasks   map[partition.ID]*copyTask
-		lastMap *partition.Map
+		lastMap *partition.Map // the source of CopyEvent.Old; nil before the first map
 
-		dropHook DropHook
+		dropHook DropHook // nil until OnDrop is called
 		// drops contains the partitions for which runDrop is running. The function cancels the context of
 		// the running hook; it is nil while none runs.
 		drops map[partition.ID]context.CancelFunc
@@ -183,7 +183,7 @@ func (h *partitionHooks) startWorker(task *copyTask) {
 
 // hasWork reports whether hooks of a partition must be called. The caller holds mu.
 func (h *partitionHooks) hasWork(task *copyTask) bool {
-	return task.needed && task.hooksDone < len(h.mu.hooks) && task.event.Sequence != noSequence
+	return task.needed && task.hooksDone < len(h.mu.hooks) && task.isOpened()
 }
 
 // copyOpened handles the primary's hint that a copy is open. It ends an earlier copy of the
@@ -197,7 +197,8 @@ func (h *partitionHooks) copyOpened(from protocol.NodeIncarnation, hint protocol
 		return
 	}
 	isFromPrimary := task.event.Epoch == hint.Epoch && protocol.IncarnationOf(task.event.CopyFrom) == from
-	if !isFromPrimary || hint.Sequence <= task.event.Sequence {
+	isNewCopy := hint.Sequence > task.event.Sequence // a hint may be repeated, or arrive late
+	if !isFromPrimary || !isNewCopy {
 		return
 	}
 

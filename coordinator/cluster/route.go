@@ -15,6 +15,9 @@ import (
 // normally reach all nodes within milliseconds.
 const routeTimeout = time.Second
 
+// notForwarded takes the place of Route.String for a request that comes directly from a client.
+const notForwarded = ""
+
 // Route identifies the node that serves a request for a key.
 type Route struct {
 	Partition *Partition
@@ -36,21 +39,21 @@ func (r Route) String() string {
 // A request is forwarded only once: for a forwarded one, Route returns a Local route or an error.
 // Route then waits for up to a second if the sender knows a later epoch.
 //
-// If Route returns an error, do not serve the request. The request may be retried. The error wraps
-// ErrNotPrimary if the partition has no primary or this process is not the one that the sender took for
-// the primary, or ErrMisdirected, ErrNotPlaced or ErrFenced.
+// If Route returns an error, do not serve the request, which may be retried. The error wraps ErrNotPrimary if the
+// partition has no primary, or if the request was forwarded and this process is not the primary. Otherwise it wraps
+// ErrMisdirected, ErrNotPlaced or ErrFenced.
 //
 // [HTTPForwarder] does all of this for an HTTP server.
 func (pr Protocol) Route(ctx context.Context, key, forwarded string) (Route, error) {
-	if forwarded == "" { // the sender has counted a forwarded request
+	if forwarded == notForwarded { // a forwarded request has already been counted by its sender
 		pr.c.requests.Add(1)
 	}
 	return pr.c.route(ctx, key, forwarded)
 }
 
-// route is Route for a request that is counted elsewhere.
+// route is like Protocol.Route, but does not count the request in the load that heartbeats report.
 func (c *Client) route(ctx context.Context, key, forwarded string) (Route, error) {
-	if forwarded != "" {
+	if forwarded != notForwarded {
 		return c.acceptForwarded(ctx, key, forwarded)
 	}
 

@@ -19,7 +19,7 @@ var errClosed = mapclient.ErrClosed
 // RejectedError means that the coordinators do not accept the process.
 type RejectedError = mapclient.RejectedError
 
-// Status is what a client knows about the coordinators, and about nodes beyond the map.
+// Status is what a client knows in addition to the map: the state of the coordinators, and their reports about nodes.
 type Status = mapclient.Status
 
 // CoordinatorStatus is the state of the connection to one coordinator.
@@ -37,6 +37,7 @@ func (c *Client) Err() error { return c.maps.Err() }
 // ErrFenced and a [*RejectedError]. The reason comes from the map at first, and from the
 // coordinators once they have replied.
 func (c *Client) Fenced() error {
+	// Returning the pointer directly would turn a nil *RejectedError into a non-nil error.
 	if reason := c.maps.Fenced(); reason != nil {
 		return reason
 	}
@@ -103,12 +104,13 @@ func (c *Client) WaitReady(ctx context.Context) error {
 	return nil
 }
 
+// isReady reports whether a map satisfies the condition of WaitReady.
 func (c *Client) isReady(m *partition.Map) bool {
 	if !m.Placed() || !c.namesSelf(m) {
 		return false
 	}
 
-	minReplicas := 0
+	minReplicas := 0 // the replicas of other nodes matter only in an ephemeral cluster
 	if m.Settings.Ephemeral {
 		minReplicas = min(m.Settings.ReplicationFactor, m.ActiveNodes())
 	}

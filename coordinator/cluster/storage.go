@@ -56,19 +56,22 @@ func (c *Change) validate() error {
 	return nil
 }
 
-// A call's allowance is how long it may run before its time counts towards the server being slow.
+// An allowance is how long a call to the Storage may run unreported. Heartbeats report any time beyond it, so that the
+// coordinators can detect a slow server.
 const (
 	noAllowance   = 0           // for Get and Apply
 	bulkAllowance = time.Minute // for Scan and Drop
 )
 
-// guardedStorage makes the failures of a Storage visible to the cluster: errors, and calls that hang.
+// guardedStorage makes the failures of a Storage visible to the cluster. An error fences the server, which then stops
+// acting as a node, and a call that hangs is reported in heartbeats.
 type guardedStorage struct {
 	storage Storage
 	fence   func(error) // nil until the client exists
-	running sync.Map    // when the allowance of the running call ends, by partition
+	running sync.Map    // maps a partition's name to the time.Time at which its running call's allowance ends
 }
 
+// get returns the stored state of a key. The result for a missing key has Deleted set.
 func (s *guardedStorage) get(partition, key string) (Change, error) {
 	stored := Change{Key: key}
 	err := s.call("Get", partition, noAllowance, func() error {
@@ -80,6 +83,7 @@ func (s *guardedStorage) get(partition, key string) (Change, error) {
 	return stored, err
 }
 
+// apply stores changes, in batches that respect the limit of Storage.Apply.
 func (s *guardedStorage) apply(partition string, changes ...Change) error {
 	for batch := range slices.Chunk(changes, maxPageKeys) {
 		err := s.call("Apply", partition, noAllowance, func() error { return s.storage.Apply(partition, batch) })
@@ -90,7 +94,7 @@ func (s *guardedStorage) apply(partition string, changes ...Change) error {
 	return nil
 }
 
-// scan also checks that the keys are in order, because a copy would otherwise silently lose some.
+// scan calls Storage.Scan and checks that the keys are in order, because a copy would otherwise silently lose some.
 func (s *guardedStorage) scan(partition, from string, yield func(key string, value []byte) bool) error {
 	var errOrder error
 	previous := from
@@ -133,10 +137,10 @@ func (s *guardedStorage) call(method, partition string, allowance time.Duration,
 	return err
 }
 
-// longestOverrun returns how long the oldest running call has exceeded its allowance.
-func (s *guardedStorage) longestOverrun() (age time.Duration) {
+// longestOverrun returns the longest time by which a running call has exceeded its allowance, or zero if none has.
+func (s *guardedStorage) longestOverrun() (overrun time.Duration) {
 	for _, deadline := range s.running.Range {
-		age = max(age, time.Since(deadline.(time.Time)))
+		overrun = max(overrun, time.Since(deadline.(time.Time)))
 	}
-	return age
+	return overrun
 }

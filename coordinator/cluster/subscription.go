@@ -29,6 +29,7 @@ func (s *subscription[E]) add(events ...E) {
 	}
 }
 
+// run delivers events until the queue is empty or the client is closed. An event stays queued until its call succeeds.
 func (s *subscription[E]) run() {
 	retry := newHookRetry()
 	for {

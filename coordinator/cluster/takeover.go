@@ -52,7 +52,7 @@ func (l *leadership) ensureTakenOver(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if l.isTakenOver() {
+	if l.isTakenOver() { // another Write ran the hook while this one waited
 		return nil
 	}
 

@@ -24,7 +24,7 @@ var (
 // Write is one write of a partition's primary. It is valid until the function that received it
 // returns, and safe for concurrent use.
 type Write struct {
-	// Partition is the partition in Epoch.
+	// Partition is the partition as it is configured in Epoch.
 	Partition *Partition
 	// Epoch is the fencing token. Targets reject the write if Accept rejects the epoch.
 	Epoch partition.Epoch
@@ -60,10 +60,10 @@ func (w *Write) MarkFailed(node *Node) {
 	case mayBeInSync:
 		l.mu.failedNodes[node.ID] = true
 		l.notify()
-		l.c.leaderships.wakeUp()
+		l.c.leaderships.wakeUp() // leaderships.run proposes the removal
 	case lr != nil && sameIncarnation(lr.node, node):
 		// A write from before the current copy does not matter, because the copy includes it.
-		if lr.copySequence != noSequence && w.Sequence >= lr.copySequence {
+		if lr.receivesWrites() && w.Sequence >= lr.copySequence {
 			lr.reset(time.Now())
 		}
 	}
@@ -108,7 +108,7 @@ func (pr Protocol) Write(ctx context.Context, p *Partition, function func(ctx co
 	if err != nil {
 		return fmt.Errorf("write: %w", err)
 	}
-	if p.Epoch < l.since {
+	if p.Epoch < l.since { // another node may have been the primary since the caller looked p up
 		return fmt.Errorf("write %s: looked up at epoch %d, primary since epoch %d: %w",
 			p.ID, p.Epoch, l.since, ErrStaleEpoch)
 	}
@@ -128,7 +128,10 @@ func (pr Protocol) Write(ctx context.Context, p *Partition, function func(ctx co
 		}
 		return fmt.Errorf("write %s: %w", p.ID, err)
 	}
-	if !c.lease.isValid() { // the partition may have started empty elsewhere
+
+	// If the lease has expired during the write, an ephemeral cluster may have restarted the partition empty on
+	// another node, so the write must not be acknowledged.
+	if !c.lease.isValid() {
 		return fmt.Errorf("write %s: %w: %w", p.ID, ErrOutcomeUnknown, ErrLeaseExpired)
 	}
 	return nil
@@ -168,9 +171,9 @@ func (l *leadership) write(
 	if err != nil {
 		return false, err
 	}
-	defer func() { l.finish(w) }()
+	defer func() { l.finish(w) }() // a closure, because each retry replaces w
 
-	var giveUp time.Time
+	var giveUp time.Time // zero until the first attempt has failed
 	for {
 		if err = function(ctx, w); err == nil {
 			return true, l.waitReplicated(ctx, w)
@@ -258,6 +261,8 @@ func (l *leadership) tryBegin(
 	if !isRetry {
 		pause = l.pauseRemaining(time.Now())
 	}
+
+	awaitsRemoval := len(l.mu.failedNodes) > 0
 	switch {
 	case ctx.Err() != nil:
 		return nil, nil, 0, ctx.Err()
@@ -265,7 +270,7 @@ func (l *leadership) tryBegin(
 		return nil, nil, 0, errClosed
 	case l.mu.ended:
 		return nil, nil, 0, ErrNotPrimary
-	case len(l.mu.failedNodes) > 0, pause > 0:
+	case awaitsRemoval || pause > 0:
 		return nil, l.mu.changed, pause, nil
 	case len(p.Configuration.Replicas) < p.Configuration.MinInSync:
 		return nil, nil, 0, l.tooFewInSync()
@@ -273,7 +278,7 @@ func (l *leadership) tryBegin(
 
 	sequence := l.nextSequence()
 	if sequence == noSequence {
-		l.c.leaderships.wakeUp() // the loop proposes the next epoch
+		l.c.leaderships.wakeUp() // this epoch has no sequences left, so leaderships.run proposes the next one
 		return nil, l.mu.changed, 0, nil
 	}
 
@@ -295,7 +300,7 @@ func (l *leadership) tooFewInSync() error {
 func (l *leadership) targets(p *Partition) []*Node {
 	targets := slices.Clip(p.replicas)
 	for _, n := range p.learners {
-		if lr := l.mu.learners[n.ID]; lr != nil && lr.copySequence != noSequence {
+		if lr := l.mu.learners[n.ID]; lr != nil && lr.receivesWrites() {
 			targets = append(targets, n)
 		}
 	}
@@ -335,7 +340,7 @@ func (l *leadership) failure(w *Write) error {
 		return ErrNotPrimary
 	}
 	if len(l.mu.failedNodes) > 0 {
-		return nil // the next epoch decides
+		return nil // the outcome depends on the epoch that removes the failed nodes
 	}
 
 	if len(p.Configuration.Replicas) < p.Configuration.MinInSync {
@@ -345,6 +350,7 @@ func (l *leadership) failure(w *Write) error {
 		return fmt.Errorf("the map lacks a node of the replicas %v", p.Configuration.Replicas)
 	}
 
+	// A replica that was promoted or restarted during the write may not have been among its targets.
 	for _, n := range p.replicas {
 		if !slices.ContainsFunc(w.targets, func(t *Node) bool { return sameIncarnation(t, n) }) {
 			return fmt.Errorf("%s is in sync in epoch %d, but %w", n.ID, p.Epoch, errNotStored)
@@ -357,7 +363,7 @@ func (l *leadership) failure(w *Write) error {
 func (l *leadership) finish(w *Write) {
 	l.mu.Lock()
 	delete(l.mu.open, w)
-	if len(l.mu.open) == 0 && l.mu.pausedEpoch == l.mu.p.Epoch {
+	if len(l.mu.open) == 0 && l.hasPausedInEpoch() {
 		l.c.leaderships.wakeUp() // a handover was waiting for this write
 	}
 	opened := l.openCopies()
