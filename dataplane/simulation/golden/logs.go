@@ -19,8 +19,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Schedules is the number of simulated schedules whose Raft logs are recorded. Each injects different faults, and
-// therefore produces different commands.
+// Schedules is the number of simulated schedules whose Raft logs are recorded. A schedule is one run of the simulator
+// with one seed. Each injects different faults, and therefore produces different commands.
 const Schedules = 16
 
 // Logs contains what a release wrote and computed. These types are stored in archives, so their fields must not change.
@@ -38,8 +38,8 @@ type raftLog struct {
 	Snapshot []byte // the state after the last entry
 }
 
-// Record runs the simulator. It keeps the Raft logs of all schedules, and the longest log of a partition of every
-// fourth one. It adds the scripted Raft logs.
+// Record runs the simulator, and returns the Raft logs of all schedules and of the scripts in scripted.go. From every
+// fourth schedule, it also keeps the longest log of a partition. It creates temporary files below dir.
 func Record(schedules int, dir string) (*Logs, error) {
 	handshake := protocol.Handshake{
 		Role:            protocol.RoleNode,
@@ -107,7 +107,7 @@ func (l *raftLog) addPolicyChanges() error {
 		access.RevokeCertificate{Revocation: access.Revocation{Subject: "client/x", RevokedAt: 2}},
 		access.RevokeToken{ID: "t"},
 	} {
-		next := l.Commands[len(l.Commands)-1]
+		next := l.Commands[len(l.Commands)-1] // the new command inherits the term and the time of the last one
 		encoded, err := state.EncodeAt(partition.LatestClusterVersion, state.ChangeRBACPolicy{
 			Change:     change,
 			Time:       3,
@@ -160,6 +160,7 @@ func firstDifference(got, want []uint64) (int, bool) {
 	return i, i < max(len(got), len(want))
 }
 
+// replay applies the commands to a new state machine, and returns its hash after each of them and its final snapshot.
 func (l *raftLog) replay() (hashes []uint64, snapshot []byte, err error) {
 	m := state.New()
 	for _, c := range l.Commands {
@@ -171,6 +172,7 @@ func (l *raftLog) replay() (hashes []uint64, snapshot []byte, err error) {
 	return hashes, m.Snapshot(), nil
 }
 
+// check verifies that this build computes the recorded hashes, and that it restores the recorded snapshot unchanged.
 func (l *raftLog) check() error {
 	hashes, _, err := l.replay()
 	if err != nil {

@@ -182,14 +182,16 @@ func samples() map[string][]byte {
 	return all
 }
 
-// commitRecords returns the JSON of a manifest without its other fields.
+// commitRecords returns a JSON object that contains only the commit records of a manifest.
 func commitRecords(m *backup.Manifest) []byte {
+	// The errors need no handling, because the result would then differ from the archived sample and fail the check.
 	var fields map[string]json.RawMessage
-	encoded, _ := json.Marshal(m) // after an error, the sample differs
+	encoded, _ := json.Marshal(m)
 	_ = json.Unmarshal(encoded, &fields)
 	return fmt.Appendf(nil, `{"commit_records":%s}`, fields["commit_records"])
 }
 
+// numbers returns one byte for each constant, so that the sample changes if the constants are renumbered.
 func numbers[T ~uint8](constants ...T) (b []byte) {
 	for _, c := range constants {
 		b = append(b, byte(c))
@@ -211,6 +213,7 @@ func checkSamples(released map[string][]byte) error {
 	return nil
 }
 
+// checkMessage checks that a message keeps its bytes when this build decodes it and encodes it again.
 func checkMessage(kind string, b []byte) error {
 	if again, err := recode(kind, b); err != nil || !bytes.Equal(again, b) {
 		return errors.Join(fmt.Errorf("%s: %x is decoded, and encoded again, as %x", kind, b, again), err)
@@ -226,8 +229,9 @@ func recode(kind string, b []byte) ([]byte, error) {
 		m, _, err := wire.DecodeMessage(b)
 		return wire.AppendMessage(nil, &m), err
 	case "operation":
-		op, err := wire.DecodeOperation(b, 0)
-		return wire.AppendOperation(nil, &op, op.Deadline.Sub(0)), err
+		const now = 0 // any time will do, because the deadline is converted back into a timeout
+		op, err := wire.DecodeOperation(b, now)
+		return wire.AppendOperation(nil, &op, op.Deadline.Sub(now)), err
 	case "response":
 		a, err := wire.DecodeResponse(b)
 		return wire.AppendResponse(nil, &a), err
@@ -266,6 +270,7 @@ func recode(kind string, b []byte) ([]byte, error) {
 		return h.Encode(), err
 	}
 
+	// All other kinds belong to the coordinators' protocol, whose messages begin with their cluster version.
 	m, err := protocol.Decode(b)
 	if err != nil {
 		return nil, err

@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 )
 
-// The partition that gets the entries.
+// Every log is replayed into this partition and lineage, whichever partition it was recorded from.
 const (
 	partitionID = 0
 	lineage     = 1
@@ -31,7 +31,7 @@ type partitionLog struct {
 	File    []byte   // the partition's file after the last entry
 }
 
-// withEngine calls use with an empty storage engine, and its directory below dir.
+// withEngine opens an empty storage engine in a new subdirectory of dir, passes both to use, and then deletes them.
 func withEngine(dir string, use func(engine *storage.Engine, dir string) error) error {
 	dir, err := os.MkdirTemp(dir, "engine-")
 	if err != nil {
@@ -44,6 +44,7 @@ func withEngine(dir string, use func(engine *storage.Engine, dir string) error) 
 	return errors.Join(use(e, dir), e.Close(), os.RemoveAll(dir))
 }
 
+// decode returns the entries of the log. It fails unless this build encodes each of them to the recorded bytes.
 func (l *partitionLog) decode() (entries []*entry.Entry, err error) {
 	for _, b := range l.Entries {
 		e, _, err := entry.DecodeEntry(b)
@@ -55,7 +56,7 @@ func (l *partitionLog) decode() (entries []*entry.Entry, err error) {
 	return entries, nil
 }
 
-// replay computes the other fields from the entries.
+// replay applies the entries to an empty partition, and sets Hashes, Chunks and File from the result.
 func (l *partitionLog) replay(dir string) error {
 	entries, err := l.decode()
 	if err != nil {
@@ -154,6 +155,7 @@ func hashState(p *storage.Partition, e *entry.Entry) (uint64, error) {
 	return h.Sum64(), err
 }
 
+// check verifies that this build computes the recorded hashes, and that it reads the recorded snapshot and file.
 func (l *partitionLog) check(dir string) error {
 	own := partitionLog{Entries: l.Entries}
 	if err := own.replay(dir); err != nil {
@@ -192,7 +194,8 @@ func (l *partitionLog) checkSnapshot(dir string, last *entry.Entry) error {
 	})
 }
 
-// checkFile checks the locks and commit records in the partition's file. The directory of a real node has none.
+// checkFile checks that the recorded file of the partition contains the wanted locks and commit records. The archived
+// data directory of a real node contains neither, so it does not cover their format.
 func (l *partitionLog) checkFile(dir string, want []*entry.Entry) error {
 	path := filepath.Join(dir, "released.db")
 	if err := os.WriteFile(path, l.File, 0o600); err != nil {

@@ -32,6 +32,7 @@ const (
 	secondLineage = 8
 )
 
+// scriptNode returns the first incarnation of the node with the given number.
 func scriptNode(i int) partition.Node {
 	return partition.Node{
 		ID:                    partition.NodeID(fmt.Sprint("n", i)),
@@ -98,10 +99,12 @@ func acquire(node int, clock uint64, ids ...partition.ID) state.ChangeOwners {
 	}
 }
 
+// token returns a list with the fencing token of one partition's owner.
 func token(id partition.ID, value uint64) []partition.OwnerToken {
 	return []partition.OwnerToken{{Partition: id, Token: value}}
 }
 
+// expire returns the command with which the leader of a term removes an ephemeral node whose lease has expired.
 func expire(node int, term uint64, live ...partition.NodeID) state.ExpireNode {
 	n := scriptNode(node)
 	return state.ExpireNode{Node: n.ID, Incarnation: n.Incarnation(), LiveNodes: live, Term: term}
@@ -114,13 +117,13 @@ func ownersScript() []state.Command {
 	restarted.IncarnationID++
 
 	return append(startScript(false),
-		acquire(n1, 100, 0, 1, 2), // n1 is not the primary of the last one
-		acquire(n2, 50, 2, 3),     // the clock has gone back
-		acquire(n1, 200, 0),       // the partition has an owner
-		state.ChangeOwners{Release: token(0, 99)},
+		acquire(n1, 100, 0, 1, 2),                 // n1 is not the primary of partition 2
+		acquire(n2, 50, 2, 3),                     // the clock has gone back
+		acquire(n1, 200, 0),                       // the partition has an owner
+		state.ChangeOwners{Release: token(0, 99)}, // the token is not the owner's
 		state.ChangeOwners{Release: token(0, 100)},
 		state.ChangeOwners{Revoke: token(1, 101)},
-		state.EndOwners{Term: scriptTerm - 1, Tokens: token(1, 101)},
+		state.EndOwners{Term: scriptTerm - 1, Tokens: token(1, 101)}, // the term is stale
 		state.EndOwners{Term: scriptTerm, Tokens: token(1, 101)},
 		acquire(n1, 300, 0, 1),
 		expire(n1, scriptTerm), // the cluster is not ephemeral
@@ -172,7 +175,8 @@ func deletionsScript() []state.Command {
 			Took:     time.Second,
 		},
 	}})
-	for i := range state.MaxDeletionEvents/2 + 2 { // two callers with equally many events exceed the limit
+	// Each command adds an event for each of two callers, so that the events exceed their limit in the end.
+	for i := range state.MaxDeletionEvents/2 + 2 {
 		script = append(script, state.RecordDeletions{Node: "n2", Deletions: []partition.Deletion{
 			{Caller: "client/b", Command: "FLUSHDB", Requests: 1},
 			{Caller: "client/c", Keys: int64(i), Requests: 1},
@@ -181,7 +185,8 @@ func deletionsScript() []state.Command {
 	return script
 }
 
-// acceptedLogsScript gives two partitions a new lineage and a switchpoint.
+// acceptedLogsScript lets two partitions continue from an unverified log, which gives each a new lineage and a
+// partition.Switchpoint.
 func acceptedLogsScript() []state.Command {
 	return append(startScript(false), state.AcceptLogs{Logs: []state.AcceptedLog{
 		{Partition: 2, Epoch: 1, Node: "n2", End: partition.LogEnd{Epoch: 1, Sequence: 5}},
@@ -191,9 +196,10 @@ func acceptedLogsScript() []state.Command {
 	}})
 }
 
-// resignationScript lets the only in-sync replica of a partition resign. Its node starts once without its disk, and
-// then with it.
+// resignationScript lets the only in-sync replica of a partition resign, which leaves the partition without a primary.
+// The replica's node then starts twice: first with an empty disk, and then with its original one.
 func resignationScript() []state.Command {
+	// This is the configuration after the resignation, which n1 reports when it returns with its disk.
 	resigned := scriptPartition(0, 4, firstLineage, n1, n2)
 	resigned.Eligible = resigned.Replicas
 	resigned.Learners = resigned.Replicas
@@ -221,7 +227,7 @@ func resignationScript() []state.Command {
 				Replicas:  resigned.Eligible[:1],
 			}},
 		},
-		state.ChangePartitions{Changes: []partition.Change{{Partition: 0, Epoch: 3}}},
+		state.ChangePartitions{Changes: []partition.Change{{Partition: 0, Epoch: 3}}}, // no replica stays in sync
 		state.RegisterNode{Node: withoutDisk},
 		state.RegisterNode{
 			Node:                withDisk,
@@ -260,6 +266,7 @@ func scriptedLogs() (logs []raftLog, _ error) {
 	return logs, nil
 }
 
+// scriptedLog encodes a script as a Raft log, and replays the log to record its hashes and its snapshot.
 func scriptedLog(script []state.Command) (l raftLog, err error) {
 	for i, c := range script {
 		encoded, err := state.EncodeAt(partition.LatestClusterVersion, c)

@@ -1,5 +1,7 @@
 // Package model contains what the simulator and the random walk share: the invariants of replication, and the
 // heartbeat of a modelled node. It is stateless and depends on neither of its callers.
+//
+// Names such as W3 refer to the numbered rules of the replication protocol.
 package model
 
 import (
@@ -82,8 +84,9 @@ func CheckDiscard(c *partition.Configuration, discarded partition.Replica) error
 	return nil
 }
 
-// CheckReader checks a replica's view while another node serves in an epoch, with that many committed entries. No
-// earlier primary may read (L3), nor a secondary whose log lacks a committed entry (R1). now is the reader's clock.
+// CheckReader checks that a replica cannot serve stale reads. v, now and logEnd describe that replica, while epoch and
+// committed describe the primary that serves on another node. The replica must not read as the primary of an earlier
+// epoch (L3), nor as a secondary whose log lacks a committed entry (R1).
 func CheckReader(v *replica.View, now replica.Time, logEnd uint64, epoch partition.Epoch, committed uint64) error {
 	switch {
 	case v.MayRead(now) && v.Epoch < epoch:
