@@ -28,7 +28,7 @@ const (
 	MaxBackupText = 1024
 	// maxBackupEvery is a year, in seconds.
 	maxBackupEvery = 366 * 24 * 60 * 60
-	// minBackupGrace is how late a backup may always be. It leaves time for a failover during the backup.
+	// minBackupGrace is the least delay after which a backup is overdue. It leaves time for a failover.
 	minBackupGrace = 30 * time.Second
 )
 
@@ -173,7 +173,8 @@ func (m *Map) firstInSyncNode(isPreferred func(NodeID) bool) NodeID {
 	return lowest
 }
 
-// IsBackupOverdue reports whether the next scheduled backup is late by more than half an interval.
+// IsBackupOverdue reports whether the next scheduled backup is late by more than half an interval, and by more than
+// minBackupGrace. Without a schedule, no backup is overdue.
 func (m *Map) IsBackupOverdue(now time.Time) bool {
 	interval := m.Settings.Backup.Interval()
 	if interval <= 0 {

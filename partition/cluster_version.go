@@ -16,7 +16,8 @@ type ClusterVersion uint8
 
 // The cluster versions. To add one, give it a constant and a name in releases, and make it the LatestClusterVersion.
 const (
-	// FirstClusterVersion is the lowest cluster version that a binary reads. The lower ones are withdrawn.
+	// FirstClusterVersion is the lowest cluster version that a binary reads. The lower ones are withdrawn, which means
+	// that no upgrade leads from them: their keys must be exported and imported.
 	FirstClusterVersion ClusterVersion = 2
 	// ClusterVersion3 was introduced by release 0.3.0.
 	ClusterVersion3 ClusterVersion = 3
@@ -40,6 +41,7 @@ var releases = [...]string{
 	TrialClusterVersion: "next",
 }
 
+// highestClusterVersion needs no lock, because only EnableTrialClusterVersion changes it, during initialization.
 var highestClusterVersion = LatestClusterVersion
 
 // HighestClusterVersion returns the highest cluster version that this binary knows.
@@ -164,7 +166,8 @@ type ClusterVersionRange struct {
 	Cluster         ClusterVersionMark // the cluster version, as far as the sender knows
 }
 
-// OwnClusterVersions returns this binary's range. cluster is FirstClusterVersion if the binary knows no higher one.
+// OwnClusterVersions returns this binary's range. The argument is the current cluster version, or FirstClusterVersion
+// if the process has not learned it yet.
 func OwnClusterVersions(cluster ClusterVersion) ClusterVersionRange {
 	return ClusterVersionRange{Lowest: FirstClusterVersion, Highest: highestClusterVersion, Cluster: cluster.Mark()}
 }

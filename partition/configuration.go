@@ -46,7 +46,8 @@ type Configuration struct {
 	// min-in-sync were left. No write was acknowledged since, so each of them may become
 	// primary (rule C5).
 	Eligible []Replica `json:"eligible"`
-	// Unavailable are the last replicas that were in sync, after they have lost their disks or resigned.
+	// Unavailable are the replicas that were in sync last, but have lost their disks or have given up their role.
+	// The list is empty as long as any replica is in sync.
 	Unavailable []Replica `json:"unavailable"`
 	// MinInSync is the number of in-sync replicas that a commit in this epoch needs (rule C10). It differs
 	// from Settings.MinInSync while a change of that setting is under way.

@@ -12,7 +12,8 @@ import (
 var ErrGap = errors.New("the delta does not start at this map")
 
 // Delta is the difference between two versions of the map. Its size is proportional to the
-// change, not to the map.
+// change, not to the map. A nil pointer or an empty list means that this part of the map is unchanged.
+// Stamp explains what the history of a map is.
 type Delta struct {
 	BaseVersion    uint64             `json:"base_version"` // the version of the map that the delta applies to
 	BaseHistory    uint64             `json:"base_history"` // the history of that map
@@ -74,8 +75,7 @@ func NewDelta(old, new *Map) Delta {
 	}
 
 	// The delta points to copies, because a pointer into the map would keep the map in memory.
-	if new.Rebalance != old.Rebalance {
-		changed := new.Rebalance
+	if changed := new.Rebalance; changed != old.Rebalance {
 		d.Rebalance = &changed
 	}
 	if changed := new.Restore; changed != old.Restore {
@@ -145,7 +145,8 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 	return &next, nil
 }
 
-// merge returns a copy of a list that is sorted by key, with the changed elements and without the removed ones.
+// merge returns a copy of old without the removed keys, in which the changed elements are replaced or inserted. old
+// must be sorted by key, and so is the result.
 func merge[T any, K cmp.Ordered](old, changed []T, removed []K, key func(T) K) []T {
 	merged := slices.DeleteFunc(slices.Clone(old), func(v T) bool { return slices.Contains(removed, key(v)) })
 	for _, v := range changed {

@@ -69,9 +69,9 @@ func (inc Incarnation) SupersededBy(current Incarnation) bool {
 	return inc.Number < current.Number || (inc.Number == current.Number && inc.ID != current.ID)
 }
 
-// IsSuperseded reports whether the map next replaces self, an incarnation that old or an
-// earlier map named. This is the case if next names another store for the node, or an incarnation of
-// the same store that supersedes self (see Incarnation.SupersededBy).
+// IsSuperseded reports whether a node's process must consider itself replaced when its map changes from old to next.
+// self is the process's own incarnation, which old or an earlier map has named. It is replaced if next names another
+// store for the node, or a later incarnation of the same store (see Incarnation.SupersededBy).
 //
 // Two kinds of maps do not replace self:
 //

@@ -29,7 +29,8 @@ type Map struct {
 	ClusterVersion ClusterVersion    `json:"cluster_version"` // the version of all formats; it never decreases
 	Restore        Restore           `json:"restore,omitzero"`
 	Backups        Backups           `json:"backups,omitzero"`
-	// Switchpoints are sorted by partition, and then by age. None is removed, because a copy may return at any time.
+	// Switchpoints are sorted by partition, and then by age. They are kept forever, because a node with a copy of an
+	// old lineage may return at any time.
 	Switchpoints []Switchpoint `json:"switchpoints,omitempty" cluster_version:"3"`
 }
 

@@ -26,7 +26,7 @@ type Move struct {
 // n4".
 func (m Move) String() string {
 	switch {
-	case m.Primary != "":
+	case m.transfersPrimary():
 		return fmt.Sprintf("%v: transfer the primary role to %s", m.Partition, m.Primary)
 	case m.From == "":
 		return fmt.Sprintf("%v: add a replica on %s", m.Partition, m.To)
@@ -35,6 +35,9 @@ func (m Move) String() string {
 	}
 	return fmt.Sprintf("%v: move a replica from %s to %s", m.Partition, m.From, m.To)
 }
+
+// transfersPrimary reports whether the move only transfers the primary role, and neither adds nor removes a replica.
+func (m Move) transfersPrimary() bool { return m.Primary != "" }
 
 // Involves reports whether the move names the node.
 func (m Move) Involves(node NodeID) bool {
@@ -65,7 +68,7 @@ func OutgoingReplica(move *Move, c *Configuration) NodeID {
 // primary, once it is in sync. If the move only removes the primary's replica, it is
 // another in-sync replica.
 func Successor(move *Move, c *Configuration) NodeID {
-	if move.Primary != "" {
+	if move.transfersPrimary() {
 		if move.Primary != c.Primary && c.InSync(move.Primary) {
 			return move.Primary
 		}

@@ -24,12 +24,9 @@ func (n NodeID) IsValid() bool {
 }
 
 func isInvalidInID(r rune) bool {
-	switch {
-	case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
-		return false
-	default:
-		return !strings.ContainsRune("._-", r)
-	}
+	isLetter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+	isDigit := r >= '0' && r <= '9'
+	return !isLetter && !isDigit && !strings.ContainsRune("._-", r)
 }
 
 // StoreID is the random identity of a data directory's contents. It is written once, when
@@ -55,7 +52,7 @@ func (s *StoreID) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Node is a node of the map.
+// Node describes a server that has joined the cluster, as its current incarnation has registered it.
 type Node struct {
 	ID                NodeID        `json:"id"`
 	Store             StoreID       `json:"store_id"`
@@ -75,7 +72,8 @@ type Node struct {
 	HighestClusterVersion ClusterVersion    `json:"highest_cluster_version"` // the limit of this incarnation's binary
 	// Machine names the computer that the incarnation runs on; "" if it is unknown.
 	Machine string `json:"machine,omitempty" cluster_version:"3"`
-	Trial   uint64 `json:"-" cluster_version:"trial"` // registrations at TrialClusterVersion
+	// Trial counts the registrations at TrialClusterVersion. It exists only so that tests can exercise an upgrade.
+	Trial uint64 `json:"-" cluster_version:"trial"`
 }
 
 // Clone returns a copy of the node, or nil if n is nil. The copy does not keep the map in

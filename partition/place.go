@@ -54,19 +54,20 @@ func Place(nodes []Node, s Settings, newLineage func() uint32) ([]Configuration,
 // placer chooses the nodes for one partition after the other. It refers to nodes by their
 // index in nodes. A domain is a failure domain: a zone or a machine.
 //
-// Each node has a quota of replicas, fixed in advance. While k partitions are left, the
-// rest can be placed exactly if no node's quota exceeds k and no domain's quota exceeds
-// k times its limit. (These limits form a laminar family. If every remaining partition took 1/k
-// of each quota, the limits would hold; so a solution in whole replicas exists too.) A
-// partition must therefore take the nodes and domains that are at their limit. For the rest
-// it takes the nodes that share the fewest partitions so far, which spreads the load of a
-// failed node over all others.
+// Each node has a quota of replicas, fixed in advance. The last k partitions can be placed if
+// and only if no node's remaining quota exceeds k, and no domain's exceeds k times its limit.
+// The reason is that the limits would hold if each partition took 1/k of every quota, and because
+// the domains nest, such a fractional solution implies one in whole replicas.
+//
+// A partition must therefore take the nodes and domains that would otherwise break this condition.
+// For its other replicas it takes the nodes that share the fewest partitions so far, which spreads
+// the load of a failed node over all others.
 type placer struct {
-	nodes   []Node
-	weights []int
-	spread  spread
-	factor  int // the replicas of each partition
-	total   int // the number of partitions
+	nodes      []Node
+	weights    []int
+	spread     spread
+	factor     int // the replicas of each partition
+	partitions int // the number of partitions
 
 	quota            []int   // the number of replicas still to be placed on each node
 	domainQuota      [][]int // the sum of the quotas of each domain, by level
@@ -77,7 +78,7 @@ type placer struct {
 }
 
 func newPlacer(nodes []Node, s Settings) *placer {
-	p := &placer{nodes: slices.Clone(nodes), factor: s.ReplicationFactor, total: s.Partitions}
+	p := &placer{nodes: slices.Clone(nodes), factor: s.ReplicationFactor, partitions: s.Partitions}
 	slices.SortFunc(p.nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 
 	n := len(p.nodes)
@@ -97,8 +98,9 @@ func newPlacer(nodes []Node, s Settings) *placer {
 	return p
 }
 
+// setQuotas decides how many replicas each node and each domain will receive in total.
 func (p *placer) setQuotas() {
-	p.quota = computeQuotas(p.weights, p.spread, p.total, p.factor, nil /* current */)
+	p.quota = computeQuotas(p.weights, p.spread, p.partitions, p.factor, nil /* current */)
 	p.domainQuota = p.spread.newCounts()
 	for i, q := range p.quota {
 		p.spread.add(p.domainQuota, i, q)
@@ -143,6 +145,7 @@ func (p *placer) placeNext(remaining int) []int {
 	return p.chosen
 }
 
+// choose gives node i a replica of the current partition.
 func (p *placer) choose(i int) {
 	p.chosen = append(p.chosen, i)
 	p.isChosen[i] = true
@@ -172,12 +175,12 @@ func (p *placer) leastShared(allowed func(i int) bool) int {
 	return best
 }
 
-// computeQuotas distributes total*factor replicas over the nodes, one by one. Each replica
+// computeQuotas distributes partitions*factor replicas over the nodes, one by one. Each replica
 // goes to the node that would end up with the fewest relative to its weight. A node receives
 // at most one replica of each partition, and a domain at most its limit. Ties favour a node that
 // currently holds more than its quota, so that it can keep its replicas. If the limits leave
-// too little room, the quotas add up to less than total*factor.
-func computeQuotas(weights []int, s spread, total, factor int, current []int) []int {
+// too little room, the quotas add up to less than partitions*factor.
+func computeQuotas(weights []int, s spread, partitions, factor int, current []int) []int {
 	h := &quotaHeap{weights: weights, current: current, quota: make([]int, len(weights))}
 	inDomain := s.newCounts()
 	for i := range weights {
@@ -185,9 +188,9 @@ func computeQuotas(weights []int, s spread, total, factor int, current []int) []
 	}
 	heap.Init(h)
 
-	for assigned := 0; assigned < total*factor && len(h.queue) > 0; {
+	for assigned := 0; assigned < partitions*factor && len(h.queue) > 0; {
 		best := h.queue[0]
-		if h.quota[best] == total || s.isSaturated(inDomain, best, total) {
+		if h.quota[best] == partitions || s.isSaturated(inDomain, best, partitions) {
 			heap.Pop(h)
 			continue
 		}
@@ -218,7 +221,8 @@ func (h *quotaHeap) Pop() any {
 	return last
 }
 
-// Less compares (quota+1)/weight without dividing.
+// Less puts the node first whose load, (quota+1)/weight, would be lower after one more replica. It multiplies instead
+// of dividing, so that equal loads compare as equal.
 func (h *quotaHeap) Less(i, j int) bool {
 	a, b := h.queue[i], h.queue[j]
 	loadA := (h.quota[a] + 1) * h.weights[b]

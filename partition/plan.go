@@ -10,8 +10,8 @@ import (
 type PlanOptions struct {
 	// IsLive reports whether a node is live. Other nodes get no replicas.
 	IsLive func(NodeID) bool
-	// IsLost reports whether an active node has been down for too long. Its replica of a partition is replaced only
-	// if that partition rejects writes.
+	// IsLost reports whether a node has been down for too long, although its membership is still Active. Its replica of
+	// a partition is replaced only if that partition rejects writes.
 	IsLost func(NodeID) bool
 	// IsFull reports whether a node's disk is full. Such a node gets no replicas, and its
 	// primary roles go to other nodes.
@@ -72,7 +72,8 @@ type Explanation struct {
 	Moves []Move
 	// Obstacles explain why the placement remains unbalanced after the moves.
 	Obstacles []string
-	// Unplaced is sorted by partition. It is empty while replicas move, because they may free space.
+	// Unplaced lists the replicas that fit on no node, sorted by partition. It is empty while replicas move, because
+	// the moves may free space.
 	Unplaced []Unplaced
 	// Cleared is the node that gives replicas away to make room for another replica, or "". See Space.IsCleared.
 	Cleared NodeID
@@ -84,6 +85,7 @@ func Explain(m *Map, o PlanOptions) Explanation {
 		return Explanation{Obstacles: []string{"no partition is placed yet"}}
 	}
 
+	// The urgent steps run first, so that they have the first claim on disk space. Balancing uses what remains.
 	p := newPlan(m, o)
 	relief := p.relieveNodes()
 	p.repairWrites(o)
@@ -101,7 +103,7 @@ func Explain(m *Map, o PlanOptions) Explanation {
 	}
 
 	e.Moves = p.balancePrimaries()
-	replicasAreMoving := slices.ContainsFunc(m.Moves, func(v Move) bool { return v.Primary == "" })
+	replicasAreMoving := slices.ContainsFunc(m.Moves, func(v Move) bool { return !v.transfersPrimary() })
 	if !replicasAreMoving {
 		slices.SortStableFunc(p.unplaced, func(a, b Unplaced) int { return cmp.Compare(a.Partition, b.Partition) })
 		e.Unplaced = slices.CompactFunc(p.unplaced, func(a, b Unplaced) bool { return a.Partition == b.Partition })
@@ -109,19 +111,19 @@ func Explain(m *Map, o PlanOptions) Explanation {
 	return e
 }
 
-// noNode is the node number that means "none".
+// noNode takes the place of a node's index if there is no such node.
 const noNode = -1
 
 // plan is a placement under construction. It considers only active nodes, and refers to them by
-// their index in nodes.
+// their index in nodes. A domain is a failure domain: a zone or a machine.
 type plan struct {
 	m           *Map
 	nodes       []*Node
-	index       map[NodeID]int // the number of each active node
+	index       map[NodeID]int // the index of each active node in nodes
 	weights     []int
 	spread      spread
 	factor      int    // the replicas of each partition
-	mayLead     []bool // whether the node may get primary roles
+	mayLead     []bool // whether the node is live and its disk is not full, so that it may get primary roles
 	accepts     []bool // whether the node may get replicas
 	full        []bool // whether the node's disk is full
 	unreachable []bool // whether another node cannot connect to the node
@@ -220,7 +222,7 @@ func (p *plan) loadPlacement(o PlanOptions) {
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
 		move, isMoving := inProgress[c.ID]
-		hasNoSource := len(c.Replicas) == 0 || c.Primary == ""
+		hasNoSource := len(c.Replicas) == 0 || c.Primary == "" // a new replica is copied from the primary
 		p.pinned[i] = isMoving || hasNoSource
 
 		for _, list := range [2][]Replica{c.Replicas, c.Learners} {
@@ -270,6 +272,7 @@ func (p *plan) keepsSpread(id ID, node, replaced int) bool {
 	return !slices.Contains(p.planned[id], node) && p.spread.allows(p.planned[id], node, replaced)
 }
 
+// addReplica plans a replica on node, and deducts its size from the node's space. It checks no limits.
 func (p *plan) addReplica(id ID, node int) {
 	p.planned[id] = append(p.planned[id], node)
 	p.hosted[node] = append(p.hosted[node], id)
@@ -277,6 +280,7 @@ func (p *plan) addReplica(id ID, node int) {
 	p.space[node].Available -= p.extraBytes(id, node)
 }
 
+// removeReplica is the inverse of addReplica. The replica must be in the plan.
 func (p *plan) removeReplica(id ID, node int) {
 	p.planned[id] = slices.DeleteFunc(p.planned[id], func(n int) bool { return n == node })
 

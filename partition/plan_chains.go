@@ -4,17 +4,27 @@ import (
 	"slices"
 )
 
-// hop moves a partition's replica from one node to another, as a part of a chain.
+// hop moves a partition's replica from one node to another. In a chain of hops, each node in the middle receives one
+// replica and gives another away, so only the counts of the first and the last node change.
 type hop struct {
 	id       ID
-	from, to int // from is noNode if the replica is only added
+	from, to int
 }
+
+// chainStart labels a node that only gives a replica away, so that no hop leads to it.
+var chainStart = hop{from: noNode, to: noNode}
+
+// isChainStart reports whether h is the placeholder chainStart.
+func (h hop) isChainStart() bool { return h.to == noNode }
+
+// hasSource reports whether the hop takes the replica from a node. Otherwise it adds a missing replica.
+func (h hop) hasSource() bool { return h.from != noNode }
 
 // label is the cheapest known way to get one more replica onto a node.
 type label struct {
-	cost    int
-	hop     hop
-	reached bool
+	cost    int  // the number of moves that the chain adds to the plan
+	hop     hop  // the last hop of the chain
+	reached bool // whether the search has found any chain to the node
 }
 
 // pathSearch searches for the cheapest chain of hops that ends at a node below its quota. A
@@ -24,8 +34,8 @@ type label struct {
 // minimum-cost flows (Ahuja, Magnanti and Orlin, Network Flows, 1993, ch. 9).
 type pathSearch struct {
 	p      *plan
-	labels []label
-	queue  []int
+	labels []label // indexed by node
+	queue  []int   // the nodes whose label has improved since they were last expanded
 }
 
 // searchFromPartition starts a search at a partition that lacks a replica.
@@ -44,7 +54,7 @@ func (p *plan) searchFromOverloaded() *pathSearch {
 	s := &pathSearch{p: p, labels: make([]label, len(p.nodes))}
 	for n := range p.nodes {
 		if p.replicaCount[n] > p.quota[n] {
-			s.relax(n, 0 /* cost */, hop{from: noNode, to: noNode}) // a chain starts here, so no hop leads to n
+			s.relax(n, 0 /* cost */, chainStart)
 		}
 	}
 	return s
@@ -116,7 +126,7 @@ func (s *pathSearch) expand(node int) {
 
 // applyChain applies the chain that ends at a node, starting with its last hop. It stops at
 // a hop that earlier hops of the chain made impossible, and where the chain returns to a
-// node. The hops applied until then are valid on their own.
+// node. The hops applied until then are valid on their own. It reports whether it has applied any hop.
 func (s *pathSearch) applyChain(end int) bool {
 	p := s.p
 	moved := false
@@ -125,20 +135,20 @@ func (s *pathSearch) applyChain(end int) bool {
 	for node := end; !seen[node]; {
 		seen[node] = true
 		h := s.labels[node].hop
-		if h.to == noNode { // the chain starts at this node
+		if h.isChainStart() {
 			return moved
 		}
-		sourceIsGone := h.from != noNode && !slices.Contains(p.planned[h.id], h.from)
+		sourceIsGone := h.hasSource() && !slices.Contains(p.planned[h.id], h.from)
 		if sourceIsGone || !p.canPlace(h.id, h.to, h.from) {
 			return moved
 		}
 
-		if h.from != noNode {
+		if h.hasSource() {
 			p.removeReplica(h.id, h.from)
 		}
 		p.addReplica(h.id, h.to)
 		moved = true
-		if h.from == noNode {
+		if !h.hasSource() {
 			return true
 		}
 		node = h.from

@@ -18,6 +18,7 @@ const (
 
 // moves returns the planned moves, the most urgent first.
 func (p *plan) moves() []Move {
+	// Clip keeps the appends below from writing into the array of writeRepairs.
 	byUrgency := [urgencyCount][]Move{missingReplica: slices.Clip(p.writeRepairs), shortOfSpace: p.shedding}
 	for i := range p.planned {
 		if p.pinned[i] {
@@ -48,8 +49,9 @@ func (p *plan) partitionMoves(c *Configuration) (out []Move) {
 			move.From = removed[i]
 		}
 
-		if move.To == "" && !p.isSpare(c, move.From) {
-			continue // there is no other node, so the replica stays
+		isUnreplaced := move.To == ""
+		if isUnreplaced && !p.isSpare(c, move.From) {
+			continue // the partition needs the replica, and no other node can take it
 		}
 		out = append(out, move)
 	}
@@ -57,8 +59,8 @@ func (p *plan) partitionMoves(c *Configuration) (out []Move) {
 }
 
 // isSpare reports whether a partition is fully replicated even without its replica on node. Learners without disk
-// space do not count, because the leader would cancel the removal and the next plan would start it again. An
-// eligible replica is never spare, because it may have to become primary (rule C5).
+// space do not count, because the leading coordinator would cancel the removal and the next plan would start it again.
+// An eligible replica is never spare, because it holds every acknowledged write and may have to become primary (C5).
 func (p *plan) isSpare(c *Configuration, node NodeID) bool {
 	if c.IsEligible(node) {
 		return false
@@ -68,7 +70,9 @@ func (p *plan) isSpare(c *Configuration, node NodeID) bool {
 	if n, isActive := p.index[node]; isActive && slices.Contains(p.current[c.ID], n) {
 		others--
 	}
-	return others >= p.factor && len(c.Replicas)+len(c.Learners) > p.m.Settings.ReplicationFactor
+	enoughRemain := others >= p.factor
+	hasSurplus := len(c.Replicas)+len(c.Learners) > p.m.Settings.ReplicationFactor
+	return enoughRemain && hasSurplus
 }
 
 // nodesOnlyInFirst returns the nodes that are in a and not in b.

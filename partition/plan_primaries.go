@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// relieveNodes returns transfers of the primary role away from full and unreachable nodes.
+// relieveNodes returns transfers of the primary role away from nodes whose disk is full, or to which another node
+// cannot connect.
 func (p *plan) relieveNodes() []Move {
 	if !slices.Contains(p.full, true) && !slices.Contains(p.unreachable, true) {
 		return nil
@@ -73,10 +74,12 @@ func (p *plan) balancePrimaries() []Move {
 		}
 
 		for _, r := range c.Replicas {
-			n, active := p.index[r.Node]
-			if !active || len(c.Learners) > 0 {
+			n, isActive := p.index[r.Node]
+			if !isActive || len(c.Learners) > 0 {
 				return nil
 			}
+
+			// A corrupt replica may keep the primary role, but never receives it.
 			if r.Node == c.Primary {
 				current[i] = n
 			} else if p.isCorrupt(c.ID, r.Node) {
@@ -98,9 +101,9 @@ func (p *plan) balancePrimaries() []Move {
 	return out
 }
 
-// orderHandovers sorts the partitions whose primary changes so that every prefix of the
-// list makes the primaries more even. In another order, the next plan could undo a prefix,
-// and plans would never end. Transfers that do not reduce a difference come last.
+// orderHandovers returns the partitions whose chosen primary differs from the current one. Because only the first
+// moves of a plan may start, it orders them so that each transfer makes the primaries more even. Otherwise the next
+// plan could undo those transfers, and rebalancing would never finish. Transfers that reduce no difference come last.
 func (p *plan) orderHandovers(current, chosen []int) []int {
 	primaries := make([]int, len(p.nodes))
 	var changes, improving, others []int

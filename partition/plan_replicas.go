@@ -4,8 +4,9 @@ import (
 	"slices"
 )
 
-// addMissing adds replicas to partitions that have too few. Avoided nodes, and then domains
-// at their limit, get only replicas that no other node can take.
+// addMissing adds replicas to partitions that have too few. If a partition is under-replicated and no other node can
+// take its replica, addMissing falls back on the nodes that PlanOptions.ShouldAvoid selects, and then on failure
+// domains (zones or machines) that already hold their limit of the partition's replicas.
 func (p *plan) addMissing() {
 	p.excludeAvoided()
 	p.addWhere(func(ID) bool { return true }, p.addOne)
@@ -13,7 +14,7 @@ func (p *plan) addMissing() {
 	p.includeAvoided()
 	p.addWhere(p.isUnderReplicated, p.addOne)
 	p.addWhere(p.isUnderReplicated, p.addBeyondLimit)
-	p.excludeAvoided()
+	p.excludeAvoided() // the later steps of the plan must not use these nodes
 }
 
 // addBeyondLimit adds a replica in a zone or machine that is already at its limit, choosing the one
@@ -79,21 +80,21 @@ func (p *plan) isUnderReplicated(id ID) bool {
 	return count < p.factor
 }
 
-// addWhere calls addOne for each partition that has too few planned replicas and that
-// needsReplica selects, until addOne fails or the partition is complete.
-func (p *plan) addWhere(needsReplica, addOne func(ID) bool) {
+// addWhere calls tryAdd for each partition that has too few planned replicas and that
+// needsReplica selects, until tryAdd fails or the partition is complete.
+func (p *plan) addWhere(needsReplica, tryAdd func(ID) bool) {
 	for i := range p.planned {
 		for !p.pinned[i] && len(p.planned[i]) < p.factor && needsReplica(ID(i)) {
-			if !addOne(ID(i)) {
+			if !tryAdd(ID(i)) {
 				break
 			}
 		}
 	}
 }
 
-// addOne adds one replica of the partition. It prefers a node below its quota, then a node
-// that can raise its quota, then a chain of moves that makes room. As a last resort it
-// exceeds a quota: an uneven placement is better than a missing replica.
+// addOne adds one replica of the partition, and reports whether it succeeded. It prefers a node below its quota, which
+// is the node's fair number of replicas. Next it tries a node that can raise its quota, and then a chain of moves that
+// makes room.
 func (p *plan) addOne(id ID) bool {
 	best := noNode
 	for n := range p.nodes {
@@ -122,6 +123,7 @@ func (p *plan) addOne(id ID) bool {
 		return true
 	}
 
+	// As a last resort, exceed a quota, because an uneven placement is better than a missing replica.
 	for n := range p.nodes {
 		if p.canPlace(id, n, noNode) && (best == noNode || p.hasMoreExcess(best, n)) {
 			best = n
@@ -158,8 +160,8 @@ func (p *plan) trimExcess() {
 		for {
 			worst := noNode
 			for _, n := range p.planned[i] {
-				excess := len(p.planned[i]) > p.factor || p.spread.countExceeded(p.planned[i], n) > 0
-				if excess && (worst == noNode || p.prefersRemoving(id, n, worst)) {
+				isExcess := len(p.planned[i]) > p.factor || p.spread.countExceeded(p.planned[i], n) > 0
+				if isExcess && (worst == noNode || p.prefersRemoving(id, n, worst)) {
 					worst = n
 				}
 			}
@@ -175,18 +177,30 @@ func (p *plan) trimExcess() {
 // Corrupt replicas go first, then those in domains above their limits, then learners, then those on nodes
 // that are short of space, then the replica of the node with the most excess.
 func (p *plan) prefersRemoving(id ID, a, b int) bool {
-	if x, y := p.isCorrupt(id, p.nodes[a].ID), p.isCorrupt(id, p.nodes[b].ID); x != y {
-		return x
+	aIsCorrupt := p.isCorrupt(id, p.nodes[a].ID)
+	bIsCorrupt := p.isCorrupt(id, p.nodes[b].ID)
+	if aIsCorrupt != bIsCorrupt {
+		return aIsCorrupt
 	}
-	if x, y := p.spread.countExceeded(p.planned[id], a), p.spread.countExceeded(p.planned[id], b); x != y {
-		return x > y
+
+	aExceeded := p.spread.countExceeded(p.planned[id], a)
+	bExceeded := p.spread.countExceeded(p.planned[id], b)
+	if aExceeded != bExceeded {
+		return aExceeded > bExceeded
 	}
-	if x, y := p.isInSync(id, a), p.isInSync(id, b); x != y {
-		return y
+
+	aIsLearner := !p.isInSync(id, a)
+	bIsLearner := !p.isInSync(id, b)
+	if aIsLearner != bIsLearner {
+		return aIsLearner
 	}
-	if x, y := p.space[a].Shortage > 0, p.space[b].Shortage > 0; x != y {
-		return x
+
+	aIsShort := p.space[a].Shortage > 0
+	bIsShort := p.space[b].Shortage > 0
+	if aIsShort != bIsShort {
+		return aIsShort
 	}
+
 	return p.hasMoreExcess(a, b)
 }
 
@@ -194,6 +208,7 @@ func (p *plan) isInSync(id ID, node int) bool { return p.m.Partitions[id].InSync
 
 // balance moves replicas from nodes above their quota to nodes below it.
 func (p *plan) balance() {
+	// A node that has run short of space repeatedly receives no replicas just for balance.
 	for n := range p.nodes {
 		if p.space[n].IsUnreliable {
 			p.accepts[n] = false
@@ -223,7 +238,9 @@ func (p *plan) moveDirectly(to int) bool {
 	from := noNode
 	partition := ID(0)
 	for n := range p.nodes {
-		if p.replicaCount[n] <= p.quota[n] || (from != noNode && !p.hasMoreExcess(n, from)) {
+		isOverQuota := p.replicaCount[n] > p.quota[n]
+		isBestSoFar := isOverQuota && (from == noNode || p.hasMoreExcess(n, from))
+		if !isBestSoFar {
 			continue
 		}
 		if id, ok := p.partitionToGive(n, to); ok {

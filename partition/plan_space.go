@@ -9,7 +9,8 @@ import (
 
 // Space is a node's disk space in bytes, after the moves in progress.
 type Space struct {
-	// Available is the space that new replicas may use. It is negative if part of the headroom is in use.
+	// Available is the space that new replicas may use. It is negative if the node uses part of its headroom, which is
+	// the space that moves leave free for clients' writes.
 	Available int64
 	// Shortage, if positive, is the total size of the replicas that the node should give away.
 	Shortage int64
@@ -96,6 +97,8 @@ func (p *plan) describeNeed(id ID) string {
 	return "a zone or machine has too many of its replicas"
 }
 
+// addUnplaced records a replica that fits on no node, both for clearSpace and for the report to operators. The report
+// names only the largest candidate.
 func (p *plan) addUnplaced(n need, reason string) {
 	id := n.ids[0]
 	p.needs = append(p.needs, n)
@@ -128,7 +131,8 @@ func (p *plan) deductOutgoingFromShortages() {
 	}
 }
 
-// shedFrom makes up for a node's shortage, as far as its replicas fit elsewhere.
+// shedFrom moves replicas away from a node until they cover its shortage. If too few of them fit elsewhere, it reports
+// one as unplaced.
 func (p *plan) shedFrom(from int) {
 	reason := fmt.Sprintf("%s is short of disk space", p.nodes[from].ID)
 	p.space[from].Shortage = p.giveAway(from, p.space[from].Shortage, reason)
@@ -176,8 +180,9 @@ func (p *plan) isChanged(id ID) bool {
 	return len(p.planned[id]) != len(p.current[id]) || len(p.nodesOnlyInFirst(p.planned[id], p.current[id])) > 0
 }
 
-// targetWithMostSpace returns the node that offers a replica leaving from the most room to grow, or noNode.
-// An unreliable node is the last resort, and never takes a replica from another unreliable node.
+// targetWithMostSpace returns the node with the most available space that can take over the partition's replica from
+// the given node, or noNode. An unreliable node (see Space.IsUnreliable) is the last resort, and never takes a replica
+// from another unreliable node.
 func (p *plan) targetWithMostSpace(id ID, from int) int {
 	isBetter := func(a, b Space) bool {
 		if a.IsUnreliable != b.IsUnreliable {

@@ -12,7 +12,8 @@ const (
 	OutcomeNoSpareNode Outcome = "no-spare-node" // the other nodes are too few for all replicas
 )
 
-// WriteRepairs counts the partitions that reject writes because of lost nodes, by what a plan does for them.
+// WriteRepairs counts the partitions that reject writes because of lost nodes, by what a plan does for them. A node is
+// lost if it has been down for too long, but has not been replaced as a whole. Its replicas have become learners.
 type WriteRepairs struct {
 	Planned  int `json:"planned"`   // the partitions that get a copy
 	NoTarget int `json:"no_target"` // the partitions whose copy no live node can take
@@ -74,8 +75,8 @@ func (p *plan) countUsable(c *Configuration) int {
 	return count
 }
 
-// replaceLost plans the move of one of a partition's lost learners. The target is as far from the remaining replicas
-// as possible, but may exceed the limit of its zone or machine.
+// replaceLost plans the move of one of a partition's lost learners, and reports whether it found a target. The target
+// shares its zone and machine with as few remaining replicas as possible, but may exceed their limits.
 func (p *plan) replaceLost(id ID, lost []int) bool {
 	remaining := slices.DeleteFunc(slices.Clone(p.planned[id]), func(n int) bool { return slices.Contains(lost, n) })
 	isCandidate := func(n int) bool { return p.accepts[n] && !p.m.Partitions[id].Contains(p.nodes[n].ID) }

@@ -2,11 +2,11 @@ package partition
 
 // choosePrimaries chooses the primary of each partition from its set of candidate nodes. The counts of two nodes of
 // equal weight differ by at most one, as far as the sets allow. An empty set gets noNode. If current
-// is not nil, it is the initial choice.
+// is not nil, it is the initial choice. Nodes are indexes into weights, and partitions are indexes into sets.
 //
-// Sets without a choice get their lightest node. Then the lightest nodes take over
-// primaries from the heaviest, directly or through a chain of nodes, until no chain helps.
-// These are the augmenting paths of a maximum flow.
+// A node is lighter than another if it leads fewer partitions relative to its weight. A partition without an initial
+// choice starts with its lightest candidate. Then the lightest nodes take over primaries from the heaviest, directly
+// or through a chain of nodes, until no chain helps. These chains are the augmenting paths of a maximum flow.
 func choosePrimaries(sets [][]int, weights, current []int) []int {
 	b := &primaryBalancer{
 		sets:         sets,
@@ -44,13 +44,13 @@ func choosePrimaries(sets [][]int, weights, current []int) []int {
 	return b.primaryOf
 }
 
-// primaryBalancer is the state of choosePrimaries. A set is a partition.
+// primaryBalancer is the state of choosePrimaries.
 type primaryBalancer struct {
-	sets         [][]int
-	weights      []int
-	primaryOf    []int   // the node chosen for each set
-	primaryCount []int   // how often each node is chosen
-	partitionsOf [][]int // the sets that contain each node
+	sets         [][]int // the candidate nodes of each partition
+	weights      []int   // the weight of each node
+	primaryOf    []int   // the node chosen for each partition, or noNode
+	primaryCount []int   // the number of partitions for which each node is chosen
+	partitionsOf [][]int // the partitions for which each node is a candidate
 }
 
 // assign makes a node the primary of a partition.
@@ -90,6 +90,7 @@ func (b *primaryBalancer) moveOne() bool {
 		}
 	}
 
+	// Try each node once, beginning with the lightest.
 	for range b.primaryCount {
 		to := noNode
 		for n := range b.primaryCount {
@@ -117,7 +118,7 @@ type searchStep struct {
 }
 
 // takePrimary gives a node one more primary. A breadth-first search finds the nearest nodes
-// that have enough primaries to give one away; the heaviest of them loses one.
+// that have enough primaries to give one away; the heaviest of them loses one. It returns false if there are none.
 func (b *primaryBalancer) takePrimary(to int) bool {
 	steps := make([]searchStep, len(b.primaryCount))
 	steps[to].reached = true

@@ -4,7 +4,8 @@ import (
 	"slices"
 )
 
-// level divides numbered nodes into failure domains of one kind: zones, or machines.
+// level divides nodes into failure domains of one kind: zones, or machines. In this file, a node is an index into the
+// list that newSpread received, and a set is a list of the nodes that hold the replicas of one partition.
 type level struct {
 	kind   string   // "zone" or "machine"
 	domain []int    // the domain of each node
@@ -20,6 +21,7 @@ type domainKey struct {
 
 func zoneKey(n *Node) domainKey { return domainKey{name: n.Zone} }
 
+// machineKey includes the zone, so that every machine lies within one zone even if two zones use the same name.
 func machineKey(n *Node) domainKey {
 	if n.Machine == "" {
 		return domainKey{node: n.ID}
@@ -137,7 +139,7 @@ func (s spread) newCounts() [][]int {
 	return counts
 }
 
-// add adds to the counts of a node's domains.
+// add adds amount to the counters of a node's zone and machine. counts must come from newCounts.
 func (s spread) add(counts [][]int, node, amount int) {
 	for i := range s {
 		counts[i][s[i].domain[node]] += amount

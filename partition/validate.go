@@ -25,7 +25,7 @@ func (m *Map) Validate() error {
 	}
 	v.checkNodes()
 
-	if n := len(m.Partitions); n != 0 && n != m.Settings.Partitions {
+	if n := len(m.Partitions); m.Placed() && n != m.Settings.Partitions {
 		v.addError("map has %d partitions, want %d as in its settings", n, m.Settings.Partitions)
 	}
 	for i := range m.Partitions {
@@ -50,6 +50,7 @@ func (v *validator) addError(format string, args ...any) {
 	v.errs = append(v.errs, fmt.Errorf(format, args...))
 }
 
+// checkNodes checks the order and the identities of the nodes, and records their stores.
 func (v *validator) checkNodes() {
 	owners := make(map[StoreID]NodeID, len(v.m.Nodes))
 	for i, n := range v.m.Nodes {
@@ -73,6 +74,7 @@ func (v *validator) checkNodes() {
 	}
 }
 
+// checkMoves checks that the moves are sorted and complete, and that their partitions exist.
 func (v *validator) checkMoves() {
 	for i, move := range v.m.Moves {
 		if i > 0 && v.m.Moves[i-1].Partition >= move.Partition {
@@ -88,6 +90,7 @@ func (v *validator) checkMoves() {
 	}
 }
 
+// checkPartition checks the configuration at an index of Map.Partitions.
 func (v *validator) checkPartition(index int, c *Configuration) {
 	if int(c.ID) != index {
 		v.addError("%v is at index %d", c.ID, index)
@@ -115,6 +118,7 @@ func (v *validator) checkPartition(index int, c *Configuration) {
 		}
 	}
 
+	// With min-in-sync replicas, the partition acknowledges writes that an eligible replica would lack (rule C5).
 	if len(c.Eligible) > 0 && len(c.Replicas) >= c.MinInSync {
 		v.addError("%v: has eligible replicas and %d in sync, want fewer than min-in-sync", c.ID, len(c.Replicas))
 	}

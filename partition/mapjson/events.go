@@ -28,7 +28,7 @@ type Event struct {
 	Partitions []partition.ID     `json:"partitions"`
 	Text       string             `json:"text"`
 	Took       Seconds            `json:"took,omitempty"`
-	// Code identifies the finding that begins with this event, if any.
+	// Code identifies the finding (an item of "holdfast status") that begins with this event, if any.
 	Code string `json:"code,omitempty"`
 	// Prefix is the key prefix of a deletion. PrefixBase64 is set instead if the prefix is not valid UTF-8.
 	// See Events.HidePrefixes.
@@ -65,11 +65,11 @@ var EventKinds = []string{
 
 // EventFilter selects events. Its zero value selects all.
 type EventFilter struct {
-	After     uint64 // only events with a higher ID
-	Limit     int    // only the newest ones; 0 means no limit
-	Node      partition.NodeID
-	Partition *partition.ID
-	Kind      string
+	After     uint64           // only events with a higher ID
+	Limit     int              // only the newest ones; 0 means no limit
+	Node      partition.NodeID // "" matches any node
+	Partition *partition.ID    // nil matches any partition
+	Kind      string           // "" matches any kind
 }
 
 // ParseEventFilter parses the query parameters of /v1/events. Its errors describe the valid values.
@@ -118,7 +118,7 @@ func (f EventFilter) Matches(e *Event) bool {
 
 // Filter returns the events that a filter selects. The result shares the events' lists.
 func (all Events) Filter(f EventFilter) Events {
-	out := Events{Events: []Event{}, LastEvent: all.LastEvent}
+	out := Events{Events: []Event{}, LastEvent: all.LastEvent} // an empty list must be encoded as [], not as null
 	for i := range all.Events {
 		if f.Limit > 0 && len(out.Events) == f.Limit {
 			break

@@ -52,8 +52,8 @@ type Node struct {
 	CorruptReplicas []partition.ID `json:"corrupt_replicas,omitempty"`
 	// DivergedReplicas is the subset of CorruptReplicas that cannot serve any request.
 	DivergedReplicas []partition.ID `json:"diverged_replicas,omitempty"`
-	// UnverifiedReplicas are the partitions that serve nothing until the node, which has restarted, can compare
-	// its log with that of a replica that is down.
+	// UnverifiedReplicas are the partitions whose log on this node may have lost its tail in a crash. They serve
+	// nothing until the node can compare that log with the log of another replica, which is down.
 	UnverifiedReplicas []partition.ID `json:"unverified_replicas,omitempty"`
 	// IntactWAL means that the node's WAL shows no sign of damage, which allows UnverifiedReplicas to stop waiting.
 	IntactWAL bool `json:"intact_wal,omitempty"`
@@ -135,7 +135,8 @@ type Upgrade struct {
 	HighestClusterVersion partition.ClusterVersion `json:"highest_cluster_version"`
 	// Behind lists the servers that do not support HighestClusterVersion.
 	Behind []string `json:"behind,omitempty"`
-	Held   bool     `json:"held"`
+	// Held means that an operator has pinned the cluster version with "holdfast upgrade hold".
+	Held bool `json:"held"`
 	// RaiseAt is when the leader will raise the cluster version, which ends the rollback window. It is zero if
 	// no raise is scheduled.
 	RaiseAt time.Time `json:"raise_at,omitzero"`
@@ -162,7 +163,7 @@ func SecurityOf(hasCertificates, insecure bool) Security {
 	return SecurityLoopback
 }
 
-// ForeignNode is a node of another cluster. Node is "" for a follower of the map.
+// ForeignNode is a node of another cluster. Node is "" for a process that only follows that cluster's map.
 type ForeignNode struct {
 	Node      string `json:"node"`
 	ClusterID string `json:"cluster_id"`
@@ -235,7 +236,7 @@ func NodesOf(m *partition.Map, state func(partition.NodeID) string) Nodes {
 // ClusterOf returns the JSON representation of the cluster. leader is "" if there is none.
 func ClusterOf(m *partition.Map, leader string, coordinators []Coordinator) Cluster {
 	if coordinators == nil {
-		coordinators = []Coordinator{}
+		coordinators = []Coordinator{} // an empty list must be encoded as [], not as null
 	}
 
 	return Cluster{

@@ -64,7 +64,7 @@ type Forecast struct {
 type NodeForecast struct {
 	Node    partition.NodeID  `json:"node"`
 	Outcome partition.Outcome `json:"outcome"`
-	In      Seconds           `json:"in"` // what is left of --replace-after
+	In      Seconds           `json:"in"` // the time until the outcome: what is left of --replace-after
 }
 
 // The steps of a move.
@@ -78,7 +78,7 @@ const (
 func PlanOf(m *partition.Map, e partition.Explanation) Plan {
 	moves := e.Moves
 	if moves == nil {
-		moves = []partition.Move{}
+		moves = []partition.Move{} // an empty list must be encoded as [], not as null
 	}
 
 	return Plan{
