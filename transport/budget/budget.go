@@ -26,8 +26,8 @@ const (
 	StopSlowInterval = 250 * time.Millisecond
 )
 
-// Budget limits the memory of request bodies, or of responses. A transfer that finds no
-// free memory waits. Waiting transfers get memory in the order in which they started.
+// Budget limits the memory of request bodies, or of responses. A transfer, which is one body or response in progress,
+// waits if it finds no free memory. Waiting transfers get memory in the order in which they started.
 //
 // A body grows while its bytes arrive, so bodies that wait for each other could use up the budget
 // together. The oldest transfer may therefore grow beyond the budget by oldestExtra bytes, which is
@@ -120,8 +120,8 @@ func (b *Budget) TryReserve(n int64) bool {
 	return ok
 }
 
-// tryGrow raises a reservation from one size to another if the memory is free. It takes no large memory while others
-// wait. t may be nil.
+// tryGrow raises a reservation from one size to another if the memory is free. It takes no large memory while other
+// transfers wait. t is nil if the reservation has no transfer yet.
 func (b *Budget) tryGrow(t *Transfer, from, to int64) bool {
 	large := largeBytes(to) - largeBytes(from)
 	b.mu.Lock()
@@ -214,14 +214,14 @@ func (b *Budget) tryGrant(t *Transfer, n int64) bool {
 	b.waiting++
 	b.grantWaiting()
 
-	if t.requested != notWaiting {
+	if t.isWaiting() {
 		return false
 	}
 	<-t.granted // consume the signal, which would otherwise satisfy the next request
 	return true
 }
 
-// awaitGrant waits for the requested memory.
+// awaitGrant waits for the memory that tryGrant has requested, and reports whether it was granted in time.
 func (b *Budget) awaitGrant(ctx context.Context, t *Transfer) bool {
 	ctx, cancel := context.WithTimeout(ctx, MemoryTimeout)
 	defer cancel()
@@ -245,8 +245,8 @@ func (b *Budget) awaitGrant(ctx context.Context, t *Transfer) bool {
 func (b *Budget) cancelRequest(t *Transfer) (granted bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if t.requested == notWaiting {
-		<-t.granted
+	if !t.isWaiting() {
+		<-t.granted // consume the signal, as in tryGrant
 		return true
 	}
 
@@ -259,18 +259,18 @@ func (b *Budget) cancelRequest(t *Transfer) (granted bool) {
 // grantWaiting grants memory to waiting transfers, the oldest first. Small bodies do not wait
 // behind large ones. The caller holds mu.
 func (b *Budget) grantWaiting() {
-	largeFull := false // an older transfer waits for large memory
+	olderAwaitsLarge := false // an older transfer waits for large memory
 	for element := b.transfers.Front(); element != nil && b.waiting > 0; element = element.Next() {
 		t := element.Value.(*Transfer)
-		if t.requested == notWaiting {
+		if !t.isWaiting() {
 			continue
 		}
 
 		large := largeBytes(t.reserved+t.requested) - largeBytes(t.reserved)
 		mayExceed := element == b.transfers.Front() && t.reserved > 0
-		wouldOvertake := large > 0 && largeFull
+		wouldOvertake := large > 0 && olderAwaitsLarge
 		if wouldOvertake || !b.fits(t.requested, large, mayExceed) {
-			largeFull = largeFull || large > 0
+			olderAwaitsLarge = olderAwaitsLarge || large > 0
 			continue
 		}
 
@@ -280,6 +280,6 @@ func (b *Budget) grantWaiting() {
 		t.reserved += t.requested
 		t.requested = notWaiting
 		t.waitTime += time.Since(t.requestedAt)
-		t.granted <- struct{}{}
+		t.granted <- struct{}{} // this never blocks, because every request consumes its signal
 	}
 }

@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	// minBuilders is the number of requests per route that may always build their responses concurrently. With a
-	// larger budget, there is one builder for every bytesPerBuilder.
-	minBuilders     = 4
-	bytesPerBuilder = 2 << 20
-	// builderTimeout is how long a request waits to become a builder. A builder may wait 1.5 s for other servers.
-	builderTimeout = 5 * time.Second
+	// minTurns is the number of requests per route that may always build their responses concurrently. A larger
+	// budget allows one such turn for every bytesPerTurn.
+	minTurns     = 4
+	bytesPerTurn = 2 << 20
+	// turnTimeout is how long a request waits for a turn. The requests ahead of it may wait 1.5 s for other servers.
+	turnTimeout = 5 * time.Second
 	// documentChunk is how many bytes are written at a time, so that the budget sees the client's progress.
 	documentChunk = 32 << 10
 )
@@ -32,7 +32,7 @@ var overloaded = httpguard.ErrorResponse{
 
 // Documents bounds the memory of HTTP responses whose size is known only after they are built, such as the events or
 // the RBAC policy. Only a few requests of each route may build their response at a time. This permission, a turn,
-// lasts until the memory for the result is reserved. It is safe for concurrent use.
+// lasts until the memory for the result is reserved. Documents is safe for concurrent use.
 type Documents struct{ budget *Budget }
 
 // NewDocuments limits the responses that clients are reading to size bytes in total. A response that is larger than
@@ -47,9 +47,9 @@ func NewDocuments(size int64, isCongested func() bool) *Documents {
 
 // Limit returns a handler that responds with 429 instead of calling next if a request gets no turn in time.
 func (d *Documents) Limit(next http.HandlerFunc) http.HandlerFunc {
-	turns := semaphore.NewWeighted(max(minBuilders, d.budget.size/bytesPerBuilder))
+	turns := semaphore.NewWeighted(max(minTurns, d.budget.size/bytesPerTurn))
 	return func(w http.ResponseWriter, r *http.Request) {
-		waiting, cancel := context.WithTimeout(r.Context(), builderTimeout)
+		waiting, cancel := context.WithTimeout(r.Context(), turnTimeout)
 		defer cancel()
 		if turns.Acquire(waiting, 1) != nil {
 			w.Header().Set("Retry-After", "1")
@@ -74,7 +74,8 @@ type documentWriter struct {
 // Unwrap makes the other methods of the response available to http.ResponseController.
 func (w *documentWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// Write implements http.ResponseWriter. The wait for memory ends, because other clients either read or are stopped.
+// Write implements http.ResponseWriter. It waits for memory without a time limit. That memory becomes free eventually,
+// because the other clients either read their responses, or are stopped for being slow.
 func (w *documentWriter) Write(b []byte) (int, error) {
 	memory := w.budget.NewReservation()
 	defer memory.Release()
@@ -111,6 +112,7 @@ func Buffered(next http.Handler) http.HandlerFunc {
 	}
 }
 
+// bufferedWriter collects the body of a response, and passes the status and the headers through.
 type bufferedWriter struct {
 	http.ResponseWriter
 	body bytes.Buffer

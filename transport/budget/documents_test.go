@@ -54,11 +54,11 @@ func TestUnreadDocumentsAreLimited(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
-		if got := inMemory.Load(); got != 2+minBuilders {
-			t.Errorf("got %d documents in memory, want %d", got, 2+minBuilders)
+		if got := inMemory.Load(); got != 2+minTurns {
+			t.Errorf("got %d documents in memory, want %d", got, 2+minTurns)
 		}
 
-		<-time.After(builderTimeout + MemoryTimeout)
+		<-time.After(turnTimeout + MemoryTimeout)
 		reader := httptest.NewRecorder()
 		handler(reader, httptest.NewRequest(http.MethodGet, "/", nil))
 		if reader.Body.Len() != len(document) || rejected.Load() < 80 {

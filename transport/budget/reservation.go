@@ -26,7 +26,7 @@ func (r *Reservation) Bytes() int {
 }
 
 // Grow raises the reservation to the given size, capped at the whole budget. It returns false if the memory does
-// not become available within the timeout.
+// not become available within the timeout, or within MemoryTimeout if that is shorter.
 func (r *Reservation) Grow(ctx context.Context, bytes int, timeout time.Duration) bool {
 	more := min(int64(bytes), r.budget.size) - r.bytes
 	if more <= 0 {
@@ -81,7 +81,8 @@ func (r *Reservation) Shrink(bytes int) {
 	r.budget.Shrink(r.transfer, size)
 
 	// A small reservation needs its transfer only to remember how slow the client has been.
-	isTransferNeeded := size > SmallBodySize || r.transfer.clientTime != 0
+	hasWaitedForClient := r.transfer.clientTime != 0
+	isTransferNeeded := size > SmallBodySize || hasWaitedForClient
 	if size == 0 || !isTransferNeeded {
 		r.budget.Remove(r.transfer)
 		r.transfer = nil
@@ -98,7 +99,7 @@ func (r *Reservation) Release() {
 
 // BeginClientWait notes that the owner now waits for its client. Until EndClientWait, the budget may call stop if the
 // client is slow while others wait for memory. Only these waits count, so a client is not blamed for a busy server.
-// stop must not block, and must lead to Release.
+// stop must not block, and must interrupt the wait so that the owner calls Release.
 func (r *Reservation) BeginClientWait(stop func()) {
 	r.stop = stop
 	if r.transfer == nil && r.bytes > 0 {

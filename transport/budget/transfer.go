@@ -41,6 +41,13 @@ type Transfer struct {
 	stopped bool // the budget has called stop
 }
 
+// isWaiting reports whether the transfer waits for memory. The caller holds the budget's lock.
+func (t *Transfer) isWaiting() bool { return t.requested != notWaiting }
+
+// isStoppable reports whether the transfer may be stopped now, and holds any memory that this would free. The caller
+// holds the budget's lock.
+func (t *Transfer) isStoppable() bool { return t.reserved > 0 && t.stop != nil }
+
 // Reserved returns how many bytes of the budget the transfer holds.
 func (t *Transfer) Reserved() int64 { return t.reserved }
 
@@ -71,7 +78,7 @@ func (b *Budget) pauseClock(t *Transfer) {
 	t.clientTime = time.Since(t.ActiveSince())
 }
 
-// resumeClock undoes pauseClock.
+// resumeClock undoes pauseClock. It backdates the start, so that the earlier waits for the client still count.
 func (b *Budget) resumeClock(t *Transfer, stop func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -121,7 +128,7 @@ func (b *Budget) stopSlowTransfers() {
 		rate float64
 	}
 	var candidates []slow
-	missing := int64(0)
+	missing := int64(0) // the bytes that must be freed for the waiting transfers
 	now := time.Now()
 	grace := SlowTransferGrace
 	if b.IsCongested != nil && b.IsCongested() {
@@ -133,11 +140,11 @@ func (b *Budget) stopSlowTransfers() {
 	for element := b.transfers.Front(); element != nil; element = element.Next() {
 		t := element.Value.(*Transfer)
 		switch rate, isSlow := t.rate(now, grace); {
-		case t.requested != notWaiting:
+		case t.isWaiting():
 			missing += t.requested
 		case t.isStopped():
 			missing -= t.reserved // the transfer releases its memory soon
-		case isSlow && t.reserved > 0 && t.stop != nil:
+		case isSlow && t.isStoppable():
 			candidates = append(candidates, slow{t, rate})
 		}
 	}
