@@ -47,11 +47,11 @@ func (p *Peer) Check(role Role, name string) error {
 type Conn struct {
 	*tls.Conn
 	store  *Store
-	set    *set // the certificate that this side presented
-	usage  x509.ExtKeyUsage
+	set    *set             // this side's certificates at the time of the handshake
+	usage  x509.ExtKeyUsage // the usage that the peer's certificate must allow
 	remote string
 
-	undelivered atomic.Int64 // bytes received since the last application data
+	undelivered atomic.Int64 // bytes received since the last application data; see maxControlBytes
 
 	chain []*x509.Certificate // the peer's chain; empty for an HTTP client without a certificate
 	peer  *Peer               // nil if the certificate names no identity in this cluster
@@ -59,12 +59,15 @@ type Conn struct {
 	mu             sync.Mutex  // guards the fields below
 	verified       *set        // the set that last verified the chain
 	expires        time.Time   // when the chain expires
-	invalid        error       // why the chain is not valid
-	untrustedSince time.Time   // when the chain's CA was first found missing
+	invalid        error       // why the chain is not valid, or nil
+	untrustedSince time.Time   // when the chain's CA was first missing from ca.crt; zero if it never was
 	renewAt        time.Time   // zero if the connection needs no renewal
 	renew          func()      // see Watch; may be nil
 	end            func(error) // see Watch
 }
+
+// hasPeerCertificate reports whether the other side has presented a certificate.
+func (c *Conn) hasPeerCertificate() bool { return len(c.chain) > 0 }
 
 // Server runs the TLS handshake of the accepting side of a connection between processes. The other
 // side must present a certificate of this cluster. The caller must check its role and name.
@@ -95,12 +98,13 @@ func (s *Store) newConn(raw net.Conn, usage x509.ExtKeyUsage) *Conn {
 	return &Conn{store: s, set: s.current.Load(), usage: usage, remote: raw.RemoteAddr().String()}
 }
 
+// handshake runs the TLS handshake on secured, and returns c if it succeeds.
 func (c *Conn) handshake(ctx context.Context, secured *tls.Conn) (*Conn, error) {
 	c.Conn = secured
 	if err := secured.HandshakeContext(ctx); err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
-	c.undelivered.Store(0)
+	c.undelivered.Store(0) // the handshake does not count against the limit for later control messages
 	return c, nil
 }
 
@@ -165,7 +169,7 @@ func ownerOf(c *x509.Certificate) string {
 func (c *Conn) recordRejection(err error) error {
 	c.store.rejected.Add(1)
 	r := Rejection{Addr: c.remote, Err: err}
-	if len(c.chain) > 0 {
+	if c.hasPeerCertificate() {
 		r.Identity = ownerOf(c.chain[0])
 		r.Serial = serialOf(c.chain[0])
 	}
@@ -188,12 +192,13 @@ func (c *Conn) Peer() *Peer { return c.peer }
 func (c *Conn) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.check(time.Now())
+	return c.checkPeer(time.Now())
 }
 
-// check verifies the peer's certificate again if the CAs have changed. The caller holds mu.
-func (c *Conn) check(now time.Time) error {
-	if len(c.chain) == 0 {
+// checkPeer returns an error if the peer's certificate is revoked, expired or no longer trusted. It verifies the
+// chain again only if the Store has loaded new files. The caller holds mu.
+func (c *Conn) checkPeer(now time.Time) error {
+	if !c.hasPeerCertificate() {
 		return nil
 	}
 	if c.peer != nil {

@@ -37,8 +37,8 @@ type files struct {
 	caCerts, certificate, key []byte // certificate and key are nil for a client without them
 }
 
-// readFiles reads a directory. A new version may replace the files at any moment, so the files may not match:
-// newSet checks that they do.
+// readFiles reads a role's files from a directory. An operator may replace them between two reads, so newSet must check
+// that they belong together.
 func readFiles(dir string, role Role) (f files, err error) {
 	if role != Client {
 		path := filepath.Join(dir, CAKeyFile)
@@ -55,7 +55,7 @@ func readFiles(dir string, role Role) (f files, err error) {
 
 	f.certificate, err = readFile(dir, certificateFile)
 	if role == Client && errors.Is(err, fs.ErrNotExist) {
-		return f, nil
+		return f, nil // a client's certificate is optional
 	}
 	if err != nil {
 		return f, err
@@ -82,11 +82,12 @@ func readFile(dir, name string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// equal reports whether the contents are the same. Times and sizes do not matter.
+// equal reports whether all three files have the same contents.
 func (f files) equal(g files) bool {
 	return bytes.Equal(f.caCerts, g.caCerts) && bytes.Equal(f.certificate, g.certificate) && bytes.Equal(f.key, g.key)
 }
 
+// These prefixes begin the first and the last line of a PEM block.
 var (
 	beginMark = []byte("-----BEGIN ")
 	endMark   = []byte("-----END ")
@@ -142,7 +143,11 @@ func blockEnd(text []byte) (end int, isComplete bool) {
 	if end < 0 {
 		return 0, false
 	}
-	if next := bytes.Index(text[1:], beginMark); next >= 0 && next+1 < end { // the end belongs to a later block
+
+	// The search skips one byte so that it does not find this block's own beginning.
+	next := bytes.Index(text[1:], beginMark)
+	endsLaterBlock := next >= 0 && next+1 < end
+	if endsLaterBlock {
 		return 0, false
 	}
 

@@ -65,6 +65,7 @@ func (s *Store) DialHTTP(ctx context.Context, network, addr string) (net.Conn, e
 	return s.ClientHTTP(ctx, raw, addr)
 }
 
+// serverRoleKey is the context key of WithServerRole.
 type serverRoleKey struct{}
 
 // WithServerRole returns a context for requests that must reach a server of the given role. ClientHTTP then
@@ -77,7 +78,7 @@ func WithServerRole(ctx context.Context, role Role) context.Context {
 // ErrWrongServer means that another process responds at a server's address. No request was sent to it.
 var ErrWrongServer = errors.New("another process responds at the server's address")
 
-// checkServerRole checks the certificate of a server for WithServerRole.
+// checkServerRole returns ErrWrongServer if the server's certificate names another role than WithServerRole requires.
 func checkServerRole(ctx context.Context, c *tls.Conn) error {
 	role, ok := ctx.Value(serverRoleKey{}).(Role)
 	if !ok {
@@ -86,7 +87,7 @@ func checkServerRole(ctx context.Context, c *tls.Conn) error {
 
 	identity, err := IdentityOf(c.ConnectionState().PeerCertificates[0])
 	if err != nil {
-		return nil //nolint:nilerr // the server's certificate has no identity
+		return nil //nolint:nilerr // a certificate without an identity may belong to a proxy, and is accepted
 	}
 	const anyName = ""
 	server := Peer{Identity: identity}
@@ -124,7 +125,7 @@ func (s *Store) handshakeWithServer(ctx context.Context, raw net.Conn, addr stri
 func (s *Store) httpClientConfig(host string) *tls.Config {
 	current := s.current.Load()
 	c := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: current.pool, ServerName: host}
-	if current.own != nil {
+	if current.hasOwnCertificate() {
 		c.Certificates = []tls.Certificate{*current.own}
 	}
 	return c

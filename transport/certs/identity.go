@@ -95,12 +95,9 @@ func isName(s string) bool {
 }
 
 func isInvalidInName(r rune) bool {
-	switch {
-	case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
-		return false
-	default:
-		return !strings.ContainsRune("._-", r)
-	}
+	isLetter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+	isDigit := r >= '0' && r <= '9'
+	return !isLetter && !isDigit && !strings.ContainsRune("._-", r)
 }
 
 // errNoIdentity means that a certificate has no identity in a Holdfast cluster.

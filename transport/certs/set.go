@@ -15,14 +15,17 @@ type set struct {
 	files    files
 	pool     *x509.CertPool // the CAs of ca.crt
 	caCerts  []*x509.Certificate
-	own      *tls.Certificate    // nil for a client without a certificate
+	own      *tls.Certificate    // the certificate and key of this process; see hasOwnCertificate
 	chain    []*x509.Certificate // own, followed by its intermediate certificates
 	identity Identity            // the identity in own
 	serial   string              // the serial number of own
 	expires  time.Time           // when own or its CA expires, whichever is first
 }
 
-// newSet checks the contents of the files, as at startup. It reports all errors at once.
+// hasOwnCertificate reports whether this process has a certificate. Only a client may lack one.
+func (s *set) hasOwnCertificate() bool { return s.own != nil }
+
+// newSet parses and validates the files, both at startup and on a reload. It reports all errors at once.
 func newSet(c *Config, f files, now time.Time) (*set, error) {
 	s := &set{files: f, pool: x509.NewCertPool()}
 	errs := []error{s.addCAs(now)}
@@ -46,14 +49,15 @@ func (s *set) addCAs(now time.Time) (err error) {
 	}
 
 	for i, ca := range s.caCerts {
-		maySign := ca.KeyUsage == 0 || ca.KeyUsage&x509.KeyUsageCertSign != 0
+		maySign := ca.KeyUsage == 0 || ca.KeyUsage&x509.KeyUsageCertSign != 0 // zero means that no usage is excluded
 		if !ca.IsCA || !ca.BasicConstraintsValid || !maySign {
 			return fmt.Errorf("%s: certificate %d, %s, is not the certificate of a CA", CAFile, i+1, ca.Subject)
 		}
 		s.pool.AddCert(ca)
 	}
 
-	if !slices.ContainsFunc(s.caCerts, func(a *x509.Certificate) bool { return checkDates(a, now) == nil }) {
+	isValidNow := func(ca *x509.Certificate) bool { return checkDates(ca, now) == nil }
+	if !slices.ContainsFunc(s.caCerts, isValidNow) {
 		return fmt.Errorf("%s: %w", CAFile, checkDates(s.caCerts[0], now))
 	}
 	return nil

@@ -58,12 +58,14 @@ type Store struct {
 	reloadFailed atomic.Bool
 	rejected     atomic.Uint64 // rejected handshakes
 
+	// reload serializes the calls of Reload.
 	reload struct {
 		sync.Mutex
 		failure string // the error of the last attempt, or "" if the files are in use
 	}
-	mu       sync.Mutex // guards the fields below
-	conns    map[*Conn]struct{}
+
+	mu       sync.Mutex           // guards the fields below
+	conns    map[*Conn]struct{}   // the connections on which Watch was called
 	replaced map[string]time.Time // when each old certificate that conns may still use was replaced, by serial number
 
 	cancel  context.CancelFunc
@@ -96,6 +98,7 @@ func Open(c Config) (*Store, error) {
 	return s, nil
 }
 
+// load reads and validates the files in c.Dir.
 func load(c *Config, now time.Time) (*set, error) {
 	f, err := readFiles(c.Dir, c.Role)
 	if err != nil {
@@ -110,6 +113,7 @@ func (s *Store) Close() {
 	s.running.Wait()
 }
 
+// run reloads the files and checks the open connections periodically, until ctx is done.
 func (s *Store) run(ctx context.Context) {
 	poll := time.NewTicker(pollInterval)
 	check := time.NewTicker(checkInterval)
@@ -139,7 +143,8 @@ func (s *Store) Reload() error {
 	next, err := load(&s.config, now)
 	if err != nil {
 		s.reloadFailed.Store(true)
-		if text := err.Error(); text != s.reload.failure { // files often change one after another
+		// Every poll fails in the same way until the files change, so a repeated error is not logged again.
+		if text := err.Error(); text != s.reload.failure {
 			s.reload.failure = text
 			s.log.Error("new certificates rejected; the old ones stay in use", "dir", s.config.Dir, "err", err)
 		}
@@ -157,12 +162,12 @@ func (s *Store) Reload() error {
 	return nil
 }
 
-// replace makes next the current set.
+// replace makes next the current set, and records when the old certificate was replaced, for the log of checkConns.
 func (s *Store) replace(old, next *set, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.current.Store(next)
-	if old.own != nil {
+	if old.hasOwnCertificate() {
 		s.replaced[old.serial] = now
 	}
 	delete(s.replaced, next.serial) // perhaps only ca.crt has changed, or an older certificate is back
@@ -174,7 +179,7 @@ func (s *Store) Identity() Identity { return s.current.Load().identity }
 // Expires returns the earliest expiry of the process's own certificate and of the CAs that it trusts.
 func (s *Store) Expires() (earliest time.Time) {
 	current := s.current.Load()
-	if current.own != nil {
+	if current.hasOwnCertificate() {
 		earliest = current.own.Leaf.NotAfter
 	}
 
@@ -192,7 +197,7 @@ func (s *Store) CheckOwner(role Role, name string) error {
 	return (&Peer{Identity: s.Identity()}).Check(role, name)
 }
 
-// Generation returns a value that differs after each change of the certificates.
+// Generation returns an opaque value. Callers compare it with an earlier one to detect that the certificates changed.
 func (s *Store) Generation() any { return s.current.Load() }
 
 // ErrInUse means that another server of this process has reserved the Store.
@@ -274,6 +279,7 @@ func (s *Store) checkConns(now time.Time) {
 			"serial", serial, "after", time.Since(at).Round(time.Millisecond))
 	}
 
+	// The checks run without mu, because closing a connection takes that lock.
 	for _, c := range all {
 		c.recheck(now)
 	}

@@ -19,9 +19,9 @@ const (
 	untrustedTimeout = 40 * time.Second
 )
 
-// Watch checks the certificates of both sides every second until stop is called. It calls end when
-// the connection must close, and renew when another connection should replace this one. renew may be nil,
-// and is called again every few seconds. Neither function may block.
+// Watch checks the certificates of both sides every second until stop is called. It calls end when the connection must
+// close. It calls renew, which may be nil, when a new connection with current certificates should replace this one,
+// and repeats that call every few seconds. Neither function may block.
 func (c *Conn) Watch(renew func(), end func(reason error)) (stop func()) {
 	c.mu.Lock()
 	c.renew = renew
@@ -43,9 +43,10 @@ func (c *Conn) unwatch() {
 	delete(c.store.conns, c)
 }
 
-// earliestExpiry returns when the first certificate of the two sides expires.
+// earliestExpiry returns when the first certificate of the two sides expires. The caller holds mu.
 func (c *Conn) earliestExpiry() time.Time {
-	if c.set.own == nil || (len(c.chain) > 0 && c.expires.Before(c.set.expires)) {
+	peerExpiresFirst := c.hasPeerCertificate() && c.expires.Before(c.set.expires)
+	if !c.set.hasOwnCertificate() || peerExpiresFirst {
 		return c.expires
 	}
 	return c.set.expires
@@ -65,7 +66,7 @@ func (c *Conn) recheck(now time.Time) {
 	end := c.end
 	isRenewalDue := !c.renewAt.IsZero() && !now.Before(c.renewAt)
 	if isRenewalDue {
-		c.renewAt = now.Add(c.renewWithin(now)) // schedule another attempt in case this one fails
+		c.renewAt = now.Add(c.renewalWindow(now)) // schedule another attempt in case this one fails
 	}
 	c.mu.Unlock()
 
@@ -80,7 +81,7 @@ func (c *Conn) recheck(now time.Time) {
 // reasonToClose returns an error if a certificate of either side is no longer valid. If only the peer's CA is
 // missing, it schedules a renewal and tolerates the connection for untrustedTimeout. The caller holds mu.
 func (c *Conn) reasonToClose(now time.Time) error {
-	err := c.check(now)
+	err := c.checkPeer(now)
 	if errors.Is(err, errUnknownCA) {
 		if c.untrustedSince.IsZero() {
 			c.untrustedSince = now
@@ -94,22 +95,23 @@ func (c *Conn) reasonToClose(now time.Time) error {
 		return err
 	}
 
-	if c.set.own != nil && now.After(c.set.expires) {
+	if c.set.hasOwnCertificate() && now.After(c.set.expires) {
 		return errors.New("the certificate of this process expired")
 	}
 	return nil
 }
 
-// renewSoon schedules a renewal, unless one is due in the next few seconds. The caller holds mu.
+// renewSoon schedules a renewal, unless one is due in the next few seconds. The time is random, so that the connections
+// of a process are not all renewed at once. The caller holds mu.
 func (c *Conn) renewSoon(now time.Time) {
-	if within := c.renewWithin(now); c.renewAt.IsZero() || c.renewAt.After(now.Add(within)) {
+	if within := c.renewalWindow(now); c.renewAt.IsZero() || c.renewAt.After(now.Add(within)) {
 		c.renewAt = now.Add(rand.N(within))
 	}
 }
 
-// renewWithin returns the time within which a renewal should happen: renewSpread, or half of the
+// renewalWindow returns the time within which a renewal should happen: renewSpread, or half of the
 // time that is left. The caller holds mu.
-func (c *Conn) renewWithin(now time.Time) time.Duration {
+func (c *Conn) renewalWindow(now time.Time) time.Duration {
 	within := min(renewSpread, c.earliestExpiry().Sub(now)/2)
 	return max(within, time.Millisecond) // rand.N requires a positive limit
 }
