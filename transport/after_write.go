@@ -23,7 +23,7 @@ func AfterWrite(on Conn, done func()) {
 		return
 	}
 
-	position := c.takenBytes + uint64(c.queues[PriorityNormal].bytes)
+	position := c.nextOffset()
 	c.writeWaiters = append(c.writeWaiters, writeWaiter{position: position, done: done})
 }
 

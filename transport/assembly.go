@@ -11,7 +11,7 @@ import (
 type assembly struct {
 	kind        kind
 	id          uint64
-	size        int // 0 while no message is being assembled
+	size        int // the announced length of the message; see isOpen
 	body        []byte
 	received    int   // the bytes that have arrived
 	reserved    int   // the bytes of the shared buffer that body holds
@@ -19,14 +19,17 @@ type assembly struct {
 	deadline    int64 // when the next piece is due; noDeadline until set
 }
 
+// isOpen reports whether a message has been announced and is not complete yet.
+func (a *assembly) isOpen() bool { return a.size != 0 }
+
 // missing returns the number of bytes that are still to arrive.
 func (a *assembly) missing() int { return a.size - a.received }
 
 // discardedRequest stands in for a request that the reader had no memory for. It never appears on the wire.
 const discardedRequest = lastKind + 1
 
-// makeRoomForPiece lets a body grow to its full size, or begins to discard the message. A reply is never discarded,
-// because this side has asked for it.
+// makeRoomForPiece grows a body to its full size. If the shared buffer has no room for that, it begins to discard the
+// message. A reply is never discarded, because this side has asked for it.
 func (f *frameReader) makeRoomForPiece(a *assembly) {
 	if a.kind != replyFrame {
 		if !a.isDiscarded {
@@ -60,7 +63,7 @@ func (f *frameReader) startLarge(id uint64, body []byte) error {
 	size := int(binary.LittleEndian.Uint32(body[2:]))
 	mayBeLarge := k == messageFrame || k == requestFrame || k == replyFrame
 	switch {
-	case a.size > 0:
+	case a.isOpen():
 		return fmt.Errorf("%w: a large message starts before the previous one has ended", ErrProtocol)
 	case !mayBeLarge || size <= pieceBytes:
 		return fmt.Errorf("%w: a message of kind %d and %d bytes must not come in pieces", ErrProtocol, k, size)
@@ -104,7 +107,7 @@ func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id
 		return 0, 0, nil, fmt.Errorf("%w: wrong checksum of a piece of %d bytes", ErrProtocol, length)
 	}
 
-	a.deadline = noDeadline
+	a.deadline = noDeadline // armDeadlines sets a new one for the next piece
 	a.body = a.body[:len(a.body)+length]
 	a.received += length
 	if a.missing() > 0 {
@@ -126,17 +129,17 @@ func (f *frameReader) finishLarge(a *assembly) (k kind, id uint64, body []byte) 
 		return whole.kind, whole.id, whole.body
 	case whole.kind == requestFrame:
 		return discardedRequest, whole.id, nil
-	default: // a discarded one-way message is lost
+	default: // a discarded one-way message is lost, so return a kind that the caller ignores
 		return pieceFrame, noID, nil
 	}
 }
 
-// armDeadlines gives each incomplete large message without a deadline one of now plus timeout. It returns the
-// earliest deadline, or noDeadline.
+// armDeadlines sets the deadline of each incomplete large message that has none to now plus timeout. It returns the
+// earliest deadline, or noDeadline if no message is incomplete. All times are in nanoseconds.
 func (f *frameReader) armDeadlines(now, timeout int64) (earliest int64) {
 	for i := range f.largeMessages {
 		a := &f.largeMessages[i]
-		if a.size == 0 {
+		if !a.isOpen() {
 			continue
 		}
 		if a.deadline == noDeadline {

@@ -4,24 +4,27 @@ import "math"
 
 // callTable holds the calls that wait for a reply. The ID of a call consists of its slot
 // and of the slot's generation, so a late reply to an earlier call finds nothing. A lookup
-// needs no hash, and a call needs no allocation.
+// needs no hash, and a call needs no allocation. The connection's lock guards the table.
 type callTable struct {
 	slots     []call
 	firstFree int32 // the first free slot plus one, so 0 ends the list
-	count     int
+	count     int   // the number of slots in use
 	// earliest is a lower bound of all deadlines. It may stay below the true minimum after
 	// a reply, so the table is searched about once per timeout and not once per call.
 	earliest int64
 }
 
-// call is a slot of the table. It is free if done is nil.
+// call is a slot of the table.
 type call struct {
 	done       func(reply []byte, err error)
-	deadline   int64
+	deadline   int64  // in nanoseconds, on the clock of conn.now
 	offset     uint64 // where the request begins in the stream of normal-priority bytes
 	generation uint32
 	nextFree   int32 // in a free slot, nextFree is the next free slot plus one, so 0 ends the list
 }
+
+// isFree reports whether the slot holds no call.
+func (c *call) isFree() bool { return c.done == nil }
 
 const (
 	slotBits = 24 // the low bits of an ID are the slot, and the others its generation
@@ -80,7 +83,7 @@ func (t *callTable) release(slot int) {
 	t.count--
 }
 
-// expire removes the calls whose deadline has passed.
+// expire removes the calls whose deadline has passed, and returns their done functions.
 func (t *callTable) expire(now int64) (expired []func([]byte, error)) {
 	if now < t.earliest {
 		return nil
@@ -90,7 +93,7 @@ func (t *callTable) expire(now int64) (expired []func([]byte, error)) {
 	for i := range t.slots {
 		c := &t.slots[i]
 		switch {
-		case c.done == nil:
+		case c.isFree():
 			continue
 		case c.deadline <= now:
 			expired = append(expired, c.done)
@@ -108,7 +111,7 @@ func (t *callTable) removeAll(taken uint64) (sent, unsent []func([]byte, error))
 	for i := range t.slots {
 		c := &t.slots[i]
 		switch {
-		case c.done == nil:
+		case c.isFree():
 			continue
 		case c.offset < taken:
 			sent = append(sent, c.done)

@@ -8,13 +8,15 @@ import (
 const (
 	// probeInterval is the time between two pings that ask for the peer's wall clock.
 	probeInterval = time.Second
-	// A probe contains the time at which it was sent. The reply repeats that, and adds the wall clock.
+	// A probe is a ping that contains the time at which it was sent. The reply repeats that time, and adds the peer's
+	// wall clock. The two are told apart by their sizes in bytes.
 	probeSize, probeReplySize = 8, 16
 	// maxProbeBacklog limits the replies that wait for a peer that does not read.
 	maxProbeBacklog = 64 << 10
 )
 
-// probeClock asks for the peer's wall clock, provided that it counts towards the cluster time.
+// probeClock asks for the peer's wall clock, provided that this clock counts towards the cluster time, which is the
+// median of the servers' clocks.
 func (c *conn) probeClock() {
 	if _, counts := c.options.ClockOwner(c.identity); counts {
 		c.sendPing(binary.LittleEndian.AppendUint64(nil, uint64(c.now())))
@@ -54,7 +56,7 @@ func (o *Options) measuresClock() bool { return o.Clock != nil && o.ClockOwner !
 func (c *conn) sendPing(body []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.closing && c.err == nil && c.queues[PriorityUrgent].bytes < maxProbeBacklog {
+	if c.isOpen() && c.queues[PriorityUrgent].bytes < maxProbeBacklog {
 		c.enqueue(PriorityUrgent, pingFrame, noID, body)
 	}
 }

@@ -16,16 +16,22 @@ import (
 const (
 	// maxWriteSize limits one write, so that a slow peer still shows progress.
 	maxWriteSize = 1 << 20
-	// minWriteSize is the amount of queued data that is written without yielding first.
+	// minWriteSize is the number of queued bytes below which the writer yields the CPU first; see writeQueued.
 	minWriteSize = 4 << 10
-	// requestOverhead is the cost of a pending request beyond its body.
+	// requestOverhead is how many bytes a pending request counts against Options.RequestBuffer beyond its body.
 	requestOverhead = 128
 	// closeGrace is how long a closing connection may take to write its queue.
 	closeGrace = 500 * time.Millisecond
+	// minRenewalAge is how old a connection must be before the peer may have it replaced.
+	minRenewalAge = time.Second
 )
 
-// noDeadline and notRetired mark a connection's unset timestamps.
-const noDeadline, notRetired = 0, 0
+// These values stand for timestamps that are not set.
+const (
+	noDeadline   = 0
+	notRetired   = 0
+	notSuspended = 0
+)
 
 // conn is one verified connection. Three goroutines serve it: the one that calls serve
 // reads frames and calls the handler, one writes, and one checks the timers.
@@ -34,21 +40,21 @@ type conn struct {
 	nc, raw  net.Conn    // raw is the connection below TLS; without TLS, it equals nc
 	secured  *certs.Conn // nil without TLS
 	reader   *frameReader
-	identity any
+	identity any // the result of Options.Verify
 	remote   string
 	started  time.Time
 	onClose  func(err error) // if set, runs before the calls end and before Handler.Down
 	onRenew  func()          // if set, runs when another connection should replace this one
 
 	activity
-	requestBytes atomic.Int64 // the cost of the pending requests
-	closed       chan struct{}
+	requestBytes atomic.Int64  // the cost of the pending requests
+	closed       chan struct{} // closed by the first call of fail
 	wake         chan struct{} // wakes the timer goroutine for an earlier deadline
 
 	mu            sync.Mutex // guards the fields below
 	outputQueued  sync.Cond  // wakes the writer when there is data or the connection closes
 	queues        [priorityCount]queue
-	writing       bool   // a write is in progress
+	isWriting     bool   // a write is in progress
 	takenBytes    uint64 // normal-priority bytes that the writer has taken so far
 	chargedBytes  int    // the part of SharedSendBuffer that the queues hold
 	writeWaiters  []writeWaiter
@@ -67,7 +73,11 @@ type activity struct {
 	pieceDeadline       atomic.Int64 // deadline for the next piece of a large message, or noDeadline
 }
 
+// now returns the nanoseconds since the connection started. All its timestamps and deadlines use this clock.
 func (c *conn) now() int64 { return int64(time.Since(c.started)) }
+
+// isOpen reports whether the connection still accepts data to send. The caller holds mu.
+func (c *conn) isOpen() bool { return !c.closing && c.err == nil }
 
 // Identity implements Conn.
 func (c *conn) Identity() any { return c.identity }
@@ -79,13 +89,13 @@ func (c *conn) RemoteAddr() string { return c.remote }
 func (c *conn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.close()
+	c.beginClose()
 	return nil
 }
 
-// close begins to close the connection. The caller holds mu.
-func (c *conn) close() {
-	if c.closing || c.err != nil {
+// beginClose stops accepting data, and gives the writer closeGrace to write what is queued. The caller holds mu.
+func (c *conn) beginClose() {
+	if !c.isOpen() {
 		return
 	}
 	c.closing = true
@@ -104,7 +114,7 @@ func (c *conn) serve(ctx context.Context) {
 	wg.Go(c.watchTimers)
 	if c.secured != nil {
 		renew := c.onRenew
-		if renew == nil {
+		if renew == nil { // this is the accepting side, which cannot open a replacement itself
 			renew = c.askForRenewal
 		}
 		stopWatching := c.secured.Watch(renew, c.fail)
@@ -144,7 +154,7 @@ func (c *conn) reportClosed() {
 	c.options.Handler.Down(c, err)
 }
 
-// fail closes the connection. Only the first error is kept.
+// fail closes the socket at once, without writing what is queued. Only the first error is kept.
 func (c *conn) fail(err error) {
 	c.mu.Lock()
 	first := c.err == nil
@@ -181,20 +191,20 @@ func (c *conn) readFrames() error {
 		if err := c.handleFrame(k, id, body); err != nil {
 			return err
 		}
-		if suspendedAt != 0 && c.reader.openLarge > 0 {
+		if suspendedAt != notSuspended && c.reader.openLarge > 0 {
 			c.reader.extendDeadlines(c.now() - suspendedAt)
 		}
 	}
 }
 
 // suspendDeadlines clears the read deadlines, because the time until the next read must not count against the peer.
-// It returns the current time if a large message had a deadline, and 0 otherwise.
+// It returns the current time if a large message had a deadline, and notSuspended otherwise.
 func (c *conn) suspendDeadlines() (suspendedAt int64) {
 	if c.frameDeadline.Load() != noDeadline {
 		c.frameDeadline.Store(noDeadline)
 	}
 	if c.pieceDeadline.Load() == noDeadline {
-		return 0
+		return notSuspended
 	}
 	c.pieceDeadline.Store(noDeadline)
 	return c.now()
@@ -215,7 +225,7 @@ func (c *conn) handleFrame(k kind, id uint64, body []byte) error {
 		c.endCall(id, nil, ErrBroken)
 	case renewFrame:
 		// Ignoring the frame on a new connection limits a peer to one renewal per second. The peer will resend it.
-		if c.onRenew != nil && c.now() > int64(time.Second) {
+		if c.onRenew != nil && c.now() > int64(minRenewalAge) {
 			c.onRenew()
 		}
 	case pingFrame:
@@ -232,11 +242,12 @@ func (c *conn) handleFrame(k kind, id uint64, body []byte) error {
 func (c *conn) askForRenewal() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.closing && c.err == nil {
+	if c.isOpen() {
 		c.enqueue(PriorityNormal, renewFrame, noID, nil)
 	}
 }
 
+// endCall completes a pending call. It ignores an unknown ID, because the call may have timed out already.
 func (c *conn) endCall(id uint64, reply []byte, err error) {
 	c.mu.Lock()
 	done := c.calls.remove(id)

@@ -133,7 +133,7 @@ func TestUnsentCallEndsWithErrDown(t *testing.T) {
 	waittest.Eventually(t, "the writer to take it", func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.writing
+		return c.isWriting
 	})
 	p.link.Call([]byte("never sent"), time.Hour, done)
 	m.Break("client", "server")

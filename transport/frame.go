@@ -46,7 +46,7 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // appendFrame appends a frame to dst: the checksum of the rest, the length of the body,
-// kind and ID, and the body.
+// kind and ID, and the body. The shared parts are copied into the body at their offsets.
 func appendFrame(dst []byte, k kind, id uint64, body []byte, shared ...Shared) []byte {
 	start := len(dst)
 	dst = append(dst, 0, 0, 0, 0) // room for the checksum
@@ -92,7 +92,7 @@ func (f *frameReader) next() (k kind, id uint64, body []byte, err error) {
 	word := binary.LittleEndian.Uint64(header[kindOffset:])
 	k = kind(word >> idBits)
 	id = word & idMask
-	if k == 0 || k > lastKind {
+	if k < handshakeFrame || k > lastKind {
 		return 0, 0, nil, fmt.Errorf("%w: frame of unknown kind %d", ErrProtocol, k)
 	}
 	if limit := min(f.maxBody, pieceBytes); length > limit {
@@ -114,7 +114,7 @@ func (f *frameReader) next() (k kind, id uint64, body []byte, err error) {
 
 	f.start += len(frame)
 	if k == largeMessageFrame {
-		return k, 0, nil, f.startLarge(id, frame[headerSize:])
+		return k, noID, nil, f.startLarge(id, frame[headerSize:])
 	}
 	return k, id, frame[headerSize:], nil
 }
@@ -145,7 +145,8 @@ func (f *frameReader) peek(n int) ([]byte, error) {
 // makeRoom makes room for at least one more byte when n bytes are needed in total.
 func (f *frameReader) makeRoom(n int) {
 	held := f.end - f.start
-	if len(f.buf) > minBufferSize && n <= minBufferSize && held <= minBufferSize/2 {
+	isOversized := len(f.buf) > minBufferSize && n <= minBufferSize && held <= minBufferSize/2
+	if isOversized {
 		f.underused++
 	} else {
 		f.underused = 0
@@ -153,17 +154,18 @@ func (f *frameReader) makeRoom(n int) {
 
 	lacksRoomAtEnd := f.start+n > len(f.buf) || f.end == len(f.buf)
 	switch {
-	case f.buf == nil, f.underused > shrinkAfter:
+	case f.buf == nil || f.underused > shrinkAfter:
 		f.resize(minBufferSize)
 	case n > len(f.buf) && held == len(f.buf): // grow only once the peer has filled the buffer
 		f.resize(min(2*held, max(n, minBufferSize)))
-	case f.start > 0 && (held == 0 || lacksRoomAtEnd):
+	case f.start > 0 && (held == 0 || lacksRoomAtEnd): // reuse the space of the bytes that were consumed
 		copy(f.buf, f.buf[f.start:f.end])
 		f.start = 0
 		f.end = held
 	}
 }
 
+// resize moves the unread bytes to the start of a new buffer, which must be large enough for them.
 func (f *frameReader) resize(size int) {
 	buf := make([]byte, size)
 	f.end = copy(buf, f.buf[f.start:f.end])

@@ -12,7 +12,7 @@ import (
 // Each direction of a connection starts with the preamble. The format of the preamble and the handshake frames
 // is the same in all releases. Callers announce their cluster versions in the handshake data.
 const (
-	firstByte = 0xF5
+	firstByte = 0xF5 // the first byte of the preamble, by which a listener recognizes this protocol
 	preamble  = "\xf5HF\x02"
 
 	maxHandshake = 64 << 10 // maximum length of a handshake, and of the reason for a rejection
@@ -46,7 +46,8 @@ func serverHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 	return identity, err
 }
 
-// expectFrame returns the body of the next frame, which must be of kind want, or a rejection.
+// expectFrame returns the body of the next frame, which must be of the wanted kind. name describes that kind in errors.
+// If the peer has sent a rejection instead, the error is a *RejectedError.
 func expectFrame(in *frameReader, want kind, name string) ([]byte, error) {
 	k, id, body, err := in.next()
 	if err != nil {
@@ -63,6 +64,7 @@ func expectFrame(in *frameReader, want kind, name string) ([]byte, error) {
 	}
 }
 
+// sendHandshake writes the preamble and this side's handshake data.
 func sendHandshake(nc net.Conn, o *Options) error {
 	ours := o.Handshake()
 	if len(ours) > maxHandshake {
@@ -116,6 +118,7 @@ func newFrameReader(nc net.Conn) *frameReader { return &frameReader{r: nc, maxBo
 
 // newVerifiedConn returns the conn for a connection whose handshake has succeeded.
 func newVerifiedConn(o *Options, nc, raw net.Conn, secured *certs.Conn, in *frameReader, identity any) (*conn, error) {
+	// The connection's own timers take over from the deadline of the handshake.
 	if err := raw.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}

@@ -42,6 +42,9 @@ type largeMessage struct {
 	parts     [][]byte // the remaining bytes of the message
 }
 
+// isAnnounced reports whether the writer has taken the announcement, which counts as the header in remaining.
+func (l *largeMessage) isAnnounced() bool { return l.remaining <= l.size }
+
 // newLargeMessage copies the body but not the shared parts.
 func newLargeMessage(k kind, id uint64, body []byte, shared []Shared) *largeMessage {
 	l := &largeMessage{
@@ -112,22 +115,22 @@ func (p *piece) addChecksum() {
 // bytes.
 func (q *queue) takePieces(priority Priority, l *largeMessage, batch net.Buffers, limit int) net.Buffers {
 	for l.remaining > 0 {
-		exceedsLimit := q.writing+min(l.remaining, pieceBytes) > limit
-		if exceedsLimit && q.writing != 0 { // an empty batch always takes one piece
+		exceedsLimit := q.writingBytes+min(l.remaining, pieceBytes) > limit
+		if exceedsLimit && q.writingBytes != 0 { // an empty batch always takes one piece
 			break
 		}
 
-		if l.remaining > l.size { // nothing was taken yet
+		if !l.isAnnounced() {
 			batch = append(batch, l.announcement(priority))
 			l.remaining -= headerSize
-			q.writing += headerSize
+			q.writingBytes += headerSize
 		}
 
 		p, size := l.nextPiece(priority, pieceBytes)
 		q.pieces = append(q.pieces, p)
 		batch = append(batch, p.header)
 		batch = append(batch, p.body...)
-		q.writing += size
+		q.writingBytes += size
 	}
 	return batch
 }

@@ -23,8 +23,8 @@ type link struct {
 	dial     dialFunc
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
-	retryNow chan struct{} // a signal ends the current backoff
-	current  atomic.Pointer[conn]
+	retryNow chan struct{}         // a signal ends the current backoff
+	current  atomic.Pointer[conn]  // nil while there is no connection
 	err      atomic.Pointer[error] // why there is no connection
 }
 
@@ -36,8 +36,8 @@ func newLink(addr string, o Options, dial dialFunc) *link {
 	return l
 }
 
-// run connects repeatedly. The backoff starts over only after a connection that
-// lasted, so a peer that accepts connections and then fails is not flooded.
+// run reconnects until ctx is done. The backoff is reset only after a connection that outlasted its longest
+// interval, so that a peer that accepts connections and then fails is not flooded.
 func (l *link) run(ctx context.Context) {
 	wait := newBackoff()
 	for ctx.Err() == nil {
@@ -59,6 +59,7 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
+// reportDialError makes the error of a failed attempt available to Err and to Options.OnDialError.
 func (l *link) reportDialError(err error) {
 	l.err.Store(&err)
 	if l.options.OnDialError != nil {
@@ -89,6 +90,7 @@ func (l *link) serveUntilReplaced(ctx context.Context, c *conn) *conn {
 		previous.retire()
 	}
 
+	// A failed renewal needs no timer here, because the request for it is repeated every few seconds.
 	for {
 		select {
 		case <-closed:

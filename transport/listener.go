@@ -21,22 +21,23 @@ type listener struct {
 	ctx     context.Context // Close cancels the context
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
-	// byAddress limits all connections, byPeer those with a certificate.
+	// byAddress limits the connections from each source address, and byPeer those of each certificate identity.
 	byAddress, byPeer *Limiter
 
-	atLimit    rate.Sometimes // limits the warnings about too many connections
-	withoutTLS rate.Sometimes // limits the warnings about peers that disagree on using TLS
+	limitWarnings rate.Sometimes // limits the warnings about too many connections
+	tlsWarnings   rate.Sometimes // limits the warnings about peers that disagree on using TLS
 
 	mu         sync.Mutex
 	unverified []net.Conn // the connections that are still in their handshake, oldest first
 }
 
 func newListener(nl net.Listener, o Options) *listener {
-	l := &listener{options: o.withDefaults(), nl: nl, withoutTLS: rate.Sometimes{First: 10, Interval: time.Minute}}
-	l.atLimit.Interval = time.Minute
+	l := &listener{options: o.withDefaults(), nl: nl, tlsWarnings: rate.Sometimes{First: 10, Interval: time.Minute}}
+	l.limitWarnings.Interval = time.Minute
 
 	total := min(l.options.MaxConns, OpenFileLimit()/4) // leave the other descriptors for clients and data
 	l.byAddress = NewLimiter(total, total)
+	// A Limiter gives one source at most half of its slots. With twice the total, only MaxConnsPerPeer applies.
 	l.byPeer = NewLimiter(2*total, l.options.MaxConnsPerPeer)
 
 	l.ctx, l.cancel = context.WithCancel(context.Background())
@@ -65,6 +66,7 @@ func (l *listener) Close() error {
 	return nil
 }
 
+// accept accepts connections until the listener is closed.
 func (l *listener) accept() {
 	wait := newBackoff()
 	for {
@@ -95,6 +97,7 @@ func (l *listener) admit(raw net.Conn) {
 		return
 	}
 
+	// addUnverified fails only if the listener is closed, and then the slot need not be released.
 	if l.addUnverified(raw) {
 		l.wg.Go(func() { l.serve(raw, held) })
 	}
@@ -103,7 +106,7 @@ func (l *listener) admit(raw net.Conn) {
 // acquire takes a slot of a limiter for a connection.
 func (l *listener) acquire(held *slots, limiter *Limiter, source string) error {
 	if err := limiter.Acquire(source); err != nil {
-		l.atLimit.Do(func() { l.options.Logger.Warn("too many peer connections; closing new ones", "err", err) })
+		l.limitWarnings.Do(func() { l.options.Logger.Warn("too many peer connections; closing new ones", "err", err) })
 		return err
 	}
 	held.releases = append(held.releases, func() { limiter.Release(source) })
@@ -172,7 +175,7 @@ func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(),
 		}
 	}
 
-	if first != firstByte {
+	if first != firstByte { // the peer speaks another protocol than that of this package
 		serveStream := l.options.Streams[first]
 		if serveStream == nil && isHTTP(first) {
 			return nil, nil, l.rejectHTTP(nc)
@@ -181,13 +184,14 @@ func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(),
 			return nil, nil, fmt.Errorf("%w: no protocol starts with byte %#02x", ErrProtocol, first)
 		}
 
+		// The deadline applies only to the negotiation.
 		if err := raw.SetDeadline(time.Time{}); err != nil {
 			return nil, nil, err
 		}
 		if secured != nil {
 			watchStream(secured) // the watch ends when the stream is closed
 		}
-		return nil, func() { serveStream(&countedConn{nc, held}, peer) }, nil
+		return nil, func() { serveStream(&countedConn{Conn: nc, held: held}, peer) }, nil
 	}
 
 	in := newFrameReader(Unread(nc, first))

@@ -6,11 +6,14 @@ import (
 	"net"
 )
 
+// maxDrainBytes limits how much DrainConn reads.
+const maxDrainBytes = 64 << 10
+
 // DrainConn closes the outgoing stream, and reads up to 64 KiB of what the peer has sent. Otherwise the kernel would
 // discard the last reply when it closes the connection.
 func DrainConn(nc net.Conn) {
 	if half, ok := nc.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
-		_, _ = io.Copy(io.Discard, io.LimitReader(nc, maxHandshake))
+		_, _ = io.Copy(io.Discard, io.LimitReader(nc, maxDrainBytes)) // the caller closes the connection in any case
 	}
 }
 

@@ -84,7 +84,8 @@ func openStream(
 	return nc, secured, nil
 }
 
-// userTimeout closes an accepted connection whose peer has vanished. Linux would retransmit its data for 15 minutes.
+// userTimeout is how long the peer of an accepted connection may leave data unacknowledged before the kernel closes the
+// connection (TCP_USER_TIMEOUT). By default, Linux retransmits to a vanished peer for 15 minutes.
 const userTimeout = 30 * time.Second
 
 // ListenTCP accepts plain TCP connections on addr, "host:port". Port 0 selects a free port.
@@ -94,6 +95,7 @@ func ListenTCP(addr string) (net.Listener, error) {
 	return c.Listen(context.Background(), "tcp", addr)
 }
 
+// tcp implements Streams on the machine's network.
 type tcp struct{}
 
 func (tcp) Listen(addr string) (net.Listener, error) { return ListenTCP(addr) }

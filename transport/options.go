@@ -60,7 +60,7 @@ type Options struct {
 	MaxUnverified int
 	// MaxConns limits a Listener's open connections. They are shared among source addresses as in a Limiter.
 	// At the limit, new connections are closed. Connections of Streams count too. Default:
-	// 8192, or a quarter of the files that the process may open.
+	// 8192. The limit never exceeds a quarter of the files that the process may open.
 	MaxConns int
 	// MaxConnsPerPeer limits a Listener's open connections with the same certificate identity. Default: 256.
 	MaxConnsPerPeer int
@@ -68,8 +68,9 @@ type Options struct {
 	// Handler receives the events of the connections. Default: messages are dropped, and
 	// requests get an empty reply.
 	Handler Handler
-	// Clock receives measurements of the peer's wall clock while ClockOwner returns true for the peer's identity.
-	// ClockOwner must not block. Both are for Holdfast's own servers, and may change. Default: nothing is measured.
+	// Clock receives measurements of the peer's wall clock. ClockOwner maps a result of Verify to the server that the
+	// peer is, and reports whether its clock should be measured. It must not block. Both fields are meant for
+	// Holdfast's own servers, and may change in any release. Default: nothing is measured.
 	Clock      *clusterclock.Clock
 	ClockOwner func(identity any) (owner clusterclock.Server, counts bool)
 	// OnDialError, if set, is called with the error of each failed attempt of a Link.

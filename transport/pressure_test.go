@@ -314,8 +314,8 @@ func TestQueue(t *testing.T) {
 			all.Write(b)
 		}
 		// The queue does not count the headers of pieces and the bodies of announcements.
-		if extra := all.Len() - q.writing; extra < 0 || extra > 100 || q.writing > 2*chunkBytes+headerSize {
-			t.Fatalf("got a batch of %d bytes in %d buffers, %d counted", all.Len(), len(batch), q.writing)
+		if extra := all.Len() - q.writingBytes; extra < 0 || extra > 100 || q.writingBytes > 2*chunkBytes+headerSize {
+			t.Fatalf("got a batch of %d bytes in %d buffers, %d counted", all.Len(), len(batch), q.writingBytes)
 		}
 		for {
 			k, id, body, err := in.next()

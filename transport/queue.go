@@ -35,17 +35,17 @@ type queueItem struct {
 // copied to grow, and uses little more memory than its content. The connection's lock
 // guards the fields, except for pieces, which belong to the writer.
 type queue struct {
-	items       []queueItem
-	bytes       int      // total size of items
-	writing     int      // bytes being written
-	inFlight    [][]byte // buffers being written
-	pieces      []piece  // pieces being written
-	freeBuffers [][]byte // empty buffers for reuse
-	underused   int      // consecutive uses that needed little of a large buffer
+	items        []queueItem
+	bytes        int      // total size of items
+	writingBytes int      // bytes being written
+	inFlight     [][]byte // buffers being written
+	pieces       []piece  // pieces being written
+	freeBuffers  [][]byte // empty buffers for reuse
+	underused    int      // consecutive uses that needed little of a large buffer
 }
 
 // backlog returns the number of bytes that are not written yet.
-func (q *queue) backlog() int { return q.bytes + q.writing }
+func (q *queue) backlog() int { return q.bytes + q.writingBytes }
 
 // add appends a message, as a frame or as a large message.
 func (q *queue) add(k kind, id uint64, body []byte, shared ...Shared) {
@@ -59,14 +59,14 @@ func (q *queue) add(k kind, id uint64, body []byte, shared ...Shared) {
 	last := len(q.items) - 1
 	fitsInLast := last >= 0 && q.items[last].large == nil && len(q.items[last].frames)+size <= chunkBytes
 	if !fitsInLast {
-		q.items = append(q.items, queueItem{frames: q.buffer()})
+		q.items = append(q.items, queueItem{frames: q.takeFreeBuffer()})
 		last++
 	}
 	q.items[last].frames = appendFrame(q.items[last].frames, k, id, body, shared...)
 }
 
-// buffer returns an empty buffer for frames, or nil if none can be reused.
-func (q *queue) buffer() []byte {
+// takeFreeBuffer returns an empty buffer for frames, or nil if none can be reused.
+func (q *queue) takeFreeBuffer() []byte {
 	n := len(q.freeBuffers)
 	if n == 0 {
 		return nil
@@ -90,18 +90,19 @@ func (q *queue) takeBatch(priority Priority, batch net.Buffers, limit int) net.B
 			continue
 		}
 
-		if q.writing > 0 && q.writing+len(item.frames) > limit {
+		if q.writingBytes > 0 && q.writingBytes+len(item.frames) > limit {
 			break
 		}
-		q.writing += len(item.frames)
+		q.writingBytes += len(item.frames)
 		q.inFlight = append(q.inFlight, item.frames)
 		batch = append(batch, item.frames)
 	}
 
+	// Remove the n items that were taken completely, and drop the references to their memory.
 	rest := copy(q.items, q.items[n:])
 	clear(q.items[rest:])
 	q.items = q.items[:rest]
-	q.bytes -= q.writing
+	q.bytes -= q.writingBytes
 	return batch
 }
 
@@ -119,11 +120,11 @@ func (q *queue) finishBatch() {
 	clear(q.pieces)
 	q.inFlight = q.inFlight[:0]
 	q.pieces = q.pieces[:0]
-	q.writing = 0
+	q.writingBytes = 0
 }
 
-// recycle returns the buffer if it should be reused. A large buffer that was mostly empty
-// for a while is released.
+// recycle returns the buffer if it should be reused. It returns nil once shrinkAfter large buffers in a row were mostly
+// empty, so that a burst does not occupy memory forever.
 func (q *queue) recycle(b []byte) []byte {
 	if cap(b) <= minBufferSize || len(b) > cap(b)/4 {
 		q.underused = 0

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// These limits of a backlog are multiples of SendBuffer and SharedSendBuffer.
+// A backlog is the data that waits to be written. Each of these measures applies once the backlog exceeds the given
+// multiple of Options.SendBuffer. The first two apply to Options.SharedSendBuffer as well.
 const (
 	sendBacklogFactor  = 1 // new messages and requests are rejected
 	replyBacklogFactor = 2 // replies are dropped too
@@ -46,6 +47,8 @@ func (c *conn) CallShared(body []byte, shared []Shared, timeout time.Duration, d
 	}
 }
 
+// queueCall registers a call and queues its request. After an error, the caller must call done, which never runs under
+// the connection's lock.
 func (c *conn) queueCall(body []byte, shared []Shared, timeout time.Duration, done func([]byte, error)) error {
 	size := len(body) + sharedBytes(shared)
 	if size > c.options.MaxMessage {
@@ -59,14 +62,13 @@ func (c *conn) queueCall(body []byte, shared []Shared, timeout time.Duration, do
 		return err
 	}
 
-	offset := c.takenBytes + uint64(c.queues[PriorityNormal].bytes)
-	id, ok := c.calls.add(done, deadline, offset)
+	id, ok := c.calls.add(done, deadline, c.nextOffset())
 	if !ok {
 		return ErrBacklog
 	}
 	c.enqueue(PriorityNormal, requestFrame, id, body, shared...)
 
-	if deadline < c.nextCheck {
+	if deadline < c.nextCheck { // the timer goroutine would sleep past the deadline
 		c.nextCheck = deadline
 		signal(c.wake)
 	}
@@ -75,7 +77,7 @@ func (c *conn) queueCall(body []byte, shared []Shared, timeout time.Duration, do
 
 // checkQueue returns an error if a body of that size cannot be queued. The caller holds mu.
 func (c *conn) checkQueue(priority Priority, size int) error {
-	if c.err != nil || c.closing {
+	if !c.isOpen() {
 		return ErrDown
 	}
 
@@ -90,6 +92,9 @@ func (c *conn) checkQueue(priority Priority, size int) error {
 // backlog returns the number of bytes of normal priority that wait to be written. The
 // caller holds mu.
 func (c *conn) backlog() int { return c.queues[PriorityNormal].backlog() }
+
+// nextOffset returns where the next message will begin in the stream of normal-priority bytes. The caller holds mu.
+func (c *conn) nextOffset() uint64 { return c.takenBytes + uint64(c.queues[PriorityNormal].bytes) }
 
 // queuedBytes returns the number of bytes that the writer has not taken yet. The caller
 // holds mu.
@@ -112,6 +117,7 @@ func (c *conn) enqueue(priority Priority, k kind, id uint64, body []byte, shared
 
 // handleRequest passes a request to the handler. It rejects the request if the request buffer is full, or if
 // too many replies wait to be written. It never waits, because one-way messages follow on the same connection.
+// isDiscarded means that the reader had no memory for the body, in which case the request is rejected too.
 func (c *conn) handleRequest(id uint64, body []byte, isDiscarded bool) error {
 	cost := int64(requestOverhead + len(body))
 	c.mu.Lock()
@@ -126,7 +132,7 @@ func (c *conn) handleRequest(id uint64, body []byte, isDiscarded bool) error {
 	connErr := c.err
 	c.mu.Unlock()
 
-	// Replies alone cannot cause such a backlog.
+	// Replies are dropped above replyBacklogFactor, so only unread rejections can make the backlog this large.
 	if backlog > fatalBacklogFactor*c.options.SendBuffer+c.options.MaxMessage {
 		return fmt.Errorf("%w: the peer sends requests, and does not read their rejections", ErrProtocol)
 	}
@@ -154,7 +160,7 @@ func (c *conn) queueReply(id uint64, body []byte, cost int64) {
 	c.requestBytes.Add(-cost)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.err != nil || c.closing {
+	if !c.isOpen() {
 		return // nobody is left to receive the reply
 	}
 
@@ -176,7 +182,7 @@ func (c *conn) writeQueued() {
 	defer c.mu.Unlock()
 
 	for {
-		for c.queuedBytes() == 0 && c.err == nil && !c.closing {
+		for c.queuedBytes() == 0 && c.isOpen() {
 			c.writerWaiting = true
 			c.outputQueued.Wait()
 		}
@@ -197,7 +203,7 @@ func (c *conn) writeQueued() {
 		}
 
 		batch = c.nextBatch(batch[:0])
-		c.writing = true
+		c.isWriting = true
 		c.lastWrite.Store(c.now())
 		c.mu.Unlock()
 
@@ -208,7 +214,7 @@ func (c *conn) writeQueued() {
 		clear(batch)
 
 		c.mu.Lock()
-		c.writing = false
+		c.isWriting = false
 		for i := range c.queues {
 			c.queues[i].finishBatch()
 		}
@@ -223,7 +229,7 @@ func (c *conn) nextBatch(batch net.Buffers) net.Buffers {
 	for priority := PriorityUrgent; ; priority-- {
 		batch = c.queues[priority].takeBatch(priority, batch, maxWriteSize)
 		if priority == PriorityNormal {
-			c.takenBytes += uint64(c.queues[priority].writing)
+			c.takenBytes += uint64(c.queues[priority].writingBytes)
 			return batch
 		}
 	}
@@ -242,11 +248,12 @@ func (c *conn) addChecksums() {
 // writeBatch writes a batch. It passes up to maxWriteSize to one system call and records
 // the progress after each.
 func (c *conn) writeBatch(batch net.Buffers) error {
+	// Only a plain socket, without TLS, can write several buffers with one system call.
+	isPlainSocket := c.nc == c.raw
 	for len(batch) > 0 {
-		// Only a plain socket can write several buffers with one system call.
 		n := 1
 		size := len(batch[0])
-		for c.nc == c.raw && n < len(batch) && size+len(batch[n]) <= maxWriteSize {
+		for isPlainSocket && n < len(batch) && size+len(batch[n]) <= maxWriteSize {
 			size += len(batch[n])
 			n++
 		}

@@ -11,10 +11,10 @@ const timerResolution = 2 * time.Millisecond
 // watchTimers ends calls that timed out, sends pings, and closes the connection when the peer
 // times out.
 func (c *conn) watchTimers() {
-	timer := time.NewTimer(0)
+	timer := time.NewTimer(0) // the first check runs at once, and computes when the next one is due
 	defer timer.Stop()
 
-	var probes <-chan time.Time
+	var probes <-chan time.Time // stays nil, and so never fires, unless the peer's wall clock is measured
 	if c.options.measuresClock() {
 		probes = time.Tick(probeInterval)
 		c.probeClock()
@@ -58,7 +58,7 @@ func (c *conn) retire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.retiredAt = c.now()
-	c.nextCheck = 0
+	c.nextCheck = 0 // a check is due at once
 	signal(c.wake)
 }
 
@@ -70,17 +70,19 @@ func (c *conn) closeIfRetired(now int64) (next int64) {
 	}
 
 	hasRequests := c.calls.count > 0 || c.requestBytes.Load() > 0
-	isUsed := hasRequests || c.writing || c.queuedBytes() > 0
-	if age := time.Duration(now - c.retiredAt); (age >= minRetirement && !isUsed) || age >= maxRetirement {
-		c.close()
+	isUsed := hasRequests || c.isWriting || c.queuedBytes() > 0
+	age := time.Duration(now - c.retiredAt)
+	if (age >= minRetirement && !isUsed) || age >= maxRetirement {
+		c.beginClose()
 	}
 	return now + int64(retirementCheckInterval)
 }
 
-// checkTimers handles all timeouts that are due and returns the time of the next check.
+// checkTimers handles all timeouts that are due and returns the time of the next check. The caller must complete the
+// expired calls even after an error, which means that the connection must close.
 func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64, err error) {
 	idle := int64(c.options.IdleTimeout)
-	pingInterval := idle / 3
+	pingInterval := idle / 3 // pings keep the peer from closing a quiet connection as idle
 	lastRead := c.lastRead.Load()
 	lastWrite := c.lastWrite.Load()
 
@@ -99,7 +101,7 @@ func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64
 	nextRetirementCheck := c.closeIfRetired(now)
 	next = min(c.calls.earliest, lastRead+idle, nextRetirementCheck)
 	switch {
-	case c.writing:
+	case c.isWriting:
 		if now-lastWrite >= idle {
 			return expired, 0, fmt.Errorf("%w: a write made no progress for %s", ErrIdle, c.options.IdleTimeout)
 		}

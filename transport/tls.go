@@ -13,7 +13,7 @@ import (
 )
 
 // These errors reject a connection between a process with certificates and one without. Their texts are also
-// sent to the dialing side.
+// sent to the dialing side, where "it" refers to the listening process.
 var (
 	errNeedsTLS = errors.New("it has certificates and accepts only TLS; start both processes with --certs-dir")
 	errNoTLS    = errors.New("it has no certificates, so it cannot use TLS; start both processes with --certs-dir")
@@ -27,8 +27,8 @@ func peerOf(c *certs.Conn) *certs.Peer {
 	return c.Peer()
 }
 
-// secureClient runs the TLS handshake of a dialed connection. Without certificates, it returns
-// raw and nil.
+// secureClient runs the TLS handshake of a dialed connection, and returns the connection to use and its TLS side.
+// Without certificates, these are raw and nil.
 func secureClient(ctx context.Context, raw net.Conn, certificates *certs.Store) (net.Conn, *certs.Conn, error) {
 	if certificates == nil {
 		return raw, nil, nil
@@ -47,20 +47,22 @@ func secureClient(ctx context.Context, raw net.Conn, certificates *certs.Store) 
 }
 
 // secureServer runs the TLS handshake of an accepted connection. Without certificates, secured is
-// nil. first is the first byte of the protocol.
+// nil. first is the byte that selects the protocol, and has already been read from nc.
 func (l *listener) secureServer(raw net.Conn) (nc net.Conn, secured *certs.Conn, first byte, err error) {
 	if first, err = readByte(raw); err != nil {
 		return nil, nil, 0, err
 	}
 
-	switch isTLS := first == certs.FirstByte; {
-	case l.options.Certificates == nil && isTLS:
+	usesTLS := l.options.Certificates != nil
+	peerUsesTLS := first == certs.FirstByte
+	switch {
+	case !usesTLS && peerUsesTLS:
 		return nil, nil, 0, l.rejectProtocol(raw, errNoTLS)
-	case l.options.Certificates == nil:
+	case !usesTLS:
 		return raw, nil, first, nil
-	case isHTTP(first):
+	case isHTTP(first): // an HTTP client could not read the rejection frame of the next case
 		return nil, nil, 0, l.rejectHTTP(raw)
-	case !isTLS:
+	case !peerUsesTLS:
 		return nil, nil, 0, l.rejectProtocol(raw, errNeedsTLS)
 	}
 
@@ -79,7 +81,7 @@ func readByte(r io.Reader) (byte, error) {
 
 // rejectProtocol tells a peer that only one of the two sides uses TLS.
 func (l *listener) rejectProtocol(raw net.Conn, reason error) error {
-	l.withoutTLS.Do(func() {
+	l.tlsWarnings.Do(func() {
 		l.options.Logger.Warn("connection rejected: only one side uses TLS",
 			"addr", raw.RemoteAddr().String(), "reason", "this process: "+reason.Error())
 	})

@@ -25,7 +25,7 @@ func (p *connPair) stallServer(server Options) (release func()) {
 	waittest.Eventually(p.t, "a blocked write", func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.writing && c.now()-c.lastWrite.Load() > int64(100*time.Millisecond)
+		return c.isWriting && c.now()-c.lastWrite.Load() > int64(100*time.Millisecond)
 	})
 	return release
 }
