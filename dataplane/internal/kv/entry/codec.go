@@ -24,14 +24,14 @@ const (
 	flagRequest
 	flagFormat
 
-	entryFlags = 1<<iota - 1
+	allFlags = 1<<iota - 1
 )
 
 // allowsFlags reports whether an entry of this kind may be encoded with these flags.
 func (k Kind) allowsFlags(flags byte) bool {
 	switch k {
 	case Put:
-		return flags&^entryFlags == 0
+		return flags&^allFlags == 0
 	case Delete:
 		return flags&^(flagExisted|flagIdempotency|flagRequest) == 0
 	case Noop:
@@ -141,7 +141,8 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	e.LoggedAt = LoggedTime(r.Uvarint("logged time"))
 
 	if flags&flagExpires != 0 {
-		if e.Expires = LoggedTime(r.Uvarint("expiry")); e.Expires == Never {
+		e.Expires = LoggedTime(r.Uvarint("expiry"))
+		if e.Expires == Never { // an encoder omits the field instead
 			r.Fail("expiry")
 		}
 	}
@@ -157,6 +158,7 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 		e.decodeFormat(&r)
 	}
 
+	// An empty key or value decodes as nil.
 	keySize := r.Uvarint("key length")
 	valueSize := r.Uvarint("value length")
 	if keySize > 0 {
@@ -190,7 +192,7 @@ func (e *Entry) decodeTransaction() error {
 	e.transaction = new(transaction)
 	e.transaction.walk(&w, e.Kind)
 	w.Check(len(e.Key) == 0, "key")
-	e.Place(e.Position, e.LoggedAt)
+	e.Place(e.Position, e.LoggedAt) // the writes are encoded without the fields that they share with the entry
 	return w.End()
 }
 
@@ -209,7 +211,7 @@ func (e *Entry) decodeRequest(r *codec.Reader) {
 	e.Request.IncarnationID = partition.IncarnationID(r.Uint64("incarnation ID"))
 	e.Request.Counter = r.Uvarint("counter")
 	e.LowestOpen = r.Uvarint("lowest open")
-	if e.Request.IsZero() && e.LowestOpen == 0 {
+	if e.Request.IsZero() && e.LowestOpen == 0 { // an encoder omits the fields instead
 		r.Fail("request")
 	}
 }
@@ -222,10 +224,12 @@ func NewTransaction(details string, writes []Entry) *Entry {
 
 // newEntry returns an entry that shares no memory with t.
 func newEntry(kind Kind, t *transaction) *Entry {
-	w := codec.Walker{Out: make([]byte, 0, t.encodedSize())}
+	w := codec.Walker{Out: make([]byte, 0, t.maxEncodedSize())}
 	t.walk(&w, kind)
 	e := &Entry{Kind: kind, Value: w.Out}
-	_ = e.decodeTransaction() // an encoder trusts its caller
+
+	// Decoding makes the entry's transaction refer to e.Value. It fails only if t is invalid, which callers must avoid.
+	_ = e.decodeTransaction()
 	return e
 }
 
@@ -237,8 +241,8 @@ const (
 	writeOverhead       = 32
 )
 
-// encodedSize returns a buffer size that is large enough for the encoding.
-func (t *transaction) encodedSize() int {
+// maxEncodedSize returns a buffer size that is large enough for the encoding.
+func (t *transaction) maxEncodedSize() int {
 	size := len(t.details) + 2*binary.MaxVarintLen64 + sizeOfWrites(t.writes)
 	if t.step != nil {
 		size += stepOverhead + participantOverhead*len(t.step.Participants)
@@ -281,7 +285,7 @@ func (t *transaction) walk(w *codec.Walker, kind Kind) {
 	case Finish:
 		walkWrites(w, &t.writes)
 	default:
-		// The other kinds consist of the step alone.
+		// A Forget consists of the step alone.
 	}
 }
 
@@ -336,7 +340,8 @@ func (e *Entry) decodeWrite(r *codec.Reader) {
 	e.Existed = flags&flagExisted != 0
 	e.Refreshed = flags&flagRefreshed != 0
 	if flags&flagExpires != 0 {
-		if e.Expires = LoggedTime(r.Uvarint("expiry")); e.Expires == Never {
+		e.Expires = LoggedTime(r.Uvarint("expiry"))
+		if e.Expires == Never { // an encoder omits the field instead
 			r.Fail("expiry")
 		}
 	}

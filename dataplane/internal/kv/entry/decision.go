@@ -8,7 +8,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Decision is the content of a commit record: which branch of a transaction was committed.
+// Decision states which branch of a transaction was committed. It is the content of a commit record, which the deciding
+// partition, the transaction's home, keeps until all other partitions have applied their writes.
 type Decision struct {
 	ID     TransactionID
 	Branch Branch

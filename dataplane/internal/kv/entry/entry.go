@@ -42,7 +42,8 @@ const (
 	Remember
 	// Prepare locks keys for a transaction across partitions: see Entry.Lock and Entry.Step.
 	Prepare
-	// Decide commits such a transaction at its home. It applies the home's writes, and leaves a commit record.
+	// Decide commits such a transaction at its home, the partition that decides it. The entry applies the home's
+	// writes, and leaves a commit record as proof for the other partitions, which are called participants.
 	Decide
 	// Finish applies a participant's writes, and removes its lock.
 	Finish
@@ -88,7 +89,7 @@ type Entry struct {
 	// Idempotency is set if the client sent an Idempotency-Key. The result is then
 	// remembered for that key (rule Q2).
 	Idempotency *Idempotency
-	Format      Format // Put: the format of the value
+	Format      Format // the format of a Put's value
 	Key         []byte
 	Value       []byte // for a Transaction and for two-phase commit, the encoded transaction
 
@@ -159,7 +160,8 @@ func (e *Entry) Write(i int) *Entry {
 	return e
 }
 
-// Place gives a new entry its position and its time in the log. All other fields must be set before.
+// Place gives a new entry its position and its time in the log. All other fields must already be set, because Place
+// copies some of them to the writes of a transaction.
 func (e *Entry) Place(at Position, logged LoggedTime) {
 	e.Position = at
 	e.LoggedAt = logged
@@ -257,7 +259,7 @@ type Result struct {
 // set.
 type Record struct {
 	Partition partition.ID
-	Lineage   uint32
+	Lineage   uint32 // the ID of the partition's history, which changes after a recovery with possible data loss
 	// Entry replaces all entries of the partition's log from its sequence on.
 	Entry *Entry
 	// Adopted is the highest epoch that the replica has adopted, and Configuration is the

@@ -11,7 +11,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// TransactionID identifies one try of a transaction across partitions. It is a request ID that no request uses.
+// TransactionID identifies one try of a transaction across partitions. It is allocated like a RequestID, which makes it
+// unique, but belongs to no request.
 type TransactionID RequestID
 
 // Walk encodes or decodes the ID, as a field of a message.
@@ -120,7 +121,8 @@ func (e *Entry) Lock() *Lock {
 }
 
 // Unfinished holds the locks and commit records of a partition's applied state (rule X2). A lock is its Prepare entry.
-// A commit record is its Decide entry without writes and result. The zero value is empty.
+// A commit record, the proof that a transaction has committed, is its Decide entry without writes and result. The zero
+// value is empty.
 type Unfinished map[TransactionID]*Entry
 
 // Apply updates the set with the next applied entry. It ignores entries that are not part of two-phase commit.
