@@ -13,10 +13,10 @@ import (
 // for concurrent use.
 type Reader struct {
 	b         []byte
-	offset    int // the offset of the next field; the length of b after an error
-	format    string
-	malformed error
-	err       error
+	offset    int    // the offset of the next field; the length of b after an error
+	format    string // names the format in errors
+	malformed error  // the sentinel that all errors wrap
+	err       error  // the first error
 }
 
 // NewReader returns a reader of b. Its errors name the format and wrap malformed.
@@ -115,7 +115,8 @@ func (r *Reader) Uvarint(field string) uint64 {
 	return v
 }
 
-// Bytes reads n bytes. The result shares memory with the buffer. Appending to it copies it.
+// Bytes reads n bytes. The result shares memory with the buffer, but has no spare capacity, so appending to the result
+// cannot overwrite the buffer.
 func (r *Reader) Bytes(n uint64, field string) []byte {
 	if n > uint64(len(r.b)-r.offset) {
 		r.Fail(field)

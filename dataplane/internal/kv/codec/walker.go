@@ -147,8 +147,8 @@ func Array(w *Walker, v []byte, field string) {
 	}
 }
 
-// Optional visits whether a pointer is set, and reports it. If so, the caller visits the value next. A
-// decoder allocates that value.
+// Optional visits a flag that states whether a pointer is set, and returns the flag. If it is true, the caller must
+// visit the value next, which a decoder has allocated by then.
 func Optional[T any](w *Walker, v **T, field string) bool {
 	isPresent := *v != nil
 	Bool(w, &isPresent, field)
@@ -158,8 +158,8 @@ func Optional[T any](w *Walker, v **T, field string) bool {
 	return isPresent
 }
 
-// maxReserved is the maximum number of elements that a decoder allocates before it has read them.
-const maxReserved = 1024
+// maxPreallocated is the maximum number of elements that a decoder allocates before it has read them.
+const maxPreallocated = 1024
 
 // List visits the length of a list, and yields its elements for the caller to visit. Each element must take
 // at least one byte. A decoded list grows as its elements are read, so a bogus length costs little memory. An empty
@@ -171,7 +171,7 @@ func List[T any](w *Walker, list *[]T, field string) iter.Seq[*T] {
 			const minElementBytes = 1
 			n = w.Count(minElementBytes, field)
 			if n > 0 {
-				*list = make([]T, 0, min(n, maxReserved))
+				*list = make([]T, 0, min(n, maxPreallocated))
 			}
 		} else {
 			w.Out = binary.AppendUvarint(w.Out, uint64(n))

@@ -49,9 +49,9 @@ func TestWalkerRoundTrip(t *testing.T) {
 	want := example{
 		small: 255, signed: math.MinInt64, size: math.MaxInt32, duration: math.MaxInt64, fixed32: 1 << 31, fixed64: 1 << 63,
 		flag: true, text: "text", optional: []byte{}, array: [2]byte{1, 2},
-		children: make([]example, maxReserved+1), next: &example{signed: math.MaxInt64, optional: []byte("x")},
+		children: make([]example, maxPreallocated+1), next: &example{signed: math.MaxInt64, optional: []byte("x")},
 	}
-	want.children[maxReserved].signed = -1
+	want.children[maxPreallocated].signed = -1
 	var encoder, decoder Walker
 	want.walk(&encoder)
 	decoder.Decode("test", errMalformed, encoder.Out)
@@ -88,14 +88,15 @@ func TestWalkerRejectsMalformedFields(t *testing.T) {
 
 func TestFalseListLengthAllocatesLittle(t *testing.T) {
 	t.Parallel()
-	const claimed = 100 * maxReserved
+	const claimed = 100 * maxPreallocated
 	var w Walker
 	w.Decode("test", errMalformed, append(binary.AppendUvarint(nil, claimed), strings.Repeat("\xff", claimed)...))
 	var list []example
 	for e := range List(&w, &list, "list") {
 		e.walk(&w)
 	}
-	if w.Err() == nil || cap(list) > maxReserved {
-		t.Errorf("got error %v and room for %d elements, want an error and at most %d", w.Err(), cap(list), maxReserved)
+	if w.Err() == nil || cap(list) > maxPreallocated {
+		t.Errorf("got error %v and room for %d elements, want an error and at most %d",
+			w.Err(), cap(list), maxPreallocated)
 	}
 }
