@@ -19,7 +19,7 @@ import (
 type Call struct {
 	service  *Service
 	ctx      context.Context
-	from     string
+	from     string // the client's address
 	timeout  time.Duration
 	deadline replica.Time
 
@@ -39,9 +39,9 @@ type Result struct {
 type localRead uint8
 
 const (
-	notTried localRead = iota
-	servedLocally
-	needsPrimary
+	notTried      localRead = iota // the replica has not been asked
+	servedLocally                  // Result.Response is the replica's response
+	needsPrimary                   // the replica could not respond at once, so the read must be forwarded
 )
 
 // ReadLocal serves a read from this node's replica, provided that it needs no disk access. from is the client's
@@ -50,7 +50,7 @@ const (
 func (s *Service) ReadLocal(from string, isPipelined bool, op *replica.Operation, r *Result) {
 	m := s.Backend.Map()
 	if m == nil || len(m.Partitions) == 0 || m.Restore.IsRunning() {
-		return
+		return // Call.Do waits for the map, or reports the failure
 	}
 
 	began := time.Since(s.created) // cheaper than time.Now, which also reads the wall clock
@@ -58,11 +58,13 @@ func (s *Service) ReadLocal(from string, isPipelined bool, op *replica.Operation
 	c := Call{service: s, from: from, IsPipelined: isPipelined}
 	c.readLocal(op, r, len(m.Partitions))
 
+	// A read that is passed on to Call.Do is counted there.
 	if r.local == servedLocally && r.Response.OmittedSize == 0 {
 		s.Metrics.CountRequest(MethodGet, r.outcome(), time.Since(s.created)-began)
 	}
 }
 
+// readLocal asks this node's replica to serve a read, and records in r whether it did.
 func (c *Call) readLocal(op *replica.Operation, r *Result, partitions int) {
 	resp, ok := c.service.Backend.Read(op)
 	if !ok {
@@ -99,12 +101,13 @@ func (c *Call) Renewed() Call {
 	return renewed
 }
 
-// TimeLeft returns the time until the call's deadline. A little later, the call abandons operations without a response.
+// TimeLeft returns the time until the call's operations time out. The call waits a little longer for their responses,
+// and then abandons them.
 func (c *Call) TimeLeft() time.Duration {
 	return c.deadline.Sub(c.service.Backend.Now()) - c.responseTime()
 }
 
-// responseTime is the part of the timeout that is left for the primary's response to an operation that has timed out.
+// responseTime is the end of the timeout, which is set aside so that a primary's report of a timeout can still arrive.
 func (c *Call) responseTime() time.Duration { return min(c.timeout/16, routing.DeadlineGrace) }
 
 func (c *Call) context() (context.Context, context.CancelFunc) {
@@ -116,7 +119,7 @@ func (c *Call) Map() (*partition.Map, *Error) {
 	if backend := c.service.Backend; backend.Map() == nil && backend.Fenced() == nil {
 		ctx, cancel := c.context()
 		defer cancel()
-		_ = backend.WaitMap(ctx, 0) // a map may arrive in the same moment as an error
+		_ = backend.WaitMap(ctx, 0) // PlacedMap decides, because a map may arrive in the same moment as an error
 	}
 
 	m, err := c.service.PlacedMap()
@@ -149,7 +152,7 @@ func (c *Call) Do(ops []replica.Operation, results []Result) {
 	}
 }
 
-// SizeOnly is the MaxValueSize of a read that needs no value.
+// SizeOnly is the MaxValueSize of a read that needs only the size of the value.
 const SizeOnly = 1
 
 // run serves reads from this node's replicas if possible, and forwards the other operations. Only forwarded ones
@@ -228,7 +231,7 @@ func (c *Call) rejectLate(ops []replica.Operation, results []Result, indexes []i
 	return timely
 }
 
-// result converts the verdict of a forwarded operation.
+// result converts the final routing decision about a forwarded operation into a Result.
 func (c *Call) result(o *Forwarded) Result {
 	switch d := &o.Decision; {
 	case d.Verdict == routing.OutcomeUnknown:
@@ -247,8 +250,8 @@ func (c *Call) result(o *Forwarded) Result {
 	}
 }
 
-// List returns a page of the keys of some partitions. The given reservation covers the page, in addition to the
-// bytes that the caller keeps.
+// List returns a page of the keys of some partitions. It resizes the reservation to cover both the page and the kept
+// bytes, which the caller still holds for other purposes.
 func (c *Call) List(
 	q listing.Query, partitions []partition.ID, memory *budget.Reservation, kept int,
 ) (page listing.Page, failure *Error) {
@@ -275,7 +278,7 @@ func (c *Call) Count(
 	return keys, expiring, failure
 }
 
-// query runs a read of many partitions.
+// query runs a read of many partitions within the call's deadline, and counts it as a list request.
 func (c *Call) query(read func(context.Context) error) *Error {
 	began := time.Now()
 	_, err := c.Map()
@@ -303,6 +306,7 @@ func (c *Call) countServed(op *replica.Operation, resp *replica.Response, route 
 	})
 }
 
+// outcome returns the label under which the metrics count the result.
 func (r *Result) outcome() Outcome {
 	switch {
 	case r.Failure != nil:
@@ -330,7 +334,8 @@ func methodOf(op *replica.Operation) Method {
 	return actionMethods[op.Action]
 }
 
-// homeKey returns the key of an operation. The home key of a transaction stands for all its keys.
+// homeKey returns the key that selects an operation's partition. For a transaction, that is a key in its home, the
+// partition that decides whether it commits.
 func homeKey(op *replica.Operation) []byte {
 	if op.Transaction != nil {
 		return op.Transaction.HomeKey()

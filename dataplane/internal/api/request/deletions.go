@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// firstDeletionDelay lets the pages of one deletion merge into one event. Each further event of the same deletion
-	// waits deletionBackoff times as long, up to maxDeletionDelay. A deletion is forgotten once it has seen no
-	// request for maxDeletionDelay.
+	// firstDeletionDelay lets the requests that delete a range page by page merge into one event. Each further event
+	// of the same deletion waits deletionBackoff times as long, up to maxDeletionDelay. A deletion is forgotten once
+	// it has seen no request for maxDeletionDelay.
 	firstDeletionDelay = 2 * time.Second
 	deletionBackoff    = 4
 	maxDeletionDelay   = time.Hour
@@ -55,16 +55,20 @@ type Deletions struct {
 	byCaller map[string]int // the number of sums of each caller
 }
 
+// deletionKey identifies a deletion: the series of requests with which one caller deletes one range.
 type deletionKey struct{ caller, command, prefix string }
 
 // deletionSum accumulates the requests of a deletion since its last report.
 type deletionSum struct {
 	partition.Deletion
-	first, last time.Time
+	first, last time.Time     // when the first unreported request began, and when the latest request ended
 	delay       time.Duration // the minimum time between the last report and the next
-	due         time.Time
+	due         time.Time     // the earliest time of the next report
 }
 
+func (s *deletionSum) hasUnreported() bool { return s.Requests > 0 }
+
+// truncate shortens a text for an event. It returns a copy, which does not keep a longer original in memory.
 func truncate(text string) string {
 	return strings.Clone(text[:min(len(text), partition.MaxDeletionText)])
 }
@@ -84,7 +88,7 @@ func (d *Deletions) Add(r DeletedRange) {
 		command: truncate(r.Command),
 		prefix:  truncate(r.Prefix),
 	})
-	if s.Requests == 0 {
+	if !s.hasUnreported() {
 		s.first = now.Add(-r.Took)
 		if earliest := now.Add(firstDeletionDelay); s.due.Before(earliest) {
 			s.due = earliest
@@ -133,7 +137,7 @@ func (d *Deletions) take(at time.Time, limit int) (taken []deletionSum) {
 
 	var due []*deletionSum
 	for _, s := range d.sums {
-		if s.Requests > 0 && !s.due.After(at) {
+		if s.hasUnreported() && !s.due.After(at) {
 			due = append(due, s)
 		}
 	}
@@ -151,7 +155,7 @@ func (d *Deletions) take(at time.Time, limit int) (taken []deletionSum) {
 // forgetIdle removes the sums that are reported and have seen no request for a long time. The caller holds mu.
 func (d *Deletions) forgetIdle(now time.Time) {
 	for key, s := range d.sums {
-		if s.Requests > 0 || now.Sub(s.last) <= maxDeletionDelay {
+		if s.hasUnreported() || now.Sub(s.last) <= maxDeletionDelay {
 			continue
 		}
 
@@ -165,7 +169,7 @@ func (d *Deletions) forgetIdle(now time.Time) {
 
 // Run reports the deletions until ctx is done, and then makes one attempt with those that are left. send returns false
 // if Run should retry.
-func (d *Deletions) Run(ctx context.Context, send func(context.Context, []partition.Deletion) (isSettled bool)) {
+func (d *Deletions) Run(ctx context.Context, send func(context.Context, []partition.Deletion) bool) {
 	var unsent []deletionSum
 	report := func(ctx context.Context, due time.Time) (isSent bool) {
 		taken := d.take(due, partition.MaxDeletions-len(unsent))
@@ -173,7 +177,7 @@ func (d *Deletions) Run(ctx context.Context, send func(context.Context, []partit
 		if len(unsent) == 0 {
 			return false
 		}
-		if isSettled := send(ctx, reportOf(unsent)); !isSettled {
+		if !send(ctx, reportOf(unsent)) {
 			return false
 		}
 		unsent = nil

@@ -66,9 +66,9 @@ func (n driverNode) HotKey(t *transaction.Transaction) []byte {
 	return n.popularity.hotKey(n.Now(), t.Keys)
 }
 
-// wideTransaction is the number of partitions from which a transaction begins by taking a turn, in which the primaries
-// briefly delay other writes of its keys. The turn costs one round trip, whereas a conflict would cost one sequential
-// commit per partition.
+// wideTransaction is the number of partitions from which a transaction counts as wide. A wide transaction begins by
+// taking a turn, in which the primaries briefly delay other writes of its keys. The turn costs one round trip, whereas
+// a conflict would cost one sequential commit per partition.
 const wideTransaction = 9
 
 // IsWide implements twophase.Node.
@@ -97,8 +97,8 @@ func (s *Service) MayTryTurn(keys [][]byte) bool {
 	})
 }
 
-// routeRound forwards the operations of a driver's round, and returns their verdicts. Unless targets is nil, it
-// records there which node received each partition's last attempt.
+// routeRound forwards a round, the operations that a driver sends together, and returns their final routing decisions.
+// Unless targets is nil, routeRound records there which node received each partition's last attempt.
 func (s *Service) routeRound(
 	ctx context.Context, round []replica.Operation, abandonAt replica.Time, targets map[partition.ID]partition.NodeID,
 ) []routing.Decision {
@@ -107,7 +107,8 @@ func (s *Service) routeRound(
 
 	now := s.Backend.Now()
 	for _, op := range round {
-		if op.Action == replica.Finish { // a client's short timeout must not leave the lock to recovery
+		// A Finish removes a lock. If it inherited a client's short timeout, the lock might remain until recovery.
+		if op.Action == replica.Finish {
 			op.Deadline = max(op.Deadline, now.Add(twophase.LockTimeout))
 		}
 		f.Add(op)

@@ -24,8 +24,9 @@ const (
 	maxPooledOperations = 40
 )
 
-// Forwarder sends the operations of a client request to the nodes that routing chooses, until each reaches a verdict.
-// The handler's goroutine drives all of them, because a goroutine per operation would cost 3 µs and several KiB.
+// Forwarder sends the operations of a client request to the nodes that package routing chooses. It retries until each
+// operation has a verdict: a replica has responded, the partition is unavailable, or the outcome is unknown. The
+// goroutine of the request's handler runs all operations, because one for each would cost 3 µs and several KiB.
 //
 // A forwarder goes back to the service's pool when no attempt can call back any more.
 type Forwarder struct {
@@ -40,11 +41,11 @@ type Forwarder struct {
 	abandonAt  replica.Time // when Run gives up; a context with a timeout would need a second timer
 	pending    int          // the number of operations without a verdict
 	wakeAt     replica.Time // no operation is due before this time
-	mapVersion uint64       // the lowest map version seen by an operation that waits for a newer one
+	mapVersion uint64       // the lowest map version seen by an operation that waits for a newer one, or noMapAwaited
 	isSending  bool         // a call of Backend.Send has not returned
 
-	// refs counts the handler and the attempts that have not ended: the backend may still use the
-	// request's body. The last of them releases the body's memory.
+	// refs counts the users of the request's body: the handler, the attempts that have not ended, and the drivers of
+	// transactions. The last of them releases the body's memory.
 	refs     atomic.Int32
 	reserved atomic.Int64 // the body's share of RequestMemory, in bytes
 
@@ -80,11 +81,14 @@ type Forwarded struct {
 	driven *drivenTransaction // nil unless the operation is a transaction across partitions
 }
 
+func (o *Forwarded) hasVerdict() bool { return o.Decision.Step == routing.Finish }
+
 // attemptEnd is the result of one attempt at one operation.
 type attemptEnd struct {
-	index, attempt int
-	response       replica.Response // valid if delivery is Replied
-	delivery       routing.Delivery
+	index    int              // the index in Forwarder.Operations
+	attempt  int              // the value of Forwarded.attempt when the attempt was sent
+	response replica.Response // valid if delivery is Replied
+	delivery routing.Delivery
 }
 
 // isFinal guesses whether the operation needs no further attempt. Routing makes the real decision, so a wrong guess
@@ -100,7 +104,7 @@ func (e *attemptEnd) isFinal() bool {
 
 func newForwarder(s *Service) *Forwarder {
 	f := &Forwarder{service: s, timer: time.NewTimer(time.Hour), wake: make(chan struct{}, 1)}
-	f.timer.Stop()
+	f.timer.Stop() // wait sets the real duration
 	return f
 }
 
@@ -135,7 +139,7 @@ func (f *Forwarder) Finish() {
 	for i := range f.Operations {
 		f.closeRequest(&f.Operations[i])
 	}
-	if f.isSending { // the backend may never end this attempt
+	if f.isSending { // Backend.Send has panicked, so the backend may never end this attempt
 		f.service.RequestMemory.Release(f.reserved.Swap(0))
 	}
 	f.unref()
@@ -164,7 +168,7 @@ func (f *Forwarder) unref() {
 }
 
 // Run makes attempts until each operation reaches a verdict. Each call assigns new request IDs to the writes.
-// A transaction may span any partitions, in which case Run sets its Op.Partition to the home, or to the partition
+// If a transaction spans several partitions, Run sets its Op.Partition to the partition that decided it, or to the one
 // that caused the failure.
 func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 	backend := f.service.Backend
@@ -195,7 +199,9 @@ func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 	}
 }
 
-// makeAttempts returns when each operation without a driver has a verdict.
+// makeAttempts returns when each operation has a verdict, except for transactions across partitions, whose drivers make
+// their own attempts. It gives up early if the node is fenced, because a node that another incarnation has replaced
+// must not serve requests.
 func (f *Forwarder) makeAttempts(ctx context.Context, now replica.Time) {
 	backend := f.service.Backend
 	f.wakeAt = atOnce
@@ -218,7 +224,7 @@ func (f *Forwarder) makeAttempts(ctx context.Context, now replica.Time) {
 func (f *Forwarder) abandon(now replica.Time) {
 	f.takeEnds(now)
 	for i := range f.Operations {
-		if o := &f.Operations[i]; o.Decision.Step != routing.Finish {
+		if o := &f.Operations[i]; !o.hasVerdict() {
 			o.Decision = o.request.Abandon(now)
 			f.closeRequest(o)
 		}
@@ -241,6 +247,7 @@ func (f *Forwarder) wait(ctx context.Context, now replica.Time) {
 		timeout = min(timeout, MapCheckInterval)
 	}
 
+	// addEnd signals when the last attempt ends. If that has happened already, the signal must come from here.
 	f.mu.Lock()
 	f.awaitedEnds = f.pending
 	if len(f.ends) >= f.awaitedEnds {
@@ -336,7 +343,7 @@ func (f *Forwarder) advanceAll(now replica.Time) {
 // advance takes the next step of an operation, unless the operation has a verdict.
 func (f *Forwarder) advance(now replica.Time, index int) {
 	o := &f.Operations[index]
-	if o.Decision.Step == routing.Finish {
+	if o.hasVerdict() {
 		return
 	}
 

@@ -17,9 +17,9 @@ import (
 // The gate affects only the timing of transactions, not their results. It is safe for concurrent use.
 type keyGate struct {
 	mu       sync.Mutex
-	held     map[string]bool
-	waiting  []*gateEntry  // in the order of arrival
-	meanHold time.Duration // a moving average of the time for which entries have held their keys
+	held     map[string]bool // the keys of the admitted entries
+	waiting  []*gateEntry    // in the order of arrival
+	meanHold time.Duration   // a moving average of the time for which entries have held their keys
 }
 
 // holdSmoothing is the inverse of the weight that a new sample has in keyGate.meanHold.
@@ -30,7 +30,7 @@ type gateEntry struct {
 	keys       [][]byte
 	deadline   time.Time
 	admittedAt time.Time
-	admitted   chan struct{}
+	admitted   chan struct{} // closed when the entry holds its keys
 }
 
 // enter waits until the keys are free, and returns the function that frees them again. That function may be called
@@ -76,16 +76,17 @@ func (g *keyGate) remove(e *gateEntry) {
 	g.admit()
 }
 
-// admit admits the entries whose keys are free. An entry counts as late when its remaining time barely exceeds the
-// usual holding time. Because it might time out before it commits, a late entry may not take a key that a timely one
-// is waiting for. The caller holds mu.
+// admit lets the waiting entries whose keys are free pass the gate. An entry is late if its remaining time is at most
+// 1.5 times meanHold, and timely otherwise. Because it might time out before it commits, a late entry may not take a
+// key that a timely one is waiting for. The caller holds mu.
 func (g *keyGate) admit() {
 	expectedEnd := time.Now().Add(g.meanHold * 3 / 2)
 	var timely, late []*gateEntry
 	for _, e := range g.waiting {
 		if e.deadline.After(expectedEnd) {
 			timely = append(timely, e)
-		} else if !slices.ContainsFunc(e.keys, g.isHeld) { // this usually leaves late empty, so wanted is not built
+		} else if !slices.ContainsFunc(e.keys, g.isHeld) {
+			// Skipping the entries that must wait anyway usually leaves this list empty, which saves the second pass.
 			late = append(late, e)
 		}
 	}

@@ -98,7 +98,7 @@ var routeNames = [routeCount]string{"local", "primary", "forwarded"}
 // Metrics counts the requests of all protocols. It resolves each combination of labels in advance, because looking
 // up a counter costs more than incrementing it.
 type Metrics struct {
-	activity *activity.Recorder // receives the failures
+	activity *activity.Recorder // records failed requests for "holdfast status"
 	scripts  scriptMetrics
 
 	unsupported       *prometheus.CounterVec
@@ -106,7 +106,7 @@ type Metrics struct {
 
 	requests                [methodCount][outcomeCount]prometheus.Counter
 	duration                [methodCount]prometheus.Histogram
-	batchReads, batchWrites [outcomeCount]prometheus.Counter // count operations
+	batchReads, batchWrites [outcomeCount]prometheus.Counter // these count operations instead of requests
 	connectionsRejected     prometheus.Counter
 	served                  [routeCount]prometheus.Counter
 	retries                 prometheus.Counter
@@ -120,10 +120,10 @@ type Metrics struct {
 	batchesRejected         prometheus.Counter
 
 	// These metrics are about transactions across partitions.
-	committed, unwritten, failed, inDoubt    prometheus.Counter
-	transactionRetries, transactionsRejected prometheus.Counter
-	recoveries                               prometheus.Counter
-	transactionParts                         prometheus.Gauge
+	committed, unwritten, failed, outcomeUnknown prometheus.Counter
+	transactionRetries, transactionsRejected     prometheus.Counter
+	recoveries                                   prometheus.Counter
+	transactionParts                             prometheus.Gauge
 }
 
 func newMetrics(r *metrics.Registry) *Metrics {
@@ -188,7 +188,7 @@ func (m *Metrics) registerTransactions(r *metrics.Registry) {
 	m.committed = results.WithLabelValues("committed")
 	m.unwritten = results.WithLabelValues("no-write")
 	m.failed = results.WithLabelValues("failed")
-	m.inDoubt = results.WithLabelValues("outcome-unknown")
+	m.outcomeUnknown = results.WithLabelValues("outcome-unknown")
 
 	m.transactionRetries = r.Counter("transaction_retries_total",
 		"Aborted tries of transactions across partitions that this node has repeated.")
@@ -199,18 +199,18 @@ func (m *Metrics) registerTransactions(r *metrics.Registry) {
 		"Partitions of the transactions that this node drives, summed over the transactions.")
 }
 
-// countTransaction counts the result of a transaction across partitions. The outcome Decided means that it was
-// evaluated, and wrote nothing.
+// countTransaction counts the result of a transaction across partitions. The outcome replica.Decided means that the
+// transaction was evaluated, and wrote nothing.
 func (m *Metrics) countTransaction(r *twophase.Result) {
 	m.transactionRetries.Add(float64(max(0, r.Tries-1)))
 	switch d := &r.Decision; {
 	case d.Verdict == routing.OutcomeUnknown:
-		m.inDoubt.Inc()
+		m.outcomeUnknown.Inc()
 	case d.Response.Outcome == replica.Done:
 		m.committed.Inc()
 	case d.Response.Outcome != replica.Decided:
 		m.failed.Inc()
-	case d.Response.OmittedSize == 0: // otherwise the handler runs the transaction again
+	case d.Response.OmittedSize == 0: // if the result was omitted for its size, the handler's next run is counted
 		m.unwritten.Inc()
 	}
 }
@@ -231,7 +231,7 @@ func (o Outcome) IsFailure() bool { return failureStatuses[o] != 0 }
 func (m *Metrics) CountRequest(method Method, o Outcome, took time.Duration) {
 	m.observe(method, o, took)
 	if o.IsFailure() {
-		if method == MethodWait || method == MethodWatch { // the client has asked for the wait
+		if method == MethodWait || method == MethodWatch { // a wait that the client has asked for is not latency
 			took = 0
 		}
 		m.activity.CountFailures(failureStatuses[o], 1, took)
@@ -239,7 +239,7 @@ func (m *Metrics) CountRequest(method Method, o Outcome, took time.Duration) {
 }
 
 // CountCancelled counts a request that its client has cancelled. Unlike CountRequest, it never leads to a finding in
-// holdfast status.
+// "holdfast status".
 func (m *Metrics) CountCancelled(method Method, o Outcome, took time.Duration) {
 	m.observe(method, o, took)
 }
@@ -265,7 +265,7 @@ func (m *Metrics) CountBatch(reads, writes *OutcomeCounts) {
 	}
 }
 
-// CountBatchFailures records the failed operations of a batch, so that they can lead to a finding.
+// CountBatchFailures records the failed operations of a batch, so that "holdfast status" can report them.
 func (m *Metrics) CountBatchFailures(reads, writes *OutcomeCounts, took time.Duration) {
 	for o := range outcomeCount {
 		if count := int(reads[o] + writes[o]); count > 0 && o.IsFailure() {
@@ -287,7 +287,8 @@ func (m *Metrics) CountRetries(o *Forwarded) {
 // RejectedConnections returns how many connections were beyond the limit.
 func (m *Metrics) RejectedConnections() int64 { return valueOf(m.connectionsRejected) }
 
-// ReadsWithoutExecutor returns the number of local reads and list pages, which no executor counts.
+// ReadsWithoutExecutor returns the number of local reads and list pages. These bypass the executors, the goroutines
+// that own the replicas, and so are missing from their counts.
 func (m *Metrics) ReadsWithoutExecutor() uint64 {
 	return uint64(valueOf(m.served[RouteLocal]) + valueOf(m.requests[MethodList][OutcomeOK]))
 }

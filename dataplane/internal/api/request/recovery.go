@@ -30,6 +30,7 @@ type recoveryClass struct {
 	isLock bool
 }
 
+// recoveryID identifies a lock or a commit record.
 type recoveryID struct {
 	partition   partition.ID
 	transaction entry.TransactionID
@@ -52,8 +53,8 @@ func newRecoveries() *recoveries {
 // block.
 func (s *Service) Recover(o replica.Overdue) {
 	class := recoveryClass{home: o.Step.Home, isLock: o.Partition != o.Step.Home}
-	if needsWorker := s.recoveries.add(class, o); needsWorker {
-		s.recoveries.workers.start(func() { s.recoverAll(class) })
+	if s.recoveries.add(class, o) {
+		s.recoveries.workers.start(func() { s.recoverAll(class) }) // this fails only after Service.Close
 	}
 }
 
@@ -122,6 +123,7 @@ func (r *recoveries) take(class recoveryClass) (o replica.Overdue, ok bool) {
 	return o, false
 }
 
+// remove ends a recovery, whether it has succeeded or not, so that Recover can queue it again.
 func (r *recoveries) remove(o replica.Overdue) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -166,10 +166,11 @@ func (s *Service) registerGauges() {
 		func() float64 { return float64(s.ConnLimiter.Limit()) })
 }
 
-// Close lets the drivers of transactions remove their locks, so the backend must still work. Then it closes the
-// authorizer and unregisters the gauges.
+// Close cancels recoveries at once, but gives running transactions time to remove their locks, so the backend must
+// still work. Then it closes the authorizer and unregisters the gauges.
 func (s *Service) Close() {
-	s.recoveries.workers.close(0)
+	const noGrace = 0
+	s.recoveries.workers.close(noGrace)
 	s.drivers.close(twophase.LockTimeout)
 	s.Authorizer.Close()
 	s.registry.Close()

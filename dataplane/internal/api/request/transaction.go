@@ -39,7 +39,7 @@ type drivenTransaction struct {
 
 	mu          sync.Mutex
 	isAbandoned bool // the handler does not wait any more
-	mayCommit   bool // the current try has sent a Decide that can write
+	mayCommit   bool // the driver's latest round is a Decide that can write, so the transaction may have committed
 }
 
 // startDriver starts the driver of a Transact operation, if its keys are in several partitions. It returns false if the
@@ -134,7 +134,7 @@ func (t *drivenTransaction) run(ctx context.Context) {
 		driver.Advance(t.route(ctx, driver.Round()))
 	}
 	t.publish(*driver.Result())
-	leaveGate()
+	leaveGate() // competitors need not wait for the cleanup; the deferred call then does nothing
 
 	// The remaining rounds only clean up, so the client does not wait for them.
 	for len(driver.Round()) > 0 {
@@ -147,13 +147,15 @@ func (t *drivenTransaction) run(ctx context.Context) {
 // already holds a turn is exempt, because the admitted ones may be waiting for that turn.
 func (t *drivenTransaction) runningOperations(parts int) int {
 	items := t.op.Transaction.ItemCount()
-	if items <= SmallTransaction || t.op.Turn.ID != 0 {
+	holdsTurn := t.op.Turn.ID != 0
+	if items <= SmallTransaction || holdsTurn {
 		return 0
 	}
 	return min(items+operationsPerPart*parts, MaxRunningOperations*3/4)
 }
 
-// passGate waits at the node's gate if the first round asks for a wide turn. The result is that of keyGate.enter.
+// passGate waits at the node's keyGate if the first round asks many partitions for a turn. It returns the function that
+// leaves the gate, or nil if the wait has timed out or was cancelled.
 func (t *drivenTransaction) passGate(ctx context.Context, firstRound []replica.Operation) (leave func()) {
 	if len(firstRound) < wideTransaction || !firstRound[0].Turn.Begins() {
 		return func() {}
@@ -193,12 +195,13 @@ func countParts(t *transaction.Transaction, partitions int) int {
 func (t *drivenTransaction) route(ctx context.Context, round []replica.Operation) []routing.Decision {
 	action := round[0].Action
 	if action != replica.Finish { // Finish removes the locks, so it runs even if the handler has given up
-		if isAwaited := t.announceRound(action); !isAwaited {
+		if !t.announceRound(action) {
 			return slices.Repeat([]routing.Decision{notSent}, len(round))
 		}
 	}
 
-	if action == replica.Prepare || action == replica.Decide || action == replica.Finish {
+	involvesLocks := action == replica.Prepare || action == replica.Decide || action == replica.Finish
+	if involvesLocks {
 		ctx = t.service.drivers.ctx
 	}
 	if action == replica.Get {
@@ -264,7 +267,8 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 	t.refineReason(&r.Decision)
 
 	resp := &r.Decision.Response
-	if resp.OmittedSize > 0 { // votes count only values, but MaxValueSize limits the encoding
+	// The partitions report only the sizes of omitted values, whereas MaxValueSize limits the whole encoded result.
+	if resp.OmittedSize > 0 {
 		resp.OmittedSize += resultOverhead * (1 + max(len(t.op.Transaction.Then), len(t.op.Transaction.Else)))
 	}
 	resp.OmitLongValue(t.op.MaxValueSize)
@@ -277,7 +281,7 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 }
 
 // hasLostToCompetitors reports whether the transaction has timed out in a queue, which suggests too many competitors.
-// During an outage of any partition, a lock may be waiting for that partition instead.
+// It returns false while any partition is down, because the transaction ahead may be waiting for that partition.
 func (t *drivenTransaction) hasLostToCompetitors(d *routing.Decision) bool {
 	hasTimedOut := d.Verdict == routing.Unavailable && d.Reason != routing.Abandoned
 	// A primary reports NotReady if the deadline falls between the locks of two competitors.

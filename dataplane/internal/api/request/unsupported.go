@@ -14,6 +14,7 @@ type recentUnsupported struct {
 	series []unsupportedSeries // ordered by lastAt, oldest first
 }
 
+// unsupportedSeries counts repeated rejections of the same use of a command, until a long pause ends the series.
 type unsupportedSeries struct {
 	status.UnsupportedCount
 	lastAt time.Time
