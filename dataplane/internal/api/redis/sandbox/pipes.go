@@ -14,7 +14,7 @@ const (
 )
 
 // A message consists of a header and an encoded resp.Reply. The header contains one byte for the kind, followed by the
-// length and the weight as big-endian uint32s.
+// reply's length and its resp.Reply.Weight as big-endian uint32s. The weight lets the node reserve memory first.
 const (
 	sizeOffset   = 1
 	weightOffset = 5
@@ -30,7 +30,7 @@ const (
 	kindReply                // the node replies to a command, or the worker to a script
 )
 
-// pipes connect the node and a worker, which take turns.
+// pipes connect the node and a worker, which send their messages alternately.
 type pipes struct {
 	in  *bufio.Reader
 	out io.Writer

@@ -35,6 +35,8 @@ type Script struct {
 	Reserve func(weight int) error
 }
 
+func (s *Script) isCompileOnly() bool { return s.Call == nil }
+
 // Pool manages the workers of a node. It starts them on demand, and runs no goroutine of its own. It is safe for
 // concurrent use.
 type Pool struct {
@@ -70,6 +72,7 @@ func (p *Pool) runWithRetries(ctx context.Context, s *Script) (resp.Reply, error
 	return resp.Null, ErrDeadline
 }
 
+// runOnce runs a script on an idle worker or a new one, and kills that worker if ctx ends first.
 func (p *Pool) runOnce(ctx context.Context, s *Script) (reply resp.Reply, err error) {
 	w := p.takeIdle()
 	if w == nil {

@@ -26,12 +26,13 @@ var workerEnvironment = []string{"GOMAXPROCS=1", "GOTRACEBACK=none", "MALLOC_ARE
 type process struct {
 	pipes
 	process    *os.Process
-	wait       func() (*os.ProcessState, error)
-	output     *os.File // the worker's standard output and error
-	files      []*os.File
-	hasGreeted bool
+	wait       func() (*os.ProcessState, error) // like process.Wait, but may be called repeatedly
+	output     *os.File                         // the worker's standard output and error
+	files      []*os.File                       // the node's ends of all pipes
+	hasGreeted bool                             // the worker has confirmed that its limits are in effect
 }
 
+// startProcess starts a worker, without waiting for its greeting.
 func startProcess() (*process, error) {
 	path, err := executable()
 	if err != nil {
@@ -76,7 +77,7 @@ func closeAll(files ...*os.File) {
 
 // run sends a script, and serves its commands. After an error, the worker must be closed.
 func (w *process) run(s *Script, cpuTime time.Duration) (resp.Reply, error) {
-	wasIdle := w.hasGreeted
+	wasIdle := w.hasGreeted // a worker that has greeted before this script comes from the pool's idle list
 	if !w.hasGreeted {
 		if err := w.awaitGreeting(); err != nil {
 			return resp.Null, err
@@ -84,7 +85,7 @@ func (w *process) run(s *Script, cpuTime time.Duration) (resp.Reply, error) {
 	}
 
 	kind := kindRun
-	if s.Call == nil {
+	if s.isCompileOnly() {
 		kind = kindCompile
 	}
 	message := resp.Array(resp.Int(int64(cpuTime)), resp.Bytes(s.Text), arrayOf(s.Keys), arrayOf(s.Args))
@@ -131,7 +132,7 @@ func (w *process) serveCommands(s *Script) (resp.Reply, error) {
 			return m, nil
 		}
 		isCommand := h.kind == kindCommand && len(m.Items) > 0
-		if !isCommand || s.Call == nil { // a script that is only compiled sends no commands
+		if !isCommand || s.isCompileOnly() {
 			return resp.Null, w.killAndExplain(resp.ErrMalformed)
 		}
 

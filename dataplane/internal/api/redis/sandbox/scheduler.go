@@ -24,8 +24,8 @@ type role struct {
 	running    int
 	lastServed uint64          // when the role appeared, or last finished a script
 	waiting    []chan struct{} // closing a channel gives its script a worker
-	// shares limit each text to half of the workers, so that an endless script does not stop the role's others.
-	// The hash of the text selects the share.
+	// shares are semaphores that limit the runs of the same script to half of the workers, so that an endless script
+	// does not block the role's other scripts. The hash of the script's text selects the semaphore.
 	shares map[uint8]chan struct{}
 }
 
@@ -67,6 +67,7 @@ func (s *scheduler) enter(name string, hash uint8) (r *role, share chan struct{}
 	return r, r.shares[hash]
 }
 
+// leave reverses enter, and forgets a role that has no scripts left.
 func (s *scheduler) leave(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,6 +105,7 @@ func (s *scheduler) release(r *role, granted chan struct{}) {
 	s.assignLocked()
 }
 
+// assignLocked hands free workers to waiting scripts.
 func (s *scheduler) assignLocked() {
 	for r := s.nextLocked(); r != nil; r = s.nextLocked() {
 		close(r.waiting[0])

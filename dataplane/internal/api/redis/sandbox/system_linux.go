@@ -13,8 +13,8 @@ func executable() (string, error) { return "/proc/self/exe", nil }
 // Go grows its heap, so it remains available for threads.
 const threadAddressSpace = 56 << 20
 
-// confineMemory makes the kernel reject an allocation so large that the watchdog would come too late. It uses
-// RLIMIT_AS, because RLIMIT_DATA does not count the mapping with which Go begins to use reserved addresses.
+// confineMemory makes the kernel reject an allocation that would exhaust memory before the watchdog's next check. It
+// uses RLIMIT_AS, because RLIMIT_DATA does not count the mapping with which Go begins to use reserved addresses.
 func confineMemory() error {
 	// Name the process for top, and make it the OOM killer's first choice. Neither is a limit, so errors do not matter.
 	_ = os.WriteFile("/proc/self/comm", []byte(workerName), 0)

@@ -58,7 +58,7 @@ func serve() error {
 		return reply
 	})
 
-	// Create the watchdog before files are forbidden, because the runtime opens some for its first timer.
+	// Create the watchdog before confine forbids new file descriptors, because Go opens some for its first timer.
 	w := newWatchdog()
 	if err := confine(); err != nil {
 		return fmt.Errorf("set resource limits: %w", err)
@@ -74,6 +74,7 @@ func serve() error {
 	}
 }
 
+// serveScript receives one script, compiles or runs it, and sends its reply.
 func serveScript(node pipes, in *interpreter.Interpreter, w *watchdog) error {
 	kind, m, err := node.receive()
 	if err != nil {
@@ -119,9 +120,12 @@ func confine() error {
 type watchdog struct {
 	mu       sync.Mutex
 	timer    *time.Timer
-	cpuLimit time.Duration // 0 between scripts
+	cpuLimit time.Duration // the value of usedCPU beyond which the worker exits, or betweenScripts
 	memory   uint64        // the bytes in use at the script's last check
 }
+
+// betweenScripts is watchdog.cpuLimit while no script is running.
+const betweenScripts = 0
 
 func newWatchdog() *watchdog {
 	w := &watchdog{}
@@ -141,7 +145,7 @@ func (w *watchdog) start(cpuTime time.Duration) {
 func (w *watchdog) stop() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.cpuLimit = 0
+	w.cpuLimit = betweenScripts
 	w.timer.Stop()
 	return w.memory > MaxMemory/3
 }
@@ -149,7 +153,7 @@ func (w *watchdog) stop() bool {
 func (w *watchdog) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.cpuLimit == 0 {
+	if w.cpuLimit == betweenScripts {
 		return
 	}
 
