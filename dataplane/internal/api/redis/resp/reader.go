@@ -15,8 +15,8 @@ import (
 const (
 	// A Reader owns a small buffer, and borrows a large one while the client sends more than fits. A line must fit
 	// into the large one.
-	minBuffer = 4 << 10
-	maxBuffer = 32 << 10
+	smallBufferBytes = 4 << 10
+	largeBufferBytes = 32 << 10
 	// firstArgumentStep is the most that is allocated for an argument before any of it has arrived.
 	firstArgumentStep = 16 << 10
 	// maxAnnounced is the longest argument that a client may announce, in bytes, as in Redis.
@@ -55,12 +55,12 @@ type Memory interface {
 	// ReserveCommand sets the size of the command that is being read. The size grows while the bytes arrive, so a
 	// client cannot hold memory by announcing an argument.
 	ReserveCommand(bytes int) bool
-	// ReserveBuffer sets the size of the large buffer, which is 0 once the Reader has returned it. Unless the buffer
-	// is required, it only lets more commands arrive together.
+	// ReserveBuffer sets the size of the large buffer, which is 0 once the Reader has returned it. isRequired means
+	// that a line does not fit into the small buffer. Otherwise, the large one only lets more commands arrive together.
 	ReserveBuffer(bytes int, isRequired bool) bool
 }
 
-var largeBuffers = sync.Pool{New: func() any { return new([maxBuffer]byte) }}
+var largeBuffers = sync.Pool{New: func() any { return new([largeBufferBytes]byte) }}
 
 // Reader reads commands. It is not safe for concurrent use.
 type Reader struct {
@@ -76,11 +76,11 @@ type Reader struct {
 
 // NewReader returns a Reader.
 func NewReader(source io.Reader, memory Memory) *Reader {
-	small := make([]byte, minBuffer)
+	small := make([]byte, smallBufferBytes)
 	return &Reader{source: source, memory: memory, small: small, buffer: small}
 }
 
-// IsInsideCommand reports whether a part of a command has arrived. The source may call it.
+// IsInsideCommand reports whether a part of a command has arrived. It may be called from the source's Read method.
 func (r *Reader) IsInsideCommand() bool { return r.isInside || r.start < r.end }
 
 // Read returns the arguments of the next command, at least one. They belong to the caller. Read reads from the
@@ -126,30 +126,30 @@ func (r *Reader) readArray(length []byte, l Limits) ([][]byte, error) {
 	const maxPreallocated = 8 // no memory is reserved for the announced count
 	args := make([][]byte, 0, max(0, min(count, maxPreallocated)))
 	total := 0
-	var skipped error // once this is set, the remaining arguments are read and dropped
+	var skipReason error // once this is set, the remaining arguments are read and dropped
 	for range count {
 		size, err := r.readArgumentSize(l)
 		if err != nil {
 			return nil, err
 		}
-		if skipped == nil && (size > l.ArgumentBytes || total+ArgumentOverhead+size > l.CommandBytes) {
-			skipped = ErrTooLarge
+		if skipReason == nil && (size > l.ArgumentBytes || total+ArgumentOverhead+size > l.CommandBytes) {
+			skipReason = ErrTooLarge
 		}
 
 		var arg []byte
-		if skipped == nil {
+		if skipReason == nil {
 			if arg, err = r.readArgument(size, total+ArgumentOverhead); err != nil {
 				return nil, err
 			}
 			args = append(args, arg)
 			total += ArgumentOverhead + size
-			if arg == nil || len(arg) < size {
-				skipped = ErrNoMemory
+			if !isWholeArgument(arg, size) {
+				skipReason = ErrNoMemory
 			}
 		}
 
 		rest := size - len(arg)
-		if skipped != nil {
+		if skipReason != nil {
 			args = onlyName(args)
 			r.memory.ReserveCommand(0) // this releases the memory of the dropped arguments
 		}
@@ -157,7 +157,7 @@ func (r *Reader) readArray(length []byte, l Limits) ([][]byte, error) {
 			return nil, err
 		}
 	}
-	return args, skipped
+	return args, skipReason
 }
 
 // onlyName releases the arguments of a skipped command, except for a short name.
@@ -187,10 +187,14 @@ func (r *Reader) readArgumentSize(l Limits) (int, error) {
 	}
 }
 
+// isWholeArgument reports whether readArgument has reserved and read all of an argument. Even an empty argument needs a
+// reservation, and is nil without one.
+func isWholeArgument(arg []byte, size int) bool { return arg != nil && len(arg) >= size }
+
 // readArgument reads an argument, growing its buffer as the bytes arrive. held is the memory that the command already
 // uses. If memory runs out, it returns the part that it has read, or nil. An empty argument is not nil.
 func (r *Reader) readArgument(size, held int) (arg []byte, err error) {
-	for arg == nil || len(arg) < size {
+	for !isWholeArgument(arg, size) {
 		if len(arg) == cap(arg) {
 			room := min(size, max(4*len(arg), firstArgumentStep))
 			if !r.memory.ReserveCommand(held + room) {
@@ -202,7 +206,7 @@ func (r *Reader) readArgument(size, held int) (arg []byte, err error) {
 		free := arg[len(arg):cap(arg)]
 		n := 0
 		switch {
-		case r.start < r.end || len(free) == 0:
+		case r.start < r.end || len(free) == 0: // an empty argument must not wait for the source
 			n = copy(free, r.buffer[r.start:r.end])
 			r.start += n
 		case len(free) >= len(r.buffer): // a long argument bypasses the buffer
@@ -224,7 +228,7 @@ func (r *Reader) endArgument(rest int) error {
 		n := min(rest, r.end-r.start)
 		r.start += n
 		rest -= n
-		if r.end-r.start >= 2 {
+		if r.end-r.start >= len("\r\n") {
 			break
 		}
 		if err := r.fill(); err != nil {
@@ -232,7 +236,7 @@ func (r *Reader) endArgument(rest int) error {
 		}
 	}
 
-	r.start += 2
+	r.start += len("\r\n")
 	if r.buffer[r.start-2] != '\r' || r.buffer[r.start-1] != '\n' {
 		return ProtocolError("an argument is longer than its length says")
 	}
@@ -249,7 +253,7 @@ func (r *Reader) readLine() ([]byte, error) {
 		}
 
 		searched = len(unread)
-		if searched == maxBuffer {
+		if searched == largeBufferBytes {
 			return nil, ProtocolError("too big inline request")
 		}
 		if err := r.fill(); err != nil {
@@ -258,7 +262,7 @@ func (r *Reader) readLine() ([]byte, error) {
 	}
 }
 
-// fill reads more bytes from the source.
+// fill reads more bytes from the source. It switches to a large buffer if the latest commands filled the small one.
 func (r *Reader) fill() error {
 	r.borrowed = [2][]byte{} // the borrowed arguments must not keep an earlier buffer alive
 	neededLarge := r.needsLarge
@@ -271,17 +275,17 @@ func (r *Reader) fill() error {
 			if err := r.readUpTo(1); err != nil {
 				return err
 			}
-			if r.buffer[0] == '\n' { // the byte is a whole line, so no more may follow
+			if r.buffer[0] == '\n' { // the byte is a whole line, so waiting for more could block forever
 				return nil
 			}
 		}
 	}
 
 	unread := r.buffer[r.start:r.end]
-	if neededLarge && len(r.buffer) == minBuffer {
-		isRequired := len(unread) == minBuffer
-		if r.memory.ReserveBuffer(maxBuffer, isRequired) {
-			r.buffer = largeBuffers.Get().(*[maxBuffer]byte)[:]
+	if neededLarge && len(r.buffer) == smallBufferBytes {
+		isRequired := len(unread) == smallBufferBytes
+		if r.memory.ReserveBuffer(largeBufferBytes, isRequired) {
+			r.buffer = largeBuffers.Get().(*[largeBufferBytes]byte)[:]
 		} else if isRequired {
 			return ProtocolError("no memory for a big inline request")
 		}
@@ -296,8 +300,8 @@ func (r *Reader) fill() error {
 func (r *Reader) Discard() {
 	r.start = 0
 	r.end = 0
-	if len(r.buffer) == maxBuffer {
-		largeBuffers.Put((*[maxBuffer]byte)(r.buffer))
+	if len(r.buffer) == largeBufferBytes {
+		largeBuffers.Put((*[largeBufferBytes]byte)(r.buffer))
 		r.buffer = r.small
 		const isRequired = false
 		r.memory.ReserveBuffer(0, isRequired)
@@ -308,7 +312,7 @@ func (r *Reader) Discard() {
 func (r *Reader) readUpTo(limit int) error {
 	n, err := r.source.Read(r.buffer[r.end:limit])
 	r.end += n
-	r.needsLarge = r.needsLarge || r.end >= minBuffer
+	r.needsLarge = r.needsLarge || r.end >= smallBufferBytes
 	if n > 0 {
 		return nil // the next read returns the error again
 	}

@@ -8,9 +8,9 @@ type Version int
 // Reply is a reply in either version of the protocol. The zero value is Null.
 type Reply struct {
 	kind    kind
-	integer int64 // the value of an integer or a boolean, or the number of packed items
-	text    string
-	bytes   []byte
+	integer int64  // the value of an integer or a boolean, or the number of packed items
+	text    string // the content of a string or an error, unless it was given as bytes
+	bytes   []byte // the content of a result of Bytes, or the packed items
 	// Items are the elements of an array or a set, or the alternating names and values of a map. A Packer leaves
 	// Items empty, and sets bytes and integer instead.
 	Items []Reply
@@ -18,6 +18,7 @@ type Reply struct {
 
 type kind uint8
 
+// Encode writes these values. IsAggregate requires the kinds from kindArray to kindMap to be consecutive.
 const (
 	kindNull kind = iota
 	kindNullArray
@@ -177,8 +178,8 @@ func (r *Reply) Size() int {
 // ItemBytes is the size of a Reply itself, and so of each element of Items.
 const ItemBytes = 80
 
-// Weight returns the size that a running command must account for. Because the server reserves twice that size, half of
-// the footprint suffices.
+// Weight returns the bytes that a running command must account for to cover both the reply's encoding and its memory.
+// Because the server reserves twice the weight, half of Footprint suffices.
 func (r *Reply) Weight() int { return max(r.Size(), r.Footprint()/2) }
 
 // Footprint returns the memory that the reply refers to, in bytes. Shared bytes count each time.

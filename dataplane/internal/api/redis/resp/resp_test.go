@@ -45,7 +45,8 @@ func readAll(t *testing.T, source io.Reader, l Limits, memory int) (lines []stri
 	for {
 		args, err := r.Read(l)
 		switch size := len(bytes.Join(args, nil)) + ArgumentOverhead*len(args); {
-		case err == nil && (len(args) == 0 || size != m.command || size > l.CommandBytes || len(r.buffer) > max(minBuffer, m.buffer)):
+		case err == nil && (len(args) == 0 || size != m.command || size > l.CommandBytes ||
+			len(r.buffer) > max(smallBufferBytes, m.buffer)):
 			t.Fatalf("%d arguments take %d bytes, with %d reserved, and a buffer of %d", len(args), size, m.command, len(r.buffer))
 		case err == nil:
 			lines = append(lines, fmt.Sprintf("%q", args))

@@ -28,6 +28,7 @@ func (r *Reply) Append(out []byte, v Version) []byte {
 
 // WriteReply encodes a reply.
 func (w *Writer) WriteReply(r *Reply) {
+	// The special encodings of version 3 precede the general cases, which would match the same kinds.
 	switch v := w.Version; {
 	case (r.kind == kindNull || r.kind == kindNullArray) && v == 3:
 		write(w, "_\r\n")
@@ -35,7 +36,7 @@ func (w *Writer) WriteReply(r *Reply) {
 		write(w, "$-1\r\n")
 	case r.kind == kindNullArray:
 		write(w, "*-1\r\n")
-	case r.kind == kindStatus, r.IsError(), (r.kind == kindDouble || r.kind == kindBigNumber) && v == 3:
+	case r.isTextLine(v):
 		w.writeLine(r)
 	case r.kind == kindBoolean && v == 3:
 		w.writeBoolean(r.integer != 0)
@@ -55,6 +56,12 @@ func (w *Writer) WriteReply(r *Reply) {
 		w.writeNumber(r.Type(v), r.itemCount())
 		w.writeItems(r)
 	}
+}
+
+// isTextLine reports whether version v sends the reply's text as a single line, without a length.
+func (r *Reply) isTextLine(v Version) bool {
+	isNumberText := r.kind == kindDouble || r.kind == kindBigNumber
+	return r.kind == kindStatus || r.IsError() || (isNumberText && v == 3)
 }
 
 // ensureRoom raises the free capacity of the buffer to at least MinRoom, and returns it.
@@ -112,6 +119,7 @@ func (w *Writer) writeLine(r *Reply) {
 	write(w, "\r\n")
 }
 
+// writeItems writes the items of an aggregate, which are either in Items or encoded by a Packer.
 func (w *Writer) writeItems(r *Reply) {
 	packed := r.bytes
 	for i := range r.itemCount() {
