@@ -91,6 +91,7 @@ func (e *Environment) NewState() *lua.State {
 	return &lua.State{Globals: e.Globals, StringMeta: e.stringMeta}
 }
 
+// rejectGlobal is the __index metamethod of the globals, which makes it an error to read an undefined one.
 func rejectGlobal(c lua.Call) []lua.Value {
 	const message = "Script attempted to access nonexistent global variable '%s'"
 	name := c.Text(2)
@@ -137,12 +138,14 @@ func assert(c lua.Call) []lua.Value {
 	return c.Args
 }
 
+// throw implements Lua's function "error".
 func throw(c lua.Call) []lua.Value {
 	level := c.IntOr(2, callerLevel)
 	c.Throw(withPosition(c, c.Arg(1), level))
 	return nil
 }
 
+// withPosition prefixes an error message with the source position at a level of the call stack. Level 0 adds nothing.
 func withPosition(c lua.Call, v lua.Value, level int) lua.Value {
 	if text, ok := lua.ToText(v); ok && level > 0 {
 		return c.Position(level) + text
@@ -158,12 +161,12 @@ func withStatus(results []lua.Value, err *lua.Error) []lua.Value {
 	return slices.Concat(Return(true), results)
 }
 
-// pcall returns the error of a command as a string, as in Redis.
+// pcall implements Lua's function "pcall". As in Redis, it unwraps a command's error table into its message.
 func pcall(c lua.Call) []lua.Value {
 	f := c.Any(1)
 	results, err := c.Try(f, c.Args[1:]...)
 	if err != nil {
-		t, _ := err.Value.(*lua.Table)
+		t, _ := err.Value.(*lua.Table) // a nil table counts as empty
 		if _, ok := lua.ToText(t.Get("err")); ok {
 			return Return(false, t.Get("err"))
 		}
@@ -219,6 +222,7 @@ func next(c lua.Call) []lua.Value {
 	return Return(key, value)
 }
 
+// nextElement is the iterator that "ipairs" returns.
 func nextElement(c lua.Call) []lua.Value {
 	i := c.Int(2) + 1
 	if v := c.Table(1).At(i); v != nil {

@@ -17,8 +17,11 @@ const (
 	maxWidthDigits = 2
 	// defaultPrecision applies to floating-point directives, as in C.
 	defaultPrecision = 6
+	// noPrecision is directive.precision if the directive specifies none.
+	noPrecision = -1
 )
 
+// quoting escapes a string for %q.
 var quoting = strings.NewReplacer(`"`, `\"`, `\`, `\\`, "\n", "\\\n", "\r", `\r`, "\x00", `\000`)
 
 // format implements string.format. It follows C's directives, which differ from those of package fmt in many details.
@@ -46,13 +49,14 @@ func format(c lua.Call) []lua.Value {
 type directive struct {
 	flags     string
 	width     int
-	precision int // -1 means none
+	precision int
 	verb      byte
 }
 
+// cutDirective parses the directive at the start of text, which follows a %.
 func cutDirective(c lua.Call, text string) (d directive, rest string) {
 	rest = strings.TrimLeft(text, formatFlags)
-	d = directive{flags: text[:len(text)-len(rest)], precision: -1}
+	d = directive{flags: text[:len(text)-len(rest)], precision: noPrecision}
 	if len(d.flags) > len(formatFlags) {
 		c.Fail("invalid format (repeated flags)")
 	}
@@ -82,6 +86,8 @@ func cutDigits(c lua.Call, text string) (n int, rest string) {
 
 func (d directive) has(flag string) bool { return strings.Contains(d.flags, flag) }
 
+func (d directive) hasPrecision() bool { return d.precision != noPrecision }
+
 // format formats argument i of a call.
 func (d directive) format(c lua.Call, i int) string {
 	switch d.verb {
@@ -90,7 +96,7 @@ func (d directive) format(c lua.Call, i int) string {
 		return strings.ToUpper(d.format(c, i))
 	case 'd', 'i':
 		digits, isNegative := lua.CutSign(strconv.FormatInt(lua.Truncate(c.Number(i)), 10))
-		return d.pad(d.sign(isNegative), d.withPrecision(digits), d.precision < 0)
+		return d.padInteger(d.sign(isNegative), d.withPrecision(digits))
 	case 'o', 'u', 'x':
 		return d.unsigned(c.Number(i))
 	case 'e', 'f', 'g':
@@ -104,7 +110,7 @@ func (d directive) format(c lua.Call, i int) string {
 		return `"` + quoting.Replace(c.Text(i)) + `"`
 	case 's':
 		text := c.Text(i)
-		if d.precision >= 0 {
+		if d.hasPrecision() {
 			text = text[:min(len(text), d.precision)]
 		}
 		if len(text) >= longText {
@@ -128,6 +134,7 @@ func (d directive) sign(isNegative bool) string {
 	return ""
 }
 
+// withPrecision extends an integer to the directive's minimum number of digits. As in C, "%.0d" prints nothing for 0.
 func (d directive) withPrecision(digits string) string {
 	if d.precision == 0 && digits == "0" {
 		return ""
@@ -147,7 +154,7 @@ func (d directive) unsigned(number float64) string {
 	case d.has("#") && d.verb == 'o' && !strings.HasPrefix(digits, "0"):
 		prefix = "0"
 	}
-	return d.pad(prefix, digits, d.precision < 0)
+	return d.padInteger(prefix, digits)
 }
 
 // float formats a number that is not negative.
@@ -156,7 +163,7 @@ func (d directive) float(n float64) string {
 		return Describe(n)
 	}
 
-	if d.precision < 0 {
+	if !d.hasPrecision() {
 		d.precision = defaultPrecision
 	}
 	text := strconv.FormatFloat(n, d.verb, d.precision, 64)
@@ -173,6 +180,11 @@ func (d directive) float(n float64) string {
 		fraction += strings.Repeat("0", max(0, d.precision-significant))
 	}
 	return whole + "." + fraction + text[len(mantissa):]
+}
+
+func (d directive) padInteger(prefix, digits string) string {
+	allowsZeros := !d.hasPrecision() // as in C, a precision overrides the flag 0
+	return d.pad(prefix, digits, allowsZeros)
 }
 
 func (d directive) padText(text string) string {

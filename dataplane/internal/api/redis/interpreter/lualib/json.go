@@ -58,6 +58,8 @@ func appendValue(c lua.Call, out []byte, v lua.Value, depth int) []byte {
 	return nil
 }
 
+// appendTable encodes a table as an array if all its keys are positive integers. Any other table, including an empty
+// one, becomes an object.
 func appendTable(c lua.Call, out []byte, t *lua.Table, depth int) []byte {
 	if depth > maxJSONDepth {
 		c.Fail("Cannot serialise, excessive nesting (%d)", depth)
@@ -99,7 +101,7 @@ func appendTable(c lua.Call, out []byte, t *lua.Table, depth int) []byte {
 func arrayLength(c lua.Call, t *lua.Table) int {
 	var count, highest int
 	for key := range t.All() {
-		switch n, _ := key.(float64); {
+		switch n, _ := key.(float64); { // a key of any other type yields 0
 		case n < 1 || n != math.Floor(n):
 			return 0
 		case n > math.MaxInt32: // cjson overflows, so a table with timestamps as keys becomes an object
@@ -159,11 +161,13 @@ func (d *decoder) require(ok bool, want string) {
 
 func (d *decoder) skipSpaces() { d.rest = strings.TrimLeft(d.rest, " \t\n\r") }
 
+// cut consumes a prefix, and reports whether it was there.
 func (d *decoder) cut(prefix string) (ok bool) {
 	d.rest, ok = strings.CutPrefix(d.rest, prefix)
 	return ok
 }
 
+// accept is like cut, but skips spaces first.
 func (d *decoder) accept(token string) bool {
 	d.skipSpaces()
 	return d.cut(token)
@@ -236,6 +240,7 @@ func (d *decoder) quoted() string {
 	}
 }
 
+// escaped reads an escape sequence, including its backslash.
 func (d *decoder) escaped() rune {
 	if i := strings.IndexByte(escapeNames, byteAt(d.rest, 1)); i >= 0 {
 		d.rest = d.rest[2:]
@@ -250,6 +255,7 @@ func (d *decoder) escaped() rune {
 	return r
 }
 
+// codeUnit reads one UTF-16 code unit in the form \uXXXX.
 func (d *decoder) codeUnit() rune {
 	d.require(d.cut(`\u`) && len(d.rest) >= 4, "escape code")
 	n, err := strconv.ParseUint(d.rest[:4], 16, 16)

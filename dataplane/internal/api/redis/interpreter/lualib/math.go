@@ -85,6 +85,7 @@ func splitFraction(c lua.Call) []lua.Value {
 	return Return(whole, fraction)
 }
 
+// extreme builds math.max or math.min from a comparison.
 func extreme(isBetter func(a, b float64) bool) func(lua.Call) []lua.Value {
 	return func(c lua.Call) []lua.Value {
 		best := c.Number(1)
@@ -116,6 +117,7 @@ func (g *generator) seed(c lua.Call) []lua.Value {
 	return nil
 }
 
+// draw implements math.random. It returns a fraction below 1 or, if the call has bounds, an integer within them.
 func (g *generator) draw(c lua.Call) []lua.Value {
 	*g = (*g*randomMultiplier + randomIncrement) % (1 << randomStateBits)
 	output := *g >> (randomStateBits - randomOutputBits)

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxPackedDepth is the depth at which cmsgpack packs a table as nil, so that a table may contain itself.
+	// maxPackedDepth is the depth at which cmsgpack packs a table as nil, which ends the recursion in a cyclic table.
 	maxPackedDepth = 16
 	// maxUnpackedDepth is below the depth at which Redis runs out of stack.
 	maxUnpackedDepth = 2000
@@ -134,7 +134,8 @@ func unpackMessages(c lua.Call, limit, offset int) []lua.Value {
 		return values
 	}
 
-	next := -1.0
+	const endOfInput = -1.0
+	next := endOfInput
 	if len(u.rest) > 0 {
 		next = float64(len(text) - len(u.rest))
 	}
@@ -174,7 +175,7 @@ func (u *unpacker) value(depth int) lua.Value {
 	case msgp.IntType:
 		return float64(take(u, msgp.ReadInt64Bytes))
 	case msgp.UintType:
-		return float64(int64(take(u, msgp.ReadUint64Bytes))) // Redis overflows too
+		return float64(int64(take(u, msgp.ReadUint64Bytes))) // as in Redis, a number from 2^63 on becomes negative
 	case msgp.Float32Type, msgp.Float64Type:
 		return take(u, msgp.ReadFloat64Bytes)
 	case msgp.ArrayType:

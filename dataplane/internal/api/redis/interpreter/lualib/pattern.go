@@ -16,6 +16,7 @@ const (
 	capturePosition = -2 // the capture is "()", which yields a position
 )
 
+// capture is the range of the subject that a part of the pattern in parentheses has matched.
 type capture struct{ start, end int }
 
 // matcher matches a pattern by backtracking. As in Lua, a malformed part is an error only when a match reaches it.
@@ -55,7 +56,7 @@ func (m *matcher) nextStart() int { return max(m.end, m.start+1) }
 
 func (m *matcher) whole() string { return m.subject[m.start:m.end] }
 
-// result returns a capture. Without captures, the whole match is the first.
+// result returns capture i, counting from 0. If the pattern has no captures, the whole match serves as capture 0.
 func (m *matcher) result(i int) lua.Value {
 	switch {
 	case i == 0 && len(m.captures) == 0:
@@ -148,6 +149,7 @@ func (m *matcher) openCapture(c capture, rest string) bool {
 	return ok
 }
 
+// closeCapture ends the innermost open capture, and reopens it if the rest of the pattern does not match.
 func (m *matcher) closeCapture(at int, rest string) bool {
 	for i, c := range slices.Backward(m.captures) {
 		if c.end == captureOpen {
@@ -163,6 +165,7 @@ func (m *matcher) closeCapture(at int, rest string) bool {
 	return false
 }
 
+// backReference matches %1 to %9, which repeat the text of capture i.
 func (m *matcher) backReference(at, i int, rest string) bool {
 	if i < 0 || i >= len(m.captures) || m.captures[i].end == captureOpen {
 		m.call.Fail("invalid capture index")
@@ -171,7 +174,7 @@ func (m *matcher) backReference(at, i int, rest string) bool {
 	return ok && strings.HasPrefix(m.subject[at:], text) && m.matches(at+len(text), rest)
 }
 
-// balanced matches what follows %b.
+// balanced matches %bxy: a text from an x to the y that balances it. pattern begins after the %b.
 func (m *matcher) balanced(at int, pattern string) bool {
 	if len(pattern) < 2 {
 		m.call.Fail("unbalanced pattern")
@@ -192,7 +195,7 @@ func (m *matcher) balanced(at int, pattern string) bool {
 	return depth == 0 && m.matches(at, pattern[2:])
 }
 
-// frontier matches what follows %f.
+// frontier matches %f[set]: the point between a byte outside the set and one inside it. pattern begins after the %f.
 func (m *matcher) frontier(at int, pattern string) bool {
 	if byteAt(pattern, 0) != '[' {
 		m.call.Fail("missing '[' after '%%f' in pattern")
@@ -248,7 +251,7 @@ func isInSet(b byte, set string) bool {
 		case rest[0] == '%':
 			isFound = isInClass(b, rest[1])
 			rest = rest[2:]
-		case len(rest) > 3 && rest[1] == '-':
+		case len(rest) >= len("a-z]") && rest[1] == '-':
 			isFound = rest[0] <= b && b <= rest[2]
 			rest = rest[3:]
 		default:

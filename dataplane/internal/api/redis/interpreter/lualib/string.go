@@ -33,7 +33,8 @@ func stringLibrary() *lua.Table {
 	}.unsupported("dump").Table()
 }
 
-// position returns an optional argument that counts from 1, or backward from the end of a text.
+// position returns argument i as a position in text, counting from 1. A negative argument counts backward from the end,
+// and a missing one yields otherwise.
 func position(c lua.Call, i int, text string, otherwise int) int {
 	if c.Arg(i) == nil {
 		return otherwise
@@ -53,7 +54,7 @@ func between(text string, first, last int) string {
 
 func substring(c lua.Call) []lua.Value {
 	text := c.Text(1)
-	c.Number(2) // the start is not optional
+	c.Number(2) // this raises an error if the start is missing, which position would accept
 	first := position(c, 2, text, 1)
 	last := position(c, 3, text, len(text))
 	return Return(between(text, first, last))
@@ -143,6 +144,7 @@ func match(c lua.Call) []lua.Value {
 	return Return(nil)
 }
 
+// matchAll implements string.gmatch, which returns an iterator over the matches.
 func matchAll(c lua.Call) []lua.Value {
 	m := newUnanchoredMatcher(c)
 	from := 0
@@ -155,6 +157,7 @@ func matchAll(c lua.Call) []lua.Value {
 	}))
 }
 
+// substitute implements string.gsub, which returns the new text and the number of matches.
 func substitute(c lua.Call) []lua.Value {
 	m := newMatcher(c)
 	limit := c.IntOr(4, len(m.subject)+1)
@@ -188,7 +191,7 @@ func replacement(c lua.Call, m *matcher) string {
 		return expand(c.Text(3), m)
 	}
 
-	if !lua.IsTrue(v) {
+	if !lua.IsTrue(v) { // nil and false leave the match unchanged
 		return m.whole()
 	}
 	text, ok := lua.ToText(v)

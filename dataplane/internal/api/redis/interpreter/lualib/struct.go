@@ -17,7 +17,9 @@ const (
 	nativeAlignment = 8
 )
 
-// fieldSizes lists the size of each option in bytes, as on amd64. A number after c, i or I overrides it.
+// fieldSizes lists the size of each option in bytes, as on amd64. A number after c, i or I overrides it. The options
+// f and d are floating-point numbers, x is a padding byte, c is a string of fixed size, and s is a zero-terminated
+// string. The others are integers, which are unsigned if the letter is a capital.
 var fieldSizes = map[byte]int{
 	'b': 1, 'B': 1,
 	'h': 2, 'H': 2,
@@ -32,10 +34,10 @@ func structLibrary() *lua.Table {
 	return Functions{"pack": packStruct, "unpack": unpackStruct, "size": structSize}.Table()
 }
 
-// field is an option of a format.
+// field is one item of a packed struct, with the alignment and byte order that apply to it.
 type field struct {
 	option      byte
-	size        int // 0 if the value decides
+	size        int // in bytes; 0 for the strings s and c0, whose size varies
 	alignment   int
 	isBigEndian bool
 }
@@ -148,6 +150,7 @@ func (f field) encode(n float64) []byte {
 	return data[:f.size]
 }
 
+// decode reverses encode.
 func (f field) decode(text string) float64 {
 	data := make([]byte, maxIntegerBytes)
 	copy(data, text)
@@ -162,7 +165,8 @@ func (f field) decode(text string) float64 {
 	case 'd':
 		return math.Float64frombits(bits)
 	case 'b', 'h', 'i', 'l':
-		sign := ^uint64(0) << ((8*f.size - 1) & 63) // above 8 bytes, the shift wraps in Redis too
+		// Extend the sign. For an integer of more than 8 bytes, the shift count wraps around, as it does in Redis.
+		sign := ^uint64(0) << ((8*f.size - 1) & 63)
 		if bits&sign != 0 {
 			bits |= sign
 		}

@@ -60,10 +60,11 @@ func remove(c lua.Call) []lua.Value {
 	return Return(removed)
 }
 
+// maxIndex implements table.maxn, which returns the highest positive numeric key, or 0.
 func maxIndex(c lua.Call) []lua.Value {
 	highest := 0.0
 	for key := range c.Table(1).All() {
-		n, _ := key.(float64)
+		n, _ := key.(float64) // a key of any other type yields 0
 		highest = max(highest, n)
 	}
 	return Return(highest)
@@ -94,8 +95,8 @@ func (s sorter) swap(i, j int) {
 	s.SetAt(j, a)
 }
 
-// order swaps two elements if the second is less, and reports whether it did.
-func (s sorter) order(i, j int) bool {
+// swapIfUnordered swaps two elements if the second is less, and reports whether it did.
+func (s sorter) swapIfUnordered(i, j int) bool {
 	isLess := s.less(s.At(j), s.At(i))
 	if isLess {
 		s.swap(i, j)
@@ -106,11 +107,11 @@ func (s sorter) order(i, j int) bool {
 func (s sorter) sort(low, high int) {
 	for low < high {
 		// Order the first, the middle and the last element.
-		s.order(low, high)
+		s.swapIfUnordered(low, high)
 		middle := (low + high) / 2
 		if middle > low {
-			if hasSwapped := s.order(low, middle); !hasSwapped {
-				s.order(middle, high)
+			if !s.swapIfUnordered(low, middle) {
+				s.swapIfUnordered(middle, high)
 			}
 		}
 		if high-low <= 2 {
@@ -148,6 +149,7 @@ func (s sorter) partition(low, high int) int {
 	}
 }
 
+// require raises an error if a scan has left its range, which only an inconsistent comparison function can cause.
 func (s sorter) require(isInRange bool) {
 	if !isInRange {
 		s.call.Fail("invalid order function for sorting")
