@@ -30,6 +30,7 @@ func (c *compiler) declaration() statement {
 	}
 }
 
+// declare returns a statement that initialises a local variable with the value of e.
 func declare(v *variable, e *expression) statement {
 	return func(f *frame) flow {
 		v.declare(f, e.value(f))
@@ -39,7 +40,7 @@ func declare(v *variable, e *expression) statement {
 
 // namedFunction compiles what follows "function" in a statement.
 func (c *compiler) namedFunction(line int) statement {
-	defer c.truncateVariables(len(c.visible))
+	defer c.truncateVariables(len(c.visible)) // this frees the hidden variables of saveParts
 
 	target := c.variable()
 	for c.accept(".") {
@@ -58,10 +59,10 @@ func (c *compiler) namedFunction(line int) statement {
 
 // assignment compiles an assignment whose first target has already been parsed.
 func (c *compiler) assignment(first *expression) statement {
-	defer c.truncateVariables(len(c.visible))
+	defer c.truncateVariables(len(c.visible)) // this frees the hidden variables of saveParts
 	a := assignment{scope: c.scope}
 	for target := first; ; target = c.suffixed() {
-		if target.assign == nil && target.object == nil {
+		if !target.isAssignable() {
 			c.fail("syntax error")
 		}
 		a.addTarget(target)
@@ -84,11 +85,11 @@ type assignment struct {
 }
 
 func (a *assignment) addTarget(target *expression) {
-	if target.object != nil {
+	if target.isIndexed() {
 		a.saveParts(target, nil)
 	}
 	for _, earlier := range a.targets {
-		if target.local != nil && earlier.object != nil { // t[i], i = 1, 2 uses the old i
+		if target.local != nil && earlier.isIndexed() { // "t[i], i = 1, 2" uses the old i
 			a.saveParts(earlier, target.local)
 		}
 	}
@@ -126,6 +127,7 @@ func (a *assignment) build(list []*expression, line int) statement {
 	}))
 }
 
+// store assigns a value to a variable or to object[key].
 func (f *frame) store(target *expression, value Value, line int) {
 	if target.assign != nil {
 		target.assign(f, value)

@@ -23,8 +23,8 @@ func (c Call) Abort(format string, args ...any) {
 	panic(&Error{Value: c.Position(callerLevel) + fmt.Sprintf(format, args...), Line: c.innermostLine(), IsFatal: true})
 }
 
-// Decline raises an error for a missing feature that scripts probe for. If the script does not catch the error, it ends
-// as after Abort.
+// Decline raises an error for a missing feature. Unlike that of Abort, the error can be caught, because scripts probe
+// for such features. If the error is not caught, the client sees it as it would see that of Abort.
 func (c Call) Decline(v Value) {
 	panic(&Error{Value: v, Line: c.innermostLine(), IsUnsupported: true})
 }

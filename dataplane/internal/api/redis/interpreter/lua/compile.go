@@ -17,7 +17,7 @@ type scope struct {
 	code     *code
 	outer    *scope
 	visible  []*variable // the index is the variable's slot
-	captures []*variable // the variables of outer functions, in the order of Function.upvalues
+	captures []*variable // the captured variables of outer functions, which Lua calls upvalues; see Function.upvalues
 	hasDots  bool        // the function accepts extra arguments as "..."
 	loops    int         // the number of loops around the current statement
 }
@@ -30,6 +30,7 @@ type variable struct {
 	isCaptured bool
 }
 
+// declare begins a new instance of the variable in a frame. Closures keep the instance that they have captured.
 func (v *variable) declare(f *frame, value Value) {
 	if v.isCaptured {
 		value = new(value)
@@ -67,6 +68,7 @@ func Compile(text, chunk string) (f *Function, err error) {
 	return &Function{code: c.code}, nil
 }
 
+// descend enters a nested block or expression, and ascend leaves it.
 func (c *compiler) descend() {
 	c.nesting++
 	if c.nesting > maxNesting {
@@ -95,7 +97,7 @@ func (s *scope) truncateVariables(count int) { s.visible = s.visible[:count] }
 
 // resolve returns the named local variable, or nil. Every function between its declaration and this use captures it.
 func (s *scope) resolve(name string) *variable {
-	if s == nil {
+	if s == nil { // the search has passed the outermost function
 		return nil
 	}
 	for _, v := range slices.Backward(s.visible) {
@@ -167,6 +169,7 @@ func (c *compiler) function(line int, implicit ...string) *expression {
 	}}
 }
 
+// parameters compiles a parameter list in parentheses. The implicit parameters come first.
 func (c *compiler) parameters(implicit []string) {
 	names := implicit
 	c.expect("(")

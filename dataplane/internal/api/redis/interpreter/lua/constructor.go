@@ -13,6 +13,7 @@ type constructor struct {
 	elements int         // counts the fields without keys
 }
 
+// field is an item of a constructor. A field without a key is called an element, and takes the next integer key.
 type field struct {
 	key, value *expression // key is nil for an element
 	line       int
@@ -27,7 +28,7 @@ func (c *compiler) constructor() *expression {
 		next := c.field()
 		hasSeparator := c.accept(",") || c.accept(";")
 		hasMore = hasSeparator && c.kind != "}"
-		isMultiValued := next.key == nil && next.value.values != nil
+		isMultiValued := next.key == nil && next.value.isMultiValued()
 		if !hasMore && isMultiValued {
 			t.trailing = next.value
 			break

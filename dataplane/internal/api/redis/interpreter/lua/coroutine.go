@@ -17,10 +17,12 @@ type Coroutine struct {
 	stack   stack
 	goCalls int     // State.goCalls while the body itself runs
 	passed  []Value // the values that Resume and Yield exchange
-	err     *Error
-	next    func() (struct{}, bool)
-	yield   func(struct{}) bool
-	stop    func()
+	err     *Error  // the error that has ended the body
+
+	// These functions come from iter.Pull, and are nil until the coroutine is first resumed.
+	next  func() (struct{}, bool)
+	yield func(struct{}) bool
+	stop  func()
 }
 
 // NewCoroutine returns a suspended coroutine.
@@ -39,7 +41,7 @@ func (s *State) Resume(co *Coroutine, args []Value) ([]Value, *Error) {
 	}
 
 	co.passed = args
-	if hasYielded := s.switchTo(co); hasYielded {
+	if s.switchTo(co) {
 		co.status = statusSuspended
 		return co.passed, nil
 	}
@@ -63,7 +65,7 @@ func (s *State) switchTo(co *Coroutine) (hasYielded bool) {
 	co.status = statusRunning
 	co.goCalls = s.goCalls + 1
 	if co.next == nil {
-		s.start(co) // Run counts the call
+		s.start(co) // the body begins in State.Run, which increments s.goCalls itself
 	} else {
 		s.goCalls = co.goCalls
 	}
@@ -100,7 +102,7 @@ func (s *State) Yield(values []Value) []Value {
 
 	co.passed = values
 	if !co.yield(struct{}{}) {
-		panic(&Error{IsFatal: true}) // Close unwinds the goroutine
+		panic(&Error{IsFatal: true}) // Close has stopped the coroutine, so unwind its goroutine past any pcall
 	}
 	return co.passed
 }

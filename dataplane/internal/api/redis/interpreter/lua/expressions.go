@@ -1,18 +1,24 @@
 package lua
 
-// expression is a compiled expression. Only value is always set.
+// expression is a compiled expression. The function value evaluates it. The other fields are set only for the forms of
+// expression that they describe.
 type expression struct {
 	value  func(*frame) Value
 	values func(*frame) []Value // set for a call and for "...", which yield any number of values
 	name   string               // describes the expression in errors, as in "local 'a'"
 
-	isConstant  bool                              // value needs no frame
-	local       *variable                         // value only reads this variable
-	assign      func(*frame, Value)               // assign sets a variable
+	isConstant  bool                              // value may be called with a nil frame
+	local       *variable                         // set if the expression is just this local variable
+	assign      func(*frame, Value)               // sets the local variable or upvalue that the expression names
 	object, key *expression                       // the parts of object[key]
-	callee      func(*frame) (*Function, []Value) // callee evaluates the function and the arguments of a call
+	callee      func(*frame) (*Function, []Value) // evaluates the function and the arguments of a call
 	joined      []*expression                     // the operands of a .. b .. c
 }
+
+func (e *expression) isCall() bool        { return e.callee != nil }
+func (e *expression) isMultiValued() bool { return e.values != nil }
+func (e *expression) isIndexed() bool     { return e.object != nil }
+func (e *expression) isAssignable() bool  { return e.assign != nil || e.isIndexed() }
 
 func constant(v Value) *expression {
 	return &expression{isConstant: true, value: func(*frame) Value { return v }}
@@ -23,7 +29,8 @@ func (e *expression) operand() *expression {
 	return &expression{value: e.value, name: e.name, isConstant: e.isConstant, local: e.local}
 }
 
-// pair evaluates two operands. Lua does not copy a local variable, so a + f() sees what f has assigned to a.
+// pair evaluates two operands. If the left one is a local variable, it is read last: Lua does not copy such a variable,
+// so "x + g()" sees what g has assigned to x.
 func (f *frame) pair(left, right *expression) (a, b Value) {
 	if left.local != nil {
 		b = right.value(f)
@@ -38,7 +45,7 @@ func (f *frame) pair(left, right *expression) (a, b Value) {
 func (f *frame) list(list []*expression, leading ...Value) []Value {
 	values := append(make([]Value, 0, len(leading)+len(list)), leading...)
 	for i, e := range list {
-		if i == len(list)-1 && e.values != nil {
+		if i == len(list)-1 && e.isMultiValued() {
 			return append(values, e.values(f)...)
 		}
 		values = append(values, e.value(f))
@@ -48,6 +55,7 @@ func (f *frame) list(list []*expression, leading ...Value) []Value {
 
 const unaryPrecedence = 7
 
+// precedences ranks the binary operators. Any other token yields 0, which ends an expression.
 var precedences = map[string]int{
 	"or":  1,
 	"and": 2,
@@ -246,6 +254,7 @@ func (c *compiler) suffixed() *expression {
 	}
 }
 
+// index compiles object[key].
 func (c *compiler) index(object, key *expression) *expression {
 	line := c.lastLine
 	name := "?"
@@ -262,6 +271,7 @@ func (c *compiler) index(object, key *expression) *expression {
 	}}
 }
 
+// arguments compiles the arguments of a call: a list in parentheses, or a single table constructor or string.
 func (c *compiler) arguments() (list []*expression) {
 	line := c.line
 	switch {

@@ -33,7 +33,7 @@ type syntaxError struct{ error }
 
 // lexer splits a text into tokens, and holds the current one. To look ahead, advance a copy.
 type lexer struct {
-	chunk    string
+	chunk    string // names the text in errors
 	rest     string // the text after the token
 	start    string // the text from the token on
 	kind     string
@@ -45,6 +45,7 @@ type lexer struct {
 // text returns the source of the token.
 func (l *lexer) text() string { return l.start[:len(l.start)-len(l.rest)] }
 
+// fail panics with a syntax error at the current token.
 func (l *lexer) fail(format string, args ...any) {
 	near := l.text()
 	if l.kind == tokenEnd {
@@ -59,6 +60,7 @@ func (l *lexer) failAtEnd(message string) {
 	l.fail("%s", message)
 }
 
+// take consumes and returns the next length bytes.
 func (l *lexer) take(length int) string {
 	taken := l.rest[:length]
 	l.rest = l.rest[length:]
@@ -66,8 +68,10 @@ func (l *lexer) take(length int) string {
 	return taken
 }
 
+// takeAll consumes bytes for as long as they are in set.
 func (l *lexer) takeAll(set string) { l.take(len(l.rest) - len(strings.TrimLeft(l.rest, set))) }
 
+// takeOne consumes the next byte if it is in set, and reports whether it was.
 func (l *lexer) takeOne(set string) bool {
 	ok := beginsWithAny(l.rest, set)
 	if ok {
@@ -109,7 +113,7 @@ func (l *lexer) advance() {
 
 func (l *lexer) skipSpacesAndComments() {
 	for l.takeAll(Spaces); strings.HasPrefix(l.rest, "--"); l.takeAll(Spaces) {
-		l.take(2)
+		l.take(len("--"))
 		if l.isAtLongBracket() {
 			l.bracketed("comment")
 		} else {
@@ -142,6 +146,7 @@ func (l *lexer) number() float64 {
 	return n
 }
 
+// quoted reads a string whose opening quote has been consumed.
 func (l *lexer) quoted(quote string) string {
 	var text []byte
 	for !l.takeOne(quote) {

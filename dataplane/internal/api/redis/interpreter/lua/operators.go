@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// maxHandlers limits a chain of tables in __index or __newindex.
+// maxHandlers limits a chain of tables in __index or __newindex. As in Lua's manual, such a key of a metatable is
+// called an event, and its value a handler.
 const maxHandlers = 100
 
 // Metatable returns the metatable of a value, or nil.
@@ -24,7 +25,7 @@ func (s *State) Metatable(v Value) *Table {
 func (s *State) Index(object, key Value, name string) Value {
 	for range maxHandlers {
 		t, isTable := object.(*Table)
-		if v := t.Get(key); v != nil {
+		if v := t.Get(key); v != nil { // a nil table counts as empty
 			return v
 		}
 
@@ -80,6 +81,7 @@ func (s *State) Writable(t *Table) *Table {
 // RawSet is like Table.Set, but raises an error for a read-only table or an invalid key.
 func (s *State) RawSet(t *Table, key, value Value) { *s.checkedSlot(t, key) = value }
 
+// checkedSlot is like Table.slot, but raises the errors of RawSet.
 func (s *State) checkedSlot(t *Table, key Value) *Value {
 	if key == nil {
 		s.Raise("table index is nil")
@@ -92,7 +94,7 @@ func (s *State) checkedSlot(t *Table, key Value) *Value {
 
 // arithmetic is an operator for numbers.
 type arithmetic struct {
-	event string
+	event string // the key of the operator's handler in a metatable
 	apply func(a, b float64) float64
 }
 
@@ -109,7 +111,7 @@ var (
 	}
 )
 
-// compute applies the operator to the values of two expressions.
+// compute applies the operator to a and b. The expressions left and right only name these values in an error.
 func (op arithmetic) compute(s *State, a, b Value, left, right *expression) Value {
 	x, isLeftNumber := ToNumber(a)
 	y, isRightNumber := ToNumber(b)
@@ -163,7 +165,7 @@ func both[T any](a, b Value) (x, y T, ok bool) {
 
 func (s *State) equal(a, b Value) bool {
 	if x, y, ok := both[*Table](a, b); ok && x != y {
-		result, _ := s.compareByHandler(a, b, "__eq")
+		result, _ := s.compareByHandler(a, b, "__eq") // without a shared handler, distinct tables are unequal
 		return result
 	}
 	return a == b
@@ -196,6 +198,8 @@ func (s *State) lessOrEqual(a, b Value) bool {
 	if result, ok := s.compareByHandler(a, b, "__le"); ok {
 		return result
 	}
+
+	// Without __le, Lua evaluates "a <= b" as "not (b < a)".
 	isGreater, ok := s.compareByHandler(b, a, "__lt")
 	if !ok {
 		s.raiseOrder(a, b)

@@ -8,7 +8,7 @@ import "math"
 // wide is the unevaluated sum of two numbers, known as a double-double.
 type wide struct{ high, low float64 }
 
-// Go computes constants exactly, so each difference is the error of the first number.
+// Go computes constants exactly, so each low part is the rounding error of the high part.
 var (
 	ln2    = wide{0x1.62e42fefa39efp-1, math.Ln2 - 0x1.62e42fefa39efp-1}
 	log10E = wide{0x1.bcb7b1526e50ep-2, math.Log10E - 0x1.bcb7b1526e50ep-2}
@@ -99,10 +99,11 @@ func Pow(x, y float64) float64 {
 	isIntegerPower := x == math.Trunc(x) && y == math.Trunc(y) && y >= 0
 	isExact := isIntegerPower && math.Abs(rough) < maxExactInteger
 	isOutOfRange := rough == 0 || !IsFinite(rough) || !IsFinite(x) || !IsFinite(y)
+	isSquare := y == 2 // a square is one multiplication, which rounds only once
 	switch {
 	case math.IsNaN(rough):
 		return negativeNaN
-	case isExact, isOutOfRange, y == 2: // a square is one multiplication, which rounds only once
+	case isExact || isOutOfRange || isSquare:
 		return rough
 	}
 	magnitude := wideLog(math.Abs(x)).times(wide{high: y}).exp()

@@ -13,10 +13,13 @@ const (
 
 // Function is a function of Go or of Lua.
 type Function struct {
-	name     string
-	native   func(Call) []Value
+	// These fields are set for a Go function.
+	name   string
+	native func(Call) []Value
+
+	// These fields are set for a Lua function.
 	code     *code
-	upvalues []*Value
+	upvalues []*Value // the variables that it has captured from outer functions
 }
 
 // NewFunction wraps a Go function, which any State can then call. name appears in errors about its arguments.
@@ -29,11 +32,11 @@ func (f *Function) IsNative() bool { return f.native != nil }
 
 // code is a compiled function. It is immutable.
 type code struct {
-	chunk      string
+	chunk      string // names the source text in errors
 	parameters []*variable
 	arg        *variable // the table of extra arguments, which Lua 5.1 has inherited from 5.0
-	usesDots   bool      // arg is nil in a function that uses "..."
-	slots      int
+	usesDots   bool      // the body uses "...", in which case the Lua variable arg holds nil
+	slots      int       // the most local variables that exist at a time
 	body       statement
 }
 
@@ -44,15 +47,15 @@ type frame struct {
 	slots     []Value   // the local variables
 	dots      []Value   // the extra arguments, which "..." yields
 	line      int       // an operation that can fail sets the line first
-	results   []Value   // the results, or the arguments for tail
-	tail      *Function // the function that replaces this one
-	tailCalls int
+	results   []Value   // the results, or the arguments of a tail call
+	tail      *Function // the function that replaces this one in a tail call
+	tailCalls int       // the number of functions that tail calls have replaced in this frame
 }
 
 // stack contains the active calls of one coroutine.
 type stack struct {
 	frames []*frame
-	depth  int
+	depth  int // the number of frames in use
 }
 
 // State runs functions. It is not safe for concurrent use. Call Close at the end.
@@ -61,8 +64,8 @@ type State struct {
 	StringMeta *Table
 
 	stack
-	goCalls int
-	running *Coroutine
+	goCalls int                 // the number of nested calls of State.Call
+	running *Coroutine          // nil outside coroutines
 	started map[*Coroutine]bool // the coroutines whose goroutines are alive
 }
 
@@ -88,6 +91,8 @@ func (s *State) Run(f Value, args ...Value) (results []Value, err *Error) {
 			text := fmt.Sprint("bug in Holdfast's interpreter: ", cause)
 			err = &Error{Value: text, Line: s.innermostLine(), IsFatal: true}
 		}
+
+		// A panic skips the statements that decrement these counters.
 		s.depth = depth
 		s.goCalls = goCalls
 	}()
@@ -128,6 +133,7 @@ func (s *State) callable(v Value, args []Value, name string) (*Function, []Value
 	return f, append([]Value{v}, args...)
 }
 
+// call runs a function in the next frame. Unlike Call, it allows the function to yield.
 func (s *State) call(function *Function, args []Value) []Value {
 	if s.depth == len(s.frames) {
 		if s.depth == maxCalls {
@@ -209,6 +215,7 @@ func (s *State) Position(level int) string {
 	return ""
 }
 
+// innermostLine returns the current line of the innermost Lua function, or 1 if none is running.
 func (s *State) innermostLine() int {
 	for _, f := range slices.Backward(s.frames[:s.depth]) {
 		if !f.function.IsNative() {

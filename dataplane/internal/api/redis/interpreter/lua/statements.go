@@ -12,7 +12,7 @@ const (
 	flowTailCall
 )
 
-// afterLoop returns the flow of a loop whose body has ended it.
+// afterLoop returns how a function continues after a loop that was left early. A "break" ends only the loop.
 func (ending flow) afterLoop() flow {
 	if ending == flowBreak {
 		return flowNext
@@ -23,6 +23,7 @@ func (ending flow) afterLoop() flow {
 // statement is a compiled statement.
 type statement func(*frame) flow
 
+// sequence joins statements into one, which stops at the first "break" or "return".
 func sequence(list []statement) statement {
 	if len(list) == 1 {
 		return list[0]
@@ -94,7 +95,7 @@ func (c *compiler) statement() statement {
 
 	// Any other statement is a call or an assignment, both of which begin with an expression.
 	e := c.suffixed()
-	if e.callee == nil {
+	if !e.isCall() {
 		return c.assignment(e)
 	}
 	return func(f *frame) flow {
@@ -103,6 +104,7 @@ func (c *compiler) statement() statement {
 	}
 }
 
+// conditional compiles what follows "if". Here and in the loops, line is that of the opening keyword.
 func (c *compiler) conditional(line int) statement {
 	var conditions []*expression
 	var bodies []statement
@@ -153,6 +155,7 @@ func (c *compiler) whileLoop(line int) statement {
 	}
 }
 
+// repeatLoop compiles what follows "repeat". The body's variables remain visible in the condition.
 func (c *compiler) repeatLoop(line int) statement {
 	defer c.truncateVariables(len(c.visible))
 	c.loops++
@@ -181,6 +184,7 @@ func (c *compiler) names() []string {
 	return names
 }
 
+// forLoop compiles what follows "for": either a numeric loop, or a loop over an iterator.
 func (c *compiler) forLoop(line int) statement {
 	names := c.names()
 	if len(names) == 1 && c.accept("=") {
@@ -211,6 +215,7 @@ func (c *compiler) forLoop(line int) statement {
 	}
 }
 
+// numericLoop compiles what follows "for name =".
 func (c *compiler) numericLoop(line int, name string) statement {
 	list := []*expression{c.expression()}
 	c.expect(",")
@@ -262,17 +267,17 @@ func (c *compiler) returning() statement {
 		list = c.expressions()
 	}
 
-	if len(list) != 1 || list[0].callee == nil {
+	isTailCall := len(list) == 1 && list[0].isCall()
+	if !isTailCall {
 		return func(f *frame) flow {
 			f.results = f.list(list)
 			return flowReturn
 		}
 	}
 
-	// Returning the result of a single call is a tail call.
 	return func(f *frame) flow {
 		function, args := list[0].callee(f)
-		if function.IsNative() { // its errors need this frame's position
+		if function.IsNative() { // keep this frame, because the errors of a Go function name its caller's line
 			f.results = f.call(function, args)
 			return flowReturn
 		}

@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// maxArrayBits limits the keys of a table's array.
+// maxArrayBits limits a table's array to the keys up to 1<<maxArrayBits.
 const maxArrayBits = 26
 
 // Table uses the layout from section 4 of "The Implementation of Lua 5.0": an array, and a chained scatter table with
@@ -23,11 +23,15 @@ type Table struct {
 	IsReadOnly bool // scripts cannot change the table, but Set can
 }
 
-// node keeps its key when its value becomes nil, so that a traversal can continue there.
+// node is an entry of the scatter table. It keeps its key when its value becomes nil, so that a traversal can continue
+// there.
 type node struct {
 	key, value Value
-	next       int // the position of the next node in the chain. Positions begin at 1, and 0 means none
+	next       int // the position of the next node in the chain, or noNode
 }
+
+// noNode stands for a missing node. The positions of nodes begin at 1, so a zero node has no successor.
+const noNode = 0
 
 var addressSeed = maphash.MakeSeed()
 
@@ -83,13 +87,13 @@ func (t *Table) home(key Value) int {
 
 func (t *Table) node(position int) *node { return &t.nodes[position-1] }
 
-// find returns the position of a key's node, or 0.
+// find returns the position of a key's node, or noNode.
 func (t *Table) find(key Value) int {
 	if len(t.nodes) == 0 {
-		return 0
+		return noNode
 	}
 	position := t.home(key)
-	for position != 0 && t.node(position).key != key {
+	for position != noNode && t.node(position).key != key {
 		position = t.node(position).next
 	}
 	return position
@@ -97,7 +101,7 @@ func (t *Table) find(key Value) int {
 
 // arrayIndex returns the index of a key in an array of the given length, and whether the key belongs there.
 func arrayIndex(key Value, length int) (int, bool) {
-	n, _ := key.(float64)
+	n, _ := key.(float64) // any other type yields 0, which is out of range
 	i := int(n)
 	return i - 1, float64(i) == n && 1 <= i && i <= length
 }
@@ -110,7 +114,7 @@ func (t *Table) Get(key Value) Value {
 	if i, ok := arrayIndex(key, len(t.array)); ok {
 		return t.array[i]
 	}
-	if position := t.find(key); position != 0 {
+	if position := t.find(key); position != noNode {
 		return t.node(position).value
 	}
 	return nil
@@ -127,7 +131,7 @@ func (t *Table) At(i int) Value {
 // ShiftUp copies the value of each key from first to last to the next key.
 func (t *Table) ShiftUp(first, last int) {
 	for ; last >= first; last-- {
-		if first >= 1 && last < len(t.array) {
+		if first >= 1 && last < len(t.array) { // the remaining keys are all in the array
 			copy(t.array[first:], t.array[first-1:last])
 			return
 		}
@@ -165,17 +169,17 @@ func (t *Table) slot(key Value) *Value {
 	}
 
 	position := t.find(key)
-	if position == 0 && len(t.nodes) > 0 {
+	if position == noNode && len(t.nodes) > 0 {
 		position = t.add(key)
 	}
-	if position == 0 {
+	if position == noNode {
 		t.rehash(key)
 		return t.slot(key)
 	}
 	return &t.node(position).value
 }
 
-// add returns the position of a new key, or 0 if the nodes are full.
+// add inserts a new key and returns its position, or noNode if the nodes are full.
 func (t *Table) add(key Value) int {
 	position := t.home(key)
 	home := t.node(position)
@@ -189,8 +193,8 @@ func (t *Table) add(key Value) int {
 		t.lastFree--
 	}
 	spare := t.lastFree
-	if spare == 0 {
-		return 0
+	if spare == noNode {
+		return noNode
 	}
 
 	// If the occupant is in its own home, the new key joins its chain.
@@ -313,7 +317,7 @@ func (t *Table) Next(after Value) (key, value Value, ok bool) {
 		from = i + 1
 	} else if after != nil {
 		position := t.find(after)
-		if position == 0 {
+		if position == noNode {
 			return nil, nil, false
 		}
 		from = len(t.array) + position

@@ -17,7 +17,7 @@ import (
 // Calls share slices of values, so a function must change neither its arguments nor the results of another function.
 type Value = any
 
-// Null is the only userdata.
+// Null is the value of cjson.null, and the only one whose Lua type is userdata.
 type Null struct{}
 
 const (
