@@ -20,24 +20,24 @@ func (in *Interpreter) toLua(r *resp.Reply) lua.Value {
 		return false
 	case ':': // integer
 		return float64(r.Integer())
-	case '+':
+	case '+': // simple string
 		return tagged("ok", r.Content())
-	case '-':
+	case '-': // error
 		return tagged("err", r.Content())
-	case '%':
+	case '%': // map
 		t := &lua.Table{}
 		for i := 1; i < len(r.Items); i += 2 {
 			t.Set(in.toLua(&r.Items[i-1]), in.toLua(&r.Items[i]))
 		}
 		return tagged("map", t)
-	case '~':
+	case '~': // set
 		t := &lua.Table{}
 		for i := range r.Items {
 			t.Set(in.toLua(&r.Items[i]), true)
 		}
 		return tagged("set", t)
-	case ',':
-		n, _ := collection.ParseBound([]byte(r.Content())) // only scores are doubles
+	case ',': // double
+		n, _ := collection.ParseBound([]byte(r.Content())) // a double is the score of a sorted set, so it is valid
 		return tagged("double", n)
 	case '*': // array
 		items := r.In(in.version).Items
@@ -59,7 +59,7 @@ type converter struct {
 	isTooLarge bool
 }
 
-// toReply returns null for a value without a counterpart, such as a function, or false in RESP2.
+// toReply converts a Lua value. It returns null for one without a counterpart, such as a function, or false in RESP2.
 func (c *converter) toReply(v lua.Value, depth int) (r resp.Reply) {
 	if depth > maxReplyDepth {
 		c.isTooLarge = true
@@ -90,7 +90,8 @@ func (c *converter) toReply(v lua.Value, depth int) (r resp.Reply) {
 	return r
 }
 
-// tableToReply converts a tagged table into the type that its tag names, and any other table into an array.
+// tableToReply converts a table with a special field, such as {err = "..."}, into the type that the field names. Any
+// other table becomes an array, which ends before its first nil.
 func (c *converter) tableToReply(t *lua.Table, depth int) resp.Reply {
 	if text, ok := t.Get("err").(string); ok {
 		return resp.Error(shorten(text))
@@ -105,7 +106,7 @@ func (c *converter) tableToReply(t *lua.Table, depth int) resp.Reply {
 		return resp.BigNumber(strings.NewReplacer("\r", " ", "\n", " ").Replace(text))
 	}
 	verbatim, _ := t.Get("verbatim_string").(*lua.Table)
-	if text, ok := verbatim.Get("string").(string); ok {
+	if text, ok := verbatim.Get("string").(string); ok { // a nil table counts as empty
 		return resp.Verbatim(text)
 	}
 

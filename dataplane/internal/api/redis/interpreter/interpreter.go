@@ -75,7 +75,7 @@ func (in *Interpreter) Run(text string, keys, args *resp.Reply) (reply resp.Repl
 
 	state := in.environment.NewState()
 	defer state.Close()
-	in.version = 2
+	in.version = 2 // each script begins with RESP2, whatever the previous one has selected
 
 	// The globals outlive the script, so its arguments must be removed afterwards.
 	state.Globals.Set("KEYS", in.toLua(keys))
@@ -102,7 +102,8 @@ func (in *Interpreter) Run(text string, keys, args *resp.Reply) (reply resp.Repl
 	return reply
 }
 
-// errorText returns the message for an uncaught error. One of Holdfast's own gets its code from resp.Unsupported.
+// errorText returns the message for an uncaught error. It adds no "ERR" to the errors that are specific to Holdfast,
+// because resp.Unsupported adds their code.
 func errorText(err *lua.Error) string {
 	t, isTable := err.Value.(*lua.Table)
 	if err.IsFatal || (err.IsUnsupported && !isTable) {

@@ -74,6 +74,7 @@ func sha1Hex(c lua.Call) []lua.Value {
 	return lualib.Return(Digest([]byte(text)))
 }
 
+// setReplication implements redis.set_repl.
 func setReplication(c lua.Call) []lua.Value {
 	if c.Arg(1) != replicateAll {
 		c.Decline("Invalid replication flags: Holdfast replicates every write, so use REPL_ALL")
@@ -90,7 +91,7 @@ func tagged(name string, v lua.Value) *lua.Table {
 
 func raise(c lua.Call, text string) { c.Throw(tagged("err", text)) }
 
-// discardLog only checks its arguments, because a client must not fill the node's log.
+// discardLog implements redis.log. It only checks its arguments, because a client must not fill the node's log.
 func discardLog(c lua.Call) []lua.Value {
 	switch _, isNumber := lua.ToNumber(c.Arg(1)); {
 	case len(c.Args) < 2:
@@ -123,6 +124,7 @@ func errorReply(c lua.Call) []lua.Value {
 	return lualib.Return(tagged("err", strings.Trim(message, "\r\n")))
 }
 
+// setVersion implements redis.setresp.
 func (in *Interpreter) setVersion(c lua.Call) []lua.Value {
 	version := c.Int(1)
 	if version != 2 && version != 3 {
@@ -154,6 +156,7 @@ func (in *Interpreter) redisPCall(c lua.Call) []lua.Value {
 // command is permitted.
 const PermissionCheck = "acl_check_cmd"
 
+// checkPermission implements redis.acl_check_cmd. It raises the node's error instead of returning false.
 func (in *Interpreter) checkPermission(c lua.Call) []lua.Value {
 	c.Args = append([]lua.Value{PermissionCheck}, c.Args...)
 	in.redisCall(c)
