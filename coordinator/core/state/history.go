@@ -11,15 +11,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// Coordinators that were restored from a backup reuse map versions and epochs, so a number alone identifies nothing. To
+// notice a node that followed another history, the machine keeps hashes of its recent maps and configurations. Anything
+// older than these hashes counts as known, so that a node returning from a long absence cannot freeze the map.
+
 // maxRecentStamps limits how many stamps, which consist of a map's version and history hash, are remembered. When the
 // limit is exceeded, the older half is dropped.
 const maxRecentStamps = 1024
 
 // mapHistory distinguishes this machine's maps from those of another history.
-//
-// Coordinators that were restored from a backup reuse map versions and epochs, so a number alone identifies nothing.
-// To notice a node that followed another history, the machine keeps hashes of its recent maps and configurations.
-// Anything older than these hashes counts as known, so that a node returning from a long absence cannot freeze the map.
 type mapHistory struct {
 	// Hash covers every command so far, with its index. Restored coordinators apply different
 	// commands, so they never arrive at the same hash again.

@@ -7,6 +7,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// Within one lineage, a sequence number always refers to the same write. ETags and cursors rely on that, so a partition
+// must change its lineage whenever it may reuse sequence numbers.
+
 // NewLineage gives every partition a new lineage. In-sync and eligible replicas keep their data, and earlier
 // ETags and cursors match nothing. An operator runs it after the whole cluster was restored from a backup,
 // because the partitions then reuse their sequence numbers.

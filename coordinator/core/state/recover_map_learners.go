@@ -4,6 +4,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A recovered map lists replicas that may lack acknowledged writes only as learners. Listing them lets an operator
+// choose one if nothing better remains, without the map relying on them before that.
+
 // planLearners returns the learners of a recovered partition: all eligible replicas, those that are copied again, and
 // other learners of the source up to the replication factor. The source is the configuration that the partition
 // continues from. Moves are dropped with their incoming replicas.

@@ -6,6 +6,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A recovery of the map must warn about every partition that may have lost an acknowledged write. Because a part of the
+// history is unknown, this file assumes the worst about the configurations that no node has reported.
+
 // describeLoss describes which acknowledged writes a partition may have lost, and which command it is waiting for.
 // It returns "" if there is nothing to report. The command line prints the text after "possible data loss".
 func (v *recoveryPlanner) describeLoss(s *partitionSource, next *partition.Configuration) string {

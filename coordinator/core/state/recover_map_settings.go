@@ -6,6 +6,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// The settings in the coordinators' backup may be outdated, and those from their flags may be wrong. A recovery
+// therefore trusts what the nodes report, so that it neither deletes replicas nor assigns keys to other partitions.
+
 // planSettings returns the settings of the recovered map, which are the newest that any node reported. With the
 // backup's settings, the rebalancer would undo later changes and delete replicas. The flags of recreated
 // coordinators are used only if no node knows the settings.

@@ -6,6 +6,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
+// A tick may skip a replica only if visiting it would have had no effect. Otherwise a timeout or a resend would wait
+// for an unrelated input, which no safety check would notice.
+
 // CheckSkipped verifies that ticks skip only replicas without work. It runs the work of a tick (a visit) for each
 // replica that the tick at now has skipped, or for all replicas if there was no such tick, and returns an error if a
 // visit has any effect. Tests and the simulator call CheckSkipped; a node does not.

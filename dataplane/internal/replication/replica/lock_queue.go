@@ -4,6 +4,9 @@ import (
 	"slices"
 )
 
+// An operation that conflicts with a lock waits until the lock ends, or it could see half of a transaction (X3). A
+// waiting operation has logged nothing, so the order of the queue affects only fairness.
+
 // lockQueue holds a primary's operations that are waiting for locks or turns, in order of arrival. A Turn reserves keys
 // like a lock, but only briefly and in memory.
 type lockQueue struct {

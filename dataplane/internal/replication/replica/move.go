@@ -4,6 +4,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A move changes the in-sync set through ordinary proposals, so it needs no safety rules of its own. The primary only
+// chooses their moment: it waits for read grants beforehand, so that writes do not have to wait afterwards (L4).
+
 // moveTargets lists the nodes involved in this partition's move, as the primary sees it. Any field may be noNode.
 type moveTargets struct {
 	successor partition.NodeID // the next primary

@@ -6,6 +6,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// The state machine does no I/O, so it hands noteworthy events to its driver instead of logging them. Observations only
+// inform operators: the protocol remains correct if the driver drops them.
+
 // ObservationKind identifies the subject of an Observation.
 type ObservationKind uint8
 

@@ -4,6 +4,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// Entries and acknowledgements are sent once for each batch of inputs, so that they share messages. Every message about
+// a partition names an epoch, which lets the receiver reject those of a deposed primary (W4).
+
 // queueSend makes the next TakeOutput call sendPending.
 func (r *replica) queueSend() {
 	if !r.sendQueued {

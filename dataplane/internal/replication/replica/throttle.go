@@ -1,5 +1,8 @@
 package replica
 
+// The throttle only ever delays entries for a learner. It never applies to an in-sync replica, because every commit
+// would then wait for it.
+
 // throttle limits how fast primaries send the backlog to the incoming replicas of moves: the entries
 // that were in the log when replication started. New entries are not throttled, or a learner would
 // never catch up with fast writers. Returning replicas are not throttled either, because acknowledged

@@ -4,6 +4,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
+// A primary evaluates each write against its newest state, which includes the entries that are not yet committed (W1).
+// Without this index, two conditional writes could both succeed, and a retry could be logged twice (Q1, Q2).
+
 // uncommittedIndex indexes a primary's uncommitted entries by key, request ID and idempotency key.
 type uncommittedIndex struct {
 	uncommitted            map[string]*entry.Entry // the newest entry of each key
