@@ -149,7 +149,7 @@ func (b *fileBuilder) finish(meta Meta) error {
 
 		// Unlike the earlier commits, this one must be durable.
 		db := b.file.db
-		db.NoSync = false
+		db.NoSync = datadir.SkipsSyncs()
 		db.NoGrowSync = false
 		return b.commit()
 	})
