@@ -98,12 +98,16 @@ type History struct {
 	blocks []block // the blocks reach last without gaps; the oldest may begin before first
 }
 
-// Begin returns an empty history for a replica that has applied all entries up to the given sequence.
+// Begin returns an empty history for a replica that has applied all entries up to the given sequence. If l is nil, the
+// history tracks the last sequence, but keeps no entries.
 func (l *Log) Begin(applied uint64) *History {
 	h := &History{log: l, first: applied + 1}
 	h.last.Store(applied)
 	return h
 }
+
+// keepsEntries reports whether the history stores entries, rather than only the last sequence.
+func (h *History) keepsEntries() bool { return h.log != nil }
 
 // Last returns the sequence of the last applied entry.
 func (h *History) Last() uint64 { return h.last.Load() }
@@ -114,7 +118,7 @@ func (h *History) Add(entries []*entry.Entry) {
 		return
 	}
 	last := entries[len(entries)-1].Sequence
-	if h.log == nil {
+	if !h.keepsEntries() {
 		h.last.Store(last)
 		return
 	}
@@ -134,6 +138,7 @@ func (h *History) Add(entries []*entry.Entry) {
 func (h *History) storeLocked(e *entry.Entry) (bytes int) {
 	if len(e.Value) >= largeValue {
 		large := *e // e may be a part of an array with all entries of a message
+		// The block counts one entry, whose encoding is empty. The value keeps its whole array alive.
 		h.blocks = append(h.blocks, block{first: e.Sequence, ends: []uint32{0}, large: &large})
 		return e.Size() + cap(e.Value) - len(e.Value)
 	}
@@ -220,7 +225,7 @@ func (h *History) keptAfter(sequence uint64, maxBytes int) (kept []keptEntry, ok
 	if sequence == last {
 		return nil, true
 	}
-	isDropped := h.log == nil || sequence+1 < h.first
+	isDropped := !h.keepsEntries() || sequence+1 < h.first
 	if isDropped || sequence > last {
 		return nil, false
 	}
