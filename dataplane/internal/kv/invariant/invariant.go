@@ -27,6 +27,8 @@ func Assert(holds bool, rule string, state fmt.Stringer) {
 	}
 }
 
+// fail is a separate function so that Assert remains small enough to be inlined.
+//
 //go:noinline
 func fail(rule string, state fmt.Stringer) {
 	panic(Violation{Rule: rule, State: state.String()})
