@@ -41,8 +41,8 @@ const (
 const largeItemOverhead = 4096
 
 // Gather returns a page of the whole cluster. It asks this node first, and then the primaries of the
-// other partitions. A partition that no node can serve yet is retried until ctx is done: a page never
-// lacks one. A large value gets its own page. ctx must have a deadline.
+// other partitions. A partition that no node can serve yet is retried until ctx is done, because a page must cover all
+// partitions. A large value gets its own page. ctx must have a deadline.
 //
 // Gather calls reserve whenever the memory that it needs changes, with the new total in bytes, and fails with
 // ErrNoMemory if reserve returns false. It needs a whole page for a node only while it asks that node. The last call
@@ -83,7 +83,7 @@ func GatherFrom(
 			return Page{}, err
 		}
 		page := Combine(q, pages)
-		if len(page.Items) == 0 || !page.Items[0].IsOmitted {
+		if !page.startsWithOmittedValue() {
 			return page, nil // the items share the memory of all pages, which collectPages has left reserved
 		}
 
@@ -101,7 +101,8 @@ func GatherFrom(
 
 		// Start over if the key was deleted, or its value has grown.
 		found := pages[0].Items
-		if len(found) == 1 && !found[0].IsOmitted && bytes.Compare(found[0].Name, large.Name) <= 0 {
+		hasValue := len(found) == 1 && !found[0].IsOmitted
+		if hasValue && bytes.Compare(found[0].Name, large.Name) <= 0 {
 			return Page{Items: found, More: true, Offsets: replaceOffsets(page.Offsets, pages[0].Offsets)}, nil
 		}
 	}
@@ -251,8 +252,8 @@ func byPrimary(
 	return groups, missing
 }
 
-// askPrimaries asks nodes for their partitions, all at once. It returns pages with theirs appended, and the
-// partitions that are still missing.
+// askPrimaries asks nodes for their partitions, all at once. It appends the nodes' pages to the given ones, and also
+// returns the partitions that are still missing.
 func askPrimaries(
 	ctx context.Context, c Cluster, q *Query, groups map[partition.NodeID][]partition.ID, pages []Page,
 ) (_ []Page, missing []partition.ID) {

@@ -80,11 +80,14 @@ type merger struct {
 }
 
 func (m *merger) Len() int { return len(m.sources) }
+
 func (m *merger) Less(i, j int) bool {
 	return bytes.Compare(m.sources[i].Key(), m.sources[j].Key()) < 0
 }
+
 func (m *merger) Swap(i, j int) { m.sources[i], m.sources[j] = m.sources[j], m.sources[i] }
-func (m *merger) Push(s any)    { m.sources = append(m.sources, s.(Source)) }
+
+func (m *merger) Push(s any) { m.sources = append(m.sources, s.(Source)) }
 
 // Pop implements heap.Interface.
 func (m *merger) Pop() any {
@@ -130,7 +133,7 @@ func takeCommonPrefix(s Source, b *builder, prefix []byte) (fits bool, err error
 	return true, s.Seek(next)
 }
 
-// takeKey is take for a key that is listed itself.
+// takeKey adds the current key itself to the page, rather than a common prefix, and advances the source.
 func (m *merger) takeKey(s Source, b *builder) (fits bool, err error) {
 	if b.isFull() {
 		return false, nil
@@ -200,7 +203,7 @@ const MaxPageBytes = 4 << 20
 // Combine merges the pages of several nodes, which must cover disjoint partitions. An item whose value was omitted is
 // returned on a page of its own.
 func Combine(q *Query, pages []Page) Page {
-	if len(pages) == 1 && (len(pages[0].Items) == 0 || !pages[0].Items[0].IsOmitted) {
+	if len(pages) == 1 && !pages[0].startsWithOmittedValue() {
 		return pages[0]
 	}
 
@@ -214,13 +217,13 @@ func Combine(q *Query, pages []Page) Page {
 	next := make([]int, len(pages))
 	for {
 		first := smallestNext(pages, next)
-		if first < 0 {
+		if first < 0 { // all pages are exhausted
 			return Page{Items: b.items, More: bound != nil, Offsets: offsets}
 		}
 		item := pages[first].Items[next[first]]
 		next[first]++
 		if item.IsPrefix && b.endsWithPrefix(item.Name) {
-			continue
+			continue // another node has listed the same common prefix
 		}
 
 		isBeyondBound := bound != nil && bytes.Compare(item.Name, bound) > 0

@@ -46,7 +46,8 @@ type Query struct {
 	// Stale allows replicas that may be out of date to respond.
 	Stale bool
 	// ByDatabase keeps the Redis databases apart. A count is then broken down by database, and a list contains only
-	// keys of database 0 unless its Prefix is reserved. It requires cluster version 3.
+	// keys of database 0 unless its Prefix lies in the range that is reserved for the other databases. It requires
+	// cluster version 3.
 	ByDatabase bool
 }
 
@@ -93,6 +94,9 @@ func (p *Page) Bytes() (sum int) {
 	return sum
 }
 
+// startsWithOmittedValue reports whether the first item lacks its value, because the value was too large for the page.
+func (p *Page) startsWithOmittedValue() bool { return len(p.Items) > 0 && p.Items[0].IsOmitted }
+
 // PartitionOffset identifies the last entry of a partition's log that a page reflects.
 type PartitionOffset struct {
 	Partition partition.ID
@@ -117,7 +121,7 @@ func (q *Query) End() []byte {
 	if q.IsKey {
 		return successor(q.Prefix)
 	}
-	end, _ := afterPrefix(q.Prefix)
+	end, _ := afterPrefix(q.Prefix) // end is nil if no key follows
 	return end
 }
 
