@@ -8,6 +8,7 @@ import (
 
 // Part is one partition's share of a transaction across partitions. It is immutable once it is sent.
 type Part struct {
+	// Step identifies the transaction, and its home: the partition that decides whether it commits.
 	Step entry.Step
 	// Transaction contains the checks and operations on this partition's keys.
 	Transaction Transaction
@@ -15,9 +16,11 @@ type Part struct {
 	CheckIndexes, ThenIndexes, ElseIndexes []int
 	// MaxValueSize limits the values of each branch in the partition's vote, in bytes. Zero means no limit.
 	MaxValueSize int
-	// MayWait lets a Prepare wait for locked keys. Otherwise it is rejected, which prevents deadlocks (rule X10).
+	// MayWait lets a Prepare wait for locked keys. Otherwise a Prepare that meets a lock is rejected, which prevents
+	// deadlocks (rule X10).
 	MayWait bool
-	// Votes is set in a Decide. It combines the votes of all participants, without their values.
+	// Votes is set only in a Decide, the request to the home. It combines the votes of all other partitions, without
+	// their values.
 	Votes *Vote
 }
 
@@ -36,7 +39,7 @@ func (t *Transaction) HomeKey() (home []byte) {
 
 // Spans reports whether the keys are in several partitions. Pass partition.Slots to compare hash slots instead.
 func (t *Transaction) Spans(partitions int) bool {
-	previous := -1
+	previous := -1 // the partition of the previous key, or -1 before the first key
 	for key := range t.Keys {
 		id := int(partition.Of(key, partitions))
 		if previous >= 0 && id != previous {
@@ -95,6 +98,7 @@ func DecodePart(b []byte) (*Part, error) {
 	return p, w.End()
 }
 
+// walk encodes or decodes the part, depending on the direction of w.
 func (p *Part) walk(w *codec.Walker) {
 	p.Step.Walk(w)
 	codec.Size(w, &p.MaxValueSize, "max value size")

@@ -40,7 +40,7 @@ func MaxKeysAt(v partition.ClusterVersion) int {
 	return MaxKeys
 }
 
-// Transaction consists of checks, and a branch for each outcome. It is immutable.
+// Transaction consists of checks and two branches. Then runs if all checks hold, and Else otherwise. It is immutable.
 type Transaction struct {
 	Checks     []Check
 	Then, Else []Op
@@ -207,7 +207,7 @@ const NoFailedCheck = -1
 type Result struct {
 	FailedCheck int // the index of the first check that did not hold, or NoFailedCheck
 	Rejection   Rejection
-	Rejected    int               // the index of the rejected operation in its branch
+	Rejected    int               // the index of the rejected operation in its branch; unused with NotRejected
 	Operations  []OperationResult // the results of the branch that ran
 	Current     *Value            // with ReturnCurrent, the value of the key whose check failed, if it exists
 }

@@ -76,6 +76,7 @@ func (v *Vote) OmitValues(maxSize int) {
 	}
 }
 
+// omit removes the effect's value, if it has one, but keeps its Size.
 func (e *Effect) omit() {
 	if e.Value != nil {
 		e.Value = nil
@@ -177,6 +178,7 @@ func DecodeVote(b []byte) (*Vote, error) {
 	return v, w.End()
 }
 
+// walk encodes or decodes the vote, depending on the direction of w.
 func (v *Vote) walk(w *codec.Walker) {
 	codec.Int(w, &v.FailedCheck, "failed check")
 	w.Check(v.FailedCheck >= NoFailedCheck, "failed check")
