@@ -8,6 +8,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A watch catches up by reading the changes that its client lacks, its backlog, from the replicas. Afterwards it sends
+// the messages that the hub shares among its group, which consists of all watches of the same key or prefix.
+
 const (
 	// hubCheckInterval is how often a watch checks whether the hub has caught up with it.
 	hubCheckInterval = 10 * time.Millisecond
@@ -30,7 +33,8 @@ const (
 
 // catchUp sends the changes between the client's offsets and the group's offsets. New changes arrive
 // meanwhile, so catchUp continues until the client is close behind. It returns the group's last message
-// at the client's offsets. Unless isNew is set, the client resumed from a cursor, and is sent newer ones along the way.
+// at the client's offsets. isNew means that the client did not resume from a cursor. Only a client that did resume is
+// sent newer cursors along the way.
 func (w *watch) catchUp(isNew bool) (*message, error) {
 	for {
 		last, hubOffsets, err := w.awaitHub(w.at)
@@ -170,8 +174,8 @@ func (w *watch) flush(at *Offsets, more bool) error {
 	return nil
 }
 
-// awaitHub waits until the hub knows the offsets of all partitions, and has reached the offsets at. If
-// at is nil, any offsets will do.
+// awaitHub waits until the hub knows the offsets of all partitions, and has reached the given offsets, unless those
+// are nil. It returns the group's newest message, and the hub's offsets after that message.
 func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
 	var interval, outage time.Duration
 	for waited := time.Duration(0); ; waited += interval {
@@ -189,6 +193,7 @@ func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
 			return last, now, nil
 		}
 
+		// The hub would never reach a cursor that lies beyond the committed entries.
 		if now != nil && waited >= maxHubDelay {
 			if err := w.checkCursor(at); err != nil {
 				return nil, nil, err

@@ -85,7 +85,7 @@ type Content struct {
 	isBroken bool // changes are missing: the watches must begin again
 	// dropped is cancelled when the hub drops the message. It is nil if the message is small, or not from the hub.
 	dropped context.Context
-	drop    context.CancelFunc
+	drop    context.CancelFunc // drop cancels dropped
 
 	encodings struct {
 		sync.Mutex
@@ -136,11 +136,12 @@ func (c *Content) AfterDrop(f func()) (stop func() bool) {
 // has sent.
 type message struct {
 	content atomic.Pointer[Content] // nil once the hub has dropped the message for lack of memory
-	size    int64
-	ready   chan struct{} // the hub closes the channel when it has set next
+	size    int64                   // the bytes that count towards the hub's limit, including the room for encodings
+	ready   chan struct{}           // the hub closes the channel when it has set next
 	next    *message
 }
 
+// newMessage returns an unlinked message. If c is nil, a watch that reaches the message treats it as dropped.
 func newMessage(c *Content) *message {
 	m := &message{ready: make(chan struct{})}
 	m.content.Store(c)

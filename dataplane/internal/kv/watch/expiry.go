@@ -7,7 +7,8 @@ import (
 )
 
 // A primary deletes expired values at a limited rate, so a deletion may be minutes late. Because reading an expired
-// value deletes it immediately, the driver reads ("probes") each watched key when its value is due to expire.
+// value deletes it immediately, the hub's driver (see Hub) reads, or "probes", each watched key when its value is due
+// to expire.
 
 // ProbeTimeout is the time after which a probe without a result is due again.
 const ProbeTimeout = 400 * time.Millisecond
@@ -28,7 +29,7 @@ type Probe struct {
 	Key       string
 
 	group   *group
-	changes uint64
+	changes uint64 // probeSchedule.changes when the probe began; the result is ignored if they differ later
 	began   time.Time
 }
 

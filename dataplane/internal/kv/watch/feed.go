@@ -63,8 +63,8 @@ func ReadBatch(id partition.ID, lineage uint32, h *history.History, after Offset
 }
 
 // Take passes a batch to the hub. The batch must be from the partition's current lineage. Take returns
-// true if the replica is ahead, but lacks the next entries: then the driver asks another replica, and
-// calls Restart if all replicas lack the entries.
+// true if the replica is ahead, but lacks the next entries. The caller must then ask another replica, and
+// call Restart if all replicas lack the entries.
 func (h *Hub) Take(f Followed, b *Batch) (isMissing bool) {
 	switch {
 	case !f.IsKnown || f.At.Lineage != b.Lineage:
@@ -89,8 +89,8 @@ type Sources struct {
 func NewSources() *Sources { return &Sources{misses: map[partition.ID]int{}} }
 
 // Choose returns the node to ask for a partition's next entries: this node if its replica serves, else
-// the primary. After each miss Choose returns the next in-sync replica. ok is false if no replica can
-// be asked.
+// the primary. Each time a replica lacks those entries, Choose moves on to the next in-sync replica. ok is false if no
+// replica can be asked.
 func (s *Sources) Choose(
 	c *partition.Configuration, self partition.NodeID, selfServes bool,
 ) (node partition.NodeID, ok bool) {
@@ -129,7 +129,8 @@ func (s *Sources) Take(
 	if b.Lineage != c.Lineage {
 		return // either the replica or the map has not learned of an unsafe recovery yet
 	}
-	if isMissing := h.Take(f, b); !isMissing {
+	isMissing := h.Take(f, b)
+	if !isMissing {
 		delete(s.misses, f.Partition)
 		return
 	}

@@ -68,13 +68,14 @@ func (g *group) leave() {
 	h.index.remove(g)
 	for i := range g.count {
 		if f := &h.feeds[int(g.first)+i]; f.groups == 1 {
-			*f = feed{}
+			*f = feed{} // no other group needs the partition, so its offset would become stale
 		} else {
 			f.groups--
 		}
 	}
 	h.all = nil // the cached offsets may include partitions that are no longer followed
 
+	// Without watches, nobody will send the remaining messages.
 	if len(h.groups) == 0 {
 		h.bytes = 0
 		h.queue = nil

@@ -23,8 +23,9 @@ const largeMessage = 16 << 10
 // encodingFactor is how many times its own size a message may take for its shared encodings.
 const encodingFactor = 2
 
-// Hub passes committed entries to the watches of a node. Its driver calls Followed, gets the entries of
-// these partitions, and calls Begin, Advance and Flush. All methods are safe for concurrent use.
+// Hub passes committed entries to the watches of a node. Watches of the same key or prefix form a group, and share its
+// messages. The hub does no I/O. Its driver, which is the data node or the simulator, calls Followed, reads the entries
+// of these partitions, and calls Begin, Advance and Flush. All methods are safe for concurrent use.
 type Hub struct {
 	// Behind returns the partitions of a range whose newest changes this node may not know. The driver
 	// sets Behind before the first watch. If it is nil, no partition is behind. Behind must not call the hub.
@@ -52,9 +53,9 @@ type Hub struct {
 
 // feed is the state of one partition.
 type feed struct {
-	groups  int // the number of groups that need the partition
-	isKnown bool
-	at      Offset
+	groups  int    // the number of groups that need the partition
+	isKnown bool   // at is valid
+	at      Offset // the last entry that was passed to the groups
 }
 
 // NewHub returns a hub for a cluster with that many partitions. limit is the size of all messages that
@@ -177,6 +178,7 @@ func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
 		w := e.Write(i)
 		isCopy := false
 		h.index.match(w.Key, func(g *group) {
+			// The expiry may have changed, even if the target ignores this write.
 			if w.Expires != entry.Never {
 				g.probes.reset()
 			}
@@ -202,8 +204,9 @@ func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
 	}
 }
 
-// isOverrun reports whether the events since the last flush exceed the limit, and this group has more than its share
-// of them. Groups share the data of a change, but hundreds of nested prefixes each need an event for it.
+// isOverrun reports whether a group must receive no more events. That is the case if it is abandoned already, or if the
+// events since the last flush exceed the limit and the group has more than its share of them. Groups share the data of
+// a change, but hundreds of nested prefixes each need an event for it.
 func (h *Hub) isOverrun(g *group) bool {
 	maxEvents := h.limit / eventSize
 	exceedsLimit := h.dispatched >= maxEvents
@@ -242,6 +245,7 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 			hadChanges = true
 		}
 
+		// The group stays dirty, so that a later Flush sends its cursor even if no more changes arrive.
 		if g.needsCursor {
 			g.isDirty = true
 			h.dirty = append(h.dirty, g)
@@ -329,6 +333,7 @@ func (h *Hub) offsetsOf(g *group) *Offsets {
 		return &Offsets{First: g.first, List: []Offset{f.at}}
 	}
 
+	// A group follows either one partition or all of them, so all other groups share one cached result.
 	if h.all == nil {
 		if !h.feeds[h.unknown].isKnown {
 			return nil

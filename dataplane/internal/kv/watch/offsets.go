@@ -26,7 +26,8 @@ type Offsets struct {
 	cursor string
 }
 
-// Cursor is a parsed cursor. Unlike Offsets, it contains only a hash of the lineages.
+// Cursor is the parsed form of the token with which a client resumes a watch. Unlike Offsets, it contains only a hash
+// of the lineages. The zero Cursor matches no offsets, so the watch begins again with a Resync event.
 type Cursor struct {
 	lineages  uint64 // the hash of all lineages
 	sequences []uint64

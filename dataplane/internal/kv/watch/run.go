@@ -65,6 +65,7 @@ func (h *Hub) Run(q Request, r Reader, send func(*Content) error) error {
 			return err
 		}
 
+		// Changes are missing, so forget what the client has seen, and tell it to begin again.
 		w.at = nil
 		w.queued = nil
 		w.queuedSize = 0
@@ -80,7 +81,9 @@ type watch struct {
 	request Request
 	send    func(*Content) error
 	group   *group
-	at      *Offsets // how far the client has seen everything, or nil if it has seen nothing
+	// at is how far the client has seen everything. It is nil if the client has seen nothing, and also once the watch
+	// follows its group, whose messages carry the offsets.
+	at *Offsets
 
 	queued     []Event // the events of the next message
 	queuedSize int     // the size of queued, in bytes
@@ -144,8 +147,8 @@ func (w *watch) run(resync bool) error {
 // partition. Without Initial, readInitial only determines the current offsets.
 func (w *watch) readInitial() error {
 	at := &Offsets{First: w.group.first, List: make([]Offset, w.group.count)}
-	known := make([]bool, w.group.count)
-	var last []byte
+	known := make([]bool, w.group.count) // whether a page has set the partition's offset
+	var last []byte                      // the last key of the previous page
 	for {
 		page, err := w.reader.Page(last, !w.request.Initial)
 		if err != nil {
@@ -212,7 +215,7 @@ func (w *watch) follow(last *message) error {
 
 		select {
 		case <-last.ready:
-		default:
+		default: // bookmarkInterval has passed without a message
 			if err := w.sendIdleBookmark(last); err != nil {
 				return err
 			}
