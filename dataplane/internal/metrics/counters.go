@@ -36,7 +36,7 @@ type Counters struct {
 // Rejection is the reason why an operation was rejected for backpressure.
 type Rejection int
 
-// The rejections.
+// These are the causes of a rejection, in the order of rejectionNames.
 const (
 	RejectedByInbox     Rejection = iota // an executor's inbox was full
 	RejectedByLink                       // too many bytes waited for another node
@@ -51,7 +51,7 @@ var rejectionNames = [rejectionCount]string{"inbox", "link", "memory", "disk", "
 // Read records whether a node served a linearizable read from its own replica, or why not.
 type Read int
 
-// The reads.
+// These are the routes of a read, in the order of readNames.
 const (
 	ReadForwarded Read = iota // sent to the primary: this node has neither a lease nor a read grant
 	ReadDirty                 // sent to the primary: the key has an unapplied entry (R1)

@@ -97,6 +97,7 @@ func register[C prometheus.Collector](r *Registry, c C) C {
 	return c
 }
 
+// registerGauge registers c until Close. If that fails, c works without being exported, and Err reports the reason.
 func registerGauge[C prometheus.Collector](r *Registry, c C) C {
 	if err := r.to.Register(c); err != nil {
 		r.err = errors.Join(r.err, err)
