@@ -30,8 +30,8 @@ const (
 	unread    stage = iota // the partition needs a snapshot, and no piece has arrived yet
 	comparing              // it is not known yet whether the previous copy is still up to date
 	copying                // the snapshot has begun, and entries follow it
-	copied                 // only entries follow
-	skipped                // a partial capture has given the partition up
+	copied                 // the snapshot is complete, and only entries follow
+	skipped                // a partial capture has given up on the partition
 )
 
 // partitionCopy tracks the copying of one partition: a snapshot, and the log entries that follow it.
@@ -52,10 +52,10 @@ type partitionCopy struct {
 	unservedSince time.Time // like failingSince, but ignoring failures of the connection to the cluster
 }
 
-// sourceFor is a node whose replicas the capture can read.
+// source is a node whose replicas the capture can read.
 type source struct {
 	node        partition.NodeID
-	failedAt    time.Time
+	failedAt    time.Time // when the node last failed a request; see avoidFor
 	inFlight    bool      // a request for entries is in flight
 	askedAt     time.Time // when the last such request ended, or was skipped as unnecessary
 	announcedAt time.Time // when the last such request began
@@ -105,8 +105,8 @@ func isNodeError(err error) bool {
 	return ok
 }
 
-// noteFailure records that a request for a partition has failed. The run ends if that has lasted too long.
-// since is the time of the first failure in a row, or zero.
+// noteFailure records that a request for a partition has failed, and ends the run if requests have been failing for
+// partitionTimeout. since points to the time of the first failure in a row, which noteFailure sets if it is zero.
 func (r *run) noteFailure(c *partitionCopy, since *time.Time, from *source, err error) {
 	if since.IsZero() {
 		*since = time.Now()
@@ -185,5 +185,5 @@ func (r *run) discard(c *partitionCopy) {
 	c.entries = nil
 	c.misses = 0
 	c.behindSince = time.Time{}
-	r.points = nil
+	r.points = nil // the next snapshot may be newer than the point in time
 }

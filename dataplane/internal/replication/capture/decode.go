@@ -133,6 +133,7 @@ type decoder struct {
 
 func (d *decoder) hasEntries() bool { return d.afterEntries.Position.Sequence > 0 }
 
+// addEntries decodes a piece of entries, verifies that it continues the previous piece, and records its effects.
 func (d *decoder) addEntries(piece []byte) error {
 	if len(piece) <= hashBytes {
 		return fmt.Errorf("a piece of entries has %d bytes", len(piece))
@@ -178,6 +179,7 @@ func (d *decoder) addStep(e *entry.Entry) {
 	d.unfinished.Apply(e)
 }
 
+// onUnfinished receives a lock or a commit record of the snapshot, and keeps it unless a later entry has removed it.
 func (d *decoder) onUnfinished(e *entry.Entry) {
 	if !d.ended[e.Step().ID] {
 		d.unfinished.Apply(e.Clone())
@@ -252,6 +254,7 @@ func verifyPoint(got, want Point) error {
 	return fmt.Errorf("the copy ends with %s, and the primary had %s", describe(got), describe(want))
 }
 
+// onValue receives a value of the snapshot. The writes up to its key are visited first, to preserve the key order.
 func (d *decoder) onValue(key, value []byte, v entry.Version) error {
 	if err := d.visitWrites(key); err != nil {
 		return err
@@ -283,6 +286,7 @@ func (d *decoder) visitWrites(upTo []byte) error {
 	return nil
 }
 
+// visitValue passes a value to the visitor, unless the value had expired at the point in time.
 func (d *decoder) visitValue(key, value []byte, v entry.Version) error {
 	isLive := v.Expires == entry.Never || v.Expires > d.at.Now
 	if d.visitor.Value != nil && isLive {
@@ -291,6 +295,7 @@ func (d *decoder) visitValue(key, value []byte, v entry.Version) error {
 	return d.visitorErr
 }
 
+// onResult receives an idempotency record of the snapshot. If an entry has replaced it, finish visits the newer one.
 func (d *decoder) onResult(id entry.IdempotencyID, r entry.IdempotencyResult) error {
 	if _, isReplaced := d.results[id]; isReplaced {
 		return nil
@@ -298,6 +303,7 @@ func (d *decoder) onResult(id entry.IdempotencyID, r entry.IdempotencyResult) er
 	return d.visitResult(id, r)
 }
 
+// visitResult passes an idempotency record to the visitor, unless the record had expired at the point in time.
 func (d *decoder) visitResult(id entry.IdempotencyID, r entry.IdempotencyResult) error {
 	// The visitor receives all values before the first result.
 	if err := d.visitWrites(nil); err != nil {

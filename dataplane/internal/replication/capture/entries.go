@@ -12,16 +12,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// A run keeps its copies up to date by polling. A poll asks one node for the new log entries of all partitions that the
+// run reads from that node, which is called their source.
+
 const (
-	// followInterval is the time between two requests for a node's entries. In a large cluster, the interval is
-	// followGap times the number of nodes instead.
-	followInterval = 250 * time.Millisecond
-	followGap      = 2 * time.Millisecond
+	// pollInterval is the minimum time between two polls of a node that has no backlog. In a large cluster, the
+	// interval is pollGap times the number of nodes instead.
+	pollInterval = 250 * time.Millisecond
+	pollGap      = 2 * time.Millisecond
 	// announceInterval is the time between two requests to a node that is no partition's source. Such a request
 	// makes the node keep its whole history, from which a copy may continue.
 	announceInterval = 5 * time.Second
-	// maxFollows is how many nodes Run asks for entries at a time.
-	maxFollows = 16
+	// maxPollsInFlight is how many nodes Run asks for entries at a time.
+	maxPollsInFlight = 16
 )
 
 var (
@@ -33,14 +36,14 @@ var (
 	errLineage = errors.New("the partition has a new lineage")
 )
 
-// following is the part of a run that reads entries.
-type following struct {
-	followsInFlight int // the requests in flight
-	unwrittenBytes  int // the total size of all partitionCopy.entries
+// pollState is the part of a run that reads entries.
+type pollState struct {
+	pollsInFlight  int
+	unwrittenBytes int // the total size of all partitionCopy.entries
 }
 
-// followed is a partition in a request for entries.
-type followed struct {
+// polledCopy is a partition's copy as a part of a poll.
+type polledCopy struct {
 	copy     *partitionCopy
 	restarts int // copy.restarts when the request was sent
 }
@@ -58,31 +61,31 @@ func (r *run) needsEntries(c *partitionCopy) bool {
 	if c.stage == unread || c.stage == skipped {
 		return false
 	}
-	return r.points == nil || c.at.Position.Sequence < r.points[c.id].Position.Sequence
+	return !r.hasPointInTime() || c.at.Position.Sequence < r.points[c.id].Position.Sequence
 }
 
 // requestEntries sends one request to each node that is due.
 func (r *run) requestEntries() {
-	interval := max(followInterval, followGap*time.Duration(len(r.sources)))
-	if r.points != nil {
+	interval := max(pollInterval, pollGap*time.Duration(len(r.sources)))
+	if r.hasPointInTime() {
 		interval = tickInterval // secondaries are about to learn of the last commits
 	}
 
 	now := time.Now()
-	due := map[*source][]followed{}
+	due := map[*source][]polledCopy{}
 	for _, s := range r.sources {
 		if !s.inFlight && (s.hasMore || now.Sub(s.askedAt) >= interval) {
-			due[s] = nil
+			due[s] = nil // the node is due even if no partition is added below; see announceInterval
 		}
 	}
-	if len(due) == 0 || r.followsInFlight >= r.Scale(maxFollows) {
+	if len(due) == 0 || r.pollsInFlight >= r.Scale(maxPollsInFlight) {
 		return
 	}
 
 	for i := range r.copies {
 		c := &r.copies[i]
 		if list, ok := due[c.source]; ok && r.needsEntries(c) {
-			due[c.source] = append(list, followed{copy: c, restarts: c.restarts})
+			due[c.source] = append(list, polledCopy{copy: c, restarts: c.restarts})
 		}
 	}
 
@@ -92,14 +95,14 @@ func (r *run) requestEntries() {
 			// The node needs no request in this interval.
 			s.askedAt = now
 			s.hasMore = false
-		case r.followsInFlight < r.Scale(maxFollows):
-			r.follow(s, list)
+		case r.pollsInFlight < r.Scale(maxPollsInFlight):
+			r.sendPoll(s, list)
 		}
 	}
 }
 
-// follow asks a node for the next entries of some partitions. The request also keeps the node's snapshots open.
-func (r *run) follow(s *source, list []followed) {
+// sendPoll asks a node for the next entries of some partitions. The request also keeps the node's snapshots open.
+func (r *run) sendPoll(s *source, list []polledCopy) {
 	var poll watch.Poll
 	for _, f := range list {
 		p := watch.Followed{Partition: f.copy.id}
@@ -111,7 +114,7 @@ func (r *run) follow(s *source, list []followed) {
 		poll.Partitions = append(poll.Partitions, p)
 	}
 
-	q := &request{kind: kindFollow, to: s.node, poll: wire.AppendPoll(nil, &poll)}
+	q := &request{kind: kindPoll, to: s.node, poll: wire.AppendPoll(nil, &poll)}
 	for _, t := range r.transfers {
 		if t.source == s {
 			q.sessions = append(q.sessions, t.session)
@@ -120,12 +123,12 @@ func (r *run) follow(s *source, list []followed) {
 
 	s.inFlight = true
 	s.announcedAt = time.Now()
-	r.followsInFlight++
+	r.pollsInFlight++
 	r.askAsync(q, func(response *reply, err error) {
 		s.inFlight = false
 		s.askedAt = time.Now()
 		s.hasMore = false
-		r.followsInFlight--
+		r.pollsInFlight--
 
 		if err != nil {
 			r.failPoll(s, list, err)
@@ -140,12 +143,12 @@ func (r *run) follow(s *source, list []followed) {
 }
 
 // isOutdated reports whether a copy has restarted, or has stopped needing entries, since the request was sent.
-func (r *run) isOutdated(f followed) bool {
+func (r *run) isOutdated(f polledCopy) bool {
 	return f.copy.restarts != f.restarts || !r.needsEntries(f.copy)
 }
 
 // failPoll handles a failed request for each of its partitions.
-func (r *run) failPoll(s *source, list []followed, err error) {
+func (r *run) failPoll(s *source, list []polledCopy, err error) {
 	blame := blameConnection
 	if isNodeError(err) {
 		blame = blameReplica
@@ -154,13 +157,13 @@ func (r *run) failPoll(s *source, list []followed, err error) {
 
 	for _, f := range list {
 		if !r.isOutdated(f) {
-			r.failFollow(f.copy, s, err, blame)
+			r.retryOrGiveUp(f.copy, s, err, blame)
 		}
 	}
 }
 
 // takePollResult handles a node's reply for each of its partitions.
-func (r *run) takePollResult(s *source, list []followed, encoded []byte) {
+func (r *run) takePollResult(s *source, list []polledCopy, encoded []byte) {
 	result, err := wire.DecodePollResult(encoded)
 	if err != nil {
 		r.failPoll(s, list, err)
@@ -175,7 +178,7 @@ func (r *run) takePollResult(s *source, list []followed, encoded []byte) {
 	for _, id := range result.Others {
 		unserved[id] = true
 	}
-	isReplyFull := result.EntryBytes() > maxFollowBytes
+	isReplyFull := result.EntryBytes() > maxPollBytes
 
 	for _, f := range list {
 		if r.isOutdated(f) {
@@ -192,7 +195,7 @@ func (r *run) takePollResult(s *source, list []followed, encoded []byte) {
 			s.hasMore = true
 			c.noteBehind()
 		default:
-			r.failFollow(c, s, errNoReplica, blameReplica)
+			r.retryOrGiveUp(c, s, errNoReplica, blameReplica)
 		}
 	}
 }
@@ -208,8 +211,9 @@ func (c *partitionCopy) noteBehind() {
 	}
 }
 
-// failFollow handles a failed request for a partition's entries.
-func (r *run) failFollow(c *partitionCopy, s *source, err error, blame culprit) {
+// retryOrGiveUp handles one partition for which a poll has failed. The next poll retries it, at another replica if this
+// one is to blame, unless the partition has been failing for too long.
+func (r *run) retryOrGiveUp(c *partitionCopy, s *source, err error, blame culprit) {
 	c.noteBehind()
 	r.noteFailure(c, &c.failingSince, s, err)
 
@@ -236,9 +240,10 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 	case c.stage != comparing && sameLineage && len(b.Entries) > 0:
 		r.takeEntries(c, s, b)
 	case !b.IsServing:
-		r.failFollow(c, s, errNotServing, blameReplica)
+		r.retryOrGiveUp(c, s, errNotServing, blameReplica)
 	case c.stage == comparing:
 		c.noteCaughtUp()
+		// The previous copy is reused only if the partition has not changed since then.
 		c.continues = sameLineage && b.Last == c.at.Position.Sequence
 		if c.continues {
 			c.stage = copied // the primary reports its hash at the point in time
@@ -253,10 +258,10 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 		if c.misses >= len(r.layout.replicas[c.id]) {
 			r.restart(c, errMissing)
 		} else {
-			r.failFollow(c, s, errMissing, blameReplica)
+			r.retryOrGiveUp(c, s, errMissing, blameReplica)
 		}
-	case r.points != nil && time.Since(r.heldAt) >= maxLag:
-		r.failFollow(c, s, errBehind, blameReplica)
+	case r.hasPointInTime() && time.Since(r.heldAt) >= maxLag:
+		r.retryOrGiveUp(c, s, errBehind, blameReplica)
 	default: // a serving replica has nothing new
 		c.noteCaughtUp()
 	}
@@ -302,6 +307,7 @@ func (r *run) bufferEntry(c *partitionCopy, e *entry.Entry) {
 	}
 }
 
+// writeEntries passes a copy's buffered entries, if there are any, to the caller as one piece.
 func (r *run) writeEntries(c *partitionCopy) {
 	if c.entries != nil {
 		r.unwrittenBytes -= len(c.entries)

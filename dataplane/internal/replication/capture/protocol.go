@@ -23,7 +23,7 @@ const (
 	kindLayout      kind = iota + 1 // the replicas of all partitions
 	kindPiece                       // the next piece of a snapshot
 	kindRelease                     // the end of a snapshot that is no longer wanted
-	kindFollow                      // the entries of many partitions
+	kindPoll                        // the entries of many partitions
 	kindPointInTime                 // one attempt to find a point in time
 	kindHold                        // within such an attempt, a node's primaries are to pause or resume their commits
 )
@@ -52,8 +52,8 @@ type request struct {
 	index     uint64 // the pieces of a snapshot count from 0
 	maxBytes  int    // the piece ends with the chunk that reaches this size
 
-	poll     []byte   // kindFollow: an encoded watch.Poll
-	sessions []uint64 // kindFollow: the snapshots that the caller still wants
+	poll     []byte   // kindPoll: an encoded watch.Poll
+	sessions []uint64 // kindPoll: the snapshots that the caller still wants
 
 	hold hold.Request // kindHold
 }
@@ -83,6 +83,7 @@ func decodeRequest(b []byte) (*request, error) {
 	return q, w.End()
 }
 
+// walk encodes or decodes the request, depending on the direction of w.
 func (q *request) walk(w *codec.Walker) {
 	codec.Uint(w, &q.kind, "kind")
 	codec.String(w, &q.cluster, "cluster")
@@ -101,7 +102,7 @@ func (q *request) walk(w *codec.Walker) {
 		codec.Uint(w, &q.partition, "partition")
 		codec.Uint(w, &q.index, "index")
 		codec.Size(w, &q.maxBytes, "max bytes")
-	case kindFollow:
+	case kindPoll:
 		codec.Bytes(w, &q.poll, "poll")
 		for id := range codec.List(w, &q.sessions, "sessions") {
 			codec.Fixed64(w, id, "session")
@@ -121,7 +122,7 @@ func (q *request) walk(w *codec.Walker) {
 type reply struct {
 	failure string       // why the request failed, or empty on success
 	layout  layout       // kindLayout
-	data    []byte       // kindPiece: the piece; kindFollow: an encoded watch.PollResult
+	data    []byte       // kindPiece: the piece; kindPoll: an encoded watch.PollResult
 	holds   []hold.Reply // kindHold; kindPointInTime: by partition
 }
 

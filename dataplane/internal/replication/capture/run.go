@@ -50,7 +50,7 @@ type run struct {
 	skipped []partition.ID  // sorted
 	sources map[partition.NodeID]*source
 	snapshots
-	following
+	pollState
 
 	// The point in time comes from a hold: a brief interval in which no primary commits.
 	points      []Point         // the point in time, by partition, or nil while there is no valid one
@@ -59,6 +59,10 @@ type run struct {
 	failedHolds int // consecutive failures
 	nextHoldAt  time.Time
 }
+
+// hasPointInTime reports whether the run is in its last phase, in which a hold has succeeded and the copies read the
+// remaining entries up to r.points. The run leaves that phase when a copy is discarded.
+func (r *run) hasPointInTime() bool { return r.points != nil }
 
 // Run copies all partitions, and returns when each copy has reached the point in time and matches the primary's rolling
 // hash. It calls write for one piece at a time, and stops if write fails. write may block for a few seconds. If the
@@ -74,6 +78,8 @@ func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*R
 		replies: make(chan func()),
 		sources: map[partition.NodeID]*source{},
 	}
+
+	// On return, release the open snapshots, then cancel the other calls, and only then wait for all goroutines.
 	defer r.calls.Wait()
 	defer cancel()
 	defer r.endTransfers()
@@ -192,6 +198,7 @@ func (r *run) planCopies(l layout) {
 	}
 }
 
+// setLayout adopts a layout, and creates a source for each new node. A wrong number of partitions ends the run.
 func (r *run) setLayout(l layout) {
 	if len(l.replicas) != len(r.copies) || len(l.replicas) == 0 {
 		r.stop(fmt.Errorf("a node reported %d partitions, want %d", len(l.replicas), max(1, len(r.copies))))
@@ -235,10 +242,10 @@ func (r *run) askAsync(q *request, handle func(*reply, error)) {
 
 // step begins all work that is due, and reports whether the capture is complete.
 func (r *run) step() (isComplete bool) {
-	if r.points == nil && r.mayHold() {
+	if !r.hasPointInTime() && r.mayHold() {
 		r.hold()
 	}
-	if r.points != nil && r.verifyCopies() {
+	if r.hasPointInTime() && r.verifyCopies() {
 		return true
 	}
 
@@ -248,6 +255,7 @@ func (r *run) step() (isComplete bool) {
 	return false
 }
 
+// refreshLayout requests the layout again after a failure, because the replicas may have changed.
 func (r *run) refreshLayout() {
 	if !r.isLayoutStale || time.Since(r.layoutAt) < retryPause {
 		return
@@ -269,7 +277,8 @@ func (r *run) mayHold() bool {
 	}
 	return !slices.ContainsFunc(r.copies, func(c partitionCopy) bool {
 		isLagging := !c.behindSince.IsZero() && now.Sub(c.behindSince) >= maxLag
-		return c.stage < copied || isLagging
+		lacksSnapshot := c.stage < copied
+		return lacksSnapshot || isLagging
 	})
 }
 

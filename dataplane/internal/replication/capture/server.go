@@ -39,8 +39,8 @@ type Node interface {
 	Snapshot(id partition.ID) (Snapshot, error)
 }
 
-// maxFollowBytes limits the size of the entries in a reply, not counting its last batch.
-const maxFollowBytes = 2 << 20
+// maxPollBytes limits the size of the entries in a reply, not counting its last batch.
+const maxPollBytes = 2 << 20
 
 var (
 	errNotReady = errors.New("the node has no partitions yet, is fenced, or reaches no other node")
@@ -155,6 +155,7 @@ func (s *Server) Handle(request []byte) []byte {
 	return s.handle(q).encode()
 }
 
+// handle serves a request on this node.
 func (s *Server) handle(q *request) *reply {
 	m := s.node.Map()
 	if m == nil || !m.Placed() {
@@ -170,8 +171,8 @@ func (s *Server) handle(q *request) *reply {
 		r.data, err = s.sessions.piece(s.node, q)
 	case kindRelease:
 		s.sessions.end(q.session)
-	case kindFollow:
-		r.data, err = s.follow(q, m)
+	case kindPoll:
+		r.data, err = s.servePoll(q, m)
 	case kindHold:
 		r.holds = s.node.Hold(&q.hold)
 	default:
@@ -205,19 +206,20 @@ func layoutOf(m *partition.Map) layout {
 	return l
 }
 
-func (s *Server) follow(q *request, m *partition.Map) ([]byte, error) {
+// servePoll returns the new entries of the polled partitions, and keeps the caller's snapshots open.
+func (s *Server) servePoll(q *request, m *partition.Map) ([]byte, error) {
 	p, err := wire.DecodePoll(q.poll)
 	if err != nil {
 		return nil, err
 	}
 	s.sessions.keepAlive(q.sessions)
-	result := s.node.Changes(p, maxFollowBytes)
+	result := s.node.Changes(p, maxPollBytes)
 	s.addTails(m, p, result)
 	return wire.AppendPollResult(nil, result), nil
 }
 
-// addTails makes the batches of stranded primaries look as if their tails were applied (B4). If a later primary
-// replaces such entries, the copy fails the comparison of the hashes, and begins again.
+// addTails makes the batches of stranded primaries (see Node.Tail) look as if their tails were applied (B4). If a later
+// primary replaces such entries, the copy fails the comparison of the hashes, and begins again.
 func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollResult) {
 	offsets := map[partition.ID]watch.Offset{}
 	for _, f := range p.Partitions {
@@ -246,7 +248,7 @@ func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollRes
 		}
 
 		for _, e := range tail {
-			if e.Sequence > at.Sequence && size <= maxFollowBytes {
+			if e.Sequence > at.Sequence && size <= maxPollBytes {
 				b.Entries = append(b.Entries, e)
 				size += e.Size()
 			}
@@ -259,6 +261,7 @@ func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollRes
 // one of its links broken.
 func (s *Server) findPointInTime(ctx context.Context, m *partition.Map, skipped []partition.ID) ([]byte, error) {
 	attempt, requests := hold.Begin(rand.Uint64(), m, skipped...)
+
 	var (
 		mu   sync.Mutex // mu guards attempt
 		wg   sync.WaitGroup

@@ -28,7 +28,9 @@ const (
 	maxPieceTime = 2 * time.Second
 	// maxSessions limits the snapshots that a node has open for backups.
 	maxSessions = 4 * maxTransfers
-	// maxLargePieces is how many pieces of more than twice maxPieceBytes a node keeps for retries.
+	// largePieceBytes is the size above which a piece counts as large.
+	largePieceBytes = 2 * maxPieceBytes
+	// maxLargePieces is how many large pieces a node keeps for retries.
 	maxLargePieces = 2
 	// sessionTimeout is how long a node keeps a snapshot without a request that names it. The caller may be
 	// waiting for the upload of an object.
@@ -93,7 +95,7 @@ func (t *sessionTable) limitLargePieces(s *session, size int) {
 	defer t.mu.Unlock()
 
 	t.large = slices.DeleteFunc(t.large, func(other *session) bool { return other == s })
-	if size > 2*maxPieceBytes {
+	if size > largePieceBytes {
 		t.large = append(t.large, s)
 	}
 	if len(t.large) > maxLargePieces {
@@ -121,6 +123,7 @@ func (t *sessionTable) keepAlive(ids []uint64) {
 	}
 }
 
+// add opens a session, which takes ownership of the snapshot. After an error, the caller must close the snapshot.
 func (t *sessionTable) add(id uint64, snapshot Snapshot) (*session, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -194,7 +197,7 @@ func (s *session) read(index uint64, maxBytes int) (piece []byte, isFinal bool, 
 			index, s.nextIndex)
 	}
 
-	s.cached.Store(nil) // the caller has evidently received it
+	s.cached.Store(nil) // a request for the next piece proves that the caller has received the cached one
 	piece, isFinal, err = s.fillPiece(maxBytes)
 	if err != nil {
 		s.err = err

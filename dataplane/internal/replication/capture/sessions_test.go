@@ -82,7 +82,7 @@ func stalledRun(t *testing.T, o Options) (planned, requested int32) {
 		ctx, cancel := context.WithTimeout(t.Context(), announceInterval+time.Second)
 		defer cancel()
 		_, _ = Run(ctx, func(ctx context.Context, request []byte) ([]byte, error) {
-			if q, err := decodeRequest(request); err == nil && q.kind == kindFollow {
+			if q, err := decodeRequest(request); err == nil && q.kind == kindPoll {
 				planned = max(planned, int32(len(q.sessions)))
 			}
 			return s.Call(ctx, request)

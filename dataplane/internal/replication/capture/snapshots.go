@@ -25,7 +25,7 @@ const (
 	// minTransferRate is the share of the rate, in bytes per second, that each snapshot gets if Run reads several.
 	// While a snapshot is open, its file cannot reuse free space.
 	minTransferRate = 4 << 20
-	// burst limits what Run may read at once: this much time's worth of bytes at its rate.
+	// burst is how long Run may save up unused rate. A piece is also limited to what the rate allows in this time.
 	burst = 50 * time.Millisecond
 	// releaseTimeout limits the call that ends an unwanted snapshot. The node ends it later in any case.
 	releaseTimeout = time.Second
@@ -219,6 +219,7 @@ func (r *run) release(t *transfer) {
 	})
 }
 
+// endTransfers releases all snapshots that are still open.
 func (r *run) endTransfers() {
 	for _, t := range r.transfers {
 		r.release(t)
