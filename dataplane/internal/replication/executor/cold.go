@@ -76,7 +76,8 @@ func (e *Executor) runCold(op *replica.Operation, r *request) {
 		return
 	}
 
-	// A read under a valid lease does not need the executor.
+	// A read under a valid lease does not need the executor. A fenced node must not serve it, because another
+	// incarnation has replaced this process.
 	if op.Action == replica.Get {
 		response, read := e.Published.Read(op, e.Now)
 		if read == metrics.ReadLocal && e.Host.Fenced() == nil {
@@ -100,7 +101,7 @@ func (e *Executor) NoteColdRead(op *replica.Operation) {
 	if !isSecondary {
 		return
 	}
-	if isSampled := rand.IntN(coldReadsPerLoad) == 0; !isSampled {
+	if rand.IntN(coldReadsPerLoad) != 0 {
 		return
 	}
 	if !e.ColdQueues.Keys.tryAcquire() { // the load is optional, so it never waits for a slot

@@ -72,6 +72,7 @@ func (q *ColdQueue) Do(cancel <-chan struct{}, timeLeft time.Duration, read func
 
 func (q *ColdQueue) isBusy() bool { return len(q.slots) == cap(q.slots) }
 
+// tryAcquire takes a slot if one is free, without waiting.
 func (q *ColdQueue) tryAcquire() bool {
 	select {
 	case q.slots <- struct{}{}:
@@ -81,6 +82,7 @@ func (q *ColdQueue) tryAcquire() bool {
 	}
 }
 
+// acquire waits for a slot. It returns false if too many requests wait already, on timeout, or if cancel is closed.
 func (q *ColdQueue) acquire(cancel <-chan struct{}, timeout time.Duration) bool {
 	waiters := q.waiters.Add(1)
 	defer q.waiters.Add(-1)

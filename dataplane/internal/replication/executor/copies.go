@@ -11,9 +11,9 @@ import (
 // operations do not wait for a burst of large reads.
 const maxCopiedPerBatch = 4 << 20
 
-// Reserve is replica.Config.Reserve for the executor's groups. It charges the values that a replica is about to copy to
-// InboxBytes, until the operation's response. An operation that it takes back waits for a later batch, waits among the
-// large writes, or is rejected. To the protocol, such an operation is only a late or a rejected one.
+// Reserve implements replica.Config.Reserve for the executor's groups. It charges the values that a replica is about to
+// copy to InboxBytes, until the operation's response. If Reserve returns false, it has withdrawn the operation from the
+// replica, and has either queued it again or rejected it. To the protocol, such an operation is only late or rejected.
 func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
 	bytes := int64(c.Returned + c.Logged)
 	if bytes <= operationOverhead/2 { // the overhead covers a small value
@@ -44,7 +44,7 @@ func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
 	}
 
 	if mayWait && c.Logged >= replica.LargeValue {
-		if isAdmitted := e.large.admitRewrite(e.Now(), &op); !isAdmitted {
+		if !e.large.admitRewrite(e.Now(), &op) {
 			// The touch now waits among the large writes, and is charged meanwhile, like a PUT. Otherwise a burst
 			// would queue until it times out, and later PUTs could take its memory.
 			e.takeBack(r)
@@ -67,7 +67,8 @@ func (e *Executor) hasRoomForCopies(r *request, bytes int64) bool {
 }
 
 // hasRoomForLock reports whether a Prepare may add stored values to the locks. Its lock outlives the response, and a
-// short transaction can touch a large value in every partition before its home finds that their sum is too large.
+// short transaction can touch a large value in every partition before its home, the partition that decides whether it
+// commits, finds that their sum is too large.
 func (e *Executor) hasRoomForLock(op *replica.Operation, c replica.Copies) bool {
 	if op.Action != replica.Prepare || c.Logged == 0 {
 		return true

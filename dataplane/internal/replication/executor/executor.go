@@ -52,7 +52,7 @@ type Host interface {
 	LearnerLimit() int
 	// Report counts and logs an observation of a replica.
 	Report(replica.Observation)
-	// Recover starts the recovery of a lock or a commit record (X9).
+	// Recover starts the recovery of a transaction whose lock or commit record has remained for too long (X9).
 	Recover(replica.Overdue)
 }
 
@@ -95,22 +95,22 @@ type Executor struct {
 	groups   []*ownedGroup
 	byNumber [replica.ExecutorGroups]*ownedGroup // the groups of other executors are nil
 
-	held      atomic.Int64 // bytes of operations that are accepted and not completed
-	heldCold  atomic.Int64 // the part of held that waits for the disk
-	unsynced  atomic.Int64 // bytes of entries that wait for the WAL
-	completed atomic.Uint64
-	stepAt    atomic.Int64 // the replica.Time at which the running step began; replica.NoTime between steps
+	held      atomic.Int64  // bytes of operations that are accepted and not completed
+	heldCold  atomic.Int64  // the part of held that waits for the disk
+	unsynced  atomic.Int64  // bytes of entries that wait for the WAL
+	completed atomic.Uint64 // the number of operations that the replicas have responded to
+	stepAt    atomic.Int64  // the replica.Time at which the running step began; replica.NoTime between steps
 	status    atomic.Pointer[Status]
 	stamp     atomic.Pointer[partition.Stamp] // the stamp of the replicas' map; nil before the first map
 
 	// Only the executor's goroutine uses the fields below.
-	requests requestList
+	requests requestList // the operations that the replicas are handling
 	large    largeWrites
 	touched  []*ownedGroup // the groups that received an input in this batch
 	copied   int64         // bytes of stored values that the replicas copied in this batch
-	ticks    int
-	ticker   *time.Timer // the timer for tickAt
-	tickAt   replica.Time
+	ticks    int           // the number of ticks so far
+	ticker   *time.Timer   // the timer for tickAt
+	tickAt   replica.Time  // when the next tick is due
 }
 
 // ownedGroup is a group of this executor, with the group's latest output.
@@ -118,7 +118,7 @@ type ownedGroup struct {
 	*replica.ExecutorGroup
 	number  int
 	output  replica.Output
-	touched bool
+	touched bool // the group is in Executor.touched
 }
 
 // New returns an executor without groups.
@@ -299,13 +299,15 @@ func (e *Executor) tick(now replica.Time) {
 	})
 }
 
+// propose passes an operation to its replica, and tracks the request until the response.
 func (e *Executor) propose(now replica.Time, op *replica.Operation) {
 	r := op.Tag.(*request)
 	e.requests.add(r)
 	group := e.touch(replica.ExecutorGroupOf(op.Partition))
 	group.Propose(now, *op)
 
-	// The transaction that holds the lock may need the reserved room for its next large part.
+	// A large write that waits for a lock gives up its reservation, because the transaction that holds the lock may
+	// need the room for its next large part.
 	if r.reservation != nil && group.WaitsForLock(op) {
 		e.large.release(now, r.reservation)
 	}
@@ -385,6 +387,8 @@ func (e *Executor) appendToWAL(g *ownedGroup) {
 // recordsPool recycles empty slices of records.
 var recordsPool sync.Pool
 
+// respond frees the memory and the reservation of a request, and sends its response. now is used only to check the
+// lease, so it may be replica.NoTime if the response does not depend on one.
 func (e *Executor) respond(now replica.Time, response *replica.Response) {
 	r := response.Tag.(*request)
 	e.requests.remove(r)
@@ -405,7 +409,8 @@ func (e *Executor) respond(now replica.Time, response *replica.Response) {
 	r.respond(response.CheckLease(now))
 }
 
-// passOn passes observations, overdue transactions, proposals and snapshot requests to the node.
+// passOn passes observations, overdue transactions, proposals and snapshot requests to the node, and starts the reads
+// of retained logs.
 func (e *Executor) passOn(o *replica.Output) {
 	for _, obs := range o.Observations {
 		e.Host.Report(obs)

@@ -13,8 +13,8 @@ import (
 // The executor takes everything at once, so batches grow with the load. Inputs of one kind keep
 // their order. Inputs of different kinds come from different sources, and are not ordered.
 type inbox struct {
-	wake  chan struct{}
-	limit int64
+	wake  chan struct{} // wake contains a token when the executor should take a batch
+	limit int64         // the size in bytes above which a messageQueue rejects messages
 
 	mu     sync.Mutex
 	next   batch
@@ -171,7 +171,8 @@ func (e *Executor) MarkDamaged(id partition.ID, reason string) {
 	})
 }
 
-// tell calls f with a partition's group, on the executor's goroutine.
+// tell calls f with a partition's group, on the executor's goroutine, without waiting. A stopped executor does not
+// call f.
 func (e *Executor) tell(id partition.ID, f func(*replica.ExecutorGroup, replica.Time)) {
 	e.inbox.addEvent(func(t replica.Time) { f(e.touch(replica.ExecutorGroupOf(id)), t) })
 }

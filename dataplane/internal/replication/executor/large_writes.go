@@ -43,7 +43,8 @@ type reservation struct {
 	since, until replica.Time
 }
 
-// admit reports whether the operation may go to its replica now. If not, next returns the operation later.
+// admit reports whether the operation may go to its replica now. If not, the operation is queued until
+// largeWrites.next returns it.
 func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
 	if op.Weight() < replica.LargeValue {
 		if op.IsClientWrite() {
@@ -116,7 +117,7 @@ func (l *largeWrites) next(now replica.Time) (op replica.Operation, ok bool) {
 		return replica.Operation{}, false
 	}
 	op = l.waiting[0]
-	l.waiting[0] = replica.Operation{}
+	l.waiting[0] = replica.Operation{} // the array must not keep the large value alive
 	l.waiting = l.waiting[1:]
 	return op, true
 }

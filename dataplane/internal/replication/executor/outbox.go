@@ -17,7 +17,7 @@ const frameBytes = 256 << 10
 const maxKeptFrameBytes = 4 * frameBytes
 
 // outbox encodes the messages of an executor's replicas. For each batch of inputs it sends one frame on
-// touchEach connection, or several frames if the messages are large. Only the executor's goroutine uses it.
+// each connection, or several frames if the messages are large. Only the executor's goroutine uses it.
 type outbox struct {
 	links   *peer.Links
 	metrics *metrics.Counters
@@ -111,6 +111,7 @@ func (o *outbox) send(
 		return
 	}
 
+	// A fenced node sends nothing, because another incarnation has replaced this process.
 	link := o.links.Get(to, c)
 	isSent := false
 	if link != nil && o.host.Fenced() == nil {

@@ -16,9 +16,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
-// Published exposes this node's replicas to other goroutines, indexed by
-// partition. It serves reads without the executor. An element is nil if there is no replica. The
-// length never changes, and all methods are safe for concurrent use.
+// Published exposes this node's replicas to other goroutines, so that they can serve reads without the executor. A
+// primary may do so under its lease, and a secondary under a read grant, which is a permission from the primary.
+//
+// The slice is indexed by partition, and an element is nil if there is no replica. The length never changes, and all
+// methods are safe for concurrent use.
 type Published []atomic.Pointer[publishedReplica]
 
 // publishedReplica is immutable, except for the times of its view's lease or grant. Both fields are replaced
@@ -34,7 +36,7 @@ func (p Published) load(id partition.ID) *publishedReplica {
 		return nil
 	}
 	current := p[id].Load()
-	if current != nil && current.view != nil && current.view.Diverged {
+	if current.hasView() && current.view.Diverged {
 		return nil
 	}
 	return current
@@ -106,7 +108,7 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 	}
 
 	if v := before.view; !v.Serving {
-		if v.GrantUntil() == replica.NoTime {
+		if !before.hasGrant() {
 			return replica.Response{}, metrics.ReadForwarded
 		}
 		if !v.DirtyKeys.IsClean(op.Key) {
@@ -146,6 +148,9 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 // hasView reports whether the replica exists and has published a view. p may be nil.
 func (p *publishedReplica) hasView() bool { return p != nil && p.view != nil }
 
+// hasGrant reports whether the view records a read grant, which may have expired. The replica must have a view.
+func (p *publishedReplica) hasGrant() bool { return p.view.GrantUntil() != replica.NoTime }
+
 // validAfter reports whether a value that was read from p is a linearizable result. after is the replica as loaded
 // after the read, or nil if it was removed in the meantime. t is a clock reading from after that load.
 func (p *publishedReplica) validAfter(after *publishedReplica, t replica.Time) bool {
@@ -175,7 +180,8 @@ func (p Published) ReadStale(op *replica.Operation) (replica.Response, bool) {
 		response.Lineage = current.view.Lineage
 	}
 
-	// Check again after the read, because a copy that is being preserved applies uncommitted entries (T5).
+	// Check again after the read. The replica may have diverged meanwhile, and it applies uncommitted entries while it
+	// is being preserved for the quarantine (T5).
 	return response, p.load(op.Partition) != nil
 }
 
@@ -265,7 +271,7 @@ func (p Published) List(
 		// A replica whose scan failed is left to other nodes. Storage has already reported the error.
 		failed, _ := errors.AsType[*listing.SourceError](err)
 		var valid []partition.ID
-		isValid := p.validAfter(sources, now)
+		isValid := p.validateScans(sources, now)
 		for i, s := range sources {
 			s := s.(*replicaScan)
 			hasFailed := failed != nil && failed.Source == s
@@ -298,7 +304,8 @@ func (p Published) PrimaryKeys() (keys int64) {
 	return keys
 }
 
-// maxCountTime is how long one query scans reserved keys. The replicas keep their progress for the next query.
+// maxCountTime is how long one query scans keys in order to count those of each Redis database. The replicas keep their
+// progress for the next query.
 const maxCountTime = 100 * time.Millisecond
 
 // count is List for a query that asks for the number of keys. It reads files only until a replica knows the sizes of
@@ -322,7 +329,7 @@ func (p Published) count(
 			continue
 		}
 
-		ok := true
+		ok := true // whether the partition has been counted completely
 		var err error
 		if q.ByDatabase {
 			r.keys, ok, err = databaseSizes(reader, r.before.state, func() bool { return now() < deadline })
@@ -330,7 +337,7 @@ func (p Published) count(
 			r.keys[0] = r.before.state.Size().Keys // the first element stands for all databases
 		}
 		if ok && q.Expiring {
-			ok = false
+			ok = false // the count is incomplete unless there is time for the keys with a TTL
 			if now() < deadline {
 				r.keys, r.expiring, ok, err = r.before.state.ExpiringSizes(reader)
 			}
@@ -347,6 +354,7 @@ func (p Published) count(
 		}
 	}
 
+	// As in Read, the clock is read last, so that a valid lease or grant covers all readings.
 	t := now()
 	var sum, expiring database.Sizes
 	for i := range readings {
@@ -381,9 +389,9 @@ func databaseSizes(
 	}
 }
 
-// validAfter reports for each source whether its keys are a linearizable result. It reads the clock
+// validateScans reports for each source whether its keys are a linearizable result. It reads the clock
 // only once, because each reading is a system call.
-func (p Published) validAfter(sources []listing.Source, now func() replica.Time) []bool {
+func (p Published) validateScans(sources []listing.Source, now func() replica.Time) []bool {
 	after := make([]*publishedReplica, len(sources))
 	for i, s := range sources {
 		after[i] = p[s.(*replicaScan).id].Load()
@@ -416,7 +424,7 @@ func (p Published) listable(id partition.ID, stale bool) *publishedReplica {
 		return nil
 	case current.view.Serving:
 		return current
-	case current.view.GrantUntil() != replica.NoTime && current.view.DirtyKeys.AllClean():
+	case current.hasGrant() && current.view.DirtyKeys.AllClean():
 		return current
 	}
 	return nil
@@ -460,7 +468,7 @@ type replicaScan struct {
 	id        partition.ID
 	published *publishedReplica
 	lineage   uint32
-	logged    entry.LoggedTime // the logged time current the start of the scan
+	logged    entry.LoggedTime // the logged time at the start of the scan
 }
 
 // Item implements listing.Source.

@@ -23,6 +23,9 @@ type request struct {
 	previous, next *request
 }
 
+// isLocal reports whether the operation came from this node's gateway, rather than from another node.
+func (r *request) isLocal() bool { return r.done != nil }
+
 // Submit passes an operation from this node's gateway to its replica. It calls done once, on any goroutine.
 func (e *Executor) Submit(op replica.Operation, done func(replica.Response, routing.Delivery)) {
 	e.submit(op, &request{done: done, maxSize: op.MaxValueSize})
@@ -60,6 +63,7 @@ func (e *Executor) shed(op *replica.Operation) {
 	r.rejectOverloaded(op)
 }
 
+// enqueue adds an operation to the inbox, or rejects it if the executor has stopped.
 func (e *Executor) enqueue(op *replica.Operation, r *request) {
 	if !e.inbox.addOperation(op) {
 		e.held.Add(-r.size)
@@ -67,8 +71,8 @@ func (e *Executor) enqueue(op *replica.Operation, r *request) {
 	}
 }
 
-// limitFor returns how many bytes may wait, the operation included. Large writes leave an eighth of
-// InboxBytes to small ones. Operations that wait for a lock must not keep out those that remove it (X7).
+// limitFor returns how many bytes may wait, the operation included. An operation that ends a transaction has a higher
+// limit, because the operations that wait for a lock must not keep out those that remove it (X7).
 func (e *Executor) limitFor(op *replica.Operation) int64 {
 	if op.Action.EndsTransaction() {
 		return 2 * e.InboxBytes
@@ -76,6 +80,7 @@ func (e *Executor) limitFor(op *replica.Operation) int64 {
 	return e.limitForSize(op.Weight())
 }
 
+// limitForSize returns the limit for an operation of that size. Large ones leave an eighth of InboxBytes to small ones.
 func (e *Executor) limitForSize(bytes int) int64 {
 	if bytes >= replica.LargeValue {
 		return e.InboxBytes - e.InboxBytes/8
@@ -100,7 +105,7 @@ func (r *request) respond(response replica.Response) {
 // finish responds to this node's gateway, or to the forwarding node. Only the gateway is passed the delivery, because
 // another node infers it from how its call ends.
 func (r *request) finish(response *replica.Response, d routing.Delivery) {
-	if r.done != nil {
+	if r.isLocal() {
 		r.done(*response, d)
 		return
 	}
@@ -116,7 +121,7 @@ func (r *request) rejectOverloaded(op *replica.Operation) {
 // rejectClosing ends an operation that was not logged, because the node is closing. The sender may retry. Another node
 // receives TimedOut, because that outcome means that the attempt was not logged.
 func (r *request) rejectClosing(op *replica.Operation) {
-	if r.done != nil {
+	if r.isLocal() {
 		r.done(replica.Response{}, routing.NeverSent)
 		return
 	}
@@ -125,7 +130,7 @@ func (r *request) rejectClosing(op *replica.Operation) {
 
 // abandon ends an operation that its replica will not complete any more. The operation may be logged.
 func (r *request) abandon() {
-	if r.done != nil {
+	if r.isLocal() {
 		r.done(replica.Response{}, routing.MaybeSent)
 		return
 	}

@@ -80,7 +80,8 @@ func (s Set) SetConnected(node partition.NodeID, up bool) {
 	s.forEachGroup(func(group *replica.ExecutorGroup, t replica.Time) { group.SetConnected(t, node, up) })
 }
 
-// Fence fences all replicas (F1): see replica.ExecutorGroup.Fence.
+// Fence stops all replicas from serving, because another incarnation has replaced this process (F1): see
+// replica.ExecutorGroup.Fence.
 func (s Set) Fence() {
 	s.forEachGroup(func(group *replica.ExecutorGroup, t replica.Time) { group.Fence(t) })
 }

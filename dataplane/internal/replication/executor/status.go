@@ -56,6 +56,7 @@ func (e *Executor) HeldBytes() int64 { return e.held.Load() }
 func (e *Executor) PublishStatus() {
 	var s Status
 	for _, group := range e.groups {
+		// Quiescent replicas, which have nothing to do, are reported as totals rather than one by one.
 		quiescent := group.AwakeStatuses(func(r replica.Status) { s.add(&r) })
 		s.Serving += quiescent.Serving
 		s.Secondaries += quiescent.Secondaries
@@ -98,11 +99,12 @@ func (s *Status) addBacklog(r *replica.Status) {
 		s.LearnerBytes = max(s.LearnerBytes, r.Learners[i].RetainedBytes)
 	}
 
-	if r.Role >= replica.Committing && r.Last > r.Committed {
+	isCommittingPrimary := r.Role >= replica.Committing
+	if isCommittingPrimary && r.Last > r.Committed {
 		s.Uncommitted = max(s.Uncommitted, r.Last-r.Committed)
 	}
 	// A new primary below min-in-sync cannot complete its takeover, but its locks already block reads.
-	if r.Role >= replica.Committing && r.Transactions.Locks+r.Transactions.CommitRecords > 0 {
+	if isCommittingPrimary && r.Transactions.Locks+r.Transactions.CommitRecords > 0 {
 		s.Transactions = append(s.Transactions, Transactions{Partition: r.Partition, TransactionStatus: r.Transactions})
 	}
 }
