@@ -14,13 +14,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// resumeTimeout is how long the caller waits for a node to confirm its holds.
+// resumeTimeout is how long the caller waits for the reply to a resume, which confirms that the node's holds lasted.
 const resumeTimeout = 2 * time.Second
 
-// Request asks a node to hold or to resume its primaries. The caller delivers each request at most once.
+// Request asks a node to hold its primaries, which stops their commits, or to resume them. The caller delivers each
+// request at most once.
 type Request struct {
 	To         partition.NodeID
-	ID         uint64
+	ID         uint64 // the random ID of the attempt, which a hold and its resume share
 	IsResume   bool
 	Partitions []partition.ID
 }
@@ -116,6 +117,7 @@ func (a *Attempt) Reply(q Request, replies []Reply, err error) []Request {
 	return resumes
 }
 
+// record stores the points and commit records of one node's replies, or returns why the attempt has failed.
 func (a *Attempt) record(q *Request, replies []Reply, err error) error {
 	if err != nil {
 		return fmt.Errorf("%s on node %s: %w", q.Partitions[0], q.To, err)
@@ -153,7 +155,7 @@ func (a *Attempt) Result() ([]replica.Point, error) {
 // Decisions returns the commit records at the points of Result (B5).
 func (a *Attempt) Decisions() entry.Decisions { return a.decisions }
 
-// MaxAttempts is how many attempts in a row may fail before a backup does.
+// MaxAttempts is the number of consecutive failed attempts after which a backup fails.
 const MaxAttempts = 10
 
 // RetryAfter returns the pause after one or more failed attempts: 1 s, then 2 s, and 4 s from then on.
