@@ -40,6 +40,7 @@ func (h *handshake) append(b []byte) []byte {
 	return w.Out
 }
 
+// walk encodes or decodes the handshake, depending on the direction of w.
 func (h *handshake) walk(w *codec.Walker) {
 	codec.Uint(w, &h.ClusterVersions.Lowest, "lowest cluster version")
 	codec.Uint(w, &h.ClusterVersions.Highest, "highest cluster version")
@@ -75,10 +76,12 @@ func decodeHandshake(b []byte) (h handshake, err error) {
 	return h, nil
 }
 
-// verifyDialer checks the handshake of a node that dialed this one. The incarnation in the map is accepted
-// at any address, because its ID is random and unique. A newer incarnation may be in the next map, and is
-// accepted at the map's address only. At another address, that incarnation may belong to a copy of the cluster, whose
-// epochs would make the replicas here reject their own primaries.
+// verifyDialer checks the handshake of a node that dialed this one.
+//
+// An incarnation is one start of a node's process. The incarnation in the map is accepted at any address, because its
+// ID is random and unique. A newer incarnation may be in the next map, and is accepted at the map's address only. At
+// another address, that incarnation may belong to a copy of the cluster, whose epochs would make the replicas here
+// reject their own primaries.
 func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
 	m := cluster.Map()
 	if cluster.ID() == "" || m == nil {

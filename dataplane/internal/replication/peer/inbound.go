@@ -64,7 +64,7 @@ func Listen(addr string, c Config, node Handler) (*Listener, error) {
 
 // Close closes all connections, and waits for the requests that have not reached the node.
 func (l *Listener) Close() error {
-	defer l.handler.replies.close()
+	defer l.handler.replies.close() // this must run after all connections are closed
 	return l.Listener.Close()
 }
 
@@ -86,7 +86,7 @@ type inboundHandler struct {
 func (h *inboundHandler) serveAddressCheck(conn net.Conn, peer *certs.Peer) {
 	if err := peer.Check(certs.Coordinator, ""); err != nil {
 		h.Logger.Warn("address check rejected", slog.String("addr", conn.RemoteAddr().String()), slog.Any("err", err))
-		_ = conn.Close()
+		_ = conn.Close() // the connection is of no use in any case
 		return
 	}
 	mapclient.ServeAddressCheck(conn, h.Self.Store, h.Self.Incarnation)
@@ -105,11 +105,13 @@ func (h *inboundHandler) verify(theirs []byte, peer *certs.Peer) (any, error) {
 		return nil, err
 	}
 
+	// A fenced node accepts no connection, message or request, because another incarnation has replaced it.
 	if err := h.node.Fenced(); err != nil {
 		return nil, fmt.Errorf("node %s: %w", h.Self.Node, err)
 	}
 	if err := verifyDialer(&hs, h.Cluster, h.Self); err != nil {
-		if peer == nil && errors.Is(err, errOtherAddr) { // transport logs the rejection of a peer with a certificate
+		hasCertificate := peer != nil // package transport logs the rejection of such a peer
+		if !hasCertificate && errors.Is(err, errOtherAddr) {
 			h.Logger.Warn("handshake rejected", slog.String("reason", err.Error()))
 		}
 		return nil, err
@@ -155,7 +157,7 @@ func (h *inboundHandler) Message(c transport.Conn, body []byte) {
 	}
 
 	decode := wire.DecodeMessage
-	if len(body) > transport.OwnedBodySize {
+	if len(body) > transport.OwnedBodySize { // the transport does not reuse such a buffer
 		decode = func(b []byte) (replica.Message, []byte, error) { return wire.DecodeMessageInPlace(b, len(body)) }
 	}
 
@@ -196,6 +198,7 @@ func (h *inboundHandler) isInMap(c transport.Conn, s *Session) bool {
 	return true
 }
 
+// closeUnlessInMap closes a session's connection if m lacks the other node, or contains a later incarnation of it.
 func (h *inboundHandler) closeUnlessInMap(c transport.Conn, s *Session, m *partition.Map) (isInMap bool) {
 	err := verifyInMap(&handshake{Cluster: h.Cluster.ID(), Self: s.Peer}, h.Cluster.ID(), m)
 	if err != nil {
@@ -234,7 +237,8 @@ func (h *inboundHandler) deliver(s *Session) {
 // with a longer lease than this node's, because the promise for that lease might not hold across a restart
 // (L2).
 func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
-	if int(m.Kind) >= len(h.Metrics.MessagesReceived) || h.Metrics.MessagesReceived[m.Kind] == nil {
+	isKnownKind := int(m.Kind) < len(h.Metrics.MessagesReceived) && h.Metrics.MessagesReceived[m.Kind] != nil
+	if !isKnownKind {
 		return false
 	}
 	h.Metrics.MessagesReceived[m.Kind].Inc()
@@ -253,8 +257,8 @@ func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
 	return int(m.Partition) < s.partitions
 }
 
-// Request handles a forwarded operation, or a part of a snapshot. An empty reply means that this
-// node rejected the request, and changed nothing.
+// Request dispatches another node's request by its kind and by the class of its connection. An empty reply means that
+// this node rejected the request, and changed nothing.
 func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body []byte)) {
 	s, ok := c.Identity().(*Session)
 	if h.node.Fenced() != nil || !ok || !h.isInMap(c, s) {
@@ -263,23 +267,23 @@ func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body 
 	}
 
 	switch {
-	case wire.IsCapture(body):
+	case wire.IsCapture(body): // this case comes first, because backups share the bulk connections with snapshots
 		h.node.Capture(bytes.Clone(body), reply)
 	case s.class == Large && wire.IsListRequest(body):
-		h.list(s, body, reply)
+		h.serveList(s, body, reply)
 	case s.class == Large && wire.IsPoll(body):
-		h.poll(s, body, reply)
+		h.servePoll(s, body, reply)
 	case s.class == Large && wire.IsScriptRequest(body):
-		reply(h.node.Script(string(body[1:])))
+		reply(h.node.Script(string(body[1:]))) // body[0] is the kind of the request
 	case s.class == Bulk:
 		h.node.Snapshots().Request(s, body, reply)
 	default:
-		h.operation(s, body, reply)
+		h.serveOperation(s, body, reply)
 	}
 }
 
-// list replies to a request for a page of keys.
-func (h *inboundHandler) list(s *Session, body []byte, reply func(body []byte)) {
+// serveList replies to a request for a page of keys.
+func (h *inboundHandler) serveList(s *Session, body []byte, reply func(body []byte)) {
 	q, partitions, err := wire.DecodeListRequest(body)
 	if err != nil || len(partitions) > s.partitions {
 		reply(nil)
@@ -298,10 +302,10 @@ func (h *inboundHandler) list(s *Session, body []byte, reply func(body []byte)) 
 	})
 }
 
-// operation passes a forwarded operation to the node.
-func (h *inboundHandler) operation(s *Session, body []byte, reply func(body []byte)) {
+// serveOperation passes a forwarded operation to the node.
+func (h *inboundHandler) serveOperation(s *Session, body []byte, reply func(body []byte)) {
 	decode := wire.DecodeOperation
-	if len(body) > transport.OwnedBodySize {
+	if len(body) > transport.OwnedBodySize { // the transport does not reuse such a buffer
 		decode = wire.DecodeOperationInPlace
 	}
 	op, err := decode(body, h.Now())
@@ -317,14 +321,14 @@ func (h *inboundHandler) operation(s *Session, body []byte, reply func(body []by
 
 	h.Metrics.OperationsForwarded.Inc()
 	if waitsForReplyMemory(&op) {
-		h.largeRead(s, op, reply)
+		h.serveLargeRead(s, op, reply)
 		return
 	}
 	h.node.Operation(op, reply)
 }
 
-// largeRead passes an operation to the node once the memory for its reply is reserved.
-func (h *inboundHandler) largeRead(s *Session, op replica.Operation, reply func(body []byte)) {
+// serveLargeRead passes an operation to the node once the memory for its reply is reserved.
+func (h *inboundHandler) serveLargeRead(s *Session, op replica.Operation, reply func(body []byte)) {
 	h.replies.waiting.Go(func() {
 		reply, ok := h.replies.reserve(s, replySize(&op), reply)
 		if !ok {
@@ -336,8 +340,8 @@ func (h *inboundHandler) largeRead(s *Session, op replica.Operation, reply func(
 	})
 }
 
-// poll replies to a request for changes.
-func (h *inboundHandler) poll(s *Session, body []byte, reply func(body []byte)) {
+// servePoll replies to a request for changes.
+func (h *inboundHandler) servePoll(s *Session, body []byte, reply func(body []byte)) {
 	p, err := wire.DecodePoll(body)
 	if err != nil || len(p.Partitions) > s.partitions {
 		reply(nil)

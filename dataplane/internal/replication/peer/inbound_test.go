@@ -48,7 +48,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 	}
 	rejected := false
 	op := replica.Operation{Action: replica.Put, Partition: partitions, Key: []byte("k")}
-	h.operation(s, wire.AppendOperation(nil, &op, time.Minute), func(reply []byte) { rejected = len(reply) == 0 })
+	h.serveOperation(s, wire.AppendOperation(nil, &op, time.Minute), func(reply []byte) { rejected = len(reply) == 0 })
 	if !rejected {
 		t.Error("operation for a partition that does not exist was accepted")
 	}

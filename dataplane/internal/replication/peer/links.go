@@ -23,7 +23,7 @@ type Links struct {
 	// sendBuffers limit the queues of all links of a class together.
 	sendBuffers [lastClass + 1]*transport.SharedBuffer
 
-	nodes atomic.Pointer[remotes] // the map is immutable
+	nodes atomic.Pointer[remotes] // each change stores a new value, so readers need no lock
 
 	mu      sync.Mutex // mu guards changes of nodes, and closed
 	closed  bool
@@ -34,8 +34,8 @@ type remotes map[partition.NodeID]*remote
 
 // remote is another node with the links to its address.
 type remote struct {
-	node  partition.Node // the entry of the map when the links were dialed
-	links [lastClass + 1]transport.Link
+	node  partition.Node                // the entry of the map when the links were dialed
+	links [lastClass + 1]transport.Link // the index is the Class; the element for noClass is nil
 
 	// Links.mu guards these fields.
 	incarnation partition.Incarnation // the node's latest incarnation in the map

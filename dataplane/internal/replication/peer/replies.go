@@ -23,7 +23,7 @@ type replyMemory struct {
 
 	ctx     context.Context // close cancels it
 	cancel  context.CancelFunc
-	waiting sync.WaitGroup
+	waiting sync.WaitGroup // the goroutines of the requests that wait for memory
 }
 
 func newReplyMemory(bytes int64) *replyMemory {

@@ -40,7 +40,7 @@ func TestLargeRepliesOfAllNodesShareMemory(t *testing.T) {
 		get := func(s *Session, size int) <-chan replica.Outcome {
 			outcome := make(chan replica.Outcome, 1)
 			op := replica.Operation{Action: replica.Get, Key: []byte("k"), MaxValueSize: size}
-			h.operation(s, wire.AppendOperation(nil, &op, time.Minute), func(body []byte) {
+			h.serveOperation(s, wire.AppendOperation(nil, &op, time.Minute), func(body []byte) {
 				a, _ := decodeResponse(body, nil)
 				outcome <- a.Outcome
 			})
@@ -63,7 +63,7 @@ func TestLargeRepliesOfAllNodesShareMemory(t *testing.T) {
 		get(session(), MaxValue)
 		wantPending("read of another node", 2)
 		q := &listing.Query{Limit: 1, Values: true, MaxBytes: 1 << 20}
-		h.list(session(), wire.AppendListRequest(nil, q, []partition.ID{0}), func([]byte) {})
+		h.serveList(session(), wire.AppendListRequest(nil, q, []partition.ID{0}), func([]byte) {})
 		wantPending("list without memory", 2)
 		get(first, replica.LargeValue)
 		wantPending("small read", 3)

@@ -21,19 +21,20 @@ import (
 // responds at the deadline, and the response takes time to arrive.
 const replyGrace = 500 * time.Millisecond
 
-// classOf returns the link of an operation. Entries must not wait behind a large request or reply.
+// classOf returns the class of the link that carries an operation. Large requests and replies avoid the data link, so
+// that log entries do not wait behind them.
 func classOf(op *replica.Operation) Class {
 	switch {
 	case op.Action.EndsTransaction(): // operations that wait for a lock may have filled the other connections (X7)
 		return Beacon
-	case op.ValueSize() >= replica.LargeValue, replySize(op) > replica.LargeValue:
+	case op.ValueSize() >= replica.LargeValue || replySize(op) > replica.LargeValue:
 		return Large
 	}
 	return Data
 }
 
 // Forward sends an operation to another node. Forward calls done once, on any goroutine: with the
-// response, or with what is known about the operation.
+// response, or with a Delivery that tells whether the other node may have logged the operation.
 func (l *Links) Forward(to partition.NodeID, op *replica.Operation, done func(replica.Response, routing.Delivery)) {
 	link := l.Get(to, classOf(op))
 	remaining := op.Deadline.Sub(l.Now())
@@ -52,7 +53,7 @@ func (l *Links) Forward(to partition.NodeID, op *replica.Operation, done func(re
 		}
 		done(response, delivery)
 	})
-	release(frame)
+	recycleFrame(frame)
 }
 
 // decodeResponse returns the response in a reply. If there is none, the delivery says whether the other
@@ -85,7 +86,7 @@ func Reply(reply func(body []byte), response *replica.Response) {
 	frame := frames.Get().(*[]byte)
 	*frame = wire.AppendResponse((*frame)[:0], response)
 	reply(*frame)
-	release(frame)
+	recycleFrame(frame)
 }
 
 // Shared returns the values that an encoding left out, for the transport. The transport writes the values
@@ -104,17 +105,18 @@ func Shared(detached []wire.DetachedValue) []transport.Shared {
 // frames recycles the buffers for operations and their responses.
 var frames = sync.Pool{New: func() any { return new([]byte) }}
 
-// keptFrame is the size of the largest buffer that is reused, in bytes.
-const keptFrame = 1 << 20
+// maxKeptFrameBytes is the capacity of the largest buffer that is reused.
+const maxKeptFrameBytes = 1 << 20
 
-func release(frame *[]byte) {
-	if cap(*frame) <= keptFrame {
+func recycleFrame(frame *[]byte) {
+	if cap(*frame) <= maxKeptFrameBytes {
 		frames.Put(frame)
 	}
 }
 
 // List asks another node for a page of keys. It also returns the partitions that the page does not cover, which is all
-// of them if there is no reply. It uses only half of the time until ctx's deadline, to leave time for another node.
+// of them if there is no valid reply, or if ctx has no deadline. It uses only half of the time until that deadline, to
+// leave time for another node.
 func (l *Links) List(
 	ctx context.Context, to partition.NodeID, q *listing.Query, partitions []partition.ID,
 ) (listing.Page, []partition.ID) {
@@ -134,7 +136,7 @@ func (l *Links) List(
 	return page, others
 }
 
-// pollGrace is how long to wait for the reply to a poll after the poll's own time.
+// pollGrace is how much longer than Poll.Wait a node waits for the reply to a poll.
 const pollGrace = time.Second
 
 // Poll asks another node for changes. Poll calls done once, on any goroutine: with nil if there is no reply.
