@@ -53,7 +53,7 @@ func (s *bucketSums) verify(kind bucketKind, read uint64) error {
 // header, which contains checksums of the rest.
 func itemSum(kind bucketKind, key, stored []byte) uint64 {
 	if kind == dataKind {
-		size, _ := headSize(stored)
+		size, _ := headSize(stored) // a damaged item may be too short, which the next line allows for
 		stored = stored[:min(len(stored), size+checksumsSize)]
 	}
 	// The second factor is odd, so that the product loses no bit of the first.
@@ -97,19 +97,20 @@ func (s *DataStats) addItem(key, stored []byte, sign int64) {
 // bucketWriter writes items in one transaction and keeps the sums and statistics up to date. All writes to the
 // buckets must go through it.
 //
-// bbolt would block on a cold page and crash on a loop, so callers must load a key before they write it, unless they
-// have just read or written its leaf. A load with the reader forPrefetch only looks ahead, and is repeated for the real
-// write, so it does not count towards the footprint.
+// bbolt would block on a page that is not cached, and crash on a damaged branch that leads back to itself. Callers must
+// therefore load a key, which reads and checks the pages on its path, before they write it. They may skip that if they
+// have just read or written the key's leaf. A load with the reader forPrefetch only looks ahead, and is repeated for
+// the real write, so it does not count towards the footprint.
 type bucketWriter struct {
 	tx            *mappedTx
 	buckets       [numBuckets]*bbolt.Bucket // a bucket is nil until its first use
-	cursors       [numBuckets]*cursor
-	hasEnd        [numBuckets]bool // loadEnd has loaded the last leaf of the bucket
+	cursors       [numBuckets]*cursor       // the cursors see the state before the transaction
+	hasLoadedEnd  [numBuckets]bool          // loadEnd has loaded the last leaf of the bucket
 	merges        merges
-	footprint     footprint
+	footprint     footprint // the estimated memory of the commit
 	sums          bucketSums
 	stats         DataStats
-	recordChanges bool // the writer fills changes
+	recordChanges bool // a running scrub or compaction needs the list of changes
 	changes       []sumChange
 }
 
@@ -159,12 +160,13 @@ func (w *bucketWriter) load(kind bucketKind, key []byte) []byte {
 
 // loadEnd is like load, for a key that follows all others of its bucket. All such keys belong to the same leaf.
 func (w *bucketWriter) loadEnd(kind bucketKind, key []byte) {
-	if !w.hasEnd[kind] {
-		w.hasEnd[kind] = true
+	if !w.hasLoadedEnd[kind] {
+		w.hasLoadedEnd[kind] = true
 		w.load(kind, key)
 	}
 }
 
+// loadLeaf is like load, but leaves the footprint unchanged.
 func (w *bucketWriter) loadLeaf(kind bucketKind, key []byte) []byte {
 	if w.bucket(kind) == nil || w.cursors[kind] == nil { // a bucket that this transaction has created has no cursor
 		return nil
@@ -233,6 +235,7 @@ func (w *bucketWriter) delete(kind bucketKind, key, old []byte) error {
 	return w.bucket(kind).Delete(key)
 }
 
+// addChange adds delta to the sum of a bucket, and records the change if recordChanges is set.
 func (w *bucketWriter) addChange(kind bucketKind, key []byte, delta uint64) {
 	w.sums[kind] += delta
 	if w.recordChanges {

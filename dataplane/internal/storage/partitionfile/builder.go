@@ -22,18 +22,18 @@ const (
 )
 
 // fileBuilder writes a new partition file in many small transactions. The file is incomplete, and
-// must not be used, until finish has returned nil.
+// must not be used, until seal has returned nil.
 type fileBuilder struct {
 	path           string
-	pacer          *Pacer
+	pacer          *Pacer        // nil once a compaction has turned pacing off for its last changes
 	reserved       reservation   // the memory of the running commit
 	file           *File         // nil after Abort
 	tx             *mappedTx     // the open transaction; nil between transactions
 	writer         *bucketWriter // the writer of tx
 	sums           bucketSums    // the sums as of the last commit
 	stats          DataStats     // the statistics as of the last commit
-	pending        int           // bytes in tx
-	unsynced       int           // bytes committed since the last sync
+	pendingBytes   int           // the size of the items in tx; whoever puts an item adds its size
+	unsyncedBytes  int           // the size of the items committed since the last sync
 	bucketsCreated bool
 }
 
@@ -49,7 +49,7 @@ func newFileBuilder(path string, mapSize int64, pacer *Pacer) (*fileBuilder, err
 		return nil, err
 	}
 
-	// Commits need not sync, because write and finish do so explicitly.
+	// Commits need not sync, because commitBatch and seal do so explicitly.
 	f.db.NoSync = true
 	f.db.NoGrowSync = true
 	return &fileBuilder{path: path, file: f, pacer: pacer, reserved: reservation{memory: pacer.Memory}}, nil
@@ -62,8 +62,7 @@ func (b *fileBuilder) begin() (err error) {
 		return nil
 	}
 
-	const writable = true
-	if b.tx, err = b.file.begin(ForMaintenance, writable); err != nil {
+	if b.tx, err = b.file.begin(ForMaintenance, true /* writable */); err != nil {
 		return err
 	}
 	b.writer = &bucketWriter{tx: b.tx, sums: b.sums, stats: b.stats}
@@ -84,32 +83,32 @@ func (b *fileBuilder) begin() (err error) {
 // commits it first.
 func (b *fileBuilder) makeRoom() error {
 	if b.tx != nil && b.writer.footprint.bytes > buildBatchMemory {
-		const isLast = false
-		if err := b.write(isLast); err != nil {
+		if err := b.commitBatch(false /* isLast */); err != nil {
 			return err
 		}
 	}
 	return b.begin()
 }
 
-// write commits the transaction. It syncs the file every buildSyncBytes, and after the last
-// transaction, so that finish has little left to sync.
-func (b *fileBuilder) write(last bool) error {
+// commitBatch waits for the pacer and commits the transaction. It syncs the file every buildSyncBytes, and after the
+// last batch, so that seal has little left to sync.
+func (b *fileBuilder) commitBatch(isLast bool) error {
 	if b.pacer != nil {
-		b.pacer.wait(0, b.pending)
+		b.pacer.wait(0 /* requests */, b.pendingBytes)
 	}
-	b.unsynced += b.pending
+	b.unsyncedBytes += b.pendingBytes
 	if err := b.commit(); err != nil {
 		return err
 	}
 
-	if b.unsynced < buildSyncBytes && !last {
+	if b.unsyncedBytes < buildSyncBytes && !isLast {
 		return nil
 	}
-	b.unsynced = 0
+	b.unsyncedBytes = 0
 	return datadir.Sync(b.file.db)
 }
 
+// commit commits the open transaction, if there is one. It first waits for the memory that the commit takes.
 func (b *fileBuilder) commit() error {
 	if b.tx == nil {
 		return nil
@@ -122,19 +121,19 @@ func (b *fileBuilder) commit() error {
 	b.stats = b.writer.stats
 	b.tx = nil
 	b.writer = nil
-	b.pending = 0
+	b.pendingBytes = 0
 
 	txID := tx.ID()
-	if err := b.file.stickOnPanic(tx.Commit); err != nil {
+	if err := b.file.markStuckOnPanic(tx.Commit); err != nil {
 		return err
 	}
 	b.file.committedTx.Store(int64(txID))
 	return nil
 }
 
-// finish writes the meta record, with the sums of everything that was written, and syncs the
+// seal writes the meta record, with the sums of everything that was written, and syncs the
 // file. The file can then be read and flushed to. The caller must sync the file's name.
-func (b *fileBuilder) finish(meta Meta) error {
+func (b *fileBuilder) seal(meta Meta) error {
 	return recoverFault(b.path, func() error {
 		if err := b.begin(); err != nil {
 			return err

@@ -150,7 +150,7 @@ func (b *busyFile) pagesOf(kind bucketKind) (branches, leaves []int) {
 			visit(e.child, level+1)
 		}
 	}
-	visit(buckets[string(bucketNames[kind])].root, 0)
+	visit(buckets[string(bucketNames[kind])].pageID, 0)
 	return branches, leaves
 }
 

@@ -10,9 +10,9 @@ import (
 const (
 	// maxChangedBytes is how many bytes of changed keys may wait to be copied again.
 	maxChangedBytes = 1 << 20
-	// fewChangedBytes is how many of those bytes may be left for Finish, which blocks flushes. More are left if
-	// flushes outpace the compaction for maxCatchUpRounds rounds.
-	fewChangedBytes  = 4 << 10
+	// fewChangedBytes is how many bytes of changed keys Copy aims to leave for Finish, which blocks flushes.
+	fewChangedBytes = 4 << 10
+	// maxCatchUpRounds limits the attempts to reach fewChangedBytes, because flushes may outpace the compaction.
 	maxCatchUpRounds = 8
 )
 
@@ -41,7 +41,7 @@ func (f *File) BeginCompaction(path string, mapSize int64, pacer *Pacer) (*Compa
 }
 
 // Finish copies the last changes, compares the sums of both files, and syncs the new file. The caller
-// holds the write lock, renames the new file, and writes no more to the old file.
+// holds the write lock. Afterwards it must rename the new file, and must not write to the old file again.
 func (c *Compaction) Finish() (*File, error) {
 	c.target.pacer = nil // pacing would prolong the time for which flushes are blocked
 	if err := c.catchUp(); err != nil {
@@ -62,7 +62,7 @@ func (c *Compaction) Finish() (*File, error) {
 		}
 	}
 
-	if err := c.target.finish(meta); err != nil {
+	if err := c.target.seal(meta); err != nil {
 		return nil, withoutCorruption(err)
 	}
 	c.target.file.filters.Store(c.source.filters.Load()) // the same items have the same Bloom filters
@@ -81,6 +81,8 @@ type copiedItem struct {
 	stored []byte
 }
 
+func (i *copiedItem) isDeleted() bool { return i.stored == nil }
+
 func (i *copiedItem) size() int { return len(i.key) + len(i.stored) }
 
 // Copy copies all items, and most of what flushes have changed meanwhile. It reads in many short
@@ -89,7 +91,7 @@ func (i *copiedItem) size() int { return len(i.key) + len(i.stored) }
 // corrupt.
 func (c *Compaction) Copy(throttle func(size int64) error) error {
 	defer c.preloader.stop()
-	for c.position.kind < numBuckets {
+	for !c.position.isAtEnd() {
 		c.preloader.beginBatch()
 		if err := c.copyBatch(); err != nil {
 			return err
@@ -119,7 +121,7 @@ func (c *Compaction) Copy(throttle func(size int64) error) error {
 	}
 
 	// This sync leaves little for the sync that Finish makes while flushes are blocked.
-	return c.updateTarget(func() error { return c.target.write(true /* last */) })
+	return c.updateTarget(func() error { return c.target.commitBatch(true /* isLast */) })
 }
 
 // updateTarget runs a change of the new file. Its errors never count as corruption, because the replica is intact.
@@ -133,7 +135,7 @@ func (c *Compaction) copyBatch() error {
 	next := c.position
 	err := c.source.view(ForMaintenance, func(tx *mappedTx) error {
 		bytes := 0
-		for ; next.kind < numBuckets; next = (scanPosition{kind: next.kind + 1}) {
+		for ; !next.isAtEnd(); next = next.nextBucket() {
 			cursor := tx.cursor(bucketNames[next.kind])
 			if cursor == nil {
 				continue
@@ -176,7 +178,7 @@ func insertItem(w *bucketWriter, item *copiedItem) error {
 
 	key := []byte(item.key)
 	w.loadEnd(item.kind, key)
-	return w.put(item.kind, key, nil, item.stored)
+	return w.put(item.kind, key, nil /* old */, item.stored)
 }
 
 // catchUp copies the keys before the position again if flushes have changed them. Changes after the position need
@@ -217,7 +219,7 @@ func readItem(tx *mappedTx, key itemKey) (copiedItem, error) {
 	if c := tx.cursor(bucketNames[item.kind]); c != nil {
 		item.stored = slices.Clone(c.Get([]byte(item.key)))
 	}
-	if item.stored == nil {
+	if item.isDeleted() {
 		return item, nil
 	}
 	return item, checkItem(item.kind, []byte(item.key), item.stored)
@@ -226,7 +228,7 @@ func readItem(tx *mappedTx, key itemKey) (copiedItem, error) {
 // replaceItem overwrites or deletes an item. No other item of the transaction has the same key.
 func replaceItem(w *bucketWriter, item *copiedItem) error {
 	key := []byte(item.key)
-	if item.stored == nil {
+	if item.isDeleted() {
 		old := w.loadForDelete(item.kind, key)
 		return w.delete(item.kind, key, old)
 	}
@@ -241,12 +243,12 @@ func (c *Compaction) writeItems(items []copiedItem, put func(*bucketWriter, *cop
 			if err := c.target.makeRoom(); err != nil {
 				return err
 			}
-			c.target.pending += items[i].size()
+			c.target.pendingBytes += items[i].size()
 			if err := put(c.target.writer, &items[i]); err != nil {
 				return err
 			}
 		}
-		return c.target.write(false /* last */)
+		return c.target.commitBatch(false /* isLast */)
 	})
 }
 

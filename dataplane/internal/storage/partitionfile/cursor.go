@@ -16,10 +16,10 @@ type cursor struct {
 	isBucketList     bool    // all items must be buckets; otherwise none may be one
 	loadsOnlyHeaders bool    // the caller loads the rest of a large value
 	path             []place // from the root to the current item
-	leaves           int     // how many leaves Next has left since the last search
+	leavesPassed     int     // how many leaves Next has passed since the last search
 }
 
-// place is an element of a page.
+// place is the cursor's position within one page. The index may be outside the page's elements.
 type place struct {
 	page
 	index int
@@ -43,25 +43,25 @@ func (c *cursor) First() (key, stored []byte) { return c.Seek(nil) }
 func (c *cursor) Last() (key, stored []byte) {
 	root := c.enterRoot()
 	root.index = root.count - 1
-	return c.settle(backward)
+	return c.moveToItem(backward)
 }
 
 // Seek moves to the first item whose key is not less than the given one.
 func (c *cursor) Seek(from []byte) (key, stored []byte) {
 	c.search(from)
-	return c.settle(forward)
+	return c.moveToItem(forward)
 }
 
 // Next moves to the next item.
 func (c *cursor) Next() (key, stored []byte) {
 	c.top().index++
-	return c.settle(forward)
+	return c.moveToItem(forward)
 }
 
 // Prev moves to the previous item.
 func (c *cursor) Prev() (key, stored []byte) {
 	c.top().index--
-	return c.settle(backward)
+	return c.moveToItem(backward)
 }
 
 // Get returns the value of a key, or nil. The cursor stays in the leaf to which the key belongs.
@@ -84,6 +84,7 @@ func (c *cursor) ForEach(visit func(key, stored []byte) error) error {
 	return nil
 }
 
+// top returns the last place of the path, which is the deepest one in the tree.
 func (c *cursor) top() *place { return &c.path[len(c.path)-1] }
 
 // search moves to the place of a key, which may be the end of a leaf. Because it compares the same keys as bbolt, both
@@ -106,12 +107,13 @@ func (c *cursor) search(key []byte) {
 	}
 }
 
+// enterRoot restarts the path at the bucket's root page.
 func (c *cursor) enterRoot() *place {
 	c.tx.now = currentPeriod()
 	c.path = c.path[:0]
-	c.leaves = 0
-	if c.root.root != inlineRoot {
-		return c.enter(c.tx.page(c.root.root))
+	c.leavesPassed = 0
+	if c.root.pageID != inlineRoot {
+		return c.enter(c.tx.page(c.root.pageID))
 	}
 
 	p, err := decodeInlinePage(c.tx.load(c.root.inline))
@@ -119,6 +121,7 @@ func (c *cursor) enterRoot() *place {
 	return c.enter(p)
 }
 
+// enterChild extends the path by the child that the current branch element points to. It panics if that closes a loop.
 func (c *cursor) enterChild() *place {
 	parent := c.top()
 	id := parent.child(parent.index)
@@ -135,8 +138,8 @@ func (c *cursor) enter(p page) *place {
 	return c.top()
 }
 
-// settle moves in a direction until the cursor is at an item, and returns the item.
-func (c *cursor) settle(direction int) (key, stored []byte) {
+// moveToItem moves in a direction until the cursor is at an item, and returns the item.
+func (c *cursor) moveToItem(direction int) (key, stored []byte) {
 	for {
 		switch at := c.top(); {
 		case at.isValid() && at.flags == leafPage:
@@ -171,7 +174,7 @@ const (
 // readAhead prefetches the next leaves of a cold scan. Their number grows with the scan, so that a short scan wastes
 // no read.
 func (c *cursor) readAhead() {
-	c.leaves++
+	c.leavesPassed++
 	if c.tx.waits == 0 {
 		return // all pages so far were cached
 	}
@@ -180,13 +183,14 @@ func (c *cursor) readAhead() {
 	}
 
 	parent := c.top()
-	count := min(c.leaves/leavesPerReadahead, maxReadaheadLeaves)
+	count := min(c.leavesPassed/leavesPerReadahead, maxReadaheadLeaves)
 	last := min(parent.index+count, parent.count-1)
 	for i := parent.index + 1; i <= last; i++ {
 		c.tx.prefetch(func() { c.tx.page(parent.child(i)) })
 	}
 }
 
+// key returns the key of element i. It loads the key first if the page is too large to have been loaded in full.
 func (c *cursor) key(p *page, i int) []byte {
 	if len(p.b) > maxWholePage {
 		return c.tx.load(p.key(i))
@@ -194,6 +198,7 @@ func (c *cursor) key(p *page, i int) []byte {
 	return p.key(i)
 }
 
+// item loads and returns the item under the cursor, which must be at an element of a leaf.
 func (c *cursor) item() (key, stored []byte) {
 	leaf := c.top()
 	key = c.key(&leaf.page, leaf.index)

@@ -40,8 +40,8 @@ type File struct {
 	corrupt        atomic.Bool // an operation has found the file corrupt
 	metaPagesValid atomic.Bool // both bbolt meta pages were valid when last read or written
 
-	filters   atomic.Pointer[runFilters] // the filters may be out of date: see currentFilters
-	filtersMu sync.Mutex                 // the lock keeps cold requests from building the same filters
+	filters   atomic.Pointer[runFilters] // Bloom filters of idempotency IDs, possibly stale: see currentFilters
+	filtersMu sync.Mutex                 // filtersMu keeps concurrent requests from building the same filters
 
 	flushedBytes atomic.Int64
 
@@ -55,7 +55,7 @@ type File struct {
 
 	cache   pageCache
 	readers openReaders
-	kept    keptReader
+	kept    keptReader // the read transaction that lookups share
 
 	// gate admits one goroutine at a time to bbolt.DB.Begin, and none after a panic there.
 	gate struct {
@@ -144,17 +144,18 @@ func (f *File) Meta() Meta { return *f.meta.Load() }
 // FlushedBytes returns how many bytes Write has written since the file was opened.
 func (f *File) FlushedBytes() int64 { return f.flushedBytes.Load() }
 
-// MarkCorrupt records that an operation has found the file corrupt. From then on no key counts as absent.
+// MarkCorrupt records that an operation has found the file corrupt. From then on, a read that does not find its key
+// fails, because the corruption may hide the key.
 func (f *File) MarkCorrupt() { f.corrupt.Store(true) }
 
 // ClearCorrupt undoes MarkCorrupt.
 func (f *File) ClearCorrupt() { f.corrupt.Store(false) }
 
-// errMayBeHidden is returned by a read that found no damage itself, in a file that is marked as corrupt.
+// errMayBeHidden is returned after MarkCorrupt by a read that has not found any corruption itself.
 var errMayBeHidden = fmt.Errorf("%w: the damage may hide keys", disk.ErrCorrupt)
 
-// NoteError calls MarkCorrupt if an operation has found damage. An error that only follows from the mark does not
-// count, so a read in progress cannot undo ClearCorrupt.
+// NoteError calls MarkCorrupt if err shows that an operation has found corruption. It ignores errMayBeHidden, which
+// only results from an earlier MarkCorrupt, so that a read in progress cannot undo ClearCorrupt.
 func (f *File) NoteError(err error) {
 	if disk.IsCorrupt(err) && !errors.Is(err, errMayBeHidden) {
 		f.MarkCorrupt()
@@ -188,7 +189,7 @@ func (f *File) Sync() error { return datadir.Sync(f.handle) }
 // sync failed, a meta page may exist only in the page cache, although the kernel treats it as synced. No other
 // page can be affected, because bbolt syncs them all before it writes the meta page.
 func (f *File) RewriteMetaPages() error {
-	pages := make([]byte, 2*f.pageSize)
+	pages := make([]byte, metaPages*f.pageSize)
 	if _, err := f.handle.ReadAt(pages, 0); err != nil {
 		return err
 	}
@@ -218,6 +219,7 @@ func (f *File) Close() error {
 		s.release()
 	}
 
+	// bbolt's Close waits for all transactions, so the one that lookups share must end too.
 	resume := f.suspendKept()
 	defer resume()
 	select {
@@ -226,7 +228,8 @@ func (f *File) Close() error {
 	default:
 	}
 
-	// The file may still become stuck while bbolt waits for its transactions, and then Close never returns.
+	// The file may still become stuck while bbolt waits for its transactions. bbolt's Close then never returns, so it
+	// runs on a goroutine of its own.
 	closed := make(chan error, 1)
 	go func() { closed <- f.db.Close() }()
 	select {
@@ -254,8 +257,8 @@ func lockFile(f *os.File, how int) error {
 	return errors.Join(err, lockErr)
 }
 
-// withoutCorruption returns err without the disk.ErrCorrupt mark, because a problem with a new file does not mean
-// that the replica is corrupt.
+// withoutCorruption returns an error with the text of err that does not wrap disk.ErrCorrupt. It is for the errors of
+// a new file, which do not mean that the replica is corrupt.
 func withoutCorruption(err error) error {
 	if disk.IsCorrupt(err) {
 		return errors.New(err.Error())
@@ -367,6 +370,7 @@ func classifyOpenError(err error) error {
 	case errors.Is(err, bboltErrors.ErrTimeout):
 		return fmt.Errorf("%w: another process has locked it", disk.ErrTransient)
 	case errors.As(err, &errno) && errno != syscall.EIO && errno != syscall.EBADMSG:
+		// Of the system's errors, only EIO and EBADMSG (a failed checksum of the file system) concern the content.
 		return fmt.Errorf("%w: %w", disk.ErrTransient, err)
 	}
 	return fmt.Errorf("%w: %w", disk.ErrCorrupt, err)

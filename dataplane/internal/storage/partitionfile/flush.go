@@ -20,7 +20,7 @@ type Flush struct {
 	Meta     Meta                         // the meta record as of the last entry
 	Entries  []*entry.Entry               // all entries since the last flush, without gaps
 	Sessions map[partition.StoreID][]byte // the result of Requests.TakeChanged after the last entry
-	IsUrgent bool                         // the flush saves time instead of disk space
+	IsUrgent bool                         // the flush takes larger steps and waits for no reader, so the file may grow
 	Memory   *PageMemory                  // each step reserves its pages here
 	// BeforeSplit, if set, is called before the first of several steps commits. It must make Entries durable,
 	// or fail, because a file with an unfinished flush is useless without them.
@@ -28,7 +28,7 @@ type Flush struct {
 }
 
 const (
-	// A step ends when it has changed one of stepsPerFile parts of the file's pages, and at least minStepPages.
+	// A step ends when it has changed 1/stepsPerFile of the file's pages, but not before minStepPages pages.
 	stepsPerFile = 24
 	minStepPages = 96
 	// maxLargeItemsPerPage is how many items bbolt keeps in one page, however large they are.
@@ -55,9 +55,9 @@ type flushPlan struct {
 //
 // After an error that wraps disk.ErrTransient, the caller may retry the same flush. After any other error, the file
 // may or may not contain the failed step, and the caller must not write to it again.
-func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, err error) {
-	p := &flushPlan{Flush: b, writes: latestWrites(b.Entries), stepBytes: stepBytes, current: f.Meta()}
-	if p.current.IsUnfinished() && p.current.Unfinished.End != b.Meta.Applied {
+func (f *File) Write(flush *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, err error) {
+	p := &flushPlan{Flush: flush, writes: latestWrites(flush.Entries), stepBytes: stepBytes, current: f.Meta()}
+	if p.current.IsUnfinished() && p.current.Unfinished.End != flush.Meta.Applied {
 		return Never, fmt.Errorf("%s: the flush up to %v must be finished first", f.path, p.current.Unfinished.End)
 	}
 
@@ -76,7 +76,7 @@ func (f *File) Write(b *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, er
 			return f.NextExpiry(ForFlush)
 		}
 		// The next step can reuse the freed pages once their readers have ended. A snapshot takes too long for that.
-		if !b.IsUrgent && !f.HasSnapshots() {
+		if !flush.IsUrgent && !f.HasSnapshots() {
 			readerWait = f.readers.awaitEarlier(int(f.committedTx.Load()), readerWait)
 		}
 	}
@@ -98,8 +98,9 @@ func latestWrites(entries []*entry.Entry) []*entry.Entry {
 	return sorted
 }
 
-// A flush that changes a key for each readWholePerKey bytes of the file prefetches the whole file, which takes fewer
-// I/Os than its pages one by one. The WAL's fsyncs would wait too long behind more than maxReadWhole bytes.
+// A flush that changes at least one key per readWholePerKey bytes of the file prefetches the whole file, which takes
+// fewer I/Os than reading the pages one by one. A file of more than maxReadWhole bytes is not prefetched, because the
+// WAL's fsyncs would wait too long for the disk.
 const (
 	readWholePerKey = 32 << 10
 	maxReadWhole    = 32 << 20
@@ -130,8 +131,8 @@ func (p *flushPlan) prepare(tx *mappedTx) (err error) {
 	return nil
 }
 
-// followsLastKey reports whether a key is higher than all keys of a bucket. bbolt leaves a new
-// page half empty, and the pages of such keys would stay so: the file would be 1.8 times as large.
+// followsLastKey reports whether a key is higher than all keys of a bucket. By default bbolt leaves a new page half
+// empty. With ascending keys, no later key would fill the other half, and the file would be 1.8 times as large.
 func followsLastKey(tx *mappedTx, kind bucketKind, key []byte) bool {
 	c := tx.cursor(bucketNames[kind])
 	if c == nil {
@@ -141,8 +142,8 @@ func followsLastKey(tx *mappedTx, kind bucketKind, key []byte) bool {
 	return following == nil
 }
 
-// put writes the next step, and its meta record.
-func (p *flushPlan) put(w *bucketWriter) error {
+// putStep puts the changes of the next step and its meta record into the writer's transaction.
+func (p *flushPlan) putStep(w *bucketWriter) error {
 	kinds := []bucketKind{dataKind, requestKind}
 	if len(p.index) > 0 {
 		kinds = append(kinds, expiryKind)
@@ -173,14 +174,19 @@ func (p *flushPlan) put(w *bucketWriter) error {
 	return putMeta(w.tx, &p.current)
 }
 
+// hasChangesLeft reports whether any change is still to be written. It need not check the index, which precedes the
+// values.
+func (p *flushPlan) hasChangesLeft() bool { return len(p.writes) > 0 }
+
 // putChanges writes changes until the step is full. The first change may need any amount of memory, and the others
 // share stepBytes, so that the small changes of one large leaf need only one step.
 func (p *flushPlan) putChanges(w *bucketWriter) error {
 	var ahead lookahead
 	var limit int64
-	for isFirst := true; len(p.writes) > 0; isFirst = false {
+	for isFirst := true; p.hasChangesLeft(); isFirst = false {
 		stats := w.tx.bolt.Stats()
-		if !isFirst && stats.GetNodeCount() >= p.stepPages && !p.IsUrgent {
+		reachedPageLimit := !p.IsUrgent && stats.GetNodeCount() >= p.stepPages
+		if !isFirst && reachedPageLimit {
 			return nil
 		}
 
@@ -240,18 +246,19 @@ func (p *flushPlan) loadOld(w *bucketWriter, i int) []byte {
 	return w.load(dataKind, e.Key)
 }
 
+// endStep sets the meta record of the step, which depends on whether further steps follow.
 func (p *flushPlan) endStep(w *bucketWriter) error {
-	if len(p.writes) > 0 {
+	if p.hasChangesLeft() {
 		return p.markUnfinished()
 	}
-	return p.finish(w)
+	return p.endLastStep(w)
 }
 
 // markUnfinished ends a step that is not the last one. The meta record keeps the position of the previous flush.
 func (p *flushPlan) markUnfinished() error {
 	before := p.current
 	if before.IsUnfinished() {
-		return nil
+		return nil // an earlier step has already marked the flush
 	}
 
 	p.current = p.Meta
@@ -266,9 +273,9 @@ func (p *flushPlan) markUnfinished() error {
 	return p.BeforeSplit()
 }
 
-// finish ends the last step. It writes the results of requests, the locks and the commit records, which
-// therefore always match the file's position.
-func (p *flushPlan) finish(w *bucketWriter) error {
+// endLastStep advances the file's position. It also writes the results of requests, the locks and the commit records,
+// which therefore always match that position.
+func (p *flushPlan) endLastStep(w *bucketWriter) error {
 	p.current = p.Meta
 	if err := putSessions(w, p.Sessions); err != nil {
 		return err
@@ -286,7 +293,7 @@ func (f *File) writeStep(p *flushPlan) error {
 	defer p.reserved.release()
 	f.limitGrowth()
 
-	var announced *announcedFlush
+	var announced *announcedFlush // nil unless a scrub is running
 	var txID int
 	before := f.meta.Load()
 	compactionChanges := f.compactionChanges.Load()
@@ -297,10 +304,11 @@ func (f *File) writeStep(p *flushPlan) error {
 	}
 	err := f.update(func(tx *mappedTx) error {
 		w.tx = tx
-		if err := p.put(w); err != nil {
+		if err := p.putStep(w); err != nil {
 			return err
 		}
 		txID = tx.bolt.ID()
+		// A scrub must learn of the changes before the commit makes them visible: see scrubScan.
 		if s := f.scrubScan.Load(); s != nil && w.recordChanges {
 			announced = s.announce(txID, w.changes)
 		}
@@ -331,6 +339,7 @@ func (f *File) writeStep(p *flushPlan) error {
 	return nil
 }
 
+// putEntry applies a Put or a Delete to the data bucket. old is the key's current stored value, or nil.
 func putEntry(w *bucketWriter, e *entry.Entry, old []byte) error {
 	if e.Kind == entry.Delete {
 		return w.delete(dataKind, e.Key, old)

@@ -25,12 +25,15 @@ import (
 const (
 	// blockBytes is the size at which a block ends. Four such blocks fill a page of 4 KiB.
 	blockBytes = 930
-	// maxForgottenBlocks limits how many more blocks a flush deletes than it adds, apart from the rest of a run.
+	// maxForgottenBlocks limits the cleanup in one flush: it deletes at most this many more blocks than it adds. The
+	// flush exceeds the limit only to avoid leaving part of a run behind.
 	maxForgottenBlocks = 16 << 10
-	blockKeySize       = len(runName{}) + len(entry.IdempotencyID{})
+
+	blockKeySize = len(runName{}) + len(entry.IdempotencyID{})
 )
 
-// runName is the last sequence of a run's flush, and the latest logged time of its results. Both are big-endian.
+// runName identifies a run. It consists of the last sequence of the run's flush and the latest logged time of its
+// results. Both take 8 bytes and are big-endian, so that runs sort from oldest to newest.
 type runName [16]byte
 
 func (n runName) sequence() uint64 { return binary.BigEndian.Uint64(n[:]) }
@@ -41,6 +44,7 @@ func (n runName) isForgotten(now entry.LoggedTime) bool {
 	return latest+entry.IdempotencyRetention <= now
 }
 
+// key returns the key of a block of this run that ends with the given ID.
 func (n runName) key(id entry.IdempotencyID) []byte { return slices.Concat(n[:], id[:]) }
 
 // appendIdempotency adds a result to a block.
@@ -102,16 +106,16 @@ func decodeBlock(key, stored []byte, visit func(entry.IdempotencyID, entry.Idemp
 }
 
 // newRun returns the name of a flush's run, and the latest entry of each ID, sorted by ID.
-func newRun(b *Flush) (name runName, entries []*entry.Entry) {
+func newRun(flush *Flush) (name runName, entries []*entry.Entry) {
 	var latest entry.LoggedTime
-	for _, e := range b.Entries {
+	for _, e := range flush.Entries {
 		if e.Idempotency != nil {
 			entries = append(entries, e)
 			latest = max(latest, e.IdempotencyResult().LoggedAt)
 		}
 	}
 
-	binary.BigEndian.PutUint64(name[:], b.Meta.Applied.Sequence)
+	binary.BigEndian.PutUint64(name[:], flush.Meta.Applied.Sequence)
 	binary.BigEndian.PutUint64(name[8:], uint64(latest))
 
 	// The latest entry of an ID sorts first, so that CompactFunc keeps it.
@@ -123,13 +127,14 @@ func newRun(b *Flush) (name runName, entries []*entry.Entry) {
 }
 
 // putIdempotency appends the run of a flush, and deletes forgotten runs.
-func putIdempotency(w *bucketWriter, b *Flush) error {
-	name, entries := newRun(b)
+func putIdempotency(w *bucketWriter, flush *Flush) error {
+	name, entries := newRun(flush)
 	var block []byte
 	blocks := 0
 	for i, e := range entries {
 		block = appendIdempotency(block, e.Idempotency.ID, e.IdempotencyResult())
-		if len(block) < blockBytes && i < len(entries)-1 {
+		endsBlock := len(block) >= blockBytes || i == len(entries)-1
+		if !endsBlock {
 			continue
 		}
 
@@ -142,7 +147,7 @@ func putIdempotency(w *bucketWriter, b *Flush) error {
 		blocks++
 	}
 
-	return deleteForgottenRuns(w, b.Meta.LoggedTime, blocks+maxForgottenBlocks)
+	return deleteForgottenRuns(w, flush.Meta.LoggedTime, blocks+maxForgottenBlocks)
 }
 
 func putBlock(w *bucketWriter, key, stored []byte) error {
@@ -154,7 +159,8 @@ func putBlock(w *bucketWriter, key, stored []byte) error {
 	return w.put(idempotencyKind, key, w.get(idempotencyKind, key), stored)
 }
 
-// deleteForgottenRuns deletes expired runs, oldest first. After limit blocks it only finishes the current run.
+// deleteForgottenRuns deletes expired runs, oldest first. Once it has reached limit blocks, it stops at the end of the
+// current run. limit must be positive.
 func deleteForgottenRuns(w *bucketWriter, now entry.LoggedTime, limit int) error {
 	c := w.tx.cursor(idempotencyBucket)
 	if c == nil {

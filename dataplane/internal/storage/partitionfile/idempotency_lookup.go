@@ -32,7 +32,7 @@ type runFilter struct {
 
 type filterLine [8]uint32
 
-// resultsPerLine gives each result 2.7 bytes. A filter then passes about one of 3,000 other IDs.
+// resultsPerLine gives each result 2.7 bytes, for a false positive rate of about 1 in 3,000.
 const resultsPerLine = 12
 
 // FilterMemory limits the Bloom filters of all files of a node. When it runs short, new filters get fewer lines, so
@@ -56,7 +56,7 @@ func (m *FilterMemory) newLines(results int) []filterLine {
 
 	free := max(0, m.size-m.used.Load())
 	if free < m.size/2 {
-		count /= 2 // the filter then passes about one of 100 other IDs
+		count /= 2 // the false positive rate rises to about 1 in 100
 	}
 	count = min(count, free/lineBytes)
 
@@ -67,23 +67,31 @@ func (m *FilterMemory) newLines(results int) []filterLine {
 	return lines
 }
 
-// line selects a line by the top 24 bits of the hash. The lower 40 bits, five for each word, select the bits in it.
+// The hash of an ID has two parts. The top bits select a line, and the others select one bit in each word of the line.
+const (
+	hashBitsPerWord = 5
+	wordBitMask     = 1<<hashBitsPerWord - 1
+	hashBitsInLine  = hashBitsPerWord * len(filterLine{})
+	lineChoiceBits  = 64 - hashBitsInLine
+)
+
+// line returns the line of a hash. It scales the top bits to the number of lines.
 func (r *runFilter) line(hash uint64) *filterLine {
-	return &r.lines[(hash>>40)*uint64(len(r.lines))>>24]
+	return &r.lines[((hash>>hashBitsInLine)*uint64(len(r.lines)))>>lineChoiceBits]
 }
 
 func (l *filterLine) add(hash uint64) {
 	for i := range l {
-		l[i] |= 1 << (hash & 31)
-		hash >>= 5
+		l[i] |= 1 << (hash & wordBitMask)
+		hash >>= hashBitsPerWord
 	}
 }
 
 func (l *filterLine) has(hash uint64) bool {
 	all := uint32(1)
 	for _, word := range l { // a branch here would serialize the cache misses of all runs
-		all &= word >> (hash & 31)
-		hash >>= 5
+		all &= word >> (hash & wordBitMask)
+		hash >>= hashBitsPerWord
 	}
 	return all == 1
 }
@@ -135,6 +143,7 @@ func (f *File) IdempotencyResult(
 	return r, false, nil
 }
 
+// findInRun searches one run for the result of an ID.
 func (f *File) findInRun(
 	reader Reader, name runName, id entry.IdempotencyID,
 ) (r entry.IdempotencyResult, found bool, err error) {
@@ -162,7 +171,8 @@ func (f *File) findInRun(
 }
 
 // updateFilters brings the filters up to date, and verifies that they cover all results.
-// CacheOnly builds only the filters of new runs: the whole bucket takes too long, even from the page cache.
+// A CacheOnly reader may add the filters of new runs, but fails with ErrCold if there are no filters yet, because
+// reading the whole bucket takes too long even from the page cache.
 func (f *File) updateFilters(reader Reader, memory *FilterMemory) (*runFilters, error) {
 	if reader == CacheOnly && len(f.filters.Load().runs) == 0 {
 		return nil, ErrCold
@@ -175,7 +185,7 @@ func (f *File) updateFilters(reader Reader, memory *FilterMemory) (*runFilters, 
 	if s := f.currentFilters(); s != nil {
 		return s, nil
 	}
-	if f.corrupt.Load() { // each lookup would read the whole bucket again
+	if f.corrupt.Load() { // a failed build stores nothing, so each lookup would read the whole bucket again
 		return nil, fmt.Errorf("%s: %w", f.path, errMayBeHidden)
 	}
 

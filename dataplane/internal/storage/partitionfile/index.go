@@ -41,8 +41,8 @@ func decodeIndexItem(k, stored []byte) (entry.LoggedTime, error) {
 	return entry.LoggedTime(binary.BigEndian.Uint64(k)), nil
 }
 
-// scanIndex returns copies of up to limit keys of the index that follow the key after, as long as their times
-// are at most until. next is the time of the following item, or Never.
+// scanIndex returns copies of up to limit index keys whose times are not later than until. It begins behind the index
+// key in after, or at the start if that is nil. next is the time of the first item that it did not return, or Never.
 func scanIndex(
 	tx *mappedTx, after []byte, limit int, until entry.LoggedTime,
 ) (due [][]byte, next entry.LoggedTime, err error) {
@@ -96,6 +96,7 @@ func (f *File) Expired(
 		for i, item := range due {
 			ahead.advance(tx, len(due)-i, func(j int) { values.Get(due[i+j][indexTimeSize:]) })
 			key := item[indexTimeSize:]
+			// A nested recoverFault catches the failure of this key alone, so that the scan can move past it.
 			err := recoverFault(f.path, func() error {
 				_, err := findItem(values, dataKind, key)
 				return err
@@ -181,15 +182,16 @@ type indexChange struct {
 
 // indexChanges returns how writes change the index, in key order. It reads no value if the file has no index.
 func indexChanges(tx *mappedTx, writes []*entry.Entry) (changes []indexChange, err error) {
+	hasIndex := tx.cursor(expiryBucket) != nil // without an index, no stored value has a TTL
 	var values *cursor
-	if tx.cursor(expiryBucket) != nil {
+	if hasIndex {
 		values = tx.values()
 	}
 
 	var ahead lookahead
 	for i, e := range writes {
 		oldExpiry := Never
-		if values != nil {
+		if hasIndex {
 			ahead.advance(tx, len(writes)-i, func(j int) { values.Get(writes[i+j].Key) })
 			if oldExpiry, err = storedExpiry(values, e.Key); err != nil {
 				return nil, err
@@ -211,6 +213,7 @@ func indexChanges(tx *mappedTx, writes []*entry.Entry) (changes []indexChange, e
 	return changes, nil
 }
 
+// put writes the change. old is the item that the index currently stores under the key, or nil.
 func (c indexChange) put(w *bucketWriter, old []byte) error {
 	if c.isRemoval {
 		return w.delete(expiryKind, c.key, old)

@@ -69,10 +69,11 @@ func (it *Iterator) Seek(key []byte) error {
 // Next moves to the next key.
 func (it *Iterator) Next() error { return it.move(it.cursor.Next) }
 
-// move takes the item that a movement of the cursor finds, and checks the order of the keys.
+// move runs a movement of the cursor, and makes the item that it finds the current one. It fails if the keys are out
+// of order.
 func (it *Iterator) move(to func() (key, stored []byte)) error {
 	if it.tx == nil {
-		return nil
+		return nil // a zero or closed iterator has nothing to read
 	}
 
 	return recoverFault(it.file.path, func() error {
@@ -94,6 +95,7 @@ func (it *Iterator) move(to func() (key, stored []byte)) error {
 }
 
 // Item returns a copy of the current key and its version. The value is included if it is at most maxSize bytes long.
+// With a negative maxSize, the value is never included.
 func (it *Iterator) Item(maxSize int) (i ScanItem, err error) {
 	err = recoverFault(it.file.path, func() (err error) {
 		i.Key = bytes.Clone(it.key)

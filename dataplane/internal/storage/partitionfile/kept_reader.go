@@ -18,7 +18,7 @@ type keptReader struct {
 	mu      sync.Mutex // a lookup never waits for mu, but begins a transaction of its own
 	tx      *mappedTx  // nil until the next lookup
 	cursor  *cursor    // the cursor of the data bucket
-	lookups int
+	lookups int        // how many lookups tx has served
 }
 
 // suspendKept ends the kept transaction. No other one begins until the caller calls resume.

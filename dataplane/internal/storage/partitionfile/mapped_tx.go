@@ -25,6 +25,7 @@ type mappedTx struct {
 // readFailure is the value with which a mappedTx panics. recoverFault turns it back into an error.
 type readFailure struct{ err error }
 
+// must aborts the read with a readFailure if err is not nil.
 func must(err error) {
 	if err != nil {
 		panic(readFailure{err})
@@ -89,7 +90,7 @@ func (t *mappedTx) page(id uint64) page {
 // cursor returns a cursor of a bucket, or nil if the bucket does not exist.
 func (t *mappedTx) cursor(bucket []byte) *cursor {
 	// The same cursor first searches the list of buckets, and is then pointed at the bucket.
-	c := &cursor{tx: t, root: bucketRoot{root: t.root}, isBucketList: true, path: make([]place, 0, usualTreeDepth)}
+	c := &cursor{tx: t, root: bucketRoot{pageID: t.root}, isBucketList: true, path: make([]place, 0, usualTreeDepth)}
 	value := c.Get(bucket)
 	if value == nil {
 		return nil
@@ -129,7 +130,8 @@ func (t *mappedTx) loadFreelistHeader() {
 	t.load(t.data[freelistID*size:][:size])
 }
 
-// prefetch runs a read up to its first missing page, and asks the system for that page. The real read reports errors.
+// prefetch runs a read up to its first page that is not cached, and asks the system to fetch that page. It ignores
+// errors, because the caller repeats the read later and meets them again.
 func (t *mappedTx) prefetch(read func()) {
 	reader := t.reader
 	t.reader = forPrefetch

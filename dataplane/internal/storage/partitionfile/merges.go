@@ -55,6 +55,7 @@ func (m *merges) loadSiblings(c *cursor, isLeafMerged bool) {
 	}
 }
 
+// loadChild loads child i of a branch, if that child exists, and remembers it for check if it is a branch too.
 func (m *merges) loadChild(tx *mappedTx, parent *page, i int) {
 	if i < 0 || i >= parent.count {
 		return

@@ -40,14 +40,14 @@ type Meta struct {
 	LoggedTime     entry.LoggedTime // the partition's logged time as of Applied
 	Hash           uint64           // rolling hash of the entries up to Applied
 	WALEnd         uint64           // index of a batch that the WAL had reached
-	Stats          DataStats        // the file counts these itself
+	Stats          DataStats        // this package sets Stats, and ignores what the caller passes
 	Unfinished     UnfinishedFlush
 	sums           bucketSums
 }
 
 // UnfinishedFlush describes a flush whose last step is not in the file. The zero value means that there is none.
-// A key that the entries after Meta.Applied change has either its old value, or its value as of End. Sums and Stats
-// cover the items as they are.
+// During such a flush, each key that it changes has either its value as of Meta.Applied or its value as of End. The
+// sums and statistics in Meta describe that mixture.
 type UnfinishedFlush struct {
 	End         entry.Position // the last entry of the flush
 	StatsBefore DataStats      // the statistics as of Meta.Applied
@@ -96,7 +96,7 @@ func readClusterVersion(body []byte, what string) (clusterVersion partition.Clus
 	return clusterVersion, rest, err
 }
 
-// walk visits the fields between the cluster version and the checksum.
+// walk encodes or decodes the fields between the cluster version and the checksum. It returns the record's layout.
 func (m *Meta) walk(w *codec.Walker) (layout uint64) {
 	codec.Fixed64(w, &m.Store, "store")
 	codec.Uint(w, &m.Partition, "partition")
@@ -139,6 +139,7 @@ func (s *DataStats) walk(w *codec.Walker) {
 	}
 }
 
+// putMeta writes the meta record in a write transaction.
 func putMeta(tx *mappedTx, m *Meta) error {
 	if c := tx.cursor(metaBucket); c != nil {
 		c.Get(metaKey) // load the path before bbolt follows it; see bucketWriter

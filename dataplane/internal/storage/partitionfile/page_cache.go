@@ -20,16 +20,16 @@ import (
 // Reader identifies the purpose of a read. All readers except CacheOnly may wait for the disk.
 type Reader uint8
 
-// The readers.
+// The purposes of a read.
 const (
-	ForRequest  Reader = iota
-	ForList            // a list or SCAN
-	ForExecutor        // an executor waits only for a page that has left the cache since ForRequest loaded it
-	ForFlush
-	ForExpiry
-	ForMaintenance
-	CacheOnly   // the read fails with ErrCold instead of waiting
-	forPrefetch // like CacheOnly, but the system begins to read the missing pages
+	ForRequest     Reader = iota // a client's request for particular keys
+	ForList                      // a client's list request or SCAN command
+	ForExecutor                  // an executor waits only for a page that has left the cache since ForRequest loaded it
+	ForFlush                     // a flush, which reads the pages that it changes
+	ForExpiry                    // the search for expired values
+	ForMaintenance               // opening, scrubbing, compacting or sending a file
+	CacheOnly                    // the read fails with ErrCold instead of waiting
+	forPrefetch                  // like CacheOnly, but the system begins to read the missing pages
 )
 
 // ReaderNames lists the names of the readers that may wait.
@@ -56,7 +56,8 @@ var (
 	readBuffers    = sync.Pool{New: func() any { return new([maxReadBytes]byte) }}
 )
 
-// period numbers the trust periods, from 1.
+// period numbers the intervals of length trustPeriod since the process started. The first one is 1, so that a zero
+// word in pageCache.groups counts as expired.
 type period uint32
 
 func currentPeriod() period { return period(time.Since(firstPeriod) / trustPeriod) }
@@ -67,7 +68,7 @@ type pageCache struct {
 	onWait func(Reader, time.Duration) // nil unless the waits are observed
 
 	address atomic.Uintptr // where the latest transaction found the memory map
-	pages   atomic.Int64   // the size of the file, as far as transactions have used it
+	pages   atomic.Int64   // the most system pages that any transaction has found in use
 	// groups holds one word per groupPages pages. Its high half is the period of the last check, and its low half has
 	// a bit for each page that was found in the cache in that period.
 	groups atomic.Pointer[[]atomic.Uint64]
@@ -114,6 +115,7 @@ func (c *pageCache) load(reader Reader, now period, from, to int) (hasWaited boo
 	return hasWaited, nil
 }
 
+// bitOf returns the bit that stands for a page in the word of its group.
 func bitOf(page int) uint64 { return 1 << (page % groupPages) }
 
 // group returns the word that covers a page. When the table grows, it starts out empty, which only costs extra checks.
@@ -147,9 +149,9 @@ func (c *pageCache) isCached(page int, now period) bool {
 		if missing&bitOf(page) != 0 {
 			return false
 		}
-	case known&bitOf(page) != 0:
+	case known&bitOf(page) != 0: // the page was found in this period
 		return true
-	case c.missing(page, 1) != 0:
+	case c.missing(page, 1) != 0: // only this page needs a new check
 		return false
 	}
 
@@ -181,14 +183,15 @@ func (c *pageCache) touch(page int) {
 }
 
 // blockingReads limits the goroutines of the process that wait in pread. Go takes the processor from a system call
-// only after up to 20 ms, so reads of 1 ms would occupy all processors, as page faults do. With two processors, cached
-// reads then took a second, and the disk had one request at a time.
+// only after up to 20 ms, so reads of 1 ms would occupy all processors, as page faults do. Without the limit, reads of
+// cached pages took a second on two processors, and the disk received only one request at a time.
 var blockingReads = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/4))
 
 // maxReadSlotWait is how long a read waits for blockingReads, so that one bad block does not stop all reads.
 const maxReadSlotWait = 50 * time.Millisecond
 
-// acquireReadSlot takes a slot of blockingReads, and reports whether it got one. The disk works on the read meanwhile.
+// acquireReadSlot takes a slot of blockingReads, and reports whether it got one. If it has to wait, it first prefetches
+// the given bytes, so that the disk reads them meanwhile.
 func (c *pageCache) acquireReadSlot(from, size int) bool {
 	select {
 	case blockingReads <- struct{}{}:
@@ -209,7 +212,7 @@ func (c *pageCache) acquireReadSlot(from, size int) bool {
 func (c *pageCache) read(reader Reader, from, size int) error {
 	start := time.Now()
 	if reader != ForExecutor { // an executor serves many partitions, so it must not queue behind other reads
-		if acquired := c.acquireReadSlot(from, size); acquired {
+		if c.acquireReadSlot(from, size) {
 			defer func() { <-blockingReads }()
 		}
 	}

@@ -31,7 +31,7 @@ func (m *PageMemory) Reserve(bytes int64) (release func()) {
 	return r.release
 }
 
-// reservation is a part of a PageMemory.
+// reservation is the part of a PageMemory that one operation holds. With a nil memory, it covers any size.
 type reservation struct {
 	memory *PageMemory
 	bytes  int64
@@ -63,13 +63,14 @@ func (r *reservation) release() {
 const (
 	// itemOverhead is about how much memory bbolt takes for a changed item besides its key and value, in bytes.
 	itemOverhead = 176
-	// inodeBytes is how much it takes for each other item of a changed page.
+	// inodeBytes is how much memory bbolt takes for each unchanged item ("inode") of a changed page.
 	inodeBytes = 64
 )
 
 // itemMemory returns the memory of an item that a transaction puts. The item exists twice: encoded, and in its page.
 func itemMemory(size int) int64 { return int64(itemOverhead + 2*size) }
 
+// memory returns how many bytes a commit takes to rewrite the page.
 func (p *page) memory() int64 { return int64(len(p.b) + inodeBytes*p.count) }
 
 // footprint estimates the memory that a write transaction takes when it commits.
@@ -105,8 +106,9 @@ func (f *footprint) addPath(c *cursor) {
 }
 
 // addMerge counts the neighbours of the cursor's leaf if the commit may merge the leaf with one of them. isMerged means
-// that the deletes alone make the leaf small enough; otherwise a shorter value may do the rest. Which neighbour bbolt
-// chooses depends on the order of its merges, so both count, even if they belong to another parent.
+// that the deletes alone make the leaf small enough. A leaf with fewer deletes may still be merged if an overwrite
+// shortens one of its values. Which neighbour bbolt chooses depends on the order of its merges, so both count, even if
+// they belong to another parent.
 func (f *footprint) addMerge(c *cursor, isMerged bool) {
 	mayMerge := isMerged || (f.leaf.hasDelete && f.leaf.hasOverwrite)
 	if mayMerge && !f.leaf.hasNeighbours {
@@ -119,7 +121,7 @@ func (f *footprint) addMerge(c *cursor, isMerged bool) {
 func neighbourMemory(c *cursor, direction int) int64 {
 	other := cursor{tx: c.tx, path: slices.Clone(c.path), loadsOnlyHeaders: true}
 	other.top().index = -1 // the cursor is beyond its leaf, so it moves to another one
-	if key, _ := other.settle(direction); key == nil {
+	if key, _ := other.moveToItem(direction); key == nil {
 		return 0
 	}
 	return other.top().memory()

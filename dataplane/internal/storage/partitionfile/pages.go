@@ -37,18 +37,27 @@ import (
 //	magic 4, version 4, page size 4, flags 4, root bucket 16, freelist's page ID 8,
 //	number of pages in use 8, transaction ID 8, FNV-1a checksum of these fields 8
 const (
-	pageHeaderSize  = 16
-	pageElementSize = 16
-	branchPage      = 0x01
-	leafPage        = 0x02
-	metaPage        = 0x04
-	freelistPage    = 0x10
-	bucketElement   = 0x01
-	boltMagic       = 0xED0CDAED
-	boltVersion     = 2
-	boltMetaSize    = 64
-	bucketHeader    = 16
-	metaPages       = 2
+	// The sizes of the structures above, in bytes.
+	pageHeaderSize   = 16
+	pageElementSize  = 16
+	bucketHeaderSize = 16
+	boltMetaSize     = 64
+
+	// The flags of a page.
+	branchPage   = 0x01
+	leafPage     = 0x02
+	metaPage     = 0x04
+	freelistPage = 0x10
+
+	// bucketElement is the flag of a leaf element whose value is a bucket.
+	bucketElement = 0x01
+	// longFreelist is the count in the header of a freelist whose real count does not fit there.
+	longFreelist = 0xFFFF
+
+	boltMagic   = 0xED0CDAED
+	boltVersion = 2
+	metaPages   = 2
+
 	// maxTreeDepth limits the search in a tree. A corrupt branch may point to one of its ancestors.
 	maxTreeDepth = 32
 )
@@ -82,7 +91,7 @@ type page struct {
 	id    uint64
 	flags uint16
 	count int
-	b     []byte
+	b     []byte // the content, including the header
 }
 
 // decodePage decodes the header at the start of b.
@@ -198,7 +207,7 @@ func (r *pageReader) finishPage(b []byte, id uint64, level int) (page, error) {
 // element is an item of a leaf or a child of a branch.
 type element struct {
 	key, value []byte
-	bucket     bool   // the value is a bucket
+	isBucket   bool   // the value is a bucket
 	child      uint64 // page ID
 }
 
@@ -255,7 +264,7 @@ func (p *page) decodeElement(i int, e *element) (offset, keySize, valueSize uint
 	if flags > bucketElement {
 		return 0, 0, 0, corruptPage(p.id, "element %d has unknown flags %#x", i, flags)
 	}
-	e.bucket = flags == bucketElement
+	e.isBucket = flags == bucketElement
 	offset = binary.NativeEndian.Uint32(h[4:])
 	keySize = binary.NativeEndian.Uint32(h[8:])
 	valueSize = binary.NativeEndian.Uint32(h[12:])
@@ -288,13 +297,13 @@ func (p *page) value(i int) (value []byte, isBucket bool) {
 	return e[offset:][keySize:][:size:size], flags&bucketElement != 0
 }
 
-// isMergedWithout reports whether bbolt merges a leaf with a sibling after some of its items are deleted. size is the
-// bytes of their keys and values, and fill is the bytes up to which bbolt fills a page.
-func (p *page) isMergedWithout(items, size, fill int) bool {
+// isMergedWithout reports whether bbolt merges a leaf with a sibling after some of its items are deleted. deletedBytes
+// is the size of their keys and values, and fillBytes is the size up to which bbolt fills a page.
+func (p *page) isMergedWithout(deletedItems, deletedBytes, fillBytes int) bool {
 	// Subtract the deleted bytes first, so that the loop can stop as soon as the leaf is known to be large enough.
-	threshold := fill / 2
-	remainingItems := p.count - items
-	remainingBytes := pageHeaderSize + remainingItems*pageElementSize - size
+	threshold := fillBytes / 2
+	remainingItems := p.count - deletedItems
+	remainingBytes := pageHeaderSize + remainingItems*pageElementSize - deletedBytes
 	for i := 0; i < p.count && remainingBytes <= threshold; i++ {
 		value, _ := p.value(i)
 		remainingBytes += len(p.key(i)) + len(value)
@@ -304,12 +313,12 @@ func (p *page) isMergedWithout(items, size, fill int) bool {
 
 // decodeBucket decodes an item of the list of buckets. The result aliases the value.
 func decodeBucket(name, value []byte) (bucketRoot, error) {
-	if len(value) < bucketHeader {
+	if len(value) < bucketHeaderSize {
 		return bucketRoot{}, fmt.Errorf("%w: %q is not a bucket", disk.ErrCorrupt, name)
 	}
-	b := bucketRoot{root: binary.NativeEndian.Uint64(value)}
-	if b.root == inlineRoot {
-		b.inline = value[bucketHeader:]
+	b := bucketRoot{pageID: binary.NativeEndian.Uint64(value)}
+	if b.pageID == inlineRoot {
+		b.inline = value[bucketHeaderSize:]
 	}
 	return b, nil
 }
@@ -377,7 +386,7 @@ func (r *pageReader) readMetaPage(which uint64) (m boltMeta, valid bool, err err
 	}
 	hasMagic := binary.NativeEndian.Uint32(b) == boltMagic && binary.NativeEndian.Uint32(b[4:]) == boltVersion
 	hasChecksum := binary.NativeEndian.Uint64(b[56:]) == sum.Sum64()
-	isInPlace := flags == metaPage && m.txID%metaPages == which
+	isInPlace := flags == metaPage && m.txID%metaPages == which // transactions write the meta pages in turn
 	return m, hasMagic && hasChecksum && isInPlace, nil
 }
 
@@ -385,7 +394,7 @@ func (r *pageReader) readMetaPage(which uint64) (m boltMeta, valid bool, err err
 type freelist struct{ ids []uint64 }
 
 // readFreelist reads the freelist: page IDs, 8 bytes each. If there are more than fit into the
-// header's count, the count is 0xFFFF, and the number of IDs (8 bytes) precedes the IDs.
+// header's count, the count is longFreelist, and the number of IDs (8 bytes) precedes the IDs.
 func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	p, err := r.readPage(id, 0 /* level */)
 	if err != nil {
@@ -397,7 +406,7 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 
 	b := p.b[pageHeaderSize:]
 	count := p.count
-	if count == 0xFFFF {
+	if count == longFreelist {
 		count = int(min(binary.NativeEndian.Uint64(b), uint64(len(p.b)))) // a corrupt count must not overflow below
 		b = b[8:]
 	}

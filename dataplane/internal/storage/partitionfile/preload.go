@@ -13,15 +13,15 @@ const (
 	// maxPreloadWait is how long a batch waits for a sweep. The limit ensures that a copy makes steady progress, and no
 	// timeout depends on the size of the file.
 	maxPreloadWait = time.Second
-	// windowBytes is the size of the leaves of one window.
+	// windowBytes is how many bytes of leaves are preloaded at a time if the whole file does not fit into the cache.
 	windowBytes = 8 << 20
 )
 
 // preloader fills the page cache for a snapshot or a compaction, which copy a file in key order, in batches.
 //
 // A sweep reads a set of pages in the order of the file, in large requests. When a batch has waited for the disk, the
-// preloader sweeps the whole file, if the pacer has room for the file. Otherwise, and if the cache evicts the file all
-// the same, it sweeps a window: the next leaves in key order.
+// preloader sweeps the whole file, provided that the file fits into the Pacer's share of the page cache. If it does not
+// fit, or if the system evicts its pages again, the preloader sweeps only a window: the next leaves in key order.
 //
 // The preloader affects only the speed of the copy. It is not safe for concurrent use, except that stop may run
 // during beginBatch.
@@ -33,13 +33,19 @@ type preloader struct {
 	cancel     context.CancelFunc // nil before the first sweep
 	sweepEnded <-chan struct{}    // nil while no sweep runs
 
-	reserved  int64 // the file's bytes in Pacer.cache; 0 before the sweep of the whole file
-	windowEnd struct {
+	reservedBytes int64 // what the file holds of Pacer.cache; 0 before the sweep of the whole file
+	windowEnd     struct {
 		kind bucketKind
 		key  string // the first key of the window's last leaf
 	}
-	unpaced struct{ requests, bytes int } // the last batch has read this much from the disk itself
+	unpaced struct{ requests, bytes int } // the last batch's own disk reads, which beginBatch charges to the pacer
 }
+
+// isSweeping reports whether a sweep has started whose end beginBatch has not seen yet.
+func (p *preloader) isSweeping() bool { return p.sweepEnded != nil }
+
+// hasSweptWholeFile reports whether the one sweep of the whole file has been started.
+func (p *preloader) hasSweptWholeFile() bool { return p.reservedBytes != 0 }
 
 // beginBatch waits for the pacer, and for a running sweep. The caller needs no transaction.
 func (p *preloader) beginBatch() {
@@ -47,7 +53,7 @@ func (p *preloader) beginBatch() {
 	p.unpaced.requests = 0
 	p.unpaced.bytes = 0
 
-	if p.sweepEnded == nil {
+	if !p.isSweeping() {
 		return
 	}
 	select {
@@ -64,7 +70,7 @@ func (p *preloader) endBatch(c *cursor, kind bucketKind, key []byte, bytes int) 
 		return
 	}
 
-	if p.sweepEnded == nil {
+	if !p.isSweeping() {
 		p.startNextSweep(c, kind, key)
 	}
 
@@ -75,11 +81,11 @@ func (p *preloader) endBatch(c *cursor, kind bucketKind, key []byte, bytes int) 
 
 // startNextSweep sweeps the whole file if it can, and otherwise the window that follows the cursor.
 func (p *preloader) startNextSweep(c *cursor, kind bucketKind, key []byte) {
-	if p.reserved == 0 {
+	if !p.hasSweptWholeFile() {
 		fileBytes := int64(len(c.tx.data))
 		if p.pacer.cache.TryAcquire(fileBytes) {
 			p.start(p.file.sweepUsedPages())
-			p.reserved = fileBytes
+			p.reservedBytes = fileBytes
 			return
 		}
 	}
@@ -148,8 +154,8 @@ func (p *preloader) stop() {
 		p.cancel()
 	}
 	p.goroutine.Wait()
-	p.pacer.cache.Release(p.reserved)
-	p.reserved = 0
+	p.pacer.cache.Release(p.reservedBytes)
+	p.reservedBytes = 0
 }
 
 // load makes the requests of a sweep, except for those whose pages are cached.
@@ -165,11 +171,12 @@ func (p *preloader) load(ctx context.Context, s sweep) {
 		}
 
 		p.pacer.wait(len(splitRuns(missing)), len(missing)*s.pageSize) // the system splits a request at cached pages
-		if p.file.cache.read(ForMaintenance, int(first)*s.pageSize, count*s.pageSize) != nil {
+		if err := p.file.cache.read(ForMaintenance, int(first)*s.pageSize, count*s.pageSize); err != nil {
 			return // the batch that needs the page reports the error
 		}
 
-		// Drop the gaps that were read along, because they would take several times the memory of a window.
+		// The request has also read the unwanted pages between those of the sweep. Drop them from the cache, because
+		// they would take several times the memory of a window.
 		gaps := slices.DeleteFunc(missing, s.pages.has)
 		for _, run := range splitRuns(gaps) {
 			disk.DropPages(p.file.handle, int64(run[0])*int64(s.pageSize), int64(len(run)*s.pageSize))

@@ -23,14 +23,14 @@ const AnySize = 0
 // OnlySize is the maxSize of a read that needs no value.
 const OnlySize = -1
 
-// Get returns a copy of a key's value, and its version. For a value of more than maxSize bytes, Get
-// returns only the size, and verifies only the header.
+// Get returns a copy of a key's value, and its version. If the value is longer than maxSize bytes, Get verifies only
+// the header, and returns the value's length as omittedSize instead of the value. Otherwise omittedSize is 0.
 func (f *File) Get(
 	reader Reader, key []byte, maxSize int,
-) (value []byte, size int, version entry.Version, found bool, err error) {
+) (value []byte, omittedSize int, version entry.Version, found bool, err error) {
 	found, err = f.find(reader, key, func(tx *mappedTx, stored []byte) (err error) {
 		if length := valueLength(stored); maxSize != AnySize && length > maxSize {
-			size = length
+			omittedSize = length
 			version, err = decodeVersion(key, stored)
 			return err
 		}
@@ -38,7 +38,7 @@ func (f *File) Get(
 		value = bytes.Clone(value)
 		return err
 	})
-	return value, size, version, found, err
+	return value, omittedSize, version, found, err
 }
 
 // Load brings the pages that Lookup needs for a key into the page cache. With withValue, it loads those for Get.
@@ -85,6 +85,7 @@ func findItem(c *cursor, kind bucketKind, key []byte) ([]byte, error) {
 		return stored, nil
 	}
 
+	// The key seems to be absent. Verify the items to its left and right.
 	var left []byte
 	if right == nil {
 		left, stored = c.Last()

@@ -53,11 +53,12 @@ func (rs *Requests) Record(e *entry.Entry) {
 		rs.sessions[e.Request.Origin] = s
 	}
 	if e.Request.Incarnation < s.incarnation {
-		return
+		return // the process that received the request has ended, so no retry can follow
 	}
 
 	rs.dirty[e.Request.Origin] = struct{}{}
-	if e.Request.Incarnation > s.incarnation || e.Request.IncarnationID != s.incarnationID {
+	isNewIncarnation := e.Request.Incarnation > s.incarnation || e.Request.IncarnationID != s.incarnationID
+	if isNewIncarnation {
 		*s = session{incarnation: e.Request.Incarnation, incarnationID: e.Request.IncarnationID}
 	}
 	s.remember(e.Request.Counter, e.Result())
@@ -78,6 +79,7 @@ func (s *session) remember(counter uint64, result entry.Result) {
 	s.results = slices.Insert(s.results, at, sessionResult{counter, result})
 }
 
+// forget drops the results of all counters below the given one, whose requests the node will not retry.
 func (s *session) forget(below uint64) {
 	if below <= s.lowestOpen {
 		return
@@ -141,7 +143,7 @@ const idempotencyOverhead = 160
 type IdempotencyResults map[entry.IdempotencyID]entry.IdempotencyResult
 
 // Remember keeps the result of an applied entry, if the entry has an Idempotency-Key. Remember returns
-// the memory that the result takes.
+// how many bytes of memory that adds, which is 0 if the ID already had a result.
 func (r *IdempotencyResults) Remember(e *entry.Entry) (grown int64) {
 	if e.Idempotency == nil {
 		return 0
@@ -196,6 +198,7 @@ func decodeSessionItem(key, b []byte) (partition.StoreID, *session, error) {
 	return origin, s, err
 }
 
+// decodeSession is the inverse of session.encode.
 func decodeSession(origin partition.StoreID, b []byte) (*session, error) {
 	what := fmt.Sprintf("request results of store %s", origin)
 	withOrigin := append(binary.LittleEndian.AppendUint64(nil, uint64(origin)), b...) // the checksum covers both
@@ -253,6 +256,7 @@ func appendResult(dst []byte, r *entry.Result) []byte {
 	return codec.AppendString(append(dst, flags|resultHasDetails), r.Details)
 }
 
+// readResult is the inverse of appendResult. It reports errors through r.
 func readResult(r *codec.Reader) entry.Result {
 	out := entry.Result{Sequence: r.Uvarint("sequence")}
 	flags := r.Byte("existed")

@@ -46,13 +46,13 @@ func ItemOf(e *entry.Entry) SalvagedItem {
 	}
 }
 
-// Salvage returns the newest state of a file, without bbolt. If that state has lost its meta record, an
-// earlier state may follow. Damage is not an error, but an unsupported format is.
+// Salvage returns the newest state of a file, without bbolt. If that state has lost its meta record, the result may
+// contain an earlier state as its second element. Damage is not an error, but an unsupported format is.
 func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 	pageSize := detectPageSize(file, size)
 	pages := pageReader{file: file, pageSize: pageSize, pageCount: uint64(size) / uint64(pageSize)}
 
-	r := pages
+	r := pages                              // read through a copy, so that later copies of pages share no buffers
 	newest, isValid, _ := r.readMetaPage(0) // an unreadable page is not valid
 	other, isOtherValid, _ := r.readMetaPage(1)
 	if other.txID > newest.txID {
@@ -73,7 +73,7 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 		}
 	}
 
-	// The meta pages lead nowhere.
+	// Either a meta page is invalid, or the newest state has no meta record, so search the whole file.
 	found, err := searchState(pages)
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 }
 
 // searchState tries each page as the list of buckets, and returns the newest state. If no page leads to a meta record,
-// the result has none.
+// the result's HasMeta is false.
 func searchState(pages pageReader) (*SalvagedState, error) {
 	best := &SalvagedState{pages: pages}
 	for id := range pages.pageCount {
@@ -104,8 +104,8 @@ func searchState(pages pageReader) (*SalvagedState, error) {
 	return best, nil
 }
 
-// readState returns the state whose list of buckets is in the page root. For any other page, the state has
-// no meta record.
+// readState returns the state whose list of buckets is in the page with the ID root. If the page is damaged or is no
+// such list, the state's HasMeta is false. The only error is an unsupported format.
 func readState(pages pageReader, root uint64) (*SalvagedState, error) {
 	buckets, _ := pages.readBuckets(root) // the map is empty after an error
 	s := &SalvagedState{
@@ -137,7 +137,7 @@ func (s *SalvagedState) Transactions() (u entry.Unfinished, areAll bool) {
 	var r twoPhaseReader
 	pages := s.pages
 	walk := treeWalk{pages: &pages, until: math.MaxInt64, item: r.add}
-	_ = walk.visitBucket(s.buckets[string(twoPhaseBucket)]) // the sum decides
+	_ = walk.visitBucket(s.buckets[string(twoPhaseBucket)]) // if an error hides items, the sum does not match
 	return r.unfinished, s.HasMeta && r.sum == s.Meta.sums[twoPhaseKind]
 }
 
@@ -160,12 +160,13 @@ type salvageWalk struct {
 	visited    []bool    // by page ID
 	leaves     []element // first key and page ID of all leaves with values; nil until a page is damaged
 	last       string    // the key of the last item
-	isInGap    bool
-	hasStopped bool
+	isInGap    bool      // damage may have hidden keys since the last item
+	hasStopped bool      // yield has returned false
 }
 
+// visitBucket yields all readable items of the data bucket.
 func (w *salvageWalk) visitBucket(b bucketRoot) {
-	if b.root == inlineRoot {
+	if b.pageID == inlineRoot {
 		inline := treeWalk{pages: &w.pages, item: func(key, stored []byte) error {
 			w.visitItem(key, stored)
 			return nil
@@ -175,7 +176,7 @@ func (w *salvageWalk) visitBucket(b bucketRoot) {
 		}
 		// The bucket is damaged or lost. visitTree cannot read this root either, and searches all leaves instead.
 	}
-	w.visitTree(b.root, 0 /* level */, nil /* low */, nil /* high */)
+	w.visitTree(b.pageID, 0 /* level */, nil /* low */, nil /* high */)
 }
 
 // read returns the elements of a page; none if the page is damaged.
@@ -211,7 +212,8 @@ func (w *salvageWalk) visitTree(id uint64, level int, low, high []byte) {
 	}
 }
 
-// isNext reports whether a page with this first key continues the walk. One of the bounds may be damaged.
+// isNext reports whether a page with this first key continues the walk. Because one of the bounds may be damaged, it
+// suffices that the key either equals low, or lies between the last item and high.
 func (w *salvageWalk) isNext(first, low, high []byte) bool {
 	isBelowHigh := high == nil || bytes.Compare(first, high) < 0
 	return bytes.Equal(first, low) || (string(first) > w.last && isBelowHigh)
@@ -225,7 +227,7 @@ func compareLeaves(a, b element) int {
 // indexLeaves fills leaves by reading every page of the file into the buffer of the given level.
 func (w *salvageWalk) indexLeaves(level int) {
 	isValue := func(e element) bool { return checkItem(dataKind, e.key, e.value) == nil }
-	w.leaves = []element{}
+	w.leaves = []element{} // not nil, so that a file without leaves is searched only once
 	for id := range w.pages.pageCount {
 		all, _ := w.read(id, level)
 		if i := slices.IndexFunc(all, isValue); i >= 0 {
@@ -255,6 +257,7 @@ func (w *salvageWalk) visitOrphans(level int, low, high []byte) {
 	}
 }
 
+// visitItem yields an item. If its header is damaged or its key is out of order, visitItem records a gap instead.
 func (w *salvageWalk) visitItem(key, stored []byte) {
 	version, err := decodeVersion(key, stored)
 	if err != nil || string(key) <= w.last || w.hasStopped {

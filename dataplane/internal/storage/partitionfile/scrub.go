@@ -15,14 +15,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Scrub verifies one partition's file in many steps. It reads the disk, not the page cache. It first sweeps the
-// leaves, and then walks the trees. A Scrub is not safe for concurrent use.
+// Scrub verifies one partition's file in many steps. It reads the disk, not the page cache. Its first phase, the sweep,
+// verifies the leaves in the order of the file. Its second phase walks the tree of each bucket in key order, and
+// compares the bucket's sum. A Scrub is not safe for concurrent use.
 type Scrub struct {
 	file       *File
 	expected   Meta     // only Partition and Generation are set
 	direct     *os.File // a descriptor that bypasses the page cache; nil without O_DIRECT
 	pages      pageReader
-	batch      int64 // a transaction reads about this many bytes
+	batchBytes int64 // a transaction reads about this many bytes
 	scan       scrubScan
 	freelist   *freelist // the freelist of transaction freelistTx; nil before the scrub has read it
 	freelistTx int
@@ -98,7 +99,7 @@ func (s *Scrub) checkMetaPages() error {
 // bytes it read, and whether it reached the file's end.
 func (s *Scrub) Step(batch int64) (read int64, done bool, err error) {
 	defer s.releaseLargeBuffers()
-	s.batch = batch
+	s.batchBytes = batch
 	s.scan.sweep.large = nil
 	before := s.pages.bytesRead
 
@@ -119,6 +120,7 @@ func (s *Scrub) Step(batch int64) (read int64, done bool, err error) {
 	return s.pages.bytesRead - before, done, err
 }
 
+// releaseLargeBuffers frees the buffers that need a memory reservation, so that the scrub holds none between steps.
 func (s *Scrub) releaseLargeBuffers() {
 	for i, b := range s.pages.buffers {
 		if len(b) > maxKeptBuffer {
@@ -143,7 +145,7 @@ func (s *Scrub) scrubBatch() (done bool, err error) {
 	}
 }
 
-// tryBatch is one attempt of scrubBatch. After an error the scan is where it was.
+// tryBatch is one attempt of scrubBatch. An error leaves the scan's position unchanged.
 func (s *Scrub) tryBatch() (done bool, err error) {
 	err = recoverFault(s.file.path, func() error {
 		var tx *mappedTx
@@ -168,7 +170,7 @@ func (s *Scrub) tryBatch() (done bool, err error) {
 		// The deferred call stores the progress.
 		at = to
 		sums = newSums
-		done = to.kind == numBuckets
+		done = to.isAtEnd()
 		return nil
 	})
 	return done, err
@@ -196,11 +198,11 @@ func (s *Scrub) readFrom(txID int, at scanPosition, sums *bucketSums) (scanPosit
 			return at, fmt.Errorf("%w: it has an unknown bucket %q", disk.ErrCorrupt, name)
 		}
 	}
-	return s.readBuckets(buckets, &want.sums, at, sums)
+	return s.verifyBuckets(buckets, &want.sums, at, sums)
 }
 
 // readTx reads the meta page of a transaction and returns its root. It verifies the freelist once
-// in each pass. current is false if two later flushes have replaced the meta page.
+// per scrub. current is false if two later flushes have replaced the meta page.
 func (s *Scrub) readTx(txID int) (root uint64, current bool, err error) {
 	m, valid, err := s.pages.readMetaPage(uint64(txID) % metaPages)
 	if err != nil {
@@ -225,19 +227,19 @@ func (s *Scrub) readTx(txID int) (root uint64, current bool, err error) {
 		s.freelist = free
 		s.freelistTx = txID
 	}
-	if s.freelistTx == txID { // each flush writes a new freelist, for later transactions
+	if s.freelistTx == txID { // a later transaction may rightly use pages that this freelist contains
 		s.pages.freelist = s.freelist
 	}
 	return m.root, true, nil
 }
 
-// readBuckets reads the items of the buckets from a position on. At the end of each bucket it
-// compares the sum with the wanted one.
-func (s *Scrub) readBuckets(
+// verifyBuckets verifies one batch of items from a position on, and returns the position after the batch. At the end
+// of each bucket it compares the sum with the wanted one.
+func (s *Scrub) verifyBuckets(
 	buckets map[string]bucketRoot, want *bucketSums, at scanPosition, sums *bucketSums,
 ) (scanPosition, error) {
-	until := s.pages.bytesRead + s.batch
-	for ; at.kind < numBuckets; at = (scanPosition{kind: at.kind + 1}) {
+	until := s.pages.bytesRead + s.batchBytes
+	for ; !at.isAtEnd(); at = at.nextBucket() {
 		w := treeWalk{pages: &s.pages, from: at.key, until: until, item: func(k, v []byte) error {
 			sums[at.kind] += itemSum(at.kind, k, v)
 			s.scan.sweep.large.note(at.kind, k, v)
@@ -287,7 +289,7 @@ func (s *Scrub) readMeta(buckets map[string]bucketRoot) (m Meta, err error) {
 	}}
 
 	if b, exists := buckets[string(metaBucket)]; exists {
-		w.until = s.pages.bytesRead + s.batch
+		w.until = s.pages.bytesRead + s.batchBytes
 		if err := w.visitBucket(b); err != nil {
 			return m, err
 		}
@@ -326,6 +328,12 @@ type scanPosition struct {
 	kind bucketKind
 	key  string // "" is the start of the bucket
 }
+
+// isAtEnd reports whether the position is beyond the last bucket.
+func (p scanPosition) isAtEnd() bool { return p.kind >= numBuckets }
+
+// nextBucket returns the start of the following bucket.
+func (p scanPosition) nextBucket() scanPosition { return scanPosition{kind: p.kind + 1} }
 
 // hasPassed reports whether a key is before the position.
 func (p scanPosition) hasPassed(kind bucketKind, key string) bool {
@@ -367,6 +375,7 @@ func (f *announcedFlush) cancel() {
 }
 
 // begin calls open to start a transaction, and returns the position and the sums as of that transaction.
+// It holds mu across open, so that no flush that is newer than the transaction is added to the sums meanwhile.
 func (s *scrubScan) begin(open func() (txID int, err error)) (scanPosition, bucketSums, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -33,13 +33,13 @@ func (m *PageMemory) summaryLimit() int {
 // Only forgetFreePages may run concurrently with the other methods.
 type scrubSweep struct {
 	mu        sync.Mutex // mu guards unchanged.pages
-	unchanged sweep
+	unchanged sweep      // the pages that have been in use ever since the scrub began
 
 	isDone    bool
 	buffer    []byte
 	summaries []leafSummary    // in the order of their IDs
 	lastKeys  []byte           // the last keys of all summaries, concatenated
-	large     largeCollections // the walk adds those of the leaves that it reads itself
+	large     largeCollections // what the current Scrub.Step has found, in either phase
 }
 
 // leafSummary describes a leaf whose layout, key order and items are valid.
@@ -78,7 +78,7 @@ func (s *scrubSweep) isUnchanged(id, overflow uint64) bool {
 	return true
 }
 
-// step reads up to maxBytes, and the rest of a leaf that begins in them.
+// step reads and summarizes the next leaves. It reads up to maxBytes, and more only to complete the last leaf.
 func (s *scrubSweep) step(r *pageReader, maxBytes int) {
 	s.mu.Lock()
 	first, count := s.unchanged.next(maxBytes)
@@ -170,9 +170,10 @@ func (s *scrubSweep) summarize(p *page, pageSize int) {
 	}
 }
 
+// sumItems returns the sum of a leaf's items, provided that all of them are valid items of the given bucket.
 func sumItems(kind bucketKind, items []element) (sum uint64, areValid bool) {
 	for _, e := range items {
-		if e.bucket || checkItem(kind, e.key, e.value) != nil {
+		if e.isBucket || checkItem(kind, e.key, e.value) != nil {
 			return 0, false
 		}
 		sum += itemSum(kind, e.key, e.value)

@@ -33,6 +33,7 @@ const (
 	targetChunkSize = 64 << 10 // chunks are small, so that building one does not delay requests
 	chunkSlack      = 4 << 10  // extra capacity for the item that crosses targetChunkSize
 
+	// The kinds of items. Their numbers are part of the format.
 	itemHeader      = 1
 	itemValue       = 2
 	itemSession     = 3
@@ -101,7 +102,7 @@ func appendItem(b []byte, i *chunkItem) []byte {
 	return w.Out
 }
 
-// walk visits the kind and the fields of that kind.
+// walk encodes or decodes the item's kind and the fields of that kind.
 func (i *chunkItem) walk(w *codec.Walker) {
 	codec.Uint(w, &i.kind, "kind")
 	switch i.kind {
@@ -199,7 +200,7 @@ func (s *SnapshotReader) begin(lineage uint32) (err error) {
 	// end every snapshot that has begun one.
 	s.file.mu.Lock()
 	defer s.file.mu.Unlock()
-	if s.file.snapshots == nil {
+	if s.file.snapshots == nil { // File.Close has been called
 		return disk.ErrClosed
 	}
 
@@ -257,7 +258,7 @@ func (s *SnapshotReader) Next() (chunk []byte, err error) {
 			}
 			b = appendItem(b, &i)
 		}
-		if r := &s.items; r.key != nil {
+		if r := &s.items; !r.isAtBucketEnd() {
 			s.preloader.endBatch(r.cursor, r.current.bucket, r.key, len(b))
 		}
 		return nil
@@ -286,7 +287,7 @@ func (s *SnapshotReader) Close() error {
 	return nil
 }
 
-// release ends the transaction.
+// release stops the preloader and ends the transaction. Unlike Close, it does not unregister the snapshot.
 func (s *SnapshotReader) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -311,10 +312,13 @@ type itemReader struct {
 	key, stored []byte // the next item of the current bucket; key is nil at the bucket's end
 }
 
+// isAtBucketEnd reports whether the current bucket has no more items. That is also true before the first bucket.
+func (r *itemReader) isAtBucketEnd() bool { return r.key == nil }
+
 // sentBucket is a bucket that is included in snapshots. The receiver builds the indexes itself.
 type sentBucket struct {
 	bucket bucketKind
-	item   byte
+	item   byte // the chunkItem.kind of the bucket's items
 }
 
 // sentBuckets lists the buckets in the order in which they are sent. The locks precede the values, because the reader
@@ -333,7 +337,7 @@ func (r *itemReader) next(tx *mappedTx) (chunkItem, error) {
 		return chunkItem{kind: itemHeader, header: r.header}, nil
 	}
 
-	for r.key == nil && len(r.unread) > 0 {
+	for r.isAtBucketEnd() && len(r.unread) > 0 {
 		r.current = r.unread[0]
 		r.unread = r.unread[1:]
 		r.cursor = tx.cursor(bucketNames[r.current.bucket])
@@ -341,7 +345,7 @@ func (r *itemReader) next(tx *mappedTx) (chunkItem, error) {
 			r.key, r.stored = r.cursor.First()
 		}
 	}
-	if r.key == nil {
+	if r.isAtBucketEnd() { // all buckets have been read
 		if err := r.verifyTotals(); err != nil {
 			return chunkItem{}, err
 		}

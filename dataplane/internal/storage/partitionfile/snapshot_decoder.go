@@ -54,8 +54,10 @@ func (d *SnapshotDecoder) decode(chunk []byte, visit func(*chunkItem) error) err
 
 // accept verifies the next item, adds it to the decoder's state, and passes its content to the matching callback.
 func (d *SnapshotDecoder) accept(i *chunkItem) error {
+	// The header must be the first item and appear only once, and nothing may follow the final item.
 	expectsHeader := !d.hasHeader
-	if d.complete || expectsHeader != (i.kind == itemHeader) {
+	isHeader := i.kind == itemHeader
+	if d.complete || isHeader != expectsHeader {
 		return fmt.Errorf("%w: item of kind %d out of order", disk.ErrCorrupt, i.kind)
 	}
 
@@ -82,6 +84,7 @@ func (d *SnapshotDecoder) accept(i *chunkItem) error {
 	return nil
 }
 
+// acceptValue verifies a value and the order of its key, and passes it to OnValue.
 func (d *SnapshotDecoder) acceptValue(i *chunkItem) error {
 	value, version, err := decodeValue(i.key, i.stored)
 	if err != nil {
@@ -98,6 +101,7 @@ func (d *SnapshotDecoder) acceptValue(i *chunkItem) error {
 	return d.OnValue(i.key, value, version)
 }
 
+// acceptTwoPhase verifies a lock or a commit record, and passes it to OnUnfinished.
 func (d *SnapshotDecoder) acceptTwoPhase(i *chunkItem) error {
 	if d.totals.values+d.totals.idempotency > 0 {
 		return fmt.Errorf("%w: a lock or a commit record follows a value or a result", disk.ErrCorrupt)

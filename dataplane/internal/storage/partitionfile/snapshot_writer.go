@@ -15,7 +15,8 @@ type SnapshotWriter struct {
 	// OnClusterVersion, if set, is called with the snapshot's cluster version before any data is written to the file.
 	OnClusterVersion func(partition.ClusterVersion) error
 
-	meta Meta // the header must match Partition, Lineage and Applied, and sets LoggedTime and Hash
+	// meta becomes the file's meta record. The snapshot's header must match its Partition, Lineage and Applied.
+	meta Meta
 
 	decoder SnapshotDecoder
 	err     error // the error of the first failed Write
@@ -43,7 +44,7 @@ func (w *SnapshotWriter) Finish(walEnd uint64) (*File, error) {
 	}
 
 	w.meta.WALEnd = walEnd
-	if err := w.finish(w.meta); err != nil {
+	if err := w.seal(w.meta); err != nil {
 		return nil, err
 	}
 	return w.file, nil
@@ -67,8 +68,8 @@ func (w *SnapshotWriter) addChunk(chunk []byte) error {
 	if err := w.decoder.decode(chunk, w.addItem); err != nil {
 		return err
 	}
-	if w.pending > buildBatchBytes || w.decoder.complete {
-		return w.write(w.decoder.complete)
+	if w.pendingBytes > buildBatchBytes || w.decoder.complete {
+		return w.commitBatch(w.decoder.complete)
 	}
 	return nil
 }
@@ -85,7 +86,7 @@ func (w *SnapshotWriter) addItem(i *chunkItem) error {
 		return err
 	}
 
-	w.pending += len(i.key) + len(i.stored)
+	w.pendingBytes += len(i.key) + len(i.stored)
 	switch i.kind {
 	case itemValue:
 		return w.addValue(i)
@@ -105,6 +106,7 @@ func (w *SnapshotWriter) addItem(i *chunkItem) error {
 	return nil
 }
 
+// setHeader completes the meta record from the snapshot's header, and verifies that this is the expected snapshot.
 func (w *SnapshotWriter) setHeader(got snapshotHeader, clusterVersion partition.ClusterVersion) error {
 	w.meta.ClusterVersion = clusterVersion
 	w.meta.LoggedTime = got.loggedTime
@@ -122,6 +124,7 @@ func (w *SnapshotWriter) setHeader(got snapshotHeader, clusterVersion partition.
 	return nil
 }
 
+// addValue writes a value and its item of the expiry index, which a snapshot does not contain.
 func (w *SnapshotWriter) addValue(i *chunkItem) error {
 	version, err := decodeVersion(i.key, i.stored)
 	if err != nil {

@@ -16,8 +16,8 @@ type sweep struct {
 	position uint64 // the sweep has passed all pages with lower IDs
 }
 
-// next returns the next request, of at most maxBytes or one page. A request includes gaps that cost less than another
-// request. count is 0 at the end.
+// next returns the next request, of at most maxBytes or one page. A request includes pages outside the set if reading
+// them costs less than a separate request would. count is 0 at the end.
 func (s *sweep) next(maxBytes int) (first uint64, count int) {
 	first, found := s.pages.firstFrom(s.position)
 	if !found {

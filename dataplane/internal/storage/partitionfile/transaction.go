@@ -32,9 +32,9 @@ func (f *File) begin(reader Reader, writable bool) (*mappedTx, error) {
 		return nil, errStuck
 	}
 
-	f.gate.hasPanicked = true // a panic skips the reset
+	f.gate.hasPanicked = true // the flag stays set only if Begin panics, which skips the reset below
 	var tx *bbolt.Tx
-	err := f.stickOnPanic(func() (err error) {
+	err := f.markStuckOnPanic(func() (err error) {
 		tx, err = f.db.Begin(writable)
 		return err
 	})
@@ -49,8 +49,8 @@ func (f *File) begin(reader Reader, writable bool) (*mappedTx, error) {
 	return f.mapTx(tx, reader), nil
 }
 
-// stickOnPanic runs a call that begins or ends a transaction. If bbolt panics, the file is stuck.
-func (f *File) stickOnPanic(call func() error) error {
+// markStuckOnPanic runs a call that begins or ends a transaction. If bbolt panics, the file is stuck.
+func (f *File) markStuckOnPanic(call func() error) error {
 	returned := false
 	defer func() {
 		if !returned {
@@ -87,6 +87,7 @@ func (f *File) endRead(tx *mappedTx) {
 		return
 	}
 	defer f.gate.Unlock()
+	// After a panic in Begin, the transaction stays open, because its rollback would wait forever for bbolt's lock.
 	if !f.gate.hasPanicked {
 		f.rollBackRead(tx.bolt)
 	}
@@ -134,8 +135,9 @@ func (f *File) update(write func(tx *mappedTx) error) error {
 		return errors.Join(err, f.rollBack(tx))
 	}
 
+	// The commit runs on its own goroutine, because it never returns if a reader's Begin panics meanwhile.
 	done := make(chan error, 1)
-	go func() { done <- f.commit(tx) }() // the commit never returns if a reader's Begin panics meanwhile
+	go func() { done <- f.commit(tx) }()
 	select {
 	case err := <-done:
 		return err
@@ -162,7 +164,7 @@ func (f *File) rollBack(tx *bbolt.Tx) error {
 	if tx == nil {
 		return nil
 	}
-	err := recoverFault(f.path, func() error { return f.stickOnPanic(tx.Rollback) })
+	err := recoverFault(f.path, func() error { return f.markStuckOnPanic(tx.Rollback) })
 	if errors.Is(err, bboltErrors.ErrTxClosed) {
 		return nil
 	}

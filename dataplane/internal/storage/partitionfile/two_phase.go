@@ -11,8 +11,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
 )
 
-// The bucket twophase stores the locks and commit records as of the file's position (rule X2). The engine reads it
-// once, and keeps all of it in memory. An item:
+// The bucket "twophase" stores the state of unfinished transactions across partitions, as of the file's position (rule
+// X2). A lock is a Prepare entry, which reserves keys, and a commit record is a Decide entry, which proves a commit.
+// The engine reads the bucket once, and keeps all of it in memory. An item:
 //
 //	key:   the transaction's ID, as TransactionID.Walk encodes it
 //	value: the entry as kept in entry.Unfinished, encoded with its checksum
@@ -61,7 +62,8 @@ func putTwoPhase(w *bucketWriter, entries []*entry.Entry) error {
 func putTwoPhaseChanges(w *bucketWriter, before, after entry.Unfinished) error {
 	for _, e := range before.Entries() {
 		if id := e.Step().ID; after[id] != e {
-			// The old value is not looked up. If damage hides the item from Delete, the sum shows that it has stayed.
+			// The old value is encoded again instead of being looked up. If damage hides the item from the delete, the
+			// item stays in the bucket, and the next check of the bucket's sum fails.
 			if err := w.delete(twoPhaseKind, twoPhaseKey(id), e.AppendTo(nil)); err != nil {
 				return err
 			}
@@ -93,9 +95,10 @@ func (r *twoPhaseReader) add(key, stored []byte) error {
 	return nil
 }
 
+// readTwoPhase returns the bucket's content, and verifies it against the bucket's sum.
 func readTwoPhase(tx *mappedTx, sums *bucketSums) (entry.Unfinished, error) {
 	var r twoPhaseReader
-	if c := tx.cursor(twoPhaseBucket); c != nil { // the sum shows a lost bucket
+	if c := tx.cursor(twoPhaseBucket); c != nil { // if damage has removed the bucket, the sum does not match
 		if err := c.ForEach(r.add); err != nil {
 			return nil, err
 		}

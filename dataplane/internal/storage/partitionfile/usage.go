@@ -59,9 +59,8 @@ func (r *pageReader) fullness(free *freelist) (float64, error) {
 	samples := 0
 	stride := max(1, r.pageCount/usageSamples)
 	for id := uint64(metaPages); id < r.pageCount; id += stride {
-		isFree := free.checkNotFree(id, id) != nil
-		if isFree {
-			continue
+		if err := free.checkNotFree(id, id); err != nil {
+			continue // the page is free
 		}
 		if err := r.readPages(b, id); err != nil {
 			return 0, err

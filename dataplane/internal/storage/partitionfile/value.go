@@ -39,6 +39,7 @@ func storedSize(v entry.Version, value []byte) int {
 	return valueHeaderSize + expiresSize + formatLengthSize + len(v.Format) + len(value)
 }
 
+// appendValue appends a stored value to dst. The key is not stored, but the checksums cover it.
 func appendValue(dst, key []byte, v entry.Version, value []byte) []byte {
 	start := len(dst)
 	sequenceAndFlags := v.Sequence
@@ -58,9 +59,9 @@ func appendValue(dst, key []byte, v entry.Version, value []byte) []byte {
 		dst = append(dst, v.Format...)
 	}
 
-	head, whole := valueChecksums(key, dst[start:], value)
-	dst = binary.LittleEndian.AppendUint32(dst, head)
-	dst = binary.LittleEndian.AppendUint32(dst, whole)
+	headChecksum, valueChecksum := valueChecksums(key, dst[start:], value)
+	dst = binary.LittleEndian.AppendUint32(dst, headChecksum)
+	dst = binary.LittleEndian.AppendUint32(dst, valueChecksum)
 	return append(dst, value...)
 }
 
@@ -92,9 +93,9 @@ func headSize(stored []byte) (int, bool) {
 	return size, len(stored) >= size+checksumsSize
 }
 
-func valueChecksums(key, version, value []byte) (head, whole uint32) {
-	head = disk.ExtendChecksum(disk.Checksum(key), version)
-	return head, disk.ExtendChecksum(head, value)
+func valueChecksums(key, head, value []byte) (headChecksum, valueChecksum uint32) {
+	headChecksum = disk.ExtendChecksum(disk.Checksum(key), head)
+	return headChecksum, disk.ExtendChecksum(headChecksum, value)
 }
 
 // decodeVersion verifies the header of a stored value and returns its version.
@@ -124,7 +125,7 @@ func decodeValueHeader(key, stored []byte) (v entry.Version, size int, err error
 		v.Expires = entry.LoggedTime(binary.LittleEndian.Uint64(rest))
 		rest = rest[expiresSize:]
 		if v.Expires == Never {
-			return corrupt()
+			return corrupt() // appendValue sets the flag only for a value that expires
 		}
 	}
 	if sequenceAndFlags&formatFlag != 0 {
@@ -144,8 +145,8 @@ func decodeValue(key, stored []byte) (value []byte, v entry.Version, err error) 
 	}
 
 	value = stored[size+checksumsSize:]
-	_, whole := valueChecksums(key, stored[:size], value)
-	if whole != binary.LittleEndian.Uint32(stored[size+crc32.Size:]) {
+	_, valueChecksum := valueChecksums(key, stored[:size], value)
+	if valueChecksum != binary.LittleEndian.Uint32(stored[size+crc32.Size:]) {
 		return nil, entry.Version{}, fmt.Errorf("value of key %q: %w: wrong checksum", key, disk.ErrCorrupt)
 	}
 	return value, v, nil

@@ -15,11 +15,12 @@ var errBatchFull = errors.New("batch full")
 type treeWalk struct {
 	pages *pageReader
 	from  string                        // items with lower keys are skipped
-	item  func(key, value []byte) error // the walk calls item for each other item
-	until int64                         // the walk ends after the leaf with which pages.bytesRead reaches until
+	item  func(key, value []byte) error // item is called for each item that is not skipped
+	until int64                         // a limit for pages.bytesRead, which is checked after each leaf
 	next  string                        // where the walk has ended: all lower keys were visited; "" at the end
 
-	// skipLeaf, if set, may account for a whole leaf with these bounds. Then the walk does not read the page.
+	// skipLeaf, if set, is called before a page is read. It returns true if the page is a leaf within these bounds
+	// whose items the caller has already verified, in which case the walk does not read the page.
 	skipLeaf     func(id uint64, low, high []byte) bool
 	isBucketList bool // all items must be buckets; otherwise none may be one
 }
@@ -33,7 +34,7 @@ func (w *treeWalk) visitRoot(id uint64) error {
 // means no upper bound.
 func (w *treeWalk) visitTree(id uint64, level int, low, high []byte) error {
 	if w.skipLeaf != nil && string(low) >= w.from { // a leaf that was partly visited cannot be skipped as a whole
-		if isSkipped := w.skipLeaf(id, low, high); isSkipped {
+		if w.skipLeaf(id, low, high) {
 			return w.endLeaf(high)
 		}
 	}
@@ -82,8 +83,8 @@ func (w *treeWalk) visitChildren(children []element, level int, high []byte) err
 func (w *treeWalk) visitLeaf(id uint64, items []element, high []byte) error {
 	for i := range items {
 		e := &items[i]
-		if e.bucket != w.isBucketList {
-			return corruptPage(id, "key %q is marked as a bucket: %t, want %t", e.key, e.bucket, w.isBucketList)
+		if e.isBucket != w.isBucketList {
+			return corruptPage(id, "key %q is marked as a bucket: %t, want %t", e.key, e.isBucket, w.isBucketList)
 		}
 		if string(e.key) < w.from {
 			continue
@@ -95,6 +96,8 @@ func (w *treeWalk) visitLeaf(id uint64, items []element, high []byte) error {
 	return w.endLeaf(high)
 }
 
+// endLeaf records that all keys below high were visited. It returns errBatchFull if the walk has reached its limit,
+// unless the leaf was the last one, which has no upper bound.
 func (w *treeWalk) endLeaf(high []byte) error {
 	w.next = string(high)
 	if high != nil && w.pages.bytesRead >= w.until {
@@ -106,7 +109,7 @@ func (w *treeWalk) endLeaf(high []byte) error {
 // bucketRoot locates the items of a bucket: in a tree of pages, or, in a small bucket, in
 // an inline page.
 type bucketRoot struct {
-	root   uint64 // page ID, or inlineRoot
+	pageID uint64 // the root page, or inlineRoot
 	inline []byte
 }
 
@@ -133,8 +136,8 @@ func (r *pageReader) readBuckets(root uint64) (map[string]bucketRoot, error) {
 
 // visitBucket visits the items of a bucket. It returns errBatchFull if the walk did not reach the end.
 func (w *treeWalk) visitBucket(b bucketRoot) error {
-	if b.root != inlineRoot {
-		return w.visitRoot(b.root)
+	if b.pageID != inlineRoot {
+		return w.visitRoot(b.pageID)
 	}
 
 	p, err := decodeInlinePage(b.inline)
