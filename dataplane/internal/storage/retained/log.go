@@ -22,12 +22,12 @@ type Log struct {
 	generation uint64
 
 	// The store's mu guards these fields.
-	isStarted bool
-	skipUpTo  uint64    // Append ignores the entries up to this sequence
-	segments  []segment // in order, without gaps
-	bytes     int64     // the disk space of the segments
-	readFrom  uint64    // the sequence of the latest Read; its learner no longer needs earlier entries
-	isCut     bool      // the limit has evicted the oldest segments
+	isStarted        bool
+	skipUpTo         uint64    // Append ignores the entries up to this sequence
+	segments         []segment // in order, without gaps
+	bytes            int64     // the disk space of the segments
+	lastReadSequence uint64    // the argument of the latest Read; the replica that catches up needs no earlier entry
+	hasLostBeginning bool      // the oldest segments were evicted to keep the store within its limit
 }
 
 // NewLog returns the empty, stopped log of a replica.
@@ -80,7 +80,7 @@ func (l *Log) dropLocked(n int) {
 
 	if len(l.segments) == 0 {
 		l.segments = nil
-		l.isCut = false
+		l.hasLostBeginning = false
 		delete(l.store.logs, l)
 	}
 }
@@ -97,7 +97,7 @@ func (l *Log) abandon(err error) {
 func (l *Log) Append(run entry.Run) {
 	var written []segment
 	for run = l.wanted(run); len(run.Entries) > 0; run = l.wanted(run) {
-		l.store.sweep()
+		l.store.removeObsolete() // a pending removal must not hit a new file with the same name
 		seg, err := l.writeSegment(run)
 		if err != nil {
 			l.discardSegment(seg)
@@ -113,7 +113,7 @@ func (l *Log) Append(run entry.Run) {
 	}
 }
 
-// wanted returns the part of a run that is still to be retained.
+// wanted returns the part of a run of consecutive entries that is still to be retained.
 func (l *Log) wanted(run entry.Run) entry.Run {
 	l.store.mu.Lock()
 	defer l.store.mu.Unlock()
@@ -227,11 +227,11 @@ func (l *Log) segmentsFrom(sequence uint64) (segments []segment, bytes int64) {
 // the log.
 func (l *Log) Read(sequence uint64, use func(entry.Run)) {
 	l.store.mu.Lock()
-	l.readFrom = sequence
+	l.lastReadSequence = sequence
 	l.store.mu.Unlock()
 
 	segments, bytes := l.segmentsFrom(sequence)
-	release := l.store.options.Reserve(bytes + segmentBytes)
+	release := l.store.options.Reserve(bytes + segmentBytes) // for the files, and for their decoded entries
 	defer release()
 
 	run, err := l.readSegments(segments)
@@ -241,6 +241,7 @@ func (l *Log) Read(sequence uint64, use func(entry.Run)) {
 	use(run)
 }
 
+// readSegments reads consecutive segments and joins their entries. After an error the run is empty.
 func (l *Log) readSegments(segments []segment) (all entry.Run, err error) {
 	for i, seg := range segments {
 		run, err := l.readSegment(seg)

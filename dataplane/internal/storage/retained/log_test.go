@@ -40,7 +40,7 @@ func (f *fixture) start(id partition.ID, after uint64) *Log {
 
 // files returns the paths that remain after a sweep.
 func (f *fixture) files() []string {
-	f.sweep()
+	f.removeObsolete()
 	paths, err := filepath.Glob(filepath.Join(f.options.Dir, "*"))
 	if err != nil {
 		f.t.Fatal(err)

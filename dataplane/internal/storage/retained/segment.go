@@ -27,7 +27,7 @@ type segment struct {
 }
 
 const (
-	nameFormat = "%d.%d.%d-%d.%d.log"
+	nameFormat = "%d.%d.%d-%d.%d.log" // partition.generation.after-last.size.log
 
 	// segmentBytes limits the entries of a segment by their size in memory, so that they fit one message to a learner.
 	// A larger entry gets a segment of its own.
@@ -42,6 +42,7 @@ func (s segment) name() string {
 	return fmt.Sprintf(nameFormat, uint32(s.partition), s.generation, s.after, s.last, s.size)
 }
 
+// parseName is the inverse of segment.name. ok is false for a name that no segment can have.
 func parseName(name string) (s segment, ok bool) {
 	if _, err := fmt.Sscanf(name, nameFormat, &s.partition, &s.generation, &s.after, &s.last, &s.size); err != nil {
 		return s, false
@@ -50,6 +51,7 @@ func parseName(name string) (s segment, ok bool) {
 	return s, isPlausible && s.name() == name
 }
 
+// diskBytes returns the size of the file, rounded up to whole blocks.
 func (s segment) diskBytes() int64 { return (s.size + blockBytes - 1) / blockBytes * blockBytes }
 
 // nextSegment returns the first entries that fill one segment, and their size in memory.

@@ -30,14 +30,14 @@ type Options struct {
 type Store struct {
 	options Options
 
-	// sweepMu is held while obsolete files are removed, so that no new segment takes one of their names meanwhile.
-	sweepMu sync.Mutex
+	// removeMu is held while obsolete files are removed, so that no new segment takes one of their names meanwhile.
+	removeMu sync.Mutex
 
 	mu       sync.Mutex    // guards the fields below and those of all logs; never held during I/O
 	logs     map[*Log]bool // the logs that contain segments
 	bytes    int64         // the disk space of their segments
-	limit    int64
-	obsolete []segment // the files that the next sweep removes
+	limit    int64         // the maximum of bytes: see SetLimit
+	obsolete []segment     // the segments whose files removeObsolete has yet to remove
 }
 
 // NewStore returns a store that retains nothing until SetLimit is called.
@@ -89,7 +89,7 @@ func (s *Store) SetLimit(bytes int64) {
 	s.evictLocked()
 	s.mu.Unlock()
 
-	s.sweep()
+	s.removeObsolete()
 }
 
 // evictLocked drops segments until the rest fits the limit.
@@ -100,19 +100,20 @@ func (s *Store) evictLocked() {
 
 	// Segments that a learner has received go first, so that writes during a catch-up do not evict what it still needs.
 	for log := range s.logs {
-		for len(log.segments) > 0 && log.segments[0].last < log.readFrom {
+		for len(log.segments) > 0 && log.segments[0].last < log.lastReadSequence {
 			log.dropLocked(1)
 		}
 	}
 
 	for s.bytes > s.limit {
 		victim := s.victimLocked()
-		victim.isCut = true
+		victim.hasLostBeginning = true
 		for s.bytes > s.limit && len(victim.segments) > 0 {
 			victim.dropLocked(1)
 		}
 
-		// Further segments would be useless, and a machine that never returns would cost writes forever.
+		// A log that has lost all its segments stops. Its missing replica now needs a snapshot anyway, and if that
+		// replica never returned, the node would write useless segments forever.
 		if len(victim.segments) == 0 {
 			victim.stopLocked()
 		}
@@ -124,7 +125,7 @@ func (s *Store) evictLocked() {
 // partition after another, beginning with the one that frees the most space.
 func (s *Store) victimLocked() (victim *Log) {
 	for log := range s.logs {
-		if log.isCut { // the log has already lost its beginning
+		if log.hasLostBeginning {
 			return log
 		}
 		if victim == nil || log.bytes > victim.bytes {
@@ -134,10 +135,10 @@ func (s *Store) victimLocked() (victim *Log) {
 	return victim
 }
 
-// sweep removes the files of obsolete segments. The removals need no sync, because Load checks what it finds.
-func (s *Store) sweep() {
-	s.sweepMu.Lock()
-	defer s.sweepMu.Unlock()
+// removeObsolete removes the files of obsolete segments. It does not sync, because Load checks what it finds.
+func (s *Store) removeObsolete() {
+	s.removeMu.Lock()
+	defer s.removeMu.Unlock()
 
 	s.mu.Lock()
 	obsolete := s.obsolete
