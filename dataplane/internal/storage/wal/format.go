@@ -66,6 +66,7 @@ func putBatchHeader(batch []byte, salt, index uint64) {
 	header.appendTo(batch[:0]) // the append writes in place
 }
 
+// endMark returns the end mark of a segment whose successor begins with the batch of index next.
 func endMark(salt, next uint64) []byte {
 	return batchHeader{salt: salt, index: next, length: endMarkLength}.appendTo(nil)
 }
@@ -86,7 +87,7 @@ func decodeBatchHeader(b []byte, salt uint64) (h batchHeader, isValid bool) {
 	return h, h.salt == salt && hasValidChecksum
 }
 
-// findLater searches b for a batch or an end mark with an index greater than above.
+// findLater searches b for a valid batch header or end mark whose index exceeds the given one.
 func findLater(b []byte, salt, above uint64) (index uint64, found bool) {
 	want := binary.LittleEndian.AppendUint64(nil, salt)
 	for {
@@ -178,6 +179,7 @@ func (r *segmentReader) next() ([]byte, error) {
 	return r.payload, nil
 }
 
+// read fills b. A file that ends too early counts as corrupt.
 func (r *segmentReader) read(b []byte) error {
 	_, err := io.ReadFull(r.in, b)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
@@ -186,6 +188,7 @@ func (r *segmentReader) read(b []byte) error {
 	return err
 }
 
+// invalid returns an error that reports the next batch as corrupt.
 func (r *segmentReader) invalid(why string) error {
 	return fmt.Errorf("%w: batch %d at byte %d %s", disk.ErrCorrupt, r.index, r.end, why)
 }

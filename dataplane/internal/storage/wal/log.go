@@ -19,7 +19,7 @@ import (
 // Options configure a Log. All fields except OnDamagedEnd must be set.
 type Options struct {
 	Dir         string
-	Salt        uint64 // random ID of the WAL; the caller stores it, and hides it from the authors of payloads
+	Salt        uint64 // random ID of the WAL; the caller stores it, and keeps it secret so no client can forge a batch
 	SegmentSize int64  // bytes that a new segment reserves; IsSegmentFull compares with this size
 	FS          FileSystem
 	Logger      *slog.Logger
@@ -35,9 +35,9 @@ type Log struct {
 	last    atomic.Uint64 // index of the last durable batch
 
 	// The goroutine that appends owns these fields.
-	tail   *tailSegment
-	begun  *tailSegment // the next segment, while the end mark of tail is not written; otherwise nil
-	failed error        // the error after which the WAL accepts no batch
+	tail     *tailSegment
+	nextTail *tailSegment // the next segment, until BeginSegment has written the end mark of tail; otherwise nil
+	failed   error        // the error after which the WAL accepts no batch
 
 	// truncateMu is held while the start marker is renamed or checked. Unlike mu, it is held across I/O.
 	truncateMu sync.Mutex
@@ -78,17 +78,17 @@ func (l *Log) Append(batch []byte) error {
 	return nil
 }
 
-// BeginSegment is like Append, but writes the batch to a new segment. The new segment and its name become durable
-// before the end mark of the previous segment is written. An end mark therefore proves that the next segment must
-// exist, and no batch is acknowledged before that proof is on disk.
+// BeginSegment is like Append, but writes the batch to a new segment, and closes the previous segment with an end mark.
+// The new segment and its name become durable before the end mark is written. An end mark therefore proves that the
+// next segment must exist, and no batch is acknowledged before that proof is on disk.
 func (l *Log) BeginSegment(batch []byte) (err error) {
 	if l.failed != nil {
 		return l.failed
 	}
 
 	index := l.last.Load() + 1
-	if l.begun == nil { // otherwise this call is a retry, and only the end mark is missing
-		if l.begun, err = createSegment(&l.options, index, batch); err != nil {
+	if l.nextTail == nil { // otherwise this call is a retry, and only the end mark is missing
+		if l.nextTail, err = createSegment(&l.options, index, batch); err != nil {
 			return l.noteWriteError(index, err)
 		}
 	}
@@ -96,9 +96,9 @@ func (l *Log) BeginSegment(batch []byte) (err error) {
 	if err := writeSynced(l.tail.file, endMark(l.options.Salt, index), l.tail.end); err != nil {
 		return l.noteWriteError(index, err)
 	}
-	_ = l.tail.file.Close() // the file is synced
-	l.tail = l.begun
-	l.begun = nil
+	_ = l.tail.file.Close() // the file is synced, so a failed close loses nothing
+	l.tail = l.nextTail
+	l.nextTail = nil
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -163,8 +163,9 @@ func (l *Log) moveStart(first uint64) error {
 	return nil
 }
 
-// removeTruncated makes the start marker durable, and then removes the segments before the start. The
-// removals need no sync: Open removes the segments again.
+// removeTruncated makes the start marker durable, and then removes the segments before the start. In the opposite
+// order, a crash could leave a marker that names a removed segment. The removals need no sync, because Open repeats
+// them.
 func (l *Log) removeTruncated() error {
 	if err := l.options.FS.SyncDir(l.options.Dir); err != nil {
 		return err
@@ -186,8 +187,8 @@ func (l *Log) removeTruncated() error {
 // Close closes the WAL.
 func (l *Log) Close() error {
 	err := l.tail.file.Close()
-	if l.begun != nil {
-		err = disk.JoinClose(err, l.begun.file)
+	if l.nextTail != nil {
+		err = disk.JoinClose(err, l.nextTail.file)
 	}
 	return err
 }
@@ -236,7 +237,8 @@ func createSegment(o *Options, first uint64, batch []byte) (*tailSegment, error)
 	return tail, nil
 }
 
-// append writes and syncs a batch with its header. A failed sync is never transient.
+// append writes and syncs a batch with its header. A failed sync is never transient, because the system may have
+// dropped the data, and a second sync would succeed all the same.
 func (t *tailSegment) append(batch []byte) error {
 	if _, err := t.file.WriteAt(batch, t.end); err != nil {
 		return disk.MarkTransient(err)
@@ -245,7 +247,8 @@ func (t *tailSegment) append(batch []byte) error {
 
 	needsZeros := end > t.written && len(batch) <= maxZeroAheadBatch
 	if n := min(zeroAheadBytes, t.size-end); needsZeros && n > 0 {
-		if _, err := t.file.WriteAt(zeros[:n], end); err == nil { // after an error, the next batch retries
+		// The zeros only save time, so an error is ignored. The next batch tries again.
+		if _, err := t.file.WriteAt(zeros[:n], end); err == nil {
 			t.written = end + n
 		}
 	}

@@ -66,14 +66,14 @@ func Open(o Options, reached uint64, yield func(StoredBatch) error) (*Log, error
 	if err := r.readSegments(); err != nil {
 		return nil, err
 	}
-	tail := r.files[len(r.files)-1]
+	tail := r.segments[len(r.segments)-1]
 	if tail.next <= reached {
 		return nil, fmt.Errorf("%s: %w: the WAL ends with batch %d, but had reached batch %d",
 			tail.path, disk.ErrCorrupt, tail.next-1, reached)
 	}
 
 	l := &Log{options: o}
-	for _, f := range r.files {
+	for _, f := range r.segments {
 		l.firsts = append(l.firsts, f.first)
 	}
 	l.last.Store(tail.next - 1)
@@ -95,10 +95,12 @@ type recovery struct {
 	options *Options
 	yield   func(StoredBatch) error
 
-	files      []foundSegment // the valid segments so far, in order
-	lastBatch  []byte         // the last valid batch with its header, as it was verified
-	unfinished string         // path of a last segment that a crash left half created; "" if there is none
+	segments       []foundSegment // the valid segments so far, in order
+	lastBatch      []byte         // the last valid batch with its header, as it was verified
+	unfinishedPath string         // a last segment that a crash left half created; "" if there is none
 }
+
+func (r *recovery) hasUnfinishedSegment() bool { return r.unfinishedPath != "" }
 
 // foundSegment describes the valid part of a segment.
 type foundSegment struct {
@@ -106,10 +108,12 @@ type foundSegment struct {
 	first, next uint64 // index of the first batch, and the index after the last valid batch
 	size        int64  // the size in the file's header
 	start, end  int64  // the byte range of the last valid batch
-	stop        error  // why no batch follows: errEndMark, or an error that wraps disk.ErrCorrupt
+	stopReason  error  // why no batch follows: errEndMark, or an error that wraps disk.ErrCorrupt
 }
 
-func (f *foundSegment) hasEndMark() bool { return errors.Is(f.stop, errEndMark) }
+func (f *foundSegment) hasEndMark() bool { return errors.Is(f.stopReason, errEndMark) }
+
+func (f *foundSegment) hasValidBatch() bool { return f.next != f.first }
 
 // readSegments reads all segments from the start marker on.
 func (r *recovery) readSegments() error {
@@ -130,7 +134,7 @@ func (r *recovery) readSegments() error {
 	firsts = firsts[truncated:]
 
 	// The start marker proves that the first segment must exist, as an end mark does for the next segment.
-	previous := foundSegment{next: starts[0], stop: errEndMark}
+	previous := foundSegment{next: starts[0], stopReason: errEndMark}
 	for i, first := range firsts {
 		if err := r.checkFollows(&previous, first); err != nil {
 			return err
@@ -140,16 +144,17 @@ func (r *recovery) readSegments() error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", f.path, err)
 		}
-		if f.next == first {
-			// A segment without a valid batch is harmless only if a crash interrupted its creation.
+		if !f.hasValidBatch() {
+			// A segment without a valid batch is harmless only if a crash interrupted its creation. An end mark before
+			// it, or a segment after it, proves that the creation was completed.
 			if previous.hasEndMark() || i < len(firsts)-1 {
-				return fmt.Errorf("%s: %w: the file has no valid batch: %w", f.path, disk.ErrCorrupt, f.stop)
+				return fmt.Errorf("%s: %w: the file has no valid batch: %w", f.path, disk.ErrCorrupt, f.stopReason)
 			}
-			r.unfinished = f.path
+			r.unfinishedPath = f.path
 			return checkUnfinished(&f, r.options.Salt)
 		}
 
-		r.files = append(r.files, f)
+		r.segments = append(r.segments, f)
 		previous = f
 	}
 
@@ -170,7 +175,7 @@ func (r *recovery) checkFollows(previous *foundSegment, first uint64) error {
 	case previous.hasEndMark():
 		return r.missingSegment(previous.next)
 	default:
-		return fmt.Errorf("%s: %w, and the next file is %s", previous.path, previous.stop, path)
+		return fmt.Errorf("%s: %w, and the next file is %s", previous.path, previous.stopReason, path)
 	}
 }
 
@@ -221,12 +226,13 @@ func (f *foundSegment) stoppedBy(err error) (foundSegment, error) {
 	if !errors.Is(err, errEndMark) && !errors.Is(err, disk.ErrCorrupt) {
 		return *f, err
 	}
-	f.stop = err
+	f.stopReason = err
 	return *f, nil
 }
 
 var errOtherWAL = fmt.Errorf("%w: the file belongs to another WAL", disk.ErrCorrupt)
 
+// readHeader verifies the header of a segment, and returns a reader of its batches.
 func readHeader(file *os.File, first uint64) (*segmentReader, error) {
 	info, err := file.Stat()
 	if err != nil {
@@ -243,7 +249,7 @@ func checkUnfinished(f *foundSegment, salt uint64) error {
 		return err
 	}
 	if later, found := findLater(rest, salt, f.next); found {
-		return fmt.Errorf("%s: %w, but the WAL continues with batch %d", f.path, f.stop, later)
+		return fmt.Errorf("%s: %w, but the WAL continues with batch %d", f.path, f.stopReason, later)
 	}
 	return nil
 }
@@ -258,10 +264,10 @@ func (r *recovery) repair(l *Log) error {
 		return err
 	}
 
-	if r.unfinished != "" {
+	if r.hasUnfinishedSegment() {
 		r.options.Logger.Warn("unfinished or damaged file at the end of the WAL removed; "+
-			"the replicas compare their logs with other nodes", "file", r.unfinished)
-		if err := r.options.FS.Remove(r.unfinished); err != nil {
+			"the replicas compare their logs with other nodes", "file", r.unfinishedPath)
+		if err := r.options.FS.Remove(r.unfinishedPath); err != nil {
 			return disk.MarkTransient(err)
 		}
 	}
@@ -269,10 +275,11 @@ func (r *recovery) repair(l *Log) error {
 		return disk.MarkTransient(err)
 	}
 
-	if len(r.files) == 1 {
+	// Now that the tail and its name are durable, write the end mark of the segment before it, if there is one.
+	if len(r.segments) == 1 {
 		return nil
 	}
-	previous := &r.files[len(r.files)-2]
+	previous := &r.segments[len(r.segments)-2]
 	file, err := r.options.FS.Open(previous.path)
 	if err != nil {
 		return disk.MarkTransient(err)
@@ -284,7 +291,7 @@ func (r *recovery) repair(l *Log) error {
 // rewriteTail writes the last batch again, and overwrites an unfinished write after it with zeros. It does
 // not read the batch again: the system may have evicted pages that never reached the disk.
 func (r *recovery) rewriteTail(file WritableFile) error {
-	tail := &r.files[len(r.files)-1]
+	tail := &r.segments[len(r.segments)-1]
 	from := tail.start
 	content := r.lastBatch
 	if from == segmentHeaderSize { // one sync covered the file's header and its first batch
@@ -313,14 +320,14 @@ func (r *recovery) rewriteTail(file WritableFile) error {
 // reportDamagedEnd calls OnDamagedEnd unless the WAL ends cleanly or with a torn write. rest is what follows the last
 // valid batch in its segment.
 func (r *recovery) reportDamagedEnd(rest []byte) error {
-	tail := &r.files[len(r.files)-1]
+	tail := &r.segments[len(r.segments)-1]
 	isClean := len(trimZeros(rest)) == 0
 
 	var isDamaged bool
-	if r.unfinished == "" {
+	if !r.hasUnfinishedSegment() {
 		isDamaged = !isClean && !isTornBatch(rest, tail.end, r.options.Salt, tail.next)
 	} else {
-		content, err := readFrom(r.unfinished, 0)
+		content, err := readFrom(r.unfinishedPath, 0)
 		if err != nil {
 			return err
 		}

@@ -26,7 +26,7 @@ func Paths(o Options) (map[uint64]string, error) {
 type SalvagedBatch struct {
 	Payload    []byte
 	FollowsGap bool // the previous batch is damaged or truncated
-	BeginsWAL  bool // the start marker names the batch
+	BeginsWAL  bool // the batch is the WAL's first, according to the start marker
 }
 
 // Salvage passes the valid batches in the given segments to yield, in order, without changing any file. paths comes
@@ -34,7 +34,7 @@ type SalvagedBatch struct {
 // hasEnd is false if there are signs that more batches followed the last valid one.
 func Salvage(o Options, paths map[uint64]string, reached uint64, yield func(SalvagedBatch)) (hasEnd bool, err error) {
 	starts, _ := o.list(startSuffix) // without a start marker, no batch begins the WAL
-	last := uint64(0)
+	last := uint64(0)                // the index of the last batch passed to yield; indexes begin at 1
 	for _, first := range slices.Sorted(maps.Keys(paths)) {
 		content, isReadable, err := readBlocks(paths[first])
 		if err != nil {
@@ -45,7 +45,7 @@ func Salvage(o Options, paths map[uint64]string, reached uint64, yield func(Salv
 			salt = binary.LittleEndian.Uint64(content)
 		}
 
-		end := 0
+		end := 0 // the offset after the last batch that this segment has yielded
 		for at, h := range validBatches(content, salt) {
 			if h.index <= last {
 				continue

@@ -29,7 +29,7 @@ func isTornBatch(rest []byte, offset int64, salt, index uint64) bool {
 		return hasZeroSector(rest, offset, HeaderSize) && !isHeaderWithFlippedBit(header, salt)
 	}
 	if h.index != index {
-		return false
+		return false // a torn write cannot produce a valid header of another batch
 	}
 
 	size := HeaderSize + int(h.length)
@@ -66,6 +66,7 @@ func hasZeroSector(b []byte, offset int64, size int) bool {
 	return false
 }
 
+// isHeaderWithFlippedBit reports whether changing one bit would make a batch header valid.
 func isHeaderWithFlippedBit(header []byte, salt uint64) bool {
 	for bit := range 8 * len(header) {
 		repaired := slices.Clone(header)

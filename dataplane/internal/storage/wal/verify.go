@@ -24,6 +24,7 @@ func (l *Log) Verify(throttle func(bytes int64) error) error {
 		return err
 	}
 
+	// Segment i contains the batches from bounds[i] up to, but not including, bounds[i+1].
 	l.mu.Lock()
 	bounds := append(slices.Clone(l.firsts), l.last.Load()+1)
 	l.mu.Unlock()
@@ -70,6 +71,7 @@ func (l *Log) verifyNames() error {
 	return nil
 }
 
+// verifyStart checks that the start marker, the empty file that is named after the WAL's first batch, exists.
 func (l *Log) verifyStart() error {
 	l.truncateMu.Lock()
 	defer l.truncateMu.Unlock()
@@ -77,8 +79,8 @@ func (l *Log) verifyStart() error {
 	return classifyReadError(err)
 }
 
-// verifySegment verifies the batches [first, next) of a segment. Unless the segment is the tail, verifySegment
-// bypasses the page cache and also verifies the end mark.
+// verifySegment verifies the batches [first, next) of a segment. The tail is the last segment, which is still being
+// written. For any other segment, verifySegment bypasses the page cache and also verifies the end mark.
 func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes int64) error) error {
 	file, err := os.Open(l.options.path(first, segmentSuffix))
 	if err != nil {
@@ -112,6 +114,7 @@ func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes
 	if isTail {
 		return nil
 	}
+
 	switch _, err := in.next(); {
 	case err == nil:
 		return fmt.Errorf("%w: the file has batch %d, which belongs to the next file", disk.ErrCorrupt, next)
