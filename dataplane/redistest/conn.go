@@ -47,7 +47,8 @@ func (c *Conn) Send(command ...string) {
 	c.queueLength('*', len(command))
 	for _, argument := range command {
 		c.queueLength('$', len(argument))
-		c.out = append(append(c.out, argument...), "\r\n"...)
+		c.out = append(c.out, argument...)
+		c.out = append(c.out, "\r\n"...)
 	}
 }
 
@@ -60,7 +61,8 @@ func (c *Conn) queueLength(kind byte, n int) {
 // Flush writes the queued commands. It reads no replies meanwhile, so a server may stop a very long pipeline.
 func (c *Conn) Flush() error {
 	if c.Timeout > 0 {
-		_ = c.SetDeadline(time.Now().Add(c.Timeout)) // a closed connection may still have replies in the buffer
+		// The error is ignored, because Receive must still return the buffered replies of a closed connection.
+		_ = c.SetDeadline(time.Now().Add(c.Timeout))
 	}
 	if len(c.out) == 0 {
 		return nil

@@ -22,7 +22,7 @@ type Reply struct {
 
 // Code returns the first word of an error reply, such as "ERR" or "MOVED". It is empty for other replies.
 func (r Reply) Code() string {
-	if r.Type != '-' && r.Type != '!' {
+	if r.Type != '-' && r.Type != '!' { // neither a simple error nor a bulk error
 		return ""
 	}
 	code, _, _ := strings.Cut(r.Text, " ")
@@ -51,12 +51,13 @@ func (r Reply) String() string {
 	return string(r.Type) + r.Text
 }
 
+// readReply reads one reply, including all items of an aggregate.
 func readReply(in *bufio.Reader) (Reply, error) {
 	line, err := in.ReadString('\n')
 	if err != nil {
 		return Reply{}, insideReply(err)
 	}
-	if len(line) < 3 || line[len(line)-2] != '\r' {
+	if len(line) < 3 || line[len(line)-2] != '\r' { // the shortest line is a type byte and CRLF
 		return Reply{}, malformed(line)
 	}
 
@@ -76,11 +77,11 @@ func readReply(in *bufio.Reader) (Reply, error) {
 		return Reply{}, malformed(line)
 	}
 	switch r.Type {
-	case '$', '=', '!':
+	case '$', '=', '!': // bulk string, verbatim string, bulk error
 		r.Text, err = readBulk(in, n)
-	case '*', '~', '>':
+	case '*', '~', '>': // array, set, push
 		r.Items, err = readItems(in, n)
-	case '%':
+	case '%': // a map of n keys and n values
 		r.Items, err = readItems(in, 2*n)
 	default:
 		err = malformed(line)
@@ -88,6 +89,7 @@ func readReply(in *bufio.Reader) (Reply, error) {
 	return r, err
 }
 
+// readBulk reads a string of n bytes and the CRLF after it.
 func readBulk(in *bufio.Reader, n int) (string, error) {
 	b := make([]byte, n+2)
 	if _, err := io.ReadFull(in, b); err != nil {

@@ -48,6 +48,7 @@ func (c *Conn) Run(script string) (err error) {
 // RunPipeline is like Run, but sends all commands at once.
 func (c *Conn) RunPipeline(script string) error { return c.runTogether(ParseScript(script)...) }
 
+// runTogether sends the commands of the steps as one pipeline, and then checks their replies.
 func (c *Conn) runTogether(steps ...Step) (all error) {
 	for _, step := range steps {
 		c.Send(step.Command...)
