@@ -14,7 +14,7 @@ import (
 // errNotSent is wrapped by errors of attempts that the server did not receive.
 var errNotSent = errors.New("request not sent")
 
-// attempt is one attempt at an operation.
+// An attempt is a single HTTP request for an operation, to one server.
 type attempt struct {
 	op        *operation
 	server    string // a base URL
@@ -100,6 +100,7 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 	resp, err := c.http.do(req)
 	if err != nil {
 		err = certs.ExplainHTTP(stall.explain(err))
+		// A server that rejects the client's certificate fails the TLS handshake, so it never reads the request.
 		if !sent.Load() || errors.Is(err, certs.ErrRejected) {
 			err = fmt.Errorf("%w: %w", errNotSent, err)
 		}

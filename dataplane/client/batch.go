@@ -42,7 +42,7 @@ func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error)
 	defer cancel()
 
 	results := make([]OpResult, len(operations))
-	pending := make([]int, len(operations))
+	pending := make([]int, len(operations)) // the indices of the operations that the next round sends
 	for i := range pending {
 		pending[i] = i
 	}
@@ -90,7 +90,7 @@ func markUnknown(err error, operations []Op, pending []int, results []OpResult) 
 	}
 }
 
-// newBatchError returns nil if no operation failed.
+// newBatchError collects the failed operations in a *BatchError. It returns nil if no operation failed.
 func newBatchError(results []OpResult) error {
 	e := &BatchError{Operations: len(results)}
 	for i := range results {
@@ -106,10 +106,10 @@ func newBatchError(results []OpResult) error {
 	return e
 }
 
-// isReadResult reports whether the error is the result of a read, and not a failure.
+// isReadResult reports whether the error merely states that a GetOp found no value, or an unchanged one.
 func isReadResult(err error) bool {
 	var e *Error
-	if !errors.As(err, &e) || e.Operation != "get" {
+	if !errors.As(err, &e) || e.Operation != opGet {
 		return false
 	}
 	return errors.Is(e.Kind, ErrNotFound) || errors.Is(e.Kind, ErrNotModified)

@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
-// connections are the client's connections to all servers. After a change of its certificates, new
-// requests use new connections: servers reject connections with an old certificate.
+// connections holds the client's connections to all servers. It starts a new pool whenever the client's
+// certificates change, because servers reject connections with an old certificate.
 type connections struct {
 	transport    http.RoundTripper // the caller's transport, or nil if the client has its own
 	certificates *certs.Store      // may be nil
@@ -21,8 +21,8 @@ type connections struct {
 	tls          *tls.Config
 	maxIdle      int // the limit applies to each server
 
-	mu     sync.Mutex // held while the pool is replaced
-	latest atomic.Pointer[pool]
+	mu     sync.Mutex           // held while the pool is replaced
+	latest atomic.Pointer[pool] // nil until the first request
 }
 
 // A pool holds the connections that were made with the same certificates.
@@ -44,7 +44,7 @@ func (c *connections) do(req *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// current returns the HTTP client for the next request.
+// current returns the HTTP client for the next request. It first replaces the pool if the certificates have changed.
 func (c *connections) current() *http.Client {
 	if p := c.latest.Load(); p != nil && p.generation == c.generation() {
 		return &p.Client
@@ -81,12 +81,16 @@ func (c *connections) generation() any {
 // isTraced reports whether the transport calls the hooks of httptrace, as http.Transport does.
 func (c *connections) isTraced() bool {
 	_, isStandard := c.transport.(*http.Transport)
-	return isStandard || c.transport == nil
+	return isStandard || c.ownsTransport()
 }
 
+// ownsTransport reports whether the client creates its transports, because the caller has not supplied one.
+func (c *connections) ownsTransport() bool { return c.transport == nil }
+
+// roundTripper returns the transport for a new pool. The transport sends the token, if there is one.
 func (c *connections) roundTripper() http.RoundTripper {
 	next := c.transport
-	if next == nil {
+	if c.ownsTransport() {
 		next = c.newTransport()
 	}
 	if c.token != nil {
@@ -121,7 +125,7 @@ func (c *connections) newTransport() *http.Transport {
 
 // close closes the idle connections, unless they belong to the caller's transport.
 func (c *connections) close() {
-	if p := c.latest.Load(); p != nil && c.transport == nil {
+	if p := c.latest.Load(); p != nil && c.ownsTransport() {
 		p.CloseIdleConnections()
 	}
 }

@@ -43,14 +43,15 @@ type directRouter struct {
 	client      *Client
 	scheme      string
 	table       atomic.Pointer[routingTable] // nil before the first map
-	nextReplica atomic.Uint32
+	nextReplica atomic.Uint32                // rotates reads through the replicas
+
+	ctx       context.Context // the parent of all refreshes, which close cancels
+	cancel    context.CancelFunc
+	refreshes sync.WaitGroup
 
 	mu          sync.Mutex
 	refreshing  chan struct{} // closed when the running refresh ends; nil while none runs
 	lastRefresh time.Time     // when the last refresh began
-	refreshes   sync.WaitGroup
-	ctx         context.Context
-	cancel      context.CancelFunc
 }
 
 func newDirectRouter(c *Client, scheme string) *directRouter {
@@ -93,7 +94,7 @@ func (d *directRouter) serverFor(ctx context.Context, key string, write bool) st
 	return replicas[next%len(replicas)]
 }
 
-// awaitFirstMap waits for the first map, for at most a quarter of the operation's time.
+// awaitFirstMap waits for the first map, for at most a quarter of the time until the deadline, which ctx must have.
 func (d *directRouter) awaitFirstMap(ctx context.Context) {
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithTimeout(ctx, min(firstMapTimeout, time.Until(deadline)/4))
@@ -104,14 +105,15 @@ func (d *directRouter) awaitFirstMap(ctx context.Context) {
 	}
 }
 
-// observe fetches the map again if the result of a request shows that the map is out of date:
-// the node has another role for the key, or cannot be reached.
+// observe fetches the map again if the result of a request suggests that the map is out of date.
 func (d *directRouter) observe(resp *response, e *Error, write bool) {
 	if suggestsStaleMap(resp, e, write) {
 		d.refresh()
 	}
 }
 
+// suggestsStaleMap reports whether the node that the map has chosen lacks the expected role for the key, or
+// was unable to serve the request.
 func suggestsStaleMap(resp *response, e *Error, write bool) bool {
 	if resp != nil {
 		return resp.info.Role == "none" || (write && resp.info.Role == "replica")
@@ -120,7 +122,7 @@ func suggestsStaleMap(resp *response, e *Error, write bool) bool {
 		return false
 	}
 
-	isUnreachable := e.Status == 0 || e.fromIntermediary
+	isUnreachable := !e.hasResponse() || e.fromIntermediary
 	return isUnreachable || e.Status == http.StatusServiceUnavailable || e.Status == http.StatusGatewayTimeout
 }
 

@@ -59,6 +59,9 @@ type Error struct {
 // retried the operation until the deadline. Retry a write of unknown outcome only with its IdempotencyKey.
 func (e *Error) Retryable() bool { return e.retryable }
 
+// hasResponse reports whether any HTTP response arrived, even one from a proxy.
+func (e *Error) hasResponse() bool { return e.Status != 0 }
+
 // withStopReason returns a copy of the error with the reason for not retrying.
 func (e *Error) withStopReason(err error) *Error {
 	out := *e

@@ -86,6 +86,7 @@ func (c *Client) Touch(ctx context.Context, key string, ttl time.Duration, optio
 	return &TouchResult{ETag: resp.header.Get("ETag"), Info: resp.info}, nil
 }
 
+// ttlText formats a TTL for the HTTP API, in which "none" removes a value's TTL.
 func ttlText(ttl time.Duration) string {
 	if ttl == 0 {
 		return "none"

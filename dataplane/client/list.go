@@ -110,8 +110,8 @@ func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Opt
 	}
 }
 
-// newListOperation returns a request for many keys. A deletion is not retried after an attempt with an
-// unknown outcome: the earlier one could delete keys that were written since.
+// newListOperation returns a request for the keys with a prefix. A deletion is not retried after an attempt with an
+// unknown outcome, because that attempt could arrive after the retry has succeeded, and delete newer keys.
 func newListOperation(name, method, prefix string, options []Option) *operation {
 	op := newOperation(name, method, listRoute, options)
 	op.write = method == http.MethodDelete

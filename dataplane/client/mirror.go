@@ -24,7 +24,7 @@ type Mirror struct {
 	done        chan struct{} // closed when the mirror has ended
 	err         error         // why the mirror has ended; read it only after done is closed
 
-	next viewBuilder // only the mirror's goroutine uses next
+	builder viewBuilder // only the mirror's goroutine uses the builder
 }
 
 // errMirrorClosed is wrapped by the error of a mirror after Close.
@@ -36,7 +36,7 @@ var errMirrorClosed = errors.New("the mirror is closed")
 // Mirror takes the option IgnoreTTL. The copy then keeps a key's old ETag and expiry time if only the key's
 // TTL has changed.
 func (c *Client) Mirror(ctx context.Context, prefix string, options ...Option) (*Mirror, error) {
-	w := c.newWatcher(target{text: prefix}, append([]Option{WithInitial(), WithValues()}, options...))
+	w := c.newWatcher(watchTarget{text: prefix}, append([]Option{WithInitial(), WithValues()}, options...))
 	if w.progress.cursor != "" {
 		return nil, &Error{
 			Operation: "mirror",
@@ -46,6 +46,7 @@ func (c *Client) Mirror(ctx context.Context, prefix string, options ...Option) (
 		}
 	}
 
+	// The mirror outlives ctx, which limits only the wait below.
 	running, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	m := &Mirror{cancel: cancel, ready: make(chan struct{}), done: make(chan struct{})}
 	now := time.Now()
@@ -118,7 +119,7 @@ func (m *Mirror) apply(events []Event) {
 	hasChanged := false
 	isBehind := false
 	for i := range events {
-		if m.next.apply(&events[i], now) {
+		if m.builder.apply(&events[i], now) {
 			hasChanged = true
 		}
 		if len(events[i].Behind) > 0 {
@@ -126,7 +127,7 @@ func (m *Mirror) apply(events []Event) {
 		}
 	}
 
-	if !m.next.isComplete {
+	if !m.builder.isComplete {
 		return // readers keep the earlier contents
 	}
 	if !isBehind {
@@ -136,8 +137,8 @@ func (m *Mirror) apply(events []Event) {
 		return
 	}
 
-	old := m.view.Swap(m.next.view())
-	if old == nil {
+	old := m.view.Swap(m.builder.view())
+	if old == nil { // this is the first view, for which Client.Mirror is waiting
 		close(m.ready)
 	} else {
 		close(old.replaced)
@@ -181,7 +182,7 @@ func (v *View) Len() int { return v.keys.Len() }
 // viewBuilder holds the newest contents of a mirror. Only one goroutine may use it.
 type viewBuilder struct {
 	keys       btree.Map[string, *mirrorItem]
-	isComplete bool
+	isComplete bool // all initial items have arrived since the start, or since the last EventResync
 }
 
 // apply applies an event to the contents, and reports whether a new view is needed.

@@ -13,6 +13,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
+// These are the names of the operations that return a value.
+const (
+	opGet       = "get"
+	opIncrement = "increment"
+)
+
 // Op is an operation of a Batch or a Txn. Create one with GetOp, PutOp and so on, which copy the values passed to them.
 type Op struct {
 	name    string // the "op" member of the JSON object
@@ -22,7 +28,7 @@ type Op struct {
 }
 
 // GetOp reads a value.
-func GetOp(key string, options ...Option) Op { return Op{name: "get", key: key, options: options} }
+func GetOp(key string, options ...Option) Op { return Op{name: opGet, key: key, options: options} }
 
 // PutOp sets the key to the value. It accepts the options TTL, KeepTTL, ContentType and ContentEncoding. In a Batch,
 // it also accepts conditions such as IfMatch.
@@ -45,17 +51,17 @@ func TouchOp(key string, ttl time.Duration, options ...Option) Op {
 // IncrementOp adds delta to the value, a 64-bit decimal integer. A missing value counts as 0. It is only
 // allowed in a Txn. The options TTL, ContentType and ContentEncoding replace those of the old value.
 func IncrementOp(key string, delta int64, options ...Option) Op {
-	return Op{name: "increment", key: key, members: map[string]any{"delta": delta}, options: options}
+	return Op{name: opIncrement, key: key, members: map[string]any{"delta": delta}, options: options}
 }
 
 // RememberOp makes the partition of key remember the result of an Idempotency-Key for ttl. It changes no key.
-// Only holdfast backup restore needs the operation: nodes accept it in a Batch of a restore, and nowhere else.
+// Only "holdfast backup restore" needs the operation: nodes accept it in a Batch of a restore, and nowhere else.
 func RememberOp(key string, result []byte, ttl time.Duration) Op {
 	members := map[string]any{"value_base64": append([]byte{}, result...), "ttl": ttlText(ttl)}
 	return Op{name: "remember", key: key, members: members}
 }
 
-func (o *Op) isWrite() bool { return o.name != "get" }
+func (o *Op) isWrite() bool { return o.name != opGet }
 
 // json returns the operation's JSON object.
 func (o *Op) json() map[string]any {
@@ -128,7 +134,7 @@ type resultJSON struct {
 	Detail          string          `json:"detail"`
 }
 
-// value returns the value that a read has found, or nil.
+// value returns the value that a read has found. It returns nil for a missing key, whose result has no ETag.
 func (r *resultJSON) value() *Value {
 	if r.ETag == "" {
 		return nil
@@ -151,10 +157,10 @@ func (r *resultJSON) value() *Value {
 func (r *resultJSON) result(o *Op) (out OpResult, err error) {
 	out = OpResult{Existed: r.Existed, ETag: r.ETag}
 	switch o.name {
-	case "get":
+	case opGet:
 		out.Value = r.value()
 		out.Existed = out.Value != nil
-	case "increment":
+	case opIncrement:
 		if out.Sum, err = strconv.ParseInt(r.Value, 10, 64); err != nil {
 			return out, fmt.Errorf("sum of key %q: %w", o.key, err)
 		}

@@ -51,7 +51,9 @@ func (op *operation) classify(resp *response) *Error {
 	case resp.status == http.StatusNotModified && isConditionalRead && hasNodeETag:
 		e.Kind = ErrNotModified
 		e.retryable = false
-	case e.Code == "" && resp.status != http.StatusTooManyRequests: // over HTTP/2, a 429 may have no body
+	case e.Code == "" && resp.status != http.StatusTooManyRequests:
+		// An error without a code is undocumented, and proves nothing. The exception is 429, which may have no
+		// body over HTTP/2.
 		e.Detail = resp.describe()
 	default:
 		op.classifyStatus(e)
@@ -83,7 +85,7 @@ func rejectionOf(status int) error {
 	switch {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
 		return ErrPermissionDenied
-	case status/100 == 4 && !isRetryable(status):
+	case isClientErrorStatus(status) && !isRetryable(status):
 		return ErrInvalid
 	}
 	return nil
@@ -136,8 +138,10 @@ func isNotApplied(status int) bool {
 		http.StatusHTTPVersionNotSupported, http.StatusInsufficientStorage:
 		return true
 	}
-	return status/100 == 4
+	return isClientErrorStatus(status)
 }
+
+func isClientErrorStatus(status int) bool { return status/100 == 4 }
 
 // isRetryable reports whether another attempt may succeed after this status.
 func isRetryable(status int) bool {

@@ -45,6 +45,7 @@ const (
 	lowercaseIdempotencyHeader = "idempotency-key"
 )
 
+// identityOnly is the Accept-Encoding that forbids compression. All requests share the slice.
 var identityOnly = []string{"identity"}
 
 // An operation is the part of a request that all its attempts share.
@@ -52,8 +53,8 @@ type operation struct {
 	name   string // used in errors
 	method string
 	key    string // used in errors and for direct routing; "" if the operation has none
-	path   string // escaped
-	body   []byte
+	path   string // already escaped for a URL
+	body   []byte // nil for a request without a body, as opposed to an empty value
 	header http.Header
 	query  url.Values
 	write  bool // the operation may change keys
@@ -114,7 +115,8 @@ func (op *operation) validate() *Error {
 	return nil
 }
 
-// url returns the attempt's URL, and how long the URL lets the server wait for a primary.
+// url returns the attempt's URL, and how long the URL lets the server wait for a primary or, in a long poll, for a
+// change. serverTimeout is 0 if the URL sets no such limit.
 func (at *attempt) url(ctx context.Context) (address string, serverTimeout time.Duration) {
 	address = at.server + at.op.path
 	if at.op.path == listRoute {
@@ -181,10 +183,10 @@ func (op *operation) fillRequest(req *http.Request, common http.Header, body *re
 // errAttemptEnded ends the sending of a body whose attempt has ended.
 var errAttemptEnded = errors.New("the attempt has ended")
 
-// requestBody is the body of one attempt. A transport may read the body after the attempt has ended, for
-// example if the server rejected the request early. By then the caller may have changed the value.
+// requestBody guards the body of one attempt. A transport may try to read the body after the attempt has ended, for
+// example if the server rejected the request early. Such reads must fail, because the caller may be changing the value.
 type requestBody struct {
-	onRead func() // Read calls onRead after each part
+	onRead func() // bodyReader.Read calls onRead whenever it returns bytes
 
 	mu    sync.Mutex
 	ended bool

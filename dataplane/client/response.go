@@ -79,10 +79,11 @@ func readResponse(resp *http.Response, op *operation, stall *stallDetector) (*re
 		return n, err
 	})
 
+	isSuccess := resp.StatusCode/100 == 2
 	switch {
 	case out.fromIntermediary:
 		body = io.LimitReader(body, maxQuoteBytes)
-	case resp.StatusCode/100 != 2:
+	case !isSuccess:
 		body = io.LimitReader(body, maxProblemBytes)
 	case resp.ContentLength < 0 && len(resp.TransferEncoding) == 0:
 		// The body ends with the connection, so a truncated one looks complete.
@@ -90,7 +91,7 @@ func readResponse(resp *http.Response, op *operation, stall *stallDetector) (*re
 	}
 
 	// An incomplete body does no harm if it would only be quoted, or if the header contains the whole result.
-	headerSuffices := op.write && op.isKeyOperation() && resp.StatusCode/100 == 2
+	headerSuffices := op.write && op.isKeyOperation() && isSuccess
 	needsBody := !out.fromIntermediary && !headerSuffices
 
 	var err error
@@ -101,6 +102,7 @@ func readResponse(resp *http.Response, op *operation, stall *stallDetector) (*re
 	return out, nil
 }
 
+// readerFunc adapts a function to io.Reader.
 type readerFunc func([]byte) (int, error)
 
 // Read implements io.Reader.
@@ -113,16 +115,16 @@ func (resp *response) expiresIn() time.Duration {
 	return time.Duration(seconds)
 }
 
-// parseProblem returns the code and detail of an error response (RFC 9457).
+// parseProblem returns the code and detail of an error response (RFC 9457). Both are "" for any other response.
 func (resp *response) parseProblem() (code, detail string) {
 	var p struct{ Code, Detail, Title string }
-	if resp.status < 400 || json.Unmarshal(resp.body, &p) != nil {
+	if resp.status < http.StatusBadRequest || json.Unmarshal(resp.body, &p) != nil {
 		return "", ""
 	}
 	return p.Code, cmp.Or(p.Detail, p.Title)
 }
 
-// describe describes a response that the client does not accept.
+// describe names the sender of a response that the client does not accept, and quotes the start of its body.
 func (resp *response) describe() string {
 	sender := "node " + resp.info.Node
 	switch {
@@ -170,7 +172,7 @@ func (i ResponseInfo) ParseRoute() (Route, bool) {
 			r.ReceivedBy = name
 		}
 		switch {
-		case r.Role == "driver":
+		case r.Role == "driver": // this case comes first, because the list of primaries contains parentheses too
 			r.Primaries = hop
 		case hasRole:
 			r.ServedBy = name

@@ -29,7 +29,7 @@ var (
 	errNoTimeLeft            = fmt.Errorf("too little time for another attempt: %w", context.DeadlineExceeded)
 )
 
-// retrier is the state of one operation. It makes one attempt after another.
+// A retrier makes the attempts at one operation, and remembers what they have revealed about its outcome.
 type retrier struct {
 	client    *Client
 	op        *operation
@@ -40,9 +40,9 @@ type retrier struct {
 
 	attempts      int
 	unknown       unknownAttempt
-	lastErr       *Error
-	reachedServer bool // a server has received an attempt
-	reachedMaxAge bool // the server closed the last attempt's connection because of its age
+	lastErr       *Error // the error that caused the latest retry, or nil
+	reachedServer bool   // a server has received an attempt
+	reachedMaxAge bool   // the server closed the last attempt's connection because of its age
 }
 
 // do executes the operation. It tries one server after another until one gives a final
@@ -57,7 +57,7 @@ func (c *Client) do(ctx context.Context, op *operation) (*response, error) {
 	return c.newRetrier(ctx, op).run(ctx)
 }
 
-// run makes attempts until one gives a final response.
+// run makes attempts until one succeeds, or until the operation must not be retried.
 func (r *retrier) run(ctx context.Context) (*response, error) {
 	for {
 		resp, e := r.try(ctx)
@@ -70,6 +70,7 @@ func (r *retrier) run(ctx context.Context) (*response, error) {
 	}
 }
 
+// newRetrier prepares the attempts at op. With direct routing, it may wait for the partition map.
 func (c *Client) newRetrier(ctx context.Context, op *operation) *retrier {
 	r := &retrier{
 		client:    c,
@@ -160,8 +161,9 @@ func (r *retrier) recordFailure(e *Error, startedAt time.Time) *Error {
 // codeTokenRequired means that a server would have to relay the request, which it cannot do without a token.
 const codeTokenRequired = "token-required"
 
-// skipServer handles an error with codeTokenRequired, which is final only if every server returns it. Otherwise the
-// failure of the server that should have served the request explains the outage.
+// skipServer returns the error to report after a server has responded with codeTokenRequired. That code is final
+// only if every server returns it. If an earlier server failed for another reason, its error is returned instead,
+// because that server should have served the request.
 func skipServer(lastErr, e *Error, hasUntried bool) *Error {
 	if lastErr != nil && lastErr.Code != codeTokenRequired {
 		return lastErr
@@ -172,7 +174,7 @@ func skipServer(lastErr, e *Error, hasUntried bool) *Error {
 
 // tryWithinWindow makes an attempt that ends before the servers may forget an earlier one.
 func (r *retrier) tryWithinWindow(ctx context.Context, at *attempt) (*response, *Error) {
-	if r.unknown.err != nil {
+	if r.unknown.exists() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, r.unknown.retryTimeLeft(), errIdempotencyKeyExpired)
 		defer cancel()
@@ -184,7 +186,7 @@ func (r *retrier) tryWithinWindow(ctx context.Context, at *attempt) (*response, 
 // the final error instead.
 func (r *retrier) prepareRetry(ctx context.Context, e *Error) error {
 	triedAll := r.attempts >= len(r.servers)
-	mayApplyTwice := r.op.lacksIdempotency && r.unknown.err != nil
+	mayApplyTwice := r.op.lacksIdempotency && r.unknown.exists()
 	failsFast := r.client.failFast && triedAll && !r.reachedServer
 	if !e.retryable || mayApplyTwice || failsFast {
 		return e
@@ -240,15 +242,19 @@ func pauseBeforeWrite(ctx context.Context, pause, grace time.Duration) error {
 	return nil
 }
 
-// unknownAttempt is the first attempt of a write with an unknown outcome.
+// unknownAttempt remembers the first attempt at a write whose outcome is unknown. The zero value means that there
+// has been no such attempt.
 type unknownAttempt struct {
-	err   *Error // nil if there is no such attempt
-	since time.Time
+	err   *Error
+	since time.Time // when the attempt began, which is when retryWindow starts
 }
+
+// exists reports whether any attempt has had an unknown outcome.
+func (a *unknownAttempt) exists() bool { return a.err != nil }
 
 // record remembers a failed attempt if it is the first one with an unknown outcome.
 func (a *unknownAttempt) record(e *Error, startedAt time.Time) {
-	if e.isUnknown() && a.err == nil {
+	if e.isUnknown() && !a.exists() {
 		a.err = e
 		a.since = startedAt
 	}
@@ -257,7 +263,7 @@ func (a *unknownAttempt) record(e *Error, startedAt time.Time) {
 // combine returns the error of the whole write after a failed attempt. Once the outcome of any attempt
 // is unknown, so is that of the write.
 func (a *unknownAttempt) combine(e *Error) *Error {
-	if e.isUnknown() || a.err == nil {
+	if e.isUnknown() || !a.exists() {
 		return e
 	}
 
@@ -267,9 +273,10 @@ func (a *unknownAttempt) combine(e *Error) *Error {
 	return &unknown
 }
 
-// retryTimeLeft returns how long the write may still be retried.
+// retryTimeLeft returns how long the write may still be retried. There is no limit while no attempt can have been
+// applied.
 func (a *unknownAttempt) retryTimeLeft() time.Duration {
-	if a.err == nil {
+	if !a.exists() {
 		return math.MaxInt64
 	}
 	return retryWindow - elapsed(a.since)
@@ -279,7 +286,7 @@ func (a *unknownAttempt) retryTimeLeft() time.Duration {
 // more: the monotonic one may stop while the machine is suspended.
 func elapsed(since time.Time) time.Duration {
 	now := time.Now()
-	return max(now.Sub(since), now.Round(0).Sub(since.Round(0)))
+	return max(now.Sub(since), now.Round(0).Sub(since.Round(0))) // Round(0) selects the wall clock
 }
 
 // contextError returns why the context is done: its error, and the cause that the caller set.
@@ -298,7 +305,7 @@ func contextError(ctx context.Context) error {
 func retryDelay(e *Error) time.Duration {
 	switch e.Status {
 	case http.StatusConflict:
-		return e.RetryAfter / 10 // the other attempt should end soon
+		return e.RetryAfter / 10 // another attempt at the same write is in progress, and should end soon
 	case http.StatusTooManyRequests, http.StatusInsufficientStorage:
 		return e.RetryAfter + rand.N(e.RetryAfter/4+1)
 	default:
@@ -313,9 +320,8 @@ func moreInformative(previous, latest *Error) *Error {
 		return latest
 	}
 
-	gotResponse := latest.Status != 0
 	wouldHideUnknown := latest.isUnknown() && !previous.isUnknown()
-	if gotResponse || wouldHideUnknown {
+	if latest.hasResponse() || wouldHideUnknown {
 		return latest
 	}
 	return previous

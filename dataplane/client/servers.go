@@ -11,7 +11,11 @@ import (
 // avoidTime is how long operations begin elsewhere after a server has not responded, or has closed a connection.
 const avoidTime = 5 * time.Second
 
-// reasonMaxAge is why a healthy node ends a connection or a stream. The client then chooses a server again.
+// notAvoided is the value of serverList.avoidUntil for a healthy server.
+const notAvoided = 0
+
+// reasonMaxAge is the reason that a healthy node gives when it closes a connection or a stream because of its age.
+// The client then chooses a server again.
 const reasonMaxAge = "max-age"
 
 // serverList holds the configured servers, and tracks which of them have not responded. It is safe for
@@ -19,10 +23,10 @@ const reasonMaxAge = "max-age"
 type serverList struct {
 	urls       []string
 	roundRobin bool
-	next       atomic.Uint32 // only roundRobin uses next
+	next       atomic.Uint32 // with roundRobin, selects the first server of the next operation
 	createdAt  time.Time
-	// avoidUntil holds the time, counted from createdAt, until which each server is avoided. It is 0 unless the
-	// server's last attempt received no response.
+	// avoidUntil holds the time until which each server is avoided, in nanoseconds since createdAt. An expired time
+	// remains until an attempt finds the server healthy, which resets it to notAvoided.
 	avoidUntil map[string]*atomic.Int64
 }
 
@@ -34,9 +38,9 @@ func newServerList(urls []string, roundRobin bool) *serverList {
 	return l
 }
 
-// order returns the servers in the order in which an operation tries them. Servers that have not responded come
-// last, the latest failure at the end. After avoidTime, one operation retries such a server first, if
-// the operation may be retried elsewhere.
+// order returns the servers in the order in which an operation tries them. Avoided servers come last, the latest
+// failure at the end. After avoidTime, one operation probes such a server by trying it first. Because the probe
+// may fail, only an operation that may be retried elsewhere is used for it.
 func (l *serverList) order(mayRetry bool) []string {
 	start := 0
 	if l.roundRobin {
@@ -53,7 +57,7 @@ func (l *serverList) order(mayRetry bool) []string {
 	for i := range l.urls {
 		url := l.urls[(start+i)%len(l.urls)]
 		until := l.avoidUntil[url].Load()
-		if until == 0 {
+		if until == notAvoided {
 			ordered = append(ordered, url)
 			continue
 		}
@@ -86,22 +90,22 @@ func (l *serverList) isAvoided(url string) bool {
 	return until != nil && int64(time.Since(l.createdAt)) < until.Load()
 }
 
-// observe notes whether a server has responded to an attempt.
-func (l *serverList) observe(url string, hasResponded bool) {
+// observe records the result of an attempt. A server that was not healthy is avoided for avoidTime.
+func (l *serverList) observe(url string, isHealthy bool) {
 	until, isConfigured := l.avoidUntil[url]
 	if !isConfigured {
 		return // direct routing has chosen the server
 	}
 
-	if !hasResponded {
+	if !isHealthy {
 		until.Store(int64(time.Since(l.createdAt) + avoidTime))
-	} else if until.Load() != 0 {
-		until.Store(0)
+	} else if until.Load() != notAvoided {
+		until.Store(notAvoided)
 	}
 }
 
-// serverOrder returns the servers in the order in which an operation tries them. target is the first
-// server if the map has chosen that server, and "" otherwise.
+// serverOrder returns the servers in the order in which an operation tries them. If direct routing has chosen a
+// server from the partition map, that server comes first and is also returned as target. Otherwise target is "".
 func (c *Client) serverOrder(ctx context.Context, op *operation) (servers []string, target string) {
 	mayRetry := !op.lacksIdempotency
 	servers = c.servers.order(mayRetry)

@@ -15,7 +15,7 @@ const (
 	// serverTimeoutMargin is how much longer than the server's own timeout an attempt waits
 	// without progress.
 	serverTimeoutMargin = 2 * time.Second
-	// clusterReadTimeout is how long a request about the cluster waits without progress.
+	// clusterReadTimeout is how long a list, or a query about the cluster, waits without progress.
 	clusterReadTimeout = 10 * time.Second
 	// checksPerTimeout is how often the connection is checked during a timeout.
 	checksPerTimeout = 4
@@ -65,6 +65,7 @@ func newStallDetector(ctx context.Context, timeout time.Duration) (context.Conte
 	return s.ctx, s
 }
 
+// stop releases the detector. It cancels the context first, so that a concurrent check cannot restart the timer.
 func (s *stallDetector) stop() {
 	s.cancel(nil)
 	s.mu.Lock()
@@ -112,7 +113,7 @@ func (s *stallDetector) check() {
 	s.timer.Reset(min(left, s.timeout/checksPerTimeout))
 }
 
-// explain returns the stall if there was one, and err otherwise.
+// explain returns an error that describes the stall if the detector has cancelled the attempt, and err otherwise.
 func (s *stallDetector) explain(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxSilence is how long a stream may be silent. Nodes send a bookmark every 10 s.
+	// maxSilence is how long a stream may be silent. A node sends an EventBookmark every 10 s while nothing changes.
 	maxSilence = 25 * time.Second
 	// maxMessageBytes limits a message. The largest one carries a transaction with 8 MiB of values, whose JSON
 	// may be several times as long.
@@ -28,8 +28,8 @@ const (
 type stream struct {
 	ctx     context.Context // the request's context
 	cancel  context.CancelCauseFunc
-	silence *time.Timer // ends a silent stream
-	body    io.ReadCloser
+	silence *time.Timer      // cancels the request if the server sends nothing for too long
+	body    io.ReadCloser    // nil until the response's header has arrived
 	limit   io.LimitedReader // bounds the current message
 	lines   *bufio.Reader
 }
@@ -77,7 +77,7 @@ func (s *stream) responseError(op *operation, httpResp *http.Response) *Error {
 	return op.streamError(errors.New(resp.describe())) // the status is 200, but this is not a node's stream
 }
 
-// request sends the request, and returns the response's header.
+// request sends the request, and returns the response as soon as its header has arrived.
 func (s *stream) request(c *Client, at *attempt) (*http.Response, error) {
 	// Track whether the request may have been sent. Without tracing, assume that it was.
 	var sent atomic.Bool
@@ -117,7 +117,7 @@ func (s *stream) next(message any) error {
 	s.limit.N = maxMessageBytes
 	line, err := s.lines.ReadBytes('\n')
 	switch {
-	case err != nil && s.limit.N <= 0:
+	case err != nil && s.limit.N <= 0: // this case comes first, because the limit is also reported as io.EOF
 		return fmt.Errorf("a message has more than %d bytes", maxMessageBytes)
 	case errors.Is(err, io.EOF):
 		return errors.New("the server has closed the connection")
@@ -138,7 +138,7 @@ func (s *stream) read(b []byte) (int, error) {
 	return s.body.Read(b)
 }
 
-// explain returns why the stream was ended, or err if it was not.
+// explain returns the cause with which the request was cancelled, or err if it was not cancelled.
 func (s *stream) explain(err error) error {
 	if cause := context.Cause(s.ctx); cause != nil {
 		return cause

@@ -25,8 +25,8 @@ type Token struct {
 	file string // "" if the text never changes
 
 	mu     sync.Mutex
-	text   string
-	readAt time.Time
+	text   string    // with a file, "" until the first successful read
+	readAt time.Time // when the file was last read, even without success
 }
 
 // NewToken returns a Token with a fixed text, such as "hf_k3j9x2_...".
@@ -46,11 +46,14 @@ func (t *Token) Validate() error {
 	return err
 }
 
-// current returns the token's text.
+// isFromFile reports whether the token was created by TokenFile.
+func (t *Token) isFromFile() bool { return t.file != "" }
+
+// current returns the token's text. It first reads the file if the text is missing or may be out of date.
 func (t *Token) current() (string, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.file != "" && (t.text == "" || time.Since(t.readAt) > tokenFileMaxAge) {
+	if t.isFromFile() && (t.text == "" || time.Since(t.readAt) > tokenFileMaxAge) {
 		// A failed read matters only if there is no earlier token to fall back on.
 		if err := t.read(); err != nil && t.text == "" {
 			return "", err
@@ -74,8 +77,8 @@ func (t *Token) expire() {
 func (t *Token) reloadAfterRejection(rejected string) (text string, isNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.file != "" && t.text == rejected {
-		_ = t.read() // without a valid file, the rejection is the result
+	if t.isFromFile() && t.text == rejected {
+		_ = t.read() // after a failure the text is unchanged, so the caller reports the server's rejection
 	}
 	return t.text, t.text != rejected
 }
@@ -96,6 +99,7 @@ func (t *Token) read() error {
 	return nil
 }
 
+// checkToken returns an error unless text consists of one or more printable ASCII characters, without spaces.
 func checkToken(text string) error {
 	if text == "" || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r >= 0x7f }) {
 		return errors.New("not a token; want one line, as holdfast token create prints it")
@@ -111,6 +115,7 @@ func (t *Token) Transport(next http.RoundTripper) http.RoundTripper {
 	return &tokenTransport{token: t, next: next}
 }
 
+// tokenTransport adds a token to each request. See Token.Transport.
 type tokenTransport struct {
 	token *Token
 	next  http.RoundTripper
@@ -185,6 +190,7 @@ func rewindBody(r *http.Request) bool {
 	return true
 }
 
+// withToken returns a copy of the request with the token, because a RoundTripper must not modify the original.
 func withToken(r *http.Request, text string) *http.Request {
 	out := r.Clone(r.Context())
 	out.Header["Authorization"] = []string{"Bearer " + text}

@@ -43,11 +43,12 @@ func Equals(key string, value []byte) Check {
 type Txn struct {
 	client         *Client
 	checks         []Check
-	then, elseOps  []Op
+	thenOps        []Op
+	elseOps        []Op
 	returnCurrent  bool
 	idempotencyKey string
 	unknown        unknownAttempt // set by earlier calls of Do
-	isDone         bool
+	isDone         bool           // a call of Do has succeeded
 }
 
 // Txn returns a new transaction. Add checks and operations to it, and call Do.
@@ -61,7 +62,7 @@ func (t *Txn) If(checks ...Check) *Txn {
 
 // Then adds operations that run if all checks hold. Either all these operations read, or all write.
 func (t *Txn) Then(operations ...Op) *Txn {
-	t.then = append(t.then, operations...)
+	t.thenOps = append(t.thenOps, operations...)
 	return t
 }
 
@@ -89,8 +90,8 @@ type TxnResult struct {
 // Do runs the transaction. A check that does not hold is not an error: see TxnResult.Succeeded.
 //
 // The transaction carries an Idempotency-Key, so it is applied only once however often it is sent. After an error
-// that wraps ErrOutcomeUnknown, call Do again within 6 minutes to learn the outcome. The outcome stays
-// unknown if the cluster now finds that nothing is to be written: the earlier attempt may still arrive.
+// that wraps ErrOutcomeUnknown, call Do again within 6 minutes to learn the outcome. The outcome stays unknown
+// if the new attempt takes a branch without writes, because the earlier attempt may still arrive and write.
 // After a success, another call is an error.
 //
 // Do takes the options IdempotencyKey and Explain.
@@ -113,11 +114,11 @@ type txnRequest struct {
 
 // newOperation encodes the transaction as a request.
 func (t *Txn) newOperation(options []Option) (*operation, error) {
-	then, thenWrites := jsonOf(t.then)
+	thenOps, thenWrites := jsonOf(t.thenOps)
 	elseOps, elseWrites := jsonOf(t.elseOps)
 	body, err := json.Marshal(txnRequest{
 		Checks:        t.checksJSON(),
-		Then:          then,
+		Then:          thenOps,
 		Else:          elseOps,
 		ReturnCurrent: t.returnCurrent,
 	})
@@ -152,7 +153,7 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 		return nil, err
 	}
 
-	ran := t.then
+	ran := t.thenOps
 	if !response.Succeeded {
 		ran = t.elseOps
 	}
@@ -182,7 +183,8 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 }
 
 // unknownOutcomeError returns an error if a transaction has written nothing, but an earlier attempt may still write.
-// Servers remember only what was written.
+// Servers remember an Idempotency-Key only together with a write, so they would not recognise that attempt as a
+// duplicate.
 func (i *ResponseInfo) unknownOutcomeError(op *operation, didWrite bool) error {
 	if didWrite || i.unknown == nil {
 		return nil
@@ -206,9 +208,9 @@ type txnResponse struct {
 }
 
 // result returns the result for the application. branch contains the operations that ran.
-func (r *txnResponse) result(branch []Op, checks int) (*TxnResult, error) {
-	if !r.Succeeded && (r.FailedCheck < 0 || r.FailedCheck >= checks) {
-		return nil, fmt.Errorf("the response names check %d, but there are %d", r.FailedCheck, checks)
+func (r *txnResponse) result(branch []Op, checkCount int) (*TxnResult, error) {
+	if !r.Succeeded && (r.FailedCheck < 0 || r.FailedCheck >= checkCount) {
+		return nil, fmt.Errorf("the response names check %d, but there are %d", r.FailedCheck, checkCount)
 	}
 	if len(r.Results) != len(branch) {
 		return nil, fmt.Errorf("the response has %d results, want %d", len(r.Results), len(branch))
@@ -237,7 +239,8 @@ func (t *Txn) checksJSON() []map[string]any {
 	return objects
 }
 
-// homeKey returns the key with the highest hash slot. Its partition decides the transaction.
+// homeKey returns the key with the highest hash slot, by which direct routing chooses a server. That key's partition
+// is normally the transaction's home, the partition that decides whether the transaction commits.
 func (t *Txn) homeKey() (home string) {
 	highest := -1
 	consider := func(key string) {
@@ -250,7 +253,7 @@ func (t *Txn) homeKey() (home string) {
 	for _, c := range t.checks {
 		consider(c.key)
 	}
-	for _, o := range slices.Concat(t.then, t.elseOps) {
+	for _, o := range slices.Concat(t.thenOps, t.elseOps) {
 		consider(o.key)
 	}
 	return home
@@ -272,8 +275,8 @@ func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Opt
 	return resp.body, resp.info, nil
 }
 
-// hasWritten reports whether the branch that ran contains writes. If in doubt it returns false, which leaves an unknown
-// outcome unknown.
+// hasWritten reports whether the branch that ran contains writes. If the JSON cannot be parsed, it returns false,
+// which is the safe answer: the caller then still reports an earlier attempt's unknown outcome.
 func hasWritten(transaction, result []byte) bool {
 	type operations []struct {
 		Name string `json:"op"`
@@ -291,5 +294,5 @@ func hasWritten(transaction, result []byte) bool {
 	if !got.Succeeded {
 		ran = asked.Else
 	}
-	return len(ran) > 0 && ran[0].Name != "get" // a branch either reads or writes
+	return len(ran) > 0 && ran[0].Name != opGet // a branch either reads or writes
 }

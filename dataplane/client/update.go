@@ -27,7 +27,7 @@ func (c *Client) Update(
 	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
 	deadline, _ := ctx.Deadline()
 	for round := 1; ; round++ {
-		began := time.Now()
+		startedAt := time.Now()
 		values, checks, err := c.readForUpdate(ctx, keys)
 		if err != nil {
 			return err
@@ -49,7 +49,7 @@ func (c *Client) Update(
 			return nil
 		}
 
-		pause := conflictDelay(round, time.Since(began), time.Until(deadline))
+		pause := conflictDelay(round, time.Since(startedAt), time.Until(deadline))
 		if err := pauseBeforeWrite(ctx, pause, responseGrace); err != nil {
 			return &Error{
 				Operation:  "update",
@@ -63,9 +63,10 @@ func (c *Client) Update(
 	}
 }
 
-// conflictDelay returns a random pause after a round that has failed. The first pause lasts as long as many rounds, so
-// that the queues at the locks drain. Later pauses shrink, to favour the clients that have waited longest. With 64
-// clients on 10 keys, exponential backoff had a third of the throughput, and starved some clients.
+// conflictDelay returns a random pause after a round that has lost a conflict. took is the duration of that round.
+// The first pause may be many times as long, so that the transactions that are waiting for the same keys can finish.
+// Later pauses shrink, to favour the clients that have waited longest. With 64 clients on 10 keys, exponential
+// backoff had a third of the throughput, and starved some clients.
 func conflictDelay(round int, took, timeLeft time.Duration) time.Duration {
 	const (
 		firstPauseRounds = 64
@@ -78,9 +79,9 @@ func conflictDelay(round int, took, timeLeft time.Duration) time.Duration {
 	return rand.N(max(longest, firstRetryDelay))
 }
 
-// readForUpdate returns the values of keys, and checks that hold while the keys are unchanged.
+// readForUpdate returns the values of keys, and for each key a Check that holds while the key is unchanged.
 //
-// An ETag never returns, so a failed ETag check proves that no delayed attempt can still write, whereas a key can
+// An ETag is never reused, so a failed ETag check proves that no delayed attempt can still write, whereas a key can
 // become absent again. The ETag checks therefore come first: a response names only the first check that fails.
 func (c *Client) readForUpdate(ctx context.Context, keys []string) (map[string]*Value, []Check, error) {
 	if len(keys) == 0 { // a node rejects an empty transaction

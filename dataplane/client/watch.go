@@ -99,15 +99,15 @@ func FromCursor(cursor string) Option {
 // The watch ends with an error if ctx is done, if the cluster rejects it, or if no node starts it within
 // Config.Timeout. Once it has started, the only sign of an outage is that EventBookmark stops arriving.
 func (c *Client) Watch(ctx context.Context, prefix string, options ...Option) iter.Seq2[Event, error] {
-	return c.watch(ctx, target{text: prefix}, options)
+	return c.watch(ctx, watchTarget{text: prefix}, options)
 }
 
 // WatchKey follows the changes of one key. See Watch.
 func (c *Client) WatchKey(ctx context.Context, key string, options ...Option) iter.Seq2[Event, error] {
-	return c.watch(ctx, target{text: key, isKey: true}, options)
+	return c.watch(ctx, watchTarget{text: key, isKey: true}, options)
 }
 
-func (c *Client) watch(ctx context.Context, t target, options []Option) iter.Seq2[Event, error] {
+func (c *Client) watch(ctx context.Context, t watchTarget, options []Option) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		err := c.newWatcher(t, options).run(ctx, func(events []Event) bool {
 			for _, e := range events {

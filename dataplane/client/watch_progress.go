@@ -16,9 +16,9 @@ type watchProgress struct {
 	hasContents bool   // the application has received more than bookmarks since the last EventResync
 	// seen holds, for each partition, the sequence of the last change that the application has received.
 	seen           map[partition.ID]uint64
-	hasStarted     bool // the application has received an event
-	isFirstMessage bool // the next message is the first one of its stream
-	behind         behindCount
+	hasStarted     bool        // the application has received an event
+	isFirstMessage bool        // the next message is the first one of its stream
+	behind         behindCount // decides when to leave a node that lags
 }
 
 func newWatchProgress(cursor string) watchProgress {
@@ -26,13 +26,15 @@ func newWatchProgress(cursor string) watchProgress {
 		cursor:   cursor,
 		isSynced: cursor != "",
 		seen:     map[partition.ID]uint64{},
-		behind:   behindCount{limit: 1},
+		behind:   behindCount{limit: firstBehindLimit},
 	}
 }
 
 // advance records a message, and returns its events for the application. If the stream must end, it also returns the
 // reason.
 func (p *watchProgress) advance(m *watchMessage) (events []Event, end *streamEnd) {
+	// A stream without a cursor does not replay the changes since the previous stream, so the application must
+	// discard what it knows.
 	startsOver := p.isFirstMessage && p.cursor == ""
 	if startsOver && p.hasContents {
 		events = append(events, p.resync())
@@ -88,7 +90,7 @@ func (p *watchProgress) advance(m *watchMessage) (events []Event, end *streamEnd
 	return events, end
 }
 
-// resync forgets what the application has seen.
+// resync forgets what the application has seen, and returns the event that tells the application to do the same.
 func (p *watchProgress) resync() Event {
 	p.cursor = ""
 	p.isSynced = false
@@ -102,26 +104,31 @@ func (p *watchProgress) resync() Event {
 // which are needed because a transaction's changes in one partition share a sequence.
 func (p *watchProgress) isDuplicate(e *watchEvent, before []Event) bool {
 	if n := len(before); n > 0 && before[n-1].Partition == e.Partition && before[n-1].Sequence == e.Sequence {
-		return false
+		return false // the change belongs to the same transaction as the preceding one, which was new
 	}
 	return e.Sequence <= p.seen[e.Partition]
 }
 
-// maxBehindLimit caps behindCount.limit at about five minutes' worth of bookmarks.
-const maxBehindLimit = 32
+const (
+	// firstBehindLimit is the initial value of behindCount.limit.
+	firstBehindLimit = 1
+	// maxBehindLimit caps behindCount.limit at about five minutes' worth of bookmarks.
+	maxBehindLimit = 32
+)
 
-// behindCount counts the consecutive bookmarks that report the node as behind. Bookmarks arrive every 10 s.
+// behindCount counts the consecutive bookmarks in which a node reports that it is behind, which means that it may
+// lack the newest changes of some partitions. Bookmarks arrive every 10 s.
 type behindCount struct {
 	bookmarks int
-	// limit is how many there may be before the watch tries another node. It doubles each time: if all
-	// nodes are behind, another one does not help.
+	// limit is how many such bookmarks the watch tolerates before it switches to another node. The limit doubles
+	// with each switch, because switching does not help if all nodes are behind.
 	limit int
 }
 
 // record counts a bookmark, and reports whether the watch should try another node.
 func (b *behindCount) record(isBehind bool) (shouldSwitch bool) {
 	if !isBehind {
-		*b = behindCount{limit: 1}
+		*b = behindCount{limit: firstBehindLimit}
 		return false
 	}
 
@@ -178,8 +185,8 @@ type streamEnd struct {
 // Error implements error.
 func (e *streamEnd) Error() string { return e.reason }
 
-// end returns why the node has ended the stream. A node that rejects the stream at once does not delay an
-// attempt at the next node.
+// end converts an "end" event to the reason why the node has ended the stream. If the node has rejected the stream
+// in its first message, RetryAfter is ignored, so that it does not delay the attempt at the next node.
 func (e *watchEvent) end(isFirstMessage bool) *streamEnd {
 	end := &streamEnd{
 		reason:        fmt.Sprintf("the node has ended the watch: %s (%s)", e.Detail, e.Reason),

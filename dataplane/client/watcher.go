@@ -25,16 +25,17 @@ const (
 	maxStartDelay = time.Second
 )
 
-// target is what a watch follows.
-type target struct {
+// watchTarget is the key or the prefix that a watch follows.
+type watchTarget struct {
 	text  string // the key, or the prefix of the keys
 	isKey bool
 }
 
-// A watcher runs a watch as a series of streams. Only one goroutine may use it.
+// A watcher runs a watch as a series of streams, each of which is one HTTP response that resumes where the previous
+// one ended. Only one goroutine may use a watcher.
 type watcher struct {
 	client        *Client
-	target        target
+	target        watchTarget
 	request       map[string]any // the JSON members that the requests of all streams share
 	progress      watchProgress
 	startDeadline time.Time // the first message must have come by this time
@@ -43,11 +44,11 @@ type watcher struct {
 	serverIndex   int      // the index of the current stream's server
 	failures      int      // the number of failed streams, by which the timeout for opening the next one grows
 	delays        *backoff.ExponentialBackOff
-	reachedServer bool // a node has received a request
-	lastErr       *Error
+	reachedServer bool   // a node has received a request
+	lastErr       *Error // why the previous stream ended, or nil
 }
 
-func (c *Client) newWatcher(t target, options []Option) *watcher {
+func (c *Client) newWatcher(t watchTarget, options []Option) *watcher {
 	request, cursor := newWatchRequest(t, options)
 	w := &watcher{
 		client:        c,
@@ -63,7 +64,7 @@ func (c *Client) newWatcher(t target, options []Option) *watcher {
 
 // newWatchRequest returns the JSON members that all streams share, and the cursor of the first stream. The request
 // is a map so that every option reaches the server, which rejects those that do not apply.
-func newWatchRequest(t target, options []Option) (request map[string]any, cursor string) {
+func newWatchRequest(t watchTarget, options []Option) (request map[string]any, cursor string) {
 	request = optionMembers(options)
 	cursor, _ = request["cursor"].(string)
 	delete(request, "cursor")
@@ -176,7 +177,7 @@ func (w *watcher) follow(ctx context.Context, deliver func([]Event) bool) *Error
 	server := w.servers[w.serverIndex]
 	s, e := w.client.openStream(ctx, &attempt{op: op, server: server}, w.openTimeout())
 	if ctx.Err() == nil { // if the caller gave up, the result says nothing about the server
-		hasResponded := e == nil || e.Status != 0
+		hasResponded := e == nil || e.hasResponse()
 		w.client.servers.observe(server, hasResponded)
 	}
 	if e != nil {
@@ -203,7 +204,8 @@ func (w *watcher) follow(ctx context.Context, deliver func([]Event) bool) *Error
 	}
 }
 
-// openTimeout returns how long to wait for a server. It grows with each failure.
+// openTimeout returns how long to wait for a response's header. If there are other servers to try, the timeout
+// starts short and grows with each failure.
 func (w *watcher) openTimeout() time.Duration {
 	timeout := maxSilence
 	if len(w.servers) > 1 {

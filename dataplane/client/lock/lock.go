@@ -80,8 +80,8 @@ type Lock struct {
 	// response may have been delayed, or may be the remembered result of an earlier attempt.
 	sentAt  atomic.Pointer[time.Time]
 	ctx     context.Context
-	end     context.CancelCauseFunc
-	stopped chan struct{} // closed when renew exits
+	cancel  context.CancelCauseFunc // ends the ownership, with ErrLost or ErrReleased as the cause
+	stopped chan struct{}           // closed when renew exits
 }
 
 // Acquire waits until it obtains the lock, or until ctx is done. ctx limits only the wait. Acquire retries through
@@ -107,6 +107,7 @@ func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lo
 		case err == nil, errors.Is(err, client.ErrNotFound):
 			continue // the lock may be free now
 		case errors.Is(err, ErrLost), errors.Is(err, client.ErrNotModified), isTemporary(err):
+			// The lock came too late to be used, the wait has timed out, or a node has failed.
 			wait.Sleep(ctx, retryDelay)
 		default:
 			return nil, err
@@ -115,7 +116,7 @@ func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lo
 }
 
 // TryAcquire is like Acquire, but does not wait. The error wraps ErrLocked if the lock has another owner, and
-// ErrLost if the response came too late.
+// ErrLost if the response came so late that the lock may already have expired.
 func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (*Lock, error) {
 	k, err := keysOf(name)
 	if err != nil {
@@ -141,7 +142,7 @@ func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (
 	}
 
 	l.stopped = make(chan struct{})
-	l.ctx, l.end = context.WithCancelCause(context.WithoutCancel(ctx))
+	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	go l.renew()
 	return l, nil
 }
@@ -176,8 +177,9 @@ func (l *Lock) claim(ctx context.Context) error {
 	return nil
 }
 
-// nextToken returns the delta that raises the token to the current time in microseconds, and at least by one. A mere
-// count would repeat tokens after a restore. The check fails if the lock has had another owner since the call.
+// nextToken returns the delta that raises the fencing token to the current time in microseconds, and at least by one.
+// A simple counter would repeat tokens after the cluster is restored from a backup. isUnchanged is a check that fails
+// if the lock has had another owner since the call.
 func (k keys) nextToken(ctx context.Context, c *client.Client) (isUnchanged client.Check, delta int64, err error) {
 	var last int64
 	switch v, err := c.Get(ctx, k.token); {
@@ -187,7 +189,7 @@ func (k keys) nextToken(ctx context.Context, c *client.Client) (isUnchanged clie
 		return isUnchanged, 0, err
 	default:
 		isUnchanged = client.Equals(k.token, v.Data)
-		last, _ = strconv.ParseInt(string(v.Data), 10, 64) // the increment rejects any other value
+		last, _ = strconv.ParseInt(string(v.Data), 10, 64) // malformed text makes the increment in claim fail
 	}
 	return isUnchanged, max(1, time.Now().UnixMicro()-last), nil
 }
@@ -208,7 +210,7 @@ func (l *Lock) Context() context.Context { return l.ctx }
 // context is cancelled.
 func (l *Lock) Err() error {
 	if l.timeLeft() <= 0 {
-		l.end(fmt.Errorf("lock %q: %w: it was not renewed in time", l.keys.name, ErrLost))
+		l.cancel(fmt.Errorf("lock %q: %w: it was not renewed in time", l.keys.name, ErrLost))
 	}
 	return context.Cause(l.ctx)
 }
@@ -216,7 +218,7 @@ func (l *Lock) Err() error {
 // Release cancels the context, and then frees the lock if the lock still has this owner. After an error, the lock
 // expires by itself.
 func (l *Lock) Release(ctx context.Context) error {
-	l.end(fmt.Errorf("lock %q: %w", l.keys.name, ErrReleased))
+	l.cancel(fmt.Errorf("lock %q: %w", l.keys.name, ErrReleased))
 	<-l.stopped
 	if err := l.delete(ctx); err != nil {
 		return fmt.Errorf("release lock %q: %w", l.keys.name, err)
@@ -224,6 +226,7 @@ func (l *Lock) Release(ctx context.Context) error {
 	return nil
 }
 
+// delete removes the lock's key, unless the key belongs to another owner by now.
 func (l *Lock) delete(ctx context.Context) error {
 	_, err := l.client.Txn().If(l.Check()).Then(client.DeleteOp(l.keys.lock)).Do(ctx)
 	return err
@@ -261,7 +264,7 @@ func (l *Lock) renew() {
 		case result.Succeeded:
 			l.sentAt.Store(&sentAt)
 		default:
-			l.end(fmt.Errorf("lock %q: %w: its key was deleted or replaced", l.keys.name, ErrLost))
+			l.cancel(fmt.Errorf("lock %q: %w: its key was deleted or replaced", l.keys.name, ErrLost))
 		}
 	}
 }

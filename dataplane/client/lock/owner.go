@@ -28,7 +28,7 @@ func GetOwner(ctx context.Context, c *client.Client, name string) (Owner, error)
 	return owner, err
 }
 
-// read returns the owner, and the ETag of the lock's key.
+// read returns the owner, and the ETag of the lock's key. Both are zero if the lock is free.
 func (k keys) read(ctx context.Context, c *client.Client) (owner Owner, etag string, err error) {
 	result, err := c.Txn().Then(client.GetOp(k.lock), client.GetOp(k.token)).Do(ctx)
 	if err != nil {
