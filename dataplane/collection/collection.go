@@ -17,21 +17,25 @@ import (
 type Collection struct {
 	typ       Type
 	decoded   []byte // the JSON that was passed to Decode; it never changes
-	added     []byte // new strings, and the names that differ from their JSON
+	added     []byte // an append-only buffer for new strings, and for names that had to be unescaped
 	elements  []element
 	index     []uint32 // see index.go; nil after elements have moved
 	scans     int      // the number of searches since the index became nil
 	jsonBytes int      // the sum of maxSize over the elements
-	changes   uint32
-	needsSort bool
+	changes   uint32   // see Changes
+	needsSort bool     // SetScore was called since the last Sort
 }
 
-// element has no pointers, so the garbage collector skips it.
+// An element refers to its bytes by offsets instead of pointers, so that the garbage collector need not scan it.
 type element struct {
-	json  span // empty in a new member of a set, and in a member with a new score
+	json  span // the element's encoding; see hasJSON
 	name  span
 	score float64
 }
+
+// hasJSON reports whether the element is already encoded. A new member of a set, and a member with a new score, are
+// encoded only by Encode.
+func (e element) hasJSON() bool { return e.json.size() > 0 }
 
 // These values of element.json are markers, which refer to no JSON.
 var (
@@ -57,7 +61,7 @@ func (c *Collection) Len() int { return len(c.elements) }
 // IsChanged reports whether a method has added, replaced or deleted an element.
 func (c *Collection) IsChanged() bool { return c.changes > 0 }
 
-// Changes returns a number that grows with each such change.
+// Changes returns a number that grows whenever a method adds, replaces or deletes an element.
 func (c *Collection) Changes() uint32 { return c.changes }
 
 // Name returns the field of a hash, or the member of a set or a sorted set, at a position.
@@ -74,7 +78,7 @@ func (c *Collection) Score(i int) float64 {
 // Value returns the value of a hash's field, or the element of a list, at a position. Each call decodes it.
 func (c *Collection) Value(i int) []byte {
 	json := c.bytes(c.elements[i].json)
-	if c.typ == Hash {
+	if c.typ == Hash { // skip the field's name and the colon
 		nameEnd, _ := scanString(json, 0)
 		json = json[nameEnd+bytes.IndexByte(json[nameEnd:], '"'):]
 	}
@@ -86,6 +90,7 @@ func (c *Collection) Value(i int) []byte {
 	return appendUnquoted(make([]byte, 0, len(text)), json)
 }
 
+// bytes returns the bytes of a span. Their capacity is clipped, so that an append cannot overwrite what follows.
 func (c *Collection) bytes(s span) []byte {
 	n := uint32(len(c.decoded))
 	if s.start < n {
@@ -94,7 +99,7 @@ func (c *Collection) bytes(s span) []byte {
 	return c.added[s.start-n : s.end-n : s.end-n]
 }
 
-// extend replaces c.added by a longer slice, and returns the new part.
+// extend stores the result of an append to c.added, and returns the span of the appended bytes.
 func (c *Collection) extend(added []byte) span {
 	s := span{uint32(len(c.decoded) + len(c.added)), uint32(len(c.decoded) + len(added))}
 	c.added = added
@@ -112,6 +117,7 @@ func (c *Collection) SetField(field, value []byte) {
 	c.setJSON(e, c.extend(json))
 }
 
+// setJSON replaces an element's encoding, keeps jsonBytes up to date, and counts a change.
 func (c *Collection) setJSON(e *element, json span) {
 	if e.json != json {
 		c.jsonBytes -= c.maxSize(*e)
@@ -201,6 +207,7 @@ func (c *Collection) Sort() {
 	}
 }
 
+// compare orders the members of a sorted set by score, and then by name.
 func (c *Collection) compare(a, b element) int {
 	switch {
 	case a.score < b.score:

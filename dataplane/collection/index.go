@@ -11,16 +11,20 @@ import (
 // holds a position plus one, or zero if it is free. A Go map would be too expensive, because each command builds an
 // index and the map would allocate a string for each name.
 
+// freeSlot is the value of a slot that refers to no element.
+const freeSlot = 0
+
 // seed is random, so a client cannot choose names that collide.
 var seed = maphash.MakeSeed()
 
 // indexSlots returns the size of an index with room for more than n names.
 func indexSlots(n int) int { return 2 << bits.Len(uint(n)) }
 
-// maxScans is how many searches go without an index after elements have moved. A new index costs about as much, and the
-// next command of a transaction may move the elements again.
+// maxScans is how many linear searches Find makes before it rebuilds a dropped index. Rebuilding costs about as much
+// as these searches, and is wasted if the next command of a transaction moves the elements again.
 const maxScans = 4
 
+// dropIndex discards the index. It must be called whenever elements with names change their positions.
 func (c *Collection) dropIndex() {
 	c.index = nil
 	c.scans = 0
@@ -38,7 +42,7 @@ func (c *Collection) Find(name []byte) (i int, ok bool) {
 		c.buildIndex() // the names are distinct, because Decode and findOrAdd admit no duplicates
 	}
 	slot := *c.slotOf(name)
-	return int(slot) - 1, slot != 0
+	return int(slot) - 1, slot != freeSlot
 }
 
 // findOrAdd returns the element with the given name, appending it if necessary.
@@ -62,7 +66,7 @@ func (c *Collection) buildIndex() bool {
 	c.index = make([]uint32, indexSlots(len(c.elements)))
 	for i := range c.elements {
 		slot := c.slotOf(c.Name(i))
-		if *slot != 0 {
+		if *slot != freeSlot {
 			return false
 		}
 		*slot = uint32(i + 1)
@@ -70,12 +74,12 @@ func (c *Collection) buildIndex() bool {
 	return true
 }
 
-// slotOf returns the slot with a name, or the free slot for it.
+// slotOf returns the slot that refers to the element with this name, or else the free slot where it belongs.
 func (c *Collection) slotOf(name []byte) *uint32 {
 	mask := uint64(len(c.index) - 1)
 	for h := maphash.Bytes(seed, name); ; h++ {
 		slot := &c.index[h&mask]
-		if *slot == 0 || bytes.Equal(c.Name(int(*slot-1)), name) {
+		if *slot == freeSlot || bytes.Equal(c.Name(int(*slot-1)), name) {
 			return slot
 		}
 	}

@@ -34,8 +34,8 @@ func Decode(t Type, data []byte) (*Collection, error) {
 		return nil, &TooLargeError{t, MaxBytes}
 	}
 
-	const room = 4 // most commands add fewer elements
-	c := &Collection{typ: t, decoded: data, elements: make([]element, 0, mostElements(t, data)+room)}
+	const spareElements = 4 // most commands add fewer elements than this
+	c := &Collection{typ: t, decoded: data, elements: make([]element, 0, mostElements(t, data)+spareElements)}
 	if !utf8.Valid(data) || !c.parse() {
 		return nil, &MalformedError{t}
 	}
@@ -46,7 +46,7 @@ func Decode(t Type, data []byte) (*Collection, error) {
 	if t == List { // a list has no names to index
 		return c, nil
 	}
-	if areDistinct := c.buildIndex(); !areDistinct {
+	if !c.buildIndex() { // a name occurs twice
 		return nil, &MalformedError{t}
 	}
 	return c, nil
@@ -112,27 +112,28 @@ func (c *Collection) parse() bool {
 func (c *Collection) parseElement(start int) (end int, ok bool) {
 	data := c.decoded
 	end, hasEscapes := scanString(data, start)
-	if end == 0 {
+	if end == invalidString {
 		return 0, false
 	}
 
+	// The name is the text between the quotes, unless that text must be unescaped or decoded from Base64.
 	e := element{name: span{uint32(start + 1), uint32(end - 1)}}
 	if c.typ != List && (hasEscapes || hasBinaryPrefix(data[start+1:end])) {
 		e.name = c.extend(appendUnquoted(c.added, data[start:end]))
 	}
 
 	if c.typ.isObject() {
-		second, ok := skip(data, end, ':')
+		valueStart, ok := skip(data, end, ':')
 		if !ok {
 			return 0, false
 		}
-		if end, hasEscapes = scanString(data, second); end == 0 {
+		if end, hasEscapes = scanString(data, valueStart); end == invalidString {
 			return 0, false
 		}
 		if c.typ == SortedSet {
-			text := data[second+1 : end-1]
+			text := data[valueStart+1 : end-1]
 			if hasEscapes {
-				text = appendUnescaped(nil, data[second:end])
+				text = appendUnescaped(nil, data[valueStart:end])
 			}
 			if e.score, ok = ParseScore(text); !ok {
 				return 0, false
@@ -178,7 +179,7 @@ func (c *Collection) MaxSize() int {
 func (c *Collection) maxSize(e element) int {
 	const longestScore = len(`:"-123456789012345670000000"`)
 	switch {
-	case e.json.size() > 0:
+	case e.hasJSON():
 		return e.json.size()
 	case c.typ == SortedSet:
 		return quotedSize(c.bytes(e.name)) + longestScore
@@ -216,10 +217,12 @@ func (c *Collection) Encode(limit int) ([]byte, error) {
 	return out, nil
 }
 
+// appendElement appends the JSON of an element. Only members of sets and sorted sets may still need to be encoded.
 func (c *Collection) appendElement(out []byte, e element) []byte {
-	if e.json.size() > 0 {
+	if e.hasJSON() {
 		return append(out, c.bytes(e.json)...)
 	}
+
 	out = appendQuoted(out, c.bytes(e.name))
 	switch {
 	case c.typ == Set:

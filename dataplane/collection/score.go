@@ -29,7 +29,7 @@ func ParseScore(text []byte) (score float64, ok bool) {
 // ParseBound is like ParseScore, for the bound of a range. It rounds a number that is too large or too small.
 func ParseBound(text []byte) (bound float64, ok bool) {
 	for _, c := range text {
-		if c == '_' || c == 'x' || c == 'X' { // these are valid in Go
+		if c == '_' || c == 'x' || c == 'X' { // strconv would accept hexadecimal numbers, with digit separators
 			return 0, false
 		}
 	}
@@ -68,7 +68,7 @@ func AppendScore(out []byte, score float64) []byte {
 
 	scientific := strconv.AppendFloat(make([]byte, 0, 32), score, 'e', -1, 64)
 	mantissa, exponentText, _ := bytes.Cut(scientific, []byte{'e'})
-	exponent, _ := strconv.Atoi(string(exponentText))
+	exponent, _ := strconv.Atoi(string(exponentText)) // AppendFloat has just written a valid exponent
 	_, fraction, _ := bytes.Cut(mantissa, []byte{'.'})
 	zeros := exponent - len(fraction) // without an exponent, this many zeros follow the digits; negative for decimals
 

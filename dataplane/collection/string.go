@@ -20,12 +20,14 @@ func hasBinaryPrefix(text []byte) bool {
 	return len(text) >= len(binaryPrefix) && string(text[:len(binaryPrefix)]) == binaryPrefix
 }
 
+// isText reports whether data is valid UTF-8 without control characters, apart from tabs and line breaks.
 func isText(data []byte) bool {
 	isControl := func(r rune) bool { return r < ' ' && !isSpace(byte(r)) }
 	return utf8.Valid(data) && !bytes.ContainsFunc(data, isControl)
 }
 
-// needsBase64 is also true for a text that begins with the prefix, which would otherwise be mistaken for Base64.
+// needsBase64 reports whether data must be stored as Base64. Besides binary data, that applies to text that begins
+// with binaryPrefix, which would otherwise be mistaken for Base64.
 func needsBase64(data []byte) bool { return !isText(data) || hasBinaryPrefix(data) }
 
 // appendQuoted appends the JSON string for any bytes.
@@ -61,7 +63,8 @@ func quotedSize(data []byte) int {
 	return size
 }
 
-// appendUnquoted appends the bytes for which a valid JSON string stands. Invalid Base64 stands for itself.
+// appendUnquoted is the inverse of appendQuoted for a valid JSON string. If invalid Base64 follows binaryPrefix, the
+// whole string is treated as text.
 func appendUnquoted(out, quoted []byte) []byte {
 	start := len(out)
 	out = appendUnescaped(out, quoted)
@@ -88,7 +91,7 @@ func appendUnescaped(out, quoted []byte) []byte {
 			return out
 		}
 
-		if after[0] == 'u' { // only other writers use this escape
+		if after[0] == 'u' { // appendQuoted never writes \u escapes, so leave this rare case to encoding/json
 			var text string
 			_ = json.Unmarshal(quoted, &text) // the string is valid
 			return append(out[:start], text...)
@@ -98,11 +101,14 @@ func appendUnescaped(out, quoted []byte) []byte {
 	}
 }
 
-// scanString returns the end of the JSON string that begins at an offset, or 0 if there is no valid one. It does not
-// check the UTF-8.
+// invalidString is the end that scanString returns if it finds no valid string.
+const invalidString = 0
+
+// scanString returns the offset after the JSON string that begins at offset i, or invalidString. It does not check
+// the UTF-8.
 func scanString(data []byte, i int) (end int, hasEscapes bool) {
 	if i >= len(data) || data[i] != '"' {
-		return 0, false
+		return invalidString, false
 	}
 
 	for i = nextSpecial(data, i+1); i < len(data); i = nextSpecial(data, i+2) {
@@ -114,7 +120,7 @@ func scanString(data []byte, i int) (end int, hasEscapes bool) {
 		}
 		hasEscapes = true
 	}
-	return 0, false
+	return invalidString, false
 }
 
 // isEscape reports whether data begins with a valid escape.
@@ -130,8 +136,9 @@ func isEscape(data []byte) bool {
 
 // nextSpecial returns the offset of the next quote, backslash or control character, or len(data).
 //
-// It tests eight bytes at a time. A subtraction sets the high bit of each byte that is below the subtrahend. Its borrow
-// may also set those of later bytes, which does not change the first.
+// It tests eight bytes at a time. A subtraction sets the high bit of each byte that is below the subtrahend, and XOR
+// turns a test for equality into a test for being below 1. A borrow may also set the high bits of later bytes, which
+// is harmless because only the first match is used.
 func nextSpecial(data []byte, i int) int {
 	const ones, highBits = 0x0101010101010101, 0x8080808080808080
 	for ; i+8 <= len(data); i += 8 {

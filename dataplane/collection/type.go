@@ -1,5 +1,5 @@
 // Package collection encodes and decodes the hashes, lists, sets and sorted sets of Redis clients. Each is one value:
-// JSON with a content type of its own. The Redis port and holdfast import use the package. It does no I/O, and knows
+// JSON with a content type of its own. The Redis port and "holdfast import" use the package. It does no I/O, and knows
 // no command. See DESIGN.md.
 //
 // This package is not a supported API: it may change in any release.
