@@ -1,4 +1,4 @@
-// Package importer writes a stream of keys to a cluster, in concurrent batches. holdfast import feeds it with the
+// Package importer writes a stream of keys to a cluster, in concurrent batches. "holdfast import" feeds it with the
 // lines of an export, or with the keys of a Redis server. It never deletes a key.
 //
 // This package is not a supported API: it may change in any release.
@@ -28,8 +28,8 @@ const Attempts = 3
 // maxTTLError is how much later than at its source a value may expire. See correctTTLs.
 const maxTTLError = time.Second
 
-// ErrExpired means that a record has expired before it was written. That is not a failure. The record deletes
-// nothing: an import does not remember its keys, so the value could be that of another client.
+// ErrExpired means that a record has expired before it was written, which is not a failure. An existing value of the
+// key is left in place, because the importer does not remember whether it wrote that value or another client did.
 var ErrExpired = errors.New("the value has expired")
 
 // Record is a key with its value.
@@ -71,40 +71,41 @@ type write struct {
 
 // Importer collects records, and writes each batch in a goroutine of its own. One goroutine calls its methods.
 type Importer struct {
-	server  *client.Client
-	slots   chan struct{} // a semaphore for the running batches
-	running sync.WaitGroup
-	pending sync.Map // the keys that were added, and whose batch has not ended
-	next    []write
-	bytes   int // the size of next
+	client    *client.Client
+	slots     chan struct{} // a semaphore for the running batches
+	running   sync.WaitGroup
+	pending   sync.Map // the keys that were added, and whose batch has not ended
+	next      []write  // the batch that is being collected
+	nextBytes int      // the size of the keys and values in next
 }
 
 // New returns an Importer. The caller must call Wait at the end.
-func New(server *client.Client) *Importer {
-	return &Importer{server: server, slots: make(chan struct{}, parallelBatches)}
+func New(c *client.Client) *Importer {
+	return &Importer{client: c, slots: make(chan struct{}, parallelBatches)}
 }
 
 // Add adds a record to the next batch. The last record of a key wins. Another goroutine calls done once: with nil,
 // ErrExpired or an error of the client.
 func (i *Importer) Add(ctx context.Context, r Record, done func(error)) {
-	if _, isPending := i.pending.Load(r.Key); isPending { // concurrent batches may be applied in any order
+	// Concurrent batches may be applied in any order, so an earlier record of the same key must be written first.
+	if _, isPending := i.pending.Load(r.Key); isPending {
 		i.Wait(ctx)
 	}
 	i.pending.Store(r.Key, nil)
 
 	size := len(r.Key) + len(r.Value)
-	if len(i.next) == BatchRecords || i.bytes+size > batchBytes {
+	if len(i.next) == BatchRecords || i.nextBytes+size > batchBytes {
 		i.Flush(ctx)
 	}
 	i.next = append(i.next, write{r, done})
-	i.bytes += size
+	i.nextBytes += size
 }
 
-// Flush starts to write the collected records.
+// Flush starts to write the collected records. It blocks while the maximum number of batches is running.
 func (i *Importer) Flush(ctx context.Context) {
 	batch := i.next
 	i.next = nil
-	i.bytes = 0
+	i.nextBytes = 0
 
 	i.slots <- struct{}{}
 	i.running.Go(func() {
@@ -131,7 +132,7 @@ func (i *Importer) send(ctx context.Context, batch []write, attempt int) {
 		return
 	}
 
-	results, err := i.server.Batch(ctx, operations)
+	results, err := i.client.Batch(ctx, operations)
 	isRejected := errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrPermissionDenied)
 	if results == nil && isRejected && len(batch) > 1 {
 		// Nothing was applied, because at least one record was rejected. Bisect the batch to find it.
@@ -162,7 +163,7 @@ func (i *Importer) send(ctx context.Context, batch []write, attempt int) {
 	}
 }
 
-// prepare returns the records that have not expired, with their operations. It reports the others.
+// prepare returns the records that have not expired, with their operations. It completes the others with ErrExpired.
 func prepare(batch []write) (live []write, operations []client.Op) {
 	live = make([]write, 0, len(batch))
 	operations = make([]client.Op, 0, len(batch))
@@ -178,8 +179,8 @@ func prepare(batch []write) (live []write, operations []client.Op) {
 	return live, operations
 }
 
-// correctTTLs shortens the TTLs that a slow batch has written. A TTL counts from the write, so the wait for a failover
-// has extended it.
+// correctTTLs shortens the TTLs that a slow batch has written. A TTL counts from the moment when the write is applied,
+// so a delay, such as a failover, makes the value expire late. IfMatch protects values that were overwritten since.
 func (i *Importer) correctTTLs(ctx context.Context, batch []write, results []client.OpResult) {
 	var touches []client.Op
 	for n, result := range results {
@@ -190,6 +191,6 @@ func (i *Importer) correctTTLs(ctx context.Context, batch []write, results []cli
 	}
 	if len(touches) > 0 {
 		// If this fails, the values expire late, but by no more than the client's timeout.
-		_, _ = i.server.Batch(ctx, touches)
+		_, _ = i.client.Batch(ctx, touches)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // Usage is what the statistics and settings of a source say about its applications. It covers all databases.
 type Usage struct {
-	// Uptime is the shortest of all servers. The statistics cover at most that time.
+	// Uptime is the shortest uptime among the servers. The statistics cover at most that time.
 	Uptime time.Duration
 	// Calls counts the calls of each command, such as "get" or "client|tracking". It is nil if no server reports them.
 	Calls map[string]int
@@ -25,7 +25,7 @@ type Usage struct {
 	Notifications string
 	// Unknown marks the information that at least one server withholds.
 	Unknown struct{ Commands, Eviction, Notifications bool }
-	// Unasked explains each server whose statistics are missing.
+	// Unasked contains a sentence for the user about each server whose statistics are missing.
 	Unasked []string
 }
 
@@ -61,7 +61,8 @@ func (u *Usage) add(c conn) error {
 		maps.Copy(info, part)
 	}
 
-	if uptime := time.Duration(info.number("uptime_in_seconds")) * time.Second; u.Uptime == 0 || uptime < u.Uptime {
+	uptime := time.Duration(info.number("uptime_in_seconds")) * time.Second
+	if u.Uptime == 0 || uptime < u.Uptime { // Uptime is 0 until a server has reported one
 		u.Uptime = uptime
 	}
 	u.addCalls(info.withPrefix("cmdstat_"))
@@ -86,8 +87,10 @@ func (u *Usage) addNotifications(c conn) error {
 	return nil
 }
 
+// addCalls adds one server's statistics, which are keyed by the name of the command.
 func (u *Usage) addCalls(statistics map[string]fields) {
-	if len(statistics) == 0 { // a server with statistics has counted the first INFO
+	// A server that keeps statistics has counted at least the first INFO that add sent, so this one withholds them.
+	if len(statistics) == 0 {
 		u.Unknown.Commands = true
 		return
 	}
@@ -102,6 +105,7 @@ func (u *Usage) addCalls(statistics map[string]fields) {
 	}
 }
 
+// addEviction records whether one server has evicted keys, or is configured to evict them.
 func (u *Usage) addEviction(info fields) {
 	u.EvictedKeys += info.number("evicted_keys")
 	switch policy := info["maxmemory_policy"]; {
@@ -119,8 +123,8 @@ var administrative = []string{
 	"function|dump", "function|list", "function|stats", "script|debug", "script|kill",
 }
 
-// Missing returns the commands that were called but that Holdfast lacks. needed groups those of applications by
-// feature, with "" for commands that belong to none. ignored lists the others, sorted.
+// Missing returns the commands that were called but that Holdfast lacks. needed groups the commands of applications
+// by feature, with "" for those that belong to none. ignored lists the probes and administrative commands, sorted.
 func (u *Usage) Missing() (needed map[string][]string, ignored []string) {
 	needed = map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(u.Calls)) {

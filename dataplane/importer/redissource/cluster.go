@@ -99,6 +99,7 @@ func (s *Source) findOrAddShard(addr, id string) *shard {
 	return sh
 }
 
+// appendSlots appends the slots from first to last inclusive. It omits numbers that are not valid slots.
 func appendSlots(slots []int, first, last int) []int {
 	for slot := max(first, 0); slot <= min(last, slotCount-1); slot++ {
 		slots = append(slots, slot)

@@ -30,7 +30,7 @@ type Config struct {
 type endpoint struct {
 	addr           string
 	user, password string
-	database       int
+	database       int         // the database to read, or allDatabases
 	tls            *tls.Config // nil without TLS
 }
 
@@ -39,6 +39,7 @@ var errBadURL = errors.New("the URL is not valid: " +
 	"want redis://USER:PASSWORD@HOST:PORT/DATABASE or rediss://..., without parameters; " +
 	"only HOST is required, and characters such as / ? # % in a password need percent-encoding")
 
+// parse validates the configuration, and loads the certificates that it names.
 func (c Config) parse() (e endpoint, err error) {
 	u, err := url.Parse(c.URL)
 	if err != nil {
@@ -98,20 +99,26 @@ func (c Config) loadTLS() (*tls.Config, error) {
 	return config, nil
 }
 
+func (e *endpoint) usesTLS() bool { return e.tls != nil }
+
 // tlsFor returns the TLS settings for a server, or nil. Most clusters announce IP addresses that their certificates
 // lack. The certificate of such a node must instead match the host name of the URL.
 func (e *endpoint) tlsFor(addr string) *tls.Config {
-	if e.tls == nil {
+	if !e.usesTLS() {
 		return nil
 	}
+
 	config := e.tls.Clone()
 	config.ServerName = hostOf(addr)
-	if urlHost := hostOf(e.addr); net.ParseIP(config.ServerName) != nil && net.ParseIP(urlHost) == nil {
+	if urlHost := hostOf(e.addr); isIP(config.ServerName) && !isIP(urlHost) {
 		config.ServerName = urlHost
 	}
 	return config
 }
 
+func isIP(host string) bool { return net.ParseIP(host) != nil }
+
+// hostOf returns the host of an address that net.JoinHostPort has built.
 func hostOf(addr string) string {
 	host, _, _ := net.SplitHostPort(addr)
 	return host

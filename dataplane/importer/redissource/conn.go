@@ -22,7 +22,7 @@ const (
 type conn struct {
 	socket net.Conn
 	in     *bufio.Reader
-	out    redis.Conn // out only sends: see readReply
+	out    redis.Conn // used only to send commands; readReply explains why it does not parse the replies
 }
 
 func newConn(socket net.Conn) conn {
@@ -36,7 +36,7 @@ func newConn(socket net.Conn) conn {
 
 func (e *endpoint) dial(ctx context.Context, addr string) (net.Conn, error) {
 	dialer := &net.Dialer{Timeout: connectTimeout}
-	if e.tls == nil {
+	if !e.usesTLS() {
 		return dialer.DialContext(ctx, "tcp", addr)
 	}
 	return (&tls.Dialer{NetDialer: dialer, Config: e.tlsFor(addr)}).DialContext(ctx, "tcp", addr)
@@ -52,7 +52,7 @@ func (e *endpoint) authenticate(c conn) (err error) {
 	return err
 }
 
-// withConn connects to a server, and calls use. All errors of the source pass through it.
+// withConn calls use with a new connection to a server. It adds the server's address and advice to any error.
 func (e *endpoint) withConn(ctx context.Context, addr string, use func(conn) error) error {
 	err := e.connectAndUse(ctx, addr, use)
 	if ctx.Err() != nil { // the cancellation has closed the socket, so err would only be a symptom
@@ -64,6 +64,7 @@ func (e *endpoint) withConn(ctx context.Context, addr string, use func(conn) err
 	return nil
 }
 
+// connectAndUse connects, authenticates and calls use. If ctx is cancelled, it closes the socket to interrupt use.
 func (e *endpoint) connectAndUse(ctx context.Context, addr string, use func(conn) error) error {
 	socket, err := e.dial(ctx, addr)
 	if err != nil {
@@ -93,7 +94,7 @@ func (c conn) selectDatabase(database int) error {
 	return err
 }
 
-// scan returns a page of names, and the next cursor.
+// scan runs SCAN, and returns a page of key names with the cursor of the next page.
 func (c conn) scan(cursor string) (names []string, next string, err error) {
 	reply, err := redis.Values(c.do("scan", cursor, "count", pageKeys))
 	if err != nil {
@@ -137,7 +138,7 @@ func (c conn) pipeline(commands []command) ([]any, error) {
 	return readArray(c.in, len(commands), depth)
 }
 
-// do runs one command. It returns a redis.Error as its error.
+// do runs one command. If the server replies with an error, do returns it as a redis.Error.
 func (c conn) do(words ...any) (any, error) {
 	replies, err := c.pipeline([]command{words})
 	if err != nil {

@@ -39,7 +39,7 @@ func explain(err error) error {
 func isCertificateError(err error) bool {
 	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	alert, ok := errors.AsType[*net.OpError](err)
-	return isUntrusted || (ok && alert.Op == "remote error")
+	return isUntrusted || (ok && alert.Op == "remote error") // crypto/tls reports the peer's alerts with this Op
 }
 
 // hasCode reports whether an error is a reply that begins with one of the codes, such as WRONGTYPE.

@@ -21,13 +21,14 @@ func parseFields(text, fieldSeparator, nameSeparator string) fields {
 	return f
 }
 
-// number returns 0 for a missing field.
+// number returns a field as an integer, or 0 if the field is missing or is not an integer.
 func (f fields) number(name string) int {
 	n, _ := strconv.Atoi(f[name])
 	return n
 }
 
-// withPrefix returns the values of the fields whose names begin with a prefix, by the rest of their names.
+// withPrefix parses the fields whose names begin with prefix, and keys them by the rest of their names. With the
+// prefix "db", the line "db0:keys=5" becomes {"0": {"keys": "5"}}.
 func (f fields) withPrefix(prefix string) map[string]fields {
 	found := map[string]fields{}
 	for name, value := range f {

@@ -20,8 +20,11 @@ type Key struct {
 	Err      error // an UnfitError, or a ConfigError if the user may not read the key
 }
 
-// UnfitError explains why Holdfast cannot store a key. The checks in this file return "" for a key that may fit.
+// UnfitError explains why Holdfast cannot store a key.
 type UnfitError string
+
+// mayFit is the result of a check that has found no reason to reject a key.
+const mayFit UnfitError = ""
 
 // Error implements error.
 func (e UnfitError) Error() string { return string(e) }
@@ -30,17 +33,17 @@ func unfit(format string, args ...any) UnfitError { return UnfitError(fmt.Sprint
 
 // kind describes how to read the values of one type.
 type kind struct {
-	lengthCommand string // the command that returns the number of bytes or elements
-	maxLength     int    // a longer value cannot fit
-	readCommand   string // the command that returns the value
-	hasRange      bool   // readCommand takes a range, which bounds the reply if the value has grown meanwhile
-	options       []any
+	lengthCommand string           // the command that returns the number of bytes or elements
+	maxLength     int              // a longer value cannot fit
+	readCommand   string           // the command that returns the value
+	hasRange      bool             // readCommand takes a range, which bounds the reply if the value has grown meanwhile
+	options       []any            // the arguments of readCommand that follow the range
 	collection    *collection.Type // nil for a string
-	overhead      int              // Redis needs at most this much memory for an element, besides its bytes
+	overhead      int              // Redis needs at most this many bytes for an element, besides its content
 }
 
-// kinds describes the types that Holdfast supports. Each divisor in maxLength is less than the average JSON size of an
-// element when there are that many distinct ones.
+// kinds describes the types that Holdfast supports, by the reply of TYPE. The maxLength of a collection divides the
+// size limit by a lower bound for the average JSON size of its elements, so it never rejects a collection that fits.
 var kinds = map[string]*kind{
 	"string": {
 		lengthCommand: "strlen",
@@ -97,22 +100,24 @@ func (k *kind) read(name string) command {
 	return append(command{k.readCommand, name, 0, k.maxLength}, k.options...)
 }
 
+// checkLength rejects a string with too many bytes, or a collection with too many elements.
 func (k *kind) checkLength(length int) UnfitError {
 	switch {
 	case length <= k.maxLength:
-		return ""
+		return mayFit
 	case k.isCollection():
 		return k.tooLarge(length)
 	}
 	return unfit("the string has %d bytes; the limit is %d MiB", length, k.maxLength>>20)
 }
 
-// checkMemory rejects a collection that cannot fit, without reading it. The factor allows for Redis's allocator.
+// checkMemory rejects a collection that takes so many bytes of Redis's memory that it cannot fit, and need not be read.
 func (k *kind) checkMemory(length, bytes int) UnfitError {
-	if bytes > 4*collection.MaxBytes+length*k.overhead {
+	const allocatorFactor = 4 // allows for the memory that Redis's allocator wastes
+	if bytes > allocatorFactor*collection.MaxBytes+length*k.overhead {
 		return k.tooLarge(length)
 	}
-	return ""
+	return mayFit
 }
 
 func (k *kind) tooLarge(length int) UnfitError {
@@ -123,7 +128,7 @@ func checkTTL(milliseconds int64) UnfitError {
 	if milliseconds > request.MaxTTL.Milliseconds() {
 		return "the TTL is above ten years"
 	}
-	return ""
+	return mayFit
 }
 
 // checkName rejects a key that is unfit because of its database, name or type.
@@ -147,7 +152,7 @@ func (c *candidate) checkName(version partition.ClusterVersion) UnfitError {
 		return unfit("sets, sorted sets and databases above 0 need cluster version %d, and the cluster has %d; "+
 			"run holdfast upgrade finish", partition.ClusterVersion3, version)
 	}
-	return ""
+	return mayFit
 }
 
 // finish encodes a key whose reads are complete, and returns it with its record or its error.
@@ -157,16 +162,17 @@ func (c *candidate) finish(version partition.ClusterVersion) Key {
 		return c.Key
 	case c.isStale:
 		c.unfit = unfit("the key has changed during each of %d reads; stop its writers", readAttempts)
-	case c.unfit != "":
+	case c.unfit != mayFit:
 		// An earlier check has rejected the key, and its reason stands.
 	case c.kind.isCollection():
 		c.Record.ContentType = c.kind.collection.ContentType()
 		c.Record.Value, c.unfit = c.kind.encode(c.elements, version)
 	default:
+		// The string may have grown since its length was checked.
 		c.unfit = c.kind.checkLength(len(c.Record.Value))
 	}
 
-	if c.unfit != "" {
+	if c.unfit != mayFit {
 		return Key{Database: c.Database, Name: c.Name, Type: c.Type, Err: c.unfit}
 	}
 	c.Record.Key = string(database.Number(c.Database).Key([]byte(c.Name)))
@@ -206,5 +212,5 @@ func (k *kind) encode(elements [][]byte, version partition.ClusterVersion) ([]by
 			"run holdfast upgrade finish",
 			c.Type().Noun(), c.Len(), partition.ClusterVersion3, version)
 	}
-	return value, ""
+	return value, mayFit
 }

@@ -14,7 +14,8 @@ import (
 const (
 	// pageKeys is the COUNT of SCAN.
 	pageKeys = 1000
-	// groupBytes is roughly how much one pipeline reads. It bounds the memory of both sides, and the source's pauses.
+	// groupBytes is roughly how much one pipeline reads. It bounds the memory that the importer and the server need,
+	// and how long the server's other clients must wait.
 	groupBytes = 4 << 20
 	// elementBytes is the assumed memory of an element, until MEMORY USAGE reports the real size.
 	elementBytes = 256
@@ -26,31 +27,33 @@ const (
 	fieldTTLCommand = "hpttl"
 )
 
-// reader reads the keys of one server. Each step is a pipeline for many keys; DESIGN.md explains why.
+// reader reads the keys of one server in steps: their types, lengths, memory usage, values, and the TTLs of hash
+// fields. Each step is a pipeline for many keys; DESIGN.md explains why.
 type reader struct {
 	conn
-	version partition.ClusterVersion
+	version partition.ClusterVersion // the version of the target cluster, which decides what fits
 	visit   func(Key)
 
+	// These are set once the server has rejected the command of a step, which is skipped from then on.
 	lacksMemoryUsage bool
 	lacksFieldTTLs   bool
 }
 
-// candidate is a key on its way through the steps.
+// A candidate is a key that SCAN has listed, with what the reader's steps have found out about it so far.
 type candidate struct {
 	Key
-	kind     *kind
+	kind     *kind      // nil before readTypes, and for a type that Holdfast lacks
 	length   int        // the bytes of a string, or the elements of a collection
 	bytes    int        // the size of the value, or an estimate
 	elements [][]byte   // the strings of a collection
-	unfit    UnfitError // "" if the key may fit
+	unfit    UnfitError // why Holdfast cannot store the key, or mayFit
 	isGone   bool       // the key was deleted, or has expired
 	isStale  bool       // the key has changed between two steps, and must be read again
 }
 
 // isPending reports whether the next step applies to the key.
 func (c *candidate) isPending() bool {
-	isRejected := c.Err != nil || c.unfit != ""
+	isRejected := c.Err != nil || c.unfit != mayFit
 	return !isRejected && !c.isGone && !c.isStale
 }
 
@@ -67,13 +70,15 @@ func (c *candidate) absorbWrongType(err error) error {
 	return err
 }
 
+// readDatabase scans a database, and calls r.visit for each of its keys.
 func (r *reader) readDatabase(database int) error {
 	if err := r.selectDatabase(database); err != nil {
 		return err
 	}
 
+	const firstCursor, finalCursor = "0", "0"
 	repeats := 0
-	for cursor := "0"; ; {
+	for cursor := firstCursor; ; {
 		names, next, err := r.scan(cursor)
 		if err != nil {
 			return err
@@ -84,7 +89,7 @@ func (r *reader) readDatabase(database int) error {
 				return err
 			}
 		}
-		if next == "0" {
+		if next == finalCursor {
 			return nil
 		}
 
@@ -100,7 +105,8 @@ func (r *reader) readDatabase(database int) error {
 	}
 }
 
-// readKeys visits keys, and returns those that must be read again.
+// readKeys reads keys and passes them to r.visit. It returns the names of the keys that changed between two steps and
+// must be read again. The last attempt visits such keys with an error instead.
 func (r *reader) readKeys(database int, names []string, isLastAttempt bool) (again []string, err error) {
 	keys := make([]*candidate, len(names))
 	for i, name := range names {
@@ -120,7 +126,7 @@ func (r *reader) readKeys(database int, names []string, isLastAttempt bool) (aga
 			} else if !c.isGone {
 				r.visit(c.finish(r.version))
 			}
-			*c = candidate{} // the page must not keep the values of all its groups
+			*c = candidate{} // release the value, so that only one group's values are in memory at a time
 		}
 	}
 	return again, nil
@@ -135,7 +141,7 @@ func runSteps(keys []*candidate, steps ...func([]*candidate) error) error {
 	return nil
 }
 
-// groups splits keys into runs of at most groupBytes. A larger key forms its own run.
+// groups splits keys into consecutive groups of at most groupBytes. A larger key forms its own group.
 func groups(keys []*candidate) (all [][]*candidate) {
 	start := 0
 	bytes := 0
@@ -153,8 +159,8 @@ func groups(keys []*candidate) (all [][]*candidate) {
 	return append(all, keys[start:])
 }
 
-// ask runs one pipeline with the commands of each selected key. It passes receive the first error among a key's
-// replies, because EXEC does not explain why a command was rejected, or the last reply if there is no error.
+// ask runs one pipeline with the commands of each selected key. It then calls receive once for each of these keys,
+// with the reply that outcomeOf selects.
 func (r *reader) ask(keys []*candidate, isSelected func(*candidate) bool,
 	commandsFor func(*candidate) []command, receive func(c *candidate, reply any) error,
 ) error {
@@ -181,6 +187,8 @@ func (r *reader) ask(keys []*candidate, isSelected func(*candidate) bool,
 	return nil
 }
 
+// outcomeOf returns the first error among the replies for one key, or the last reply if there is no error. The first
+// error is preferred because EXEC does not explain why an earlier command was rejected.
 func outcomeOf(replies []any) any {
 	for _, reply := range replies {
 		if _, isError := reply.(redis.Error); isError {
@@ -212,6 +220,7 @@ func (r *reader) readTypes(keys []*candidate) error {
 		})
 }
 
+// readLengths reads each value's length, rejects the values that are too long, and estimates the sizes of the others.
 func (r *reader) readLengths(keys []*candidate) error {
 	return r.ask(keys, (*candidate).isPending,
 		func(c *candidate) []command { return []command{{c.kind.lengthCommand, c.Name}} },
@@ -263,7 +272,8 @@ func (r *reader) readMemory(keys []*candidate) error {
 // readValues reads each value together with its TTL. Every key needs its own transaction, because a cluster rejects
 // one that spans several slots.
 func (r *reader) readValues(keys []*candidate) error {
-	sent := time.Now() // the server reads a TTL later, so a value never expires later than at the source
+	// Count the TTLs from before the server reads them, so that no value expires later than at the source.
+	sent := time.Now()
 	return r.ask(keys, (*candidate).isPending,
 		func(c *candidate) []command {
 			return []command{{"multi"}, c.kind.read(c.Name), {"pttl", c.Name}, {"exec"}}
@@ -279,7 +289,7 @@ func (r *reader) readValues(keys []*candidate) error {
 
 // setValue stores the results of the transaction of readValues.
 func (c *candidate) setValue(results []any, sent time.Time) error {
-	const noKey, noTTL = -2, -1
+	const noKey, noTTL = -2, -1 // the special replies of PTTL
 	if len(results) != 2 {
 		return malformed("EXEC has returned %d results, want 2", len(results))
 	}
@@ -327,7 +337,7 @@ func (r *reader) readFieldTTLs(keys []*candidate) error {
 		return nil
 	}
 
-	const noField = -2
+	const noField = -2 // the reply of HPTTL for a field that does not exist
 	return r.ask(keys, (*candidate).isPendingHash,
 		func(c *candidate) []command {
 			args := command{fieldTTLCommand, c.Name, "fields", len(c.elements) / 2}

@@ -24,6 +24,15 @@ const (
 	stringStepBytes = 1 << 20
 )
 
+// The first byte of a RESP2 reply marks its type.
+const (
+	statusMarker  = '+'
+	errorMarker   = '-'
+	integerMarker = ':'
+	stringMarker  = '$'
+	arrayMarker   = '*'
+)
+
 // errMalformed means that a reply violates the protocol, or cannot be the reply to its command.
 var errMalformed = errors.New("the server has sent a malformed reply")
 
@@ -45,30 +54,31 @@ func readReply(in *bufio.Reader, depth int) (any, error) {
 
 	marker := line[0]
 	switch marker {
-	case '+':
+	case statusMarker:
 		return string(line[1:]), nil
-	case '-':
+	case errorMarker:
 		return redis.Error(printable(string(line[1:]))), nil
 	}
 
 	n, err := strconv.ParseInt(string(line[1:]), 10, 64)
-	isKnownMarker := marker == ':' || marker == '$' || marker == '*'
+	isKnownMarker := marker == integerMarker || marker == stringMarker || marker == arrayMarker
 	switch {
 	case err != nil || !isKnownMarker:
 		return nil, malformed("%.40q is not part of the Redis protocol", line)
-	case marker == ':':
+	case marker == integerMarker: // an integer may be negative, whereas n is a length in the cases below
 		return n, nil
 	case n == -1: // this length stands for null
 		return nil, nil
 	case n < 0 || n > math.MaxInt32:
 		return nil, malformed("the length %d is out of range", n)
-	case marker == '$':
+	case marker == stringMarker:
 		return readString(in, int(n))
 	default:
 		return readArray(in, int(n), depth+1)
 	}
 }
 
+// readString reads the bytes of a bulk string. It allocates in steps, because it does not trust the announced length.
 func readString(in *bufio.Reader, length int) ([]byte, error) {
 	const end = "\r\n"
 	var text []byte
@@ -117,7 +127,7 @@ func stringsOf(reply any) ([][]byte, error) {
 	return texts, nil
 }
 
-// printable replaces the control characters in a server's text, which the command may print to a terminal.
+// printable replaces the control characters in a server's text, because "holdfast import" may print it to a terminal.
 func printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {

@@ -1,5 +1,5 @@
 // Package redissource reads the keys of a Redis server or cluster as records for an import, and checks whether the
-// application that uses the server can use Holdfast. holdfast import calls it. It never writes to the source.
+// application that uses the server can use Holdfast. "holdfast import" calls it. It never writes to the source.
 // See DESIGN.md.
 //
 // This package is not a supported API: it may change in any release.
@@ -56,7 +56,7 @@ func New(config Config) (*Source, error) {
 func (s *Source) Discover(ctx context.Context) error {
 	if err := s.withConn(ctx, s.addr, s.findServers); err != nil {
 		wasDisconnected := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
-		if wasDisconnected && s.tls == nil {
+		if wasDisconnected && !s.usesTLS() {
 			return fmt.Errorf("%w; if the server needs TLS, begin the URL with rediss://", err)
 		}
 		return err
@@ -106,6 +106,7 @@ func (s *Source) Keys() (keys int) {
 	return keys
 }
 
+// findServers asks the server in the URL whether it is standalone or part of a cluster, and records the shards.
 func (s *Source) findServers(c conn) error {
 	hello, err := c.hello()
 	if err != nil {
@@ -184,7 +185,7 @@ func (s *Source) findDatabases(c conn) (map[int]int, error) {
 	return databases, nil
 }
 
-// probeDatabases counts keys without INFO.
+// probeDatabases counts keys without INFO, by selecting one database after another until the server rejects one.
 func probeDatabases(c conn) (map[int]int, error) {
 	databases := map[int]int{}
 	for n := range maxProbedDatabases {
@@ -223,7 +224,8 @@ func (s *Source) Read(ctx context.Context, version partition.ClusterVersion, vis
 	return s.checkUnchanged(ctx)
 }
 
-// checkUnchanged fails if Read may have missed keys. They can move from a shard that was not read yet to one that was.
+// checkUnchanged fails if Read may have missed keys, because a replica has lost its primary, or because slots have
+// moved. A slot can move from a shard that has not been read yet to one that has been read already.
 func (s *Source) checkUnchanged(ctx context.Context) error {
 	return s.forEachShard(ctx, func(c conn, sh *shard) error {
 		if err := s.checkSlots(c, sh); err != nil {
