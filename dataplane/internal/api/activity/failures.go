@@ -18,7 +18,8 @@ const (
 	maxFailureWait = 11 * time.Second
 )
 
-// failureSeries describes the most recent run of requests that failed in close succession.
+// failureSeries describes the most recent run of requests that failed in close succession. Its times are readings
+// of Config.Now.
 type failureSeries struct {
 	sync.Mutex
 	began    time.Duration // when the earliest of the requests arrived
@@ -36,7 +37,7 @@ func (r *Recorder) CountFailures(httpStatus, count int, took time.Duration) {
 
 	now := r.config.Now()
 	arrived := now - took
-	if s.count == 0 || arrived > s.expires {
+	if s.count == 0 || arrived > s.expires { // begin a new series
 		s.began = arrived
 		s.count = 0
 		s.statuses = nil

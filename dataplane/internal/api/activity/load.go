@@ -13,20 +13,20 @@ import (
 )
 
 const (
-	// The recorder measures in steps of status.TrafficStep.
+	// The recorder divides time into intervals of status.TrafficStep, which are called steps.
 	//
 	// A key is hot if it receives hotRate operations per second during a step, and hotShare of all operations. It
 	// stays hot down to half of both, so that a key near the thresholds does not cause an event in every step.
 	hotRate  = 200
 	hotShare = 0.25
-	// loneHotRate replaces hotRate for a key used by a single connection that is not known to pipeline. Over HTTP, a
-	// node cannot tell whether it does.
+	// loneHotRate replaces hotRate for a key used by a single connection that is not known to pipeline its requests.
+	// Over HTTP, a node cannot detect pipelining.
 	loneHotRate = 5000
 	// keptKeys is the number of top keys in a step or a report, once by requests and once by bytes.
 	keptKeys = 32
 	// minSamples is how many samples an estimate requires. A single sample out of many requests may be mere chance.
 	minSamples = 3
-	// maxClusterRates is about how many rates of partitions all nodes report together.
+	// maxClusterRates roughly limits the total number of partition rates in the reports of all nodes.
 	maxClusterRates = 1 << 18
 )
 
@@ -48,6 +48,7 @@ func (a *amount) add(other amount) {
 	a.bytes += other.bytes
 }
 
+// partitionCounter counts the operations of one partition in the step in progress.
 type partitionCounter struct{ requests, bytes atomic.Int64 }
 
 // Count counts an operation for its partition, and may take it as a sample of its key. Count does not keep the key.
@@ -55,7 +56,7 @@ type partitionCounter struct{ requests, bytes atomic.Int64 }
 func Count[Key string | []byte](r *Recorder, key Key, o Operation) {
 	counters := r.partitions.Load()
 	for counters == nil || int(o.Partition) >= len(*counters) {
-		// If another goroutine replaces the counters first, this one uses the other's.
+		// If another goroutine replaces the counters first, the swap fails, and that goroutine's counters are used.
 		fresh := make([]partitionCounter, max(o.Partitions, int(o.Partition)+1))
 		r.partitions.CompareAndSwap(counters, &fresh)
 		counters = r.partitions.Load()
@@ -192,8 +193,9 @@ func (r *Recorder) HotKeys() *status.HotKeys {
 // the result.
 func (r *Recorder) HotPartition() *status.HotPartition { return r.hot.Load() }
 
-// findHot returns the hot key of a step, or nil. before is the result for the previous step. One client that waits
-// for each response cannot overload a node, so its key needs loneHotRate.
+// findHot describes the partition of a step's hot key, or returns nil if no key is hot. before is the result for the
+// previous step. A single client that waits for each response cannot overload a node, so its key must reach
+// loneHotRate.
 func findHot(step *recentStep, took time.Duration, before *status.HotPartition) *status.HotPartition {
 	// The keys are sorted by their requests, so the first candidate is the busiest.
 	i := slices.IndexFunc(step.keys, func(c keyCount) bool {

@@ -1,5 +1,5 @@
 // Package activity remembers what the clients of one data node ask for: the requests of the last hour, and the
-// load of partitions and keys in the last minute. The gateway counts, and returns the results at /v1/report.
+// load of partitions and keys in the last minute. The gateway records each request, and serves /v1/report.
 // Package status merges the reports of all nodes. No request depends on this package.
 // dataplane/DESIGN.md#activity describes the steps and the sampling.
 package activity
@@ -34,13 +34,14 @@ type Config struct {
 	Saved SavedHour
 }
 
-// Recorder divides the time of a node into steps, and keeps what has happened in each. It is safe for concurrent use.
+// Recorder divides the time of a node into steps, which are numbered intervals of status.TrafficStep, and keeps what
+// has happened in each. It is safe for concurrent use.
 type Recorder struct {
-	config    Config
-	run       string // a random ID for this numbering of the steps, which a saved hour carries across a restart
-	started   time.Time
-	startedAt time.Duration // the value of started on the monotonic clock
-	origin    time.Duration // step 0 began at this time of the monotonic clock
+	config      Config
+	run         string        // a random ID for this numbering of the steps, which SavedHour preserves
+	startedWall time.Time     // when the recorder was created, by the wall clock
+	startedMono time.Duration // the same moment by the monotonic clock
+	origin      time.Duration // step 0 began at this time of the monotonic clock
 
 	partitions atomic.Pointer[[]partitionCounter] // for the step in progress; nil before the first operation
 	sampler    sampler
@@ -49,7 +50,7 @@ type Recorder struct {
 
 	mu        sync.Mutex
 	current   int64         // the number of the step in progress
-	began     reading       // the reading at the start of that step
+	stepStart reading       // the reading at the start of that step
 	baselines [2]reading    // Rates measures from the first reading, which the second one will replace
 	hour      []status.Step // the finished steps with requests
 	earlier   []status.Step // the steps of earlier processes; the step of a restart appears once per process
@@ -79,23 +80,23 @@ type recentStep struct {
 
 // NewRecorder returns a recorder whose first step is in progress. Call Run.
 func NewRecorder(c Config) *Recorder {
-	r := &Recorder{config: c, run: rand.Text(), started: time.Now(), startedAt: c.Now()}
+	r := &Recorder{config: c, run: rand.Text(), startedWall: time.Now(), startedMono: c.Now()}
 
 	// Align the steps with the wall clock, so that those of all nodes end together. Later changes of that clock do
 	// not move them.
-	r.origin = r.startedAt - r.started.Sub(r.started.Truncate(status.TrafficStep))
+	r.origin = r.startedMono - r.startedWall.Sub(r.startedWall.Truncate(status.TrafficStep))
 	r.resume(c.Saved)
-	r.began = r.read(r.startedAt)
-	r.baselines = [2]reading{r.began, r.began}
+	r.stepStart = r.read(r.startedMono)
+	r.baselines = [2]reading{r.stepStart, r.stepStart}
 	return r
 }
 
 // Started returns when the recorder was created.
-func (r *Recorder) Started() time.Time { return r.started }
+func (r *Recorder) Started() time.Time { return r.startedWall }
 
-// Run ends each step in time, until ctx is done.
+// Run finishes each step when its time is over, until ctx is done.
 func (r *Recorder) Run(ctx context.Context) {
-	timer := time.NewTimer(0)
+	timer := time.NewTimer(0) // fires at once, so that the loop computes the end of the first step
 	defer timer.Stop()
 
 	for {
@@ -137,7 +138,7 @@ func (r *Recorder) beginStep(current int64, now time.Duration) {
 	}
 	details := recentStep{number: r.current, partitions: r.takePartitions(), keys: r.sampler.take()}
 	// The first step may be short, and a short burst must not count as a high rate.
-	took := max(status.TrafficStep, now-r.began.at)
+	took := max(status.TrafficStep, now-r.stepStart.at)
 	r.hot.Store(findHot(&details, took, r.hot.Load()))
 
 	isOld := func(s status.Step) bool { return s.Number < current-status.TrafficSteps }
@@ -147,18 +148,19 @@ func (r *Recorder) beginStep(current int64, now time.Duration) {
 	r.recent = slices.DeleteFunc(r.recent, func(s recentStep) bool { return s.number < current-recentSteps })
 
 	r.current = current
-	r.began = ended
+	r.stepStart = ended
 	r.updateBaselines(ended)
 }
 
 // stepUntil returns the step in progress, given the present totals. The caller holds mu.
 func (r *Recorder) stepUntil(totals status.Counts) status.Step {
 	const subtract = -1
-	totals.Add(&r.began.Counts, subtract)
+	totals.Add(&r.stepStart.Counts, subtract)
 	return status.Step{Number: r.current, Counts: totals}
 }
 
-// updateBaselines shifts a reading into the baselines if the newer one is at least rateWindow old. The caller holds mu.
+// updateBaselines drops the older baseline and appends now, provided that the newer baseline is at least rateWindow
+// old. The caller holds mu.
 func (r *Recorder) updateBaselines(now reading) {
 	if now.at-r.baselines[1].at >= rateWindow {
 		r.baselines = [2]reading{r.baselines[1], now}
@@ -166,7 +168,7 @@ func (r *Recorder) updateBaselines(now reading) {
 }
 
 // Rates returns the requests per second and the CPU cores in use. They are averaged over the last 2 to 6 s while a
-// server polls, and over at most two steps otherwise.
+// server polls this node's report, and over at most two steps otherwise.
 func (r *Recorder) Rates() (requests, cores float64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -188,7 +190,7 @@ func (r *Recorder) RejectedConnections(total int64) int {
 	defer r.mu.Unlock()
 
 	r.advance()
-	rejected := max(0, total-r.began.RejectedConnections)
+	rejected := max(0, total-r.stepStart.RejectedConnections)
 	for i := len(r.hour) - 1; i >= 0 && r.hour[i].Number >= r.current-recentSteps; i-- {
 		rejected += r.hour[i].RejectedConnections
 	}
@@ -223,5 +225,5 @@ func (r *Recorder) Traffic(run string, from int64) *status.NodeTraffic {
 
 // window returns the time that the recent steps and the step in progress cover. The caller holds mu.
 func (r *Recorder) window(now time.Duration) time.Duration {
-	return max(time.Second, now-max(r.startedAt, r.startOf(r.current-recentSteps)))
+	return max(time.Second, now-max(r.startedMono, r.startOf(r.current-recentSteps)))
 }

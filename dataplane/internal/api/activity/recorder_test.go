@@ -202,7 +202,7 @@ func FuzzDecodeHour(f *testing.F) {
 	f.Fuzz(func(t *testing.T, content []byte) {
 		n := newTestNode()
 		h, _ := DecodeHour(bytes.NewReader(content))
-		h.At = n.started
+		h.At = n.startedWall
 		n.resume(h)
 		if got := n.Traffic("", 0); got.Next < 0 {
 			t.Errorf("got step %d", got.Next)

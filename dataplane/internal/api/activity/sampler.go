@@ -20,8 +20,9 @@ const (
 	summarySize = 128
 )
 
-// sampler finds the keys with the most requests and the most bytes in the step in progress. A sample stands for the
-// inverse of its probability, so that a change of the rate does not bias the sums (Horvitz and Thompson, 1952).
+// sampler finds the keys with the most requests and the most bytes in the Recorder's current step. A sample that is
+// taken with probability p counts as 1/p operations, so that a change of the sampling rate does not bias the sums
+// (Horvitz and Thompson, 1952).
 type sampler struct {
 	level atomic.Uint32 // one of 2^level operations is a sample
 
@@ -36,7 +37,7 @@ type keyCount struct {
 	amount
 	key         string
 	partition   partition.ID
-	reads       float64
+	reads       float64 // the estimated number of requests that were reads
 	samples     int
 	clients     clients
 	isPipelined bool
@@ -103,7 +104,7 @@ func (s *sampler) top() []keyCount {
 // summary counts the heaviest keys of a stream in bounded memory. It is Space-Saving with weights: Metwally, Agrawal
 // and El Abbadi, "Efficient computation of frequent and top-k elements in data streams", 2005.
 type summary struct {
-	indices map[string]int
+	indices map[string]int // each key's index in counts and weights
 	counts  []keyCount
 	// weights decide which key is evicted. Each includes the weight of the key that it replaced. Scanning them is
 	// faster than maintaining a heap, whose pointers drop out of the CPU cache between two samples.
@@ -123,7 +124,8 @@ func (s *summary) add(key string, weight float64) *keyCount {
 	return &s.counts[i]
 }
 
-// makeRoom returns the index for a new key.
+// makeRoom returns the index for a new key. In a full summary it evicts the lightest key, whose weight the new key
+// inherits.
 func (s *summary) makeRoom() (index int) {
 	if s.indices == nil {
 		s.indices = map[string]int{}
@@ -157,7 +159,7 @@ func (s *summary) top(size func(*amount) float64) (top []keyCount) {
 	var counts []*keyCount
 	for i := range s.counts {
 		c := &s.counts[i]
-		isExact := c.requests == float64(c.samples)
+		isExact := c.requests == float64(c.samples) // each sample stands for exactly one operation
 		if isExact || c.samples >= minSamples {
 			counts = append(counts, c)
 		}
@@ -189,4 +191,5 @@ func (c *clients) add(addr string) {
 	c.last = addr
 }
 
+// hostOf returns an address without its port, or "" if the address has no port.
 func hostOf(addr string) string { return addr[:max(0, strings.LastIndexByte(addr, ':'))] }

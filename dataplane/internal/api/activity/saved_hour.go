@@ -15,7 +15,7 @@ import (
 const (
 	// maxSavedBytes limits the JSON of a saved hour.
 	maxSavedBytes = 512 << 10
-	// maxRunTime limits a saved run, so that its times cannot overflow.
+	// maxRunTime limits SavedHour.Elapsed, so that the times computed from it cannot overflow.
 	maxRunTime = 100 * 365 * 24 * time.Hour
 )
 
@@ -63,10 +63,10 @@ func (r *Recorder) SavedHour() SavedHour {
 	return SavedHour{Run: r.run, At: time.Now(), Elapsed: now - r.origin, Steps: steps}
 }
 
-// resume adopts the run ID and the step numbers of a saved hour, so that a gatherer that already knows some of the
-// steps does not add them twice. It ignores an hour that has expired or lies in the future.
+// resume adopts the run ID and the step numbers of a saved hour, so that a server that has already fetched some of
+// the steps does not count them twice. It ignores an hour that has expired or lies in the future.
 func (r *Recorder) resume(h SavedHour) {
-	pause := r.started.Sub(h.At)
+	pause := r.startedWall.Sub(h.At)
 	isRecent := pause >= 0 && pause <= status.TrafficSteps*status.TrafficStep
 	isPlausible := h.Elapsed >= 0 && h.Elapsed <= maxRunTime
 	if !isRecent || !isPlausible {
@@ -74,7 +74,7 @@ func (r *Recorder) resume(h SavedHour) {
 	}
 
 	r.run = h.Run
-	r.origin = r.startedAt - pause - h.Elapsed
-	r.current = int64((r.startedAt - r.origin) / status.TrafficStep)
+	r.origin = r.startedMono - pause - h.Elapsed
+	r.current = int64((r.startedMono - r.origin) / status.TrafficStep)
 	r.earlier = h.Steps
 }
