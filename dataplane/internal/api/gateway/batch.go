@@ -20,15 +20,16 @@ const (
 	// firstReadSize is the size in bytes of the largest value that a batch reads in its first round. For a larger
 	// value, the batch learns the size, reserves memory, and reads the value again.
 	firstReadSize = 4 << 10
-	// maxLargeValues limits the total size of those larger values, in bytes.
-	maxLargeValues = 16 << 20
+	// maxLargeValueBytes limits the total size of those larger values, in bytes.
+	maxLargeValueBytes = 16 << 20
 	// abandonedTime is how long the operations of a batch still count as running after its client has left. They
-	// remain in the executors' inboxes, which impatient clients could otherwise fill. A fixed time is used because
-	// their completion may never be reported.
+	// remain in the inboxes of the executors (the goroutines that run replicas), which impatient clients could
+	// otherwise fill. A fixed time is used because their completion may never be reported.
 	abandonedTime = 2 * time.Second
 )
 
-// batchRequest is a request for several independent operations.
+// batchRequest is a request for several independent operations. It runs them in rounds: the first round runs all of
+// them, and later rounds repeat the reads whose values were larger than the memory reserved for them.
 type batchRequest struct {
 	exchange
 	operations    []replica.Operation
@@ -37,11 +38,12 @@ type batchRequest struct {
 	pending       []int  // the indices of the operations that still lack a result
 	partitions    int    // the number of partitions in the cluster
 	restore       string // the ID of the restore that sends the batch, or ""
-	reads         int
-	largeBytes    int  // the size of the response's values above firstReadSize
-	isOutOfMemory bool // a reservation has failed, so the batch does not wait for memory again
+	readCount     int    // the number of reads that have passed checkOperation
+	largeBytes    int    // the size of the response's values above firstReadSize
+	isOutOfMemory bool   // a reservation has failed, so the batch does not wait for memory again
 }
 
+// batch serves POST /v1/batch.
 func (g *Gateway) batch(w http.ResponseWriter, r *http.Request) {
 	req := batchRequest{exchange: g.newExchange(w, r, request.MethodBatch)}
 	defer req.finish()
@@ -56,6 +58,7 @@ func (req *batchRequest) serve() *problem {
 	if p := req.execute(); p != nil {
 		return p
 	}
+
 	unfollow := req.stopWhenDenied(req.valuesPermission)
 	defer unfollow()
 
@@ -84,16 +87,16 @@ func (req *batchRequest) execute() (p *problem) {
 	running := req.gateway.requests.RunningOperations
 
 	req.w.expectLongWait()
-	t := running.Add(nil)
-	isAdmitted := running.Reserve(req.r.Context(), t, count)
-	running.Remove(t)
+	waiter := running.Add(nil /* stop */)
+	isAdmitted := running.Reserve(req.r.Context(), waiter, count)
+	running.Remove(waiter)
 	if !isAdmitted {
 		return overloaded.with("this node is running too many batch operations; " +
 			"retry after Retry-After. Nothing was applied")
 	}
 
 	defer func() {
-		if req.r.Context().Err() != nil {
+		if req.r.Context().Err() != nil { // the client has left, but its operations may still be queued
 			time.AfterFunc(abandonedTime, func() { running.Release(count) })
 			return
 		}
@@ -151,12 +154,12 @@ func (req *batchRequest) prepare() *problem {
 		}
 
 		if op.Action == replica.Get {
-			req.reads++
+			req.readCount++
 			op.MaxValueSize = firstReadSize
 			req.conditions[i] = op.Condition
 			op.Condition = replica.Condition{}
 		} else if !s.MayRead(string(op.Key)) {
-			hideAbsence(op)
+			alwaysLogDelete(op)
 		}
 		req.pending = append(req.pending, i)
 	}
@@ -164,7 +167,7 @@ func (req *batchRequest) prepare() *problem {
 	if !req.reserveResponse(req.responseBytes()) {
 		return overloaded
 	}
-	req.shrinkResponse(req.responseBytes())
+	req.shrinkResponse(req.responseBytes()) // decoding may have reserved more than the response needs
 	return nil
 }
 
@@ -185,7 +188,7 @@ func (req *batchRequest) checkOperation(s *httpaccess.Session, op *replica.Opera
 
 // responseBytes returns how much memory the operations and their results need.
 func (req *batchRequest) responseBytes() int {
-	return itemBytesOf(len(req.operations)) + req.reads*firstReadSize + req.largeBytes
+	return itemBytesOf(len(req.operations)) + req.readCount*firstReadSize + req.largeBytes
 }
 
 // run runs the operations. A later round reads the values that were too large for the first round.
@@ -211,9 +214,9 @@ func (req *batchRequest) runRound(indices []int) {
 	defer f.Finish()
 	f.Restore = req.restore
 
-	// Serve reads locally where possible. Those of large values are set aside until the end, so that the writes
-	// do not wait for their memory.
-	sent := make([]int, 0, len(indices))
+	// Serve reads locally where possible. Recording the result for a large value may wait for memory, so those
+	// results are recorded last, when they cannot delay the writes.
+	sent := make([]int, 0, len(indices)) // the index in the batch of each of the forwarder's operations
 	large := map[int]replica.Response{}
 	for n, i := range indices {
 		op := &req.operations[i]
@@ -287,7 +290,7 @@ func (req *batchRequest) recordResult(i int, d *routing.Decision) {
 	req.results[i] = newBatchResult(op, condition, d)
 	isRead := op.Action == replica.Get
 	if !isRead && !req.session().MayRead(string(op.Key)) {
-		req.results[i].Existed = nil
+		req.results[i].Existed = nil // the caller must not learn whether the key exists
 	}
 
 	size := len(op.Value)
@@ -314,7 +317,7 @@ func (req *batchRequest) readAgain(i, size int) {
 	}
 
 	switch {
-	case req.largeBytes > maxLargeValues:
+	case req.largeBytes > maxLargeValueBytes:
 		req.results[i] = problemResult(responseTooLarge)
 		req.largeBytes = before
 	case req.isOutOfMemory || !req.reserveResponse(req.responseBytes()):

@@ -13,8 +13,7 @@ import (
 )
 
 const (
-	// preallocateAfter is how many bytes must arrive before the whole declared length is
-	// allocated.
+	// preallocateAfter is how many bytes must arrive before the whole declared length is allocated.
 	preallocateAfter = 256 << 10
 	// maxSkippedBody is the longest body that net/http itself reads to its end if the handler does not.
 	maxSkippedBody = 256 << 10
@@ -40,13 +39,14 @@ func (e *exchange) readBody(limit int64) *problem {
 	if err := reader.read(); err != nil {
 		return bodyProblem(err, limit)
 	}
-	if e.gateway.authorizer == nil || time.Since(e.startedAt) < slowBodyTime {
+	if !e.gateway.requiresAuthorization() || time.Since(e.startedAt) < slowBodyTime {
 		return nil
 	}
 	return denied(e.session().Renew())
 }
 
-// handOverBody returns the bytes of RequestMemory that the body holds. The caller releases them.
+// handOverBody detaches the body from the exchange, and returns how many bytes of RequestMemory are reserved for it.
+// The caller becomes responsible for releasing them.
 func (e *exchange) handOverBody() (reserved int64) {
 	reserved = e.body.reserved
 	e.body = body{}
@@ -60,6 +60,7 @@ func (e *exchange) releaseBody() { e.gateway.requests.RequestMemory.Release(e.ha
 // outcome.
 func (e *exchange) discardBody() {
 	if e.hasUnreadBody && e.w.FlushError() == nil {
+		// Errors are ignored, because the response has been sent and the connection is closed in any case.
 		_ = http.NewResponseController(e.w).SetReadDeadline(time.Now().Add(discardTime))
 		_, _ = io.CopyN(io.Discard, e.r.Body, request.MaxTransactionBytes)
 	}
@@ -79,7 +80,7 @@ func (b bodyReader) read() error {
 		return errBodyTooLarge
 	case size == 0:
 		return nil
-	case size < 0 || size > budget.SmallBodySize:
+	case size < 0 || size > budget.SmallBodySize: // a negative size means that the length is unknown
 		b.w.expectLongWait()
 		return b.readLarge()
 	}
@@ -88,6 +89,7 @@ func (b bodyReader) read() error {
 	if !b.reserveSmall(size) {
 		return overloaded
 	}
+
 	b.body.bytes = make([]byte, size)
 	return b.readSmall()
 }
@@ -124,8 +126,8 @@ func (b bodyReader) readSmall() error {
 	return nil
 }
 
-// readPart reads the next bytes. net/http may send 100 Continue first, which needs a write deadline. The read
-// itself ends before that deadline.
+// readPart reads the next bytes of the body. If the request has an Expect header, net/http may first write
+// "100 Continue", so the read runs under a write deadline, which is later than the read's own deadline.
 func (b bodyReader) readPart(part []byte) (n int, err error) {
 	if len(b.r.Header["Expect"]) == 0 {
 		return b.r.Body.Read(part)
@@ -142,7 +144,8 @@ func (b bodyReader) readPart(part []byte) (n int, err error) {
 	return n, err
 }
 
-// readLarge reads a large body, or one of unknown length.
+// readLarge reads a large body, or one of unknown length. If the body arrives slowly while other requests wait for
+// memory, the memory budget interrupts the read by setting a deadline in the past.
 func (b bodyReader) readLarge() error {
 	conn := http.NewResponseController(b.w)
 	transfer := b.gateway.requests.RequestMemory.Add(func() {
@@ -159,6 +162,7 @@ func (b bodyReader) readLarge() error {
 		return overloaded
 	}
 
+	// net/http would not drain a long body, so leave that to discardBody, which lets the client read the rejection.
 	isLong := b.r.ContentLength < 0 || b.r.ContentLength > maxSkippedBody
 	if errors.Is(err, overloaded) && isLong && !b.w.isHTTP2 {
 		b.w.Header()[headerConnection] = closeConnection

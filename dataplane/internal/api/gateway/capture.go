@@ -14,7 +14,7 @@ func (g *Gateway) captureHandler(call capture.Call) http.HandlerFunc {
 		e := exchange{gateway: g, w: ownWriter(w), r: r, startedAt: time.Now()}
 		defer e.releaseBody()
 
-		e.setConnection()
+		e.setConnectionHeader()
 		if p := e.readBody(capture.MaxRequestBytes); p != nil {
 			p.write(w)
 			return

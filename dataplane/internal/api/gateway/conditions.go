@@ -12,20 +12,20 @@ import (
 // foreignETag stands for ETags of other servers. No value has this ETag, because sequences start at 1.
 var foreignETag entry.ETag
 
-// maxForeignTags is the length beyond which a list of tags accepts no more copies of foreignETag.
+// maxForeignTags is the number of tags after which parseETags stops adding copies of foreignETag to its result.
 const maxForeignTags = 16
 
 // comparison is one of the two ways to compare entity tags in RFC 9110, section 8.8.3.2.
 type comparison uint8
 
 const (
-	compareStrong comparison = iota
-	compareWeak
+	compareStrong comparison = iota // for If-Match: a weak tag never matches
+	compareWeak                     // for If-None-Match: the prefix W/ is ignored
 )
 
 // parseETags parses the header lines of a condition, which is either `*` or a list of entity tags. A tag that can
 // never match becomes foreignETag: one from another server, or a weak one under strong comparison.
-func parseETags(lines []string, compare comparison) (tags []entry.ETag, star, ok bool) {
+func parseETags(lines []string, compare comparison) (tags []entry.ETag, matchesAny, ok bool) {
 	if len(lines) == 1 && strings.Trim(lines[0], " \t") == "*" {
 		return nil, true, true
 	}
@@ -61,11 +61,11 @@ func parseETags(lines []string, compare comparison) (tags []entry.ETag, star, ok
 func hasWeakTag(lines []string) bool {
 	for _, line := range lines {
 		for rest := line; ; {
-			_, weak, after, ok := cutETag(strings.TrimLeft(rest, " \t,"))
+			_, isWeak, after, ok := cutETag(strings.TrimLeft(rest, " \t,"))
 			if !ok {
 				break
 			}
-			if weak {
+			if isWeak {
 				return true
 			}
 			rest = after
@@ -75,8 +75,8 @@ func hasWeakTag(lines []string) bool {
 }
 
 // cutETag splits the first entity tag from a list. The remainder is either empty or begins with a comma.
-func cutETag(s string) (tag string, weak bool, after string, ok bool) {
-	s, weak = strings.CutPrefix(s, "W/")
+func cutETag(s string) (tag string, isWeak bool, after string, ok bool) {
+	s, isWeak = strings.CutPrefix(s, "W/")
 	if s == "" || s[0] != '"' {
 		return "", false, "", false
 	}
@@ -97,7 +97,7 @@ func cutETag(s string) (tag string, weak bool, after string, ok bool) {
 	if after != "" && after[0] != ',' {
 		return "", false, "", false
 	}
-	return tag, weak, after, true
+	return tag, isWeak, after, true
 }
 
 func isConditional(c *replica.Condition) bool {

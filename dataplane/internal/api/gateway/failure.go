@@ -48,9 +48,9 @@ func responseProblem(resp *replica.Response) *problem {
 	}
 }
 
-// responseProblem returns the problem for a response that is not a success, with details of the request. It also
-// counts the request as served, unless backpressure rejected it.
-func (req *keyRequest) responseProblem(resp *replica.Response) *problem {
+// explainFailure returns the result of responseProblem, with details of the request. It also counts the request as
+// served, unless it was rejected for lack of memory or disk space.
+func (req *keyRequest) explainFailure(resp *replica.Response) *problem {
 	p := responseProblem(resp)
 	switch p {
 	case overloaded:
@@ -68,7 +68,7 @@ func (req *keyRequest) responseProblem(resp *replica.Response) *problem {
 
 // conditionProblem returns the problem for a condition that does not hold, and sets the ETag of the current value.
 func (req *keyRequest) conditionProblem(resp *replica.Response) *problem {
-	if resp.Result.Sequence != 0 {
+	if resp.Result.Sequence != 0 { // the key has a value
 		req.w.Header()[headerETag] = []string{etagOf(resp).String()}
 	}
 	if hasWeakTag(req.r.Header[headerIfMatch]) {
@@ -78,7 +78,8 @@ func (req *keyRequest) conditionProblem(resp *replica.Response) *problem {
 	return preconditionFailed
 }
 
-// verdictProblem returns the problem for an operation that got no response.
+// verdictProblem returns the problem for an operation to which no replica has responded. The verdict of package
+// routing tells whether the operation was certainly not applied, or its outcome is unknown.
 func (req *keyRequest) verdictProblem(o *request.Forwarded) *problem {
 	if o.Decision.Verdict == routing.Unavailable {
 		detail := req.gateway.requests.UnavailableReason(o, req.timeout)

@@ -81,7 +81,7 @@ func FuzzWatchBody(f *testing.F) {
 		}
 		text := want.Prefix + want.Key + string(want.PrefixBase64) + string(want.KeyBase64)
 		if q := b.got; q.Text != text || q.Values != want.Values || q.Initial != want.Initial ||
-			(q.Cursor != nil) != (want.Cursor != "" && want.Cursor != noCursor) {
+			(q.Cursor != nil) != (want.Cursor != "" && want.Cursor != resyncPosition) {
 			t.Fatalf("%q: got request %+v, want %+v", body, q, want)
 		}
 	})
@@ -90,7 +90,7 @@ func FuzzWatchBody(f *testing.F) {
 // A cursor that a node accepts comes back unchanged, so that the client can continue.
 func FuzzLastEventID(f *testing.F) {
 	wide := (&watch.Offsets{List: make([]watch.Offset, fakePartitions)}).Cursor()
-	for _, id := range []string{"", noCursor, wide, (&watch.Offsets{List: make([]watch.Offset, 1)}).Cursor(), wide + "A", "A", "*", " " + wide} {
+	for _, id := range []string{"", resyncPosition, wide, (&watch.Offsets{List: make([]watch.Offset, 1)}).Cursor(), wide + "A", "A", "*", " " + wide} {
 		f.Add(id, "")
 		f.Add(id, "{t}")
 	}
@@ -99,7 +99,7 @@ func FuzzLastEventID(f *testing.F) {
 		r := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/v1/watch?prefix="+url.QueryEscape(prefix), nil)
 		r.Header[headerLastEventID] = []string{id}
 		cursor, ok := b.serveWatch(t, g, r)
-		if sent := strings.TrimSpace(id); ok && cursor != sent && sent != noCursor {
+		if sent := strings.TrimSpace(id); ok && cursor != sent && sent != resyncPosition {
 			t.Fatalf("ID %q: got cursor %q, want the same", id, cursor)
 		}
 	})

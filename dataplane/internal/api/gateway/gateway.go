@@ -7,7 +7,7 @@
 //
 // When authorization is on, addRoutes assigns each route its permission. A handler authorizes each key as soon as it
 // has decoded it, with a call such as denied(req.session().CheckKey(access.Write, key)). A long-running request
-// calls exchange.follow, so that its context is cancelled when the caller loses the permission.
+// calls exchange.followPermission, so that its context is cancelled when the caller loses the permission.
 package gateway
 
 import (
@@ -34,8 +34,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// Backend is the data node behind the HTTP interface. All methods are safe for concurrent
-// use. Only WaitMap, List and Watch block.
+// Backend is the data node behind the HTTP interface. All methods are safe for concurrent use. Only WaitMap, List,
+// ReadStale and Watch block.
 type Backend interface {
 	request.Backend
 
@@ -55,7 +55,7 @@ type Backend interface {
 	// Coordinators returns the ID of the coordinators' leader, or "" if it is unknown, and all
 	// coordinators.
 	Coordinators() (leader string, all []mapjson.Coordinator)
-	// LeaderAt returns when the node last heard that a coordinator leads.
+	// LeaderAt returns when the node last heard that the coordinators have a leader.
 	LeaderAt() time.Time
 }
 
@@ -63,12 +63,12 @@ type Backend interface {
 type Gateway struct {
 	backend      Backend
 	requests     *request.Service
-	storage      StorageAdmin // may be nil
+	storage      StorageAdmin // nil without Options.StorageAdmin
 	version      string
 	limits       request.Limits
 	log          *slog.Logger
 	certificates *certs.Store // nil for plain HTTP
-	insecure     bool
+	insecure     bool         // the operator has accepted that there is no TLS
 	guard        *httpguard.Guard
 	origins      *allowedOrigins
 	authorizer   *httpaccess.Authorizer // nil if authorization is off
@@ -77,7 +77,7 @@ type Gateway struct {
 	status       *status.Gatherer
 	keyRoutes    map[string]http.HandlerFunc // handlers by method, for requests that bypass the router
 	server       *server
-	initialReads *budget.Budget // counts reads, not bytes
+	initialReads *budget.Budget // limits how many watches read initial contents or missed changes at a time
 	watches      watches
 
 	nodeHeader         []string // the value of Holdfast-Node

@@ -37,7 +37,7 @@ func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency 
 	b = appendField(b[:0], op.Format)
 	b = appendNumber(b, uint64(op.TTL))
 	c := &op.Condition
-	flags := b2i(c.IfMatchAny) | b2i(c.IfNoneMatchAny)<<1 | b2i(op.KeepTTL)<<2
+	flags := boolToInt(c.IfMatchAny) | boolToInt(c.IfNoneMatchAny)<<1 | boolToInt(op.KeepTTL)<<2
 	b = appendNumber(b, uint64(flags))
 	for _, list := range [2][]entry.ETag{c.IfMatch, c.IfNoneMatch} {
 		list = sortedETags(list)
@@ -80,16 +80,16 @@ func appendField[T ~string | []byte](b []byte, s T) []byte {
 
 func appendNumber(b []byte, n uint64) []byte { return binary.LittleEndian.AppendUint64(b, n) }
 
-func b2i(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-// hideAbsence makes the primary store a DELETE even if the key has no value. Otherwise the time that the
-// DELETE takes, and the ETags of later writes, would tell the caller whether the key had a value.
-func hideAbsence(op *replica.Operation) {
+// alwaysLogDelete makes the primary log a DELETE even if the key has no value. It is for callers that may not read
+// the key: the time that the DELETE takes, and the ETags of later writes, would tell them whether the key had a value.
+func alwaysLogDelete(op *replica.Operation) {
 	if op.Action == replica.Delete {
 		op.Idempotency = newIdempotency("", rand.Text(), op) // an idempotent write is always logged
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
+// maxBatchOperations limits the number of operations in a batch.
 const maxBatchOperations = 1000
 
 // batchBody is the body of a batch request. Its operations run in no particular order.
@@ -19,8 +20,8 @@ type batchBody struct {
 type batchResult struct {
 	Status int // the status that a request for one key would get
 	operationResult
-	Code   string // the code of a problem
-	Detail string
+	Code   string // the code of the problem; empty unless the operation has failed
+	Detail string // the detail of that problem
 }
 
 // writeResults writes the response to a batch, which lists the results in the order of the operations.
@@ -60,7 +61,7 @@ var batchActions = map[string]replica.Action{
 	"remember": replica.Remember,
 }
 
-// parseBatch returns the operations of a batch, without their partitions.
+// parseBatch returns the operations of a batch. The caller sets their partitions and deadlines.
 func parseBatch(body []byte) (operations []replica.Operation, p *problem) {
 	var b batchBody
 	if p := decodeJSON(body, &b); p != nil {
@@ -74,7 +75,7 @@ func parseBatch(body []byte) (operations []replica.Operation, p *problem) {
 	}
 
 	operations = make([]replica.Operation, len(b.Operations))
-	seen := make(map[string]int, len(operations))
+	seen := make(map[string]int, len(operations)) // the index of the operation that uses each key
 	for i := range b.Operations {
 		if err := b.Operations[i].fillBatch(&operations[i]); err != nil {
 			return nil, badOperation.withf("operation %d is not valid: %v. Nothing was applied", i, err)
@@ -112,7 +113,7 @@ func (o *jsonOperation) fillBatch(op *replica.Operation) (err error) {
 		return unpackIdempotencyRecord(op)
 	}
 
-	op.KeepTTL = o.KeepTTL != nil
+	op.KeepTTL = o.KeepTTL != nil // o.ttl has rejected the value false
 	if op.Format, err = o.format(); err != nil {
 		return err
 	}
@@ -120,7 +121,8 @@ func (o *jsonOperation) fillBatch(op *replica.Operation) (err error) {
 	return err
 }
 
-// newBatchResult returns the result of an operation that was run.
+// newBatchResult returns the result of an operation that was run. condition applies only to a read, because the
+// primary has already evaluated the condition of a write.
 func newBatchResult(op *replica.Operation, condition *replica.Condition, d *routing.Decision) batchResult {
 	if d.Verdict == routing.OutcomeUnknown {
 		return problemResult(outcomeUnknown)

@@ -49,7 +49,7 @@ func checkJSONType(r *http.Request) *problem {
 // has lost an ETag, and does not mean an unconditional write. Because the check accounts for half the time of
 // decoding a large body, decodeJSON skips it for bodies that cannot fail it.
 var strictValues = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, _ any) error {
-	if d.PeekKind() == 'n' {
+	if d.PeekKind() == 'n' { // the kind of null
 		return errNull
 	}
 	if kind, n := d.StackIndex(d.StackDepth()); kind == '[' && n > maxJSONElements {
@@ -58,7 +58,7 @@ var strictValues = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext
 	return errors.ErrUnsupported // fall back to the default decoding
 }))
 
-// decodeJSON decodes a body strictly.
+// decodeJSON decodes a body with the checks of httpguard.DecodeJSON and strictValues.
 func decodeJSON(body []byte, into any) *problem {
 	var options []json.Options
 	if bytes.Contains(body, []byte("null")) || bytes.Count(body, []byte("{")) > maxJSONElements {

@@ -14,13 +14,13 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// jsonKey is a key in a JSON request, in one of its two formats.
+// jsonKey is a key in a JSON request, which the client sends either as text or in base64.
 type jsonKey struct {
 	Key       *jsonText `json:"key,omitempty"`
 	KeyBase64 []byte    `json:"key_base64,omitempty"`
 }
 
-// bytes returns the key.
+// bytes returns the key, or an error if it is missing, too long, or sent in both formats.
 func (k *jsonKey) bytes() (key []byte, err error) {
 	key = k.KeyBase64
 	if k.Key != nil {
@@ -38,7 +38,7 @@ func (k *jsonKey) bytes() (key []byte, err error) {
 	return key, nil
 }
 
-// jsonValue is a value in a JSON request, in one of its two formats.
+// jsonValue is a value in a JSON request, which the client sends either as text or in base64.
 type jsonValue struct {
 	Value       *jsonText `json:"value,omitempty"`
 	ValueBase64 *[]byte   `json:"value_base64,omitempty"`
@@ -58,7 +58,7 @@ func (v *jsonValue) bytes() (value []byte, err error) {
 }
 
 // jsonOperation is an operation of a batch or a transaction. Its members mirror the names and formats of the
-// headers and parameters in a request for a single key.
+// headers and parameters in a request for a single key. A nil pointer means that the client has left the member out.
 type jsonOperation struct {
 	Op string `json:"op"`
 	jsonKey
@@ -135,7 +135,7 @@ func (o *jsonOperation) checkMembers(allowed map[string]members) error {
 	return nil
 }
 
-// ttl returns the TTL, or noTTL.
+// ttl validates the members "ttl" and "keep_ttl". It returns the TTL, or noTTL if the operation sets none.
 func (o *jsonOperation) ttl() (time.Duration, error) {
 	if o.KeepTTL != nil && (!*o.KeepTTL || o.TTL != nil) {
 		return 0, errors.New("keep_ttl can only be true, in a put without ttl")
@@ -150,6 +150,7 @@ func (o *jsonOperation) ttl() (time.Duration, error) {
 	return parseTTL(*o.TTL)
 }
 
+// format validates and returns the content type and the content encoding of the value.
 func (o *jsonOperation) format() (entry.Format, error) {
 	text := func(s *string) string {
 		if s == nil {

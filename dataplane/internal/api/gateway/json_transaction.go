@@ -9,7 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// transactionBody is the body of a request for a transaction.
+// transactionBody is the body of a request for a transaction. If all checks hold, the operations of the branch Then
+// run. Otherwise those of Else do.
 type transactionBody struct {
 	Checks        []jsonCheck     `json:"checks,omitempty"`
 	Then          []jsonOperation `json:"then,omitempty"`
@@ -17,7 +18,7 @@ type transactionBody struct {
 	ReturnCurrent bool            `json:"return_current,omitempty"`
 }
 
-// jsonCheck is a check of a transaction. Exactly one of etag, absent, exists and value must be set.
+// jsonCheck is a check of a transaction. Exactly one of "etag", "absent", "exists" and "value" must be set.
 type jsonCheck struct {
 	jsonKey
 	ETag   *string `json:"etag,omitempty"`
@@ -35,6 +36,7 @@ var transactionMembers = map[string]members{
 	"increment": memberDelta | memberTTL | formatMembers,
 }
 
+// transactionActions maps the names of operations to actions.
 var transactionActions = map[string]transaction.Action{
 	"get":       transaction.Get,
 	"put":       transaction.Put,
@@ -80,7 +82,7 @@ func parseTransaction(body []byte) (t *transaction.Transaction, p *problem) {
 // writes each key at most once.
 func parseBranch(name string, operations []jsonOperation) ([]transaction.Op, *problem) {
 	branch := make([]transaction.Op, len(operations))
-	seen := map[string]int{}
+	seen := map[string]int{} // the index of the operation that uses each key
 	for i := range branch {
 		op := &branch[i]
 		if err := operations[i].fillTransaction(op); err != nil {
@@ -99,14 +101,15 @@ func parseBranch(name string, operations []jsonOperation) ([]transaction.Op, *pr
 	return branch, nil
 }
 
+// invalidItem returns the problem for an invalid check or operation in the named list.
 func invalidItem(list string, index int, err error) *problem {
 	return badOperation.withf("%s[%d] is not valid: %v. Nothing was applied", list, index, err)
 }
 
-// checkKeys rejects a transaction with more keys than cluster version v allows.
-func checkKeys(t *transaction.Transaction, v partition.ClusterVersion) *problem {
+// checkKeyCount rejects a transaction with more keys than cluster version v allows.
+func checkKeyCount(t *transaction.Transaction, v partition.ClusterVersion) *problem {
 	limit := transaction.MaxKeysAt(v)
-	if t.ItemCount() <= limit { // there are no more keys than checks and operations
+	if t.ItemCount() <= limit { // each check or operation has one key, so the keys need not be counted
 		return nil
 	}
 
@@ -139,10 +142,11 @@ func (j *jsonCheck) fill(c *transaction.Check) (err error) {
 	setIf(j.Exists != nil, transaction.Exists)
 	setIf(j.Value != nil || j.ValueBase64 != nil, transaction.HasValue)
 
+	hasFalseFlag := (j.Absent != nil && !*j.Absent) || (j.Exists != nil && !*j.Exists)
 	switch {
 	case conditions != 1:
 		return errors.New("use one of etag, absent, exists and value")
-	case j.Absent != nil && !*j.Absent, j.Exists != nil && !*j.Exists:
+	case hasFalseFlag:
 		return errors.New("absent and exists can only be true")
 	case c.Condition == transaction.HasValue:
 		c.Value, err = j.jsonValue.bytes()
@@ -179,6 +183,7 @@ func (o *jsonOperation) fillTransaction(to *transaction.Op) (err error) {
 	if to.TTL, err = o.ttl(); err != nil {
 		return err
 	}
+
 	// An increment keeps the expiry of its counter unless it sets a new one.
 	to.KeepTTL = o.KeepTTL != nil || (to.Action == transaction.Increment && o.TTL == nil)
 	to.HasFormat = o.ContentType != nil || o.ContentEncoding != nil

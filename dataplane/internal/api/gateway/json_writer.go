@@ -14,9 +14,9 @@ import (
 const (
 	// minJSONBuffer is how many bytes of JSON a response may collect without reserved memory.
 	minJSONBuffer = 8 << 10
-	// valuePiece is how many bytes of a value are encoded at a time. It is a multiple of 3, so that pieces in base64
-	// need no padding.
-	valuePiece = 3 << 10
+	// valuePieceSize is how many bytes of a value are encoded at a time. It is a multiple of 3, so that pieces in
+	// base64 need no padding.
+	valuePieceSize = 3 << 10
 )
 
 // byteEncoding is the way in which a JSON string represents bytes.
@@ -27,8 +27,8 @@ const (
 	encodeAsBase64
 )
 
-// jsonWriter encodes a response piece by piece. JSON takes up to six times the size of keys, and more than twice that
-// of values, so a whole response would need far more memory than was reserved for its data.
+// jsonWriter encodes and sends a response piece by piece. Escaping can make a key six times as long, and a value more
+// than twice as long, so a whole response would need far more memory than was reserved for its data.
 type jsonWriter struct {
 	buffer  []byte // the text that has not been sent
 	flushAt int    // the length at which the buffer is sent
@@ -36,9 +36,10 @@ type jsonWriter struct {
 	err     error // the first error of send
 }
 
-// newJSONWriter returns a writer for about size bytes of data. Its buffer is a small fraction of a large size.
+// newJSONWriter returns a writer for about size bytes of data. It buffers an eighth of that size, but at least
+// minJSONBuffer and at most one chunk of the responseWriter.
 func newJSONWriter(size int, send func([]byte) error) *jsonWriter {
-	const slack = 2 * valuePiece // room for the piece that takes the buffer beyond flushAt
+	const slack = 2 * valuePieceSize // room for the piece that takes the buffer beyond flushAt
 	flushAt := max(size/8, minJSONBuffer)
 	flushAt = min(flushAt, writeChunkSize-slack)
 	return &jsonWriter{buffer: make([]byte, 0, min(size, flushAt+slack)), flushAt: flushAt, send: send}
@@ -82,7 +83,7 @@ func (w *jsonWriter) value(value []byte) {
 	}
 
 	for len(value) > 0 && w.err == nil {
-		size := min(len(value), valuePiece)
+		size := min(len(value), valuePieceSize)
 		// A piece of text must not end within a character.
 		for encoding == encodeAsText && size < len(value) && !utf8.RuneStart(value[size]) {
 			size--
@@ -146,7 +147,7 @@ func appendEncoded(to, s []byte, encoding byteEncoding) []byte {
 }
 
 // isText reports whether a value should be sent as a JSON string rather than in base64. The value must be UTF-8, and
-// its control characters, most of which take five extra bytes each, must cost no more than the third that base64 adds.
+// escaping its control characters must not add more bytes than base64 would.
 func isText(value []byte) bool {
 	controls := 0
 	for _, c := range value {
@@ -155,7 +156,10 @@ func isText(value []byte) bool {
 			controls++
 		}
 	}
-	return 5*controls <= len(value)/3 && utf8.Valid(value)
+
+	escapeOverhead := 5 * controls // one byte becomes six, as in \u0001
+	base64Overhead := len(value) / 3
+	return escapeOverhead <= base64Overhead && utf8.Valid(value)
 }
 
 // isPlain reports whether s is ASCII that needs no escaping in JSON. It examines 8 bytes at a time.
@@ -166,12 +170,13 @@ func isPlain(s []byte) bool {
 	)
 
 	for ; len(s) >= 8; s = s[8:] {
-		// A subtraction sets the highest bit of the first byte that is smaller than the subtrahend.
-		eight := binary.LittleEndian.Uint64(s)
-		isControl := eight - ' '*ones
-		isQuote := (eight ^ '"'*ones) - ones
-		isBackslash := (eight ^ '\\'*ones) - ones
-		if (eight|isControl|isQuote|isBackslash)&high != 0 {
+		// Subtracting c from every byte sets the highest bit of the first byte below c. To find a particular
+		// character, XOR turns it into zero, the only byte below 1. Bytes outside ASCII have that bit set already.
+		word := binary.LittleEndian.Uint64(s)
+		controls := word - ' '*ones
+		quotes := (word ^ '"'*ones) - ones
+		backslashes := (word ^ '\\'*ones) - ones
+		if (word|controls|quotes|backslashes)&high != 0 {
 			return false
 		}
 	}

@@ -41,10 +41,11 @@ func (req *listRequest) serve() (p *problem) {
 	if p = denied(req.session().Check(needed)); p != nil {
 		return p
 	}
-	if req.gateway.authorizer != nil {
-		unfollow := req.follow(needed)
+	if req.gateway.requiresAuthorization() {
+		unfollow := req.followPermission(needed)
 		defer unfollow()
 
+		// A client that has lost its permission must not prolong the response by reading slowly.
 		w := req.w
 		stop := context.AfterFunc(req.r.Context(), func() { w.endWithin(lastLineTimeout) })
 		defer stop()
@@ -53,7 +54,7 @@ func (req *listRequest) serve() (p *problem) {
 	if acceptsLines(req.r) {
 		return req.stream()
 	}
-	page, p := req.next()
+	page, p := req.nextPage()
 	if p != nil {
 		return p
 	}
@@ -70,19 +71,19 @@ func (req *listRequest) stream() *problem {
 	}
 
 	req.query.Limit = maxListLimit // large pages are cheaper, because each one searches every partition
-	page, p := req.next()
+	page, p := req.nextPage()
 	if p != nil {
 		return p
 	}
 
-	req.setConnection()
+	req.setConnectionHeader()
 	h := req.w.Header()
 	h[headerCacheControl] = noStore
 	h[headerContentType] = linesType
 
 	req.outcome = request.OutcomeTruncated // until the last page is sent
 	for p == nil {
-		if req.write(&page) != nil {
+		if req.sendPage(&page) != nil {
 			return nil // the connection is broken, so no problem can be reported
 		}
 		if !page.More {
@@ -90,7 +91,7 @@ func (req *listRequest) stream() *problem {
 			_, _ = req.w.Write(httpguard.MarshalJSON(endLine{End: true})) // if the write fails, the client has gone
 			return nil
 		}
-		page, p = req.next()
+		page, p = req.nextPage()
 	}
 
 	last := endLine{Error: p.errorResponse().Problem(), listNext: newListNext(req.query.After)}
@@ -98,16 +99,16 @@ func (req *listRequest) stream() *problem {
 	return nil
 }
 
-// next returns the next page, and advances the query past that page. The page's memory is reserved until the
+// nextPage returns the next page, and advances the query past that page. The page's memory is reserved until the
 // next call.
-func (req *listRequest) next() (page listing.Page, p *problem) {
+func (req *listRequest) nextPage() (page listing.Page, p *problem) {
 	if p = lostPermission(req.r.Context()); p != nil {
 		return page, p
 	}
 
 	page, p = req.readPage()
 	if lost := lostPermission(req.r.Context()); lost != nil {
-		return page, lost // this takes precedence, because it cancels the read
+		return page, lost // losing the permission cancels the read, so p would only report that cancellation
 	}
 	if p != nil {
 		return page, p
@@ -120,6 +121,7 @@ func (req *listRequest) next() (page listing.Page, p *problem) {
 	return page, nil
 }
 
+// readPage releases the memory of the previous page, and collects the next one from all partitions.
 func (req *listRequest) readPage() (page listing.Page, p *problem) {
 	req.releaseResponse()
 	if _, p = req.servingMap(); p != nil {
@@ -132,19 +134,19 @@ func (req *listRequest) readPage() (page listing.Page, p *problem) {
 	return page, problemOf(request.ListError(err))
 }
 
-// reservePage sets how much memory is reserved for the current page.
+// reservePage grows or shrinks the reservation for the current page, and reports whether that succeeded.
 func (req *listRequest) reservePage(bytes int) bool {
-	if req.memory != nil && int64(bytes) < req.memory.Reserved() {
+	if req.hasResponseMemory() && int64(bytes) < req.memory.Reserved() {
 		req.gateway.requests.ResponseMemory.Shrink(req.memory, int64(bytes))
 	}
 	return req.reserveResponse(bytes)
 }
 
-// write sends the current page. If the budget stops the response, the client gets a truncated list and a closed
-// connection.
-func (req *listRequest) write(page *listing.Page) error {
+// sendPage sends a page as lines. If the memory budget aborts the response because the client is slow, the client
+// gets a truncated list and a closed connection.
+func (req *listRequest) sendPage(page *listing.Page) error {
 	// The time that the node takes to read the next page must not count against the client.
-	defer req.gateway.requests.ResponseMemory.RestartClock(req.memory, nil)
+	defer req.gateway.requests.ResponseMemory.RestartClock(req.memory, nil /* stop */)
 	req.beginSending()
 
 	w := newJSONWriter(page.Bytes(), req.send)
@@ -157,9 +159,9 @@ func (req *listRequest) write(page *listing.Page) error {
 }
 
 const (
-	defaultListLimit = 1000
-	maxListLimit     = 10_000
-	maxDelimiter     = 64 // a length in bytes
+	defaultListLimit  = 1000 // the number of keys in a page, unless the query sets "limit"
+	maxListLimit      = 10_000
+	maxDelimiterBytes = 64
 )
 
 // listQuery is the parsed query of a request for many keys.
@@ -183,17 +185,18 @@ func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
 	}
 
 	isDeletion := r.Method == http.MethodDelete
-	texts := map[string]*[]byte{"prefix": &q.Prefix, "after": &q.After, "delimiter": &q.Delimiter}
+	// These parameters may also be sent in base64, as NAME_base64.
+	byteFields := map[string]*[]byte{"prefix": &q.Prefix, "after": &q.After, "delimiter": &q.Delimiter}
 	for name, list := range values {
 		var err error
 		value := list[0]
-		text := texts[strings.TrimSuffix(name, "_base64")]
+		field := byteFields[strings.TrimSuffix(name, "_base64")]
 		switch {
-		case text != nil:
-			if *text, p = parameterBytes(name, value); p != nil {
+		case field != nil:
+			if *field, p = parameterBytes(name, value); p != nil {
 				return q, p
 			}
-			if text == &q.Delimiter && (len(*text) < 1 || len(*text) > maxDelimiter) {
+			if field == &q.Delimiter && (len(*field) < 1 || len(*field) > maxDelimiterBytes) {
 				return q, badDelimiter
 			}
 		case name == "timeout":

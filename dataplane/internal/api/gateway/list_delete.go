@@ -43,7 +43,7 @@ func (req *listRequest) serveDeletion() (p *problem) {
 	var counts deletionCounts
 	defer func() { req.noteDeletion(counts.deleted, p != nil) }()
 
-	page, p := req.next()
+	page, p := req.nextPage()
 	if p != nil {
 		return p
 	}
@@ -65,7 +65,7 @@ func (req *listRequest) serveDeletion() (p *problem) {
 		out.listNext = newListNext(req.query.After)
 	}
 	req.outcome = request.OutcomeOK
-	req.setConnection()
+	req.setConnectionHeader()
 	writeJSON(req.w, out)
 	return nil
 }
@@ -83,6 +83,7 @@ func (req *listRequest) noteDeletion(keys int64, hasFailed bool) {
 	})
 }
 
+// parseDeletion parses the query. A deletion without a prefix removes all keys, so it requires "confirm=all".
 func (req *listRequest) parseDeletion() (p *problem) {
 	req.query, p = req.gateway.parseListQuery(req.r)
 	switch {
@@ -105,13 +106,16 @@ func (req *listRequest) authorizeDeletion() *problem {
 	return denied(s.CheckPrefix(access.Write|access.List, string(req.query.Prefix)))
 }
 
-// deletionCounts count the keys of a deletion by their outcomes.
+// deletionCounts counts the keys of a deletion by their outcomes.
 type deletionCounts struct {
-	deleted                          int64 // the number of keys that existed
-	unknown, unavailable, overloaded int
+	deleted     int64 // keys that existed and were deleted
+	unknown     int   // keys that may or may not have been deleted
+	unavailable int   // keys that were not deleted, for any reason other than overload
+	overloaded  int   // keys that were not deleted, because a node was overloaded
 }
 
-// problem returns the error of a deletion of the given number of keys, or nil.
+// problem returns the problem of a deletion of total keys, or nil if none has failed. An unknown outcome takes
+// precedence, because the other problems promise that the failed keys were not deleted.
 func (c *deletionCounts) problem(total int) *problem {
 	keys := fmt.Sprintf("%d of %d keys", c.unknown+c.unavailable+c.overloaded, total)
 	switch {
@@ -127,10 +131,10 @@ func (c *deletionCounts) problem(total int) *problem {
 	return nil
 }
 
-// deleteAll deletes keys. The timeout applies to all keys together.
+// deleteAll deletes each of the items independently. The timeout applies to all of them together.
 func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout time.Duration) (counts deletionCounts) {
 	m := g.backend.Map()
-	if m == nil { // the node was fenced after the list
+	if m == nil { // since the keys were listed, the node was fenced: another process has replaced it
 		return deletionCounts{unavailable: len(items)}
 	}
 

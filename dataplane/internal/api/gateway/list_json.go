@@ -50,7 +50,8 @@ func writePage(w *jsonWriter, page *listing.Page, after []byte) {
 	w.text("}\n")
 }
 
-// writePrefixes writes a member with a list of common prefixes, unless the list is empty.
+// writePrefixes writes a member with a list of common prefixes, unless the list is empty. As in S3, a common prefix
+// stands for all keys that are equal up to the query's delimiter.
 func writePrefixes(w *jsonWriter, name string, prefixes [][]byte, encoding byteEncoding) {
 	if len(prefixes) == 0 {
 		return
@@ -98,7 +99,7 @@ func writeLines(w *jsonWriter, page *listing.Page) {
 // up to 10,000 items and encoding/json takes at least three times as long.
 func writeItem(w *jsonWriter, item *listing.Item) {
 	keyEncoding := encodeAsBase64
-	if isPlain(item.Name) || utf8.Valid(item.Name) {
+	if isPlain(item.Name) || utf8.Valid(item.Name) { // the first check is only a fast path
 		keyEncoding = encodeAsText
 	}
 	to := appendString(w.buffer, "key", item.Name, keyEncoding)
@@ -119,7 +120,7 @@ func writeItem(w *jsonWriter, item *listing.Item) {
 	}
 	w.buffer = to
 
-	if item.Value != nil {
+	if item.Value != nil { // nil means that the value is left out, not that it is empty
 		w.text(",")
 		w.value(item.Value)
 	}

@@ -41,7 +41,7 @@ func TestOpenAPIDocumentMatchesRoutesAndTypes(t *testing.T) {
 			"Check":           jsonCheck{},
 			"TxnRequest":      transactionBody{},
 			"TxnResponse":     transactionResponseJSON{},
-			"WatchRequest":    watchBody{},
+			"WatchRequest":    watchParameters{},
 			"WatchMessage":    watchMessage{},
 			"ResyncEvent":     markEvent{},
 			"SyncedEvent":     markEvent{},

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// These paths end with a key.
+// In these routes, the rest of the path is a key.
 const (
 	kvPrefix     = "/v1/kv/"
 	locatePrefix = "/v1/locate/"
@@ -35,7 +35,7 @@ func parseKey(r *http.Request, prefix string) (string, *problem) {
 	return path[len(prefix):], nil
 }
 
-// A ttl is a multiple of a millisecond, the unit of a partition's logged time.
+// A TTL is a whole number of milliseconds, because that is the resolution of the clock by which values expire.
 const (
 	noTTL  time.Duration = 0 // the value does not expire
 	minTTL               = time.Millisecond
@@ -44,11 +44,11 @@ const (
 // query is the parsed query of a request for a key.
 type query struct {
 	timeout   time.Duration
-	stale     bool
+	stale     bool          // a replica that is out of date may serve the GET
 	ttl       time.Duration // the TTL of a PUT or PATCH, or noTTL
 	keepTTL   bool          // a PUT keeps the expiry of the key's value
 	wait      time.Duration // how long a GET waits for a change, or noWait
-	ignoreTTL bool          // a GET does not wait for a new expiry time
+	ignoreTTL bool          // a GET that waits does not count a new expiry time as a change
 }
 
 // queryValues returns the parameters of a request. It rejects a parameter that is repeated.
@@ -107,7 +107,7 @@ func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p
 	return q, nil
 }
 
-// parseParameter stores the named one of the values in q.
+// parseParameter validates the parameter with the given name, and stores it in q.
 func (g *Gateway) parseParameter(q *query, name string, values url.Values, method request.Method) *problem {
 	value := values.Get(name)
 	var err error
@@ -169,7 +169,7 @@ func parseTTL(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// A wait is shorter than the 60 s after which common proxies give up.
+// These are the bounds of the parameter "wait". maxWait stays below the 60 s after which common proxies give up.
 const (
 	noWait  time.Duration = 0 // the GET does not wait
 	minWait               = time.Millisecond
@@ -184,7 +184,7 @@ func parseWait(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// checkWait checks the parameters of a GET that waits.
+// checkWait rejects a query in which "wait" or "ignore" conflicts with the method or with other parameters.
 func checkWait(values url.Values, method request.Method) *problem {
 	switch {
 	case !values.Has("wait") && values.Has("ignore"):

@@ -12,6 +12,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
+// requiresAuthorization reports whether the gateway checks the permissions of its callers.
+func (g *Gateway) requiresAuthorization() bool { return g.authorizer != nil }
+
 // session returns the caller's session, which handlers use to authorize each key. When authorization is off, the
 // session is nil and allows everything.
 func (e *exchange) session() *httpaccess.Session { return e.gateway.authorizer.Session(e.r) }
@@ -23,17 +26,18 @@ func denied(err error) *problem { return problemOf(request.AccessError(err)) }
 // again whenever the RBAC policy changes.
 type permission func(*access.Caller) error
 
-// follow cancels the request's context when the caller loses a permission. Call end at the end of the request.
-func (e *exchange) follow(needed permission) (end func()) {
-	if e.gateway.authorizer == nil {
+// followPermission replaces the request's context with one that is cancelled when the caller loses a permission. Call
+// unfollow at the end of the request.
+func (e *exchange) followPermission(needed permission) (unfollow func()) {
+	if !e.gateway.requiresAuthorization() {
 		return func() {}
 	}
-	ctx, end := e.session().Follow(e.r.Context(), needed)
+	ctx, unfollow := e.session().Follow(e.r.Context(), needed)
 	e.r = e.r.WithContext(ctx)
-	return end
+	return unfollow
 }
 
-// lostPermission returns a problem if follow cancelled ctx because the caller lost its permission.
+// lostPermission returns a problem if followPermission has cancelled ctx, and nil otherwise.
 func lostPermission(ctx context.Context) *problem { return denied(httpaccess.LostPermission(ctx)) }
 
 // verbsFor returns the verbs that an operation on a single key requires. A condition reveals whether the key
@@ -49,24 +53,24 @@ func verbsFor(action replica.Action, isConditional bool) access.Verbs {
 }
 
 // stopWhenDenied aborts a large response, which a client may read slowly, if the caller loses the permission to read
-// its values before end is called.
-func (e *exchange) stopWhenDenied(needed permission) (end func()) {
-	if e.gateway.authorizer == nil || e.memory == nil {
+// its values before unfollow is called. It does nothing for a small response, which has no reserved memory.
+func (e *exchange) stopWhenDenied(needed permission) (unfollow func()) {
+	if !e.gateway.requiresAuthorization() || !e.hasResponseMemory() {
 		return func() {}
 	}
 
-	unfollow := e.follow(needed)
+	stopFollowing := e.followPermission(needed)
 	ctx := e.r.Context()
 	w := e.w
 	cancel := context.AfterFunc(ctx, func() {
-		if lostPermission(ctx) != nil { // Close also cancels ctx, but must not cut off the results
+		if lostPermission(ctx) != nil { // Gateway.Close also cancels ctx, but must not cut off the results
 			w.stop()
 		}
 	})
 
 	return func() {
 		cancel()
-		unfollow()
+		stopFollowing()
 	}
 }
 
@@ -84,9 +88,9 @@ var transactionVerbs = map[transaction.Action]access.Verbs{
 	transaction.Increment: access.Write | access.Read,
 }
 
-// transactionPermission returns the permission that a transaction requires. It covers both branches, because a
-// caller could otherwise learn from the branch that does not run whether the checks hold. The keys of the checks must
-// be readable, not least because ReturnCurrent returns their values.
+// transactionPermission returns the permission that a transaction requires. It covers both branches, so that a denial
+// does not depend on whether the checks hold. The keys of the checks must be readable, because the result reveals
+// their state, and with ReturnCurrent even a value.
 func transactionPermission(t *transaction.Transaction) permission {
 	return func(c *access.Caller) error {
 		for i := range t.Checks {

@@ -29,7 +29,7 @@ func newRetryableProblem(status int, code, detail string) *problem {
 	return &problem{status: status, code: code, detail: detail, retryable: true}
 }
 
-// These are all problems of the HTTP interface, with their default details. docs/reference/http-api.md describes them.
+// These are the problems of the HTTP interface, with their default details. docs/reference/http-api.md describes them.
 var (
 	// The request is malformed.
 	emptyKey = newProblem(400, "empty-key",
@@ -186,8 +186,8 @@ func (p *problem) write(w http.ResponseWriter) {
 // not safe in a terminal.
 func quoteInput(s string) string {
 	const maxLength = 64
-	cut := len(s) > maxLength
-	if cut {
+	isTruncated := len(s) > maxLength
+	if isTruncated {
 		s = s[:maxLength]
 	}
 
@@ -198,7 +198,7 @@ func quoteInput(s string) string {
 		}
 		return c
 	}, s)
-	if cut {
+	if isTruncated {
 		s += "..."
 	}
 	return `"` + s + `"`

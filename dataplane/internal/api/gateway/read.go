@@ -10,17 +10,18 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// autoLengthSize is the length up to which net/http sets Content-Length itself.
+// autoLengthSize is the size of a body, in bytes, up to which net/http sets Content-Length itself.
 const autoLengthSize = 1 << 10
 
 // readRequest is a GET or a HEAD.
 type readRequest struct {
 	keyRequest
-	key       string
-	condition replica.Condition
-	isStale   bool // a replica that is out of date may respond
+	key         string
+	condition   replica.Condition
+	allowsStale bool // a replica that is out of date may respond
 }
 
+// get serves a GET or a HEAD of a key.
 func (g *Gateway) get(w http.ResponseWriter, r *http.Request) {
 	req := readRequest{keyRequest: g.newKeyRequest(w, r, request.MethodGet)}
 	q, p := req.parseHeader()
@@ -55,7 +56,7 @@ func (req *readRequest) parseHeader() (q query, p *problem) {
 		return q, p
 	}
 	req.timeout = q.timeout
-	req.isStale = q.stale
+	req.allowsStale = q.stale
 	req.condition, p = parseConditions(req.r)
 	return q, p
 }
@@ -105,12 +106,13 @@ func (req *readRequest) fetch(resp *replica.Response) *problem {
 		}
 
 		if !req.reserveResponse(resp.OmittedSize) {
+			// Losing the permission cancels the wait for memory, which must not be reported as overload.
 			if denial := lostPermission(req.r.Context()); denial != nil {
 				return denial
 			}
 			return overloaded
 		}
-		op.MaxValueSize = resp.OmittedSize
+		op.MaxValueSize = resp.OmittedSize // if the value grows meanwhile, the replica omits it again
 	}
 }
 
@@ -118,8 +120,8 @@ func (req *readRequest) fetch(resp *replica.Response) *problem {
 func (req *readRequest) fetchOnce(f *request.Forwarder, resp *replica.Response) *problem {
 	op := &f.Operations[0].Op
 	isLocal := false
-	if req.isStale {
-		op.Deadline = req.expectWait(req.gateway.backend.Now())
+	if req.allowsStale {
+		op.Deadline = req.prepareToWait(req.gateway.backend.Now())
 		*resp, isLocal = req.gateway.backend.ReadStale(req.r.Context(), op)
 	} else {
 		*resp, isLocal = req.gateway.backend.Read(op)
@@ -151,7 +153,7 @@ func (req *readRequest) needsValue(resp *replica.Response) bool {
 // respond sends the value from the replica, or the result of the request's conditions.
 func (req *readRequest) respond(resp *replica.Response) *problem {
 	if resp.Outcome != replica.Found {
-		return req.responseProblem(resp)
+		return req.explainFailure(resp)
 	}
 	req.countServed()
 
@@ -181,11 +183,11 @@ func (req *readRequest) respond(resp *replica.Response) *problem {
 	}
 
 	// A large value may take so long to send that the caller loses its permission meanwhile.
-	if req.memory != nil {
-		endCheck := req.stopWhenDenied(readPermission(req.key))
-		defer endCheck()
+	if req.hasResponseMemory() {
+		unfollow := req.stopWhenDenied(readPermission(req.key))
+		defer unfollow()
 	}
-	req.writeBody(resp.Value)
+	req.sendBody(resp.Value)
 	return nil
 }
 

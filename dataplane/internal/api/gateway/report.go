@@ -42,9 +42,10 @@ func (g *Gateway) baseReport(r *http.Request) status.Report {
 	return report
 }
 
-// addReportParts adds the optional parts that the request asks for.
+// addReportParts adds the optional parts that the request asks for. The parameter "from" has the form RUN.NEXT. It
+// repeats two members of the traffic in an earlier report, so that this report continues where that one ended.
 func (g *Gateway) addReportParts(report *status.Report, r *http.Request) *problem {
-	const fromStart = ".0" // no run, and step 0
+	const fromStart = ".0" // the default of "from": RUN is empty, and NEXT is 0
 
 	query := r.URL.Query()
 	run, step, _ := strings.Cut(cmp.Or(query.Get("from"), fromStart), ".")
@@ -76,9 +77,9 @@ func (g *Gateway) addReportParts(report *status.Report, r *http.Request) *proble
 	return nil
 }
 
-// HealthStats returns only the stats that can lead to findings, namely those of connections and hot keys. It is called
-// for every heartbeat. Reading all counters that often would cost 1 % of the time of a node that serves 2,000
-// requests a second.
+// HealthStats returns only the stats that "holdfast status" may warn about, namely those of connections and hot keys.
+// It is called for every heartbeat. Reading all counters that often would cost 1 % of the time of a node that serves
+// 2,000 requests a second.
 func (g *Gateway) HealthStats() status.Stats {
 	return status.Stats{
 		RejectedConnections: g.requests.Activity.RejectedConnections(g.requests.Metrics.RejectedConnections()),
@@ -149,6 +150,7 @@ func processMemory() (used, limit int64) {
 	return used, limit
 }
 
+// load returns the part "load" of a report: the sizes of this node's replicas, and the request rates of partitions.
 func (g *Gateway) load() *status.NodeLoad {
 	nodes := 1
 	if m := g.backend.Map(); m != nil {

@@ -29,7 +29,7 @@ type exchange struct {
 	mapWait time.Duration // how long the request has waited for the node's first map
 
 	body   body             // the exchange holds the body's memory until a forwarder takes it
-	memory *budget.Transfer // reserved for a large response; nil if the response is small
+	memory *budget.Transfer // the memory reserved for the response; see hasResponseMemory
 
 	hasUnreadBody bool // a long body was rejected for lack of memory
 }
@@ -46,10 +46,10 @@ func (g *Gateway) newExchange(w http.ResponseWriter, r *http.Request, method req
 	}
 }
 
-// finish counts the request and releases its memory. If the handler has panicked, the outcome is
-// still request.OutcomeFailed.
+// finish counts the request and releases its memory. If the handler has panicked, the outcome still has its zero
+// value, request.OutcomeFailed.
 func (e *exchange) finish() {
-	defer e.discardBody()
+	defer e.discardBody() // this runs last, because it may wait for the client
 	e.releaseBody()
 	e.releaseResponse()
 
@@ -63,7 +63,8 @@ func (e *exchange) finish() {
 // minClientTimeout is the shortest wait after which a client that disconnects is taken to have timed out.
 const minClientTimeout = 500 * time.Millisecond
 
-// isCancelled reports whether the client has disconnected because it does not need the response any more.
+// isCancelled reports whether the client has disconnected because it does not need the response any more, rather than
+// because it has timed out. Watches and GETs that wait are expected to take long, so they never count as timed out.
 func (e *exchange) isCancelled() bool {
 	isOpenEnded := e.method == request.MethodWait || e.method == request.MethodWatch
 	hasDisconnected := e.r.Context().Err() != nil
@@ -74,16 +75,17 @@ func (e *exchange) isCancelled() bool {
 func (e *exchange) fail(p *problem) {
 	if p != nil {
 		e.outcome = p.outcome()
-		e.setConnection()
+		e.setConnectionHeader()
 		p.write(e.w)
 	}
 }
 
-// setConnection closes the connection after the response if the client should choose a node again.
-func (e *exchange) setConnection() {
+// setConnectionHeader asks to close the connection after the response if the client should choose a node again: this
+// node is about to stop, it is isolated and thus cannot serve any partition, or the connection is too old.
+func (e *exchange) setConnectionHeader() {
 	lifetime, _ := e.r.Context().Value(lifetimeKey{}).(request.Lifetime)
 	switch h := e.w.Header(); {
-	case e.gateway.keepAlivesDisabled.Load(), e.gateway.backend.Isolated() != nil:
+	case e.gateway.keepAlivesDisabled.Load() || e.gateway.backend.Isolated() != nil:
 		h[headerConnection] = closeConnection
 	case lifetime.IsOver():
 		h[headerConnection] = closeConnection
@@ -94,7 +96,7 @@ func (e *exchange) setConnection() {
 // respondJSON responds with the JSON that write produces from about size bytes of data. Only a short response
 // carries a Content-Length, because a long one is sent while it is being encoded.
 func (e *exchange) respondJSON(size int, write func(*jsonWriter)) {
-	e.setConnection()
+	e.setConnectionHeader()
 	h := e.w.Header()
 	h[headerCacheControl] = noStore
 	h[headerContentType] = jsonType
@@ -113,8 +115,8 @@ func (e *exchange) respondJSON(size int, write func(*jsonWriter)) {
 	e.setOutcome(w.err)
 }
 
-// writeBody writes the body of a successful response.
-func (e *exchange) writeBody(body []byte) {
+// sendBody sends the whole body of a successful response, and records the outcome.
+func (e *exchange) sendBody(body []byte) {
 	e.beginSending()
 	e.setOutcome(e.send(body))
 }
@@ -128,8 +130,9 @@ func (e *exchange) setOutcome(err error) {
 	}
 }
 
-// awaitMap returns the newest map, provided that its partitions have been placed. A node that has just started
-// usually receives its first map within a moment, so awaitMap waits for it until the request times out.
+// awaitMap returns the newest map, provided that its partitions have been assigned to nodes. A node that has just
+// started usually receives its first map within a moment, so awaitMap waits for it until the request times out. A
+// fenced node, which another process has replaced, must not serve with any map, so it does not wait.
 func (e *exchange) awaitMap() (*partition.Map, *problem) {
 	backend := e.gateway.backend
 	if backend.Map() == nil && backend.Fenced() == nil {
@@ -176,7 +179,7 @@ type keyPartition struct {
 	role  []string // this node's role, as a header value
 }
 
-// isKnown is false for the zero keyPartition.
+// isKnown reports whether findPartition has found the partition.
 func (p *keyPartition) isKnown() bool { return p.count > 0 }
 
 func (g *Gateway) newKeyRequest(w http.ResponseWriter, r *http.Request, method request.Method) keyRequest {
@@ -218,14 +221,14 @@ func (req *keyRequest) awaitPartition(key string) *problem {
 	return nil
 }
 
-// forward sends the forwarder's only operation to the nodes that can serve it, until there is a verdict. The
-// forwarder owns the response.
+// forward sends the forwarder's only operation to the nodes that can serve it, and retries until one responds or the
+// forwarder gives up. The response is valid only until f.Finish.
 func (req *keyRequest) forward(f *request.Forwarder) (*replica.Response, *problem) {
 	g := req.gateway
 	ctx := req.r.Context()
 	o := &f.Operations[0]
 	now := g.backend.Now()
-	o.Op.Deadline = req.expectWait(now)
+	o.Op.Deadline = req.prepareToWait(now)
 	if req.trace != nil {
 		f.Tracer = req.trace
 	}
@@ -243,8 +246,9 @@ func (req *keyRequest) forward(f *request.Forwarder) (*replica.Response, *proble
 	return &o.Decision.Response, nil
 }
 
-// expectWait returns the request's deadline, and keeps the connection open until then.
-func (req *keyRequest) expectWait(now replica.Time) replica.Time {
+// prepareToWait returns the request's deadline, which the first call sets. It also keeps the connection's write
+// deadline from passing before then.
+func (req *keyRequest) prepareToWait(now replica.Time) replica.Time {
 	if req.deadline == deadlineNotSet {
 		req.deadline = req.newDeadline(now)
 	}
@@ -278,7 +282,7 @@ func (req *keyRequest) fail(p *problem) {
 func (req *keyRequest) setHeaders(resp *replica.Response) http.Header {
 	h := req.w.Header()
 	h[headerCacheControl] = noStore
-	req.setConnection()
+	req.setConnectionHeader()
 	if !req.partition.isKnown() {
 		h[headerRole] = roleNone
 		return h

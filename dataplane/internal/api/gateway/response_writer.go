@@ -31,14 +31,14 @@ type responseWriter struct {
 	isHTTP2 bool
 
 	status            int           // the status that was passed to WriteHeader
-	mayBuffer         bool          // the handler has written since the last flush
-	hasServerDeadline bool          // the deadline of http.Server.WriteTimeout still runs
+	needsFlush        bool          // the handler has written since the last flush
+	hasServerDeadline bool          // the deadline of http.Server.WriteTimeout is still in effect
 	expectedWaits     time.Duration // the sum of the arguments of expectWait
 	err               error         // the first write error, which all later writes return
 
-	mu       sync.Mutex
+	mu       sync.Mutex    // guards the fields below, which stop and endWithin change from other goroutines
 	deadline time.Time     // ends the write in progress; noDeadline between writes
-	timeLeft time.Duration // the time granted by endWithin, which starts to run with the next write
+	timeLeft time.Duration // the time granted by endWithin, which starts with the next write; otherwise 0
 	endsAt   time.Time     // limits all writes; noDeadline until stop or endWithin
 }
 
@@ -74,7 +74,7 @@ func (w *responseWriter) WriteHeader(status int) {
 
 // Write implements http.ResponseWriter.
 func (w *responseWriter) Write(b []byte) (n int, err error) {
-	w.mayBuffer = true
+	w.needsFlush = true
 	if w.hasServerDeadline && len(b) <= writeChunkSize {
 		return w.ResponseWriter.Write(b)
 	}
@@ -94,13 +94,14 @@ func (w *responseWriter) Write(b []byte) (n int, err error) {
 
 // FlushError sends what is buffered. http.ResponseController calls it.
 func (w *responseWriter) FlushError() error {
-	w.mayBuffer = false
+	w.needsFlush = false
 	if w.hasServerDeadline {
 		return w.flush()
 	}
 	return w.within(w.timeout, w.flush)
 }
 
+// flush sends what is buffered, under the deadline that is already set.
 func (w *responseWriter) flush() error { return http.NewResponseController(w.ResponseWriter).Flush() }
 
 // within runs write under a deadline. write must use the embedded ResponseWriter. If the deadline passes, the
@@ -137,7 +138,7 @@ func (w *responseWriter) beginWrite(timeout time.Duration) (isInTime bool) {
 	return now.Before(w.deadline)
 }
 
-// endWrite clears the deadline of a write, unless the deadline has passed.
+// endWrite reports whether a write has ended before its deadline, and in that case clears the connection's deadline.
 func (w *responseWriter) endWrite() (isInTime bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -162,7 +163,7 @@ func (w *responseWriter) stop() {
 func (w *responseWriter) endWithin(d time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.deadline.Equal(noDeadline) {
+	if w.deadline.Equal(noDeadline) { // no write is in progress
 		w.timeLeft = d
 		return
 	}
@@ -186,8 +187,8 @@ func earlier(deadline, t time.Time) time.Time {
 	return deadline
 }
 
-// finish limits the time for the rest of the response, which net/http sends after the handler returns.
-// Over HTTP/2 no body is left, and a deadline would outlive the stream.
+// finish limits the time for the rest of the response, which net/http sends after the handler returns. It does nothing
+// over HTTP/2, where awaitClient has already sent the body, and a deadline would outlive the stream.
 func (w *responseWriter) finish() {
 	if !w.isHTTP2 && !w.hasServerDeadline && w.err == nil {
 		w.setDeadline(time.Now().Add(w.timeout))
@@ -196,7 +197,7 @@ func (w *responseWriter) finish() {
 
 // awaitClient waits until a client over HTTP/2 has read the body. Until then the body is in memory.
 func (w *responseWriter) awaitClient() {
-	if w.isHTTP2 && w.mayBuffer {
+	if w.isHTTP2 && w.needsFlush {
 		_ = w.FlushError() // if the flush fails, the client has gone
 	}
 }

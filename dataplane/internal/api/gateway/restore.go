@@ -32,7 +32,8 @@ func (e *exchange) servingMap() (*partition.Map, *problem) {
 	return m, nil
 }
 
-// checkRestore rejects ordinary requests while a restore is running, and the requests of any restore that is not.
+// checkRestore rejects ordinary requests while a restore is running. It also rejects the requests of a restore unless
+// that restore is the running one, and the caller is an administrator.
 func (e *exchange) checkRestore(m *partition.Map) *problem {
 	switch id := e.r.Header.Get(headerRestore); {
 	case id == "" && m.Restore.IsRunning():

@@ -25,7 +25,7 @@ func (g *Gateway) addRoutes(o Options) {
 
 	g.addKeyRoutes(routes)
 
-	// Descriptions of the cluster. Clients need the first ones to find nodes.
+	// These routes describe the cluster. Those that clients need to find nodes are open to every identified caller.
 	routes.Add("GET /v1/partitions", httpaccess.Identified, g.getPartitions)
 	routes.Add("GET /v1/partitions/{id}", httpaccess.Identified, g.getPartition)
 	routes.Add("GET /v1/nodes", httpaccess.Identified, g.getNodes)
@@ -43,7 +43,7 @@ func (g *Gateway) addRoutes(o Options) {
 
 	routes.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
 	routes.WithParameters(httpprofile.Parameters...).
-		Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(g.authorizer == nil))
+		Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(!g.requiresAuthorization()))
 	routes.Add("GET "+httpprofile.SettingsRoute, httpaccess.CanAdmin, httpprofile.SettingsHandler(o.NodeConfig))
 	if o.Gatherer != nil {
 		scrape := budget.Buffered(promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{}))
@@ -76,6 +76,7 @@ func (g *Gateway) addKeyRoutes(routes httpaccess.Routes) {
 		return add(route, method, g.write(method, action), headers...)
 	}
 
+	// Requests for a single key bypass the router, so Gateway.route needs their handlers too.
 	get := add("GET /v1/kv/*", request.MethodGet, g.get, headerIfMatch, headerIfNoneMatch)
 	g.keyRoutes = map[string]http.HandlerFunc{
 		http.MethodGet:    get,
@@ -106,7 +107,7 @@ func (g *Gateway) getRBACPolicy(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, g.requests.RBACPolicy())
 }
 
-// getOpenAPI returns the description of the HTTP interface.
+// getOpenAPI serves the description of the HTTP interface.
 func getOpenAPI(w http.ResponseWriter, _ *http.Request) { writeBody(w, yamlType, openapi.Document) }
 
 // livez succeeds while the process serves HTTP, and is not stuck.
@@ -118,8 +119,8 @@ func (g *Gateway) livez(w http.ResponseWriter, r *http.Request) {
 	writeText(w, "ok\n")
 }
 
-// startupz reports that other processes may be started, so it must not depend on any of them. It always succeeds,
-// because the node listens only after it has opened its data directory.
+// startupz tells an orchestrator that it may start the next process, so it must not depend on other processes. It
+// always succeeds, because the node listens only after it has opened its data directory.
 func (g *Gateway) startupz(w http.ResponseWriter, _ *http.Request) { writeText(w, "started\n") }
 
 // readyz succeeds while this node should receive requests. Its text also names unreachable

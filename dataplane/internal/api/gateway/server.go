@@ -25,16 +25,16 @@ const shutdownGrace = 2 * time.Second
 type server struct {
 	http           http.Server
 	gateway        *Gateway
-	handlers       context.Context // the parent of all requests' contexts
+	handlersCtx    context.Context // the parent of all requests' contexts
 	cancelHandlers context.CancelFunc
 	openConns      sync.WaitGroup
-	unusedConns    sync.Map // the set of connections that have not sent a request yet
-	port           atomic.Pointer[port]
+	unusedConns    sync.Map             // the set of connections that have not sent a request yet
+	port           atomic.Pointer[port] // nil until Serve is called
 }
 
 func newServer(g *Gateway) *server {
-	ctx, stop := context.WithCancel(context.Background())
-	s := &server{gateway: g, handlers: ctx, cancelHandlers: stop}
+	ctx, cancel := context.WithCancel(context.Background())
+	s := &server{gateway: g, handlersCtx: ctx, cancelHandlers: cancel}
 	s.http = http.Server{
 		Handler:           s,
 		ReadHeaderTimeout: g.limits.ReadHeaderTimeout,
@@ -60,11 +60,12 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer response.finish() // a response after a panic needs a deadline too
 	s.gateway.serveHTTP(response, r)
 
-	// Abort the response of a cancelled request, because a client that has closed only its sending side could still
-	// read it. A rejection is sent anyway, since a body that arrives too slowly also cancels its request.
-	isCancelled := r.Context().Err() != nil && s.handlers.Err() == nil
+	// net/http cancels a request even if its client has closed only the sending side, and could still read the
+	// response that the cancellation caused. Abort that response. A rejection (4xx) is sent anyway, because a body
+	// that arrives too slowly also cancels its request.
+	isCancelledByClient := r.Context().Err() != nil && s.handlersCtx.Err() == nil
 	isRejection := response.status/100 == 4
-	if isCancelled && !response.isHTTP2 && !isRejection {
+	if isCancelledByClient && !response.isHTTP2 && !isRejection {
 		panic(http.ErrAbortHandler)
 	}
 }
@@ -116,6 +117,7 @@ func (g *Gateway) Serve(l net.Listener) error {
 	g.server.port.Store(p)
 	limited := g.requests.ConnLimiter.HTTP(p)
 
+	// Record the load statistics while serving. The deferred calls first stop the recorder, and then wait for it.
 	recording, stopRecording := context.WithCancel(context.Background())
 	var recorder sync.WaitGroup
 	recorder.Go(func() { g.requests.Activity.Run(recording) })
@@ -137,10 +139,11 @@ func (g *Gateway) Serve(l net.Listener) error {
 	return fmt.Errorf("gateway: serve on %s: %w", l.Addr(), err)
 }
 
-// Shutdown ends all watches, and stops accepting connections. Open connections may begin a request for 250 ms more.
-// Then Shutdown waits for all requests in progress. If ctx is done first, it returns an error. Call Close in any case.
+// Shutdown ends all watches, and stops accepting connections. Open connections may still begin a request within
+// drainTime. Then Shutdown waits for all requests in progress, and returns an error if ctx is done first. Call Close
+// afterwards in either case.
 func (g *Gateway) Shutdown(ctx context.Context) error {
-	g.watches.endAll(endLeaving)
+	g.watches.shutDown(endLeaving)
 	if p := g.server.port.Load(); p != nil {
 		p.drain(ctx, g.requests.ConnLimiter.Open)
 	}
@@ -150,11 +153,11 @@ func (g *Gateway) Shutdown(ctx context.Context) error {
 	return nil
 }
 
-// Close ends all watches, stops accepting connections, and waits 2 s for requests in progress. Then it cancels the
-// remaining ones: their clients get 503 or 504. It returns when all connections are closed.
+// Close ends all watches, stops accepting connections, and waits up to shutdownGrace for requests in progress. Then it
+// cancels the remaining ones, whose clients get 503 or 504. It returns when all connections are closed.
 func (g *Gateway) Close() error {
 	defer g.metrics.registry.Close()
-	g.watches.endAll(endLeaving)
+	g.watches.shutDown(endLeaving)
 	g.status.Close()
 
 	err := g.server.shutDownWithinGrace()
@@ -194,7 +197,8 @@ func (g *Gateway) serveHTTP(w *responseWriter, r *http.Request) {
 
 // checkAndRoute serves a request unless a check fails. crossOrigin is the rejection of the request's origin, or nil.
 func (g *Gateway) checkAndRoute(w *responseWriter, r *http.Request, crossOrigin *httpguard.ErrorResponse) {
-	if rejection := cmp.Or(g.guard.CheckHost(r.Host), httpguard.CheckCertificate(w, r), crossOrigin); rejection != nil {
+	rejection := cmp.Or(g.guard.CheckHost(r.Host), httpguard.CheckCertificate(w, r), crossOrigin)
+	if rejection != nil {
 		g.authorizer.NoteDenial(r, rejection)
 		rejection.Write(w)
 		return
@@ -218,7 +222,8 @@ func (g *Gateway) route(w *responseWriter, r *http.Request) {
 		handler(w, r)
 		return
 	}
-	w.expectLongWait()
+
+	w.expectLongWait() // the other handlers do not announce all of their waits
 	g.router.ServeHTTP(w, r)
 }
 
@@ -231,7 +236,7 @@ func (g *Gateway) setCommonHeaders(w http.ResponseWriter, r *http.Request) {
 	h[headerContentTypeOptions] = noSniff
 	h[headerContentSecurityPolicy] = sandbox
 
-	// Other clients are spared this header: a ninth one makes the header map grow, which slows a GET by 9 %.
+	// Only browsers get this header, because a ninth header makes the header map grow, which slows a GET by 9 %.
 	if httpguard.IsBrowser(r) {
 		h[headerResourcePolicy] = sameOrigin
 	}

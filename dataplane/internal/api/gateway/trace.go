@@ -15,13 +15,14 @@ import (
 // trace records the route and the timing of a request with the header Holdfast-Explain. endPhase
 // and setHeaders may be called on nil and then do nothing.
 type trace struct {
-	lastMark  time.Time // when the previous phase ended
-	durations [phaseCount]time.Duration
-	target    partition.NodeID    // the node to which the last attempt was sent
-	replicas  []partition.Replica // the in-sync replicas at the last attempt, as far as this node knew
-	attempts  int
+	phaseStart time.Time // when the current phase began
+	durations  [phaseCount]time.Duration
+	target     partition.NodeID    // the node to which the last attempt was sent
+	replicas   []partition.Replica // the in-sync replicas at the last attempt, as far as this node knew
+	attempts   int
 
-	targets map[partition.ID]partition.NodeID // nil unless the request is a transaction across partitions
+	// primaries is nil unless the request is a transaction across partitions.
+	primaries map[partition.ID]partition.NodeID
 }
 
 // phase is a part of a request's time.
@@ -40,15 +41,15 @@ func newTrace(r *http.Request) *trace {
 	if len(lines) == 0 || slices.Contains([]string{"", "0", "false"}, lines[0]) {
 		return nil
 	}
-	return &trace{lastMark: time.Now()}
+	return &trace{phaseStart: time.Now()}
 }
 
 // endPhase adds the time since the last call to a phase.
 func (t *trace) endPhase(p phase) {
 	if t != nil {
 		now := time.Now()
-		t.durations[p] += now.Sub(t.lastMark)
-		t.lastMark = now
+		t.durations[p] += now.Sub(t.phaseStart)
+		t.phaseStart = now
 	}
 }
 
@@ -69,7 +70,7 @@ func (t *trace) StartAttempt(to partition.NodeID, c *partition.Configuration) {
 // EndTransaction implements request.Tracer.
 func (t *trace) EndTransaction(targets map[partition.ID]partition.NodeID, tries int) {
 	t.endPhase(phaseAttempt)
-	t.targets = targets
+	t.primaries = targets
 	t.attempts += max(1, tries)
 }
 
@@ -89,15 +90,16 @@ func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, 
 // routeText returns the nodes that received, served and stored the request, as in
 // "n4 > n2 (primary) > n1, n3".
 func (t *trace) routeText(self partition.NodeID, role []string, resp *replica.Response) string {
-	if len(t.targets) > 0 {
+	if len(t.primaries) > 0 {
 		return t.transactionRoute(self)
 	}
 
 	text := fmt.Sprintf("%s > %s (primary)", self, t.target)
-	if t.attempts == 0 || t.target == self {
+	if t.attempts == 0 || t.target == self { // the request has not left this node
 		text = fmt.Sprintf("%s (%s)", self, role[0])
 	}
 
+	// Only a write that created a log entry, and thus has a sequence, has reached the other replicas.
 	isStored := resp.Outcome == replica.Done && resp.Result.Sequence != 0
 	if !isStored {
 		return text
@@ -117,12 +119,12 @@ func (t *trace) routeText(self partition.NodeID, role []string, resp *replica.Re
 const maxRoutePartitions = 8
 
 // transactionRoute returns the primaries of a transaction across partitions, as in
-// "n4 (driver) > n2 (partition-3), n1 (partition-9)". A long list is shortened in the middle, because its last
-// partition is usually the home, which decides whether the transaction commits.
+// "n4 (driver) > n2 (partition-3), n1 (partition-9)". The driver is the node that runs the two-phase commit. A long
+// list is shortened in the middle, because its last partition is usually the one that decides whether to commit.
 func (t *trace) transactionRoute(self partition.NodeID) string {
 	var parts []string
-	for _, id := range slices.Sorted(maps.Keys(t.targets)) {
-		parts = append(parts, fmt.Sprintf("%s (%s)", t.targets[id], id))
+	for _, id := range slices.Sorted(maps.Keys(t.primaries)) {
+		parts = append(parts, fmt.Sprintf("%s (%s)", t.primaries[id], id))
 	}
 
 	if more := len(parts) - maxRoutePartitions; more > 0 {

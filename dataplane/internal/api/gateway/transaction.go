@@ -17,7 +17,7 @@ import (
 // transactionResponse is the result of a transaction.
 type transactionResponse struct {
 	Succeeded   bool              // all checks held, so the "then" branch has run
-	FailedCheck *int              // the index of the first check that did not hold
+	FailedCheck *int              // the index of the first check that did not hold; nil if Succeeded
 	Current     *operationResult  // the current value of that check's key, if return_current was set
 	Results     []operationResult // one for each operation that has run
 }
@@ -40,7 +40,8 @@ func (r *transactionResponse) write(w *jsonWriter) {
 	w.text("]}\n")
 }
 
-// transactionRequest is a request for a transaction.
+// transactionRequest is a request for a transaction: a list of checks, and two branches of operations. The branch
+// "then" runs if all checks hold, and the branch "else" otherwise.
 type transactionRequest struct {
 	keyRequest
 	transaction    *transaction.Transaction
@@ -48,6 +49,7 @@ type transactionRequest struct {
 	itemBytes      int    // the response memory reserved for the checks and operations
 }
 
+// transact serves POST /v1/txn.
 func (g *Gateway) transact(w http.ResponseWriter, r *http.Request) {
 	req := transactionRequest{keyRequest: g.newKeyRequest(w, r, request.MethodTransaction)}
 	defer req.finish()
@@ -73,6 +75,7 @@ func (req *transactionRequest) serve() (p *problem) {
 		return p
 	}
 
+	// The request is addressed to the transaction's home, the partition that decides whether it commits.
 	if p = req.awaitPartition(string(req.transaction.HomeKey())); p != nil {
 		return p
 	}
@@ -80,7 +83,7 @@ func (req *transactionRequest) serve() (p *problem) {
 	if p != nil {
 		return p
 	}
-	if p = checkKeys(req.transaction, m.ClusterVersion); p != nil {
+	if p = checkKeyCount(req.transaction, m.ClusterVersion); p != nil {
 		return p
 	}
 	return req.run()
@@ -105,9 +108,9 @@ func (req *transactionRequest) parse() (p *problem) {
 	return nil
 }
 
-// authorize checks the caller's permissions.
+// authorize checks the caller's permissions, and turns tracing off unless the caller may read all keys.
 func (req *transactionRequest) authorize() *problem {
-	if req.gateway.authorizer == nil {
+	if !req.gateway.requiresAuthorization() {
 		return nil
 	}
 
@@ -137,13 +140,14 @@ func (req *transactionRequest) run() *problem {
 
 	req.trace.endPhase(phaseBody)
 	for {
-		// Each round uses a new request ID, because the primary may reject a first attempt with the previous one (Q4).
+		// Each call of forward takes a new request ID. The primary has seen the previous ID, and may reject another
+		// first attempt that carries it (rule Q4).
 		resp, p := req.forward(f)
 		switch {
 		case p != nil:
 			req.countOperations(req.transaction.Then, nil)
 			return p
-		case resp.OmittedSize == 0:
+		case resp.OmittedSize == 0: // the response is complete
 			return req.respond(&f.Operations[0])
 		case !req.reserveResponse(req.itemBytes + resp.OmittedSize):
 			return overloaded
@@ -189,9 +193,9 @@ func (req *transactionRequest) respond(o *request.Forwarded) *problem {
 	resp := &o.Decision.Response
 	var encoded []byte
 	switch resp.Outcome {
-	case replica.Done:
+	case replica.Done: // the transaction has written
 		encoded = []byte(resp.Result.Details)
-	case replica.Decided:
+	case replica.Decided: // the transaction has changed nothing
 		encoded = resp.Value
 	case replica.Overloaded, replica.DiskFull:
 		req.countOperations(req.transaction.Then, nil)
@@ -199,7 +203,7 @@ func (req *transactionRequest) respond(o *request.Forwarded) *problem {
 		return p.with(o.Op.Partition.String() + ": " + p.detail)
 	default:
 		req.countOperations(req.transaction.Then, nil)
-		return req.responseProblem(resp)
+		return req.explainFailure(resp)
 	}
 	req.countServed()
 
@@ -221,7 +225,7 @@ func (req *transactionRequest) respondWithResult(
 ) *problem {
 	name := "then"
 	branch := req.transaction.Then
-	if result.FailedCheck >= 0 {
+	if result.FailedCheck >= 0 { // transaction.NoFailedCheck is negative
 		name = "else"
 		branch = req.transaction.Else
 	}
@@ -257,6 +261,7 @@ func (req *transactionRequest) countOperations(branch []transaction.Op, results 
 	}
 }
 
+// countKey adds one operation to the load statistics of its key, which may be in another partition than the home.
 func (req *transactionRequest) countKey(key []byte, isRead bool, valueBytes int) {
 	o := req.operation(isRead, valueBytes)
 	o.Partition = partition.Of(key, o.Partitions)
@@ -281,8 +286,8 @@ func (req *transactionRequest) response(
 		out.Current.Existed = &existed
 	}
 
-	// Report an ETag only if all keys share a hash slot, so that the response does not depend on the number of
-	// partitions.
+	// An ETag is valid only within one partition. Report it only if all keys share a hash slot, which puts them into
+	// one partition in any cluster, so that the response does not depend on the number of partitions.
 	etag := ""
 	if !req.transaction.Spans(partition.Slots) {
 		etag = etagOf(resp).String()
@@ -292,7 +297,7 @@ func (req *transactionRequest) response(
 	for i := range out.Results {
 		out.Results[i] = transactionResult(etag, &branch[i], &result.Operations[i])
 		if !s.MayRead(string(branch[i].Key)) {
-			out.Results[i].Existed = nil
+			out.Results[i].Existed = nil // the caller must not learn whether the key exists
 		}
 	}
 	return out
@@ -302,7 +307,7 @@ func (req *transactionRequest) response(
 // in "then[2]".
 func rejectionProblem(result *transaction.Result, branch []transaction.Op, name string) *problem {
 	switch {
-	case result.Rejection == transaction.NotAnInteger, result.Rejection == transaction.WrongType:
+	case result.Rejection == transaction.NotAnInteger || result.Rejection == transaction.WrongType:
 		return notAnInteger.with(name + " increments a value that is not a decimal number of 64 bits. " +
 			"Nothing was applied")
 	case result.Rejection == transaction.Overflow:

@@ -27,13 +27,14 @@ type waitRequest struct {
 	problem  *problem         // set if the latest read has failed, or if the wait has ended early
 }
 
+// serveWait serves and finishes a read whose query contains the parameter "wait".
 func serveWait(read readRequest, q query) {
 	req := waitRequest{readRequest: read, wait: q.wait, ignoreTTL: q.ignoreTTL}
 	req.method = request.MethodWait
 	defer req.finish()
 
 	req.w.expectLongWait()
-	unfollow := req.follow(readPermission(req.key))
+	unfollow := req.followPermission(readPermission(req.key))
 	defer unfollow()
 	req.fail(req.serve())
 }
@@ -47,7 +48,7 @@ func (req *waitRequest) serve() *problem {
 
 	req.timeout += req.wait // this leaves the default timeout for a read at the end of the wait
 	req.deadline = req.gateway.backend.Now().Add(req.timeout - req.mapWait)
-	if isOver := req.readAwaited(); !isOver { // often there is no need to wait
+	if !req.readEndsWait() { // read before starting a watch, because often there is no need to wait
 		req.awaitChange()
 	}
 
@@ -70,6 +71,7 @@ func (req *waitRequest) awaitChange() {
 	waiting, cancel := context.WithDeadline(ctx, req.startedAt.Add(req.wait))
 	defer cancel()
 
+	// The backlog consists of the changes that the watch has to read in order to catch up.
 	backlog := g.requests.ResponseMemory.NewReservation()
 	defer backlog.Release()
 	memory := watch.NewMemory(func(bytes int) bool {
@@ -86,7 +88,7 @@ func (req *waitRequest) awaitChange() {
 			return nil
 		}
 		req.findPartition(g.backend.Map(), req.key) // the partition may have another primary by now
-		if isOver := req.readAwaited(); isOver {
+		if req.readEndsWait() {
 			return errHasResponse
 		}
 		return nil
@@ -95,10 +97,10 @@ func (req *waitRequest) awaitChange() {
 	why = endOfContext(ctx)
 	switch {
 	case errors.Is(err, errHasResponse):
-		// readAwaited has set the response or the problem.
+		// readEndsWait has set the response or the problem.
 	case why != nil:
 		req.endEarly(why)
-	case waiting.Err() != nil:
+	case waiting.Err() != nil: // this must follow the case above, because the end of ctx also ends waiting
 		// The time is up, so the client receives the key's current state.
 		req.problem = req.fetch(&req.response)
 	case errors.Is(err, listing.ErrNoMemory):
@@ -116,9 +118,9 @@ func (req *waitRequest) endEarly(why *watchEnd) {
 	}
 }
 
-// readAwaited reads the key, and reports whether the wait is over. With If-None-Match, the client waits for the value
-// to change or disappear. Otherwise it waits for the key to exist.
-func (req *waitRequest) readAwaited() (isOver bool) {
+// readEndsWait reads the key, and reports whether the wait is over. With If-None-Match, the client waits for the
+// value to change or disappear. Otherwise it waits for the key to exist.
+func (req *waitRequest) readEndsWait() (isOver bool) {
 	req.problem = req.fetch(&req.response)
 	switch {
 	case req.problem != nil:

@@ -32,7 +32,7 @@ func (s *stream) serve() *problem {
 	if p = denied(s.session().Check(needed)); p != nil {
 		return p
 	}
-	unfollow := s.follow(needed)
+	unfollow := s.followPermission(needed)
 	defer unfollow()
 
 	// A missing map is not the client's fault, so it is reported within the stream.
@@ -57,7 +57,7 @@ func (s *stream) serve() *problem {
 
 // setStart sets the position at which the watch begins. Parsing a cursor requires the number of partitions.
 func (s *stream) setStart(q *watch.Request, partitions int) *problem {
-	q.Resync = s.position == noCursor
+	q.Resync = s.position == resyncPosition
 	if q.Resync || s.position == noPosition {
 		return nil
 	}
@@ -69,11 +69,11 @@ func (s *stream) setStart(q *watch.Request, partitions int) *problem {
 	return nil
 }
 
-// reject sends a stream that ends at once.
+// reject sends a stream whose only message explains why the watch cannot begin.
 func (s *stream) reject(why *watchEnd) request.Outcome {
 	s.begin()
 	s.end(why)
-	return s.gateway.outcomeOf(why)
+	return s.gateway.watchOutcome(why)
 }
 
 // run sends the changes until the watch ends.
@@ -87,17 +87,19 @@ func (s *stream) run(q watch.Request) request.Outcome {
 	s.ctx = ctx
 	s.backlog = s.gateway.requests.ResponseMemory.NewReservation()
 	s.lifetime = request.NewLifetime(s.gateway.limits.MaxConnectionAge)
+
+	// Once the watch has ended, a slow client must not keep the response open.
 	stop := context.AfterFunc(ctx, func() { s.w.endWithin(endTimeout) })
 	defer stop()
 
 	s.begin()
-	defer s.endRead()
-	defer s.reserveBacklog(0)
+	defer s.releaseReadSlot()
+	defer s.reserveBacklog(0) // release the memory
 	q.Memory = watch.NewMemory(s.reserveBacklog)
 
 	var err error
 	if q.Initial && q.Cursor == nil {
-		err = s.beginRead()
+		err = s.acquireReadSlot()
 	}
 	if err == nil {
 		initial := q.Initial // capturing q would keep its cursor, which can be long, in memory
@@ -106,16 +108,17 @@ func (s *stream) run(q watch.Request) request.Outcome {
 
 	why = s.whyEnded(err)
 	s.end(why)
-	if errors.Is(s.err, os.ErrDeadlineExceeded) {
+	if errors.Is(s.err, os.ErrDeadlineExceeded) { // the client has not read a message in time
 		why = endSlow
 	} else if s.err != nil {
 		return request.OutcomeOK // the client has disconnected
 	}
-	return s.gateway.outcomeOf(why)
+	return s.gateway.watchOutcome(why)
 }
 
-// reserveBacklog sets how much response memory the watch holds. It holds mu while it waits, which can only delay a
-// bookmark.
+// reserveBacklog sets how much memory is reserved for the backlog, and reports whether that succeeded. The backlog is
+// what is read for this watch alone: its initial contents, or the changes that it has missed. Holding mu while waiting
+// for memory is harmless, because it can only delay sendBookmark.
 func (s *stream) reserveBacklog(bytes int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,17 +126,18 @@ func (s *stream) reserveBacklog(bytes int) bool {
 	return s.backlog.Grow(s.ctx, bytes, budget.MemoryTimeout)
 }
 
-// freeBacklog is how many bytes of its own backlog a watch may read without waiting for others. Most
-// watches that resume after an interruption need less.
-const freeBacklog = 1 << 20
+// maxBacklogWithoutSlot is how many bytes of backlog a watch may read before it needs a read slot. Most watches that
+// resume after an interruption read less.
+const maxBacklogWithoutSlot = 1 << 20
 
-// deliver sends a message. Only a few watches may read a large backlog at a time, so it may first wait for a slot.
-func (s *stream) deliver(c *watch.Content, readsContents bool) error {
+// deliver sends a message. Only a few watches may read a large backlog at a time, so it may first wait for a read slot.
+// wantsInitial means that the client has asked for the initial contents, which are read again after a resync event.
+func (s *stream) deliver(c *watch.Content, wantsInitial bool) error {
 	if err := s.ctx.Err(); err != nil { // the caller may have lost its permission
 		return err
 	}
-	if c.Backlog > freeBacklog {
-		if err := s.beginRead(); err != nil {
+	if c.Backlog > maxBacklogWithoutSlot {
+		if err := s.acquireReadSlot(); err != nil {
 			return err
 		}
 	}
@@ -141,14 +145,14 @@ func (s *stream) deliver(c *watch.Content, readsContents bool) error {
 		return err
 	}
 
-	if isCaughtUp := c.Offsets != nil && !c.More; isCaughtUp {
-		s.endRead()
+	if c.Offsets != nil && !c.More { // the message has a cursor and no backlog follows, so the watch has caught up
+		s.releaseReadSlot()
 		if s.lifetime.IsOver() && s.isResumable() { // the cursor is new, so the next node has little to replay
 			return endMaxAge
 		}
 	}
-	if c.Events[0].Kind == watch.Resync && readsContents {
-		return s.beginRead()
+	if c.Events[0].Kind == watch.Resync && wantsInitial {
+		return s.acquireReadSlot()
 	}
 	return nil
 }
@@ -156,15 +160,15 @@ func (s *stream) deliver(c *watch.Content, readsContents bool) error {
 // maxWaitingReads is how many watches may wait for a slot to read initial contents or missed changes.
 const maxWaitingReads = 256
 
-// beginRead waits until the watch may read its initial contents or missed changes. While others wait,
-// the budget stops reads whose clients are slow.
-func (s *stream) beginRead() error {
-	if s.read != nil {
+// acquireReadSlot waits until the watch may read its backlog, unless it already holds a slot. While other watches
+// wait for a slot, Gateway.initialReads aborts the streams of slow clients that hold one.
+func (s *stream) acquireReadSlot() error {
+	if s.holdsReadSlot() {
 		return nil
 	}
 
 	reads := s.gateway.initialReads
-	t := reads.Add(nil)
+	t := reads.Add(nil /* stop */)
 	if reads.WaitingTransfers() >= maxWaitingReads || !reads.Reserve(s.ctx, t, 1) {
 		reads.Remove(t)
 		return endTooBusy
@@ -172,24 +176,25 @@ func (s *stream) beginRead() error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.read = t
+	s.readSlot = t
 	return nil
 }
 
-// endRead releases the slot that beginRead acquired, if any.
-func (s *stream) endRead() {
+// releaseReadSlot releases the read slot, if the watch holds one. It also stops the gateway's bookmarks.
+func (s *stream) releaseReadSlot() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.stopQuiet() // after a panic, nothing else ends the stream's bookmarks
+	s.stopBookmarks() // after a panic, nothing else ends the stream's bookmarks
 
-	if s.read != nil {
-		s.gateway.initialReads.Remove(s.read)
-		s.gateway.initialReads.Release(s.read.Reserved())
-		s.read = nil
+	if s.holdsReadSlot() {
+		s.gateway.initialReads.Remove(s.readSlot)
+		s.gateway.initialReads.Release(s.readSlot.Reserved())
+		s.readSlot = nil
 	}
 }
 
-// whyEnded returns why the watch has ended with an error, or nil if the client has disconnected.
+// whyEnded returns why the watch has ended with err, or nil if the client has disconnected. The contexts are examined
+// first, because err may only be a consequence of their cancellation.
 func (s *stream) whyEnded(err error) *watchEnd {
 	why := endOfContext(s.ctx)
 	switch {
@@ -207,8 +212,8 @@ func (s *stream) whyEnded(err error) *watchEnd {
 	return endOf(unavailable.with("this node cannot continue the watch: " + err.Error()))
 }
 
-// outcomeOf returns the metric label for the end of a watch, and counts the watch if it was too slow.
-func (g *Gateway) outcomeOf(why *watchEnd) request.Outcome {
+// watchOutcome returns the metric label for the end of a watch, and counts the watch if it was too slow.
+func (g *Gateway) watchOutcome(why *watchEnd) request.Outcome {
 	switch {
 	case why == endSlow:
 		g.metrics.slowWatches.Inc()

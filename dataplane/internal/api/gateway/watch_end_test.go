@@ -69,7 +69,7 @@ func TestRejectedWatchKeepsID(t *testing.T) {
 		n.do("GET", "/v1/kv/a?wait=1s", "").want(t, 429, "too-many-watchers")
 		f.setMap(nil)
 		n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", cursor).wantEnd("unavailable", 2, 10, cursor)
-		n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", noCursor).wantEnd("unavailable", 2, 10, noCursor)
+		n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", resyncPosition).wantEnd("unavailable", 2, 10, resyncPosition)
 	})
 }
 
@@ -196,7 +196,7 @@ func TestClientThatTakesNoMessageIsDisconnected(t *testing.T) {
 		w := startWatch(t, g, "?prefix=")
 		advance(time.Second)
 		w.block()
-		advance(messageTimeout + quietInterval - 2*time.Second)
+		advance(messageTimeout + bookmarkInterval - 2*time.Second)
 		if w.hasEnded() {
 			t.Error("the watch has ended before the client had its time")
 		}
@@ -215,8 +215,8 @@ func TestEndDoesNotWaitForClient(t *testing.T) {
 		w := startWatch(t, g, "?prefix=")
 		advance(time.Second)
 		w.block()
-		advance(quietInterval)
-		g.watches.endAll(endLeaving)
+		advance(bookmarkInterval)
+		g.watches.shutDown(endLeaving)
 		advance(endTimeout + time.Millisecond)
 		if !w.hasEnded() {
 			t.Error("the watch continues, although the node has ended it")

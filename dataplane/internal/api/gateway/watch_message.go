@@ -14,7 +14,8 @@ type watchMessage struct {
 	Cursor string `json:"cursor,omitempty"` // the client has seen everything up to the cursor
 }
 
-// markEvent is an event that consists only of its type: resync or synced.
+// markEvent is an event that consists only of its type. "resync" tells the client to discard its state, and "synced"
+// tells it that the initial contents are complete.
 type markEvent struct {
 	Type string `json:"type"`
 }
@@ -34,7 +35,7 @@ type bookmarkEvent struct {
 	Behind []partition.ID `json:"behind,omitempty"` // the node may not know the newest changes of these partitions
 }
 
-// endEvent is the last event.
+// endEvent is the last event of a stream. It tells the client why the watch has ended, and when to reconnect.
 type endEvent struct {
 	Type       string          `json:"type"`
 	Reason     string          `json:"reason"` // the reason of a watchEnd
@@ -82,7 +83,7 @@ func writeEvent(w *jsonWriter, e *watch.Event, withValues bool) {
 
 func newDeleteEvent(e *watch.Event) deleteEvent {
 	reason := "deleted"
-	if e.Write.Request.IsZero() { // the primary itself has deleted the value
+	if e.Write.Request.IsZero() { // no client has requested the deletion, so the primary has expired the value
 		reason = "expired"
 	}
 
@@ -95,7 +96,7 @@ func newDeleteEvent(e *watch.Event) deleteEvent {
 	}
 }
 
-// putMembers follow the key and the value in the event of a put.
+// putMembers contains the JSON members that follow the key and the value in a "put" event.
 type putMembers struct {
 	Created   bool         `json:"created,omitempty"`   // the key had no value before
 	Refreshed bool         `json:"refreshed,omitempty"` // only the expiry time changes; the value is left out

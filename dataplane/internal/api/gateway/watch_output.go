@@ -9,24 +9,25 @@ import (
 // message with finish.
 type messageOutput struct {
 	stream   *stream
-	fields   []string  // the fields that are still to be written before the data
-	deadline time.Time // the client must have read the current timedPart by then
-	written  int       // bytes of the current timedPart
+	fields   []string  // the fields of a server-sent event that are still to be written before the data
+	deadline time.Time // renewed whenever another timedPartSize bytes have been written
+	written  int       // the bytes written since the deadline was set
 }
 
+// newOutput starts the clocks for a message that begins with the given fields.
 func (s *stream) newOutput(fields ...string) *messageOutput {
-	if s.read != nil {
+	if s.holdsReadSlot() {
 		// The budget of initial reads may stop the stream only during a write, so that a slow client is stopped but a
 		// slow cluster is not held against it.
-		s.gateway.initialReads.RestartClock(s.read, s.w.stop)
+		s.gateway.initialReads.RestartClock(s.readSlot, s.w.stop)
 	}
 	return &messageOutput{stream: s, fields: fields, deadline: time.Now().Add(messageTimeout)}
 }
 
 // protectFromStop keeps the budget of initial reads from stopping the stream until its next message.
 func (s *stream) protectFromStop() {
-	if s.read != nil {
-		s.gateway.initialReads.RestartClock(s.read, nil)
+	if s.holdsReadSlot() {
+		s.gateway.initialReads.RestartClock(s.readSlot, nil /* stop */)
 	}
 }
 
@@ -41,11 +42,11 @@ func (m *messageOutput) finish(data []byte) {
 	s := m.stream
 	defer s.protectFromStop()
 
-	for len(data) > messagePart {
-		if err := m.write(data[:messagePart]); err != nil {
+	for len(data) > messageChunkSize {
+		if err := m.write(data[:messageChunkSize]); err != nil {
 			break // the error remains in s.err
 		}
-		data = data[messagePart:]
+		data = data[messageChunkSize:]
 	}
 
 	m.send(len(data), func() error {
@@ -61,7 +62,8 @@ func (m *messageOutput) finish(data []byte) {
 	})
 }
 
-// send calls write, which writes size bytes, with the deadline of the message.
+// send calls write, which writes size bytes, with the deadline of the message, and stores its error in the stream. If
+// the watch holds memory, the memory budget may abort a slow write.
 func (m *messageOutput) send(size int, write func() error) {
 	s := m.stream
 	if s.backlog.Bytes() > 0 {
@@ -85,12 +87,12 @@ func (m *messageOutput) writePart(data []byte) error {
 	}
 
 	s.gateway.metrics.watchBytes.Add(float64(len(data)))
-	if s.read != nil {
-		s.read.AddProgress(len(data))
+	if s.holdsReadSlot() {
+		s.readSlot.AddProgress(len(data))
 	}
 
 	m.written += len(data)
-	if m.written >= timedPart {
+	if m.written >= timedPartSize {
 		m.written = 0
 		m.deadline = time.Now().Add(messageTimeout)
 	}

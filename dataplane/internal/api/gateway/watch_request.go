@@ -11,16 +11,16 @@ import (
 const (
 	// maxWatchBytes limits the body of a watch request. It leaves room for a cursor of 16,384 partitions.
 	maxWatchBytes = 256 << 10
-	// noCursor is the ID of events without a cursor. When a browser reconnects with this ID as its last one, it must
-	// discard its state and start over.
-	noCursor = "none"
+	// resyncPosition is the position, and the event ID, of a client that has received events but no cursor to resume
+	// from. A browser that reconnects with this ID must discard its state and start over.
+	resyncPosition = "none"
 	// noPosition is the position of a client that has received nothing yet.
 	noPosition = ""
 )
 
-// watchBody is the JSON body of a watch request. A GET passes the same members as query parameters, except for the
-// cursor, which it sends as Last-Event-ID.
-type watchBody struct {
+// watchParameters describes the requested watch. A POST sends it as its JSON body. A GET sends it in the query,
+// except for the cursor, which it sends as Last-Event-ID. A cursor is a token from which a watch can resume.
+type watchParameters struct {
 	Prefix       *jsonText `json:"prefix,omitempty"`
 	PrefixBase64 *[]byte   `json:"prefix_base64,omitempty"`
 	Key          *jsonText `json:"key,omitempty"`
@@ -33,7 +33,7 @@ type watchBody struct {
 
 // parse parses a request for a watch. The cursor stays a string, because only a node with a map can parse it.
 func (s *stream) parse() (q watch.Request, p *problem) {
-	var params watchBody
+	var params watchParameters
 	invalid := badParameter
 	if s.r.Method == http.MethodPost {
 		invalid = badBody
@@ -48,19 +48,20 @@ func (s *stream) parse() (q watch.Request, p *problem) {
 	if q.Target, p = params.target(invalid); p != nil {
 		return q, p
 	}
-	if !isCursorText(params.Cursor) { // the stream may send the cursor back before the node can parse it
+	// The stream may echo the cursor before the node can parse it, so its characters must be checked now.
+	if !isCursorText(params.Cursor) {
 		return q, badCursor
 	}
 
 	q.Values = params.Values
 	q.Initial = params.Initial
-	s.values = params.Values
+	s.wantsValues = params.Values
 	s.position = params.Cursor
 	return q, nil
 }
 
 // parseWatchQuery parses the query of a GET.
-func parseWatchQuery(r *http.Request) (params watchBody, p *problem) {
+func parseWatchQuery(r *http.Request) (params watchParameters, p *problem) {
 	values, p := queryValues(r)
 	if p != nil {
 		return params, p
@@ -82,7 +83,7 @@ func parseWatchQuery(r *http.Request) (params watchBody, p *problem) {
 }
 
 // setParameter stores a query parameter in the member of the same name.
-func (b *watchBody) setParameter(name, value string) *problem {
+func (b *watchParameters) setParameter(name, value string) *problem {
 	isBool := value == "true" || value == "false"
 	switch {
 	case name == "prefix":
@@ -113,7 +114,7 @@ func (b *watchBody) setParameter(name, value string) *problem {
 }
 
 // parseBody reads and parses the body of a POST.
-func (s *stream) parseBody() (params watchBody, p *problem) {
+func (s *stream) parseBody() (params watchParameters, p *problem) {
 	if s.r.URL.RawQuery != "" {
 		return params, badParameter.with("a POST takes no query; send everything in the body")
 	}
@@ -135,8 +136,9 @@ func isCursorText(text string) bool {
 	return strings.TrimLeft(text, alphabet) == ""
 }
 
-// target returns what to watch. invalid is the problem for a wrong parameter or member.
-func (b *watchBody) target(invalid *problem) (t watch.Target, p *problem) {
+// target returns the key or the prefix to watch. invalid is the problem for a wrong parameter, which differs between
+// a query and a body.
+func (b *watchParameters) target(invalid *problem) (t watch.Target, p *problem) {
 	given := 0
 	for _, text := range []*[]byte{(*[]byte)(b.Prefix), b.PrefixBase64, (*[]byte)(b.Key), b.KeyBase64} {
 		if text != nil {

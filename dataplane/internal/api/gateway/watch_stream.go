@@ -18,20 +18,20 @@ import (
 )
 
 const (
-	// maxEventID is the length of the longest cursor that is sent as an ID. The client returns the ID in a
+	// maxEventIDBytes is the length of the longest cursor that is sent as an ID. The client returns the ID in a
 	// header, and common proxies reject headers of 8 KiB.
-	maxEventID = 4 << 10
-	// messageTimeout is how long a client may take for a message, and for each further timedPart.
+	maxEventIDBytes = 4 << 10
+	// messageTimeout is how long a client may take to read a message, or timedPartSize bytes of a longer one.
 	messageTimeout = 30 * time.Second
-	// endTimeout is how long a client may take after its watch has ended.
+	// endTimeout is how long a client may take to read the rest of the stream after its watch has ended.
 	endTimeout = time.Second
-	// quietInterval is how often a client hears from a watch that has not begun yet. Later, package watch
-	// sends bookmarks.
-	quietInterval = 10 * time.Second
-	// timedPart is how much of a message the client must read within messageTimeout, in bytes.
-	timedPart = 1 << 20
-	// messagePart is how much of a message is written at a time, in bytes.
-	messagePart = 256 << 10
+	// bookmarkInterval is how often the gateway sends a bookmark, an event that only shows that the stream is alive.
+	// It does so only until the watch has a cursor, because package watch sends the bookmarks from then on.
+	bookmarkInterval = 10 * time.Second
+	// timedPartSize is how much of a message the client must read within messageTimeout, in bytes.
+	timedPartSize = 1 << 20
+	// messageChunkSize is how much of a message is written at a time, in bytes.
+	messageChunkSize = 256 << 10
 	// minReconnect and reconnectJitter determine how long a browser waits before it reconnects after a broken
 	// connection. The jitter keeps the clients of a failed node from returning all at once.
 	minReconnect    = time.Second
@@ -41,23 +41,26 @@ const (
 // stream is a request for a watch, with its response: server-sent events, or lines of JSON.
 type stream struct {
 	exchange
-	ctx      context.Context // cancelled when the watch ends
-	lifetime request.Lifetime
-	isLines  bool
-	values   bool // the client wants values
+	ctx         context.Context // cancelled when the watch ends
+	lifetime    request.Lifetime
+	isLines     bool // the response consists of lines of JSON instead of server-sent events
+	wantsValues bool // the events include the values of the keys
 
-	mu       sync.Mutex          // held while the response is written
-	position string              // where the client can resume: a cursor, noCursor, or noPosition
-	sentID   string              // the last ID that the client got in this response
-	quiet    *time.Timer         // sends bookmarks until there is a cursor, and is nil afterwards
-	read     *budget.Transfer    // set while the watch reads initial contents, or many missed changes
-	backlog  *budget.Reservation // the memory of what the watch has read for itself
-	err      error               // the error of a failed write, which means that the client has gone
+	mu            sync.Mutex          // held while the response is written
+	position      string              // where the client can resume: a cursor, resyncPosition, or noPosition
+	sentID        string              // the last ID that the client got in this response
+	bookmarkTimer *time.Timer         // sends bookmarks until there is a cursor, and is nil afterwards
+	readSlot      *budget.Transfer    // see holdsReadSlot
+	backlog       *budget.Reservation // the memory reserved for initial contents and missed changes
+	err           error               // the error of a failed write, which means that the client has gone
 }
+
+// holdsReadSlot reports whether the watch is one of the few that may read initial contents or many missed changes now.
+func (s *stream) holdsReadSlot() bool { return s.readSlot != nil }
 
 func (s *stream) setHeaders() {
 	h := s.w.Header()
-	s.setConnection()
+	s.setConnectionHeader()
 	if s.gateway.limits.MaxConnectionAge > 0 && !s.w.isHTTP2 {
 		h[headerConnection] = closeConnection // behind a TCP load balancer, the next stream needs a new connection
 	}
@@ -77,9 +80,9 @@ func (s *stream) begin() {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.quiet = time.AfterFunc(quietInterval, s.sendBookmark)
+	s.bookmarkTimer = time.AfterFunc(bookmarkInterval, s.sendBookmark)
 	if s.isLines {
-		s.newOutput().finish(nil)
+		s.newOutput().finish(nil) // flush the header
 		return
 	}
 
@@ -95,13 +98,13 @@ func retryField(delay time.Duration) []string {
 	return []string{"retry: ", strconv.FormatInt(delay.Milliseconds(), 10), "\n"}
 }
 
-// sendBookmark sends a bookmark after quietInterval without a message.
+// sendBookmark sends a bookmark after bookmarkInterval without a message.
 func (s *stream) sendBookmark() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.quiet != nil {
+	if s.bookmarkTimer != nil { // the timer may have been stopped while this call waited for mu
 		s.sendEvent(bookmarkEvent{Type: "bookmark"})
-		s.quiet.Reset(quietInterval)
+		s.bookmarkTimer.Reset(bookmarkInterval)
 	}
 }
 
@@ -114,7 +117,8 @@ func (s *stream) send(c *watch.Content) error {
 
 	s.advancePosition(c)
 
-	// The hub drops a message when it runs out of memory. A client that is still reading it would keep it alive.
+	// The hub, which distributes messages to the node's watches, drops a message when it runs out of memory. A stream
+	// that is still sending the message would keep it in memory, so such a stream is aborted.
 	if c.IsDropped() {
 		s.w.stop()
 	}
@@ -126,8 +130,9 @@ func (s *stream) send(c *watch.Content) error {
 		m.finish(shared)
 		return s.err
 	}
+
 	w := newJSONWriter(min(c.Size(), minJSONBuffer), m.write)
-	writeMessage(w, c, s.values)
+	writeMessage(w, c, s.wantsValues)
 	m.finish(w.buffer)
 	return s.err
 }
@@ -139,15 +144,15 @@ func (s *stream) advancePosition(c *watch.Content) {
 	switch {
 	case c.Offsets != nil:
 		s.position = c.Offsets.Cursor()
-		s.stopQuiet()
+		s.stopBookmarks()
 	case isResync || s.position == noPosition:
-		s.position = noCursor
+		s.position = resyncPosition
 	}
 
-	if s.quiet != nil {
-		s.quiet.Reset(quietInterval)
+	if s.bookmarkTimer != nil {
+		s.bookmarkTimer.Reset(bookmarkInterval)
 	} else if isResync {
-		s.quiet = time.AfterFunc(quietInterval, s.sendBookmark)
+		s.bookmarkTimer = time.AfterFunc(bookmarkInterval, s.sendBookmark)
 	}
 }
 
@@ -158,7 +163,7 @@ var errTooLargeToShare = errors.New("the JSON is too large to be shared")
 func (s *stream) sharedJSON(c *watch.Content) []byte {
 	const withoutValues, withValues = 0, 1
 	variant := withoutValues
-	if s.values {
+	if s.wantsValues {
 		variant = withValues
 	}
 
@@ -171,35 +176,36 @@ func (s *stream) sharedJSON(c *watch.Content) []byte {
 			data = append(data, part...)
 			return nil
 		})
-		writeMessage(w, c, s.values)
+		writeMessage(w, c, s.wantsValues)
 		w.flush()
 		return data
 	})
 }
 
-// isResumable reports whether the client has received its current cursor in a form that it can send back.
+// isResumable reports whether the client has received its current cursor in a form that it can send back. A browser
+// only sends back event IDs, and a cursor may be too long for one.
 func (s *stream) isResumable() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.isLines || s.sentID == s.position
 }
 
-// stopQuiet stops the timer that sends bookmarks. The caller holds mu.
-func (s *stream) stopQuiet() {
-	if s.quiet != nil {
-		s.quiet.Stop()
-		s.quiet = nil
+// stopBookmarks stops the timer that sends bookmarks. The caller holds mu.
+func (s *stream) stopBookmarks() {
+	if s.bookmarkTimer != nil {
+		s.bookmarkTimer.Stop()
+		s.bookmarkTimer = nil
 	}
 }
 
-// end sends the last message, unless the client has gone. Afterwards nothing uses the response.
+// end sends the last message, unless why is nil because the client has gone. Afterwards nothing uses the response.
 func (s *stream) end(why *watchEnd) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.stopQuiet()
+	s.stopBookmarks()
 	if why != nil {
-		retry := why.retry()
+		retry := why.retryDelay()
 		event := endEvent{Type: "end", Reason: why.reason, Detail: why.detail, RetryAfter: mapjson.Seconds(retry)}
 		s.sendEvent(event, retryField(retry)...)
 	}
@@ -208,7 +214,7 @@ func (s *stream) end(why *watchEnd) {
 // sendEvent sends an event that originates in the gateway, along with the client's position. The caller holds mu.
 func (s *stream) sendEvent(event any, fields ...string) {
 	m := watchMessage{Events: []any{event}}
-	if s.position != noCursor {
+	if s.position != resyncPosition {
 		m.Cursor = s.position
 	}
 	s.beginMessage(fields...).finish(httpguard.MarshalJSON(m))
@@ -229,8 +235,8 @@ func (s *stream) beginMessage(fields ...string) *messageOutput {
 // newID returns the ID field for the current position, or nil if that ID was already sent. The caller holds mu.
 func (s *stream) newID() (field []string) {
 	id := s.position
-	if len(id) > maxEventID {
-		id = noCursor
+	if len(id) > maxEventIDBytes {
+		id = resyncPosition
 	}
 	if id == s.sentID {
 		return nil

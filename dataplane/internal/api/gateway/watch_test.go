@@ -228,19 +228,19 @@ func TestWatchResumes(t *testing.T) {
 		n.watches.loseHistory()
 		for _, s := range []*testStream{first, second} {
 			s.want("resync")
-			if s.lastID != noCursor {
-				t.Errorf("after resync: got ID %q, want %q", s.lastID, noCursor)
+			if s.lastID != resyncPosition {
+				t.Errorf("after resync: got ID %q, want %q", s.lastID, resyncPosition)
 			}
 			s.want("item:{t}a")
-			if s.lastID != noCursor {
-				t.Errorf("in the initial contents: got ID %q, want %q", s.lastID, noCursor)
+			if s.lastID != resyncPosition {
+				t.Errorf("in the initial contents: got ID %q, want %q", s.lastID, resyncPosition)
 			}
 			s.want("synced")
-			if s.lastID == noCursor {
+			if s.lastID == resyncPosition {
 				t.Error("synced has no cursor")
 			}
 		}
-		for _, lost := range []string{id, noCursor} {
+		for _, lost := range []string{id, resyncPosition} {
 			n.watch(t, "GET", path, "", "Last-Event-ID", lost).want("resync item:{t}a synced")
 		}
 	})
@@ -253,7 +253,7 @@ func TestResumedWatchBeginsWithID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := serve(t, newFakeBackend("n2"), Limits{})
 		id := n.watch(t, "GET", "/v1/watch?prefix=", "").want("synced").Cursor
-		for _, sent := range []string{id, noCursor} {
+		for _, sent := range []string{id, resyncPosition} {
 			s := n.watch(t, "GET", "/v1/watch?prefix=", "", "Last-Event-ID", sent)
 			var fields []string
 			for line := s.line(); line != "\n"; line = s.line() {
@@ -342,7 +342,7 @@ func TestLongCursorIsNotSentAsID(t *testing.T) {
 		}
 	}
 	ids := regexp.MustCompile("(?m)^id: (.*)$").FindAllStringSubmatch(w.Body.String(), -1)
-	if len(ids) != 2 || len(ids[0][1]) < 256 || ids[1][1] != noCursor {
-		t.Errorf("got IDs %.100q, want a cursor, and %q for the longer one", ids, noCursor)
+	if len(ids) != 2 || len(ids[0][1]) < 256 || ids[1][1] != resyncPosition {
+		t.Errorf("got IDs %.100q, want a cursor, and %q for the longer one", ids, resyncPosition)
 	}
 }

@@ -25,6 +25,7 @@ type watchEnd struct {
 // Error implements error.
 func (e *watchEnd) Error() string { return e.reason + ": " + e.detail }
 
+// These are the reasons for which the gateway itself ends a watch.
 var (
 	endLeaving = &watchEnd{
 		reason:   "leaving",
@@ -72,8 +73,8 @@ func endOfContext(ctx context.Context) (why *watchEnd) {
 	return why
 }
 
-// retry returns how long the client should wait.
-func (e *watchEnd) retry() time.Duration {
+// retryDelay returns a random time that the client should wait before it reconnects.
+func (e *watchEnd) retryDelay() time.Duration {
 	return (e.minRetry + rand.N(e.maxRetry-e.minRetry+1)).Round(time.Millisecond)
 }
 
@@ -83,9 +84,9 @@ type watches struct {
 	gauge prometheus.Gauge
 
 	mu    sync.Mutex
-	slots *transport.Limiter
+	slots *transport.Limiter // limits the watches in total, and the share of each client address
 	open  map[context.Context]context.CancelCauseFunc
-	ended *watchEnd // why new watches are rejected; nil until endAll
+	ended *watchEnd // why new watches are rejected; nil until shutDown is called
 }
 
 // begin registers a watch for the client at addr, or returns the reason why it cannot. The returned context is
@@ -118,15 +119,15 @@ func (s *watches) begin(ctx context.Context, addr string) (_ context.Context, re
 	}, nil
 }
 
-// endAll ends all open watches and rejects new ones, telling their clients why.
-func (s *watches) endAll(why *watchEnd) {
+// shutDown ends all open watches and rejects new ones, telling their clients why.
+func (s *watches) shutDown(why *watchEnd) {
 	s.mu.Lock()
 	s.ended = why
 	s.mu.Unlock()
 	s.endOpen(why)
 }
 
-// endOpen ends the watches that are open now.
+// endOpen ends the watches that are open now, but still allows new ones.
 func (s *watches) endOpen(why *watchEnd) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -32,7 +32,7 @@ func (req *writeRequest) serve() *problem {
 	if p := req.parseHeader(); p != nil {
 		return p
 	}
-	if p := req.awaitPartition(); p != nil {
+	if p := req.awaitPartitionBeforeBody(); p != nil {
 		return p
 	}
 	if p := req.readValue(); p != nil {
@@ -51,7 +51,7 @@ func (req *writeRequest) serve() *problem {
 	case req.idempotencyKey != noIdempotencyKey:
 		op.Idempotency = newIdempotency(req.session().Role(), req.idempotencyKey, op)
 	case req.hidesExistence:
-		hideAbsence(op)
+		alwaysLogDelete(op)
 	}
 
 	req.trace.endPhase(phaseBody)
@@ -60,7 +60,7 @@ func (req *writeRequest) serve() *problem {
 		return p
 	}
 	if resp.Outcome != replica.Done {
-		return req.responseProblem(resp)
+		return req.explainFailure(resp)
 	}
 
 	req.respond(resp)
@@ -104,7 +104,7 @@ func (req *writeRequest) parseHeader() (p *problem) {
 // authorize checks the caller's permissions. If the caller may not read the key, the response must not reveal
 // whether the key exists.
 func (req *writeRequest) authorize() *problem {
-	if req.gateway.authorizer == nil {
+	if !req.gateway.requiresAuthorization() {
 		return nil
 	}
 
@@ -116,18 +116,19 @@ func (req *writeRequest) authorize() *problem {
 
 	if !s.MayRead(req.key) {
 		req.hidesExistence = true
-		req.trace = nil // the route would reveal whether a DELETE was stored
+		req.trace = nil // the trace lists replicas only if a DELETE was stored, which could reveal that the key existed
 	}
 	return nil
 }
 
-// awaitPartition finds the key's partition. Waiting for the first map does not count against the body's deadline.
-func (req *writeRequest) awaitPartition() *problem {
+// awaitPartitionBeforeBody finds the key's partition. If the node has to wait for its first map, that time does not
+// count against the deadline of the unread body.
+func (req *writeRequest) awaitPartitionBeforeBody() *problem {
 	if !req.partition.isKnown() && req.r.ContentLength != 0 {
 		resume := req.pauseBody()
 		defer resume()
 	}
-	return req.keyRequest.awaitPartition(req.key)
+	return req.awaitPartition(req.key)
 }
 
 // readValue reads the body of a PUT.
@@ -162,7 +163,7 @@ func (req *writeRequest) respond(resp *replica.Response) {
 	}
 
 	h[headerETag] = []string{etagOf(resp).String()}
-	if resp.Result.Existed || req.hidesExistence {
+	if resp.Result.Existed || req.hidesExistence { // status 201 would reveal that the key did not exist
 		req.w.WriteHeader(http.StatusOK)
 		return
 	}
