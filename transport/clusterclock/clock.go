@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxAge is how long the clock of a silent server still counts.
+	// maxAge is how long a server's clock still counts towards the median after its last measurement.
 	maxAge = 10 * time.Second
 	// driftDivisor lets a measurement lose 0.1 ms of precision per second, because clocks run at different rates.
 	driftDivisor = 10_000
@@ -35,14 +35,14 @@ func (s Server) weight() int {
 	return 3
 }
 
-// bounds limit what a wall clock showed at a moment. They advance with the monotonic clock, so they remain correct
-// when the local wall clock is set.
+// bounds is an interval that contains what a wall clock showed at a given moment. The interval advances with the
+// monotonic clock, so it remains correct when the local wall clock is set.
 type bounds struct {
-	at               time.Time // only its monotonic reading is used
+	at               time.Time // that moment; only its monotonic reading is used
 	earliest, latest time.Time
 }
 
-// advancedTo returns the bounds at a later moment.
+// advancedTo returns the bounds at a later moment, widened by the drift that is possible in between.
 func (b bounds) advancedTo(now time.Time) bounds {
 	age := now.Sub(b.at)
 	drift := age / driftDivisor
@@ -70,11 +70,11 @@ func (b bounds) intersect(other bounds) bounds {
 type Clock struct {
 	self Server
 	skew atomic.Int64 // the argument of SimulateSkew
-	// median is the range in which the local clock is the median. It is nil when it must be computed again.
+	// median caches the result of refresh. It is nil when it must be computed again.
 	median atomic.Pointer[bounds]
 
 	mu     sync.Mutex
-	others map[Server]bounds
+	others map[Server]bounds // the measured clocks of the other servers
 }
 
 // New returns a clock that follows the local one until it has measurements.
@@ -105,7 +105,7 @@ func (c *Clock) Offset() time.Duration {
 	return local.Sub(cluster)
 }
 
-// read returns the local time, and the cluster time: the local time, limited to the range of the median.
+// read returns the local time and the cluster time. The latter is the local time, clamped to the range from refresh.
 func (c *Clock) read() (local, cluster time.Time) {
 	now := time.Now()
 	local = c.localAt(now)
@@ -133,7 +133,7 @@ func (c *Clock) Observe(server Server, reading, sentAt time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	reading = reading.Round(0)
+	reading = reading.Round(0) // strip the monotonic reading
 	measured := bounds{at: now, earliest: reading, latest: reading.Add(now.Sub(sentAt))}
 
 	// Earlier measurements narrow the bounds, so a delayed reply does no harm. If they contradict the new one,
@@ -143,7 +143,7 @@ func (c *Clock) Observe(server Server, reading, sentAt time.Time) {
 	if isKnown && known.overlaps(measured) {
 		measured = measured.intersect(known)
 	} else {
-		c.median.Store(nil)
+		c.median.Store(nil) // a clock that is new or was set may move the median
 	}
 	c.others[server] = measured
 }
@@ -168,8 +168,9 @@ func (c *Clock) Agreeing(tolerance time.Duration) (count int) {
 // These times are before and after every reading of a clock.
 var distantPast, distantFuture = time.Unix(-1<<40, 0), time.Unix(1<<40, 0)
 
-// refresh forgets silent servers, and computes the medians that result if the local clock is the first or the last
-// of all. The actual median is the local clock, limited to that range.
+// refresh forgets servers without a recent measurement, and returns the range in which the median lies, whatever the
+// local clock shows. The range begins at the median that results if the local clock is behind all others, and ends at
+// the one that results if it is ahead of them. Within the range, the local clock itself is the median.
 func (c *Clock) refresh() *bounds {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -195,6 +196,7 @@ func (c *Clock) refresh() *bounds {
 	return median
 }
 
+// vote is one server's contribution to the median.
 type vote struct {
 	time   time.Time
 	weight int
