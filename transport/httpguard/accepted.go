@@ -24,6 +24,9 @@ func ConnOf(c net.Conn) (out Conn) {
 	return out
 }
 
+// hasTLS reports whether the connection is encrypted.
+func (c Conn) hasTLS() bool { return c.client != nil }
+
 // IsOverLimit reports whether the connection exceeds the limit. If so, the server should send an error and close it.
 func (c Conn) IsOverLimit() bool { return c.limited != nil && c.limited.isOverLimit }
 
@@ -37,7 +40,7 @@ func (c Conn) MarkAuthenticated() {
 		return
 	}
 
-	l := c.limited.l
+	l := c.limited.listener
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.removeAnonymous(c.limited)
@@ -50,7 +53,7 @@ func (c Conn) WasPaused() bool { return c.limited != nil && c.limited.wasPaused(
 // PlainSocket returns the underlying socket for non-blocking writes, or nil if the connection uses TLS or is not
 // backed by a socket. Do not read from the socket, because that would bypass the check for pauses.
 func (c Conn) PlainSocket() syscall.RawConn {
-	if c.limited == nil || c.client != nil {
+	if c.limited == nil || c.hasTLS() {
 		return nil
 	}
 
@@ -64,7 +67,7 @@ func (c Conn) PlainSocket() syscall.RawConn {
 
 // Certificate returns the client's certificate, or nil unless the client presented one that belongs to this cluster.
 func (c Conn) Certificate() *certs.Peer {
-	if c.client == nil {
+	if !c.hasTLS() {
 		return nil
 	}
 	return c.client.secured.Peer()
@@ -73,7 +76,7 @@ func (c Conn) Certificate() *certs.Peer {
 // Err returns an error if the client's certificate is no longer valid. A connection whose certificate has expired
 // or was revoked is closed within a second, even if it is idle.
 func (c Conn) Err() error {
-	if c.client == nil {
+	if !c.hasTLS() {
 		return nil
 	}
 	return c.client.secured.Err()
@@ -84,7 +87,7 @@ func (c Conn) Err() error {
 // connection. Otherwise the connection breaks when the certificate expires, whatever is in progress. f must not block,
 // and is called again every few seconds.
 func (c Conn) OnOutdated(f func()) {
-	if c.client != nil {
+	if c.hasTLS() {
 		c.client.onOutdated.Store(&f)
 	}
 }

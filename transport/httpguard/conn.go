@@ -14,22 +14,25 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// limitedConn is a connection accepted by a Listener. It counts towards the limit until it is closed.
+// limitedConn is a connection accepted by a Listener. Until it is closed, it holds a slot, which is one unit of the
+// connection limit.
 type limitedConn struct {
 	net.Conn
-	l           *Listener
-	from        string
-	isOverLimit bool         // the connection is beyond the limit, and has no slot
-	hasData     bool         // the client has sent something; only the reading goroutine uses this field
-	isStale     atomic.Bool  // the process was paused while the connection was open
-	requests    atomic.Int32 // maintained by Admit
-	acceptedAt  time.Duration
+	listener    *Listener
+	from        string        // the client's network, from transport.SourceNetwork
+	isOverLimit bool          // the connection is beyond the limit, and has no slot
+	hasData     bool          // the client has sent something; only the reading goroutine uses this field
+	isStale     atomic.Bool   // the process was paused while the connection was open
+	acceptedAt  time.Duration // by ConnLimiter.clock
 
+	// requests counts all requests of a connection that is over the limit. For any other HTTP/2 connection, it is 1
+	// while a request uses the connection's own slot, and 0 otherwise.
+	requests        atomic.Int32
 	isAuthenticated atomic.Bool
 
 	// The ConnLimiter's lock guards these fields.
-	slots     int
-	anonymous *list.Element // the place in ConnLimiter.anonymous; nil after authentication
+	slots     int           // the number of slots that the connection holds; see Listener.addSlot
+	anonymous *list.Element // the element in ConnLimiter.anonymous; nil if the connection is not in that list
 }
 
 // errNoResponse is an error of Read after which net/http closes the connection without a response.
@@ -43,40 +46,41 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 		return 0, err
 	}
 
-	c.l.pacer.pace(c.l.pacer.now())
-	if c.wasPaused() {
+	c.listener.pacer.pace(c.listener.pacer.now())
+	if c.wasPaused() { // the bytes may be a request that the client has long since retried elsewhere
 		return 0, errNoResponse
 	}
 
 	if !c.hasData {
 		c.hasData = true
-		if b[0] == certs.FirstByte && !c.l.isSecure {
-			c.l.wrongTLS.Do(c.warnAboutTLS)
+		if b[0] == certs.FirstByte && !c.listener.isSecure {
+			c.listener.tlsWarning.Do(c.warnAboutTLS)
 		}
 	}
 	return n, err
 }
 
 func (c *limitedConn) warnAboutTLS() {
-	c.l.log.Warn("a client uses TLS, but this server has no certificates: set --certs-dir, or connect without TLS",
-		slog.String("protocol", c.l.protocol), slog.String("addr", c.from))
+	c.listener.log.Warn(
+		"a client uses TLS, but this server has no certificates: set --certs-dir, or connect without TLS",
+		slog.String("protocol", c.listener.protocol), slog.String("addr", c.from))
 }
 
 // Write implements net.Conn.
 func (c *limitedConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
-	if n >= pacedWrite {
-		c.l.pacer.pace(c.l.pacer.now())
+	if n >= minPacedWrite {
+		c.listener.pacer.pace(c.listener.pacer.now())
 	}
 	return n, err
 }
 
-// pacedWrite is the smallest write, in bytes, that goes through the pacer. Pacing the read suffices for smaller ones.
-const pacedWrite = 4 << 10
+// minPacedWrite is the smallest write, in bytes, that is paced. Pacing the read suffices for smaller ones.
+const minPacedWrite = 4 << 10
 
 // Close implements net.Conn.
 func (c *limitedConn) Close() error {
-	c.l.remove(c)
+	c.listener.remove(c)
 	return c.Conn.Close()
 }
 
@@ -90,10 +94,10 @@ func closeWrite(c net.Conn) error {
 	return errors.ErrUnsupported
 }
 
-// wasPaused reports whether the process has been paused since the connection was accepted. It cannot rely on the
-// next tick to notice, because goroutines resume in any order after a pause.
+// wasPaused reports whether the process has been paused since the connection was accepted. It cannot rely on
+// Listener.tick to notice the pause first, because goroutines resume in any order.
 func (c *limitedConn) wasPaused() bool {
-	l := c.l
+	l := c.listener
 	if l.clock()-time.Duration(l.pauses.ranAt.Load()) >= l.pauses.limit {
 		l.mu.Lock()
 		l.closeAllIfPaused()
@@ -148,17 +152,17 @@ func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
 
 // admitHTTP2Request serves a request in the connection's slot if that is free, and otherwise in an additional one.
 func (c *limitedConn) admitHTTP2Request(w http.ResponseWriter, r *http.Request, serve func()) {
-	if tookOwnSlot := c.requests.CompareAndSwap(0, 1); tookOwnSlot {
+	if c.requests.CompareAndSwap(0, 1) {
 		defer c.requests.Store(0)
 		serveStream(r, serve)
 		return
 	}
 
-	if !c.l.acquireForStream(c) {
+	if !c.listener.acquireForStream(c) {
 		rejectOverConnLimit(w, r)
 		return
 	}
-	defer c.l.slots.Release(c.from)
+	defer c.listener.slots.Release(c.from)
 	serveStream(r, serve)
 }
 
@@ -172,8 +176,8 @@ func rejectOverConnLimit(w http.ResponseWriter, r *http.Request) {
 
 // serveStream serves an HTTP/2 request that has obtained a slot, which covers its memory from now on.
 func serveStream(r *http.Request, serve func()) {
-	if settle, ok := r.Context().Value(admittedKey{}).(func()); ok {
-		settle()
+	if releasePending, ok := r.Context().Value(admittedKey{}).(func()); ok {
+		releasePending()
 	}
 	serve()
 }

@@ -58,7 +58,7 @@ func hostName(host string) string {
 // prevents DNS rebinding: a web page whose name resolves to this server's address sends its
 // own name.
 func (g *Guard) CheckHost(host string) *ErrorResponse {
-	if host == "" || g.allowAll { // browsers always send the header
+	if host == "" || g.allowAll { // a request without the header cannot come from a browser
 		return nil
 	}
 
@@ -66,7 +66,7 @@ func (g *Guard) CheckHost(host string) *ErrorResponse {
 	if g.hosts[name] {
 		return nil
 	}
-	if _, err := netip.ParseAddr(strings.Trim(name, "[]")); err == nil {
+	if _, err := netip.ParseAddr(strings.Trim(name, "[]")); err == nil { // DNS rebinding requires a name
 		return nil
 	}
 	return &badHost
@@ -100,7 +100,7 @@ func CheckCertificate(w http.ResponseWriter, r *http.Request) *ErrorResponse {
 	if c != nil && c.outdated.Load() {
 		w.Header().Set("Connection", "close")
 	}
-	if len(r.TLS.PeerCertificates) == 0 {
+	if len(r.TLS.PeerCertificates) == 0 { // client certificates are optional
 		return nil
 	}
 

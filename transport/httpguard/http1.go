@@ -81,6 +81,7 @@ func firstLines(text []byte, limit int) (size, lines int) {
 
 // rejectHeader sends the same response that net/http sends for an oversized header, and closes the connection.
 func (c *http1Conn) rejectHeader() error {
+	// Errors are ignored, because the connection is closed in any case.
 	_ = c.SetDeadline(time.Now().Add(time.Second))
 	_, _ = io.WriteString(c.Conn, "HTTP/1.1 431 Request Header Fields Too Large\r\n"+
 		"Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n"+tooManyFields)

@@ -44,8 +44,8 @@ const maxReadsPerWrite = 256
 
 func newHTTP2Conn(c net.Conn, state *httpState, maxHeaderBytes int) *http2Conn {
 	// The state of HTTP/2 and its receive window take as much memory as a whole connection of HTTP/1.
-	if limited := state.guard.limited; limited.l.limits.hasMemoryLimit() {
-		limited.l.addSlot(limited)
+	if limited := state.guard.limited; limited.listener.limits.hasMemoryLimit() {
+		limited.listener.addSlot(limited)
 	}
 
 	headers := newHeaderReader(maxHeaderBytes, state.streams.open)
@@ -63,11 +63,10 @@ func (c *http2Conn) Read(b []byte) (int, error) {
 
 	// TLS returns what it has buffered even after Close, so the rejection must last.
 	if !c.isRejected {
-		isAccepted := c.headers.read(b[:n])
-		c.isRejected = !isAccepted
+		c.isRejected = !c.headers.read(b[:n])
 	}
 	if c.isRejected {
-		_ = c.guard.limited.Conn.Close() // the connection's goroutine then calls Close
+		_ = c.guard.limited.Conn.Close() // the connection's goroutine notices, and calls limitedConn.Close
 		return 0, errNoResponse
 	}
 	return n, err

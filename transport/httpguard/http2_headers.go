@@ -7,7 +7,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// These are from RFC 9113, sections 3.4, 4.1, 6.2 and 6.5.2.
+// These constants of the wire format are from RFC 9113, sections 3.4, 4.1, 6.2 and 6.5.2.
 const (
 	http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
@@ -26,20 +26,21 @@ const (
 // headerReader follows the frames of an HTTP/2 client, and reports the size of each request before net/http has built
 // it. It has to decode the headers, because one compressed byte can stand for a field of 4 KiB.
 type headerReader struct {
-	onRequest func(headerBytes int) bool // false closes the connection
+	onRequest func(headerBytes int) bool // returns false if the connection must be closed
 	decoder   *hpack.Decoder
 
 	preface string // the part of the preface that has not arrived yet
 	frame   []byte // the current frame's header, followed by its payload if that contains header fields
-	skip    int    // the bytes that remain of any other frame
+	skip    int    // how many bytes remain to be skipped of a frame without header fields
 
 	request headerCounts
 }
 
-// headerCounts describe the header that is being decoded.
+// headerCounts describes the header that is being decoded.
 type headerCounts struct {
-	bytes, trailers int
-	isRequest       bool // the header contains a method, so it is not a trailer
+	bytes     int  // the estimated memory of its fields
+	trailers  int  // the number of trailer fields that it announces
+	isRequest bool // the header contains a method, so it is not a trailer
 }
 
 func newHeaderReader(maxBytes int, onRequest func(headerBytes int) bool) *headerReader {
@@ -87,7 +88,8 @@ func (r *headerReader) missing() int {
 	return size - len(r.frame)
 }
 
-// readFrame skips the current frame, or decodes its fields once it is complete. Its result is that of read.
+// readFrame skips the current frame, or decodes its fields once it is complete. It returns false if the connection must
+// be closed.
 func (r *headerReader) readFrame() bool {
 	kind := r.frame[frameKindOffset]
 	flags := r.frame[frameFlagsOffset]
@@ -114,10 +116,11 @@ func (r *headerReader) readFrame() bool {
 	return r.endHeader()
 }
 
-// fieldsOf returns the payload of a frame without its padding and priority.
+// fieldsOf returns the payload of a frame without its padding and priority. ok is false if the payload is too short.
 func fieldsOf(kind, flags byte, payload []byte) (fields []byte, ok bool) {
 	start, end := 0, len(payload)
 	if kind == frameHeaders && flags&flagPadded != 0 && end > 0 {
+		// The first byte is the length of the padding at the end.
 		start++
 		end -= int(payload[0])
 	}
@@ -131,7 +134,7 @@ func fieldsOf(kind, flags byte, payload []byte) (fields []byte, ok bool) {
 	return payload[start:end], true
 }
 
-// endHeader reports a complete request header to onRequest. Its result is that of read.
+// endHeader reports a complete request header to onRequest. It returns false if the connection must be closed.
 func (r *headerReader) endHeader() bool {
 	counts := r.request
 	r.request = headerCounts{}

@@ -22,13 +22,13 @@ const (
 
 // streamLimit bounds the memory of HTTP/2 streams that hold no slot of the connection limit. That is the case before
 // Admit, and again between the end of the handler and the last byte of the response. A client can keep 250 streams
-// per connection in these states. When the limit is exceeded, the connection that holds the most is closed, starting
-// with anonymous ones.
+// per connection in these states. When the limit is exceeded, the connection that holds the most memory is closed.
+// Connections that have not authenticated are closed before all others.
 type streamLimit struct {
-	limit int
+	limit int // in bytes
 
-	mu       sync.Mutex // also guards the fields of the accounts
-	bytes    int
+	mu       sync.Mutex                  // also guards the fields of the accounts
+	bytes    int                         // the sum over all accounts
 	accounts map[*streamAccount]struct{} // the connections that are open
 }
 
@@ -60,7 +60,7 @@ func (l *streamLimit) worstAccount() (worst *streamAccount) {
 	return worst
 }
 
-// streamAccount is the part of a streamLimit that one connection holds.
+// streamAccount records how much memory the streams of one connection have charged to a streamLimit.
 type streamAccount struct {
 	shared   *streamLimit
 	conn     *limitedConn
@@ -90,7 +90,7 @@ func (a *streamAccount) open(headerBytes int) bool {
 	a.pending = slices.Insert(a.pending, at, size)
 	l.mu.Unlock()
 
-	// A burst of an ordinary client is slowed down before it reaches the limit.
+	// Give the handlers time to catch up, so that a burst from an ordinary client does not reach the limit.
 	if outrunsHandlers {
 		select {
 		case <-a.progress:
@@ -100,8 +100,9 @@ func (a *streamAccount) open(headerBytes int) bool {
 	return a.charge(size)
 }
 
-// settle releases what open has charged. A handler does not know its stream, so the smallest charge goes first.
-func (a *streamAccount) settle() {
+// releasePending releases what open has charged for one stream. A handler cannot tell which of the pending streams it
+// serves, so the smallest charge is released, which never underestimates the remaining ones.
+func (a *streamAccount) releasePending() {
 	size := 0
 	a.shared.mu.Lock()
 	if len(a.pending) > 0 {
@@ -124,8 +125,8 @@ func (a *streamAccount) chargeUntilSent(w http.ResponseWriter, r *http.Request) 
 		return
 	}
 	size := unsentResponseMemory + headerMemory(r)
-	if isOpen := a.charge(size); !isOpen {
-		return
+	if !a.charge(size) {
+		return // the connection is closed
 	}
 
 	closed := notifier.CloseNotify()
@@ -135,7 +136,8 @@ func (a *streamAccount) chargeUntilSent(w http.ResponseWriter, r *http.Request) 
 	}()
 }
 
-// charge changes what the account holds, and enforces the limit. It reports whether the connection is still open.
+// charge adds bytes, which may be negative, to the account, and closes connections until the total is within the
+// limit. It reports whether the account's own connection is still open.
 func (a *streamAccount) charge(bytes int) bool {
 	l := a.shared
 	l.mu.Lock()

@@ -14,9 +14,9 @@ import (
 type Input struct {
 	Parameters  []string // query parameters; only a name that ends with [] may be repeated
 	ParsesQuery bool     // the handler itself rejects unknown and repeated parameters
-	Headers     []string // the fields checked by checkField that the handler honours, in canonical form
-	HasBody     bool
-	// Reject, if set, sends the rejection of any other input. The default is ErrorResponse.Write.
+	Headers     []string // header fields that the handler honours and checkField must accept, in canonical form
+	HasBody     bool     // the handler reads the body
+	// Reject, if set, sends the response to a request with undeclared input. The default is ErrorResponse.Write.
 	Reject func(http.ResponseWriter, *http.Request, *ErrorResponse)
 }
 
@@ -34,6 +34,7 @@ func (in Input) Restrict(next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
+// check returns the rejection of a request with an undeclared header field, body or parameter, and nil otherwise.
 func (in Input) check(r *http.Request) *ErrorResponse {
 	for name, lines := range r.Header { // one iteration is a third faster than a lookup of each field
 		if rejection := in.checkField(r, name, lines); rejection != nil {
@@ -118,13 +119,15 @@ func (in Input) checkField(r *http.Request, name string, lines []string) *ErrorR
 	}
 
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
-		return nil // a read is safe to retry, and status 200 shows that the response is complete and current
+		// A read may ignore the remaining fields. It is safe to retry without an idempotency key, and the whole
+		// current value is a correct response to a range or a cache validation.
+		return nil
 	}
 	return in.checkWriteField(r.Header, name, lines)
 }
 
-// checkWriteField is stricter than RFC 9110, which allows a server to ignore most of these fields. A part of a value
-// would then replace the whole value, or a write would be applied without its condition, or twice.
+// checkWriteField rejects a header field that a write would ignore, although RFC 9110 allows a server to ignore most of
+// them. Otherwise a part of a value could replace the whole, or a write could be applied unconditionally or twice.
 func (in Input) checkWriteField(h http.Header, name string, lines []string) *ErrorResponse {
 	switch name {
 	case "If-None-Match", "If-Range", "If":
@@ -161,6 +164,7 @@ func (in Input) checkWriteField(h http.Header, name string, lines []string) *Err
 	return nil
 }
 
+// requireHonoured returns the rejection, with the advice, unless the handler has declared the named header field.
 func (in Input) requireHonoured(name string, rejection ErrorResponse, advice string) *ErrorResponse {
 	if slices.Contains(in.Headers, name) {
 		return nil
@@ -173,6 +177,7 @@ func rejectPart(field string) *ErrorResponse {
 		"send the whole value without it")
 }
 
+// isOnly reports whether a header field occurs once and has the given value, ignoring case and surrounding space.
 func isOnly(lines []string, value string) bool {
 	return len(lines) == 1 && strings.EqualFold(strings.TrimSpace(lines[0]), value)
 }

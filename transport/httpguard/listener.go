@@ -22,8 +22,8 @@ const authenticationGrace = 2 * time.Second
 
 // ConnLimiter enforces a connection limit that all ports of a process share. It is safe for concurrent use.
 //
-// ConnLimiter limits connections as transport.Limiter does. A connection beyond the limit may send one
-// request, which Admit rejects unless it is a probe, such as a health check.
+// A connection within the limit holds a slot, which transport.Limiter grants by the client's address. A connection
+// beyond the limit may send one request, which Admit rejects unless it is a probe, such as a health check.
 type ConnLimiter struct {
 	limits    ConnLimits
 	maxExcess int
@@ -44,7 +44,7 @@ type ConnLimiter struct {
 	mu        sync.Mutex     // also guards the fields of the Listeners
 	excess    []*limitedConn // connections beyond the limit, oldest first
 	anonymous list.List      // the *limitedConn values with a slot that have not authenticated, oldest first
-	evicted   []*limitedConn // unlock closes these
+	evicted   []*limitedConn // the connections that unlockAndCloseEvicted has yet to close
 }
 
 // Listener guards the connections of a net.Listener, below TLS. A Listener counts them in its ConnLimiter, and closes
@@ -57,7 +57,8 @@ type Listener struct {
 	conns    map[*limitedConn]struct{} // guarded by mu
 	closed   bool                      // guarded by mu
 
-	rejected, wrongTLS rate.Sometimes // limit the warnings
+	// These limit the rate of warnings.
+	limitWarning, tlsWarning rate.Sometimes
 
 	isSecure bool // TLS runs over the connections; Secure sets this before the first connection
 }
@@ -87,12 +88,12 @@ func (s *ConnLimiter) HTTP(l net.Listener) *Listener { return s.Share(l, "HTTP",
 // The port's connections are closed if the process does not run for maxPause.
 func (s *ConnLimiter) Share(other net.Listener, protocol string, maxPause time.Duration) *Listener {
 	l := &Listener{
-		Listener:    other,
-		ConnLimiter: s,
-		protocol:    protocol,
-		conns:       map[*limitedConn]struct{}{},
-		rejected:    onceAMinute(),
-		wrongTLS:    onceAMinute(),
+		Listener:     other,
+		ConnLimiter:  s,
+		protocol:     protocol,
+		conns:        map[*limitedConn]struct{}{},
+		limitWarning: onceAMinute(),
+		tlsWarning:   onceAMinute(),
 	}
 	l.startTicks(maxPause)
 	return l
@@ -105,14 +106,15 @@ func (s *ConnLimiter) Limit() int { return s.limits.MaxConns }
 // an HTTP/2 connection counts twice.
 func (s *ConnLimiter) Open() int { return int(s.open.Load()) }
 
-// unlock releases mu, and then closes the evicted connections, because Close blocks until their readers have run.
-func (s *ConnLimiter) unlock() {
+// unlockAndCloseEvicted releases mu, and then closes the evicted connections. They must not be closed under mu, because
+// Close blocks until their readers have run.
+func (s *ConnLimiter) unlockAndCloseEvicted() {
 	evicted := s.evicted
 	s.evicted = nil
 	s.mu.Unlock()
 
 	for _, c := range evicted {
-		_ = c.Conn.Close() // the connection's goroutine then calls Close
+		_ = c.Conn.Close() // the connection's goroutine notices, and calls limitedConn.Close
 	}
 }
 
@@ -124,7 +126,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 
-		c := &limitedConn{Conn: accepted, l: l, from: transport.SourceNetwork(accepted.RemoteAddr().String())}
+		c := &limitedConn{Conn: accepted, listener: l, from: transport.SourceNetwork(accepted.RemoteAddr().String())}
 		if l.add(c) {
 			return c, nil
 		}
@@ -132,26 +134,28 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// add counts a connection. It returns false if the connection may have arrived during a pause.
+// add registers a new connection. It returns false if the listener is closed, or if the connection may have arrived
+// while the process was paused, in which case its requests may be too old to serve.
 func (l *Listener) add(c *limitedConn) bool {
 	l.mu.Lock()
-	defer l.unlock()
+	defer l.unlockAndCloseEvicted()
 	l.closeAllIfPaused()
-	if l.pauses.drainTicks > 0 || l.closed {
+	if l.pauses.isDraining() || l.closed {
 		return false
 	}
 
 	l.conns[c] = struct{}{}
 	c.acceptedAt = l.clock()
-	l.admit(c)
+	l.grantSlot(c)
 	if l.EvictsAnonymous && !c.isOverLimit {
 		c.anonymous = l.anonymous.PushBack(c)
 	}
 	return true
 }
 
-// admit gives a connection one more slot, or puts it beyond the limit. The caller holds mu.
-func (l *Listener) admit(c *limitedConn) {
+// grantSlot gives a connection one more slot. If none is free, the connection loses the slots that it has and is marked
+// as over the limit. The caller holds mu.
+func (l *Listener) grantSlot(c *limitedConn) {
 	if l.acquire(c) {
 		c.slots++
 		l.open.Add(1)
@@ -167,23 +171,24 @@ func (l *Listener) admit(c *limitedConn) {
 	}
 }
 
-// addSlot makes a connection count twice. Call it before the connection's first request.
+// addSlot makes an HTTP/2 connection count twice, because of its memory. Call it before the connection's first request.
 func (l *Listener) addSlot(c *limitedConn) {
 	l.mu.Lock()
-	defer l.unlock()
-	if c.slots > 0 {
-		l.admit(c)
+	defer l.unlockAndCloseEvicted()
+	if c.slots > 0 { // otherwise the connection is over the limit, evicted or closed
+		l.grantSlot(c)
 	}
 }
 
 // acquireForStream takes a slot for a further request on an HTTP/2 connection, or returns false.
 func (l *Listener) acquireForStream(c *limitedConn) bool {
 	l.mu.Lock()
-	defer l.unlock()
+	defer l.unlockAndCloseEvicted()
 	return l.acquire(c)
 }
 
-// acquire takes a slot for a connection's address, or returns false. The caller holds mu.
+// acquire takes a slot for a connection's address, evicting anonymous connections if necessary. If that fails, it
+// records the rejection and returns false. The caller holds mu.
 func (l *Listener) acquire(c *limitedConn) bool {
 	err := l.slots.Acquire(c.from)
 	for err != nil && l.evictAnonymous(c) {
@@ -197,7 +202,7 @@ func (l *Listener) acquire(c *limitedConn) bool {
 	if l.OnRejected != nil {
 		l.OnRejected()
 	}
-	l.rejected.Do(func() {
+	l.limitWarning.Do(func() {
 		l.log.Warn("too many connections; new ones are rejected, except for probes",
 			"protocol", l.protocol, "err", err)
 	})
@@ -207,7 +212,7 @@ func (l *Listener) acquire(c *limitedConn) bool {
 // remove stops counting a connection. It may be called more than once.
 func (l *Listener) remove(c *limitedConn) {
 	l.mu.Lock()
-	defer l.unlock()
+	defer l.unlockAndCloseEvicted()
 	if _, isOpen := l.conns[c]; !isOpen {
 		return
 	}
@@ -219,8 +224,8 @@ func (l *Listener) remove(c *limitedConn) {
 	l.releaseSlots(c)
 }
 
-// evictAnonymous closes the oldest connection that has not authenticated in time, and reports whether there was one.
-// The caller holds mu.
+// evictAnonymous evicts the oldest connection that has not authenticated within authenticationGrace, unless that is
+// except. It reports whether it has evicted one. The caller holds mu.
 func (s *ConnLimiter) evictAnonymous(except *limitedConn) bool {
 	oldest := s.anonymous.Front()
 	if oldest == nil {

@@ -13,8 +13,8 @@ const (
 	probeInterval = 10 * time.Millisecond
 	// turnsPerCPU is how many client connections may be in the run queue of a congested process.
 	turnsPerCPU = 2
-	// congestionMemory is how long a process counts as congested after the last connection had to take a turn.
-	congestionMemory = time.Second
+	// congestionHoldTime is how long a process counts as congested after the last connection had to take a turn.
+	congestionHoldTime = time.Second
 )
 
 // pacer keeps clients from filling Go's run queue. The scheduler has no priorities, and lets each goroutine run for
@@ -46,7 +46,7 @@ func (p *pacer) pace(now time.Duration) {
 		return
 	}
 
-	p.congestedUntil.Store(int64(now + congestionMemory))
+	p.congestedUntil.Store(int64(now + congestionHoldTime))
 	p.turns <- struct{}{}
 	runtime.Gosched()
 	<-p.turns

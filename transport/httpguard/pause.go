@@ -29,6 +29,10 @@ type pauseDetector struct {
 	ranAt atomic.Int64
 }
 
+// isDraining reports whether new connections may still date from the last pause. The caller holds Listener.mu.
+func (d *pauseDetector) isDraining() bool { return d.drainTicks > 0 }
+
+// startTicks begins to detect pauses that last at least as long as limit.
 func (l *Listener) startTicks(limit time.Duration) {
 	l.pauses.limit = limit
 	l.pauses.interval = min(tickInterval, limit/5)
@@ -41,7 +45,7 @@ func (l *Listener) tick() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if l.pauses.drainTicks > 0 {
+	if l.pauses.isDraining() {
 		l.pauses.drainTicks--
 	}
 	l.closeAllIfPaused()
@@ -59,7 +63,7 @@ func (l *Listener) closeAllIfPaused() {
 			"protocol", l.protocol, "duration", pause.Round(l.pauses.interval), "connections", len(l.conns))
 		for c := range l.conns {
 			c.isStale.Store(true)
-			_ = c.Conn.Close() // the connection's goroutine then calls Close
+			_ = c.Conn.Close() // the connection's goroutine notices, and calls limitedConn.Close
 		}
 		l.pauses.drainTicks = int(drainTime / l.pauses.interval)
 	}

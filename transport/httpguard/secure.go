@@ -27,6 +27,9 @@ type SecureOptions struct {
 	Logger     *slog.Logger
 }
 
+// isHTTP reports whether the port's protocol is HTTP.
+func (o *SecureOptions) isHTTP() bool { return o.PlainReply == nil }
+
 // Secure wraps l in TLS, or returns it unchanged if there are no certificates. Accept returns only connections whose
 // handshake has finished. Client certificates are optional, and an HTTP port also offers HTTP/2.
 func Secure(l *Listener, o SecureOptions) net.Listener {
@@ -35,9 +38,9 @@ func Secure(l *Listener, o SecureOptions) net.Listener {
 	}
 
 	l.isSecure = true
-	s := &secureListener{Listener: l, SecureOptions: o, accepted: make(chan acceptResult), plain: onceAMinute()}
+	s := &secureListener{Listener: l, SecureOptions: o, accepted: make(chan acceptResult), plainWarning: onceAMinute()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.goroutines.Go(s.accept)
+	s.goroutines.Go(s.acceptLoop)
 	return s
 }
 
@@ -46,11 +49,11 @@ func Secure(l *Listener, o SecureOptions) net.Listener {
 type secureListener struct {
 	*Listener
 	SecureOptions
-	accepted   chan acceptResult
-	plain      rate.Sometimes  // limits the warnings about clients without TLS
-	ctx        context.Context // cancelled by Close
-	cancel     context.CancelFunc
-	goroutines sync.WaitGroup
+	accepted     chan acceptResult
+	plainWarning rate.Sometimes  // limits the warnings about clients without TLS
+	ctx          context.Context // cancelled by Close
+	cancel       context.CancelFunc
+	goroutines   sync.WaitGroup
 }
 
 type acceptResult struct {
@@ -58,8 +61,8 @@ type acceptResult struct {
 	err  error
 }
 
-// accept starts a handshake for each new connection, and passes the listener's errors on to Accept.
-func (s *secureListener) accept() {
+// acceptLoop starts a handshake for each new connection, and passes the listener's errors on to Accept.
+func (s *secureListener) acceptLoop() {
 	for {
 		raw, err := s.Listener.Accept()
 		if err == nil {
@@ -93,7 +96,7 @@ func (s *secureListener) secureAndDeliver(raw net.Conn) {
 	}
 
 	secured := securedConn{Conn: c.secured, client: c}
-	if c.secured.Peer() != nil {
+	if c.secured.Peer() != nil { // the client has presented a certificate of this cluster
 		ConnOf(secured).MarkAuthenticated()
 	}
 	if !s.deliver(acceptResult{conn: secured}) {
@@ -101,12 +104,14 @@ func (s *secureListener) secureAndDeliver(raw net.Conn) {
 	}
 }
 
+// handshake runs the TLS handshake within the timeout, sets c.secured, and starts to watch the certificates.
 func (s *secureListener) handshake(c *clientConn) error {
 	ctx, cancel := context.WithTimeout(s.ctx, s.Timeout)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = c.raw.Close() })
 	defer stop()
 
+	// Peek at the first byte, so that a client without TLS gets an explanation that it can read.
 	var first [1]byte
 	if _, err := io.ReadFull(c.raw, first[:]); err != nil {
 		return err
@@ -117,7 +122,7 @@ func (s *secureListener) handshake(c *clientConn) error {
 	c.Conn = transport.Unread(c.raw, first[0])
 
 	var err error
-	if isHTTP := s.PlainReply == nil; isHTTP {
+	if s.isHTTP() {
 		c.secured, err = s.Certificates.ServerHTTP(ctx, c)
 	} else {
 		c.secured, err = s.Certificates.ServerForClient(ctx, c)
@@ -126,7 +131,7 @@ func (s *secureListener) handshake(c *clientConn) error {
 		return err
 	}
 
-	c.stop = c.secured.Watch(c.markOutdated, func(error) { _ = c.Conn.Close() })
+	c.stopWatch = c.secured.Watch(c.markOutdated, func(error) { _ = c.Conn.Close() })
 	return nil
 }
 
@@ -136,17 +141,17 @@ var needsTLS = ErrorResponse{http.StatusBadRequest, "tls-required",
 
 // rejectPlain responds to a client that does not use TLS.
 func (s *secureListener) rejectPlain(raw net.Conn) error {
-	s.plain.Do(func() {
+	s.plainWarning.Do(func() {
 		s.Logger.Warn(
 			"a client does not use TLS: it needs https:// or rediss://, and --certs-dir with holdfast commands",
 			slog.String("protocol", s.protocol), slog.String("addr", raw.RemoteAddr().String()))
 	})
 
 	reply := s.PlainReply
-	if reply == nil {
+	if s.isHTTP() {
 		reply = needsTLS.Response(s.Header)
 	}
-	_, _ = raw.Write(reply)
+	_, _ = raw.Write(reply) // the connection is closed whether or not the reply arrives
 	transport.DrainConn(raw)
 	return errors.New("the client does not use TLS")
 }
@@ -169,19 +174,19 @@ func (s *secureListener) Close() error {
 	return err
 }
 
-// securedConn is a client's connection above TLS.
+// securedConn is a client's connection above TLS: it reads and writes plaintext.
 type securedConn struct {
 	*certs.Conn
 	client *clientConn
 }
 
-// clientConn is a client's connection below TLS.
+// clientConn is a client's connection below TLS: it carries the encrypted bytes.
 type clientConn struct {
 	net.Conn
-	raw      net.Conn // the connection that the Listener accepted
-	secured  *certs.Conn
-	stop     func()      // stops secured.Watch; nil before the end of the handshake
-	outdated atomic.Bool // the client should open another connection, because of a certificate
+	raw       net.Conn    // the connection that the Listener accepted
+	secured   *certs.Conn // the TLS connection on top of this one
+	stopWatch func()      // stops secured.Watch; nil before the end of the handshake
+	outdated  atomic.Bool // the client should reconnect, because a certificate was replaced or expires soon
 
 	onOutdated atomic.Pointer[func()] // see Conn.OnOutdated
 }
@@ -195,8 +200,8 @@ func (c *clientConn) markOutdated() {
 
 // Close implements net.Conn.
 func (c *clientConn) Close() error {
-	if c.stop != nil {
-		c.stop()
+	if c.stopWatch != nil {
+		c.stopWatch()
 	}
 	return c.Conn.Close()
 }

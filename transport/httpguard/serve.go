@@ -13,11 +13,12 @@ import (
 
 // Serve serves HTTP on a listener, with TLS and HTTP/2 if o has certificates. It returns the error of server.Serve.
 //
-// Serve bounds what net/http holds for a connection before and after a handler runs. To do so, it wraps the server's
-// Handler, ConnContext and ConnState, and sets its Protocols and HTTP2. The functions of this package that check a
-// request by its connection require such a server.
+// Serve limits the memory that net/http holds for a connection before and after a handler runs. To do so, it wraps the
+// server's Handler, ConnContext and ConnState, and sets its Protocols and HTTP2. Admit, AbortIfPaused and the other
+// functions that examine a request's connection work only under Serve.
 func Serve(server *http.Server, l *Listener, o SecureOptions) error {
-	// HTTP/2 counts as unencrypted, because TLS ends below net/http. That lets this package limit the plaintext.
+	// This package terminates TLS itself, so that it can inspect the plaintext before net/http does. To net/http,
+	// HTTP/2 therefore appears to be unencrypted.
 	server.Protocols = new(http.Protocols)
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(o.Certificates != nil)
@@ -95,7 +96,7 @@ func (l httpListener) Accept() (net.Conn, error) {
 	}
 
 	state := &httpState{guard: ConnOf(c)}
-	if state.guard.client == nil {
+	if !state.guard.hasTLS() {
 		return &http1Conn{Conn: c, httpState: state}, nil
 	}
 
@@ -107,7 +108,8 @@ func (l httpListener) Accept() (net.Conn, error) {
 	return secureHTTP1Conn{&http1Conn{Conn: c, httpState: state}}, nil
 }
 
-// guardedHandler is the outermost handler of Serve.
+// guardedHandler is the outermost handler of Serve. It accounts for the memory of HTTP/2 streams, and rejects requests
+// with too many header fields.
 type guardedHandler struct{ next http.Handler }
 
 // admittedKey is the context key of the function that Admit calls when an HTTP/2 request has a slot.
@@ -117,18 +119,21 @@ type admittedKey struct{}
 func (h guardedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	state := r.Context().Value(connKey{}).(*httpState)
 	state.headerLines.Store(notInHeader)
-	r.TLS = state.tls
+	r.TLS = state.tls // net/http has not run the handshake itself
 
 	if state.isHTTP2() {
-		// The stream counts towards the streamLimit until Admit settles it, and again after the handler has returned.
-		settle := sync.OnceFunc(state.streams.settle)
-		defer settle()
+		// The stream's memory counts towards the streamLimit whenever the request holds no slot of the connection
+		// limit. Admit releases the first charge when it grants a slot. If it never does, the deferred call releases
+		// that charge, but only after the unsent response has been charged, so the stream is never left uncounted.
+		releasePending := sync.OnceFunc(state.streams.releasePending)
+		defer releasePending()
 		defer state.streams.chargeUntilSent(w, r)
-		r = r.WithContext(context.WithValue(r.Context(), admittedKey{}, settle))
+		r = r.WithContext(context.WithValue(r.Context(), admittedKey{}, releasePending))
 	}
 
 	if len(r.Header)+len(r.Trailer) > maxHeaderFields {
-		// A single Trailer field can name thousands of fields, which must not stay while net/http waits for the client.
+		// A single Trailer field can name thousands of fields, which must not stay in memory while net/http waits for
+		// the rest of the body. Drop them, and end that wait with an immediate read deadline.
 		if !state.isHTTP2() {
 			r.Trailer = nil
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now())
