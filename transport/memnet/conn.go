@@ -18,11 +18,11 @@ const Window = 256 << 10
 type flow struct {
 	network       *Network
 	route         route
-	cond          sync.Cond
-	segments      []segment
-	size          int
+	cond          sync.Cond // wakes blocked reads and writes
+	segments      []segment // what has been written but not read, oldest first
+	bufferedBytes int       // the total size of the segments
 	lastArrival   time.Time // when the last segment arrives
-	writeClosed   bool      // the writer has closed the stream
+	writerClosed  bool      // the writer has closed the stream
 	readerClosed  bool      // the reader has closed the connection
 	dropNext      bool      // the next write is lost
 	err           error     // set if the connection is broken
@@ -40,7 +40,7 @@ type segment struct {
 
 // deadline is the deadline of reads or writes.
 type deadline struct {
-	at    time.Time
+	at    time.Time // zero if there is no deadline
 	timer *time.Timer
 }
 
@@ -81,7 +81,7 @@ func (f *flow) fail(err error) {
 		f.err = err
 	}
 	f.segments = nil
-	f.size = 0
+	f.bufferedBytes = 0
 	f.cond.Broadcast()
 }
 
@@ -89,7 +89,7 @@ func (f *flow) fail(err error) {
 func (f *flow) send(data []byte, end bool) {
 	fault := f.network.faults[f.route]
 	at := time.Now().Add(fault.delay)
-	if at.Before(f.lastArrival) {
+	if at.Before(f.lastArrival) { // a segment must not overtake earlier ones
 		at = f.lastArrival
 	}
 	if fault.rate > 0 {
@@ -98,7 +98,7 @@ func (f *flow) send(data []byte, end bool) {
 
 	f.lastArrival = at
 	f.segments = append(f.segments, segment{arrival: at, data: append([]byte(nil), data...), end: end})
-	f.size += len(data)
+	f.bufferedBytes += len(data)
 	f.cond.Broadcast()
 }
 
@@ -127,7 +127,7 @@ func (f *flow) wake() {
 	f.cond.Broadcast()
 }
 
-// conn is one end of a connection.
+// conn is one end of a connection. Network.mu guards closed.
 type conn struct {
 	in, out       *flow
 	local, remote hostAddr
@@ -158,7 +158,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		first := &f.segments[0]
 		n := copy(b, first.data)
 		first.data = first.data[n:]
-		f.size -= n
+		f.bufferedBytes -= n
 		if len(first.data) == 0 {
 			f.segments = f.segments[1:]
 		}
@@ -175,7 +175,7 @@ func (c *conn) Write(b []byte) (written int, err error) {
 
 	for written < len(b) {
 		switch {
-		case c.closed || f.writeClosed:
+		case c.closed || f.writerClosed:
 			return written, net.ErrClosed
 		case f.err != nil:
 			return written, f.err
@@ -187,12 +187,12 @@ func (c *conn) Write(b []byte) (written int, err error) {
 			f.fail(syscall.ECONNRESET)
 			c.in.fail(syscall.ECONNRESET)
 			return len(b), nil // as with TCP, the writer does not notice the loss yet
-		case f.size >= Window:
+		case f.bufferedBytes >= Window:
 			f.cond.Wait()
 			continue
 		}
 
-		n := min(len(b)-written, Window-f.size)
+		n := min(len(b)-written, Window-f.bufferedBytes)
 		f.send(b[written:written+n], false /* end */)
 		written += n
 	}
@@ -217,6 +217,7 @@ func (c *conn) Close() error {
 		delete(n.flows, c.out)
 	}
 
+	// Stop all timers of this end.
 	if c.in.arrivalTimer != nil {
 		c.in.arrivalTimer.Stop()
 	}
@@ -237,9 +238,10 @@ func (c *conn) CloseWrite() error {
 	return nil
 }
 
+// endStream sends the end of the outgoing stream, unless the stream has ended or is broken. The caller holds mu.
 func (c *conn) endStream() {
-	if !c.out.writeClosed && c.out.err == nil {
-		c.out.writeClosed = true
+	if !c.out.writerClosed && c.out.err == nil {
+		c.out.writerClosed = true
 		c.out.send(nil, true /* end */)
 	}
 }
@@ -252,7 +254,7 @@ func (c *conn) RemoteAddr() net.Addr { return c.remote }
 
 // SetDeadline implements net.Conn.
 func (c *conn) SetDeadline(t time.Time) error {
-	_ = c.SetReadDeadline(t)
+	_ = c.SetReadDeadline(t) // this fails only after Close, which the next call reports too
 	return c.SetWriteDeadline(t)
 }
 

@@ -23,7 +23,7 @@ func (n *Network) Heal(a, b string) {
 	n.updateFault(b, a, func(f *fault) { *f = fault{} })
 }
 
-// HealAll ends all faults between hosts. It does not end Pause.
+// HealAll ends all faults between hosts. Paused hosts remain paused.
 func (n *Network) HealAll() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -54,7 +54,7 @@ func (n *Network) Drop(from, to string) {
 	}
 }
 
-// Break breaks all connections between two hosts.
+// Break resets all connections between two hosts, so that both ends get ECONNRESET.
 func (n *Network) Break(a, b string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -73,7 +73,7 @@ func (n *Network) Pause(host string) {
 	n.wakeAll()
 }
 
-// Resume ends Pause. Everything that was delayed arrives.
+// Resume lets a paused host send and receive again. Everything that was delayed arrives.
 func (n *Network) Resume(host string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -81,7 +81,7 @@ func (n *Network) Resume(host string) {
 	n.wakeAll()
 }
 
-// ResumeAll ends Pause for all hosts.
+// ResumeAll resumes all paused hosts.
 func (n *Network) ResumeAll() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -89,8 +89,7 @@ func (n *Network) ResumeAll() {
 	n.wakeAll()
 }
 
-// isBlocked reports whether a route is cut or one of its hosts is paused. The caller holds
-// mu.
+// isBlocked reports whether a route is cut or one of its hosts is paused. The caller holds mu.
 func (n *Network) isBlocked(r route) bool {
 	_, isSenderPaused := n.paused[r.from]
 	_, isReceiverPaused := n.paused[r.to]
@@ -107,8 +106,7 @@ func (n *Network) updateFault(from, to string, update func(f *fault)) {
 	n.wakeAll()
 }
 
-// wakeAll wakes all blocked operations, because the faults have changed. The caller holds
-// mu.
+// wakeAll wakes all blocked operations, because the faults have changed. The caller holds mu.
 func (n *Network) wakeAll() {
 	n.changed.Broadcast()
 	for f := range n.flows {

@@ -1,7 +1,7 @@
-// Package memnet is an in-memory network of named hosts, with faults, for tests. A fault
-// applies to one direction between two hosts. Connections are streams like TCP's: what a
-// cut delays arrives once the cut is healed, unless one side has closed the connection. All
-// timers come from package time, so the network works in a testing/synctest bubble.
+// Package memnet is an in-memory network of named hosts, into which tests inject faults. A fault applies to one
+// direction between two hosts. As with TCP, data that is sent while a route is cut arrives once the route is healed,
+// unless one side has closed the connection. All timers come from package time, so the network works in a
+// testing/synctest bubble.
 //
 // The package also provides in-memory HTTP servers and clients, which need no Network; see ListenHTTP.
 package memnet
@@ -18,9 +18,9 @@ import (
 // Network is a network of named hosts. Its methods are safe for concurrent use.
 type Network struct {
 	mu        sync.Mutex
-	changed   sync.Cond // a fault or listener changed, or the context of a Dial is done
-	lastPort  int
-	listeners map[string]*listener
+	changed   sync.Cond            // a fault or listener changed, or the context of a Dial is done
+	lastPort  int                  // the port that was last assigned automatically
+	listeners map[string]*listener // by address
 	faults    map[route]fault
 	paused    map[string]struct{} // the paused hosts
 	flows     map[*flow]struct{}  // the flows of all open connections
@@ -93,6 +93,8 @@ func (h *Host) Listen(addr string) (net.Listener, error) {
 // ECONNREFUSED if the address has no listener.
 func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	n := h.network
+
+	// A sync.Cond cannot wait for a context, so wake the loop below when ctx is done.
 	stop := context.AfterFunc(ctx, func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -127,8 +129,8 @@ type listener struct {
 	network *Network
 	host    string
 	addr    hostAddr
-	ready   sync.Cond
-	queue   []net.Conn
+	ready   sync.Cond  // a connection was queued, or the listener was closed
+	queue   []net.Conn // the connections that Accept has not returned yet
 	closed  bool
 }
 
@@ -165,6 +167,7 @@ func (l *listener) Close() error {
 	l.queue = nil
 	l.network.mu.Unlock()
 
+	// Closing a connection takes network.mu, so it must happen after the unlock.
 	for _, c := range queue {
 		_ = c.Close() // Close fails only if the connection is closed already
 	}
