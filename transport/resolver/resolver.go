@@ -17,7 +17,7 @@ const (
 	// fallbackDelay is how long a dial waits for the DNS server if the name has known addresses. It is
 	// shorter than the election timeout.
 	fallbackDelay = 100 * time.Millisecond
-	// lookupTimeout limits a lookup. It continues after the dial, so that a slow DNS server's response is still cached.
+	// lookupTimeout limits a lookup. A lookup outlives its dial, so that a slow DNS server's response is still cached.
 	lookupTimeout = 10 * time.Second
 	// maxNames limits the remembered names. Beyond the limit, a random name is forgotten.
 	maxNames = 4096
@@ -28,19 +28,25 @@ type resolver struct {
 	lookUp func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
 	mu    sync.Mutex
-	names map[string]*name
+	names map[string]*hostEntry
 }
 
-// name is what is known of a host name. resolver.mu guards the fields.
-type name struct {
+// hostEntry is what is known of a host name. resolver.mu guards the fields.
+type hostEntry struct {
 	addrs     []netip.Addr  // result of the last successful lookup
 	err       error         // error of the last lookup
 	done      chan struct{} // closed when the running lookup ends; nil if none is running
 	startedAt time.Time     // when the running lookup began
 }
 
+// isLookingUp reports whether a lookup is running. Concurrent dials share that lookup.
+func (e *hostEntry) isLookingUp() bool { return e.done != nil }
+
+// hasAddrs reports whether any lookup has succeeded so far.
+func (e *hostEntry) hasAddrs() bool { return e.addrs != nil }
+
 // system is shared by the whole process: all connections to a host use the same cached addresses.
-var system = &resolver{lookUp: net.DefaultResolver.LookupNetIP, names: map[string]*name{}}
+var system = &resolver{lookUp: net.DefaultResolver.LookupNetIP, names: map[string]*hostEntry{}}
 
 // Dial connects to "host:port" like net.Dialer.DialContext. If the host's name does not resolve within
 // 100 ms, Dial falls back to its last known addresses. Errors are of type *net.OpError.
@@ -62,7 +68,7 @@ func (r *resolver) dial(ctx context.Context, network, address string) (net.Conn,
 
 	var firstErr error
 	for i, addr := range addrs {
-		if deadline, ok := ctx.Deadline(); ok { // a silent address must leave time for the others
+		if deadline, ok := ctx.Deadline(); ok { // an address that does not respond must leave time for the others
 			d.Timeout = time.Until(deadline) / time.Duration(len(addrs)-i)
 		}
 		conn, err := d.DialContext(ctx, network, net.JoinHostPort(addr.Unmap().String(), port))
@@ -84,14 +90,14 @@ func isIP(host string) bool {
 // resolve returns the host's current addresses, or its last known ones if the lookup is slow or fails.
 func (r *resolver) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	r.mu.Lock()
-	n := r.entryFor(host)
-	if n.done == nil {
-		r.startLookup(ctx, host, n)
+	entry := r.entryFor(host)
+	if !entry.isLookingUp() {
+		r.startLookup(ctx, host, entry)
 	}
-	done := n.done
-	var fallback <-chan time.Time
-	if n.addrs != nil {
-		fallback = time.After(fallbackDelay - time.Since(n.startedAt))
+	done := entry.done
+	var fallback <-chan time.Time // never fires if there are no addresses to fall back to
+	if entry.hasAddrs() {
+		fallback = time.After(fallbackDelay - time.Since(entry.startedAt))
 	}
 	r.mu.Unlock()
 
@@ -109,16 +115,17 @@ func (r *resolver) resolve(ctx context.Context, host string) ([]netip.Addr, erro
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if n.addrs == nil {
-		return nil, n.err
+	if !entry.hasAddrs() {
+		return nil, entry.err
 	}
-	return n.addrs, nil
+	return entry.addrs, nil
 }
 
-// entryFor returns what is known of a host. A new entry evicts a random one at the limit. The caller holds mu.
-func (r *resolver) entryFor(host string) *name {
-	if n := r.names[host]; n != nil {
-		return n
+// entryFor returns the entry of a host, which it creates if necessary. If there are maxNames entries already, it first
+// evicts a random one. The caller holds mu.
+func (r *resolver) entryFor(host string) *hostEntry {
+	if entry := r.names[host]; entry != nil {
+		return entry
 	}
 
 	for other := range r.names {
@@ -127,15 +134,15 @@ func (r *resolver) entryFor(host string) *name {
 		}
 		delete(r.names, other)
 	}
-	n := &name{}
-	r.names[host] = n
-	return n
+	entry := &hostEntry{}
+	r.names[host] = entry
+	return entry
 }
 
-// startLookup looks the host up in the background, and stores the result in n. The caller holds mu.
-func (r *resolver) startLookup(ctx context.Context, host string, n *name) {
-	n.done = make(chan struct{})
-	n.startedAt = time.Now()
+// startLookup looks the host up in the background, and stores the result in entry. The caller holds mu.
+func (r *resolver) startLookup(ctx context.Context, host string, entry *hostEntry) {
+	entry.done = make(chan struct{})
+	entry.startedAt = time.Now()
 	go func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookupTimeout)
 		defer cancel()
@@ -143,11 +150,11 @@ func (r *resolver) startLookup(ctx context.Context, host string, n *name) {
 
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		n.err = err
+		entry.err = err
 		if err == nil {
-			n.addrs = addrs
+			entry.addrs = addrs
 		}
-		close(n.done)
-		n.done = nil
+		close(entry.done)
+		entry.done = nil
 	}()
 }

@@ -38,7 +38,7 @@ func (s dnsServer) lookUp(ctx context.Context, _, _ string) ([]netip.Addr, error
 func TestLastAddressIsRemembered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := &resolver{names: map[string]*name{}}
+		r := &resolver{names: map[string]*hostEntry{}}
 		for _, step := range []struct {
 			what   string
 			server dnsServer
@@ -78,7 +78,7 @@ func TestEachAddressIsTried(t *testing.T) {
 	}
 	defer l.Close()
 	_, port, _ := net.SplitHostPort(l.Addr().String())
-	r := &resolver{names: map[string]*name{}, lookUp: func(context.Context, string, string) ([]netip.Addr, error) {
+	r := &resolver{names: map[string]*hostEntry{}, lookUp: func(context.Context, string, string) ([]netip.Addr, error) {
 		return []netip.Addr{netip.IPv6Loopback(), netip.MustParseAddr("::ffff:127.0.0.1")}, nil
 	}}
 	conn, err := r.dial(t.Context(), "tcp", net.JoinHostPort("n1.example", port))
