@@ -37,13 +37,15 @@ func (a wide) plus(b wide) wide {
 
 func (a wide) times(b wide) wide {
 	product := float64(a.high * b.high) // the conversion keeps the compiler from fusing this with a sum
-	return exactSum(product, math.FMA(a.high, b.high, -product)+a.high*b.low+a.low*b.high)
+	roundingError := math.FMA(a.high, b.high, -product)
+	return exactSum(product, roundingError+a.high*b.low+a.low*b.high)
 }
 
 // expMinusOne returns exp(a)-1 by its Taylor series, for a between -0.35 and 0.35.
 func (a wide) expMinusOne() (sum wide) {
+	// Horner's method evaluates a/1 * (1 + a/2 * (1 + a/3 * ...)) from the inside.
 	for n := taylorTerms; n > 0; n-- {
-		inverse := wide{1 / n, math.FMA(-1/n, n, 1) / n}
+		inverse := wide{1 / n, math.FMA(-1/n, n, 1) / n} // 1/n and its rounding error
 		sum = sum.plus(wide{high: 1}).times(a.times(inverse))
 	}
 	return sum
@@ -58,6 +60,7 @@ func (a wide) exp() float64 {
 
 // wideLog improves the result of package math by one step of Newton's method.
 func wideLog(x float64) wide {
+	// Scale x to between √2/2 and √2, so that its logarithm is in the range of expMinusOne.
 	fraction, doublings := math.Frexp(x)
 	if fraction < math.Sqrt2/2 {
 		fraction *= 2
@@ -65,8 +68,9 @@ func wideLog(x float64) wide {
 	}
 
 	guess := math.Log(fraction)
-	excess := wide{high: guess}.expMinusOne().plus(wide{high: 1 - fraction})
-	return exactSum(guess, -excess.high/fraction).plus(ln2.times(wide{high: float64(doublings)}))
+	excess := wide{high: guess}.expMinusOne().plus(wide{high: 1 - fraction}) // exp(guess) - fraction
+	logOfFraction := exactSum(guess, -excess.high/fraction)
+	return logOfFraction.plus(ln2.times(wide{high: float64(doublings)}))
 }
 
 // Exp is C's exp.

@@ -215,7 +215,7 @@ func (t *Table) add(key Value) int {
 	return position
 }
 
-// rehash makes room for a new key. The array's new length is the largest power of two that is more than half full.
+// rehash makes room for a new key, and divides all keys anew between the array and the nodes.
 func (t *Table) rehash(newKey Value) {
 	// Count all keys, and group the candidates for the array by the bit length of their index.
 	var byBits [maxArrayBits + 1]int
@@ -239,15 +239,22 @@ func (t *Table) rehash(newKey Value) {
 		count(n.key, n.value)
 	}
 
-	var length, inArray, sum int
+	length, inArray := chooseArrayLength(byBits[:])
+	t.resize(length, total-inArray)
+}
+
+// chooseArrayLength returns the largest power of two for which an array would be more than half full, and the number of
+// keys in that array. byBits counts the integer keys by the bit length of their index.
+func chooseArrayLength(byBits []int) (length, inArray int) {
+	fitting := 0 // the number of keys up to 1<<power
 	for power, keys := range byBits {
-		sum += keys
-		if 2*sum > 1<<power {
+		fitting += keys
+		if 2*fitting > 1<<power {
 			length = 1 << power
-			inArray = sum
+			inArray = fitting
 		}
 	}
-	t.resize(length, total-inArray)
+	return length, inArray
 }
 
 // resize gives the table an array of the given length and nodes for otherKeys, and reinserts the entries in the same
@@ -261,7 +268,8 @@ func (t *Table) resize(length, otherKeys int) {
 
 	t.nodes = nil
 	if otherKeys > 0 {
-		t.nodes = make([]node, 1<<bits.Len(uint(otherKeys-1)))
+		nextPowerOfTwo := 1 << bits.Len(uint(otherKeys-1))
+		t.nodes = make([]node, nextPowerOfTwo)
 	}
 	t.lastFree = len(t.nodes)
 
