@@ -65,17 +65,27 @@ func appendTable(c lua.Call, out []byte, t *lua.Table, depth int) []byte {
 		c.Fail("Cannot serialise, excessive nesting (%d)", depth)
 	}
 
-	separator := ""
 	if length := arrayLength(c, t); length > 0 {
-		out = append(out, '[')
-		for i := range length {
-			out = append(out, separator...)
-			out = appendValue(c, out, t.At(i+1), depth+1)
-			separator = ","
-		}
-		return append(out, ']')
+		return appendArray(c, out, t, length, depth)
 	}
+	return appendObject(c, out, t, depth)
+}
 
+// appendArray encodes the values of the keys 1 to length. A missing one becomes null.
+func appendArray(c lua.Call, out []byte, t *lua.Table, length, depth int) []byte {
+	separator := ""
+	out = append(out, '[')
+	for i := range length {
+		out = append(out, separator...)
+		out = appendValue(c, out, t.At(i+1), depth+1)
+		separator = ","
+	}
+	return append(out, ']')
+}
+
+// appendObject encodes all entries of a table. A numeric key becomes a string.
+func appendObject(c lua.Call, out []byte, t *lua.Table, depth int) []byte {
+	separator := ""
 	out = append(out, '{')
 	for key, v := range t.All() {
 		var name string
@@ -97,7 +107,8 @@ func appendTable(c lua.Call, out []byte, t *lua.Table, depth int) []byte {
 	return append(out, '}')
 }
 
-// arrayLength returns the highest key of a table whose keys are positive integers, and otherwise 0.
+// arrayLength returns the highest key of a table whose keys are positive integers, and otherwise 0. It raises an error
+// if the array would be too sparse.
 func arrayLength(c lua.Call, t *lua.Table) int {
 	var count, highest int
 	for key := range t.All() {
@@ -189,8 +200,11 @@ func (d *decoder) value(depth int) lua.Value {
 	case d.cut("null"):
 		return lua.Null{}
 	}
+	return d.number()
+}
 
-	// Anything else must be a number.
+// number reads a number. Unlike in Lua, it must not begin with a decimal point.
+func (d *decoder) number() float64 {
 	length := 0
 	for isInSet(byteAt(d.rest, length), "[%w.+-]") {
 		length++

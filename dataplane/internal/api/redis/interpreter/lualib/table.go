@@ -109,12 +109,12 @@ func (s sorter) sort(low, high int) {
 		// Order the first, the middle and the last element.
 		s.swapIfUnordered(low, high)
 		middle := (low + high) / 2
-		if middle > low {
+		if middle > low { // a range of two elements has no middle
 			if !s.swapIfUnordered(low, middle) {
 				s.swapIfUnordered(middle, high)
 			}
 		}
-		if high-low <= 2 {
+		if high-low <= 2 { // up to three elements are now sorted
 			return
 		}
 
