@@ -19,6 +19,8 @@ const (
 	largeBufferBytes = 32 << 10
 	// firstArgumentStep is the most that is allocated for an argument before any of it has arrived.
 	firstArgumentStep = 16 << 10
+	// argumentGrowth is the factor by which an argument's buffer grows each time the client has filled it.
+	argumentGrowth = 4
 	// maxAnnounced is the longest argument that a client may announce, in bytes, as in Redis.
 	maxAnnounced = 512 << 20
 	// A client that is not authenticated may send this many arguments of this many bytes, as in Redis.
@@ -196,7 +198,7 @@ func isWholeArgument(arg []byte, size int) bool { return arg != nil && len(arg) 
 func (r *Reader) readArgument(size, held int) (arg []byte, err error) {
 	for !isWholeArgument(arg, size) {
 		if len(arg) == cap(arg) {
-			room := min(size, max(4*len(arg), firstArgumentStep))
+			room := min(size, max(argumentGrowth*len(arg), firstArgumentStep))
 			if !r.memory.ReserveCommand(held + room) {
 				return arg, nil
 			}
@@ -228,7 +230,7 @@ func (r *Reader) endArgument(rest int) error {
 		n := min(rest, r.end-r.start)
 		r.start += n
 		rest -= n
-		if r.end-r.start >= len("\r\n") {
+		if r.end-r.start >= len("\r\n") { // bytes are left only once all of the argument is skipped
 			break
 		}
 		if err := r.fill(); err != nil {
@@ -283,7 +285,7 @@ func (r *Reader) fill() error {
 
 	unread := r.buffer[r.start:r.end]
 	if neededLarge && len(r.buffer) == smallBufferBytes {
-		isRequired := len(unread) == smallBufferBytes
+		isRequired := len(unread) == smallBufferBytes // one incomplete line fills the small buffer
 		if r.memory.ReserveBuffer(largeBufferBytes, isRequired) {
 			r.buffer = largeBuffers.Get().(*[largeBufferBytes]byte)[:]
 		} else if isRequired {
