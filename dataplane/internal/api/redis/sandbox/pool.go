@@ -73,11 +73,12 @@ func (p *Pool) runWithRetries(ctx context.Context, s *Script) (resp.Reply, error
 }
 
 // runOnce runs a script on an idle worker or a new one, and kills that worker if ctx ends first.
-func (p *Pool) runOnce(ctx context.Context, s *Script) (reply resp.Reply, err error) {
+func (p *Pool) runOnce(ctx context.Context, s *Script) (resp.Reply, error) {
 	w := p.takeIdle()
 	if w == nil {
+		var err error
 		if w, err = startProcess(); err != nil {
-			return reply, fmt.Errorf("%w: %w", ErrWorker, err)
+			return resp.Null, fmt.Errorf("%w: %w", ErrWorker, err)
 		}
 	}
 
@@ -95,7 +96,8 @@ func (p *Pool) runOnce(ctx context.Context, s *Script) (reply resp.Reply, err er
 		}
 	}()
 
-	if reply, err = w.run(s, p.cpuTime); err != nil {
+	reply, err := w.run(s, p.cpuTime)
+	if err != nil {
 		if errors.Is(err, ErrWorker) && ctx.Err() != nil { // the deadline has killed the worker
 			return reply, ErrDeadline
 		}
