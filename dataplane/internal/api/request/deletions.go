@@ -128,8 +128,9 @@ func (d *Deletions) sumOf(key deletionKey) *deletionSum {
 	return d.sums[key]
 }
 
-// take returns and resets up to limit of the oldest sums that are due at the given time.
-func (d *Deletions) take(at time.Time, limit int) (taken []deletionSum) {
+// take returns and resets up to limit of the oldest sums that are due by dueBy, and forgets idle ones. At a shutdown
+// dueBy is in the future, so the ages and the next reports are based on the real time.
+func (d *Deletions) take(dueBy time.Time, limit int) (taken []deletionSum) {
 	now := time.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -137,7 +138,7 @@ func (d *Deletions) take(at time.Time, limit int) (taken []deletionSum) {
 
 	var due []*deletionSum
 	for _, s := range d.sums {
-		if s.hasUnreported() && !s.due.After(at) {
+		if s.hasUnreported() && !s.due.After(dueBy) {
 			due = append(due, s)
 		}
 	}
@@ -171,8 +172,8 @@ func (d *Deletions) forgetIdle(now time.Time) {
 // if Run should retry.
 func (d *Deletions) Run(ctx context.Context, send func(context.Context, []partition.Deletion) bool) {
 	var unsent []deletionSum
-	report := func(ctx context.Context, due time.Time) (isSent bool) {
-		taken := d.take(due, partition.MaxDeletions-len(unsent))
+	report := func(ctx context.Context, dueBy time.Time) (isSent bool) {
+		taken := d.take(dueBy, partition.MaxDeletions-len(unsent))
 		unsent = append(unsent, taken...)
 		if len(unsent) == 0 {
 			return false
@@ -186,7 +187,7 @@ func (d *Deletions) Run(ctx context.Context, send func(context.Context, []partit
 
 	for wait.Sleep(ctx, deletionInterval) {
 		attempt, cancel := context.WithTimeout(ctx, deletionTimeout)
-		report(attempt, time.Now())
+		report(attempt, time.Now()) // after a failure, the sums stay in unsent for the next attempt
 		cancel()
 	}
 

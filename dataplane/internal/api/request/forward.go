@@ -171,7 +171,6 @@ func (f *Forwarder) unref() {
 // If a transaction spans several partitions, Run sets its Op.Partition to the partition that decided it, or to the one
 // that caused the failure.
 func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
-	backend := f.service.Backend
 	f.pending = 0
 	for i := range f.Operations {
 		o := &f.Operations[i]
@@ -181,14 +180,7 @@ func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 		}
 
 		f.pending++
-		action := replica.Get // a read-only transaction is routed like any other read
-		if !IsRead(&o.Op) {
-			action = o.Op.Action
-			o.isOpen = true
-			o.Op.Request, o.Op.LowestOpen = backend.OpenRequest()
-		}
-		o.request.Reset(o.Op.Partition, action, o.Op.Deadline)
-		o.Decision = routing.Decision{}
+		f.openRequest(o)
 	}
 
 	f.makeAttempts(ctx, now)
@@ -197,6 +189,18 @@ func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 			f.awaitDriver(ctx, o)
 		}
 	}
+}
+
+// openRequest prepares an operation for its first attempt. A write receives a request ID, which closeRequest releases.
+func (f *Forwarder) openRequest(o *Forwarded) {
+	action := replica.Get // a read-only transaction is routed like any other read
+	if !IsRead(&o.Op) {
+		action = o.Op.Action
+		o.isOpen = true
+		o.Op.Request, o.Op.LowestOpen = f.service.Backend.OpenRequest()
+	}
+	o.request.Reset(o.Op.Partition, action, o.Op.Deadline)
+	o.Decision = routing.Decision{}
 }
 
 // makeAttempts returns when each operation has a verdict, except for transactions across partitions, whose drivers make
@@ -347,6 +351,7 @@ func (f *Forwarder) advance(now replica.Time, index int) {
 		return
 	}
 
+	// A restore does not stop the operations that end a transaction, because keys would stay locked (X7).
 	m := f.service.Backend.Map()
 	if m != nil && !m.Restore.Admits(f.Restore) && !o.Op.Action.EndsTransaction() {
 		o.Decision = o.request.Abandon(now) // a restore has begun or ended since the request arrived

@@ -12,9 +12,9 @@ import (
 // maxRecoveryWorkers limits the running recoveries of one recoveryQueue.
 const maxRecoveryWorkers = 16
 
-// recoveries tracks what unfinished two-phase commits have left behind, and what this node is trying to resolve: locks
-// at participants, and commit records at the home, the partition that decides a transaction (X9). It is safe for
-// concurrent use.
+// recoveries tracks the locks and commit records of unfinished transactions that this node is trying to resolve (X9).
+// A commit record is at the home, the partition that decides the transaction, and the locks are at the others. It is
+// safe for concurrent use.
 type recoveries struct {
 	workers *driverGroup
 
@@ -53,7 +53,7 @@ func newRecoveries() *recoveries {
 // block.
 func (s *Service) Recover(o replica.Overdue) {
 	class := recoveryClass{home: o.Step.Home, isLock: o.Partition != o.Step.Home}
-	if s.recoveries.add(class, o) {
+	if needsWorker := s.recoveries.add(class, o); needsWorker {
 		s.recoveries.workers.start(func() { s.recoverAll(class) }) // this fails only after Service.Close
 	}
 }
@@ -105,22 +105,22 @@ func (r *recoveries) add(class recoveryClass, o replica.Overdue) bool {
 }
 
 // take returns the oldest recovery of a queue. If there is none, take deregisters the calling worker, which must exit.
-func (r *recoveries) take(class recoveryClass) (o replica.Overdue, ok bool) {
+func (r *recoveries) take(class recoveryClass) (replica.Overdue, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	q := r.queues[class]
 	if len(q.waiting) > 0 {
-		o = q.waiting[0]
+		oldest := q.waiting[0]
 		q.waiting = q.waiting[1:]
-		return o, true
+		return oldest, true
 	}
 
 	q.workers--
 	if q.workers == 0 {
 		delete(r.queues, class)
 	}
-	return o, false
+	return replica.Overdue{}, false
 }
 
 // remove ends a recovery, whether it has succeeded or not, so that Recover can queue it again.

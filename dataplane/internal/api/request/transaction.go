@@ -42,8 +42,8 @@ type drivenTransaction struct {
 	mayCommit   bool // the driver's latest round is a Decide that can write, so the transaction may have committed
 }
 
-// startDriver starts the driver of a Transact operation, if its keys are in several partitions. It returns false if the
-// operation goes to one partition like any other.
+// startDriver takes charge of a Transact operation whose keys are in several partitions: it starts a driver or, if the
+// node is fenced or closing, fails the operation. It returns false if the caller must route the operation as usual.
 func (f *Forwarder) startDriver(ctx context.Context, o *Forwarded) bool {
 	s := f.service
 	m := s.Backend.Map()
@@ -76,7 +76,7 @@ func (f *Forwarder) startDriver(ctx context.Context, o *Forwarded) bool {
 	}
 	if s.drivers.start(run) {
 		o.driven = t
-	} else {
+	} else { // the service is closing
 		f.unref()
 	}
 	return true
@@ -269,7 +269,8 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 	resp := &r.Decision.Response
 	// The partitions report only the sizes of omitted values, whereas MaxValueSize limits the whole encoded result.
 	if resp.OmittedSize > 0 {
-		resp.OmittedSize += resultOverhead * (1 + max(len(t.op.Transaction.Then), len(t.op.Transaction.Else)))
+		longestBranch := max(len(t.op.Transaction.Then), len(t.op.Transaction.Else))
+		resp.OmittedSize += resultOverhead * (1 + longestBranch)
 	}
 	resp.OmitLongValue(t.op.MaxValueSize)
 
