@@ -63,8 +63,8 @@ func (e *Entry) AppendWithoutValue(dst []byte) (out []byte, offset int) {
 	return binary.LittleEndian.AppendUint32(dst, sum), len(dst)
 }
 
-// appendHead appends all fields before the value.
-func (e *Entry) appendHead(dst []byte) []byte {
+// valueFlags returns the flags that an entry and a write within a transaction have in common.
+func (e *Entry) valueFlags() byte {
 	flags := byte(0)
 	if e.Existed {
 		flags |= flagExisted
@@ -72,18 +72,24 @@ func (e *Entry) appendHead(dst []byte) []byte {
 	if e.Refreshed {
 		flags |= flagRefreshed
 	}
+	if e.Expires != Never {
+		flags |= flagExpires
+	}
+	if e.Format != "" {
+		flags |= flagFormat
+	}
+	return flags
+}
+
+// appendHead appends all fields before the value.
+func (e *Entry) appendHead(dst []byte) []byte {
+	flags := e.valueFlags()
 	hasRequest := !e.Request.IsZero() || e.LowestOpen != 0
 	if hasRequest {
 		flags |= flagRequest
 	}
-	if e.Expires != Never {
-		flags |= flagExpires
-	}
 	if e.Idempotency != nil {
 		flags |= flagIdempotency
-	}
-	if e.Format != "" {
-		flags |= flagFormat
 	}
 
 	dst = append(dst, byte(e.Kind), flags, byte(e.ClusterVersion))
@@ -141,10 +147,7 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	e.LoggedAt = LoggedTime(r.Uvarint("logged time"))
 
 	if flags&flagExpires != 0 {
-		e.Expires = LoggedTime(r.Uvarint("expiry"))
-		if e.Expires == Never { // an encoder omits the field instead
-			r.Fail("expiry")
-		}
+		e.decodeExpiry(&r)
 	}
 	if flags&flagIdempotency != 0 {
 		e.Idempotency = new(Idempotency)
@@ -194,6 +197,13 @@ func (e *Entry) decodeTransaction() error {
 	w.Check(len(e.Key) == 0, "key")
 	e.Place(e.Position, e.LoggedAt) // the writes are encoded without the fields that they share with the entry
 	return w.End()
+}
+
+func (e *Entry) decodeExpiry(r *codec.Reader) {
+	e.Expires = LoggedTime(r.Uvarint("expiry"))
+	if e.Expires == Never { // an encoder omits the field instead
+		r.Fail("expiry")
+	}
 }
 
 func (e *Entry) decodeFormat(r *codec.Reader) {
@@ -281,7 +291,7 @@ func (t *transaction) walk(w *codec.Walker, kind Kind) {
 	case Transaction, Decide:
 		codec.String(w, &t.details, "details")
 		walkWrites(w, &t.writes)
-		w.Check(kind == Decide || len(t.writes) > 0, "writes")
+		w.Check(kind == Decide || len(t.writes) > 0, "writes") // a Decide may commit writes of other partitions only
 	case Finish:
 		walkWrites(w, &t.writes)
 	default:
@@ -301,21 +311,7 @@ func walkWrites(w *codec.Walker, writes *[]Entry) {
 
 // appendWrite appends the short encoding of a Put or a Delete within a transaction.
 func (e *Entry) appendWrite(b []byte) []byte {
-	flags := byte(0)
-	if e.Existed {
-		flags |= flagExisted
-	}
-	if e.Refreshed {
-		flags |= flagRefreshed
-	}
-	if e.Expires != Never {
-		flags |= flagExpires
-	}
-	if e.Format != "" {
-		flags |= flagFormat
-	}
-
-	b = append(b, byte(e.Kind), flags)
+	b = append(b, byte(e.Kind), e.valueFlags())
 	if e.Expires != Never {
 		b = binary.AppendUvarint(b, uint64(e.Expires))
 	}
@@ -340,10 +336,7 @@ func (e *Entry) decodeWrite(r *codec.Reader) {
 	e.Existed = flags&flagExisted != 0
 	e.Refreshed = flags&flagRefreshed != 0
 	if flags&flagExpires != 0 {
-		e.Expires = LoggedTime(r.Uvarint("expiry"))
-		if e.Expires == Never { // an encoder omits the field instead
-			r.Fail("expiry")
-		}
+		e.decodeExpiry(r)
 	}
 	if flags&flagFormat != 0 {
 		e.decodeFormat(r)
