@@ -88,15 +88,20 @@ func (g *ExecutorGroup) updateIncarnations(m *partition.Map) {
 		}
 
 		if n.ID == g.cfg.Self.Node {
-			// The node remains registered if a map that was restored from a backup names an earlier incarnation.
-			self := &g.cfg.Self
-			namesSelf := n.Incarnation() == self.Incarnation
-			isRestored := g.registered && n.IncarnationNumber < self.Incarnation.Number
-			g.registered = n.Store == self.Store && (namesSelf || isRestored)
+			g.registered = g.isRegisteredBy(n)
 		}
 	}
 
 	g.wasRegistered = g.wasRegistered || g.registered
+}
+
+// isRegisteredBy reports whether the map's entry for this node allows this incarnation to act. A registered node
+// remains so if a map that was restored from a backup names an earlier incarnation.
+func (g *ExecutorGroup) isRegisteredBy(n *partition.Node) bool {
+	self := &g.cfg.Self
+	namesSelf := n.Incarnation() == self.Incarnation
+	isRestored := g.registered && n.IncarnationNumber < self.Incarnation.Number
+	return n.Store == self.Store && (namesSelf || isRestored)
 }
 
 // NotFrozen is the version for which Freeze changes nothing.
@@ -135,9 +140,12 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	c.Primary = r.group.intern(c.Primary)
 	r.conf = c
 	r.adoptedAt = r.group.now
+
+	// A gap this large shows that the coordinators were restored. They cannot tell whether a cleanly stopped directory
+	// is an old copy, so the log must be compared with another one (T4).
 	isFirstSinceLoad := old == nil && r.hasCopy()
 	if isFirstSinceLoad && c.Epoch >= r.adopted+partition.RecoveryEpochGap {
-		r.unverified = true // restored coordinators cannot tell whether a cleanly stopped directory is an old copy (T4)
+		r.unverified = true
 	}
 
 	r.rejectUnlogged()
@@ -147,13 +155,7 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	r.attempts = nil
 
 	if c.InSync(r.self()) || c.IsLearner(r.self()) {
-		r.openState()
-		r.adoptLineage()
-		if c.Epoch > r.adopted {
-			r.adopted = c.Epoch
-			r.adoptedConf = r.conf
-			r.persistAdoption()
-		}
+		r.adoptOnDisk()
 	}
 	r.updateRetention()
 
@@ -166,6 +168,17 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	r.publish()
 	r.retryQueue()
 	r.queueSend()
+}
+
+// adoptOnDisk ensures that a copy exists, and hands its adoption of the current epoch to the WAL.
+func (r *replica) adoptOnDisk() {
+	r.openState()
+	r.adoptLineage()
+	if r.conf.Epoch > r.adopted {
+		r.adopted = r.conf.Epoch
+		r.adoptedConf = r.conf
+		r.persistAdoption()
+	}
 }
 
 // followMap adopts the map's configuration. If this replica already follows a different configuration with the same

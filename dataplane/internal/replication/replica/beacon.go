@@ -59,7 +59,8 @@ const (
 
 func newBeacons(self Peer) beacons {
 	return beacons{
-		// IDs start at a random number, so that replies to an earlier incarnation match no beacon.
+		// IDs start at a random number, so that replies to an earlier incarnation match no beacon. The shift leaves
+		// room for them to increase without overflowing.
 		lastID:      uint64(self.Incarnation.ID >> 1),
 		sent:        map[partition.NodeID][]sentBeacon{},
 		lastReplies: map[partition.NodeID]peerReply{},
@@ -193,10 +194,7 @@ func (g *ExecutorGroup) onBeaconReply(from Peer, reply *BeaconReply) {
 	rejected := map[partition.ID]bool{}
 	for _, rejection := range reply.Rejected {
 		rejected[rejection.Partition] = true
-		isUsable := rejection.Configuration != nil && rejection.Configuration.ID == rejection.Partition
-		if r := g.replicas[rejection.Partition]; isUsable && r != nil && r.conf != nil {
-			r.adopt(rejection.Configuration)
-		}
+		g.adoptFromRejection(rejection)
 	}
 
 	for i, c := range sent.claims {
@@ -214,6 +212,14 @@ func (g *ExecutorGroup) onBeaconReply(from Peer, reply *BeaconReply) {
 		if pr := r.progressOf(from.Node); pr != nil && pr.store == from.Store {
 			r.extendLease(pr, sent.at.Add(g.cfg.Timings.Lease))
 		}
+	}
+}
+
+// adoptFromRejection adopts the newer configuration that a rejected claim may carry.
+func (g *ExecutorGroup) adoptFromRejection(rejection RejectedClaim) {
+	isUsable := rejection.Configuration != nil && rejection.Configuration.ID == rejection.Partition
+	if r := g.replicas[rejection.Partition]; isUsable && r != nil && r.conf != nil {
+		r.adopt(rejection.Configuration)
 	}
 }
 
@@ -280,6 +286,7 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 	}
 	isNewest := b.ID > received.highestID
 	received.highestID = max(received.highestID, b.ID)
+
 	grantStart, isStartKnown := received.repliedAt(b.LastReply)
 	tooLong := b.Lease > g.cfg.Timings.Lease // the promise could outlast the startup wait after a restart (L5)
 	length := g.promiseDuration(b.Lease)
@@ -302,17 +309,14 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 		replicas.add(r)
 
 		if tooLong || !r.acceptClaim(from, c) {
-			rejection := RejectedClaim{Partition: c.Partition}
-			if r.conf != nil && r.conf.Epoch > c.Epoch {
-				rejection.Configuration = r.conf
-			}
-			reply.Rejected = append(reply.Rejected, rejection)
+			reply.Rejected = append(reply.Rejected, r.rejectionOf(c))
 			continue
 		}
 
 		r.promise(from, c.Epoch, length)
 		if isNewest && !g.shuttingDown {
-			r.receiveGrant(from, c, b.SentAt.Sub(c.LoggedOrigin), grantStart, isStartKnown)
+			loggedAtSend := b.SentAt.Sub(c.LoggedOrigin)
+			r.receiveGrant(from, c, loggedAtSend, grantStart, isStartKnown)
 		}
 	}
 
@@ -321,8 +325,17 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 	g.send(from.Node, Message{Kind: BeaconReplyMessage, Reply: reply})
 }
 
-// acceptClaim reports whether the sender gets this node's promise for the partition. A node that
-// does not know the claimed epoch yet promises too, unless it is a primary itself (L2, L4).
+// rejectionOf returns the rejection of a claim. It includes this replica's configuration if the sender is behind.
+func (r *replica) rejectionOf(c *Claim) RejectedClaim {
+	rejection := RejectedClaim{Partition: c.Partition}
+	if r.conf != nil && r.conf.Epoch > c.Epoch {
+		rejection.Configuration = r.conf
+	}
+	return rejection
+}
+
+// acceptClaim adopts the claim's configuration if it is newer, and reports whether the sender gets this node's promise.
+// A node that does not know the claimed epoch yet promises too, unless it is a primary itself (L2, L4).
 func (r *replica) acceptClaim(from Peer, c *Claim) bool {
 	if c.Configuration != nil && c.Configuration.ID == r.id {
 		r.adopt(c.Configuration)
@@ -340,6 +353,7 @@ func (g *ExecutorGroup) promiseDuration(lease time.Duration) time.Duration {
 		return t.Promise
 	}
 
+	// The product of two durations in nanoseconds can exceed 64 bits.
 	hi, lo := bits.Mul64(uint64(lease), uint64(t.Promise))
 	length, rest := bits.Div64(hi, lo, uint64(t.Lease)) // the quotient cannot overflow, because lease is below t.Lease
 	if rest > 0 {

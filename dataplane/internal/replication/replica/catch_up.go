@@ -91,6 +91,7 @@ func (r *replica) bytesKeptFor(pr *progress) int {
 		return 0
 	}
 
+	// The learner is charged only for what trim would otherwise drop: flushed entries beyond the retention limit.
 	from = max(from, r.log.base.Sequence)
 	beyondRetention := r.log.bytes(from, r.log.last().Sequence) - r.retention()
 	flushedBytes := r.log.bytes(from, r.flushed)
@@ -105,7 +106,7 @@ func (r *replica) pauseSlowLearners() {
 	}
 
 	for _, pr := range r.progress {
-		if pr.inSync || r.mustWaitFor(pr) {
+		if r.mustWaitFor(pr) {
 			continue
 		}
 

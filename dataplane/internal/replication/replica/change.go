@@ -70,7 +70,7 @@ func (r *replica) maybeProposeChange() {
 		r.proposeRemoval(accused)
 		return
 	}
-	if r.role == Comparing {
+	if r.role == Comparing { // no learner can have caught up before the no-op entry is logged (K2)
 		return
 	}
 	if learners := r.promotableLearners(); len(learners) > 0 {
@@ -167,7 +167,11 @@ func (r *replica) sendChangeIfDue() {
 		r.group.out.Changes = append(r.group.out.Changes, c.Change)
 		return
 	}
+	r.group.out.Changes = append(r.group.out.Changes, r.epochOnlyChange(c))
+}
 
+// epochOnlyChange returns the proposal that competes with an unwanted change: it keeps the current replicas.
+func (r *replica) epochOnlyChange(c *change) partition.Change {
 	epochOnly := c.Change
 	epochOnly.Replicas = r.conf.Replicas
 	epochOnly.Promoted = nil
@@ -176,7 +180,7 @@ func (r *replica) sendChangeIfDue() {
 	} else {
 		epochOnly.Reason = "responds again: " + joinNodes(c.accused)
 	}
-	r.group.out.Changes = append(r.group.out.Changes, epochOnly)
+	return epochOnly
 }
 
 func joinNodes(nodes []partition.NodeID) string {
@@ -191,22 +195,22 @@ func joinNodes(nodes []partition.NodeID) string {
 // entry or a beacon is overdue (C3).
 func (r *replica) unresponsive() []partition.NodeID {
 	now := r.group.now
-	t := &r.group.cfg.Timings
-	var out []partition.NodeID
+	timings := &r.group.cfg.Timings
+	var nodes []partition.NodeID
 	for _, pr := range r.progress {
 		if !pr.inSync {
 			continue
 		}
 
-		c := r.group.connections[pr.node]
-		disconnected := !c.up && now.Sub(max(c.since, r.tookOverAt)) >= t.ConnectionTimeout
+		link := r.group.connections[pr.node]
+		disconnected := !link.up && now.Sub(max(link.since, r.tookOverAt)) >= timings.ConnectionTimeout
 		ackLate := r.group.ranSince(pr.progressAt) >= r.ackTimeout(pr) && r.awaitsReply(pr)
-		beaconLate := r.group.ranSince(pr.lease.repliedAt) >= t.SecondaryTimeout
+		beaconLate := r.group.ranSince(pr.lease.repliedAt) >= timings.SecondaryTimeout
 		if disconnected || ackLate || beaconLate {
-			out = append(out, pr.node)
+			nodes = append(nodes, pr.node)
 		}
 	}
-	return out
+	return nodes
 }
 
 // awaitsReply reports whether the replica owes this primary the reply to a probe, or an acknowledgement.

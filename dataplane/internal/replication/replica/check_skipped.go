@@ -14,9 +14,14 @@ import (
 // visit has any effect. Tests and the simulator call CheckSkipped; a node does not.
 func (g *ExecutorGroup) CheckSkipped(now Time) error {
 	g.advanceClock(now)
+	if g.fenced { // the ticks of a fenced group visit no replica
+		return nil
+	}
+
+	hasTicked := g.schedule.lastTick == g.now
 	for _, slot := range g.schedule.slots {
-		wasVisited := slot.dueAt == NoTime && g.schedule.lastTick == g.now
-		if g.fenced || wasVisited {
+		isAwake := slot.dueAt == NoTime
+		if hasTicked && isAwake { // a tick skips only quiescent replicas
 			continue
 		}
 		if err := checkVisit(slot); err != nil {
@@ -34,6 +39,7 @@ func checkVisit(slot slot) error {
 	before := r.effects()
 	before.role = slot.role
 	before.logBytes = slot.logBytes
+
 	var array [4]progress // the usual number of replicas then needs no allocation
 	saved := array[:0]
 	for _, pr := range r.progress {
@@ -45,8 +51,13 @@ func checkVisit(slot slot) error {
 	r.sweepExpired(maxKeys)
 	r.pauseSlowLearners()
 
+	// A visit may restart the timeouts of replicas that have caught up. That does not count as an effect, because wake
+	// makes up for it. Undo it, so that the check itself postpones no timeout.
 	for i, pr := range r.progress {
-		pr.progressAt = saved[i].progressAt // this field may differ, because wake sets it
+		pr.progressAt = saved[i].progressAt
+	}
+
+	for i, pr := range r.progress {
 		if *pr != saved[i] {
 			return fmt.Errorf("%s was skipped, but a visit changes %+v to %+v", r.id, saved[i], *pr)
 		}
@@ -66,13 +77,22 @@ type effects struct {
 	follower  follower
 	release   release
 	change    *change
-	hashing   uint64  // the sequence of the running hash check, or noSequence
-	flags     [6]bool // unrelated booleans, which are only compared
-	outputs   int     // the number of items in the executor group's Output
+	hashing   uint64 // the sequence of the running hash check, or noSequence
+	outputs   int    // the number of items in the executor group's Output
+
+	hasCopy           bool
+	sendQueued        bool
+	hasBlockedEntries bool
+	recallingGrants   bool
+	throttled         bool
+	beaconsDue        bool
 }
 
 func (r *replica) effects() effects {
-	o := &r.group.out
+	out := &r.group.out
+	outputs := len(out.Records) + len(out.Messages) + len(out.Responses) + len(out.Changes) +
+		len(out.RetainedReads) + len(out.SnapshotRequests) + len(out.Observations) + len(out.Overdue)
+
 	return effects{
 		role:      r.role,
 		logBytes:  r.logBytes(),
@@ -82,10 +102,13 @@ func (r *replica) effects() effects {
 		release:   r.release,
 		change:    r.change,
 		hashing:   r.hashCheck.sequence,
-		flags: [...]bool{
-			!r.hasCopy(), r.sendQueued, r.hasBlockedEntries, r.recallingGrants, r.throttled, r.group.beacons.due,
-		},
-		outputs: len(o.Records) + len(o.Messages) + len(o.Responses) + len(o.Changes) +
-			len(o.RetainedReads) + len(o.SnapshotRequests) + len(o.Observations) + len(o.Overdue),
+		outputs:   outputs,
+
+		hasCopy:           r.hasCopy(),
+		sendQueued:        r.sendQueued,
+		hasBlockedEntries: r.hasBlockedEntries,
+		recallingGrants:   r.recallingGrants,
+		throttled:         r.throttled,
+		beaconsDue:        r.group.beacons.due,
 	}
 }

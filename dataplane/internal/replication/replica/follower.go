@@ -131,12 +131,12 @@ func (r *replica) rejectAppend(from Peer, m *Message) {
 		return
 	}
 
-	seq := r.log.findConflictByEpoch(m.Previous)
-	if seq >= m.Previous.Sequence && seq > r.log.base.Sequence {
-		seq = m.Previous.Sequence - 1 // the logs are known to differ at Previous itself
+	mayMatchAt := r.log.findConflictByEpoch(m.Previous)
+	if mayMatchAt >= m.Previous.Sequence && mayMatchAt > r.log.base.Sequence {
+		mayMatchAt = m.Previous.Sequence - 1 // the logs are known to differ at Previous itself
 	}
-	hint, _ := r.log.position(seq)
-	r.accepted = min(r.accepted, seq)
+	hint, _ := r.log.position(mayMatchAt) // findConflictByEpoch stays within the log in memory
+	r.accepted = min(r.accepted, mayMatchAt)
 	r.ackedSinceProbe = false
 	r.send(from.Node, Message{Kind: Reject, Previous: m.Previous, Last: hint})
 }
@@ -185,7 +185,8 @@ const (
 	ackNow
 )
 
-// commitAckDelay returns how long a commit update may stay unacknowledged.
+// commitAckDelay returns how long a commit update may stay unacknowledged. The other half of ResendAfter is left for
+// the acknowledgement to arrive before the primary resends the update.
 func (r *replica) commitAckDelay() time.Duration { return r.group.cfg.Timings.ResendAfter / 2 }
 
 // scheduleAck schedules an acknowledgement, unless a more urgent one is scheduled.

@@ -62,7 +62,8 @@ func (r *replica) startHashCheck() {
 
 	// The first check runs immediately, because the previous primary's result may be lost. Later checks are staggered.
 	if c.nextAt == NoTime {
-		interval = interval / hashCheckPhases * time.Duration(1+r.id%hashCheckPhases)
+		phase := time.Duration(1 + r.id%hashCheckPhases)
+		interval = interval / hashCheckPhases * phase
 	}
 
 	*c = hashCheck{
@@ -133,7 +134,7 @@ func (r *replica) compareHashes() {
 	c := r.hashCheck
 	r.hashCheck.sequence = noSequence
 	r.hashCheck.hashes = nil
-	if len(c.hashes) < 2 {
+	if len(c.hashes) < 2 { // there is nothing to compare
 		return
 	}
 
@@ -146,7 +147,7 @@ func (r *replica) compareHashes() {
 	}
 
 	observation.Kind = HashesDiffer
-	if counts[mostCommon] > len(r.conf.Replicas)/2 {
+	if hasMajority := counts[mostCommon] > len(r.conf.Replicas)/2; hasMajority {
 		observation.CorruptNode = r.firstOutlier(c.hashes, mostCommon)
 	}
 	r.report(observation)

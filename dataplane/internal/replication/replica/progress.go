@@ -103,12 +103,12 @@ func (r *replica) updateProgress() {
 	var all []*progress
 	for _, c := range r.conf.Replicas {
 		if c.Node != r.self() {
-			all = append(all, r.nextProgress(c, asInSync))
+			all = append(all, r.prepareProgress(c, asInSync))
 		}
 	}
 	for _, c := range r.conf.Learners {
 		if c.Node != r.self() {
-			all = append(all, r.nextProgress(c, asLearner))
+			all = append(all, r.prepareProgress(c, asLearner))
 		}
 	}
 
@@ -136,8 +136,8 @@ func (r *replica) carryOverProgress(c partition.Replica, inSync bool) *progress 
 	return fresh
 }
 
-// nextProgress prepares the progress of a replica for the next epoch.
-func (r *replica) nextProgress(c partition.Replica, m membership) *progress {
+// prepareProgress prepares the progress of a replica for the next epoch.
+func (r *replica) prepareProgress(c partition.Replica, m membership) *progress {
 	inSync := m == asInSync
 	pr := r.carryOverProgress(c, inSync)
 	if pr.state == stateRetained { // no reply to the message of the old epoch will count

@@ -103,6 +103,9 @@ const maxBackoffDoublings = 3
 // removalsWindow is how long a removal counts for the backoff (K3).
 const removalsWindow = time.Minute
 
+// removalsForBackoff is the number of recent removals from which a replica must wait for its readmission.
+const removalsForBackoff = 2
+
 // removals are the recent removals of one incarnation of a node. A restart ends the backoff,
 // because the node was down for long enough.
 type removals struct {
@@ -129,12 +132,13 @@ func (r *replica) recordRemoval(node partition.NodeID) {
 func (r *replica) mayReadmit(node partition.NodeID) bool {
 	removed := r.removals[node].times
 	hasRestarted := r.removals[node].peer != r.group.peers[node]
-	if len(removed) < 2 || hasRestarted || r.needsReplicas() {
+	if len(removed) < removalsForBackoff || hasRestarted || r.needsReplicas() {
 		return true
 	}
 
 	last := removed[len(removed)-1]
-	wait := r.group.cfg.Timings.ReadmitBackoff << min(len(removed)-2, maxBackoffDoublings)
+	doublings := min(len(removed)-removalsForBackoff, maxBackoffDoublings)
+	wait := r.group.cfg.Timings.ReadmitBackoff << doublings
 	return r.group.now.Sub(last) >= wait
 }
 

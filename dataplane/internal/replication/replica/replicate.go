@@ -99,17 +99,7 @@ func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 	}
 	pr.lastSent = max(pr.lastSent, pr.next-1)
 
-	large := slices.ContainsFunc(entries, hasLargeValue)
-	if large {
-		pr.lastLarge = pr.next - 1
-	}
-	// Entries after a large entry take the same connection until the large entry is acknowledged. On a
-	// faster connection the later entries would arrive first, and be rejected because of the gap.
-	large = large || pr.match < pr.lastOnLargeLink
-	if large {
-		pr.lastOnLargeLink = pr.next - 1
-	}
-
+	useLargeLink := pr.chooseLink(entries)
 	pr.sentCommit = r.committed
 	m := Message{
 		Kind:          Append,
@@ -118,12 +108,29 @@ func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 		Entries:       entries,
 		Last:          r.log.last(),
 		Committed:     r.committed,
-		Large:         large,
+		Large:         useLargeLink,
 	}
 	if len(entries) == 0 {
 		m.Logged = r.loggedNow()
 	}
 	r.send(pr.node, m)
+}
+
+// chooseLink reports whether an Append must use the connection for large values, and records that choice. pr.next must
+// already be past the entries.
+func (pr *progress) chooseLink(entries []*entry.Entry) (useLargeLink bool) {
+	hasLarge := slices.ContainsFunc(entries, hasLargeValue)
+	if hasLarge {
+		pr.lastLarge = pr.next - 1
+	}
+
+	// Entries after a large entry take the same connection until the large entry is acknowledged. On a
+	// faster connection the later entries would arrive first, and be rejected because of the gap.
+	useLargeLink = hasLarge || pr.match < pr.lastOnLargeLink
+	if useLargeLink {
+		pr.lastOnLargeLink = pr.next - 1
+	}
+	return useLargeLink
 }
 
 func hasLargeValue(e *entry.Entry) bool { return len(e.Value) >= LargeValue }
@@ -258,10 +265,10 @@ func (r *replica) onAck(from Peer, m *Message) {
 	}
 
 	pr.sentCommit = min(pr.sentCommit, m.Committed) // a later commit update may be lost, and must then be resent
-	if pr.match+1 >= pr.next {
+	if isAllAcked := pr.match+1 >= pr.next; isAllAcked {
 		pr.inflight = false
 	} else {
-		pr.sentAt = r.group.now
+		pr.sentAt = r.group.now // the replica is responding, so the resend timeout restarts
 	}
 
 	r.maybeCommit()

@@ -50,6 +50,7 @@ type retainedQueue struct {
 }
 
 const (
+	// maxRetainedBackoff caps retainedQueue.backoff.
 	maxRetainedBackoff = 4
 	// maxSkippedReads limits how many reads one TakeOutput postpones while their learners are short of memory.
 	maxSkippedReads = 16
@@ -128,10 +129,7 @@ func (g *ExecutorGroup) startRetainedRead() {
 			continue
 		}
 
-		// A disk can be read much faster than a learner flushes, so a catch-up is slowed like other writes.
-		pressure := g.backpressureOf(read.To)
-		isSlowed := pressure.Slowdown() != NoSlowdown && !q.pacer.isDue(g.now)
-		if isSlowed || pressure&LargeValuePressure != 0 {
+		if g.mustPostponeRead(read) {
 			q.waiting = append(q.waiting, read)
 			skipped++
 			continue
@@ -140,6 +138,14 @@ func (g *ExecutorGroup) startRetainedRead() {
 		q.current = read
 		g.out.RetainedReads = append(g.out.RetainedReads, read)
 	}
+}
+
+// mustPostponeRead reports whether the learner's flushes are too far behind for more entries. A disk can be read much
+// faster than a learner flushes, so a catch-up is slowed like other writes.
+func (g *ExecutorGroup) mustPostponeRead(read RetainedRead) bool {
+	pressure := g.backpressureOf(read.To)
+	isSlowed := pressure.Slowdown() != NoSlowdown && !g.retainedReads.pacer.isDue(g.now)
+	return isSlowed || pressure&LargeValuePressure != 0
 }
 
 // FinishRetainedRead sends the result of a read to its learner. An empty run means that the read has failed.
@@ -154,7 +160,14 @@ func (g *ExecutorGroup) FinishRetainedRead(now Time, read RetainedRead, run entr
 		r.requestSnapshot(pr)
 		return
 	}
+	r.sendRetained(pr, run)
+}
 
+// sendRetained sends a learner one Append from a run that extends beyond the learner's log, and starts its timeout.
+func (r *replica) sendRetained(pr *progress, run entry.Run) {
+	g := r.group
+
+	// A temporary window lets the run be searched like the log in memory.
 	var log window
 	log.reset(run.Previous)
 	for _, e := range run.Entries {
@@ -195,7 +208,7 @@ func (r *replica) onRetainedReply(pr *progress, m *Message) {
 
 	switch {
 	case m.Kind == Ack && m.Last.Sequence >= send.last.Sequence:
-		// A quick reply shows that the timeout is longer than the link needs.
+		// After a reply within a quarter of the timeout, half of the timeout is still twice what the link needs.
 		timeout := send.deadline.Sub(send.sentAt)
 		isQuick := r.group.now.Sub(send.sentAt) < timeout/4
 		if q := &r.group.retainedReads; isQuick && q.backoff > 0 {

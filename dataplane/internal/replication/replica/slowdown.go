@@ -89,8 +89,8 @@ func (r *replica) isSlowed() bool {
 	return r.role == Serving && b.Slowdown() != NoSlowdown && b&MemoryPressure == 0
 }
 
-// pacerOf returns the pacer that an operation waits for, and that counts its entry. A large operation that never waits
-// counts as a small one, because the small operations before it must wait in its place.
+// pacerOf returns the pacer that an operation waits for, and that its entry is charged to. A large operation that is
+// exempt from delays is charged to the pacer of small writes, because those must wait in its place.
 func (p *pacing) pacerOf(op *Operation) *pacer {
 	if op != nil && op.ValueSize() >= LargeValue && op.isPaced() {
 		return &p.largeWrites
@@ -127,6 +127,7 @@ func (p *pacing) placeOf(op *Operation) int {
 		return len(p.delayed)
 	}
 
+	// Find the end of the last such operation, and leave one ordinary write between it and the new one.
 	at := len(p.delayed)
 	for at > 0 && !p.delayed[at-1].takesKeys() {
 		at--

@@ -249,22 +249,31 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 		return // compareLogs repeats the fetch
 	}
 
-	for _, e := range m.Entries {
+	if isStored := r.storeFetched(m.Entries); !isStored {
+		return
+	}
+	r.fetchingFrom = noNode
+	r.compareLogs()
+}
+
+// storeFetched appends the fetched entries that this log lacks. It stops and returns false at an entry that would
+// replace a committed one, or leave a gap.
+func (r *replica) storeFetched(entries []*entry.Entry) bool {
+	for _, e := range entries {
 		if r.log.has(e.Position) {
 			continue
 		}
 		replacesCommitted := e.Sequence <= r.committed
 		leavesGap := e.Sequence > r.log.last().Sequence+1
 		if replacesCommitted || leavesGap {
-			return
+			return false
 		}
+
 		r.truncateFrom(e.Sequence)
 		r.appendEntry(e)
 		r.accepted = e.Sequence // the entry may be committed, so no snapshot may take it back (K1)
 	}
-
-	r.fetchingFrom = noNode
-	r.compareLogs()
+	return true
 }
 
 // onFetchMismatch fetches again from an earlier position, where the logs may match.

@@ -93,13 +93,7 @@ func (g *ExecutorGroup) Tick(now Time) {
 	}
 
 	if paused {
-		// Time in which this process did not run must not make other nodes look disconnected or slow.
-		for node, c := range g.connections {
-			c.since = g.now
-			g.connections[node] = c
-		}
-		g.ackTimes = g.ackTimes[:0]
-		g.schedule.allDue = true
+		g.discountPause()
 	}
 	g.updateSpeeds()
 	g.releaseDelayed()
@@ -120,6 +114,17 @@ func (g *ExecutorGroup) Tick(now Time) {
 	if g.registered && g.now >= g.beacons.nextAt {
 		g.beacons.due = true
 	}
+}
+
+// discountPause keeps the time in which this process did not run from making other nodes look disconnected or slow. It
+// makes all replicas due, so that the tick restarts their timeouts.
+func (g *ExecutorGroup) discountPause() {
+	for node, c := range g.connections {
+		c.since = g.now
+		g.connections[node] = c
+	}
+	g.ackTimes = g.ackTimes[:0]
+	g.schedule.allDue = true
 }
 
 // takeDue wakes and returns the replicas that a tick must visit.
@@ -170,9 +175,11 @@ func (r *replica) dueAt() Time {
 	at := r.workAt
 	timeout := r.group.cfg.Timings.SecondaryTimeout
 	for _, pr := range r.progress {
+		// These times correspond to the two terms of ranSince. Adding lostTime converts a run time to a real time.
 		replied := pr.lease.repliedAt
 		halfTimeout := Time(replied.ran).Add(r.group.schedule.lostTime + timeout/2)
-		at = min(at, halfTimeout, replied.at.Add(maxStretch*timeout))
+		stretchedTimeout := replied.at.Add(maxStretch * timeout)
+		at = min(at, halfTimeout, stretchedTimeout)
 	}
 	return at
 }

@@ -140,8 +140,8 @@ func newEvaluation(r *replica) evaluation {
 	return evaluation{replica: r, result: transaction.Result{FailedCheck: transaction.NoFailedCheck}}
 }
 
-// version returns the newest version of a key, and notes that the result relies on that version.
-func (ev *evaluation) version(key []byte) (entry.Version, bool, error) {
+// observeVersion returns the newest version of a key, and notes that the result relies on that version.
+func (ev *evaluation) observeVersion(key []byte) (entry.Version, bool, error) {
 	v, ok, err := ev.newestVersion(key)
 	ev.newest = max(ev.newest, v.Sequence)
 	ev.hasAbsentKey = ev.hasAbsentKey || !ok
@@ -173,7 +173,7 @@ func (ev *evaluation) choose(t *transaction.Transaction) ([]transaction.Op, erro
 }
 
 func (ev *evaluation) holds(c *transaction.Check) (bool, error) {
-	version, ok, err := ev.version(c.Key)
+	version, ok, err := ev.observeVersion(c.Key)
 	if err != nil {
 		return false, err
 	}
@@ -212,7 +212,7 @@ func (ev *evaluation) hasValue(key, want []byte) (bool, error) {
 
 // current describes the value of a failed check's key. It returns nil if the key has no value.
 func (ev *evaluation) current(key []byte) (*transaction.Value, error) {
-	version, ok, err := ev.version(key)
+	version, ok, err := ev.observeVersion(key)
 	if err != nil || !ok {
 		return nil, err
 	}
@@ -261,7 +261,7 @@ func (ev *evaluation) runOne(
 	writes []entry.Entry, o *transaction.Op, result *transaction.OperationResult,
 ) ([]entry.Entry, transaction.Rejection, error) {
 	rejection := transaction.NotRejected
-	version, ok, err := ev.version(o.Key)
+	version, ok, err := ev.observeVersion(o.Key)
 	if err != nil {
 		return nil, rejection, err
 	}
@@ -333,8 +333,26 @@ func (ev *evaluation) fill(
 // maxIntegerLength is the length of the longest int64 in decimal.
 const maxIntegerLength = len("-9223372036854775808")
 
-// increment stores the effect of an Increment in w. An absent key counts as zero, and a stored integer must be in
-// canonical form.
+// readInteger parses the value of an existing key. Only the canonical form counts as an integer, so "+1" and "01" do
+// not. A value that is too long for an integer is not read.
+func (ev *evaluation) readInteger(key []byte) (n int64, isInteger bool, err error) {
+	size, err := ev.newestSize(key)
+	if err != nil {
+		return 0, false, err
+	}
+	if size > maxIntegerLength {
+		return 0, false, nil
+	}
+
+	value, _, err := ev.newestValue(key)
+	if err != nil {
+		return 0, false, err
+	}
+	n, parseErr := strconv.ParseInt(string(value), 10, 64)
+	return n, parseErr == nil && strconv.FormatInt(n, 10) == string(value), nil
+}
+
+// increment stores the effect of an Increment in w. An absent key counts as zero.
 func (ev *evaluation) increment(
 	w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult,
 ) (transaction.Rejection, error) {
@@ -343,22 +361,15 @@ func (ev *evaluation) increment(
 		if version.Format.IsCollection() {
 			return transaction.WrongType, nil
 		}
-		size, err := ev.newestSize(o.Key)
+		stored, isInteger, err := ev.readInteger(o.Key)
 		if err != nil {
 			return transaction.NotRejected, err
 		}
-		if size > maxIntegerLength {
+		if !isInteger {
 			return transaction.NotAnInteger, nil
 		}
 
-		value, _, err := ev.newestValue(o.Key)
-		if err != nil {
-			return transaction.NotRejected, err
-		}
-		old, err = strconv.ParseInt(string(value), 10, 64)
-		if err != nil || strconv.FormatInt(old, 10) != string(value) {
-			return transaction.NotAnInteger, nil
-		}
+		old = stored
 		if !o.HasFormat {
 			w.Format = version.Format
 		}

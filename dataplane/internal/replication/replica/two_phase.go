@@ -190,7 +190,7 @@ func (p twoPhase) end(op *Operation, kind entry.Kind) {
 	case u.endedBy != noSequence: // an earlier attempt has logged the entry
 		p.addWaiter(waiter{sequence: u.endedBy, tag: op.Tag, deadline: op.Deadline})
 	case kind == entry.Prepare:
-		if u.age(p.loggedNow()) >= u.Step().Timeout {
+		if isOverdue := u.age(p.loggedNow()) >= u.Step().Timeout; isOverdue {
 			p.rejectWaitingPrepares(step.ID)
 		}
 		p.logEnd(op, entry.NewFinish(step, u.Lock().Writes(step.Branch)))
@@ -238,6 +238,7 @@ func (p twoPhase) reportOverdue(delay time.Duration) {
 // But any other transaction queued here may hold what that Decide needs, while indirectly waiting for this lock.
 func (p twoPhase) mustPreempt(u *unfinished) bool {
 	home := u.Step().Home
+	// A commit record has no lock. The first condition excludes it, because its home is this partition.
 	if home >= p.id || !slices.ContainsFunc(u.Lock().Keys, p.lockQueue.hasKey) {
 		return false
 	}
@@ -304,7 +305,7 @@ func (b *ballot) cast(part *transaction.Part) (err error) {
 		b.vote.Current.Value = b.result.Current
 		b.vote.Current.Size = b.bytes
 	} else {
-		b.vote.Then, b.lock.Then, err = b.effects(t.Then, part.ThenIndexes)
+		b.vote.Then, b.lock.Then, err = b.runBranch(t.Then, part.ThenIndexes)
 		if err != nil {
 			return err
 		}
@@ -313,12 +314,12 @@ func (b *ballot) cast(part *transaction.Part) (err error) {
 	if transaction.Writes(t.Then) != transaction.Writes(t.Else) {
 		b.bytes = b.vote.Current.Size // the branches do not share the size limit, so Then no longer counts
 	}
-	b.vote.Else, b.lock.Else, err = b.effects(t.Else, part.ElseIndexes)
+	b.vote.Else, b.lock.Else, err = b.runBranch(t.Else, part.ElseIndexes)
 	return err
 }
 
-// effects evaluates a branch up to its first rejected operation. It returns no writes for a rejected branch.
-func (b *ballot) effects(
+// runBranch evaluates a branch up to its first rejected operation. It returns no writes for a rejected branch.
+func (b *ballot) runBranch(
 	branch []transaction.Op, indexes []int,
 ) (effects []transaction.Effect, writes []entry.Entry, err error) {
 	touchedBefore := b.touched
@@ -331,8 +332,8 @@ func (b *ballot) effects(
 		}
 
 		if e.Rejection != transaction.NotRejected {
-			b.bytes = bytesBefore
-			b.touched = touchedBefore
+			b.bytes = bytesBefore     // the vote still contains the earlier effects
+			b.touched = touchedBefore // none of the branch's writes is logged
 			e.Value = nil
 			return append(effects, e), nil, nil
 		}
