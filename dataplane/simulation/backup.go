@@ -179,6 +179,7 @@ func (w *world) checkPointInTime(attempt uint64, points []replica.Point, began u
 			return 0
 		}
 
+		// The partition stood at its point from the commit of that entry until the commit of the next one.
 		from = max(from, t.commitNumbers[sequence-1])
 		if sequence < uint64(len(t.log)) {
 			until = min(until, t.commitNumbers[sequence])
@@ -209,6 +210,7 @@ func (t *groundTruth) commitsAroundTail(tail []*entry.Entry, end uint64) (applie
 		applied = t.commitNumbers[included-1]
 	}
 
+	// Skip the part of the tail that has since committed unchanged, because the backup contains it too.
 	for _, e := range tail {
 		if included < min(end, committed) && t.log[included].Position == e.Position {
 			included++

@@ -184,7 +184,8 @@ func (w *world) restoreDirectories(b *backup, marked bool) {
 		c.restoreMark = notMarked
 		if marked && (i == 0 || w.chance(markChance)) {
 			w.restore.marked++
-			w.restore.mustFreeze = w.restore.mustFreeze || len(c.log) >= lastReportIndex(b.log)
+			isSuperseded := len(c.log) < lastReportIndex(b.log)
+			w.restore.mustFreeze = w.restore.mustFreeze || !isSuperseded
 			c.restoreMark = state.RaftPosition{Term: c.lastLogTerm(), Index: uint64(len(c.log))}
 			w.after(w.between(0, 300*time.Millisecond), c.reportRestored)
 		}
@@ -272,7 +273,7 @@ func (c *coordinator) reportRestored() {
 
 // advanceBeyond makes the restored coordinators apply commands until their map reaches a
 // version, while they hear from no node. The map's version then no longer shows that they
-// were restored.
+// were restored. The new entries are also added to the directories in b, from which the coordinators will start.
 func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 	r.w.coverage[faultHistoryOvertaken]++
 	term := uint64(0)
@@ -281,6 +282,7 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 		term = max(term, b.members[i].term+1)
 	}
 
+	// Switching a node's weight between 1 and 2 changes the map every time, and so raises its version.
 	id := m.Map().Nodes[r.w.pick(len(m.Map().Nodes))].ID
 	for m.Map().Version < version {
 		n, _ := m.Map().Node(id)

@@ -69,7 +69,8 @@ func (c *coordinator) sendRaftHeartbeats() {
 				c.replicate(other)
 			}
 		}
-		if w.now <= progress.lastHeard.add(raftLease) {
+		isWithinLease := w.now <= progress.lastHeard.add(raftLease)
+		if isWithinLease {
 			reached++
 		}
 	}
@@ -116,8 +117,23 @@ func (c *coordinator) campaign() {
 		return
 	}
 
-	var supporters []*coordinator
-	term := c.term
+	supporters, term, hasMajority := c.findSupporters()
+	if !hasMajority {
+		return
+	}
+
+	for _, other := range supporters {
+		other.term = term + 1
+		other.raftLeader = nil
+		other.resetElectionTimer()
+	}
+	c.becomeRaftLeader()
+}
+
+// findSupporters returns the members that would vote for this one, including itself, and their highest term.
+func (c *coordinator) findSupporters() (supporters []*coordinator, term uint64, hasMajority bool) {
+	w := c.w
+	term = c.term
 	voters := 0
 	for _, other := range w.coordinators {
 		if !other.voter {
@@ -130,16 +146,7 @@ func (c *coordinator) campaign() {
 			term = max(term, other.term)
 		}
 	}
-	if len(supporters) <= voters/2 {
-		return
-	}
-
-	for _, other := range supporters {
-		other.term = term + 1
-		other.raftLeader = nil
-		other.resetElectionTimer()
-	}
-	c.becomeRaftLeader()
+	return supporters, term, len(supporters) > voters/2
 }
 
 // grantsVote reports whether a member votes for a candidate: the member knows no leader, its disk

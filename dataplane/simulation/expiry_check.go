@@ -22,21 +22,19 @@ const noCallIndex = -1
 // isExpiry reports whether an entry deletes an expired value. Only such deletes belong to no request.
 func isExpiry(e *entry.Entry) bool { return e.Kind == entry.Delete && e.Request.IsZero() }
 
-// checkExpiry checks a committed delete that no client asked for: the value must have a
-// TTL, and the TTL must have passed. A TTL is measured with the clocks of the partition's
-// primaries, one after another.
-func (t *groundTruth) checkExpiry(k *keyHistory, e *entry.Entry) {
+// checkExpiry checks a committed delete that no client asked for. expired is the version that the entry replaces, or
+// nil if there is none. It must have a TTL, which must have passed in logged time and in true time.
+func (t *groundTruth) checkExpiry(expired *keyVersion, e *entry.Entry) {
 	w := t.w
 	if !isExpiry(e) {
 		return
 	}
 
 	w.coverage[valuesExpired]++
-	if len(k.versions) < 2 {
+	if expired == nil {
 		return // an unsafe recovery discarded the value
 	}
 
-	expired := &k.versions[len(k.versions)-2]
 	if !expired.present || expired.put.Expires == entry.Never {
 		w.fail("%s: %q expires at sequence %d, but has no value with a TTL (value present: %v)",
 			t.id, e.Key, e.Sequence, expired.present)
@@ -47,10 +45,15 @@ func (t *groundTruth) checkExpiry(k *keyHistory, e *entry.Entry) {
 			t.id, e.Key, e.Sequence, e.LoggedAt, expired.put.Expires)
 	}
 
-	c := expired.ttlFrom
-	if c == nil {
-		return
+	if expired.ttlFrom != nil {
+		t.checkTTLPassed(expired.ttlFrom)
 	}
+}
+
+// checkTTLPassed checks that the TTL of a call has passed in true time, which catches a logged time that runs ahead.
+// Logged time follows the clocks of the partition's primaries, so it must not outrun the fastest possible clock.
+func (t *groundTruth) checkTTLPassed(c *call) {
+	w := t.w
 	const rounding = 2 * time.Millisecond // logged time counts whole milliseconds
 	shortest := time.Duration(float64(c.ttl-rounding) / maxClockRate)
 	if age := time.Duration(w.now - c.startedAt); age < shortest {
@@ -94,15 +97,15 @@ func (t *groundTruth) checkUnexpired(q *request, v *replica.View, read entry.Ver
 	}
 }
 
-// checkRefreshed checks that an entry which only changes a value's expiry keeps the value.
-func (t *groundTruth) checkRefreshed(k *keyHistory, e *entry.Entry) {
-	n := len(k.versions)
-	if !e.Refreshed || n == 0 {
+// checkRefreshed checks that an entry which only changes a value's expiry keeps the value. old is the version that the
+// entry replaces, or nil if there is none.
+func (t *groundTruth) checkRefreshed(old *keyVersion, e *entry.Entry) {
+	if !e.Refreshed || old == nil {
 		return
 	}
 
 	t.w.coverage[valuesRefreshed]++
-	if old := &k.versions[n-1]; !old.present || !bytes.Equal(old.value, e.Value) || old.put.Format != e.Format {
+	if !old.present || !bytes.Equal(old.value, e.Value) || old.put.Format != e.Format {
 		t.w.fail("%s: sequence %d changes only the expiry of %q, but its value is %q of format %q, "+
 			"and was %q of format %q (value present: %v)",
 			t.id, e.Sequence, e.Key, e.Value, e.Format, old.value, old.put.Format, old.present)
@@ -110,8 +113,9 @@ func (t *groundTruth) checkRefreshed(k *keyHistory, e *entry.Entry) {
 }
 
 // checkKeptExpiry checks that a write with keepTTL inherits the expiry of the previous value, or never expires if
-// there was none. It returns the call that chose the expiry. e is one of the writes of the log entry parent.
-func (t *groundTruth) checkKeptExpiry(k *keyHistory, parent, e *entry.Entry) *call {
+// there was none. It returns the call that chose the expiry. e is one of the writes of the log entry parent, and old is
+// the version that e replaces, or nil.
+func (t *groundTruth) checkKeptExpiry(old *keyVersion, parent, e *entry.Entry) *call {
 	c := t.w.callOf(parent)
 	isPut := e.Kind == entry.Put && !e.Refreshed
 	if c == nil || !c.keepTTL || !isPut {
@@ -120,9 +124,9 @@ func (t *groundTruth) checkKeptExpiry(k *keyHistory, parent, e *entry.Entry) *ca
 
 	want := entry.Never
 	chosenBy := c
-	if n := len(k.versions); n > 0 && k.versions[n-1].present {
-		want = k.versions[n-1].put.Expires
-		chosenBy = k.versions[n-1].ttlFrom
+	if old != nil && old.present {
+		want = old.put.Expires
+		chosenBy = old.ttlFrom
 	}
 	if e.Expires != want {
 		t.w.fail("%s: %s gives %q the expiry %d at sequence %d, want %d", t.id, c, e.Key, e.Expires, e.Sequence, want)
@@ -130,16 +134,22 @@ func (t *groundTruth) checkKeptExpiry(k *keyHistory, parent, e *entry.Entry) *ca
 
 	if want != entry.Never {
 		t.w.coverage[expiriesKept]++
-		evaluated := parent
-		if parent.Kind == entry.Finish {
-			evaluated = findStep(t.log, entry.Prepare, parent.Step().ID)
-		}
-		if evaluated == nil || want <= evaluated.LoggedAt {
-			t.w.fail("%s: %s keeps the expiry %d of %q, which has passed in logged time %d",
-				t.id, c, want, e.Key, e.LoggedAt)
-		}
+		t.checkKeptInTime(c, parent, e, want)
 	}
 	return chosenBy
+}
+
+// checkKeptInTime checks that the expiry which a write has kept had not passed when the primary evaluated the write.
+// An expired value counts as absent, so it has no expiry to pass on.
+func (t *groundTruth) checkKeptInTime(c *call, parent, write *entry.Entry, kept entry.LoggedTime) {
+	evaluated := parent
+	if parent.Kind == entry.Finish { // a Finish only applies the writes that its Prepare has evaluated
+		evaluated = findStep(t.log, entry.Prepare, parent.Step().ID)
+	}
+	if evaluated == nil || kept <= evaluated.LoggedAt {
+		t.w.fail("%s: %s keeps the expiry %d of %q, which has passed in logged time %d",
+			t.id, c, kept, write.Key, write.LoggedAt)
+	}
 }
 
 // expiryGrace is how long a value may outlive its TTL after all faults have ended: for a
@@ -156,9 +166,11 @@ func (w *world) isOverdue(t *groundTruth, v *keyVersion, at instant) bool {
 	}
 
 	if v.ttlFrom == nil {
-		return false
+		return false // only the call records the length of the TTL
 	}
 
+	// A value disappears only once its delete has committed, so the check cannot demand the exact instant.
+	// expiryGrace does not cover that delay for a value that is written after clockRunsFrom.
 	const margin = 300 * time.Millisecond
 	clockRunsFrom := max(w.healedAt, t.lastCopyStartedAt).add(expiryGrace)
 	longestTTL := time.Duration(float64(v.ttlFrom.ttl) / minClockRate)
@@ -188,12 +200,11 @@ func (w *world) checkExpiredRemoved() {
 	for i := range w.keys {
 		name := w.keys[i].name
 		t := w.truth[w.keys[i].partition]
-		k := t.key(name)
-		if len(k.versions) == 0 || t.needsOperator() {
+		latest := t.key(name).latest()
+		if latest == nil || t.needsOperator() {
 			continue
 		}
 
-		latest := &k.versions[len(k.versions)-1]
 		if w.isOverdue(t, latest, w.now) && !w.waitsForLostHome(&w.keys[i]) {
 			w.fail("%s: the value of %q has not expired, though its TTL has passed", t.id, name)
 		}

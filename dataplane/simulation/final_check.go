@@ -99,8 +99,8 @@ func (w *world) dataLossExpected(id partition.ID) bool {
 		return false
 	}
 
-	const firstRecoveredEpoch = 1 << 20 // only a recovery of the map raises an epoch this far
-	if w.wereCoordinatorsRestored() && c.Epoch >= firstRecoveredEpoch {
+	isFromRecoveredMap := c.Epoch >= partition.RecoveryEpochGap // nothing else raises an epoch this far
+	if w.wereCoordinatorsRestored() && isFromRecoveredMap {
 		w.coverage[partitionsLeftToUnsafeRecover]++
 		return true
 	}
@@ -152,7 +152,8 @@ func (w *world) checkFullyReplicated() {
 		}
 
 		isDelayed := w.isReadmissionDelayed(c) || w.hasDelayedLearner(c)
-		if !isDelayed && w.now > w.corruptAt[c.ID].add(recoveryTime) {
+		hadTimeToRepair := w.now > w.corruptAt[c.ID].add(recoveryTime) // corruption may be found after the faults
+		if !isDelayed && hadTimeToRepair {
 			w.fail("NOT FULLY REPLICATED: %v after the last fault, %d replicas are in sync, want %d: %s",
 				w.recoveryPeriod, len(c.Replicas), want, w.describePartition(c.ID))
 			return

@@ -42,6 +42,14 @@ type keyHistory struct {
 	lastSeen uint64 // the newest sequence in a response that reached a client
 }
 
+// latest returns the key's newest version, or nil if there is none.
+func (k *keyHistory) latest() *keyVersion {
+	if len(k.versions) == 0 {
+		return nil
+	}
+	return &k.versions[len(k.versions)-1]
+}
+
 // keyVersion is one committed write of a key.
 type keyVersion struct {
 	sequence uint64
@@ -94,7 +102,7 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 		w.fail("%s applies %s to %s: %v", by.owner.n.id, describeEntry(e), t.id, err)
 		return
 	}
-	if e.Sequence <= uint64(len(t.log)) {
+	if isCommitted := e.Sequence <= uint64(len(t.log)); isCommitted {
 		if t.hashes[e.Sequence-1] != by.hash {
 			w.fail("%s has a different state of %s after sequence %d than other replicas",
 				by.owner.n.id, t.id, e.Sequence)
@@ -130,9 +138,10 @@ func (t *groundTruth) recordWrites(e *entry.Entry) {
 	for i := range e.WriteCount() {
 		write := e.Write(i)
 		k := t.key(write.Key)
+		replaced := k.latest()
 		t.checkExisted(k, write)
-		t.checkRefreshed(k, write)
-		ttlFrom := t.checkKeptExpiry(k, e, write)
+		t.checkRefreshed(replaced, write)
+		ttlFrom := t.checkKeptExpiry(replaced, e, write)
 		k.versions = append(k.versions, keyVersion{
 			sequence: e.Sequence,
 			present:  write.Kind == entry.Put,
@@ -141,7 +150,7 @@ func (t *groundTruth) recordWrites(e *entry.Entry) {
 			put:      write,
 			ttlFrom:  ttlFrom,
 		})
-		t.checkExpiry(k, e)
+		t.checkExpiry(replaced, e)
 	}
 }
 
@@ -205,8 +214,8 @@ func (t *groundTruth) checkEnoughDisks() {
 		}
 	}
 
-	want := c.MinInSync // the number holds for a primary of an earlier epoch too (rule C10)
-	if w.restore.mapBehind {
+	want := c.MinInSync      // the number holds for a primary of an earlier epoch too (rule C10)
+	if w.restore.mapBehind { // the restored map may not show the min-in-sync that the primary uses
 		want = w.lowestMinInSync
 	}
 	if disks < want {
@@ -243,6 +252,7 @@ func (t *groundTruth) checkExclusive(p *process, epoch partition.Epoch) {
 			continue
 		}
 
+		// Without a log that can be compared, assume a complete one, which leaves only the epoch to check.
 		logEnd := uint64(len(t.log))
 		if s, ok := n.process.replicasWith(t.id).Status(t.id); ok && !t.wasUnsafelyRecovered() {
 			logEnd = s.Last

@@ -72,9 +72,10 @@ func (c *call) conditionHolds(sequence uint64) bool {
 	return len(c.condition.IfMatch) == 0
 }
 
-// callSpans returns the history of each key, without transactions and expiries. A write with an unknown outcome may
-// take effect at any time after its call. It is part of the history if, and only if, it is in the committed log.
-func (w *world) callSpans() map[*key][]*span {
+// resolveCalls settles the unknown outcomes of calls, and returns the history of each key without transactions and
+// expiries. A write with an unknown outcome may take effect at any time after its call. It is part of the history if,
+// and only if, it is in the committed log.
+func (w *world) resolveCalls() map[*key][]*span {
 	histories := map[*key][]*span{}
 	for _, c := range w.calls {
 		s := &span{call: c, start: int64(c.startedAt) << tieBits, end: int64(c.returnedAt) << tieBits}
@@ -106,7 +107,7 @@ func (w *world) callSpans() map[*key][]*span {
 
 // checkHistories checks that the calls of each key are linearizable.
 func (w *world) checkHistories() {
-	histories := w.callSpans()
+	histories := w.resolveCalls()
 	for i := range w.keys {
 		k := &w.keys[i]
 		histories[k] = append(histories[k], w.expirySpans(k)...)
@@ -137,6 +138,7 @@ func checkHistory(history []*span) porcupine.CheckResult {
 		return porcupine.Illegal
 	}
 
+	// The guess works on copies of the spans, because a wrong one must not constrain the full search.
 	guess := make([]*span, len(history))
 	for i, s := range history {
 		c := *s

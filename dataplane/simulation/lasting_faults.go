@@ -116,6 +116,7 @@ func (w *world) loseMachine(nodes []*node) []*node {
 		}
 	}
 
+	// A clean stop records the logs as verified, so the coordinators must not have to accept an unverified one.
 	w.runFor(lastingRecoveryTime)
 	if isClean && w.coverage[logsAccepted] > acceptedBefore {
 		w.fail("NOT SERVING: a partition has waited for %s after a clean stop", absent.id)

@@ -28,7 +28,7 @@ func (p *process) send(e *replica.Envelope) {
 	from := p.n.index
 	body := recordMessage(w, "message", m.Kind, wire.AppendMessage(nil, &m))
 	p.withBeaconFaults(&m, func() {
-		if d := w.nodes[to].learnerDelay(&m); d > 0 {
+		if d := w.nodes[to].queueForLearner(&m); d > 0 {
 			w.after(d, func() { w.net.send(from, to, p.delivery(body, l, to)) })
 			return
 		}

@@ -138,9 +138,9 @@ func (c *coordinator) replicate(to *coordinator) {
 // snapshot.
 func (c *coordinator) acceptLog(leader *coordinator) {
 	n := len(leader.log)
-	if n > 0 && (len(c.log) < n || c.log[n-1] != leader.log[n-1]) {
+	if lacksLastEntry := n > 0 && (len(c.log) < n || c.log[n-1] != leader.log[n-1]); lacksLastEntry {
 		c.countOverwritten(leader.log)
-		c.log = leader.log[:n:n]
+		c.log = leader.log[:n:n] // without spare capacity, an append cannot overwrite the leader's entries
 	}
 
 	if c.applied < leader.snapshotIndex && leader.snapshotIndex-c.applied > snapshotThreshold {
@@ -163,8 +163,7 @@ func (c *coordinator) countOverwritten(leaderLog []*logEntry) {
 	}
 }
 
-// handleAppendReply handles a member's reply at the leader. The leader commits an entry
-// from its own term once a majority has stored it.
+// handleAppendReply handles a member's reply at the leader. stored is the length of the member's log.
 func (c *coordinator) handleAppendReply(follower *coordinator, stored int) {
 	w := c.w
 	term := c.term
@@ -176,14 +175,20 @@ func (c *coordinator) handleAppendReply(follower *coordinator, stored int) {
 		p := &c.peers[follower.position()]
 		p.lastHeard = w.now
 		p.matched = max(p.matched, stored)
-		for n := p.matched; n > c.committed && n <= len(c.log) && c.log[n-1].term == term; n-- {
-			if c.isOnMajority(n) {
-				w.raft.commit(term, c.log[:n])
-				c.commit(n)
-				return
-			}
-		}
+		c.advanceCommit(p.matched)
 	}))
+}
+
+// advanceCommit commits as many of the leader's first upTo entries as a majority stores. As Raft requires, it counts
+// only the copies of entries from the leader's own term. Earlier entries commit with them.
+func (c *coordinator) advanceCommit(upTo int) {
+	for n := upTo; n > c.committed && n <= len(c.log) && c.log[n-1].term == c.term; n-- {
+		if c.isOnMajority(n) {
+			c.w.raft.commit(c.term, c.log[:n])
+			c.commit(n)
+			return
+		}
+	}
 }
 
 // isOnMajority reports whether a majority of the voters stores the first n entries on disk.

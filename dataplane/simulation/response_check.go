@@ -12,10 +12,11 @@ import (
 // result that the response reports.
 func (t *groundTruth) checkResponse(q *request, resp replica.Response) {
 	w := t.w
-	if resp.Outcome != replica.Done || resp.Result.Sequence == 0 {
-		return
+	if resp.Outcome != replica.Done || resp.Result.Sequence == noValue {
+		return // the response claims no log entry
 	}
 
+	// A retry with an Idempotency-Key gets the result of another request, whose entry then stands for this one.
 	sequence, isCommitted := t.requests[q.op.Request]
 	if e := t.idempotentEntry(q.op.Idempotency, resp.Result.Sequence); e != nil && e.Request != q.op.Request {
 		w.coverage[responsesReplayed]++
@@ -53,47 +54,59 @@ func (t *groundTruth) checkReturned(c *call) {
 	if c.startedAt < t.recoveredAt {
 		return // an unsafe recovery may have discarded what the call saw
 	}
-	if c.action != replica.Get && c.isWrite() {
-		k.lastSeen = max(k.lastSeen, c.sequence)
-		t.lastSeen = max(t.lastSeen, c.sequence)
-		return // checkResponse has checked the write
-	}
-
-	// Find the newest version that fits the response, and the sequence that replaced that version.
-	fits := false
-	replacedAt := uint64(math.MaxUint64)
-	for i := len(k.versions) - 1; i >= 0 && !fits; i-- {
-		v := &k.versions[i]
-		fits = c.sequence == noValue
-		if v.present {
-			fits = c.sequence == v.sequence
-		}
-		sameValue := bytes.Equal(v.value, c.readValue) && v.put.Format == c.readFormat
-		if fits && c.outcome == callFound && !sameValue {
-			w.fail("%s returns %q of format %q, but the value with sequence %d is %q of format %q",
-				c, c.readValue, c.readFormat, v.sequence, v.value, v.put.Format)
-		}
-		if !fits {
-			replacedAt = v.sequence
-		}
-	}
 
 	k.lastSeen = max(k.lastSeen, c.sequence)
 	t.lastSeen = max(t.lastSeen, c.sequence)
+	if c.action != replica.Get && c.isWrite() {
+		return // checkResponse has checked the write
+	}
+
+	seen, replacedAt := k.findSeen(c.sequence)
+	if seen != nil && c.outcome == callFound {
+		c.checkReadValue(seen)
+	}
 	if c.probe && c.outcome == callFound && c.sequence != noValue {
-		for i := range k.versions {
-			if v := &k.versions[i]; v.sequence == c.sequence && w.isOverdue(t, v, c.startedAt) {
-				w.fail("%s finds the value with sequence %d, whose TTL has passed", c, c.sequence)
-			}
-		}
+		t.checkNotOverdue(k, c)
 	}
 
 	switch {
-	case !fits && c.sequence != noValue:
+	case seen == nil && c.sequence != noValue: // noValue needs no version, because every key starts without a value
 		w.fail("%s returns sequence %d, which was never committed", c, c.sequence)
 	case replacedAt <= c.keySeenBefore: // a client had seen the newer version before the call
 		w.fail("%s returns sequence %d, but a client had seen sequence %d before the call, and %d replaced it",
 			c, c.sequence, c.keySeenBefore, replacedAt)
+	}
+}
+
+// findSeen returns the newest version that a client would see as the given sequence, which is noValue for a delete.
+// If there is none, it returns nil, which stands for the state before the first write. replacedAt is the sequence of
+// the next version, or math.MaxUint64 if none follows.
+func (k *keyHistory) findSeen(sequence uint64) (seen *keyVersion, replacedAt uint64) {
+	replacedAt = math.MaxUint64
+	for i := len(k.versions) - 1; i >= 0; i-- {
+		v := &k.versions[i]
+		if (v.present && sequence == v.sequence) || (!v.present && sequence == noValue) {
+			return v, replacedAt
+		}
+		replacedAt = v.sequence
+	}
+	return nil, replacedAt
+}
+
+// checkReadValue checks that a read has returned the bytes and the format of a version.
+func (c *call) checkReadValue(v *keyVersion) {
+	if !bytes.Equal(v.value, c.readValue) || v.put.Format != c.readFormat {
+		c.w.fail("%s returns %q of format %q, but the value with sequence %d is %q of format %q",
+			c, c.readValue, c.readFormat, v.sequence, v.value, v.put.Format)
+	}
+}
+
+// checkNotOverdue checks that a read has not found a value that should have expired before the read began.
+func (t *groundTruth) checkNotOverdue(k *keyHistory, c *call) {
+	for i := range k.versions {
+		if v := &k.versions[i]; v.sequence == c.sequence && t.w.isOverdue(t, v, c.startedAt) {
+			t.w.fail("%s finds the value with sequence %d, whose TTL has passed", c, c.sequence)
+		}
 	}
 }
 
@@ -113,7 +126,7 @@ func wroteNothing(resp *replica.Response) bool {
 		replica.InProgress, replica.KeyReused, replica.Overloaded, replica.DiskFull:
 		return true
 	case replica.Done:
-		return resp.Result.Sequence == 0
+		return resp.Result.Sequence == noValue // a delete has found no value
 	default:
 		return false
 	}

@@ -62,8 +62,9 @@ func (w *world) removeReplica(m *partition.Map, id partition.NodeID) {
 	}
 }
 
-// learnerDelay returns how long a message to a learner is delayed by the throttle.
-func (n *node) learnerDelay(m *replica.Message) time.Duration {
+// queueForLearner adds a message to the queue of the throttled link, and returns how long the message is delayed.
+// The delay is zero if the throttle does not apply to the message.
+func (n *node) queueForLearner(m *replica.Message) time.Duration {
 	w := n.w
 	carriesEntries := m.Kind == replica.Append && len(m.Entries) > 0
 	if !carriesEntries || w.healed || w.now >= n.throttle.until {
@@ -136,5 +137,6 @@ func (w *world) notePausedLearners() {
 // partition again after the pause.
 func (w *world) hasDelayedLearner(c *partition.Configuration) bool {
 	paused := w.pausedLearners[c.ID]
-	return paused > 0 && len(c.Replicas)+paused >= min(w.replicationFactor(), len(c.Replicas)+len(c.Learners))
+	want := min(w.replicationFactor(), len(c.Replicas)+len(c.Learners))
+	return paused > 0 && len(c.Replicas)+paused >= want
 }

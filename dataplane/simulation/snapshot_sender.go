@@ -46,24 +46,30 @@ func (p *process) sendSnapshot(req replica.SnapshotRequest) {
 			return
 		}
 
-		o.image = state.clone(nil)
-		o.image.RetainLog(false)
-		status, _ := p.replicasWith(req.Partition).Status(req.Partition)
-		o.image.lineage = status.Lineage
-		o.meta = replica.SnapshotMeta{
-			Partition: req.Partition,
-			Epoch:     req.Epoch,
-			Lineage:   status.Lineage,
-			ID:        req.ID,
-			Applied:   state.applied,
-		}
-
+		o.capture(state)
 		w.logf("%s sends snapshot %d of %s at sequence %d to %s",
 			p.n.id, req.ID, req.Partition, o.meta.Applied.Sequence, req.To)
 		p.outgoing = append(p.outgoing, o)
 		o.connection = p.links[o.to].id
 		o.sendNext()
 	})
+}
+
+// capture copies the replica's state into the snapshot, and describes that copy in meta.
+func (o *outgoingSnapshot) capture(state *replicaState) {
+	req := o.request
+	o.image = state.clone(nil)
+	o.image.RetainLog(false)
+
+	status, _ := o.p.replicasWith(req.Partition).Status(req.Partition)
+	o.image.lineage = status.Lineage
+	o.meta = replica.SnapshotMeta{
+		Partition: req.Partition,
+		Epoch:     req.Epoch,
+		Lineage:   status.Lineage,
+		ID:        req.ID,
+		Applied:   state.applied,
+	}
 }
 
 func (o *outgoingSnapshot) key() snapshotKey {
@@ -82,7 +88,8 @@ func (o *outgoingSnapshot) sendNext() {
 	transit := w.net.delay() + w.between(0, w.profile.snapshotTime/2)
 	if w.pendingInterruptions > 0 && !w.healed {
 		w.pendingInterruptions--
-		w.after(w.between(0, (pause+transit)*5/4), o.injectInterruption)
+		window := (pause + transit) * 5 / 4 // the fault may also strike shortly after the part has arrived
+		w.after(w.between(0, window), o.injectInterruption)
 	}
 
 	o.isThrottled = true

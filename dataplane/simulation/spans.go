@@ -30,6 +30,8 @@ func (c *call) isWrite() bool { return c.outcome == callApplied && c.sequence !=
 // effect in the order of their sequences, and a read takes effect after the write that it
 // saw and before the next one. This excludes no valid order, and makes the check fast. It
 // returns false if a span becomes empty: then no valid order exists.
+//
+// writes is the result of orderWrites. Calls that must follow each other are moved one unit apart: see tieBits.
 func narrowSpans(history, writes []*span) bool {
 	reads := map[uint64][]*span{} // the key is the write that the reads follow
 	for _, s := range history {
@@ -47,6 +49,7 @@ func narrowSpans(history, writes []*span) bool {
 func raiseStarts(writes []*span, reads map[uint64][]*span) {
 	earliest := int64(0)
 	narrowReadsOf := func(sequence uint64) {
+		// Reads of the same write may take effect in any order, so earliest rises only after all are narrowed.
 		for _, r := range reads[sequence] {
 			r.start = max(r.start, earliest+1)
 		}
@@ -54,6 +57,7 @@ func raiseStarts(writes []*span, reads map[uint64][]*span) {
 			earliest = max(earliest, r.start)
 		}
 	}
+
 	narrowReadsOf(noWrite)
 	for _, s := range writes {
 		s.start = max(s.start, earliest+1)
@@ -66,12 +70,13 @@ func raiseStarts(writes []*span, reads map[uint64][]*span) {
 func lowerEnds(writes []*span, reads map[uint64][]*span) {
 	latest := endOfTime
 	narrowReadsOf := func(sequence uint64) {
-		before := latest
+		before := latest // the reads share one bound, because they may take effect in any order
 		for _, r := range reads[sequence] {
 			r.end = min(r.end, before-1)
 			latest = min(latest, r.end)
 		}
 	}
+
 	for _, s := range slices.Backward(writes) {
 		narrowReadsOf(s.sequence)
 		s.end = min(s.end, latest-1)

@@ -31,18 +31,32 @@ func (t *groundTruth) checkTransaction(c *call, resp *replica.Response) {
 	}
 
 	if resp.Outcome == replica.Done {
-		w.coverage[transactionsApplied]++
-		want, writes := t.contentsAt(resp.Result.Sequence - 1).evaluate(c.transaction)
-		if !sameResult(got, want) {
-			w.fail("%s has result %+v at sequence %d, want %+v", c, got, resp.Result.Sequence, want)
-		}
-		t.checkWrites(c, t.log[resp.Result.Sequence-1], writes)
-		for key := range c.transaction.Keys {
-			t.recordSeen(key, resp.Result.Sequence)
-		}
-		return
+		t.checkLoggedTransaction(c, got, resp.Result.Sequence)
+	} else {
+		t.checkUnloggedTransaction(c, got)
 	}
+}
 
+// checkLoggedTransaction checks the result and the writes of a transaction against the state just before its entry.
+// It also records that the client has seen the transaction's keys.
+func (t *groundTruth) checkLoggedTransaction(c *call, got *transaction.Result, sequence uint64) {
+	w := t.w
+	w.coverage[transactionsApplied]++
+	want, writes := t.contentsAt(sequence - 1).evaluate(c.transaction)
+	if !sameResult(got, want) {
+		w.fail("%s has result %+v at sequence %d, want %+v", c, got, sequence, want)
+	}
+	t.checkWrites(c, t.log[sequence-1], writes)
+
+	for key := range c.transaction.Keys {
+		t.recordSeen(key, sequence)
+	}
+}
+
+// checkUnloggedTransaction searches for a committed state in which a transaction has this result and writes nothing.
+// It records the earliest such state as seen, because the result does not prove that the client saw a later one.
+func (t *groundTruth) checkUnloggedTransaction(c *call, got *transaction.Result) {
+	w := t.w
 	w.coverage[transactionsDecided]++
 	for at := c.partitionSeenBefore; at <= uint64(len(t.log)); at++ {
 		want, writes := t.contentsAt(at).evaluate(c.transaction)
@@ -113,8 +127,7 @@ func (v keyVersion) satisfies(c *transaction.Check) bool {
 
 // evaluate returns the result of a transaction, and the writes of its branch. It shares no code with the product.
 func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Result, []keyVersion) {
-	const noFailedCheck = -1
-	result := &transaction.Result{FailedCheck: noFailedCheck}
+	result := &transaction.Result{FailedCheck: transaction.NoFailedCheck}
 
 	// The first check that fails selects the Else branch.
 	branch := tx.Then
@@ -225,35 +238,41 @@ func (w *world) transactionSpans(k *key) (out []*span) {
 			continue
 		}
 		for i := range e.WriteCount() {
-			write := e.Write(i)
-			if !bytes.Equal(write.Key, k.name) {
-				continue
+			if write := e.Write(i); bytes.Equal(write.Key, k.name) {
+				out = append(out, c.spanOfWrite(k, e, write))
 			}
-
-			action := replica.Put
-			end := int64(math.MaxInt64)
-			if write.Kind == entry.Delete {
-				action = replica.Delete
-			}
-			if c.outcome == callApplied && c.sequence == e.Sequence && e.Kind != entry.Finish {
-				end = int64(c.returnedAt) << tieBits
-			}
-			out = append(out, &span{
-				call: &call{
-					w:          w,
-					index:      c.index,
-					key:        k,
-					action:     action,
-					outcome:    callApplied,
-					sequence:   e.Sequence,
-					existed:    write.Existed,
-					startedAt:  c.startedAt,
-					returnedAt: c.returnedAt,
-				},
-				start: int64(c.startedAt) << tieBits,
-				end:   end,
-			})
 		}
 	}
 	return out
+}
+
+// spanOfWrite presents one write of the call's transaction as a put or a delete. The write is part of the log entry e.
+func (c *call) spanOfWrite(k *key, e, write *entry.Entry) *span {
+	action := replica.Put
+	if write.Kind == entry.Delete {
+		action = replica.Delete
+	}
+
+	// The span stays open unless the response has named this entry. A response never names a Finish, because its
+	// sequence belongs to the log of the transaction's home.
+	end := int64(math.MaxInt64)
+	if c.outcome == callApplied && c.sequence == e.Sequence && e.Kind != entry.Finish {
+		end = int64(c.returnedAt) << tieBits
+	}
+
+	return &span{
+		call: &call{
+			w:          c.w,
+			index:      c.index,
+			key:        k,
+			action:     action,
+			outcome:    callApplied,
+			sequence:   e.Sequence,
+			existed:    write.Existed,
+			startedAt:  c.startedAt,
+			returnedAt: c.returnedAt,
+		},
+		start: int64(c.startedAt) << tieBits,
+		end:   end,
+	}
 }

@@ -90,7 +90,8 @@ func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 	t.truncate(kept)
 }
 
-// truncate forgets the committed history after the first kept entries.
+// truncate forgets the committed history after the first kept entries. It saves the keys' versions in t.before,
+// because extendRecovered may bring some of them back.
 func (t *groundTruth) truncate(kept uint64) {
 	w := t.w
 	for _, e := range t.log[kept:] {
@@ -98,18 +99,21 @@ func (t *groundTruth) truncate(kept uint64) {
 	}
 	t.log = t.log[:kept:kept]
 	t.hashes = t.hashes[:kept:kept]
+
 	clear(t.idempotent)
 	for _, e := range t.log {
 		if e.Idempotency != nil {
 			t.idempotent[e.Idempotency.ID] = append(t.idempotent[e.Idempotency.ID], e)
 		}
 	}
+
 	for _, k := range t.keys {
 		t.before.versions[k] = k.versions
 		k.versions = k.versionsUpTo(kept)
 		k.lastSeen = 0
 	}
 
+	// No disk can match more of the committed log than is left of it.
 	for _, other := range w.nodes {
 		d := &other.disk.copies[t.id]
 		d.matched = min(d.matched, kept)

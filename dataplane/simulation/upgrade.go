@@ -47,7 +47,7 @@ func (w *world) stepUpgrade(n *node) {
 	w.coverage[faultUpgrade]++
 	m := w.raft.machine.Map()
 	upgrade := w.raft.machine.Upgrade()
-	oldNode := slices.IndexFunc(w.regularNodes(), func(n *node) bool { return n.binary == oldBinary })
+	oldNode := slices.IndexFunc(w.regularNodes(), func(other *node) bool { return other.binary == oldBinary })
 	oldCoordinator := slices.IndexFunc(w.coordinators, func(c *coordinator) bool { return c.binary == oldBinary })
 
 	switch x := w.random.Float64(); {
@@ -67,7 +67,8 @@ func (w *world) stepUpgrade(n *node) {
 			w.runAdminCommand(finish)
 		}
 	default:
-		if due, isDue := upgrade.Due(m, math.MaxInt64); isDue { // the proposal may be late
+		const afterAnyDelay = math.MaxInt64
+		if due, isDue := upgrade.Due(m, afterAnyDelay); isDue { // the proposal may be late
 			w.after(w.drawDuration(4*time.Second), func() { w.raft.propose(due) })
 		}
 	}
@@ -152,6 +153,7 @@ func (c *coordinator) recordClusterVersions() {
 	recorded := c.machine.Upgrade().Coordinators
 	clusterVersions := make([]state.ProcessClusterVersion, len(w.coordinators))
 	for i, o := range w.coordinators {
+		// An unreachable coordinator keeps its record. Without one, it counts as supporting only the current version.
 		clusterVersions[i] = state.ProcessClusterVersion{Name: o.name(), Highest: c.machine.Map().ClusterVersion}
 		if o.up && (o == c || w.net.isConnected(c.index, o.index)) {
 			clusterVersions[i].Highest = o.highestClusterVersion
@@ -185,14 +187,7 @@ func (w *world) checkVersionChange(
 ) {
 	w.highestClusterVersion = max(w.highestClusterVersion, after.ClusterVersion)
 	if _, recovers := c.(state.RecoverMap); recovers && after != before {
-		reportsHigher := func(r state.RecoveryReport) bool { return r.ClusterVersion > after.ClusterVersion }
-		if slices.ContainsFunc(frozen.Reports, reportsHigher) {
-			w.fail("recover map leaves the cluster version at %d, but a node has reported a higher one",
-				after.ClusterVersion)
-		}
-		if after.ClusterVersion > before.ClusterVersion {
-			w.coverage[clusterVersionsRecovered]++
-		}
+		w.checkRecoveredVersion(frozen.Reports, before, after)
 		return
 	}
 
@@ -213,5 +208,17 @@ func (w *world) checkVersionChange(
 	isTooOld := func(n partition.Node) bool { return n.HighestClusterVersion < after.ClusterVersion }
 	if !w.wereCoordinatorsRestored() && slices.ContainsFunc(after.Nodes, isTooOld) {
 		w.fail("after %T, the map has a node that does not know its cluster version", c)
+	}
+}
+
+// checkRecoveredVersion checks that a recovered map has at least the cluster version that any node has reported.
+func (w *world) checkRecoveredVersion(reports []state.RecoveryReport, before, after *partition.Map) {
+	reportsHigher := func(r state.RecoveryReport) bool { return r.ClusterVersion > after.ClusterVersion }
+	if slices.ContainsFunc(reports, reportsHigher) {
+		w.fail("recover map leaves the cluster version at %d, but a node has reported a higher one",
+			after.ClusterVersion)
+	}
+	if after.ClusterVersion > before.ClusterVersion {
+		w.coverage[clusterVersionsRecovered]++
 	}
 }

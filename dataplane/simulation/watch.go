@@ -70,31 +70,38 @@ func (t *watcher) connect() {
 	}
 	t.seen.connect(t)
 
-	// The product's watch blocks, so it runs as a coroutine that yields to the scheduler whenever it waits.
 	p := t.p
-	var next func() (waitFunc, bool)
-	next, t.stop = iter.Pull(func(yield func(waitFunc) bool) {
-		err := p.watches.hub.Run(request, &watchReader{t: t, p: p, yield: yield}, t.receive)
-		w.logf("a watch of %q at %s ends: %v", t.target.Text, p.n.id, err)
-	})
-	var drive func()
-	drive = func() {
-		if t.p != p {
-			return // the connection has closed
-		}
-		if do, ok := next(); ok {
-			do(drive)
-			return
-		}
-		t.disconnect()
-	}
-	p.later(0, drive)
+	t.startWatch(p, request)
 
 	w.after(w.exponential(4*time.Second), func() { // the connection breaks
 		if t.p == p && !w.healed {
 			t.disconnect()
 		}
 	})
+}
+
+// startWatch runs the product's watch at a process. Because that watch blocks, it runs as a coroutine, which yields to
+// the scheduler whenever it waits.
+func (t *watcher) startWatch(p *process, request watch.Request) {
+	w := t.w
+	var next func() (waitFunc, bool)
+	next, t.stop = iter.Pull(func(yield func(waitFunc) bool) {
+		err := p.watches.hub.Run(request, &watchReader{t: t, p: p, yield: yield}, t.receive)
+		w.logf("a watch of %q at %s ends: %v", t.target.Text, p.n.id, err)
+	})
+
+	var drive func()
+	drive = func() {
+		if t.p != p {
+			return // the connection has closed
+		}
+		if wait, isRunning := next(); isRunning {
+			wait(drive)
+			return
+		}
+		t.disconnect()
+	}
+	p.later(0, drive)
 }
 
 // disconnect closes the connection. The client soon connects again.
@@ -257,23 +264,25 @@ func (r *watchReader) scan(id partition.ID) (state *replicaState, lineage uint32
 
 	w := r.p.n.w
 	for range maxAttempts {
-		q := r.p
-		if !q.canList(id) {
-			if at := w.nodes[w.pick(w.profile.nodes)]; at.up {
-				q = at.process
+		source := r.p
+		if !source.canList(id) {
+			if other := w.nodes[w.pick(w.profile.nodes)]; other.up {
+				source = other.process
 			}
 		}
 
-		if q.canList(id) {
-			before := q.views[id]
-			t := q.states[id]
-			listed := t.clone(nil)
+		// As in a local read, the copy counts only if the view still allows the read after some time has passed.
+		if source.canList(id) {
+			before := source.views[id]
+			live := source.states[id]
+			listed := live.clone(nil)
 			if err := r.await(func(resume func()) { r.p.later(w.exponential(time.Millisecond), resume) }); err != nil {
 				return nil, 0, err
 			}
-			after := q.views[id]
-			sameReplica := q.isAlive() && q.states[id] == t
-			if sameReplica && stillAllowsRead(before, after, q.now()) && !q.isFenced() {
+
+			after := source.views[id]
+			sameReplica := source.isAlive() && source.states[id] == live
+			if sameReplica && stillAllowsRead(before, after, source.now()) && !source.isFenced() {
 				return listed, after.Lineage, nil
 			}
 		}

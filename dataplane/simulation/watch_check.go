@@ -135,6 +135,8 @@ func hasWrite(e, write *entry.Entry) bool {
 func (t *watcher) checkNothingMissed(id partition.ID, upTo uint64) {
 	truth := t.w.truth[id]
 	seen := &t.seen.partitions[id]
+
+	// Start at seen.upTo itself, because the client may have received only some writes of that entry.
 	for s := max(1, seen.upTo); s <= min(upTo, uint64(len(truth.log))); s++ {
 		e := truth.log[s-1]
 		for i := range e.WriteCount() {
@@ -259,11 +261,11 @@ func (w *world) checkWatchersFollow() {
 				continue
 			}
 			for name, k := range truth.keys {
-				if len(k.versions) == 0 {
+				latest := k.latest()
+				if latest == nil {
 					continue
 				}
 
-				latest := &k.versions[len(k.versions)-1]
 				isMissing := t.isWatched(latest.put) && latest.sequence > t.seen.partitions[id].upTo
 				if isMissing && w.now > latest.at.add(watchGrace) {
 					w.fail("NOT FOLLOWING: a watch of %q at %s has not seen the change of %q "+
