@@ -105,6 +105,7 @@ func Explain(m *Map, o PlanOptions) Explanation {
 	e.Moves = p.balancePrimaries()
 	replicasAreMoving := slices.ContainsFunc(m.Moves, func(v Move) bool { return !v.transfersPrimary() })
 	if !replicasAreMoving {
+		// Several steps may report the same partition. The stable sort keeps the reason of the most urgent one.
 		slices.SortStableFunc(p.unplaced, func(a, b Unplaced) int { return cmp.Compare(a.Partition, b.Partition) })
 		e.Unplaced = slices.CompactFunc(p.unplaced, func(a, b Unplaced) bool { return a.Partition == b.Partition })
 	}
@@ -128,7 +129,7 @@ type plan struct {
 	full        []bool // whether the node's disk is full
 	unreachable []bool // whether another node cannot connect to the node
 	avoided     []int  // the nodes for which ShouldAvoid is true
-	allMayLead  bool   // every active node may get primary roles, and none is avoided
+	allMayLead  bool   // every active node may get primary roles, and none is avoided or unreachable
 	isCorrupt   func(ID, NodeID) bool
 
 	current      [][]int // the nodes of each partition, with the moves in progress completed
@@ -239,6 +240,8 @@ func (p *plan) loadPlacement(o PlanOptions) {
 				}
 			}
 		}
+
+		// The incoming replica counts even if the configuration does not list it yet.
 		if n, isActive := p.index[move.To]; isActive && isMoving && !slices.Contains(p.current[i], n) {
 			p.current[i] = append(p.current[i], n)
 		}

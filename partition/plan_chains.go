@@ -80,6 +80,16 @@ func (p *plan) applyCheapestChain(s *pathSearch) bool {
 		s.expand(node)
 	}
 
+	end := s.cheapestEnd()
+	if end == noNode {
+		return false
+	}
+	return s.applyChain(end)
+}
+
+// cheapestEnd returns the node below its quota that the search has reached at the lowest cost, or noNode.
+func (s *pathSearch) cheapestEnd() int {
+	p := s.p
 	best := noNode
 	for n := range p.nodes {
 		l := &s.labels[n]
@@ -88,10 +98,7 @@ func (p *plan) applyCheapestChain(s *pathSearch) bool {
 			best = n
 		}
 	}
-	if best == noNode {
-		return false
-	}
-	return s.applyChain(best)
+	return best
 }
 
 // relax records a way to a node if it is the cheapest so far.
@@ -143,14 +150,14 @@ func (s *pathSearch) applyChain(end int) bool {
 			return moved
 		}
 
-		if h.hasSource() {
-			p.removeReplica(h.id, h.from)
-		}
-		p.addReplica(h.id, h.to)
-		moved = true
-		if !h.hasSource() {
+		if !h.hasSource() { // the chain begins with the missing replica
+			p.addReplica(h.id, h.to)
 			return true
 		}
+
+		p.removeReplica(h.id, h.from)
+		p.addReplica(h.id, h.to)
+		moved = true
 		node = h.from
 	}
 	return moved

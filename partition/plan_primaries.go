@@ -64,29 +64,9 @@ func (p *plan) balancePrimaries() []Move {
 		return nil
 	}
 
-	candidates := make([][]int, len(p.planned))
-	current := make([]int, len(p.planned))
-	for i := range p.m.Partitions {
-		c := &p.m.Partitions[i]
-		current[i] = noNode
-		if p.pinned[i] {
-			continue
-		}
-
-		for _, r := range c.Replicas {
-			n, isActive := p.index[r.Node]
-			if !isActive || len(c.Learners) > 0 {
-				return nil
-			}
-
-			// A corrupt replica may keep the primary role, but never receives it.
-			if r.Node == c.Primary {
-				current[i] = n
-			} else if p.isCorrupt(c.ID, r.Node) {
-				continue
-			}
-			candidates[i] = append(candidates[i], n)
-		}
+	candidates, current, isSettled := p.primaryCandidates()
+	if !isSettled {
+		return nil
 	}
 
 	chosen := choosePrimaries(candidates, p.weights, current)
@@ -99,6 +79,36 @@ func (p *plan) balancePrimaries() []Move {
 		})
 	}
 	return out
+}
+
+// primaryCandidates returns the nodes that may lead each partition, and the one that does. A pinned partition has
+// neither. isSettled is false if any other partition has a learner, or a replica on a node that is not active.
+func (p *plan) primaryCandidates() (candidates [][]int, current []int, isSettled bool) {
+	candidates = make([][]int, len(p.planned))
+	current = make([]int, len(p.planned))
+	for i := range p.m.Partitions {
+		c := &p.m.Partitions[i]
+		current[i] = noNode
+		if p.pinned[i] {
+			continue
+		}
+
+		for _, r := range c.Replicas {
+			n, isActive := p.index[r.Node]
+			if !isActive || len(c.Learners) > 0 {
+				return nil, nil, false
+			}
+
+			// A corrupt replica may keep the primary role, but never receives it.
+			if r.Node == c.Primary {
+				current[i] = n
+			} else if p.isCorrupt(c.ID, r.Node) {
+				continue
+			}
+			candidates[i] = append(candidates[i], n)
+		}
+	}
+	return candidates, current, true
 }
 
 // orderHandovers returns the partitions whose chosen primary differs from the current one. Because only the first
@@ -127,6 +137,7 @@ func (p *plan) orderHandovers(current, chosen []int) []int {
 	}
 	slices.SortStableFunc(changes, func(a, b int) int { return initialGap[b] - initialGap[a] })
 
+	// Go through the widest gaps first. Each transfer changes the counts, so a later gap may have closed by its turn.
 	for _, i := range changes {
 		if gap(i) <= 0 {
 			others = append(others, i)

@@ -96,15 +96,8 @@ func (p *plan) addWhere(needsReplica, tryAdd func(ID) bool) {
 // is the node's fair number of replicas. Next it tries a node that can raise its quota, and then a chain of moves that
 // makes room.
 func (p *plan) addOne(id ID) bool {
-	best := noNode
-	for n := range p.nodes {
-		isCandidate := p.replicaCount[n] < p.quota[n] && p.canPlace(id, n, noNode)
-		if isCandidate && (best == noNode || p.hasMoreExcess(best, n)) {
-			best = n
-		}
-	}
-	if best != noNode {
-		p.addReplica(id, best)
+	isBelowQuota := func(n int) bool { return p.replicaCount[n] < p.quota[n] }
+	if p.addToLeastLoaded(id, isBelowQuota) {
 		return true
 	}
 
@@ -124,8 +117,16 @@ func (p *plan) addOne(id ID) bool {
 	}
 
 	// As a last resort, exceed a quota, because an uneven placement is better than a missing replica.
+	return p.addToLeastLoaded(id, func(int) bool { return true })
+}
+
+// addToLeastLoaded adds a replica of the partition to the allowed node with the least excess over its quota. It returns
+// false if no allowed node can take the replica.
+func (p *plan) addToLeastLoaded(id ID, allowed func(n int) bool) bool {
+	best := noNode
 	for n := range p.nodes {
-		if p.canPlace(id, n, noNode) && (best == noNode || p.hasMoreExcess(best, n)) {
+		isCandidate := allowed(n) && p.canPlace(id, n, noNode)
+		if isCandidate && (best == noNode || p.hasMoreExcess(best, n)) {
 			best = n
 		}
 	}
@@ -157,20 +158,22 @@ func (p *plan) trimExcess() {
 			continue
 		}
 
-		for {
-			worst := noNode
-			for _, n := range p.planned[i] {
-				isExcess := len(p.planned[i]) > p.factor || p.spread.countExceeded(p.planned[i], n) > 0
-				if isExcess && (worst == noNode || p.prefersRemoving(id, n, worst)) {
-					worst = n
-				}
-			}
-			if worst == noNode {
-				break
-			}
-			p.removeReplica(id, worst)
+		for n := p.nextToTrim(id); n != noNode; n = p.nextToTrim(id) {
+			p.removeReplica(id, n)
 		}
 	}
+}
+
+// nextToTrim returns the node whose replica of the partition should go first, or noNode if none exceeds a limit.
+func (p *plan) nextToTrim(id ID) int {
+	worst := noNode
+	for _, n := range p.planned[id] {
+		isExcess := len(p.planned[id]) > p.factor || p.spread.countExceeded(p.planned[id], n) > 0
+		if isExcess && (worst == noNode || p.prefersRemoving(id, n, worst)) {
+			worst = n
+		}
+	}
+	return worst
 }
 
 // prefersRemoving reports whether to remove the replica on a rather than the one on b.
@@ -258,7 +261,7 @@ func (p *plan) moveDirectly(to int) bool {
 }
 
 // partitionToGive returns a partition whose replica can move between the two nodes. It
-// prefers partitions whose primary is another node.
+// prefers partitions whose primary is another node, because their move needs no handover.
 func (p *plan) partitionToGive(from, to int) (id ID, ok bool) {
 	for _, candidate := range p.hosted[from] {
 		if !p.canPlace(candidate, to, from) {

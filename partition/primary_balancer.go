@@ -15,28 +15,8 @@ func choosePrimaries(sets [][]int, weights, current []int) []int {
 		primaryCount: make([]int, len(weights)),
 		partitionsOf: make([][]int, len(weights)),
 	}
-	for i, set := range sets {
-		b.primaryOf[i] = noNode
-		for _, n := range set {
-			b.partitionsOf[n] = append(b.partitionsOf[n], i)
-		}
-		if len(set) > 0 && current != nil && current[i] != noNode {
-			b.assign(i, current[i])
-		}
-	}
-
-	for i, set := range sets {
-		if len(set) == 0 || b.primaryOf[i] != noNode {
-			continue
-		}
-		best := set[0]
-		for _, n := range set[1:] {
-			if b.isLighterWithOneMore(n, best) {
-				best = n
-			}
-		}
-		b.assign(i, best)
-	}
+	b.loadSets(current)
+	b.assignRemaining()
 
 	for b.moveOne() {
 		// Every move makes the load more even, so the loop ends.
@@ -51,6 +31,35 @@ type primaryBalancer struct {
 	primaryOf    []int   // the node chosen for each partition, or noNode
 	primaryCount []int   // the number of partitions for which each node is chosen
 	partitionsOf [][]int // the partitions for which each node is a candidate
+}
+
+// loadSets indexes the partitions by their candidates, and assigns the current primaries. current may be nil.
+func (b *primaryBalancer) loadSets(current []int) {
+	for i, set := range b.sets {
+		b.primaryOf[i] = noNode
+		for _, n := range set {
+			b.partitionsOf[n] = append(b.partitionsOf[n], i)
+		}
+		if len(set) > 0 && current != nil && current[i] != noNode {
+			b.assign(i, current[i])
+		}
+	}
+}
+
+// assignRemaining gives each partition without a primary its lightest candidate.
+func (b *primaryBalancer) assignRemaining() {
+	for i, set := range b.sets {
+		if len(set) == 0 || b.primaryOf[i] != noNode {
+			continue
+		}
+		best := set[0]
+		for _, n := range set[1:] {
+			if b.isLighterWithOneMore(n, best) {
+				best = n
+			}
+		}
+		b.assign(i, best)
+	}
 }
 
 // assign makes a node the primary of a partition.
