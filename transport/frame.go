@@ -142,7 +142,8 @@ func (f *frameReader) peek(n int) ([]byte, error) {
 	return f.buf[f.start : f.start+n], nil
 }
 
-// makeRoom makes room for at least one more byte when n bytes are needed in total.
+// makeRoom makes room for at least one more byte when n bytes are needed in total. It also shrinks a buffer that has
+// been oversized for more than shrinkAfter calls in a row, so that one large frame does not occupy memory forever.
 func (f *frameReader) makeRoom(n int) {
 	held := f.end - f.start
 	isOversized := len(f.buf) > minBufferSize && n <= minBufferSize && held <= minBufferSize/2

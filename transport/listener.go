@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
 // listener implements Listener. One goroutine accepts connections, and each connection has
@@ -176,22 +178,8 @@ func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(),
 	}
 
 	if first != firstByte { // the peer speaks another protocol than that of this package
-		serveStream := l.options.Streams[first]
-		if serveStream == nil && isHTTP(first) {
-			return nil, nil, l.rejectHTTP(nc)
-		}
-		if serveStream == nil {
-			return nil, nil, fmt.Errorf("%w: no protocol starts with byte %#02x", ErrProtocol, first)
-		}
-
-		// The deadline applies only to the negotiation.
-		if err := raw.SetDeadline(time.Time{}); err != nil {
-			return nil, nil, err
-		}
-		if secured != nil {
-			watchStream(secured) // the watch ends when the stream is closed
-		}
-		return nil, func() { serveStream(&countedConn{Conn: nc, held: held}, peer) }, nil
+		stream, err = l.prepareStream(nc, raw, secured, first, held)
+		return nil, stream, err
 	}
 
 	in := newFrameReader(Unread(nc, first))
@@ -201,6 +189,29 @@ func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(),
 	}
 	c, err = newVerifiedConn(&l.options, nc, raw, secured, in, identity)
 	return c, nil, err
+}
+
+// prepareStream returns a function that serves a connection with the protocol that its first byte selects in
+// Options.Streams. raw is the connection below TLS, and secured is nil without TLS.
+func (l *listener) prepareStream(nc, raw net.Conn, secured *certs.Conn, first byte, held *slots) (func(), error) {
+	serveStream := l.options.Streams[first]
+	if serveStream == nil {
+		if isHTTP(first) {
+			return nil, l.rejectHTTP(nc)
+		}
+		return nil, fmt.Errorf("%w: no protocol starts with byte %#02x", ErrProtocol, first)
+	}
+
+	// The deadline applies only to the negotiation.
+	if err := raw.SetDeadline(time.Time{}); err != nil {
+		return nil, err
+	}
+	if secured != nil {
+		watchStream(secured) // the watch ends when the stream is closed
+	}
+
+	peer := peerOf(secured)
+	return func() { serveStream(&countedConn{Conn: nc, held: held}, peer) }, nil
 }
 
 // slots are the limiter slots that one connection holds.

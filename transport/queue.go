@@ -23,6 +23,8 @@ const (
 const (
 	chunkBytes     = 256 << 10 // the size of a buffer of small frames
 	maxFreeBuffers = 2         // the number of such buffers that a queue keeps for reuse
+	// maxReusedBytes limits the capacity of a reused buffer. It exceeds chunkBytes, because append rounds up.
+	maxReusedBytes = 2 * chunkBytes
 )
 
 // queueItem is either a buffer of whole frames or a large message.
@@ -109,7 +111,7 @@ func (q *queue) takeBatch(priority Priority, batch net.Buffers, limit int) net.B
 // finishBatch ends the write that takeBatch started, and keeps some of its buffers for reuse.
 func (q *queue) finishBatch() {
 	for i, b := range q.inFlight {
-		if cap(b) <= 2*chunkBytes && len(q.freeBuffers) < maxFreeBuffers {
+		if cap(b) <= maxReusedBytes && len(q.freeBuffers) < maxFreeBuffers {
 			if b = q.recycle(b); b != nil {
 				q.freeBuffers = append(q.freeBuffers, b[:0])
 			}
@@ -126,7 +128,8 @@ func (q *queue) finishBatch() {
 // recycle returns the buffer if it should be reused. It returns nil once shrinkAfter large buffers in a row were mostly
 // empty, so that a burst does not occupy memory forever.
 func (q *queue) recycle(b []byte) []byte {
-	if cap(b) <= minBufferSize || len(b) > cap(b)/4 {
+	isUnderused := cap(b) > minBufferSize && len(b) <= cap(b)/4
+	if !isUnderused {
 		q.underused = 0
 		return b
 	}

@@ -82,7 +82,6 @@ func (c *conn) closeIfRetired(now int64) (next int64) {
 // expired calls even after an error, which means that the connection must close.
 func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64, err error) {
 	idle := int64(c.options.IdleTimeout)
-	pingInterval := idle / 3 // pings keep the peer from closing a quiet connection as idle
 	lastRead := c.lastRead.Load()
 	lastWrite := c.lastWrite.Load()
 
@@ -100,21 +99,32 @@ func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64
 
 	nextRetirementCheck := c.closeIfRetired(now)
 	next = min(c.calls.earliest, lastRead+idle, nextRetirementCheck)
+	nextWriteCheck, err := c.keepAlive(now, lastWrite)
+	if err != nil {
+		return expired, 0, err
+	}
+
+	c.nextCheck = min(next, nextWriteCheck)
+	return expired, c.nextCheck, nil
+}
+
+// keepAlive queues a ping if nothing was written for a while, and fails if a write is stuck. It returns when it must
+// be called again. The caller holds mu.
+func (c *conn) keepAlive(now, lastWrite int64) (next int64, err error) {
+	idle := int64(c.options.IdleTimeout)
+	pingInterval := idle / 3 // pings keep the peer from closing a quiet connection as idle
 	switch {
 	case c.isWriting:
 		if now-lastWrite >= idle {
-			return expired, 0, fmt.Errorf("%w: a write made no progress for %s", ErrIdle, c.options.IdleTimeout)
+			return 0, fmt.Errorf("%w: a write made no progress for %s", ErrIdle, c.options.IdleTimeout)
 		}
-		next = min(next, lastWrite+idle)
+		return lastWrite + idle, nil
 	case now-lastWrite >= pingInterval:
-		if !c.closing && c.queuedBytes() == 0 {
+		if !c.closing && c.queuedBytes() == 0 { // queued data serves as a ping
 			c.enqueue(PriorityNormal, pingFrame, noID, nil)
 		}
-		next = min(next, now+pingInterval)
+		return now + pingInterval, nil
 	default:
-		next = min(next, lastWrite+pingInterval)
+		return lastWrite + pingInterval, nil
 	}
-
-	c.nextCheck = next
-	return expired, next, nil
 }

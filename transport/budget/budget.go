@@ -98,6 +98,7 @@ func (b *Budget) fits(n, large int64, mayExceed bool) bool {
 		return false
 	}
 
+	// Large bytes must fit into both largeLimit and the whole budget, unless oldestExtra applies.
 	if mayExceed && b.oldestExtra > 0 {
 		return b.usedLarge+large <= b.largeLimit+b.oldestExtra
 	}
@@ -267,6 +268,7 @@ func (b *Budget) grantWaiting() {
 		}
 
 		large := largeBytes(t.reserved+t.requested) - largeBytes(t.reserved)
+		// oldestExtra only breaks deadlocks between growing bodies, so a transfer that holds nothing does not get it.
 		mayExceed := element == b.transfers.Front() && t.reserved > 0
 		wouldOvertake := large > 0 && olderAwaitsLarge
 		if wouldOvertake || !b.fits(t.requested, large, mayExceed) {

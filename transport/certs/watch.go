@@ -55,7 +55,7 @@ func (c *Conn) earliestExpiry() time.Time {
 // recheck calls end if a certificate is no longer valid, or renew if a renewal is due.
 func (c *Conn) recheck(now time.Time) {
 	c.mu.Lock()
-	err := c.reasonToClose(now)
+	err := c.updateTrust(now)
 	latest := c.store.current.Load()
 	isOwnReplaced := latest != c.set && !bytes.Equal(latest.files.certificate, c.set.files.certificate)
 	if isOwnReplaced {
@@ -78,9 +78,9 @@ func (c *Conn) recheck(now time.Time) {
 	}
 }
 
-// reasonToClose returns an error if a certificate of either side is no longer valid. If only the peer's CA is
+// updateTrust returns an error if a certificate of either side is no longer valid. If only the peer's CA is
 // missing, it schedules a renewal and tolerates the connection for untrustedTimeout. The caller holds mu.
-func (c *Conn) reasonToClose(now time.Time) error {
+func (c *Conn) updateTrust(now time.Time) error {
 	err := c.checkPeer(now)
 	if errors.Is(err, errUnknownCA) {
 		if c.untrustedSince.IsZero() {
