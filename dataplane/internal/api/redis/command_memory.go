@@ -46,7 +46,8 @@ func (m *commandMemory) needed() int {
 	c := m.conn
 	commands := m.command + c.pipeline.bytes + len(c.pipeline.moved)*movedBytes + c.multi.bytes
 	bytes := max(0, commands-freeCommandBytes) + m.buffer + m.values
-	return (bytes + memoryStep - 1) / memoryStep * memoryStep
+	steps := (bytes + memoryStep - 1) / memoryStep // rounded up
+	return steps * memoryStep
 }
 
 // tryAdd adds bytes to *count if the memory is free, and reports whether it was. count must point to one of the sizes
@@ -71,7 +72,7 @@ func (m *commandMemory) tryCover() bool {
 }
 
 // cover is like tryCover, but waits until other clients release memory. It first runs the connection's pipeline, which
-// may free enough.
+// may free enough. If the wait fails, so does the pipeline, because later commands must not overtake the rejected one.
 func (m *commandMemory) cover() bool {
 	if m.tryCover() {
 		return true
@@ -129,9 +130,10 @@ func (m *commandMemory) addToCommand(bytes int) error {
 	return nil
 }
 
-// share returns how many bytes of values each of the given number of concurrent commands may read without response
-// memory. A larger value costs a second read, so a connection that has recently seen one reserves more in advance.
-func (m *commandMemory) share(commands int) int {
+// takeShare returns how many bytes of values each of the given number of concurrent commands may read without response
+// memory. A larger value costs a second read, so a connection that has recently seen one tries to reserve maxShare,
+// which it keeps until shrink.
+func (m *commandMemory) takeShare(commands int) int {
 	const copies = 2 // a value needs room for one copy of itself, as in jobMemory.reserve
 	if m.values == 0 && m.maxSharesLeft > 0 {
 		m.maxSharesLeft--

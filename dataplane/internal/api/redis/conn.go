@@ -151,11 +151,8 @@ func (c *conn) Read(b []byte) (int, error) {
 
 	c.pipeline.run()
 	c.output.flush()
-	// If no command is partly received, the client's pipeline has ended, and its failures do not affect the next one.
 	if !c.reader.IsInsideCommand() {
-		c.pipeline.hasFailed = false
-		c.pipeline.moved = nil
-		c.timeWaited = 0
+		c.endClientPipeline()
 		isInTransaction := c.multi.isOpen || c.multi.isConditional()
 		if c.lifetime.IsOver() && !isInTransaction {
 			return 0, io.EOF
@@ -163,6 +160,14 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 	c.memory.shrink()
 	return c.awaitInput(b)
+}
+
+// endClientPipeline forgets the failures, redirections and waits of the commands so far. The client's pipeline has
+// ended when all of them have their replies and none is partly received, so they must not affect the next one.
+func (c *conn) endClientPipeline() {
+	c.pipeline.hasFailed = false
+	c.pipeline.moved = nil
+	c.timeWaited = 0
 }
 
 // awaitInput reads from the socket. It returns io.EOF if the connection should close instead.
@@ -198,6 +203,7 @@ func (c *conn) readMore(b []byte) int {
 	if !hasJobs || !c.reader.IsInsideCommand() || p.waited >= maxGatherWait {
 		return 0
 	}
+
 	requests := c.server.requests
 	isBusy := requests.RequestMemory.InUse() > min(requests.Limits.RequestMemory/4, busyNodeBytes)
 	if isBusy || c.memory.needed() >= maxGatherBytes {
@@ -205,9 +211,13 @@ func (c *conn) readMore(b []byte) int {
 	}
 
 	began := time.Now()
-	if c.socket.SetReadDeadline(began.Add(maxGatherWait-p.waited)) != nil || c.isStopped.Load() {
+	if c.socket.SetReadDeadline(began.Add(maxGatherWait-p.waited)) != nil {
 		return 0
 	}
+	if c.isStopped.Load() { // the new deadline may have replaced the one that stopReading set
+		return 0
+	}
+
 	n := 0
 	c.awaitClient(c.stop, func() int {
 		n, _ = c.socket.Read(b) // any error other than a timeout recurs in the next read

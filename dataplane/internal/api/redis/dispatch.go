@@ -28,23 +28,19 @@ func (c *conn) dispatch(args [][]byte) {
 		return
 	}
 
+	// Examine the transaction now, because scheduling EXEC clears c.multi.
 	isExec := cmd != nil && cmd.name == "exec" && c.multi.isOpen
 	isWatchedExec := isExec && c.multi.isConditional()
-	if isExec && c.multi.database != c.client.database && !c.multi.hasWatchedKeys() {
+	switchesDatabase := isExec && c.multi.database != c.client.database
+	if switchesDatabase && !c.multi.hasWatchedKeys() {
 		// The client may already have sent further commands for the database that the transaction selects, so assume
 		// the worst. The queued SELECT clears hasFailedSelect when it runs.
 		c.hasFailedSelect = true
 	}
 
+	sent := cmd // acceptCommand may replace EVALSHA with EVAL
 	if err == nil {
-		err = c.client.begin(cmd)
-	}
-	if err == nil {
-		err = c.checkDatabase(cmd, args)
-	}
-	sent := cmd // withScript may replace EVALSHA with EVAL
-	if err == nil {
-		cmd, args, err = c.withScript(cmd, args)
+		cmd, args, err = c.acceptCommand(cmd, args)
 	}
 
 	switch {
@@ -70,6 +66,18 @@ func (c *conn) dispatch(args [][]byte) {
 	// ASKING applies to the next command, or to the whole transaction that it begins.
 	hasJustAsked := err == nil && cmd.name == "asking"
 	c.isAsking = hasJustAsked || (c.isAsking && c.multi.isOpen)
+}
+
+// acceptCommand checks the caller and the database, and returns the command to run with its arguments. It returns them
+// even with an error, because the rejection needs them.
+func (c *conn) acceptCommand(cmd *command, args [][]byte) (*command, [][]byte, error) {
+	if err := c.client.begin(cmd); err != nil {
+		return cmd, args, err
+	}
+	if err := c.checkDatabase(cmd, args); err != nil {
+		return cmd, args, err
+	}
+	return c.withScript(cmd, args)
 }
 
 // closeAfterHTTPRequest closes a connection that speaks HTTP, so that the request's body cannot run as commands.
@@ -112,6 +120,7 @@ func (c *conn) runWithoutKeys(cmd *command, args [][]byte) {
 
 // reject replies with an error. If a transaction is open, its EXEC will fail too. args may be incomplete.
 func (c *conn) reject(args [][]byte, err error) {
+	// Many clients ignore a failed SELECT, and would then change the wrong database: see checkDatabase.
 	isSelect := len(args) > 0 && is(args[0], "select")
 	namesCurrentDatabase := len(args) == 2 && is(args[1], strconv.Itoa(int(c.client.database)))
 	if isSelect && !namesCurrentDatabase {
@@ -186,7 +195,8 @@ func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err
 	return keys, slot, nil
 }
 
-// redirect returns MOVED if another node serves a slot, or did so for an earlier command of the pipeline.
+// redirect returns MOVED if another node serves a slot. It remembers that for the rest of the pipeline, so that no
+// later command for the slot overtakes the redirected one, even if the map changes in between.
 func (c *conn) redirect(slot int) error {
 	p := &c.pipeline
 	if err := p.moved[slot]; err != nil {

@@ -83,12 +83,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	j.verbs = access.Read // the job writes only if one of its commands does
 	j.keys = m.watchedKeys()
 	for i := range plans {
-		p := &plans[i]
-		j.verbs |= p.verbs
-		j.keys = append(j.keys, p.keys...)
-		j.growth += p.growth
-		j.combines = j.combines || p.combines
-		j.hidesAbsence = j.hidesAbsence || p.hidesAbsence
+		j.addNeedsOf(&plans[i])
 	}
 
 	if j.isWatched { // a conditional write can change the state of a lock
@@ -112,6 +107,15 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	return j, nil
 }
 
+// addNeedsOf extends the plan of a transaction by the keys, permissions and memory that one of its commands needs.
+func (p *plan) addNeedsOf(part *plan) {
+	p.verbs |= part.verbs
+	p.keys = append(p.keys, part.keys...)
+	p.growth += part.growth
+	p.combines = p.combines || part.combines
+	p.hidesAbsence = p.hidesAbsence || part.hidesAbsence
+}
+
 // completeTransaction runs the queued commands that have no keys, after the job has committed the others. They share
 // what remains of the job's timeout.
 func (c *conn) completeTransaction(m *multi, j *job) {
@@ -127,8 +131,15 @@ func (c *conn) completeTransaction(m *multi, j *job) {
 	c.execDeadline = time.Now().Add(timeLeft)
 	defer func() { c.execDeadline = time.Time{} }()
 
-	prepaid := m.bytes                // the memory of the commands is enough for most replies
-	room := m.bytes + maxKeylessReply // a short command such as CLUSTER SLOTS may have a very long reply
+	c.runQueuedWithoutKeys(m, j)
+}
+
+// runQueuedWithoutKeys runs the commands that a transaction's job has skipped, and fills in their places in its reply.
+func (c *conn) runQueuedWithoutKeys(m *multi, j *job) {
+	// The memory that is reserved for the commands also covers most replies, so only the excess is reserved. A short
+	// command such as CLUSTER SLOTS may have a very long reply, however, so the total size is limited.
+	prepaid := m.bytes
+	room := m.bytes + maxKeylessReply
 	isFull := false
 	replies := j.reply.Items // there are none if the transaction has not run
 	for i := range replies {
@@ -169,24 +180,25 @@ func (m *multi) bindAll(plans []plan) func(*jobLimits) {
 	}
 }
 
-// checkLimits returns the error that ends the transaction after a command. It reserves memory for what the command
-// leaves behind, so that long transactions cannot accumulate any: built is the size of its new collections and packed
-// replies, and replied is the size of all replies so far, which may keep values that have since been replaced.
-func (m *multi) checkLimits(built, replied int) error {
-	l := m.limits
+// chargeCommand reserves memory for what a command leaves behind, and returns an error if the transaction has run out
+// of memory or time. built is the size of the command's new collections and packed replies. replied is the size of all
+// replies so far, which may keep values that have since been replaced.
+func (m *multi) chargeCommand(built, replied int) error {
+	limits := m.limits
 	switch {
-	case l == nil: // the transaction is one cheap command: see bindAll
+	case limits == nil: // the transaction is one cheap command: see bindAll
 		return nil
-	case l.err != nil:
-		return l.err
-	case l.timeLeft() <= 0:
-		l.err = errSlowCommands
+	case limits.err != nil:
+		return limits.err
+	case limits.timeLeft() <= 0:
+		limits.err = errSlowCommands
 	default:
-		if l.err = l.hold(built); l.err == nil {
-			l.err = l.holdReply(replied)
+		limits.err = limits.hold(built)
+		if limits.err == nil {
+			limits.err = limits.holdReply(replied)
 		}
 	}
-	return l.err
+	return limits.err
 }
 
 func dataBytes(values []*value) (size int) {
@@ -196,8 +208,8 @@ func dataBytes(values []*value) (size int) {
 	return size
 }
 
-// run runs the commands that have plans, and returns all replies. values contains the watched keys, followed by the
-// keys of each plan.
+// run runs the commands that have plans, and returns all replies, or null if a watched key has changed. values contains
+// the watched keys, followed by the keys of each plan. run is called again after a conflict.
 func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Reply {
 	m.exceeded = nil
 	for i, w := range m.watched {
@@ -237,7 +249,7 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 			m.exceeded = withCommand(errTooLarge, "exec")
 		}
 		built := p.builtBytes(dataBytes(own)-before, &replies[i], size)
-		limitErr := m.checkLimits(built, replied)
+		limitErr := m.chargeCommand(built, replied)
 		if err := cmp.Or(m.exceeded, limitErr); err != nil {
 			return replyFor(err)
 		}

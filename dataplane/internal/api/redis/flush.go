@@ -53,7 +53,8 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 func (c *conn) flushKeyspace(k *keyspace, record request.DeletedRange) error {
 	j := job{server: c.server, slot: severalSlots} // the job only tracks the durability of the deletions, for WAIT
 	began := time.Now()
-	err := c.deleteAll(k, &j, &record.Keys)
+	deleted, err := c.deleteAll(k, &j)
+	record.Keys = deleted
 	record.Took = time.Since(began)
 	record.HasFailed = err != nil
 	c.server.requests.Deletions.Add(record)
@@ -69,28 +70,32 @@ func (c *conn) flushKeyspace(k *keyspace, record request.DeletedRange) error {
 	return nil
 }
 
-// deleteAll deletes the keys page by page, and adds the number that existed to *deleted. Each page is allowed the full
-// timeout of a command, and is authorized against the newest RBAC policy.
-func (c *conn) deleteAll(k *keyspace, j *job, deleted *int64) error {
+// deleteAll deletes the keys page by page, and returns how many it has deleted, even after an error. Each page is
+// allowed the full timeout of a command, and is authorized against the newest RBAC policy.
+func (c *conn) deleteAll(k *keyspace, j *job) (int64, error) {
 	session := c.client.session
+	var total int64
 	var after []byte
 	for {
 		page, err := k.list(k.partitions, after, maxOperations)
 		if err != nil {
-			return err
+			return total, err
 		}
 		if err = k.memory.reserve(page.Bytes() + len(page.Items)*placeBytes); err != nil {
-			return err
+			return total, err
 		}
-		if err = c.deleteKeys(k.deletionsOf(&page), j, deleted); err != nil {
-			return err
+
+		deleted, err := c.deleteKeys(k.deletionsOf(&page), j)
+		total += deleted
+		if err != nil {
+			return total, err
 		}
 		if !page.More {
-			return nil
+			return total, nil
 		}
 
 		if err = cmp.Or(session.Renew(), session.Check(k.permission(flushVerbs))); err != nil {
-			return denied(err)
+			return total, denied(err)
 		}
 		after = lastKey(&page)
 		k.call = c.newCall()
@@ -108,7 +113,9 @@ func (k *keyspace) deletionsOf(page *listing.Page) (ops []replica.Operation) {
 
 // deleteKeys runs deletions. It retries those that were not applied as long as others succeed, because a long flush
 // is likely to meet an overload. It stops at an unknown outcome, since that deletion could take effect after the reply.
-func (c *conn) deleteKeys(ops []replica.Operation, j *job, deleted *int64) error {
+// It returns how many keys it has deleted, even after an error.
+func (c *conn) deleteKeys(ops []replica.Operation, j *job) (int64, error) {
+	var deleted int64
 	for len(ops) > 0 {
 		results := make([]request.Result, len(ops))
 		call := c.newCall()
@@ -125,19 +132,19 @@ func (c *conn) deleteKeys(ops []replica.Operation, j *job, deleted *int64) error
 			case err != nil:
 				fatalErr = err
 			case results[i].Response.Result.Existed:
-				*deleted++
+				deleted++
 			}
 		}
 
 		if fatalErr != nil {
-			return fatalErr
+			return deleted, fatalErr
 		}
 		if len(again) == len(ops) { // no deletion has succeeded
-			return retryableErr
+			return deleted, retryableErr
 		}
 		ops = again
 	}
-	return nil
+	return deleted, nil
 }
 
 // isFlushMode reports whether args is empty, SYNC or ASYNC.

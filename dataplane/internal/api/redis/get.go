@@ -37,7 +37,7 @@ func (c *conn) getAtOnce(p *plan, slot int) {
 	var result request.Result
 	c.get.Key = p.keys[0]
 	const concurrentCommands = 1
-	c.get.MaxValueSize = c.memory.share(concurrentCommands)
+	c.get.MaxValueSize = c.memory.takeShare(concurrentCommands)
 	isPipelined := c.reader.IsInsideCommand()
 	c.server.requests.ReadLocal(c.client.addr, isPipelined, &c.get, &result)
 	c.get.Key = nil

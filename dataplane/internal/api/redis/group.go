@@ -56,7 +56,7 @@ type member struct {
 // if a conflict shows that the leader belongs in another queue.
 func (g *group) run() {
 	leader := g.leader
-	if leader.overlaps {
+	if leader.overlaps { // overlapping MSETs read nothing, so they need no copies: see mset.go
 		g.runMSets()
 		return
 	}
@@ -115,13 +115,13 @@ func (g *group) shrinkOrFail(err error) {
 // attempt reads the keys, runs the jobs, and writes what they have changed. It returns errConflict if another client
 // has changed a key meanwhile.
 func (g *group) attempt(needsTurn bool) error {
-	j := g.leader
-	_, own := newCopies(j.keys)
+	leader := g.leader
+	_, own := newCopies(leader.keys)
 	g.addCopies(own)
 
-	defer j.cancelTurn()
+	defer leader.cancelTurn()
 	if needsTurn {
-		if err := j.takeTurn(own); err != nil {
+		if err := leader.takeTurn(own); err != nil {
 			return err
 		}
 	}
@@ -129,8 +129,8 @@ func (g *group) attempt(needsTurn bool) error {
 		g.gather()
 	}
 
-	toRead := j.excludeWriteOnly(g.copies)
-	if err := j.load(toRead); err != nil {
+	toRead := leader.excludeWriteOnly(g.copies)
+	if err := leader.load(toRead); err != nil {
 		return err
 	}
 	if err := g.evaluateAll(); err != nil {
@@ -245,6 +245,7 @@ func (g *group) evaluate(j *job, limit timeLimit, previous validity) error {
 		if v.isChanged() {
 			v.etag = uncommitted
 		}
+		// From here on, the flags show only this job's changes. mergeChanges adds those of earlier jobs again.
 		v.hasNewData = false
 		v.hasNewTTL = false
 	}
@@ -280,48 +281,55 @@ func (g *group) mergeChanges(private []*value) {
 
 // commit writes back the changed copies. It returns errConflict if a key has changed since it was read.
 func (g *group) commit() error {
-	j := g.leader
+	leader := g.leader
 	t := writeBack(g.copies)
 	if len(t.Then) == 0 {
 		return nil
 	}
 
 	// If one job sets a missing key and the next one deletes it, WAIT must still count a write.
-	logsDelete := j.hidesAbsence || len(g.members) > 1
+	logsDelete := leader.hidesAbsence || len(g.members) > 1
 	op, err := operationFor(t, logsDelete)
 	if err != nil {
 		return err
 	}
-	if j.hasTurn() {
-		op.Turn = replica.Turn{ID: j.turn.id, Step: replica.EndTurn}
+	if leader.hasTurn() {
+		op.Turn = replica.Turn{ID: leader.turn.id, Step: replica.EndTurn}
 	}
 
+	// After a success, isWriting stays set until endMembers, so that a panic in between cannot make a job run twice.
 	g.isWriting = true
-	result, err := j.resultOf(&op, j.do(op))
+	result, err := leader.resultOf(&op, leader.do(op))
 	if err != nil {
 		g.isWriting = false
 		return err
 	}
 
-	j.turn = nil // the write has ended the turn
+	leader.turn = nil // the write has ended the turn
 	if result.FailedCheck != transaction.NoFailedCheck {
 		g.isWriting = false
-		j.server.conflicts.note(t.Checks[result.FailedCheck].Key, j.server.backend.Now())
+		g.noteContended(t.Checks[result.FailedCheck].Key)
 		return errConflict
 	}
 
 	// Keep the shared key marked as contended, because the jobs would have conflicted without their common queue.
 	shared := g.byKey[string(g.chains[0].sharedKey)]
 	if g.extraKeys > 0 && shared != nil && shared.isChanged() {
-		j.server.conflicts.note(shared.key, j.server.backend.Now())
+		g.noteContended(shared.key)
 	}
 	return nil
+}
+
+// noteContended makes the next jobs for a key begin with a turn.
+func (g *group) noteContended(key []byte) {
+	server := g.leader.server
+	server.conflicts.note(key, server.backend.Now())
 }
 
 // endMembers ends the jobs that have run. err is either nil or an unknown outcome of the write.
 func (g *group) endMembers(err error) {
 	g.isWriting = false
-	written := g.leader.written
+	written := g.leader.written // the leader has sent the write, so it has recorded the durability for all
 	for _, m := range g.members {
 		m.written = notWritten
 		switch {
@@ -344,6 +352,7 @@ func (g *group) endAttempt() {
 		g.endMembers(request.ErrOutcomeUnknown)
 	}
 
+	// The leader is no member if the attempt failed before it ran, but it may hold memory for the read.
 	for _, m := range append(g.members, member{job: g.leader}) {
 		if !m.isDone {
 			m.reset()

@@ -25,6 +25,8 @@ func (m *jobMemory) reserve(bytes int, limit timeLimit) error {
 	if needed <= m.share {
 		return nil
 	}
+	// One job may hold values up to half of the budget, because their copy takes the other half. Two of the largest
+	// values are allowed regardless of the budget.
 	if int64(needed) > max(limits.ResponseMemory/2, 2*limits.MaxValueBytes) {
 		return errTooLarge
 	}
@@ -108,9 +110,11 @@ var noWait timeLimit
 func (j *job) ownTime() timeLimit { return timeLimit{call: &j.call, mayWait: true} }
 
 // followerTime returns the limit for another job in the group that j leads. Such a follower never waits for memory,
-// because the rest of the group would hold theirs in the meantime. It also leaves most of the time for the commit.
+// because the rest of the group would hold theirs in the meantime. It may use only a quarter of the remaining time, so
+// that a slow script or transaction leaves enough for the commit.
 func (j *job) followerTime() timeLimit {
-	return timeLimit{call: &j.call, kept: j.call.TimeLeft() * 3 / 4}
+	forCommit := j.call.TimeLeft() * 3 / 4
+	return timeLimit{call: &j.call, kept: forCommit}
 }
 
 func (l timeLimit) left() time.Duration { return l.call.TimeLeft() - l.kept }

@@ -95,12 +95,14 @@ func (c *conn) admitKeys(keys [][]byte) error {
 	if err := c.checkKeyCount(count); err != nil {
 		return err
 	}
-	return c.reserveKeys(keys, (count-1)*request.ItemBytes)
+	extraKeys := count - 1 // the job's place in the pipeline covers one key
+	return c.reserveKeys(keys, extraKeys*request.ItemBytes)
 }
 
 // reserveSplit reserves memory for a command that runs an operation for each key.
 func (c *conn) reserveSplit(keys [][]byte) error {
-	return c.reserveKeys(keys, (min(len(keys), maxOperations)-1)*placeBytes)
+	extraOperations := min(len(keys), maxOperations) - 1 // the job's place in the pipeline covers one operation
+	return c.reserveKeys(keys, extraOperations*placeBytes)
 }
 
 // reserveKeys reserves the given bytes for a command's operations, plus room for copies of its keys. A single key is

@@ -58,6 +58,8 @@ func (r *round) lockWave(j *job) (wave int) {
 	if !j.hasOnlyRead {
 		return 0
 	}
+
+	// lastAcquiringWave would be too strict for a script that has only read, which need not follow others like it.
 	for i := range j.index {
 		if j.mustFollow(&r.jobs[i]) {
 			wave = max(wave, r.jobs[i].wave)
@@ -133,6 +135,7 @@ func (j *job) validate(hasChanges bool, previous validity) {
 }
 
 // resetEarlyJobs discards the results of the jobs that ran too early in a wave, and reports whether there were any.
+// It makes all jobs valid again for the next wave.
 func (r *round) resetEarlyJobs(wave int) (hasAny bool) {
 	mayHaveAcquired := false // an earlier job may have acquired a lock during this wave, or may still do so
 	for i := r.replied; i < len(r.jobs); i++ {
@@ -148,6 +151,7 @@ func (r *round) resetEarlyJobs(wave int) (hasAny bool) {
 		}
 		j.validity = valid
 
+		// Every script that may write carries the flag "acquires", but one that has only read has acquired nothing.
 		wasRead := j.isDone && j.err == nil && j.hasOnlyRead
 		if j.wave >= wave && j.order&acquires != 0 && !wasRead {
 			mayHaveAcquired = true

@@ -60,7 +60,7 @@ func (p *pipeline) tryMerge(wave int, call *request.Call) bool {
 		return false
 	}
 	if p.wavesRun < independentWaves && p.hasSeveralChains(wave) {
-		return false
+		return false // the jobs of this wave run concurrently anyway: see independentWaves
 	}
 
 	jobs, keys := p.mergeableJobs()
@@ -84,7 +84,7 @@ func (p *pipeline) runMerged(jobs []*job, keys [][]byte, call *request.Call) boo
 	}
 	defer func() { p.bytes -= bytes }()
 
-	share := p.conn.memory.share(len(p.jobs))
+	share := p.conn.memory.takeShare(len(p.jobs))
 	for _, j := range jobs {
 		j.begin(p.conn.server, *call, share)
 		j.tooEarlyFor = noFlags // the jobs run in order
@@ -179,10 +179,10 @@ type mergedRun struct {
 // run completes a prefix of the jobs, which may be empty. It stops before the first key that is busy, unavailable or
 // too large.
 func (m *mergedRun) run(keys [][]byte) {
-	j := m.leader
+	leader := m.leader
 	defer m.endAttempt()
-	j.turn = &turn{id: newTurnID()}
-	defer j.cancelTurn()
+	leader.turn = &turn{id: newTurnID()}
+	defer leader.cancelTurn()
 
 	_, wanted := newCopies(keys)
 	free := m.tryTurn(wanted)
@@ -205,14 +205,15 @@ func (m *mergedRun) run(keys [][]byte) {
 	switch err := m.commit(); {
 	case mayBeApplied(err):
 		m.endMembers(err)
-	case j.call.TimeLeft() <= 0:
-		j.end(err)
+	case leader.call.TimeLeft() <= 0:
+		leader.end(err)
 	default:
 		// Nothing is written. The jobs run again in their waves, where the error fails only the one that caused it.
 	}
 }
 
-// tryTurn takes the turn for the keys that are free, and returns those before the first one that is not.
+// tryTurn takes the turn for the keys that are free, and returns those before the first one that is not. It notes the
+// busy keys, so that the next merges avoid them.
 func (m *mergedRun) tryTurn(wanted []*value) []*value {
 	s := m.leader.server
 	granted := copiesByKey(m.leader.extendTurn(wanted))
@@ -226,8 +227,8 @@ func (m *mergedRun) tryTurn(wanted []*value) []*value {
 	return wanted[:end]
 }
 
-// limitTo keeps the jobs before the first one that needs a key outside copies. If too few would remain to be worth
-// merging, it drops all.
+// limitTo makes copies the group's only keys, and keeps the jobs before the first one that needs another key. If too
+// few would remain to be worth merging, it drops all.
 func (m *mergedRun) limitTo(copies []*value) {
 	m.byKey = copiesByKey(copies)
 	if end := slices.IndexFunc(m.jobs, m.lacksCopies); end >= 0 {
@@ -337,9 +338,10 @@ func (m *mergedRun) dropUnusedKeys() {
 		}
 	}
 
-	j := m.leader
-	if unused := slices.DeleteFunc(j.turn.keys, func(v *value) bool { return isUsed[v] }); len(unused) > 0 {
-		j.stepTurn(replica.CancelTurn, unused, maxKeysPerBundle)
+	leader := m.leader
+	unused := slices.DeleteFunc(leader.turn.keys, func(v *value) bool { return isUsed[v] })
+	if len(unused) > 0 {
+		leader.stepTurn(replica.CancelTurn, unused, maxKeysPerBundle)
 	}
-	j.turn.keys = m.copies
+	leader.turn.keys = m.copies
 }

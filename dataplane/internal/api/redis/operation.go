@@ -73,13 +73,13 @@ var plainActions = [...]replica.Action{
 // noteDurability updates j.written, which tracks the least durable of the job's writes.
 func (j *job) noteDurability(r *request.Result) {
 	response := &r.Response
-	d := durability(1 + response.Replicas)
+	synced := durability(1 + response.Replicas) // the primary counts too
 	hasWritten := response.Outcome == replica.Done && response.Result.Sequence != 0
 	switch {
 	case r.Failure != nil && r.Failure.Kind == request.KindOutcomeUnknown:
 		j.written = inDoubt
-	case hasWritten && (j.written == notWritten || d < j.written):
-		j.written = d
+	case hasWritten && (j.written == notWritten || synced < j.written): // inDoubt is negative, so it remains
+		j.written = synced
 	}
 }
 

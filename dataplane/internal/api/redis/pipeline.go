@@ -212,14 +212,14 @@ func (p *pipeline) run() {
 		}
 	}
 
-	p.writeReplies()
+	p.writeReplies() // if no command has keys, the loop has not run
 	p.release()
 }
 
 // beginJobs prepares the jobs of a wave, and rejects those after a failure. It adds the jobs with one operation to
 // singles, and returns the others.
 func (p *pipeline) beginJobs(wave int, call *request.Call) (others []*job) {
-	share := p.conn.memory.share(len(p.jobs))
+	share := p.conn.memory.takeShare(len(p.jobs))
 	for i := p.replied; i < len(p.jobs); i++ {
 		j := &p.jobs[i]
 		if j.wave != wave || j.isDone {
@@ -251,7 +251,7 @@ func (p *pipeline) beginJobs(wave int, call *request.Call) (others []*job) {
 func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
 	p.wavesRun++
 	others := p.beginJobs(wave, call)
-	if len(others) > 0 {
+	if len(others) > 0 { // only a script can turn out to be early, and a script is never a single operation
 		p.markEarlyJobs()
 	}
 
@@ -310,16 +310,16 @@ func (p *pipeline) readAhead(from int) {
 	}
 
 	jobs := p.singles[from : from+count]
-	n := 0
-	for ; n < count; n++ {
-		j := jobs[n]
-		j.call = jobs[0].call
-		if j.memory.reserve(missingBytes(&ops[n], &results[n]), noWait) != nil {
+	reserved := 0
+	for i, j := range jobs {
+		j.call = jobs[0].call // endSingles may have renewed the first job's timeout
+		if j.memory.reserve(missingBytes(&ops[i], &results[i]), noWait) != nil {
 			j.memory.release()
 			break
 		}
+		reserved++
 	}
-	readAgain(&jobs[0].call, ops[:n], results[:n])
+	readAgain(&jobs[0].call, ops[:reserved], results[:reserved])
 }
 
 // start runs jobs in the background, and returns a function that waits for them. The only job of a wave runs at
@@ -386,12 +386,13 @@ func (p *pipeline) completeReply(j *job) {
 		j.reply = p.conn.errorReply(withCommand(j.err, j.name), j.slot)
 	case j.complete != nil:
 		j.complete(j)
-	case j.reply.IsError() && len(j.keys) > 0:
+	case j.reply.IsError() && len(j.keys) > 0: // a plan reports an exceeded limit in its reply, not in j.err
 		p.conn.countUnsupported(withCommand(limitErrorOf(&j.reply), j.name))
 	}
 }
 
-// isFirstOfWrites reports whether the next reply is the first one of a pipeline in which writes may follow.
+// isFirstOfWrites reports whether the next reply is the first one of a pipeline in which writes may follow. A command
+// that is only partly received counts as a write, because it is not known yet.
 func (p *pipeline) isFirstOfWrites() bool {
 	if p.isEmpty() {
 		return p.conn.reader.IsInsideCommand()

@@ -54,7 +54,9 @@ func (p *pipeline) tryAdmit(j *job) bool {
 
 	unreserved := p.unreserved
 	if len(j.keys) > 0 {
-		unreserved += p.workingBytes(j)
+		size, needsStack := p.workingMemory(j)
+		j.hasStack = needsStack
+		unreserved += size
 		if p.hasJobForKeys() {
 			more += unreserved
 			unreserved = 0
@@ -69,18 +71,18 @@ func (p *pipeline) tryAdmit(j *job) bool {
 	return true
 }
 
-// workingBytes returns the memory that the next job may use without response memory, and sets its hasStack.
-func (r *round) workingBytes(j *job) (size int) {
+// workingMemory returns the bytes that the next job may use without response memory, and whether it needs a goroutine.
+func (r *round) workingMemory(j *job) (size int, needsStack bool) {
 	previous, hasPrevious := r.lastJob[maphash.Bytes(keySeed, j.keys[0])]
 
 	// A job gets a goroutine if it needs several operations, or leads later jobs in a shared commit.
 	mayLead := j.write != nil && (hasPrevious || r.lockWave(j) > 0)
 	isComplex := j.isModifying() || len(j.keys) > 1 || j.bind != nil
-	j.hasStack = mayLead || isComplex
+	needsStack = mayLead || isComplex
 
 	// Jobs with the same first key never run at the same time.
 	reusesStack := hasPrevious && r.jobs[previous].hasStack && bytes.Equal(r.jobs[previous].keys[0], j.keys[0])
-	if j.hasStack && !reusesStack {
+	if needsStack && !reusesStack {
 		size += stackBytes + minShare
 	}
 	if j.write == nil && !j.needsNoData { // the job reads values
@@ -89,7 +91,7 @@ func (r *round) workingBytes(j *job) (size int) {
 	if j.growth > 0 || j.bind != nil { // the reply may be larger than the values
 		size += minShare
 	}
-	return size
+	return size, needsStack
 }
 
 // release drops the commands and frees their memory. The round is reused only if all of them were replied to.

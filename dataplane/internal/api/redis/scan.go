@@ -160,13 +160,9 @@ func (c *conn) scan(args [][]byte) resp.Reply {
 // scan examines about count keys after a cursor, in the order of the partitions. It returns those that match, and the
 // next cursor, which is 0 when the scan is complete.
 func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys []resp.Reply, err error) {
-	first, isCovered := slices.BinarySearch(k.partitions, partition.ID(cursor>>hashBits))
-	rest := k.partitions[first:]
-	var after []byte
-	if isCovered && cursor != cursorAt(rest[0], nil) {
-		if after, err = s.keyOfCursor(k, rest[:1], cursor); err != nil {
-			return 0, nil, err
-		}
+	rest, after, err := s.resumeScan(k, cursor)
+	if err != nil {
+		return 0, nil, err
 	}
 
 	stride := scanStride{width: 1, maxWidth: len(rest)}
@@ -204,6 +200,18 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 		}
 	}
 	return 0, keys, nil
+}
+
+// resumeScan returns the partitions that remain after a cursor, and the key after which the first of them continues.
+// If the keyspace lacks the cursor's partition, the scan continues at the beginning of the next one.
+func (s *Server) resumeScan(k *keyspace, cursor uint64) (rest []partition.ID, after []byte, err error) {
+	first, isCovered := slices.BinarySearch(k.partitions, partition.ID(cursor>>hashBits))
+	rest = k.partitions[first:]
+	if !isCovered || cursor == cursorAt(rest[0], nil) {
+		return rest, nil, nil
+	}
+	after, err = s.keyOfCursor(k, rest[:1], cursor)
+	return rest, after, err
 }
 
 // scanStride chooses how many partitions a SCAN reads at once. If few keys have the pattern's prefix, most partitions

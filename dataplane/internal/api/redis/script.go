@@ -184,16 +184,20 @@ func (d drafts) newBytes() (size int) {
 	return size
 }
 
-// run runs the script on drafts of the values, and copies the drafts back if it succeeds.
-func (s *script) run(values []*value) resp.Reply {
-	l := s.limits
+// resetRun forgets the previous run, because a job runs its script again after a conflict.
+func (s *script) resetRun() {
 	s.work = 0
 	s.reserved = 0
 	s.rejection = nil
 	s.failedProbe = nil
 	s.hasDroppedWrites = false
+}
 
-	l.cache.flush()                     // a draft must not share a collection that the script may change
+// run runs the script on drafts of the values, and copies the drafts back if it succeeds.
+func (s *script) run(values []*value) resp.Reply {
+	s.resetRun()
+
+	s.limits.cache.flush()              // a draft must not share a collection that the script may change
 	defer func() { s.released = nil }() // the job holds no memory for the drafts after the run
 	own := drafts{}
 	for _, v := range values {
@@ -201,15 +205,15 @@ func (s *script) run(values []*value) resp.Reply {
 	}
 
 	reply, err := s.runInWorker(own)
-	l.cache.flush()
+	s.limits.cache.flush() // encode the drafts, which are compared and copied below
 	if err = s.failureOf(&reply, err); err != nil {
 		if isRetryable(err) || isUnsupported(err) {
-			l.err = err // this fails the whole job, including a surrounding transaction
+			s.limits.err = err // this fails the whole job, including a surrounding transaction
 		}
 		return replyFor(err)
 	}
 
-	l.order |= s.classifyRun(values, own, &reply)
+	s.limits.order |= s.classifyRun(values, own, &reply)
 	if reply.IsError() {
 		s.hasDroppedWrites = slices.ContainsFunc(values, func(v *value) bool { return !v.equals(own[string(v.key)]) })
 		return reply
@@ -222,7 +226,7 @@ func (s *script) run(values []*value) resp.Reply {
 
 // runInWorker runs the Lua code, serves its commands, and reserves memory as the drafts and the messages grow.
 func (s *script) runInWorker(own drafts) (resp.Reply, error) {
-	l := s.limits
+	limits := s.limits
 	before := own.newBytes()
 	s.newBytes = before
 
@@ -230,9 +234,9 @@ func (s *script) runInWorker(own drafts) (resp.Reply, error) {
 	holdUpTo := func(bytes int) error {
 		more := max(0, bytes-held)
 		held += more
-		return l.hold(more)
+		return limits.hold(more)
 	}
-	return l.server.runScript(l.timeLeft(), &sandbox.Script{
+	return limits.server.runScript(limits.timeLeft(), &sandbox.Script{
 		Role: s.role,
 		Text: s.text,
 		Keys: s.keys,
@@ -247,6 +251,7 @@ func (s *script) runInWorker(own drafts) (resp.Reply, error) {
 			}
 			return reply, nil
 		},
+		// The first minShare bytes are free, as they are for any reply: see jobMemory.holdReply.
 		Reserve: func(weight int) error { return holdUpTo(weight - minShare) },
 	})
 }
@@ -277,13 +282,14 @@ func (s *script) classifyRun(values []*value, own drafts, reply *resp.Reply) fla
 		}
 		return !isUnwritten(v)
 	}
+	// As in transactionOrder, reading only keys that the transaction has written counts as a part of those writes.
 	isRead := slices.ContainsFunc(values, isUnwritten) && !slices.ContainsFunc(values, isWrittenByRun)
 	isReleased := func(v *value) bool { return v.exists && s.released[own[string(v.key)]] }
 
 	switch {
 	case len(values) == 0:
 		return noFlags
-	case reply.IsError() || isRead:
+	case reply.IsError() || isRead: // an error drops the drafts, so such a run has only read too
 		return observes
 	case slices.ContainsFunc(values, isReleased):
 		return releases
@@ -341,7 +347,7 @@ func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
 
 	call := c.newCall()
 	limits := jobLimits{server: c.server, timeLeft: call.TimeLeft, hold: func(bytes int) error {
-		if bytes > maxKeylessReply-minShare {
+		if bytes > maxKeylessReply-minShare { // runInWorker has deducted minShare from the reply's size
 			return overLimit("a script without keys may return at most 64 KiB; declare a key")
 		}
 		return c.replyMemory.hold(2 * bytes) // twice, as in jobMemory.reserve

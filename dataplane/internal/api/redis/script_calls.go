@@ -78,7 +78,8 @@ func (s *script) runForKeys(cmd *command, args [][]byte, own drafts) resp.Reply 
 	}
 	values := make([]*value, len(keys))
 	for i, key := range keys {
-		if values[i] = own[string(key)]; values[i] == nil {
+		values[i] = own[string(key)]
+		if values[i] == nil {
 			return s.reject(s.undeclared(key))
 		}
 	}
@@ -107,7 +108,7 @@ func (s *script) runPlan(p *plan, values []*value, mayRemove bool) resp.Reply {
 		s.rejection = err
 		return replyFor(err)
 	}
-	if p.growth > 0 {
+	if p.growth > 0 { // only such a plan scans its values
 		for _, v := range values {
 			s.work += p.workOn(v)
 		}

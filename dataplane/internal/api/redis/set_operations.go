@@ -255,7 +255,8 @@ func (op setOperation) parseOptions(options [][]byte, keys int, allowsScores boo
 			}
 			options = options[1+keys:]
 		case op != difference && is(word, "aggregate") && len(options) > 1:
-			if o.join = aggregates[string(appendLower(nil, options[1]))]; o.join == nil {
+			o.join = aggregates[string(appendLower(nil, options[1]))]
+			if o.join == nil {
 				return scoreOptions{err: errSyntax}
 			}
 			options = options[2:]

@@ -76,22 +76,22 @@ func (s *Server) slotTable(m *partition.Map) (t slotTable) {
 	}
 
 	for id := range m.Partitions {
-		c := &m.Partitions[id]
-		e := byNode[c.Primary]
-		for i := 0; e == nil && i < len(c.Replicas); i++ {
-			e = byNode[c.Replicas[i].Node]
+		config := &m.Partitions[id]
+		owner := byNode[config.Primary]
+		for i := 0; owner == nil && i < len(config.Replicas); i++ {
+			owner = byNode[config.Replicas[i].Node]
 		}
-		if e == nil {
-			e = t.endpoints[id%len(t.endpoints)]
+		if owner == nil {
+			owner = t.endpoints[id%len(t.endpoints)]
 		}
 
 		// Begin a new range, or extend the owner's last one.
 		width := partition.Slots / len(m.Partitions)
-		if id == 0 || t.owners[id-1] != e {
-			e.ranges = append(e.ranges, slotRange{first: id * width})
+		if id == 0 || t.owners[id-1] != owner {
+			owner.ranges = append(owner.ranges, slotRange{first: id * width})
 		}
-		e.ranges[len(e.ranges)-1].last = (id+1)*width - 1
-		t.owners = append(t.owners, e)
+		owner.ranges[len(owner.ranges)-1].last = (id+1)*width - 1
+		t.owners = append(t.owners, owner)
 	}
 	return t
 }
@@ -121,7 +121,7 @@ func (c *conn) errorReplyWithoutMoved(failure error) resp.Reply {
 }
 
 // redirect returns MOVED if another node is the primary of a slot. If that node is down, redirect returns nil, and
-// this node forwards the command itself.
+// this node forwards the command itself. After a change of the map, redirect may block for up to mapSpreadTime.
 func (s *Server) redirect(slot int) error {
 	for hasWaited := false; ; hasWaited = true {
 		m := s.backend.Map()

@@ -85,7 +85,8 @@ func planSort(r invocation) (plan, error) {
 		if err != nil {
 			return resp.Null, err
 		}
-		if (q.repeats-1)*v[0].size() > collection.MaxBytes {
+		repeatedBytes := (q.repeats - 1) * v[0].size() // each GET # after the first copies all elements again
+		if repeatedBytes > collection.MaxBytes {
 			return resp.Null, overLimit("SORT would repeat too many bytes; give GET # once")
 		}
 		items, err := q.sort(c, isRepeatable)

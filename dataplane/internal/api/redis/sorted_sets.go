@@ -227,15 +227,16 @@ func withoutNegativeZero(score float64) float64 {
 	return score
 }
 
-func (s side) planZPop(r invocation) (p plan, err error) {
+func (s side) planZPop(r invocation) (plan, error) {
 	count := int64(1)
 	shape := resp.Array
 	switch {
 	case len(r.args) > 3:
-		return p, errSyntax
+		return plan{}, errSyntax
 	case len(r.args) == 3:
+		var err error
 		if count, err = parseCount(r.args[2], errNegativeCount); err != nil {
-			return p, err
+			return plan{}, err
 		}
 		shape = resp.Pairs
 	}

@@ -106,6 +106,7 @@ func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error)
 			argument = args[i]
 		}
 
+		// Apart from GET, each option is either a condition or decides the expiry, and there may be one of each kind.
 		condition, isCondition := setConditions[name]
 		isAllowedRepeat := o.check.Condition == condition && name != "ifeq"
 		switch {
