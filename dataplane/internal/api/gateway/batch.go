@@ -84,24 +84,11 @@ func (req *batchRequest) execute() (p *problem) {
 	// upper bound on the number of operations.
 	braces := bytes.Count(req.body.bytes, []byte("{"))
 	count := int64(min(max(1, braces), maxBatchOperations))
-	running := req.gateway.requests.RunningOperations
-
-	req.w.expectLongWait()
-	waiter := running.Add(nil /* stop */)
-	isAdmitted := running.Reserve(req.r.Context(), waiter, count)
-	running.Remove(waiter)
-	if !isAdmitted {
+	if !req.admitOperations(count) {
 		return overloaded.with("this node is running too many batch operations; " +
 			"retry after Retry-After. Nothing was applied")
 	}
-
-	defer func() {
-		if req.r.Context().Err() != nil { // the client has left, but its operations may still be queued
-			time.AfterFunc(abandonedTime, func() { running.Release(count) })
-			return
-		}
-		running.Release(count)
-	}()
+	defer req.releaseOperations(count)
 
 	if !req.reserveForDecoding(int(count)) {
 		return overloaded
@@ -129,6 +116,26 @@ func (req *batchRequest) execute() (p *problem) {
 	return nil
 }
 
+// admitOperations waits until the node may run count more operations, and reports whether it may.
+func (req *batchRequest) admitOperations(count int64) bool {
+	running := req.gateway.requests.RunningOperations
+	req.w.expectLongWait()
+	waiter := running.Add(nil /* stop */)
+	isAdmitted := running.Reserve(req.r.Context(), waiter, count)
+	running.Remove(waiter)
+	return isAdmitted
+}
+
+// releaseOperations undoes admitOperations.
+func (req *batchRequest) releaseOperations(count int64) {
+	running := req.gateway.requests.RunningOperations
+	if req.r.Context().Err() != nil { // the client has left, but its operations may still be queued
+		time.AfterFunc(abandonedTime, func() { running.Release(count) })
+		return
+	}
+	running.Release(count)
+}
+
 // prepare finds the partitions of the operations, authorizes each operation, and reserves memory for the response.
 func (req *batchRequest) prepare() *problem {
 	m, p := req.awaitMap()
@@ -139,7 +146,7 @@ func (req *batchRequest) prepare() *problem {
 	req.partitions = len(m.Partitions)
 	req.restore = req.r.Header.Get(headerRestore)
 	deadline := req.newDeadline(req.gateway.backend.Now())
-	s := req.session()
+	session := req.session()
 
 	req.conditions = make([]replica.Condition, len(req.operations))
 	req.pending = make([]int, 0, len(req.operations))
@@ -148,7 +155,7 @@ func (req *batchRequest) prepare() *problem {
 		op.Partition = partition.Of(op.Key, len(m.Partitions))
 		op.Deadline = deadline
 
-		if p := req.checkOperation(s, op); p != nil {
+		if p := req.checkOperation(session, op); p != nil {
 			req.results[i] = problemResult(p)
 			continue
 		}
@@ -158,7 +165,7 @@ func (req *batchRequest) prepare() *problem {
 			op.MaxValueSize = firstReadSize
 			req.conditions[i] = op.Condition
 			op.Condition = replica.Condition{}
-		} else if !s.MayRead(string(op.Key)) {
+		} else if !session.MayRead(string(op.Key)) {
 			alwaysLogDelete(op)
 		}
 		req.pending = append(req.pending, i)
@@ -231,7 +238,7 @@ func (req *batchRequest) runRound(indices []int) {
 			}
 		}
 
-		f.Operations = slices.Grow(f.Operations, len(indices)-n)
+		f.Operations = slices.Grow(f.Operations, len(indices)-n) // allocate once, and only if something is forwarded
 		f.Add(*op)
 		sent = append(sent, i)
 	}

@@ -101,12 +101,12 @@ func (req *listRequest) stream() *problem {
 
 // nextPage returns the next page, and advances the query past that page. The page's memory is reserved until the
 // next call.
-func (req *listRequest) nextPage() (page listing.Page, p *problem) {
-	if p = lostPermission(req.r.Context()); p != nil {
-		return page, p
+func (req *listRequest) nextPage() (listing.Page, *problem) {
+	if lost := lostPermission(req.r.Context()); lost != nil {
+		return listing.Page{}, lost
 	}
 
-	page, p = req.readPage()
+	page, p := req.readPage()
 	if lost := lostPermission(req.r.Context()); lost != nil {
 		return page, lost // losing the permission cancels the read, so p would only report that cancellation
 	}
@@ -122,10 +122,10 @@ func (req *listRequest) nextPage() (page listing.Page, p *problem) {
 }
 
 // readPage releases the memory of the previous page, and collects the next one from all partitions.
-func (req *listRequest) readPage() (page listing.Page, p *problem) {
+func (req *listRequest) readPage() (listing.Page, *problem) {
 	req.releaseResponse()
-	if _, p = req.servingMap(); p != nil {
-		return page, p
+	if _, p := req.servingMap(); p != nil {
+		return listing.Page{}, p
 	}
 
 	ctx, cancel := context.WithTimeout(req.r.Context(), req.query.timeout)
@@ -196,7 +196,8 @@ func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
 			if *field, p = parameterBytes(name, value); p != nil {
 				return q, p
 			}
-			if field == &q.Delimiter && (len(*field) < 1 || len(*field) > maxDelimiterBytes) {
+			isDelimiter := field == &q.Delimiter
+			if isDelimiter && (len(q.Delimiter) < 1 || len(q.Delimiter) > maxDelimiterBytes) {
 				return q, badDelimiter
 			}
 		case name == "timeout":

@@ -45,11 +45,11 @@ func (g *Gateway) get(w http.ResponseWriter, r *http.Request) {
 // parseHeader parses the path, the query and the header fields, and authorizes the caller.
 func (req *readRequest) parseHeader() (q query, p *problem) {
 	if req.key, p = parseKey(req.r, kvPrefix); p != nil {
-		return q, p
+		return query{}, p
 	}
 	req.findPartition(req.gateway.backend.Map(), req.key) // even an error response names the partition
 	if p = denied(req.session().CheckKey(access.Read, req.key)); p != nil {
-		return q, p
+		return query{}, p
 	}
 
 	if q, p = req.gateway.parseQuery(req.r, request.MethodGet); p != nil {

@@ -79,6 +79,8 @@ func (req *transactionRequest) serve() (p *problem) {
 	if p = req.awaitPartition(string(req.transaction.HomeKey())); p != nil {
 		return p
 	}
+
+	// The request keeps no map, but the limit on keys depends on the cluster version in it.
 	m, p := req.awaitMap()
 	if p != nil {
 		return p
@@ -156,7 +158,7 @@ func (req *transactionRequest) run() *problem {
 	}
 }
 
-// fill checks the transaction's size, and encodes it into op.
+// fill checks the transaction's size, and encodes it into op. Afterwards, req.transaction refers to the bytes of op.
 func (req *transactionRequest) fill(op *replica.Operation) *problem {
 	if limit := req.gateway.limits.MaxValueBytes; int64(req.transaction.LargestValue()) > limit {
 		return valueTooLarge.withf("a value of the transaction is too large; the limit is %d bytes. "+
@@ -312,7 +314,7 @@ func rejectionProblem(result *transaction.Result, branch []transaction.Op, name 
 			"Nothing was applied")
 	case result.Rejection == transaction.Overflow:
 		return integerOverflow.with(name + " has a sum that does not fit into 64 bits. Nothing was applied")
-	case transaction.Writes(branch):
+	case transaction.Writes(branch): // the only remaining rejection is TooLarge
 		return valueTooLarge.withf("%s makes the transaction too large: a touch writes the value again, "+
 			"and the values may total at most %d bytes. Nothing was applied", name, transaction.MaxBytes)
 	default:

@@ -80,19 +80,7 @@ func (req *waitRequest) awaitChange() {
 	})
 
 	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}
-	err := g.backend.Watch(waiting, watch.Request{Target: target, Memory: memory}, func(c *watch.Content) error {
-		// Read only once the watch is past its backlog, whose memory the read might otherwise have to wait for.
-		kind := c.Events[0].Kind
-		mayHaveChanged := kind == watch.Synced || kind == watch.Changed
-		if c.More || !mayHaveChanged {
-			return nil
-		}
-		req.findPartition(g.backend.Map(), req.key) // the partition may have another primary by now
-		if req.readEndsWait() {
-			return errHasResponse
-		}
-		return nil
-	})
+	err := g.backend.Watch(waiting, watch.Request{Target: target, Memory: memory}, req.readAfterChange)
 
 	why = endOfContext(ctx)
 	switch {
@@ -108,6 +96,24 @@ func (req *waitRequest) awaitChange() {
 	default:
 		req.problem = unavailable.with("this node cannot wait for a change: " + err.Error())
 	}
+}
+
+// readAfterChange receives the messages of the watch, and reads the key if it may have changed. It returns
+// errHasResponse when the wait is over.
+func (req *waitRequest) readAfterChange(c *watch.Content) error {
+	// Synced counts too, because the key may have changed between the first read and the start of the watch.
+	kind := c.Events[0].Kind
+	mayHaveChanged := kind == watch.Synced || kind == watch.Changed
+	// Read only once the watch is past its backlog, whose memory the read might otherwise have to wait for.
+	if c.More || !mayHaveChanged {
+		return nil
+	}
+
+	req.findPartition(req.gateway.backend.Map(), req.key) // the partition may have another primary by now
+	if req.readEndsWait() {
+		return errHasResponse
+	}
+	return nil
 }
 
 // endEarly sets the response or the problem after the node has ended the watch.
@@ -129,7 +135,7 @@ func (req *waitRequest) readEndsWait() (isOver bool) {
 		isOver = req.condition.IfNoneMatch != nil || req.condition.IfNoneMatchAny
 	case req.response.Outcome == replica.Found:
 		isOver = readStatus(&req.condition, etagOf(&req.response)) != http.StatusNotModified
-	default:
+	default: // the replica has rejected the read, which respond reports
 		isOver = true
 	}
 

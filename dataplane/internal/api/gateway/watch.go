@@ -73,7 +73,7 @@ func (s *stream) setStart(q *watch.Request, partitions int) *problem {
 func (s *stream) reject(why *watchEnd) request.Outcome {
 	s.begin()
 	s.end(why)
-	return s.gateway.watchOutcome(why)
+	return s.gateway.noteWatchEnd(why)
 }
 
 // run sends the changes until the watch ends.
@@ -98,7 +98,7 @@ func (s *stream) run(q watch.Request) request.Outcome {
 	q.Memory = watch.NewMemory(s.reserveBacklog)
 
 	var err error
-	if q.Initial && q.Cursor == nil {
+	if q.Initial && q.Cursor == nil { // a watch that resumes skips the initial contents
 		err = s.acquireReadSlot()
 	}
 	if err == nil {
@@ -106,14 +106,19 @@ func (s *stream) run(q watch.Request) request.Outcome {
 		err = s.gateway.backend.Watch(ctx, q, func(c *watch.Content) error { return s.deliver(c, initial) })
 	}
 
-	why = s.whyEnded(err)
+	return s.endAfter(err)
+}
+
+// endAfter sends the last message of a watch that has ended with err, and returns the outcome for the metrics.
+func (s *stream) endAfter(err error) request.Outcome {
+	why := s.whyEnded(err)
 	s.end(why)
 	if errors.Is(s.err, os.ErrDeadlineExceeded) { // the client has not read a message in time
 		why = endSlow
 	} else if s.err != nil {
 		return request.OutcomeOK // the client has disconnected
 	}
-	return s.gateway.watchOutcome(why)
+	return s.gateway.noteWatchEnd(why)
 }
 
 // reserveBacklog sets how much memory is reserved for the backlog, and reports whether that succeeded. The backlog is
@@ -168,15 +173,15 @@ func (s *stream) acquireReadSlot() error {
 	}
 
 	reads := s.gateway.initialReads
-	t := reads.Add(nil /* stop */)
-	if reads.WaitingTransfers() >= maxWaitingReads || !reads.Reserve(s.ctx, t, 1) {
-		reads.Remove(t)
+	slot := reads.Add(nil /* stop */)
+	if reads.WaitingTransfers() >= maxWaitingReads || !reads.Reserve(s.ctx, slot, 1) {
+		reads.Remove(slot)
 		return endTooBusy
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.readSlot = t
+	s.readSlot = slot
 	return nil
 }
 
@@ -212,8 +217,8 @@ func (s *stream) whyEnded(err error) *watchEnd {
 	return endOf(unavailable.with("this node cannot continue the watch: " + err.Error()))
 }
 
-// watchOutcome returns the metric label for the end of a watch, and counts the watch if it was too slow.
-func (g *Gateway) watchOutcome(why *watchEnd) request.Outcome {
+// noteWatchEnd counts a watch that was too slow, and returns the metric label for the end of any watch.
+func (g *Gateway) noteWatchEnd(why *watchEnd) request.Outcome {
 	switch {
 	case why == endSlow:
 		g.metrics.slowWatches.Inc()
@@ -221,7 +226,7 @@ func (g *Gateway) watchOutcome(why *watchEnd) request.Outcome {
 	case why == nil || why.problem == nil:
 		return request.OutcomeOK
 	case why.reason == unauthenticated.code || why.reason == permissionDenied.code:
-		return request.OutcomeTruncated
+		return request.OutcomeTruncated // the caller has lost its permission after the request was accepted
 	}
 	return why.problem.outcome()
 }

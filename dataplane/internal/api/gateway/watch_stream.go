@@ -89,7 +89,7 @@ func (s *stream) begin() {
 	// Echo the client's ID, because clients that follow the standard strictly forget it at the first empty line of
 	// a connection.
 	retry := retryField(minReconnect + rand.N(reconnectJitter))
-	fields := slices.Concat(retry, s.newID())
+	fields := slices.Concat(retry, s.takeIDField())
 	s.newOutput(fields...).finish(nil)
 }
 
@@ -125,15 +125,15 @@ func (s *stream) send(c *watch.Content) error {
 	unregister := c.AfterDrop(s.w.stop)
 	defer unregister()
 
-	m := s.beginMessage()
+	output := s.beginMessage()
 	if shared != nil {
-		m.finish(shared)
+		output.finish(shared)
 		return s.err
 	}
 
-	w := newJSONWriter(min(c.Size(), minJSONBuffer), m.write)
+	w := newJSONWriter(min(c.Size(), minJSONBuffer), output.write)
 	writeMessage(w, c, s.wantsValues)
-	m.finish(w.buffer)
+	output.finish(w.buffer)
 	return s.err
 }
 
@@ -145,7 +145,7 @@ func (s *stream) advancePosition(c *watch.Content) {
 	case c.Offsets != nil:
 		s.position = c.Offsets.Cursor()
 		s.stopBookmarks()
-	case isResync || s.position == noPosition:
+	case isResync || s.position == noPosition: // the client receives events, but no cursor to resume from
 		s.position = resyncPosition
 	}
 
@@ -227,16 +227,17 @@ func (s *stream) beginMessage(fields ...string) *messageOutput {
 		return s.newOutput()
 	}
 
-	fields = append(fields, s.newID()...)
+	fields = append(fields, s.takeIDField()...)
 	fields = append(fields, "data: ")
 	return s.newOutput(fields...)
 }
 
-// newID returns the ID field for the current position, or nil if that ID was already sent. The caller holds mu.
-func (s *stream) newID() (field []string) {
+// takeIDField returns the ID field for the current position, and records the ID as sent. It returns nil if the ID was
+// sent before. The caller holds mu.
+func (s *stream) takeIDField() []string {
 	id := s.position
 	if len(id) > maxEventIDBytes {
-		id = resyncPosition
+		id = resyncPosition // the client could not send this cursor back, so it must start over after a reconnect
 	}
 	if id == s.sentID {
 		return nil
