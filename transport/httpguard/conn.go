@@ -95,10 +95,12 @@ func closeWrite(c net.Conn) error {
 }
 
 // wasPaused reports whether the process has been paused since the connection was accepted. It cannot rely on
-// Listener.tick to notice the pause first, because goroutines resume in any order.
+// Listener.tick to notice the pause first, because goroutines resume in any order. If the tick is overdue, wasPaused
+// therefore closes the listener's connections in its place.
 func (c *limitedConn) wasPaused() bool {
 	l := c.listener
-	if l.clock()-time.Duration(l.pauses.ranAt.Load()) >= l.pauses.limit {
+	sinceLastRun := l.clock() - time.Duration(l.pauses.ranAt.Load())
+	if sinceLastRun >= l.pauses.limit {
 		l.mu.Lock()
 		l.closeAllIfPaused()
 		l.mu.Unlock()

@@ -70,7 +70,8 @@ func (c *http1Conn) Read(b []byte) (n int, err error) {
 
 // firstLines returns the length of the first limit lines of text, and the number of newlines in them.
 func firstLines(text []byte, limit int) (size, lines int) {
-	if lines = bytes.Count(text, []byte{'\n'}); lines <= limit {
+	lines = bytes.Count(text, []byte{'\n'})
+	if lines <= limit {
 		return len(text), lines
 	}
 	for range limit {

@@ -42,7 +42,7 @@ func (in Input) check(r *http.Request) *ErrorResponse {
 		}
 	}
 
-	if !in.HasBody && hasBody(r) {
+	if !in.HasBody && probeBody(r) {
 		return badBody.withDetail("a " + r.Method + " of this path takes no body; leave it out")
 	}
 	if in.ParsesQuery || r.URL.RawQuery == "" {
@@ -86,9 +86,9 @@ func (in Input) checkQuery(text string) *ErrorResponse {
 	return nil
 }
 
-// hasBody reports whether a request's body is non-empty. If the length is unknown, it reads one byte, because some
+// probeBody reports whether a request's body is non-empty. If the length is unknown, it consumes one byte, because some
 // clients and proxies send an empty body that way. The server's ReadTimeout limits the wait.
-func hasBody(r *http.Request) bool {
+func probeBody(r *http.Request) (hasBody bool) {
 	if r.ContentLength >= 0 {
 		return r.ContentLength > 0
 	}
