@@ -102,9 +102,9 @@ func (f *flow) send(data []byte, end bool) {
 	f.cond.Broadcast()
 }
 
-// hasArrived reports whether the first segment can be read. If it arrives later, hasArrived
+// pollArrival reports whether the first segment can be read. If it arrives later, pollArrival
 // sets a timer that wakes the reader. The caller holds mu.
-func (f *flow) hasArrived() bool {
+func (f *flow) pollArrival() (hasArrived bool) {
 	if len(f.segments) == 0 || f.network.isBlocked(f.route) {
 		return false
 	}
@@ -148,7 +148,7 @@ func (c *conn) Read(b []byte) (int, error) {
 			return 0, f.err
 		case f.readDeadline.passed():
 			return 0, os.ErrDeadlineExceeded
-		case !f.hasArrived():
+		case !f.pollArrival():
 			f.cond.Wait()
 			continue
 		case f.segments[0].end:
