@@ -118,6 +118,7 @@ func (c *Clock) read() (local, cluster time.Time) {
 		median = c.refresh()
 	}
 
+	// The range applies to the moment of the refresh, so compare the local time of that moment, and advance the result.
 	age := now.Sub(median.at)
 	switch localAtRefresh := local.Add(-age); {
 	case localAtRefresh.Before(median.earliest):
