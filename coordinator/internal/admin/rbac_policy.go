@@ -33,15 +33,15 @@ var errAuthorizationOff = errors.New("authorization is off, so users, tokens and
 
 // changePolicy changes the RBAC policy on the leader. It returns once all connected nodes have stored the change, or
 // after storePolicyTimeout.
-func (c *Commands) changePolicy(ctx context.Context, m protocol.ChangeRBACPolicyRequest) protocol.Reply {
-	op := operation{name: policyChangeName(m.Change), id: m.Operation}
-	request := m
-	request.Operation = "" // the fingerprint covers the content of the command, but not its ID
-	op.fingerprint = fingerprintOf(request)
+func (c *Commands) changePolicy(ctx context.Context, req protocol.ChangeRBACPolicyRequest) protocol.Reply {
+	op := operation{name: policyChangeName(req.Change), id: req.Operation}
+	content := req
+	content.Operation = "" // the fingerprint covers the content of the command, but not its ID
+	op.fingerprint = fingerprintOf(content)
 
 	recorded, found, err := c.lookUpOperation(&op)
 	if err == nil && !found {
-		recorded, err = c.applyPolicyChange(ctx, &op, &m)
+		recorded, err = c.applyPolicyChange(ctx, &op, &req)
 	}
 	if errors.Is(err, access.ErrUnknownRole) {
 		return failureReply(&op, protocol.UnknownRole, err)
@@ -50,21 +50,26 @@ func (c *Commands) changePolicy(ctx context.Context, m protocol.ChangeRBACPolicy
 		return operationReply(&op, recorded, err, nil /* body */)
 	}
 
-	// Stop waiting for the nodes early enough for the reply to reach the caller.
-	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
-	margin := min(left/5, maxReplyMargin)
-	ctx, cancel := context.WithTimeout(ctx, min(storePolicyTimeout, left-margin))
+	ctx, cancel := context.WithTimeout(ctx, timeToStorePolicy(ctx))
 	defer cancel()
 
 	result := adminjson.RBACPolicyResult{
 		Version:   c.FSM.RBACPolicy().Version,
-		Warnings:  policyWarnings(m.Change),
+		Warnings:  policyWarnings(req.Change),
 		Operation: op.id,
 	}
-	result.Warnings = append(result.Warnings, c.sharedMachineWarnings(m.Change)...)
+	result.Warnings = append(result.Warnings, c.sharedMachineWarnings(req.Change)...)
 	result.MissingNodes = c.Nodes.WaitRBACPolicyStored(ctx, result.Version, c.enforcers)
 	c.log.Info("admin command applied", "command", op.name, "operation", op.id)
 	return okReply(recorded.Version, result)
+}
+
+// timeToStorePolicy returns how long a change may wait for the nodes, so that its reply still reaches the caller in
+// time. The margin for the reply shrinks with the time left, or else a short request would not wait at all.
+func timeToStorePolicy(ctx context.Context) time.Duration {
+	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
+	replyMargin := min(left/5, maxReplyMargin)
+	return min(storePolicyTimeout, left-replyMargin)
 }
 
 // checkNodesReported returns an error until half of the nodes have reported which RBAC policy they store. Coordinators
@@ -116,11 +121,11 @@ func (c *Commands) enforcers() (names []string) {
 // applyPolicyChange applies a new command or records why it was rejected. It does not record the rejection for an
 // unknown role, so that the same command can succeed once the role exists.
 func (c *Commands) applyPolicyChange(
-	ctx context.Context, op *operation, m *protocol.ChangeRBACPolicyRequest,
+	ctx context.Context, op *operation, req *protocol.ChangeRBACPolicyRequest,
 ) (state.OperationRecord, error) {
 	// Admit one change at a time, except for revocations of certificates. Several changes that were checked against
 	// the same policy could together fill the space that is reserved for those revocations.
-	if _, isRevocation := m.Change.(access.RevokeCertificate); !isRevocation {
+	if _, isRevocation := req.Change.(access.RevokeCertificate); !isRevocation {
 		select {
 		case c.policyChangeSlot <- struct{}{}:
 			defer func() { <-c.policyChangeSlot }()
@@ -132,11 +137,11 @@ func (c *Commands) applyPolicyChange(
 
 	current := c.FSM.RBACPolicy()
 	now := access.TimeOf(c.Clock.Now())
-	if err := c.checkPolicyMayChange(current, m.Change); err != nil {
+	if err := c.checkPolicyMayChange(current, req.Change); err != nil {
 		return state.OperationRecord{}, err
 	}
 
-	change := withTimes(m.Change, now, m.TTL)
+	change := withTimes(req.Change, now, req.TTL)
 	if err := c.checkRevocation(change); err != nil {
 		return c.recordRejection(ctx, op, err)
 	}
@@ -181,9 +186,10 @@ func (c *Commands) checkPolicyMayChange(current *access.Policy, change access.Ch
 func (c *Commands) timeForDroppingTokens(policy *access.Policy, now access.Time) access.Time {
 	const beforeAllTokens access.Time = 1 // at this time, no token has expired yet
 	const nearlyFullPercent = 90
+	const clockTolerance = time.Minute
 
 	servers := len(c.FSM.Map().Nodes) + len(c.Member.Members())
-	majorityAgrees := 2*c.Clock.Agreeing(time.Minute) > servers
+	majorityAgrees := 2*c.Clock.Agreeing(clockTolerance) > servers
 	if majorityAgrees || policy.PercentUsed(beforeAllTokens) >= nearlyFullPercent {
 		return now
 	}

@@ -40,19 +40,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) adminjson.MapReco
 		return out
 	}
 
-	policy := c.FSM.RBACPolicy()
-	for i := range frozen.Reports {
-		n := &frozen.Reports[i].Node
-		if policy != nil && policy.IsRevoked(access.NodeSubject(string(n.ID)), "" /* serial */) {
-			continue // the report of a revoked node does not count
-		}
-		out.Reported = append(out.Reported, n.ID)
-		known, ok := m.Node(n.ID)
-		isRegistered := ok && known.Store == n.Store && known.Incarnation() == n.Incarnation()
-		if !isRegistered {
-			out.Waiting = append(out.Waiting, n.ID)
-		}
-	}
+	out.Reported, out.Waiting = c.reportingNodes(m, &frozen)
 	out.RBACPolicyFrom = c.chooseRBACPolicy(&out).From
 
 	plan, err := c.FSM.PlanRecovery(lost)
@@ -67,6 +55,28 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) adminjson.MapReco
 
 	addRecoveredPartitions(&out, &plan)
 	return out
+}
+
+// reportingNodes returns the nodes whose reports count for the recovery, and those among them that are waiting to
+// register, because the map does not name their incarnation. Neither list is nil.
+func (c *Commands) reportingNodes(m *partition.Map, frozen *state.FrozenMap) (reported, waiting []partition.NodeID) {
+	reported = []partition.NodeID{}
+	waiting = []partition.NodeID{}
+	policy := c.FSM.RBACPolicy()
+	for i := range frozen.Reports {
+		node := &frozen.Reports[i].Node
+		if policy != nil && policy.IsRevoked(access.NodeSubject(string(node.ID)), "" /* serial */) {
+			continue // the report of a revoked node does not count
+		}
+		reported = append(reported, node.ID)
+
+		known, ok := m.Node(node.ID)
+		isRegistered := ok && known.Store == node.Store && known.Incarnation() == node.Incarnation()
+		if !isRegistered {
+			waiting = append(waiting, node.ID)
+		}
+	}
+	return reported, waiting
 }
 
 // addRecoveredPartitions lists in a preview the partitions that the plan affects. A partition is frozen if its replicas

@@ -108,18 +108,9 @@ func (c *Commands) planPartitionRecovery(
 	current *partition.Map, req *protocol.RecoverPartitionRequest,
 ) (state.Command, adminjson.PartitionRecovery, error) {
 	preview := adminjson.PartitionRecovery{Partition: req.Partition, Node: req.Node, MayLose: "nothing"}
-	config, ok := current.Partition(req.Partition)
-	switch {
-	case !ok && current.Placed():
-		return nil, preview, fmt.Errorf("there is no such partition: want one from 0 to %d", len(current.Partitions)-1)
-	case !ok:
-		return nil, preview, state.ErrNotPlaced
-	case req.Epoch != 0 && req.Epoch != config.Epoch:
-		return nil, preview, fmt.Errorf("%w: the partition is in epoch %d, and the preview was for epoch %d",
-			state.ErrStale, config.Epoch, req.Epoch)
-	case current.Settings.Ephemeral && req.AllowDataLoss: // the old primary may keep serving until its lease expires
-		return nil, preview, fmt.Errorf("%w: the cluster is ephemeral: "+
-			"the partition starts empty by itself, some 4 s after its last server has exited", state.ErrInvalid)
+	config, err := partitionToRecover(current, req)
+	if err != nil {
+		return nil, preview, err
 	}
 
 	preview.Epoch = config.Epoch
@@ -145,6 +136,27 @@ func (c *Commands) planPartitionRecovery(
 		}
 	}
 	return planSafeRecovery(config, health, preview)
+}
+
+// partitionToRecover returns the configuration of the request's partition. It fails if the map rules out the recovery,
+// whatever the health of the nodes.
+func partitionToRecover(
+	current *partition.Map, req *protocol.RecoverPartitionRequest,
+) (*partition.Configuration, error) {
+	config, ok := current.Partition(req.Partition)
+	switch {
+	case !ok && current.Placed():
+		return nil, fmt.Errorf("there is no such partition: want one from 0 to %d", len(current.Partitions)-1)
+	case !ok:
+		return nil, state.ErrNotPlaced
+	case req.Epoch != 0 && req.Epoch != config.Epoch:
+		return nil, fmt.Errorf("%w: the partition is in epoch %d, and the preview was for epoch %d",
+			state.ErrStale, config.Epoch, req.Epoch)
+	case current.Settings.Ephemeral && req.AllowDataLoss: // the old primary may keep serving until its lease expires
+		return nil, fmt.Errorf("%w: the cluster is ephemeral: "+
+			"the partition starts empty by itself, some 4 s after its last server has exited", state.ErrInvalid)
+	}
+	return config, nil
 }
 
 // planAcceptance accepts the log of a crashed replica without comparing it to another one. Without this command, the

@@ -96,10 +96,10 @@ func (c *Commands) removeCoordinator(
 ) (state.OperationRecord, error) {
 	const event = "Removed from the group"
 	members := c.Member.Members()
-	m, isMember := members.Find(string(op.node))
-	remaining := slices.DeleteFunc(members.Voting(), func(v raftgroup.GroupMember) bool { return v.ID == m.ID })
+	member, isMember := members.Find(string(op.node))
+	remaining := slices.DeleteFunc(members.Voting(), func(v raftgroup.GroupMember) bool { return v.ID == member.ID })
 	switch {
-	case progress.Unfinished && m.Store != progress.RemovedStore: // an earlier attempt already removed the member
+	case progress.Unfinished && member.Store != progress.RemovedStore: // an earlier attempt already removed the member
 		return c.finishOperation(ctx, op, event)
 	case !isMember:
 		return progress, rejectf("it is not a member of the group; want one of %v", members.IDs())
@@ -107,7 +107,7 @@ func (c *Commands) removeCoordinator(
 		return progress, rejectf("it is the last coordinator: add another one first")
 	}
 
-	progress, err := c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true, RemovedStore: m.Store})
+	progress, err := c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true, RemovedStore: member.Store})
 	if err != nil || !progress.Unfinished {
 		return progress, err
 	}
@@ -120,13 +120,13 @@ func (c *Commands) removeCoordinator(
 		return progress, err
 	case unmet != nil:
 		return progress, rejection{unmet}
-	case m.ID == c.ID: // a leader does not remove itself; the next leader handles the retry
+	case member.ID == c.ID: // a leader does not remove itself; the next leader handles the retry
 		c.Member.TransferLeadership(ctx)
 		return progress, fmt.Errorf("%w: %s leads, and another coordinator must take over first",
-			raftgroup.ErrNotApplied, m.ID)
+			raftgroup.ErrNotApplied, member.ID)
 	}
 
-	if err := c.voters.Remove(ctx, m); err != nil {
+	if err := c.voters.Remove(ctx, member); err != nil {
 		return progress, err
 	}
 	return c.finishOperation(ctx, op, event)
@@ -148,18 +148,21 @@ func (c *Commands) addCoordinator(
 	ctx context.Context, op *operation, progress state.OperationRecord, addr string,
 ) (state.OperationRecord, error) {
 	members := c.Member.Members()
-	m, isMember := members.Find(string(op.node))
-	mayResume := m.Addr == addr && (m.Joining || progress.Unfinished)
+	member, isMember := members.Find(string(op.node))
+
+	// An existing member is accepted only if an earlier attempt to add it at this address has stopped halfway.
+	mayResume := member.Addr == addr && (member.Joining || progress.Unfinished)
 	if isMember && !mayResume {
 		return progress, rejectf("it is a member already, at %s. "+
-			"If its data directory is lost, run holdfast coordinators replace %s %s", m.DialAddr(), m.ID, addr)
+			"If its data directory is lost, run holdfast coordinators replace %s %s",
+			member.DialAddr(), member.ID, addr)
 	}
 	if !isMember {
 		newcomer, err := c.checkAddition(ctx, members, string(op.node), addr)
 		if err != nil {
 			return progress, err
 		}
-		m = newcomer
+		member = newcomer
 	}
 
 	progress, err := c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true})
@@ -168,12 +171,12 @@ func (c *Commands) addCoordinator(
 	}
 
 	if !isMember {
-		if err := c.voters.Put(ctx, m); err != nil {
+		if err := c.voters.Put(ctx, member); err != nil {
 			return progress, err
 		}
 	}
-	if m.Joining {
-		if err := c.promote(ctx, m); err != nil {
+	if member.Joining {
+		if err := c.promote(ctx, member); err != nil {
 			return progress, markPartlyApplied(err)
 		}
 	}
@@ -187,27 +190,27 @@ func (c *Commands) replaceCoordinator(
 	ctx context.Context, op *operation, progress state.OperationRecord, addr string,
 ) (state.OperationRecord, error) {
 	members := c.Member.Members()
-	m, isMember := members.Find(string(op.node))
+	member, isMember := members.Find(string(op.node))
 	if !isMember {
 		return c.addCoordinator(ctx, op, progress, addr)
 	}
 
-	running, err := c.probe(ctx, members, m.ID, addr)
+	running, err := c.probe(ctx, members, member.ID, addr)
 	if err != nil {
 		return progress, err
 	}
 
 	switch {
-	case running.Store != m.Store: // the coordinator at addr has a new data directory
-		if err := c.removeLostDirectory(ctx, op, m, addr); err != nil {
+	case running.Store != member.Store: // the coordinator at addr has a new data directory
+		if err := c.removeLostDirectory(ctx, op, member, addr); err != nil {
 			return progress, err
 		}
 		progress, err = c.addCoordinator(ctx, op, progress, addr)
 		return progress, markPartlyApplied(err)
-	case m.Addr != addr:
+	case member.Addr != addr:
 		return progress, rejectf("it is running there with its original data directory: "+
-			"run holdfast coordinators move %s %s", m.ID, addr)
-	case !m.Joining && !progress.Unfinished:
+			"run holdfast coordinators move %s %s", member.ID, addr)
+	case !member.Joining && !progress.Unfinished:
 		return c.applyOperation(ctx, op, state.AdminCommand{}) // the directory already votes, so only record success
 	default:
 		return c.addCoordinator(ctx, op, progress, addr) // an earlier attempt stopped during the addition
@@ -226,6 +229,7 @@ func (c *Commands) removeLostDirectory(ctx context.Context, op *operation, m raf
 		return err
 	}
 
+	// The removal's ID is derived rather than random, so that a retry of the replacement finds the same record.
 	removal := *op
 	removal.id = fmt.Sprintf("replace-%v-%016x", m.Store, xxhash.Sum64String(op.id))
 	_, err := c.removeCoordinator(ctx, &removal, state.OperationRecord{})
@@ -258,31 +262,31 @@ func (c *Commands) checkAddition(
 }
 
 // promote makes a joining member a voter once it has caught up and is connected to the other members and the nodes.
-func (c *Commands) promote(ctx context.Context, m raftgroup.GroupMember) error {
+func (c *Commands) promote(ctx context.Context, member raftgroup.GroupMember) error {
 	// From here on, the cluster version is raised only as far as the new member supports.
 	if err := c.Member.RecordClusterVersions(ctx); err != nil {
 		return err
 	}
 
-	m.Joining = false
-	voters := append(c.Member.Members().Voting(), m)
+	member.Joining = false
+	voters := append(c.Member.Members().Voting(), member)
 	unmet, err := c.voters.Survey(ctx, memberTimeout, func(replies raftgroup.Replies) error {
-		if !replies.IsReady(m.ID) {
+		if !replies.IsReady(member.ID) {
 			return errors.New("it has not caught up; see its log")
 		}
-		if err := c.checkReachable(m.ID, replies); err != nil {
+		if err := c.checkReachable(member.ID, replies); err != nil {
 			return err
 		}
 		return checkMajority(voters, replies)
 	})
 	if unmet != nil {
 		return rejectf("%w. It stays in the group without a vote: "+
-			"retry the command, or run holdfast coordinators remove %s", unmet, m.ID)
+			"retry the command, or run holdfast coordinators remove %s", unmet, member.ID)
 	}
 	if err != nil {
 		return err
 	}
-	return c.voters.Put(ctx, m)
+	return c.voters.Put(ctx, member)
 }
 
 // checkReachable returns an error unless the ready members and all live nodes reach a member.
@@ -306,47 +310,47 @@ func (c *Commands) moveCoordinator(
 	ctx context.Context, op *operation, progress state.OperationRecord, addr string,
 ) (state.OperationRecord, error) {
 	members := c.Member.Members()
-	m, isMember := members.Find(string(op.node))
+	member, isMember := members.Find(string(op.node))
 	switch {
 	case !isMember:
 		return progress, rejectf("it is not a member of the group; want one of %v", members.IDs())
-	case progress.Unfinished && m.Addr == addr: // an earlier attempt already changed the address
-		return c.finishMove(ctx, op, m)
+	case progress.Unfinished && member.Addr == addr: // an earlier attempt already changed the address
+		return c.finishMove(ctx, op, member)
 	}
 
-	running, err := c.probe(ctx, members, m.ID, addr)
+	running, err := c.probe(ctx, members, member.ID, addr)
 	switch {
 	case err != nil && len(members.Voting()) < 3:
 		return progress, fmt.Errorf("%w. With fewer than three coordinators, "+
-			"it is better to add one with a new ID at that address, and then remove %s", err, m.ID)
+			"it is better to add one with a new ID at that address, and then remove %s", err, member.ID)
 	case err != nil:
 		return progress, err
-	case running.Store != m.Store:
+	case running.Store != member.Store:
 		return progress, rejectf("it is running there with another data directory: "+
-			"move its original one there, or run holdfast coordinators replace %s %s", m.ID, addr)
+			"move its original one there, or run holdfast coordinators replace %s %s", member.ID, addr)
 	case c.voters.RunsElsewhere(running):
 		return progress, rejectf("another process runs with a copy of its data directory at %s: stop one of them",
-			m.DialAddr())
+			member.DialAddr())
 	}
 
 	progress, err = c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true})
 	if err != nil || !progress.Unfinished {
 		return progress, err
 	}
-	m.Addr = addr
-	if err := c.voters.Put(ctx, m); err != nil {
+	member.Addr = addr
+	if err := c.voters.Put(ctx, member); err != nil {
 		return progress, err
 	}
-	return c.finishMove(ctx, op, m)
+	return c.finishMove(ctx, op, member)
 }
 
 // finishMove waits until the responding members and the nodes reach a member at its new address. Without this wait, a
 // script could move all coordinators before the nodes had learned a single new address.
 func (c *Commands) finishMove(
-	ctx context.Context, op *operation, m raftgroup.GroupMember,
+	ctx context.Context, op *operation, member raftgroup.GroupMember,
 ) (state.OperationRecord, error) {
 	unmet, err := c.voters.Survey(ctx, memberTimeout, func(replies raftgroup.Replies) error {
-		noNodeReachesLeader := m.ID == c.ID && replies[m.ID].LiveNodes == 0
+		noNodeReachesLeader := member.ID == c.ID && replies[member.ID].LiveNodes == 0
 		if noNodeReachesLeader && len(c.FSM.Map().Nodes) > 0 {
 			return errors.New("no node reaches it: " +
 				"restart the nodes one after another, with that address in --coordinators")
@@ -356,7 +360,7 @@ func (c *Commands) finishMove(
 				return fmt.Errorf("%s is not ready; see its log", id)
 			}
 		}
-		return c.checkReachable(m.ID, replies)
+		return c.checkReachable(member.ID, replies)
 	})
 
 	if unmet != nil {
@@ -366,7 +370,7 @@ func (c *Commands) finishMove(
 	if err != nil {
 		return state.OperationRecord{}, markPartlyApplied(err)
 	}
-	return c.finishOperation(ctx, op, "Moved to "+m.Addr)
+	return c.finishOperation(ctx, op, "Moved to "+member.Addr)
 }
 
 // probe contacts a coordinator at its new address and returns its handshake.
