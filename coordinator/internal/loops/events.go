@@ -23,6 +23,8 @@ const (
 	maxReports = 16
 	// minOutage is the shortest time without a leader that counts as an outage, unless elections take longer.
 	minOutage = 2 * time.Second
+	// outageLeaderTimeouts is the time that is allowed for a normal election, as a multiple of LeaderTimeout.
+	outageLeaderTimeouts = 4
 	// connectTime is how long a new leader waits before it reports a coordinator as unreachable.
 	connectTime = 3 * time.Second
 )
@@ -56,17 +58,17 @@ func (l *Loops) recordEvents(r *recorder, now time.Duration) {
 	}
 
 	hadTimeToConnect := now-r.electedAt >= connectTime
-	observed := l.survey(hadTimeToConnect)
+	observed := l.takeSurvey(hadTimeToConnect)
 	if isFrozen { // the map names incarnations that may have exited long ago
 		observed.forgetNodes()
 	}
 	recorded := l.FSM.EventState()
 	observed.addFindings(l.Findings(), recorded.Conditions)
 
-	command, isNeeded := r.command(now, recorded, observed)
+	command, isNeeded := r.reconcile(now, recorded, observed)
 	if recorded.Term != r.term { // this leader's election has not been recorded yet
 		gap := observed.leaderless()
-		isOutage := gap > max(minOutage, 4*l.LeaderTimeout)
+		isOutage := gap > max(minOutage, outageLeaderTimeouts*l.LeaderTimeout)
 		command.Election = state.Election{Leader: l.ID, Term: r.term, Leaderless: gap, IsOutage: isOutage}
 		isNeeded = true
 	}
@@ -79,8 +81,8 @@ func (l *Loops) recordEvents(r *recorder, now time.Duration) {
 	}
 }
 
-// ownReport returns this coordinator's findings about itself, and its rejections since the last call.
-func (l *Loops) ownReport() protocol.CoordinatorReport {
+// takeOwnReport returns this coordinator's findings about itself, and its rejections since the last call.
+func (l *Loops) takeOwnReport() protocol.CoordinatorReport {
 	report := protocol.CoordinatorReport{
 		Coordinator:     l.ID,
 		Rejections:      l.Member.Discovery().TakeRejections(),
@@ -95,7 +97,7 @@ func (l *Loops) ownReport() protocol.CoordinatorReport {
 // sendReport sends this coordinator's findings to the leader, if there are any. It does not retry, because a
 // finding that persists appears in the next report too.
 func (l *Loops) sendReport() {
-	report := l.ownReport()
+	report := l.takeOwnReport()
 	isEmpty := len(report.Rejections) == 0 && report.CertificateExpires == 0 && report.ConnectionLimit == 0
 	if isEmpty {
 		return
@@ -117,9 +119,9 @@ func (l *Loops) HandleReport(report protocol.CoordinatorReport) protocol.Reply {
 	}
 }
 
-// survey returns the conditions that this coordinator sees now. It consumes the pending reports of coordinators, and
-// judges whether they are reachable only if the leader has had time to connect to them.
-func (l *Loops) survey(hadTimeToConnect bool) *survey {
+// takeSurvey returns the conditions that this coordinator sees now. It consumes the pending reports of coordinators,
+// and judges whether they are reachable only if the leader has had time to connect to them.
+func (l *Loops) takeSurvey(hadTimeToConnect bool) *survey {
 	m := l.FSM.Map()
 	observed := newSurvey(m, l.Detector.Health(m))
 	for i := range m.Nodes {
@@ -127,7 +129,7 @@ func (l *Loops) survey(hadTimeToConnect bool) *survey {
 	}
 	observed.addStuckMoves(l.PlanState().StuckMoves)
 
-	observed.addCoordinator(l.ownReport())
+	observed.addCoordinator(l.takeOwnReport())
 	for range len(l.reports) {
 		observed.addCoordinator(<-l.reports)
 	}

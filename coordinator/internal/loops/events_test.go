@@ -40,18 +40,18 @@ func TestNewLeaderDoesNotRepeatStuckMove(t *testing.T) {
 	t.Parallel()
 	stuck := surveyOf(liveness.Report{}, map[partition.ID]string{1: "no progress"})
 	free := surveyOf(liveness.Report{}, nil)
-	first, _ := newRecorder(1, 0).command(0, state.EventState{}, stuck)
+	first, _ := newRecorder(1, 0).reconcile(0, state.EventState{}, stuck)
 	if len(first.Begun) != 1 || first.Begun[0].Kind != state.MoveStuck || first.Begun[0].Subject != "n2" {
 		t.Fatalf("got %+v, want a stuck move to n2", first)
 	}
 	r := newRecorder(2, 0)
 	recorded := state.EventState{Conditions: first.Begun}
 	for i, v := range []*survey{free, free, stuck, stuck, free} {
-		if c, isNeeded := r.command(time.Duration(i)*31*time.Second, recorded, v); isNeeded {
+		if c, isNeeded := r.reconcile(time.Duration(i)*31*time.Second, recorded, v); isNeeded {
 			t.Errorf("step %d: got %+v, want nothing", i, c)
 		}
 	}
-	if c, _ := r.command(5*31*time.Second, recorded, free); len(c.Ended) != 1 || c.Ended[0].Ago != 62*time.Second {
+	if c, _ := r.reconcile(5*31*time.Second, recorded, free); len(c.Ended) != 1 || c.Ended[0].Ago != 62*time.Second {
 		t.Errorf("got %+v, want the end, 62 s ago", c)
 	}
 }
@@ -63,7 +63,7 @@ func TestSpreadingConditionIsReportedSeldom(t *testing.T) {
 	v := surveyOf(liveness.Report{CorruptReplicas: []liveness.CorruptReplica{{Partition: 1}}}, nil)
 	reports := 0
 	for now := time.Duration(0); now < 3*spreadInterval; now += eventsInterval {
-		c, _ := r.command(now, recorded, v)
+		c, _ := r.reconcile(now, recorded, v)
 		reports += len(c.Begun)
 	}
 	if reports != 2 {
@@ -77,7 +77,7 @@ func TestOnlyHigherSeverityOfFindingIsReported(t *testing.T) {
 	for severity, want := range map[status.Severity]int{status.Info: 0, status.Warning: 0, status.Critical: 1} {
 		v := surveyOf(liveness.Report{}, nil)
 		v.addFindings([]status.Finding{{Code: "no-space", Severity: severity}}, recorded.Conditions)
-		if c, _ := newRecorder(1, 0).command(0, recorded, v); len(c.Begun) != want {
+		if c, _ := newRecorder(1, 0).reconcile(0, recorded, v); len(c.Begun) != want {
 			t.Errorf("%s: got %+v, want %d conditions", severity, c, want)
 		}
 	}

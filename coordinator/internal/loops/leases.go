@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/ownership"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -48,26 +49,42 @@ func (ls *Leases) BecameLeader(term uint64, owners []state.Owner) {
 	ls.lessor.BecameLeader(ls.scope.Now(), term, owners)
 }
 
-// changes returns the command for the changes that a renewal requests, and the term in which the renewal arrived.
-func (ls *Leases) changes(r *ownership.Renewal) (state.ChangeOwners, uint64) {
+// beginRenewal records the arrival of a renewal. It returns the command for the changes that the renewal requests, and
+// the term in which it arrived.
+func (ls *Leases) beginRenewal(renewal *ownership.Renewal) (changes state.ChangeOwners, term uint64) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	wallClock := uint64(time.Now().UnixMicro())
-	command := ls.lessor.Changes(ls.scope.Now(), r, wallClock)
-	return command, ls.lessor.Term()
+
+	// Leases expire by the monotonic clock. The wall clock is only a lower bound for the tokens of new owners, so that
+	// tokens keep increasing even if the coordinators lose their latest state.
+	minToken := uint64(time.Now().UnixMicro())
+	changes = ls.lessor.Changes(ls.scope.Now(), renewal, minToken)
+	return changes, ls.lessor.Term()
 }
 
-// Registered reports whether a node that has just registered may act in the cluster. In an ephemeral cluster, whose
-// servers keep nothing on disk, the call also begins the node's lease.
-func (ls *Leases) Registered(m *partition.Map, n *partition.Node) bool {
+// finishRenewal extends the lease, and returns the reply to a renewal that arrived in the given term. It returns false
+// if this coordinator has been elected again since, because the lessor has then forgotten the renewal.
+func (ls *Leases) finishRenewal(renewal *ownership.Renewal, term uint64, applied *fsm.FSM) (ownership.Reply, bool) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	if ls.lessor.Term() != term {
+		return ownership.Reply{}, false
+	}
+	return ls.lessor.Reply(ls.scope.Now(), applied.Map(), applied.Owners(), renewal), true
+}
+
+// Registered is called when a node has registered, just as BecameLeader is after an election. In an ephemeral cluster,
+// whose servers keep nothing on disk, it begins the node's lease, and returns false if the node can no longer get one.
+// In other clusters, nodes act without a lease.
+func (ls *Leases) Registered(m *partition.Map, n *partition.Node) (mayAct bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	return ls.lessor.Registered(ls.scope.Now(), m, n)
 }
 
 // RenewOwnership handles a node's renewal on the leader.
-func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protocol.Reply {
-	changes, term := l.Leases.changes(r)
+func (l *Loops) RenewOwnership(ctx context.Context, renewal *ownership.Renewal) protocol.Reply {
+	changes, term := l.Leases.beginRenewal(renewal)
 
 	// The lease is renewed even if its changes fail. The node then resends them with its next renewal.
 	var commitErr error
@@ -80,16 +97,12 @@ func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protoc
 		return l.Member.NotLeaderReply()
 	}
 
-	l.Leases.mu.Lock()
-	defer l.Leases.mu.Unlock()
-	if l.Leases.lessor.Term() != term { // this coordinator was elected again, and the lessor has forgotten the renewal
+	granted, isSameTerm := l.Leases.finishRenewal(renewal, term, l.FSM)
+	if !isSameTerm {
 		return l.Member.NotLeaderReply()
 	}
 
-	reply := protocol.Reply{
-		Code:      protocol.OK,
-		Ownership: l.Leases.lessor.Reply(l.Scope.Now(), l.FSM.Map(), l.FSM.Owners(), r),
-	}
+	reply := protocol.Reply{Code: protocol.OK, Ownership: granted}
 	if commitErr == nil {
 		reply.Ownership.Changed = true
 	} else {
@@ -106,7 +119,7 @@ func (l *Loops) ownersLoop() {
 			continue
 		}
 
-		for _, command := range l.expiredLeases() {
+		for _, command := range l.Leases.expire(l.FSM, l.Detector.LiveNodes()) {
 			if _, err := l.Member.CommitInternal(command); err != nil {
 				l.log.Warn("expired leases not removed; retrying",
 					"command", fmt.Sprintf("%T", command), "err", err)
@@ -115,25 +128,23 @@ func (l *Loops) ownersLoop() {
 	}
 }
 
-// expiredLeases returns the commands for owners and nodes whose leases have expired, and for the
-// partitions that were lost with them.
-func (l *Loops) expiredLeases() (commands []state.Command) {
-	live := l.Detector.LiveNodes()
+// expire logs the owners and nodes whose leases have expired. It returns the commands that remove them, and those that
+// revive the partitions that were lost with them. From then on, the lessor no longer renews the leases of these nodes.
+func (ls *Leases) expire(applied *fsm.FSM, live []partition.NodeID) (commands []state.Command) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	log := ls.scope.Logger()
+	now := ls.scope.Now()
+	m := applied.Map()
 
-	l.Leases.mu.Lock()
-	defer l.Leases.mu.Unlock()
-	lessor := l.Leases.lessor
-	now := l.Scope.Now()
-	m := l.FSM.Map()
-
-	if command, ok := lessor.Expired(now, l.FSM.Owners()); ok {
-		l.log.Info("leases of owners have expired", "partitions", len(command.Tokens))
+	if command, ok := ls.lessor.Expired(now, applied.Owners()); ok {
+		log.Info("leases of owners have expired", "partitions", len(command.Tokens))
 		commands = append(commands, command)
 	}
-	for _, command := range lessor.ExpiredNodes(now, m, live) {
-		l.log.Info("lease of a node has expired; removing it",
+	for _, command := range ls.lessor.ExpiredNodes(now, m, live) {
+		log.Info("lease of a node has expired; removing it",
 			"node", command.Node, "incarnation", command.Incarnation.String())
 		commands = append(commands, command)
 	}
-	return append(commands, lessor.LostPartitions(now, m, live, randomLineage)...)
+	return append(commands, ls.lessor.LostPartitions(now, m, live, randomLineage)...)
 }

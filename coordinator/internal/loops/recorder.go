@@ -22,22 +22,45 @@ type recorder struct {
 	electedAt time.Duration
 	seen      map[conditionKey]sighting // one for each condition in the replicated state that the leader reports
 
-	// batchesAt is the last time at which no batch was open. A batch is an event that is still collecting partitions.
-	batchesAt time.Duration
+	// batchesClosedAt is the last time at which no batch was open. A batch is an event that still collects partitions.
+	batchesClosedAt time.Duration
 }
 
 // sighting is when a leader last saw a condition, and when it last reported the condition.
 type sighting struct{ seenAt, reportedAt time.Duration }
 
 func newRecorder(term uint64, now time.Duration) *recorder {
-	return &recorder{term: term, electedAt: now, batchesAt: now}
+	return &recorder{term: term, electedAt: now, batchesClosedAt: now}
 }
 
-// command returns the command that records the differences, or false if there are none. It also updates the sightings.
-func (r *recorder) command(
+// reconcile updates the recorder with a survey, and returns the command that brings the recorded conditions in line
+// with it. isNeeded is false if that command would have no effect.
+func (r *recorder) reconcile(
 	now time.Duration, recorded state.EventState, observed *survey,
-) (c state.RecordEvents, isNeeded bool) {
-	toReport := maps.Clone(observed.conditions) // the loop leaves only the conditions that must be reported
+) (command state.RecordEvents, isNeeded bool) {
+	toReport, ended := r.updateSightings(now, recorded, observed)
+	command.Ended = ended
+	for _, key := range slices.SortedFunc(maps.Keys(toReport), compareConditions) {
+		if recorded.HasCapacityFor(key.kind) && len(command.Begun) < maxConditionChanges {
+			command.Begun = append(command.Begun, *toReport[key])
+		}
+	}
+
+	// Any RecordEvents closes the open batches of events, so an empty one is needed when they are due.
+	batchesAreDue := recorded.HasBatches && now-r.batchesClosedAt >= batchTime
+	isNeeded = len(command.Begun) > 0 || len(command.Ended) > 0 || batchesAreDue
+	if isNeeded || !recorded.HasBatches {
+		r.batchesClosedAt = now
+	}
+	return command, isNeeded
+}
+
+// updateSightings notes which of the recorded conditions the survey still shows. It returns the observed conditions
+// that are new or have spread, and the recorded ones that have ended.
+func (r *recorder) updateSightings(
+	now time.Duration, recorded state.EventState, observed *survey,
+) (toReport map[conditionKey]*state.Condition, ended []state.ConditionEnd) {
+	toReport = maps.Clone(observed.conditions)
 	seen := make(map[conditionKey]sighting, len(recorded.Conditions))
 	for _, active := range recorded.Conditions {
 		if !active.Kind.IsReported() {
@@ -46,7 +69,7 @@ func (r *recorder) command(
 
 		key := conditionKey{active.Kind, active.Subject}
 		last, known := r.seen[key]
-		if !known {
+		if !known { // the condition was just recorded, or an earlier leader recorded it
 			last = sighting{seenAt: now, reportedAt: now}
 		}
 
@@ -61,27 +84,15 @@ func (r *recorder) command(
 		// A condition ends after being absent for its quietTime. While its subject is silent, it is assumed to persist.
 		if persists || observed.isUnobservable(key) {
 			last.seenAt = now
-		} else if now-last.seenAt >= quietTime(active.Kind) && len(c.Ended) < maxConditionChanges {
+		} else if now-last.seenAt >= quietTime(active.Kind) && len(ended) < maxConditionChanges {
 			end := state.ConditionEnd{Kind: active.Kind, Subject: active.Subject, Ago: now - last.seenAt}
-			c.Ended = append(c.Ended, end)
+			ended = append(ended, end)
 		}
 		seen[key] = last
 	}
+
 	r.seen = seen
-
-	for _, key := range slices.SortedFunc(maps.Keys(toReport), compareConditions) {
-		if recorded.HasCapacityFor(key.kind) && len(c.Begun) < maxConditionChanges {
-			c.Begun = append(c.Begun, *toReport[key])
-		}
-	}
-
-	// Any RecordEvents closes the open batches of events, so an empty one is needed when they are due.
-	batchesAreDue := recorded.HasBatches && now-r.batchesAt >= batchTime
-	isNeeded = len(c.Begun) > 0 || len(c.Ended) > 0 || batchesAreDue
-	if isNeeded || !recorded.HasBatches {
-		r.batchesAt = now
-	}
-	return c, isNeeded
+	return toReport, ended
 }
 
 func compareConditions(a, b conditionKey) int {
