@@ -149,13 +149,13 @@ func recreateSteps(clusterID string) string {
 		"run holdfast coordinators bootstrap for one of them, then run holdfast recover map", cmp.Or(clusterID, "ID"))
 }
 
-// canCreateCluster asks the other members, and reports whether their replies allow this leader to create the cluster.
-func (d *Discovery) canCreateCluster() bool { return d.repliesAllowCreation(d.askPeers()) }
+// pollForCreation asks the other members, and returns whether this leader may create the cluster: see decideCreation.
+func (d *Discovery) pollForCreation() (mayCreate bool) { return d.decideCreation(d.askPeers()) }
 
-// repliesAllowCreation reports whether a new cluster may be created, given the replies of the other members. No caller
-// may belong to another cluster, and all members must have the same --cluster-id. Callers from other clusters are
-// recorded for BootstrapBlocked.
-func (d *Discovery) repliesAllowCreation(replies map[string]protocol.DiscoveryResponse) bool {
+// decideCreation decides from the replies of the other members whether a new cluster may be created. No caller may
+// belong to another cluster, and all members must have the same --cluster-id. It logs either obstacle, and records the
+// callers from other clusters for BootstrapBlocked.
+func (d *Discovery) decideCreation(replies map[string]protocol.DiscoveryResponse) (mayCreate bool) {
 	foreign := d.allForeignCallers(replies)
 	d.setBootstrapBlockers(foreign)
 	if len(foreign) > 0 {
@@ -194,6 +194,7 @@ func (d *Discovery) BootstrapBlocked() error {
 		return nil // a cluster exists, or this coordinator is not the one to create it
 	}
 
+	// This coordinator's current callers come first. The blockers add those that other members last reported.
 	if list := d.ForeignCallers(); len(list) > 0 {
 		return d.errForeignCallers(list)
 	}

@@ -52,39 +52,48 @@ func (s *checkedLog) open(dir string, readOnly bool) error {
 	})
 }
 
-// verify loads the vote, reads all entries after the snapshot, and compares both with the recorded progress. It
-// returns the position of the last entry.
-func (s *checkedLog) verify(snapshotIndex uint64) (last state.RaftPosition, err error) {
+// verify loads the vote, compares it and the log with the recorded progress, and verifies the checksums of all entries
+// after the snapshot. It returns the position of the last entry.
+func (s *checkedLog) verify(snapshotIndex uint64) (state.RaftPosition, error) {
 	want := s.progress.get()
 	if err := s.loadVote(); err != nil {
-		return last, fmt.Errorf("term and vote: %w", err)
+		return state.RaftPosition{}, fmt.Errorf("term and vote: %w", err)
 	}
 	if s.vote.Revision < want.VoteRevision {
-		return last, errors.New("it lacks the last term or vote")
+		return state.RaftPosition{}, errors.New("it lacks the last term or vote")
 	}
 
-	got, err := s.position(want.LastEntry.Index)
+	lastIndex, err := s.checkReaches(want.LastEntry)
 	if err != nil {
-		return last, err
-	}
-	if got != want.LastEntry {
-		return last, fmt.Errorf("it lacks entry %d of term %d", want.LastEntry.Index, want.LastEntry.Term)
-	}
-
-	lastIndex, err := s.LastIndex()
-	if err != nil {
-		return last, err
-	}
-	if lastIndex < want.LastEntry.Index {
-		return last, fmt.Errorf("it ends before entry %d", want.LastEntry.Index)
+		return state.RaftPosition{}, err
 	}
 
 	for index := snapshotIndex + 1; index <= lastIndex; index++ {
 		if err := s.GetLog(index, new(raft.Log)); err != nil {
-			return last, fmt.Errorf("entry %d: %w", index, err)
+			return state.RaftPosition{}, fmt.Errorf("entry %d: %w", index, err)
 		}
 	}
 	return s.position(lastIndex)
+}
+
+// checkReaches returns the log's last index, or an error if the log lacks the wanted entry or ends before it.
+func (s *checkedLog) checkReaches(want state.RaftPosition) (lastIndex uint64, err error) {
+	got, err := s.position(want.Index)
+	if err != nil {
+		return 0, err
+	}
+	if got != want {
+		return 0, fmt.Errorf("it lacks entry %d of term %d", want.Index, want.Term)
+	}
+
+	lastIndex, err = s.LastIndex()
+	if err != nil {
+		return 0, err
+	}
+	if lastIndex < want.Index {
+		return 0, fmt.Errorf("it ends before entry %d", want.Index)
+	}
+	return lastIndex, nil
 }
 
 func (s *checkedLog) loadVote() error {
@@ -170,7 +179,7 @@ func (s *checkedLog) DeleteRange(from, to uint64) error {
 	last := s.progress.get().LastEntry.Index
 	deletesLastEntry := from <= last && last <= to
 	if deletesLastEntry {
-		lastKeptIndex := max(from, 1) - 1
+		lastKeptIndex := max(from, 1) - 1 // max prevents an underflow; index 0 has the position of an empty log
 		kept, err := s.position(lastKeptIndex)
 		if err != nil {
 			return errDamaged(raftFile, err)

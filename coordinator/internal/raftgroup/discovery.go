@@ -118,7 +118,7 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		}
 
 		select {
-		case <-ctx.Done():
+		case <-ctx.Done(): // one last round runs before the check above gives up
 		case <-d.requests.wake:
 		case <-time.After(discoveryInterval):
 		}
@@ -166,7 +166,7 @@ func (d *Discovery) checkNewGroup(
 	bootstrap groupDecision, replies map[string]protocol.DiscoveryResponse,
 ) groupDecision {
 	switch {
-	case !d.repliesAllowCreation(replies):
+	case !d.decideCreation(replies):
 		return groupDecision{} // wait, and decide again in the next round
 	case d.dir.lacksPermit():
 		return groupDecision{awaitsPermit: true}
@@ -177,10 +177,15 @@ func (d *Discovery) checkNewGroup(
 // candidates returns the peer addresses that a coordinator without a group should ask. Besides --initial-cluster,
 // which may be outdated, they include every coordinator of an existing cluster that has called.
 func (d *Discovery) candidates() map[string]string {
-	addrs := maps.Clone(d.config.InitialCluster)
-	d.requests.mu.Lock()
-	defer d.requests.mu.Unlock()
-	maps.Copy(addrs, d.requests.callers)
+	return d.requests.withCallers(d.config.InitialCluster)
+}
+
+// withCallers returns a copy of the peer addresses in initial, to which it adds the coordinators that have called.
+func (r *discoveryRequests) withCallers(initial map[string]string) map[string]string {
+	addrs := maps.Clone(initial)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.Copy(addrs, r.callers)
 	return addrs
 }
 

@@ -107,7 +107,7 @@ func (mb *Member) becomeLeader(running *runningRaft) {
 
 		// This wait may last until an operator acts. It is a separate loop so that it does not fill Raft's log
 		// with barriers.
-		for mb.fsm.Map().ClusterID == "" && !mb.discovery.canCreateCluster() && isLeader() {
+		for mb.fsm.Map().ClusterID == "" && !mb.discovery.pollForCreation() && isLeader() {
 			mb.scope.Sleep(RetryInterval)
 		}
 		mb.detector.BecameLeader()
@@ -133,7 +133,7 @@ func (mb *Member) ensureCluster() bool {
 	if mb.fsm.Map().ClusterID != "" {
 		return true
 	}
-	if !mb.discovery.canCreateCluster() {
+	if !mb.discovery.pollForCreation() {
 		return false
 	}
 	return mb.createCluster()
@@ -153,11 +153,30 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 		return mb.leadsIn(term)
 	}
 
-	type vote struct {
-		member string
-		term   uint64
+	replies, asked := mb.askVotersForTerm(ctx, voters)
+	for range asked {
+		select {
+		case reply := <-replies:
+			if hasMajority := votes.Add(reply.member, reply.term); hasMajority {
+				return mb.leadsIn(term)
+			}
+		case <-ctx.Done():
+			return false
+		}
 	}
-	replies := make(chan vote, len(voters))
+	return false
+}
+
+// termReply is the Raft term that a member has reported.
+type termReply struct {
+	member string
+	term   uint64
+}
+
+// askVotersForTerm asks the connected voters for their terms, without waiting. It returns a channel for the replies,
+// and their number. The channel has room for all of them, so the caller may stop reading early.
+func (mb *Member) askVotersForTerm(ctx context.Context, voters Group) (<-chan termReply, int) {
+	replies := make(chan termReply, len(voters))
 	asked := 0
 	question := protocol.Encode(protocol.ConfirmTerm{})
 	for id, p := range mb.peers.all() {
@@ -173,21 +192,10 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 			if err == nil {
 				reply, _ = decodeReply(raw)
 			}
-			replies <- vote{member: id, term: reply.Term}
+			replies <- termReply{member: id, term: reply.Term}
 		})
 	}
-
-	for range asked {
-		select {
-		case v := <-replies:
-			if hasMajority := votes.Add(v.member, v.term); hasMajority {
-				return mb.leadsIn(term)
-			}
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return false
+	return replies, asked
 }
 
 // transferTimeout limits the wait for another leader. Raft itself gives up earlier, unless its disk

@@ -30,6 +30,8 @@ func (mb *Member) Members() Group {
 	for _, s := range config.Servers {
 		m := GroupMember{Addr: string(s.Address), Joining: s.Suffrage != raft.Voter}
 		m.ID, m.Store = parseServerID(s.ID)
+
+		// An address from --initial-cluster overrides Raft's only until the member is moved or replaced.
 		if saved, _ := own.Members.Find(m.ID); saved.Store == m.Store && saved.Addr == m.Addr {
 			m.FlagAddr = saved.FlagAddr
 		}
@@ -42,7 +44,8 @@ func (mb *Member) Members() Group {
 	return sortGroup(members)
 }
 
-// withChangedFlags returns the members with those addresses that differ between two values of --initial-cluster.
+// withChangedFlags returns a copy of the group that adopts the addresses which the operator has changed between two
+// values of --initial-cluster. Such an address becomes the member's FlagAddr, which overrides the one that Raft knows.
 //
 // Because only differences count, an unchanged flag never undoes "holdfast coordinators move". A flag that keeps no
 // member at its address must name all members, so that a group that was restored or copied to other machines never
