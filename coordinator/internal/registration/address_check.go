@@ -30,35 +30,36 @@ var errWrongProcess = errors.New("another process responds there")
 // checkAddresses connects to the addresses that a registering node advertises, unless they are already
 // in the map. It returns an error if one of them does not lead to the node, because a node with a wrong
 // address could lock out the node that the address belongs to.
-func (r *Registrar) checkAddresses(ctx context.Context, current *partition.Map, m *protocol.Register) error {
-	if !m.ServesAddressChecks {
+func (r *Registrar) checkAddresses(ctx context.Context, current *partition.Map, req *protocol.Register) error {
+	if !req.ServesAddressChecks {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, addressCheckTimeout)
 	defer cancel()
 
-	n := &m.Node
-	known, _ := current.Node(n.ID)
-	if known == nil || known.PeerAddr != n.PeerAddr {
-		if err := r.checkPeerAddr(ctx, n); err != nil {
+	node := &req.Node
+	known, _ := current.Node(node.ID)
+	if known == nil || known.PeerAddr != node.PeerAddr {
+		if err := r.checkPeerAddr(ctx, node); err != nil {
 			return fmt.Errorf("its peer address %s does not lead to it: %w. "+
-				"Correct --advertise-peer-addr, or the network", n.PeerAddr, err)
+				"Correct --advertise-peer-addr, or the network", node.PeerAddr, err)
 		}
 	}
-	if known != nil && known.HTTPAddr == n.HTTPAddr {
+	if known != nil && known.HTTPAddr == node.HTTPAddr {
 		return nil
 	}
 
 	// Clients may be able to reach an HTTP address that coordinators cannot, such as that of a load balancer. A failed
 	// check is therefore an error only if another node advertises the same address.
-	if err := checkHTTPAddr(ctx, n, r.Certificates); err != nil {
-		if sharesHTTPAddr(current, n) {
+	if err := checkHTTPAddr(ctx, node, r.Certificates); err != nil {
+		if sharesHTTPAddr(current, node) {
 			return fmt.Errorf("its HTTP address %s does not lead to it: %w. "+
-				"Correct --advertise-http-addr, or the network", n.HTTPAddr, err)
+				"Correct --advertise-http-addr, or the network", node.HTTPAddr, err)
 		}
 		r.Logger.Warn("coordinator cannot reach the HTTP address of a registering node; "+
-			"accepting the node, because clients may still reach it", "node", n.ID, "addr", n.HTTPAddr, "err", err)
+			"accepting the node, because clients may still reach it",
+			"node", node.ID, "addr", node.HTTPAddr, "err", err)
 	}
 	return nil
 }

@@ -72,16 +72,16 @@ type Registrar struct {
 func New(c Config) *Registrar { return &Registrar{Config: c} }
 
 // Register adds a node's incarnation to the map. Like the other methods, it runs on the leader.
-func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.Reply {
-	reply, cause := r.register(ctx, m)
+func (r *Registrar) Register(ctx context.Context, req protocol.Register) protocol.Reply {
+	reply, cause := r.register(ctx, req)
 	if reply.Code == protocol.OK {
 		return reply
 	}
 
 	if r.needsOperator(reply.Code, cause) {
-		r.NoteRejection(string(m.Node.ID), reply.Text)
+		r.NoteRejection(string(req.Node.ID), reply.Text)
 	}
-	reply.Text = fmt.Sprintf("register node %s: %s", m.Node.ID, reply.Text)
+	reply.Text = fmt.Sprintf("register node %s: %s", req.Node.ID, reply.Text)
 	return reply
 }
 
@@ -98,47 +98,47 @@ func (r *Registrar) needsOperator(code protocol.Code, cause error) bool {
 }
 
 // register checks and commits a registration. It always returns a reply, and also the error that caused it, if any.
-func (r *Registrar) register(ctx context.Context, m protocol.Register) (protocol.Reply, error) {
+func (r *Registrar) register(ctx context.Context, req protocol.Register) (protocol.Reply, error) {
 	current := r.State.Map()
-	invalid := errors.Join(partition.ValidateMetadata(m.Node.Metadata), checkSize(&m), checkReported(current, &m))
+	invalid := errors.Join(partition.ValidateMetadata(req.Node.Metadata), checkSize(&req), checkReported(current, &req))
 	if invalid != nil {
 		return protocol.Reply{Code: protocol.Invalid, Text: invalid.Error()}, invalid
 	}
-	if rejection := checkIdentity(current, &m); rejection != nil {
+	if rejection := checkIdentity(current, &req); rejection != nil {
 		return *rejection, nil
 	}
 
-	silent, rejection := r.checkPreviousIncarnation(&m.Node)
+	silent, rejection := r.checkPreviousIncarnation(&req.Node)
 	if rejection != nil {
 		return *rejection, nil
 	}
 
 	// A removed node skips the address check, which would fail if its certificate is already revoked. The node would
 	// then never learn that it was removed.
-	if !r.State.IsFrozen() && !r.State.IsRemoved(m.Node.ID, m.Node.Store) {
-		if err := r.checkAddresses(ctx, current, &m); err != nil {
-			code := r.slowAddressChecks.noteFailure(m.Node.Incarnation(), err)
+	if !r.State.IsFrozen() && !r.State.IsRemoved(req.Node.ID, req.Node.Store) {
+		if err := r.checkAddresses(ctx, current, &req); err != nil {
+			code := r.slowAddressChecks.noteFailure(req.Node.Incarnation(), err)
 			return protocol.Reply{Code: code, Text: err.Error()}, err
 		}
 		// The address check takes time, during which the previous incarnation may have sent a heartbeat.
-		if silent, rejection = r.checkPreviousIncarnation(&m.Node); rejection != nil {
+		if silent, rejection = r.checkPreviousIncarnation(&req.Node); rejection != nil {
 			return *rejection, nil
 		}
 	}
 
 	return r.commit(ctx, state.RegisterNode{
-		Node:                m.Node,
-		Replicas:            m.Replicas,
-		LiveNodes:           r.Detector.ReadyToLead(&m.Node),
-		AcceptedIncarnation: m.AcceptedIncarnation,
-		AcceptedMapVersion:  m.AcceptedMapVersion,
-		LaterIncarnations:   m.LaterIncarnations,
+		Node:                req.Node,
+		Replicas:            req.Replicas,
+		LiveNodes:           r.Detector.ReadyToLead(&req.Node),
+		AcceptedIncarnation: req.AcceptedIncarnation,
+		AcceptedMapVersion:  req.AcceptedMapVersion,
+		LaterIncarnations:   req.LaterIncarnations,
 		SilentIncarnation:   silent,
-		Stateless:           m.Stateless,
-		MapStamp:            m.MapStamp,
-		Settings:            m.Settings,
-		StartsEmpty:         m.StartsEmpty,
-		ClusterVersion:      m.ClusterVersion,
+		Stateless:           req.Stateless,
+		MapStamp:            req.MapStamp,
+		Settings:            req.Settings,
+		StartsEmpty:         req.StartsEmpty,
+		ClusterVersion:      req.ClusterVersion,
 		Trial:               true, // only the trial cluster version of upgrade tests encodes this field
 	})
 }
@@ -150,6 +150,8 @@ func (r *Registrar) commit(ctx context.Context, command state.RegisterNode) (pro
 		return protocol.Reply{Code: registrationCode(err), Text: err.Error()}, err
 	}
 
+	// A waiting node registers again and again. While its situation is unchanged, it receives the previous rejection
+	// without another entry in Raft's log.
 	situation := r.situationOf(command)
 	if reply, isDuplicate := r.rejections.get(node.Store, situation); isDuplicate {
 		return reply, nil
@@ -174,14 +176,9 @@ func (r *Registrar) commit(ctx context.Context, command state.RegisterNode) (pro
 		return reply, err
 	}
 
-	for _, outcome := range result.Partitions {
-		if outcome.Err != nil {
-			r.Logger.Warn("replica of a registered node not accepted",
-				"node", node.ID, "partition", outcome.Partition.String(), "err", outcome.Err)
-		}
-	}
+	r.logRejectedReplicas(node.ID, &result)
 
-	if !r.Leases.Registered(r.State.Map(), node) {
+	if mayAct := r.Leases.Registered(r.State.Map(), node); !mayAct {
 		const text = "its lease has expired; the coordinators are removing it"
 		return protocol.Reply{Code: protocol.Retry, Text: text}, nil
 	}
@@ -191,12 +188,23 @@ func (r *Registrar) commit(ctx context.Context, command state.RegisterNode) (pro
 	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}, nil
 }
 
+// logRejectedReplicas logs the replicas that the state machine has rejected, although it has registered their node.
+func (r *Registrar) logRejectedReplicas(node partition.NodeID, result *state.Result) {
+	for _, outcome := range result.Partitions {
+		if outcome.Err != nil {
+			r.Logger.Warn("replica of a registered node not accepted",
+				"node", node, "partition", outcome.Partition.String(), "err", outcome.Err)
+		}
+	}
+}
+
 // checkPreviousIncarnation returns a rejection unless the registering incarnation may replace the previous one, which
 // the map names. If the only evidence is that the previous incarnation sends no heartbeats, it may still be running,
 // and is returned as silent.
 func (r *Registrar) checkPreviousIncarnation(
 	node *partition.Node,
 ) (silent partition.Incarnation, rejection *protocol.Reply) {
+	// While the map is frozen, the previous incarnation is the one in the node's latest report.
 	frozen := r.State.FrozenMap()
 	m := frozen.WithReported(r.State.Map(), node)
 	previous, found := m.Node(node.ID)
@@ -227,13 +235,13 @@ const (
 )
 
 // checkSize returns an error if a registration is too large for Raft's log or for the map.
-func checkSize(m *protocol.Register) error {
-	onlyNode := protocol.Register{Node: m.Node}
+func checkSize(req *protocol.Register) error {
+	onlyNode := protocol.Register{Node: req.Node}
 	if size := len(protocol.EncodeAt(partition.LatestClusterVersion, onlyNode)); size > maxNodeSize {
 		return fmt.Errorf("its addresses, zone, machine, services and metadata take %d bytes, want at most %d",
 			size, maxNodeSize)
 	}
-	if size := len(protocol.Encode(*m)); size > maxRegistrationSize {
+	if size := len(protocol.Encode(*req)); size > maxRegistrationSize {
 		return fmt.Errorf("the registration takes %d bytes, want at most %d", size, maxRegistrationSize)
 	}
 	return nil
@@ -241,19 +249,19 @@ func checkSize(m *protocol.Register) error {
 
 // checkReported returns an error if the node reports an implausible map version, cluster version or epoch, or a
 // cluster version that this coordinator does not know.
-func checkReported(current *partition.Map, m *protocol.Register) error {
-	if version := max(m.MapStamp.Version, m.AcceptedMapVersion); !protocol.IsPlausible(version, current.Version) {
+func checkReported(current *partition.Map, req *protocol.Register) error {
+	if version := max(req.MapStamp.Version, req.AcceptedMapVersion); !protocol.IsPlausible(version, current.Version) {
 		return fmt.Errorf("%w: map version %d", protocol.ErrMalformed, version)
 	}
-	if m.ClusterVersion > m.Node.HighestClusterVersion {
-		return fmt.Errorf("%w: cluster version %d", protocol.ErrMalformed, m.ClusterVersion)
+	if req.ClusterVersion > req.Node.HighestClusterVersion {
+		return fmt.Errorf("%w: cluster version %d", protocol.ErrMalformed, req.ClusterVersion)
 	}
-	if err := m.ClusterVersion.Mark().Check(); err != nil {
+	if err := req.ClusterVersion.Mark().Check(); err != nil {
 		return fmt.Errorf("the coordinators are too old: %w", err)
 	}
 
-	for i := range m.Replicas {
-		reported := &m.Replicas[i]
+	for i := range req.Replicas {
+		reported := &req.Replicas[i]
 		epochInMap := partition.Epoch(0)
 		if c, placed := current.Partition(reported.Partition); placed {
 			epochInMap = c.Epoch
@@ -271,22 +279,22 @@ func checkReported(current *partition.Map, m *protocol.Register) error {
 
 // checkIdentity returns a rejection if the node belongs to another application or cluster, or if another
 // incarnation has replaced it.
-func checkIdentity(current *partition.Map, m *protocol.Register) *protocol.Reply {
-	if m.Application != "" && m.Application != current.Application {
+func checkIdentity(current *partition.Map, req *protocol.Register) *protocol.Reply {
+	if req.Application != "" && req.Application != current.Application {
 		return &protocol.Reply{Code: protocol.Rejected, Text: fmt.Sprintf(
-			"it is for application %q, but the cluster serves %q", m.Application, current.Application)}
+			"it is for application %q, but the cluster serves %q", req.Application, current.Application)}
 	}
 
-	if m.ClusterID != "" && m.ClusterID != current.ClusterID {
+	if req.ClusterID != "" && req.ClusterID != current.ClusterID {
 		code := protocol.Rejected
-		if m.MapStamp.Version > 0 {
+		if req.MapStamp.Version > 0 {
 			code = protocol.Retry // a node that holds a map is already serving its own cluster, and must not exit
 		}
 		return &protocol.Reply{Code: code, Text: fmt.Sprintf(
-			"its data directory belongs to cluster %s, but these coordinators belong to another one", m.ClusterID)}
+			"its data directory belongs to cluster %s, but these coordinators belong to another one", req.ClusterID)}
 	}
 
-	if other, superseded := supersededBy(current, m); superseded {
+	if other, superseded := supersededBy(current, req); superseded {
 		return &protocol.Reply{Code: protocol.Rejected, Text: fmt.Sprintf(
 			"another incarnation of the node has replaced it: %v on store %v at %s; stop one of the two processes",
 			other.Incarnation(), other.Store, other.Address())}
@@ -297,14 +305,14 @@ func checkIdentity(current *partition.Map, m *protocol.Register) *protocol.Reply
 // supersededBy returns the map's entry for the node, and whether that entry has replaced the sender. It applies only to
 // a sender that has seen another incarnation in a map, and asks for confirmation. If the current map is older than that
 // one, it proves nothing, because the coordinators must have been restored since.
-func supersededBy(current *partition.Map, m *protocol.Register) (*partition.Node, bool) {
-	n, known := current.Node(m.Node.ID)
-	isAsking := m.SupersededMapVersion != 0
-	mapIsOlder := current.Version < m.SupersededMapVersion
+func supersededBy(current *partition.Map, req *protocol.Register) (*partition.Node, bool) {
+	n, known := current.Node(req.Node.ID)
+	isAsking := req.SupersededMapVersion != 0
+	mapIsOlder := current.Version < req.SupersededMapVersion
 	if !isAsking || mapIsOlder || !known {
 		return nil, false
 	}
-	return n, n.Store != m.Node.Store || m.Node.Incarnation().SupersededBy(n.Incarnation())
+	return n, n.Store != req.Node.Store || req.Node.Incarnation().SupersededBy(n.Incarnation())
 }
 
 // registrationCode returns the reply code for a failed registration. coordinator/DESIGN.md describes how the node
