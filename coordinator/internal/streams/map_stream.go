@@ -302,15 +302,20 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 	}
 	if !f.verified {
 		s.verify(f)
-	}
-	if !f.verified {
-		return nil // the follower's map is newer, or from another history
+		if !f.verified {
+			return nil // the follower's map is newer, or from another history
+		}
 	}
 	if mayBeStale && f.have.Version > 0 {
 		return nil // the follower holds a map, which may be newer than this coordinator's
 	}
+	return s.sendChanges(f)
+}
 
-	// Deltas are preferred, but a follower that reads too slowly skips them and receives a snapshot.
+// sendChanges brings a follower with a verified map up to date. It prefers deltas, but sends a snapshot if the follower
+// reads too slowly, has asked for one, or holds a map that no delta continues. The caller holds mu.
+func (s *mapStream) sendChanges(f *follower) error {
+	newest := s.last.Stamp()
 	if !f.isBacklogged() && !f.wantsSnapshot {
 		for i := s.deltaIndex(f.have); i < len(s.deltas); i++ {
 			if err := s.send(f, s.deltas[i].body, s.deltas[i].to); err != nil {
@@ -391,7 +396,7 @@ func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error 
 func (s *mapStream) translate(body []byte, to transport.Conn) ([]byte, error) {
 	clusterVersion := partition.ClusterVersion(body[0]) // every encoding begins with its cluster version
 	if clusterVersion == partition.FirstClusterVersion {
-		return body, nil
+		return body, nil // every process knows this cluster version
 	}
 
 	h, _ := to.Identity().(protocol.Handshake)

@@ -35,6 +35,7 @@ func (o *policyOffers) add(node partition.NodeID, p *access.Policy) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.policies == nil || len(o.policies) >= maxClaims {
+		// Starting over bounds the memory. The leader asks again for the offers that are dropped.
 		o.policies = map[partition.NodeID]*access.Policy{}
 	}
 	o.policies[node] = p
@@ -46,7 +47,7 @@ func (o *policyOffers) choose(nodes []partition.NodeID) (p *access.Policy, from 
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
-	owners := map[string][]partition.NodeID{}
+	holders := map[string][]partition.NodeID{}
 	policies := map[string]*access.Policy{}
 	for _, id := range slices.Sorted(maps.Keys(o.policies)) {
 		if !slices.Contains(nodes, id) {
@@ -58,7 +59,7 @@ func (o *policyOffers) choose(nodes []partition.NodeID) (p *access.Policy, from 
 		}
 
 		content := string(encoded)
-		owners[content] = append(owners[content], id)
+		holders[content] = append(holders[content], id)
 		policies[content] = o.policies[id]
 	}
 	if len(policies) == 0 {
@@ -68,11 +69,11 @@ func (o *policyOffers) choose(nodes []partition.NodeID) (p *access.Policy, from 
 	// The contents are sorted so that a complete tie does not depend on the order of a Go map.
 	best := slices.MaxFunc(slices.Sorted(maps.Keys(policies)), func(a, b string) int {
 		return cmp.Or(
-			cmp.Compare(len(owners[a]), len(owners[b])),
+			cmp.Compare(len(holders[a]), len(holders[b])),
 			cmp.Compare(policies[a].Version, policies[b].Version),
 		)
 	})
-	return policies[best], owners[best]
+	return policies[best], holders[best]
 }
 
 // version returns the version of the policy that a node sent, or 0.
@@ -103,6 +104,7 @@ func (s *Streams) WaitForOffers(ctx context.Context) {
 		return
 	}
 
+	// The leader asks the nodes once per policyRetryInterval. Allow two rounds, but leave the command half of its time.
 	timeout := min(2*policyRetryInterval, lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)/2)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -129,12 +131,12 @@ type RBACPolicyChoice struct {
 
 // ChooseRBACPolicy determines which RBAC policy a recovery of the map with these nodes would apply, and which of them
 // may hold a newer one.
-func (s *Streams) ChooseRBACPolicy(nodes []partition.NodeID) (c RBACPolicyChoice) {
+func (s *Streams) ChooseRBACPolicy(nodes []partition.NodeID) (choice RBACPolicyChoice) {
 	connected := s.ReportedNodes()
 	newer := s.policies.newerVersions()
 	isLost := s.FSM.HasLostRBACPolicy()
 	if isLost {
-		c.Policy, c.From = s.policyOffers.choose(nodes)
+		choice.Policy, choice.From = s.policyOffers.choose(nodes)
 	}
 
 	for _, id := range nodes {
@@ -145,15 +147,15 @@ func (s *Streams) ChooseRBACPolicy(nodes []partition.NodeID) (c RBACPolicyChoice
 
 		claimed := newer[string(id)] // 0 unless the node reports a newer version than the coordinators'
 		newerThanOwn := !isLost && claimed > 0
-		newerThanChosen := c.Policy != nil && sent > c.Policy.Version
+		newerThanChosen := choice.Policy != nil && sent > choice.Policy.Version
 		isUnsent := sent < claimed
 		isUnheard := sent == 0 && !connected[string(id)]
 		switch {
 		case newerThanOwn || newerThanChosen:
-			c.Newer = append(c.Newer, id)
+			choice.Newer = append(choice.Newer, id)
 		case isUnsent || isUnheard:
-			c.Unknown = append(c.Unknown, id)
+			choice.Unknown = append(choice.Unknown, id)
 		}
 	}
-	return c
+	return choice
 }

@@ -134,29 +134,29 @@ func (s *policyStream) run(ctx context.Context, changed <-chan struct{}) {
 // sendAll sends the policy to all nodes that lack it. A node with a newer policy indicates that the
 // coordinators were restored from a backup, so the leader asks it for that policy.
 func (s *policyStream) sendAll() {
-	p := s.current()
-	if p == nil {
+	current := s.current()
+	if current == nil {
 		return
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	var policy []byte // the policy is encoded once for all nodes
-	for conn, h := range s.mu.holders {
+	var encoded []byte // the policy is encoded once for all nodes
+	for conn, holder := range s.mu.holders {
 		switch {
-		case h.isCoordinator:
+		case holder.isCoordinator:
 			continue
-		case h.stored > p.Version && s.isLeading():
-			// The message is resent until the node has replied.
-			_ = conn.Send(protocol.Encode(protocol.RBACPolicyVersion{Version: p.Version}))
-		case h.stored < p.Version && h.sent != p.Version:
-			if policy == nil {
-				policy = protocol.Encode(protocol.RBACPolicy{Policy: p})
+		case holder.stored > current.Version && s.isLeading():
+			// The coordinators' older version prompts the node to send its policy. Each round repeats the request.
+			_ = conn.Send(protocol.Encode(protocol.RBACPolicyVersion{Version: current.Version}))
+		case holder.stored < current.Version && holder.sent != current.Version:
+			if encoded == nil {
+				encoded = protocol.Encode(protocol.RBACPolicy{Policy: current})
 			}
-			switch err := conn.Send(policy); {
+			switch err := conn.Send(encoded); {
 			case err == nil:
-				h.sent = p.Version
+				holder.sent = current.Version
 			case errors.Is(err, transport.ErrBacklog):
 				// The connection is full, so the next round retries.
 			default:
