@@ -148,6 +148,8 @@ func (c *Client) updateFencing(next *partition.Map) {
 // process stays fenced if the coordinators have rejected it, or if Fence was called.
 func (c *Client) liftProvisionalFence() {
 	reason := c.fenced.Load()
+
+	// If a rejection has fenced the process, handleRejection has stored the same pointer in rejected and fenced.
 	isProvisional := reason != nil && c.rejected.Load() != reason && !c.fencedForever.Load()
 	if isProvisional {
 		c.fenced.CompareAndSwap(reason, nil) // a reason that was stored meanwhile stays

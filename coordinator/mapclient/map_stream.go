@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 )
 
@@ -76,6 +77,28 @@ func (s *mapStream) followed() *coordinatorLink {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.followed
+}
+
+// addConnection records a link's new connection. The stream should move there if it is down, or if it runs on the
+// connection that conn replaces.
+func (s *mapStream) addConnection(link *coordinatorLink, conn transport.Conn) (shouldFollow bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	shouldFollow = s.mu.conn == nil || s.mu.conn == s.mu.connections[link]
+	s.mu.connections[link] = conn
+	return shouldFollow
+}
+
+// removeConnection forgets a connection that has closed. If the stream ran on it, the stream is down.
+func (s *mapStream) removeConnection(link *coordinatorLink, conn transport.Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.connections[link] == conn { // otherwise another connection has replaced conn
+		delete(s.mu.connections, link)
+	}
+	if s.mu.conn == conn {
+		s.mu.conn = nil
+	}
 }
 
 // chooseOther returns a coordinator to switch to if the stream is unhealthy. It prefers a
@@ -193,51 +216,58 @@ func (s *mapStream) nextCheck(now time.Time, ownVersion uint64) time.Duration {
 }
 
 // recordActivity records a message of the followed stream. It returns false if conn is not
-// the followed connection.
-func (c *Client) recordActivity(conn transport.Conn, m protocol.Message) bool {
+// the followed connection. ownMap returns the client's newest map.
+func (s *mapStream) recordActivity(conn transport.Conn, m protocol.Message, ownMap func() *partition.Map) bool {
 	now := time.Now()
-	c.stream.mu.Lock()
-	defer c.stream.mu.Unlock()
-	if c.stream.mu.conn != conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.conn != conn {
 		return false
 	}
 
-	c.stream.mu.lastMessage = now
+	s.mu.lastMessage = now
 	switch m := m.(type) {
 	case protocol.Chunk:
 		// No keepalives arrive while a map is being sent, so a chunk stands in for them.
-		c.stream.mu.leaderWaitStart = now
-		c.stream.mu.lastCurrent = now
-		c.stream.mu.newer.since = now // this chunk may belong to the newer map
+		s.mu.leaderWaitStart = now
+		s.mu.lastCurrent = now
+		s.mu.newer.since = now // this chunk may belong to the newer map
 	case protocol.Keepalive:
 		if m.Leader != "" {
-			c.stream.mu.leaderWaitStart = now
-			c.stream.mu.leaderAt = now
+			s.mu.leaderWaitStart = now
+			s.mu.leaderAt = now
 		}
 		// A frozen map is expected to be older than the client's, so it does not count as lag.
-		if m.Version >= c.Map().Version || m.FrozenSince != 0 {
-			c.stream.mu.lastCurrent = now
+		if m.Version >= ownMap().Version || m.FrozenSince != 0 {
+			s.mu.lastCurrent = now
 		}
 	}
 	return true
 }
 
+// switchTo makes conn the stream's connection, and restarts the timeouts. It returns the previous connection, or nil.
+func (s *mapStream) switchTo(from *coordinatorLink, conn transport.Conn) (old transport.Conn) {
+	now := time.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	old = s.mu.conn
+	s.mu.followed = from
+	s.mu.conn = conn
+	s.mu.streamCount++
+	s.mu.lastMessage = now
+	s.mu.leaderWaitStart = now
+	s.mu.lastCurrent = now
+	s.mu.newer.since = now
+	if s.mu.newer.from == from {
+		s.mu.newer = newerMap{}
+	}
+	return old
+}
+
 // startStream requests the stream on a connection and stops the previous one.
 func (c *Client) startStream(from *coordinatorLink, conn transport.Conn) {
-	now := time.Now()
-	c.stream.mu.Lock()
-	old := c.stream.mu.conn
-	c.stream.mu.followed = from
-	c.stream.mu.conn = conn
-	c.stream.mu.streamCount++
-	c.stream.mu.lastMessage = now
-	c.stream.mu.leaderWaitStart = now
-	c.stream.mu.lastCurrent = now
-	c.stream.mu.newer.since = now
-	if c.stream.mu.newer.from == from {
-		c.stream.mu.newer = newerMap{}
-	}
-	c.stream.mu.Unlock()
+	old := c.stream.switchTo(from, conn)
 
 	// If a message is lost, the new stream stays silent and supervise replaces it; the old one is ignored.
 	if old != nil && old != conn {

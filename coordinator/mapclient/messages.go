@@ -19,13 +19,7 @@ type streamHandler struct {
 // Up implements transport.Handler. The client follows this coordinator if there is no stream, or if conn
 // replaces the stream's connection.
 func (h streamHandler) Up(conn transport.Conn) {
-	stream := &h.c.stream
-	stream.mu.Lock()
-	shouldFollow := stream.mu.conn == nil || stream.mu.conn == stream.mu.connections[h.from]
-	stream.mu.connections[h.from] = conn
-	stream.mu.Unlock()
-
-	if shouldFollow {
+	if shouldFollow := h.c.stream.addConnection(h.from, conn); shouldFollow {
 		h.c.startStream(h.from, conn)
 	}
 	signal(h.c.stream.check)
@@ -34,15 +28,8 @@ func (h streamHandler) Up(conn transport.Conn) {
 
 // Down implements transport.Handler.
 func (h streamHandler) Down(conn transport.Conn, _ error) {
-	defer signal(h.c.stream.check) // this runs last, so supervise sees the change
-	h.c.stream.mu.Lock()
-	defer h.c.stream.mu.Unlock()
-	if h.c.stream.mu.connections[h.from] == conn { // otherwise another connection has replaced conn
-		delete(h.c.stream.mu.connections, h.from)
-	}
-	if h.c.stream.mu.conn == conn {
-		h.c.stream.mu.conn = nil
-	}
+	h.c.stream.removeConnection(h.from, conn)
+	signal(h.c.stream.check)
 }
 
 // Message implements transport.Handler.
@@ -74,7 +61,7 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 		h.c.stream.recordNewerMap(h.from, &m, h.c.Map().Version)
 	}
 
-	isFollowed := h.c.recordActivity(conn, m)
+	isFollowed := h.c.stream.recordActivity(conn, m, h.c.Map)
 	if isFollowed {
 		h.handleStream(conn, m)
 	}

@@ -28,19 +28,19 @@ func (c *Client) registerLoop() {
 
 	for c.ctx.Err() == nil && c.permanentRejection() == nil {
 		changed := c.Changed()
-		m := c.Map()
+		current := c.Map()
 		frozen := c.stream.freeze()
 		if isFirst && c.accepted.Load() { // the reply to the first registration was lost
 			isFirst = false
 		}
 
-		isDone := c.isRegistered(m)
+		isDone := c.isRegistered(current)
 		if frozen != noFreeze {
-			isDone = c.namesSelf(m) && reported == frozen
+			isDone = c.namesSelf(current) && reported == frozen
 		}
 
 		// The first registration does not wait for a map.
-		awaitsMap := !isFirst && m.Version == 0
+		awaitsMap := !isFirst && current.Version == 0
 		if isDone || awaitsMap {
 			select {
 			case <-changed:
@@ -59,7 +59,7 @@ func (c *Client) registerLoop() {
 			c.registerError.Store(nil)
 			c.waitRegistered(reply.Version)
 
-		case isRejected && rejection.Temporary && c.namesSelf(m):
+		case isRejected && rejection.Temporary && c.namesSelf(current):
 			// The node's own map still names it, so the rejection is not passed on to the application.
 			c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map",
 				"node", c.config.NodeID, "err", rejection)
@@ -72,24 +72,31 @@ func (c *Client) registerLoop() {
 				return // this incarnation will never be accepted
 			}
 			reported = frozen
-			// Fetch a new channel, because handleRejection has closed the previous one.
+			// handleRejection has closed the previous channel. The new one misses a map that arrived during the
+			// request, so pause only if there was none.
 			changed = c.Changed()
-			if c.Map() == m {
+			if c.Map() == current {
 				c.pause(rejectedRetry, changed)
 			}
 
 		default: // the request failed, or the coordinators asked for a retry
-			// Retries are frequent, so only a new reason from the coordinators is logged as a warning.
-			level := slog.LevelDebug
-			if reply.Text != "" && reply.Text != lastWarning {
-				level = slog.LevelWarn
-				lastWarning = reply.Text
-			}
-			c.log.Log(c.ctx, level, "registration failed; retrying", "node", c.config.NodeID, "err", err)
+			lastWarning = c.logFailedRegistration(err, reply.Text, lastWarning)
 			c.registerError.Store(&err)
 			c.pause(registerRetry, nil /* wake */)
 		}
 	}
+}
+
+// logFailedRegistration logs a failure that will be retried. Retries are frequent, so it warns only if the coordinators
+// have given another reason than lastWarning. It returns the reason of the latest warning.
+func (c *Client) logFailedRegistration(err error, reason, lastWarning string) string {
+	level := slog.LevelDebug
+	if reason != "" && reason != lastWarning {
+		level = slog.LevelWarn
+		lastWarning = reason
+	}
+	c.log.Log(c.ctx, level, "registration failed; retrying", "node", c.config.NodeID, "err", err)
+	return lastWarning
 }
 
 // isRegistered reports whether the map names this incarnation with its machine. A registration below cluster
