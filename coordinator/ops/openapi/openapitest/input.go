@@ -98,7 +98,7 @@ func bodyProbes(operation *openapi3.Operation, parameters openapi3.Parameters) [
 	foreign := []string{"unknown", "lost", "confirm", "weight", "incarnation", "store_id"}
 	for name := range fields {
 		foreign = append(foreign, strings.ToUpper(name))
-		if name != "grants" {
+		if name != "grants" { // the servers accept null only for the grants of a role
 			probes = append(probes, probe{body: fmt.Sprintf(`{%q:null}`, name), want: "null"})
 		}
 	}
