@@ -179,41 +179,41 @@ func (f *facts) bestReport() *CoordinatorReport {
 
 // describeCluster takes the coordinators' states from the leader, because only it knows the members of the Raft group.
 func (d *diagnosis) describeCluster() {
-	c := d.local.Cluster
-	c.ForeignNodes = nil
-	c.BootstrapBlocked = ""
-	c.Rejected = d.report.Cluster.Rejected
+	cluster := d.local.Cluster
+	cluster.ForeignNodes = nil
+	cluster.BootstrapBlocked = ""
+	cluster.Rejected = d.report.Cluster.Rejected
 	if d.hasReport() {
-		c.ClusterVersion = d.report.Cluster.ClusterVersion
-		c.Upgrade = d.report.Cluster.Upgrade
+		cluster.ClusterVersion = d.report.Cluster.ClusterVersion
+		cluster.Upgrade = d.report.Cluster.Upgrade
 	}
 
 	for _, r := range d.reports() {
-		c.BootstrapBlocked = cmp.Or(c.BootstrapBlocked, r.Cluster.BootstrapBlocked)
+		cluster.BootstrapBlocked = cmp.Or(cluster.BootstrapBlocked, r.Cluster.BootstrapBlocked)
 		if r.Cluster.ID == "" && r.Cluster.BootstrapBlocked == "" {
 			continue // the coordinator waits to be added or replaced, and all nodes are foreign to it
 		}
 		for _, n := range r.Cluster.ForeignNodes {
-			if !slices.Contains(c.ForeignNodes, n) {
-				c.ForeignNodes = append(c.ForeignNodes, n)
+			if !slices.Contains(cluster.ForeignNodes, n) {
+				cluster.ForeignNodes = append(cluster.ForeignNodes, n)
 			}
 		}
 	}
 
 	d.out.MapTime = d.local.LeaderAt.UTC().Truncate(time.Millisecond)
-	if c.Leader != "" {
+	if cluster.Leader != "" {
 		d.out.MapTime = d.now
-		if d.report.ID == c.Leader && d.report.isFromLeader() {
-			c.Coordinators = d.report.Cluster.Coordinators
+		if d.report.ID == cluster.Leader && d.report.isFromLeader() {
+			cluster.Coordinators = d.report.Cluster.Coordinators
 			d.out.PlannedMoves = d.report.PlannedMoves
 		}
 	}
 
-	c.Coordinators = slices.Clone(c.Coordinators) // the reports are shared
-	slices.SortStableFunc(c.Coordinators, func(a, b mapjson.Coordinator) int {
+	cluster.Coordinators = slices.Clone(cluster.Coordinators) // the reports are shared
+	slices.SortStableFunc(cluster.Coordinators, func(a, b mapjson.Coordinator) int {
 		return sortorder.NaturalCompare(a.ID, b.ID)
 	})
-	d.out.Cluster = c
+	d.out.Cluster = cluster
 }
 
 // describeNodes combines the server's own view of the nodes with what the coordinators know from heartbeats and what

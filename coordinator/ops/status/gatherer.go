@@ -121,23 +121,24 @@ func (g *Gatherer) Close() { g.workers.stop() }
 // responses until the round has lasted for timeout. The responses remain in the pollers, where collectFacts reads them.
 func (g *Gatherer) gather(ctx context.Context, maxAge, timeout time.Duration) (Local, statusKey, error) {
 	oldest := time.Now().Add(-maxAge)
-	local, r, err := g.pollCoordinators()
-	for err == nil && r.began.Before(oldest) {
-		if !wait.Sleep(ctx, time.Until(r.began.Add(statusInterval))) {
+	local, coordinatorRound, err := g.pollCoordinators()
+	for err == nil && coordinatorRound.began.Before(oldest) {
+		// The round is too old, but the poller begins no other before statusInterval has passed.
+		if !wait.Sleep(ctx, time.Until(coordinatorRound.began.Add(statusInterval))) {
 			return local, statusKey{}, context.Cause(ctx)
 		}
-		local, r, err = g.pollCoordinators()
+		local, coordinatorRound, err = g.pollCoordinators()
 	}
 	if err != nil {
 		return local, statusKey{}, err
 	}
 
-	nodes := g.nodes.poll(r.began, "" /* alwaysPolled */, func() ([]httprelay.Server, string) {
+	nodeRound := g.nodes.poll(coordinatorRound.began, "" /* alwaysPolled */, func() ([]httprelay.Server, string) {
 		return local.liveDataNodes(), "/v1/report"
 	})
-	key := statusKey{round: r, timeout: timeout}
-	key.coordinatorsDone = r.wait(ctx, timeout)
-	key.nodesDone = nodes.wait(ctx, timeout)
+	key := statusKey{round: coordinatorRound, timeout: timeout}
+	key.coordinatorsDone = coordinatorRound.wait(ctx, timeout)
+	key.nodesDone = nodeRound.wait(ctx, timeout)
 
 	if local, key.isBehind, err = g.awaitMap(ctx); err != nil {
 		return local, key, err
@@ -155,22 +156,9 @@ func (g *Gatherer) status(
 	}
 
 	shared := g.response.Get(key, func() []byte {
-		f := g.collectFacts(local)
-		f.isShortWait = timeout < fullTimeout
-		f.isBehind = key.isBehind
-		if g.config.isCoordinator() {
-			f.coordinators[g.config.Self].value.PlannedMoves = g.config.PlannedMoves()
-		}
-
-		s := diagnose(f)
-		g.starts.complete(s)
-		if g.config.Certificates != nil {
-			s.Name = g.config.Certificates.Identity().Cluster
-		}
-		g.estimateRates(s)
-
+		s := g.buildStatus(local, key)
 		if s.IsDegraded() {
-			g.endCooldowns()
+			g.endCooldowns() // so that the next status shows a recovery at once
 		}
 		g.latest.Store(s)
 		return httpguard.MarshalJSON(s)
@@ -181,6 +169,25 @@ func (g *Gatherer) status(
 		return httpguard.MarshalJSON(s.withKeys(mayList)), nil
 	}
 	return shared, nil
+}
+
+// buildStatus diagnoses the responses that gather has awaited. It updates g.starts and g.rates, so it must run under
+// the lock of g.response.
+func (g *Gatherer) buildStatus(local Local, key statusKey) *Status {
+	f := g.collectFacts(local)
+	f.isShortWait = key.timeout < fullTimeout
+	f.isBehind = key.isBehind
+	if g.config.isCoordinator() {
+		f.coordinators[g.config.Self].value.PlannedMoves = g.config.PlannedMoves()
+	}
+
+	s := diagnose(f)
+	g.starts.complete(s)
+	if g.config.Certificates != nil {
+		s.Name = g.config.Certificates.Identity().Cluster
+	}
+	g.estimateRates(s)
+	return s
 }
 
 // endCooldowns makes the next round ask all servers. A round normally skips those that have responded recently, except
@@ -232,17 +239,20 @@ func (g *Gatherer) pollCoordinators() (Local, *round, error) {
 
 // liveDataNodes returns the nodes that are worth asking. Requests to the others would only wait for their timeouts.
 func (l Local) liveDataNodes() (servers []httprelay.Server) {
+	if !l.HasDataNodes {
+		return nil
+	}
 	for i := range l.Map.Nodes {
-		if n := &l.Map.Nodes[i]; l.HasDataNodes && n.HTTPAddr != "" && !isDown(l.NodeState(n.ID)) {
+		if n := &l.Map.Nodes[i]; n.HTTPAddr != "" && !isDown(l.NodeState(n.ID)) {
 			servers = append(servers, httprelay.Server{Role: certs.Node, ID: string(n.ID), Addr: n.HTTPAddr})
 		}
 	}
 	return servers
 }
 
-// coordinatorReports returns the responses of the coordinators, including the server's own. It also adds their
-// events to g.events.
-func (g *Gatherer) coordinatorReports(local Local) map[string]response[CoordinatorReport] {
+// mergeCoordinatorReports adds the events that the coordinators have reported to g.events. It returns their responses,
+// including the server's own.
+func (g *Gatherer) mergeCoordinatorReports(local Local) map[string]response[CoordinatorReport] {
 	responses := g.coordinators.responses()
 	if g.config.isCoordinator() {
 		responses[g.config.Self] = response[CoordinatorReport]{value: g.config.OwnReport(g.events.all().LastEvent)}
@@ -268,7 +278,7 @@ func (g *Gatherer) collectFacts(local Local) *facts {
 		now:          time.Now().UTC().Truncate(time.Millisecond),
 		self:         g.config.Self,
 		local:        local,
-		coordinators: g.coordinatorReports(local),
+		coordinators: g.mergeCoordinatorReports(local),
 		nodes:        g.nodes.responses(),
 		certificates: ExpiryOf(g.config.Certificates),
 	}
@@ -281,13 +291,13 @@ func (g *Gatherer) collectFacts(local Local) *facts {
 func (g *Gatherer) estimateRates(s *Status) {
 	rates := make(map[partition.Move]*RateEstimator, len(s.Moves))
 	for i := range s.Moves {
-		v := &s.Moves[i]
-		if v.Step == mapjson.StepCopy {
-			e := cmp.Or(g.rates[v.Move.Move], &RateEstimator{})
-			rate, left := e.Update(s.Time, v.Progress)
-			v.Rate = rate
-			v.TimeLeft = mapjson.Seconds(left)
-			rates[v.Move.Move] = e
+		move := &s.Moves[i]
+		if move.Step == mapjson.StepCopy {
+			estimator := cmp.Or(g.rates[move.Move.Move], &RateEstimator{})
+			rate, left := estimator.Update(s.Time, move.Progress)
+			move.Rate = rate
+			move.TimeLeft = mapjson.Seconds(left)
+			rates[move.Move.Move] = estimator
 		}
 	}
 	g.rates = rates

@@ -202,8 +202,11 @@ func (d *diagnosis) checkSlowerDisks() {
 		return
 	}
 
+	// A slower disk is compared with the lower median of the others. It sorts above that median, so leaving out the
+	// last time has the same effect as leaving out its own.
 	slices.Sort(times)
-	usual := times[(len(times)-2)/2] // for a slower disk, this is the lower median of the others
+	others := times[:len(times)-1]
+	usual := others[(len(others)-1)/2]
 	limit := max(slowerDiskFactor*usual, usual+slowerDiskMargin)
 	nodes := d.nodesWhere(func(n *Node) bool {
 		hasWarning := n.State != stateLive || len(n.ReportedSlowBy) > 0

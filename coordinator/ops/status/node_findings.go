@@ -86,18 +86,23 @@ func (d *diagnosis) checkAbsentNodes() {
 		d.add(d.withEffects(d.nodesDownFinding(down, affected), affected))
 	}
 	if len(replaced) > 0 {
-		removals := d.eachNode(replaced, func(n *Node) string {
-			return fmt.Sprintf("If %s will not return: `holdfast remove %[1]s --lost`.", n.ID)
-		})
-		d.add(Finding{
-			Code:     "node-replaced",
-			Severity: Info,
-			Nodes:    replaced,
-			Runbook:  "A machine was replaced",
-			Title:    nodesAre(replaced) + " down, and other nodes have " + itsOrTheir(replaced) + " replicas.",
-			ToDo:     cmp.Or(d.ifSilent(replaced, removals), "Nothing."),
-			Wait:     "A node that returns gets replicas again.",
-		})
+		d.add(d.nodesReplacedFinding(replaced))
+	}
+}
+
+// nodesReplacedFinding returns the note about nodes that are down, but on which no partition depends any more.
+func (d *diagnosis) nodesReplacedFinding(replaced []partition.NodeID) Finding {
+	removals := d.eachNode(replaced, func(n *Node) string {
+		return fmt.Sprintf("If %s will not return: `holdfast remove %[1]s --lost`.", n.ID)
+	})
+	return Finding{
+		Code:     "node-replaced",
+		Severity: Info,
+		Nodes:    replaced,
+		Runbook:  "A machine was replaced",
+		Title:    nodesAre(replaced) + " down, and other nodes have " + itsOrTheir(replaced) + " replicas.",
+		ToDo:     cmp.Or(d.ifSilent(replaced, removals), "Nothing."),
+		Wait:     "A node that returns gets replicas again.",
 	}
 }
 

@@ -119,15 +119,9 @@ func (d *diagnosis) withoutIntactReplica() (ids []partition.ID) {
 	return ids
 }
 
-// checkUnverifiedReplicas finds restarted nodes that wait for another log to compare theirs with.
-func (d *diagnosis) checkUnverifiedReplicas() {
-	nodes := d.nodesWhere(func(n *Node) bool { return len(n.UnverifiedReplicas) > 0 })
-	if len(nodes) == 0 {
-		return
-	}
-
-	var waiting []partition.ID
-	var awaited []partition.NodeID
+// awaitedComparisons returns the partitions of the unverified replicas on the given nodes, and the other nodes whose
+// logs these replicas could be compared with.
+func (d *diagnosis) awaitedComparisons(nodes []partition.NodeID) (waiting []partition.ID, awaited []partition.NodeID) {
 	for _, node := range nodes {
 		for _, id := range d.byID[node].UnverifiedReplicas {
 			if c, placed := d.local.Map.Partition(id); placed {
@@ -136,10 +130,21 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 			}
 		}
 	}
+
 	slices.Sort(awaited)
 	awaited = slices.DeleteFunc(slices.Compact(awaited), func(id partition.NodeID) bool {
 		return slices.Contains(nodes, id)
 	})
+	return waiting, awaited
+}
+
+// checkUnverifiedReplicas finds restarted nodes that wait for another log to compare theirs with.
+func (d *diagnosis) checkUnverifiedReplicas() {
+	nodes := d.nodesWhere(func(n *Node) bool { return len(n.UnverifiedReplicas) > 0 })
+	if len(nodes) == 0 {
+		return
+	}
+	waiting, awaited := d.awaitedComparisons(nodes)
 
 	// This finding explains the waiting partitions, so no other one should claim that they are catching up.
 	d.underReplicated = slices.DeleteFunc(d.underReplicated, func(p underReplicatedPartition) bool {
@@ -270,7 +275,7 @@ func (d *diagnosis) addCause(f Finding) {
 
 // withEffects extends a finding with what its under-replicated partitions can still serve, and what is at risk.
 func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) Finding {
-	var unreadable, unwritable, others []partition.ID
+	var unreadable, unwritable, writable []partition.ID
 	needed := 0 // the highest min-in-sync of the unwritable partitions
 	for _, p := range affected {
 		switch {
@@ -280,13 +285,13 @@ func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) 
 			unwritable = append(unwritable, p.ID)
 			needed = max(needed, p.MinInSync)
 		default:
-			others = append(others, p.ID)
+			writable = append(writable, p.ID)
 		}
 	}
 
 	factor := d.local.Map.Settings.ReplicationFactor
-	lacking := partitionsHave(others, fmt.Sprintf("fewer than %d replicas in sync", factor))
-	if len(others) < len(affected) {
+	lacking := partitionsHave(writable, fmt.Sprintf("fewer than %d replicas in sync", factor))
+	if len(unreadable) > 0 || len(unwritable) > 0 {
 		f.Detail = sentences(f.Detail,
 			partitionsHave(unreadable, "no primary that serves, and cannot be read or written"),
 			partitionsHave(unwritable, fmt.Sprintf("fewer than %d replicas in sync, and cannot be written", needed)),
@@ -312,7 +317,7 @@ func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) 
 		f.Severity = Critical
 		f.Title = sentences(f.Title, plural(len(unwritable), "partition rejects", "partitions reject")+" writes.")
 		f.Risk = sentences("A partition that also loses its last replica in sync serves nothing.", f.Risk)
-	case len(others) > 0:
+	case len(writable) > 0:
 		if f.Severity == Info {
 			f.Severity = Warning
 		}

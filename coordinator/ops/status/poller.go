@@ -83,13 +83,7 @@ func (p *poller[T]) poll(
 	}
 
 	servers, path := question()
-	known := make(map[httprelay.Server]*response[T], len(servers))
-	for _, s := range servers {
-		known[s] = p.mu.servers[s]
-		if known[s] == nil {
-			known[s] = &response[T]{}
-		}
-	}
+	known := p.entriesFor(servers)
 
 	// The rate limit may not allow asking everyone, so start with the servers that have waited longest.
 	slices.SortStableFunc(servers, func(a, b httprelay.Server) int {
@@ -123,6 +117,19 @@ func (p *poller[T]) poll(
 	p.mu.servers = known
 	p.forgetAfter(r)
 	return r
+}
+
+// entriesFor returns the entries of a new round, in which a server of the last round keeps its response. The caller
+// holds mu.
+func (p *poller[T]) entriesFor(servers []httprelay.Server) map[httprelay.Server]*response[T] {
+	entries := make(map[httprelay.Server]*response[T], len(servers))
+	for _, s := range servers {
+		entries[s] = p.mu.servers[s]
+		if entries[s] == nil {
+			entries[s] = &response[T]{}
+		}
+	}
+	return entries
 }
 
 // startRequest asks a server in the background. The round awaits the result unless the server's last request timed
@@ -175,16 +182,21 @@ func (p *poller[T]) ask(s httprelay.Server, path string, result *response[T]) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	result.at = time.Now()
-	wasFailing := result.err != nil
+	result.finish(value, err)
+}
+
+// finish stores the outcome of the pending request. The caller holds the poller's mu.
+func (r *response[T]) finish(value *T, err error) {
+	r.at = time.Now()
+	wasFailing := r.err != nil
 	if !wasFailing {
-		result.failingSince = result.at
+		r.failingSince = r.at
 	}
-	result.value = value
-	result.err = err
-	result.isPending = false
+	r.value = value
+	r.err = err
+	r.isPending = false
 	if err != nil {
-		result.value = nil
+		r.value = nil
 	}
 }
 

@@ -94,7 +94,7 @@ func (g *Gatherer) getEvents(w http.ResponseWriter, r *http.Request) {
 	}
 
 	current.wait(r.Context(), fullTimeout)
-	g.coordinatorReports(local) // this updates g.events
+	g.mergeCoordinatorReports(local) // this updates g.events
 	events := g.events.all().Filter(filter)
 	writeJSON(w, r, events.HidePrefixes(g.config.Authorizer.Session(r).MayList))
 }

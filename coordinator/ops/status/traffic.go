@@ -73,17 +73,7 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// If the wall clock was set or the machine slept, the slots are misplaced. Start over, which makes the nodes
-	// resend their histories.
-	origin := now.Round(0).Add(-monotonic) // Round(0) strips the monotonic reading, leaving the wall clock
-	isFirstMerge := s.slots == nil
-	clockJumped := origin.Sub(s.origin).Abs() > TrafficStep/2
-	if isFirstMerge || clockJumped {
-		s.origin = origin
-		s.slots = map[int64]*Counts{}
-		s.first = math.MaxInt64 // no node is known yet
-		s.cursors = map[partition.NodeID]trafficCursor{}
-	}
+	s.resetIfClockJumped(now, monotonic)
 
 	current := now.Unix() / stepSeconds
 	end := current
@@ -102,7 +92,7 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.
 		c := s.cursors[r.Node]
 		end = min(end, c.next+c.shift)
 	}
-	end = max(end, current-maxLateSlots)
+	end = max(end, current-maxLateSlots) // one late node must not hold back the whole chart
 	slices.Sort(missing)
 	s.prune(now)
 
@@ -112,6 +102,20 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.
 		out.appendSlot(slot, s.slots[slot], isKnown)
 	}
 	return out
+}
+
+// resetIfClockJumped starts with empty sums on the first call, and whenever the slots are misplaced because the wall
+// clock was set or the machine slept. The nodes then resend their histories. The caller holds mu.
+func (s *trafficSums) resetIfClockJumped(now time.Time, monotonic time.Duration) {
+	origin := now.Round(0).Add(-monotonic) // Round(0) strips the monotonic reading, leaving the wall clock
+	isFirstMerge := s.slots == nil
+	clockJumped := origin.Sub(s.origin).Abs() > TrafficStep/2 // steps are rounded to the nearest slot anyway
+	if isFirstMerge || clockJumped {
+		s.origin = origin
+		s.slots = map[int64]*Counts{}
+		s.first = math.MaxInt64 // no node is known yet
+		s.cursors = map[partition.NodeID]trafficCursor{}
+	}
 }
 
 // prune drops the slots outside the last hour, and the cursors of nodes that have not reported for two hours. The
@@ -128,45 +132,47 @@ func (s *trafficSums) prune(now time.Time) {
 
 // add adds the new steps of a report. It returns false if steps are missing between the sums and the report. The caller
 // holds mu.
-func (s *trafficSums) add(node partition.NodeID, t *NodeTraffic, arrivedAt, now time.Time) bool {
-	c, isKnown := s.cursors[node]
-	if isKnown && !arrivedAt.After(c.at) { // another caller has already added this report
+func (s *trafficSums) add(node partition.NodeID, report *NodeTraffic, arrivedAt, now time.Time) bool {
+	cursor, isKnown := s.cursors[node]
+	if isKnown && !arrivedAt.After(cursor.at) { // another caller has already added this report
 		return true
 	}
 
-	if c.run != t.Run { // the node has restarted its numbering
-		c = trafficCursor{run: t.Run}
+	if cursor.run != report.Run { // the node has restarted its numbering
+		cursor = trafficCursor{run: report.Run}
 		isKnown = false
 	}
-	if t.From > c.next {
+	if report.From > cursor.next {
 		return false
 	}
 
-	// Align the node's step in progress with the slot in which it began.
-	began := now.Add(-now.Sub(arrivedAt) - time.Duration(t.Age)) // the wall clock may have been set since the arrival
+	// Align the node's step in progress with the slot in which it began. Count back from now, because the wall clock
+	// may have been set since the report arrived.
+	stepAge := now.Sub(arrivedAt) + time.Duration(report.Age)
+	began := now.Add(-stepAge)
 	exactSlot := float64(began.UnixMilli()) / float64(TrafficStep.Milliseconds())
-	drift := math.Abs(exactSlot - float64(t.Next+c.shift))
+	drift := math.Abs(exactSlot - float64(report.Next+cursor.shift))
 	if !isKnown || drift > maxSlotDrift {
-		c.shift = int64(math.Round(exactSlot)) - t.Next
+		cursor.shift = int64(math.Round(exactSlot)) - report.Next
 	}
 
-	firstNew := max(c.next, t.Next-TrafficSteps)
-	for i := range t.Steps {
-		step := &t.Steps[i]
-		if step.Number < firstNew || step.Number >= t.Next {
+	firstNew := max(cursor.next, report.Next-TrafficSteps)
+	for i := range report.Steps {
+		step := &report.Steps[i]
+		if step.Number < firstNew || step.Number >= report.Next {
 			continue
 		}
-		slot := step.Number + c.shift
+		slot := step.Number + cursor.shift
 		if s.slots[slot] == nil {
 			s.slots[slot] = &Counts{}
 		}
 		s.slots[slot].Add(&step.Counts, +1)
 	}
 
-	c.next = max(c.next, t.Next)
-	c.at = arrivedAt
-	s.cursors[node] = c
-	s.first = min(s.first, c.shift) // shift is the slot of the node's step 0
+	cursor.next = max(cursor.next, report.Next)
+	cursor.at = arrivedAt
+	s.cursors[node] = cursor
+	s.first = min(s.first, cursor.shift) // shift is the slot of the node's step 0
 	return true
 }
 
