@@ -153,8 +153,12 @@ type CompactionStatus struct {
 
 // Compact requests a compaction of all partition files with enough free space, and returns at once. If a requested
 // compaction is still running, Compact only returns its status.
-func (e *Engine) Compact() CompactionStatus {
-	c := e.compactor
+func (e *Engine) Compact() CompactionStatus { return e.compactor.request() }
+
+// CompactionStatus returns the progress of the last requested compaction.
+func (e *Engine) CompactionStatus() CompactionStatus { return e.compactor.currentStatus() }
+
+func (c *compactor) request() CompactionStatus {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.status.Running {
@@ -164,9 +168,7 @@ func (e *Engine) Compact() CompactionStatus {
 	return c.status
 }
 
-// CompactionStatus returns the progress of the last requested compaction.
-func (e *Engine) CompactionStatus() CompactionStatus {
-	c := e.compactor
+func (c *compactor) currentStatus() CompactionStatus {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	status := c.status

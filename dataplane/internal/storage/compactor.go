@@ -31,6 +31,12 @@ const (
 	replacedFilePollInterval = 100 * time.Millisecond
 )
 
+// Compactions leave a fraction of Options.DiskReserve free, which these divisors determine. See chooseKeepFree.
+const (
+	keepFreeDivisor           = 4
+	lastResortKeepFreeDivisor = 16
+)
+
 // errNoSpace ends a compaction that would take disk space from the WAL.
 var errNoSpace = errors.New("the disk became too full")
 
@@ -150,9 +156,9 @@ func (c *compactor) freeSpace() int64 {
 // If the disk is full and the compaction does not fit, it is only a sixteenth, which is four WAL segments by default,
 // because flushes of accepted writes may have used the rest, and only a compaction can free space then.
 func (c *compactor) chooseKeepFree(need int64) {
-	c.keepFree = c.engine.options.DiskReserve / 4
+	c.keepFree = c.engine.options.DiskReserve / keepFreeDivisor
 	if need > c.freeSpace() && c.engine.DiskFull() {
-		c.keepFree = c.engine.options.DiskReserve / 16
+		c.keepFree = c.engine.options.DiskReserve / lastResortKeepFreeDivisor
 	}
 }
 
@@ -165,7 +171,7 @@ func (c *compactor) compactFiles(threshold compactionThreshold, requested bool) 
 		}
 	}
 
-	files := c.findCandidates(threshold)
+	files := c.measureCandidates(threshold)
 	report(func(t *CompactionStatus) { t.Candidates = len(files) })
 
 	var done CompactionStatus
@@ -183,8 +189,9 @@ func (c *compactor) compactFiles(threshold compactionThreshold, requested bool) 
 			c.chooseKeepFree(need)
 		}
 		if need > c.freeSpace() {
-			c.warnNoSpace(len(files)-i, need)
-			report(func(t *CompactionStatus) { t.Skipped += len(files) - i })
+			remaining := len(files) - i // the files are sorted by size, so none of the later ones fits either
+			c.warnNoSpace(remaining, need)
+			report(func(t *CompactionStatus) { t.Skipped += remaining })
 			break
 		}
 
@@ -314,7 +321,8 @@ type compactionCandidate struct {
 
 // reclaimableBytes returns how many bytes a compaction would free.
 func (c *compactionCandidate) reclaimableBytes() int64 {
-	return max(0, c.Size-c.EmptySize-int64((1+c.excess)*float64(c.CompactedSize)))
+	expectedSize := c.EmptySize + int64((1+c.excess)*float64(c.CompactedSize))
+	return max(0, c.Size-expectedSize)
 }
 
 // neededSpace returns the free disk space that a compaction of the file requires, in bytes.
@@ -340,9 +348,9 @@ func (c *compactor) updateReclaimable() {
 	c.reclaimable.Store(total)
 }
 
-// findCandidates measures the files that have changed, and returns those that are worth a
+// measureCandidates measures the files that have changed, and returns those that are worth a
 // compaction, the smallest first.
-func (c *compactor) findCandidates(threshold compactionThreshold) (files []partition.ID) {
+func (c *compactor) measureCandidates(threshold compactionThreshold) (files []partition.ID) {
 	ids := c.engine.partitionIDs()
 	present := make(map[partition.ID]bool, len(ids))
 	for _, id := range ids {
@@ -355,6 +363,7 @@ func (c *compactor) findCandidates(threshold compactionThreshold) (files []parti
 			continue
 		}
 
+		// A snapshot would keep the old file on the disk, so compacting that file would free nothing yet.
 		isWorthwhile := threshold.isMetBy(candidate) || nearlyEmptyThreshold.isMetBy(candidate)
 		if isWorthwhile && time.Now().After(candidate.notBefore) && !candidate.file.HasSnapshots() {
 			files = append(files, id)
@@ -371,7 +380,7 @@ func (c *compactor) findCandidates(threshold compactionThreshold) (files []parti
 }
 
 // refreshCandidate returns the candidate for a partition's file, measuring the file again if it has changed. It
-// returns nil if the file is missing or corrupt.
+// returns nil if the file is missing or corrupt. After a measurement it sleeps, to limit the rate of its reads.
 func (c *compactor) refreshCandidate(id partition.ID) *compactionCandidate {
 	_, p, err := c.engine.lookup(id)
 	if err != nil {

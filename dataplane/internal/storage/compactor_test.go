@@ -128,7 +128,7 @@ func TestUnreclaimableSpaceIsNotCompactedAgain(t *testing.T) {
 		if err := f.flush(1, true); err != nil {
 			t.Fatal(err)
 		}
-		if files := c.findCandidates(urgentThreshold); len(files) > 0 {
+		if files := c.measureCandidates(urgentThreshold); len(files) > 0 {
 			if next > 301 {
 				t.Fatalf("the file is a candidate again: %+v", c.candidates[1])
 			}

@@ -109,7 +109,7 @@ func (e *Engine) SpaceForSnapshot(id partition.ID, bytes int64) int64 {
 
 	switch {
 	case slices.ContainsFunc(e.DiskUsage().Files, isReplacedBySmaller):
-		return e.DiskFree() - reserve/16
+		return e.DiskFree() - reserve/lastResortKeepFreeDivisor
 	case e.DiskFull():
 		return -1
 	}
@@ -154,19 +154,23 @@ func (e *Engine) measureUsage() *DiskUsage {
 	slices.SortFunc(u.Files, func(a, b FileSize) int { return cmp.Compare(b.Bytes, a.Bytes) })
 
 	quarantined, _ := e.QuarantinedFiles() // Open has logged a directory that cannot be read
-	preserved := map[partition.ID]bool{}
-	for _, f := range quarantined {
-		if f.Preserved {
-			preserved[f.Partition] = true
-		}
-	}
-	u.Preserved = len(preserved)
+	u.Preserved = countPreservedPartitions(quarantined)
 
 	u.OwnBytes = u.FileBytes + e.retention.bytes() + totalBytes(quarantined)
 	if info, err := os.Stat(e.options.reservePath()); err == nil {
 		u.OwnBytes += info.Size()
 	}
 	return u
+}
+
+func countPreservedPartitions(files []QuarantinedFile) int {
+	preserved := map[partition.ID]bool{}
+	for _, f := range files {
+		if f.Preserved {
+			preserved[f.Partition] = true
+		}
+	}
+	return len(preserved)
 }
 
 // noteDiskFull records that a write failed for lack of space.
@@ -180,24 +184,15 @@ func (e *Engine) noteDiskFull() {
 func (e *Engine) watchDisk(quit <-chan struct{}) {
 	var reserveRetry, filesMeasured time.Time
 	for {
-		interval := diskCheckInterval
 		idleEnded := e.writer.whileIdle()
-		isIdle := idleEnded != nil
-		hasAmpleSpace := !e.DiskFull() && e.DiskFree()-e.options.DiskReserve > ampleSpace
-		if isIdle && hasAmpleSpace {
-			interval = idlePollInterval
-		}
+		checkInterval, filesInterval := e.diskIntervals(idleEnded != nil /* isIdle */)
 
 		select {
 		case <-quit:
 			return
 		case <-idleEnded: // writes have resumed, so measure the free space at once
-		case now := <-time.After(interval):
-			maxAge := fileBytesInterval
-			if !isIdle {
-				maxAge = busyFileBytesInterval
-			}
-			if now.Sub(filesMeasured) >= maxAge {
+		case now := <-time.After(checkInterval):
+			if now.Sub(filesMeasured) >= filesInterval {
 				filesMeasured = now
 				e.disk.usage.Store(e.measureUsage())
 				e.measureDiskSize()
@@ -220,6 +215,19 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 	}
 }
 
+// diskIntervals returns how often watchDisk checks the free space, and how often it measures the files.
+func (e *Engine) diskIntervals(isIdle bool) (check, files time.Duration) {
+	hasAmpleSpace := !e.DiskFull() && e.DiskFree()-e.options.DiskReserve > ampleSpace
+	switch {
+	case !isIdle:
+		return diskCheckInterval, busyFileBytesInterval
+	case hasAmpleSpace:
+		return idlePollInterval, fileBytesInterval
+	default: // snapshots and compactions can fill the disk even while the WAL is idle
+		return diskCheckInterval, fileBytesInterval
+	}
+}
+
 // onWALBlocked handles a WAL write that failed for lack of space or another resource. The WAL
 // writer retries the write after wait. If the disk is full, removing the reserve file makes room for that retry.
 func (e *Engine) onWALBlocked(wait time.Duration, err error) {
@@ -233,7 +241,8 @@ func (e *Engine) onWALBlocked(wait time.Duration, err error) {
 	}
 }
 
-// measureDisk updates the free space. It is not safe for concurrent use.
+// measureDisk measures the free space, limits the retained logs accordingly, and decides whether the disk is full. It
+// is not safe for concurrent use.
 func (e *Engine) measureDisk() {
 	free, err := e.options.FreeSpace(e.options.Dir)
 	if err != nil {

@@ -50,7 +50,7 @@ func (p *Partition) recordExpiring(w *entry.Entry) {
 		if old == nil {
 			old = p.immutable.entries[string(w.Key)]
 		}
-		if old == nil {
+		if old == nil { // the old value is in the file, so subtractReplaced looks it up later
 			c.replaced = append(c.replaced, w.Key)
 		} else if hasTTL(old) {
 			c.keys[db]--
@@ -64,17 +64,20 @@ func (p *Partition) recordExpiring(w *entry.Entry) {
 
 // ExpiringSizes returns the number of keys in each database, and how many of them have a TTL, at one point in time.
 // ok is false until CountDatabases has finished, and while another call or a flush is counting.
+//
+// The call may wait for the disk: the first one starts the count by reading the file's expiry index, and later ones
+// look up the values that were replaced since.
 func (p *Partition) ExpiringSizes(reader Reader) (keys, expiring database.Sizes, ok bool, _ error) {
 	c := &p.expiring
 	if !c.readMu.TryLock() {
-		return keys, expiring, false, nil
+		return database.Sizes{}, database.Sizes{}, false, nil
 	}
 	defer c.readMu.Unlock()
 
 	if !c.isComplete { // only the holder of readMu changes isComplete
 		if err := p.beginExpiringCount(reader); err != nil {
 			p.resetExpiringCount()
-			return keys, expiring, false, err
+			return database.Sizes{}, database.Sizes{}, false, err
 		}
 	}
 
@@ -84,6 +87,7 @@ func (p *Partition) ExpiringSizes(reader Reader) (keys, expiring database.Sizes,
 	replaced := c.replaced
 	p.mu.RUnlock()
 
+	// Apply keeps changing c.keys during the lookup, so the result is the copy from above plus the correction.
 	change, err := p.subtractReplaced(reader, replaced)
 	if err != nil {
 		return keys, expiring, false, err

@@ -90,7 +90,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	done := flushDone{id: p.id, generation: p.generation, sequence: b.Meta.Applied.Sequence}
 	e.writer.append(appendRequest{
 		internal: &record{kind: flushedRecord, partition: p.id, generation: p.generation, applied: b.Meta.Applied},
-		done:     func() { e.notifyFlushDone(done) },
+		done:     func() { e.flusher.notifyFlushDone(done) },
 	})
 	return nil
 }
@@ -169,8 +169,7 @@ func (e *Engine) handleFlushError(p *Partition, b *flushBatch, err error) error 
 
 // notifyFlushDone tells the flusher that the flushed record is synced. It runs on the WAL
 // writer's goroutine and must not block.
-func (e *Engine) notifyFlushDone(n flushDone) {
-	f := e.flusher
+func (f *flusher) notifyFlushDone(n flushDone) {
 	f.mu.Lock()
 	f.flushesDone = append(f.flushesDone, n)
 	f.mu.Unlock()

@@ -176,7 +176,7 @@ func TestNoFlushIsForgotten(t *testing.T) {
 	flush()
 	<-called // the flusher is busy
 	for range 16_384 {
-		f.notifyFlushDone(flushDone{id: 2})
+		f.flusher.notifyFlushDone(flushDone{id: 2})
 	}
 	flush()
 	close(resume)

@@ -235,6 +235,8 @@ func (f *flusher) chooseOrRewrite(memory, wal float64) (partition.ID, bool) {
 		return 0, false
 	}
 
+	// Only the flush of a holder shortens the WAL, so holders come first if the WAL is the scarcer resource, or is far
+	// too long.
 	if wal >= memory || wal >= rewritePressure {
 		_, holders := f.engine.retention.oldestHolders()
 		if id, found := f.largestHolder(holders); found {
@@ -322,7 +324,7 @@ func (f *flusher) largestWhere(eligible func(partition.ID, *Partition) bool) (be
 	f.engine.mu.Lock()
 	defer f.engine.mu.Unlock()
 
-	largest := int64(-1)
+	largest := int64(-1) // even an empty memtable can be chosen
 	now := time.Now()
 	for id, h := range f.engine.handles {
 		if h.current == nil || !f.canFlush(id, now) {
@@ -354,11 +356,7 @@ func (f *flusher) handleFlushesDone() {
 
 // handleFlushDone releases the entries of a flush.
 func (f *flusher) handleFlushDone(n flushDone) {
-	f.engine.mu.Lock()
-	h := f.engine.handles[n.id]
-	isCurrentReplica := h != nil && h.current != nil && h.current.generation == n.generation
-	f.engine.mu.Unlock()
-	if !isCurrentReplica {
+	if !f.engine.isCurrentReplica(n.id, n.generation) {
 		return
 	}
 

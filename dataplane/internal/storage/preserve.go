@@ -44,7 +44,7 @@ func (e *Engine) Preserve(id partition.ID) bool {
 	p.mu.Lock()
 	sequence := p.applied.Sequence
 	p.mu.Unlock()
-	if p.quarantineCopy.sequence.Load() == sequence {
+	if p.quarantineCopy.sequence.Load() == sequence { // this includes an empty replica, which has nothing to preserve
 		return true
 	}
 

@@ -76,13 +76,12 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 	if l == nil {
 		l = &recoveredLog{}
 	}
-	p, lost, err := e.loadReplica(meta, l, files)
+	p, lossReason, err := e.loadReplica(meta, l, files)
 	if err != nil {
 		return err
 	}
-
-	if lost != nil {
-		return e.addLostReplica(meta, l, files, lost)
+	if lossReason != nil {
+		return e.addLostReplica(meta, l, files, lossReason)
 	}
 
 	e.retention.releaseFlushed(meta.partition, meta.generation, p.flushed.Sequence)
@@ -134,8 +133,9 @@ func (e *Engine) addLostReplica(meta replicaMeta, l *recoveredLog, files *foundF
 	return nil
 }
 
-// loadReplica returns a replica in the state of its file's latest flush. lost explains why this one replica cannot
-// be used, whereas err fails the whole Open.
+// loadReplica returns a replica in the state of its file's latest flush. If a crash has interrupted that flush, it
+// moves the flush's entries from l into the replica. lost explains why this one replica cannot be used, whereas err
+// fails the whole Open.
 func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFiles) (p *Partition, lost, err error) {
 	found, err := files.claim(e.partitionsDir(), meta)
 	if err != nil {
@@ -240,8 +240,8 @@ func (r *replay) add(id partition.ID, e *entry.Entry, isCopy bool) {
 	}
 
 	meta, _ := r.manifest.get(id)
-	base := r.applied(id, meta.generation)
-	end := base + uint64(len(l.entries))
+	lastInFile := r.applied(id, meta.generation)
+	end := lastInFile + uint64(len(l.entries))
 	switch {
 	case isCopy && e.Sequence <= end: // the original has been replayed or flushed
 		return
@@ -251,12 +251,13 @@ func (r *replay) add(id partition.ID, e *entry.Entry, isCopy bool) {
 		// stays, and the replica is lost.
 		l.hasGap = true
 		return
-	case e.Sequence <= base: // the file contains this sequence, and the entry replaces all that were collected
+	case e.Sequence <= lastInFile: // the entry itself is flushed, but it still replaces all that were collected
 		l.entries = nil
 		r.retention.forget(id)
 	default:
-		e = e.Clone()
-		l.entries = append(l.entries[:e.Sequence-base-1], e)
+		e = e.Clone() // the entry aliases the batch's payload
+		index := e.Sequence - lastInFile - 1
+		l.entries = append(l.entries[:index], e)
 		r.retention.add(id, e)
 	}
 	l.hasGap = false

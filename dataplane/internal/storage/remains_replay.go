@@ -129,11 +129,11 @@ func (p *remainsReplay) applyCheckpoint(replicas []replicaMeta, beginsWAL bool) 
 		c.Flushed = m.flushed
 
 		// A truncation removes only entries that are in the file, unless the replica was lost.
-		hasFile := slices.ContainsFunc(c.States, func(s *partitionfile.SalvagedState) bool {
+		hasNewestState := slices.ContainsFunc(c.States, func(s *partitionfile.SalvagedState) bool {
 			return s.IsNewest && s.HasMeta
 		})
 		wasNeverFlushed := !m.hasFile && len(c.States) == 0
-		truncationLostNothing := hasFile || wasNeverFlushed
+		truncationLostNothing := hasNewestState || wasNeverFlushed
 		if beginsWAL && !c.IsQuarantined && truncationLostNothing {
 			c.HasEnd = true
 		}
@@ -142,7 +142,6 @@ func (p *remainsReplay) applyCheckpoint(replicas []replicaMeta, beginsWAL bool) 
 
 // apply is the counterpart of manifest.apply, for a record of one partition.
 func (p *remainsReplay) apply(rec *record) {
-	previous := p.current(rec.partition)
 	switch rec.kind {
 	case entryRecord, copyRecord:
 		if c := p.ensureCopy(rec); c.Lineage == rec.lineage {
@@ -158,20 +157,29 @@ func (p *remainsReplay) apply(rec *record) {
 			c.Mark = rec.mark
 		}
 	case flushedRecord:
-		if previous != nil && previous.generation == rec.generation {
-			previous.Flushed = rec.applied
+		if c := p.current(rec.partition); c != nil && c.generation == rec.generation {
+			c.Flushed = rec.applied
 		}
-	default: // the record begins or ends a replica
-		if previous != nil && rec.generation < previous.generation {
-			return // a later generation has already replaced that replica
-		}
-		c := p.begin(rec.partition, rec.generation, rec.lineage)
-		c.Flushed = rec.applied
-		c.HasEnd = true
-		if rec.kind == installedRecord && previous != nil {
-			c.Configuration = previous.Configuration
-			c.Mark = previous.Mark
-		}
+	default:
+		p.replace(rec)
+	}
+}
+
+// replace applies a record that begins or ends a replica: a createdRecord, an installedRecord or a droppedRecord.
+func (p *remainsReplay) replace(rec *record) {
+	previous := p.current(rec.partition)
+	if previous != nil && rec.generation < previous.generation {
+		return // a later generation has already replaced that replica
+	}
+
+	c := p.begin(rec.partition, rec.generation, rec.lineage)
+	c.Flushed = rec.applied
+	c.HasEnd = true // the copy's log starts here, so no earlier gap affects it
+
+	// As in the manifest, a snapshot replaces only the data.
+	if rec.kind == installedRecord && previous != nil {
+		c.Configuration = previous.Configuration
+		c.Mark = previous.Mark
 	}
 }
 

@@ -97,6 +97,14 @@ func (e *Engine) lookup(id partition.ID) (*partitionHandle, *Partition, error) {
 	return h, h.current, nil
 }
 
+// isCurrentReplica reports whether the partition's replica of a generation has been neither dropped nor replaced.
+func (e *Engine) isCurrentReplica(id partition.ID, generation uint64) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	h := e.handles[id]
+	return h != nil && h.current != nil && h.current.generation == generation
+}
+
 func (e *Engine) closeReplaced(f *partitionfile.File, id partition.ID) {
 	if err := f.Close(); err != nil {
 		e.options.Logger.Warn("replaced partition file not closed; its disk space is freed when the process exits",

@@ -63,7 +63,7 @@ func (f *flusher) shouldRewrite(oldest uint64, holders map[partition.ID]uint64) 
 		total += bytes
 	}
 
-	isRepair := oldest < f.repairBefore
+	isRepair := oldest < f.repairBefore // never true for noRepair, which is zero
 	isWorthwhile := total <= max(f.engine.options.walLimit(), f.engine.retention.bytes())/2
 	hasSpace := total+2*f.engine.options.reserveFileBytes <= f.engine.DiskFree()
 	return (isRepair || isWorthwhile) && hasSpace
@@ -127,14 +127,7 @@ func (f *flusher) continueWALRepair() {
 
 	first, holders := f.engine.retention.oldestHolders()
 	if first >= f.repairBefore {
-		f.engine.retention.dropBefore(f.repairBefore)
-		if !f.truncateBefore(f.repairBefore) {
-			f.pauseFor(flushRetryDelay)
-			return
-		}
-		f.engine.options.Logger.Warn("WAL repaired: its corrupt part was removed, and no entry is lost",
-			"batch", f.repairBefore)
-		f.repairBefore = noRepair
+		f.finishWALRepair()
 		return
 	}
 
@@ -143,4 +136,16 @@ func (f *flusher) continueWALRepair() {
 		return
 	}
 	f.rewriteOldest()
+}
+
+// finishWALRepair removes the old batches, which no partition needs any more. If that fails, the repair stays pending.
+func (f *flusher) finishWALRepair() {
+	f.engine.retention.dropBefore(f.repairBefore)
+	if !f.truncateBefore(f.repairBefore) {
+		f.pauseFor(flushRetryDelay)
+		return
+	}
+	f.engine.options.Logger.Warn("WAL repaired: its corrupt part was removed, and no entry is lost",
+		"batch", f.repairBefore)
+	f.repairBefore = noRepair
 }

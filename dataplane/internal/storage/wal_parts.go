@@ -82,6 +82,7 @@ func (w *walWriter) addInParts(r *appendRequest, rec record) error {
 		return nil
 	}
 
+	// Split the record evenly, so that the last part is not tiny.
 	w.whole = appendRecord(w.whole[:0], &rec)
 	parts := (len(rec.entry.Value) + w.largeBytes - 1) / w.largeBytes
 	partSize := len(w.whole)/parts + 1
@@ -133,7 +134,7 @@ func (w *walWriter) commitWithOvertakers(large *appendRequest) error {
 	small, rest := overtakers(large, w.queue)
 	w.queue = rest
 	w.oldestAppend = large.queuedAt
-	if len(w.added) > 0 {
+	if len(w.added) > 0 { // earlier large requests end in this batch, so they are not synced yet either
 		w.oldestAppend = w.added[0].queuedAt
 	}
 	w.mu.Unlock()
@@ -162,7 +163,8 @@ func overtakers(large *appendRequest, queue []appendRequest) (small, rest []appe
 			break
 		}
 
-		if !queue[i].large && !slices.ContainsFunc(ids, func(id partition.ID) bool { return waiting[id] }) {
+		hasWaitingAppend := func(id partition.ID) bool { return waiting[id] }
+		if !queue[i].large && !slices.ContainsFunc(ids, hasWaitingAppend) {
 			small = append(small, queue[i])
 			continue
 		}

@@ -107,11 +107,12 @@ func (w *walWriter) run() {
 // write writes the requests, as one batch unless the batch would be too large. write calls each request's
 // done once its last record is synced.
 func (w *walWriter) write(requests []appendRequest) error {
-	if len(requests) == 1 && requests[0].large {
+	if len(requests) == 1 && requests[0].large { // nextCommit never combines a large request with others
 		return w.writeLarge(requests[0])
 	}
 
-	reported := 0
+	reported := 0 // done has been called for the requests before this index
+
 	// commitUpTo commits what was gathered so far, which completes the requests before requests[i].
 	commitUpTo := func(i int) error {
 		if err := w.commit(); err != nil {
@@ -264,19 +265,26 @@ func (w *walWriter) commit() error {
 	}
 	w.hasContent = false
 
-	w.metrics.commits.Inc()
-	w.metrics.commitRecords.Observe(float64(w.recordCount))
-	w.metrics.writtenBytes.Add(float64(len(w.buf)))
-	took := time.Since(start)
-	w.metrics.commitSeconds.Observe(took.Seconds())
-	w.syncTimes.add(start, took, len(w.buf))
-	w.retention.addBytes(len(w.buf))
-	w.metrics.walBytes.Set(float64(w.retention.bytes()))
+	w.accountForCommit(start)
 
 	w.buf = w.buf[:0]
 	w.recordCount = 0
 	w.beginsSegment = false
 	return nil
+}
+
+// accountForCommit adds the batch that was just synced to the size of the WAL, the sync times and the metrics.
+func (w *walWriter) accountForCommit(start time.Time) {
+	w.metrics.commits.Inc()
+	w.metrics.commitRecords.Observe(float64(w.recordCount))
+	w.metrics.writtenBytes.Add(float64(len(w.buf)))
+
+	took := time.Since(start)
+	w.metrics.commitSeconds.Observe(took.Seconds())
+	w.syncTimes.add(start, took, len(w.buf))
+
+	w.retention.addBytes(len(w.buf))
+	w.metrics.walBytes.Set(float64(w.retention.bytes()))
 }
 
 // writeBatch writes and syncs the batch. It retries as long as the system lacks a resource.
