@@ -76,6 +76,8 @@ func (d *Driver) beginLaterTry() {
 	}
 }
 
+// isWide reports whether the transaction should take a turn. Before cluster version 3 it never does, because the
+// primaries do not know TryTurn, with which a driver asks many partitions at once.
 func (d *Driver) isWide() bool { return d.hasClusterVersion3() && d.node.IsWide(len(d.members)) }
 
 // beginTry gives the next try a new ID, and sends its first Prepares.
@@ -168,6 +170,7 @@ func (d *Driver) takeDecision(verdict routing.Decision) {
 	switch {
 	case outcomeOf(&verdict) == replica.Done:
 		d.commit(verdict)
+	// Only a Decide that may have written needs recovery. A read-only one is safe to abort whatever its outcome.
 	case verdict.Verdict == routing.OutcomeUnknown && !d.request.Transaction.IsReadOnly():
 		d.conclude(d.step.Home, verdict)
 	default:

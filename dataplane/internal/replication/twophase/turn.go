@@ -74,7 +74,8 @@ func (a *acquisition) tryAll() {
 // try asks up to count partitions at once, without waiting. The driver already holds the turn in wanted[:from].
 func (a *acquisition) try(from, count int) {
 	asked := a.wanted[from:min(from+count, len(a.wanted))]
-	if len(asked) == 1 || !a.hasClusterVersion3() { // earlier primaries do not know TryTurn
+	// Waiting for a single partition cannot break the order, and primaries before cluster version 3 lack TryTurn.
+	if len(asked) == 1 || !a.hasClusterVersion3() {
 		a.wait(from)
 		return
 	}
@@ -103,8 +104,9 @@ func (a *acquisition) wait(at int) {
 	a.cancelTurn(a.wanted[at+1:])
 
 	a.then(func(verdicts []routing.Decision) {
-		if outcomeOf(&verdicts[0]) != replica.Decided {
-			a.fail(a.wanted[at].id, verdicts[0])
+		taken := &verdicts[0] // the other verdicts belong to the cancellations
+		if outcomeOf(taken) != replica.Decided {
+			a.fail(a.wanted[at].id, *taken)
 			a.abort()
 			return
 		}
