@@ -221,18 +221,7 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 		return nil, err
 	}
 
-	restoreBefore := cluster.Restore
-	if cluster, err = c.describe(ctx); err != nil { // the cluster version may have been raised
-		return nil, err
-	}
-	if cluster.Restore != restoreBefore {
-		return nil, fmt.Errorf("backup %s was restored into the cluster meanwhile; retry the command",
-			cluster.Restore.Backup)
-	}
-
-	// This binary must know the cluster version. The check follows the capture, because a node that rejects the capture
-	// gives the better error: it also names the release that is required.
-	if err := cluster.ClusterVersion.Mark().Check(); err != nil {
+	if cluster, err = c.describeAfterCapture(ctx, cluster.Restore); err != nil {
 		return nil, err
 	}
 
@@ -257,6 +246,23 @@ func (c *creation) describe(ctx context.Context) (Cluster, error) {
 			"because the restore of backup %s is not complete", cluster.Restore.Backup)
 	}
 	return cluster, nil
+}
+
+// describeAfterCapture returns the state of the cluster again, because its cluster version may have been raised during
+// the capture. It fails if a restore has run meanwhile, or if this binary does not know the cluster version.
+func (c *creation) describeAfterCapture(ctx context.Context, restoreBefore partition.Restore) (Cluster, error) {
+	cluster, err := c.describe(ctx)
+	if err != nil {
+		return Cluster{}, err
+	}
+	if cluster.Restore != restoreBefore {
+		return Cluster{}, fmt.Errorf("backup %s was restored into the cluster meanwhile; retry the command",
+			cluster.Restore.Backup)
+	}
+
+	// The version is checked only now, because a node that rejects the capture gives the better error: it also names
+	// the release that is required.
+	return cluster, cluster.ClusterVersion.Mark().Check()
 }
 
 // checkNameIsFree returns the listing of backupsDir, or ErrExists if the backup's name is taken.

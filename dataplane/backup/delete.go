@@ -97,7 +97,8 @@ func (s *sweep) deleteBackup(ctx context.Context, files map[string]File, c *clai
 	return nil
 }
 
-// run removes the garbage. DESIGN.md explains the order of the steps.
+// run removes the garbage. It lists the objects before it looks for running backups, so that the backup of any listed
+// object is either seen as running or has ended. A backup that begins later adds only objects that are not listed.
 func (s *sweep) run(ctx context.Context) (Deletion, error) {
 	// The listing begins with all objects, and excludeNamed below reduces it to those that no manifest refers to.
 	unnamed, err := s.Bucket.List(ctx, objectsDir)
@@ -191,15 +192,9 @@ func (s *sweep) readClaims(ctx context.Context, files map[string]File) error {
 // modification time of the newest unreadable manifest, or zero if all were readable.
 func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) (d Deletion, garbage []string) {
 	index := indexClaims(s.claims)
-	var orphanAt time.Time // the modification time of the newest orphan; zero if there is none
-	for path, file := range unnamed {
-		if !s.removesOrphans && isObject(path) && index.covering(path, file) == nil {
-			d.Orphans++
-			d.KeptBytes += file.Size
-			if file.Modified.After(orphanAt) {
-				orphanAt = file.Modified
-			}
-		}
+	var orphanAt time.Time
+	if !s.removesOrphans {
+		d.Orphans, d.KeptBytes, orphanAt = countOrphans(unnamed, index)
 	}
 
 	// Collect the objects. A claim is still needed if any object that it covers has to stay.
@@ -225,6 +220,21 @@ func (s *sweep) findGarbage(unnamed, files map[string]File, unreadAt time.Time) 
 	garbage = append(garbage, leftoverFiles(files, index)...)
 	garbage = append(garbage, spentClaims(files, index, isNeeded)...)
 	return d, garbage
+}
+
+// countOrphans returns the number and size of the unnamed objects that no claim covers, and the modification time of
+// the newest one, which is zero if there is none.
+func countOrphans(unnamed map[string]File, index claimIndex) (count int, size int64, newest time.Time) {
+	for path, file := range unnamed {
+		if isObject(path) && index.covering(path, file) == nil {
+			count++
+			size += file.Size
+			if file.Modified.After(newest) {
+				newest = file.Modified
+			}
+		}
+	}
+	return count, size, newest
 }
 
 // leftoverFiles returns the files that crashed processes have left in backupsDir.

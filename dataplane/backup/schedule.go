@@ -170,8 +170,9 @@ func (s *Scheduler) makeWhileResponsible(ctx context.Context, j job) (partition.
 	return made, err
 }
 
-// repositoryAt returns the repository at a URL, if it is initialized.
-func (s *Scheduler) repositoryAt(ctx context.Context, url string) (Repository, error) {
+// openRepository opens the repository at a URL, or reuses that of the last call. It fails unless the repository is
+// initialized.
+func (s *Scheduler) openRepository(ctx context.Context, url string) (Repository, error) {
 	if s.open == nil {
 		return Repository{}, errors.New("the node's configuration has no OpenRepository")
 	}
@@ -188,8 +189,8 @@ func (s *Scheduler) repositoryAt(ctx context.Context, url string) (Repository, e
 	return s.repository, s.repository.CheckInitialized(ctx)
 }
 
-// keysAt reads a key file. A read that hangs is a failure, so that the turn passes to another node.
-func (s *Scheduler) keysAt(ctx context.Context, path string) (Keys, error) {
+// loadKeys reads a key file. A read that hangs is a failure, so that the turn passes to another node.
+func (s *Scheduler) loadKeys(ctx context.Context, path string) (Keys, error) {
 	// Each path gets a new semaphore, so that a hanging read of the previous file does not block this one.
 	if s.keyReads == nil || path != s.keyFile {
 		s.keyFile = path
@@ -202,46 +203,55 @@ func (s *Scheduler) keysAt(ctx context.Context, path string) (Keys, error) {
 	})
 }
 
-// makeAndPrune makes the backup unless it exists, and then deletes the old ones.
+// makeAndPrune makes the backup unless it exists, and then deletes the old ones. If only the deletion fails, it returns
+// both the backup and the error. If it skips the backup, it returns neither.
 func (s *Scheduler) makeAndPrune(
 	ctx context.Context, schedule partition.BackupSchedule, name string,
-) (made partition.LastBackup, _ error) {
-	r, err := s.repositoryAt(ctx, schedule.URL)
+) (partition.LastBackup, error) {
+	repository, err := s.openRepository(ctx, schedule.URL)
 	if err != nil {
-		return made, err
+		return partition.LastBackup{}, err
 	}
 	// The keys are read for each backup, so that rotating them requires no restart.
-	if r.Keys, err = s.keysAt(ctx, schedule.EncryptionKeyFile); err != nil {
-		return made, err
+	if repository.Keys, err = s.loadKeys(ctx, schedule.EncryptionKeyFile); err != nil {
+		return partition.LastBackup{}, err
 	}
 	cluster, err := s.node.Describe(ctx)
 	if err != nil {
-		return made, err
+		return partition.LastBackup{}, err
 	}
 
-	m, err := s.createOrOpen(ctx, r, cluster.ID, name, schedule.Rate)
+	manifest, err := s.createOrOpen(ctx, repository, cluster.ID, name, schedule.Rate)
 	if err != nil {
-		return made, err
+		return partition.LastBackup{}, err
 	}
 
-	if m.ClusterID != cluster.ID {
-		if m.Time.After(s.began) { // an earlier backup may come from the lost cluster that this one replaces
-			return made, fmt.Errorf("cluster %s has made backup %s, so this cluster has none; "+
-				"give each running cluster a URL of its own", m.ClusterID, name)
-		}
-		s.log.Warn("scheduled backup skipped: an earlier cluster has made one of this name",
-			slog.String("backup", name), slog.String("cluster", m.ClusterID))
-		return made, nil
+	if manifest.ClusterID != cluster.ID {
+		return partition.LastBackup{}, s.handleForeignBackup(manifest, name)
 	}
-	if err := m.CheckWhole(); err != nil { // an operator's backup has taken the name
-		return made, err
+	if err := manifest.CheckWhole(); err != nil { // an operator's partial backup has taken the name
+		return partition.LastBackup{}, err
 	}
-	if err := r.CheckInitialized(ctx); err != nil { // the file system may have been unmounted meanwhile
-		return made, err
+	if err := repository.CheckInitialized(ctx); err != nil { // the file system may have been unmounted meanwhile
+		return partition.LastBackup{}, err
 	}
 
-	made = partition.LastBackup{Name: name, Time: m.Time.UnixMilli(), Bytes: m.Bytes}
-	return made, s.prune(ctx, r, schedule, cluster.ID, name)
+	made := partition.LastBackup{Name: name, Time: manifest.Time.UnixMilli(), Bytes: manifest.Bytes}
+	return made, s.prune(ctx, repository, schedule, cluster.ID, name)
+}
+
+// handleForeignBackup either fails or skips a scheduled backup whose name another cluster has taken.
+func (s *Scheduler) handleForeignBackup(foreign *Manifest, name string) error {
+	// A backup that was made while this node ran shows that two running clusters share the URL.
+	if foreign.Time.After(s.began) {
+		return fmt.Errorf("cluster %s has made backup %s, so this cluster has none; "+
+			"give each running cluster a URL of its own", foreign.ClusterID, name)
+	}
+
+	// An older backup may come from the lost cluster that this one replaces, which is not a failure.
+	s.log.Warn("scheduled backup skipped: an earlier cluster has made one of this name",
+		slog.String("backup", name), slog.String("cluster", foreign.ClusterID))
+	return nil
 }
 
 // prune deletes the backups that the schedule no longer keeps, now that the named one is complete.
@@ -272,12 +282,12 @@ func (s *Scheduler) createOrOpen(
 	}
 
 	options := Options{Name: name, Rate: rate, IsScheduled: true, BufferBytes: s.BufferBytes, Logger: s.log}
-	m, err := r.Create(ctx, s.node, options)
+	manifest, err := r.Create(ctx, s.node, options)
 	switch {
 	case err == nil: // errRemains can be dropped, because Prune tries the removal again and reports its failure
-		s.log.Info("scheduled backup made",
-			slog.String("backup", name), slog.Int64("bytes", m.Bytes), slog.Int64("new_bytes", m.NewBytes))
-		return m, nil
+		s.log.Info("scheduled backup made", slog.String("backup", name),
+			slog.Int64("bytes", manifest.Bytes), slog.Int64("new_bytes", manifest.NewBytes))
+		return manifest, nil
 	case errors.Is(err, ErrExists):
 		return r.Open(ctx, name)
 	case errRemains != nil:

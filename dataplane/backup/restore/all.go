@@ -166,8 +166,10 @@ func (f *fullRestore) checkRunning(ctx context.Context) error {
 		return nil // without a response, the restore counts as running
 	}
 
-	switch current := cluster.Restore; {
-	case current.ID != f.id && current.ID != f.previous && current.IsRunning():
+	current := cluster.Restore
+	isNewerRestore := current.ID != f.id && current.ID != f.previous
+	switch {
+	case isNewerRestore && current.IsRunning():
 		return errors.New("another restore has replaced this one, " +
 			"for example because an unsafe recovery has lost restored keys; retry the command")
 	case current.ID != f.id: // the node may not have received the map with this restore yet
@@ -250,7 +252,9 @@ func (f *fullRestore) writeAll(ctx context.Context, first int) error {
 	mayHaveLiveResults := f.timeLeft(time.Duration(entry.IdempotencyRetention)*time.Millisecond) > 0
 	if mayHaveLiveResults {
 		err := all.run(ctx, stageResults, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
-			return f.writeResults(ctx, b, id, f.tags, &f.written)
+			totals, err := f.writeResults(ctx, b, id, f.tags)
+			f.written.Add(totals)
+			return err
 		})
 		if err != nil {
 			return err
@@ -269,7 +273,9 @@ func (f *fullRestore) writeAndVerifyKeys(ctx context.Context, all *passes, first
 	began := time.Now()
 	p := resumePoint{run: f, complete: first, isDone: make([]bool, len(f.Manifest.Partitions)), recordedAt: began}
 	err = all.run(ctx, stageKeys, first, func(ctx context.Context, b batcher, id partition.ID) error {
-		if err := f.writeKeys(ctx, b, id, selection{}, &f.written); err != nil {
+		totals, err := f.writeKeys(ctx, b, id, selection{})
+		f.written.Add(totals)
+		if err != nil {
 			return err
 		}
 		p.markDone(ctx, id)

@@ -133,9 +133,13 @@ func (b *batcher) flush(ctx context.Context) error {
 	return nil
 }
 
+// countKept adds to b.kept the puts that were skipped because their key had a value.
 func (b *batcher) countKept(results []client.OpResult) {
+	if b.kept == nil {
+		return
+	}
 	for _, r := range results {
-		if b.kept != nil && errors.Is(r.Err, client.ErrPreconditionFailed) {
+		if errors.Is(r.Err, client.ErrPreconditionFailed) {
 			b.kept.Add(1)
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
@@ -62,13 +61,13 @@ func (r *Restore) compareKeys(
 // verify compares the value, format and TTL of each key with the cluster, and then checks that the cluster has no other
 // keys. It rewrites a partition that differs, because a retried command would skip that partition as already written.
 //
-// The current run of the restore started with the partition first, at the time began. That bounds how much of their
-// TTLs the values in those partitions may have used up.
-func (f *fullRestore) verify(ctx context.Context, p *passes, first int, began time.Time) error {
+// This run of the restore has written the partitions from firstWritten on, and none of them before the time began,
+// which bounds how much of their TTLs has elapsed. An earlier run has written the others, at an unknown time.
+func (f *fullRestore) verify(ctx context.Context, p *passes, firstWritten int, began time.Time) error {
 	var lasting, expiring atomic.Int64
 	err := p.run(ctx, stageVerification, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
 		compare := func(got *client.Value, want capture.Value) error {
-			if int(id) < first {
+			if int(id) < firstWritten {
 				return compareValue(got, want, unknownAge)
 			}
 			return compareValue(got, want, time.Since(began)*11/10) // clock rates may differ by 10 %
@@ -96,8 +95,7 @@ func (f *fullRestore) compareOrRewrite(
 		return counts, err
 	}
 
-	var uncounted backup.Totals
-	if err := f.writeKeys(ctx, b, id, selection{}, &uncounted); err != nil {
+	if _, err := f.writeKeys(ctx, b, id, selection{}); err != nil {
 		return counts, err
 	}
 	return f.compareKeys(ctx, b, id, selection{}, compare)

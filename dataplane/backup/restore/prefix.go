@@ -35,29 +35,31 @@ func (r *Restore) Prefix(
 ) (selected backup.Totals, kept int64, err error) {
 	c, err := client.New(r.Client)
 	if err != nil {
-		return selected, kept, err
+		return backup.Totals{}, 0, err
 	}
 	defer c.Close()
 
 	cluster, err := c.Cluster(ctx)
 	if err != nil {
-		return selected, kept, err
+		return backup.Totals{}, 0, err
 	}
 	if err := r.checkClusterVersion(cluster.ClusterVersion); err != nil {
-		return selected, kept, err
+		return backup.Totals{}, 0, err
 	}
 	if existing == RejectExisting {
 		if err := checkEmpty(ctx, c, to); err != nil {
-			return selected, kept, err
+			return backup.Totals{}, 0, err
 		}
 	}
 
-	s := selection{prefix, to}
+	s := selection{prefix: prefix, to: to}
 	began := time.Now()
 	var keptKeys atomic.Int64
 	p := newPasses(r, batcher{client: c, keepsValues: existing != OverwriteExisting, kept: &keptKeys})
 	err = p.run(ctx, stageKeys, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
-		return r.writeKeys(ctx, b, id, s, &selected)
+		totals, err := r.writeKeys(ctx, b, id, s)
+		selected.Add(totals)
+		return err
 	})
 	kept = keptKeys.Load()
 	if err != nil {

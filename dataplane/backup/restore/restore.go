@@ -33,13 +33,13 @@ type Restore struct {
 	BeforeEnd func(context.Context) error
 	// Progress, if set, is called periodically, and by one goroutine at a time.
 	Progress func(Progress)
-	// AllowsWeaker accepts a cluster with a lower cluster version than the backup's. It also lets All fill one with a
-	// lower replication factor or min-in-sync.
+	// AllowsWeaker permits a restore into a cluster whose cluster version is lower than the backup's. For All, it also
+	// permits a lower replication factor or min-in-sync.
 	AllowsWeaker bool
 }
 
-// checkClusterVersion rejects a cluster whose nodes may misread the backup's keys. For example, those of cluster
-// version 2 mistake a set for a string.
+// checkClusterVersion rejects a cluster whose nodes may misread the backup's values. For example, nodes at cluster
+// version 2 mistake a Redis set for a string.
 func (r *Restore) checkClusterVersion(target partition.ClusterVersion) error {
 	if r.AllowsWeaker || target >= r.Manifest.ClusterVersion {
 		return nil
@@ -74,8 +74,11 @@ func checkEmpty(ctx context.Context, c *client.Client, prefix string) error {
 	}
 }
 
-// selection selects the keys that begin with prefix, and replaces that prefix with to. The zero value selects all keys.
-type selection struct{ prefix, to string }
+// selection determines which keys are restored, and under which names. The zero value selects all keys unchanged.
+type selection struct {
+	prefix string // only keys with this prefix are restored
+	to     string // this text replaces the prefix in the restored keys
+}
 
 // read passes the selected values of a partition to visit, with their new keys. It returns their totals.
 func (r *Restore) read(
@@ -98,47 +101,47 @@ func (r *Restore) read(
 	return totals, err
 }
 
-// writeKeys writes the selected keys of a partition.
-func (r *Restore) writeKeys(
-	ctx context.Context, b batcher, id partition.ID, s selection, written *backup.Totals,
-) error {
-	own, err := r.read(ctx, id, s, func(key string, v capture.Value) error { return b.put(ctx, key, v) })
+// writeKeys writes the selected keys of one of the backup's partitions. It returns their totals once it has read them
+// all, even if the last batch then fails.
+func (r *Restore) writeKeys(ctx context.Context, b batcher, id partition.ID, s selection) (backup.Totals, error) {
+	totals, err := r.read(ctx, id, s, func(key string, v capture.Value) error { return b.put(ctx, key, v) })
 	if err != nil {
-		return err
+		return backup.Totals{}, err
 	}
-	written.Add(own)
-	return b.flush(ctx)
+	return totals, b.flush(ctx)
 }
 
-// clockMargin is how far this machine's clock may be ahead of the one that has dated the backup.
+// clockMargin is subtracted from a backup's age, so that no result is dropped early if this machine's clock is ahead.
 const clockMargin = 5 * time.Minute
 
-// timeLeft returns how long a client may still retry a request whose result had a TTL at the backup's point in time.
+// timeLeft returns what remains now of the TTL that a result had in the backup. It is not positive after the expiry.
 func (r *Restore) timeLeft(ttl time.Duration) time.Duration {
 	age := max(0, time.Since(r.Manifest.Time)-clockMargin)
 	return (ttl - age).Truncate(time.Millisecond)
 }
 
-// writeResults writes a partition's results of idempotency keys, as far as clients may still retry their requests.
-// tags holds a hash tag for each partition of the cluster.
-func (r *Restore) writeResults(
-	ctx context.Context, b batcher, id partition.ID, tags []string, written *backup.Totals,
-) error {
-	var own backup.Totals
-	err := r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{Remembered: func(m capture.Remembered) error {
-		m.TTL = r.timeLeft(m.TTL)
-		if m.TTL <= 0 {
+// writeResults is like writeKeys, for the unexpired results of requests with an idempotency key. They keep a client's
+// retry from being applied a second time. tags is the result of hashTags for the target cluster.
+func (r *Restore) writeResults(ctx context.Context, b batcher, id partition.ID, tags []string) (backup.Totals, error) {
+	var totals backup.Totals
+	err := r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{Remembered: func(result capture.Remembered) error {
+		result.TTL = r.timeLeft(result.TTL)
+		if result.TTL <= 0 {
 			return nil
 		}
-		own.Results++
-		tag := tags[m.ID.Partition(len(tags))]
-		return b.remember(ctx, tag+strconv.FormatInt(own.Results, 10), m) // the keys of a batch must differ
+		totals.Results++
+
+		// A batch routes each operation by its key, but a result records only the hash slot of its request's key. A
+		// synthetic key, which is never stored, therefore leads it to the right partition. The counter is appended
+		// because the keys of a batch must differ.
+		target := result.ID.Partition(len(tags))
+		routingKey := tags[target] + strconv.FormatInt(totals.Results, 10)
+		return b.remember(ctx, routingKey, result)
 	}})
 	if err != nil {
-		return err
+		return backup.Totals{}, err
 	}
-	written.Add(own)
-	return b.flush(ctx)
+	return totals, b.flush(ctx)
 }
 
 // hashTags returns a hash tag for each partition: a text such as "{7}" that places every key beginning with it in that

@@ -77,7 +77,9 @@ func (h *history) hasGap() bool { return h.gap > 0 }
 // newHistory reconstructs a partition's log from its copies, and determines how much of it is committed.
 func newHistory(copies []storedCopy, dirs []*storage.Remains) *history {
 	h := &history{all: copies, reach: map[partition.Epoch]uint64{}}
-	h.chooseCopies(copies)
+	h.warnAboutUnknownStores()
+	h.configuration = newestConfiguration(copies)
+	h.chooseCopies(h.newestLineage())
 
 	for _, c := range h.copies {
 		if end := c.end(); h.head.Less(end) {
@@ -106,28 +108,47 @@ func newHistory(copies []storedCopy, dirs []*storage.Remains) *history {
 // confirm records that the entry at a position belongs to the log that ends at head.
 func (h *history) confirm(p entry.Position) { h.reach[p.Epoch] = max(h.reach[p.Epoch], p.Sequence) }
 
-// chooseCopies keeps the copies of the newest lineage. Diverged copies count only if no other has data.
-func (h *history) chooseCopies(copies []storedCopy) {
-	var lineage uint32
-	var newest partition.Epoch
-	for _, c := range copies {
-		if epoch := c.end().Epoch; epoch > newest {
-			newest = epoch
-			lineage = c.Lineage
-		}
-		if c.Configuration != nil && (h.configuration == nil || c.Configuration.Epoch > h.configuration.Epoch) {
-			h.configuration = c.Configuration
-		}
+// warnAboutUnknownStores sets the warning if a copy's directory has lost its store ID, which is what matches the copy
+// to a replica in a configuration.
+func (h *history) warnAboutUnknownStores() {
+	for _, c := range h.all {
 		if c.dir.Store == partition.NoStore {
 			h.warning = fmt.Sprintf("store.json in %s is damaged or missing", c.dir.Dir)
 		}
 	}
-	if h.configuration != nil && h.configuration.Epoch >= newest {
-		lineage = h.configuration.Lineage
-	}
+}
 
-	var diverged []storedCopy
+// newestConfiguration returns the configuration with the highest epoch that any copy has adopted, or nil.
+func newestConfiguration(copies []storedCopy) (newest *partition.Configuration) {
 	for _, c := range copies {
+		if c.Configuration != nil && (newest == nil || c.Configuration.Epoch > newest.Epoch) {
+			newest = c.Configuration
+		}
+	}
+	return newest
+}
+
+// newestLineage returns the lineage of the highest epoch that occurs in a copy's log or in h.configuration.
+func (h *history) newestLineage() uint32 {
+	var lineage uint32
+	var newest partition.Epoch
+	for _, c := range h.all {
+		if epoch := c.end().Epoch; epoch > newest {
+			newest = epoch
+			lineage = c.Lineage
+		}
+	}
+	if h.configuration != nil && h.configuration.Epoch >= newest {
+		return h.configuration.Lineage
+	}
+	return lineage
+}
+
+// chooseCopies sets h.copies to the copies of a lineage, and h.obsolete to those of other lineages. It falls back on
+// diverged and obsolete copies, with a warning, only if no other copy has data.
+func (h *history) chooseCopies(lineage uint32) {
+	var diverged []storedCopy
+	for _, c := range h.all {
 		switch {
 		case c.Lineage != lineage && c.end().Sequence > 0:
 			h.obsolete = append(h.obsolete, c)
@@ -208,7 +229,7 @@ func (h *history) holders() []partition.Replica {
 	if complete := h.configuration.Complete(); len(complete) > 0 {
 		return complete
 	}
-	return h.configuration.Unavailable
+	return h.configuration.Unavailable // these were the last replicas in sync
 }
 
 // warningAboutEnd returns why acknowledged writes may follow head, or "". In the newest configuration such a
@@ -242,7 +263,9 @@ func (h *history) warningAboutEnd(dirs []*storage.Remains) string {
 		}
 	}
 
-	if !hasIntactHolder || len(unknown) >= max(1, minInSync) {
+	// A later configuration can have committed writes unnoticed only if enough nodes for a commit have unknown logs.
+	mayHideCommit := len(unknown) >= max(1, minInSync)
+	if !hasIntactHolder || mayHideCommit {
 		return fmt.Sprintf("the WALs of %v may have lost later writes", slices.Sorted(maps.Keys(unknown)))
 	}
 	return ""

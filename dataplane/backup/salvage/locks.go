@@ -84,26 +84,33 @@ func (m *merger) resolveLocks(u entry.Unfinished, later map[string]*entry.Entry)
 		if err != nil {
 			return err
 		}
+		m.resolveLock(e, d, later)
+	}
+	return nil
+}
 
-		// A later write of a key shows that its lock was released by an entry that is lost.
-		isLocked := func(key []byte) bool {
-			return later[string(key)] == nil || later[string(key)].Sequence < e.Sequence
-		}
-		for _, key := range e.Lock().WrittenKeys() {
-			if isLocked(key) && !d.isCertain(e.Step()) {
+// resolveLock does the work of resolveLocks for one Prepare entry.
+func (m *merger) resolveLock(prepare *entry.Entry, d *decisions, later map[string]*entry.Entry) {
+	// A later write of a key shows that its lock was released by an entry that is lost.
+	isLocked := func(key []byte) bool {
+		return later[string(key)] == nil || later[string(key)].Sequence < prepare.Sequence
+	}
+
+	step := prepare.Step()
+	if !d.isCertain(step) {
+		reason := fmt.Sprintf("a transaction has locked it, and the decision of %v is not certain", step.Home)
+		for _, key := range prepare.Lock().WrittenKeys() {
+			if isLocked(key) {
 				m.isInDoubt[string(key)] = true
-				reason := fmt.Sprintf("a transaction has locked it, and the decision of %v is not certain",
-					e.Step().Home)
 				m.report(string(key), reason)
 			}
 		}
+	}
 
-		for _, w := range e.Lock().Writes(d.records.Of(e.Step())) {
-			if isLocked(w.Key) {
-				w.Position = e.Position
-				later[w.KeyString()] = &w
-			}
+	for _, w := range prepare.Lock().Writes(d.records.Of(step)) {
+		if isLocked(w.Key) {
+			w.Position = prepare.Position
+			later[w.KeyString()] = &w
 		}
 	}
-	return nil
 }

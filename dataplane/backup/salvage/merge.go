@@ -245,8 +245,9 @@ func lowestKey(cursors []*cursor, loggedKeys []string) (key string) {
 // chooseVersion returns the item of a key in the base's state. The first file that is intact at the key decides,
 // unless the log has better information. logged is the key's last known write in that state, or nil.
 func chooseVersion(key string, cursors []*cursor, logged *entry.Entry) (item partitionfile.SalvagedItem, exists bool) {
+	base := cursors[0]
 	for _, c := range cursors {
-		if logged != nil && (c.sequence < logged.Sequence || c.sequence > cursors[0].sequence) {
+		if logged != nil && (c.sequence < logged.Sequence || c.sequence > base.sequence) {
 			continue // the file predates the logged write, or is ahead of the base
 		}
 		if c.item.Key == key {
@@ -257,8 +258,9 @@ func chooseVersion(key string, cursors []*cursor, logged *entry.Entry) (item par
 		}
 	}
 
+	// Every file is damaged or unsuitable at this key, so only the log can supply it.
 	if logged == nil || logged.Kind != entry.Put {
-		return item, false
+		return partitionfile.SalvagedItem{}, false
 	}
 	return partitionfile.ItemOf(logged), true
 }
