@@ -73,7 +73,7 @@ func (b backend) Ready() error {
 	if err := b.cluster.client().Err(); err != nil {
 		return fmt.Errorf("waiting for the coordinators: %w", err)
 	}
-	if err := b.catchUp.check(m, b.cfg.NodeID, b.serves); err != nil {
+	if err := b.catchUp.advance(m, b.cfg.NodeID, b.serves); err != nil {
 		return err
 	}
 	return b.Isolated()
@@ -122,9 +122,9 @@ func (c *catchUp) begin(m *partition.Map, self partition.NodeID) {
 	}
 }
 
-// check drops the partitions that are done. It returns an error while others are pending, and while the node is being
-// removed.
-func (c *catchUp) check(m *partition.Map, self partition.NodeID, serves func(*partition.Configuration) bool) error {
+// advance drops the partitions that are done. It returns an error while others are pending, and while the node is
+// being removed.
+func (c *catchUp) advance(m *partition.Map, self partition.NodeID, serves func(*partition.Configuration) bool) error {
 	if node, ok := m.Node(self); !ok || node.Membership == partition.Removing {
 		return errRemoving
 	}

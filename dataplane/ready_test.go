@@ -30,7 +30,8 @@ func TestNodeIsReadyAfterCatchUp(t *testing.T) {
 	c.begin(m, "n1")
 	check := func(wantReady bool, when string) {
 		t.Helper()
-		if err := c.check(m, "n1", func(*partition.Configuration) bool { return serving }); (err == nil) != wantReady {
+		serves := func(*partition.Configuration) bool { return serving }
+		if err := c.advance(m, "n1", serves); (err == nil) != wantReady {
 			t.Errorf("%s: got %v, want ready %t", when, err, wantReady)
 		}
 	}

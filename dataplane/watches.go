@@ -162,13 +162,13 @@ func (w *watches) feed(followed []watch.Followed) {
 		}
 
 		c := &m.Partitions[f.Partition]
-		b, ok := w.node.published.Changes(f, w.node.cfg.Clock)
-		node, found := w.sources.Choose(c, w.node.cfg.NodeID, ok && b.IsServing)
+		local, hasLocal := w.node.published.Changes(f, w.node.cfg.Clock)
+		node, found := w.sources.Choose(c, w.node.cfg.NodeID, hasLocal && local.IsServing)
 		switch {
 		case !found:
 			// No replica is reachable, so a later round tries again.
 		case node == w.node.cfg.NodeID:
-			w.takeLocal(f, b, c)
+			w.takeLocal(f, local, c)
 		default:
 			if polls[node] == nil {
 				polls[node] = &watch.Poll{}
@@ -177,9 +177,15 @@ func (w *watches) feed(followed []watch.Followed) {
 			w.isPolling[f.Partition] = true
 		}
 	}
+	w.sendPolls(polls)
+}
 
+// sendPolls sends each node its poll, without waiting for the reply. The polls time out together, at the next multiple
+// of pollInterval.
+func (w *watches) sendPolls(polls map[partition.NodeID]*watch.Poll) {
 	for node, p := range polls {
-		p.Wait = pollInterval - time.Duration(w.node.cfg.Clock())%pollInterval
+		sinceLastMultiple := time.Duration(w.node.cfg.Clock()) % pollInterval
+		p.Wait = pollInterval - sinceLastMultiple
 		w.node.links.Poll(node, p, func(r *watch.PollResult) { w.replies <- pollReply{p, r} })
 	}
 }
@@ -197,7 +203,8 @@ func (w *watches) announce(m *partition.Map, now replica.Time) {
 	}
 }
 
-// probe reads the watched keys that may have expired, so that their primaries delete them.
+// probe reads the watched keys that may have expired, so that their primaries delete them. It uses two clocks, because
+// the hub schedules by time.Now, whereas the deadline of an operation refers to the node's clock.
 func (w *watches) probe(m *partition.Map, now replica.Time) {
 	if time.Since(w.probedAt) < probeInterval {
 		return
@@ -214,9 +221,9 @@ func (w *watches) probe(m *partition.Map, now replica.Time) {
 			MaxValueSize: request.SizeOnly,
 			Deadline:     now.Add(watch.ProbeTimeout),
 		}
-		backend{w.node}.Send(c.Primary, op, func(a replica.Response, _ routing.Delivery) {
-			if a.Outcome == replica.Found || a.Outcome == replica.NotFound {
-				p.Finish(a.ExpiresIn)
+		backend{w.node}.Send(c.Primary, op, func(response replica.Response, _ routing.Delivery) {
+			if response.Outcome == replica.Found || response.Outcome == replica.NotFound {
+				p.Finish(response.ExpiresIn)
 			}
 		})
 	}
