@@ -53,6 +53,14 @@ func (c *backupRestoreCommand) existingKeysMode() restore.Existing {
 	return restore.RejectExisting
 }
 
+// destinationPrefix returns the prefix under which the keys of --prefix are restored.
+func (c *backupRestoreCommand) destinationPrefix() string {
+	if c.To != nil {
+		return *c.To
+	}
+	return *c.Prefix
+}
+
 // Run restores a backup, or a prefix of it.
 func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	began := time.Now()
@@ -83,11 +91,7 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	var written backup.Totals
 	var kept int64 // the existing keys that --missing left unchanged
 	if c.Prefix != nil {
-		destination := *c.Prefix
-		if c.To != nil {
-			destination = *c.To
-		}
-		written, kept, err = job.Prefix(ctx, *c.Prefix, destination, c.existingKeysMode())
+		written, kept, err = job.Prefix(ctx, *c.Prefix, c.destinationPrefix(), c.existingKeysMode())
 	} else {
 		written, err = c.restoreAll(ctx, t, cluster, job, current)
 	}
@@ -184,6 +188,7 @@ func (c *backupRestoreCommand) restoreAll(
 			current.Restore.Partitions, len(manifest.Partitions))
 	}
 
+	// ErrComplete means that an earlier command has finished the restore, with or without the policy.
 	written, err := job.All(ctx)
 	if isPolicyPending && errors.Is(err, restore.ErrComplete) {
 		fmt.Fprintln(t.err,

@@ -82,33 +82,45 @@ func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 	}
 
 	// Top-level flags come first, so that the command's own section overrides them.
-	top := map[string]any{}
-	for key, value := range document {
-		if !isSection(key, value, commands) {
-			top[key] = value
-		}
-	}
-	out := configValues{}
-	errs := out.add("", top, selected)
+	topFlags, sections := splitDocument(document, commands)
+	selectedValues := configValues{}
+	errs := selectedValues.add("", topFlags, selected)
 
-	for _, name := range slices.Sorted(maps.Keys(document)) {
-		if !isSection(name, document[name], commands) {
-			continue
-		}
-		values, ok := document[name].(map[string]any)
-		if !ok && document[name] != nil {
+	for _, name := range slices.Sorted(maps.Keys(sections)) {
+		flags, isMapping := sections[name].(map[string]any)
+		if !isMapping && sections[name] != nil { // an empty section is valid
 			errs = append(errs, fmt.Errorf("%s: want a mapping with flags of holdfast %s", name, name))
 		}
 
 		// The sections of other commands are validated and then discarded.
-		target := configValues{}
-		isTopLevel := selected.Parent.Parent == nil // "node", but not "recover node"
-		if isTopLevel && name == selected.Name {
-			target = out
+		values := configValues{}
+		if isSectionOf(name, selected) {
+			values = selectedValues
 		}
-		errs = append(errs, target.add(name+".", values, commands[name])...)
+		errs = append(errs, values.add(name+".", flags, commands[name])...)
 	}
-	return out, errors.Join(errs...)
+	return selectedValues, errors.Join(errs...)
+}
+
+// splitDocument separates the flags at the top level of a file from the sections of commands.
+func splitDocument(document map[string]any, commands map[string]*kong.Node) (flags, sections map[string]any) {
+	flags = map[string]any{}
+	sections = map[string]any{}
+	for key, value := range document {
+		if isSection(key, value, commands) {
+			sections[key] = value
+		} else {
+			flags[key] = value
+		}
+	}
+	return flags, sections
+}
+
+// isSectionOf reports whether a section configures a command. Subcommands have no sections, so "node" applies to
+// "holdfast node" but not to "holdfast recover node".
+func isSectionOf(section string, command *kong.Node) bool {
+	isSubcommand := command.Parent.Parent != nil // the root of the tree is the application
+	return !isSubcommand && section == command.Name
 }
 
 // decodeDocument decodes a file with at most one YAML document. An empty file is valid.

@@ -118,7 +118,8 @@ func (d *debugArchive) visit(ctx context.Context, expected string, server *admin
 
 // collect identifies the process at a server's address, and downloads its files unless another visit has done so.
 func (d *debugArchive) collect(ctx context.Context, expected string, server *admin.Server) {
-	// The first response reveals which process is really at this address.
+	// The first response reveals which process is really at this address. Even an error response may name its
+	// sender, so err ends the visit only if there is no name.
 	clusterFile := admin.ClusterDiagnostic()
 	clusterJSON, sender, err := server.Download(ctx, clusterFile)
 	name, isNode := processName(sender)
@@ -147,7 +148,7 @@ func (d *debugArchive) collect(ctx context.Context, expected string, server *adm
 		d.visitListed(ctx, clusterJSON, nodesJSON)
 		d.add(name+"/"+nodesFile.Name, nodesJSON, err)
 		if isUnanswered(err) {
-			return
+			return // each further file would cost another timeout
 		}
 	}
 	d.download(ctx, name, server, d.remainingFiles(isNode, wantsView))
@@ -186,7 +187,7 @@ func processName(sender admin.Sender) (name string, isNode bool) {
 	if sender.Node.IsValid() {
 		return "node-" + string(sender.Node), true
 	}
-	if partition.NodeID(sender.Coordinator).IsValid() {
+	if partition.NodeID(sender.Coordinator).IsValid() { // the IDs of coordinators follow the same rules
 		return "coordinator-" + sender.Coordinator, false
 	}
 	return "", false

@@ -137,16 +137,10 @@ func (c *movesListCommand) watch(ctx context.Context, t *terminal, cluster *admi
 		}
 		display.update(moves)
 
-		left := len(moves.Moves)
-		if left == 0 && allowsNewMoves(moves.Rebalance) {
-			// The throttle may be delaying the next move, so consult the plan too.
-			plan, err := cluster.Plan(ctx)
-			if err != nil {
-				return err
-			}
-			left = plan.InProgress + len(plan.Moves)
+		left, err := countRemainingMoves(ctx, cluster, moves)
+		if err != nil {
+			return err
 		}
-
 		if left == 0 {
 			quiet++
 		} else {
@@ -160,6 +154,19 @@ func (c *movesListCommand) watch(ctx context.Context, t *terminal, cluster *admi
 	display.close() // remove the bars before printing; closing twice is harmless
 	_, err := fmt.Fprintln(t.out, "No moves left.")
 	return err
+}
+
+// countRemainingMoves returns the number of moves in progress. If there are none, it counts the planned ones that may
+// still start, because the throttle may merely be delaying the next move.
+func countRemainingMoves(ctx context.Context, cluster *admin.Client, current *mapjson.Moves) (int, error) {
+	if len(current.Moves) > 0 || !allowsNewMoves(current.Rebalance) {
+		return len(current.Moves), nil
+	}
+	plan, err := cluster.Plan(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return plan.InProgress + len(plan.Moves), nil
 }
 
 func allowsNewMoves(s partition.RebalanceSettings) bool {

@@ -76,7 +76,7 @@ func (c *recoverPartitionCommand) recoverAll(ctx context.Context, t *terminal, c
 		return err
 	}
 
-	results := []*adminjson.PartitionRecovery{} // an empty list must not appear as null in JSON
+	var promotions []*adminjson.PartitionRecovery
 	reasons := map[partition.ID]string{}
 	for _, p := range waiting {
 		promoted, err := c.forPartition(cluster, p.ID).RecoverPartition(ctx, p.ID, partition.NodeID(c.Node))
@@ -85,9 +85,9 @@ func (c *recoverPartitionCommand) recoverAll(ctx context.Context, t *terminal, c
 			// Without the partition's name, equal reasons can be printed together.
 			reasons[p.ID] = strings.TrimPrefix(err.Error(), fmt.Sprintf("recover %v: ", p.ID))
 		case err != nil:
-			return fmt.Errorf("stopped after %s: %w", plural(len(results), "partition", "partitions"), err)
+			return fmt.Errorf("stopped after %s: %w", plural(len(promotions), "partition", "partitions"), err)
 		default:
-			results = append(results, promoted)
+			promotions = append(promotions, promoted)
 		}
 	}
 
@@ -96,7 +96,8 @@ func (c *recoverPartitionCommand) recoverAll(ctx context.Context, t *terminal, c
 		return err
 	}
 
-	for i, promoted := range results {
+	results := make([]*adminjson.PartitionRecovery, len(promotions)) // nil would appear as null in JSON
+	for i, promoted := range promotions {
 		if results[i], err = c.acceptLog(ctx, cluster, promoted); err != nil {
 			return err
 		}
@@ -206,6 +207,7 @@ func (c *recoverPartitionCommand) previewAll(
 		case err != nil:
 			return nil, false, err
 		case preview.Node == p.AbsentPrimary:
+			// Promoting the absent primary again would leave the partition unavailable.
 			reason := fmt.Sprintf("the only replica is on %s, which is not live: "+
 				"start it, or give it up with holdfast remove %[1]s --lost", p.AbsentPrimary)
 			rejections.add(reason, p.ID)

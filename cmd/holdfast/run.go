@@ -75,7 +75,8 @@ func runCommand(ctx context.Context, t *terminal, transport http.RoundTripper) (
 	return exitCodeOf(err)
 }
 
-// parseCommand fills line from the arguments, the environment and the configuration file.
+// parseCommand fills line from the arguments, the environment and the configuration file. Flags that have no effect
+// are an error, except for a server, which finds them in t.ignoredFlags.
 func parseCommand(line *commandLine, t *terminal) (*kong.Context, error) {
 	parser := newParser(line, t.out, t.err, onlyCommand(t.args))
 	if err := cleanEnvironment(parser.Model.Node); err != nil {
@@ -140,6 +141,7 @@ func runClientCommand(
 	}
 	defer kv.Close()
 
+	// A command that changes the cluster carries an operation ID, so that a retry applies it only once.
 	if change, ok := command.(adminCommand); ok {
 		err := parsed.Run(t, kv, cluster.WithOperationID(change.operationID()))
 		return chosen.explain(withRetryHint(err, change.operationID()))
@@ -179,24 +181,24 @@ func newParser(line *commandLine, out, errOut io.Writer, options ...kong.Option)
 // onlyCommand restricts the parser to the command that the arguments begin with, if any. kong takes 25 ms to build
 // all commands, whereas a whole run with just one takes about 3 ms.
 func onlyCommand(args []string) kong.Option {
-	var others []string
-	isNamed := false
+	var otherFields []string
+	beginsWithCommand := false
 	for field := range reflect.TypeFor[commandLine]().Fields() {
 		if _, isCommand := field.Tag.Lookup("cmd"); !isCommand {
 			continue
 		}
 		name := strings.ToLower(wordBoundary.ReplaceAllString(field.Name, "$1-$2"))
 		if len(args) > 0 && args[0] == name {
-			isNamed = true
+			beginsWithCommand = true
 		} else {
-			others = append(others, field.Name)
+			otherFields = append(otherFields, field.Name)
 		}
 	}
 
-	if !isNamed {
+	if !beginsWithCommand {
 		return kong.IgnoreFields() // keep all commands
 	}
-	return kong.IgnoreFields(`^commandLine\.(` + strings.Join(others, "|") + `)$`)
+	return kong.IgnoreFields(`^commandLine\.(` + strings.Join(otherFields, "|") + `)$`)
 }
 
 // wordBoundary matches where a field name such as WaitReady takes a dash in the command's name.

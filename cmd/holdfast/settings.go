@@ -144,43 +144,32 @@ func parseCount(name, value string) (*int, error) {
 	return &n, nil
 }
 
-// wait blocks until all partitions comply with a change that was applied at the given map version, and every primary
-// has adopted a map in which they do. An error means that only the wait failed, and not the change.
+// wait blocks until all partitions comply with a change that was applied at the map version appliedAt, and every
+// primary has adopted a map in which they do. An error means that only the wait failed, and not the change.
 func (c *settingsSetCommand) wait(
-	ctx context.Context, t *terminal, cluster *admin.Client, change partition.SettingsChange, version uint64,
+	ctx context.Context, t *terminal, cluster *admin.Client, change partition.SettingsChange, appliedAt uint64,
 ) (*partition.Settings, error) {
 	progress := settingsProgress{out: t.err, shownAt: time.Now()}
+	rollout := settingsRollout{withReplicas: change.ReplicationFactor != nil, version: appliedAt}
 	respondedAt := time.Now()
-	allComply := false
 
 	for {
-		s, err := cluster.Settings(ctx)
+		current, err := cluster.Settings(ctx)
 		switch {
 		case err != nil:
 			// Tolerate failed requests for as long as --timeout.
 			if time.Since(respondedAt) > c.Timeout {
 				return nil, c.waitError(err)
 			}
-		case s.Version < version:
+		case current.Version < rollout.version:
 			// This coordinator is lagging, so try again.
-		case !isIncluded(change, s.Settings):
+		case !isIncluded(change, current.Settings):
 			return nil, fmt.Errorf("%s has a different value now, because %w", c.Name, admin.ErrSuperseded)
 		default:
 			respondedAt = time.Now()
-
-			// From here on, version is the map version that the primaries must adopt. It follows the newest map
-			// until all partitions comply, and then stays at the first map in which they do.
-			if !allComply {
-				version = s.Version
-			}
-			withReplicas := change.ReplicationFactor != nil
-			left := partitionsLeft(s, withReplicas)
-			allComply = left == ""
-			if allComply && s.AdoptedVersion >= version {
-				return &s.Settings, nil
-			}
-			if allComply {
-				left = "some primaries have not adopted the change"
+			left := rollout.update(current)
+			if left == "" {
+				return &current.Settings, nil
 			}
 			progress.show(left)
 		}
@@ -195,6 +184,30 @@ func (c *settingsSetCommand) wait(
 func (c *settingsSetCommand) waitError(err error) error {
 	return exitErrorf(exitOutcomeUnknown,
 		"%s is set, but may not be in effect yet: %w; to follow the change: holdfast settings", c.Name, err)
+}
+
+// settingsRollout tracks how far a change of the settings has taken effect.
+type settingsRollout struct {
+	withReplicas bool // the change concerns the number of replicas
+	allComply    bool // all partitions complied with the settings at the last update
+
+	// version is the map version that the primaries must adopt. It follows the newest map until all partitions
+	// comply, and then stays there, so that unrelated changes of the map do not prolong the wait.
+	version uint64
+}
+
+// update records the cluster's current state. It returns what the change is still waiting for, or "" if nothing.
+func (r *settingsRollout) update(current *mapjson.Settings) (left string) {
+	if !r.allComply {
+		r.version = current.Version
+	}
+
+	left = partitionsLeft(current, r.withReplicas)
+	r.allComply = left == ""
+	if r.allComply && current.AdoptedVersion < r.version {
+		return "some primaries have not adopted the change"
+	}
+	return left
 }
 
 // settingsProgressInterval is the minimum time between two progress lines.

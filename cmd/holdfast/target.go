@@ -29,8 +29,8 @@ const defaultServer = "127.0.0.1:7070"
 // journalctlLine is the command that shows why a machine's server is not running.
 const journalctlLine = "journalctl -u 'holdfast-*' -n 20"
 
-// A target is a cluster that the command found on its own, and that supplies the defaults of --server and
-// --certs-dir. The zero value leaves both flags alone.
+// A target is a cluster that the user has installed from a bundle, or whose servers run on this machine. It supplies
+// the defaults of --server and --certs-dir. The zero value leaves both flags alone.
 type target struct {
 	servers  []string     // the nodes, followed by the coordinators
 	nodes    int          // how many of the servers are nodes
@@ -114,19 +114,27 @@ func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f crede
 	if hasCerts {
 		chosen.identity = certs.Config{Dir: string(f.CertsDir), Role: certs.Client}
 	}
-	switch {
-	case hasServer:
+	if hasServer {
 		chosen.hint = "" // the advice concerns the cluster's own addresses, which --server replaces
-	case len(chosen.servers) == 0:
+		return chosen, nil
+	}
+	if len(chosen.servers) == 0 { // no cluster was found, so --server keeps its default
 		chosen.hint = "No server is running at " + defaultServer + ", the default. " +
 			"Specify one with --server, choose an installed cluster with --cluster, or start holdfast dev."
-	case server.Tag.Has("each") && chosen.nodes > 0:
-		// The command addresses every listed server rather than the first that responds, so list only the nodes.
-		server.Target.Set(reflect.ValueOf(chosen.servers[:chosen.nodes]))
-	default:
-		server.Target.Set(reflect.ValueOf(chosen.servers))
+		return chosen, nil
 	}
+	chosen.setServerFlag(server)
 	return chosen, nil
+}
+
+// setServerFlag sets --server to the target's addresses. The tag "each" marks a command that runs on every listed
+// node rather than on the first server that responds, so the coordinators are left out.
+func (c *target) setServerFlag(flag *kong.Flag) {
+	servers := c.servers
+	if flag.Tag.Has("each") && c.nodes > 0 {
+		servers = servers[:c.nodes]
+	}
+	flag.Target.Set(reflect.ValueOf(servers))
 }
 
 // clusterNames lists the clusters that the user has created or installed with "holdfast bundle".
@@ -144,13 +152,13 @@ func (t *terminal) namedTarget(name string) (target, error) {
 			name, cmp.Or(strings.Join(names, ", "), "no clusters"))
 	}
 	dir := filepath.Join(t.configDir, name)
-	c, err := bundle.Load(dir)
+	cluster, err := bundle.Load(dir)
 	if err != nil {
 		return target{}, err
 	}
 
 	chosen := target{identity: certs.Config{Dir: dir, Role: certs.Client}}
-	if k := c.Kubernetes; k != nil {
+	if k := cluster.Kubernetes; k != nil {
 		chosen.servers = []string{defaultServer}
 		chosen.listensAtDefault = true
 		chosen.hint = fmt.Sprintf("Cluster %s runs in Kubernetes. "+
@@ -159,10 +167,10 @@ func (t *terminal) namedTarget(name string) (target, error) {
 	}
 
 	chosen.servers = slices.Concat(
-		bundle.Addresses(c.Nodes, bundle.NodePort),
-		bundle.Addresses(c.Coordinators, bundle.CoordinatorPort),
+		bundle.Addresses(cluster.Nodes, bundle.NodePort),
+		bundle.Addresses(cluster.Coordinators, bundle.CoordinatorPort),
 	)
-	chosen.nodes = len(c.Nodes)
+	chosen.nodes = len(cluster.Nodes)
 	chosen.listensAtDefault = slices.Contains(chosen.servers, defaultServer)
 	chosen.hosts = hostsOf(chosen.servers)
 	chosen.hint = fmt.Sprintf("The servers of cluster %s are in %s. "+
@@ -172,7 +180,8 @@ func (t *terminal) namedTarget(name string) (target, error) {
 }
 
 // targetWithServer returns the cluster that the servers belong to, provided that exactly one matches. Loopback
-// addresses never match, because they may belong to "holdfast dev".
+// addresses never match, because they may belong to "holdfast dev". Nor do addresses without TLS, for which a
+// cluster's certificates would be of no use.
 func (t *terminal) targetWithServer(servers []string) target {
 	hosts := hostsOf(servers)
 	lacksTLS := slices.ContainsFunc(servers, func(server string) bool { return strings.HasPrefix(server, "http://") })
@@ -211,38 +220,51 @@ func hostsOf(servers []string) (hosts []string) {
 	return hosts
 }
 
-// onlyTarget returns the user's only cluster, or else the servers of this machine.
+// onlyTarget returns the user's only cluster, or else the servers of this machine. It fails if the command could also
+// mean another cluster, and that error takes precedence over one from loading the target.
 func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
-	// err is deliberately returned only at the end. If the user has installed a cluster, the result of loading that
-	// cluster replaces err. If the choice is ambiguous, the ambiguity is reported instead.
-	own, err := t.machineTarget()
-	chosen := own
-	ambiguity := "a command without flags may mean this machine's servers, or another one at " + defaultServer +
-		": name one with --server or HOLDFAST_SERVER"
-
-	switch names := t.clusterNames(); len(names) {
-	case 0:
-		// Keep this machine's servers.
-	case 1:
-		if len(own.servers) > 0 && own.identity.Cluster != names[0] {
-			return target{}, fmt.Errorf(
-				"cluster %s is installed, but this machine's servers may belong to another one: "+
-					"set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%s, or use their flags", names[0], own.servers[0])
-		}
-		chosen, err = t.namedTarget(names[0])
-		ambiguity = fmt.Sprintf("cluster %s is installed, but another server is running at %s: "+
-			"set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%[2]s, or use their flags", names[0], defaultServer)
-	default:
+	own, ownErr := t.machineTarget()
+	names := t.clusterNames()
+	if len(names) > 1 {
 		return target{}, fmt.Errorf("several clusters are installed (%s): "+
 			"choose one with --cluster or HOLDFAST_CLUSTER", strings.Join(names, ", "))
 	}
-
-	// A command that is meant for "holdfast dev" must not change a production cluster.
-	ownsDefault := chosen.listensAtDefault || own.listensAtDefault
-	if len(chosen.servers) > 0 && !ownsDefault && t.acceptsConnections(ctx, defaultServer) {
-		return target{}, errors.New(ambiguity)
+	if len(names) == 1 {
+		// ownErr does not matter, because the installed cluster supplies the addresses and the certificates.
+		return t.onlyInstalledTarget(ctx, names[0], own)
 	}
-	return chosen, err
+
+	if t.mayMeanDevCluster(ctx, own) {
+		return target{}, errors.New("a command without flags may mean this machine's servers, or another one at " +
+			defaultServer + ": name one with --server or HOLDFAST_SERVER")
+	}
+	return own, ownErr
+}
+
+// onlyInstalledTarget is onlyTarget for a user with exactly one cluster. own describes this machine's servers, if any.
+func (t *terminal) onlyInstalledTarget(ctx context.Context, name string, own target) (target, error) {
+	if len(own.servers) > 0 && own.identity.Cluster != name {
+		return target{}, fmt.Errorf(
+			"cluster %s is installed, but this machine's servers may belong to another one: "+
+				"set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%s, or use their flags", name, own.servers[0])
+	}
+	installed, err := t.namedTarget(name)
+	if err != nil {
+		return target{}, err
+	}
+
+	// If this machine's node listens at defaultServer, that address leads to the same cluster.
+	if !own.listensAtDefault && t.mayMeanDevCluster(ctx, installed) {
+		return target{}, fmt.Errorf("cluster %s is installed, but another server is running at %s: "+
+			"set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%[2]s, or use their flags", name, defaultServer)
+	}
+	return installed, nil
+}
+
+// mayMeanDevCluster reports whether a cluster was found, but a server outside it listens at defaultServer. That may be
+// "holdfast dev", and a command that is meant for it must not change a production cluster.
+func (t *terminal) mayMeanDevCluster(ctx context.Context, found target) bool {
+	return len(found.servers) > 0 && !found.listensAtDefault && t.acceptsConnections(ctx, defaultServer)
 }
 
 // acceptsConnections reports whether a process listens at a loopback address.
@@ -255,7 +277,8 @@ func acceptsConnections(ctx context.Context, address string) bool {
 	return true
 }
 
-// machineTarget returns the servers that systemd runs on this machine, if there are any.
+// machineTarget returns the servers that systemd runs on this machine, if there are any. If their certificates are
+// private, it returns the servers along with the error, so that onlyTarget can still tell which cluster they belong to.
 func (t *terminal) machineTarget() (target, error) {
 	if t.machineDir == "" {
 		return target{}, nil
