@@ -82,7 +82,7 @@ func Create(r Request) ([]Written, error) {
 			return nil, err
 		}
 	}
-	if !r.Renew {
+	if !r.Renew { // a renewal does not change the cluster's description
 		clusterFile := filepath.Join(c.dir, ClusterFile)
 		c.files = append(c.files, file{path: clusterFile, content: c.cluster.encode(), replace: !c.isNew})
 	}
@@ -213,10 +213,20 @@ func (c *creation) addServers() error {
 		return errors.New("--nodes needs --kubernetes; machines are named by their hosts")
 	}
 
-	nodes, err := c.selectNodes()
+	machines, err := parseMachines(c.Hosts)
 	if err != nil {
 		return err
 	}
+	var nodes []Server
+	if c.Renew {
+		nodes, err = c.nodesToRenew(machines)
+	} else {
+		nodes, err = c.extendCluster(machines)
+	}
+	if err != nil {
+		return err
+	}
+
 	for _, node := range nodes {
 		if err := c.addMachine(node); err != nil {
 			return err
@@ -225,15 +235,9 @@ func (c *creation) addServers() error {
 	return nil
 }
 
-// selectNodes returns the nodes whose machines receive a bundle. Unless this is a renewal, it adds them to the cluster.
-func (c *creation) selectNodes() ([]Server, error) {
-	machines, err := parseMachines(c.Hosts)
-	if err != nil {
-		return nil, err
-	}
-	if c.Renew {
-		return c.nodesToRenew(machines)
-	}
+// extendCluster adds a node on each machine to the cluster's description, and returns those nodes. In a new cluster,
+// it also places the coordinators.
+func (c *creation) extendCluster(machines []Server) ([]Server, error) {
 	if len(machines) == 0 {
 		return nil, fmt.Errorf("name the machines, as in: holdfast bundle create %s 10.0.0.1 10.0.0.2 10.0.0.3", c.Name)
 	}
@@ -292,6 +296,7 @@ func (c *creation) addMachine(node Server) error {
 // addAdmin adds the administrator's bundle if the request covers the whole cluster. For a new cluster, it also installs
 // the administrator's certificate on this computer.
 func (c *creation) addAdmin() error {
+	// In Kubernetes, Hosts does not select machines, so a renewal always covers the whole cluster.
 	renewsAll := c.Renew && (len(c.Hosts) == 0 || c.cluster.Kubernetes != nil)
 	if !c.isNew && !renewsAll {
 		return nil

@@ -24,7 +24,8 @@ const maxPods = 1000
 // namespaceName matches the names that Kubernetes accepts for a namespace.
 var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 
-// addSecrets adds a manifest with one secret for each new pod or, in a renewal, for every pod.
+// addSecrets records the requested nodes in the cluster's description. It then adds a manifest with one secret for
+// each new pod or, in a renewal, for every pod.
 func (c *creation) addSecrets() error {
 	if err := c.checkKubernetes(); err != nil {
 		return err
@@ -33,37 +34,41 @@ func (c *creation) addSecrets() error {
 	if c.isNew {
 		c.cluster.Kubernetes = &Kubernetes{Namespace: c.Namespace, Hosts: c.Hosts}
 	}
-	k := c.cluster.Kubernetes
-	firstNode := k.Nodes // the nodes before this one have their secrets already
+	deployment := c.cluster.Kubernetes
+	oldNodes := deployment.Nodes
 	if c.Pods != 0 {
-		k.Nodes = c.Pods
-	} else if k.Nodes == 0 {
-		k.Nodes = coordinatorCount // by default, there are as many nodes as coordinators
+		deployment.Nodes = c.Pods
+	} else if deployment.Nodes == 0 {
+		deployment.Nodes = coordinatorCount // by default, there are as many nodes as coordinators
 	}
 
-	// A new cluster and a renewal require all secrets. Otherwise, only the added nodes get one.
-	var owners []certs.Identity
-	if c.isNew || c.Renew {
-		firstNode = 0
-		admin := certs.Identity{Role: certs.Client, Name: adminName}
-		owners = append(pods(certs.Coordinator, 0, coordinatorCount), admin)
-	}
-	owners = append(owners, pods(certs.Node, firstNode, k.Nodes)...)
+	owners := c.secretOwners(oldNodes)
 	if len(owners) == 0 {
 		return fmt.Errorf("cluster %s already has the secrets of %d nodes: "+
-			"give a higher --nodes, or use --renew for new certificates", c.Name, firstNode)
+			"give a higher --nodes, or use --renew for new certificates", c.Name, oldNodes)
 	}
 
-	var text []byte
+	var manifest []byte
 	for _, owner := range owners {
-		secret, err := c.secret(owner)
+		secret, err := c.issueSecret(owner)
 		if err != nil {
 			return err
 		}
-		text = append(text, encodeYAML("---\n", secret)...)
+		manifest = append(manifest, encodeYAML("---\n", secret)...)
 	}
-	c.addOutput("secrets.yaml", "kubectl apply -f", "secrets in the namespace "+k.Namespace, text)
+	c.addOutput("secrets.yaml", "kubectl apply -f", "secrets in the namespace "+deployment.Namespace, manifest)
 	return nil
+}
+
+// secretOwners returns the identities that need a secret: all of them for a new cluster or a renewal, and otherwise
+// only the nodes beyond the first oldNodes.
+func (c *creation) secretOwners(oldNodes int) []certs.Identity {
+	nodes := c.cluster.Kubernetes.Nodes
+	if !c.isNew && !c.Renew {
+		return pods(certs.Node, oldNodes, nodes)
+	}
+	admin := []certs.Identity{{Role: certs.Client, Name: adminName}}
+	return slices.Concat(pods(certs.Coordinator, 0, coordinatorCount), admin, pods(certs.Node, 0, nodes))
 }
 
 // checkKubernetes validates a request for a cluster in Kubernetes.
@@ -108,8 +113,8 @@ func pods(role certs.Role, first, end int) (all []certs.Identity) {
 	return all
 }
 
-// secret issues a certificate and returns the manifest of the TLS secret that holds it.
-func (c *creation) secret(owner certs.Identity) (map[string]any, error) {
+// issueSecret issues a certificate and returns the manifest of the TLS secret that holds it.
+func (c *creation) issueSecret(owner certs.Identity) (map[string]any, error) {
 	k := c.cluster.Kubernetes
 	var hosts []string
 	if owner.Role != certs.Client {
