@@ -77,8 +77,8 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 	var sent atomic.Bool
 	sent.Store(!c.http.isTraced())
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		// http.Transport takes another connection only if no byte went to the first one: fillRequest prevents the
-		// transport's other retries.
+		// Each new connection resets sent. That is safe because http.Transport moves a write to another connection only
+		// if it has sent no byte on the first: fillRequest hides the Idempotency-Key, which would allow more.
 		GetConn: func(string) { sent.Store(!c.http.isTraced()) },
 		GotConn: func(got httptrace.GotConnInfo) {
 			sent.Store(true)

@@ -70,8 +70,8 @@ func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error)
 	return results, newBatchError(results)
 }
 
-// markUnknown handles a retry that failed as a whole. If its outcome is unknown, so is that of the pending
-// operations. Otherwise their earlier results remain valid.
+// markUnknown updates results after a retry has failed as a whole. If the retry's outcome is unknown, so is that of the
+// pending operations. Otherwise their earlier results remain valid.
 func markUnknown(err error, operations []Op, pending []int, results []OpResult) {
 	var e *Error
 	if !errors.As(err, &e) || !e.isUnknown() {
@@ -124,6 +124,7 @@ func retryableOps(pending []int, results []OpResult) (again []int, pause time.Du
 			continue
 		}
 		again = append(again, i)
+		// 503 requires only the usual backoff. The other statuses, such as 429 and 507, count as overload.
 		if e.Status != http.StatusServiceUnavailable {
 			pause = overloadDelay
 		}
@@ -136,7 +137,8 @@ type batchRequest struct {
 	Operations []map[string]any `json:"operations"`
 }
 
-// sendBatch runs the pending operations and sets their results. If it fails, it leaves the results unchanged.
+// sendBatch runs the operations whose indices are in pending, and stores their results at the same indices of results.
+// If it fails, it leaves results unchanged.
 func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, results []OpResult) error {
 	running := make([]Op, len(pending))
 	for n, i := range pending {
@@ -170,7 +172,8 @@ func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, 
 	return nil
 }
 
-// batchResult returns the result of an operation of a batch.
+// batchResult returns the result of an operation of a batch. A write whose result cannot be interpreted has an unknown
+// outcome.
 func (o *Op) batchResult(r *resultJSON) OpResult {
 	op := operation{name: o.name, key: o.key, write: o.isWrite()}
 	e := &Error{

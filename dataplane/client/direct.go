@@ -66,35 +66,37 @@ func (d *directRouter) close() {
 	d.refreshes.Wait()
 }
 
-// serverFor returns the server to try first for a key, or "" if the client knows none. Only the first
-// operations wait for the map.
-func (d *directRouter) serverFor(ctx context.Context, key string, write bool) string {
-	t := d.table.Load()
-	if t == nil {
+// chooseServer returns the server to try first for a key, or "" if the client knows none. It waits only for the first
+// map, and refreshes an old one in the background.
+func (d *directRouter) chooseServer(ctx context.Context, key string, write bool) string {
+	table := d.table.Load()
+	if table == nil {
 		d.awaitFirstMap(ctx)
-		if t = d.table.Load(); t == nil {
+		table = d.table.Load()
+		if table == nil {
 			return ""
 		}
 	}
 
-	if time.Since(t.fetchedAt) > maxMapAge {
+	if time.Since(table.fetchedAt) > maxMapAge {
 		d.refresh()
 	}
-	if len(t.primaries) == 0 { // the cluster has not placed its partitions yet
+	if len(table.primaries) == 0 { // the cluster has not placed its partitions yet
 		d.refresh()
 		return ""
 	}
 
-	id := partition.Of([]byte(key), len(t.primaries))
-	replicas := t.replicas[id]
+	id := partition.Of([]byte(key), len(table.primaries))
+	replicas := table.replicas[id]
 	if write || len(replicas) == 0 {
-		return t.primaries[id]
+		return table.primaries[id]
 	}
 	next := int(d.nextReplica.Add(1))
 	return replicas[next%len(replicas)]
 }
 
-// awaitFirstMap waits for the first map, for at most a quarter of the time until the deadline, which ctx must have.
+// awaitFirstMap fetches the first map and waits for it. The map only saves a hop, so the wait leaves most of the time
+// for the operation itself. ctx must have a deadline.
 func (d *directRouter) awaitFirstMap(ctx context.Context) {
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithTimeout(ctx, min(firstMapTimeout, time.Until(deadline)/4))
@@ -163,6 +165,7 @@ func (d *directRouter) updateTable() {
 		return // a stale table costs only a hop, because nodes forward what they cannot serve
 	}
 
+	// The table cannot change between Load and Store, because only one refresh runs at a time.
 	if old := d.table.Load(); old == nil || fetched.version >= old.version {
 		d.table.Store(fetched)
 	}

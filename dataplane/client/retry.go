@@ -15,10 +15,9 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// retryWindow is how long a write may be retried after its first attempt with an unknown
-// outcome. The servers remember its Idempotency-Key for 10 minutes. If the client's clock is
-// 10 % slow and theirs are 10 % fast, that is 8.2 minutes here. The rest is a margin for
-// requests that the network delays.
+// retryWindow is how long a write may be retried after its first attempt with an unknown outcome. The servers remember
+// its Idempotency-Key for 10 minutes. If their clocks run 10 % fast and the client's runs 10 % slow, the client
+// measures only 8.2 minutes. The window is shorter still, to allow for requests that the network delays.
 const retryWindow = 6 * time.Minute
 
 // These are the first and the longest delay between two attempts.
@@ -41,7 +40,7 @@ type retrier struct {
 	attempts      int
 	unknown       unknownAttempt
 	lastErr       *Error // the error that caused the latest retry, or nil
-	reachedServer bool   // a server has received an attempt
+	reachedServer bool   // a Holdfast server may have received an attempt, so Config.FailFast no longer applies
 	reachedMaxAge bool   // the server closed the last attempt's connection because of its age
 }
 
@@ -57,7 +56,8 @@ func (c *Client) do(ctx context.Context, op *operation) (*response, error) {
 	return c.newRetrier(ctx, op).run(ctx)
 }
 
-// run makes attempts until one succeeds, or until the operation must not be retried.
+// run makes attempts until one succeeds, or until the operation must not be retried. ErrNotFound and ErrNotModified
+// come with their response.
 func (r *retrier) run(ctx context.Context) (*response, error) {
 	for {
 		resp, e := r.try(ctx)
@@ -79,17 +79,17 @@ func (c *Client) newRetrier(ctx context.Context, op *operation) *retrier {
 		delays:    newDelays(firstRetryDelay, maxRetryDelay),
 		unknown:   op.earlier,
 	}
-	r.servers, r.target = c.serverOrder(ctx, op)
+	r.servers, r.target = c.chooseServers(ctx, op)
 	return r
 }
 
-// restart prepares the same read for another run. It begins with the server that has responded last, unless
-// that server has asked the client to choose again.
+// restart prepares the next poll of a Wait, after run has returned. The poll stays with the server that responded
+// last, unless that server closed the connection because of its age, which is a request to spread the load anew.
 func (r *retrier) restart(ctx context.Context) {
 	last := (r.attempts - 1) % len(r.servers)
 	r.servers = slices.Concat(r.servers[last:], r.servers[:last])
 	if r.reachedMaxAge {
-		r.servers, r.target = r.client.serverOrder(ctx, r.op)
+		r.servers, r.target = r.client.chooseServers(ctx, r.op)
 	}
 
 	r.attempts = 0
@@ -132,7 +132,7 @@ func (r *retrier) try(ctx context.Context) (*response, *Error) {
 		resp.info.Attempts = r.attempts
 	}
 	if e == nil {
-		resp.info.unknown = r.unknown.err
+		resp.info.unknown = r.unknown.err // a transaction that wrote nothing does not settle an earlier attempt
 		return resp, nil
 	}
 	if resp != nil { // the error is ErrNotFound or ErrNotModified
@@ -150,7 +150,8 @@ func (r *retrier) recordFailure(e *Error, startedAt time.Time) *Error {
 		return skipServer(r.lastErr, combined, hasUntried)
 	}
 
-	// A write may have reached a node even though another server responded, such as a proxy.
+	// A response from another service usually means a wrong address. For a write, assume instead that it came from a
+	// proxy that has passed the request on.
 	wasSent := !errors.Is(e, errNotSent)
 	if wasSent && (r.op.write || !e.isFromWrongServer()) {
 		r.reachedServer = true
@@ -161,9 +162,9 @@ func (r *retrier) recordFailure(e *Error, startedAt time.Time) *Error {
 // codeTokenRequired means that a server would have to relay the request, which it cannot do without a token.
 const codeTokenRequired = "token-required"
 
-// skipServer returns the error to report after a server has responded with codeTokenRequired. That code is final
-// only if every server returns it. If an earlier server failed for another reason, its error is returned instead,
-// because that server should have served the request.
+// skipServer returns the error to act on after a server has responded with e, whose code is codeTokenRequired. If an
+// earlier server failed for another reason, the result is that server's lastErr, because it should have served the
+// request. Otherwise the result is e, which skipServer marks as retryable until every server has been tried.
 func skipServer(lastErr, e *Error, hasUntried bool) *Error {
 	if lastErr != nil && lastErr.Code != codeTokenRequired {
 		return lastErr
@@ -212,9 +213,9 @@ func (r *retrier) wait(ctx context.Context, pause time.Duration) error {
 		return errIdempotencyKeyExpired
 	}
 
-	// If the deadline ended the next attempt early, the outcome would be unknown. It is
-	// better to report what is known now.
-	if deadline, _ := ctx.Deadline(); r.op.write && time.Until(deadline) < pause+responseGrace {
+	// A write that the deadline cuts short has an unknown outcome, so it is better to report what is known now.
+	deadline, _ := ctx.Deadline()
+	if r.op.write && time.Until(deadline) < pause+responseGrace {
 		return errNoTimeLeft
 	}
 
@@ -224,7 +225,7 @@ func (r *retrier) wait(ctx context.Context, pause time.Duration) error {
 	if !wait.Sleep(ctx, pause) {
 		return contextError(ctx)
 	}
-	if r.unknown.retryTimeLeft() <= 0 { // the machine was suspended
+	if r.unknown.retryTimeLeft() <= 0 { // the pause took longer than planned, as when the machine is suspended
 		return errIdempotencyKeyExpired
 	}
 	return nil
@@ -307,7 +308,8 @@ func retryDelay(e *Error) time.Duration {
 	case http.StatusConflict:
 		return e.RetryAfter / 10 // another attempt at the same write is in progress, and should end soon
 	case http.StatusTooManyRequests, http.StatusInsufficientStorage:
-		return e.RetryAfter + rand.N(e.RetryAfter/4+1)
+		maxJitter := e.RetryAfter / 4
+		return e.RetryAfter + rand.N(maxJitter+1) // rand.N panics for 0
 	default:
 		return 0
 	}
@@ -317,7 +319,7 @@ func retryDelay(e *Error) time.Duration {
 // the previous error is more useful, unless it would hide that the last attempt may have been applied.
 func moreInformative(previous, latest *Error) *Error {
 	if previous == nil || previous.Code == codeTokenRequired {
-		return latest
+		return latest // a server that was merely skipped does not explain the failure
 	}
 
 	wouldHideUnknown := latest.isUnknown() && !previous.isUnknown()

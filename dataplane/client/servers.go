@@ -38,10 +38,10 @@ func newServerList(urls []string, roundRobin bool) *serverList {
 	return l
 }
 
-// order returns the servers in the order in which an operation tries them. Avoided servers come last, the latest
-// failure at the end. After avoidTime, one operation probes such a server by trying it first. Because the probe
-// may fail, only an operation that may be retried elsewhere is used for it.
-func (l *serverList) order(mayRetry bool) []string {
+// chooseOrder returns the servers in the order in which one operation tries them, and advances the round robin.
+// Avoided servers come last, the latest failure at the end. After avoidTime, one operation claims the probe of such a
+// server, and tries it first. Because the probe may fail, it requires an operation that may be retried elsewhere.
+func (l *serverList) chooseOrder(mayRetry bool) []string {
 	start := 0
 	if l.roundRobin {
 		start = int(l.next.Add(1) % uint32(len(l.urls)))
@@ -53,7 +53,7 @@ func (l *serverList) order(mayRetry bool) []string {
 	}
 	ordered := make([]string, 0, len(l.urls))
 	var avoided []avoidedServer
-	now := int64(time.Since(l.createdAt))
+	now := l.now()
 	for i := range l.urls {
 		url := l.urls[(start+i)%len(l.urls)]
 		until := l.avoidUntil[url].Load()
@@ -78,6 +78,9 @@ func (l *serverList) order(mayRetry bool) []string {
 	return ordered
 }
 
+// now returns the time in the unit of avoidUntil. Counting from createdAt makes it monotonic.
+func (l *serverList) now() int64 { return int64(time.Since(l.createdAt)) }
+
 // claimProbe makes all other operations avoid a server for another avoidTime, so that only the caller probes it.
 // It returns false if another operation has changed the server's time since the caller read it as until.
 func (l *serverList) claimProbe(url string, until, now int64) bool {
@@ -87,7 +90,7 @@ func (l *serverList) claimProbe(url string, until, now int64) bool {
 // isAvoided reports whether a configured server has failed to respond, or was about to stop, within avoidTime.
 func (l *serverList) isAvoided(url string) bool {
 	until := l.avoidUntil[url]
-	return until != nil && int64(time.Since(l.createdAt)) < until.Load()
+	return until != nil && l.now() < until.Load()
 }
 
 // observe records the result of an attempt. A server that was not healthy is avoided for avoidTime.
@@ -98,22 +101,22 @@ func (l *serverList) observe(url string, isHealthy bool) {
 	}
 
 	if !isHealthy {
-		until.Store(int64(time.Since(l.createdAt) + avoidTime))
+		until.Store(l.now() + int64(avoidTime))
 	} else if until.Load() != notAvoided {
 		until.Store(notAvoided)
 	}
 }
 
-// serverOrder returns the servers in the order in which an operation tries them. If direct routing has chosen a
+// chooseServers returns the servers in the order in which an operation tries them. If direct routing has chosen a
 // server from the partition map, that server comes first and is also returned as target. Otherwise target is "".
-func (c *Client) serverOrder(ctx context.Context, op *operation) (servers []string, target string) {
+func (c *Client) chooseServers(ctx context.Context, op *operation) (servers []string, target string) {
 	mayRetry := !op.lacksIdempotency
-	servers = c.servers.order(mayRetry)
+	servers = c.servers.chooseOrder(mayRetry)
 	if c.router == nil || !op.namesKeys() || op.key == "" {
 		return servers, ""
 	}
 
-	target = c.router.serverFor(ctx, op.key, op.write)
+	target = c.router.chooseServer(ctx, op.key, op.write)
 	if target == "" || c.servers.isAvoided(target) {
 		return servers, ""
 	}

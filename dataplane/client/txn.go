@@ -18,8 +18,8 @@ type Check struct {
 	key    string
 	member string // the name under which value appears in the JSON object
 	value  any
-	// isFinal means that the check can never hold again once it has failed, and that Else is empty. Its failure
-	// therefore proves that no earlier attempt can still write.
+	// isFinal means that a failure of the check proves that no earlier attempt can still write. Only Update sets it,
+	// on its ETag checks: an ETag never returns, and its transactions have no Else.
 	isFinal bool
 }
 
@@ -168,18 +168,24 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 		}
 	}
 
-	// An earlier attempt may still arrive and write, unless a check has failed that can never hold again.
-	failedForGood := !out.Succeeded && t.checks[out.FailedCheck].isFinal
-	if op.write && !failedForGood {
-		didWrite := slices.ContainsFunc(ran, func(o Op) bool { return o.isWrite() })
-		if err := info.unknownOutcomeError(op, didWrite); err != nil {
-			return nil, err
-		}
+	if err := t.checkSettled(op, out, ran, &info); err != nil {
+		return nil, err
 	}
 
 	t.isDone = true
 	out.Info = info
 	return out, nil
+}
+
+// checkSettled returns an error if an earlier attempt may still arrive and write, although the latest one has a
+// result. ran contains the operations that the latest attempt has run.
+func (t *Txn) checkSettled(op *operation, result *TxnResult, ran []Op, info *ResponseInfo) error {
+	failedForGood := !result.Succeeded && t.checks[result.FailedCheck].isFinal
+	if !op.write || failedForGood {
+		return nil
+	}
+	didWrite := slices.ContainsFunc(ran, func(o Op) bool { return o.isWrite() })
+	return info.unknownOutcomeError(op, didWrite)
 }
 
 // unknownOutcomeError returns an error if a transaction has written nothing, but an earlier attempt may still write.

@@ -69,11 +69,11 @@ func (c *Client) Update(
 // backoff had a third of the throughput, and starved some clients.
 func conflictDelay(round int, took, timeLeft time.Duration) time.Duration {
 	const (
-		firstPauseRounds = 64
+		firstPauseFactor = 64 // the first pause lasts up to this many times as long as the round
 		maxPause         = 4 * time.Second
-		maxShrinkFactor  = 16
+		maxShrinkFactor  = 16 // the pauses stop shrinking after this many rounds
 	)
-	firstPause := min(firstPauseRounds*took, maxPause)
+	firstPause := min(firstPauseFactor*took, maxPause)
 	longest := firstPause / time.Duration(min(round, maxShrinkFactor))
 	longest = min(longest, timeLeft/3) // leave time for further rounds
 	return rand.N(max(longest, firstRetryDelay))

@@ -60,10 +60,11 @@ func (p *watchProgress) advance(m *watchMessage) (events []Event, end *streamEnd
 		case EventSynced:
 			p.isSynced = true
 		case EventBookmark:
-			isBehind := len(e.Behind) > 0
-			if !p.isFirstMessage && p.behind.record(isBehind) {
-				reason := fmt.Sprintf("the node may lack the newest changes of %d partitions", len(e.Behind))
-				end = &streamEnd{reason: reason}
+			// Only the periodic bookmarks measure how long a node is behind, not one that opens the stream.
+			if !p.isFirstMessage {
+				if lagging := p.recordBookmark(e); lagging != nil {
+					end = lagging
+				}
 			}
 		case EventItem:
 			// The initial contents have no sequences to track.
@@ -77,7 +78,8 @@ func (p *watchProgress) advance(m *watchMessage) (events []Event, end *streamEnd
 		events = append(events, e.event(kind, p.cursor))
 	}
 
-	// The cursor covers the whole message, so only its last event may carry it.
+	// The cursor covers the whole message, so only its last event may carry it. The earlier events keep the old
+	// cursor, from which another watch would replay the message.
 	if p.isSynced && m.Cursor != "" {
 		p.cursor = m.Cursor
 		if len(events) > 0 {
@@ -88,6 +90,15 @@ func (p *watchProgress) advance(m *watchMessage) (events []Event, end *streamEnd
 	p.hasStarted = p.hasStarted || len(events) > 0
 	p.isFirstMessage = false
 	return events, end
+}
+
+// recordBookmark counts a bookmark. It returns a reason to end the stream if the node has been behind for too long.
+func (p *watchProgress) recordBookmark(bookmark *watchEvent) *streamEnd {
+	partitions := len(bookmark.Behind)
+	if shouldSwitch := p.behind.record(partitions > 0); !shouldSwitch {
+		return nil
+	}
+	return &streamEnd{reason: fmt.Sprintf("the node may lack the newest changes of %d partitions", partitions)}
 }
 
 // resync forgets what the application has seen, and returns the event that tells the application to do the same.

@@ -44,7 +44,7 @@ type watcher struct {
 	serverIndex   int      // the index of the current stream's server
 	failures      int      // the number of failed streams, by which the timeout for opening the next one grows
 	delays        *backoff.ExponentialBackOff
-	reachedServer bool   // a node has received a request
+	reachedServer bool   // a Holdfast server may have received a request, so Config.FailFast no longer applies
 	lastErr       *Error // why the previous stream ended, or nil
 }
 
@@ -91,7 +91,7 @@ func newWatchRequest(t watchTarget, options []Option) (request map[string]any, c
 // chooseServers makes the next stream start with the server that the client currently prefers.
 func (w *watcher) chooseServers() {
 	const mayRetry = true // a watch only reads
-	w.servers = w.client.servers.order(mayRetry)
+	w.servers = w.client.servers.chooseOrder(mayRetry)
 	w.serverIndex = 0
 	w.failures = 0
 }
@@ -140,26 +140,40 @@ func (w *watcher) switchServer(e *Error, lasted time.Duration) {
 // prepareRetry waits until the next stream is due. If the watch must not be retried, it returns the final error.
 func (w *watcher) prepareRetry(ctx context.Context, e *Error) error {
 	delay := w.delays.NextBackOff()
-	hasUntried := w.failures < len(w.servers)
-	if e.Code == codeTokenRequired {
-		e = skipServer(w.lastErr, e, hasUntried)
-	} else if !errors.Is(e, errNotSent) && !e.isFromWrongServer() {
-		w.reachedServer = true
-	}
-	w.lastErr = e
+	e = w.recordFailure(e)
 
 	if ctx.Err() != nil {
 		return e.withStopReason(contextError(ctx))
 	}
-	failsFast := w.client.failFast && !hasUntried && !w.reachedServer
+	failsFast := w.client.failFast && !w.hasUntriedServers() && !w.reachedServer
 	if !e.retryable || failsFast {
 		return e
 	}
+	return w.wait(ctx, delay, e)
+}
 
+func (w *watcher) hasUntriedServers() bool { return w.failures < len(w.servers) }
+
+// recordFailure notes why a stream has ended, and returns the error of the watch so far.
+func (w *watcher) recordFailure(e *Error) *Error {
+	if e.Code == codeTokenRequired {
+		e = skipServer(w.lastErr, e, w.hasUntriedServers())
+	} else if !errors.Is(e, errNotSent) && !e.isFromWrongServer() {
+		w.reachedServer = true
+	}
+	w.lastErr = e
+	return e
+}
+
+// wait pauses for the backoff's delay, or for longer if the node asks for that in e. If there cannot be another
+// stream, it returns e with the reason.
+func (w *watcher) wait(ctx context.Context, delay time.Duration, e *Error) error {
 	if !w.progress.hasStarted {
 		delay = min(delay, maxStartDelay)
 	}
+	// retryDelay adds jitter, but covers only some statuses. A stream's "end" event sets RetryAfter without a status.
 	delay = max(delay, retryDelay(e), e.RetryAfter)
+
 	if !w.progress.hasStarted && time.Until(w.startDeadline) < delay {
 		return e.withStopReason(errStartTimeout)
 	}

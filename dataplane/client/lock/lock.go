@@ -33,6 +33,8 @@ const (
 	minTTL = time.Second
 	// retryDelay is the pause after a request that has failed.
 	retryDelay = 100 * time.Millisecond
+	// renewalsPerTTL leaves a renewal about half of the TTL for its retries before timeLeft runs out.
+	renewalsPerTTL = 4
 )
 
 var (
@@ -166,7 +168,7 @@ func (l *Lock) claim(ctx context.Context) error {
 		return err
 	}
 	if !result.Succeeded {
-		return ErrLocked
+		return ErrLocked // a changed token also means that another client was faster
 	}
 	if l.timeLeft() <= 0 {
 		return ErrLost
@@ -186,7 +188,7 @@ func (k keys) nextToken(ctx context.Context, c *client.Client) (isUnchanged clie
 	case errors.Is(err, client.ErrNotFound):
 		isUnchanged = client.Absent(k.token)
 	case err != nil:
-		return isUnchanged, 0, err
+		return client.Check{}, 0, err
 	default:
 		isUnchanged = client.Equals(k.token, v.Data)
 		last, _ = strconv.ParseInt(string(v.Data), 10, 64) // malformed text makes the increment in claim fail
@@ -206,8 +208,8 @@ func (l *Lock) Check() client.Check { return client.Equals(l.keys.lock, l.value)
 func (l *Lock) Context() context.Context { return l.ctx }
 
 // Err returns nil while the client holds the lock, and afterwards an error that wraps ErrLost or ErrReleased.
-// Because it reads the clock, its result is correct immediately after a pause of the process, even before the
-// context is cancelled.
+// It reads the clock and cancels the context of an overdue lock, so its result is correct even immediately after a
+// pause of the process.
 func (l *Lock) Err() error {
 	if l.timeLeft() <= 0 {
 		l.cancel(fmt.Errorf("lock %q: %w: it was not renewed in time", l.keys.name, ErrLost))
@@ -232,8 +234,8 @@ func (l *Lock) delete(ctx context.Context) error {
 	return err
 }
 
-// timeLeft returns how long the lock is certain to last. A fifth of the TTL is the margin for clock rates. The
-// wall clock counts too, because the monotonic one may stop while the machine sleeps.
+// timeLeft returns how long the lock is certain to last. It gives up a fifth of the TTL, in case the cluster's clocks
+// run faster than this one. The wall clock counts too, because the monotonic one may stop while the machine sleeps.
 func (l *Lock) timeLeft() time.Duration {
 	sentAt := *l.sentAt.Load()
 	now := time.Now()
@@ -241,11 +243,13 @@ func (l *Lock) timeLeft() time.Duration {
 	return l.ttl*4/5 - elapsed
 }
 
-// renew renews the lock after each quarter of its TTL, until the lock is lost or released.
+// renew renews the lock periodically, until the lock is lost or released.
 func (l *Lock) renew() {
 	defer close(l.stopped)
 	for {
-		untilDue := max(retryDelay, l.ttl/4-time.Since(*l.sentAt.Load()))
+		// After a failure the renewal is overdue, and retryDelay spaces the attempts. The sleep also ends when the
+		// lock's time runs out, so that Err cancels the context on time.
+		untilDue := max(retryDelay, l.ttl/renewalsPerTTL-time.Since(*l.sentAt.Load()))
 		wait.Sleep(l.ctx, min(l.timeLeft(), untilDue))
 		if l.Err() != nil {
 			return
