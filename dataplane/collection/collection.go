@@ -37,7 +37,8 @@ type element struct {
 // encoded only by Encode.
 func (e element) hasJSON() bool { return e.json.size() > 0 }
 
-// These values of element.json are markers, which refer to no JSON.
+// These values of element.json are markers, which refer to no JSON. The first two are empty, so hasJSON is false for
+// them. The third is not a valid span, and exists only during DeleteAt.
 var (
 	unsortedMark = span{}                 // the member has a new score, and Sort has not moved it yet
 	sortedMark   = span{start: 1, end: 1} // the member has a new score, and is at its position
@@ -92,11 +93,12 @@ func (c *Collection) Value(i int) []byte {
 
 // bytes returns the bytes of a span. Their capacity is clipped, so that an append cannot overwrite what follows.
 func (c *Collection) bytes(s span) []byte {
-	n := uint32(len(c.decoded))
-	if s.start < n {
+	addedStart := uint32(len(c.decoded))
+	if s.start < addedStart {
 		return c.decoded[s.start:s.end:s.end]
 	}
-	return c.added[s.start-n : s.end-n : s.end-n]
+	end := s.end - addedStart
+	return c.added[s.start-addedStart : end : end]
 }
 
 // extend stores the result of an append to c.added, and returns the span of the appended bytes.
@@ -196,9 +198,10 @@ func (c *Collection) Sort() {
 		}
 	}
 
-	// Merge from the back, so that each kept element is copied at most once.
+	// kept occupies the front of c.elements. Merge from the back, so that each kept element is copied at most once.
 	slices.SortFunc(moved, c.compare)
 	for i, e := range slices.Backward(moved) {
+		// kept[:at] and moved[:i] precede e, and the rest of kept follows it.
 		at, _ := slices.BinarySearchFunc(kept, e, c.compare)
 		copy(c.elements[at+i+1:], kept[at:])
 		c.elements[at+i] = e

@@ -69,7 +69,7 @@ func (c *Collection) Footprint() int {
 }
 
 // DecodedSize returns how many bytes Decode allocates for the elements of a value, without copies of their strings.
-// That can be eight times the size of the JSON.
+// That can be eight times the size of the JSON, in which an empty element of a list takes only three bytes.
 func DecodedSize(t Type, data []byte) int {
 	if len(data) > MaxBytes {
 		return 0 // Decode rejects the value before it allocates
@@ -83,11 +83,12 @@ func DecodedSize(t Type, data []byte) int {
 
 // mostElements returns an upper bound for the number of elements. Quotes and commas in strings inflate it.
 func mostElements(t Type, data []byte) int {
-	n := bytes.Count(data, []byte{'"'}) / 2
+	byQuotes := bytes.Count(data, []byte{'"'}) / 2
 	if t.isObject() {
-		n /= 2
+		byQuotes /= 2 // each element has two strings: a name, and a value or a score
 	}
-	return min(n, bytes.Count(data, []byte{','})+1)
+	byCommas := bytes.Count(data, []byte{','}) + 1
+	return min(byQuotes, byCommas)
 }
 
 // parse validates and splits the JSON in one pass. It reports whether the JSON is valid.
@@ -127,15 +128,12 @@ func (c *Collection) parseElement(start int) (end int, ok bool) {
 		if !ok {
 			return 0, false
 		}
-		if end, hasEscapes = scanString(data, valueStart); end == invalidString {
+		end, hasEscapes = scanString(data, valueStart)
+		if end == invalidString {
 			return 0, false
 		}
 		if c.typ == SortedSet {
-			text := data[valueStart+1 : end-1]
-			if hasEscapes {
-				text = appendUnescaped(nil, data[valueStart:end])
-			}
-			if e.score, ok = ParseScore(text); !ok {
+			if e.score, ok = parseQuotedScore(data[valueStart:end], hasEscapes); !ok {
 				return 0, false
 			}
 		}
@@ -145,6 +143,14 @@ func (c *Collection) parseElement(start int) (end int, ok bool) {
 	c.elements = append(c.elements, e)
 	c.jsonBytes += e.json.size()
 	return end, true
+}
+
+// parseQuotedScore parses the score in a valid JSON string.
+func parseQuotedScore(quoted []byte, hasEscapes bool) (score float64, ok bool) {
+	if hasEscapes {
+		return ParseScore(appendUnescaped(nil, quoted))
+	}
+	return ParseScore(quoted[1 : len(quoted)-1])
 }
 
 // skip returns the offset after a delimiter and the whitespace around it, and whether the delimiter is there.
@@ -192,7 +198,8 @@ func (c *Collection) maxSize(e element) int {
 func (c *Collection) Encode(limit int) ([]byte, error) {
 	limit = min(limit, MaxBytes)
 
-	// Reject a collection that cannot fit before sorting or allocating anything.
+	// Reject a collection that cannot fit before sorting or allocating anything. An element that is not encoded yet
+	// takes at least the size of its name, and the last comma stands for the closing bracket.
 	minSize := len("[")
 	for _, e := range c.elements {
 		minSize += max(e.json.size(), e.name.size()) + len(",")

@@ -58,7 +58,7 @@ func quotedSize(data []byte) int {
 	}
 	size := quotes + len(data)
 	for i := nextSpecial(data, 0); i < len(data); i = nextSpecial(data, i+1) {
-		size++
+		size++ // the byte is escaped with a backslash
 	}
 	return size
 }
@@ -111,6 +111,7 @@ func scanString(data []byte, i int) (end int, hasEscapes bool) {
 		return invalidString, false
 	}
 
+	// Each round skips the backslash and the letter of an escape. The digits after \u are ordinary bytes.
 	for i = nextSpecial(data, i+1); i < len(data); i = nextSpecial(data, i+2) {
 		if data[i] == '"' {
 			return i + 1, hasEscapes
@@ -129,7 +130,8 @@ func isEscape(data []byte) bool {
 		return false
 	}
 	if data[1] == 'u' {
-		return len(data) >= 6 && len(bytes.TrimLeft(data[2:6], "0123456789abcdefABCDEF")) == 0
+		const size = len(`\u0000`)
+		return len(data) >= size && len(bytes.TrimLeft(data[2:size], "0123456789abcdefABCDEF")) == 0
 	}
 	return strings.IndexByte(escapeLetters, data[1]) >= 0
 }
@@ -146,7 +148,7 @@ func nextSpecial(data []byte, i int) int {
 		controls := w - ones*' '
 		quotes := (w ^ ones*'"') - ones
 		backslashes := (w ^ ones*'\\') - ones
-		asciiHighBits := highBits &^ w
+		asciiHighBits := highBits &^ w // a byte above 0x7f may keep its own high bit, which is not a match
 		if found := (controls | quotes | backslashes) & asciiHighBits; found != 0 {
 			return i + bits.TrailingZeros64(found)/8
 		}
