@@ -134,7 +134,7 @@ func (s *Source) checkSlots(c conn, sh *shard) error {
 			return nil
 		}
 	}
-	return errResharding
+	return errResharding // the node's slots have changed since CLUSTER SLOTS, or it does not list itself
 }
 
 // isSameSlots reports whether ranges of CLUSTER NODES, such as "5" and "7-9", cover exactly these slots.
@@ -148,7 +148,10 @@ func isSameSlots(ranges []string, want []int) bool {
 		}
 		first, firstErr := strconv.Atoi(from)
 		last, lastErr := strconv.Atoi(to)
-		if firstErr != nil || lastErr != nil || len(slots) > slotCount {
+		if firstErr != nil || lastErr != nil {
+			return false
+		}
+		if len(slots) > slotCount { // a reply that repeats ranges must not exhaust the memory
 			return false
 		}
 		slots = appendSlots(slots, first, last)

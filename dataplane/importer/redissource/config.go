@@ -40,40 +40,53 @@ var errBadURL = errors.New("the URL is not valid: " +
 	"only HOST is required, and characters such as / ? # % in a password need percent-encoding")
 
 // parse validates the configuration, and loads the certificates that it names.
-func (c Config) parse() (e endpoint, err error) {
+func (c Config) parse() (endpoint, error) {
 	u, err := url.Parse(c.URL)
 	if err != nil {
-		return e, errBadURL
+		return endpoint{}, errBadURL
 	}
 	isRedis := u.Scheme == "redis" || u.Scheme == "rediss"
 	if !isRedis || u.Hostname() == "" || strings.ContainsAny(c.URL, "?#") {
-		return e, errBadURL
+		return endpoint{}, errBadURL
 	}
-
-	e.addr = net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "6379"))
-	e.database = allDatabases
-	if path := strings.TrimPrefix(u.Path, "/"); path != "" {
-		if e.database, err = strconv.Atoi(path); err != nil || e.database < 0 {
-			return e, errBadURL
-		}
+	database, err := parseDatabase(u.Path)
+	if err != nil {
+		return endpoint{}, err
 	}
 
 	password, _ := u.User.Password()
-	e.user = cmp.Or(u.User.Username(), c.User)
-	e.password = cmp.Or(password, c.Password)
-	if e.user != "" && e.password == "" {
-		return e, errors.New("a user is given, but no password; " +
+	parsed := endpoint{
+		addr:     net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "6379")),
+		user:     cmp.Or(u.User.Username(), c.User),
+		password: cmp.Or(password, c.Password),
+		database: database,
+	}
+	if parsed.user != "" && parsed.password == "" {
+		return endpoint{}, errors.New("a user is given, but no password; " +
 			"for a password without a user, write redis://:PASSWORD@HOST")
 	}
 
 	if u.Scheme == "rediss" {
-		e.tls, err = c.loadTLS()
-		return e, err
+		parsed.tls, err = c.loadTLS()
+		return parsed, err
 	}
 	if c.CAFile != "" || c.CertFile != "" || c.KeyFile != "" {
-		return e, errors.New("certificates need TLS: begin the URL with rediss://")
+		return endpoint{}, errors.New("certificates need TLS: begin the URL with rediss://")
 	}
-	return e, nil
+	return parsed, nil
+}
+
+// parseDatabase returns the database that a URL's path names, or allDatabases.
+func parseDatabase(path string) (int, error) {
+	digits := strings.TrimPrefix(path, "/")
+	if digits == "" {
+		return allDatabases, nil
+	}
+	database, err := strconv.Atoi(digits)
+	if err != nil || database < 0 {
+		return 0, errBadURL
+	}
+	return database, nil
 }
 
 func (c Config) loadTLS() (*tls.Config, error) {

@@ -86,13 +86,13 @@ var kinds = map[string]*kind{
 
 func (k *kind) isCollection() bool { return k.collection != nil }
 
-// hasPairs reports whether the reply for a collection contains two strings for each element.
+// hasPairs reports whether the reply contains two strings for each element. The kind must be a collection.
 func (k *kind) hasPairs() bool {
 	return *k.collection == collection.Hash || *k.collection == collection.SortedSet
 }
 
-// read returns the command that reads a value. A range asks for one element more than the limit, so that a truncated
-// value can never pass for one that fits.
+// read returns the command that reads a value. Because the ranges of Redis include their end, it asks for one element
+// more than the limit, so that a truncated value can never pass for one that fits.
 func (k *kind) read(name string) command {
 	if !k.hasRange {
 		return command{k.readCommand, name}

@@ -83,11 +83,8 @@ func (r *reader) readDatabase(database int) error {
 		if err != nil {
 			return err
 		}
-		for attempt := 1; len(names) > 0; attempt++ {
-			isLastAttempt := attempt == readAttempts
-			if names, err = r.readKeys(database, names, isLastAttempt); err != nil {
-				return err
-			}
+		if err := r.readPage(database, names); err != nil {
+			return err
 		}
 		if next == finalCursor {
 			return nil
@@ -103,6 +100,19 @@ func (r *reader) readDatabase(database int) error {
 		}
 		cursor = next
 	}
+}
+
+// readPage visits the keys of one page of SCAN, and reads those again that change in the meantime.
+func (r *reader) readPage(database int, names []string) error {
+	for attempt := 1; len(names) > 0; attempt++ {
+		isLastAttempt := attempt == readAttempts
+		changed, err := r.readKeys(database, names, isLastAttempt)
+		if err != nil {
+			return err
+		}
+		names = changed
+	}
+	return nil
 }
 
 // readKeys reads keys and passes them to r.visit. It returns the names of the keys that changed between two steps and
@@ -147,7 +157,7 @@ func groups(keys []*candidate) (all [][]*candidate) {
 	bytes := 0
 	for i, c := range keys {
 		if !c.isPending() {
-			continue
+			continue // the key stays in its group to be visited, but its value is not read
 		}
 		if bytes > 0 && bytes+c.bytes > groupBytes {
 			all = append(all, keys[start:i])
@@ -252,7 +262,7 @@ func (r *reader) readMemory(keys []*candidate) error {
 				switch {
 				case errors.Is(err, redis.ErrNil):
 					c.isGone = true
-				case isUnavailable(err):
+				case isUnavailable(err): // the import can do without this step, which only avoids reads
 					r.lacksMemoryUsage = true
 				case err != nil:
 					return err
@@ -293,10 +303,11 @@ func (c *candidate) setValue(results []any, sent time.Time) error {
 	if len(results) != 2 {
 		return malformed("EXEC has returned %d results, want 2", len(results))
 	}
+	valueReply, ttlReply := results[0], results[1]
 
-	switch ttl, ok := results[1].(int64); {
+	switch ttl, ok := ttlReply.(int64); {
 	case !ok || ttl < noKey:
-		return malformed("PTTL has returned %.80q", fmt.Sprint(results[1]))
+		return malformed("PTTL has returned %.80q", fmt.Sprint(ttlReply))
 	case ttl == noKey:
 		c.isGone = true
 		return nil
@@ -305,13 +316,13 @@ func (c *candidate) setValue(results []any, sent time.Time) error {
 		c.Record.ExpiresAt = new(sent.Add(time.Duration(ttl) * time.Millisecond))
 	}
 
-	if rejection, ok := results[0].(redis.Error); ok {
+	if rejection, ok := valueReply.(redis.Error); ok {
 		return rejection
 	}
 	if c.kind.isCollection() {
-		return c.setElements(results[0])
+		return c.setElements(valueReply)
 	}
-	value, ok := results[0].([]byte)
+	value, ok := valueReply.([]byte)
 	if !ok {
 		return malformed("want a string")
 	}
@@ -350,6 +361,7 @@ func (r *reader) readFieldTTLs(keys []*candidate) error {
 			ttls, err := redis.Int64s(reply, nil)
 			switch {
 			case isMissingFeature(err):
+				// A server without the command has no such TTLs. One that denies it may have them, so that is an error.
 				r.lacksFieldTTLs = true
 			case err != nil:
 				return c.absorbWrongType(err)
