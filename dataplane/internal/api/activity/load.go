@@ -48,6 +48,11 @@ func (a *amount) add(other amount) {
 	a.bytes += other.bytes
 }
 
+// shareOf returns the mean of the amount's share of all requests and its share of all bytes.
+func (a *amount) shareOf(total amount) float64 {
+	return (a.requests/max(1, total.requests) + a.bytes/max(1, total.bytes)) / 2
+}
+
 // partitionCounter counts the operations of one partition in the step in progress.
 type partitionCounter struct{ requests, bytes atomic.Int64 }
 
@@ -71,9 +76,9 @@ func Count[Key string | []byte](r *Recorder, key Key, o Operation) {
 	// for most of the traffic.
 	chances := uint64(1 + bytes/bytesPerChance)
 	interval := uint64(1) << r.sampler.level.Load()
-	draw := rand.Uint64() >> bits.LeadingZeros64(interval-1) // uniform in [0, interval)
+	draw := rand.Uint64() >> bits.LeadingZeros64(interval-1) // uniform in [0, interval), which is a power of two
 	if draw < chances {
-		scale := float64(interval) / float64(min(chances, interval))
+		scale := float64(interval) / float64(min(chances, interval)) // the sample stands for this many operations
 		r.sampler.add(string(key), &o, float64(bytes), scale)
 	}
 }
@@ -140,17 +145,18 @@ func (r *Recorder) PartitionRates(nodes int) []status.PartitionRate {
 	total := sum(all)
 	limit := maxClusterRates / max(1, nodes)
 	rates := []status.PartitionRate{}
-	for id, a := range all {
-		chance := 1.0
+	for id, load := range all {
+		// The shares add up to 1, so at most limit partitions are reported on average. Dividing a rate by its
+		// probability makes up for the partitions that are left out.
+		probability := 1.0
 		if len(all) > limit {
-			share := (a.requests/max(1, total.requests) + a.bytes/max(1, total.bytes)) / 2
-			chance = min(1, float64(limit)*share)
+			probability = min(1, float64(limit)*load.shareOf(total))
 		}
-		if a.requests > 0 && rand.Float64() < chance {
+		if load.requests > 0 && rand.Float64() < probability {
 			rates = append(rates, status.PartitionRate{
 				Partition: partition.ID(id),
-				Requests:  status.Round(a.requests / chance / window),
-				Traffic:   status.Round(a.bytes / chance / window),
+				Requests:  status.Round(load.requests / probability / window),
+				Traffic:   status.Round(load.bytes / probability / window),
 			})
 		}
 	}
@@ -205,16 +211,16 @@ func findHot(step *recentStep, took time.Duration, before *status.HotPartition) 
 		return nil
 	}
 
-	c := &step.keys[i]
+	key := &step.keys[i]
 	hysteresis := 1.0
-	if before != nil && before.Partition == c.partition {
-		hysteresis = 0.5
+	if before != nil && before.Partition == key.partition {
+		hysteresis = 0.5 // see hotRate
 	}
 
-	rate := c.requests / took.Seconds()
-	share := c.requests / max(c.requests, sum(step.partitions).requests) // the estimate may exceed the exact total
+	rate := key.requests / took.Seconds()
+	share := key.requests / max(key.requests, sum(step.partitions).requests) // the estimate may exceed the exact total
 	if rate < hysteresis*hotRate || share < hysteresis*hotShare {
 		return nil
 	}
-	return &status.HotPartition{Partition: c.partition, Requests: status.Round(rate), Share: status.Round(share)}
+	return &status.HotPartition{Partition: key.partition, Requests: status.Round(rate), Share: status.Round(share)}
 }

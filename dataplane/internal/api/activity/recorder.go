@@ -84,7 +84,8 @@ func NewRecorder(c Config) *Recorder {
 
 	// Align the steps with the wall clock, so that those of all nodes end together. Later changes of that clock do
 	// not move them.
-	r.origin = r.startedMono - r.startedWall.Sub(r.startedWall.Truncate(status.TrafficStep))
+	intoStep := r.startedWall.Sub(r.startedWall.Truncate(status.TrafficStep))
+	r.origin = r.startedMono - intoStep
 	r.resume(c.Saved)
 	r.stepStart = r.read(r.startedMono)
 	r.baselines = [2]reading{r.stepStart, r.stepStart}
@@ -121,17 +122,15 @@ func (r *Recorder) startOf(step int64) time.Duration {
 // all requests are attributed to that step, and the steps of the pause stay empty. The caller holds mu.
 func (r *Recorder) advance() (now time.Duration) {
 	now = r.config.Now()
-	current := int64((now - r.origin) / status.TrafficStep)
-	if current <= r.current {
-		return now
+	step := int64((now - r.origin) / status.TrafficStep)
+	if step > r.current {
+		r.beginStep(step, now)
 	}
-
-	r.beginStep(current, now)
 	return now
 }
 
-// beginStep stores the step in progress, forgets old steps, and begins the step numbered current. The caller holds mu.
-func (r *Recorder) beginStep(current int64, now time.Duration) {
+// beginStep stores the step in progress, forgets old steps, and begins the step numbered next. The caller holds mu.
+func (r *Recorder) beginStep(next int64, now time.Duration) {
 	ended := r.read(now)
 	if step := r.stepUntil(ended.Counts); step.Counts != (status.Counts{}) {
 		r.hour = append(r.hour, step)
@@ -140,16 +139,20 @@ func (r *Recorder) beginStep(current int64, now time.Duration) {
 	// The first step may be short, and a short burst must not count as a high rate.
 	took := max(status.TrafficStep, now-r.stepStart.at)
 	r.hot.Store(findHot(&details, took, r.hot.Load()))
+	r.recent = append(r.recent, details)
 
-	isOld := func(s status.Step) bool { return s.Number < current-status.TrafficSteps }
+	r.current = next
+	r.stepStart = ended
+	r.forgetOldSteps()
+	r.updateBaselines(ended)
+}
+
+// forgetOldSteps drops the counts of steps after an hour, and their details after a minute. The caller holds mu.
+func (r *Recorder) forgetOldSteps() {
+	isOld := func(s status.Step) bool { return s.Number < r.current-status.TrafficSteps }
 	r.hour = slices.DeleteFunc(r.hour, isOld)
 	r.earlier = slices.DeleteFunc(r.earlier, isOld)
-	r.recent = append(r.recent, details)
-	r.recent = slices.DeleteFunc(r.recent, func(s recentStep) bool { return s.number < current-recentSteps })
-
-	r.current = current
-	r.stepStart = ended
-	r.updateBaselines(ended)
+	r.recent = slices.DeleteFunc(r.recent, func(s recentStep) bool { return s.number < r.current-recentSteps })
 }
 
 // stepUntil returns the step in progress, given the present totals. The caller holds mu.
@@ -160,7 +163,7 @@ func (r *Recorder) stepUntil(totals status.Counts) status.Step {
 }
 
 // updateBaselines drops the older baseline and appends now, provided that the newer baseline is at least rateWindow
-// old. The caller holds mu.
+// old. With two baselines, Rates can measure over a whole window even right after an update. The caller holds mu.
 func (r *Recorder) updateBaselines(now reading) {
 	if now.at-r.baselines[1].at >= rateWindow {
 		r.baselines = [2]reading{r.baselines[1], now}
@@ -205,7 +208,7 @@ func (r *Recorder) Traffic(run string, from int64) *status.NodeTraffic {
 
 	now := r.advance()
 	if run != r.run {
-		from = 0
+		from = 0 // the caller's number belongs to another numbering of the steps
 	}
 
 	out := &status.NodeTraffic{
@@ -223,7 +226,9 @@ func (r *Recorder) Traffic(run string, from int64) *status.NodeTraffic {
 	return out
 }
 
-// window returns the time that the recent steps and the step in progress cover. The caller holds mu.
+// window returns the time that the recent steps and the step in progress cover. It is at least a second, because the
+// callers divide by it, even right after the start. The caller holds mu.
 func (r *Recorder) window(now time.Duration) time.Duration {
-	return max(time.Second, now-max(r.startedMono, r.startOf(r.current-recentSteps)))
+	start := max(r.startedMono, r.startOf(r.current-recentSteps))
+	return max(time.Second, now-start)
 }
