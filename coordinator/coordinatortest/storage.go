@@ -117,7 +117,7 @@ func (m *partitionModel) change(s cluster.Storage) (err error) {
 			returned = append(returned, value)
 			clones = append(clones, bytes.Clone(value))
 		}
-		if err := s.Apply(m.name, m.drawChanges(step)); err != nil {
+		if err := s.Apply(m.name, m.advance(step)); err != nil {
 			return fmt.Errorf("call Apply(%q): %w", m.name, err)
 		}
 	}
@@ -129,8 +129,8 @@ func (m *partitionModel) change(s cluster.Storage) (err error) {
 	return err
 }
 
-// drawChanges returns a random batch of changes, and applies it to the model.
-func (m *partitionModel) drawChanges(step int) (changes []cluster.Change) {
+// advance applies a random batch of changes to the model, and returns the batch.
+func (m *partitionModel) advance(step int) (changes []cluster.Change) {
 	shuffled := m.random.Perm(len(awkwardKeys))
 	count := 1 + m.random.IntN(maxBatchKeys)
 	for _, i := range shuffled[:count] {
