@@ -170,20 +170,21 @@ func (k Kinds[T]) Append(b []byte, v T) []byte {
 }
 
 // Read decodes a kind and its value. It returns nil for kind 0, and if the decoder has failed.
-func (k Kinds[T]) Read(d *Decoder) (v T) {
+func (k Kinds[T]) Read(d *Decoder) T {
+	var none T
 	kind := int(d.readKind())
 	if kind == nilKind {
-		return v
+		return none
 	}
 	if kind >= len(k) || any(k[kind]) == nil {
 		d.err = fmt.Errorf("%w %d of %v", ErrUnknownKind, kind, reflect.TypeFor[T]())
-		return v
+		return none
 	}
 
 	into := reflect.New(reflect.TypeOf(k[kind]))
 	d.Read(into.Interface())
 	if d.err != nil {
-		return v
+		return none
 	}
 	return into.Elem().Interface().(T)
 }
