@@ -47,13 +47,7 @@ func (d *Detector) judgeAccused(
 	}
 
 	// The accusation is false, so one of the accused replaces the accuser.
-	if d.primaryTally.version != m.Version {
-		d.primaryTally = primaryTally{version: m.Version, primaries: m.PrimaryCounts()}
-	}
-	p := d.planner(now, m, health)
-	p.primaryCounts = d.primaryTally.primaries
-	primary := p.choosePrimary(c.Partition, alive)
-	p.primaryCounts[primary]++
+	primary := d.assignPrimary(now, m, health, c.Partition, alive)
 
 	return partition.Change{
 		Partition: c.Partition,
@@ -63,6 +57,21 @@ func (d *Detector) judgeAccused(
 		Reason: fmt.Sprintf("%s does not reach %s, but the coordinators do: its own connections are broken",
 			c.Proposer, joinNodes(alive)),
 	}, true
+}
+
+// assignPrimary chooses a partition's next primary among live replicas, and counts the choice in primaryTally.
+func (d *Detector) assignPrimary(
+	now time.Duration, m *partition.Map, health map[partition.NodeID]Health, id partition.ID, alive []partition.Replica,
+) partition.NodeID {
+	if d.primaryTally.version != m.Version {
+		d.primaryTally = primaryTally{version: m.Version, primaries: m.PrimaryCounts()}
+	}
+
+	planner := d.planner(now, m, health)
+	planner.primaryCounts = d.primaryTally.primaries
+	primary := planner.choosePrimary(id, alive)
+	planner.primaryCounts[primary]++
+	return primary
 }
 
 // accusationSurvey is the result of a Survey, with its arguments.
@@ -95,7 +104,7 @@ func (d *Detector) proposerCanVerify(now time.Duration, m *partition.Map, c *par
 	}
 
 	// A leader that is cut off from the nodes still receives proposals through its followers, but it cannot
-	// tell which nodes are running.
+	// tell which nodes are running. It accepts a change that keeps two logs to compare, or one last known as verified.
 	return len(c.Replicas) > 1 || d.isVerified(m, c.Partition, c.Proposer)
 }
 

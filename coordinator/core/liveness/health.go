@@ -132,7 +132,8 @@ func (d *Detector) Live(now time.Duration, m *partition.Map) []partition.NodeID 
 	return live
 }
 
-// Survey computes the health of all nodes of the map.
+// Survey computes the health of all nodes of the map. It also starts the timeouts of any map version, incarnation or
+// unserved partition that it sees for the first time.
 func (d *Detector) Survey(now time.Duration, m *partition.Map) map[partition.NodeID]Health {
 	d.resetAfterPause(now)
 	d.observe(now, m)

@@ -9,6 +9,10 @@ import (
 // Coordinators that were restored from a backup hold an old map, and changing it could reuse an epoch. They notice
 // this when a node reports a map that they never had, which is said to belong to another history.
 
+// maxEarlierSilence is how much of a node's silence before an election counts towards mapCompareTimeout. The rest of
+// the timeout must exceed the longest pause between two connection attempts, which is half of the timeout.
+const maxEarlierSilence = mapCompareTimeout / 4
+
 // mapComparison records whether the map in a node's last heartbeat belongs to the coordinators' history.
 type mapComparison struct {
 	at          time.Duration
@@ -48,18 +52,22 @@ func (d *Detector) awaitsMapOf(now time.Duration, n *partition.Node) bool {
 		return false
 	}
 
-	// Silence counts from the election, so that a live node has time to connect. If the node's last map before the
-	// election had the same history, up to a quarter of the timeout may lie before the election.
+	// Silence counts from the election, so that a live node has time to connect. The wait is shorter for a node whose
+	// last map had the same history, because it delays the failover of a node that failed with the previous leader.
 	waitingSince := d.electedAt
 	if previous := d.previousComparisons[n.ID]; previous.sameHistory {
-		waitingSince = max(previous.at, d.electedAt-mapCompareTimeout/4)
+		waitingSince = max(previous.at, d.electedAt-maxEarlierSilence)
 	}
 	silence := now - max(latest.at, waitingSince)
 	return silence < mapCompareTimeout && !d.isKnownDead(n)
 }
 
-// isKnownDead reports whether a node was silent for neverHeardAfter before the election, while another
-// node was heard. If no node was heard, this coordinator itself may have been cut off.
+// knownDeadAfter is the silence after which a new leader does not wait for a node at all. By then, the detector
+// suspects even a node that has never connected.
+const knownDeadAfter = neverHeardAfter
+
+// isKnownDead reports whether a node has not reported since the election, and had already been silent for
+// knownDeadAfter when another node reported before it. That other report proves that this coordinator was not cut off.
 func (d *Detector) isKnownDead(n *partition.Node) bool {
 	if _, isHeard := d.comparisons[n.ID]; isHeard {
 		return false
@@ -71,7 +79,7 @@ func (d *Detector) isKnownDead(n *partition.Node) bool {
 	}
 
 	for _, other := range d.previousComparisons {
-		if other.at-silentSince >= neverHeardAfter {
+		if other.at-silentSince >= knownDeadAfter {
 			return true
 		}
 	}

@@ -18,10 +18,13 @@ func AwaitsComparison(c *partition.Configuration, node partition.NodeID, health 
 	if !c.InSync(node) || health[node].State != Live || !health[node].IsUnverified(c.ID) {
 		return false
 	}
+
+	// The only in-sync replica knows best: it reports a waiting log if no other replica has responded.
 	if _, isWaiting := health[node].waitingLog(c); isWaiting && len(c.Replicas) == 1 {
 		return true
 	}
 
+	// Otherwise the heartbeats decide: other replicas hold every acknowledged write, but all of them are suspected.
 	complete := c.Complete()
 	mayRun := func(r partition.Replica) bool { return r.Node != node && health[r.Node].State != Suspected }
 	return len(complete) > 1 && !slices.ContainsFunc(complete, mayRun)
@@ -95,7 +98,8 @@ func mayRespondSoon(
 			return false
 		}
 
-		// Only a replica with every acknowledged write is worth the full wait.
+		// Only a replica with every acknowledged write is worth the full wait. Any other gets as long as the detector
+		// allows a node for its first connection.
 		grace := min(replaceAfter, neverHeardAfter)
 		if c.InSync(r.Node) || c.IsEligible(r.Node) {
 			grace = replaceAfter
