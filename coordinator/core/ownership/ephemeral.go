@@ -65,7 +65,7 @@ func (l *Lessor) renewNode(now time.Duration, m *partition.Map, r *Renewal) bool
 }
 
 // ExpiredNodes returns the commands that remove the nodes of an ephemeral cluster whose leases have
-// certainly expired.
+// certainly expired. From then on, the Lessor refuses to renew those leases.
 func (l *Lessor) ExpiredNodes(
 	now time.Duration, m *partition.Map, live []partition.NodeID,
 ) (commands []state.ExpireNode) {
@@ -81,7 +81,7 @@ func (l *Lessor) ExpiredNodes(
 		p := process{n.ID, n.Incarnation()}
 		last, known := l.nodes.renewed[p]
 		if !known {
-			last = now
+			last = now // an earlier leader may have renewed the lease until just now
 		}
 		renewed[p] = last
 
@@ -227,8 +227,10 @@ func newCandidates(m *partition.Map, live []partition.NodeID) *candidates {
 func (c *candidates) assignPrimary() *partition.Node {
 	best := c.nodes[0]
 	for _, n := range c.nodes[1:] {
-		// Cross-multiplying compares the two ratios without rounding.
-		if partition.Weight(c.primaries[n.ID]+1)*best.Weight < partition.Weight(c.primaries[best.ID]+1)*n.Weight {
+		// Compare the primaries per weight that each node would have afterwards. Cross-multiplying avoids rounding.
+		load := partition.Weight(c.primaries[n.ID]+1) * best.Weight
+		bestLoad := partition.Weight(c.primaries[best.ID]+1) * n.Weight
+		if load < bestLoad {
 			best = n
 		}
 	}

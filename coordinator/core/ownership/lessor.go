@@ -64,8 +64,8 @@ func (l *Lessor) BecameLeader(now time.Duration, term uint64, owners []state.Own
 // Term returns the Lessor's current term, or 0 before the first one.
 func (l *Lessor) Term() uint64 { return l.term }
 
-// Changes returns the command for the changes that a renewal requests. Call it when the renewal arrives.
-// wallClock is the time in microseconds since 1970.
+// Changes notes the arrival of a renewal, and returns the command for the changes that it requests. wallClock, in
+// microseconds since 1970, times no lease: it is a lower bound for new tokens (see state.ChangeOwners).
 func (l *Lessor) Changes(now time.Duration, r *Renewal, wallClock uint64) state.ChangeOwners {
 	l.renewed[r.Session.ID] = now // a new ownership must not expire before the reply is sent
 
@@ -82,8 +82,9 @@ func (l *Lessor) Changes(now time.Duration, r *Renewal, wallClock uint64) state.
 	return c
 }
 
-// Reply returns the reply to a renewal. Call Reply only after a majority of the coordinators has confirmed the
-// leader's term since the renewal arrived, because another leader might otherwise have ended the session.
+// Reply renews the leases of a session and its node, and returns the reply. Call Reply only after a majority of the
+// coordinators has confirmed the leader's term since the renewal arrived, because another leader might otherwise have
+// ended the session.
 func (l *Lessor) Reply(now time.Duration, m *partition.Map, owners []state.Owner, r *Renewal) Reply {
 	l.observeRevoked(now, owners)
 	l.renewed[r.Session.ID] = now
@@ -113,7 +114,7 @@ func (l *Lessor) Reply(now time.Duration, m *partition.Map, owners []state.Owner
 }
 
 // Expired returns the command that ends all ownerships whose leases have certainly expired, and
-// false if there are none.
+// false if there are none. From then on, no reply lists those ownerships.
 func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwners, bool) {
 	l.observeRevoked(now, owners)
 
@@ -136,7 +137,8 @@ func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwne
 		}
 	}
 
-	// Forget the tokens and sessions that no longer own anything.
+	// Forget the tokens and sessions that no longer own anything. A recently renewed session stays, because its first
+	// ownership may still be on its way into the log.
 	maps.DeleteFunc(l.revoked, func(token uint64, _ time.Duration) bool { return !tokens[token] })
 	maps.DeleteFunc(l.ended, func(token uint64, _ struct{}) bool { return !tokens[token] })
 	maps.DeleteFunc(l.renewed, func(id uint64, at time.Duration) bool { return !sessions[id] && now-at >= Expiry })
@@ -148,7 +150,7 @@ func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwne
 func (l *Lessor) lastListed(o *state.Owner) time.Duration {
 	at := max(l.leadsAt, l.renewed[o.Session.ID])
 	if o.Revoked {
-		at = min(at, l.revoked[o.Token])
+		at = min(at, l.revoked[o.Token]) // later renewals of the session have not listed the token
 	}
 	return at
 }
