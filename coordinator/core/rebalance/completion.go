@@ -9,11 +9,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// finishedMoves returns the moves to end: those that are done, and those to cancel. It also returns the nodes to which
-// a copy failed, and updates removableSince.
+// reviewMoves returns the moves to end: those that are done, and those to cancel. It also returns the nodes to which
+// a copy failed, and records in removableSince which outgoing replicas are waiting for their removal.
 //
 // A move either hands over the primary role, or adds the incoming replica on To and removes the outgoing one on From.
-func (r *Rebalancer) finishedMoves(
+func (r *Rebalancer) reviewMoves(
 	now time.Duration, m *partition.Map, health NodeHealth,
 ) (ends []state.MoveEnd, failedTargets []partition.NodeID) {
 	removableSince := make(map[moveID]time.Duration, len(r.removableSince))
@@ -34,19 +34,14 @@ func (r *Rebalancer) finishedMoves(
 			end.Reason = fmt.Sprintf("the partition needs the replica on %s, because another one is corrupt", move.From)
 			ends = append(ends, end)
 		case !isDone(c, move):
-			end.Cancel = true
-			end.Reason = cancelReason(m, c, move, health)
-			if end.Reason != "" {
-				ends = append(ends, end)
-				continue
-			}
-
-			end.Reason = r.giveUpReason(m, c, move, health)
-			if end.Reason == "" {
+			reason, hasCopyFailed := r.reasonToAbandon(m, c, move, health)
+			if reason == "" {
 				continue // the move is still under way
 			}
+			end.Cancel = true
+			end.Reason = reason
 			ends = append(ends, end)
-			if isCopying(c, move) {
+			if hasCopyFailed {
 				failedTargets = append(failedTargets, move.To)
 			}
 		case !c.InSync(move.From):
@@ -69,6 +64,18 @@ func (r *Rebalancer) finishedMoves(
 
 	r.removableSince = removableSince
 	return ends, failedTargets
+}
+
+// reasonToAbandon returns why an unfinished move should be cancelled, or "" if it may continue. hasCopyFailed means
+// that the copy was possible but did not succeed, so the next plan would repeat it unless the target is avoided.
+func (r *Rebalancer) reasonToAbandon(
+	m *partition.Map, c *partition.Configuration, move *partition.Move, health NodeHealth,
+) (reason string, hasCopyFailed bool) {
+	if impossible := cancelReason(m, c, move, health); impossible != "" {
+		return impossible, false
+	}
+	reason = r.giveUpReason(m, c, move, health)
+	return reason, reason != "" && isCopying(c, move)
 }
 
 // canSpareReplica reports whether a partition can do without one of its in-sync replicas. Its primary must be live and
@@ -102,14 +109,19 @@ func isDone(c *partition.Configuration, move *partition.Move) bool {
 	if isCopying(c, move) || isOutgoingPrimary || c.IsEligible(move.From) {
 		return false
 	}
-	return !c.InSync(move.From) || len(c.Replicas)-1 >= c.MinInSync
+	return !isNeededForMinInSync(c, move.From)
+}
+
+// isNeededForMinInSync reports whether the node is in sync, and fewer than min-in-sync others are.
+func isNeededForMinInSync(c *partition.Configuration, node partition.NodeID) bool {
+	return c.InSync(node) && len(c.Replicas)-1 < c.MinInSync
 }
 
 // removesNeededReplica reports whether a move would remove an intact replica when corruption leaves fewer than
 // min-in-sync other intact ones, and no replacement is being copied. That replica may be the only copy of some keys.
 func removesNeededReplica(c *partition.Configuration, move *partition.Move, health NodeHealth) bool {
-	isComplete := c.InSync(move.From) || c.IsEligible(move.From)
-	if !isComplete || isCopying(c, move) || health[move.From].IsCorrupt(c.ID) {
+	holdsAllWrites := c.InSync(move.From) || c.IsEligible(move.From)
+	if !holdsAllWrites || isCopying(c, move) || health[move.From].IsCorrupt(c.ID) {
 		return false
 	}
 
@@ -141,7 +153,7 @@ func cancelReason(m *partition.Map, c *partition.Configuration, move *partition.
 	}
 
 	// The incoming replica is in sync, but the outgoing one must stay while too few others are.
-	if !c.InSync(move.From) || len(c.Replicas)-1 >= c.MinInSync {
+	if !isNeededForMinInSync(c, move.From) {
 		return ""
 	}
 	if held := countActiveReplicas(m, c, health); held < m.Settings.ReplicationFactor {

@@ -19,9 +19,10 @@ const (
 	// removeOutgoingAfter is how long the leader waits for a primary to remove the outgoing replica of a move from
 	// the in-sync set, before doing so itself. Applications that use the library can leave this to the leader.
 	removeOutgoingAfter = 3 * time.Second
-	// planInterval is the shortest time between two plans. Each partition adds a ten-thousandth
-	// of it, because large plans take longer.
-	planInterval = 100 * time.Millisecond
+	// planInterval is the shortest time between two plans. It grows by the same amount for every
+	// partitionsPerInterval partitions, because large plans take longer.
+	planInterval          = 100 * time.Millisecond
+	partitionsPerInterval = 10_000
 	// spacePlanInterval is the time between two plans of the same map, if only disk space prevents moves.
 	spacePlanInterval = time.Second
 	// cooldownTime is how long a partition must be unchanged before a move of it begins, which gives its
@@ -154,6 +155,8 @@ func (r *Rebalancer) Watch(now time.Duration, m *partition.Map, health NodeHealt
 func (r *Rebalancer) observe(
 	now time.Duration, m *partition.Map, health NodeHealth,
 ) (commands []state.Command, failedTargets []partition.NodeID) {
+	// The timeouts that give up on a node or a replica use watchedTime instead of now, so that a pause of this
+	// process does not count against them.
 	r.stalls.advance(now)
 	commands = r.updateReplaced(r.stalls.watchedTime, m, health)
 	if !m.Placed() {
@@ -167,7 +170,7 @@ func (r *Rebalancer) observe(
 	r.cooldown.observe(now, m)
 	r.stalls.observe(m, health)
 
-	ends, failedTargets := r.finishedMoves(r.stalls.watchedTime, m, health)
+	ends, failedTargets := r.reviewMoves(r.stalls.watchedTime, m, health)
 	if len(ends) > 0 {
 		commands = append(commands, state.EndMoves{Moves: ends})
 	}
@@ -192,15 +195,16 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 
 	// Planning is expensive, so skip it if nothing has changed since a plan without moves.
 	allAccept := r.allNodesAccept(m, health, &options)
-	isStillValid := now < r.emptyPlanExpiry ||
+	isEmptyPlanValid := now < r.emptyPlanExpiry ||
 		(r.emptyPlanExpiry == noExpiry && !anyNodeLacksSpace(m, health, &options))
-	if allAccept && r.emptyPlanMap == m && isStillValid {
+	if allAccept && r.emptyPlanMap == m && isEmptyPlanValid {
 		return nil
 	}
 
-	r.nextPlan = now + planInterval + planInterval*time.Duration(len(m.Partitions))/10_000
+	r.nextPlan = now + planInterval + planInterval*time.Duration(len(m.Partitions))/partitionsPerInterval
 	plan := partition.Explain(m, options)
-	r.rememberPlan(now, m, &plan, allAccept)
+	r.rememberUnplaced(m, &plan)
+	r.rememberEmptyPlan(now, m, &plan, allAccept)
 	return r.chooseMoves(now, m, health, plan.Moves, limits)
 }
 
@@ -228,8 +232,8 @@ func anyNodeLacksSpace(m *partition.Map, health NodeHealth, options *partition.P
 	return false
 }
 
-// rememberPlan records which partitions fit nowhere, and how long this map can go without another plan.
-func (r *Rebalancer) rememberPlan(now time.Duration, m *partition.Map, plan *partition.Explanation, allAccept bool) {
+// rememberUnplaced records which partitions fit nowhere, and which nodes are being cleared to make room for them.
+func (r *Rebalancer) rememberUnplaced(m *partition.Map, plan *partition.Explanation) {
 	r.unplaced = nil
 	if len(r.recent) == 0 { // otherwise the space of a copy may have been counted twice
 		r.unplaced = plan.Unplaced
@@ -241,7 +245,13 @@ func (r *Rebalancer) rememberPlan(now time.Duration, m *partition.Map, plan *par
 	} else if !hasMoves && len(plan.Unplaced) == 0 {
 		clear(r.cleared)
 	}
+}
 
+// rememberEmptyPlan records whether this map can go without another plan, and for how long. A plan that depended on
+// disk space expires, because space changes without a new map.
+func (r *Rebalancer) rememberEmptyPlan(
+	now time.Duration, m *partition.Map, plan *partition.Explanation, allAccept bool,
+) {
 	r.emptyPlanMap = nil
 	r.emptyPlanExpiry = noExpiry
 	if allAccept && len(plan.Moves) == 0 {
@@ -318,7 +328,7 @@ func (r *Rebalancer) PlanState(now time.Duration, m *partition.Map, health NodeH
 	return result
 }
 
-// chooseMoves returns the planned moves that may begin now, in the order of the plan.
+// chooseMoves returns the planned moves that may begin now, in the order of the plan, and charges them to limits.
 func (r *Rebalancer) chooseMoves(
 	now time.Duration, m *partition.Map, health NodeHealth, planned []partition.Move, limits *moveLimits,
 ) (moves []partition.Move) {

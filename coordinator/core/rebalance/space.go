@@ -30,16 +30,17 @@ type recentMove struct {
 
 // rememberMoves adds moves that are under way to the recent ones, and forgets those that ended reportDelay ago.
 func (r *Rebalancer) rememberMoves(now time.Duration, m *partition.Map, health NodeHealth, moves []partition.Move) {
-	maps.DeleteFunc(r.recent, func(_ replicaMove, v recentMove) bool { return now-v.at > reportDelay })
+	maps.DeleteFunc(r.recent, func(_ replicaMove, recent recentMove) bool { return now-recent.at > reportDelay })
 	if len(moves) == 0 {
 		return
 	}
 
 	sizes := r.sizesOf(m, health)
 	for i := range moves {
-		if v := &moves[i]; !isHandover(v) {
-			r.shortages.noteMoveTo(v.To)
-			r.recent[replicaMove{v.Partition, v.From, v.To}] = recentMove{at: now, bytes: sizes.of(v.Partition)}
+		if move := &moves[i]; !isHandover(move) {
+			r.shortages.noteMoveTo(move.To)
+			key := replicaMove{move.Partition, move.From, move.To}
+			r.recent[key] = recentMove{at: now, bytes: sizes.of(move.Partition)}
 		}
 	}
 }
@@ -118,13 +119,13 @@ func (s sizes) ofReplica(id partition.ID, largest []liveness.ReplicaSize) int64 
 func (r *Rebalancer) spaceOf(now time.Duration, s sizes) map[partition.NodeID]partition.Space {
 	incoming := map[partition.NodeID]int64{}
 	outgoing := map[partition.NodeID]int64{}
-	for v := range r.recent {
-		size := s.of(v.partition)
-		incoming[v.to] += size
+	for recent := range r.recent {
+		size := s.of(recent.partition)
+		incoming[recent.to] += size
 
 		// A stuck move may never free the space of its outgoing replica.
-		if move, isMoving := s.m.Move(v.partition); !isMoving || !r.isStuck(move, s.health) {
-			outgoing[v.from] += size
+		if move, isMoving := s.m.Move(recent.partition); !isMoving || !r.isStuck(move, s.health) {
+			outgoing[recent.from] += size
 		}
 	}
 
@@ -147,7 +148,8 @@ func (r *Rebalancer) spaceOf(now time.Duration, s sizes) map[partition.NodeID]pa
 // shortage returns the bytes that a node must free to regain its reserve plus half of the headroom above it. The
 // result is zero or negative if the node is not short of space.
 func shortage(h *liveness.Health) int64 {
-	missing := int64(h.ReserveBytes+h.HeadroomBytes)/2 - int64(h.FreeBytes)
+	wantedFree := int64(h.ReserveBytes+h.HeadroomBytes) / 2 // the midpoint, because the headroom includes the reserve
+	missing := wantedFree - int64(h.FreeBytes)
 	switch {
 	case h.State != liveness.Live:
 		return 0 // the report is outdated
