@@ -98,6 +98,7 @@ func (t *txn) reportRestore(c ReportRestore) {
 	t.bookkeeping.LastRestore = RaftPosition{Term: c.Term, Index: t.index}
 	t.bookkeeping.raiseGeneration()
 
+	// Freeze anew, because a new Since makes every node report again. The highest version is still a valid bound.
 	highest := t.bookkeeping.Frozen.HighestVersion
 	t.bookkeeping.Frozen = FrozenMap{}
 	t.freeze()
@@ -161,6 +162,7 @@ func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnation
 		}
 		return Result{Err: incarnationErr, HighestIncarnation: highest}
 	case errors.Is(incarnationErr, ErrMapFrozen):
+		// The directory is newer than the map. Its report counts, and the node receives the more specific error.
 		t.addUnsettled(c, mapIsOlder)
 		result.Err = incarnationErr
 	default:
@@ -195,17 +197,16 @@ func (t *txn) checkFirstReport(n *partition.Node, c *RegisterNode) error {
 		ErrNodeIDTaken, known.Store, known.Address(), n.Store, n.Address())
 }
 
-// recordReport records a node's report. approved means that an operator has approved its data
-// directory, although its history conflicts with the map's.
+// recordReport freezes the map and records a node's report. approved means that an operator has approved the node's
+// data directory, although its history conflicts with the map's.
 func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) error {
 	t.freeze()
 	frozen := &t.bookkeeping.Frozen
 	frozen.HighestVersion = max(frozen.HighestVersion, c.MapStamp.Version, c.AcceptedMapVersion)
 
-	i, known := frozen.reportIndex(n.ID)
 	var err error
-	if known {
-		err = checkNextReport(&frozen.Reports[i].Node, &n, c)
+	if previous, reported := frozen.report(n.ID); reported {
+		err = checkNextReport(&previous.Node, &n, c)
 	} else {
 		err = t.checkFirstReport(&n, c)
 	}
@@ -222,23 +223,30 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 		ClusterVersion: c.ClusterVersion,
 	}
 	if approved {
+		// As after a change of address, the recovery then uses these replicas only if no others remain.
 		r.AddressChanged = true
 		r.Approved = true
 	} else {
 		t.noteAddressChange(&r, c)
 	}
-	if known && frozen.Reports[i].equal(&r) {
-		return nil // a repeated report must not invalidate the operator's preview
+	frozen.setReport(r, t.index)
+	return nil
+}
+
+// setReport adds or replaces a node's report. If that changes anything, revision becomes the ReportsRevision.
+func (f *FrozenMap) setReport(report RecoveryReport, revision uint64) {
+	i, known := f.reportIndex(report.Node.ID)
+	if known && f.Reports[i].equal(&report) {
+		return // a repeated report must not invalidate the operator's preview
 	}
 
-	frozen.ReportsRevision = t.index
-	frozen.Reports = slices.Clone(frozen.Reports) // callers of Machine.FrozenMap may still hold the old list
+	f.ReportsRevision = revision
+	f.Reports = slices.Clone(f.Reports) // callers of Machine.FrozenMap may still hold the old list
 	if known {
-		frozen.Reports[i] = r
+		f.Reports[i] = report
 	} else {
-		frozen.Reports = slices.Insert(frozen.Reports, i, r)
+		f.Reports = slices.Insert(f.Reports, i, report)
 	}
-	return nil
 }
 
 // checkNextReport decides whether a report may replace an earlier one of the same node.
@@ -273,9 +281,9 @@ func (t *txn) latestNode(id partition.NodeID) (*partition.Node, bool) {
 // running, it also lists the incarnation for an operator's approval.
 func (t *txn) noteAddressChange(r *RecoveryReport, c *RegisterNode) {
 	n := &r.Node
-	if previous, reported := t.bookkeeping.Frozen.report(n.ID); reported && previous.Node.Store == n.Store {
-		r.AddressChanged = previous.AddressChanged
-		r.Approved = previous.Approved
+	if earlier, reported := t.bookkeeping.Frozen.report(n.ID); reported && earlier.Node.Store == n.Store {
+		r.AddressChanged = earlier.AddressChanged
+		r.Approved = earlier.Approved
 	}
 
 	previous, known := t.latestNode(n.ID)
@@ -283,6 +291,8 @@ func (t *txn) noteAddressChange(r *RecoveryReport, c *RegisterNode) {
 	if !isRestart {
 		return
 	}
+
+	// The leader names a SilentIncarnation only if it has no proof that the process has exited.
 	previousHasExited := n.SameAddress(previous) && c.SilentIncarnation != previous.Incarnation()
 	if previousHasExited {
 		return

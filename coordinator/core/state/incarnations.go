@@ -98,6 +98,7 @@ func (t *txn) checkIncarnation(c *RegisterNode) error {
 			"start the node with an empty data directory"+keepOldDirectory,
 			ErrStoreAbandoned, c.AcceptedIncarnation, c.AcceptedMapVersion, t.bookkeeping.RecoveredVersion)
 	case last.IsZero():
+		// The directory was accepted in a map that the coordinators no longer have, so their map is old.
 		return fmt.Errorf("%w: it does not have store %v, whose incarnation %v was accepted",
 			ErrMapFrozen, n.Store, c.AcceptedIncarnation)
 	case knowsLast && last.Number >= n.IncarnationNumber:
@@ -150,8 +151,8 @@ func (t *txn) findOnlyReplica(node partition.NodeID, liveNodes []partition.NodeI
 // registers from another address.
 func (t *txn) isApproved(c *RegisterNode) bool {
 	unsettled, ok := t.bookkeeping.unsettledIncarnation(c.Node.ID, c.Node.Store)
-	isApprovedMove := ok && unsettled.AddressChanged && unsettled.Approved
-	return isApprovedMove && unsettled.continues(c)
+	isApprovedAddress := ok && unsettled.AddressChanged && unsettled.Approved
+	return isApprovedAddress && unsettled.continues(c)
 }
 
 // continues reports whether a registration comes from the same data directory rather than from a copy of it. That
@@ -173,7 +174,6 @@ const (
 // it returns the number that the node's next incarnation must exceed. Otherwise it returns 0, as any number will do.
 func (t *txn) addUnsettled(c *RegisterNode, cause unsettledCause) (highest uint64) {
 	conflicting := cause == historiesConflict
-	addressChanged := cause == addressHasChanged
 	last, _ := t.lastIncarnation(c.Node.ID, c.Node.Store)
 	unsettled := UnsettledIncarnation{
 		Node:                c.Node.ID,
@@ -183,25 +183,14 @@ func (t *txn) addUnsettled(c *RegisterNode, cause unsettledCause) (highest uint6
 		AcceptedIncarnation: c.AcceptedIncarnation,
 		HighestIncarnation:  max(c.Node.IncarnationNumber, c.AcceptedIncarnation.Number, last.Number),
 		Conflicting:         conflicting,
-		AddressChanged:      addressChanged,
+		AddressChanged:      cause == addressHasChanged,
 	}
-	for _, s := range c.LaterIncarnations {
-		unsettled.HighestIncarnation = max(unsettled.HighestIncarnation, s.Number)
+	for _, later := range c.LaterIncarnations {
+		unsettled.HighestIncarnation = max(unsettled.HighestIncarnation, later.Number)
 	}
 
 	if known, ok := t.bookkeeping.unsettledIncarnation(unsettled.Node, unsettled.Store); ok {
-		unsettled.HighestIncarnation = max(unsettled.HighestIncarnation, known.HighestIncarnation)
-
-		// A retried registration comes from the same address, so it inherits the earlier change of address.
-		hadMoved := !conflicting && known.AddressChanged && known.continues(c)
-		unsettled.AddressChanged = addressChanged || hadMoved
-
-		sameProblem := known.Conflicting == conflicting && known.AddressChanged == unsettled.AddressChanged
-		unsettled.Approved = known.Approved && known.continues(c) && sameProblem
-		if unsettled.Approved {
-			// Keep the number that was approved, which the node's next incarnation has been told to exceed.
-			unsettled.HighestIncarnation = known.HighestIncarnation
-		}
+		unsettled.inherit(&known, c)
 	}
 
 	t.bookkeeping.setUnsettled(unsettled)
@@ -209,6 +198,25 @@ func (t *txn) addUnsettled(c *RegisterNode, cause unsettledCause) (highest uint6
 		return 0
 	}
 	return unsettled.HighestIncarnation
+}
+
+// inherit carries over what still holds from the earlier entry of the same store. c is the registration of u.
+func (u *UnsettledIncarnation) inherit(earlier *UnsettledIncarnation, c *RegisterNode) {
+	u.HighestIncarnation = max(u.HighestIncarnation, earlier.HighestIncarnation)
+	sameDirectory := earlier.continues(c)
+
+	// A retried registration comes from the same address, so it inherits the earlier change of address.
+	if !u.Conflicting && earlier.AddressChanged && sameDirectory {
+		u.AddressChanged = true
+	}
+
+	// An approval covers only the directory and the problem that the operator saw.
+	sameProblem := earlier.Conflicting == u.Conflicting && earlier.AddressChanged == u.AddressChanged
+	u.Approved = earlier.Approved && sameDirectory && sameProblem
+	if u.Approved {
+		// Keep the number that was approved, which the node's next incarnation has been told to exceed.
+		u.HighestIncarnation = earlier.HighestIncarnation
+	}
 }
 
 // isApprovedAboveConflict reports whether an operator has approved the data directory, and the
@@ -248,7 +256,9 @@ func (t *txn) acceptIncarnation(c AcceptIncarnation) error {
 	switch {
 	case frozen:
 		t.approveReports(&unsettled)
-	case !unsettled.AddressChanged:
+	case unsettled.AddressChanged:
+		// The map already knows this directory. The node's next registration finds the approval, and succeeds.
+	default:
 		t.adoptDirectory(&unsettled)
 	}
 	unsettled.Approved = true

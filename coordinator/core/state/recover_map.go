@@ -51,20 +51,20 @@ func (m *Machine) PlanRecovery(lostNodes []partition.NodeID) (RecoveryPlan, erro
 
 // recoverMap replaces the frozen map with one that is made from the nodes' reports.
 func (t *txn) recoverMap(c RecoverMap) error {
-	p, err := t.planRecovery(c.LostNodes)
+	plan, err := t.planRecovery(c.LostNodes)
 	if err != nil {
 		return fmt.Errorf("recover map: %w", err)
 	}
 
 	switch {
-	case c.ReportsRevision != p.ReportsRevision:
+	case c.ReportsRevision != plan.ReportsRevision:
 		return fmt.Errorf("recover map: %w: another node has reported; "+
 			"look at the new preview with --dry-run, then retry the command", ErrStale)
-	case len(p.MissingNodes) > 0:
+	case len(plan.MissingNodes) > 0:
 		return fmt.Errorf("recover map: %w: %v; start them, or name each with --lost if its disk is lost",
-			ErrReportsMissing, p.MissingNodes)
-	case len(p.UnapprovedNodes) > 0:
-		return fmt.Errorf("recover map: %w: %v", ErrOnlyReplica, p.UnapprovedNodes)
+			ErrReportsMissing, plan.MissingNodes)
+	case len(plan.UnapprovedNodes) > 0:
+		return fmt.Errorf("recover map: %w: %v", ErrOnlyReplica, plan.UnapprovedNodes)
 	}
 
 	// Coordinators that still have their signing key take a policy back only through AdoptRBACPolicy.
@@ -73,18 +73,18 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	}
 
 	next := *t.old
-	next.Nodes = p.nodes
+	next.Nodes = plan.nodes
 	next.Partitions = nil
 	next.Moves = nil
-	next.Settings = p.Settings
-	for i := range p.Partitions {
-		next.Partitions = append(next.Partitions, p.Partitions[i].After)
+	next.Settings = plan.Settings
+	for i := range plan.Partitions {
+		next.Partitions = append(next.Partitions, plan.Partitions[i].After)
 	}
 	if err := next.Validate(); err != nil {
 		return fmt.Errorf("recover map: %w: %w", ErrInvalid, err)
 	}
 
-	t.installRecoveredMap(&next, p.Version, c.RBACPolicy)
+	t.installRecoveredMap(&next, plan.Version, c.RBACPolicy)
 	return nil
 }
 
@@ -159,7 +159,7 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 		return RecoveryPlan{}, err
 	}
 
-	p := RecoveryPlan{
+	plan := RecoveryPlan{
 		ReportsRevision: frozen.ReportsRevision,
 		Version:         max(frozen.HighestVersion, t.old.Version, t.index) + recoveryVersionGap,
 		LostNodes:       slices.Sorted(maps.Keys(planner.lostNodes)),
@@ -168,47 +168,46 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 		nodes:           planner.planNodes(),
 	}
 
-	p.Partitions = slices.Grow(p.Partitions, len(sources))
+	plan.Partitions = slices.Grow(plan.Partitions, len(sources))
 	primaries := map[partition.NodeID]int{}
-	for i := range sources {
-		s := &sources[i]
-		recovery := RecoveredPartition{Source: *s.configuration}
+	for i, source := range sources {
+		recovery := RecoveredPartition{Source: *source.configuration}
 		if cur, placed := t.old.Partition(partition.ID(i)); placed {
 			recovery.Before = *cur
 		}
-		recovery.After, recovery.MayLose = planner.planPartition(s, primaries)
+		recovery.After, recovery.MayLose = planner.planPartition(source, primaries)
 		primaries[recovery.After.Primary]++
-		p.Partitions = append(p.Partitions, recovery)
+		plan.Partitions = append(plan.Partitions, recovery)
 	}
 
-	p.UnapprovedNodes = slices.Sorted(maps.Keys(planner.unapproved))
-	return p, nil
+	plan.UnapprovedNodes = slices.Sorted(maps.Keys(planner.unapproved))
+	return plan, nil
 }
 
 // A node may have moved to another address while the map was frozen, and its earlier process may still be running at
 // the old address with the original data directory. As in a normal registration, such a node copies its data from
 // other in-sync replicas. If there are none, an operator must approve its directory.
 
-// hasMoved reports whether an earlier incarnation of the replica's node may run at another address.
-func (v *recoveryPlanner) hasMoved(replica partition.Replica) bool {
+// hasNewAddress reports whether the replica's node has changed its address, so that an earlier incarnation may still
+// run at the old one.
+func (v *recoveryPlanner) hasNewAddress(replica partition.Replica) bool {
 	r, reported := v.report(replica.Node)
 	return reported && r.AddressChanged
 }
 
-// approvedReplicas returns the replicas whose nodes an operator has approved.
-func (v *recoveryPlanner) approvedReplicas(moved []partition.Replica) []partition.Replica {
-	var replicas []partition.Replica
-	for _, replica := range moved {
-		if r, reported := v.report(replica.Node); reported && r.Approved {
-			replicas = append(replicas, replica)
+// requireApproval handles a partition whose only remaining replicas are at new addresses. It returns those that an
+// operator has approved. If there are none, it adds all their nodes to v.unapproved, which blocks the recovery.
+func (v *recoveryPlanner) requireApproval(atNewAddress []partition.Replica) (approved []partition.Replica) {
+	for _, replica := range atNewAddress {
+		if report, reported := v.report(replica.Node); reported && report.Approved {
+			approved = append(approved, replica)
 		}
 	}
-	return replicas
-}
 
-// requireApproval records that an operator must approve the nodes of these replicas.
-func (v *recoveryPlanner) requireApproval(moved []partition.Replica) {
-	for _, replica := range moved {
-		v.unapproved[replica.Node] = true
+	if len(approved) == 0 {
+		for _, replica := range atNewAddress {
+			v.unapproved[replica.Node] = true
+		}
 	}
+	return approved
 }

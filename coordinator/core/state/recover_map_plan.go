@@ -29,8 +29,7 @@ type recoveryPlanner struct {
 	reports   []*RecoveryReport         // the reports of the other nodes
 	// reportOf indexes the same reports by node, because a plan looks up several for each partition.
 	reportOf map[partition.NodeID]*RecoveryReport
-	// unapproved are the nodes that hold the only replicas of a partition, and have moved to
-	// another address.
+	// unapproved are the nodes that hold the only replicas of a partition, and have changed their address.
 	unapproved    map[partition.NodeID]bool
 	newSettings   partition.Settings // the settings of the recovered map
 	lowestSetting int                // the lowest min-in-sync that may have been set since the backup
@@ -55,8 +54,8 @@ func (v *recoveryPlanner) planNodes() []partition.Node {
 		all[n.ID] = n
 	}
 
-	for _, r := range v.reports {
-		n := r.Node
+	for _, report := range v.reports {
+		n := report.Node
 		if known, ok := all[n.ID]; ok {
 			n.Membership = membershipOnReturn(known.Membership)
 			if n.Weight == unspecifiedWeight {
@@ -88,7 +87,7 @@ type partitionSource struct {
 // adopted. The map's own configuration counts like an adopted one.
 func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 	partitions := len(v.old.Partitions)
-	reportsReplicas := func(r *RecoveryReport) bool { return len(r.Replicas) > 0 }
+	reportsReplicas := func(report *RecoveryReport) bool { return len(report.Replicas) > 0 }
 	if partitions == 0 && (v.bookkeeping.Recreated || slices.ContainsFunc(v.reports, reportsReplicas)) {
 		partitions = v.old.Settings.Partitions // the map is from before the first placement
 	}
@@ -121,16 +120,16 @@ func (v *recoveryPlanner) findSource(id partition.ID) partitionSource {
 	}
 
 	for i := range v.bookkeeping.Frozen.Reports {
-		r := &v.bookkeeping.Frozen.Reports[i]
-		replica, ok := r.replica(id)
+		report := &v.bookkeeping.Frozen.Reports[i]
+		replica, ok := report.replica(id)
 		if !ok {
 			continue
 		}
 
 		// Even the epoch of an untrusted report must not be reused.
 		s.highestEpoch = max(s.highestEpoch, replica.Epoch)
-		if _, trusted := v.report(r.Node.ID); trusted {
-			v.considerReplica(&s, replica)
+		if _, trusted := v.report(report.Node.ID); trusted {
+			v.advanceSource(&s, replica.Configuration)
 		}
 	}
 
@@ -141,9 +140,8 @@ func (v *recoveryPlanner) findSource(id partition.ID) partitionSource {
 	return s
 }
 
-// considerReplica makes the configuration of a reported replica the source, if it is higher.
-func (v *recoveryPlanner) considerReplica(s *partitionSource, replica *partition.StoredReplica) {
-	c := replica.Configuration
+// advanceSource updates s with the configuration c that a replica has adopted, unless c is nil or of a lower epoch.
+func (v *recoveryPlanner) advanceSource(s *partitionSource, c *partition.Configuration) {
 	switch {
 	case c == nil || (s.configuration != nil && c.Epoch < s.configuration.Epoch):
 		// The replica knows nothing newer.
@@ -158,7 +156,10 @@ func (v *recoveryPlanner) considerReplica(s *partitionSource, replica *partition
 		switch {
 		case candidateAdopted && currentAdopted:
 			s.isForked = true
-		case candidateAdopted || !currentAdopted:
+		case currentAdopted:
+			// Only the current source can have acknowledged writes, so it stays.
+		default:
+			// The current source has acknowledged nothing in this epoch, so the candidate is at least as good.
 			s.configuration = c
 		}
 	}
@@ -166,12 +167,12 @@ func (v *recoveryPlanner) considerReplica(s *partitionSource, replica *partition
 
 // isAdoptedByAll reports whether every in-sync replica of a configuration adopted it, as far as the reports show.
 func (v *recoveryPlanner) isAdoptedByAll(c *partition.Configuration) bool {
-	for _, m := range c.Replicas {
-		r, reported := v.report(m.Node)
+	for _, replica := range c.Replicas {
+		report, reported := v.report(replica.Node)
 		if !reported {
-			continue
+			continue // the node may have adopted c
 		}
-		if r.Node.Store != m.Store || !v.hasAdopted(c, m) {
+		if report.Node.Store != replica.Store || !v.hasAdopted(c, replica) {
 			return false
 		}
 	}
@@ -188,9 +189,9 @@ func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.No
 	for i := range sources {
 		c := sources[i].configuration
 		for _, list := range [][]partition.Replica{c.Replicas, c.Learners, c.Eligible, c.Unavailable} {
-			for _, r := range list {
-				if !slices.Contains(v.bookkeeping.RemovedStores, r) {
-					named[r.Node] = true
+			for _, replica := range list {
+				if !slices.Contains(v.bookkeeping.RemovedStores, replica) {
+					named[replica.Node] = true
 				}
 			}
 		}
@@ -208,103 +209,118 @@ func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.No
 
 // planPartition returns the partition's new configuration, and a description of the writes that may be lost. The
 // configuration is the source in a higher epoch, without lost replicas and without the incoming replica of a move.
-// primaries counts the primaries that were assigned to each node so far.
+// primaries counts the primaries that were assigned to each node so far. Nodes that need an operator's approval are
+// added to v.unapproved.
 func (v *recoveryPlanner) planPartition(
-	s *partitionSource, primaries map[partition.NodeID]int,
-) (partition.Configuration, string) {
-	base := s.configuration
-	next := partition.Configuration{
+	source partitionSource, primaries map[partition.NodeID]int,
+) (next partition.Configuration, mayLose string) {
+	base := source.configuration
+	next = partition.Configuration{
 		ID:        base.ID,
 		Lineage:   base.Lineage,
-		Epoch:     max(s.highestEpoch, base.Epoch) + partition.RecoveryEpochGap,
+		Epoch:     max(source.highestEpoch, base.Epoch) + partition.RecoveryEpochGap,
 		MinInSync: base.MinInSync,
 	}
 
-	var moved []partition.Replica    // these are intact, but at another address
-	var recopied []partition.Replica // these must be copied again
-	for _, m := range base.Replicas {
-		switch r, reported := v.report(m.Node); {
-		case s.isForked:
-			// No replica stays in sync, because an operator must choose between the histories.
-		case v.isUpToDate(base, m) && v.hasMoved(m):
-			moved = append(moved, m)
-		case v.isUpToDate(base, m):
-			next.Replicas = append(next.Replicas, m)
-		case reported:
-			recopied = append(recopied, partition.Replica{Node: m.Node, Store: r.Node.Store})
-		}
-	}
-
-	// Moved replicas are the last resort, and require an operator's approval.
-	if len(next.Replicas) == 0 {
-		next.Replicas = v.approvedReplicas(moved)
-	}
-	if len(next.Replicas) == 0 {
-		v.requireApproval(moved)
+	// After a fork, no replica stays in sync, because an operator must choose between the histories.
+	var demoted []partition.Replica
+	if !source.isForked {
+		next.Replicas, demoted = v.planInSync(base)
 	}
 
 	// An eligible replica is promoted without an operator, so there may be one only if no write can have been lost.
-	if len(next.Replicas) < next.MinInSync && !s.isForked && !v.mayHaveLostWrites(s) {
+	if len(next.Replicas) < next.MinInSync && !source.isForked && !v.mayHaveLostWrites(&source) {
 		next.Eligible = v.planEligible(base, &next)
 	}
-	next.Learners = v.planLearners(base, &next, union(recopied, exclude(moved, next.Replicas)))
+
+	next.Learners = v.planLearners(base, &next, demoted)
 	if hasNoReplica(&next) {
-		s.isEmpty = true
+		// UnsafeRecoverPartition requires a learner, even an empty one.
+		source.isEmpty = true
 		next.Learners = v.placeEmpty(base.ID).Learners
 	}
 
-	// A partition without an in-sync replica gets no primary, and instead remembers the replicas that it last had.
-	switch {
-	case len(next.Replicas) == 0 && len(base.Replicas) == 0:
-		next.Unavailable = base.Unavailable
-	case len(next.Replicas) == 0:
-		next.Unavailable = base.Replicas
-	case next.InSync(base.Primary):
-		next.Primary = base.Primary
-	default:
-		next.Primary = slices.MinFunc(next.Replicas, func(a, b partition.Replica) int {
-			return cmp.Or(cmp.Compare(primaries[a.Node], primaries[b.Node]), cmp.Compare(a.Node, b.Node))
-		}).Node
+	if len(next.Replicas) > 0 {
+		next.Primary = recoveredPrimary(base, &next, primaries)
+	} else {
+		next.Unavailable = lastInSyncReplicas(base)
 	}
 
-	loss := v.describeLoss(s, &next)
-	return next, loss
+	mayLose = v.describeLoss(&source, &next)
+	return next, mayLose
 }
 
-// planEligible returns the eligible replicas of a partition with fewer than min-in-sync in-sync
-// replicas.
+// planInSync divides the in-sync replicas of base into those that stay in sync and those that must be copied again. It
+// omits the replicas of nodes without a trusted report.
+func (v *recoveryPlanner) planInSync(base *partition.Configuration) (inSync, demoted []partition.Replica) {
+	var atNewAddress []partition.Replica
+	for _, m := range base.Replicas {
+		switch r, reported := v.report(m.Node); {
+		case v.isUpToDate(base, m) && v.hasNewAddress(m):
+			atNewAddress = append(atNewAddress, m)
+		case v.isUpToDate(base, m):
+			inSync = append(inSync, m)
+		case reported:
+			// The copy is lost or outdated, so the node receives a new one on its current store.
+			demoted = append(demoted, partition.Replica{Node: m.Node, Store: r.Node.Store})
+		}
+	}
+
+	if len(inSync) == 0 {
+		inSync = v.requireApproval(atNewAddress)
+	}
+	return inSync, union(demoted, exclude(atNewAddress, inSync))
+}
+
+// planEligible returns the eligible replicas of a partition with fewer than min-in-sync in-sync replicas.
 func (v *recoveryPlanner) planEligible(base, next *partition.Configuration) []partition.Replica {
-	var eligible, moved []partition.Replica
-	for _, m := range union(base.Eligible, base.Replicas) {
+	var eligible, atNewAddress []partition.Replica
+	for _, replica := range union(base.Eligible, base.Replicas) {
 		switch {
-		case !v.hasSurvived(base, m) || next.InSync(m.Node):
+		case !v.hasSurvived(base, replica) || next.InSync(replica.Node):
 			// The replica is gone, or is still in sync.
-		case v.hasMoved(m):
-			moved = append(moved, m)
+		case v.hasNewAddress(replica):
+			atNewAddress = append(atNewAddress, replica)
 		default:
-			eligible = append(eligible, m)
+			eligible = append(eligible, replica)
 		}
 	}
 
 	if len(next.Replicas)+len(eligible) == 0 {
-		eligible = v.approvedReplicas(moved)
-	}
-	if len(next.Replicas)+len(eligible) == 0 {
-		v.requireApproval(moved)
+		return v.requireApproval(atNewAddress)
 	}
 	return eligible
+}
+
+// recoveredPrimary returns the primary of base if it is still in sync, and otherwise the in-sync node with the fewest
+// primaries. next must have an in-sync replica.
+func recoveredPrimary(base, next *partition.Configuration, primaries map[partition.NodeID]int) partition.NodeID {
+	if next.InSync(base.Primary) {
+		return base.Primary
+	}
+	return slices.MinFunc(next.Replicas, func(a, b partition.Replica) int {
+		return cmp.Or(cmp.Compare(primaries[a.Node], primaries[b.Node]), cmp.Compare(a.Node, b.Node))
+	}).Node
+}
+
+// lastInSyncReplicas returns the in-sync replicas of a configuration or, if it has none, those that it last had.
+func lastInSyncReplicas(c *partition.Configuration) []partition.Replica {
+	if len(c.Replicas) == 0 {
+		return c.Unavailable
+	}
+	return c.Replicas
 }
 
 // hasSurvived reports whether a replica that is in sync or eligible in the source still exists. Its node must
 // have reported the same store, and a replica of the same lineage that was in sync or eligible in the configuration
 // it last adopted. A stateless application reports its replicas while it runs, but none after a restart.
 func (v *recoveryPlanner) hasSurvived(source *partition.Configuration, replica partition.Replica) bool {
-	r, reported := v.report(replica.Node)
-	if !reported || r.Node.Store != replica.Store {
+	report, reported := v.report(replica.Node)
+	if !reported || report.Node.Store != replica.Store {
 		return false
 	}
 
-	stored, ok := r.replica(source.ID)
+	stored, ok := report.replica(source.ID)
 	if !ok || stored.IsLost() {
 		return false
 	}
@@ -313,7 +329,7 @@ func (v *recoveryPlanner) hasSurvived(source *partition.Configuration, replica p
 		return len(source.Replicas) == 1 && source.InSync(replica.Node) && stored.Epoch < source.Epoch
 	}
 
-	// A replica that was lost after the backup, and then copied again, was a learner.
+	// A replica that was lost after the backup may have returned as a learner, whose copy can be incomplete.
 	adopted := stored.Configuration
 	return adopted != nil && (adopted.Equal(source) || isInSyncOrEligible(adopted, replica.Node))
 }
@@ -333,11 +349,11 @@ func (v *recoveryPlanner) isOutdated(source *partition.Configuration, replica pa
 
 // hasAdopted reports whether the replica's node has adopted exactly this configuration.
 func (v *recoveryPlanner) hasAdopted(source *partition.Configuration, replica partition.Replica) bool {
-	r, reported := v.report(replica.Node)
+	report, reported := v.report(replica.Node)
 	if !reported {
 		return false
 	}
-	stored, ok := r.replica(source.ID)
+	stored, ok := report.replica(source.ID)
 	return ok && stored.Configuration != nil && stored.Configuration.Equal(source)
 }
 

@@ -70,11 +70,13 @@ func (v *recoveryPlanner) checkSettings() error {
 	impliedCount := 0         // the number of partitions that the reported replicas imply
 	for i := range v.bookkeeping.Frozen.Reports {
 		r := &v.bookkeeping.Frozen.Reports[i]
-		if !v.trusts(r.Node.ID) && !v.lostNodes[r.Node.ID] {
-			continue // the node's certificates are revoked
+		// Unlike the rest of the plan, this check also uses the reports of lost nodes.
+		isRevoked := !v.trusts(r.Node.ID) && !v.lostNodes[r.Node.ID]
+		if isRevoked {
+			continue
 		}
-		for _, c := range r.Replicas {
-			impliedCount = max(impliedCount, int(c.Partition)+1)
+		for _, replica := range r.Replicas {
+			impliedCount = max(impliedCount, int(replica.Partition)+1)
 		}
 
 		s := r.Settings
@@ -89,11 +91,16 @@ func (v *recoveryPlanner) checkSettings() error {
 		}
 	}
 
-	if !settingsReported && impliedCount == 0 {
+	if settingsReported {
+		return nil
+	}
+
+	// No node knows the settings, so the highest reported partition is the only evidence.
+	if impliedCount == 0 {
 		return fmt.Errorf("%w: no node has reported a replica yet. %s, start the nodes that are missing",
 			ErrNoReplica, retryAdvice)
 	}
-	if !settingsReported && impliedCount != configured.Partitions {
+	if impliedCount != configured.Partitions {
 		return fmt.Errorf("%w: the coordinators were started for %d partitions, "+
 			"and the last one on any node that has reported is %v. %s, start the nodes that are missing",
 			ErrNoReplica, configured.Partitions, partition.ID(max(0, impliedCount-1)), retryAdvice)

@@ -126,7 +126,7 @@ func (t *txn) addMachine(known *partition.Node, machine string) {
 // node. It returns those whose replica is lost. known is nil for a new node.
 func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *RegisterNode) []PartitionResult {
 	exists := known != nil
-	b := &nodeUpdate{
+	update := &nodeUpdate{
 		txn:            t,
 		node:           n,
 		liveNodes:      c.LiveNodes,
@@ -134,35 +134,40 @@ func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *Reg
 		previousMayRun: exists && c.SilentIncarnation == known.Incarnation(),
 	}
 	for _, replica := range c.Replicas {
-		b.replicas[replica.Partition] = replica
+		update.replicas[replica.Partition] = replica
 	}
 
 	t.bookkeeping.forgetUnsettled(n.ID, allStores)
 
-	// Node.Trial counts registrations. It exists only to test upgrades.
-	n.Trial = 0
-	if t.old.ClusterVersion.IsTrial() && c.Trial {
-		n.Trial = 1
-		if exists {
-			n.Trial += known.Trial
-		}
-	}
+	n.Trial = t.nextTrialCount(known, c)
 	t.setNode(n)
 
 	lostDisk := exists && known.Store != n.Store
 	if lostDisk {
 		t.bookkeeping.retireStore(known)
-		b.replaceStore()
-		b.addEmptyLearners()
-		return b.lostReplicas
+		update.replaceStore()
+		update.addEmptyLearners()
+		return update.lostReplicas
 	}
 
-	b.restartReplicas()
-	b.addEmptyLearners()
+	update.restartReplicas()
+	update.addEmptyLearners()
 	if exists && known.Membership == partition.Replaced {
 		t.cancelMovesFrom(n.ID) // the node returned before all its replicas were moved
 	}
-	return b.lostReplicas
+	return update.lostReplicas
+}
+
+// nextTrialCount returns the Node.Trial of a registering node, which counts its registrations and exists only to test
+// upgrades. known is nil for a new node.
+func (t *txn) nextTrialCount(known *partition.Node, c *RegisterNode) uint64 {
+	switch {
+	case !t.old.ClusterVersion.IsTrial() || !c.Trial:
+		return 0
+	case known == nil:
+		return 1
+	}
+	return known.Trial + 1
 }
 
 // checkNotTaken rejects a node that uses the store of another node, or the address of another live node.
@@ -265,7 +270,8 @@ func (b *nodeUpdate) restartReplicas() {
 	}
 }
 
-// restartReplica returns the partition's next configuration after a restart of the node.
+// restartReplica returns the partition's next configuration after a restart of the node. If the map relies on the
+// replica, it also records the outcome: a usable one marks the partition as adopted, and a lost one joins lostReplicas.
 func (b *nodeUpdate) restartReplica(cur *partition.Configuration) partition.Configuration {
 	if next, returned := b.returnedStore(cur); returned {
 		return next
@@ -358,7 +364,8 @@ func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Conf
 	next := *cur
 	next.Epoch++
 	next.Learners = union(exclude(cur.Learners, self), self)
-	if len(cur.Unavailable) == 1 && replica.Mark != partition.Diverged && b.wasLastInSync(replica.Configuration) {
+	isKnownLast := len(cur.Unavailable) == 1 && b.wasLastInSync(replica.Configuration)
+	if isKnownLast && replica.Mark != partition.Diverged {
 		next.Eligible = union(cur.Eligible, self)
 	}
 	return next, true
@@ -385,6 +392,7 @@ func hasNoReplica(c *partition.Configuration) bool { return len(c.Replicas)+len(
 func (b *nodeUpdate) emptyLearner(id partition.ID) []partition.Replica {
 	for _, mustBeLive := range []bool{true, false} {
 		for i := range b.old.Nodes {
+			// Each partition begins its search at another node, which spreads the learners.
 			n := &b.old.Nodes[(int(id)+i)%len(b.old.Nodes)]
 			isCandidate := n.ID != b.node.ID && n.Membership == partition.Active
 			if isCandidate && (!mustBeLive || b.isOtherLiveNode(n.ID)) {
