@@ -182,7 +182,7 @@ func (p *flushPlan) hasChangesLeft() bool { return len(p.writes) > 0 }
 // share stepBytes, so that the small changes of one large leaf need only one step.
 func (p *flushPlan) putChanges(w *bucketWriter) error {
 	var ahead lookahead
-	var limit int64
+	var memoryLimit int64
 	for isFirst := true; p.hasChangesLeft(); isFirst = false {
 		stats := w.tx.bolt.Stats()
 		reachedPageLimit := !p.IsUrgent && stats.GetNodeCount() >= p.stepPages
@@ -192,12 +192,12 @@ func (p *flushPlan) putChanges(w *bucketWriter) error {
 
 		ahead.advance(w.tx, len(p.index)+len(p.writes), func(i int) { p.loadOld(w, i) })
 		before := w.footprint.bytes
-		old := p.loadOld(w, 0)
+		old := p.loadOld(w, 0) // this adds the pages of the next change to the footprint
 		needed := w.footprint.bytes + itemMemory(p.nextSize())
 		if isFirst {
-			limit = needed + p.stepBytes
-			p.reserved.grow(limit)
-		} else if needed > limit {
+			memoryLimit = needed + p.stepBytes
+			p.reserved.grow(memoryLimit)
+		} else if needed > memoryLimit {
 			w.footprint.bytes = before // the pages that were just loaded belong to the next step
 			return nil
 		}
@@ -254,7 +254,8 @@ func (p *flushPlan) endStep(w *bucketWriter) error {
 	return p.endLastStep(w)
 }
 
-// markUnfinished ends a step that is not the last one. The meta record keeps the position of the previous flush.
+// markUnfinished ends a step that is not the last one. The meta record keeps the position of the previous flush. The
+// first such step also calls BeforeSplit.
 func (p *flushPlan) markUnfinished() error {
 	before := p.current
 	if before.IsUnfinished() {
@@ -322,13 +323,7 @@ func (f *File) writeStep(p *flushPlan) error {
 		return err
 	}
 
-	stats := w.tx.bolt.Stats()
-	f.flushedBytes.Add(stats.GetPageAlloc() + int64(f.pageSize)) // bbolt does not count its meta page
-	meta := p.current                                            // a copy, because the next step changes the plan
-	f.meta.Store(&meta)
-	f.committedTx.Store(int64(txID))
-	f.metaPagesValid.Store(true) // one meta page was valid before, and the commit has written the other
-
+	f.publishCommit(w.tx, txID, p.current)
 	if announced != nil {
 		announced.markCommitted()
 		announced.scan.sweep.forgetFreePages(f)
@@ -337,6 +332,15 @@ func (f *File) writeStep(p *flushPlan) error {
 		compactionChanges.add(w.changes)
 	}
 	return nil
+}
+
+// publishCommit updates the file's state in memory after tx has committed with the given meta record.
+func (f *File) publishCommit(tx *mappedTx, txID int, meta Meta) {
+	stats := tx.bolt.Stats()
+	f.flushedBytes.Add(stats.GetPageAlloc() + int64(f.pageSize)) // bbolt does not count its meta page
+	f.meta.Store(&meta)
+	f.committedTx.Store(int64(txID))
+	f.metaPagesValid.Store(true) // one meta page was valid before, and the commit has written the other
 }
 
 // putEntry applies a Put or a Delete to the data bucket. old is the key's current stored value, or nil.

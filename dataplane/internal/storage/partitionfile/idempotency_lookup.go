@@ -120,14 +120,14 @@ func (f *File) currentFilters() *runFilters {
 func (f *File) IdempotencyResult(
 	reader Reader, id entry.IdempotencyID, memory *FilterMemory,
 ) (r entry.IdempotencyResult, found bool, err error) {
-	s := f.currentFilters()
-	if s == nil {
-		if s, err = f.updateFilters(reader, memory); err != nil {
+	filters := f.currentFilters()
+	if filters == nil {
+		if filters, err = f.updateFilters(reader, memory); err != nil {
 			return r, false, err
 		}
 	}
 
-	for _, name := range s.candidates(id) {
+	for _, name := range filters.candidates(id) {
 		r, found, err = f.findInRun(reader, name, id)
 		if err != nil {
 			return r, false, err
@@ -182,33 +182,33 @@ func (f *File) updateFilters(reader Reader, memory *FilterMemory) (*runFilters, 
 		f.filtersMu.Lock()
 		defer f.filtersMu.Unlock()
 	}
-	if s := f.currentFilters(); s != nil {
-		return s, nil
+	if filters := f.currentFilters(); filters != nil {
+		return filters, nil
 	}
 	if f.corrupt.Load() { // a failed build stores nothing, so each lookup would read the whole bucket again
 		return nil, fmt.Errorf("%s: %w", f.path, errMayBeHidden)
 	}
 
 	known := f.filters.Load().runs // the transaction begins later, so it is not older than these runs
-	s := &runFilters{}
+	filters := &runFilters{}
 	err := f.view(reader, func(tx *mappedTx) error {
 		m, err := tx.meta()
 		if err != nil {
 			return err
 		}
-		if s.runs, err = readRuns(tx.cursor(idempotencyBucket), known, memory); err != nil {
+		if filters.runs, err = readRuns(tx.cursor(idempotencyBucket), known, memory); err != nil {
 			return err
 		}
-		for i := range s.runs {
-			s.sum += s.runs[i].sum
+		for i := range filters.runs {
+			filters.sum += filters.runs[i].sum
 		}
-		return m.sums.verify(idempotencyKind, s.sum)
+		return m.sums.verify(idempotencyKind, filters.sum)
 	})
 	if err != nil {
 		return nil, err
 	}
-	f.filters.Store(s)
-	return s, nil
+	f.filters.Store(filters)
+	return filters, nil
 }
 
 // readRuns returns the filters of all runs. It reads only the runs that follow the known ones.

@@ -88,7 +88,7 @@ func (c *pageCache) setMap(address uintptr, size int) {
 // load brings the bytes in [from, to) into the page cache, and reports whether it has waited.
 func (c *pageCache) load(reader Reader, now period, from, to int) (hasWaited bool, err error) {
 	for page := from / systemPageSize; page*systemPageSize < to; page++ {
-		if c.isCached(page, now) {
+		if c.probe(page, now) {
 			continue
 		}
 
@@ -123,19 +123,21 @@ func (c *pageCache) group(page int) *atomic.Uint64 {
 	i := page / groupPages
 	groups := c.groups.Load()
 	if groups == nil || i >= len(*groups) {
-		groups = new(make([]atomic.Uint64, i+i/4+1))
+		groups = new(make([]atomic.Uint64, i+i/4+1)) // with spare words, so that a growing file rarely resets the table
 		c.groups.Store(groups)
 	}
 	return &(*groups)[i]
 }
 
-// isCached reports whether a page was in the page cache in this period, or is now. If its whole group is cached, one
-// check covers all these pages. Otherwise memory may be short, so each page is checked and touched when it is used.
-func (c *pageCache) isCached(page int, now period) bool {
+// probe reports whether a page was in the page cache in this period, or is now, and records the answer in groups. If
+// the page's whole group is cached, one check covers all these pages. Otherwise memory may be short, so each page is
+// checked and touched when it is used.
+func (c *pageCache) probe(page int, now period) bool {
 	group := c.group(page)
 	known := group.Load()
+	checkedAt := period(known >> groupPages)
 	switch {
-	case period(known>>groupPages) < now: // the group's last check has expired
+	case checkedAt < now:
 		first := page - page%groupPages
 		filePages := max(int(c.pages.Load()), page+1)
 		count := min(groupPages, filePages-first)

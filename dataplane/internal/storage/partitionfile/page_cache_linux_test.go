@@ -170,7 +170,7 @@ func TestOpenReadsFewPages(t *testing.T) {
 	defer opened.Close()
 	cached := 0
 	for page := range int(opened.cache.pages.Load()) {
-		if opened.cache.isCached(page, currentPeriod()) {
+		if opened.cache.probe(page, currentPeriod()) {
 			cached++
 		}
 	}

@@ -120,7 +120,7 @@ func (f *footprint) addMerge(c *cursor, isMerged bool) {
 // neighbourMemory returns the memory of the leaf before or after the cursor's, or zero if there is none.
 func neighbourMemory(c *cursor, direction int) int64 {
 	other := cursor{tx: c.tx, path: slices.Clone(c.path), loadsOnlyHeaders: true}
-	other.top().index = -1 // the cursor is beyond its leaf, so it moves to another one
+	other.top().index = -1 // any invalid index makes moveToItem leave the leaf, in either direction
 	if key, _ := other.moveToItem(direction); key == nil {
 		return 0
 	}

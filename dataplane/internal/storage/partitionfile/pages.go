@@ -216,59 +216,68 @@ func (p *page) elements(pageSize int) ([]element, error) {
 	if err := p.checkKind(); err != nil {
 		return nil, err
 	}
-	next := pageHeaderSize + p.count*pageElementSize
-	if next > len(p.b) {
+	nextKeyAt := pageHeaderSize + p.count*pageElementSize
+	if nextKeyAt > len(p.b) {
 		return nil, corruptPage(p.id, "it is too small for %d elements", p.count)
 	}
 
 	out := make([]element, p.count)
 	for i := range out {
-		at := pageHeaderSize + i*pageElementSize
-		e := &out[i]
-		offset, keySize, valueSize, err := p.decodeElement(i, e)
+		header, err := p.decodeElement(i)
 		if err != nil {
 			return nil, err
 		}
-		end := int64(next) + int64(keySize) + int64(valueSize)
-		if at+int(offset) != next || keySize == 0 || end > int64(len(p.b)) {
+		keyAt := pageHeaderSize + i*pageElementSize + int(header.keyOffset)
+		end := int64(nextKeyAt) + int64(header.keySize) + int64(header.valueSize)
+		if keyAt != nextKeyAt || header.keySize == 0 || end > int64(len(p.b)) {
 			return nil, corruptPage(p.id, "element %d of %d has a wrong position or size", i, p.count)
 		}
 
-		e.key = p.b[next : next+int(keySize)]
-		next += int(keySize)
-		e.value = p.b[next : next+int(valueSize)]
-		next += int(valueSize)
+		valueAt := keyAt + int(header.keySize)
+		e := element{key: p.b[keyAt:valueAt], value: p.b[valueAt:end], isBucket: header.isBucket, child: header.child}
+		out[i] = e
+		nextKeyAt = int(end)
 		if i > 0 && bytes.Compare(out[i-1].key, e.key) >= 0 {
 			return nil, corruptPage(p.id, "keys out of order: %q is before %q", out[i-1].key, e.key)
 		}
 	}
 
 	// bbolt allocates no more overflow pages than the elements need.
-	if p.id != inlineRoot && len(p.b)-next >= pageSize {
-		return nil, corruptPage(p.id, "its %d elements take only %d of %d bytes", p.count, next, len(p.b))
+	if p.id != inlineRoot && len(p.b)-nextKeyAt >= pageSize {
+		return nil, corruptPage(p.id, "its %d elements take only %d of %d bytes", p.count, nextKeyAt, len(p.b))
 	}
 	return out, nil
 }
 
-// decodeElement decodes element i, except for its key and value. It returns the place of the key and the value.
-func (p *page) decodeElement(i int, e *element) (offset, keySize, valueSize uint32, err error) {
-	h := p.b[pageHeaderSize+i*pageElementSize:][:pageElementSize]
+// elementHeader is the fixed-size part of an element.
+type elementHeader struct {
+	keyOffset, keySize uint32
+	valueSize          uint32 // only in a leaf
+	isBucket           bool   // only in a leaf
+	child              uint64 // only in a branch
+}
+
+// decodeElement decodes the header of element i.
+func (p *page) decodeElement(i int) (elementHeader, error) {
+	b := p.b[pageHeaderSize+i*pageElementSize:][:pageElementSize]
 	if p.flags == branchPage {
-		e.child = p.child(i)
-		offset = binary.NativeEndian.Uint32(h)
-		keySize = binary.NativeEndian.Uint32(h[4:])
-		return offset, keySize, 0, nil
+		return elementHeader{
+			keyOffset: binary.NativeEndian.Uint32(b),
+			keySize:   binary.NativeEndian.Uint32(b[4:]),
+			child:     p.child(i),
+		}, nil
 	}
 
-	flags := binary.NativeEndian.Uint32(h)
+	flags := binary.NativeEndian.Uint32(b)
 	if flags > bucketElement {
-		return 0, 0, 0, corruptPage(p.id, "element %d has unknown flags %#x", i, flags)
+		return elementHeader{}, corruptPage(p.id, "element %d has unknown flags %#x", i, flags)
 	}
-	e.isBucket = flags == bucketElement
-	offset = binary.NativeEndian.Uint32(h[4:])
-	keySize = binary.NativeEndian.Uint32(h[8:])
-	valueSize = binary.NativeEndian.Uint32(h[12:])
-	return offset, keySize, valueSize, nil
+	return elementHeader{
+		isBucket:  flags == bucketElement,
+		keyOffset: binary.NativeEndian.Uint32(b[4:]),
+		keySize:   binary.NativeEndian.Uint32(b[8:]),
+		valueSize: binary.NativeEndian.Uint32(b[12:]),
+	}, nil
 }
 
 // child returns the page ID in element i of a branch.
@@ -300,8 +309,10 @@ func (p *page) value(i int) (value []byte, isBucket bool) {
 // isMergedWithout reports whether bbolt merges a leaf with a sibling after some of its items are deleted. deletedBytes
 // is the size of their keys and values, and fillBytes is the size up to which bbolt fills a page.
 func (p *page) isMergedWithout(deletedItems, deletedBytes, fillBytes int) bool {
-	// Subtract the deleted bytes first, so that the loop can stop as soon as the leaf is known to be large enough.
+	// As in bbolt's node.rebalance, a leaf stays only if it exceeds this size and has more than one item.
 	threshold := fillBytes / 2
+
+	// Subtract the deleted bytes first, so that the loop can stop as soon as the leaf is known to be large enough.
 	remainingItems := p.count - deletedItems
 	remainingBytes := pageHeaderSize + remainingItems*pageElementSize - deletedBytes
 	for i := 0; i < p.count && remainingBytes <= threshold; i++ {

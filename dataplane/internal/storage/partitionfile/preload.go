@@ -107,7 +107,7 @@ func nextLeaves(c *cursor, limit int) (leaves pageSet, lastKey []byte) {
 	pageCount := uint64(len(c.tx.data) / c.tx.file.pageSize)
 	leaves = newPageSet(pageCount)
 	leafPages := c.top().overflow() + 1
-	parentLevel := len(c.path) - 2
+	parentLevel := len(c.path) - 2 // the path ends with the leaf
 
 	var addChildren func(branch page, from, level int)
 	addChildren = func(branch page, from, level int) {
@@ -127,6 +127,7 @@ func nextLeaves(c *cursor, limit int) (leaves pageSet, lastKey []byte) {
 		}
 	}
 
+	// Climb from the leaf's parent to the root. The children to the right of the path follow in key order.
 	for level := parentLevel; level >= 0; level-- {
 		addChildren(c.path[level].page, c.path[level].index+1, level)
 	}
@@ -184,7 +185,7 @@ func (p *preloader) load(ctx context.Context, s sweep) {
 	}
 }
 
-// findMissing returns the pages of a request that are not cached. Unlike pageCache.isCached, it marks none as used.
+// findMissing returns the pages of a request that are not cached. Unlike pageCache.probe, it marks none as used.
 func (p *preloader) findMissing(first uint64, count int) (missing []uint64) {
 	for id := first; id < first+uint64(count); id++ {
 		if p.file.cache.isAnyMissing(int(id)*p.file.pageSize, p.file.pageSize) {

@@ -52,13 +52,14 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 	pageSize := detectPageSize(file, size)
 	pages := pageReader{file: file, pageSize: pageSize, pageCount: uint64(size) / uint64(pageSize)}
 
-	r := pages                              // read through a copy, so that later copies of pages share no buffers
-	newest, isValid, _ := r.readMetaPage(0) // an unreadable page is not valid
-	other, isOtherValid, _ := r.readMetaPage(1)
+	scratch := pages                              // read through a copy, so that later copies of pages share no buffers
+	newest, isValid, _ := scratch.readMetaPage(0) // an unreadable page is not valid
+	other, isOtherValid, _ := scratch.readMetaPage(1)
 	if other.txID > newest.txID {
 		newest = other
 	}
 
+	// An invalid meta page may have been the newer one, so only two valid ones prove which state is the newest.
 	var states []*SalvagedState
 	if isValid && isOtherValid {
 		s, err := readState(pages, newest.root)
@@ -66,7 +67,7 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 			return nil, err
 		}
 		s.IsNewest = true
-		s.pages.freelist, _ = r.readFreelist(newest.freelist) // the freelist only helps to avoid stale pages
+		s.pages.freelist, _ = scratch.readFreelist(newest.freelist) // the freelist only helps to avoid stale pages
 		states = append(states, s)
 		if s.HasMeta {
 			return states, nil
@@ -192,6 +193,7 @@ func (w *salvageWalk) read(id uint64, level int) (all []element, isLeaf bool) {
 // visitTree visits a page whose keys must be in [low, high); high nil means no upper bound.
 func (w *salvageWalk) visitTree(id uint64, level int, low, high []byte) {
 	all, isLeaf := w.read(id, level)
+	// Besides being damaged itself, the page may belong elsewhere if a damaged branch has led to it.
 	if len(all) == 0 || w.visited[id] || !w.isNext(all[0].key, low, high) {
 		w.visitOrphans(level, low, high)
 		return

@@ -45,7 +45,7 @@ func (f *File) BeginScrub(id partition.ID, generation uint64, memory *PageMemory
 		return nil, err
 	}
 
-	s.scan.sweep.unchanged = f.sweepUsedPages()
+	s.scan.sweep.plan = f.sweepUsedPages()
 	f.scrubScan.Store(&s.scan)
 	return s, nil
 }
@@ -75,7 +75,8 @@ func (s *Scrub) Close() {
 }
 
 // checkMetaPages verifies both of bbolt's meta pages; bbolt needs the older one after a crash. A
-// crash may leave one meta page invalid until the next flush writes that page.
+// crash may leave one meta page invalid until the next flush writes that page, so an invalid page counts as corruption
+// only if both were valid before. checkMetaPages updates File.metaPagesValid for the next check.
 func (s *Scrub) checkMetaPages() error {
 	valid := 0
 	for which := range uint64(metaPages) {
@@ -161,7 +162,7 @@ func (s *Scrub) tryBatch() (done bool, err error) {
 		defer s.file.endRead(tx)
 		defer func() { s.scan.end(at, sums) }()
 
-		newSums := sums
+		newSums := sums // a failed read must not leave its partial sums behind
 		to, err := s.readFrom(tx.bolt.ID(), at, &newSums)
 		if err != nil {
 			return err
@@ -179,7 +180,7 @@ func (s *Scrub) tryBatch() (done bool, err error) {
 // readFrom reads a transaction, starting at position at, and adds the items to sums. It returns the
 // new position. The position is unchanged if flushes have replaced the transaction's meta page.
 func (s *Scrub) readFrom(txID int, at scanPosition, sums *bucketSums) (scanPosition, error) {
-	root, current, err := s.readTx(txID)
+	root, current, err := s.enterTx(txID)
 	if err != nil || !current {
 		return at, err
 	}
@@ -201,9 +202,9 @@ func (s *Scrub) readFrom(txID int, at scanPosition, sums *bucketSums) (scanPosit
 	return s.verifyBuckets(buckets, &want.sums, at, sums)
 }
 
-// readTx reads the meta page of a transaction and returns its root. It verifies the freelist once
-// per scrub. current is false if two later flushes have replaced the meta page.
-func (s *Scrub) readTx(txID int) (root uint64, current bool, err error) {
+// enterTx prepares s.pages for reading a transaction, and returns the root from its meta page. It verifies the freelist
+// once per scrub. current is false if two later flushes have replaced the meta page.
+func (s *Scrub) enterTx(txID int) (root uint64, current bool, err error) {
 	m, valid, err := s.pages.readMetaPage(uint64(txID) % metaPages)
 	if err != nil {
 		return 0, false, err
@@ -233,8 +234,8 @@ func (s *Scrub) readTx(txID int) (root uint64, current bool, err error) {
 	return m.root, true, nil
 }
 
-// verifyBuckets verifies one batch of items from a position on, and returns the position after the batch. At the end
-// of each bucket it compares the sum with the wanted one.
+// verifyBuckets verifies one batch of items from a position on, adds them to sums, and returns the position after the
+// batch. At the end of each bucket it compares the sum with the wanted one.
 func (s *Scrub) verifyBuckets(
 	buckets map[string]bucketRoot, want *bucketSums, at scanPosition, sums *bucketSums,
 ) (scanPosition, error) {
@@ -247,7 +248,7 @@ func (s *Scrub) verifyBuckets(
 		}}
 		w.skipLeaf = func(id uint64, low, high []byte) bool {
 			sum, isProven := s.scan.sweep.sumOf(id, at.kind, low, high, s.pages.freelist)
-			sums[at.kind] += sum
+			sums[at.kind] += sum // the sum is zero unless it is proven
 			return isProven
 		}
 

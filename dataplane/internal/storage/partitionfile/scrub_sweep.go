@@ -32,11 +32,13 @@ func (m *PageMemory) summaryLimit() int {
 //
 // Only forgetFreePages may run concurrently with the other methods.
 type scrubSweep struct {
-	mu        sync.Mutex // mu guards unchanged.pages
-	unchanged sweep      // the pages that have been in use ever since the scrub began
+	// plan yields the disk requests. Its pages are those that have been in use ever since the scrub began, so they
+	// also tell which summaries are current. Flushes remove pages under mu, but only the scrub uses plan.position.
+	mu   sync.Mutex
+	plan sweep
 
 	isDone    bool
-	buffer    []byte
+	buffer    []byte           // the consecutive pages that the current step has read
 	summaries []leafSummary    // in the order of their IDs
 	lastKeys  []byte           // the last keys of all summaries, concatenated
 	large     largeCollections // what the current Scrub.Step has found, in either phase
@@ -52,7 +54,7 @@ type leafSummary struct {
 	kind         uint8 // the bucketKind whose format the items have
 }
 
-// forgetFreePages removes the free pages from the unchanged ones. It must be called after each commit, before the next.
+// forgetFreePages removes the free pages from the plan. It must be called after each commit, before the next.
 func (s *scrubSweep) forgetFreePages(f *File) {
 	r := pageReader{file: f.handle, pageSize: f.pageSize}
 	free, err := r.readNewestFreelist()
@@ -60,10 +62,10 @@ func (s *scrubSweep) forgetFreePages(f *File) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
-		s.unchanged.pages = nil // any page may have been freed, so no summary can be trusted
+		s.plan.pages = nil // any page may have been freed, so no summary can be trusted
 		return
 	}
-	s.unchanged.pages.remove(free.ids)
+	s.plan.pages.remove(free.ids)
 }
 
 // isUnchanged reports whether a page and its overflow pages have been in use since the scrub began.
@@ -71,7 +73,7 @@ func (s *scrubSweep) isUnchanged(id, overflow uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range overflow + 1 {
-		if !s.unchanged.pages.has(id + i) {
+		if !s.plan.pages.has(id + i) {
 			return false
 		}
 	}
@@ -79,9 +81,10 @@ func (s *scrubSweep) isUnchanged(id, overflow uint64) bool {
 }
 
 // step reads and summarizes the next leaves. It reads up to maxBytes, and more only to complete the last leaf.
+// It returns no error, because the walk reads every leaf without a summary, and reports any damage.
 func (s *scrubSweep) step(r *pageReader, maxBytes int) {
 	s.mu.Lock()
-	first, count := s.unchanged.next(maxBytes)
+	first, count := s.plan.next(maxBytes)
 	s.mu.Unlock()
 
 	summaryBytes := len(s.summaries)*int(unsafe.Sizeof(leafSummary{})) + len(s.lastKeys)
@@ -93,27 +96,42 @@ func (s *scrubSweep) step(r *pageReader, maxBytes int) {
 		return
 	}
 	if err := s.fill(r, first, count); err != nil {
-		s.isDone = true // the walk reads the remaining leaves, and reports any damage
+		s.isDone = true // even the planned pages are unreadable, so the walk takes over
+		return
+	}
+	if err := s.summarizeLeaves(r, first, count); err != nil {
+		// Only the overflow of the last leaf is unreadable. The plan's position is still before those pages, so the
+		// next step requests them again, and ends the sweep if they fail once more.
 		return
 	}
 
-	for i := 0; i < count; i++ {
-		p := decodePage(s.buffer[i*r.pageSize:])
-		isLeaf := p.id == first+uint64(i) && p.flags == leafPage
+	// Do not request the overflow pages again that were read beyond the plan.
+	pagesRead := len(s.buffer) / r.pageSize
+	s.plan.position = first + uint64(pagesRead)
+}
+
+// summarizeLeaves summarizes the leaves that begin in the buffer, which contains count pages from the ID first on. It
+// extends the buffer if the last leaf overflows it.
+func (s *scrubSweep) summarizeLeaves(r *pageReader, first uint64, count int) error {
+	for index := 0; index < count; {
+		startByte := index * r.pageSize
+		p := decodePage(s.buffer[startByte:])
+		isLeaf := p.id == first+uint64(index) && p.flags == leafPage // an overflow page has no header with its ID
 		if !isLeaf || !s.isUnchanged(p.id, p.overflow()) {
+			index++
 			continue
 		}
 
-		end := i + 1 + int(p.overflow())
-		if err := s.fill(r, first, end); err != nil {
-			return // the walk reads this leaf itself
+		leafPages := 1 + int(p.overflow())
+		if err := s.fill(r, first, index+leafPages); err != nil {
+			return err
 		}
-		p.b = s.buffer[i*r.pageSize : end*r.pageSize]
+		endByte := startByte + leafPages*r.pageSize
+		p.b = s.buffer[startByte:endByte] // fill may have replaced the buffer
 		s.summarize(&p, r.pageSize)
-		i = end - 1 // skip the overflow pages
+		index += leafPages
 	}
-
-	s.unchanged.position = first + uint64(len(s.buffer)/r.pageSize)
+	return nil
 }
 
 // fill reads until the buffer, which begins with page first, contains count pages.
@@ -126,9 +144,11 @@ func (s *scrubSweep) fill(r *pageReader, first uint64, count int) error {
 		s.buffer = append(alignedBuffer(size, r.pageSize)[:0], s.buffer...)
 	}
 
-	for from := len(s.buffer); from < size; from = len(s.buffer) {
-		s.buffer = s.buffer[:min(size, from+maxReadBytes)]
-		if err := r.readPages(s.buffer[from:], first+uint64(from/r.pageSize)); err != nil {
+	for len(s.buffer) < size {
+		filledBytes := len(s.buffer)
+		nextPage := first + uint64(filledBytes/r.pageSize)
+		s.buffer = s.buffer[:min(size, filledBytes+maxReadBytes)]
+		if err := r.readPages(s.buffer[filledBytes:], nextPage); err != nil {
 			return err
 		}
 	}
