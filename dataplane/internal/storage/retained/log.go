@@ -96,6 +96,7 @@ func (l *Log) abandon(err error) {
 // entries again. An error stops the log, and is only logged, because the flush must succeed regardless.
 func (l *Log) Append(run entry.Run) {
 	var written []segment
+	// finishSegment advances skipUpTo, so each round leaves less of the run wanted.
 	for run = l.wanted(run); len(run.Entries) > 0; run = l.wanted(run) {
 		l.store.removeObsolete() // a pending removal must not hit a new file with the same name
 		seg, err := l.writeSegment(run)
