@@ -140,22 +140,22 @@ func (r *recovery) readSegments() error {
 			return err
 		}
 
-		f, err := r.readSegment(first)
+		seg, err := r.readSegment(first)
 		if err != nil {
-			return fmt.Errorf("%s: %w", f.path, err)
+			return fmt.Errorf("%s: %w", seg.path, err)
 		}
-		if !f.hasValidBatch() {
+		if !seg.hasValidBatch() {
 			// A segment without a valid batch is harmless only if a crash interrupted its creation. An end mark before
 			// it, or a segment after it, proves that the creation was completed.
 			if previous.hasEndMark() || i < len(firsts)-1 {
-				return fmt.Errorf("%s: %w: the file has no valid batch: %w", f.path, disk.ErrCorrupt, f.stopReason)
+				return fmt.Errorf("%s: %w: the file has no valid batch: %w", seg.path, disk.ErrCorrupt, seg.stopReason)
 			}
-			r.unfinishedPath = f.path
-			return checkUnfinished(&f, r.options.Salt)
+			r.unfinishedPath = seg.path
+			return checkUnfinished(&seg, r.options.Salt)
 		}
 
-		r.segments = append(r.segments, f)
-		previous = f
+		r.segments = append(r.segments, seg)
+		previous = seg
 	}
 
 	if previous.hasEndMark() {
@@ -187,34 +187,35 @@ func (r *recovery) missingSegment(first uint64) error {
 // readSegment passes the valid batches of a segment to yield. Invalid content is not an error: it ends the valid
 // part.
 func (r *recovery) readSegment(first uint64) (foundSegment, error) {
-	f := foundSegment{path: r.options.path(first, segmentSuffix), first: first, next: first}
-	file, err := os.Open(f.path)
+	seg := foundSegment{path: r.options.path(first, segmentSuffix), first: first, next: first}
+	file, err := os.Open(seg.path)
 	if err != nil {
-		return f, err
+		return seg, err
 	}
 	defer file.Close()
 
 	in, err := readHeader(file, first)
 	if err != nil {
-		return f.stoppedBy(err)
+		return seg.stoppedBy(err)
 	}
 	if in.salt != r.options.Salt {
-		return f, errOtherWAL
+		return seg, errOtherWAL
 	}
 
 	for {
 		payload, err := in.next()
 		if err != nil {
-			return f.stoppedBy(err)
+			return seg.stoppedBy(err)
 		}
-		if err := r.yield(StoredBatch{Index: f.next, BeginsSegment: f.next == first, Payload: payload}); err != nil {
-			return f, fmt.Errorf("batch %d at byte %d: %w", f.next, in.start, err)
+		batch := StoredBatch{Index: seg.next, BeginsSegment: seg.next == first, Payload: payload}
+		if err := r.yield(batch); err != nil {
+			return seg, fmt.Errorf("batch %d at byte %d: %w", seg.next, in.start, err)
 		}
 
-		f.next = in.index
-		f.size = in.createdSize
-		f.start = in.start
-		f.end = in.end
+		seg.next = in.index
+		seg.size = in.createdSize
+		seg.start = in.start
+		seg.end = in.end
 		r.lastBatch = append(r.lastBatch[:0], in.header[:]...)
 		r.lastBatch = append(r.lastBatch, payload...)
 	}
@@ -275,7 +276,12 @@ func (r *recovery) repair(l *Log) error {
 		return disk.MarkTransient(err)
 	}
 
-	// Now that the tail and its name are durable, write the end mark of the segment before it, if there is one.
+	// The end mark comes last, because it proves that the tail and its name are durable.
+	return r.rewriteLastEndMark()
+}
+
+// rewriteLastEndMark writes the end mark of the segment before the tail, if there is such a segment.
+func (r *recovery) rewriteLastEndMark() error {
 	if len(r.segments) == 1 {
 		return nil
 	}
@@ -304,6 +310,8 @@ func (r *recovery) rewriteTail(file WritableFile) error {
 		return err
 	}
 	unfinished := trimZeros(rest)
+
+	// Report damage before it is overwritten, or a crash in between would erase the only evidence.
 	if err := r.reportDamagedEnd(rest); err != nil {
 		return err
 	}
@@ -320,25 +328,30 @@ func (r *recovery) rewriteTail(file WritableFile) error {
 // reportDamagedEnd calls OnDamagedEnd unless the WAL ends cleanly or with a torn write. rest is what follows the last
 // valid batch in its segment.
 func (r *recovery) reportDamagedEnd(rest []byte) error {
-	tail := &r.segments[len(r.segments)-1]
-	isClean := len(trimZeros(rest)) == 0
-
-	var isDamaged bool
-	if !r.hasUnfinishedSegment() {
-		isDamaged = !isClean && !isTornBatch(rest, tail.end, r.options.Salt, tail.next)
-	} else {
-		content, err := readFrom(r.unfinishedPath, 0)
-		if err != nil {
-			return err
-		}
-		// The remains of an end mark would prove that the next segment had been synced.
-		isDamaged = !isClean || !isTornSegment(content, r.options.Salt, tail.next)
+	isDamaged, err := r.isEndDamaged(rest)
+	if err != nil {
+		return err
 	}
-
 	if !isDamaged || r.options.OnDamagedEnd == nil {
 		return nil
 	}
 	return r.options.OnDamagedEnd()
+}
+
+// isEndDamaged reports whether rest or the unfinished segment contains anything that a torn write cannot explain.
+func (r *recovery) isEndDamaged(rest []byte) (bool, error) {
+	tail := &r.segments[len(r.segments)-1]
+	isClean := len(trimZeros(rest)) == 0
+	if !r.hasUnfinishedSegment() {
+		return !isClean && !isTornBatch(rest, tail.end, r.options.Salt, tail.next), nil
+	}
+
+	content, err := readFrom(r.unfinishedPath, 0)
+	if err != nil {
+		return false, err
+	}
+	// The remains of an end mark would prove that the next segment had been synced.
+	return !isClean || !isTornSegment(content, r.options.Salt, tail.next), nil
 }
 
 // readFrom returns the content of a file from offset to its end.

@@ -29,8 +29,9 @@ func (l *Log) Verify(throttle func(bytes int64) error) error {
 	bounds := append(slices.Clone(l.firsts), l.last.Load()+1)
 	l.mu.Unlock()
 
-	for i, first := range bounds[:len(bounds)-1] {
-		isTail := i == len(bounds)-2
+	segments := len(bounds) - 1
+	for i, first := range bounds[:segments] {
+		isTail := i == segments-1
 		err := l.verifySegment(first, bounds[i+1], isTail, throttle)
 		if errors.Is(err, disk.ErrCorrupt) && first < l.FirstIndex() {
 			continue // a truncation has removed the file meanwhile
@@ -115,6 +116,7 @@ func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes
 		return nil
 	}
 
+	// The end mark must follow the last batch, so here a successful read is the error.
 	switch _, err := in.next(); {
 	case err == nil:
 		return fmt.Errorf("%w: the file has batch %d, which belongs to the next file", disk.ErrCorrupt, next)
