@@ -80,23 +80,15 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 		return nil
 	}
 	c.MemoryLimit = limit
-	defaults := dataplane.Config{}.WithDefaults()
+	fitConnections(c, limit)
+	fitScriptWorkers(c, limit)
 
-	// If the user has chosen a number of watches, reserve their connections at the expense of the budgets.
-	c.Limits.ConnMemory = limit / httpguard.ConnShare
-	if c.Limits.MaxWatches != defaults.Limits.MaxWatches {
-		conns := (int64(c.Limits.MaxWatches)*5 + 3) / 4 // watches may occupy four fifths of all connections
-		c.Limits.ConnMemory = max(c.Limits.ConnMemory, conns*httpguard.MinConnMemory)
-	}
-
-	if c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers {
-		c.Redis.ScriptWorkers = min(c.Redis.ScriptWorkers, max(1, int(limit/limitPerWorker)))
-	}
 	if memoryNeeded(c, limit, nodes) > usable(limit) {
 		c.Executors = min(c.Executors, executorsWithLowBudgets)
 	}
 
 	// A budget that differs from its default was chosen by the user, and stays as it is.
+	defaults := dataplane.Config{}.WithDefaults()
 	adjustable := slices.DeleteFunc(slices.Clone(budgets), func(b budget) bool {
 		return *b.field(c) != *b.field(&defaults)
 	})
@@ -112,11 +104,32 @@ func FitBudgets(c *dataplane.Config, limit int64, nodes int) error {
 		c.Executors--
 	}
 
-	required := memoryNeeded(c, limit, nodes) * 10 / usableTenths
+	required := memoryNeeded(c, limit, nodes) * 10 / usableTenths // the inverse of usable
 	return fmt.Errorf("the cgroup has a memory limit of %s, but a node with these settings needs %s: "+
 		"raise the limit, or lower --cluster-size, --max-watches, --memtable-size, "+
 		"--request-memory, --response-memory, --inbox-memory or --watch-history",
 		mib(limit), mib(required))
+}
+
+// fitConnections gives client connections their share of the limit. If the user has chosen a number of watches, it
+// reserves enough for their connections, at the expense of the budgets.
+func fitConnections(c *dataplane.Config, limit int64) {
+	defaults := dataplane.Config{}.WithDefaults()
+	c.Limits.ConnMemory = limit / httpguard.ConnShare
+	if c.Limits.MaxWatches != defaults.Limits.MaxWatches {
+		// Watches may occupy only four fifths of all connections. The division rounds up.
+		conns := (int64(c.Limits.MaxWatches)*5 + 3) / 4
+		c.Limits.ConnMemory = max(c.Limits.ConnMemory, conns*httpguard.MinConnMemory)
+	}
+}
+
+// fitScriptWorkers lowers the number of script workers to what the limit allows, unless the user has chosen it.
+func fitScriptWorkers(c *dataplane.Config, limit int64) {
+	defaults := dataplane.Config{}.WithDefaults()
+	if c.Redis.ScriptWorkers == defaults.Redis.ScriptWorkers {
+		allowed := max(1, int(limit/limitPerWorker))
+		c.Redis.ScriptWorkers = min(c.Redis.ScriptWorkers, allowed)
+	}
 }
 
 // shrinkBudgets lowers the adjustable budgets step by step from their defaults, and stops as soon as the node fits
@@ -155,7 +168,8 @@ func memoryNeeded(c *dataplane.Config, limit int64, nodes int) int64 {
 	peers := int64(max(0, nodes-nodesInBase)) * peerMemory
 
 	clients := c.Limits.ConnMemory + c.Limits.RequestMemory + c.Limits.ResponseMemory
-	replicas := c.WatchHistory + c.LearnerMemory + 2*int64(c.Executors)*c.InboxBytes
+	inboxes := 2 * int64(c.Executors) * c.InboxBytes // InboxBytes limits operations and messages separately
+	replicas := c.WatchHistory + c.LearnerMemory + inboxes
 	return base + peers + workerMemory(c, limit) + clients + replicas
 }
 
@@ -174,5 +188,6 @@ func softLimit(c *dataplane.Config, limit int64, nodes int) int64 {
 	if limit == noLimit {
 		return needed
 	}
-	return min(needed, limit/10*softLimitTenths) - workerMemory(c, limit) - c.Limits.ConnLimits().SocketMemory()
+	total := min(needed, limit/10*softLimitTenths)
+	return total - workerMemory(c, limit) - c.Limits.ConnLimits().SocketMemory()
 }
