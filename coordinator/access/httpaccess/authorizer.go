@@ -272,7 +272,7 @@ func (a *Authorizer) Require(permission Permission, next http.HandlerFunc) http.
 		}
 
 		r = r.WithContext(context.WithValue(r.Context(), sessionKey{}, s))
-		if !a.shouldAudit(s) {
+		if !a.claimAuditLine(s) {
 			next(w, r)
 			return
 		}
@@ -305,8 +305,9 @@ func (s *Session) authorizeRoute() error {
 	return s.caller.CheckCapability(required.capability)
 }
 
-// shouldAudit reports whether an authorized HTTP request belongs in the audit log, which records admin commands.
-func (a *Authorizer) shouldAudit(s *Session) bool {
+// claimAuditLine reports whether an authorized HTTP request must be written to the audit log, which records admin
+// commands. Call it once per request, because it remembers the callers of bulk commands.
+func (a *Authorizer) claimAuditLine(s *Session) bool {
 	isRead := s.request.Method == http.MethodGet || s.request.Method == http.MethodHead
 	if isRead || s.permission.capability < access.Operate {
 		return false
@@ -315,7 +316,7 @@ func (a *Authorizer) shouldAudit(s *Session) bool {
 	// A bulk command, such as a backup, makes thousands of requests. Only each caller's first request in a
 	// denialWindow is audited.
 	if s.permission.isBulk {
-		return !a.denials.isDuplicate(s.caller.String())
+		return a.denials.noteBulkCaller(s.caller.String())
 	}
 	return true
 }

@@ -41,7 +41,7 @@ type denials struct {
 	closed bool
 	from   map[string]*window // the open window of each address
 
-	// callers contains the callers whose bulk commands have been audited since callersSince; see isDuplicate.
+	// callers contains the callers whose bulk commands have been audited since callersSince; see noteBulkCaller.
 	callers      map[string]bool
 	callersSince time.Time
 }
@@ -96,8 +96,9 @@ func (d *denials) note(address string, hasWrongCredential bool, err error, attri
 	}
 }
 
-// isDuplicate records a caller, and reports whether that caller was already seen in the current window.
-func (d *denials) isDuplicate(caller string) bool {
+// noteBulkCaller records the caller of a bulk command, such as a backup, and reports whether this is its first request
+// since the list of callers was last cleared. The list is cleared after each denialWindow.
+func (d *denials) noteBulkCaller(caller string) (isFirst bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -106,9 +107,9 @@ func (d *denials) isDuplicate(caller string) bool {
 		d.callersSince = time.Now()
 	}
 
-	isKnown := d.callers[caller]
+	isFirst = !d.callers[caller]
 	d.callers[caller] = true
-	return isKnown
+	return isFirst
 }
 
 // noteCertificate counts a rejected certificate, and reports whether the server may log the rejection.
@@ -160,7 +161,7 @@ func (d *denials) openWindow(address string) (string, *window) {
 func (d *denials) summarize(address string, w *window) {
 	delete(d.from, address)
 
-	if w.failed > 1 {
+	if w.failed > 1 { // note has logged the first one
 		d.log.Warn("requests with wrong credentials denied within a minute",
 			slog.String("addr", address), slog.Int("requests", w.failed))
 	}

@@ -258,17 +258,8 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 	defer a.mu.Unlock()
 	a.longRequests[l] = struct{}{}
 
-	// An expiry does not change the policy, so a timer must trigger the reauthorization.
-	if end := s.caller.ExpiresAt(); end != access.Never {
-		l.expiry = time.AfterFunc(end.UTC().Sub(a.server.Clock.Now()), func() {
-			a.mu.Lock()
-			defer a.mu.Unlock()
-			l.reauthorize()
-			if ctx.Err() == nil {
-				// The credential expires by the cluster time, which has fallen behind the local timer.
-				l.expiry.Reset(time.Second)
-			}
-		})
+	if s.caller.ExpiresAt() != access.Never {
+		l.startExpiryTimer(ctx)
 	}
 
 	l.reauthorize() // the policy may have changed since the request was authorized
@@ -277,6 +268,22 @@ func (s *Session) Follow(ctx context.Context, check func(*access.Caller) error) 
 		defer a.mu.Unlock()
 		l.end(context.Canceled)
 	}
+}
+
+// startExpiryTimer reauthorizes the request when its credential expires. That takes a timer, because an expiry does
+// not change the policy. ctx is the context that l.cancel ends. The authorizer's lock must be held.
+func (l *longRequest) startExpiryTimer(ctx context.Context) {
+	a := l.authorizer
+	timeLeft := l.caller.ExpiresAt().UTC().Sub(a.server.Clock.Now())
+	l.expiry = time.AfterFunc(timeLeft, func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		l.reauthorize()
+		if ctx.Err() == nil {
+			// The credential expires by the cluster time, which has fallen behind the local timer.
+			l.expiry.Reset(time.Second)
+		}
+	})
 }
 
 // reauthorize ends the request if it is no longer permitted. The authorizer's lock must be held.
