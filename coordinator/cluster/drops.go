@@ -45,10 +45,14 @@ func (c *Client) OnDrop(hook DropHook) {
 		hook = c.kv.withDrop(hook)
 	}
 
-	c.hooks.mu.Lock()
-	c.hooks.mu.dropHook = hook
-	c.hooks.mu.Unlock()
-	c.redeliver()
+	c.hooks.setDropHook(hook)
+	c.redeliver() // the delivery calls the hook for the copies that are unneeded already
+}
+
+func (h *partitionHooks) setDropHook(hook DropHook) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.mu.dropHook = hook
 }
 
 // isUnneeded reports whether the newest map proves that the cluster does not need this node's copy of a
@@ -68,8 +72,17 @@ func (c *Client) isUnneeded(id partition.ID, own *localCopy) bool {
 		return false
 	case own.lineage != noLineage && own.lineage != cur.Lineage: // the partition was recovered without this copy
 		return false
+	case cur.Epoch < own.epoch: // a primary of a later epoch than this map's has sent data already
+		return false
 	}
-	return cur.Epoch >= own.epoch // otherwise a later primary has sent data already
+	return true
+}
+
+// mayNeedCopy is the opposite of isUnneeded, for a caller that does not hold copies.mu.
+func (c *Client) mayNeedCopy(id partition.ID) bool {
+	c.copies.mu.Lock()
+	defer c.copies.mu.Unlock()
+	return !c.isUnneeded(id, c.copies.get(id))
 }
 
 // unneededCopies returns the partitions whose data must be deleted.
@@ -128,9 +141,7 @@ func (h *partitionHooks) updateDrops() {
 	}
 
 	for id, cancel := range h.mu.drops {
-		h.c.copies.mu.Lock()
-		needed := !h.c.isUnneeded(id, h.c.copies.get(id))
-		h.c.copies.mu.Unlock()
+		needed := h.c.mayNeedCopy(id)
 		if needed && cancel != nil {
 			cancel()
 		}
@@ -177,7 +188,8 @@ func (h *partitionHooks) runDrop(id partition.ID) {
 	}
 }
 
-// beginDrop returns the hook to call, or nil if the goroutine of the partition must exit.
+// beginDrop marks the copy as being deleted, and returns the hook to call with its context. The hook is nil if the
+// copy must not be deleted now, in which case runDrop must return.
 func (h *partitionHooks) beginDrop(id partition.ID) (context.Context, DropHook) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -189,8 +201,8 @@ func (h *partitionHooks) beginDrop(id partition.ID) (context.Context, DropHook) 
 	}
 
 	// A Write may have found this node to be the primary before the map changed, and must not begin after the hook has
-	// deleted the data. This lookup is made for its side effect: it ends a leadership that the newest map contradicts.
-	_, _ = h.c.leaderships.leadership(id)
+	// deleted the data. refresh prevents that by ending a leadership that the newest map contradicts.
+	_, _ = h.c.leaderships.refresh(id)
 
 	ctx, cancel := context.WithCancel(h.c.ctx)
 	h.mu.drops[id] = cancel

@@ -163,7 +163,7 @@ func TestDropEndsLeadership(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, calls := newDropper(t, dropAtOnce)
-		l, err := c.leaderships.leadership(0)
+		l, err := c.leaderships.refresh(0)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -68,7 +68,7 @@ func (c *Client) changeForMove(m *partition.Map, move *partition.Move) (change p
 // prepareHandover pauses a partition's new writes, and reports whether it can be handed over now: no write is open,
 // or the pause is over.
 func (l *leaderships) prepareHandover(now time.Time, id partition.ID) bool {
-	lead, err := l.leadership(id)
+	lead, err := l.refresh(id)
 	if err != nil {
 		return true // without a leadership, there are no writes to wait for
 	}

@@ -89,7 +89,7 @@ func copyFinished(epoch partition.Epoch, sequence uint64) protocol.CopyHint {
 // proposedReplicas returns the replicas that the primary proposes now, or nil.
 func proposedReplicas(t *testing.T, c *Client) []partition.NodeID {
 	t.Helper()
-	l, err := c.leaderships.leadership(0)
+	l, err := c.leaderships.refresh(0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -176,7 +176,7 @@ func TestInvalidCopyIsNotPromoted(t *testing.T) {
 	if err != nil {
 		t.Errorf("got %v because of a failed learner, want nil", err)
 	}
-	if l, _ := c.leaderships.leadership(0); l.mu.learners["n3"].failures != 1 {
+	if l, _ := c.leaderships.refresh(0); l.mu.learners["n3"].failures != 1 {
 		t.Errorf("one failed copy counts as %d failures, want 1: its next copy would wait too long", l.mu.learners["n3"].failures)
 	}
 	c.leaderships.handleRequest(n3, copyFinished(5, first))
@@ -186,7 +186,7 @@ func TestInvalidCopyIsNotPromoted(t *testing.T) {
 	if w := write(t, c); len(w.Targets()) != 1 {
 		t.Errorf("got %d targets, want 1 without the failed learner", len(w.Targets()))
 	}
-	l, _ := c.leaderships.leadership(0)
+	l, _ := c.leaderships.refresh(0)
 	second, open, _ := l.handleRequest(time.Now().Add(learnerRetryMax), n3, copyRequested(5, first))
 	if !open || second <= first {
 		t.Errorf("got copy %d after copy %d, want a higher one", second, first)
@@ -251,7 +251,7 @@ func TestDroppedProposalsReleaseWrites(t *testing.T) {
 			c := newPrimary(t)
 			first, _ := c.leaderships.handleRequest(n3, copyRequested(5, 0))
 			c.leaderships.handleRequest(n3, copyFinished(5, first))
-			l, err := c.leaderships.leadership(0)
+			l, err := c.leaderships.refresh(0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -277,7 +277,7 @@ func TestDroppedProposalsReleaseWrites(t *testing.T) {
 func TestExhaustedSequencesNeedNewEpoch(t *testing.T) {
 	t.Parallel()
 	c := newPrimary(t)
-	l, err := c.leaderships.leadership(0)
+	l, err := c.leaderships.refresh(0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -302,7 +302,7 @@ func TestSequencesAreUnique(t *testing.T) {
 	c.publish(mapAtEpoch(6, nil))
 	last := write(t, c).Sequence
 	c.publish(mapAtEpoch(5, nil)) // the coordinators were restored from a backup
-	l, err := c.leaderships.leadership(0)
+	l, err := c.leaderships.refresh(0)
 	if err != nil {
 		t.Fatal(err)
 	}

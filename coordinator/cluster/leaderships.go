@@ -66,9 +66,10 @@ func (l *leaderships) remove(id partition.ID, lead *leadership) {
 	delete(l.mu.active, id)
 }
 
-// leadership returns the current leadership of a partition, and starts one if necessary.
-// The error wraps ErrNotPrimary, ErrNotPlaced or ErrFenced.
-func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
+// refresh brings a partition's leadership up to date with the newest map, and returns it. It ends a leadership that
+// the map contradicts, and starts one if this process is the primary and has none. The error wraps ErrNotPrimary,
+// ErrNotPlaced or ErrFenced.
+func (l *leaderships) refresh(id partition.ID) (*leadership, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -104,7 +105,7 @@ func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 // handleRequest handles a learner's request for a copy. If the copy is open and the learner
 // does not know this yet, handleRequest returns its sequence and true.
 func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol.CopyHint) (uint64, bool) {
-	lead, err := l.leadership(hint.Partition)
+	lead, err := l.refresh(hint.Partition)
 	if err != nil {
 		return noSequence, false // this node is not the primary, and the learner resends its request
 	}

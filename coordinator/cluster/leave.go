@@ -79,7 +79,7 @@ func (l *leaderships) pauseWrites(m *partition.Map, until time.Time) (idle bool)
 		if m.Partitions[i].Primary != l.c.config.NodeID {
 			continue
 		}
-		lead, err := l.leadership(m.Partitions[i].ID)
+		lead, err := l.refresh(m.Partitions[i].ID)
 		if err != nil {
 			continue // without a leadership, there are no writes to pause
 		}

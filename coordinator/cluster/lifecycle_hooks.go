@@ -49,10 +49,14 @@ type lifecycleObserver func(m *partition.Map, h Health)
 // observe adds an observer. The observer sees the current map at once, so a hook is also called for the
 // state before its registration.
 func (c *Client) observe(o lifecycleObserver) {
-	c.lifecycle.mu.Lock()
-	c.lifecycle.list = append(c.lifecycle.list, o)
-	c.lifecycle.mu.Unlock()
+	c.lifecycle.add(o)
 	c.redeliver()
+}
+
+func (l *lifecycle) add(o lifecycleObserver) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.list = append(l.list, o)
 }
 
 // handleMap passes a map to all observers. Only the goroutine of deliverMaps calls it.

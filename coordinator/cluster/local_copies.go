@@ -165,16 +165,21 @@ func (l *localCopies) withoutDropped(reported []StoredReplica) []StoredReplica {
 
 // releaseCopy ends a use of a partition's data: see localCopies.use.
 func (c *Client) releaseCopy(id partition.ID) {
-	c.copies.mu.Lock()
-	own := c.copies.get(id)
+	if unblocksDrop := c.copies.release(id); unblocksDrop {
+		c.redeliver() // the delivery calls the drop hook
+	}
+}
+
+// release undoes one call of use. It reports whether that was the last use that the drop hook was waiting for.
+func (l *localCopies) release(id partition.ID) (unblocksDrop bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	own := l.get(id)
 	own.users--
-	unblocksDrop := own.dropWaits && own.users == 0
+	unblocksDrop = own.dropWaits && own.users == 0
 	if unblocksDrop {
 		own.dropWaits = false
 	}
-	c.copies.mu.Unlock()
-
-	if unblocksDrop {
-		c.redeliver() // the delivery calls the drop hook
-	}
+	return unblocksDrop
 }

@@ -64,6 +64,8 @@ func (o *owners) run() {
 			last = m
 			o.endMoved(m)
 		}
+
+		// Events often come in bursts, so wait a moment and let one renewal cover them all.
 		if isWoken && !o.c.gather(o.wake) {
 			return
 		}
@@ -98,6 +100,8 @@ func (o *owners) endMoved(m *partition.Map) {
 
 // maintainLeases ends the ownerships whose lease has expired, and sends a renewal if one is due. It returns how long
 // the next call can wait, and whether a new map may require an earlier one.
+//
+// One renewal extends two leases: that of the ownerships and, in an ephemeral cluster, that of the node itself.
 func (o *owners) maintainLeases() (wait time.Duration, watchesMap bool) {
 	o.mu.Lock()
 	now := o.c.config.Clock()
@@ -109,9 +113,7 @@ func (o *owners) maintainLeases() (wait time.Duration, watchesMap bool) {
 
 	due := o.mu.dueAt(o.mu.holder.HasRequests())
 	if !isIdle && now >= due {
-		o.mu.sentAt = now
-		o.mu.requestAt = now + maxOwnerPause
-		o.send(o.mu.holder.Renew(now))
+		o.sendRenewal(now)
 		due = o.mu.dueAt(o.mu.holder.HasRequests())
 	}
 
@@ -130,6 +132,14 @@ func (o *owners) maintainLeases() (wait time.Duration, watchesMap bool) {
 		return idleOwnerPause, watchesMap
 	}
 	return wait, watchesMap
+}
+
+// sendRenewal sends the renewal that is due. Its requests are resent after the longest pause, unless a reply or a new
+// request sets another time. The caller holds mu.
+func (o *owners) sendRenewal(now time.Duration) {
+	o.mu.sentAt = now
+	o.mu.requestAt = now + maxOwnerPause
+	o.send(o.mu.holder.Renew(now))
 }
 
 // updateWanted asks for each partition that a call of Own waits for, if this node is the primary

@@ -84,14 +84,26 @@ func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
 		return v
 	}
 
-	next := make(partitionTable, len(*found))
+	next := c.carryOver(*found, last.m, m, changed)
+	v.found.Store(&next)
+	return v
+}
+
+// carryOver returns the table for m, with an entry for each one in found, the table of the last map. It reuses the
+// entries that are still accurate. changed is the result of changedNodes for the two maps.
+func (c *partitionCache) carryOver(
+	found partitionTable, last, m *partition.Map, changed map[partition.NodeID]bool,
+) partitionTable {
+	sharesNodes := changed == nil
+	next := make(partitionTable, len(found))
 	for i := range next {
-		p := (*found)[i].Load()
+		p := found[i].Load()
 		if p == nil {
 			continue
 		}
 
-		before := &last.m.Partitions[i]
+		// A Partition contains copies of its nodes, so it can be outdated even in the same epoch.
+		before := &last.Partitions[i]
 		cur := &m.Partitions[i]
 		isAffectedByNodes := !sharesNodes && (!before.Equal(cur) || namesAny(cur, changed))
 		if before.Epoch != cur.Epoch || isAffectedByNodes {
@@ -99,8 +111,7 @@ func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
 		}
 		next[i].Store(p)
 	}
-	v.found.Store(&next)
-	return v
+	return next
 }
 
 // changedNodes returns the nodes that differ between two maps. It returns nil if both maps share one slice of nodes,
@@ -135,7 +146,7 @@ func (c *partitionCache) newPartition(m *partition.Map, cur *partition.Configura
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range conf.Replicas {
-		n := c.node(m, r)
+		n := c.internNode(m, r)
 		switch {
 		case n == nil:
 			continue
@@ -147,16 +158,16 @@ func (c *partitionCache) newPartition(m *partition.Map, cur *partition.Configura
 	}
 
 	for _, r := range conf.Learners {
-		if n := c.node(m, r); n != nil {
+		if n := c.internNode(m, r); n != nil {
 			p.learners = append(p.learners, n)
 		}
 	}
 	return p
 }
 
-// node returns a copy of a replica's node, which all partitions share. It returns
-// nil if the map does not name the node with the replica's store. The caller holds mu.
-func (c *partitionCache) node(m *partition.Map, r partition.Replica) *Node {
+// internNode returns the copy of a replica's node that all partitions share, and replaces that copy first if it is
+// outdated. It returns nil if the map does not name the node with the replica's store. The caller holds mu.
+func (c *partitionCache) internNode(m *partition.Map, r partition.Replica) *Node {
 	n, known := m.Node(r.Node)
 	if !known || n.Store != r.Store {
 		return nil

@@ -64,9 +64,7 @@ type CopyHook func(ctx context.Context, e CopyEvent) error
 // incomplete. A hook that is registered late is called for the current copies too.
 func (pr Protocol) OnCopy(hook CopyHook) {
 	c := pr.c
-	c.hooks.mu.Lock()
-	c.hooks.mu.hooks = append(slices.Clip(c.hooks.mu.hooks), hook)
-	c.hooks.mu.Unlock()
+	c.hooks.addCopyHook(hook)
 	c.redeliver()
 	c.copyRequests.wakeUp()
 }
@@ -94,6 +92,12 @@ func (h *partitionHooks) init(c *Client) {
 	h.slots = make(chan struct{}, maxConcurrentHooks)
 	h.mu.tasks = make(map[partition.ID]*copyTask)
 	h.mu.drops = make(map[partition.ID]context.CancelFunc)
+}
+
+func (h *partitionHooks) addCopyHook(hook CopyHook) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.mu.hooks = append(slices.Clip(h.mu.hooks), hook)
 }
 
 // handleMap starts and ends copies according to a new map.
@@ -151,7 +155,8 @@ func (h *partitionHooks) startCopy(task *copyTask, m *partition.Map, cur, before
 		return
 	}
 
-	if cur.Epoch != task.event.Epoch || !task.needed {
+	isEventOutdated := cur.Epoch != task.event.Epoch || !task.needed
+	if isEventOutdated {
 		if !task.remainsValid(cur, from) {
 			task.restart(noSequence)
 		}

@@ -47,8 +47,10 @@ func (w *Write) Targets() []*Node { return w.targets }
 //
 // A failed learner starts its copy again. A failed in-sync replica is removed from the
 // partition, and no Write of the partition returns nil before the map shows the removal.
-func (w *Write) MarkFailed(node *Node) {
-	l := w.l
+func (w *Write) MarkFailed(node *Node) { w.l.markFailed(w, node) }
+
+// markFailed implements Write.MarkFailed.
+func (l *leadership) markFailed(w *Write, node *Node) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -104,7 +106,7 @@ func (pr Protocol) Write(ctx context.Context, p *Partition, function func(ctx co
 		return fmt.Errorf("write: %w", ErrNotPlaced)
 	}
 
-	l, err := c.leaderships.leadership(p.Number)
+	l, err := c.leaderships.refresh(p.Number)
 	if err != nil {
 		return fmt.Errorf("write: %w", err)
 	}
@@ -222,7 +224,8 @@ func (l *leadership) waitAfterRejection(ctx context.Context, epoch partition.Epo
 
 // begin opens a write. It waits while a failed replica is being removed, while a handover
 // pauses new writes, and while the epoch has no sequences left. The pause does not apply to a
-// retried write, because the handover waits for that write.
+// retried write, because the handover waits for that write. If the leadership ends while the write is open, it calls
+// cancel, which must cancel ctx.
 func (l *leadership) begin(
 	ctx context.Context, cancel context.CancelFunc, kind writeKind, isRetry bool,
 ) (*Write, error) {
@@ -346,7 +349,9 @@ func (l *leadership) failure(w *Write) error {
 	if len(p.Configuration.Replicas) < p.Configuration.MinInSync {
 		return l.tooFewInSync()
 	}
-	if len(p.replicas)+1 != len(p.Configuration.Replicas) { // p.replicas omits the primary
+
+	// p.replicas omits the primary, and any replica whose node is not in the map. The latter cannot be checked below.
+	if len(p.replicas)+1 != len(p.Configuration.Replicas) {
 		return fmt.Errorf("the map lacks a node of the replicas %v", p.Configuration.Replicas)
 	}
 
