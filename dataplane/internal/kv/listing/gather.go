@@ -87,25 +87,40 @@ func GatherFrom(
 			return page, nil // the items share the memory of all pages, which collectPages has left reserved
 		}
 
-		// The first value was too large for a page, so fetch it alone. Its partition is listed again, because another
-		// key may come first by now.
-		large := &page.Items[0]
-		single := *q
-		single.Limit = 1
-		single.MaxBytes = large.Size + largeItemOverhead
-		id := partition.Of(large.Name, partitionCount)
-		pages, err = collectPages(ctx, c, &single, []partition.ID{id}, reserve)
+		large, ok, err := fetchOmittedValue(ctx, c, q, &page, partitionCount, reserve)
 		if err != nil {
 			return Page{}, err
 		}
-
-		// Start over if the key was deleted, or its value has grown.
-		found := pages[0].Items
-		hasValue := len(found) == 1 && !found[0].IsOmitted
-		if hasValue && bytes.Compare(found[0].Name, large.Name) <= 0 {
-			return Page{Items: found, More: true, Offsets: replaceOffsets(page.Offsets, pages[0].Offsets)}, nil
+		if ok {
+			return large, nil
 		}
 	}
+}
+
+// fetchOmittedValue replaces a page whose first value was too large for it with a page of one complete item. ok is
+// false if the key was deleted meanwhile or its value has grown, in which case the caller must start over. The result
+// reuses the memory of page.Offsets.
+func fetchOmittedValue(
+	ctx context.Context, c Cluster, q *Query, page *Page, partitionCount int, reserve func(bytes int) bool,
+) (_ Page, ok bool, _ error) {
+	// The key's partition is listed again, because another key may come first by now.
+	omitted := &page.Items[0]
+	single := *q
+	single.Limit = 1
+	single.MaxBytes = omitted.Size + largeItemOverhead
+	id := partition.Of(omitted.Name, partitionCount)
+	pages, err := collectPages(ctx, c, &single, []partition.ID{id}, reserve)
+	if err != nil {
+		return Page{}, false, err
+	}
+
+	// A key after the omitted one will not do, because other partitions may have keys between the two.
+	found := pages[0].Items
+	hasValue := len(found) == 1 && !found[0].IsOmitted
+	if !hasValue || bytes.Compare(found[0].Name, omitted.Name) > 0 {
+		return Page{}, false, nil
+	}
+	return Page{Items: found, More: true, Offsets: replaceOffsets(page.Offsets, pages[0].Offsets)}, true, nil
 }
 
 // Count returns the number of keys per database in the given partitions, asking the nodes as Gather does. Each
@@ -133,6 +148,7 @@ func Count(
 		return sum, expiring, err
 	}
 
+	// A page sets Databases if the query has ByDatabase, and Count otherwise.
 	for i := range pages {
 		sum[0] += int64(pages[i].Count)
 		if sizes := pages[i].Databases; sizes != nil {
@@ -145,7 +161,7 @@ func Count(
 	return sum, expiring, nil
 }
 
-// replaceOffsets returns offsets with newer ones for some partitions.
+// replaceOffsets returns offsets with newer ones for some partitions. It overwrites old.
 func replaceOffsets(old, newer []PartitionOffset) []PartitionOffset {
 	isReplaced := func(p PartitionOffset) bool {
 		return slices.ContainsFunc(newer, func(n PartitionOffset) bool { return n.Partition == p.Partition })
@@ -203,7 +219,7 @@ func collectPages(
 			return nil, ErrNoMemory
 		}
 		localPage, remote := c.List(ctx, c.Self(), q, missing)
-		if len(remote) < len(missing) {
+		if hasServed := len(remote) < len(missing); hasServed {
 			pages = append(pages, localPage)
 		}
 
