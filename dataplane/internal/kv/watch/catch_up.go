@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -18,6 +19,8 @@ const (
 	// interval grows up to this limit, because all watches of the node may wait as long as an outage
 	// lasts.
 	maxUnknownInterval = time.Second
+	// outageShare sets how that interval grows: it is this fraction, 1/outageShare, of the outage so far.
+	outageShare = 8
 	// maxHubDelay is how long a watch waits for the hub before it checks its cursor.
 	maxHubDelay = 2 * time.Second
 	// closeBehind is how far a watch may lag when it begins to follow its group.
@@ -33,8 +36,10 @@ const (
 
 // catchUp sends the changes between the client's offsets and the group's offsets. New changes arrive
 // meanwhile, so catchUp continues until the client is close behind. It returns the group's last message
-// at the client's offsets. isNew means that the client did not resume from a cursor. Only a client that did resume is
-// sent newer cursors along the way.
+// at the client's offsets.
+//
+// isNew means that the client did not resume from a cursor. Such a client receives its first cursor afterwards, with
+// the Synced event. A client that did resume is sent newer cursors along the way.
 func (w *watch) catchUp(isNew bool) (*message, error) {
 	for {
 		last, hubOffsets, err := w.awaitHub(w.at)
@@ -55,7 +60,7 @@ func (w *watch) catchUp(isNew bool) (*message, error) {
 	}
 }
 
-// sendMissed sends the changes between the client's offsets and later ones.
+// sendMissed sends the changes between the client's offsets and later ones. For isNew, see catchUp.
 func (w *watch) sendMissed(upTo *Offsets, isNew bool) error {
 	at := &Offsets{First: upTo.First, List: slices.Clone(w.at.List)}
 	cursorAt := w.reader.Now()
@@ -82,6 +87,7 @@ func (w *watch) sendMissed(upTo *Offsets, isNew bool) error {
 		}
 	}
 
+	// A new client must wait for its first cursor, and a client that has missed nothing can keep the one it has.
 	if isNew || !hasSent {
 		return w.flush(nil, backlogContinues)
 	}
@@ -100,18 +106,9 @@ func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset,
 			return err
 		}
 
-		start := from
-		var changes []Event
-		for _, e := range entries {
-			if e.Sequence != from.Sequence+1 {
-				return ErrNoHistory
-			}
-			from.Sequence = e.Sequence
-			for i := range e.WriteCount() {
-				if write := e.Write(i); w.request.matches(write) {
-					changes = append(changes, Event{Kind: Changed, Partition: id, Lineage: from.Lineage, Write: write})
-				}
-			}
+		changes, next, err := w.matchingChanges(id, from, entries)
+		if err != nil {
+			return err
 		}
 
 		// A watch must not hold changes while it waits for their memory, so it reads them again afterwards.
@@ -119,18 +116,39 @@ func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset,
 			if !w.request.Memory.holdChanges(size) {
 				return listing.ErrNoMemory
 			}
-			from = start
 			continue
 		}
 		for i := range changes {
 			changes[i].Write = changes[i].Write.Clone() // a copy does not keep the neighbouring entries in memory
 		}
 
-		if err := f(from, changes); err != nil {
+		if err := f(next, changes); err != nil {
 			return err
 		}
+		from = next
 	}
 	return nil
+}
+
+// matchingChanges returns the target's changes among the entries, and the offset of the last entry. It fails with
+// ErrNoHistory unless the entries follow from without a gap.
+func (w *watch) matchingChanges(
+	id partition.ID, from Offset, entries []*entry.Entry,
+) (changes []Event, next Offset, _ error) {
+	next = from
+	for _, e := range entries {
+		if e.Sequence != next.Sequence+1 {
+			return nil, Offset{}, ErrNoHistory
+		}
+		next.Sequence = e.Sequence
+
+		for i := range e.WriteCount() {
+			if write := e.Write(i); w.request.matches(write) {
+				changes = append(changes, Event{Kind: Changed, Partition: id, Lineage: from.Lineage, Write: write})
+			}
+		}
+	}
+	return changes, next, nil
 }
 
 // queue adds events to the next message. If that fills the message, queue sends it without a cursor.
@@ -153,7 +171,7 @@ func (w *watch) flush(at *Offsets, more bool) error {
 		if at == nil {
 			return nil
 		}
-		events = []Event{{Kind: Bookmark}}
+		events = []Event{{Kind: Bookmark}} // the message carries only the cursor
 	}
 
 	parts := split(events)
@@ -177,12 +195,13 @@ func (w *watch) flush(at *Offsets, more bool) error {
 // awaitHub waits until the hub knows the offsets of all partitions, and has reached the given offsets, unless those
 // are nil. It returns the group's newest message, and the hub's offsets after that message.
 func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
-	var interval, outage time.Duration
+	var interval time.Duration // the pause before the next check
+	var outage time.Duration   // how long this call has waited for unknown offsets
 	for waited := time.Duration(0); ; waited += interval {
-		last, now := w.group.end(w.reader.Now())
+		last, now := w.group.flushToTail(w.reader.Now()) // now is the hub's current offsets
 		interval = hubCheckInterval
 		if now == nil { // the offset of some partition is unknown
-			interval = min(max(interval, outage/8), maxUnknownInterval) // the interval grows with the outage
+			interval = min(max(interval, outage/outageShare), maxUnknownInterval)
 			outage += interval
 		}
 

@@ -85,10 +85,9 @@ func (g *group) leave() {
 	h.signal()
 }
 
-// end returns the last message of the group, and the offsets of a watch that has sent that message. The
-// offsets are nil while the offset of a partition is not known. To make the two agree, end first turns the pending
-// events into messages.
-func (g *group) end(now time.Time) (*message, *Offsets) {
+// flushToTail turns the group's pending events into messages. It returns the last message, and the offsets of a watch
+// that has sent that message. The offsets are nil while the offset of a partition is not known.
+func (g *group) flushToTail(now time.Time) (*message, *Offsets) {
 	h := g.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()

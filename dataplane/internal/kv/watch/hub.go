@@ -23,6 +23,10 @@ const largeMessage = 16 << 10
 // encodingFactor is how many times its own size a message may take for its shared encodings.
 const encodingFactor = 2
 
+// encodingShare limits the encodings of one Flush to 1/encodingShare of the hub's memory, however many groups there
+// are. They need a limit of their own, because the hub cannot drop the messages of the current Flush.
+const encodingShare = 4
+
 // Hub passes committed entries to the watches of a node. Watches of the same key or prefix form a group, and share its
 // messages. The hub does no I/O. Its driver, which is the data node or the simulator, calls Followed, reads the entries
 // of these partitions, and calls Begin, Advance and Flush. All methods are safe for concurrent use.
@@ -45,10 +49,11 @@ type Hub struct {
 	unknown int
 	bytes   int64      // the total size of queue
 	queue   []*message // the messages that are not dropped yet, oldest first
-	unread  int        // messages at the end of queue that no watch can have sent yet
 
+	// Flush resets these counters.
+	unread     int   // messages at the end of queue that no watch can have sent yet
 	unreadRoom int64 // the bytes that those messages may use for encodings
-	dispatched int64 // the events that groups have received since the last flush
+	dispatched int64 // the events that groups have received
 }
 
 // feed is the state of one partition.
@@ -196,11 +201,16 @@ func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
 				isCopy = true
 			}
 			g.pending = append(g.pending, Event{Kind: Changed, Partition: id, Lineage: lineage, Write: w})
-			if !g.isDirty {
-				g.isDirty = true
-				h.dirty = append(h.dirty, g)
-			}
+			h.markDirty(g)
 		})
+	}
+}
+
+// markDirty makes the next Flush visit a group. The caller holds mu.
+func (h *Hub) markDirty(g *group) {
+	if !g.isDirty {
+		g.isDirty = true
+		h.dirty = append(h.dirty, g)
 	}
 }
 
@@ -238,7 +248,7 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 	for _, g := range dirty {
 		g.isDirty = false
 		if g.watches == 0 {
-			continue
+			continue // the last watch has left since the group became dirty
 		}
 		if len(g.pending) > 0 {
 			h.flush(g, now)
@@ -247,16 +257,22 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 
 		// The group stays dirty, so that a later Flush sends its cursor even if no more changes arrive.
 		if g.needsCursor {
-			g.isDirty = true
-			h.dirty = append(h.dirty, g)
-			if now.Sub(g.cursorAt) >= cursorInterval {
-				h.append(g, &Content{Events: []Event{{Kind: Bookmark, Behind: h.behind(g)}}, Offsets: h.offsetsOf(g)})
-				g.cursorAt = now
-				g.needsCursor = false
-			}
+			h.markDirty(g)
+			h.sendCursorIfDue(g, now)
 		}
 	}
 	return hadChanges
+}
+
+// sendCursorIfDue sends a group a bookmark if its last cursor is at least cursorInterval old. The caller holds mu.
+func (h *Hub) sendCursorIfDue(g *group, now time.Time) {
+	if now.Sub(g.cursorAt) < cursorInterval {
+		return
+	}
+	bookmark := Event{Kind: Bookmark, Behind: h.behind(g)}
+	h.append(g, &Content{Events: []Event{bookmark}, Offsets: h.offsetsOf(g)})
+	g.cursorAt = now
+	g.needsCursor = false
 }
 
 func (h *Hub) behind(g *group) []partition.ID {
@@ -272,6 +288,9 @@ func (h *Hub) flush(g *group, now time.Time) {
 	g.pending = nil
 	for i, events := range parts {
 		c := &Content{Events: events}
+
+		// The hub's offsets include all pending changes, so only the last message may carry them. The cursor of a
+		// single partition is short enough to be sent every time.
 		isCursorDue := g.count == 1 || now.Sub(g.cursorAt) >= cursorInterval
 		if i == len(parts)-1 && isCursorDue {
 			c.Offsets = h.offsetsOf(g)
@@ -290,9 +309,9 @@ func (h *Hub) append(g *group, c *Content) {
 	m := newMessage(c)
 	m.size = int64(c.Size())
 
-	// An encoding is worth its memory only if watches share it. The hub cannot drop the messages of the current flush,
-	// so their encodings get a fraction of the limit, however many groups there are.
-	if room := encodingFactor * m.size; g.watches > 1 && h.unreadRoom+room <= h.limit/4 {
+	// An encoding is worth its memory only if watches share it.
+	room := encodingFactor * m.size
+	if g.watches > 1 && h.unreadRoom+room <= h.limit/encodingShare {
 		c.encodings.room = int(room)
 		h.unreadRoom += room
 		m.size += room

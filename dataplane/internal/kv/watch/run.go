@@ -93,13 +93,13 @@ type watch struct {
 // resume continues at the request's cursor. resync means that the watch cannot continue there, because
 // a partition's lineage has changed.
 func (w *watch) resume() (resync bool, err error) {
-	_, now, err := w.awaitHub(nil)
+	_, hubOffsets, err := w.awaitHub(nil)
 	if err != nil {
 		return false, err
 	}
 
 	var ok bool
-	if w.at, ok = w.request.Cursor.resolve(now); !ok {
+	if w.at, ok = w.request.Cursor.resolve(hubOffsets); !ok {
 		return true, nil
 	}
 
@@ -148,9 +148,10 @@ func (w *watch) run(resync bool) error {
 func (w *watch) readInitial() error {
 	at := &Offsets{First: w.group.first, List: make([]Offset, w.group.count)}
 	known := make([]bool, w.group.count) // whether a page has set the partition's offset
-	var last []byte                      // the last key of the previous page
+	var lastKey []byte                   // the last key of the previous page
+	offsetsOnly := !w.request.Initial
 	for {
-		page, err := w.reader.Page(last, !w.request.Initial)
+		page, err := w.reader.Page(lastKey, offsetsOnly)
 		if err != nil {
 			return err
 		}
@@ -159,11 +160,7 @@ func (w *watch) readInitial() error {
 			i := int(p.Partition - at.First)
 			next := Offset{p.Lineage, p.Sequence}
 			if known[i] && next.Sequence > at.List[i].Sequence {
-				isInLaterPage := func(e Event) bool { return bytes.Compare(e.Write.Key, last) > 0 }
-				err := w.eachChange(p.Partition, at.List[i], next, func(_ Offset, changes []Event) error {
-					return w.queue(slices.DeleteFunc(changes, isInLaterPage))
-				})
-				if err != nil {
+				if err := w.queueChangesUpTo(lastKey, p.Partition, at.List[i], next); err != nil {
 					return err
 				}
 			}
@@ -173,12 +170,8 @@ func (w *watch) readInitial() error {
 			}
 		}
 
-		if w.request.Initial {
-			items := make([]Event, len(page.Items))
-			for i := range page.Items {
-				items[i] = Event{Kind: Item, Item: &page.Items[i]}
-			}
-			if err := w.queue(items); err != nil {
+		if !offsetsOnly {
+			if err := w.queue(itemEvents(page.Items)); err != nil {
 				return err
 			}
 		}
@@ -187,17 +180,35 @@ func (w *watch) readInitial() error {
 		}
 		w.request.Memory.releaseData()
 
-		if !w.request.Initial || !page.More {
+		if offsetsOnly || !page.More {
 			w.at = at
 			return nil
 		}
-		last = bytes.Clone(page.Items[len(page.Items)-1].Name) // the name would keep its page in memory
+		lastKey = bytes.Clone(page.Items[len(page.Items)-1].Name) // the name would keep its page in memory
 	}
+}
+
+// queueChangesUpTo queues a partition's changes between two offsets, but only for the keys up to lastKey. The client
+// has not received the later keys yet, and their pages will reflect the changes.
+func (w *watch) queueChangesUpTo(lastKey []byte, id partition.ID, from, to Offset) error {
+	isInLaterPage := func(e Event) bool { return bytes.Compare(e.Write.Key, lastKey) > 0 }
+	return w.eachChange(id, from, to, func(_ Offset, changes []Event) error {
+		return w.queue(slices.DeleteFunc(changes, isInLaterPage))
+	})
+}
+
+// itemEvents returns an Item event for each item. The events point into items.
+func itemEvents(items []listing.Item) []Event {
+	events := make([]Event, len(items))
+	for i := range items {
+		events[i] = Event{Kind: Item, Item: &items[i]}
+	}
+	return events
 }
 
 // sendIdleBookmark sends the current cursor, unless a message has arrived after last or an offset is unknown.
 func (w *watch) sendIdleBookmark(last *message) error {
-	newest, offsets := w.group.end(w.reader.Now())
+	newest, offsets := w.group.flushToTail(w.reader.Now())
 	if newest != last || offsets == nil {
 		return nil
 	}
