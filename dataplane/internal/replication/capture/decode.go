@@ -171,6 +171,8 @@ func (d *decoder) addStep(e *entry.Entry) {
 	case entry.Prepare:
 		e = e.Clone() // the lock outlives the piece that e points into
 	case entry.Finish, entry.Forget:
+		// If no earlier entry has begun the transaction, its lock or commit record can only be in the snapshot, which
+		// is read later. onUnfinished must then ignore it.
 		if id := e.Step().ID; d.unfinished[id] == nil {
 			d.ended[id] = true
 		}
@@ -203,7 +205,8 @@ func (d *decoder) resolveLocks() {
 // visitUndecided reports the pending writes of transactions without a commit record.
 func (d *decoder) visitUndecided() {
 	for _, e := range d.unfinished.Entries() {
-		if e.Kind != entry.Prepare || d.decisions.Of(e.Step()) != entry.Abort {
+		isUndecidedLock := e.Kind == entry.Prepare && d.decisions.Of(e.Step()) == entry.Abort
+		if !isUndecidedLock {
 			continue
 		}
 		for _, key := range e.Lock().WrittenKeys() {

@@ -66,19 +66,9 @@ func (r *run) needsEntries(c *partitionCopy) bool {
 
 // requestEntries sends one request to each node that is due.
 func (r *run) requestEntries() {
-	interval := max(pollInterval, pollGap*time.Duration(len(r.sources)))
-	if r.hasPointInTime() {
-		interval = tickInterval // secondaries are about to learn of the last commits
-	}
-
 	now := time.Now()
-	due := map[*source][]polledCopy{}
-	for _, s := range r.sources {
-		if !s.inFlight && (s.hasMore || now.Sub(s.askedAt) >= interval) {
-			due[s] = nil // the node is due even if no partition is added below; see announceInterval
-		}
-	}
-	if len(due) == 0 || r.pollsInFlight >= r.Scale(maxPollsInFlight) {
+	due := r.dueSources(now)
+	if len(due) == 0 || !r.hasRoomForPoll() {
 		return
 	}
 
@@ -95,19 +85,39 @@ func (r *run) requestEntries() {
 			// The node needs no request in this interval.
 			s.askedAt = now
 			s.hasMore = false
-		case r.pollsInFlight < r.Scale(maxPollsInFlight):
+		case r.hasRoomForPoll():
 			r.sendPoll(s, list)
 		}
 	}
 }
 
-// sendPoll asks a node for the next entries of some partitions. The request also keeps the node's snapshots open.
-func (r *run) sendPoll(s *source, list []polledCopy) {
+// dueSources returns an empty list for each node whose next poll is due. That includes the nodes that are no
+// partition's source; see announceInterval.
+func (r *run) dueSources(now time.Time) map[*source][]polledCopy {
+	interval := max(pollInterval, pollGap*time.Duration(len(r.sources)))
+	if r.hasPointInTime() {
+		interval = tickInterval // secondaries are about to learn of the last commits
+	}
+
+	due := map[*source][]polledCopy{}
+	for _, s := range r.sources {
+		if !s.inFlight && (s.hasMore || now.Sub(s.askedAt) >= interval) {
+			due[s] = nil
+		}
+	}
+	return due
+}
+
+func (r *run) hasRoomForPoll() bool { return r.pollsInFlight < r.Scale(maxPollsInFlight) }
+
+// pollRequest returns the request for the next entries of some partitions. It also names the node's snapshots, which
+// keeps them open.
+func (r *run) pollRequest(s *source, list []polledCopy) *request {
 	var poll watch.Poll
-	for _, f := range list {
-		p := watch.Followed{Partition: f.copy.id}
-		if f.copy.stage != comparing { // otherwise the node reports only its replica's position
-			at := &f.copy.at
+	for _, polled := range list {
+		p := watch.Followed{Partition: polled.copy.id}
+		if polled.copy.stage != comparing { // otherwise the node reports only its replica's position
+			at := &polled.copy.at
 			p.IsKnown = true
 			p.At = watch.Offset{Lineage: at.Lineage, Sequence: at.Position.Sequence}
 		}
@@ -120,7 +130,12 @@ func (r *run) sendPoll(s *source, list []polledCopy) {
 			q.sessions = append(q.sessions, t.session)
 		}
 	}
+	return q
+}
 
+// sendPoll asks a node for the next entries of some partitions.
+func (r *run) sendPoll(s *source, list []polledCopy) {
+	q := r.pollRequest(s, list)
 	s.inFlight = true
 	s.announcedAt = time.Now()
 	r.pollsInFlight++
@@ -143,8 +158,8 @@ func (r *run) sendPoll(s *source, list []polledCopy) {
 }
 
 // isOutdated reports whether a copy has restarted, or has stopped needing entries, since the request was sent.
-func (r *run) isOutdated(f polledCopy) bool {
-	return f.copy.restarts != f.restarts || !r.needsEntries(f.copy)
+func (r *run) isOutdated(polled polledCopy) bool {
+	return polled.copy.restarts != polled.restarts || !r.needsEntries(polled.copy)
 }
 
 // failPoll handles a failed request for each of its partitions.
@@ -155,9 +170,9 @@ func (r *run) failPoll(s *source, list []polledCopy, err error) {
 		s.failedAt = time.Now()
 	}
 
-	for _, f := range list {
-		if !r.isOutdated(f) {
-			r.retryOrGiveUp(f.copy, s, err, blame)
+	for _, polled := range list {
+		if !r.isOutdated(polled) {
+			r.retryOrGiveUp(polled.copy, s, err, blame)
 		}
 	}
 }
@@ -180,18 +195,18 @@ func (r *run) takePollResult(s *source, list []polledCopy, encoded []byte) {
 	}
 	isReplyFull := result.EntryBytes() > maxPollBytes
 
-	for _, f := range list {
-		if r.isOutdated(f) {
+	for _, polled := range list {
+		if r.isOutdated(polled) {
 			continue
 		}
 
-		c := f.copy
+		c := polled.copy
 		switch {
 		case batches[c.id] != nil:
 			r.takeBatch(c, s, batches[c.id])
 		case !unserved[c.id]: // the replica is serving, and there is nothing new
 			r.takeBatch(c, s, &watch.Batch{Lineage: c.at.Lineage, Last: c.at.Position.Sequence, IsServing: true})
-		case isReplyFull:
+		case isReplyFull: // the node may have left the partition out only for lack of room
 			s.hasMore = true
 			c.noteBehind()
 		default:
@@ -218,7 +233,7 @@ func (r *run) retryOrGiveUp(c *partitionCopy, s *source, err error, blame culpri
 	r.noteFailure(c, &c.failingSince, s, err)
 
 	// A broken connection says nothing about the partition, so it must not cause a partial capture to skip it.
-	isFirstFailure := c.unservedSince.Before(c.failingSince)
+	isFirstFailure := c.unservedSince.Before(c.failingSince) // unservedSince predates this series of failures
 	if isFirstFailure || blame == blameConnection {
 		c.unservedSince = time.Now()
 	}
@@ -242,29 +257,41 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 	case !b.IsServing:
 		r.retryOrGiveUp(c, s, errNotServing, blameReplica)
 	case c.stage == comparing:
-		c.noteCaughtUp()
-		// The previous copy is reused only if the partition has not changed since then.
-		c.continues = sameLineage && b.Last == c.at.Position.Sequence
-		if c.continues {
-			c.stage = copied // the primary reports its hash at the point in time
-		} else {
-			c.stage = unread
-			r.waiting = append(r.waiting, c)
-		}
+		r.finishComparison(c, b)
 	case !sameLineage:
 		r.restart(c, errLineage)
 	case b.IsMissing:
-		c.misses++
-		if c.misses >= len(r.layout.replicas[c.id]) {
-			r.restart(c, errMissing)
-		} else {
-			r.retryOrGiveUp(c, s, errMissing, blameReplica)
-		}
+		r.handleMissingEntries(c, s)
 	case r.hasPointInTime() && time.Since(r.heldAt) >= maxLag:
+		// The copy has not reached its point, so there are more entries, but this replica still offers none.
 		r.retryOrGiveUp(c, s, errBehind, blameReplica)
 	default: // a serving replica has nothing new
 		c.noteCaughtUp()
 	}
+}
+
+// finishComparison decides from a serving replica's position how a copy begins. The previous copy is reused if the
+// partition has not changed since then. Otherwise the partition is queued for a snapshot.
+func (r *run) finishComparison(c *partitionCopy, b *watch.Batch) {
+	c.noteCaughtUp()
+	c.continues = b.Lineage == c.at.Lineage && b.Last == c.at.Position.Sequence
+	if c.continues {
+		c.stage = copied // verifyCopies compares the hashes at the point in time
+		return
+	}
+	c.stage = unread
+	r.waiting = append(r.waiting, c)
+}
+
+// handleMissingEntries tries the next replica after one has dropped the entries that a copy needs. Once all replicas
+// have been tried, only a new snapshot can close the gap.
+func (r *run) handleMissingEntries(c *partitionCopy, s *source) {
+	c.misses++
+	if c.misses >= len(r.layout.replicas[c.id]) {
+		r.restart(c, errMissing)
+		return
+	}
+	r.retryOrGiveUp(c, s, errMissing, blameReplica)
 }
 
 // takeEntries takes entries up to the point in time, and no further.

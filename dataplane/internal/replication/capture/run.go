@@ -245,8 +245,10 @@ func (r *run) step() (isComplete bool) {
 	if !r.hasPointInTime() && r.mayHold() {
 		r.hold()
 	}
-	if r.hasPointInTime() && r.verifyCopies() {
-		return true
+	if r.hasPointInTime() {
+		if areComplete := r.verifyCopies(); areComplete {
+			return true
+		}
 	}
 
 	r.refreshLayout()
@@ -329,9 +331,12 @@ func (r *run) failHold(err error) {
 // and the point in time is void.
 func (r *run) verifyCopies() (areComplete bool) {
 	areComplete = true
+
+	// A restart clears r.points, but the loop continues over the old slice, and so finds all such copies in one pass.
 	for i, want := range r.points {
 		c := &r.copies[i]
-		if c.at.Lineage == want.Lineage && c.at.Position.Sequence < want.Position.Sequence {
+		lacksEntries := c.at.Lineage == want.Lineage && c.at.Position.Sequence < want.Position.Sequence
+		if lacksEntries {
 			areComplete = false
 			continue
 		}

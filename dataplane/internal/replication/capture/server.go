@@ -236,7 +236,7 @@ func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollRes
 		}
 		tail := s.node.Tail(b.Partition)
 		if len(tail) == 0 || tail[0].Sequence != b.Last+1 {
-			continue
+			continue // the primary is not stranded, or its tail does not continue the batch
 		}
 
 		at := offsets[b.Partition]
@@ -244,7 +244,7 @@ func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollRes
 		b.IsServing = true
 		b.Last += uint64(len(tail))
 		if !callerReachedTail {
-			continue
+			continue // the caller must read the applied entries first, and learns from b.Last that more follow
 		}
 
 		for _, e := range tail {
@@ -262,6 +262,8 @@ func (s *Server) addTails(m *partition.Map, p *watch.Poll, result *watch.PollRes
 func (s *Server) findPointInTime(ctx context.Context, m *partition.Map, skipped []partition.ID) ([]byte, error) {
 	attempt, requests := hold.Begin(rand.Uint64(), m, skipped...)
 
+	// The last reply to a hold yields the requests to resume, so send calls itself. It does so before its goroutine
+	// ends, which makes wg.Wait cover both rounds.
 	var (
 		mu   sync.Mutex // mu guards attempt
 		wg   sync.WaitGroup
