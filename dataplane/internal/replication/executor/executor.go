@@ -207,7 +207,7 @@ func (e *Executor) step(b *batch, isTickDue bool) {
 		e.touch(s.group).Synced(now, s.after, s.upTo)
 	}
 
-	if isTickDue {
+	if isTickDue { // reject the large writes that have waited too long, before proposeAll can begin them
 		for _, op := range e.large.removeLate(now) {
 			e.shed(&op)
 		}
@@ -233,7 +233,7 @@ func (e *Executor) stepMessages(now replica.Time, messages []peer.Message) {
 // not fit are queued.
 func (e *Executor) proposeAll(now replica.Time, operations []replica.Operation) {
 	for {
-		op, ok := e.large.next(now)
+		op, ok := e.large.dequeue(now)
 		if !ok {
 			break
 		}
@@ -247,12 +247,13 @@ func (e *Executor) proposeAll(now replica.Time, operations []replica.Operation) 
 	}
 }
 
-// scheduleTick sets the time of the next tick after a batch. Idle executor groups need four ticks a second, and each
-// wake-up of the process takes some 100 µs of CPU time.
+// scheduleTick sets the time of the next tick after a batch. It skips the ticks for which no group has work, because
+// each wake-up of the process takes some 100 µs of CPU time, and idle groups need only four ticks a second. ticked
+// means that the timer has fired. Otherwise it is still running, and may only be brought forward.
 func (e *Executor) scheduleTick(now replica.Time, ticked bool) {
 	soonest := now.Add(TickInterval)
 	if !ticked && e.tickAt <= soonest {
-		return
+		return // no work could bring the tick forward
 	}
 
 	next := max(e.nextWork(soonest), soonest)
@@ -265,11 +266,17 @@ func (e *Executor) scheduleTick(now replica.Time, ticked bool) {
 	}
 
 	if ticked {
-		e.ticks++
 		isGoingIdle := next > soonest
-		if isGoingIdle || e.ticks%ticksPerStatus == 0 {
-			e.PublishStatus()
-		}
+		e.countTick(isGoingIdle)
+	}
+}
+
+// countTick publishes the status at every ticksPerStatus-th tick. It also does so before an idle period, during which
+// the status would otherwise stay out of date.
+func (e *Executor) countTick(isGoingIdle bool) {
+	e.ticks++
+	if isGoingIdle || e.ticks%ticksPerStatus == 0 {
+		e.PublishStatus()
 	}
 }
 

@@ -44,7 +44,7 @@ type reservation struct {
 }
 
 // admit reports whether the operation may go to its replica now. If not, the operation is queued until
-// largeWrites.next returns it.
+// dequeue returns it. A small write is always admitted, and makes large writes pause for the next smallWriteWindow.
 func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
 	if op.Weight() < replica.LargeValue {
 		if op.IsClientWrite() {
@@ -58,7 +58,7 @@ func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
 // admitRewrite is admit for an operation that sets new TTLs, and has turned out to log large stored values again.
 func (l *largeWrites) admitRewrite(now replica.Time, op *replica.Operation) bool {
 	if r := op.Tag.(*request).reservation; r != nil {
-		r.bytes = writeSize(op)
+		r.bytes = writeSize(op) // the operation has been admitted before, so it does not queue again
 		return true
 	}
 	return l.reserveOrQueue(now, op)
@@ -69,7 +69,7 @@ func writeSize(op *replica.Operation) int { return op.Weight() + op.Tag.(*reques
 
 // reserveOrQueue reports whether the operation has received a reservation. Otherwise it is now waiting.
 func (l *largeWrites) reserveOrQueue(now replica.Time, op *replica.Operation) bool {
-	if len(l.waiting) == 0 && l.tryReserve(now, op) {
+	if len(l.waiting) == 0 && l.tryReserve(now, op) { // a new write must not overtake the waiting ones
 		return true
 	}
 	op.Tag.(*request).queuedAt = now
@@ -111,8 +111,8 @@ func (l *largeWrites) release(now replica.Time, r *reservation) {
 	}
 }
 
-// next dequeues the first waiting write and reserves its bytes, if it fits.
-func (l *largeWrites) next(now replica.Time) (op replica.Operation, ok bool) {
+// dequeue removes the first waiting write and reserves its bytes, if it fits.
+func (l *largeWrites) dequeue(now replica.Time) (op replica.Operation, ok bool) {
 	if len(l.waiting) == 0 || !l.tryReserve(now, &l.waiting[0]) {
 		return replica.Operation{}, false
 	}

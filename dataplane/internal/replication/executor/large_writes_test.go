@@ -59,14 +59,14 @@ func TestReservationOfLargeWriteEnds(t *testing.T) {
 	if !large.admit(now, write(never)) || large.admit(now, write(never)) || large.admit(now, write(now.Add(2*maxReservation))) {
 		t.Fatal("want only the first write admitted")
 	}
-	if _, ok := large.next(now.Add(maxReservation - 1)); ok {
+	if _, ok := large.dequeue(now.Add(maxReservation - 1)); ok {
 		t.Error("second write admitted before the first reservation ended")
 	}
 	now = now.Add(maxReservation)
-	if _, ok := large.next(now); !ok {
+	if _, ok := large.dequeue(now); !ok {
 		t.Error("second write not admitted after the first reservation ended")
 	}
-	if _, ok := large.next(now); ok {
+	if _, ok := large.dequeue(now); ok {
 		t.Error("third write admitted together with the second")
 	}
 	if late := large.removeLate(now); len(late) > 0 {
@@ -112,7 +112,7 @@ func TestLargeWritesPauseForSmallOnes(t *testing.T) {
 		now = now.Add(test.took)
 		large.release(now, first.Tag.(*request).reservation)
 		var got time.Duration
-		for ok := large.admit(now, write()); !ok; _, ok = large.next(now.Add(got)) {
+		for ok := large.admit(now, write()); !ok; _, ok = large.dequeue(now.Add(got)) {
 			got += time.Millisecond
 		}
 		if got != test.want {

@@ -254,6 +254,8 @@ func (p Published) List(
 		return p.count(reader, q, partitions, now)
 	}
 
+	// A lease or grant can be checked only after the scan. Each round therefore builds a page, and the next one does
+	// without the partitions that failed the check.
 	for len(partitions) > 0 {
 		sources, unserved, err := p.scanAll(reader, q, partitions)
 		if err == nil {
@@ -313,56 +315,38 @@ const maxCountTime = 100 * time.Millisecond
 func (p Published) count(
 	reader storage.Reader, q *listing.Query, partitions []partition.ID, now func() replica.Time,
 ) (page listing.Page, others []partition.ID, _ error) {
-	type reading struct {
-		id            partition.ID
-		keys          database.Sizes
-		expiring      database.Sizes
-		before, after *publishedReplica
-	}
-
-	readings := make([]reading, 0, len(partitions))
+	counts := make([]partitionCount, 0, len(partitions))
 	deadline := now().Add(maxCountTime)
+	hasTime := func() bool { return now() < deadline }
 	for _, id := range partitions {
-		r := reading{id: id, before: p.listable(id, q.Stale)}
-		if r.before == nil {
+		before := p.listable(id, q.Stale)
+		if before == nil {
 			others = append(others, id)
 			continue
 		}
 
-		ok := true // whether the partition has been counted completely
-		var err error
-		if q.ByDatabase {
-			r.keys, ok, err = databaseSizes(reader, r.before.state, func() bool { return now() < deadline })
-		} else {
-			r.keys[0] = r.before.state.Size().Keys // the first element stands for all databases
-		}
-		if ok && q.Expiring {
-			ok = false // the count is incomplete unless there is time for the keys with a TTL
-			if now() < deadline {
-				r.keys, r.expiring, ok, err = r.before.state.ExpiringSizes(reader)
-			}
-		}
-
+		keys, expiring, isComplete, err := countKeys(reader, q, before.state, hasTime)
 		switch {
 		case errors.Is(err, storage.ErrCold):
 			return listing.Page{}, nil, err
-		case ok:
-			r.after = p[id].Load()
-			readings = append(readings, r)
+		case isComplete:
+			after := p[id].Load()
+			counted := partitionCount{id: id, keys: keys, expiring: expiring, before: before, after: after}
+			counts = append(counts, counted)
 		default: // time ran out, or storage has reported an error
 			others = append(others, id)
 		}
 	}
 
-	// As in Read, the clock is read last, so that a valid lease or grant covers all readings.
+	// As in Read, the clock is read last, so that a valid lease or grant covers all counts.
 	t := now()
 	var sum, expiring database.Sizes
-	for i := range readings {
-		if r := &readings[i]; q.Stale || r.before.validAfter(r.after, t) {
-			sum.Add(&r.keys)
-			expiring.Add(&r.expiring)
+	for i := range counts {
+		if c := &counts[i]; q.Stale || c.before.validAfter(c.after, t) {
+			sum.Add(&c.keys)
+			expiring.Add(&c.expiring)
 		} else {
-			others = append(others, r.id)
+			others = append(others, c.id)
 		}
 	}
 
@@ -375,7 +359,38 @@ func (p Published) count(
 	return listing.Page{Count: uint64(sum[0])}, others, nil
 }
 
-// databaseSizes returns the sizes of a replica's databases. ok is false if the replica has not counted them in time.
+// partitionCount is the number of keys in one partition, before the lease or grant has been checked.
+type partitionCount struct {
+	id             partition.ID
+	keys, expiring database.Sizes
+	before, after  *publishedReplica // the replica as loaded before and after counting
+}
+
+// countKeys counts the keys of one replica and, if the query asks for it, those with a TTL. The numbers are valid only
+// if isComplete is true.
+func countKeys(
+	reader storage.Reader, q *listing.Query, state *storage.Partition, hasTime func() bool,
+) (keys, expiring database.Sizes, isComplete bool, err error) {
+	if q.ByDatabase {
+		keys, isComplete, err = databaseSizes(reader, state, hasTime)
+		if !isComplete {
+			return keys, expiring, false, err
+		}
+	} else {
+		keys[0] = state.Size().Keys // the first element stands for all databases
+	}
+
+	if !q.Expiring {
+		return keys, expiring, true, nil
+	}
+	if !hasTime() {
+		return keys, expiring, false, nil
+	}
+	return state.ExpiringSizes(reader)
+}
+
+// databaseSizes returns the sizes of a replica's databases, and makes the replica count them if it does not know them
+// yet. ok is false if the replica has not counted them in time.
 func databaseSizes(
 	reader storage.Reader, state *storage.Partition, hasTime func() bool,
 ) (sizes database.Sizes, ok bool, err error) {
