@@ -39,6 +39,7 @@ func Listen(addr string, c Config, node Handler) (*Listener, error) {
 		replies: newReplyMemory(c.bufferBytes()),
 	}
 
+	// All connections share two buffers, so that the memory does not grow with the cluster. DESIGN.md lists the sizes.
 	l, err := c.Network.Listen(addr, transport.Options{
 		Certificates:        c.Certificates,
 		Logger:              c.Logger,
@@ -119,7 +120,7 @@ func (h *inboundHandler) verify(theirs []byte, peer *certs.Peer) (any, error) {
 
 	s := &Session{Peer: hs.Self, class: hs.Class, Number: h.sessions.Add(1)}
 	s.partitions = h.Cluster.Map().Settings.Partitions
-	s.replies = semaphore.NewWeighted(h.bufferBytes() / 2)
+	s.replies = semaphore.NewWeighted(h.bufferBytes() / 2) // one node may take only half of the memory for replies
 	return s, nil
 }
 
@@ -152,7 +153,7 @@ func (h *inboundHandler) Message(c transport.Conn, body []byte) {
 		// Links for snapshots carry only requests.
 		return
 	}
-	if h.node.Fenced() != nil || !h.isInMap(c, s) {
+	if h.node.Fenced() != nil || !h.revalidate(c, s) {
 		return
 	}
 
@@ -172,7 +173,7 @@ func (h *inboundHandler) Message(c transport.Conn, body []byte) {
 		}
 		size := int64(len(rest) - len(left))
 		rest = left
-		if !h.accepts(s, &m) {
+		if !h.admit(s, &m) {
 			continue
 		}
 
@@ -184,9 +185,9 @@ func (h *inboundHandler) Message(c transport.Conn, body []byte) {
 	h.deliver(s)
 }
 
-// isInMap reports whether the other node is still in the map. If that node was removed, or has restarted, it
-// closes the connection.
-func (h *inboundHandler) isInMap(c transport.Conn, s *Session) bool {
+// revalidate closes the connection and returns false if the other node has left the map, or has restarted. It checks
+// each version of the map only once.
+func (h *inboundHandler) revalidate(c transport.Conn, s *Session) bool {
 	m := h.Cluster.Map()
 	if m.Version == s.mapVersion {
 		return true
@@ -233,10 +234,10 @@ func (h *inboundHandler) deliver(s *Session) {
 	}
 }
 
-// accepts counts a message, and reports whether its partition and kind exist. accepts rejects a beacon
-// with a longer lease than this node's, because the promise for that lease might not hold across a restart
-// (L2).
-func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
+// admit counts a message, and reports whether it may go to an executor. Its partition and kind must exist. admit also
+// rejects a beacon with a longer lease than this node's, because the promise for that lease might not hold across a
+// restart (L2).
+func (h *inboundHandler) admit(s *Session, m *replica.Message) bool {
 	isKnownKind := int(m.Kind) < len(h.Metrics.MessagesReceived) && h.Metrics.MessagesReceived[m.Kind] != nil
 	if !isKnownKind {
 		return false
@@ -245,7 +246,9 @@ func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
 
 	if m.Beacon != nil && m.Beacon.Lease > h.Lease {
 		s.leaseWarning.Do(func() {
-			h.Logger.Error("another node has longer leases than this one; its beacons are ignored until all nodes run with the same timings",
+			const message = "another node has longer leases than this one; " +
+				"its beacons are ignored until all nodes run with the same timings"
+			h.Logger.Error(message,
 				slog.String("node", string(s.Peer.Node)), slog.Duration("lease", m.Beacon.Lease))
 		})
 		return false
@@ -261,7 +264,7 @@ func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
 // this node rejected the request, and changed nothing.
 func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body []byte)) {
 	s, ok := c.Identity().(*Session)
-	if h.node.Fenced() != nil || !ok || !h.isInMap(c, s) {
+	if h.node.Fenced() != nil || !ok || !h.revalidate(c, s) {
 		reply(nil) // the sender tries another node
 		return
 	}
@@ -290,6 +293,7 @@ func (h *inboundHandler) serveList(s *Session, body []byte, reply func(body []by
 		return
 	}
 
+	// reserve may wait for memory, which must not block the connection's goroutine.
 	h.replies.waiting.Go(func() {
 		reply, ok := h.replies.reserve(s, q.MaxPageBytes(), reply)
 		if !ok {
@@ -313,6 +317,8 @@ func (h *inboundHandler) serveOperation(s *Session, body []byte, reply func(body
 		reply(nil)
 		return
 	}
+
+	// Leases depend on the beacon link, so the only operations on it are the small ones that end transactions.
 	isOnWrongLink := s.class == Beacon && !op.Action.EndsTransaction()
 	if int(op.Partition) >= s.partitions || isOnWrongLink {
 		reply(nil)

@@ -42,7 +42,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		"beacon with a longer lease": {replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{Lease: lease + 1}}, false},
 		"unknown kind":               {replica.Message{Kind: replica.MessageKind(replica.KindCount)}, false},
 	} {
-		if got := h.accepts(s, &c.m); got != c.want {
+		if got := h.admit(s, &c.m); got != c.want {
 			t.Errorf("%s: got accepted %t, want %t", name, got, c.want)
 		}
 	}
@@ -71,7 +71,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 	h := &inboundHandler{Config: Config{Cluster: testCluster{twoNodes}, Logger: slog.New(slog.DiscardHandler)}}
 	s := &Session{Peer: peerOf("n2", 22, 7)}
 	conn := &closedConn{}
-	if !h.isInMap(conn, s) || conn.closed {
+	if !h.revalidate(conn, s) || conn.closed {
 		t.Error("a node in the map was disconnected")
 	}
 	silent := &closedConn{session: s}
@@ -82,7 +82,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 		t.Error("a node in the map was disconnected at once")
 	}
 	h.Cluster = testCluster{&partition.Map{Version: twoNodes.Version + 1, ClusterID: "c", Nodes: twoNodes.Nodes[:1]}}
-	if h.isInMap(conn, s) || !conn.closed {
+	if h.revalidate(conn, s) || !conn.closed {
 		t.Error("a removed node is still connected")
 	}
 	(&Listener{handler: h}).SetMap(h.Cluster.Map())
