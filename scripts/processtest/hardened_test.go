@@ -101,7 +101,7 @@ func TestStartErrorsNameTheObstacle(t *testing.T) {
 			"--data-dir /volume/link":                                        closed,
 			"--data-dir /volume/new":                                         "/volume belongs to user 0 and has mode 0755",
 			"--data-dir /volume":                                             "/volume belongs to user 0 and has mode 0755",
-			"--data-dir /volume/unreadable/data":                             "create /volume/unreadable/data before the start",
+			"--data-dir /volume/unreadable/data":                             "create /volume/unreadable/data in advance",
 			"--data-dir /data":                                               "read-only file system; use a path on a writable volume",
 			"--config /volume/closed/a.yaml":                                 closed,
 			"--data-dir /d --cluster-name a --certs-dir /volume/closed/data": closed,

@@ -20,7 +20,7 @@ import (
 const progressInterval = 5 * time.Second
 
 // ErrComplete means that the restore is complete, although the call has not seen its last step succeed.
-var ErrComplete = errors.New("the restore is complete already")
+var ErrComplete = errors.New("the restore is already complete")
 
 // fullRestore is the state of one call of All. Several calls may work on the same restore.
 type fullRestore struct {
