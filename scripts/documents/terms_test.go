@@ -62,7 +62,8 @@ func TestProductTerms(t *testing.T) {
 		lower := strings.ToLower(string(text))
 		for variant, term := range variants {
 			for _, at := range variant.FindAllStringIndex(lower, -1) {
-				before, found := lower[:at[0]], lower[at[0]:at[1]]
+				before := lower[:at[0]]
+				found := lower[at[0]:at[1]]
 				insideWord := wordCharacter.MatchString(before[max(0, len(before)-1):])
 				if !insideWord {
 					t.Errorf("%s:%d: write %q instead of %q", path, strings.Count(before, "\n")+1, term, found)

@@ -303,7 +303,8 @@ func (c *candidate) setValue(results []any, sent time.Time) error {
 	if len(results) != 2 {
 		return malformed("EXEC has returned %d results, want 2", len(results))
 	}
-	valueReply, ttlReply := results[0], results[1]
+	valueReply := results[0]
+	ttlReply := results[1]
 
 	switch ttl, ok := ttlReply.(int64); {
 	case !ok || ttl < noKey:

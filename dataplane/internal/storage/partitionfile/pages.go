@@ -437,7 +437,8 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 	}
 
 	// The freelist must not list its own pages.
-	return free, free.checkNotFree(id, id+p.overflow())
+	err = free.checkNotFree(id, id+p.overflow())
+	return free, err
 }
 
 // readNewestFreelist reads the freelist of the newest valid meta page, and sets pageCount.

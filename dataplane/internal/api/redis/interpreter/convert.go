@@ -1,8 +1,6 @@
 package interpreter
 
 import (
-	//nolint:gosec // the protocol names scripts by SHA-1
-
 	"strings"
 
 	"github.com/holdfast-io/holdfast/dataplane/collection"
