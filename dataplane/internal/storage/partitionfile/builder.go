@@ -148,7 +148,7 @@ func (b *fileBuilder) seal(meta Meta) error {
 
 		// Unlike the earlier commits, this one must be durable.
 		db := b.file.db
-		db.NoSync = datadir.SkipsSyncs()
+		db.NoSync = false
 		db.NoGrowSync = false
 		return b.commit()
 	})
