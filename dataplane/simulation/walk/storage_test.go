@@ -113,7 +113,7 @@ func (s *appliedState) ForgetDamage() {}
 func (s *appliedState) RetainLog(bool) {}
 
 func (s *appliedState) IsRetained(sequence uint64) bool {
-	return sequence <= s.applied && s.m.w.IntN(2) == 0
+	return s.m.w.retainsLogs && sequence <= s.applied && s.m.w.IntN(2) == 0
 }
 
 // readRetained returns a random run of applied entries that contains a sequence.

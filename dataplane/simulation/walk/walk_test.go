@@ -93,6 +93,7 @@ type walk struct {
 	index        uint64 // the last entry of Raft's log
 	detector     *liveness.Detector
 	replaceAfter time.Duration // when the coordinators accept an unverified log; 0: never
+	retainsLogs  bool          // whether learners may catch up from retained logs
 	nodes        []*node
 	sets         []*replicaSet // the index is the partition
 	slowSet      *replicaSet   // the messages of this partition are late; nil: none
@@ -114,6 +115,9 @@ func run(kind func(*walk), seed uint64, isTraced bool) (w *walk) {
 			w.failf("panic: %v\n%s", p, debug.Stack())
 		}
 	}()
+
+	// Most walks retain nothing, because several rules for corrupt copies matter only when a learner needs a snapshot.
+	w.retainsLogs = w.IntN(5) == 0
 	kind(w)
 	return w
 }
