@@ -39,3 +39,12 @@ func TestRetainedLogIsRemoved(t *testing.T) {
 		})
 	}
 }
+
+// A start replays the whole WAL, so its limit must not grow with the retention.
+func TestLargeRetentionDoesNotEnlargeWAL(t *testing.T) {
+	t.Parallel()
+	o := Options{MemtableSize: 64 << 20, WALRetention: 100 << 30}
+	if got := o.walLimit(); got != o.MemtableSize {
+		t.Errorf("got a WAL limit of %d bytes, want the memtables' %d", got, o.MemtableSize)
+	}
+}
