@@ -20,7 +20,7 @@ func WriteFileAtomic(path string, content []byte) error {
 	return WriteAndRename(context.Background(), temporary, path, content)
 }
 
-// WriteAndRename is like WriteFileAtomic, but uses the caller's temporary file, which must be empty and in the
+// WriteAndRename is like WriteFileAtomic, but appends to the caller's temporary file, which must be in the
 // directory of path. It closes that file, but does not remove it after an error. If ctx is done before the rename,
 // path keeps its old content.
 func WriteAndRename(ctx context.Context, temporary *os.File, path string, content []byte) error {

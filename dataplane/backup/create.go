@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/klauspost/compress/zstd"
-
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
@@ -42,7 +40,9 @@ type Options struct {
 	IsFull      bool  // unchanged partitions are copied too
 	IsPartial   bool  // unavailable partitions are skipped
 	IsScheduled bool
-	BufferBytes int // see capture.Options; it also scales the buffers for blocks and objects
+	IsBase      bool // the backup joins the cluster's newest chain of change files
+	IsEarly     bool // see Summary
+	BufferBytes int  // see capture.Options; it also scales the buffers for blocks and objects
 	Logger      *slog.Logger
 }
 
@@ -74,8 +74,7 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 		return nil, err
 	}
 
-	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-		zstd.WithWindowSize(compressionWindow), zstd.WithLowerEncoderMem(true))
+	encoder, err := newCompressor()
 	if err != nil {
 		return nil, err
 	}
@@ -229,6 +228,13 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 		return nil, err
 	}
 	m := c.manifest(&cluster, result)
+	if c.options.IsBase {
+		// The chain is looked up only now, because a new one may have begun during the copy.
+		if m.Chain, err = c.NewestChain(ctx, m.ClusterID); err != nil {
+			return nil, err
+		}
+		m.Position = positionOf(result.Points)
+	}
 	if err := c.commit(ctx, m); err != nil {
 		return nil, err
 	}
@@ -322,6 +328,7 @@ func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest 
 			ClusterID:          result.ClusterID,
 			Time:               result.Time.UTC().Truncate(time.Millisecond),
 			IsScheduled:        c.options.IsScheduled,
+			IsEarly:            c.options.IsEarly,
 		},
 		RBACPolicy: cluster.RBACPolicy,
 		Objects:    c.writer.objects,

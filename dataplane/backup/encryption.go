@@ -131,6 +131,17 @@ func (k key) open(path string, offset int64, sealed []byte) ([]byte, error) {
 	return c.Open(nil /* dst */, nil /* nonce */, sealed, additionalData)
 }
 
+// open decrypts data that was sealed on its own, and also returns the key that matched.
+func (keys Keys) open(path string, sealed []byte) (key, []byte, error) {
+	for _, k := range keys {
+		if data, err := k.open(path, 0 /* offset */, sealed); err == nil {
+			return k, data, nil
+		}
+	}
+	return nil, nil, fmt.Errorf("%w: the file is encrypted with a key that --encryption-key-file lacks, "+
+		"or it was renamed or forged", ErrKey)
+}
+
 // sealManifest returns the file of an encoded manifest. The checksum only distinguishes damage from a wrong key.
 func (k key) sealManifest(name string, data []byte) ([]byte, error) {
 	if k.isPlaintext() {

@@ -46,7 +46,15 @@ type Summary struct {
 	// Missing lists the partitions that a partial backup lacks, sorted.
 	Missing  []partition.ID `json:"missing_partitions,omitempty"`
 	IsPinned bool           `json:"pinned,omitempty"` // a separate file protects the backup from deletion
+
+	// The remaining fields are set for the base backups of a continuous backup, from cluster version 4 on.
+	Chain    string `json:"chain,omitempty"`    // the chain whose change files continue the backup
+	Position uint64 `json:"position,omitempty"` // see Cursor
+	IsEarly  bool   `json:"early,omitempty"`    // the chain needed a base before the schedule's next one
 }
+
+// Cursor returns the backup's point in its chain.
+func (s Summary) Cursor() Cursor { return Cursor{Chain: s.Chain, Time: s.Time, Position: s.Position} }
 
 // outline is the part of a manifest whose format and meaning no cluster version changes. It lets a cluster that was
 // rolled back to an older release list the later backups, and keep their objects when it deletes other backups.
@@ -67,6 +75,15 @@ type Manifest struct {
 	Decisions entry.Decisions `json:"commit_records,omitempty"`
 
 	key key // the key of the manifest and of all its blocks
+}
+
+// Points returns the state of each partition at the time of the backup.
+func (m *Manifest) Points() []capture.Point {
+	points := make([]capture.Point, len(m.Partitions))
+	for id := range m.Partitions {
+		points[id] = m.Partitions[id].point()
+	}
+	return points
 }
 
 // Settings are those settings of a cluster that decide which failures its data survives.
@@ -261,6 +278,10 @@ func (m *Manifest) validate() error {
 	if !isPowerOfTwo || n > partition.Slots || m.ID == "" {
 		return fmt.Errorf("it has the ID %q and %d partitions, want an ID and a power of two up to %d",
 			m.ID, n, partition.Slots)
+	}
+
+	if m.Chain != "" && !chainPattern.MatchString(m.Chain) {
+		return fmt.Errorf("it names the chain %q", m.Chain)
 	}
 
 	for i, id := range m.Missing {

@@ -116,12 +116,11 @@ func (r Repository) pieces(ctx context.Context, m *Manifest, blocks []Block) ite
 	}
 }
 
-// readBlock returns the verified zstd frame of a block. A bad sector counts as damage, but a failing bucket does not.
+// readBlock returns the verified zstd frame of a block.
 func (r Repository) readBlock(ctx context.Context, k key, o Object, b Block) ([]byte, error) {
 	data, err := r.Bucket.Get(ctx, o.path(), b.Offset, b.Size)
-	isDamaged := errors.Is(err, fs.ErrNotExist) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.EIO)
 	switch {
-	case isDamaged:
+	case isDamage(err):
 		return nil, blockError(o, b, err)
 	case err != nil:
 		return nil, err
@@ -135,20 +134,29 @@ func (r Repository) readBlock(ctx context.Context, k key, o Object, b Block) ([]
 	return data, nil
 }
 
+// isDamage reports whether an error of Bucket.Get is the file's fault. A bad sector is, but a failing bucket is not.
+func isDamage(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.EIO)
+}
+
 func blockError(o Object, b Block, cause error) error {
 	return fmt.Errorf("%w: %s at byte %d: %w", ErrCorrupt, o.path(), b.Offset, cause)
 }
 
 var errMalformed = errors.New("malformed")
 
-// decodeBlock returns the pieces of a block.
-func decodeBlock(block []byte) (pieces [][]byte, err error) {
+func decompress(frame []byte) ([]byte, error) {
 	d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxBlockBytes))
 	if err != nil {
 		return nil, err
 	}
 	defer d.Close()
-	if block, err = d.DecodeAll(block, nil); err != nil {
+	return d.DecodeAll(frame, nil)
+}
+
+// decodeBlock returns the pieces of a block.
+func decodeBlock(block []byte) (pieces [][]byte, err error) {
+	if block, err = decompress(block); err != nil {
 		return nil, err
 	}
 

@@ -13,6 +13,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"slices"
@@ -22,16 +23,21 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Bucket is a directory or a prefix in S3: see package bucket. Each name includes one directory, as in "objects/a".
+// Bucket is a directory or a prefix in S3: see package bucket. Each name includes a directory, as in "objects/a".
 // The methods are safe for concurrent use. They return soon after ctx is done. Their errors name the file.
 type Bucket interface {
 	// Put stores a file, durably and as a whole. It replaces a file of that name.
 	Put(ctx context.Context, name string, data []byte) error
+	// Upload is like Put, for a file that need not fit in memory.
+	Upload(ctx context.Context, name string, data io.ReaderAt, size int64) error
 	// Get returns size bytes of a file from an offset on. The error wraps fs.ErrNotExist if the file is missing,
 	// and io.ErrUnexpectedEOF if it is too short.
 	Get(ctx context.Context, name string, offset, size int64) ([]byte, error)
-	// List returns the files of a directory by their names. A missing directory has no files.
+	// List returns the files and subdirectories of a directory by their names. A missing directory is empty.
 	List(ctx context.Context, dir string) (map[string]File, error)
+	// ListAfter returns the first files below a directory, at any depth, whose names sort after a given one. They are
+	// sorted, and fewer than limit only if there are no more.
+	ListAfter(ctx context.Context, dir, after string, limit int) ([]NamedFile, error)
 	// Delete removes a file, if it exists.
 	Delete(ctx context.Context, name string) error
 }
@@ -40,6 +46,12 @@ type Bucket interface {
 type File struct {
 	Size     int64 // in bytes
 	Modified time.Time
+}
+
+// NamedFile is a File with its name.
+type NamedFile struct {
+	Name string
+	File
 }
 
 // The directories and the suffixes of a repository's files. Other files are never read or deleted.

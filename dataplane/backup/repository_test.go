@@ -87,6 +87,24 @@ func (b *memoryBucket) List(_ context.Context, dir string) (files map[string]Fil
 	return files, err
 }
 
+func (b *memoryBucket) Upload(ctx context.Context, name string, data io.ReaderAt, size int64) error {
+	all, err := io.ReadAll(io.NewSectionReader(data, 0, size))
+	if err != nil {
+		return err
+	}
+	return b.Put(ctx, name, all)
+}
+
+func (b *memoryBucket) ListAfter(ctx context.Context, dir, after string, limit int) (page []NamedFile, _ error) {
+	files, err := b.List(ctx, dir)
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		if name > after && len(page) < limit {
+			page = append(page, NamedFile{name, files[name]})
+		}
+	}
+	return page, err
+}
+
 func (b *memoryBucket) Delete(_ context.Context, name string) error {
 	return b.do("delete", name, func() error {
 		delete(b.data, name)

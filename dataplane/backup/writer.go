@@ -31,6 +31,11 @@ const scheduledObjectBytes = 16 << 20
 // compressionWindow replaces the default of zstd, with which the encoder keeps 8 MiB.
 const compressionWindow = 1 << 20
 
+func newCompressor() (*zstd.Encoder, error) {
+	return zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
+		zstd.WithWindowSize(compressionWindow), zstd.WithLowerEncoderMem(true))
+}
+
 // maxBlockBytes limits a block, before and after its compression. It leaves room for a piece of the largest size that
 // is added to a nearly full block.
 const maxBlockBytes = 8<<20 + capture.MaxReplyBytes

@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"context"
+	"io"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
@@ -35,6 +36,14 @@ func (d detached) Put(ctx context.Context, name string, data []byte) error {
 	return err
 }
 
+// Upload implements backup.Bucket.
+func (d detached) Upload(ctx context.Context, name string, data io.ReaderAt, size int64) error {
+	_, err := await(ctx, d, name, func(ctx context.Context) (any, error) {
+		return nil, d.bucket.Upload(ctx, name, data, size)
+	})
+	return err
+}
+
 // Get implements backup.Bucket.
 func (d detached) Get(ctx context.Context, name string, offset, size int64) ([]byte, error) {
 	return await(ctx, d, name, func(ctx context.Context) ([]byte, error) {
@@ -46,6 +55,13 @@ func (d detached) Get(ctx context.Context, name string, offset, size int64) ([]b
 func (d detached) List(ctx context.Context, dir string) (map[string]backup.File, error) {
 	return await(ctx, d, dir, func(ctx context.Context) (map[string]backup.File, error) {
 		return d.bucket.List(ctx, dir)
+	})
+}
+
+// ListAfter implements backup.Bucket.
+func (d detached) ListAfter(ctx context.Context, dir, after string, limit int) ([]backup.NamedFile, error) {
+	return await(ctx, d, dir, func(ctx context.Context) ([]backup.NamedFile, error) {
+		return d.bucket.ListAfter(ctx, dir, after, limit)
 	})
 }
 

@@ -6,12 +6,14 @@
 package bucket
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"strings"
 
@@ -39,6 +41,11 @@ func (d directory) path(name string) string {
 
 // Put implements backup.Bucket.
 func (d directory) Put(ctx context.Context, name string, data []byte) error {
+	return d.Upload(ctx, name, bytes.NewReader(data), int64(len(data)))
+}
+
+// Upload implements backup.Bucket.
+func (d directory) Upload(ctx context.Context, name string, data io.ReaderAt, size int64) error {
 	path := d.path(name)
 	if err := errors.Join(ctx.Err(), makeDirectory(filepath.Dir(path))); err != nil {
 		return err
@@ -49,8 +56,12 @@ func (d directory) Put(ctx context.Context, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
+	if _, err := io.CopyN(f, io.NewSectionReader(data, 0, size), size); err != nil {
+		return errors.Join(err, f.Close(), os.Remove(f.Name()))
+	}
+
 	// Once ctx is done, the rename is skipped, because the caller may already have cleaned up after a failure.
-	err = datadir.WriteAndRename(ctx, f, path, data)
+	err = datadir.WriteAndRename(ctx, f, path, nil /* content */)
 	if err == nil {
 		return nil
 	}
@@ -120,6 +131,42 @@ func (d directory) List(_ context.Context, dir string) (map[string]backup.File, 
 	return files, nil
 }
 
+// ListAfter implements backup.Bucket.
+func (d directory) ListAfter(ctx context.Context, dir, after string, limit int) (files []backup.NamedFile, _ error) {
+	err := fs.WalkDir(os.DirFS(string(d)), path.Clean(dir), func(name string, e fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return ignoreMissing(err)
+		case len(files) == limit:
+			return fs.SkipAll
+		case e.IsDir() && name+"/" < after && !strings.HasPrefix(after, name+"/"):
+			return fs.SkipDir
+		case e.IsDir() || name <= after:
+			return ctx.Err()
+		}
+
+		info, err := e.Info()
+		if err != nil {
+			return ignoreMissing(err)
+		}
+		file := backup.File{Size: info.Size(), Modified: info.ModTime()}
+		files = append(files, backup.NamedFile{Name: name, File: file})
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list %s: %w", d.path(dir), err)
+	}
+	return files, nil
+}
+
+// ignoreMissing drops the error about a file that was deleted during a listing.
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
 // Delete implements backup.Bucket. It syncs the directory, so that a crash cannot bring back a manifest whose objects
 // are gone.
 func (d directory) Delete(_ context.Context, name string) error {
@@ -130,5 +177,15 @@ func (d directory) Delete(_ context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	return datadir.SyncDir(filepath.Dir(d.path(name)))
+	if err := datadir.SyncDir(filepath.Dir(d.path(name))); err != nil {
+		return ignoreMissing(err)
+	}
+
+	// As in S3, a nested directory disappears with its last file. Removing one that is not empty fails.
+	for dir := path.Dir(name); strings.Contains(dir, "/"); dir = path.Dir(dir) {
+		if os.Remove(d.path(dir)) != nil {
+			break
+		}
+	}
+	return nil
 }

@@ -161,10 +161,15 @@ func classifyS3Error(err error) error {
 	}
 }
 
-// Put implements backup.Bucket. The service compares the MD5 of what it receives.
+// Put implements backup.Bucket.
 func (s *s3) Put(ctx context.Context, name string, data []byte) error {
+	return s.Upload(ctx, name, bytes.NewReader(data), int64(len(data)))
+}
+
+// Upload implements backup.Bucket. The service compares the MD5 of what it receives.
+func (s *s3) Upload(ctx context.Context, name string, data io.ReaderAt, size int64) error {
 	return s.retry(ctx, "write", name, func(ctx context.Context) error {
-		_, err := s.client.PutObject(ctx, s.bucket, s.prefix+name, bytes.NewReader(data), int64(len(data)),
+		_, err := s.client.PutObject(ctx, s.bucket, s.prefix+name, io.NewSectionReader(data, 0, size), size,
 			minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true, DisableContentSha256: true})
 		return err
 	})
@@ -211,6 +216,33 @@ func (s *s3) List(ctx context.Context, dir string) (files map[string]backup.File
 			files[strings.TrimPrefix(o.Key, s.prefix)] = backup.File{Size: o.Size, Modified: o.LastModified}
 		}
 		return ctx.Err() // a cancellation ends the iterator without an error, and leaves the listing incomplete
+	})
+	if err != nil {
+		return nil, err
+	}
+	return files, nil
+}
+
+// ListAfter implements backup.Bucket.
+func (s *s3) ListAfter(ctx context.Context, dir, after string, limit int) (files []backup.NamedFile, err error) {
+	options := minio.ListObjectsOptions{Prefix: s.prefix + dir, Recursive: true, MaxKeys: limit}
+	if after != "" {
+		options.StartAfter = s.prefix + after
+	}
+
+	err = s.retry(ctx, "list", dir, func(ctx context.Context) error {
+		files = nil
+		for o := range s.client.ListObjectsIter(ctx, s.bucket, options) {
+			if o.Err != nil {
+				return o.Err
+			}
+			file := backup.File{Size: o.Size, Modified: o.LastModified}
+			files = append(files, backup.NamedFile{Name: strings.TrimPrefix(o.Key, s.prefix), File: file})
+			if len(files) == limit {
+				break
+			}
+		}
+		return ctx.Err() // as in List
 	})
 	if err != nil {
 		return nil, err

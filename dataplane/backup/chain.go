@@ -1,0 +1,265 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+)
+
+// A chain is a series of change files that covers a cluster's history without a gap. The name of each file contains
+// the positions at which it begins and ends, so a listing alone shows which points can be restored.
+
+const (
+	changesDir       = "changes/"
+	changeSuffix     = ".changes"
+	changeTimeLayout = "2006-01-02T15/0405.000Z" // each hour has a directory, which keeps listings short
+
+	// TimeLayout formats the time of a point for people, in a form that --at accepts.
+	TimeLayout = "2006-01-02T15:04:05.000Z07:00"
+	// listPageFiles is the most that S3 lists in one response.
+	listPageFiles = 1000
+)
+
+var (
+	chainPattern      = regexp.MustCompile(`^([A-Za-z0-9_-]+)-(\d{8})$`)
+	changeFilePattern = regexp.MustCompile(`^changes/([^/]+)/(.+Z)-(\d+)-(\d+)\.changes$`)
+)
+
+// Cursor identifies a point of a chain.
+type Cursor struct {
+	Chain string
+	Time  time.Time // in whole milliseconds
+	// Position is the sum of the sequences of all partitions. Because each point is a moment of the whole cluster, the
+	// sum orders the points of a chain without relying on a clock.
+	Position uint64
+}
+
+func positionOf(points []capture.Point) (sum uint64) {
+	for i := range points {
+		sum += points[i].Position.Sequence
+	}
+	return sum
+}
+
+// pathPrefix sorts after the paths of all earlier files, and before those with the cursor's time.
+func (c Cursor) pathPrefix() string {
+	return chainDir(c.Chain) + c.Time.UTC().Format(changeTimeLayout)
+}
+
+// ChangeFile names a change file. The cursor is the point at which the file ends.
+type ChangeFile struct {
+	Cursor
+	From uint64 // the position at which the file begins
+	Size int64
+}
+
+// Path returns the file's name in its bucket.
+func (f ChangeFile) Path() string {
+	return fmt.Sprintf("%s-%d-%d%s", f.pathPrefix(), f.From, f.Position, changeSuffix)
+}
+
+// parseChangeFile is the inverse of Path. It returns false for temporary and foreign files.
+func parseChangeFile(file NamedFile) (ChangeFile, bool) {
+	match := changeFilePattern.FindStringSubmatch(file.Name)
+	if match == nil {
+		return ChangeFile{}, false
+	}
+	at, errTime := time.Parse(changeTimeLayout, match[2])
+	from, errFrom := strconv.ParseUint(match[3], 10, 64)
+	to, errTo := strconv.ParseUint(match[4], 10, 64)
+
+	f := ChangeFile{Cursor: Cursor{Chain: match[1], Time: at, Position: to}, From: from, Size: file.Size}
+	return f, errors.Join(errTime, errFrom, errTo) == nil && from <= to && f.Path() == file.Name
+}
+
+// continues reports whether the file leads from a point to a later one. The files of an idle cluster advance only the
+// time.
+func (f ChangeFile) continues(c Cursor) bool {
+	isLater := f.Position > c.Position || (f.Position == c.Position && f.Time.After(c.Time))
+	return f.From <= c.Position && isLater
+}
+
+func chainDir(chain string) string { return changesDir + chain + "/" }
+
+// ChainName returns the name of one of a cluster's chains, which are numbered from 1.
+func ChainName(clusterID string, number int) string { return fmt.Sprintf("%s-%08d", clusterID, number) }
+
+// ParseChain is the inverse of ChainName. It returns zero values for any other name.
+func ParseChain(chain string) (clusterID string, number int) {
+	match := chainPattern.FindStringSubmatch(chain)
+	if match == nil {
+		return "", 0
+	}
+	number, _ = strconv.Atoi(match[2]) // the pattern admits only digits
+	return match[1], number
+}
+
+// subdirectories returns the sorted names in a directory that contains only directories.
+func (r Repository) subdirectories(ctx context.Context, dir string) (names []string, _ error) {
+	files, err := r.Bucket.List(ctx, dir)
+	for path := range files {
+		name, _, _ := strings.Cut(strings.TrimPrefix(path, dir), "/")
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
+
+// Chains returns the chains of a cluster, the oldest first. The cluster ID "" selects all clusters.
+func (r Repository) Chains(ctx context.Context, clusterID string) ([]string, error) {
+	names, err := r.subdirectories(ctx, changesDir)
+	return slices.DeleteFunc(names, func(name string) bool {
+		owner, _ := ParseChain(name)
+		return owner == "" || (clusterID != "" && owner != clusterID)
+	}), err
+}
+
+// NewestChain returns the chain that a cluster has begun last, or "" if it has none.
+func (r Repository) NewestChain(ctx context.Context, clusterID string) (string, error) {
+	chains, err := r.Chains(ctx, clusterID)
+	if err != nil || len(chains) == 0 {
+		return "", err
+	}
+	return chains[len(chains)-1], nil
+}
+
+// walk returns all files below a directory whose names sort after a given one. It keeps one page in memory.
+func (r Repository) walk(ctx context.Context, dir, after string) iter.Seq2[NamedFile, error] {
+	return func(yield func(NamedFile, error) bool) {
+		for last := after; ; {
+			page, err := r.Bucket.ListAfter(ctx, dir, last, listPageFiles)
+			if err != nil {
+				yield(NamedFile{}, err)
+				return
+			}
+			for _, file := range page {
+				if !yield(file, nil) {
+					return
+				}
+				last = file.Name
+			}
+			if len(page) < listPageFiles {
+				return
+			}
+		}
+	}
+}
+
+// changeFiles is like walk, but returns only change files.
+func (r Repository) changeFiles(ctx context.Context, dir, after string) iter.Seq2[ChangeFile, error] {
+	return func(yield func(ChangeFile, error) bool) {
+		for file, err := range r.walk(ctx, dir, after) {
+			f, isChangeFile := parseChangeFile(file)
+			if (isChangeFile || err != nil) && !yield(f, err) {
+				return
+			}
+		}
+	}
+}
+
+// ChangesAfter returns the files that lead from a point to the newest one of its chain, in order. It ends with a
+// *BrokenChainError if a file is missing. Unless there are a thousand new files, it costs one request.
+func (r Repository) ChangesAfter(ctx context.Context, from Cursor) iter.Seq2[ChangeFile, error] {
+	return func(yield func(ChangeFile, error) bool) {
+		if from.Chain == "" {
+			return
+		}
+
+		// If clocks differ or a writer was paused, the next file may have an earlier time than the cursor. So a file
+		// counts as missing only after a second pass, which searches the whole chain.
+		at := from
+		var stranded ChangeFile // the first file that begins after the cursor
+		for _, after := range []string{from.pathPrefix(), ""} {
+			stranded = ChangeFile{}
+			for f, err := range r.changeFiles(ctx, chainDir(from.Chain), after) {
+				switch {
+				case err != nil:
+					yield(f, err)
+					return
+				case f.continues(at):
+					if !yield(f, nil) {
+						return
+					}
+					at = f.Cursor
+				case f.From > at.Position && stranded.Position <= at.Position:
+					stranded = f
+				}
+			}
+			if stranded.Position <= at.Position {
+				return
+			}
+		}
+
+		missing := fmt.Errorf("%w: the change file before %s is missing", ErrCorrupt, stranded.Path())
+		yield(ChangeFile{}, BrokenAfter(at, missing))
+	}
+}
+
+// ChangeFileAt returns the file that ends at a point, or ErrNotFound.
+func (r Repository) ChangeFileAt(ctx context.Context, at Cursor) (ChangeFile, error) {
+	for f, err := range r.changeFiles(ctx, chainDir(at.Chain), at.pathPrefix()) {
+		if err != nil {
+			return f, err
+		}
+		if !f.Time.Equal(at.Time) {
+			break
+		}
+		if f.Position == at.Position {
+			return f, nil
+		}
+	}
+	return ChangeFile{}, fmt.Errorf("the change file of %s: %w", at.Time.UTC().Format(TimeLayout), ErrNotFound)
+}
+
+// NewestChangeFile returns the file with the highest position in a chain's last hour, or ErrNotFound.
+func (r Repository) NewestChangeFile(ctx context.Context, chain string) (newest ChangeFile, _ error) {
+	hours, err := r.subdirectories(ctx, chainDir(chain))
+	if err != nil {
+		return ChangeFile{}, err
+	}
+
+	for _, hour := range slices.Backward(hours) {
+		for f, err := range r.changeFiles(ctx, chainDir(chain), chainDir(chain)+hour) {
+			if err != nil {
+				return ChangeFile{}, err
+			}
+			if f.Position >= newest.Position {
+				newest = f
+			}
+		}
+		if newest.Chain != "" {
+			return newest, nil
+		}
+	}
+	return ChangeFile{}, fmt.Errorf("chain %s: %w", chain, ErrNotFound)
+}
+
+// BrokenChainError means that a change file is missing or damaged. It wraps ErrCorrupt.
+type BrokenChainError struct {
+	LastGood Cursor // the last point before that file
+	cause    error
+}
+
+// BrokenAfter adds the last good point to an error about damage. It returns any other error unchanged.
+func BrokenAfter(lastGood Cursor, err error) error {
+	if !errors.Is(err, ErrCorrupt) || errors.As(err, new(*BrokenChainError)) {
+		return err
+	}
+	return &BrokenChainError{LastGood: lastGood, cause: err}
+}
+
+// Error implements error.
+func (e *BrokenChainError) Error() string {
+	return fmt.Sprintf("%v; the last good point is %s", e.cause, e.LastGood.Time.UTC().Format(TimeLayout))
+}
+
+// Unwrap returns the damage.
+func (e *BrokenChainError) Unwrap() error { return e.cause }

@@ -1,0 +1,205 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// ErrOutsideWindow means that no window contains the time of a point-in-time restore.
+var ErrOutsideWindow = errors.New("the time is outside the window of the continuous backup")
+
+// Window is a period to which a cluster can be restored. It begins with a base backup, and ends where the change
+// files end. It may contain later base backups.
+type Window struct {
+	ClusterID string    `json:"cluster_id"`
+	Chain     string    `json:"chain"`
+	From      time.Time `json:"from"`
+	To        time.Time `json:"to"`
+	Files     int       `json:"files"`
+	Bytes     int64     `json:"bytes"`
+	Damage    string    `json:"damage,omitempty"` // set if the window ends because a file is missing
+
+	end Cursor
+}
+
+// String returns the bounds of the window.
+func (w Window) String() string {
+	return w.From.UTC().Format(TimeLayout) + " to " + w.To.UTC().Format(TimeLayout)
+}
+
+// Windows returns the windows of some backups. Both lists are sorted oldest first. It reads only the names of files.
+func (r Repository) Windows(ctx context.Context, backups []Summary) (windows []Window, _ error) {
+	for _, base := range backups {
+		// Within a chain, a new window begins only after a missing file.
+		containsBase := func(w Window) bool {
+			return w.Chain == base.Chain && (w.Damage == "" || base.Position <= w.end.Position)
+		}
+		if base.Chain == "" || slices.ContainsFunc(windows, containsBase) {
+			continue
+		}
+
+		w := windowAt(base)
+		if err := r.extend(ctx, &w); err != nil {
+			return nil, err
+		}
+		windows = append(windows, w)
+	}
+	return windows, nil
+}
+
+// windowAt returns the window that consists only of a base backup.
+func windowAt(base Summary) Window {
+	return Window{ClusterID: base.ClusterID, Chain: base.Chain, From: base.Time, To: base.Time, end: base.Cursor()}
+}
+
+func (w *Window) add(f ChangeFile) {
+	w.end = f.Cursor
+	w.To = f.Time
+	w.Files++
+	w.Bytes += f.Size
+}
+
+// extend adds the files that follow a window.
+func (r Repository) extend(ctx context.Context, w *Window) error {
+	w.Damage = ""
+	for f, err := range r.ChangesAfter(ctx, w.end) {
+		if errors.Is(err, ErrCorrupt) {
+			w.Damage = err.Error()
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		w.add(f)
+	}
+	return nil
+}
+
+// listBases returns the base backups of a cluster's chains, the oldest first. The cluster ID "" selects all clusters.
+// An unreadable manifest matters only if no base is left, because an earlier base leads to the same points.
+func (r Repository) listBases(ctx context.Context, clusterID string) ([]Summary, error) {
+	all, err := r.List(ctx)
+	bases := slices.DeleteFunc(all, func(b Summary) bool {
+		return b.Chain == "" || (clusterID != "" && b.ClusterID != clusterID)
+	})
+	if len(bases) > 0 {
+		return bases, nil
+	}
+	return nil, cmp.Or(err, fmt.Errorf("%w: the URL has no base backup of a continuous backup; "+
+		"holdfast backup schedule set URL --changes-every 10s starts one", ErrNotFound))
+}
+
+// NewestBase returns the newest base backup of a cluster's chains. The cluster ID "" selects all clusters.
+func (r Repository) NewestBase(ctx context.Context, clusterID string) (*Manifest, error) {
+	bases, err := r.listBases(ctx, clusterID)
+	if err != nil {
+		return nil, err
+	}
+	return r.Open(ctx, bases[len(bases)-1].Name)
+}
+
+// PlanRestore returns a base backup, and the files that lead from it to the last point at or before a time. Unless
+// name selects the base, it is the newest one that is early enough.
+func (r Repository) PlanRestore(ctx context.Context, at time.Time, name string) (*Manifest, []ChangeFile, error) {
+	bases, err := r.listBases(ctx, "" /* clusterID */)
+	if err != nil {
+		return nil, nil, err
+	}
+	if name != "" {
+		if bases = slices.DeleteFunc(bases, func(b Summary) bool { return b.Name != name }); len(bases) == 0 {
+			return nil, nil, fmt.Errorf("%q: %w with change files; omit the name", name, ErrNotFound)
+		}
+	}
+
+	// Clusters that have shared the URL may all have a base that is early enough.
+	candidates := map[string]Summary{}
+	for _, b := range bases {
+		if !b.Time.After(at) {
+			candidates[b.ClusterID] = b
+		}
+	}
+
+	var chosen string
+	var files []ChangeFile
+	var errBroken error
+	for _, base := range candidates {
+		switch found, err := r.changesUpTo(ctx, base.Cursor(), at); {
+		case errors.Is(err, ErrOutsideWindow):
+		case errors.Is(err, ErrCorrupt):
+			errBroken = err
+		case err != nil:
+			return nil, nil, err
+		case chosen != "":
+			return nil, nil, fmt.Errorf("the windows of two clusters contain that time; name the base backup, %s or %s",
+				chosen, base.Name)
+		default:
+			chosen = base.Name
+			files = found
+		}
+	}
+
+	if chosen == "" {
+		return nil, nil, r.withWindows(ctx, bases, cmp.Or(errBroken, ErrOutsideWindow))
+	}
+	m, err := r.Open(ctx, chosen)
+	return m, files, err
+}
+
+// changesUpTo returns the files from a point up to a time. It returns ErrOutsideWindow if the chain ends earlier.
+func (r Repository) changesUpTo(ctx context.Context, from Cursor, at time.Time) (files []ChangeFile, _ error) {
+	if from.Time.Equal(at) {
+		return nil, nil
+	}
+	for f, err := range r.ChangesAfter(ctx, from) {
+		switch {
+		case err != nil:
+			return nil, err
+		case f.Time.After(at):
+			return files, nil
+		case f.Time.Equal(at): // the next file may be missing, since this is how one restores the last good point
+			return append(files, f), nil
+		}
+		files = append(files, f)
+	}
+	return nil, ErrOutsideWindow
+}
+
+// withWindows adds the times that can be restored to an error.
+func (r Repository) withWindows(ctx context.Context, bases []Summary, cause error) error {
+	windows, err := r.Windows(ctx, bases)
+	if err != nil {
+		return errors.Join(cause, err)
+	}
+	var bounds []string
+	for _, w := range windows {
+		bounds = append(bounds, w.String())
+	}
+	return fmt.Errorf("%w; choose a time from %s", cause, strings.Join(bounds, ", or from "))
+}
+
+// VerifyChanges reads all change files that follow a base backup, and proves that they continue it. It returns the
+// window that it has verified, even with an error.
+func (r Repository) VerifyChanges(ctx context.Context, base *Manifest) (Window, error) {
+	w := windowAt(base.Summary)
+	points := base.Points()
+	for f, err := range r.ChangesAfter(ctx, base.Cursor()) {
+		if err != nil {
+			return w, err
+		}
+		c, err := r.OpenChanges(ctx, f)
+		if err == nil {
+			err = c.Verify(ctx, points)
+		}
+		if err != nil {
+			return w, BrokenAfter(w.end, err)
+		}
+		points = c.Points
+		w.add(f)
+	}
+	return w, nil
+}
