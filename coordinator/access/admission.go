@@ -33,6 +33,9 @@ func (p *Policy) checkChange(c Change, at Time, limit int) error {
 	if err != nil {
 		return err
 	}
+	if err := next.checkPersonalGrants(c); err != nil {
+		return err
+	}
 
 	if _, isRevocation := c.(RevokeCertificate); isRevocation {
 		return next.CheckSize(limit)

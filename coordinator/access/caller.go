@@ -47,16 +47,17 @@ func (i Identity) IsServer() bool {
 // Caller is the sender of a request, with its permissions in one version of the policy. Only DropPermissions
 // modifies it.
 type Caller struct {
-	kind      string // tokenSubjectPrefix for a token, or "" for a certificate
-	name      string // the ID of the token, or the subject of the certificate
+	kind      string // tokenSubjectPrefix for a stored token, otherwise ""
+	name      string // the ID of a stored token, or the subject of any other credential
 	role      *Role  // nil if the caller has no permissions
 	expiresAt Time
 
 	identity Identity // set only for a certificate
-	secret   Hash     // set only for a token
+	secret   Hash     // set only for a stored token
+	claims   *Claims  // set only for a signed token
 }
 
-// String returns the caller's name for messages and logs: "client/ci" or "token/k3j9x2". It is not a secret.
+// String returns the caller's name for logs: "client/ci", "token/k3j9x2" or "subject/web/ada". It is not a secret.
 func (c *Caller) String() string { return c.kind + c.name }
 
 // Role returns the name of the caller's role, or "".
@@ -70,6 +71,20 @@ func (c *Caller) Permissions() Role {
 	return *c.role
 }
 
+// Limits returns the rate limits of the caller's role.
+func (c *Caller) Limits() Limits { return c.grantingRole().Limits }
+
+// IsSubject reports whether the caller presented a signed token.
+func (c *Caller) IsSubject() bool { return c.claims != nil }
+
+// CheckNotSubject returns a *DeniedError if the caller presented a signed token, which gives access only to keys.
+func (c *Caller) CheckNotSubject() error {
+	if c.IsSubject() {
+		return c.denied("access beyond the keys at a data node, which signed tokens never give")
+	}
+	return nil
+}
+
 // DropPermissions removes the caller's role. The caller keeps its credential, so Policy.Renew may give the role back.
 func (c *Caller) DropPermissions() { c.role = nil }
 
@@ -79,11 +94,11 @@ func (c *Caller) IsServer() bool { return c.identity.IsServer() }
 // ExpiresAt returns when the caller's credential expires, or Never.
 func (c *Caller) ExpiresAt() Time { return c.expiresAt }
 
-func (c *Caller) presentedCertificate() bool { return c.kind == "" }
+func (c *Caller) presentedCertificate() bool { return c.kind == "" && !c.IsSubject() }
 
-// TokenID returns the ID of the caller's token, or "" if the caller presented a certificate.
+// TokenID returns the ID of the caller's stored token, or "" if the caller presented another credential.
 func (c *Caller) TokenID() string {
-	if c.presentedCertificate() {
+	if c.kind != tokenSubjectPrefix {
 		return ""
 	}
 	return c.name
@@ -101,7 +116,7 @@ func (p *Policy) AuthenticateToken(text string, now Time) (Caller, error) {
 
 	id, secret, ok := parseToken(text)
 	if !ok {
-		return Caller{}, fmt.Errorf("%w: a token begins with %s", ErrBadToken, tokenPrefix)
+		return Caller{}, fmt.Errorf("%w: a token begins with %s, or is a signed JWT", ErrBadToken, tokenPrefix)
 	}
 	return p.tokenCaller(id, sha256.Sum256([]byte(secret)), now)
 }
@@ -152,13 +167,16 @@ func (p *Policy) Authenticate(i Identity, now Time) (Caller, error) {
 }
 
 // Renew authenticates a caller of an earlier policy again, and returns it with its permissions in this policy.
-// It fails with the errors of Authenticate and AuthenticateToken.
+// It fails with the errors of Authenticate, AuthenticateToken and AuthenticateClaims.
 func (p *Policy) Renew(c *Caller, now Time) (Caller, error) {
 	if c.presentedCertificate() {
 		return p.Authenticate(c.identity, now)
 	}
 	if p == nil {
 		return Caller{}, ErrNoPolicy
+	}
+	if c.IsSubject() {
+		return p.AuthenticateClaims(c.claims, now)
 	}
 	return p.tokenCaller(c.name, c.secret, now)
 }
@@ -220,7 +238,7 @@ func (c *Caller) CheckPrefix(v Verbs, prefix string) error {
 
 // CheckDatabase is like CheckPrefix, but the prefix applies to the names of the keys in one database.
 func (c *Caller) CheckDatabase(v Verbs, db database.Number, prefix string) error {
-	if missing := v &^ c.grantingRole().verbsIn(db, prefix); missing != 0 {
+	if missing := v &^ c.grantingRole().verbsIn(db, prefix, c.claims.subject()); missing != 0 {
 		const permission = "the verb %v for all keys of database %d with the prefix %.200q"
 		return c.denied(fmt.Sprintf(permission, missing, db, prefix))
 	}
@@ -238,7 +256,7 @@ func (c *Caller) CheckAnyKey() error {
 // verbsFor returns the verbs that the caller is granted for a stored key.
 func (c *Caller) verbsFor(key string) Verbs {
 	if db, name, ok := database.Split(key); ok {
-		return c.grantingRole().verbsIn(db, name)
+		return c.grantingRole().verbsIn(db, name, c.claims.subject())
 	}
 	return c.grantingRole().verbsEverywhere()
 }

@@ -33,6 +33,10 @@ func (s *CertificateSubject) UnmarshalText(text []byte) error {
 		*s = CertificateSubject(given)
 		return nil
 	}
+	if name, isSubject := strings.CutPrefix(given, subjectPrefix); isSubject {
+		return fmt.Errorf("%.80q: want subject/NAME or subject/ROLE/NAME with a percent-encoded name, as in %.800s",
+			given, subjectPrefix+EncodeSubject(name))
+	}
 
 	digits, hasHexPrefix := strings.CutPrefix(strings.ToLower(given), "0x")
 	serial := strings.TrimLeft(strings.ReplaceAll(digits, ":", ""), "0")

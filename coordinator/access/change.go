@@ -16,8 +16,8 @@ const (
 	maxSerialDigits = 40
 )
 
-// Change is a modification of a policy. All implementations are in this file. Their apply methods receive a shallow
-// copy of an immutable policy, so they must replace its lists rather than modify them.
+// Change is a modification of a policy. Its apply method receives a shallow copy of an immutable policy, so it must
+// replace the lists rather than modify them.
 type Change interface{ apply(p *Policy) error }
 
 // SetUser assigns a role to a client, replacing any earlier role.
@@ -37,6 +37,7 @@ type SetRole struct{ Role Role }
 
 // DeleteRole deletes a role. If the role is assigned to users or tokens, the change is rejected unless Force is set.
 // Force deletes those users and tokens too, so that a later role of the same name cannot revive their permissions.
+// The same applies to an issuer.
 type DeleteRole struct {
 	Name  string
 	Force bool
@@ -137,6 +138,12 @@ func (c DeleteRole) apply(p *Policy) (err error) {
 		return fmt.Errorf("role %.80q: %w: %d; force deletes these too", c.Name, ErrRoleInUse, holders)
 	}
 
+	issuers := without(p.Issuers, func(i *Issuer) bool { return i.Role == c.Name })
+	if len(issuers) < len(p.Issuers) && !c.Force {
+		return fmt.Errorf("role %.80q: %w, through an issuer; force deletes the issuer too", c.Name, ErrRoleInUse)
+	}
+
+	p.Issuers = issuers
 	p.Users = users
 	p.Tokens = tokens
 	p.Roles, err = remove(p.Roles, c.Name, roleName, "role")
@@ -212,8 +219,12 @@ func remove[E any](list []E, name string, nameOf func(*E) string, what string) (
 	return without(list, func(e *E) bool { return nameOf(e) == name }), nil
 }
 
-// isValidSubject reports whether the text can name a certificate.
+// isValidSubject reports whether the text can name a certificate, or the subject of signed tokens.
 func isValidSubject(subject string) bool {
+	if IsSubjectName(subject) {
+		return isValidSubjectName(subject)
+	}
+
 	kind, name, isIdentity := strings.Cut(subject, "/")
 	if !isIdentity {
 		return subject != "" && len(subject) <= maxSerialDigits && consistsOf(subject, isLowerHexDigit)

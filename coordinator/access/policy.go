@@ -45,7 +45,7 @@ var (
 		`%w: a grant needs "prefix" or "prefix_base64"; an empty prefix means all keys`, ErrInvalid)
 )
 
-// Policy is the cluster's RBAC policy: its users, tokens, roles and revoked certificates. Its lists are sorted by name.
+// Policy is the cluster's RBAC policy: its users, tokens, issuers, roles and revocations. Its lists are sorted.
 type Policy struct {
 	Version     uint64       `json:"version"` // every change increases the version
 	Users       []User       `json:"users,omitempty"`
@@ -53,6 +53,7 @@ type Policy struct {
 	Roles       []Role       `json:"roles,omitempty"` // the built-in roles are not listed
 	Revocations []Revocation `json:"revocations,omitempty"`
 	Signature   Hash         `json:"signature,omitzero"` // see Signed
+	Issuers     []Issuer     `json:"issuers,omitempty" cluster_version:"4"`
 }
 
 // User assigns a role to a client that authenticates with a certificate.
@@ -70,9 +71,9 @@ type Token struct {
 	ExpiresAt Time   `json:"expires_at,omitzero"` // Never if the token does not expire
 }
 
-// Revocation invalidates certificates before they expire.
+// Revocation invalidates certificates or signed tokens before they expire.
 type Revocation struct {
-	// Subject is an identity such as "client/ci", or a certificate's serial number in lower-case
+	// Subject is an identity such as "client/ci" or "subject/ada", or a certificate's serial number in lower-case
 	// hexadecimal.
 	Subject   string `json:"subject"`
 	RevokedAt Time   `json:"revoked_at,omitzero"`
@@ -154,7 +155,8 @@ func (p *Policy) KeepsPermissions(earlier *Policy) bool {
 	isSameRole := func(a, b *Role) bool { return a.Capability == b.Capability && slices.Equal(a.Grants, b.Grants) }
 
 	keepsUsers := hasAll(p.Users, earlier.Users, userName, isSame)
-	keepsCallers := keepsUsers && hasAll(p.Tokens, earlier.Tokens, tokenID, isSame)
+	keepsIssuers := hasAll(p.Issuers, earlier.Issuers, issuerName, (*Issuer).Equal)
+	keepsCallers := keepsUsers && keepsIssuers && hasAll(p.Tokens, earlier.Tokens, tokenID, isSame)
 	keepsRoles := hasAll(p.Roles, earlier.Roles, roleName, isSameRole)
 	addsNoRevocation := hasAll(earlier.Revocations, p.Revocations, revokedSubject, isSame)
 	return keepsCallers && keepsRoles && addsNoRevocation
@@ -249,7 +251,7 @@ func (p *Policy) Validate() error {
 			"certificate %s was revoked at %d: want milliseconds up to the year 9999", r.Subject, r.RevokedAt)
 	}
 
-	return errors.Join(append(errs, p.CheckSize(MaxPolicySize))...)
+	return errors.Join(append(errs, p.validateIssuers(), p.CheckSize(MaxPolicySize))...)
 }
 
 // CheckSize returns an error that wraps ErrInvalid if the policy takes more than limit bytes.
@@ -281,6 +283,9 @@ func (r *Role) validate() error {
 	if !r.Capability.IsValid() {
 		return fmt.Errorf("%w: role %s has the unknown %v", ErrInvalid, r.Name, r.Capability)
 	}
+	if r.Limits.Requests < 0 || r.Limits.WrittenBytes < 0 {
+		return fmt.Errorf("%w: role %s: a rate limit cannot be negative", ErrInvalid, r.Name)
+	}
 
 	for _, g := range r.Grants {
 		hasValidVerbs := g.Verbs != 0 && g.Verbs&^AllVerbs == 0
@@ -303,6 +308,9 @@ func (p *Policy) size() int {
 	}
 	for i := range p.Revocations {
 		size += len(p.Revocations[i].Subject)
+	}
+	for i := range p.Issuers {
+		size += p.Issuers[i].size()
 	}
 
 	for i := range p.Roles {

@@ -3,7 +3,6 @@ package access
 import (
 	"encoding/json"
 	"slices"
-	"strings"
 	"unicode"
 	"unicode/utf8"
 
@@ -17,11 +16,19 @@ type Role struct {
 	Name       string     `json:"name"`
 	Capability Capability `json:"capability"`
 	Grants     []Grant    `json:"grants,omitempty"`
+	Limits     Limits     `json:"limits,omitzero" cluster_version:"4"`
+}
+
+// Limits are the rates per second that a role allows each of its callers at each node. Zero means no limit.
+type Limits struct {
+	Requests     int64 `json:"requests_per_second,omitempty"`
+	WrittenBytes int64 `json:"written_bytes_per_second,omitempty"`
 }
 
 // Grant allows verbs for all keys with a prefix. The empty prefix covers all databases. Any other prefix applies to
 // a single Redis database. If the prefix begins with a label such as ".holdfast/db/1/", that is the database which the
 // label names, and otherwise it is database 0. For example, "." does not cover ".holdfast/db/1/a".
+// In a prefix, $sub stands for the subject of a signed token.
 type Grant struct {
 	Prefix string // arbitrary bytes; "" means all keys
 	Verbs  Verbs
@@ -48,12 +55,12 @@ var (
 func (g Grant) coversAllDatabases() bool { return g.Prefix == "" }
 
 // verbsIn returns the verbs that the role grants for all keys of a database whose names begin with a prefix. To
-// check a single key, pass its name as the prefix.
-func (r *Role) verbsIn(db database.Number, prefix string) (verbs Verbs) {
+// check a single key, pass its name as the prefix. subject is the value of $sub, or "" if there is none.
+func (r *Role) verbsIn(db database.Number, prefix, subject string) (verbs Verbs) {
 	for i := range r.Grants {
 		g := &r.Grants[i]
 		grantedDB, grantedPrefix, _ := database.CutLabel(g.Prefix)
-		if g.coversAllDatabases() || (grantedDB == db && strings.HasPrefix(prefix, grantedPrefix)) {
+		if g.coversAllDatabases() || (grantedDB == db && covers(grantedPrefix, prefix, subject)) {
 			verbs |= g.Verbs
 		}
 	}

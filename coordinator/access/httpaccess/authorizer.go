@@ -68,6 +68,8 @@ type Server struct {
 	Certificates *certs.Store
 	// Clock is the clock by which credentials expire. If it is nil, the local clock is used.
 	Clock *clusterclock.Clock
+	// TokenMemory limits the cache of verified signed tokens, in bytes. 0 means 1 MiB.
+	TokenMemory int64
 	// Logger may be nil, which disables logging.
 	Logger *slog.Logger
 }
@@ -80,6 +82,8 @@ type Authorizer struct {
 	confirmedAt atomic.Int64 // when a coordinator last confirmed the policy, in milliseconds since 1970
 	denials     denials
 	uses        credentialUses
+	signed      *signedTokens
+	usages      *usages
 	release     func() // releases Server.Certificates, if that is set
 
 	// mu guards the fields below. It is held while long-running requests are reauthorized.
@@ -99,6 +103,8 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 	}
 
 	a := &Authorizer{settings: settings, server: server, longRequests: map[*longRequest]struct{}{}}
+	a.signed = newSignedTokens(server.TokenMemory)
+	a.usages = newUsages()
 	a.denials = denials{log: server.Logger, audit: slog.New(slog.DiscardHandler), from: map[string]*window{}}
 	if settings.AuditLog != "" {
 		f, err := os.OpenFile(settings.AuditLog, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
@@ -203,6 +209,7 @@ func (a *Authorizer) SetPolicy(p *access.Policy) {
 		return
 	}
 
+	a.signed.setIssuers(p.Issuers)
 	a.policy.Store(p)
 	for l := range a.longRequests {
 		l.reauthorize()
@@ -230,12 +237,16 @@ var ErrNoCredential = errors.New("this needs a token or a client certificate: " 
 
 // Authentication can fail with these errors, in addition to those of package access.
 var (
-	errBadHeader        = errors.New("the Authorization header is not valid; want one line, Bearer TOKEN")
+	errBadHeader = errors.New("the Authorization header is not valid; " +
+		"want one line, Bearer TOKEN, or Basic with the token as the password")
 	errPageWithoutToken = errors.New("a request from a web page of another origin needs a token, " +
-		"and a client certificate does not count: send Authorization: Bearer TOKEN")
+		"and a client certificate or Basic password does not count: send Authorization: Bearer TOKEN")
 	errPolicyTimeout = errors.New("this server has had no contact with the coordinators for too long " +
 		"to accept tokens; use another one")
 )
+
+// codeRateLimited is the code of the response to a RateError.
+const codeRateLimited = "rate-limited"
 
 // ErrorResponseOf returns the response for an error of this package or of package access.
 func ErrorResponseOf(err error) *httpguard.ErrorResponse {
@@ -245,8 +256,12 @@ func ErrorResponseOf(err error) *httpguard.ErrorResponse {
 		Detail: err.Error() + ". Nothing was applied",
 	}
 
+	var limited *RateError
 	var denied *access.DeniedError
 	switch {
+	case errors.As(err, &limited):
+		r.Status = http.StatusTooManyRequests
+		r.Code = codeRateLimited
 	case errors.Is(err, errTokenRequired):
 		r = tokenRequired
 	case errors.As(err, &denied):
@@ -302,7 +317,20 @@ func (s *Session) authorizeRoute() error {
 	if required.isPublic {
 		return nil
 	}
-	return s.caller.CheckCapability(required.capability)
+	return s.admitRequest()
+}
+
+// admitRequest checks the route's permission and the request rate of an authenticated caller.
+func (s *Session) admitRequest() error {
+	if err := s.caller.CheckCapability(s.permission.capability); err != nil {
+		return err
+	}
+	if !s.permission.admitsSubjects {
+		if err := s.caller.CheckNotSubject(); err != nil {
+			return err
+		}
+	}
+	return s.Meter().Admit(1, 0)
 }
 
 // claimAuditLine reports whether an authorized HTTP request must be written to the audit log, which records admin
@@ -323,11 +351,20 @@ func (a *Authorizer) claimAuditLine(s *Session) bool {
 
 // deny responds with an error. The response is delayed if the caller has sent many invalid tokens.
 func (a *Authorizer) deny(w http.ResponseWriter, s *Session, err error) {
+	if limited, ok := errors.AsType[*RateError](err); ok {
+		limited.write(w, s.request)
+		return
+	}
 	ErrorResponseOf(s.noteAndDelay(s.request.Context(), err)).Write(w)
 }
 
 // isWrongCredential reports whether err means that the caller's credential is invalid, rather than missing.
 func isWrongCredential(err error) bool {
+	// Signed tokens expire all the time, and their renewal must not be slowed down.
+	if errors.Is(err, access.ErrSignedTokenExpired) {
+		return false
+	}
+
 	isMissing := errors.Is(err, ErrNoCredential) ||
 		errors.Is(err, errTokenRequired) ||
 		errors.Is(err, errPageWithoutToken)

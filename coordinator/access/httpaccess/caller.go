@@ -11,13 +11,13 @@ import (
 type CallerPermissions struct {
 	Authorization bool              `json:"authorization"` // if false, every caller may do everything
 	Credential    string            `json:"credential"`    // "token", "certificate" or "none"
-	Subject       string            `json:"subject"`       // "token/ID", "client/NAME", or "" without a credential
+	Subject       string            `json:"subject"`       // "token/ID", "client/NAME", "subject/ROLE/NAME" or ""
 	Role          string            `json:"role"`          // "" if the caller has no role
 	Capability    access.Capability `json:"capability"`
 	Grants        []access.Grant    `json:"grants"`
 }
 
-// ServeCaller tells callers who they are and what they may do. Add its route with the permission Identified.
+// ServeCaller tells callers who they are and what they may do. Add its route with the permission AnyCaller.
 func (a *Authorizer) ServeCaller(w http.ResponseWriter, r *http.Request) {
 	// Without authorization there is no session, and everything is allowed.
 	out := CallerPermissions{
@@ -33,7 +33,7 @@ func (a *Authorizer) ServeCaller(w http.ResponseWriter, r *http.Request) {
 			Subject:       s.caller.String(),
 			Role:          role.Name,
 			Capability:    role.Capability,
-			Grants:        append([]access.Grant{}, role.Grants...), // the JSON must be [] rather than null
+			Grants:        s.caller.Grants(),
 		}
 		if s.hasToken {
 			out.Credential = "token"

@@ -150,6 +150,10 @@ func (u *credentialUses) keepInUse(policy *access.Policy, now time.Time) (inUse 
 
 // noteUse records that a caller used its credential. err is the result of the authentication.
 func (a *Authorizer) noteUse(c *access.Caller, err error, now access.Time) {
+	if c.IsSubject() { // applications renew signed tokens, so their expiry is no concern of the operator
+		return
+	}
+
 	isExpired := errors.Is(err, access.ErrExpired)
 	isInvalid := err != nil && !isExpired
 	if isInvalid || c.ExpiresAt() == access.Never {

@@ -30,6 +30,8 @@ const (
 	loggedCertificates = 10
 	// maxAddresses limits the addresses that are counted separately.
 	maxAddresses = 10_000
+	// otherAddresses is the name under which all further addresses are counted.
+	otherAddresses = "others"
 )
 
 // denials counts denied requests and rejected certificates by address, and summarizes them.
@@ -139,7 +141,7 @@ func (d *denials) noteCertificate(r *certs.Rejection) (mayLog bool) {
 // addresses share one window. The window is nil after close. The caller holds mu.
 func (d *denials) openWindow(address string) (string, *window) {
 	if d.from[address] == nil && len(d.from) >= maxAddresses {
-		address = "others"
+		address = otherAddresses
 	}
 
 	w := d.from[address]
@@ -173,6 +175,18 @@ func (d *denials) summarize(address string, w *window) {
 		d.audit.Warn("denied, and not listed",
 			slog.String("addr", address), slog.Int("requests", w.denied-auditedDenials))
 	}
+}
+
+// isSuspect reports whether the address has sent many wrong tokens. Unlike delay, it opens no window.
+func (f *denials) isSuspect(address string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	w := f.from[address]
+	if w == nil && len(f.from) >= maxAddresses {
+		w = f.from[otherAddresses]
+	}
+	return w != nil && w.failed > freeFailures
 }
 
 // delay waits if the address has sent many wrong tokens.

@@ -3,9 +3,11 @@ package httpaccess
 import (
 	"context"
 	"errors"
+	"net/http"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
@@ -35,7 +37,7 @@ func (a *Authorizer) Open(ctx context.Context, c Client) (*Session, error) {
 
 	// Copy the client without its token, so that the session does not retain the secret.
 	s := &Session{authorizer: a, client: &Client{Addr: c.Addr, Protocol: c.Protocol, Certificate: c.Certificate}}
-	if err := s.identify(c.Token, c.HasToken); err != nil {
+	if err := s.identify(ctx, c.Token, c.HasToken); err != nil {
 		return nil, s.noteAndDelay(ctx, err)
 	}
 	return s, nil
@@ -44,11 +46,11 @@ func (a *Authorizer) Open(ctx context.Context, c Client) (*Session, error) {
 // identifyRequest authenticates the caller of an HTTP request.
 func (s *Session) identifyRequest() error {
 	if lines := s.request.Header["Authorization"]; len(lines) > 0 {
-		scheme, token, _ := strings.Cut(strings.TrimSpace(lines[0]), " ")
-		if len(lines) > 1 || !strings.EqualFold(scheme, "Bearer") {
-			return errBadHeader
+		token, err := tokenOf(s.request, lines)
+		if err != nil {
+			return err
 		}
-		return s.identifyByToken(token)
+		return s.identifyByToken(s.request.Context(), token)
 	}
 
 	// A browser presents its certificate no matter which page sends the request.
@@ -62,16 +64,36 @@ func (s *Session) identifyRequest() error {
 	return s.identifyByCertificate()
 }
 
+// tokenOf returns the token in the lines of a request's Authorization header. Programs that cannot send a bearer token
+// may send it as a Basic password, with any user name. No response offers that scheme, so browsers never prompt for it.
+func tokenOf(r *http.Request, lines []string) (string, error) {
+	if len(lines) > 1 {
+		return "", errBadHeader
+	}
+	if scheme, token, _ := strings.Cut(strings.TrimSpace(lines[0]), " "); strings.EqualFold(scheme, "Bearer") {
+		return token, nil
+	}
+
+	_, password, isBasic := r.BasicAuth()
+	switch {
+	case !isBasic:
+		return "", errBadHeader
+	case httpguard.IsCrossOrigin(r): // a browser may attach a remembered password to the requests of any page
+		return "", errPageWithoutToken
+	}
+	return password, nil
+}
+
 // identify authenticates the caller by its token or, if there is none, by its certificate.
-func (s *Session) identify(token string, hasToken bool) error {
+func (s *Session) identify(ctx context.Context, token string, hasToken bool) error {
 	if hasToken {
-		return s.identifyByToken(token)
+		return s.identifyByToken(ctx, token)
 	}
 	return s.identifyByCertificate()
 }
 
 // identifyByToken authenticates the caller by a bearer token.
-func (s *Session) identifyByToken(token string) (err error) {
+func (s *Session) identifyByToken(ctx context.Context, token string) (err error) {
 	policy := s.authorizer.policy.Load()
 	now := s.authorizer.now()
 	if err := s.authorizer.checkPolicyAge(); err != nil {
@@ -80,6 +102,9 @@ func (s *Session) identifyByToken(token string) (err error) {
 
 	s.hasToken = true
 	token = strings.TrimSpace(token)
+	if signedtoken.IsSigned(token) {
+		return s.identifySubject(ctx, token)
+	}
 	if s.caller, err = policy.AuthenticateToken(token, now); err != nil {
 		s.claim = access.TokenSubject(token)
 

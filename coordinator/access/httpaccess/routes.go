@@ -18,17 +18,21 @@ type Permission struct {
 	isForKeys  bool // the handler checks each key itself
 	isBulk     bool // one command makes thousands of requests, so each caller is audited only once a minute
 	capability access.Capability
+
+	admitsSubjects bool // the route is open to signed tokens, so it must reveal no address of the cluster
 }
 
 // Each route requires one of these permissions.
 var (
 	// Public requires no credential.
 	Public = Permission{isPublic: true}
-	// Identified requires any valid credential.
+	// AnyCaller requires any valid credential.
+	AnyCaller = Permission{admitsSubjects: true}
+	// Identified requires a certificate or a stored token.
 	Identified = Permission{}
 	// PerKey leaves it to the handler to check each key with the Session.
-	PerKey = Permission{isForKeys: true}
-	// HasToken requires a valid token, because the request will be relayed.
+	PerKey = Permission{isForKeys: true, admitsSubjects: true}
+	// HasToken requires a stored token, because the request will be relayed.
 	HasToken = Permission{needsToken: true}
 
 	// The remaining permissions require a role with the corresponding capability.

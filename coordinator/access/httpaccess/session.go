@@ -141,6 +141,15 @@ func (s *Session) Role() string {
 	return s.caller.Role()
 }
 
+// Principal returns the owner of the caller's Idempotency-Keys, which stays the same when a client renews its token.
+// This is the subject's name for a signed token, and otherwise the role.
+func (s *Session) Principal() string {
+	if s.IsSubject() {
+		return s.Name()
+	}
+	return s.Role()
+}
+
 // Name returns the caller's name, such as "client/ci" or "token/k3j9x2", or "" if authorization is off.
 func (s *Session) Name() string {
 	if s == nil {

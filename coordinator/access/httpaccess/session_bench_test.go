@@ -20,7 +20,7 @@ func BenchmarkToken(b *testing.B) {
 
 	b.Run("request", func(b *testing.B) {
 		for b.Loop() {
-			session.identify(text, true)
+			session.identify(b.Context(), text, true)
 		}
 	})
 	b.Run("command", func(b *testing.B) {

@@ -1,0 +1,150 @@
+package access
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/partition/database"
+)
+
+// subjectVariable stands for the encoded subject of a signed token. A grant that contains it is a personal grant.
+const subjectVariable = "$sub"
+
+// cutVariable splits a prefix around $sub. A longer word, such as "$subtotal", is ordinary text.
+func cutVariable(prefix string) (head, tail string, isPersonal bool) {
+	head, tail, found := strings.Cut(prefix, subjectVariable)
+	isLongerWord := tail != "" && (isLowerOrDigit(rune(tail[0])) || isUpper(rune(tail[0])))
+	return head, tail, found && !isLongerWord
+}
+
+// covers reports whether a granted prefix covers a name. subject is "" for a caller without a signed token, to whom
+// personal grants give nothing.
+func covers(granted, name, subject string) bool {
+	if subject == "" && !strings.HasPrefix(name, granted) {
+		return false
+	}
+
+	head, tail, isPersonal := cutVariable(granted)
+	if !isPersonal {
+		return strings.HasPrefix(name, granted)
+	}
+	owner, rest := cutOwner(name, head)
+	isOwn := subject != "" && owner == subject
+	return isOwn && rest != "" && strings.HasPrefix(rest, tail)
+}
+
+// cutOwner returns the encoded subject that follows head in a name, and the remainder. owner is "" if there is none.
+func cutOwner(name, head string) (owner, rest string) {
+	name, found := strings.CutPrefix(name, head)
+	if !found {
+		return "", ""
+	}
+	rest = strings.TrimLeftFunc(name, isSubjectRune)
+	return name[:len(name)-len(rest)], rest
+}
+
+// checkVariable returns an error unless the prefix contains $sub exactly once, followed by a separator. Without the
+// separator, the keys of the subject "a-b" would lie inside the prefix "$sub-" of the subject "a".
+func (g Grant) checkVariable() error {
+	_, tail, _ := cutVariable(g.Prefix)
+	if tail == "" || isSubjectRune(rune(tail[0])) || strings.Contains(tail, subjectVariable) {
+		return fmt.Errorf("%w: prefix %.80q: $sub must occur once, followed by a separator such as '/', ':' or '}'",
+			ErrInvalid, g.Prefix)
+	}
+	return nil
+}
+
+// personalGrant is a parsed grant that has passed checkVariable.
+type personalGrant struct {
+	role, prefix string
+	database     database.Number
+	head, tail   string // the text before and after $sub, without the label of the database
+}
+
+// reaches reports whether a subject could choose its name so that g covers keys which another subject holds through
+// the other grant. For example, "users/$sub/" reaches "users/eu/$sub/" for the subject "eu".
+func (g *personalGrant) reaches(other *personalGrant) bool {
+	haveSameOwners := g.role == other.role && g.head == other.head
+	if haveSameOwners || g.database != other.database || !strings.HasPrefix(other.head, g.head) {
+		return false
+	}
+
+	const anySubject = "x"
+	owner, rest := cutOwner(other.head+anySubject+other.tail, g.head)
+	return owner != "" && rest[0] == g.tail[0]
+}
+
+// checkPersonalGrants returns an error if a change, which resulted in p, lets one subject reach the keys of another.
+func (p *Policy) checkPersonalGrants(c Change) error {
+	switch c := c.(type) {
+	case SetRole:
+		for _, g := range c.Role.Grants {
+			if _, _, isPersonal := cutVariable(g.Prefix); !isPersonal {
+				continue
+			}
+			if err := g.checkVariable(); err != nil {
+				return err
+			}
+		}
+		return p.checkOverlaps()
+	case SetIssuer:
+		return p.checkOverlaps()
+	}
+	return nil
+}
+
+// checkOverlaps compares the personal grants of all issuers with each other.
+func (p *Policy) checkOverlaps() error {
+	grants, err := p.personalGrants()
+	if err != nil {
+		return err
+	}
+
+	for i := range grants {
+		for j := range grants {
+			if a, b := &grants[i], &grants[j]; a.reaches(b) {
+				return fmt.Errorf("%w: the prefix %.80q of role %s overlaps %.80q of role %s, "+
+					"so one subject could reach the keys of another; begin them differently",
+					ErrInvalid, a.prefix, a.role, b.prefix, b.role)
+			}
+		}
+	}
+	return nil
+}
+
+// personalGrants parses the grants of the issuers' roles. In these roles, even a longer word that begins with $sub is
+// an error, because the typing mistake would make all subjects share one prefix.
+func (p *Policy) personalGrants() (grants []personalGrant, _ error) {
+	for i := range p.Issuers {
+		role, _ := p.Role(p.Issuers[i].Role)
+		for _, g := range role.Grants {
+			if !strings.Contains(g.Prefix, subjectVariable) {
+				continue
+			}
+			if err := g.checkVariable(); err != nil {
+				return nil, err
+			}
+
+			db, prefix, _ := database.CutLabel(g.Prefix)
+			head, tail, _ := cutVariable(prefix)
+			parsed := personalGrant{role: role.Name, prefix: g.Prefix, database: db, head: head, tail: tail}
+			grants = append(grants, parsed)
+		}
+	}
+	return grants, nil
+}
+
+// Grants returns the caller's grants with $sub replaced, omitting those that do not apply to it. It never returns nil.
+func (c *Caller) Grants() []Grant {
+	grants := []Grant{}
+	for _, g := range c.grantingRole().Grants {
+		if head, tail, isPersonal := cutVariable(g.Prefix); isPersonal {
+			if !c.IsSubject() {
+				continue
+			}
+			g.Prefix = head + c.claims.subject() + tail
+		}
+		grants = append(grants, g)
+	}
+	return grants
+}

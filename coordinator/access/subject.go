@@ -1,0 +1,120 @@
+package access
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// subjectPrefix begins the name of a signed token's subject, as in "subject/web/ada".
+const subjectPrefix = "subject/"
+
+// These errors explain why a token with a valid signature is rejected.
+var (
+	// ErrSignerChanged means that the policy no longer contains the Signer that a token was verified against.
+	ErrSignerChanged = errors.New("the token's issuer was changed, or its key was removed; obtain a new token")
+	// ErrSignedTokenExpired wraps ErrExpired.
+	ErrSignedTokenExpired = fmt.Errorf("the signed token %w", ErrExpired)
+)
+
+// Signer is one key of an issuer, together with the settings that tokens were verified against.
+type Signer struct {
+	Issuer, Audience, Role string
+	Key                    PublicKey
+}
+
+// Claims is the content of a signed token that has been verified. It is immutable, and does not depend on the time
+// or on the role's grants, so it can be cached.
+type Claims struct {
+	signer    *Signer
+	name      string // "subject/ROLE/NAME", which is unique because issuers never share a role
+	shortName string // "subject/NAME", by which a revocation covers all issuers
+	validFrom Time
+	expiresAt Time
+}
+
+// NewClaims returns the claims of a token whose signature, issuer and audience match the signer.
+func NewClaims(signer *Signer, subject string, validFrom, expiresAt Time) (*Claims, error) {
+	// JSON decoders turn all invalid characters into U+FFFD, which would give different subjects the same name.
+	if subject == "" || len(subject) > MaxNameSize || strings.ContainsRune(subject, utf8.RuneError) {
+		return nil, fmt.Errorf("the token's sub claim is missing or invalid; want 1 to %d bytes of UTF-8", MaxNameSize)
+	}
+
+	encoded := EncodeSubject(subject)
+	return &Claims{
+		signer:    signer,
+		name:      subjectPrefix + signer.Role + "/" + encoded,
+		shortName: subjectPrefix + encoded,
+		validFrom: validFrom,
+		expiresAt: expiresAt,
+	}, nil
+}
+
+// Name returns the name of the caller, such as "subject/web/ada".
+func (c *Claims) Name() string { return c.name }
+
+// subject returns the text that replaces $sub in grants, or "" if c is nil.
+func (c *Claims) subject() string {
+	if c == nil {
+		return ""
+	}
+	return c.shortName[len(subjectPrefix):]
+}
+
+// AuthenticateClaims returns the caller that a verified token identifies.
+func (p *Policy) AuthenticateClaims(c *Claims, now Time) (Caller, error) {
+	switch {
+	case !p.trusts(c.signer):
+		return Caller{}, ErrSignerChanged
+	case now >= c.expiresAt:
+		return Caller{}, fmt.Errorf("%w: its exp claim is %s, and the cluster time is %s; obtain a new token",
+			ErrSignedTokenExpired, c.expiresAt.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+	case now < c.validFrom:
+		return Caller{}, fmt.Errorf("the token is not valid yet: its nbf or iat claim is after the cluster time, %s; "+
+			"check the issuer's clock", now.UTC().Format(time.RFC3339))
+	case p.IsRevoked(c.name, c.shortName):
+		return Caller{}, fmt.Errorf("%s is revoked", c.name)
+	}
+
+	role, _ := p.Role(c.signer.Role)
+	return Caller{name: c.name, role: role, expiresAt: c.expiresAt, claims: c}, nil
+}
+
+// trusts reports whether the signer's tokens are still valid. Adding or removing other keys does not affect them.
+func (p *Policy) trusts(s *Signer) bool {
+	issuer, found := p.Issuer(s.Issuer)
+	if !found {
+		return false
+	}
+	return issuer.Audience == s.Audience && issuer.Role == s.Role && slices.Contains(issuer.Keys, s.Key)
+}
+
+// EncodeSubject percent-encodes every byte except letters, digits, '-', '.', '_' and '~' (RFC 3986). Stored keys
+// contain the result, so the encoding must never change.
+func EncodeSubject(subject string) string {
+	return strings.ReplaceAll(url.QueryEscape(subject), "+", "%20")
+}
+
+// isSubjectRune reports whether EncodeSubject can produce a character.
+func isSubjectRune(r rune) bool { return isNameRune(r) || r == '~' || r == '%' }
+
+// IsSubjectName reports whether a revocation names the subject of signed tokens, rather than certificates.
+func IsSubjectName(name string) bool { return strings.HasPrefix(name, subjectPrefix) }
+
+// isValidSubjectName reports whether a name is "subject/NAME" or "subject/ROLE/NAME", with NAME correctly encoded.
+func isValidSubjectName(name string) bool {
+	encoded := strings.TrimPrefix(name, subjectPrefix)
+	if role, rest, found := strings.Cut(encoded, "/"); found && IsValidName(role) {
+		encoded = rest
+	}
+
+	subject, err := url.PathUnescape(encoded)
+	if err != nil {
+		return false
+	}
+	return subject != "" && len(subject) <= MaxNameSize && EncodeSubject(subject) == encoded
+}
