@@ -178,13 +178,13 @@ func (d *denials) summarize(address string, w *window) {
 }
 
 // isSuspect reports whether the address has sent many wrong tokens. Unlike delay, it opens no window.
-func (f *denials) isSuspect(address string) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *denials) isSuspect(address string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 
-	w := f.from[address]
-	if w == nil && len(f.from) >= maxAddresses {
-		w = f.from[otherAddresses]
+	w := d.from[address]
+	if w == nil && len(d.from) >= maxAddresses {
+		w = d.from[otherAddresses]
 	}
 	return w != nil && w.failed > freeFailures
 }

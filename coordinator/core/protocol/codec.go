@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/core/internal/pack"
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/partition"
@@ -86,6 +87,10 @@ func Encode(m Message) []byte { return EncodeAt(partition.FirstClusterVersion, m
 
 // EncodeAt returns the message in the format of a cluster version. Two equal messages have equal encodings.
 func EncodeAt(clusterVersion partition.ClusterVersion, m Message) []byte {
+	if needsVersion4(m) {
+		clusterVersion = max(clusterVersion, partition.ClusterVersion4)
+	}
+
 	b := messages.Append(pack.Begin(clusterVersion), m)
 
 	// The change is an interface value, so it follows the message with a kind of its own.
@@ -93,6 +98,18 @@ func EncodeAt(clusterVersion partition.ClusterVersion, m Message) []byte {
 		b = pack.RBACPolicyChanges.Append(b, m.Change)
 	}
 	return b
+}
+
+// needsVersion4 reports whether an earlier format would drop a part of an RBAC policy or change. Policies travel
+// independently of the map, so their content selects the format.
+func needsVersion4(m Message) bool {
+	switch m := m.(type) {
+	case RBACPolicy:
+		return m.Policy.NeedsVersion4()
+	case ChangeRBACPolicyRequest:
+		return access.NeedsVersion4(m.Change)
+	}
+	return false
 }
 
 // Decode returns the message that b encodes. The message does not alias b. The error wraps

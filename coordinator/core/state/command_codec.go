@@ -114,7 +114,7 @@ func EncodeAt(clusterVersion partition.ClusterVersion, c Command) ([]byte, error
 }
 
 func encode(clusterVersion partition.ClusterVersion, c Command) []byte {
-	return appendCommand(pack.Begin(clusterVersion), c)
+	return appendCommand(pack.Begin(formatFor(policyIn(c), clusterVersion)), c)
 }
 
 // appendCommand appends a command, and then the command or the change that it contains.

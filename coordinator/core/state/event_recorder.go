@@ -308,6 +308,12 @@ func describePolicyChange(change access.Change) (subject, text string) {
 		return "role " + c.Role.Name, fmt.Sprintf("Set to capability %s and %s", c.Role.Capability, grants)
 	case access.DeleteRole:
 		return "role " + c.Name, "Deleted"
+	case access.SetIssuer:
+		return "issuer " + c.Issuer.Name, "Set to role " + c.Issuer.Role
+	case access.DeleteIssuer:
+		return "issuer " + c.Name, "Deleted"
+	case access.RefreshKeys:
+		return "issuer " + c.Issuer.Name, "Refreshed to " + count(len(c.Keys), "key", "keys")
 	case access.RevokeCertificate:
 		return "certificate " + access.CertificateSubject(c.Revocation.Subject).String(), "Revoked"
 	case access.UnrevokeCertificate:

@@ -345,7 +345,8 @@ type snapshot struct {
 // Snapshot returns the encoded state of the machine, in the format of its cluster version. Machines that applied the
 // same commands return the same bytes, except that human-readable texts may differ between releases (see Hash).
 func (m *Machine) Snapshot() []byte {
-	return pack.Append(pack.Begin(m.Map().ClusterVersion), snapshot{Map: m.Map(), Bookkeeping: &m.bookkeeping})
+	format := formatFor(m.bookkeeping.RBACPolicy, m.Map().ClusterVersion)
+	return pack.Append(pack.Begin(format), snapshot{Map: m.Map(), Bookkeeping: &m.bookkeeping})
 }
 
 // Hash returns a hash of the state, which is the same in all releases after the same commands. It omits the wording

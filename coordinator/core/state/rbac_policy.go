@@ -58,7 +58,43 @@ func MaxPolicySize(v partition.ClusterVersion) int {
 	return access.MaxPolicySize
 }
 
+// CheckPolicyChange returns an error if a change is not available at a cluster version.
+func CheckPolicyChange(c access.Change, v partition.ClusterVersion) error {
+	if v < partition.ClusterVersion4 && access.NeedsVersion4(c) {
+		return fmt.Errorf("%w: signed tokens and rate limits require cluster version 4, but the cluster is at %d: "+
+			"upgrade all servers, and run holdfast upgrade finish", access.ErrInvalid, v)
+	}
+	return nil
+}
+
+// formatFor returns the format for an entry or snapshot that contains a policy, which may be nil. Restored
+// coordinators stay at their backup's cluster version until the map is recovered, yet must keep the whole policy that
+// they take back from the nodes.
+func formatFor(p *access.Policy, v partition.ClusterVersion) partition.ClusterVersion {
+	if v < partition.ClusterVersion4 && p.NeedsVersion4() {
+		return partition.ClusterVersion4
+	}
+	return v
+}
+
+// policyIn returns the policy that a command takes back from the nodes, or nil.
+func policyIn(c Command) *access.Policy {
+	switch c := c.(type) {
+	case AdminCommand:
+		return policyIn(c.Command)
+	case AdoptRBACPolicy:
+		return c.Policy
+	case RecoverMap:
+		return c.RBACPolicy
+	}
+	return nil
+}
+
 func (t *txn) changePolicy(c ChangeRBACPolicy) error {
+	if err := CheckPolicyChange(c.Change, t.old.ClusterVersion); err != nil {
+		return err
+	}
+
 	b := t.bookkeeping
 	current := b.rbacPolicy()
 	version := max(t.index, current.Version+1) // an adopted or recovered policy may be ahead of the log

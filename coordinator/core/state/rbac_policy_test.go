@@ -226,3 +226,43 @@ func TestRevocationFitsPolicyThatAnEarlierReleaseFilled(t *testing.T) {
 		}
 	}
 }
+
+// Below cluster version 4, issuers and limits cannot be created. Coordinators that were restored from such a version
+// must nevertheless keep those that they take back from the nodes.
+func TestIssuersAndLimitsAtEarlierClusterVersion(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	if v := c.m.Map().ClusterVersion; v >= partition.ClusterVersion4 {
+		t.Fatalf("the test cluster is at cluster version %d", v)
+	}
+	c.mustApply(setUser("first"))
+	c.mustApply(ChangeRBACPolicy{Change: access.SetRole{Role: access.Role{Name: "web"}}})
+
+	for _, change := range []access.Change{
+		access.SetIssuer{Issuer: access.Issuer{Name: "a", Audience: "b", Role: "web", Keys: []access.PublicKey{{ID: "c"}}}},
+		access.SetRole{Role: access.Role{Name: "web", Limits: access.Limits{Requests: 1}}},
+		access.RevokeCertificate{Revocation: access.Revocation{Subject: "subject/ada"}},
+	} {
+		if CheckPolicyChange(change, partition.ClusterVersion3) == nil {
+			t.Errorf("%+v is allowed at cluster version 3", change)
+		}
+
+		newer, err := c.m.RBACPolicy().Apply(change, 1000, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		newer = newer.Signed(access.SigningKey{1})
+		command, err := Decode(encode(partition.ClusterVersion3, AdoptRBACPolicy{newer}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		m, _ := Restore(c.m.Snapshot())
+		if r := m.apply(c.index+1, command, ""); r.Err != nil {
+			t.Fatal(r.Err)
+		}
+		m, err = Restore(m.Snapshot())
+		if err != nil || m.RBACPolicy().Version != newer.Version || !m.RBACPolicy().HasSignature(access.SigningKey{1}) {
+			t.Errorf("%+v did not survive a snapshot: %v", change, err)
+		}
+	}
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
@@ -17,11 +18,12 @@ import (
 // maxTokenTTL is the longest lifetime of a token that expires.
 const maxTokenTTL = 10 * 366 * 24 * time.Hour
 
-// addRBACRoutes adds the routes for users, tokens, roles and revoked certificates.
+// addRBACRoutes adds the routes for users, tokens, issuers, roles and revoked certificates.
 func (s *Server) addRBACRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/users", httpaccess.CanAdmin, s.getPolicy(listUsers))
 	r.Add("GET /v1/tokens", httpaccess.CanAdmin, s.getPolicy(s.listTokens))
 	r.Add("GET /v1/roles", httpaccess.CanAdmin, s.getPolicy(listRoles))
+	r.Add("GET /v1/issuers", httpaccess.CanAdmin, s.getPolicy(listIssuers))
 	r.Add("GET /v1/certificates", httpaccess.CanAdmin, s.getPolicy(listRevocations))
 
 	commands := r.WithInput(commandInput)
@@ -31,6 +33,8 @@ func (s *Server) addRBACRoutes(r httpaccess.Routes) {
 	commands.Add("POST /v1/tokens/{id}/revoke", httpaccess.CanAdmin, postPolicy(s, revokeToken))
 	commands.Add("POST /v1/roles/{id}", httpaccess.CanAdmin, postPolicy(s, setRole))
 	commands.Add("POST /v1/roles/{id}/delete", httpaccess.CanAdmin, postPolicy(s, deleteRole))
+	commands.Add("POST /v1/issuers", httpaccess.CanAdmin, post(s, issuerCommand))
+	commands.Add("POST /v1/issuers/delete", httpaccess.CanAdmin, postPolicy(s, deleteIssuer))
 	commands.Add("POST /v1/certificates/revoke", httpaccess.CanAdmin, postPolicy(s, revokeCertificate))
 	commands.Add("POST /v1/certificates/unrevoke", httpaccess.CanAdmin, postPolicy(s, unrevokeCertificate))
 }
@@ -49,6 +53,10 @@ func (s *Server) getPolicy(part func(*access.Policy) any) http.HandlerFunc {
 
 func listUsers(p *access.Policy) any {
 	return adminjson.Users{Users: append([]access.User{}, p.Users...)} // an empty list must not appear as null
+}
+
+func listIssuers(p *access.Policy) any {
+	return adminjson.Issuers{Issuers: append([]access.Issuer{}, p.Issuers...)}
 }
 
 func listRoles(p *access.Policy) any {
@@ -94,7 +102,8 @@ func deleteUser(name string, _ struct{}) access.Change {
 }
 
 func setRole(name string, body adminjson.SetRole) access.Change {
-	return access.SetRole{Role: access.Role{Name: name, Capability: body.Capability, Grants: body.Grants}}
+	role := access.Role{Name: name, Capability: body.Capability, Grants: body.Grants, Limits: body.Limits}
+	return access.SetRole{Role: role}
 }
 
 func deleteRole(name string, body adminjson.DeleteRole) access.Change {
@@ -111,6 +120,27 @@ func unrevokeCertificate(_ string, body adminjson.Certificate) access.Change {
 
 func revokeToken(id string, _ struct{}) access.Change {
 	return access.RevokeToken{ID: access.TokenID(id)}
+}
+
+func deleteIssuer(_ string, body adminjson.DeleteIssuer) access.Change {
+	return access.DeleteIssuer{Name: body.Name}
+}
+
+// issuerCommand sets an issuer. If the body contains no keys, the leader fetches them.
+func issuerCommand(operation, _ string, body adminjson.SetIssuer) (_ protocol.Message, err error) {
+	issuer := access.Issuer{
+		Name:     body.Name,
+		Audience: body.Audience,
+		Role:     body.Role,
+		KeysURL:  body.KeysURL,
+		KeysCA:   body.KeysCA,
+	}
+	if body.Keys != "" || body.KeysURL == "" {
+		if issuer.Keys, err = signedtoken.ParseKeys([]byte(body.Keys)); err != nil {
+			return nil, fmt.Errorf("keys: %w", err)
+		}
+	}
+	return protocol.ChangeRBACPolicyRequest{Operation: operation, Change: access.SetIssuer{Issuer: issuer}}, nil
 }
 
 // tokenCommand adds a token. The caller generates the secret and sends only its hash.

@@ -24,7 +24,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/cluster", httpaccess.Identified, s.getCluster)
 	r.Add("GET /v1/locate/*", httpaccess.Identified, s.getLocation)
 
-	r.Add("GET /v1/caller", httpaccess.Identified, s.Authorizer.ServeCaller)
+	r.Add("GET /v1/caller", httpaccess.AnyCaller, s.Authorizer.ServeCaller)
 	r.Add("GET /v1/overrides", httpaccess.CanView, s.getOverrides)
 	r.Add("GET /v1/owners", httpaccess.CanView, s.getOwners)
 	r.Add("GET /v1/plan", httpaccess.CanView, s.getPlan)

@@ -74,6 +74,7 @@ type Server struct {
 
 	responses cachedResponses
 	status    *status.Gatherer
+	keys      *keyRefresher
 	rejection atomic.Pointer[rejectedConnection] // the last rejected connection, or nil
 
 	// Listen sets the fields below, if an address is configured.
@@ -85,6 +86,7 @@ type Server struct {
 // NewServer returns a server that does not listen yet.
 func NewServer(c ServerConfig) *Server {
 	s := &Server{ServerConfig: c, log: c.Scope.Logger()}
+	s.keys = &keyRefresher{issuers: c.Commands.issuersToRefresh, refresh: c.Commands.refreshKeys}
 	s.status = s.newGatherer()
 	return s
 }
@@ -164,9 +166,10 @@ func (s *Server) ReachedConnectionLimit() int {
 }
 
 // Start serves requests until the coordinator stops, if Listen has opened an address. It also monitors the
-// cluster while this coordinator leads.
+// cluster and refreshes the issuers' keys while this coordinator leads.
 func (s *Server) Start() {
 	s.Scope.Go(func() { s.status.Monitor(s.Scope.Context(), s.Member.Leading) })
+	s.Scope.Go(func() { s.keys.run(s.Scope.Context()) })
 	if s.server == nil {
 		return // no HTTP address is configured
 	}

@@ -23,6 +23,7 @@ func (s *Server) newGatherer() *status.Gatherer {
 		Local:        s.localStatus,
 		OwnReport:    s.report,
 		PlannedMoves: s.countPlannedMoves,
+		OnUnknownKey: s.keys.expedite,
 		Clock:        s.Commands.Clock,
 	})
 }
@@ -61,6 +62,7 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 		Conditions:   status.ConditionsOf(s.FSM.EventState().Conditions),
 	}
 	r.ClockOffset = s.Commands.Clock.Offset().Seconds()
+	r.RefreshFailures = s.keys.failures()
 
 	if r.Events.LastEvent > after {
 		r.Events = Events(s.FSM)

@@ -123,6 +123,12 @@ func (c *Commands) enforcers() (names []string) {
 func (c *Commands) applyPolicyChange(
 	ctx context.Context, op *operation, req *protocol.ChangeRBACPolicyRequest,
 ) (state.OperationRecord, error) {
+	// The download comes first, so that a slow provider does not hold up other changes.
+	change, err := withFetchedKeys(ctx, req.Change)
+	if err != nil {
+		return c.recordRejection(ctx, op, err)
+	}
+
 	// Admit one change at a time, except for revocations of certificates. Several changes that were checked against
 	// the same policy could together fill the space that is reserved for those revocations.
 	if _, isRevocation := req.Change.(access.RevokeCertificate); !isRevocation {
@@ -141,7 +147,10 @@ func (c *Commands) applyPolicyChange(
 		return state.OperationRecord{}, err
 	}
 
-	change := withTimes(req.Change, now, req.TTL)
+	change = withTimes(change, now, req.TTL)
+	if err := state.CheckPolicyChange(change, c.FSM.Map().ClusterVersion); err != nil {
+		return c.recordRejection(ctx, op, err)
+	}
 	if err := c.checkRevocation(change); err != nil {
 		return c.recordRejection(ctx, op, err)
 	}
@@ -251,6 +260,12 @@ func policyChangeName(change access.Change) string {
 		return "role set " + change.Role.Name
 	case access.DeleteRole:
 		return "role delete " + change.Name
+	case access.SetIssuer:
+		return "issuer set " + change.Issuer.Name
+	case access.DeleteIssuer:
+		return "issuer delete " + change.Name
+	case access.RefreshKeys:
+		return "refresh the keys of " + change.Issuer.Name
 	case access.RevokeCertificate:
 		return "cert revoke " + access.CertificateSubject(change.Revocation.Subject).String()
 	case access.UnrevokeCertificate:

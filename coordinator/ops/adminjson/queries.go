@@ -17,6 +17,11 @@ type Roles struct {
 	Roles []access.Role `json:"roles"`
 }
 
+// Issuers is the response to GET /v1/issuers.
+type Issuers struct {
+	Issuers []access.Issuer `json:"issuers"`
+}
+
 // Tokens is the response to GET /v1/tokens.
 type Tokens struct {
 	Tokens []Token `json:"tokens"`

@@ -78,11 +78,33 @@ type SetUser struct {
 type SetRole struct {
 	Capability access.Capability `json:"capability"`
 	Grants     []access.Grant    `json:"grants,omitempty"`
+	Limits     access.Limits     `json:"limits,omitzero"`
+}
+
+// SetIssuer is the body of POST /v1/issuers. It requires Keys, KeysURL or both.
+type SetIssuer struct {
+	// Name is the iss claim of the issuer's tokens.
+	Name string `json:"name"`
+	// Audience is the value that their aud claim must contain.
+	Audience string `json:"audience"`
+	// Role is given to all subjects of the issuer.
+	Role string `json:"role"`
+	// Keys is the text of a JSON Web Key Set. If it is empty, the leader fetches KeysURL before it responds.
+	Keys string `json:"keys,omitempty"`
+	// KeysURL is an HTTPS URL from which the leader refreshes the keys.
+	KeysURL string `json:"keys_url,omitempty"`
+	// KeysCA contains PEM certificates that replace the system's CAs for KeysURL.
+	KeysCA string `json:"keys_ca,omitempty"`
+}
+
+// DeleteIssuer is the body of POST /v1/issuers/delete.
+type DeleteIssuer struct {
+	Name string `json:"name"`
 }
 
 // DeleteRole is the body of POST /v1/roles/{name}/delete.
 type DeleteRole struct {
-	// Force also deletes the users and tokens that are assigned the role.
+	// Force also deletes the users, tokens and issuer that are assigned the role.
 	Force bool `json:"force"`
 }
 

@@ -26,6 +26,7 @@ info:
     - Servers with certificates need `https://`, and a token or a client certificate. `x-permission` says what
       an operation requires of the caller: nothing, any valid credential, verbs for the keys in the request
       (`keys`), or the capability `view`, `operate`, `backup` or `admin`. See access.md.
+      A signed token is accepted only for `keys` and `/v1/caller`.
     - Web pages of the origins in a node's `--allowed-origins` may call the operations with the permission `keys`, and
       no others. The node responds to their CORS preflights. They authenticate only with a token. See browsers.md.
 security:
@@ -775,6 +776,7 @@ paths:
                   users: { type: array, items: { $ref: "#/components/schemas/User" } }
                   roles: { type: array, items: { $ref: "#/components/schemas/RBACRole" } }
                   tokens: { type: array, items: { type: object, additionalProperties: true }, description: Each has its `secret_sha256` too. }
+                  issuers: { type: array, items: { $ref: "#/components/schemas/Issuer" } }
                   revocations: { type: array, items: { type: object, additionalProperties: true } }
         default: { $ref: "#/components/responses/AnyRequest" }
 
@@ -1353,6 +1355,7 @@ paths:
               properties:
                 capability: { $ref: "#/components/schemas/Capability" }
                 grants: { type: array, items: { $ref: "#/components/schemas/Grant" } }
+                limits: { $ref: "#/components/schemas/RateLimits" }
       responses: *policyResponses
 
   /v1/roles/{id}/delete:
@@ -1369,6 +1372,66 @@ paths:
               type: object
               properties:
                 force: { type: boolean, description: Also delete the users and tokens that have the role. }
+      responses: *policyResponses
+
+  /v1/issuers:
+    get:
+      operationId: getIssuers
+      x-permission: admin
+      summary: List the issuers of signed tokens
+      tags: [coordinators]
+      responses:
+        "200":
+          description: The issuers, with their current keys.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [issuers]
+                properties:
+                  issuers: { type: array, items: { $ref: "#/components/schemas/Issuer" } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+    post:
+      operationId: setIssuer
+      x-permission: admin
+      summary: Create or replace an issuer
+      tags: [coordinators]
+      parameters: &issuerParameters
+        - $ref: "#/components/parameters/OperationID"
+        - $ref: "#/components/parameters/CommandTimeout"
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [name, audience, role]
+              properties:
+                name: { type: string, description: The `iss` claim of its tokens. }
+                audience: { type: string }
+                role: { type: string }
+                keys: { type: string, description: "The text of a JSON Web Key Set. Without it, the leader fetches `keys_url` first." }
+                keys_url: { type: string, description: An HTTPS URL from which the leader refreshes the keys. }
+                keys_ca: { type: string, description: PEM certificates that replace the system's CAs for `keys_url`. }
+      responses: *policyResponses
+
+  /v1/issuers/delete:
+    parameters: *issuerParameters
+    post:
+      operationId: deleteIssuer
+      x-permission: admin
+      summary: Delete an issuer
+      tags: [coordinators]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [name]
+              properties:
+                name: { type: string }
       responses: *policyResponses
 
   /v1/certificates:
@@ -1588,7 +1651,7 @@ components:
     token:
       type: http
       scheme: bearer
-      description: A token from `holdfast token create`.
+      description: A token from `holdfast token create`, or a JWT of a trusted issuer. Either is also accepted as a Basic password.
     certificate:
       type: mutualTLS
       description: "A client certificate of the cluster's CA. Its URI is `holdfast://CLUSTER/client/NAME`."
@@ -1788,6 +1851,7 @@ components:
         | 417 | `expectation-failed` | over HTTP/2, `Expect` is not `100-continue` |
         | 421 | `host-not-allowed` | `Host` names another server |
         | 429 | `overloaded` | the server relays as many requests as it may |
+        | 429 | `rate-limited` | the caller exceeds a rate limit of its role, or too many new signed tokens await verification |
         | 503 | `unavailable` | the server has not received the RBAC policy yet, or no relay target responds |
 
         A request that is not valid HTTP gets plain text, without `Holdfast-Node` or `Holdfast-Coordinator`:
@@ -1952,13 +2016,13 @@ components:
       headers: *errorHeaders
       content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: idempotency-key-reused } } } } }
     Overloaded:
-      description: A node has no memory for the request. Retry after `Retry-After`.
+      description: A node has no memory for the request, or the caller exceeds a rate limit. Retry after `Retry-After`.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: overloaded } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [overloaded, rate-limited] } } } } }
     OverloadedRead:
       description: The node has no memory for the value, or too many requests wait for changes. Retry after `Retry-After`.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [overloaded, too-many-watchers] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [overloaded, too-many-watchers, rate-limited] } } } } }
     DiskFailed:
       description: The node cannot read or change its data directory.
       headers: *errorHeaders
@@ -2739,6 +2803,10 @@ components:
         certificates: { $ref: "#/components/schemas/CertificateExpiry" }
         clock_offset: { type: number, description: Seconds by which the server's wall clock is ahead of the cluster time. }
         credentials: { type: array, items: { $ref: "#/components/schemas/Credential" } }
+        refresh_failures:
+          description: The issuers whose keys the leader could not refresh.
+          type: array
+          items: { type: object, required: [issuer, error], properties: { issuer: { type: string }, error: { type: string } } }
         rbac_policy_percent: { type: integer, description: "How full the RBAC policy is. At 100, only revocations fit." }
         conditions:
           type: array
@@ -2891,9 +2959,33 @@ components:
         name: { type: string }
         capability: { $ref: "#/components/schemas/Capability" }
         grants: { type: array, items: { $ref: "#/components/schemas/Grant" } }
+        limits: { $ref: "#/components/schemas/RateLimits" }
+    RateLimits:
+      description: What a role allows each of its callers at each node. Zero means no limit.
+      type: object
+      properties:
+        requests_per_second: { type: integer, format: int64, minimum: 0 }
+        written_bytes_per_second: { type: integer, format: int64, minimum: 0 }
+    Issuer:
+      type: object
+      required: [name, audience, role, keys]
+      properties:
+        name: { type: string }
+        audience: { type: string }
+        role: { type: string }
+        keys:
+          type: array
+          items:
+            type: object
+            required: [id, jwk]
+            properties:
+              id: { type: string }
+              jwk: { type: string, description: The public key as JSON. }
+        keys_url: { type: string }
+        keys_ca: { type: string }
     CertificateSubject:
       description: |
-        An identity such as `client/ci` or `node/n1`, or a serial number in hexadecimal. With fewer than 16
+        An identity such as `client/ci`, `node/n1` or `subject/ada`, or a serial number in hexadecimal. With fewer than 16
         digits, it begins with `0x`.
       type: string
       pattern: "^(0x[0-9a-f]{1,40}|[0-9a-f]{16,40}|(client|node|coordinator|follower)/[A-Za-z0-9._-]{1,255})$"
@@ -2991,6 +3083,7 @@ components:
         certificates: { $ref: "#/components/schemas/CertificateExpiry" }
         clock_offset: { type: number, description: Seconds by which the server's wall clock is ahead of the cluster time. }
         credentials: { type: array, items: { $ref: "#/components/schemas/Credential" } }
+        unknown_keys: { type: object, additionalProperties: { type: integer }, description: "Recent signed tokens that named an unknown key, by issuer." }
         large_collections:
           type: array
           description: Up to 8 Redis collections above 512 KiB, the largest first. The key is left out unless the caller may list it.

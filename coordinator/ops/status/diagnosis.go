@@ -102,6 +102,8 @@ func diagnose(f *facts) *Status {
 		d.checkUnsupportedCommands,
 		d.checkLargeCollections,
 		d.checkRBACPolicy,
+		d.checkKeyRefreshes,
+		d.checkUnknownKeys,
 		d.checkCredentials,
 		d.checkClocks,
 	} {

@@ -52,6 +52,8 @@ type Config struct {
 	OwnReport func(after uint64) *CoordinatorReport
 	// PlannedMoves returns that part of the report. It is separate because plans are costly, and Monitor needs none.
 	PlannedMoves func() *int
+	// OnUnknownKey, if set, is called by Monitor for each issuer whose tokens recently named an unknown key.
+	OnUnknownKey func(issuer string)
 }
 
 // isCoordinator reports whether the server is a coordinator rather than a node.

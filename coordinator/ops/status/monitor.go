@@ -37,11 +37,22 @@ func (g *Gatherer) Monitor(ctx context.Context, isLeading func() bool) {
 		var findings []Finding
 		if isLeading() {
 			if local, _, err := g.gather(ctx, statusInterval, fullTimeout); err == nil {
-				findings = findingsToRecord(g.collectFacts(local))
+				f := g.collectFacts(local)
+				findings = findingsToRecord(f)
+				g.announceUnknownKeys(f)
 			}
 		}
 		lasting := rounds.next(findings)
 		g.lasting.Store(&lasting)
+	}
+}
+
+func (g *Gatherer) announceUnknownKeys(f *facts) {
+	if g.config.OnUnknownKey == nil {
+		return
+	}
+	for issuer := range f.unknownKeys() {
+		g.config.OnUnknownKey(issuer)
 	}
 }
 

@@ -30,6 +30,8 @@ type Report struct {
 	LargeCollections LargeCollections `json:"large_collections,omitempty"`
 	// Credentials lists the most urgent tokens and certificates of the server's clients.
 	Credentials []httpaccess.Credential `json:"credentials,omitempty"`
+	// UnknownKeys counts, by issuer, the recent signed tokens that named an unknown key.
+	UnknownKeys map[string]int64 `json:"unknown_keys,omitempty"`
 	// The other parts are nil unless the parameter "with" names them.
 	Traffic *NodeTraffic `json:"traffic,omitempty"`
 	Load    *NodeLoad    `json:"load,omitempty"`
@@ -43,6 +45,7 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 		Node, Stats, Settings, Unsupported, Traffic, Load json.RawMessage
 		Certificates, Credentials                         json.RawMessage
 		HotKeys                                           json.RawMessage `json:"hot_keys"`
+		UnknownKeys                                       json.RawMessage `json:"unknown_keys"`
 		ClockOffset                                       json.RawMessage `json:"clock_offset"`
 		DatabaseBytes                                     json.RawMessage `json:"database_bytes"`
 		LargeCollections                                  json.RawMessage `json:"large_collections"`
@@ -68,6 +71,7 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 	decode("large_collections", raw.LargeCollections, 64<<10, &r.LargeCollections)
 	decode("certificates", raw.Certificates, 1<<10, &r.Certificates)
 	decode("credentials", raw.Credentials, 8<<10, &r.Credentials)
+	decode("unknown_keys", raw.UnknownKeys, 16<<10, &r.UnknownKeys)
 	decode("clock_offset", raw.ClockOffset, 64, &r.ClockOffset)
 	decode("traffic", raw.Traffic, 512<<10, &r.Traffic)
 	decode("load", raw.Load, 16<<20, &r.Load)

@@ -120,6 +120,8 @@ type CoordinatorReport struct {
 	Credentials []httpaccess.Credential `json:"credentials,omitempty"`
 	// RBACPolicyPercent is the result of access.Policy.PercentUsed.
 	RBACPolicyPercent int `json:"rbac_policy_percent,omitempty"`
+	// RefreshFailures lists the issuers whose keys could not be refreshed. Only the leader reports it.
+	RefreshFailures []RefreshFailure `json:"refresh_failures,omitempty"`
 }
 
 // isFromLeader reports whether the report comes from the leader.

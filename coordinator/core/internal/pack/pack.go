@@ -144,14 +144,17 @@ type Kinds[T any] []T
 
 // RBACPolicyChanges are the kinds of changes of the RBAC policy. Log entries and messages contain them.
 var RBACPolicyChanges = Kinds[access.Change]{
-	1: access.SetUser{},
-	2: access.DeleteUser{},
-	3: access.CreateToken{},
-	4: access.RevokeToken{},
-	5: access.SetRole{},
-	6: access.DeleteRole{},
-	7: access.RevokeCertificate{},
-	8: access.UnrevokeCertificate{},
+	1:  access.SetUser{},
+	2:  access.DeleteUser{},
+	3:  access.CreateToken{},
+	4:  access.RevokeToken{},
+	5:  access.SetRole{},
+	6:  access.DeleteRole{},
+	7:  access.RevokeCertificate{},
+	8:  access.UnrevokeCertificate{},
+	9:  access.SetIssuer{},
+	10: access.DeleteIssuer{},
+	11: access.RefreshKeys{},
 }
 
 // Append appends the kind of v to an encoding, followed by v. It panics if the type is not listed.

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/core/internal/pack"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -164,5 +165,12 @@ func (n *filler) fillStruct(v reflect.Value) {
 		} else if isEncoded(field) {
 			n.fill(value)
 		}
+	}
+
+	// A policy is valid only if its issuer has an HTTPS URL and a role without a capability.
+	if p, ok := v.Addr().Interface().(*access.Policy); ok {
+		p.Roles = append(p.Roles, access.Role{Name: "web"})
+		p.Issuers[0].Role = "web"
+		p.Issuers[0].KeysURL = "https://keys"
 	}
 }
