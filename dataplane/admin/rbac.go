@@ -21,6 +21,8 @@ type (
 	Capability = access.Capability
 	// Grant allows some Verbs on all keys with a prefix.
 	Grant = access.Grant
+	// Limits are the rates that a role allows each of its callers at each node.
+	Limits = access.Limits
 	// Verbs is a set of operations on keys.
 	Verbs = access.Verbs
 	// CertificateSubject selects all certificates of an identity, such as "client/ci". To select one certificate,
@@ -51,13 +53,28 @@ func (c *Client) Roles(ctx context.Context) (*adminjson.Roles, error) {
 
 // SetRole creates or replaces a role.
 func (c *Client) SetRole(ctx context.Context, role Role) (*adminjson.RBACPolicyResult, error) {
-	request := adminjson.SetRole{Capability: role.Capability, Grants: role.Grants}
+	request := adminjson.SetRole{Capability: role.Capability, Grants: role.Grants, Limits: role.Limits}
 	return c.changePolicy(ctx, "/v1/roles/"+url.PathEscape(role.Name), request)
 }
 
 // DeleteRole deletes a role. Deleting a role that is in use requires force, and also deletes its users and tokens.
 func (c *Client) DeleteRole(ctx context.Context, name string, force bool) (*adminjson.RBACPolicyResult, error) {
 	return c.changePolicy(ctx, "/v1/roles/"+url.PathEscape(name)+"/delete", adminjson.DeleteRole{Force: force})
+}
+
+// Issuers returns the issuers of signed tokens, with their current keys.
+func (c *Client) Issuers(ctx context.Context) (*adminjson.Issuers, error) {
+	return queryCoordinators[adminjson.Issuers](ctx, c, "/v1/issuers")
+}
+
+// SetIssuer creates or replaces an issuer of signed tokens.
+func (c *Client) SetIssuer(ctx context.Context, issuer adminjson.SetIssuer) (*adminjson.RBACPolicyResult, error) {
+	return c.changePolicy(ctx, "/v1/issuers", issuer)
+}
+
+// DeleteIssuer deletes an issuer, which invalidates all its tokens.
+func (c *Client) DeleteIssuer(ctx context.Context, name string) (*adminjson.RBACPolicyResult, error) {
+	return c.changePolicy(ctx, "/v1/issuers/delete", adminjson.DeleteIssuer{Name: name})
 }
 
 // Users returns the names in client certificates that are assigned a role.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 )
@@ -32,14 +33,17 @@ func (p Policy) Merge(ctx context.Context, saved *access.Policy) error {
 		return err
 	}
 
-	// Roles must exist before users and tokens can refer to them.
+	// Roles must exist before users, tokens and issuers can refer to them.
 	if err := p.mergeRoles(ctx, saved.Roles); err != nil {
 		return err
 	}
 	if err := p.mergeUsers(ctx, saved.Users); err != nil {
 		return err
 	}
-	return p.mergeTokens(ctx, saved.Tokens)
+	if err := p.mergeTokens(ctx, saved.Tokens); err != nil {
+		return err
+	}
+	return p.mergeIssuers(ctx, saved.Issuers)
 }
 
 func (p Policy) mergeRevocations(ctx context.Context, saved []access.Revocation) error {
@@ -119,6 +123,37 @@ func (p Policy) mergeTokens(ctx context.Context, saved []access.Token) error {
 		}
 
 		result, err := p.Cluster.AddToken(ctx, request)
+		if err != nil {
+			return err
+		}
+		p.Applied(result)
+	}
+	return nil
+}
+
+func (p Policy) mergeIssuers(ctx context.Context, saved []access.Issuer) error {
+	if len(saved) == 0 { // the cluster may run a release without issuers
+		return nil
+	}
+	existing, err := p.Cluster.Issuers(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, issuer := range saved {
+		if slices.ContainsFunc(existing.Issuers, func(i access.Issuer) bool { return i.Name == issuer.Name }) {
+			continue
+		}
+
+		// Sending the saved keys lets the restore succeed even while the provider is unreachable.
+		result, err := p.Cluster.SetIssuer(ctx, adminjson.SetIssuer{
+			Name:     issuer.Name,
+			Audience: issuer.Audience,
+			Role:     issuer.Role,
+			Keys:     signedtoken.FormatKeys(issuer.Keys),
+			KeysURL:  issuer.KeysURL,
+			KeysCA:   issuer.KeysCA,
+		})
 		if err != nil {
 			return err
 		}

@@ -64,7 +64,9 @@ func (req *batchRequest) serve() *problem {
 
 	size := resultBytes * (1 + len(req.results))
 	for i := range req.results {
-		size += len(req.results[i].Value)
+		result := &req.results[i]
+		result.Detail = req.visibleDetail(result.Code, result.Detail)
+		size += len(result.Value)
 	}
 	req.respondJSON(size, func(w *jsonWriter) { writeResults(w, req.results) })
 	return nil
@@ -110,6 +112,9 @@ func (req *batchRequest) execute() (p *problem) {
 	if p = req.prepare(); p != nil {
 		return p
 	}
+	if p = req.admitWrite(req.writtenBytes); p != nil {
+		return p
+	}
 
 	req.run()
 	req.countResults()
@@ -134,6 +139,16 @@ func (req *batchRequest) releaseOperations(count int64) {
 		return
 	}
 	running.Release(count)
+}
+
+// writtenBytes returns the size of the writes that are about to run.
+func (req *batchRequest) writtenBytes() (size int) {
+	for _, i := range req.pending {
+		if op := &req.operations[i]; op.Action != replica.Get {
+			size += len(op.Key) + len(op.Value) + len(op.Format)
+		}
+	}
+	return size
 }
 
 // prepare finds the partitions of the operations, authorizes each operation, and reserves memory for the response.

@@ -14,6 +14,7 @@ var kindProblems = map[request.Kind]*problem{
 	request.KindDiskFull:         diskFull,
 	request.KindUnauthenticated:  unauthenticated,
 	request.KindPermissionDenied: permissionDenied,
+	request.KindRateLimited:      rateLimited,
 }
 
 // problemOf returns the problem for an error, or nil if err is nil.

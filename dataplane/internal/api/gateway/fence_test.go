@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
@@ -75,4 +77,35 @@ func TestFenceEndsRequestInFlight(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The reason for a fence names the address of the other process.
+func TestSubjectDoesNotLearnWhyNodeIsFenced(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		n := addTokens(serve(t, f, Limits{}, withAuthorization), []access.Verbs{access.AllVerbs})
+		const role = "read-write-list-watch"
+		key, _ := signedtoken.GenerateKey()
+		n.change(access.SetIssuer{Issuer: access.Issuer{Name: "a", Audience: "b", Role: role, Keys: []access.PublicKey{key.Public}}})
+		n.tokens["ada"], _ = key.Sign("a", "b", "ada", time.Now().Add(time.Hour))
+		f.fence(fenceReason)
+
+		for _, test := range []struct{ method, path, body string }{
+			{"GET", "/v1/kv/a/k", ""},
+			{"PUT", "/v1/kv/a/k", "v"},
+			{"GET", "/v1/kv?prefix=a/", ""},
+			{"DELETE", "/v1/kv?prefix=a/", ""},
+			{"GET", "/v1/watch?prefix=a/", ""},
+			{"POST", "/v1/txn", `{"then":[{"op":"get","key":"a/k"}]}`},
+			{"POST", "/v1/batch", `{"operations":[{"op":"get","key":"a/k"}]}`},
+		} {
+			for caller, want := range map[string]bool{role: true, "ada": false} {
+				body := string(n.as(caller, test.method, test.path, test.body, "Content-Type", "application/json").body)
+				if !strings.Contains(body, "unavailable") || strings.Contains(body, fenceReason) != want {
+					t.Errorf("%v as %s: got %s, want the reason: %t", test, caller, body, want)
+				}
+			}
+		}
+	})
 }

@@ -16,12 +16,12 @@ import (
 // fingerprint of the request. They use 112 and 128 bits of SHA-256, because clients must not be able to make two
 // different requests look the same.
 //
-// The ID includes the caller's role, so that callers with different roles never share a result. Unlike the token,
-// the role stays the same when a client renews its token and retries the write.
-func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency {
+// The ID includes the caller's principal, so that different roles or subjects never share a result. Unlike the token,
+// the principal stays the same when a client renews its token and retries the write.
+func newIdempotency(principal, key string, op *replica.Operation) *entry.Idempotency {
 	var out entry.Idempotency
 	b := make([]byte, 0, 256) // the buffer stays on the stack; a write to the hash for each field would allocate
-	b = appendField(b, role)
+	b = appendField(b, principal)
 	b = appendField(b, idempotencyScope(op))
 	b = appendField(b, key)
 	id := sha256.Sum256(b)

@@ -94,6 +94,7 @@ func (req *listRequest) stream() *problem {
 		page, p = req.nextPage()
 	}
 
+	p = p.with(req.visibleDetail(p.code, p.detail))
 	last := endLine{Error: p.errorResponse().Problem(), listNext: newListNext(req.query.After)}
 	_, _ = req.w.Write(httpguard.MarshalJSON(last)) // if the write fails, the client has gone
 	return nil

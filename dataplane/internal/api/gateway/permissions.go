@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"errors"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
@@ -21,6 +22,33 @@ func (e *exchange) session() *httpaccess.Session { return e.gateway.authorizer.S
 
 // denied returns the problem for an error of a session, or nil if err is nil.
 func denied(err error) *problem { return problemOf(request.AccessError(err)) }
+
+// visibleDetail returns the detail of an error as the caller may see it. The reason for an outage can contain the
+// address of a server, so the subject of a signed token receives a generic text instead.
+func (e *exchange) visibleDetail(code, detail string) string {
+	switch {
+	case code == unavailable.code && e.session().IsSubject():
+		return request.ErrUnavailable.Detail
+	case code == outcomeUnknown.code && e.session().IsSubject():
+		return request.ErrOutcomeUnknown.Detail
+	}
+	return detail
+}
+
+// admitWrite charges the bytes that a request writes to the caller's rate limit. It calls size only if there is one.
+func (e *exchange) admitWrite(size func() int) *problem {
+	meter := e.session().Meter()
+	if !meter.IsLimited() {
+		return nil
+	}
+
+	err := meter.Admit(0, size())
+	p := denied(err)
+	if limited, ok := errors.AsType[*httpaccess.RateError](err); ok {
+		p.retryAfter = limited.RetryAfter()
+	}
+	return p
+}
 
 // A permission returns an error unless the caller is authorized. A long-running request evaluates its permission
 // again whenever the RBAC policy changes.

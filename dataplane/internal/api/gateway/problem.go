@@ -15,10 +15,11 @@ import (
 //
 // Functions return *problem and not error, so that the compiler rejects an error without a status.
 type problem struct {
-	status    int
-	code      string
-	detail    string
-	retryable bool // the request was not applied and may succeed soon, so the response includes Retry-After
+	status     int
+	code       string
+	detail     string
+	retryable  bool   // the request was not applied and may succeed soon, so the response includes Retry-After
+	retryAfter string // the value of that header, if it is not one second
 }
 
 func newProblem(status int, code, detail string) *problem {
@@ -111,6 +112,8 @@ var (
 	// The node or the cluster cannot serve the request now.
 	overloaded = newRetryableProblem(429, "overloaded",
 		"this node has no memory left for the request; retry after Retry-After. Nothing was applied")
+	rateLimited = newRetryableProblem(429, "rate-limited",
+		"you exceed a rate limit of your role; retry after Retry-After. Nothing was applied")
 	tooManyWatchers = newRetryableProblem(429, "too-many-watchers",
 		"this node has reached its limit of watches, or your address holds as many as remain free; "+
 			"use another node")
@@ -144,7 +147,12 @@ func (p *problem) withf(format string, args ...any) *problem {
 }
 
 // outcome returns the metric label for a request that ends with the problem.
-func (p *problem) outcome() request.Outcome { return outcomeOf(p.status) }
+func (p *problem) outcome() request.Outcome {
+	if p.code == rateLimited.code { // one eager caller must not make the node look overloaded
+		return request.OutcomeRejected
+	}
+	return outcomeOf(p.status)
+}
 
 // outcomeOf returns the metric label for the status of a problem, or of an operation in a batch.
 func outcomeOf(status int) request.Outcome {
@@ -176,7 +184,10 @@ func (p *problem) errorResponse() httpguard.ErrorResponse {
 
 // write sends the response.
 func (p *problem) write(w http.ResponseWriter) {
-	if p.retryable {
+	switch {
+	case p.retryAfter != "":
+		w.Header().Set(headerRetryAfter, p.retryAfter)
+	case p.retryable:
 		w.Header()[headerRetryAfter] = oneSecond
 	}
 	p.errorResponse().Write(w)

@@ -34,6 +34,7 @@ func (g *Gateway) baseReport(r *http.Request) status.Report {
 		Certificates: status.ExpiryOf(g.certificates),
 		ClockOffset:  g.requests.ClusterClock.Offset().Seconds(),
 		Credentials:  g.authorizer.Credentials(),
+		UnknownKeys:  g.authorizer.UnknownKeys(),
 	}
 	if g.storage != nil {
 		report.DatabaseBytes = g.storage.DatabaseBytes()

@@ -73,11 +73,16 @@ func (e *exchange) isCancelled() bool {
 
 // fail responds with a problem, unless p is nil.
 func (e *exchange) fail(p *problem) {
-	if p != nil {
-		e.outcome = p.outcome()
-		e.setConnectionHeader()
-		p.write(e.w)
+	if p == nil {
+		return
 	}
+	if detail := e.visibleDetail(p.code, p.detail); detail != p.detail {
+		p = p.with(detail)
+	}
+
+	e.outcome = p.outcome()
+	e.setConnectionHeader()
+	p.write(e.w)
 }
 
 // setConnectionHeader asks to close the connection after the response if the client should choose a node again: this

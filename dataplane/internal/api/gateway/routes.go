@@ -31,7 +31,7 @@ func (g *Gateway) addRoutes(o Options) {
 	routes.Add("GET /v1/nodes", httpaccess.Identified, g.getNodes)
 	routes.Add("GET /v1/cluster", httpaccess.Identified, g.getCluster)
 	routes.Add("GET /v1/locate/*", httpaccess.Identified, g.getLocation)
-	routes.Add("GET /v1/caller", httpaccess.Identified, g.authorizer.ServeCaller)
+	routes.Add("GET /v1/caller", httpaccess.AnyCaller, g.authorizer.ServeCaller)
 	routes.WithParameters("with", "from").Add("GET /v1/report", httpaccess.CanView, g.getReport)
 	routes.Add("GET /v1/rbac-policy", httpaccess.CanBackUp, g.getRBACPolicy)
 

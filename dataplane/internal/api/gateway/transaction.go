@@ -74,6 +74,9 @@ func (req *transactionRequest) serve() (p *problem) {
 	if p = req.authorize(); p != nil {
 		return p
 	}
+	if p = req.admitWrite(req.writtenBytes); p != nil {
+		return p
+	}
 
 	// The request is addressed to the transaction's home, the partition that decides whether it commits.
 	if p = req.awaitPartition(string(req.transaction.HomeKey())); p != nil {
@@ -108,6 +111,19 @@ func (req *transactionRequest) parse() (p *problem) {
 	req.itemBytes = itemBytesOf(req.transaction.ItemCount())
 	req.shrinkResponse(req.itemBytes)
 	return nil
+}
+
+// writtenBytes returns the size of the writes in the larger branch.
+func (req *transactionRequest) writtenBytes() int {
+	sizeOf := func(branch []transaction.Op) (size int) {
+		for i := range branch {
+			if op := &branch[i]; op.Action != transaction.Get {
+				size += len(op.Key) + len(op.Value) + len(op.Format)
+			}
+		}
+		return size
+	}
+	return max(sizeOf(req.transaction.Then), sizeOf(req.transaction.Else))
 }
 
 // authorize checks the caller's permissions, and turns tracing off unless the caller may read all keys.
@@ -185,7 +201,7 @@ func (req *transactionRequest) fill(op *replica.Operation) *problem {
 	req.transaction = decoded
 
 	if req.idempotencyKey != noIdempotencyKey {
-		op.Idempotency = newIdempotency(req.session().Role(), req.idempotencyKey, op)
+		op.Idempotency = newIdempotency(req.session().Principal(), req.idempotencyKey, op)
 	}
 	return nil
 }

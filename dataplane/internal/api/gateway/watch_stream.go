@@ -206,7 +206,8 @@ func (s *stream) end(why *watchEnd) {
 	s.stopBookmarks()
 	if why != nil {
 		retry := why.retryDelay()
-		event := endEvent{Type: "end", Reason: why.reason, Detail: why.detail, RetryAfter: mapjson.Seconds(retry)}
+		detail := s.visibleDetail(why.reason, why.detail)
+		event := endEvent{Type: "end", Reason: why.reason, Detail: detail, RetryAfter: mapjson.Seconds(retry)}
 		s.sendEvent(event, retryField(retry)...)
 	}
 }

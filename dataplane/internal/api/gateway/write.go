@@ -38,6 +38,9 @@ func (req *writeRequest) serve() *problem {
 	if p := req.readValue(); p != nil {
 		return p
 	}
+	if p := req.admitWrite(req.writtenBytes); p != nil {
+		return p
+	}
 
 	const isRead = false
 	activity.Count(req.gateway.requests.Activity, req.key, req.operation(isRead, len(req.op.Value)))
@@ -49,7 +52,7 @@ func (req *writeRequest) serve() *problem {
 	op.Key = []byte(req.key)
 	switch {
 	case req.idempotencyKey != noIdempotencyKey:
-		op.Idempotency = newIdempotency(req.session().Role(), req.idempotencyKey, op)
+		op.Idempotency = newIdempotency(req.session().Principal(), req.idempotencyKey, op)
 	case req.hidesExistence:
 		alwaysLogDelete(op)
 	}
@@ -141,6 +144,10 @@ func (req *writeRequest) readValue() *problem {
 	}
 	req.op.Value = req.body.bytes
 	return req.authorize() // readBody has renewed the permissions if the body was slow
+}
+
+func (req *writeRequest) writtenBytes() int {
+	return len(req.key) + len(req.op.Value) + len(req.op.Format)
 }
 
 // respond sends the response to a write that was applied.

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
@@ -69,7 +70,13 @@ func (cl *client) begin(cmd *command) error {
 	if cmd.flags&noAuth != 0 || !cl.conn.server.requiresAuth() {
 		return nil
 	}
-	return cl.identify(cmd.name)
+	if err := cl.identify(cmd.name); err != nil {
+		return err
+	}
+	if cl.session.IsSubject() && !cmd.isOpenToSubjects() {
+		return denied(cl.session.Check((*access.Caller).CheckNotSubject))
+	}
+	return nil
 }
 
 // identify renews the caller's session. If there is none, it tries to open one without a token, because a client with
@@ -104,6 +111,9 @@ func (cl *client) open(who httpaccess.Client) error {
 	if err != nil {
 		return err
 	}
+	if session.IsSubject() && cl.conn.port == ClusterPort {
+		return errSubjectAtClusterPort
+	}
 
 	cl.conn.guard.MarkAuthenticated()
 	cl.session = session
@@ -115,6 +125,9 @@ func (cl *client) open(who httpaccess.Client) error {
 // authenticate treats a password as a token. When authorization is off, every password is accepted.
 func (cl *client) authenticate(password []byte) error {
 	err := cl.open(httpaccess.Client{Token: string(password), HasToken: true})
+	if errors.Is(err, errSubjectAtClusterPort) {
+		return err
+	}
 	if request.KindOf(denied(err)) == request.KindUnauthenticated {
 		return replyError("WRONGPASS the password must be a token: " + err.Error())
 	}

@@ -77,6 +77,9 @@ func (c *conn) acceptCommand(cmd *command, args [][]byte) (*command, [][]byte, e
 	if err := c.checkDatabase(cmd, args); err != nil {
 		return cmd, args, err
 	}
+	if err := c.admit(cmd, args); err != nil {
+		return cmd, args, err
+	}
 	return c.withScript(cmd, args)
 }
 
@@ -253,6 +256,9 @@ func (c *conn) plan(cmd *command, db database.Number, args, keys [][]byte) (plan
 				return p, denied(err)
 			}
 		}
+	}
+	if meter := session.Meter(); meter.IsLimited() && p.onCopies != nil && !p.isRead() {
+		p.onCopies = chargingGrowth(p.onCopies, meter, writtenBytes(cmd, args))
 	}
 	return p, nil
 }

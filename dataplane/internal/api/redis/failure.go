@@ -60,7 +60,7 @@ func denied(err error) error { return failed(request.AccessError(err)) }
 // isRetryable reports whether a command was not applied, and may succeed soon.
 func isRetryable(err error) bool {
 	kind := request.KindOf(err)
-	return kind == request.KindOverloaded || kind == request.KindUnavailable
+	return kind == request.KindOverloaded || kind == request.KindUnavailable || kind == request.KindRateLimited
 }
 
 // errorCodes maps each kind of error to the first word of its reply.
@@ -68,6 +68,7 @@ var errorCodes = map[request.Kind]string{
 	request.KindUnauthenticated:  "NOAUTH ",
 	request.KindPermissionDenied: "NOPERM ",
 	request.KindOverloaded:       "TRYAGAIN ",
+	request.KindRateLimited:      "TRYAGAIN ",
 	request.KindUnavailable:      "TRYAGAIN ",
 	request.KindOutcomeUnknown:   "OUTCOMEUNKNOWN ",
 	request.KindDiskFull:         "OOM ",
@@ -77,6 +78,10 @@ var errorCodes = map[request.Kind]string{
 // reply that makes clients retry safely.
 func (c *conn) errorReply(err error, slot int) resp.Reply {
 	c.countUnsupported(err)
+	if c.client.session.IsSubject() {
+		err = withoutReason(err)
+	}
+
 	if !isRetryable(err) {
 		return codedReply(err)
 	}

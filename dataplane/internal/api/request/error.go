@@ -19,6 +19,7 @@ const (
 	KindDiskFull                     // the disk of a replica is nearly full
 	KindUnauthenticated              // the caller has no valid credential
 	KindPermissionDenied             // the caller lacks a permission
+	KindRateLimited                  // the caller exceeds a limit of its role; a later retry may succeed
 )
 
 // Error is the failure of a request. It is immutable. Functions return *Error and not error, so that the compiler
@@ -45,7 +46,8 @@ var (
 		Kind:   KindDiskFull,
 		Detail: "the disk of a replica is nearly full; nothing was applied. Reads and deletes still work",
 	}
-	ErrRestoring = NewUnavailable("a backup is being restored; " +
+	ErrUnavailable = NewUnavailable("the cluster cannot serve the request now; holdfast status shows why")
+	ErrRestoring   = NewUnavailable("a backup is being restored; " +
 		"the cluster serves requests when holdfast backup restore is complete. Nothing was applied")
 )
 
@@ -70,6 +72,8 @@ func AccessError(err error) *Error {
 	switch denial.Code {
 	case "unauthenticated":
 		return &Error{KindUnauthenticated, denial.Detail}
+	case "rate-limited":
+		return &Error{KindRateLimited, denial.Detail}
 	case "permission-denied":
 		return &Error{KindPermissionDenied, denial.Detail}
 	}
@@ -95,4 +99,5 @@ var kindOutcomes = map[Kind]Outcome{
 	KindDiskFull:         OutcomeDiskFull,
 	KindUnauthenticated:  OutcomeRejected,
 	KindPermissionDenied: OutcomeRejected,
+	KindRateLimited:      OutcomeRejected,
 }
