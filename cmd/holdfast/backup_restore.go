@@ -18,7 +18,7 @@ type backupRestoreCommand struct {
 	serverFlags
 	repositoryArgument
 	Name        string  `arg:"" help:"Name of the backup. holdfast backup list shows the names."`
-	RBACPolicy  bool    `env:"-" help:"Also restore the backup's roles, users and tokens. Tokens that were revoked after the backup become valid again."`
+	RBACPolicy  bool    `env:"-" help:"Also restore the backup's roles, users, tokens and issuers. Tokens that were revoked after the backup become valid again."`
 	Prefix      *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys with this prefix. The cluster stays online."`
 	To          *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Restore the keys under this prefix instead of --prefix."`
 	Missing     bool    `env:"-" excludes:"overwrite" help:"With --prefix: restore only the keys that are missing, and leave existing keys unchanged."`

@@ -131,6 +131,7 @@ type policyNames struct {
 	Users   []string `json:"users"`
 	Tokens  []string `json:"tokens"`
 	Revoked []string `json:"revoked_certificates"`
+	Issuers []string `json:"issuers,omitempty"`
 }
 
 func policyNamesOf(p *access.Policy) policyNames {
@@ -144,6 +145,9 @@ func policyNamesOf(p *access.Policy) policyNames {
 	}
 	for _, k := range p.Tokens {
 		n.Tokens = append(n.Tokens, k.ID+"="+k.Role)
+	}
+	for _, i := range p.Issuers {
+		n.Issuers = append(n.Issuers, i.Name+"="+i.Role)
 	}
 	for _, r := range p.Revocations {
 		n.Revoked = append(n.Revoked, access.CertificateSubject(r.Subject).String())
@@ -160,8 +164,13 @@ func (n policyNames) String() string {
 	if n.isEmpty() {
 		return "The backup contains no roles, users or tokens."
 	}
-	return fmt.Sprintf("The backup contains roles %v, users %v, tokens %v and revoked certificates %v.",
+
+	text := fmt.Sprintf("The backup contains roles %v, users %v, tokens %v and revoked certificates %v.",
 		n.Roles, n.Users, n.Tokens, n.Revoked)
+	if len(n.Issuers) > 0 {
+		text += fmt.Sprintf(" It also contains the issuers %v.", n.Issuers)
+	}
+	return text
 }
 
 // A trial cluster listens on random ports below the range that operating systems use for outgoing connections.

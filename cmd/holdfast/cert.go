@@ -183,7 +183,7 @@ func (s *certSubject) isIdentity() bool { return strings.Contains(s.String(), "/
 
 type certRevokeCommand struct {
 	adminFlags
-	Subject certSubject `arg:"" help:"An identity such as node/n3 or client/ci, to revoke all its certificates, or one serial number from holdfast cert list. Prefix a short serial number with 0x."`
+	Subject certSubject `arg:"" help:"An identity such as node/n3 or client/ci, to revoke all its certificates, or one serial number from holdfast cert list. Prefix a short serial number with 0x. subject/NAME revokes the signed tokens of a subject."`
 }
 
 // Run revokes the certificates.
@@ -196,6 +196,9 @@ func (c *certRevokeCommand) Run(ctx context.Context, t *terminal, cluster *admin
 	text := fmt.Sprintf("The certificate %s is revoked.", c.Subject)
 	if c.Subject.isIdentity() {
 		text = fmt.Sprintf("All certificates of %s are revoked, including any created from now on.", c.Subject)
+	}
+	if access.IsSubjectName(c.Subject.String()) {
+		text = fmt.Sprintf("All signed tokens of %s are revoked, including any signed from now on.", c.Subject)
 	}
 	return c.printPolicyChange(t, result, fmt.Sprintf("%s To undo this: holdfast cert unrevoke %s", text, c.Subject))
 }

@@ -27,10 +27,11 @@ type commandLine struct {
 	WaitReady   waitReadyCommand   `cmd:"" help:"Wait until servers are in sync, ready or started."`
 	Upgrade     upgradeCommand     `cmd:"" help:"Finish an upgrade, or keep a rollback possible."`
 
-	Cert  certCommand  `cmd:"" help:"Create, list and revoke certificates for mutual TLS."`
-	Token tokenCommand `cmd:"" help:"Create, list or revoke bearer tokens for authentication."`
-	User  userCommand  `cmd:"" help:"Assign roles to client certificates."`
-	Role  roleCommand  `cmd:"" help:"Define RBAC roles: the permissions of users and tokens."`
+	Cert   certCommand   `cmd:"" help:"Create, list and revoke certificates for mutual TLS."`
+	Token  tokenCommand  `cmd:"" help:"Create, list or revoke bearer tokens for authentication."`
+	Issuer issuerCommand `cmd:"" help:"Accept signed tokens (JWTs) from an identity provider."`
+	User   userCommand   `cmd:"" help:"Assign roles to client certificates."`
+	Role   roleCommand   `cmd:"" help:"Define RBAC roles: the permissions of users and tokens."`
 
 	Status     statusCommand     `cmd:"" help:"Show the state of the cluster, and what needs attention."`
 	Events     eventsCommand     `cmd:"" help:"Show what happened in the cluster."`

@@ -32,6 +32,8 @@ type devCommand struct {
 	RedisPort int        `hidden:"" env:"-" default:"6379" help:"First port to try for Redis clients."`
 	LogLevel  slog.Level `placeholder:"LEVEL" default:"error" limit:"debug, info, warn or error" help:"Minimum log level."`
 
+	SignedTokens bool `env:"-" help:"Accept tokens from holdfast token sign, and give each subject its own keys. Implies --secure."`
+
 	originFlags
 }
 
@@ -86,16 +88,20 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 		origins:     c.AllowedOrigins,
 		clusters:    t.clusterNames(),
 	}
-	if c.Secure {
+	isSecure := c.Secure || c.SignedTokens
+	if isSecure {
 		if guide.clientDir, err = devcluster.CreateCertificates(dir, layout); err != nil {
 			return err
 		}
+	}
+	if c.SignedTokens {
+		guide.issuerKey = filepath.Join(guide.clientDir, "issuer.pem")
 	}
 
 	config := devcluster.Config{
 		Dir:            dir,
 		Layout:         layout,
-		Secure:         c.Secure,
+		Secure:         isSecure,
 		Redis:          true,
 		RedisPort:      c.RedisPort,
 		AllowedOrigins: c.AllowedOrigins,
@@ -153,6 +159,12 @@ func serveDevCluster(ctx context.Context, out io.Writer, servers *devcluster.Clu
 	if err := waitForDevCluster(ctx, cluster); err != nil {
 		return err
 	}
+	if guide.issuerKey != "" {
+		if err := devcluster.AddIssuer(ctx, cluster, guide.issuerKey); err != nil {
+			return fmt.Errorf("add the issuer of signed tokens: %w", err)
+		}
+	}
+
 	guide.redis = servers.RedisAddrs()
 	guide.print(out)
 
@@ -218,6 +230,7 @@ type devGuide struct {
 	dir         string
 	isTemporary bool
 	clientDir   string   // the directory of the admin's certificate, or "" without TLS
+	issuerKey   string   // the file of the key that signs tokens, or ""
 	redis       []string // the Redis address of each node
 	origins     []string // the value of --allowed-origins
 	clusters    []string // the other clusters that the user has installed from bundles
@@ -300,9 +313,21 @@ func (g devGuide) printEnvironment(w io.Writer) {
 		fmt.Fprintf(w, "  export HOLDFAST_CERTS_DIR=%s\n\n", g.clientDir)
 		fmt.Fprintln(w, "holdfast token create --role admin creates a token for other clients.")
 	}
+	if g.issuerKey != "" {
+		g.printSignIn(w, "https://"+g.Nodes[0].HTTP)
+	}
 	if len(g.clusters) > 0 {
 		fmt.Fprintf(w, "\nYou have also installed %s. To direct holdfast commands to this cluster instead:\n\n",
 			strings.Join(g.clusters, ", "))
 		fmt.Fprintf(w, "  export HOLDFAST_SERVER=%s\n", g.Nodes[0].HTTP)
 	}
+}
+
+// printSignIn prints the commands that sign a token and use it at a node.
+func (g devGuide) printSignIn(w io.Writer, nodeURL string) {
+	fmt.Fprintf(w, "\nSigned tokens have the role %s, which gives each subject the keys under %s:\n\n",
+		devcluster.IssuerRole, devcluster.IssuerPrefix)
+	fmt.Fprintf(w, "  t=$(holdfast token sign ada --key %s)\n", g.issuerKey)
+	fmt.Fprintf(w, "  curl -g --cacert $c/%s --oauth2-bearer $t -X PUT -d 'hello' '%s/v1/kv/users/{ada}/note'\n",
+		certs.CAFile, nodeURL)
 }

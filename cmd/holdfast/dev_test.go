@@ -172,3 +172,39 @@ func TestSignalStopsDevWhileItStarts(t *testing.T) {
 		t.Errorf("got %v, want nil or %v", err, context.DeadlineExceeded)
 	}
 }
+
+func TestDevClusterAcceptsSignedTokens(t *testing.T) {
+	t.Parallel()
+	c := &devCommand{Nodes: 1, DataDir: directory(t.TempDir()), Port: freePorts(t), RedisPort: freePorts(t), SignedTokens: true}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	guide := &watchedOutput{until: "Press Ctrl-C to stop.", shown: make(chan struct{})}
+	exited := make(chan error, 1)
+	go func() { exited <- c.Run(ctx, &terminal{out: guide, err: &bytes.Buffer{}}) }()
+	select {
+	case <-guide.shown:
+		t.Cleanup(func() { <-exited })
+	case err := <-exited:
+		t.Fatalf("the cluster exited: %v", err)
+	}
+	find := func(pattern string) string {
+		return regexp.MustCompile(pattern).FindStringSubmatch(guide.text.String())[1]
+	}
+
+	var out bytes.Buffer
+	if code := run(strings.Fields(find(`holdfast (token sign .*)\)`)), http.NoBody, &out, &out); code != 0 {
+		t.Fatalf("token sign: got exit code %d: %s", code, &out)
+	}
+	tokenFile := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(tokenFile, out.Bytes(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	flags := []string{"--server", find(`n1 +(\S+)`), "--certs-dir", find(`CERTS_DIR=(\S+)`), "--token-file", tokenFile, "--timeout=1m"}
+	for key, want := range map[string]bool{"users/{ada}/note": true, "users/{bob}/note": false} {
+		out.Reset()
+		if code := run(append([]string{"put", key, "v"}, flags...), http.NoBody, &out, &out); (code == 0) != want {
+			t.Errorf("put %s: got exit code %d, want success: %t: %s", key, code, want, &out)
+		}
+	}
+}

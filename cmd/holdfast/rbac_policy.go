@@ -111,9 +111,12 @@ func (g *grantFlag) Decode(ctx *kong.DecodeContext) error {
 type roleSetCommand struct {
 	adminFlags
 	Name       string      `arg:"" help:"Name of the role."`
-	Grant      []grantFlag `env:"-" sep:"none" placeholder:"VERBS:PREFIX" computed:"none" help:"Allow verbs for all keys with a prefix, as in read,list:users/. The verbs are read, write, list and watch. An empty prefix means all keys. The flag can be repeated."`
+	Grant      []grantFlag `env:"-" sep:"none" placeholder:"VERBS:PREFIX" computed:"none" help:"Allow verbs for all keys with a prefix, as in read,list:users/. The verbs are read, write, list and watch. An empty prefix means all keys, and $$sub stands for the subject of a signed token. The flag can be repeated."`
 	Database   *int        `env:"-" placeholder:"N" computed:"all for an empty prefix, otherwise 0" limit:"0 to 15" help:"Redis database that the grants are for. An empty prefix then means all keys of that database."`
 	Capability string      `env:"-" enum:"none,view,operate,admin,backup" default:"none" help:"What the role may do with the cluster. The capability operate includes view, admin includes everything, and backup only allows making backups."`
+
+	RequestRate uint32   `env:"-" placeholder:"N" computed:"no limit" help:"Requests per second that each caller may send to each node."`
+	WriteRate   byteSize `env:"-" placeholder:"SIZE" computed:"no limit" help:"Bytes per second that each caller may write through each node, such as 64KiB."`
 }
 
 // Validate checks --database. kong calls it after parsing the command line.
@@ -134,6 +137,7 @@ func (c *roleSetCommand) Validate() error {
 // Run creates or replaces the role.
 func (c *roleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	role := admin.Role{Name: c.Name}
+	role.Limits = admin.Limits{Requests: int64(c.RequestRate), WrittenBytes: int64(c.WriteRate)}
 	if err := role.Capability.UnmarshalText([]byte(c.Capability)); err != nil {
 		return usageError(err)
 	}
@@ -157,7 +161,7 @@ func (c *roleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cl
 type roleDeleteCommand struct {
 	adminFlags
 	Name  string `arg:"" help:"Name of the role."`
-	Force bool   `env:"-" help:"Also delete the users and tokens that have the role."`
+	Force bool   `env:"-" help:"Also delete the users, tokens and issuer that have the role."`
 }
 
 // Run deletes the role.
@@ -183,6 +187,12 @@ func (c *roleListCommand) Run(ctx context.Context, t *terminal, cluster *admin.C
 		var grants []string
 		for _, g := range r.Grants {
 			grants = append(grants, fmt.Sprintf("%v:%s", g.Verbs, quoteWord(g.Prefix)))
+		}
+		if rate := r.Limits.Requests; rate > 0 {
+			grants = append(grants, fmt.Sprintf("(%d requests/s)", rate))
+		}
+		if rate := r.Limits.WrittenBytes; rate > 0 {
+			grants = append(grants, fmt.Sprintf("(%v/s written)", byteSize(rate)))
 		}
 		rows.add(r.Name, r.Capability, strings.Join(grants, " "))
 	}

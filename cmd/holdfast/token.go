@@ -3,10 +3,13 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/cmd/internal/devcluster"
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 )
 
@@ -14,6 +17,7 @@ type tokenCommand struct {
 	Create tokenCreateCommand `cmd:"" help:"Create a bearer token, and print it."`
 	List   tokenListCommand   `cmd:"" help:"List the tokens without their secrets."`
 	Revoke tokenRevokeCommand `cmd:"" help:"Revoke a token."`
+	Sign   tokenSignCommand   `cmd:"" help:"Sign a token for holdfast dev --signed-tokens, and print it."`
 }
 
 type tokenCreateCommand struct {
@@ -44,6 +48,31 @@ func (c *tokenCreateCommand) Run(ctx context.Context, t *terminal, cluster *admi
 	}
 	fmt.Fprintf(t.err, "Created token %s with role %s. Store it now: it cannot be shown again.\n", token.ID, c.Role)
 	_, err = fmt.Fprintln(t.out, token.Text)
+	return err
+}
+
+type tokenSignCommand struct {
+	Subject string        `arg:"" help:"Name of the user."`
+	Key     string        `required:"" env:"-" placeholder:"FILE" help:"Private key that holdfast dev --signed-tokens created."`
+	TTL     time.Duration `name:"ttl" env:"-" placeholder:"DURATION" default:"1h" help:"Time after which the token expires."`
+}
+
+// Run prints a signed token, without contacting a cluster.
+func (c *tokenSignCommand) Run(t *terminal) error {
+	text, err := os.ReadFile(c.Key)
+	if err != nil {
+		return usageError(fmt.Errorf("--key: %w", err))
+	}
+	key, err := signedtoken.ParsePrivateKey(text)
+	if err != nil {
+		return usageError(fmt.Errorf("--key %s: %w", c.Key, err))
+	}
+
+	token, err := key.Sign(devcluster.IssuerName, devcluster.IssuerAudience, c.Subject, time.Now().Add(c.TTL))
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(t.out, token)
 	return err
 }
 

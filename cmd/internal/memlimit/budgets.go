@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// baseMemory is what a node uses outside its budgets: for code, flushes, a backup, watch messages, and the
-	// connections to other nodes.
+	// baseMemory is what a node uses outside its budgets: for code, flushes, a backup, watch messages, cached
+	// tokens, and the connections to other nodes.
 	baseMemory = 256 << 20
 
 	// smallestLimit is roughly the lowest memory limit under which a node starts.
