@@ -15,6 +15,7 @@ func main() {
 		Memory       memoryCommand       `cmd:"" help:"Memory of the nodes under writes, and the time until a killed node is in sync."`
 		Elastic      elasticCommand      `cmd:"" help:"Latency and time while a node joins, is drained, and comes back."`
 		Routing      routingCommand      `cmd:"" help:"Compare the Go client's server-side and direct routing."`
+		Subjects     subjectsCommand     `cmd:"" help:"Memory and CPU time of 100,000 users with signed tokens, while the coordinators are down. Needs root."`
 		Largevalues  largeValuesCommand  `cmd:"" help:"Latency of small requests beside connections that write large values."`
 		Idle         idleCommand         `cmd:"" help:"CPU time and memory of nodes and coordinators that get no requests."`
 		Failover     failoverCommand     `cmd:"" help:"Kill and restart a server of the cluster library's example, and check all values."`

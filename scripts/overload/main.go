@@ -114,7 +114,7 @@ func allAttacks(ctx context.Context, t *target) ([]*attack, error) {
 	if err != nil {
 		return nil, err
 	}
-	return slices.Concat(routes, commands, floods(t)), nil
+	return slices.Concat(routes, commands, floods(t), signedAttacks(t)), nil
 }
 
 const (

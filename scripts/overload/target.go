@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/machine"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -30,6 +31,8 @@ type target struct {
 	nodes  []*cluster.Member // the three nodes that get requests
 	token  string            // a token with all permissions
 	roots  *x509.CertPool
+
+	issuerKey *signedtoken.PrivateKey
 
 	mu      sync.Mutex
 	cgroups map[string]*machine.Cgroup // by process
@@ -57,7 +60,7 @@ func withTarget(ctx context.Context, binary, dir string, limit int64, use func(*
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
 		t.Cluster = c
 		t.nodes = slices.Clone(c.Nodes)
-		if err := errors.Join(c.WaitBalanced(ctx), t.createCredentials(ctx)); err != nil {
+		if err := errors.Join(c.WaitBalanced(ctx), t.createCredentials(ctx), t.createIssuer(ctx)); err != nil {
 			return err
 		}
 		return use(t)

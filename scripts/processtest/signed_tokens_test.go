@@ -1,0 +1,221 @@
+package processtest
+
+import (
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
+	"github.com/holdfast-io/holdfast/dataplane/redistest"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+)
+
+// signInCluster is a cluster that trusts an identity provider.
+type signInCluster struct {
+	*cluster.Cluster
+	t      *testing.T
+	key    atomic.Pointer[signedtoken.PrivateKey]
+	isDown atomic.Bool // the provider responds with an error
+}
+
+func startWithIssuer(t *testing.T, coordinators int, roleFlags ...string) *signInCluster {
+	t.Helper()
+	o := cluster.Options{Coordinators: coordinators, Nodes: 1, Partitions: 4, Secure: true, Redis: true}
+	c := &signInCluster{Cluster: start(t, o), t: t}
+	c.rotateKey()
+
+	provider := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if c.isDown.Load() {
+			w.WriteHeader(http.StatusBadGateway)
+		}
+		fmt.Fprint(w, c.key.Load().KeySet())
+	}))
+	t.Cleanup(provider.Close)
+	ca := filepath.Join(t.TempDir(), "provider.crt")
+	must(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: provider.Certificate().Raw}), 0o600))
+
+	role := []string{"role", "set", "web", "--grant=read,write,list,watch:u/$sub/", "--grant=read,write:shared/"}
+	c.run(c.Coordinators, append(role, roleFlags...)...)
+	for _, m := range c.Coordinators { // followers forward the command
+		c.run([]*cluster.Member{m}, "issuer", "set", "shop", "--audience=hf", "--role=web", "--keys", provider.URL, "--keys-ca", ca)
+	}
+	return c
+}
+
+func (c *signInCluster) run(servers []*cluster.Member, args ...string) string {
+	c.t.Helper()
+	return mustRun(c.t, servers, append(args, "--certs-dir", c.ClientCerts)...)
+}
+
+func (c *signInCluster) waitForOutput(texts []string, args ...string) {
+	c.t.Helper()
+	waitForExitCode(c.t, c.Coordinators, 0, texts, append(args, "--certs-dir", c.ClientCerts)...)
+}
+
+func (c *signInCluster) rotateKey() {
+	key, err := signedtoken.GenerateKey()
+	must(c.t, err)
+	c.key.Store(key)
+}
+
+func (c *signInCluster) sign(subject string) string {
+	token, err := c.key.Load().Sign("shop", "hf", subject, time.Now().Add(time.Hour))
+	must(c.t, err)
+	return token
+}
+
+// expect sends "METHOD PATH [BODY]", and returns an error unless the status matches and the response contains a text.
+func (c *signInCluster) expect(token, request string, status int, text string, headers ...string) error {
+	words := append(strings.SplitN(request, " ", 3), "")
+	headers = append(headers, "Authorization", "Bearer "+token, "Content-Type", "application/json")
+	r, err := c.Nodes[0].Do(c.t.Context(), words[0], words[1], words[2], headers...)
+	if err == nil && (r.Status != status || !strings.Contains(fmt.Sprint(r), text)) {
+		return fmt.Errorf("%.80s: got %v, want %d with %q", request, r, status, text)
+	}
+	return err
+}
+
+// expectRedis sends commands on one connection. Each may end with " => " and the code of the error that it must cause.
+func (c *signInCluster) expectRedis(addr string, commands ...string) {
+	c.t.Helper()
+	socket, err := c.Client.DialHTTP(c.t.Context(), "tcp", addr)
+	must(c.t, err)
+	defer socket.Close()
+
+	conn := redistest.NewConn(socket)
+	for _, line := range commands {
+		command, code, _ := strings.Cut(line, " => ")
+		if reply, err := conn.Do(strings.Fields(command)...); err != nil || reply.Code() != code {
+			c.t.Errorf("%.40s: got %v, %v, want the code %q", command, reply, err, code)
+		}
+	}
+}
+
+func TestSubjectsSeeOnlyTheirKeys(t *testing.T) {
+	t.Parallel()
+	c := startWithIssuer(t, 1)
+	ada := c.sign("ada")
+	bob := c.sign("bob")
+	const like = `POST /v1/txn {"then":[{"op":"increment","key":"shared/likes","delta":1}]}`
+	must(t,
+		c.expect(ada, "PUT /v1/kv/u/ada/a secret", 201, ""),
+		c.expect(ada, "GET /v1/caller", 200, `"u/ada/"`),
+		c.expect(bob, "GET /v1/kv/u/ada/a", 403, "subject/web/bob"),
+		c.expect(bob, "GET /v1/kv?prefix=u/bob", 403, ""),
+		c.expect(bob, "GET /v1/watch?prefix=u/ada/", 403, ""),
+		c.expect(ada, like, 200, `"value":"1"`, "Idempotency-Key", "k"),
+		c.expect(bob, like, 200, `"value":"2"`, "Idempotency-Key", "k"),
+		c.expect(c.sign("ada"), like, 200, `"value":"1"`, "Idempotency-Key", "k"),
+		c.expect(ada, "PUT /v1/kv/shared/a ada", 201, "", "Idempotency-Key", "k"),
+		c.expect(bob, "PUT /v1/kv/shared/a bob", 200, "", "Idempotency-Key", "k"),
+	)
+	for _, path := range []string{"nodes", "cluster", "partitions", "partitions/0", "locate/a", "status", "issuers"} {
+		must(t, c.expect(ada, "GET /v1/"+path, 403, ""))
+	}
+
+	node := c.Nodes[0]
+	c.expectRedis(node.RedisClusterAddr, "AUTH "+ada+" => NOPERM", "AUTH a.b.c => WRONGPASS")
+	c.expectRedis(node.RedisAddr, "AUTH "+ada, "PING", "GET u/ada/a", "GET u/bob/a => NOPERM", "DBSIZE => NOPERM",
+		"INFO => NOPERM", "CLIENT INFO => NOPERM", "CLUSTER NODES => NOPERM")
+}
+
+func TestRolesLimitWrittenBytes(t *testing.T) {
+	t.Parallel()
+	c := startWithIssuer(t, 1, "--write-rate=1B")
+	large := strings.Repeat("x", 15_000)
+	put := `[{"op":"put","key":"shared/a","value":"` + large + `"}]}`
+	must(t, c.expect(c.sign("first"), "PUT /v1/kv/shared/a x", 201, ""))
+
+	for i, write := range []string{"PUT /v1/kv/shared/a " + large, `POST /v1/txn {"else":` + put, `POST /v1/batch {"operations":` + put} {
+		token := c.sign(fmt.Sprint(i))
+		must(t,
+			c.expect(token, write, 200, ""),
+			c.expect(token, write, 429, "rate-limited"),
+			c.expect(token, "GET /v1/kv/shared/a", 200, ""),
+		)
+	}
+
+	// The few bytes of a SETRANGE are charged as the large value that they create, at all ports.
+	stored := ""
+	for word := range strings.FieldsSeq(c.run(c.Coordinators, "token", "create", "--role=web")) {
+		if strings.HasPrefix(word, "hf_") {
+			stored = word
+		}
+	}
+	node := c.Nodes[0]
+	c.expectRedis(node.RedisAddr, "AUTH "+stored, "SETRANGE shared/b 777900 x", "SET shared/c x => TRYAGAIN",
+		"MULTI", "SET shared/c x", "EXEC => TRYAGAIN", "STRLEN shared/b")
+	c.expectRedis(node.RedisClusterAddr, "AUTH "+stored, "SET shared/c x => TRYAGAIN")
+	must(t,
+		c.expect(stored, "PUT /v1/kv/shared/c x", 429, "Retry-After:[777"),
+		c.expect(stored, "GET /v1/kv/shared/c", 404, ""),
+	)
+}
+
+func TestLeaderRefreshesKeys(t *testing.T) {
+	t.Parallel()
+	c := startWithIssuer(t, 3)
+	const request = "GET /v1/caller"
+	old := c.sign("ada")
+	c.isDown.Store(true)
+	c.rotateKey()
+	rotated := c.sign("ada")
+
+	must(t, c.expect(rotated, request, 401, "kid"))
+	waitUntil(t, time.Minute, "the status reports the failed refresh", func() error {
+		r, err := c.Nodes[0].Do(t.Context(), "GET", "/v1/status", "")
+		if err == nil && (!strings.Contains(r.Body, "issuer-refresh-failed") || !strings.Contains(r.Body, "issuer-key-unknown")) {
+			return fmt.Errorf("got %s", r.Body)
+		}
+		return err
+	})
+	must(t, c.expect(old, request, 200, ""))
+
+	c.isDown.Store(false)
+	killAll(t, c.Leader(t.Context(), nil))
+	waitUntil(t, time.Minute, "the new key is accepted", func() error { return c.expect(rotated, request, 200, "") })
+	must(t, c.expect(old, request, 401, "kid"))
+}
+
+func TestIssuersSurviveDisasters(t *testing.T) {
+	t.Parallel()
+	c := startWithIssuer(t, 1, "--request-rate=1234")
+	c.isDown.Store(true)
+	must(t, c.expect(c.sign("ada"), "PUT /v1/kv/u/ada/a kept", 201, ""))
+	c.run(c.Coordinators, "cert", "revoke", "subject/eve")
+	backups := t.TempDir()
+	c.run(c.Nodes, "backup", "create", backups, "--name=a")
+	id, err := c.ID(t.Context())
+	must(t, err)
+
+	checkNode := func() {
+		t.Helper()
+		waitUntil(t, time.Minute, "ada signs in", func() error { return c.expect(c.sign("ada"), "GET /v1/caller", 200, "") })
+		must(t, c.expect(c.sign("eve"), "GET /v1/caller", 401, "revoked"))
+	}
+	checkCluster := func() {
+		t.Helper()
+		c.waitForOutput([]string{c.key.Load().Public.ID, "https://"}, "issuer", "list")
+		c.waitForOutput([]string{"1234 requests/s"}, "role", "list")
+		checkNode()
+	}
+
+	killAll(t, c.Members()...)
+	must(t, c.Nodes[0].Start())
+	checkNode()
+
+	must(t, c.RecreateCoordinators(id), c.Start())
+	c.waitForOutput(nil, "recover", "map", "--yes")
+	checkCluster()
+
+	c.Cluster = start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Secure: true})
+	c.run(c.Members(), "backup", "restore", backups, "a", "--rbac-policy")
+	checkCluster()
+}
