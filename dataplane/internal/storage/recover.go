@@ -76,12 +76,24 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 	if l == nil {
 		l = &recoveredLog{}
 	}
-	p, lossReason, err := e.loadReplica(meta, l, files)
+	found, err := files.claim(e.partitionsDir(), meta)
 	if err != nil {
 		return err
 	}
-	if lossReason != nil {
-		return e.addLostReplica(meta, l, files, lossReason)
+	if found == nil && meta.hasFile {
+		path := partitionPath(e.partitionsDir(), meta.partition)
+		reason := fmt.Errorf("%s: %w: %w", path, ErrCorrupt, files.missingReason(meta.partition))
+		return e.addLostReplica(meta, l, files, reason)
+	}
+
+	// From here on, bad data costs only this replica, and does not fail Open.
+	p, err := e.loadReplica(meta, found)
+	if err != nil {
+		return e.addLostReplica(meta, l, files, err)
+	}
+	unapplied, err := e.joinLog(meta, p, l)
+	if err != nil {
+		return e.addLostReplica(meta, l, files, err)
 	}
 
 	e.retention.releaseFlushed(meta.partition, meta.generation, p.flushed.Sequence)
@@ -90,16 +102,8 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 		e.options.Logger.Info("unfinished flush found; continuing it from the WAL",
 			"partition", meta.partition.String())
 	}
-
-	if p.file != nil {
-		h.fileGeneration = meta.generation
-		if meta.mark != partition.Unmarked {
-			p.file.MarkCorrupt()
-		}
-	} else if replaced := files.main[meta.partition]; replaced != nil { // a crash has interrupted CreatePartition
-		if err := e.quarantine(meta.partition, replaced.meta.Generation); err != nil {
-			return err
-		}
+	if err := e.adoptRecoveredFile(meta, h, files); err != nil {
+		return err
 	}
 
 	e.recovered = append(e.recovered, RecoveredReplica{
@@ -109,11 +113,29 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 		Configuration: meta.configuration,
 		Applied:       p.applied,
 		Logged:        p.loggedTime,
-		Log:           l.entries,
+		Log:           unapplied,
 		State:         p,
 		Mark:          meta.mark,
 		Verified:      e.wasVerified(meta.partition),
 	})
+	return nil
+}
+
+// adoptRecoveredFile records the file of a recovered replica in its handle. If the replica has no file, but its
+// partition does, a crash has interrupted CreatePartition, and that earlier file moves to the quarantine.
+func (e *Engine) adoptRecoveredFile(meta replicaMeta, h *partitionHandle, files *foundFiles) error {
+	file := h.current.file
+	if file == nil {
+		if replaced := files.main[meta.partition]; replaced != nil {
+			return e.quarantine(meta.partition, replaced.meta.Generation)
+		}
+		return nil
+	}
+
+	h.fileGeneration = meta.generation
+	if meta.mark != partition.Unmarked {
+		file.MarkCorrupt()
+	}
 	return nil
 }
 
@@ -133,47 +155,44 @@ func (e *Engine) addLostReplica(meta replicaMeta, l *recoveredLog, files *foundF
 	return nil
 }
 
-// loadReplica returns a replica in the state of its file's latest flush. If a crash has interrupted that flush, it
-// moves the flush's entries from l into the replica. lost explains why this one replica cannot be used, whereas err
-// fails the whole Open.
-func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFiles) (p *Partition, lost, err error) {
-	found, err := files.claim(e.partitionsDir(), meta)
-	if err != nil {
-		return nil, nil, err
-	}
-	path := partitionPath(e.partitionsDir(), meta.partition)
-	if found == nil && meta.hasFile {
-		return nil, fmt.Errorf("%s: %w: %w", path, ErrCorrupt, files.missingReason(meta.partition)), nil
+// loadReplica returns a replica in the state of its file's latest flush, or an empty one if found is nil. After an
+// error the file is closed.
+func (e *Engine) loadReplica(meta replicaMeta, found *foundFile) (*Partition, error) {
+	p := newPartition(meta.partition, meta.generation, &e.memtableBytes, &e.options)
+	if found == nil {
+		return p, nil
 	}
 
-	p = newPartition(meta.partition, meta.generation, &e.memtableBytes, &e.options)
-	if found != nil {
-		if m := found.meta; m.Store != e.identity.get().StoreID || m.Partition != meta.partition {
-			lost = fmt.Errorf("%s: %w: it belongs to %s of store %s", path, ErrCorrupt, m.Partition, m.Store)
-			return nil, errors.Join(lost, found.file.Close()), nil
-		}
-		if err := p.load(found.file, &e.options); err != nil {
-			return nil, errors.Join(err, found.file.Close()), nil
-		}
+	if m := found.meta; m.Store != e.identity.get().StoreID || m.Partition != meta.partition {
+		path := partitionPath(e.partitionsDir(), meta.partition)
+		err := fmt.Errorf("%s: %w: it belongs to %s of store %s", path, ErrCorrupt, m.Partition, m.Store)
+		return nil, errors.Join(err, found.file.Close())
 	}
+	if err := p.load(found.file, &e.options); err != nil {
+		return nil, errors.Join(err, found.file.Close())
+	}
+	return p, nil
+}
 
+// joinLog checks that a recovered log continues a replica's file. It gives the replica the entries of a flush that a
+// crash has interrupted, and returns the others. After an error the file is closed.
+func (e *Engine) joinLog(meta replicaMeta, p *Partition, l *recoveredLog) (unapplied []*entry.Entry, err error) {
 	// The file and the WAL together must contain every entry up to the last recorded flush, and all entries of a flush
 	// that a crash has interrupted.
 	end := p.applied.Sequence + uint64(len(l.entries))
 	isLogComplete := !l.hasGap && end >= meta.flushed.Sequence
 	if isLogComplete {
 		if rest, ok := p.resumeFlush(l.entries); ok {
-			l.entries = rest
-			return p, nil, nil
+			return rest, nil
 		}
 	}
 
-	lost = fmt.Errorf("%s: %w: it has entries up to %d, and the WAL lacks a later one",
-		path, ErrCorrupt, p.applied.Sequence)
+	err = fmt.Errorf("%s: %w: it has entries up to %d, and the WAL lacks a later one",
+		partitionPath(e.partitionsDir(), meta.partition), ErrCorrupt, p.applied.Sequence)
 	if p.file != nil {
-		lost = errors.Join(lost, p.file.Close())
+		err = errors.Join(err, p.file.Close())
 	}
-	return nil, lost, nil
+	return nil, err
 }
 
 // replay applies the batches of the WAL to manifest and retention, and collects the log of each
@@ -215,19 +234,23 @@ func (r *replay) applyBatch(batch wal.StoredBatch) error {
 				ErrCorrupt)
 		}
 		wantCheckpoint = false
-
-		switch r.manifest.apply(&rec) {
-		case noEffect:
-		case addsEntry:
-			r.add(rec.partition, rec.entry, rec.kind == copyRecord)
-		case discardsEntries:
-			r.retention.forget(rec.partition)
-			delete(r.logs, rec.partition)
-		}
+		r.apply(&rec)
 	}
 
 	r.retention.addBytes(wal.HeaderSize + len(batch.Payload))
 	return nil
+}
+
+// apply applies one record to the manifest, and to the log of its replica.
+func (r *replay) apply(rec *record) {
+	switch r.manifest.apply(rec) {
+	case noEffect:
+	case addsEntry:
+		r.add(rec.partition, rec.entry, rec.kind == copyRecord)
+	case discardsEntries:
+		r.retention.forget(rec.partition)
+		delete(r.logs, rec.partition)
+	}
 }
 
 // add adds an entry to a replica's log. The entry replaces all entries from its sequence on, unless it is a

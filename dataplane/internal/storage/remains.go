@@ -131,7 +131,7 @@ func ignoreMissing(err error) error {
 	return err
 }
 
-// list finds the partition files and the WAL segments. A quarantined segment counts only if the WAL itself lacks it.
+// list finds the partition files and the WAL segments.
 func (r *Remains) list() error {
 	paths, walErr := wal.Paths(r.wal)
 	quarantined, quarantineErr := os.ReadDir(filepath.Join(r.Dir, QuarantineDir))
@@ -140,14 +140,9 @@ func (r *Remains) list() error {
 		return err
 	}
 
+	r.walPaths = paths
 	for _, n := range quarantined {
-		path := filepath.Join(r.Dir, QuarantineDir, n.Name())
-		if id, generation, ok := parseQuarantineName(quarantineName, n.Name()); ok {
-			file := remainingFile{path: path, partition: id, generation: generation, isQuarantined: true}
-			r.files = append(r.files, file)
-		} else if _, first, ok := parseQuarantineName(quarantineWALName, n.Name()); ok && paths[first] == "" {
-			paths[first] = path
-		}
+		r.addQuarantined(n.Name())
 	}
 	for _, n := range current {
 		if id, isReceiving, ok := parseFileName(n.Name()); ok {
@@ -156,8 +151,7 @@ func (r *Remains) list() error {
 		}
 	}
 
-	r.walPaths = paths
-	for _, path := range paths {
+	for _, path := range r.walPaths {
 		info, err := os.Stat(path)
 		if err != nil {
 			return err
@@ -165,10 +159,22 @@ func (r *Remains) list() error {
 		r.WALBytes += info.Size()
 	}
 
-	if r.Store == unknownStore && len(paths)+len(r.files) == 0 {
+	if r.Store == unknownStore && len(r.walPaths)+len(r.files) == 0 {
 		return fmt.Errorf("%s is not the data directory of a node: it has no WAL and no partition file", r.Dir)
 	}
 	return nil
+}
+
+// addQuarantined adds a file of the quarantine. A segment counts only if the WAL itself lacks it.
+func (r *Remains) addQuarantined(name string) {
+	path := filepath.Join(r.Dir, QuarantineDir, name)
+	if id, generation, ok := parseQuarantineName(quarantineName, name); ok {
+		r.files = append(r.files, remainingFile{path: path, partition: id, generation: generation, isQuarantined: true})
+		return
+	}
+	if _, first, ok := parseQuarantineName(quarantineWALName, name); ok && r.walPaths[first] == "" {
+		r.walPaths[first] = path
+	}
 }
 
 // pathReader reopens its file for each read, so that thousands of partitions do not exhaust the file descriptors.

@@ -123,6 +123,7 @@ const (
 	engineClosed
 )
 
+// scrubFile verifies the file that a partition has at the moment.
 func (s *scrubber) scrubFile(id partition.ID) scrubOutcome {
 	h, p, err := s.engine.lookup(id)
 	if errors.Is(err, ErrClosed) {
@@ -146,19 +147,17 @@ func (s *scrubber) scrubFile(id partition.ID) scrubOutcome {
 		return fileDone
 	}
 	defer scrub.Close()
+	return s.runSteps(p, f, scrub)
+}
 
-	outcome := fileDone
-	for done := false; !done; {
+// runSteps runs the scrub of the file f to its end or its first error, at the scrubber's rate.
+func (s *scrubber) runSteps(p *Partition, f *partitionfile.File, scrub *partitionfile.Scrub) scrubOutcome {
+	for {
 		began := time.Now()
-		var read int64
-		read, done, err = scrub.Step(scrubBatchBytes)
-		switch {
-		case p.wasCompacted(f, err):
-			outcome = fileCompacted
-			done = true
-		case err != nil:
+		read, done, err := scrub.Step(scrubBatchBytes)
+		wasCompacted := p.wasCompacted(f, err)
+		if err != nil && !wasCompacted {
 			s.reportCorruption(p, err)
-			done = true
 		}
 
 		// Even a step that has failed may have read something.
@@ -168,8 +167,14 @@ func (s *scrubber) scrubFile(id partition.ID) scrubOutcome {
 		if !s.throttle(read, time.Since(began)) {
 			return engineClosed
 		}
+
+		if wasCompacted {
+			return fileCompacted
+		}
+		if done || err != nil {
+			return fileDone
+		}
 	}
-	return outcome
 }
 
 // reportCorruption marks a partition's file as corrupt, and calls Options.OnCorruption. The scrub leaves the file

@@ -89,15 +89,10 @@ type Installer struct {
 // use until Commit. If Receive, CreatePartition or BeginDrop is called for the partition before Commit,
 // Commit fails.
 func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position) (*Installer, error) {
-	e.mu.Lock()
-	if e.closed {
-		e.mu.Unlock()
-		return nil, fmt.Errorf("receive snapshot of %s: %w", id, ErrClosed)
+	generation, err := e.reserveGeneration(id)
+	if err != nil {
+		return nil, fmt.Errorf("receive snapshot of %s: %w", id, err)
 	}
-	h := e.handleLocked(id)
-	h.generation++
-	generation := h.generation
-	e.mu.Unlock()
 
 	// The WAL does not record the generation of an unfinished snapshot, so a snapshot after a crash
 	// can have the same generation. The writer replaces the earlier file.
@@ -115,6 +110,18 @@ func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position
 	}
 	w.OnClusterVersion = e.RaiseClusterVersion // the sender may learn of a new cluster version before this node does
 	return &Installer{engine: e, id: id, writer: w}, nil
+}
+
+// reserveGeneration returns the generation of a partition's next replica, which supersedes all earlier installers.
+func (e *Engine) reserveGeneration(id partition.ID) (uint64, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.closed {
+		return 0, ErrClosed
+	}
+	h := e.handleLocked(id)
+	h.generation++
+	return h.generation, nil
 }
 
 // Write stores the next chunk. After an error the caller must call Abort.
@@ -183,8 +190,12 @@ func (in *Installer) install(p *Partition) error {
 
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
-	if err := in.appendInstalled(h, p); err != nil {
+	synced, err := in.appendInstalled(h, p)
+	if err != nil {
 		return err
+	}
+	if !e.writer.waitSynced(synced) {
+		return ErrClosed
 	}
 	if err := e.renameReceived(h, p); err != nil {
 		e.fail(fmt.Errorf("install snapshot of %s: %w", p.id, err)) // the WAL says that the snapshot is installed
@@ -205,21 +216,20 @@ func (in *Installer) install(p *Partition) error {
 // errSuperseded is returned by an installation if the partition was created, received or dropped in the meantime.
 var errSuperseded = errors.New("a later replica of the partition has replaced it")
 
-// appendInstalled appends the installedRecord and waits for its sync. It checks the generation and queues the record
-// under the same lock, so that the record cannot follow that of a later replica.
-func (in *Installer) appendInstalled(h *partitionHandle, p *Partition) error {
+// appendInstalled queues the installedRecord, and returns a channel that is closed after its sync. It checks the
+// generation under the same lock, so that the record cannot follow that of a later replica.
+func (in *Installer) appendInstalled(h *partitionHandle, p *Partition) (<-chan struct{}, error) {
 	e := in.engine
-	synced := make(chan struct{})
 	e.mu.Lock()
+	defer e.mu.Unlock()
 	if e.closed {
-		e.mu.Unlock()
-		return ErrClosed
+		return nil, ErrClosed
 	}
 	if h.generation != p.generation {
-		e.mu.Unlock()
-		return errSuperseded
+		return nil, errSuperseded
 	}
 
+	synced := make(chan struct{})
 	in.isLogged = true
 	e.writer.append(appendRequest{
 		internal: &record{
@@ -231,14 +241,10 @@ func (in *Installer) appendInstalled(h *partitionHandle, p *Partition) error {
 		},
 		done: func() { close(synced) },
 	})
-	e.mu.Unlock()
-
-	if !e.writer.waitSynced(synced) {
-		return ErrClosed
-	}
-	return nil
+	return synced, nil
 }
 
+// renameReceived durably makes the received file the partition's file. The caller holds fileMu.
 func (e *Engine) renameReceived(h *partitionHandle, p *Partition) error {
 	e.quarantineDiscarded(h, p.id)
 	if err := p.file.Rename(partitionPath(e.partitionsDir(), p.id)); err != nil {

@@ -20,6 +20,10 @@ var errStopped = errors.New("closed while the WAL waited for free space")
 
 // walWriter is the only writer of the WAL. It writes everything that was appended since
 // its last group commit as one batch with one fsync. Appends never wait for the disk.
+//
+// Its goroutine repeats three steps. takeQueue waits for requests, add encodes their records into buf, and commit
+// writes and syncs buf, after which the requests' done functions run. A request with large values takes several
+// commits: see writeLarge.
 type walWriter struct {
 	wal         *wal.Log
 	manifest    *manifest
@@ -89,18 +93,23 @@ func (w *walWriter) run() {
 		}
 
 		if err := w.write(requests); err != nil {
-			w.mu.Lock()
-			w.closing = true
-			w.queue = nil // the appends that were queued during the failed write are never written
-			w.mu.Unlock()
-			if !errors.Is(err, errStopped) {
-				w.onFailure(err)
-			}
+			w.fail(err)
 			return
 		}
 
 		clear(requests)
 		spare = requests
+	}
+}
+
+// fail drops all queued and future appends after a failed write, and reports the error unless Close has caused it.
+func (w *walWriter) fail(err error) {
+	w.mu.Lock()
+	w.closing = true
+	w.queue = nil
+	w.mu.Unlock()
+	if !errors.Is(err, errStopped) {
+		w.onFailure(err)
 	}
 }
 
@@ -112,22 +121,6 @@ func (w *walWriter) write(requests []appendRequest) error {
 	}
 
 	reported := 0 // done has been called for the requests before this index
-
-	// commitUpTo commits what was gathered so far, which completes the requests before requests[i].
-	commitUpTo := func(i int) error {
-		if err := w.commit(); err != nil {
-			return err
-		}
-		notifySynced(requests[reported:i])
-		reported = i
-		if !w.isWritingLarge {
-			w.mu.Lock()
-			w.oldestAppend = requests[i].queuedAt
-			w.mu.Unlock()
-		}
-		return nil
-	}
-
 	for i := range requests {
 		if len(requests[i].records) > 0 {
 			w.lastSmall = requests[i].queuedAt
@@ -137,9 +130,14 @@ func (w *walWriter) write(requests []appendRequest) error {
 			if len(w.buf) < groupCommitBytes {
 				continue
 			}
-			if err := commitUpTo(i); err != nil {
+
+			// The batch is full in the middle of request i, so this commit completes only the earlier requests.
+			if err := w.commit(); err != nil {
 				return err
 			}
+			notifySynced(requests[reported:i])
+			reported = i
+			w.advanceOldestAppend(requests[i].queuedAt)
 		}
 		if err := w.addInternal(&requests[i]); err != nil {
 			return err
@@ -151,6 +149,17 @@ func (w *walWriter) write(requests []appendRequest) error {
 	}
 	notifySynced(requests[reported:])
 	return nil
+}
+
+// advanceOldestAppend records when the oldest small request that is not synced was queued. A large request that is
+// being written is older still, and keeps that role.
+func (w *walWriter) advanceOldestAppend(queuedAt time.Time) {
+	if w.isWritingLarge {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.oldestAppend = queuedAt
 }
 
 func notifySynced(synced []appendRequest) {

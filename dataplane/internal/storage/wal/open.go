@@ -115,26 +115,34 @@ func (f *foundSegment) hasEndMark() bool { return errors.Is(f.stopReason, errEnd
 
 func (f *foundSegment) hasValidBatch() bool { return f.next != f.first }
 
-// readSegments reads all segments from the start marker on.
-func (r *recovery) readSegments() error {
+// listSegments returns the batch that the start marker names, and the first batch of each segment from there on.
+func (r *recovery) listSegments() (start uint64, firsts []uint64, err error) {
 	starts, err := r.options.list(startSuffix)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
+		return 0, nil, err
 	}
 	if len(starts) != 1 {
-		return fmt.Errorf("%s: %w: want one file that ends in %s, found such files for batches %020d",
+		return 0, nil, fmt.Errorf("%s: %w: want one file that ends in %s, found such files for batches %020d",
 			r.options.Dir, disk.ErrCorrupt, startSuffix, starts)
 	}
 
-	firsts, err := r.options.list(segmentSuffix)
+	firsts, err = r.options.list(segmentSuffix)
+	if err != nil {
+		return 0, nil, err
+	}
+	truncated, _ := slices.BinarySearch(firsts, starts[0])
+	return starts[0], firsts[truncated:], nil
+}
+
+// readSegments reads all segments from the start marker on.
+func (r *recovery) readSegments() error {
+	start, firsts, err := r.listSegments()
 	if err != nil {
 		return err
 	}
-	truncated, _ := slices.BinarySearch(firsts, starts[0])
-	firsts = firsts[truncated:]
 
 	// The start marker proves that the first segment must exist, as an end mark does for the next segment.
-	previous := foundSegment{next: starts[0], stopReason: errEndMark}
+	previous := foundSegment{next: start, stopReason: errEndMark}
 	for i, first := range firsts {
 		if err := r.checkFollows(&previous, first); err != nil {
 			return err
@@ -227,8 +235,9 @@ func (f *foundSegment) stoppedBy(err error) (foundSegment, error) {
 	if !errors.Is(err, errEndMark) && !errors.Is(err, disk.ErrCorrupt) {
 		return *f, err
 	}
-	f.stopReason = err
-	return *f, nil
+	stopped := *f
+	stopped.stopReason = err
+	return stopped, nil
 }
 
 var errOtherWAL = fmt.Errorf("%w: the file belongs to another WAL", disk.ErrCorrupt)

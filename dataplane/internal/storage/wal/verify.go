@@ -100,6 +100,17 @@ func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes
 		return errOtherWAL
 	}
 
+	if err := verifyBatches(in, next, throttle); err != nil {
+		return err
+	}
+	if isTail {
+		return nil
+	}
+	return verifyEndMark(in, next)
+}
+
+// verifyBatches reads the batches before next, and reports all their bytes to throttle.
+func verifyBatches(in *segmentReader, next uint64, throttle func(bytes int64) error) error {
 	for reported := int64(0); in.index < next; {
 		if _, err := in.next(); err != nil {
 			return classifyReadError(err)
@@ -111,12 +122,11 @@ func (l *Log) verifySegment(first, next uint64, isTail bool, throttle func(bytes
 			reported = in.end
 		}
 	}
+	return nil
+}
 
-	if isTail {
-		return nil
-	}
-
-	// The end mark must follow the last batch, so here a successful read is the error.
+// verifyEndMark checks that the reader is at the end mark, rather than at the batch next.
+func verifyEndMark(in *segmentReader, next uint64) error {
 	switch _, err := in.next(); {
 	case err == nil:
 		return fmt.Errorf("%w: the file has batch %d, which belongs to the next file", disk.ErrCorrupt, next)
