@@ -41,25 +41,10 @@ func (b backend) Live() error {
 func (n *DataNode) isStuck() bool { return n.ready.Load() && n.executors.IsStuck(n.cfg.Clock()) }
 
 // Ready implements request.Backend. A node that is ready stays ready if coordinators or other nodes
-// fail, as long as it can serve a partition.
+// fail, as long as it can serve a partition. Each call also records which partitions have caught up.
 func (b backend) Ready() error {
-	// Several reasons can apply at once, so the permanent ones come first.
-	switch {
-	case b.Fenced() != nil:
-		return b.Fenced()
-	case b.Err() != nil:
-		return fmt.Errorf("the node failed: %w", b.Err())
-	case b.ctx.Err() != nil:
-		return ErrClosed
-	case !b.ready.Load():
-		if rejected := b.cluster.rejected.Load(); rejected != nil {
-			return fmt.Errorf("%w: %w", errJoining, rejected)
-		}
-		return errors.Join(errJoining, b.cluster.unreachable())
-	case b.isStuck():
-		return errStuck
-	case b.leaving.withdrawn.Load() || b.leaving.begun.Load():
-		return errLeaving
+	if err := b.checkRunning(); err != nil {
+		return err
 	}
 
 	m := b.Map()
@@ -77,6 +62,29 @@ func (b backend) Ready() error {
 		return err
 	}
 	return b.Isolated()
+}
+
+// checkRunning returns an error unless the node has joined, works, and is not shutting down. Several reasons can apply
+// at once, so the permanent ones come first.
+func (b backend) checkRunning() error {
+	switch {
+	case b.Fenced() != nil:
+		return b.Fenced()
+	case b.Err() != nil:
+		return fmt.Errorf("the node failed: %w", b.Err())
+	case b.ctx.Err() != nil:
+		return ErrClosed
+	case !b.ready.Load():
+		if rejected := b.cluster.rejected.Load(); rejected != nil {
+			return fmt.Errorf("%w: %w", errJoining, rejected)
+		}
+		return errors.Join(errJoining, b.cluster.unreachable())
+	case b.isStuck():
+		return errStuck
+	case b.leaving.withdrawn.Load() || b.leaving.begun.Load():
+		return errLeaving
+	}
+	return nil
 }
 
 // InSync implements gateway.Backend. It returns nil if this node is ready, and another node may stop without

@@ -21,7 +21,7 @@ import (
 // connections of other nodes.
 func (n *DataNode) startReplicas(context.Context) error {
 	client := n.cluster.client()
-	settings := client.Map().Settings
+	partitions := client.Map().Settings.Partitions
 	earlierPromise := n.storage.Identity().HeldPromise
 
 	// With each reply to a beacon, a replica promises not to accept another primary for some time. A restarted node
@@ -30,14 +30,9 @@ func (n *DataNode) startReplicas(context.Context) error {
 		return fmt.Errorf("promise: %w", err)
 	}
 
-	n.published = make(executor.Published, settings.Partitions)
-	n.links = peer.NewLinks(n.peerConfig(), func(node partition.NodeID, up bool) { n.executors.SetConnected(node, up) })
-	n.executors = make(executor.Set, n.cfg.Executors) // the snapshots keep this slice, and createExecutors fills it
-	if err := n.createSnapshots(); err != nil {
+	if err := n.createReplication(partitions, earlierPromise); err != nil {
 		return err
 	}
-	n.createExecutors(earlierPromise)
-	n.watches = newWatches(n, settings.Partitions)
 	if err := n.loadReplicas(); err != nil {
 		return err
 	}
@@ -56,13 +51,7 @@ func (n *DataNode) startReplicas(context.Context) error {
 	n.catchUp.begin(client.Map(), n.cfg.NodeID)
 	n.ready.Store(true)
 
-	n.background.Go(n.detectIsolation)
-	n.workers.Go(n.trustVerifiedWAL)
-	n.workers.Go(func() { n.backups.Run(n.ctx) })
-	n.deletionReporter.Go(n.reportDeletions)
-	if n.cfg.Authorization.PolicyTimeout > 0 {
-		n.background.Go(n.confirmRBACPolicy) // the node must be ready, or the first confirmation comes a second late
-	}
+	n.startBackgroundTasks()
 	if n.Fenced() != nil { // if the node was fenced before it became ready, setFenced has skipped the replicas
 		n.fenceReplicas()
 	}
@@ -70,6 +59,30 @@ func (n *DataNode) startReplicas(context.Context) error {
 	n.logStart()
 	close(n.started)
 	return nil
+}
+
+// createReplication creates the links to other nodes, the snapshots' components, the executors and the watches.
+func (n *DataNode) createReplication(partitions int, earlierPromise time.Duration) error {
+	n.published = make(executor.Published, partitions)
+	n.links = peer.NewLinks(n.peerConfig(), func(node partition.NodeID, up bool) { n.executors.SetConnected(node, up) })
+	n.executors = make(executor.Set, n.cfg.Executors) // the snapshots keep this slice, and createExecutors fills it
+	if err := n.createSnapshots(); err != nil {
+		return err
+	}
+	n.createExecutors(earlierPromise)
+	n.watches = newWatches(n, partitions)
+	return nil
+}
+
+// startBackgroundTasks starts the periodic work of a node that has become ready.
+func (n *DataNode) startBackgroundTasks() {
+	n.background.Go(n.detectIsolation)
+	n.workers.Go(n.trustVerifiedWAL)
+	n.workers.Go(func() { n.backups.Run(n.ctx) })
+	n.deletionReporter.Go(n.reportDeletions)
+	if n.cfg.Authorization.PolicyTimeout > 0 {
+		n.background.Go(n.confirmRBACPolicy) // the node must be ready, or the first confirmation comes a second late
+	}
 }
 
 // logStart logs the addresses at which the node serves.
