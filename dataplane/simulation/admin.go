@@ -16,7 +16,8 @@ const (
 	adminCommandTimeout = 5 * time.Second
 )
 
-// commandOutcome is what the operator knows about an admin command.
+// commandOutcome is what the operator knows about an admin command. A command is pending until a result makes it
+// applied or rejected, or its deadline makes it unknown or not applied. A late result still settles an unknown one.
 type commandOutcome int
 
 const (
@@ -75,31 +76,43 @@ func (a *adminCommand) attempt() {
 		return
 	}
 
-	replied := false
-	reply := func(r attemptReply) {
-		if !w.healed && w.chance(w.profile.unreliableAdmin) {
-			w.coverage[adminRepliesLost]++
-			return
-		}
+	sent := &adminAttempt{command: a, isAwaited: true}
+	w.after(adminAttemptTimeout, func() { sent.endWithoutResult(attemptReply{maybeApplied: true}) })
+	w.sendAdminUnreliably(func() { a.forward(via, sent.handleReply) })
+}
 
-		isAwaited := !replied
-		replied = true
-		switch {
-		case r.result != nil: // even a late result counts
-			a.handleResult(r.result)
-		case isAwaited:
-			a.retryOrGiveUp(r)
-		}
+// adminAttempt is an attempt that the operator has sent.
+type adminAttempt struct {
+	command   *adminCommand
+	isAwaited bool // neither a reply nor the timeout has ended the attempt
+}
+
+// handleReply delivers a reply to the operator, unless the reply is lost. Even a late result counts.
+func (t *adminAttempt) handleReply(r attemptReply) {
+	w := t.command.w
+	if !w.healed && w.chance(w.profile.unreliableAdmin) {
+		w.coverage[adminRepliesLost]++
+		return
 	}
 
-	w.after(adminAttemptTimeout, func() {
-		if !replied {
-			replied = true
-			a.retryOrGiveUp(attemptReply{maybeApplied: true})
-		}
-	})
+	if r.result == nil {
+		t.endWithoutResult(r)
+		return
+	}
+	t.isAwaited = false
+	t.command.handleResult(r.result)
+}
 
-	send := func() { a.forward(via, reply) }
+// endWithoutResult ends the attempt, unless it has ended before, so that it causes at most one retry.
+func (t *adminAttempt) endWithoutResult(r attemptReply) {
+	if t.isAwaited {
+		t.isAwaited = false
+		t.command.retryOrGiveUp(r)
+	}
+}
+
+// sendAdminUnreliably calls send at once, late, or never.
+func (w *world) sendAdminUnreliably(send func()) {
 	switch {
 	case w.healed || !w.chance(w.profile.unreliableAdmin):
 		send()

@@ -142,44 +142,51 @@ func (c *call) handleResponse(verdict routing.Verdict, resp replica.Response) {
 func (c *call) recordOutcome(verdict routing.Verdict, resp *replica.Response) {
 	w := c.w
 	c.returnedAt = w.now
-	switch {
-	case verdict == routing.Unavailable:
+	switch verdict {
+	case routing.Unavailable:
 		c.outcome = callNotApplied
 		w.coverage[callsUnavailable]++
-	case verdict == routing.OutcomeUnknown: // the outcome remains callUnknown
+	case routing.OutcomeUnknown: // the outcome remains callUnknown
 		w.coverage[callsOutcomeUnknown]++
 		if c.isRead() {
 			w.fail("%s: a read has an unknown outcome, want a response or unavailable", c)
 		}
-	case resp.Outcome == replica.Done:
-		c.outcome = callApplied
-		c.sequence = resp.Result.Sequence
-		c.existed = resp.Result.Existed
-	case resp.Outcome == replica.Decided:
-		c.outcome = callDecided
-	case resp.Outcome == replica.Found:
-		c.outcome = callFound
-		c.sequence = resp.Result.Sequence
-		c.readValue = resp.Value
-		c.readFormat = resp.Format
-	case resp.Outcome == replica.NotFound:
-		c.outcome = callAbsent
-	case resp.Outcome == replica.PreconditionFailed:
-		c.outcome = callConditionFailed
-		c.sequence = resp.Result.Sequence
-	case resp.Outcome == replica.InProgress || resp.Outcome == replica.KeyReused:
-		c.outcome = callNotApplied
-	case resp.Outcome == replica.Overloaded || resp.Outcome == replica.DiskFull:
-		c.outcome = callNotApplied
 	default:
-		w.fail("%s: the client gets outcome %d, which is internal", c, resp.Outcome)
+		c.recordResponse(resp)
 	}
 	if w.trace.text {
 		w.logf("%s ends: %s, sequence %d", c, callOutcomeNames[c.outcome], c.sequence)
 	}
 }
 
-// checkOutcome compares a response with the reference store and the committed log.
+// recordResponse records the response of a replica.
+func (c *call) recordResponse(resp *replica.Response) {
+	switch resp.Outcome {
+	case replica.Done:
+		c.outcome = callApplied
+		c.sequence = resp.Result.Sequence
+		c.existed = resp.Result.Existed
+	case replica.Decided:
+		c.outcome = callDecided
+	case replica.Found:
+		c.outcome = callFound
+		c.sequence = resp.Result.Sequence
+		c.readValue = resp.Value
+		c.readFormat = resp.Format
+	case replica.NotFound:
+		c.outcome = callAbsent
+	case replica.PreconditionFailed:
+		c.outcome = callConditionFailed
+		c.sequence = resp.Result.Sequence
+	case replica.InProgress, replica.KeyReused, replica.Overloaded, replica.DiskFull:
+		c.outcome = callNotApplied
+	default:
+		c.w.fail("%s: the client gets outcome %d, which is internal", c, resp.Outcome)
+	}
+}
+
+// checkOutcome compares a response with the reference store and the committed log. It also remembers the response's
+// ETag for the conditions of later calls.
 func (c *call) checkOutcome(resp *replica.Response) {
 	w := c.w
 	w.reference.checkResponse(c, resp)

@@ -79,31 +79,38 @@ func (p *process) injectForeignConfiguration(m *partition.Map) {
 		stored := &n.disk.copies[c.ID]
 		becomesLearner := c.IsLearner(n.id) && !eligible && c.Primary != ""
 		holdsOlderCopy := stored.exists && !n.disk.isDropping(c.ID) && stored.adopted < c.Epoch
-		if !n.awaitsForeignConfiguration || !becomesLearner || !holdsOlderCopy {
-			continue
+		if becomesLearner && holdsOlderCopy {
+			n.awaitsForeignConfiguration = false
+			p.receiveForeignConfiguration(m, &c)
+			return
 		}
-
-		foreign := c.Clone()
-		foreign.Primary = ""
-		foreign.Replicas = nil
-		foreign.Unavailable = c.Replicas
-		sender, _ := m.Node(c.Primary)
-		n.awaitsForeignConfiguration = false
-		w.foreignConfigurations = append(w.foreignConfigurations, foreign)
-		w.coverage[faultForeignConfiguration]++
-		w.logf("%s hears from a copy of the cluster: %s", n.id, describeConfiguration(foreign))
-
-		p.group(c.ID).input(func(g *replica.ExecutorGroup, now replica.Time) {
-			if s, _ := g.Status(c.ID); s.Epoch >= c.Epoch || p.states[c.ID] == nil || n.disk.isDropping(c.ID) {
-				return // the replica has moved on while this input waited
-			}
-			stored.isForeign = true
-			from := replica.Peer{Node: sender.ID, Store: sender.Store, Incarnation: sender.Incarnation()}
-			msg := replica.Message{Kind: replica.WrongEpoch, Partition: c.ID, Epoch: c.Epoch, Configuration: foreign}
-			g.Step(now, from, &msg)
-			g.SetMap(now, m) // the replica gets the map before it can pass the configuration on
-		})
 	}
+}
+
+// receiveForeignConfiguration gives a replica a foreign variant of its configuration c in the map m, and then that map.
+func (p *process) receiveForeignConfiguration(m *partition.Map, c *partition.Configuration) {
+	n := p.n
+	w := n.w
+	foreign := c.Clone()
+	foreign.Primary = ""
+	foreign.Replicas = nil
+	foreign.Unavailable = c.Replicas
+	w.foreignConfigurations = append(w.foreignConfigurations, foreign)
+	w.coverage[faultForeignConfiguration]++
+	w.logf("%s hears from a copy of the cluster: %s", n.id, describeConfiguration(foreign))
+
+	stored := &n.disk.copies[c.ID]
+	sender, _ := m.Node(c.Primary)
+	p.group(c.ID).input(func(g *replica.ExecutorGroup, now replica.Time) {
+		if s, _ := g.Status(c.ID); s.Epoch >= c.Epoch || p.states[c.ID] == nil || n.disk.isDropping(c.ID) {
+			return // the replica is ahead of its disk
+		}
+		stored.isForeign = true
+		from := replica.Peer{Node: sender.ID, Store: sender.Store, Incarnation: sender.Incarnation()}
+		msg := replica.Message{Kind: replica.WrongEpoch, Partition: c.ID, Epoch: c.Epoch, Configuration: foreign}
+		g.Step(now, from, &msg)
+		g.SetMap(now, m) // the replica gets the map before it can pass the configuration on
+	})
 }
 
 // readFile fails if the key, which may be wholeFile, is in a damaged part of the file. As in a real node, the replica

@@ -134,7 +134,7 @@ func (c *Coverage) countRejections(r state.Result) {
 	}
 }
 
-// countMoves counts the moves that a command began, completed or cancelled.
+// countMoves counts the moves that a command began, completed or cancelled, and the changes of membership behind them.
 func (c *Coverage) countMoves(command state.Command, before, after *partition.Map, r state.Result) {
 	if a, admin := command.(state.AdminCommand); admin {
 		command = a.Command
@@ -152,29 +152,40 @@ func (c *Coverage) countMoves(command state.Command, before, after *partition.Ma
 	}
 	c[movesBegun] += uint64(begun)
 
+	cancelled := cancelledMoves(command, r, ended)
+	c[movesCancelled] += uint64(cancelled)
+	c[movesDone] += uint64(ended - cancelled)
+	if r.Err == nil {
+		c.countMembershipChange(command)
+	}
+}
+
+// cancelledMoves returns how many of the moves that a command has ended were cancelled, rather than completed.
+func cancelledMoves(command state.Command, r state.Result, ended int) (cancelled int) {
 	switch v := command.(type) {
-	case state.SetMembership:
-		if v.Membership == partition.Replaced && r.Err == nil {
-			c[nodesReplaced]++
-		}
-		if v.PreviousMembership == partition.Replaced && v.Membership == partition.Active && r.Err == nil {
-			c[nodesReinstated]++
-		}
-		c[movesCancelled] += uint64(ended)
-	case state.RemoveNode:
-		if r.Err == nil {
-			c[nodesRemoved]++
-		}
-		c[movesCancelled] += uint64(ended)
+	case state.SetMembership, state.RemoveNode:
+		return ended
 	case state.EndMoves:
 		for i := range v.Moves {
 			if v.Moves[i].Cancel && i < len(r.Partitions) && r.Partitions[i].Err == nil {
-				ended--
-				c[movesCancelled]++
+				cancelled++
 			}
 		}
-		c[movesDone] += uint64(ended)
-	default:
-		c[movesDone] += uint64(ended)
+	}
+	return cancelled
+}
+
+// countMembershipChange counts the node that an applied command has replaced, reinstated or removed, if any.
+func (c *Coverage) countMembershipChange(command state.Command) {
+	switch v := command.(type) {
+	case state.SetMembership:
+		if v.Membership == partition.Replaced {
+			c[nodesReplaced]++
+		}
+		if v.PreviousMembership == partition.Replaced && v.Membership == partition.Active {
+			c[nodesReinstated]++
+		}
+	case state.RemoveNode:
+		c[nodesRemoved]++
 	}
 }

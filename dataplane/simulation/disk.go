@@ -44,10 +44,7 @@ func (w *world) newDisk() *disk {
 // append writes an executor group's records and starts a sync. A group numbers its records with consecutive tickets,
 // and the given ticket is that of the last record.
 func (d *disk) append(p *process, g *executorGroup, records []entry.Record, ticket uint64) {
-	if len(d.pending) == 0 {
-		d.oldestPending = d.w.now
-	}
-
+	d.startPendingTime()
 	for i, r := range records {
 		if r.Entry != nil && r.Entry.ClusterVersion > d.clusterVersion {
 			d.w.coverage[entriesBeforeMap]++
@@ -68,19 +65,22 @@ func (d *disk) append(p *process, g *executorGroup, records []entry.Record, tick
 	d.sync(p)
 }
 
-// openCopy writes a record that begins an empty copy.
-func (d *disk) openCopy(id partition.ID, lineage uint32) {
+// startPendingTime must precede each write. It starts the clock of pendingTime, unless an earlier record has.
+func (d *disk) startPendingTime() {
 	if len(d.pending) == 0 {
 		d.oldestPending = d.w.now
 	}
+}
+
+// openCopy writes a record that begins an empty copy.
+func (d *disk) openCopy(id partition.ID, lineage uint32) {
+	d.startPendingTime()
 	d.pending = append(d.pending, pendingRecord{Record: entry.Record{Partition: id, Lineage: lineage}, opened: true})
 }
 
 // dropCopy writes a record that ends a copy.
 func (d *disk) dropCopy(p *process, id partition.ID) {
-	if len(d.pending) == 0 {
-		d.oldestPending = d.w.now
-	}
+	d.startPendingTime()
 	d.pending = append(d.pending, pendingRecord{Record: entry.Record{Partition: id}, dropped: true})
 	d.sync(p)
 }
@@ -190,17 +190,19 @@ func (d *disk) finishSync(p *process, count int) {
 	d.oldestPending = w.now
 
 	for i, group := range p.groups {
-		if len(synced[i]) == 0 {
-			continue
+		if len(synced[i]) > 0 {
+			p.later(w.between(0, 50*time.Microsecond), func() { group.reportSynced(synced[i]) })
 		}
-		p.later(w.between(0, 50*time.Microsecond), func() {
-			group.input(func(g *replica.ExecutorGroup, now replica.Time) {
-				for _, s := range synced[i] {
-					g.Synced(now, s.after, s.upTo)
-				}
-			})
-		})
 	}
+}
+
+// reportSynced tells the replicas that these records are durable.
+func (g *executorGroup) reportSynced(synced []ticketRange) {
+	g.input(func(replicas *replica.ExecutorGroup, now replica.Time) {
+		for _, s := range synced {
+			replicas.Synced(now, s.after, s.upTo)
+		}
+	})
 }
 
 // discardEntries removes the entries from the partition's pending records, because the copy

@@ -34,35 +34,40 @@ func (w *world) hasOtherCopies(n *node, excused func(c *partition.Configuration)
 
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		others := 0
-		for _, list := range [2][]partition.Replica{c.Replicas, c.Eligible} {
-			for _, r := range list {
-				other := w.machineOf(r.Node)
-				stored := &other.disk.copies[i]
-				isLost := other.disk.store != r.Store || stored.damaged
-				isDisplaced := !other.isAtMappedAddress() || other.isReplaced()
-				isOtherCorrupt := other != n && stored.isCorrupt()
-				if isLost || isDisplaced || isOtherCorrupt {
-					return false // an earlier fault is not repaired yet
-				}
-				if other != n && stored.exists {
-					others++
-				}
-			}
+		if w.hasUnrepairedCopy(c, n) {
+			return false
 		}
 
-		// A learner may already be in the in-sync set that is about to be committed.
-		for _, r := range c.Learners {
-			if other := w.machineOf(r.Node); other.disk.store != r.Store || other.disk.copies[i].damaged {
-				return false
-			}
+		isOtherCopy := func(r partition.Replica) bool {
+			other := w.machineOf(r.Node)
+			return other != n && other.disk.copies[c.ID].exists
 		}
-
-		if others == 0 && !excused(c) {
+		if !slices.ContainsFunc(c.Complete(), isOtherCopy) && !excused(c) {
 			return false
 		}
 	}
 	return true
+}
+
+// hasUnrepairedCopy reports whether a configuration still relies on a copy that an earlier fault has struck. It ignores
+// corruption at victim, whose copy the next fault takes away anyway.
+func (w *world) hasUnrepairedCopy(c *partition.Configuration, victim *node) bool {
+	isLost := func(r partition.Replica) bool {
+		d := w.machineOf(r.Node).disk
+		return d.store != r.Store || d.copies[c.ID].damaged
+	}
+
+	for _, r := range c.Complete() {
+		n := w.machineOf(r.Node)
+		isDisplaced := !n.isAtMappedAddress() || n.isReplaced()
+		isCorrupt := n != victim && n.disk.copies[c.ID].isCorrupt()
+		if isLost(r) || isDisplaced || isCorrupt {
+			return true
+		}
+	}
+
+	// A learner may already be in the in-sync set that is about to be committed.
+	return slices.ContainsFunc(c.Learners, isLost)
 }
 
 func (w *world) injectWipe(n *node) {

@@ -6,6 +6,10 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 )
 
+// The model of an election has three stages. A member that hears from no leader campaigns. If a majority supports it,
+// it becomes Raft's leader (isRaftLeader). Once it has applied all earlier entries, it also leads the coordinators
+// (isLeading). It steps down when it sees a later term, or when a majority has not replied within its lease.
+
 // Raft's timings, as a coordinator configures them.
 const (
 	raftTick            = 50 * time.Millisecond // the time between two heartbeats
@@ -54,22 +58,11 @@ func (c *coordinator) sendRaftHeartbeats() {
 			continue
 		}
 
-		progress := &c.peers[i]
-		if other.up && !w.net.isCut(c.index, other.index) {
-			accepts := other.acceptLeader(c)
-			replies := !w.net.isCut(other.index, c.index)
-			switch {
-			case accepts && replies:
-				progress.lastHeard = w.now
-			case replies && other.term > c.term && !c.isBlocked():
-				c.stepDown()
-				return
-			}
-			if progress.matched < len(c.log) || other.committed < c.committed {
-				c.replicate(other)
-			}
+		if isDeposed := c.sendRaftHeartbeat(other); isDeposed {
+			c.stepDown()
+			return
 		}
-		isWithinLease := w.now <= progress.lastHeard.add(raftLease)
+		isWithinLease := w.now <= c.peers[i].lastHeard.add(raftLease)
 		if isWithinLease {
 			reached++
 		}
@@ -80,6 +73,30 @@ func (c *coordinator) sendRaftHeartbeats() {
 		w.logf("%s has lost its majority", c.name())
 		c.stepDown()
 	}
+}
+
+// sendRaftHeartbeat sends one member a heartbeat, and the log if the member is behind. It reports whether the leader
+// has learned of a later term from the reply.
+func (c *coordinator) sendRaftHeartbeat(to *coordinator) (isDeposed bool) {
+	w := c.w
+	if !to.up || w.net.isCut(c.index, to.index) {
+		return false
+	}
+
+	progress := &c.peers[to.position()]
+	accepts := to.acceptLeader(c)
+	replies := !w.net.isCut(to.index, c.index)
+	switch {
+	case accepts && replies:
+		progress.lastHeard = w.now
+	case replies && to.term > c.term && !c.isBlocked():
+		return true
+	}
+
+	if progress.matched < len(c.log) || to.committed < c.committed {
+		c.replicate(to)
+	}
+	return false
 }
 
 // acceptLeader handles a leader's heartbeat, and reports whether the member follows that leader. A
@@ -206,14 +223,7 @@ func (c *coordinator) startLeading(term uint64, committed *state.Result) {
 
 	c.detector.BecameLeader(c.now())
 	if c.isMarkedRestored() {
-		mark := c.restoreMark
-		c.propose(state.ReportRestore{LastEntry: mark}, func(done *state.Result) {
-			if done != nil && c.restoreMark == mark {
-				c.restoreMark = notMarked
-				c.publishMap() // a marked coordinator sends no map
-			}
-			c.startLeading(term, done)
-		})
+		c.reportRestore(term)
 		return
 	}
 
@@ -221,6 +231,18 @@ func (c *coordinator) startLeading(term uint64, committed *state.Result) {
 	w.logf("%s leads", c.name())
 	c.isLeading = true
 	c.runLeader(term)
+}
+
+// reportRestore proposes the mark of a restored directory, clears it once it is committed, and resumes startLeading.
+func (c *coordinator) reportRestore(term uint64) {
+	mark := c.restoreMark
+	c.propose(state.ReportRestore{LastEntry: mark}, func(done *state.Result) {
+		if done != nil && c.restoreMark == mark {
+			c.restoreMark = notMarked
+			c.publishMap() // a marked coordinator sends no map
+		}
+		c.startLeading(term, done)
+	})
 }
 
 // stepDown ends a leader's term. The outcome of all commands without a result is unknown.

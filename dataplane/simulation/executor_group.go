@@ -110,16 +110,22 @@ func (g *executorGroup) input(do func(g *replica.ExecutorGroup, now replica.Time
 	case !w.chance(w.profile.batchedInputs):
 		g.processOutput()
 	default:
-		g.isBatching = true
-		delay := w.between(0, 2*time.Millisecond)
-		if !w.healed && w.chance(veryBusyChance) {
-			delay = w.between(0, 50*time.Millisecond)
-		}
-		p.later(delay, func() {
-			g.isBatching = false
-			g.processOutput()
-		})
+		g.beginBatch()
 	}
+}
+
+// beginBatch delays the processing of the output, so that it covers all inputs that arrive meanwhile.
+func (g *executorGroup) beginBatch() {
+	w := g.p.n.w
+	g.isBatching = true
+	delay := w.between(0, 2*time.Millisecond)
+	if !w.healed && w.chance(veryBusyChance) {
+		delay = w.between(0, 50*time.Millisecond)
+	}
+	g.p.later(delay, func() {
+		g.isBatching = false
+		g.processOutput()
+	})
 }
 
 // processOutput does what the replicas ask for: it writes their records, and sends their messages and responses.
@@ -135,18 +141,9 @@ func (g *executorGroup) processOutput() {
 	if len(out.Records) > 0 {
 		p.n.disk.append(p, g, out.Records, out.LastRecord)
 	}
-
 	for i := range out.Messages {
-		m := &out.Messages[i].Message
-		if m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage {
-			m.Partition = partition.ID(g.number) // see groupFor
-		}
-		if m.Kind == replica.Ack {
-			w.truth[m.Partition].recordAck(p, m.Epoch)
-		}
-		p.send(&out.Messages[i])
+		g.send(&out.Messages[i])
 	}
-
 	for _, resp := range out.Responses {
 		p.checkLeaseAndDeliver(resp)
 	}
@@ -168,6 +165,19 @@ func (g *executorGroup) processOutput() {
 
 	g.justDropped = nil
 	w.checkCommitted()
+}
+
+// send sends a message of the group's replicas, and records it for the checks if it is an acknowledgement.
+func (g *executorGroup) send(e *replica.Envelope) {
+	p := g.p
+	m := &e.Message
+	if m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage {
+		m.Partition = partition.ID(g.number) // see groupFor
+	}
+	if m.Kind == replica.Ack {
+		p.n.w.truth[m.Partition].recordAck(p, m.Epoch)
+	}
+	p.send(e)
 }
 
 // handleObservation checks and counts an observation.

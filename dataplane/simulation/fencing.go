@@ -120,8 +120,7 @@ func (w *world) replaceProcess(n *node) {
 	n.replacedPID = n.pid
 	w.logf("a second process with another disk registers as %s", n.id)
 	w.pauseOrIsolate(n)
-	const isClone = false
-	w.registerSecondProcess(n, isClone)
+	w.raft.propose(w.duplicateRegistration(n))
 }
 
 // isReplaced reports whether a second process is registering with the node's ID. The coordinators may not know it yet,
@@ -132,38 +131,23 @@ func (n *node) isReplaced() bool {
 	return wasEverReplaced && (n.pid == n.replacedPID || n.w.raft.isRegistrationPending(n.id))
 }
 
-// registerSecondProcess registers a second process with the node's ID: on a clone of the
-// directory at another address, or with a disk of its own at the node's address.
-func (w *world) registerSecondProcess(n *node, isClone bool) {
-	mapped, _ := w.raft.machine.Map().Node(n.id)
-	second := *mapped
-	second.IncarnationID = partition.IncarnationID(w.drawID())
+// duplicateRegistration returns the registration of a second process with the node's ID and address, on a new disk.
+func (w *world) duplicateRegistration(n *node) state.RegisterNode {
+	r := w.secondRegistration(n)
+	r.Node.Store = partition.StoreID(w.drawID())
+	r.Node.IncarnationNumber = 1
+	return r
+}
 
-	r := state.RegisterNode{}
+// secondRegistration returns a registration that differs from the node in the map only by its incarnation's ID.
+func (w *world) secondRegistration(n *node) state.RegisterNode {
+	mapped, _ := w.raft.machine.Map().Node(n.id)
+	r := state.RegisterNode{Node: *mapped}
+	r.Node.IncarnationID = partition.IncarnationID(w.drawID())
 	for _, other := range w.nodes {
 		if other.up && other.id != n.id {
 			r.LiveNodes = append(r.LiveNodes, other.id)
 		}
 	}
-
-	if isClone {
-		w.mapNamesMissingProcess = true
-		r.AcceptedIncarnation = mapped.Incarnation()
-		r.SilentIncarnation = mapped.Incarnation()
-		second.IncarnationNumber = mapped.IncarnationNumber + 1
-		second.PeerAddr = "elsewhere:7071"
-		for _, c := range n.process.reportedCopies {
-			r.Replicas = append(r.Replicas, partition.StoredReplica{
-				Partition: c.Partition,
-				Epoch:     c.Epoch,
-				Lineage:   c.Lineage,
-			})
-		}
-	} else {
-		second.Store = partition.StoreID(w.drawID())
-		second.IncarnationNumber = 1
-	}
-
-	r.Node = second
-	w.raft.propose(r)
+	return r
 }

@@ -122,3 +122,25 @@ func TestEarlierCloneRegistersLate(t *testing.T) {
 		t.Errorf("the node runs on its first clone in %d schedules, want 2", adopted)
 	}
 }
+
+// registerSecondProcess registers a second process with the node's ID: on a clone of the
+// directory at another address, or with a disk of its own at the node's address.
+func (w *world) registerSecondProcess(n *node, isClone bool) {
+	if !isClone {
+		w.raft.propose(w.duplicateRegistration(n))
+		return
+	}
+
+	w.mapNamesMissingProcess = true
+	mapped, _ := w.raft.machine.Map().Node(n.id)
+	r := w.secondRegistration(n)
+	r.AcceptedIncarnation = mapped.Incarnation()
+	r.SilentIncarnation = mapped.Incarnation()
+	r.Node.IncarnationNumber++
+	r.Node.PeerAddr = "elsewhere:7071"
+	for _, c := range n.process.reportedCopies {
+		stored := partition.StoredReplica{Partition: c.Partition, Epoch: c.Epoch, Lineage: c.Lineage}
+		r.Replicas = append(r.Replicas, stored)
+	}
+	w.raft.propose(r)
+}

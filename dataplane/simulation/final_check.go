@@ -93,6 +93,7 @@ func (w *world) isRecoveryLeftToOperator() bool {
 // coordinators notice. A recovered map leaves a partition to an unsafe recovery if its last
 // in-sync replica had not adopted the epoch that added it: the replica's report looks like that of a
 // new copy.
+// Each call that finds this case counts it in the coverage.
 func (w *world) dataLossExpected(id partition.ID) bool {
 	c := &w.raft.machine.Map().Partitions[id]
 	if len(c.Replicas) > 0 || len(c.Eligible) > 0 {

@@ -40,15 +40,22 @@ func (r register) step(s *span) (isLegal bool, next register) {
 		return r.sequence == noValue, r
 	case callConditionFailed:
 		return r.sequence == s.sequence && !s.conditionHolds(r.sequence), r
-	default: // an applied write
-		switch {
-		case s.sequence == noValue: // a delete that found no value
-			return r.sequence == noValue, r
-		case !s.conditionHolds(r.sequence) || s.existed != (r.sequence != noValue):
-			return false, r
-		case s.isDelete():
-			return true, register{latest: s.sequence}
-		}
+	default:
+		return r.stepApplied(s)
+	}
+}
+
+// stepApplied is step for an applied write.
+func (r register) stepApplied(s *span) (isLegal bool, next register) {
+	hasValue := r.sequence != noValue
+	switch {
+	case s.sequence == noValue: // a delete that found no value
+		return !hasValue, r
+	case !s.conditionHolds(r.sequence) || s.existed != hasValue:
+		return false, r
+	case s.isDelete():
+		return true, register{latest: s.sequence}
+	default:
 		return true, register{sequence: s.sequence, latest: s.sequence}
 	}
 }
@@ -78,31 +85,35 @@ func (c *call) conditionHolds(sequence uint64) bool {
 func (w *world) resolveCalls() map[*key][]*span {
 	histories := map[*key][]*span{}
 	for _, c := range w.calls {
-		s := &span{call: c, start: int64(c.startedAt) << tieBits, end: int64(c.returnedAt) << tieBits}
 		if w.truth[c.key.partition].wasUnsafelyRecovered() || c.transaction != nil {
 			continue // an unsafe recovery discarded some of the history, or transactionSpans covers the call
 		}
-
-		if s.isWrite() && w.truth[c.key.partition].log[c.sequence-1].Request != c.request {
-			// Another call with the same Idempotency-Key was applied, and is in the history.
-			// This call may have been applied too, after the result had been forgotten.
-			s.end = math.MaxInt64
-			if !c.resolveOutcome() {
-				continue
-			}
-		}
-		if c.outcome == callUnknown {
-			if !c.resolveOutcome() {
-				continue
-			}
-			s.end = math.MaxInt64
-		}
-
-		if c.outcome != callNotApplied {
+		if s := c.resolveSpan(); s != nil {
 			histories[c.key] = append(histories[c.key], s)
 		}
 	}
 	return histories
+}
+
+// resolveSpan settles the call's outcome, and returns its span, or nil if the call had no effect.
+func (c *call) resolveSpan() *span {
+	if c.outcome == callNotApplied {
+		return nil
+	}
+	s := &span{call: c, start: int64(c.startedAt) << tieBits, end: int64(c.returnedAt) << tieBits}
+
+	// A replayed result belongs to another call with the same Idempotency-Key, which is in the history itself. This
+	// call may have been applied too, after that result had been forgotten, so its own outcome is unknown.
+	isReplayed := c.isWrite() && c.w.truth[c.key.partition].log[c.sequence-1].Request != c.request
+	if c.outcome != callUnknown && !isReplayed {
+		return s
+	}
+
+	if !c.resolveOutcome() {
+		return nil
+	}
+	s.end = math.MaxInt64
+	return s
 }
 
 // checkHistories checks that the calls of each key are linearizable.

@@ -70,29 +70,54 @@ func (w *world) toleratesOneFault() bool {
 	})
 }
 
+// outage describes how loseMachine stops the machines.
+type outage struct {
+	isClean      bool                   // the nodes shut down, rather than lose power
+	coordinators map[*node]*coordinator // the coordinators that share the machines of nodes
+}
+
+func (w *world) drawOutage() outage {
+	o := outage{isClean: w.chance(0.5), coordinators: map[*node]*coordinator{}}
+	if w.chance(0.5) {
+		for i, c := range w.coordinators {
+			o.coordinators[w.nodes[i]] = c
+		}
+	}
+	return o
+}
+
+// stopMachine stops a node, and the coordinator on its machine, until startMachine.
+func (o outage) stopMachine(n *node) {
+	n.staysDown = true
+	if o.isClean {
+		n.shutDown()
+	} else {
+		n.crash(powerLoss)
+	}
+	if c := o.coordinators[n]; c != nil {
+		c.stop()
+	}
+}
+
+func (o outage) startMachine(n *node) {
+	n.staysDown = false
+	n.start()
+	if c := o.coordinators[n]; c != nil {
+		c.start()
+	}
+}
+
+// mayHideExit reports whether the coordinators may miss the exit of a node.
+func (o outage) mayHideExit() bool { return !o.isClean || len(o.coordinators) > 0 }
+
 // loseMachine stops the nodes one after another, and starts all but one again. It returns those that must serve.
 func (w *world) loseMachine(nodes []*node) []*node {
 	w.coverage[machinesLostForever]++
 	w.profile.rebalancing = true
-	isClean := w.chance(0.5)
-	coordinators := map[*node]*coordinator{} // these share the machines of nodes
-	if w.chance(0.5) {
-		for i, c := range w.coordinators {
-			coordinators[w.nodes[i]] = c
-		}
-	}
-
+	o := w.drawOutage()
 	for _, n := range nodes {
 		w.runCallsFor(w.drawDuration(4 * time.Second))
-		n.staysDown = true
-		if isClean {
-			n.shutDown()
-		} else {
-			n.crash(powerLoss)
-		}
-		if c := coordinators[n]; c != nil {
-			c.stop()
-		}
+		o.stopMachine(n)
 	}
 	w.runFor(2 * shutdownTimeout)
 
@@ -101,16 +126,13 @@ func (w *world) loseMachine(nodes []*node) []*node {
 	nodes = slices.DeleteFunc(nodes, func(n *node) bool { return n == absent })
 	acceptedBefore := w.coverage[logsAccepted]
 	for _, n := range nodes {
-		n.staysDown = false
-		n.start()
-		if c := coordinators[n]; c != nil {
-			c.start()
-		}
+		o.startMachine(n)
 		w.runFor(w.drawDuration(2 * time.Second))
 	}
 
-	if !isClean || len(coordinators) > 0 {
-		for range 6 { // the coordinators may have no leader yet, or the epoch may change first
+	if o.mayHideExit() {
+		const attempts = 6 // the coordinators may have no leader yet, or the epoch may change first
+		for range attempts {
 			w.runFor(time.Second)
 			w.recoverFrom(absent)
 		}
@@ -118,7 +140,7 @@ func (w *world) loseMachine(nodes []*node) []*node {
 
 	// A clean stop records the logs as verified, so the coordinators must not have to accept an unverified one.
 	w.runFor(lastingRecoveryTime)
-	if isClean && w.coverage[logsAccepted] > acceptedBefore {
+	if o.isClean && w.coverage[logsAccepted] > acceptedBefore {
 		w.fail("NOT SERVING: a partition has waited for %s after a clean stop", absent.id)
 	}
 	return nodes

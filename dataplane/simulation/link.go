@@ -81,11 +81,14 @@ func (p *process) reaches(id partition.NodeID) bool {
 	return id == p.n.id || slices.ContainsFunc(p.links, func(l link) bool { return l.up && l.node == id })
 }
 
-// unreachableNodes returns the nodes whose links have been down for some seconds.
+// unreachableAfter is how long a link must be down before a heartbeat reports it, as in a real node.
+const unreachableAfter = 3 * time.Second
+
+// unreachableNodes returns the nodes whose links have been down for longer than unreachableAfter.
 func (p *process) unreachableNodes() (ids []partition.NodeID) {
 	for _, n := range p.n.w.regularNodes() {
 		downSince := max(p.links[n.index].downAt, p.n.startedAt)
-		if !n.isIdle() && !p.reaches(n.id) && p.n.w.now > downSince.add(3*time.Second) {
+		if !n.isIdle() && !p.reaches(n.id) && p.n.w.now > downSince.add(unreachableAfter) {
 			ids = append(ids, n.id)
 		}
 	}

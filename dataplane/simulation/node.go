@@ -81,7 +81,9 @@ func (n *node) start() {
 	n.pid++
 	n.startedAt = w.now
 
-	w.replaceIfTooOld(n.binary, &n.binary, n.disk.clusterVersion)
+	if n.binary < n.disk.clusterVersion {
+		n.binary = w.replaceOldBinary()
+	}
 	n.chooseMachine()
 	n.maybeBackUp()
 	n.disk.incarnations.startNext(w.random.Uint64())
@@ -91,7 +93,13 @@ func (n *node) start() {
 	p.loadCopies()
 	n.recordLastCopyStart()
 	w.logf("%s starts: store %s, incarnation %v", n.id, p.self.Store, p.self.Incarnation)
+	p.beginWork()
+}
 
+// beginWork runs the replicas for the first time, connects to the other nodes, and schedules all periodic work.
+func (p *process) beginWork() {
+	n := p.n
+	w := n.w
 	for _, g := range p.groups {
 		g.replicas.SetBackpressure(p.now(), n.backpressure)
 		g.processOutput()

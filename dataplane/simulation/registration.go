@@ -146,13 +146,7 @@ func (p *process) adoptMap(m *partition.Map) {
 	p.n.w.logf("%s has map version %d", p.n.id, m.Version)
 
 	if p.isRegistered() {
-		if p.n.runsOnRestoredDisk() {
-			p.n.w.fail("%s: incarnation %v is accepted, but its directory was restored from before incarnation %v",
-				p.n.id, p.self.Incarnation, p.n.originalDisk.incarnations.latest)
-		}
-		p.n.disk.raiseClusterVersion(m.ClusterVersion)
-		p.n.disk.verifiedLogs = nil
-		p.n.disk.incarnations.acceptLatest(m.Version) // the disk syncs the incarnation before the replicas get the map
+		p.persistAcceptance(m)
 	}
 
 	p.detectSuperseded(m)
@@ -171,6 +165,18 @@ func (p *process) adoptMap(m *partition.Map) {
 		p.restartUnregistered()
 	}
 	p.retryWaiting()
+}
+
+// persistAcceptance records on disk that a map names this incarnation. It must run before the replicas get that map.
+func (p *process) persistAcceptance(m *partition.Map) {
+	n := p.n
+	if n.runsOnRestoredDisk() {
+		n.w.fail("%s: incarnation %v is accepted, but its directory was restored from before incarnation %v",
+			n.id, p.self.Incarnation, n.originalDisk.incarnations.latest)
+	}
+	n.disk.raiseClusterVersion(m.ClusterVersion)
+	n.disk.verifiedLogs = nil
+	n.disk.incarnations.acceptLatest(m.Version)
 }
 
 // restartUnregistered handles a map that names another incarnation than the running one,

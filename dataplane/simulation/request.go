@@ -116,64 +116,88 @@ func (p *process) readLocally(q *request) {
 	switch {
 	case before == nil || (!before.Serving && !hasReadGrant(before)):
 		q.advance()
-		return
 	case !before.Serving && !before.DirtyKeys.IsClean(q.op.Key):
 		w.coverage[dirtyKeyReads]++
 		q.advance()
-		return
 	case before.MayBeLocked(q.op.Key):
 		w.coverage[lockedKeyReads]++
 		q.advance()
+	default:
+		r := &localRead{q: q, before: before, state: p.states[id]}
+		p.maybePauseBefore(r.readValue)
+	}
+}
+
+// localRead is the state that readLocally keeps across pauses of the process.
+type localRead struct {
+	q      *request
+	before *replica.View // the view from before the value was read
+	state  *replicaState
+
+	// readValue sets these fields.
+	value   []byte
+	version entry.Version
+	found   bool
+}
+
+func (r *localRead) readValue() {
+	var err error
+	r.value, r.version, r.found, err = r.state.Get(r.q.op.Key)
+	if err != nil {
+		r.q.advance()
 		return
 	}
+	r.q.p.maybePauseBefore(r.confirm)
+}
 
-	state := p.states[id]
-	p.maybePauseBefore(func() {
-		value, version, found, err := state.Get(q.op.Key)
-		if err != nil {
-			q.advance()
-			return
-		}
+func (r *localRead) hasTTL() bool { return r.found && r.version.Expires != entry.Never }
 
-		resp := replica.Response{
-			Outcome:   replica.NotFound,
-			Partition: id,
-			Epoch:     before.Epoch,
-			Lineage:   before.Lineage,
-		}
-		if found {
-			resp.Outcome = replica.Found
-			resp.Value = value
-			resp.Format = version.Format
-			resp.Result.Sequence = version.Sequence
-		}
+// confirm responds if the replica may still serve the value, and otherwise routes the read to the primary.
+func (r *localRead) confirm() {
+	p := r.q.p
+	w := p.n.w
+	id := r.q.op.Partition
+	after := p.views[id]
+	now := p.now()
+	switch {
+	case p.states[id] != r.state || !stillAllowsRead(r.before, after, now):
+		w.coverage[localReadsRejected]++
+		r.q.advance()
+	case r.hasTTL() && !after.IsUnexpired(r.version.Expires, now):
+		w.coverage[readsNearExpiry]++
+		r.q.advance()
+	case after.Serving:
+		w.coverage[localReads]++
+		r.respond(after)
+	default:
+		w.coverage[secondaryReads]++
+		r.respond(after)
+	}
+}
 
-		p.maybePauseBefore(func() {
-			after := p.views[id]
-			now := p.now()
-			switch {
-			case p.states[id] != state || !stillAllowsRead(before, after, now):
-				w.coverage[localReadsRejected]++
-				q.advance()
-				return
-			case found && version.Expires != entry.Never && !after.IsUnexpired(version.Expires, now):
-				w.coverage[readsNearExpiry]++
-				q.advance()
-				return
-			case after.Serving:
-				w.coverage[localReads]++
-			default:
-				w.coverage[secondaryReads]++
-			}
+// respond checks a read that a view has confirmed against the ground truth, and finishes the request.
+func (r *localRead) respond(view *replica.View) {
+	q := r.q
+	truth := q.p.n.w.truth[q.op.Partition]
+	q.p.checkFencedRead(q)
+	truth.checkHorizon(q.p, view)
+	if r.hasTTL() {
+		truth.checkUnexpired(q, view, r.version)
+	}
 
-			p.checkFencedRead(q)
-			w.truth[id].checkHorizon(p, after)
-			if found && version.Expires != entry.Never {
-				w.truth[id].checkUnexpired(q, after, version)
-			}
-			q.finish(routing.Responded, resp)
-		})
-	})
+	resp := replica.Response{
+		Outcome:   replica.NotFound,
+		Partition: q.op.Partition,
+		Epoch:     r.before.Epoch,
+		Lineage:   r.before.Lineage,
+	}
+	if r.found {
+		resp.Outcome = replica.Found
+		resp.Value = r.value
+		resp.Format = r.version.Format
+		resp.Result.Sequence = r.version.Sequence
+	}
+	q.finish(routing.Responded, resp)
 }
 
 // maybePauseBefore runs the last check before a response, usually at once. Sometimes the
@@ -314,12 +338,18 @@ func (p *process) deliverResponse(resp replica.Response) {
 		truth.checkResponse(a.q, resp)
 		truth.checkReplicaCount(p, &resp)
 	}
+	p.sendResponse(a, resp)
+}
 
+// sendResponse sends a response to the process that made the attempt. It is lost unless that process is this one, or
+// still has a link to it.
+func (p *process) sendResponse(a *attempt, resp replica.Response) {
 	if a.q.p == p {
 		p.later(0, func() { a.q.handleResponse(a, resp) })
 		return
 	}
 
+	w := p.n.w
 	q := a.q
 	resp = w.recodeResponse(resp)
 	w.net.sendOnce(p.n.index, q.p.n.index, func() {

@@ -25,21 +25,28 @@ func (w *world) slowLearner(fallback *node) {
 	}
 
 	n := fallback
-	foundLearner := false
-	for i := range m.Partitions {
-		for _, r := range m.Partitions[i].Learners {
-			n = w.machineOf(r.Node)
-			foundLearner = true
-		}
+	learner := w.lastLearner(m)
+	if learner != nil {
+		n = learner
 	}
 
 	w.coverage[faultSlowLearner]++
 	n.throttle = learnerThrottle{until: w.now.add(w.drawDuration(8 * time.Second)), bytesPerSecond: 200 + w.pick(5000)}
 	w.logf("learners at %s receive %d bytes per second until %v",
 		n.id, n.throttle.bytesPerSecond, time.Duration(n.throttle.until))
-	if !foundLearner {
+	if learner == nil {
 		w.removeReplica(m, n.id)
 	}
+}
+
+// lastLearner returns the machine of the last learner in a map, or nil.
+func (w *world) lastLearner(m *partition.Map) (last *node) {
+	for i := range m.Partitions {
+		for _, r := range m.Partitions[i].Learners {
+			last = w.machineOf(r.Node)
+		}
+	}
+	return last
 }
 
 // removeReplica removes a node's replica from one partition's in-sync set.

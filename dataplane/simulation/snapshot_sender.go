@@ -12,6 +12,10 @@ import (
 const noConnection = 0
 
 // outgoingSnapshot is a snapshot that is being sent to a learner.
+//
+// The sender waits for the throttle (sendNext), sends one part (sendPart), and repeats that after each reply. If the
+// connection breaks (handleDisconnect), it asks on a new one how many parts have arrived (queryProgress), and
+// continues from there (resume). Every transfer ends in finish.
 type outgoingSnapshot struct {
 	p           *process
 	request     replica.SnapshotRequest
@@ -29,30 +33,33 @@ type outgoingSnapshot struct {
 func (p *process) sendSnapshot(req replica.SnapshotRequest) {
 	w := p.n.w
 	w.coverage[snapshotsRequested]++
-	p.later(w.between(0, w.profile.snapshotTime/4), func() {
-		isWanted := false
-		p.group(req.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) {
-			isWanted = g.StartSnapshotSend(now, req)
-		})
-		o := &outgoingSnapshot{p: p, request: req, to: p.machineIndexOf(req.To)}
-		if !isWanted {
-			o.finish(errUnwanted)
-			return
-		}
+	p.later(w.between(0, w.profile.snapshotTime/4), func() { p.startSnapshot(req) })
+}
 
-		state := p.states[req.Partition]
-		if state == nil || !p.links[o.to].up || state.readFile(wholeFile) != nil {
-			o.finish(errSnapshotBroken)
-			return
-		}
-
-		o.capture(state)
-		w.logf("%s sends snapshot %d of %s at sequence %d to %s",
-			p.n.id, req.ID, req.Partition, o.meta.Applied.Sequence, req.To)
-		p.outgoing = append(p.outgoing, o)
-		o.connection = p.links[o.to].id
-		o.sendNext()
+// startSnapshot captures the state and sends its first part, if the replica still wants that.
+func (p *process) startSnapshot(req replica.SnapshotRequest) {
+	isWanted := false
+	p.group(req.Partition).input(func(g *replica.ExecutorGroup, now replica.Time) { // input calls this at once
+		isWanted = g.StartSnapshotSend(now, req)
 	})
+	o := &outgoingSnapshot{p: p, request: req, to: p.machineIndexOf(req.To)}
+	if !isWanted {
+		o.finish(errUnwanted)
+		return
+	}
+
+	state := p.states[req.Partition]
+	if state == nil || !p.links[o.to].up || state.readFile(wholeFile) != nil {
+		o.finish(errSnapshotBroken)
+		return
+	}
+
+	o.capture(state)
+	p.n.w.logf("%s sends snapshot %d of %s at sequence %d to %s",
+		p.n.id, req.ID, req.Partition, o.meta.Applied.Sequence, req.To)
+	p.outgoing = append(p.outgoing, o)
+	o.connection = p.links[o.to].id
+	o.sendNext()
 }
 
 // capture copies the replica's state into the snapshot, and describes that copy in meta.
@@ -93,24 +100,27 @@ func (o *outgoingSnapshot) sendNext() {
 	}
 
 	o.isThrottled = true
-	o.p.later(pause, func() {
-		o.isThrottled = false
-		if !o.p.replicasWith(o.request.Partition).IsSnapshotSendActive(o.request) {
-			o.finish(errUnwanted)
-			return
-		}
+	o.p.later(pause, func() { o.sendAfterThrottle(transit) })
+}
 
-		l := &o.p.links[o.to]
-		if !l.up {
-			o.handleDisconnect()
-			return
-		}
-		if l.id != o.connection {
-			w.coverage[snapshotsReconnected]++
-			o.connection = l.id
-		}
-		o.sendPart(transit)
-	})
+// sendAfterThrottle sends the next part, unless the transfer was cancelled or the link has broken during the pause.
+func (o *outgoingSnapshot) sendAfterThrottle(transit time.Duration) {
+	o.isThrottled = false
+	if !o.p.replicasWith(o.request.Partition).IsSnapshotSendActive(o.request) {
+		o.finish(errUnwanted)
+		return
+	}
+
+	l := &o.p.links[o.to]
+	if !l.up {
+		o.handleDisconnect()
+		return
+	}
+	if l.id != o.connection {
+		o.p.n.w.coverage[snapshotsReconnected]++
+		o.connection = l.id
+	}
+	o.sendPart(transit)
 }
 
 // sendPart sends the next part, which arrives after the transit time, and handles the reply.
@@ -123,20 +133,25 @@ func (o *outgoingSnapshot) sendPart(transit time.Duration) {
 	p.sendReliably(o.to, pid, transit, func(receiver *process) {
 		err := receiver.receivePart(o, connection, number)
 		p.replyReliably(o.to, pid, func() {
-			switch {
-			case connection != o.connection: // the sender has given up this connection
-			case errors.Is(err, errUnknownSnapshot) && number != partBegin:
-				o.handleDisconnect() // the receiver knows the snapshot by an earlier connection
-			case err != nil:
-				o.finish(err)
-			case number == partEnd:
-				o.finish(nil)
-			default:
-				o.nextPart++
-				o.sendNext()
+			if connection == o.connection { // otherwise the sender has given up this connection
+				o.handlePartReply(number, err)
 			}
 		})
 	})
+}
+
+func (o *outgoingSnapshot) handlePartReply(number snapshotPart, err error) {
+	switch {
+	case errors.Is(err, errUnknownSnapshot) && number != partBegin:
+		o.handleDisconnect() // the receiver knows the snapshot by an earlier connection
+	case err != nil:
+		o.finish(err)
+	case number == partEnd:
+		o.finish(nil)
+	default:
+		o.nextPart++
+		o.sendNext()
+	}
 }
 
 // injectInterruption injects a fault while a part is in flight: the connection breaks, or

@@ -115,27 +115,32 @@ func guessPositions(history, writes []*span) {
 		if s.isPlaced {
 			continue
 		}
-
-		// Try the gap after each write. The index -1 stands for the gap before the first one.
-		for i := -1; i < len(writes); i++ {
-			begins := int64(0)
-			ends := endOfTime
-			if i >= 0 {
-				begins = writes[i].start
-			}
-			if i+1 < len(writes) {
-				ends = writes[i+1].end
-			}
-
-			isAbsent := i < 0 || writes[i].isDelete()
-			if isAbsent && begins < s.end && s.start < ends {
-				s.isPlaced = true
-				s.previousWrite = noWrite
-				if i >= 0 {
-					s.previousWrite = writes[i].sequence
-				}
-				break
-			}
+		if previous, found := s.firstAbsence(writes); found {
+			s.previousWrite = previous
+			s.isPlaced = true
 		}
 	}
+}
+
+// firstAbsence finds the first time without a value that may overlap the span. It returns the sequence of the delete
+// that begins this time, or noWrite.
+func (s *span) firstAbsence(writes []*span) (previousWrite uint64, found bool) {
+	// The absence lasts at most until the next write has ended.
+	overlaps := func(begins int64, laterWrites []*span) bool {
+		ends := endOfTime
+		if len(laterWrites) > 0 {
+			ends = laterWrites[0].end
+		}
+		return begins < s.end && s.start < ends
+	}
+
+	if overlaps(0, writes) {
+		return noWrite, true
+	}
+	for i, write := range writes {
+		if write.isDelete() && overlaps(write.start, writes[i+1:]) {
+			return write.sequence, true
+		}
+	}
+	return noWrite, false
 }

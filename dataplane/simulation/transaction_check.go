@@ -127,22 +127,7 @@ func (v keyVersion) satisfies(c *transaction.Check) bool {
 
 // evaluate returns the result of a transaction, and the writes of its branch. It shares no code with the product.
 func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Result, []keyVersion) {
-	result := &transaction.Result{FailedCheck: transaction.NoFailedCheck}
-
-	// The first check that fails selects the Else branch.
-	branch := tx.Then
-	for i := range tx.Checks {
-		c := &tx.Checks[i]
-		current := versionOf(c.Key)
-		if !current.satisfies(c) {
-			result.FailedCheck = i
-			branch = tx.Else
-			if tx.ReturnCurrent && current.present {
-				result.Current = &transaction.Value{Sequence: current.sequence, Data: current.value}
-			}
-			break
-		}
-	}
+	result, branch := versionOf.chooseBranch(tx)
 
 	// A branch uses each key at most once, so every operation sees the state from before the transaction.
 	var writes []keyVersion
@@ -153,9 +138,7 @@ func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Re
 		next := keyVersion{put: &entry.Entry{Key: o.Key}}
 		switch o.Action {
 		case transaction.Get:
-			if current.present {
-				r.Value = &transaction.Value{Sequence: current.sequence, Data: current.value}
-			}
+			r.Value = current.resultValue()
 		case transaction.Put:
 			next.present = true
 			next.value = o.Value
@@ -163,17 +146,9 @@ func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Re
 			next.present = current.present
 			next.value = current.value
 		case transaction.Increment:
-			text := "0"
-			if current.present {
-				text = string(current.value)
-			}
-			old, err := strconv.ParseInt(text, 10, 64)
-			if err != nil {
-				return rejected(result, transaction.NotAnInteger, i), nil
-			}
-			sum := old + o.Delta
-			if (sum > old) != (o.Delta > 0) { // the sum has wrapped around
-				return rejected(result, transaction.Overflow, i), nil
+			sum, why := current.plus(o.Delta)
+			if why != transaction.NotRejected {
+				return rejected(result, why, i), nil
 			}
 			r.Sum = sum
 			next.present = true
@@ -187,6 +162,50 @@ func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Re
 		}
 	}
 	return result, writes
+}
+
+// chooseBranch returns the result of a transaction's checks, and the branch to run: Else if any check fails.
+func (versionOf contents) chooseBranch(tx *transaction.Transaction) (*transaction.Result, []transaction.Op) {
+	for i := range tx.Checks {
+		c := &tx.Checks[i]
+		current := versionOf(c.Key)
+		if current.satisfies(c) {
+			continue
+		}
+
+		result := &transaction.Result{FailedCheck: i}
+		if tx.ReturnCurrent {
+			result.Current = current.resultValue()
+		}
+		return result, tx.Else
+	}
+	return &transaction.Result{FailedCheck: transaction.NoFailedCheck}, tx.Then
+}
+
+// resultValue returns the value as a transaction reports it, or nil if there is none.
+func (v keyVersion) resultValue() *transaction.Value {
+	if !v.present {
+		return nil
+	}
+	return &transaction.Value{Sequence: v.sequence, Data: v.value}
+}
+
+// plus returns the result of an increment, or why it is rejected. A missing value counts as zero.
+func (v keyVersion) plus(delta int64) (sum int64, why transaction.Rejection) {
+	text := "0"
+	if v.present {
+		text = string(v.value)
+	}
+	old, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		return 0, transaction.NotAnInteger
+	}
+
+	sum = old + delta
+	if (sum > old) != (delta > 0) { // the sum has wrapped around
+		return 0, transaction.Overflow
+	}
+	return sum, transaction.NotRejected
 }
 
 // rejected returns the result of a transaction that is rejected because of the operation at an index.

@@ -130,7 +130,11 @@ func (d *transactionDriver) runRound() {
 		w.coverage[driversStopped]++
 		return
 	}
+	d.routeAll(round)
+}
 
+// routeAll routes the operations of a round concurrently, and runs the next round once all have a verdict.
+func (d *transactionDriver) routeAll(round []replica.Operation) {
 	verdicts := make([]routing.Decision, len(round))
 	open := len(round)
 	for i, op := range round {
@@ -154,26 +158,30 @@ func (d *transactionDriver) route(op replica.Operation, onVerdict func(routing.D
 		delay = w.drawDuration(1500 * time.Millisecond)
 	}
 
-	p.later(delay, func() {
-		q := &request{p: p, call: d.call, op: op, onVerdict: onVerdict}
-		switch op.Action {
-		case replica.Get:
-			w.coverage[transactionGets]++
-			q.open(replica.Get)
-			p.readLocally(q)
-		case replica.Transact: // it only asks the primary to delay competing writes, or to stop that
-			w.coverage[turnsOfDrivers]++
-			q.open(replica.Get)
-			q.advance()
-		default: // a step of two-phase commit
-			q.op.Request = p.newRequestID()
-			if op.Action == replica.Decide {
-				w.callsByRequest[q.op.Request] = d.call
-			}
-			q.open(op.Action)
-			q.advance()
+	p.later(delay, func() { d.start(&request{p: p, call: d.call, op: op, onVerdict: onVerdict}) })
+}
+
+// start executes the request for one of the driver's operations.
+func (d *transactionDriver) start(q *request) {
+	p := d.p
+	w := p.n.w
+	switch q.op.Action {
+	case replica.Get:
+		w.coverage[transactionGets]++
+		q.open(replica.Get)
+		p.readLocally(q)
+	case replica.Transact: // it only asks the primary to delay competing writes, or to stop that
+		w.coverage[turnsOfDrivers]++
+		q.open(replica.Get)
+		q.advance()
+	default: // a step of two-phase commit
+		q.op.Request = p.newRequestID()
+		if q.op.Action == replica.Decide {
+			w.callsByRequest[q.op.Request] = d.call
 		}
-	})
+		q.open(q.op.Action)
+		q.advance()
+	}
 }
 
 func (d *transactionDriver) respond(r *twophase.Result) {

@@ -91,28 +91,20 @@ func (w *world) installAtCoordinator(c *coordinator, binary partition.ClusterVer
 	w.crashCoordinator(c)
 }
 
-// replaceIfTooOld installs the new binary if the running one is too old for a cluster version, as an operator would.
-// It reports whether it did.
-func (w *world) replaceIfTooOld(
-	running partition.ClusterVersion,
-	installed *partition.ClusterVersion,
-	needed partition.ClusterVersion,
-) bool {
-	if needed <= running {
-		return false
-	}
+// replaceOldBinary counts a binary that is too old for its data, and returns the one that an operator installs instead.
+func (w *world) replaceOldBinary() partition.ClusterVersion {
 	w.coverage[oldBinariesRejected]++
-	*installed = newBinary
-	return true
+	return newBinary
 }
 
 // restartIfTooOld restarts the process with the new binary if it is too old for a map, and reports whether it does.
 func (p *process) restartIfTooOld(m *partition.Map) bool {
 	n := p.n
-	if !n.w.replaceIfTooOld(p.highestClusterVersion, &n.binary, m.ClusterVersion) {
+	if m.ClusterVersion <= p.highestClusterVersion {
 		return false
 	}
 
+	n.binary = n.w.replaceOldBinary()
 	p.checkClusterVersion(m.ClusterVersion, "a map")
 	p.later(100*time.Millisecond, func() {
 		n.crash(processExit)
@@ -171,14 +163,17 @@ func (c *coordinator) recordClusterVersions() {
 // version was raised.
 func (c *coordinator) restartIfTooOld() {
 	w := c.w
-	if w.replaceIfTooOld(c.highestClusterVersion, &c.binary, c.machine.Map().ClusterVersion) {
-		c.highestClusterVersion = newBinary
-		w.after(0, func() {
-			if w.allowsFaults() {
-				w.crashCoordinator(c)
-			}
-		})
+	if c.machine.Map().ClusterVersion <= c.highestClusterVersion {
+		return
 	}
+
+	c.binary = w.replaceOldBinary()
+	c.highestClusterVersion = newBinary
+	w.after(0, func() {
+		if w.allowsFaults() {
+			w.crashCoordinator(c)
+		}
+	})
 }
 
 // checkVersionChange checks what a command did to the cluster version. u and frozen are from before the command.
@@ -191,23 +186,29 @@ func (w *world) checkVersionChange(
 		return
 	}
 
-	_, byOperator := c.(state.AdminCommand)
 	switch {
 	case after.ClusterVersion < before.ClusterVersion:
 		w.fail("%T lowers the cluster version", c)
 	case after.ClusterVersion > before.ClusterVersion && isClusterCreated(before):
 		w.coverage[clusterVersionsRaised]++
-		isBehind := func(p state.ProcessClusterVersion) bool { return p.Highest < after.ClusterVersion }
-		coordinatorsReady := len(u.Coordinators) > 0 && !slices.ContainsFunc(u.Coordinators, isBehind)
-		ignoresHold := u.Held && !byOperator
-		if ignoresHold || !coordinatorsReady {
-			w.fail("the cluster version is raised, although it is held or a coordinator does not know it: %+v", u)
-		}
+		w.checkVersionRaise(c, u, after.ClusterVersion)
 	}
 
 	isTooOld := func(n partition.Node) bool { return n.HighestClusterVersion < after.ClusterVersion }
 	if !w.wereCoordinatorsRestored() && slices.ContainsFunc(after.Nodes, isTooOld) {
 		w.fail("after %T, the map has a node that does not know its cluster version", c)
+	}
+}
+
+// checkVersionRaise checks that all coordinators support a new cluster version, and that only an operator overrides a
+// hold.
+func (w *world) checkVersionRaise(c state.Command, u state.Upgrade, raised partition.ClusterVersion) {
+	isBehind := func(p state.ProcessClusterVersion) bool { return p.Highest < raised }
+	coordinatorsReady := len(u.Coordinators) > 0 && !slices.ContainsFunc(u.Coordinators, isBehind)
+	_, byOperator := c.(state.AdminCommand)
+	ignoresHold := u.Held && !byOperator
+	if ignoresHold || !coordinatorsReady {
+		w.fail("the cluster version is raised, although it is held or a coordinator does not know it: %+v", u)
 	}
 }
 

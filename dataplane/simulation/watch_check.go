@@ -83,7 +83,7 @@ func (t *watcher) receive(c *watch.Content) error {
 // isChecked reports whether a partition's history is known. An unsafe recovery discards some of the history.
 func (t *watcher) isChecked(id partition.ID) bool { return !t.w.truth[id].wasUnsafelyRecovered() }
 
-// checkChange checks that a change is committed, and that no earlier change is missing.
+// checkChange applies a change to the client's values. It checks that the change is committed, and arrives in order.
 func (t *watcher) checkChange(e *watch.Event) {
 	w := t.w
 	h := &t.seen
@@ -104,14 +104,19 @@ func (t *watcher) checkChange(e *watch.Event) {
 		return
 	}
 
-	if !h.isSynced {
-		return
+	if h.isSynced {
+		t.advanceSeen(e)
 	}
-	s := &h.partitions[e.Partition]
+}
+
+// advanceSeen records a change as seen. It checks that the change is new, and that no earlier one is missing.
+func (t *watcher) advanceSeen(e *watch.Event) {
+	s := &t.seen.partitions[e.Partition]
+	sequence := e.Write.Sequence
 	key := string(e.Write.Key)
 	isRepeated := sequence == s.upTo && (s.isComplete || slices.Contains(s.shown, key))
 	if sequence < s.upTo || isRepeated {
-		w.fail("a watch at %s shows %q at sequence %d of %s again: the client has seen sequence %d",
+		t.w.fail("a watch at %s shows %q at sequence %d of %s again: the client has seen sequence %d",
 			t.p.n.id, key, sequence, e.Partition, s.upTo)
 	}
 	if sequence > s.upTo {
@@ -256,24 +261,28 @@ func (w *world) checkWatchersFollow() {
 			continue
 		}
 
-		for id, truth := range w.truth {
-			if !t.isChecked(partition.ID(id)) {
-				continue
+		for _, truth := range w.truth {
+			if t.isChecked(truth.id) {
+				t.checkFollows(truth)
 			}
-			for name, k := range truth.keys {
-				latest := k.latest()
-				if latest == nil {
-					continue
-				}
+		}
+	}
+}
 
-				isMissing := t.isWatched(latest.put) && latest.sequence > t.seen.partitions[id].upTo
-				if isMissing && w.now > latest.at.add(watchGrace) {
-					w.fail("NOT FOLLOWING: a watch of %q at %s has not seen the change of %q "+
-						"at sequence %d of %s after %v",
-						t.target.Text, t.p.n.id, name, latest.sequence, truth.id, time.Duration(w.now-latest.at))
-					return
-				}
-			}
+// checkFollows checks that the client has seen the last change of each watched key of a partition within watchGrace.
+func (t *watcher) checkFollows(truth *groundTruth) {
+	w := t.w
+	for name, k := range truth.keys {
+		latest := k.latest()
+		if latest == nil {
+			continue
+		}
+
+		isMissing := t.isWatched(latest.put) && latest.sequence > t.seen.partitions[truth.id].upTo
+		if isMissing && w.now > latest.at.add(watchGrace) {
+			w.fail("NOT FOLLOWING: a watch of %q at %s has not seen the change of %q at sequence %d of %s after %v",
+				t.target.Text, t.p.n.id, name, latest.sequence, truth.id, time.Duration(w.now-latest.at))
+			return
 		}
 	}
 }

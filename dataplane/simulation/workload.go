@@ -60,7 +60,24 @@ func (w *world) drawCall() *call {
 	if w.chance(shortTimeoutChance) && !w.profile.longTimeouts {
 		c.timeout = w.between(50*time.Millisecond, 3*time.Second)
 	}
+	c.drawOperation()
 
+	maySpan := w.profile.spanning > 0 && w.chance(w.profile.spanning)
+	if maySpan || w.chance(localTransactionChance) {
+		c.condition = replica.Condition{}
+		c.format = ""
+		c.drawTransaction(maySpan)
+	}
+
+	if !c.isRead() && w.chance(w.profile.idempotent) {
+		c.setIdempotencyKey()
+	}
+	return c
+}
+
+// drawOperation draws what the call does to its key: the action, and the condition and TTL if the action takes them.
+func (c *call) drawOperation() {
+	w := c.w
 	switch x := w.random.Float64(); {
 	case x < w.profile.reads:
 		c.action = replica.Get
@@ -76,23 +93,12 @@ func (w *world) drawCall() *call {
 	if c.action != replica.Get && w.chance(w.profile.conditional) {
 		c.condition = c.randomCondition()
 	}
-	if c.action != replica.Get && c.action != replica.Delete && w.chance(w.profile.ttls) {
+	takesTTL := c.action == replica.Put || c.action == replica.Touch
+	if takesTTL && w.chance(w.profile.ttls) {
 		c.ttl = w.drawDuration(3 * time.Second).Round(time.Millisecond)
 	} else if c.action == replica.Put {
 		c.keepTTL = w.chance(w.profile.ttls)
 	}
-
-	maySpan := w.profile.spanning > 0 && w.chance(w.profile.spanning)
-	if maySpan || w.chance(localTransactionChance) {
-		c.condition = replica.Condition{}
-		c.format = ""
-		c.drawTransaction(maySpan)
-	}
-
-	if !c.isRead() && w.chance(w.profile.idempotent) {
-		c.setIdempotencyKey()
-	}
-	return c
 }
 
 // setIdempotencyKey gives a write an Idempotency-Key. The key is new, or that of an earlier
@@ -109,32 +115,42 @@ func (c *call) setIdempotencyKey() {
 	binary.BigEndian.PutUint64(id.ID[:], uint64(len(w.idempotentCalls)+1))
 	w.fingerprints++ // the call's index is not unique, because a call to a node that is down is never recorded
 	binary.BigEndian.PutUint64(id.Fingerprint[:], w.fingerprints)
+	c.idempotency = id
 
 	switch {
 	case earlier == nil:
 		w.idempotentCalls = append(w.idempotentCalls, c)
 	case w.chance(misusedKeyChance):
-		c.key = earlier.key
-		c.condition = replica.Condition{} // c's ETags belong to another key
-		id.ID = earlier.idempotency.ID
-		if c.transaction != nil {
-			c.action = replica.Put
-			c.transaction = nil // the transaction's keys may be in another partition
-		}
+		c.misuseKeyOf(earlier)
 		w.coverage[keysReused]++
-	default: // the call retries the earlier one
-		c.key = earlier.key
-		c.action = earlier.action
-		c.value = earlier.value
-		c.condition = earlier.condition
-		c.ttl = earlier.ttl
-		c.format = earlier.format
-		id = earlier.idempotency
-		c.transaction = earlier.transaction
-		c.keepTTL = earlier.keepTTL
+	default:
+		c.becomeRetryOf(earlier)
 		w.coverage[retriedCalls]++
 	}
-	c.idempotency = id
+}
+
+// misuseKeyOf makes the call a different write of an earlier call's key, with the same Idempotency-Key.
+func (c *call) misuseKeyOf(earlier *call) {
+	c.key = earlier.key
+	c.condition = replica.Condition{} // c's ETags belong to another key
+	c.idempotency.ID = earlier.idempotency.ID
+	if c.transaction != nil {
+		c.action = replica.Put
+		c.transaction = nil // the transaction's keys may be in another partition
+	}
+}
+
+// becomeRetryOf makes the call the same request as an earlier one.
+func (c *call) becomeRetryOf(earlier *call) {
+	c.key = earlier.key
+	c.action = earlier.action
+	c.value = earlier.value
+	c.condition = earlier.condition
+	c.ttl = earlier.ttl
+	c.format = earlier.format
+	c.idempotency = earlier.idempotency
+	c.transaction = earlier.transaction
+	c.keepTTL = earlier.keepTTL
 }
 
 // randomCondition draws a precondition for a write. The thresholds are cumulative probabilities.
