@@ -76,10 +76,7 @@ type ClusterVersionMark struct {
 // Check returns a *ClusterVersionError if the cluster version is withdrawn, or too high for this binary. It returns
 // ErrNoClusterVersion for a mark that no binary has written.
 func (m ClusterVersionMark) Check() error {
-	// Files of older builds name a release, but lack the key "cluster_version". Callers verify the checksum first.
-	lacksKey := m.ClusterVersion == 0 && slices.Contains(releases[:], m.Release)
-	namesWrongRelease := m.ClusterVersion <= FirstClusterVersion && m.Release != releases[m.ClusterVersion]
-	if namesWrongRelease && !lacksKey {
+	if m.isDamaged() {
 		return ErrNoClusterVersion
 	}
 
@@ -88,6 +85,20 @@ func (m ClusterVersionMark) Check() error {
 		return &ClusterVersionError{Needed: m, Highest: highestClusterVersion}
 	}
 	return nil
+}
+
+// isDamaged reports whether a mark up to FirstClusterVersion names the wrong release. A higher one may come from a
+// release that this binary does not know.
+func (m ClusterVersionMark) isDamaged() bool {
+	switch {
+	case m.ClusterVersion > FirstClusterVersion:
+		return false
+	case m.ClusterVersion == 0:
+		// Files of older builds name a release, but lack the key "cluster_version". Callers verify the checksum first.
+		return !slices.Contains(releases[:], m.Release)
+	default:
+		return m.Release != releases[m.ClusterVersion]
+	}
 }
 
 // ClusterVersionError means that a directory, backup, message or cluster uses a cluster version that is either

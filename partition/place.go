@@ -112,7 +112,16 @@ func (p *placer) setQuotas() {
 func (p *placer) placeNext(remaining int) []int {
 	p.chosen = nil
 	clear(p.isChosen)
+	p.chooseRequired(remaining)
+	for len(p.chosen) < p.factor { // the other replicas can go anywhere
+		p.choose(p.leastShared(func(int) bool { return true }))
+	}
+	p.countChosen()
+	return p.chosen
+}
 
+// chooseRequired makes the choices without which the remaining partitions could not be placed.
+func (p *placer) chooseRequired(remaining int) {
 	// Take the nodes that must be in every remaining partition to use up their quota.
 	for i, q := range p.quota {
 		if q == remaining {
@@ -129,12 +138,10 @@ func (p *placer) placeNext(remaining int) []int {
 			}
 		}
 	}
+}
 
-	// The remaining replicas can go anywhere.
-	for len(p.chosen) < p.factor {
-		p.choose(p.leastShared(func(int) bool { return true }))
-	}
-
+// countChosen deducts the current partition from the quotas, and records which nodes share it.
+func (p *placer) countChosen() {
 	for _, i := range p.chosen {
 		p.quota[i]--
 		p.spread.add(p.domainQuota, i, -1)
@@ -142,7 +149,6 @@ func (p *placer) placeNext(remaining int) []int {
 			p.sharedPartitions[i][j]++
 		}
 	}
-	return p.chosen
 }
 
 // choose gives node i a replica of the current partition.

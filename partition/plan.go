@@ -216,30 +216,12 @@ func (p *plan) loadPlacement(o PlanOptions) {
 		inProgress[v.Partition] = v
 	}
 
-	cannotCatchUp := func(id ID, n int) bool {
-		return p.full[n] || (o.HasNoSpaceFor != nil && o.HasNoSpaceFor(id, p.nodes[n].ID))
-	}
-
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
 		move, isMoving := inProgress[c.ID]
 		hasNoSource := len(c.Replicas) == 0 || c.Primary == "" // a new replica is copied from the primary
 		p.pinned[i] = isMoving || hasNoSource
-
-		for _, list := range [2][]Replica{c.Replicas, c.Learners} {
-			for _, r := range list {
-				n, isActive := p.index[r.Node]
-				isLeaving := !isActive || (isMoving && r.Node == move.From)
-				if isLeaving {
-					continue
-				}
-				if c.IsLearner(r.Node) && cannotCatchUp(c.ID, n) {
-					p.blocked[i] = append(p.blocked[i], n)
-				} else {
-					p.current[i] = append(p.current[i], n)
-				}
-			}
-		}
+		p.loadReplicas(c, move.From, o)
 
 		// The incoming replica counts even if the configuration does not list it yet.
 		if n, isActive := p.index[move.To]; isActive && isMoving && !slices.Contains(p.current[i], n) {
@@ -250,6 +232,28 @@ func (p *plan) loadPlacement(o PlanOptions) {
 		for _, n := range p.planned[i] {
 			p.hosted[n] = append(p.hosted[n], c.ID)
 			p.replicaCount[n]++
+		}
+	}
+}
+
+// loadReplicas divides a partition's replicas on active nodes into current and blocked ones. It skips the replica on
+// outgoing, which is "" unless a move is in progress.
+func (p *plan) loadReplicas(c *Configuration, outgoing NodeID, o PlanOptions) {
+	cannotCatchUp := func(n int) bool {
+		return p.full[n] || (o.HasNoSpaceFor != nil && o.HasNoSpaceFor(c.ID, p.nodes[n].ID))
+	}
+
+	for _, list := range [2][]Replica{c.Replicas, c.Learners} {
+		for _, r := range list {
+			n, isActive := p.index[r.Node]
+			if !isActive || r.Node == outgoing {
+				continue
+			}
+			if c.IsLearner(r.Node) && cannotCatchUp(n) {
+				p.blocked[c.ID] = append(p.blocked[c.ID], n)
+			} else {
+				p.current[c.ID] = append(p.current[c.ID], n)
+			}
 		}
 	}
 }

@@ -92,7 +92,6 @@ func (b *primaryBalancer) isHeavier(x, y int) bool {
 // such move makes the load more even.
 func (b *primaryBalancer) moveOne() bool {
 	heaviest := 0
-	tried := make([]bool, len(b.primaryCount))
 	for n := range b.primaryCount {
 		if b.isHeavier(n, heaviest) {
 			heaviest = n
@@ -100,13 +99,9 @@ func (b *primaryBalancer) moveOne() bool {
 	}
 
 	// Try each node once, beginning with the lightest.
+	tried := make([]bool, len(b.primaryCount))
 	for range b.primaryCount {
-		to := noNode
-		for n := range b.primaryCount {
-			if !tried[n] && (to == noNode || b.isLighterWithOneMore(n, to)) {
-				to = n
-			}
-		}
+		to := b.lightestUntried(tried)
 		if !b.isMoreEven(heaviest, to) {
 			return false // the remaining nodes are heavier still
 		}
@@ -119,6 +114,17 @@ func (b *primaryBalancer) moveOne() bool {
 	return false
 }
 
+// lightestUntried returns the node that would be lightest with one more primary, among those not tried yet.
+func (b *primaryBalancer) lightestUntried(tried []bool) int {
+	best := noNode
+	for n := range b.primaryCount {
+		if !tried[n] && (best == noNode || b.isLighterWithOneMore(n, best)) {
+			best = n
+		}
+	}
+	return best
+}
+
 // searchStep records how the search reached a node: the node could hand partition over to taker.
 type searchStep struct {
 	reached   bool
@@ -129,36 +135,53 @@ type searchStep struct {
 // takePrimary gives a node one more primary. A breadth-first search finds the nearest nodes
 // that have enough primaries to give one away; the heaviest of them loses one. It returns false if there are none.
 func (b *primaryBalancer) takePrimary(to int) bool {
-	steps := make([]searchStep, len(b.primaryCount))
-	steps[to].reached = true
-	frontier := []int{to}
+	search := primarySearch{balancer: b, steps: make([]searchStep, len(b.primaryCount))}
+	search.steps[to].reached = true
 
-	for len(frontier) > 0 {
-		var next []int
-		best := noNode
-		for _, n := range frontier {
-			for _, p := range b.partitionsOf[n] {
-				giver := b.primaryOf[p]
-				if giver == noNode || steps[giver].reached {
-					continue
-				}
-
-				steps[giver] = searchStep{reached: true, taker: n, partition: p}
-				next = append(next, giver)
-				if b.isMoreEven(giver, to) && (best == noNode || b.isHeavier(giver, best)) {
-					best = giver
-				}
-			}
-		}
-
-		if best != noNode {
-			// Walk back along the path, handing each partition to the previous node.
-			for giver := best; giver != to; giver = steps[giver].taker {
-				b.assign(steps[giver].partition, steps[giver].taker)
-			}
+	for frontier := []int{to}; len(frontier) > 0; {
+		frontier = search.expand(frontier)
+		if giver := b.heaviestGiver(frontier, to); giver != noNode {
+			search.handOver(giver, to)
 			return true
 		}
-		frontier = next
 	}
 	return false
+}
+
+// heaviestGiver returns the heaviest of the nodes that would even the load by losing a primary to a node, or noNode.
+func (b *primaryBalancer) heaviestGiver(nodes []int, to int) int {
+	best := noNode
+	for _, n := range nodes {
+		if b.isMoreEven(n, to) && (best == noNode || b.isHeavier(n, best)) {
+			best = n
+		}
+	}
+	return best
+}
+
+// primarySearch is the state of one search of takePrimary.
+type primarySearch struct {
+	balancer *primaryBalancer
+	steps    []searchStep // indexed by node
+}
+
+// expand visits and returns the unreached nodes that could hand a partition over to a node of the frontier.
+func (s *primarySearch) expand(frontier []int) (next []int) {
+	for _, taker := range frontier {
+		for _, p := range s.balancer.partitionsOf[taker] {
+			giver := s.balancer.primaryOf[p]
+			if giver != noNode && !s.steps[giver].reached {
+				s.steps[giver] = searchStep{reached: true, taker: taker, partition: p}
+				next = append(next, giver)
+			}
+		}
+	}
+	return next
+}
+
+// handOver walks back along the path between two nodes, and hands each partition on it to its taker.
+func (s *primarySearch) handOver(from, to int) {
+	for giver := from; giver != to; giver = s.steps[giver].taker {
+		s.balancer.assign(s.steps[giver].partition, s.steps[giver].taker)
+	}
 }
