@@ -6,8 +6,12 @@ import (
 	"hash/crc32"
 )
 
-// assembly is a large message that is being received. Each priority has at most one at a
-// time.
+// assembly is a large message that is being received. Each priority has at most one at a time.
+//
+// An announcement opens the assembly with a body of at most initialAllocation bytes, so that merely claiming a size
+// costs little. When the pieces outgrow that body, it grows to the full size, which is reserved in the buffer that all
+// connections share. If that buffer is full, the message is discarded, because waiting for memory would also delay the
+// messages behind it. Either way, the last piece resets the assembly to its zero value.
 type assembly struct {
 	kind        kind
 	id          uint64
@@ -28,20 +32,27 @@ func (a *assembly) missing() int { return a.size - a.received }
 // discardedRequest stands in for a request that the reader had no memory for. It never appears on the wire.
 const discardedRequest = lastKind + 1
 
-// makeRoomForPiece grows a body to its full size. If the shared buffer has no room for that, it begins to discard the
-// message. A reply is never discarded, because this side has asked for it.
+// makeRoomForPiece handles a body that is too small for the next piece: it grows the body, or discards the message.
 func (f *frameReader) makeRoomForPiece(a *assembly) {
-	if a.kind != replyFrame {
-		if !a.isDiscarded {
-			a.isDiscarded = !f.shared.tryReserve(a.size)
-		}
-		if a.isDiscarded {
-			a.body = a.body[:0] // the remaining pieces must still be read, and overwrite the earlier ones
-			return
-		}
-		a.reserved = a.size
+	if a.kind == replyFrame { // a reply needs no reservation, because this side has asked for it
+		a.growToFullSize()
+		return
 	}
-	a.body = append(make([]byte, 0, a.size), a.body...)
+	if a.isDiscarded || !f.shared.tryReserve(a.size) {
+		a.discard()
+		return
+	}
+	a.reserved = a.size
+	a.growToFullSize()
+}
+
+func (a *assembly) growToFullSize() { a.body = append(make([]byte, 0, a.size), a.body...) }
+
+// discard gives the message up. The remaining pieces must still be read, and overwrite the earlier ones. Each fits,
+// because initialAllocation exceeds pieceBytes.
+func (a *assembly) discard() {
+	a.isDiscarded = true
+	a.body = a.body[:0]
 }
 
 // releaseLarge frees the incomplete messages of a connection that has closed.
@@ -52,7 +63,7 @@ func (f *frameReader) releaseLarge() {
 	}
 }
 
-// startLarge handles the announcement of a large message.
+// startLarge handles the announcement of a large message: one byte each for priority and kind, and four for the size.
 func (f *frameReader) startLarge(id uint64, body []byte) error {
 	if len(body) != announcementSize || body[0] >= byte(priorityCount) {
 		return fmt.Errorf("%w: malformed announcement of a large message, %d bytes", ErrProtocol, len(body))
@@ -90,16 +101,9 @@ func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id
 		f.makeRoomForPiece(a)
 	}
 
-	// Take what is already buffered, and read the rest straight into the message to avoid a copy.
 	room := a.body[len(a.body) : len(a.body)+length]
-	n := copy(room, f.buf[f.start:f.end])
-	f.start += n
-	for n < length {
-		read, err := f.r.Read(room[n:])
-		n += read
-		if err != nil && n < length {
-			return 0, 0, nil, unexpectedEOF(err)
-		}
+	if err := f.readFull(room); err != nil {
+		return 0, 0, nil, err
 	}
 
 	sum := crc32.Update(crc32.Checksum(header[lengthOffset:], castagnoli), castagnoli, room)
@@ -115,6 +119,20 @@ func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id
 	}
 	k, id, body = f.finishLarge(a)
 	return k, id, body, nil
+}
+
+// readFull fills dst. It takes what is already buffered, and reads the rest straight into dst to avoid a copy.
+func (f *frameReader) readFull(dst []byte) error {
+	n := copy(dst, f.buf[f.start:f.end])
+	f.start += n
+	for n < len(dst) {
+		read, err := f.r.Read(dst[n:])
+		n += read
+		if err != nil && n < len(dst) {
+			return unexpectedEOF(err)
+		}
+	}
+	return nil
 }
 
 // finishLarge frees the assembly of a message whose last piece has arrived, and returns the message.

@@ -41,22 +41,32 @@ func newLink(addr string, o Options, dial dialFunc) *link {
 func (l *link) run(ctx context.Context) {
 	wait := newBackoff()
 	for ctx.Err() == nil {
-		first, err := l.connect(ctx)
-		if err == nil {
-			for c := first; c != nil; {
-				c = l.serveUntilReplaced(ctx, c)
-			}
-			if connectedFor := time.Since(first.started); connectedFor > wait.MaxInterval {
-				wait.Reset()
-			}
-		} else if ctx.Err() == nil { // an attempt that Close has interrupted is not a failure
-			l.reportDialError(fmt.Errorf("connect to %s: %w", l.addr, err))
+		connectedFor := l.connectAndServe(ctx)
+		if connectedFor > wait.MaxInterval {
+			wait.Reset()
 		}
 
 		if !waitBackoff(ctx, wait, l.retryNow) {
 			return
 		}
 	}
+}
+
+// connectAndServe opens a connection, and serves it and its replacements until one closes. It returns for how long the
+// link was connected, which is zero after a failed attempt.
+func (l *link) connectAndServe(ctx context.Context) time.Duration {
+	first, err := l.connect(ctx)
+	if err != nil {
+		if ctx.Err() == nil { // an attempt that Close has interrupted is not a failure
+			l.reportDialError(fmt.Errorf("connect to %s: %w", l.addr, err))
+		}
+		return 0
+	}
+
+	for c := first; c != nil; {
+		c = l.serveUntilReplaced(ctx, c)
+	}
+	return time.Since(first.started)
 }
 
 // reportDialError makes the error of a failed attempt available to Err and to Options.OnDialError.
@@ -89,8 +99,12 @@ func (l *link) serveUntilReplaced(ctx context.Context, c *conn) *conn {
 	if previous != nil {
 		previous.retire()
 	}
+	return l.awaitRenewal(ctx, renew, closed)
+}
 
-	// A failed renewal needs no timer here, because the request for it is repeated every few seconds.
+// awaitRenewal returns a new connection once renew asks for one, or nil if the current one closes first. A failed
+// renewal needs no timer, because the request for it is repeated every few seconds.
+func (l *link) awaitRenewal(ctx context.Context, renew, closed <-chan struct{}) *conn {
 	for {
 		select {
 		case <-closed:

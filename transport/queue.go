@@ -111,11 +111,7 @@ func (q *queue) takeBatch(priority Priority, batch net.Buffers, limit int) net.B
 // finishBatch ends the write that takeBatch started, and keeps some of its buffers for reuse.
 func (q *queue) finishBatch() {
 	for i, b := range q.inFlight {
-		if cap(b) <= maxReusedBytes && len(q.freeBuffers) < maxFreeBuffers {
-			if b = q.recycle(b); b != nil {
-				q.freeBuffers = append(q.freeBuffers, b[:0])
-			}
-		}
+		q.recycle(b)
 		q.inFlight[i] = nil
 	}
 
@@ -125,19 +121,23 @@ func (q *queue) finishBatch() {
 	q.writingBytes = 0
 }
 
-// recycle returns the buffer if it should be reused. It returns nil once shrinkAfter large buffers in a row were mostly
-// empty, so that a burst does not occupy memory forever.
-func (q *queue) recycle(b []byte) []byte {
-	isUnderused := cap(b) > minBufferSize && len(b) <= cap(b)/4
-	if !isUnderused {
-		q.underused = 0
-		return b
+// recycle keeps a written buffer for reuse, if the queue needs one. Once shrinkAfter large buffers in a row were mostly
+// empty, it drops the buffer instead, so that a burst does not occupy memory forever.
+func (q *queue) recycle(b []byte) {
+	if cap(b) > maxReusedBytes || len(q.freeBuffers) >= maxFreeBuffers {
+		return
 	}
 
-	q.underused++
-	if q.underused < shrinkAfter {
-		return b
+	isUnderused := cap(b) > minBufferSize && len(b) <= cap(b)/4
+	if isUnderused {
+		q.underused++
+	} else {
+		q.underused = 0
 	}
-	q.underused = 0
-	return nil
+
+	if q.underused >= shrinkAfter {
+		q.underused = 0
+		return
+	}
+	q.freeBuffers = append(q.freeBuffers, b[:0])
 }

@@ -122,10 +122,7 @@ func (c *conn) handleRequest(id uint64, body []byte, isDiscarded bool) error {
 	cost := int64(requestOverhead + len(body))
 	c.mu.Lock()
 	backlog := c.backlog()
-	held := c.requestBytes.Load()
-	hasBacklog := backlog > c.options.SendBuffer || c.exceedsShared(backlog, sendBacklogFactor)
-	isBufferFull := held > 0 && held+cost > int64(c.options.RequestBuffer)
-	isRejected := isDiscarded || hasBacklog || isBufferFull
+	isRejected := isDiscarded || !c.hasRoomForRequest(cost)
 	if isRejected {
 		c.enqueue(PriorityNormal, rejectRequestFrame, id, nil)
 	}
@@ -142,7 +139,21 @@ func (c *conn) handleRequest(id uint64, body []byte, isDiscarded bool) error {
 	if isRejected {
 		return nil
 	}
+	c.dispatchRequest(id, body, cost)
+	return nil
+}
 
+// hasRoomForRequest reports whether the buffers can take another request and its reply. The caller holds mu.
+func (c *conn) hasRoomForRequest(cost int64) bool {
+	backlog := c.backlog()
+	held := c.requestBytes.Load()
+	hasBacklog := backlog > c.options.SendBuffer || c.exceedsShared(backlog, sendBacklogFactor)
+	isBufferFull := held > 0 && held+cost > int64(c.options.RequestBuffer) // an empty buffer accepts any request
+	return !hasBacklog && !isBufferFull
+}
+
+// dispatchRequest calls the handler. The request occupies the request buffer until the handler's first reply.
+func (c *conn) dispatchRequest(id uint64, body []byte, cost int64) {
 	c.requestBytes.Add(cost)
 	var replied atomic.Bool
 	c.options.Handler.Request(c, body, func(reply []byte) {
@@ -150,7 +161,6 @@ func (c *conn) handleRequest(id uint64, body []byte, isDiscarded bool) error {
 			c.queueReply(id, reply, cost)
 		}
 	})
-	return nil
 }
 
 // queueReply queues the reply to a request. It queues up to twice SendBuffer, because the
@@ -203,36 +213,40 @@ func (c *conn) writeQueued() {
 		}
 
 		batch = c.nextBatch(batch[:0])
-		c.isWriting = true
-		c.lastWrite.Store(c.now())
-		c.mu.Unlock()
-
-		c.addChecksums()
-		if err := c.writeBatch(batch); err != nil {
-			c.fail(err)
-		}
-		clear(batch)
-
-		c.mu.Lock()
-		c.isWriting = false
-		for i := range c.queues {
-			c.queues[i].finishBatch()
-		}
-		c.releaseWritten()
+		c.sendBatch(batch)
 	}
+}
+
+// sendBatch writes the result of nextBatch, and frees its memory. An error closes the connection. The caller holds mu,
+// which sendBatch releases during the write.
+func (c *conn) sendBatch(batch net.Buffers) {
+	c.isWriting = true
+	c.lastWrite.Store(c.now())
+	c.mu.Unlock()
+
+	c.addChecksums()
+	if err := c.writeBatch(batch); err != nil {
+		c.fail(err)
+	}
+	clear(batch)
+
+	c.mu.Lock()
+	c.isWriting = false
+	for i := range c.queues {
+		c.queues[i].finishBatch()
+	}
+	c.releaseWritten()
 }
 
 // nextBatch takes the next data to write, the most urgent first. It takes at most
 // maxWriteSize of each priority, so that an urgent message does not wait for the whole
 // backlog. The caller holds mu.
 func (c *conn) nextBatch(batch net.Buffers) net.Buffers {
-	for priority := PriorityUrgent; ; priority-- {
+	for _, priority := range [priorityCount]Priority{PriorityUrgent, PriorityHigh, PriorityNormal} {
 		batch = c.queues[priority].takeBatch(priority, batch, maxWriteSize)
-		if priority == PriorityNormal {
-			c.takenBytes += uint64(c.queues[priority].writingBytes)
-			return batch
-		}
 	}
+	c.takenBytes += uint64(c.queues[PriorityNormal].writingBytes)
+	return batch
 }
 
 // addChecksums computes the checksums of the pieces in the batch. Only the writer uses the

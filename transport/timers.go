@@ -88,13 +88,8 @@ func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	expired = c.calls.expire(now)
-	if err := c.checkIdle(now); err != nil {
+	if err := c.checkReadDeadlines(now); err != nil {
 		return expired, 0, err
-	}
-	for _, due := range []int64{c.frameDeadline.Load(), c.pieceDeadline.Load()} {
-		if due != noDeadline && now >= due {
-			return expired, 0, fmt.Errorf("%w: a message is incomplete after %s", ErrIdle, c.options.frameTimeout())
-		}
 	}
 
 	nextRetirementCheck := c.closeIfRetired(now)
@@ -106,6 +101,19 @@ func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64
 
 	c.nextCheck = min(next, nextWriteCheck)
 	return expired, c.nextCheck, nil
+}
+
+// checkReadDeadlines returns an error if the peer is idle, or takes too long to complete a frame or a large message.
+func (c *conn) checkReadDeadlines(now int64) error {
+	if err := c.checkIdle(now); err != nil {
+		return err
+	}
+	for _, due := range []int64{c.frameDeadline.Load(), c.pieceDeadline.Load()} {
+		if due != noDeadline && now >= due {
+			return fmt.Errorf("%w: a message is incomplete after %s", ErrIdle, c.options.frameTimeout())
+		}
+	}
+	return nil
 }
 
 // keepAlive queues a ping if nothing was written for a while, and fails if a write is stuck. It returns when it must

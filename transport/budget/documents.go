@@ -79,10 +79,8 @@ func (w *documentWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter 
 func (w *documentWriter) Write(b []byte) (int, error) {
 	memory := w.budget.NewReservation()
 	defer memory.Release()
-	for len(b) > SmallBodySize && !memory.Grow(w.ctx, len(b), MemoryTimeout) {
-		if w.ctx.Err() != nil {
-			panic(http.ErrAbortHandler) // the client must not mistake a partial response for a complete one
-		}
+	if len(b) > SmallBodySize {
+		w.waitForMemory(memory, len(b))
 	}
 	w.endTurn()
 
@@ -100,6 +98,15 @@ func (w *documentWriter) Write(b []byte) (int, error) {
 		}
 	}
 	return written, nil
+}
+
+// waitForMemory grows a reservation to size bytes, or aborts the handler if its request ends first.
+func (w *documentWriter) waitForMemory(memory *Reservation, size int) {
+	for !memory.Grow(w.ctx, size, MemoryTimeout) {
+		if w.ctx.Err() != nil {
+			panic(http.ErrAbortHandler) // the client must not mistake a partial response for a complete one
+		}
+	}
 }
 
 // Buffered returns a handler that writes the response of next in one piece. Because Limit ends a turn at the first

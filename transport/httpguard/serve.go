@@ -25,7 +25,18 @@ func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 	server.HTTP2 = http2Config(l.limits, server.WriteTimeout)
 	server.DisableGeneralOptionsHandler = true // it would serve OPTIONS * outside all limits
 	server.Handler = guardedHandler{server.Handler}
+	trackConnections(server)
 
+	return server.Serve(httpListener{
+		Listener:       Secure(l, o),
+		maxHeaderBytes: cmp.Or(server.MaxHeaderBytes, http.DefaultMaxHeaderBytes),
+		streams:        newStreamLimit(l.Limit()),
+	})
+}
+
+// trackConnections extends the server's hooks, so that each request's context carries its connection's httpState,
+// and the count of header lines restarts between requests.
+func trackConnections(server *http.Server) {
 	connContext := server.ConnContext
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
 		if connContext != nil {
@@ -43,12 +54,6 @@ func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 			connState(c, state)
 		}
 	}
-
-	return server.Serve(httpListener{
-		Listener:       Secure(l, o),
-		maxHeaderBytes: cmp.Or(server.MaxHeaderBytes, http.DefaultMaxHeaderBytes),
-		streams:        newStreamLimit(l.Limit()),
-	})
 }
 
 // httpConn is a connection as net/http sees it.
@@ -132,16 +137,20 @@ func (h guardedHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	if len(r.Header)+len(r.Trailer) > maxHeaderFields {
-		// A single Trailer field can name thousands of fields, which must not stay in memory while net/http waits for
-		// the rest of the body. Drop them, and end that wait with an immediate read deadline.
-		if !state.isHTTP2() {
-			r.Trailer = nil
-			_ = http.NewResponseController(w).SetReadDeadline(time.Now())
-		}
-		w.Header().Set("Connection", "close")
-		http.Error(w, tooManyFields, http.StatusRequestHeaderFieldsTooLarge)
+		rejectTooManyFields(w, r, state)
 		return
 	}
-
 	h.next.ServeHTTP(w, r)
+}
+
+// rejectTooManyFields responds with 431, and closes the connection.
+func rejectTooManyFields(w http.ResponseWriter, r *http.Request, state *httpState) {
+	// A single Trailer field can name thousands of fields, which must not stay in memory while net/http waits for
+	// the rest of the body. Drop them, and end that wait with an immediate read deadline.
+	if !state.isHTTP2() {
+		r.Trailer = nil
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now())
+	}
+	w.Header().Set("Connection", "close")
+	http.Error(w, tooManyFields, http.StatusRequestHeaderFieldsTooLarge)
 }

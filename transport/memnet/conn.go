@@ -150,21 +150,25 @@ func (c *conn) Read(b []byte) (int, error) {
 			return 0, os.ErrDeadlineExceeded
 		case !f.pollArrival():
 			f.cond.Wait()
-			continue
 		case f.segments[0].end:
 			return 0, io.EOF
+		default:
+			return f.receive(b), nil
 		}
-
-		first := &f.segments[0]
-		n := copy(b, first.data)
-		first.data = first.data[n:]
-		f.bufferedBytes -= n
-		if len(first.data) == 0 {
-			f.segments = f.segments[1:]
-		}
-		f.cond.Broadcast()
-		return n, nil
 	}
+}
+
+// receive moves data of the first segment, which must have arrived, to b. The caller holds mu.
+func (f *flow) receive(b []byte) int {
+	first := &f.segments[0]
+	n := copy(b, first.data)
+	first.data = first.data[n:]
+	f.bufferedBytes -= n
+	if len(first.data) == 0 {
+		f.segments = f.segments[1:]
+	}
+	f.cond.Broadcast()
+	return n
 }
 
 // Write implements net.Conn.
@@ -189,12 +193,11 @@ func (c *conn) Write(b []byte) (written int, err error) {
 			return len(b), nil // as with TCP, the writer does not notice the loss yet
 		case f.bufferedBytes >= Window:
 			f.cond.Wait()
-			continue
+		default:
+			n := min(len(b)-written, Window-f.bufferedBytes)
+			f.send(b[written:written+n], false /* end */)
+			written += n
 		}
-
-		n := min(len(b)-written, Window-f.bufferedBytes)
-		f.send(b[written:written+n], false /* end */)
-		written += n
 	}
 	return written, nil
 }
