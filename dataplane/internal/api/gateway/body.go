@@ -179,25 +179,19 @@ func (b bodyReader) readGrowing(transfer *budget.Transfer, conn *http.ResponseCo
 	}
 
 	for {
-		hasRoom := len(b.body.bytes) < cap(b.body.bytes)
-		if !hasRoom {
+		if len(b.body.bytes) == cap(b.body.bytes) {
 			if int64(len(b.body.bytes)) == limit {
 				return expectEOF(b.r.Body)
 			}
 			// The deadline must not expire while the body waits for memory.
 			transfer.IfNotStopped(func() { _ = conn.SetReadDeadline(noDeadline) })
-			hasRoom = b.grow(transfer, limit)
+			if !b.grow(transfer, limit) {
+				b.renewDeadline(transfer, conn) // the rest of the body is still drained
+				return overloaded
+			}
 		}
 
-		// Restore the deadline even if there is no memory, because the rest of the body is still drained.
-		transfer.IfNotStopped(func() {
-			// If the deadline cannot be set, the server's ReadTimeout applies.
-			_ = conn.SetReadDeadline(b.gateway.bodyDeadline(transfer.ActiveSince(), transfer.Transferred()))
-		})
-		if !hasRoom {
-			return overloaded
-		}
-
+		b.renewDeadline(transfer, conn)
 		free := b.body.bytes[len(b.body.bytes):cap(b.body.bytes)]
 		n, err := b.readPart(free)
 		b.body.bytes = b.body.bytes[:len(b.body.bytes)+n]
@@ -209,6 +203,14 @@ func (b bodyReader) readGrowing(transfer *budget.Transfer, conn *http.ResponseCo
 			return err
 		}
 	}
+}
+
+// renewDeadline sets the deadline for the next bytes of a large body, unless the memory budget has stopped the read.
+func (b bodyReader) renewDeadline(transfer *budget.Transfer, conn *http.ResponseController) {
+	transfer.IfNotStopped(func() {
+		// If the deadline cannot be set, the server's ReadTimeout applies.
+		_ = conn.SetReadDeadline(b.gateway.bodyDeadline(transfer.ActiveSince(), transfer.Transferred()))
+	})
 }
 
 // grow quadruples the buffer, or extends it to the declared length once preallocateAfter bytes have arrived. It

@@ -31,37 +31,42 @@ func parseETags(lines []string, compare comparison) (tags []entry.ETag, matchesA
 	}
 
 	for _, line := range lines {
-		rest := line
-		for {
-			rest = strings.TrimLeft(rest, " \t,") // a list may contain empty elements
-			if rest == "" {
-				break
-			}
-
-			text, isWeak, after, ok := cutETag(rest)
-			if !ok {
-				return nil, false, false
-			}
-			tag, err := entry.ParseETag(text)
-			if err != nil || (isWeak && compare == compareStrong) {
-				tag = foreignETag
-			}
-
-			// Foreign tags can be far shorter than an ETag in memory, and they never match, so a long list drops them.
-			if tag != foreignETag || len(tags) < maxForeignTags {
-				tags = append(tags, tag)
-			}
-			rest = after
+		if tags, ok = appendETags(tags, line, compare); !ok {
+			return nil, false, false
 		}
 	}
 	return tags, false, len(tags) > 0
 }
 
+// appendETags appends the tags of one header line. It returns false if the line is malformed.
+func appendETags(tags []entry.ETag, line string, compare comparison) ([]entry.ETag, bool) {
+	for rest := skipSeparators(line); rest != ""; {
+		text, isWeak, after, ok := cutETag(rest)
+		if !ok {
+			return nil, false
+		}
+		tag, err := entry.ParseETag(text)
+		if err != nil || (isWeak && compare == compareStrong) {
+			tag = foreignETag
+		}
+
+		// Foreign tags can be far shorter than an ETag in memory, and they never match, so a long list drops them.
+		if tag != foreignETag || len(tags) < maxForeignTags {
+			tags = append(tags, tag)
+		}
+		rest = skipSeparators(after)
+	}
+	return tags, true
+}
+
+// skipSeparators advances to the next tag of a list, which may contain empty elements.
+func skipSeparators(list string) string { return strings.TrimLeft(list, " \t,") }
+
 // hasWeakTag reports whether a condition contains a weak tag.
 func hasWeakTag(lines []string) bool {
 	for _, line := range lines {
 		for rest := line; ; {
-			_, isWeak, after, ok := cutETag(strings.TrimLeft(rest, " \t,"))
+			_, isWeak, after, ok := cutETag(skipSeparators(rest))
 			if !ok {
 				break
 			}

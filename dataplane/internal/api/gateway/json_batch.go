@@ -77,48 +77,51 @@ func parseBatch(body []byte) (operations []replica.Operation, p *problem) {
 	operations = make([]replica.Operation, len(b.Operations))
 	seen := make(map[string]int, len(operations)) // the index of the operation that uses each key
 	for i := range b.Operations {
-		if err := b.Operations[i].fillBatch(&operations[i]); err != nil {
+		op, err := b.Operations[i].forBatch()
+		if err != nil {
 			return nil, badOperation.withf("operation %d is not valid: %v. Nothing was applied", i, err)
 		}
 
-		if first, twice := seen[string(operations[i].Key)]; twice {
+		if first, twice := seen[string(op.Key)]; twice {
 			return nil, duplicateKey.withf("operations %d and %d use the same key, "+
 				"but a batch runs in no particular order. Nothing was applied", first, i)
 		}
-		seen[string(operations[i].Key)] = i
+		seen[string(op.Key)] = i
+		operations[i] = op
 	}
 	return operations, nil
 }
 
-// fillBatch validates o as an operation of a batch, and stores it in op.
-func (o *jsonOperation) fillBatch(op *replica.Operation) (err error) {
+// forBatch validates o, and converts it into an operation of a batch.
+func (o *jsonOperation) forBatch() (op replica.Operation, err error) {
 	if err = o.checkMembers(batchMembers); err != nil {
-		return err
+		return op, err
 	}
 
 	op.Action = batchActions[o.Op]
 	if op.Key, err = o.jsonKey.bytes(); err != nil {
-		return err
+		return op, err
 	}
 	if op.Action == replica.Put || op.Action == replica.Remember {
 		if op.Value, err = o.jsonValue.bytes(); err != nil {
-			return err
+			return op, err
 		}
 	}
 
 	if op.TTL, err = o.ttl(); err != nil {
-		return err
+		return op, err
 	}
 	if op.Action == replica.Remember {
-		return unpackIdempotencyRecord(op)
+		err = unpackIdempotencyRecord(&op)
+		return op, err
 	}
 
 	op.KeepTTL = o.KeepTTL != nil // o.ttl has rejected the value false
 	if op.Format, err = o.format(); err != nil {
-		return err
+		return op, err
 	}
 	op.Condition, err = o.condition()
-	return err
+	return op, err
 }
 
 // newBatchResult returns the result of an operation that was run. condition applies only to a read, because the

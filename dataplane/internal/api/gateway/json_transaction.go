@@ -57,9 +57,11 @@ func parseTransaction(body []byte) (t *transaction.Transaction, p *problem) {
 
 	t = &transaction.Transaction{ReturnCurrent: j.ReturnCurrent, Checks: make([]transaction.Check, len(j.Checks))}
 	for i := range j.Checks {
-		if err := j.Checks[i].fill(&t.Checks[i]); err != nil {
+		check, err := j.Checks[i].parse()
+		if err != nil {
 			return nil, invalidItem("checks", i, err)
 		}
+		t.Checks[i] = check
 	}
 	if t.Then, p = parseBranch("then", j.Then); p != nil {
 		return nil, p
@@ -84,10 +86,11 @@ func parseBranch(name string, operations []jsonOperation) ([]transaction.Op, *pr
 	branch := make([]transaction.Op, len(operations))
 	seen := map[string]int{} // the index of the operation that uses each key
 	for i := range branch {
-		op := &branch[i]
-		if err := operations[i].fillTransaction(op); err != nil {
+		op, err := operations[i].forTransaction()
+		if err != nil {
 			return nil, invalidItem(name, i, err)
 		}
+		branch[i] = op
 
 		if op.Writes() != branch[0].Writes() {
 			return nil, getInWritingBranch
@@ -124,69 +127,81 @@ func checkKeyCount(t *transaction.Transaction, v partition.ClusterVersion) *prob
 	return nil
 }
 
-// fill validates the check, and stores it in c.
-func (j *jsonCheck) fill(c *transaction.Check) (err error) {
+// parse validates and converts the check.
+func (j *jsonCheck) parse() (c transaction.Check, err error) {
 	if c.Key, err = j.jsonKey.bytes(); err != nil {
-		return err
+		return c, err
+	}
+	if c.Condition, err = j.condition(); err != nil {
+		return c, err
 	}
 
-	conditions := 0
-	setIf := func(isPresent bool, condition transaction.Condition) {
-		if isPresent {
-			conditions++
-			c.Condition = condition
-		}
-	}
-	setIf(j.ETag != nil, transaction.HasETag)
-	setIf(j.Absent != nil, transaction.Absent)
-	setIf(j.Exists != nil, transaction.Exists)
-	setIf(j.Value != nil || j.ValueBase64 != nil, transaction.HasValue)
-
-	hasFalseFlag := (j.Absent != nil && !*j.Absent) || (j.Exists != nil && !*j.Exists)
-	switch {
-	case conditions != 1:
-		return errors.New("use one of etag, absent, exists and value")
-	case hasFalseFlag:
-		return errors.New("absent and exists can only be true")
-	case c.Condition == transaction.HasValue:
+	switch c.Condition {
+	case transaction.HasValue:
 		c.Value, err = j.jsonValue.bytes()
-	case c.Condition == transaction.HasETag:
+	case transaction.HasETag:
 		c.ETag, err = entry.ParseETag(*j.ETag)
+	case transaction.Absent, transaction.Exists: // these conditions have no operand
 	}
-	return err
+	return c, err
 }
 
-// fillTransaction validates o as an operation of a transaction, and stores it in to.
-func (o *jsonOperation) fillTransaction(to *transaction.Op) (err error) {
+// condition returns the one condition that the members of the check select.
+func (j *jsonCheck) condition() (transaction.Condition, error) {
+	given := make([]transaction.Condition, 0, 1)
+	if j.ETag != nil {
+		given = append(given, transaction.HasETag)
+	}
+	if j.Absent != nil {
+		given = append(given, transaction.Absent)
+	}
+	if j.Exists != nil {
+		given = append(given, transaction.Exists)
+	}
+	if j.Value != nil || j.ValueBase64 != nil {
+		given = append(given, transaction.HasValue)
+	}
+
+	if len(given) != 1 {
+		return 0, errors.New("use one of etag, absent, exists and value")
+	}
+	if (j.Absent != nil && !*j.Absent) || (j.Exists != nil && !*j.Exists) {
+		return 0, errors.New("absent and exists can only be true")
+	}
+	return given[0], nil
+}
+
+// forTransaction validates o, and converts it into an operation of a transaction.
+func (o *jsonOperation) forTransaction() (op transaction.Op, err error) {
 	if err = o.checkMembers(transactionMembers); err != nil {
-		return err
+		return op, err
 	}
 
-	to.Action = transactionActions[o.Op]
-	if to.Key, err = o.jsonKey.bytes(); err != nil {
-		return err
+	op.Action = transactionActions[o.Op]
+	if op.Key, err = o.jsonKey.bytes(); err != nil {
+		return op, err
 	}
 
-	switch to.Action {
+	switch op.Action {
 	case transaction.Put:
-		if to.Value, err = o.jsonValue.bytes(); err != nil {
-			return err
+		if op.Value, err = o.jsonValue.bytes(); err != nil {
+			return op, err
 		}
 	case transaction.Increment:
 		if o.Delta == nil {
-			return errors.New("an increment needs a delta, such as 1")
+			return op, errors.New("an increment needs a delta, such as 1")
 		}
-		to.Delta = *o.Delta
+		op.Delta = *o.Delta
 	default: // the other actions take no operand
 	}
 
-	if to.TTL, err = o.ttl(); err != nil {
-		return err
+	if op.TTL, err = o.ttl(); err != nil {
+		return op, err
 	}
 
 	// An increment keeps the expiry of its counter unless it sets a new one.
-	to.KeepTTL = o.KeepTTL != nil || (to.Action == transaction.Increment && o.TTL == nil)
-	to.HasFormat = o.ContentType != nil || o.ContentEncoding != nil
-	to.Format, err = o.format()
-	return err
+	op.KeepTTL = o.KeepTTL != nil || (op.Action == transaction.Increment && o.TTL == nil)
+	op.HasFormat = o.ContentType != nil || o.ContentEncoding != nil
+	op.Format, err = o.format()
+	return op, err
 }

@@ -114,6 +114,20 @@ type deletionCounts struct {
 	overloaded  int   // keys that were not deleted, because a node was overloaded
 }
 
+// add counts the deletion of one key. A key that no longer existed is not counted.
+func (c *deletionCounts) add(d *routing.Decision) {
+	switch {
+	case d.Verdict == routing.OutcomeUnknown:
+		c.unknown++
+	case d.Verdict == routing.Responded && d.Response.Outcome == replica.Overloaded:
+		c.overloaded++
+	case d.Verdict != routing.Responded || d.Response.Outcome != replica.Done:
+		c.unavailable++
+	case d.Response.Result.Existed:
+		c.deleted++
+	}
+}
+
 // problem returns the problem of a deletion of total keys, or nil if none has failed. An unknown outcome takes
 // precedence, because the other problems promise that the failed keys were not deleted.
 func (c *deletionCounts) problem(total int) *problem {
@@ -156,16 +170,7 @@ func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout t
 	f.Run(ctx, now)
 
 	for i := range f.Operations {
-		switch d := &f.Operations[i].Decision; {
-		case d.Verdict == routing.OutcomeUnknown:
-			counts.unknown++
-		case d.Verdict == routing.Responded && d.Response.Outcome == replica.Overloaded:
-			counts.overloaded++
-		case d.Verdict != routing.Responded || d.Response.Outcome != replica.Done:
-			counts.unavailable++
-		case d.Response.Result.Existed:
-			counts.deleted++
-		}
+		counts.add(&f.Operations[i].Decision)
 	}
 	return counts
 }

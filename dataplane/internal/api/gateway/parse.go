@@ -93,7 +93,7 @@ func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p
 	}
 
 	for name := range values {
-		if p = g.parseParameter(&q, name, values, method); p != nil {
+		if p = q.setParameter(name, values, method, g.limits.MaxTimeout); p != nil {
 			return q, p
 		}
 	}
@@ -107,13 +107,13 @@ func (g *Gateway) parseQuery(r *http.Request, method request.Method) (q query, p
 	return q, nil
 }
 
-// parseParameter validates the parameter with the given name, and stores it in q.
-func (g *Gateway) parseParameter(q *query, name string, values url.Values, method request.Method) *problem {
+// setParameter validates and stores the parameter with the given name.
+func (q *query) setParameter(name string, values url.Values, method request.Method, maxTimeout time.Duration) *problem {
 	value := values.Get(name)
 	var err error
 	switch name {
 	case "timeout":
-		if q.timeout, err = parseTimeout(value, g.limits.MaxTimeout); err != nil {
+		if q.timeout, err = parseTimeout(value, maxTimeout); err != nil {
 			return badTimeout.with(err.Error())
 		}
 	case "consistency":

@@ -90,16 +90,18 @@ func (b *watchParameters) setParameter(name, value string) *problem {
 		b.Prefix = new(jsonText(value))
 	case name == "key":
 		b.Key = new(jsonText(value))
-	case name == "prefix_base64" || name == "key_base64":
+	case name == "prefix_base64":
 		decoded, p := parameterBytes(name, value)
 		if p != nil {
 			return p
 		}
-		if name == "key_base64" {
-			b.KeyBase64 = &decoded
-		} else {
-			b.PrefixBase64 = &decoded
+		b.PrefixBase64 = &decoded
+	case name == "key_base64":
+		decoded, p := parameterBytes(name, value)
+		if p != nil {
+			return p
 		}
+		b.KeyBase64 = &decoded
 	case name == "values" && isBool:
 		b.Values = value == "true"
 	case name == "initial" && isBool:
