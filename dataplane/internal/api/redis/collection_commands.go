@@ -159,12 +159,7 @@ type columnOption struct {
 func planRandom(t collection.Type, option columnOption) parser {
 	return func(r invocation) (plan, error) {
 		if len(r.args) == 2 {
-			return r.onCollection(t, reading, func(c *collection.Collection) resp.Reply {
-				if c.Len() == 0 {
-					return resp.Null
-				}
-				return clonedReply(c.Name(rand.IntN(c.Len())))
-			}), nil
+			return r.onCollection(t, reading, randomName), nil
 		}
 
 		count, parts, err := parseRandom(r.args[2], r.args[3:], option)
@@ -187,6 +182,14 @@ func planRandom(t collection.Type, option columnOption) parser {
 		}
 		return p, nil
 	}
+}
+
+// randomName replies with the name of one random element, or with null for an empty collection.
+func randomName(c *collection.Collection) resp.Reply {
+	if c.Len() == 0 {
+		return resp.Null
+	}
+	return clonedReply(c.Name(rand.IntN(c.Len())))
 }
 
 // parseRandom parses the count of HRANDFIELD, SRANDMEMBER or ZRANDMEMBER, and the arguments that follow it.
@@ -224,16 +227,23 @@ func repeatRandomly(c *collection.Collection, count int, parts columns) resp.Rep
 	for n := 0; n < count && c.Len() > 0; n++ {
 		i := rand.IntN(c.Len())
 		if known[i] == nil {
-			known[i] = []resp.Reply{clonedReply(c.Name(i))}
-			if parts&valueColumn != 0 {
-				known[i] = append(known[i], clonedReply(c.Value(i)))
-			} else if parts&scoreColumn != 0 {
-				known[i] = append(known[i], scoreReply(c.Score(i)))
-			}
+			known[i] = elementReplies(c, i, parts)
 		}
 		items = append(items, known[i]...)
 	}
 	return parts.shape()(items...)
+}
+
+// elementReplies returns the name of an element, followed by its value or its score if parts includes one.
+func elementReplies(c *collection.Collection, i int, parts columns) []resp.Reply {
+	name := clonedReply(c.Name(i))
+	switch {
+	case parts&valueColumn != 0:
+		return []resp.Reply{name, clonedReply(c.Value(i))}
+	case parts&scoreColumn != 0:
+		return []resp.Reply{name, scoreReply(c.Score(i))}
+	}
+	return []resp.Reply{name}
 }
 
 const errNoKeys replyError = "ERR numkeys should be greater than 0"
@@ -257,21 +267,34 @@ func planMultiPop(
 		}
 
 		return r.onCollections(modifying, func(values []*value) (resp.Reply, error) {
-			for i, v := range values {
-				c, err := v.decode(t)
-				if err != nil {
-					return resp.Null, err
-				}
-				if c.Len() > 0 {
-					popped := outermost(c, from, count)
-					elements := reply(c, popped.positionsIn(c))
-					popped.deleteFrom(c)
-					return resp.Array(clonedReply(r.args[2+i]), elements), r.store(v, c)
-				}
+			i, c, err := firstNonEmpty(values, t)
+			if err != nil {
+				return resp.Null, err
 			}
-			return resp.NullArray, nil
+			if c == nil {
+				return resp.NullArray, nil
+			}
+
+			popped := outermost(c, from, count)
+			elements := reply(c, popped.positionsIn(c))
+			popped.deleteFrom(c)
+			return resp.Array(clonedReply(r.args[2+i]), elements), r.store(values[i], c)
 		}), nil
 	}
+}
+
+// firstNonEmpty returns the index and the collection of the first value with elements, or else a nil collection.
+func firstNonEmpty(values []*value, t collection.Type) (int, *collection.Collection, error) {
+	for i, v := range values {
+		c, err := v.decode(t)
+		if err != nil {
+			return 0, nil, err
+		}
+		if c.Len() > 0 {
+			return i, c, nil
+		}
+	}
+	return 0, nil, nil
 }
 
 // parseMultiPop parses the arguments after the keys: the word for a side, optionally followed by "COUNT n".

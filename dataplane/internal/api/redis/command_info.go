@@ -21,7 +21,7 @@ func (t commandTable) describe() *descriptions {
 	d.allDocs = resp.Map()
 
 	for _, name := range slices.Sorted(maps.Keys(t)) {
-		d.info[name] = infoOf([]*command{t[name]}).Items[0]
+		d.info[name] = t[name].info()
 		d.docs[name] = docsOf([]*command{t[name]})
 		if !strings.Contains(name, "|") { // a subcommand is listed inside its parent
 			d.allInfo.Items = append(d.allInfo.Items, d.info[name])
@@ -53,41 +53,45 @@ func (c *conn) commandInfo(args [][]byte) resp.Reply {
 	return resp.Array(items...)
 }
 
-// infoOf describes commands as Redis 7 does. Clients of a cluster learn from it where the keys are.
 func infoOf(commands []*command) resp.Reply {
 	items := make([]resp.Reply, len(commands))
 	for i, cmd := range commands {
-		var flags, categories []resp.Reply
-		keyAccess := "RO"
-		switch {
-		case cmd.flags&reads != 0:
-			flags = append(flags, resp.Status("readonly"))
-			categories = append(categories, resp.Status("@read"))
-		case cmd.flags&writes != 0:
-			flags = append(flags, resp.Status("write"))
-			categories = append(categories, resp.Status("@write"))
-			keyAccess = "RW"
-		case cmd.flags&noAuth != 0:
-			flags = append(flags, resp.Status("no_auth"))
-		}
-
-		keys := cmd.keys
-		if keys.countAt > 0 || keys.hasStore {
-			flags = append(flags, resp.Status("movablekeys"))
-		}
-
-		items[i] = resp.Array(
-			resp.Text(cmd.name),
-			resp.Int(cmd.arity),
-			resp.Set(flags...),
-			resp.Int(keys.first), resp.Int(keys.last), resp.Int(keys.step),
-			resp.Set(categories...),
-			resp.Set(tips[cmd.name]...),
-			resp.Set(keys.specs(keyAccess)...),
-			infoOf(cmd.subcommands),
-		)
+		items[i] = cmd.info()
 	}
 	return resp.Array(items...)
+}
+
+// info describes the command as Redis 7 does. Clients of a cluster learn from it where the keys are.
+func (cmd *command) info() resp.Reply {
+	var flags, categories []resp.Reply
+	keyAccess := "RO"
+	switch {
+	case cmd.flags&reads != 0:
+		flags = append(flags, resp.Status("readonly"))
+		categories = append(categories, resp.Status("@read"))
+	case cmd.flags&writes != 0:
+		flags = append(flags, resp.Status("write"))
+		categories = append(categories, resp.Status("@write"))
+		keyAccess = "RW"
+	case cmd.flags&noAuth != 0:
+		flags = append(flags, resp.Status("no_auth"))
+	}
+
+	keys := cmd.keys
+	if keys.countAt > 0 || keys.hasStore {
+		flags = append(flags, resp.Status("movablekeys"))
+	}
+
+	return resp.Array(
+		resp.Text(cmd.name),
+		resp.Int(cmd.arity),
+		resp.Set(flags...),
+		resp.Int(keys.first), resp.Int(keys.last), resp.Int(keys.step),
+		resp.Set(categories...),
+		resp.Set(tips[cmd.name]...),
+		resp.Set(keys.specs(keyAccess)...),
+		infoOf(cmd.subcommands),
+	)
 }
 
 // tips contains Redis's command tips, which tell cluster clients which commands to send to all nodes, and how to

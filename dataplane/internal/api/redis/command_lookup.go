@@ -90,16 +90,8 @@ func wrongArity(name string) replyError {
 // keysOf returns the keys among a command's arguments. If their declared number is wrong, it returns none and leaves
 // the error to the parser.
 func (cmd *command) keysOf(args [][]byte) [][]byte {
-	step := max(1, cmd.keys.step)
-	if at := cmd.keys.countAt; at > 0 {
-		rest := args[at+1:]
-		count, ok := resp.ParseInt(args[at])
-		if !ok || count < 1 || count > int64(len(rest)/step) {
-			return nil
-		}
-		fixed := args[1 : 1+cmd.keys.last] // for example, the destination of ZUNIONSTORE
-		counted := everyNth(rest[:int(count)*step], step)
-		return slices.Concat(fixed, counted)
+	if cmd.keys.countAt > 0 {
+		return cmd.keys.countedKeys(args)
 	}
 
 	if cmd.keys.hasStore {
@@ -112,7 +104,21 @@ func (cmd *command) keysOf(args [][]byte) [][]byte {
 	if cmd.keys.last > 0 {
 		keys = args[cmd.keys.first : cmd.keys.last+1]
 	}
-	return everyNth(keys, step)
+	return everyNth(keys, max(1, cmd.keys.step))
+}
+
+// countedKeys implements keysOf for a command in which an argument declares the number of keys.
+func (k keyRange) countedKeys(args [][]byte) [][]byte {
+	step := max(1, k.step)
+	rest := args[k.countAt+1:]
+	count, ok := resp.ParseInt(args[k.countAt])
+	if !ok || count < 1 || count > int64(len(rest)/step) {
+		return nil
+	}
+
+	fixed := args[1 : 1+k.last] // for example, the destination of ZUNIONSTORE
+	counted := everyNth(rest[:int(count)*step], step)
+	return slices.Concat(fixed, counted)
 }
 
 func everyNth(args [][]byte, step int) [][]byte {

@@ -195,21 +195,28 @@ func (c *conn) awaitInput(b []byte) (n int, err error) {
 	return n, err
 }
 
-// readMore reads the rest of a pipeline that is longer than the read buffer, so that its commands share their commits.
-// It returns 0 if the commands should run now, as they should on a busy node, where other connections fill the commits.
-func (c *conn) readMore(b []byte) int {
+// shouldGather reports whether the pipeline should wait for the rest of a command, so that more commands share their
+// commits. That does not pay off on a busy node, where other connections fill the commits.
+func (c *conn) shouldGather() bool {
 	p := &c.pipeline
 	hasJobs := !p.isEmpty() && p.hasJobForKeys()
 	if !hasJobs || !c.reader.IsInsideCommand() || p.waited >= maxGatherWait {
-		return 0
+		return false
 	}
 
 	requests := c.server.requests
 	isBusy := requests.RequestMemory.InUse() > min(requests.Limits.RequestMemory/4, busyNodeBytes)
-	if isBusy || c.memory.needed() >= maxGatherBytes {
+	return !isBusy && c.memory.needed() < maxGatherBytes
+}
+
+// readMore reads the rest of a pipeline that is longer than the read buffer. It returns 0 if the commands should run
+// now.
+func (c *conn) readMore(b []byte) int {
+	if !c.shouldGather() {
 		return 0
 	}
 
+	p := &c.pipeline
 	began := time.Now()
 	if c.socket.SetReadDeadline(began.Add(maxGatherWait-p.waited)) != nil {
 		return 0

@@ -136,11 +136,7 @@ func (c *conn) completeTransaction(m *multi, j *job) {
 
 // runQueuedWithoutKeys runs the commands that a transaction's job has skipped, and fills in their places in its reply.
 func (c *conn) runQueuedWithoutKeys(m *multi, j *job) {
-	// The memory that is reserved for the commands also covers most replies, so only the excess is reserved. A short
-	// command such as CLUSTER SLOTS may have a very long reply, however, so the total size is limited.
-	prepaid := m.bytes
-	room := m.bytes + maxKeylessReply
-	isFull := false
+	allowance := replyAllowance{memory: &c.replyMemory, prepaid: m.bytes, room: m.bytes + maxKeylessReply}
 	replies := j.reply.Items // there are none if the transaction has not run
 	for i := range replies {
 		q := m.queued[i]
@@ -150,17 +146,32 @@ func (c *conn) runQueuedWithoutKeys(m *multi, j *job) {
 		if hasRun {
 			continue
 		}
-		if isFull && q.name != "select" { // the client's later commands rely on a SELECT
+		if allowance.isSpent && q.name != "select" { // the client's later commands rely on a SELECT
 			replies[i] = resp.Error("ERR the replies of the transaction are too large; send this command outside MULTI")
 			continue
 		}
 
 		replies[i] = q.run(c, q.args)
-		room -= replies[i].Size()
-		prepaid -= replies[i].Footprint()
-		if err := c.replyMemory.setHeld(max(0, -prepaid)); err != nil || room < 0 {
-			isFull = true
-		}
+		allowance.charge(&replies[i])
+	}
+}
+
+// replyAllowance limits the replies of a transaction's commands without keys, because a short command such as CLUSTER
+// SLOTS may have a very long reply.
+type replyAllowance struct {
+	memory  *replyMemory
+	prepaid int  // what remains of the memory that is reserved for the commands, which also covers most replies
+	room    int  // what remains of the limit for the size of all replies
+	isSpent bool // a reply has exceeded the room, or the available memory
+}
+
+// charge counts a reply, and reserves the memory that is not prepaid.
+func (a *replyAllowance) charge(reply *resp.Reply) {
+	a.room -= reply.Size()
+	a.prepaid -= reply.Footprint()
+	err := a.memory.setHeld(max(0, -a.prepaid))
+	if err != nil || a.room < 0 {
+		a.isSpent = true
 	}
 }
 
@@ -212,15 +223,12 @@ func dataBytes(values []*value) (size int) {
 // the watched keys, followed by the keys of each plan. run is called again after a conflict.
 func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Reply {
 	m.exceeded = nil
-	for i, w := range m.watched {
-		if w.hasChanged || values[i].etag != w.etag {
-			return resp.NullArray
-		}
+	if m.isWatchBroken(values) {
+		return resp.NullArray
 	}
 
 	replies = slices.Clone(replies) // after a failure, the job has no memory to keep them
-	work := 0
-	replied := 0
+	var cost transactionCost
 	rest := values[len(m.watched):]
 	for i := range plans {
 		p := &plans[i]
@@ -228,33 +236,59 @@ func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Re
 			continue
 		}
 
-		own := rest[:len(p.keys)]
-		rest = rest[len(p.keys):]
-		before := dataBytes(own)
-		replies[i] = p.apply(own)
-		if m.limits != nil {
-			m.limits.cache.update(own)
-		}
-
-		size := replies[i].Size()
-		work += size
-		replied += size
-		// Copying whole values counts as work. Commands that change a collection in place are limited by the deadline.
-		if p.combines || (p.growth > 0 && !p.decodes) {
-			work += dataBytes(own)
-		}
-
-		m.exceeded = p.abortReason(&replies[i])
-		if work > maxTransactionWork {
-			m.exceeded = withCommand(errTooLarge, "exec")
-		}
-		built := p.builtBytes(dataBytes(own)-before, &replies[i], size)
-		limitErr := m.chargeCommand(built, replied)
-		if err := cmp.Or(m.exceeded, limitErr); err != nil {
+		var err error
+		if replies[i], err = m.runCommand(p, rest[:len(p.keys)], &cost); err != nil {
 			return replyFor(err)
 		}
+		rest = rest[len(p.keys):]
 	}
 	return resp.Array(replies...)
+}
+
+// isWatchBroken reports whether a watched key has changed. values begins with the watched keys.
+func (m *multi) isWatchBroken(values []*value) bool {
+	for i, w := range m.watched {
+		if w.hasChanged || values[i].etag != w.etag {
+			return true
+		}
+	}
+	return false
+}
+
+// transactionCost is the running total of the commands in one run of a transaction, in bytes.
+type transactionCost struct {
+	work    int // counts toward maxTransactionWork
+	replied int // the size of all replies
+}
+
+// add counts a command that has run on values.
+func (c *transactionCost) add(p *plan, values []*value, replySize int) {
+	c.work += replySize
+	c.replied += replySize
+	// Copying whole values counts as work. Commands that change a collection in place are limited by the deadline.
+	if p.combines || (p.growth > 0 && !p.decodes) {
+		c.work += dataBytes(values)
+	}
+}
+
+// runCommand runs one command on the copies of its keys, and adds it to cost. An error discards the whole transaction.
+func (m *multi) runCommand(p *plan, values []*value, cost *transactionCost) (resp.Reply, error) {
+	before := dataBytes(values)
+	reply := p.apply(values)
+	if m.limits != nil {
+		m.limits.cache.update(values)
+	}
+
+	size := reply.Size()
+	cost.add(p, values, size)
+	m.exceeded = p.abortReason(&reply)
+	if cost.work > maxTransactionWork {
+		m.exceeded = withCommand(errTooLarge, "exec")
+	}
+
+	built := p.builtBytes(dataBytes(values)-before, &reply, size)
+	limitErr := m.chargeCommand(built, cost.replied)
+	return reply, cmp.Or(m.exceeded, limitErr)
 }
 
 // builtBytes returns what a command has allocated beyond the growth that its job reserved in advance.

@@ -117,34 +117,45 @@ func (k *keyspace) deletionsOf(page *listing.Page) (ops []replica.Operation) {
 func (c *conn) deleteKeys(ops []replica.Operation, j *job) (int64, error) {
 	var deleted int64
 	for len(ops) > 0 {
-		results := make([]request.Result, len(ops))
-		call := c.newCall()
-		call.Do(ops, results)
-
-		var again []replica.Operation
-		var retryableErr, fatalErr error
-		for i := range ops {
-			_, err := j.resultOf(&ops[i], &results[i])
-			switch {
-			case isRetryable(err):
-				again = append(again, replica.Operation{Action: replica.Delete, Key: ops[i].Key})
-				retryableErr = err
-			case err != nil:
-				fatalErr = err
-			case results[i].Response.Result.Existed:
-				deleted++
-			}
+		attempt := c.attemptDeletions(ops, j)
+		deleted += attempt.deleted
+		if attempt.fatalErr != nil {
+			return deleted, attempt.fatalErr
 		}
-
-		if fatalErr != nil {
-			return deleted, fatalErr
+		if len(attempt.retries) == len(ops) { // no deletion has succeeded
+			return deleted, attempt.retryableErr
 		}
-		if len(again) == len(ops) { // no deletion has succeeded
-			return deleted, retryableErr
-		}
-		ops = again
+		ops = attempt.retries
 	}
 	return deleted, nil
+}
+
+// deletionAttempt is the result of sending some deletions once.
+type deletionAttempt struct {
+	deleted      int64               // the number of keys that existed and were deleted
+	retries      []replica.Operation // the deletions that were not applied, and are safe to retry
+	retryableErr error               // the error of the last of those
+	fatalErr     error               // the last error of any other kind
+}
+
+func (c *conn) attemptDeletions(ops []replica.Operation, j *job) (a deletionAttempt) {
+	results := make([]request.Result, len(ops))
+	call := c.newCall()
+	call.Do(ops, results)
+
+	for i := range ops {
+		_, err := j.resultOf(&ops[i], &results[i])
+		switch {
+		case isRetryable(err):
+			a.retries = append(a.retries, replica.Operation{Action: replica.Delete, Key: ops[i].Key})
+			a.retryableErr = err
+		case err != nil:
+			a.fatalErr = err
+		case results[i].Response.Result.Existed:
+			a.deleted++
+		}
+	}
+	return a
 }
 
 // isFlushMode reports whether args is empty, SYNC or ASYNC.

@@ -32,6 +32,10 @@ var uncommitted = entry.ETag{Sequence: math.MaxUint64}
 // the next group. For contended keys, the leader takes a turn, during which the primaries delay other writes of them.
 //
 // Jobs join a group in chains. A chain is a sequence of jobs from one connection that use the same keys.
+//
+// An attempt takes the turn if it needs one, gathers waiting chains, reads the keys, evaluates the jobs, and commits.
+// If the commit may have been applied, the members end. Otherwise the chains return to the queue, and the leader
+// retries or fails.
 type group struct {
 	leader       *job // the first job; its call and its memory serve the read and the write
 	isAlone      bool // only the leader runs
@@ -72,7 +76,13 @@ func (g *group) run() {
 	if leaderChain.sharedKey != nil {
 		g.maxExtraKeys = maxGroupKeys - len(leader.keys)
 	}
+	g.makeAttempts()
+}
 
+// makeAttempts repeats attempts until the leader is done, or has moved to another queue.
+func (g *group) makeAttempts() {
+	leader := g.leader
+	leaderChain := g.chains[0]
 	lostAttempts := 0
 	for !leader.isDone {
 		needsTurn := g.maxExtraKeys > 0 || leader.needsTurn(lostAttempts)
@@ -239,17 +249,7 @@ func (g *group) lacksCopies(j *job) bool {
 // evaluate runs a job on private copies, and merges its changes into the group's copies unless it fails or breaks the
 // lock order. previous is the validity of the preceding job in its chain.
 func (g *group) evaluate(j *job, limit timeLimit, previous validity) error {
-	values, private := newCopies(j.keys)
-	for _, v := range private {
-		*v = *g.byKey[string(v.key)]
-		if v.isChanged() {
-			v.etag = uncommitted
-		}
-		// From here on, the flags show only this job's changes. mergeChanges adds those of earlier jobs again.
-		v.hasNewData = false
-		v.hasNewTTL = false
-	}
-
+	values, private := g.privateCopies(j.keys)
 	if err := j.evaluate(values, limit); err != nil {
 		return err
 	}
@@ -263,6 +263,21 @@ func (g *group) evaluate(j *job, limit timeLimit, previous validity) error {
 	}
 	g.members = append(g.members, m)
 	return nil
+}
+
+// privateCopies is like newCopies, but fills each copy with the group's current state of its key.
+func (g *group) privateCopies(keys [][]byte) (values, distinct []*value) {
+	values, distinct = newCopies(keys)
+	for _, v := range distinct {
+		*v = *g.byKey[string(v.key)]
+		if v.isChanged() {
+			v.etag = uncommitted
+		}
+		// From here on, the flags show only one job's changes. mergeChanges adds those of earlier jobs again.
+		v.hasNewData = false
+		v.hasNewTTL = false
+	}
+	return values, distinct
 }
 
 // mergeChanges replaces the group's copies with those that a job has changed.
@@ -312,12 +327,17 @@ func (g *group) commit() error {
 		return errConflict
 	}
 
-	// Keep the shared key marked as contended, because the jobs would have conflicted without their common queue.
+	g.keepSharedKeyContended()
+	return nil
+}
+
+// keepSharedKeyContended notes the queue's shared key again after jobs with different keys have changed it. Without
+// their common queue, they would have conflicted.
+func (g *group) keepSharedKeyContended() {
 	shared := g.byKey[string(g.chains[0].sharedKey)]
 	if g.extraKeys > 0 && shared != nil && shared.isChanged() {
 		g.noteContended(shared.key)
 	}
-	return nil
 }
 
 // noteContended makes the next jobs for a key begin with a turn.

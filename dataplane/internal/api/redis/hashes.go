@@ -111,8 +111,34 @@ func countedFields(args [][]byte, width int) ([][]byte, error) {
 // fieldOptions are the conditions of HSETEX. NX and XX apply to the key, and FNX and FXX to each field.
 type fieldOptions struct{ nx, xx, fnx, fxx bool }
 
+// set records an option, which is in lower case. KEEPTTL and PERSIST have no effect, because fields never expire.
+func (o *fieldOptions) set(option string) {
+	switch option {
+	case "nx":
+		o.nx = true
+	case "xx":
+		o.xx = true
+	case "fnx":
+		o.fnx = true
+	case "fxx":
+		o.fxx = true
+	}
+}
+
+// allow reports whether the conditions hold for a hash, and for each of the alternating fields and values.
+func (o fieldOptions) allow(h *collection.Collection, pairs [][]byte) bool {
+	if !meetsExistence(h.Len() > 0, o.nx, o.xx) {
+		return false
+	}
+	for pair := range slices.Chunk(pairs, 2) {
+		if _, exists := h.Find(pair[0]); !meetsExistence(exists, o.fnx, o.fxx) {
+			return false
+		}
+	}
+	return true
+}
+
 // parseFieldOptions parses HGETEX and HSETEX. It returns the options before the word FIELDS, and the fields after it.
-// KEEPTTL and PERSIST have no effect, because fields never expire.
 func parseFieldOptions(args [][]byte, width int, allowed ...string) (o fieldOptions, fields [][]byte, err error) {
 	at := slices.IndexFunc(args[:len(args)-1], func(arg []byte) bool { return is(arg, "fields") })
 	if at < 0 {
@@ -128,17 +154,7 @@ func parseFieldOptions(args [][]byte, width int, allowed ...string) (o fieldOpti
 		if !slices.Contains(allowed, option) {
 			return o, nil, errSyntax
 		}
-
-		switch option {
-		case "nx":
-			o.nx = true
-		case "xx":
-			o.xx = true
-		case "fnx":
-			o.fnx = true
-		case "fxx":
-			o.fxx = true
-		}
+		o.set(option)
 	}
 	if (o.nx && o.xx) || (o.fnx && o.fxx) {
 		return o, nil, errSyntax
@@ -163,15 +179,9 @@ func planHSetEx(r invocation) (plan, error) {
 	}
 
 	p := r.onCollection(collection.Hash, modifying, func(h *collection.Collection) resp.Reply {
-		if !meetsExistence(h.Len() > 0, o.nx, o.xx) {
+		if !o.allow(h, pairs) {
 			return resp.Int(0)
 		}
-		for pair := range slices.Chunk(pairs, 2) {
-			if _, exists := h.Find(pair[0]); !meetsExistence(exists, o.fnx, o.fxx) {
-				return resp.Int(0)
-			}
-		}
-
 		setFields(h, pairs)
 		return resp.Int(1)
 	})

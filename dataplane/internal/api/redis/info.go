@@ -112,6 +112,7 @@ func oneIf(condition bool) int {
 // keyspaceSection counts the keys of the databases that the caller may list. It omits avg_ttl, which Holdfast
 // does not know: redis_exporter, Telegraf and the Datadog Agent do not need it.
 func (c *conn) keyspaceSection() (string, error) {
+	// If authorization is off, the check below is never called, and no database is hidden.
 	isHidden := make([]bool, c.databaseCount())
 	k, err := c.openKeyspace(scope{isEverything: true}, func(caller *access.Caller) error {
 		return markHiddenDatabases(caller, isHidden)

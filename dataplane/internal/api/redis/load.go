@@ -46,26 +46,34 @@ func (j *job) load(values []*value) error {
 // loadSeparately reads keys into their copies with one operation each.
 func (j *job) loadSeparately(values []*value) error {
 	for chunk := range slices.Chunk(values, maxOperations) {
-		ops := make([]replica.Operation, len(chunk))
-		results := make([]request.Result, len(chunk))
 		sizeLimit := j.memory.share
 		if len(values) > 1 && !j.needsNoData {
 			sizeLimit = j.memory.reserveEach(len(chunk))
 		}
-		for i, v := range chunk {
-			ops[i] = j.firstRead(v.key)
-			ops[i].MaxValueSize = min(ops[i].MaxValueSize, sizeLimit)
-		}
-
-		j.call.Do(ops, results)
-		if err := j.readOmitted(ops, results); err != nil {
+		if err := j.loadChunk(chunk, sizeLimit); err != nil {
 			return err
 		}
+	}
+	return nil
+}
 
-		for i, v := range chunk {
-			if err := j.fill(v, &ops[i], &results[i]); err != nil {
-				return err
-			}
+// loadChunk reads keys concurrently. The first read of each omits a value above sizeLimit.
+func (j *job) loadChunk(chunk []*value, sizeLimit int) error {
+	ops := make([]replica.Operation, len(chunk))
+	results := make([]request.Result, len(chunk))
+	for i, v := range chunk {
+		ops[i] = j.firstRead(v.key)
+		ops[i].MaxValueSize = min(ops[i].MaxValueSize, sizeLimit)
+	}
+
+	j.call.Do(ops, results)
+	if err := j.readOmitted(ops, results); err != nil {
+		return err
+	}
+
+	for i, v := range chunk {
+		if err := j.fill(v, &ops[i], &results[i]); err != nil {
+			return err
 		}
 	}
 	return nil

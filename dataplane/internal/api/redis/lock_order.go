@@ -141,23 +141,35 @@ func (r *round) resetEarlyJobs(wave int) (hasAny bool) {
 	for i := r.replied; i < len(r.jobs); i++ {
 		j := &r.jobs[i]
 		wasEarly := j.validity == discarded || (j.validity == tentative && mayHaveAcquired)
-		if wasEarly && j.isDone && j.err == nil {
-			if j.validity == discarded {
-				j.order |= j.actualOrder // the next schedule makes the job wait
-			}
-			j.isDone = false
-			j.reset()
+		if wasEarly && j.hasSucceeded() {
+			j.undoEarlyRun()
 			hasAny = true
 		}
 		j.validity = valid
 
-		// Every script that may write carries the flag "acquires", but one that has only read has acquired nothing.
-		wasRead := j.isDone && j.err == nil && j.hasOnlyRead
-		if j.wave >= wave && j.order&acquires != 0 && !wasRead {
+		if j.wave >= wave && j.mayAcquire() {
 			mayHaveAcquired = true
 		}
 	}
 	return hasAny
+}
+
+func (j *job) hasSucceeded() bool { return j.isDone && j.err == nil }
+
+// undoEarlyRun makes a job that has run too early unfinished again.
+func (j *job) undoEarlyRun() {
+	if j.validity == discarded {
+		j.order |= j.actualOrder // the next schedule makes the job wait
+	}
+	j.isDone = false
+	j.reset()
+}
+
+// mayAcquire reports whether the job may have acquired a lock, or may still do so. Every script that may write carries
+// the flag "acquires", but one that has only read has acquired nothing.
+func (j *job) mayAcquire() bool {
+	wasRead := j.hasSucceeded() && j.hasOnlyRead
+	return j.order&acquires != 0 && !wasRead
 }
 
 // transactionOrder returns the flags of all commands of a transaction. A read of keys that the transaction has written

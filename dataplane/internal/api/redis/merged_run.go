@@ -250,12 +250,11 @@ func (m *mergedRun) keysWithUsedValues() map[string]bool {
 	return isUsed
 }
 
-// load reads each key separately, and returns the copies before the first one that it cannot fill at once. It skips
-// the values that no job uses, so a run of DELs costs the same for values of any size.
-func (m *mergedRun) load(copies []*value) []*value {
+// prepareReads returns a read for each copy, and reserves free memory for their values. The reads skip the values that
+// no job uses, so a run of DELs costs the same for values of any size.
+func (m *mergedRun) prepareReads(copies []*value) []replica.Operation {
 	isUsed := m.keysWithUsedValues()
-	memory := &m.leader.memory
-	size := memory.reserveEach(max(1, len(isUsed)))
+	size := m.leader.memory.reserveEach(max(1, len(isUsed)))
 	ops := make([]replica.Operation, len(copies))
 	for i, v := range copies {
 		ops[i] = replica.Operation{Action: replica.Get, Key: v.key, MaxValueSize: request.SizeOnly}
@@ -263,6 +262,12 @@ func (m *mergedRun) load(copies []*value) []*value {
 			ops[i].MaxValueSize = size
 		}
 	}
+	return ops
+}
+
+// load reads each key separately, and returns the copies before the first one that it cannot fill at once.
+func (m *mergedRun) load(copies []*value) []*value {
+	ops := m.prepareReads(copies)
 	results := make([]request.Result, len(ops))
 	call := m.leader.briefCall()
 	call.Do(ops, results)
@@ -273,7 +278,7 @@ func (m *mergedRun) load(copies []*value) []*value {
 	for i := range count {
 		bytes += len(results[i].Response.Value) + missingBytes(&ops[i], &results[i])
 	}
-	if memory.hold(bytes, noWait) != nil {
+	if m.leader.memory.hold(bytes, noWait) != nil {
 		return nil // the jobs run in their waves, where they may wait for memory
 	}
 	readAgain(&call, ops[:count], results[:count])

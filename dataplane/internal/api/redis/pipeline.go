@@ -195,25 +195,33 @@ func (p *pipeline) run() {
 	}
 
 	for wave := 1; wave <= p.waves && !p.conn.output.hasFailed.Load(); {
-		call := p.conn.newCall()
-		call.IsPipelined = len(p.jobs) > 1
-		hasMerged := p.tryMerge(wave, &call)
-		wasEarly := false
-		if !hasMerged {
-			wasEarly = p.runWave(wave, &call)
-		}
-		p.writeReplies()
-
-		if hasMerged || wasEarly { // either one changes which jobs must wait for which
-			p.reschedule()
-			wave = 1
-		} else if p.isWaveDone(wave) {
-			wave++
-		}
+		wave = p.advance(wave)
 	}
 
 	p.writeReplies() // if no command has keys, the loop has not run
 	p.release()
+}
+
+// advance runs a wave, or a merged run in its place, writes the replies that are ready, and returns the next wave.
+func (p *pipeline) advance(wave int) (next int) {
+	call := p.conn.newCall()
+	call.IsPipelined = len(p.jobs) > 1
+
+	// Both a merge and a job that has run too early change which jobs must wait for which.
+	isScheduleStale := p.tryMerge(wave, &call)
+	if !isScheduleStale {
+		isScheduleStale = p.runWave(wave, &call)
+	}
+	p.writeReplies()
+
+	switch {
+	case isScheduleStale:
+		p.reschedule()
+		return 1
+	case p.isWaveDone(wave):
+		return wave + 1
+	}
+	return wave // a chain has jobs left
 }
 
 // beginJobs prepares the jobs of a wave, and rejects those after a failure. It adds the jobs with one operation to
@@ -258,13 +266,7 @@ func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
 	waitForOthers := p.start(others)
 	defer waitForOthers() // even after a panic, the jobs must exit before their memory is released
 
-	for len(p.results) < len(p.ops) { // getAtOnce may have left the first result
-		p.results = append(p.results, request.Result{})
-	}
-	if len(p.ops) > 0 {
-		call.Do(p.ops, p.results)
-	}
-
+	p.sendSingles(call)
 	waitForOthers()
 	if len(others) > 0 {
 		wasEarly = p.resetEarlyJobs(wave)
@@ -275,6 +277,16 @@ func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
 		p.noteFailure(j)
 	}
 	return wasEarly
+}
+
+// sendSingles runs the operations of the jobs in singles, and sets their results.
+func (r *round) sendSingles(call *request.Call) {
+	for len(r.results) < len(r.ops) { // getAtOnce may have left the first result
+		r.results = append(r.results, request.Result{})
+	}
+	if len(r.ops) > 0 {
+		call.Do(r.ops, r.results)
+	}
 }
 
 // endSingles ends the jobs in singles with their results, and empties the list.

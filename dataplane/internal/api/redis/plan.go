@@ -128,27 +128,32 @@ func writeBack(values []*value) *transaction.Transaction {
 		if !v.isUnread {
 			t.Checks = append(t.Checks, check)
 		}
-
-		op := transaction.Op{Key: v.key}
-		switch {
-		case !v.isChanged():
-			continue
-		case !v.exists:
-			op.Action = transaction.Delete
-		case !v.hasNewData:
-			op.Action = transaction.Touch
-			op.TTL = v.ttl
-		default:
-			op.Action = transaction.Put
-			op.Value = v.data
-			op.Format = v.format
-			op.HasFormat = v.format != ""
-			op.KeepTTL = !v.hasNewTTL
-			if v.hasNewTTL {
-				op.TTL = v.ttl
-			}
+		if v.isChanged() {
+			t.Then = append(t.Then, v.writeOp())
 		}
-		t.Then = append(t.Then, op)
 	}
 	return t
+}
+
+// writeOp returns the operation that gives the key the state of a changed copy.
+func (v *value) writeOp() transaction.Op {
+	if !v.exists {
+		return transaction.Op{Action: transaction.Delete, Key: v.key}
+	}
+	if !v.hasNewData {
+		return transaction.Op{Action: transaction.Touch, Key: v.key, TTL: v.ttl}
+	}
+
+	put := transaction.Op{
+		Action:    transaction.Put,
+		Key:       v.key,
+		Value:     v.data,
+		Format:    v.format,
+		HasFormat: v.format != "",
+		KeepTTL:   !v.hasNewTTL,
+	}
+	if v.hasNewTTL {
+		put.TTL = v.ttl
+	}
+	return put
 }

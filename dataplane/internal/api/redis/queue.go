@@ -11,6 +11,11 @@ import (
 
 // Jobs that would conflict over the same keys wait in a queue. Its leader runs many of them as a group, with one read
 // and one commit. For contended keys it first takes a turn, in which the primaries delay other writes of those keys.
+//
+// A chain of jobs is in one of three states:
+//   - leading: it has found no queue in enter, or passOn has handed the queue to it. Its goroutine runs a group.
+//   - waiting: it is in queue.waiting, until it leads, is taken, or times out.
+//   - taken: another chain's group runs its jobs. giveBack then wakes it, or lets it enter the queue again.
 
 // keySet is an encoding of keys that ignores their order and duplicates.
 type keySet string

@@ -113,32 +113,41 @@ func parseScan(command string, args [][]byte) (o scanOptions, err error) {
 			return o, replyError("ERR NOSCORES option can only be used in ZSCAN")
 		case is(word, "novalues"), is(word, "noscores"):
 			o.onlyNames = true
-		case i+1 == len(args): // all options below take an argument
+		case i+1 == len(args): // all other options take an argument
 			return o, errSyntax
-		case is(word, "match"):
+		default:
 			i++
-			o.pattern = args[i]
-		case is(word, "type") && command == "scan":
-			i++
-			o.typeFilter = typeFilter{hasType: true, name: args[i]}
-			if !slices.Contains(redisTypes, string(appendLower(nil, args[i]))) {
-				return o, replyError(fmt.Sprintf("ERR unknown type name '%.64s'", args[i]))
-			}
-		case is(word, "count"):
-			i++
-			count, err := parseInt(args[i])
-			if err != nil {
+			if err = o.set(command, word, args[i]); err != nil {
 				return o, err
 			}
-			if count < 1 {
-				return o, errSyntax
-			}
-			o.count = int(min(count, maxPageKeys))
-		default:
-			return o, errSyntax
 		}
 	}
 	return o, nil
+}
+
+// set stores an option that takes an argument.
+func (o *scanOptions) set(command string, option, arg []byte) error {
+	switch {
+	case is(option, "match"):
+		o.pattern = arg
+	case is(option, "type") && command == "scan":
+		o.typeFilter = typeFilter{hasType: true, name: arg}
+		if !slices.Contains(redisTypes, string(appendLower(nil, arg))) {
+			return replyError(fmt.Sprintf("ERR unknown type name '%.64s'", arg))
+		}
+	case is(option, "count"):
+		count, err := parseInt(arg)
+		if err != nil {
+			return err
+		}
+		if count < 1 {
+			return errSyntax
+		}
+		o.count = int(min(count, maxPageKeys))
+	default:
+		return errSyntax
+	}
+	return nil
 }
 
 func (c *conn) scan(args [][]byte) resp.Reply {
@@ -168,11 +177,7 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 	stride := scanStride{width: 1, maxWidth: len(rest)}
 	for len(rest) > 0 {
 		width := min(stride.width, len(rest))
-		limit := count
-		if width > 1 {
-			limit += scanSlack
-		}
-		page, err := k.list(rest[:width], after, min(limit, maxPageKeys))
+		page, err := k.list(rest[:width], after, scanPageLimit(count, width))
 		if err != nil {
 			return 0, nil, err
 		}
@@ -200,6 +205,14 @@ func (s *Server) scan(k *keyspace, cursor uint64, count int) (next uint64, keys 
 		}
 	}
 	return 0, keys, nil
+}
+
+// scanPageLimit returns how many keys a page of some partitions may contain, if the client still wants count keys.
+func scanPageLimit(count, partitions int) int {
+	if partitions > 1 {
+		count += scanSlack
+	}
+	return min(count, maxPageKeys)
 }
 
 // resumeScan returns the partitions that remain after a cursor, and the key after which the first of them continues.

@@ -153,22 +153,33 @@ func parseHeader(text []byte) (isReadOnly bool, err error) {
 	}
 
 	for _, word := range words[1:] {
-		list, ok := strings.CutPrefix(word, "flags=")
-		if !ok {
-			return false, replyError(fmt.Sprintf("ERR Unknown lua shebang option: %.64s", word))
+		forbidsWrites, err := parseHeaderOption(word)
+		if err != nil {
+			return false, err
 		}
-		for flag := range strings.SplitSeq(list, ",") {
-			switch flag {
-			case "no-writes":
-				isReadOnly = true
-			case "", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys":
-				// These flags are valid in Redis, and have no effect here.
-			default:
-				return false, replyError(fmt.Sprintf("ERR Unexpected flag in script shebang: %.64s", flag))
-			}
-		}
+		isReadOnly = isReadOnly || forbidsWrites
 	}
 	return isReadOnly, nil
+}
+
+// parseHeaderOption parses a word of a script's first line, such as "flags=no-writes,allow-stale".
+func parseHeaderOption(word string) (forbidsWrites bool, err error) {
+	list, ok := strings.CutPrefix(word, "flags=")
+	if !ok {
+		return false, replyError(fmt.Sprintf("ERR Unknown lua shebang option: %.64s", word))
+	}
+
+	for flag := range strings.SplitSeq(list, ",") {
+		switch flag {
+		case "no-writes":
+			forbidsWrites = true
+		case "", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys":
+			// These flags are valid in Redis, and have no effect here.
+		default:
+			return false, replyError(fmt.Sprintf("ERR Unexpected flag in script shebang: %.64s", flag))
+		}
+	}
+	return forbidsWrites, nil
 }
 
 // drafts contains a script's private copies, by key. They replace those of the job only if the script succeeds.
@@ -275,26 +286,32 @@ func (s *script) failureOf(reply *resp.Reply, workerErr error) error {
 // classifyRun returns the flags of a run for the lock order (see lock_order.go). A key that the run itself created
 // cannot have been a held lock.
 func (s *script) classifyRun(values []*value, own drafts, reply *resp.Reply) flags {
-	isUnwritten := func(v *value) bool { return !own[string(v.key)].isChanged() }
-	isWrittenByRun := func(v *value) bool {
-		if v.isChanged() { // isChanged is also true for the draft, because of an earlier command of the transaction
-			return !v.equals(own[string(v.key)])
-		}
-		return !isUnwritten(v)
-	}
-	// As in transactionOrder, reading only keys that the transaction has written counts as a part of those writes.
-	isRead := slices.ContainsFunc(values, isUnwritten) && !slices.ContainsFunc(values, isWrittenByRun)
 	isReleased := func(v *value) bool { return v.exists && s.released[own[string(v.key)]] }
-
 	switch {
 	case len(values) == 0:
 		return noFlags
-	case reply.IsError() || isRead: // an error drops the drafts, so such a run has only read too
+	case reply.IsError() || own.isReadOf(values): // an error drops the drafts, so such a run has only read too
 		return observes
 	case slices.ContainsFunc(values, isReleased):
 		return releases
 	}
 	return noFlags
+}
+
+// isReadOf reports whether the run that turned values into these drafts counts as a read. As in transactionOrder,
+// reading only keys that the transaction has written counts as a part of those writes instead.
+func (d drafts) isReadOf(values []*value) bool {
+	isUnwritten := func(v *value) bool { return !d[string(v.key)].isChanged() }
+	return slices.ContainsFunc(values, isUnwritten) && !slices.ContainsFunc(values, d.hasWritten)
+}
+
+// hasWritten reports whether the run itself has written the draft of v.
+func (d drafts) hasWritten(v *value) bool {
+	draft := d[string(v.key)]
+	if v.isChanged() { // the draft has inherited this state from an earlier command of the transaction
+		return !v.equals(draft)
+	}
+	return draft.isChanged()
 }
 
 // scriptTime returns a script's limit on CPU time. The rest of the timeout is for the queue, the read and the commit.
@@ -310,31 +327,34 @@ func (s *Server) runScript(timeout time.Duration, run *sandbox.Script) (resp.Rep
 	defer cancel()
 	began := time.Now()
 	reply, err := s.workers.Run(ctx, run)
-
-	outcome := request.ScriptOK
-	switch {
-	case errors.Is(err, sandbox.ErrTimeLimit):
-		outcome = request.ScriptTimeLimit
-		limit := s.limits.scriptTime().Round(time.Millisecond)
-		err = overLimit(fmt.Sprintf("%v of %v; nothing was applied", err, limit))
-	case errors.Is(err, sandbox.ErrMemoryLimit):
-		outcome = request.ScriptMemoryLimit
-		err = overLimit(fmt.Sprintf("%v of %d MiB; nothing was applied", err, sandbox.MaxMemory>>20))
-	case errors.Is(err, sandbox.ErrDeadline):
-		outcome = request.ScriptDeadline
-		err = errScriptDeadline
-	case errors.Is(err, sandbox.ErrWorker):
+	if errors.Is(err, sandbox.ErrWorker) {
 		s.workerFailures.Do(func() {
 			s.log.Warn("script worker failed; the next script starts a new one", slog.Any("err", err))
 		})
-		outcome = request.ScriptWorkerFailed
-		err = errScriptWorker
-	case err != nil || reply.IsError():
-		outcome = request.ScriptError
 	}
 
+	outcome, clientErr := s.scriptOutcome(&reply, err)
 	s.requests.Metrics.CountScript(outcome, time.Since(began))
-	return reply, err
+	return reply, clientErr
+}
+
+// scriptOutcome translates the result of a worker into a label for the metrics, and an error for the client.
+func (s *Server) scriptOutcome(reply *resp.Reply, err error) (request.ScriptOutcome, error) {
+	switch {
+	case errors.Is(err, sandbox.ErrTimeLimit):
+		limit := s.limits.scriptTime().Round(time.Millisecond)
+		return request.ScriptTimeLimit, overLimit(fmt.Sprintf("%v of %v; nothing was applied", err, limit))
+	case errors.Is(err, sandbox.ErrMemoryLimit):
+		const limitMiB = sandbox.MaxMemory >> 20
+		return request.ScriptMemoryLimit, overLimit(fmt.Sprintf("%v of %d MiB; nothing was applied", err, limitMiB))
+	case errors.Is(err, sandbox.ErrDeadline):
+		return request.ScriptDeadline, errScriptDeadline
+	case errors.Is(err, sandbox.ErrWorker):
+		return request.ScriptWorkerFailed, errScriptWorker
+	case err != nil || reply.IsError():
+		return request.ScriptError, err
+	}
+	return request.ScriptOK, nil
 }
 
 // evalWithoutKeys runs a script that needs no job.

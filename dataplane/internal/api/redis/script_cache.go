@@ -84,20 +84,31 @@ func (c *conn) withScript(cmd *command, args [][]byte) (*command, [][]byte, erro
 		return cmd, args, nil
 	}
 
-	if suffix, hasDigest := strings.CutPrefix(cmd.name, "evalsha"); hasDigest {
-		if text, ok := c.findScript(args[1]); ok {
-			cmd = c.server.commands["eval"+suffix]
-			args = slices.Concat([][]byte{[]byte(cmd.name), text}, args[2:])
-			if err := c.memory.addToCommand(len(text)); err != nil {
-				return cmd, args, err
-			}
-		}
+	cmd, args, err := c.resolveDigest(cmd, args)
+	if err != nil {
+		return cmd, args, err
 	}
-
 	if len(cmd.keysOf(args)) == 0 {
 		cmd = withoutKeys(cmd.name, cmd.arity, cmd.flags, (*conn).evalWithoutKeys, cmd.summary)
 	}
 	return cmd, args, nil
+}
+
+// resolveDigest turns an EVALSHA into the equivalent EVAL, and reserves memory for the text. It leaves other commands
+// as they are, and also an unknown digest, which planEval reports.
+func (c *conn) resolveDigest(cmd *command, args [][]byte) (*command, [][]byte, error) {
+	suffix, hasDigest := strings.CutPrefix(cmd.name, "evalsha")
+	if !hasDigest {
+		return cmd, args, nil
+	}
+	text, ok := c.findScript(args[1])
+	if !ok {
+		return cmd, args, nil
+	}
+
+	eval := c.server.commands["eval"+suffix]
+	evalArgs := slices.Concat([][]byte{[]byte(eval.name), text}, args[2:])
+	return eval, evalArgs, c.memory.addToCommand(len(text))
 }
 
 // cacheScript caches the script that an accepted command contains, if any. It does not wait for the command to run,

@@ -113,18 +113,24 @@ func unite(result *collection.Collection, operands []operand, join aggregate) {
 }
 
 func intersect(result *collection.Collection, smallest operand, others []operand, join aggregate) {
-members:
 	for i := range smallest.Len() {
-		score := zeroIfNaN(smallest.weighted(i))
-		for _, o := range others {
-			at, ok := o.Find(smallest.Name(i))
-			if !ok {
-				continue members
-			}
-			score = join(score, o.weighted(at))
+		member := smallest.Name(i)
+		if score, ok := joinScores(member, zeroIfNaN(smallest.weighted(i)), others, join); ok {
+			addMember(result, member, score)
 		}
-		addMember(result, smallest.Name(i), score)
 	}
+}
+
+// joinScores joins score with the member's score in each operand. It returns false if one of them lacks the member.
+func joinScores(member []byte, score float64, operands []operand, join aggregate) (float64, bool) {
+	for _, o := range operands {
+		at, ok := o.Find(member)
+		if !ok {
+			return 0, false
+		}
+		score = join(score, o.weighted(at))
+	}
+	return score, true
 }
 
 func subtract(result *collection.Collection, first operand, others []operand) {
@@ -245,14 +251,11 @@ func (op setOperation) parseOptions(options [][]byte, keys int, allowsScores boo
 	for len(options) > 0 {
 		switch word := options[0]; {
 		case op != difference && is(word, "weights") && len(options) > keys:
-			o.weights = make([]float64, keys)
-			for i := range o.weights {
-				weight, ok := collection.ParseScore(options[1+i])
-				if !ok {
-					return scoreOptions{err: replyError("ERR weight value is not a float")}
-				}
-				o.weights[i] = weight
+			weights, err := parseWeights(options[1 : 1+keys])
+			if err != nil {
+				return scoreOptions{err: err}
 			}
+			o.weights = weights
 			options = options[1+keys:]
 		case op != difference && is(word, "aggregate") && len(options) > 1:
 			o.join = aggregates[string(appendLower(nil, options[1]))]
@@ -268,6 +271,18 @@ func (op setOperation) parseOptions(options [][]byte, keys int, allowsScores boo
 		}
 	}
 	return o
+}
+
+func parseWeights(args [][]byte) ([]float64, error) {
+	weights := make([]float64, len(args))
+	for i, arg := range args {
+		weight, ok := collection.ParseScore(arg)
+		if !ok {
+			return nil, replyError("ERR weight value is not a float")
+		}
+		weights[i] = weight
+	}
+	return weights, nil
 }
 
 // onSortedSets returns the result for values that must be sorted sets or sets. The result is not sorted yet.

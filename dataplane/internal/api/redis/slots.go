@@ -123,21 +123,29 @@ func (c *conn) errorReplyWithoutMoved(failure error) resp.Reply {
 // redirect returns MOVED if another node is the primary of a slot. If that node is down, redirect returns nil, and
 // this node forwards the command itself. After a change of the map, redirect may block for up to mapSpreadTime.
 func (s *Server) redirect(slot int) error {
-	for hasWaited := false; ; hasWaited = true {
-		m := s.backend.Map()
-		primary := s.remotePrimary(m, slot)
-		if primary == nil {
-			return nil
-		}
-
+	primary, untilSpread := s.observePrimary(slot)
+	if untilSpread > 0 {
 		// Give a new map time to spread. A primary without it would send the client back, and clients give up after a
 		// few redirections.
-		left := mapSpreadTime - s.newestMap.observe(m.Version)
-		if left <= 0 || hasWaited {
-			return moved(slot, primary.addr())
-		}
-		wait.Sleep(s.ctx, left)
+		wait.Sleep(s.ctx, untilSpread)
+		primary, _ = s.observePrimary(slot) // a command waits only once, even if another map has arrived
 	}
+
+	if primary == nil {
+		return nil
+	}
+	return moved(slot, primary.addr())
+}
+
+// observePrimary returns the remotePrimary of a slot in the newest map. If there is one, it also records the map in
+// newestMap, and returns how much longer the map may take to reach the other nodes.
+func (s *Server) observePrimary(slot int) (primary *endpoint, untilSpread time.Duration) {
+	m := s.backend.Map()
+	primary = s.remotePrimary(m, slot)
+	if primary == nil {
+		return nil, 0
+	}
+	return primary, mapSpreadTime - s.newestMap.observe(m.Version)
 }
 
 // remotePrimary returns the primary of a slot, or nil unless that is another node which clients can reach.

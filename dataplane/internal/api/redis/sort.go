@@ -53,19 +53,25 @@ func parseSort(command string, args [][]byte) (q sortQuery, err error) {
 		case is(word, "get") && is(rest[0], "#"): // # stands for the element itself
 			q.repeats++
 			i++
-		case is(word, "get") && !bytes.Contains(rest[0], []byte("*")):
-			const format = "SORT takes only # after GET, not the constant '%.64s'; " +
-				"Redis returns nil for it, so omit that GET"
-			return q, unsupported(status.UnsupportedKey, fmt.Sprintf(format, rest[0]))
 		case is(word, "by"), is(word, "get"):
-			const format = "the pattern '%.64s' of SORT names undeclared keys; " +
-				"read them with MGET, and sort in the client"
-			return q, unsupported(status.UnsupportedKey, fmt.Sprintf(format, rest[0]))
+			return q, unsupportedSortPattern(rest[0])
 		default:
 			return q, errSyntax
 		}
 	}
 	return q, nil
+}
+
+// unsupportedSortPattern returns the error for a pattern after BY or GET, or for a constant after GET.
+func unsupportedSortPattern(arg []byte) error {
+	if !bytes.Contains(arg, []byte("*")) {
+		const format = "SORT takes only # after GET, not the constant '%.64s'; " +
+			"Redis returns nil for it, so omit that GET"
+		return unsupported(status.UnsupportedKey, fmt.Sprintf(format, arg))
+	}
+
+	const format = "the pattern '%.64s' of SORT names undeclared keys; read them with MGET, and sort in the client"
+	return unsupported(status.UnsupportedKey, fmt.Sprintf(format, arg))
 }
 
 func planSort(r invocation) (plan, error) {
@@ -81,21 +87,10 @@ func planSort(r invocation) (plan, error) {
 	isRepeatable := q.stores() || r.isInScript
 
 	return r.onCollections(build, func(v []*value) (resp.Reply, error) {
-		c, err := v[0].decode(collection.List, collection.Set, collection.SortedSet)
+		items, err := q.selectItems(v[0], isRepeatable)
 		if err != nil {
 			return resp.Null, err
 		}
-		repeatedBytes := (q.repeats - 1) * v[0].size() // each GET # after the first copies all elements again
-		if repeatedBytes > collection.MaxBytes {
-			return resp.Null, overLimit("SORT would repeat too many bytes; give GET # once")
-		}
-		items, err := q.sort(c, isRepeatable)
-		if err != nil {
-			return resp.Null, err
-		}
-
-		kept := whole(c).limit(max(0, q.offset), q.count)
-		items = items[kept.start:kept.end]
 
 		if q.stores() {
 			list := collection.New(collection.List)
@@ -108,6 +103,27 @@ func planSort(r invocation) (plan, error) {
 	}).combining(), nil
 }
 
+// selectItems returns the sorted elements of a value that are within the query's LIMIT.
+func (q sortQuery) selectItems(v *value, isRepeatable bool) ([]sortItem, error) {
+	c, err := v.decode(collection.List, collection.Set, collection.SortedSet)
+	if err != nil {
+		return nil, err
+	}
+	repeatedBytes := (q.repeats - 1) * v.size() // each GET # after the first copies all elements again
+	if repeatedBytes > collection.MaxBytes {
+		return nil, overLimit("SORT would repeat too many bytes; give GET # once")
+	}
+
+	items, err := q.itemsOf(c)
+	if err != nil {
+		return nil, err
+	}
+	q.sort(items, c.Type(), isRepeatable)
+
+	kept := whole(c).limit(max(0, q.offset), q.count)
+	return items[kept.start:kept.end], nil
+}
+
 // emit passes each item to add: once, or once for each GET #.
 func (q sortQuery) emit(items []sortItem, add func(text []byte)) {
 	for _, item := range items {
@@ -117,12 +133,8 @@ func (q sortQuery) emit(items []sortItem, add func(text []byte)) {
 	}
 }
 
-// sort returns all elements in order. If the result must be repeatable, a set is sorted as text even when the query
-// asks to keep the order, as in Redis.
-func (q sortQuery) sort(c *collection.Collection, isRepeatable bool) ([]sortItem, error) {
-	isSet := c.Type() == collection.Set
-	sorts := !q.keepsOrder || (isSet && isRepeatable)
-
+// itemsOf returns all elements in their stored order. Their numbers are 0 unless the query sorts by number.
+func (q sortQuery) itemsOf(c *collection.Collection) ([]sortItem, error) {
 	items := make([]sortItem, c.Len())
 	for i := range items {
 		if c.Type() == collection.List {
@@ -138,7 +150,14 @@ func (q sortQuery) sort(c *collection.Collection, isRepeatable bool) ([]sortItem
 			items[i].number = number
 		}
 	}
+	return items, nil
+}
 
+// sort orders the items of a collection of type t. If the result must be repeatable, a set is sorted as text even when
+// the query asks to keep the order, as in Redis.
+func (q sortQuery) sort(items []sortItem, t collection.Type, isRepeatable bool) {
+	isSet := t == collection.Set
+	sorts := !q.keepsOrder || (isSet && isRepeatable)
 	if sorts {
 		slices.SortFunc(items, func(a, b sortItem) int {
 			return cmp.Or(cmp.Compare(a.number, b.number), bytes.Compare(a.text, b.text))
@@ -147,5 +166,4 @@ func (q sortQuery) sort(c *collection.Collection, isRepeatable bool) ([]sortItem
 	if q.isDescending && (sorts || !isSet) { // an unsorted set has no order to reverse
 		slices.Reverse(items)
 	}
-	return items, nil
 }

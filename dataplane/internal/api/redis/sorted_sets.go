@@ -174,10 +174,16 @@ func planZAdd(r invocation) (plan, error) {
 	return p, nil
 }
 
-// run replies with the number of new members, to which CH adds the changed ones. With INCR, it replies with the new
-// score, or with null if a condition has failed.
 func (a *zadd) run(z *collection.Collection) resp.Reply {
-	counted := 0
+	if a.incr {
+		return a.increment(z, a.pairs[1], a.scores[0])
+	}
+	return a.setScores(z)
+}
+
+// setScores replies with the number of new members, to which CH adds the changed ones.
+func (a *zadd) setScores(z *collection.Collection) resp.Reply {
+	var added, changed int
 	for n, score := range a.scores {
 		member := a.pairs[2*n+1]
 		i, exists := z.Find(member)
@@ -185,38 +191,52 @@ func (a *zadd) run(z *collection.Collection) resp.Reply {
 			continue
 		}
 
-		isChange := !exists
-		if exists {
-			old := z.Score(i)
-			if a.incr {
-				score += old
-			}
-			if math.IsNaN(score) {
-				return resp.Error("ERR resulting score is not a number (NaN)")
-			}
-			failsGT := a.gt && score <= old
-			failsLT := a.lt && score >= old
-			if failsGT || failsLT {
-				continue
-			}
-			isChange = score != old
-		}
-
-		if isChange {
+		if !exists {
 			z.SetScore(member, withoutNegativeZero(score))
-		}
-		if a.incr {
-			return scoreReply(score)
-		}
-		if !exists || (isChange && a.ch) {
-			counted++
+			added++
+		} else if old := z.Score(i); score != old && a.meetsComparison(old, score) {
+			z.SetScore(member, withoutNegativeZero(score))
+			changed++
 		}
 	}
 
-	if a.incr {
+	if a.ch {
+		return resp.Int(added + changed)
+	}
+	return resp.Int(added)
+}
+
+// increment replies with the member's new score, or with null if a condition has failed.
+func (a *zadd) increment(z *collection.Collection, member []byte, delta float64) resp.Reply {
+	i, exists := z.Find(member)
+	if !meetsExistence(exists, a.nx, a.xx) {
 		return resp.Null
 	}
-	return resp.Int(counted)
+	if !exists {
+		z.SetScore(member, withoutNegativeZero(delta))
+		return scoreReply(delta)
+	}
+
+	old := z.Score(i)
+	score := old + delta
+	if math.IsNaN(score) {
+		return resp.Error("ERR resulting score is not a number (NaN)")
+	}
+	if !a.meetsComparison(old, score) {
+		return resp.Null
+	}
+
+	if score != old {
+		z.SetScore(member, withoutNegativeZero(score))
+	}
+	return scoreReply(score)
+}
+
+// meetsComparison reports whether the options GT and LT allow score to replace old.
+func (a *zadd) meetsComparison(old, score float64) bool {
+	failsGT := a.gt && score <= old
+	failsLT := a.lt && score >= old
+	return !failsGT && !failsLT
 }
 
 // withoutNegativeZero turns -0, which compares equal to 0, into 0.
@@ -283,19 +303,20 @@ type rangeQuery struct {
 	withScores bool
 }
 
-// parse stores the options of a command in q, and returns the selector for its bounds, which are the first two args.
-func (q *rangeQuery) parse(name string, args [][]byte) (find selector, err error) {
-	const noLimit = -1
+// noRangeLimit is the count of a range without the option LIMIT.
+const noRangeLimit = -1
+
+// parseOptions stores the options of a command in q, and returns the arguments of LIMIT.
+func (q *rangeQuery) parseOptions(name string, args [][]byte) (offset, count int64, err error) {
 	isGeneric := name == "zrange" || name == "zrangestore" // options choose the kind and the direction
-	offset := int64(0)
-	count := int64(noLimit)
-	for i := 2; i < len(args); i++ {
+	count = noRangeLimit
+	for i := 0; i < len(args); i++ {
 		switch word := args[i]; {
 		case name != "zrangestore" && is(word, "withscores"):
 			q.withScores = true
 		case is(word, "limit") && i+2 < len(args):
 			if offset, count, err = parseSpan(args[i+1:]); err != nil {
-				return nil, err
+				return 0, 0, err
 			}
 			i += 2
 		case isGeneric && q.from == left && is(word, "rev"):
@@ -305,12 +326,21 @@ func (q *rangeQuery) parse(name string, args [][]byte) (find selector, err error
 		case isGeneric && q.kind == byRank && is(word, "bylex"):
 			q.kind = byName
 		default:
-			return nil, errSyntax
+			return 0, 0, errSyntax
 		}
+	}
+	return offset, count, nil
+}
+
+// parse stores the options of a command in q, and returns the selector for its bounds, which are the first two args.
+func (q *rangeQuery) parse(name string, args [][]byte) (selector, error) {
+	offset, count, err := q.parseOptions(name, args[2:])
+	if err != nil {
+		return nil, err
 	}
 
 	switch {
-	case q.kind == byRank && count != noLimit:
+	case q.kind == byRank && count != noRangeLimit:
 		return nil, errSyntax + ", LIMIT is only supported in combination with either BYSCORE or BYLEX"
 	case q.kind == byRank:
 		return q.kind.parse(args, q.from)

@@ -4,7 +4,6 @@ import (
 	"math"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -105,23 +104,36 @@ func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error)
 			}
 			argument = args[i]
 		}
-
-		// Apart from GET, each option is either a condition or decides the expiry, and there may be one of each kind.
-		condition, isCondition := setConditions[name]
-		isAllowedRepeat := o.check.Condition == condition && name != "ifeq"
-		switch {
-		case name == "get":
-			o.returnsOld = true
-		case isCondition && (!o.isConditional() || isAllowedRepeat):
-			o.check = transaction.Check{Condition: condition, Value: argument}
-		case !isCondition && (o.expiry == "" || o.expiry == name):
-			o.expiry = name
-			o.expiryArg = argument
-		default: // the option contradicts an earlier one
-			return o, errSyntax
+		if err = o.add(name, argument); err != nil {
+			return o, err
 		}
 	}
 	return o, nil
+}
+
+// add records an option. Apart from GET, each option is either a condition or decides the expiry, and there may be one
+// of each kind.
+func (o *setOptions) add(name string, argument []byte) error {
+	if name == "get" {
+		o.returnsOld = true
+		return nil
+	}
+
+	if condition, ok := setConditions[name]; ok {
+		isAllowedRepeat := o.check.Condition == condition && name != "ifeq"
+		if o.isConditional() && !isAllowedRepeat {
+			return errSyntax
+		}
+		o.check = transaction.Check{Condition: condition, Value: argument}
+		return nil
+	}
+
+	if o.expiry != "" && o.expiry != name {
+		return errSyntax
+	}
+	o.expiry = name
+	o.expiryArg = argument
+	return nil
 }
 
 var setConditions = map[string]transaction.Condition{
@@ -310,26 +322,29 @@ func planGetEx(r invocation) (plan, error) {
 	if o.expiry == "" {
 		return planGet(r)
 	}
-
-	order := observes
-	var ttl time.Duration
-	unit, expires := timeUnits[o.expiry]
-	if expires {
-		order = releases // a shorter TTL may end before the earlier writes commit
-		if ttl, err = unit.parsePositive(o.expiryArg, &r); err != nil {
-			return plan{}, err
-		}
+	if o.expiry == "persist" {
+		return modifying(getAndPersist).forString().ordered(observes), nil
 	}
 
+	ttl, err := timeUnits[o.expiry].parsePositive(o.expiryArg, &r)
+	if err != nil {
+		return plan{}, err
+	}
 	return modifying(func(v []*value) resp.Reply {
 		old := v[0].reply()
-		if expires && v[0].exists {
+		if v[0].exists {
 			v[0].expireIn(ttl)
-		} else if v[0].ttl != noTTL { // the option is PERSIST, because a missing key has no TTL
-			v[0].setTTL(noTTL)
 		}
 		return old
-	}).forString().ordered(order), nil
+	}).forString().ordered(releases), nil // a shorter TTL may end before the earlier writes commit
+}
+
+func getAndPersist(v []*value) resp.Reply {
+	old := v[0].reply()
+	if v[0].ttl != noTTL {
+		v[0].setTTL(noTTL)
+	}
+	return old
 }
 
 // changingPart returns the plan of a command that changes a part of a value.

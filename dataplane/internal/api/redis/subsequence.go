@@ -65,27 +65,39 @@ func planLCS(r invocation) (plan, error) {
 // commonRange is a run of bytes that occurs in both strings.
 type commonRange struct{ inA, inB, length int }
 
+// prefixTable contains the length of the longest common subsequence for each pair of prefixes of two strings.
+type prefixTable struct {
+	lengths []uint16
+	width   int // the length of the second string
+}
+
+func newPrefixTable(a, b []byte) prefixTable {
+	t := prefixTable{lengths: make([]uint16, len(a)*len(b)), width: len(b)}
+	for i := range a {
+		for j := range b {
+			length := max(t.lengthUpTo(i-1, j), t.lengthUpTo(i, j-1))
+			if a[i] == b[j] {
+				length = t.lengthUpTo(i-1, j-1) + 1
+			}
+			t.lengths[i*t.width+j] = length
+		}
+	}
+	return t
+}
+
+// lengthUpTo returns the length for the prefixes that end at the indexes i and j. An empty prefix ends at -1.
+func (t prefixTable) lengthUpTo(i, j int) uint16 {
+	if i < 0 || j < 0 {
+		return 0
+	}
+	return t.lengths[i*t.width+j]
+}
+
 // commonRanges returns a longest common subsequence, last range first. If there are several, it picks the same one as
 // Redis.
 // See Wagner and Fischer, "The String-to-String Correction Problem", 1974.
 func commonRanges(a, b []byte) (ranges []commonRange) {
-	// Compute the length of the longest common subsequence for each pair of prefixes.
-	lengths := make([]uint16, len(a)*len(b))
-	lengthUpTo := func(i, j int) uint16 {
-		if i < 0 || j < 0 {
-			return 0
-		}
-		return lengths[i*len(b)+j]
-	}
-	for i := range a {
-		for j := range b {
-			length := max(lengthUpTo(i-1, j), lengthUpTo(i, j-1))
-			if a[i] == b[j] {
-				length = lengthUpTo(i-1, j-1) + 1
-			}
-			lengths[i*len(b)+j] = length
-		}
-	}
+	table := newPrefixTable(a, b)
 
 	// Walk back from the ends of both strings, and collect the runs of equal bytes.
 	for i, j := len(a)-1, len(b)-1; i >= 0 && j >= 0; {
@@ -98,7 +110,7 @@ func commonRanges(a, b []byte) (ranges []commonRange) {
 		switch {
 		case length > 0:
 			ranges = append(ranges, commonRange{inA: i + 1, inB: j + 1, length: length})
-		case lengthUpTo(i-1, j) > lengthUpTo(i, j-1):
+		case table.lengthUpTo(i-1, j) > table.lengthUpTo(i, j-1):
 			i--
 		default:
 			j--
@@ -118,7 +130,11 @@ func (o subsequenceOptions) reply(a []byte, ranges []commonRange) resp.Reply {
 	if !o.wantsRanges {
 		return resp.Bytes(common)
 	}
+	return resp.Map(resp.Text("matches"), o.rangesReply(ranges), resp.Text("len"), resp.Int(len(common)))
+}
 
+// rangesReply lists where each range that is long enough begins and ends in both strings.
+func (o subsequenceOptions) rangesReply(ranges []commonRange) resp.Reply {
 	var matches []resp.Reply
 	for _, r := range ranges {
 		if int64(r.length) < o.minRangeLength {
@@ -133,5 +149,5 @@ func (o subsequenceOptions) reply(a []byte, ranges []commonRange) resp.Reply {
 		}
 		matches = append(matches, resp.Array(match...))
 	}
-	return resp.Map(resp.Text("matches"), resp.Array(matches...), resp.Text("len"), resp.Int(len(common)))
+	return resp.Array(matches...)
 }

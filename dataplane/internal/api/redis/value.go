@@ -117,21 +117,29 @@ func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transact
 			v.setTTL(op.TTL)
 		}
 	case transaction.Increment:
-		if v.format.IsCollection() {
-			return r, transaction.WrongType
-		}
-		old, ok := resp.ParseInt(v.data)
-		if v.exists && !ok {
-			return r, transaction.NotAnInteger
-		}
-		if overflows(old, op.Delta) {
-			return r, transaction.Overflow
-		}
-
-		r.Sum = old + op.Delta
-		v.setData(strconv.AppendInt(nil, r.Sum, 10))
+		sum, rejection := v.increment(op.Delta)
+		r.Sum = sum
+		return r, rejection
 	default: // Delete is the only other action in a plan
 		v.remove()
 	}
 	return r, transaction.NotRejected
+}
+
+// increment adds to the integer in the copy. A missing value counts as 0.
+func (v *value) increment(delta int64) (int64, transaction.Rejection) {
+	if v.format.IsCollection() {
+		return 0, transaction.WrongType
+	}
+	old, ok := resp.ParseInt(v.data)
+	if v.exists && !ok {
+		return 0, transaction.NotAnInteger
+	}
+	if overflows(old, delta) {
+		return 0, transaction.Overflow
+	}
+
+	sum := old + delta
+	v.setData(strconv.AppendInt(nil, sum, 10))
+	return sum, transaction.NotRejected
 }
