@@ -108,26 +108,40 @@ func (c *converter) tableToReply(t *lua.Table, depth int) resp.Reply {
 		return resp.Verbatim(text)
 	}
 
-	var items []resp.Reply
 	if m, ok := t.Get("map").(*lua.Table); ok {
-		for key, v := range m.All() {
-			if c.isTooLarge {
-				break
-			}
-			items = append(items, c.toReply(key, depth), c.toReply(v, depth))
-		}
-		return resp.Map(items...)
+		return c.toMap(m, depth)
 	}
 	if set, ok := t.Get("set").(*lua.Table); ok {
-		for key := range set.All() {
-			if c.isTooLarge {
-				break
-			}
-			items = append(items, c.toReply(key, depth))
-		}
-		return resp.Set(items...)
+		return c.toSet(set, depth)
 	}
+	return c.toArray(t, depth)
+}
 
+func (c *converter) toMap(t *lua.Table, depth int) resp.Reply {
+	var items []resp.Reply
+	for key, v := range t.All() {
+		if c.isTooLarge {
+			break
+		}
+		items = append(items, c.toReply(key, depth), c.toReply(v, depth))
+	}
+	return resp.Map(items...)
+}
+
+// toSet converts the keys of a table, and ignores its values.
+func (c *converter) toSet(t *lua.Table, depth int) resp.Reply {
+	var items []resp.Reply
+	for key := range t.All() {
+		if c.isTooLarge {
+			break
+		}
+		items = append(items, c.toReply(key, depth))
+	}
+	return resp.Set(items...)
+}
+
+func (c *converter) toArray(t *lua.Table, depth int) resp.Reply {
+	var items []resp.Reply
 	for i := 1; t.At(i) != nil && !c.isTooLarge; i++ {
 		items = append(items, c.toReply(t.At(i), depth))
 	}

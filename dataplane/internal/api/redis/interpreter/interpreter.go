@@ -85,17 +85,26 @@ func (in *Interpreter) Run(text string, keys, args *resp.Reply) (reply resp.Repl
 
 	results, err := state.Run(in.compiled[text])
 	if err != nil {
-		message := fmt.Sprintf("%s script: %s, on @%s:%d.",
-			shorten(errorText(err)), Digest([]byte(text)), chunkName, err.Line)
-		if err.IsFatal || err.IsUnsupported {
-			return resp.Unsupported(message)
-		}
-		return resp.Error(message)
+		return uncaughtReply(err, text)
 	}
+	return in.resultReply(lua.At(results, 0))
+}
 
+// uncaughtReply returns the reply for an error that a script has not caught.
+func uncaughtReply(err *lua.Error, script string) resp.Reply {
+	message := fmt.Sprintf("%s script: %s, on @%s:%d.",
+		shorten(errorText(err)), Digest([]byte(script)), chunkName, err.Line)
+	if err.IsFatal || err.IsUnsupported {
+		return resp.Unsupported(message)
+	}
+	return resp.Error(message)
+}
+
+// resultReply returns the reply for the value that a script has returned.
+func (in *Interpreter) resultReply(result lua.Value) resp.Reply {
 	const depth = 0
 	c := converter{version: in.version}
-	reply = c.toReply(lua.At(results, 0), depth)
+	reply := c.toReply(result, depth)
 	if c.isTooLarge {
 		return resp.Unsupported("the reply of the script is too large, or nested too deeply; nothing was applied")
 	}
