@@ -40,7 +40,7 @@ func declare(v *variable, e *expression) statement {
 
 // namedFunction compiles what follows "function" in a statement.
 func (c *compiler) namedFunction(line int) statement {
-	defer c.truncateVariables(len(c.visible)) // this frees the hidden variables of saveParts
+	defer c.truncateVariables(len(c.visible)) // this frees the hidden variables of evaluateEarly
 
 	target := c.variable()
 	for c.accept(".") {
@@ -59,7 +59,7 @@ func (c *compiler) namedFunction(line int) statement {
 
 // assignment compiles an assignment whose first target has already been parsed.
 func (c *compiler) assignment(first *expression) statement {
-	defer c.truncateVariables(len(c.visible)) // this frees the hidden variables of saveParts
+	defer c.truncateVariables(len(c.visible)) // this frees the hidden variables of evaluateEarly
 	a := assignment{scope: c.scope}
 	for target := first; ; target = c.suffixed() {
 		if !target.isAssignable() {
@@ -86,26 +86,39 @@ type assignment struct {
 
 func (a *assignment) addTarget(target *expression) {
 	if target.isIndexed() {
-		a.saveParts(target, nil)
+		a.saveComputedParts(target)
 	}
 	for _, earlier := range a.targets {
 		if target.local != nil && earlier.isIndexed() { // "t[i], i = 1, 2" uses the old i
-			a.saveParts(earlier, target.local)
+			a.saveReadsOf(target.local, earlier)
 		}
 	}
 	a.targets = append(a.targets, target)
 }
 
-// saveParts evaluates parts of the target object[key] early, into hidden variables. It saves the parts that read the
-// given local variable or, if local is nil, those that are neither local variables nor constants.
-func (a *assignment) saveParts(target *expression, local *variable) {
+// saveComputedParts evaluates those parts of the target object[key] early that are neither local nor constant.
+func (a *assignment) saveComputedParts(target *expression) {
 	for _, part := range []*expression{target.object, target.key} {
-		if part.local == local && !part.isConstant {
-			hidden := a.scope.addVariable("")
-			a.steps = append(a.steps, declare(hidden, part.operand()))
-			*part = expression{name: part.name, value: func(f *frame) Value { return *hidden.place(f) }}
+		if part.local == nil && !part.isConstant {
+			a.evaluateEarly(part)
 		}
 	}
+}
+
+// saveReadsOf evaluates those parts of the target object[key] early that are the given local variable.
+func (a *assignment) saveReadsOf(local *variable, target *expression) {
+	for _, part := range []*expression{target.object, target.key} {
+		if part.local == local {
+			a.evaluateEarly(part)
+		}
+	}
+}
+
+// evaluateEarly adds a step that stores the value of e in a hidden variable, and makes e read that variable instead.
+func (a *assignment) evaluateEarly(e *expression) {
+	hidden := a.scope.addVariable("")
+	a.steps = append(a.steps, declare(hidden, e.operand()))
+	*e = expression{name: e.name, value: func(f *frame) Value { return *hidden.place(f) }}
 }
 
 // build returns the statement that assigns the values of list to the targets.

@@ -150,10 +150,14 @@ func (c *compiler) function(line int, implicit ...string) *expression {
 	c.expectClosing("end", "function", line)
 	captures := c.captures
 	c.scope = c.outer
+	return c.closure(compiled, captures)
+}
 
-	inherited := make([]int, len(captures)) // the index among the outer function's upvalues, or -1
+// closure returns the expression that creates a function inside this scope, and binds the variables that it captures.
+func (s *scope) closure(compiled *code, captures []*variable) *expression {
+	inherited := make([]int, len(captures)) // the index among this scope's upvalues, or -1 for one of its own variables
 	for i, v := range captures {
-		inherited[i] = slices.Index(c.captures, v)
+		inherited[i] = slices.Index(s.captures, v)
 	}
 
 	return &expression{value: func(f *frame) Value {

@@ -207,17 +207,23 @@ func (c *compiler) simple() *expression {
 	case c.kind == "{":
 		return c.constructor()
 	case c.kind == "...":
-		if !c.hasDots {
-			c.fail("cannot use '...' outside a vararg function")
-		}
-		c.advance()
-		c.code.usesDots = true
-		return &expression{
-			value:  func(f *frame) Value { return At(f.dots, 0) },
-			values: func(f *frame) []Value { return f.dots },
-		}
+		return c.dots()
 	}
 	return c.suffixed()
+}
+
+// dots compiles "...", which yields the extra arguments of the function.
+func (c *compiler) dots() *expression {
+	if !c.hasDots {
+		c.fail("cannot use '...' outside a vararg function")
+	}
+	c.advance()
+	c.code.usesDots = true
+
+	return &expression{
+		value:  func(f *frame) Value { return At(f.dots, 0) },
+		values: func(f *frame) []Value { return f.dots },
+	}
 }
 
 // prefix compiles a name, or an expression in parentheses.

@@ -229,33 +229,42 @@ func (s *State) length(v Value, name string) Value {
 // concat joins the values of the operands in a .. b .. c from the right. It overwrites the values.
 func (s *State) concat(values []Value, operands []*expression) Value {
 	for len(values) > 1 {
-		// Join the strings and numbers at the end in one step.
-		texts := make([]string, 0, 8)
-		for _, v := range slices.Backward(values) {
-			text, ok := ToText(v)
-			if !ok {
-				break
-			}
-			texts = append(texts, text)
-		}
-		if len(texts) > 1 {
-			slices.Reverse(texts)
-			values = append(values[:len(values)-len(texts)], strings.Join(texts, ""))
+		if text, count := joinTrailingTexts(values); count > 1 {
+			values = append(values[:len(values)-count], text)
 			continue
 		}
 
 		// One of the last two values is of another type, so they need a metamethod.
 		i := len(values) - 2
-		handler := s.eitherHandler(values[i], values[i+1], "__concat")
-		if handler == nil {
-			culprit := i
-			if _, isText := ToText(values[i]); isText {
-				culprit = i + 1
-			}
-			s.raiseType("concatenate", values[culprit], operands[culprit].name)
-		}
-		joined := At(s.Call(handler, values[i], values[i+1]), 0)
+		joined := s.concatByHandler(values[i], values[i+1], operands[i], operands[i+1])
 		values = append(values[:i], joined)
 	}
 	return values[0]
+}
+
+// joinTrailingTexts joins the strings and numbers at the end of values in one step, and returns how many there are.
+func joinTrailingTexts(values []Value) (joined string, count int) {
+	texts := make([]string, 0, 8) // a short list stays on the stack
+	for _, v := range slices.Backward(values) {
+		text, ok := ToText(v)
+		if !ok {
+			break
+		}
+		texts = append(texts, text)
+	}
+	slices.Reverse(texts)
+	return strings.Join(texts, ""), len(texts)
+}
+
+// concatByHandler calls the metamethod for a .. b. The expressions left and right only name these values in an error.
+func (s *State) concatByHandler(a, b Value, left, right *expression) Value {
+	handler := s.eitherHandler(a, b, "__concat")
+	if handler == nil {
+		// Blame the first operand that is not a text. raiseType does not return.
+		if _, isText := ToText(a); !isText {
+			s.raiseType("concatenate", a, left.name)
+		}
+		s.raiseType("concatenate", b, right.name)
+	}
+	return At(s.Call(handler, a, b), 0)
 }

@@ -190,7 +190,11 @@ func (c *compiler) forLoop(line int) statement {
 	if len(names) == 1 && c.accept("=") {
 		return c.numericLoop(line, names[0])
 	}
+	return c.iteratorLoop(line, names)
+}
 
+// iteratorLoop compiles a loop over an iterator, from the keyword "in" on.
+func (c *compiler) iteratorLoop(line int, names []string) statement {
 	c.expect("in")
 	list := c.expressions()
 	body, variables := c.loopBody("for", line, names...)
@@ -217,13 +221,14 @@ func (c *compiler) forLoop(line int) statement {
 
 // numericLoop compiles what follows "for name =".
 func (c *compiler) numericLoop(line int, name string) statement {
-	list := []*expression{c.expression()}
+	start := c.expression()
 	c.expect(",")
-	defaultStep := constant(1.0)
-	list = append(list, c.expression(), defaultStep)
+	end := c.expression()
+	increment := constant(1.0)
 	if c.accept(",") {
-		list[2] = c.expression().operand()
+		increment = c.expression().operand() // a call at the end of the list must yield exactly one value
 	}
+	list := []*expression{start, end, increment}
 	body, variables := c.loopBody("for", line, name)
 
 	return func(f *frame) flow {
