@@ -109,17 +109,21 @@ func (d directive) format(c lua.Call, i int) string {
 	case 'q':
 		return `"` + quoting.Replace(c.Text(i)) + `"`
 	case 's':
-		text := c.Text(i)
-		if d.hasPrecision() {
-			text = text[:min(len(text), d.precision)]
-		}
-		if len(text) >= longText {
-			return text
-		}
-		return d.padText(lua.BeforeZero(text))
+		return d.text(c.Text(i))
 	}
 	c.Fail("invalid option '%%%c' to 'format'", d.verb)
 	return ""
+}
+
+// text formats the argument of %s.
+func (d directive) text(s string) string {
+	if d.hasPrecision() {
+		s = s[:min(len(s), d.precision)]
+	}
+	if len(s) >= longText {
+		return s
+	}
+	return d.padText(lua.BeforeZero(s))
 }
 
 func (d directive) sign(isNegative bool) string {

@@ -179,20 +179,28 @@ func (u *unpacker) value(depth int) lua.Value {
 	case msgp.Float32Type, msgp.Float64Type:
 		return take(u, msgp.ReadFloat64Bytes)
 	case msgp.ArrayType:
-		t := &lua.Table{}
-		length := take(u, msgp.ReadArrayHeaderBytes)
-		for i := range int(min(length, math.MaxInt32)) {
-			t.SetAt(i+1, u.value(depth+1))
-		}
-		return t
+		return u.array(depth)
 	case msgp.MapType:
-		t := &lua.Table{}
-		for range take(u, msgp.ReadMapHeaderBytes) {
-			key := u.value(depth + 1)
-			u.call.RawSet(t, key, u.value(depth+1))
-		}
-		return t
+		return u.mapping(depth)
 	default: // the read fails for anything but a string
 		return take(u, msgp.ReadStringBytes)
 	}
+}
+
+func (u *unpacker) array(depth int) *lua.Table {
+	t := &lua.Table{}
+	length := take(u, msgp.ReadArrayHeaderBytes)
+	for i := range int(min(length, math.MaxInt32)) {
+		t.SetAt(i+1, u.value(depth+1))
+	}
+	return t
+}
+
+func (u *unpacker) mapping(depth int) *lua.Table {
+	t := &lua.Table{}
+	for range take(u, msgp.ReadMapHeaderBytes) {
+		key := u.value(depth + 1)
+		u.call.RawSet(t, key, u.value(depth+1))
+	}
+	return t
 }

@@ -56,80 +56,103 @@ type unknownOptions bool
 
 const rejectUnknown, skipUnknown unknownOptions = false, true
 
+// formatParser reads a format. The options for alignment and byte order apply to all fields that follow them.
+type formatParser struct {
+	call        lua.Call
+	unknown     unknownOptions
+	rest        string
+	alignment   int
+	isBigEndian bool
+}
+
 // parseFields returns the fields of the format in the first argument.
 func parseFields(c lua.Call, unknown unknownOptions) (fields []field) {
-	format := lua.BeforeZero(c.Text(1))
-	cutNumberOr := func(otherwise int) int {
-		rest := strings.TrimLeft(format, "0123456789")
-		if rest == format {
-			return otherwise
-		}
-		n, err := strconv.ParseInt(format[:len(format)-len(rest)], 10, 32)
-		if err != nil {
-			c.Fail("integral size overflow")
-		}
-		format = rest
-		return int(n)
-	}
-
-	f := field{alignment: 1}
-	for format != "" {
-		f.option = format[0]
-		format = format[1:]
-		size, isField := fieldSizes[f.option]
-		switch f.option {
-		case ' ': // spaces only separate options
-		case '<', '>':
-			f.isBigEndian = f.option == '>'
-		case '!':
-			f.alignment = cutNumberOr(nativeAlignment)
-			if f.alignment == 0 || f.alignment&(f.alignment-1) != 0 {
-				c.Fail("alignment %d is not a power of 2", f.alignment)
-			}
-		case 'c':
-			size = cutNumberOr(size)
-		case 'i', 'I':
-			size = cutNumberOr(size)
-			if size > maxIntegerBytes {
-				c.Fail("integral size %d is larger than limit of %d", size, maxIntegerBytes)
-			}
-		default:
-			isSkipped := unknown == skipUnknown && isInSet(f.option, "[%w]")
-			c.Require(isField || isSkipped, 1, "invalid format option '"+string(f.option)+"'")
-		}
-
-		if isField {
-			f.size = size
-			fields = append(fields, f)
+	p := formatParser{call: c, unknown: unknown, rest: lua.BeforeZero(c.Text(1)), alignment: 1}
+	for p.rest != "" {
+		option := p.rest[0]
+		p.rest = p.rest[1:]
+		if size, isField := fieldSizes[option]; isField {
+			fields = append(fields, p.readField(option, size))
+		} else {
+			p.readSetting(option)
 		}
 	}
 	return fields
 }
 
-func packStruct(c lua.Call) []lua.Value {
-	var out []byte
-	arg := 1
-	for _, f := range parseFields(c, rejectUnknown) {
-		out = append(out, make([]byte, f.padding(len(out)))...)
-		if f.option != 'x' {
-			arg++
-		}
-
-		switch {
-		case f.option == 'x':
-			out = append(out, 0)
-		case f.option == 's':
-			out = append(out, c.Text(arg)+"\x00"...)
-		case f.option == 'c' && f.size == 0:
-			out = append(out, c.Text(arg)...)
-		case f.option == 'c':
-			c.Require(len(c.Text(arg)) >= f.size, arg+1, "string too short")
-			out = append(out, c.Text(arg)[:f.size]...)
-		default:
-			out = append(out, f.encode(c.Number(arg))...)
+// readField returns the field of an option, and consumes the number that may override its default size.
+func (p *formatParser) readField(option byte, size int) field {
+	switch option {
+	case 'c':
+		size = p.readNumberOr(size)
+	case 'i', 'I':
+		size = p.readNumberOr(size)
+		if size > maxIntegerBytes {
+			p.call.Fail("integral size %d is larger than limit of %d", size, maxIntegerBytes)
 		}
 	}
+	return field{option: option, size: size, alignment: p.alignment, isBigEndian: p.isBigEndian}
+}
+
+// readSetting applies an option that is not a field.
+func (p *formatParser) readSetting(option byte) {
+	switch option {
+	case ' ': // spaces only separate options
+	case '<', '>':
+		p.isBigEndian = option == '>'
+	case '!':
+		p.alignment = p.readNumberOr(nativeAlignment)
+		if p.alignment == 0 || p.alignment&(p.alignment-1) != 0 {
+			p.call.Fail("alignment %d is not a power of 2", p.alignment)
+		}
+	default:
+		isSkipped := p.unknown == skipUnknown && isInSet(option, "[%w]")
+		p.call.Require(isSkipped, 1, "invalid format option '"+string(option)+"'")
+	}
+}
+
+// readNumberOr consumes a decimal number. If none follows, it returns otherwise.
+func (p *formatParser) readNumberOr(otherwise int) int {
+	after := strings.TrimLeft(p.rest, "0123456789")
+	if after == p.rest {
+		return otherwise
+	}
+
+	n, err := strconv.ParseInt(p.rest[:len(p.rest)-len(after)], 10, 32)
+	if err != nil {
+		p.call.Fail("integral size overflow")
+	}
+	p.rest = after
+	return int(n)
+}
+
+func packStruct(c lua.Call) []lua.Value {
+	var out []byte
+	nextArg := 2
+	for _, f := range parseFields(c, rejectUnknown) {
+		out = append(out, make([]byte, f.padding(len(out)))...)
+		if f.option == 'x' { // a padding byte takes no argument
+			out = append(out, 0)
+			continue
+		}
+		out = f.appendArgument(c, out, nextArg)
+		nextArg++
+	}
 	return Return(string(out))
+}
+
+// appendArgument packs argument i of a call as this field.
+func (f field) appendArgument(c lua.Call, out []byte, i int) []byte {
+	switch {
+	case f.option == 's':
+		return append(out, c.Text(i)+"\x00"...)
+	case f.option == 'c' && f.size == 0:
+		return append(out, c.Text(i)...)
+	case f.option == 'c':
+		c.Require(len(c.Text(i)) >= f.size, i+1, "string too short")
+		return append(out, c.Text(i)[:f.size]...)
+	}
+	return append(out, f.encode(c.Number(i))...)
 }
 
 // encode returns the bytes of a number. An integer that is too large loses its high bytes.
@@ -182,39 +205,62 @@ func unpackStruct(c lua.Call) []lua.Value {
 	c.Require(offset >= 0, 3, "offset must be 1 or greater")
 	c.Require(offset <= len(text) || c.Text(1) == "", 2, "data string too short")
 
-	cut := func(size int) string {
-		c.Require(size >= 0 && size <= len(text)-offset, 2, "data string too short")
-		offset += size
-		return text[offset-size : offset]
-	}
-
-	var values []lua.Value
+	r := structReader{call: c, text: text, offset: offset}
 	for _, f := range parseFields(c, rejectUnknown) {
-		offset += f.padding(offset)
-		data := cut(f.size)
-		switch {
-		case f.option == 'x': // a padding byte has no value
-		case f.option == 's':
-			data = lua.BeforeZero(text[offset:])
-			if offset+len(data) == len(text) {
-				c.Fail("unfinished string in data")
-			}
-			offset += len(data) + 1
-			values = append(values, data)
-		case f.option == 'c' && f.size == 0: // the previous value is the size, and is replaced by the string
-			last := max(0, len(values)-1)
-			size, ok := lua.ToNumber(lua.At(values, last))
-			if !ok {
-				c.Fail("format 'c0' needs a previous size")
-			}
-			values[last] = cut(int(toUnsigned(size)))
-		case f.option == 'c':
-			values = append(values, data)
-		default:
-			values = append(values, f.decode(data))
-		}
+		r.readField(f)
 	}
-	return append(values, float64(offset+1))
+	return append(r.values, float64(r.offset+1))
+}
+
+// structReader collects the values of a packed struct.
+type structReader struct {
+	call   lua.Call
+	text   string
+	offset int
+	values []lua.Value
+}
+
+func (r *structReader) readField(f field) {
+	r.offset += f.padding(r.offset)
+	data := r.take(f.size)
+	switch {
+	case f.option == 'x': // a padding byte has no value
+	case f.option == 's':
+		r.readTerminatedString()
+	case f.option == 'c' && f.size == 0:
+		r.readCountedString()
+	case f.option == 'c':
+		r.values = append(r.values, data)
+	default:
+		r.values = append(r.values, f.decode(data))
+	}
+}
+
+// take consumes and returns the next size bytes.
+func (r *structReader) take(size int) string {
+	r.call.Require(size >= 0 && size <= len(r.text)-r.offset, 2, "data string too short")
+	r.offset += size
+	return r.text[r.offset-size : r.offset]
+}
+
+// readTerminatedString reads a string that ends with a zero byte.
+func (r *structReader) readTerminatedString() {
+	data := lua.BeforeZero(r.text[r.offset:])
+	if r.offset+len(data) == len(r.text) {
+		r.call.Fail("unfinished string in data")
+	}
+	r.offset += len(data) + 1
+	r.values = append(r.values, data)
+}
+
+// readCountedString reads a string whose size is the previous value. The string replaces that value.
+func (r *structReader) readCountedString() {
+	last := max(0, len(r.values)-1)
+	size, ok := lua.ToNumber(lua.At(r.values, last))
+	if !ok {
+		r.call.Fail("format 'c0' needs a previous size")
+	}
+	r.values[last] = r.take(int(toUnsigned(size)))
 }
 
 func structSize(c lua.Call) []lua.Value {

@@ -104,16 +104,21 @@ func (s sorter) swapIfUnordered(i, j int) bool {
 	return isLess
 }
 
+// orderThree sorts the first, the middle and the last element of a range among themselves.
+func (s sorter) orderThree(low, middle, high int) {
+	s.swapIfUnordered(low, high)
+	if middle == low { // a range of two elements has no middle
+		return
+	}
+	if hasSwapped := s.swapIfUnordered(low, middle); !hasSwapped {
+		s.swapIfUnordered(middle, high)
+	}
+}
+
 func (s sorter) sort(low, high int) {
 	for low < high {
-		// Order the first, the middle and the last element.
-		s.swapIfUnordered(low, high)
 		middle := (low + high) / 2
-		if middle > low { // a range of two elements has no middle
-			if !s.swapIfUnordered(low, middle) {
-				s.swapIfUnordered(middle, high)
-			}
-		}
+		s.orderThree(low, middle, high)
 		if high-low <= 2 { // up to three elements are now sorted
 			return
 		}
