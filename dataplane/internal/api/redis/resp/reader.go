@@ -128,38 +128,57 @@ func (r *Reader) readArray(length []byte, l Limits) ([][]byte, error) {
 	const maxPreallocated = 8 // no memory is reserved for the announced count
 	args := make([][]byte, 0, max(0, min(count, maxPreallocated)))
 	total := 0
-	var skipReason error // once this is set, the remaining arguments are read and dropped
-	for range count {
+	for i := range count {
+		following := count - 1 - i
 		size, err := r.readArgumentSize(l)
 		if err != nil {
 			return nil, err
 		}
-		if skipReason == nil && (size > l.ArgumentBytes || total+ArgumentOverhead+size > l.CommandBytes) {
-			skipReason = ErrTooLarge
+		total += ArgumentOverhead
+		if size > l.ArgumentBytes || total+size > l.CommandBytes {
+			return r.skipCommand(ErrTooLarge, onlyName(args), remainder{bytes: size, arguments: following}, l)
 		}
 
-		var arg []byte
-		if skipReason == nil {
-			if arg, err = r.readArgument(size, total+ArgumentOverhead); err != nil {
-				return nil, err
-			}
-			args = append(args, arg)
-			total += ArgumentOverhead + size
-			if !isWholeArgument(arg, size) {
-				skipReason = ErrNoMemory
-			}
+		arg, err := r.readArgument(size, total)
+		if err != nil {
+			return nil, err
 		}
-
-		rest := size - len(arg)
-		if skipReason != nil {
-			args = onlyName(args)
-			r.memory.ReserveCommand(0) // this releases the memory of the dropped arguments
+		args = append(args, arg)
+		total += size
+		missing := size - len(arg)
+		if !isWholeArgument(arg, size) {
+			return r.skipCommand(ErrNoMemory, onlyName(args), remainder{bytes: missing, arguments: following}, l)
 		}
-		if err = r.endArgument(rest); err != nil {
+		if err = r.endArgument(missing); err != nil {
 			return nil, err
 		}
 	}
-	return args, skipReason
+	return args, nil
+}
+
+// remainder is the unread part of a command.
+type remainder struct {
+	bytes     int   // the rest of the current argument
+	arguments int64 // the number of arguments after it
+}
+
+// skipCommand reads and drops the rest of a command. Unless that fails, it returns the name with the reason.
+func (r *Reader) skipCommand(reason error, name [][]byte, rest remainder, l Limits) ([][]byte, error) {
+	r.memory.ReserveCommand(0) // this releases the memory of the dropped arguments
+	if err := r.endArgument(rest.bytes); err != nil {
+		return nil, err
+	}
+
+	for range rest.arguments {
+		size, err := r.readArgumentSize(l)
+		if err != nil {
+			return nil, err
+		}
+		if err = r.endArgument(size); err != nil {
+			return nil, err
+		}
+	}
+	return name, reason
 }
 
 // onlyName releases the arguments of a skipped command, except for a short name.
@@ -285,17 +304,27 @@ func (r *Reader) fill() error {
 
 	unread := r.buffer[r.start:r.end]
 	if neededLarge && len(r.buffer) == smallBufferBytes {
-		isRequired := len(unread) == smallBufferBytes // one incomplete line fills the small buffer
-		if r.memory.ReserveBuffer(largeBufferBytes, isRequired) {
-			r.buffer = largeBuffers.Get().(*[largeBufferBytes]byte)[:]
-		} else if isRequired {
-			return ProtocolError("no memory for a big inline request")
+		if err := r.enlargeBuffer(); err != nil {
+			return err
 		}
 	}
 
 	r.start = 0
 	r.end = copy(r.buffer, unread)
 	return r.readUpTo(len(r.buffer))
+}
+
+// enlargeBuffer switches to a large buffer if there is memory for one. The caller must copy the unread bytes over.
+func (r *Reader) enlargeBuffer() error {
+	isRequired := r.end-r.start == smallBufferBytes // one incomplete line fills the small buffer
+	if r.memory.ReserveBuffer(largeBufferBytes, isRequired) {
+		r.buffer = largeBuffers.Get().(*[largeBufferBytes]byte)[:]
+		return nil
+	}
+	if isRequired {
+		return ProtocolError("no memory for a big inline request")
+	}
+	return nil
 }
 
 // Discard drops the unread bytes, and returns the large buffer to its pool.
