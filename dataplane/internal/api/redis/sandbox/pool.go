@@ -87,20 +87,18 @@ func (p *Pool) runOnce(ctx context.Context, s *Script) (resp.Reply, error) {
 	cancelKill := context.AfterFunc(ctx, w.kill)
 	defer func() {
 		isAlive := cancelKill()
-		isKept := false
 		if isAlive && isFinished {
-			isKept = p.addIdle(w)
-		}
-		if !isKept {
+			p.reuse(w)
+		} else {
 			w.close()
 		}
 	}()
 
 	reply, err := w.run(s, p.cpuTime)
+	if errors.Is(err, ErrWorker) && ctx.Err() != nil { // the deadline has killed the worker
+		return reply, ErrDeadline
+	}
 	if err != nil {
-		if errors.Is(err, ErrWorker) && ctx.Err() != nil { // the deadline has killed the worker
-			return reply, ErrDeadline
-		}
 		return reply, err
 	}
 	isFinished = true
@@ -118,14 +116,16 @@ func (p *Pool) takeIdle() (w *process) {
 	return w
 }
 
-// addIdle keeps a worker for the next script. It returns false if the pool is closed.
-func (p *Pool) addIdle(w *process) bool {
+// reuse keeps a worker for the next script, or stops it if the pool is closed.
+func (p *Pool) reuse(w *process) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.isClosed {
-		p.idle = append(p.idle, w)
+	if p.isClosed {
+		p.mu.Unlock()
+		w.close()
+		return
 	}
-	return !p.isClosed
+	p.idle = append(p.idle, w)
+	p.mu.Unlock()
 }
 
 // Close stops the idle workers. A busy worker is stopped before its Run returns.

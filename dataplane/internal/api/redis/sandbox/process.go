@@ -136,18 +136,27 @@ func (w *process) serveCommands(s *Script) (resp.Reply, error) {
 			return resp.Null, w.killAndExplain(resp.ErrMalformed)
 		}
 
-		args := make([][]byte, len(m.Items))
-		for i := range args {
-			args[i] = []byte(m.Items[i].Content())
-		}
-		reply, err := s.Call(args)
-		if err != nil {
+		if err = w.serveCommand(s, m.Items); err != nil {
 			return resp.Null, err
 		}
-		if err = w.send(kindReply, reply); err != nil {
-			return resp.Null, w.killAndExplain(err)
-		}
 	}
+}
+
+// serveCommand runs one command of a script, and sends its reply to the worker.
+func (w *process) serveCommand(s *Script, command []resp.Reply) error {
+	args := make([][]byte, len(command))
+	for i := range args {
+		args[i] = []byte(command[i].Content())
+	}
+
+	reply, err := s.Call(args)
+	if err != nil {
+		return err
+	}
+	if err = w.send(kindReply, reply); err != nil {
+		return w.killAndExplain(err)
+	}
+	return nil
 }
 
 func arrayOf(list [][]byte) resp.Reply {
