@@ -172,31 +172,30 @@ func (d *Deletions) forgetIdle(now time.Time) {
 // if Run should retry.
 func (d *Deletions) Run(ctx context.Context, send func(context.Context, []partition.Deletion) bool) {
 	var unsent []deletionSum
-	report := func(ctx context.Context, dueBy time.Time) (isSent bool) {
-		taken := d.take(dueBy, partition.MaxDeletions-len(unsent))
-		unsent = append(unsent, taken...)
-		if len(unsent) == 0 {
-			return false
-		}
-		if !send(ctx, reportOf(unsent)) {
-			return false
-		}
-		unsent = nil
-		return true
-	}
-
 	for wait.Sleep(ctx, deletionInterval) {
 		attempt, cancel := context.WithTimeout(ctx, deletionTimeout)
-		report(attempt, time.Now()) // after a failure, the sums stay in unsent for the next attempt
+		unsent = d.appendDue(unsent, time.Now())
+		if len(unsent) > 0 && send(attempt, reportOf(unsent)) {
+			unsent = nil // after a failure, the sums stay for the next attempt
+		}
 		cancel()
 	}
 
 	// The node is shutting down, so report everything that is left, whether it is due or not.
 	shutdown, cancel := context.WithTimeout(context.WithoutCancel(ctx), deletionInterval)
 	defer cancel()
-	for isSent := true; isSent; {
-		isSent = report(shutdown, time.Now().Add(maxDeletionDelay))
+	for {
+		unsent = d.appendDue(unsent, time.Now().Add(maxDeletionDelay))
+		if len(unsent) == 0 || !send(shutdown, reportOf(unsent)) {
+			return
+		}
+		unsent = nil
 	}
+}
+
+// appendDue takes the sums that are due by dueBy, and appends them to unsent, up to the size of one report.
+func (d *Deletions) appendDue(unsent []deletionSum, dueBy time.Time) []deletionSum {
+	return append(unsent, d.take(dueBy, partition.MaxDeletions-len(unsent))...)
 }
 
 func reportOf(sums []deletionSum) (report []partition.Deletion) {

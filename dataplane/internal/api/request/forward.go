@@ -28,6 +28,10 @@ const (
 // operation has a verdict: a replica has responded, the partition is unavailable, or the outcome is unknown. The
 // goroutine of the request's handler runs all operations, because one for each would cost 3 µs and several KiB.
 //
+// Run alternates between step and wait. step asks routing what each operation does next: send an attempt, wait for a
+// response, wait for a newer map, or finish. The backend reports the end of each attempt through addEnd, from any
+// goroutine, and the next step passes it on to routing.
+//
 // A forwarder goes back to the service's pool when no attempt can call back any more.
 type Forwarder struct {
 	Operations []Forwarded

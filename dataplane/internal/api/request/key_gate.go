@@ -111,15 +111,20 @@ func (g *keyGate) admitFrom(entries []*gateEntry, reserved map[string]bool) {
 	mayReserve := true
 	for _, e := range entries {
 		if !slices.ContainsFunc(e.keys, isTaken) {
-			g.held = withKeys(g.held, e.keys)
-			g.waiting = slices.DeleteFunc(g.waiting, func(other *gateEntry) bool { return other == e })
-			e.admittedAt = time.Now()
-			close(e.admitted)
+			g.grant(e)
 		} else if mayReserve {
 			mayReserve = false
 			reserved = withKeys(reserved, e.keys)
 		}
 	}
+}
+
+// grant gives a waiting entry its keys, and wakes it. The caller holds mu.
+func (g *keyGate) grant(e *gateEntry) {
+	g.held = withKeys(g.held, e.keys)
+	g.waiting = slices.DeleteFunc(g.waiting, func(other *gateEntry) bool { return other == e })
+	e.admittedAt = time.Now()
+	close(e.admitted)
 }
 
 func (g *keyGate) isHeld(key []byte) bool { return g.held[string(key)] }

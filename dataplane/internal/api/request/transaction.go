@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // resultOverhead is roughly what the encoding of a result adds to each value, in bytes.
@@ -25,6 +26,10 @@ var notSent = routing.Decision{Step: routing.Finish, Verdict: routing.Unavailabl
 
 // drivenTransaction is a transaction across partitions. Its driver, which runs two-phase commit in rounds of
 // operations, has a separate goroutine, so that it removes its locks even if the client disconnects.
+//
+// The goroutine passes the keyGate, reserves its share of the node's budgets, runs rounds until the driver has a
+// result, publishes that result to the request's handler, and then runs the rounds that clean up. The handler may
+// abandon the transaction at any point before the result, after which no further Decide is sent.
 type drivenTransaction struct {
 	service    *Service
 	op         replica.Operation
@@ -119,12 +124,7 @@ func (t *drivenTransaction) run(ctx context.Context) {
 	parts := s.TransactionParts.NewReservation()
 	defer parts.Release()
 
-	partCount := countParts(t.op.Transaction, t.partitions)
-	// Wait only for a quarter of the time, because a large transaction that begins just before its deadline would
-	// do most of its work in vain.
-	isAdmitted := running.Grow(ctx, t.runningOperations(partCount), t.timeLeft()/4) &&
-		parts.Grow(ctx, min(partCount, MaxTransactionParts/2), t.timeLeft())
-	if !isAdmitted {
+	if !t.reserve(ctx, running, parts) {
 		overloaded := replica.Response{Outcome: replica.Overloaded}
 		t.reject(routing.Decision{Step: routing.Finish, Verdict: routing.Responded, Response: overloaded})
 		return
@@ -140,6 +140,19 @@ func (t *drivenTransaction) run(ctx context.Context) {
 	for len(driver.Round()) > 0 {
 		driver.Advance(s.routeRound(s.drivers.ctx, driver.Round(), never, nil))
 	}
+}
+
+// reserve waits for the transaction's shares of MaxRunningOperations and MaxTransactionParts, and reports whether it
+// has obtained both.
+func (t *drivenTransaction) reserve(ctx context.Context, running, parts *budget.Reservation) bool {
+	partCount := countParts(t.op.Transaction, t.partitions)
+
+	// Wait only for a quarter of the time, because a large transaction that begins just before its deadline would
+	// do most of its work in vain.
+	if !running.Grow(ctx, t.runningOperations(partCount), t.timeLeft()/4) {
+		return false
+	}
+	return parts.Grow(ctx, min(partCount, MaxTransactionParts/2), t.timeLeft())
 }
 
 // runningOperations returns the transaction's share of MaxRunningOperations, without which many large transactions
