@@ -214,30 +214,10 @@ func collectPages(
 	}
 
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
-		// This node lists whatever it can serve itself.
-		if !reserve(bytesOf(pages) + q.MaxPageBytes()) {
-			return nil, ErrNoMemory
+		pages, missing, err = collectOnce(ctx, c, q, missing, pages, reserve)
+		if err != nil {
+			return nil, err
 		}
-		localPage, remote := c.List(ctx, c.Self(), q, missing)
-		if hasServed := len(remote) < len(missing); hasServed {
-			pages = append(pages, localPage)
-		}
-
-		// The primaries list the rest.
-		groups, unasked := byPrimary(c, remote)
-		divided := q.dividedAmong(len(groups))
-		if !reserve(bytesOf(pages) + len(groups)*divided.MaxPageBytes()) {
-			return nil, ErrNoMemory
-		}
-		var unserved []partition.ID
-		pages, unserved = askPrimaries(ctx, c, divided, groups, pages)
-
-		// Adjust the reservation to the actual size of the pages.
-		if !reserve(bytesOf(pages)) {
-			return nil, ErrNoMemory
-		}
-
-		missing = append(unasked, unserved...)
 		if len(missing) == 0 {
 			return pages, nil
 		}
@@ -245,6 +225,35 @@ func collectPages(
 			return nil, fmt.Errorf("%d partitions did not respond in time, %s among them", len(missing), missing[0])
 		}
 	}
+}
+
+// collectOnce makes one attempt at each of the wanted partitions. It appends the new pages to the given ones, and also
+// returns the partitions that are still missing.
+func collectOnce(
+	ctx context.Context, c Cluster, q *Query, wanted []partition.ID, pages []Page, reserve func(int) bool,
+) ([]Page, []partition.ID, error) {
+	// This node lists whatever it can serve itself.
+	if !reserve(bytesOf(pages) + q.MaxPageBytes()) {
+		return nil, nil, ErrNoMemory
+	}
+	localPage, remote := c.List(ctx, c.Self(), q, wanted)
+	if hasServed := len(remote) < len(wanted); hasServed {
+		pages = append(pages, localPage)
+	}
+
+	// The primaries list the rest.
+	groups, unasked := byPrimary(c, remote)
+	divided := q.dividedAmong(len(groups))
+	if !reserve(bytesOf(pages) + len(groups)*divided.MaxPageBytes()) {
+		return nil, nil, ErrNoMemory
+	}
+	pages, unserved := askPrimaries(ctx, c, divided, groups, pages)
+
+	// Adjust the reservation to the actual size of the pages.
+	if !reserve(bytesOf(pages)) {
+		return nil, nil, ErrNoMemory
+	}
+	return pages, append(unasked, unserved...), nil
 }
 
 // byPrimary groups partitions by their primaries. It returns those without a primary on another node as missing.

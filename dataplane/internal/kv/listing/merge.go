@@ -207,18 +207,22 @@ func Combine(q *Query, pages []Page) Page {
 		return pages[0]
 	}
 
-	bound := completeUpTo(pages)
-	var offsets []PartitionOffset
+	combined := combineItems(pages, q.Limit)
 	for _, p := range pages {
-		offsets = append(offsets, p.Offsets...)
+		combined.Offsets = append(combined.Offsets, p.Offsets...)
 	}
+	return combined
+}
 
-	b := builder{limit: q.Limit, maxBytes: MaxPageBytes}
+// combineItems returns a page with up to limit of the first items of the pages, and without offsets.
+func combineItems(pages []Page, limit int) Page {
+	bound := completeUpTo(pages)
+	b := builder{limit: limit, maxBytes: MaxPageBytes}
 	next := make([]int, len(pages))
 	for {
 		first := smallestNext(pages, next)
 		if first < 0 { // all pages are exhausted
-			return Page{Items: b.items, More: bound != nil, Offsets: offsets}
+			return Page{Items: b.items, More: bound != nil}
 		}
 		item := pages[first].Items[next[first]]
 		next[first]++
@@ -238,7 +242,7 @@ func Combine(q *Query, pages []Page) Page {
 			break
 		}
 	}
-	return Page{Items: b.items, More: true, Offsets: offsets}
+	return Page{Items: b.items, More: true}
 }
 
 // completeUpTo returns the name up to which the pages are known to be complete, because a truncated page reveals
