@@ -282,12 +282,13 @@ func (e *Executor) countTick(isGoingIdle bool) {
 
 // nextWork returns when a group or a waiting large write next needs a tick.
 func (e *Executor) nextWork(soonest replica.Time) replica.Time {
+	if len(e.large.waiting) > 0 {
+		return soonest // no input marks the end of a reservation
+	}
+
 	next := e.groups[0].NextTick()
 	for _, g := range e.groups[1:] {
 		next = min(next, g.NextTick())
-	}
-	if len(e.large.waiting) > 0 {
-		return soonest // no input marks the end of a reservation
 	}
 	return next
 }
