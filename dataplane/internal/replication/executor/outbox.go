@@ -72,17 +72,17 @@ func (o *outbox) encode(f *frames, group int, m *replica.Message) {
 	case !carriesEntries:
 		f.acks = wire.AppendMessage(f.acks, m)
 		if len(f.acks) >= frameBytes {
-			o.send(f.to, peer.Data, transport.PriorityUrgent, &f.acks)
+			f.acks = o.send(f.to, peer.Data, transport.PriorityUrgent, f.acks)
 		}
 	case m.Large:
 		f.large = wire.AppendMessageDetached(f.large, &f.detached, m)
-		o.send(f.to, peer.Large, transport.PriorityHigh, &f.large, peer.Shared(f.detached)...)
+		f.large = o.send(f.to, peer.Large, transport.PriorityHigh, f.large, peer.Shared(f.detached)...)
 		clear(f.detached)
 		f.detached = f.detached[:0]
 	default:
 		f.entries = wire.AppendMessage(f.entries, m)
 		if len(f.entries) >= frameBytes {
-			o.send(f.to, peer.Data, transport.PriorityHigh, &f.entries)
+			f.entries = o.send(f.to, peer.Data, transport.PriorityHigh, f.entries)
 		}
 	}
 }
@@ -90,43 +90,45 @@ func (o *outbox) encode(f *frames, group int, m *replica.Message) {
 // flush sends all buffered messages.
 func (o *outbox) flush() {
 	for _, f := range o.filled {
-		o.send(f.to, peer.Beacon, transport.PriorityNormal, &f.beacon)
-		o.send(f.to, peer.Data, transport.PriorityUrgent, &f.acks)
-		o.send(f.to, peer.Data, transport.PriorityHigh, &f.entries)
+		f.beacon = o.send(f.to, peer.Beacon, transport.PriorityNormal, f.beacon)
+		f.acks = o.send(f.to, peer.Data, transport.PriorityUrgent, f.acks)
+		f.entries = o.send(f.to, peer.Data, transport.PriorityHigh, f.entries)
 	}
 	o.filled = o.filled[:0]
 }
 
-// send sends a frame and empties it. A frame that cannot be sent is lost: replicas resend messages
-// that are not acknowledged.
+// send sends a frame, and returns an empty buffer for the next one. A frame that cannot be sent is lost: replicas
+// resend messages that are not acknowledged.
 //
 // On the data connection, acknowledgements go before entries, and entries before forwarded
 // operations. A primary removes a secondary whose acknowledgements are late (C3). Acknowledgements
 // may overtake entries. This order is safe, because in one epoch the entries of a partition go in one
 // direction only, and replicas ignore messages of other epochs.
 func (o *outbox) send(
-	to partition.NodeID, c peer.Class, priority transport.Priority, frame *[]byte, shared ...transport.Shared,
-) {
-	if len(*frame) == 0 {
-		return
+	to partition.NodeID, c peer.Class, priority transport.Priority, frame []byte, shared ...transport.Shared,
+) []byte {
+	if len(frame) == 0 {
+		return frame
 	}
 
-	// A fenced node sends nothing, because another incarnation has replaced this process.
-	link := o.links.Get(to, c)
-	isSent := false
-	if link != nil && o.host.Fenced() == nil {
-		err := link.SendPriority(priority, *frame, shared...)
-		isSent = err == nil
-	}
-	if isSent {
+	if o.trySend(o.links.Get(to, c), priority, frame, shared) {
 		o.metrics.FramesSent.Inc()
 	} else {
 		o.metrics.FramesUnsent.Inc()
 	}
 
-	if cap(*frame) > maxKeptFrameBytes {
-		*frame = nil // the memory of a burst is freed
-		return
+	if cap(frame) > maxKeptFrameBytes {
+		return nil // the memory of a burst is freed
 	}
-	*frame = (*frame)[:0]
+	return frame[:0]
+}
+
+// trySend hands a frame to a link, which may be nil, and reports whether the link has accepted it. A fenced node sends
+// nothing, because another incarnation has replaced this process.
+func (o *outbox) trySend(link transport.Link, p transport.Priority, frame []byte, shared []transport.Shared) bool {
+	if link == nil || o.host.Fenced() != nil {
+		return false
+	}
+	err := link.SendPriority(p, frame, shared...)
+	return err == nil
 }

@@ -117,20 +117,23 @@ func (s Set) GrantsSettled() bool {
 // the request concurrently. A stopped executor rejects it.
 func (s Set) Hold(q *hold.Request) []hold.Reply {
 	replies := make([]hold.Reply, len(q.Partitions))
+
+	// Each executor fills in only the replies for its own partitions, so the slice needs no lock.
+	fillReplies := func(e *Executor, t replica.Time) {
+		for i, id := range q.Partitions {
+			if s.Of(id) == e {
+				group := e.touch(replica.ExecutorGroupOf(id))
+				replies[i] = q.Reply(group, t, id, partitionfile.NextHash)
+			}
+		}
+	}
+
 	var wg sync.WaitGroup
 	for _, e := range s {
 		wg.Go(func() {
-			e.await(func(t replica.Time) {
-				for i, id := range q.Partitions {
-					if s.Of(id) == e {
-						group := e.touch(replica.ExecutorGroupOf(id))
-						replies[i] = q.Reply(group, t, id, partitionfile.NextHash)
-					}
-				}
-			})
+			e.await(func(t replica.Time) { fillReplies(e, t) })
 		})
 	}
-
 	wg.Wait()
 	return replies
 }
