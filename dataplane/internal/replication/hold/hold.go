@@ -61,7 +61,8 @@ func (q *Request) Reply(
 	return Reply{Result: result, Point: point, Decisions: g.Decisions(id)}
 }
 
-// Attempt is one attempt to find a point in time. It is not safe for concurrent use.
+// Attempt is one attempt to find a point in time. It has two rounds: every node holds its primaries and reports their
+// points, and then every node resumes them and confirms that its holds have lasted. It is not safe for concurrent use.
 type Attempt struct {
 	holds     []Request
 	replies   int // each node replies twice: to the hold, and to the resume
