@@ -125,30 +125,37 @@ func (r *remote) retryIfRestarted(incarnation partition.Incarnation) {
 func (l *Links) dial(n partition.Node) *remote {
 	r := &remote{node: n, incarnation: n.Incarnation(), downSince: time.Now()}
 	for c := Data; c <= lastClass; c++ {
-		options := transport.Options{
-			Certificates:     l.Certificates,
-			Logger:           l.Logger,
-			MaxMessage:       maxFrame,
-			SendBuffer:       sendBuffer,
-			SharedSendBuffer: l.sendBuffers[c],
-			Handshake:        func() []byte { return l.encodeHandshake(&n, c) },
-			Verify: func(theirs []byte, peer *certs.Peer) (any, error) {
-				return nil, l.verifyHandshake(&n, theirs, peer)
-			},
-		}
-
-		if c == Data {
-			options.Handler = linkHandler{links: l, remote: r}
-		}
-		if c == Beacon {
-			options.Clock = l.ClusterClock
-			options.ClockOwner = func(any) (clusterclock.Server, bool) {
-				return clusterclock.Server{ID: string(n.ID)}, l.Cluster.Map().ClusterVersion.HasClusterTime()
-			}
-		}
-		r.links[c] = l.Network.Dial(n.PeerAddr, options)
+		r.links[c] = l.Network.Dial(n.PeerAddr, l.linkOptions(r, c))
 	}
 	return r
+}
+
+// linkOptions returns the options for one link to a node. Only the data link reports its state, and only the beacon
+// link carries the readings of the cluster's clock.
+func (l *Links) linkOptions(r *remote, c Class) transport.Options {
+	n := &r.node
+	options := transport.Options{
+		Certificates:     l.Certificates,
+		Logger:           l.Logger,
+		MaxMessage:       maxFrame,
+		SendBuffer:       sendBuffer,
+		SharedSendBuffer: l.sendBuffers[c],
+		Handshake:        func() []byte { return l.encodeHandshake(n, c) },
+		Verify: func(theirs []byte, peer *certs.Peer) (any, error) {
+			return nil, l.verifyHandshake(n, theirs, peer)
+		},
+	}
+
+	if c == Data {
+		options.Handler = linkHandler{links: l, remote: r}
+	}
+	if c == Beacon {
+		options.Clock = l.ClusterClock
+		options.ClockOwner = func(any) (clusterclock.Server, bool) {
+			return clusterclock.Server{ID: string(n.ID)}, l.Cluster.Map().ClusterVersion.HasClusterTime()
+		}
+	}
+	return options
 }
 
 // encodeHandshake returns the handshake for a new connection to target.
