@@ -61,21 +61,22 @@ func (g *ExecutorGroup) SetMap(now Time, m *partition.Map) {
 	}
 
 	for i := range m.Partitions {
-		c := &m.Partitions[i]
-		if g.cfg.Owns != nil && !g.cfg.Owns(c.ID) {
-			continue
+		if c := &m.Partitions[i]; g.isAffectedBy(c) {
+			r := g.replica(c.ID)
+			r.wake()
+			r.followMap(c)
+			r.applyMove(m)
+			r.tryDrop()
 		}
-
-		if g.replicas[c.ID] == nil && !c.Contains(g.cfg.Self.Node) {
-			continue
-		}
-
-		r := g.replica(c.ID)
-		r.wake()
-		r.followMap(c)
-		r.applyMove(m)
-		r.tryDrop()
 	}
+}
+
+// isAffectedBy reports whether the executor group has a replica of the configuration's partition, or must create one.
+func (g *ExecutorGroup) isAffectedBy(c *partition.Configuration) bool {
+	if g.cfg.Owns != nil && !g.cfg.Owns(c.ID) {
+		return false
+	}
+	return g.replicas[c.ID] != nil || c.Contains(g.cfg.Self.Node)
 }
 
 // updateIncarnations takes the incarnations of all nodes from the map, unless a newer incarnation is

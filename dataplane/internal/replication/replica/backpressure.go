@@ -211,16 +211,22 @@ const maxFullDiskWait = 2 * time.Second
 
 // rejectOrQueue rejects a write, unless the removal of a full node will soon let the write succeed (C11).
 func (r *replica) rejectOrQueue(op *Operation, outcome Outcome) {
-	if outcome == DiskFull && !r.isAvoidingFull() && r.removableFullNode() != noNode {
+	if outcome != DiskFull {
+		r.respond(Response{Tag: op.Tag, Outcome: outcome})
+		return
+	}
+
+	// The first blocked write starts the removal.
+	if !r.isAvoidingFull() && r.removableFullNode() != noNode {
 		r.avoidingFullSince = r.group.now
 		r.group.beacons.due = true // the beacons recall the grants that the change would wait for
 	}
 
-	if outcome == DiskFull && r.isAvoidingFull() && r.group.now.Sub(r.avoidingFullSince) < maxFullDiskWait {
+	if r.isAvoidingFull() && r.group.now.Sub(r.avoidingFullSince) < maxFullDiskWait {
 		r.queue = append(r.queue, *op)
 		return
 	}
-	r.respond(Response{Tag: op.Tag, Outcome: outcome})
+	r.respond(Response{Tag: op.Tag, Outcome: DiskFull})
 }
 
 // isAvoidingFull reports whether a blocked write has made this primary seek the removal of a node with a full disk.

@@ -196,7 +196,12 @@ func (g *ExecutorGroup) onBeaconReply(from Peer, reply *BeaconReply) {
 		rejected[rejection.Partition] = true
 		g.adoptFromRejection(rejection)
 	}
+	g.acceptPromises(from, &sent, rejected)
+}
 
+// acceptPromises handles the claims of a beacon that its receiver has not rejected. Each of them extends a lease, and
+// one without a grant also proves that the receiver's earlier grants have ended.
+func (g *ExecutorGroup) acceptPromises(from Peer, sent *sentBeacon, rejected map[partition.ID]bool) {
 	for i, c := range sent.claims {
 		r := sent.replicas[i]
 		if rejected[c.Partition] {
@@ -284,7 +289,17 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 	if g.shuttingDown {
 		received.recordShutdown(b)
 	}
-	isNewest := b.ID > received.highestID
+	reply.Rejected = g.handleClaims(received, b)
+
+	received.recordReply(b.ID, g.now, g.beaconCutoff())
+	g.send(from.Node, Message{Kind: BeaconReplyMessage, Reply: reply})
+}
+
+// handleClaims gives a promise for each claim that it accepts, and returns the others. It takes the grants only if
+// the beacon is newer than all others (L6).
+func (g *ExecutorGroup) handleClaims(received *receivedBeacons, b *Beacon) (rejected []RejectedClaim) {
+	from := received.from
+	takesGrants := b.ID > received.highestID && !g.shuttingDown
 	received.highestID = max(received.highestID, b.ID)
 
 	grantStart, isStartKnown := received.repliedAt(b.LastReply)
@@ -295,34 +310,35 @@ func (g *ExecutorGroup) onBeacon(from Peer, b *Beacon) {
 	for i := range b.Claims {
 		c := &b.Claims[i]
 		if !g.owns(c.Partition) {
-			reply.Rejected = append(reply.Rejected, RejectedClaim{Partition: c.Partition})
+			rejected = append(rejected, RejectedClaim{Partition: c.Partition})
 			continue
 		}
 
-		// The previous beacon's list usually saves the lookup in the map.
-		var r *replica
-		if i < len(received.replicas) && received.replicas[i].id == c.Partition {
-			r = received.replicas[i]
-		} else {
-			r = g.replica(c.Partition)
-		}
+		r := g.claimedReplica(c.Partition, received.replicas, i)
 		replicas.add(r)
-
 		if tooLong || !r.acceptClaim(from, c) {
-			reply.Rejected = append(reply.Rejected, r.rejectionOf(c))
+			rejected = append(rejected, r.rejectionOf(c))
 			continue
 		}
 
 		r.promise(from, c.Epoch, length)
-		if isNewest && !g.shuttingDown {
+		if takesGrants {
 			loggedAtSend := b.SentAt.Sub(c.LoggedOrigin)
 			r.receiveGrant(from, c, loggedAtSend, grantStart, isStartKnown)
 		}
 	}
 
 	received.replicas = replicas.list()
-	received.recordReply(b.ID, g.now, g.beaconCutoff())
-	g.send(from.Node, Message{Kind: BeaconReplyMessage, Reply: reply})
+	return rejected
+}
+
+// claimedReplica returns the replica for claim i of a beacon. The replicas of the previous beacon usually save the
+// lookup in the map.
+func (g *ExecutorGroup) claimedReplica(id partition.ID, previous []*replica, i int) *replica {
+	if i < len(previous) && previous[i].id == id {
+		return previous[i]
+	}
+	return g.replica(id)
 }
 
 // rejectionOf returns the rejection of a claim. It includes this replica's configuration if the sender is behind.

@@ -78,10 +78,13 @@ func (r *replica) maybeProposeChange() {
 		return
 	}
 
-	if r.role != Serving {
-		return
+	if r.role == Serving {
+		r.maybeProposeServingChange()
 	}
+}
 
+// maybeProposeServingChange covers steps 3 to 6 of maybeProposeChange, which wait for the end of the takeover.
+func (r *replica) maybeProposeServingChange() {
 	switch {
 	case len(r.attempts) >= maxRequestsInDoubt:
 		r.proposeChange(r.conf.Replicas, r.self(), "many writes are in doubt", addsNoReplica)

@@ -81,6 +81,18 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 		return r.committed, CommitWait{Cause: WaitHold}
 	}
 
+	upTo, wait := r.replicatedUpTo()
+	switch {
+	case upTo < r.noopSequence: // a new primary commits nothing before its no-op entry (T3)
+		return r.committed, wait
+	case upTo == r.log.last().Sequence:
+		return upTo, CommitWait{Cause: NoWait}
+	}
+	return upTo, wait
+}
+
+// replicatedUpTo returns the last entry that is on all disks that commits wait for, and which disk is furthest behind.
+func (r *replica) replicatedUpTo() (uint64, CommitWait) {
 	upTo := r.durable
 	wait := CommitWait{Cause: WaitOwnDisk}
 	for _, pr := range r.progress {
@@ -95,13 +107,6 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 			upTo = pr.match
 			wait = CommitWait{Cause: WaitLearner, Node: pr.node}
 		}
-	}
-
-	switch {
-	case upTo < r.noopSequence: // a new primary commits nothing before its no-op entry (T3)
-		return r.committed, wait
-	case upTo == r.log.last().Sequence:
-		return upTo, CommitWait{Cause: NoWait}
 	}
 	return upTo, wait
 }

@@ -54,18 +54,23 @@ func (r *replica) onFetch(from Peer, m *Message) {
 	if m.Previous.Sequence < r.log.base.Sequence || !r.log.has(m.Previous) {
 		reply.Mismatch = true
 		reply.First = r.log.base.Sequence + 1
-
-		// The hint must lie before the requested position, so that the next Fetch makes progress.
-		hint := r.log.findConflictByEpoch(m.Previous)
-		if hint >= m.Previous.Sequence && hint > 0 {
-			hint--
-		}
-		reply.Previous, _ = r.log.position(hint)
+		reply.Previous = r.fetchHint(m.Previous)
 	} else {
 		reply.Entries = r.log.after(m.Previous.Sequence, r.group.cfg.MaxAppendBytes)
 		reply.Large = slices.ContainsFunc(reply.Entries, hasLargeValue)
 	}
 	r.send(from.Node, reply)
+}
+
+// fetchHint returns where the logs may match, if this log lacks the position that a Fetch has requested. The hint must
+// lie before that position, so that the next Fetch makes progress. It is zero if that entry is no longer in memory.
+func (r *replica) fetchHint(requested entry.Position) entry.Position {
+	sequence := r.log.findConflictByEpoch(requested)
+	if sequence >= requested.Sequence && sequence > 0 {
+		sequence--
+	}
+	hint, _ := r.log.position(sequence)
+	return hint
 }
 
 // onAppend adds the primary's entries to the log.

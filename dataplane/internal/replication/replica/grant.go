@@ -76,15 +76,7 @@ func (r *replica) issueGrant(pr *progress, to *recipient, beaconID uint64) time.
 	}
 
 	now := r.group.now
-	until, _ := r.lease()
-	for _, other := range r.progress {
-		// A learner that has caught up limits grants too, so that no grant is given without the
-		// learner's promise shortly before the addition (L7).
-		isCaughtUpLearner := !r.mustWaitFor(other) && r.isCaughtUp(other)
-		if isCaughtUpLearner && now < other.lease.until {
-			until = min(until, other.lease.until)
-		}
-	}
+	until := r.grantLimit()
 	if until <= now {
 		return NoGrant
 	}
@@ -101,6 +93,20 @@ func (r *replica) issueGrant(pr *progress, to *recipient, beaconID uint64) time.
 
 	r.recordGrant(pr, beaconID, outstandingUntil)
 	return length
+}
+
+// grantLimit returns the time that no new grant may outlast: the end of the primary's lease. A learner that has caught
+// up limits grants too, so that no grant is given without the learner's promise shortly before the addition (L7).
+func (r *replica) grantLimit() Time {
+	now := r.group.now
+	until, _ := r.lease()
+	for _, pr := range r.progress {
+		isCaughtUpLearner := !r.mustWaitFor(pr) && r.isCaughtUp(pr)
+		if isCaughtUpLearner && now < pr.lease.until {
+			until = min(until, pr.lease.until)
+		}
+	}
+	return until
 }
 
 func (r *replica) recordGrant(pr *progress, beaconID uint64, until Time) {

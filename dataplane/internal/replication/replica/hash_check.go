@@ -151,16 +151,21 @@ func (r *replica) compareHashes() {
 		observation.CorruptNode = r.firstOutlier(c.hashes, mostCommon)
 	}
 	r.report(observation)
-
-	switch observation.CorruptNode {
-	case noNode: // without a majority, an operator must decide
-	case r.self():
-		r.markCorrupt(partition.Diverged, corruptHashReason(c.sequence))
-	default:
-		r.hashCheck.nextAt = r.group.now.Add(hashRecheckDelay)
-		checked := entry.Position{Sequence: c.sequence, Epoch: r.conf.Epoch}
-		r.send(observation.CorruptNode, Message{Kind: MarkCorrupt, Last: checked})
+	if observation.CorruptNode != noNode { // without a majority, an operator must decide
+		r.markOutlier(observation.CorruptNode, c.sequence)
 	}
+}
+
+// markOutlier marks a node's replica as corrupt, because its hash at sequence differs from that of the majority.
+func (r *replica) markOutlier(node partition.NodeID, sequence uint64) {
+	if node == r.self() {
+		r.markCorrupt(partition.Diverged, corruptHashReason(sequence))
+		return
+	}
+
+	r.hashCheck.nextAt = r.group.now.Add(hashRecheckDelay)
+	checked := entry.Position{Sequence: sequence, Epoch: r.conf.Epoch}
+	r.send(node, Message{Kind: MarkCorrupt, Last: checked})
 }
 
 // countHashes returns how many in-sync replicas have reported each hash.

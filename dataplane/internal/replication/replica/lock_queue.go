@@ -61,9 +61,9 @@ func (r *replica) queueForLock(op *Operation) {
 	r.lockQueue.add(op)
 }
 
-// waitsForLock queues an operation if it is blocked, and reports whether it has done so (X3). Otherwise the operation
+// queueIfBlocked queues an operation if it is blocked, and reports whether it has done so (X3). Otherwise the operation
 // is about to be evaluated, which is the moment at which EndTurn takes effect.
-func (r *replica) waitsForLock(op *Operation) bool {
+func (r *replica) queueIfBlocked(op *Operation) bool {
 	isBlocked := r.isBlocked(op)
 	if isBlocked {
 		r.queueForLock(op)

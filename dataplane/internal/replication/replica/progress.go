@@ -34,6 +34,10 @@ type progress struct {
 }
 
 // progressState is the state of replication to one replica, as in etcd/raft.
+//
+// A replica begins in stateProbe. Its reply leads to stateReplicate if the entries that it lacks are in memory.
+// Otherwise a learner passes through stateRetained if they are on disk, or else through stateSnapshot. It returns to
+// stateProbe after a snapshot, a restart, a pause, or too long a time without progress.
 type progressState uint8
 
 const (

@@ -50,6 +50,20 @@ type finalApproach struct {
 // isAwaited reports whether commits wait for the learner.
 func (a *finalApproach) isAwaited() bool { return a.until != NoTime }
 
+// measure times how soon the learner, which has acknowledged the entries up to match, reaches the target. If it has
+// done so in time, commits begin to wait for it. If it was late, committed becomes the next target.
+func (a *finalApproach) measure(now Time, match, committed uint64) {
+	if match < a.target {
+		return
+	}
+	if a.target != noSequence && now.Sub(a.targetSetAt) <= closeLearnerLag {
+		a.until = now.Add(learnerWait)
+		return
+	}
+	a.target = committed
+	a.targetSetAt = now
+}
+
 const (
 	// closeLearnerLag is how soon a learner must acknowledge a committed entry to count as close.
 	closeLearnerLag = 200 * time.Millisecond
@@ -64,24 +78,22 @@ func (r *replica) awaitLearners() {
 
 	for _, pr := range r.progress {
 		a := &pr.approach
-		isAwaited := a.isAwaited()
-		hasTimedOut := isAwaited && now >= a.until
+		hasTimedOut := a.isAwaited() && now >= a.until
 		switch {
 		case !mayAdd || !r.isWorthAwaiting(pr) || hasTimedOut:
-			*a = finalApproach{}
-			if isAwaited {
-				r.maybeCommit()
-			}
-		case isAwaited || pr.match < a.target:
-			// The wait or the measurement is still running.
-		case a.target != noSequence && now.Sub(a.targetSetAt) <= closeLearnerLag:
-			// The learner has reached the target in time.
-			a.until = now.Add(learnerWait)
-		default:
-			// Start a new measurement.
-			a.target = r.committed
-			a.targetSetAt = now
+			r.endApproach(pr)
+		case !a.isAwaited():
+			a.measure(now, pr.match, r.committed)
 		}
+	}
+}
+
+// endApproach stops measuring a learner, and commits any entries that were waiting for it.
+func (r *replica) endApproach(pr *progress) {
+	wasAwaited := pr.approach.isAwaited()
+	pr.approach = finalApproach{}
+	if wasAwaited {
+		r.maybeCommit()
 	}
 }
 

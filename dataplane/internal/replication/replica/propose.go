@@ -90,7 +90,7 @@ func (r *replica) write(op Operation) {
 		r.queue = append(r.queue, op)
 		return
 	}
-	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) || r.waitsForLock(&op) {
+	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) || r.queueIfBlocked(&op) {
 		return
 	}
 
@@ -111,25 +111,9 @@ func (r *replica) write(op Operation) {
 		ok = false
 	}
 
-	if !op.Condition.holds(current, ok, r.lineage) {
-		verdict := Response{Tag: op.Tag, Outcome: PreconditionFailed}
-		if ok {
-			verdict.Result = entry.Result{Sequence: current.Sequence, Existed: true}
-		}
-		r.respondUnlogged(&op, current.Sequence, verdict)
+	if r.respondIfNoEffect(&op, current, ok) {
 		return
 	}
-	if op.Action == Touch && !ok {
-		r.respondUnlogged(&op, current.Sequence, Response{Tag: op.Tag, Outcome: NotFound})
-		return
-	}
-	if op.Action == Delete && !ok && op.Idempotency == nil {
-		// There is nothing to delete. With an Idempotency-Key the result must be remembered, so the
-		// delete is logged (Q2).
-		r.respondUnlogged(&op, current.Sequence, Response{Tag: op.Tag, Outcome: Done})
-		return
-	}
-
 	if outcome := r.rejection(&op); outcome != notRejected {
 		r.rejectOrQueue(&op, outcome)
 		return
@@ -139,6 +123,30 @@ func (r *replica) write(op Operation) {
 		return
 	}
 	r.logWrite(&op, current, ok)
+}
+
+// respondIfNoEffect responds to a write that needs no entry, and reports whether it has done so. current and ok
+// describe the key, as the results of newestVersion do.
+func (r *replica) respondIfNoEffect(op *Operation, current entry.Version, ok bool) bool {
+	if !op.Condition.holds(current, ok, r.lineage) {
+		verdict := Response{Tag: op.Tag, Outcome: PreconditionFailed}
+		if ok {
+			verdict.Result = entry.Result{Sequence: current.Sequence, Existed: true}
+		}
+		r.respondUnlogged(op, current.Sequence, verdict)
+		return true
+	}
+	if op.Action == Touch && !ok {
+		r.respondUnlogged(op, current.Sequence, Response{Tag: op.Tag, Outcome: NotFound})
+		return true
+	}
+
+	// With an Idempotency-Key, even the delete of an absent key is logged, because its result must be remembered (Q2).
+	if op.Action == Delete && !ok && op.Idempotency == nil {
+		r.respondUnlogged(op, current.Sequence, Response{Tag: op.Tag, Outcome: Done})
+		return true
+	}
+	return false
 }
 
 // logWrite logs the effect of a write. The response waits until the entry commits. If existed is set,
@@ -166,7 +174,7 @@ func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 		e.Value = op.Value[1:]
 	case Touch:
 		if !r.reserve(op, Copies{Logged: r.loggedSize(op)}) {
-			return
+			return // the driver has taken the operation back
 		}
 		value, version, err := r.newestValue(op.Key)
 		if err != nil {

@@ -156,7 +156,7 @@ func (r *replica) read(op Operation) {
 	}
 
 	// A key that a transaction only reads or checks does not wait, because no decision changes its value (X3).
-	if r.transactions.locks.mayChange(op.Key) && r.waitsForLock(&op) {
+	if r.transactions.locks.mayChange(op.Key) && r.queueIfBlocked(&op) {
 		return
 	}
 
@@ -166,7 +166,7 @@ func (r *replica) read(op Operation) {
 		return
 	}
 	if ok && r.isExpired(version) {
-		if !r.waitsForLock(&op) { // an expiry is a write
+		if !r.queueIfBlocked(&op) { // an expiry is a write
 			r.readExpired(op)
 		}
 		return

@@ -213,6 +213,11 @@ func (r *replica) step(from Peer, m *Message) {
 	if from.Node == r.conf.Primary {
 		r.tryDiscard()
 	}
+	r.dispatch(from, m)
+}
+
+// dispatch passes a message of the current epoch to its handler.
+func (r *replica) dispatch(from Peer, m *Message) {
 	switch m.Kind {
 	case Probe:
 		r.onProbe(from)
@@ -236,7 +241,7 @@ func (r *replica) step(from Peer, m *Message) {
 		r.onHashReply(from, m)
 	case MarkCorrupt:
 		r.onMarkCorrupt(from, m)
-	case WrongEpoch, BeaconMessage, BeaconReplyMessage: // these were handled above, or by the executor group
+	case WrongEpoch, BeaconMessage, BeaconReplyMessage: // step and the executor group handle these
 	}
 }
 
@@ -249,39 +254,48 @@ func (r *replica) tick() {
 		r.compareLogs()
 		r.maybeProposeChange()
 	case Committing, Serving:
-		r.expireHold()
-		r.unblockCommits()
-		r.tickProgress()
-		r.awaitLearners()
-		r.recallGrants()
-		r.retryAfterFullDisk()
-		r.maybeProposeChange()
-		if r.role == Serving {
-			r.tickHashCheck()
-			const noDelay = 0
-			twoPhase{r}.reportOverdue(noDelay)
-		}
+		r.tickPrimary()
 	case Idle:
 		r.tryRelease()
 		r.tryDrop()
 	case Secondary, Learner:
-		r.tryRelease()
-		r.tickAck()
-		if r.primaryEnd != noSequence { // the locks of a replica that gets no entries may have ended long ago
-			twoPhase{r}.reportOverdue(RecoveryInterval)
-		}
+		r.tickFollower()
 	}
 
 	r.trim(r.flushed) // a learner may no longer need the entries that were kept for it
 	r.timeOutOperations()
 }
 
+// tickPrimary runs the time-based work of a primary that has logged its no-op entry.
+func (r *replica) tickPrimary() {
+	r.expireHold()
+	r.unblockCommits()
+	r.tickProgress()
+	r.awaitLearners()
+	r.recallGrants()
+	r.retryAfterFullDisk()
+	r.maybeProposeChange()
+
+	if r.role == Serving {
+		r.tickHashCheck()
+		twoPhase{r}.reportOverdue(0 /* delay */)
+	}
+}
+
+// tickFollower runs the time-based work of a secondary or a learner.
+func (r *replica) tickFollower() {
+	r.tryRelease()
+	r.tickAck()
+	if r.primaryEnd != noSequence { // the locks of a replica that gets no entries may have ended long ago
+		twoPhase{r}.reportOverdue(RecoveryInterval)
+	}
+}
+
 func (p *primary) hasWaitingOperations() bool {
 	return len(p.queue)+len(p.lockQueue.operations)+len(p.waiters)+len(p.leaseWaiters) > 0
 }
 
-// timeOutOperations responds to the operations whose deadline has passed. A logged write may still
-// commit, so its outcome is unknown.
+// timeOutOperations ends the turns that have expired, and responds to the operations whose deadline has passed.
 func (r *replica) timeOutOperations() {
 	if !r.hasWaitingOperations() && len(r.turns) == 0 { // the empty loops took 4 % of the instructions of a PUT
 		return
@@ -300,9 +314,15 @@ func (r *replica) timeOutOperations() {
 		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
 		return true
 	})
+	r.waiters = r.timeOutWaiters(r.waiters)
+	r.leaseWaiters = r.timeOutWaiters(r.leaseWaiters)
+}
 
-	respondIfLate := func(w waiter) (isLate bool) {
-		if now < w.deadline {
+// timeOutWaiters responds to the waiters whose deadline has passed, and returns the others. A logged write may still
+// commit, so its outcome is unknown.
+func (r *replica) timeOutWaiters(waiters []waiter) []waiter {
+	return slices.DeleteFunc(waiters, func(w waiter) bool {
+		if r.group.now < w.deadline {
 			return false
 		}
 		outcome := Unknown
@@ -311,7 +331,5 @@ func (r *replica) timeOutOperations() {
 		}
 		r.respond(Response{Tag: w.tag, Outcome: outcome})
 		return true
-	}
-	r.waiters = slices.DeleteFunc(r.waiters, respondIfLate)
-	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, respondIfLate)
+	})
 }

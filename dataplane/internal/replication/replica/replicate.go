@@ -64,7 +64,8 @@ func (r *replica) sendEntries(pr *progress) {
 		if r.log.bytes(pr.resumePoint(), pr.next-1) >= r.group.cfg.MaxInflightBytes {
 			return
 		}
-		if r.waitForThrottle(pr) {
+		if r.isBlockedByThrottle(pr) {
+			r.noteThrottleWait(pr)
 			return
 		}
 
@@ -161,7 +162,9 @@ func (r *replica) tickReplicating(pr *progress) {
 	if pr.match >= r.log.last().Sequence {
 		pr.progressAt = r.group.runTime()
 	}
-	r.waitForThrottle(pr) // a learner that only waits for the throttle must not count as idle
+	if r.isBlockedByThrottle(pr) {
+		r.noteThrottleWait(pr) // a learner that only waits for the throttle must not count as idle
+	}
 	if !pr.inSync && r.group.ranSince(pr.progressAt) > learnerIdleTimeout {
 		pr.becomeProbe() // the primary keeps no more entries for the learner
 		return
@@ -253,6 +256,13 @@ func (r *replica) onAck(from Peer, m *Message) {
 		return // the acknowledgement is about another log
 	}
 
+	r.recordAck(from, pr, m)
+	r.maybeCommit()
+	r.queueSend()
+}
+
+// recordAck updates the progress of a replica in stateReplicate from its acknowledgement.
+func (r *replica) recordAck(from Peer, pr *progress, m *Message) {
 	if m.Last.Sequence >= pr.assumedMatch {
 		pr.awaitingMatch = false
 	}
@@ -270,9 +280,6 @@ func (r *replica) onAck(from Peer, m *Message) {
 	} else {
 		pr.sentAt = r.group.now // the replica is responding, so the resend timeout restarts
 	}
-
-	r.maybeCommit()
-	r.queueSend()
 }
 
 // onReject continues from an earlier entry, where the logs may match (T2). If the log in memory does not
@@ -328,17 +335,17 @@ func (r *replica) isThrottledCatchUp(pr *progress) bool {
 	return isIncoming && pr.state == stateReplicate && pr.next <= pr.backlogEnd
 }
 
-// waitForThrottle reports whether the next entry must wait for AllowCatchUp, and if so registers the wait. The wait
-// does not count as a lack of progress if the learner has acknowledged all entries that were sent.
-func (r *replica) waitForThrottle(pr *progress) bool {
-	if !r.group.throttle.isExhausted() || !r.isThrottledCatchUp(pr) {
-		return false
-	}
+// isBlockedByThrottle reports whether the next entry for the replica must wait for AllowCatchUp.
+func (r *replica) isBlockedByThrottle(pr *progress) bool {
+	return r.group.throttle.isExhausted() && r.isThrottledCatchUp(pr)
+}
 
+// noteThrottleWait records that a learner waits for AllowCatchUp. The wait does not count as a lack of progress if the
+// learner has acknowledged all entries that were sent.
+func (r *replica) noteThrottleWait(pr *progress) {
 	r.group.throttle.hasWaiters = true
 	r.throttled = true
 	if pr.lastSent <= pr.match {
 		pr.progressAt = r.group.runTime()
 	}
-	return true
 }

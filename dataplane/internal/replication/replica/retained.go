@@ -118,25 +118,21 @@ func (g *ExecutorGroup) isReadWanted(read RetainedRead) bool {
 // startRetainedRead hands the next read to the driver once the current one has ended.
 func (g *ExecutorGroup) startRetainedRead() {
 	q := &g.retainedReads
-	for skipped := 0; skipped < min(len(q.waiting), maxSkippedReads); {
-		if g.isReadWanted(q.current) {
-			return
-		}
-
+	skipped := 0
+	for skipped < min(len(q.waiting), maxSkippedReads) && !g.isReadWanted(q.current) {
 		read := q.waiting[0]
 		q.waiting = q.waiting[1:]
-		if !g.isReadWanted(read) {
-			continue
-		}
 
-		if g.mustPostponeRead(read) {
+		switch {
+		case !g.isReadWanted(read): // the read is dropped
+		case g.mustPostponeRead(read):
 			q.waiting = append(q.waiting, read)
 			skipped++
-			continue
+		default:
+			q.current = read
+			g.out.RetainedReads = append(g.out.RetainedReads, read)
+			return
 		}
-
-		q.current = read
-		g.out.RetainedReads = append(g.out.RetainedReads, read)
 	}
 }
 
@@ -208,16 +204,21 @@ func (r *replica) onRetainedReply(pr *progress, m *Message) {
 
 	switch {
 	case m.Kind == Ack && m.Last.Sequence >= send.last.Sequence:
-		// After a reply within a quarter of the timeout, half of the timeout is still twice what the link needs.
-		timeout := send.deadline.Sub(send.sentAt)
-		isQuick := r.group.now.Sub(send.sentAt) < timeout/4
-		if q := &r.group.retainedReads; isQuick && q.backoff > 0 {
-			q.backoff--
-		}
+		r.group.retainedReads.relaxBackoff(r.group.now, &send)
 		r.startReplicating(pr, send.last)
 	case m.Kind == Reject && m.Previous == send.previous:
 		r.startReplicating(pr, m.Last)
 	default: // the reply is for an earlier message
+	}
+}
+
+// relaxBackoff undoes one doubling of the timeout if a message was acknowledged within a quarter of it. Half of the
+// timeout is then still twice what the link needs.
+func (q *retainedQueue) relaxBackoff(now Time, send *retainedSend) {
+	timeout := send.deadline.Sub(send.sentAt)
+	isQuick := now.Sub(send.sentAt) < timeout/4
+	if isQuick && q.backoff > 0 {
+		q.backoff--
 	}
 }
 

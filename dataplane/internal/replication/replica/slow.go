@@ -134,7 +134,11 @@ func (r *replica) mayRemoveSlow(pr *progress) bool {
 	if r.isMarked() { // this replica is corrupt, so the slow one may be the only intact one (C9)
 		return false
 	}
+	return r.isFirstToRemove(pr)
+}
 
+// isFirstToRemove reports whether every other slow replica of the partition is still in sync, and no slower than pr.
+func (r *replica) isFirstToRemove(pr *progress) bool {
 	for _, other := range r.progress {
 		if other == pr || !r.group.isSlow(other.node) {
 			continue

@@ -156,25 +156,14 @@ func (r *replica) compareLogs() {
 	if r.role != Comparing || !r.isEpochDurable() {
 		return
 	}
-
-	newest := r.log.last()
-	holder := noNode // the node with the newest log, unless that is this node
-	hasEligibleLog := false
 	for _, pr := range r.progress {
 		if pr.inSync && !pr.probe.replied {
 			r.queueSend()
 			return
 		}
-		if !pr.probe.replied {
-			continue
-		}
-		hasEligibleLog = hasEligibleLog || r.conf.IsEligible(pr.node)
-		if newest.Less(pr.probe.logEnd) {
-			newest = pr.probe.logEnd
-			holder = pr.node
-		}
 	}
 
+	holder, hasEligibleLog := r.findNewestLog()
 	switch {
 	case holder != noNode:
 		r.fetchNewerLog(holder)
@@ -186,6 +175,24 @@ func (r *replica) compareLogs() {
 	default:
 		r.startCommitting()
 	}
+}
+
+// findNewestLog returns the node that has reported the newest log, or noNode if none is newer than this replica's.
+// hasEligibleLog is true if any of the reports came from an eligible replica.
+func (r *replica) findNewestLog() (holder partition.NodeID, hasEligibleLog bool) {
+	newest := r.log.last()
+	holder = noNode
+	for _, pr := range r.progress {
+		if !pr.probe.replied {
+			continue
+		}
+		hasEligibleLog = hasEligibleLog || r.conf.IsEligible(pr.node)
+		if newest.Less(pr.probe.logEnd) {
+			newest = pr.probe.logEnd
+			holder = pr.node
+		}
+	}
+	return holder, hasEligibleLog
 }
 
 // fetchNewerLog asks holder for the entries that this log lacks, or asks again if the reply is overdue.

@@ -43,16 +43,20 @@ func (r *replica) transact(op Operation) {
 		ev.respondWithResult(&op, branch)
 		return
 	}
+	ev.logWrites(&op, writes)
+}
 
-	if !r.reserve(&op, Copies{Logged: ev.touched}) {
+// logWrites logs the writes of a transaction together with its result, unless they must wait or are rejected.
+func (ev *evaluation) logWrites(op *Operation, writes []entry.Entry) {
+	if !ev.reserve(op, Copies{Logged: ev.touched}) {
 		return // the driver has taken the operation back
 	}
-	if err := r.copyTouched(writes); err != nil {
-		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
+	if err := ev.copyTouched(writes); err != nil {
+		ev.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return
 	}
-	if r.mayLog(&op, writes) {
-		r.logTransaction(&op, entry.NewTransaction(string(ev.result.Encode()), writes))
+	if ev.admitWrites(op, writes) {
+		ev.logTransaction(op, entry.NewTransaction(string(ev.result.Encode()), writes))
 	}
 }
 
@@ -77,8 +81,8 @@ func (ev *evaluation) respondWithResult(op *Operation, branch []transaction.Op) 
 	ev.respondUnlogged(op, ev.newest, verdict)
 }
 
-// mayLog reports whether the writes of a transaction may be logged now. If not, the operation is rejected or queued.
-func (r *replica) mayLog(op *Operation, writes []entry.Entry) bool {
+// admitWrites rejects or queues a transaction whose writes cannot be logged now. It returns true if they can.
+func (r *replica) admitWrites(op *Operation, writes []entry.Entry) bool {
 	if outcome := r.transactionRejection(writes); outcome != notRejected {
 		r.rejectOrQueue(op, outcome)
 		return false
@@ -99,10 +103,10 @@ func (r *replica) logTransaction(op *Operation, e *entry.Entry) {
 	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 }
 
-// beginEvaluation reports whether no key of a transaction is locked, and logs the deletion of its expired values.
-// If the result is false, the operation is rejected or queued.
+// beginEvaluation logs the deletion of a transaction's expired values. It returns false if it has queued or rejected
+// the operation instead, because a key is locked or unreadable, or because commits have stalled.
 func (r *replica) beginEvaluation(op *Operation) bool {
-	if r.waitsForLock(op) {
+	if r.queueIfBlocked(op) {
 		return false
 	}
 
@@ -313,21 +317,28 @@ func (ev *evaluation) fill(
 	case o.Action == transaction.Increment:
 		return ev.increment(w, o, version, result)
 	case o.Action == transaction.Touch && w.Existed:
-		// copyTouched fills in the value once its memory is reserved.
-		size, err := ev.newestSize(o.Key)
-		if err != nil {
-			return transaction.NotRejected, err
-		}
-		ev.bytes += size
-		ev.touched += size
-		w.Refreshed = true
-		w.Format = version.Format
+		return transaction.NotRejected, ev.touch(w, version)
 	default: // a delete, or a touch of an absent key
 		w.Kind = entry.Delete
 		w.Expires = entry.Never
 		w.Format = ""
 	}
 	return transaction.NotRejected, nil
+}
+
+// touch stores the effect of a Touch of an existing key in w. It only counts the size of the value, which copyTouched
+// fills in once its memory is reserved.
+func (ev *evaluation) touch(w *entry.Entry, version entry.Version) error {
+	size, err := ev.newestSize(w.Key)
+	if err != nil {
+		return err
+	}
+
+	ev.bytes += size
+	ev.touched += size
+	w.Refreshed = true
+	w.Format = version.Format
+	return nil
 }
 
 // maxIntegerLength is the length of the longest int64 in decimal.

@@ -96,14 +96,17 @@ func (r *replica) takeTurn(op *Operation) {
 	switch {
 	case op.Turn.Step == TakeTurn && !isNext:
 		r.queueForLock(op)
-		return
 	case op.Turn.Step == TakeTurn:
-		until = min(until, op.Deadline) // the operation may have waited, and its sender gives up at the deadline
-	case !isNext || !acceptsWrites: // TryTurn
+		r.grantTurn(op, min(until, op.Deadline)) // it may have waited, and its sender gives up at the deadline
+	case isNext && acceptsWrites: // a TryTurn whose write would not have to wait
+		r.grantTurn(op, until)
+	default:
 		r.respond(Response{Tag: op.Tag, Outcome: Aborted})
-		return
 	}
+}
 
+// grantTurn reserves the operation's keys for its turn, and responds.
+func (r *replica) grantTurn(op *Operation, until Time) {
 	if r.turns == nil {
 		r.turns = turnTable{}
 	}

@@ -93,10 +93,14 @@ func (p twoPhase) prepare(op *Operation) {
 		return
 	}
 	b := p.evaluate(op)
-	if b == nil || !p.mayLog(op, slices.Concat(b.lock.Then, b.lock.Else)) {
+	if b == nil || !p.admitWrites(op, slices.Concat(b.lock.Then, b.lock.Else)) {
 		return
 	}
+	p.logPrepare(op, b)
+}
 
+// logPrepare logs the lock of an evaluated part. The vote waits until that entry commits (X1).
+func (p twoPhase) logPrepare(op *Operation, b *ballot) {
 	sortedKeys := slices.SortedFunc(op.Transaction.Keys, bytes.Compare)
 	b.lock.Keys = slices.CompactFunc(sortedKeys, bytes.Equal)
 	e := entry.NewPrepare(op.Part.Step, b.lock)
@@ -151,7 +155,8 @@ func (p twoPhase) decide(op *Operation) {
 	}
 
 	step.Branch = result.Branch()
-	if own := b.lock.Writes(step.Branch); p.mayLog(op, own) {
+	own := b.lock.Writes(step.Branch)
+	if p.admitWrites(op, own) {
 		p.logTransaction(op, entry.NewDecide(step, string(result.Encode()), own))
 	}
 }
