@@ -219,25 +219,13 @@ func (r *Request) Responded(now replica.Time, response replica.Response) {
 		return
 	}
 	r.last.inFlight = false
-
-	if c := response.Configuration; c != nil && c.ID == r.partition {
-		if r.newerConf == nil || c.Epoch > r.newerConf.Epoch {
-			r.newerConf = c
-		}
-	}
+	r.noteConfiguration(response.Configuration)
 
 	switch response.Outcome {
 	case replica.Done:
 		r.handleDone(now, response)
 	case replica.Found, replica.NotFound:
-		switch {
-		case !r.isWrite():
-			r.finishWithResponse(response)
-		case r.action == replica.Touch && response.Outcome == replica.NotFound:
-			r.handleUnlogged(now, response)
-		default: // the response does not match the request
-			r.retryLater(now, WrongPrimary)
-		}
+		r.handleLookup(now, response)
 	case replica.PreconditionFailed, replica.InProgress, replica.KeyReused,
 		replica.Decided, replica.Voted, replica.Aborted, replica.Duplicate:
 		r.handleUnlogged(now, response)
@@ -264,6 +252,28 @@ func (r *Request) Responded(now replica.Time, response replica.Response) {
 	default: // the outcome is Unknown, or was added by a later release
 		r.markInDoubt()
 		r.retryLater(now, NoResponse)
+	}
+}
+
+// noteConfiguration keeps the configuration from a response, which may be nil, if it is the newest so far.
+func (r *Request) noteConfiguration(c *partition.Configuration) {
+	if c == nil || c.ID != r.partition {
+		return
+	}
+	if r.newerConf == nil || c.Epoch > r.newerConf.Epoch {
+		r.newerConf = c
+	}
+}
+
+// handleLookup handles Found and NotFound. The only write with such an outcome is the Touch of a missing key.
+func (r *Request) handleLookup(now replica.Time, response replica.Response) {
+	switch {
+	case !r.isWrite():
+		r.finishWithResponse(response)
+	case r.action == replica.Touch && response.Outcome == replica.NotFound:
+		r.handleUnlogged(now, response)
+	default: // the response does not match the request
+		r.retryLater(now, WrongPrimary)
 	}
 }
 
