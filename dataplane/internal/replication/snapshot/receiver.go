@@ -14,6 +14,10 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
+// A transfer is a series of requests, called parts: one partBegin, any number of partChunk, and a partEnd that installs
+// the snapshot. The sender waits for each reply. After a broken connection it sends a partResume to learn how many
+// parts have arrived. A partAbort, a failed part, a timeout or a newer transfer ends it and deletes its files.
+
 // maxIncoming limits how many snapshots a node receives concurrently.
 const maxIncoming = 32
 
@@ -303,27 +307,36 @@ func (r *Receiver) receive(in *incoming) error {
 	defer idle.Stop()
 
 	for {
-		select {
-		case <-idle.C:
-			return errIdle
-		case p, open := <-in.parts:
-			if !open {
-				return errEnded
-			}
-			if err := r.handlePart(in, p); err != nil {
-				p.reply(encodeReply(err))
-				return err
-			}
+		p, err := in.awaitPart(idle.C)
+		if err != nil {
+			return err
+		}
+		if err := r.handlePart(in, p); err != nil {
+			p.reply(encodeReply(err))
+			return err
+		}
 
-			if p.kind != partResume { // a partResume only asks for this count
-				in.received++
-			}
-			in.acknowledge(p)
-			if p.kind == partEnd {
-				return nil
-			}
+		if p.kind != partResume { // a partResume only asks for this count
+			in.received++
+		}
+		in.acknowledge(p)
+		if p.kind == partEnd {
+			return nil
 		}
 		idle.Reset(r.idleTimeout)
+	}
+}
+
+// awaitPart waits for the next part, unless the timeout fires or the transfer is ended first.
+func (in *incoming) awaitPart(timeout <-chan time.Time) (incomingPart, error) {
+	select {
+	case <-timeout:
+		return incomingPart{}, errIdle
+	case p, open := <-in.parts:
+		if !open {
+			return incomingPart{}, errEnded
+		}
+		return p, nil
 	}
 }
 

@@ -171,14 +171,8 @@ func (s *Sender) sendParts(t *transfer) error {
 	}
 
 	for {
-		if !t.delivered {
-			reply, err := s.call(link, t.part)
-			if err != nil {
-				return err
-			}
-			if err := decodeReply(reply); err != nil {
-				return err
-			}
+		if err := s.deliverPart(link, t); err != nil {
+			return err
 		}
 		if t.isFinal {
 			return nil
@@ -191,6 +185,18 @@ func (s *Sender) sendParts(t *transfer) error {
 			return err
 		}
 	}
+}
+
+// deliverPart sends the transfer's latest part, and returns nil once the receiver has accepted it.
+func (s *Sender) deliverPart(link transport.Link, t *transfer) error {
+	if t.delivered { // the transfer has resumed, and only the reply to this part was lost
+		return nil
+	}
+	reply, err := s.call(link, t.part)
+	if err != nil {
+		return err
+	}
+	return decodeReply(reply)
 }
 
 // resume finds out where an interrupted transfer must continue, and queues it again.

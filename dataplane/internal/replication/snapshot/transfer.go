@@ -11,7 +11,9 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// transfer is the sender's side of one snapshot. One goroutine at a time uses it.
+// transfer is the sender's side of one snapshot, which is sent as a series of requests, called parts. open encodes the
+// first part, and next replaces it after each reply. If the connection breaks, the latest part is kept, and resumeAt
+// decides whether to send it again. One goroutine at a time uses a transfer.
 type transfer struct {
 	request  replica.SnapshotRequest
 	snapshot *storage.Snapshot // set by open
