@@ -235,20 +235,26 @@ func (d *Driver) commit(decided routing.Decision) {
 	}
 
 	d.finish(result.Branch())
-	d.then(func(verdicts []routing.Decision) {
-		for i, m := range d.participants() {
-			// An unsafe recovery can lose a lock. The Finish then logs nothing, and reports a new lineage.
-			finished := &verdicts[i].Response
-			mayBeLost := finished.Result.Sequence == 0 && finished.Lineage != m.version.Lineage
-			if outcomeOf(&verdicts[i]) != replica.Done || mayBeLost {
-				d.conclude(m.id, withoutResponse(routing.OutcomeUnknown, verdicts[i]))
-			}
-			decided.Response.Replicas = min(decided.Response.Replicas, finished.Replicas)
-		}
-
-		d.conclude(d.step.Home, decided) // an unknown outcome from above takes precedence
-		d.forget(verdicts)
+	d.then(func(finished []routing.Decision) {
+		d.concludeCommit(decided, finished)
+		d.forget(finished)
 	})
+}
+
+// concludeCommit sets the result of a committed transaction from the verdicts of its Decide and of each Finish. The
+// outcome is unknown if any participant may not have applied its writes (X8).
+func (d *Driver) concludeCommit(decided routing.Decision, finished []routing.Decision) {
+	for i, m := range d.participants() {
+		// An unsafe recovery can lose a lock. The Finish then logs nothing, and reports a new lineage.
+		response := &finished[i].Response
+		mayBeLost := response.Result.Sequence == 0 && response.Lineage != m.version.Lineage
+		if outcomeOf(&finished[i]) != replica.Done || mayBeLost {
+			d.conclude(m.id, withoutResponse(routing.OutcomeUnknown, finished[i]))
+			return
+		}
+		decided.Response.Replicas = min(decided.Response.Replicas, response.Replicas)
+	}
+	d.conclude(d.step.Home, decided)
 }
 
 // finish sends the decision to all participants.

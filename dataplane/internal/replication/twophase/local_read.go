@@ -44,28 +44,31 @@ func (r *localRead) begin() {
 	for i := range gets {
 		r.get(i, max(noValues, totalBytes/len(gets)))
 	}
+	r.then(r.confirmFirstReads)
+}
 
-	r.then(func(verdicts []routing.Decision) {
-		r.first = slices.Clone(verdicts)
-		var absent, present []int
-		for i := range verdicts {
-			switch outcome := outcomeOf(&verdicts[i]); {
-			case outcome == replica.NotFound:
-				absent = append(absent, i)
-			case outcome == replica.Found && verdicts[i].Response.OmittedSize == 0:
-				present = append(present, i)
-			default: // the read has failed, or the value is too large
-				r.askPrimaries()
-				return
-			}
-		}
-
-		if len(absent) > 1 {
+// confirmFirstReads takes the verdicts of the first round, and reads the keys again: first the absent one, if there is
+// one, and then the others.
+func (r *localRead) confirmFirstReads(verdicts []routing.Decision) {
+	r.first = slices.Clone(verdicts)
+	var absent, present []int
+	for i := range verdicts {
+		switch outcome := outcomeOf(&verdicts[i]); {
+		case outcome == replica.NotFound:
+			absent = append(absent, i)
+		case outcome == replica.Found && verdicts[i].Response.OmittedSize == 0:
+			present = append(present, i)
+		default: // the read has failed, or the value is too large
 			r.askPrimaries()
 			return
 		}
-		r.readAgain(absent, func() { r.readAgain(present, r.concludeWithValues) })
-	})
+	}
+
+	if len(absent) > 1 {
+		r.askPrimaries()
+		return
+	}
+	r.readAgain(absent, func() { r.readAgain(present, r.concludeWithValues) })
 }
 
 // readAgain repeats the gets with the given indexes, and continues with next if their keys are unchanged.

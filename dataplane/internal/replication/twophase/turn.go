@@ -24,12 +24,17 @@ const (
 	fanOutGrowth = 4
 )
 
-// acquisition takes one turn in several partitions.
+// acquisition takes one turn in several partitions. Each step sends one round, whose verdicts choose the next step:
+//
+//  1. tryAll asks all partitions at once. If all of them grant the turn, the acquisition is complete.
+//  2. After a rejection, wait queues at that partition, and releases the turn in the later ones.
+//  3. try asks those later partitions again, in batches that grow. Another rejection leads back to step 2.
+//  4. After the last partition, renewOrComplete returns to step 1 if the turn may soon expire in the first ones.
 type acquisition struct {
 	*Driver
 	wanted    []member     // in the order of partitions
 	renewedAt replica.Time // when the oldest part of the turn was requested
-	next      func()       // the continuation for when all partitions have granted the turn
+	onGranted func()       // the continuation for when all partitions have granted the turn
 }
 
 // takeClientsTurn takes the turn that the client has asked for. No try follows, because the client uses the turn.
@@ -42,10 +47,17 @@ func (d *Driver) takeClientsTurn() {
 
 // takeOwnTurn creates a turn for a request that has none, and begins a try in it. The try's operations end the turn.
 func (d *Driver) takeOwnTurn() {
-	id := d.node.NewTransactionID()
-	unique := uint64(id.Origin) ^ (uint64(id.IncarnationID) + id.Counter)
-	d.request.Turn = replica.Turn{ID: unique<<1 | 1, Step: replica.EndTurn} // the low bit keeps the ID from being zero
+	d.request.Turn = replica.Turn{ID: d.newTurnID(), Step: replica.EndTurn}
 	d.takeTurnForTry()
+}
+
+// newTurnID derives a turn's ID from a transaction ID, because a driver has no random source. The store and the
+// incarnation distinguish the processes, and the counter the turns of one process. A collision can only cause a
+// conflict, because no outcome depends on a turn.
+func (d *Driver) newTurnID() uint64 {
+	id := d.node.NewTransactionID()
+	mixed := uint64(id.Origin) ^ (uint64(id.IncarnationID) + id.Counter)
+	return mixed<<1 | 1 // the low bit keeps the ID from being zero, which means no turn
 }
 
 // takeTurnForTry takes the request's turn, and begins a try. It leaves out the home in two cases: transactions that
@@ -59,9 +71,9 @@ func (d *Driver) takeTurnForTry() {
 	}
 }
 
-// takeTurn calls next once all wanted partitions have granted the request's turn. A failure ends the transaction.
-func (d *Driver) takeTurn(wanted []member, next func()) {
-	a := &acquisition{Driver: d, wanted: wanted, next: next}
+// takeTurn calls onGranted once all wanted partitions have granted the request's turn. A failure ends the transaction.
+func (d *Driver) takeTurn(wanted []member, onGranted func()) {
+	a := &acquisition{Driver: d, wanted: wanted, onGranted: onGranted}
 	a.tryAll()
 }
 
@@ -90,8 +102,8 @@ func (a *acquisition) try(from, count int) {
 		switch {
 		case rejected >= 0:
 			a.wait(from + rejected)
-		case from == 0: // the first round asks all partitions
-			a.next()
+		case len(asked) == len(a.wanted): // the whole turn was granted in this round, so it needs no renewal
+			a.onGranted()
 		default:
 			a.proceed(from+len(asked), fanOutGrowth*count)
 		}
@@ -118,18 +130,26 @@ func (a *acquisition) wait(at int) {
 	})
 }
 
-// proceed continues with wanted[from:]. At the end, it renews a turn that might expire before it is used.
+// proceed asks up to count partitions of wanted[from:], if any are left.
 func (a *acquisition) proceed(from, count int) {
+	if from < len(a.wanted) {
+		a.try(from, count)
+		return
+	}
+	a.renewOrComplete()
+}
+
+// renewOrComplete runs when every partition has granted the turn. If the waits have taken half of the turn's lifetime,
+// the first partitions might end the turn before it is used, so the driver renews it. That requires TryTurn, and is
+// pointless for a single partition, which has only just granted the turn.
+func (a *acquisition) renewOrComplete() {
 	isOld := a.node.Now().Sub(a.renewedAt) > replica.MaxTurn/2
 	canRenew := len(a.wanted) > 1 && a.hasClusterVersion3()
-	switch {
-	case from < len(a.wanted):
-		a.try(from, count)
-	case isOld && canRenew:
+	if isOld && canRenew {
 		a.tryAll()
-	default:
-		a.next()
+		return
 	}
+	a.onGranted()
 }
 
 // cancelTurn adds a cancellation to the round for each member in which the driver may hold the turn.
