@@ -99,7 +99,11 @@ func walkMessage(w *codec.Walker, m *replica.Message) {
 	codec.Uint(w, &m.Committed, "committed")
 	codec.Bool(w, &m.Mismatch, "mismatch")
 	codec.Uint(w, &m.Logged, "logged time")
+	walkKindFields(w, m)
+}
 
+// walkKindFields visits the fields that only messages of one kind carry.
+func walkKindFields(w *codec.Walker, m *replica.Message) {
 	switch m.Kind {
 	case replica.HashReply:
 		codec.Fixed64(w, &m.Hash, "hash")
@@ -185,6 +189,8 @@ func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
 		r.Fail("entries")
 		return nil
 	}
+
+	// Entries point into b. They may share an owned frame, unless they would keep a much larger one alive.
 	if ownedSize == notOwned || len(b) < ownedSize/2 {
 		b = bytes.Clone(b) // this is faster than make and copy, because make clears the memory first
 	}
