@@ -94,6 +94,18 @@ func (c *compaction) install() error {
 		return err
 	}
 
+	if err := c.renameDurably(f); err != nil {
+		return err
+	}
+	if !c.partition.replaceFile(f) {
+		return errReplaced // the replica was dropped, and the drop removes the file
+	}
+	return nil
+}
+
+// renameDurably gives the new file the name of the old one. A failure stops the engine, unless the old file has
+// certainly kept its name.
+func (c *compaction) renameDurably(f *partitionfile.File) error {
 	path := partitionPath(c.engine.partitionsDir(), c.partition.id)
 	old, _ := os.Stat(path) // after an error old is nil, and SameFile returns false
 	if err := f.Rename(path); err != nil {
@@ -104,10 +116,6 @@ func (c *compaction) install() error {
 	}
 	if err := c.engine.syncPartitions(); err != nil {
 		return c.failRename(err)
-	}
-
-	if !c.partition.replaceFile(f) {
-		return errReplaced // the replica was dropped, and the drop removes the file
 	}
 	return nil
 }

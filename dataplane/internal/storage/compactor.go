@@ -49,6 +49,7 @@ type compactor struct {
 
 	candidates    map[partition.ID]*compactionCandidate
 	lastFlush     time.Time // when flushAll last ended
+	nextCheck     time.Time // when to look for candidates again while the disk has free space
 	warnedNoSpace bool      // the compactor has logged that the disk is too full for compactions
 	keepFree      int64     // disk space that compactions leave for the WAL and for flushes, in bytes
 
@@ -80,33 +81,44 @@ func (c *compactor) run() {
 	tick := time.NewTicker(compactPollInterval)
 	defer tick.Stop()
 
-	var nextCheck time.Time
 	for {
 		select {
 		case <-c.quit:
 			return
 		case <-c.requests:
-			c.flushAll()
-			c.compactFiles(urgentThreshold, true /* requested */)
-			c.updateStatus(func(t *CompactionStatus) { t.Running = false })
+			c.serveRequest()
 		case now := <-tick.C:
-			if !c.automatic {
-				continue
-			}
-			switch {
-			case c.engine.DiskFull():
-				if time.Since(c.lastFlush) >= fullDiskFlushInterval {
-					c.flushAll()
-				}
-				c.compactFiles(urgentThreshold, false /* requested */)
-			case !now.Before(nextCheck):
-				c.warnedNoSpace = false
-				c.compactFiles(normalThreshold, false /* requested */)
-				nextCheck = time.Now().Add(compactInterval)
+			if c.automatic {
+				c.compactIfDue(now)
 			}
 		}
 	}
 }
+
+// serveRequest runs the compaction that Compact has requested.
+func (c *compactor) serveRequest() {
+	c.flushAll()
+	c.compactFiles(urgentThreshold, requestedCompaction)
+	c.updateStatus(func(t *CompactionStatus) { t.Running = false })
+}
+
+// compactIfDue compacts files at every call while the disk is full, and otherwise once per compactInterval.
+func (c *compactor) compactIfDue(now time.Time) {
+	switch {
+	case c.engine.DiskFull():
+		if c.isFlushDue() {
+			c.flushAll()
+		}
+		c.compactFiles(urgentThreshold, automaticCompaction)
+	case !now.Before(c.nextCheck):
+		c.warnedNoSpace = false
+		c.compactFiles(normalThreshold, automaticCompaction)
+		c.nextCheck = time.Now().Add(compactInterval)
+	}
+}
+
+// isFlushDue reports whether a full disk would call for another flushAll by now.
+func (c *compactor) isFlushDue() bool { return time.Since(c.lastFlush) >= fullDiskFlushInterval }
 
 // flushAll flushes all partitions, the smallest memtable first, until the next one does not fit
 // on the disk. It also waits for a flush that is running.
@@ -162,23 +174,32 @@ func (c *compactor) chooseKeepFree(need int64) {
 	}
 }
 
-// compactFiles compacts the files that meet a threshold. It begins with the smallest, which frees space for the
-// next one. Only a compaction that was requested by Compact records its progress in the status.
-func (c *compactor) compactFiles(threshold compactionThreshold, requested bool) {
-	report := func(change func(*CompactionStatus)) {
-		if requested {
-			c.updateStatus(change)
-		}
-	}
+// compactionCause says what has started a compaction.
+type compactionCause uint8
 
+const (
+	automaticCompaction compactionCause = iota
+	requestedCompaction                 // Compact was called, so the compaction runs faster and reports its progress
+)
+
+// reportProgress changes the status, which describes only requested compactions.
+func (c *compactor) reportProgress(cause compactionCause, change func(*CompactionStatus)) {
+	if cause == requestedCompaction {
+		c.updateStatus(change)
+	}
+}
+
+// compactFiles compacts the files that meet a threshold. It begins with the smallest, which frees space for the
+// next one.
+func (c *compactor) compactFiles(threshold compactionThreshold, cause compactionCause) {
 	files := c.measureCandidates(threshold)
-	report(func(t *CompactionStatus) { t.Candidates = len(files) })
+	c.reportProgress(cause, func(t *CompactionStatus) { t.Candidates = len(files) })
 
 	var done CompactionStatus
 	for i, id := range files {
-		if c.engine.DiskFull() && time.Since(c.lastFlush) >= fullDiskFlushInterval {
-			if !requested {
-				break // run flushes next, and the flushed deletes may change the candidates
+		if c.engine.DiskFull() && c.isFlushDue() {
+			if cause == automaticCompaction {
+				break // compactIfDue flushes next, and the flushed deletes may change the candidates
 			}
 			c.flushAll()
 		}
@@ -191,19 +212,19 @@ func (c *compactor) compactFiles(threshold compactionThreshold, requested bool) 
 		if need > c.freeSpace() {
 			remaining := len(files) - i // the files are sorted by size, so none of the later ones fits either
 			c.warnNoSpace(remaining, need)
-			report(func(t *CompactionStatus) { t.Skipped += remaining })
+			c.reportProgress(cause, func(t *CompactionStatus) { t.Skipped += remaining })
 			break
 		}
 
-		before, after, err := c.compact(id, candidate, requested)
+		before, after, err := c.compact(id, candidate, cause)
 		if c.isStopped() {
 			return
 		}
 		if err != nil {
-			report(func(t *CompactionStatus) { t.Skipped++ })
+			c.reportProgress(cause, func(t *CompactionStatus) { t.Skipped++ })
 			continue
 		}
-		report(func(t *CompactionStatus) { t.addFile(before, after) })
+		c.reportProgress(cause, func(t *CompactionStatus) { t.addFile(before, after) })
 		done.addFile(before, after)
 	}
 
@@ -231,10 +252,10 @@ func (c *compactor) warnNoSpace(files int, need int64) {
 
 // compact compacts one file, and returns its size before and after.
 func (c *compactor) compact(
-	id partition.ID, candidate *compactionCandidate, requested bool,
+	id partition.ID, candidate *compactionCandidate, cause compactionCause,
 ) (before, after int64, err error) {
 	defer c.unfinishedBytes.Store(0)
-	err = c.engine.compactFile(id, c.newBatchThrottle(requested))
+	err = c.engine.compactFile(id, c.newBatchThrottle(cause))
 	if err != nil {
 		candidate.notBefore = time.Now().Add(compactRetryDelay)
 		isObsolete := errors.Is(err, errReplaced) || errors.Is(err, ErrClosed) || partitionfile.IsClosed(err)
@@ -258,7 +279,7 @@ func (c *compactor) compact(
 }
 
 // newBatchThrottle returns the function that one compaction calls after each batch, with the size of its new file.
-func (c *compactor) newBatchThrottle(requested bool) func(size int64) error {
+func (c *compactor) newBatchThrottle(cause compactionCause) func(size int64) error {
 	began := time.Now()
 	written := int64(0)
 	return func(size int64) error {
@@ -268,7 +289,7 @@ func (c *compactor) newBatchThrottle(requested bool) func(size int64) error {
 		}
 
 		rate := c.rate
-		if requested || c.engine.DiskFull() {
+		if cause == requestedCompaction || c.engine.DiskFull() {
 			rate *= urgentRateFactor
 		}
 		if !c.throttle(began, size-written, rate) {

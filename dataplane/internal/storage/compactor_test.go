@@ -132,7 +132,7 @@ func TestUnreclaimableSpaceIsNotCompactedAgain(t *testing.T) {
 			if next > 301 {
 				t.Fatalf("the file is a candidate again: %+v", c.candidates[1])
 			}
-			if _, _, err := c.compact(1, c.candidates[1], true); err != nil {
+			if _, _, err := c.compact(1, c.candidates[1], requestedCompaction); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -107,34 +107,38 @@ func (d *databaseEstimator) measure(id partition.ID) (found database.Sizes, ok b
 			return found, false
 		default:
 		}
-		if from, err = p.addReservedBytes(&found, from); err != nil {
+
+		scanned, next, err := p.scanReservedBytes(from)
+		if err != nil {
 			return found, false
 		}
+		found.Add(&scanned)
+		from = next
 	}
 	return found, true
 }
 
-// addReservedBytes adds the bytes of up to keysPerScan reserved keys, and returns the next key, or nil at the end.
-func (p *Partition) addReservedBytes(sum *database.Sizes, from []byte) (next []byte, _ error) {
+// scanReservedBytes returns the bytes of up to keysPerScan reserved keys, and the next key, which is nil at the end.
+func (p *Partition) scanReservedBytes(from []byte) (sum database.Sizes, next []byte, _ error) {
 	s, err := p.Scan(partitionfile.ForMaintenance, []byte(database.ReservedEnd))
 	if err != nil {
-		return nil, err
+		return sum, nil, err
 	}
 	defer s.Close()
 	if err := s.Seek(from); err != nil {
-		return nil, err
+		return sum, nil, err
 	}
 
 	for i := 0; i < keysPerScan && s.Key() != nil; i++ {
 		item, err := s.Item(0 /* maxSize */)
 		if err != nil {
-			return nil, err
+			return sum, nil, err
 		}
 		n, _, _ := database.Split(item.Key)
 		sum[n] += int64(len(item.Key) + item.Size)
 		if err := s.Next(); err != nil {
-			return nil, err
+			return sum, nil, err
 		}
 	}
-	return bytes.Clone(s.Key()), nil
+	return sum, bytes.Clone(s.Key()), nil
 }

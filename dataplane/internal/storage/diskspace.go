@@ -182,7 +182,7 @@ func (e *Engine) noteDiskFull() {
 // watchDisk measures the free space, checks that the data directory is still there, and recreates
 // the reserve file. It returns when quit is closed.
 func (e *Engine) watchDisk(quit <-chan struct{}) {
-	var reserveRetry, filesMeasured time.Time
+	upkeep := diskUpkeep{engine: e}
 	for {
 		idleEnded := e.writer.whileIdle()
 		checkInterval, filesInterval := e.diskIntervals(idleEnded != nil /* isIdle */)
@@ -192,19 +192,8 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 			return
 		case <-idleEnded: // writes have resumed, so measure the free space at once
 		case now := <-time.After(checkInterval):
-			if now.Sub(filesMeasured) >= filesInterval {
-				filesMeasured = now
-				e.disk.usage.Store(e.measureUsage())
-				e.measureDiskSize()
-				e.enforceQuarantineLimit()
-			}
-
-			// The node works without the reserve file, so a failure to create it only leads to a later retry.
-			if !e.DiskFull() && now.After(reserveRetry) {
-				if err := e.ensureReserve(); err != nil {
-					reserveRetry = now.Add(noSpaceDuration)
-				}
-			}
+			upkeep.measureFilesIfDue(now, filesInterval)
+			upkeep.restoreReserveIfDue(now)
 		}
 
 		if err := e.checkWatchedPaths(); err != nil {
@@ -212,6 +201,37 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 			return
 		}
 		e.measureDisk()
+	}
+}
+
+// diskUpkeep schedules the work that watchDisk does not repeat at every check.
+type diskUpkeep struct {
+	engine          *Engine
+	filesMeasuredAt time.Time
+	reserveRetryAt  time.Time
+}
+
+// measureFilesIfDue measures the files and the disk, and trims the quarantine, at most once per interval.
+func (u *diskUpkeep) measureFilesIfDue(now time.Time, interval time.Duration) {
+	if now.Sub(u.filesMeasuredAt) < interval {
+		return
+	}
+	u.filesMeasuredAt = now
+
+	e := u.engine
+	e.disk.usage.Store(e.measureUsage())
+	e.measureDiskSize()
+	e.enforceQuarantineLimit()
+}
+
+// restoreReserveIfDue recreates the reserve file once there is room for it. The node works without that file, so a
+// failure only leads to a later retry.
+func (u *diskUpkeep) restoreReserveIfDue(now time.Time) {
+	if u.engine.DiskFull() || !now.After(u.reserveRetryAt) {
+		return
+	}
+	if err := u.engine.ensureReserve(); err != nil {
+		u.reserveRetryAt = now.Add(noSpaceDuration)
 	}
 }
 

@@ -119,6 +119,18 @@ func (p *Partition) beginExpiringCount(reader Reader) error {
 		return err
 	}
 
+	inMemory := countExpiringEntries(mutable, immutable)
+	found.Add(&inMemory)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c.keys.Add(&found)
+	c.isComplete = true
+	return nil
+}
+
+// countExpiringEntries counts the keys whose newest entry in the two memtables has a TTL.
+func countExpiringEntries(mutable, immutable map[string]*entry.Entry) (found database.Sizes) {
 	for key, e := range immutable {
 		if hasTTL(e) && mutable[key] == nil {
 			countKey(&found, e.Key, 1)
@@ -129,12 +141,7 @@ func (p *Partition) beginExpiringCount(reader Reader) error {
 			countKey(&found, e.Key, 1)
 		}
 	}
-
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	c.keys.Add(&found)
-	c.isComplete = true
-	return nil
+	return found
 }
 
 // subtractReplaced looks up keys, which must be a prefix of expiringCount.replaced, and removes those whose old value

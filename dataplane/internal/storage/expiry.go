@@ -60,13 +60,7 @@ func (h *expiryHeap) popExpired(
 // loader has read its pages.
 func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, err error) {
 	p.mu.Lock()
-	keys = p.mutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool {
-		return p.mutable.entries[string(e.Key)] == e
-	})
-	keys = p.immutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool {
-		return p.mutable.entries[string(e.Key)] == nil && p.immutable.entries[string(e.Key)] == e
-	})
-
+	keys = p.popExpiredLocked(until, limit)
 	f := p.file
 	scan := p.fileExpiries
 	flushes := p.flushCount
@@ -89,16 +83,37 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, k := range found {
-		isReplaced := p.mutable.entries[string(k)] != nil || p.immutable.entries[string(k)] != nil
-		if !isReplaced {
+	keys = p.appendUnreplacedLocked(keys, found)
+	p.storeExpiryScanLocked(scan, flushes)
+	return keys, nil
+}
+
+// popExpiredLocked takes up to limit expired keys from the heaps of both memtables. The caller holds mu.
+func (p *Partition) popExpiredLocked(until entry.LoggedTime, limit int) (keys [][]byte) {
+	keys = p.mutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool {
+		return p.mutable.entries[string(e.Key)] == e
+	})
+	return p.immutable.expiries.popExpired(keys, until, limit, func(e *entry.Entry) bool {
+		return p.mutable.entries[string(e.Key)] == nil && p.immutable.entries[string(e.Key)] == e
+	})
+}
+
+// appendUnreplacedLocked appends those keys from the file that have no newer entry in a memtable. The caller holds mu.
+func (p *Partition) appendUnreplacedLocked(keys, fromFile [][]byte) [][]byte {
+	for _, k := range fromFile {
+		if p.mutable.entries[string(k)] == nil && p.immutable.entries[string(k)] == nil {
 			keys = append(keys, k)
 		}
 	}
-	if p.flushCount == flushes { // a flush would have invalidated the scan
+	return keys
+}
+
+// storeExpiryScanLocked records how far the file's index has been read, unless a flush has invalidated the scan.
+// flushes is the flushCount from before the read. The caller holds mu.
+func (p *Partition) storeExpiryScanLocked(scan partitionfile.ExpiryScan, flushes uint64) {
+	if p.flushCount == flushes {
 		p.fileExpiries = scan
 	}
-	return keys, nil
 }
 
 // expiryLoadKeys is the minimum number of keys that the expiry loader reads ahead, enough for several sweeps.
@@ -156,9 +171,7 @@ func (l expiryLoad) run() {
 	// Skip the unreadable key. It would stay cold forever, and no sweep would get past it.
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.flushCount == flushes { // a flush would have invalidated the scan
-		p.fileExpiries = rest
-	}
+	p.storeExpiryScanLocked(rest, flushes)
 }
 
 // NextExpiry returns a logged time before which no value expires, or partitionfile.Never.

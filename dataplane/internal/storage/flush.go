@@ -62,20 +62,11 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	f := p.file // fileMu guards changes of p.file
 	created := f == nil
 	if created {
-		if f, err = e.createFile(h, p.id); err != nil {
-			return err
-		}
-		f.ObserveWaits(e.options.onDiskWait)
-	}
-
-	err = e.writeFile(p, f, b)
-	if err == nil && created {
-		err = e.syncPartitions() // a new file is useless until its name is durable
+		f, err = e.writeNewFile(h, p, b)
+	} else {
+		err = e.writeFile(p, f, b)
 	}
 	if err != nil {
-		if created {
-			err = disk.MarkTransient(disk.JoinClose(err, f)) // the retry creates another file
-		}
 		return err
 	}
 
@@ -86,13 +77,35 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		return f.Close()
 	}
 	e.metrics.flushDone(b.keys, time.Since(start))
+	e.logFlush(p, b)
+	return nil
+}
 
+// logFlush appends the record of a finished flush to the WAL. The flusher releases the entries once it is synced.
+func (e *Engine) logFlush(p *Partition, b *flushBatch) {
 	done := flushDone{id: p.id, generation: p.generation, sequence: b.Meta.Applied.Sequence}
 	e.writer.append(appendRequest{
 		internal: &record{kind: flushedRecord, partition: p.id, generation: p.generation, applied: b.Meta.Applied},
 		done:     func() { e.flusher.notifyFlushDone(done) },
 	})
-	return nil
+}
+
+// writeNewFile creates the file for a replica's first flush, and writes the flush to it. After an error it closes the
+// file, because a retry creates another one. The caller holds the handle's fileMu.
+func (e *Engine) writeNewFile(h *partitionHandle, p *Partition, b *flushBatch) (*partitionfile.File, error) {
+	f, err := e.createFile(h, p.id)
+	if err != nil {
+		return nil, err
+	}
+	f.ObserveWaits(e.options.onDiskWait)
+
+	if err := e.writeFile(p, f, b); err != nil {
+		return nil, disk.MarkTransient(disk.JoinClose(err, f))
+	}
+	if err := e.syncPartitions(); err != nil { // a new file is useless until its name is durable
+		return nil, disk.MarkTransient(disk.JoinClose(err, f))
+	}
+	return f, nil
 }
 
 // writeFile completes the meta record of a flush, and writes the flush to f.

@@ -102,6 +102,7 @@ type flushDone struct {
 // isRepairingWAL reports whether a WAL repair is running.
 func (f *flusher) isRepairingWAL() bool { return f.repairBefore != noRepair }
 
+// run handles the flusher's events until it is stopped. New work begins only at a tick, or when a flush has ended.
 func (f *flusher) run() {
 	defer close(f.done) // this runs last, so that stop also waits for the workers
 	f.workers.start()
@@ -111,41 +112,50 @@ func (f *flusher) run() {
 
 	var idleEnded <-chan struct{}
 	for {
-		walCorrupt := f.walCorrupt
-		if f.isRepairingWAL() {
-			walCorrupt = nil // each repair preallocates a segment, so a request waits for the running repair
-		}
-
 		select {
 		case <-f.quit:
 			return
 		case <-f.wake:
 			f.handleFlushesDone()
-			continue
-		case <-walCorrupt:
+		case <-f.repairRequests():
 			f.beginWALRepair()
-			continue
 		case <-idleEnded:
 			idleEnded = nil
 			tick.Reset(flushTick)
-			continue
 		case job := <-f.workers.ended:
 			if err := f.endFlush(job); err != nil {
 				f.engine.fail(err)
 				return
 			}
+			f.beginDueWork()
+			idleEnded = f.scheduleTick(tick)
 		case now := <-tick.C:
 			f.engine.writer.writeIdleRecord(now)
+			f.beginDueWork()
+			idleEnded = f.scheduleTick(tick)
 		}
-
-		f.beginDueWork()
-		next := f.nextTick()
-		idleEnded = f.engine.writer.whileIdle()
-		if idleEnded != nil && next == idleFlushTick { // the next append cuts the longer sleep short
-			next = idlePollInterval
-		}
-		tick.Reset(next)
 	}
+}
+
+// repairRequests returns the channel that signals a request for a WAL repair. It is nil during a repair, so that the
+// next request waits, because each repair preallocates a segment.
+func (f *flusher) repairRequests() <-chan struct{} {
+	if f.isRepairingWAL() {
+		return nil
+	}
+	return f.walCorrupt
+}
+
+// scheduleTick resets the timer. While the WAL is idle, the flusher may sleep longer, and the returned channel wakes it
+// at the next append. Otherwise the channel is nil.
+func (f *flusher) scheduleTick(tick *time.Timer) (idleEnded <-chan struct{}) {
+	next := f.nextTick()
+	idleEnded = f.engine.writer.whileIdle()
+	if idleEnded != nil && next == idleFlushTick {
+		next = idlePollInterval
+	}
+	tick.Reset(next)
+	return idleEnded
 }
 
 // nextTick returns the time until the next check of the pressure.
@@ -262,14 +272,7 @@ func (f *flusher) endFlush(job flushJob) error {
 	f.workers.release(job)
 	switch err := job.err; {
 	case errors.Is(err, disk.ErrTransient):
-		_, hasFailedBefore := f.retryAt[job.id]
-		isWaitingForWAL := errors.Is(err, errNotLogged)
-		if !hasFailedBefore && !isWaitingForWAL {
-			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds",
-				"partition", job.id.String(), "err", err)
-		}
-		f.retryAt[job.id] = time.Now().Add(flushRetryDelay)
-		f.pauseFor(rewriteInterval) // a smaller partition may fit
+		f.scheduleRetry(job.id, err)
 	case errors.Is(err, ErrClosed) || errors.Is(err, ErrNoReplica) || disk.IsCorrupt(err):
 		// The flush has already reported any corruption. Pause, because the partition may be chosen again.
 		f.pauseFor(flushTick)
@@ -281,6 +284,18 @@ func (f *flusher) endFlush(job flushJob) error {
 		f.isResting = true
 	}
 	return nil
+}
+
+// scheduleRetry postpones a partition's flush after a transient error. It logs only the first failure in a row.
+func (f *flusher) scheduleRetry(id partition.ID, err error) {
+	_, hasFailedBefore := f.retryAt[id]
+	isWaitingForWAL := errors.Is(err, errNotLogged)
+	if !hasFailedBefore && !isWaitingForWAL {
+		f.engine.options.Logger.Warn("flush failed; retrying until it succeeds", "partition", id.String(), "err", err)
+	}
+
+	f.retryAt[id] = time.Now().Add(flushRetryDelay)
+	f.pauseFor(rewriteInterval) // a smaller partition may fit
 }
 
 // canFlush reports whether a flush of the partition may begin.

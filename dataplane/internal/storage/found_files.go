@@ -144,18 +144,8 @@ func (f *foundFiles) claim(dir string, meta replicaMeta) (*foundFile, error) {
 	if found == nil {
 		return nil, nil
 	}
-
-	// The last transaction of a crashed process may exist only in the page cache.
-	if err := found.file.Sync(); err != nil {
+	if err := found.makeDurable(meta.flushed.Sequence); err != nil {
 		return nil, err
-	}
-
-	// Unless the WAL confirms the last flush, its sync may have failed, and another sync would not write its meta page.
-	isConfirmedByWAL := !found.meta.IsUnfinished() && found.meta.Applied.Sequence <= meta.flushed.Sequence
-	if !isConfirmedByWAL {
-		if err := found.file.RewriteMetaPages(); err != nil {
-			return nil, err
-		}
 	}
 
 	if found == f.main[meta.partition] {
@@ -169,6 +159,21 @@ func (f *foundFiles) claim(dir string, meta replicaMeta) (*foundFile, error) {
 		return nil, err
 	}
 	return found, nil
+}
+
+// makeDurable ensures that all of the file's content is on disk. confirmed is the last sequence whose flush the WAL
+// records.
+func (f *foundFile) makeDurable(confirmed uint64) error {
+	// The last transaction of a crashed process may exist only in the page cache.
+	if err := f.file.Sync(); err != nil {
+		return err
+	}
+
+	// Unless the WAL confirms the last flush, its sync may have failed, and another sync would not write its meta page.
+	if f.meta.IsUnfinished() || f.meta.Applied.Sequence > confirmed {
+		return f.file.RewriteMetaPages()
+	}
+	return nil
 }
 
 // install renames a received file to the partition's path, and closes the earlier file.

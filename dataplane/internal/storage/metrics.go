@@ -81,60 +81,75 @@ func (m *storageMetrics) observeDiskWait(reader Reader, took time.Duration) {
 
 // register exports the gauges that read the engine's state. The engine must be loaded.
 func (m *storageMetrics) register(e *Engine) error {
-	gauge := func(name, help string, read func() float64) { m.registry.GaugeFunc("storage_"+name, help, read) }
-
-	gauge("keys", "Keys in this node's replicas, including those in memtables.",
-		func() float64 { return float64(e.dataStats().Keys) })
-	gauge("data_bytes", "Size of the keys and values in this node's replicas; an estimate until their flush.",
-		func() float64 { return float64(e.dataStats().Bytes) })
-	gauge("largest_collection_bytes",
-		"Size of the largest Redis collection in this node's replicas; "+
-			"0 unless one exceeds half of the limit of 1 MiB.",
-		e.largestCollectionBytes)
-
-	gauge("memtable_bytes", "Size of all memtables: applied entries that are in no partition file.",
-		func() float64 { return float64(e.memtableBytes.Load()) })
-	gauge("unflushed_bytes", "Memory of log entries that are in no partition file, applied or not.",
-		func() float64 { return float64(e.retention.unflushedBytes.Load()) })
-	gauge("flush_backlog",
-		"How far flushes are behind. "+
-			"Above 0 writes are slowed, from 0.5 large values are rejected, and from 1 all writes.",
-		e.FlushBacklog)
-
-	gauge("wal_queue_seconds", "Age of the oldest append that is not synced.",
-		func() float64 { return e.WALQueueAge().Seconds() })
-	gauge("wal_stall_seconds",
-		"Duration of the running group commit, or the age of the oldest append minus 3 s if that is more.",
-		func() float64 { return e.WALStall().Seconds() })
-
-	gauge("reclaimable_bytes", "Estimate of the disk space that compactions would free.",
-		func() float64 { return float64(e.compactor.reclaimable.Load()) })
-	gauge("quarantine_bytes", "Size of the quarantined files of corrupt replicas.", func() float64 {
-		files, _ := e.QuarantinedFiles() // Open has logged a directory that cannot be read
-		return float64(totalBytes(files))
-	})
-	gauge("disk_free_bytes", "Free space on the disk of the data directory.",
-		func() float64 { return float64(e.disk.free.Load()) })
-	gauge("disk_size_bytes", "Size of the disk of the data directory, without free space that only root may use.",
-		func() float64 { return float64(e.DiskSize()) })
-	gauge("disk_own_bytes", "Disk space that this node takes: partition files, WAL, quarantine and reserve file.",
-		func() float64 { return float64(e.DiskUsage().OwnBytes) })
-	gauge("retained_bytes", "Disk space of the log that is retained for missing replicas. It counts as free space.",
-		func() float64 { return float64(e.options.retained.Bytes()) })
-	gauge("disk_reserve_bytes", "Free space below which the disk counts as full.",
-		func() float64 { return float64(e.options.DiskReserve) })
-	gauge("disk_full", "1 while the disk counts as full, so that PUTs are rejected.", func() float64 {
-		if e.DiskFull() {
-			return 1
-		}
-		return 0
-	})
+	m.registerDataGauges(e)
+	m.registerBacklogGauges(e)
+	m.registerDiskGauges(e)
 
 	if err := m.registry.Err(); err != nil {
 		m.registry.Close()
 		return fmt.Errorf("storage metrics: %w", err)
 	}
 	return nil
+}
+
+func (m *storageMetrics) gauge(name, help string, read func() float64) {
+	m.registry.GaugeFunc("storage_"+name, help, read)
+}
+
+// registerDataGauges exports the size of the stored data.
+func (m *storageMetrics) registerDataGauges(e *Engine) {
+	m.gauge("keys", "Keys in this node's replicas, including those in memtables.",
+		func() float64 { return float64(e.dataStats().Keys) })
+	m.gauge("data_bytes", "Size of the keys and values in this node's replicas; an estimate until their flush.",
+		func() float64 { return float64(e.dataStats().Bytes) })
+	m.gauge("largest_collection_bytes",
+		"Size of the largest Redis collection in this node's replicas; "+
+			"0 unless one exceeds half of the limit of 1 MiB.",
+		e.largestCollectionBytes)
+}
+
+// registerBacklogGauges exports how far the flushes and the WAL are behind.
+func (m *storageMetrics) registerBacklogGauges(e *Engine) {
+	m.gauge("memtable_bytes", "Size of all memtables: applied entries that are in no partition file.",
+		func() float64 { return float64(e.memtableBytes.Load()) })
+	m.gauge("unflushed_bytes", "Memory of log entries that are in no partition file, applied or not.",
+		func() float64 { return float64(e.retention.unflushedBytes.Load()) })
+	m.gauge("flush_backlog",
+		"How far flushes are behind. "+
+			"Above 0 writes are slowed, from 0.5 large values are rejected, and from 1 all writes.",
+		e.FlushBacklog)
+
+	m.gauge("wal_queue_seconds", "Age of the oldest append that is not synced.",
+		func() float64 { return e.WALQueueAge().Seconds() })
+	m.gauge("wal_stall_seconds",
+		"Duration of the running group commit, or the age of the oldest append minus 3 s if that is more.",
+		func() float64 { return e.WALStall().Seconds() })
+}
+
+// registerDiskGauges exports the use of disk space.
+func (m *storageMetrics) registerDiskGauges(e *Engine) {
+	m.gauge("reclaimable_bytes", "Estimate of the disk space that compactions would free.",
+		func() float64 { return float64(e.compactor.reclaimable.Load()) })
+	m.gauge("quarantine_bytes", "Size of the quarantined files of corrupt replicas.", func() float64 {
+		files, _ := e.QuarantinedFiles() // Open has logged a directory that cannot be read
+		return float64(totalBytes(files))
+	})
+	m.gauge("disk_free_bytes", "Free space on the disk of the data directory.",
+		func() float64 { return float64(e.disk.free.Load()) })
+	m.gauge("disk_size_bytes", "Size of the disk of the data directory, without free space that only root may use.",
+		func() float64 { return float64(e.DiskSize()) })
+	m.gauge("disk_own_bytes", "Disk space that this node takes: partition files, WAL, quarantine and reserve file.",
+		func() float64 { return float64(e.DiskUsage().OwnBytes) })
+	m.gauge("retained_bytes", "Disk space of the log that is retained for missing replicas. It counts as free space.",
+		func() float64 { return float64(e.options.retained.Bytes()) })
+	m.gauge("disk_reserve_bytes", "Free space below which the disk counts as full.",
+		func() float64 { return float64(e.options.DiskReserve) })
+	m.gauge("disk_full", "1 while the disk counts as full, so that PUTs are rejected.", func() float64 {
+		if e.DiskFull() {
+			return 1
+		}
+		return 0
+	})
 }
 
 func (m *storageMetrics) flushDone(keys int, took time.Duration) {

@@ -57,15 +57,7 @@ func (e *Engine) load() error {
 		return err
 	}
 
-	o := &e.options
-	e.pacer = partitionfile.NewPacer(o.MaintenanceRate, o.MemoryLimit/2)
-	e.pacer.Memory = partitionfile.NewPageMemory(o.pageMemory())
-	o.filterMemory = partitionfile.NewFilterMemory(max(o.MemtableSize/2, minFilterMemory))
-	o.retained = e.newRetainedStore()
-	e.metrics = newMetrics(o.Registerer)
-	o.onDiskWait = e.metrics.observeDiskWait
-	o.expiryLoads = make(chan expiryLoad, partition.MaxPartitions)
-
+	e.createSharedResources()
 	if err := e.recoverReplicas(); err != nil {
 		return err
 	}
@@ -88,6 +80,19 @@ func (e *Engine) load() error {
 		return err
 	}
 	return e.metrics.register(e)
+}
+
+// createSharedResources creates the limits, metrics and queues that all partitions share. Partitions find most of
+// them in the options, so they must exist before the first replica is recovered.
+func (e *Engine) createSharedResources() {
+	o := &e.options
+	e.pacer = partitionfile.NewPacer(o.MaintenanceRate, o.MemoryLimit/2)
+	e.pacer.Memory = partitionfile.NewPageMemory(o.pageMemory())
+	o.filterMemory = partitionfile.NewFilterMemory(max(o.MemtableSize/2, minFilterMemory))
+	o.retained = e.newRetainedStore()
+	e.metrics = newMetrics(o.Registerer)
+	o.onDiskWait = e.metrics.observeDiskWait
+	o.expiryLoads = make(chan expiryLoad, partition.MaxPartitions) // each partition has at most one request pending
 }
 
 // loadIdentity reads store.json. If there is none, the store is new, and loadIdentity creates its WAL.

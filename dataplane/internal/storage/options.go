@@ -129,6 +129,17 @@ func (o Options) withDefaults() (Options, error) {
 		errs = append(errs, errors.New("the node ID is not set"))
 	}
 
+	limitErrs := o.setLimitDefaults()
+	errs = append(errs, limitErrs...)
+	o.setTuningDefaults()
+	if len(errs) > 0 {
+		return o, fmt.Errorf("storage options: %w", errors.Join(errs...))
+	}
+	return o.withDefaultHooks(), nil
+}
+
+// setLimitDefaults fills in the limits that are not set, and returns an error for each invalid one.
+func (o *Options) setLimitDefaults() (errs []error) {
 	for _, v := range []struct {
 		name      string
 		value     *int64
@@ -157,12 +168,7 @@ func (o Options) withDefaults() (Options, error) {
 		errs = append(errs, fmt.Errorf("disk resume is %d bytes, must be at least the disk reserve, %d bytes",
 			o.DiskResume, o.DiskReserve))
 	}
-
-	o.setTuningDefaults()
-	if len(errs) > 0 {
-		return o, fmt.Errorf("storage options: %w", errors.Join(errs...))
-	}
-	return o.withDefaultHooks(), nil
+	return errs
 }
 
 // setTuningDefaults fills in the sizes and rates that need no validation. MemtableSize and WALRetention must be set.

@@ -267,25 +267,7 @@ func (p *Partition) apply(entries []*entry.Entry) {
 
 	var grown int64
 	for _, e := range entries {
-		if e.Sequence != p.applied.Sequence+1 {
-			panic(fmt.Sprintf("storage: %s: entry %d applied after %d", p.id, e.Sequence, p.applied.Sequence))
-		}
-
-		p.applied = e.Position
-		p.loggedTime = max(p.loggedTime, e.LoggedAt)
-		p.hash = partitionfile.NextHash(p.hash, e)
-		p.requests.Record(e)
-		p.unfinished.Apply(e)
-		resultBytes := p.mutable.idempotency.Remember(e)
-		grown += unflushedCost(e) + resultBytes
-
-		for i := range e.WriteCount() {
-			w := e.Write(i)
-			p.recordExpiring(w) // this needs the key's old entry, which put replaces
-			p.mutable.put(w)
-			p.large.record(w.Key, w.Format, len(w.Value))
-			p.databaseKeys.record(w, e.Sequence)
-		}
+		grown += p.applyEntryLocked(e)
 	}
 
 	p.loggedSince = time.Now()
@@ -297,6 +279,30 @@ func (p *Partition) apply(entries []*entry.Entry) {
 	if !p.retired {
 		p.totalBytes.Add(grown)
 	}
+}
+
+// applyEntryLocked applies the next entry, and returns how many bytes it adds to the memtable. The caller holds mu.
+func (p *Partition) applyEntryLocked(e *entry.Entry) (grown int64) {
+	if e.Sequence != p.applied.Sequence+1 {
+		panic(fmt.Sprintf("storage: %s: entry %d applied after %d", p.id, e.Sequence, p.applied.Sequence))
+	}
+
+	p.applied = e.Position
+	p.loggedTime = max(p.loggedTime, e.LoggedAt)
+	p.hash = partitionfile.NextHash(p.hash, e)
+	p.requests.Record(e)
+	p.unfinished.Apply(e)
+	resultBytes := p.mutable.idempotency.Remember(e)
+	grown = unflushedCost(e) + resultBytes
+
+	for i := range e.WriteCount() {
+		w := e.Write(i)
+		p.recordExpiring(w) // this needs the key's old entry, which put replaces
+		p.mutable.put(w)
+		p.large.record(w.Key, w.Format, len(w.Value))
+		p.databaseKeys.record(w, e.Sequence)
+	}
+	return grown
 }
 
 // IdempotencyResult returns the result of an applied request with an Idempotency-Key. It returns false if there is

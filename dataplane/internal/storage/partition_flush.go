@@ -8,6 +8,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 )
 
+// A partition has at most one flush at a time. beginFlush makes the memtable immutable, and one of three calls follows:
+//
+//   - finishFlush drops that memtable, because the file now contains its entries.
+//   - postponeFlush keeps it after a transient error, so that the next beginFlush returns the same content.
+//   - disableFlush keeps it readable after a permanent error, and prevents all further flushes.
+
 // beginFlush makes the mutable memtable immutable and returns what the flush must write. After a
 // failed flush beginFlush returns the same content again; the memtable has stayed immutable and readable.
 // ok is false if there is nothing to flush, or if a flush has found the file corrupt. force makes
