@@ -67,15 +67,24 @@ func (b *fileBuilder) begin() (err error) {
 	}
 	b.writer = &bucketWriter{tx: b.tx, sums: b.sums, stats: b.stats}
 
-	if !b.bucketsCreated {
-		for _, name := range [][]byte{dataBucket, requestBucket, metaBucket} {
-			if _, err := b.tx.bolt.CreateBucket(name); err != nil {
-				return err
-			}
-		}
-		b.bucketsCreated = true
+	if err := b.ensureRequiredBuckets(); err != nil {
+		return err
 	}
 	b.writer.bucket(dataKind).FillPercent = sortedFillPercent
+	return nil
+}
+
+// ensureRequiredBuckets creates the buckets that even an empty file contains, unless an earlier transaction did.
+func (b *fileBuilder) ensureRequiredBuckets() error {
+	if b.bucketsCreated {
+		return nil
+	}
+	for _, name := range [][]byte{dataBucket, requestBucket, metaBucket} {
+		if _, err := b.tx.bolt.CreateBucket(name); err != nil {
+			return err
+		}
+	}
+	b.bucketsCreated = true
 	return nil
 }
 

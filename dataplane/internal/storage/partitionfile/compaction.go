@@ -110,7 +110,11 @@ func (c *Compaction) Copy(throttle func(size int64) error) error {
 			return err
 		}
 	}
+	return c.prepareFinish()
+}
 
+// prepareFinish copies and syncs most of the remaining changes, so that Finish blocks flushes only briefly.
+func (c *Compaction) prepareFinish() error {
 	for range maxCatchUpRounds {
 		if c.changed.size() <= fewChangedBytes {
 			break
@@ -119,8 +123,6 @@ func (c *Compaction) Copy(throttle func(size int64) error) error {
 			return err
 		}
 	}
-
-	// This sync leaves little for the sync that Finish makes while flushes are blocked.
 	return c.updateTarget(func() error { return c.target.commitBatch(true /* isLast */) })
 }
 
@@ -132,30 +134,10 @@ func (c *Compaction) updateTarget(change func() error) error {
 // copyBatch copies the next items, about buildBatchBytes.
 func (c *Compaction) copyBatch() error {
 	var items []copiedItem
-	next := c.position
-	err := c.source.view(ForMaintenance, func(tx *mappedTx) error {
-		bytes := 0
-		for ; !next.isAtEnd(); next = next.nextBucket() {
-			cursor := tx.cursor(bucketNames[next.kind])
-			if cursor == nil {
-				continue
-			}
-
-			for k, stored := cursor.Seek([]byte(next.key)); k != nil; k, stored = cursor.Next() {
-				if bytes >= buildBatchBytes {
-					next.key = string(k)
-					c.preloader.endBatch(cursor, next.kind, k, bytes)
-					return nil
-				}
-				if err := checkItem(next.kind, k, stored); err != nil {
-					return err
-				}
-				item := copiedItem{itemKey{next.kind, string(k)}, slices.Clone(stored)}
-				items = append(items, item)
-				bytes += item.size()
-			}
-		}
-		return nil
+	var next scanPosition
+	err := c.source.view(ForMaintenance, func(tx *mappedTx) (err error) {
+		items, next, err = c.readBatch(tx)
+		return err
 	})
 	if err != nil {
 		return err
@@ -163,6 +145,32 @@ func (c *Compaction) copyBatch() error {
 
 	c.position = next
 	return c.writeItems(items, insertItem)
+}
+
+// readBatch returns verified copies of the items of the next batch, and the position after them.
+func (c *Compaction) readBatch(tx *mappedTx) (items []copiedItem, next scanPosition, _ error) {
+	bytes := 0
+	for next = c.position; !next.isAtEnd(); next = next.nextBucket() {
+		cursor := tx.cursor(bucketNames[next.kind])
+		if cursor == nil {
+			continue
+		}
+
+		for k, stored := cursor.Seek([]byte(next.key)); k != nil; k, stored = cursor.Next() {
+			if bytes >= buildBatchBytes {
+				next.key = string(k)
+				c.preloader.endBatch(cursor, next.kind, k, bytes)
+				return items, next, nil
+			}
+			if err := checkItem(next.kind, k, stored); err != nil {
+				return nil, next, err
+			}
+			item := copiedItem{itemKey{next.kind, string(k)}, slices.Clone(stored)}
+			items = append(items, item)
+			bytes += item.size()
+		}
+	}
+	return items, next, nil
 }
 
 // insertItem adds an item whose key is higher than all others in its bucket.
@@ -188,29 +196,33 @@ func (c *Compaction) catchUp() error {
 	changed := c.changed.take()
 	changed = slices.DeleteFunc(changed, isAhead)
 	for len(changed) > 0 {
-		var items []copiedItem
-		err := c.source.view(ForMaintenance, func(tx *mappedTx) error {
-			bytes := 0
-			for bytes < buildBatchBytes && len(changed) > 0 {
-				item, err := readItem(tx, changed[0])
-				if err != nil {
-					return err
-				}
-				changed = changed[1:]
-				items = append(items, item)
-				bytes += item.size()
-			}
-			return nil
-		})
+		items, err := c.readChanged(changed)
 		if err != nil {
 			return err
 		}
-
 		if err := c.writeItems(items, replaceItem); err != nil {
 			return err
 		}
+		changed = changed[len(items):]
 	}
 	return nil
+}
+
+// readChanged returns one item for each of the first keys, as many as fill a batch.
+func (c *Compaction) readChanged(keys []itemKey) (items []copiedItem, err error) {
+	err = c.source.view(ForMaintenance, func(tx *mappedTx) error {
+		bytes := 0
+		for i := 0; i < len(keys) && bytes < buildBatchBytes; i++ {
+			item, err := readItem(tx, keys[i])
+			if err != nil {
+				return err
+			}
+			items = append(items, item)
+			bytes += item.size()
+		}
+		return nil
+	})
+	return items, err
 }
 
 // readItem returns a verified copy of the item with the given key.

@@ -116,10 +116,17 @@ func Open(path string, mapSize int64) (f *File, err error) {
 		return nil, err
 	}
 
-	var m Meta
-	err = f.view(ForMaintenance, func(tx *mappedTx) error {
-		if size := tx.bolt.Size(); size > info.Size() {
-			return fmt.Errorf("%w: it has %d bytes, want %d", disk.ErrCorrupt, info.Size(), size)
+	if err := f.loadMeta(info.Size()); err != nil {
+		return nil, disk.JoinClose(err, f)
+	}
+	return f, nil
+}
+
+// loadMeta verifies that a file of fileSize bytes has all of its pages and required buckets, and reads its meta record.
+func (f *File) loadMeta(fileSize int64) error {
+	return f.view(ForMaintenance, func(tx *mappedTx) error {
+		if size := tx.bolt.Size(); size > fileSize {
+			return fmt.Errorf("%w: it has %d bytes, want %d", disk.ErrCorrupt, fileSize, size)
 		}
 
 		// These calls make the view fail if a bucket is missing.
@@ -127,15 +134,13 @@ func Open(path string, mapSize int64) (f *File, err error) {
 		tx.requiredCursor(requestBucket)
 
 		f.committedTx.Store(int64(tx.bolt.ID()))
-		m, err = tx.meta()
-		return err
+		m, err := tx.meta()
+		if err != nil {
+			return err
+		}
+		f.meta.Store(&m)
+		return nil
 	})
-	if err != nil {
-		return nil, disk.JoinClose(err, f)
-	}
-
-	f.meta.Store(&m)
-	return f, nil
 }
 
 // Meta returns the meta record of the last committed transaction.

@@ -142,8 +142,8 @@ func followsLastKey(tx *mappedTx, kind bucketKind, key []byte) bool {
 	return following == nil
 }
 
-// putStep puts the changes of the next step and its meta record into the writer's transaction.
-func (p *flushPlan) putStep(w *bucketWriter) error {
+// openBuckets creates the buckets that a step needs, and sets how full their new pages become.
+func (p *flushPlan) openBuckets(w *bucketWriter) error {
 	kinds := []bucketKind{dataKind, requestKind}
 	if len(p.index) > 0 {
 		kinds = append(kinds, expiryKind)
@@ -157,7 +157,14 @@ func (p *flushPlan) putStep(w *bucketWriter) error {
 			b.FillPercent = sortedFillPercent
 		}
 	}
+	return nil
+}
 
+// putStep puts the changes of the next step and its meta record into the writer's transaction.
+func (p *flushPlan) putStep(w *bucketWriter) error {
+	if err := p.openBuckets(w); err != nil {
+		return err
+	}
 	if err := p.putChanges(w); err != nil {
 		return err
 	}
@@ -181,32 +188,50 @@ func (p *flushPlan) hasChangesLeft() bool { return len(p.writes) > 0 }
 // putChanges writes changes until the step is full. The first change may need any amount of memory, and the others
 // share stepBytes, so that the small changes of one large leaf need only one step.
 func (p *flushPlan) putChanges(w *bucketWriter) error {
-	var ahead lookahead
-	var memoryLimit int64
-	for isFirst := true; p.hasChangesLeft(); isFirst = false {
-		stats := w.tx.bolt.Stats()
-		reachedPageLimit := !p.IsUrgent && stats.GetNodeCount() >= p.stepPages
-		if !isFirst && reachedPageLimit {
-			return nil
-		}
+	if !p.hasChangesLeft() {
+		return nil
+	}
 
-		ahead.advance(w.tx, len(p.index)+len(p.writes), func(i int) { p.loadOld(w, i) })
+	var ahead lookahead
+	p.prefetchChanges(w, &ahead)
+	old, needed := p.loadNext(w)
+	memoryLimit := needed + p.stepBytes
+	p.reserved.grow(memoryLimit)
+	if err := p.putNext(w, old); err != nil {
+		return err
+	}
+
+	for p.hasChangesLeft() && !p.hasReachedPageLimit(w) {
+		p.prefetchChanges(w, &ahead)
 		before := w.footprint.bytes
-		old := p.loadOld(w, 0) // this adds the pages of the next change to the footprint
-		needed := w.footprint.bytes + itemMemory(p.nextSize())
-		if isFirst {
-			memoryLimit = needed + p.stepBytes
-			p.reserved.grow(memoryLimit)
-		} else if needed > memoryLimit {
+		old, needed = p.loadNext(w)
+		if needed > memoryLimit {
 			w.footprint.bytes = before // the pages that were just loaded belong to the next step
 			return nil
 		}
-
 		if err := p.putNext(w, old); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// hasReachedPageLimit reports whether the step has changed as many pages as it may.
+func (p *flushPlan) hasReachedPageLimit(w *bucketWriter) bool {
+	stats := w.tx.bolt.Stats()
+	return !p.IsUrgent && stats.GetNodeCount() >= p.stepPages
+}
+
+// prefetchChanges lets the disk read the pages of the upcoming changes in parallel.
+func (p *flushPlan) prefetchChanges(w *bucketWriter, ahead *lookahead) {
+	ahead.advance(w.tx, len(p.index)+len(p.writes), func(i int) { p.loadOld(w, i) })
+}
+
+// loadNext loads the pages of the next change, and adds them to the footprint. It returns the item that the change
+// replaces, and the memory that the step needs if it includes the change.
+func (p *flushPlan) loadNext(w *bucketWriter) (old []byte, needed int64) {
+	old = p.loadOld(w, 0)
+	return old, w.footprint.bytes + itemMemory(p.nextSize())
 }
 
 // putNext removes the next change from the plan and writes it. old is the item that it replaces, or nil.

@@ -55,6 +55,15 @@ func appendIdempotency(block []byte, id entry.IdempotencyID, r entry.Idempotency
 	return appendResult(block, &r.Result)
 }
 
+// readIdempotency is the inverse of appendIdempotency. It reports errors through r.
+func readIdempotency(r *codec.Reader) (id []byte, result entry.IdempotencyResult) {
+	id = r.Bytes(uint64(len(entry.IdempotencyID{})), "ID")
+	result.LoggedAt = entry.LoggedTime(r.Uvarint("logged time"))
+	copy(result.Fingerprint[:], r.Bytes(uint64(len(result.Fingerprint)), "fingerprint"))
+	result.Result = readResult(r)
+	return id, result
+}
+
 func blockChecksum(key, results []byte) uint32 {
 	return disk.ExtendChecksum(disk.Checksum(key), results)
 }
@@ -84,10 +93,7 @@ func decodeBlock(key, stored []byte, visit func(entry.IdempotencyID, entry.Idemp
 	r := codec.NewReader("block of idempotency results", disk.ErrCorrupt, body)
 	var last []byte
 	for len(r.Rest()) > 0 && r.Err() == nil {
-		id := r.Bytes(uint64(len(entry.IdempotencyID{})), "ID")
-		result := entry.IdempotencyResult{LoggedAt: entry.LoggedTime(r.Uvarint("logged time"))}
-		copy(result.Fingerprint[:], r.Bytes(uint64(len(result.Fingerprint)), "fingerprint"))
-		result.Result = readResult(&r)
+		id, result := readIdempotency(&r)
 		if bytes.Compare(id, last) <= 0 {
 			r.Fail("order of IDs")
 		}

@@ -75,6 +75,14 @@ const (
 	lineChoiceBits  = 64 - hashBitsInLine
 )
 
+// fill allocates the filter's lines, and adds the hashes of all IDs of the run.
+func (r *runFilter) fill(hashes []uint64, memory *FilterMemory) {
+	r.lines = memory.newLines(len(hashes))
+	for _, hash := range hashes {
+		r.line(hash).add(hash)
+	}
+}
+
 // line returns the line of a hash. It scales the top bits to the number of lines.
 func (r *runFilter) line(hash uint64) *filterLine {
 	return &r.lines[((hash>>hashBitsInLine)*uint64(len(r.lines)))>>lineChoiceBits]
@@ -170,7 +178,7 @@ func (f *File) findInRun(
 	return r, found && err == nil, err
 }
 
-// updateFilters brings the filters up to date, and verifies that they cover all results.
+// updateFilters brings the filters up to date, unless another lookup has done so meanwhile.
 // A CacheOnly reader may add the filters of new runs, but fails with ErrCold if there are no filters yet, because
 // reading the whole bucket takes too long even from the page cache.
 func (f *File) updateFilters(reader Reader, memory *FilterMemory) (*runFilters, error) {
@@ -188,7 +196,11 @@ func (f *File) updateFilters(reader Reader, memory *FilterMemory) (*runFilters, 
 	if f.corrupt.Load() { // a failed build stores nothing, so each lookup would read the whole bucket again
 		return nil, fmt.Errorf("%s: %w", f.path, errMayBeHidden)
 	}
+	return f.buildFilters(reader, memory)
+}
 
+// buildFilters builds the filters of new runs, verifies that the filters cover all results, and publishes them.
+func (f *File) buildFilters(reader Reader, memory *FilterMemory) (*runFilters, error) {
 	known := f.filters.Load().runs // the transaction begins later, so it is not older than these runs
 	filters := &runFilters{}
 	err := f.view(reader, func(tx *mappedTx) error {
@@ -243,10 +255,7 @@ func readRuns(c *cursor, known []runFilter, memory *FilterMemory) (runs []runFil
 		}
 
 		// That was the last block of the run.
-		run.lines = memory.newLines(len(hashes))
-		for _, hash := range hashes {
-			run.line(hash).add(hash)
-		}
+		run.fill(hashes, memory)
 		runs = append(runs, run)
 		run = runFilter{}
 		hashes = hashes[:0]

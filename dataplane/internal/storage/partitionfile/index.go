@@ -96,11 +96,7 @@ func (f *File) Expired(
 		for i, item := range due {
 			ahead.advance(tx, len(due)-i, func(j int) { values.Get(due[i+j][indexTimeSize:]) })
 			key := item[indexTimeSize:]
-			// A nested recoverFault catches the failure of this key alone, so that the scan can move past it.
-			err := recoverFault(f.path, func() error {
-				_, err := findItem(values, dataKind, key)
-				return err
-			})
+			err := f.loadKey(values, key)
 			if errors.Is(err, ErrCold) {
 				return err
 			}
@@ -116,6 +112,15 @@ func (f *File) Expired(
 		return nil
 	})
 	return keys, scan, err
+}
+
+// loadKey loads the pages that Lookup needs for a key. It recovers from a fault itself, so that the failure of one key
+// does not end the caller's transaction.
+func (f *File) loadKey(values *cursor, key []byte) error {
+	return recoverFault(f.path, func() error {
+		_, err := findItem(values, dataKind, key)
+		return err
+	})
 }
 
 // NextExpiry returns the earliest expiry in the file, or Never.
@@ -197,20 +202,25 @@ func indexChanges(tx *mappedTx, writes []*entry.Entry) (changes []indexChange, e
 				return nil, err
 			}
 		}
-
-		if e.Kind == entry.Put && e.Expires == oldExpiry {
-			continue
-		}
-		if oldExpiry != Never {
-			changes = append(changes, indexChange{key: indexKey(oldExpiry, e.Key), isRemoval: true})
-		}
-		if e.Kind == entry.Put && e.Expires != Never {
-			changes = append(changes, indexChange{key: indexKey(e.Expires, e.Key)})
-		}
+		changes = appendIndexChanges(changes, e, oldExpiry)
 	}
 
 	slices.SortFunc(changes, func(a, b indexChange) int { return bytes.Compare(a.key, b.key) })
 	return changes, nil
+}
+
+// appendIndexChanges appends the changes for one write, which replaces a value that expires at oldExpiry.
+func appendIndexChanges(changes []indexChange, e *entry.Entry, oldExpiry entry.LoggedTime) []indexChange {
+	if e.Kind == entry.Put && e.Expires == oldExpiry {
+		return changes
+	}
+	if oldExpiry != Never {
+		changes = append(changes, indexChange{key: indexKey(oldExpiry, e.Key), isRemoval: true})
+	}
+	if e.Kind == entry.Put && e.Expires != Never {
+		changes = append(changes, indexChange{key: indexKey(e.Expires, e.Key)})
+	}
+	return changes
 }
 
 // put writes the change. old is the item that the index currently stores under the key, or nil.

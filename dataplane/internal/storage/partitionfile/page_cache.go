@@ -138,25 +138,36 @@ func (c *pageCache) probe(page int, now period) bool {
 	checkedAt := period(known >> groupPages)
 	switch {
 	case checkedAt < now:
-		first := page - page%groupPages
-		filePages := max(int(c.pages.Load()), page+1)
-		count := min(groupPages, filePages-first)
-		missing := c.missing(first, count)
-		if missing == 0 {
-			allPages := uint64(1)<<count - 1
-			group.Store(uint64(now)<<groupPages | allPages)
-			return true
-		}
-		group.Store(uint64(now) << groupPages)
-		if missing&bitOf(page) != 0 {
-			return false
-		}
+		return c.probeGroup(group, page, now)
 	case known&bitOf(page) != 0: // the page was found in this period
 		return true
 	case c.missing(page, 1) != 0: // only this page needs a new check
 		return false
 	}
 
+	c.touch(page)
+	group.Or(bitOf(page))
+	return true
+}
+
+// probeGroup is probe for the first use of a group in a period. It checks all pages of the group, and resets its word.
+func (c *pageCache) probeGroup(group *atomic.Uint64, page int, now period) bool {
+	first := page - page%groupPages
+	filePages := max(int(c.pages.Load()), page+1)
+	count := min(groupPages, filePages-first)
+	missing := c.missing(first, count)
+
+	checkedNow := uint64(now) << groupPages
+	if missing == 0 {
+		allPages := uint64(1)<<count - 1
+		group.Store(checkedNow | allPages)
+		return true
+	}
+
+	group.Store(checkedNow)
+	if missing&bitOf(page) != 0 {
+		return false
+	}
 	c.touch(page)
 	group.Or(bitOf(page))
 	return true

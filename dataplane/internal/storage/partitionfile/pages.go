@@ -383,11 +383,17 @@ func (r *pageReader) readMetaPage(which uint64) (m boltMeta, valid bool, err err
 	if err := r.readPages(b, which); err != nil {
 		return m, false, err
 	}
+	m, valid = decodeMetaPage(b, which)
+	return m, valid, nil
+}
 
+// decodeMetaPage decodes what was read as meta page 0 or 1. The offsets follow the layout at the top of this file.
+func decodeMetaPage(b []byte, which uint64) (m boltMeta, valid bool) {
 	flags := binary.NativeEndian.Uint16(b[8:])
 	b = b[pageHeaderSize:][:boltMetaSize]
 	sum := fnv.New64a()
 	_, _ = sum.Write(b[:boltMetaSize-8]) // Write never fails
+
 	m = boltMeta{
 		pageSize:  int(binary.NativeEndian.Uint32(b[8:])),
 		root:      binary.NativeEndian.Uint64(b[16:]),
@@ -395,10 +401,11 @@ func (r *pageReader) readMetaPage(which uint64) (m boltMeta, valid bool, err err
 		pageCount: binary.NativeEndian.Uint64(b[40:]),
 		txID:      binary.NativeEndian.Uint64(b[48:]),
 	}
+
 	hasMagic := binary.NativeEndian.Uint32(b) == boltMagic && binary.NativeEndian.Uint32(b[4:]) == boltVersion
 	hasChecksum := binary.NativeEndian.Uint64(b[56:]) == sum.Sum64()
 	isInPlace := flags == metaPage && m.txID%metaPages == which // transactions write the meta pages in turn
-	return m, hasMagic && hasChecksum && isInPlace, nil
+	return m, hasMagic && hasChecksum && isInPlace
 }
 
 // freelist holds the sorted IDs of the free pages. A nil freelist is empty.

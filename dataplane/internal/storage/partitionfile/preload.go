@@ -105,33 +105,57 @@ func (p *preloader) startNextSweep(c *cursor, kind bucketKind, key []byte) {
 // leaves, so nextLeaves assumes that all are as large as the cursor's.
 func nextLeaves(c *cursor, limit int) (leaves pageSet, lastKey []byte) {
 	pageCount := uint64(len(c.tx.data) / c.tx.file.pageSize)
-	leaves = newPageSet(pageCount)
-	leafPages := c.top().overflow() + 1
-	parentLevel := len(c.path) - 2 // the path ends with the leaf
-
-	var addChildren func(branch page, from, level int)
-	addChildren = func(branch page, from, level int) {
-		for i := from; branch.flags == branchPage && i < branch.count && limit > 0; i++ {
-			child := branch.child(i)
-			if level < parentLevel {
-				addChildren(c.tx.page(child), 0 /* from */, level+1)
-				continue
-			}
-
-			must(checkPageID(child, pageCount))
-			for offset := range min(leafPages, pageCount-child) {
-				leaves.add(child + offset)
-			}
-			lastKey = c.key(&branch, i)
-			limit -= int(leafPages)
-		}
+	w := leafWindow{
+		cursor:      c,
+		pageCount:   pageCount,
+		leafPages:   c.top().overflow() + 1,
+		parentLevel: len(c.path) - 2, // the path ends with the leaf
+		pagesLeft:   limit,
+		pages:       newPageSet(pageCount),
 	}
 
 	// Climb from the leaf's parent to the root. The children to the right of the path follow in key order.
-	for level := parentLevel; level >= 0; level-- {
-		addChildren(c.path[level].page, c.path[level].index+1, level)
+	for level := w.parentLevel; level >= 0; level-- {
+		w.addChildren(c.path[level].page, c.path[level].index+1, level)
 	}
-	return leaves, lastKey
+	return w.pages, w.lastKey
+}
+
+// leafWindow collects the result of nextLeaves.
+type leafWindow struct {
+	cursor      *cursor
+	pageCount   uint64 // the number of pages in the file
+	leafPages   uint64 // the assumed size of each leaf
+	parentLevel int    // the level of the branches whose children are leaves
+
+	pagesLeft int
+	pages     pageSet
+	lastKey   []byte // the first key of the last leaf that was added
+}
+
+// addChildren adds the leaves below a branch, beginning with the child at index from, until the window is full.
+func (w *leafWindow) addChildren(branch page, from, level int) {
+	if branch.flags != branchPage {
+		return // only a damaged tree has a leaf on this level
+	}
+
+	for i := from; i < branch.count && w.pagesLeft > 0; i++ {
+		child := branch.child(i)
+		if level < w.parentLevel {
+			w.addChildren(w.cursor.tx.page(child), 0 /* from */, level+1)
+			continue
+		}
+		w.addLeaf(child)
+		w.lastKey = w.cursor.key(&branch, i)
+	}
+}
+
+func (w *leafWindow) addLeaf(id uint64) {
+	must(checkPageID(id, w.pageCount))
+	for offset := range min(w.leafPages, w.pageCount-id) {
+		w.pages.add(id + offset)
+	}
+	w.pagesLeft -= int(w.leafPages)
 }
 
 // start runs a sweep in the background.

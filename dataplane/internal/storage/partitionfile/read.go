@@ -84,30 +84,33 @@ func findItem(c *cursor, kind bucketKind, key []byte) ([]byte, error) {
 	if right != nil && bytes.Equal(right, key) {
 		return stored, nil
 	}
+	return nil, verifyAbsent(c, kind, key, right, stored)
+}
 
-	// The key seems to be absent. Verify the items to its left and right.
-	var left []byte
+// verifyAbsent verifies the items on both sides of a key that Seek has not found. right and rightStored are the
+// results of that Seek.
+func verifyAbsent(c *cursor, kind bucketKind, key, right, rightStored []byte) error {
+	var left, leftStored []byte
 	if right == nil {
-		left, stored = c.Last()
+		left, leftStored = c.Last()
 	} else {
-		if err := checkNeighbour(kind, right, stored); err != nil {
-			return nil, fmt.Errorf("key %q cannot be ruled out: %w", key, err)
+		if err := checkNeighbour(kind, right, rightStored); err != nil {
+			return fmt.Errorf("key %q cannot be ruled out: %w", key, err)
 		}
-		left, stored = c.Prev()
+		left, leftStored = c.Prev()
 	}
 	if left != nil {
-		if err := checkNeighbour(kind, left, stored); err != nil {
-			return nil, fmt.Errorf("key %q cannot be ruled out: %w", key, err)
+		if err := checkNeighbour(kind, left, leftStored); err != nil {
+			return fmt.Errorf("key %q cannot be ruled out: %w", key, err)
 		}
 	}
 
 	isLeftInOrder := left == nil || bytes.Compare(left, key) < 0
 	isRightInOrder := right == nil || bytes.Compare(right, key) >= 0
 	if !isLeftInOrder || !isRightInOrder {
-		return nil, fmt.Errorf("%w: keys out of order: %q is searched between %q and %q",
-			disk.ErrCorrupt, key, left, right)
+		return fmt.Errorf("%w: keys out of order: %q is searched between %q and %q", disk.ErrCorrupt, key, left, right)
 	}
-	return nil, nil
+	return nil
 }
 
 // checkNeighbour verifies an item beside an absent key. For a value, which may be large, checkNeighbour

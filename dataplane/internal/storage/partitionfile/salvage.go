@@ -52,16 +52,9 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 	pageSize := detectPageSize(file, size)
 	pages := pageReader{file: file, pageSize: pageSize, pageCount: uint64(size) / uint64(pageSize)}
 
-	scratch := pages                              // read through a copy, so that later copies of pages share no buffers
-	newest, isValid, _ := scratch.readMetaPage(0) // an unreadable page is not valid
-	other, isOtherValid, _ := scratch.readMetaPage(1)
-	if other.txID > newest.txID {
-		newest = other
-	}
-
-	// An invalid meta page may have been the newer one, so only two valid ones prove which state is the newest.
+	scratch := pages // read through a copy, so that later copies of pages share no buffers
 	var states []*SalvagedState
-	if isValid && isOtherValid {
+	if newest, isProven := scratch.provenNewestMeta(); isProven {
 		s, err := readState(pages, newest.root)
 		if err != nil {
 			return nil, err
@@ -83,6 +76,17 @@ func Salvage(file io.ReaderAt, size int64) ([]*SalvagedState, error) {
 		states = append(states, found)
 	}
 	return states, nil
+}
+
+// provenNewestMeta reads the meta page of the last transaction. An invalid meta page may have been the newer one, so
+// only two valid ones prove which is the newest.
+func (r *pageReader) provenNewestMeta() (newest boltMeta, isProven bool) {
+	newest, isValid, _ := r.readMetaPage(0) // an unreadable page is not valid
+	other, isOtherValid, _ := r.readMetaPage(1)
+	if other.txID > newest.txID {
+		newest = other
+	}
+	return newest, isValid && isOtherValid
 }
 
 // searchState tries each page as the list of buckets, and returns the newest state. If no page leads to a meta record,

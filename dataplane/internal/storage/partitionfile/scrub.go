@@ -202,28 +202,42 @@ func (s *Scrub) readFrom(txID int, at scanPosition, sums *bucketSums) (scanPosit
 	return s.verifyBuckets(buckets, &want.sums, at, sums)
 }
 
-// enterTx prepares s.pages for reading a transaction, and returns the root from its meta page. It verifies the freelist
-// once per scrub. current is false if two later flushes have replaced the meta page.
+// enterTx prepares s.pages for reading a transaction, and returns the root from its meta page. current is false if two
+// later flushes have replaced the meta page.
 func (s *Scrub) enterTx(txID int) (root uint64, current bool, err error) {
 	m, valid, err := s.pages.readMetaPage(uint64(txID) % metaPages)
 	if err != nil {
 		return 0, false, err
 	}
 	if !valid || m.txID != uint64(txID) {
-		// Commits alternate between the meta pages. If the other one is newer, a flush may have overwritten this one.
-		next, valid, err := s.pages.readMetaPage(uint64(txID+1) % metaPages)
-		if err == nil && valid && next.txID > uint64(txID) {
+		if s.hasLaterCommit(txID) {
 			return 0, false, nil
 		}
 		return 0, false, fmt.Errorf("%w: the meta page of transaction %d is invalid", disk.ErrCorrupt, txID)
 	}
 
 	s.pages.pageCount = m.pageCount
+	if err := s.useFreelist(txID, m.freelist); err != nil {
+		return 0, false, err
+	}
+	return m.root, true, nil
+}
+
+// hasLaterCommit reports whether the other meta page is newer than that of a transaction. Commits alternate between
+// the two pages, so the next flush may then have overwritten the transaction's own.
+func (s *Scrub) hasLaterCommit(txID int) bool {
+	next, valid, err := s.pages.readMetaPage(uint64(txID+1) % metaPages)
+	return err == nil && valid && next.txID > uint64(txID)
+}
+
+// useFreelist reads and verifies the freelist once per scrub. As long as the scrub reads the same transaction, s.pages
+// rejects the pages in that list.
+func (s *Scrub) useFreelist(txID int, pageID uint64) error {
 	s.pages.freelist = nil
 	if s.freelist == nil {
-		free, err := s.pages.readFreelist(m.freelist)
+		free, err := s.pages.readFreelist(pageID)
 		if err != nil {
-			return 0, false, err
+			return err
 		}
 		s.freelist = free
 		s.freelistTx = txID
@@ -231,7 +245,7 @@ func (s *Scrub) enterTx(txID int) (root uint64, current bool, err error) {
 	if s.freelistTx == txID { // a later transaction may rightly use pages that this freelist contains
 		s.pages.freelist = s.freelist
 	}
-	return m.root, true, nil
+	return nil
 }
 
 // verifyBuckets verifies one batch of items from a position on, adds them to sums, and returns the position after the
@@ -241,21 +255,11 @@ func (s *Scrub) verifyBuckets(
 ) (scanPosition, error) {
 	until := s.pages.bytesRead + s.batchBytes
 	for ; !at.isAtEnd(); at = at.nextBucket() {
-		w := treeWalk{pages: &s.pages, from: at.key, until: until, item: func(k, v []byte) error {
-			sums[at.kind] += itemSum(at.kind, k, v)
-			s.scan.sweep.large.note(at.kind, k, v)
-			return checkItem(at.kind, k, v)
-		}}
-		w.skipLeaf = func(id uint64, low, high []byte) bool {
-			sum, isProven := s.scan.sweep.sumOf(id, at.kind, low, high, s.pages.freelist)
-			sums[at.kind] += sum // the sum is zero unless it is proven
-			return isProven
-		}
-
 		if b, exists := buckets[string(bucketNames[at.kind])]; exists {
-			err := w.visitBucket(b)
+			sum, next, err := s.walkBucket(b, at, until)
+			sums[at.kind] += sum
 			if errors.Is(err, errBatchFull) {
-				return scanPosition{kind: at.kind, key: w.next}, nil
+				return next, nil
 			}
 			if err != nil {
 				return at, err
@@ -266,6 +270,25 @@ func (s *Scrub) verifyBuckets(
 		}
 	}
 	return at, nil
+}
+
+// walkBucket verifies the items of a bucket from a position on, and returns their sum. It does not read the leaves that
+// the sweep has verified. If it reaches the limit for bytesRead, it returns errBatchFull and where to continue.
+func (s *Scrub) walkBucket(b bucketRoot, at scanPosition, until int64) (sum uint64, next scanPosition, err error) {
+	w := treeWalk{pages: &s.pages, from: at.key, until: until}
+	w.item = func(k, v []byte) error {
+		sum += itemSum(at.kind, k, v)
+		s.scan.sweep.large.note(at.kind, k, v)
+		return checkItem(at.kind, k, v)
+	}
+	w.skipLeaf = func(id uint64, low, high []byte) bool {
+		leafSum, isProven := s.scan.sweep.sumOf(id, at.kind, low, high, s.pages.freelist)
+		sum += leafSum // the sum is zero unless it is proven
+		return isProven
+	}
+
+	err = w.visitBucket(b)
+	return sum, scanPosition{kind: at.kind, key: w.next}, err
 }
 
 func isKnownBucket(name string) bool {

@@ -168,25 +168,29 @@ func (s *scrubSweep) summarize(p *page, pageSize int) {
 	}
 
 	for kind := range numBuckets {
-		sum, areValid := sumItems(kind, items)
-		if !areValid {
-			continue
+		if sum, areValid := sumItems(kind, items); areValid {
+			s.addSummary(p, kind, items, sum)
+			return
 		}
+	}
+}
 
-		s.summaries = append(s.summaries, leafSummary{
-			sum:          sum,
-			firstKeyHash: xxhash.Sum64(items[0].key),
-			id:           uint32(p.id),
-			overflow:     uint32(p.overflow()),
-			lastKeyAt:    uint32(len(s.lastKeys)),
-			lastKeySize:  uint16(len(last)),
-			kind:         uint8(kind),
-		})
-		s.lastKeys = append(s.lastKeys, last...)
-		for _, e := range items {
-			s.large.note(kind, e.key, e.value)
-		}
-		return
+// addSummary records a leaf whose items are valid for a bucket, and notes the large collections among them.
+func (s *scrubSweep) addSummary(p *page, kind bucketKind, items []element, sum uint64) {
+	last := items[len(items)-1].key
+	s.summaries = append(s.summaries, leafSummary{
+		sum:          sum,
+		firstKeyHash: xxhash.Sum64(items[0].key),
+		id:           uint32(p.id),
+		overflow:     uint32(p.overflow()),
+		lastKeyAt:    uint32(len(s.lastKeys)),
+		lastKeySize:  uint16(len(last)),
+		kind:         uint8(kind),
+	})
+	s.lastKeys = append(s.lastKeys, last...)
+
+	for _, e := range items {
+		s.large.note(kind, e.key, e.value)
 	}
 }
 

@@ -249,22 +249,25 @@ func (s *SnapshotReader) Next() (chunk []byte, err error) {
 		return nil, fmt.Errorf("snapshot of %s: %w", s.items.header.partition, disk.ErrClosed)
 	}
 
-	b := beginChunk(s.clusterVersion, s.nextChunk, targetChunkSize+chunkSlack)
-	err = recoverFault(s.file.path, func() error {
-		for len(b) < targetChunkSize && !s.items.hasEnded {
-			i, err := s.items.next(s.tx)
-			if err != nil {
-				return err
-			}
-			b = appendItem(b, &i)
-		}
-		if r := &s.items; !r.isAtBucketEnd() {
-			s.preloader.endBatch(r.cursor, r.current.bucket, r.key, len(b))
-		}
-		return nil
+	err = recoverFault(s.file.path, func() (err error) {
+		chunk, err = s.readChunk()
+		return err
 	})
-	if err != nil {
-		return nil, err
+	return chunk, err
+}
+
+// readChunk encodes the next items as a chunk. The caller holds mu, and runs under recoverFault.
+func (s *SnapshotReader) readChunk() ([]byte, error) {
+	b := beginChunk(s.clusterVersion, s.nextChunk, targetChunkSize+chunkSlack)
+	for len(b) < targetChunkSize && !s.items.hasEnded {
+		i, err := s.items.next(s.tx)
+		if err != nil {
+			return nil, err
+		}
+		b = appendItem(b, &i)
+	}
+	if r := &s.items; !r.isAtBucketEnd() {
+		s.preloader.endBatch(r.cursor, r.current.bucket, r.key, len(b))
 	}
 
 	s.nextChunk++
@@ -337,14 +340,7 @@ func (r *itemReader) next(tx *mappedTx) (chunkItem, error) {
 		return chunkItem{kind: itemHeader, header: r.header}, nil
 	}
 
-	for r.isAtBucketEnd() && len(r.unread) > 0 {
-		r.current = r.unread[0]
-		r.unread = r.unread[1:]
-		r.cursor = tx.cursor(bucketNames[r.current.bucket])
-		if r.cursor != nil { // verifyTotals notices a lost bucket
-			r.key, r.stored = r.cursor.First()
-		}
-	}
+	r.skipFinishedBuckets(tx)
 	if r.isAtBucketEnd() { // all buckets have been read
 		if err := r.verifyTotals(); err != nil {
 			return chunkItem{}, err
@@ -363,6 +359,18 @@ func (r *itemReader) next(tx *mappedTx) (chunkItem, error) {
 	r.totals.add(&i)
 	r.key, r.stored = r.cursor.Next()
 	return i, nil
+}
+
+// skipFinishedBuckets moves on until the current bucket has an unread item, or no bucket is left.
+func (r *itemReader) skipFinishedBuckets(tx *mappedTx) {
+	for r.isAtBucketEnd() && len(r.unread) > 0 {
+		r.current = r.unread[0]
+		r.unread = r.unread[1:]
+		r.cursor = tx.cursor(bucketNames[r.current.bucket])
+		if r.cursor != nil { // verifyTotals notices a lost bucket
+			r.key, r.stored = r.cursor.First()
+		}
+	}
 }
 
 // verifyTotals checks that the file has hidden no item: its sums must be those of the items that

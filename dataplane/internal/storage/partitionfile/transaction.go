@@ -134,8 +134,11 @@ func (f *File) update(write func(tx *mappedTx) error) error {
 	if err != nil {
 		return errors.Join(err, f.rollBack(tx))
 	}
+	return f.commitUnlessStuck(tx)
+}
 
-	// The commit runs on its own goroutine, because it never returns if a reader's Begin panics meanwhile.
+// commitUnlessStuck commits on another goroutine, because a commit never returns if a reader's Begin panics meanwhile.
+func (f *File) commitUnlessStuck(tx *bbolt.Tx) error {
 	done := make(chan error, 1)
 	go func() { done <- f.commit(tx) }()
 	select {

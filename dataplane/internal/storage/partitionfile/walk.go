@@ -47,19 +47,27 @@ func (w *treeWalk) visitTree(id uint64, level int, low, high []byte) error {
 	if err != nil {
 		return err
 	}
-
-	if len(all) > 0 {
-		first, last := all[0].key, all[len(all)-1].key
-		if bytes.Compare(first, low) < 0 || (high != nil && bytes.Compare(last, high) >= 0) {
-			return corruptPage(id, "its keys are %q to %q, but its parent sets the bounds %q and %q",
-				first, last, low, high)
-		}
+	if err := checkKeyBounds(id, all, low, high); err != nil {
+		return err
 	}
 
 	if p.flags == leafPage {
 		return w.visitLeaf(id, all, high)
 	}
 	return w.visitChildren(all, level, high)
+}
+
+// checkKeyBounds verifies that the sorted elements of a page lie within the bounds that its parent sets.
+func checkKeyBounds(id uint64, all []element, low, high []byte) error {
+	if len(all) == 0 {
+		return nil
+	}
+	first, last := all[0].key, all[len(all)-1].key
+	if bytes.Compare(first, low) < 0 || (high != nil && bytes.Compare(last, high) >= 0) {
+		return corruptPage(id, "its keys are %q to %q, but its parent sets the bounds %q and %q",
+			first, last, low, high)
+	}
+	return nil
 }
 
 // visitChildren visits the subtrees of a branch with the given level and upper bound.
