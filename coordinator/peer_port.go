@@ -76,23 +76,32 @@ func (p *peerPort) Message(conn transport.Conn, body []byte) {
 	case protocol.Heartbeat:
 		p.handleHeartbeat(conn, sender, m.Report)
 	case protocol.CopyHints:
-		if sender.Role != protocol.RoleNode {
-			err := fmt.Errorf("%w: copy hints from a %s, want a node", protocol.ErrMalformed, sender.Role)
-			p.closeMalformed(conn, err)
-			return
-		}
-		p.streams.ForwardHints(sender, m)
+		p.handleCopyHints(conn, sender, m)
 	case protocol.RBACPolicyVersion, protocol.RBACPolicy:
 		p.handleRBACPolicy(conn, sender, m)
 	case protocol.Follow:
-		if !m.Stop && m.ClusterID != "" { // the sender may have learned its cluster after the handshake
-			sender.ClusterID = m.ClusterID
-			p.discovery.NoteCaller(sender)
-		}
-		p.streams.Follow(conn, m)
+		p.handleFollow(conn, sender, m)
 	default:
 		p.closeMalformed(conn, fmt.Errorf("%w: coordinators do not accept %T", protocol.ErrMalformed, m))
 	}
+}
+
+// handleCopyHints passes a node's hints on to their recipient.
+func (p *peerPort) handleCopyHints(conn transport.Conn, sender protocol.Handshake, m protocol.CopyHints) {
+	if sender.Role != protocol.RoleNode {
+		p.closeMalformed(conn, fmt.Errorf("%w: copy hints from a %s, want a node", protocol.ErrMalformed, sender.Role))
+		return
+	}
+	p.streams.ForwardHints(sender, m)
+}
+
+// handleFollow starts, restarts or stops the map stream of a connection.
+func (p *peerPort) handleFollow(conn transport.Conn, sender protocol.Handshake, m protocol.Follow) {
+	if !m.Stop && m.ClusterID != "" { // the sender may have learned its cluster after the handshake
+		sender.ClusterID = m.ClusterID
+		p.discovery.NoteCaller(sender)
+	}
+	p.streams.Follow(conn, m)
 }
 
 // handleHeartbeat validates a node's heartbeat, and passes it to the failure detector.
@@ -163,7 +172,11 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 		reply(encodeRetry(fmt.Sprintf("coordinator %q is not a member of the group", sender.Name)))
 		return
 	}
+	p.dispatch(conn, sender, m, reply)
+}
 
+// dispatch passes a request to the part that handles it. checkRole has rejected all other types of messages.
+func (p *peerPort) dispatch(conn transport.Conn, sender protocol.Handshake, m protocol.Message, reply func([]byte)) {
 	switch m := m.(type) {
 	case protocol.DiscoveryRequest:
 		p.member.HandleDiscovery(m, func(a protocol.DiscoveryResponse) { reply(protocol.Encode(a)) })

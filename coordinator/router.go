@@ -83,10 +83,7 @@ func (rt *router) routeChecked(ctx context.Context, m protocol.Message, check fu
 		if leading {
 			reply = rt.handleAsLeader(ctx, m)
 		} else {
-			// The map has no cluster version until the cluster is created.
-			clusterVersion := max(partition.FirstClusterVersion, rt.fsm.Map().ClusterVersion)
-			request := protocol.EncodeAt(clusterVersion, m)
-			reply = rt.member.Forward(ctx, request, policyVersion)
+			reply = rt.forward(ctx, m, policyVersion)
 		}
 
 		switch reply.Code {
@@ -106,6 +103,13 @@ func (rt *router) routeChecked(ctx context.Context, m protocol.Message, check fu
 			return reply, nil
 		}
 	}
+}
+
+// forward sends a request to the leader, with the version of the RBAC policy against which it was authorized.
+func (rt *router) forward(ctx context.Context, m protocol.Message, policyVersion uint64) protocol.Reply {
+	// The map has no cluster version until the cluster is created.
+	clusterVersion := max(partition.FirstClusterVersion, rt.fsm.Map().ClusterVersion)
+	return rt.member.Forward(ctx, protocol.EncodeAt(clusterVersion, m), policyVersion)
 }
 
 // handleForwarded handles a request that another coordinator forwarded. That coordinator authorized the
