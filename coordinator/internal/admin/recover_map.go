@@ -117,14 +117,7 @@ func (c *Commands) recoverMap(ctx context.Context, req protocol.RecoverMapReques
 	// command, because that reply is built from the preview too.
 	c.Nodes.WaitForOffers(ctx)
 	preview := c.previewMapRecovery(req.LostNodes)
-	response := func(recorded state.OperationRecord) any {
-		done := preview
-		done.Done = true
-		done.Frozen = false
-		done.Version = recorded.Version
-		done.Operation = recorded.ID
-		return done
-	}
+	response := func(recorded state.OperationRecord) any { return completedMapRecovery(preview, recorded) }
 	if lookUpErr != nil {
 		return raftgroup.ErrorReply(op.name, lookUpErr)
 	}
@@ -154,6 +147,16 @@ func (c *Commands) recoverMap(ctx context.Context, req protocol.RecoverMapReques
 			"lost", preview.Lost, "operation", op.id)
 	}
 	return recordedReply(&op, recorded, response)
+}
+
+// completedMapRecovery turns the preview of a recovery into its result.
+func completedMapRecovery(preview adminjson.MapRecovery, recorded state.OperationRecord) adminjson.MapRecovery {
+	done := preview
+	done.Done = true
+	done.Frozen = false
+	done.Version = recorded.Version
+	done.Operation = recorded.ID
+	return done
 }
 
 // planMapRecovery returns the state machine's command for a recovery.

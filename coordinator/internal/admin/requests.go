@@ -28,7 +28,13 @@ func (c *Commands) runAdminCommand(ctx context.Context, req protocol.AdminReques
 		recorded, err = c.changeVoters(ctx, &op, &req)
 		return operationReply(&op, recorded, err, response)
 	}
+	return c.runMapCommand(ctx, &op, &req, response)
+}
 
+// runMapCommand is the part of runAdminCommand for a new operation that does not change the Raft group.
+func (c *Commands) runMapCommand(
+	ctx context.Context, op *operation, req *protocol.AdminRequest, response func(state.OperationRecord) any,
+) protocol.Reply {
 	m := c.FSM.Map()
 	if m.ClusterID == "" {
 		return raftgroup.ErrorReply(op.name, state.ErrNoCluster)
@@ -54,11 +60,11 @@ func (c *Commands) runAdminCommand(ctx context.Context, req protocol.AdminReques
 		Rebalance:      m.Rebalance,
 		ClusterVersion: m.ClusterVersion,
 	}
-	command, planErr := c.planAdminCommand(m, &req, &preview)
+	command, planErr := c.planAdminCommand(m, req, &preview)
 	previewOnly := req.Action == protocol.ActionRemove && req.DiskLost && !req.Confirmed
 	if previewOnly {
 		if planErr != nil {
-			return failureReply(&op, protocol.Invalid, planErr)
+			return failureReply(op, protocol.Invalid, planErr)
 		}
 		return okReply(m.Version, preview)
 	}
@@ -66,7 +72,7 @@ func (c *Commands) runAdminCommand(ctx context.Context, req protocol.AdminReques
 	if planErr == nil {
 		c.avoidCancelledTargets(m, command)
 	}
-	recorded, err = c.applyOrReject(ctx, &op, state.AdminCommand{Command: command, Note: preview.MayLose}, planErr)
+	recorded, err := c.applyOrReject(ctx, op, state.AdminCommand{Command: command, Note: preview.MayLose}, planErr)
 	if err != nil {
 		return raftgroup.ErrorReply(op.name, err)
 	}
@@ -74,7 +80,7 @@ func (c *Commands) runAdminCommand(ctx context.Context, req protocol.AdminReques
 	if recorded.Rejected == "" {
 		c.log.Info("admin command applied", "command", op.name, "operation", op.id)
 	}
-	return recordedReply(&op, recorded, response)
+	return recordedReply(op, recorded, response)
 }
 
 // adminOperation returns the command's operation. The fingerprint does not depend on whether the
