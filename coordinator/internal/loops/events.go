@@ -57,8 +57,7 @@ func (l *Loops) recordEvents(r *recorder, now time.Duration) {
 		return // the nodes are still connecting
 	}
 
-	hadTimeToConnect := now-r.electedAt >= connectTime
-	observed := l.takeSurvey(hadTimeToConnect)
+	observed := l.takeSurvey(now - r.electedAt)
 	if isFrozen { // the map names incarnations that may have exited long ago
 		observed.forgetNodes()
 	}
@@ -119,9 +118,8 @@ func (l *Loops) HandleReport(report protocol.CoordinatorReport) protocol.Reply {
 	}
 }
 
-// takeSurvey returns the conditions that this coordinator sees now. It consumes the pending reports of coordinators,
-// and judges whether they are reachable only if the leader has had time to connect to them.
-func (l *Loops) takeSurvey(hadTimeToConnect bool) *survey {
+// takeSurvey returns the conditions that this coordinator sees now. It consumes the pending reports of coordinators.
+func (l *Loops) takeSurvey(sinceElection time.Duration) *survey {
 	m := l.FSM.Map()
 	observed := newSurvey(m, l.Detector.Health(m))
 	for i := range m.Nodes {
@@ -136,7 +134,7 @@ func (l *Loops) takeSurvey(hadTimeToConnect bool) *survey {
 
 	for _, c := range l.Member.Coordinators() {
 		switch {
-		case !hadTimeToConnect:
+		case sinceElection < connectTime: // it is too early to tell whether the coordinator is reachable
 			observed.notReporting[c.ID] = true
 		case c.State == "unreachable":
 			observed.notReporting[c.ID] = true

@@ -55,7 +55,6 @@ func (l *Loops) PlanState() *rebalance.PlanState { return l.rebalancing.planStat
 // rebalanceLoop ticks the rebalancer, and commits its commands on the leader. The other coordinators
 // only watch, so that they too know how long nodes have been down.
 func (l *Loops) rebalanceLoop() {
-	rebalancer := l.rebalancing.rebalancer
 	previous := l.FSM.Map()
 	for l.Scope.WaitTick(rebalanceInterval(l.FSM.Map())) {
 		m := l.FSM.Map()
@@ -64,25 +63,36 @@ func (l *Loops) rebalanceLoop() {
 		}
 		previous = m
 
-		if !l.mayChangeMap() {
-			health := l.Detector.Health(m)
-			rebalancer.Watch(l.Scope.Now(), m, health)
-			l.publishPlanState(m, health)
-			continue
-		}
-
-		for _, id := range l.rebalancing.cancelledTargets.take() {
-			rebalancer.Avoid(l.Scope.Now(), id)
-		}
-		health := l.Detector.Health(m)
-		commands := rebalancer.Tick(l.Scope.Now(), m, health)
-		l.publishPlanState(m, health)
-
-		for _, command := range commands {
-			result, err := l.Member.CommitInternal(command)
-			l.logRebalanceCommand(m, command, result, err)
+		if l.mayChangeMap() {
+			l.tickRebalancer(m)
+		} else {
+			l.watchNodes(m)
 		}
 	}
+}
+
+// tickRebalancer lets the rebalancer plan, and commits its commands in order.
+func (l *Loops) tickRebalancer(m *partition.Map) {
+	rebalancer := l.rebalancing.rebalancer
+	for _, id := range l.rebalancing.cancelledTargets.take() {
+		rebalancer.Avoid(l.Scope.Now(), id)
+	}
+
+	health := l.Detector.Health(m)
+	commands := rebalancer.Tick(l.Scope.Now(), m, health)
+	l.publishPlanState(m, health)
+
+	for _, command := range commands {
+		result, err := l.Member.CommitInternal(command)
+		l.logRebalanceCommand(m, command, result, err)
+	}
+}
+
+// watchNodes shows the rebalancer the nodes' health without asking it for commands.
+func (l *Loops) watchNodes(m *partition.Map) {
+	health := l.Detector.Health(m)
+	l.rebalancing.rebalancer.Watch(l.Scope.Now(), m, health)
+	l.publishPlanState(m, health)
 }
 
 // publishPlanState updates what PlanState returns.
@@ -153,13 +163,18 @@ func (l *Loops) logRebalanceCommand(m *partition.Map, command state.Command, res
 	case state.RemoveNode:
 		l.log.Info("node removed from the map: it has no replicas left", "node", v.Node)
 	case state.EndMoves:
-		for i, e := range v.Moves {
-			move, found := m.Move(e.Partition)
-			wasCancelled := e.Cancel && result.Partitions[i].Err == nil
-			if found && wasCancelled {
-				l.Metrics.Moves.WithLabelValues("cancelled", moveKind(move)).Inc()
-				l.log.Info("move cancelled", "move", move.String(), "reason", e.Reason)
-			}
+		l.logCancelledMoves(m, v, result)
+	}
+}
+
+// logCancelledMoves logs and counts the moves of m that a committed command has cancelled.
+func (l *Loops) logCancelledMoves(m *partition.Map, command state.EndMoves, result state.Result) {
+	for i, e := range command.Moves {
+		move, found := m.Move(e.Partition)
+		wasCancelled := e.Cancel && result.Partitions[i].Err == nil
+		if found && wasCancelled {
+			l.Metrics.Moves.WithLabelValues("cancelled", moveKind(move)).Inc()
+			l.log.Info("move cancelled", "move", move.String(), "reason", e.Reason)
 		}
 	}
 }
