@@ -45,10 +45,14 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 	if err != nil {
 		return state.Result{}, err
 	}
+	return mb.applyEntry(ctx, running, raw)
+}
 
+// applyEntry appends an encoded command to Raft's log, waits for its result, and counts the outcome.
+func (mb *Member) applyEntry(ctx context.Context, running *runningRaft, raw []byte) (state.Result, error) {
 	start := time.Now()
 	var future raft.ApplyFuture
-	err = running.ask(ctx, func() raft.Future {
+	err := running.ask(ctx, func() raft.Future {
 		future = running.raft.Apply(raw, lifecycle.TimeLeft(ctx, enqueueTimeout))
 		return future
 	})

@@ -99,12 +99,7 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 			return err
 		}
 		if decision.hasGroup() {
-			defer d.waiting.Store(nil) // the wait lasts until member.json is written
-			return d.dir.update(func(m *memberRecord) {
-				m.InitialMembers = decision.initialMembers
-				m.Members = decision.members
-				m.InitialCluster = d.config.InitialCluster
-			})
+			return d.saveGroup(decision)
 		}
 
 		d.waiting.Store(&decision)
@@ -123,6 +118,16 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		case <-time.After(discoveryInterval):
 		}
 	}
+}
+
+// saveGroup writes the group of a decision to member.json, and only then ends the wait that waitReason reports.
+func (d *Discovery) saveGroup(decision groupDecision) error {
+	defer d.waiting.Store(nil)
+	return d.dir.update(func(m *memberRecord) {
+		m.InitialMembers = decision.initialMembers
+		m.Members = decision.members
+		m.InitialCluster = d.config.InitialCluster
+	})
 }
 
 // askAndDecide runs one round of discovery.

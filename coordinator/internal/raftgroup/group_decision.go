@@ -75,7 +75,15 @@ func decideGroup(
 	if _, isNamed := initial[self.ID]; !isNamed {
 		return groupDecision{awaitsOperator: true}, nil
 	}
+	return decideForNewGroup(self, initial, asked, replies)
+}
 
+// decideForNewGroup makes the decision of an initial member when no reply comes from a member of a group.
+func decideForNewGroup(
+	self protocol.CoordinatorIdentity,
+	initial, asked map[string]string,
+	replies map[string]protocol.DiscoveryResponse,
+) (groupDecision, error) {
 	group := Group{{ID: self.ID, Store: self.Store, Addr: initial[self.ID]}}
 	var missing []string
 	for _, id := range slices.Sorted(maps.Keys(asked)) {
@@ -110,40 +118,58 @@ func decideGroup(
 func decideForExistingGroup(
 	self protocol.CoordinatorIdentity, initial map[string]string, replies map[string]protocol.DiscoveryResponse,
 ) (groupDecision, error) {
+	group, err := mergeGroupReplies(self, replies)
+	if err != nil {
+		return groupDecision{}, err
+	}
+
+	initialMembers := group.initialMembers
+	want := slices.Sorted(maps.Keys(initial))
+	switch {
+	case initialMembers.has(self) && !slices.Equal(initialMembers.IDs(), want):
+		return groupDecision{}, fmt.Errorf("initial-cluster names %s, but the others have bootstrapped a group of %s",
+			strings.Join(want, ", "), strings.Join(initialMembers.IDs(), ", "))
+	case initialMembers.has(self): // this is an initial member that starts late
+		return groupDecision{initialMembers: initialMembers, members: initialMembers}, nil
+	case group.members != nil: // an operator has added this directory
+		return groupDecision{initialMembers: initialMembers, members: group.members}, nil
+	case group.idIsFree:
+		return groupDecision{awaitsOperator: true}, nil
+	default: // all members know the ID with another directory
+		return groupDecision{awaitsOperator: true, isEmptied: true}, nil
+	}
+}
+
+// reportedGroup is what the members of an existing group have told a coordinator without Raft state.
+type reportedGroup struct {
+	initialMembers Group
+	members        Group // nil unless some reply lists the coordinator's data directory as a member
+	idIsFree       bool  // some reply lists no member with the coordinator's ID
+}
+
+// mergeGroupReplies combines the replies that come from members. It fails if they describe different groups.
+func mergeGroupReplies(
+	self protocol.CoordinatorIdentity, replies map[string]protocol.DiscoveryResponse,
+) (reportedGroup, error) {
 	sameDirectory := func(a, b GroupMember) bool { return a.ID == b.ID && a.Store == b.Store }
 
-	var initialMembers Group
-	var members Group // stays nil unless some reply lists this data directory as a member
-	idIsFree := false
+	var group reportedGroup
 	for _, id := range slices.Sorted(maps.Keys(replies)) {
 		theirInitial := decodeGroup(replies[id].InitialMembers)
 		theirCurrent := decodeGroup(replies[id].Members)
 		if len(theirInitial) == 0 {
 			continue // this peer belongs to no group
 		}
-		if initialMembers != nil && !slices.EqualFunc(initialMembers, theirInitial, sameDirectory) {
-			return groupDecision{}, errors.New("the others belong to different groups: check initial-cluster of each")
+		if group.initialMembers != nil && !slices.EqualFunc(group.initialMembers, theirInitial, sameDirectory) {
+			return reportedGroup{}, errors.New("the others belong to different groups: check initial-cluster of each")
 		}
-		initialMembers = theirInitial
+		group.initialMembers = theirInitial
 
 		if _, isTaken := theirCurrent.Find(self.ID); !isTaken {
-			idIsFree = true
+			group.idIsFree = true
 		} else if theirCurrent.has(self) {
-			members = theirCurrent
+			group.members = theirCurrent
 		}
 	}
-
-	switch want := slices.Sorted(maps.Keys(initial)); {
-	case initialMembers.has(self) && !slices.Equal(initialMembers.IDs(), want):
-		return groupDecision{}, fmt.Errorf("initial-cluster names %s, but the others have bootstrapped a group of %s",
-			strings.Join(want, ", "), strings.Join(initialMembers.IDs(), ", "))
-	case initialMembers.has(self): // this is an initial member that starts late
-		return groupDecision{initialMembers: initialMembers, members: initialMembers}, nil
-	case members != nil: // an operator has added this directory
-		return groupDecision{initialMembers: initialMembers, members: members}, nil
-	case idIsFree:
-		return groupDecision{awaitsOperator: true}, nil
-	default: // all members know the ID with another directory
-		return groupDecision{awaitsOperator: true, isEmptied: true}, nil
-	}
+	return group, nil
 }

@@ -96,8 +96,7 @@ func (mb *Member) discoverGroup() error {
 // becomeLeader makes this coordinator ready to lead, once it has applied everything that was committed
 // before its election. The first leader of the group creates the cluster.
 func (mb *Member) becomeLeader(running *runningRaft) {
-	isLeader := func() bool { return running.raft.State() == raft.Leader && mb.scope.Context().Err() == nil }
-	for isLeader() {
+	for mb.isElected(running) {
 		term := running.raft.CurrentTerm()
 		if err := mb.barrier(mb.scope.Context(), running); err != nil {
 			mb.log.Warn("new leader has not caught up; retrying", "err", err)
@@ -105,11 +104,7 @@ func (mb *Member) becomeLeader(running *runningRaft) {
 			continue
 		}
 
-		// This wait may last until an operator acts. It is a separate loop so that it does not fill Raft's log
-		// with barriers.
-		for mb.fsm.Map().ClusterID == "" && !mb.discovery.pollForCreation() && isLeader() {
-			mb.scope.Sleep(RetryInterval)
-		}
+		mb.awaitCreationAllowed(running)
 		mb.detector.BecameLeader()
 		if !mb.ensureCluster() {
 			mb.scope.Sleep(RetryInterval)
@@ -125,6 +120,23 @@ func (mb *Member) becomeLeader(running *runningRaft) {
 		mb.leadership.ready.Store(true)
 		mb.announceCommit()
 		return
+	}
+}
+
+// isElected reports whether Raft considers this coordinator the leader, and the coordinator is not stopping.
+func (mb *Member) isElected(running *runningRaft) bool {
+	return running.raft.State() == raft.Leader && mb.scope.Context().Err() == nil
+}
+
+// awaitCreationAllowed polls the other members until the cluster exists or may be created, or leadership is lost. That
+// may last until an operator acts, so retrying in becomeLeader instead would fill Raft's log with barriers.
+func (mb *Member) awaitCreationAllowed(running *runningRaft) {
+	for mb.fsm.Map().ClusterID == "" {
+		mayCreate := mb.discovery.pollForCreation()
+		if mayCreate || !mb.isElected(running) {
+			return
+		}
+		mb.scope.Sleep(RetryInterval)
 	}
 }
 

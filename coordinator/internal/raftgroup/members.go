@@ -68,15 +68,21 @@ func (g Group) withChangedFlags(before, after map[string]string) (Group, error) 
 		}
 	}
 
-	hasNewAddr := false // the addresses of coordinators that have left the group count too
-	for id, addr := range after {
-		hasNewAddr = hasNewAddr || addr != before[id]
-	}
-	if kept == 0 && hasNewAddr && len(unnamed) > 0 {
+	if kept == 0 && hasNewAddr(before, after) && len(unnamed) > 0 {
 		return nil, fmt.Errorf("initial-cluster contains only new addresses, and lacks %s: "+
 			"name all members of the group with their current addresses", strings.Join(unnamed, ", "))
 	}
 	return next, nil
+}
+
+// hasNewAddr reports whether any address in --initial-cluster is new, even that of a coordinator outside the group.
+func hasNewAddr(before, after map[string]string) bool {
+	for id, addr := range after {
+		if addr != before[id] {
+			return true
+		}
+	}
+	return false
 }
 
 // applyChangedFlags updates member.json with the addresses that the operator changed since the last start.

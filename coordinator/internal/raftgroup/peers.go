@@ -76,15 +76,26 @@ func (mb *Member) addresses() map[string]string {
 
 // updatePeers opens and closes links until there is one for each address of another coordinator.
 func (mb *Member) updatePeers() {
+	old, next := mb.replacePeers()
+	for id, p := range old {
+		if next[id] != p {
+			_ = p.link.Close() // the link is no longer in use, so an error has no consequence
+		}
+	}
+}
+
+// replacePeers publishes the peers for the current addresses, and dials the new ones. It returns the peers before and
+// after the change, which are both nil once the links are closed permanently.
+func (mb *Member) replacePeers() (old, next map[string]*peer) {
 	ps := mb.peers
 	ps.mu.Lock()
+	defer ps.mu.Unlock()
 	if ps.mu.closed {
-		ps.mu.Unlock()
-		return
+		return nil, nil
 	}
 
-	old := ps.all()
-	next := map[string]*peer{}
+	old = ps.all()
+	next = map[string]*peer{}
 	for id, addr := range mb.addresses() {
 		if p := old[id]; p != nil && p.addr == addr {
 			next[id] = p
@@ -92,14 +103,8 @@ func (mb *Member) updatePeers() {
 			next[id] = mb.dialPeer(id, addr)
 		}
 	}
-	ps.current.Store(&next)
-	ps.mu.Unlock()
-
-	for id, p := range old {
-		if next[id] != p {
-			_ = p.link.Close() // the link is no longer in use, so an error has no consequence
-		}
-	}
+	ps.current.Store(new(next))
+	return old, next
 }
 
 // dialPeer opens a link to a coordinator. With TLS, the other side's certificate must match the ID.

@@ -114,23 +114,30 @@ const ignoredSettingsDelay = 3 * time.Second
 // warnOfIgnoredSettings warns if the configured settings differ from the cluster's current ones, because an operator
 // who edited the flags may expect them to take effect.
 func (mb *Member) warnOfIgnoredSettings() {
-	for mb.scope.WaitTick(ignoredSettingsDelay) {
-		if mb.Ready() != nil {
-			continue
-		}
-
-		// A setting that is zero was not given.
-		given := mb.config.Settings
-		current := mb.fsm.Map().Settings
-		factorDiffers := given.ReplicationFactor != 0 && given.ReplicationFactor != current.ReplicationFactor
-		minInSyncDiffers := given.MinInSync != 0 && given.MinInSync != current.MinInSync
-		if factorDiffers || minInSyncDiffers {
-			mb.log.Warn("replication-factor and min-in-sync ignored: "+
-				"they apply only when the cluster is created; change them with holdfast settings set",
-				"replication_factor", current.ReplicationFactor, "min_in_sync", current.MinInSync)
-		}
+	if !mb.awaitReady(ignoredSettingsDelay) {
 		return
 	}
+
+	// A setting that is zero was not given.
+	given := mb.config.Settings
+	current := mb.fsm.Map().Settings
+	factorDiffers := given.ReplicationFactor != 0 && given.ReplicationFactor != current.ReplicationFactor
+	minInSyncDiffers := given.MinInSync != 0 && given.MinInSync != current.MinInSync
+	if factorDiffers || minInSyncDiffers {
+		mb.log.Warn("replication-factor and min-in-sync ignored: "+
+			"they apply only when the cluster is created; change them with holdfast settings set",
+			"replication_factor", current.ReplicationFactor, "min_in_sync", current.MinInSync)
+	}
+}
+
+// awaitReady waits for the first tick at which this member is ready. It returns false if the coordinator stops.
+func (mb *Member) awaitReady(interval time.Duration) bool {
+	for mb.scope.WaitTick(interval) {
+		if mb.Ready() == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // checkSettings returns an error if this coordinator's configuration contradicts the immutable settings in member.json.
