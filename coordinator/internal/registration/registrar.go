@@ -177,15 +177,19 @@ func (r *Registrar) commit(ctx context.Context, command state.RegisterNode) (pro
 	}
 
 	r.logRejectedReplicas(node.ID, &result)
+	return r.admit(node), nil
+}
 
+// admit begins the lease of a node whose registration is committed, if it needs one, and returns the reply for it.
+func (r *Registrar) admit(node *partition.Node) protocol.Reply {
 	if mayAct := r.Leases.Registered(r.State.Map(), node); !mayAct {
 		const text = "its lease has expired; the coordinators are removing it"
-		return protocol.Reply{Code: protocol.Retry, Text: text}, nil
+		return protocol.Reply{Code: protocol.Retry, Text: text}
 	}
 
 	r.Logger.Info("node registered", "node", node.ID,
 		"store", node.Store.String(), "incarnation", node.Incarnation().String(), "addr", node.PeerAddr)
-	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}, nil
+	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
 }
 
 // logRejectedReplicas logs the replicas that the state machine has rejected, although it has registered their node.
