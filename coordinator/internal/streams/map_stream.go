@@ -42,6 +42,10 @@ type mapSource struct {
 }
 
 // mapStream sends the newest map to all followers. One goroutine sends, and encodes each change once.
+//
+// A follower first reports the stamp of its map. Once that stamp is found in this coordinator's history, the follower
+// receives the deltas that it lacks, or a snapshot. Sending never blocks: a follower whose connection is full is
+// skipped for slowFollowerRetry.
 type mapStream struct {
 	source       mapSource
 	wake         chan struct{}
@@ -227,7 +231,7 @@ func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 
 	now := time.Now()
 	mayBeStale := s.source.mayBeStale()
-	for conn, f := range s.mu.followers {
+	for _, f := range s.mu.followers {
 		if f.isBacklogged() && now.Before(f.retryAt) {
 			continue
 		}
@@ -236,18 +240,7 @@ func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 		if err == nil && keepalive != nil {
 			err = s.sendKeepalive(f, keepalive, now)
 		}
-
-		switch {
-		case err == nil:
-			f.retryAt = time.Time{}
-		case errors.Is(err, transport.ErrBacklog):
-			f.retryAt = now.Add(slowFollowerRetry)
-		default:
-			// The connection is broken or must not continue. The follower will report its map again
-			// when it reconnects.
-			delete(s.mu.followers, conn)
-			_ = conn.Close()
-		}
+		s.noteSendResult(f, err, now)
 	}
 
 	for _, f := range s.mu.followers {
@@ -256,6 +249,21 @@ func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 		}
 	}
 	return nil
+}
+
+// noteSendResult schedules a retry if a follower's connection was full, and drops the follower after any other error.
+// The caller holds mu.
+func (s *mapStream) noteSendResult(f *follower, err error, now time.Time) {
+	switch {
+	case err == nil:
+		f.retryAt = time.Time{}
+	case errors.Is(err, transport.ErrBacklog):
+		f.retryAt = now.Add(slowFollowerRetry)
+	default:
+		// The connection is broken or must not continue. The follower will report its map again when it reconnects.
+		delete(s.mu.followers, f.conn)
+		_ = f.conn.Close()
+	}
 }
 
 // sendKeepalive sends a keepalive to a follower that needs it. The caller holds mu.

@@ -154,15 +154,20 @@ func (s *policyStream) sendAll() {
 			if encoded == nil {
 				encoded = protocol.Encode(protocol.RBACPolicy{Policy: current})
 			}
-			switch err := conn.Send(encoded); {
-			case err == nil:
-				holder.sent = current.Version
-			case errors.Is(err, transport.ErrBacklog):
-				// The connection is full, so the next round retries.
-			default:
-				_ = conn.Close() // the connection is broken, and the node will reconnect
-			}
+			holder.send(conn, encoded, current.Version)
 		}
+	}
+}
+
+// send sends an encoded policy on the holder's connection. The caller holds policyStream.mu.
+func (h *policyHolder) send(conn transport.Conn, encoded []byte, version uint64) {
+	switch err := conn.Send(encoded); {
+	case err == nil:
+		h.sent = version
+	case errors.Is(err, transport.ErrBacklog):
+		// The connection is full, so the next round retries.
+	default:
+		_ = conn.Close() // the connection is broken, and the node will reconnect
 	}
 }
 
@@ -214,17 +219,9 @@ func (s *policyStream) newerVersions() map[string]uint64 {
 // requests with the policy.
 func (s *policyStream) waitStored(ctx context.Context, version uint64, enforcers func() []string) []string {
 	for {
-		missing, connected, changed := s.progress(version)
-		isComplete := len(missing) == 0 // disconnected servers are reported, but not waited for
-		for _, name := range enforcers() {
-			if !connected[name] {
-				missing = append(missing, name)
-			}
-		}
-
-		slices.Sort(missing)
-		missing = slices.Compact(missing)
-		if isComplete {
+		pending, connected, changed := s.progress(version)
+		missing := withDisconnected(pending, enforcers(), connected)
+		if len(pending) == 0 { // disconnected servers are reported, but not waited for
 			return missing
 		}
 
@@ -234,6 +231,19 @@ func (s *policyStream) waitStored(ctx context.Context, version uint64, enforcers
 			return missing
 		}
 	}
+}
+
+// withDisconnected returns the sorted union of names and the enforcers that are not connected.
+func withDisconnected(names, enforcers []string, connected map[string]bool) []string {
+	union := slices.Clone(names)
+	for _, name := range enforcers {
+		if !connected[name] {
+			union = append(union, name)
+		}
+	}
+
+	slices.Sort(union)
+	return slices.Compact(union)
 }
 
 // progress returns the connected servers that do not enforce a version yet, the set of all connected servers, and a
