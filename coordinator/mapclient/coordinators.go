@@ -135,14 +135,13 @@ func (c *Client) updateLinks() {
 		}
 	}
 
-	dialed := false
+	kept := len(links)
 	for _, m := range group {
 		if !slices.ContainsFunc(links, func(link *coordinatorLink) bool { return link.leadsTo(m) }) {
 			links = append(links, c.dial(m.PeerAddr, false /* configured */))
-			dialed = true
 		}
 	}
-	if len(removed) == 0 && !dialed {
+	if len(removed) == 0 && len(links) == kept {
 		return
 	}
 

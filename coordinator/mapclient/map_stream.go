@@ -118,10 +118,7 @@ func (s *mapStream) chooseOther(
 		return newer.from, conn, true
 	}
 
-	isActive := s.mu.conn != nil && now.Sub(s.mu.lastMessage) < silenceTimeout
-	hasLeader := now.Sub(s.mu.leaderWaitStart) < silenceTimeout
-	isCurrent := now.Sub(s.mu.lastCurrent) < lagTimeout
-	if isActive && hasLeader && isCurrent {
+	if s.isHealthy(now) {
 		return nil, nil, false
 	}
 
@@ -133,6 +130,15 @@ func (s *mapStream) chooseOther(
 		}
 	}
 	return nil, nil, false
+}
+
+// isHealthy reports whether the followed coordinator has recently sent a message, named a leader, and had a current
+// map. The caller holds mu.
+func (s *mapStream) isHealthy(now time.Time) bool {
+	isActive := s.mu.conn != nil && now.Sub(s.mu.lastMessage) < silenceTimeout
+	hasLeader := now.Sub(s.mu.leaderWaitStart) < silenceTimeout
+	isCurrent := now.Sub(s.mu.lastCurrent) < lagTimeout
+	return isActive && hasLeader && isCurrent
 }
 
 // leaderAt returns when the followed coordinator last reported that there is a leader.

@@ -68,7 +68,8 @@ func TestFreezeEndsWithNewMap(t *testing.T) {
 		t.Error("the report continues after the recovery")
 	}
 	c.links.Store(&[]*coordinatorLink{{transport: failingLink{err: transport.ErrDown}}})
-	if _, err := c.register(false, reported); err == nil || errors.Is(err, transport.ErrDown) {
+	r := registerer{c: c, wasAccepted: true}
+	if _, err := r.register(reported); err == nil || errors.Is(err, transport.ErrDown) {
 		t.Errorf("got %v, want that nothing is sent for the earlier report", err)
 	}
 	c.stream.mu.streamCount++ // another restore ends the stream

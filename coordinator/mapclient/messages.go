@@ -86,19 +86,10 @@ func (h streamHandler) closeMalformed(conn transport.Conn, err error) {
 // handleStream handles a message of the followed stream.
 func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
 	if chunk, isChunk := m.(protocol.Chunk); isChunk {
-		s, ok := conn.Identity().(*session)
-		if !ok {
+		m = h.addChunk(conn, chunk)
+		if m == nil {
 			return
 		}
-		assembled, err := s.chunks.Add(chunk)
-		if err != nil {
-			h.closeMalformed(conn, err)
-			return
-		}
-		if assembled == nil { // more chunks follow
-			return
-		}
-		m = assembled
 	}
 
 	switch m := m.(type) {
@@ -115,6 +106,22 @@ func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
 	case protocol.Keepalive:
 		h.c.takeKeepalive(&m)
 	}
+}
+
+// addChunk returns the message that a chunk completes, or nil if it completes none. An invalid chunk closes the
+// connection.
+func (h streamHandler) addChunk(conn transport.Conn, chunk protocol.Chunk) protocol.Message {
+	s, ok := conn.Identity().(*session)
+	if !ok {
+		return nil
+	}
+
+	assembled, err := s.chunks.Add(chunk)
+	if err != nil {
+		h.closeMalformed(conn, err)
+		return nil
+	}
+	return assembled
 }
 
 // takeKeepalive stores a keepalive of the followed coordinator.

@@ -19,29 +19,27 @@ const (
 	registeredTimeout = 2 * time.Second
 )
 
+// registerer is the state that registerLoop keeps between its attempts.
+type registerer struct {
+	c           *Client
+	wasAccepted bool   // the coordinators have accepted a registration of this incarnation
+	reported    freeze // the freeze for which the node has reported its replicas
+	lastWarning string // the coordinators' reason in the latest warning
+}
+
 // registerLoop registers this incarnation of the node whenever the map does not name it. The loop also registers once
 // for each freeze, in which the coordinators have gone back to an old map and need every node to report its replicas.
 func (c *Client) registerLoop() {
-	isFirst := true      // the coordinators have not accepted a registration yet
-	reported := noFreeze // the freeze for which the node has reported its replicas
-	lastWarning := ""
-
+	r := registerer{c: c, reported: noFreeze}
 	for c.ctx.Err() == nil && c.permanentRejection() == nil {
 		changed := c.Changed()
 		current := c.Map()
 		frozen := c.stream.freeze()
-		if isFirst && c.accepted.Load() { // the reply to the first registration was lost
-			isFirst = false
+		if c.accepted.Load() { // the map shows the acceptance even if the reply was lost
+			r.wasAccepted = true
 		}
 
-		isDone := c.isRegistered(current)
-		if frozen != noFreeze {
-			isDone = c.namesSelf(current) && reported == frozen
-		}
-
-		// The first registration does not wait for a map.
-		awaitsMap := !isFirst && current.Version == 0
-		if isDone || awaitsMap {
+		if !r.isDue(current, frozen) {
 			select {
 			case <-changed:
 			case <-c.ctx.Done():
@@ -49,54 +47,83 @@ func (c *Client) registerLoop() {
 			continue
 		}
 
-		reply, err := c.register(isFirst, frozen)
-		rejection, isRejected := errors.AsType[*RejectedError](err)
-		switch {
-		case err == nil:
-			isFirst = false
-			reported = frozen
-			c.rejected.Store(nil)
-			c.registerError.Store(nil)
-			c.waitRegistered(reply.Version)
-
-		case isRejected && rejection.Temporary && c.namesSelf(current):
-			// The node's own map still names it, so the rejection is not passed on to the application.
-			c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map",
-				"node", c.config.NodeID, "err", rejection)
-			reported = frozen
-			c.pause(rejectedRetry, changed)
-
-		case isRejected:
-			c.handleRejection(rejection)
-			if !rejection.Temporary {
-				return // this incarnation will never be accepted
-			}
-			reported = frozen
-			// handleRejection has closed the previous channel. The new one misses a map that arrived during the
-			// request, so pause only if there was none.
-			changed = c.Changed()
-			if c.Map() == current {
-				c.pause(rejectedRetry, changed)
-			}
-
-		default: // the request failed, or the coordinators asked for a retry
-			lastWarning = c.logFailedRegistration(err, reply.Text, lastWarning)
-			c.registerError.Store(&err)
-			c.pause(registerRetry, nil /* wake */)
+		if mayContinue := r.attempt(current, frozen, changed); !mayContinue {
+			return
 		}
 	}
 }
 
-// logFailedRegistration logs a failure that will be retried. Retries are frequent, so it warns only if the coordinators
-// have given another reason than lastWarning. It returns the reason of the latest warning.
-func (c *Client) logFailedRegistration(err error, reason, lastWarning string) string {
-	level := slog.LevelDebug
-	if reason != "" && reason != lastWarning {
-		level = slog.LevelWarn
-		lastWarning = reason
+// isDue reports whether the node must register now.
+func (r *registerer) isDue(current *partition.Map, frozen freeze) bool {
+	switch {
+	case r.wasAccepted && current.Version == 0:
+		return false // only the first registration is sent without a map
+	case frozen != noFreeze:
+		return !r.c.namesSelf(current) || r.reported != frozen
+	default:
+		return !r.c.isRegistered(current)
 	}
-	c.log.Log(c.ctx, level, "registration failed; retrying", "node", c.config.NodeID, "err", err)
-	return lastWarning
+}
+
+// attempt registers once, and then waits until another attempt may follow. changed is the result of Client.Changed from
+// before current was read. attempt returns false if this incarnation will never be accepted.
+func (r *registerer) attempt(current *partition.Map, frozen freeze, changed <-chan struct{}) (mayContinue bool) {
+	c := r.c
+	reply, err := r.register(frozen)
+	if err == nil {
+		r.wasAccepted = true
+		r.reported = frozen
+		c.rejected.Store(nil)
+		c.registerError.Store(nil)
+		c.waitRegistered(reply.Version)
+		return true
+	}
+
+	rejection, isRejected := errors.AsType[*RejectedError](err)
+	switch {
+	case !isRejected: // the request failed, or the coordinators asked for a retry
+		r.logFailure(err, reply.Text)
+		c.registerError.Store(&err)
+		c.pause(registerRetry, nil /* wake */)
+		return true
+	case rejection.Temporary:
+		r.reported = frozen
+		c.waitAfterRejection(rejection, current, changed)
+		return true
+	default:
+		c.handleRejection(rejection)
+		return false
+	}
+}
+
+// waitAfterRejection reports a temporary rejection, and pauses for rejectedRetry or until something changes.
+func (c *Client) waitAfterRejection(rejection *RejectedError, current *partition.Map, changed <-chan struct{}) {
+	if c.namesSelf(current) {
+		// The node's own map still names it, so the rejection is not passed on to the application.
+		c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map",
+			"node", c.config.NodeID, "err", rejection)
+		c.pause(rejectedRetry, changed)
+		return
+	}
+
+	// handleRejection closes the previous channel. The new one misses a map that arrived during the request, so pause
+	// only if there was none.
+	c.handleRejection(rejection)
+	changed = c.Changed()
+	if c.Map() == current {
+		c.pause(rejectedRetry, changed)
+	}
+}
+
+// logFailure logs a failure that will be retried. Retries are frequent, so it warns only if the coordinators have given
+// a new reason.
+func (r *registerer) logFailure(err error, reason string) {
+	level := slog.LevelDebug
+	if reason != "" && reason != r.lastWarning {
+		level = slog.LevelWarn
+		r.lastWarning = reason
+	}
+	r.c.log.Log(r.c.ctx, level, "registration failed; retrying", "node", r.c.config.NodeID, "err", err)
 }
 
 // isRegistered reports whether the map names this incarnation with its machine. A registration below cluster
@@ -111,7 +138,8 @@ func (c *Client) isRegistered(m *partition.Map) bool {
 
 // register sends one registration. If the coordinators went back to an old map, the registration reports
 // the node's current replicas.
-func (c *Client) register(isFirst bool, frozen freeze) (protocol.Reply, error) {
+func (r *registerer) register(frozen freeze) (protocol.Reply, error) {
+	c := r.c
 	if c.BestCoordinator() == nil {
 		return protocol.Reply{}, errNotConnected
 	}
@@ -130,7 +158,7 @@ func (c *Client) register(isFirst bool, frozen freeze) (protocol.Reply, error) {
 	}
 
 	replicas := c.config.StoredReplicas
-	if !isFirst && c.config.CurrentReplicas != nil {
+	if r.wasAccepted && c.config.CurrentReplicas != nil {
 		replicas = c.config.CurrentReplicas(frozenUpTo)
 		if frozenUpTo != NotFrozen && c.Map().Version > frozenUpTo {
 			return protocol.Reply{}, errors.New("the map changed while CurrentReplicas ran")
@@ -139,6 +167,11 @@ func (c *Client) register(isFirst bool, frozen freeze) (protocol.Reply, error) {
 
 	request := c.registration(current, replicas)
 	c.layer.AmendRegistration(&request, frozenUpTo)
+	return c.sendRegistration(request)
+}
+
+// sendRegistration sends a request, and turns any reply other than an acceptance into an error.
+func (c *Client) sendRegistration(request protocol.Register) (protocol.Reply, error) {
 	reply, err := c.Call(c.ctx, request)
 	if err != nil {
 		return reply, err
