@@ -74,7 +74,7 @@ type site struct {
 // embeddedSite loads the page when the first browser asks for it.
 var embeddedSite = sync.OnceValues(func() (*site, error) { return loadSite(embedded) })
 
-// loadSite reads the directory "page". Its index.html is a template, in which {{.Base}} is the path of the other files.
+// loadSite reads the directory "page".
 func loadSite(source fs.FS) (*site, error) {
 	s := &site{files: map[string]*file{}}
 	sum := sha256.New()
@@ -100,16 +100,25 @@ func loadSite(source fs.FS) (*site, error) {
 	s.hash = fmt.Sprintf("%.8x", sum.Sum(nil))
 	delete(s.files, "index.html") // only the rendered template is served
 
+	s.index, err = renderIndex(source, filesPrefix+s.hash)
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// renderIndex executes the template index.html, in which {{.Base}} is the path of the other files.
+func renderIndex(source fs.FS, base string) (*file, error) {
 	t, err := template.ParseFS(source, "page/index.html")
 	if err != nil {
 		return nil, err
 	}
+
 	var index bytes.Buffer
-	if err := t.Execute(&index, map[string]string{"Base": filesPrefix + s.hash}); err != nil {
+	if err := t.Execute(&index, map[string]string{"Base": base}); err != nil {
 		return nil, err
 	}
-	s.index = newFile("index.html", index.Bytes())
-	return s, nil
+	return newFile("index.html", index.Bytes()), nil
 }
 
 // URL returns the address of the console at a server's HTTP address.
