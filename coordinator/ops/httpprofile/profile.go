@@ -154,18 +154,21 @@ func handlerOf(profile string) http.HandlerFunc {
 	case "trace":
 		return pprof.Trace
 	case "allocs", "block", "goroutine", "heap", "mutex", "threadcreate":
-		return func(w http.ResponseWriter, r *http.Request) {
-			if r.Form.Has("seconds") && (profile == "block" || profile == "mutex") {
-				stop := recordWaits()
-				defer stop()
-			}
-			if profile == "allocs" && r.Form.Get("gc") == "1" {
-				runtime.GC() // net/http/pprof does this only for heap
-			}
-			pprof.Handler(profile).ServeHTTP(w, r)
-		}
+		return func(w http.ResponseWriter, r *http.Request) { serveNamedProfile(w, r, profile) }
 	}
 	return nil
+}
+
+// serveNamedProfile serves one of the profiles that runtime/pprof looks up by name.
+func serveNamedProfile(w http.ResponseWriter, r *http.Request, profile string) {
+	if r.Form.Has("seconds") && (profile == "block" || profile == "mutex") {
+		stop := recordWaits()
+		defer stop()
+	}
+	if profile == "allocs" && r.Form.Get("gc") == "1" {
+		runtime.GC() // net/http/pprof does this only for heap
+	}
+	pprof.Handler(profile).ServeHTTP(w, r)
 }
 
 // recordWaits makes the runtime record where goroutines wait, until the caller calls stop. The recording
