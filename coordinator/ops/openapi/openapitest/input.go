@@ -75,19 +75,26 @@ func headerProbes(method, path string, parameters openapi3.Parameters) (probes [
 // bodyProbes returns requests with a body that the operation must reject. It returns none if the operation takes a
 // body other than JSON.
 func bodyProbes(operation *openapi3.Operation, parameters openapi3.Parameters) []probe {
-	fields := map[string]bool{}
-	// Every admin command accepts an empty JSON object, even if it documents no body.
-	isCommand := parameters.GetByInAndName(openapi3.ParameterInHeader, "Holdfast-Operation-Id") != nil
-	if operation.RequestBody != nil {
-		content := operation.RequestBody.Value.Content["application/json"]
-		if content == nil {
-			return nil
+	if operation.RequestBody == nil {
+		// Every admin command accepts an empty JSON object, even if it documents no body.
+		isCommand := parameters.GetByInAndName(openapi3.ParameterInHeader, "Holdfast-Operation-Id") != nil
+		if isCommand {
+			return jsonProbes(nil /* fields */)
 		}
-		addProperties(content.Schema.Value, fields)
-	} else if !isCommand {
 		return []probe{{body: "x", want: "no body"}, {body: "x", isChunked: true, want: "no body"}}
 	}
 
+	content := operation.RequestBody.Value.Content["application/json"]
+	if content == nil {
+		return nil
+	}
+	fields := map[string]bool{}
+	addProperties(content.Schema.Value, fields)
+	return jsonProbes(fields)
+}
+
+// jsonProbes returns requests whose body is not a valid JSON object with the given fields.
+func jsonProbes(fields map[string]bool) []probe {
 	probes := []probe{
 		{body: "{}{}", want: "after top-level value"},
 		{body: "{}]", want: "not valid JSON"},
