@@ -93,12 +93,7 @@ func (d *diagnosis) checkCertificates() {
 	})
 
 	if ca := certs.MostUrgent(d.now, authorities...); ca.StageAt(d.now) != certs.StageValid {
-		f := d.certificateFinding("The certificate authority", ca)
-		f.Detail = "It is in `ca.crt`. `holdfast cert list --certs-dir DIR` shows the certificates of a server."
-		f.ToDo = "Create the next one: `holdfast cert create-ca --certs-dir ca2 --cluster-name NAME`. " +
-			"Add it to every `ca.crt`, replace all certificates, and then take the old one out."
-		f.Risk = "When it expires, no server and no client with one of its certificates can connect."
-		d.add(f)
+		d.add(d.authorityFinding(ca))
 	}
 
 	if len(expiring) > 0 {
@@ -107,6 +102,16 @@ func (d *diagnosis) checkCertificates() {
 		})
 		d.add(d.serverCertificatesFinding(expiring))
 	}
+}
+
+// authorityFinding returns the finding for a CA that expires soon.
+func (d *diagnosis) authorityFinding(ca certs.Validity) Finding {
+	f := d.certificateFinding("The certificate authority", ca)
+	f.Detail = "It is in `ca.crt`. `holdfast cert list --certs-dir DIR` shows the certificates of a server."
+	f.ToDo = "Create the next one: `holdfast cert create-ca --certs-dir ca2 --cluster-name NAME`. " +
+		"Add it to every `ca.crt`, replace all certificates, and then take the old one out."
+	f.Risk = "When it expires, no server and no client with one of its certificates can connect."
+	return f
 }
 
 // serverCertificatesFinding returns one finding for a non-empty list of certificates, whose most urgent one is first.

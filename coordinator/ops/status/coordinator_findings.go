@@ -64,20 +64,18 @@ func (d *diagnosis) missingCoordinators() (names []string) {
 
 // noLeaderFinding explains why no coordinator leads, and how to restore a majority.
 func (d *diagnosis) noLeaderFinding() Finding {
-	c := &d.out.Cluster
 	missing := d.missingCoordinators()
-	majority := len(c.Coordinators)/2 + 1
+	empty := d.emptyCoordinators()
 	f := Finding{
 		Code:     "no-leader",
 		Severity: Warning,
 		Title:    "No coordinator leads.",
-		Runbook:  "Most or all coordinators are down",
 		Detail:   "The partition map cannot change.",
 		Wait:     "Reads and writes continue.",
-		ToDo: "Wait a few seconds for the election. If this persists, read the coordinators' logs, " +
-			"and check the network between them.",
-		Risk: "If a node fails or restarts now, its partitions serve nothing until a coordinator leads.",
+		Risk:     "If a node fails or restarts now, its partitions serve nothing until a coordinator leads.",
 	}
+	f.ToDo, f.Runbook = noLeaderAdvice(len(d.out.Cluster.Coordinators), missing, empty)
+
 	if !d.out.MapTime.IsZero() {
 		f.Since = d.out.MapTime
 		f.Detail = fmt.Sprintf("The partition map is %s old, and cannot change.", duration(d.now.Sub(d.out.MapTime)))
@@ -85,25 +83,35 @@ func (d *diagnosis) noLeaderFinding() Finding {
 	if len(missing) > 0 {
 		f.Detail += fmt.Sprintf(" %s cannot reach %s.", d.self, list(missing))
 	}
-
-	if reachable := len(c.Coordinators) - len(missing); reachable < majority {
-		f.ToDo = fmt.Sprintf("Start %s, with the same data %s. A leader needs %d of the %d coordinators. "+
-			"Do not restart nodes until one leads.",
-			list(missing), english.PluralWord(len(missing), "directory", "directories"), majority, len(c.Coordinators))
-	}
-
-	if empty := d.emptyCoordinators(); len(empty) > 0 {
+	if len(empty) > 0 {
 		f.Detail += listInto(empty,
 			" %s has an empty data directory, and no vote.",
 			" %s have empty data directories, and no votes.")
-		f.ToDo = "Start the other coordinators, with the same data directories. Do not restart nodes until one leads."
-		if len(c.Coordinators)-len(empty) < majority {
-			f.ToDo = fmt.Sprintf("Restart %s with the old data. If that is lost, rebuild the map from the nodes, "+
-				"as the runbook says. Do not restart nodes before that.", list(empty))
-			f.Runbook = "Most coordinators are lost"
-		}
 	}
 	return f
+}
+
+// noLeaderAdvice returns what to do about a group of the given size in which some coordinators are missing or have
+// empty data directories. The advice about empty directories takes precedence.
+func noLeaderAdvice(size int, missing, empty []string) (todo, runbook string) {
+	majority := size/2 + 1
+	runbook = "Most or all coordinators are down"
+	switch {
+	case len(empty) > 0 && size-len(empty) < majority:
+		todo = fmt.Sprintf("Restart %s with the old data. If that is lost, rebuild the map from the nodes, "+
+			"as the runbook says. Do not restart nodes before that.", list(empty))
+		runbook = "Most coordinators are lost"
+	case len(empty) > 0:
+		todo = "Start the other coordinators, with the same data directories. Do not restart nodes until one leads."
+	case size-len(missing) < majority:
+		todo = fmt.Sprintf("Start %s, with the same data %s. A leader needs %d of the %d coordinators. "+
+			"Do not restart nodes until one leads.",
+			list(missing), english.PluralWord(len(missing), "directory", "directories"), majority, size)
+	default:
+		todo = "Wait a few seconds for the election. If this persists, read the coordinators' logs, " +
+			"and check the network between them."
+	}
+	return todo, runbook
 }
 
 // withLeaderlessEffects adapts the finding about a missing leader to what this server knows of the consequences.
@@ -186,44 +194,55 @@ func (d *diagnosis) checkCoordinators() {
 
 // checkCoordinatorStates adds one finding for each unhealthy state that a coordinator is in.
 func (d *diagnosis) checkCoordinatorStates() {
-	add := func(code string, names []string, title string, todo func(name string) string) {
-		if len(names) > 0 {
-			d.add(Finding{
-				Code:     code,
-				Severity: Warning,
-				Runbook:  "One coordinator lags or fails",
-				ToDo:     each(names, todo),
-				Title:    listInto(names, "Coordinator %s is ", "Coordinators %s are ") + title,
-				Wait:     "The other coordinators keep running, and no request waits for them.",
-				Risk:     "Without a majority of the coordinators, no node takes over from one that fails.",
-			})
-		}
-	}
-
 	// checkRejections gives better advice for a coordinator that is rejected.
 	down := slices.DeleteFunc(d.coordinatorsIn(stateUnreachable), d.isRejected)
-	add("coordinator-down", down, "unreachable.", func(name string) string {
-		return fmt.Sprintf("Start %s again, with the same data directory. "+
-			"If it exits or runs already, check its log and its network. "+
-			"If the directory is lost, start it with an empty one.", name)
-	})
+	d.addCoordinatorFinding("coordinator-down", down, "unreachable.", downCoordinatorAdvice)
 
-	const emptyTitle = "running with an empty data directory, and without a vote."
-	add("coordinator-empty", d.coordinatorsIn(stateEmpty), emptyTitle, func(name string) string {
-		i := slices.IndexFunc(d.out.Cluster.Coordinators, func(c mapjson.Coordinator) bool { return c.ID == name })
-		return fmt.Sprintf("If the directory of %s is lost: `holdfast coordinators replace %[1]s %s`. "+
-			"Otherwise restart it with that directory.", name, d.out.Cluster.Coordinators[i].PeerAddr)
-	})
+	d.addCoordinatorFinding("coordinator-empty", d.coordinatorsIn(stateEmpty),
+		"running with an empty data directory, and without a vote.", d.emptyCoordinatorAdvice)
+	d.addCoordinatorFinding("coordinator-lags", d.coordinatorsIn(stateLagging),
+		"seconds behind the leader.", laggingCoordinatorAdvice)
+	d.addCoordinatorFinding("coordinator-joins", d.coordinatorsIn(stateJoining),
+		"being added, without a vote so far.", joiningCoordinatorAdvice)
+}
 
-	add("coordinator-lags", d.coordinatorsIn(stateLagging), "seconds behind the leader.", func(name string) string {
-		return fmt.Sprintf("Check the disk and the network of %s.", name)
-	})
+// addCoordinatorFinding adds one warning for the named coordinators, if there are any. titleEnd completes the sentence
+// "Coordinator c1 is".
+func (d *diagnosis) addCoordinatorFinding(code string, names []string, titleEnd string, advice func(string) string) {
+	if len(names) == 0 {
+		return
+	}
 
-	const joiningTitle = "being added, without a vote so far."
-	add("coordinator-joins", d.coordinatorsIn(stateJoining), joiningTitle, func(name string) string {
-		return fmt.Sprintf("If this persists, rerun `holdfast coordinators add` or `replace` "+
-			"to see what %s waits for, or run `holdfast coordinators remove %[1]s`.", name)
+	d.add(Finding{
+		Code:     code,
+		Severity: Warning,
+		Runbook:  "One coordinator lags or fails",
+		ToDo:     each(names, advice),
+		Title:    listInto(names, "Coordinator %s is ", "Coordinators %s are ") + titleEnd,
+		Wait:     "The other coordinators keep running, and no request waits for them.",
+		Risk:     "Without a majority of the coordinators, no node takes over from one that fails.",
 	})
+}
+
+func downCoordinatorAdvice(name string) string {
+	return fmt.Sprintf("Start %s again, with the same data directory. "+
+		"If it exits or runs already, check its log and its network. "+
+		"If the directory is lost, start it with an empty one.", name)
+}
+
+func (d *diagnosis) emptyCoordinatorAdvice(name string) string {
+	i := slices.IndexFunc(d.out.Cluster.Coordinators, func(c mapjson.Coordinator) bool { return c.ID == name })
+	return fmt.Sprintf("If the directory of %s is lost: `holdfast coordinators replace %[1]s %s`. "+
+		"Otherwise restart it with that directory.", name, d.out.Cluster.Coordinators[i].PeerAddr)
+}
+
+func laggingCoordinatorAdvice(name string) string {
+	return fmt.Sprintf("Check the disk and the network of %s.", name)
+}
+
+func joiningCoordinatorAdvice(name string) string {
+	return fmt.Sprintf("If this persists, rerun `holdfast coordinators add` or `replace` "+
+		"to see what %s waits for, or run `holdfast coordinators remove %[1]s`.", name)
 }
 
 // checkEvenVoters warns of an even number of voters.
@@ -323,14 +342,6 @@ func (d *diagnosis) checkFrozenMap() {
 
 // checkWaitingStarts finds the nodes that have started and are waiting for the operator's approval.
 func (d *diagnosis) checkWaitingStarts() {
-	f := Finding{
-		Code:     "start-waits",
-		Severity: Warning,
-		Runbook:  "Restored, copied and moved directories",
-		Wait:     "A node that waits serves nothing.",
-		Risk:     "If you approve a copy while the original runs, acknowledged writes can be lost.",
-	}
-
 	var moved []partition.NodeID
 	for _, start := range d.out.WaitingStarts {
 		if !start.Conflicting {
@@ -339,30 +350,51 @@ func (d *diagnosis) checkWaitingStarts() {
 	}
 
 	// If several nodes have merely moved, they share one finding.
-	single := d.out.WaitingStarts
 	if len(moved) > 1 {
-		hasMoved := func(start state.UnsettledIncarnation) bool { return !start.Conflicting }
-		single = slices.DeleteFunc(slices.Clone(single), hasMoved)
-		f.Nodes = moved
-		f.Title = fmt.Sprintf("%d nodes run at new addresses, and wait for approval.", len(moved))
-		f.Detail = fmt.Sprintf("They are %s. A copy of a cluster looks the same.", list(moved))
-		f.ToDo = d.approvalAdvice(moved, "If this is the original, and the earlier processes are stopped: "+
-			"`holdfast recover node --all`.")
-		d.addCause(f)
+		d.addCause(d.movedNodesFinding(moved))
 	}
+	for _, start := range d.out.WaitingStarts {
+		if start.Conflicting || len(moved) == 1 {
+			d.addCause(d.waitingStartFinding(start))
+		}
+	}
+}
 
-	for _, start := range single {
-		f.Nodes = []partition.NodeID{start.Node}
-		f.Title = fmt.Sprintf("Node %s waits for approval.", start.Node)
+// movedNodesFinding returns the finding about several nodes that wait because their addresses have changed.
+func (d *diagnosis) movedNodesFinding(moved []partition.NodeID) Finding {
+	f := d.approvalFinding(moved, "If this is the original, and the earlier processes are stopped: "+
+		"`holdfast recover node --all`.")
+	f.Title = fmt.Sprintf("%d nodes run at new addresses, and wait for approval.", len(moved))
+	f.Detail = fmt.Sprintf("They are %s. A copy of a cluster looks the same.", list(moved))
+	return f
+}
+
+// waitingStartFinding returns the finding about a single node that waits.
+func (d *diagnosis) waitingStartFinding(start state.UnsettledIncarnation) Finding {
+	advice := fmt.Sprintf("If the data directory is the right one, and the earlier process is stopped: "+
+		"`holdfast recover node %s --store %v`.", start.Node, start.Store)
+	f := d.approvalFinding([]partition.NodeID{start.Node}, advice)
+	f.Title = fmt.Sprintf("Node %s waits for approval.", start.Node)
+
+	if start.Conflicting {
+		f.Detail = "Its data directory and the partition map have different histories."
+	} else {
 		f.Detail = fmt.Sprintf("It runs at a new address, %s, and no other live node has an in-sync replica of some "+
 			"of its partitions.", start.PeerAddr)
-		if start.Conflicting {
-			f.Detail = "Its data directory and the partition map have different histories."
-		}
-		advice := fmt.Sprintf("If the data directory is the right one, and the earlier process is stopped: "+
-			"`holdfast recover node %s --store %v`.", start.Node, start.Store)
-		f.ToDo = d.approvalAdvice(f.Nodes, advice)
-		d.addCause(f)
+	}
+	return f
+}
+
+// approvalFinding returns the parts that all findings about waiting nodes share.
+func (d *diagnosis) approvalFinding(nodes []partition.NodeID, advice string) Finding {
+	return Finding{
+		Code:     "start-waits",
+		Severity: Warning,
+		Nodes:    nodes,
+		Runbook:  "Restored, copied and moved directories",
+		ToDo:     d.approvalAdvice(nodes, advice),
+		Wait:     "A node that waits serves nothing.",
+		Risk:     "If you approve a copy while the original runs, acknowledged writes can be lost.",
 	}
 }
 

@@ -58,63 +58,82 @@ func (d *diagnosis) connectionPressureOf(n *Node) *connectionPressure {
 	return nil
 }
 
-// checkConnections finds the servers that reject connections. Such a server may also reject the request for its
-// stats, which is just as good evidence.
-func (d *diagnosis) checkConnections() {
-	f := Finding{
-		Code:     tooManyConnections,
-		Severity: Info,
-		Runbook:  "Too many connections",
-		Wait: "Open connections still work. New ones get status 429 until others are closed, " +
-			"or have been idle for `--http-idle-timeout`.",
-	}
+// crowdedServers collects the servers that are at or near their limits of connections.
+type crowdedServers struct {
+	names, addrs, details []string // these have one element for each server
 
-	var names, addrs, details []string
-	mildTitle := "come close to the limit of connections" // the title of a finding that is only a note
-	add := func(name, addr string, severity Severity, detail string) {
-		names = append(names, name)
-		addrs = append(addrs, addr)
-		details = append(details, detail)
-		if f.Severity != Critical && severity != Info { // keep the worst severity
-			f.Severity = severity
-		}
-	}
+	nodes    []partition.NodeID // the servers that are nodes
+	severity Severity           // the worst severity of any server
+	hasEased bool               // the pressure on at least one server has eased
+}
 
+func (s *crowdedServers) add(name, addr string, pressure connectionPressure) {
+	s.names = append(s.names, name)
+	s.addrs = append(s.addrs, addr)
+	s.details = append(s.details, pressure.detail)
+	s.hasEased = s.hasEased || pressure.hasEased
+	if s.severity != Critical && pressure.severity != Info {
+		s.severity = pressure.severity
+	}
+}
+
+func (s *crowdedServers) title() string {
+	serversHave := list(s.names) + " " + english.PluralWord(len(s.names), "has", "have")
+	switch {
+	case s.severity != Info:
+		return serversHave + " too many connections, and new clients get status 429."
+	case s.hasEased:
+		return serversHave + " been at or near the limit of connections in the last minute."
+	default:
+		return serversHave + " come close to the limit of connections."
+	}
+}
+
+// findCrowdedServers examines the nodes and the coordinators. A server at its limit may also reject the request for
+// its stats, which is just as good evidence.
+func (d *diagnosis) findCrowdedServers() *crowdedServers {
+	servers := &crowdedServers{severity: Info}
 	for i := range d.out.Nodes {
 		n := &d.out.Nodes[i]
-		pressure := d.connectionPressureOf(n)
-		if pressure == nil {
-			continue
-		}
-		add(string(n.ID), n.HTTPAddr, pressure.severity, pressure.detail)
-		f.Nodes = append(f.Nodes, n.ID)
-		if pressure.hasEased {
-			mildTitle = "been at or near the limit of connections in the last minute"
+		if pressure := d.connectionPressureOf(n); pressure != nil {
+			servers.add(string(n.ID), n.HTTPAddr, *pressure)
+			servers.nodes = append(servers.nodes, n.ID)
 		}
 	}
 
 	for _, c := range d.out.Cluster.Coordinators {
 		if isAtLimit(d.coordinators[c.ID].err) {
-			add(c.ID, c.HTTPAddr, Warning, fmt.Sprintf("Coordinator %s has rejected a connection of %s.", c.ID, d.self))
+			detail := fmt.Sprintf("Coordinator %s has rejected a connection of %s.", c.ID, d.self)
+			servers.add(c.ID, c.HTTPAddr, connectionPressure{severity: Warning, detail: detail})
 		}
 	}
-	if len(names) == 0 {
+	return servers
+}
+
+// checkConnections reports the servers that reject connections, or are close to doing so.
+func (d *diagnosis) checkConnections() {
+	servers := d.findCrowdedServers()
+	if len(servers.names) == 0 {
 		return
 	}
 
-	f.Title = fmt.Sprintf("%s %s too many connections, and new clients get status 429.",
-		list(names), english.PluralWord(len(names), "has", "have"))
-	if f.Severity == Info {
-		f.Title = fmt.Sprintf("%s %s %s.", list(names), english.PluralWord(len(names), "has", "have"), mildTitle)
-	}
-
-	_, port, _ := net.SplitHostPort(addrs[0])
-	f.Detail = each(details, sentence) + " The clients at one address get at most half of the limit."
-	f.ToDo = fmt.Sprintf("Find the client on the machine of %s: `ss -tn state established 'sport = :%s'`. "+
+	_, port, _ := net.SplitHostPort(servers.addrs[0])
+	todo := fmt.Sprintf("Find the client on the machine of %s: `ss -tn state established 'sport = :%s'`. "+
 		"Make it reuse its connections, or spread the clients over more nodes. "+
 		"If the limit of a node is below 10,000, raise its memory limit, which allows one connection for each MiB, "+
-		"or restart it with `ulimit -n 32768`.", names[0], port)
-	d.add(f)
+		"or restart it with `ulimit -n 32768`.", servers.names[0], port)
+
+	d.add(Finding{
+		Code:     tooManyConnections,
+		Severity: servers.severity,
+		Nodes:    servers.nodes,
+		Runbook:  "Too many connections",
+		Title:    servers.title(),
+		Detail:   each(servers.details, sentence) + " The clients at one address get at most half of the limit.",
+		ToDo:     todo,
+		Wait: "Open connections still work. New ones get status 429 until others are closed, " +
+			"or have been idle for `--http-idle-timeout`.",
+	})
 }
 
 // checkHotKeys reports hot keys by their partitions, because seeing a key's name requires the permission to list it.
@@ -190,8 +209,8 @@ const (
 	slowerDiskMargin = 10 * time.Millisecond
 )
 
-// checkSlowerDisks finds the disks that delay writes, but not enough for their replicas to be removed (rule C7).
-func (d *diagnosis) checkSlowerDisks() {
+// usualSyncTime returns the sync time with which a slow disk is compared. That requires the stats of two nodes.
+func (d *diagnosis) usualSyncTime() (usual time.Duration, isKnown bool) {
 	var times []time.Duration
 	for i := range d.out.Nodes {
 		if s := d.out.Nodes[i].Stats; s != nil && s.SyncTime > 0 {
@@ -199,14 +218,23 @@ func (d *diagnosis) checkSlowerDisks() {
 		}
 	}
 	if len(times) < 2 {
-		return
+		return 0, false
 	}
 
 	// A slower disk is compared with the lower median of the others. It sorts above that median, so leaving out the
 	// last time has the same effect as leaving out its own.
 	slices.Sort(times)
 	others := times[:len(times)-1]
-	usual := others[(len(others)-1)/2]
+	return others[(len(others)-1)/2], true
+}
+
+// checkSlowerDisks finds the disks that delay writes, but not enough for their replicas to be removed (rule C7).
+func (d *diagnosis) checkSlowerDisks() {
+	usual, isKnown := d.usualSyncTime()
+	if !isKnown {
+		return
+	}
+
 	limit := max(slowerDiskFactor*usual, usual+slowerDiskMargin)
 	nodes := d.nodesWhere(func(n *Node) bool {
 		hasWarning := n.State != stateLive || len(n.ReportedSlowBy) > 0

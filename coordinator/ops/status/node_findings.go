@@ -65,22 +65,7 @@ const nodeUnknownCode = "node-unknown"
 func (d *diagnosis) checkAbsentNodes() {
 	absent := d.nodesWhere(func(n *Node) bool { return n.State != stateLive && !d.explained[n.ID] })
 	affected := d.takeUnderReplicated(absent)
-	needed := map[partition.NodeID]bool{}
-	for _, p := range affected {
-		for _, r := range slices.Concat(p.Learners, p.Eligible, p.Unavailable) {
-			needed[r.Node] = true
-		}
-	}
-
-	// A node counts as replaced only if no partition depends on it any more.
-	var down, replaced []partition.NodeID
-	for _, id := range absent {
-		if n := d.byID[id]; n.Membership == partition.Replaced && n.Replicas == 0 && !needed[id] {
-			replaced = append(replaced, id)
-		} else {
-			down = append(down, id)
-		}
-	}
+	down, replaced := d.splitAbsent(absent, affected)
 
 	if len(down) > 0 {
 		d.add(d.withEffects(d.nodesDownFinding(down, affected), affected))
@@ -88,6 +73,28 @@ func (d *diagnosis) checkAbsentNodes() {
 	if len(replaced) > 0 {
 		d.add(d.nodesReplacedFinding(replaced))
 	}
+}
+
+// splitAbsent separates the absent nodes that are merely down from those that have been replaced. A node counts as
+// replaced only if no partition depends on it any more.
+func (d *diagnosis) splitAbsent(
+	absent []partition.NodeID, affected []underReplicatedPartition,
+) (down, replaced []partition.NodeID) {
+	needed := map[partition.NodeID]bool{}
+	for _, p := range affected {
+		for _, r := range slices.Concat(p.Learners, p.Eligible, p.Unavailable) {
+			needed[r.Node] = true
+		}
+	}
+
+	for _, id := range absent {
+		if n := d.byID[id]; n.Membership == partition.Replaced && n.Replicas == 0 && !needed[id] {
+			replaced = append(replaced, id)
+		} else {
+			down = append(down, id)
+		}
+	}
+	return down, replaced
 }
 
 // nodesReplacedFinding returns the note about nodes that are down, but on which no partition depends any more.
@@ -159,16 +166,23 @@ func (d *diagnosis) describeAbsence(n *Node) string {
 		text = fmt.Sprintf("The heartbeats of %s stopped %s.", n.ID, d.ago(since))
 	}
 
+	if took, isKnown := d.failoverTime(n, since); isKnown {
+		text += fmt.Sprintf(" Other nodes took over its primaries in %.1f s.", took.Seconds())
+	}
+	return text
+}
+
+// failoverTime returns how long the failover took for a node that has been absent since the given time.
+func (d *diagnosis) failoverTime(n *Node, since time.Time) (took time.Duration, isKnown bool) {
 	for i := range d.events.Events {
 		e := &d.events.Events[i]
 		isFailover := e.Kind == "failover" && e.Subject == string(n.ID) && e.Took > 0
 		// The failover belongs to this absence unless it was recorded more than a second earlier.
 		if isFailover && e.Time.After(since.Add(-time.Second)) {
-			took := time.Duration(e.Took).Seconds()
-			return fmt.Sprintf("%s Other nodes took over its primaries in %.1f s.", text, took)
+			return time.Duration(e.Took), true
 		}
 	}
-	return text
+	return 0, false
 }
 
 // downSince returns when the coordinators began to suspect a node, unless a later event shows that it has returned.
@@ -200,38 +214,54 @@ func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
 		return "No other node gets copies while moves are paused."
 	}
 
-	nodes := map[partition.Outcome][]partition.NodeID{}
-	var untilReplaced, untilRepaired time.Duration
-	for _, f := range forecast.Nodes {
+	outlook := d.outlookOf(down)
+	return outlook.describe(len(down), forecast.WriteRepairs)
+}
+
+// replacementOutlook summarizes the rebalancer's forecast for some nodes that are down.
+type replacementOutlook struct {
+	nodes         map[partition.Outcome][]partition.NodeID
+	untilReplaced time.Duration // the longest wait among the nodes that will be replaced
+	untilRepaired time.Duration // the longest wait among the other nodes
+}
+
+// outlookOf groups the given nodes by their outcome in the forecast, which must not be nil.
+func (d *diagnosis) outlookOf(down []partition.NodeID) replacementOutlook {
+	o := replacementOutlook{nodes: map[partition.Outcome][]partition.NodeID{}}
+	for _, f := range d.report.Moves.Forecast.Nodes {
 		if !slices.Contains(down, f.Node) {
 			continue
 		}
 		if n := d.byID[f.Node]; n.Membership != partition.Active && n.Replicas+n.Learners == 0 {
 			continue // the node is drained, so nothing is left to copy
 		}
-		nodes[f.Outcome] = append(nodes[f.Outcome], f.Node)
+
+		o.nodes[f.Outcome] = append(o.nodes[f.Outcome], f.Node)
 		if f.Outcome == partition.OutcomeReplaced {
-			untilReplaced = max(untilReplaced, time.Duration(f.In))
+			o.untilReplaced = max(o.untilReplaced, time.Duration(f.In))
 		} else {
-			untilRepaired = max(untilRepaired, time.Duration(f.In))
+			o.untilRepaired = max(o.untilRepaired, time.Duration(f.In))
 		}
 	}
+	return o
+}
 
-	copiesOf := func(ids []partition.NodeID) string {
-		if len(ids) < len(down) {
-			return "copies of the replicas of " + list(ids)
+// describe returns the sentences for each outcome. nodesDown is the number of nodes that the finding is about.
+func (o replacementOutlook) describe(nodesDown int, repairs partition.WriteRepairs) string {
+	text := describeWriteRepairs(repairs, o.untilRepaired)
+	if ids := o.nodes[partition.OutcomeReplaced]; len(ids) > 0 {
+		copies := "copies of " + itsOrTheir(ids) + " replicas"
+		if len(ids) < nodesDown {
+			copies = "copies of the replicas of " + list(ids)
 		}
-		return "copies of " + itsOrTheir(ids) + " replicas"
+		text = sentences(text, otherNodesGet(copies, o.untilReplaced))
 	}
 
-	text := describeWriteRepairs(forecast.WriteRepairs, untilRepaired)
-	if ids := nodes[partition.OutcomeReplaced]; len(ids) > 0 {
-		text = sentences(text, otherNodesGet(copiesOf(ids), untilReplaced))
-	}
-	if ids := nodes[partition.OutcomeNoSpareNode]; len(ids) > 0 {
+	if ids := o.nodes[partition.OutcomeNoSpareNode]; len(ids) > 0 {
 		text = sentences(text, "No node is free to take over all replicas of "+list(ids)+".")
 	}
-	if ids := nodes[partition.OutcomeLargeLoss]; len(ids) > 0 {
+
+	if ids := o.nodes[partition.OutcomeLargeLoss]; len(ids) > 0 {
 		slices.SortFunc(ids, compareNodes)
 		advice := fmt.Sprintf("If %s will not return, and the others have free space: "+
 			"`holdfast remove NODE` for each.", list(ids))

@@ -150,7 +150,14 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 	d.underReplicated = slices.DeleteFunc(d.underReplicated, func(p underReplicatedPartition) bool {
 		return slices.Contains(waiting, p.ID)
 	})
+	d.add(d.unverifiedReplicasFinding(nodes, waiting, awaited))
+}
 
+// unverifiedReplicasFinding returns the finding for the results of awaitedComparisons. Its advice is milder if no WAL
+// shows signs of damage.
+func (d *diagnosis) unverifiedReplicasFinding(
+	nodes []partition.NodeID, waiting []partition.ID, awaited []partition.NodeID,
+) Finding {
 	start := fmt.Sprintf("Start %s. One more replica of each partition is enough.", list(awaited))
 	giveUp := d.ifStatesKnown("If they are permanently gone, accept the risk: " +
 		"`holdfast recover partition --all --allow-data-loss`, which asks first.")
@@ -180,7 +187,7 @@ func (d *diagnosis) checkUnverifiedReplicas() {
 		f.Detail = sentences(f.Detail, fmt.Sprintf("The WAL of %s may be damaged, so the wait does not end by itself.",
 			list(suspect)))
 	}
-	d.add(f)
+	return f
 }
 
 // checkPreservedReplicas finds the nodes that have returned with writes that their partitions lack (rule T5).
@@ -273,59 +280,92 @@ func (d *diagnosis) addCause(f Finding) {
 	d.add(d.withEffects(f, d.takeUnderReplicated(f.Nodes)))
 }
 
-// withEffects extends a finding with what its under-replicated partitions can still serve, and what is at risk.
-func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) Finding {
-	var unreadable, unwritable, writable []partition.ID
-	needed := 0 // the highest min-in-sync of the unwritable partitions
+// partitionEffects groups under-replicated partitions by what they can still serve.
+type partitionEffects struct {
+	unreadable, unwritable, writable []partition.ID
+
+	minInSync int // the highest min-in-sync of the unwritable partitions
+}
+
+func effectsOf(affected []underReplicatedPartition) partitionEffects {
+	var e partitionEffects
 	for _, p := range affected {
 		switch {
 		case !p.canRead:
-			unreadable = append(unreadable, p.ID)
+			e.unreadable = append(e.unreadable, p.ID)
 		case !p.canWrite:
-			unwritable = append(unwritable, p.ID)
-			needed = max(needed, p.MinInSync)
+			e.unwritable = append(e.unwritable, p.ID)
+			e.minInSync = max(e.minInSync, p.MinInSync)
 		default:
-			writable = append(writable, p.ID)
+			e.writable = append(e.writable, p.ID)
 		}
 	}
+	return e
+}
 
+// withEffects extends a finding with what its under-replicated partitions can still serve, and what is at risk.
+func (d *diagnosis) withEffects(f Finding, affected []underReplicatedPartition) Finding {
+	e := effectsOf(affected)
 	factor := d.local.Map.Settings.ReplicationFactor
-	lacking := partitionsHave(writable, fmt.Sprintf("fewer than %d replicas in sync", factor))
-	if len(unreadable) > 0 || len(unwritable) > 0 {
+	lacking := partitionsHave(e.writable, fmt.Sprintf("fewer than %d replicas in sync", factor))
+	if len(e.unreadable) > 0 || len(e.unwritable) > 0 {
+		belowMinInSync := fmt.Sprintf("fewer than %d replicas in sync, and cannot be written", e.minInSync)
 		f.Detail = sentences(f.Detail,
-			partitionsHave(unreadable, "no primary that serves, and cannot be read or written"),
-			partitionsHave(unwritable, fmt.Sprintf("fewer than %d replicas in sync, and cannot be written", needed)),
+			partitionsHave(e.unreadable, "no primary that serves, and cannot be read or written"),
+			partitionsHave(e.unwritable, belowMinInSync),
 			lacking)
 	}
 
 	// The worst effect determines the severity and the title.
 	switch {
-	case len(unreadable) > 0:
-		f.Severity = Critical
-		f.Title = sentences(f.Title, plural(len(unreadable), "partition serves", "partitions serve")+" nothing.")
-		risk := "Acknowledged writes may exist only on the missing replicas. Keep their data directories."
-		if d.local.Map.Settings.Ephemeral {
-			risk = "The cluster is ephemeral: a partition starts empty if all its servers have exited."
-		}
-		f.Risk = sentences(risk, f.Risk)
-		if slices.ContainsFunc(affected, d.awaitsLastPrimary) {
-			const advice = "To serve without the last primary, make sure that its process is stopped, " +
-				"and run `holdfast recover partition --all`."
-			f.ToDo = sentences(f.ToDo, d.ifStatesKnown(advice))
-		}
-	case len(unwritable) > 0:
-		f.Severity = Critical
-		f.Title = sentences(f.Title, plural(len(unwritable), "partition rejects", "partitions reject")+" writes.")
-		f.Risk = sentences("A partition that also loses its last replica in sync serves nothing.", f.Risk)
-	case len(writable) > 0:
-		if f.Severity == Info {
-			f.Severity = Warning
-		}
-		if d.isAllServed() {
-			f.Title = sentences(f.Title, "All requests are served.")
-		}
-		f.Risk = sentences(lacking, d.riskOfNextFailure(affected), f.Risk)
+	case len(e.unreadable) > 0:
+		return d.withUnreadable(f, len(e.unreadable), affected)
+	case len(e.unwritable) > 0:
+		return withUnwritable(f, len(e.unwritable))
+	case len(e.writable) > 0:
+		return d.withLessRedundancy(f, lacking, affected)
+	default:
+		return f
 	}
+}
+
+// withUnreadable makes a finding critical, because count of the affected partitions serve nothing.
+func (d *diagnosis) withUnreadable(f Finding, count int, affected []underReplicatedPartition) Finding {
+	f.Severity = Critical
+	f.Title = sentences(f.Title, plural(count, "partition serves", "partitions serve")+" nothing.")
+
+	risk := "Acknowledged writes may exist only on the missing replicas. Keep their data directories."
+	if d.local.Map.Settings.Ephemeral {
+		risk = "The cluster is ephemeral: a partition starts empty if all its servers have exited."
+	}
+	f.Risk = sentences(risk, f.Risk)
+
+	if slices.ContainsFunc(affected, d.awaitsLastPrimary) {
+		const advice = "To serve without the last primary, make sure that its process is stopped, " +
+			"and run `holdfast recover partition --all`."
+		f.ToDo = sentences(f.ToDo, d.ifStatesKnown(advice))
+	}
+	return f
+}
+
+// withUnwritable makes a finding critical, because count partitions reject writes.
+func withUnwritable(f Finding, count int) Finding {
+	f.Severity = Critical
+	f.Title = sentences(f.Title, plural(count, "partition rejects", "partitions reject")+" writes.")
+	f.Risk = sentences("A partition that also loses its last replica in sync serves nothing.", f.Risk)
+	return f
+}
+
+// withLessRedundancy makes a finding at least a warning, because the affected partitions serve with too few replicas.
+// lacking is the sentence that says so.
+func (d *diagnosis) withLessRedundancy(f Finding, lacking string, affected []underReplicatedPartition) Finding {
+	if f.Severity == Info {
+		f.Severity = Warning
+	}
+	if d.isAllServed() {
+		f.Title = sentences(f.Title, "All requests are served.")
+	}
+	f.Risk = sentences(lacking, d.riskOfNextFailure(affected), f.Risk)
 	return f
 }
 

@@ -90,7 +90,6 @@ func (p *poller[T]) poll(
 		return known[a].askedAt.Compare(known[b].askedAt)
 	})
 
-	r := &round{began: now, done: make(chan struct{})}
 	var awaited sync.WaitGroup
 	for _, s := range servers {
 		result := known[s]
@@ -105,6 +104,16 @@ func (p *poller[T]) poll(
 		}
 	}
 
+	r := p.startRound(now, &awaited)
+	p.mu.round = r
+	p.mu.servers = known
+	p.forgetAfter(r)
+	return r
+}
+
+// startRound returns a round that is done when the awaited requests have ended.
+func (p *poller[T]) startRound(now time.Time, awaited *sync.WaitGroup) *round {
+	r := &round{began: now, done: make(chan struct{})}
 	started := p.workers.start(func() {
 		awaited.Wait()
 		close(r.done)
@@ -112,10 +121,6 @@ func (p *poller[T]) poll(
 	if !started { // the Gatherer is closed, and callers must not wait for the round
 		close(r.done)
 	}
-
-	p.mu.round = r
-	p.mu.servers = known
-	p.forgetAfter(r)
 	return r
 }
 

@@ -15,6 +15,7 @@ import (
 
 const (
 	wrongSettingsCode = "wrong-settings"
+	upgradeCode       = "upgrade"
 	settingsRunbook   = "Settings do not match"
 	silentRunbook     = "A server is silent over HTTP"
 	movesRunbook      = "A move is stuck"
@@ -201,22 +202,25 @@ func (d *diagnosis) checkUpgrade() {
 		return
 	}
 
-	const code = "upgrade"
 	if u.HighestClusterVersion == clusterVersion { // no upgrade is available, but "holdfast upgrade hold" is in effect
 		d.add(Finding{
-			Code:     code,
+			Code:     upgradeCode,
 			Severity: Info,
 			Title:    fmt.Sprintf("The cluster version is held at %d.", clusterVersion),
 			ToDo:     "Nothing, if you finish upgrades by hand. `holdfast upgrade finish` ends the hold.",
 		})
 		return
 	}
+	d.add(d.upgradeFinding(u))
+}
 
+// upgradeFinding returns the note about an upgrade that is under way.
+func (d *diagnosis) upgradeFinding(u *mapjson.Upgrade) Finding {
 	f := Finding{
-		Code:     code,
+		Code:     upgradeCode,
 		Severity: Info,
 		Title: fmt.Sprintf("An upgrade from cluster version %d to %d is under way.",
-			clusterVersion, u.HighestClusterVersion),
+			d.out.Cluster.ClusterVersion, u.HighestClusterVersion),
 		Detail: fmt.Sprintf("All processes know cluster version %d.", u.HighestClusterVersion),
 		ToDo:   "To raise the cluster version now: `holdfast upgrade finish`.",
 		Risk:   "Once the cluster version is raised, a rollback needs a backup.",
@@ -237,7 +241,7 @@ func (d *diagnosis) checkUpgrade() {
 		f.Wait = fmt.Sprintf("A rollback is possible until %s, for %s. Then the cluster version is raised.",
 			u.RaiseAt.Format("2006-01-02 15:04 UTC"), duration(u.RaiseAt.Sub(d.now)))
 	}
-	d.add(f)
+	return f
 }
 
 // insecureServers returns the servers without TLS that other machines can reach. Only --insecure allows that. If

@@ -137,49 +137,58 @@ func (d *diagnosis) checkUnplacedPartitions() {
 // checkLargePartitions reports the partitions that exceed the recommended size, or take too much of a disk. It sees
 // only the largest replica of each node.
 func (d *diagnosis) checkLargePartitions() {
-	f := Finding{
-		Code:     "large-partition",
-		Severity: Info,
-		Runbook:  "A partition is too large",
-		ToDo: "If a few partitions are large, spread their keys over more hash tags. " +
-			"If all are, restore a backup into a cluster with more partitions.",
-		Risk: "A partition cannot be split. " +
-			"Its repair takes long, and its compaction or repair needs disk space for a whole copy.",
-	}
-
-	share := func(id partition.NodeID) int64 {
-		s := d.byID[id].Stats
-		return s.percentOfDisk(s.LargestReplica.Bytes)
-	}
-	nodes := d.nodesWhere(func(n *Node) bool {
-		if n.Stats == nil {
-			return false
-		}
-		return n.Stats.LargestReplica.Bytes > largePartitionBytes || share(n.ID) >= largePartitionPercent
-	})
+	nodes := d.nodesWithLargePartitions()
 	if len(nodes) == 0 {
 		return
 	}
 
-	slices.SortStableFunc(nodes, func(a, b partition.NodeID) int { return cmp.Compare(share(b), share(a)) })
-	if share(nodes[0]) >= largePartitionPercent {
-		f.Severity = Warning
+	severity := Info
+	if d.largestReplicaPercent(nodes[0]) >= largePartitionPercent {
+		severity = Warning
 	}
 
-	// Mention each partition only once, with the node on which it takes the largest share.
-	var ids []partition.ID
-	for _, node := range nodes {
-		if id := d.byID[node].Stats.LargestReplica.Partition; !slices.Contains(ids, id) {
-			ids = append(ids, id)
-			f.Nodes = append(f.Nodes, node)
+	d.add(Finding{
+		Code:     "large-partition",
+		Severity: severity,
+		Nodes:    nodes,
+		Runbook:  "A partition is too large",
+		Title:    english.PluralWord(len(nodes), "A partition has", "Partitions have") + " grown too large.",
+		Detail: d.eachNode(nodes, func(n *Node) string {
+			largest := n.Stats.LargestReplica
+			return fmt.Sprintf("%v has %s of keys and values, %d %% of the disk of %s.",
+				largest.Partition, byteSize(largest.Bytes), d.largestReplicaPercent(n.ID), n.ID)
+		}),
+		ToDo: "If a few partitions are large, spread their keys over more hash tags. " +
+			"If all are, restore a backup into a cluster with more partitions.",
+		Risk: "A partition cannot be split. " +
+			"Its repair takes long, and its compaction or repair needs disk space for a whole copy.",
+	})
+}
+
+// nodesWithLargePartitions returns, for each partition that is too large, the node of whose disk it takes the largest
+// share. The nodes are in descending order of that share.
+func (d *diagnosis) nodesWithLargePartitions() (nodes []partition.NodeID) {
+	percent := d.largestReplicaPercent
+	holders := d.nodesWhere(func(n *Node) bool {
+		if n.Stats == nil {
+			return false
+		}
+		return n.Stats.LargestReplica.Bytes > largePartitionBytes || percent(n.ID) >= largePartitionPercent
+	})
+	slices.SortStableFunc(holders, func(a, b partition.NodeID) int { return cmp.Compare(percent(b), percent(a)) })
+
+	var seen []partition.ID
+	for _, node := range holders {
+		if id := d.byID[node].Stats.LargestReplica.Partition; !slices.Contains(seen, id) {
+			seen = append(seen, id)
+			nodes = append(nodes, node)
 		}
 	}
+	return nodes
+}
 
-	f.Title = english.PluralWord(len(ids), "A partition has", "Partitions have") + " grown too large."
-	f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
-		largest := n.Stats.LargestReplica
-		return fmt.Sprintf("%v has %s of keys and values, %d %% of the disk of %s.",
-			largest.Partition, byteSize(largest.Bytes), share(n.ID), n.ID)
-	})
-	d.add(f)
+// largestReplicaPercent returns how much of its disk a node's largest replica takes. The node must have stats.
+func (d *diagnosis) largestReplicaPercent(id partition.NodeID) int64 {
+	s := d.byID[id].Stats
+	return s.percentOfDisk(s.LargestReplica.Bytes)
 }

@@ -74,26 +74,7 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.
 	defer s.mu.Unlock()
 
 	s.resetIfClockJumped(now, monotonic)
-
-	current := now.Unix() / stepSeconds
-	end := current
-	missing := slices.Clone(parts.Missing)
-	for i, r := range parts.Reports {
-		isComplete := false
-		if r.Traffic != nil {
-			isComplete = s.add(r.Node, r.Traffic, parts.ArrivedAt[i], now)
-		}
-		if !isComplete {
-			missing = append(missing, r.Node)
-			continue
-		}
-
-		// A slot that lacks a node would look like a drop in traffic, so end before it.
-		c := s.cursors[r.Node]
-		end = min(end, c.next+c.shift)
-	}
-	end = max(end, current-maxLateSlots) // one late node must not hold back the whole chart
-	slices.Sort(missing)
+	end, missing := s.addReports(parts, now)
 	s.prune(now)
 
 	out := &Traffic{MissingNodes: missing}
@@ -102,6 +83,32 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.
 		out.appendSlot(slot, s.slots[slot], isKnown)
 	}
 	return out
+}
+
+// addReports adds the new steps of all nodes. It returns the first slot that is too recent to show, and the sorted
+// nodes whose newest steps are missing. The caller holds mu.
+func (s *trafficSums) addReports(parts *gatheredParts, now time.Time) (end int64, missing []partition.NodeID) {
+	current := now.Unix() / stepSeconds
+	end = current
+	missing = slices.Clone(parts.Missing)
+	for i, r := range parts.Reports {
+		if r.Traffic == nil {
+			missing = append(missing, r.Node)
+			continue
+		}
+		if isComplete := s.add(r.Node, r.Traffic, parts.ArrivedAt[i], now); !isComplete {
+			missing = append(missing, r.Node)
+			continue
+		}
+
+		// A slot that lacks a node would look like a drop in traffic, so end before it.
+		c := s.cursors[r.Node]
+		end = min(end, c.next+c.shift)
+	}
+
+	end = max(end, current-maxLateSlots) // one late node must not hold back the whole chart
+	slices.Sort(missing)
+	return end, missing
 }
 
 // resetIfClockJumped starts with empty sums on the first call, and whenever the slots are misplaced because the wall
@@ -156,6 +163,16 @@ func (s *trafficSums) add(node partition.NodeID, report *NodeTraffic, arrivedAt,
 		cursor.shift = int64(math.Round(exactSlot)) - report.Next
 	}
 
+	s.addSteps(report, cursor)
+	cursor.next = max(cursor.next, report.Next)
+	cursor.at = arrivedAt
+	s.cursors[node] = cursor
+	s.first = min(s.first, cursor.shift) // shift is the slot of the node's step 0
+	return true
+}
+
+// addSteps adds to their slots the finished steps of the last hour that the cursor has not passed. The caller holds mu.
+func (s *trafficSums) addSteps(report *NodeTraffic, cursor trafficCursor) {
 	firstNew := max(cursor.next, report.Next-TrafficSteps)
 	for i := range report.Steps {
 		step := &report.Steps[i]
@@ -168,12 +185,6 @@ func (s *trafficSums) add(node partition.NodeID, report *NodeTraffic, arrivedAt,
 		}
 		s.slots[slot].Add(&step.Counts, +1)
 	}
-
-	cursor.next = max(cursor.next, report.Next)
-	cursor.at = arrivedAt
-	s.cursors[node] = cursor
-	s.first = min(s.first, cursor.shift) // shift is the slot of the node's step 0
-	return true
 }
 
 // appendSlot appends a slot. c is nil if the slot has no requests, and isKnown is false if no known node ran then.
