@@ -44,9 +44,7 @@ func (c *Client) apply(ctx context.Context, path string, body any) (*adminjson.R
 	return send[adminjson.Result](ctx, c, command{path: path, body: body})
 }
 
-// send tries the coordinators in turn until one returns the command's result. If every attempt of the first round
-// certainly failed, it gives up. Otherwise it retries until the timeout, because only a result reveals whether the
-// command was applied.
+// send runs a command under one operation ID, and returns its result.
 func send[Result any](ctx context.Context, c *Client, cmd command) (*Result, error) {
 	body, err := json.Marshal(cmd.body)
 	if err != nil {
@@ -63,11 +61,17 @@ func send[Result any](ctx context.Context, c *Client, cmd command) (*Result, err
 	if err != nil {
 		return nil, err
 	}
+	return sendInRounds[Result](ctx, &op, coordinators)
+}
 
+// sendInRounds tries the coordinators in turn until one returns the command's result. If every attempt of the first
+// round certainly failed, it gives up. Otherwise it retries until ctx's deadline, because only a result reveals whether
+// the command was applied.
+func sendInRounds[Result any](ctx context.Context, op *operation, coordinators []*Server) (*Result, error) {
 	for {
 		for i, coordinator := range coordinators {
 			var result Result
-			timeout := max(cmd.minAttempt, timeShare(ctx, len(coordinators)-i))
+			timeout := max(op.minAttempt, timeShare(ctx, len(coordinators)-i))
 			err := op.attempt(ctx, coordinator, timeout, &result)
 			if err == nil {
 				return &result, nil
