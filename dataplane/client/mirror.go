@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -47,10 +48,26 @@ func (c *Client) Mirror(ctx context.Context, prefix string, options ...Option) (
 	}
 
 	// The mirror outlives ctx, which limits only the wait below.
-	running, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	m := startMirror(context.WithoutCancel(ctx), w)
+	select {
+	case <-m.ready:
+		return m, nil
+	case <-m.done:
+		m.cancel(nil)
+		return nil, m.err
+	case <-ctx.Done():
+		m.cancel(contextError(ctx))
+		<-m.done
+		return nil, m.err
+	}
+}
+
+// startMirror returns an empty mirror, and starts the goroutine that feeds it with the events of w.
+func startMirror(ctx context.Context, w *watcher) *Mirror {
+	running, cancel := context.WithCancelCause(ctx)
 	m := &Mirror{cancel: cancel, ready: make(chan struct{}), done: make(chan struct{})}
-	now := time.Now()
-	m.confirmedAt.Store(&now)
+	m.confirmedAt.Store(new(time.Now()))
+
 	go func() {
 		defer close(m.done)
 		m.err = w.run(running, func(events []Event) bool {
@@ -58,18 +75,7 @@ func (c *Client) Mirror(ctx context.Context, prefix string, options ...Option) (
 			return true // a mirror ends its watch by cancelling the context
 		})
 	}()
-
-	select {
-	case <-m.ready:
-		return m, nil
-	case <-m.done:
-		cancel(nil)
-		return nil, m.err
-	case <-ctx.Done():
-		cancel(contextError(ctx))
-		<-m.done
-		return nil, m.err
-	}
+	return m
 }
 
 // Close ends the mirror. Views that the mirror has returned stay valid.
@@ -117,26 +123,27 @@ func (m *Mirror) Age() time.Duration { return elapsed(*m.confirmedAt.Load()) }
 func (m *Mirror) apply(events []Event) {
 	now := time.Now()
 	hasChanged := false
-	isBehind := false
 	for i := range events {
 		if m.builder.apply(&events[i], now) {
 			hasChanged = true
-		}
-		if len(events[i].Behind) > 0 {
-			isBehind = true
 		}
 	}
 
 	if !m.builder.isComplete {
 		return // readers keep the earlier contents
 	}
-	if !isBehind {
+
+	reportsLag := func(e Event) bool { return len(e.Behind) > 0 }
+	if !slices.ContainsFunc(events, reportsLag) {
 		m.confirmedAt.Store(&now)
 	}
-	if !hasChanged {
-		return
+	if hasChanged {
+		m.publish()
 	}
+}
 
+// publish makes the builder's contents the current view, and wakes those that wait for it.
+func (m *Mirror) publish() {
 	old := m.view.Swap(m.builder.view())
 	if old == nil { // this is the first view, for which Client.Mirror is waiting
 		close(m.ready)

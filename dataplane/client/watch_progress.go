@@ -42,40 +42,10 @@ func (p *watchProgress) advance(m *watchMessage) (events []Event, end *streamEnd
 
 	for i := range m.Events {
 		e := &m.Events[i]
-		if e.Type == "end" {
-			end = e.end(p.isFirstMessage)
-			continue
+		if reason := p.trackStream(e); reason != nil {
+			end = reason
 		}
-
-		kind := eventKinds[e.Type]
-		switch kind {
-		case EventPut, EventDelete:
-			if p.isDuplicate(e, events) {
-				continue
-			}
-			p.seen[e.Partition] = e.Sequence
-		case EventResync:
-			events = append(events, p.resync())
-			continue
-		case EventSynced:
-			p.isSynced = true
-		case EventBookmark:
-			// Only the periodic bookmarks measure how long a node is behind, not one that opens the stream.
-			if !p.isFirstMessage {
-				if lagging := p.recordBookmark(e); lagging != nil {
-					end = lagging
-				}
-			}
-		case EventItem:
-			// The initial contents have no sequences to track.
-		default:
-			continue // the event may come from a later version
-		}
-
-		if kind != EventBookmark {
-			p.hasContents = true
-		}
-		events = append(events, e.event(kind, p.cursor))
+		events = p.appendEvent(events, e)
 	}
 
 	// The cursor covers the whole message, so only its last event may carry it. The earlier events keep the old
@@ -90,6 +60,45 @@ func (p *watchProgress) advance(m *watchMessage) (events []Event, end *streamEnd
 	p.hasStarted = p.hasStarted || len(events) > 0
 	p.isFirstMessage = false
 	return events, end
+}
+
+// trackStream records what an event reveals about its stream. It returns the reason to end the stream, or nil.
+func (p *watchProgress) trackStream(e *watchEvent) *streamEnd {
+	switch {
+	case e.Type == "end":
+		return e.end(p.isFirstMessage)
+	case e.Type == "bookmark" && !p.isFirstMessage:
+		// Only the periodic bookmarks measure how long a node is behind, not one that opens the stream.
+		return p.recordBookmark(e)
+	default:
+		return nil
+	}
+}
+
+// appendEvent appends e to the earlier events of its message, and records that the application has seen it. It omits
+// duplicates, and events that are not meant for the application.
+func (p *watchProgress) appendEvent(events []Event, e *watchEvent) []Event {
+	kind := eventKinds[e.Type]
+	switch kind {
+	case EventPut, EventDelete:
+		if p.isDuplicate(e, events) {
+			return events
+		}
+		p.seen[e.Partition] = e.Sequence
+	case EventResync:
+		return append(events, p.resync())
+	case EventSynced:
+		p.isSynced = true
+	case EventItem, EventBookmark:
+		// These have no sequences to track.
+	default:
+		return events // the event is "end", or comes from a later version
+	}
+
+	if kind != EventBookmark {
+		p.hasContents = true
+	}
+	return append(events, e.event(kind, p.cursor))
 }
 
 // recordBookmark counts a bookmark. It returns a reason to end the stream if the node has been behind for too long.
