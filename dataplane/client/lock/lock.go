@@ -254,22 +254,26 @@ func (l *Lock) renew() {
 		if l.Err() != nil {
 			return
 		}
+		l.renewOnce()
+	}
+}
 
-		sentAt := time.Now()
-		ctx, cancel := context.WithTimeout(l.ctx, l.timeLeft())
-		result, err := l.client.Txn().If(l.Check()).Then(client.TouchOp(l.keys.lock, l.ttl)).Do(ctx)
-		cancel()
+// renewOnce makes one attempt to extend the lock's TTL. It ends the ownership if the lock's key is no longer its own.
+func (l *Lock) renewOnce() {
+	sentAt := time.Now()
+	ctx, cancel := context.WithTimeout(l.ctx, l.timeLeft())
+	result, err := l.client.Txn().If(l.Check()).Then(client.TouchOp(l.keys.lock, l.ttl)).Do(ctx)
+	cancel()
 
-		switch {
-		case err != nil:
-			continue // the next round retries
-		case l.Err() != nil:
-			return // a late renewal must not revive a lost lock
-		case result.Succeeded:
-			l.sentAt.Store(&sentAt)
-		default:
-			l.cancel(fmt.Errorf("lock %q: %w: its key was deleted or replaced", l.keys.name, ErrLost))
-		}
+	switch {
+	case err != nil:
+		// renew retries.
+	case l.Err() != nil:
+		// A late renewal must not revive a lost lock.
+	case result.Succeeded:
+		l.sentAt.Store(&sentAt)
+	default:
+		l.cancel(fmt.Errorf("lock %q: %w: its key was deleted or replaced", l.keys.name, ErrLost))
 	}
 }
 
