@@ -145,8 +145,14 @@ func (i *Importer) send(ctx context.Context, batch []write, attempt int) {
 		i.correctTTLs(ctx, batch, results)
 	}
 
+	if again := settle(ctx, batch, attempt, results, err); len(again) > 0 {
+		i.send(ctx, again, attempt+1)
+	}
+}
+
+// settle reports the final results of an attempt at a batch, and returns the records that are to be retried.
+func settle(ctx context.Context, batch []write, attempt int, results []client.OpResult, err error) (again []write) {
 	mayRetry := attempt < Attempts
-	var again []write
 	for n, w := range batch {
 		recordErr := err // without results, the error of the batch applies to each record
 		if results != nil {
@@ -158,9 +164,7 @@ func (i *Importer) send(ctx context.Context, batch []write, attempt int) {
 		}
 		w.done(recordErr)
 	}
-	if len(again) > 0 {
-		i.send(ctx, again, attempt+1)
-	}
+	return again
 }
 
 // prepare returns the records that have not expired, with their operations. It completes the others with ErrExpired.
