@@ -210,71 +210,74 @@ func outcomeOf(replies []any) any {
 
 // readTypes reads each key's type. It also detects the keys that SCAN lists although the user may not read them.
 func (r *reader) readTypes(keys []*candidate) error {
-	return r.ask(keys, (*candidate).isPending,
-		func(c *candidate) []command { return []command{{"type", c.Name}} },
-		func(c *candidate, reply any) (err error) {
-			c.Type, err = redis.String(reply, nil)
-			if hasCode(err, "NOPERM") {
-				c.Err = ConfigError{fmt.Errorf("the source denies the key: %w", err)}
-				return nil
-			}
-			if err != nil {
-				return err
-			}
+	typeOf := func(c *candidate) []command { return []command{{"type", c.Name}} }
+	return r.ask(keys, (*candidate).isPending, typeOf, r.receiveType)
+}
 
-			c.Type = printable(c.Type)
-			c.isGone = c.Type == "none"
-			c.kind = kinds[c.Type]
-			c.unfit = c.checkName(r.version)
-			return nil
-		})
+func (r *reader) receiveType(c *candidate, reply any) (err error) {
+	c.Type, err = redis.String(reply, nil)
+	if hasCode(err, "NOPERM") {
+		c.Err = ConfigError{fmt.Errorf("the source denies the key: %w", err)}
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	c.Type = printable(c.Type)
+	c.isGone = c.Type == "none"
+	c.kind = kinds[c.Type]
+	c.unfit = c.checkName(r.version)
+	return nil
 }
 
 // readLengths reads each value's length, rejects the values that are too long, and estimates the sizes of the others.
 func (r *reader) readLengths(keys []*candidate) error {
-	return r.ask(keys, (*candidate).isPending,
-		func(c *candidate) []command { return []command{{c.kind.lengthCommand, c.Name}} },
-		func(c *candidate, reply any) (err error) {
-			if c.length, err = redis.Int(reply, nil); err != nil {
-				return c.absorbWrongType(err)
-			}
+	lengthOf := func(c *candidate) []command { return []command{{c.kind.lengthCommand, c.Name}} }
+	return r.ask(keys, (*candidate).isPending, lengthOf, receiveLength)
+}
 
-			c.unfit = c.kind.checkLength(c.length)
-			c.bytes = c.length
-			if c.kind.isCollection() {
-				c.bytes = c.length * elementBytes
-			}
-			return nil
-		})
+func receiveLength(c *candidate, reply any) (err error) {
+	if c.length, err = redis.Int(reply, nil); err != nil {
+		return c.absorbWrongType(err)
+	}
+
+	c.unfit = c.kind.checkLength(c.length)
+	c.bytes = c.length
+	if c.kind.isCollection() {
+		c.bytes = c.length * elementBytes
+	}
+	return nil
 }
 
 // readMemory finds collections with few but huge elements. MEMORY USAGE visits each element, so it runs in groups.
 func (r *reader) readMemory(keys []*candidate) error {
 	const allElements = 0
+	usageOf := func(c *candidate) []command { return []command{{"memory", "usage", c.Name, "samples", allElements}} }
+
 	for _, group := range groups(keys) {
 		if r.lacksMemoryUsage {
 			return nil
 		}
-		err := r.ask(group, (*candidate).isPendingCollection,
-			func(c *candidate) []command { return []command{{"memory", "usage", c.Name, "samples", allElements}} },
-			func(c *candidate, reply any) error {
-				bytes, err := redis.Int(reply, nil)
-				switch {
-				case errors.Is(err, redis.ErrNil):
-					c.isGone = true
-				case isUnavailable(err): // the import can do without this step, which only avoids reads
-					r.lacksMemoryUsage = true
-				case err != nil:
-					return err
-				default:
-					c.bytes = bytes
-					c.unfit = c.kind.checkMemory(c.length, bytes)
-				}
-				return nil
-			})
-		if err != nil {
+		if err := r.ask(group, (*candidate).isPendingCollection, usageOf, r.receiveMemory); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+func (r *reader) receiveMemory(c *candidate, reply any) error {
+	bytes, err := redis.Int(reply, nil)
+	switch {
+	case errors.Is(err, redis.ErrNil):
+		c.isGone = true
+	case isUnavailable(err): // the import can do without this step, which only avoids reads
+		r.lacksMemoryUsage = true
+	case err != nil:
+		return err
+	default:
+		c.bytes = bytes
+		c.unfit = c.kind.checkMemory(c.length, bytes)
 	}
 	return nil
 }
@@ -348,29 +351,31 @@ func (r *reader) readFieldTTLs(keys []*candidate) error {
 	if r.lacksFieldTTLs {
 		return nil
 	}
+	return r.ask(keys, (*candidate).isPendingHash, fieldTTLsOf, r.receiveFieldTTLs)
+}
 
+// fieldTTLsOf returns the command that asks for the TTLs of all fields of a hash.
+func fieldTTLsOf(c *candidate) []command {
+	args := command{fieldTTLCommand, c.Name, "fields", len(c.elements) / 2}
+	for pair := range slices.Chunk(c.elements, 2) {
+		args = append(args, pair[0])
+	}
+	return []command{args}
+}
+
+func (r *reader) receiveFieldTTLs(c *candidate, reply any) error {
 	const noField = -2 // the reply of HPTTL for a field that does not exist
-	return r.ask(keys, (*candidate).isPendingHash,
-		func(c *candidate) []command {
-			args := command{fieldTTLCommand, c.Name, "fields", len(c.elements) / 2}
-			for pair := range slices.Chunk(c.elements, 2) {
-				args = append(args, pair[0])
-			}
-			return []command{args}
-		},
-		func(c *candidate, reply any) error {
-			ttls, err := redis.Int64s(reply, nil)
-			switch {
-			case isMissingFeature(err):
-				// A server without the command has no such TTLs. One that denies it may have them, so that is an error.
-				r.lacksFieldTTLs = true
-			case err != nil:
-				return c.absorbWrongType(err)
-			case slices.ContainsFunc(ttls, func(ttl int64) bool { return ttl >= 0 }):
-				c.unfit = "fields of the hash expire; Holdfast has TTLs only for whole keys"
-			case slices.Contains(ttls, noField):
-				c.isStale = true
-			}
-			return nil
-		})
+	ttls, err := redis.Int64s(reply, nil)
+	switch {
+	case isMissingFeature(err):
+		// A server without the command has no such TTLs. One that denies it may have them, so that is an error.
+		r.lacksFieldTTLs = true
+	case err != nil:
+		return c.absorbWrongType(err)
+	case slices.ContainsFunc(ttls, func(ttl int64) bool { return ttl >= 0 }):
+		c.unfit = "fields of the hash expire; Holdfast has TTLs only for whole keys"
+	case slices.Contains(ttls, noField):
+		c.isStale = true
+	}
+	return nil
 }

@@ -148,14 +148,19 @@ func checkReplication(c conn) error {
 
 // findDatabases counts the keys of the databases that the URL asks for.
 func (s *Source) findDatabases(c conn) (map[int]int, error) {
-	if s.database != allDatabases {
-		if err := c.selectDatabase(s.database); err != nil {
-			return nil, err
-		}
-		keys, err := redis.Int(c.do("dbsize"))
-		return map[int]int{s.database: keys}, err
+	if s.database == allDatabases {
+		return listDatabases(c)
 	}
 
+	if err := c.selectDatabase(s.database); err != nil {
+		return nil, err
+	}
+	keys, err := redis.Int(c.do("dbsize"))
+	return map[int]int{s.database: keys}, err
+}
+
+// listDatabases counts the keys of all databases. It rejects a server that is still loading, or is a Holdfast node.
+func listDatabases(c conn) (map[int]int, error) {
 	info, err := c.info("default")
 	if err != nil {
 		return nil, err
