@@ -191,17 +191,24 @@ func (c *bundleInstallCommand) start(ctx context.Context, t *terminal, config bu
 	}
 	defer disconnect()
 
-	waiting, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	for _, server := range cluster.Servers() {
-		if err := serverStates["startup"].wait(waiting, server); err != nil {
-			return fmt.Errorf("%w\nThe bundle is installed, but a server does not start. To see why, run: %s",
-				err, journalctlLine)
-		}
+	if err := c.waitStarted(ctx, cluster.Servers()); err != nil {
+		return fmt.Errorf("%w\nThe bundle is installed, but a server does not start. To see why, run: %s",
+			err, journalctlLine)
 	}
-
 	fmt.Fprintf(t.out, "Started %s.\n\n", strings.Join(units, " and "))
 	return c.showCluster(ctx, t, cluster, config.CoordinatorURLs())
+}
+
+// waitStarted waits until all servers have started, for up to --timeout in total.
+func (c *bundleInstallCommand) waitStarted(ctx context.Context, servers []*admin.Server) error {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	for _, server := range servers {
+		if err := serverStates["startup"].wait(ctx, server); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // showCluster prints what the cluster is still waiting for, or otherwise its status. Installing the last machine
@@ -219,17 +226,15 @@ func (c *bundleInstallCommand) showCluster(
 		}
 
 		s, err := cluster.Status(ctx)
-		if err != nil {
-			if wait.Sleep(waiting, pollInterval) {
-				continue
-			}
-			return fmt.Errorf("%w\nThe servers have started, but have not joined a cluster. "+
-				"Firewalls must allow the ports 7071 and 7081. To see why, run: %s", err, journalctlLine)
+		isHealthy := err == nil && !s.IsDegraded()
+		if !isHealthy && wait.Sleep(waiting, pollInterval) {
+			continue
 		}
 
-		// A cluster that is still degraded after the timeout is shown as it is.
-		if s.IsDegraded() && wait.Sleep(waiting, pollInterval) {
-			continue
+		// The cluster is healthy or the time is up, so the last response is final.
+		if err != nil {
+			return fmt.Errorf("%w\nThe servers have started, but have not joined a cluster. "+
+				"Firewalls must allow the ports 7071 and 7081. To see why, run: %s", err, journalctlLine)
 		}
 		printStatus(t.out, s)
 		return nil

@@ -62,19 +62,19 @@ func (c *debugCommand) Run(ctx context.Context, t *terminal, cluster *admin.Clie
 		return d.writeTo(ctx, t.out)
 	}
 
-	file, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return usageError(err)
+	if err := d.writeFile(ctx, name); err != nil {
+		return err
 	}
-	if err := errors.Join(d.writeTo(ctx, file), file.Close()); err != nil {
-		return errors.Join(err, os.Remove(name))
-	}
+	return c.printResult(t, d.result, d.result.text())
+}
 
-	text := fmt.Sprintf("Wrote %s, with files of %s.", name, plural(len(d.result.Processes), "process", "processes"))
-	for _, what := range slices.Sorted(maps.Keys(d.result.Missing)) {
-		text += fmt.Sprintf("\nMissing: %s: %s", what, d.result.Missing[what])
+// text summarizes the archive, and lists what it lacks.
+func (r *debugResult) text() string {
+	text := fmt.Sprintf("Wrote %s, with files of %s.", r.File, plural(len(r.Processes), "process", "processes"))
+	for _, what := range slices.Sorted(maps.Keys(r.Missing)) {
+		text += fmt.Sprintf("\nMissing: %s: %s", what, r.Missing[what])
 	}
-	return c.printResult(t, d.result, text)
+	return text
 }
 
 // debugArchive collects files from all processes concurrently, so that any number of stuck processes cost only one
@@ -93,6 +93,18 @@ type debugArchive struct {
 	lastErr  error           // the error of the last request that failed
 	writeErr error           // the first error from writing the archive
 	result   debugResult
+}
+
+// writeFile writes the archive to a new file, which it removes again after an error.
+func (d *debugArchive) writeFile(ctx context.Context, name string) error {
+	file, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return usageError(err)
+	}
+	if err := errors.Join(d.writeTo(ctx, file), file.Close()); err != nil {
+		return errors.Join(err, os.Remove(name))
+	}
+	return nil
 }
 
 // writeTo writes the archive. It starts with the configured servers, and continues with every process that they list.
@@ -122,8 +134,8 @@ func (d *debugArchive) collect(ctx context.Context, expected string, server *adm
 	// sender, so err ends the visit only if there is no name.
 	clusterFile := admin.ClusterDiagnostic()
 	clusterJSON, sender, err := server.Download(ctx, clusterFile)
-	name, isNode := processName(sender)
-	if name == "" {
+	process, ok := identifyProcess(sender)
+	if !ok {
 		if err == nil {
 			err = errors.New("the server's ID is not valid")
 		}
@@ -131,36 +143,43 @@ func (d *debugArchive) collect(ctx context.Context, expected string, server *adm
 		return
 	}
 	isExpectedByName := expected != server.URL()
-	if isExpectedByName && name != expected {
-		d.addMissing(expected, fmt.Errorf("%s responds at %s", name, server.URL()))
+	if isExpectedByName && process.name != expected {
+		d.addMissing(expected, fmt.Errorf("%s responds at %s", process.name, server.URL()))
 	}
 
-	isNew, wantsView := d.register(name, isNode)
+	process, isNew := d.register(process)
 	if !isNew {
 		return
 	}
-	d.add(name+"/"+clusterFile.Name, clusterJSON, err)
+	d.add(process.name+"/"+clusterFile.Name, clusterJSON, err)
 
-	// A process's view of the cluster lists the other processes, which are visited in turn.
-	if wantsView {
-		nodesFile := admin.NodesDiagnostic()
-		nodesJSON, _, err := server.Download(ctx, nodesFile)
-		d.visitListed(ctx, clusterJSON, nodesJSON)
-		d.add(name+"/"+nodesFile.Name, nodesJSON, err)
-		if isUnanswered(err) {
+	if process.withView {
+		if err := d.followView(ctx, process, server, clusterJSON); isUnanswered(err) {
 			return // each further file would cost another timeout
 		}
 	}
-	d.download(ctx, name, server, d.remainingFiles(isNode, wantsView))
+	d.download(ctx, process.name, server, d.remainingFiles(process))
+}
+
+// followView downloads a process's list of nodes, and visits those nodes and the coordinators in clusterJSON. It
+// returns the error of the download, which it has already recorded in the archive.
+func (d *debugArchive) followView(
+	ctx context.Context, process debugProcess, server *admin.Server, clusterJSON []byte,
+) error {
+	nodesFile := admin.NodesDiagnostic()
+	nodesJSON, _, err := server.Download(ctx, nodesFile)
+	d.visitListed(ctx, clusterJSON, nodesJSON)
+	d.add(process.name+"/"+nodesFile.Name, nodesJSON, err)
+	return err
 }
 
 // remainingFiles lists the files to download from a process once it has been identified.
-func (d *debugArchive) remainingFiles(isNode, wantsView bool) []admin.Diagnostic {
+func (d *debugArchive) remainingFiles(process debugProcess) []admin.Diagnostic {
 	files := admin.ProcessDiagnostics()
-	if wantsView {
+	if process.withView {
 		files = append(files, admin.ViewDiagnostics()...)
 	}
-	if !isNode {
+	if !process.isNode {
 		files = append(files, admin.CoordinatorDiagnostics()...)
 	}
 	if d.cpuProfile > 0 {
@@ -182,32 +201,38 @@ func (d *debugArchive) download(ctx context.Context, process string, server *adm
 	}
 }
 
-// processName returns the name of a process's directory in the archive, or "" if its ID is missing or unsafe.
-func processName(sender admin.Sender) (name string, isNode bool) {
-	if sender.Node.IsValid() {
-		return "node-" + string(sender.Node), true
-	}
-	if partition.NodeID(sender.Coordinator).IsValid() { // the IDs of coordinators follow the same rules
-		return "coordinator-" + sender.Coordinator, false
-	}
-	return "", false
+// A debugProcess is a node or a coordinator that has responded.
+type debugProcess struct {
+	name     string // the name of its directory in the archive
+	isNode   bool
+	withView bool // the archive includes its view of the cluster
 }
 
-// register records that a process has responded. It reports whether that is the first time, and whether to fetch
-// the process's view of the cluster.
-func (d *debugArchive) register(name string, isNode bool) (isNew, wantsView bool) {
+// identifyProcess returns the sender of a response, or false if its ID is missing or unsafe as a file name.
+func identifyProcess(sender admin.Sender) (debugProcess, bool) {
+	if sender.Node.IsValid() {
+		return debugProcess{name: "node-" + string(sender.Node), isNode: true}, true
+	}
+	if partition.NodeID(sender.Coordinator).IsValid() { // the IDs of coordinators follow the same rules
+		return debugProcess{name: "coordinator-" + sender.Coordinator}, true
+	}
+	return debugProcess{}, false
+}
+
+// register records a process and returns it with withView filled in. It returns false if another visit was first.
+func (d *debugArchive) register(process debugProcess) (debugProcess, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if slices.Contains(d.result.Processes, name) {
-		return false, false
+	if slices.Contains(d.result.Processes, process.name) {
+		return debugProcess{}, false
 	}
 
-	d.result.Processes = append(d.result.Processes, name)
-	if isNode {
+	d.result.Processes = append(d.result.Processes, process.name)
+	if process.isNode {
 		d.nodes++
 	}
-	wantsView = !isNode || d.nodes <= maxNodeViews
-	return true, wantsView
+	process.withView = !process.isNode || d.nodes <= maxNodeViews
+	return process, true
 }
 
 // visitListed visits the coordinators and nodes listed in two downloaded files.

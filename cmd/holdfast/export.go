@@ -57,28 +57,27 @@ func (c *exportCommand) Run(ctx context.Context, t *terminal, kv *client.Client,
 	}
 
 	for item, err := range kv.List(ctx, c.Prefix, client.WithValues()) {
-		if err != nil {
-			return c.handleListError(ctx, t, kv, cluster, &w, err)
+		// Falling back is possible only before the first key, because the snapshot would repeat what was printed.
+		if err != nil && w.keys == 0 && snapshotMaySucceed(ctx, kv, err) {
+			fmt.Fprintln(t.err, err)
+			fmt.Fprintln(t.err, "Partitions have too few replicas in sync, so the export continues as with --snapshot.")
+			return c.exportSnapshot(ctx, t, cluster, &w)
 		}
+		if err != nil {
+			return w.abort(err)
+		}
+
 		if err := w.write(&item); err != nil {
-			return errors.Join(dataError(err), w.out.Flush())
+			return w.abort(err)
 		}
 	}
 	return w.finish()
 }
 
-// handleListError falls back to a snapshot if that may succeed where the list has failed, and no key has been printed
-// yet. Otherwise it ends the export with the error.
-func (c *exportCommand) handleListError(
-	ctx context.Context, t *terminal, kv *client.Client, cluster *admin.Client, w *exportWriter, listErr error,
-) error {
+// snapshotMaySucceed reports whether a snapshot is worth trying after a list has failed with listErr.
+func snapshotMaySucceed(ctx context.Context, kv *client.Client, listErr error) bool {
 	isUnavailable := exitCodeOf(dataError(listErr)) == exitNotApplied
-	if w.keys == 0 && isUnavailable && isBelowMinInSync(ctx, kv) {
-		fmt.Fprintln(t.err, listErr)
-		fmt.Fprintln(t.err, "Partitions have too few replicas in sync, so the export continues as with --snapshot.")
-		return c.exportSnapshot(ctx, t, cluster, w)
-	}
-	return errors.Join(dataError(listErr), w.out.Flush())
+	return isUnavailable && isBelowMinInSync(ctx, kv)
 }
 
 // isBelowMinInSync reports whether any partition is short of in-sync replicas. A new primary then cannot commit its
@@ -171,6 +170,9 @@ func (w *exportWriter) finish() error {
 	return errors.Join(err, w.out.Flush())
 }
 
+// abort flushes an incomplete export, and returns its error with an exit code.
+func (w *exportWriter) abort(err error) error { return errors.Join(dataError(err), w.out.Flush()) }
+
 // parseExportLine decodes a key or the end marker. It rejects invalid Unicode and duplicate or unknown fields, because
 // guessing at their meaning could write the wrong key.
 func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
@@ -184,21 +186,27 @@ func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
 		}
 		return item, false, fmt.Errorf("line %.80q: %w", line, err)
 	}
+	if err := item.validate(); err != nil {
+		return item, false, fmt.Errorf("line %.80q %w", line, err)
+	}
+	return item, false, nil
+}
 
+// validate checks that a line has exactly one key and one value. Its error continues a sentence that names the line.
+func (item *exportLine) validate() error {
 	lacksKey := len(item.Bytes()) == 0 || item.IsPrefix
 	lacksValue := item.Value == nil && item.ValueBase64 == nil
 	switch {
 	case item.Text != "" && item.Base64 != nil:
-		err = fmt.Errorf("line %.80q has both key and key_base64: leave one out", line)
+		return errors.New("has both key and key_base64: leave one out")
 	case item.Value != nil && item.ValueBase64 != nil:
-		err = fmt.Errorf("line %.80q has both value and value_base64: leave one out", line)
+		return errors.New("has both value and value_base64: leave one out")
 	case lacksKey || lacksValue:
-		err = fmt.Errorf("line %.80q has no key or no value: use the output of holdfast export", line)
+		return errors.New("has no key or no value: use the output of holdfast export")
 	case item.ExpiresIn != nil:
-		err = fmt.Errorf("line %.80q uses expires_in, which lacks a start time: "+
-			"use expires_at, as holdfast export does", line)
+		return errors.New("uses expires_in, which lacks a start time: use expires_at, as holdfast export does")
 	}
-	return item, false, err
+	return nil
 }
 
 // isExportEnd reports whether a line is the end marker, even if another tool has reformatted it.

@@ -45,16 +45,10 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.
 	complete, err := importLines(ctx, in, importer.New(kv), progress)
 	progress.close()
 
-	// Report what was imported even if the import then failed.
 	if complete && progress.failed > 0 {
 		fmt.Fprintln(t.out, exportEnd)
 	}
-	fmt.Fprintf(t.err, "%s.\n", plural(progress.done, "key imported", "keys imported"))
-	if progress.expired > 0 {
-		fmt.Fprintf(t.err, "%s since the export. "+
-			"Expired lines were skipped, so their keys keep any earlier value, even one from this import.\n",
-			plural(progress.expired, "key has expired", "keys have expired"))
-	}
+	printImportCounts(t.err, progress) // even a failed import may have written keys
 
 	switch {
 	case err != nil:
@@ -67,6 +61,16 @@ func (c *importCommand) importFile(ctx context.Context, t *terminal, kv *client.
 			exportEnd)
 	}
 	return nil
+}
+
+// printImportCounts reports how many of a file's keys were imported, and how many had expired.
+func printImportCounts(w io.Writer, progress *importProgress) {
+	fmt.Fprintf(w, "%s.\n", plural(progress.done, "key imported", "keys imported"))
+	if progress.expired > 0 {
+		fmt.Fprintf(w, "%s since the export. "+
+			"Expired lines were skipped, so their keys keep any earlier value, even one from this import.\n",
+			plural(progress.expired, "key has expired", "keys have expired"))
+	}
 }
 
 // sizeOf returns the size of a file, or 0 if it is unknown.

@@ -40,12 +40,16 @@ func (c *keyCensus) add(k *redissource.Key) {
 	}
 
 	if size := len(k.Record.Value); collection.IsLarge(k.Record.ContentType, size) {
-		c.large++
-		name := fmt.Sprintf("db %d, %s %q", k.Database, k.Type, k.Name)
-		c.largest = append(c.largest, largeCollection{name: name, bytes: size})
-		slices.SortStableFunc(c.largest, func(a, b largeCollection) int { return cmp.Compare(b.bytes, a.bytes) })
-		c.largest = c.largest[:min(len(c.largest), maxNamedCollections)]
+		c.addLarge(largeCollection{name: fmt.Sprintf("db %d, %s %q", k.Database, k.Type, k.Name), bytes: size})
 	}
+}
+
+// addLarge counts a large collection, and remembers it if it is among the largest.
+func (c *keyCensus) addLarge(large largeCollection) {
+	c.large++
+	c.largest = append(c.largest, large)
+	slices.SortStableFunc(c.largest, func(a, b largeCollection) int { return cmp.Compare(b.bytes, a.bytes) })
+	c.largest = c.largest[:min(len(c.largest), maxNamedCollections)]
 }
 
 // checkRedis performs a dry run. It reads all keys as an import would, lists those that do not fit, and ends with a
@@ -163,12 +167,7 @@ func checkCommands(u *redissource.Usage) sourceCheck {
 		check.Summary = "Holdfast supports the commands that were called " + period + "."
 	}
 
-	// Commands that belong to no feature are filed under "", which sorts first but should be listed last.
-	features := slices.Sorted(maps.Keys(needed))
-	if _, hasOthers := needed[""]; hasOthers {
-		features = append(features[1:], "")
-	}
-	for _, feature := range features {
+	for _, feature := range sortedFeatures(needed) {
 		calls := countList(needed[feature], u.Calls)
 		check.Details = append(check.Details, fmt.Sprintf("- %s: %s", cmp.Or(feature, "other"), calls))
 	}
@@ -176,6 +175,16 @@ func checkCommands(u *redissource.Usage) sourceCheck {
 		check.Details = append(check.Details, "Ignored as administrative: "+countList(ignored, u.Calls)+".")
 	}
 	return check
+}
+
+// sortedFeatures returns the features of a map from features to commands in alphabetical order. Commands that belong
+// to no feature are filed under "", which comes last.
+func sortedFeatures(commands map[string][]string) []string {
+	features := slices.Sorted(maps.Keys(commands))
+	if _, hasOthers := commands[""]; hasOthers {
+		return append(features[1:], "") // "" was sorted first
+	}
+	return features
 }
 
 // ageText rounds a duration down to its largest unit.

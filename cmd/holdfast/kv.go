@@ -167,16 +167,20 @@ func (f writeFlags) options() (options []client.Option, err error) {
 	case f.IfAbsent:
 		options = append(options, client.IfAbsent())
 	case len(f.IfMatch) > 0:
-		tags := make([]string, len(f.IfMatch))
-		for i, tag := range f.IfMatch {
-			tags[i] = tag
-			if tag != "*" && !strings.HasPrefix(tag, `"`) {
-				tags[i] = `"` + tag + `"` // the shell has removed the quotes
-			}
-		}
-		options = append(options, client.IfMatch(tags...))
+		options = append(options, client.IfMatch(quoteETags(f.IfMatch)...))
 	}
 	return options, nil
+}
+
+// quoteETags restores the quotes that are part of an ETag, if the shell has removed them.
+func quoteETags(tags []string) []string {
+	quoted := slices.Clone(tags)
+	for i, tag := range tags {
+		if tag != "*" && !strings.HasPrefix(tag, `"`) {
+			quoted[i] = `"` + tag + `"`
+		}
+	}
+	return quoted
 }
 
 type putCommand struct {

@@ -106,10 +106,14 @@ func (c *removeCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cli
 	if err := remove(ctx, t, cluster); err != nil {
 		return err
 	}
-	if !c.Revoke {
-		return nil
+	if c.Revoke {
+		return c.revokeCertificates(ctx, t, cluster)
 	}
+	return nil
+}
 
+// revokeCertificates keeps the removed node from joining again.
+func (c *removeCommand) revokeCertificates(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	result, err := c.forStep(cluster, "revoke").RevokeCertificates(ctx, admin.CertificateSubject("node/"+c.Node))
 	if err != nil {
 		return fmt.Errorf("%s is removed, but its certificates are still valid: %w", c.Node, err)

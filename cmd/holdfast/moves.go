@@ -128,8 +128,18 @@ const quietPolls = 3
 // watch displays moves until none is in progress or planned.
 func (c *movesListCommand) watch(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	display := newMoveDisplay(t.out)
-	defer display.close()
+	err := waitForMoves(ctx, cluster, display)
+	display.close()
+	if err != nil {
+		return err
+	}
 
+	_, err = fmt.Fprintln(t.out, "No moves left.")
+	return err
+}
+
+// waitForMoves updates the display until quietPolls consecutive polls have found no moves.
+func waitForMoves(ctx context.Context, cluster *admin.Client, display *moveDisplay) error {
 	for quiet := 0; quiet < quietPolls; {
 		moves, err := cluster.Moves(ctx)
 		if err != nil {
@@ -150,10 +160,7 @@ func (c *movesListCommand) watch(ctx context.Context, t *terminal, cluster *admi
 			return ctx.Err()
 		}
 	}
-
-	display.close() // remove the bars before printing; closing twice is harmless
-	_, err := fmt.Fprintln(t.out, "No moves left.")
-	return err
+	return nil
 }
 
 // countRemainingMoves returns the number of moves in progress. If there are none, it counts the planned ones that may

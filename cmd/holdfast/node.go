@@ -139,13 +139,20 @@ func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 		return usageError(err)
 	}
 
-	tuneCtx, stopTuning := context.WithCancel(running)
-	var tuner sync.WaitGroup
-	tuner.Go(func() { memlimit.TuneGC(tuneCtx) })
-	defer tuner.Wait()
-	defer stopTuning() // this runs before Wait, which would otherwise block
-
+	stopTuner := startGCTuner(running)
+	defer stopTuner()
 	return c.runNode(ctx, running, config)
+}
+
+// startGCTuner tunes the garbage collector in the background. stop ends the goroutine and waits for it.
+func startGCTuner(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var tuner sync.WaitGroup
+	tuner.Go(func() { memlimit.TuneGC(ctx) })
+	return func() {
+		cancel()
+		tuner.Wait()
+	}
 }
 
 // runNode runs a node until a signal cancels ctx, or until the node fails. running is derived from ctx. A failure
@@ -164,10 +171,14 @@ func (c *nodeCommand) runNode(ctx, running context.Context, config dataplane.Con
 	if hasFailed {
 		return errors.Join(context.Cause(running), closeFailedNode(node.Close))
 	}
+	return c.shutDown(context.WithoutCancel(ctx), node)
+}
 
-	// Shut down gracefully: give load balancers time to notice, then hand the partitions over.
-	node.Withdraw(context.WithoutCancel(ctx), c.shutdownDelay())
-	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.ShutdownTimeout)
+// shutDown stops a node gracefully. It gives load balancers time to notice, and then hands the partitions over.
+func (c *nodeCommand) shutDown(ctx context.Context, node *dataplane.DataNode) error {
+	node.Withdraw(ctx, c.shutdownDelay())
+
+	leaving, cancel := context.WithTimeout(ctx, c.ShutdownTimeout)
 	defer cancel()
 	node.Leave(leaving)
 	return node.Close()

@@ -56,19 +56,7 @@ func (d *moveDisplay) update(moves *mapjson.Moves) {
 	current := map[partition.ID]bool{}
 	for _, move := range moves.Moves {
 		current[move.Partition] = true
-		known := d.active[move.Partition]
-		if known != nil && known.move.StartVersion != move.StartVersion { // the partition has begun another move
-			d.showEnd(known)
-			known = nil
-		}
-
-		if known == nil {
-			known = &displayedMove{move: move}
-			known.text.Store(&move.Step) // the bar may be drawn before its first update
-			d.active[move.Partition] = known
-			d.showStart(known)
-		}
-		known.update(move)
+		d.findOrStart(move).update(move)
 	}
 
 	for id, known := range d.active {
@@ -77,6 +65,22 @@ func (d *moveDisplay) update(moves *mapjson.Moves) {
 			delete(d.active, id)
 		}
 	}
+}
+
+// findOrStart returns the entry of a move. If the move is new, it replaces any earlier move of the same partition.
+func (d *moveDisplay) findOrStart(move mapjson.Move) *displayedMove {
+	if known := d.active[move.Partition]; known != nil {
+		if known.move.StartVersion == move.StartVersion {
+			return known
+		}
+		d.showEnd(known)
+	}
+
+	started := &displayedMove{move: move}
+	started.text.Store(&move.Step) // the bar may be drawn before its first update
+	d.active[move.Partition] = started
+	d.showStart(started)
+	return started
 }
 
 func (d *moveDisplay) showStart(m *displayedMove) {

@@ -71,26 +71,10 @@ func (c *recoverPartitionCommand) recoverOne(
 
 // recoverAll recovers every waiting partition, skipping those whose recovery the coordinators reject.
 func (c *recoverPartitionCommand) recoverAll(ctx context.Context, t *terminal, cluster *admin.Client) error {
-	waiting, err := cluster.WaitingPartitions(ctx)
+	promotions, reasons, err := c.promoteAll(ctx, cluster)
 	if err != nil {
 		return err
 	}
-
-	var promotions []*adminjson.PartitionRecovery
-	reasons := map[partition.ID]string{}
-	for _, p := range waiting {
-		promoted, err := c.forPartition(cluster, p.ID).RecoverPartition(ctx, p.ID, partition.NodeID(c.Node))
-		switch {
-		case errors.Is(err, admin.ErrRejected):
-			// Without the partition's name, equal reasons can be printed together.
-			reasons[p.ID] = strings.TrimPrefix(err.Error(), fmt.Sprintf("recover %v: ", p.ID))
-		case err != nil:
-			return fmt.Errorf("stopped after %s: %w", plural(len(promotions), "partition", "partitions"), err)
-		default:
-			promotions = append(promotions, promoted)
-		}
-	}
-
 	anyRejected, err := printRemainingRejections(ctx, t, cluster, reasons)
 	if err != nil {
 		return err
@@ -103,6 +87,33 @@ func (c *recoverPartitionCommand) recoverAll(ctx context.Context, t *terminal, c
 		}
 	}
 	return c.printRecoveries(t, results, anyRejected)
+}
+
+// promoteAll tries to promote a replica of every waiting partition. It returns the promotions that have succeeded, and
+// the coordinators' reasons for rejecting the others.
+func (c *recoverPartitionCommand) promoteAll(
+	ctx context.Context, cluster *admin.Client,
+) (promotions []*adminjson.PartitionRecovery, reasons map[partition.ID]string, err error) {
+	waiting, err := cluster.WaitingPartitions(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	reasons = map[partition.ID]string{}
+	for _, p := range waiting {
+		promoted, err := c.forPartition(cluster, p.ID).RecoverPartition(ctx, p.ID, partition.NodeID(c.Node))
+		switch {
+		case errors.Is(err, admin.ErrRejected):
+			// Without the partition's name, equal reasons can be printed together.
+			reasons[p.ID] = strings.TrimPrefix(err.Error(), fmt.Sprintf("recover %v: ", p.ID))
+		case err != nil:
+			count := plural(len(promotions), "partition", "partitions")
+			return nil, nil, fmt.Errorf("stopped after %s: %w", count, err)
+		default:
+			promotions = append(promotions, promoted)
+		}
+	}
+	return promotions, reasons, nil
 }
 
 // printRemainingRejections prints why recoveries were rejected, except for partitions that have recovered on their own
@@ -167,10 +178,13 @@ func (c *recoverPartitionCommand) recoverOneUnsafely(
 // recoverAllUnsafely is like recoverOneUnsafely for every waiting partition, with a single confirmation. It skips
 // partitions whose recovery the coordinators reject.
 func (c *recoverPartitionCommand) recoverAllUnsafely(ctx context.Context, t *terminal, cluster *admin.Client) error {
-	previews, anyRejected, err := c.previewAll(ctx, t, cluster)
+	previews, rejections, err := c.previewAll(ctx, cluster)
 	if err != nil {
 		return err
 	}
+
+	printPossibleLosses(t, previews)
+	rejections.print(t, "rejected: ")
 	if len(previews) > 0 && !c.Yes {
 		if err := t.confirm(ctx); err != nil {
 			return err
@@ -183,20 +197,20 @@ func (c *recoverPartitionCommand) recoverAllUnsafely(ctx context.Context, t *ter
 			return fmt.Errorf("stopped after %s: %w", plural(i, "partition", "partitions"), err)
 		}
 	}
-	return c.printRecoveries(t, results, anyRejected)
+	return c.printRecoveries(t, results, !rejections.isEmpty())
 }
 
-// previewAll prints and returns the previews of an unsafe recovery for all waiting partitions.
+// previewAll returns the previews of an unsafe recovery for all waiting partitions, and the reasons why some of them
+// cannot be recovered.
 func (c *recoverPartitionCommand) previewAll(
-	ctx context.Context, t *terminal, cluster *admin.Client,
-) (previews []*adminjson.PartitionRecovery, anyRejected bool, err error) {
+	ctx context.Context, cluster *admin.Client,
+) (previews []*adminjson.PartitionRecovery, rejections *partitionGroups, err error) {
 	waiting, err := cluster.WaitingPartitions(ctx)
 	if err != nil {
-		return nil, false, err
+		return nil, nil, err
 	}
 
-	losses := newPartitionGroups()
-	rejections := newPartitionGroups()
+	rejections = newPartitionGroups()
 	for _, p := range waiting {
 		preview, err := c.forPartition(cluster, p.ID).PreviewUnsafeRecovery(ctx, p.ID, partition.NodeID(c.Node))
 		switch {
@@ -205,7 +219,7 @@ func (c *recoverPartitionCommand) previewAll(
 			reason := strings.TrimPrefix(err.Error(), fmt.Sprintf("recover %v with data loss: ", p.ID))
 			rejections.add(reason, p.ID)
 		case err != nil:
-			return nil, false, err
+			return nil, nil, err
 		case preview.Node == p.AbsentPrimary:
 			// Promoting the absent primary again would leave the partition unavailable.
 			reason := fmt.Sprintf("the only replica is on %s, which is not live: "+
@@ -213,16 +227,23 @@ func (c *recoverPartitionCommand) previewAll(
 			rejections.add(reason, p.ID)
 		default:
 			previews = append(previews, preview)
-			losses.add(previewText(preview), p.ID)
 		}
 	}
+	return previews, rejections, nil
+}
 
-	losses.print(t, "")
-	if len(previews) > 0 {
-		fmt.Fprintln(t.err, tornTransactionsText)
+// printPossibleLosses warns of the data that the previewed recoveries may lose.
+func printPossibleLosses(t *terminal, previews []*adminjson.PartitionRecovery) {
+	if len(previews) == 0 {
+		return
 	}
-	rejections.print(t, "rejected: ")
-	return previews, !rejections.isEmpty(), nil
+
+	losses := newPartitionGroups()
+	for _, preview := range previews {
+		losses.add(previewText(preview), preview.Partition)
+	}
+	losses.print(t, "")
+	fmt.Fprintln(t.err, tornTransactionsText)
 }
 
 // previewText describes what an unsafe recovery would do to a partition.

@@ -21,7 +21,7 @@ type recoverSalvageCommand struct {
 
 // Run prints the values that are certainly current as an export, and reports uncertain ones on standard error.
 // It does not contact any server.
-func (c *recoverSalvageCommand) Run(ctx context.Context, t *terminal) (err error) {
+func (c *recoverSalvageCommand) Run(ctx context.Context, t *terminal) error {
 	var dirs []string
 	for _, dir := range c.Dirs {
 		dirs = append(dirs, string(dir))
@@ -36,25 +36,31 @@ func (c *recoverSalvageCommand) Run(ctx context.Context, t *terminal) (err error
 		return usageError(err)
 	}
 
+	if c.Uncertain == "" {
+		return c.export(ctx, t, source, only, io.Discard) // uncertain values are only counted
+	}
+	file, err := os.OpenFile(c.Uncertain, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return usageErrorf("--uncertain: want a new file: %w", err)
+	}
+	err = c.export(ctx, t, source, only, file)
+
+	// A failed close replaces the result. Joined with a silentExit, its message would not be printed.
+	if closeErr := file.Close(); closeErr != nil {
+		return closeErr
+	}
+	return err
+}
+
+// export writes the certain values to standard output and the others to uncertain, and then prints the summary.
+func (c *recoverSalvageCommand) export(
+	ctx context.Context, t *terminal, source *salvage.Source, only []partition.ID, uncertain io.Writer,
+) error {
 	out := salvageOutput{
 		certain:   exportWriter{out: bufio.NewWriter(t.out)},
-		uncertain: exportWriter{out: bufio.NewWriter(io.Discard)}, // without --uncertain, these are only counted
+		uncertain: exportWriter{out: bufio.NewWriter(uncertain)},
 		report:    t.err,
 	}
-	if c.Uncertain != "" {
-		file, openErr := os.OpenFile(c.Uncertain, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-		if openErr != nil {
-			return usageErrorf("--uncertain: want a new file: %w", openErr)
-		}
-		defer func() {
-			// A failed close replaces the result. Joined with a silentExit, its message would not be printed.
-			if closeErr := file.Close(); closeErr != nil {
-				err = closeErr
-			}
-		}()
-		out.uncertain.out.Reset(file)
-	}
-
 	if err := source.Run(ctx, only, &out); err != nil {
 		return err
 	}

@@ -181,24 +181,27 @@ func newParser(line *commandLine, out, errOut io.Writer, options ...kong.Option)
 // onlyCommand restricts the parser to the command that the arguments begin with, if any. kong takes 25 ms to build
 // all commands, whereas a whole run with just one takes about 3 ms.
 func onlyCommand(args []string) kong.Option {
-	var otherFields []string
-	beginsWithCommand := false
-	for field := range reflect.TypeFor[commandLine]().Fields() {
-		if _, isCommand := field.Tag.Lookup("cmd"); !isCommand {
-			continue
-		}
-		name := strings.ToLower(wordBoundary.ReplaceAllString(field.Name, "$1-$2"))
-		if len(args) > 0 && args[0] == name {
-			beginsWithCommand = true
-		} else {
-			otherFields = append(otherFields, field.Name)
-		}
-	}
-
-	if !beginsWithCommand {
+	fields := commandFields()
+	selected := slices.IndexFunc(fields, func(field string) bool {
+		name := strings.ToLower(wordBoundary.ReplaceAllString(field, "$1-$2"))
+		return len(args) > 0 && args[0] == name
+	})
+	if selected < 0 {
 		return kong.IgnoreFields() // keep all commands
 	}
-	return kong.IgnoreFields(`^commandLine\.(` + strings.Join(otherFields, "|") + `)$`)
+
+	others := slices.Delete(fields, selected, selected+1)
+	return kong.IgnoreFields(`^commandLine\.(` + strings.Join(others, "|") + `)$`)
+}
+
+// commandFields returns the names of the fields of commandLine that are commands.
+func commandFields() (names []string) {
+	for field := range reflect.TypeFor[commandLine]().Fields() {
+		if _, isCommand := field.Tag.Lookup("cmd"); isCommand {
+			names = append(names, field.Name)
+		}
+	}
+	return names
 }
 
 // wordBoundary matches where a field name such as WaitReady takes a dash in the command's name.

@@ -161,19 +161,12 @@ func (f securityFlags) openCertificates(
 		return nil, func() {}, nil
 	}
 
-	var hosts []string
-	for _, address := range advertised {
-		// Invalid addresses are left for Config.Validate to report.
-		if host, err := parseHost(address); err == nil && !isUnspecified(host) {
-			hosts = append(hosts, host)
-		}
-	}
 	store, err = certs.Open(certs.Config{
 		Dir:     string(f.CertsDir),
 		Cluster: f.ClusterName,
 		Role:    role,
 		Name:    id,
-		Hosts:   hosts,
+		Hosts:   specificHosts(advertised),
 		Logger:  log,
 	})
 	if err != nil {
@@ -186,6 +179,17 @@ func (f securityFlags) openCertificates(
 		stop()
 		store.Close()
 	}, nil
+}
+
+// specificHosts returns the hosts of the addresses that name one. It leaves invalid addresses for Config.Validate to
+// report.
+func specificHosts(addresses []string) (hosts []string) {
+	for _, address := range addresses {
+		if host, err := parseHost(address); err == nil && !isUnspecified(host) {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
 }
 
 // authorizationFlags configure how nodes and coordinators enforce the RBAC policy.

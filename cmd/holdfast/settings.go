@@ -100,7 +100,11 @@ func (c *settingsSetCommand) Run(ctx context.Context, t *terminal, cluster *admi
 	if err != nil {
 		return err
 	}
+	return c.printResult(t, done, replicationText(s))
+}
 
+// replicationText describes the replication settings, and warns if min-in-sync is at either extreme.
+func replicationText(s *partition.Settings) string {
 	text := fmt.Sprintf("Each partition has %s. A write needs %d in sync.",
 		plural(s.ReplicationFactor, "replica", "replicas"), s.MinInSync)
 	switch s.MinInSync {
@@ -109,7 +113,7 @@ func (c *settingsSetCommand) Run(ctx context.Context, t *terminal, cluster *admi
 	case 1:
 		text += " The loss of one disk may lose acknowledged writes."
 	}
-	return c.printResult(t, done, text)
+	return text
 }
 
 // parseSetting converts the command's arguments into a change of one setting.

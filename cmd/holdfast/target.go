@@ -76,14 +76,18 @@ func sourceOf(parsed *kong.Context, flag *kong.Flag) flagSource {
 	return fromDefault
 }
 
-// applyTarget chooses the cluster of a client command and sets its --server accordingly, by the rules in
-// docs/reference/configuration.md. It chooses a cluster that the user did not name only if no other could be meant.
-func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f credentialFlags) (chosen target, err error) {
+// targetFlags describes how the user has set the flags that compete with --cluster.
+type targetFlags struct {
+	server    *kong.Flag
+	hasServer bool // --server replaces the cluster's addresses
+	hasCerts  bool // --certs-dir replaces the cluster's certificates
+}
+
+func readTargetFlags(parsed *kong.Context, f credentialFlags) targetFlags {
 	flags := map[string]*kong.Flag{}
 	for _, flag := range parsed.Flags() {
 		flags[flag.Name] = flag
 	}
-	server := flags["server"]
 
 	// --server and --certs-dir override --cluster unless they come from a weaker source.
 	clusterSource := fromDefault
@@ -94,37 +98,49 @@ func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f crede
 		from := sourceOf(parsed, flag)
 		return from != fromDefault && from >= clusterSource
 	}
-	hasServer := overridesCluster(server)
-	hasCerts := overridesCluster(flags["certs-dir"])
-
-	switch {
-	case f.Cluster != "":
-		chosen, err = t.namedTarget(f.Cluster)
-	case hasCerts:
-		// The user has supplied the certificates, so no installed cluster is involved.
-	case hasServer:
-		chosen = t.targetWithServer(server.Target.Interface().([]string))
-	default:
-		chosen, err = t.onlyTarget(ctx)
+	return targetFlags{
+		server:    flags["server"],
+		hasServer: overridesCluster(flags["server"]),
+		hasCerts:  overridesCluster(flags["certs-dir"]),
 	}
+}
+
+// applyTarget chooses the cluster of a client command and sets its --server accordingly, by the rules in
+// docs/reference/configuration.md.
+func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f credentialFlags) (target, error) {
+	flags := readTargetFlags(parsed, f)
+	chosen, err := t.chooseTarget(ctx, f.Cluster, flags)
 	if err != nil {
 		return target{}, usageError(err)
 	}
-
-	if hasCerts {
+	if flags.hasCerts {
 		chosen.identity = certs.Config{Dir: string(f.CertsDir), Role: certs.Client}
 	}
-	if hasServer {
+
+	switch {
+	case flags.hasServer:
 		chosen.hint = "" // the advice concerns the cluster's own addresses, which --server replaces
-		return chosen, nil
-	}
-	if len(chosen.servers) == 0 { // no cluster was found, so --server keeps its default
+	case len(chosen.servers) == 0: // no cluster was found, so --server keeps its default
 		chosen.hint = "No server is running at " + defaultServer + ", the default. " +
 			"Specify one with --server, choose an installed cluster with --cluster, or start holdfast dev."
-		return chosen, nil
+	default:
+		chosen.setServerFlag(flags.server)
 	}
-	chosen.setServerFlag(server)
 	return chosen, nil
+}
+
+// chooseTarget returns the named cluster. Without a name, it chooses a cluster only if no other could be meant.
+func (t *terminal) chooseTarget(ctx context.Context, name string, flags targetFlags) (target, error) {
+	switch {
+	case name != "":
+		return t.namedTarget(name)
+	case flags.hasCerts:
+		return target{}, nil // the user has supplied the certificates, so no installed cluster is involved
+	case flags.hasServer:
+		return t.targetWithServer(flags.server.Target.Interface().([]string)), nil
+	default:
+		return t.onlyTarget(ctx)
+	}
 }
 
 // setServerFlag sets --server to the target's addresses. The tag "each" marks a command that runs on every listed

@@ -99,18 +99,8 @@ func explainWrite(r client.ResponseInfo) string { return explainRoute(r, true /*
 // becomes: received by n4, which has no replica of partition-12; forwarded to n2, the primary; stored on
 // n2, n1 and n3; 1.2 ms.
 func explainRoute(r client.ResponseInfo, wrote bool) string {
-	received := "received by " + r.Node
+	parts := []string{"received by " + describeReceiver(r)}
 	server := r.Node
-	switch r.Role {
-	case "primary":
-		received += ", the primary of " + r.Partition
-	case "replica":
-		received += ", a secondary of " + r.Partition
-	case "none":
-		received += ", which has no replica of " + r.Partition
-	}
-
-	parts := []string{received}
 	route, _ := r.ParseRoute() // without a route, only the receiving node is named
 	if route.ServedBy != "" && route.ServedBy != r.Node {
 		server = route.ServedBy
@@ -127,6 +117,19 @@ func explainRoute(r client.ResponseInfo, wrote bool) string {
 		parts = append(parts, fmt.Sprintf("%d attempts", r.Attempts))
 	}
 	return strings.Join(append(parts, milliseconds(r.Duration)), "; ")
+}
+
+// describeReceiver names the node that received a request, and its role in the key's partition.
+func describeReceiver(r client.ResponseInfo) string {
+	switch r.Role {
+	case "primary":
+		return r.Node + ", the primary of " + r.Partition
+	case "replica":
+		return r.Node + ", a secondary of " + r.Partition
+	case "none":
+		return r.Node + ", which has no replica of " + r.Partition
+	}
+	return r.Node
 }
 
 func milliseconds(d time.Duration) string {
