@@ -57,31 +57,38 @@ func (c Config) CoordinatorURLs() (urls []string) {
 
 // configOf returns the configuration of a node's machine.
 func (c *Cluster) configOf(node Server) Config {
-	config := Config{Node: c.serverConfig("node", node, NodePort, nodePeerPort)}
-	config.Node.Other["redis-addr"] = net.JoinHostPort(listenHost(node), redisPort)
-	config.Node.Other["coordinators"] = Addresses(c.Coordinators, coordinatorPeerPort)
-	if node.Zone != "" {
-		config.Node.Other["zone"] = node.Zone
+	config := Config{Node: c.nodeConfig(node)}
+	if coordinator, ok := findHost(c.Coordinators, node.Host); ok {
+		config.Coordinator = c.coordinatorConfig(coordinator)
 	}
+	return config
+}
 
-	coordinator, ok := findHost(c.Coordinators, node.Host)
-	if !ok {
-		return config
+func (c *Cluster) nodeConfig(node Server) *ServerConfig {
+	config := c.serverConfig("node", node, NodePort, nodePeerPort)
+	config.Other["redis-addr"] = net.JoinHostPort(listenHost(node), redisPort)
+	config.Other["coordinators"] = Addresses(c.Coordinators, coordinatorPeerPort)
+	if node.Zone != "" {
+		config.Other["zone"] = node.Zone
 	}
+	return config
+}
+
+func (c *Cluster) coordinatorConfig(coordinator Server) *ServerConfig {
 	initial := map[string]string{}
 	for _, s := range c.Coordinators {
 		initial[s.ID] = net.JoinHostPort(s.Host, coordinatorPeerPort)
 	}
 
-	config.Coordinator = c.serverConfig("coordinator", coordinator, CoordinatorPort, coordinatorPeerPort)
-	config.Coordinator.Other["initial-cluster"] = initial
+	config := c.serverConfig("coordinator", coordinator, CoordinatorPort, coordinatorPeerPort)
+	config.Other["initial-cluster"] = initial
 	if c.Partitions != 0 {
-		config.Coordinator.Other["partitions"] = c.Partitions
+		config.Other["partitions"] = c.Partitions
 	}
 
 	const defaultReplicas = 3
 	if len(c.Nodes) < defaultReplicas { // the default replication factor would not fit
-		config.Coordinator.Other["replication-factor"] = len(c.Nodes)
+		config.Other["replication-factor"] = len(c.Nodes)
 	}
 	return config
 }

@@ -77,16 +77,9 @@ func Create(r Request) ([]Written, error) {
 		defer func() { _ = lock.Close() }() // nothing is written through the lock, so nothing can be lost
 	}
 
-	for _, step := range []func() error{c.openCluster, c.openCA, c.addServers, c.addAdmin} {
-		if err := step(); err != nil {
-			return nil, err
-		}
+	if err := c.collectFiles(); err != nil {
+		return nil, err
 	}
-	if !r.Renew { // a renewal does not change the cluster's description
-		clusterFile := filepath.Join(c.dir, ClusterFile)
-		c.files = append(c.files, file{path: clusterFile, content: c.cluster.encode(), replace: !c.isNew})
-	}
-
 	if err := writeAll(c.files); err != nil {
 		return nil, err
 	}
@@ -105,6 +98,29 @@ func (r Request) validate() error {
 		errs = append(errs, fmt.Errorf("--partitions %d: want a power of two, 1 to %d", n, partition.MaxPartitions))
 	}
 	return errors.Join(errs...)
+}
+
+// collectFiles fills c.files and c.written.
+func (c *creation) collectFiles() error {
+	if err := c.openCluster(); err != nil {
+		return err
+	}
+	if err := c.openCA(); err != nil {
+		return err
+	}
+
+	// The servers come first, because the administrator's bundle and ClusterFile list them.
+	if err := c.addServers(); err != nil {
+		return err
+	}
+	if err := c.addAdmin(); err != nil {
+		return err
+	}
+	if !c.Renew { // a renewal does not change the cluster's description
+		clusterFile := filepath.Join(c.dir, ClusterFile)
+		c.files = append(c.files, file{path: clusterFile, content: c.cluster.encode(), replace: !c.isNew})
+	}
+	return nil
 }
 
 // openCluster sets c.cluster to the stored description of the cluster or, for a new cluster, to one without servers.

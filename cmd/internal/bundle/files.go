@@ -57,6 +57,9 @@ type undoLog []func() error
 // addCreated records a new file or directory, which a rollback removes.
 func (u *undoLog) addCreated(path string) { *u = append(*u, func() error { return os.Remove(path) }) }
 
+// addReplaced records the previous state of a file, which a rollback writes back.
+func (u *undoLog) addReplaced(old file) { *u = append(*u, old.writeAtomically) }
+
 // run reverts the changes in reverse order, so that each directory is empty when it is removed.
 func (u *undoLog) run() error {
 	var errs []error
@@ -71,18 +74,25 @@ func (f file) write(undo *undoLog) error {
 	if err := f.makeDir(filepath.Dir(f.path), undo); err != nil {
 		return err
 	}
-
 	if f.replace {
-		content, err := readRegular(f.path)
-		if err != nil {
-			return err
-		}
-		old := f
-		old.content = content
-		*undo = append(*undo, old.writeAtomically)
-		return f.writeAtomically()
+		return f.overwrite(undo)
+	}
+	return f.create(undo)
+}
+
+func (f file) overwrite(undo *undoLog) error {
+	content, err := readRegular(f.path)
+	if err != nil {
+		return err
 	}
 
+	old := f
+	old.content = content
+	undo.addReplaced(old)
+	return f.writeAtomically()
+}
+
+func (f file) create(undo *undoLog) error {
 	// Reserve the name first, because a rename would silently replace a file that another process has just created.
 	empty, err := os.OpenFile(f.path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {

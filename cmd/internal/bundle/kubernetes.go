@@ -31,17 +31,7 @@ func (c *creation) addSecrets() error {
 		return err
 	}
 
-	if c.isNew {
-		c.cluster.Kubernetes = &Kubernetes{Namespace: c.Namespace, Hosts: c.Hosts}
-	}
-	deployment := c.cluster.Kubernetes
-	oldNodes := deployment.Nodes
-	if c.Pods != 0 {
-		deployment.Nodes = c.Pods
-	} else if deployment.Nodes == 0 {
-		deployment.Nodes = coordinatorCount // by default, there are as many nodes as coordinators
-	}
-
+	oldNodes := c.updateDeployment()
 	owners := c.secretOwners(oldNodes)
 	if len(owners) == 0 {
 		return fmt.Errorf("cluster %s already has the secrets of %d nodes: "+
@@ -56,8 +46,25 @@ func (c *creation) addSecrets() error {
 		}
 		manifest = append(manifest, encodeYAML("---\n", secret)...)
 	}
-	c.addOutput("secrets.yaml", "kubectl apply -f", "secrets in the namespace "+deployment.Namespace, manifest)
+	description := "secrets in the namespace " + c.cluster.Kubernetes.Namespace
+	c.addOutput("secrets.yaml", "kubectl apply -f", description, manifest)
 	return nil
+}
+
+// updateDeployment applies the request to c.cluster.Kubernetes, and returns the previous number of nodes.
+func (c *creation) updateDeployment() (oldNodes int) {
+	if c.isNew {
+		c.cluster.Kubernetes = &Kubernetes{Namespace: c.Namespace, Hosts: c.Hosts}
+	}
+
+	deployment := c.cluster.Kubernetes
+	oldNodes = deployment.Nodes
+	if c.Pods != 0 {
+		deployment.Nodes = c.Pods
+	} else if deployment.Nodes == 0 {
+		deployment.Nodes = coordinatorCount // by default, there are as many nodes as coordinators
+	}
+	return oldNodes
 }
 
 // secretOwners returns the identities that need a secret: all of them for a new cluster or a renewal, and otherwise
