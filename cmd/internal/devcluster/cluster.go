@@ -155,19 +155,25 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	return errors.Join(errs...)
 }
 
-// addRedis assigns Redis ports to the node at index. They are not stored in the layout, because a real Redis server
-// may have taken one since the last start.
-func (c *Cluster) addRedis(config *dataplane.Config, index int) {
+// redisPorts returns the two Redis ports that the node at index tries first. They are not stored in the layout, because
+// a real Redis server may have taken one since the last start.
+func (c *Cluster) redisPorts(index int) (port, clusterPort int) {
 	const anyPort = 0 // the operating system picks a free port
-	port := anyPort
-	clusterPort := anyPort
-	if c.cfg.RedisPort != anyPort {
-		port = c.cfg.RedisPort + index
-		clusterPort = c.cfg.RedisPort + index + dataplane.RedisClusterPortOffset
+	if c.cfg.RedisPort == anyPort {
+		return anyPort, anyPort
 	}
+
+	port = c.cfg.RedisPort + index
+	clusterPort = port + dataplane.RedisClusterPortOffset
 	if clusterPort > math.MaxUint16 {
-		clusterPort = anyPort
+		return port, anyPort
 	}
+	return port, clusterPort
+}
+
+// addRedis configures the node at index to serve Redis clients.
+func (c *Cluster) addRedis(config *dataplane.Config, index int) {
+	port, clusterPort := c.redisPorts(index)
 	config.RedisAddr = loopback(port)
 	config.RedisClusterAddr = loopback(clusterPort)
 

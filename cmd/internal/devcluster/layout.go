@@ -89,31 +89,32 @@ func createLayout(path string, nodes, firstPort int) (*Layout, error) {
 
 // newLayout gives each server two free loopback ports, searching upward from port.
 func newLayout(nodes, port int) (*Layout, error) {
-	l := &Layout{}
-	add := func(servers *[]Addresses, name string) (err error) {
-		a := Addresses{Name: name}
+	// The nodes come first, so that n1 listens on the port that clients use by default.
+	nodeAddrs, port, err := assignAddresses("n", nodes, port)
+	if err != nil {
+		return nil, err
+	}
+	coordinatorAddrs, _, err := assignAddresses("c", coordinatorCount, port)
+	if err != nil {
+		return nil, err
+	}
+	return &Layout{Coordinators: coordinatorAddrs, Nodes: nodeAddrs}, nil
+}
+
+// assignAddresses returns count servers, named prefix1, prefix2 and so on, with free ports at or above port. It also
+// returns the port to try next.
+func assignAddresses(prefix string, count, port int) (servers []Addresses, next int, err error) {
+	for i := range count {
+		a := Addresses{Name: prefix + strconv.Itoa(i+1)}
 		if a.HTTP, port, err = freeAddress(port); err != nil {
-			return err
+			return nil, 0, err
 		}
 		if a.Peer, port, err = freeAddress(port); err != nil {
-			return err
+			return nil, 0, err
 		}
-		*servers = append(*servers, a)
-		return nil
+		servers = append(servers, a)
 	}
-
-	// The nodes come first, so that n1 listens on the port that clients use by default.
-	for i := range nodes {
-		if err := add(&l.Nodes, "n"+strconv.Itoa(i+1)); err != nil {
-			return nil, err
-		}
-	}
-	for i := range coordinatorCount {
-		if err := add(&l.Coordinators, "c"+strconv.Itoa(i+1)); err != nil {
-			return nil, err
-		}
-	}
-	return l, nil
+	return servers, port, nil
 }
 
 // freeAddress returns the loopback address of the first free port at or above port, and the port to try next.
