@@ -129,16 +129,9 @@ func (s *summarizer) addToSummary(record parsedRecord, next slog.Handler) bool {
 		return false
 	}
 
-	key := record.groupKey
-	g := s.groups[key]
+	g := s.groups[record.groupKey]
 	if g == nil {
-		g = &recordGroup{}
-		s.groups[key] = g
-		wait := summaryInterval
-		if record.isAboutPartition() {
-			wait = partitionDelay
-		}
-		g.timer = time.AfterFunc(wait, func() { s.flush(key, g) })
+		g = s.startGroup(record)
 
 		// The first record of a group waits for others only if it is about a partition. An error does not wait even
 		// then, because it may be the last line before the process exits.
@@ -150,6 +143,20 @@ func (s *summarizer) addToSummary(record parsedRecord, next slog.Handler) bool {
 	g.next = next
 	g.add(record)
 	return true
+}
+
+// startGroup creates an empty group for records like first, and schedules its summary. The caller holds mu.
+func (s *summarizer) startGroup(first parsedRecord) *recordGroup {
+	wait := summaryInterval
+	if first.isAboutPartition() {
+		wait = partitionDelay
+	}
+
+	key := first.groupKey
+	g := &recordGroup{}
+	s.groups[key] = g
+	g.timer = time.AfterFunc(wait, func() { s.flush(key, g) })
+	return g
 }
 
 // add merges a record into the pending summary. The caller holds the summarizer's lock.
