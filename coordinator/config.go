@@ -201,7 +201,12 @@ func (c Config) Validate() error {
 	}
 	errs = append(errs, validateMembers(c.InitialCluster)...)
 	errs = append(errs, c.validateSecurity())
+	errs = append(errs, c.validateSettings()...)
+	return errors.Join(errs...)
+}
 
+// validateSettings returns the errors in the settings of a new cluster.
+func (c *Config) validateSettings() (errs []error) {
 	if err := raftgroup.SettingsWithDefaults(c.Settings).Validate(); err != nil {
 		errs = append(errs, err)
 	}
@@ -211,12 +216,12 @@ func (c Config) Validate() error {
 	isInRange := partitions > 0 && partitions <= partition.MaxPartitions // the range was checked above
 	if isInRange && bits.OnesCount(uint(partitions)) != 1 {
 		nextLower := 1 << (bits.Len(uint(partitions)) - 1)
-		addError("%d partitions: want a power of two, such as %d", partitions, nextLower)
+		errs = append(errs, fmt.Errorf("%d partitions: want a power of two, such as %d", partitions, nextLower))
 	}
 	if c.Settings.Ephemeral && (c.Application == "" || c.Application == DefaultApplication) {
-		addError("ephemeral: data nodes store their data; want an application of your own")
+		errs = append(errs, errors.New("ephemeral: data nodes store their data; want an application of your own"))
 	}
-	return errors.Join(errs...)
+	return errs
 }
 
 // validateSecurity returns an error if the certificates belong to another process, or if there are none
