@@ -68,23 +68,27 @@ var runCallbackName = runtime.FuncForPC(reflect.ValueOf(runCallback).Pointer()).
 // isCallback reports whether its caller runs inside a callback of a client. Such a caller
 // must not wait until all callbacks have returned.
 func isCallback() bool {
-	const skip = 2 // runtime.Callers and isCallback
-	callers := make([]uintptr, 64)
-	n := runtime.Callers(skip, callers)
-	for n == len(callers) { // the stack may be deeper than the buffer
-		callers = make([]uintptr, 2*n)
-		n = runtime.Callers(skip, callers)
-	}
-
-	frames := runtime.CallersFrames(callers[:n])
-	for more := n > 0; more; {
-		var frame runtime.Frame
-		frame, more = frames.Next()
+	frames := runtime.CallersFrames(wholeStack())
+	for {
+		frame, more := frames.Next()
 		if frame.Function == runCallbackName {
 			return true
 		}
+		if !more {
+			return false
+		}
 	}
-	return false
+}
+
+// wholeStack returns the program counters of the calling goroutine, however deep its stack is.
+func wholeStack() []uintptr {
+	const skip = 2 // runtime.Callers and wholeStack
+	for size := 64; ; size *= 2 {
+		callers := make([]uintptr, size)
+		if n := runtime.Callers(skip, callers); n < size {
+			return callers[:n]
+		}
+	}
 }
 
 // hookCall tracks the timeout of one call of a hook.
@@ -117,7 +121,16 @@ func (c *Client) callHook(
 	})
 	defer call.timeout.Stop()
 
-	// The hook runs on its own goroutine, so that runtime.Goexit cannot end ours.
+	err := c.callbacks.callIsolated(name, func() error { return hook(ctx, call) })
+	if err != nil && errors.Is(context.Cause(ctx), errHookTimeout) {
+		return fmt.Errorf("%w: %w", errHookTimeout, err)
+	}
+	return err
+}
+
+// callIsolated is like call, but turns a panic or runtime.Goexit into an error. The hook runs on its own goroutine, so
+// that runtime.Goexit cannot end the caller's.
+func (c *callbacks) callIsolated(name string, hook func() error) error {
 	result := make(chan error, 1)
 	go func() {
 		err := errHookExited // replaced if the hook returns or panics
@@ -127,14 +140,9 @@ func (c *Client) callHook(
 			}
 			result <- err
 		}()
-		c.callbacks.call(name, func() { err = hook(ctx, call) })
+		c.call(name, func() { err = hook() })
 	}()
-
-	err := <-result
-	if err != nil && errors.Is(context.Cause(ctx), errHookTimeout) {
-		return fmt.Errorf("%w: %w", errHookTimeout, err)
-	}
-	return err
+	return <-result
 }
 
 // newHookRetry returns the backoff for a failing hook. It uses no jitter, so that

@@ -184,17 +184,7 @@ func (c *Client) Close(ctx context.Context) error {
 	c.cancel()
 
 	// The cleanup runs on its own goroutine, because it waits for all callbacks, which may include the caller.
-	c.closing.Do(func() {
-		go func() {
-			_ = c.maps.Close(context.WithoutCancel(ctx)) // Close fails only if its context is done
-			c.wg.Wait()
-			c.hooks.waitDone()
-			if c.kv != nil {
-				c.kv.close()
-			}
-			close(c.closed)
-		}()
-	})
+	c.closing.Do(func() { go c.cleanUp(context.WithoutCancel(ctx)) })
 	if inCallback {
 		return nil
 	}
@@ -205,6 +195,17 @@ func (c *Client) Close(ctx context.Context) error {
 	case <-ctx.Done():
 		return fmt.Errorf("close the client: wait for callbacks (%s): %w", c.callbacks.names(), ctx.Err())
 	}
+}
+
+// cleanUp waits for all goroutines and hooks of a cancelled client, and then closes c.closed. ctx must never be done.
+func (c *Client) cleanUp(ctx context.Context) {
+	_ = c.maps.Close(ctx) // Close fails only if its context is done
+	c.wg.Wait()
+	c.hooks.waitDone()
+	if c.kv != nil {
+		c.kv.close()
+	}
+	close(c.closed)
 }
 
 // pause waits for a duration, or until the client is closed.

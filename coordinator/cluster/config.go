@@ -179,7 +179,11 @@ func (c *Config) validateReplication() error {
 	if c.NothingToCopy || hasProtocolFields {
 		return errors.New("the client manages a Storage itself: leave NothingToCopy and Protocol empty")
 	}
+	return c.validateStorageAddrs()
+}
 
+// validateStorageAddrs checks that the other servers can reach this one, and that its listener is not left unprotected.
+func (c *Config) validateStorageAddrs() error {
 	host, port, _ := net.SplitHostPort(c.PeerAddr) // a malformed address has no port
 	hasHost := host != "" && !net.ParseIP(host).IsUnspecified()
 	hasPort := port != "" && port != "0"

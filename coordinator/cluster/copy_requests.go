@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 )
 
@@ -120,23 +121,23 @@ func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.Co
 			return nil, true
 		}
 
-		hint := protocol.CopyHint{
-			Kind:      protocol.CopyRequested,
-			Partition: id,
-			Epoch:     task.event.Epoch,
-			Sequence:  task.event.Sequence,
-		}
-		if task.isOpened() && task.hooksDone >= len(h.mu.hooks) {
-			hint.Kind = protocol.CopyFinished
-		}
-
 		to := protocol.IncarnationOf(task.event.CopyFrom)
 		if out == nil {
 			out = make(map[protocol.NodeIncarnation][]protocol.CopyHint)
 		}
-		out[to] = append(out[to], hint)
+		out[to] = append(out[to], h.hintFor(id, task))
 	}
 	return out, false
+}
+
+// hintFor returns the hint that requests a task's copy or, once all hooks have succeeded, reports it as finished. The
+// caller holds mu.
+func (h *partitionHooks) hintFor(id partition.ID, task *copyTask) protocol.CopyHint {
+	kind := protocol.CopyRequested
+	if task.isOpened() && task.hooksDone >= len(h.mu.hooks) {
+		kind = protocol.CopyFinished
+	}
+	return protocol.CopyHint{Kind: kind, Partition: id, Epoch: task.event.Epoch, Sequence: task.event.Sequence}
 }
 
 // sendHints sends hints through a coordinator. They are lost if via is nil or the link fails, which is harmless

@@ -8,8 +8,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// copyTask is the copy of one partition that this node makes as a learner.
-// partitionHooks.mu guards the fields.
+// copyTask is the copy of one partition that this node makes as a learner. It passes through three states:
+//
+//   - Requested: the node asks the primary to open a copy.
+//   - Opened: the primary has assigned a sequence, and runHooks calls each hook until it succeeds.
+//   - Finished: all hooks have succeeded, which the node reports to the primary.
+//
+// In any state, restart discards the progress and begins another attempt. partitionHooks.mu guards the fields.
 type copyTask struct {
 	// event is the argument of the hooks. Its Sequence identifies the copy that the primary
 	// has opened; until then, Sequence is noSequence.
@@ -67,13 +72,7 @@ func (h *partitionHooks) runHooks(task *copyTask) {
 			return
 		}
 
-		err := h.call(step.ctx, step.hook, step.event, func(p byteProgress) {
-			h.mu.Lock()
-			defer h.mu.Unlock()
-			if task.attempt == step.attempt {
-				task.copied = p
-			}
-		})
+		err := h.call(step.ctx, step.hook, step.event, func(p byteProgress) { h.setProgress(task, step, p) })
 		isSameAttempt := h.endStep(task, step, err)
 
 		switch {
@@ -132,6 +131,15 @@ func (h *partitionHooks) beginStep(task *copyTask) (copyStep, bool) {
 		attempt:   task.attempt,
 		restarted: task.restarted,
 	}, true
+}
+
+// setProgress records the progress that a hook reports, unless the task has been restarted since the step began.
+func (h *partitionHooks) setProgress(task *copyTask, step copyStep, p byteProgress) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if task.attempt == step.attempt {
+		task.copied = p
+	}
 }
 
 // endStep records the result of a hook. The hook counts as done only if the task was not restarted meanwhile.

@@ -160,25 +160,8 @@ func (h *partitionHooks) updateDrops() {
 func (h *partitionHooks) runDrop(id partition.ID) {
 	retry := newHookRetry()
 	for {
-		select {
-		case h.slots <- struct{}{}:
-		case <-h.c.ctx.Done():
-			return
-		}
-		release := sync.OnceFunc(func() { <-h.slots }) // a hook that times out releases its slot early
-
-		ctx, hook := h.beginDrop(id)
-		if hook == nil {
-			release()
-			return
-		}
-		err := h.c.callHook(ctx, "drop "+id.String(), release, func(ctx context.Context, _ *hookCall) error {
-			return hook(ctx, id)
-		})
-		release()
-		deleted := err == nil
-		h.endDrop(id, deleted)
-		if deleted {
+		err := h.attemptDrop(id)
+		if err == nil {
 			return
 		}
 
@@ -186,6 +169,31 @@ func (h *partitionHooks) runDrop(id partition.ID) {
 			"partition", id.String(), "err", err)
 		h.c.pause(retry.NextBackOff())
 	}
+}
+
+// attemptDrop waits for a free slot and calls the drop hook once. It returns the hook's error, and nil if there is
+// nothing to retry: the data is deleted or must not be deleted now, or the client is closed.
+func (h *partitionHooks) attemptDrop(id partition.ID) error {
+	select {
+	case h.slots <- struct{}{}:
+	case <-h.c.ctx.Done():
+		return nil
+	}
+	release := sync.OnceFunc(func() { <-h.slots }) // a hook that times out releases its slot early
+
+	ctx, hook := h.beginDrop(id)
+	if hook == nil {
+		release()
+		return nil
+	}
+	err := h.c.callHook(ctx, "drop "+id.String(), release, func(ctx context.Context, _ *hookCall) error {
+		return hook(ctx, id)
+	})
+	release()
+
+	deleted := err == nil
+	h.endDrop(id, deleted)
+	return err
 }
 
 // beginDrop marks the copy as being deleted, and returns the hook to call with its context. The hook is nil if the

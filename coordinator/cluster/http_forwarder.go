@@ -100,29 +100,35 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	if err := f.serveWithRetries(retryCtx, w, r); err != nil {
+		w.Header().Set("Retry-After", "1")
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	}
+}
+
+// serveWithRetries tries the key's current primary until it serves the request, or until retryCtx is done. If it
+// returns an error, it has not responded, and the request has had no effect.
+func (f HTTPForwarder) serveWithRetries(retryCtx context.Context, w http.ResponseWriter, r *http.Request) error {
 	key := f.Key(r)
-	tried := false
 	for {
 		version := f.Client.Map().Version // read before routing, so that waitToRetry misses no map
 		route, err := f.Client.Protocol().Route(r.Context(), key, notForwarded)
-		if err == nil {
-			tried = true
-			err = f.serveAt(w, r, route)
-			if err == nil {
-				return
+		if err != nil {
+			if !f.Client.waitToRetry(retryCtx, version) {
+				return err
 			}
+			continue // there was no primary to try, so the body is still unread
 		}
 
-		// There is no primary, or the primary did not serve the request.
-		isBodyConsumed := tried && r.GetBody == nil
-		if isBodyConsumed || !f.Client.waitToRetry(retryCtx, version) {
-			w.Header().Set("Retry-After", "1")
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
+		err = f.serveAt(w, r, route)
+		if err == nil {
+			return nil
 		}
-		if tried {
-			r.Body, _ = r.GetBody() // GetBody never fails
+		canResendBody := r.GetBody != nil
+		if !canResendBody || !f.Client.waitToRetry(retryCtx, version) {
+			return err
 		}
+		r.Body, _ = r.GetBody() // GetBody never fails
 	}
 }
 
@@ -245,25 +251,11 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 		},
 		ModifyResponse: func(response *http.Response) error {
 			sent.responded.Store(true)
-
-			// Only the intended process echoes the header, and only if it has served the request.
-			switch {
-			case response.Header.Get(ReceiverHeader) == receiver:
-				response.Header.Del(ReceiverHeader)
-				return nil
-			case response.StatusCode == http.StatusMisdirectedRequest:
-				return errNotServed
-			default:
-				return errOtherNode
-			}
+			return acceptResponse(response, receiver)
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			err = fmt.Errorf("forward the request to %s at %s: %w", route.Node.ID, target.Host, err)
-
-			// A retry is safe only if the node rejected the request, or cannot have received it.
-			var opErr *net.OpError
-			dialFailed := errors.As(err, &opErr) && opErr.Op == "dial"
-			if errors.Is(err, errNotServed) || dialFailed || sent.hasNoConnection() {
+			if sent.hadNoEffect(err) {
 				notServed = err
 				return
 			}
@@ -272,6 +264,20 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 	}
 	proxy.ServeHTTP(w, r.WithContext(ctx))
 	return notServed
+}
+
+// acceptResponse checks and removes the echo of ReceiverHeader. Only the intended process echoes the header, and only
+// if it has served the request.
+func acceptResponse(response *http.Response, receiver string) error {
+	switch {
+	case response.Header.Get(ReceiverHeader) == receiver:
+		response.Header.Del(ReceiverHeader)
+		return nil
+	case response.StatusCode == http.StatusMisdirectedRequest:
+		return errNotServed
+	default:
+		return errOtherNode
+	}
 }
 
 // forwardedRequest is a request on its way to another node. If a machine loses its power or its network,
@@ -292,6 +298,13 @@ func (q *forwardedRequest) watch(ctx context.Context) (context.Context, context.
 		GotConn: func(httptrace.GotConnInfo) { q.connected.Store(true) },
 	})
 	return q.client.untilFailed(ctx, q.to, func() bool { return !q.responded.Load() })
+}
+
+// hadNoEffect reports whether the request is safe to retry after err: the node rejected it, or cannot have received it.
+func (q *forwardedRequest) hadNoEffect(err error) bool {
+	var opErr *net.OpError
+	dialFailed := errors.As(err, &opErr) && opErr.Op == "dial"
+	return errors.Is(err, errNotServed) || dialFailed || q.hasNoConnection()
 }
 
 // hasNoConnection reports whether the request was certainly not sent. It is false if the transport does

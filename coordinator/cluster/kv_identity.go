@@ -60,12 +60,24 @@ func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
 			stored.NodeID)
 	}
 
+	config.Protocol = i.beginIncarnation(replicas)
+	if err := i.save(); err != nil {
+		return nil, err
+	}
+	return i, nil
+}
+
+// beginIncarnation adds a new incarnation to the identity, and returns the configuration with which it registers. The
+// caller must save the identity before the registration.
+func (i *identity) beginIncarnation(replicas []StoredReplica) *ProtocolConfig {
+	stored := &i.stored
 	stored.HighestIncarnation++
 	incarnation := partition.Incarnation{Number: stored.HighestIncarnation, ID: partition.IncarnationID(randomID())}
 	if excess := len(stored.LaterIncarnations) - maxLaterIncarnations; excess > 0 {
 		stored.LaterIncarnations = stored.LaterIncarnations[excess:]
 	}
-	config.Protocol = &ProtocolConfig{
+
+	config := &ProtocolConfig{
 		Store:               stored.Store,
 		Incarnation:         incarnation,
 		ClusterID:           stored.ClusterID,
@@ -79,10 +91,7 @@ func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
 
 	// Until the coordinators accept this incarnation, the next start must report it too.
 	stored.LaterIncarnations = append(stored.LaterIncarnations, incarnation)
-	if err := i.save(); err != nil {
-		return nil, err
-	}
-	return i, nil
+	return config
 }
 
 // load reads the stored identity, and returns the stored replicas.

@@ -40,6 +40,14 @@ type page struct {
 // isLast reports whether the page's range extends to the end of the partition.
 func (p *page) isLast() bool { return p.Next == "" }
 
+// recordBytes returns the total size of the records' keys and values.
+func recordBytes(records []Change) (n int64) {
+	for _, record := range records {
+		n += int64(len(record.Key) + len(record.Value))
+	}
+	return n
+}
+
 // kvReplica is this server's replica of a partition in a Config.Storage.
 type kvReplica struct {
 	k    *kv
@@ -191,28 +199,33 @@ func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
 	from := ""
 	var copied int64
 	for {
-		if err := r.trackUpdates(ctx, e.Sequence, map[string]bool{}); err != nil {
-			return err
-		}
-		reply, err := r.k.peers.call(ctx, e.CopyFrom, kvRequest{Kind: pageRequest, Partition: r.id, From: from})
-		if err != nil {
-			return fmt.Errorf("request a page: %w", err)
-		}
-
-		err = r.withAccepted(ctx, reply.Page.Origin, func() error { return r.storePage(from, &reply.Page) })
+		p, err := r.copyPage(ctx, &e, from)
 		if err != nil {
 			return err
 		}
-		if reply.Page.isLast() {
+		if p.isLast() {
 			return nil
 		}
 
-		for _, record := range reply.Page.Records {
-			copied += int64(len(record.Key) + len(record.Value))
-		}
+		copied += recordBytes(p.Records)
 		e.ReportProgress(copied, 0) // the total is unknown
-		from = reply.Page.Next
+		from = p.Next
 	}
+}
+
+// copyPage fetches and stores the page that begins at from. It starts tracking updates before it sends the request,
+// because any update from then on may be newer than the page.
+func (r *kvReplica) copyPage(ctx context.Context, e *CopyEvent, from string) (page, error) {
+	if err := r.trackUpdates(ctx, e.Sequence, map[string]bool{}); err != nil {
+		return page{}, err
+	}
+	reply, err := r.k.peers.call(ctx, e.CopyFrom, kvRequest{Kind: pageRequest, Partition: r.id, From: from})
+	if err != nil {
+		return page{}, fmt.Errorf("request a page: %w", err)
+	}
+
+	err = r.withAccepted(ctx, reply.Page.Origin, func() error { return r.storePage(from, &reply.Page) })
+	return reply.Page, err
 }
 
 // trackUpdates makes apply reject the updates from before the copy, and record the keys of later ones in updated. A nil

@@ -24,25 +24,8 @@ func newMapClient(c *Client) *mapclient.Client {
 	app := &c.config
 	config := c.config.forMapClient()
 	config.Report = c.report
-
-	config.OnFenced = func(reason error) {
-		if app.OnFenced != nil {
-			c.callbacks.call("OnFenced", func() { app.OnFenced(reason) })
-		}
-		c.leaderships.endAll()
-		c.owners.fence(reason)
-		c.redeliver() // the delivery cancels the hooks that copy partitions
-	}
-
-	config.OnRejected = func(reason *RejectedError) {
-		if c.kv != nil {
-			// The error can be ignored, because guardedStorage has already fenced the server with it.
-			_ = c.kv.identity.skipIncarnations(reason.HighestIncarnation)
-		}
-		if app.OnRejected != nil {
-			c.callbacks.call("OnRejected", func() { app.OnRejected(reason) })
-		}
-	}
+	config.OnFenced = c.handleFenced
+	config.OnRejected = c.handleRejected
 
 	if app.OnCoordinatorStatus != nil {
 		config.OnCoordinatorStatus = func(all []CoordinatorStatus) {
@@ -58,6 +41,27 @@ func newMapClient(c *Client) *mapclient.Client {
 	}
 
 	return mapclient.New(c.ctx, config, &layer{c: c})
+}
+
+// handleFenced tells the application that this process must stop acting as its node, and ends all its roles.
+func (c *Client) handleFenced(reason error) {
+	if c.config.OnFenced != nil {
+		c.callbacks.call("OnFenced", func() { c.config.OnFenced(reason) })
+	}
+	c.leaderships.endAll()
+	c.owners.fence(reason)
+	c.redeliver() // the delivery cancels the hooks that copy partitions
+}
+
+// handleRejected stores the incarnation number that the next start must exceed, and then tells the application.
+func (c *Client) handleRejected(reason *RejectedError) {
+	if c.kv != nil {
+		// The error can be ignored, because guardedStorage has already fenced the server with it.
+		_ = c.kv.identity.skipIncarnations(reason.HighestIncarnation)
+	}
+	if c.config.OnRejected != nil {
+		c.callbacks.call("OnRejected", func() { c.config.OnRejected(reason) })
+	}
 }
 
 // TakeMap implements mapclient.Layer. Lookups and Write use the map from now on.

@@ -187,8 +187,8 @@ func TestInvalidCopyIsNotPromoted(t *testing.T) {
 		t.Errorf("got %d targets, want 1 without the failed learner", len(w.Targets()))
 	}
 	l, _ := c.leaderships.refresh(0)
-	second, open, _ := l.handleRequest(time.Now().Add(learnerRetryMax), n3, copyRequested(5, first))
-	if !open || second <= first {
+	second, action := l.handleRequest(time.Now().Add(learnerRetryMax), n3, copyRequested(5, first))
+	if action != announceCopy || second <= first {
 		t.Errorf("got copy %d after copy %d, want a higher one", second, first)
 	}
 }

@@ -114,11 +114,11 @@ func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol
 		return noSequence, false
 	}
 
-	sequence, open, ready := lead.handleRequest(time.Now(), from, hint)
-	if ready {
+	sequence, action := lead.handleRequest(time.Now(), from, hint)
+	if action == promoteLearner {
 		l.wakeUp()
 	}
-	return sequence, open
+	return sequence, action == announceCopy
 }
 
 // run proposes the changes that the partitions need. It is idle while they need none. A change for writes or
@@ -128,12 +128,7 @@ func (l *leaderships) run() {
 	for {
 		newMap := l.c.maps.Changed() // subscribe before reading the map, so that no change is missed
 		proposals, handoverWaits := l.c.moveProposals()
-		for _, lead := range l.all() {
-			if change, wanted := lead.prepareProposal(); wanted {
-				dropped := func() { lead.proposalDropped(&change) }
-				proposals = append(proposals, mapclient.Proposal{Change: change, Dropped: dropped})
-			}
-		}
+		proposals = append(proposals, l.prepareProposals()...)
 
 		var resend <-chan time.Time
 		if handoverWaits || len(proposals) > 0 {
@@ -152,6 +147,17 @@ func (l *leaderships) run() {
 			return
 		}
 	}
+}
+
+// prepareProposals returns the changes that writes and learners need. The caller must propose them.
+func (l *leaderships) prepareProposals() (proposals []mapclient.Proposal) {
+	for _, lead := range l.all() {
+		if change, wanted := lead.prepareProposal(); wanted {
+			dropped := func() { lead.proposalDropped(&change) }
+			proposals = append(proposals, mapclient.Proposal{Change: change, Dropped: dropped})
+		}
+	}
+	return proposals
 }
 
 func (l *leaderships) all() []*leadership {

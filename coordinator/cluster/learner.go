@@ -44,11 +44,20 @@ func (lr *learner) reset(now time.Time) {
 	lr.copyReady = false
 }
 
-// handleRequest handles a learner's request for a copy, or its report that the copy is finished. open is true if the
-// learner must be told that the copy with the returned sequence is open. ready is true if the learner can be promoted.
+// learnerAction is what a primary must do after a learner's request.
+type learnerAction uint8
+
+const (
+	noLearnerAction learnerAction = iota
+	announceCopy                  // tell the learner that its copy is open
+	promoteLearner                // propose the learner as an in-sync replica
+)
+
+// handleRequest handles a learner's request for a copy, or its report that the copy is finished. sequence identifies
+// the copy if the action is announceCopy, and is noSequence otherwise.
 func (l *leadership) handleRequest(
 	now time.Time, from protocol.NodeIncarnation, hint protocol.CopyHint,
-) (sequence uint64, open, ready bool) {
+) (sequence uint64, action learnerAction) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -56,27 +65,30 @@ func (l *leadership) handleRequest(
 	isKnownLearner := lr != nil && protocol.IncarnationOf(lr.node) == from
 	isCurrentEpoch := !l.mu.ended && hint.Epoch == l.mu.p.Epoch
 	if !isKnownLearner || !isCurrentEpoch || now.Before(lr.retryAt) {
-		return noSequence, false, false
+		return noSequence, noLearnerAction
 	}
 
 	if !lr.receivesWrites() {
 		lr.copySequence = l.nextSequence()
 		if lr.copySequence == noSequence {
-			return noSequence, false, false // the epoch has no sequences left, so the learner must wait for the next
+			return noSequence, noLearnerAction // the epoch has no sequences left, so the learner waits for the next
 		}
 		lr.copyOpened = l.endedBefore(lr.copySequence)
 	}
 	if !lr.copyOpened {
-		return noSequence, false, false // openCopies tells the learner when the earlier writes have ended
+		return noSequence, noLearnerAction // openCopies tells the learner when the earlier writes have ended
 	}
 
 	if hint.Sequence != lr.copySequence { // the learner does not know of this copy yet
-		return lr.copySequence, true, false
+		return lr.copySequence, announceCopy
 	}
 	if hint.Kind == protocol.CopyFinished {
 		lr.copyReady = true
 	}
-	return noSequence, false, lr.copyReady
+	if lr.copyReady {
+		return noSequence, promoteLearner
+	}
+	return noSequence, noLearnerAction
 }
 
 // endedBefore reports whether all writes below a sequence have ended. The caller holds mu.

@@ -82,23 +82,31 @@ func (c *Client) OnNodeEvent(hook func(ctx context.Context, e NodeEvent) error) 
 
 	c.observe(func(m *partition.Map, _ Health) {
 		for _, d := range diffNodes(last, m) {
-			// Clone the nodes, so that an event that is queued for a long time does not keep its map alive.
-			e := NodeEvent{Node: d.New.Clone(), Previous: d.Old.Clone(), Version: m.Version}
-			switch {
-			case d.Old == nil:
-				e.Kind = NodeJoined
-			case d.New == nil:
-				e.Kind = NodeLeft
-				e.Node = e.Previous
-			case !sameIncarnation(d.Old, d.New):
-				e.Kind = NodeRejoined
-			default:
-				continue // only the node's weight, membership, addresses or metadata changed
+			if e, ok := nodeEventOf(d, m.Version); ok {
+				s.add(e)
 			}
-			s.add(e)
 		}
 		last = m
 	})
+}
+
+// nodeEventOf returns the event for a node's change. It returns false if only the node's weight, membership, addresses
+// or metadata have changed.
+func nodeEventOf(d partition.NodeDiff, version uint64) (NodeEvent, bool) {
+	// Clone the nodes, so that an event that is queued for a long time does not keep its map alive.
+	e := NodeEvent{Node: d.New.Clone(), Previous: d.Old.Clone(), Version: version}
+	switch {
+	case d.Old == nil:
+		e.Kind = NodeJoined
+	case d.New == nil:
+		e.Kind = NodeLeft
+		e.Node = e.Previous
+	case !sameIncarnation(d.Old, d.New):
+		e.Kind = NodeRejoined
+	default:
+		return NodeEvent{}, false
+	}
+	return e, true
 }
 
 // diffNodes returns the nodes that differ between two maps, without the cost of comparing their partitions.

@@ -39,7 +39,16 @@ type localCopy struct {
 // noLineage is the lineage of data that does not exist, or that is corrupt.
 const noLineage = 0
 
-// copyState describes what the application holds of a partition.
+// copyState describes what the application holds of a partition. These are its transitions:
+//
+//	unknown          -> held        the copy is in the store, or the map gives this node a role
+//	held, incomplete -> dropping    the drop hook begins
+//	dropping         -> dropped     the hook has succeeded
+//	dropping         -> incomplete  the hook has failed, or the node was given a role while it ran
+//	dropped          -> incomplete  the map gives this node a role again
+//	incomplete       -> held        a copy hook has succeeded
+//
+// A successful Protocol.Accept also makes the copy held, because the application then stores a write.
 type copyState uint8
 
 const (

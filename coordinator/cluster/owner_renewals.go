@@ -107,31 +107,33 @@ func (o *owners) maintainLeases() (wait time.Duration, watchesMap bool) {
 	now := o.c.config.Clock()
 	lost := o.mu.holder.Expire(now)
 	o.updateWanted()
-	lease := &o.c.lease
-	isIdle := o.mu.holder.IsIdle() && !lease.required.Load()
+	isIdle := o.mu.holder.IsIdle() && !o.c.lease.required.Load()
 	watchesMap = len(o.mu.waiting)+len(o.mu.unreleased) > 0
 
-	due := o.mu.dueAt(o.mu.holder.HasRequests())
-	if !isIdle && now >= due {
+	isDue := now >= o.mu.dueAt(o.mu.holder.HasRequests())
+	if isDue && !isIdle {
 		o.sendRenewal(now)
-		due = o.mu.dueAt(o.mu.holder.HasRequests())
 	}
-
-	// Also wake up when a lease expires.
-	wait = due - now
-	for _, left := range []time.Duration{o.mu.holder.Remaining(now), lease.Remaining(now)} {
-		if left > 0 {
-			wait = min(wait, left)
-		}
-	}
+	wait = o.untilNextDeadline(now)
 	o.mu.Unlock()
 
 	o.endLost(lost)
-	lease.update()
+	o.c.lease.update()
 	if isIdle {
 		return idleOwnerPause, watchesMap
 	}
 	return wait, watchesMap
+}
+
+// untilNextDeadline returns the time until the next renewal is due or either lease expires. The caller holds mu.
+func (o *owners) untilNextDeadline(now time.Duration) time.Duration {
+	wait := o.mu.dueAt(o.mu.holder.HasRequests()) - now
+	for _, left := range []time.Duration{o.mu.holder.Remaining(now), o.c.lease.Remaining(now)} {
+		if left > 0 {
+			wait = min(wait, left)
+		}
+	}
+	return wait
 }
 
 // sendRenewal sends the renewal that is due. Its requests are resent after the longest pause, unless a reply or a new

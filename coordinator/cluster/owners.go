@@ -49,16 +49,9 @@ func (o *owners) init(c *Client) {
 // acquire waits until this node owns the partition.
 func (o *owners) acquire(ctx context.Context, id partition.ID) (*Ownership, error) {
 	call := &ownerCall{ctx: ctx, granted: make(chan *Ownership, 1)}
-
-	// Fenced is checked under the lock, so that fence cannot miss a call that is about to wait.
-	o.mu.Lock()
-	if err := o.c.Fenced(); err != nil {
-		o.mu.Unlock()
+	if err := o.startWaiting(id, call); err != nil {
 		return nil, err
 	}
-	o.mu.waiting[id] = append(o.mu.waiting[id], call)
-	o.mu.hurry(o.c.config.Clock())
-	o.mu.Unlock()
 	signal(o.wake)
 
 	select {
@@ -76,6 +69,19 @@ func (o *owners) acquire(ctx context.Context, id partition.ID) (*Ownership, erro
 		return nil, errClosed
 	}
 	return nil, fmt.Errorf("%w: %w", reason, context.Cause(ctx))
+}
+
+// startWaiting queues a call of Own. It checks Fenced under the lock, so that fence cannot miss the call.
+func (o *owners) startWaiting(id partition.ID, call *ownerCall) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if err := o.c.Fenced(); err != nil {
+		return err
+	}
+
+	o.mu.waiting[id] = append(o.mu.waiting[id], call)
+	o.mu.hurry(o.c.config.Clock())
+	return nil
 }
 
 // stopWaiting withdraws a call of Own, and returns what the call was waiting for. An ownership that has
@@ -224,9 +230,7 @@ func (o *owners) waitReleased(ctx context.Context) {
 		o.mu.Lock()
 		o.updateWanted() // nothing is wanted any more
 		changed := o.mu.changed
-		mustTellCoordinators := o.c.maps.Fenced() == nil && !o.mu.holder.IsIdle()
-		allReleased := len(o.mu.unreleased) == 0 && !mustTellCoordinators
-		done := allReleased || o.mu.holder.Remaining(o.c.config.Clock()) == 0
+		done := o.hasReleasedAll() || o.mu.holder.Remaining(o.c.config.Clock()) == 0
 		o.mu.Unlock()
 		if done {
 			return
@@ -238,4 +242,11 @@ func (o *owners) waitReleased(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// hasReleasedAll reports whether the application has released its ownerships, and nothing is left to tell the
+// coordinators. A fenced process sends them no renewals. The caller holds mu.
+func (o *owners) hasReleasedAll() bool {
+	mustTellCoordinators := o.c.maps.Fenced() == nil && !o.mu.holder.IsIdle()
+	return len(o.mu.unreleased) == 0 && !mustTellCoordinators
 }

@@ -69,8 +69,7 @@ func (c *partitionCache) partition(v *view, id partition.ID) *Partition {
 // in last, so that lookups do not allocate even after a change.
 func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
 	v := &view{m: m, generation: last.generation}
-	changed := changedNodes(last.m, m)
-	sharesNodes := changed == nil
+	sharesNodes := shareNodes(last.m, m)
 	if !sharesNodes {
 		v.generation++
 	}
@@ -84,17 +83,17 @@ func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
 		return v
 	}
 
-	next := c.carryOver(*found, last.m, m, changed)
+	next := c.carryOver(*found, last.m, m)
 	v.found.Store(&next)
 	return v
 }
 
 // carryOver returns the table for m, with an entry for each one in found, the table of the last map. It reuses the
-// entries that are still accurate. changed is the result of changedNodes for the two maps.
-func (c *partitionCache) carryOver(
-	found partitionTable, last, m *partition.Map, changed map[partition.NodeID]bool,
-) partitionTable {
-	sharesNodes := changed == nil
+// entries that are still accurate.
+func (c *partitionCache) carryOver(found partitionTable, last, m *partition.Map) partitionTable {
+	sharesNodes := shareNodes(last, m)
+	changed := changedNodes(last, m)
+
 	next := make(partitionTable, len(found))
 	for i := range next {
 		p := found[i].Load()
@@ -114,10 +113,14 @@ func (c *partitionCache) carryOver(
 	return next
 }
 
-// changedNodes returns the nodes that differ between two maps. It returns nil if both maps share one slice of nodes,
-// which consecutive maps do unless a node has changed.
+// shareNodes reports whether two maps share one slice of nodes, which consecutive maps do unless a node has changed.
+func shareNodes(a, b *partition.Map) bool {
+	return len(a.Nodes) == len(b.Nodes) && (len(a.Nodes) == 0 || &a.Nodes[0] == &b.Nodes[0])
+}
+
+// changedNodes returns the nodes that differ between two maps.
 func changedNodes(last, next *partition.Map) map[partition.NodeID]bool {
-	if len(last.Nodes) == len(next.Nodes) && (len(next.Nodes) == 0 || &last.Nodes[0] == &next.Nodes[0]) {
+	if shareNodes(last, next) {
 		return nil
 	}
 

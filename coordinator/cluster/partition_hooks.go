@@ -115,27 +115,31 @@ func (h *partitionHooks) handleMap(m *partition.Map) {
 	h.mu.lastMap = m
 
 	for i := range m.Partitions {
-		cur := &m.Partitions[i]
-		task := h.mu.tasks[cur.ID]
-		switch {
-		case h.mustCopy(m, cur):
-			if task == nil {
-				task = &copyTask{}
-				h.mu.tasks[cur.ID] = task
-			}
-			before, _ := last.Partition(cur.ID)
-			h.startCopy(task, m, cur, before)
-		case task != nil && task.running:
-			task.cancelCopy() // the task stays until its goroutine has exited, so that hooks never overlap
-		case task != nil:
-			delete(h.mu.tasks, cur.ID)
-		}
+		h.updateTask(last, m, &m.Partitions[i])
 	}
 
 	if h.c.namesSelf(m) {
 		h.c.copies.addRoles(m, h.c.config.NodeID)
 	}
 	h.updateDrops()
+}
+
+// updateTask starts, updates or ends the copy of a partition whose configuration in m is cur. The caller holds mu.
+func (h *partitionHooks) updateTask(last, m *partition.Map, cur *partition.Configuration) {
+	task := h.mu.tasks[cur.ID]
+	switch {
+	case h.mustCopy(m, cur):
+		if task == nil {
+			task = &copyTask{}
+			h.mu.tasks[cur.ID] = task
+		}
+		before, _ := last.Partition(cur.ID)
+		h.startCopy(task, m, cur, before)
+	case task != nil && task.running:
+		task.cancelCopy() // the task stays until its goroutine has exited, so that hooks never overlap
+	case task != nil:
+		delete(h.mu.tasks, cur.ID)
+	}
 }
 
 // mustCopy reports whether this incarnation must copy the partition: it is a learner, and

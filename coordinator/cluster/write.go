@@ -230,7 +230,7 @@ func (l *leadership) begin(
 	ctx context.Context, cancel context.CancelFunc, kind writeKind, isRetry bool,
 ) (*Write, error) {
 	for {
-		w, changed, pause, err := l.tryBegin(ctx, cancel, kind, isRetry)
+		w, retry, err := l.tryBegin(ctx, cancel, kind, isRetry)
 		if err != nil {
 			return nil, err
 		}
@@ -239,11 +239,11 @@ func (l *leadership) begin(
 		}
 
 		var pauseEnded <-chan time.Time
-		if pause > 0 {
-			pauseEnded = time.After(pause)
+		if retry.pause > 0 {
+			pauseEnded = time.After(retry.pause)
 		}
 		select {
-		case <-changed:
+		case <-retry.changed:
 		case <-pauseEnded:
 		case <-ctx.Done(): // the next tryBegin returns the error
 		case <-l.c.ctx.Done():
@@ -252,15 +252,21 @@ func (l *leadership) begin(
 	}
 }
 
-// tryBegin opens a write if that is possible now. If tryBegin returns neither a write nor an
-// error, the caller retries when changed is closed or the pause is over.
+// beginRetry tells a write that cannot begin yet when to try again: at the first of these two events.
+type beginRetry struct {
+	changed <-chan struct{} // closed at the next change of the leadership
+	pause   time.Duration   // the rest of a handover's pause, if it is above zero
+}
+
+// tryBegin opens a write if that is possible now. If it returns neither a write nor an error, the caller must retry.
 func (l *leadership) tryBegin(
 	ctx context.Context, cancel context.CancelFunc, kind writeKind, isRetry bool,
-) (w *Write, changed <-chan struct{}, pause time.Duration, err error) {
+) (*Write, beginRetry, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	p := l.mu.p
+	var pause time.Duration
 	if !isRetry {
 		pause = l.pauseRemaining(time.Now())
 	}
@@ -268,29 +274,29 @@ func (l *leadership) tryBegin(
 	awaitsRemoval := len(l.mu.failedNodes) > 0
 	switch {
 	case ctx.Err() != nil:
-		return nil, nil, 0, ctx.Err()
+		return nil, beginRetry{}, ctx.Err()
 	case l.c.ctx.Err() != nil:
-		return nil, nil, 0, errClosed
+		return nil, beginRetry{}, errClosed
 	case l.mu.ended:
-		return nil, nil, 0, ErrNotPrimary
+		return nil, beginRetry{}, ErrNotPrimary
 	case awaitsRemoval || pause > 0:
-		return nil, l.mu.changed, pause, nil
+		return nil, beginRetry{changed: l.mu.changed, pause: pause}, nil
 	case len(p.Configuration.Replicas) < p.Configuration.MinInSync:
-		return nil, nil, 0, l.tooFewInSync()
+		return nil, beginRetry{}, l.tooFewInSync()
 	}
 
 	sequence := l.nextSequence()
 	if sequence == noSequence {
 		l.c.leaderships.wakeUp() // this epoch has no sequences left, so leaderships.run proposes the next one
-		return nil, l.mu.changed, 0, nil
+		return nil, beginRetry{changed: l.mu.changed}, nil
 	}
 
-	w = &Write{Partition: p, Epoch: p.Epoch, Sequence: sequence, l: l, targets: p.replicas}
+	w := &Write{Partition: p, Epoch: p.Epoch, Sequence: sequence, l: l, targets: p.replicas}
 	if kind == regularWrite {
 		w.targets = l.targets(p)
 	}
 	l.mu.open[w] = cancel
-	return w, nil, 0, nil
+	return w, beginRetry{}, nil
 }
 
 // tooFewInSync returns ErrTooFewInSync with the numbers. The caller holds mu.
