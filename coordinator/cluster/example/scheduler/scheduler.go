@@ -51,17 +51,26 @@ func readJobs(path string) ([]*job, error) {
 			continue
 		}
 
-		var every time.Duration
-		if len(fields) == 3 {
-			every, _ = time.ParseDuration(fields[1])
-		}
-		if every <= 0 {
+		j, ok := parseJob(fields)
+		if !ok {
 			return nil, fmt.Errorf("%s, line %d: got %q, want a name, an interval such as 10s, and a URL",
 				path, i+1, line)
 		}
-		jobs = append(jobs, &job{name: fields[0], every: every, url: fields[2]})
+		jobs = append(jobs, j)
 	}
 	return jobs, nil
+}
+
+// parseJob parses the fields of a line: a name, a positive interval and a URL.
+func parseJob(fields []string) (*job, bool) {
+	if len(fields) != 3 {
+		return nil, false
+	}
+	every, err := time.ParseDuration(fields[1])
+	if err != nil || every <= 0 {
+		return nil, false
+	}
+	return &job{name: fields[0], every: every, url: fields[2]}, true
 }
 
 // run runs this server's share of the jobs until ctx is done. If the server is cut off and the coordinators
@@ -70,6 +79,9 @@ func run(ctx context.Context, config cluster.Config, path string, transport http
 	jobs, err := readJobs(path)
 	if err != nil {
 		return err
+	}
+	for _, j := range jobs {
+		j.transport = transport
 	}
 
 	ctx, stop := context.WithCancelCause(ctx)
@@ -81,17 +93,9 @@ func run(ctx context.Context, config cluster.Config, path string, transport http
 	if err != nil {
 		return err
 	}
-	if err := client.WaitReady(ctx); err != nil { // after this, the partitions are placed
+	byPartition, err := assignPartitions(ctx, client, jobs)
+	if err != nil {
 		return errors.Join(err, client.Close(context.WithoutCancel(ctx)))
-	}
-
-	byPartition := map[string][]*job{}
-	for _, j := range jobs {
-		j.transport = transport
-		if j.partition, err = client.GetPartition(j.name); err != nil {
-			return errors.Join(err, client.Close(context.WithoutCancel(ctx)))
-		}
-		byPartition[j.partition.ID] = append(byPartition[j.partition.ID], j)
 	}
 
 	var working sync.WaitGroup
@@ -104,6 +108,24 @@ func run(ctx context.Context, config cluster.Config, path string, transport http
 	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	return errors.Join(client.Fenced(), client.Close(stopping))
+}
+
+// assignPartitions waits until the partitions are placed, sets the partition of each job, and groups the jobs by it.
+func assignPartitions(ctx context.Context, client *cluster.Client, jobs []*job) (map[string][]*job, error) {
+	if err := client.WaitReady(ctx); err != nil {
+		return nil, err
+	}
+
+	byPartition := map[string][]*job{}
+	for _, j := range jobs {
+		p, err := client.GetPartition(j.name)
+		if err != nil {
+			return nil, err
+		}
+		j.partition = p
+		byPartition[p.ID] = append(byPartition[p.ID], j)
+	}
+	return byPartition, nil
 }
 
 // runPartition runs the jobs of one partition whenever this server owns the partition.
