@@ -89,7 +89,7 @@ func (g *Group) ClusterConfig(node partition.NodeID) cluster.Config {
 		Network:      g.Host(string(node)),
 		Logger:       Logger(g.t),
 		Protocol:     &cluster.ProtocolConfig{},
-		// Unlike the default, this clock follows virtual time.
+		// Unlike the default, this clock follows virtual time. It starts at an hour, because it must never return 0.
 		Clock: func() time.Duration { return time.Hour + time.Since(g.began) },
 	}
 }
@@ -268,20 +268,29 @@ func WaitPrimary(t testing.TB, key string, clients ...*cluster.Client) *cluster.
 
 	var primary *cluster.Client
 	Eventually(t, "a primary of "+key, func() bool {
-		primary = nil
-		epochs := map[partition.Epoch]bool{}
-		for _, c := range clients {
-			p, err := c.GetPartition(key)
-			if err != nil {
-				return false
-			}
-			epochs[p.Epoch] = true
-			if c.IsPrimary(p) {
-				primary = c
-			}
-		}
-		return primary != nil && len(epochs) == 1
+		primary = agreedPrimary(key, clients)
+		return primary != nil
 	})
+	return primary
+}
+
+// agreedPrimary returns the client that is a key's primary, or nil if none is or the clients see different epochs.
+func agreedPrimary(key string, clients []*cluster.Client) (primary *cluster.Client) {
+	epochs := map[partition.Epoch]bool{}
+	for _, c := range clients {
+		p, err := c.GetPartition(key)
+		if err != nil {
+			return nil
+		}
+		epochs[p.Epoch] = true
+		if c.IsPrimary(p) {
+			primary = c
+		}
+	}
+
+	if len(epochs) != 1 {
+		return nil
+	}
 	return primary
 }
 

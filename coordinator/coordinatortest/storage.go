@@ -31,21 +31,12 @@ func TestStorage(s cluster.Storage, reopen func() (cluster.Storage, error)) erro
 
 	// Each round ends by dropping one of the partitions with similar names.
 	for _, dropped := range models[1:] {
-		var changing errgroup.Group
-		for _, m := range models {
-			changing.Go(func() error { return m.change(s) })
-		}
-		if err := changing.Wait(); err != nil {
+		if err := changeAll(s, models); err != nil {
 			return err
 		}
-
-		// Dropping a partition twice, or one that never existed, must succeed too.
-		for _, name := range []string{dropped.name, dropped.name, "partition-7"} {
-			if err := s.Drop(name); err != nil {
-				return fmt.Errorf("call Drop(%q): %w", name, err)
-			}
+		if err := dropped.drop(s); err != nil {
+			return err
 		}
-		clear(dropped.want)
 		if err := compareAll(s, models); err != nil {
 			return fmt.Errorf("after Drop(%q): %w", dropped.name, err)
 		}
@@ -129,8 +120,20 @@ func (m *partitionModel) change(s cluster.Storage) (err error) {
 	return err
 }
 
-// advance applies a random batch of changes to the model, and returns the batch.
-func (m *partitionModel) advance(step int) (changes []cluster.Change) {
+// drop drops the partition from the Storage and the model.
+func (m *partitionModel) drop(s cluster.Storage) error {
+	// Dropping a partition twice, or one that never existed, must succeed too.
+	for _, name := range []string{m.name, m.name, "partition-7"} {
+		if err := s.Drop(name); err != nil {
+			return fmt.Errorf("call Drop(%q): %w", name, err)
+		}
+	}
+	clear(m.want)
+	return nil
+}
+
+// randomChanges returns at least one change of distinct awkward keys.
+func (m *partitionModel) randomChanges() (changes []cluster.Change) {
 	shuffled := m.random.Perm(len(awkwardKeys))
 	count := 1 + m.random.IntN(maxBatchKeys)
 	for _, i := range shuffled[:count] {
@@ -143,7 +146,12 @@ func (m *partitionModel) advance(step int) (changes []cluster.Change) {
 		}
 		changes = append(changes, c)
 	}
+	return changes
+}
 
+// advance applies a random batch of changes to the model, and returns the batch.
+func (m *partitionModel) advance(step int) []cluster.Change {
+	changes := m.randomChanges()
 	switch step {
 	case largeValueStep:
 		changes[0] = cluster.Change{Key: changes[0].Key, Value: bytes.Repeat([]byte{0xff}, cluster.MaxValueBytes)}
@@ -161,6 +169,15 @@ func (m *partitionModel) advance(step int) (changes []cluster.Change) {
 		}
 	}
 	return changes
+}
+
+// changeAll changes all partitions concurrently.
+func changeAll(s cluster.Storage, models []*partitionModel) error {
+	var changing errgroup.Group
+	for _, m := range models {
+		changing.Go(func() error { return m.change(s) })
+	}
+	return changing.Wait()
 }
 
 func compareAll(s cluster.Storage, models []*partitionModel) error {
