@@ -81,6 +81,13 @@ func layoutOf(t reflect.Type) *layout {
 		return l.(*layout)
 	}
 
+	l := newLayout(t)
+	layouts.Store(t, l)
+	return l
+}
+
+// newLayout computes the layout that layoutOf caches.
+func newLayout(t reflect.Type) *layout {
 	l := &layout{size: int64(t.Size()), check: valueChecks[t]}
 	switch kind := t.Kind(); {
 	case isScalar(t):
@@ -111,8 +118,6 @@ func layoutOf(t reflect.Type) *layout {
 	for _, f := range l.fields {
 		l.hasChecks = l.hasChecks || f.layout.hasChecks
 	}
-
-	layouts.Store(t, l)
 	return l
 }
 

@@ -34,7 +34,7 @@ var (
 	errInvalidText   = errors.New("a string is not UTF-8")
 )
 
-// family is a group of MessagePack formats. readHeader relies on the order of the last three constants, which is the
+// family is a group of MessagePack formats. formatOf relies on the order of the last three constants, which is the
 // order of their formats in the specification.
 type family uint8
 
@@ -244,6 +244,35 @@ func isOneByteScalar(first byte) bool {
 	return isFixInt || first == falseByte || first == trueByte
 }
 
+// A format is what the first byte of a value reveals about it.
+type format struct {
+	family      family
+	length      uint64 // the length, if the first byte contains or implies it
+	lengthBytes int    // otherwise, the size of the big-endian length that follows
+}
+
+// formatOf decodes the first byte of a value that is neither nil nor a one-byte scalar. It returns false for a format
+// that the encoder does not write.
+func formatOf(first byte) (format, bool) {
+	switch { // each range of first bytes begins where the previous case ends, so the order matters
+	case first < fixArray:
+		return format{family: mapFamily, length: uint64(first - fixMap)}, true
+	case first < fixRaw:
+		return format{family: arrayFamily, length: uint64(first - fixArray)}, true
+	case first < nilByte:
+		return format{family: rawFamily, length: uint64(first - fixRaw)}, true
+	case first == float64Byte:
+		return format{family: scalarFamily, length: 8}, true
+	case first >= uint8Byte && first <= int64Byte:
+		// The two low bits select an integer of 1, 2, 4 or 8 bytes.
+		return format{family: scalarFamily, length: 1 << (first & 3)}, true
+	case first >= raw16:
+		// Raw, array and map follow in pairs, whose low bit selects a length of 2 or 4 bytes.
+		return format{family: rawFamily + family(first-raw16)/2, lengthBytes: 2 << (first & 1)}, true
+	}
+	return format{}, false
+}
+
 // readHeader reads the beginning of a value. For an array or a map it returns the number of values that follow, and
 // otherwise the number of bytes. It guarantees that at least n bytes remain, and accepts only the formats that the
 // encoder writes.
@@ -254,50 +283,31 @@ func (s *scanner) readHeader() (f family, n int, err error) {
 	first := s.b[s.at]
 	s.at++
 
-	var length uint64
-	var lengthBytes int
-	switch { // each range of first bytes begins where the previous case ends, so the order matters
-	case isOneByteScalar(first):
+	if isOneByteScalar(first) {
 		return scalarFamily, 0, nil
-	case first == nilByte:
+	}
+	if first == nilByte {
 		return nilFamily, 0, nil
-	case first < fixArray:
-		f = mapFamily
-		length = uint64(first - fixMap)
-	case first < fixRaw:
-		f = arrayFamily
-		length = uint64(first - fixArray)
-	case first < nilByte:
-		f = rawFamily
-		length = uint64(first - fixRaw)
-	case first == float64Byte:
-		f = scalarFamily
-		length = 8
-	case first >= uint8Byte && first <= int64Byte:
-		// The two low bits select an integer of 1, 2, 4 or 8 bytes.
-		f = scalarFamily
-		length = 1 << (first & 3)
-	case first >= raw16:
-		// Raw, array and map follow in pairs, whose low bit selects a length of 2 or 4 bytes.
-		f = rawFamily + family(first-raw16)/2
-		lengthBytes = 2 << (first & 1)
-	default:
+	}
+	header, ok := formatOf(first)
+	if !ok {
 		return 0, 0, errWrongType
 	}
 
-	if lengthBytes > len(s.b)-s.at {
+	if header.lengthBytes > len(s.b)-s.at {
 		return 0, 0, errTruncated
 	}
-	for range lengthBytes {
+	length := header.length
+	for range header.lengthBytes {
 		length = length<<8 | uint64(s.b[s.at])
 		s.at++
 	}
 
-	if f == mapFamily {
+	if header.family == mapFamily {
 		length *= 2 // each entry consists of a key and a value
 	}
 	if length > uint64(len(s.b)-s.at) {
 		return 0, 0, errTruncated
 	}
-	return f, int(length), nil
+	return header.family, int(length), nil
 }
