@@ -149,16 +149,8 @@ func (p *failoverPlanner) planFailover(configuration *partition.Configuration) b
 	if primary == "" || removed[primary] {
 		primary = p.successor(configuration, removed)
 	}
-	h := p.health[primary] // the state is Unknown if there is no successor
-	if h.State != Live && h.State != Leaving {
+	if !canLeadAfterFailover(p.health[primary], configuration.ID) { // the state is Unknown if there is no successor
 		return false
-	}
-	if !h.hasRecentHeartbeat {
-		// The nodes may all have failed together. If they all stay in sync, any two can serve after a restart.
-		return false
-	}
-	if h.Mark(configuration.ID) == partition.Diverged {
-		return false // the partition serves nothing either way, and needs another replica to take over
 	}
 
 	change := partition.Change{Partition: configuration.ID, Epoch: configuration.Epoch, Primary: primary}
@@ -180,6 +172,20 @@ func (p *failoverPlanner) planFailover(configuration *partition.Configuration) b
 		p.addChange(failed, change)
 	}
 	return true
+}
+
+// canLeadAfterFailover reports whether a failover may leave a node with this health as a partition's primary.
+func canLeadAfterFailover(h Health, id partition.ID) bool {
+	if h.State != Live && h.State != Leaving {
+		return false
+	}
+	if !h.hasRecentHeartbeat {
+		// The nodes may all have failed together. If they all stay in sync, any two can serve after a restart.
+		return false
+	}
+
+	// With a diverged primary, the partition serves nothing either way, and needs another replica to take over.
+	return h.Mark(id) != partition.Diverged
 }
 
 // givesUpCopy reports whether a change removes a replica from which the partition cannot be recovered later. A
@@ -213,42 +219,45 @@ func (p *failoverPlanner) countPrimary(c *partition.Configuration, primary parti
 	}
 }
 
+// removalRank orders the in-sync replicas of a partition. Those of a lower rank are removed first.
+type removalRank int
+
+const (
+	rankFailed removalRank = iota
+	rankStalledPrimary
+	rankStalled
+	rankLeaving
+	rankHealthy // never removed
+)
+
+func (p *failoverPlanner) rankOf(c *partition.Configuration, node partition.NodeID) removalRank {
+	switch h := p.health[node]; {
+	case h.State == Leaving:
+		return rankLeaving
+	case h.State != Suspected:
+		return rankHealthy
+	case !h.isStalled:
+		return rankFailed
+	case node == c.Primary:
+		return rankStalledPrimary
+	default:
+		return rankStalled
+	}
+}
+
 // removedReplicas returns the in-sync replicas to remove. Failed replicas are always removed, but stalled and leaving
 // ones only while min-in-sync others remain: a leaving replica still acknowledges writes, and a stalled one, which is
 // waiting for a slow fsync, may recover sooner than it could get back in sync.
 func (p *failoverPlanner) removedReplicas(c *partition.Configuration) (removed map[partition.NodeID]bool) {
-	// Replicas are removed in this order.
-	const (
-		failed = iota
-		stalledPrimary
-		stalled
-		leaving
-		healthy
-	)
-	rank := func(node partition.NodeID) int {
-		switch h := p.health[node]; {
-		case h.State == Leaving:
-			return leaving
-		case h.State != Suspected:
-			return healthy
-		case !h.isStalled:
-			return failed
-		case node == c.Primary:
-			return stalledPrimary
-		default:
-			return stalled
-		}
-	}
-
-	if !slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return rank(r.Node) != healthy }) {
+	if !slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return p.rankOf(c, r.Node) != rankHealthy }) {
 		return nil
 	}
 
 	removed = map[partition.NodeID]bool{}
-	for currentRank := failed; currentRank < healthy; currentRank++ {
+	for rank := rankFailed; rank < rankHealthy; rank++ {
 		for _, r := range c.Replicas {
 			canSpareOne := len(c.Replicas)-len(removed) > c.MinInSync
-			if rank(r.Node) == currentRank && (currentRank == failed || canSpareOne) {
+			if p.rankOf(c, r.Node) == rank && (rank == rankFailed || canSpareOne) {
 				removed[r.Node] = true
 			}
 		}

@@ -190,24 +190,25 @@ func (d *Detector) addReports(now time.Duration, m *partition.Map, health map[pa
 	}
 
 	for i := range m.Nodes {
-		id := m.Nodes[i].ID
-		if health[id].State != Live {
-			continue
+		if n := &m.Nodes[i]; health[n.ID].State == Live {
+			// A live node has sent a heartbeat, so its incarnation is known.
+			addComplaints(health, n.ID, &d.incarnations[IncarnationOf(n)].report)
 		}
+	}
+}
 
-		// A live node has sent a heartbeat, so its incarnation is known.
-		report := &d.incarnations[IncarnationOf(&m.Nodes[i])].report
-		for _, other := range report.UnreachableNodes {
-			if h := health[other]; h.State == Live {
-				h.UnreachableFrom = append(h.UnreachableFrom, id)
-				health[other] = h
-			}
+// addComplaints adds a reporter to the health of the live nodes that it finds unreachable or slow.
+func addComplaints(health map[partition.NodeID]Health, reporter partition.NodeID, report *Report) {
+	for _, other := range report.UnreachableNodes {
+		if h := health[other]; h.State == Live {
+			h.UnreachableFrom = append(h.UnreachableFrom, reporter)
+			health[other] = h
 		}
-		for _, other := range report.SlowNodes {
-			if h := health[other]; h.State == Live {
-				h.ReportedSlowBy = append(h.ReportedSlowBy, id)
-				health[other] = h
-			}
+	}
+	for _, other := range report.SlowNodes {
+		if h := health[other]; h.State == Live {
+			h.ReportedSlowBy = append(h.ReportedSlowBy, reporter)
+			health[other] = h
 		}
 	}
 }
@@ -228,7 +229,11 @@ func (d *Detector) evaluateHeartbeats(now time.Duration, mapNode *partition.Node
 		reason := fmt.Sprintf("no heartbeat for over %v", suspectAfter)
 		return Health{State: Suspected, NoHeartbeat: true, Reason: reason, failedFor: silent}
 	}
+	return d.evaluateReport(now, process, n)
+}
 
+// evaluateReport returns the state of a node whose heartbeats arrive, according to what they report.
+func (d *Detector) evaluateReport(now time.Duration, process *incarnationState, n *nodeState) Health {
 	// After a pause, a process reports a slow fsync or seems stuck for a moment. These reports therefore count only
 	// once heartbeats are steady.
 	isSteady := now-process.continuousSince > suspectAfter

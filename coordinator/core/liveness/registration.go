@@ -48,13 +48,7 @@ func (d *Detector) EvaluateClaim(
 		return ClaimGranted, partition.Incarnation{}
 	}
 
-	claim := d.claims[key]
-	if claim == nil || claim.against != IncarnationOf(current) {
-		claim = &identityClaim{against: IncarnationOf(current), claimedAt: now}
-		d.claims[key] = claim
-	}
-	claim.lastAttempt = now
-
+	claim := d.recordClaim(now, key, IncarnationOf(current))
 	if process := d.incarnations[claim.against]; process != nil && process.lastHeartbeat > claim.claimedAt {
 		delete(d.claims, key)
 		return ClaimRejected, partition.Incarnation{}
@@ -65,6 +59,17 @@ func (d *Detector) EvaluateClaim(
 		return ClaimPending, partition.Incarnation{}
 	}
 	return ClaimGranted, current.Incarnation()
+}
+
+// recordClaim records an attempt to replace an incarnation. Repeated attempts against the same one share a claim.
+func (d *Detector) recordClaim(now time.Duration, claimant, against NodeIncarnation) *identityClaim {
+	claim := d.claims[claimant]
+	if claim == nil || claim.against != against {
+		claim = &identityClaim{against: against, claimedAt: now}
+		d.claims[claimant] = claim
+	}
+	claim.lastAttempt = now
+	return claim
 }
 
 // isContested reports whether a claimant must wait until the current incarnation has proved silent.
