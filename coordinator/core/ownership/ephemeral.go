@@ -193,18 +193,18 @@ func (l *Lessor) successor(
 	}
 
 	for _, r := range c.Eligible {
-		n, known := m.Node(r.Node)
-		if !known {
-			continue
-		}
-		p := process{n.ID, n.Incarnation()}
-		renewedAt, hasLease := l.nodes.renewed[p]
-		keepsRenewing := hasLease && now-renewedAt < Lease/2
-		if _, ended := l.nodes.ended[p]; keepsRenewing && !ended {
+		if n, known := m.Node(r.Node); known && l.nodes.keepsRenewing(now, process{n.ID, n.Incarnation()}) {
 			return r.Node, true
 		}
 	}
 	return "", false
+}
+
+// keepsRenewing reports whether a process has more than half of its lease left, and may renew it again.
+func (l *nodeLeases) keepsRenewing(now time.Duration, p process) bool {
+	renewedAt, hasLease := l.renewed[p]
+	_, ended := l.ended[p]
+	return hasLease && !ended && now-renewedAt < Lease/2
 }
 
 // candidates are the live nodes on which lost partitions may restart.

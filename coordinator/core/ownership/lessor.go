@@ -89,21 +89,7 @@ func (l *Lessor) Reply(now time.Duration, m *partition.Map, owners []state.Owner
 	l.observeRevoked(now, owners)
 	l.renewed[r.Session.ID] = now
 
-	var owned []partition.OwnerToken
-	var digest uint64
-	for id := range owners {
-		o := &owners[id]
-		isHeldBySession := o.Token != noOwner && o.Session == r.Session
-		if !isHeldBySession || o.Revoked {
-			continue
-		}
-		if _, ended := l.ended[o.Token]; ended {
-			continue
-		}
-		owned = append(owned, partition.OwnerToken{Partition: partition.ID(id), Token: o.Token})
-		digest += Digest(o.Token)
-	}
-
+	owned, digest := l.ownedBy(r.Session, owners)
 	nodeRenewed := l.renewNode(now, m, r)
 	reply := Reply{NodeRenewed: nodeRenewed, Matches: digest == r.Digest}
 	if !reply.Matches {
@@ -113,21 +99,36 @@ func (l *Lessor) Reply(now time.Duration, m *partition.Map, owners []state.Owner
 	return reply
 }
 
+// ownedBy returns the ownerships of a session that are neither revoked nor ended, and the sum of their digests.
+func (l *Lessor) ownedBy(
+	session partition.OwnerSession, owners []state.Owner,
+) (owned []partition.OwnerToken, digest uint64) {
+	for id := range owners {
+		o := &owners[id]
+		isHeldBySession := o.Token != noOwner && o.Session == session
+		if !isHeldBySession || o.Revoked {
+			continue
+		}
+		if _, ended := l.ended[o.Token]; ended {
+			continue
+		}
+		owned = append(owned, partition.OwnerToken{Partition: partition.ID(id), Token: o.Token})
+		digest += Digest(o.Token)
+	}
+	return owned, digest
+}
+
 // Expired returns the command that ends all ownerships whose leases have certainly expired, and
 // false if there are none. From then on, no reply lists those ownerships.
 func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwners, bool) {
 	l.observeRevoked(now, owners)
 
 	command := state.EndOwners{Term: l.term}
-	sessions := map[uint64]bool{}
-	tokens := map[uint64]bool{}
 	for id := range owners {
 		o := &owners[id]
 		if o.Token == noOwner {
 			continue
 		}
-		sessions[o.Session.ID] = true
-		tokens[o.Token] = true
 
 		// Once the leader has proposed to end an ownership, it repeats the proposal until it is applied. The first
 		// command may have failed, and the session may have asked for the partition again since.
@@ -137,12 +138,25 @@ func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwne
 		}
 	}
 
-	// Forget the tokens and sessions that no longer own anything. A recently renewed session stays, because its first
-	// ownership may still be on its way into the log.
+	l.forgetUnused(now, owners)
+	return command, len(command.Tokens) > 0
+}
+
+// forgetUnused forgets the tokens and sessions that no longer own anything. A recently renewed session stays, because
+// its first ownership may still be on its way into the log.
+func (l *Lessor) forgetUnused(now time.Duration, owners []state.Owner) {
+	sessions := map[uint64]bool{}
+	tokens := map[uint64]bool{}
+	for id := range owners {
+		if o := &owners[id]; o.Token != noOwner {
+			sessions[o.Session.ID] = true
+			tokens[o.Token] = true
+		}
+	}
+
 	maps.DeleteFunc(l.revoked, func(token uint64, _ time.Duration) bool { return !tokens[token] })
 	maps.DeleteFunc(l.ended, func(token uint64, _ struct{}) bool { return !tokens[token] })
 	maps.DeleteFunc(l.renewed, func(id uint64, at time.Duration) bool { return !sessions[id] && now-at >= Expiry })
-	return command, len(command.Tokens) > 0
 }
 
 // lastListed returns the latest time at which a reply may have listed the owner's token. The leader must assume
