@@ -94,6 +94,11 @@ func (c *ChunkAssembler) Add(m Chunk) (Message, error) {
 
 	encoded := c.received
 	*c = ChunkAssembler{}
+	return decodeAssembled(encoded)
+}
+
+// decodeAssembled decodes the joined chunks of a message, which must be of a type that may come in chunks.
+func decodeAssembled(encoded []byte) (Message, error) {
 	whole, err := Decode(encoded)
 	if err != nil {
 		return nil, err
