@@ -24,46 +24,52 @@ func (r *Rebalancer) reviewMoves(
 			continue
 		}
 
-		id := moveID{move.Partition, move.StartVersion}
-		end := state.MoveEnd{Partition: move.Partition, StartVersion: move.StartVersion, Reason: "done"}
-
 		// Corruption is checked first, because it cancels even a move that is otherwise done.
 		switch {
 		case removesNeededReplica(c, move, health):
-			end.Cancel = true
-			end.Reason = fmt.Sprintf("the partition needs the replica on %s, because another one is corrupt", move.From)
-			ends = append(ends, end)
+			reason := fmt.Sprintf("the partition needs the replica on %s, because another one is corrupt", move.From)
+			ends = append(ends, cancellationOf(move, reason))
 		case !isDone(c, move):
 			reason, hasCopyFailed := r.reasonToAbandon(m, c, move, health)
-			if reason == "" {
-				continue // the move is still under way
+			if reason != "" {
+				ends = append(ends, cancellationOf(move, reason))
 			}
-			end.Cancel = true
-			end.Reason = reason
-			ends = append(ends, end)
 			if hasCopyFailed {
 				failedTargets = append(failedTargets, move.To)
 			}
 		case !c.InSync(move.From):
-			ends = append(ends, end) // no outgoing replica is left to remove
+			ends = append(ends, completionOf(move)) // no outgoing replica is left to remove
 		case !canSpareReplica(c, health[c.Primary]):
 			// Wait, because the outgoing replica may be the only running one with all acknowledged writes (rule T4).
 		default:
 			// Give the primary time to remove the outgoing replica itself. It does so once that replica's read
 			// grant has expired, so that no commit is blocked.
-			since, seen := r.removableSince[id]
-			if !seen {
-				since = now
-			}
-			removableSince[id] = since
-			if now-since >= removeOutgoingAfter {
-				ends = append(ends, end)
+			id := moveID{move.Partition, move.StartVersion}
+			removableSince[id] = r.firstRemovableAt(now, id)
+			if now-removableSince[id] >= removeOutgoingAfter {
+				ends = append(ends, completionOf(move))
 			}
 		}
 	}
 
 	r.removableSince = removableSince
 	return ends, failedTargets
+}
+
+// firstRemovableAt returns since when a move's outgoing replica has been removable, given that it is removable now.
+func (r *Rebalancer) firstRemovableAt(now time.Duration, id moveID) time.Duration {
+	if since, seen := r.removableSince[id]; seen {
+		return since
+	}
+	return now
+}
+
+func completionOf(move *partition.Move) state.MoveEnd {
+	return state.MoveEnd{Partition: move.Partition, StartVersion: move.StartVersion, Reason: "done"}
+}
+
+func cancellationOf(move *partition.Move, reason string) state.MoveEnd {
+	return state.MoveEnd{Partition: move.Partition, StartVersion: move.StartVersion, Cancel: true, Reason: reason}
 }
 
 // reasonToAbandon returns why an unfinished move should be cancelled, or "" if it may continue. hasCopyFailed means

@@ -121,28 +121,27 @@ func isLargeLoss(m *partition.Map, health NodeHealth, zone string) bool {
 		return false // the nodes would return without data, so there is nothing to wait for
 	}
 
-	var all, down, inZone, downInZone int
-	for i := range m.Nodes {
-		n := &m.Nodes[i]
-		if n.Membership != partition.Active {
-			continue
-		}
+	active, down := countActiveAndDown(m, health, func(*partition.Node) bool { return true })
+	manyAreDown := down > 1 && 5*down > active
 
-		all++
-		if n.Zone == zone {
-			inZone++
-		}
-		if health[n.ID].State == liveness.Suspected {
-			down++
-			if n.Zone == zone {
-				downInZone++
-			}
-		}
-	}
-
-	manyAreDown := down > 1 && 5*down > all
+	inZone, downInZone := countActiveAndDown(m, health, func(n *partition.Node) bool { return n.Zone == zone })
 	zoneIsDown := zone != "" && inZone > 1 && downInZone == inZone
 	return manyAreDown || zoneIsDown
+}
+
+// countActiveAndDown counts the active nodes that match, and the suspected ones among them.
+func countActiveAndDown(m *partition.Map, health NodeHealth, matches func(*partition.Node) bool) (active, down int) {
+	for i := range m.Nodes {
+		n := &m.Nodes[i]
+		if n.Membership != partition.Active || !matches(n) {
+			continue
+		}
+		active++
+		if health[n.ID].State == liveness.Suspected {
+			down++
+		}
+	}
+	return active, down
 }
 
 // setMembership returns the command that changes the membership of this incarnation of a node.

@@ -195,9 +195,7 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 
 	// Planning is expensive, so skip it if nothing has changed since a plan without moves.
 	allAccept := r.allNodesAccept(m, health, &options)
-	isEmptyPlanValid := now < r.emptyPlanExpiry ||
-		(r.emptyPlanExpiry == noExpiry && !anyNodeLacksSpace(m, health, &options))
-	if allAccept && r.emptyPlanMap == m && isEmptyPlanValid {
+	if allAccept && r.isEmptyPlanValid(now, m, health, &options) {
 		return nil
 	}
 
@@ -206,6 +204,20 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 	r.rememberUnplaced(m, &plan)
 	r.rememberEmptyPlan(now, m, &plan, allAccept)
 	return r.chooseMoves(now, m, health, plan.Moves, limits)
+}
+
+// isEmptyPlanValid reports whether the last plan found no moves for this map, and disk space gives no reason to plan
+// again yet.
+func (r *Rebalancer) isEmptyPlanValid(
+	now time.Duration, m *partition.Map, health NodeHealth, options *partition.PlanOptions,
+) bool {
+	if r.emptyPlanMap != m {
+		return false
+	}
+	if now < r.emptyPlanExpiry {
+		return true
+	}
+	return r.emptyPlanExpiry == noExpiry && !anyNodeLacksSpace(m, health, options)
 }
 
 // allNodesAccept reports whether every node can take replicas and primary roles.

@@ -114,11 +114,10 @@ func (s sizes) ofReplica(id partition.ID, largest []liveness.ReplicaSize) int64 
 	return smallest
 }
 
-// spaceOf returns the disk space of the nodes that report a headroom, which is the space that moves must leave free
-// for writes. Because heartbeats lag behind the map, spaceOf adjusts their figures for the recent moves (D2 to D4).
-func (r *Rebalancer) spaceOf(now time.Duration, s sizes) map[partition.NodeID]partition.Space {
-	incoming := map[partition.NodeID]int64{}
-	outgoing := map[partition.NodeID]int64{}
+// movingBytes returns the bytes that the recent moves add to each node, and those that they free on it.
+func (r *Rebalancer) movingBytes(s sizes) (incoming, outgoing map[partition.NodeID]int64) {
+	incoming = map[partition.NodeID]int64{}
+	outgoing = map[partition.NodeID]int64{}
 	for recent := range r.recent {
 		size := s.of(recent.partition)
 		incoming[recent.to] += size
@@ -128,7 +127,13 @@ func (r *Rebalancer) spaceOf(now time.Duration, s sizes) map[partition.NodeID]pa
 			outgoing[recent.from] += size
 		}
 	}
+	return incoming, outgoing
+}
 
+// spaceOf returns the disk space of the nodes that report a headroom, which is the space that moves must leave free
+// for writes. Because heartbeats lag behind the map, spaceOf adjusts their figures for the recent moves (D2 to D4).
+func (r *Rebalancer) spaceOf(now time.Duration, s sizes) map[partition.NodeID]partition.Space {
+	incoming, outgoing := r.movingBytes(s)
 	space := map[partition.NodeID]partition.Space{}
 	for id, h := range s.health {
 		if h.HeadroomBytes > 0 {

@@ -33,10 +33,27 @@ func newStalls() stalls {
 
 // moveProgress records how far a move has come, and when it got there.
 type moveProgress struct {
+	position movePosition
+	since    time.Duration
+}
+
+// movePosition is how far a move has come. Any change of it counts as progress.
+type movePosition struct {
 	epoch   partition.Epoch
 	entries uint64
 	bytes   int64
-	since   time.Duration
+}
+
+// positionOf returns a move's position, according to its partition's configuration and the heartbeat of its target.
+func positionOf(c *partition.Configuration, move *partition.Move, health NodeHealth) movePosition {
+	position := movePosition{epoch: c.Epoch}
+	for _, l := range health[move.To].Learners {
+		if l.Partition == move.Partition {
+			position.entries = l.DurableSequence
+			position.bytes = l.CopiedBytes
+		}
+	}
+	return position
 }
 
 // advance adds the time since the last tick to watchedTime.
@@ -58,26 +75,18 @@ func (s *stalls) observe(m *partition.Map, health NodeHealth) {
 			continue
 		}
 
-		current := moveProgress{epoch: c.Epoch}
-		for _, l := range health[move.To].Learners {
-			if l.Partition == move.Partition {
-				current.entries = l.DurableSequence
-				current.bytes = l.CopiedBytes
-			}
-		}
-
 		id := moveID{move.Partition, move.StartVersion}
-		previous, known := s.moves[id]
-		current.since = previous.since // so that the comparison below sees only the progress
+		position := positionOf(c, move, health)
+		progress, known := s.moves[id]
 		switch {
-		case !known || current != previous:
-			current.since = s.watchedTime
+		case !known || position != progress.position:
+			progress = moveProgress{position: position, since: s.watchedTime}
 			s.lastReceived[move.To] = s.watchedTime
 			s.lastSent[c.Primary] = s.watchedTime
 		case move.To != "" && health[move.To].State != liveness.Live:
-			current.since += s.elapsed // this tick does not count against the copy
+			progress.since += s.elapsed // this tick does not count against the copy
 		}
-		moves[id] = current
+		moves[id] = progress
 	}
 	s.moves = moves
 }
