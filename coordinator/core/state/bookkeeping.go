@@ -132,18 +132,22 @@ func (b *bookkeeping) retireStore(n *partition.Node) {
 		return r.Node == n.ID && r.Store == n.Store
 	})
 	b.RetiredStores = append(b.RetiredStores, retiredStore{Node: n.ID, Store: n.Store, Incarnation: n.Incarnation()})
+	b.trimRetiredStores(n.ID)
 
+	// The first placement was on the retired store, so there is nothing left to confirm.
+	b.Unconfirmed = slices.DeleteFunc(b.Unconfirmed, func(u partition.Replica) bool { return u.Node == n.ID })
+}
+
+// trimRetiredStores forgets a node's oldest retired store if the node has more than maxRetiredStores.
+func (b *bookkeeping) trimRetiredStores(node partition.NodeID) {
 	count := 0
 	for _, r := range b.RetiredStores {
-		if r.Node == n.ID {
+		if r.Node == node {
 			count++
 		}
 	}
 	if count > maxRetiredStores {
-		oldest := slices.IndexFunc(b.RetiredStores, func(r retiredStore) bool { return r.Node == n.ID })
+		oldest := slices.IndexFunc(b.RetiredStores, func(r retiredStore) bool { return r.Node == node })
 		b.RetiredStores = slices.Delete(b.RetiredStores, oldest, oldest+1)
 	}
-
-	// The first placement was on the retired store, so there is nothing left to confirm.
-	b.Unconfirmed = slices.DeleteFunc(b.Unconfirmed, func(u partition.Replica) bool { return u.Node == n.ID })
 }

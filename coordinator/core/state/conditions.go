@@ -203,43 +203,58 @@ func (l *eventLog) begin(m *partition.Map, c Condition) {
 	c.Text = printable(c.Text, maxEventText)
 	c.Partitions = firstOf(c.Partitions, maxEventPartitions)
 	c.Since = l.Now
-
-	// A finding that became more severe replaces its milder condition, but keeps the start time.
 	if c.Kind.IsFinding() {
-		for milder := c.Kind - 1; milder >= FindingInfo; milder-- {
-			if before, wasActive := l.forget(milder, c.Subject); wasActive {
-				c.Since = before.Since
-			}
+		c.Since = l.forgetMilder(c.Kind, c.Subject)
+	}
+
+	changed := l.activate(c)
+	if !changed || c.Text == "" {
+		return
+	}
+
+	description := conditionEvents[c.Kind]
+	l.add(Event{
+		Kind:       description.kind,
+		Severity:   description.severity,
+		Code:       c.Code(),
+		Subject:    c.Subject,
+		Nodes:      nodeNamed(m, c.Subject),
+		Partitions: c.Partitions,
+		Text:       c.Text,
+	})
+}
+
+// forgetMilder forgets the conditions that a finding had before it became as severe as kind. It returns the finding's
+// start time, which is now if there were none.
+func (l *eventLog) forgetMilder(kind ConditionKind, code string) access.Time {
+	since := l.Now
+	for milder := kind - 1; milder >= FindingInfo; milder-- {
+		if before, wasActive := l.forget(milder, code); wasActive {
+			since = before.Since
 		}
 	}
+	return since
+}
 
-	description, isKnownKind := conditionEvents[c.Kind]
+// activate adds a condition to the active ones, or updates an active one that has spread to more partitions.
+func (l *eventLog) activate(c Condition) (changed bool) {
 	i, isActive := l.findCondition(c.Kind, c.Subject)
-	switch {
-	case isActive && l.Conditions[i].HasSpreadTo(c.Partitions):
+	if isActive {
+		if !l.Conditions[i].HasSpreadTo(c.Partitions) {
+			return false
+		}
 		c.Since = l.Conditions[i].Since
 		l.Conditions[i] = c
-	case isActive:
-		return // there is nothing new to report
-	case !isKnownKind:
-		return // this binary cannot describe the condition
-	case !(EventState{Conditions: l.Conditions}).HasCapacityFor(c.Kind):
-		return // see maxRejected
-	default:
-		l.Conditions = slices.Insert(l.Conditions, i, c)
+		return true
 	}
 
-	if c.Text != "" {
-		l.add(Event{
-			Kind:       description.kind,
-			Severity:   description.severity,
-			Code:       c.Code(),
-			Subject:    c.Subject,
-			Nodes:      nodeNamed(m, c.Subject),
-			Partitions: c.Partitions,
-			Text:       c.Text,
-		})
+	_, isKnownKind := conditionEvents[c.Kind] // this binary cannot describe any other kind
+	hasCapacity := EventState{Conditions: l.Conditions}.HasCapacityFor(c.Kind)
+	if !isKnownKind || !hasCapacity {
+		return false
 	}
+	l.Conditions = slices.Insert(l.Conditions, i, c)
+	return true
 }
 
 // HasSpreadTo reports whether a list contains a partition that the condition does not name yet.

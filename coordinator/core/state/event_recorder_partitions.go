@@ -65,6 +65,14 @@ type changeCause struct {
 	silence    time.Duration // how long ago that node failed
 }
 
+// severity returns how urgent it is that a partition has lost its primary or a replica for this cause.
+func (c changeCause) severity() string {
+	if c.isShutdown {
+		return severityInfo
+	}
+	return severityWarning
+}
+
 // causeOf returns the cause of a change. failure is nil unless the change is part of a FailNode.
 func causeOf(change *partition.Change, failure *FailNode) changeCause {
 	switch {
@@ -79,50 +87,71 @@ func causeOf(change *partition.Change, failure *FailNode) changeCause {
 
 // recordPartition records a partition's new primary, and its replicas that are no longer in sync.
 func (rec *eventRecorder) recordPartition(id partition.ID, cause changeCause) {
+	rec.recordPrimary(id, cause)
+	rec.recordOutOfSync(id, cause)
+}
+
+// partitionEvent describes one kind of change to a partition.
+type partitionEvent struct {
+	code      string // the eventBatch.Code
+	kind      string
+	severity  string
+	took      time.Duration
+	one, many string // the singular and plural wordings, which follow the number of partitions
+}
+
+// recordPrimary records the change of a partition's primary, if there is one.
+func (rec *eventRecorder) recordPrimary(id partition.ID, cause changeCause) {
 	before, after := &rec.old.Partitions[id], &rec.next.Partitions[id]
-
-	severity := severityWarning
-	if cause.isShutdown {
-		severity = severityInfo
-	}
-
-	// gather adds the partition to a node's batch. one and many are the singular and plural wordings of the event.
-	gather := func(code string, e Event, node partition.NodeID, took time.Duration, one, many string) {
-		rec.gather(code, node, id, took, func() (Event, string) {
-			e.Nodes = []partition.NodeID{node}
-			e.Text = withReason("1 "+one, cause.reason)
-			return e, withReason(many, cause.reason)
-		})
-	}
-
 	move, moving := rec.old.Move(id)
 	switch {
 	case before.Primary == after.Primary:
 		// There was no failover.
 	case after.Primary == "":
-		gather("no-primary", Event{Kind: "failover", Severity: severityCritical}, before.Primary, noDuration,
-			"partition has no primary", "partitions have no primary")
+		rec.gatherPartition(id, before.Primary, cause.reason, partitionEvent{
+			code: "no-primary", kind: "failover", severity: severityCritical,
+			one: "partition has no primary", many: "partitions have no primary",
+		})
 	case cause.isShutdown:
-		gather("handover", Event{Kind: "restart"}, before.Primary, noDuration,
-			"partition was handed over", "partitions were handed over")
+		rec.gatherPartition(id, before.Primary, cause.reason, partitionEvent{
+			code: "handover", kind: "restart",
+			one: "partition was handed over", many: "partitions were handed over",
+		})
 	case !cause.isFailure && moving && partition.Successor(move, before) == after.Primary:
 		// The move's own event covers this handover.
 	default:
 		subject := cmp.Or(before.Primary, after.Primary) // the partition may have had no primary
-		gather("new-primary", Event{Kind: "failover", Severity: severity}, subject, cause.silence,
-			"partition has a new primary", "partitions have a new primary")
+		rec.gatherPartition(id, subject, cause.reason, partitionEvent{
+			code: "new-primary", kind: "failover", severity: cause.severity(), took: cause.silence,
+			one: "partition has a new primary", many: "partitions have a new primary",
+		})
 	}
+}
 
-	for _, r := range before.Replicas {
-		if !after.IsLearner(r.Node) {
+// recordOutOfSync records the in-sync replicas of a partition that have become learners.
+func (rec *eventRecorder) recordOutOfSync(id partition.ID, cause changeCause) {
+	for _, r := range rec.old.Partitions[id].Replicas {
+		if !rec.next.Partitions[id].IsLearner(r.Node) {
 			continue
 		}
-		gather("out-of-sync", Event{Kind: "replica", Severity: severity}, r.Node, noDuration,
-			"replica is out of sync", "replicas are out of sync")
+
+		rec.gatherPartition(id, r.Node, cause.reason, partitionEvent{
+			code: "out-of-sync", kind: "replica", severity: cause.severity(),
+			one: "replica is out of sync", many: "replicas are out of sync",
+		})
 		if _, isActive := rec.findCondition(outOfSync, string(r.Node)); !isActive {
 			rec.begin(rec.next, Condition{Kind: outOfSync, Subject: string(r.Node)})
 		}
 	}
+}
+
+// gatherPartition adds a partition to a node's batch of an event.
+func (rec *eventRecorder) gatherPartition(id partition.ID, node partition.NodeID, reason string, e partitionEvent) {
+	rec.gather(e.code, node, id, e.took, func() (Event, string) {
+		text := withReason("1 "+e.one, reason)
+		one := Event{Kind: e.kind, Severity: e.severity, Nodes: []partition.NodeID{node}, Text: text}
+		return one, withReason(e.many, reason)
+	})
 }
 
 // recordMoves records the moves that a command began, completed or cancelled.
@@ -138,11 +167,7 @@ func (rec *eventRecorder) recordMoves(c Command) {
 			rec.endMove(d.Old, cancelled[d.Old.Partition])
 		}
 		if d.New != nil {
-			rec.gatherMove(d.New, moveBegun, d.New.Reason, noDuration)
-			if i, known := rec.findMoveStart(d.New); !known {
-				start := moveStart{Version: d.New.StartVersion, Time: rec.Now}
-				rec.MoveStarts = slices.Insert(rec.MoveStarts, i, start)
-			}
+			rec.beginMove(d.New)
 		}
 	}
 
@@ -182,6 +207,14 @@ func (l *eventLog) findMoveStart(move *partition.Move) (int, bool) {
 	})
 }
 
+// beginMove records the start of a move, and remembers the time so that endMove can state the duration.
+func (rec *eventRecorder) beginMove(move *partition.Move) {
+	rec.gatherMove(move, moveBegun, move.Reason, noDuration)
+	if i, known := rec.findMoveStart(move); !known {
+		rec.MoveStarts = slices.Insert(rec.MoveStarts, i, moveStart{Version: move.StartVersion, Time: rec.Now})
+	}
+}
+
 // endMove records the end of a move. If cancelReason is empty, the new map shows whether the move was completed.
 func (rec *eventRecorder) endMove(move *partition.Move, cancelReason string) {
 	took := time.Duration(0)
@@ -216,27 +249,25 @@ var (
 	moveCancelled = moveStep{code: "cancel", text: "cancelled"}
 )
 
+// moveWording returns the code of a move's batch, and the formats of its singular and plural wordings. In the formats,
+// argument 1 is the source of the move, and argument 2 is the node of the batch.
+func moveWording(move *partition.Move) (code, one, many string) {
+	switch {
+	case move.Primary != "":
+		return "move-primary", "Move of the primary to %[2]s", "moves of primaries to %[2]s"
+	case move.From == "":
+		return "move-replica", "Move of a new replica to %[2]s", "moves of replicas to %[2]s"
+	case move.To == "":
+		return "remove-replica", "Removal of the replica on %[2]s", "removals of replicas on %[2]s"
+	default:
+		return "move-replica", "Move of a replica from %[1]s to %[2]s", "moves of replicas to %[2]s"
+	}
+}
+
 // gatherMove adds a move to the batch of its target node or, for a removal, of its source.
 func (rec *eventRecorder) gatherMove(move *partition.Move, step moveStep, reason string, took time.Duration) {
 	node := cmp.Or(move.To, move.Primary, move.From)
-
-	// In these formats, argument 1 is the source of the move, and argument 2 is node.
-	code := "move-replica"
-	one := "Move of a replica from %[1]s to %[2]s"
-	many := "moves of replicas to %[2]s"
-	switch {
-	case move.Primary != "":
-		code = "move-primary"
-		one = "Move of the primary to %[2]s"
-		many = "moves of primaries to %[2]s"
-	case move.From == "":
-		one = "Move of a new replica to %[2]s"
-	case move.To == "":
-		code = "remove-replica"
-		one = "Removal of the replica on %[2]s"
-		many = "removals of replicas on %[2]s"
-	}
-
+	code, one, many := moveWording(move)
 	e := rec.gather(code+"/"+step.code, node, move.Partition, took, func() (Event, string) {
 		describe := func(format string) string {
 			return withReason(rec.withOperator(fmt.Sprintf(format, move.From, node)+" "+step.text), reason)

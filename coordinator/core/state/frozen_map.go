@@ -180,6 +180,14 @@ func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnation
 	return result
 }
 
+// checkReport decides whether a process may report for its node.
+func (t *txn) checkReport(n *partition.Node, c *RegisterNode) error {
+	if previous, reported := t.bookkeeping.Frozen.report(n.ID); reported {
+		return checkNextReport(&previous.Node, n, c)
+	}
+	return t.checkFirstReport(n, c)
+}
+
 // checkFirstReport rejects a new store at an address other than the node's address in the map, because it could be
 // another machine with the same node ID. A store that was accepted in the lost history may report.
 func (t *txn) checkFirstReport(n *partition.Node, c *RegisterNode) error {
@@ -204,13 +212,7 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 	frozen := &t.bookkeeping.Frozen
 	frozen.HighestVersion = max(frozen.HighestVersion, c.MapStamp.Version, c.AcceptedMapVersion)
 
-	var err error
-	if previous, reported := frozen.report(n.ID); reported {
-		err = checkNextReport(&previous.Node, &n, c)
-	} else {
-		err = t.checkFirstReport(&n, c)
-	}
-	if err != nil {
+	if err := t.checkReport(&n, c); err != nil {
 		return err
 	}
 

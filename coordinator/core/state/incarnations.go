@@ -77,8 +77,15 @@ func (t *txn) storeOf(node partition.NodeID) partition.StoreID {
 	return partition.NoStore
 }
 
-// checkIncarnation checks whether a registration comes from the data directory that the map knows. DESIGN.md lists
-// the cases in a table.
+// checkIncarnation checks whether a registration comes from the data directory that the map knows. It compares the
+// store's last incarnation in the map with the last accepted one in the directory:
+//
+//   - If the directory knows the map's incarnation, it is current, and may register with a higher number.
+//   - If the map's incarnation is later, the directory is an old copy.
+//   - If the directory's is later, the map is old, unless RecoverMap has since continued without that directory.
+//   - If only their random IDs differ, the histories conflict, and an operator decides.
+//
+// DESIGN.md lists all cases in a table.
 func (t *txn) checkIncarnation(c *RegisterNode) error {
 	n := &c.Node
 	last, replaced := t.lastIncarnation(n.ID, n.Store)
@@ -230,15 +237,9 @@ func (t *txn) isApprovedAboveConflict(c *RegisterNode) bool {
 		c.Node.IncarnationNumber > unsettled.HighestIncarnation
 }
 
-// acceptIncarnation approves a data directory. If its history conflicts with the map's, the map
-// continues with the incarnation that the directory names as accepted.
-func (t *txn) acceptIncarnation(c AcceptIncarnation) error {
-	unsettled, ok := t.bookkeeping.unsettledIncarnation(c.Node, c.Store)
-	frozen := t.bookkeeping.Frozen.IsFrozen()
+// checkApproval checks that an operator's approval is for the incarnation that is waiting, and can help it.
+func (t *txn) checkApproval(c AcceptIncarnation, unsettled *UnsettledIncarnation) error {
 	switch {
-	case !ok:
-		return fmt.Errorf("approve node %q with store %v: %w: no incarnation of it waits for approval",
-			c.Node, c.Store, ErrStale)
 	case unsettled.Incarnation != c.Incarnation:
 		return fmt.Errorf("approve incarnation %v of node %q with store %v: %w: "+
 			"incarnation %v at %s has tried to register since",
@@ -246,15 +247,30 @@ func (t *txn) acceptIncarnation(c AcceptIncarnation) error {
 	case unsettled.AcceptedIncarnation != c.AcceptedIncarnation:
 		return fmt.Errorf("approve node %q with store %v: %w: its data directory now names %v as accepted, not %v",
 			c.Node, c.Store, ErrStale, unsettled.AcceptedIncarnation, c.AcceptedIncarnation)
-	case frozen && !unsettled.Conflicting && !unsettled.AddressChanged:
+	case t.bookkeeping.Frozen.IsFrozen() && !unsettled.Conflicting && !unsettled.AddressChanged:
 		// The only problem is that the map is older than the directory, which RecoverMap resolves.
 		return fmt.Errorf("approve node %q with store %v: %w", c.Node, c.Store, ErrMapFrozen)
-	case unsettled.Approved:
+	}
+	return nil
+}
+
+// acceptIncarnation approves a data directory. If its history conflicts with the map's, the map
+// continues with the incarnation that the directory names as accepted.
+func (t *txn) acceptIncarnation(c AcceptIncarnation) error {
+	unsettled, ok := t.bookkeeping.unsettledIncarnation(c.Node, c.Store)
+	if !ok {
+		return fmt.Errorf("approve node %q with store %v: %w: no incarnation of it waits for approval",
+			c.Node, c.Store, ErrStale)
+	}
+	if err := t.checkApproval(c, &unsettled); err != nil {
+		return err
+	}
+	if unsettled.Approved {
 		return nil
 	}
 
 	switch {
-	case frozen:
+	case t.bookkeeping.Frozen.IsFrozen():
 		t.approveReports(&unsettled)
 	case unsettled.AddressChanged:
 		// The map already knows this directory. The node's next registration finds the approval, and succeeds.

@@ -15,8 +15,7 @@ import (
 // incarnation and the membership on which the decision was based, so that a late one cannot remove a node that has
 // restarted or whose removal was cancelled. A removed store is remembered forever, so its old data cannot return.
 
-// setMembership sets a node's membership. The rebalancer names the incarnation and the
-// membership on which it based its decision, so that an operator's command takes precedence.
+// setMembership sets a node's membership. If the node becomes active again, its replicas stop moving away.
 func (t *txn) setMembership(c SetMembership) error {
 	n, known := t.old.Node(c.Node)
 	switch {
@@ -25,20 +24,9 @@ func (t *txn) setMembership(c SetMembership) error {
 	case !c.Membership.IsValid():
 		return fmt.Errorf("set node %q to %v: %w", c.Node, c.Membership, ErrInvalid)
 	}
-
-	isConditional := c.IncarnationNumber != 0 || c.Store != partition.NoStore
-	sameProcess := c.Store == n.Store && c.IncarnationNumber == n.IncarnationNumber
-	isExpectedMembership := n.Membership == c.PreviousMembership || n.Membership == c.Membership
-	switch {
-	case isConditional && (!sameProcess || !isExpectedMembership):
-		return fmt.Errorf("set node %q to %v, proposed for store %v, incarnation %d, %v: %w: "+
-			"it has store %v, incarnation %d, and is %v",
-			c.Node, c.Membership, c.Store, c.IncarnationNumber, c.PreviousMembership, ErrStale,
-			n.Store, n.IncarnationNumber, n.Membership)
-	case c.Membership == partition.Replaced && !isConditional:
-		return fmt.Errorf("set node %q to %v: %w: name its store and incarnation", c.Node, c.Membership, ErrInvalid)
+	if err := checkMembershipCondition(c, n); err != nil {
+		return err
 	}
-
 	if c.Membership == n.Membership {
 		return nil
 	}
@@ -53,6 +41,28 @@ func (t *txn) setMembership(c SetMembership) error {
 	t.setNode(next)
 	if next.Membership == partition.Active {
 		t.cancelMovesFrom(n.ID)
+	}
+	return nil
+}
+
+// checkMembershipCondition checks that a node is still as the proposer saw it. The rebalancer names the incarnation and
+// the membership on which it based its decision, so that an operator's command takes precedence.
+func checkMembershipCondition(c SetMembership, n *partition.Node) error {
+	isConditional := c.IncarnationNumber != 0 || c.Store != partition.NoStore
+	if !isConditional {
+		if c.Membership == partition.Replaced {
+			return fmt.Errorf("set node %q to %v: %w: name its store and incarnation", c.Node, c.Membership, ErrInvalid)
+		}
+		return nil
+	}
+
+	sameProcess := c.Store == n.Store && c.IncarnationNumber == n.IncarnationNumber
+	isExpectedMembership := n.Membership == c.PreviousMembership || n.Membership == c.Membership
+	if !sameProcess || !isExpectedMembership {
+		return fmt.Errorf("set node %q to %v, proposed for store %v, incarnation %d, %v: %w: "+
+			"it has store %v, incarnation %d, and is %v",
+			c.Node, c.Membership, c.Store, c.IncarnationNumber, c.PreviousMembership, ErrStale,
+			n.Store, n.IncarnationNumber, n.Membership)
 	}
 	return nil
 }

@@ -62,13 +62,7 @@ func (t *txn) beginMove(move partition.Move) error {
 // checkMove checks whether a move can start.
 func (t *txn) checkMove(c *partition.Configuration, move *partition.Move) error {
 	if move.Primary != "" {
-		if move.From != "" || move.To != "" || move.Primary == c.Primary {
-			return fmt.Errorf("%w: it must name another primary, and no other node", ErrInvalid)
-		}
-		if !c.InSync(move.Primary) {
-			return fmt.Errorf("%w: %q is not in sync", ErrNotInSync, move.Primary)
-		}
-		return nil
+		return checkHandover(c, move)
 	}
 
 	if move.From == move.To { // this includes a move that names no node
@@ -89,6 +83,17 @@ func (t *txn) checkMove(c *partition.Configuration, move *partition.Move) error 
 		return fmt.Errorf("%w: %q is %v", ErrNotActive, move.To, n.Membership)
 	case c.Contains(move.To):
 		return fmt.Errorf("%w: %q", ErrHasReplica, move.To)
+	}
+	return nil
+}
+
+// checkHandover is checkMove for a move of the primary role.
+func checkHandover(c *partition.Configuration, move *partition.Move) error {
+	if move.From != "" || move.To != "" || move.Primary == c.Primary {
+		return fmt.Errorf("%w: it must name another primary, and no other node", ErrInvalid)
+	}
+	if !c.InSync(move.Primary) {
+		return fmt.Errorf("%w: %q is not in sync", ErrNotInSync, move.Primary)
 	}
 	return nil
 }
@@ -144,9 +149,9 @@ func (t *txn) cancelMove(c *partition.Configuration, move partition.Move) {
 	t.setPartition(next)
 }
 
-// completeMove removes the outgoing replica. The incoming one must be in sync and the primary role must have been
-// transferred, so the in-sync set ends up as large as before the move, and no smaller than min-in-sync.
-func (t *txn) completeMove(c *partition.Configuration, move partition.Move) error {
+// checkMoveDone checks whether a move can be completed. The incoming replica must be in sync and the primary role must
+// have been transferred, so the in-sync set ends up as large as before the move, and no smaller than min-in-sync.
+func checkMoveDone(c *partition.Configuration, move *partition.Move) error {
 	switch {
 	case move.Primary != "" && c.Primary != move.Primary:
 		return fmt.Errorf("%w: %q is primary", ErrMoveNotDone, c.Primary)
@@ -154,18 +159,23 @@ func (t *txn) completeMove(c *partition.Configuration, move partition.Move) erro
 		return fmt.Errorf("%w: %q is not in sync", ErrMoveNotDone, move.To)
 	case move.From != "" && c.Primary == move.From:
 		return fmt.Errorf("%w: %q is primary", ErrMoveNotDone, move.From)
-	}
-
-	isInSync := c.InSync(move.From)
-	if isInSync && len(c.Replicas)-1 < c.MinInSync {
+	case c.InSync(move.From) && len(c.Replicas)-1 < c.MinInSync:
 		return fmt.Errorf("%w: %d replicas would remain in sync, min-in-sync is %d",
 			ErrMoveNotDone, len(c.Replicas)-1, c.MinInSync)
-	}
-	if c.IsEligible(move.From) {
+	case c.IsEligible(move.From):
 		return fmt.Errorf("%w: %q is eligible", ErrMoveNotDone, move.From)
+	}
+	return nil
+}
+
+// completeMove deletes a move that is done, and removes its outgoing replica.
+func (t *txn) completeMove(c *partition.Configuration, move partition.Move) error {
+	if err := checkMoveDone(c, &move); err != nil {
+		return err
 	}
 
 	t.deleteMove(move.Partition)
+	isInSync := c.InSync(move.From)
 	if !isInSync && !c.IsLearner(move.From) {
 		return nil // there is no outgoing replica to remove
 	}

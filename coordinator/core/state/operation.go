@@ -97,6 +97,13 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 		operation = OperationRecord{ID: c.ID, Fingerprint: c.Fingerprint, RemovedStore: c.RemovedStore}
 	}
 
+	operation = m.applyStep(index, &c, operation)
+	m.bookkeeping.setOperation(operation)
+	return Result{Operation: &operation}
+}
+
+// applyStep applies a step of an operation that is new or unfinished, and returns the operation's updated record.
+func (m *Machine) applyStep(index uint64, c *AdminCommand, operation OperationRecord) OperationRecord {
 	operation.Unfinished = c.Unfinished
 	operation.Rejected = truncate(c.Rejected)
 	operation.Node = c.Node
@@ -117,9 +124,8 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 		recorder.emit(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncate(c.Event)})
 	}
 
-	operation.describeMap(m.Map(), &c)
-	m.bookkeeping.setOperation(operation)
-	return Result{Operation: &operation}
+	operation.describeMap(m.Map(), c)
+	return operation
 }
 
 // describeMap fills in the fields that the operator's response shows, from the map after the command.

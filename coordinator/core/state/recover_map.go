@@ -55,16 +55,8 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	if err != nil {
 		return fmt.Errorf("recover map: %w", err)
 	}
-
-	switch {
-	case c.ReportsRevision != plan.ReportsRevision:
-		return fmt.Errorf("recover map: %w: another node has reported; "+
-			"look at the new preview with --dry-run, then retry the command", ErrStale)
-	case len(plan.MissingNodes) > 0:
-		return fmt.Errorf("recover map: %w: %v; start them, or name each with --lost if its disk is lost",
-			ErrReportsMissing, plan.MissingNodes)
-	case len(plan.UnapprovedNodes) > 0:
-		return fmt.Errorf("recover map: %w: %v", ErrOnlyReplica, plan.UnapprovedNodes)
+	if err := plan.checkReady(c.ReportsRevision); err != nil {
+		return err
 	}
 
 	// Coordinators that still have their signing key take a policy back only through AdoptRBACPolicy.
@@ -85,6 +77,21 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	}
 
 	t.installRecoveredMap(&next, plan.Version, c.RBACPolicy)
+	return nil
+}
+
+// checkReady checks that the plan rests on the reports that the operator reviewed, and that it waits for no node.
+func (p *RecoveryPlan) checkReady(reviewedRevision uint64) error {
+	switch {
+	case reviewedRevision != p.ReportsRevision:
+		return fmt.Errorf("recover map: %w: another node has reported; "+
+			"look at the new preview with --dry-run, then retry the command", ErrStale)
+	case len(p.MissingNodes) > 0:
+		return fmt.Errorf("recover map: %w: %v; start them, or name each with --lost if its disk is lost",
+			ErrReportsMissing, p.MissingNodes)
+	case len(p.UnapprovedNodes) > 0:
+		return fmt.Errorf("recover map: %w: %v", ErrOnlyReplica, p.UnapprovedNodes)
+	}
 	return nil
 }
 
@@ -168,20 +175,26 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 		nodes:           planner.planNodes(),
 	}
 
-	plan.Partitions = slices.Grow(plan.Partitions, len(sources))
+	plan.Partitions, plan.UnapprovedNodes = planner.planPartitions(sources)
+	return plan, nil
+}
+
+// planPartitions returns the recovery of each partition, and the nodes that an operator must approve first.
+func (v *recoveryPlanner) planPartitions(
+	sources []partitionSource,
+) (recovered []RecoveredPartition, unapproved []partition.NodeID) {
+	recovered = slices.Grow(recovered, len(sources))
 	primaries := map[partition.NodeID]int{}
 	for i, source := range sources {
 		recovery := RecoveredPartition{Source: *source.configuration}
-		if cur, placed := t.old.Partition(partition.ID(i)); placed {
+		if cur, placed := v.old.Partition(partition.ID(i)); placed {
 			recovery.Before = *cur
 		}
-		recovery.After, recovery.MayLose = planner.planPartition(source, primaries)
+		recovery.After, recovery.MayLose = v.planPartition(source, primaries)
 		primaries[recovery.After.Primary]++
-		plan.Partitions = append(plan.Partitions, recovery)
+		recovered = append(recovered, recovery)
 	}
-
-	plan.UnapprovedNodes = slices.Sorted(maps.Keys(planner.unapproved))
-	return plan, nil
+	return recovered, slices.Sorted(maps.Keys(v.unapproved))
 }
 
 // A node may have moved to another address while the map was frozen, and its earlier process may still be running at

@@ -129,7 +129,7 @@ func (v *recoveryPlanner) findSource(id partition.ID) partitionSource {
 		// Even the epoch of an untrusted report must not be reused.
 		s.highestEpoch = max(s.highestEpoch, replica.Epoch)
 		if _, trusted := v.report(report.Node.ID); trusted {
-			v.advanceSource(&s, replica.Configuration)
+			s = v.advanceSource(s, replica.Configuration)
 		}
 	}
 
@@ -140,8 +140,8 @@ func (v *recoveryPlanner) findSource(id partition.ID) partitionSource {
 	return s
 }
 
-// advanceSource updates s with the configuration c that a replica has adopted, unless c is nil or of a lower epoch.
-func (v *recoveryPlanner) advanceSource(s *partitionSource, c *partition.Configuration) {
+// advanceSource returns s updated with the configuration c that a replica has adopted. c may be nil.
+func (v *recoveryPlanner) advanceSource(s partitionSource, c *partition.Configuration) partitionSource {
 	switch {
 	case c == nil || (s.configuration != nil && c.Epoch < s.configuration.Epoch):
 		// The replica knows nothing newer.
@@ -149,20 +149,24 @@ func (v *recoveryPlanner) advanceSource(s *partitionSource, c *partition.Configu
 		s.configuration = c
 		s.isForked = false
 	case !c.Equal(s.configuration):
-		// Two histories used the same epoch. Writes can have been acknowledged only in a configuration
-		// that all its in-sync replicas adopted.
-		candidateAdopted := v.isAdoptedByAll(c)
-		currentAdopted := v.isAdoptedByAll(s.configuration)
-		switch {
-		case candidateAdopted && currentAdopted:
-			s.isForked = true
-		case currentAdopted:
-			// Only the current source can have acknowledged writes, so it stays.
-		default:
-			// The current source has acknowledged nothing in this epoch, so the candidate is at least as good.
-			s.configuration = c
-		}
+		return v.resolveSameEpoch(s, c)
 	}
+	return s
+}
+
+// resolveSameEpoch is advanceSource for two histories that used the same epoch. Writes can have been acknowledged only
+// in a configuration that all its in-sync replicas adopted.
+func (v *recoveryPlanner) resolveSameEpoch(s partitionSource, candidate *partition.Configuration) partitionSource {
+	switch {
+	case !v.isAdoptedByAll(s.configuration):
+		// The current source has acknowledged nothing in this epoch, so the candidate is at least as good.
+		s.configuration = candidate
+	case v.isAdoptedByAll(candidate):
+		s.isForked = true
+	default:
+		// Only the current source can have acknowledged writes, so it stays.
+	}
+	return s
 }
 
 // isAdoptedByAll reports whether every in-sync replica of a configuration adopted it, as far as the reports show.
@@ -179,26 +183,28 @@ func (v *recoveryPlanner) isAdoptedByAll(c *partition.Configuration) bool {
 	return true
 }
 
-// missingNodes returns the nodes that the map or a source names, but that have not reported and were not
-// declared lost. They may have adopted a later configuration.
-func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.NodeID {
+// namedNodes returns the nodes of the old map, and those that a source names with a store that was not removed.
+func (v *recoveryPlanner) namedNodes(sources []partitionSource) map[partition.NodeID]bool {
 	named := map[partition.NodeID]bool{}
 	for i := range v.old.Nodes {
 		named[v.old.Nodes[i].ID] = true
 	}
 	for i := range sources {
 		c := sources[i].configuration
-		for _, list := range [][]partition.Replica{c.Replicas, c.Learners, c.Eligible, c.Unavailable} {
-			for _, replica := range list {
-				if !slices.Contains(v.bookkeeping.RemovedStores, replica) {
-					named[replica.Node] = true
-				}
+		for _, replica := range slices.Concat(c.Replicas, c.Learners, c.Eligible, c.Unavailable) {
+			if !slices.Contains(v.bookkeeping.RemovedStores, replica) {
+				named[replica.Node] = true
 			}
 		}
 	}
+	return named
+}
 
+// missingNodes returns the nodes that the map or a source names, but that have not reported and were not
+// declared lost. They may have adopted a later configuration.
+func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.NodeID {
 	out := []partition.NodeID{}
-	for id := range named {
+	for id := range v.namedNodes(sources) {
 		if _, reported := v.report(id); !reported && !v.lostNodes[id] {
 			out = append(out, id)
 		}

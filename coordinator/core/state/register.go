@@ -296,8 +296,12 @@ func (b *nodeUpdate) restartReplica(cur *partition.Configuration) partition.Conf
 	if b.previousMayRun && isReliedOn && b.hasLiveInSync(cur) {
 		return b.choosePrimary(b.demote(cur))
 	}
+	return b.keepReplica(cur)
+}
 
-	// The replica keeps its place. Another live node takes over as primary if possible, because it can serve sooner.
+// keepReplica returns the partition's next configuration with the restarted replica in its place. Another live node
+// takes over as primary if possible, because it can serve sooner.
+func (b *nodeUpdate) keepReplica(cur *partition.Configuration) partition.Configuration {
 	next := *cur
 	next.Epoch++
 	if next.Primary == b.node.ID {
@@ -390,14 +394,19 @@ func hasNoReplica(c *partition.Configuration) bool { return len(c.Replicas)+len(
 // emptyLearner returns a learner on another active node, preferably a live one. It returns nil if
 // there is no such node, in which case the next node to register becomes the learner.
 func (b *nodeUpdate) emptyLearner(id partition.ID) []partition.Replica {
-	for _, mustBeLive := range []bool{true, false} {
-		for i := range b.old.Nodes {
-			// Each partition begins its search at another node, which spreads the learners.
-			n := &b.old.Nodes[(int(id)+i)%len(b.old.Nodes)]
-			isCandidate := n.ID != b.node.ID && n.Membership == partition.Active
-			if isCandidate && (!mustBeLive || b.isOtherLiveNode(n.ID)) {
-				return []partition.Replica{{Node: n.ID, Store: n.Store}}
-			}
+	if learner := b.learnerAmong(id, b.isOtherLiveNode); learner != nil {
+		return learner
+	}
+	return b.learnerAmong(id, func(node partition.NodeID) bool { return node != b.node.ID })
+}
+
+// learnerAmong returns a learner on an active node that is allowed, or nil if there is none.
+func (b *nodeUpdate) learnerAmong(id partition.ID, allowed func(partition.NodeID) bool) []partition.Replica {
+	for i := range b.old.Nodes {
+		// Each partition begins its search at another node, which spreads the learners.
+		n := &b.old.Nodes[(int(id)+i)%len(b.old.Nodes)]
+		if n.Membership == partition.Active && allowed(n.ID) {
+			return []partition.Replica{{Node: n.ID, Store: n.Store}}
 		}
 	}
 	return nil
