@@ -62,7 +62,8 @@ const (
 	largeValueStep = 10
 	// manyKeysStep is the batch that contains manyKeys additional keys.
 	manyKeysStep = batchesPerRound - 1
-	manyKeys     = 1100
+	// manyKeys leaves room for the other keys of its batch, because Apply accepts at most 1,024 changes.
+	manyKeys = 1024 - maxBatchKeys
 	// maxBatchKeys limits the awkward keys of a batch. One in deletionOdds of their changes is a deletion.
 	maxBatchKeys = 10
 	deletionOdds = 4
