@@ -132,7 +132,10 @@ paths:
           schema: { $ref: "#/components/schemas/FormatField" }
       requestBody:
         description: The value, up to 8 MiB. Its `Content-Type`, up to 255 printable ASCII characters, is stored with it.
-        content: { "*/*": {} }
+        content: &valueContent
+          # Without a binary schema in first place, generated clients would encode every value as JSON.
+          application/octet-stream: { schema: { type: string, format: binary } }
+          "*/*": {}
       responses:
         "200": { $ref: "#/components/responses/Written" }
         "201": { $ref: "#/components/responses/Written", description: The value is created. }
@@ -1787,7 +1790,7 @@ components:
         Holdfast-Role: { $ref: "#/components/headers/Role" }
         Holdfast-Route: { $ref: "#/components/headers/Route" }
         Server-Timing: { $ref: "#/components/headers/ServerTiming" }
-      content: { "*/*": {} }
+      content: *valueContent
     NotModified:
       description: The value has an ETag of `If-None-Match`.
       headers: &writtenHeaders
