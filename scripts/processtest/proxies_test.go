@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -25,12 +26,17 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/network"
 )
 
-// nginxMain stands in for /etc/nginx/nginx.conf.
+// nginxMain stands in for /etc/nginx/nginx.conf. It enables compression, as many sites do.
 const nginxMain = `daemon off; master_process off; pid pid; events {}
 http { access_log off; client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
+gzip on; gzip_types *;
 %s}`
 
-// startProxy starts a proxy with its file of scripts/deploy/proxy. Only the addresses differ.
+// tlsSettings matches what docs/operate/load-balancers.md tells users without certificates to delete.
+var tlsSettings = regexp.MustCompile(`(?m)^ *(ssl_|proxy_ssl_|default-server check-ssl).*| ssl\b[^;\n]*`)
+
+// startProxy starts a proxy with its file of scripts/deploy/proxy. Only the addresses and the directory of the
+// certificates differ. If the nodes have no certificates, the proxy does not use TLS either.
 func startProxy(t *testing.T, file string, nodes []*cluster.Member) *cluster.Member {
 	t.Helper()
 	name, _, _ := strings.Cut(file, ".")
@@ -48,6 +54,12 @@ func startProxy(t *testing.T, file string, nodes []*cluster.Member) *cluster.Mem
 		addresses = append(addresses, host+":7070", n.HTTP, host+":6379 check port 7070", n.RedisAddr+" check port "+port)
 	}
 	config := strings.NewReplacer(addresses...).Replace(string(shipped))
+	if nodes[0].Certs == "" {
+		config = strings.ReplaceAll(tlsSettings.ReplaceAllString(config, ""), "https://", "http://")
+	} else {
+		config = strings.ReplaceAll(config, "/etc/holdfast-proxy", writeProxyCertificates(t, nodes[0]))
+	}
+
 	dir := t.TempDir()
 	path := filepath.Join(dir, file)
 	args := []string{name, "-db", "-f", path}
@@ -56,21 +68,29 @@ func startProxy(t *testing.T, file string, nodes []*cluster.Member) *cluster.Mem
 		args = []string{name, "-e", "stderr", "-p", dir, "-c", path}
 	}
 	m := &cluster.Member{HTTP: free[0], RedisAddr: free[1], Process: &cluster.Process{Name: name, Args: args, Log: filepath.Join(dir, "log")}}
-	must(t, os.WriteFile(path, []byte(config), 0o600), m.Start())
+	must(t, os.WriteFile(path, []byte(config), 0o600))
+	startListener(t, m.Process, m.HTTP)
+	return m
+}
+
+// startListener starts a process that stops with the test, and waits until it accepts connections.
+func startListener(t *testing.T, p *cluster.Process, addr string) {
+	t.Helper()
+	must(t, p.Start())
 	t.Cleanup(func() {
-		m.Stop(5 * time.Second)
+		p.Stop(5 * time.Second)
 		if t.Failed() {
-			t.Log(m.LogTail(10))
+			t.Log(p.LogTail(10))
 		}
 	})
-	waitUntil(t, time.Minute, name+" listens", func() error {
-		conn, err := net.Dial("tcp", m.HTTP)
+
+	waitUntil(t, time.Minute, p.Name+" listens", func() error {
+		conn, err := net.Dial("tcp", addr)
 		if err != nil {
 			return err
 		}
 		return conn.Close()
 	})
-	return m
 }
 
 // startBehindProxies starts three nodes, and returns HAProxy and nginx in front of them.
