@@ -1,125 +1,359 @@
-// A client of Holdfast for web pages. Copy this file into your application: docs/use/browsers.md explains it.
+// A Holdfast client for browsers and Node.js. holdfast.d.ts documents the API, and docs/use/browsers.md introduces it.
 
-const ATTEMPT_TIMEOUT = 7_000; // the node gives up after 5 s, and says why
+// All times are in milliseconds.
+const ATTEMPT_TIMEOUT = 7_000; // the node gives up after 5 s, and explains why
 const RETRY_TIMEOUT = 30_000;
-const SILENCE_TIMEOUT = 25_000; // a watch has a bookmark every 10 s
+const MAX_CALL_TIME = 540_000; // nodes forget an idempotency key after 10 minutes, so a later retry could apply twice
+const SILENCE_TIMEOUT = 25_000; // an idle watch receives a bookmark every 10 s
+const ROTATION_TIMEOUT = 20_000; // nodes learn of an issuer's new signing key within this time
+const RENEWAL_INTERVAL = 5_000;
 
-const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
-const backoff = () => 100 + 400 * Math.random();
+// fetch does not report the progress of an upload, so timeouts allow for a link of 128 kbit/s.
+const UPLOAD_BYTES_PER_MS = 16;
 
-/** An error response of a node. A retry does not help. */
+const RETRYABLE_STATUSES = [408, 409, 429, 503, 504];
+const JSON_BODY = { "Content-Type": "application/json" };
+
 export class Rejection extends Error {
-  constructor({ status, code, detail }) {
-    super(detail);
-    this.status = status;
-    this.code = code;
+  name = "Rejection";
+  mayBeApplied = false;
+
+  constructor({ status, code, detail, retryAfter }) {
+    super(detail ?? `status ${status}`);
+    Object.assign(this, { status, code, retryAfter });
   }
+}
+
+export function escapeSubject(subject) {
+  return encodeURIComponent(subject).replace(/[!'()*]/g, (c) => `%${c.charCodeAt(0).toString(16).toUpperCase()}`);
 }
 
 export class Holdfast {
   #nodes;
-  #headers;
   #current;
+  #tokens;
+  #uploading = 0; // the bytes of all unfinished requests, which share one link
 
-  /** nodes are URLs such as "http://127.0.0.1:7070". The token is for nodes with certificates. */
   constructor(nodes, token) {
-    this.#nodes = nodes;
-    this.#headers = token ? { Authorization: `Bearer ${token}` } : {};
+    if (nodes.length === 0) throw new TypeError("the list of nodes is empty");
+    this.#nodes = nodes.map((node) => new URL(node, globalThis.location?.href).href.replace(/\/$/, ""));
     this.#current = Math.floor(Math.random() * nodes.length);
+    this.#tokens = new TokenCache(token);
   }
 
-  /**
-   * Sends a request for one key, and returns its Response, also with status 404 or 412. It retries at other nodes.
-   * If it throws, an attempt without a response may have applied a write.
-   */
-  async request(method, key, { headers, body } = {}) {
-    const path = `/v1/kv/${encodeURIComponent(key)}?timeout=5s`;
-    headers = { "Idempotency-Key": crypto.randomUUID(), ...headers }; // all attempts together are applied once
-    const deadline = performance.now() + RETRY_TIMEOUT;
-    for (;;) {
-      try {
-        return await this.#attempt(path, { method, headers, body, signal: AbortSignal.timeout(ATTEMPT_TIMEOUT) });
-      } catch (error) {
-        if (error instanceof Rejection || performance.now() > deadline) throw error;
-        await sleep(error.retryAfter || backoff());
-      }
-    }
+  async get(key, { signal } = {}) {
+    const response = await this.request("GET", key, { signal });
+    return response.ok ? response : null;
   }
 
-  /**
-   * Yields the keys with a prefix, and then their changes. If a node fails, the watch resumes at another one.
-   * It begins with the event "resync". It adds the events "connected", with the node, and "disconnected".
-   */
-  async *watch(prefix) {
+  async put(key, value, { ttl, keepTTL, contentType, signal, ...conditions } = {}) {
+    const headers = defined({ "Content-Type": contentType, ...conditionHeaders(conditions) });
+    const query = { ttl, keep_ttl: keepTTL || undefined };
+    return newETag(await this.request("PUT", key, { headers, query, signal, body: toBlob(value) }));
+  }
+
+  async setTTL(key, ttl, { signal, ...conditions } = {}) {
+    return newETag(await this.request("PATCH", key, { headers: conditionHeaders(conditions), query: { ttl }, signal }));
+  }
+
+  async delete(key, { signal, ...conditions } = {}) {
+    const response = await this.request("DELETE", key, { headers: conditionHeaders(conditions), signal });
+    return response.ok;
+  }
+
+  async request(method, key, options = {}) {
+    // fetch would resolve "." and ".." as path segments, even if they were escaped.
+    if (typeof key !== "string" || ["", ".", ".."].includes(key)) throw new TypeError(`invalid key "${key}"`);
+    return this.#call(method, `/v1/kv/${encodeURIComponent(key)}`, { ...options, expected: [304, 404, 412] });
+  }
+
+  async *list(prefix, { values, after, pageSize, signal } = {}) {
+    let page = { next: after };
+    do {
+      const query = { prefix, values, limit: pageSize, after: page.next, after_base64: page.next_base64 };
+      const response = await this.#call("GET", "/v1/kv", { query, signal });
+      page = await response.json();
+      yield* page.items;
+    } while (page.next || page.next_base64);
+  }
+
+  async transact(transaction, { signal } = {}) {
+    const body = JSON.stringify(transaction);
+    const response = await this.#call("POST", "/v1/txn", { headers: JSON_BODY, body, signal });
+    return response.json();
+  }
+
+  async *watch(prefix, { signal } = {}) {
     let cursor;
+    let retries = new RetryPolicy(this.#tokens);
     for (;;) {
+      const token = await abortable(this.#tokens.get(), signal);
       const index = this.#current;
-      const connection = new AbortController();
-      const abortLater = () => setTimeout(() => connection.abort(), SILENCE_TIMEOUT);
-      let silence = abortLater();
+      const attempt = new Attempt(SILENCE_TIMEOUT, signal);
       let delay = backoff();
+
       try {
-        // EventSource cannot send a token, so this is a fetch. The body takes a cursor of any length.
-        const response = await this.#attempt("/v1/watch", {
+        // EventSource cannot send a token, and only a POST accepts a cursor of any length.
+        const response = await attempt.send(this.#nodes[index] + "/v1/watch", token, {
           method: "POST",
-          headers: { "Content-Type": "application/json", Accept: "application/x-ndjson" },
+          headers: { ...JSON_BODY, Accept: "application/x-ndjson" },
           body: JSON.stringify({ prefix, initial: true, values: true, cursor }),
-          signal: connection.signal,
         });
+        retries = new RetryPolicy(this.#tokens);
         yield { type: "connected", node: response.headers.get("Holdfast-Node") };
         if (!cursor) yield { type: "resync" };
-        for await (const message of readLines(response)) {
-          clearTimeout(silence);
+
+        for await (const message of parseLines(attempt.read(response))) {
           for (const event of message.events) {
+            signal?.throwIfAborted();
             if (event.type === "resync") cursor = undefined;
-            if (event.type === "end") delay = 1000 * event.retry_after;
+            if (event.type === "end") delay = retries.delayAfterEnd(event, token);
             else yield event;
           }
           cursor = message.cursor ?? cursor;
-          silence = abortLater();
         }
       } catch (error) {
-        if (error instanceof Rejection) throw error;
-        delay = error.retryAfter || delay;
+        signal?.throwIfAborted();
+        delay = retries.delayOrThrow(error, token);
       } finally {
-        clearTimeout(silence);
-        connection.abort();
+        attempt.close();
       }
-      this.#current = index + 1;
+
+      this.#avoid(index);
       yield { type: "disconnected" };
-      await sleep(delay);
+      await sleep(delay, signal);
     }
   }
 
-  /** Sends a request to the current node. If the node fails, the next one becomes current. */
-  async #attempt(path, options) {
-    const index = this.#current;
-    try {
-      const response = await fetch(this.#nodes[index % this.#nodes.length] + path, {
-        ...options,
-        headers: { ...this.#headers, ...options.headers },
-      });
-      const isFromProxy = !response.headers.has("Holdfast-Node");
-      if (isFromProxy || [409, 429, 503, 504].includes(response.status)) {
-        const retryAfter = 1000 * response.headers.get("Retry-After");
-        throw Object.assign(new Error(`status ${response.status}`), { retryAfter });
-      }
-      if (response.status < 400 || [404, 412].includes(response.status)) return response;
-      throw new Rejection(await response.json().catch(() => ({ status: response.status }))); // HEAD gets no body
-    } catch (error) {
-      if (!(error instanceof Rejection)) this.#current = index + 1;
-      throw error;
+  /** Sends a request to one node after another, until it has received a complete response. */
+  async #call(method, path, { query, headers, body, signal, expected }) {
+    const target = `${path}?${new URLSearchParams(defined({ timeout: "5s", ...query }))}`;
+    const request = { method, headers: new Headers(headers), body: body === undefined ? body : toBlob(body) };
+    const isWrite = !["GET", "HEAD"].includes(method);
+    if (isWrite && !request.headers.has("Idempotency-Key")) {
+      request.headers.set("Idempotency-Key", crypto.getRandomValues(new Uint32Array(4)).join("-"));
     }
+
+    const size = request.body?.size ?? 0;
+    this.#uploading += size;
+    try {
+      return await this.#retry(target, request, { isWrite, signal, expected });
+    } finally {
+      this.#uploading -= size;
+    }
+  }
+
+  async #retry(target, request, { isWrite, signal, expected }) {
+    const retries = new RetryPolicy(this.#tokens);
+    const start = Date.now(); // unlike performance.now, this clock advances while the device sleeps
+    let mayBeApplied = false;
+    for (;;) {
+      const token = await abortable(this.#tokens.get(), signal);
+      const timeLeft = start + MAX_CALL_TIME - Date.now();
+      if (timeLeft <= 0) throw timeoutError();
+
+      const uploadTime = this.#uploading / UPLOAD_BYTES_PER_MS;
+      const index = this.#current;
+      const attempt = new Attempt(Math.min(ATTEMPT_TIMEOUT + uploadTime, timeLeft), signal);
+      let delay;
+      try {
+        const response = await attempt.send(this.#nodes[index] + target, token, request, expected);
+        return await attempt.buffer(response);
+      } catch (error) {
+        signal?.throwIfAborted();
+        const isRejection = error instanceof Rejection;
+        mayBeApplied ||= !isRejection || [409, 504].includes(error.status);
+        if (isRejection) error.mayBeApplied = isWrite && mayBeApplied;
+
+        delay = retries.delayOrThrow(error, token);
+        this.#avoid(index);
+        if (Date.now() + delay > start + RETRY_TIMEOUT + uploadTime) throw error;
+      } finally {
+        attempt.close();
+      }
+      await sleep(delay, signal);
+    }
+  }
+
+  /** Moves on from a node that has failed, unless a concurrent call has already done so. */
+  #avoid(index) {
+    if (this.#current === index) this.#current = (index + 1) % this.#nodes.length;
   }
 }
 
-/** Yields the JSON object in each line of a response. */
-async function* readLines(response) {
-  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+/** An Attempt is one request to one node. It is aborted when the node is silent for longer than the timeout. */
+class Attempt {
+  #controller = new AbortController();
+  #timeout;
+  #signal;
+
+  constructor(timeout, signal) {
+    this.#timeout = timeout;
+    this.#signal = signal;
+    signal?.addEventListener("abort", this.close);
+  }
+
+  close = () => {
+    this.#signal?.removeEventListener("abort", this.close);
+    this.#controller.abort();
+  };
+
+  /** Returns a response whose status is successful or expected, and throws any other. */
+  async send(url, token, request, expected = []) {
+    this.#signal?.throwIfAborted();
+    const headers = new Headers(request.headers);
+    if (token) headers.set("Authorization", `Bearer ${token}`);
+    const options = { ...request, headers, cache: "no-store", signal: this.#controller.signal };
+    const response = await this.#withTimeout(fetch(url, options));
+
+    // A proxy's own response says nothing about the key or the write, except that a body is too large.
+    const { status } = response;
+    if (!response.headers.has("Holdfast-Node") && status !== 413) throw new Error(`status ${status} from a proxy`);
+    if (response.ok || expected.includes(status)) return response;
+
+    const problem = await this.#withTimeout(response.json()).catch(() => ({})); // a response to HEAD has no body
+    throw new Rejection({ ...problem, status, retryAfter: Number(response.headers.get("Retry-After")) || undefined });
+  }
+
+  /** Yields the chunks of a response. The timeout applies to each chunk, so a slow download can take any time. */
+  async *read(response) {
+    const reader = response.body?.getReader();
+    while (reader) {
+      const { done, value } = await this.#withTimeout(reader.read());
+      if (done) return;
+      yield value;
+    }
+  }
+
+  /** Returns a copy of a response that no longer depends on the connection. */
+  async buffer(response) {
+    const chunks = [];
+    for await (const chunk of this.read(response)) chunks.push(chunk);
+    return new Response(chunks.length > 0 ? new Blob(chunks) : null, response);
+  }
+
+  #withTimeout(promise) {
+    const timer = setTimeout(() => this.#controller.abort(timeoutError()), this.#timeout);
+    return promise.finally(() => clearTimeout(timer));
+  }
+}
+
+/** A RetryPolicy decides whether and when one call tries again. */
+class RetryPolicy {
+  #tokens;
+  #unauthenticatedSince;
+
+  constructor(tokens) {
+    this.#tokens = tokens;
+  }
+
+  delayOrThrow(error, token) {
+    if (error instanceof Rejection && error.status === 401) return this.#renewOrThrow(error, token);
+    if (error instanceof Rejection && !RETRYABLE_STATUSES.includes(error.status)) throw error;
+
+    this.#unauthenticatedSince = undefined;
+    return 1000 * (error.retryAfter ?? 0) + backoff();
+  }
+
+  delayAfterEnd(event, token) {
+    if (event.reason !== "unauthenticated") return 1000 * event.retry_after;
+    this.#tokens.discard(token);
+    return backoff();
+  }
+
+  #renewOrThrow(error, token) {
+    if (!this.#tokens.isRenewable) throw error;
+    if (this.#unauthenticatedSince === undefined) {
+      this.#unauthenticatedSince = Date.now();
+      this.#tokens.discard(token);
+      return 0;
+    }
+
+    // Even a new token fails for a while if the issuer has just rotated its signing key.
+    if (Date.now() - this.#unauthenticatedSince > ROTATION_TIMEOUT) throw error;
+    if (this.#tokens.age > RENEWAL_INTERVAL) this.#tokens.discard(token);
+    return 1000 + backoff();
+  }
+}
+
+/** A TokenCache lets concurrent calls share one renewal, because a refresh token may be valid only once. */
+class TokenCache {
+  #source;
+  #token;
+  #obtained;
+  #renewal;
+
+  constructor(source) {
+    this.#source = source;
+    this.isRenewable = typeof source === "function";
+  }
+
+  get age() {
+    return Date.now() - this.#obtained;
+  }
+
+  async get() {
+    if (!this.isRenewable) return this.#source;
+    if (this.#token) return this.#token;
+    this.#renewal ??= this.#renew().finally(() => (this.#renewal = undefined));
+    return this.#renewal;
+  }
+
+  discard(token) {
+    if (this.#token === token) this.#token = undefined;
+  }
+
+  async #renew() {
+    this.#token = await this.#source();
+    this.#obtained = Date.now();
+    return this.#token;
+  }
+}
+
+/** Returns an immutable body, so that all attempts send the same bytes. */
+function toBlob(value) {
+  if (value instanceof Blob) return value;
+  if (typeof value === "string") return new Blob([value], { type: "text/plain;charset=utf-8" });
+  if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) return new Blob([value]);
+  throw new TypeError("a value must be a string, a Blob or bytes; use JSON.stringify for anything else");
+}
+
+/** Rejects unknown options, because a misspelled condition would make a write unconditional. */
+function conditionHeaders({ ifMatch, ifAbsent, ...others }) {
+  const [unknown] = Object.keys(others);
+  if (unknown) throw new TypeError(`unknown option "${unknown}"`);
+  return defined({ "If-Match": ifMatch, "If-None-Match": ifAbsent ? "*" : undefined });
+}
+
+/** Yields the JSON object in each line of a stream. */
+async function* parseLines(chunks) {
+  const decoder = new TextDecoder();
   let rest = "";
-  for (let part = await reader.read(); !part.done; part = await reader.read()) {
-    const lines = (rest + part.value).split("\n");
+  for await (const chunk of chunks) {
+    const lines = decoder.decode(chunk, { stream: true }).split("\n");
+    lines[0] = rest + lines[0];
     rest = lines.pop();
     yield* lines.map((line) => JSON.parse(line));
   }
 }
+
+/** Waits for a promise, but throws as soon as the signal is aborted. */
+function abortable(promise, signal) {
+  return new Promise((resolve, reject) => {
+    const abort = () => reject(signal.reason);
+    if (signal?.aborted) abort();
+    signal?.addEventListener("abort", abort);
+    promise.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort));
+  });
+}
+
+function sleep(ms, signal) {
+  let timer;
+  const elapsed = new Promise((resolve) => (timer = setTimeout(resolve, ms)));
+  return abortable(elapsed, signal).finally(() => clearTimeout(timer));
+}
+
+const backoff = () => 100 + 400 * Math.random();
+const timeoutError = () => new DOMException("no node has responded in time", "TimeoutError");
+const newETag = (response) => (response.ok ? response.headers.get("ETag") : null);
+const defined = (fields) => Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined));

@@ -1,0 +1,60 @@
+package processtest
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+)
+
+// runNodeTool runs node or npm in a directory. It skips the test if the program is not installed.
+func runNodeTool(t *testing.T, dir, program string, args ...string) {
+	t.Helper()
+	if _, err := exec.LookPath(program); err != nil {
+		t.Skip("needs " + program)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Dir = dir
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", cmd, err, out)
+	}
+}
+
+// installWebProject returns a copy of testdata/web with its npm packages. Only nightly tests download packages.
+func installWebProject(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	must(t, os.CopyFS(dir, os.DirFS("testdata/web")))
+	runNodeTool(t, dir, "npm", "ci", "--ignore-scripts", "--no-audit", "--prefer-offline")
+	return dir
+}
+
+func TestJavaScriptClient(t *testing.T) {
+	plainOnly(t)
+	t.Parallel()
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	runNodeTool(t, "testdata/web", "node", "client.test.js", c.Nodes[0].URL())
+}
+
+func TestTypeScriptClients(t *testing.T) {
+	plainOnly(t)
+	nightlyOnly(t)
+	t.Parallel()
+	dir := installWebProject(t)
+	must(t, os.CopyFS(filepath.Join(dir, "node_modules/@holdfast-io/client"), os.DirFS("../../docs/use/shared-list")))
+	document, err := filepath.Abs("../../coordinator/ops/openapi/openapi.yaml")
+	must(t, err)
+
+	runNodeTool(t, dir, "node", "node_modules/.bin/openapi-ts", "--input", document)
+	runNodeTool(t, dir, "node", "node_modules/.bin/tsc")
+
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	runNodeTool(t, dir, "node", "typed.js", c.Nodes[0].URL())
+}
