@@ -156,7 +156,7 @@ endif
 
 ##@ Release
 
-dist: ## build reproducible archives, deb, rpm, chart, SBOMs and checksums in bin/dist
+dist: ## build reproducible archives, deb, rpm, chart, npm package, SBOMs and checksums in bin/dist
 	@go run -C scripts/dist . -version '$(VERSION)'
 
 manifest: $(KUBERNETES) ## generate scripts/deploy/kubernetes.yaml from the Helm chart
