@@ -1,27 +1,74 @@
-// The shared list. Each item is a key below PREFIX, with JSON as its value.
+// The shared list, and a private one for each user. An item is a key below the list's prefix, with JSON as its value.
 // The page shows what the watch delivers, and each write names the ETag of the version that the user saw.
-import { Holdfast, Rejection } from "./holdfast.js";
-
-const PREFIX = "list/";
+import { escapeSubject, Holdfast, Rejection } from "./holdfast.js";
+import { finishSignIn, startSignIn, subjectOf } from "./sign-in.js";
 
 const $ = (selector, parent = document) => parent.querySelector(selector);
 const rows = new Map(); // key → { element, version: { etag, item }, edited: the version that the user's typing changes }
 const ownWrites = new Map(); // ETag → the version by which this tab has replaced it
 let writes = Promise.resolve(); // this tab sends one write at a time
 let store;
+let user; // the subject of the signed token, if there is one
+let prefix; // the prefix of the list that is shown
+let watching; // the AbortController of that list's watch
 
-async function connect() {
-  const { nodes, token } = $("#connection form").elements;
-  const mine = new Holdfast(nodes.value.trim().split(/\s+/).map((url) => url.replace(/\/$/, "")), token.value.trim());
-  store = mine;
+async function start() {
+  try {
+    const session = await finishSignIn();
+    for (const [id, value] of Object.entries(session?.settings ?? {})) $(`#${id}`).value = value;
+    connect(session?.nextToken, session?.subject);
+  } catch (error) {
+    showSignInFailure(error);
+  }
+}
+
+function signIn() {
+  const settings = Object.fromEntries(["nodes", "issuer", "client"].map((id) => [id, $(`#${id}`).value.trim()]));
+  startSignIn(settings).catch(showSignInFailure);
+}
+
+function showSignInFailure(error) {
+  if (!store) setStatus("rejected", "Signed out");
+  $("#connection").open = true;
+  notify(`The sign-in failed: ${error.message}.`);
+}
+
+function connect(token, subject) {
+  try {
+    store = new Holdfast($("#nodes").value.trim().split(/\s+/), token);
+  } catch {
+    notify("Enter the nodes as URLs, such as http://127.0.0.1:7070.");
+    return;
+  }
+
+  user = subject;
+  $("#user").textContent = user ?? "";
+  $("nav").hidden = !user;
+  showList(Boolean(user));
+}
+
+function showList(isPrivate) {
+  // The braces are a hash tag, which keeps a user's keys in one partition and makes their watch cheap.
+  prefix = isPrivate ? `users/{${escapeSubject(user)}}/list/` : "list/";
+  $("h1").textContent = isPrivate ? "My list" : "Shared list";
+  $("#private").ariaPressed = isPrivate;
+  $("#shared").ariaPressed = !isPrivate;
+
+  watching?.abort();
+  watching = new AbortController();
+  [...rows.keys()].forEach(removeRow);
+  showCount(false);
+  follow(watching.signal);
+}
+
+async function follow(signal) {
   notify("");
   setStatus("waiting", "Connecting");
   let isSynced = false;
   let node;
   let failures = 0;
   try {
-    for await (const event of mine.watch(PREFIX)) {
-      if (store !== mine) return; // the user has connected again
+    for await (const event of store.watch(prefix, { signal })) {
       switch (event.type) {
         case "connected":
           node = event.node;
@@ -52,43 +99,43 @@ async function connect() {
       showCount(isSynced);
     }
   } catch (error) {
-    if (store !== mine) return;
+    if (signal.aborted) return;
     setStatus("rejected", "Rejected");
     $("#unreachable").hidden = true;
     $("#connection").open = true;
-    notify(`The node responds with ${error.status}: ${error.message}.`);
+    notify(error instanceof Rejection ? describe(error) : `Sign in again: ${error.message}.`);
   }
 }
 
 function add(text) {
-  const key = `${PREFIX}${Date.now()}-${crypto.randomUUID().slice(0, 8)}`; // keys sort by their time
-  enqueue(key, () => put(key, { text, done: false }, { "If-None-Match": "*" }));
+  const key = `${prefix}${Date.now()}-${crypto.randomUUID().slice(0, 8)}`; // keys sort by their time
+  enqueue(key, () => put(key, { text, done: false }, { ifAbsent: true }));
 }
 
 /** Changes fields of an item, or deletes it if there are none. It does nothing if another tab has changed the version. */
 function change(key, version, fields) {
   enqueue(key, async () => {
     while (ownWrites.has(version.etag)) version = ownWrites.get(version.etag); // the watch may not have shown them yet
-    const condition = { "If-Match": version.etag };
+    const condition = { ifMatch: version.etag };
     const item = { ...version.item, ...fields };
-    const response = await (fields ? put(key, item, condition) : store.request("DELETE", key, { headers: condition }));
-    if (response.status === 412) {
+    const result = await (fields ? put(key, item, condition) : store.delete(key, condition));
+    if (!result) {
       notify(`Another tab changed this item first. ${fields?.text ? `“${fields.text}”` : "Your change"} was not saved.`);
       drawRow(key);
     } else if (fields) {
-      ownWrites.set(version.etag, { etag: response.headers.get("ETag"), item });
+      ownWrites.set(version.etag, { etag: result, item });
     }
   });
 }
 
 function put(key, item, condition) {
-  return store.request("PUT", key, { headers: { "Content-Type": "application/json", ...condition }, body: JSON.stringify(item) });
+  return store.put(key, JSON.stringify(item), { contentType: "application/json", ...condition });
 }
 
 function enqueue(key, write) {
   notify("");
   writes = writes.then(write).catch((error) => {
-    notify(error instanceof Rejection ? `The node responds with ${error.status}: ${error.message}.` : "No node has confirmed your change.");
+    notify(error instanceof Rejection ? describe(error) : "No node has confirmed your change.");
     drawRow(key);
   });
 }
@@ -153,6 +200,10 @@ function setStatus(kind, text) {
   if ($("#status").textContent !== text) Object.assign($("#status"), { className: kind, textContent: text });
 }
 
+function describe(rejection) {
+  return `The node responds with ${rejection.status}: ${rejection.message}.`;
+}
+
 function notify(text) {
   $("#notice").textContent = text;
 }
@@ -162,10 +213,18 @@ $("#add").onsubmit = (event) => {
   add(event.target.elements.text.value);
   event.target.reset();
 };
-$("#connection form").onsubmit = (event) => {
+$("#connect").onsubmit = (event) => {
   event.preventDefault();
   $("#connection").open = false;
-  connect();
+  const token = $("#token").value.trim();
+  connect(token, subjectOf(token));
 };
+$("#sign-in").onsubmit = (event) => {
+  event.preventDefault();
+  signIn();
+};
+$("#sign-out").onclick = () => location.reload(); // the tokens exist only in memory
+$("#private").onclick = () => showList(true);
+$("#shared").onclick = () => showList(false);
 $("#origin").textContent = location.origin;
-connect();
+start();
