@@ -11,6 +11,9 @@ const RENEWAL_INTERVAL = 5_000;
 // fetch does not report the progress of an upload, so timeouts allow for a link of 128 kbit/s.
 const UPLOAD_BYTES_PER_MS = 16;
 
+// No node accepts a larger body. A proxy rejects it without CORS headers, which looks like a failure worth retrying.
+const MAX_BODY_BYTES = 24 << 20;
+
 const RETRYABLE_STATUSES = [408, 409, 429, 503, 504];
 const JSON_BODY = { "Content-Type": "application/json" };
 
@@ -35,8 +38,8 @@ export class Holdfast {
   #uploading = 0; // the bytes of all unfinished requests, which share one link
 
   constructor(nodes, token) {
-    if (nodes.length === 0) throw new TypeError("the list of nodes is empty");
-    this.#nodes = nodes.map((node) => new URL(node, globalThis.location?.href).href.replace(/\/$/, ""));
+    if (!Array.isArray(nodes) || nodes.length === 0) throw new TypeError("nodes must be an array of one or more URLs");
+    this.#nodes = nodes.map(baseURL);
     this.#current = Math.floor(Math.random() * nodes.length);
     this.#tokens = new TokenCache(token);
   }
@@ -135,6 +138,10 @@ export class Holdfast {
     }
 
     const size = request.body?.size ?? 0;
+    if (size > MAX_BODY_BYTES) {
+      throw new Rejection({ status: 413, code: "value-too-large", detail: "a request can write at most 8 MiB" });
+    }
+
     this.#uploading += size;
     try {
       return await this.#retry(target, request, { isWrite, signal, expected });
@@ -304,10 +311,19 @@ class TokenCache {
   }
 
   async #renew() {
-    this.#token = await this.#source();
+    const token = await this.#source();
+    if (typeof token !== "string") throw new TypeError("the token function must return a string");
+
+    this.#token = token;
     this.#obtained = Date.now();
     return this.#token;
   }
+}
+
+/** Returns a node's URL without a final slash. A path refers to the page's own origin. */
+function baseURL(node) {
+  if (!/^(https?:\/)?\//.test(node)) throw new TypeError(`the URL "${node}" must begin with https://, http:// or /`);
+  return new URL(node, globalThis.location?.href).href.replace(/\/$/, "");
 }
 
 /** Returns an immutable body, so that all attempts send the same bytes. */

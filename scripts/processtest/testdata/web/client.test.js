@@ -77,6 +77,12 @@ describe("a client", { concurrency: true }, () => {
     }
   });
 
+  it("explains mistakes that retries cannot fix", async (t) => {
+    for (const nodes of [node, [], ["localhost:7070"]]) assert.throws(() => new Holdfast(nodes), /must be/);
+    await assert.rejects(new Holdfast([node], () => ({ token: "t" })).get("k"), /must return a string/);
+    await assert.rejects(new Holdfast(await proxy(t, reject(400))).put("k", new Uint8Array(25 << 20)), { status: 413 });
+  });
+
   it("escapes subjects as the nodes do", () => {
     assert.equal(escapeSubject("a-._~|/}!'()*ü"), "a-._~%7C%2F%7D%21%27%28%29%2A%C3%BC");
   });
