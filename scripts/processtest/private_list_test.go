@@ -123,6 +123,10 @@ func TestPrivateListsBehindNginx(t *testing.T) {
 
 	ada.click("#sign-out", "")
 	ada.waitForText("#notice", "needs a token")
+	if got := evaluate[string](ada.tab, "document.querySelector('#issuer').value"); got != issuer {
+		t.Errorf("after signing out, the provider is %q, want %q", got, issuer)
+	}
+
 	ada.do(chromedp.Navigate(app.origin + "/?code=stolen&state=forged"))
 	ada.waitForText("#notice", "this tab did not start the sign-in")
 }

@@ -8,23 +8,24 @@ const rows = new Map(); // key → { element, version: { etag, item }, edited: t
 const ownWrites = new Map(); // ETag → the version by which this tab has replaced it
 let writes = Promise.resolve(); // this tab sends one write at a time
 let store;
+let hasToken;
 let user; // the subject of the signed token, if there is one
 let prefix; // the prefix of the list that is shown
 let watching; // the AbortController of that list's watch
 
 async function start() {
+  // The settings survive a visit to the provider, and signing out.
+  for (const field of ["#nodes", "#issuer", "#client"].map((id) => $(id))) {
+    field.value = sessionStorage.getItem(field.id) ?? field.value;
+    field.oninput = () => sessionStorage.setItem(field.id, field.value);
+  }
+
   try {
     const session = await finishSignIn();
-    for (const [id, value] of Object.entries(session?.settings ?? {})) $(`#${id}`).value = value;
     connect(session?.nextToken, session?.subject);
   } catch (error) {
     showSignInFailure(error);
   }
-}
-
-function signIn() {
-  const settings = Object.fromEntries(["nodes", "issuer", "client"].map((id) => [id, $(`#${id}`).value.trim()]));
-  startSignIn(settings).catch(showSignInFailure);
 }
 
 function showSignInFailure(error) {
@@ -37,12 +38,14 @@ function connect(token, subject) {
   try {
     store = new Holdfast($("#nodes").value.trim().split(/\s+/), token);
   } catch {
+    $("#connection").open = true;
     notify("Enter the nodes as URLs, such as http://127.0.0.1:7070.");
     return;
   }
 
+  hasToken = Boolean(token);
   user = subject;
-  $("#user").textContent = user ?? "";
+  $("#user").textContent = user ? `Signed in as ${user}` : "";
   $("nav").hidden = !user;
   showList(Boolean(user));
 }
@@ -51,6 +54,8 @@ function showList(isPrivate) {
   // The braces are a hash tag, which keeps a user's keys in one partition and makes their watch cheap.
   prefix = isPrivate ? `users/{${escapeSubject(user)}}/list/` : "list/";
   $("h1").textContent = isPrivate ? "My list" : "Shared list";
+  $("#private-intro").hidden = !isPrivate;
+  $("#shared-intro").hidden = isPrivate;
   $("#private").ariaPressed = isPrivate;
   $("#shared").ariaPressed = !isPrivate;
 
@@ -201,6 +206,7 @@ function setStatus(kind, text) {
 }
 
 function describe(rejection) {
+  if (rejection.status === 401 && !hasToken) return "This cluster needs a token. Enter one below, or sign in.";
   return `The node responds with ${rejection.status}: ${rejection.message}.`;
 }
 
@@ -221,7 +227,7 @@ $("#connect").onsubmit = (event) => {
 };
 $("#sign-in").onsubmit = (event) => {
   event.preventDefault();
-  signIn();
+  startSignIn($("#issuer").value.trim(), $("#client").value.trim()).catch(showSignInFailure);
 };
 $("#sign-out").onclick = () => location.reload(); // the tokens exist only in memory
 $("#private").onclick = () => showList(true);

@@ -6,22 +6,23 @@ const RETRY_DELAY = 2_000;
 const REQUEST_TIMEOUT = 30_000;
 const redirectURI = location.origin + location.pathname;
 
-/** Leaves the page for the provider's sign-in form. finishSignIn returns the settings when the user comes back. */
-export async function startSignIn(settings) {
-  const response = await fetch(`${settings.issuer.replace(/\/$/, "")}/.well-known/openid-configuration`);
+/** Leaves the page for the provider's sign-in form. Call finishSignIn when the user comes back. */
+export async function startSignIn(issuer, client) {
+  const response = await fetch(`${issuer.replace(/\/$/, "")}/.well-known/openid-configuration`);
   if (!response.ok) throw new Error(`the provider responds with ${response.status}`);
   const provider = await response.json();
-  if (provider.issuer !== settings.issuer) throw new Error(`the provider's issuer is ${provider.issuer}`);
+  if (provider.issuer !== issuer) throw new Error(`the provider's issuer is ${provider.issuer}`);
   const form = new URL(provider.authorization_endpoint);
   if (form.protocol !== "https:") throw new Error("the provider does not use HTTPS");
 
   const state = randomText();
   const verifier = randomText();
-  sessionStorage.setItem(PENDING, JSON.stringify({ settings, state, verifier, endpoint: provider.token_endpoint }));
+  const pending = { issuer, client, state, verifier, endpoint: provider.token_endpoint };
+  sessionStorage.setItem(PENDING, JSON.stringify(pending));
 
   const parameters = {
     response_type: "code",
-    client_id: settings.client,
+    client_id: client,
     redirect_uri: redirectURI,
     scope: "openid offline_access",
     prompt: "login consent", // a refresh token requires consent
@@ -33,21 +34,21 @@ export async function startSignIn(settings) {
   location.assign(form);
 }
 
-/** Returns { settings, subject, nextToken } if the provider has just sent the user back, and otherwise undefined. */
+/** Returns { subject, nextToken } if the provider has just sent the user back, and otherwise undefined. */
 export async function finishSignIn() {
   const reply = new URLSearchParams(location.search);
   if (!reply.has("state")) return undefined;
 
-  const { settings, state, verifier, endpoint } = JSON.parse(sessionStorage.getItem(PENDING)) ?? {};
+  const { issuer, client, state, verifier, endpoint } = JSON.parse(sessionStorage.getItem(PENDING)) ?? {};
   sessionStorage.removeItem(PENDING);
   history.replaceState(null, "", redirectURI);
   if (reply.get("state") !== state) throw new Error("this tab did not start the sign-in");
-  if (reply.has("iss") && reply.get("iss") !== settings.issuer) throw new Error("another provider has replied");
+  if (reply.has("iss") && reply.get("iss") !== issuer) throw new Error("another provider has replied");
   if (reply.has("error")) throw new Error(reply.get("error_description") ?? reply.get("error"));
 
   let refreshToken;
   async function redeem(grant) {
-    const tokens = await requestTokens(endpoint, { client_id: settings.client, ...grant });
+    const tokens = await requestTokens(endpoint, { client_id: client, ...grant });
     refreshToken = tokens.refresh_token ?? refreshToken;
     return tokens.access_token;
   }
@@ -66,7 +67,7 @@ export async function finishSignIn() {
     unused = undefined;
     return token;
   }
-  return { settings, subject, nextToken };
+  return { subject, nextToken };
 }
 
 /** Returns the subject of a JWT, or undefined for any other token. Verifying the token is up to the nodes. */
