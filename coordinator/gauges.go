@@ -111,6 +111,14 @@ func (c *Coordinator) addMaintenanceGauges() {
 		func() float64 { return boolValue(c.Map().IsBackupOverdue(time.Now())) })
 	m.Gauge("backup_last_timestamp_seconds", "Point in time of the last scheduled backup; 0 before the first.",
 		func() float64 { return float64(c.Map().Backups.Last.Time) / millisPerSecond })
+	m.Gauge("backup_behind", "1 while the next change file of the continuous backup is overdue.",
+		func() float64 { return boolValue(c.Map().IsContinuousBackupBehind(c.clock.Now())) })
+	m.Gauge("backup_gap", "1 while the continuous backup waits for the base backup that ends a gap.",
+		func() float64 { return boolValue(c.Map().Backups.Continuous.HasOpenGap()) })
+	m.Gauge("backup_newest_point_timestamp_seconds", "Newest point of the continuous backup; 0 before the first.",
+		func() float64 { return float64(c.Map().Backups.Continuous.Newest) / millisPerSecond })
+	m.Gauge("backup_window_start_timestamp_seconds", "Start of the continuous backup's window; 0 without a window.",
+		func() float64 { return float64(c.Map().Backups.Continuous.WindowFrom) / millisPerSecond })
 }
 
 // reportNodeFaults calls report for each fault of each node. A node may have several faults at once.

@@ -3,12 +3,16 @@ package dataplane
 import (
 	"context"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// backupSource is the node as its backup scheduler sees it.
+// backupSpoolDir is the part of the data directory in which change files wait for their upload.
+const backupSpoolDir = "backup-spool"
+
+// backupSource is the node as its backup scheduler and its recorder see it.
 type backupSource struct{ backend }
 
 // RecordBackup implements backup.Node.
@@ -32,5 +36,20 @@ func (s backupSource) Describe(context.Context) (backup.Cluster, error) {
 func (s backupSource) Capture(
 	ctx context.Context, o capture.Options, write func(capture.Piece) error,
 ) (*capture.Result, error) {
+	if s.cluster.client().Map().Settings.Backup.IsContinuous() {
+		o.Now = s.clusterClock.Now // a restore compares the times of base backups with those of change files
+	}
 	return capture.Run(ctx, s.captures.Call, o, write)
 }
+
+// Follow implements backup.RecorderNode.
+func (s backupSource) Follow(ctx context.Context, o capture.Options, f capture.Follower) error {
+	o.Now = s.clusterClock.Now
+	return capture.Follow(ctx, s.captures.Call, o, f)
+}
+
+// RBACPolicy implements backup.RecorderNode.
+func (s backupSource) RBACPolicy() access.Policy { return s.requestService.RBACPolicy() }
+
+// SpareDiskBytes implements backup.RecorderNode.
+func (s backupSource) SpareDiskBytes() int64 { return s.storage.DiskSpare() }

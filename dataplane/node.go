@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -47,6 +48,7 @@ type DataNode struct {
 	history    *history.Log // the newest changes of all replicas
 	registry   *metrics.Registry
 	backups    *backup.Scheduler
+	recorder   *backup.Recorder
 
 	listener       *peer.Listener
 	closeListener  func() error // listener.Close, called at most once
@@ -199,11 +201,14 @@ func newDataNode(c Config) *DataNode {
 	return n
 }
 
-// registerMetrics registers the node's counters. It creates the backup scheduler, which registers its own.
+// registerMetrics registers the node's counters. It creates the backup workers, which register their own.
 func (n *DataNode) registerMetrics(context.Context) error {
 	n.metrics = metrics.NewCounters(n.registry, replica.MessageKindNames())
 	n.backups = backup.NewScheduler(n.cfg.OpenRepository, backupSource{backend{n}}, n.cfg.Logger, n.registry)
 	n.backups.BufferBytes = int(n.cfg.MemtableSize / backupBufferDivisor)
+	spoolDir := filepath.Join(n.cfg.DataDir, backupSpoolDir)
+	n.recorder = backup.NewRecorder(n.cfg.OpenRepository, backupSource{backend{n}}, spoolDir, n.cfg.Logger, n.registry)
+	n.recorder.BufferBytes = n.backups.BufferBytes
 	if err := n.registry.Err(); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}

@@ -79,6 +79,7 @@ func (n *DataNode) startBackgroundTasks() {
 	n.background.Go(n.detectIsolation)
 	n.workers.Go(n.trustVerifiedWAL)
 	n.workers.Go(func() { n.backups.Run(n.ctx) })
+	n.workers.Go(func() { n.recorder.Run(n.ctx) })
 	n.deletionReporter.Go(n.reportDeletions)
 	if n.cfg.Authorization.PolicyTimeout > 0 {
 		n.background.Go(n.confirmRBACPolicy) // the node must be ready, or the first confirmation comes a second late

@@ -21,6 +21,8 @@ type BackupSchedule struct {
 	Rate       int64  `json:"rate"` // in bytes per second; 0 means no limit
 	// EncryptionKeyFile is a path on the nodes; "" means no encryption. A node without the file makes no backup.
 	EncryptionKeyFile string `json:"encryption_key_file,omitempty"`
+	// ChangesEvery is the time between two change files, in seconds; 0 means that the backup is not continuous.
+	ChangesEvery int64 `json:"changes_every,omitzero" cluster_version:"4"`
 }
 
 const (
@@ -54,6 +56,10 @@ func (s BackupSchedule) String() string {
 		target += ", encrypted"
 	}
 
+	if s.IsContinuous() {
+		target += fmt.Sprintf(", with changes every %v", s.ChangesInterval())
+	}
+
 	return fmt.Sprintf("every %v to %s, keeping %s", s.Interval(), target, kept)
 }
 
@@ -75,6 +81,10 @@ func (s BackupSchedule) Validate() error {
 
 	if s.Every < 1 || s.Every > maxBackupEvery {
 		errs = append(errs, fmt.Errorf("a backup every %d s: want 1 s to 366 days", s.Every))
+	}
+	if s.ChangesEvery < 0 || s.ChangesEvery > min(maxChangesEvery, max(s.Every, 0)) {
+		errs = append(errs, fmt.Errorf(
+			"changes every %d s: want 1 s to 1 hour, and at most the interval of the backups", s.ChangesEvery))
 	}
 	if min(s.KeepLast, s.KeepDaily, s.KeepWeekly) < 0 || s.Rate < 0 {
 		errs = append(errs, errors.New("the numbers of backups to keep, and their rate: want 0 or more"))
@@ -123,6 +133,8 @@ type Backups struct {
 	// Failure explains why the last attempt, made by FailedNode, failed. Both are empty after a success.
 	Failure    string `json:"failure,omitempty"`
 	FailedNode NodeID `json:"failed_node,omitempty"`
+
+	Continuous ContinuousBackup `json:"continuous,omitzero" cluster_version:"4"`
 }
 
 // LastBackup is the newest scheduled backup. The zero value means that there is none.
@@ -139,7 +151,14 @@ type BackupReport struct {
 	URL     string
 	Made    LastBackup
 	Failure string
+
+	// A report with one of these fields concerns the continuous backup, and has neither Made nor Failure.
+	Changes *ChangesReport `cluster_version:"4"`
+	Window  *WindowReport  `cluster_version:"4"`
 }
+
+// IsContinuous reports whether the report concerns the continuous backup.
+func (r BackupReport) IsContinuous() bool { return r.Changes != nil || r.Window != nil }
 
 // BackupNode returns the node that takes the scheduled backups, or "". Starting at Backups.Turn and wrapping around,
 // it picks the first node that holds an in-sync replica. A failed node drops out of sync and thereby loses its turn.

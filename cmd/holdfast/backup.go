@@ -18,8 +18,8 @@ type backupCommand struct {
 	Create   backupCreateCommand   `cmd:"" help:"Make a point-in-time backup of all keys while the cluster stays online."`
 	Init     backupInitCommand     `cmd:"" help:"Mark a URL as a backup repository, so that backups never go to an unmounted directory by mistake."`
 	Schedule backupScheduleCommand `cmd:"" help:"Show or change the schedule of automatic backups."`
-	List     backupListCommand     `cmd:"" help:"List the backups at a URL."`
-	Verify   backupVerifyCommand   `cmd:"" help:"Read a whole backup and verify its integrity."`
+	List     backupListCommand     `cmd:"" help:"List the backups at a URL, and the windows of continuous backups."`
+	Verify   backupVerifyCommand   `cmd:"" help:"Read a whole backup and the change files after it, and verify their integrity."`
 	Restore  backupRestoreCommand  `cmd:"" help:"Restore a backup into an empty cluster of any size, or restore one prefix into a live cluster."`
 	Pin      backupPinCommand      `cmd:"" help:"Protect a backup from scheduled and manual deletion until it is unpinned."`
 	Unpin    backupUnpinCommand    `cmd:"" help:"Allow the deletion of a pinned backup."`
@@ -203,9 +203,41 @@ func (c *backupListCommand) Run(ctx context.Context, t *terminal) error {
 			len(b.Missing), madeBy, pinned)
 	}
 
-	backups := append([]backup.Summary{}, all...) // an empty list must not appear as null in JSON
-	printErr := c.printTable(t, map[string]any{"backups": backups}, rows)
-	return errors.Join(printErr, listErr)
+	windows, windowsErr := c.repository().Windows(ctx, all)
+	result := map[string]any{ // an empty list must not appear as null in JSON
+		"backups": append([]backup.Summary{}, all...),
+		"windows": append([]backup.Window{}, windows...),
+	}
+	printErr := c.printTable(t, result, rows)
+	if !c.JSON {
+		printWindows(t, windows)
+	}
+	return errors.Join(printErr, listErr, windowsErr, missingChangesError(windows))
+}
+
+// printWindows lists the times to which each cluster can be restored, and the gaps between them.
+func printWindows(t *terminal, windows []backup.Window) {
+	for i, w := range windows {
+		if i == 0 || w.ClusterID != windows[i-1].ClusterID {
+			fmt.Fprintf(t.out, "\nContinuous backup of cluster %s:\n", safeText(w.ClusterID))
+		} else if gap := (backup.Window{From: windows[i-1].To, To: w.From}); gap.To.After(gap.From) {
+			fmt.Fprintf(t.out, "  gap     %v\n", gap)
+		}
+
+		age := max(0, time.Since(w.To)).Round(time.Second)
+		fmt.Fprintf(t.out, "  window  %v  %s, %v; newest point %v ago\n",
+			w, plural(w.Files, "change file", "change files"), byteSize(w.Bytes), age)
+	}
+}
+
+// missingChangesError returns an error for each window that ends because a change file is missing.
+func missingChangesError(windows []backup.Window) (err error) {
+	for _, w := range windows {
+		if w.Damage != "" {
+			err = errors.Join(err, errors.New(w.Damage))
+		}
+	}
+	return err
 }
 
 type backupPinCommand struct {
@@ -220,6 +252,9 @@ func (c *backupPinCommand) Run(ctx context.Context, t *terminal) error {
 		return backupError(err)
 	}
 	text := fmt.Sprintf("Backup %s is pinned. It is kept until you run holdfast backup unpin.", c.Name)
+	if m, err := c.repository().Open(ctx, c.Name); err == nil && m.Chain != "" {
+		text += " So are all change files after it, which keep growing."
+	}
 	return c.printResult(t, map[string]any{"name": c.Name, "pinned": true}, text)
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
+	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -51,7 +52,24 @@ func (c *scheduleShowCommand) Run(ctx context.Context, t *terminal, cluster *adm
 	if err != nil {
 		return err
 	}
-	return c.printResult(t, map[string]any{"backups": s.Backups}, "Backups: "+backupsText(s))
+	text := "Backups: " + backupsText(s)
+	if window := windowText(s); window != "" {
+		text += "\nRestorable: " + window
+	}
+	return c.printResult(t, map[string]any{"backups": s.Backups}, text)
+}
+
+// windowText describes the window of the continuous backup in one line. It returns "" without a continuous backup.
+func windowText(s *status.Status) string {
+	if s.Backups == nil || s.Backups.Continuous == nil {
+		return ""
+	}
+	c := s.Backups.Continuous
+	if c.WindowFrom.IsZero() {
+		return "no current window until a base backup is complete"
+	}
+	age := max(0, s.Time.Sub(c.NewestPoint)).Round(time.Second)
+	return fmt.Sprintf("%v; newest point %v ago", backup.Window{From: c.WindowFrom, To: c.NewestPoint}, age)
 }
 
 // backupsText describes the schedule and its last backup in one line.
@@ -76,6 +94,8 @@ type scheduleSetCommand struct {
 	KeepWeekly int           `env:"-" placeholder:"N" default:"0" help:"Also keep one backup per week for this many weeks."`
 	Rate       byteSize      `env:"-" placeholder:"SIZE" default:"32MiB" help:"Maximum bytes to copy per second, across all nodes."`
 
+	ChangesEvery time.Duration `env:"-" placeholder:"DURATION" computed:"no continuous backup" help:"Also store the changes between backups at this interval, such as 10s. Point-in-time restores and standbys require it."`
+
 	EncryptionKeyFile *string `placeholder:"FILE" computed:"no encryption" help:"Absolute path of the file with the encryption keys, on the nodes."`
 }
 
@@ -84,14 +104,18 @@ func (c *scheduleSetCommand) Run(ctx context.Context, t *terminal, cluster *admi
 	if c.Every < time.Second || c.Every%time.Second != 0 {
 		return usageErrorf("--every %v: want whole seconds, such as 1h", c.Every)
 	}
+	if c.ChangesEvery%time.Second != 0 {
+		return usageErrorf("--changes-every %v: want whole seconds, such as 10s", c.ChangesEvery)
+	}
 
 	schedule := partition.BackupSchedule{
-		URL:        c.URL,
-		Every:      int64(c.Every / time.Second),
-		KeepLast:   c.Keep,
-		KeepDaily:  c.KeepDaily,
-		KeepWeekly: c.KeepWeekly,
-		Rate:       int64(c.Rate),
+		URL:          c.URL,
+		Every:        int64(c.Every / time.Second),
+		KeepLast:     c.Keep,
+		KeepDaily:    c.KeepDaily,
+		KeepWeekly:   c.KeepWeekly,
+		Rate:         int64(c.Rate),
+		ChangesEvery: int64(c.ChangesEvery / time.Second),
 	}
 	if c.EncryptionKeyFile != nil {
 		if *c.EncryptionKeyFile == "" { // an unset shell variable must not turn encryption off

@@ -32,6 +32,7 @@ type verification struct {
 	Encrypted  bool            `json:"encrypted"`
 	Damaged    []partition.ID  `json:"damaged_partitions,omitempty"`
 	InDoubt    []string        `json:"keys_in_doubt,omitempty"` // keys that may lack the write of a transaction
+	Window     *backup.Window  `json:"window,omitempty"`        // the verified change files after a base backup
 }
 
 // Run verifies the named backup, or the newest one. In the latter case, any unreadable manifest is an error, because
@@ -88,6 +89,17 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 	}
 
 	text := result.intactText(len(m.Partitions)-len(m.Missing), began)
+	if m.Chain != "" {
+		window, err := r.VerifyChanges(ctx, m)
+		result.Window = &window
+		text += fmt.Sprintf("\nWith %s of %v, it can be restored to any point from %v.",
+			plural(window.Files, "intact change file", "intact change files"), byteSize(window.Bytes), window)
+		if err != nil {
+			window.Damage = err.Error()
+			return errors.Join(c.printResult(t, result, text), err)
+		}
+	}
+
 	if c.Restore {
 		if err := trialRestore(ctx, t, r, m); err != nil {
 			return fmt.Errorf("backup %s is intact, but its restore on this machine has failed: %w", m.Name, err)

@@ -59,6 +59,9 @@ func printStatus(w io.Writer, s *status.Status) {
 	}
 	if c.Application == state.DataNodeApplication {
 		fmt.Fprintf(w, "Backups       %s\n", backupsText(s))
+		if window := windowText(s); window != "" {
+			fmt.Fprintf(w, "Restorable    %s\n", window)
+		}
 	}
 
 	if s.Summary != "" {

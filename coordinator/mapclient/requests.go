@@ -48,6 +48,9 @@ func encodeRequest(to transport.Link, m protocol.Message) []byte {
 	if s, isConnected := to.Identity().(*session); isConnected && isRegistration {
 		return protocol.EncodeAt(min(s.theirs.ClusterVersions.Highest, partition.HighestClusterVersion()), m)
 	}
+	if r, isReport := m.(protocol.RecordBackupRequest); isReport && r.Report.IsContinuous() {
+		return protocol.EncodeAt(partition.ClusterVersion4, m) // no earlier cluster version has such a schedule
+	}
 	return protocol.Encode(m)
 }
 

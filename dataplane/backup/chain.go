@@ -49,6 +49,11 @@ func positionOf(points []capture.Point) (sum uint64) {
 	return sum
 }
 
+// isAfter orders two points of a chain. Those of an idle cluster differ only in their times.
+func (c Cursor) isAfter(other Cursor) bool {
+	return c.Position > other.Position || (c.Position == other.Position && c.Time.After(other.Time))
+}
+
 // pathPrefix sorts after the paths of all earlier files, and before those with the cursor's time.
 func (c Cursor) pathPrefix() string {
 	return chainDir(c.Chain) + c.Time.UTC().Format(changeTimeLayout)
@@ -80,12 +85,8 @@ func parseChangeFile(file NamedFile) (ChangeFile, bool) {
 	return f, errors.Join(errTime, errFrom, errTo) == nil && from <= to && f.Path() == file.Name
 }
 
-// continues reports whether the file leads from a point to a later one. The files of an idle cluster advance only the
-// time.
-func (f ChangeFile) continues(c Cursor) bool {
-	isLater := f.Position > c.Position || (f.Position == c.Position && f.Time.After(c.Time))
-	return f.From <= c.Position && isLater
-}
+// continues reports whether the file leads from a point to a later one.
+func (f ChangeFile) continues(c Cursor) bool { return f.From <= c.Position && f.isAfter(c) }
 
 func chainDir(chain string) string { return changesDir + chain + "/" }
 
@@ -129,6 +130,28 @@ func (r Repository) NewestChain(ctx context.Context, clusterID string) (string, 
 		return "", err
 	}
 	return chains[len(chains)-1], nil
+}
+
+// joinChain makes a backup a base of its cluster's newest chain, unless that chain begins after it.
+func (r Repository) joinChain(ctx context.Context, m *Manifest) error {
+	chain, err := r.NewestChain(ctx, m.ClusterID)
+	if err != nil || chain == "" {
+		return err
+	}
+
+	position := positionOf(m.Points())
+	for f, err := range r.changeFiles(ctx, chainDir(chain), "" /* after */) {
+		if err != nil {
+			return err
+		}
+		if f.From <= position {
+			m.Chain = chain
+			m.Position = position
+			m.Time = m.Time.Add(time.Millisecond) // round up, as nextPointTime does
+			break
+		}
+	}
+	return nil
 }
 
 // walk returns all files below a directory whose names sort after a given one. It keeps one page in memory.

@@ -17,6 +17,8 @@ type claim struct {
 	ID        string `json:"id"`   // the claim covers the objects that the backup of this ID has stored
 	// Objects lists all objects of a deleted backup, including shared ones. It is empty for a new backup.
 	Objects []string `json:"objects,omitempty"`
+	// Chain is the chain of a deleted base backup, whose first change files may have become garbage.
+	Chain string `json:"chain,omitempty"`
 
 	storedAt time.Time // zero if this process has made the claim
 }
@@ -25,7 +27,7 @@ func claimPath(id string) string { return backupsDir + id + claimSuffix }
 
 // deletionClaim returns the claim for the deletion of a backup.
 func deletionClaim(m *Manifest) *claim {
-	c := &claim{ClusterID: m.ClusterID, Name: m.Name, ID: m.ID}
+	c := &claim{ClusterID: m.ClusterID, Name: m.Name, ID: m.ID, Chain: m.Chain}
 	for _, o := range m.Objects {
 		c.Objects = append(c.Objects, o.Name)
 	}

@@ -230,10 +230,9 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	m := c.manifest(&cluster, result)
 	if c.options.IsBase {
 		// The chain is looked up only now, because a new one may have begun during the copy.
-		if m.Chain, err = c.NewestChain(ctx, m.ClusterID); err != nil {
+		if err := c.joinChain(ctx, m); err != nil {
 			return nil, err
 		}
-		m.Position = positionOf(result.Points)
 	}
 	if err := c.commit(ctx, m); err != nil {
 		return nil, err

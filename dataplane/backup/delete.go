@@ -46,6 +46,9 @@ type sweep struct {
 	clusterID      string // the sweep uses only the claims of this cluster; "" means all
 	removesOrphans bool
 	claims         []*claim // the claims of this deletion; run adds the stored ones
+
+	keepsChangesFor time.Duration     // see Retention.RecentChanges
+	oldestBases     map[string]Cursor // the oldest remaining base backup of each chain
 }
 
 func (s *sweep) deleteAll(ctx context.Context, names []string) (Deletion, error) {
@@ -100,6 +103,8 @@ func (s *sweep) deleteBackup(ctx context.Context, files map[string]File, c *clai
 // run removes the garbage. It lists the objects before it looks for running backups, so that the backup of any listed
 // object is either seen as running or has ended. A backup that begins later adds only objects that are not listed.
 func (s *sweep) run(ctx context.Context) (Deletion, error) {
+	began := time.Now()
+
 	// The listing begins with all objects, and excludeNamed below reduces it to those that no manifest refers to.
 	unnamed, err := s.Bucket.List(ctx, objectsDir)
 	if err != nil {
@@ -134,6 +139,12 @@ func (s *sweep) run(ctx context.Context) (Deletion, error) {
 	}
 
 	d, garbage := s.findGarbage(unnamed, before, unreadAt)
+	if errUnread == nil { // an unreadable manifest may be the base of any chain
+		// The change files go before the claims, which are among the garbage.
+		if d.FreedBytes, err = s.trimChains(ctx, began.Add(-s.keepsChangesFor)); err != nil {
+			return d, err
+		}
+	}
 	for _, path := range garbage {
 		if err := s.Bucket.Delete(ctx, path); err != nil {
 			return d, err
@@ -146,8 +157,8 @@ func (s *sweep) run(ctx context.Context) (Deletion, error) {
 	return d, nil
 }
 
-// excludeNamed deletes from the map objects every object that a manifest refers to. If some manifests cannot be read,
-// it returns the modification time of the newest of them, and their errors.
+// excludeNamed deletes from the map objects every object that a manifest refers to, and notes the base backups. If
+// some manifests cannot be read, it returns the modification time of the newest of them, and their errors.
 func (s *sweep) excludeNamed(
 	ctx context.Context, files, objects map[string]File,
 ) (unreadAt time.Time, errUnread error) {
@@ -160,6 +171,7 @@ func (s *sweep) excludeNamed(
 			errUnread = errors.Join(errUnread, err)
 			continue
 		}
+		s.noteBase(m.Cursor())
 		for _, o := range m.Objects {
 			delete(objects, o.path())
 		}

@@ -112,13 +112,13 @@ func TestScheduleMakesNoBackupWithoutItsKey(t *testing.T) {
 		s := newScheduler(b, &fakeNode{fakeCluster: c})
 		schedule := hourly(1)
 		schedule.EncryptionKeyFile = filepath.Join(t.TempDir(), "key")
-		if _, err := s.makeAndPrune(t.Context(), schedule, "a"); !errors.Is(err, os.ErrNotExist) || len(b.files) != 1 {
+		if _, err := s.makeAndPrune(t.Context(), job{BackupSchedule: schedule, name: "a"}); !errors.Is(err, os.ErrNotExist) || len(b.files) != 1 {
 			t.Errorf("without the file: got %v and %v, want no backup", err, b.files)
 		}
 		os.WriteFile(schedule.EncryptionKeyFile, []byte(strings.Repeat("01", keyBytes)), 0o600)
 		r.Keys = Keys{firstKey}
 		for _, name := range []string{"a", "b"} {
-			_, err := s.makeAndPrune(t.Context(), schedule, name)
+			_, err := s.makeAndPrune(t.Context(), job{BackupSchedule: schedule, name: name})
 			if err = errors.Join(err, check(t, r, name)); err != nil || len(b.files) != 3 {
 				t.Errorf("got %v and %v, want only the encrypted backup %s", err, b.files, name)
 			}
@@ -144,12 +144,12 @@ func TestHangingKeyFileFailsBackup(t *testing.T) {
 		schedule := hourly(1)
 		schedule.EncryptionKeyFile = "dead"
 		for range 2 {
-			if _, err := s.makeAndPrune(t.Context(), schedule, "a"); !errors.Is(err, context.DeadlineExceeded) || len(hanging) != 1 {
+			if _, err := s.makeAndPrune(t.Context(), job{BackupSchedule: schedule, name: "a"}); !errors.Is(err, context.DeadlineExceeded) || len(hanging) != 1 {
 				t.Errorf("got %v and %d reads, want a timeout and one read", err, len(hanging))
 			}
 		}
 		schedule.EncryptionKeyFile = "local"
-		if _, err := s.makeAndPrune(t.Context(), schedule, "a"); err != nil {
+		if _, err := s.makeAndPrune(t.Context(), job{BackupSchedule: schedule, name: "a"}); err != nil {
 			t.Errorf("with another file: %v", err)
 		}
 	})

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"io/fs"
 )
 
 // markerPath is an empty file that distinguishes a repository from an empty mount point. Only Init stores it.
@@ -24,6 +25,25 @@ func (r Repository) CheckInitialized(ctx context.Context) error {
 	if _, exists := files[markerPath]; !exists {
 		return ErrNotInitialized
 	}
+	return nil
+}
+
+// checkMounted is like CheckInitialized for a directory. With S3, it sends no request and always succeeds.
+func (r Repository) checkMounted(ctx context.Context) error {
+	_, err := r.Bucket.Get(ctx, markerPath, 0 /* offset */, 0 /* size */)
+	if errors.Is(err, fs.ErrNotExist) {
+		return ErrNotInitialized
+	}
+	return err
+}
+
+// checkWritable stores a file and deletes it again. The file is not empty, because a full disk might accept that.
+func (r Repository) checkWritable(ctx context.Context) error {
+	const probePath, probeBytes = changesDir + ".probe", 64 << 10
+	if err := r.Bucket.Put(ctx, probePath, make([]byte, probeBytes)); err != nil {
+		return err
+	}
+	_ = r.Bucket.Delete(ctx, probePath) // the nodes may lack the permission, and the next probe replaces the file
 	return nil
 }
 

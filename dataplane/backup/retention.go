@@ -16,11 +16,14 @@ type Retention struct {
 	Last   int // the number of newest backups
 	Daily  int // the number of days whose newest backup stays
 	Weekly int // the number of weeks whose newest backup stays
+
+	// RecentChanges is how long a change file stays even if no base backup needs it, because a standby may.
+	RecentChanges time.Duration
 }
 
 // expired returns the backups that no field keeps. Both lists are sorted oldest first.
 func (k Retention) expired(all []Summary) (old []Summary) {
-	if k == (Retention{}) {
+	if max(k.Last, k.Daily, k.Weekly) == 0 {
 		return nil
 	}
 
@@ -28,14 +31,29 @@ func (k Retention) expired(all []Summary) (old []Summary) {
 	isKept := make([]bool, len(all))
 	keepNewestPerPeriod(all, isKept, day, k.Daily)
 	keepNewestPerPeriod(all, isKept, 7*day, k.Weekly)
+	keepLast(all, isKept, k.Last)
 
 	for i, b := range all {
-		isAmongLast := i >= len(all)-k.Last
-		if !isKept[i] && !isAmongLast {
+		if !isKept[i] {
 			old = append(old, b)
 		}
 	}
 	return old
+}
+
+// keepLast sets isKept for the last count regular backups, and for as many early ones among them. Early backups are
+// counted separately, because a burst of writes would otherwise shorten the window.
+func keepLast(all []Summary, isKept []bool, count int) {
+	var regular, early int
+	for i := len(all) - 1; i >= 0 && regular < count; i-- {
+		if !all[i].IsEarly {
+			regular++
+			isKept[i] = true
+		} else if early < count {
+			early++
+			isKept[i] = true
+		}
+	}
 }
 
 // keepNewestPerPeriod sets isKept for the newest backup in each of the last count periods that contain a backup.
@@ -125,7 +143,7 @@ func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Re
 		return Deletion{}, err
 	}
 
-	s := sweep{Repository: r, clusterID: clusterID}
+	s := sweep{Repository: r, clusterID: clusterID, keepsChangesFor: keep.RecentChanges}
 	for _, b := range keep.expired(all) {
 		_, exists := files[manifestPath(b.Name)]
 		isProtected := checkUnprotected(files, b.Name, readerGrace) != nil

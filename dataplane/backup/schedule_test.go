@@ -64,7 +64,7 @@ func newScheduler(b Bucket, n *fakeNode) *Scheduler {
 
 // makeOnly makes a backup, and keeps no other.
 func (s *Scheduler) makeOnly(ctx context.Context, name string) error {
-	_, err := s.makeAndPrune(ctx, hourly(1), name)
+	_, err := s.makeAndPrune(ctx, job{BackupSchedule: hourly(1), name: name})
 	return err
 }
 
@@ -215,7 +215,7 @@ func TestBackupsOfFastClockDisplaceNoOthers(t *testing.T) {
 			b.Put(t.Context(), manifestPath(name), data)
 		}
 		createScheduled(t, r, c, "expired", "kept")
-		made, err := newScheduler(b, &fakeNode{fakeCluster: c}).makeAndPrune(t.Context(), hourly(2), "now")
+		made, err := newScheduler(b, &fakeNode{fakeCluster: c}).makeAndPrune(t.Context(), job{BackupSchedule: hourly(2), name: "now"})
 		if made.Name != "now" || !errors.Is(err, errFuture) {
 			t.Errorf("got %+v and %v, want a backup and errFuture", made, err)
 		}
@@ -281,7 +281,7 @@ func TestScheduleNeedsItsMount(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ Repository, b *memoryBucket, c *fakeCluster) {
 		s := newScheduler(b, &fakeNode{fakeCluster: c})
 		c.during = func() error { return b.Delete(t.Context(), markerPath) }
-		if made, err := s.makeAndPrune(t.Context(), hourly(1), "a"); !errors.Is(err, ErrNotInitialized) || made.Name != "" {
+		if made, err := s.makeAndPrune(t.Context(), job{BackupSchedule: hourly(1), name: "a"}); !errors.Is(err, ErrNotInitialized) || made.Name != "" {
 			t.Errorf("unmounted during the backup: got %+v, %v", made, err)
 		}
 		clear(b.files)

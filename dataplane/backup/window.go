@@ -22,7 +22,7 @@ type Window struct {
 	To        time.Time `json:"to"`
 	Files     int       `json:"files"`
 	Bytes     int64     `json:"bytes"`
-	Damage    string    `json:"damage,omitempty"` // set if the window ends because a file is missing
+	Damage    string    `json:"damage,omitempty"` // set if the window ends because a file is missing or damaged
 
 	end Cursor
 }

@@ -22,6 +22,11 @@ func (t *txn) recordBackup(r partition.BackupReport) error {
 		return fmt.Errorf("%w: the backup schedule has another URL", ErrStale)
 	}
 
+	if r.IsContinuous() {
+		t.recordContinuousBackup(r)
+		return nil
+	}
+
 	// Neither the fast clock of a node nor that of an earlier leader may hide that backups have stopped.
 	now := t.unixMilli()
 	next := t.old.Backups
@@ -58,6 +63,9 @@ func (t *txn) restartBackups(s partition.BackupSchedule) {
 	t.backups = &partition.Backups{}
 	if s.URL == t.old.Settings.Backup.URL {
 		*t.backups = t.old.Backups
+	}
+	if !s.IsContinuous() {
+		t.backups.Continuous = partition.ContinuousBackup{}
 	}
 	if s.IsSet() {
 		t.backups.Since = t.unixMilli()

@@ -106,6 +106,10 @@ func EncodeAt(clusterVersion partition.ClusterVersion, c Command) ([]byte, error
 		return nil, fmt.Errorf("encode command: %w: it is nil", ErrInvalid)
 	}
 
+	if registration, ok := c.(RegisterNode); ok {
+		clusterVersion = max(clusterVersion, registration.Settings.FormatVersion())
+	}
+
 	entry := encode(clusterVersion, c)
 	if _, err := Decode(entry); err != nil {
 		return nil, fmt.Errorf("encode %T: %w: it could not be decoded: %w", c, ErrInvalid, err)

@@ -346,6 +346,9 @@ type snapshot struct {
 // same commands return the same bytes, except that human-readable texts may differ between releases (see Hash).
 func (m *Machine) Snapshot() []byte {
 	format := formatFor(m.bookkeeping.RBACPolicy, m.Map().ClusterVersion)
+	for i := range m.bookkeeping.Frozen.Reports {
+		format = max(format, m.bookkeeping.Frozen.Reports[i].Settings.FormatVersion())
+	}
 	return pack.Append(pack.Begin(format), snapshot{Map: m.Map(), Bookkeeping: &m.bookkeeping})
 }
 

@@ -49,7 +49,8 @@ func (t *txn) changeSettings(c ChangeSettings) error {
 			ErrInvalid, t.old.Application)
 	}
 
-	if old := t.old.Settings.Backup; next.Backup.URL != old.URL || next.Backup.Every != old.Every {
+	old := t.old.Settings.Backup
+	if next.Backup.URL != old.URL || next.Backup.Every != old.Every || next.Backup.ChangesEvery != old.ChangesEvery {
 		t.restartBackups(next.Backup)
 	}
 	if next != t.old.Settings {

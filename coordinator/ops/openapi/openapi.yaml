@@ -2515,6 +2515,7 @@ components:
         keep_last: { type: integer, description: "The number of newest backups that stay. If all three numbers are 0, all stay." }
         keep_daily: { type: integer, description: The number of days whose newest backup stays. }
         keep_weekly: { type: integer, description: The number of weeks whose newest backup stays. }
+        changes_every: { type: integer, format: int64, description: "Seconds between two change files, at most 3600; absent without a continuous backup. It requires cluster version 4." }
         encryption_key_file: { type: string, description: The absolute path of the key file on the nodes; absent for plain backups. }
         rate: { type: integer, format: int64, description: Bytes per second; 0 means no limit. }
     Backups:
@@ -2526,6 +2527,18 @@ components:
         node: { type: string, description: The node that makes the next backup. }
         last: { $ref: "#/components/schemas/LastBackup" }
         overdue: { type: boolean }
+        continuous: { $ref: "#/components/schemas/ContinuousBackup" }
+    ContinuousBackup:
+      description: The state of the continuous backup, which may be 5 s older than the repository.
+      type: object
+      required: [node, behind]
+      properties:
+        node: { type: string, description: The node that writes the change files. }
+        window_from: { type: string, format: date-time, description: The start of the window that ends with the newest point; absent until a base backup is complete. }
+        newest_point: { type: string, format: date-time }
+        gap_from: { type: string, format: date-time, description: The start of the latest period that cannot be restored. }
+        gap_to: { type: string, format: date-time, description: The end of that period; absent until a base backup ends it. }
+        behind: { type: boolean, description: Whether the next change file is overdue. }
     LastBackup:
       type: object
       required: [name, time, bytes]

@@ -27,6 +27,11 @@ func (d *diagnosis) checkBackups() {
 		d.out.Backups = backupsOf(d.local.Map, d.now)
 		d.checkSchedule(d.out.Backups)
 	}
+	if d.local.Map.Settings.Backup.IsContinuous() {
+		d.out.Backups.Continuous = continuousBackupOf(d.local.Map, d.now)
+		d.checkChangeFiles(d.out.Backups.Continuous)
+		d.checkGap(d.out.Backups.Continuous)
+	}
 }
 
 // Backups is the state of the backup schedule.
@@ -35,6 +40,8 @@ type Backups struct {
 	Node      partition.NodeID         `json:"node"`           // the node that makes the next backup
 	Last      *Backup                  `json:"last,omitempty"` // nil before the first backup
 	IsOverdue bool                     `json:"overdue"`
+
+	Continuous *ContinuousBackup `json:"continuous,omitempty"` // nil unless the schedule stores changes
 }
 
 // Backup is a scheduled backup.

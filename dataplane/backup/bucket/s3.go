@@ -128,11 +128,20 @@ func (s *s3) retry(ctx context.Context, verb, name string, request func(context.
 		Multiplier:          2,
 		MaxInterval:         10 * time.Second,
 	}
+	var lastFailure error
 	_, err := backoff.Retry(ctx, func() (none struct{}, err error) {
 		ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 		defer cancel()
-		return none, classifyS3Error(request(ctx))
+		err = request(ctx)
+		if ctx.Err() == nil {
+			lastFailure = err
+		}
+		return none, classifyS3Error(err)
 	}, backoff.WithBackOff(delays), backoff.WithMaxTries(maxAttempts))
+
+	if errors.Is(err, context.DeadlineExceeded) && lastFailure != nil { // a timeout alone does not tell what to fix
+		err = fmt.Errorf("%w after: %s", err, lastFailure.Error())
+	}
 	if err != nil {
 		return fmt.Errorf("%s s3://%s/%s%s: %w", verb, s.bucket, s.prefix, name, err)
 	}

@@ -65,6 +65,9 @@ func (e *Engine) hasRunOutOfSpace() bool {
 // DiskSpaceLow reports whether the disk has less free space than Options.DiskResume.
 func (e *Engine) DiskSpaceLow() bool { return e.DiskFree() < e.options.DiskResume }
 
+// DiskSpare returns how many bytes can be written before DiskSpaceLow holds. It is negative if that already holds.
+func (e *Engine) DiskSpare() int64 { return e.DiskFree() - max(0, e.options.DiskResume) }
+
 // FreeSpace returns the bytes that an unprivileged process can still write to the disk of dir. It
 // returns 0 if the disk is out of inodes.
 func FreeSpace(dir string) (int64, error) {

@@ -49,6 +49,7 @@ networkPolicy:
 backups:
   url: "" # s3://BUCKET/PREFIX. Empty: the chart leaves the schedule alone
   every: 24h
+  changesEvery: "" # such as 10s: a continuous backup, for point-in-time restores and standbys
   keep: 48
   keepDaily: 0
   keepWeekly: 0

@@ -110,6 +110,28 @@ groups:
           description: If the cluster is lost, so are the writes since the last backup. holdfast status has the reason.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#backups-fail
 
+      - alert: HoldfastContinuousBackupBehind
+        expr: |
+          time() - max by (job) (holdfast_coordinator_backup_newest_point_timestamp_seconds)
+            and min by (job) (holdfast_coordinator_backup_behind) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The continuous backup of {{ $labels.job }} is behind.
+          description: >-
+            {{ if lt $value 1e9 }}Its window ended {{ $value | humanizeDuration }} ago.{{ else }}It has no point yet.{{ end }}
+            If the cluster is lost, so are the later writes. holdfast status shows the window and the reason.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#the-continuous-backup-is-behind
+
+      - alert: HoldfastContinuousBackupGap
+        expr: min by (job) (holdfast_coordinator_backup_gap) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The continuous backup of {{ $labels.job }} has a gap.
+          description: New writes cannot be restored until the next base backup is complete. holdfast status shows since when.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#the-continuous-backup-has-a-gap
+
       - alert: HoldfastCallersDenied
         expr: |
           sum by (job, instance) (rate(holdfast_gateway_requests_denied_total[5m])) > 1

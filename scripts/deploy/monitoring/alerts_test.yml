@@ -28,6 +28,9 @@ tests:
       - {series: 'holdfast_coordinator_connections_rejected_total{job="holdfast", instance="c1"}', values: 3x180}
       - {series: 'holdfast_backup_failures_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_coordinator_backup_overdue{job="holdfast", instance="c1"}', values: 0x180}
+      - {series: 'holdfast_coordinator_backup_behind{job="holdfast", instance="c1"}', values: 0x180}
+      - {series: 'holdfast_coordinator_backup_gap{job="holdfast", instance="c1"}', values: 0x180}
+      - {series: 'holdfast_coordinator_backup_newest_point_timestamp_seconds{job="holdfast", instance="c1"}', values: 0x180}
       - {series: 'holdfast_learners_paused_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_replicas_quarantined_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_replication_entries_rejected_total{job="holdfast", instance="n1"}', values: 3x180}
@@ -206,12 +209,17 @@ tests:
     input_series:
       - {series: 'holdfast_backup_failures_total{job="holdfast", instance="n1"}', values: 0+1x30}
       - {series: 'holdfast_coordinator_backup_overdue{job="holdfast", instance="c1"}', values: 1x30}
+      - {series: 'holdfast_coordinator_backup_behind{job="holdfast", instance="c1"}', values: 1x30}
+      - {series: 'holdfast_coordinator_backup_gap{job="holdfast", instance="c1"}', values: 1x30}
+      - {series: 'holdfast_coordinator_backup_newest_point_timestamp_seconds{job="holdfast", instance="c1"}', values: 1x30}
     promql_expr_test:
       - expr: *fired
         eval_time: 30m
         exp_samples:
           - {value: 1, labels: '{alertname="HoldfastBackupFails", severity="warning", job="holdfast", instance="n1"}'}
           - {value: 1, labels: '{alertname="HoldfastBackupOverdue", severity="warning", job="holdfast"}'}
+          - {value: 1, labels: '{alertname="HoldfastContinuousBackupBehind", severity="warning", job="holdfast"}'}
+          - {value: 1, labels: '{alertname="HoldfastContinuousBackupGap", severity="warning", job="holdfast"}'}
 
   - name: wrong tokens
     interval: 1m

@@ -1,5 +1,6 @@
 // Package capture reads all partitions of a running cluster as they were at one point in time.
 // Run copies the partitions in pieces, and Decode turns the pieces of one partition into keys and results.
+// Follow reads the entries from one point in time to the next, for a continuous backup.
 // Server is the part of a node that serves the requests of Run. The package stores nothing: its caller
 // keeps the pieces. DESIGN.md describes the steps.
 package capture
@@ -60,6 +61,9 @@ type Options struct {
 	// BufferBytes limits the entries that Run buffers, and determines how many requests it keeps in flight. Zero means
 	// MaxBufferBytes.
 	BufferBytes int
+	// Now, if set, is the clock of Result.Time, by which a restore will choose among points. A hold is then repeated
+	// if the caller was paused before it could read the clock.
+	Now func() time.Time
 }
 
 // These constants bound Options.BufferBytes. Without a buffer, each partition would yield thousands of tiny pieces.
@@ -77,10 +81,17 @@ func (o *Options) Scale(limit int) int {
 	return limit * bufferBytes / MaxBufferBytes
 }
 
+func (o *Options) now() time.Time {
+	if o.Now == nil {
+		return time.Now()
+	}
+	return o.Now()
+}
+
 // Result describes a complete capture.
 type Result struct {
 	ClusterID string
-	Time      time.Time // the point in time, by the wall clock of the caller
+	Time      time.Time // the point in time, read just after the hold
 	Points    []Point   // by partition
 	// Decisions contains the commit records at the point in time. Decode needs them for each partition.
 	Decisions entry.Decisions

@@ -111,15 +111,26 @@ func (r *run) noteFailure(c *partitionCopy, since *time.Time, from *source, err 
 	if since.IsZero() {
 		*since = time.Now()
 	}
-	if time.Since(*since) >= partitionTimeout {
-		r.stop(fmt.Errorf("no replica of %s could be read for %v; the last attempt was at node %q: %w; "+
-			"--partial skips such partitions", c.id, partitionTimeout, from.node, err))
+	if time.Since(*since) < partitionTimeout {
+		return
 	}
+
+	err = fmt.Errorf("no replica of %s could be read for %v; the last attempt was at node %q: %w",
+		c.id, partitionTimeout, from.node, err)
+	if !r.isFollowing() {
+		err = fmt.Errorf("%w; --partial skips such partitions", err)
+	}
+	r.stop(err)
 }
 
 // restart queues a partition for a new snapshot from another replica. This invalidates the point in time, because the
 // snapshot may be newer.
 func (r *run) restart(c *partitionCopy, reason error) {
+	if r.isFollowing() {
+		r.stop(fmt.Errorf("%w: %s: %w", ErrGap, c.id, reason))
+		return
+	}
+
 	// In a full capture, an attempt that has read nothing does not count. partitionTimeout limits those.
 	if c.stage != unread || r.IsPartial {
 		c.restarts++

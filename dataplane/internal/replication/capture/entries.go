@@ -31,7 +31,7 @@ var (
 	errNoReplica  = errors.New("the node has no replica")
 	errNotServing = errors.New("the replica has neither a lease nor a read grant, so it may be out of date")
 	errBehind     = errors.New("the replica has not applied the entries up to the point in time")
-	errMissing    = errors.New("the replicas no longer have the entries that follow the snapshot; " +
+	errMissing    = errors.New("the replicas no longer have the entries that the backup needs next; " +
 		"raise watch-history, or let the backup write faster")
 	errLineage = errors.New("the partition has a new lineage")
 )
@@ -40,6 +40,7 @@ var (
 type pollState struct {
 	pollsInFlight  int
 	unwrittenBytes int // the total size of all partitionCopy.entries
+	newBytes       int // the size of the entries since the last point of Follow
 }
 
 // polledCopy is a partition's copy as a part of a poll.
@@ -151,10 +152,17 @@ func (r *run) sendPoll(s *source, list []polledCopy) {
 			r.takePollResult(s, list, response.data)
 		}
 
-		if r.unwrittenBytes > r.Scale(MaxBufferBytes) {
+		if r.unwrittenBytes > r.bufferLimit() {
 			r.writeAllEntries()
 		}
 	})
+}
+
+func (r *run) bufferLimit() int {
+	if r.isFollowing() {
+		return followBufferBytes
+	}
+	return r.Scale(MaxBufferBytes)
 }
 
 // isOutdated reports whether a copy has restarted, or has stopped needing entries, since the request was sent.
@@ -328,6 +336,7 @@ func (r *run) bufferEntry(c *partitionCopy, e *entry.Entry) {
 	c.at.Position = e.Position
 	c.at.Hash = partitionfile.NextHash(c.at.Hash, e)
 	r.unwrittenBytes += len(c.entries) - sizeBefore
+	r.newBytes += len(c.entries) - sizeBefore
 
 	if len(c.entries) >= maxPieceBytes {
 		r.writeEntries(c)

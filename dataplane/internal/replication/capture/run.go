@@ -27,9 +27,11 @@ const (
 	startTimeout = 15 * time.Second
 	// maxLag is how far a copy may be behind its replica when the primaries are held.
 	maxLag = time.Second
+	// maxTimeError is how much later than its hold a point may be dated; see Options.Now.
+	maxTimeError = time.Second
 )
 
-// run is the state of Run. One goroutine owns it. Other goroutines make the calls, and return functions that handle
+// run is the state of Run or Follow. One goroutine owns it. Other goroutines make the calls, and return functions that handle
 // the replies.
 type run struct {
 	Options
@@ -39,6 +41,8 @@ type run struct {
 	calls   sync.WaitGroup
 	replies chan func()
 	err     error // the first error that ends the run
+
+	follower Follower // nil unless the run belongs to Follow
 
 	cluster         string
 	layout          layout
@@ -56,7 +60,8 @@ type run struct {
 	points      []Point         // the point in time, by partition, or nil while there is no valid one
 	decisions   entry.Decisions // the commit records at points
 	heldAt      time.Time
-	failedHolds int // consecutive failures
+	pointTime   time.Time // like heldAt, but by Options.Now
+	failedHolds int       // consecutive failures
 	nextHoldAt  time.Time
 }
 
@@ -68,9 +73,28 @@ func (r *run) hasPointInTime() bool { return r.points != nil }
 // hash. It calls write for one piece at a time, and stops if write fails. write may block for a few seconds. If the
 // nodes forget entries in the meantime, Run copies the affected partitions again.
 func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*Result, error) {
+	r, end := newRun(ctx, call, o, write)
+	defer end()
+
+	l, err := r.fetchFirstLayout()
+	if err != nil {
+		return nil, err
+	}
+	r.createCopies(l)
+	r.planCopies()
+
+	r.loop()
+	r.writeAllEntries()
+	if r.err != nil {
+		return nil, r.err
+	}
+	return r.result(), nil
+}
+
+func newRun(ctx context.Context, call Call, o Options, write func(Piece) error) (r *run, end func()) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithCancel(ctx)
-	r := &run{
+	r = &run{
 		Options: o,
 		ctx:     ctx,
 		call:    call,
@@ -79,23 +103,12 @@ func Run(ctx context.Context, call Call, o Options, write func(Piece) error) (*R
 		sources: map[partition.NodeID]*source{},
 	}
 
-	// On return, release the open snapshots, then cancel the other calls, and only then wait for all goroutines.
-	defer r.calls.Wait()
-	defer cancel()
-	defer r.endTransfers()
-
-	l, err := r.fetchFirstLayout()
-	if err != nil {
-		return nil, err
+	// Release the open snapshots, then cancel the other calls, and only then wait for all goroutines.
+	return r, func() {
+		r.endTransfers()
+		cancel()
+		r.calls.Wait()
 	}
-	r.planCopies(l)
-
-	r.loop()
-	r.writeAllEntries()
-	if r.err != nil {
-		return nil, r.err
-	}
-	return r.result(), nil
 }
 
 // loop handles replies and ticks until the capture is complete or r.err is set.
@@ -109,6 +122,11 @@ func (r *run) loop() {
 			return
 		}
 
+		if r.isFollowing() && !r.hasPointInTime() {
+			ticks.Reset(followTickInterval)
+		} else {
+			ticks.Reset(tickInterval)
+		}
 		select {
 		case handle := <-r.replies:
 			handle()
@@ -122,7 +140,7 @@ func (r *run) loop() {
 func (r *run) result() *Result {
 	result := &Result{
 		ClusterID: r.cluster,
-		Time:      r.heldAt,
+		Time:      r.pointTime,
 		Points:    r.points,
 		Decisions: r.decisions,
 		Skipped:   r.skipped,
@@ -174,22 +192,30 @@ func (r *run) fetchFirstLayout() (layout, error) {
 	}
 }
 
-// planCopies adopts the first layout, and decides how the copy of each partition begins.
-func (r *run) planCopies(l layout) {
+// createCopies adopts the first layout.
+func (r *run) createCopies(l layout) {
 	r.cluster = l.cluster
 	r.copies = make([]partitionCopy, len(l.replicas))
 	r.setLayout(l)
-
-	previous := r.Previous
-	mayReuse := previous != nil && previous.ClusterID == r.cluster && len(previous.Points) == len(r.copies)
 	for i := range r.copies {
 		c := &r.copies[i]
 		c.id = partition.ID(i)
 		r.chooseSource(c)
+	}
+}
+
+func (r *run) mayReusePrevious() bool {
+	return r.Previous != nil && r.Previous.ClusterID == r.cluster && len(r.Previous.Points) == len(r.copies)
+}
+
+// planCopies decides how the copy of each partition begins.
+func (r *run) planCopies() {
+	for i := range r.copies {
+		c := &r.copies[i]
 		switch {
-		case mayReuse:
+		case r.mayReusePrevious():
 			c.stage = comparing
-			c.at = previous.Points[i]
+			c.at = r.Previous.Points[i]
 		case r.IsPartial:
 			c.probe()
 		default:
@@ -242,7 +268,11 @@ func (r *run) askAsync(q *request, handle func(*reply, error)) {
 
 // step begins all work that is due, and reports whether the capture is complete.
 func (r *run) step() (isComplete bool) {
-	if !r.hasPointInTime() && r.mayHold() {
+	switch {
+	case r.hasPointInTime():
+	case r.isFollowing():
+		r.holdIfDue()
+	case r.mayHold():
 		r.hold()
 	}
 	if r.hasPointInTime() {
@@ -259,7 +289,8 @@ func (r *run) step() (isComplete bool) {
 
 // refreshLayout requests the layout again after a failure, because the replicas may have changed.
 func (r *run) refreshLayout() {
-	if !r.isLayoutStale || time.Since(r.layoutAt) < retryPause {
+	isStale := r.isLayoutStale || (r.isFollowing() && time.Since(r.layoutAt) >= followLayoutInterval)
+	if !isStale || time.Since(r.layoutAt) < retryPause {
 		return
 	}
 	r.isLayoutStale = false
@@ -287,6 +318,7 @@ func (r *run) mayHold() bool {
 // hold makes one attempt to find a point in time. It blocks the run, because entries that arrive in the meantime could
 // lie beyond that point.
 func (r *run) hold() {
+	began := time.Now()
 	response, err := r.ask(r.ctx, &request{kind: kindPointInTime, skipped: r.skipped})
 	if err != nil {
 		r.failHold(err)
@@ -294,6 +326,12 @@ func (r *run) hold() {
 	}
 	if len(response.holds) != len(r.copies) {
 		r.failHold(fmt.Errorf("got %d positions for %d partitions", len(response.holds), len(r.copies)))
+		return
+	}
+
+	r.pointTime = r.now()
+	if took := time.Since(began); r.Now != nil && took > maxTimeError {
+		r.failHold(fmt.Errorf("the attempt took %v, so the time of its point is uncertain", took))
 		return
 	}
 
@@ -321,6 +359,9 @@ func (r *run) failHold(err error) {
 		r.stop(fmt.Errorf("the primaries could not all be held at once in %d attempts: %w", r.failedHolds, err))
 	default:
 		pause := hold.RetryAfter(r.failedHolds)
+		if r.isFollowing() {
+			pause = hold.RetryAfter(max(1, r.failedHolds-quickHolds))
+		}
 		r.nextHoldAt = time.Now().Add(pause)
 		r.Logger.Info("primaries not held for the backup; retrying after a pause",
 			slog.Any("err", err), slog.Duration("pause", pause))

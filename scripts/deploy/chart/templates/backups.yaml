@@ -27,6 +27,9 @@ template:
           - --server=holdfast:7070
           - --timeout=5m
           - --every={{ $backups.every }}
+          {{- with $backups.changesEvery }}
+          - --changes-every={{ . }}
+          {{- end }}
           - --keep={{ int $backups.keep }}
           - --keep-daily={{ int $backups.keepDaily }}
           - --keep-weekly={{ int $backups.keepWeekly }}

@@ -88,6 +88,7 @@ function Served({ status }) {
       cluster.leader ? `live, ${cluster.leader} leads` : 'live', link('nodes')),
     hasKeys(status) && ['Data', sizeOf(load), 'apart'],
     hasKeys(status) && backupRow(status),
+    status.backups?.continuous && windowRow(status),
   ]} />`;
 }
 
@@ -98,10 +99,20 @@ function sizeOf(load) {
   return html`${load.keys.includes(null) && 'at least '}<b>${count(keys)}</b> ${keys === 1 ? 'key' : 'keys'}, <b>${bytes(sum(load.bytes))}</b>`;
 }
 
+// windowRow shows the times to which the continuous backup can restore the cluster.
+function windowRow(status) {
+  const { window_from: from, newest_point: to } = status.backups.continuous;
+  const problem = status.findings.find((f) => ['backup-behind', 'backup-gap'].includes(f.code) && f.severity !== 'info');
+  const bounds = from
+    ? html`<span title="${from} to ${to}"><b>${since(status, from)}</b> to <b>${since(status, to)}</b> ago</span>`
+    : html`<b>awaits a base backup</b>`;
+  return ['Restorable', bounds, SEVERITIES[problem?.severity]];
+}
+
 function backupRow(status) {
   const { backups, findings } = status, last = backups?.last;
   if (!backups) return ['Last backup', 'none scheduled'];
-  const severity = SEVERITIES[findings.find((f) => f.code.startsWith('backup-'))?.severity];
+  const severity = SEVERITIES[findings.find((f) => ['backup-failed', 'backup-overdue'].includes(f.code))?.severity];
   return ['Last backup', last ? html`<span title=${last.name}><b>${since(status, last.time)}</b> ago</span>` : html`<b>none yet</b>`, severity];
 }
 

@@ -1,0 +1,122 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// earlyPointBytes is the size of entries at which a file ends before its interval does.
+	earlyPointBytes = 64 << 20
+	// repeatPolicyFor is how long files repeat a changed RBAC policy. A reader may skip the first of them, if it
+	// comes from a base backup or from a file of another node, which had not learned of the change yet.
+	repeatPolicyFor = 10 * time.Second
+	// maxClockStep is how far the cluster time may go back without ending the chain, whose times must rise.
+	maxClockStep = time.Minute
+)
+
+// changeFollower turns a running capture into change files in the spool. It implements capture.Follower.
+type changeFollower struct {
+	*recording
+	ctx     context.Context
+	encoder *ChangeEncoder
+
+	last        Cursor         // the point before the current file; only Chain is set if the chain is empty
+	lastPointAt time.Time      // when the hold of the last point began, by the monotonic clock
+	heldAt      time.Time      // when the latest hold began
+	mapAtHold   *partition.Map // the node's map just before that hold; may be nil
+
+	policyVersion   uint64 // the version of the RBAC policy at the last point
+	policyChangedAt time.Time
+}
+
+// Write implements capture.Follower.
+func (f *changeFollower) Write(p Piece) error { return f.encoder.Add(p) }
+
+// IsPointDue implements capture.Follower. The first point of a recording is due at once.
+func (f *changeFollower) IsPointDue(newBytes int) bool {
+	interval := f.schedule.ChangesInterval()
+	if isIdle := newBytes == 0 && f.node.RBACPolicy().Version == f.policyVersion; isIdle {
+		interval = max(interval, partition.IdleChangesInterval)
+	}
+	return time.Since(f.lastPointAt) >= interval || newBytes >= earlyPointBytes
+}
+
+// BeforeHold implements capture.Follower.
+func (f *changeFollower) BeforeHold() {
+	f.heldAt = time.Now()
+	f.mapAtHold = f.node.Map()
+}
+
+// Point implements capture.Follower. It finishes the current file, and begins the next one.
+func (f *changeFollower) Point(point *capture.Result) error {
+	changes, err := f.describe(point)
+	if err != nil {
+		return err
+	}
+	file, err := f.encoder.Finish(changes)
+	if err != nil {
+		return err
+	}
+	if err := f.spool.finish(file); err != nil {
+		return err
+	}
+	f.last = file.Cursor
+	f.lastPointAt = f.heldAt
+
+	keys, err := f.loadKeys(f.ctx, f.schedule.EncryptionKeyFile)
+	if err != nil {
+		return err
+	}
+	f.encoder.Begin(f.spool, keys)
+	return nil
+}
+
+// describe returns the trailer of the file that ends with a point.
+func (f *changeFollower) describe(point *capture.Result) (Changes, error) {
+	cluster, err := f.node.Describe(f.ctx)
+	if err != nil {
+		return Changes{}, err
+	}
+
+	c := Changes{
+		ClusterVersion: cluster.ClusterVersion,
+		Points:         point.Points,
+		Decisions:      point.Decisions,
+		RBACPolicy:     f.notePolicy(&cluster.RBACPolicy),
+		Interval:       f.schedule.ChangesInterval(),
+	}
+	c.Chain = f.last.Chain
+	c.From = f.last.Position
+	if beginsChain := f.last.Time.IsZero(); beginsChain {
+		c.From = positionOf(point.Points)
+	}
+	c.Time, err = nextPointTime(f.last.Time, point.Time)
+	return c, err
+}
+
+// notePolicy records the current RBAC policy, and returns it if the file must contain it.
+func (f *changeFollower) notePolicy(policy *access.Policy) *access.Policy {
+	if f.policyChangedAt.IsZero() || policy.Version != f.policyVersion {
+		f.policyVersion = policy.Version
+		f.policyChangedAt = time.Now()
+	}
+	if f.lastPointAt.After(f.policyChangedAt.Add(repeatPolicyFor)) {
+		return nil
+	}
+	return policy
+}
+
+// nextPointTime returns the time in the name of a file. It rounds up, so that a restore to a time never contains a
+// later write.
+func nextPointTime(last, now time.Time) (time.Time, error) {
+	if step := last.Sub(now); step > maxClockStep {
+		return time.Time{}, fmt.Errorf("%w: the cluster's clocks went back by %v", capture.ErrGap, step)
+	}
+	return time.UnixMilli(max(last.UnixMilli(), now.UnixMilli()) + 1).UTC(), nil
+}

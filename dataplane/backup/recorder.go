@@ -1,0 +1,240 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+const (
+	// turnInterval is how often a recorder looks at the map. It adds to the writes at risk during a takeover.
+	turnInterval = 500 * time.Millisecond
+	// changesReportInterval is the least time between two reports of the same kind, each of which changes the map.
+	changesReportInterval = 5 * time.Second
+	// resumeTimeout limits the search for the point at which a recording begins.
+	resumeTimeout = 30 * time.Second
+	// spoolGrace is how long a recorder waits for the spool of a node that has failed, before it accepts a gap. It
+	// exceeds one attempt to upload a small file.
+	spoolGrace = 2 * uploadTimeout
+)
+
+// RecorderNode is the node on which a Recorder runs.
+type RecorderNode interface {
+	Node
+	// Follow reads the changes of the cluster, as capture.Follow does.
+	Follow(ctx context.Context, o capture.Options, f capture.Follower) error
+	RBACPolicy() access.Policy
+	// SpareDiskBytes returns how much can be written to the node's disk before it is low on space.
+	SpareDiskBytes() int64
+}
+
+// Recorder writes the change files of a continuous backup. Every node runs one, and the map names the node whose turn
+// it is. The turn only saves work, because the files of two recorders overlap without contradicting each other.
+type Recorder struct {
+	destination
+	node     RecorderNode
+	log      *slog.Logger
+	spoolDir string
+
+	failures     prometheus.Counter
+	storedBytes  prometheus.Counter
+	spooledBytes prometheus.Gauge
+
+	unsent atomic.Pointer[partition.BackupReport] // the newest report, or nil once it is sent
+
+	gap suspectedGap // only Run uses this field
+}
+
+// suspectedGap is a point that the cluster could not continue. Because a gap costs a base backup, a recorder accepts
+// it only if further attempts fail too, and no other node has stored a later point in the meantime.
+type suspectedGap struct {
+	after       Cursor
+	confirmAt   time.Time
+	isConfirmed bool
+	cause       error
+}
+
+// NewRecorder returns a recorder, and registers its metrics. The recorder owns spoolDir, and deletes its contents.
+func NewRecorder(
+	open func(url string) (Repository, error), node RecorderNode, spoolDir string, log *slog.Logger, r *metrics.Registry,
+) *Recorder {
+	return &Recorder{
+		destination:  destination{open: open, readKeys: ReadKeys},
+		node:         node,
+		log:          log,
+		spoolDir:     spoolDir,
+		failures:     r.Counter("backup_change_failures_total", "Failed attempts of this node to store change files."),
+		storedBytes:  r.Counter("backup_change_bytes_total", "Size of the change files that this node has stored."),
+		spooledBytes: r.Gauge("backup_spool_bytes", "Size of the change files that wait on this node's disk."),
+	}
+}
+
+// Run records changes whenever it is this node's turn, until ctx is done.
+func (r *Recorder) Run(ctx context.Context) {
+	var reporting sync.WaitGroup
+	defer reporting.Wait()
+	reporting.Go(func() { r.sendReports(ctx) })
+
+	if err := os.RemoveAll(r.spoolDir); err != nil {
+		r.log.Warn("spool of an earlier process not removed; it keeps its disk space", slog.Any("err", err))
+	}
+
+	for wait.Sleep(ctx, turnInterval) {
+		m := r.node.Map()
+		if !r.hasTurn(m) {
+			r.gap = suspectedGap{}
+			continue
+		}
+
+		err := r.record(ctx, m)
+		isExpected := ctx.Err() != nil || errors.Is(err, errSuperseded) || errors.Is(err, capture.ErrGap)
+		if !isExpected {
+			r.reportFailure(m.Settings.Backup.URL, err)
+			wait.Sleep(ctx, changesReportInterval)
+		}
+	}
+}
+
+func (r *Recorder) hasTurn(m *partition.Map) bool {
+	return m != nil && m.Settings.Backup.IsContinuous() && !m.Restore.IsRunning() && m.ChangesNode() == r.node.Self()
+}
+
+// record writes change files for as long as it can and should, and returns the reason why it has stopped.
+func (r *Recorder) record(ctx context.Context, m *partition.Map) error {
+	resuming, cancel := context.WithTimeout(ctx, resumeTimeout)
+	defer cancel()
+	repository, err := r.openRepository(resuming, m.Settings.Backup)
+	if err != nil {
+		return err
+	}
+	if m.Backups.Continuous.Failure != "" {
+		// As long as the bucket rejects writes, another node's spool may have the changes that seem to be lost.
+		if err := repository.checkWritable(resuming); err != nil {
+			return err
+		}
+	}
+
+	start, err := r.findStart(resuming, repository, m.ClusterID)
+	if err != nil {
+		return err
+	}
+
+	session := &recording{
+		Recorder:  r,
+		target:    repository,
+		clusterID: m.ClusterID,
+		schedule:  m.Settings.Backup,
+		spool:     newSpool(r.spoolDir, r.node.SpareDiskBytes),
+	}
+	err = session.run(ctx, start)
+	if errors.Is(err, capture.ErrGap) {
+		r.suspectGap(m, start.Cursor, err)
+	}
+	return err
+}
+
+// findStart returns the newest change file of a cluster. If a new chain must begin, only the result's Chain is set.
+func (r *Recorder) findStart(ctx context.Context, repository Repository, clusterID string) (*Changes, error) {
+	chain, err := repository.NewestChain(ctx, clusterID)
+	if err != nil {
+		return nil, err
+	}
+
+	if chain != "" {
+		start, err := r.openNewest(ctx, repository, chain)
+		isGap := errors.Is(err, capture.ErrGap) || errors.Is(err, ErrCorrupt) || errors.Is(err, ErrNotFound)
+		if !isGap {
+			return start, err
+		}
+		r.log.Warn("continuous backup has a gap; beginning a new chain and a base backup", slog.Any("err", err))
+	}
+
+	// A forgotten or wrong key must not produce files that are unencrypted or unreadable.
+	files, err := repository.Bucket.List(ctx, backupsDir)
+	if err != nil {
+		return nil, err
+	}
+	if err := repository.checkKeys(ctx, files); err != nil {
+		return nil, err
+	}
+
+	if _, isMounted := files[markerPath]; !isMounted { // the chain may only have seemed to be missing
+		return nil, ErrNotInitialized
+	}
+
+	_, number := ParseChain(chain)
+	start := new(Changes)
+	start.Chain = ChainName(clusterID, number+1)
+	if !chainPattern.MatchString(start.Chain) {
+		return nil, fmt.Errorf("chain %q: want a cluster ID of letters, digits, '_' and '-'", start.Chain)
+	}
+	return start, nil
+}
+
+// openNewest opens the newest file of a chain, unless the cluster is known to be unable to continue it.
+func (r *Recorder) openNewest(ctx context.Context, repository Repository, chain string) (*Changes, error) {
+	newest, err := repository.NewestChangeFile(ctx, chain)
+	if err != nil {
+		return nil, err
+	}
+	if r.gap.isConfirmed && r.gap.after == newest.Cursor {
+		return nil, r.gap.cause
+	}
+	return repository.OpenChanges(ctx, newest)
+}
+
+func (r *Recorder) suspectGap(m *partition.Map, after Cursor, cause error) {
+	if r.gap.after == after {
+		r.gap.isConfirmed = time.Now().After(r.gap.confirmAt)
+		return
+	}
+
+	r.gap = suspectedGap{after: after, cause: cause}
+	if m.Backups.Continuous.Failure != "" {
+		r.gap.confirmAt = time.Now().Add(spoolGrace)
+	}
+}
+
+func (r *Recorder) reportFailure(url string, err error) {
+	r.failures.Inc()
+	r.log.Error("changes not stored in the backup; the nodes retry in turn", slog.Any("err", err))
+	r.report(url, partition.ChangesReport{Failure: failureText(err)})
+}
+
+// report replaces the report that waits to be sent, so that slow coordinators never delay a change file.
+func (r *Recorder) report(url string, changes partition.ChangesReport) {
+	r.unsent.Store(&partition.BackupReport{Node: r.node.Self(), URL: url, Changes: &changes})
+}
+
+func (r *Recorder) sendReports(ctx context.Context) {
+	var sentAt time.Time
+	var sentChain string // empty after the report of a failure
+	for wait.Sleep(ctx, turnInterval) {
+		report := r.unsent.Load()
+		if report == nil {
+			continue
+		}
+		if isRoutine := report.Changes.Chain == sentChain; isRoutine && time.Since(sentAt) < changesReportInterval {
+			continue
+		}
+
+		if tryReport(ctx, r.node, *report) {
+			r.unsent.CompareAndSwap(report, nil)
+			sentAt = time.Now()
+			sentChain = report.Changes.Chain
+		}
+	}
+}

@@ -1,0 +1,148 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// The node that makes the base backups of a continuous backup also reviews its chain. A review reads the repository
+// rather than the map, so it also notices files that an operator or an older release has deleted.
+
+const (
+	// reviewInterval is the time between two reviews, unless a backup or a new chain calls for one.
+	reviewInterval = time.Minute
+	// minEarlyBaseBytes keeps a small cluster from making one early base backup after another.
+	minEarlyBaseBytes = 256 << 20
+)
+
+// review is what a scheduler remembers between two reviews.
+type review struct {
+	chain   string
+	dueAt   time.Time
+	earlyAt time.Time // when the last early base backup began
+
+	// The window changes with the set of backups. It is remembered because finding it requires all manifests, and a
+	// listing of the whole chain.
+	names      []string
+	newestBase Summary // zero if the chain has no base backup
+	windowFrom time.Time
+}
+
+// awaitsChain reports whether a base backup should wait for the first change file, because it could not join a chain
+// that begins after it.
+func awaitsChain(m *partition.Map) bool {
+	isNew := time.Since(time.UnixMilli(m.Backups.Since)).Abs() < resumeTimeout
+	return m.Settings.Backup.IsContinuous() && m.Backups.Continuous == partition.ContinuousBackup{} && isNew
+}
+
+// maintainChain makes an early base backup if a review calls for one, and then returns the report of that attempt.
+func (s *Scheduler) maintainChain(ctx context.Context, j job) *partition.BackupReport {
+	needsBase := s.reviewIfDue(ctx, j.BackupSchedule)
+	if !needsBase || time.Since(s.review.earlyAt) < retryInterval {
+		return nil
+	}
+
+	s.review.earlyAt = time.Now()
+	j.name = NameOf(time.Now())
+	j.isEarly = true
+	return s.attempt(ctx, j)
+}
+
+// reviewIfDue reports the window to the coordinators, and returns whether the chain needs an early base backup.
+func (s *Scheduler) reviewIfDue(ctx context.Context, schedule partition.BackupSchedule) (needsBase bool) {
+	m := s.node.Map()
+	if m == nil {
+		return false
+	}
+	state := m.Backups.Continuous
+	if state.Chain != s.review.chain {
+		s.review = review{chain: state.Chain}
+	}
+	if state.Chain == "" || state.Failure != "" || time.Now().Before(s.review.dueAt) {
+		return false
+	}
+
+	var window partition.WindowReport
+	err := s.whileResponsible(ctx, schedule, func(ctx context.Context) error {
+		r, err := s.openRepository(ctx, schedule)
+		if err == nil {
+			window, needsBase, err = s.review.run(ctx, r)
+		}
+		return err
+	})
+	s.review.dueAt = time.Now().Add(reviewInterval)
+	if err != nil {
+		if ctx.Err() == nil && !errors.Is(err, errSuperseded) {
+			s.log.Warn("window of the continuous backup not checked; retrying in 1m", slog.Any("err", err))
+		}
+		// An attempt at a backup reports the failure, and so passes the turn to a node that can end the gap.
+		return state.WindowFrom == 0 && !errors.Is(err, errSuperseded)
+	}
+
+	report := partition.BackupReport{Node: s.node.Self(), URL: schedule.URL, Window: &window}
+	if window.From != state.WindowFrom && !tryReport(ctx, s.node, report) {
+		s.review.dueAt = time.Now().Add(changesReportInterval)
+	}
+	return needsBase
+}
+
+// run finds the window that ends with the chain's newest point. The chain needs a base backup if there is no such
+// window, or if a restore would read more bytes of change files than of its base.
+func (v *review) run(ctx context.Context, r Repository) (_ partition.WindowReport, needsBase bool, _ error) {
+	report := partition.WindowReport{Chain: v.chain}
+	if err := v.refreshBases(ctx, r); err != nil {
+		return report, false, err
+	}
+	if v.newestBase.Chain == "" {
+		return report, true, nil
+	}
+
+	sinceBase := windowAt(v.newestBase)
+	if err := r.extend(ctx, &sinceBase); err != nil {
+		return report, false, err
+	}
+	if sinceBase.Damage != "" {
+		report.LastGood = sinceBase.To.UnixMilli()
+		return report, true, nil
+	}
+	report.From = v.windowFrom.UnixMilli()
+	return report, sinceBase.Bytes >= max(v.newestBase.Bytes, minEarlyBaseBytes), nil
+}
+
+func (v *review) refreshBases(ctx context.Context, r Repository) error {
+	files, err := r.Bucket.List(ctx, backupsDir)
+	names := backupNames(files)
+	if err != nil || slices.Equal(names, v.names) {
+		return err
+	}
+
+	var bases []Summary
+	for _, name := range names {
+		m, err := r.open(ctx, files, name)
+		switch isUseless := errors.Is(err, ErrNotFound) || errors.Is(err, ErrCorrupt) || errors.Is(err, ErrKey); {
+		case isUseless: // pruning reports such manifests
+		case err != nil:
+			return err
+		case m.Chain == v.chain:
+			bases = append(bases, m.Summary)
+		}
+	}
+	slices.SortFunc(bases, func(a, b Summary) int { return a.Time.Compare(b.Time) })
+	windows, err := r.Windows(ctx, bases)
+	if err != nil {
+		return err
+	}
+
+	v.names = names
+	v.newestBase = Summary{}
+	if len(bases) > 0 {
+		v.newestBase = bases[len(bases)-1]
+		v.windowFrom = windows[len(windows)-1].From
+	}
+	return nil
+}
