@@ -200,6 +200,7 @@ func (r Repository) ChangesAfter(ctx context.Context, from Cursor) iter.Seq2[Cha
 		// counts as missing only after a second pass, which searches the whole chain.
 		at := from
 		var stranded ChangeFile // the first file that begins after the cursor
+		var highest uint64      // the highest position of such files
 		for _, after := range []string{from.pathPrefix(), ""} {
 			stranded = ChangeFile{}
 			for f, err := range r.changeFiles(ctx, chainDir(from.Chain), after) {
@@ -212,11 +213,14 @@ func (r Repository) ChangesAfter(ctx context.Context, from Cursor) iter.Seq2[Cha
 						return
 					}
 					at = f.Cursor
-				case f.From > at.Position && stranded.Position <= at.Position:
-					stranded = f
+				case f.From > at.Position:
+					highest = max(highest, f.Position)
+					if stranded.Position <= at.Position {
+						stranded = f
+					}
 				}
 			}
-			if stranded.Position <= at.Position {
+			if highest <= at.Position {
 				return
 			}
 		}

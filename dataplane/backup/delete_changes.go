@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -34,6 +35,11 @@ func (s *sweep) trimChains(ctx context.Context, storedBefore time.Time) (freed i
 	chains, err := s.Chains(ctx, s.clusterID)
 	if err != nil {
 		return 0, err
+	}
+
+	// The schedule's newest chain may still await its first base, and must not vanish while it is being written.
+	if s.clusterID != "" && len(chains) > 0 {
+		s.noteBase(Cursor{Chain: chains[len(chains)-1], Position: math.MaxUint64})
 	}
 
 	for _, chain := range chains {

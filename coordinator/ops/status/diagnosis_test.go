@@ -475,6 +475,11 @@ var findingCases = map[string]struct {
 	"backup overdue":        {func(s *scene) { s.backedUp(91*time.Minute, "") }, "warning backup-overdue", []string{"b-1, from 91 min ago", "log of node n1"}},
 	"backup fails":          {func(s *scene) { s.backedUp(time.Hour, "no space") }, "warning backup-failed", []string{"n2 reports: no space", "/mnt"}},
 	"backup fails for long": {func(s *scene) { s.backedUp(9*time.Hour, "no space") }, "warning backup-overdue", []string{"n2 reports: no space"}},
+	"changes in time":       {func(s *scene) { s.storedChanges(time.Minute - time.Second) }, "", nil},
+	"changes behind":        {func(s *scene) { s.storedChanges(5 * time.Minute) }, "warning backup-behind", []string{"from 5 min ago"}},
+	"changes fail":          {func(s *scene) { s.storedChanges(0).Failure = "denied" }, "warning backup-behind", []string{"denied", "/mnt"}},
+	"open gap":              {func(s *scene) { s.storedChanges(0).GapFrom = 1000 }, "warning backup-gap", []string{"after 1970-01-01T00:00:01Z"}},
+	"closed gap":            {func(s *scene) { s.storedChanges(0).GapTo = s.now.UnixMilli() }, "info backup-gap", []string{"No point between"}},
 	"too few nodes": {func(s *scene) { s.m.Settings.ReplicationFactor = 5 },
 		"warning under-replicated", []string{"4 active nodes for 5 replicas",
 			"4 partitions have fewer than 5 replicas in sync. ", "Add a node"}},
@@ -541,6 +546,13 @@ var findingCases = map[string]struct {
 func (s *scene) backedUp(ago time.Duration, failure string) {
 	s.m.Settings.Backup = partition.BackupSchedule{URL: "/mnt", Every: 3600}
 	s.m.Backups = partition.Backups{Last: partition.LastBackup{Name: "b-1", Time: s.now.Add(-ago).UnixMilli()}, Failure: failure, FailedNode: "n2"}
+}
+
+func (s *scene) storedChanges(ago time.Duration) *partition.ContinuousBackup {
+	s.backedUp(time.Hour, "")
+	s.m.Settings.Backup.ChangesEvery = 10
+	s.m.Backups.Continuous.Newest = s.now.Add(-ago).UnixMilli()
+	return &s.m.Backups.Continuous
 }
 
 func TestFindingsSayWhatToDo(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -59,10 +60,32 @@ func TestBucketsKeepFiles(t *testing.T) {
 				t.Errorf("%s: read %s at %d: %v", url, name, offset, err)
 			}
 		}
+		checkNestedFiles(t, b)
 	}
 	b, _ := Open("s3://missing" + query)
 	if _, err := b.List(t.Context(), "objects/"); err == nil {
 		t.Error("a missing bucket looks empty")
+	}
+}
+
+func checkNestedFiles(t *testing.T, b backup.Bucket) {
+	t.Helper()
+	names := []string{"changes/a/1/x", "changes/a/1/y", "changes/a/2/x", "changes/a/3/x"}
+	for _, name := range names {
+		b.Put(t.Context(), name, []byte("data"))
+	}
+	for after, want := range map[string][]string{"": names[:2], names[0]: names[1:3], "changes/a/3": names[3:], names[3]: nil} {
+		got, err := b.ListAfter(t.Context(), "changes/a/", after, 2)
+		if err != nil || !slices.EqualFunc(got, want, func(f backup.NamedFile, name string) bool { return f.Name == name && f.Size == 4 }) {
+			t.Errorf("after %q: got %v, %v; want %v", after, got, err, want)
+		}
+	}
+
+	for i, name := range names {
+		b.Delete(t.Context(), name)
+		if got, err := b.List(t.Context(), "changes/"); err != nil || len(got) != min(1, len(names)-1-i) {
+			t.Errorf("without %s: got the directories %v, %v", name, got, err)
+		}
 	}
 }
 

@@ -250,11 +250,35 @@ func machineScript() []state.Command {
 	return script
 }
 
+// continuousBackupScript passes the turn of a continuous backup on, and then begins and ends two gaps.
+func continuousBackupScript() []state.Command {
+	script := startScript(false)
+	create := script[0].(state.CreateCluster)
+	create.Application = state.DataNodeApplication
+	script[0] = create
+
+	schedule := &partition.BackupSchedule{URL: "/backups", Every: 3600, ChangesEvery: 10}
+	script = append(script, state.ChangeSettings{Change: partition.SettingsChange{Backup: schedule}})
+	for _, r := range []partition.BackupReport{
+		{Node: "n1", Changes: &partition.ChangesReport{Failure: "denied"}},
+		{Node: "n2", Changes: &partition.ChangesReport{Chain: "a", Newest: 20}},
+		{Node: "n1", Window: &partition.WindowReport{Chain: "a", From: 10}},
+		{Node: "n2", Changes: &partition.ChangesReport{Chain: "b", Newest: 50}},
+		{Node: "n1", Window: &partition.WindowReport{Chain: "b", From: 40}},
+		{Node: "n1", Window: &partition.WindowReport{Chain: "b", LastGood: 45}},
+		{Node: "n1", Window: &partition.WindowReport{Chain: "b", From: 40}},
+	} {
+		r.URL = schedule.URL
+		script = append(script, state.RecordBackup{Report: r})
+	}
+	return script
+}
+
 // scriptedLogs returns the logs of all scripts.
 func scriptedLogs() (logs []raftLog, _ error) {
 	scripts := [][]state.Command{
 		ownersScript(), ephemeralScript(), deletionsScript(), acceptedLogsScript(),
-		resignationScript(), machineScript(),
+		resignationScript(), machineScript(), continuousBackupScript(),
 	}
 	for _, script := range scripts {
 		l, err := scriptedLog(script)

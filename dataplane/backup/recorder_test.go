@@ -1,0 +1,356 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+const siteHistory = history(0)
+
+// site is a cluster of two nodes with a continuous backup, in virtual time. Its clients write one entry every 5 s, and
+// its nodes remember the entries of the last minute.
+type site struct {
+	Repository
+	t             *testing.T
+	bucket        *memoryBucket
+	nodes         [2]siteNode
+	position      atomic.Uint64
+	policyVersion atomic.Uint64
+	isIdle        atomic.Bool
+	rejectedVerbs atomic.Value // the verbs that the bucket rejects, as one string
+
+	mu sync.Mutex
+	m  partition.Map
+}
+
+type siteNode struct {
+	*site
+	id       partition.NodeID
+	staleMap atomic.Pointer[partition.Map]
+}
+
+func onSite(t *testing.T, test func(*testing.T, *site)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{t: t}
+		s.Repository, s.bucket = newRepository()
+		noError(t, s.Init(t.Context()))
+		s.rejectedVerbs.Store("")
+		s.bucket.before = func(verb, _ string) error {
+			if strings.Contains(s.rejectedVerbs.Load().(string), verb) {
+				return syscall.ECONNREFUSED
+			}
+			return nil
+		}
+		s.m.ClusterID = "shop"
+		s.m.Backups.Since = time.Now().UnixMilli()
+		s.m.Settings.Backup = partition.BackupSchedule{URL: "/mnt", Every: 600, KeepLast: 2, ChangesEvery: 10}
+		s.m.Partitions = []partition.Configuration{{Replicas: []partition.Replica{{Node: "n1"}, {Node: "n2"}}}}
+
+		open := func(string) (Repository, error) { return s.Repository, nil }
+		log := slog.New(slog.DiscardHandler)
+		var running sync.WaitGroup
+		for i, id := range []partition.NodeID{"n1", "n2"} {
+			s.nodes[i] = siteNode{site: s, id: id}
+			recorder := NewRecorder(open, &s.nodes[i], t.TempDir(), log, metrics.NewRegistry(nil))
+			running.Go(func() { recorder.Run(t.Context()) })
+			running.Go(func() { NewScheduler(open, &s.nodes[i], log, metrics.NewRegistry(nil)).Run(t.Context()) })
+		}
+		running.Go(func() {
+			for wait.Sleep(t.Context(), 5*time.Second) {
+				if !s.isIdle.Load() {
+					s.position.Add(1)
+				}
+			}
+		})
+		t.Cleanup(running.Wait)
+
+		s.pass(90 * time.Second)
+		test(t, s)
+	})
+}
+
+func (s *site) pass(d time.Duration) {
+	wait.Sleep(s.t.Context(), d)
+	synctest.Wait()
+}
+
+func (n *siteNode) Self() partition.NodeID { return n.id }
+func (s *site) SpareDiskBytes() int64      { return 1 << 30 }
+func (s *site) RBACPolicy() access.Policy  { return access.Policy{Version: s.policyVersion.Load()} }
+
+func (s *site) Describe(context.Context) (Cluster, error) {
+	return Cluster{ID: "shop", ClusterVersion: partition.ClusterVersion4, RBACPolicy: s.RBACPolicy()}, nil
+}
+
+func (n *siteNode) Map() *partition.Map {
+	if stale := n.staleMap.Load(); stale != nil {
+		return stale
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return new(n.m)
+}
+
+func (s *site) RecordBackup(_ context.Context, r partition.BackupReport) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch c := &s.m.Backups.Continuous; {
+	case r.Window != nil:
+		c.WindowFrom = r.Window.From
+	case r.Changes == nil || r.Node != s.m.ChangesNode():
+	case r.Changes.Failure != "":
+		c.Failure = r.Changes.Failure
+		c.Turn = s.m.NextBackupNode(r.Node)
+	default:
+		c.Failure = ""
+		c.Chain = r.Changes.Chain
+	}
+	return true
+}
+
+func (s *site) Capture(ctx context.Context, _ capture.Options, write func(Piece) error) (*capture.Result, error) {
+	wait.Sleep(ctx, 25*time.Second)
+	result := &capture.Result{ClusterID: "shop", Time: time.Now(), Points: siteHistory.at(s.position.Load())}
+	return result, write(Piece{IsFirst: true, Data: []byte("snapshot")})
+}
+
+func (s *site) Follow(ctx context.Context, o capture.Options, f capture.Follower) error {
+	const rememberedEntries = 12
+	from := s.position.Load()
+	if o.Previous != nil {
+		from = positionOf(o.Previous.Points)
+	}
+
+	for wait.Sleep(ctx, time.Second) {
+		to := s.position.Load()
+		if to-from > rememberedEntries {
+			return capture.ErrGap
+		}
+		if !f.IsPointDue(int(to - from)) {
+			continue
+		}
+
+		f.BeforeHold()
+		pieces, points := siteHistory.between(from, to)
+		for _, p := range pieces {
+			f.Write(p)
+		}
+		if err := f.Point(&capture.Result{Time: time.Now(), Points: points}); err != nil {
+			return err
+		}
+		from = to
+	}
+	return context.Cause(ctx)
+}
+
+// expect checks the numbers of backups and windows, and that the last window is intact, current and reported.
+func (s *site) expect(backups, windows int) ([]Summary, Window) {
+	s.t.Helper()
+	ctx := s.t.Context()
+	all, errList := s.List(ctx)
+	got, err := s.Windows(ctx, all)
+	noError(s.t, errList, err)
+	if len(all) != backups || len(got) != windows {
+		s.t.Fatalf("got the backups %+v and the windows %v, want %d and %d", all, got, backups, windows)
+	}
+
+	last := got[windows-1]
+	base, _, err := s.PlanRestore(ctx, last.From, "")
+	noError(s.t, err)
+	_, err = s.VerifyChanges(ctx, base)
+	state := s.nodes[1].Map().Backups.Continuous
+	if err != nil || s.position.Load()-last.end.Position > 2 || state.WindowFrom != last.From.UnixMilli() || state.Failure != "" {
+		s.t.Fatalf("at %v: got the window %v and %+v, %v", time.Now(), last, state, err)
+	}
+	return all, last
+}
+
+func (s *site) files() (all []ChangeFile) {
+	for f, err := range s.changeFiles(s.t.Context(), changesDir, "") {
+		noError(s.t, err)
+		all = append(all, f)
+	}
+	return all
+}
+
+func TestSpoolBridgesOutageThatOutlastsHistory(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		for _, verbs := range []string{"put get list delete", "put"} {
+			s.rejectedVerbs.Store(verbs)
+			s.pass(3 * time.Minute)
+			if failure := s.nodes[0].Map().Backups.Continuous.Failure; !strings.Contains(failure, "refused") {
+				t.Errorf("the failure is %q", failure)
+			}
+			s.rejectedVerbs.Store("")
+			s.pass(time.Minute)
+			if _, w := s.expect(1, 1); w.Files < int(w.To.Sub(w.From)/(10*time.Second)) {
+				t.Errorf("the window %v has only %d points", w, w.Files)
+			}
+		}
+	})
+}
+
+func TestTwoRecordersKeepOneChain(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		s.nodes[0].staleMap.Store(s.nodes[0].Map())
+		s.pass(5 * time.Second)
+		s.RecordBackup(t.Context(), partition.BackupReport{Node: "n1", Changes: &partition.ChangesReport{Failure: "cut off"}})
+		for _, want := range []int{12, 6} {
+			s.pass(2 * time.Second)
+			before := len(s.files())
+			s.pass(time.Minute)
+			s.expect(1, 1)
+			if got := len(s.files()) - before; got != want {
+				t.Errorf("got %d files in a minute, want %d", got, want)
+			}
+			s.nodes[0].staleMap.Store(nil)
+		}
+	})
+}
+
+func TestGapBeginsNewChainAndEarlyBase(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		inGap := time.Now()
+		s.position.Add(20)
+		s.pass(time.Minute)
+		all, w := s.expect(2, 2)
+		_, _, err := s.PlanRestore(t.Context(), inGap, "")
+		if !all[1].IsEarly || w.Chain == firstChain || !errors.Is(err, ErrOutsideWindow) || !strings.Contains(err.Error(), w.String()) {
+			t.Errorf("got %+v and %v", all, err)
+		}
+
+		_, err = s.Delete(t.Context(), all[0].Name)
+		if err != nil || s.files()[0].Chain == firstChain {
+			t.Errorf("the chain outlives its only base: %v", err)
+		}
+		s.expect(1, 1)
+	})
+}
+
+func TestMissingFilesCauseEarlyBase(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		files := s.files()
+		s.bucket.Delete(t.Context(), files[5].Path())
+		_, _, err := s.PlanRestore(t.Context(), files[6].Time, "")
+		if broken, ok := errors.AsType[*BrokenChainError](err); !ok || broken.LastGood != files[4].Cursor {
+			t.Errorf("got %v, want the last good point %v", err, files[4].Time)
+		}
+		for at, want := range map[time.Time]ChangeFile{files[4].Time: files[4], files[4].Time.Add(-1): files[3]} {
+			if _, plan, err := s.PlanRestore(t.Context(), at, ""); err != nil || plan[len(plan)-1] != want {
+				t.Errorf("at %v: got %v, %v; want %v", at, plan, err, want)
+			}
+		}
+		s.pass(2 * time.Minute)
+		all, _ := s.expect(2, 2)
+
+		// Release 0.3.0 deletes a base without regard for its chain.
+		s.bucket.Delete(t.Context(), manifestPath(all[1].Name))
+		s.pass(2 * time.Minute)
+		s.expect(2, 2)
+	})
+}
+
+func TestLargeChangesCauseEarlyBase(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		path := s.files()[5].Path()
+		s.bucket.do("put", path, func() error { s.bucket.files[path] = File{Size: minEarlyBaseBytes}; return nil })
+		s.pass(5 * time.Minute)
+		if all, _ := s.List(t.Context()); len(all) != 2 || !all[1].IsEarly || all[1].Chain != firstChain {
+			t.Errorf("got %+v, want one early base of the same chain", all)
+		}
+	})
+}
+
+func TestPruningShortensChainToItsOldestBase(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		first, _ := s.expect(1, 1)
+		noError(t, s.Pin(t.Context(), first[0].Name))
+		s.pass(30 * time.Minute)
+		s.expect(3, 1)
+
+		noError(t, s.Unpin(t.Context(), first[0].Name))
+		s.pass(10 * time.Minute)
+		if _, w := s.expect(2, 1); len(s.files()) != w.Files+1 {
+			t.Errorf("got %d files, want the %d of the window and one before it", len(s.files()), w.Files)
+		}
+	})
+}
+
+func TestEarlyBasesDoNotShortenWindow(t *testing.T) {
+	t.Parallel()
+	var all []Summary
+	for _, name := range strings.Fields("R1 e1 R2 e2 e3 R3 e4") {
+		all = append(all, Summary{Name: name, IsEarly: name[0] == 'e'})
+	}
+	got := Retention{Last: 2}.expired(all)
+	if !slices.EqualFunc(got, []string{"R1", "e1", "e2"}, func(b Summary, name string) bool { return b.Name == name }) {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestIdleClusterStoresFewFilesAndItsPolicyChanges(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		newestPolicy := func() *access.Policy {
+			c, err := s.OpenChanges(t.Context(), s.files()[len(s.files())-1])
+			noError(t, err)
+			return c.RBACPolicy
+		}
+		s.isIdle.Store(true)
+		s.pass(10 * time.Second)
+		before := len(s.files())
+		s.pass(4 * partition.IdleChangesInterval)
+		if got := len(s.files()) - before; got != 4 || newestPolicy() != nil {
+			t.Errorf("got %d files with the policy %v, want 4 without", got, newestPolicy())
+		}
+
+		s.policyVersion.Store(5)
+		s.pass(10 * time.Second)
+		if got := newestPolicy(); got == nil || got.Version != 5 {
+			t.Errorf("got the policy %v, want version 5", got)
+		}
+	})
+}
+
+func TestSpoolLeavesDiskToData(t *testing.T) {
+	t.Parallel()
+	for spare, limit := range map[int64]int64{-1: minSpoolBytes, 1 << 30: 1 << 30, 1 << 40: maxSpoolBytes} {
+		s := newSpool(t.TempDir(), func() int64 { return spare })
+		s.bytes.Store(limit - 1)
+		_, errFits := s.Write([]byte{1})
+		_, errExceeds := s.Write([]byte{1})
+		if errFits != nil || errExceeds != errSpoolFull || s.isCrowdingOutData() {
+			t.Errorf("with %d spare bytes: got %v and %v", spare, errFits, errExceeds)
+		}
+		spare = 0
+		if s.isCrowdingOutData() != (limit > minSpoolBytes) {
+			t.Errorf("a spool of %d bytes misjudges a disk without spare space", limit)
+		}
+		noError(t, s.discard())
+	}
+}
+
+func TestTimesOfChainRise(t *testing.T) {
+	t.Parallel()
+	if got, err := nextPointTime(second(100), second(99)); err != nil || !got.After(second(100)) {
+		t.Errorf("after a small step back: got %v, %v", got, err)
+	}
+	if _, err := nextPointTime(second(100), second(0)); !errors.Is(err, capture.ErrGap) {
+		t.Errorf("after a large step back: got %v, want ErrGap", err)
+	}
+}
