@@ -79,6 +79,26 @@ func TestScriptsOfClusterVersion3TakeEffect(t *testing.T) {
 	}
 }
 
+func TestIssuersScriptTakesEffect(t *testing.T) {
+	t.Parallel()
+	l, err := scriptedLog(issuersScript())
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := state.Restore(l.Snapshot)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	p := m.RBACPolicy()
+	if len(p.Issuers) != 1 || p.Issuers[0].Keys[0].ID != "second" {
+		t.Errorf("got the issuers %+v, want one with its second key", p.Issuers)
+	}
+	if len(p.Roles) != 1 || p.Roles[0].Limits.WrittenBytes != 2 || len(p.Revocations) != 1 {
+		t.Errorf("got %+v, want one role with limits, and one revocation", p)
+	}
+}
+
 // The archive of 0.2.0 has no scripted logs. The code of that release has written this file later. Never change it.
 func TestOwnersAndEphemeralClustersOfFirstRelease(t *testing.T) {
 	t.Parallel()

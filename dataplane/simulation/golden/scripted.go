@@ -274,11 +274,42 @@ func continuousBackupScript() []state.Command {
 	return script
 }
 
+// issuersScript makes the changes to the RBAC policy that cluster version 4 introduced.
+func issuersScript() []state.Command {
+	issuer := func(name, role string) access.Issuer {
+		keys := []access.PublicKey{{ID: "first", JWK: "{}"}}
+		return access.Issuer{Name: name, Audience: "hf", Role: role, Keys: keys, KeysURL: "https://keys", KeysCA: "ca"}
+	}
+	grants := []access.Grant{{Prefix: "u/$sub/", Verbs: access.Read}}
+	limits := access.Limits{Requests: 1, WrittenBytes: 2}
+
+	script := startScript(false)
+	for _, change := range []access.Change{
+		access.SetRole{Role: access.Role{Name: "web", Grants: grants, Limits: limits}},
+		access.SetIssuer{Issuer: issuer("a", "web")},
+		access.SetIssuer{Issuer: issuer("b", "web")},   // the role is taken
+		access.SetIssuer{Issuer: issuer("b", "admin")}, // the role has a capability
+		access.RefreshKeys{Issuer: issuer("a", "web"), Keys: []access.PublicKey{{ID: "second"}}},
+		access.RefreshKeys{Issuer: issuer("a", "web"), Keys: []access.PublicKey{{ID: "stale"}}},
+		access.DeleteRole{Name: "web"}, // the role is in use
+		access.RevokeCertificate{Revocation: access.Revocation{Subject: "subject/web/a%2Fb", RevokedAt: 2}},
+
+		access.SetRole{Role: access.Role{Name: "app"}},
+		access.SetIssuer{Issuer: issuer("c", "app")},
+		access.DeleteIssuer{Name: "c"},
+		access.SetIssuer{Issuer: issuer("d", "app")},
+		access.DeleteRole{Name: "app", Force: true},
+	} {
+		script = append(script, state.ChangeRBACPolicy{Change: change, Time: 3, SigningKey: access.SigningKey{1}})
+	}
+	return script
+}
+
 // scriptedLogs returns the logs of all scripts.
 func scriptedLogs() (logs []raftLog, _ error) {
 	scripts := [][]state.Command{
 		ownersScript(), ephemeralScript(), deletionsScript(), acceptedLogsScript(),
-		resignationScript(), machineScript(), continuousBackupScript(),
+		resignationScript(), machineScript(), continuousBackupScript(), issuersScript(),
 	}
 	for _, script := range scripts {
 		l, err := scriptedLog(script)
