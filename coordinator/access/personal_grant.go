@@ -54,6 +54,12 @@ func (g Grant) checkVariable() error {
 	return nil
 }
 
+// hasMisspelledVariable reports whether the prefix contains another notation for $sub, or the empty braces that a shell
+// makes of "{$sub}".
+func (g Grant) hasMisspelledVariable() bool {
+	return strings.Contains(g.Prefix, "{sub}") || strings.Contains(g.Prefix, "{}")
+}
+
 // personalGrant is a parsed grant that has passed checkVariable.
 type personalGrant struct {
 	role, prefix string
@@ -118,6 +124,10 @@ func (p *Policy) personalGrants() (grants []personalGrant, _ error) {
 	for i := range p.Issuers {
 		role, _ := p.Role(p.Issuers[i].Role)
 		for _, g := range role.Grants {
+			if g.hasMisspelledVariable() {
+				return nil, fmt.Errorf("%w: all subjects would share the prefix %.80q of role %s; "+
+					"write $sub, and protect it from the shell with single quotes", ErrInvalid, g.Prefix, role.Name)
+			}
 			if !strings.Contains(g.Prefix, subjectVariable) {
 				continue
 			}

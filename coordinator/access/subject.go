@@ -32,7 +32,6 @@ type Signer struct {
 type Claims struct {
 	signer    *Signer
 	name      string // "subject/ROLE/NAME", which is unique because issuers never share a role
-	shortName string // "subject/NAME", by which a revocation covers all issuers
 	validFrom Time
 	expiresAt Time
 }
@@ -44,11 +43,9 @@ func NewClaims(signer *Signer, subject string, validFrom, expiresAt Time) (*Clai
 		return nil, fmt.Errorf("the token's sub claim is missing or invalid; want 1 to %d bytes of UTF-8", MaxNameSize)
 	}
 
-	encoded := EncodeSubject(subject)
 	return &Claims{
 		signer:    signer,
-		name:      subjectPrefix + signer.Role + "/" + encoded,
-		shortName: subjectPrefix + encoded,
+		name:      subjectPrefix + signer.Role + "/" + EncodeSubject(subject),
 		validFrom: validFrom,
 		expiresAt: expiresAt,
 	}, nil
@@ -62,7 +59,7 @@ func (c *Claims) subject() string {
 	if c == nil {
 		return ""
 	}
-	return c.shortName[len(subjectPrefix):]
+	return c.name[len(subjectPrefix)+len(c.signer.Role)+len("/"):]
 }
 
 // AuthenticateClaims returns the caller that a verified token identifies.
@@ -76,12 +73,24 @@ func (p *Policy) AuthenticateClaims(c *Claims, now Time) (Caller, error) {
 	case now < c.validFrom:
 		return Caller{}, fmt.Errorf("the token is not valid yet: its nbf or iat claim is after the cluster time, %s; "+
 			"check the issuer's clock", now.UTC().Format(time.RFC3339))
-	case p.IsRevoked(c.name, c.shortName):
+	case p.IsRevoked(c.name, "") || p.isRevokedAtAllIssuers(c.subject()):
 		return Caller{}, fmt.Errorf("%s is revoked", c.name)
 	}
 
 	role, _ := p.Role(c.signer.Role)
 	return Caller{name: c.name, role: role, expiresAt: c.expiresAt, claims: c}, nil
+}
+
+// isRevokedAtAllIssuers reports whether "subject/NAME" is revoked. It compares that text in two parts, because joining
+// them would allocate on every request.
+func (p *Policy) isRevokedAtAllIssuers(subject string) bool {
+	_, found := slices.BinarySearchFunc(p.Revocations, subject, func(r Revocation, subject string) int {
+		if name, isSubject := strings.CutPrefix(r.Subject, subjectPrefix); isSubject {
+			return strings.Compare(name, subject)
+		}
+		return strings.Compare(r.Subject, subjectPrefix)
+	})
+	return found
 }
 
 // trusts reports whether the signer's tokens are still valid. Adding or removing other keys does not affect them.

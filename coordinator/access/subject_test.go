@@ -145,6 +145,8 @@ func TestChangesThatConcernSubjects(t *testing.T) {
 		{change: RefreshKeys{changed(func(i *Issuer) { i.Audience = "x" }), web.Keys}, rejection: "was changed"},
 		{change: RefreshKeys{web, nil}, rejection: "0 keys"},
 		{change: roleWith("web", "u/$subject/"), rejection: "separator"},
+		{change: roleWith("web", "u/${sub}/"), rejection: "single quotes"},
+		{change: roleWith("web", "u/{}/"), rejection: "single quotes"},
 		{change: roleWith("other", "u/$sub"), rejection: "separator"},
 		{change: roleWith("web", "u/$sub/", "u/eu/$sub/"), rejection: "overlaps"},
 	} {
@@ -157,6 +159,19 @@ func TestChangesThatConcernSubjects(t *testing.T) {
 		}
 		if _, err := next.Renew(ada, 1); (err != nil) != test.signsOut {
 			t.Errorf("after %+v: got %v, want signed out: %t", test.change, err, test.signsOut)
+		}
+	}
+}
+
+func TestRevokedSubjectIsFoundAmongOtherRevocations(t *testing.T) {
+	t.Parallel()
+	p := &Policy{}
+	for _, name := range []string{"0f", "client/zoe", "ff", "node/n1", "subject/0", "subject/ada", "subject/web/bob", "subject/x"} {
+		p.Revocations = append(p.Revocations, Revocation{Subject: name})
+	}
+	for subject, want := range map[string]bool{"0": true, "ada": true, "x": true, "ad": false, "web": false, "bob": false, "ff": false} {
+		if got := p.isRevokedAtAllIssuers(subject); got != want {
+			t.Errorf("%s: got %t, want %t", subject, got, want)
 		}
 	}
 }

@@ -9,9 +9,12 @@ import (
 )
 
 const (
-	// baseMemory is what a node uses outside its budgets: for code, flushes, a backup, watch messages, cached
-	// tokens, and the connections to other nodes.
+	// baseMemory is what a node uses outside its budgets: for code, flushes, a backup, watch messages, and the
+	// connections to other nodes.
 	baseMemory = 256 << 20
+
+	// tokenMemoryInBase is the part of the cache of signed tokens that baseMemory covers, which is its smallest size.
+	tokenMemoryInBase = 8 << 20
 
 	// smallestLimit is roughly the lowest memory limit under which a node starts.
 	smallestLimit = 256 << 20
@@ -167,10 +170,19 @@ func memoryNeeded(c *dataplane.Config, limit int64, nodes int) int64 {
 	}
 	peers := int64(max(0, nodes-nodesInBase)) * peerMemory
 
-	clients := c.Limits.ConnMemory + c.Limits.RequestMemory + c.Limits.ResponseMemory
+	clients := c.Limits.ConnMemory + c.Limits.RequestMemory + c.Limits.ResponseMemory + tokenMemory(c)
 	inboxes := 2 * int64(c.Executors) * c.InboxBytes // InboxBytes limits operations and messages separately
 	replicas := c.WatchHistory + c.LearnerMemory + inboxes
 	return base + peers + workerMemory(c, limit) + clients + replicas
+}
+
+// tokenMemory returns how many bytes the cache of signed tokens adds to the base. Every node that authorizes requests
+// reserves them, because an issuer can be added while it runs.
+func tokenMemory(c *dataplane.Config) int64 {
+	if c.Certificates == nil && !c.Authorization.Enabled {
+		return 0
+	}
+	return c.Limits.TokenMemory() - tokenMemoryInBase
 }
 
 // workerMemory returns how many bytes of a limit belong to the processes that run scripts.

@@ -25,6 +25,25 @@ func TestGOGCFollowsLiveMemory(t *testing.T) {
 	}
 }
 
+func TestBudgetsLeaveRoomForSignedTokens(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		redisAddr              string
+		limit, memtable, cache int64 // MiB
+	}{
+		{"", 256, 16, 8}, {"", 512, 40, 32}, {"", 1024, 81, 64}, {"", 2048, 174, 64}, {"", 4096, 256, 64},
+		{":6379", 512, 16, 8}, {":6379", 1024, 40, 32}, {":6379", 2048, 87, 64},
+	} {
+		c := dataplane.Config{Executors: 1, RedisAddr: test.redisAddr}.WithDefaults()
+		c.Authorization.Enabled = true
+		err := FitBudgets(&c, test.limit*testMiB, 3)
+		if err != nil || c.MemtableSize/testMiB != test.memtable || c.Limits.TokenMemory()/testMiB != test.cache {
+			t.Errorf("got a memtable of %d MiB, a cache of %d MiB and error %v, want %+v",
+				c.MemtableSize/testMiB, c.Limits.TokenMemory()/testMiB, err, test)
+		}
+	}
+}
+
 func TestBudgetsFitMemoryLimit(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

@@ -24,6 +24,7 @@
 package httpaccess
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/go-chi/chi/v5/middleware"
 
@@ -68,6 +71,8 @@ type Server struct {
 	Certificates *certs.Store
 	// Clock is the clock by which credentials expire. If it is nil, the local clock is used.
 	Clock *clusterclock.Clock
+	// MaxConns is how many client connections the server accepts. 0 means 256.
+	MaxConns int
 	// TokenMemory limits the cache of verified signed tokens, in bytes. 0 means 1 MiB.
 	TokenMemory int64
 	// Logger may be nil, which disables logging.
@@ -106,6 +111,7 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 	a.signed = newSignedTokens(server.TokenMemory)
 	a.usages = newUsages()
 	a.denials = denials{log: server.Logger, audit: slog.New(slog.DiscardHandler), from: map[string]*window{}}
+	a.denials.delayed = semaphore.NewWeighted(int64(cmp.Or(server.MaxConns, defaultMaxConns) / delayedShare))
 	if settings.AuditLog != "" {
 		f, err := os.OpenFile(settings.AuditLog, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 		if err != nil {

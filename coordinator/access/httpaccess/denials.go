@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/wait"
@@ -23,6 +25,10 @@ const (
 	freeFailures = 10
 	// failureDelay delays the response to each further failure. Requests with a valid token never wait.
 	failureDelay = time.Second
+	// delayedShare limits delayed responses to a quarter of the connections, which is half of what one address gets.
+	delayedShare = 4
+	// defaultMaxConns is the default of Server.MaxConns.
+	defaultMaxConns = 256
 	// auditedDenials is how many denied requests of an address the audit log lists in a window. Further denials
 	// appear only as a count in the window's summary.
 	auditedDenials = 100
@@ -37,7 +43,8 @@ const (
 // denials counts denied requests and rejected certificates by address, and summarizes them.
 type denials struct {
 	log, audit *slog.Logger
-	auditFile  *auditFile // nil without an audit log
+	auditFile  *auditFile          // nil without an audit log
+	delayed    *semaphore.Weighted // limits the responses that are being delayed
 
 	mu     sync.Mutex
 	closed bool
@@ -189,14 +196,19 @@ func (d *denials) isSuspect(address string) bool {
 	return w != nil && w.failed > freeFailures
 }
 
-// delay waits if the address has sent many wrong tokens.
+// delay waits if the address has sent many wrong tokens, unless too many responses are delayed already. Each of them
+// occupies a connection, so a few hundred wrong tokens per second could otherwise use up those of a shared proxy.
 func (d *denials) delay(ctx context.Context, address string) {
 	d.mu.Lock()
 	_, w := d.openWindow(address)
 	mustWait := w != nil && w.failed > freeFailures
 	d.mu.Unlock()
 
-	if mustWait {
+	if !mustWait {
+		return
+	}
+	if d.delayed.TryAcquire(1) {
+		defer d.delayed.Release(1)
 		wait.Sleep(ctx, failureDelay)
 	}
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
-	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
@@ -20,9 +19,6 @@ const (
 	defaultTokenMemory = 1 << 20
 	// verifyTimeout is how long a token may wait for its verification.
 	verifyTimeout = 5 * time.Second
-	// forgeryPause is how long an invalid token holds up the queue of suspects. It is several times the cost of a
-	// verification, so a flood is limited to a fraction of one core.
-	forgeryPause = time.Millisecond
 )
 
 var errVerifierBusy = &RateError{Reason: "too many new tokens are waiting to be verified", Wait: time.Second}
@@ -74,12 +70,7 @@ func (t *signedTokens) verifySuspect(ctx context.Context, token string) (*access
 		return nil, errVerifierBusy
 	}
 	defer t.suspects.Release(1)
-
-	claims, err := t.verify(ctx, token)
-	if err != nil {
-		wait.Sleep(context.WithoutCancel(ctx), forgeryPause) // hanging up must not shorten the pause
-	}
-	return claims, err
+	return t.verify(ctx, token)
 }
 
 // identifySubject authenticates the caller by a signed token.
@@ -124,6 +115,14 @@ func (s *Session) useClaims(claims *access.Claims) (err error) {
 
 // IsSubject reports whether the caller presented a signed token. Such a caller must learn no address of the cluster.
 func (s *Session) IsSubject() bool { return s != nil && s.caller.IsSubject() }
+
+// SubjectName returns the caller's name if it presented a signed token, and otherwise "".
+func (s *Session) SubjectName() string {
+	if !s.IsSubject() {
+		return ""
+	}
+	return s.Name()
+}
 
 // UnknownKeys counts, by issuer, the recent tokens that named an unknown key.
 func (a *Authorizer) UnknownKeys() map[string]int64 {

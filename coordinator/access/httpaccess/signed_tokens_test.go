@@ -5,9 +5,12 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
@@ -83,6 +86,7 @@ func TestForgedTokensDelayNobodyElse(t *testing.T) {
 			s.wantStatus(t, "/kv/u/ada/a", forged, 401)
 		}
 
+		s.signed.suspects.TryAcquire(1) // the flood arrives faster than it can be verified
 		var flood sync.WaitGroup
 		defer flood.Wait()
 		for range 100 {
@@ -97,10 +101,47 @@ func TestForgedTokensDelayNobodyElse(t *testing.T) {
 		if waited := time.Since(began); waited > 0 {
 			t.Errorf("genuine users waited %v", waited)
 		}
-		if got, want := s.UnknownKeys()["shop"], int64(freeFailures+2); got != want {
+		if got, want := s.UnknownKeys()["shop"], int64(freeFailures+1); got != want {
 			t.Errorf("%d forged tokens were examined so far, want %d", got, want)
 		}
+		s.signed.suspects.Release(1)
 		s.wantStatus(t, "/kv/u/eve/a", sign("eve"), 200) // a new user at the forger's address queues, but is served
+	})
+}
+
+func TestDelayedResponsesLeaveConnectionsFree(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t, Settings{}, 0)
+		var flood sync.WaitGroup
+		var inProgress atomic.Int64
+		for range defaultMaxConns {
+			flood.Go(func() {
+				inProgress.Add(1)
+				defer inProgress.Add(-1)
+				s.wantStatus(t, "/kv/a/x", "a.b.c", 401)
+			})
+		}
+
+		synctest.Wait()
+		if got, want := inProgress.Load(), int64(defaultMaxConns/delayedShare); got != want {
+			t.Errorf("got %d delayed responses, want %d", got, want)
+		}
+		flood.Wait()
+	})
+}
+
+func TestVerificationTimesOut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t, Settings{}, 0)
+		sign := s.addIssuer(t, access.Limits{})
+		ada := sign("ada")
+		s.wantStatus(t, "/kv/u/ada/a", ada, 200)
+
+		s.signed.slots = semaphore.NewWeighted(0)
+		s.wantStatus(t, "/kv/u/bob/a", sign("bob"), 429)
+		s.wantStatus(t, "/kv/u/ada/a", ada, 200)
 	})
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 )
 
-// cacheEntrySize is the memory of a cached token without the subject's names, in bytes.
+// cacheEntrySize is the memory of a cached token without the subject's name, in bytes.
 const cacheEntrySize = 256
 
 // Cache keeps the claims of the most recently used tokens, by the tokens' hashes. It is safe for concurrent use.
@@ -52,8 +52,7 @@ func (c *Cache) Add(token string, claims *access.Claims) {
 	}
 }
 
-// sizeOf counts the name twice, because claims store it both with and without the role.
-func sizeOf(c *access.Claims) int64 { return cacheEntrySize + 2*int64(len(c.Name())) }
+func sizeOf(c *access.Claims) int64 { return cacheEntrySize + int64(len(c.Name())) }
 
 // hashOf avoids copying the token on every request, which is safe because the hash only reads it.
 func hashOf(token string) access.Hash {

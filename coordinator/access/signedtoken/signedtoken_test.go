@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-jose/go-jose/v4"
 
@@ -125,6 +126,42 @@ func TestVerify(t *testing.T) {
 	if got := NewVerifier(policy.Issuers, verifier).UnknownKeys(); len(got) != 1 || got["shop"] != 2 {
 		t.Errorf("unknown keys: got %v, want 2 for shop", got)
 	}
+}
+
+// FuzzVerify changes a token under its signature, which must invalidate it.
+func FuzzVerify(f *testing.F) {
+	key := must(GenerateKey())
+	verifier := NewVerifier([]access.Issuer{{Name: "shop", Audience: "hf", Keys: []access.PublicKey{key.Public}}}, nil)
+	genuine := must(key.Sign("shop", "hf", "ada", time.Unix(1000, 0)))
+	parts := strings.Split(genuine, ".")
+	claims := must(strictBase64.DecodeString(parts[1]))
+	f.Add(must(strictBase64.DecodeString(parts[0])), claims)
+	f.Add([]byte(`{"alg":"ES256","x5c":[],"jwk":`+key.Public.JWK+`}`), claims)
+	f.Add([]byte("null"), []byte("null"))
+
+	f.Fuzz(func(t *testing.T, header, claims []byte) {
+		token := strictBase64.EncodeToString(header) + "." + strictBase64.EncodeToString(claims) + "." + parts[2]
+		if _, err := verifier.Verify(token); (err == nil) != (token == genuine) {
+			t.Errorf("%s %s: got %v", header, claims, err)
+		}
+	})
+}
+
+// FuzzParseKeys checks that the canonical form is stable, on which restoring a backup relies.
+func FuzzParseKeys(f *testing.F) {
+	f.Add([]byte(must(GenerateKey()).KeySet()))
+	f.Add(keySet(jose.JSONWebKey{Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)).Public()}))
+	f.Add([]byte(`{"keys":[null,{"kty":"RSA","n":"AQAB","e":"AQAB"}]}`))
+
+	f.Fuzz(func(t *testing.T, text []byte) {
+		keys, err := ParseKeys(text)
+		if err != nil {
+			return
+		}
+		if again, err := ParseKeys([]byte(FormatKeys(keys))); !slices.Equal(again, keys) {
+			t.Errorf("got %v, %v, want %v", again, err, keys)
+		}
+	})
 }
 
 func TestParseKeys(t *testing.T) {

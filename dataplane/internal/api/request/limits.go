@@ -88,6 +88,18 @@ func (l Limits) ConnLimits() httpguard.ConnLimits {
 	return httpguard.FitConns(l.ConnMemory, l.MaxConnections)
 }
 
+// The cache of signed tokens holds between about 27,000 and 220,000 of them.
+const (
+	minTokenMemory = 8 << 20
+	maxTokenMemory = 64 << 20
+)
+
+// TokenMemory returns the size of the cache of signed tokens, in bytes. It shrinks along with RequestMemory, and
+// reaches its minimum when that is 16 MiB, the smallest budget under a memory limit.
+func (l Limits) TokenMemory() int64 {
+	return min(max(l.RequestMemory-minTokenMemory, minTokenMemory), maxTokenMemory)
+}
+
 // Validate reports everything that is wrong with the limits. Call WithDefaults first.
 func (l Limits) Validate() error {
 	var errs []error

@@ -29,9 +29,6 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// maxTokenMemory limits the cache of signed tokens, in bytes. It suffices for about 190,000.
-const maxTokenMemory = 64 << 20
-
 // Options configure a Service. Only Backend is required.
 type Options struct {
 	Backend      Backend
@@ -110,7 +107,8 @@ func New(o Options) (*Service, error) {
 
 	var err error
 	s.Authorizer, err = httpaccess.New(o.Authorization, httpaccess.Server{
-		TokenMemory:  min(limits.RequestMemory/2, maxTokenMemory),
+		MaxConns:     limits.ConnLimits().MaxConns,
+		TokenMemory:  limits.TokenMemory(),
 		Certificates: o.Certificates,
 		Logger:       s.log,
 		Clock:        o.ClusterClock,
