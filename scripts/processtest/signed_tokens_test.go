@@ -25,9 +25,9 @@ type signInCluster struct {
 	isDown atomic.Bool // the provider responds with an error
 }
 
-func startWithIssuer(t *testing.T, coordinators int, roleFlags ...string) *signInCluster {
+func startWithIssuer(t *testing.T, servers int, roleFlags ...string) *signInCluster {
 	t.Helper()
-	o := cluster.Options{Coordinators: coordinators, Nodes: 1, Partitions: 4, Secure: true, Redis: true}
+	o := cluster.Options{Coordinators: servers, Nodes: servers, Partitions: 4, Secure: true, Redis: true}
 	c := &signInCluster{Cluster: start(t, o), t: t}
 	c.rotateKey()
 
@@ -128,7 +128,7 @@ func TestSubjectsSeeOnlyTheirKeys(t *testing.T) {
 
 func TestRolesLimitWrittenBytes(t *testing.T) {
 	t.Parallel()
-	c := startWithIssuer(t, 1, "--write-rate=1B")
+	c := startWithIssuer(t, 3, "--write-rate=1B") // the cluster port could redirect to another node
 	large := strings.Repeat("x", 15_000)
 	put := `[{"op":"put","key":"shared/a","value":"` + large + `"}]}`
 	must(t, c.expect(c.sign("first"), "PUT /v1/kv/shared/a x", 201, ""))
@@ -157,6 +157,28 @@ func TestRolesLimitWrittenBytes(t *testing.T) {
 		c.expect(stored, "PUT /v1/kv/shared/c x", 429, "Retry-After:[777"),
 		c.expect(stored, "GET /v1/kv/shared/c", 404, ""),
 	)
+}
+
+func TestRolesLimitRedisCommands(t *testing.T) {
+	t.Parallel()
+	c := startWithIssuer(t, 1, "--request-rate=1")
+	socket, err := c.Client.DialHTTP(t.Context(), "tcp", c.Nodes[0].RedisAddr)
+	must(t, err)
+	defer socket.Close()
+
+	// Surrounding whitespace is ignored, so it can pad the token to the largest size that is promised for Redis.
+	conn := redistest.NewConn(socket)
+	_, err = conn.Do("HELLO", "2", "AUTH", "default", fmt.Sprintf("%*s", 6<<10, c.sign("ada")))
+	must(t, err)
+	for _, want := range []string{"", "TRYAGAIN", ""} {
+		waitUntil(t, time.Minute, "GET gets the code "+want, func() error {
+			reply, err := conn.Do("GET", "u/ada/a")
+			if err == nil && reply.Code() != want {
+				return fmt.Errorf("got %v", reply)
+			}
+			return err
+		})
+	}
 }
 
 func TestLeaderRefreshesKeys(t *testing.T) {

@@ -95,8 +95,10 @@ func (c *conn) errorReply(err error, slot int) resp.Reply {
 		c.stopReading() // a retry on this connection would fail too
 	}
 
-	// Not all cluster clients retry after TRYAGAIN, but all of them follow MOVED.
-	if c.port == ClusterPort && slot != severalSlots && c.multi.allowsMoved() {
+	// Not all cluster clients retry after TRYAGAIN, but all of them follow MOVED. A caller over its rate limit must
+	// slow down instead, and a redirection would hide the reason from it.
+	mayRedirect := c.port == ClusterPort && request.KindOf(err) != request.KindRateLimited
+	if mayRedirect && slot != severalSlots && c.multi.allowsMoved() {
 		if addr := c.server.otherAddr(slot); addr != "" {
 			return moved(slot, addr).reply()
 		}

@@ -49,6 +49,7 @@ var (
 // script is a parsed EVAL, with the state of its current run. A run works on drafts: private copies of its keys.
 type script struct {
 	role       string
+	subject    string
 	text       []byte
 	keys, args [][]byte
 	database   database.Number
@@ -123,6 +124,7 @@ func planEval(r invocation) (plan, error) {
 
 	s := &script{
 		role:     r.session.Role(),
+		subject:  r.session.SubjectName(),
 		text:     r.args[1],
 		keys:     keys,
 		args:     r.args[3+len(keys):],
@@ -248,10 +250,11 @@ func (s *script) runInWorker(own drafts) (resp.Reply, error) {
 		return limits.hold(more)
 	}
 	return limits.server.runScript(limits.timeLeft(), &sandbox.Script{
-		Role: s.role,
-		Text: s.text,
-		Keys: s.keys,
-		Args: s.args,
+		Role:    s.role,
+		Subject: s.subject,
+		Text:    s.text,
+		Keys:    s.keys,
+		Args:    s.args,
 		Call: func(args [][]byte) (resp.Reply, error) {
 			reply := s.call(args, own)
 			if s.work > maxScriptWork || s.newBytes+reply.Size() > maxTransactionWork {

@@ -133,7 +133,8 @@ func (c *conn) scriptLoad(args [][]byte) resp.Reply {
 
 	// Without a Call function, the worker only compiles the script.
 	call := c.newCall()
-	reply, err := c.server.runScript(call.TimeLeft(), &sandbox.Script{Role: c.client.session.Role(), Text: args[2]})
+	script := &sandbox.Script{Role: c.client.session.Role(), Subject: c.client.session.SubjectName(), Text: args[2]}
+	reply, err := c.server.runScript(call.TimeLeft(), script)
 	switch {
 	case err != nil:
 		return c.errorReplyWithoutMoved(err)

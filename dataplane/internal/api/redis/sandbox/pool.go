@@ -25,6 +25,7 @@ var (
 // Script is one run of a script. Its functions are called on the goroutine of Run.
 type Script struct {
 	Role       string // the caller's role, or "" if authorization is off
+	Subject    string // the caller's name if it presented a signed token, or ""
 	Text       []byte
 	Keys, Args [][]byte
 	// Call runs a command, and may keep its arguments. An error ends the script. If Call is nil, the script is only

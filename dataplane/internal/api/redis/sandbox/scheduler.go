@@ -20,23 +20,42 @@ type scheduler struct {
 
 // role tracks the scripts of one role. The scheduler's lock guards it.
 type role struct {
-	scripts    int // counts the scripts that run or wait
 	running    int
 	lastServed uint64          // when the role appeared, or last finished a script
 	waiting    []chan struct{} // closing a channel gives its script a worker
-	// shares are semaphores that limit the runs of the same script to half of the workers, so that an endless script
-	// does not block the role's other scripts. The hash of the script's text selects the semaphore.
-	shares map[uint8]chan struct{}
+	shares     map[shareKey]*share
+}
+
+// A share limits how many of a role's scripts compete for its workers, so that neither an endless script nor one
+// subject can block the role's other scripts.
+type share struct {
+	scripts int // counts the scripts that hold or wait for a slot
+	slots   chan struct{}
+}
+
+// shareKey identifies a share by one of its fields.
+type shareKey struct {
+	subject  string
+	textHash uint8
+}
+
+// shareOf returns the share that a script counts against, and the number of its slots.
+func (s *scheduler) shareOf(script *Script) (key shareKey, slots int) {
+	if script.Subject != "" {
+		return shareKey{subject: script.Subject}, 1
+	}
+	return shareKey{textHash: uint8(xxhash.Sum64(script.Text))}, max(1, s.workers/2)
 }
 
 // withWorker calls run once the script may use a worker. If ctx ends first, it does nothing.
 func (s *scheduler) withWorker(ctx context.Context, script *Script, run func()) {
-	r, share := s.enter(script.Role, uint8(xxhash.Sum64(script.Text)))
-	defer s.leave(script.Role)
+	key, size := s.shareOf(script)
+	r, slots := s.enter(script.Role, key, size)
+	defer s.leave(script.Role, key)
 
 	select {
-	case share <- struct{}{}:
-		defer func() { <-share }()
+	case slots <- struct{}{}:
+		defer func() { <-slots }()
 	case <-ctx.Done():
 		return
 	}
@@ -50,29 +69,34 @@ func (s *scheduler) withWorker(ctx context.Context, script *Script, run func()) 
 	}
 }
 
-// enter counts a script of the named role, and returns the role and the semaphore for the script's text.
-func (s *scheduler) enter(name string, hash uint8) (r *role, share chan struct{}) {
+// enter counts a script of the named role, and returns the role and the slots of the script's share.
+func (s *scheduler) enter(name string, key shareKey, size int) (r *role, slots chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	if r = s.roles[name]; r == nil {
 		s.clock++
-		r = &role{lastServed: s.clock, shares: map[uint8]chan struct{}{}}
+		r = &role{lastServed: s.clock, shares: map[shareKey]*share{}}
 		s.roles[name] = r
 	}
-	if r.shares[hash] == nil {
-		r.shares[hash] = make(chan struct{}, max(1, s.workers/2))
+	if r.shares[key] == nil {
+		r.shares[key] = &share{slots: make(chan struct{}, size)}
 	}
-	r.scripts++
-	return r, r.shares[hash]
+	r.shares[key].scripts++
+	return r, r.shares[key].slots
 }
 
-// leave reverses enter, and forgets a role that has no scripts left.
-func (s *scheduler) leave(name string) {
+// leave reverses enter, and forgets a share or role that has no scripts left.
+func (s *scheduler) leave(name string, key shareKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.roles[name].scripts--
-	if s.roles[name].scripts == 0 {
+
+	shares := s.roles[name].shares
+	shares[key].scripts--
+	if shares[key].scripts == 0 {
+		delete(shares, key)
+	}
+	if len(shares) == 0 {
 		delete(s.roles, name)
 	}
 }

@@ -10,6 +10,7 @@ import (
 func TestRolesShareWorkers(t *testing.T) {
 	t.Parallel()
 	// The step a1 sends the text 1 with the role a. The step -a1 ends that script, whether it runs or waits.
+	// In a/x1, the caller is the subject x.
 	for name, test := range map[string]struct {
 		workers            int
 		steps, wantStarted string
@@ -21,6 +22,9 @@ func TestRolesShareWorkers(t *testing.T) {
 		"two roles leave a worker":               {4, "a1 a2 a3 a4 b1 b2 -a1 c1", "a1 a2 a3 b1 c1"},
 		"the role with fewer workers is next":    {6, "a1 a2 a3 b1 b2 a4 b3 -b1", "a1 a2 a3 b1 b2 b3"},
 		"roles take turns":                       {1, "a1 a2 b1 b2 c1 -a1 -b1 -c1 -a2", "a1 b1 c1 a2 b2"},
+		"a subject gets one worker":              {4, "a/x1 a/x2 a/y1", "a/x1 a/y1"},
+		"subjects take turns":                    {1, "a/x1 a/x2 a/x3 a/y1 -a/x1 -a/y1", "a/x1 a/y1 a/x2"},
+		"subjects leave a worker to other roles": {3, "a/x1 a/y1 a/z1 b1", "a/x1 a/y1 b1"},
 		"a script leaves the queue":              {1, "a1 b1 c1 d1 -b1 -a1", "a1 c1"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -35,7 +39,8 @@ func TestRolesShareWorkers(t *testing.T) {
 					ctx, cancel := context.WithCancel(all)
 					defer cancel()
 					ends["-"+step] = cancel
-					go s.withWorker(ctx, &Script{Role: step[:len(step)-1], Text: []byte(step[len(step)-1:])}, func() {
+					role, subject, _ := strings.Cut(step[:len(step)-1], "/")
+					go s.withWorker(ctx, &Script{Role: role, Subject: subject, Text: []byte(step[len(step)-1:])}, func() {
 						starts <- step
 						<-ctx.Done()
 					})
