@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -19,10 +18,13 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/machine"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
 	subjectConnections = 32
+	// pooledConnections limits the connections that users and forgers share. A node of 512 MiB gives an address 256.
+	pooledConnections = 240
 	// subjectsPerRound is how many subjects take part in each comparison of the kinds of token.
 	subjectsPerRound = 10_000
 )
@@ -33,8 +35,16 @@ type subjectsCommand struct {
 	Subjects int   `default:"100000" help:"Number of users, each with a token and a key."`
 	Limit    int64 `default:"512" help:"Enforced memory limit of each server, in MiB."`
 	Rounds   int   `default:"9" help:"Rounds of each kind of token."`
-	Forgers  int   `default:"200" help:"Connections that send forged tokens in the last round."`
+	Forged   int   `default:"1000" help:"Forged tokens per second during a flood."`
 	bench.ClusterFlags
+}
+
+// Validate is called by kong.
+func (s *subjectsCommand) Validate() error {
+	if s.Subjects < 2 || s.Rounds < 1 || s.Forged < 1 {
+		return errors.New("want at least two --subjects, and positive values for --rounds and --forged")
+	}
+	return nil
 }
 
 // Run prints a line for each phase.
@@ -59,8 +69,11 @@ func (s *subjectsCommand) Run(ctx context.Context) (err error) {
 
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
 		// HTTP/1 is the cheaper protocol for the server, so it makes the cost of a token stand out most.
-		connections := s.Forgers + subjectConnections
-		transport := &http.Transport{DialTLSContext: c.Client.DialHTTP, MaxIdleConnsPerHost: connections}
+		transport := &http.Transport{
+			DialTLSContext:      c.Client.DialHTTP,
+			MaxConnsPerHost:     pooledConnections,
+			MaxIdleConnsPerHost: pooledConnections,
+		}
 		defer transport.CloseIdleConnections()
 		u := &subjects{cluster: c, client: &http.Client{Transport: transport, Timeout: time.Minute}}
 		if err := u.prepare(ctx, s.Subjects); err != nil {
@@ -73,11 +86,11 @@ func (s *subjectsCommand) Run(ctx context.Context) (err error) {
 		if err := u.compareTokens(ctx, s.Rounds); err != nil {
 			return err
 		}
-		return u.readBesideForgers(ctx, s.Forgers)
+		return u.compareFlood(ctx, s.Rounds, s.Forged)
 	})
 }
 
-// subjects sends the requests of the users. Each user always calls the same node.
+// subjects sends the requests of the users. All of them call the first node, which must therefore cache every token.
 type subjects struct {
 	cluster *cluster.Cluster
 	client  *http.Client
@@ -136,11 +149,11 @@ func (u *subjects) prepare(ctx context.Context, count int) error {
 // signInAll lets every user write a key and then read it.
 func (u *subjects) signInAll(ctx context.Context) error {
 	for _, method := range []string{http.MethodPut, http.MethodGet} {
-		cpu, err := u.round(ctx, method, len(u.tokens), u.signedToken)
+		cost, err := u.round(ctx, method, len(u.tokens), u.signedToken)
 		if err != nil {
 			return err
 		}
-		fmt.Printf("%s by each of %d subjects, without coordinators: %v of CPU time each\n", method, len(u.tokens), cpu)
+		fmt.Printf("%s by each of %d subjects, without coordinators: %v\n", method, len(u.tokens), cost)
 	}
 
 	for _, node := range u.cluster.Nodes {
@@ -155,73 +168,111 @@ func (u *subjects) signInAll(ctx context.Context) error {
 
 // compareTokens reads the same keys with both kinds of token in turn, and prints the medians.
 func (u *subjects) compareTokens(ctx context.Context, rounds int) error {
-	var times [2][]time.Duration
+	var costs [2][]roundCost
 	for range rounds {
 		for kind, token := range []func(int) string{u.storedToken, u.signedToken} {
-			cpu, err := u.round(ctx, http.MethodGet, min(subjectsPerRound, len(u.tokens)), token)
+			cost, err := u.round(ctx, http.MethodGet, min(subjectsPerRound, len(u.tokens)), token)
 			if err != nil {
 				return err
 			}
-			times[kind] = append(times[kind], cpu)
+			costs[kind] = append(costs[kind], cost)
 		}
 	}
 
-	stored := slices.Sorted(slices.Values(times[0]))[rounds/2]
-	signed := slices.Sorted(slices.Values(times[1]))[rounds/2]
+	stored := medianCost(costs[0]).cpu
+	signed := medianCost(costs[1]).cpu
 	fmt.Printf("GET: %v with a stored token, %v with a cached signed token: %.2f times\n",
 		stored, signed, float64(signed)/float64(stored))
 	return nil
 }
 
-// readBesideForgers lets all users read while forged tokens arrive from the same address.
-func (u *subjects) readBesideForgers(ctx context.Context, forgers int) error {
-	first, second := u.tokens[0], u.tokens[1]
-	forged := first[:strings.LastIndex(first, ".")] + second[strings.LastIndex(second, "."):]
-
-	var flood errgroup.Group
-	var isOver atomic.Bool
-	var sent atomic.Int64
-	for forger := range forgers {
-		flood.Go(func() (err error) {
-			for err == nil && !isOver.Load() {
-				sent.Add(1)
-				err = u.send(ctx, http.MethodGet, forger, forged, http.StatusUnauthorized)
-			}
+// compareFlood lets signed-in users read with and without a flood of forged tokens, and prints the medians.
+func (u *subjects) compareFlood(ctx context.Context, rounds, perSecond int) error {
+	users := min(subjectsPerRound, len(u.tokens))
+	var quiet, flooded []roundCost
+	for range rounds {
+		alone, err := u.round(ctx, http.MethodGet, users, u.signedToken)
+		if err != nil {
 			return err
-		})
+		}
+
+		stop := u.startFlood(ctx, perSecond)
+		beside, err := u.round(ctx, http.MethodGet, users, u.signedToken)
+		if err := errors.Join(err, stop()); err != nil {
+			return err
+		}
+		quiet = append(quiet, alone)
+		flooded = append(flooded, beside)
 	}
 
-	cpu, err := u.round(ctx, http.MethodGet, len(u.tokens), u.signedToken)
-	isOver.Store(true)
-	if err := errors.Join(err, flood.Wait()); err != nil {
-		return err
-	}
-	fmt.Printf("GET by each subject beside %d forged tokens: %v each\n", sent.Load(), cpu)
+	fmt.Printf("GET without a flood: %v\n", medianCost(quiet))
+	fmt.Printf("GET beside %d forged tokens per second: %v\n", perSecond, medianCost(flooded))
 	return nil
 }
 
-// round sends one request for each of the first users, and returns the nodes' CPU time per request.
-func (u *subjects) round(ctx context.Context, method string, users int, token func(int) string) (time.Duration, error) {
+// startFlood sends forged tokens at a fixed rate, however slow the responses are. They share the users' address and
+// pool of connections, as they would behind a proxy.
+func (u *subjects) startFlood(ctx context.Context, perSecond int) (stop func() error) {
+	first, second := u.tokens[0], u.tokens[1]
+	forged := first[:strings.LastIndex(first, ".")] + second[strings.LastIndex(second, "."):]
+	flooding, cancel := context.WithCancel(ctx)
+
+	var flood errgroup.Group
+	flood.Go(func() error {
+		for next := time.Now(); flooding.Err() == nil; next = next.Add(time.Second / time.Duration(perSecond)) {
+			wait.Sleep(flooding, time.Until(next))
+			flood.Go(func() error { return u.send(ctx, http.MethodGet, 0, forged, http.StatusUnauthorized) })
+		}
+		return nil
+	})
+	return func() error {
+		cancel()
+		return flood.Wait()
+	}
+}
+
+// roundCost is the nodes' CPU time and the elapsed time of a round, each divided by the number of requests.
+type roundCost struct{ cpu, elapsed time.Duration }
+
+func (c roundCost) String() string {
+	return fmt.Sprintf("%d/s, %v of CPU time each", time.Second/c.elapsed, c.cpu)
+}
+
+func medianCost(rounds []roundCost) roundCost {
+	var cpu, elapsed []time.Duration
+	for _, c := range rounds {
+		cpu = append(cpu, c.cpu)
+		elapsed = append(elapsed, c.elapsed)
+	}
+	slices.Sort(cpu)
+	slices.Sort(elapsed)
+	return roundCost{cpu: cpu[len(rounds)/2], elapsed: elapsed[len(rounds)/2]}
+}
+
+// round sends one request for each of the first users.
+func (u *subjects) round(ctx context.Context, method string, users int, token func(int) string) (roundCost, error) {
 	want := http.StatusOK
 	if method == http.MethodPut {
 		want = http.StatusCreated
 	}
 	before, err := u.cpuTime()
 	if err != nil {
-		return 0, err
+		return roundCost{}, err
 	}
 
+	began := time.Now()
 	requests, ctx := errgroup.WithContext(ctx)
 	requests.SetLimit(subjectConnections)
 	for user := range users {
 		requests.Go(func() error { return u.send(ctx, method, user, token(user), want) })
 	}
 	if err := requests.Wait(); err != nil {
-		return 0, err
+		return roundCost{}, err
 	}
 
 	after, err := u.cpuTime()
-	return (after - before) / time.Duration(users), err
+	count := time.Duration(users)
+	return roundCost{cpu: (after - before) / count, elapsed: time.Since(began) / count}, err
 }
 
 func (u *subjects) cpuTime() (sum time.Duration, _ error) {
@@ -241,7 +292,7 @@ func (u *subjects) send(ctx context.Context, method string, user int, token stri
 	if method == http.MethodPut {
 		value = strings.NewReader(subjectName(user))
 	}
-	node := u.cluster.Nodes[user%len(u.cluster.Nodes)]
+	node := u.cluster.Nodes[0]
 	request, err := http.NewRequestWithContext(ctx, method, node.URL()+"/v1/kv/users/"+subjectName(user)+"/a", value)
 	if err != nil {
 		return err

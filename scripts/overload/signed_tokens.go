@@ -16,7 +16,7 @@ import (
 
 const (
 	issuerName = "overload"
-	// signInsPerClient makes a burst overflow both the cache of tokens and the table of rate limits.
+	// signInsPerClient makes a burst overflow the table of rate limits, and a small node's cache of tokens.
 	signInsPerClient = 100
 )
 
