@@ -10,6 +10,8 @@ const (
 	revocationReserve = 64 << 10
 	// ordinaryLimit is the size up to which users, tokens and roles may fill a policy.
 	ordinaryLimit = LegacyMaxPolicySize - revocationReserve
+	// refreshLimit lets refreshed keys use half of the reserve, because a missing key would lock all users out.
+	refreshLimit = ordinaryLimit + revocationReserve/2
 )
 
 // Admit decides whether the leader may propose a change, and returns the time to pass to Apply. These rules are
@@ -41,9 +43,14 @@ func (p *Policy) checkChange(c Change, at Time, limit int) error {
 		return next.CheckSize(limit)
 	}
 
+	allowed := ordinaryLimit
+	if _, isRefresh := c.(RefreshKeys); isRefresh {
+		allowed = refreshLimit
+	}
+
 	// A policy that is above the limit already must still be able to shrink.
 	grows := next.size() > p.withoutExpired(at-keepExpiredMillis).size()
-	if grows && next.size() > ordinaryLimit {
+	if grows && next.size() > allowed {
 		return fmt.Errorf("%w: %w, except for the space that is reserved for revocations: "+
 			"delete some users, tokens or roles", ErrInvalid, errPolicyFull)
 	}

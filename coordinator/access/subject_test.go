@@ -175,3 +175,17 @@ func TestRevokedSubjectIsFoundAmongOtherRevocations(t *testing.T) {
 		}
 	}
 }
+
+func TestRefreshedKeysFitFullPolicy(t *testing.T) {
+	t.Parallel()
+	web := issuerFor("web")
+	p, _ := admitAll(&Policy{}, roleWith("web"), SetIssuer{web})
+	p.Issuers[0].KeysCA = strings.Repeat("x", ordinaryLimit-p.size())
+
+	for size, want := range map[int]bool{1 << 10: true, revocationReserve: false} {
+		refresh := RefreshKeys{p.Issuers[0], []PublicKey{{JWK: strings.Repeat("x", size)}}}
+		if _, err := admitAll(p, refresh); (err == nil) != want {
+			t.Errorf("a key of %d bytes: got %v, want success: %t", size, err, want)
+		}
+	}
+}

@@ -221,7 +221,9 @@ func (u *subjects) startFlood(ctx context.Context, perSecond int) (stop func() e
 	flood.Go(func() error {
 		for next := time.Now(); flooding.Err() == nil; next = next.Add(time.Second / time.Duration(perSecond)) {
 			wait.Sleep(flooding, time.Until(next))
-			flood.Go(func() error { return u.send(ctx, http.MethodGet, 0, forged, http.StatusUnauthorized) })
+			flood.Go(func() error {
+				return u.send(ctx, http.MethodGet, 0, forged, http.StatusUnauthorized, http.StatusTooManyRequests)
+			})
 		}
 		return nil
 	})
@@ -287,7 +289,7 @@ func (u *subjects) cpuTime() (sum time.Duration, _ error) {
 }
 
 // send sends a request for a user's key, and checks its status.
-func (u *subjects) send(ctx context.Context, method string, user int, token string, want int) error {
+func (u *subjects) send(ctx context.Context, method string, user int, token string, want ...int) error {
 	var value io.Reader
 	if method == http.MethodPut {
 		value = strings.NewReader(subjectName(user))
@@ -305,7 +307,7 @@ func (u *subjects) send(ctx context.Context, method string, user int, token stri
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
-	if response.StatusCode != want {
+	if !slices.Contains(want, response.StatusCode) {
 		return fmt.Errorf("%s of user %d: got %d %s, want %d", method, user, response.StatusCode, body, want)
 	}
 	return err

@@ -23,6 +23,9 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
+// exampleKeySet contains the public key of RFC 8037.
+const exampleKeySet = `{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}`
+
 // exchange is a request of the OpenAPI document, and the status of its response.
 type exchange struct {
 	to        *cluster.Member
@@ -245,6 +248,11 @@ func coordinatorExchanges(leader *cluster.Member, other string) []exchange {
 		{leader, "GET /v1/recover-map", "", "", "", 200, nil},
 		{leader, "POST /v1/roles/{id}", "reader", "", `{"capability":"view","grants":[{"prefix":"a/","verbs":["read","list"]}]}`, 200, nil},
 		{leader, "POST /v1/roles/{id}", "reader", "", `{"grants":[{"prefix":"a/","verbs":["reed"]}]}`, 400, nil},
+		{leader, "POST /v1/roles/{id}", "web", "", `{"limits":{"requests_per_second":5,"written_bytes_per_second":9}}`, 200, nil},
+		{leader, "POST /v1/issuers", "", "", fmt.Sprintf(`{"name":"shop","audience":"hf","role":"web","keys":%q}`, exampleKeySet), 200, nil},
+		{leader, "POST /v1/issuers", "", "", `{"name":"shop","audience":"hf","role":"web","keys":1}`, 400, nil},
+		{leader, "GET /v1/issuers", "", "", "", 200, nil},
+		{leader, "POST /v1/issuers/delete", "", "", `{"name":"shop"}`, 200, nil},
 		{leader, "GET /v1/roles", "", "", "", 200, nil},
 		{leader, "POST /v1/users/{id}", "ci", "", `{"role":"reader"}`, 200, nil},
 		{leader, "POST /v1/users/{id}", "ci", "", `{"role":"raeder"}`, 422, nil},

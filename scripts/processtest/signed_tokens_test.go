@@ -157,6 +157,12 @@ func TestRolesLimitWrittenBytes(t *testing.T) {
 		c.expect(stored, "PUT /v1/kv/shared/c x", 429, "Retry-After:[777"),
 		c.expect(stored, "GET /v1/kv/shared/c", 404, ""),
 	)
+
+	// The second copy makes nothing grow, but writes as much as the first.
+	for _, token := range []string{c.sign("ada"), c.sign("bob")} {
+		c.expectRedis(node.RedisAddr, "AUTH "+token, "COPY shared/b shared/d REPLACE")
+		must(t, c.expect(token, "PUT /v1/kv/shared/c x", 429, "Retry-After:[777"))
+	}
 }
 
 func TestRolesLimitRedisCommands(t *testing.T) {
@@ -179,6 +185,16 @@ func TestRolesLimitRedisCommands(t *testing.T) {
 			return err
 		})
 	}
+
+	_, err = conn.Do("MULTI")
+	must(t, err)
+	waitUntil(t, time.Minute, "queued scripts are limited", func() error {
+		reply, err := conn.Do("EVAL", "return 1", "0")
+		if err == nil && reply.Code() != "TRYAGAIN" {
+			return fmt.Errorf("got %v", reply)
+		}
+		return err
+	})
 }
 
 func TestLeaderRefreshesKeys(t *testing.T) {

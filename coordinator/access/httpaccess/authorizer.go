@@ -108,10 +108,11 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 	}
 
 	a := &Authorizer{settings: settings, server: server, longRequests: map[*longRequest]struct{}{}}
-	a.signed = newSignedTokens(server.TokenMemory)
+	maxWaiting := int64(max(1, cmp.Or(server.MaxConns, defaultMaxConns)/suspectShare))
+	a.signed = newSignedTokens(server.TokenMemory, maxWaiting)
 	a.usages = newUsages()
 	a.denials = denials{log: server.Logger, audit: slog.New(slog.DiscardHandler), from: map[string]*window{}}
-	a.denials.delayed = semaphore.NewWeighted(int64(cmp.Or(server.MaxConns, defaultMaxConns) / delayedShare))
+	a.denials.delayed = semaphore.NewWeighted(maxWaiting)
 	if settings.AuditLog != "" {
 		f, err := os.OpenFile(settings.AuditLog, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 		if err != nil {

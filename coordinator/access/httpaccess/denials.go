@@ -25,8 +25,9 @@ const (
 	freeFailures = 10
 	// failureDelay delays the response to each further failure. Requests with a valid token never wait.
 	failureDelay = time.Second
-	// delayedShare limits delayed responses to a quarter of the connections, which is half of what one address gets.
-	delayedShare = 4
+	// suspectShare gives an eighth of the connections to delayed responses, and another to the queued tokens of
+	// suspects. Together they take half of what one address gets.
+	suspectShare = 8
 	// defaultMaxConns is the default of Server.MaxConns.
 	defaultMaxConns = 256
 	// auditedDenials is how many denied requests of an address the audit log lists in a window. Further denials

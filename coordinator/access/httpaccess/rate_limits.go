@@ -17,8 +17,7 @@ import (
 const (
 	// burstTime is how much unused allowance a caller can save up.
 	burstTime = time.Second
-	// maxMeteredCallers limits the callers whose usage is remembered, to about 3 MiB. A caller is forgotten only
-	// after so many others have sent a request since its last one.
+	// maxMeteredCallers limits both the recent callers and the debtors that are remembered, to about 3 MiB each.
 	maxMeteredCallers = 16 << 10
 
 	// These limit how much of a rejected request's body is drained.
@@ -90,13 +89,36 @@ type usage struct {
 type usages struct {
 	seed maphash.Seed
 
-	mu       sync.Mutex
-	byCaller *simplelru.LRU[uint64, *usage]
+	mu     sync.Mutex
+	recent *simplelru.LRU[uint64, *usage]
+	// debtors keeps the callers that were evicted from recent before they had paid off a large write. On a busy node,
+	// a short silence would otherwise cancel the debt.
+	debtors *simplelru.LRU[uint64, *usage]
 }
 
 func newUsages() *usages {
-	byCaller, _ := simplelru.NewLRU[uint64, *usage](maxMeteredCallers, nil) // only a size below 1 is an error
-	return &usages{seed: maphash.MakeSeed(), byCaller: byCaller}
+	debtors, _ := simplelru.NewLRU[uint64, *usage](maxMeteredCallers, nil) // only a size below 1 is an error
+	recent, _ := simplelru.NewLRU(maxMeteredCallers, func(caller uint64, evicted *usage) {
+		if time.Until(evicted.bytes.fullAt) > burstTime {
+			debtors.Add(caller, evicted)
+		}
+	})
+	return &usages{seed: maphash.MakeSeed(), recent: recent, debtors: debtors}
+}
+
+// touchLocked returns a caller's usage, and makes it the most recent one.
+func (all *usages) touchLocked(caller uint64) *usage {
+	if u, isRecent := all.recent.Get(caller); isRecent {
+		return u
+	}
+
+	u, isDebtor := all.debtors.Peek(caller)
+	if !isDebtor {
+		u = &usage{}
+	}
+	all.debtors.Remove(caller)
+	all.recent.Add(caller, u)
+	return u
 }
 
 // Meter enforces the rate limits of one caller, across all its connections to this server. It is safe for concurrent
@@ -170,10 +192,9 @@ func (m Meter) update(change func(u *usage, now time.Time)) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 
-	u, isKnown := all.byCaller.Get(m.caller)
-	if !isKnown || u.limits != m.limits {
-		u = &usage{limits: m.limits}
-		all.byCaller.Add(m.caller, u)
+	u := all.touchLocked(m.caller)
+	if u.limits != m.limits {
+		*u = usage{limits: m.limits}
 	}
 	change(u, time.Now())
 }

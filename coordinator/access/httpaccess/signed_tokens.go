@@ -32,13 +32,16 @@ type signedTokens struct {
 	slots *semaphore.Weighted
 	// suspects queues the addresses that have sent many invalid tokens, so that together they compete for one slot.
 	suspects *semaphore.Weighted
+	// queued limits the length of that queue, because every waiting token occupies a connection.
+	queued *semaphore.Weighted
 }
 
-func newSignedTokens(cacheBytes int64) *signedTokens {
+func newSignedTokens(cacheBytes, maxQueued int64) *signedTokens {
 	t := &signedTokens{
 		cache:    signedtoken.NewCache(cmp.Or(cacheBytes, defaultTokenMemory)),
 		slots:    semaphore.NewWeighted(int64(max(1, runtime.GOMAXPROCS(0)/2))),
 		suspects: semaphore.NewWeighted(1),
+		queued:   semaphore.NewWeighted(maxQueued),
 	}
 	t.setIssuers(nil)
 	return t
@@ -66,6 +69,11 @@ func (t *signedTokens) verify(ctx context.Context, token string) (*access.Claims
 
 // verifySuspect is like verify, for an address that has sent many invalid tokens.
 func (t *signedTokens) verifySuspect(ctx context.Context, token string) (*access.Claims, error) {
+	if !t.queued.TryAcquire(1) {
+		return nil, errVerifierBusy
+	}
+	defer t.queued.Release(1)
+
 	if err := t.suspects.Acquire(ctx, 1); err != nil {
 		return nil, errVerifierBusy
 	}

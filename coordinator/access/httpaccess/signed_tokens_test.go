@@ -89,13 +89,14 @@ func TestForgedTokensDelayNobodyElse(t *testing.T) {
 		s.signed.suspects.TryAcquire(1) // the flood arrives faster than it can be verified
 		var flood sync.WaitGroup
 		defer flood.Wait()
-		for range 100 {
+		for range defaultMaxConns / suspectShare {
 			flood.Go(func() { s.wantStatus(t, "/kv/u/ada/a", forged, 401) })
 			flood.Go(func() { s.wantStatus(t, "/public", forged, 200) })
 		}
 		synctest.Wait()
 
 		began := time.Now()
+		s.wantStatus(t, "/kv/u/ada/a", forged, 429) // the queue is full
 		s.wantStatus(t, "/kv/u/ada/a", ada, 200)
 		s.wantStatus(t, "/kv/u/bob/a", sign("bob"), 200, func(r *http.Request) { r.RemoteAddr = "198.51.100.1:1" })
 		if waited := time.Since(began); waited > 0 {
@@ -105,7 +106,8 @@ func TestForgedTokensDelayNobodyElse(t *testing.T) {
 			t.Errorf("%d forged tokens were examined so far, want %d", got, want)
 		}
 		s.signed.suspects.Release(1)
-		s.wantStatus(t, "/kv/u/eve/a", sign("eve"), 200) // a new user at the forger's address queues, but is served
+		synctest.Wait()
+		s.wantStatus(t, "/kv/u/eve/a", sign("eve"), 200) // a new user at the forger's address is served too
 	})
 }
 
@@ -119,12 +121,12 @@ func TestDelayedResponsesLeaveConnectionsFree(t *testing.T) {
 			flood.Go(func() {
 				inProgress.Add(1)
 				defer inProgress.Add(-1)
-				s.wantStatus(t, "/kv/a/x", "a.b.c", 401)
+				s.wantStatus(t, "/kv/a/x", "hf_wrong_token", 401)
 			})
 		}
 
 		synctest.Wait()
-		if got, want := inProgress.Load(), int64(defaultMaxConns/delayedShare); got != want {
+		if got, want := inProgress.Load(), int64(defaultMaxConns/suspectShare); got != want {
 			t.Errorf("got %d delayed responses, want %d", got, want)
 		}
 		flood.Wait()
@@ -166,6 +168,9 @@ func TestRateLimits(t *testing.T) {
 		meter := session.Meter()
 		if err := errors.Join(meter.Admit(1, 1000), meter.Admit(1, 0)); err != nil {
 			t.Fatal(err)
+		}
+		for other := range uint64(3 * maxMeteredCallers) { // other callers do not displace the debt
+			Meter{authorizer: meter.authorizer, caller: other, limits: meter.limits}.Charge(1)
 		}
 		limited, ok := errors.AsType[*RateError](meter.Admit(1, 50))
 		if !ok || limited.RetryAfter() != "10" {

@@ -258,7 +258,7 @@ func (c *conn) plan(cmd *command, db database.Number, args, keys [][]byte) (plan
 		}
 	}
 	if meter := session.Meter(); meter.IsLimited() && p.onCopies != nil && !p.isRead() {
-		p.onCopies = chargingGrowth(p.onCopies, meter, writtenBytes(cmd, args))
+		p.onCopies = chargingResults(p.onCopies, meter, writtenBytes(cmd, args))
 	}
 	return p, nil
 }

@@ -20,6 +20,8 @@ func (c *conn) admit(cmd *command, args [][]byte) error {
 			bytes += writtenBytes(q.command, q.args)
 		}
 		return denied(meter.Admit(1, bytes))
+	case c.multi.isOpen && (cmd.isEval() || cmd.name == "script|load"):
+		return denied(meter.Admit(1, 0)) // queuing a script already caches it, or fetches it from other nodes
 	case c.multi.isOpen:
 		return nil
 	case cmd.usesData(), cmd.name == "script|load", cmd.name == "script|exists":
@@ -44,23 +46,42 @@ func writtenBytes(cmd *command, args [][]byte) (bytes int) {
 	return bytes
 }
 
-// chargingGrowth wraps a plan's onCopies, and charges the caller if the values grow by more than the bytes already
-// paid for. SETRANGE, COPY and scripts can turn a few bytes into a large value. A repeated run is not charged twice.
-func chargingGrowth(run func([]*value) resp.Reply, meter httpaccess.Meter, paid int) func([]*value) resp.Reply {
-	sizeOf := func(values []*value) (size int) {
-		for _, v := range values {
-			size += v.size()
-		}
-		return size
-	}
-
+// chargingResults wraps a plan's onCopies, and charges the caller if it produces more than the bytes already paid for.
+// SETRANGE, COPY and scripts can turn a few bytes into a large value. A repeated run is not charged twice.
+func chargingResults(run func([]*value) resp.Reply, meter httpaccess.Meter, paid int) func([]*value) resp.Reply {
 	return func(values []*value) resp.Reply {
-		before := sizeOf(values)
+		before := make([]valueBefore, len(values))
+		for i, v := range values {
+			before[i] = valueBefore{value: *v, size: v.size()}
+		}
 		reply := run(values)
-		if growth := sizeOf(values) - before; growth > paid {
-			meter.Charge(growth - paid)
-			paid = growth
+
+		produced := 0
+		for i, v := range values {
+			produced += before[i].producedBytes(v)
+		}
+		if produced > paid {
+			meter.Charge(produced - paid)
+			paid = produced
 		}
 		return reply
 	}
+}
+
+// valueBefore is the state of a value before a command. It records the size, because collections change in place.
+type valueBefore struct {
+	value value
+	size  int
+}
+
+// producedBytes returns the growth of a collection that the command edited, or the size of a value that it replaced.
+func (b *valueBefore) producedBytes(after *value) int {
+	isUntouched := after.hasNewData == b.value.hasNewData && after.hasSameData(&b.value)
+	switch {
+	case after.decoded != nil:
+		return max(0, after.size()-b.size)
+	case isUntouched:
+		return 0
+	}
+	return after.size()
 }
