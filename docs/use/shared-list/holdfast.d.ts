@@ -1,13 +1,14 @@
 /**
  * A client of one cluster. It retries a failed request at other nodes for 30 s, or longer while it is uploading, and
  * all attempts of a write together are applied at most once. If a write throws anything but a Rejection, its outcome
- * is unknown.
+ * is unknown. That includes a condition that fails in a retry while an earlier attempt may still be applied.
  */
 export class Holdfast {
   /**
    * @param nodes The URLs of the nodes, or of a load balancer.
    * @param token A token, or a function that obtains a fresh one for the same user. The function is called before the
    * first request and whenever a node rejects the token. If it throws, so do the calls that were waiting for it.
+   * They also throw if it takes more than 30 s, and the next call then invokes it again.
    */
   constructor(nodes: readonly string[], token?: string | (() => string | Promise<string>));
 

@@ -7,12 +7,14 @@ const MAX_CALL_TIME = 540_000; // nodes forget an idempotency key after 10 minut
 const SILENCE_TIMEOUT = 25_000; // an idle watch receives a bookmark every 10 s
 const ROTATION_TIMEOUT = 20_000; // nodes learn of an issuer's new signing key within this time
 const RENEWAL_INTERVAL = 5_000;
+const RENEWAL_TIMEOUT = 30_000;
 
 // fetch does not report the progress of an upload, so timeouts allow for a link of 128 kbit/s.
 const UPLOAD_BYTES_PER_MS = 16;
 
 // No node accepts a larger body. A proxy rejects it without CORS headers, which looks like a failure worth retrying.
 const MAX_BODY_BYTES = 24 << 20;
+const MAX_KEY_BYTES = 1024;
 
 const RETRYABLE_STATUSES = [408, 409, 429, 503, 504];
 const JSON_BODY = { "Content-Type": "application/json" };
@@ -36,6 +38,7 @@ export class Holdfast {
   #current;
   #tokens;
   #uploading = 0; // the bytes of all unfinished requests, which share one link
+  #unfinished = 0; // the number of these requests
 
   constructor(nodes, token) {
     if (!Array.isArray(nodes) || nodes.length === 0) throw new TypeError("nodes must be an array of one or more URLs");
@@ -65,16 +68,16 @@ export class Holdfast {
   }
 
   async request(method, key, options = {}) {
-    // fetch would resolve "." and ".." as path segments, even if they were escaped.
-    if (typeof key !== "string" || ["", ".", ".."].includes(key)) throw new TypeError(`invalid key "${key}"`);
-    return this.#call(method, `/v1/kv/${encodeURIComponent(key)}`, { ...options, expected: [304, 404, 412] });
+    const { response, isInDoubt } = await this.#call(method, keyPath(key), { ...options, expected: [304, 404, 412] });
+    if (isInDoubt && !response.ok) throw unsettledError();
+    return response;
   }
 
   async *list(prefix, { values, after, pageSize, signal } = {}) {
     let page = { next: after };
     do {
       const query = { prefix, values, limit: pageSize, after: page.next, after_base64: page.next_base64 };
-      const response = await this.#call("GET", "/v1/kv", { query, signal });
+      const { response } = await this.#call("GET", "/v1/kv", { query, signal });
       page = await response.json();
       yield* page.items;
     } while (page.next || page.next_base64);
@@ -82,8 +85,14 @@ export class Holdfast {
 
   async transact(transaction, { signal } = {}) {
     const body = JSON.stringify(transaction);
-    const response = await this.#call("POST", "/v1/txn", { headers: JSON_BODY, body, signal });
-    return response.json();
+    const thenWrites = containsWrite(transaction.then);
+    const elseWrites = containsWrite(transaction.else);
+    const { response, isInDoubt } = await this.#call("POST", "/v1/txn", { headers: JSON_BODY, body, signal });
+
+    const result = await response.json();
+    const hasWritten = result.succeeded ? thenWrites : elseWrites;
+    if (isInDoubt && (thenWrites || elseWrites) && !hasWritten) throw unsettledError();
+    return result;
   }
 
   async *watch(prefix, { signal } = {}) {
@@ -128,7 +137,11 @@ export class Holdfast {
     }
   }
 
-  /** Sends a request to one node after another, until it has received a complete response. */
+  /**
+   * Sends a request to one node after another, until it has received a complete response. isInDoubt reports that an
+   * earlier attempt at a write had an unknown outcome. Nodes record an idempotency key only when they write, so that
+   * attempt may still be applied unless the last one has written.
+   */
   async #call(method, path, { query, headers, body, signal, expected }) {
     const target = `${path}?${new URLSearchParams(defined({ timeout: "5s", ...query }))}`;
     const request = { method, headers: new Headers(headers), body: body === undefined ? body : toBlob(body) };
@@ -143,10 +156,12 @@ export class Holdfast {
     }
 
     this.#uploading += size;
+    this.#unfinished++;
     try {
       return await this.#retry(target, request, { isWrite, signal, expected });
     } finally {
       this.#uploading -= size;
+      this.#unfinished--;
     }
   }
 
@@ -161,11 +176,11 @@ export class Holdfast {
 
       const uploadTime = this.#uploading / UPLOAD_BYTES_PER_MS;
       const index = this.#current;
-      const attempt = new Attempt(Math.min(ATTEMPT_TIMEOUT + uploadTime, timeLeft), signal);
+      const attempt = new Attempt(Math.min(ATTEMPT_TIMEOUT + this.#timeToSend(request), timeLeft), signal);
       let delay;
       try {
         const response = await attempt.send(this.#nodes[index] + target, token, request, expected);
-        return await attempt.buffer(response);
+        return { response: await attempt.buffer(response), isInDoubt: isWrite && mayBeApplied };
       } catch (error) {
         signal?.throwIfAborted();
         const isRejection = error instanceof Rejection;
@@ -180,6 +195,11 @@ export class Holdfast {
       }
       await sleep(delay, signal);
     }
+  }
+
+  /** Assumes that requests get equal shares of the link, so a small one does not wait for the end of a large one. */
+  #timeToSend({ body }) {
+    return Math.min((body?.size ?? 0) * this.#unfinished, this.#uploading) / UPLOAD_BYTES_PER_MS;
   }
 
   /** Moves on from a node that has failed, unless a concurrent call has already done so. */
@@ -302,12 +322,20 @@ class TokenCache {
   async get() {
     if (!this.isRenewable) return this.#source;
     if (this.#token) return this.#token;
-    this.#renewal ??= this.#renew().finally(() => (this.#renewal = undefined));
+    this.#renewal ??= this.#renewInTime().finally(() => (this.#renewal = undefined));
     return this.#renewal;
   }
 
   discard(token) {
     if (this.#token === token) this.#token = undefined;
+  }
+
+  /** Gives up on a token function that hangs. If its token arrives after all, later calls use it. */
+  #renewInTime() {
+    return new Promise((resolve, reject) => {
+      const timer = setTimeout(() => reject(timeoutError("the token function has not returned")), RENEWAL_TIMEOUT);
+      this.#renew().then(resolve, reject).finally(() => clearTimeout(timer));
+    });
   }
 
   async #renew() {
@@ -324,6 +352,29 @@ class TokenCache {
 function baseURL(node) {
   if (!/^(https?:\/)?\//.test(node)) throw new TypeError(`the URL "${node}" must begin with https://, http:// or /`);
   return new URL(node, globalThis.location?.href).href.replace(/\/$/, "");
+}
+
+/** Rejects keys that a proxy may refuse, because a page cannot tell such a refusal from a failure worth retrying. */
+function keyPath(key) {
+  if (typeof key !== "string" || key === "" || new TextEncoder().encode(key).length > MAX_KEY_BYTES) {
+    throw new TypeError(`a key must be a string of 1 to ${MAX_KEY_BYTES} bytes`);
+  }
+
+  // fetch would resolve "." and ".." as path segments, even if they were escaped.
+  if ([".", ".."].includes(key) || key.includes("\0") || climbsAboveRoot(`/v1/kv/${key}`)) {
+    throw new TypeError(`the key ${JSON.stringify(key)} cannot be part of a URL; use transact`);
+  }
+  return `/v1/kv/${encodeURIComponent(key)}`;
+}
+
+function climbsAboveRoot(path) {
+  let depth = 0;
+  for (const segment of path.split("/")) {
+    if (segment === "..") depth--;
+    else if (segment !== "" && segment !== ".") depth++;
+    if (depth < 0) return true;
+  }
+  return false;
 }
 
 /** Returns an immutable body, so that all attempts send the same bytes. */
@@ -370,6 +421,8 @@ function sleep(ms, signal) {
 }
 
 const backoff = () => 100 + 400 * Math.random();
-const timeoutError = () => new DOMException("no node has responded in time", "TimeoutError");
+const timeoutError = (what = "no node has responded") => new DOMException(`${what} in time`, "TimeoutError");
+const unsettledError = () => new Error("outcome unknown: a retry wrote nothing, but an earlier attempt still may");
+const containsWrite = (operations) => operations?.some(({ op }) => op !== "get");
 const newETag = (response) => (response.ok ? response.headers.get("ETag") : null);
 const defined = (fields) => Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined));

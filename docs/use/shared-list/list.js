@@ -146,6 +146,9 @@ function enqueue(key, write) {
 }
 
 function setRow({ key, etag, value, refreshed }) {
+  // A watch may replay the new TTL of an item that has since been deleted. Such an event carries no value.
+  if (refreshed && !rows.has(key)) return;
+
   if (!rows.has(key)) createRow(key);
   const row = rows.get(key);
   row.version = { etag, item: refreshed ? row.version.item : parseItem(value) };

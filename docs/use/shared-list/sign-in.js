@@ -3,7 +3,7 @@
 
 const PENDING = "pending-sign-in";
 const RETRY_DELAY = 2_000;
-const REQUEST_TIMEOUT = 30_000;
+const RETRY_TIMEOUT = 25_000; // ends before holdfast.js gives up, so that two renewals never overlap
 const redirectURI = location.origin + location.pathname;
 
 /** Leaves the page for the provider's sign-in form. Call finishSignIn when the user comes back. */
@@ -80,10 +80,11 @@ export function subjectOf(token) {
   }
 }
 
-/** Keeps trying while the provider is unavailable, so that a lost connection does not sign the user out. */
+/** Retries for a while if the provider is unavailable, so that a brief outage does not sign the user out. */
 async function requestTokens(endpoint, fields) {
-  for (;;) {
-    const request = { method: "POST", body: new URLSearchParams(fields), signal: AbortSignal.timeout(REQUEST_TIMEOUT) };
+  const signal = AbortSignal.timeout(RETRY_TIMEOUT);
+  while (!signal.aborted) {
+    const request = { method: "POST", body: new URLSearchParams(fields), signal };
     const response = await fetch(endpoint, request).catch(() => undefined);
     if (response?.ok) return response.json();
     if (response && response.status < 500) {
@@ -92,6 +93,7 @@ async function requestTokens(endpoint, fields) {
     }
     await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY));
   }
+  throw new Error("the provider is unavailable");
 }
 
 function randomText() {

@@ -109,6 +109,42 @@ describe("a client", { concurrency: true }, () => {
     await assert.rejects(client.transact(increment("unknown")), { status: 401, mayBeApplied: false });
   });
 
+  it("does not report a failed condition while an earlier attempt may be applied", async (t) => {
+    const after = async (status) => new Holdfast(await proxy(t, reject(status), pass));
+    const stale = { ifMatch: await store.put("taken", "old") };
+    await store.put("taken", "new");
+    const checks = [{ key: "taken", absent: true }];
+    for (const write of [
+      (client) => client.put("taken", "v", { ifAbsent: true }),
+      (client) => client.delete("taken", stale),
+      (client) => client.setTTL("missing", "1h"),
+      async (client) => (await client.transact({ checks, ...increment("n") })).succeeded,
+    ]) {
+      await assert.rejects(write(await after(504)), /outcome unknown/);
+      assert.ok(!(await write(await after(503))));
+    }
+
+    assert.equal(await (await after(504)).get("missing"), null);
+    for (const op of ["get", "delete"]) {
+      assert.equal((await (await after(504)).transact({ checks, else: [{ op, key: "n" }] })).succeeded, false);
+    }
+  });
+
+  it("does not send keys that nginx rejects", async () => {
+    for (const key of ["a\0b", "../../..", "a//./../../../../b", "ü".repeat(513)]) {
+      await assert.rejects(store.get(key), TypeError);
+    }
+    for (const key of ["../../a", "ü".repeat(512)]) assert.equal(await store.get(key), null);
+  });
+
+  it("abandons a silent node during another call's upload", { timeout: 60_000 }, async (t) => {
+    const client = new Holdfast(await proxy(t, hang, hang, pass));
+    const controller = new AbortController();
+    t.after(() => controller.abort());
+    const upload = client.put("stuck", new Uint8Array(2e6), { signal: controller.signal });
+    assert.equal(await Promise.race([upload, client.get("missing")]), null);
+  });
+
   it("does not wait for a distant Retry-After", async (t) => {
     const client = new Holdfast(await proxy(t, reject(429, { "Retry-After": 777 })));
     await assert.rejects(client.put("k", "v"), { status: 429, retryAfter: 777 });
@@ -180,5 +216,30 @@ describe("a client whose device sleeps", () => {
     await events.next();
     wakeLater(t, 21_000);
     await assert.rejects(events.next(), { status: 401 });
+  });
+});
+
+describe("a provider that does not respond", { timeout: 60_000 }, () => {
+  it("fails the waiting calls, but not later ones", async (t) => {
+    const tokens = [new Promise(hang), "second"];
+    const client = new Holdfast(await proxy(t, pass), () => tokens.shift());
+    const timers = t.mock.method(globalThis, "setTimeout", (expire) => void setImmediate(expire));
+    const calls = [client.get("missing"), client.watch("missing").next()];
+    timers.mock.restore();
+
+    await Promise.all(calls.map((call) => assert.rejects(call, /token function has not returned/)));
+    assert.equal(await client.get("missing"), null);
+  });
+
+  it("fails the example's sign-in", async (t) => {
+    const deadline = new AbortController();
+    t.mock.method(AbortSignal, "timeout", () => deadline.signal);
+    const [endpoint] = await proxy(t, () => deadline.abort());
+    globalThis.location = new URL("http://localhost/?state=s&code=c");
+    globalThis.history = { replaceState() {} };
+    globalThis.sessionStorage = { getItem: () => JSON.stringify({ state: "s", endpoint }), removeItem() {} };
+
+    const { finishSignIn } = await import("../../../../docs/use/shared-list/sign-in.js");
+    await assert.rejects(finishSignIn(), /provider is unavailable/);
   });
 });
