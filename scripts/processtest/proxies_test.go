@@ -36,8 +36,9 @@ gzip on; gzip_types *;
 var tlsSettings = regexp.MustCompile(`(?m)^ *(ssl_|proxy_ssl_|default-server check-ssl).*| ssl\b[^;\n]*`)
 
 // startProxy starts a proxy with its file of scripts/deploy/proxy. Only the addresses and the directory of the
-// certificates differ. If the nodes have no certificates, the proxy does not use TLS either.
-func startProxy(t *testing.T, file string, nodes []*cluster.Member) *cluster.Member {
+// certificates differ. If the nodes have no certificates, the proxy does not use TLS either. Edits are pairs of old
+// and new text.
+func startProxy(t *testing.T, file string, nodes []*cluster.Member, edits ...string) *cluster.Member {
 	t.Helper()
 	name, _, _ := strings.Cut(file, ".")
 	if _, err := exec.LookPath(name); err != nil {
@@ -53,7 +54,7 @@ func startProxy(t *testing.T, file string, nodes []*cluster.Member) *cluster.Mem
 		_, port, _ := net.SplitHostPort(n.HTTP)
 		addresses = append(addresses, host+":7070", n.HTTP, host+":6379 check port 7070", n.RedisAddr+" check port "+port)
 	}
-	config := strings.NewReplacer(addresses...).Replace(string(shipped))
+	config := strings.NewReplacer(slices.Concat(edits, addresses)...).Replace(string(shipped))
 	if nodes[0].Certs == "" {
 		config = strings.ReplaceAll(tlsSettings.ReplaceAllString(config, ""), "https://", "http://")
 	} else {
