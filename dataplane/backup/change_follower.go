@@ -44,7 +44,7 @@ func (f *changeFollower) IsPointDue(newBytes int) bool {
 	if isIdle := newBytes == 0 && f.node.RBACPolicy().Version == f.policyVersion; isIdle {
 		interval = max(interval, partition.IdleChangesInterval)
 	}
-	return time.Since(f.lastPointAt) >= interval || newBytes >= earlyPointBytes
+	return time.Since(f.lastPointAt) >= interval || newBytes >= f.spool.fileBytes()
 }
 
 // BeforeHold implements capture.Follower.

@@ -93,7 +93,7 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	// that the backup may need.
 	c.renewedAt.Store(time.Now().UnixNano())
 	if err := r.Bucket.Put(ctx, c.pendingPath(), nil); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("announce the backup: %w", err)
 	}
 
 	running, stop := context.WithCancel(ctx)
@@ -136,7 +136,11 @@ func (c *creation) pendingPath() string { return backupsDir + c.writer.id + pend
 func (c *creation) renewPending(ctx context.Context) {
 	began := time.Now()
 	if err := c.Bucket.Put(ctx, c.pendingPath(), nil); err != nil {
-		return // commit fails if renewals keep failing for pendingTimeout
+		if c.options.Logger != nil && ctx.Err() == nil {
+			c.options.Logger.Warn("pending file of the backup not renewed; the backup fails if that lasts for 10m",
+				slog.String("backup", c.options.Name), slog.Any("err", err))
+		}
+		return
 	}
 	if !c.hasLapsed() { // a lapse is final, because a deletion may have begun during it
 		c.renewedAt.Store(began.UnixNano())
@@ -196,7 +200,7 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 
 	own := &claim{ClusterID: cluster.ID, Name: c.options.Name, ID: c.writer.id}
 	if err := own.store(ctx, c.Bucket); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("claim the backup's objects: %w", err)
 	}
 
 	o := capture.Options{
@@ -205,12 +209,12 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 		Logger:      c.options.Logger,
 		BufferBytes: c.options.BufferBytes,
 	}
-	base, err := c.findBase(ctx, files, cluster.ID)
+	earlier, err := c.findReusable(ctx, files, cluster.ID)
 	if err != nil {
 		return nil, err
 	}
-	if base != nil && !c.options.IsFull {
-		if o.Previous, err = c.continueFrom(ctx, base); err != nil {
+	if earlier != nil && !c.options.IsFull {
+		if o.Previous, err = c.continueFrom(ctx, earlier); err != nil {
 			return nil, err
 		}
 	}
@@ -225,13 +229,13 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	}
 
 	if err := c.writer.flush(ctx); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("store the last objects: %w", err)
 	}
 	m := c.manifest(&cluster, result)
 	if c.options.IsBase {
 		// The chain is looked up only now, because a new one may have begun during the copy.
 		if err := c.joinChain(ctx, m); err != nil {
-			return nil, err
+			return nil, fmt.Errorf("find the chain of change files: %w", err)
 		}
 	}
 	if err := c.commit(ctx, m); err != nil {
@@ -274,7 +278,7 @@ func (c *creation) describeAfterCapture(ctx context.Context, restoreBefore parti
 func (c *creation) checkNameIsFree(ctx context.Context) (map[string]File, error) {
 	files, err := c.Bucket.List(ctx, backupsDir)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("list the backups: %w", err)
 	}
 	if _, exists := files[manifestPath(c.options.Name)]; exists {
 		return nil, fmt.Errorf("%s: %w", c.options.Name, ErrExists)
@@ -285,26 +289,26 @@ func (c *creation) checkNameIsFree(ctx context.Context) (map[string]File, error)
 // continueFrom hands the blocks of an earlier backup to the writer, and returns the state of each partition in that
 // backup. It leaves out any partition with a block in an object that is missing or less than half in use, so that a
 // few unchanged partitions cannot keep many old objects alive.
-func (c *creation) continueFrom(ctx context.Context, base *Manifest) (*capture.Result, error) {
+func (c *creation) continueFrom(ctx context.Context, earlier *Manifest) (*capture.Result, error) {
 	stored, err := c.Bucket.List(ctx, objectsDir)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("list the reusable objects: %w", err)
 	}
 
-	used := base.usedBytes()
+	used := earlier.usedBytes()
 	isUnfit := func(b Block) bool {
-		o := base.Objects[b.Object]
+		o := earlier.Objects[b.Object]
 		isMissing := stored[o.path()].Size != o.Size
 		isMostlyUnused := 2*used[b.Object] < o.Size
 		return isMissing || isMostlyUnused
 	}
 
 	previous := &capture.Result{
-		ClusterID: base.ClusterID,
-		Time:      base.Time,
-		Points:    make([]capture.Point, len(base.Partitions)),
+		ClusterID: earlier.ClusterID,
+		Time:      earlier.Time,
+		Points:    make([]capture.Point, len(earlier.Partitions)),
 	}
-	for id, p := range base.Partitions {
+	for id, p := range earlier.Partitions {
 		if !slices.ContainsFunc(p.blocks(), isUnfit) {
 			previous.Points[id] = p.point()
 			c.writer.blocks[snapshotList(partition.ID(id))] = p.Snapshot
@@ -312,8 +316,8 @@ func (c *creation) continueFrom(ctx context.Context, base *Manifest) (*capture.R
 		}
 	}
 
-	c.writer.objects = base.Objects
-	c.firstNew = len(base.Objects)
+	c.writer.objects = earlier.Objects
+	c.firstNew = len(earlier.Objects)
 	return previous, nil
 }
 
@@ -363,7 +367,7 @@ func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest 
 func (c *creation) commit(ctx context.Context, m *Manifest) error {
 	stored, err := c.Bucket.List(ctx, objectsDir)
 	if err != nil {
-		return err
+		return fmt.Errorf("check the stored objects: %w", err)
 	}
 	for _, o := range m.Objects {
 		if size := stored[o.path()].Size; size != o.Size {
@@ -378,7 +382,7 @@ func (c *creation) commit(ctx context.Context, m *Manifest) error {
 		return err
 	}
 	if c.hasLapsed() {
-		return fmt.Errorf("the backup was paused or cut off from its URL for %v, "+
+		return fmt.Errorf("the backup was paused, or could not write to its repository, for %v, "+
 			"so a deletion may be removing its objects", pendingTimeout)
 	}
 

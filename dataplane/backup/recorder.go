@@ -69,7 +69,8 @@ type suspectedGap struct {
 
 // NewRecorder returns a recorder, and registers its metrics. The recorder owns spoolDir, and deletes its contents.
 func NewRecorder(
-	open func(url string) (Repository, error), node RecorderNode, spoolDir string, log *slog.Logger, r *metrics.Registry,
+	open func(url string) (Repository, error), node RecorderNode, spoolDir string,
+	log *slog.Logger, r *metrics.Registry,
 ) *Recorder {
 	return &Recorder{
 		destination:  destination{open: open, readKeys: ReadKeys},
@@ -109,7 +110,8 @@ func (r *Recorder) Run(ctx context.Context) {
 }
 
 func (r *Recorder) hasTurn(m *partition.Map) bool {
-	return m != nil && m.Settings.Backup.IsContinuous() && !m.Restore.IsRunning() && m.ChangesNode() == r.node.Self()
+	isEnabled := m != nil && m.Settings.Backup.IsContinuous() && !m.Restore.IsRunning()
+	return isEnabled && m.ChangesNode() == r.node.Self()
 }
 
 // record writes change files for as long as it can and should, and returns the reason why it has stopped.

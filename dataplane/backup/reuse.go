@@ -15,14 +15,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// findBase returns the backup whose blocks the new one may reuse, or nil. That is the cluster's newest backup, provided
-// that it uses the current key. findBase fails if the keys match none of the backups, because a forgotten or wrong key
+// findReusable returns the backup whose blocks the new one may reuse, or nil. That is the cluster's newest backup, provided
+// that it uses the current key. findReusable fails if the keys match none of the backups, because a forgotten or wrong key
 // must not produce a backup that is unencrypted or unreadable.
-func (c *creation) findBase(ctx context.Context, files map[string]File, clusterID string) (*Manifest, error) {
+func (c *creation) findReusable(ctx context.Context, files map[string]File, clusterID string) (*Manifest, error) {
 	for _, name := range backupNames(files) {
 		m, err := c.open(ctx, files, name)
 		if err != nil {
-			continue // a base only saves work, and checkKeys below reports wrong keys
+			continue // reuse only saves work, and checkKeys below reports wrong keys
 		}
 		isKnownVersion := m.Check() == nil
 		if m.ClusterID != clusterID || !isKnownVersion {

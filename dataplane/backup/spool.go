@@ -38,11 +38,18 @@ func (s *spool) pathOf(f ChangeFile) string {
 	return filepath.Join(s.dir, f.Time.Format("20060102T150405.000")+changeSuffix)
 }
 
-// Write appends to the current file. The spool stays smaller than the spare space, so it takes at most half of what
-// would be spare without it.
+// limit keeps the spool smaller than the spare space, so it takes at most half of what would be spare without it.
+func (s *spool) limit() int64 { return min(max(s.spareBytes(), minSpoolBytes), maxSpoolBytes) }
+
+// fileBytes returns the size of entries at which a file should end before its interval does.
+func (s *spool) fileBytes() int {
+	const leastFiles = 4 // the capture must be able to continue during an upload
+	return int(min(earlyPointBytes, s.limit()/leastFiles))
+}
+
+// Write appends to the current file.
 func (s *spool) Write(data []byte) (_ int, err error) {
-	limit := min(max(s.spareBytes(), minSpoolBytes), maxSpoolBytes)
-	if s.bytes.Load()+int64(len(data)) > limit || s.files.Load() >= maxSpoolFiles {
+	if s.bytes.Load()+int64(len(data)) > s.limit() || s.files.Load() >= maxSpoolFiles {
 		return 0, errSpoolFull
 	}
 

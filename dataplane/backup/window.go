@@ -47,6 +47,9 @@ func (r Repository) Windows(ctx context.Context, backups []Summary) (windows []W
 		if err := r.extend(ctx, &w); err != nil {
 			return nil, err
 		}
+		if w.Damage != "" && errors.Is(r.checkExists(ctx, base.Name), ErrNotFound) {
+			continue // the base and its files were pruned after the caller listed it
+		}
 		windows = append(windows, w)
 	}
 	return windows, nil

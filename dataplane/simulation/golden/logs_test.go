@@ -74,6 +74,9 @@ func TestScriptsOfClusterVersion3TakeEffect(t *testing.T) {
 	if got, _ := run(resignationScript()).Partition(0); len(got.Replicas) > 0 || len(got.Unavailable) != 1 || !got.IsEligible("n1") {
 		t.Errorf("got %+v, want no replica in sync, and n1 eligible again", got)
 	}
+	if got := run(continuousBackupScript()).Backups.Continuous; got.Turn != "n2" || got.WindowFrom != 40 {
+		t.Errorf("got %+v, want the window of the second chain", got)
+	}
 	if got, _ := run(machineScript()).Node("n1"); got.Machine != "m1" {
 		t.Errorf("got the machine %q, want m1", got.Machine)
 	}

@@ -28,6 +28,7 @@ type stage uint8
 
 const (
 	unread    stage = iota // the partition needs a snapshot, and no piece has arrived yet
+	probing                // a partial capture waits for a serving replica without occupying one of maxTransfers
 	comparing              // it is not known yet whether the previous copy is still up to date
 	copying                // the snapshot has begun, and entries follow it
 	copied                 // the snapshot is complete, and only entries follow
@@ -54,12 +55,12 @@ type partitionCopy struct {
 
 // source is a node whose replicas the capture can read.
 type source struct {
-	node        partition.NodeID
-	failedAt    time.Time // when the node last failed a request; see avoidFor
-	inFlight    bool      // a request for entries is in flight
-	askedAt     time.Time // when the last such request ended, or was skipped as unnecessary
-	announcedAt time.Time // when the last such request began
-	hasMore     bool      // the last reply had no room for all entries
+	node       partition.NodeID
+	failedAt   time.Time // when the node last failed a request; see avoidFor
+	inFlight   bool      // a request for entries is in flight
+	idleSince  time.Time // when the last such request ended, or was skipped as unnecessary
+	lastPollAt time.Time // when the last such request began; see announceInterval
+	hasMore    bool      // the last reply had no room for all entries
 }
 
 // sourceFor returns the source for a node, which it creates on first use.
@@ -105,13 +106,9 @@ func isNodeError(err error) bool {
 	return ok
 }
 
-// noteFailure records that a request for a partition has failed, and ends the run if requests have been failing for
-// partitionTimeout. since points to the time of the first failure in a row, which noteFailure sets if it is zero.
-func (r *run) noteFailure(c *partitionCopy, since *time.Time, from *source, err error) {
-	if since.IsZero() {
-		*since = time.Now()
-	}
-	if time.Since(*since) < partitionTimeout {
+// stopIfFailingTooLong ends the run if the requests for a partition have been failing for partitionTimeout.
+func (r *run) stopIfFailingTooLong(c *partitionCopy, since time.Time, from *source, err error) {
+	if time.Since(since) < partitionTimeout {
 		return
 	}
 
@@ -148,7 +145,7 @@ func (r *run) restart(c *partitionCopy, reason error) {
 
 	switch {
 	case r.IsPartial:
-		c.probe()
+		c.stage = probing
 	case isNodeError(reason):
 		// Retry this copy first, because a wait behind other partitions would use up partitionTimeout.
 		r.waiting = slices.Insert(r.waiting, 0, c)
@@ -159,12 +156,8 @@ func (r *run) restart(c *partitionCopy, reason error) {
 	}
 }
 
-// probe delays the snapshot until a replica is serving, by starting a comparison that cannot match. That way, all
-// unavailable partitions wait out skipAfter concurrently, rather than maxTransfers at a time.
-func (c *partitionCopy) probe() {
-	c.stage = comparing
-	c.at = Point{}
-}
+// needsPositionOnly reports whether the copy asks its replica for a position rather than for entries.
+func (c *partitionCopy) needsPositionOnly() bool { return c.stage == probing || c.stage == comparing }
 
 // giveUp skips a partition if the capture is partial and another partition remains. Otherwise it ends the run.
 func (r *run) giveUp(c *partitionCopy, reason error) {

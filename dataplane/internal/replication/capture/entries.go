@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -82,9 +83,9 @@ func (r *run) requestEntries() {
 
 	for s, list := range due {
 		switch {
-		case len(list) == 0 && now.Sub(s.announcedAt) < announceInterval:
+		case len(list) == 0 && now.Sub(s.lastPollAt) < announceInterval:
 			// The node needs no request in this interval.
-			s.askedAt = now
+			s.idleSince = now
 			s.hasMore = false
 		case r.hasRoomForPoll():
 			r.sendPoll(s, list)
@@ -102,7 +103,7 @@ func (r *run) dueSources(now time.Time) map[*source][]polledCopy {
 
 	due := map[*source][]polledCopy{}
 	for _, s := range r.sources {
-		if !s.inFlight && (s.hasMore || now.Sub(s.askedAt) >= interval) {
+		if !s.inFlight && (s.hasMore || now.Sub(s.idleSince) >= interval) {
 			due[s] = nil
 		}
 	}
@@ -117,7 +118,7 @@ func (r *run) pollRequest(s *source, list []polledCopy) *request {
 	var poll watch.Poll
 	for _, polled := range list {
 		p := watch.Followed{Partition: polled.copy.id}
-		if polled.copy.stage != comparing { // otherwise the node reports only its replica's position
+		if !polled.copy.needsPositionOnly() {
 			at := &polled.copy.at
 			p.IsKnown = true
 			p.At = watch.Offset{Lineage: at.Lineage, Sequence: at.Position.Sequence}
@@ -138,11 +139,11 @@ func (r *run) pollRequest(s *source, list []polledCopy) *request {
 func (r *run) sendPoll(s *source, list []polledCopy) {
 	q := r.pollRequest(s, list)
 	s.inFlight = true
-	s.announcedAt = time.Now()
+	s.lastPollAt = time.Now()
 	r.pollsInFlight++
 	r.askAsync(q, func(response *reply, err error) {
 		s.inFlight = false
-		s.askedAt = time.Now()
+		s.idleSince = time.Now()
 		s.hasMore = false
 		r.pollsInFlight--
 
@@ -238,7 +239,8 @@ func (c *partitionCopy) noteBehind() {
 // one is to blame, unless the partition has been failing for too long.
 func (r *run) retryOrGiveUp(c *partitionCopy, s *source, err error, blame culprit) {
 	c.noteBehind()
-	r.noteFailure(c, &c.failingSince, s, err)
+	c.failingSince = cmp.Or(c.failingSince, time.Now())
+	r.stopIfFailingTooLong(c, c.failingSince, s, err)
 
 	// A broken connection says nothing about the partition, so it must not cause a partial capture to skip it.
 	isFirstFailure := c.unservedSince.Before(c.failingSince) // unservedSince predates this series of failures
@@ -260,12 +262,12 @@ func (r *run) retryOrGiveUp(c *partitionCopy, s *source, err error, blame culpri
 func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 	sameLineage := b.Lineage == c.at.Lineage
 	switch {
-	case c.stage != comparing && sameLineage && len(b.Entries) > 0:
+	case !c.needsPositionOnly() && sameLineage && len(b.Entries) > 0:
 		r.takeEntries(c, s, b)
 	case !b.IsServing:
 		r.retryOrGiveUp(c, s, errNotServing, blameReplica)
-	case c.stage == comparing:
-		r.finishComparison(c, b)
+	case c.needsPositionOnly():
+		r.beginCopy(c, b)
 	case !sameLineage:
 		r.restart(c, errLineage)
 	case b.IsMissing:
@@ -278,11 +280,11 @@ func (r *run) takeBatch(c *partitionCopy, s *source, b *watch.Batch) {
 	}
 }
 
-// finishComparison decides from a serving replica's position how a copy begins. The previous copy is reused if the
+// beginCopy decides from a serving replica's position how a copy begins. The previous copy is reused if the
 // partition has not changed since then. Otherwise the partition is queued for a snapshot.
-func (r *run) finishComparison(c *partitionCopy, b *watch.Batch) {
+func (r *run) beginCopy(c *partitionCopy, b *watch.Batch) {
 	c.noteCaughtUp()
-	c.continues = b.Lineage == c.at.Lineage && b.Last == c.at.Position.Sequence
+	c.continues = c.stage == comparing && b.Lineage == c.at.Lineage && b.Last == c.at.Position.Sequence
 	if c.continues {
 		c.stage = copied // verifyCopies compares the hashes at the point in time
 		return

@@ -83,9 +83,13 @@ func (r *run) continueFrom(points []Point) {
 // holdIfDue makes an attempt to find the next point of Follow. Unlike Run, it does not wait for lagging copies,
 // because a follower that cannot keep up must still deliver points.
 func (r *run) holdIfDue() {
+	if time.Now().Before(r.nextHoldAt) || !r.follower.IsPointDue(r.newBytes) {
+		return
+	}
+
 	// While a partition cannot be read, a hold would only delay the commits of the others.
 	isFailing := func(c partitionCopy) bool { return !c.failingSince.IsZero() }
-	if time.Now().Before(r.nextHoldAt) || !r.follower.IsPointDue(r.newBytes) || slices.ContainsFunc(r.copies, isFailing) {
+	if slices.ContainsFunc(r.copies, isFailing) {
 		return
 	}
 

@@ -31,8 +31,8 @@ const (
 	maxTimeError = time.Second
 )
 
-// run is the state of Run or Follow. One goroutine owns it. Other goroutines make the calls, and return functions that handle
-// the replies.
+// run is the state of Run or Follow. One goroutine owns it. Other goroutines make the calls, and return functions
+// that handle the replies.
 type run struct {
 	Options
 	ctx     context.Context
@@ -217,7 +217,7 @@ func (r *run) planCopies() {
 			c.stage = comparing
 			c.at = r.Previous.Points[i]
 		case r.IsPartial:
-			c.probe()
+			c.stage = probing
 		default:
 			r.waiting = append(r.waiting, c)
 		}

@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -176,8 +177,10 @@ func (r *run) takePiece(t *transfer, response *reply, err error) {
 // failPiece restarts the copy if the node has failed. After any other error, the same piece is requested again.
 func (r *run) failPiece(t *transfer, err error) {
 	c := t.copy
-	r.noteFailure(c, &c.failingSince, t.source, err)
-	r.noteFailure(c, &t.failingSince, t.source, err)
+	c.failingSince = cmp.Or(c.failingSince, time.Now())
+	t.failingSince = cmp.Or(t.failingSince, time.Now())
+	r.stopIfFailingTooLong(c, c.failingSince, t.source, err)
+	r.stopIfFailingTooLong(c, t.failingSince, t.source, err)
 	t.retryAt = time.Now().Add(retryPause)
 
 	if isNodeError(err) {
