@@ -58,6 +58,50 @@ func TestCaptureGivesUpPartitionThatOutrunsIt(t *testing.T) {
 	})
 }
 
+// replayingFollower checks that the entries lead from each point to the next.
+type replayingFollower struct {
+	replay     capture.Replay
+	points     int
+	afterPoint func()
+}
+
+func (*replayingFollower) BeforeHold()         {}
+func (*replayingFollower) IsPointDue(int) bool { return true }
+
+func (f *replayingFollower) Write(p capture.Piece) error {
+	_, err := f.replay.Advance(p.Partition, p.Data)
+	return err
+}
+
+func (f *replayingFollower) Point(r *capture.Result) error {
+	if f.replay == nil {
+		f.replay = r.Points
+	}
+	f.points++
+	f.afterPoint()
+	return f.replay.Verify(r.Points)
+}
+
+func TestFollowDeliversPointsUntilHistoryOverflows(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const lastPoint = 4
+		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.WatchHistory = 1 << 20 })
+		f := new(replayingFollower)
+		f.afterPoint = func() {
+			if f.points == lastPoint {
+				c.do("n1", http.MethodPut, "large", make([]byte, 1<<20))
+			} else if f.points > lastPoint {
+				t.Fatal("a point follows the lost entries")
+			}
+			c.putAll(0, 8, "n1")
+		}
+		if err := capture.Follow(t.Context(), c.captureCall("n1"), capture.Options{}, f); !errors.Is(err, capture.ErrGap) || f.points != lastPoint {
+			t.Errorf("got %v after %d points, want ErrGap after %d", err, f.points, lastPoint)
+		}
+	})
+}
+
 func TestCaptureGivesUpIfOnlyEntriesArrive(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

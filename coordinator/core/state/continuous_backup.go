@@ -6,6 +6,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// Operators rely on the recorded window, so it must never span a gap. A new chain therefore ends the window at once,
+// and only a report about that same chain begins the next one. Only the node whose turn it is can change the record,
+// because a node that was paused may report on a chain that has long ended.
+
 // recordContinuousBackup records a report about the change files or about their window.
 func (t *txn) recordContinuousBackup(r partition.BackupReport) {
 	if !t.old.Settings.Backup.IsContinuous() {
