@@ -24,13 +24,16 @@ func NewLimiter(total, perSource int) *Limiter {
 }
 
 // Acquire takes a slot for a source, or returns an error that describes the exhausted limit.
-func (l *Limiter) Acquire(source string) error {
+func (l *Limiter) Acquire(source string) error { return l.AcquireWeighted(source, 1) }
+
+// AcquireWeighted is like Acquire, for a source that may hold weight times as many slots as are still free.
+func (l *Limiter) AcquireWeighted(source string, weight int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	held := l.bySource[source]
 	free := l.total - l.used
-	if held >= min(free, l.perSource) {
+	if held >= min(weight*free, l.perSource) {
 		return fmt.Errorf("%s has %d, and %d of %d are free", source, held, free, l.total)
 	}
 

@@ -27,7 +27,8 @@ const (
 )
 
 // Budget limits the memory of request bodies, or of responses. A transfer, which is one body or response in progress,
-// waits if it finds no free memory. Waiting transfers get memory in the order in which they started.
+// waits if it finds no free memory. Waiting transfers get memory in the order in which they started, except that callers
+// within their equal share go first.
 //
 // A body grows while its bytes arrive, so bodies that wait for each other could use up the budget
 // together. The oldest transfer may therefore grow beyond the budget by oldestExtra bytes, which is
@@ -39,6 +40,9 @@ type Budget struct {
 	// IsCongested, if set, reports whether the process is short of CPU time. Clients then look slower than they are, so
 	// their transfers are stopped later. Set it before the first use.
 	IsCongested func() bool
+	// CallerOf, if set, names the caller for the context of a Reserve. Without it, all transfers belong to one caller.
+	// Set it before the first use.
+	CallerOf func(context.Context) string
 
 	size        int64 // all limits are in bytes
 	largeLimit  int64
@@ -48,9 +52,10 @@ type Budget struct {
 
 	mu        sync.Mutex
 	used      int64
-	usedLarge int64     // a part of used
-	transfers list.List // *Transfer values, the oldest first
-	waiting   int       // the number of transfers waiting for memory
+	usedLarge int64               // a part of used
+	transfers list.List           // *Transfer values, the oldest first
+	waiting   int                 // the number of transfers waiting for memory
+	accounts  map[string]*account // the callers whose transfers have had to wait, or were present when others did
 }
 
 // New returns a budget of size units, such as operations. It does not support large transfers.
@@ -186,6 +191,7 @@ func (b *Budget) Remove(t *Transfer) (stopped bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.transfers.Remove(t.element)
+	b.leaveAccount(t)
 	b.grantWaiting() // another transfer may be the oldest now
 	return t.isStopped()
 }
@@ -193,7 +199,12 @@ func (b *Budget) Remove(t *Transfer) (stopped bool) {
 // Reserve reserves n more bytes for a transfer, and reports whether it succeeded. It waits for up to
 // MemoryTimeout, stopping slow transfers in the meantime.
 func (b *Budget) Reserve(ctx context.Context, t *Transfer, n int64) bool {
-	if !b.tryGrant(t, n) && !b.awaitGrant(ctx, t) {
+	caller := ""
+	if b.CallerOf != nil {
+		caller = b.CallerOf(ctx)
+	}
+
+	if !b.tryGrant(t, caller, n) && !b.awaitGrant(ctx, t) {
 		b.rejected.Inc()
 		return false
 	}
@@ -203,13 +214,14 @@ func (b *Budget) Reserve(ctx context.Context, t *Transfer, n int64) bool {
 
 // tryGrant requests n bytes and reports whether the bytes were granted at once. Otherwise the
 // transfer waits for the grant.
-func (b *Budget) tryGrant(t *Transfer, n int64) bool {
+func (b *Budget) tryGrant(t *Transfer, caller string, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	if t.granted == nil { // allocated lazily, because many transfers never request memory
 		t.granted = make(chan struct{}, 1)
 	}
+	t.caller = caller
 	t.requested = n
 	t.requestedAt = time.Now()
 	b.waiting++
@@ -257,22 +269,32 @@ func (b *Budget) cancelRequest(t *Transfer) (granted bool) {
 	return false
 }
 
-// grantWaiting grants memory to waiting transfers, the oldest first. Small bodies do not wait
-// behind large ones. The caller holds mu.
+// grantWaiting grants memory to waiting transfers. The caller holds mu.
 func (b *Budget) grantWaiting() {
-	olderAwaitsLarge := false // an older transfer waits for large memory
+	earlierAwaitsLarge := false
+	if b.waiting > 1 {
+		b.sumDemands()
+		earlierAwaitsLarge = b.grantInOrder(b.isWithinShare, false)
+	}
+	b.grantInOrder(nil, earlierAwaitsLarge)
+}
+
+// grantInOrder grants memory to the waiting transfers that isEligible accepts, or to all if it is nil, the oldest
+// first. earlierAwaitsLarge means that a transfer ahead of them waits for large memory, and the result is its new
+// value. Small bodies do not wait behind large ones. Nor does the oldest transfer, on which all others may depend.
+func (b *Budget) grantInOrder(isEligible func(*Transfer) bool, earlierAwaitsLarge bool) bool {
 	for element := b.transfers.Front(); element != nil && b.waiting > 0; element = element.Next() {
 		t := element.Value.(*Transfer)
-		if !t.isWaiting() {
+		if !t.isWaiting() || (isEligible != nil && !isEligible(t)) {
 			continue
 		}
 
 		large := largeBytes(t.reserved+t.requested) - largeBytes(t.reserved)
 		// oldestExtra only breaks deadlocks between growing bodies, so a transfer that holds nothing does not get it.
 		mayExceed := element == b.transfers.Front() && t.reserved > 0
-		wouldOvertake := large > 0 && olderAwaitsLarge
+		wouldOvertake := large > 0 && earlierAwaitsLarge && !mayExceed
 		if wouldOvertake || !b.fits(t.requested, large, mayExceed) {
-			olderAwaitsLarge = olderAwaitsLarge || large > 0
+			earlierAwaitsLarge = earlierAwaitsLarge || large > 0
 			continue
 		}
 
@@ -284,4 +306,5 @@ func (b *Budget) grantWaiting() {
 		t.waitTime += time.Since(t.requestedAt)
 		t.granted <- struct{}{} // this never blocks, because every request consumes its signal
 	}
+	return earlierAwaitsLarge
 }

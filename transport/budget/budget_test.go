@@ -1,6 +1,7 @@
 package budget
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -58,11 +59,11 @@ func TestMemoryIsGrantedInOrder(t *testing.T) {
 	holder := begin()
 	first := begin()
 	second := begin()
-	if !b.tryGrant(holder, value) || b.tryGrant(second, value/8) || b.tryGrant(first, value) {
+	if !b.tryGrant(holder, "", value) || b.tryGrant(second, "", value/8) || b.tryGrant(first, "", value) {
 		t.Fatal("want memory for holder only")
 	}
 	small := begin() // a body of unknown length
-	if !b.TryReserve(SmallBodySize) || !b.tryGrant(small, SmallBodySize) {
+	if !b.TryReserve(SmallBodySize) || !b.tryGrant(small, "", SmallBodySize) {
 		t.Error("a small body waits behind large ones")
 	}
 	b.Remove(small)
@@ -99,7 +100,7 @@ func TestOnlySlowTransfersAreStopped(t *testing.T) {
 			t.Helper()
 			late := b.Add(func() {})
 			defer b.Remove(late)
-			if b.tryGrant(late, n) {
+			if b.tryGrant(late, "", n) {
 				t.Fatalf("%d bytes were granted, want a full budget", n)
 			}
 			b.stopSlowTransfers()
@@ -133,4 +134,36 @@ func TestCongestedServerGivesClientsMoreTime(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCallerWithinItsShareGoesFirst(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const value = 1 << 20
+		type callerKey struct{}
+		b := newBudget(value, 0)
+		b.CallerOf = func(ctx context.Context) string { return ctx.Value(callerKey{}).(string) }
+
+		callers := []string{"eve", "eve", "eve", "eve", "ada"}
+		served := make(chan string)
+		for _, caller := range callers {
+			go func() {
+				r := b.NewReservation()
+				defer r.Release()
+				if r.Grow(context.WithValue(t.Context(), callerKey{}, caller), value, MemoryTimeout) {
+					served <- caller
+				}
+			}()
+			synctest.Wait()
+		}
+
+		var got []string
+		for range callers {
+			got = append(got, <-served)
+		}
+		synctest.Wait()
+		if got[1] != "ada" || len(b.accounts) != 0 {
+			t.Errorf("served %v and kept %d accounts, want ada second, and none", got, len(b.accounts))
+		}
+	})
 }

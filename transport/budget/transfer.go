@@ -30,8 +30,10 @@ type Transfer struct {
 
 	// The budget's lock guards these fields, which change only while the transfer waits for memory.
 	element     *list.Element
-	reserved    int64 // the bytes of the budget that the transfer holds
-	requested   int64 // how many more bytes the transfer waits for, or notWaiting
+	caller      string
+	account     *account // nil until transfers compete
+	reserved    int64    // the bytes of the budget that the transfer holds
+	requested   int64    // how many more bytes the transfer waits for, or notWaiting
 	requestedAt time.Time
 	waitTime    time.Duration // the total time spent waiting for memory
 	clientTime  time.Duration // the time spent waiting for the client, as of the last pauseClock

@@ -20,6 +20,7 @@ type limitedConn struct {
 	net.Conn
 	listener    *Listener
 	from        string        // the client's network, from transport.SourceNetwork
+	isProxy     bool          // the client is a trusted proxy
 	isOverLimit bool          // the connection is beyond the limit, and has no slot
 	hasData     bool          // the client has sent something; only the reading goroutine uses this field
 	isStale     atomic.Bool   // the process was paused while the connection was open

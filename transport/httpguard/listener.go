@@ -28,6 +28,7 @@ type ConnLimiter struct {
 	limits    ConnLimits
 	maxExcess int
 	slots     *transport.Limiter
+	proxied   *transport.Limiter // the requests in progress on the connections of proxies, by caller
 	pacer     *pacer
 	clock     func() time.Duration
 	log       *slog.Logger
@@ -52,6 +53,11 @@ type ConnLimiter struct {
 type Listener struct {
 	net.Listener
 	*ConnLimiter
+
+	// IsProxy, if set, reports whether an address belongs to a trusted proxy, which may use most of the connections.
+	// The port's handlers must then call Conn.AdmitCaller. Set it before the first Accept.
+	IsProxy func(addr string) bool
+
 	protocol string // the protocol's name in the log
 	pauses   pauseDetector
 	conns    map[*limitedConn]struct{} // guarded by mu
@@ -72,8 +78,15 @@ func NewConnLimiter(limits ConnLimits, clock func() time.Duration, log *slog.Log
 	files := transport.OpenFileLimit()
 	excess := min(maxExcess, files/16)
 	limits.MaxConns = min(limits.MaxConns, files/2-excess)
-	slots := transport.NewLimiter(limits.MaxConns, limits.MaxConns)
-	return &ConnLimiter{limits: limits, maxExcess: excess, slots: slots, pacer: newPacer(), clock: clock, log: log}
+	return &ConnLimiter{
+		limits:    limits,
+		maxExcess: excess,
+		slots:     transport.NewLimiter(limits.MaxConns, limits.MaxConns),
+		proxied:   transport.NewLimiter(proxyShare(limits.MaxConns), limits.MaxConns),
+		pacer:     newPacer(),
+		clock:     clock,
+		log:       log,
+	}
 }
 
 // NewListener guards an HTTP port with a ConnLimiter of its own.
@@ -126,7 +139,9 @@ func (l *Listener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 
-		c := &limitedConn{Conn: accepted, listener: l, from: transport.SourceNetwork(accepted.RemoteAddr().String())}
+		addr := accepted.RemoteAddr().String()
+		c := &limitedConn{Conn: accepted, listener: l, from: transport.SourceNetwork(addr)}
+		c.isProxy = l.IsProxy != nil && l.IsProxy(addr)
 		if l.add(c) {
 			return c, nil
 		}
@@ -190,9 +205,14 @@ func (l *Listener) acquireForStream(c *limitedConn) bool {
 // acquire takes a slot for a connection's address, evicting anonymous connections if necessary. If that fails, it
 // records the rejection and returns false. The caller holds mu.
 func (l *Listener) acquire(c *limitedConn) bool {
-	err := l.slots.Acquire(c.from)
+	weight := 1
+	if c.isProxy {
+		weight = proxyWeight
+	}
+
+	err := l.slots.AcquireWeighted(c.from, weight)
 	for err != nil && l.evictAnonymous(c) {
-		err = l.slots.Acquire(c.from)
+		err = l.slots.AcquireWeighted(c.from, weight)
 	}
 
 	if err == nil {

@@ -116,6 +116,7 @@ func (g *Gateway) Serve(l net.Listener) error {
 	p := newPort(l)
 	g.server.port.Store(p)
 	limited := g.requests.ConnLimiter.HTTP(p)
+	limited.IsProxy = g.authorizer.IsProxy
 
 	// Record the load statistics while serving. The deferred calls first stop the recorder, and then wait for it.
 	recording, stopRecording := context.WithCancel(context.Background())

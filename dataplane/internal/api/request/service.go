@@ -151,6 +151,9 @@ func (s *Service) createBudgets() {
 
 	s.RunningOperations = budget.New(MaxRunningOperations, m.runningOperations, m.batchesRejected)
 	s.TransactionParts = budget.New(MaxTransactionParts, m.transactionParts, m.transactionsRejected)
+	for _, b := range []*budget.Budget{s.RequestMemory, s.ResponseMemory, s.RunningOperations, s.TransactionParts} {
+		b.CallerOf = httpaccess.ShareKeyOf
+	}
 }
 
 func (s *Service) registerGauges() {
