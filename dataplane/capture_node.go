@@ -48,7 +48,7 @@ func (n captureNode) Hold(q *hold.Request) []hold.Reply { return n.executors.Hol
 // Changes implements capture.Node. A backup needs as much history as a watch.
 func (n captureNode) Changes(p *watch.Poll, maxBytes int) *watch.PollResult {
 	n.history.KeepAllFor(historyAfterBackup)
-	r, _ := n.changesOf(p, maxBytes)
+	r, _ := p.Read(n.readChanges, maxBytes)
 	return r
 }
 

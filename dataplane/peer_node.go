@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
@@ -80,14 +81,15 @@ func (n peerNode) Poll(p *watch.Poll, done func(*watch.PollResult)) {
 	})
 }
 
-// awaitChanges waits until one of the poll's partitions has changed, or until ctx is done.
+// awaitChanges waits for a change that the poll asks for, until the poll is hurried or ctx is done.
 func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollResult {
+	isOver := ctx.Err() != nil
 	for isFirst := true; ; isFirst = false {
 		changed := n.history.Changed() // this precedes the check, so that no change is missed
 
 		// Building a result is costly, so after the first attempt it is done only for new changes or the final reply.
-		if isFirst || ctx.Err() != nil || n.hasChanges(p) {
-			if r, isAhead := n.changesOf(p, maxPollBytes); isAhead || ctx.Err() != nil {
+		if isFirst || isOver || n.hasChanges(p) {
+			if r, isDue := p.Read(n.readChanges, maxPollBytes); isDue || isOver {
 				return r
 			}
 		}
@@ -95,7 +97,10 @@ func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollR
 		wait.Sleep(ctx, pollCheckInterval) // if ctx is done, the next iteration returns the final reply
 		select {
 		case <-changed:
+		case <-p.Hurried():
+			isOver = true
 		case <-ctx.Done():
+			isOver = true
 		}
 	}
 }
@@ -103,41 +108,14 @@ func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollR
 // hasChanges reports whether one of the poll's partitions has changed. It is much cheaper than changesOf.
 func (n *DataNode) hasChanges(p *watch.Poll) bool {
 	for i := range p.Partitions {
-		if n.published.HasChanges(&p.Partitions[i]) {
+		if f := p.Unread(i); n.published.HasChanges(&f) {
 			return true
 		}
 	}
 	return false
 }
 
-// changesOf returns the changes that this node's replicas hold for the poll's partitions, and whether any of them
-// is new to the caller. The result ends with the batch that exceeds maxBytes. PollResult.Others lists the partitions
-// that did not fit, and those that this node cannot read.
-func (n *DataNode) changesOf(p *watch.Poll, maxBytes int) (r *watch.PollResult, isAhead bool) {
-	r = &watch.PollResult{}
-	size := 0
-	for i := range p.Partitions {
-		f := &p.Partitions[i]
-		if size > maxBytes {
-			r.Others = append(r.Others, f.Partition)
-			continue
-		}
-		b, ok := n.published.Changes(*f, n.cfg.Clock)
-		if !ok {
-			r.Others = append(r.Others, f.Partition)
-			continue
-		}
-
-		if b.IsAheadOf(f) {
-			isAhead = true
-		} else if b.IsServing {
-			continue // a partition that the result omits counts as served and unchanged
-		}
-
-		r.Batches = append(r.Batches, b)
-		for _, e := range b.Entries {
-			size += e.Size()
-		}
-	}
-	return r, isAhead
+// readChanges is the watch.ReadFunc for this node's replicas.
+func (n *DataNode) readChanges(f watch.Followed, q history.Query) (watch.Batch, bool) {
+	return n.published.Changes(f, q, n.cfg.Clock)
 }

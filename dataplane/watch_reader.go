@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/partition"
@@ -20,6 +19,9 @@ const (
 	// watchReadTimeout is how long a watch waits for partitions that no node can serve. Then the client
 	// tries another node.
 	watchReadTimeout = 10 * time.Second
+	// silentReplicaWait is how long a watch waits for an unreachable replica when the others have dropped the changes
+	// that it needs. Then it starts over, because a dead node stays in the map for minutes.
+	silentReplicaWait = 3 * time.Second
 	// watchRetryInterval is the time between two attempts to get changes.
 	watchRetryInterval = 50 * time.Millisecond
 )
@@ -67,43 +69,44 @@ func (r *watchReader) Page(after []byte, offsetsOnly bool) (listing.Page, error)
 }
 
 // Changes implements watch.Reader. It asks this node's replica first, and then the others.
-func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error) {
+func (r *watchReader) Changes(p watch.Poll) (watch.Batch, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, watchReadTimeout)
 	defer cancel()
 
-	f := watch.Followed{Partition: id, IsKnown: true, At: watch.Offset{Lineage: lineage, Sequence: after}}
-	for {
+	id := p.Partitions[0].Partition
+	from := p.Partitions[0].At
+	startedAt := time.Now()
+	for ctx.Err() == nil {
 		m := r.cluster.Map()
-		if !m.Placed() || m.Partitions[id].Lineage != lineage {
-			return nil, watch.ErrNoHistory
+		if !m.Placed() || m.Partitions[id].Lineage != from.Lineage {
+			return watch.Batch{}, watch.ErrNoHistory
 		}
 
-		worthRetrying := 0 // how many replicas may provide the entries in a later attempt
-		for _, node := range nodesOf(m.Partitions[id].Replicas, r.cfg.NodeID) {
-			b, ok := r.changesAt(ctx, node, f)
+		nodes := nodesOf(m.Partitions[id].Replicas, r.cfg.NodeID)
+		missing := 0 // the replicas that have dropped the entries
+		for _, node := range nodes {
+			b, ok := r.watches.fetcher.fetch(ctx, node, p)
 			switch {
-			case !ok:
-				worthRetrying++ // the replica did not reply
-			case b.Lineage != lineage || b.Last <= after:
-				worthRetrying++ // the replica has not caught up with the offset
+			case !ok || b.Lineage != from.Lineage:
+				// The replica did not reply or has not caught up, so a later attempt may succeed.
 			case b.IsMissing:
-				// The replica has dropped the entries, so asking it again is pointless.
-			default:
-				count := min(uint64(len(b.Entries)), upTo-after)
-				return b.Entries[:count], nil
+				missing++
+			case b.Span() > 0:
+				return b, nil
 			}
 		}
 
-		if worthRetrying == 0 {
-			return nil, watch.ErrNoHistory
+		hasWaitedInVain := missing > 0 && time.Since(startedAt) > silentReplicaWait
+		if missing == len(nodes) || hasWaitedInVain {
+			return watch.Batch{}, watch.ErrNoHistory
 		}
-		if !wait.Sleep(ctx, watchRetryInterval) {
-			if r.ctx.Err() != nil {
-				return nil, context.Cause(r.ctx)
-			}
-			return nil, fmt.Errorf("no replica of %s has replied in time", id)
-		}
+		wait.Sleep(ctx, watchRetryInterval)
 	}
+
+	if r.ctx.Err() != nil {
+		return watch.Batch{}, context.Cause(r.ctx)
+	}
+	return watch.Batch{}, fmt.Errorf("no replica of %s has replied in time", id)
 }
 
 // nodesOf returns the nodes that host the replicas. This node comes first, because asking it costs no round trip.
@@ -118,30 +121,9 @@ func nodesOf(replicas []partition.Replica, self partition.NodeID) (nodes []parti
 	return nodes
 }
 
-// changesAt fetches a partition's changes from the replica on one node.
-func (r *watchReader) changesAt(ctx context.Context, node partition.NodeID, f watch.Followed) (watch.Batch, bool) {
-	if node == r.cfg.NodeID {
-		return r.published.Changes(f, r.cfg.Clock)
-	}
-
-	// The size of a batch is unknown until it has arrived, so the watch cannot reserve memory for it. The node limits
-	// the number of concurrent fetches instead.
-	if r.watches.fetches.Acquire(ctx, 1) != nil {
-		return watch.Batch{}, false
-	}
-	defer r.watches.fetches.Release(1)
-
-	replies := make(chan *watch.PollResult, 1)
-	poll := &watch.Poll{Partitions: []watch.Followed{f}}
-	r.links.Poll(node, poll, func(result *watch.PollResult) { replies <- result })
-	select {
-	case result := <-replies:
-		if result != nil && len(result.Batches) == 1 && result.Batches[0].Partition == f.Partition {
-			return result.Batches[0], true
-		}
-	case <-ctx.Done():
-	}
-	return watch.Batch{}, false
+// Skip implements watch.Reader.
+func (r *watchReader) Skip(p watch.Poll) ([]watch.Batch, error) {
+	return r.watches.fetcher.skip(r.ctx, p)
 }
 
 // Wait implements watch.Reader.

@@ -1,36 +1,36 @@
 package dataplane
 
 import (
+	"sync"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // watches feeds the watches of this node's clients with changes. It reads the changes from local replicas where it
-// can, and long-polls other nodes for the rest. The goroutine that executes run owns sources, isPolling, announcedAt
+// can, and long-polls other nodes for the rest. The goroutine that executes run owns sources, polled, announcedAt
 // and probedAt.
 type watches struct {
 	node        *DataNode
-	hub         *watch.Hub          // distributes the changes to the individual watches
-	sources     *watch.Sources      // chooses the replica that provides each partition's changes
-	fetches     *semaphore.Weighted // limits the batches that resuming watches fetch from other nodes at a time
-	isPolling   []bool              // by partition: a poll was sent to another node, which has not replied yet
-	replies     chan pollReply      // the channel has room for the replies to all polls
-	confirmedAt []atomic.Int64      // by partition: the replica.Time of the last reply from a serving replica
-	announcedAt replica.Time        // when the other nodes were last told that this node has watches
-	probedAt    time.Time           // when probe last looked for watched keys that may have expired
+	hub         *watch.Hub         // distributes the changes to the individual watches
+	sources     *watch.Sources     // chooses the replica that provides each partition's changes
+	fetcher     *fetcher           // reads what single watches have missed
+	hurried     sync.Map           // the set of nodes that have not replied to a Hurry yet
+	polled      []partition.NodeID // by partition: the node that was polled and has not replied yet, or ""
+	replies     chan pollReply     // the channel has room for the replies to all polls
+	confirmedAt []atomic.Int64     // by partition: the replica.Time of the last reply from a serving replica
+	announcedAt replica.Time       // when the other nodes were last told that this node has watches
+	probedAt    time.Time          // when probe last looked for watched keys that may have expired
 }
 
 // pollReply is the reply of a node to a poll. The result is nil if the node did not reply.
 type pollReply struct {
+	node   partition.NodeID
 	poll   *watch.Poll
 	result *watch.PollResult
 }
@@ -59,8 +59,6 @@ const (
 	// Within these bounds, the limit is half of Limits.ResponseMemory.
 	minWatchBacklog = 12 << 20
 	maxWatchBacklog = 64 << 20
-	// minFetches is the smallest size of watches.fetches. A batch may contain a value of the largest size.
-	minFetches = 4
 )
 
 func newWatches(n *DataNode, partitions int) *watches {
@@ -71,11 +69,11 @@ func newWatches(n *DataNode, partitions int) *watches {
 		node:        n,
 		hub:         watch.NewHub(partitions, backlog),
 		sources:     sources,
-		isPolling:   make([]bool, partitions),
+		fetcher:     newFetcher(n),
+		polled:      make([]partition.NodeID, partitions),
 		replies:     make(chan pollReply, partitions),
 		confirmedAt: make([]atomic.Int64, partitions),
 	}
-	w.fetches = semaphore.NewWeighted(max(minFetches, n.cfg.Limits.ResponseMemory/peer.MaxValue))
 	w.hub.Behind = w.behind
 	return w
 }
@@ -157,12 +155,12 @@ func (w *watches) feed(followed []watch.Followed) {
 	for _, f := range followed {
 		confirmedAt := replica.Time(w.confirmedAt[f.Partition].Load())
 		isConfirmed := now.Sub(confirmedAt) < confirmInterval
-		if w.isPolling[f.Partition] || (isConfirmed && !w.node.published.HasChanges(&f)) {
+		if w.polled[f.Partition] != "" || (isConfirmed && !w.node.published.HasChanges(&f)) {
 			continue
 		}
 
 		c := &m.Partitions[f.Partition]
-		local, hasLocal := w.node.published.Changes(f, w.node.cfg.Clock)
+		local, hasLocal := w.node.readChanges(f, watch.AllEntries())
 		node, found := w.sources.Choose(c, w.node.cfg.NodeID, hasLocal && local.IsServing)
 		switch {
 		case !found:
@@ -174,29 +172,49 @@ func (w *watches) feed(followed []watch.Followed) {
 				polls[node] = &watch.Poll{}
 			}
 			polls[node].Partitions = append(polls[node].Partitions, f)
-			w.isPolling[f.Partition] = true
+			w.polled[f.Partition] = node
 		}
 	}
-	w.sendPolls(polls)
+	w.sendPolls(polls, m.ClusterVersion)
 }
 
 // sendPolls sends each node its poll, without waiting for the reply. The polls time out together, at the next multiple
 // of pollInterval.
-func (w *watches) sendPolls(polls map[partition.NodeID]*watch.Poll) {
+func (w *watches) sendPolls(polls map[partition.NodeID]*watch.Poll, version partition.ClusterVersion) {
 	for node, p := range polls {
 		sinceLastMultiple := time.Duration(w.node.cfg.Clock()) % pollInterval
 		p.Wait = pollInterval - sinceLastMultiple
-		w.node.links.Poll(node, p, func(r *watch.PollResult) { w.replies <- pollReply{p, r} })
+		w.sources.BeginPoll(w.hub, node, p, version)
+		w.node.links.Poll(node, p, func(r *watch.PollResult) { w.replies <- pollReply{node, p, r} })
+	}
+	if watch.FiltersAt(version) {
+		w.hurry()
+	}
+}
+
+// hurry ends the polls that keep a watch from beginning. Otherwise they would wait for up to pollInterval, because
+// changes of unwatched keys do not end them.
+func (w *watches) hurry() {
+	for _, id := range w.hub.TakeAwaited() {
+		node := w.polled[id]
+		if node == "" {
+			continue
+		}
+		if _, isPending := w.hurried.LoadOrStore(node, nil); !isPending {
+			w.node.links.Poll(node, &watch.Poll{Kind: watch.Hurry}, func(*watch.PollResult) { w.hurried.Delete(node) })
+		}
 	}
 }
 
 // announce asks all nodes to keep their full history, because a watch may resume at any of them. The request is
-// encoded as a poll without partitions.
+// encoded as a poll without partitions. On the same schedule, announce drops the targets that nobody watches.
 func (w *watches) announce(m *partition.Map, now replica.Time) {
 	if w.announcedAt != replica.NoTime && now.Sub(w.announcedAt) < announceInterval {
 		return
 	}
 	w.announcedAt = now
+	w.hub.PruneTargets()
+
 	w.node.history.MarkWatched()
 	for i := range m.Nodes {
 		w.node.links.Poll(m.Nodes[i].ID, &watch.Poll{}, func(*watch.PollResult) {})
@@ -244,7 +262,7 @@ func (w *watches) takeLocal(f watch.Followed, b watch.Batch, c *partition.Config
 		// The batch ended before the replica's newest change, so read the next one.
 		f.At.Sequence = lastTaken
 		var ok bool
-		if b, ok = w.node.published.Changes(f, w.node.cfg.Clock); !ok {
+		if b, ok = w.node.readChanges(f, watch.AllEntries()); !ok {
 			return
 		}
 	}
@@ -264,9 +282,11 @@ func (w *watches) takeBatch(f watch.Followed, b *watch.Batch, c *partition.Confi
 
 // takeReply gives the hub the reply of another node.
 func (w *watches) takeReply(reply pollReply) {
+	defer w.sources.EndPoll(w.hub, reply.node, reply.poll, reply.result != nil)
+
 	unchanged := map[partition.ID]watch.Followed{}
 	for _, f := range reply.poll.Partitions {
-		w.isPolling[f.Partition] = false
+		w.polled[f.Partition] = ""
 		unchanged[f.Partition] = f
 	}
 

@@ -240,13 +240,13 @@ func TestFetchesOfMissedChangesAreLimited(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.Limits.ResponseMemory = 16 << 20 })
 		c.putAll(0, 8, "n1")
 		c.network.Delay("n2", "n1", delay)
-		r := &watchReader{backend: backend{c.node("n1")}}
+		fetcher := c.node("n1").watches.fetcher
 
 		began := time.Now()
 		var fetching sync.WaitGroup
 		for range rounds * minFetches {
 			fetching.Go(func() {
-				if _, ok := r.changesAt(t.Context(), "n2", watch.Followed{}); !ok {
+				if _, ok := fetcher.fetch(t.Context(), "n2", watch.Poll{Partitions: []watch.Followed{{}}}); !ok {
 					t.Error("got no batch")
 				}
 			})
@@ -254,6 +254,78 @@ func TestFetchesOfMissedChangesAreLimited(t *testing.T) {
 		fetching.Wait()
 		if got := int(time.Since(began) / delay); got != rounds {
 			t.Errorf("got %d round trips, want %d", got, rounds)
+		}
+	})
+}
+
+// The polls of a silent node time out once, instead of once for every watch.
+func TestSilentNodeDoesNotHoldUpFetches(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.Limits.ResponseMemory = 16 << 20 })
+		c.putAll(0, 8, "n1")
+		fetch := func() bool {
+			_, ok := c.node("n1").watches.fetcher.fetch(t.Context(), "n2", watch.Poll{Partitions: []watch.Followed{{}}})
+			return ok
+		}
+
+		c.network.Cut("n2", "n1")
+		began := time.Now()
+		var fetching sync.WaitGroup
+		for range 20 * minFetches {
+			fetching.Go(func() { fetch() })
+		}
+		fetching.Wait()
+		if took := time.Since(began); took >= 2*time.Second {
+			t.Errorf("the fetches took %v of simulated time, want one timeout", took)
+		}
+
+		c.network.HealAll()
+		waittest.Eventually(t, "a fetch from the node that is back", fetch)
+	})
+}
+
+// Unrelated values stay at their source from cluster version 4 on. Before that, nodes send only the polls of 0.3.0.
+func TestChangesAreFilteredAtTheirSource(t *testing.T) {
+	t.Parallel()
+	for version, entries := range map[partition.ClusterVersion]int{partition.ClusterVersion3: 2, partition.ClusterVersion4: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newClusterAt(t, version, 3, 1, func(*Config) {})
+			c.putAll(0, 1, "n1")
+			<-time.After(time.Second) // the secondaries apply the write
+			start, _ := c.node("n2").readChanges(watch.Followed{}, watch.AllEntries())
+			c.putAll(1, 3, "n1")
+			<-time.After(time.Second)
+
+			target := watch.Target{Text: "key-2"}
+			from := watch.Followed{IsKnown: true, At: watch.Offset{Lineage: start.Lineage, Sequence: start.Last}}
+			poll := watch.Poll{Kind: watch.Replay, Target: target.Digest(), Partitions: []watch.Followed{from}}
+			if b, _ := c.node("n1").watches.fetcher.fetch(t.Context(), "n2", poll); len(b.Entries) != entries || b.Span() != 2 {
+				t.Errorf("cluster version %d: got %+v, want %d of 2 entries", version, b, entries)
+			}
+		})
+	}
+}
+
+// A watch does not wait for the polls in flight to time out, although they lack its target.
+func TestNewWatchHurriesPolls(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, 8)
+		c.putAll(0, 20, "n1")
+		startWatch(t, c.node("n1"), "").awaitKeys(0, 20)
+
+		errSynced := errors.New("synced")
+		began := time.Now()
+		for i := range 10 {
+			q := watch.Request{Target: watch.Target{Text: fmt.Sprint("new-", i)}}
+			err := backend{c.node("n1")}.Watch(t.Context(), q, func(*watch.Content) error { return errSynced })
+			if !errors.Is(err, errSynced) {
+				t.Fatal(err)
+			}
+		}
+		if took := time.Since(began); took > pollInterval {
+			t.Errorf("10 watches took %v of simulated time to begin, want less than one poll", took)
 		}
 	})
 }

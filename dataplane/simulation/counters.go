@@ -214,6 +214,9 @@ const (
 	watchesSynced
 	watchesResumed
 	watchesRestarted
+	batchesFiltered
+	pollsHurried
+	pollsRejected
 	changesWatched
 	pointsInTimeFound
 	holdsOver

@@ -53,6 +53,11 @@ func (w *world) startWatchers() {
 func (t *watcher) connect() {
 	w := t.w
 	n := w.nodes[w.pick(w.profile.nodes)]
+
+	// Joining another watcher adds a target to a hub whose polls are in flight.
+	if other := w.watchers[w.pick(len(w.watchers))]; other.p != nil {
+		n = other.p.n
+	}
 	if !n.up || n.process.currentMap == nil || len(n.process.currentMap.Partitions) == 0 {
 		w.after(100*time.Millisecond, t.connect)
 		return
@@ -168,52 +173,41 @@ func (r *watchReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
 	return nil
 }
 
-// Changes asks the current replicas, one after another, until one has the entries.
-func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error) {
-	from := watch.Offset{Lineage: lineage, Sequence: after}
-	replied := 0
-	for _, c := range r.p.currentMap.Partitions[id].Replicas {
-		b, err := r.awaitBatch(c.Node, id, from)
-		switch {
-		case err != nil:
-			return nil, err
-		case b == nil:
-			continue
-		case b.Lineage == lineage && len(b.Entries) > 0:
-			n := min(uint64(len(b.Entries)), upTo-after)
-			return b.Entries[:n], nil
-		}
-		replied++
-	}
-
-	if replied == 0 {
-		return nil, errStopped // the client tries another node
-	}
-	return nil, watch.ErrNoHistory
+// poll returns the batches with which a node replies, if it does.
+func (r *watchReader) poll(node partition.NodeID, poll watch.Poll) (batches []watch.Batch, _ error) {
+	err := r.await(func(resume func()) {
+		r.p.sendPoll(node, poll, func(result *watch.PollResult) {
+			if result != nil {
+				batches = result.Batches
+			}
+			resume()
+		})
+	})
+	return batches, err
 }
 
-// awaitBatch asks one node for the entries after an offset. The batch is nil if the node lacks the replica, or does
-// not reply in time.
-func (r *watchReader) awaitBatch(node partition.NodeID, id partition.ID, from watch.Offset) (*watch.Batch, error) {
-	var batch *watch.Batch
-	err := r.await(func(resume func()) {
-		done := false
-		finishOnce := func(reply *watch.Batch) {
-			if !done {
-				done = true
-				batch = reply
-				resume()
-			}
+// Changes asks the current replicas, one after another, until one has the entries.
+func (r *watchReader) Changes(poll watch.Poll) (watch.Batch, error) {
+	failure := errStopped // if no replica replies, the client tries another node
+	for _, c := range r.p.currentMap.Partitions[poll.Partitions[0].Partition].Replicas {
+		batches, err := r.poll(c.Node, poll)
+		switch {
+		case err != nil:
+			return watch.Batch{}, err
+		case len(batches) == 0:
+		case batches[0].Span() > 0:
+			return batches[0], nil
+		default:
+			failure = watch.ErrNoHistory
 		}
+	}
+	return watch.Batch{}, failure
+}
 
-		r.p.later(feedTimeout, func() { finishOnce(nil) })
-		if node == r.p.n.id {
-			r.p.later(0, func() { finishOnce(r.p.readBatch(id, from)) })
-			return
-		}
-		r.p.askForEntries(r.p.machineIndexOf(node), id, from, finishOnce)
-	})
-	return batch, err
+// Skip asks a random node, which may lack some of the replicas or lag behind.
+func (r *watchReader) Skip(poll watch.Poll) ([]watch.Batch, error) {
+	w := r.p.n.w
+	return r.poll(w.nodes[w.pick(w.profile.nodes)].id, poll)
 }
 
 // Page reads each partition at some moment, as lists do, and merges what it found.

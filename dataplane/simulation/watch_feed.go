@@ -13,11 +13,18 @@ type watchFeeds struct {
 	hub     *watch.Hub
 	log     *history.Log
 	sources *watch.Sources
-	asked   []instant // for each partition, when the pending request to a replica was sent, or never
+	asked   []partition.NodeID // for each partition, the node whose reply is pending, or ""
+
+	subscribers map[*process]*watch.Subscriber
 }
 
-// feedTimeout is how long a process waits for another one's entries.
-const feedTimeout = 500 * time.Millisecond
+const (
+	// feedTimeout is how long a process waits for another one's entries.
+	feedTimeout = 500 * time.Millisecond
+	// pollWait is how long a replica waits for a change before it replies to a poll, in steps of pollStep.
+	pollWait = 150 * time.Millisecond
+	pollStep = 30 * time.Millisecond
+)
 
 func (w *world) newWatchFeeds() watchFeeds {
 	const backlogBytes = 1 << 20
@@ -25,7 +32,9 @@ func (w *world) newWatchFeeds() watchFeeds {
 		hub:     watch.NewHub(w.settings.Partitions, backlogBytes),
 		log:     history.NewLog(w.profile.historyBytes),
 		sources: watch.NewSources(),
-		asked:   make([]instant, w.settings.Partitions),
+		asked:   make([]partition.NodeID, w.settings.Partitions),
+
+		subscribers: map[*process]*watch.Subscriber{},
 	}
 }
 
@@ -40,8 +49,8 @@ func (p *process) feedWatches() {
 	}
 
 	for _, f := range p.watches.hub.Followed(nil) {
-		if at := p.watches.asked[f.Partition]; at != never && w.now < at.add(feedTimeout) {
-			continue // the reply to the previous request may still arrive
+		if p.watches.asked[f.Partition] != "" {
+			continue // the reply to the previous poll may still arrive
 		}
 
 		node, ok := p.watches.sources.Choose(&p.currentMap.Partitions[f.Partition], p.n.id, p.serves(f.Partition))
@@ -49,17 +58,44 @@ func (p *process) feedWatches() {
 		case !ok:
 			// No replica can be asked, so the next round tries again.
 		case node == p.n.id:
-			p.takeBatch(f, p.readBatch(f.Partition, f.At))
+			if b, ok := p.readBatch(f, watch.AllEntries()); ok {
+				p.takeBatch(f, &b)
+			}
 		default:
-			p.watches.asked[f.Partition] = w.now
-			p.askForEntries(p.machineIndexOf(node), f.Partition, f.At, func(b *watch.Batch) {
-				p.watches.asked[f.Partition] = never
-				p.takeBatch(f, b)
-			})
+			p.followAt(node, f)
 		}
 	}
 
+	for _, id := range p.watches.hub.TakeAwaited() {
+		if node := p.watches.asked[id]; node != "" {
+			p.sendPoll(node, watch.Poll{Kind: watch.Hurry}, func(*watch.PollResult) {})
+		}
+	}
+
+	const pruneChance = 0.05
+	if w.chance(pruneChance) {
+		p.watches.hub.PruneTargets()
+	}
 	p.watches.hub.Flush(p.wallTime())
+}
+
+// followAt polls another node for the changes of a partition that concern this process's watches.
+func (p *process) followAt(node partition.NodeID, f watch.Followed) {
+	feeds := &p.watches
+	poll := watch.Poll{Partitions: []watch.Followed{f}, Wait: pollWait}
+	feeds.asked[f.Partition] = node
+	feeds.sources.BeginPoll(feeds.hub, node, &poll, p.currentMap.ClusterVersion)
+
+	p.sendPoll(node, poll, func(r *watch.PollResult) {
+		if r != nil && len(r.Batches) > 0 {
+			if r.Batches[0].Skipped > 0 {
+				p.n.w.coverage[batchesFiltered]++
+			}
+			p.takeBatch(poll.Partitions[0], &r.Batches[0])
+		}
+		feeds.sources.EndPoll(feeds.hub, node, &poll, r != nil)
+		feeds.asked[f.Partition] = ""
+	})
 }
 
 // serves reports whether the process's replica may serve reads.
@@ -69,36 +105,75 @@ func (p *process) serves(id partition.ID) bool {
 }
 
 func (p *process) takeBatch(f watch.Followed, b *watch.Batch) {
-	if b != nil {
-		c := &p.currentMap.Partitions[f.Partition]
-		p.watches.sources.Take(p.watches.hub, f, b, c, p.n.id, p.serves(f.Partition))
-	}
+	c := &p.currentMap.Partitions[f.Partition]
+	p.watches.sources.Take(p.watches.hub, f, b, c, p.n.id, p.serves(f.Partition))
 }
 
-// readBatch returns what the process's replica knows, or nil if the process has no replica.
-func (p *process) readBatch(id partition.ID, at watch.Offset) *watch.Batch {
-	state := p.states[id]
-	view := p.views[id]
+// readBatch is the watch.ReadFunc of the process.
+func (p *process) readBatch(f watch.Followed, q history.Query) (watch.Batch, bool) {
+	state := p.states[f.Partition]
+	view := p.views[f.Partition]
 	if state == nil || view == nil || p.isFenced() {
-		return nil
+		return watch.Batch{}, false
 	}
-	b := watch.ReadBatch(id, view.Lineage, state.history, at)
-	return &b
+	return watch.ReadBatch(f.Partition, view.Lineage, state.history, f.At, q), true
 }
 
-// askForEntries asks another process. The reply may get lost.
-func (p *process) askForEntries(to int, id partition.ID, at watch.Offset, reply func(*watch.Batch)) {
-	w := p.n.w
-	other := w.nodes[to]
-	w.net.sendOnce(p.n.index, to, func() {
-		if !other.up {
-			return
+// sendPoll polls a node, which may be the process's own. It calls done once, with nil if the poll is rejected or if
+// the reply does not arrive in time.
+func (p *process) sendPoll(node partition.NodeID, poll watch.Poll, done func(*watch.PollResult)) {
+	if node == p.n.id {
+		p.later(0, func() { p.replyWhenDue(&poll, done) })
+		return
+	}
+
+	isDone := false
+	finish := func(r *watch.PollResult) {
+		if !isDone {
+			isDone = true
+			done(r)
 		}
-		q := other.process
-		q.later(0, func() {
-			b := q.readBatch(id, at)
-			deliver := func() { p.later(0, func() { reply(b) }) }
-			w.net.sendOnce(to, p.n.index, deliver)
-		})
+	}
+	p.later(poll.Wait+feedTimeout, func() { finish(nil) })
+
+	w := p.n.w
+	to := p.machineIndexOf(node)
+	reply := func(r *watch.PollResult) {
+		w.net.sendOnce(to, p.n.index, func() { p.later(0, func() { finish(r) }) })
+	}
+	w.net.sendOnce(p.n.index, to, func() {
+		if other := w.nodes[to]; other.up {
+			q := other.process
+			q.later(0, func() { q.receivePoll(p, &poll, reply) })
+		}
 	})
+}
+
+func (p *process) receivePoll(from *process, poll *watch.Poll, reply func(*watch.PollResult)) {
+	if p.watches.subscribers[from] == nil {
+		p.watches.subscribers[from] = &watch.Subscriber{}
+	}
+	if !p.watches.subscribers[from].Accept(poll) {
+		p.n.w.coverage[pollsRejected]++
+		reply(nil)
+		return
+	}
+	p.replyWhenDue(poll, reply)
+}
+
+// replyWhenDue reads for a poll repeatedly, until there is a change for it, it is hurried, or its time is up.
+func (p *process) replyWhenDue(poll *watch.Poll, reply func(*watch.PollResult)) {
+	select {
+	case <-poll.Hurried():
+		p.n.w.coverage[pollsHurried]++
+		poll.Wait = 0
+	default:
+	}
+
+	if r, isDue := poll.Read(p.readBatch, watch.MaxBatchBytes); isDue || poll.Wait <= 0 {
+		reply(r)
+		return
+	}
+	poll.Wait -= pollStep
+	p.later(pollStep, func() { p.replyWhenDue(poll, reply) })
 }

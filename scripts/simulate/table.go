@@ -248,6 +248,14 @@ var nodeRules = []rule{
 		}}},
 	{"10 a watch begins before a change that another client has seen", []edit{{watchDir + "catch_up.go",
 		"if now != nil && (at == nil || now.covers(at)) {", "if now != nil {"}}},
+	{"10 filter: a new watch does not wait for the polls that lack its target", []edit{{watchDir + "target_list.go",
+		"isOmitted := f.omits(g)", "isOmitted := false"}}},
+	{"10 filter: a poll is served although earlier targets were lost", []edit{{watchDir + "filter.go",
+		"if p.After.Count > s.known.Count {", "if false {"}}},
+	{"10 filter: a pruned list of targets keeps its generation", []edit{{watchDir + "target_list.go",
+		"known = ListPosition{Generation: list.generation}", "known.Count = min(known.Count, len(list.digests))"}}},
+	{"10 filter: a resumed watch skips past its first change", []edit{{watchDir + "skip.go",
+		"at.List[i].Sequence+b.Skipped,", "at.List[i].Sequence+b.Skipped+1,"}}},
 }
 
 // lateDuplicateRules need a duplicate that is too rare: thousands of schedules may pass without one.

@@ -27,6 +27,7 @@ func samples() map[string][]byte {
 	ids := []partition.ID{1, 300}
 	tag := entry.ETag{Lineage: 2, Sequence: 3}
 	key := []byte("key")
+	digest := (&watch.Target{Text: "key", IsKey: true}).Digest()
 	put := &entry.Entry{
 		Position: entry.Position{Sequence: 4, Epoch: 5},
 		Kind:     entry.Put,
@@ -104,6 +105,17 @@ func samples() map[string][]byte {
 		"poll": wire.AppendPoll(nil, &watch.Poll{
 			Wait:       4,
 			Partitions: []watch.Followed{{Partition: 5}, {Partition: 6, IsKnown: true, At: watch.Offset(tag)}},
+		}),
+		"poll that follows": wire.AppendPoll(nil, &watch.Poll{
+			Kind:  watch.Follow,
+			After: watch.ListPosition{Generation: 2, Count: 3},
+			Added: []watch.Digest{digest},
+		}),
+		"poll that replays": wire.AppendPoll(nil, &watch.Poll{Kind: watch.Replay, Target: digest}),
+		"poll that skips":   wire.AppendPoll(nil, &watch.Poll{Kind: watch.Skip, Target: digest}),
+		"poll that hurries": wire.AppendPoll(nil, &watch.Poll{Kind: watch.Hurry}),
+		"changes with gaps": wire.AppendPollResult(nil, &watch.PollResult{
+			Batches: []watch.Batch{{Skipped: 2, Cost: 3}},
 		}),
 		"changes": wire.AppendPollResult(nil, &watch.PollResult{Others: ids, Batches: []watch.Batch{
 			{Partition: 2, Lineage: 3, Last: 4, IsServing: true, Entries: []*entry.Entry{put}},

@@ -66,7 +66,7 @@ func (w *fakeWatches) feed() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, f := range w.hub.Followed(nil) {
-		b := watch.ReadBatch(f.Partition, w.lineage, w.histories[f.Partition], f.At)
+		b := watch.ReadBatch(f.Partition, w.lineage, w.histories[f.Partition], f.At, watch.AllEntries())
 		if w.hub.Take(f, &b) {
 			w.hub.Restart(f.Partition)
 		}
@@ -157,12 +157,21 @@ func (r *fakeReader) Page(after []byte, one bool) (listing.Page, error) {
 	return page, nil
 }
 
-func (r *fakeReader) Changes(id partition.ID, _ uint32, after, upTo uint64) ([]*entry.Entry, error) {
-	entries, ok := r.watches.histories[id].After(after, 1<<20)
-	if !ok {
-		return nil, watch.ErrNoHistory
+func (r *fakeReader) readBatch(f watch.Followed, q history.Query) (watch.Batch, bool) {
+	return watch.ReadBatch(f.Partition, f.At.Lineage, r.watches.histories[f.Partition], f.At, q), true
+}
+
+func (r *fakeReader) Changes(p watch.Poll) (watch.Batch, error) {
+	result, _ := p.Read(r.readBatch, watch.MaxBatchBytes)
+	if result.Batches[0].Span() == 0 {
+		return watch.Batch{}, watch.ErrNoHistory
 	}
-	return entries[:min(uint64(len(entries)), upTo-after)], nil
+	return result.Batches[0], nil
+}
+
+func (r *fakeReader) Skip(p watch.Poll) ([]watch.Batch, error) {
+	result, _ := p.Read(r.readBatch, watch.MaxBatchBytes)
+	return result.Batches, nil
 }
 
 func (r *fakeReader) Wait(ready <-chan struct{}, atMost time.Duration) error {

@@ -188,6 +188,56 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	return e, r.Rest(), nil
 }
 
+// PeekKey returns the key of an encoded Put or Delete. It is several times faster than DecodeEntry, but does not verify
+// the checksum, so use it only on encodings that have never left memory. ok is false for other kinds of entries.
+func PeekKey(b []byte) (key []byte, ok bool) {
+	const fixedBytes = 3 // the kind, the flags and the cluster version
+	const idBytes = 8
+	if len(b) < fixedBytes || (Kind(b[0]) != Put && Kind(b[0]) != Delete) {
+		return nil, false
+	}
+
+	flags := b[1]
+	at := skipUvarints(b, fixedBytes, 3) // the sequence, the epoch and the logged time
+	if flags&flagExpires != 0 {
+		at = skipUvarints(b, at, 1)
+	}
+	if flags&flagIdempotency != 0 {
+		at += len(IdempotencyID{}) + len(Fingerprint{})
+	}
+	if flags&flagRequest != 0 {
+		at = skipUvarints(b, at+idBytes, 1) // the origin and its incarnation
+		at = skipUvarints(b, at+idBytes, 2) // the incarnation ID, the counter and the lowest open request
+	}
+	if flags&flagFormat != 0 {
+		at = skipUvarints(b, at, 1) + lengthAt(b, at)
+	}
+
+	start := skipUvarints(b, at, 2) // the lengths of the key and the value
+	end := start + lengthAt(b, at)
+	if end >= len(b) {
+		return nil, false
+	}
+	return b[start:end], true
+}
+
+// skipUvarints returns the offset after n varints that begin at an offset. It stops at the end of b.
+func skipUvarints(b []byte, at, n int) int {
+	const continuationBit = 0x80
+	for ; n > 0 && at < len(b); at++ {
+		if b[at] < continuationBit {
+			n--
+		}
+	}
+	return at
+}
+
+// lengthAt returns the varint at an offset, capped at the length of b.
+func lengthAt(b []byte, at int) int {
+	length, _ := binary.Uvarint(b[min(at, len(b)):])
+	return int(min(length, uint64(len(b))))
+}
+
 // decodeTransaction decodes the entry's value. The result shares memory with that value.
 func (e *Entry) decodeTransaction() error {
 	var w codec.Walker

@@ -145,3 +145,20 @@ func TestRestoredResultKeepsItsTime(t *testing.T) {
 		}
 	}
 }
+
+func TestPeekKey(t *testing.T) {
+	t.Parallel()
+	full := Entry{Kind: Put, Key: make([]byte, 300), Expires: 1 << 40, Idempotency: &Idempotency{}, Format: "a/b", LowestOpen: 300}
+	for _, e := range append(examples(), full) {
+		b := e.AppendTo(nil)
+		key, ok := PeekKey(b)
+		if want := e.Kind == Put || e.Kind == Delete; ok != want || (ok && string(key) != string(e.Key)) {
+			t.Errorf("%+v: got %q, %t", e, key, ok)
+		}
+		for size := range b {
+			if key, ok := PeekKey(b[:size]); ok && string(key) != string(e.Key) {
+				t.Errorf("%d bytes of %+v: got %q", size, e, key)
+			}
+		}
+	}
+}

@@ -6,7 +6,6 @@
 package history
 
 import (
-	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -190,74 +189,6 @@ func (h *History) dropUpTo(sequence uint64) {
 		n++
 	}
 	h.blocks = h.blocks[n:]
-}
-
-// After returns the applied entries that follow a sequence. It stops at about maxBytes, but returns at least one entry
-// if there is any. The result is false if some of the entries were already dropped, or if the replica has not applied
-// that sequence yet.
-func (h *History) After(sequence uint64, maxBytes int) ([]*entry.Entry, bool) {
-	kept, ok := h.keptAfter(sequence, maxBytes)
-	if !ok {
-		return nil, false
-	}
-
-	entries := make([]*entry.Entry, len(kept))
-	for i := range kept {
-		if kept[i].large != nil {
-			entries[i] = kept[i].large
-			continue
-		}
-		e, _, err := entry.DecodeEntry(kept[i].encoded)
-		if err != nil {
-			return nil, false // a bit has changed in memory
-		}
-		entries[i] = &e
-	}
-	return entries, true
-}
-
-// keptAfter is the part of After that needs the lock. It leaves the decoding to its caller.
-func (h *History) keptAfter(sequence uint64, maxBytes int) (kept []keptEntry, ok bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-
-	last := h.last.Load()
-	if sequence == last {
-		return nil, true
-	}
-	isDropped := !h.keepsEntries() || sequence+1 < h.first
-	if isDropped || sequence > last {
-		return nil, false
-	}
-
-	next := sequence + 1
-	size := 0
-	i := sort.Search(len(h.blocks), func(i int) bool { return h.blocks[i].end() > next })
-	for ; next <= last; next++ {
-		if next == h.blocks[i].end() {
-			i++
-		}
-		one := keptEntry{encoded: h.blocks[i].get(next), large: h.blocks[i].large}
-		size += one.size()
-		if size > maxBytes && len(kept) > 0 {
-			break
-		}
-		kept = append(kept, one)
-	}
-	return kept, true
-}
-
-// keptEntry is an entry of a block. One of its fields is set.
-type keptEntry struct {
-	encoded []byte
-	large   *entry.Entry
-}
-
-func (k keptEntry) size() int {
-	if k.large != nil {
-		return k.large.Size()
-	}
-	return len(k.encoded)
 }
 
 // largeValue is the size from which the history shares a value with the memtable instead of copying it. Copying values

@@ -48,23 +48,37 @@ func (w *watch) catchUp(isNew bool) (*message, error) {
 		}
 
 		startedAt := w.reader.Now()
-		if err := w.sendMissed(hubOffsets, isNew); err != nil {
+		hasSent, err := w.sendMissed(hubOffsets, isNew)
+		if err != nil {
 			return nil, err
 		}
 		w.request.Memory.releaseData()
 		w.at = hubOffsets
 
-		if w.reader.Now().Sub(startedAt) < closeBehind {
+		// A quiet target has few messages waiting, however long it took to skip the changes of other keys.
+		if !hasSent || w.reader.Now().Sub(startedAt) < closeBehind {
 			return last, nil
 		}
 	}
 }
 
-// sendMissed sends the changes between the client's offsets and later ones. For isNew, see catchUp.
-func (w *watch) sendMissed(upTo *Offsets, isNew bool) error {
+// sendMissed sends the changes between the client's offsets and later ones, and reports whether there were any.
+// For isNew, see catchUp.
+func (w *watch) sendMissed(upTo *Offsets, isNew bool) (hasSent bool, err error) {
 	at := &Offsets{First: upTo.First, List: slices.Clone(w.at.List)}
 	cursorAt := w.reader.Now()
-	hasSent := false
+	sendCursorIfDue := func() error {
+		now := w.reader.Now()
+		if isNew || now.Sub(cursorAt) < cursorInterval {
+			return nil
+		}
+		cursorAt = now
+		return w.flush(&Offsets{First: at.First, List: slices.Clone(at.List)}, hasSent)
+	}
+
+	if err := w.skipUnrelated(at, upTo, sendCursorIfDue); err != nil {
+		return false, err
+	}
 	for i := range upTo.List {
 		id := upTo.First + partition.ID(i)
 		err := w.eachChange(id, at.List[i], upTo.List[i], func(next Offset, changes []Event) error {
@@ -72,44 +86,36 @@ func (w *watch) sendMissed(upTo *Offsets, isNew bool) error {
 			if err := w.queue(changes); err != nil {
 				return err
 			}
-
 			at.List[i] = next
-			now := w.reader.Now()
-			isCursorDue := hasSent && now.Sub(cursorAt) >= cursorInterval
-			if isCursorDue && !isNew {
-				cursorAt = now
-				return w.flush(&Offsets{First: at.First, List: slices.Clone(at.List)}, backlogContinues)
-			}
-			return nil
+			return sendCursorIfDue()
 		})
 		if err != nil {
-			return err
+			return false, err
 		}
 	}
 
 	// A new client must wait for its first cursor, and a client that has missed nothing can keep the one it has.
 	if isNew || !hasSent {
-		return w.flush(nil, backlogContinues)
+		return hasSent, w.flush(nil, backlogContinues)
 	}
-	return w.flush(upTo, backlogEnds)
+	return true, w.flush(upTo, backlogEnds)
 }
 
-// eachChange reads the target's changes in a partition between two offsets. It passes them to f in batches, each with
-// the offset at the end of that batch.
-func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset, changes []Event) error) error {
+// eachChange reads the target's changes in a partition between two offsets. It passes them to take in batches, each
+// with the offset at the end of that batch.
+func (w *watch) eachChange(id partition.ID, from, to Offset, take func(next Offset, changes []Event) error) error {
 	if from.Lineage != to.Lineage {
 		return ErrNoHistory
 	}
 	for from.Sequence < to.Sequence {
-		entries, err := w.reader.Changes(id, from.Lineage, from.Sequence, to.Sequence)
+		f := Followed{Partition: id, IsKnown: true, At: from}
+		b, err := w.reader.Changes(Poll{Kind: Replay, Target: w.request.Digest(), Partitions: []Followed{f}})
 		if err != nil {
 			return err
 		}
-
-		changes, next, err := w.matchingChanges(id, from, entries)
-		if err != nil {
-			return err
-		}
+		end := min(from.Sequence+b.Span(), to.Sequence)
+		cost := b.Cost
+		changes := w.changesIn(&b, end)
 
 		// A watch must not hold changes while it waits for their memory, so it reads them again afterwards.
 		if size := w.queuedSize + sizeOf(changes); !w.request.Memory.coversChanges(size) {
@@ -122,33 +128,31 @@ func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset,
 			changes[i].Write = changes[i].Write.Clone() // a copy does not keep the neighbouring entries in memory
 		}
 
-		if err := f(next, changes); err != nil {
+		from.Sequence = end
+		if err := take(from, changes); err != nil {
 			return err
 		}
-		from = next
+		if err := w.charge(cost); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// matchingChanges returns the target's changes among the entries, and the offset of the last entry. It fails with
-// ErrNoHistory unless the entries follow from without a gap.
-func (w *watch) matchingChanges(
-	id partition.ID, from Offset, entries []*entry.Entry,
-) (changes []Event, next Offset, _ error) {
-	next = from
-	for _, e := range entries {
-		if e.Sequence != next.Sequence+1 {
-			return nil, Offset{}, ErrNoHistory
+// changesIn returns the target's changes in a batch, up to a sequence.
+func (w *watch) changesIn(b *Batch, upTo uint64) (changes []Event) {
+	for _, e := range b.Entries {
+		if e.Sequence > upTo {
+			break
 		}
-		next.Sequence = e.Sequence
-
 		for i := range e.WriteCount() {
 			if write := e.Write(i); w.request.matches(write) {
-				changes = append(changes, Event{Kind: Changed, Partition: id, Lineage: from.Lineage, Write: write})
+				change := Event{Kind: Changed, Partition: b.Partition, Lineage: b.Lineage, Write: write}
+				changes = append(changes, change)
 			}
 		}
 	}
-	return changes, next, nil
+	return changes
 }
 
 // queue adds events to the next message. If that fills the message, queue sends it without a cursor.
@@ -198,7 +202,13 @@ func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
 	var interval time.Duration // the pause before the next check
 	var outage time.Duration   // how long this call has waited for unknown offsets
 	for waited := time.Duration(0); ; waited += interval {
+		// The order matters: the group's messages are complete only after the polls without its target have ended.
+		isCovered := w.group.await(at)
 		last, now := w.group.flushToTail(w.reader.Now()) // now is the hub's current offsets
+		if !isCovered {
+			now = nil
+		}
+
 		interval = hubCheckInterval
 		if now == nil { // the offset of some partition is unknown
 			interval = min(max(interval, outage/outageShare), maxUnknownInterval)

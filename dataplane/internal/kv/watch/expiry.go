@@ -41,8 +41,8 @@ func (h *Hub) DueProbes(now time.Time) (probes []Probe) {
 	for _, g := range h.groups {
 		s := &g.probes
 		isDue := g.target.IsKey && !s.isIdle && !now.Before(s.dueAt)
-		// Until the hub knows the partition's offset, it could miss a write that follows the probe.
-		if !isDue || !h.feeds[g.first].isKnown {
+		// Until the hub knows the partition's offset and polls for the key, it could miss a write after the probe.
+		if f := &h.feeds[g.first]; !isDue || !f.isKnown || f.omits(g) {
 			continue
 		}
 

@@ -2,7 +2,6 @@ package watch
 
 import (
 	"slices"
-	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
@@ -17,33 +16,15 @@ type Batch struct {
 	Partition partition.ID
 	Lineage   uint32
 	Last      uint64         // the last entry that the replica has applied
-	Entries   []*entry.Entry // the entries after the requested offset
+	Entries   []*entry.Entry // the entries after the requested offset, without the skipped ones
+	Skipped   uint64         // how many entries were left out because they concern no target of the poll
+	Cost      int            // the work of skipping them: see history.Selection
 	IsMissing bool           // the replica has already dropped the entries after that offset
 	IsServing bool           // the replica may serve reads now, so Last is up to date
 }
 
-// Poll asks a node for the new entries of followed partitions.
-type Poll struct {
-	Partitions []Followed
-	// Wait is how long the node may wait for a change.
-	Wait time.Duration
-}
-
-// PollResult is the reply to a Poll. If a partition is in neither list, its replica is serving and nothing changed.
-type PollResult struct {
-	Batches []Batch
-	Others  []partition.ID // the partitions that the reply does not cover
-}
-
-// EntryBytes returns the size of all entries.
-func (r *PollResult) EntryBytes() (size int) {
-	for i := range r.Batches {
-		for _, e := range r.Batches[i].Entries {
-			size += e.Size()
-		}
-	}
-	return size
-}
+// Span returns how many consecutive entries the batch covers, including the skipped ones.
+func (b *Batch) Span() uint64 { return uint64(len(b.Entries)) + b.Skipped }
 
 // IsAheadOf reports whether the batch contains news for a follower at f.
 func (b *Batch) IsAheadOf(f *Followed) bool {
@@ -51,13 +32,16 @@ func (b *Batch) IsAheadOf(f *Followed) bool {
 }
 
 // ReadBatch reads the entries after an offset from a replica's history.
-func ReadBatch(id partition.ID, lineage uint32, h *history.History, after Offset) Batch {
+func ReadBatch(id partition.ID, lineage uint32, h *history.History, after Offset, q history.Query) Batch {
 	b := Batch{Partition: id, Lineage: lineage, Last: h.Last()}
 	if after.Lineage != lineage || after.Sequence >= b.Last {
 		return b
 	}
-	entries, ok := h.After(after.Sequence, MaxBatchBytes)
-	b.Entries = entries
+
+	selection, ok := h.Select(after.Sequence, q)
+	b.Entries = selection.Entries
+	b.Skipped = selection.Skipped
+	b.Cost = selection.Cost
 	b.IsMissing = !ok
 	return b
 }
@@ -72,7 +56,7 @@ func (h *Hub) Take(f Followed, b *Batch) (isMissing bool) {
 	case b.IsMissing:
 		return true
 	default:
-		h.Advance(b.Partition, b.Lineage, b.Entries)
+		h.advance(f, b)
 	}
 	return false
 }
@@ -82,11 +66,34 @@ type Sources struct {
 	// Connected reports whether another node is reachable. If it is nil, all nodes are.
 	Connected func(partition.NodeID) bool
 
-	misses map[partition.ID]int // replicas in a row that lacked the next entries
+	misses map[partition.ID]int              // replicas in a row that lacked the next entries
+	sent   map[partition.NodeID]ListPosition // the targets that each node was sent
 }
 
 // NewSources returns a Sources that starts with each partition's preferred replica.
-func NewSources() *Sources { return &Sources{misses: map[partition.ID]int{}} }
+func NewSources() *Sources {
+	return &Sources{misses: map[partition.ID]int{}, sent: map[partition.NodeID]ListPosition{}}
+}
+
+// BeginPoll restricts a poll for another node to the targets of the hub's watches, if the cluster version allows it.
+// A partition may be in only one poll at a time.
+func (s *Sources) BeginPoll(h *Hub, node partition.NodeID, p *Poll, v partition.ClusterVersion) {
+	if FiltersAt(v) {
+		s.sent[node] = h.beginPoll(p, s.sent[node])
+	}
+}
+
+// EndPoll must follow each BeginPoll, after the batches of the reply were passed to Take. If there was no reply, the
+// node may have lost the targets, so its next poll names all of them.
+func (s *Sources) EndPoll(h *Hub, node partition.NodeID, p *Poll, hasReply bool) {
+	h.endPoll(p)
+	if !hasReply {
+		delete(s.sent, node)
+	}
+}
+
+// FiltersAt reports whether the nodes of a cluster understand every PollKind.
+func FiltersAt(v partition.ClusterVersion) bool { return v >= partition.ClusterVersion4 }
 
 // Choose returns the node to ask for a partition's next entries: this node if its replica serves, else
 // the primary. Each time a replica lacks those entries, Choose moves on to the next in-sync replica. ok is false if no

@@ -14,6 +14,7 @@ type group struct {
 	first   partition.ID // the first partition of the target's range
 	count   int          // the number of partitions in that range
 	watches int
+	listed  *listedTarget
 
 	tail        *message  // the newest message
 	pending     []Event   // the events that are not in a message yet
@@ -39,7 +40,7 @@ func (h *Hub) join(t Target) *group {
 
 	g := h.groups[t]
 	if g == nil {
-		g = &group{hub: h, target: t, tail: newMessage(nil)}
+		g = &group{hub: h, target: t, tail: newMessage(nil), listed: h.targets.add(t.Digest())}
 		g.first, g.count = t.Range(len(h.feeds))
 		h.groups[t] = g
 		h.index.add(g)
@@ -66,6 +67,11 @@ func (g *group) leave() {
 
 	delete(h.groups, g.target)
 	h.index.remove(g)
+	g.listed.groups--
+	if len(h.targets.digests) > 2*len(h.groups)+spareTargets {
+		h.targets.prune()
+	}
+
 	for i := range g.count {
 		if f := &h.feeds[int(g.first)+i]; f.groups == 1 {
 			*f = feed{} // no other group needs the partition, so its offset would become stale

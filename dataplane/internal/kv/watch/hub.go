@@ -29,21 +29,22 @@ const encodingShare = 4
 
 // Hub passes committed entries to the watches of a node. Watches of the same key or prefix form a group, and share its
 // messages. The hub does no I/O. Its driver, which is the data node or the simulator, calls Followed, reads the entries
-// of these partitions, and calls Begin, Advance and Flush. All methods are safe for concurrent use.
+// of these partitions, and calls Take and Flush. All methods are safe for concurrent use.
 type Hub struct {
 	// Behind returns the partitions of a range whose newest changes this node may not know. The driver
 	// sets Behind before the first watch. If it is nil, no partition is behind. Behind must not call the hub.
 	Behind func(first partition.ID, count int) []partition.ID
 
 	limit int64         // the size limit of all messages together
-	wake  chan struct{} // the channel holds a token if the result of Followed has changed
+	wake  chan struct{} // the channel holds a token if the driver has new work
 
-	mu     sync.Mutex
-	feeds  []feed // the index is the partition
-	groups map[Target]*group
-	index  index
-	dirty  []*group // the groups with pending events, or that are due a cursor
-	all    *Offsets // the cached offsets of all partitions, or nil after a change
+	mu      sync.Mutex
+	feeds   []feed // the index is the partition
+	groups  map[Target]*group
+	index   index
+	targets targetList
+	dirty   []*group // the groups with pending events, or that are due a cursor
+	all     *Offsets // the cached offsets of all partitions, or nil after a change
 	// unknown is the partition whose offset was last found missing. It is checked first, because waiting watches ask
 	// for the offsets repeatedly.
 	unknown int
@@ -61,17 +62,24 @@ type feed struct {
 	groups  int    // the number of groups that need the partition
 	isKnown bool   // at is valid
 	at      Offset // the last entry that was passed to the groups
+
+	filteredBy uint64 // the version of the target list in the poll that is in flight, or unfiltered
+	isAwaited  bool   // a watch cannot begin until that poll ends
 }
+
+// unfiltered stands in for a version of the target list when no filter applies.
+const unfiltered = 0
 
 // NewHub returns a hub for a cluster with that many partitions. limit is the size of all messages that
 // wait for slow watches, in bytes.
 func NewHub(partitions int, limit int64) *Hub {
 	return &Hub{
-		limit:  limit,
-		wake:   make(chan struct{}, 1),
-		feeds:  make([]feed, partitions),
-		groups: map[Target]*group{},
-		index:  newIndex(),
+		limit:   limit,
+		wake:    make(chan struct{}, 1),
+		feeds:   make([]feed, partitions),
+		groups:  map[Target]*group{},
+		index:   newIndex(),
+		targets: targetList{listed: map[Digest]*listedTarget{}},
 	}
 }
 
@@ -82,7 +90,7 @@ func (h *Hub) signal() {
 	}
 }
 
-// Wake returns a channel that receives a token when the result of Followed changes.
+// Wake returns a channel that receives a token when the result of Followed or TakeAwaited changes.
 func (h *Hub) Wake() <-chan struct{} { return h.wake }
 
 // Followed is a partition whose entries the hub needs.
@@ -90,6 +98,8 @@ type Followed struct {
 	Partition partition.ID
 	IsKnown   bool // At is set. Otherwise the hub needs any offset to begin with.
 	At        Offset
+
+	filteredBy uint64 // the version of the target list in the poll for this partition, or unfiltered
 }
 
 // Followed appends the partitions that watches need, in order.
@@ -157,24 +167,33 @@ func (h *Hub) breakWatches(id partition.ID) {
 	}
 }
 
-// Advance passes on committed entries of a partition. The entries must have the lineage of the hub's offset.
-// Entries that the hub has seen are ignored, and so are entries after a gap.
-func (h *Hub) Advance(id partition.ID, lineage uint32, entries []*entry.Entry) {
+// advance passes on the entries of a batch that was read at from. Entries that the hub has seen are ignored, and so is
+// a batch that begins after a gap.
+func (h *Hub) advance(from Followed, b *Batch) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	f := &h.feeds[id]
-	if f.groups == 0 || !f.isKnown || f.at.Lineage != lineage {
+	f := &h.feeds[b.Partition]
+	if f.groups == 0 || !f.isKnown || f.at.Lineage != b.Lineage {
+		return
+	}
+	end := from.At.Sequence + b.Span()
+	if from.At.Sequence > f.at.Sequence || end <= f.at.Sequence {
 		return
 	}
 
-	for _, e := range entries {
-		if e.Sequence == f.at.Sequence+1 {
-			f.at.Sequence = e.Sequence
-			h.all = nil
-			h.dispatch(id, lineage, e)
+	// New groups have not waited for a poll that the hub has forgotten, so it may have skipped their changes.
+	if b.Skipped > 0 && from.filteredBy != f.filteredBy {
+		return
+	}
+
+	for _, e := range b.Entries {
+		if e.Sequence > f.at.Sequence {
+			h.dispatch(b.Partition, b.Lineage, e)
 		}
 	}
+	f.at.Sequence = end
+	h.all = nil
 }
 
 // dispatch gives the changes of an entry to their groups. The caller holds mu.

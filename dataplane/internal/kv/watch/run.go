@@ -6,9 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // Reader performs the slow operations of a watch. All methods block, and return an error when the watch must end.
@@ -16,9 +14,11 @@ type Reader interface {
 	// Page returns the keys that follow after, or the first keys if after is nil. The page is linearizable, and
 	// includes the offsets of its partitions. With offsetsOnly, it contains at most one key, and may omit the value.
 	Page(after []byte, offsetsOnly bool) (listing.Page, error)
-	// Changes returns the entries of a partition after a sequence, in order: all entries up to upTo, or
-	// a prefix of them. It returns ErrNoHistory if all replicas have dropped the entries.
-	Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error)
+	// Changes sends a Replay poll for one partition to its replicas, and returns a batch that covers at least one
+	// entry. It returns ErrNoHistory if all replicas have dropped the entries.
+	Changes(p Poll) (Batch, error)
+	// Skip divides a Skip poll among nodes with replicas of its partitions, and returns the batches that it gets.
+	Skip(p Poll) ([]Batch, error)
 	// Wait waits until the channel is closed, or until a time has passed.
 	Wait(ready <-chan struct{}, atMost time.Duration) error
 	// Now returns the current time.
@@ -43,6 +43,10 @@ type Request struct {
 	Cursor  *Cursor // where the watch resumes, or nil to begin now
 	Resync  bool    // the client has lost its cursor, and must begin again
 	Memory  *Memory // the budget for what the watch reads on its own, or nil for no limit
+
+	// Pace charges the client for unrelated entries that were skipped for this watch, and waits until the client may
+	// cause more such work. See history.Selection for the unit. An error ends the watch. Pace may be nil.
+	Pace func(cost int) error
 }
 
 // Run runs a watch until send or the reader returns an error, and returns that error, or ErrSlow.
@@ -70,6 +74,7 @@ func (h *Hub) Run(q Request, r Reader, send func(*Content) error) error {
 		w.queued = nil
 		w.queuedSize = 0
 		w.backlog = 0
+		w.mayResync = false
 		resync = true
 	}
 }
@@ -88,11 +93,19 @@ type watch struct {
 	queued     []Event // the events of the next message
 	queuedSize int     // the size of queued, in bytes
 	backlog    int     // bytes that were sent since the last message without More
+
+	cost      int  // the work of skipping unrelated entries so far
+	mayResync bool // the watch has resumed, but its client would also accept the current contents
 }
 
 // resume continues at the request's cursor. resync means that the watch cannot continue there, because
 // a partition's lineage has changed.
 func (w *watch) resume() (resync bool, err error) {
+	// A client must not escape its debt by reconnecting.
+	if err := w.charge(0); err != nil {
+		return false, err
+	}
+
 	_, hubOffsets, err := w.awaitHub(nil)
 	if err != nil {
 		return false, err
@@ -102,6 +115,7 @@ func (w *watch) resume() (resync bool, err error) {
 	if w.at, ok = w.request.Cursor.resolve(hubOffsets); !ok {
 		return true, nil
 	}
+	w.mayResync = w.request.Initial
 
 	// Repeat the cursor, because a browser forgets it if the first event of a new connection carries none.
 	return false, w.send(&Content{Events: []Event{{Kind: Bookmark}}, Offsets: w.at})

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,6 +30,7 @@ type world struct {
 	onPage    func() // called after each page was read
 	onChanges func() // called before a watch reads changes
 	pageSize  int
+	polls     atomic.Int64 // the calls of Changes and Skip
 	stop      chan struct{}
 }
 
@@ -71,7 +73,7 @@ func (w *world) put(key, value string) {
 // feed passes everything on to the watches.
 func (w *world) feed() {
 	for _, f := range w.hub.Followed(nil) {
-		b := ReadBatch(f.Partition, w.lineage, w.histories[f.Partition], f.At)
+		b := ReadBatch(f.Partition, w.lineage, w.histories[f.Partition], f.At, AllEntries())
 		if w.hub.Take(f, &b) {
 			w.hub.Restart(f.Partition)
 			w.hub.Begin(f.Partition, Offset{w.lineage, b.Last})
@@ -106,18 +108,28 @@ func (w reader) Page(after []byte, one bool) (listing.Page, error) {
 	return page, nil
 }
 
-func (w *world) Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error) {
+// read returns small batches, so that a watch needs several.
+func (w *world) read(f Followed, q history.Query) (Batch, bool) {
+	q.MaxBytes = min(q.MaxBytes, 150)
+	return ReadBatch(f.Partition, w.lineage, w.histories[f.Partition], f.At, q), true
+}
+
+func (w *world) Changes(p Poll) (Batch, error) {
 	if w.onChanges != nil {
 		w.onChanges()
 	}
-	entries, ok := w.histories[id].After(after, 150)
-	if !ok || lineage != w.lineage {
-		return nil, ErrNoHistory
+	w.polls.Add(1)
+	r, _ := p.Read(w.read, MaxBatchBytes)
+	if r.Batches[0].Span() == 0 {
+		return Batch{}, ErrNoHistory
 	}
-	for len(entries) > 0 && entries[len(entries)-1].Sequence > upTo {
-		entries = entries[:len(entries)-1]
-	}
-	return entries, nil
+	return r.Batches[0], nil
+}
+
+func (w *world) Skip(p Poll) ([]Batch, error) {
+	w.polls.Add(1)
+	r, _ := p.Read(w.read, MaxBatchBytes)
+	return r.Batches, nil
 }
 
 func (w *world) Wait(ready <-chan struct{}, atMost time.Duration) error {

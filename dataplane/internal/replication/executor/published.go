@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
@@ -210,14 +211,14 @@ func lookup(
 
 // Changes returns the new changes of a followed partition, or false if there is no replica on this node. Applied
 // entries are committed, so no lease is needed.
-func (p Published) Changes(f watch.Followed, now func() replica.Time) (watch.Batch, bool) {
+func (p Published) Changes(f watch.Followed, q history.Query, now func() replica.Time) (watch.Batch, bool) {
 	for {
 		before := p.load(f.Partition)
 		if !before.hasView() {
 			return watch.Batch{}, false
 		}
 
-		b := watch.ReadBatch(f.Partition, before.view.Lineage, before.state.History(), f.At)
+		b := watch.ReadBatch(f.Partition, before.view.Lineage, before.state.History(), f.At, q)
 		after := p.load(f.Partition)
 		if !after.hasView() || after.view.Lineage != before.view.Lineage || after.state != before.state {
 			continue // the entries may be those of another lineage

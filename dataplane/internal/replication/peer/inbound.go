@@ -349,7 +349,7 @@ func (h *inboundHandler) serveLargeRead(s *Session, op replica.Operation, reply 
 // servePoll replies to a request for changes.
 func (h *inboundHandler) servePoll(s *Session, body []byte, reply func(body []byte)) {
 	p, err := wire.DecodePoll(body)
-	if err != nil || len(p.Partitions) > s.partitions {
+	if err != nil || len(p.Partitions) > s.partitions || !s.subscriber.Accept(p) {
 		reply(nil)
 		return
 	}
@@ -379,6 +379,7 @@ type Session struct {
 	partitions   int       // the number of partitions in the cluster
 	mapVersion   uint64    // the other node was last found in the map with this version
 	leaseWarning sync.Once // the warning that the other node has longer leases
+	subscriber   watch.Subscriber
 	// batches collects the messages of the current frame, by executor.
 	batches [replica.ExecutorGroups]batch
 }

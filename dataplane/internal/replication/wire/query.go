@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
@@ -68,7 +69,7 @@ func walkListRequest(w *codec.Walker, q *listing.Query, partitions *[]partition.
 	}
 }
 
-// hasTrailingField reports whether another optional field follows. Cluster version 3 added these fields, and an
+// hasTrailingField reports whether another optional field follows. Later cluster versions added these fields, and an
 // encoder writes one only if it is set.
 func hasTrailingField(w *codec.Walker, isSet bool) bool {
 	hasMoreInput := w.IsDecoding && w.Err() == nil && len(w.Rest()) > 0
@@ -166,6 +167,29 @@ func walkPoll(w *codec.Walker, p *watch.Poll) {
 			codec.Uint(w, &f.At.Sequence, "sequence")
 		}
 	}
+
+	if !hasTrailingField(w, p.Kind != watch.All) {
+		return
+	}
+	codec.Uint(w, &p.Kind, "poll kind")
+	switch p.Kind {
+	case watch.Follow:
+		codec.Uint(w, &p.After.Generation, "generation")
+		codec.Size(w, &p.After.Count, "known targets")
+		for d := range codec.List(w, &p.Added, "targets") {
+			walkDigest(w, d)
+		}
+	case watch.Replay, watch.Skip:
+		walkDigest(w, &p.Target)
+	default:
+		w.Check(p.Kind == watch.Hurry, "poll kind")
+	}
+}
+
+func walkDigest(w *codec.Walker, d *watch.Digest) {
+	codec.Uint(w, &d.Length, "target length")
+	codec.Fixed32(w, &d.Hash, "target hash")
+	codec.Bool(w, &d.IsKey, "is key")
 }
 
 // AppendPollResult appends the encoding of a poll's result.
@@ -197,6 +221,16 @@ func walkPollResult(w *codec.Walker, r *watch.PollResult) {
 		} else {
 			w.Out = appendEntries(w.Out, nil, b.Entries)
 		}
+	}
+
+	// Only the polls of cluster version 4 skip entries, so an older node never receives these fields.
+	hasSkipped := func(b watch.Batch) bool { return b.Skipped > 0 }
+	if hasTrailingField(w, slices.ContainsFunc(r.Batches, hasSkipped)) {
+		for i := range r.Batches {
+			codec.Uint(w, &r.Batches[i].Skipped, "skipped")
+			codec.Size(w, &r.Batches[i].Cost, "cost")
+		}
+		w.Check(slices.ContainsFunc(r.Batches, hasSkipped), "skipped")
 	}
 }
 

@@ -86,12 +86,24 @@ func TestPollRoundTrip(t *testing.T) {
 			}
 			return watch.Followed{Partition: drawPartition(t)}
 		})}
+		poll.Kind = watch.PollKind(rapid.IntRange(0, int(watch.Hurry)).Draw(t, "kind"))
+		drawDigest := func(t *rapid.T) watch.Digest { return rapid.Make[watch.Digest]().Draw(t, "digest") }
+		switch poll.Kind {
+		case watch.Follow:
+			poll.After = watch.ListPosition{Generation: rapid.Uint64().Draw(t, "generation"), Count: 300}
+			poll.Added = drawList(t, 3, drawDigest)
+		case watch.Replay, watch.Skip:
+			poll.Target = drawDigest(t)
+		default:
+		}
 		if got, err := DecodePoll(AppendPoll(nil, poll)); err != nil || !reflect.DeepEqual(got, poll) {
 			t.Fatalf("got  %+v, %v\nwant %+v", got, err, poll)
 		}
 		result := &watch.PollResult{Others: drawList(t, 3, drawPartition), Batches: drawList(t, 3, func(t *rapid.T) watch.Batch {
 			at := drawETag(t)
+			skipped := rapid.IntRange(0, 2).Draw(t, "skipped")
 			return watch.Batch{
+				Skipped: uint64(skipped), Cost: 8 * skipped,
 				Partition: drawPartition(t), Lineage: at.Lineage, Last: at.Sequence, Entries: drawList(t, 3, drawEntry),
 				IsMissing: rapid.Bool().Draw(t, "missing"), IsServing: rapid.Bool().Draw(t, "serving"),
 			}

@@ -1,0 +1,135 @@
+package dataplane
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// minFetches is the smallest size of fetcher.fetches. A batch may contain a value of the largest size.
+	minFetches = 4
+	// maxSkips is the size of fetcher.skips.
+	maxSkips = 32
+)
+
+// A fetcher sends the polls with which single watches read what they have missed. It is safe for concurrent use.
+type fetcher struct {
+	node *DataNode
+	// fetches limits the polls for entries. A watch cannot reserve their memory, because the size of a batch is unknown
+	// until it has arrived.
+	fetches *semaphore.Weighted
+	// skips limits the watches that wait for Skip polls, whose replies are small.
+	skips *semaphore.Weighted
+	// silent contains the nodes whose last poll got no reply. Each value is an *atomic.Bool that is set during a probe.
+	silent sync.Map
+}
+
+func newFetcher(n *DataNode) *fetcher {
+	return &fetcher{
+		node:    n,
+		fetches: semaphore.NewWeighted(max(minFetches, n.cfg.Limits.ResponseMemory/peer.MaxValue)),
+		skips:   semaphore.NewWeighted(maxSkips),
+	}
+}
+
+// isResponsive reports whether a node is worth a poll. Polls of a silent node would occupy all slots until they time
+// out, so such a node gets only one empty probe at a time until it replies again.
+func (f *fetcher) isResponsive(node partition.NodeID) bool {
+	value, isSilent := f.silent.Load(node)
+	if !isSilent {
+		return true
+	}
+
+	if isProbing := value.(*atomic.Bool); !isProbing.Swap(true) {
+		f.node.links.Poll(node, &watch.Poll{}, func(r *watch.PollResult) {
+			if r != nil {
+				f.silent.Delete(node)
+			}
+			isProbing.Store(false)
+		})
+	}
+	return false
+}
+
+// send polls a node, which may be this one. It always puts one result into replies, which must have room for it.
+func (f *fetcher) send(node partition.NodeID, p watch.Poll, replies chan<- []watch.Batch) {
+	if node == f.node.cfg.NodeID {
+		r, _ := p.Read(f.node.readChanges, maxPollBytes)
+		replies <- r.Batches
+		return
+	}
+
+	f.node.links.Poll(node, &p, func(r *watch.PollResult) {
+		if r == nil {
+			f.silent.LoadOrStore(node, new(atomic.Bool))
+			replies <- nil
+			return
+		}
+		replies <- r.Batches
+	})
+}
+
+// fetch returns one node's batch for a poll of a single partition.
+func (f *fetcher) fetch(ctx context.Context, node partition.NodeID, p watch.Poll) (watch.Batch, bool) {
+	if node != f.node.cfg.NodeID {
+		if !f.isResponsive(node) || f.fetches.Acquire(ctx, 1) != nil {
+			return watch.Batch{}, false
+		}
+		defer f.fetches.Release(1)
+
+		if !f.isResponsive(node) { // the previous holder of the slot may have timed out
+			return watch.Batch{}, false
+		}
+		if !watch.FiltersAt(f.node.cluster.Map().ClusterVersion) {
+			p.Kind = watch.All
+		}
+	}
+
+	// The poll has a timeout of its own. Waiting for it even if the client has left keeps the slot occupied, and lets
+	// the watch charge its client for the work.
+	replies := make(chan []watch.Batch, 1)
+	f.send(node, p, replies)
+	batches := <-replies
+	if len(batches) != 1 || batches[0].Partition != p.Partitions[0].Partition {
+		return watch.Batch{}, false
+	}
+	return batches[0], true
+}
+
+// skip sends each partition of a Skip poll to one of its replicas, and returns the batches of those that reply.
+func (f *fetcher) skip(ctx context.Context, p watch.Poll) (batches []watch.Batch, _ error) {
+	if f.skips.Acquire(ctx, 1) != nil {
+		return nil, context.Cause(ctx)
+	}
+	defer f.skips.Release(1)
+
+	m := f.node.cluster.Map()
+	if !m.Placed() || !watch.FiltersAt(m.ClusterVersion) {
+		return nil, nil
+	}
+	byNode := map[partition.NodeID][]watch.Followed{}
+	for _, followed := range p.Partitions {
+		nodes := nodesOf(m.Partitions[followed.Partition].Replicas, f.node.cfg.NodeID)
+		if i := slices.IndexFunc(nodes, f.isResponsive); i >= 0 {
+			byNode[nodes[i]] = append(byNode[nodes[i]], followed)
+		}
+	}
+
+	replies := make(chan []watch.Batch, len(byNode))
+	for node, partitions := range byNode {
+		p.Partitions = partitions
+		f.send(node, p, replies)
+	}
+	for range byNode {
+		batches = append(batches, <-replies...)
+	}
+	return batches, nil
+}
