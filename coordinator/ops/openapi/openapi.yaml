@@ -3151,6 +3151,8 @@ components:
         memory_limit: { type: integer, format: int64, description: "The sum of the node's memory budgets, or GOMEMLIMIT." }
         connections: { type: integer }
         max_connections: { type: integer }
+        watches: { type: integer, description: "Open watches, including GETs that wait for a change. Absent if there are none." }
+        max_watches: { type: integer }
         rejected_connections: { type: integer, description: Connections beyond the limit in the last minute. }
         certificate_expires: { type: string, format: date-time, description: The earliest expiry of the node's certificate and its CAs. }
         disk_saturation:

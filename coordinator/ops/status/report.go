@@ -119,6 +119,9 @@ type Stats struct {
 	MaxConnections int `json:"max_connections"`
 	// RejectedConnections counts the connections that were beyond the limit in the last minute.
 	RejectedConnections int `json:"rejected_connections"`
+	// Watches counts the open watches, including GETs that wait for a change. MaxWatches is 0 for a node of 0.3.0.
+	Watches    int `json:"watches,omitempty"`
+	MaxWatches int `json:"max_watches,omitempty"`
 	// CertificateExpires is the earliest expiry of the node's certificates. It is zero without TLS.
 	CertificateExpires time.Time `json:"certificate_expires,omitzero"`
 	// HotPartition is nil unless one key is hot enough to be a finding.

@@ -21,6 +21,7 @@ import (
 	"weak"
 
 	"github.com/go-chi/chi/v5"
+	"golang.org/x/time/rate"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
@@ -125,7 +126,13 @@ func New(o Options) (*Gateway, error) {
 
 	g.initialReads = budget.New(int64(limits.MaxInitialReads), g.metrics.initialReads, g.metrics.readsRejected)
 	g.initialReads.IsCongested = g.requests.ConnLimiter.IsCongested
-	g.watches = watches{gauge: g.metrics.watches, open: map[context.Context]context.CancelCauseFunc{}}
+	g.watches = watches{
+		gauge:    g.metrics.watches,
+		skips:    rate.NewLimiter(nodeSkipRate, skipBurst),
+		newShare: g.newWatchShare,
+		open:     map[context.Context]context.CancelCauseFunc{},
+		shares:   map[string]*watchShare{},
+	}
 	g.watches.setLimit(limits.MaxWatches)
 
 	g.status = g.newGatherer(o)

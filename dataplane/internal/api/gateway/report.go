@@ -95,6 +95,7 @@ func (g *Gateway) stats() status.Stats {
 	stats := g.HealthStats()
 	stats.Started = g.requests.Activity.Started().UTC().Truncate(time.Millisecond)
 	stats.Version = g.version
+	stats.Watches, stats.MaxWatches = g.watches.count()
 
 	requests, cores := g.requests.Activity.Rates()
 	stats.Requests = status.Round(requests)

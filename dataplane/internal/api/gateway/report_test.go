@@ -49,6 +49,7 @@ func TestReportHasStats(t *testing.T) {
 			Started: started.UTC(), Version: "1.2", Requests: 5, DiskOwn: 20,
 			LargestReplica: new(fakeStorage).ReplicaSizes()[0], DiskUsed: 30, DiskTotal: 100,
 			MemoryUsed: r.Stats.MemoryUsed, MemoryLimit: r.Stats.MemoryLimit,
+			MaxWatches:  40,
 			Connections: 1, MaxConnections: 50, CertificateExpires: started.Add(time.Hour).UTC(), CPUUsed: r.Stats.CPUUsed, CPULimit: runtime.GOMAXPROCS(0),
 			SyncTime: mapjson.Seconds(time.Millisecond),
 		}

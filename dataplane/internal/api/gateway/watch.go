@@ -78,12 +78,13 @@ func (s *stream) reject(why *watchEnd) request.Outcome {
 
 // run sends the changes until the watch ends.
 func (s *stream) run(q watch.Request) request.Outcome {
-	ctx, remove, why := s.gateway.watches.begin(s.r.Context(), s.r.RemoteAddr)
+	open, why := s.gateway.watches.begin(&s.exchange)
 	if why != nil {
 		return s.reject(why)
 	}
-	defer remove()
+	defer open.remove()
 
+	ctx := open.ctx
 	s.ctx = ctx
 	s.backlog = s.gateway.requests.ResponseMemory.NewReservation()
 	s.lifetime = request.NewLifetime(s.gateway.limits.MaxConnectionAge)
@@ -96,6 +97,7 @@ func (s *stream) run(q watch.Request) request.Outcome {
 	defer s.releaseReadSlot()
 	defer s.reserveBacklog(0) // release the memory
 	q.Memory = watch.NewMemory(s.reserveBacklog)
+	q.Pace = func(cost int) error { return open.share.pace(ctx, cost) }
 
 	var err error
 	if q.Initial && q.Cursor == nil { // a watch that resumes skips the initial contents

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
 
 	"github.com/holdfast-io/holdfast/transport"
 )
@@ -81,42 +82,57 @@ func (e *watchEnd) retryDelay() time.Duration {
 // watches tracks the open watches of a gateway: streams, and GETs that wait for a change. It is safe for
 // concurrent use.
 type watches struct {
-	gauge prometheus.Gauge
+	gauge    prometheus.Gauge
+	skips    *rate.Limiter // limits the unrelated changes that all watches skip
+	newShare func() *watchShare
 
 	mu    sync.Mutex
-	slots *transport.Limiter // limits the watches in total, and the share of each client address
+	limit int
+	slots *transport.Limiter
 	open  map[context.Context]context.CancelCauseFunc
 	ended *watchEnd // why new watches are rejected; nil until shutDown is called
+
+	shares  map[string]*watchShare // by caller
+	sweepAt int                    // the number of shares at which the idle ones are removed
 }
 
-// begin registers a watch for the client at addr, or returns the reason why it cannot. The returned context is
-// cancelled along with ctx, or with a *watchEnd as its cause. Call remove when the watch has ended.
-func (s *watches) begin(ctx context.Context, addr string) (_ context.Context, remove func(), why *watchEnd) {
+// An openWatch is a watch that has been admitted.
+type openWatch struct {
+	ctx    context.Context // cancelled along with the request, or with a *watchEnd as its cause
+	share  *watchShare
+	remove func() // must be called when the watch has ended
+}
+
+// begin registers a watch for the caller of a request, or returns the reason why it cannot.
+func (s *watches) begin(e *exchange) (_ openWatch, why *watchEnd) {
+	caller := e.gateway.authorizer.ShareKey(e.r)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.ended != nil {
-		return nil, nil, s.ended
+	slots := s.slots
+	share := s.shareOf(caller)
+	switch {
+	case s.ended != nil:
+		return openWatch{}, s.ended
+	case slots.Acquire(caller) != nil:
+		return openWatch{}, endTooMany
 	}
 
-	slots := s.slots // setLimit may replace the limiter before the slot is released
-	source := transport.SourceNetwork(addr)
-	if err := slots.Acquire(source); err != nil {
-		return nil, nil, endTooMany
-	}
-
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := context.WithCancelCause(e.r.Context())
 	s.open[ctx] = cancel
+	share.watches++
 	s.gauge.Inc()
 
-	return ctx, func() {
+	remove := func() {
 		cancel(nil)
-		slots.Release(source)
+		slots.Release(caller)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		delete(s.open, ctx)
+		share.watches--
 		s.gauge.Dec()
-	}, nil
+	}
+	return openWatch{ctx: ctx, share: share, remove: remove}, nil
 }
 
 // shutDown ends all open watches and rejects new ones, telling their clients why.
@@ -141,4 +157,12 @@ func (s *watches) setLimit(limit int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.slots = transport.NewLimiter(limit, limit)
+	s.limit = limit
+}
+
+// count returns the number of open watches, and their limit.
+func (s *watches) count() (open, limit int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.open), s.limit
 }

@@ -28,6 +28,9 @@ export function stateOf(n) {
 
 export const since = (status, time) => seconds(Date.parse(status.time) - Date.parse(time));
 
+// watchesOf returns the number of a node's watches, or undefined if the node does not report them.
+const watchesOf = (n) => (n.stats?.max_watches ? n.stats.watches ?? 0 : undefined);
+
 export function Nodes({ status, caller, params }) {
   const [button, dialog] = useCommands(caller);
   const [filter, setFilter] = useState('');
@@ -38,9 +41,11 @@ export function Nodes({ status, caller, params }) {
   const id = params.node ?? first ?? all[0]?.id, selected = all.find((n) => n.id === id);
   const rows = many ? worstFirst.filter((n) => `${n.id} ${n.zone} ${n.machine ?? ''} ${stateOf(n)}`.includes(filter.trim())) : all;
   const zones = new Set(all.map((n) => n.zone).filter(Boolean)).size;
+  const watches = all.reduce((sum, n) => sum + (watchesOf(n) ?? 0), 0);
+  const summary = [zones > 0 && `in ${plural(zones, 'zone')}`, watches > 0 && `with ${count(watches)} ${watches === 1 ? 'watch' : 'watches'}`];
   return html`<div class="with-panel">
       <section><div class="heading">
-          <h1>${plural(all.length, 'node')} <span class="muted">${zones > 0 && `in ${plural(zones, 'zone')}`}</span></h1>
+          <h1>${plural(all.length, 'node')} <span class="muted">${summary.filter(Boolean).join(', ')}</span></h1>
           ${many && html`<${Find} label="Find" value=${filter} placeholder="a name, zone or state" onText=${setFilter} />`}</div>
         <${NodeTable} status=${status} rows=${rows} selected=${selected} zones=${zones} />
         <${Coordinators} cluster=${status.cluster} /></section>
@@ -95,6 +100,7 @@ function Details({ status, n, button }) {
         ['Disk', part(f?.disk_used, f?.disk_total, bytes)],
         ['Memory', part(f?.memory_used, f?.memory_limit, bytes)],
         ['Connections', part(f?.connections, f?.max_connections, count)],
+        ['Watches', part(watchesOf(n), f?.max_watches, count)],
         Boolean(n.services?.['redis-cluster']) && ['Redis cluster port', n.services['redis-cluster']],
       ] : Object.entries(n.services ?? {})),
       status.cluster.security === 'tls' && hasKeys(status) && ['Certificate', known(f?.certificate_expires, (t) => `expires ${day(t)}`)],
