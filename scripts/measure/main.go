@@ -26,6 +26,7 @@ func main() {
 		Collections  collectionsCommand  `cmd:"" help:"CPU time of a ZADD by the size of its sorted set."`
 		Transactions transactionsCommand `cmd:"" help:"Latency of a transaction over two partitions, and fairness when many clients compete for few keys."`
 		Listing      listingCommand      `cmd:"" help:"Pages of keys at random places, and streams of all keys."`
+		Resume       resumeCommand       `cmd:"" help:"Time until the watches of 5,000 users have resumed after a node is killed."`
 		Watches      watchesCommand      `cmd:"" help:"How soon a watch shows a write, and what many watches cost."`
 		Consoles     consolesCommand     `cmd:"" help:"What open consoles add to the CPU time of a request."`
 		YCSB         ycsbCommand         `cmd:"" help:"The YCSB workloads with more data than memory, on a model of a rented machine. Needs root."`

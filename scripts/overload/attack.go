@@ -27,6 +27,8 @@ type attack struct {
 	name string
 	// connect opens the connection of the client with this number.
 	connect func(ctx context.Context, number int) (client, error)
+	// prepare runs before each burst outside the mix. It may be nil.
+	prepare func(context.Context) error
 	// repair writes the data again that a burst has changed. It may be nil.
 	repair func(context.Context) error
 

@@ -78,6 +78,11 @@ func (c *command) check(ctx context.Context, t *target, only *regexp.Regexp) (er
 			}
 
 			errs = errors.Join(errs, t.observe(ctx, name, a.isDestructive, func(tally *tally) error {
+				if a.prepare != nil {
+					if err := a.prepare(ctx); err != nil {
+						return err
+					}
+				}
 				a.burst(ctx, t, t.burstSize(a), stalls, tally)
 				return nil
 			}))
@@ -110,6 +115,7 @@ func allAttacks(ctx context.Context, t *target) ([]*attack, error) {
 	if err != nil {
 		return nil, err
 	}
+	routes = append(routes, watchAttacks(t)...)
 	commands, err := redisAttacks(ctx, t)
 	if err != nil {
 		return nil, err

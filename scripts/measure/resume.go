@@ -1,0 +1,156 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+// Every user's key is written once in each of these rounds.
+const (
+	roundOfStart = iota // nothing is written, and the watch reports that it is synced
+	roundBeforeKill
+	roundAfterKill
+	roundAfterResume
+	resumeRounds
+)
+
+// resumeCommand kills a node under the watches of many users. It fails if a watch misses a change or starts over.
+type resumeCommand struct {
+	Users  int           `default:"5000" help:"Users, each with an address, a prefix and a watch."`
+	Nodes  int           `default:"3" help:"Number of nodes."`
+	Prefix string        `default:"users/%d/" help:"Format of a user's prefix. Without a hash tag, each watch covers all partitions."`
+	Within time.Duration `default:"10s" help:"Time after the kill by which every watch must show a new change."`
+	bench.ClusterFlags
+
+	reached [resumeRounds]atomic.Int64 // how many watches have shown each round
+}
+
+// Run prints how long the watches took to resume.
+func (r *resumeCommand) Run(ctx context.Context) error {
+	return cluster.Run(ctx, r.Options(r.Nodes), func(c *cluster.Cluster) error {
+		if err := c.WaitBalanced(ctx); err != nil {
+			return err
+		}
+
+		var watches sync.WaitGroup
+		defer watches.Wait()
+		ctx, fail := context.WithCancelCause(ctx)
+		defer fail(nil)
+
+		const startingAtOnce = 100
+		for user := range r.Users {
+			watches.Go(func() { fail(r.watch(ctx, c.HTTPAddresses(), user)) })
+			if err := r.await(ctx, roundOfStart, user-startingAtOnce); err != nil {
+				return err
+			}
+		}
+		if err := r.await(ctx, roundOfStart, r.Users); err != nil {
+			return err
+		}
+		return r.killAndWrite(ctx, c)
+	})
+}
+
+func (r *resumeCommand) killAndWrite(ctx context.Context, c *cluster.Cluster) error {
+	victim := c.Nodes[0]
+	writer, err := client.New(client.Config{Servers: addressesWithout(c, victim), RoundRobin: true})
+	if err != nil {
+		return err
+	}
+	defer writer.Close()
+	if err := r.writeRound(ctx, writer, roundBeforeKill); err != nil {
+		return err
+	}
+
+	killedAt := time.Now()
+	if err := victim.Kill(); err != nil {
+		return err
+	}
+	if err := r.writeRound(ctx, writer, roundAfterKill); err != nil {
+		return err
+	}
+	took := time.Since(killedAt)
+	if err := r.writeRound(ctx, writer, roundAfterResume); err != nil {
+		return err
+	}
+
+	fmt.Printf("%d watches showed a new change %.1f s after the kill, and missed none\n", r.Users, took.Seconds())
+	if took > r.Within {
+		return fmt.Errorf("the watches took longer than %v to resume", r.Within)
+	}
+	return nil
+}
+
+// writeRound writes the key of each user, and waits until all watches have shown the change.
+func (r *resumeCommand) writeRound(ctx context.Context, writer *client.Client, round int) error {
+	const connections = 64
+	var writes errgroup.Group
+	writes.SetLimit(connections)
+	for user := range r.Users {
+		writes.Go(func() error {
+			_, err := writer.Put(ctx, fmt.Sprintf(r.Prefix, user)+"key", []byte(strconv.Itoa(round)))
+			return err
+		})
+	}
+
+	if err := writes.Wait(); err != nil {
+		return errors.Join(err, context.Cause(ctx))
+	}
+	return r.await(ctx, round, r.Users)
+}
+
+// await waits until a number of watches have shown a round.
+func (r *resumeCommand) await(ctx context.Context, round, watches int) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for reached := &r.reached[round]; reached.Load() < int64(watches); {
+		if !wait.Sleep(ctx, 10*time.Millisecond) {
+			return fmt.Errorf("only %d watches have reached round %d: %w", reached.Load(), round, context.Cause(ctx))
+		}
+	}
+	return nil
+}
+
+// watch follows one user's prefix, and returns an error unless the rounds arrive once each and in order.
+func (r *resumeCommand) watch(ctx context.Context, servers []string, user int) error {
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 1, byte(user>>8), byte(user))}}
+	first := user % len(servers)
+	c, err := client.New(client.Config{
+		Servers:   slices.Concat(servers[first:], servers[:first]),
+		Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true},
+	})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+
+	round := roundOfStart
+	for e, err := range c.Watch(ctx, fmt.Sprintf(r.Prefix, user), client.WithValues()) {
+		isStart := round == roundOfStart && e.Kind == client.EventSynced
+		switch {
+		case err != nil:
+			return fmt.Errorf("watch of user %d: %w", user, err)
+		case isStart || string(e.Value) == strconv.Itoa(round):
+			r.reached[round].Add(1)
+			round++
+		case e.Kind != client.EventBookmark:
+			return fmt.Errorf("watch of user %d: got %v %q, want round %d", user, e.Kind, e.Value, round)
+		}
+	}
+	return nil
+}
