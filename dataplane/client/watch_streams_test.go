@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -332,4 +333,27 @@ func TestWatchLimit(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A proxy that responds for a dead node is tried last by the next watch.
+func TestWatchAvoidsProxyWithoutNode(t *testing.T) {
+	t.Parallel()
+	var requests atomic.Int64
+	proxy := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		requests.Add(1)
+		http.Error(w, "no upstream", http.StatusBadGateway)
+	})
+	inMemory(t, func(t *testing.T, c *client.Client, _ *memnet.Network) {
+		for range 2 {
+			for _, err := range c.Watch(t.Context(), "") {
+				if err != nil {
+					t.Fatal(err)
+				}
+				break
+			}
+		}
+		if got := requests.Load(); got != 1 {
+			t.Errorf("the proxy got %d requests, want 1", got)
+		}
+	}, proxy, continued)
 }

@@ -191,8 +191,8 @@ func (w *watcher) follow(ctx context.Context, deliver func([]Event) bool) *Error
 	server := w.servers[w.serverIndex]
 	s, e := w.client.openStream(ctx, &attempt{op: op, server: server}, w.openTimeout())
 	if ctx.Err() == nil { // if the caller gave up, the result says nothing about the server
-		hasResponded := e == nil || e.hasResponse()
-		w.client.servers.observe(server, hasResponded)
+		isHealthy := e == nil || (e.hasResponse() && !e.fromIntermediary)
+		w.client.servers.observe(server, isHealthy)
 	}
 	if e != nil {
 		return e
