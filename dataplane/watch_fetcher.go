@@ -2,7 +2,6 @@ package dataplane
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -40,23 +39,30 @@ func newFetcher(n *DataNode) *fetcher {
 	}
 }
 
-// isResponsive reports whether a node is worth a poll. Polls of a silent node would occupy all slots until they time
-// out, so such a node gets only one empty probe at a time until it replies again.
-func (f *fetcher) isResponsive(node partition.NodeID) bool {
+// isSilent reports whether a node has failed to reply to its last poll. Polls of such a node would occupy all slots
+// until they time out, so it gets only probes.
+func (f *fetcher) isSilent(node partition.NodeID) bool {
+	_, isSilent := f.silent.Load(node)
+	return isSilent
+}
+
+// probe sends an empty poll to a silent node, unless one is in flight. A reply ends the node's silence.
+func (f *fetcher) probe(node partition.NodeID) {
 	value, isSilent := f.silent.Load(node)
 	if !isSilent {
-		return true
+		return
+	}
+	isProbing := value.(*atomic.Bool)
+	if wasProbing := isProbing.Swap(true); wasProbing {
+		return
 	}
 
-	if isProbing := value.(*atomic.Bool); !isProbing.Swap(true) {
-		f.node.links.Poll(node, &watch.Poll{}, func(r *watch.PollResult) {
-			if r != nil {
-				f.silent.Delete(node)
-			}
-			isProbing.Store(false)
-		})
-	}
-	return false
+	f.node.links.Poll(node, &watch.Poll{}, func(r *watch.PollResult) {
+		if r != nil {
+			f.silent.Delete(node)
+		}
+		isProbing.Store(false)
+	})
 }
 
 // send polls a node, which may be this one. It always puts one result into replies, which must have room for it.
@@ -80,12 +86,16 @@ func (f *fetcher) send(node partition.NodeID, p watch.Poll, replies chan<- []wat
 // fetch returns one node's batch for a poll of a single partition.
 func (f *fetcher) fetch(ctx context.Context, node partition.NodeID, p watch.Poll) (watch.Batch, bool) {
 	if node != f.node.cfg.NodeID {
-		if !f.isResponsive(node) || f.fetches.Acquire(ctx, 1) != nil {
+		if f.isSilent(node) {
+			f.probe(node)
+			return watch.Batch{}, false
+		}
+		if f.fetches.Acquire(ctx, 1) != nil {
 			return watch.Batch{}, false
 		}
 		defer f.fetches.Release(1)
 
-		if !f.isResponsive(node) { // the previous holder of the slot may have timed out
+		if f.isSilent(node) { // the previous holder of the slot may have timed out
 			return watch.Batch{}, false
 		}
 		if !watch.FiltersAt(f.node.cluster.Map().ClusterVersion) {
@@ -115,14 +125,8 @@ func (f *fetcher) skip(ctx context.Context, p watch.Poll) (batches []watch.Batch
 	if !m.Placed() || !watch.FiltersAt(m.ClusterVersion) {
 		return nil, nil
 	}
-	byNode := map[partition.NodeID][]watch.Followed{}
-	for _, followed := range p.Partitions {
-		nodes := nodesOf(m.Partitions[followed.Partition].Replicas, f.node.cfg.NodeID)
-		if i := slices.IndexFunc(nodes, f.isResponsive); i >= 0 {
-			byNode[nodes[i]] = append(byNode[nodes[i]], followed)
-		}
-	}
 
+	byNode := f.assignNodes(m, p.Partitions)
 	replies := make(chan []watch.Batch, len(byNode))
 	for node, partitions := range byNode {
 		p.Partitions = partitions
@@ -132,4 +136,19 @@ func (f *fetcher) skip(ctx context.Context, p watch.Poll) (batches []watch.Batch
 		batches = append(batches, <-replies...)
 	}
 	return batches, nil
+}
+
+// assignNodes chooses a replica for each partition, and probes the silent nodes that it passes over.
+func (f *fetcher) assignNodes(m *partition.Map, partitions []watch.Followed) map[partition.NodeID][]watch.Followed {
+	byNode := map[partition.NodeID][]watch.Followed{}
+	for _, followed := range partitions {
+		for _, node := range nodesOf(m.Partitions[followed.Partition].Replicas, f.node.cfg.NodeID) {
+			if !f.isSilent(node) {
+				byNode[node] = append(byNode[node], followed)
+				break
+			}
+			f.probe(node)
+		}
+	}
+	return byNode
 }

@@ -13,8 +13,8 @@ import (
 )
 
 // watches feeds the watches of this node's clients with changes. It reads the changes from local replicas where it
-// can, and long-polls other nodes for the rest. The goroutine that executes run owns sources, polled, announcedAt
-// and probedAt.
+// can, and long-polls other nodes for the rest. The goroutine that executes run owns sources, polled, selfServes,
+// announcedAt and probedAt.
 type watches struct {
 	node        *DataNode
 	hub         *watch.Hub         // distributes the changes to the individual watches
@@ -22,6 +22,7 @@ type watches struct {
 	fetcher     *fetcher           // reads what single watches have missed
 	hurried     sync.Map           // the set of nodes that have not replied to a Hurry yet
 	polled      []partition.NodeID // by partition: the node that was polled and has not replied yet, or ""
+	selfServes  []bool             // by partition: the local replica was serving when the source was chosen
 	replies     chan pollReply     // the channel has room for the replies to all polls
 	confirmedAt []atomic.Int64     // by partition: the replica.Time of the last reply from a serving replica
 	announcedAt replica.Time       // when the other nodes were last told that this node has watches
@@ -71,6 +72,7 @@ func newWatches(n *DataNode, partitions int) *watches {
 		sources:     sources,
 		fetcher:     newFetcher(n),
 		polled:      make([]partition.NodeID, partitions),
+		selfServes:  make([]bool, partitions),
 		replies:     make(chan pollReply, partitions),
 		confirmedAt: make([]atomic.Int64, partitions),
 	}
@@ -161,7 +163,8 @@ func (w *watches) feed(followed []watch.Followed) {
 
 		c := &m.Partitions[f.Partition]
 		local, hasLocal := w.node.readChanges(f, watch.AllEntries())
-		node, found := w.sources.Choose(c, w.node.cfg.NodeID, hasLocal && local.IsServing)
+		w.selfServes[f.Partition] = hasLocal && local.IsServing
+		node, found := w.sources.Choose(c, w.node.cfg.NodeID, w.selfServes[f.Partition])
 		switch {
 		case !found:
 			// No replica is reachable, so a later round tries again.
@@ -275,9 +278,9 @@ func (w *watches) takeBatch(f watch.Followed, b *watch.Batch, c *partition.Confi
 		w.confirmedAt[f.Partition].Store(int64(w.node.cfg.Clock()))
 	}
 
-	// Take restarts the watches once every replica has lacked the next entries. This node always counts among them.
-	const selfServes = true
-	w.sources.Take(w.hub, f, b, c, w.node.cfg.NodeID, selfServes)
+	// Take restarts the watches once every replica has lacked the next entries, so it must count the same replicas as
+	// Choose did.
+	w.sources.Take(w.hub, f, b, c, w.node.cfg.NodeID, w.selfServes[f.Partition])
 }
 
 // takeReply gives the hub the reply of another node.

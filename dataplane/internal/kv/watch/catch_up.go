@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -114,7 +113,7 @@ func (w *watch) eachChange(id partition.ID, from, to Offset, take func(next Offs
 			return err
 		}
 		end := min(from.Sequence+b.Span(), to.Sequence)
-		cost := b.Cost
+		work := b.skipWork()
 		changes := w.changesIn(&b, end)
 
 		// A watch must not hold changes while it waits for their memory, so it reads them again afterwards.
@@ -132,7 +131,7 @@ func (w *watch) eachChange(id partition.ID, from, to Offset, take func(next Offs
 		if err := take(from, changes); err != nil {
 			return err
 		}
-		if err := w.charge(cost); err != nil {
+		if err := w.charge(work); err != nil {
 			return err
 		}
 	}
@@ -203,7 +202,7 @@ func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
 	var outage time.Duration   // how long this call has waited for unknown offsets
 	for waited := time.Duration(0); ; waited += interval {
 		// The order matters: the group's messages are complete only after the polls without its target have ended.
-		isCovered := w.group.await(at)
+		isCovered := w.group.markAwaited(at)
 		last, now := w.group.flushToTail(w.reader.Now()) // now is the hub's current offsets
 		if !isCovered {
 			now = nil

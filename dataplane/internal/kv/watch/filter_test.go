@@ -21,7 +21,8 @@ func TestResumeAfterUnrelatedChanges(t *testing.T) {
 	}{
 		"few changes":      {true, 1, 100, "bookmark | a0=2", 100},
 		"without contents": {false, 1, many, "bookmark | a0=2", many},
-		"small contents":   {true, 1, many, "bookmark | resync | item a0=2 | synced", maxReplayCost},
+		"small contents":   {true, 1, many, "bookmark | resync | item a0=2 | synced", maxReadCost},
+		"cheap replay":     {true, 1, 2 * maxReadCost, "bookmark | a0=2", 2 * maxReadCost},
 		"large contents":   {true, 3, many, "bookmark | a0=2", many},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // Reader performs the slow operations of a watch. All methods block, and return an error when the watch must end.
@@ -94,15 +95,16 @@ type watch struct {
 	queuedSize int     // the size of queued, in bytes
 	backlog    int     // bytes that were sent since the last message without More
 
-	cost      int  // the work of skipping unrelated entries so far
-	mayResync bool // the watch has resumed, but its client would also accept the current contents
+	missed    uint64   // by how many entries the cursor was behind when the watch resumed
+	skipped   skipWork // the unrelated entries so far
+	mayResync bool     // the watch has resumed, but its client would also accept the current contents
 }
 
 // resume continues at the request's cursor. resync means that the watch cannot continue there, because
 // a partition's lineage has changed.
 func (w *watch) resume() (resync bool, err error) {
 	// A client must not escape its debt by reconnecting.
-	if err := w.charge(0); err != nil {
+	if err := w.charge(skipWork{}); err != nil {
 		return false, err
 	}
 
@@ -116,6 +118,7 @@ func (w *watch) resume() (resync bool, err error) {
 		return true, nil
 	}
 	w.mayResync = w.request.Initial
+	w.missed = entriesBetween(w.at, hubOffsets)
 
 	// Repeat the cursor, because a browser forgets it if the first event of a new connection carries none.
 	return false, w.send(&Content{Events: []Event{{Kind: Bookmark}}, Offsets: w.at})

@@ -7,10 +7,23 @@ import (
 const (
 	// maxSkipPartitions limits the partitions of a Skip poll, so that the poll and its reply fit into freeMemory.
 	maxSkipPartitions = 256
-	// maxReplayCost is how much work a resumed watch spends on unrelated entries before it considers sending the
-	// current contents instead. It is about twice the cost of starting a watch.
+	// maxReplayCost is the work on unrelated entries from which a resumed watch considers sending the current contents
+	// instead. It is about three times the cost of starting a watch.
 	maxReplayCost = 3 * maxReadCost
 )
+
+// skipWork measures entries that were skipped for a watch.
+type skipWork struct {
+	entries uint64
+	cost    int // see history.Selection
+}
+
+func (b *Batch) skipWork() skipWork { return skipWork{entries: b.Skipped, cost: b.Cost} }
+
+func (s *skipWork) add(more skipWork) {
+	s.entries += more.entries
+	s.cost += more.cost
+}
 
 // skipUnrelated advances the offsets at towards upTo, as far as the first change of the target in each partition. This
 // takes one round trip for many partitions, and leaves only those with changes to be read one by one. It calls
@@ -26,19 +39,19 @@ func (w *watch) skipUnrelated(at, upTo *Offsets, onProgress func() error) error 
 			return err
 		}
 
-		cost := 0
+		var work skipWork
 		for _, b := range batches {
 			i := int(b.Partition) - int(at.First)
 			if i >= first && i < next && b.Lineage == at.List[i].Lineage {
 				at.List[i].Sequence = min(at.List[i].Sequence+b.Skipped, upTo.List[i].Sequence)
-				cost += b.Cost
+				work.add(b.skipWork())
 			}
 		}
-		if cost < maxReadCost { // no node has stopped early
+		if work.cost < maxReadCost { // no node has stopped early
 			first = next
 		}
 
-		if err := w.charge(cost); err != nil {
+		if err := w.charge(work); err != nil {
 			return err
 		}
 		if err := onProgress(); err != nil {
@@ -59,22 +72,43 @@ func partitionsBehind(at, upTo *Offsets, first int) (behind []Followed, next int
 	return behind, next
 }
 
-// charge accounts for skipped entries. It returns ErrNoHistory if starting over is cheaper than skipping more of them,
-// which is assumed when the contents fit into one page.
-func (w *watch) charge(cost int) error {
+// charge accounts for skipped entries. It returns ErrNoHistory if starting over is cheaper than skipping more of them.
+func (w *watch) charge(work skipWork) error {
 	if w.request.Pace != nil {
-		if err := w.request.Pace(cost); err != nil {
+		if err := w.request.Pace(work.cost); err != nil {
 			return err
 		}
 	}
 
-	w.cost += cost
-	if !w.mayResync || w.cost < maxReplayCost {
+	w.skipped.add(work)
+	if !w.mayResync || !w.isReplayCostly() {
 		return nil
 	}
 	w.mayResync = false
+	return w.resyncIfSmall()
+}
 
-	page, err := w.reader.Page(nil, false)
+// isReplayCostly estimates the cost of all missed entries from those that were skipped so far. It waits for one full
+// read of them, so that a watch which has only missed its own changes still gets every one.
+func (w *watch) isReplayCostly() bool {
+	if w.skipped.cost < maxReadCost {
+		return false
+	}
+	costPerEntry := float64(w.skipped.cost) / float64(w.skipped.entries)
+	return costPerEntry*float64(max(w.missed, w.skipped.entries)) >= maxReplayCost
+}
+
+// entriesBetween returns by how many entries one set of offsets is behind another.
+func entriesBetween(from, to *Offsets) (entries uint64) {
+	for i, end := range to.List {
+		entries += end.Sequence - min(from.List[i].Sequence, end.Sequence)
+	}
+	return entries
+}
+
+// resyncIfSmall returns ErrNoHistory, which makes the watch start over, if its contents fit into one page.
+func (w *watch) resyncIfSmall() error {
+	page, err := w.reader.Page(nil, false /* offsetsOnly */)
 	if err != nil {
 		return err
 	}

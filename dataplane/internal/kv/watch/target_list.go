@@ -103,9 +103,9 @@ func (f *feed) omits(g *group) bool {
 	return f.filteredBy != unfiltered && f.filteredBy < g.listed.since
 }
 
-// await reports whether every batch that the hub takes from now on will contain the group's changes. It also marks the
-// partitions for which a watch at these offsets has to wait. at may be nil.
-func (g *group) await(at *Offsets) (isCovered bool) {
+// markAwaited marks the partitions for which a watch at these offsets has to wait, so that their polls are hurried. at
+// may be nil. isCovered means that every batch that the hub takes from now on will contain the group's changes.
+func (g *group) markAwaited(at *Offsets) (isCovered bool) {
 	h := g.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
