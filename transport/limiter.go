@@ -42,6 +42,13 @@ func (l *Limiter) AcquireWeighted(source string, weight int) error {
 	return nil
 }
 
+// Held returns how many slots a source holds.
+func (l *Limiter) Held(source string) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.bySource[source]
+}
+
 // Release returns a slot that Acquire took.
 func (l *Limiter) Release(source string) {
 	l.mu.Lock()

@@ -27,8 +27,8 @@ const (
 )
 
 // Budget limits the memory of request bodies, or of responses. A transfer, which is one body or response in progress,
-// waits if it finds no free memory. Waiting transfers get memory in the order in which they started, except that callers
-// within their equal share go first.
+// waits if it finds no free memory. Waiting transfers get memory in the order in which they started, except that
+// callers within their equal share go first.
 //
 // A body grows while its bytes arrive, so bodies that wait for each other could use up the budget
 // together. The oldest transfer may therefore grow beyond the budget by oldestExtra bytes, which is
@@ -43,6 +43,9 @@ type Budget struct {
 	// CallerOf, if set, names the caller for the context of a Reserve. Without it, all transfers belong to one caller.
 	// Set it before the first use.
 	CallerOf func(context.Context) string
+	// KeepsSpare keeps a caller from taking the last free units. Set it if units may be held for a long time, because
+	// a good place in the queue is then of little use to the other callers.
+	KeepsSpare bool
 
 	size        int64 // all limits are in bytes
 	largeLimit  int64
@@ -199,17 +202,20 @@ func (b *Budget) Remove(t *Transfer) (stopped bool) {
 // Reserve reserves n more bytes for a transfer, and reports whether it succeeded. It waits for up to
 // MemoryTimeout, stopping slow transfers in the meantime.
 func (b *Budget) Reserve(ctx context.Context, t *Transfer, n int64) bool {
-	caller := ""
-	if b.CallerOf != nil {
-		caller = b.CallerOf(ctx)
-	}
-
-	if !b.tryGrant(t, caller, n) && !b.awaitGrant(ctx, t) {
+	if !b.tryGrant(t, b.caller(ctx), n) && !b.awaitGrant(ctx, t) {
 		b.rejected.Inc()
 		return false
 	}
 	b.usedGauge.Add(float64(n))
 	return true
+}
+
+// caller returns the name of the caller that a context belongs to.
+func (b *Budget) caller(ctx context.Context) string {
+	if b.CallerOf == nil {
+		return unknownCaller
+	}
+	return b.CallerOf(ctx)
 }
 
 // tryGrant requests n bytes and reports whether the bytes were granted at once. Otherwise the
@@ -221,7 +227,10 @@ func (b *Budget) tryGrant(t *Transfer, caller string, n int64) bool {
 	if t.granted == nil { // allocated lazily, because many transfers never request memory
 		t.granted = make(chan struct{}, 1)
 	}
-	t.caller = caller
+	if t.caller != caller {
+		b.leaveAccount(t)
+		t.caller = caller
+	}
 	t.requested = n
 	t.requestedAt = time.Now()
 	b.waiting++
@@ -272,7 +281,7 @@ func (b *Budget) cancelRequest(t *Transfer) (granted bool) {
 // grantWaiting grants memory to waiting transfers. The caller holds mu.
 func (b *Budget) grantWaiting() {
 	earlierAwaitsLarge := false
-	if b.waiting > 1 {
+	if b.waiting > 1 || b.KeepsSpare {
 		b.sumDemands()
 		earlierAwaitsLarge = b.grantInOrder(b.isWithinShare, false)
 	}
@@ -293,7 +302,7 @@ func (b *Budget) grantInOrder(isEligible func(*Transfer) bool, earlierAwaitsLarg
 		// oldestExtra only breaks deadlocks between growing bodies, so a transfer that holds nothing does not get it.
 		mayExceed := element == b.transfers.Front() && t.reserved > 0
 		wouldOvertake := large > 0 && earlierAwaitsLarge && !mayExceed
-		if wouldOvertake || !b.fits(t.requested, large, mayExceed) {
+		if wouldOvertake || !b.fits(t.requested, large, mayExceed) || b.wouldTakeSpare(t) {
 			earlierAwaitsLarge = earlierAwaitsLarge || large > 0
 			continue
 		}
@@ -301,6 +310,9 @@ func (b *Budget) grantInOrder(isEligible func(*Transfer) bool, earlierAwaitsLarg
 		b.used += t.requested
 		b.usedLarge += large
 		b.waiting--
+		if t.account != nil {
+			t.account.held += t.requested
+		}
 		t.reserved += t.requested
 		t.requested = notWaiting
 		t.waitTime += time.Since(t.requestedAt)

@@ -167,3 +167,37 @@ func TestCallerWithinItsShareGoesFirst(t *testing.T) {
 		}
 	})
 }
+
+func TestCallersShareSlots(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var caller string
+		slots := NewSlots(64, func(context.Context) string { return caller })
+		var releases []func()
+		wantSlots := func(name string, want int) {
+			t.Helper()
+			caller = name
+			before := len(releases)
+			for {
+				release, ok := slots.Acquire(t.Context(), MemoryTimeout)
+				if !ok {
+					break
+				}
+				releases = append(releases, release)
+			}
+			if got := len(releases) - before; got != want {
+				t.Errorf("caller %q got %d slots, want %d", name, got, want)
+			}
+		}
+
+		wantSlots("eve", 56)
+		wantSlots("mallory", 7)
+		wantSlots("ada", 1)
+		wantSlots("bob", 0)
+		for _, release := range releases {
+			release()
+			release()
+		}
+		wantSlots(unknownCaller, 64)
+	})
+}

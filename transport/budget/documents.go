@@ -4,11 +4,7 @@ import (
 	"bytes"
 	"context"
 	"net/http"
-	"sync"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -36,28 +32,25 @@ var overloaded = httpguard.ErrorResponse{
 type Documents struct{ budget *Budget }
 
 // NewDocuments limits the responses that clients are reading to size bytes in total. A response that is larger than
-// that is sent alone. isCongested may be nil; see Budget.IsCongested.
-func NewDocuments(size int64, isCongested func() bool) *Documents {
-	// A Budget requires metrics, but those of documents are not exported.
-	unregistered := prometheus.NewGauge(prometheus.GaugeOpts{Name: "unregistered"})
+// that is sent alone. Both functions may be nil; see Budget.IsCongested and Budget.CallerOf.
+func NewDocuments(size int64, isCongested func() bool, callerOf func(context.Context) string) *Documents {
 	memory := NewMemory(size, 0 /* forSmall */, 0 /* oldestExtra */, unregistered, unregistered)
 	memory.IsCongested = isCongested
+	memory.CallerOf = callerOf
 	return &Documents{memory}
 }
 
 // Limit returns a handler that responds with 429 instead of calling next if a request gets no turn in time.
 func (d *Documents) Limit(next http.HandlerFunc) http.HandlerFunc {
-	turns := semaphore.NewWeighted(max(minTurns, d.budget.size/bytesPerTurn))
+	turns := NewSlots(max(minTurns, d.budget.size/bytesPerTurn), d.budget.CallerOf)
 	return func(w http.ResponseWriter, r *http.Request) {
-		waiting, cancel := context.WithTimeout(r.Context(), turnTimeout)
-		defer cancel()
-		if turns.Acquire(waiting, 1) != nil {
+		endTurn, ok := turns.Acquire(r.Context(), turnTimeout)
+		if !ok {
 			w.Header().Set("Retry-After", "1")
 			overloaded.Write(w)
 			return
 		}
 
-		endTurn := sync.OnceFunc(func() { turns.Release(1) })
 		defer endTurn()
 		next(&documentWriter{ResponseWriter: w, ctx: r.Context(), budget: d.budget, endTurn: endTurn}, r)
 	}

@@ -36,7 +36,7 @@ func TestUnreadDocumentsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		document := make([]byte, 1<<20)
 		var inMemory, rejected atomic.Int32
-		handler := NewDocuments(2<<20, nil).Limit(func(w http.ResponseWriter, _ *http.Request) {
+		handler := NewDocuments(2<<20, nil, nil).Limit(func(w http.ResponseWriter, _ *http.Request) {
 			inMemory.Add(1)
 			defer inMemory.Add(-1)
 			_, _ = w.Write(document)

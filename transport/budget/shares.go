@@ -1,29 +1,41 @@
 package budget
 
+const (
+	// unknownCaller stands for all clients that a server cannot tell apart.
+	unknownCaller = ""
+	// heldPerSpare is how many units a caller may hold for each one that remains free: see Budget.KeepsSpare.
+	heldPerSpare = 7
+)
+
 // An account sums up the transfers of one caller. Accounts are opened only while transfers compete, so they cost
 // nothing as long as the budget suffices. The budget's lock guards them, and is held by all functions of this file.
 type account struct {
 	caller    string
 	transfers int
 	demand    int64 // what the transfers hold or wait for, as of the last sumDemands
+	held      int64 // the part of demand that has been granted
 }
 
 // sumDemands brings the accounts up to date.
 func (b *Budget) sumDemands() {
 	for _, a := range b.accounts {
 		a.demand = 0
+		a.held = 0
 	}
 	for element := b.transfers.Front(); element != nil; element = element.Next() {
 		t := element.Value.(*Transfer)
 		if demand := t.reserved + t.requested; demand > 0 {
-			b.accountOf(t).demand += demand
+			b.joinAccount(t)
+			t.account.demand += demand
+			t.account.held += t.reserved
 		}
 	}
 }
 
-func (b *Budget) accountOf(t *Transfer) *account {
+// joinAccount adds a transfer to the account of its caller, which it opens if necessary.
+func (b *Budget) joinAccount(t *Transfer) {
 	if t.account != nil {
-		return t.account
+		return
 	}
 
 	if b.accounts == nil {
@@ -34,9 +46,9 @@ func (b *Budget) accountOf(t *Transfer) *account {
 	}
 	t.account = b.accounts[t.caller]
 	t.account.transfers++
-	return t.account
 }
 
+// leaveAccount undoes joinAccount, and closes the account after its last transfer.
 func (b *Budget) leaveAccount(t *Transfer) {
 	if t.account == nil {
 		return
@@ -53,4 +65,13 @@ func (b *Budget) leaveAccount(t *Transfer) {
 // transfer always qualifies, however large it is.
 func (b *Budget) isWithinShare(t *Transfer) bool {
 	return t.account.transfers == 1 || t.account.demand <= b.size/int64(len(b.accounts))
+}
+
+// wouldTakeSpare reports whether a waiting transfer asks for units that are kept for other callers.
+func (b *Budget) wouldTakeSpare(t *Transfer) bool {
+	if !b.KeepsSpare || t.caller == unknownCaller || t.account.held == 0 {
+		return false
+	}
+	remaining := b.size - b.used - t.requested
+	return t.account.held+t.requested > heldPerSpare*remaining
 }

@@ -10,7 +10,7 @@ const proxyWeight = 15
 func proxyShare(maxConns int) int { return maxConns - maxConns/(proxyWeight+1) }
 
 var tooManyRequests = ErrorResponse{http.StatusTooManyRequests, tooManyConnections.Code,
-	"you have as many requests in progress as this server has connections left; " +
+	"your requests in progress have used up your share of the connections; " +
 		"send fewer at a time, or retry after Retry-After. Nothing was applied"}
 
 // IsProxy reports whether the connection comes from a trusted proxy.
@@ -18,10 +18,11 @@ func (c Conn) IsProxy() bool { return c.limited != nil && c.limited.isProxy }
 
 // AdmitCaller counts a request on a proxy's connection against its caller, so that callers share the proxy's
 // connections in the way that addresses share those of the server. If the caller has used up its share, AdmitCaller
-// responds with 429 and returns false. Otherwise, call ReleaseCaller at the end of the request.
-func (c Conn) AdmitCaller(w http.ResponseWriter, caller string) bool {
+// responds with 429 and returns false. Otherwise, call ReleaseCaller at the end of the request. For weight, see
+// transport.Limiter.AcquireWeighted.
+func (c Conn) AdmitCaller(w http.ResponseWriter, caller string, weight int) bool {
 	l := c.limited.listener
-	if l.proxied.Acquire(caller) == nil {
+	if l.proxied.AcquireWeighted(caller, weight) == nil {
 		return true
 	}
 

@@ -288,7 +288,17 @@ func (a *Authorizer) Require(permission Permission, next http.HandlerFunc) http.
 	}
 	return func(w http.ResponseWriter, r *http.Request) {
 		s := &Session{authorizer: a, request: r, permission: permission}
-		if err := s.authorizeRoute(); err != nil {
+		err := s.authorizeRoute()
+
+		// A denied request counts against a proxy's connections too, because its response may be delayed.
+		if conn := httpguard.RequestConn(r.Context()); conn.IsProxy() {
+			share := s.share()
+			if !conn.AdmitCaller(w, share.Key, share.Weight) {
+				return
+			}
+			defer conn.ReleaseCaller(share.Key)
+		}
+		if err != nil {
 			a.deny(w, s, err)
 			return
 		}

@@ -90,7 +90,7 @@ func allowedMethods(router *chi.Mux, path string) string {
 // number of bytes. The routes for keys are exempt because they reserve memory themselves, and the public routes
 // because their responses are short or constant.
 func (r Routes) WithMemory(bytes int64, isCongested func() bool) Routes {
-	r.documents = budget.NewDocuments(bytes, isCongested)
+	r.documents = budget.NewDocuments(bytes, isCongested, ShareKeyOf)
 	return r
 }
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -80,16 +81,16 @@ type Relay struct {
 // Handler relays the requests for the Paths, and calls next for all others. A request is relayed only once, so
 // wrong addresses cannot make a loop. The Host and Origin headers must be checked before the handler runs.
 func (rl *Relay) Handler(next http.HandlerFunc) http.HandlerFunc {
-	slots := make(chan struct{}, cmp.Or(rl.MaxRequests, defaultMaxRequests))
+	slots := budget.NewSlots(int64(cmp.Or(rl.MaxRequests, defaultMaxRequests)), httpaccess.ShareKeyOf)
 	relay := rl.Authorizer.Require(httpaccess.HasToken, func(w http.ResponseWriter, r *http.Request) {
-		select {
-		case slots <- struct{}{}:
-			defer func() { <-slots }()
-			rl.serve(w, r)
-		case <-time.After(slotTimeout):
+		release, ok := slots.Acquire(r.Context(), slotTimeout)
+		if !ok {
 			w.Header().Set("Retry-After", "1")
 			overloaded.Write(w)
+			return
 		}
+		defer release()
+		rl.serve(w, r)
 	})
 
 	return func(w http.ResponseWriter, r *http.Request) {

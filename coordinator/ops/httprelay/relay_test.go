@@ -363,10 +363,24 @@ func TestRelayIsBounded(t *testing.T) {
 		c1.relayTo(n1.Server)
 		endless.Store(true)
 		defer b.open(c1, "GET", "/v1/kv/large", nil).Body.Close()
-		for range defaultMaxRequests - 1 {
-			defer b.open(c1, "GET", "/v1/watch", nil).Body.Close()
+
+		// Each caller gets 7/8 of what the others have left, until all 256 slots are taken.
+		for i, share := range []int{224 - 1, 28, 3, 1, 0} {
+			if i > 0 {
+				token, text := access.NewToken(access.TokenRandomness{byte(16 * i)})
+				token.Role = "admin"
+				c.change(access.CreateToken{Token: token})
+				b.token = text
+			}
+			for range share {
+				response := b.open(c1, "GET", "/v1/watch", nil)
+				defer response.Body.Close()
+				if response.StatusCode != http.StatusOK {
+					t.Fatalf("caller %d got %s within its share", i, response.Status)
+				}
+			}
+			b.want(429, "overloaded", c1, "GET", "/v1/watch")
 		}
-		b.want(429, "overloaded", c1, "GET", "/v1/watch")
 		synctest.Wait()
 		if written.Load() > 4<<20 {
 			t.Errorf("the relay has taken %d bytes that its caller does not read", written.Load())

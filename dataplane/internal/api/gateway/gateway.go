@@ -21,7 +21,6 @@ import (
 	"weak"
 
 	"github.com/go-chi/chi/v5"
-	"golang.org/x/time/rate"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
@@ -79,7 +78,7 @@ type Gateway struct {
 	keyRoutes    map[string]http.HandlerFunc // handlers by method, for requests that bypass the router
 	server       *server
 	initialReads *budget.Budget // limits how many watches read initial contents or missed changes at a time
-	watches      watches
+	watches      *watches
 
 	nodeHeader         []string // the value of Holdfast-Node
 	sharedSettings     map[string]string
@@ -126,14 +125,9 @@ func New(o Options) (*Gateway, error) {
 
 	g.initialReads = budget.New(int64(limits.MaxInitialReads), g.metrics.initialReads, g.metrics.readsRejected)
 	g.initialReads.IsCongested = g.requests.ConnLimiter.IsCongested
-	g.watches = watches{
-		gauge:    g.metrics.watches,
-		skips:    rate.NewLimiter(nodeSkipRate, skipBurst),
-		newShare: g.newWatchShare,
-		open:     map[context.Context]context.CancelCauseFunc{},
-		shares:   map[string]*watchShare{},
-	}
-	g.watches.setLimit(limits.MaxWatches)
+	g.initialReads.CallerOf = httpaccess.ShareKeyOf
+	g.initialReads.KeepsSpare = true
+	g.watches = newWatches(limits.MaxWatches, g.metrics.watches)
 
 	g.status = g.newGatherer(o)
 	g.addRoutes(o)

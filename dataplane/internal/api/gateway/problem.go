@@ -115,8 +115,8 @@ var (
 	rateLimited = newRetryableProblem(429, "rate-limited",
 		"you exceed a rate limit of your role; retry after Retry-After. Nothing was applied")
 	tooManyWatchers = newRetryableProblem(429, "too-many-watchers",
-		"this node has reached its limit of watches, or you have used up your share of them; "+
-			"use another node")
+		"this node has reached its limit of watches, or you have used up your share of them, "+
+			"which is at most 32 with a signed token; end some, or use another node")
 	diskFailed = newProblem(500, "disk-failed",
 		"the node cannot read or change its data directory")
 	unavailable = newRetryableProblem(503, "unavailable",

@@ -61,14 +61,14 @@ func (req *waitRequest) serve() *problem {
 // awaitChange reads the key after each change, and at the end of the wait. It sets the response or the problem.
 func (req *waitRequest) awaitChange() {
 	g := req.gateway
-	open, why := g.watches.begin(&req.exchange)
+	ctx, remove, why := g.watches.begin(req.r.Context(), req.watchOwner())
 	if why != nil {
 		req.endEarly(why)
 		return
 	}
-	defer open.remove()
+	defer remove()
 
-	waiting, cancel := context.WithDeadline(open.ctx, req.startedAt.Add(req.wait))
+	waiting, cancel := context.WithDeadline(ctx, req.startedAt.Add(req.wait))
 	defer cancel()
 
 	// The backlog consists of the changes that the watch has to read in order to catch up.
@@ -82,7 +82,7 @@ func (req *waitRequest) awaitChange() {
 	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}
 	err := g.backend.Watch(waiting, watch.Request{Target: target, Memory: memory}, req.readAfterChange)
 
-	why = endOfContext(open.ctx)
+	why = endOfContext(ctx)
 	switch {
 	case errors.Is(err, errHasResponse):
 		// readEndsWait has set the response or the problem.

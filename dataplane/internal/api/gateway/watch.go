@@ -10,7 +10,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
-	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // watch serves a stream of changes. A valid request always receives status 200, because a browser does not reconnect
@@ -35,10 +34,15 @@ func (s *stream) serve() *problem {
 	unfollow := s.followPermission(needed)
 	defer unfollow()
 
+	return s.respond(q)
+}
+
+// respond sends the response to an authorized request, or returns the problem of its cursor.
+func (s *stream) respond(q watch.Request) *problem {
 	// A missing map is not the client's fault, so it is reported within the stream.
 	m, mapErr := s.awaitMap()
 	if mapErr == nil {
-		if p = s.setStart(&q, len(m.Partitions)); p != nil {
+		if p := s.setStart(&q, len(m.Partitions)); p != nil {
 			return p
 		}
 	}
@@ -76,16 +80,18 @@ func (s *stream) reject(why *watchEnd) request.Outcome {
 	return s.gateway.noteWatchEnd(why)
 }
 
-// run sends the changes until the watch ends.
+// run admits the watch, and sends its stream from the header to the last message.
 func (s *stream) run(q watch.Request) request.Outcome {
-	open, why := s.gateway.watches.begin(&s.exchange)
+	owner := s.watchOwner()
+	ctx, remove, why := s.gateway.watches.begin(s.r.Context(), owner)
 	if why != nil {
 		return s.reject(why)
 	}
-	defer open.remove()
+	defer remove()
 
-	ctx := open.ctx
 	s.ctx = ctx
+	s.caller = owner.caller.Key
+	s.wantsInitial = q.Initial
 	s.backlog = s.gateway.requests.ResponseMemory.NewReservation()
 	s.lifetime = request.NewLifetime(s.gateway.limits.MaxConnectionAge)
 
@@ -94,21 +100,58 @@ func (s *stream) run(q watch.Request) request.Outcome {
 	defer stop()
 
 	s.begin()
-	defer s.releaseReadSlot()
-	defer s.reserveBacklog(0) // release the memory
-	q.Memory = watch.NewMemory(s.reserveBacklog)
-	q.Pace = func(cost int) error { return open.share.pace(ctx, cost) }
+	defer s.end(nil) // after a panic, nothing else would stop the bookmarks
 
-	var err error
-	if q.Initial && q.Cursor == nil { // a watch that resumes skips the initial contents
-		err = s.acquireReadSlot()
-	}
-	if err == nil {
-		initial := q.Initial // capturing q would keep its cursor, which can be long, in memory
-		err = s.gateway.backend.Watch(ctx, q, func(c *watch.Content) error { return s.deliver(c, initial) })
-	}
-
+	err := s.follow(q)
 	return s.endAfter(err)
+}
+
+// follow delivers the messages of the watch, and returns the error that has ended it.
+func (s *stream) follow(q watch.Request) error {
+	defer s.releaseBacklog()
+	q.Memory = watch.NewMemory(s.reserveBacklog)
+	q.Pace = func(cost int) error { return s.gateway.watches.skips.pace(s.ctx, s.caller, cost) }
+
+	if q.Initial && q.Cursor == nil { // a watch that resumes skips the initial contents
+		if err := s.acquireReadSlot(); err != nil {
+			return err
+		}
+	}
+	return s.gateway.backend.Watch(s.ctx, q, s.deliver)
+}
+
+// deliver sends a message. Only a few watches may read a large backlog at a time, so it may first wait for a read slot.
+func (s *stream) deliver(c *watch.Content) error {
+	if err := s.ctx.Err(); err != nil { // the caller may have lost its permission
+		return err
+	}
+	if c.Backlog > maxBacklogWithoutSlot {
+		if err := s.acquireReadSlot(); err != nil {
+			return err
+		}
+	}
+
+	if err := s.send(c); err != nil {
+		return err
+	}
+	return s.continueAfter(c)
+}
+
+// continueAfter prepares for what follows a message, or returns the reason why the watch ends there.
+func (s *stream) continueAfter(c *watch.Content) error {
+	hasCaughtUp := c.Offsets != nil && !c.More
+	if hasCaughtUp {
+		s.releaseReadSlot()
+		if s.lifetime.IsOver() && s.isResumable() { // the cursor is new, so the next node has little to replay
+			return endMaxAge
+		}
+	}
+
+	contentsFollow := s.wantsInitial && c.Events[0].Kind == watch.Resync
+	if contentsFollow {
+		return s.acquireReadSlot()
+	}
+	return nil
 }
 
 // endAfter sends the last message of a watch that has ended with err, and returns the outcome for the metrics.
@@ -121,83 +164,6 @@ func (s *stream) endAfter(err error) request.Outcome {
 		return request.OutcomeOK // the client has disconnected
 	}
 	return s.gateway.noteWatchEnd(why)
-}
-
-// reserveBacklog sets how much memory is reserved for the backlog, and reports whether that succeeded. The backlog is
-// what is read for this watch alone: its initial contents, or the changes that it has missed. Holding mu while waiting
-// for memory is harmless, because it can only delay sendBookmark.
-func (s *stream) reserveBacklog(bytes int) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.backlog.Shrink(bytes)
-	return s.backlog.Grow(s.ctx, bytes, budget.MemoryTimeout)
-}
-
-// maxBacklogWithoutSlot is how many bytes of backlog a watch may read before it needs a read slot. Most watches that
-// resume after an interruption read less.
-const maxBacklogWithoutSlot = 1 << 20
-
-// deliver sends a message. Only a few watches may read a large backlog at a time, so it may first wait for a read slot.
-// wantsInitial means that the client has asked for the initial contents, which are read again after a resync event.
-func (s *stream) deliver(c *watch.Content, wantsInitial bool) error {
-	if err := s.ctx.Err(); err != nil { // the caller may have lost its permission
-		return err
-	}
-	if c.Backlog > maxBacklogWithoutSlot {
-		if err := s.acquireReadSlot(); err != nil {
-			return err
-		}
-	}
-	if err := s.send(c); err != nil {
-		return err
-	}
-
-	if c.Offsets != nil && !c.More { // the message has a cursor and no backlog follows, so the watch has caught up
-		s.releaseReadSlot()
-		if s.lifetime.IsOver() && s.isResumable() { // the cursor is new, so the next node has little to replay
-			return endMaxAge
-		}
-	}
-	if c.Events[0].Kind == watch.Resync && wantsInitial {
-		return s.acquireReadSlot()
-	}
-	return nil
-}
-
-// maxWaitingReads is how many watches may wait for a slot to read initial contents or missed changes.
-const maxWaitingReads = 256
-
-// acquireReadSlot waits until the watch may read its backlog, unless it already holds a slot. While other watches
-// wait for a slot, Gateway.initialReads aborts the streams of slow clients that hold one.
-func (s *stream) acquireReadSlot() error {
-	if s.holdsReadSlot() {
-		return nil
-	}
-
-	reads := s.gateway.initialReads
-	slot := reads.Add(nil /* stop */)
-	if reads.WaitingTransfers() >= maxWaitingReads || !reads.Reserve(s.ctx, slot, 1) {
-		reads.Remove(slot)
-		return endTooBusy
-	}
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.readSlot = slot
-	return nil
-}
-
-// releaseReadSlot releases the read slot, if the watch holds one. It also stops the gateway's bookmarks.
-func (s *stream) releaseReadSlot() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.stopBookmarks() // after a panic, nothing else ends the stream's bookmarks
-
-	if s.holdsReadSlot() {
-		s.gateway.initialReads.Remove(s.readSlot)
-		s.gateway.initialReads.Release(s.readSlot.Reserved())
-		s.readSlot = nil
-	}
 }
 
 // whyEnded returns why the watch has ended with err, or nil if the client has disconnected. The contexts are examined

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 )
 
 // withUsers adds tokens for two users, whose requests come from the same address.
@@ -48,37 +50,89 @@ func TestCallersShareInitialReads(t *testing.T) {
 		f := newFakeBackend("n2")
 		f.watches.onPage = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 		n := withUsers(serve(t, f, Limits{MaxInitialReads: 4}, withAuthorization))
-		for _, user := range []string{"eve", "eve", "eve", "eve", "ada"} {
-			n.watchAs(t, user, "key=a&initial=true")
+		wantReads := func(want int64) {
+			t.Helper()
+			synctest.Wait()
+			if got := n.gateway.initialReads.InUse(); got != want {
+				t.Errorf("%d watches read their contents, want %d", got, want)
+			}
 		}
-		synctest.Wait()
-		if reads := n.gateway.initialReads; reads.InUse() != 3 || reads.WaitingTransfers() != 0 {
-			t.Errorf("%d watches read and %d wait for the node, want 3 and 0", reads.InUse(), reads.WaitingTransfers())
+
+		for range maxWaitingReads + 4 {
+			n.watchAs(t, "eve", "key=a&initial=true")
 		}
+		wantReads(3)
+		n.watchAs(t, "ada", "key=a&initial=true")
+		wantReads(4)
 	})
 }
 
-// A proxy gets more than half of the connections, but none of its callers does.
+// A new token gives a subject no more watches, and the other subjects of its role keep theirs.
+func TestWatchesOfSubjectAreLimited(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := withUsers(serve(t, newFakeBackend("n2"), Limits{}, withAuthorization))
+		key, _ := signedtoken.GenerateKey()
+		issuer := access.Issuer{Name: "a", Audience: "b", Role: "eve", Keys: []access.PublicKey{key.Public}}
+		n.change(access.SetIssuer{Issuer: issuer})
+		expiresAt := time.Now().Add(time.Hour)
+		signInAndWatch := func(subject string) *testStream {
+			expiresAt = expiresAt.Add(-time.Second)
+			n.tokens[subject], _ = key.Sign("a", "b", subject, expiresAt)
+			return n.watchAs(t, subject, "key=a")
+		}
+
+		for range maxSubjectWatches {
+			signInAndWatch("mallory").want("synced")
+		}
+		signInAndWatch("mallory").wantEnd("too-many-watchers", 2, 10, "")
+		signInAndWatch("bob").want("synced")
+	})
+}
+
+func TestSharesOfWatchSlots(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name            string
+		owner           watchOwner
+		addresses, want int
+	}{
+		{"token at one address", watchOwner{caller: httpaccess.Share{Key: "t", Weight: 15}}, 1, 80},
+		{"token at many addresses", watchOwner{caller: httpaccess.Share{Key: "t", Weight: 15}}, 160, 150},
+		{"subject", watchOwner{caller: httpaccess.Share{Key: "s", Weight: 1}, isSubject: true}, 160, 32},
+	} {
+		slots := newWatchSlots(160)
+		for i := range slots.limit {
+			test.owner.client = fmt.Sprint(i % test.addresses)
+			slots.acquire(test.owner)
+		}
+		if got := slots.byCaller.Held(test.owner.caller.Key); got != test.want {
+			t.Errorf("%s: got %d watches, want %d", test.name, got, test.want)
+		}
+	}
+}
+
+// A proxy gets more than half of the connections, but none of its callers gets all of those.
 func TestCallersShareConnectionsOfProxy(t *testing.T) {
 	t.Parallel()
 	f := newFakeBackend("n2")
 	f.overTCP = true
-	n := withUsers(serve(t, f, Limits{MaxConnections: 32}, withAuthorization, func(o *testOptions) {
+	n := withUsers(serve(t, f, Limits{MaxConnections: 64}, withAuthorization, func(o *testOptions) {
 		o.Authorization.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	}))
-	for range 13 {
+	n.watchAs(t, "eve", "key=a").want("synced")
+	n.gateway.watches.setLimit(1000) // the watches only serve to occupy connections
+	for range 56 {
 		n.watchAs(t, "eve", "key=a").want("synced")
 	}
-	for range 6 {
-		n.watchAs(t, "ada", "key=a").want("synced")
-	}
+
 	n.as("eve", "GET", "/v1/kv/a", "").want(t, http.StatusTooManyRequests, "too-many-connections")
 	if r := n.as("ada", "GET", "/v1/kv/a", ""); r.StatusCode != http.StatusNotFound {
 		t.Errorf("the other caller got %d %s, want 404", r.StatusCode, r.body)
 	}
 }
 
-// A caller that has left with a debt waits for it when it resumes, and nobody else does.
+// A caller that has a debt waits for it when it resumes, and nobody else does.
 func TestSkippedChangesArePacedByCaller(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -86,25 +140,23 @@ func TestSkippedChangesArePacedByCaller(t *testing.T) {
 		n := withUsers(serve(t, f, Limits{}, withAuthorization))
 		first := n.watchAs(t, "eve", "key=a")
 		cursor := first.want("synced").Cursor
-		first.response.Body.Close()
+		n.watchAs(t, "eve", "key=a", "Last-Event-ID", cursor).want("bookmark")
 		synctest.Wait()
 
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
-		watches := &n.gateway.watches
-		watches.mu.Lock()
-		for _, share := range watches.shares {
+		skips := n.gateway.watches.skips
+		for caller := range skips.callers {
 			for range 5 * callerSkipRate / skipBurst {
-				_ = share.pace(gone, skipBurst)
+				_ = skips.pace(gone, caller, skipBurst)
 			}
 		}
 		for i := range 10 * minSweep {
-			watches.shareOf(fmt.Sprint(i))
+			skips.chargeCaller(fmt.Sprint(i), 0)
 		}
-		if len(watches.shares) > minSweep {
-			t.Errorf("%d idle shares are kept, want at most %d", len(watches.shares), minSweep)
+		if len(skips.callers) > minSweep {
+			t.Errorf("%d idle callers are kept, want at most %d", len(skips.callers), minSweep)
 		}
-		watches.mu.Unlock()
 
 		for _, user := range []string{"ada", "eve"} {
 			began := time.Now()

@@ -41,10 +41,12 @@ const (
 // stream is a request for a watch, with its response: server-sent events, or lines of JSON.
 type stream struct {
 	exchange
-	ctx         context.Context // cancelled when the watch ends
-	lifetime    request.Lifetime
-	isLines     bool // the response consists of lines of JSON instead of server-sent events
-	wantsValues bool // the events include the values of the keys
+	ctx          context.Context // cancelled when the watch ends
+	caller       string          // the httpaccess.Share.Key of the request
+	lifetime     request.Lifetime
+	isLines      bool // the response consists of lines of JSON instead of server-sent events
+	wantsValues  bool // the events include the values of the keys
+	wantsInitial bool // the client gets the current contents at the start, and after each resync event
 
 	mu            sync.Mutex          // held while the response is written
 	position      string              // where the client can resume: a cursor, resyncPosition, or noPosition

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/time/rate"
 
 	"github.com/holdfast-io/holdfast/transport"
 )
@@ -82,57 +81,55 @@ func (e *watchEnd) retryDelay() time.Duration {
 // watches tracks the open watches of a gateway: streams, and GETs that wait for a change. It is safe for
 // concurrent use.
 type watches struct {
-	gauge    prometheus.Gauge
-	skips    *rate.Limiter // limits the unrelated changes that all watches skip
-	newShare func() *watchShare
+	gauge     prometheus.Gauge
+	skips     *skipPacer
+	readQueue *transport.Limiter // the watches that wait for a slot of Gateway.initialReads, by caller
 
 	mu    sync.Mutex
-	limit int
-	slots *transport.Limiter
+	slots *watchSlots
 	open  map[context.Context]context.CancelCauseFunc
 	ended *watchEnd // why new watches are rejected; nil until shutDown is called
-
-	shares  map[string]*watchShare // by caller
-	sweepAt int                    // the number of shares at which the idle ones are removed
 }
 
-// An openWatch is a watch that has been admitted.
-type openWatch struct {
-	ctx    context.Context // cancelled along with the request, or with a *watchEnd as its cause
-	share  *watchShare
-	remove func() // must be called when the watch has ended
+// maxWaitingReads is how many watches may wait for a slot to read initial contents or missed changes.
+const maxWaitingReads = 256
+
+func newWatches(limit int, gauge prometheus.Gauge) *watches {
+	return &watches{
+		gauge:     gauge,
+		skips:     newSkipPacer(),
+		readQueue: transport.NewLimiter(maxWaitingReads, maxWaitingReads),
+		slots:     newWatchSlots(limit),
+		open:      map[context.Context]context.CancelCauseFunc{},
+	}
 }
 
-// begin registers a watch for the caller of a request, or returns the reason why it cannot.
-func (s *watches) begin(e *exchange) (_ openWatch, why *watchEnd) {
-	caller := e.gateway.authorizer.ShareKey(e.r)
+// begin registers a watch, or returns the reason why it cannot. The returned context is cancelled along with ctx, or
+// with a *watchEnd as its cause. Call remove when the watch has ended.
+func (s *watches) begin(ctx context.Context, owner watchOwner) (_ context.Context, remove func(), why *watchEnd) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-
-	slots := s.slots
-	share := s.shareOf(caller)
-	switch {
-	case s.ended != nil:
-		return openWatch{}, s.ended
-	case slots.Acquire(caller) != nil:
-		return openWatch{}, endTooMany
+	if s.ended != nil {
+		return nil, nil, s.ended
 	}
 
-	ctx, cancel := context.WithCancelCause(e.r.Context())
+	slots := s.slots // setLimit may replace them before the slot is released
+	if !slots.acquire(owner) {
+		return nil, nil, endTooMany
+	}
+
+	ctx, cancel := context.WithCancelCause(ctx)
 	s.open[ctx] = cancel
-	share.watches++
 	s.gauge.Inc()
 
-	remove := func() {
+	return ctx, func() {
 		cancel(nil)
-		slots.Release(caller)
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		slots.release(owner)
 		delete(s.open, ctx)
-		share.watches--
 		s.gauge.Dec()
-	}
-	return openWatch{ctx: ctx, share: share, remove: remove}, nil
+	}, nil
 }
 
 // shutDown ends all open watches and rejects new ones, telling their clients why.
@@ -156,13 +153,12 @@ func (s *watches) endOpen(why *watchEnd) {
 func (s *watches) setLimit(limit int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.slots = transport.NewLimiter(limit, limit)
-	s.limit = limit
+	s.slots = newWatchSlots(limit)
 }
 
 // count returns the number of open watches, and their limit.
 func (s *watches) count() (open, limit int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.open), s.limit
+	return len(s.open), s.slots.limit
 }

@@ -116,6 +116,7 @@ func (cl *client) open(who httpaccess.Client) error {
 	}
 
 	cl.conn.guard.MarkAuthenticated()
+	cl.conn.ctx = session.WithShare(s.ctx)
 	cl.session = session
 	cl.isRevoked = false
 	cl.update(func() { cl.user = session.Name() })
@@ -270,6 +271,7 @@ func (c *conn) reset([][]byte) resp.Reply {
 	c.hasFailedSelect = false
 	c.multi = multi{}
 	c.client.session = nil
+	c.ctx = c.server.ctx
 	c.client.setVersion(2) // a new connection speaks RESP2
 	c.client.update(func() {
 		c.client.name = ""

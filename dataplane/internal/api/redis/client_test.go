@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -257,6 +259,29 @@ func TestInfoAllCountsKeysIfPermitted(t *testing.T) {
 			got := n.dialWith(n.newToken(verbs, "")).do("INFO", "ALL").Text
 			if strings.Contains(got, "db0:keys=1,") != hasCount || !strings.Contains(got, "used_memory:") {
 				t.Errorf("with %v: got %q", verbs, got)
+			}
+		}
+	})
+}
+
+func TestMemoryIsChargedToCaller(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(t *testing.T, n *testNode) {
+		var charged atomic.Value
+		memory := n.server.requests.RequestMemory
+		callerOf := memory.CallerOf
+		memory.CallerOf = func(ctx context.Context) string {
+			charged.Store(callerOf(ctx))
+			return callerOf(ctx)
+		}
+
+		c := n.dial(StandalonePort)
+		for range 2 {
+			token := n.newToken(access.Write, "")
+			c.run("AUTH anyone " + token + " -> +OK")
+			c.run("SET k " + strings.Repeat("v", 1<<20) + " -> +OK")
+			if id, _ := charged.Load().(string); id == "" || !strings.Contains(token, id) {
+				t.Errorf("the value was charged to %q, want the ID of %s", id, token)
 			}
 		}
 	})

@@ -90,7 +90,7 @@ func (m *commandMemory) cover() bool {
 	if c.pipeline.hasFailed {
 		timeout = 0 // the commands after a failure are rejected anyway
 	}
-	ok := m.reservation.Grow(c.server.ctx, m.needed(), timeout)
+	ok := m.reservation.Grow(c.ctx, m.needed(), timeout)
 	c.timeWaited += time.Since(began)
 	if !ok {
 		c.pipeline.hasFailed = true

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -45,6 +46,7 @@ type conn struct {
 	reader *resp.Reader
 	output output
 	closed chan struct{}
+	ctx    context.Context // the server's context, which names the caller to the budgets once it is known
 
 	lifetime  request.Lifetime
 	client    client
@@ -68,6 +70,7 @@ type conn struct {
 
 func newConn(s *Server, socket net.Conn, port Port) *conn {
 	c := &conn{server: s, socket: socket, guard: httpguard.ConnOf(socket), port: port, closed: make(chan struct{})}
+	c.ctx = s.ctx
 	c.memory = commandMemory{conn: c, reservation: s.requests.RequestMemory.NewReservation()}
 	c.replyMemory = replyMemory{conn: c, reservation: s.requests.ResponseMemory.NewReservation()}
 	c.reader = resp.NewReader(c, &c.memory)
@@ -284,12 +287,12 @@ func (c *conn) newCall() request.Call {
 	}
 	c.output.flushLarge()
 
-	call := s.requests.NewCall(s.ctx, c.client.addr, max(0, c.timeLeft()))
+	call := s.requests.NewCall(c.ctx, c.client.addr, max(0, c.timeLeft()))
 	c.timeWaited = 0
 	if c.guard.WasPaused() { // a later pause ends the call by its deadline
 		c.isClosing = true
 		const noTime = 0
-		return s.requests.NewCall(s.ctx, c.client.addr, noTime)
+		return s.requests.NewCall(c.ctx, c.client.addr, noTime)
 	}
 	return call
 }

@@ -38,7 +38,7 @@ func (m *jobMemory) reserve(bytes int, limit timeLimit) error {
 	if m.reservation.TryGrow(withCopy) {
 		return nil
 	}
-	if limit.mayWait && m.reservation.Grow(m.server.ctx, withCopy, limit.left()) {
+	if limit.mayWait && limit.call.Reserve(m.reservation, withCopy, limit.left()) {
 		return nil
 	}
 	return request.ErrOverloaded

@@ -145,7 +145,7 @@ func (c *conn) checkKeyCount(count int) error {
 // maxKeys returns how many keys the cluster version allows in a transaction. A node without a map waits for one,
 // because a wrong guess could split an MSET that should be atomic.
 func (c *conn) maxKeys() (int, error) {
-	call := c.server.requests.NewCall(c.server.ctx, c.client.addr, max(0, c.timeLeft()))
+	call := c.server.requests.NewCall(c.ctx, c.client.addr, max(0, c.timeLeft()))
 	m, err := call.Map()
 	if err != nil {
 		return 0, err

@@ -114,7 +114,7 @@ func (o *output) takeBuffer(u urgency) []byte {
 	isReserved := o.memory.TryGrow(needed)
 	if !isReserved && u == stopSlowClients {
 		const noTime = 0
-		isReserved = o.memory.Grow(s.ctx, needed, noTime)
+		isReserved = o.memory.Grow(o.conn.ctx, needed, noTime)
 	}
 	if !isReserved {
 		return nil

@@ -38,7 +38,7 @@ func (m *replyMemory) reserve(bytes int) error {
 	}
 
 	c.output.flushLarge() // otherwise the connection could wait for the memory of its own buffer
-	if !m.reservation.Grow(c.server.ctx, needed, c.timeLeft()) {
+	if !m.reservation.Grow(c.ctx, needed, c.timeLeft()) {
 		return request.ErrOverloaded
 	}
 	return nil

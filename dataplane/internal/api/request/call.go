@@ -110,6 +110,11 @@ func (c *Call) TimeLeft() time.Duration {
 // responseTime is the end of the timeout, which is set aside so that a primary's report of a timeout can still arrive.
 func (c *Call) responseTime() time.Duration { return min(c.timeout/16, routing.DeadlineGrace) }
 
+// Reserve grows a reservation on behalf of the caller. See budget.Reservation.Grow.
+func (c *Call) Reserve(r *budget.Reservation, bytes int, timeout time.Duration) bool {
+	return r.Grow(c.ctx, bytes, timeout)
+}
+
 func (c *Call) context() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.ctx, c.deadline.Sub(c.service.Backend.Now()))
 }
