@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
+	"math/rand/v2"
 	"net/http"
-	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,19 +31,28 @@ const (
 
 // resumeCommand kills a node under the watches of many users. It fails if a watch misses a change or starts over.
 type resumeCommand struct {
-	Users  int           `default:"5000" help:"Users, each with an address, a prefix and a watch."`
-	Nodes  int           `default:"3" help:"Number of nodes."`
-	Prefix string        `default:"users/%d/" help:"Format of a user's prefix. Without a hash tag, each watch covers all partitions."`
-	Within time.Duration `default:"10s" help:"Time after the kill by which every watch must show a new change."`
+	Users      int           `default:"5000" help:"Users, each with a signed token, a prefix and a watch."`
+	Nodes      int           `default:"8" help:"Number of nodes."`
+	Limit      int64         `default:"512" help:"Enforced memory limit of each server, in MiB."`
+	MaxWatches int           `default:"800" help:"Watches that each node allows."`
+	Prefix     string        `default:"users/{$$sub}/" help:"A user's prefix. Without a hash tag, each watch covers all partitions."`
+	Within     time.Duration `default:"10s" help:"Time after the kill by which every watch must show a new change."`
 	bench.ClusterFlags
 
+	users   *subjects
 	reached [resumeRounds]atomic.Int64 // how many watches have shown each round
 }
 
 // Run prints how long the watches took to resume.
 func (r *resumeCommand) Run(ctx context.Context) error {
-	return cluster.Run(ctx, r.Options(r.Nodes), func(c *cluster.Cluster) error {
-		if err := c.WaitBalanced(ctx); err != nil {
+	o := r.Options(r.Nodes)
+	o.NodeFlags = append(o.NodeFlags, "--max-watches", strconv.Itoa(r.MaxWatches), "--trusted-proxies", "127.0.0.1")
+	return runLimited(ctx, o, r.Limit, func(c *cluster.Cluster) error {
+		r.users = &subjects{cluster: c}
+		if err := r.users.prepare(ctx, r.Users, r.Prefix); err != nil {
+			return err
+		}
+		if err := printNodeMemory(c, "without watches"); err != nil {
 			return err
 		}
 
@@ -54,7 +63,7 @@ func (r *resumeCommand) Run(ctx context.Context) error {
 
 		const startingAtOnce = 100
 		for user := range r.Users {
-			watches.Go(func() { fail(r.watch(ctx, c.HTTPAddresses(), user)) })
+			watches.Go(func() { fail(r.watch(ctx, c, user)) })
 			if err := r.await(ctx, roundOfStart, user-startingAtOnce); err != nil {
 				return err
 			}
@@ -62,13 +71,33 @@ func (r *resumeCommand) Run(ctx context.Context) error {
 		if err := r.await(ctx, roundOfStart, r.Users); err != nil {
 			return err
 		}
+		if err := printNodeMemory(c, "with idle watches"); err != nil {
+			return err
+		}
 		return r.killAndWrite(ctx, c)
 	})
 }
 
+// printNodeMemory prints the memory of a node that is never killed.
+func printNodeMemory(c *cluster.Cluster, when string) error {
+	node := c.Nodes[len(c.Nodes)-1]
+	_, anonymous, err := node.MemoryByKind()
+	if err != nil {
+		return err
+	}
+	fmt.Printf("%s uses %d MiB outside the page cache %s\n", node.Name, anonymous>>20, when)
+	return nil
+}
+
+func (r *resumeCommand) prefixOf(user int) string {
+	return strings.ReplaceAll(r.Prefix, "$sub", subjectName(user))
+}
+
+// killAndWrite runs the rounds of writes, and kills a node after the first.
 func (r *resumeCommand) killAndWrite(ctx context.Context, c *cluster.Cluster) error {
 	victim := c.Nodes[0]
-	writer, err := client.New(client.Config{Servers: addressesWithout(c, victim), RoundRobin: true})
+	survivors := addressesWithout(c, victim)
+	writer, err := client.New(client.Config{Servers: survivors, Certificates: c.Client, RoundRobin: true})
 	if err != nil {
 		return err
 	}
@@ -93,17 +122,18 @@ func (r *resumeCommand) killAndWrite(ctx context.Context, c *cluster.Cluster) er
 	if took > r.Within {
 		return fmt.Errorf("the watches took longer than %v to resume", r.Within)
 	}
-	return nil
+	return printNodeMemory(c, "at the end")
 }
 
 // writeRound writes the key of each user, and waits until all watches have shown the change.
 func (r *resumeCommand) writeRound(ctx context.Context, writer *client.Client, round int) error {
 	const connections = 64
+	startedAt := time.Now()
 	var writes errgroup.Group
 	writes.SetLimit(connections)
 	for user := range r.Users {
 		writes.Go(func() error {
-			_, err := writer.Put(ctx, fmt.Sprintf(r.Prefix, user)+"key", []byte(strconv.Itoa(round)))
+			_, err := writer.Put(ctx, r.prefixOf(user)+"key", []byte(strconv.Itoa(round)))
 			return err
 		})
 	}
@@ -111,6 +141,7 @@ func (r *resumeCommand) writeRound(ctx context.Context, writer *client.Client, r
 	if err := writes.Wait(); err != nil {
 		return errors.Join(err, context.Cause(ctx))
 	}
+	fmt.Printf("the writes of round %d took %.1f s\n", round, time.Since(startedAt).Seconds())
 	return r.await(ctx, round, r.Users)
 }
 
@@ -127,20 +158,24 @@ func (r *resumeCommand) await(ctx context.Context, round, watches int) error {
 }
 
 // watch follows one user's prefix, and returns an error unless the rounds arrive once each and in order.
-func (r *resumeCommand) watch(ctx context.Context, servers []string, user int) error {
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 1, byte(user>>8), byte(user))}}
-	first := user % len(servers)
-	c, err := client.New(client.Config{
-		Servers:   slices.Concat(servers[first:], servers[:first]),
-		Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true},
+func (r *resumeCommand) watch(ctx context.Context, c *cluster.Cluster, user int) error {
+	// Like a proxy, the users share one address, speak HTTP/1.1, and spread over the nodes that remain.
+	var servers []string
+	for _, i := range rand.Perm(len(c.Nodes)) {
+		servers = append(servers, c.Nodes[i].URL())
+	}
+	watcher, err := client.New(client.Config{
+		Servers:   servers,
+		Token:     client.NewToken(r.users.signedToken(user)),
+		Transport: &http.Transport{DialTLSContext: c.Client.DialHTTP, DisableKeepAlives: true},
 	})
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer watcher.Close()
 
 	round := roundOfStart
-	for e, err := range c.Watch(ctx, fmt.Sprintf(r.Prefix, user), client.WithValues()) {
+	for e, err := range watcher.Watch(ctx, r.prefixOf(user), client.WithValues()) {
 		isStart := round == roundOfStart && e.Kind == client.EventSynced
 		switch {
 		case err != nil:

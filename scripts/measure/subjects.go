@@ -47,8 +47,8 @@ func (s *subjectsCommand) Validate() error {
 	return nil
 }
 
-// Run prints a line for each phase.
-func (s *subjectsCommand) Run(ctx context.Context) (err error) {
+// runLimited runs a cluster with TLS and authorization, each of whose servers is limited to this many MiB.
+func runLimited(ctx context.Context, o cluster.Options, limit int64, run func(*cluster.Cluster) error) (err error) {
 	var cgroups []*machine.Cgroup
 	defer func() {
 		for _, cgroup := range cgroups {
@@ -56,18 +56,21 @@ func (s *subjectsCommand) Run(ctx context.Context) (err error) {
 		}
 	}()
 
-	o := s.Options(3)
 	o.Secure = true
 	o.Place = func(string) (string, []string, error) {
-		cgroup, err := machine.NewCgroup(s.Limit<<20, 0)
+		cgroup, err := machine.NewCgroup(limit<<20, 0)
 		if err != nil {
 			return "", nil, err
 		}
 		cgroups = append(cgroups, cgroup)
 		return "127.0.0.1", cgroup.Command(), nil
 	}
+	return cluster.Run(ctx, o, run)
+}
 
-	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
+// Run prints a line for each phase.
+func (s *subjectsCommand) Run(ctx context.Context) error {
+	return runLimited(ctx, s.Options(3), s.Limit, func(c *cluster.Cluster) error {
 		// HTTP/1 is the cheaper protocol for the server, so it makes the cost of a token stand out most.
 		transport := &http.Transport{
 			DialTLSContext:      c.Client.DialHTTP,
@@ -76,8 +79,13 @@ func (s *subjectsCommand) Run(ctx context.Context) (err error) {
 		}
 		defer transport.CloseIdleConnections()
 		u := &subjects{cluster: c, client: &http.Client{Transport: transport, Timeout: time.Minute}}
-		if err := u.prepare(ctx, s.Subjects); err != nil {
+		if err := u.prepare(ctx, s.Subjects, "users/$sub/"); err != nil {
 			return err
+		}
+		for _, coordinator := range c.Coordinators {
+			if err := coordinator.Kill(); err != nil {
+				return err
+			}
 		}
 
 		if err := u.signInAll(ctx); err != nil {
@@ -104,14 +112,15 @@ func subjectName(user int) string { return fmt.Sprintf("%036d", user) }
 func (u *subjects) signedToken(user int) string { return u.tokens[user] }
 func (u *subjects) storedToken(int) string      { return u.stored }
 
-// prepare creates the policy, kills the coordinators, and signs the tokens.
-func (u *subjects) prepare(ctx context.Context, count int) error {
+// prepare creates the policy and signs the tokens. Each user is granted the prefix, which contains $sub.
+func (u *subjects) prepare(ctx context.Context, count int, prefix string) error {
 	key, err := signedtoken.GenerateKey()
 	if err != nil {
 		return err
 	}
 	issuer := adminjson.SetIssuer{Name: "https://login.example.com", Audience: "hf", Role: "web", Keys: key.KeySet()}
-	role := admin.Role{Name: "web", Grants: []admin.Grant{{Prefix: "users/$sub/", Verbs: admin.Read | admin.Write}}}
+	verbs := admin.Read | admin.Write | admin.List | admin.Watch
+	role := admin.Role{Name: "web", Grants: []admin.Grant{{Prefix: prefix, Verbs: verbs}}}
 
 	for _, call := range []func(context.Context, *admin.Client) (any, error){
 		func(ctx context.Context, c *admin.Client) (any, error) { return c.SetRole(ctx, role) },
@@ -129,11 +138,6 @@ func (u *subjects) prepare(ctx context.Context, count int) error {
 
 	if err := u.cluster.WaitBalanced(ctx); err != nil {
 		return err
-	}
-	for _, coordinator := range u.cluster.Coordinators {
-		if err := coordinator.Kill(); err != nil {
-			return err
-		}
 	}
 
 	u.tokens = make([]string, count)

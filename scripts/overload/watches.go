@@ -14,8 +14,10 @@ import (
 // watchAttacks returns attacks with watches that resume after many changes. Each burst first takes a cursor and then
 // writes the changes, because the history is too small to keep them from one burst to the next.
 func watchAttacks(t *target) (attacks []*attack) {
-	add := func(name string, query func(number int) string) {
+	add := func(name string, initial bool, prefixOf func(number int) string) {
 		var cursor atomic.Pointer[string]
+		cursor.Store(new("")) // the mix may run without an earlier burst
+
 		a := &attack{name: "resumed watches " + name, isEndless: true}
 		a.prepare = func(ctx context.Context) error {
 			text, err := t.currentCursor(ctx)
@@ -26,21 +28,20 @@ func watchAttacks(t *target) (attacks []*attack) {
 			return t.fillMissedKeys(ctx)
 		}
 		a.connect = func(ctx context.Context, number int) (client, error) {
-			path := "/v1/watch?values=true&" + query(number)
-			if text := cursor.Load(); text != nil {
-				path += "&cursor=" + *text
-			}
-			return t.httpAttack(httpRequest{method: http.MethodGet, path: path}, false).connect(ctx, number)
+			body := fmt.Sprintf(`{"prefix":%q,"initial":%t,"values":true,"cursor":%q}`,
+				prefixOf(number), initial, *cursor.Load())
+			request := httpRequest{method: http.MethodPost, path: "/v1/watch", body: body}
+			return t.httpAttack(request, false /* isForCoordinators */).connect(ctx, number)
 		}
 		attacks = append(attacks, a)
 	}
 
 	const longestPadding = 990
-	add("of different quiet prefixes", func(number int) string {
-		return "prefix=" + rand.Text() + strings.Repeat("x", number%longestPadding)
+	add("of different quiet prefixes", false /* initial */, func(number int) string {
+		return rand.Text() + strings.Repeat("x", number%longestPadding)
 	})
-	add("that start over", func(int) string { return "prefix=medium&initial=true" })
-	add("with many changes", func(int) string { return "prefix=missed/1" })
+	add("that start over", true /* initial */, func(int) string { return "medium" })
+	add("with many changes", false /* initial */, func(int) string { return "missed/1" })
 	return attacks
 }
 
