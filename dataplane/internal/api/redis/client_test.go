@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
@@ -264,14 +265,17 @@ func TestInfoAllCountsKeysIfPermitted(t *testing.T) {
 	})
 }
 
+// A command that waits for memory does so in the name of the connection's current caller.
 func TestMemoryIsChargedToCaller(t *testing.T) {
 	t.Parallel()
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
 		var charged atomic.Value
 		memory := n.server.requests.RequestMemory
+		blockers := make(chan *budget.Reservation, 1)
 		callerOf := memory.CallerOf
 		memory.CallerOf = func(ctx context.Context) string {
 			charged.Store(callerOf(ctx))
+			(<-blockers).Release()
 			return callerOf(ctx)
 		}
 
@@ -279,6 +283,12 @@ func TestMemoryIsChargedToCaller(t *testing.T) {
 		for range 2 {
 			token := n.newToken(access.Write, "")
 			c.run("AUTH anyone " + token + " -> +OK")
+			blocker := memory.NewReservation()
+			for hasGrown := true; hasGrown; {
+				hasGrown = blocker.TryGrow(blocker.Bytes() + 256<<10)
+			}
+			blockers <- blocker
+
 			c.run("SET k " + strings.Repeat("v", 1<<20) + " -> +OK")
 			if id, _ := charged.Load().(string); id == "" || !strings.Contains(token, id) {
 				t.Errorf("the value was charged to %q, want the ID of %s", id, token)
