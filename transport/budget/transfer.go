@@ -24,11 +24,12 @@ const notWaiting = 0
 
 // Transfer is a large request body or response. Only the request that added it may call its methods.
 type Transfer struct {
-	stop        func() // ends the transfer early, with mu held; nil while the transfer must not be stopped
-	startedAt   time.Time
 	transferred atomic.Int64 // the bytes sent or received so far
 
-	// The budget's lock guards these fields, which change only while the transfer waits for memory.
+	// The budget's lock guards these fields. Other goroutines change reserved and waitTime only while the transfer
+	// waits for memory, and startedAt never, so the transfer's own request may read those three without the lock.
+	stop        func() // ends the transfer early, with mu held; nil while the transfer must not be stopped
+	startedAt   time.Time
 	element     *list.Element
 	caller      string
 	account     *account // nil until transfers compete

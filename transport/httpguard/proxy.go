@@ -1,6 +1,9 @@
 package httpguard
 
-import "net/http"
+import (
+	"net/http"
+	"time"
+)
 
 // proxyWeight is how many clients a trusted proxy counts as. It leaves a sixteenth of the connections to operators and
 // to other servers.
@@ -20,7 +23,7 @@ func (c Conn) IsProxy() bool { return c.limited != nil && c.limited.isProxy }
 // connections in the way that addresses share those of the server. If the caller has used up its share, AdmitCaller
 // responds with 429 and returns false. Otherwise, call ReleaseCaller at the end of the request. For weight, see
 // transport.Limiter.AcquireWeighted.
-func (c Conn) AdmitCaller(w http.ResponseWriter, caller string, weight int) bool {
+func (c Conn) AdmitCaller(w http.ResponseWriter, r *http.Request, caller string, weight int) bool {
 	l := c.limited.listener
 	if l.proxied.AcquireWeighted(caller, weight) == nil {
 		return true
@@ -29,6 +32,10 @@ func (c Conn) AdmitCaller(w http.ResponseWriter, caller string, weight int) bool
 	if l.OnRejected != nil {
 		l.OnRejected()
 	}
+	if mayAwaitBody(r) { // the request counts against nobody, so it must not keep the connection
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now())
+		w.Header().Set("Connection", "close")
+	}
 	w.Header().Set("Retry-After", "1")
 	tooManyRequests.Write(w)
 	return false
@@ -36,3 +43,15 @@ func (c Conn) AdmitCaller(w http.ResponseWriter, caller string, weight int) bool
 
 // ReleaseCaller undoes AdmitCaller.
 func (c Conn) ReleaseCaller(caller string) { c.limited.listener.proxied.Release(caller) }
+
+// FinishDenial sends a response that the handler has completed, and discards the request's body. net/http would wait
+// for that body only after ReleaseCaller, so a caller could occupy all connections of a proxy by withholding bodies.
+func (c Conn) FinishDenial(w http.ResponseWriter, r *http.Request) {
+	if c.IsProxy() && mayAwaitBody(r) {
+		_ = http.NewResponseController(w).Flush() // errors mean that the client has left
+		_ = r.Body.Close()
+	}
+}
+
+// mayAwaitBody reports whether net/http may wait for the request's body although the handler does not read it.
+func mayAwaitBody(r *http.Request) bool { return r.ProtoMajor == 1 && r.ContentLength != 0 }

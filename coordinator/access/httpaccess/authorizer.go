@@ -291,15 +291,17 @@ func (a *Authorizer) Require(permission Permission, next http.HandlerFunc) http.
 		err := s.authorizeRoute()
 
 		// A denied request counts against a proxy's connections too, because its response may be delayed.
-		if conn := httpguard.RequestConn(r.Context()); conn.IsProxy() {
+		conn := httpguard.RequestConn(r.Context())
+		if conn.IsProxy() {
 			share := s.share()
-			if !conn.AdmitCaller(w, share.Key, share.Weight) {
+			if !conn.AdmitCaller(w, r, share.Key, share.Weight) {
 				return
 			}
 			defer conn.ReleaseCaller(share.Key)
 		}
 		if err != nil {
 			a.deny(w, s, err)
+			conn.FinishDenial(w, r)
 			return
 		}
 

@@ -1,10 +1,13 @@
 package gateway
 
 import (
+	"bufio"
 	"context"
 	"fmt"
+	"net"
 	"net/http"
 	"net/netip"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -129,6 +132,33 @@ func TestCallersShareConnectionsOfProxy(t *testing.T) {
 	n.as("eve", "GET", "/v1/kv/a", "").want(t, http.StatusTooManyRequests, "too-many-connections")
 	if r := n.as("ada", "GET", "/v1/kv/a", ""); r.StatusCode != http.StatusNotFound {
 		t.Errorf("the other caller got %d %s, want 404", r.StatusCode, r.body)
+	}
+}
+
+func TestWithheldBodiesCountAgainstTheirSender(t *testing.T) {
+	t.Parallel()
+	f := newFakeBackend("n2")
+	f.overTCP = true
+	n := withUsers(serve(t, f, Limits{MaxConnections: 32}, withAuthorization, func(o *testOptions) {
+		o.Authorization.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	}))
+
+	const share = 15
+	statuses := make(chan string, share+1)
+	for range share + 1 {
+		conn, err := net.Dial("tcp", n.addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		fmt.Fprint(conn, "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\n")
+		go func() {
+			status, _ := bufio.NewReader(conn).ReadString('\n')
+			statuses <- status
+		}()
+	}
+	if status := <-statuses; !strings.Contains(status, "429") {
+		t.Errorf("the first response is %q, want 429 for the request beyond the share", status)
 	}
 }
 
