@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -127,13 +128,19 @@ func (r *resumeCommand) killAndWrite(ctx context.Context, c *cluster.Cluster) er
 
 // writeRound writes the key of each user, and waits until all watches have shown the change.
 func (r *resumeCommand) writeRound(ctx context.Context, writer *client.Client, round int) error {
-	const connections = 64
+	puts := make([]client.Op, r.Users)
+	for user := range puts {
+		puts[user] = client.PutOp(r.prefixOf(user)+"key", []byte(strconv.Itoa(round)))
+	}
+
+	// As single requests, the writes would take longer than the watches need to resume.
+	const batchSize, connections = 250, 4
 	startedAt := time.Now()
 	var writes errgroup.Group
 	writes.SetLimit(connections)
-	for user := range r.Users {
+	for batch := range slices.Chunk(puts, batchSize) {
 		writes.Go(func() error {
-			_, err := writer.Put(ctx, r.prefixOf(user)+"key", []byte(strconv.Itoa(round)))
+			_, err := writer.Batch(ctx, batch)
 			return err
 		})
 	}
