@@ -1,15 +1,17 @@
 package dataplane
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 
-	"golang.org/x/sync/semaphore"
-
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 const (
@@ -19,14 +21,16 @@ const (
 	maxSkips = 32
 )
 
+var errTooManySkips = errors.New("too many watches are resuming at once")
+
 // A fetcher sends the polls with which single watches read what they have missed. It is safe for concurrent use.
 type fetcher struct {
 	node *DataNode
 	// fetches limits the polls for entries. A watch cannot reserve their memory, because the size of a batch is unknown
 	// until it has arrived.
-	fetches *semaphore.Weighted
+	fetches *budget.Slots
 	// skips limits the watches that wait for Skip polls, whose replies are small.
-	skips *semaphore.Weighted
+	skips *budget.Slots
 	// silent contains the nodes whose last poll got no reply. Each value is an *atomic.Bool that is set during a probe.
 	silent sync.Map
 }
@@ -34,8 +38,8 @@ type fetcher struct {
 func newFetcher(n *DataNode) *fetcher {
 	return &fetcher{
 		node:    n,
-		fetches: semaphore.NewWeighted(max(minFetches, n.cfg.Limits.ResponseMemory/peer.MaxValue)),
-		skips:   semaphore.NewWeighted(maxSkips),
+		fetches: budget.NewSlots(max(minFetches, n.cfg.Limits.ResponseMemory/peer.MaxValue), httpaccess.ShareKeyOf),
+		skips:   budget.NewSlots(maxSkips, httpaccess.ShareKeyOf),
 	}
 }
 
@@ -90,10 +94,11 @@ func (f *fetcher) fetch(ctx context.Context, node partition.NodeID, p watch.Poll
 			f.probe(node)
 			return watch.Batch{}, false
 		}
-		if f.fetches.Acquire(ctx, 1) != nil {
+		release, ok := f.fetches.Acquire(ctx, watchReadTimeout)
+		if !ok {
 			return watch.Batch{}, false
 		}
-		defer f.fetches.Release(1)
+		defer release()
 
 		if f.isSilent(node) { // the previous holder of the slot may have timed out
 			return watch.Batch{}, false
@@ -116,10 +121,11 @@ func (f *fetcher) fetch(ctx context.Context, node partition.NodeID, p watch.Poll
 
 // skip sends each partition of a Skip poll to one of its replicas, and returns the batches of those that reply.
 func (f *fetcher) skip(ctx context.Context, p watch.Poll) (batches []watch.Batch, _ error) {
-	if f.skips.Acquire(ctx, 1) != nil {
-		return nil, context.Cause(ctx)
+	release, ok := f.skips.Acquire(ctx, watchReadTimeout)
+	if !ok {
+		return nil, cmp.Or(context.Cause(ctx), errTooManySkips)
 	}
-	defer f.skips.Release(1)
+	defer release()
 
 	m := f.node.cluster.Map()
 	if !m.Placed() || !watch.FiltersAt(m.ClusterVersion) {

@@ -61,7 +61,8 @@ func (req *waitRequest) serve() *problem {
 // awaitChange reads the key after each change, and at the end of the wait. It sets the response or the problem.
 func (req *waitRequest) awaitChange() {
 	g := req.gateway
-	ctx, remove, why := g.watches.begin(req.r.Context(), req.watchOwner())
+	owner := req.watchOwner()
+	ctx, remove, why := g.watches.begin(req.r.Context(), owner)
 	if why != nil {
 		req.endEarly(why)
 		return
@@ -80,7 +81,8 @@ func (req *waitRequest) awaitChange() {
 	})
 
 	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}
-	err := g.backend.Watch(waiting, watch.Request{Target: target, Memory: memory}, req.readAfterChange)
+	q := watch.Request{Target: target, Memory: memory, Caller: owner.caller.Key}
+	err := g.backend.Watch(waiting, q, req.readAfterChange)
 
 	why = endOfContext(ctx)
 	switch {

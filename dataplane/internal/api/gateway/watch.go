@@ -109,6 +109,7 @@ func (s *stream) run(q watch.Request) request.Outcome {
 // follow delivers the messages of the watch, and returns the error that has ended it.
 func (s *stream) follow(q watch.Request) error {
 	defer s.releaseBacklog()
+	q.Caller = s.caller
 	q.Memory = watch.NewMemory(s.reserveBacklog)
 	q.Pace = func(cost int) error { return s.gateway.watches.skips.pace(s.ctx, s.caller, cost) }
 

@@ -114,6 +114,7 @@ func (w *watch) eachChange(id partition.ID, from, to Offset, take func(next Offs
 		}
 		end := min(from.Sequence+b.Span(), to.Sequence)
 		work := b.skipWork()
+		work.add(w.discardWork(b.Entries))
 		changes := w.changesIn(&b, end)
 
 		// A watch must not hold changes while it waits for their memory, so it reads them again afterwards.

@@ -139,6 +139,7 @@ type message struct {
 	size    int64                   // the bytes that count towards the hub's limit, including the room for encodings
 	ready   chan struct{}           // the hub closes the channel when it has set next
 	next    *message
+	queued  queuing
 }
 
 // newMessage returns an unlinked message. If c is nil, a watch that reaches the message treats it as dropped.

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -80,9 +81,9 @@ func TestPollsNameOnlyNewTargets(t *testing.T) {
 			sources.EndPoll(w.hub, "n2", p, ok)
 		}
 
-		defer w.hub.join(Target{Text: "a", IsKey: true}).leave()
+		defer w.hub.join(Target{Text: "a", IsKey: true}, severalCallers).leave()
 		want("at first", 1, true)
-		second := w.hub.join(Target{Text: "b"})
+		second := w.hub.join(Target{Text: "b"}, severalCallers)
 		want("after a new watch", 1, true)
 		want("without a change", 0, true)
 		subscriber = Subscriber{}
@@ -96,7 +97,7 @@ func TestPollsNameOnlyNewTargets(t *testing.T) {
 		}
 
 		for i := range 10 * spareTargets {
-			w.hub.join(Target{Text: fmt.Sprint(i)}).leave()
+			w.hub.join(Target{Text: fmt.Sprint(i)}, severalCallers).leave()
 		}
 		if n := len(w.hub.targets.listed); n > 2*spareTargets {
 			t.Errorf("%d targets are listed for one watch", n)
@@ -107,7 +108,7 @@ func TestPollsNameOnlyNewTargets(t *testing.T) {
 // The history may drop unrelated entries while a poll waits. That must not look like missing changes.
 func TestWaitingPollRemembersSkippedEntries(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
-		defer w.hub.join(Target{Text: "{t}a"}).leave()
+		defer w.hub.join(Target{Text: "{t}a"}, severalCallers).leave()
 		w.feed()
 		p := w.beginPoll(NewSources())
 		new(Subscriber).Accept(p)
@@ -129,7 +130,7 @@ func TestWaitingPollRemembersSkippedEntries(t *testing.T) {
 // When its last watch ends, the hub forgets a partition along with its poll, whose reply may still arrive.
 func TestReplyToForgottenPollIsIgnored(t *testing.T) {
 	run(t, func(_ *testing.T, w *world) {
-		first := w.hub.join(Target{Text: "{t}a"})
+		first := w.hub.join(Target{Text: "{t}a"}, severalCallers)
 		w.feed()
 		p := w.beginPoll(NewSources())
 		new(Subscriber).Accept(p)
@@ -142,4 +143,17 @@ func TestReplyToForgottenPollIsIgnored(t *testing.T) {
 		w.hub.Take(p.Partitions[0], &r.Batches[0])
 		w.want(messages, "{t}b=1")
 	})
+}
+
+func TestEntriesSentInVainAreCharged(t *testing.T) {
+	t.Parallel()
+	w := &watch{request: Request{Target: Target{Text: "a"}}}
+	value := make([]byte, 100*sentBytesPerCost)
+	work := w.discardWork([]*entry.Entry{
+		{Kind: entry.Put, Key: []byte("a1"), Value: value},
+		{Kind: entry.Put, Key: []byte("b1"), Value: value},
+	})
+	if work.entries != 1 || work.cost <= 100 || work.cost >= 200 {
+		t.Errorf("got %+v, want the cost of one value", work)
+	}
 }

@@ -14,6 +14,7 @@ type group struct {
 	first   partition.ID // the first partition of the target's range
 	count   int          // the number of partitions in that range
 	watches int
+	caller  string // the Request.Caller of all watches so far, or severalCallers
 	listed  *listedTarget
 
 	tail        *message  // the newest message
@@ -34,13 +35,13 @@ func (g *group) link(m *message) {
 }
 
 // join adds a watch to the group of its target. The watch must call leave at the end.
-func (h *Hub) join(t Target) *group {
+func (h *Hub) join(t Target, caller string) *group {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
 	g := h.groups[t]
 	if g == nil {
-		g = &group{hub: h, target: t, tail: newMessage(nil), listed: h.targets.add(t.Digest())}
+		g = &group{hub: h, target: t, caller: caller, tail: newMessage(nil), listed: h.targets.add(t.Digest())}
 		g.first, g.count = t.Range(len(h.feeds))
 		h.groups[t] = g
 		h.index.add(g)
@@ -50,6 +51,9 @@ func (h *Hub) join(t Target) *group {
 		h.signal()
 	}
 
+	if g.caller != caller {
+		g.caller = severalCallers
+	}
 	g.watches++
 	return g
 }
@@ -83,9 +87,7 @@ func (g *group) leave() {
 
 	// Without watches, nobody will send the remaining messages.
 	if len(h.groups) == 0 {
-		h.bytes = 0
-		h.queue = nil
-		h.unread = 0
+		h.queue = messageQueue{}
 		h.dirty = nil
 	}
 	h.signal()

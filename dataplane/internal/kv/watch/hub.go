@@ -48,12 +48,10 @@ type Hub struct {
 	// unknown is the partition whose offset was last found missing. It is checked first, because waiting watches ask
 	// for the offsets repeatedly.
 	unknown int
-	bytes   int64      // the total size of queue
-	queue   []*message // the messages that are not dropped yet, oldest first
+	queue   messageQueue
 
 	// Flush resets these counters.
-	unread     int   // messages at the end of queue that no watch can have sent yet
-	unreadRoom int64 // the bytes that those messages may use for encodings
+	unreadRoom int64 // the bytes that the messages of the current flush may use for encodings
 	dispatched int64 // the events that groups have received
 }
 
@@ -258,7 +256,7 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	h.unread = 0
+	h.queue.beginFlush(now)
 	h.unreadRoom = 0
 	h.dispatched = 0
 	dirty := h.dirty
@@ -322,7 +320,7 @@ func (h *Hub) flush(g *group, now time.Time) {
 	}
 }
 
-// append adds a message to a group. If all messages together are too large, append drops the oldest
+// append adds a message to a group. If all messages together are too large, append drops earlier
 // messages. Watches that have not sent these messages yet are too slow. The caller holds mu.
 func (h *Hub) append(g *group, c *Content) {
 	m := newMessage(c)
@@ -340,24 +338,7 @@ func (h *Hub) append(g *group, c *Content) {
 	}
 
 	g.link(m)
-	h.bytes += m.size
-	h.queue = append(h.queue, m)
-	h.unread++
-	h.dropExcessMessages()
-}
-
-// dropExcessMessages drops the oldest messages until the rest fit the limit. It spares those of the current flush,
-// which no watch has had a chance to send. The caller holds mu.
-func (h *Hub) dropExcessMessages() {
-	n := 0
-	for ; h.bytes > h.limit && n < len(h.queue)-h.unread; n++ {
-		h.bytes -= h.queue[n].size
-		if c := h.queue[n].content.Swap(nil); c.drop != nil {
-			c.drop()
-		}
-	}
-	clear(h.queue[:n])
-	h.queue = h.queue[n:]
+	h.queue.add(m, g.caller, h.limit)
 }
 
 // offsetsOf returns the current offsets of a group's partitions, or nil if one is unknown. The caller

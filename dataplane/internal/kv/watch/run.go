@@ -44,6 +44,7 @@ type Request struct {
 	Cursor  *Cursor // where the watch resumes, or nil to begin now
 	Resync  bool    // the client has lost its cursor, and must begin again
 	Memory  *Memory // the budget for what the watch reads on its own, or nil for no limit
+	Caller  string  // the name under which the watch shares the memory for messages
 
 	// Pace charges the client for unrelated entries that were skipped for this watch, and waits until the client may
 	// cause more such work. See history.Selection for the unit. An error ends the watch. Pace may be nil.
@@ -52,7 +53,7 @@ type Request struct {
 
 // Run runs a watch until send or the reader returns an error, and returns that error, or ErrSlow.
 func (h *Hub) Run(q Request, r Reader, send func(*Content) error) error {
-	w := watch{hub: h, reader: r, request: q, send: send, group: h.join(q.Target)}
+	w := watch{hub: h, reader: r, request: q, send: send, group: h.join(q.Target, q.Caller)}
 	defer w.group.leave()
 
 	resync := q.Resync

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -10,6 +11,8 @@ const (
 	// maxReplayCost is the work on unrelated entries from which a resumed watch considers sending the current contents
 	// instead. It is about three times the cost of starting a watch.
 	maxReplayCost = 3 * maxReadCost
+	// sentBytesPerCost converts the size of an entry that was sent in vain into the unit of history.Selection.Cost.
+	sentBytesPerCost = 64
 )
 
 // skipWork measures entries that were skipped for a watch.
@@ -70,6 +73,26 @@ func partitionsBehind(at, upTo *Offsets, first int) (behind []Followed, next int
 		}
 	}
 	return behind, next
+}
+
+// discardWork measures the entries that the source has sent although they contain no change for the watch. That happens
+// below cluster version 4, and when a client has chosen a target whose digest collides with that of busy keys.
+func (w *watch) discardWork(entries []*entry.Entry) (work skipWork) {
+	for _, e := range entries {
+		if !w.wantsAnyWrite(e) {
+			work.add(skipWork{entries: 1, cost: 1 + e.Size()/sentBytesPerCost})
+		}
+	}
+	return work
+}
+
+func (w *watch) wantsAnyWrite(e *entry.Entry) bool {
+	for i := range e.WriteCount() {
+		if w.request.matches(e.Write(i)) {
+			return true
+		}
+	}
+	return false
 }
 
 // charge accounts for skipped entries. It returns ErrNoHistory if starting over is cheaper than skipping more of them.
