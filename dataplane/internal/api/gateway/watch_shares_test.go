@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -146,10 +145,7 @@ func TestWithheldBodiesCountAgainstTheirSender(t *testing.T) {
 	const share = 15
 	statuses := make(chan string, share+1)
 	for range share + 1 {
-		conn, err := net.Dial("tcp", n.addr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		conn := n.dial(t)
 		defer conn.Close()
 		fmt.Fprint(conn, "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\n")
 		go func() {
