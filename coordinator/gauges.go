@@ -18,6 +18,7 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 	c.addServerGauges(detector)
 	c.addPartitionGauges()
 	c.addMaintenanceGauges()
+	c.addStandbyGauges()
 }
 
 // addOwnGauges adds the gauges that describe this coordinator and its map.
@@ -119,6 +120,21 @@ func (c *Coordinator) addMaintenanceGauges() {
 		func() float64 { return float64(c.Map().Backups.Continuous.Newest) / millisPerSecond })
 	m.Gauge("backup_window_start_timestamp_seconds", "Start of the continuous backup's window; 0 without a window.",
 		func() float64 { return float64(c.Map().Backups.Continuous.WindowFrom) / millisPerSecond })
+}
+
+func (c *Coordinator) addStandbyGauges() {
+	c.metrics.Gauge("standby_lag_seconds", "Age of a standby's data; 0 if the cluster is not a standby.",
+		func() float64 {
+			if m := c.Map(); m.IsStandby() {
+				return m.Standby.Lag(time.Now()).Seconds()
+			}
+			return 0
+		})
+	c.metrics.Gauge("standby_behind", "1 while a standby is behind, or is loading a base backup for long.",
+		func() float64 {
+			m := c.Map()
+			return boolValue(m.IsStandby() && m.Standby.IsBehind(time.Now()))
+		})
 }
 
 // reportNodeFaults calls report for each fault of each node. A node may have several faults at once.

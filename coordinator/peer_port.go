@@ -190,7 +190,7 @@ func (p *peerPort) dispatch(conn transport.Conn, sender protocol.Handshake, m pr
 	case protocol.TimedRequest:
 		p.handleTimed(conn, m.Timeout, m.Request, reply, p.router.route)
 	case protocol.Register, protocol.SetMetadataRequest, protocol.RecordBackupRequest,
-		protocol.RecordDeletionsRequest, protocol.ProposeChanges:
+		protocol.RecordStandbyRequest, protocol.RecordDeletionsRequest, protocol.ProposeChanges:
 		setProposer(sender, m)
 		p.serveRequest(protocol.DefaultTimeout, m, reply, p.router.route)
 	}
@@ -313,6 +313,8 @@ func checkRole(sender protocol.Handshake, m protocol.Message) error {
 	case protocol.SetMetadataRequest:
 		allowed = isNode && m.Sender == sender.NodeIncarnation()
 	case protocol.RecordBackupRequest:
+		allowed = isNode && string(m.Report.Node) == sender.Name
+	case protocol.RecordStandbyRequest:
 		allowed = isNode && string(m.Report.Node) == sender.Name
 	case protocol.RecordDeletionsRequest:
 		allowed = isNode && string(m.Node) == sender.Name

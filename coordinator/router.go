@@ -157,6 +157,8 @@ func (rt *router) handleAsLeader(ctx context.Context, m protocol.Message) protoc
 		return rt.registrar.SetMetadata(ctx, m)
 	case protocol.RecordBackupRequest:
 		return rt.registrar.RecordBackup(ctx, m)
+	case protocol.RecordStandbyRequest:
+		return rt.registrar.RecordStandby(ctx, m)
 	case protocol.RecordDeletionsRequest:
 		return rt.registrar.RecordDeletions(ctx, m)
 	case protocol.ProposeChanges:

@@ -78,7 +78,15 @@ func (b backend) Read(op *replica.Operation) (replica.Response, bool) {
 	}
 
 	// Like the lease, the fence is checked after the read, because the node may have been fenced during the read.
-	return resp, route == metrics.ReadLocal && b.Fenced() == nil
+	return resp, route == metrics.ReadLocal && b.Fenced() == nil && !b.mayBeClosed(op.Partition, resp.Epoch)
+}
+
+// mayBeClosed reports whether the cluster is closed for a switch, or may be because a replica has learned an epoch from
+// its peers that lies beyond a fence of which this node has no map. A promoted standby may then have newer values.
+func (n *DataNode) mayBeClosed(id partition.ID, epoch partition.Epoch) bool {
+	m := n.cluster.Map()
+	known, isPlaced := m.Partition(id)
+	return m.Closure.IsClosed || (isPlaced && known.Epoch.IsFencedBy(epoch))
 }
 
 // ReadStale implements gateway.Backend.

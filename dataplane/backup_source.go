@@ -5,6 +5,8 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/backup/restore"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -53,3 +55,21 @@ func (s backupSource) RBACPolicy() access.Policy { return s.requestService.RBACP
 
 // SpareDiskBytes implements backup.RecorderNode.
 func (s backupSource) SpareDiskBytes() int64 { return s.storage.DiskSpare() }
+
+// RecordStandby implements restore.Node.
+func (s backupSource) RecordStandby(ctx context.Context, r partition.StandbyReport) error {
+	return s.cluster.client().RecordStandby(ctx, r)
+}
+
+// runStandby takes the node's turns at applying another cluster's backup, whenever this cluster is a standby.
+func (n *DataNode) runStandby() {
+	standby := restore.Standby{
+		Node:        backupSource{backend{n}},
+		Open:        backup.NewOpener(n.cfg.OpenRepository, n.backups.BufferBytes),
+		Transport:   gateway.StandbyTransport{Gateway: n.gateway},
+		TempDir:     n.cfg.DataDir,
+		BufferBytes: n.backups.BufferBytes,
+		Log:         n.cfg.Logger,
+	}
+	standby.Run(n.ctx)
+}

@@ -20,6 +20,8 @@ type clusterClient interface {
 	ClusterID() string
 	// ProposeNotify proposes a change. It calls dropped if the change was never sent, and will not be.
 	ProposeNotify(change partition.Change, dropped func())
+	// RecordStandby sends a report to the coordinators, and waits for the map that contains it.
+	RecordStandby(ctx context.Context, r partition.StandbyReport) error
 	// RecordBackup and RecordDeletions send a report to the coordinators. They return false if the caller should retry.
 	RecordBackup(ctx context.Context, r partition.BackupReport) bool
 	RecordDeletions(ctx context.Context, node partition.NodeID, all []partition.Deletion) bool
@@ -132,8 +134,8 @@ func (n *DataNode) setMap(m *partition.Map) {
 	n.storeSettings(m)
 	n.executors.SetMap(m)
 
-	if m.Restore.IsRunning() {
-		n.gateway.EndWatchesForRestore()
+	if m.BlocksClients() {
+		n.gateway.EndBlockedWatches(m)
 	}
 	if n.cfg.OnMap != nil {
 		n.cfg.OnMap(m)

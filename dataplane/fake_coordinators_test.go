@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -27,7 +28,8 @@ type fakeCoordinators struct {
 type fakeClient struct {
 	coordinators *fakeCoordinators
 	config       mapclient.Config
-	rejected     atomic.Pointer[error] // the result of Err
+	rejected     atomic.Pointer[error]         // the result of Err
+	lastMap      atomic.Pointer[partition.Map] // if set, the node receives no later map
 }
 
 func newFakeCoordinators(m *partition.Map) *fakeCoordinators {
@@ -91,7 +93,9 @@ func (f *fakeCoordinators) changeMap(change func(next *partition.Map), joining .
 	f.current = &next
 	f.clients = append(f.clients, joining...)
 	for _, c := range f.clients {
-		c.config.OnMap(&next)
+		if c.lastMap.Load() == nil {
+			c.config.OnMap(&next)
+		}
 	}
 	close(f.changed)
 	f.changed = make(chan struct{})
@@ -119,12 +123,14 @@ func (f *fakeCoordinators) currentMap() *partition.Map {
 	return f.current
 }
 
-func (c *fakeClient) Map() *partition.Map { return c.coordinators.currentMap() }
+func (c *fakeClient) Map() *partition.Map {
+	return cmp.Or(c.lastMap.Load(), c.coordinators.currentMap())
+}
 
 func (c *fakeClient) WaitMap(ctx context.Context, after uint64) error {
 	for {
 		c.coordinators.mu.Lock()
-		version := c.coordinators.current.Version
+		version := cmp.Or(c.lastMap.Load(), c.coordinators.current).Version
 		changed := c.coordinators.changed
 		c.coordinators.mu.Unlock()
 		if version > after {
@@ -186,3 +192,5 @@ func (c *fakeClient) fence(err error) {
 	c.rejected.Store(&err)
 	c.config.OnFenced(err)
 }
+
+func (c *fakeClient) RecordStandby(context.Context, partition.StandbyReport) error { return nil }

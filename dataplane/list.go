@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
@@ -39,6 +40,12 @@ func (n *DataNode) listReplicas(
 
 	// Like the lease, the fence is checked after the read, because the node may have been fenced during the read.
 	if err != nil || n.Fenced() != nil {
+		return listing.Page{}, partitions
+	}
+
+	// The node that has admitted the list may be cut off from the coordinators, and not know of a switch.
+	mayBeClosed := func(id partition.ID) bool { return n.mayBeClosed(id, n.published.Epoch(id)) }
+	if slices.ContainsFunc(partitions, mayBeClosed) {
 		return listing.Page{}, partitions
 	}
 	return page, unserved

@@ -33,7 +33,8 @@ func (n peerNode) Operation(op replica.Operation, reply func(body []byte)) {
 		response, route := n.published.Read(&op, n.cfg.Clock)
 
 		// The fence is checked after the read, because the node may have been fenced during the read.
-		if route == metrics.ReadLocal && n.Fenced() == nil {
+		// The executor rejects a sender whose map is too old to show that the cluster is closed.
+		if route == metrics.ReadLocal && n.Fenced() == nil && !op.Epoch.IsFencedBy(response.Epoch) {
 			peer.Reply(reply, &response)
 			return
 		}

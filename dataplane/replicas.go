@@ -80,6 +80,7 @@ func (n *DataNode) startBackgroundTasks() {
 	n.workers.Go(n.trustVerifiedWAL)
 	n.workers.Go(func() { n.backups.Run(n.ctx) })
 	n.workers.Go(func() { n.recorder.Run(n.ctx) })
+	n.workers.Go(n.runStandby)
 	n.deletionReporter.Go(n.reportDeletions)
 	if n.cfg.Authorization.PolicyTimeout > 0 {
 		n.background.Go(n.confirmRBACPolicy) // the node must be ready, or the first confirmation comes a second late

@@ -15,12 +15,20 @@ type ID uint32
 func (id ID) String() string { return "partition-" + strconv.FormatUint(uint64(id), 10) }
 
 // Epoch is the number of a partition's configuration. Every change of the configuration
-// raises it by one. Zero means "no configuration yet". Use it as a fencing token.
+// raises it, usually by one. Zero means "no configuration yet". Use it as a fencing token.
 type Epoch uint64
 
 // RecoveryEpochGap is added to the highest known epoch of each partition when the map is recovered. The lost
 // history cannot have advanced that far, so no epoch is used twice and every primary must take over again.
 const RecoveryEpochGap = 1 << 20
+
+// FenceEpochGap is the least amount by which the epochs rise when a cluster is closed for a switch, or when a standby
+// fences its earlier writes.
+const FenceEpochGap = 1 << 8
+
+// IsFencedBy reports whether a fence may lie between this epoch and a later one. A node whose map has this epoch must
+// then not serve in the later one, because only a newer map can tell it which requests the cluster admits.
+func (e Epoch) IsFencedBy(later Epoch) bool { return later >= e+FenceEpochGap }
 
 // Replica identifies a replica of a partition by its node and the store that holds the data.
 type Replica struct {

@@ -31,6 +31,8 @@ type Delta struct {
 	Backups        *Backups           `json:"backups,omitempty"`
 	// Switchpoints is the complete list of the resulting map. It is set only if a switchpoint was added.
 	Switchpoints []Switchpoint `json:"switchpoints,omitempty" cluster_version:"3"`
+	Standby      *Standby      `json:"standby,omitempty" cluster_version:"4"`
+	Closure      *Closure      `json:"closure,omitempty" cluster_version:"4"`
 }
 
 // Cluster is the part of a map that describes the whole cluster.
@@ -84,6 +86,12 @@ func NewDelta(old, new *Map) Delta {
 	if changed := new.Backups; changed != old.Backups {
 		d.Backups = &changed
 	}
+	if changed := new.Standby; changed != old.Standby {
+		d.Standby = &changed
+	}
+	if changed := new.Closure; changed != old.Closure {
+		d.Closure = &changed
+	}
 	if len(new.Switchpoints) > len(old.Switchpoints) { // switchpoints are only ever added
 		d.Switchpoints = new.Switchpoints
 	}
@@ -134,6 +142,12 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 	}
 	if d.Backups != nil {
 		next.Backups = *d.Backups
+	}
+	if d.Standby != nil {
+		next.Standby = *d.Standby
+	}
+	if d.Closure != nil {
+		next.Closure = *d.Closure
 	}
 	if len(d.Switchpoints) > 0 {
 		next.Switchpoints = d.Switchpoints

@@ -32,6 +32,8 @@ type Map struct {
 	// Switchpoints are sorted by partition, and then by age. They are kept forever, because a node with a copy of an
 	// old lineage may return at any time.
 	Switchpoints []Switchpoint `json:"switchpoints,omitempty" cluster_version:"3"`
+	Standby      Standby       `json:"standby,omitzero" cluster_version:"4"`
+	Closure      Closure       `json:"closure,omitzero" cluster_version:"4"`
 }
 
 // Stamp identifies a map and its history. After a restore from a backup, the coordinators

@@ -11,14 +11,15 @@ type Restore struct {
 // RestorePhase is the stage that a restore has reached.
 type RestorePhase string
 
-// The phases of a restore. During the first three, the cluster rejects all other clients.
+// The phases of a restore. During the first four, the cluster rejects all other clients.
 const (
-	RestoreChecking RestorePhase = "checking" // nothing is written yet, and the cluster may contain clients' keys
-	RestoreWriting  RestorePhase = "writing"  // the cluster contains only keys from the backup
-	RestoreUnknown  RestorePhase = "unknown"  // the map was recovered, so the restore may have ended long ago
-	RestoreComplete RestorePhase = "complete"
-	RestoreRejected RestorePhase = "rejected" // the cluster was not empty, so nothing was written
-	RestoreAborted  RestorePhase = "aborted"
+	RestoreChecking  RestorePhase = "checking"  // nothing is written yet, and the cluster may contain clients' keys
+	RestoreWriting   RestorePhase = "writing"   // the cluster contains only keys from the backup
+	RestoreFollowing RestorePhase = "following" // the cluster is a standby; see Map.Standby
+	RestoreUnknown   RestorePhase = "unknown"   // the map was recovered, so the restore may have ended long ago
+	RestoreComplete  RestorePhase = "complete"
+	RestoreRejected  RestorePhase = "rejected" // the cluster was not empty, so nothing was written
+	RestoreAborted   RestorePhase = "aborted"
 )
 
 // RestoreStep begins a restore, records its progress, or ends it.
@@ -29,7 +30,12 @@ type RestoreStep struct {
 
 // IsRunning reports whether the restore is in progress.
 func (r Restore) IsRunning() bool {
-	return r.Phase == RestoreChecking || r.Phase == RestoreWriting || r.Phase == RestoreUnknown
+	switch r.Phase {
+	case RestoreChecking, RestoreWriting, RestoreFollowing, RestoreUnknown:
+		return true
+	default:
+		return false
+	}
 }
 
 // Admits reports whether the cluster serves requests that carry this restore ID. Ordinary clients use the ID "".

@@ -21,16 +21,21 @@ type backupCommand struct {
 	List     backupListCommand     `cmd:"" help:"List the backups at a URL, and the windows of continuous backups."`
 	Verify   backupVerifyCommand   `cmd:"" help:"Read a whole backup and the change files after it, and verify their integrity."`
 	Restore  backupRestoreCommand  `cmd:"" help:"Restore a backup into an empty cluster of any size, or restore one prefix into a live cluster."`
+	Promote  backupPromoteCommand  `cmd:"" help:"Open a standby to clients. With --from, close the old cluster first, so that no write is lost."`
 	Pin      backupPinCommand      `cmd:"" help:"Protect a backup from scheduled and manual deletion until it is unpinned."`
 	Unpin    backupUnpinCommand    `cmd:"" help:"Allow the deletion of a pinned backup."`
 	Delete   backupDeleteCommand   `cmd:"" help:"Delete backups. Data that other backups need is kept."`
 }
 
 // bucketURL is an argument that names the location of backups.
-type bucketURL struct{ bucket backup.Bucket }
+type bucketURL struct {
+	bucket backup.Bucket
+	text   string
+}
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (u *bucketURL) UnmarshalText(text []byte) (err error) {
+	u.text = string(text)
 	u.bucket, err = bucket.Open(string(text))
 	return err
 }
@@ -45,13 +50,17 @@ func openRepository(url string) (backup.Repository, error) {
 }
 
 // keyFile is a flag that names a file with encryption keys.
-type keyFile struct{ keys backup.Keys }
+type keyFile struct {
+	keys backup.Keys
+	path string
+}
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (f *keyFile) UnmarshalText(text []byte) (err error) {
 	if len(text) == 0 { // an unset shell variable must not turn the encryption off
 		return errors.New("want the path of a file")
 	}
+	f.path = string(text)
 	f.keys, err = backup.ReadKeys(string(text))
 	return err
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/admin"
@@ -17,15 +16,17 @@ import (
 type backupRestoreCommand struct {
 	serverFlags
 	repositoryArgument
-	Name        string  `arg:"" help:"Name of the backup. holdfast backup list shows the names."`
-	RBACPolicy  bool    `env:"-" help:"Also restore the backup's roles, users, tokens and issuers. Tokens that were revoked after the backup become valid again."`
-	Prefix      *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys with this prefix. The cluster stays online."`
-	To          *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Restore the keys under this prefix instead of --prefix."`
-	Missing     bool    `env:"-" excludes:"overwrite" help:"With --prefix: restore only the keys that are missing, and leave existing keys unchanged."`
-	Overwrite   bool    `env:"-" help:"With --prefix: overwrite existing keys. Keys that are not in the backup are kept."`
-	Partial     bool    `env:"-" help:"Accept a partial backup. The keys of its missing partitions are not restored."`
-	AllowWeaker bool    `env:"-" help:"Allow a cluster whose replication factor, min-in-sync or cluster version is lower than that of the original."`
-	Abort       bool    `env:"-" excludes:"partial,allow-weaker" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
+	Name        string      `arg:"" optional:"" help:"Name of a backup, from holdfast backup list. Without it and --at, the newest point at the URL is restored."`
+	At          pointInTime `env:"-" placeholder:"TIME" computed:"the named backup, or the newest point" help:"Restore the last point of a continuous backup at or before this time, such as 2026-03-01T14:03:00Z, or latest."`
+	Follow      bool        `env:"-" excludes:"at,prefix,partial,abort" help:"Make the cluster a standby: its nodes keep applying the continuous backup until holdfast backup promote."`
+	RBACPolicy  bool        `env:"-" help:"Also restore the backup's roles, users, tokens and issuers. Tokens that were revoked after the backup become valid again."`
+	Prefix      *string     `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys with this prefix. The cluster stays online."`
+	To          *string     `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Restore the keys under this prefix instead of --prefix."`
+	Missing     bool        `env:"-" excludes:"overwrite" help:"With --prefix: restore only the keys that are missing, and leave existing keys unchanged."`
+	Overwrite   bool        `env:"-" help:"With --prefix: overwrite existing keys. Keys that are not in the backup are kept."`
+	Partial     bool        `env:"-" help:"Accept a partial backup. The keys of its missing partitions are not restored."`
+	AllowWeaker bool        `env:"-" help:"Allow a cluster whose replication factor, min-in-sync or cluster version is lower than that of the original."`
+	Abort       bool        `env:"-" excludes:"partial,allow-weaker" help:"Abort a restore that cannot be completed. The cluster then serves the keys restored so far."`
 }
 
 // validate rejects flags that do not belong together.
@@ -36,6 +37,8 @@ func (c *backupRestoreCommand) validate() error {
 	switch {
 	case requiresPrefix && !hasPrefix:
 		return errors.New(`--to, --missing and --overwrite need --prefix; --prefix "" means all keys`)
+	case c.Follow && c.RBACPolicy:
+		return errors.New("--follow needs no --rbac-policy, because holdfast backup promote restores the newest policy")
 	case mixesModes:
 		return errors.New("--prefix, --rbac-policy and --abort are mutually exclusive; give one of them")
 	}
@@ -75,7 +78,15 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 		return c.abort(ctx, t, cluster, current.Restore)
 	}
 
-	manifest, endReading, err := c.beginReading(ctx, t, c.Name)
+	if c.Follow {
+		return restoreError(c.follow(ctx, t, cluster, current))
+	}
+
+	name, files, err := c.choosePoint(ctx, current)
+	if err != nil {
+		return restoreError(err)
+	}
+	manifest, endReading, err := c.beginReading(ctx, t, name)
 	if err != nil {
 		return err
 	}
@@ -88,6 +99,15 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 		return err
 	}
 
+	defer job.Close()
+	if c.Name == "" || c.At.isSet() {
+		fmt.Fprintf(t.err, "Restoring the point %s, from backup %s and %s.\n",
+			pointText(restore.TimeOf(manifest, files)), name, plural(len(files), "change file", "change files"))
+	}
+	if err := job.AddChanges(ctx, files, c.Prefix); err != nil {
+		return restoreError(err)
+	}
+
 	var written backup.Totals
 	var kept int64 // the existing keys that --missing left unchanged
 	if c.Prefix != nil {
@@ -98,8 +118,8 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 
 	switch {
 	case errors.Is(err, restore.ErrComplete):
-		return c.printResult(t, written, fmt.Sprintf("The restore of backup %s is already complete. "+
-			"Later writes were left unchanged.", manifest.Name))
+		text := fmt.Sprintf("The restore of backup %s is already complete. Later writes were left unchanged.", name)
+		return c.printResult(t, restoredJSON{written, job.Manifest.Time}, text)
 	case errors.Is(err, restore.ErrRejected):
 		return exitError{err, exitPrecondition}
 	case isInvalidRequest(err):
@@ -108,7 +128,7 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 		mayResume = true
 		return err
 	}
-	return c.printRestored(t, written, kept, began)
+	return c.printRestored(t, job.Manifest, written, kept, began)
 }
 
 // prepare checks that the backup is acceptable, and sets up its restore.
@@ -146,10 +166,11 @@ func newRestore(t *terminal, cluster *admin.Client, r backup.Repository, manifes
 	config.FailFast = false  // keep retrying even if all nodes refuse connections
 
 	return &restore.Restore{
-		Repository: r,
-		Manifest:   manifest,
-		Client:     config,
-		Step:       cluster.RecordRestoreStep,
+		Repository:   r,
+		Manifest:     manifest,
+		Client:       config,
+		Step:         cluster.RecordRestoreStep,
+		FileProgress: func(done, total int) { fmt.Fprintf(t.err, "Reading change files: %d of %d.\n", done, total) },
 		Progress: func(p restore.Progress) {
 			fmt.Fprintf(t.err, "%s: %d so far, %d of %d partitions done.\n",
 				p.Stage, p.Items, p.Partitions, len(manifest.Partitions))
@@ -210,27 +231,43 @@ func newPolicyRestore(t *terminal, cluster *admin.Client) restore.Policy {
 	}
 }
 
+// restoredJSON is the result of a restore.
+type restoredJSON struct {
+	backup.Totals
+	Time time.Time `json:"time"` // the point in time
+}
+
 // printRestored reports a successful restore. kept counts the keys that --missing left unchanged.
-func (c *backupRestoreCommand) printRestored(t *terminal, written backup.Totals, kept int64, began time.Time) error {
+func (c *backupRestoreCommand) printRestored(
+	t *terminal, point *backup.Manifest, written backup.Totals, kept int64, began time.Time,
+) error {
+	origin := point.Name
+	if c.Name == "" || c.At.isSet() {
+		origin += " as of " + pointText(point.Time)
+	}
+
 	speed := speedText(written.Bytes, began)
 	if !c.Missing {
 		text := fmt.Sprintf("Restored %s from backup %s, and verified the keys (%s).",
-			totalsText(written), c.Name, speed)
-		return c.printResult(t, written, text)
+			totalsText(written), origin, speed)
+		return c.printResult(t, restoredJSON{written, point.Time}, text)
 	}
 
 	restored := written.Keys - kept
 	text := fmt.Sprintf("Restored %s from backup %s, and kept the values of %s (%s).",
-		plural(int(restored), "missing key", "missing keys"), c.Name, plural(int(kept), "key", "keys"), speed)
-	return c.printResult(t, map[string]int64{"keys": restored, "kept_keys": kept}, text)
+		plural(int(restored), "missing key", "missing keys"), origin, plural(int(kept), "key", "keys"), speed)
+	return c.printResult(t, map[string]any{"keys": restored, "kept_keys": kept, "time": point.Time}, text)
 }
 
 // abort ends an unfinished restore. It does not read the backup, which may have been lost.
 func (c *backupRestoreCommand) abort(
 	ctx context.Context, t *terminal, cluster *admin.Client, current partition.Restore,
 ) error {
-	// The cluster records the backup's ID, which begins with the backup's name and a dash.
-	if !strings.HasPrefix(current.Backup, c.Name+"-") {
+	name, _ := restore.ParseBackupID(current.Backup)
+	if c.Name == "" && name == "" {
+		return exitErrorf(exitPrecondition, "the cluster is not restoring a backup; see holdfast status")
+	}
+	if c.Name != "" && c.Name != name {
 		return exitErrorf(exitPrecondition, "the cluster is not restoring backup %s; see holdfast status", c.Name)
 	}
 

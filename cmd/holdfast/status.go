@@ -63,6 +63,9 @@ func printStatus(w io.Writer, s *status.Status) {
 			fmt.Fprintf(w, "Restorable    %s\n", window)
 		}
 	}
+	if s.Standby != nil {
+		fmt.Fprintf(w, "Standby       %s\n", safeText(s.Standby.String()))
+	}
 
 	if s.Summary != "" {
 		fmt.Fprintf(w, "\n%s\n", s.Summary)

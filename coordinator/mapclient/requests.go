@@ -83,6 +83,19 @@ func (c *Client) RecordBackup(ctx context.Context, r partition.BackupReport) (is
 	return c.record(ctx, protocol.RecordBackupRequest{Report: r})
 }
 
+// RecordStandby tells the coordinators of the node's work on a standby, and waits for the map that contains the
+// report. After an error, the report may or may not have taken effect.
+func (c *Client) RecordStandby(ctx context.Context, r partition.StandbyReport) error {
+	reply, err := c.Call(ctx, protocol.RecordStandbyRequest{Report: r})
+	if err != nil {
+		return err
+	}
+	if reply.Code != protocol.OK {
+		return errors.New(reply.Text)
+	}
+	return c.WaitMap(ctx, reply.Version-1)
+}
+
 // RecordDeletions tells the coordinators who has deleted ranges of keys. It returns false if the caller should retry.
 // Below cluster version 3, which has no such events, it sends nothing.
 func (c *Client) RecordDeletions(ctx context.Context, node partition.NodeID, all []partition.Deletion) bool {

@@ -60,3 +60,10 @@ func (c *Client) RecordRestoreStep(ctx context.Context, step partition.RestoreSt
 	_, err := c.apply(ctx, "/v1/restore", step)
 	return err
 }
+
+// ChangeStandby takes one step of "holdfast backup restore --follow" or "holdfast backup promote". The order of the
+// steps is what keeps two clusters from serving at once, so prefer those commands.
+func (c *Client) ChangeStandby(ctx context.Context, step partition.StandbyStep) error {
+	_, err := c.apply(ctx, "/v1/standby", step)
+	return err
+}

@@ -39,7 +39,7 @@ type Changes struct {
 	Decisions      entry.Decisions // the commit records at Points
 	RBACPolicy     *access.Policy  // nil if the policy is unchanged; a file may also repeat an unchanged one
 	Interval       time.Duration   // the time between two files that the schedule asked for
-	Fence          string          // see partition.Map.BackupFence
+	Fence          string          // the partition.Switch for which this is a last point, or ""
 
 	blocks []Block
 	salt   [saltBytes]byte

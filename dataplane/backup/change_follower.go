@@ -18,6 +18,8 @@ const (
 	repeatPolicyFor = 10 * time.Second
 	// maxClockStep is how far the cluster time may go back without ending the chain, whose times must rise.
 	maxClockStep = time.Minute
+	// closingInterval is the time between two attempts to find the last point of a closed cluster.
+	closingInterval = 250 * time.Millisecond
 )
 
 // changeFollower turns a running capture into change files in the spool. It implements capture.Follower.
@@ -30,6 +32,7 @@ type changeFollower struct {
 	lastPointAt time.Time      // when the hold of the last point began, by the monotonic clock
 	heldAt      time.Time      // when the latest hold began
 	mapAtHold   *partition.Map // the node's map just before that hold; may be nil
+	lastFence   string         // the Changes.Fence of the last point
 
 	policyVersion   uint64 // the version of the RBAC policy at the last point
 	policyChangedAt time.Time
@@ -43,6 +46,11 @@ func (f *changeFollower) IsPointDue(newBytes int) bool {
 	interval := f.schedule.ChangesInterval()
 	if isIdle := newBytes == 0 && f.node.RBACPolicy().Version == f.policyVersion; isIdle {
 		interval = max(interval, partition.IdleChangesInterval)
+	}
+
+	// The clients of a closed cluster wait until its standby has the last point.
+	if m := f.node.Map(); m != nil && m.Closure.IsClosed && m.Closure.Switch.String() != f.lastFence {
+		interval = closingInterval
 	}
 	return time.Since(f.lastPointAt) >= interval || newBytes >= f.spool.fileBytes()
 }
@@ -67,6 +75,7 @@ func (f *changeFollower) Point(point *capture.Result) error {
 		return err
 	}
 	f.last = file.Cursor
+	f.lastFence = changes.Fence
 	f.lastPointAt = f.heldAt
 
 	keys, err := f.loadKeys(f.ctx, f.schedule.EncryptionKeyFile)
@@ -90,6 +99,7 @@ func (f *changeFollower) describe(point *capture.Result) (Changes, error) {
 		Decisions:      point.Decisions,
 		RBACPolicy:     f.notePolicy(&cluster.RBACPolicy),
 		Interval:       f.schedule.ChangesInterval(),
+		Fence:          fenceOf(f.mapAtHold, point.Points),
 	}
 	c.Chain = f.last.Chain
 	c.From = f.last.Position
@@ -98,6 +108,20 @@ func (f *changeFollower) describe(point *capture.Result) (Changes, error) {
 	}
 	c.Time, err = nextPointTime(f.last.Time, point.Time)
 	return c, err
+}
+
+// fenceOf returns the switch for which a cluster is closed, if no client's write can follow the points. That is only
+// certain once every partition has an entry of the closing's epoch, because a primary may not have the map yet.
+func fenceOf(m *partition.Map, points []capture.Point) string {
+	if m == nil || !m.Closure.IsClosed {
+		return ""
+	}
+	for i := range points {
+		if points[i].Position.Epoch < m.Closure.Epoch {
+			return ""
+		}
+	}
+	return m.Closure.Switch.String()
 }
 
 // notePolicy records the current RBAC policy, and returns it if the file must contain it.

@@ -26,6 +26,17 @@ type destination struct {
 	keyReads chan struct{} // this semaphore is held while a read of keyFile runs or hangs
 }
 
+// Opener returns the initialized repository at a URL, with the keys of a file. It is not safe for concurrent use.
+type Opener func(ctx context.Context, url, keyFile string) (Repository, error)
+
+// NewOpener returns an Opener with the same limits on memory and on hanging calls as a node's schedule.
+func NewOpener(open func(url string) (Repository, error), bufferBytes int) Opener {
+	d := &destination{BufferBytes: bufferBytes, open: open, readKeys: ReadKeys}
+	return func(ctx context.Context, url, keyFile string) (Repository, error) {
+		return d.openRepository(ctx, partition.BackupSchedule{URL: url, EncryptionKeyFile: keyFile})
+	}
+}
+
 // openRepository returns the repository of a schedule, which must be initialized. It reads the keys each time, so that
 // rotating them requires no restart.
 func (d *destination) openRepository(ctx context.Context, schedule partition.BackupSchedule) (Repository, error) {

@@ -113,6 +113,8 @@ type Cluster struct {
 	Settings       partition.Settings       `json:"settings"`
 	ClusterVersion partition.ClusterVersion `json:"cluster_version"`
 	Restore        partition.Restore        `json:"restore,omitzero"`
+	Standby        partition.Standby        `json:"standby,omitzero"`
+	Closure        partition.Closure        `json:"closure,omitzero"`
 	// Upgrade is set if a process supports a higher cluster version than the current one, or if an upgrade hold is
 	// in place. Only coordinators report it.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
@@ -248,6 +250,8 @@ func ClusterOf(m *partition.Map, leader string, coordinators []Coordinator) Clus
 		Settings:       m.Settings,
 		ClusterVersion: m.ClusterVersion,
 		Restore:        m.Restore,
+		Closure:        m.Closure,
+		Standby:        m.Standby,
 	}
 }
 

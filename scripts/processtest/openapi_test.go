@@ -278,6 +278,7 @@ func coordinatorExchanges(leader *cluster.Member, other string) []exchange {
 		{leader, "POST /v1/restore", "", "", `{"restore":{"backup":"b","partitions":0,"id":"r","phase":"checking"}}`, 200, nil},
 		{leader, "POST /v1/restore", "", "", `{"restore":{"backup":"c","partitions":1,"id":"s","phase":"writing"}}`, 409, nil},
 		{leader, "POST /v1/restore", "", "", `{"restore":{"backup":"b","partitions":0,"id":"r","phase":"aborted"}}`, 200, nil},
+		{leader, "POST /v1/standby", "", "", `{"action":"cancel","cluster_id":"a","switch":{"standby":"a","promotion":1}}`, 409, nil},
 		{leader, "POST /v1/rebalance", "", "", `{"throttle":65536}`, 200, nil},
 		{leader, "POST /v1/rebalance", "", "", `{"throttle":"fast"}`, 400, nil},
 		{leader, "POST " + node + "drain", "n4", "?timeout=10s", "", 200, []string{"Holdfast-Operation-Id", "drain-n4"}},

@@ -28,6 +28,7 @@ const (
 	ActionSettings
 	ActionRestore
 	ActionMoveCoordinator
+	ActionStandby
 )
 
 var adminActionNames = [...]string{
@@ -46,6 +47,7 @@ var adminActionNames = [...]string{
 	ActionSettings:          "settings set",
 	ActionRestore:           "backup restore",
 	ActionMoveCoordinator:   "move coordinator",
+	ActionStandby:           "change standby",
 }
 
 // String returns the action's name, as on the command line.
@@ -80,6 +82,8 @@ type AdminRequest struct {
 	Settings          partition.SettingsChange // the argument of ActionSettings
 	Restore           partition.RestoreStep    // the argument of ActionRestore
 	PeerAddr          string                   // the argument of ActionAddCoordinator and ActionMoveCoordinator
+
+	Standby partition.StandbyStep `cluster_version:"4"` // the argument of ActionStandby
 }
 
 // RecoverPartitionRequest is an operator's command for a partition without a primary.

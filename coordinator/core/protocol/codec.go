@@ -52,6 +52,7 @@ var messages = pack.Kinds[Message]{
 	25: CoordinatorReport{},
 	26: RecordBackupRequest{},
 	27: RecordDeletionsRequest{},
+	28: RecordStandbyRequest{},
 }
 
 func (Heartbeat) isMessage()               {}
@@ -64,6 +65,7 @@ func (Register) isMessage()                {}
 func (SetMetadataRequest) isMessage()      {}
 func (RecordBackupRequest) isMessage()     {}
 func (RecordDeletionsRequest) isMessage()  {}
+func (RecordStandbyRequest) isMessage()    {}
 func (ProposeChanges) isMessage()          {}
 func (CopyHints) isMessage()               {}
 func (AdminRequest) isMessage()            {}

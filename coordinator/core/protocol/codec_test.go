@@ -82,6 +82,7 @@ func sampleMessages() []Message {
 		},
 		SetMetadataRequest{Sender: NodeIncarnation{Node: "n1", Store: 7, Incarnation: incarnation}, Metadata: map[string]string{"role": "cache"}, Revision: 4},
 		RecordBackupRequest{Report: partition.BackupReport{Node: "n1", URL: "/b", Made: partition.LastBackup{Name: "a", Time: 1, Bytes: 2}, Failure: "full"}},
+		RecordStandbyRequest{Report: partition.StandbyReport{Node: "n1", Revision: 3, RestoreID: "r", Failure: "no mount"}},
 		RecordDeletionsRequest{Node: "n1", Deletions: []partition.Deletion{{Caller: "client/a", Prefix: []byte("\xff"), Keys: 1 << 40, Requests: 2}}},
 		ProposeChanges{Changes: []partition.Change{change, {}}},
 		CopyHints{

@@ -49,6 +49,9 @@ type SetMetadataRequest struct {
 	Revision uint64
 }
 
+// RecordStandbyRequest tells the leader of the sending node's work on a standby.
+type RecordStandbyRequest struct{ Report partition.StandbyReport }
+
 // RecordBackupRequest tells the leader of the sending node's attempt at a scheduled backup.
 type RecordBackupRequest struct{ Report partition.BackupReport }
 

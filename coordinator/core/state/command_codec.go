@@ -58,6 +58,8 @@ var commands = pack.Kinds[Command]{
 	36: RecordBackup{},
 	37: AcceptLogs{},
 	38: RecordDeletions{},
+	39: ChangeStandby{},
+	40: RecordStandby{},
 }
 
 func (CreateCluster) isCommand()          {}
@@ -78,6 +80,8 @@ func (EndMoves) isCommand()               {}
 func (SetRebalance) isCommand()           {}
 func (NewLineage) isCommand()             {}
 func (SetRestore) isCommand()             {}
+func (ChangeStandby) isCommand()          {}
+func (RecordStandby) isCommand()          {}
 func (RecordBackup) isCommand()           {}
 func (RecordDeletions) isCommand()        {}
 func (SetWeight) isCommand()              {}
@@ -190,6 +194,8 @@ func validateCommand(c Command) error {
 			return fmt.Errorf("%w: a text about a backup has more than %d bytes", ErrInvalid, partition.MaxBackupText)
 		}
 	case RecordDeletions:
+		return c.validate()
+	case RecordStandby:
 		return c.validate()
 	case AdjustMinInSync:
 		if len(c.Partitions) > MaxAdjustedPartitions {

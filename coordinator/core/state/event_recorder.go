@@ -148,6 +148,11 @@ func (rec *eventRecorder) recordRecovery(c Command, r Result) {
 		if e.Text == "" {
 			return // the step only reported progress
 		}
+	case ChangeStandby:
+		e.Text = describeStandbyStep(rec.old, rec.next)
+		if e.Text == "" {
+			return
+		}
 	case NewLineage:
 		e.Text = "All partitions got a new lineage, so earlier ETags and cursors match nothing"
 	default:

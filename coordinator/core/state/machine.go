@@ -223,6 +223,10 @@ func (t *txn) execute(c Command) Result {
 		return Result{Err: t.newLineage(c)}
 	case SetRestore:
 		return Result{Err: t.setRestore(c)}
+	case ChangeStandby:
+		return Result{Err: t.changeStandby(c)}
+	case RecordStandby:
+		return Result{Err: t.recordStandby(&c.Report)}
 	case RecordBackup:
 		return Result{Err: t.recordBackup(c.Report)}
 	case RecordDeletions:

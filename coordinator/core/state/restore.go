@@ -26,7 +26,9 @@ var earlierPhases = map[partition.RestorePhase][]partition.RestorePhase{
 	partition.RestoreWriting:  {partition.RestoreChecking, partition.RestoreWriting},
 	partition.RestoreComplete: {partition.RestoreWriting},
 	partition.RestoreRejected: {partition.RestoreChecking},
-	partition.RestoreAborted:  {partition.RestoreChecking, partition.RestoreWriting, partition.RestoreUnknown},
+	partition.RestoreAborted: {
+		partition.RestoreChecking, partition.RestoreWriting, partition.RestoreFollowing, partition.RestoreUnknown,
+	},
 }
 
 func (t *txn) setRestore(c SetRestore) error {
@@ -40,6 +42,10 @@ func (t *txn) setRestore(c SetRestore) error {
 		return fmt.Errorf("%w: the cluster serves application %q, and has no data nodes", ErrInvalid, t.old.Application)
 	case !t.old.Placed():
 		return ErrNotPlaced
+	case t.old.Closure.IsClosed:
+		return closedError(t.old.Closure)
+	case t.old.IsStandby() && t.old.Standby.Promotion.IsRunning:
+		return conflictf("the standby is being promoted; first run holdfast backup promote --cancel")
 	}
 
 	isNew := next.ID != current.ID || next.Backup != current.Backup
@@ -63,6 +69,7 @@ func (t *txn) setRestore(c SetRestore) error {
 		}
 	}
 	t.restore = &next
+	t.forgetStandby()
 	return nil
 }
 
@@ -89,6 +96,7 @@ func (t *txn) restartRestore(lineage uint32) {
 		r.ID = fmt.Sprintf("%08x-%d", lineage, t.index)
 		r.Partitions = 0
 		t.restore = &r
+		t.reloadStandby()
 	}
 }
 

@@ -29,6 +29,8 @@ type txn struct {
 	settings   *partition.Settings
 	restore    *partition.Restore
 	backups    *partition.Backups
+	standby    *partition.Standby
+	closure    *partition.Closure
 	owners     []Owner
 
 	moves          []partition.Move // the new moves, if movesChanged is set
@@ -44,7 +46,7 @@ type txn struct {
 func (t *txn) changesMap() bool {
 	changesPlacement := t.nodes != nil || t.partitions != nil || t.movesChanged
 	changesSettings := t.rebalance != nil || t.settings != nil || t.clusterVersion > t.old.ClusterVersion
-	changesStatus := t.created != nil || t.restore != nil || t.backups != nil
+	changesStatus := t.created != nil || t.restore != nil || t.backups != nil || t.standby != nil || t.closure != nil
 	return changesPlacement || changesSettings || changesStatus
 }
 
@@ -87,6 +89,12 @@ func (t *txn) commit() *partition.Map {
 	}
 	if t.backups != nil {
 		next.Backups = *t.backups
+	}
+	if t.standby != nil {
+		next.Standby = *t.standby
+	}
+	if t.closure != nil {
+		next.Closure = *t.closure
 	}
 	if t.movesChanged {
 		next.Moves = t.moves

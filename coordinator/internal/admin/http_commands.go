@@ -257,6 +257,17 @@ func restoreCommand(operation, _ string, step partition.RestoreStep) (protocol.M
 	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionRestore, Restore: step}, nil
 }
 
+// standbyCommand sets up a standby, or takes a step of its promotion.
+func standbyCommand(operation, _ string, step partition.StandbyStep) (protocol.Message, error) {
+	if step.Action == partition.StandbyFollow {
+		// A malformed URL may contain a secret, which must not reach the Raft log.
+		if err := step.Source.Validate(); err != nil {
+			return nil, err
+		}
+	}
+	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionStandby, Standby: step}, nil
+}
+
 // recoverRequest converts the fields that the safe and the unsafe recovery of a partition have in common.
 func recoverRequest(operation string, body adminjson.RecoverPartition) (m protocol.RecoverPartitionRequest, err error) {
 	if body.Partition == nil {

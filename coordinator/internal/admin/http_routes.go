@@ -60,6 +60,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	commands.Add("POST /v1/upgrade/finish", httpaccess.CanAdmin, post(s, plainCommand(protocol.ActionFinishUpgrade)))
 	commands.Add("POST /v1/upgrade/hold", httpaccess.CanOperate, post(s, plainCommand(protocol.ActionHoldUpgrade)))
 	commands.Add("POST /v1/restore", httpaccess.CanAdmin, post(s, restoreCommand))
+	commands.Add("POST /v1/standby", httpaccess.CanAdmin, post(s, standbyCommand))
 
 	// The previews of these commands can be large, because they list partitions.
 	previews := commands.WithLargeResponses()

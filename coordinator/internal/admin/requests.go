@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
@@ -103,6 +105,12 @@ func adminOperation(req *protocol.AdminRequest) operation {
 	request.Confirmed = false
 	request.IncarnationNumber = 0
 	op.fingerprint = fingerprintOf(request)
+
+	// The usual encoding lacks these arguments. All other commands keep the fingerprints of earlier releases.
+	schedule := req.Settings.Backup
+	if req.Action == protocol.ActionStandby || (schedule != nil && schedule.IsContinuous()) {
+		op.fingerprint = xxhash.Sum64(protocol.EncodeAt(partition.ClusterVersion4, request))
+	}
 	return op
 }
 
@@ -140,6 +148,9 @@ func (c *Commands) planAdminCommand(
 		return state.HoldClusterVersion{}, nil
 	case protocol.ActionRestore:
 		return state.SetRestore{Step: req.Restore, Mask: newLineageMask()}, nil
+	case protocol.ActionStandby:
+		command := state.ChangeStandby{Step: req.Standby, Mask: newLineageMask()}
+		return command, state.CheckStandbySupport(m.ClusterVersion)
 	case protocol.ActionCancelMoves:
 		return cancelMoves(m, req.Moves)
 	default:

@@ -44,7 +44,7 @@ var (
 	CoordinatorPaths = []string{
 		"/v1/nodes", "/v1/rebalance", "/v1/moves", "/v1/plan", "/v1/coordinators", "/v1/overrides", "/v1/owners",
 		"/v1/new-lineage", "/v1/upgrade", "/v1/settings",
-		"/v1/restore", "/v1/recover", "/v1/recover-map", "/v1/unsafe-recover",
+		"/v1/restore", "/v1/standby", "/v1/recover", "/v1/recover-map", "/v1/unsafe-recover",
 		"/v1/users", "/v1/tokens", "/v1/roles", "/v1/issuers", "/v1/certificates",
 	}
 	NodePaths = []string{"/v1/kv", "/v1/batch", "/v1/txn", "/v1/watch", "/v1/capture", "/v1/rbac-policy"}

@@ -1042,6 +1042,31 @@ paths:
                 previous: { type: string, description: "In the first step, the ID of the cluster's previous restore, if there was one." }
       responses: *commandResponses
 
+  /v1/standby:
+    parameters: *commandParameters
+    post:
+      operationId: changeStandby
+      x-permission: admin
+      summary: Set up a standby, or take one step of its promotion
+      description: |
+        For `holdfast backup restore --follow` and `holdfast backup promote`. `close` and `reopen` go to the old
+        cluster. Send `reopen` only after the standby has accepted `cancel`, or both clusters may accept writes.
+      tags: [coordinators]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [action, cluster_id]
+              properties:
+                action: { type: string, enum: [follow, promote, switch, finish, force, cancel, close, reopen] }
+                cluster_id: { type: string, description: The cluster for which the step is meant. }
+                switch: { $ref: "#/components/schemas/Switch" }
+                source: { $ref: "#/components/schemas/StandbySource" }
+                restore_id: { type: string, description: "For `follow`, the restore that has found the cluster empty." }
+      responses: *commandResponses
+
   /v1/moves/cancel:
     parameters: *commandParameters
     post:
@@ -2576,6 +2601,8 @@ components:
         settings: { $ref: "#/components/schemas/Settings" }
         cluster_version: { type: integer, description: The version of all formats that the cluster's processes write. }
         restore: { $ref: "#/components/schemas/Restore" }
+        standby: { $ref: "#/components/schemas/StandbyState" }
+        closure: { $ref: "#/components/schemas/Closure" }
         security:
           description: "How the responding server protects its connections: with certificates; because only its machine can reach it; or not at all."
           enum: [tls, loopback, insecure]
@@ -2606,9 +2633,82 @@ components:
       required: [backup, partitions, id, phase]
       properties:
         id: { type: string, description: The random ID of the restore. }
-        phase: { type: string, enum: [checking, writing, unknown, complete, rejected, aborted], description: The cluster serves no clients in the first three phases. }
+        phase: { type: string, enum: [checking, writing, following, unknown, complete, rejected, aborted], description: The cluster serves no clients in the first four phases. }
         backup: { type: string, description: The ID of the backup. }
         partitions: { type: integer, description: "The keys of this many partitions of the backup, from the first on, are restored." }
+    Standby:
+      description: Present while the cluster is a standby.
+      type: object
+      required: [source, node, loaded_partitions, lag_seconds, behind]
+      properties:
+        source: { $ref: "#/components/schemas/StandbySource" }
+        node: { type: string, description: The node that applies the changes. }
+        time: { type: string, format: date-time, description: The last applied point; absent while a base backup is loaded. }
+        loaded_partitions: { type: integer, description: The partitions of the base backup that are loaded. }
+        lag_seconds: { type: number }
+        behind: { type: boolean }
+    StandbySource:
+      description: The continuous backup that a standby follows.
+      type: object
+      required: [cluster_id, url]
+      properties:
+        cluster_id: { type: string }
+        url: { type: string }
+        encryption_key_file: { type: string, description: The absolute path of the key file on the nodes. }
+    StandbyState:
+      description: What the nodes of a standby and `holdfast backup promote` work with. Times are in Unix milliseconds.
+      type: object
+      required: [source, progress, promotion, revision, reached_at, turn]
+      properties:
+        source: { $ref: "#/components/schemas/StandbySource" }
+        progress:
+          type: object
+          properties:
+            base: { type: string, description: The ID of the base backup. }
+            partitions: { type: integer, description: The partitions of the base backup that are loaded. }
+            point: { $ref: "#/components/schemas/BackupPoint" }
+            target: { $ref: "#/components/schemas/BackupPoint" }
+            restart: { $ref: "#/components/schemas/BackupPoint" }
+            policy: { $ref: "#/components/schemas/BackupPoint" }
+            fence: { type: string, description: The switch for which the source was closed at the point. }
+            newest: { type: integer, format: int64, description: The time of the newest point in the repository. }
+            interval: { type: integer, format: int64, description: Seconds between two points. }
+            ready_for: { type: integer, format: int64, description: The promotion for which the point is the last one. }
+        promotion:
+          type: object
+          required: [number, running, switch]
+          properties:
+            number: { type: integer, format: int64 }
+            running: { type: boolean }
+            switch: { type: boolean, description: The source is closed first. }
+        revision: { type: integer, format: int64 }
+        reached_at: { type: integer, format: int64, description: When the point last changed. }
+        turn: { type: string }
+        failure: { type: string }
+        failed_node: { type: string }
+    BackupPoint:
+      description: A point of a continuous backup.
+      type: object
+      required: [chain, time, position]
+      properties:
+        chain: { type: string }
+        time: { type: integer, format: int64 }
+        position: { type: integer, format: int64 }
+    Switch:
+      description: One promotion of one standby.
+      type: object
+      required: [standby, promotion]
+      properties:
+        standby: { type: string, description: The standby's cluster ID. }
+        promotion: { type: integer, format: int64 }
+    Closure:
+      description: The latest switch from this cluster to a standby.
+      type: object
+      required: [switch, closed, epoch]
+      properties:
+        switch: { $ref: "#/components/schemas/Switch" }
+        closed: { type: boolean, description: The cluster serves no clients. }
+        epoch: { type: integer, format: int64, description: The epoch that the closing gave to all partitions. }
     ForeignNode:
       description: A node of another cluster that calls this coordinator.
       type: object
@@ -2755,6 +2855,7 @@ components:
         summary: { type: string, description: A sentence; empty if a finding is critical or a warning. }
         served: { $ref: "#/components/schemas/Served" }
         backups: { $ref: "#/components/schemas/Backups" }
+        standby: { $ref: "#/components/schemas/Standby" }
         nodes: { type: array, items: { $ref: "#/components/schemas/NodeStatus" } }
         waiting_starts: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" }, description: Starts that wait for `recover node`. }
         rebalance: { $ref: "#/components/schemas/RebalanceSettings" }

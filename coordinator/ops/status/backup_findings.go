@@ -9,7 +9,10 @@ import (
 
 // checkBackups finds a restore that is not complete, and scheduled backups that fail.
 func (d *diagnosis) checkBackups() {
-	if r := d.local.Map.Restore; r.IsRunning() {
+	d.checkClosure()
+	if d.local.Map.IsStandby() {
+		d.checkStandby()
+	} else if r := d.local.Map.Restore; r.IsRunning() {
 		d.add(Finding{
 			Code:     "restoring",
 			Severity: Critical,

@@ -541,6 +541,21 @@ var findingCases = map[string]struct {
 		"warning too-many-connections", []string{"Coordinator c2", "sport = :7080"}},
 	"connections that were closed": {func(s *scene) { s.stats(2).RejectedConnections = 7 }, "info too-many-connections", []string{"in the last minute.\n"}},
 	"many connections":             {func(s *scene) { s.stats(2).Connections = 90 }, "info too-many-connections", []string{"90 of 100"}},
+
+	"standby":              {func(s *scene) { s.follows(time.Minute) }, "info standby", nil},
+	"standby behind":       {func(s *scene) { s.follows(61 * time.Second) }, "warning standby-behind", []string{"no newer point"}},
+	"standby, fast source": {func(s *scene) { s.follows(-time.Hour).ReachedAt = 1 }, "warning standby-behind", nil},
+	"standby fails":        {func(s *scene) { s.follows(0).Failure = "no mount" }, "warning standby-failed", []string{"no mount"}},
+	"standby loads":        {func(s *scene) { s.follows(0).Progress.Point.Chain = "" }, "warning standby-loading", nil},
+	"standby is promoted":  {func(s *scene) { s.follows(0).Promotion.IsRunning = true }, "warning standby-promoting", nil},
+	"closed":               {func(s *scene) { s.m.Closure.IsClosed = true }, "critical closed", []string{"--cancel"}},
+}
+
+func (s *scene) follows(lag time.Duration) *partition.Standby {
+	s.m.Restore.Phase = partition.RestoreFollowing
+	s.m.Standby.ReachedAt = s.now.UnixMilli()
+	s.m.Standby.Progress.Point = partition.BackupPoint{Chain: "c", Time: s.now.Add(-lag).UnixMilli()}
+	return &s.m.Standby
 }
 
 func (s *scene) backedUp(ago time.Duration, failure string) {

@@ -32,6 +32,7 @@ type Status struct {
 	Summary  string          `json:"summary"`  // empty if the cluster is degraded
 	Served   Served          `json:"served"`
 	Backups  *Backups        `json:"backups,omitempty"` // nil without a schedule
+	Standby  *Standby        `json:"standby,omitempty"` // nil unless the cluster is a standby
 	Nodes    []Node          `json:"nodes"`
 	// WaitingStarts lists the node processes that may join only after an operator runs "holdfast recover node".
 	WaitingStarts []state.UnsettledIncarnation `json:"waiting_starts"`

@@ -35,26 +35,73 @@ type fullRestore struct {
 // All restores the backup into an empty cluster, or continues an earlier restore of it. Meanwhile the cluster
 // serves no other client. All returns what this call has written. Its errors include ErrRejected and ErrComplete.
 func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
+	var written backup.Totals
+	err := r.withEmptyCluster(ctx, func(f *fullRestore, state partition.Restore) error {
+		err := f.writeAll(ctx, min(state.Partitions, len(r.Manifest.Partitions)))
+		written = f.written
+		if err != nil {
+			return f.explain(ctx, err)
+		}
+
+		// This read only waits until a node has received the map that admits clients again. The restore is complete
+		// even if the read fails.
+		_, _ = firstKey(ctx, f.user, "" /* prefix */)
+		return nil
+	})
+	return written, err
+}
+
+// Follow turns an empty cluster into a standby, whose nodes then load the source's newest base backup and follow its
+// change files. If the cluster already is a standby of that source, Follow only replaces the URL and the key file.
+func (r *Restore) Follow(ctx context.Context, cluster Cluster, source partition.StandbySource) error {
+	current, err := cluster.Cluster(ctx)
+	if err != nil {
+		return err
+	}
+
+	step := partition.StandbyStep{Action: partition.StandbyFollow, ClusterID: current.ID, Source: source}
+	switch {
+	case current.Restore.Phase == partition.RestoreFollowing:
+		return cluster.ChangeStandby(ctx, step)
+	case current.Standby.IsPromoted(current.Restore):
+		return fmt.Errorf("%w: the cluster was promoted, so it cannot follow again; use a new cluster", ErrRejected)
+	case current.ID == source.ClusterID:
+		return fmt.Errorf("%w: these are the cluster's own backups; --server must name a new cluster", ErrRejected)
+	case current.ClusterVersion < r.Manifest.ClusterVersion:
+		return fmt.Errorf("%w: the source has cluster version %d, and this cluster has %d. "+
+			"Upgrade it and run holdfast upgrade finish",
+			ErrRejected, r.Manifest.ClusterVersion, current.ClusterVersion)
+	}
+
+	return r.withEmptyCluster(ctx, func(f *fullRestore, _ partition.Restore) error {
+		step.RestoreID = f.id
+		return cluster.ChangeStandby(ctx, step)
+	})
+}
+
+// withEmptyCluster begins or resumes the restore. It calls fill once the cluster is closed to its clients, and is known
+// to contain none of their keys.
+func (r *Restore) withEmptyCluster(ctx context.Context, fill func(*fullRestore, partition.Restore) error) error {
 	user, err := client.New(r.Client)
 	if err != nil {
-		return backup.Totals{}, err
+		return err
 	}
 	defer user.Close()
 
 	cluster, err := user.Cluster(ctx)
 	if err != nil {
-		return backup.Totals{}, err
+		return err
 	}
 	state, err := r.resumeOrCreate(ctx, user, cluster.Restore)
 	if err != nil {
-		return backup.Totals{}, err
+		return err
 	}
 	if !cluster.Restore.IsRunning() { // a resumed restore has passed these checks when it began
 		if err := r.checkClusterVersion(cluster.ClusterVersion); err != nil {
-			return backup.Totals{}, err
+			return err
 		}
 		if err := r.checkSettings(cluster.Settings); err != nil {
-			return backup.Totals{}, err
+			return err
 		}
 	}
 
@@ -66,25 +113,18 @@ func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
 		tags:     hashTags(cluster.Settings.Partitions),
 	}
 	config := r.Client
-	config.Header = http.Header{"Holdfast-Restore": {f.id}}
+	config.Header = http.Header{headerRestore: {f.id}}
 	if f.restorer, err = client.New(config); err != nil {
-		return backup.Totals{}, err
+		return err
 	}
 	defer f.restorer.Close()
 
 	if state.Phase == partition.RestoreChecking {
 		if err := f.begin(ctx); err != nil {
-			return f.written, f.explain(ctx, err)
+			return f.explain(ctx, err)
 		}
 	}
-	if err := f.writeAll(ctx, min(state.Partitions, len(r.Manifest.Partitions))); err != nil {
-		return f.written, f.explain(ctx, err)
-	}
-
-	// This read only waits until a node has received the map that admits clients again. The restore is complete even
-	// if the read fails.
-	_, _ = firstKey(ctx, user, "" /* prefix */)
-	return f.written, nil
+	return fill(&f, state)
 }
 
 // explain adds the state of the cluster, and what the operator can do about it, to the error of a restore.
@@ -117,6 +157,8 @@ func (r *Restore) resumeOrCreate(
 	case last.Phase == partition.RestoreUnknown:
 		return last, fmt.Errorf("%w: the map was recovered, so clients may have written "+
 			"since the restore of backup %s; end it with --abort", ErrRejected, last.Backup)
+	case last.Phase == partition.RestoreFollowing:
+		return last, fmt.Errorf("%w: the cluster is a standby; open it with holdfast backup promote", ErrRejected)
 	case last.IsRunning() && last.Backup != r.Manifest.ID:
 		return last, fmt.Errorf("%w: the restore of another backup, %s, is not complete; "+
 			"continue that one, or begin with a new cluster", ErrRejected, last.Backup)
@@ -192,7 +234,7 @@ func (f *fullRestore) begin(ctx context.Context) error {
 	if err := f.recordPhase(ctx, partition.RestoreChecking, 0 /* partitions */); err != nil {
 		return err
 	}
-	if err := f.fenceClients(ctx); err != nil {
+	if err := awaitEarlierWrites(ctx, f.newBatcher(), f.tags); err != nil {
 		return err
 	}
 
@@ -206,15 +248,14 @@ func (f *fullRestore) begin(ctx context.Context) error {
 	return err
 }
 
-// fenceClients ensures that no write of a client is still in flight. In each partition, it commits an entry without a
-// key, under a configuration that already excludes the clients. Any write by a client is then committed before that
-// entry, or never. The entry also waits for the locks of transactions.
-func (f *fullRestore) fenceClients(ctx context.Context) error {
-	b := f.newBatcher()
+// awaitEarlierWrites ensures that no write without the restore's ID is still in flight. In each partition, it commits
+// an entry without a key, under a configuration that already excludes such writes. Each of them is then committed
+// before that entry, or never. The entry also waits for the locks of transactions.
+func awaitEarlierWrites(ctx context.Context, b batcher, tags []string) error {
 	// Storing the result of a random idempotency key produces such an entry.
 	result := capture.Remembered{TTL: time.Second}
 	_, _ = rand.Read(result.ID[:]) // it never fails
-	for _, tag := range f.tags {
+	for _, tag := range tags {
 		if err := b.remember(ctx, tag, result); err != nil {
 			return err
 		}

@@ -2,9 +2,11 @@ package restore
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -26,6 +28,12 @@ const (
 	batchPause        = 200 * time.Millisecond
 )
 
+// headerRestore carries the ID of the restore, without which the cluster rejects its requests.
+const headerRestore = "Holdfast-Restore"
+
+// routingSalt keeps the synthetic keys of results apart from all keys of a backup.
+var routingSalt = rand.Text()
+
 // batcher sends operations in batches, one batch at a time. It is not safe for concurrent use.
 type batcher struct {
 	client *client.Client
@@ -39,9 +47,12 @@ type batcher struct {
 	added *atomic.Int64
 	// kept, if set, counts the keys that put has skipped.
 	kept *atomic.Int64
+	// hasFailed, if set, becomes true when an attempt fails. Its writes may take effect even after those of the retry.
+	hasFailed *atomic.Bool
 
 	operations []client.Op
 	bytes      int
+	results    int // how often restoreResult was called
 }
 
 // add adds an operation of the given size in bytes. If the operation does not fit, add first sends the batch.
@@ -78,6 +89,21 @@ func (b *batcher) put(ctx context.Context, key string, v capture.Value) error {
 	return b.add(ctx, client.PutOp(key, v.Value, options...), len(key)+len(v.Value))
 }
 
+// remove adds the operation that deletes a key.
+func (b *batcher) remove(ctx context.Context, key string) error {
+	return b.add(ctx, client.DeleteOp(key), len(key))
+}
+
+// restoreResult adds the operation that brings back the result of an Idempotency-Key. tags is the result of hashTags
+// for the cluster.
+func (b *batcher) restoreResult(ctx context.Context, tags []string, m capture.Remembered) error {
+	// A batch routes each operation by its key, but a result records only the hash slot of its request's key. A
+	// synthetic key, which is never stored, therefore leads it to the right partition. The keys of a batch must
+	// differ, also from those of its puts.
+	b.results++
+	return b.remember(ctx, tags[m.ID.Partition(len(tags))]+routingSalt+strconv.Itoa(b.results), m)
+}
+
 // remember adds the operation that stores the result of an Idempotency-Key in the partition of key.
 func (b *batcher) remember(ctx context.Context, key string, m capture.Remembered) error {
 	existed := byte(0)
@@ -107,9 +133,14 @@ func (b *batcher) flush(ctx context.Context) error {
 			return nil
 		}
 
-		switch {
-		case len(results) > 0 && !slices.ContainsFunc(results, needsRetry):
+		if len(results) > 0 && !slices.ContainsFunc(results, needsRetry) {
 			return nil // all rejections were expected
+		}
+		if b.hasFailed != nil {
+			b.hasFailed.Store(true)
+		}
+
+		switch {
 		case errors.Is(err, client.ErrInvalid), errors.Is(err, client.ErrPermissionDenied):
 			return err
 		case time.Since(began) > batchRetryTimeout:

@@ -1,6 +1,6 @@
 // Package restore writes a backup into a cluster, and compares a cluster with a backup. It uses the batches
 // of the HTTP interface, so the cluster may have any nodes and any number of partitions. The holdfast command
-// calls it. The package never changes a backup. ../DESIGN.md describes the steps.
+// calls it, and so do the nodes of a standby. The package never changes a backup. DESIGN.md describes the steps.
 //
 // This package is not a supported API: it may change in any release.
 package restore
@@ -33,9 +33,13 @@ type Restore struct {
 	BeforeEnd func(context.Context) error
 	// Progress, if set, is called periodically, and by one goroutine at a time.
 	Progress func(Progress)
+	// FileProgress is like Progress, for AddChanges.
+	FileProgress func(done, total int)
 	// AllowsWeaker permits a restore into a cluster whose cluster version is lower than the backup's. For All, it also
 	// permits a lower replication factor or min-in-sync.
 	AllowsWeaker bool
+
+	changes *changeSet // what has changed since the backup, or nil
 }
 
 // checkClusterVersion rejects a cluster whose nodes may misread the backup's values. For example, nodes at cluster
@@ -89,7 +93,7 @@ func (r *Restore) read(
 		return totals, nil // a hash tag in the prefix confines the keys to another partition
 	}
 
-	err = r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{Value: func(v capture.Value) error {
+	err = r.visitValues(ctx, id, func(v capture.Value) error {
 		rest, isWanted := bytes.CutPrefix(v.Key, prefix)
 		if !isWanted {
 			return nil
@@ -97,7 +101,7 @@ func (r *Restore) read(
 		totals.Keys++
 		totals.Bytes += int64(len(v.Key) + len(v.Value))
 		return visit(s.to+string(rest), v)
-	}})
+	})
 	return totals, err
 }
 
@@ -124,20 +128,14 @@ func (r *Restore) timeLeft(ttl time.Duration) time.Duration {
 // retry from being applied a second time. tags is the result of hashTags for the target cluster.
 func (r *Restore) writeResults(ctx context.Context, b batcher, id partition.ID, tags []string) (backup.Totals, error) {
 	var totals backup.Totals
-	err := r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{Remembered: func(result capture.Remembered) error {
+	err := r.visitResults(ctx, id, func(result capture.Remembered) error {
 		result.TTL = r.timeLeft(result.TTL)
 		if result.TTL <= 0 {
 			return nil
 		}
 		totals.Results++
-
-		// A batch routes each operation by its key, but a result records only the hash slot of its request's key. A
-		// synthetic key, which is never stored, therefore leads it to the right partition. The counter is appended
-		// because the keys of a batch must differ.
-		target := result.ID.Partition(len(tags))
-		routingKey := tags[target] + strconv.FormatInt(totals.Results, 10)
-		return b.remember(ctx, routingKey, result)
-	}})
+		return b.restoreResult(ctx, tags, result)
+	})
 	if err != nil {
 		return backup.Totals{}, err
 	}

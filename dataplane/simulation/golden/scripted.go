@@ -309,7 +309,7 @@ func issuersScript() []state.Command {
 func scriptedLogs() (logs []raftLog, _ error) {
 	scripts := [][]state.Command{
 		ownersScript(), ephemeralScript(), deletionsScript(), acceptedLogsScript(),
-		resignationScript(), machineScript(), continuousBackupScript(), issuersScript(),
+		resignationScript(), machineScript(), continuousBackupScript(), issuersScript(), standbyScript(),
 	}
 	for _, script := range scripts {
 		l, err := scriptedLog(script)

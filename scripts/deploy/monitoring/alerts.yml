@@ -132,6 +132,15 @@ groups:
           description: New writes cannot be restored until the next base backup is complete. holdfast status shows since when.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#the-continuous-backup-has-a-gap
 
+      - alert: HoldfastStandbyBehind
+        expr: min by (job) (holdfast_coordinator_standby_behind) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The standby {{ $labels.job }} is behind.
+          description: A promotion would take longer, or lack more writes. holdfast status has the reason.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-standby-is-behind
+
       - alert: HoldfastCallersDenied
         expr: |
           sum by (job, instance) (rate(holdfast_gateway_requests_denied_total[5m])) > 1

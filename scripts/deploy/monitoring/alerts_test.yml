@@ -221,6 +221,16 @@ tests:
           - {value: 1, labels: '{alertname="HoldfastContinuousBackupBehind", severity="warning", job="holdfast"}'}
           - {value: 1, labels: '{alertname="HoldfastContinuousBackupGap", severity="warning", job="holdfast"}'}
 
+  - name: a standby is behind
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_coordinator_standby_behind{job="holdfast", instance="c1"}', values: 1x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {value: 1, labels: '{alertname="HoldfastStandbyBehind", severity="warning", job="holdfast"}'}
+
   - name: wrong tokens
     interval: 1m
     input_series:

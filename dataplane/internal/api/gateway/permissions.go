@@ -18,7 +18,12 @@ func (g *Gateway) requiresAuthorization() bool { return g.authorizer != nil }
 
 // session returns the caller's session, which handlers use to authorize each key. When authorization is off, the
 // session is nil and allows everything.
-func (e *exchange) session() *httpaccess.Session { return e.gateway.authorizer.Session(e.r) }
+func (e *exchange) session() *httpaccess.Session {
+	if e.w.isOwn {
+		return nil // the node itself needs no permission
+	}
+	return e.gateway.authorizer.Session(e.r)
+}
 
 // denied returns the problem for an error of a session, or nil if err is nil.
 func denied(err error) *problem { return problemOf(request.AccessError(err)) }

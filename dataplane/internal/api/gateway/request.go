@@ -197,7 +197,7 @@ func (req *keyRequest) findPartition(m *partition.Map, key string) {
 	if m == nil || len(m.Partitions) == 0 {
 		return
 	}
-	if m.Restore.IsRunning() && req.checkRestore(m) != nil {
+	if m.BlocksClients() && req.checkRestore(m) != nil {
 		return
 	}
 

@@ -29,6 +29,7 @@ type responseWriter struct {
 	http.ResponseWriter
 	timeout time.Duration // the client must read a chunk within this time
 	isHTTP2 bool
+	isOwn   bool // the request comes from this node, through StandbyTransport
 
 	status            int           // the status that was passed to WriteHeader
 	needsFlush        bool          // the handler has written since the last flush

@@ -14,11 +14,8 @@ import (
 // headerRestore marks the requests of a restore. Its value is the ID of the restore.
 const headerRestore = "Holdfast-Restore"
 
-var (
-	restoring    = problemOf(request.ErrRestoring)
-	notRestoring = unavailable.withf("this node knows no running restore with the ID in %s. Nothing was applied",
-		headerRestore)
-)
+var notRestoring = unavailable.withf("this node knows no running restore with the ID in %s. Nothing was applied",
+	headerRestore)
 
 // servingMap returns the newest map, unless its partitions are not placed yet or a restore blocks the request.
 func (e *exchange) servingMap() (*partition.Map, *problem) {
@@ -32,12 +29,12 @@ func (e *exchange) servingMap() (*partition.Map, *problem) {
 	return m, nil
 }
 
-// checkRestore rejects ordinary requests while a restore is running. It also rejects the requests of a restore unless
+// checkRestore rejects ordinary requests while the map blocks them. It also rejects the requests of a restore unless
 // that restore is the running one, and the caller is an administrator.
 func (e *exchange) checkRestore(m *partition.Map) *problem {
 	switch id := e.r.Header.Get(headerRestore); {
-	case id == "" && m.Restore.IsRunning():
-		return restoring
+	case id == "" && m.BlocksClients():
+		return problemOf(request.BlockedError(m))
 	case id == "":
 		return nil
 	case !m.Restore.Admits(id):
@@ -48,8 +45,11 @@ func (e *exchange) checkRestore(m *partition.Map) *problem {
 	return denied(e.session().Check(func(c *access.Caller) error { return c.CheckCapability(access.Admin) }))
 }
 
-// EndWatchesForRestore ends the open watches, whose clients must not see a partially restored backup.
-func (g *Gateway) EndWatchesForRestore() { g.watches.endOpen(endOf(restoring)) }
+// EndBlockedWatches ends the open watches, because the map blocks their clients. They must neither see a partially
+// restored backup, nor keep waiting at a closed cluster.
+func (g *Gateway) EndBlockedWatches(m *partition.Map) {
+	g.watches.endOpen(endOf(problemOf(request.BlockedError(m))))
+}
 
 // unpackIdempotencyRecord splits the value of a Remember operation, with which a restore brings back an idempotency
 // record. The value consists of an ID, a fingerprint, and the result for the replica to store.

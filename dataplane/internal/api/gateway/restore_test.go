@@ -53,7 +53,7 @@ func TestRestoreEndsWatches(t *testing.T) {
 		s := n.watch(t, "GET", "/v1/watch?key=a", "")
 		cursor := s.want("synced").Cursor
 		f.setMap(restoringMap())
-		n.gateway.EndWatchesForRestore()
+		n.gateway.EndBlockedWatches(restoringMap())
 		s.wantEnd("unavailable", 2, 10, cursor)
 		n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", cursor).wantEnd("unavailable", 2, 10, cursor)
 		f.setMap(newFakeMap(3, 2, "n2"))

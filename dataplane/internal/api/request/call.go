@@ -49,7 +49,7 @@ const (
 // value, the caller passes it on to Call.Do.
 func (s *Service) ReadLocal(from string, isPipelined bool, op *replica.Operation, r *Result) {
 	m := s.Backend.Map()
-	if m == nil || len(m.Partitions) == 0 || m.Restore.IsRunning() {
+	if m == nil || len(m.Partitions) == 0 || m.BlocksClients() {
 		return // Call.Do waits for the map, or reports the failure
 	}
 
@@ -131,8 +131,8 @@ func (c *Call) Map() (*partition.Map, *Error) {
 	if err != nil {
 		return nil, err
 	}
-	if m.Restore.IsRunning() {
-		return nil, ErrRestoring
+	if m.BlocksClients() {
+		return nil, BlockedError(m)
 	}
 	return m, nil
 }

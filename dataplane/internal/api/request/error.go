@@ -47,8 +47,6 @@ var (
 		Detail: "the disk of a replica is nearly full; nothing was applied. Reads and deletes still work",
 	}
 	ErrUnavailable = NewUnavailable("the cluster cannot serve the request now; holdfast status shows why")
-	ErrRestoring   = NewUnavailable("a backup is being restored; " +
-		"the cluster serves requests when holdfast backup restore is complete. Nothing was applied")
 )
 
 // NewUnavailable returns an error of KindUnavailable.

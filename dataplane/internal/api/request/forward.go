@@ -357,7 +357,7 @@ func (f *Forwarder) advance(now replica.Time, index int) {
 
 	// A restore does not stop the operations that end a transaction, because keys would stay locked (X7).
 	m := f.service.Backend.Map()
-	if m != nil && !m.Restore.Admits(f.Restore) && !o.Op.Action.EndsTransaction() {
+	if m != nil && !m.Admits(f.Restore) && !o.Op.Action.EndsTransaction() {
 		o.Decision = o.request.Abandon(now) // a restore has begun or ended since the request arrived
 	} else {
 		o.Decision = o.request.Next(now, m)

@@ -52,10 +52,26 @@ func (s *Service) AbandonReason() string {
 	if err := s.Backend.Fenced(); err != nil {
 		return err.Error()
 	}
-	if m := s.Backend.Map(); m != nil && m.Restore.IsRunning() {
-		return "a backup is being restored"
+	if m := s.Backend.Map(); m != nil && m.BlocksClients() {
+		return blockedReason(m)
 	}
 	return "this node is shutting down"
+}
+
+// blockedReason explains why a map blocks the cluster's clients.
+func blockedReason(m *partition.Map) string {
+	switch {
+	case m.Closure.IsClosed:
+		return "this cluster was closed by holdfast backup promote; use the cluster that replaces it"
+	case m.IsStandby():
+		return "this cluster is a standby; it serves requests after holdfast backup promote"
+	}
+	return "a backup is being restored; the cluster serves requests when holdfast backup restore is complete"
+}
+
+// BlockedError returns the error for a request that arrives while the map blocks the cluster's clients.
+func BlockedError(m *partition.Map) *Error {
+	return NewUnavailable(blockedReason(m) + ". Nothing was applied")
 }
 
 const noMapReason = "this node has not received the partition map from the coordinators yet; " +

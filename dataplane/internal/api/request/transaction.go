@@ -228,7 +228,7 @@ func (t *drivenTransaction) route(ctx context.Context, round []replica.Operation
 func (t *drivenTransaction) readLocally(round []replica.Operation) []routing.Decision {
 	backend := t.service.Backend
 	verdicts := slices.Repeat([]routing.Decision{notSent}, len(round))
-	if m := backend.Map(); m == nil || m.Restore.IsRunning() {
+	if m := backend.Map(); m == nil || m.BlocksClients() {
 		return verdicts
 	}
 

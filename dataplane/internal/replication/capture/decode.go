@@ -41,6 +41,8 @@ type Visitor struct {
 	// Undecided is called for each key that a transaction without a commit record would write, with the transaction's
 	// home. The key keeps its old value.
 	Undecided func(key []byte, home partition.ID)
+	// Lock is called with the Prepare entry of each lock, before the first value.
+	Lock func(*entry.Entry)
 }
 
 // Decode reads the copy of a partition: first all pieces of entries, then all pieces of the snapshot, each list
@@ -112,6 +114,21 @@ const hashBytes = 8
 // beginEntries returns the header of a piece of entries, which is the rolling hash before its first entry. The header
 // lets a reader verify the entries before it reads the snapshot.
 func beginEntries(hash uint64) []byte { return binary.LittleEndian.AppendUint64(nil, hash) }
+
+// VisitEntries calls visit for each entry of a piece that a Replay has verified. The entries point into the piece.
+func VisitEntries(piece []byte, visit func(*entry.Entry) error) error {
+	for rest := piece[hashBytes:]; len(rest) > 0; {
+		e, left, err := entry.DecodeEntry(rest)
+		if err != nil {
+			return err
+		}
+		if err := visit(&e); err != nil {
+			return err
+		}
+		rest = left
+	}
+	return nil
+}
 
 // decoder lays the entries of a partition over its snapshot.
 type decoder struct {
@@ -199,6 +216,11 @@ func (d *decoder) resolveLocks() {
 
 	if d.visitor.Undecided != nil {
 		d.visitUndecided()
+	}
+	for _, e := range d.unfinished {
+		if d.visitor.Lock != nil && e.Kind == entry.Prepare {
+			d.visitor.Lock(e)
+		}
 	}
 }
 

@@ -230,6 +230,14 @@ func (p Published) Changes(f watch.Followed, q history.Query, now func() replica
 	}
 }
 
+// Epoch returns the epoch that this node's replica of a partition has adopted, or 0 if there is no replica.
+func (p Published) Epoch(id partition.ID) partition.Epoch {
+	if current := p.load(id); current.hasView() {
+		return current.view.Epoch
+	}
+	return 0
+}
+
 // HasChanges reports whether Changes may return anything new. HasChanges is much cheaper, because it does not
 // read the clock.
 func (p Published) HasChanges(f *watch.Followed) bool {

@@ -142,11 +142,15 @@ func (r *Request) abandonAttempt(now replica.Time) {
 // configuration returns the partition's newest known configuration, from the map or from a
 // response. It returns nil if the partition is not in the map. A response from another lineage is ignored, because a
 // new lineage may mark the start or the end of a restore, and only the map determines which requests are served then.
+// The same holds for a response from beyond a fence, behind which the cluster may be closed.
 func (r *Request) configuration(m *partition.Map) *partition.Configuration {
 	if int(r.partition) >= len(m.Partitions) {
 		return nil
 	}
 	c := &m.Partitions[r.partition]
+	if r.newerConf != nil && c.Epoch.IsFencedBy(r.newerConf.Epoch) {
+		return c
+	}
 	if r.newerConf != nil && r.newerConf.Epoch > c.Epoch && r.newerConf.Lineage == c.Lineage {
 		return r.newerConf
 	}

@@ -87,7 +87,7 @@ function Served({ status }) {
     row('Coordinators', coordinators.filter((c) => !['unreachable', 'empty'].includes(c.state)).length, coordinators.length,
       cluster.leader ? `live, ${cluster.leader} leads` : 'live', link('nodes')),
     hasKeys(status) && ['Data', sizeOf(load), 'apart'],
-    hasKeys(status) && backupRow(status),
+    hasKeys(status) && (status.standby ? standbyRow(status) : backupRow(status)),
     status.backups?.continuous && windowRow(status),
   ]} />`;
 }
@@ -107,6 +107,12 @@ function windowRow(status) {
     ? html`<span title="${from} to ${to}"><b>${since(status, from)}</b> to <b>${since(status, to)}</b> ago</span>`
     : html`<b>awaits a base backup</b>`;
   return ['Restorable', bounds, SEVERITIES[problem?.severity]];
+}
+
+function standbyRow(status) {
+  const { standby, findings } = status;
+  const severity = SEVERITIES[findings.find((f) => f.code.startsWith('standby-'))?.severity];
+  return ['Standby lag', standby.time ? html`<b>${since(status, standby.time)}</b>` : 'loading a base backup', severity];
 }
 
 function backupRow(status) {

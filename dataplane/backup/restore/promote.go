@@ -1,0 +1,286 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+// ErrNotPromotable means that the state of a cluster does not allow a promotion or its cancellation.
+var ErrNotPromotable = errors.New("nothing was changed")
+
+// Cluster is a standby or its source. An *admin.Client implements it.
+type Cluster interface {
+	// Cluster may return an outdated state, so the coordinators check each step that is based on it.
+	Cluster(ctx context.Context) (*mapjson.Cluster, error)
+	ChangeStandby(ctx context.Context, step partition.StandbyStep) error
+}
+
+// Promotion opens a standby to clients. Its methods may be interrupted, repeated, and run at the same time.
+type Promotion struct {
+	Standby Cluster
+	// Source, if set, is closed first, so that no write is lost. Such a promotion is a switch.
+	Source Cluster
+	// AllowsDataLoss opens the standby at its current point, without waiting for later ones. A switch ignores it.
+	AllowsDataLoss bool
+	// Wait limits the time in which the standby may make no progress towards the last point.
+	Wait time.Duration
+	// CheckSource, if set, returns an error if the open Source could not store its last point soon.
+	CheckSource func(context.Context) error
+	// BeforeEnd, if set, is called when the standby has all keys but does not serve clients yet.
+	BeforeEnd func(context.Context, *mapjson.Cluster) error
+	// Progress, if set, is called periodically while the standby catches up.
+	Progress func(*partition.Standby)
+}
+
+// Run promotes the standby, and returns the point in time of its keys. The error is ErrComplete if the standby was
+// promoted before.
+func (p *Promotion) Run(ctx context.Context) (time.Time, error) {
+	standby, source, err := p.describe(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	state := &standby.Standby
+	if state.IsPromoted(standby.Restore) {
+		return state.Progress.Point.UTC(), checkPromoted(standby, source)
+	}
+
+	// A switch that was interrupted continues. Any other promotion gets a new number, so that the nodes look for new
+	// points once more.
+	step := partition.StandbyStep{Action: partition.StandbyPromote, ClusterID: standby.ID, Switch: switchOf(standby)}
+	isResumed := source != nil && state.Promotion.IsRunning && state.Promotion.IsSwitch
+	if !isResumed {
+		step.Switch.Promotion++
+	}
+	if source != nil {
+		step.Action = partition.StandbySwitch
+		if err := p.checkSwitch(ctx, standby, source); err != nil {
+			return time.Time{}, fmt.Errorf("%w: %w", ErrNotPromotable, err)
+		}
+	}
+	if err := p.Standby.ChangeStandby(ctx, step); err != nil {
+		return time.Time{}, err
+	}
+
+	at, err := p.complete(ctx, step.Switch, state.Source.ClusterID)
+	switch {
+	case err == nil:
+		return at, nil
+	case source != nil:
+		return at, fmt.Errorf("%w. The old cluster may be closed: "+
+			"retry the command to finish the switch, or add --cancel to reopen the old cluster", err)
+	default:
+		return at, fmt.Errorf("%w. Retry the command, add --allow-data-loss to serve the point that the standby has, "+
+			"or add --cancel to keep it following", err)
+	}
+}
+
+func switchOf(standby *mapjson.Cluster) partition.Switch {
+	return partition.Switch{Standby: standby.ID, Promotion: standby.Standby.Promotion.Number}
+}
+
+// describe returns the states of both clusters, and checks that they belong together. source is nil without p.Source.
+func (p *Promotion) describe(ctx context.Context) (standby, source *mapjson.Cluster, err error) {
+	if standby, err = p.Standby.Cluster(ctx); err != nil {
+		return nil, nil, err
+	}
+	if standby.Restore.Phase != partition.RestoreFollowing && !standby.Standby.IsPromoted(standby.Restore) {
+		return nil, nil, fmt.Errorf("%w: cluster %s is not a standby; --server must name the cluster "+
+			"in which you ran holdfast backup restore --follow", ErrNotPromotable, standby.ID)
+	}
+	if p.Source == nil {
+		return standby, nil, nil
+	}
+
+	if source, err = p.Source.Cluster(ctx); err != nil {
+		return nil, nil, fmt.Errorf("reach the old cluster: %w", err)
+	}
+	if want := standby.Standby.Source.ClusterID; source.ID != want {
+		return nil, nil, fmt.Errorf("%w: --from names cluster %s, but the standby follows cluster %s",
+			ErrNotPromotable, source.ID, want)
+	}
+	return standby, source, nil
+}
+
+// checkPromoted returns ErrComplete, unless a switch was asked for and the standby was promoted without one.
+func checkPromoted(standby, source *mapjson.Cluster) error {
+	if source != nil && !standby.Standby.Promotion.IsSwitch {
+		return fmt.Errorf("%w: the standby was promoted without --from, so the old cluster may still serve, "+
+			"and may have writes that the standby lacks; stop it", ErrNotPromotable)
+	}
+	return ErrComplete
+}
+
+// checkSwitch keeps a serving cluster from being closed for a switch that would not end soon.
+func (p *Promotion) checkSwitch(ctx context.Context, standby, source *mapjson.Cluster) error {
+	switch state := &standby.Standby; {
+	case source.Closure.IsClosed && source.Closure.Switch.Standby != standby.ID:
+		return fmt.Errorf("the old cluster was closed for another standby, %s", source.Closure.Switch.Standby)
+	case source.Closure.IsClosed:
+		return nil
+	case !source.Settings.Backup.IsContinuous():
+		return errors.New("the old cluster has no continuous backup; see holdfast backup schedule")
+	case state.Failure != "":
+		return fmt.Errorf("the standby cannot follow: %s", state.Failure)
+	case !state.Progress.Point.IsSet():
+		return errors.New("the standby is still loading a base backup; wait until holdfast status shows its lag")
+	case state.IsBehind(time.Now()):
+		return fmt.Errorf("the standby is %v behind; wait until it has caught up, and see holdfast status",
+			state.Lag(time.Now()).Round(time.Second))
+	case p.CheckSource != nil:
+		return p.CheckSource(ctx)
+	}
+	return nil
+}
+
+// complete takes the steps of a promotion that has begun.
+func (p *Promotion) complete(ctx context.Context, s partition.Switch, sourceID string) (time.Time, error) {
+	finish := partition.StandbyStep{Action: partition.StandbyFinish, ClusterID: s.Standby, Switch: s}
+	if p.Source != nil {
+		step := partition.StandbyStep{Action: partition.StandbyClose, ClusterID: sourceID, Switch: s}
+		if err := p.Source.ChangeStandby(ctx, step); err != nil {
+			return time.Time{}, fmt.Errorf("close the old cluster: %w", err)
+		}
+	} else if p.AllowsDataLoss {
+		finish.Action = partition.StandbyForce
+	}
+
+	standby, err := p.await(ctx, s.Promotion, func(state *partition.Standby) bool {
+		return state.IsReady() || (finish.Action == partition.StandbyForce && state.Progress.IsConsistent())
+	})
+	if err != nil {
+		return time.Time{}, err
+	}
+	if p.BeforeEnd != nil && standby.Restore.IsRunning() {
+		if err := p.BeforeEnd(ctx, standby); err != nil {
+			return time.Time{}, err
+		}
+	}
+	if err := p.Standby.ChangeStandby(ctx, finish); err != nil {
+		return time.Time{}, err
+	}
+
+	// Wait until the server admits clients. A forced standby may also have reached a later point meanwhile.
+	if opened, err := p.await(ctx, s.Promotion, func(*partition.Standby) bool { return false }); err == nil {
+		standby = opened
+	}
+	return standby.Standby.Progress.Point.UTC(), nil
+}
+
+// await polls the standby until a running promotion has reached a state, or until it has opened the standby.
+func (p *Promotion) await(
+	ctx context.Context, number uint64, isReached func(*partition.Standby) bool,
+) (*mapjson.Cluster, error) {
+	var last partition.Standby
+	advancedAt := time.Now()
+	reportedAt := advancedAt
+	for {
+		c, err := p.Standby.Cluster(ctx)
+		if err == nil && c.Standby.Promotion.Number >= number {
+			switch promotion := c.Standby.Promotion; {
+			case promotion.Number == number && c.Standby.IsPromoted(c.Restore):
+				return c, nil
+			case promotion.Number > number || !promotion.IsRunning:
+				return nil, errors.New("another command has cancelled or replaced the promotion")
+			case isReached(&c.Standby):
+				return c, nil
+			case hasAdvanced(&last.Progress, &c.Standby.Progress):
+				advancedAt = time.Now()
+			}
+			last = c.Standby
+		}
+
+		if time.Since(advancedAt) > p.Wait {
+			return nil, errors.Join(err, stalledError(&last, p.Wait))
+		}
+		if p.Progress != nil && time.Since(reportedAt) >= progressInterval {
+			reportedAt = time.Now()
+			p.Progress(&last)
+		}
+		if !wait.Sleep(ctx, minPollInterval) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+func hasAdvanced(old, next *partition.StandbyProgress) bool {
+	return next.Point.Position != old.Point.Position || next.Partitions != old.Partitions
+}
+
+func stalledError(s *partition.Standby, waited time.Duration) error {
+	if s.Failure != "" {
+		return fmt.Errorf("the standby cannot apply the last point, as node %s reports: %s", s.FailedNode, s.Failure)
+	}
+	return fmt.Errorf("the standby has not received the last point for %v; see holdfast status in both clusters",
+		waited)
+}
+
+// Cancel ends the promotion, so that the standby keeps following. With a Source, it then reopens that cluster.
+func (p *Promotion) Cancel(ctx context.Context) error {
+	standby, source, err := p.describe(ctx)
+	if err != nil {
+		return err
+	}
+	s := switchOf(standby)
+	if source != nil && source.Closure.Switch.Standby == standby.ID { // either state may be outdated
+		s.Promotion = max(s.Promotion, source.Closure.Switch.Promotion)
+	}
+	if s.Promotion == 0 {
+		return nil
+	}
+
+	// The order matters. Only the standby's confirmation proves that no other command can finish the switch.
+	step := partition.StandbyStep{Action: partition.StandbyCancel, ClusterID: standby.ID, Switch: s}
+	if err := p.Standby.ChangeStandby(ctx, step); err != nil || source == nil {
+		return err
+	}
+	step = partition.StandbyStep{Action: partition.StandbyReopen, ClusterID: source.ID, Switch: s}
+	if err := p.Source.ChangeStandby(ctx, step); err != nil {
+		return fmt.Errorf("the promotion is cancelled, but the old cluster may still be closed: %w", err)
+	}
+	return nil
+}
+
+// ReopenSource reopens a closed cluster without asking its standby, for which the operator vouches that it is gone.
+func (p *Promotion) ReopenSource(ctx context.Context) error {
+	source, err := p.Source.Cluster(ctx)
+	if err != nil || !source.Closure.IsClosed {
+		return err
+	}
+
+	standby, err := p.Standby.Cluster(ctx)
+	if err == nil && standby.ID == source.Closure.Switch.Standby {
+		return fmt.Errorf("%w: the standby responds; cancel without --standby-lost, or stop it first", ErrNotPromotable)
+	}
+	step := partition.StandbyStep{Action: partition.StandbyReopen, ClusterID: source.ID, Switch: source.Closure.Switch}
+	return p.Source.ChangeStandby(ctx, step)
+}
+
+// SourcePolicy returns the newest RBAC policy of a standby's source, from a base backup or an applied change file.
+func SourcePolicy(ctx context.Context, r backup.Repository, s *partition.Standby) (*access.Policy, error) {
+	base, err := r.NewestBase(ctx, s.Source.ClusterID)
+	if err != nil {
+		return nil, err
+	}
+	if !s.Progress.Policy.IsSet() {
+		return &base.RBACPolicy, nil
+	}
+
+	changes, err := openPoint(ctx, r, s.Progress.Policy)
+	switch {
+	case errors.Is(err, backup.ErrNotFound) && base.Time.After(s.Progress.Policy.UTC()): // the file was pruned
+		return &base.RBACPolicy, nil
+	case err != nil:
+		return nil, err
+	case changes.RBACPolicy == nil || changes.RBACPolicy.Version < base.RBACPolicy.Version:
+		return &base.RBACPolicy, nil
+	}
+	return changes.RBACPolicy, nil
+}

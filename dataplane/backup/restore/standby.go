@@ -1,0 +1,130 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+const (
+	// failurePause is how long a node waits after its own failure. The other nodes try meanwhile.
+	failurePause = 3 * time.Second
+	// reportTimeout limits one attempt to reach the coordinators.
+	reportTimeout = 5 * time.Second
+)
+
+// Node is the node on which a Standby runs.
+type Node interface {
+	Self() partition.NodeID
+	// Map returns the newest map, or nil if the node must not serve.
+	Map() *partition.Map
+	// WaitMap waits for a map with a higher version.
+	WaitMap(ctx context.Context, after uint64) error
+	// RecordStandby sends a report to the coordinators, and waits for the map that contains it.
+	RecordStandby(ctx context.Context, r partition.StandbyReport) error
+}
+
+// Standby applies the continuous backup of another cluster while its own cluster is a standby. Every node runs one,
+// but the map names a single node whose turn it is. All state that outlasts a turn is in the map.
+type Standby struct {
+	Node        Node
+	Open        backup.Opener
+	Transport   http.RoundTripper // delivers batches and lists to the node's own gateway
+	TempDir     string            // the directory for changes that exceed BufferBytes
+	BufferBytes int
+	Log         *slog.Logger
+
+	lastFailure string // only a failure that differs from this one is logged
+	damagedBase damagedBase
+}
+
+// Run takes the node's turns until ctx is done, or until the node must not serve.
+func (s *Standby) Run(ctx context.Context) {
+	for {
+		m := s.awaitMap(ctx, s.isOwnTurn)
+		if m == nil {
+			return
+		}
+		s.takeTurn(ctx, m.Standby.Source)
+	}
+}
+
+func (s *Standby) isOwnTurn(m *partition.Map) bool {
+	return m.IsStandby() && m.StandbyNode() == s.Node.Self()
+}
+
+// awaitMap returns the first map that is wanted. It returns nil if ctx is done, or if the node must not serve.
+func (s *Standby) awaitMap(ctx context.Context, isWanted func(*partition.Map) bool) *partition.Map {
+	for ctx.Err() == nil {
+		m := s.Node.Map()
+		if m == nil || isWanted(m) {
+			return m
+		}
+		if err := s.Node.WaitMap(ctx, m.Version); err != nil {
+			wait.Sleep(ctx, failurePause)
+		}
+	}
+	return nil
+}
+
+// takeTurn follows a source until the turn passes or the work fails.
+func (s *Standby) takeTurn(ctx context.Context, source partition.StandbySource) {
+	turn, endTurn := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer endTurn() // this runs first, and ends the goroutine that Wait waits for
+	watching.Go(func() {
+		s.awaitMap(turn, func(m *partition.Map) bool { return !s.isOwnTurn(m) || m.Standby.Source != source })
+		endTurn()
+	})
+
+	repository, err := s.Open(turn, source.URL, source.EncryptionKeyFile)
+	if err == nil {
+		f := follower{standby: s, repository: repository, sourceID: source.ClusterID}
+		err = f.run(turn)
+	}
+	if turn.Err() == nil {
+		s.reportFailure(ctx, err)
+		wait.Sleep(ctx, failurePause)
+	}
+}
+
+// reportFailure shows a failure to the operator, and passes the turn to the next node.
+func (s *Standby) reportFailure(ctx context.Context, failure error) {
+	m := s.Node.Map()
+	if m == nil {
+		return
+	}
+
+	text := failure.Error()
+	if text != s.lastFailure {
+		s.lastFailure = text
+		s.Log.Error("standby cannot apply the backup; the nodes retry in turn", slog.Any("err", failure))
+	}
+	text = strings.ToValidUTF8(text[:min(len(text), partition.MaxBackupText)], "")
+
+	// If the report is lost, this node keeps the turn and tries again.
+	_ = s.report(ctx, partition.StandbyReport{Revision: m.Standby.Revision, Failure: text})
+}
+
+// errUnrecorded means that a report may not have reached the map. Another node would not fare better.
+var errUnrecorded = errors.New("the coordinators have not recorded the standby's progress")
+
+func (s *Standby) report(ctx context.Context, r partition.StandbyReport) error {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+
+	r.Node = s.Node.Self()
+	if err := s.Node.RecordStandby(ctx, r); err != nil {
+		return errors.Join(errUnrecorded, err)
+	}
+	return nil
+}

@@ -1,0 +1,47 @@
+package dataplane
+
+import (
+	"net/http"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+func TestNodeWithoutTheMapOfAFenceServesNothing(t *testing.T) {
+	t.Parallel()
+	for gap, want := range map[partition.Epoch]int{
+		2:                       http.StatusOK, // an ordinary change of the epochs would not stop the node
+		partition.FenceEpochGap: http.StatusServiceUnavailable,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3, 4)
+			const keys = 8
+			for i := range keys {
+				c.do("n1", http.MethodPut, strconv.Itoa(i), nil)
+			}
+
+			c.clusterClient("n2").lastMap.Store(c.coordinators.currentMap())
+			c.coordinators.changeMap(func(m *partition.Map) {
+				m.Closure.IsClosed = true
+				for i := range m.Partitions {
+					m.Partitions[i].Epoch += gap
+				}
+			})
+			<-time.After(5 * time.Second) // all primaries take over
+
+			if got, body := c.request(c.node("n2"), http.MethodGet, "/v1/kv", nil); got != want {
+				t.Errorf("gap %d, list: got %d %s, want %d", gap, got, body, want)
+			}
+			for i := range keys {
+				for _, method := range []string{http.MethodGet, http.MethodPut} {
+					if got, body := c.do("n2", method, strconv.Itoa(i), nil); got != want {
+						t.Errorf("gap %d, %s %d: got %d %s, want %d", gap, method, i, got, body, want)
+					}
+				}
+			}
+		})
+	}
+}

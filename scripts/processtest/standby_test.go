@@ -1,0 +1,239 @@
+package processtest
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+)
+
+// recordedCluster is a cluster with the keys of fillForBackup, and its continuous backup.
+type recordedCluster struct {
+	*cluster.Cluster
+	t   *testing.T
+	dir string
+}
+
+func startRecorded(t *testing.T, o cluster.Options) recordedCluster {
+	t.Helper()
+	c := recordedCluster{t: t, dir: t.TempDir()}
+	c.Cluster = start(t, o)
+	fillForBackup(t, c.Cluster)
+	runBackup(t, nil, 0, "", "init", c.dir)
+	runBackup(t, c.Nodes, 0, "", "schedule", "set", c.dir, "--changes-every", "1s")
+	c.awaitPoint()
+	return c
+}
+
+// awaitPoint returns a restorable point that contains all writes so far.
+func (c recordedCluster) awaitPoint() (point time.Time) {
+	c.t.Helper()
+	files, err := bucket.Open(c.dir)
+	must(c.t, err)
+	r := backup.Repository{Bucket: files}
+	after := time.Now()
+	waitUntil(c.t, time.Minute, "a new point is stored", func() error {
+		_, _ = c.Nodes[0].Do(c.t.Context(), http.MethodPut, "/v1/kv/tick", "") // an idle cluster stores few points
+		all, _ := r.List(c.t.Context())
+		windows, err := r.Windows(c.t.Context(), all)
+		if len(windows) == 0 || windows[len(windows)-1].To.Before(after.Add(time.Second/2)) {
+			return fmt.Errorf("got %v, %w", windows, err)
+		}
+		point = windows[len(windows)-1].To
+		return nil
+	})
+	return point
+}
+
+func awaitCluster(t *testing.T, m *cluster.Member, what string, holds func(*mapjson.Cluster) bool) {
+	t.Helper()
+	waitUntil(t, time.Minute, what, func() error {
+		var seen mapjson.Cluster
+		if err := m.Get(t.Context(), "/v1/cluster", &seen); err != nil || !holds(&seen) {
+			return fmt.Errorf("got %+v and %+v, %w", seen.Standby, seen.Closure, err)
+		}
+		return nil
+	})
+}
+
+func (c recordedCluster) awaitStandby(standby *cluster.Cluster) {
+	c.t.Helper()
+	point := c.awaitPoint()
+	awaitCluster(c.t, standby.Nodes[0], "the standby has caught up", func(seen *mapjson.Cluster) bool {
+		return !seen.Standby.Progress.Point.UTC().Before(point) && seen.Standby.Failure == ""
+	})
+}
+
+func wantStored(t *testing.T, c *cluster.Cluster, key, want string) {
+	t.Helper()
+	if got := mustRun(t, c.Nodes, "get", key); strings.TrimSpace(got) != want {
+		t.Fatalf("%s: got %q, want %q", key, got, want)
+	}
+}
+
+func TestPointInTimeUndoesADeletion(t *testing.T) {
+	t.Parallel()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	mustRun(t, old.Nodes, "put", "users/a", "first")
+	first := old.awaitPoint()
+	mustRun(t, old.Nodes, "put", "users/a", "second")
+	at := old.awaitPoint().Format(backup.TimeLayout)
+	mustRun(t, old.Nodes, "delete", "users/a")
+	old.awaitPoint()
+
+	runBackup(t, old.Nodes, 2, "choose a time from", "restore", old.dir, "--at", "2020-01-01T00:00:00Z")
+	runBackup(t, old.Nodes, 0, "Restored 0", "restore", old.dir, "--prefix", "users/", "--missing")
+	runBackup(t, old.Nodes, 0, "as of "+at, "restore", old.dir, "--at", at, "--prefix", "users/", "--missing")
+	wantStored(t, old.Cluster, "users/a", "second")
+	lose(t, old.Cluster)
+
+	files, err := filepath.Glob(filepath.Join(old.dir, "changes/*/*/*.changes"))
+	must(t, err)
+	for i, file := range files {
+		if strings.Contains(file, first.Format("15/0405.000Z")) {
+			must(t, os.Truncate(files[i+1], 10))
+		}
+	}
+	fresh := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 16})
+	runBackup(t, fresh.Nodes, 1, "the last good point is "+first.Format(backup.TimeLayout), "restore", old.dir)
+	runBackup(t, fresh.Nodes, 0, "verified", "restore", old.dir, "--at", first.Format(backup.TimeLayout))
+	wantStored(t, fresh, "users/a", "first")
+	checkFilled(t, fresh, "data/")
+}
+
+func TestSwitchToStandbyLosesNoWrite(t *testing.T) {
+	t.Parallel()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 16})
+	standby := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 64})
+	promote := func(code int, text string, flags ...string) {
+		t.Helper()
+		runBackup(t, standby.Nodes, code, text, append(append([]string{"promote"}, fromFlags(old.Cluster)...), flags...)...)
+	}
+	promote(3, "not a standby")
+	runBackup(t, old.Nodes, 3, "own backups", "restore", old.dir, "--follow")
+	runBackup(t, standby.Nodes, 0, "is a standby", "restore", old.dir, "--follow")
+	old.awaitStandby(standby)
+	mustDo(t, standby.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
+	runBackup(t, standby.Nodes, 3, "follows cluster", append([]string{"promote"}, fromFlags(standby)...)...)
+
+	promote(1, "--cancel", "--wait", "1ns")
+	runBackup(t, standby.Nodes, 3, "a switch is under way", "promote")
+	promote(3, "the standby responds", "--cancel", "--standby-lost")
+	promote(0, "serves clients", "--cancel")
+	mustRun(t, old.Nodes, "put", "reopened", "yes")
+	crashAndRestart(t, standby)
+	old.awaitStandby(standby)
+
+	acknowledged := 0
+	var writing sync.WaitGroup
+	writing.Go(func() {
+		for ; ; acknowledged++ {
+			r, err := old.Nodes[1].Do(t.Context(), http.MethodPut, "/v1/kv/n/"+strconv.Itoa(acknowledged), "v")
+			if err != nil || r.Status >= http.StatusBadRequest {
+				return
+			}
+		}
+	})
+	old.awaitStandby(standby)
+	began := time.Now()
+	promote(0, "has every write")
+	writing.Wait()
+	wantStored(t, standby, "n/"+strconv.Itoa(acknowledged-1), "v")
+	t.Logf("the switch took %v, after %d writes", time.Since(began), acknowledged)
+	wantStored(t, standby, "reopened", "yes")
+	checkFilled(t, standby, "data/")
+
+	promote(0, "already promoted")
+	promote(3, "promoted already", "--cancel")
+	crashAndRestart(t, old.Cluster)
+	awaitCluster(t, old.Nodes[0], "the old cluster is closed", func(c *mapjson.Cluster) bool { return c.Closure.IsClosed })
+	mustDo(t, old.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
+}
+
+func TestStandbySurvivesAGapAndTheLossOfItsSource(t *testing.T) {
+	t.Parallel()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 8})
+	standby := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
+	runBackup(t, standby.Nodes, 0, "is a standby", "restore", old.dir, "--follow")
+	mustRun(t, old.Nodes, "put", "deleted", "v")
+	old.awaitStandby(standby)
+
+	mustRun(t, old.Coordinators, "recover", "lineage") // no chain continues across a new lineage
+	mustRun(t, old.Nodes, "delete", "deleted")
+	old.awaitStandby(standby)
+
+	mustDo(t, old.Nodes[0], http.StatusCreated, http.MethodPut, "/v1/kv/k", "first", "Idempotency-Key", "once")
+	mustRun(t, old.Nodes, "put", "k", "second")
+	old.awaitPoint()
+	lose(t, old.Cluster)
+
+	runBackup(t, standby.Nodes, 0, "is promoted", "promote")
+	mustDo(t, standby.Nodes[0], http.StatusCreated, http.MethodPut, "/v1/kv/k", "first", "Idempotency-Key", "once")
+	wantStored(t, standby, "k", "second")
+	mustDo(t, standby.Nodes[0], http.StatusNotFound, http.MethodGet, "/v1/kv/deleted", "")
+	checkFilled(t, standby, "data/")
+}
+
+func TestPromotionBringsTheNewestRBACPolicy(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	key := filepath.Join(t.TempDir(), "backup.key")
+	must(t, os.WriteFile(key, []byte(strings.Repeat("ab", 32)), 0o600))
+	run := func(c *cluster.Cluster, args ...string) string {
+		t.Helper()
+		return mustRun(t, c.Nodes, append(args, "--certs-dir", c.Nodes[0].ClientCerts)...)
+	}
+
+	options := cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2, Secure: true}
+	old := start(t, options)
+	runBackup(t, nil, 0, "", "init", dir)
+	run(old, "backup", "schedule", "set", dir, "--changes-every", "10s", "--encryption-key-file", key)
+	waitUntil(t, time.Minute, "the base backup exists", func() error {
+		if out := run(old, "backup", "schedule", "--json"); !strings.Contains(out, "window_from") {
+			return errors.New(out)
+		}
+		return nil
+	})
+
+	// The first standby takes the policy from the old cluster, and the second one from the last change file.
+	run(old, "user", "set", "late", "--role", "admin")
+	for _, flags := range [][]string{fromFlags(old), nil} {
+		standby := start(t, options)
+		run(standby, "backup", "restore", dir, "--follow", "--encryption-key-file", key)
+		awaitCluster(t, standby.Nodes[0], "the base backup is loaded", func(c *mapjson.Cluster) bool {
+			return c.Standby.Progress.Point.IsSet()
+		})
+		run(standby, append([]string{"backup", "promote"}, flags...)...)
+		if users := run(standby, "user", "list"); !strings.Contains(users, "late") {
+			t.Errorf("with %q: got the users %s", flags, users)
+		}
+	}
+}
+
+func crashAndRestart(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	killAll(t, c.Members()...)
+	for _, m := range c.Members() {
+		must(t, m.Start())
+	}
+}
+
+// fromFlags returns the flags with which holdfast backup promote reaches the old cluster.
+func fromFlags(old *cluster.Cluster) []string {
+	flags := []string{"--from", old.Nodes[0].HTTP}
+	if dir := old.Nodes[0].ClientCerts; dir != "" {
+		flags = append(flags, "--from-certs-dir", dir)
+	}
+	return flags
+}
