@@ -117,7 +117,7 @@ func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.Co
 		if !task.needed || h.c.leaving.Load() || h.c.copies.isDropping(id) {
 			continue
 		}
-		if len(h.mu.hooks) == 0 && !h.c.config.NothingToCopy {
+		if len(h.mu.copyHooks) == 0 && !h.c.config.NothingToCopy {
 			return nil, true
 		}
 
@@ -134,7 +134,7 @@ func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.Co
 // caller holds mu.
 func (h *partitionHooks) hintFor(id partition.ID, task *copyTask) protocol.CopyHint {
 	kind := protocol.CopyRequested
-	if task.isOpened() && task.hooksDone >= len(h.mu.hooks) {
+	if task.isOpened() && task.hooksDone >= len(h.mu.copyHooks) {
 		kind = protocol.CopyFinished
 	}
 	return protocol.CopyHint{Kind: kind, Partition: id, Epoch: task.event.Epoch, Sequence: task.event.Sequence}

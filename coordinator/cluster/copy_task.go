@@ -18,14 +18,14 @@ import (
 type copyTask struct {
 	// event is the argument of the hooks. Its Sequence identifies the copy that the primary
 	// has opened; until then, Sequence is noSequence.
-	event     CopyEvent
-	needed    bool // the map still names this node as a learner
-	attempt   int  // incremented whenever the copied data may be incomplete
-	hooksDone int  // the number of hooks that have returned nil in this attempt
-	copied    byteProgress
-	running   bool               // a goroutine runs the hooks
-	cancel    context.CancelFunc // cancels the running hook; nil while none runs
-	restarted chan struct{}      // closed by restart to end the running goroutine's backoff
+	event      CopyEvent
+	needed     bool // the map still names this node as a learner
+	attempt    int  // incremented whenever the copied data may be incomplete
+	hooksDone  int  // the number of hooks that have returned nil in this attempt
+	progress   byteProgress
+	running    bool               // a goroutine runs the hooks
+	cancelHook context.CancelFunc // cancels the running hook; nil while none runs
+	restarted  chan struct{}      // closed by restart to end the running goroutine's backoff
 }
 
 // isOpened reports whether the primary has opened the copy, which means that all earlier writes are in the primary's
@@ -45,10 +45,10 @@ func (task *copyTask) restart(sequence uint64) {
 	task.event.Sequence = sequence
 	task.attempt++
 	task.hooksDone = 0
-	task.copied = byteProgress{}
+	task.progress = byteProgress{}
 
-	if task.cancel != nil {
-		task.cancel()
+	if task.cancelHook != nil {
+		task.cancelHook()
 	}
 	if task.restarted != nil {
 		close(task.restarted)
@@ -72,7 +72,7 @@ func (h *partitionHooks) runHooks(task *copyTask) {
 			return
 		}
 
-		err := h.call(step.ctx, step.hook, step.event, func(p byteProgress) { h.setProgress(task, step, p) })
+		err := h.callInSlot(step.ctx, step.hook, step.event, func(p byteProgress) { h.setProgress(task, step, p) })
 		isSameAttempt := h.endStep(task, step, err)
 
 		switch {
@@ -119,14 +119,14 @@ func (h *partitionHooks) beginStep(task *copyTask) (copyStep, bool) {
 	}
 
 	ctx, cancel := context.WithCancel(h.c.ctx)
-	task.cancel = cancel
+	task.cancelHook = cancel
 	if task.restarted == nil {
 		task.restarted = make(chan struct{})
 	}
 	return copyStep{
 		ctx:       ctx,
 		cancel:    cancel,
-		hook:      h.mu.hooks[task.hooksDone],
+		hook:      h.mu.copyHooks[task.hooksDone],
 		event:     task.event,
 		attempt:   task.attempt,
 		restarted: task.restarted,
@@ -138,7 +138,7 @@ func (h *partitionHooks) setProgress(task *copyTask, step copyStep, p byteProgre
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if task.attempt == step.attempt {
-		task.copied = p
+		task.progress = p
 	}
 }
 
@@ -153,7 +153,7 @@ func (h *partitionHooks) endStep(task *copyTask, step copyStep, hookErr error) (
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	task.cancel = nil
+	task.cancelHook = nil
 	isSameAttempt = task.attempt == step.attempt
 	if isSameAttempt && succeeded {
 		task.hooksDone++
@@ -161,9 +161,9 @@ func (h *partitionHooks) endStep(task *copyTask, step copyStep, hookErr error) (
 	return isSameAttempt
 }
 
-// call calls one hook as soon as one of the maxConcurrentHooks slots is free. A hook that times out gives up its
+// callInSlot calls one hook as soon as one of the maxConcurrentHooks slots is free. A hook that times out gives up its
 // slot even if it keeps running.
-func (h *partitionHooks) call(ctx context.Context, hook CopyHook, e CopyEvent, report func(byteProgress)) error {
+func (h *partitionHooks) callInSlot(ctx context.Context, hook CopyHook, e CopyEvent, report func(byteProgress)) error {
 	select {
 	case h.slots <- struct{}{}:
 	case <-ctx.Done():

@@ -76,9 +76,9 @@ type partitionHooks struct {
 	wg    sync.WaitGroup
 	mu    struct {
 		sync.Mutex
-		hooks   []CopyHook
-		tasks   map[partition.ID]*copyTask
-		lastMap *partition.Map // the source of CopyEvent.Old; nil before the first map
+		copyHooks []CopyHook
+		tasks     map[partition.ID]*copyTask
+		lastMap   *partition.Map // the source of CopyEvent.Old; empty before the first map
 
 		dropHook DropHook // nil until OnDrop is called
 		// drops contains the partitions for which runDrop is running. The function cancels the context of
@@ -91,13 +91,14 @@ func (h *partitionHooks) init(c *Client) {
 	h.c = c
 	h.slots = make(chan struct{}, maxConcurrentHooks)
 	h.mu.tasks = make(map[partition.ID]*copyTask)
+	h.mu.lastMap = &partition.Map{}
 	h.mu.drops = make(map[partition.ID]context.CancelFunc)
 }
 
 func (h *partitionHooks) addCopyHook(hook CopyHook) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.mu.hooks = append(slices.Clip(h.mu.hooks), hook)
+	h.mu.copyHooks = append(slices.Clip(h.mu.copyHooks), hook)
 }
 
 // handleMap starts and ends copies according to a new map.
@@ -109,9 +110,6 @@ func (h *partitionHooks) handleMap(m *partition.Map) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	last := h.mu.lastMap
-	if last == nil {
-		last = &partition.Map{}
-	}
 	h.mu.lastMap = m
 
 	for i := range m.Partitions {
@@ -134,7 +132,7 @@ func (h *partitionHooks) updateTask(last, m *partition.Map, cur *partition.Confi
 			h.mu.tasks[cur.ID] = task
 		}
 		before, _ := last.Partition(cur.ID)
-		h.startCopy(task, m, cur, before)
+		h.ensureCopy(task, m, cur, before)
 	case task != nil && task.running:
 		task.cancelCopy() // the task stays until its goroutine has exited, so that hooks never overlap
 	case task != nil:
@@ -150,9 +148,8 @@ func (h *partitionHooks) mustCopy(m *partition.Map, cur *partition.Configuration
 	return isLearner && cur.Primary != "" && h.c.maps.Fenced() == nil
 }
 
-// startCopy starts to copy a partition, or updates the copy to a new epoch. The caller
-// holds mu.
-func (h *partitionHooks) startCopy(task *copyTask, m *partition.Map, cur, before *partition.Configuration) {
+// ensureCopy starts to copy a partition, or updates the copy to a new epoch. The caller holds mu.
+func (h *partitionHooks) ensureCopy(task *copyTask, m *partition.Map, cur, before *partition.Configuration) {
 	from, known := m.Node(cur.Primary)
 	to, _ := m.Node(h.c.config.NodeID)
 	if !known {
@@ -192,7 +189,7 @@ func (h *partitionHooks) startWorker(task *copyTask) {
 
 // hasWork reports whether hooks of a partition must be called. The caller holds mu.
 func (h *partitionHooks) hasWork(task *copyTask) bool {
-	return task.needed && task.hooksDone < len(h.mu.hooks) && task.isOpened()
+	return task.needed && task.hooksDone < len(h.mu.copyHooks) && task.isOpened()
 }
 
 // copyOpened handles the primary's hint that a copy is open. It ends an earlier copy of the
@@ -221,12 +218,12 @@ func (h *partitionHooks) progress() (out []liveness.Learner) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for id, task := range h.mu.tasks {
-		if task.needed && task.copied != (byteProgress{}) {
+		if task.needed && task.progress != (byteProgress{}) {
 			// Epoch stays zero, because the coordinators would otherwise compare the replica's log entries.
 			out = append(out, liveness.Learner{
 				Partition:   id,
-				CopiedBytes: task.copied.copied,
-				TotalBytes:  task.copied.total,
+				CopiedBytes: task.progress.copied,
+				TotalBytes:  task.progress.total,
 			})
 		}
 	}

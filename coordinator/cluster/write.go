@@ -18,7 +18,8 @@ var (
 	// accepts no writes meanwhile.
 	ErrTooFewInSync = errors.New("too few in-sync replicas")
 
-	errNotStored = errors.New("its current incarnation did not store the write")
+	// errNotStored means that a replica was promoted or restarted during a write, and was not among its targets.
+	errNotStored = errors.New("an in-sync replica did not store the write")
 )
 
 // Write is one write of a partition's primary. It is valid until the function that received it
@@ -110,9 +111,9 @@ func (pr Protocol) Write(ctx context.Context, p *Partition, function func(ctx co
 	if err != nil {
 		return fmt.Errorf("write: %w", err)
 	}
-	if p.Epoch < l.since { // another node may have been the primary since the caller looked p up
+	if p.Epoch < l.firstEpoch { // another node may have been the primary since the caller looked p up
 		return fmt.Errorf("write %s: looked up at epoch %d, primary since epoch %d: %w",
-			p.ID, p.Epoch, l.since, ErrStaleEpoch)
+			p.ID, p.Epoch, l.firstEpoch, ErrStaleEpoch)
 	}
 	if !c.lease.isValid() {
 		return fmt.Errorf("write %s: %w: %w", p.ID, ErrNotPrimary, ErrLeaseExpired)
@@ -175,7 +176,7 @@ func (l *leadership) write(
 	}
 	defer func() { l.finish(w) }() // a closure, because each retry replaces w
 
-	var giveUp time.Time // zero until the first attempt has failed
+	var retryDeadline time.Time // zero until the first attempt has failed
 	for {
 		if err = function(ctx, w); err == nil {
 			return true, l.waitReplicated(ctx, w)
@@ -183,11 +184,11 @@ func (l *leadership) write(
 
 		// The period starts only now, because the first attempt may have waited for a failed target whose
 		// removal raised the epoch.
-		if giveUp.IsZero() {
-			giveUp = time.Now().Add(rejectedRetryPeriod)
+		if retryDeadline.IsZero() {
+			retryDeadline = time.Now().Add(rejectedRetryPeriod)
 		}
 		isRejected := errors.Is(err, ErrStaleEpoch) || errors.Is(err, ErrNotReplica)
-		if !isRejected || time.Now().After(giveUp) {
+		if !isRejected || time.Now().After(retryDeadline) {
 			return true, err
 		}
 		if !l.waitAfterRejection(ctx, w.Epoch) {
@@ -224,8 +225,8 @@ func (l *leadership) waitAfterRejection(ctx context.Context, epoch partition.Epo
 
 // begin opens a write. It waits while a failed replica is being removed, while a handover
 // pauses new writes, and while the epoch has no sequences left. The pause does not apply to a
-// retried write, because the handover waits for that write. If the leadership ends while the write is open, it calls
-// cancel, which must cancel ctx.
+// retried write, because the handover waits for that write. cancel must cancel ctx, and is called if the leadership
+// ends while the write is open.
 func (l *leadership) begin(
 	ctx context.Context, cancel context.CancelFunc, kind writeKind, isRetry bool,
 ) (*Write, error) {
@@ -322,7 +323,7 @@ func (l *leadership) waitReplicated(ctx context.Context, w *Write) error {
 	for {
 		l.mu.Lock()
 		changed := l.mu.changed
-		err := l.failure(w)
+		err := l.checkAcknowledgeable(w)
 		awaitsRemoval := len(l.mu.failedNodes) > 0
 		l.mu.Unlock()
 		if err != nil {
@@ -342,8 +343,8 @@ func (l *leadership) waitReplicated(ctx context.Context, w *Write) error {
 	}
 }
 
-// failure returns why a write can never be acknowledged, or nil. The caller holds mu.
-func (l *leadership) failure(w *Write) error {
+// checkAcknowledgeable returns an error if a write can never be acknowledged. The caller holds mu.
+func (l *leadership) checkAcknowledgeable(w *Write) error {
 	p := l.mu.p
 	if l.mu.ended {
 		return ErrNotPrimary
@@ -364,7 +365,7 @@ func (l *leadership) failure(w *Write) error {
 	// A replica that was promoted or restarted during the write may not have been among its targets.
 	for _, n := range p.replicas {
 		if !slices.ContainsFunc(w.targets, func(t *Node) bool { return sameIncarnation(t, n) }) {
-			return fmt.Errorf("%s is in sync in epoch %d, but %w", n.ID, p.Epoch, errNotStored)
+			return fmt.Errorf("%w: the incarnation of %s in epoch %d", errNotStored, n.ID, p.Epoch)
 		}
 	}
 	return nil
