@@ -133,6 +133,7 @@ type Timings struct {
 	BootstrapDelay time.Duration
 }
 
+// withDefaults fills in all durations except ReplaceAfter, whose default belongs to package rebalance.
 func (t Timings) withDefaults() Timings {
 	t.LeaderTimeout = cmp.Or(t.LeaderTimeout, time.Second)
 	t.RaftSnapshotInterval = cmp.Or(t.RaftSnapshotInterval, 30*time.Second)
@@ -179,7 +180,15 @@ func trimMembers(members map[string]string) map[string]string {
 // Validate returns all errors in the configuration, joined.
 func (c Config) Validate() error {
 	c.InitialCluster = trimMembers(c.InitialCluster)
-	var errs []error
+	errs := c.validateOwnMember()
+	errs = append(errs, validateMembers(c.InitialCluster)...)
+	errs = append(errs, c.validateSecurity())
+	errs = append(errs, c.validateSettings()...)
+	return errors.Join(errs...)
+}
+
+// validateOwnMember returns the errors in this coordinator's names, data directory and peer address.
+func (c *Config) validateOwnMember() (errs []error) {
 	addError := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 
 	if !partition.NodeID(c.ID).IsValid() {
@@ -199,10 +208,7 @@ func (c Config) Validate() error {
 		addError("advertise-peer-addr is %s, but initial-cluster has %s=%s: want the same address",
 			c.AdvertisePeerAddr, c.ID, own)
 	}
-	errs = append(errs, validateMembers(c.InitialCluster)...)
-	errs = append(errs, c.validateSecurity())
-	errs = append(errs, c.validateSettings()...)
-	return errors.Join(errs...)
+	return errs
 }
 
 // validateSettings returns the errors in the settings of a new cluster.

@@ -58,10 +58,10 @@ func TestStorage(s cluster.Storage, reopen func() (cluster.Storage, error)) erro
 const (
 	// batchesPerRound is how many batches of changes each partition receives in a round.
 	batchesPerRound = 20
-	// largeValueStep is the batch that contains the largest possible value.
-	largeValueStep = 10
-	// manyKeysStep is the batch that contains manyKeys additional keys.
-	manyKeysStep = batchesPerRound - 1
+	// largeValueBatch is the batch that contains the largest possible value.
+	largeValueBatch = 10
+	// manyKeysBatch is the batch that contains manyKeys additional keys.
+	manyKeysBatch = batchesPerRound - 1
 	// manyKeys leaves room for the other keys of its batch, because Apply accepts at most 1,024 changes.
 	manyKeys = 1024 - maxBatchKeys
 	// maxBatchKeys limits the awkward keys of a batch. One in deletionOdds of their changes is a deletion.
@@ -89,8 +89,8 @@ type partitionModel struct {
 	want   map[string][]byte
 }
 
-// change applies random changes, and compares the Storage with the model after each batch.
-func (m *partitionModel) change(s cluster.Storage) (err error) {
+// runRound applies batches of random changes, and compares the Storage with the model after each one.
+func (m *partitionModel) runRound(s cluster.Storage) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // a value may point into a file that is no longer mapped
 	defer func() {
 		if p := recover(); p != nil {
@@ -100,7 +100,7 @@ func (m *partitionModel) change(s cluster.Storage) (err error) {
 
 	// The values from Get must survive later changes, so they are compared with their clones at the end.
 	var returned, clones [][]byte
-	for step := range batchesPerRound {
+	for batch := range batchesPerRound {
 		values, err := m.compare(s)
 		if err != nil {
 			return err
@@ -109,7 +109,9 @@ func (m *partitionModel) change(s cluster.Storage) (err error) {
 			returned = append(returned, value)
 			clones = append(clones, bytes.Clone(value))
 		}
-		if err := s.Apply(m.name, m.advance(step)); err != nil {
+		changes := m.drawBatch(batch)
+		m.apply(changes)
+		if err := s.Apply(m.name, changes); err != nil {
 			return fmt.Errorf("call Apply(%q): %w", m.name, err)
 		}
 	}
@@ -150,18 +152,22 @@ func (m *partitionModel) randomChanges() (changes []cluster.Change) {
 	return changes
 }
 
-// advance applies a random batch of changes to the model, and returns the batch.
-func (m *partitionModel) advance(step int) []cluster.Change {
+// drawBatch returns random changes for the batch with the given number in its round.
+func (m *partitionModel) drawBatch(batch int) []cluster.Change {
 	changes := m.randomChanges()
-	switch step {
-	case largeValueStep:
+	switch batch {
+	case largeValueBatch:
 		changes[0] = cluster.Change{Key: changes[0].Key, Value: bytes.Repeat([]byte{0xff}, cluster.MaxValueBytes)}
-	case manyKeysStep:
+	case manyKeysBatch:
 		for i := range manyKeys {
 			changes = append(changes, cluster.Change{Key: fmt.Sprint("many-", i), Value: []byte(m.name)})
 		}
 	}
+	return changes
+}
 
+// apply applies changes to the model only.
+func (m *partitionModel) apply(changes []cluster.Change) {
 	for _, c := range changes {
 		if c.Deleted {
 			delete(m.want, c.Key)
@@ -169,14 +175,13 @@ func (m *partitionModel) advance(step int) []cluster.Change {
 			m.want[c.Key] = bytes.Clone(c.Value)
 		}
 	}
-	return changes
 }
 
 // changeAll changes all partitions concurrently.
 func changeAll(s cluster.Storage, models []*partitionModel) error {
 	var changing errgroup.Group
 	for _, m := range models {
-		changing.Go(func() error { return m.change(s) })
+		changing.Go(func() error { return m.runRound(s) })
 	}
 	return changing.Wait()
 }
