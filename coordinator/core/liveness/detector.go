@@ -41,6 +41,9 @@ const (
 	// confirmAfter is how long a node must have applied the first placement before its replicas
 	// count as stored.
 	confirmAfter = 5 * time.Second
+	// forgetAfter is how long the detector remembers a silent incarnation that is not in the map. The incarnation
+	// may be about to register.
+	forgetAfter = 30 * time.Second
 )
 
 // Detector remembers what one coordinator has heard from the nodes. All times are readings of
@@ -48,7 +51,7 @@ const (
 type Detector struct {
 	tickInterval time.Duration
 	isStarted    bool
-	startedAt    time.Duration // neverHeardAfter counts from here
+	runningSince time.Duration // the first call, or the end of the last pause; neverHeardAfter counts from here
 	resetAt      time.Duration // earlier heartbeats do not count
 	lastTick     time.Duration
 
@@ -121,7 +124,7 @@ func New(tickInterval time.Duration) *Detector {
 func (d *Detector) ensureStarted(now time.Duration) {
 	if !d.isStarted {
 		d.isStarted = true
-		d.startedAt = now
+		d.runningSince = now
 		d.resetAt = now
 		d.lastTick = now
 	}
@@ -151,7 +154,7 @@ func (d *Detector) resetAfterPause(now time.Duration) {
 	d.ensureStarted(now)
 	if now-d.lastTick > d.tickInterval+maxTickDelay {
 		d.reset(now)
-		d.startedAt = now
+		d.runningSince = now
 	}
 }
 
@@ -200,24 +203,11 @@ func (d *Detector) Report(of NodeIncarnation) (Report, bool) {
 	return Report{}, false
 }
 
-// forgetAfter is how long the detector remembers a silent incarnation that is not in the map. The incarnation
-// may be about to register.
-const forgetAfter = 30 * time.Second
-
-// observedVersion is a map version, and when the detector first saw it.
-type observedVersion struct {
-	version    uint64
-	observedAt time.Duration
-}
-
 // observe records the map's version, its nodes' incarnations, and whether partitions are placed.
 func (d *Detector) observe(now time.Duration, m *partition.Map) {
 	d.ensureStarted(now)
 
-	if n := len(d.versions); n == 0 || d.versions[n-1].version < m.Version {
-		d.versions = append(d.versions, observedVersion{version: m.Version, observedAt: now})
-		d.forgetVersions(now)
-	}
+	d.observeVersion(now, m.Version)
 	if d.placedVersion == notPlaced && m.Placed() {
 		d.placedVersion = m.Version
 	}
@@ -247,32 +237,6 @@ func (d *Detector) observeNode(now time.Duration, mapNode *partition.Node) {
 			n.everHeard = true
 		}
 	}
-}
-
-// forgetVersions drops versions that are too old to matter: a node that lacks all the remaining ones
-// has already been behind for longer than any limit.
-func (d *Detector) forgetVersions(now time.Duration) {
-	// Versions are dropped in batches, because dropping them copies the list.
-	const minBatch = 64
-
-	obsolete := 0
-	for obsolete < len(d.versions)-1 && now-d.versions[obsolete+1].observedAt > 2*mapUnreachedAfter {
-		obsolete++
-	}
-	if obsolete > minBatch {
-		d.versions = append([]observedVersion(nil), d.versions[obsolete:]...)
-	}
-}
-
-// newerVersionSince returns when the first version above the given one was seen, or false if
-// there is none.
-func (d *Detector) newerVersionSince(version uint64) (time.Duration, bool) {
-	for _, v := range d.versions {
-		if v.version > version {
-			return v.observedAt, true
-		}
-	}
-	return 0, false
 }
 
 // forgetStale drops silent incarnations and old claims, and nodes that are not in the map.

@@ -35,55 +35,14 @@ func (d *Detector) Watch(now time.Duration, m *partition.Map) map[partition.Node
 	return d.Survey(now, m)
 }
 
-// situation identifies the input of a failoverPlanner. If the planner returned no commands for a situation,
-// Tick does not run the planner again until the situation changes.
-type situation struct {
-	m          *partition.Map
-	states     []nodeSituation
-	corrupt    [][]CorruptReplica // one list per node
-	unverified [][]partition.ID   // one list per node
-}
-
-// nodeSituation contains the scalar fields of a node's Health that a situation compares.
-type nodeSituation struct {
-	state                                      State
-	isStalled, hasRecentHeartbeat, hasResigned bool
-}
-
-func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation {
-	states := make([]nodeSituation, len(m.Nodes))
-	var corrupt [][]CorruptReplica
-	var unverified [][]partition.ID
-	for i := range m.Nodes {
-		h := health[m.Nodes[i].ID]
-		states[i] = nodeSituation{
-			state:              h.State,
-			isStalled:          h.isStalled,
-			hasRecentHeartbeat: h.hasRecentHeartbeat,
-			hasResigned:        h.hasResigned,
-		}
-		corrupt = append(corrupt, h.CorruptReplicas)
-		unverified = append(unverified, h.UnverifiedReplicas)
-	}
-	return situation{m: m, states: states, corrupt: corrupt, unverified: unverified}
-}
-
-// equal reports whether two situations are the same. The zero situation equals none, which forces a new plan.
-func (s situation) equal(o situation) bool {
-	if s.m == nil || s.m != o.m {
-		return false
-	}
-	return slices.Equal(s.states, o.states) &&
-		slices.EqualFunc(s.corrupt, o.corrupt, slices.Equal) &&
-		slices.EqualFunc(s.unverified, o.unverified, slices.Equal)
-}
-
 // failoverPlanner computes the changes that follow from the nodes' health.
 type failoverPlanner struct {
 	m             *partition.Map
 	health        map[partition.NodeID]Health
 	isReadyToLead func(partition.NodeID) bool
-	primaryCounts map[partition.NodeID]int // the primaries of each node, with the choices made so far
+	// primaryCounts counts the primaries of each node, with the choices made so far. It is nil until the first call of
+	// choosePrimary, because most plans change no primary.
+	primaryCounts map[partition.NodeID]int
 
 	// The planner collects its results in these fields.
 	failures       map[partition.NodeID]*state.FailNode
@@ -347,14 +306,14 @@ func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Re
 // probably broken. Then the result is the opposite: one of the accused becomes primary, and the
 // accuser is removed. All other changes are returned unchanged.
 //
-// The second result is false while it is too early to decide: an accused node is not suspected yet,
+// decided is false while it is too early to tell: an accused node is not suspected yet,
 // but has sent no heartbeat since the accuser lost it. The caller then commits nothing, and the
 // primary proposes again. Without this wait, two nodes that fail together would count as alive for
 // a second. It is also too early while an accused node is waiting for its disk (for at most
 // diskFailedAfter), and while the log of an accused node may still be needed (rule T4).
 func (d *Detector) EvaluateAccusation(
 	now time.Duration, m *partition.Map, c partition.Change,
-) (partition.Change, bool) {
+) (change partition.Change, decided bool) {
 	current, placed := m.Partition(c.Partition)
 	if !placed || c.Epoch != current.Epoch {
 		return c, true // the state machine checks the epoch

@@ -271,7 +271,7 @@ func (d *Detector) evaluateUnheard(now time.Duration, n *nodeState) Health {
 		return Health{State: Suspected, NoHeartbeat: true, Reason: reason}
 	}
 
-	if now-max(d.startedAt, n.registeredAt) <= neverHeardAfter {
+	if now-max(d.runningSince, n.registeredAt) <= neverHeardAfter {
 		return Health{State: Unknown, NoHeartbeat: true, Reason: "no heartbeat yet"}
 	}
 	reason := fmt.Sprintf("no heartbeat in the first %v", neverHeardAfter)

@@ -73,7 +73,7 @@ func (d *Detector) isKnownDead(n *partition.Node) bool {
 		return false
 	}
 
-	silentSince := max(d.startedAt, d.previousComparisons[n.ID].at)
+	silentSince := max(d.runningSince, d.previousComparisons[n.ID].at)
 	if process := d.incarnations[IncarnationOf(n)]; process != nil {
 		silentSince = max(silentSince, process.lastHeartbeat)
 	}
