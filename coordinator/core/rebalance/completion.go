@@ -14,7 +14,7 @@ import (
 //
 // A move either hands over the primary role, or adds the incoming replica on To and removes the outgoing one on From.
 func (r *Rebalancer) reviewMoves(
-	now time.Duration, m *partition.Map, health NodeHealth,
+	m *partition.Map, health NodeHealth,
 ) (ends []state.MoveEnd, failedTargets []partition.NodeID) {
 	removableSince := make(map[moveID]time.Duration, len(r.removableSince))
 	for i := range m.Moves {
@@ -30,7 +30,7 @@ func (r *Rebalancer) reviewMoves(
 			reason := fmt.Sprintf("the partition needs the replica on %s, because another one is corrupt", move.From)
 			ends = append(ends, cancellationOf(move, reason))
 		case !isDone(c, move):
-			reason, hasCopyFailed := r.reasonToAbandon(m, c, move, health)
+			reason, hasCopyFailed := r.reasonToCancel(m, c, move, health)
 			if reason != "" {
 				ends = append(ends, cancellationOf(move, reason))
 			}
@@ -45,8 +45,8 @@ func (r *Rebalancer) reviewMoves(
 			// Give the primary time to remove the outgoing replica itself. It does so once that replica's read
 			// grant has expired, so that no commit is blocked.
 			id := moveID{move.Partition, move.StartVersion}
-			removableSince[id] = r.firstRemovableAt(now, id)
-			if now-removableSince[id] >= removeOutgoingAfter {
+			removableSince[id] = r.firstRemovableAt(id)
+			if r.stalls.watchedTime-removableSince[id] >= removeOutgoingAfter {
 				ends = append(ends, completionOf(move))
 			}
 		}
@@ -57,11 +57,11 @@ func (r *Rebalancer) reviewMoves(
 }
 
 // firstRemovableAt returns since when a move's outgoing replica has been removable, given that it is removable now.
-func (r *Rebalancer) firstRemovableAt(now time.Duration, id moveID) time.Duration {
+func (r *Rebalancer) firstRemovableAt(id moveID) time.Duration {
 	if since, seen := r.removableSince[id]; seen {
 		return since
 	}
-	return now
+	return r.stalls.watchedTime
 }
 
 func completionOf(move *partition.Move) state.MoveEnd {
@@ -72,15 +72,15 @@ func cancellationOf(move *partition.Move, reason string) state.MoveEnd {
 	return state.MoveEnd{Partition: move.Partition, StartVersion: move.StartVersion, Cancel: true, Reason: reason}
 }
 
-// reasonToAbandon returns why an unfinished move should be cancelled, or "" if it may continue. hasCopyFailed means
+// reasonToCancel returns why an unfinished move should be cancelled, or "" if it may continue. hasCopyFailed means
 // that the copy was possible but did not succeed, so the next plan would repeat it unless the target is avoided.
-func (r *Rebalancer) reasonToAbandon(
+func (r *Rebalancer) reasonToCancel(
 	m *partition.Map, c *partition.Configuration, move *partition.Move, health NodeHealth,
 ) (reason string, hasCopyFailed bool) {
-	if impossible := cancelReason(m, c, move, health); impossible != "" {
+	if impossible := whyImpossible(m, c, move, health); impossible != "" {
 		return impossible, false
 	}
-	reason = r.giveUpReason(m, c, move, health)
+	reason = r.whyStopWaiting(m, c, move, health)
 	return reason, reason != "" && isCopying(c, move)
 }
 
@@ -143,19 +143,19 @@ func removesNeededReplica(c *partition.Configuration, move *partition.Move, heal
 	return hasCorrupt && intact < c.MinInSync
 }
 
-// cancelReason returns the reason why a move cannot be completed, or "" if it can.
-func cancelReason(m *partition.Map, c *partition.Configuration, move *partition.Move, health NodeHealth) string {
+// whyImpossible returns the reason why a move cannot be completed, or "" if it can.
+func whyImpossible(m *partition.Map, c *partition.Configuration, move *partition.Move, health NodeHealth) string {
 	switch {
 	case isHandover(move):
-		return cancelReasonOfHandover(m, c, move.Primary, health)
+		return whyHandoverImpossible(m, c, move.Primary, health)
 	case isCopying(c, move):
-		return cancelReasonOfCopy(m, c, move.To, health)
+		return whyCopyImpossible(m, c, move.To, health)
 	case c.IsEligible(move.From) && health[move.From].State == liveness.Suspected:
 		// An eligible replica must stay until the partition accepts writes. That may require another copy,
 		// which this move would block.
 		return "the partition needs more replicas in sync first"
 	case isRemoval(move):
-		return cancelReasonOfRemoval(m, c, move.From, health)
+		return whyRemovalImpossible(m, c, move.From, health)
 	}
 
 	// The incoming replica is in sync, but the outgoing one must stay while too few others are.
@@ -173,8 +173,8 @@ func cancelReason(m *partition.Map, c *partition.Configuration, move *partition.
 	return ""
 }
 
-// cancelReasonOfHandover is cancelReason for a move of the primary role.
-func cancelReasonOfHandover(
+// whyHandoverImpossible is whyImpossible for a move of the primary role.
+func whyHandoverImpossible(
 	m *partition.Map, c *partition.Configuration, to partition.NodeID, health NodeHealth,
 ) string {
 	switch {
@@ -188,8 +188,8 @@ func cancelReasonOfHandover(
 	return inactiveReason(m, to)
 }
 
-// cancelReasonOfCopy is cancelReason for a move whose incoming replica is not in sync yet.
-func cancelReasonOfCopy(m *partition.Map, c *partition.Configuration, to partition.NodeID, health NodeHealth) string {
+// whyCopyImpossible is whyImpossible for a move whose incoming replica is not in sync yet.
+func whyCopyImpossible(m *partition.Map, c *partition.Configuration, to partition.NodeID, health NodeHealth) string {
 	switch {
 	case !c.IsLearner(to):
 		return fmt.Sprintf("%s is no longer a learner", to)
@@ -199,8 +199,8 @@ func cancelReasonOfCopy(m *partition.Map, c *partition.Configuration, to partiti
 	return inactiveReason(m, to)
 }
 
-// cancelReasonOfRemoval is cancelReason for a move that only removes a replica.
-func cancelReasonOfRemoval(
+// whyRemovalImpossible is whyImpossible for a move that only removes a replica.
+func whyRemovalImpossible(
 	m *partition.Map, c *partition.Configuration, from partition.NodeID, health NodeHealth,
 ) string {
 	if from != "" && !c.InSync(from) && !c.IsLearner(from) {

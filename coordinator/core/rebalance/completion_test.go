@@ -254,11 +254,11 @@ func TestMoveDoesNotWaitForLearnerOnFullNode(t *testing.T) {
 	r := func(i int) partition.Replica { return partition.Replica{Node: nodeID(i)} }
 	c := &partition.Configuration{MinInSync: 2, Primary: nodeID(1), Replicas: []partition.Replica{r(1), r(2)}, Learners: []partition.Replica{r(3)}}
 	v := &partition.Move{From: nodeID(1), To: nodeID(2)}
-	if reason := cancelReason(m, c, v, w.health); reason != "" {
+	if reason := whyImpossible(m, c, v, w.health); reason != "" {
 		t.Errorf("with a live learner: got %q, want no reason to cancel", reason)
 	}
 	w.health[nodeID(3)] = liveness.Health{State: liveness.Live, DiskFull: true}
-	if cancelReason(m, c, v, w.health) == "" {
+	if whyImpossible(m, c, v, w.health) == "" {
 		t.Error("with a learner on a full node: got no reason, want one to cancel")
 	}
 }
@@ -268,7 +268,7 @@ func TestMoveIsCancelledIfBothReplicasAreNeeded(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t, 3, partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2, ExpectNodes: 2})
 	c := &partition.Configuration{MinInSync: 2, Primary: nodeID(2), Replicas: []partition.Replica{{Node: nodeID(1)}, {Node: nodeID(2)}}}
-	if cancelReason(w.m.Map(), c, &partition.Move{From: nodeID(1), To: nodeID(2)}, w.health) == "" {
+	if whyImpossible(w.m.Map(), c, &partition.Move{From: nodeID(1), To: nodeID(2)}, w.health) == "" {
 		t.Error("got no reason, want one to cancel")
 	}
 }

@@ -11,6 +11,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// largeLossDivisor defines a large loss: more than one in this many active nodes are down.
+const largeLossDivisor = 5
+
 // DownNode describes a suspected node, and what will happen to its replicas if it stays down.
 type DownNode struct {
 	Node    partition.NodeID
@@ -22,8 +25,8 @@ type DownNode struct {
 // nodes receive their replicas, and as active when they are live again. A node that was only cut off does not
 // register again, so the leader must notice its return.
 //
-// now must not advance while the coordinator is paused, because it could not notice a return during that time.
-func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health NodeHealth) (commands []state.Command) {
+// The downtime is measured in watchedTime, because a paused coordinator could not notice a return.
+func (r *Rebalancer) updateReplaced(m *partition.Map, health NodeHealth) (commands []state.Command) {
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		if n.Membership == partition.Replaced && health[n.ID].State == liveness.Live {
@@ -31,8 +34,8 @@ func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health 
 		}
 	}
 
-	down := r.trackSuspected(now, m, health)
-	r.down = decideOutcomes(m, health, down)
+	r.trackSuspected(m, health)
+	r.down = r.decideOutcomes(m, health)
 	for _, d := range r.down {
 		n, _ := m.Node(d.Node)
 		isDue := d.In == 0 && d.Outcome == partition.OutcomeReplaced
@@ -43,8 +46,8 @@ func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health 
 	return commands
 }
 
-// trackSuspected updates suspectedSince, and returns the suspected nodes without their outcomes.
-func (r *Rebalancer) trackSuspected(now time.Duration, m *partition.Map, health NodeHealth) (down []DownNode) {
+// trackSuspected updates suspectedSince.
+func (r *Rebalancer) trackSuspected(m *partition.Map, health NodeHealth) {
 	suspectedSince := map[nodeIncarnation]time.Duration{}
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
@@ -52,22 +55,26 @@ func (r *Rebalancer) trackSuspected(now time.Duration, m *partition.Map, health 
 			continue
 		}
 
-		key := nodeIncarnation{n.ID, n.Store, n.IncarnationNumber}
+		key := incarnationOf(n)
 		since, seen := r.suspectedSince[key]
 		if !seen {
-			since = now
+			since = r.stalls.watchedTime
 		}
 		suspectedSince[key] = since
-		down = append(down, DownNode{Node: n.ID, In: max(0, since+r.replaceAfter-now)})
 	}
 
 	r.suspectedSince = suspectedSince
-	return down
 }
 
-// decideOutcomes sets the outcome of each suspected node, and sorts the nodes by their remaining time.
+// decideOutcomes returns the nodes in suspectedSince with their outcomes, sorted by their remaining time.
 // The rebalancer acts on the result, and the status shows it.
-func decideOutcomes(m *partition.Map, health NodeHealth, down []DownNode) []DownNode {
+func (r *Rebalancer) decideOutcomes(m *partition.Map, health NodeHealth) (down []DownNode) {
+	for i := range m.Nodes {
+		n := &m.Nodes[i]
+		if since, isSuspected := r.suspectedSince[incarnationOf(n)]; isSuspected {
+			down = append(down, DownNode{Node: n.ID, In: max(0, since+r.replaceAfter-r.stalls.watchedTime)})
+		}
+	}
 	slices.SortStableFunc(down, func(a, b DownNode) int { return cmp.Compare(a.In, b.In) })
 
 	// Enough nodes must stay active for the replication factor, so those that are due first use up the spare ones.
@@ -114,7 +121,7 @@ func (s PlanState) WriteRepairs(m *partition.Map) partition.WriteRepairs {
 	return partition.PlanWriteRepairs(m, later)
 }
 
-// isLargeLoss reports whether several active nodes are down, and make up either the whole zone or more than a fifth
+// isLargeLoss reports whether several active nodes are down, and make up either the whole zone or a large part
 // of the cluster. Such nodes are more likely cut off than lost, and their replicas may not fit on the others.
 func isLargeLoss(m *partition.Map, health NodeHealth, zone string) bool {
 	if m.Settings.Ephemeral {
@@ -122,7 +129,7 @@ func isLargeLoss(m *partition.Map, health NodeHealth, zone string) bool {
 	}
 
 	active, down := countActiveAndDown(m, health, func(*partition.Node) bool { return true })
-	manyAreDown := down > 1 && 5*down > active
+	manyAreDown := down > 1 && largeLossDivisor*down > active
 
 	inZone, downInZone := countActiveAndDown(m, health, func(n *partition.Node) bool { return n.Zone == zone })
 	zoneIsDown := zone != "" && inZone > 1 && downInZone == inZone
@@ -155,8 +162,8 @@ func setMembership(n *partition.Node, to partition.Membership) state.SetMembersh
 	}
 }
 
-// removeEmptyNodes returns the commands that complete the removal of nodes whose last replica has moved away.
-func removeEmptyNodes(m *partition.Map) (commands []state.Command) {
+// emptyNodeRemovals returns the commands that complete the removal of nodes whose last replica has moved away.
+func emptyNodeRemovals(m *partition.Map) (commands []state.Command) {
 	for i := range m.Nodes {
 		if n := &m.Nodes[i]; n.Membership == partition.Removing && !holdsReplicas(m, n.ID) {
 			commands = append(commands, state.RemoveNode{

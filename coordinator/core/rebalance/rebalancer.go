@@ -7,7 +7,6 @@ package rebalance
 
 import (
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
@@ -38,9 +37,6 @@ const (
 	cancelAfter = 10 * time.Minute
 )
 
-// noExpiry is the value of Rebalancer.emptyPlanExpiry if the plan did not depend on disk space.
-const noExpiry = 0
-
 // DefaultReplaceAfter is the default time that a node may be down before its replicas are rebuilt on other nodes.
 const DefaultReplaceAfter = 5 * time.Minute
 
@@ -57,11 +53,8 @@ type Rebalancer struct {
 	removableSince map[moveID]time.Duration // when the outgoing replica stopped being needed
 
 	// nextPlan is the earliest time for the next plan.
-	nextPlan time.Duration
-	// emptyPlanMap is a map for which a plan found no moves although all nodes were healthy. If disk space limited
-	// that plan, its result is valid only until emptyPlanExpiry.
-	emptyPlanMap    *partition.Map
-	emptyPlanExpiry time.Duration
+	nextPlan  time.Duration
+	emptyPlan emptyPlan
 	// adjustedMap is a map in which no partition's min-in-sync can be adjusted.
 	adjustedMap *partition.Map
 	// replicaCounts caches the number of in-sync replicas on each node of countedMap.
@@ -71,14 +64,14 @@ type Rebalancer struct {
 	unplaced []partition.Unplaced // the partitions that fit on no disk, as of the last plan
 	down     []DownNode           // the suspected nodes at the last tick; the list is immutable
 
-	throttle  *moveThrottle
-	idleness  idleness
-	cooldown  cooldown
-	stalls    stalls
-	avoided   avoidedNodes
-	recent    recentMoves
-	shortages shortages
-	cutLinks  cutLinks
+	throttle         *moveThrottle
+	idleness         idleness
+	cooldown         cooldown
+	stalls           stalls
+	avoided          avoidedNodes
+	recent           recentMoves
+	shortages        shortages
+	unreachableSince unreachableSince
 
 	// cleared contains the nodes whose replicas were moved away to make room for a partition that fits nowhere.
 	// The freed space is reserved until every partition fits (rule D6 in DESIGN.md).
@@ -90,6 +83,10 @@ type nodeIncarnation struct {
 	node   partition.NodeID
 	store  partition.StoreID
 	number uint64
+}
+
+func incarnationOf(n *partition.Node) nodeIncarnation {
+	return nodeIncarnation{node: n.ID, store: n.Store, number: n.IncarnationNumber}
 }
 
 // moveID identifies a move by its partition and its start.
@@ -106,16 +103,16 @@ func New(replaceAfter time.Duration) *Rebalancer {
 	}
 
 	return &Rebalancer{
-		replaceAfter:   replaceAfter,
-		removableSince: map[moveID]time.Duration{},
-		throttle:       newMoveThrottle(),
-		idleness:       idleness{operations: map[partition.NodeID]uint64{}},
-		stalls:         newStalls(),
-		avoided:        newAvoidedNodes(),
-		recent:         recentMoves{},
-		shortages:      shortages{},
-		cutLinks:       cutLinks{},
-		cleared:        map[partition.NodeID]bool{},
+		replaceAfter:     replaceAfter,
+		removableSince:   map[moveID]time.Duration{},
+		throttle:         newMoveThrottle(),
+		idleness:         idleness{operations: map[partition.NodeID]uint64{}},
+		stalls:           newStalls(),
+		avoided:          newAvoidedNodes(),
+		recent:           recentMoves{},
+		shortages:        shortages{},
+		unreachableSince: unreachableSince{},
+		cleared:          map[partition.NodeID]bool{},
 	}
 }
 
@@ -158,23 +155,23 @@ func (r *Rebalancer) observe(
 	// The timeouts that give up on a node or a replica use watchedTime instead of now, so that a pause of this
 	// process does not count against them.
 	r.stalls.advance(now)
-	commands = r.updateReplaced(r.stalls.watchedTime, m, health)
+	commands = r.updateReplaced(m, health)
 	if !m.Placed() {
 		return commands, nil
 	}
 
 	r.rememberMoves(now, m, health, m.Moves)
 	r.shortages.observe(now, m, health)
-	r.cutLinks.observe(now, health)
+	r.unreachableSince.observe(now, health)
 	r.idleness.observe(now, health)
 	r.cooldown.observe(now, m)
 	r.stalls.observe(m, health)
 
-	ends, failedTargets := r.reviewMoves(r.stalls.watchedTime, m, health)
+	ends, failedTargets := r.reviewMoves(m, health)
 	if len(ends) > 0 {
 		commands = append(commands, state.EndMoves{Moves: ends})
 	}
-	return append(commands, removeEmptyNodes(m)...), failedTargets
+	return append(commands, emptyNodeRemovals(m)...), failedTargets
 }
 
 // beginMoves makes a plan and returns its first moves, as many as the limits allow.
@@ -195,7 +192,7 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 
 	// Planning is expensive, so skip it if nothing has changed since a plan without moves.
 	allAccept := r.allNodesAccept(m, health, &options)
-	if allAccept && r.isEmptyPlanValid(now, m, health, &options) {
+	if allAccept && r.emptyPlan.isValid(now, m, health, &options) {
 		return nil
 	}
 
@@ -204,44 +201,6 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 	r.rememberUnplaced(m, &plan)
 	r.rememberEmptyPlan(now, m, &plan, allAccept)
 	return r.chooseMoves(now, m, health, plan.Moves, limits)
-}
-
-// isEmptyPlanValid reports whether the last plan found no moves for this map, and disk space gives no reason to plan
-// again yet.
-func (r *Rebalancer) isEmptyPlanValid(
-	now time.Duration, m *partition.Map, health NodeHealth, options *partition.PlanOptions,
-) bool {
-	if r.emptyPlanMap != m {
-		return false
-	}
-	if now < r.emptyPlanExpiry {
-		return true
-	}
-	return r.emptyPlanExpiry == noExpiry && !anyNodeLacksSpace(m, health, options)
-}
-
-// allNodesAccept reports whether every node can take replicas and primary roles.
-func (r *Rebalancer) allNodesAccept(m *partition.Map, health NodeHealth, options *partition.PlanOptions) bool {
-	for i := range m.Nodes {
-		id := m.Nodes[i].ID
-		accepts := options.IsLive(id) && !options.IsFull(id) && !options.ShouldAvoid(id)
-		if !accepts || len(health[id].CorruptReplicas) > 0 {
-			return false
-		}
-	}
-	return len(r.cutLinks) == 0
-}
-
-// anyNodeLacksSpace reports whether a node is short of disk space, or has rejected a copy that does not fit.
-func anyNodeLacksSpace(m *partition.Map, health NodeHealth, options *partition.PlanOptions) bool {
-	for i := range m.Nodes {
-		id := m.Nodes[i].ID
-		rejectedCopy := slices.ContainsFunc(health[id].Learners, func(l liveness.Learner) bool { return l.NoSpace })
-		if rejectedCopy || options.Space[id].Shortage > 0 {
-			return true
-		}
-	}
-	return false
 }
 
 // rememberUnplaced records which partitions fit nowhere, and which nodes are being cleared to make room for them.
@@ -259,28 +218,12 @@ func (r *Rebalancer) rememberUnplaced(m *partition.Map, plan *partition.Explanat
 	}
 }
 
-// rememberEmptyPlan records whether this map can go without another plan, and for how long. A plan that depended on
-// disk space expires, because space changes without a new map.
-func (r *Rebalancer) rememberEmptyPlan(
-	now time.Duration, m *partition.Map, plan *partition.Explanation, allAccept bool,
-) {
-	r.emptyPlanMap = nil
-	r.emptyPlanExpiry = noExpiry
-	if allAccept && len(plan.Moves) == 0 {
-		r.emptyPlanMap = m
-	}
-	dependsOnSpace := len(plan.Obstacles) > 0 || len(plan.Unplaced) > 0 || len(r.recent) > 0
-	if dependsOnSpace {
-		r.emptyPlanExpiry = now + spacePlanInterval
-	}
-}
-
 // planOptions describes which nodes a plan may use. The result is immutable.
 func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth) partition.PlanOptions {
 	live := map[partition.NodeID]bool{}
 	avoided := map[partition.NodeID]bool{}
 	unreachable := map[partition.NodeID]bool{}
-	for id, since := range r.cutLinks {
+	for id, since := range r.unreachableSince {
 		unreachable[id] = now-since >= relieveAfter
 	}
 
@@ -362,14 +305,14 @@ func (r *Rebalancer) chooseMoves(
 	return moves
 }
 
-// cutLinks maps each live node that another live node cannot reach to the time when that began.
-type cutLinks map[partition.NodeID]time.Duration
+// unreachableSince maps each live node that another live node cannot reach to the time when that began.
+type unreachableSince map[partition.NodeID]time.Duration
 
-func (c cutLinks) observe(now time.Duration, health NodeHealth) {
-	maps.DeleteFunc(c, func(id partition.NodeID, _ time.Duration) bool { return len(health[id].UnreachableFrom) == 0 })
+func (u unreachableSince) observe(now time.Duration, health NodeHealth) {
+	maps.DeleteFunc(u, func(id partition.NodeID, _ time.Duration) bool { return len(health[id].UnreachableFrom) == 0 })
 	for id, h := range health {
-		if _, known := c[id]; !known && len(h.UnreachableFrom) > 0 {
-			c[id] = now
+		if _, known := u[id]; !known && len(h.UnreachableFrom) > 0 {
+			u[id] = now
 		}
 	}
 }

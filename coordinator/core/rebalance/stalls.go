@@ -134,8 +134,8 @@ func (r *Rebalancer) StuckMoves(m *partition.Map, health NodeHealth) map[partiti
 	return stuck
 }
 
-// giveUpReason returns the reason to cancel a move that could in principle still be completed, or "" to keep waiting.
-func (r *Rebalancer) giveUpReason(
+// whyStopWaiting returns the reason to cancel a move that could still be completed, or "" to keep waiting.
+func (r *Rebalancer) whyStopWaiting(
 	m *partition.Map, c *partition.Configuration, move *partition.Move, health NodeHealth,
 ) string {
 	switch {
