@@ -15,8 +15,8 @@ var coordinatorRules = []rule{
 	{"4 a change is applied to another epoch than it was proposed for", []edit{{stateDir + "changes.go",
 		"case epoch != cur.Epoch, cur.Epoch != before.Epoch:", "case cur.Epoch != before.Epoch:"}}},
 	{"4 a new incarnation does not raise the epochs of its partitions", []edit{{stateDir + "register.go",
-		"	next := *cur\n	next.Epoch++\n	if next.Primary == b.node.ID {",
-		"	next := *cur\n	if true {\n		return next\n	}\n	if next.Primary == b.node.ID {"}}},
+		"	next := *cur\n	next.Epoch++\n	if next.Primary == u.node.ID {",
+		"	next := *cur\n	if true {\n		return next\n	}\n	if next.Primary == u.node.ID {"}}},
 	{"4 a wiped disk counts as the earlier one", []edit{{stateDir + "register.go",
 		"lostDisk := exists && known.Store != n.Store", "lostDisk := false"}}},
 	{"4 a directory restored from an earlier copy registers", []edit{{stateDir + "incarnations.go",
@@ -93,7 +93,7 @@ var ownerRules = []rule{
 	{"9 the leader ends an ownership as soon as its own clock shows the expiry of the lease", []edit{{ownershipDir + "messages.go",
 		"Expiry = Lease + Lease/4", "Expiry = Lease"}}},
 	{"9 a new leader does not wait for leases that others have renewed", []edit{{ownershipDir + "lessor.go",
-		"at := max(l.leadsAt, l.renewed[o.Session.ID])", "at := l.renewed[o.Session.ID]"}}},
+		"at := max(l.leadingSince, l.renewed[o.Session.ID])", "at := l.renewed[o.Session.ID]"}}},
 }
 
 // libraryWriteRules has the rules of the cluster library's Write.

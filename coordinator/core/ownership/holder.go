@@ -21,15 +21,16 @@ type Holder struct {
 	lease   *lease // nil until the session's first renewal is answered
 	wanted  map[partition.ID]struct{}
 	owned   map[partition.ID]*Ownership
-	highest map[partition.ID]uint64 // the highest token under which the node has owned each partition
+	// highestTokens stores the highest token under which the node has owned each partition.
+	highestTokens map[partition.ID]uint64
 
 	// releases and revocations are resent until the leader has applied them.
 	releases    tokenSet
 	revocations tokenSet
 
-	sent    uint64 // the number of the last renewal
-	replied uint64 // the number of the last renewal whose reply counted
-	gained  uint64 // the number of ownerships that have begun
+	lastSent    uint64 // the number of the last renewal
+	lastReplied uint64 // the number of the last renewal whose reply counted
+	gainCount   uint64 // how many ownerships have begun
 }
 
 // Ownership is a partition that the node owns, or has owned.
@@ -58,21 +59,21 @@ func (o *Ownership) HasExpired(now time.Duration) bool { return !o.lease.isValid
 // SentRenewal is a renewal, together with what the holder needs to process its reply.
 type SentRenewal struct {
 	Renewal
-	number uint64
-	gained uint64 // the value of Holder.gained when the renewal was sent
-	SentAt time.Duration
+	number    uint64
+	gainCount uint64 // the value of Holder.gainCount when the renewal was sent
+	SentAt    time.Duration
 }
 
 // NewHolder returns the holder of an incarnation. random generates session IDs.
 func NewHolder(node partition.NodeID, incarnation partition.Incarnation, random func() uint64) *Holder {
 	return &Holder{
-		session:     partition.OwnerSession{ID: random(), Node: node, Incarnation: incarnation},
-		random:      random,
-		wanted:      map[partition.ID]struct{}{},
-		owned:       map[partition.ID]*Ownership{},
-		highest:     map[partition.ID]uint64{},
-		releases:    tokenSet{},
-		revocations: tokenSet{},
+		session:       partition.OwnerSession{ID: random(), Node: node, Incarnation: incarnation},
+		random:        random,
+		wanted:        map[partition.ID]struct{}{},
+		owned:         map[partition.ID]*Ownership{},
+		highestTokens: map[partition.ID]uint64{},
+		releases:      tokenSet{},
+		revocations:   tokenSet{},
 	}
 }
 
@@ -129,12 +130,12 @@ func (h *Holder) Remaining(now time.Duration) time.Duration {
 
 // Renew returns a renewal to be sent now.
 func (h *Holder) Renew(now time.Duration) SentRenewal {
-	h.sent++
+	h.lastSent++
 	r := SentRenewal{
-		Renewal: Renewal{Session: h.session, Release: h.releases.sorted(), Revoke: h.revocations.sorted()},
-		number:  h.sent,
-		gained:  h.gained,
-		SentAt:  now,
+		Renewal:   Renewal{Session: h.session, Release: h.releases.sorted(), Revoke: h.revocations.sorted()},
+		number:    h.lastSent,
+		gainCount: h.gainCount,
+		SentAt:    now,
 	}
 
 	for id := range h.wanted {
@@ -161,7 +162,7 @@ func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 	clear(h.owned)
 	h.lease = nil
 	h.session.ID = h.random()
-	h.replied = h.sent // the replies that are still under way belong to the old session
+	h.lastReplied = h.lastSent // the replies that are still under way belong to the old session
 	return lost
 }
 
@@ -169,9 +170,9 @@ func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 // A reply that comes late or out of order is ignored.
 func (h *Holder) Take(now time.Duration, renewal *SentRenewal, reply *Reply) (gained, lost []*Ownership) {
 	lost = h.Expire(now)
-	isOutdated := renewal.Session != h.session || renewal.number <= h.replied
+	isOutdated := renewal.Session != h.session || renewal.number <= h.lastReplied
 	// A matching digest says nothing about ownerships that began after the renewal was sent.
-	missesNewest := reply.Matches && renewal.gained != h.gained
+	missesNewest := reply.Matches && renewal.gainCount != h.gainCount
 	if isOutdated || missesNewest {
 		return nil, lost
 	}
@@ -187,7 +188,7 @@ func (h *Holder) Take(now time.Duration, renewal *SentRenewal, reply *Reply) (ga
 		h.lease.extend(now, end)
 	}
 
-	h.replied = renewal.number
+	h.lastReplied = renewal.number
 	if reply.Changed {
 		h.releases.remove(renewal.Release)
 		h.revocations.remove(renewal.Revoke)
@@ -227,15 +228,15 @@ func (h *Holder) beginListed(reply *Reply) (gained []*Ownership) {
 
 		// A token may begin only one ownership, and only if the current leader granted it (see Reply.FirstToken).
 		_, wanted := h.wanted[t.Partition]
-		isStale := t.Token <= h.highest[t.Partition] || t.Token < reply.FirstToken
+		isStale := t.Token <= h.highestTokens[t.Partition] || t.Token < reply.FirstToken
 		if !wanted || isStale {
 			h.releases[t] = struct{}{} // this is safe, because no work was started under the token
 			continue
 		}
 
 		delete(h.wanted, t.Partition)
-		h.highest[t.Partition] = t.Token
-		h.gained++
+		h.highestTokens[t.Partition] = t.Token
+		h.gainCount++
 		o := &Ownership{OwnerToken: t, lease: h.lease}
 		h.owned[t.Partition] = o
 		gained = append(gained, o)

@@ -8,16 +8,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// noOwner is the token of a partition without an owner.
-const noOwner = 0
-
 // Lessor is what the leading coordinator remembers about leases. It is not safe for concurrent
 // use. All times are readings of the coordinator's clock.
 type Lessor struct {
 	grantsFrom time.Duration // no node acquires a partition before this time: see NewLessor
 
-	term    uint64
-	leadsAt time.Duration // when this term began
+	// The remaining fields belong to one term. BecameLeader replaces them all.
+	term         uint64
+	leadingSince time.Duration // when this term began
 	// firstToken separates the tokens of earlier terms, which are lower, from those of this term.
 	firstToken uint64
 	// renewed stores the time of each session's last renewal or reply, by session ID.
@@ -28,6 +26,8 @@ type Lessor struct {
 	ended map[uint64]struct{}
 	// nodes tracks the leases of whole nodes, which only an ephemeral cluster uses.
 	nodes nodeLeases
+	// allLostSince is when the live nodes of an ephemeral cluster were first seen without any partition, or notLost.
+	allLostSince time.Duration
 }
 
 // NewLessor returns the Lessor of a coordinator's process. No node acquires a partition before
@@ -48,13 +48,13 @@ func (l *Lessor) BecameLeader(now time.Duration, term uint64, owners []state.Own
 	}
 
 	*l = Lessor{
-		grantsFrom: l.grantsFrom,
-		term:       term,
-		leadsAt:    now,
-		renewed:    map[uint64]time.Duration{},
-		revoked:    map[uint64]time.Duration{},
-		ended:      map[uint64]struct{}{},
-		nodes:      nodeLeases{renewed: map[process]time.Duration{}, ended: map[process]struct{}{}},
+		grantsFrom:   l.grantsFrom,
+		term:         term,
+		leadingSince: now,
+		renewed:      map[uint64]time.Duration{},
+		revoked:      map[uint64]time.Duration{},
+		ended:        map[uint64]struct{}{},
+		nodes:        nodeLeases{renewed: map[process]time.Duration{}, ended: map[process]struct{}{}},
 	}
 	for i := range owners {
 		l.firstToken = max(l.firstToken, owners[i].Token+1)
@@ -105,7 +105,7 @@ func (l *Lessor) ownedBy(
 ) (owned []partition.OwnerToken, digest uint64) {
 	for id := range owners {
 		o := &owners[id]
-		isHeldBySession := o.Token != noOwner && o.Session == session
+		isHeldBySession := !o.IsZero() && o.Session == session
 		if !isHeldBySession || o.Revoked {
 			continue
 		}
@@ -126,7 +126,7 @@ func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwne
 	command := state.EndOwners{Term: l.term}
 	for id := range owners {
 		o := &owners[id]
-		if o.Token == noOwner {
+		if o.IsZero() {
 			continue
 		}
 
@@ -148,7 +148,7 @@ func (l *Lessor) forgetUnused(now time.Duration, owners []state.Owner) {
 	sessions := map[uint64]bool{}
 	tokens := map[uint64]bool{}
 	for id := range owners {
-		if o := &owners[id]; o.Token != noOwner {
+		if o := &owners[id]; !o.IsZero() {
 			sessions[o.Session.ID] = true
 			tokens[o.Token] = true
 		}
@@ -162,7 +162,7 @@ func (l *Lessor) forgetUnused(now time.Duration, owners []state.Owner) {
 // lastListed returns the latest time at which a reply may have listed the owner's token. The leader must assume
 // that its predecessor did so just before the election.
 func (l *Lessor) lastListed(o *state.Owner) time.Duration {
-	at := max(l.leadsAt, l.renewed[o.Session.ID])
+	at := max(l.leadingSince, l.renewed[o.Session.ID])
 	if o.Revoked {
 		at = min(at, l.revoked[o.Token]) // later renewals of the session have not listed the token
 	}

@@ -16,7 +16,7 @@ import (
 //     incarnation, because only the primary knows what that process has on disk (rule K2).
 //   - A copy that is marked as corrupt is never removed if it is the last one that is in sync or eligible (rule C9).
 //
-// An unsafe recovery is the exception. It begins a new lineage, because it reuses the sequence numbers of lost writes.
+// An unsafe recovery is the exception: see recover_partition.go.
 
 // changePartitions accepts or rejects each change on its own. A second change of the same
 // partition is stale, because the first has raised the epoch.
@@ -64,9 +64,14 @@ func (t *txn) changePartition(c *partition.Change) error {
 
 	next := reconfigure(cur, slices.Clone(c.Replicas), c.Primary)
 	if len(next.Replicas) == 0 {
-		next.Unavailable = cur.Replicas // returnedStore relies on this if the node starts once without its disk
+		next.Unavailable = cur.Replicas // readmitStore relies on this if the node starts once without its disk
 	}
-	t.completeMoveWith(cur, &next)
+	if move, moving := t.move(cur.ID); moving && completesMove(cur, &next, move) {
+		// Making the outgoing replica a learner first would take two epochs in quick succession, and a primary that
+		// missed the first of them would have to take over again (rule C6).
+		next.Learners = exclude(next.Learners, []partition.Replica{{Node: move.From}})
+		t.deleteMove(cur.ID)
+	}
 	t.setPartition(next)
 
 	// A node can propose a change only if it has adopted a configuration of the partition.
@@ -199,83 +204,4 @@ func (t *txn) applyLoss(l Loss) error {
 	next.Primary = l.Primary
 	t.setPartition(next)
 	return nil
-}
-
-// recoverPartition promotes an eligible replica. That replica holds every acknowledged write, because none
-// was acknowledged after it left the in-sync set (rule C5).
-func (t *txn) recoverPartition(c RecoverPartition) error {
-	cur, err := t.partitionInEpoch("recover", c.Partition, c.Epoch)
-	if err != nil {
-		return err
-	}
-
-	r, found := partition.FindReplica(cur.Eligible, c.Node)
-	if !found {
-		return fmt.Errorf("recover %v on node %q: %w; eligible are %v",
-			c.Partition, c.Node, ErrNotEligible, partition.NodeIDs(cur.Eligible))
-	}
-
-	next := reconfigure(cur, []partition.Replica{r}, r.Node)
-	t.applyOverride(cur, next, r, safeRecovery)
-	return nil
-}
-
-// unsafeRecoverPartition promotes the replica that the operator chose. Because of the new
-// lineage, all other replicas are copied again, and earlier ETags match nothing.
-func (t *txn) unsafeRecoverPartition(c UnsafeRecoverPartition) error {
-	cur, err := t.partitionInEpoch("unsafe recovery of", c.Partition, c.Epoch)
-	if err != nil {
-		return err
-	}
-	if !isNewLineage(cur, c.Lineage) {
-		return fmt.Errorf("unsafe recovery of %v: %w: lineage %d is not new", c.Partition, ErrInvalid, c.Lineage)
-	}
-
-	all := union(cur.Replicas, cur.Learners)
-	r, found := partition.FindReplica(all, c.Node)
-	if !found {
-		return fmt.Errorf("unsafe recovery of %v on node %q: %w", c.Partition, c.Node, ErrNoReplica)
-	}
-
-	next := partition.Configuration{
-		ID:        cur.ID,
-		Epoch:     cur.Epoch + 1,
-		Lineage:   c.Lineage,
-		Primary:   r.Node,
-		MinInSync: cur.MinInSync,
-		Replicas:  []partition.Replica{r},
-		Learners:  exclude(all, []partition.Replica{r}),
-	}
-	t.applyOverride(cur, next, r, unsafeRecovery)
-	t.restartRestore(c.Lineage)
-	return nil
-}
-
-// recoveryKind tells whether a recovery may lose acknowledged writes.
-type recoveryKind uint8
-
-const (
-	safeRecovery recoveryKind = iota
-	unsafeRecovery
-)
-
-// applyOverride sets the configuration of a recovered partition, and records the recovery as an Override. An ephemeral
-// cluster keeps no record, because its recoveries are automatic and the list would grow without limit.
-func (t *txn) applyOverride(
-	cur *partition.Configuration, next partition.Configuration, r partition.Replica, kind recoveryKind,
-) {
-	if !t.old.Settings.Ephemeral {
-		t.bookkeeping.Overrides = append(slices.Clip(t.bookkeeping.Overrides), Override{
-			Index:     t.index,
-			Unsafe:    kind == unsafeRecovery,
-			Partition: cur.ID,
-			Replica:   r,
-			Epoch:     next.Epoch,
-			Lineage:   next.Lineage,
-			Before:    *cur,
-		})
-	}
-
-	t.bookkeeping.markAdopted(cur.ID)
-	t.setPartition(next)
 }

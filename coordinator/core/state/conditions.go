@@ -97,8 +97,15 @@ func (c *Condition) Code() string {
 	return conditionEvents[c.Kind].code
 }
 
-// conditionEvents describes the events of each kind of condition. If end is empty, the condition ends silently.
-var conditionEvents = map[ConditionKind]struct{ kind, severity, code, end string }{
+// conditionDescription describes the events of one kind of condition.
+type conditionDescription struct {
+	kind     string // the Event.Kind of both events
+	severity string // the severity of the first event
+	code     string // the code of the matching finding, or ""
+	end      string // the text of the last event, or "" if the condition ends silently
+}
+
+var conditionEvents = map[ConditionKind]conditionDescription{
 	NodeDown:            {"node", severityWarning, "node-down", "Back: its heartbeats arrive"},
 	NodeSlow:            {"disk", severityWarning, "slow-node", "No longer delays writes"},
 	DiskFull:            {"disk", severityCritical, "disk-full", "The disk has free space again"},
@@ -135,13 +142,17 @@ func (m *Machine) EventState() EventState {
 
 // HasCapacityFor reports whether a condition of a kind could begin.
 func (s EventState) HasCapacityFor(kind ConditionKind) bool {
+	return hasCapacityFor(s.Conditions, kind)
+}
+
+func hasCapacityFor(active []Condition, kind ConditionKind) bool {
 	if kind != ProcessRejected {
 		return true
 	}
 
 	rejected := 0
-	for i := range s.Conditions {
-		if s.Conditions[i].Kind == ProcessRejected {
+	for i := range active {
+		if active[i].Kind == ProcessRejected {
 			rejected++
 		}
 	}
@@ -249,8 +260,7 @@ func (l *eventLog) activate(c Condition) (changed bool) {
 	}
 
 	_, isKnownKind := conditionEvents[c.Kind] // this binary cannot describe any other kind
-	hasCapacity := EventState{Conditions: l.Conditions}.HasCapacityFor(c.Kind)
-	if !isKnownKind || !hasCapacity {
+	if !isKnownKind || !hasCapacityFor(l.Conditions, c.Kind) {
 		return false
 	}
 	l.Conditions = slices.Insert(l.Conditions, i, c)

@@ -224,13 +224,22 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 		Stateless:      c.Stateless,
 		ClusterVersion: c.ClusterVersion,
 	}
-	if approved {
+
+	earlier, reported := frozen.report(n.ID)
+	switch {
+	case approved:
 		// As after a change of address, the recovery then uses these replicas only if no others remain.
 		r.AddressChanged = true
 		r.Approved = true
-	} else {
-		t.noteAddressChange(&r, c)
+	case t.mayPreviousRun(&n, c):
+		t.addUnsettled(c, addressHasChanged)
+		r.AddressChanged = true
+		r.Approved = t.isApproved(c)
+	case reported && earlier.Node.Store == n.Store:
+		r.AddressChanged = earlier.AddressChanged
+		r.Approved = earlier.Approved
 	}
+
 	frozen.setReport(r, t.index)
 	return nil
 }
@@ -279,30 +288,17 @@ func (t *txn) latestNode(id partition.NodeID) (*partition.Node, bool) {
 	return t.old.Node(id)
 }
 
-// noteAddressChange sets AddressChanged and Approved of a new report. If the node's earlier process may still be
-// running, it also lists the incarnation for an operator's approval.
-func (t *txn) noteAddressChange(r *RecoveryReport, c *RegisterNode) {
-	n := &r.Node
-	if earlier, reported := t.bookkeeping.Frozen.report(n.ID); reported && earlier.Node.Store == n.Store {
-		r.AddressChanged = earlier.AddressChanged
-		r.Approved = earlier.Approved
-	}
-
+// mayPreviousRun reports whether n replaces another incarnation of the same store, which may still be running.
+func (t *txn) mayPreviousRun(n *partition.Node, c *RegisterNode) bool {
 	previous, known := t.latestNode(n.ID)
 	isRestart := known && previous.Store == n.Store && previous.Incarnation() != n.Incarnation()
 	if !isRestart {
-		return
+		return false
 	}
 
 	// The leader names a SilentIncarnation only if it has no proof that the process has exited.
 	previousHasExited := n.SameAddress(previous) && c.SilentIncarnation != previous.Incarnation()
-	if previousHasExited {
-		return
-	}
-
-	r.AddressChanged = true
-	t.addUnsettled(c, addressHasChanged)
-	r.Approved = t.isApproved(c)
+	return !previousHasExited
 }
 
 // approveReports marks the reports of an incarnation that an operator has approved. The map

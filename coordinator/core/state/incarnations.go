@@ -159,12 +159,12 @@ func (t *txn) findOnlyReplica(node partition.NodeID, liveNodes []partition.NodeI
 func (t *txn) isApproved(c *RegisterNode) bool {
 	unsettled, ok := t.bookkeeping.unsettledIncarnation(c.Node.ID, c.Node.Store)
 	isApprovedAddress := ok && unsettled.AddressChanged && unsettled.Approved
-	return isApprovedAddress && unsettled.continues(c)
+	return isApprovedAddress && unsettled.isSameDirectory(c)
 }
 
-// continues reports whether a registration comes from the same data directory rather than from a copy of it. That
+// isSameDirectory reports whether a registration comes from the data directory of u rather than from a copy. That
 // is the case if it belongs to the unsettled incarnation, or to a successor that knows about it.
-func (u *UnsettledIncarnation) continues(c *RegisterNode) bool {
+func (u *UnsettledIncarnation) isSameDirectory(c *RegisterNode) bool {
 	return u.Incarnation == c.Node.Incarnation() || slices.Contains(c.LaterIncarnations, u.Incarnation)
 }
 
@@ -210,7 +210,7 @@ func (t *txn) addUnsettled(c *RegisterNode, cause unsettledCause) (highest uint6
 // inherit carries over what still holds from the earlier entry of the same store. c is the registration of u.
 func (u *UnsettledIncarnation) inherit(earlier *UnsettledIncarnation, c *RegisterNode) {
 	u.HighestIncarnation = max(u.HighestIncarnation, earlier.HighestIncarnation)
-	sameDirectory := earlier.continues(c)
+	sameDirectory := earlier.isSameDirectory(c)
 
 	// A retried registration comes from the same address, so it inherits the earlier change of address.
 	if !u.Conflicting && earlier.AddressChanged && sameDirectory {
@@ -285,7 +285,7 @@ func (t *txn) acceptIncarnation(c AcceptIncarnation) error {
 // adoptDirectory puts the incarnation that a data directory names as accepted into the map, in
 // place of the incarnation from the conflicting history.
 func (t *txn) adoptDirectory(unsettled *UnsettledIncarnation) {
-	n := partition.Node{ID: unsettled.Node, PeerAddr: unsettled.PeerAddr, Weight: 1}
+	n := partition.Node{ID: unsettled.Node, PeerAddr: unsettled.PeerAddr, Weight: partition.DefaultWeight}
 	known, exists := t.old.Node(unsettled.Node)
 	if exists {
 		n = *known

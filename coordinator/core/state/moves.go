@@ -192,23 +192,12 @@ func (t *txn) completeMove(c *partition.Configuration, move partition.Move) erro
 	return nil
 }
 
-// completeMoveWith completes a move as part of the change that removes its outgoing replica from the in-sync set.
-// Making that replica a learner first would take two epochs in quick succession, and a primary that missed the first
-// of them would have to take over again (rule C6).
-func (t *txn) completeMoveWith(cur, next *partition.Configuration) {
-	move, moving := t.move(cur.ID)
-	if !moving || move.From == "" {
-		return
-	}
-
-	removesOutgoing := cur.InSync(move.From) && !next.InSync(move.From)
+// completesMove reports whether the change from cur to next removes a move's outgoing replica from the in-sync set,
+// and leaves nothing else for the move to do.
+func completesMove(cur, next *partition.Configuration, move *partition.Move) bool {
+	removesOutgoing := move.From != "" && cur.InSync(move.From) && !next.InSync(move.From)
 	isIncomingReady := move.To == "" || next.InSync(move.To)
-	if !removesOutgoing || !isIncomingReady || len(next.Replicas) < next.MinInSync {
-		return
-	}
-
-	next.Learners = exclude(next.Learners, []partition.Replica{{Node: move.From}})
-	t.deleteMove(cur.ID)
+	return removesOutgoing && isIncomingReady && len(next.Replicas) >= next.MinInSync
 }
 
 func (t *txn) setRebalance(c SetRebalance) error {

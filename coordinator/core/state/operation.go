@@ -105,13 +105,13 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 // applyStep applies a step of an operation that is new or unfinished, and returns the operation's updated record.
 func (m *Machine) applyStep(index uint64, c *AdminCommand, operation OperationRecord) OperationRecord {
 	operation.Unfinished = c.Unfinished
-	operation.Rejected = truncate(c.Rejected)
+	operation.Rejected = truncateOperationText(c.Rejected)
 	operation.Node = c.Node
-	operation.Note = truncate(c.Note)
+	operation.Note = truncateOperationText(c.Note)
 	if c.Command != nil && c.Rejected == "" {
 		if r := m.apply(index, c.Command, c.Operator); r.Err != nil {
 			operation.Unfinished = false
-			operation.Rejected = truncate(r.Err.Error())
+			operation.Rejected = truncateOperationText(r.Err.Error())
 		}
 	}
 
@@ -121,7 +121,7 @@ func (m *Machine) applyStep(index uint64, c *AdminCommand, operation OperationRe
 	}
 	if c.Event != "" {
 		recorder := eventRecorder{eventLog: &m.bookkeeping.Events, operator: c.Operator}
-		recorder.emit(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncate(c.Event)})
+		recorder.emit(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncateOperationText(c.Event)})
 	}
 
 	operation.describeMap(m.Map(), c)
@@ -142,8 +142,8 @@ func (o *OperationRecord) describeMap(after *partition.Map, c *AdminCommand) {
 	}
 }
 
-// truncate cuts a text to maxOperationText bytes without leaving half a character.
-func truncate(text string) string {
+// truncateOperationText cuts a text to maxOperationText bytes without leaving half a character.
+func truncateOperationText(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxOperationText)], "")
 }
 

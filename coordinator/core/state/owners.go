@@ -113,7 +113,7 @@ func (t *txn) revokeMovedOwners(next *partition.Map) {
 		id := partition.ID(i)
 		o := t.owner(id)
 		isActive := !o.IsZero() && !o.Revoked
-		if isActive && !isPrimary(next, id, &o.Session) {
+		if isActive && !isSessionOfPrimary(next, id, &o.Session) {
 			t.revokeOwner(id)
 		}
 	}
@@ -122,11 +122,11 @@ func (t *txn) revokeMovedOwners(next *partition.Map) {
 // canAcquire reports whether a session may become the owner of a partition: its incarnation is
 // the partition's primary, and the partition has no owner.
 func (t *txn) canAcquire(id partition.ID, s *partition.OwnerSession) bool {
-	return isPrimary(t.old, id, s) && t.owner(id).IsZero()
+	return isSessionOfPrimary(t.old, id, s) && t.owner(id).IsZero()
 }
 
-// isPrimary reports whether the session belongs to the current incarnation of the partition's primary.
-func isPrimary(m *partition.Map, id partition.ID, s *partition.OwnerSession) bool {
+// isSessionOfPrimary reports whether the session belongs to the current incarnation of the partition's primary.
+func isSessionOfPrimary(m *partition.Map, id partition.ID, s *partition.OwnerSession) bool {
 	p, placed := m.Partition(id)
 	if !placed || p.Primary != s.Node {
 		return false

@@ -130,29 +130,6 @@ func (t *txn) installRecoveredMap(next *partition.Map, version uint64, policy *a
 	t.bookkeeping.supersedePolicy()
 }
 
-// newRecoveryPlanner returns a planner that uses the reports of all nodes that are neither lost nor revoked.
-func newRecoveryPlanner(t *txn, lostNodes []partition.NodeID) *recoveryPlanner {
-	v := &recoveryPlanner{
-		txn:        t,
-		reportOf:   map[partition.NodeID]*RecoveryReport{},
-		lostNodes:  map[partition.NodeID]bool{},
-		unapproved: map[partition.NodeID]bool{},
-	}
-	for _, id := range lostNodes {
-		v.lostNodes[id] = true
-	}
-	for i := range t.bookkeeping.Frozen.Reports {
-		if r := &t.bookkeeping.Frozen.Reports[i]; v.trusts(r.Node.ID) {
-			v.reports = append(v.reports, r)
-			v.reportOf[r.Node.ID] = r
-		}
-	}
-
-	v.newSettings = v.planSettings()
-	v.lowestSetting = v.lowestMinInSync()
-	return v
-}
-
 // planRecovery computes the new map from the reports.
 func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 	frozen := &t.bookkeeping.Frozen
@@ -177,50 +154,4 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 
 	plan.Partitions, plan.UnapprovedNodes = planner.planPartitions(sources)
 	return plan, nil
-}
-
-// planPartitions returns the recovery of each partition, and the nodes that an operator must approve first.
-func (v *recoveryPlanner) planPartitions(
-	sources []partitionSource,
-) (recovered []RecoveredPartition, unapproved []partition.NodeID) {
-	recovered = slices.Grow(recovered, len(sources))
-	primaries := map[partition.NodeID]int{}
-	for i, source := range sources {
-		recovery := RecoveredPartition{Source: *source.configuration}
-		if cur, placed := v.old.Partition(partition.ID(i)); placed {
-			recovery.Before = *cur
-		}
-		recovery.After, recovery.MayLose = v.planPartition(source, primaries)
-		primaries[recovery.After.Primary]++
-		recovered = append(recovered, recovery)
-	}
-	return recovered, slices.Sorted(maps.Keys(v.unapproved))
-}
-
-// A node may have moved to another address while the map was frozen, and its earlier process may still be running at
-// the old address with the original data directory. As in a normal registration, such a node copies its data from
-// other in-sync replicas. If there are none, an operator must approve its directory.
-
-// hasNewAddress reports whether the replica's node has changed its address, so that an earlier incarnation may still
-// run at the old one.
-func (v *recoveryPlanner) hasNewAddress(replica partition.Replica) bool {
-	r, reported := v.report(replica.Node)
-	return reported && r.AddressChanged
-}
-
-// requireApproval handles a partition whose only remaining replicas are at new addresses. It returns those that an
-// operator has approved. If there are none, it adds all their nodes to v.unapproved, which blocks the recovery.
-func (v *recoveryPlanner) requireApproval(atNewAddress []partition.Replica) (approved []partition.Replica) {
-	for _, replica := range atNewAddress {
-		if report, reported := v.report(replica.Node); reported && report.Approved {
-			approved = append(approved, replica)
-		}
-	}
-
-	if len(approved) == 0 {
-		for _, replica := range atNewAddress {
-			v.unapproved[replica.Node] = true
-		}
-	}
-	return approved
 }

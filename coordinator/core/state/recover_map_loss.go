@@ -58,7 +58,7 @@ func (v *recoveryPlanner) mayHaveLostWrites(s *partitionSource) bool {
 			v.addLostDisks(stored.Configuration, lost)
 		}
 	}
-	return len(lost) >= min(s.configuration.MinInSync, v.lowestSetting)
+	return len(lost) >= min(s.configuration.MinInSync, v.minInSyncFloor)
 }
 
 // addLostDisks adds the nodes of a configuration whose store was replaced, or whose replica is corrupt. A replica

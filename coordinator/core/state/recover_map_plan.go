@@ -28,11 +28,36 @@ type recoveryPlanner struct {
 	lostNodes map[partition.NodeID]bool // the nodes that the operator declared lost
 	reports   []*RecoveryReport         // the reports of the other nodes
 	// reportOf indexes the same reports by node, because a plan looks up several for each partition.
-	reportOf map[partition.NodeID]*RecoveryReport
-	// unapproved are the nodes that hold the only replicas of a partition, and have changed their address.
-	unapproved    map[partition.NodeID]bool
-	newSettings   partition.Settings // the settings of the recovered map
-	lowestSetting int                // the lowest min-in-sync that may have been set since the backup
+	reportOf       map[partition.NodeID]*RecoveryReport
+	newSettings    partition.Settings // the settings of the recovered map
+	minInSyncFloor int                // the lowest min-in-sync that may have been set since the backup
+
+	// unapproved collects the nodes that hold the only replicas of a partition, and have changed their address. It is
+	// the only field that changes during the planning: see requireApproval.
+	unapproved map[partition.NodeID]bool
+}
+
+// newRecoveryPlanner returns a planner that uses the reports of all nodes that are neither lost nor revoked.
+func newRecoveryPlanner(t *txn, lostNodes []partition.NodeID) *recoveryPlanner {
+	v := &recoveryPlanner{
+		txn:        t,
+		reportOf:   map[partition.NodeID]*RecoveryReport{},
+		lostNodes:  map[partition.NodeID]bool{},
+		unapproved: map[partition.NodeID]bool{},
+	}
+	for _, id := range lostNodes {
+		v.lostNodes[id] = true
+	}
+	for i := range t.bookkeeping.Frozen.Reports {
+		if r := &t.bookkeeping.Frozen.Reports[i]; v.trusts(r.Node.ID) {
+			v.reports = append(v.reports, r)
+			v.reportOf[r.Node.ID] = r
+		}
+	}
+
+	v.newSettings = v.planSettings()
+	v.minInSyncFloor = v.lowestMinInSync()
+	return v
 }
 
 // trusts reports whether a node's report is used. The report of a revoked node is not, as an attacker may have sent it.
@@ -213,6 +238,24 @@ func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.No
 	return out
 }
 
+// planPartitions returns the recovery of each partition, and the nodes that an operator must approve first.
+func (v *recoveryPlanner) planPartitions(
+	sources []partitionSource,
+) (recovered []RecoveredPartition, unapproved []partition.NodeID) {
+	recovered = slices.Grow(recovered, len(sources))
+	primaries := map[partition.NodeID]int{}
+	for i, source := range sources {
+		recovery := RecoveredPartition{Source: *source.configuration}
+		if cur, placed := v.old.Partition(partition.ID(i)); placed {
+			recovery.Before = *cur
+		}
+		recovery.After, recovery.MayLose = v.planPartition(source, primaries)
+		primaries[recovery.After.Primary]++
+		recovered = append(recovered, recovery)
+	}
+	return recovered, slices.Sorted(maps.Keys(v.unapproved))
+}
+
 // planPartition returns the partition's new configuration, and a description of the writes that may be lost. The
 // configuration is the source in a higher epoch, without lost replicas and without the incoming replica of a move.
 // primaries counts the primaries that were assigned to each node so far. Nodes that need an operator's approval are
@@ -315,52 +358,6 @@ func lastInSyncReplicas(c *partition.Configuration) []partition.Replica {
 		return c.Unavailable
 	}
 	return c.Replicas
-}
-
-// hasSurvived reports whether a replica that is in sync or eligible in the source still exists. Its node must
-// have reported the same store, and a replica of the same lineage that was in sync or eligible in the configuration
-// it last adopted. A stateless application reports its replicas while it runs, but none after a restart.
-func (v *recoveryPlanner) hasSurvived(source *partition.Configuration, replica partition.Replica) bool {
-	report, reported := v.report(replica.Node)
-	if !reported || report.Node.Store != replica.Store {
-		return false
-	}
-
-	stored, ok := report.replica(source.ID)
-	if !ok || stored.IsLost() {
-		return false
-	}
-	if stored.Lineage != source.Lineage {
-		// An unsafe recovery may have chosen the replica, whose node has not learned of that yet.
-		return len(source.Replicas) == 1 && source.InSync(replica.Node) && stored.Epoch < source.Epoch
-	}
-
-	// A replica that was lost after the backup may have returned as a learner, whose copy can be incomplete.
-	adopted := stored.Configuration
-	return adopted != nil && (adopted.Equal(source) || isInSyncOrEligible(adopted, replica.Node))
-}
-
-// isUpToDate reports whether a replica of the source still exists, and shows no sign of being an earlier copy.
-func (v *recoveryPlanner) isUpToDate(source *partition.Configuration, replica partition.Replica) bool {
-	return v.hasSurvived(source, replica) && !v.isOutdated(source, replica)
-}
-
-// isOutdated reports whether the replica has not adopted the source, while another in-sync replica
-// has. Its data directory may have been restored from an earlier copy.
-func (v *recoveryPlanner) isOutdated(source *partition.Configuration, replica partition.Replica) bool {
-	return !v.hasAdopted(source, replica) && slices.ContainsFunc(source.Replicas, func(other partition.Replica) bool {
-		return v.hasSurvived(source, other) && v.hasAdopted(source, other)
-	})
-}
-
-// hasAdopted reports whether the replica's node has adopted exactly this configuration.
-func (v *recoveryPlanner) hasAdopted(source *partition.Configuration, replica partition.Replica) bool {
-	report, reported := v.report(replica.Node)
-	if !reported {
-		return false
-	}
-	stored, ok := report.replica(source.ID)
-	return ok && stored.Configuration != nil && stored.Configuration.Equal(source)
 }
 
 // isInSyncOrEligible reports whether the node's replica is in sync or eligible in the configuration.

@@ -225,87 +225,89 @@ type nodeUpdate struct {
 	liveNodes []partition.NodeID
 	// previousMayRun means that the earlier incarnation was only found silent, so it may still be running.
 	previousMayRun bool
-	lostReplicas   []PartitionResult
+
+	// lostReplicas is the result of restartReplicas: the replicas that the map relied on, but that the node has lost.
+	lostReplicas []PartitionResult
 }
 
 // isOtherLiveNode reports whether the node may become primary in place of the updated one.
-func (b *nodeUpdate) isOtherLiveNode(id partition.NodeID) bool {
-	return id != b.node.ID && slices.Contains(b.liveNodes, id)
+func (u *nodeUpdate) isOtherLiveNode(id partition.NodeID) bool {
+	return id != u.node.ID && slices.Contains(u.liveNodes, id)
 }
 
 // replaceStore makes the node a learner of all its partitions, on its new store.
-func (b *nodeUpdate) replaceStore() { b.loseReplicas(b.node.Store) }
+func (u *nodeUpdate) replaceStore() { u.loseReplicas(u.node.Store) }
 
 // removeStore removes the node from all its partitions.
-func (b *nodeUpdate) removeStore() { b.loseReplicas(partition.NoStore) }
+func (u *nodeUpdate) removeStore() { u.loseReplicas(partition.NoStore) }
 
 // loseReplicas treats all replicas of the node as lost. They become learners on newStore, unless it is NoStore.
-func (b *nodeUpdate) loseReplicas(newStore partition.StoreID) {
-	for i := range b.old.Partitions {
-		cur := &b.old.Partitions[i]
-		if !cur.Contains(b.node.ID) {
+func (u *nodeUpdate) loseReplicas(newStore partition.StoreID) {
+	for i := range u.old.Partitions {
+		cur := &u.old.Partitions[i]
+		if !cur.Contains(u.node.ID) {
 			continue
 		}
-		if next, returned := b.returnedStore(cur); returned {
-			b.setPartition(next)
+		if next, returned := u.readmitStore(cur); returned {
+			u.setPartition(next)
 			continue
 		}
 
-		next := b.choosePrimary(loseReplica(cur, b.node.ID, newStore))
-		if hasNoReplica(&next) && !b.old.Settings.Ephemeral {
-			next.Learners = b.emptyLearner(next.ID)
+		next := u.withPrimary(loseReplica(cur, u.node.ID, newStore))
+		if hasNoReplica(&next) && !u.old.Settings.Ephemeral {
+			next.Learners = u.emptyLearner(next.ID)
 		}
-		b.setPartition(next)
+		u.setPartition(next)
 	}
 }
 
 // restartReplicas raises the epoch of all partitions that list the node.
-func (b *nodeUpdate) restartReplicas() {
-	for i := range b.old.Partitions {
-		cur := &b.old.Partitions[i]
-		if !cur.Contains(b.node.ID) {
+func (u *nodeUpdate) restartReplicas() {
+	for i := range u.old.Partitions {
+		cur := &u.old.Partitions[i]
+		if !cur.Contains(u.node.ID) {
 			continue
 		}
-		b.setPartition(b.restartReplica(cur))
+		u.setPartition(u.restartReplica(cur))
 	}
 }
 
 // restartReplica returns the partition's next configuration after a restart of the node. If the map relies on the
 // replica, it also records the outcome: a usable one marks the partition as adopted, and a lost one joins lostReplicas.
-func (b *nodeUpdate) restartReplica(cur *partition.Configuration) partition.Configuration {
-	if next, returned := b.returnedStore(cur); returned {
+func (u *nodeUpdate) restartReplica(cur *partition.Configuration) partition.Configuration {
+	if next, returned := u.readmitStore(cur); returned {
 		return next
 	}
 
-	replica, reported := b.replicas[cur.ID]
-	self := partition.Replica{Node: b.node.ID, Store: b.node.Store}
-	usable := reported && !replica.IsLost() && b.bookkeeping.continuesLineage(cur, self, &replica)
-	isReliedOn := isInSyncOrEligible(cur, b.node.ID)
+	replica, reported := u.replicas[cur.ID]
+	self := partition.Replica{Node: u.node.ID, Store: u.node.Store}
+	usable := reported && !replica.IsLost() && u.bookkeeping.continuesLineage(cur, self, &replica)
+	isReliedOn := isInSyncOrEligible(cur, u.node.ID)
 	switch {
 	case isReliedOn && usable:
-		b.bookkeeping.markAdopted(cur.ID)
-	case isReliedOn && (reported || !b.bookkeeping.mayLackReplica(cur.ID, b.node.ID, b.node.Store)):
+		u.bookkeeping.markAdopted(cur.ID)
+	case isReliedOn && (reported || !u.bookkeeping.mayLackReplica(cur.ID, u.node.ID, u.node.Store)):
 		// The replica is unusable, or it is missing although the node must have written it.
 		err := fmt.Errorf("register node %q, %v: %w, or a corrupt one, "+
-			"where the map has it in sync or eligible: it is copied again", b.node.ID, cur.ID, ErrNoReplica)
-		b.lostReplicas = append(b.lostReplicas, PartitionResult{Partition: cur.ID, Err: err})
-		return b.choosePrimary(loseReplica(cur, b.node.ID, b.node.Store))
+			"where the map has it in sync or eligible: it is copied again", u.node.ID, cur.ID, ErrNoReplica)
+		u.lostReplicas = append(u.lostReplicas, PartitionResult{Partition: cur.ID, Err: err})
+		return u.withPrimary(loseReplica(cur, u.node.ID, u.node.Store))
 	}
 
 	// The directory may be an old copy, so the replica must catch up from another one before it counts again.
-	if b.previousMayRun && isReliedOn && b.hasLiveInSync(cur) {
-		return b.choosePrimary(b.demote(cur))
+	if u.previousMayRun && isReliedOn && u.hasLiveInSync(cur) {
+		return u.withPrimary(u.demote(cur))
 	}
-	return b.keepReplica(cur)
+	return u.keepReplica(cur)
 }
 
 // keepReplica returns the partition's next configuration with the restarted replica in its place. Another live node
 // takes over as primary if possible, because it can serve sooner.
-func (b *nodeUpdate) keepReplica(cur *partition.Configuration) partition.Configuration {
+func (u *nodeUpdate) keepReplica(cur *partition.Configuration) partition.Configuration {
 	next := *cur
 	next.Epoch++
-	if next.Primary == b.node.ID {
-		if successor := b.fewestPrimaries(next.Replicas, b.isOtherLiveNode); successor != "" {
+	if next.Primary == u.node.ID {
+		if successor := u.fewestPrimaries(next.Replicas, u.isOtherLiveNode); successor != "" {
 			next.Primary = successor
 		}
 	}
@@ -313,22 +315,22 @@ func (b *nodeUpdate) keepReplica(cur *partition.Configuration) partition.Configu
 }
 
 // demote returns the partition's next configuration with the node as a learner that is not eligible.
-func (b *nodeUpdate) demote(cur *partition.Configuration) partition.Configuration {
-	self := []partition.Replica{{Node: b.node.ID, Store: b.node.Store}}
+func (u *nodeUpdate) demote(cur *partition.Configuration) partition.Configuration {
+	self := []partition.Replica{{Node: u.node.ID, Store: u.node.Store}}
 	next := *cur
 	next.Epoch++
 	next.Replicas = exclude(cur.Replicas, self)
 	next.Eligible = exclude(cur.Eligible, self)
 	next.Learners = union(exclude(cur.Learners, self), self)
-	if next.Primary == b.node.ID {
+	if next.Primary == u.node.ID {
 		next.Primary = ""
 	}
 	return next
 }
 
 // hasLiveInSync reports whether another live node is in sync.
-func (b *nodeUpdate) hasLiveInSync(c *partition.Configuration) bool {
-	return slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return b.isOtherLiveNode(r.Node) })
+func (u *nodeUpdate) hasLiveInSync(c *partition.Configuration) bool {
+	return slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return u.isOtherLiveNode(r.Node) })
 }
 
 // hasOtherInSync reports whether another node is in sync, live or not.
@@ -336,30 +338,29 @@ func hasOtherInSync(c *partition.Configuration, node partition.NodeID) bool {
 	return slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return r.Node != node })
 }
 
-// choosePrimary sets the primary of a configuration that has none, if an in-sync replica is on
-// another live node.
-func (b *nodeUpdate) choosePrimary(c partition.Configuration) partition.Configuration {
+// withPrimary returns c with a primary, if c has none and an in-sync replica is on another live node.
+func (u *nodeUpdate) withPrimary(c partition.Configuration) partition.Configuration {
 	if c.Primary == "" {
-		c.Primary = b.fewestPrimaries(c.Replicas, b.isOtherLiveNode)
+		c.Primary = u.fewestPrimaries(c.Replicas, u.isOtherLiveNode)
 	}
 	return c
 }
 
-// returnedStore returns the partition's next configuration if the node registers with a store that held the last
+// readmitStore returns the partition's next configuration if the node registers with a store that held the last
 // in-sync replica and was believed lost. Nothing was committed in the meantime, so that replica becomes eligible
 // unless it has diverged, and the leader then promotes it.
 //
 // After RecoverMap, several replicas may be unavailable, and none of them is known to be the last. In that case the
 // replica only becomes a learner, which UnsafeRecoverPartition can choose.
-func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Configuration, bool) {
-	self := []partition.Replica{{Node: b.node.ID, Store: b.node.Store}}
-	last, unavailable := partition.FindReplica(cur.Unavailable, b.node.ID)
+func (u *nodeUpdate) readmitStore(cur *partition.Configuration) (partition.Configuration, bool) {
+	self := []partition.Replica{{Node: u.node.ID, Store: u.node.Store}}
+	last, unavailable := partition.FindReplica(cur.Unavailable, u.node.ID)
 	isAwaited := unavailable && last == self[0] && len(cur.Replicas) == 0
-	if !isAwaited || cur.IsEligible(b.node.ID) {
+	if !isAwaited || cur.IsEligible(u.node.ID) {
 		return partition.Configuration{}, false
 	}
 
-	replica, reported := b.replicas[cur.ID]
+	replica, reported := u.replicas[cur.ID]
 	holdsData := reported && !replica.IsLost() && replica.Epoch != 0
 	if !holdsData || replica.Lineage != cur.Lineage {
 		return partition.Configuration{}, false
@@ -368,7 +369,7 @@ func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Conf
 	next := *cur
 	next.Epoch++
 	next.Learners = union(exclude(cur.Learners, self), self)
-	isKnownLast := len(cur.Unavailable) == 1 && b.wasLastInSync(replica.Configuration)
+	isKnownLast := len(cur.Unavailable) == 1 && u.wasLastInSync(replica.Configuration)
 	if isKnownLast && replica.Mark != partition.Diverged {
 		next.Eligible = union(cur.Eligible, self)
 	}
@@ -377,59 +378,12 @@ func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Conf
 
 // wasLastInSync reports whether the node was in sync in the configuration that it last adopted, or had left the
 // in-sync set empty by shutting down. It also returns true if the node reports no configuration.
-func (b *nodeUpdate) wasLastInSync(adopted *partition.Configuration) bool {
-	if adopted == nil || adopted.InSync(b.node.ID) {
+func (u *nodeUpdate) wasLastInSync(adopted *partition.Configuration) bool {
+	if adopted == nil || adopted.InSync(u.node.ID) {
 		return true
 	}
-	hadResigned := len(adopted.Replicas) == 0 && adopted.IsEligible(b.node.ID)
-	return hadResigned && b.old.ClusterVersion >= partition.ClusterVersion3
-}
-
-// An operator may remove every node that holds a replica of a partition. Because UnsafeRecoverPartition requires a
-// learner, even an empty one, another node is then made a learner. An ephemeral cluster uses PlaceEmpty instead.
-
-// hasNoReplica reports whether the partition is left without any replica, including learners.
-func hasNoReplica(c *partition.Configuration) bool { return len(c.Replicas)+len(c.Learners) == 0 }
-
-// emptyLearner returns a learner on another active node, preferably a live one. It returns nil if
-// there is no such node, in which case the next node to register becomes the learner.
-func (b *nodeUpdate) emptyLearner(id partition.ID) []partition.Replica {
-	if learner := b.learnerAmong(id, b.isOtherLiveNode); learner != nil {
-		return learner
-	}
-	return b.learnerAmong(id, func(node partition.NodeID) bool { return node != b.node.ID })
-}
-
-// learnerAmong returns a learner on an active node that is allowed, or nil if there is none.
-func (b *nodeUpdate) learnerAmong(id partition.ID, allowed func(partition.NodeID) bool) []partition.Replica {
-	for i := range b.old.Nodes {
-		// Each partition begins its search at another node, which spreads the learners.
-		n := &b.old.Nodes[(int(id)+i)%len(b.old.Nodes)]
-		if n.Membership == partition.Active && allowed(n.ID) {
-			return []partition.Replica{{Node: n.ID, Store: n.Store}}
-		}
-	}
-	return nil
-}
-
-// addEmptyLearners makes the registering node a learner of the partitions without any replica.
-func (b *nodeUpdate) addEmptyLearners() {
-	if b.old.Settings.Ephemeral {
-		return
-	}
-
-	for i := range b.old.Partitions {
-		before := &b.old.Partitions[i]
-		c, _ := b.partition(before.ID)
-		if !hasNoReplica(c) {
-			continue
-		}
-
-		next := *c
-		next.Epoch = before.Epoch + 1 // a command raises an epoch only once
-		next.Learners = []partition.Replica{{Node: b.node.ID, Store: b.node.Store}}
-		b.setPartition(next)
-	}
+	hadResigned := len(adopted.Replicas) == 0 && adopted.IsEligible(u.node.ID)
+	return hadResigned && u.old.ClusterVersion >= partition.ClusterVersion3
 }
 
 // isInMap reports whether the map names exactly this store and incarnation of a node.
@@ -440,11 +394,11 @@ func isInMap(m *partition.Map, n *partition.Node) bool {
 
 // demoteReplicas turns the node's replicas into learners wherever another node is in sync, because what the map
 // knows about them comes from the conflicting history.
-func (b *nodeUpdate) demoteReplicas() {
-	for i := range b.old.Partitions {
-		cur := &b.old.Partitions[i]
-		if isInSyncOrEligible(cur, b.node.ID) && hasOtherInSync(cur, b.node.ID) {
-			b.setPartition(b.choosePrimary(b.demote(cur)))
+func (u *nodeUpdate) demoteReplicas() {
+	for i := range u.old.Partitions {
+		cur := &u.old.Partitions[i]
+		if isInSyncOrEligible(cur, u.node.ID) && hasOtherInSync(cur, u.node.ID) {
+			u.setPartition(u.withPrimary(u.demote(cur)))
 		}
 	}
 }
