@@ -196,9 +196,14 @@ func operationReply(
 // recordedReply builds the reply to a command whose outcome is recorded. It calls body only if the command was applied.
 func recordedReply(op *operation, recorded state.OperationRecord, body func(state.OperationRecord) any) protocol.Reply {
 	if recorded.Rejected != "" {
-		return protocol.Reply{Code: protocol.Rejected, Text: op.name + ": " + recorded.Rejected}
+		return rejectedReply(op, recorded.Rejected)
 	}
 	return okReply(recorded.Version, body(recorded))
+}
+
+// rejectedReply returns the reply to a command whose rejection is recorded.
+func rejectedReply(op *operation, reason string) protocol.Reply {
+	return protocol.Reply{Code: protocol.Rejected, Text: op.name + ": " + reason}
 }
 
 // failureReply returns the reply to a command or a preview that has failed without being recorded.

@@ -23,6 +23,14 @@ import (
 // maxKeySize is the longest key in bytes, as on the data nodes.
 const maxKeySize = 1024
 
+// cachedResponses are the responses that are expensive to compute for a large map. Their keys are weak pointers, so
+// that a cache does not keep an old map in memory.
+type cachedResponses struct {
+	partitions httpguard.ResponseCache[weak.Pointer[partition.Map]]
+	plan       httpguard.ResponseCache[planKey]
+	planCount  planCount
+}
+
 func (s *Server) getPartitions(w http.ResponseWriter, _ *http.Request) {
 	m := s.FSM.Map()
 	body := s.responses.partitions.Get(weak.Make(m), func() []byte {
@@ -51,7 +59,9 @@ func (s *Server) getPartition(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.nodes(s.FSM.Map())) }
+func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) {
+	writeJSON(w, s.describeNodes(s.FSM.Map()))
+}
 
 // nodeStates returns a function that looks up a node's state, in the form that mapjson.NodesOf takes.
 func nodeStates(health nodeHealth) func(partition.NodeID) string {
@@ -74,8 +84,8 @@ func stateReasons(health nodeHealth) map[partition.NodeID]mapjson.StateReason {
 	return reasons
 }
 
-// nodes describes the nodes of a map, with the details that only the failure detector knows.
-func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
+// describeNodes describes the nodes of a map, with the details that only the failure detector knows.
+func (s *Server) describeNodes(m *partition.Map) mapjson.Nodes {
 	health := s.Detector.Health(m)
 	nodes := mapjson.NodesOf(m, nodeStates(health))
 	reasons := stateReasons(health)
@@ -108,11 +118,11 @@ func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
 }
 
 func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, s.cluster(s.FSM.Map()))
+	writeJSON(w, s.describeCluster(s.FSM.Map()))
 }
 
-// cluster describes the coordinators and the cluster as a whole, in this coordinator's view.
-func (s *Server) cluster(m *partition.Map) mapjson.Cluster {
+// describeCluster describes the coordinators and the cluster as a whole, in this coordinator's view.
+func (s *Server) describeCluster(m *partition.Map) mapjson.Cluster {
 	cluster := mapjson.ClusterOf(m, s.Member.Leader(), s.Member.Coordinators())
 	for _, n := range s.Member.Discovery().ForeignCallers() {
 		cluster.ForeignNodes = append(cluster.ForeignNodes, mapjson.ForeignNode(n))
@@ -181,14 +191,6 @@ type overridesJSON struct {
 // getOverrides returns the recoveries that operators have made, and the incarnations that await an operator's decision.
 func (s *Server) getOverrides(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, overridesJSON{Overrides: s.FSM.Overrides(), Unsettled: s.FSM.Unsettled()})
-}
-
-// cachedResponses are the responses that are expensive to compute for a large map. Their keys are weak pointers, so
-// that a cache does not keep an old map in memory.
-type cachedResponses struct {
-	partitions httpguard.ResponseCache[weak.Pointer[partition.Map]]
-	plan       httpguard.ResponseCache[planKey]
-	planCount  planCount
 }
 
 // getSettings returns the cluster's settings, and counts the partitions that do not comply with them yet.

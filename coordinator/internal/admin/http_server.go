@@ -72,10 +72,10 @@ type Server struct {
 	ServerConfig
 	log *slog.Logger
 
-	responses cachedResponses
-	status    *status.Gatherer
-	keys      *keyRefresher
-	rejection atomic.Pointer[rejectedConnection] // the last rejected connection, or nil
+	responses    cachedResponses
+	status       *status.Gatherer
+	keys         *keyRefresher
+	lastRejected atomic.Pointer[rejectedConnection] // nil until a connection exceeds the limit
 
 	// Listen sets the fields below, if an address is configured.
 	addr     string
@@ -102,6 +102,10 @@ const (
 	readHeaderTimeout = 5 * time.Second
 	readTimeout       = 10 * time.Second
 	writeTimeout      = protocol.MaxRequestTimeout + 5*time.Second
+	shutdownTimeout   = time.Second
+
+	// limitReportedFor is how long ReachedConnectionLimit reports a rejected connection.
+	limitReportedFor = time.Minute
 
 	// Responses that clients are still reading may use the process's memory limit divided by responseMemoryShare, or
 	// defaultResponseMemory bytes if there is no limit.
@@ -133,7 +137,7 @@ func (s *Server) Listen() error {
 	limited.EvictsAnonymous = s.isAuthorizing()
 	limited.OnRejected = func() {
 		s.Metrics.ConnectionsRejected.Inc()
-		s.rejection.Store(&rejectedConnection{at: s.Scope.Now(), limit: limited.Limit()})
+		s.lastRejected.Store(&rejectedConnection{at: s.Scope.Now(), limit: limited.Limit()})
 	}
 
 	const hasConsole = true
@@ -157,9 +161,9 @@ type rejectedConnection struct {
 	limit int           // the maximum number of connections at that time
 }
 
-// ReachedConnectionLimit returns the limit if the server has rejected a connection in the last minute, or else 0.
+// ReachedConnectionLimit returns the limit if the server has recently rejected a connection, or else 0.
 func (s *Server) ReachedConnectionLimit() int {
-	if r := s.rejection.Load(); r != nil && s.Scope.Now()-r.at < time.Minute {
+	if r := s.lastRejected.Load(); r != nil && s.Scope.Now()-r.at < limitReportedFor {
 		return r.limit
 	}
 	return 0
@@ -189,9 +193,9 @@ func (s *Server) Addr() string { return s.addr }
 // AdvertisedAddr returns the HTTP address that others use, or "".
 func (s *Server) AdvertisedAddr() string { return cmp.Or(s.AdvertiseAddr, s.addr) }
 
-// close gives in-flight requests one second to finish.
+// close stops the server. Requests that are in flight may take shutdownTimeout to finish.
 func (s *Server) close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
 
 	// The errors are ignored, because requests that were cut off are not a failure of the coordinator.

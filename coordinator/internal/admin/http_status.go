@@ -37,7 +37,7 @@ func (s *Server) localStatus() (status.Local, error) {
 	health := s.Detector.Health(m)
 	return status.Local{
 		Map:          m,
-		Cluster:      s.cluster(m),
+		Cluster:      s.describeCluster(m),
 		NodeState:    nodeStates(health),
 		NodeReasons:  stateReasons(health),
 		LeaderAt:     s.Member.LeaderAt(),
@@ -51,8 +51,8 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 	r := &status.CoordinatorReport{
 		ID:           s.ID,
 		Machine:      s.Machine,
-		Cluster:      s.cluster(m),
-		Nodes:        s.nodes(m).Nodes,
+		Cluster:      s.describeCluster(m),
+		Nodes:        s.describeNodes(m).Nodes,
 		Moves:        s.moves(m),
 		ReplaceAfter: mapjson.Seconds(cmp.Or(s.ReplaceAfter, rebalance.DefaultReplaceAfter)),
 		Unsettled:    s.FSM.Unsettled(),

@@ -15,15 +15,15 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
-	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
 const (
 	// storePolicyTimeout is how long a change to the RBAC policy waits for the nodes to store it.
 	storePolicyTimeout = 5 * time.Second
-	// maxReplyMargin limits the part of a request's time that is reserved for sending the reply.
-	maxReplyMargin = 500 * time.Millisecond
+	// A request reserves its remaining time divided by replyMarginDivisor for the reply, up to maxReplyMargin.
+	replyMarginDivisor = 5
+	maxReplyMargin     = 500 * time.Millisecond
 )
 
 // errAuthorizationOff prevents an unauthenticated caller from granting itself permissions that would take effect once
@@ -43,11 +43,13 @@ func (c *Commands) changePolicy(ctx context.Context, req protocol.ChangeRBACPoli
 	if err == nil && !found {
 		recorded, err = c.applyPolicyChange(ctx, &op, &req)
 	}
-	if errors.Is(err, access.ErrUnknownRole) {
+	switch {
+	case errors.Is(err, access.ErrUnknownRole):
 		return failureReply(&op, protocol.UnknownRole, err)
-	}
-	if err != nil || recorded.Rejected != "" {
-		return operationReply(&op, recorded, err, nil /* body */)
+	case err != nil:
+		return raftgroup.ErrorReply(op.name, err)
+	case recorded.Rejected != "":
+		return rejectedReply(&op, recorded.Rejected)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, timeToStorePolicy(ctx))
@@ -68,7 +70,7 @@ func (c *Commands) changePolicy(ctx context.Context, req protocol.ChangeRBACPoli
 // time. The margin for the reply shrinks with the time left, or else a short request would not wait at all.
 func timeToStorePolicy(ctx context.Context) time.Duration {
 	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
-	replyMargin := min(left/5, maxReplyMargin)
+	replyMargin := min(left/replyMarginDivisor, maxReplyMargin)
 	return min(storePolicyTimeout, left-replyMargin)
 }
 
@@ -154,8 +156,9 @@ func (c *Commands) applyPolicyChange(
 	if err := c.checkRevocation(change); err != nil {
 		return c.recordRejection(ctx, op, err)
 	}
+
 	maxSize := state.MaxPolicySize(c.FSM.Map().ClusterVersion)
-	appliedAt, err := current.Admit(change, c.timeForDroppingTokens(current, now), maxSize)
+	expiryCutoff, err := current.Admit(change, c.timeForDroppingTokens(current, now), maxSize)
 	if errors.Is(err, access.ErrUnknownRole) {
 		return state.OperationRecord{}, err
 	}
@@ -164,7 +167,7 @@ func (c *Commands) applyPolicyChange(
 	}
 
 	// The state machine cannot draw random numbers, so each change offers a signing key in case there is none yet.
-	command := state.ChangeRBACPolicy{Change: change, Time: appliedAt}
+	command := state.ChangeRBACPolicy{Change: change, Time: expiryCutoff}
 	_, _ = rand.Read(command.SigningKey[:]) // rand.Read never fails
 	return c.applyOperation(ctx, op, state.AdminCommand{Command: command})
 }
@@ -243,55 +246,4 @@ func withTimes(change access.Change, now access.Time, ttl time.Duration) access.
 		return change
 	}
 	return change
-}
-
-// policyChangeName names a change as the command line does.
-func policyChangeName(change access.Change) string {
-	switch change := change.(type) {
-	case access.SetUser:
-		return "user set " + change.User.Name
-	case access.DeleteUser:
-		return "user delete " + change.Name
-	case access.CreateToken:
-		return "token create " + change.Token.ID
-	case access.RevokeToken:
-		return "token revoke " + change.ID
-	case access.SetRole:
-		return "role set " + change.Role.Name
-	case access.DeleteRole:
-		return "role delete " + change.Name
-	case access.SetIssuer:
-		return "issuer set " + change.Issuer.Name
-	case access.DeleteIssuer:
-		return "issuer delete " + change.Name
-	case access.RefreshKeys:
-		return "refresh the keys of " + change.Issuer.Name
-	case access.RevokeCertificate:
-		return "cert revoke " + access.CertificateSubject(change.Revocation.Subject).String()
-	case access.UnrevokeCertificate:
-		return "cert unrevoke " + access.CertificateSubject(change.Subject).String()
-	}
-	return fmt.Sprintf("%T", change)
-}
-
-// policyWarnings returns warnings about effects that the operator may not intend.
-func policyWarnings(change access.Change) (warnings []string) {
-	set, ok := change.(access.SetRole)
-	if !ok {
-		return nil
-	}
-
-	for _, g := range set.Role.Grants {
-		switch {
-		case g.IsVoid():
-			warnings = append(warnings, fmt.Sprintf(
-				"the prefix %q opens no key; name one database from 0 to 15, as in %q",
-				g.Prefix, database.Number(1).Label()))
-		case g.IsOpenEnded():
-			warnings = append(warnings, fmt.Sprintf(
-				"the prefix %q also opens %q; end it with a separator, as in %q",
-				g.Prefix, g.Prefix+"0", g.Prefix+"/"))
-		}
-	}
-	return warnings
 }
