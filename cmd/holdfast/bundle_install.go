@@ -196,7 +196,7 @@ func (c *bundleInstallCommand) start(ctx context.Context, t *terminal, config bu
 			err, journalctlLine)
 	}
 	fmt.Fprintf(t.out, "Started %s.\n\n", strings.Join(units, " and "))
-	return c.showCluster(ctx, t, cluster, config.CoordinatorURLs())
+	return c.waitAndReport(ctx, t, cluster, config.CoordinatorURLs())
 }
 
 // waitStarted waits until all servers have started, for up to --timeout in total.
@@ -211,13 +211,13 @@ func (c *bundleInstallCommand) waitStarted(ctx context.Context, servers []*admin
 	return nil
 }
 
-// showCluster prints what the cluster is still waiting for, or otherwise its status. Installing the last machine
-// therefore shows whether the whole cluster works.
-func (c *bundleInstallCommand) showCluster(
+// waitAndReport waits for a healthy cluster, and prints its status or what the operator must do first. Installing the
+// last machine therefore shows whether the whole cluster works.
+func (c *bundleInstallCommand) waitAndReport(
 	ctx context.Context, t *terminal, cluster *admin.Client, coordinators []string,
 ) error {
 	// Only the pauses use the timeout, so that it never cuts off the request whose result is shown.
-	waiting, cancel := context.WithTimeout(ctx, c.Timeout)
+	pauseCtx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	for {
 		if obstacle := findObstacle(ctx, cluster, coordinators); obstacle != "" {
@@ -227,7 +227,7 @@ func (c *bundleInstallCommand) showCluster(
 
 		s, err := cluster.Status(ctx)
 		isHealthy := err == nil && !s.IsDegraded()
-		if !isHealthy && wait.Sleep(waiting, pollInterval) {
+		if !isHealthy && wait.Sleep(pauseCtx, pollInterval) {
 			continue
 		}
 

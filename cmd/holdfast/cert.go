@@ -36,21 +36,21 @@ type certCreateCACommand struct {
 
 // Run creates a CA.
 func (c *certCreateCACommand) Run(t *terminal) error {
-	key := filepath.Join(string(c.CertsDir), certs.CAKeyFile)
-	if _, err := ca.Create(key, c.ClusterName, cmp.Or(c.Lifetime, ca.DefaultLifetime)); err != nil {
+	keyPath := filepath.Join(string(c.CertsDir), certs.CAKeyFile)
+	if _, err := ca.Create(keyPath, c.ClusterName, cmp.Or(c.Lifetime, ca.DefaultLifetime)); err != nil {
 		return usageError(err)
 	}
 
 	_, err := fmt.Fprintf(t.out,
 		"Created %s and %s. Anyone with the key can add nodes to the cluster: keep it off the servers.\n",
-		filepath.Join(string(c.CertsDir), certs.CAFile), key)
+		filepath.Join(string(c.CertsDir), certs.CAFile), keyPath)
 	return err
 }
 
 // certFlags are the flags of the commands that sign a certificate.
 type certFlags struct {
 	CertsDir    directory     `required:"" env:"-" placeholder:"DIR" help:"Directory for the certificate, its key and ca.crt. It is created if it does not exist."`
-	CAKey       directory     `name:"ca-key" env:"-" placeholder:"FILE" computed:"ca.key in --certs-dir, or that of the user's cluster" help:"Key of the CA. Its certificate must be in ca.crt beside it, or in --certs-dir."`
+	CAKey       filePath      `name:"ca-key" env:"-" placeholder:"FILE" computed:"ca.key in --certs-dir, or that of the user's cluster" help:"Key of the CA. Its certificate must be in ca.crt beside it, or in --certs-dir."`
 	ClusterName string        `placeholder:"NAME" computed:"the name in the CA's certificate" help:"Name of the cluster."`
 	Lifetime    time.Duration `env:"-" placeholder:"DURATION" computed:"5 years" help:"Time after which the certificate expires."`
 	Overwrite   bool          `env:"-" help:"Replace the certificate that is in --certs-dir. A running server loads the new one within 10 seconds."`
@@ -59,11 +59,11 @@ type certFlags struct {
 // create signs a certificate and writes it.
 func (f certFlags) create(t *terminal, role certs.Role, name string, hosts []string) error {
 	dir := string(f.CertsDir)
-	key, err := f.caKey(t)
+	keyPath, err := f.caKeyPath(t)
 	if err != nil {
 		return usageError(err)
 	}
-	authority, err := ca.Open(key, dir)
+	authority, err := ca.Open(keyPath, dir)
 	if err != nil {
 		return usageError(err)
 	}
@@ -77,9 +77,9 @@ func (f certFlags) create(t *terminal, role certs.Role, name string, hosts []str
 	return err
 }
 
-// caKey returns the path of the signing key: --ca-key, the key in --certs-dir, or the key of the user's cluster, in
-// that order of preference.
-func (f certFlags) caKey(t *terminal) (string, error) {
+// caKeyPath locates the signing key: --ca-key, the key in --certs-dir, or the key of the user's cluster, in that order
+// of preference.
+func (f certFlags) caKeyPath(t *terminal) (string, error) {
 	if f.CAKey != "" {
 		return string(f.CAKey), nil
 	}
@@ -193,12 +193,14 @@ func (c *certRevokeCommand) Run(ctx context.Context, t *terminal, cluster *admin
 		return err
 	}
 
-	text := fmt.Sprintf("The certificate %s is revoked.", c.Subject)
-	if c.Subject.isIdentity() {
-		text = fmt.Sprintf("All certificates of %s are revoked, including any created from now on.", c.Subject)
-	}
-	if access.IsSubjectName(c.Subject.String()) {
+	var text string
+	switch {
+	case access.IsSubjectName(c.Subject.String()):
 		text = fmt.Sprintf("All signed tokens of %s are revoked, including any signed from now on.", c.Subject)
+	case c.Subject.isIdentity():
+		text = fmt.Sprintf("All certificates of %s are revoked, including any created from now on.", c.Subject)
+	default:
+		text = fmt.Sprintf("The certificate %s is revoked.", c.Subject)
 	}
 	return c.printPolicyChange(t, result, fmt.Sprintf("%s To undo this: holdfast cert unrevoke %s", text, c.Subject))
 }

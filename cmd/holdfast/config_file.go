@@ -83,8 +83,7 @@ func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 
 	// Top-level flags come first, so that the command's own section overrides them.
 	topFlags, sections := splitDocument(document, commands)
-	selectedValues := configValues{}
-	errs := selectedValues.add("", topFlags, selected)
+	selectedValues, errs := parseSection("", topFlags, selected)
 
 	for _, name := range slices.Sorted(maps.Keys(sections)) {
 		flags, isMapping := sections[name].(map[string]any)
@@ -93,11 +92,11 @@ func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 		}
 
 		// The sections of other commands are validated and then discarded.
-		values := configValues{}
+		values, sectionErrs := parseSection(name+".", flags, commands[name])
+		errs = append(errs, sectionErrs...)
 		if isSectionOf(name, selected) {
-			values = selectedValues
+			maps.Copy(selectedValues, values)
 		}
-		errs = append(errs, values.add(name+".", flags, commands[name])...)
 	}
 	return selectedValues, errors.Join(errs...)
 }
@@ -136,23 +135,25 @@ func decodeDocument(text []byte) (map[string]any, error) {
 	return document, nil
 }
 
-// add stores the values of a section and returns all errors in it. section precedes each key in an error, as in
-// "node.", and is empty for the top level of the file.
-func (s configValues) add(section string, values map[string]any, command *kong.Node) (errs []error) {
-	for _, key := range slices.Sorted(maps.Keys(values)) { // sorted, so that the errors have a stable order
+// parseSection returns the valid values of a section, and an error for each of the others. keyPrefix precedes each key
+// in an error, as in "node.", and is empty for the top level of the file.
+func parseSection(keyPrefix string, section map[string]any, command *kong.Node) (configValues, []error) {
+	values := configValues{}
+	var errs []error
+	for _, key := range slices.Sorted(maps.Keys(section)) { // sorted, so that the errors have a stable order
 		flag := findFlag(command, key)
 		if flag == nil {
-			errs = append(errs, fmt.Errorf("%s%s: holdfast %s has no such flag", section, key, command.Name))
+			errs = append(errs, fmt.Errorf("%s%s: holdfast %s has no such flag", keyPrefix, key, command.Name))
 			continue
 		}
-		value, err := flagText(values[key], flag)
+		value, err := flagText(section[key], flag)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s%s: %w", section, key, err))
+			errs = append(errs, fmt.Errorf("%s%s: %w", keyPrefix, key, err))
 			continue
 		}
-		s[key] = value
+		values[key] = value
 	}
-	return errs
+	return values, errs
 }
 
 // isSection reports whether a key of the file introduces a command's flags. A key such as "coordinators", which names

@@ -85,14 +85,15 @@ type debugArchive struct {
 	visits     sync.WaitGroup
 	downloads  chan struct{} // a semaphore that enforces maxDebugDownloads
 
-	mu       sync.Mutex // mu guards the fields below
-	zip      *zip.Writer
-	visited  map[string]bool // keyed by the expected name and the URL
-	nodes    int             // how many nodes have responded; only the first maxNodeViews are asked for their view
-	files    int             // how many downloads have succeeded
-	lastErr  error           // the error of the last request that failed
-	writeErr error           // the first error from writing the archive
-	result   debugResult
+	// mu guards the fields below while visits are running. Before and after, only the command's goroutine uses them.
+	mu        sync.Mutex
+	zip       *zip.Writer
+	visited   map[string]bool // keyed by the expected name and the URL
+	nodeCount int             // the nodes that have responded; only the first maxNodeViews are asked for their view
+	fileCount int             // the downloads that have succeeded
+	lastErr   error           // the error of the last request that failed
+	writeErr  error           // the first error from writing the archive
+	result    debugResult
 }
 
 // writeFile writes the archive to a new file, which it removes again after an error.
@@ -147,18 +148,18 @@ func (d *debugArchive) collect(ctx context.Context, expected string, server *adm
 		d.addMissing(expected, fmt.Errorf("%s responds at %s", process.name, server.URL()))
 	}
 
-	process, isNew := d.register(process)
+	withView, isNew := d.register(process)
 	if !isNew {
 		return
 	}
 	d.add(process.name+"/"+clusterFile.Name, clusterJSON, err)
 
-	if process.withView {
+	if withView {
 		if err := d.followView(ctx, process, server, clusterJSON); isUnanswered(err) {
 			return // each further file would cost another timeout
 		}
 	}
-	d.download(ctx, process.name, server, d.remainingFiles(process))
+	d.download(ctx, process.name, server, d.remainingFiles(process, withView))
 }
 
 // followView downloads a process's list of nodes, and visits those nodes and the coordinators in clusterJSON. It
@@ -174,9 +175,9 @@ func (d *debugArchive) followView(
 }
 
 // remainingFiles lists the files to download from a process once it has been identified.
-func (d *debugArchive) remainingFiles(process debugProcess) []admin.Diagnostic {
+func (d *debugArchive) remainingFiles(process debugProcess, withView bool) []admin.Diagnostic {
 	files := admin.ProcessDiagnostics()
-	if process.withView {
+	if withView {
 		files = append(files, admin.ViewDiagnostics()...)
 	}
 	if !process.isNode {
@@ -203,9 +204,8 @@ func (d *debugArchive) download(ctx context.Context, process string, server *adm
 
 // A debugProcess is a node or a coordinator that has responded.
 type debugProcess struct {
-	name     string // the name of its directory in the archive
-	isNode   bool
-	withView bool // the archive includes its view of the cluster
+	name   string // the name of its directory in the archive
+	isNode bool
 }
 
 // identifyProcess returns the sender of a response, or false if its ID is missing or unsafe as a file name.
@@ -219,20 +219,21 @@ func identifyProcess(sender admin.Sender) (debugProcess, bool) {
 	return debugProcess{}, false
 }
 
-// register records a process and returns it with withView filled in. It returns false if another visit was first.
-func (d *debugArchive) register(process debugProcess) (debugProcess, bool) {
+// register records a process, and decides whether the archive includes its view of the cluster. isNew is false if
+// another visit was first.
+func (d *debugArchive) register(process debugProcess) (withView, isNew bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if slices.Contains(d.result.Processes, process.name) {
-		return debugProcess{}, false
+		return false, false
 	}
 
 	d.result.Processes = append(d.result.Processes, process.name)
 	if process.isNode {
-		d.nodes++
+		d.nodeCount++
 	}
-	process.withView = !process.isNode || d.nodes <= maxNodeViews
-	return process, true
+	withView = !process.isNode || d.nodeCount <= maxNodeViews
+	return withView, true
 }
 
 // visitListed visits the coordinators and nodes listed in two downloaded files.
@@ -270,7 +271,7 @@ func (d *debugArchive) add(name string, content []byte, err error) {
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.files++
+	d.fileCount++
 	d.write(name, content)
 }
 
@@ -298,7 +299,7 @@ func (d *debugArchive) write(name string, content []byte) {
 
 // finish adds the summary and closes the archive. All visits must have ended.
 func (d *debugArchive) finish() error {
-	if d.files == 0 {
+	if d.fileCount == 0 {
 		if isInvalidRequest(d.lastErr) {
 			return usageError(d.lastErr)
 		}

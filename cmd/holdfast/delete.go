@@ -24,11 +24,11 @@ func (c *deleteCommand) Run(ctx context.Context, t *terminal, kv *client.Client)
 		return usageErrorf("give a key, or --prefix")
 	}
 
-	options, err := c.writeFlags.options()
+	options, err := c.writeOptions()
 	if err != nil {
 		return err
 	}
-	deleted, err := kv.Delete(ctx, c.Key, append(options, c.dataFlags.options()...)...)
+	deleted, err := kv.Delete(ctx, c.Key, append(options, c.explainOptions()...)...)
 	if err != nil {
 		return dataError(err)
 	}

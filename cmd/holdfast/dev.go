@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
@@ -81,21 +79,21 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 			c.Nodes, dir, n)
 	}
 
-	guide := devGuide{
-		Layout:      layout,
-		dir:         dir,
-		isTemporary: isTemporary,
-		origins:     c.AllowedOrigins,
-		clusters:    t.clusterNames(),
+	setup := devSetup{
+		layout:        layout,
+		dir:           dir,
+		isTemporary:   isTemporary,
+		origins:       c.AllowedOrigins,
+		otherClusters: t.clusterNames(),
 	}
 	isSecure := c.Secure || c.SignedTokens
 	if isSecure {
-		if guide.clientDir, err = devcluster.CreateCertificates(dir, layout); err != nil {
+		if setup.clientDir, err = devcluster.CreateCertificates(dir, layout); err != nil {
 			return err
 		}
 	}
 	if c.SignedTokens {
-		guide.issuerKey = filepath.Join(guide.clientDir, "issuer.pem")
+		setup.issuerKeyFile = filepath.Join(setup.clientDir, "issuer.pem")
 	}
 
 	config := devcluster.Config{
@@ -109,11 +107,22 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 		NewRegistry:    newRegistry,
 		OpenRepository: openRepository,
 	}
-	return runDevCluster(ctx, t.out, config, guide)
+	return runDevCluster(ctx, t.out, config, setup)
+}
+
+// devSetup describes a development cluster to its clients. It is complete before the servers start.
+type devSetup struct {
+	layout        *devcluster.Layout
+	dir           string
+	isTemporary   bool     // dir is deleted when the cluster stops
+	clientDir     string   // the directory of the admin's certificate, or "" without TLS
+	issuerKeyFile string   // the key that signs tokens, or "" without --signed-tokens
+	origins       []string // the value of --allowed-origins
+	otherClusters []string // the clusters that the user has installed from bundles
 }
 
 // runDevCluster runs a cluster until a signal cancels ctx, which is not an error, or until a node fails.
-func runDevCluster(ctx context.Context, out io.Writer, config devcluster.Config, guide devGuide) (err error) {
+func runDevCluster(ctx context.Context, out io.Writer, config devcluster.Config, setup devSetup) (err error) {
 	running, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	config.Failed = func(node string, err error) {
@@ -138,7 +147,7 @@ func runDevCluster(ctx context.Context, out io.Writer, config devcluster.Config,
 
 	servers := devcluster.New(config)
 	defer func() { err = errors.Join(err, servers.Close()) }()
-	err = serveDevCluster(running, out, servers, guide)
+	err = serveDevCluster(running, out, servers, setup)
 	if ctx.Err() != nil {
 		return nil // the user stopped the cluster, so err only reports the cancellation
 	}
@@ -146,8 +155,8 @@ func runDevCluster(ctx context.Context, out io.Writer, config devcluster.Config,
 }
 
 // serveDevCluster starts the servers, prints the guide once they are ready, and blocks until ctx is done.
-func serveDevCluster(ctx context.Context, out io.Writer, servers *devcluster.Cluster, guide devGuide) error {
-	cluster, disconnect, err := connectToDevCluster(guide.Layout, guide.clientDir)
+func serveDevCluster(ctx context.Context, out io.Writer, servers *devcluster.Cluster, setup devSetup) error {
+	cluster, disconnect, err := connectToDevCluster(setup.layout, setup.clientDir)
 	if err != nil {
 		return err
 	}
@@ -159,13 +168,13 @@ func serveDevCluster(ctx context.Context, out io.Writer, servers *devcluster.Clu
 	if err := waitForDevCluster(ctx, cluster); err != nil {
 		return err
 	}
-	if guide.issuerKey != "" {
-		if err := devcluster.AddIssuer(ctx, cluster, guide.issuerKey); err != nil {
+	if setup.issuerKeyFile != "" {
+		if err := devcluster.AddIssuer(ctx, cluster, setup.issuerKeyFile); err != nil {
 			return fmt.Errorf("add the issuer of signed tokens: %w", err)
 		}
 	}
 
-	guide.redis = servers.RedisAddrs()
+	guide := devGuide{devSetup: setup, redisAddrs: servers.RedisAddrs()}
 	guide.print(out)
 
 	<-ctx.Done()
@@ -222,112 +231,4 @@ func checkReady(ctx context.Context, node *admin.Server) error {
 		return errors.New("it does not know which coordinator leads")
 	}
 	return nil
-}
-
-// devGuide holds the details for the instructions that "holdfast dev" prints at startup.
-type devGuide struct {
-	*devcluster.Layout
-	dir         string
-	isTemporary bool
-	clientDir   string   // the directory of the admin's certificate, or "" without TLS
-	issuerKey   string   // the file of the key that signs tokens, or ""
-	redis       []string // the Redis address of each node
-	origins     []string // the value of --allowed-origins
-	clusters    []string // the other clusters that the user has installed from bundles
-}
-
-// print prints the servers' addresses, and commands to try.
-func (g devGuide) print(w io.Writer) {
-	g.printAddresses(w)
-	g.printExamples(w)
-	g.printEnvironment(w)
-	fmt.Fprintln(w, "\nPress Ctrl-C to stop.")
-}
-
-func (g devGuide) usesTLS() bool { return g.clientDir != "" }
-
-// schemes returns the URL schemes for HTTP and Redis clients, which depend on whether the cluster uses TLS.
-func (g devGuide) schemes() (httpScheme, redisScheme string) {
-	if g.usesTLS() {
-		return "https", "rediss"
-	}
-	return "http", "redis"
-}
-
-// printAddresses lists the servers, and explains how browsers reach them.
-func (g devGuide) printAddresses(w io.Writer) {
-	scheme, redisScheme := g.schemes()
-
-	fmt.Fprintf(w, "Holdfast is running: %d coordinators and %s in this process.\n\n",
-		len(g.Coordinators), plural(len(g.Nodes), "node", "nodes"))
-	for i, a := range g.Nodes {
-		fmt.Fprintf(w, "  %-4s %s://%s  %s://%s\n", a.Name, scheme, a.HTTP, redisScheme, g.redis[i])
-	}
-	for _, a := range g.Coordinators {
-		fmt.Fprintf(w, "  %-4s %s://%s (coordinator)\n", a.Name, scheme, a.HTTP)
-	}
-
-	fmt.Fprintf(w, "\nOpen the console in a browser: %s://%s/\n", scheme, g.Nodes[0].HTTP)
-	if g.usesTLS() {
-		caFile := filepath.Join(g.clientDir, certs.CAFile)
-		fmt.Fprintf(w, "The browser must trust %s, and the console asks for a token.\n", caFile)
-	}
-	if len(g.origins) > 0 {
-		fmt.Fprintf(w, "Web pages of %s may use the keys.\n", strings.Join(g.origins, ", "))
-	} else {
-		fmt.Fprintln(w, "Your own web pages need a flag, such as --allowed-origins http://localhost:5173.")
-	}
-}
-
-// printExamples names the data directory, and prints requests to try.
-func (g devGuide) printExamples(w io.Writer) {
-	deletion := ""
-	if g.isTemporary {
-		deletion = " It is deleted when the cluster stops."
-	}
-	fmt.Fprintf(w, "\nThe data is in %s.%s Send requests to any node:\n\n", g.dir, deletion)
-
-	curl := "curl"
-	redisCLI := "redis-cli"
-	if g.usesTLS() {
-		fmt.Fprintf(w, "  c=%s\n", g.clientDir)
-		tlsFlags := fmt.Sprintf(" --cacert $c/%s --cert $c/%s --key $c/%s",
-			certs.CAFile, certs.ClientFile, certs.ClientKeyFile)
-		curl += tlsFlags
-		redisCLI += " --tls" + tlsFlags
-	}
-
-	scheme, _ := g.schemes()
-	nodeURL := func(i int) string { return scheme + "://" + g.Nodes[i%len(g.Nodes)].HTTP }
-	fmt.Fprintf(w, "  %s -X PUT -d 'hello' %s/v1/kv/greeting\n", curl, nodeURL(0))
-	fmt.Fprintf(w, "  %s -i -H 'Holdfast-Explain: 1' %s/v1/kv/greeting\n", curl, nodeURL(1))
-	fmt.Fprintf(w, "  %s %s/v1/locate/greeting\n", curl, nodeURL(2))
-	_, port, _ := net.SplitHostPort(g.redis[0]) // the address is valid, because the node listens at it
-	fmt.Fprintf(w, "  %s -p %s get greeting\n", redisCLI, port)
-}
-
-// printEnvironment prints the variables that direct holdfast commands to this cluster, if any are required.
-func (g devGuide) printEnvironment(w io.Writer) {
-	if g.usesTLS() {
-		fmt.Fprint(w, "\nFor holdfast commands in another terminal:\n\n")
-		fmt.Fprintf(w, "  export HOLDFAST_CERTS_DIR=%s\n\n", g.clientDir)
-		fmt.Fprintln(w, "holdfast token create --role admin creates a token for other clients.")
-	}
-	if g.issuerKey != "" {
-		g.printSignIn(w, "https://"+g.Nodes[0].HTTP)
-	}
-	if len(g.clusters) > 0 {
-		fmt.Fprintf(w, "\nYou have also installed %s. To direct holdfast commands to this cluster instead:\n\n",
-			strings.Join(g.clusters, ", "))
-		fmt.Fprintf(w, "  export HOLDFAST_SERVER=%s\n", g.Nodes[0].HTTP)
-	}
-}
-
-// printSignIn prints the commands that sign a token and use it at a node.
-func (g devGuide) printSignIn(w io.Writer, nodeURL string) {
-	fmt.Fprintf(w, "\nSigned tokens have the role %s, which gives each subject the keys under %s:\n\n",
-		devcluster.IssuerRole, devcluster.IssuerPrefix)
-	fmt.Fprintf(w, "  t=$(holdfast token sign ada --key %s)\n", g.issuerKey)
-	fmt.Fprintf(w, "  curl -g --cacert $c/%s --oauth2-bearer $t -X PUT -d 'hello' '%s/v1/kv/users/{ada}/note'\n",
-		certs.CAFile, nodeURL)
 }

@@ -11,35 +11,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-json-experiment/json"
-
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/dataplane/importer"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
-
-// exportEnd is the last line of an export. A file without it is incomplete.
-const exportEnd = `{"end":true}`
-
-// exportLine is one key in an export. It records an absolute expiry time instead of a TTL, so that an import does not
-// extend the value's life.
-type exportLine struct {
-	listedItem
-	ExpiresAt *time.Time `json:"expires_at,omitzero"`
-}
-
-func newExportLine(i *client.Item) exportLine {
-	const withValue = true
-	line := exportLine{listedItem: newListedItem(i, withValue)}
-	if i.HasTTL {
-		line.ExpiresIn = nil
-		line.ExpiresAt = new(time.Now().Add(i.ExpiresIn).UTC().Truncate(time.Millisecond))
-	}
-	return line
-}
 
 type exportCommand struct {
 	serverFlags
@@ -172,63 +149,3 @@ func (w *exportWriter) finish() error {
 
 // abort flushes an incomplete export, and returns its error with an exit code.
 func (w *exportWriter) abort(err error) error { return errors.Join(dataError(err), w.out.Flush()) }
-
-// parseExportLine decodes a key or the end marker. It rejects invalid Unicode and duplicate or unknown fields, because
-// guessing at their meaning could write the wrong key.
-func parseExportLine(line string) (item exportLine, isEnd bool, err error) {
-	if err := json.Unmarshal([]byte(line), &item, json.RejectUnknownMembers(true)); err != nil {
-		if isExportEnd(line) { // the marker fails to decode, because exportLine has no field "end"
-			return item, true, nil
-		}
-		var semantic *json.SemanticError
-		if errors.As(err, &semantic) && semantic.Err != nil {
-			err = fmt.Errorf("%s: %w", semantic.JSONPointer, semantic.Err) // keep Go type names out of the message
-		}
-		return item, false, fmt.Errorf("line %.80q: %w", line, err)
-	}
-	if err := item.validate(); err != nil {
-		return item, false, fmt.Errorf("line %.80q %w", line, err)
-	}
-	return item, false, nil
-}
-
-// validate checks that a line has exactly one key and one value. Its error continues a sentence that names the line.
-func (item *exportLine) validate() error {
-	lacksKey := len(item.Bytes()) == 0 || item.IsPrefix
-	lacksValue := item.Value == nil && item.ValueBase64 == nil
-	switch {
-	case item.Text != "" && item.Base64 != nil:
-		return errors.New("has both key and key_base64: leave one out")
-	case item.Value != nil && item.ValueBase64 != nil:
-		return errors.New("has both value and value_base64: leave one out")
-	case lacksKey || lacksValue:
-		return errors.New("has no key or no value: use the output of holdfast export")
-	case item.ExpiresIn != nil:
-		return errors.New("uses expires_in, which lacks a start time: use expires_at, as holdfast export does")
-	}
-	return nil
-}
-
-// isExportEnd reports whether a line is the end marker, even if another tool has reformatted it.
-func isExportEnd(line string) bool {
-	var marker struct {
-		End bool `json:"end"`
-	}
-	err := json.Unmarshal([]byte(line), &marker, json.RejectUnknownMembers(true))
-	return err == nil && marker.End
-}
-
-// record converts a line that parseExportLine has accepted into the importer's input.
-func (item *exportLine) record() importer.Record {
-	r := importer.Record{
-		Key:             string(item.Bytes()),
-		Value:           item.ValueBase64,
-		ContentType:     item.ContentType,
-		ContentEncoding: item.Encoding,
-		ExpiresAt:       item.ExpiresAt,
-	}
-	if item.Value != nil {
-		r.Value = []byte(*item.Value)
-	}
-	return r
-}

@@ -53,12 +53,12 @@ func cutByteUnit(text string) (digits string, unit int64, found bool) {
 // String formats the size in the largest unit that fits, with at most one decimal.
 func (s byteSize) String() string {
 	n := float64(s)
-	unit := 0
-	for n >= 1024 && unit < len(byteUnits)-1 {
+	power := 0
+	for n >= 1024 && power < len(byteUnits)-1 {
 		n /= 1024
-		unit++
+		power++
 	}
-	return strings.TrimSuffix(strconv.FormatFloat(n, 'f', 1, 64), ".0") + " " + byteUnits[unit]
+	return strings.TrimSuffix(strconv.FormatFloat(n, 'f', 1, 64), ".0") + " " + byteUnits[power]
 }
 
 // rateLimit is a byteSize per second, or 0 for no limit.
@@ -126,9 +126,12 @@ func (n *network) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// directory is the path of a directory or a file, which may begin with "~/". The command expands that itself, because a
+// directory is the path of a directory, which may begin with "~/". The command expands that itself, because a
 // shell does not do so in --data-dir=~/d, and neither do environment or configuration files.
 type directory string
+
+// filePath is the path of a file, which is expanded like that of a directory.
+type filePath = directory
 
 // Decode implements kong.MapperValue.
 func (d *directory) Decode(ctx *kong.DecodeContext) error {

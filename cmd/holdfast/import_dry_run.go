@@ -19,7 +19,7 @@ type keyCensus struct {
 	byType     map[string]int
 	bytes      int
 	withoutTTL int
-	large      int               // the number of collections above half of the size limit
+	largeCount int               // the collections above half of the size limit
 	largest    []largeCollection // the largest of those collections, in descending order
 }
 
@@ -46,15 +46,15 @@ func (c *keyCensus) add(k *redissource.Key) {
 
 // addLarge counts a large collection, and remembers it if it is among the largest.
 func (c *keyCensus) addLarge(large largeCollection) {
-	c.large++
+	c.largeCount++
 	c.largest = append(c.largest, large)
 	slices.SortStableFunc(c.largest, func(a, b largeCollection) int { return cmp.Compare(b.bytes, a.bytes) })
 	c.largest = c.largest[:min(len(c.largest), maxNamedCollections)]
 }
 
-// checkRedis performs a dry run. It reads all keys as an import would, lists those that do not fit, and ends with a
-// report on whether the application is likely to work with Holdfast.
-func (c *importCommand) checkRedis(ctx context.Context, t *terminal, source *redissource.Source) error {
+// dryRun reads all keys as an import would, lists those that do not fit, and ends with a report on whether the
+// application is likely to work with Holdfast.
+func (c *importCommand) dryRun(ctx context.Context, t *terminal, source *redissource.Source) error {
 	usage, err := source.Usage(ctx)
 	if err != nil {
 		return sourceError(err)
@@ -123,20 +123,21 @@ func checkKeys(census *keyCensus, fit, unfit, denied int) sourceCheck {
 
 // checkCollections returns a note about the collections that are close to the size limit, if there are any.
 func checkCollections(census *keyCensus) []sourceCheck {
-	if census.large == 0 {
+	if census.largeCount == 0 {
 		return nil
 	}
 
-	count := plural(census.large, "collection exceeds", "collections exceed")
+	const limit = byteSize(collection.MaxBytes)
+	count := plural(census.largeCount, "collection exceeds", "collections exceed")
 	check := sourceCheck{
 		Name:    "Collections",
 		Result:  resultNote,
-		Summary: count + " half of the limit of 1 MiB. Additions fail at the limit.",
+		Summary: fmt.Sprintf("%s half of the limit of %v. Additions fail at the limit.", count, limit),
 	}
 	for _, c := range census.largest {
 		check.Details = append(check.Details, fmt.Sprintf("- %s: %d%%", c.name, 100*c.bytes/collection.MaxBytes))
 	}
-	if more := census.large - len(census.largest); more > 0 {
+	if more := census.largeCount - len(census.largest); more > 0 {
 		check.Details = append(check.Details, fmt.Sprintf("- %d more", more))
 	}
 	return []sourceCheck{check}

@@ -23,12 +23,12 @@ const (
 // redisSourceFlags select the Redis server to import from. They cannot be set through the environment, where they
 // would also affect the import of a file.
 type redisSourceFlags struct {
-	From             string    `group:"source" env:"-" placeholder:"URL" help:"Redis server, or any node of a Redis Cluster: redis://USER@HOST:PORT/DATABASE, or rediss:// for TLS. Only HOST is required. Without DATABASE, all databases are copied."`
-	DryRun           bool      `group:"source" env:"-" help:"Instead of importing, check for keys that do not fit, unsupported commands and eviction. Does not require a Holdfast cluster."`
-	FromPasswordFile directory `group:"source" env:"-" placeholder:"FILE" computed:"HOLDFAST_FROM_PASSWORD" help:"File containing the password, unless the URL includes it. HOLDFAST_FROM_USER can supply the user name."`
-	FromCA           directory `group:"source" env:"-" name:"from-ca" placeholder:"FILE" computed:"the CAs of the system" help:"CA certificate of the Redis servers."`
-	FromCert         directory `group:"source" env:"-" placeholder:"FILE" and:"client" help:"Client certificate for Redis."`
-	FromKey          directory `group:"source" env:"-" placeholder:"FILE" and:"client" help:"Key of that certificate."`
+	From             string   `group:"source" env:"-" placeholder:"URL" help:"Redis server, or any node of a Redis Cluster: redis://USER@HOST:PORT/DATABASE, or rediss:// for TLS. Only HOST is required. Without DATABASE, all databases are copied."`
+	DryRun           bool     `group:"source" env:"-" help:"Instead of importing, check for keys that do not fit, unsupported commands and eviction. Does not require a Holdfast cluster."`
+	FromPasswordFile filePath `group:"source" env:"-" placeholder:"FILE" computed:"HOLDFAST_FROM_PASSWORD" help:"File containing the password, unless the URL includes it. HOLDFAST_FROM_USER can supply the user name."`
+	FromCA           filePath `group:"source" env:"-" name:"from-ca" placeholder:"FILE" computed:"the CAs of the system" help:"CA certificate of the Redis servers."`
+	FromCert         filePath `group:"source" env:"-" placeholder:"FILE" and:"client" help:"Client certificate for Redis."`
+	FromKey          filePath `group:"source" env:"-" placeholder:"FILE" and:"client" help:"Key of that certificate."`
 }
 
 // openSource connects to Redis, and finds its servers.
@@ -82,16 +82,16 @@ func (c *importCommand) importRedis(ctx context.Context, t *terminal, kv *client
 		return err
 	}
 	if c.DryRun {
-		return c.checkRedis(ctx, t, source)
+		return c.dryRun(ctx, t, source)
 	}
-	target, err := kv.Cluster(ctx)
+	cluster, err := kv.Cluster(ctx)
 	if err != nil {
 		return dataError(err)
 	}
 
 	fmt.Fprintf(t.err, "Importing %s from %v.\n", plural(source.Keys(), "key", "keys"), source)
 	p := newImportProgress(t, "import", int64(source.Keys()))
-	err = c.copyKeys(ctx, source, importer.New(kv), target.ClusterVersion, p)
+	err = c.copyKeys(ctx, source, importer.New(kv), cluster.ClusterVersion, p)
 	p.close()
 
 	fmt.Fprintf(t.err, "%s.\n", plural(p.done, "key imported", "keys imported"))
@@ -157,21 +157,25 @@ type skippedKey struct {
 	Reason string `json:"reason"`
 }
 
-// noteKey records the result of a key. A key that the cluster rejects as invalid counts as not fitting, since a retry
-// would not help.
+// noteKey passes the result of a key to p, which counts it and prints the key if it was skipped. A key that the cluster
+// rejects as invalid counts as not fitting, since a retry would not help.
 func (c *importCommand) noteKey(p *importProgress, k *redissource.Key, err error) {
 	if errors.Is(err, client.ErrInvalid) {
 		err = redissource.UnfitError(err.Error())
 	}
 
 	const size = 1 // the progress through Redis is measured in keys
-	p.note(size, err, func() string {
-		if !c.JSON {
-			return fmt.Sprintf("db %d, key %q: %v", k.Database, k.Name, err)
-		}
-		key := skippedKey{Database: k.Database, Key: mapjson.KeyOf([]byte(k.Name)), Type: k.Type, Reason: err.Error()}
-		var line strings.Builder
-		_ = printJSONLine(&line, key) // writing to a Builder cannot fail
-		return strings.TrimSpace(line.String())
-	})
+	p.note(size, err, func() string { return c.skippedKeyLine(k, err) })
+}
+
+// skippedKeyLine returns the line of output for a key that was not imported.
+func (c *importCommand) skippedKeyLine(k *redissource.Key, reason error) string {
+	if !c.JSON {
+		return fmt.Sprintf("db %d, key %q: %v", k.Database, k.Name, reason)
+	}
+
+	key := skippedKey{Database: k.Database, Key: mapjson.KeyOf([]byte(k.Name)), Type: k.Type, Reason: reason.Error()}
+	var line strings.Builder
+	_ = printJSONLine(&line, key) // writing to a Builder cannot fail
+	return strings.TrimSpace(line.String())
 }

@@ -19,7 +19,7 @@ type dataFlags struct {
 	Verbose bool `short:"v" help:"Print which nodes handled the request, and how long it took."`
 }
 
-func (f dataFlags) options() []client.Option {
+func (f dataFlags) explainOptions() []client.Option {
 	if f.Verbose {
 		return []client.Option{client.Explain()}
 	}
@@ -90,7 +90,7 @@ type getCommand struct {
 
 // Run prints the value, byte for byte.
 func (c *getCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
-	options := c.options()
+	options := c.explainOptions()
 	if c.Stale {
 		options = append(options, client.Stale())
 	}
@@ -155,8 +155,8 @@ type writeFlags struct {
 	IdempotencyKey *string  `env:"-" placeholder:"NAME" computed:"a random name" help:"Name that makes retries safe: repeating the write with the same name within 10 minutes applies it only once."`
 }
 
-// options converts the flags to the client's options. It returns a usage error for contradictory conditions.
-func (f writeFlags) options() (options []client.Option, err error) {
+// writeOptions converts the flags to the client's options. It returns a usage error for contradictory conditions.
+func (f writeFlags) writeOptions() (options []client.Option, err error) {
 	if f.IdempotencyKey != nil {
 		options = append(options, client.IdempotencyKey(*f.IdempotencyKey))
 	}
@@ -196,12 +196,12 @@ type putCommand struct {
 
 // Run sets the key.
 func (c *putCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
-	options, err := c.writeFlags.options()
+	options, err := c.writeOptions()
 	if err != nil {
 		return err
 	}
-	options = slices.Concat(options, c.valueOptions(), c.dataFlags.options())
-	value, err := c.value(ctx, t)
+	options = slices.Concat(options, c.valueOptions(), c.explainOptions())
+	value, err := c.readValue(ctx, t)
 	if err != nil {
 		return err
 	}
@@ -233,8 +233,8 @@ func (c *putCommand) valueOptions() (options []client.Option) {
 	return options
 }
 
-// value returns the value from the argument or from standard input.
-func (c *putCommand) value(ctx context.Context, t *terminal) ([]byte, error) {
+// readValue returns the value from the argument or from standard input.
+func (c *putCommand) readValue(ctx context.Context, t *terminal) ([]byte, error) {
 	// Reading standard input must be explicit. Otherwise, in a shell loop over a file, an empty variable would turn
 	// the rest of the file into the value.
 	if c.Value == nil {
@@ -255,11 +255,11 @@ type touchCommand struct {
 
 // Run changes when the value expires.
 func (c *touchCommand) Run(ctx context.Context, t *terminal, kv *client.Client) error {
-	options, err := c.writeFlags.options()
+	options, err := c.writeOptions()
 	if err != nil {
 		return err
 	}
-	touched, err := kv.Touch(ctx, c.Key, time.Duration(c.TTL), append(options, c.dataFlags.options()...)...)
+	touched, err := kv.Touch(ctx, c.Key, time.Duration(c.TTL), append(options, c.explainOptions()...)...)
 	if err != nil {
 		return dataError(err)
 	}

@@ -75,10 +75,11 @@ func (c *recoverPartitionCommand) recoverAll(ctx context.Context, t *terminal, c
 	if err != nil {
 		return err
 	}
-	anyRejected, err := printRemainingRejections(ctx, t, cluster, reasons)
+	rejections, err := remainingRejections(ctx, cluster, reasons)
 	if err != nil {
 		return err
 	}
+	rejections.print(t, "rejected: ")
 
 	results := make([]*adminjson.PartitionRecovery, len(promotions)) // nil would appear as null in JSON
 	for i, promoted := range promotions {
@@ -86,7 +87,7 @@ func (c *recoverPartitionCommand) recoverAll(ctx context.Context, t *terminal, c
 			return err
 		}
 	}
-	return c.printRecoveries(t, results, anyRejected)
+	return c.printRecoveries(t, results, !rejections.isEmpty())
 }
 
 // promoteAll tries to promote a replica of every waiting partition. It returns the promotions that have succeeded, and
@@ -116,14 +117,14 @@ func (c *recoverPartitionCommand) promoteAll(
 	return promotions, reasons, nil
 }
 
-// printRemainingRejections prints why recoveries were rejected, except for partitions that have recovered on their own
-// in the meantime. It reports whether it printed any.
-func printRemainingRejections(
-	ctx context.Context, t *terminal, cluster *admin.Client, reasons map[partition.ID]string,
-) (anyRejected bool, err error) {
+// remainingRejections groups the rejected partitions by their reasons, except for those that have recovered on their
+// own in the meantime.
+func remainingRejections(
+	ctx context.Context, cluster *admin.Client, reasons map[partition.ID]string,
+) (*partitionGroups, error) {
 	waiting, err := cluster.WaitingPartitions(ctx)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 
 	rejections := newPartitionGroups()
@@ -132,8 +133,7 @@ func printRemainingRejections(
 			rejections.add(reason, p.ID)
 		}
 	}
-	rejections.print(t, "rejected: ")
-	return !rejections.isEmpty(), nil
+	return rejections, nil
 }
 
 // acceptLog completes a recovery and returns its final result. If the promoted replica's node had crashed, the replica

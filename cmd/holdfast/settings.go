@@ -85,7 +85,7 @@ func (c *settingsSetCommand) Run(ctx context.Context, t *terminal, cluster *admi
 	if err != nil {
 		return usageError(err)
 	}
-	done, err := cluster.ChangeSettings(ctx, change)
+	result, err := cluster.ChangeSettings(ctx, change)
 	if err != nil {
 		return err
 	}
@@ -93,14 +93,14 @@ func (c *settingsSetCommand) Run(ctx context.Context, t *terminal, cluster *admi
 	// expect-nodes matters only before the partitions are placed, so there is nothing to wait for.
 	if c.Detach || change.ExpectNodes != nil {
 		text := fmt.Sprintf("%s is set to %s. To follow the change: holdfast settings", c.Name, c.Value)
-		return c.printResult(t, done, text)
+		return c.printResult(t, result, text)
 	}
 
-	s, err := c.wait(ctx, t, cluster, change, done.Version)
+	s, err := c.wait(ctx, t, cluster, change, result.Version)
 	if err != nil {
 		return err
 	}
-	return c.printResult(t, done, replicationText(s))
+	return c.printResult(t, result, replicationText(s))
 }
 
 // replicationText describes the replication settings, and warns if min-in-sync is at either extreme.
@@ -148,13 +148,13 @@ func parseCount(name, value string) (*int, error) {
 	return &n, nil
 }
 
-// wait blocks until all partitions comply with a change that was applied at the map version appliedAt, and every
+// wait blocks until all partitions comply with a change that was applied at the given map version, and every
 // primary has adopted a map in which they do. An error means that only the wait failed, and not the change.
 func (c *settingsSetCommand) wait(
-	ctx context.Context, t *terminal, cluster *admin.Client, change partition.SettingsChange, appliedAt uint64,
+	ctx context.Context, t *terminal, cluster *admin.Client, change partition.SettingsChange, mapVersion uint64,
 ) (*partition.Settings, error) {
-	progress := settingsProgress{out: t.err, shownAt: time.Now()}
-	rollout := settingsRollout{withReplicas: change.ReplicationFactor != nil, version: appliedAt}
+	progress := settingsProgress{out: t.err, quietSince: time.Now()}
+	rollout := settingsRollout{withReplicas: change.ReplicationFactor != nil, targetVersion: mapVersion}
 	respondedAt := time.Now()
 
 	for {
@@ -165,7 +165,7 @@ func (c *settingsSetCommand) wait(
 			if time.Since(respondedAt) > c.Timeout {
 				return nil, c.waitError(err)
 			}
-		case current.Version < rollout.version:
+		case current.Version < rollout.targetVersion:
 			// This coordinator is lagging, so try again.
 		case !isIncluded(change, current.Settings):
 			return nil, fmt.Errorf("%s has a different value now, because %w", c.Name, admin.ErrSuperseded)
@@ -195,20 +195,20 @@ type settingsRollout struct {
 	withReplicas bool // the change concerns the number of replicas
 	allComply    bool // all partitions complied with the settings at the last update
 
-	// version is the map version that the primaries must adopt. It follows the newest map until all partitions
+	// targetVersion is the map version that the primaries must adopt. It follows the newest map until all partitions
 	// comply, and then stays there, so that unrelated changes of the map do not prolong the wait.
-	version uint64
+	targetVersion uint64
 }
 
 // update records the cluster's current state. It returns what the change is still waiting for, or "" if nothing.
 func (r *settingsRollout) update(current *mapjson.Settings) (left string) {
 	if !r.allComply {
-		r.version = current.Version
+		r.targetVersion = current.Version
 	}
 
 	left = partitionsLeft(current, r.withReplicas)
 	r.allComply = left == ""
-	if r.allComply && current.AdoptedVersion < r.version {
+	if r.allComply && current.AdoptedVersion < r.targetVersion {
 		return "some primaries have not adopted the change"
 	}
 	return left
@@ -219,13 +219,13 @@ const settingsProgressInterval = 2 * time.Second
 
 // settingsProgress prints what a change is still waiting for, without repeating itself.
 type settingsProgress struct {
-	out     io.Writer
-	shown   string // the last text that was printed, or "" before the first
-	shownAt time.Time
+	out        io.Writer
+	shown      string    // the last text that was printed, or "" before the first
+	quietSince time.Time // when the last text was printed, or when the wait began
 }
 
 func (p *settingsProgress) show(left string) {
-	if left == p.shown || time.Since(p.shownAt) < settingsProgressInterval {
+	if left == p.shown || time.Since(p.quietSince) < settingsProgressInterval {
 		return
 	}
 
@@ -235,7 +235,7 @@ func (p *settingsProgress) show(left string) {
 			"If nothing changes, see holdfast status and holdfast moves.")
 	}
 	p.shown = left
-	p.shownAt = time.Now()
+	p.quietSince = time.Now()
 }
 
 // isIncluded reports whether the settings already include a change, so that applying it again would alter nothing.

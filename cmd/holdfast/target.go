@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,7 +13,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/alecthomas/kong"
 
@@ -32,11 +30,11 @@ const journalctlLine = "journalctl -u 'holdfast-*' -n 20"
 // A target is a cluster that the user has installed from a bundle, or whose servers run on this machine. It supplies
 // the defaults of --server and --certs-dir. The zero value leaves both flags alone.
 type target struct {
-	servers  []string     // the nodes, followed by the coordinators
-	nodes    int          // how many of the servers are nodes
-	hosts    []string     // all known hosts of the cluster
-	identity certs.Config // identity.Dir is empty if the cluster uses no certificates
-	hint     string       // advice for the user if no server accepts a connection
+	servers   []string     // the nodes, followed by the coordinators
+	nodeCount int          // how many of the servers are nodes
+	hosts     []string     // all known hosts of the cluster
+	identity  certs.Config // identity.Dir is empty if the cluster uses no certificates
+	hint      string       // advice for the user if no server accepts a connection
 
 	listensAtDefault bool // one of the servers listens at defaultServer
 }
@@ -51,104 +49,12 @@ func userConfigDir() string {
 	return filepath.Join(base, "holdfast")
 }
 
-// flagSource is the origin of a flag's value. A higher source overrides a lower one.
-type flagSource int
-
-const (
-	fromDefault flagSource = iota
-	fromFile
-	fromEnvironment
-	fromCommandLine
-)
-
-// sourceOf returns where a flag's value comes from. kong's path lists the flags of both the command line and the
-// configuration file, and marks the latter as resolved.
-func sourceOf(parsed *kong.Context, flag *kong.Flag) flagSource {
-	i := slices.IndexFunc(parsed.Path, func(p *kong.Path) bool { return p.Flag == flag })
-	switch {
-	case i >= 0 && !parsed.Path[i].Resolved:
-		return fromCommandLine
-	case slices.ContainsFunc(flag.Envs, func(name string) bool { return os.Getenv(name) != "" }):
-		return fromEnvironment
-	case i >= 0:
-		return fromFile
-	}
-	return fromDefault
-}
-
-// targetFlags describes how the user has set the flags that compete with --cluster.
-type targetFlags struct {
-	server    *kong.Flag
-	hasServer bool // --server replaces the cluster's addresses
-	hasCerts  bool // --certs-dir replaces the cluster's certificates
-}
-
-func readTargetFlags(parsed *kong.Context, f credentialFlags) targetFlags {
-	flags := map[string]*kong.Flag{}
-	for _, flag := range parsed.Flags() {
-		flags[flag.Name] = flag
-	}
-
-	// --server and --certs-dir override --cluster unless they come from a weaker source.
-	clusterSource := fromDefault
-	if f.Cluster != "" {
-		clusterSource = sourceOf(parsed, flags["cluster"])
-	}
-	overridesCluster := func(flag *kong.Flag) bool {
-		from := sourceOf(parsed, flag)
-		return from != fromDefault && from >= clusterSource
-	}
-	return targetFlags{
-		server:    flags["server"],
-		hasServer: overridesCluster(flags["server"]),
-		hasCerts:  overridesCluster(flags["certs-dir"]),
-	}
-}
-
-// applyTarget chooses the cluster of a client command and sets its --server accordingly, by the rules in
-// docs/reference/configuration.md.
-func applyTarget(ctx context.Context, t *terminal, parsed *kong.Context, f credentialFlags) (target, error) {
-	flags := readTargetFlags(parsed, f)
-	chosen, err := t.chooseTarget(ctx, f.Cluster, flags)
-	if err != nil {
-		return target{}, usageError(err)
-	}
-	if flags.hasCerts {
-		chosen.identity = certs.Config{Dir: string(f.CertsDir), Role: certs.Client}
-	}
-
-	switch {
-	case flags.hasServer:
-		chosen.hint = "" // the advice concerns the cluster's own addresses, which --server replaces
-	case len(chosen.servers) == 0: // no cluster was found, so --server keeps its default
-		chosen.hint = "No server is running at " + defaultServer + ", the default. " +
-			"Specify one with --server, choose an installed cluster with --cluster, or start holdfast dev."
-	default:
-		chosen.setServerFlag(flags.server)
-	}
-	return chosen, nil
-}
-
-// chooseTarget returns the named cluster. Without a name, it chooses a cluster only if no other could be meant.
-func (t *terminal) chooseTarget(ctx context.Context, name string, flags targetFlags) (target, error) {
-	switch {
-	case name != "":
-		return t.namedTarget(name)
-	case flags.hasCerts:
-		return target{}, nil // the user has supplied the certificates, so no installed cluster is involved
-	case flags.hasServer:
-		return t.targetWithServer(flags.server.Target.Interface().([]string)), nil
-	default:
-		return t.onlyTarget(ctx)
-	}
-}
-
 // setServerFlag sets --server to the target's addresses. The tag "each" marks a command that runs on every listed
 // node rather than on the first server that responds, so the coordinators are left out.
 func (c *target) setServerFlag(flag *kong.Flag) {
 	servers := c.servers
-	if flag.Tag.Has("each") && c.nodes > 0 {
-		servers = servers[:c.nodes]
+	if flag.Tag.Has("each") && c.nodeCount > 0 {
+		servers = servers[:c.nodeCount]
 	}
 	flag.Target.Set(reflect.ValueOf(servers))
 }
@@ -186,43 +92,13 @@ func (t *terminal) namedTarget(name string) (target, error) {
 		bundle.Addresses(cluster.Nodes, bundle.NodePort),
 		bundle.Addresses(cluster.Coordinators, bundle.CoordinatorPort),
 	)
-	chosen.nodes = len(cluster.Nodes)
+	chosen.nodeCount = len(cluster.Nodes)
 	chosen.listensAtDefault = slices.Contains(chosen.servers, defaultServer)
 	chosen.hosts = hostsOf(chosen.servers)
 	chosen.hint = fmt.Sprintf("The servers of cluster %s are in %s. "+
 		"Check that their bundles are installed, and that firewalls allow these ports.",
 		name, filepath.Join(dir, bundle.ClusterFile))
 	return chosen, nil
-}
-
-// targetWithServer returns the cluster that the servers belong to, provided that exactly one matches. Loopback
-// addresses never match, because they may belong to "holdfast dev". Nor do addresses without TLS, for which a
-// cluster's certificates would be of no use.
-func (t *terminal) targetWithServer(servers []string) target {
-	hosts := hostsOf(servers)
-	lacksTLS := slices.ContainsFunc(servers, func(server string) bool { return strings.HasPrefix(server, "http://") })
-	isLoopback := slices.Contains(hosts, "127.0.0.1") || slices.Contains(hosts, "localhost")
-	if len(hosts) == 0 || lacksTLS || isLoopback {
-		return target{}
-	}
-
-	// The user has not named a cluster, so one that cannot be loaded simply does not match.
-	var found []target
-	for _, name := range t.clusterNames() {
-		if c, err := t.namedTarget(name); err == nil && c.hasHosts(hosts) {
-			found = append(found, c)
-		}
-	}
-
-	switch len(found) {
-	case 0:
-		if own, err := t.machineTarget(); err == nil && own.hasHosts(hosts) {
-			return own
-		}
-	case 1:
-		return found[0]
-	}
-	return target{}
 }
 
 // hostsOf returns the hosts of the valid addresses.
@@ -234,63 +110,6 @@ func hostsOf(servers []string) (hosts []string) {
 		}
 	}
 	return hosts
-}
-
-// onlyTarget returns the user's only cluster, or else the servers of this machine. It fails if the command could also
-// mean another cluster, and that error takes precedence over one from loading the target.
-func (t *terminal) onlyTarget(ctx context.Context) (target, error) {
-	own, ownErr := t.machineTarget()
-	names := t.clusterNames()
-	if len(names) > 1 {
-		return target{}, fmt.Errorf("several clusters are installed (%s): "+
-			"choose one with --cluster or HOLDFAST_CLUSTER", strings.Join(names, ", "))
-	}
-	if len(names) == 1 {
-		// ownErr does not matter, because the installed cluster supplies the addresses and the certificates.
-		return t.onlyInstalledTarget(ctx, names[0], own)
-	}
-
-	if t.mayMeanDevCluster(ctx, own) {
-		return target{}, errors.New("a command without flags may mean this machine's servers, or another one at " +
-			defaultServer + ": name one with --server or HOLDFAST_SERVER")
-	}
-	return own, ownErr
-}
-
-// onlyInstalledTarget is onlyTarget for a user with exactly one cluster. own describes this machine's servers, if any.
-func (t *terminal) onlyInstalledTarget(ctx context.Context, name string, own target) (target, error) {
-	if len(own.servers) > 0 && own.identity.Cluster != name {
-		return target{}, fmt.Errorf(
-			"cluster %s is installed, but this machine's servers may belong to another one: "+
-				"set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%s, or use their flags", name, own.servers[0])
-	}
-	installed, err := t.namedTarget(name)
-	if err != nil {
-		return target{}, err
-	}
-
-	// If this machine's node listens at defaultServer, that address leads to the same cluster.
-	if !own.listensAtDefault && t.mayMeanDevCluster(ctx, installed) {
-		return target{}, fmt.Errorf("cluster %s is installed, but another server is running at %s: "+
-			"set HOLDFAST_CLUSTER=%[1]s or HOLDFAST_SERVER=%[2]s, or use their flags", name, defaultServer)
-	}
-	return installed, nil
-}
-
-// mayMeanDevCluster reports whether a cluster was found, but a server outside it listens at defaultServer. That may be
-// "holdfast dev", and a command that is meant for it must not change a production cluster.
-func (t *terminal) mayMeanDevCluster(ctx context.Context, found target) bool {
-	return len(found.servers) > 0 && !found.listensAtDefault && t.acceptsConnections(ctx, defaultServer)
-}
-
-// acceptsConnections reports whether a process listens at a loopback address.
-func acceptsConnections(ctx context.Context, address string) bool {
-	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", address)
-	if err != nil {
-		return false
-	}
-	conn.Close()
-	return true
 }
 
 // machineTarget returns the servers that systemd runs on this machine, if there are any. If their certificates are
@@ -337,7 +156,7 @@ func targetOfConfig(config bundle.Config) target {
 	own := target{hint: "This machine's servers are not running. To see why, run: " + journalctlLine}
 	if config.Node != nil {
 		own.addServer(config.Node, certs.Node, bundle.NodePort)
-		own.nodes = 1
+		own.nodeCount = 1
 		// An invalid address is for the node to report.
 		host, port, _ := net.SplitHostPort(cmp.Or(config.Node.HTTPAddr, defaultServer))
 		listensOnLoopback := isUnspecified(host) || host == "127.0.0.1" || host == "localhost"

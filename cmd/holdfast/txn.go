@@ -42,7 +42,7 @@ func (c *txnCommand) Run(ctx context.Context, t *terminal, kv *client.Client) er
 		return exitErrorf(exitNotApplied, "read the transaction: %w; nothing was changed", err)
 	}
 
-	options := c.options()
+	options := c.explainOptions()
 	if c.IdempotencyKey != nil {
 		options = append(options, client.IdempotencyKey(*c.IdempotencyKey))
 	}

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"path/filepath"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/cmd/internal/devcluster"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// devGuide holds the details for the instructions that "holdfast dev" prints at startup.
+type devGuide struct {
+	devSetup
+	redisAddrs []string // the Redis address of each node, in the order of layout.Nodes
+}
+
+// print prints the servers' addresses, and commands to try.
+func (g devGuide) print(w io.Writer) {
+	g.printAddresses(w)
+	g.printExamples(w)
+	g.printEnvironment(w)
+	fmt.Fprintln(w, "\nPress Ctrl-C to stop.")
+}
+
+func (g devGuide) usesTLS() bool { return g.clientDir != "" }
+
+// schemes returns the URL schemes for HTTP and Redis clients, which depend on whether the cluster uses TLS.
+func (g devGuide) schemes() (httpScheme, redisScheme string) {
+	if g.usesTLS() {
+		return "https", "rediss"
+	}
+	return "http", "redis"
+}
+
+// printAddresses lists the servers, and explains how browsers reach them.
+func (g devGuide) printAddresses(w io.Writer) {
+	scheme, redisScheme := g.schemes()
+
+	fmt.Fprintf(w, "Holdfast is running: %d coordinators and %s in this process.\n\n",
+		len(g.layout.Coordinators), plural(len(g.layout.Nodes), "node", "nodes"))
+	for i, a := range g.layout.Nodes {
+		fmt.Fprintf(w, "  %-4s %s://%s  %s://%s\n", a.Name, scheme, a.HTTP, redisScheme, g.redisAddrs[i])
+	}
+	for _, a := range g.layout.Coordinators {
+		fmt.Fprintf(w, "  %-4s %s://%s (coordinator)\n", a.Name, scheme, a.HTTP)
+	}
+
+	fmt.Fprintf(w, "\nOpen the console in a browser: %s://%s/\n", scheme, g.layout.Nodes[0].HTTP)
+	if g.usesTLS() {
+		caFile := filepath.Join(g.clientDir, certs.CAFile)
+		fmt.Fprintf(w, "The browser must trust %s, and the console asks for a token.\n", caFile)
+	}
+	if len(g.origins) > 0 {
+		fmt.Fprintf(w, "Web pages of %s may use the keys.\n", strings.Join(g.origins, ", "))
+	} else {
+		fmt.Fprintln(w, "Your own web pages need a flag, such as --allowed-origins http://localhost:5173.")
+	}
+}
+
+// printExamples names the data directory, and prints requests to try.
+func (g devGuide) printExamples(w io.Writer) {
+	deletion := ""
+	if g.isTemporary {
+		deletion = " It is deleted when the cluster stops."
+	}
+	fmt.Fprintf(w, "\nThe data is in %s.%s Send requests to any node:\n\n", g.dir, deletion)
+
+	curl := "curl"
+	redisCLI := "redis-cli"
+	if g.usesTLS() {
+		fmt.Fprintf(w, "  c=%s\n", g.clientDir)
+		tlsFlags := fmt.Sprintf(" --cacert $c/%s --cert $c/%s --key $c/%s",
+			certs.CAFile, certs.ClientFile, certs.ClientKeyFile)
+		curl += tlsFlags
+		redisCLI += " --tls" + tlsFlags
+	}
+
+	scheme, _ := g.schemes()
+	nodeURL := func(i int) string { return scheme + "://" + g.layout.Nodes[i%len(g.layout.Nodes)].HTTP }
+	fmt.Fprintf(w, "  %s -X PUT -d 'hello' %s/v1/kv/greeting\n", curl, nodeURL(0))
+	fmt.Fprintf(w, "  %s -i -H 'Holdfast-Explain: 1' %s/v1/kv/greeting\n", curl, nodeURL(1))
+	fmt.Fprintf(w, "  %s %s/v1/locate/greeting\n", curl, nodeURL(2))
+	_, port, _ := net.SplitHostPort(g.redisAddrs[0]) // the address is valid, because the node listens at it
+	fmt.Fprintf(w, "  %s -p %s get greeting\n", redisCLI, port)
+}
+
+// printEnvironment prints the variables that direct holdfast commands to this cluster, if any are required.
+func (g devGuide) printEnvironment(w io.Writer) {
+	if g.usesTLS() {
+		fmt.Fprint(w, "\nFor holdfast commands in another terminal:\n\n")
+		fmt.Fprintf(w, "  export HOLDFAST_CERTS_DIR=%s\n\n", g.clientDir)
+		fmt.Fprintln(w, "holdfast token create --role admin creates a token for other clients.")
+	}
+	if g.issuerKeyFile != "" {
+		g.printSignIn(w, "https://"+g.layout.Nodes[0].HTTP)
+	}
+	if len(g.otherClusters) > 0 {
+		fmt.Fprintf(w, "\nYou have also installed %s. To direct holdfast commands to this cluster instead:\n\n",
+			strings.Join(g.otherClusters, ", "))
+		fmt.Fprintf(w, "  export HOLDFAST_SERVER=%s\n", g.layout.Nodes[0].HTTP)
+	}
+}
+
+// printSignIn prints the commands that sign a token and use it at a node.
+func (g devGuide) printSignIn(w io.Writer, nodeURL string) {
+	fmt.Fprintf(w, "\nSigned tokens have the role %s, which gives each subject the keys under %s:\n\n",
+		devcluster.IssuerRole, devcluster.IssuerPrefix)
+	fmt.Fprintf(w, "  t=$(holdfast token sign ada --key %s)\n", g.issuerKeyFile)
+	fmt.Fprintf(w, "  curl -g --cacert $c/%s --oauth2-bearer $t -X PUT -d 'hello' '%s/v1/kv/users/{ada}/note'\n",
+		certs.CAFile, nodeURL)
+}

@@ -1,0 +1,116 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/alecthomas/kong"
+)
+
+// parseCommand fills line from the arguments, the environment and the configuration file. Flags that have no effect
+// are an error, except for a server, which finds them in t.ignoredFlags.
+func parseCommand(line *commandLine, t *terminal) (*kong.Context, error) {
+	parser := newParser(line, t.out, t.err, onlyCommand(t.args))
+	if err := cleanEnvironment(parser.Model.Node); err != nil {
+		return nil, err
+	}
+
+	// Check for renamed commands first, because kong would answer their --help with the overview.
+	if err := checkOldName(withoutConfigFlag(t.args)); err != nil {
+		return nil, err
+	}
+	parsed, err := parser.Parse(t.args)
+	if err != nil {
+		if advice := checkOldRecover(withoutConfigFlag(t.args)); advice != nil {
+			return nil, advice
+		}
+		return nil, err
+	}
+
+	ignored := ignoredFlags(parsed)
+	if slices.Contains(serverCommands, parsed.Selected().Name) {
+		// A server only warns, because it must still start with its old flags after an upgrade.
+		t.ignoredFlags = ignored
+		return parsed, nil
+	}
+	return parsed, errors.Join(ignored...)
+}
+
+// newParser returns a parser that fills line. Instead of exiting the process, it panics with a silentExit, which
+// runCommand recovers.
+func newParser(line *commandLine, out, errOut io.Writer, options ...kong.Option) *kong.Kong {
+	return kong.Must(line, append(options,
+		kong.Name("holdfast"),
+		kong.Description("A distributed key-value store. Every node serves every request."),
+		kong.Writers(out, errOut),
+		kong.Exit(func(code int) { panic(silentExit(code)) }),
+		kong.ConfigureHelp(kong.HelpOptions{Compact: true, FlagsLast: true}),
+		kong.Help(printHelp),
+		kong.ValueFormatter(describeValue),
+		groups,
+		kong.DefaultEnvars("HOLDFAST"),
+		kong.Vars{"version": versionText()},
+		kong.TypeMapper(reflect.TypeFor[map[string]string](), kong.MapperFunc(decodePairs)),
+		kong.TypeMapper(reflect.TypeFor[time.Duration](), kong.MapperFunc(decodeDuration)),
+		kong.KindMapper(reflect.String, kong.MapperFunc(decodeRawString)),
+	)...)
+}
+
+// onlyCommand restricts the parser to the command that the arguments begin with, if any. kong takes 25 ms to build
+// all commands, whereas a whole run with just one takes about 3 ms.
+func onlyCommand(args []string) kong.Option {
+	fields := commandFields()
+	selected := slices.IndexFunc(fields, func(field string) bool {
+		name := strings.ToLower(wordBoundary.ReplaceAllString(field, "$1-$2"))
+		return len(args) > 0 && args[0] == name
+	})
+	if selected < 0 {
+		return kong.IgnoreFields() // keep all commands
+	}
+
+	others := slices.Delete(fields, selected, selected+1)
+	return kong.IgnoreFields(`^commandLine\.(` + strings.Join(others, "|") + `)$`)
+}
+
+// commandFields returns the names of the fields of commandLine that are commands.
+func commandFields() (names []string) {
+	for field := range reflect.TypeFor[commandLine]().Fields() {
+		if _, isCommand := field.Tag.Lookup("cmd"); isCommand {
+			names = append(names, field.Name)
+		}
+	}
+	return names
+}
+
+// wordBoundary matches where a field name such as WaitReady takes a dash in the command's name.
+var wordBoundary = regexp.MustCompile(`([a-z])([A-Z])`)
+
+// allCommands returns the model of the whole command line. The running parser may lack commands: see onlyCommand.
+func allCommands() *kong.Node { return newParser(&commandLine{}, io.Discard, io.Discard).Model.Node }
+
+// usageHint returns advice for common parse errors: a prefix without its flag, a renamed flag, or a key or value that
+// begins with a dash. It must match on the message, because kong uses a single type for all parse errors.
+func usageHint(err error) string {
+	var parse *kong.ParseError
+	if !errors.As(err, &parse) || parse.Context.Selected() == nil {
+		return ""
+	}
+
+	selected := parse.Context.Selected()
+	takesPrefix := slices.ContainsFunc(selected.Flags, func(f *kong.Flag) bool { return f.Name == "prefix" })
+	switch text := err.Error(); {
+	case strings.HasPrefix(text, "unexpected argument") && takesPrefix && len(selected.Positional) == 0:
+		return fmt.Sprintf("; a prefix needs its flag: %s --prefix PREFIX", selected.FullPath())
+	case strings.HasPrefix(text, "unknown flag --cpu-seconds"):
+		return "; it is now --cpu-profile, with a duration such as 10s"
+	case strings.HasPrefix(text, "unknown flag") && len(selected.Positional) > 0:
+		return fmt.Sprintf("; put arguments that begin with - after --: %s -- ...", selected.FullPath())
+	}
+	return ""
+}
