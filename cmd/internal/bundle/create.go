@@ -1,7 +1,6 @@
 package bundle
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -50,13 +49,13 @@ type Written struct {
 // creation collects the files of a request in memory, so that nothing is written unless every step succeeds.
 type creation struct {
 	Request
-	dir     string // the cluster's directory within ConfigDir
-	cluster *Cluster
-	isNew   bool // dir contained no ClusterFile, so this request creates the cluster
-	ca      *ca.CA
-	trusted []byte    // the content of ca.crt, which lists two CAs during a rotation
-	files   []file    // everything to write, both to dir and to Out
-	written []Written // the result of Create, which describes only the files in Out
+	dir        string // the cluster's directory within ConfigDir
+	cluster    *Cluster
+	isNew      bool // dir contained no ClusterFile, so this request creates the cluster
+	ca         *ca.CA
+	trustedPEM []byte    // the content of ca.crt, which lists two CAs during a rotation
+	files      []file    // everything to write, both to dir and to Out
+	outputs    []Written // the result of Create, which describes only the files for Out
 }
 
 // Create writes the bundles for a new cluster, for additional machines, or for renewed certificates. The only file
@@ -83,7 +82,7 @@ func Create(r Request) ([]Written, error) {
 	if err := writeAll(c.files); err != nil {
 		return nil, err
 	}
-	return c.written, nil
+	return c.outputs, nil
 }
 
 func (r Request) validate() error {
@@ -100,7 +99,7 @@ func (r Request) validate() error {
 	return errors.Join(errs...)
 }
 
-// collectFiles fills c.files and c.written.
+// collectFiles fills c.files and c.outputs.
 func (c *creation) collectFiles() error {
 	if err := c.openCluster(); err != nil {
 		return err
@@ -143,81 +142,6 @@ func (c *creation) openCluster() (err error) {
 
 	c.cluster = &Cluster{Name: c.Name, Partitions: c.Partitions}
 	return nil
-}
-
-// openCA finds or generates the CA that signs the certificates, and sets c.ca and c.trusted.
-func (c *creation) openCA() error {
-	switch {
-	case !c.isNew:
-		return c.loadCA()
-	case c.CAKey != "":
-		return c.adoptCA()
-	default:
-		return c.generateCA()
-	}
-}
-
-// generateCA creates the CA of a new cluster, to be stored in the cluster's directory.
-func (c *creation) generateCA() error {
-	authority, err := ca.New(c.Name, ca.DefaultLifetime)
-	if err != nil {
-		return err
-	}
-	key, err := authority.KeyPEM()
-	if err != nil {
-		return err
-	}
-
-	c.ca = authority
-	c.trusted = authority.CertificatePEM()
-	c.addToClusterDir(certs.CAKeyFile, key)
-	c.addToClusterDir(certs.CAFile, c.trusted)
-	return nil
-}
-
-// adoptCA uses the operator's own CA for a new cluster. It copies the CA's certificate, but not its key.
-func (c *creation) adoptCA() (err error) {
-	if c.ca, err = ca.Open(c.CAKey); err != nil {
-		return err
-	}
-	if c.trusted, err = readTrusted(filepath.Join(filepath.Dir(c.CAKey), certs.CAFile)); err != nil {
-		return err
-	}
-	c.addToClusterDir(certs.CAFile, c.trusted)
-	return nil
-}
-
-// loadCA opens the CA of an existing cluster, and checks that the cluster trusts it.
-func (c *creation) loadCA() (err error) {
-	key := cmp.Or(c.CAKey, filepath.Join(c.dir, certs.CAKeyFile))
-	if !exists(key) {
-		return fmt.Errorf("%s does not exist: name the key of the cluster's CA with --ca-key", key)
-	}
-	if c.ca, err = ca.Open(key, c.dir); err != nil {
-		return err
-	}
-
-	trustedFile := filepath.Join(c.dir, certs.CAFile)
-	if c.trusted, err = readTrusted(trustedFile); err != nil {
-		return err
-	}
-	if !c.ca.IsIn(c.trusted) {
-		return fmt.Errorf("%s does not belong to any CA in %s", key, trustedFile)
-	}
-	return nil
-}
-
-// readTrusted reads the ca.crt that goes into every bundle. Some tools store a CA's key in the same file as its
-// certificate, and such a file must not be distributed.
-func readTrusted(path string) ([]byte, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	if bytes.Contains(text, []byte("PRIVATE KEY-----")) {
-		return nil, fmt.Errorf("%s contains a private key, which must not be copied to every machine; remove it", path)
-	}
-	return text, nil
 }
 
 // addServers adds the bundles of the machines, or the secrets for Kubernetes.
@@ -343,7 +267,7 @@ func (c *creation) issue(to archive, dir string, role certs.Role, name string, h
 	}
 
 	certificateName, keyName := certs.Files(role)
-	to[path.Join(dir, certs.CAFile)] = c.trusted
+	to[path.Join(dir, certs.CAFile)] = c.trustedPEM
 	to[path.Join(dir, certificateName)] = certificate
 	to[path.Join(dir, keyName)] = key
 	return nil
@@ -357,5 +281,5 @@ func (c *creation) addToClusterDir(name string, content []byte) {
 func (c *creation) addOutput(suffix, audience, description string, content []byte) {
 	name := filepath.Join(c.Out, c.Name+"-"+suffix)
 	c.files = append(c.files, file{path: name, content: content})
-	c.written = append(c.written, Written{File: name, For: audience, Content: description})
+	c.outputs = append(c.outputs, Written{File: name, For: audience, Content: description})
 }

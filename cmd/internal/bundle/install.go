@@ -45,9 +45,9 @@ func Read(r io.Reader) (*Bundle, error) {
 	b := &Bundle{files: files}
 	switch {
 	case files[ConfigFile] != nil:
-		err = b.readMachine()
+		err = b.initForMachine()
 	case files[ClusterFile] != nil:
-		err = b.readAdmin()
+		err = b.initForAdmin()
 	default:
 		err = fmt.Errorf("it has neither %s nor %s: %s", ConfigFile, ClusterFile, want)
 	}
@@ -63,8 +63,8 @@ func Read(r io.Reader) (*Bundle, error) {
 	return b, nil
 }
 
-// readMachine fills in the fields of a machine's bundle from its ConfigFile.
-func (b *Bundle) readMachine() (err error) {
+// initForMachine fills in the fields of a machine's bundle from its ConfigFile.
+func (b *Bundle) initForMachine() (err error) {
 	if b.Config, err = DecodeConfig(b.files[ConfigFile]); err != nil {
 		return fmt.Errorf("%s: %w", ConfigFile, err)
 	}
@@ -81,8 +81,8 @@ func (b *Bundle) readMachine() (err error) {
 	return nil
 }
 
-// readAdmin fills in the fields of the administrator's bundle from its ClusterFile.
-func (b *Bundle) readAdmin() error {
+// initForAdmin fills in the fields of the administrator's bundle from its ClusterFile.
+func (b *Bundle) initForAdmin() error {
 	c, err := decodeCluster(b.files[ClusterFile])
 	if err != nil {
 		return fmt.Errorf("%s: %w", ClusterFile, err)
@@ -101,8 +101,8 @@ func (b *Bundle) addHolder(dir string, role certs.Role, name string) {
 
 // verify checks that a holder's certificate matches its key and its identity, and was issued by a trusted CA.
 func (b *Bundle) verify(h holder, trusted []byte) error {
-	certificate, key := certs.Files(h.identity.Role)
-	pair, err := tls.X509KeyPair(b.files[path.Join(h.dir, certificate)], b.files[path.Join(h.dir, key)])
+	certificateName, keyName := certs.Files(h.identity.Role)
+	pair, err := tls.X509KeyPair(b.files[path.Join(h.dir, certificateName)], b.files[path.Join(h.dir, keyName)])
 	if err != nil {
 		return err
 	}
@@ -120,9 +120,9 @@ func (b *Bundle) verify(h holder, trusted []byte) error {
 // certificates returns the files of all holders, for an installation in dir.
 func (b *Bundle) certificates(dir string, owners Owners) (files []file) {
 	for _, h := range b.holders {
-		certificate, key := certs.Files(h.identity.Role)
+		certificateName, keyName := certs.Files(h.identity.Role)
 		owner := owners[h.identity.Role]
-		for _, name := range []string{certs.CAFile, key, certificate} {
+		for _, name := range []string{certs.CAFile, keyName, certificateName} {
 			content := b.files[path.Join(h.dir, name)]
 			files = append(files, file{path: filepath.Join(dir, h.dir, name), content: content, owner: owner})
 		}
