@@ -125,11 +125,7 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	errs := make([]error, len(all))
 	var starting sync.WaitGroup
 	for i, a := range all {
-		config := c.nodeConfig(a, memoryLimit)
-		config.OpenRepository = c.cfg.OpenRepository
-		if c.cfg.Redis {
-			c.addRedis(&config, i)
-		}
+		config := c.nodeConfig(i, memoryLimit)
 		certificates, err := c.openCertificates(certs.Node, a.Name, config.Registerer)
 		if err != nil {
 			errs[i] = err
@@ -171,8 +167,8 @@ func (c *Cluster) redisPorts(index int) (port, clusterPort int) {
 	return port, clusterPort
 }
 
-// addRedis configures the node at index to serve Redis clients.
-func (c *Cluster) addRedis(config *dataplane.Config, index int) {
+// withRedis returns the configuration of the node at index, extended to serve Redis clients.
+func (c *Cluster) withRedis(config dataplane.Config, index int) dataplane.Config {
 	port, clusterPort := c.redisPorts(index)
 	config.RedisAddr = loopback(port)
 	config.RedisClusterAddr = loopback(clusterPort)
@@ -187,6 +183,7 @@ func (c *Cluster) addRedis(config *dataplane.Config, index int) {
 		l, _, err := listenFrom(first)
 		return l, err
 	}
+	return config
 }
 
 // RedisAddrs returns the nodes' addresses for Redis clients, after Start has succeeded.
@@ -196,7 +193,9 @@ func (c *Cluster) RedisAddrs() []string { return c.redisAddrs }
 // because all nodes share one process.
 const nodeAddressSpace = 64 << 30
 
-func (c *Cluster) nodeConfig(a Addresses, memoryLimit int64) dataplane.Config {
+// nodeConfig returns the configuration of the node at index, apart from its certificates.
+func (c *Cluster) nodeConfig(index int, memoryLimit int64) dataplane.Config {
+	a := c.cfg.Layout.Nodes[index]
 	registry := c.cfg.NewRegistry()
 	config := dataplane.Config{
 		NodeID:         partition.NodeID(a.Name),
@@ -214,6 +213,10 @@ func (c *Cluster) nodeConfig(a Addresses, memoryLimit int64) dataplane.Config {
 	}.WithDefaults()
 
 	shareMemory(&config, memoryLimit, len(c.cfg.Layout.Nodes))
+	config.OpenRepository = c.cfg.OpenRepository
+	if c.cfg.Redis {
+		return c.withRedis(config, index)
+	}
 	return config
 }
 
