@@ -27,15 +27,15 @@ var identifyingKeys = []string{"addr", "component", "node", "peer", "reason", "s
 // handler condenses a group of similar records into periodic summaries. It writes the first record of a group
 // immediately, except that a record about a partition may wait for partitionDelay.
 type handler struct {
-	next  slog.Handler
-	scope string // the attributes and groups of the logger
-	*summarizer
+	next       slog.Handler
+	scope      string // the attributes and groups of the logger
+	summarizer *summarizer
 }
 
 // summarizer tracks the groups of recent records. All handlers derived from one logger share it.
 type summarizer struct {
-	mu     sync.Mutex
-	groups map[string]*recordGroup
+	mu     sync.Mutex              // guards the fields below, and those of every recordGroup
+	groups map[string]*recordGroup // by parsedRecord.groupKey
 	closed bool
 }
 
@@ -44,10 +44,11 @@ type recordGroup struct {
 	next  slog.Handler // the handler of the last record
 	timer *time.Timer  // the timer writes the next summary
 
-	pending    int         // records since the last write
-	last       slog.Record // the last record, without its attributes
-	attributes []slog.Attr // the attributes that all pending records share, and the last error
-	partitions []string
+	// The remaining fields describe the pending records, which have arrived since the last summary.
+	pendingCount int
+	last         slog.Record // the last record, without its attributes
+	attributes   []slog.Attr // the attributes that all records share, and the last error
+	partitions   []string    // the distinct partitions that the records are about
 }
 
 func newSummarizer() *summarizer { return &summarizer{groups: map[string]*recordGroup{}} }
@@ -75,7 +76,7 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 	}
 
 	parsed := h.parse(r)
-	if h.addToSummary(parsed, h.next) {
+	if h.summarizer.addToSummary(parsed, h.next) {
 		return nil
 	}
 	return h.next.Handle(ctx, r)
@@ -162,7 +163,7 @@ func (s *summarizer) startGroup(first parsedRecord) *recordGroup {
 // add merges a record into the pending summary. The caller holds the summarizer's lock.
 func (g *recordGroup) add(record parsedRecord) {
 	attributes := record.attributes
-	if g.pending > 0 {
+	if g.pendingCount > 0 {
 		// A summary shows only what is true of all its records, apart from the latest error.
 		attributes = slices.DeleteFunc(attributes, func(a slog.Attr) bool {
 			isError := a.Key == "err" || a.Key == "error"
@@ -170,7 +171,7 @@ func (g *recordGroup) add(record parsedRecord) {
 		})
 	}
 
-	g.pending++
+	g.pendingCount++
 	g.last = slog.NewRecord(record.Time, record.Level, record.Message, record.PC)
 	g.attributes = attributes
 	if record.isAboutPartition() && !slices.Contains(g.partitions, record.partition) {
@@ -186,27 +187,27 @@ func (s *summarizer) flush(key string, g *recordGroup) {
 		return
 	}
 
-	if g.pending == 0 {
+	if g.pendingCount == 0 {
 		delete(s.groups, key)
 		return
 	}
-	g.write()
+	g.writeAndReset()
 	g.timer.Reset(summaryInterval)
 }
 
-// write writes the summary. The caller holds the lock of the summarizer.
-func (g *recordGroup) write() {
+// writeAndReset writes the summary, and forgets the pending records. The caller holds the summarizer's lock.
+func (g *recordGroup) writeAndReset() {
 	g.last.AddAttrs(g.attributes...)
 	if n := len(g.partitions); n > 1 {
 		listed := strings.Join(g.partitions[:min(n, maxListedPartitions)], " ")
 		g.last.AddAttrs(slog.Int("partitions", n), slog.String("list", listed))
 	}
-	if g.pending > 1 {
-		g.last.AddAttrs(slog.Int("records", g.pending))
+	if g.pendingCount > 1 {
+		g.last.AddAttrs(slog.Int("records", g.pendingCount))
 	}
 
 	_ = g.next.Handle(context.Background(), g.last) // a Writer does not fail
-	g.pending = 0
+	g.pendingCount = 0
 	g.attributes = nil
 	g.partitions = nil
 }
@@ -222,8 +223,8 @@ func (s *summarizer) close() {
 	s.closed = true
 	for _, g := range s.groups {
 		g.timer.Stop()
-		if g.pending > 0 {
-			g.write()
+		if g.pendingCount > 0 {
+			g.writeAndReset()
 		}
 	}
 }
