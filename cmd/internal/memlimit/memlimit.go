@@ -4,14 +4,11 @@
 package memlimit
 
 import (
-	"context"
 	"log/slog"
 	"os"
 	"runtime/debug"
-	"runtime/metrics"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/partition"
@@ -56,10 +53,11 @@ func logBudgets(c *dataplane.Config, limit int64) {
 
 // followClusterSize returns a callback that accounts for the extra connections when the cluster outgrows the planned
 // number of nodes. It raises the soft limit as far as the cgroup allows. Beyond that it can only warn, because the
-// budgets of a running node cannot shrink.
+// budgets of a running node cannot shrink. Calls of the callback must not overlap.
 func followClusterSize(
-	c dataplane.Config, limit int64, nodes int, applySoftLimit func(bytes int64),
+	c dataplane.Config, limit int64, plannedNodes int, applySoftLimit func(bytes int64),
 ) func(*partition.Map) {
+	nodes := plannedNodes // the largest cluster that has been accounted for
 	return func(m *partition.Map) {
 		if len(m.Nodes) <= nodes {
 			return
@@ -116,55 +114,3 @@ func usable(limit int64) int64 { return limit / 10 * usableTenths }
 
 // mib formats a number of bytes in MiB, rounded up.
 func mib(bytes int64) string { return strconv.FormatInt((bytes+1<<20-1)>>20, 10) + " MiB" }
-
-const (
-	// minHeap is the size that the heap may reach before a collection, and maxGarbage limits the garbage. By
-	// default the runtime leaves as much garbage as there is live memory. A node with full memtables would
-	// then take twice its budgets, and one with empty memtables would run the collector all the time.
-	minHeap    = 96 << 20
-	maxGarbage = 128 << 20
-
-	// minGOGC and maxGOGC bound GOGC, in percent of live memory.
-	minGOGC = 25
-	maxGOGC = 400
-
-	// tuneInterval is the time between two changes of GOGC.
-	tuneInterval = time.Second
-)
-
-// TuneGC adjusts GOGC to the live memory of the process until ctx is done. Between two collections, a small heap may
-// grow to 96 MiB, and a larger one by half of its live memory. That growth is capped at 128 MiB, or at a quarter of
-// the live memory if that is more. TuneGC does nothing if the GOGC environment variable is set.
-func TuneGC(ctx context.Context) {
-	if os.Getenv("GOGC") != "" {
-		return
-	}
-
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	tick := time.NewTicker(tuneInterval)
-	defer tick.Stop()
-	current := 0 // the value of GOGC that was set last
-	for {
-		metrics.Read(live)
-		percent := gogcFor(live[0].Value.Uint64())
-		tolerance := current / 10 // changing GOGC stops the world, so ignore small differences
-		if percent < current-tolerance || percent > current+tolerance {
-			current = percent
-			debug.SetGCPercent(percent)
-		}
-
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
-}
-
-// gogcFor returns the allowed garbage as a percentage of the live memory.
-func gogcFor(live uint64) int {
-	untilMinHeap := minHeap - min(live, minHeap)
-	garbage := min(max(live/2, untilMinHeap), maxGarbage)
-	percent := 100 * garbage / max(live, 1)
-	return int(min(max(percent, minGOGC), maxGOGC))
-}
