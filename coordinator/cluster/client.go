@@ -26,12 +26,12 @@ type Client struct {
 	config Config
 	log    *slog.Logger
 	maps   *mapclient.Client // registers the node, follows the map, and sends heartbeats and proposals
-	ctx    context.Context   // Close cancels the context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	// closing ensures that only one goroutine waits for the callbacks and then closes closed.
-	closing sync.Once
-	closed  chan struct{}
+
+	ctx         context.Context // Close cancels the context
+	cancel      context.CancelFunc
+	wg          sync.WaitGroup // waits for the client's goroutines
+	cleanUpOnce sync.Once      // Close may be called repeatedly, but only one goroutine runs cleanUp
+	closed      chan struct{}  // closed when cleanUp has finished
 
 	current    atomic.Pointer[view] // lookups use this map
 	redelivery chan struct{}        // a signal lets the hooks see the current map again
@@ -41,6 +41,7 @@ type Client struct {
 	requests   atomic.Uint64 // counts calls of Route and Write; the coordinators pace moves while it rises
 	leaving    atomic.Bool   // set by Leave, so that heartbeats ask the coordinators for other primaries
 
+	// Each component synchronizes its own state.
 	callbacks    callbacks      // the application's functions that are running
 	hooks        partitionHooks // runs the hooks that copy and delete partitions
 	lifecycle    lifecycle      // derives the events of the other hooks from each map
@@ -184,7 +185,7 @@ func (c *Client) Close(ctx context.Context) error {
 	c.cancel()
 
 	// The cleanup runs on its own goroutine, because it waits for all callbacks, which may include the caller.
-	c.closing.Do(func() { go c.cleanUp(context.WithoutCancel(ctx)) })
+	c.cleanUpOnce.Do(func() { go c.cleanUp(context.WithoutCancel(ctx)) })
 	if inCallback {
 		return nil
 	}

@@ -55,84 +55,6 @@ func (h *partitionHooks) setDropHook(hook DropHook) {
 	h.mu.dropHook = hook
 }
 
-// isUnneeded reports whether the newest map proves that the cluster does not need this node's copy of a
-// partition. The caller holds copies.mu.
-func (c *Client) isUnneeded(id partition.ID, own *localCopy) bool {
-	m := c.Map() // load the map before checking Fenced, which is set before the map that causes it is published
-	cur, placed := m.Partition(id)
-	mapAppliesToSelf := placed && c.namesSelf(m) && c.maps.Fenced() == nil
-	switch {
-	case !mapAppliesToSelf: // the map proves nothing about this process's data
-		return false
-	case m.Version <= c.copies.mu.reportedAt: // the coordinators have gone back to an old map
-		return false
-	case cur.Contains(c.config.NodeID): // this node still has a role in the partition
-		return false
-	case len(cur.Replicas) < m.Settings.ReplicationFactor: // too few other nodes hold the data
-		return false
-	case own.lineage != noLineage && own.lineage != cur.Lineage: // the partition was recovered without this copy
-		return false
-	case cur.Epoch < own.epoch: // a primary of a later epoch than this map's has sent data already
-		return false
-	}
-	return true
-}
-
-// mayNeedCopy is the opposite of isUnneeded, for a caller that does not hold copies.mu.
-func (c *Client) mayNeedCopy(id partition.ID) bool {
-	c.copies.mu.Lock()
-	defer c.copies.mu.Unlock()
-	return !c.isUnneeded(id, c.copies.get(id))
-}
-
-// unneededCopies returns the partitions whose data must be deleted.
-func (c *Client) unneededCopies() (out []partition.ID) {
-	c.copies.mu.Lock()
-	defer c.copies.mu.Unlock()
-	for id, own := range c.copies.mu.byID {
-		mayHaveData := own.state == copyHeld || own.state == copyIncomplete
-		if mayHaveData && c.isUnneeded(id, own) {
-			out = append(out, id)
-		}
-	}
-	return out
-}
-
-// tryMarkDropping marks a copy as being deleted. It returns false if the copy is needed or in use.
-//
-// Accept, Write and the copy hooks check the mark under the same lock. Even if one of them acts on an older map, it
-// has therefore either recorded its epoch or its use of the data before this check, or will see the mark.
-func (c *Client) tryMarkDropping(id partition.ID) bool {
-	c.copies.mu.Lock()
-	defer c.copies.mu.Unlock()
-
-	own := c.copies.get(id)
-	if !c.isUnneeded(id, own) {
-		return false
-	}
-	if own.users > 0 {
-		own.dropWaits = true // releaseCopy triggers another attempt
-		return false
-	}
-
-	own.state = copyDropping
-	return true
-}
-
-// clearDropping removes the mark of tryMarkDropping. The copy counts as incomplete if the hook has failed, or if the
-// node has been given a role in the partition again.
-func (c *Client) clearDropping(id partition.ID, deleted bool) {
-	c.copies.mu.Lock()
-	defer c.copies.mu.Unlock()
-	own := c.copies.get(id)
-	cur, placed := c.Map().Partition(id)
-	if deleted && placed && !cur.Contains(c.config.NodeID) {
-		own.state = copyDropped
-	} else {
-		own.state = copyIncomplete
-	}
-}
-
 // updateDrops starts to delete the data that is not needed any more, and cancels the contexts of hooks
 // whose data may be needed again. The caller holds mu.
 func (h *partitionHooks) updateDrops() {
@@ -181,8 +103,8 @@ func (h *partitionHooks) attemptDrop(id partition.ID) error {
 	}
 	release := sync.OnceFunc(func() { <-h.slots }) // a hook that times out releases its slot early
 
-	ctx, hook := h.beginDrop(id)
-	if hook == nil {
+	ctx, hook, ok := h.beginDrop(id)
+	if !ok {
 		release()
 		return nil
 	}
@@ -196,16 +118,16 @@ func (h *partitionHooks) attemptDrop(id partition.ID) error {
 	return err
 }
 
-// beginDrop marks the copy as being deleted, and returns the hook to call with its context. The hook is nil if the
+// beginDrop marks the copy as being deleted, and returns the hook to call with its context. It returns false if the
 // copy must not be deleted now, in which case runDrop must return.
-func (h *partitionHooks) beginDrop(id partition.ID) (context.Context, DropHook) {
+func (h *partitionHooks) beginDrop(id partition.ID) (context.Context, DropHook, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
 	mayDrop := h.c.ctx.Err() == nil && h.mu.dropHook != nil
 	if !mayDrop || !h.c.tryMarkDropping(id) {
 		delete(h.mu.drops, id)
-		return nil, nil
+		return nil, nil, false
 	}
 
 	// A Write may have found this node to be the primary before the map changed, and must not begin after the hook has
@@ -214,7 +136,7 @@ func (h *partitionHooks) beginDrop(id partition.ID) (context.Context, DropHook) 
 
 	ctx, cancel := context.WithCancel(h.c.ctx)
 	h.mu.drops[id] = cancel
-	return ctx, h.mu.dropHook
+	return ctx, h.mu.dropHook, true
 }
 
 // endDrop records the result of the drop hook, and lets a copy begin if this node has become a learner again.

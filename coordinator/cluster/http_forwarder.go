@@ -87,8 +87,8 @@ var (
 
 // ServeHTTP implements http.Handler.
 func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if forwarded := r.Header.Get(ReceiverHeader); forwarded != "" {
-		f.serveForwarded(w, r, forwarded)
+	if receiver := r.Header.Get(ReceiverHeader); receiver != "" {
+		f.serveForwarded(w, r, receiver)
 		return
 	}
 
@@ -186,14 +186,14 @@ func respondWithError(w http.ResponseWriter, err error) {
 }
 
 // serveForwarded serves a request that another server has forwarded, or rejects the request.
-func (f HTTPForwarder) serveForwarded(w http.ResponseWriter, r *http.Request, forwarded string) {
-	route, err := f.Client.Protocol().Route(r.Context(), f.Key(r), forwarded)
+func (f HTTPForwarder) serveForwarded(w http.ResponseWriter, r *http.Request, receiver string) {
+	route, err := f.Client.Protocol().Route(r.Context(), f.Key(r), receiver)
 	if err != nil {
 		rejectForwarded(w, err)
 		return
 	}
 
-	w.Header().Set(ReceiverHeader, forwarded) // the echo tells the sender that the intended process has responded
+	w.Header().Set(ReceiverHeader, receiver) // the echo tells the sender that the intended process has responded
 	if err := f.serveLocally(w, r, route.Partition); err != nil {
 		rejectForwarded(w, err)
 	}
@@ -236,8 +236,8 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 	}
 
 	receiver := route.String()
-	sent := forwardedRequest{client: f.Client, to: route.Node}
-	ctx, end := sent.watch(r.Context())
+	attempt := forwardedRequest{client: f.Client, to: route.Node}
+	ctx, end := attempt.watch(r.Context())
 	defer end()
 
 	proxy := httputil.ReverseProxy{
@@ -250,12 +250,12 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 			p.Out.Header.Set(ReceiverHeader, receiver)
 		},
 		ModifyResponse: func(response *http.Response) error {
-			sent.responded.Store(true)
+			attempt.responded.Store(true)
 			return acceptResponse(response, receiver)
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			err = fmt.Errorf("forward the request to %s at %s: %w", route.Node.ID, target.Host, err)
-			if sent.hadNoEffect(err) {
+			if attempt.hadNoEffect(err) {
 				notServed = err
 				return
 			}
@@ -286,16 +286,16 @@ type forwardedRequest struct {
 	client *Client
 	to     *Node
 
-	dialed    atomic.Bool // the transport has asked for a connection
-	connected atomic.Bool // the transport has obtained one
-	responded atomic.Bool // the header of the response has arrived
+	wantedConn atomic.Bool // the transport has asked for a connection, whether new or idle
+	gotConn    atomic.Bool // the transport has obtained one
+	responded  atomic.Bool // the header of the response has arrived
 }
 
 // watch returns the context of the request. The context is cancelled when the node fails before its response.
 func (q *forwardedRequest) watch(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GetConn: func(string) { q.dialed.Store(true) },
-		GotConn: func(httptrace.GotConnInfo) { q.connected.Store(true) },
+		GetConn: func(string) { q.wantedConn.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { q.gotConn.Store(true) },
 	})
 	return q.client.untilFailed(ctx, q.to, func() bool { return !q.responded.Load() })
 }
@@ -309,7 +309,7 @@ func (q *forwardedRequest) hadNoEffect(err error) bool {
 
 // hasNoConnection reports whether the request was certainly not sent. It is false if the transport does
 // not report its connections.
-func (q *forwardedRequest) hasNoConnection() bool { return q.dialed.Load() && !q.connected.Load() }
+func (q *forwardedRequest) hasNoConnection() bool { return q.wantedConn.Load() && !q.gotConn.Load() }
 
 // serviceURL returns the URL of a node's service.
 func serviceURL(n *Node, service string) (*url.URL, error) {

@@ -26,20 +26,20 @@ const (
 // During a failover, Put retries for up to 10 seconds, or until ctx is done. If the error wraps ErrOutcomeUnknown, the
 // write may have taken effect, or may still do so. After any other error, such as ErrInvalid, it has no effect.
 func (c *Client) Put(ctx context.Context, key string, value []byte) error {
-	_, err := c.kv.do(ctx, kvRequest{Kind: writeRequest, Change: Change{Key: key, Value: bytes.Clone(value)}})
+	_, err := c.doKV(ctx, kvRequest{Kind: writeRequest, Change: Change{Key: key, Value: bytes.Clone(value)}})
 	return err
 }
 
 // Delete deletes a key, if it exists. It is otherwise like Put.
 func (c *Client) Delete(ctx context.Context, key string) error {
-	_, err := c.kv.do(ctx, kvRequest{Kind: writeRequest, Change: Change{Key: key, Deleted: true}})
+	_, err := c.doKV(ctx, kvRequest{Kind: writeRequest, Change: Change{Key: key, Deleted: true}})
 	return err
 }
 
 // Get returns the value of a key. It is linearizable: it sees every write that was acknowledged, or read, before the
 // call. Like Put, it needs the primary and min-in-sync replicas, and retries for up to 10 seconds.
 func (c *Client) Get(ctx context.Context, key string) (value []byte, found bool, err error) {
-	read, err := c.kv.do(ctx, kvRequest{Kind: readRequest, Change: Change{Key: key}})
+	read, err := c.doKV(ctx, kvRequest{Kind: readRequest, Change: Change{Key: key}})
 	if err != nil {
 		return nil, false, err
 	}
@@ -47,6 +47,14 @@ func (c *Client) Get(ctx context.Context, key string) (value []byte, found bool,
 		return nil, false, nil
 	}
 	return bytes.Clone(read.Value), true, nil
+}
+
+// doKV runs a read or a write, or fails if the client has no Storage.
+func (c *Client) doKV(ctx context.Context, r kvRequest) (Change, error) {
+	if c.kv == nil {
+		return Change{}, errors.New("the client has no keys: set Config.Storage")
+	}
+	return c.kv.do(ctx, r)
 }
 
 // kv implements Put, Get and Delete on top of a Config.Storage. It forwards each request to the key's primary, which
@@ -58,7 +66,7 @@ type kv struct {
 	identity *identity
 	peers    *kvPeers
 
-	mu       sync.Mutex
+	mu       sync.Mutex // guards replicas, and orders running.Add before running.Wait
 	replicas map[PartitionID]*kvReplica
 	running  sync.WaitGroup // the calls between enter and exit
 }
@@ -70,10 +78,12 @@ func newNodeClient(config Config) (*Client, error) {
 	}
 
 	storage := &guardedStorage{storage: config.Storage}
-	identity, err := openIdentity(storage, &config)
+	identity, protocolConfig, err := openIdentity(storage, config.NodeID)
 	if err != nil {
 		return nil, err
 	}
+	config.Protocol = protocolConfig
+	config.startsEmpty = protocolConfig.ClusterID == "" // identity.saveMap sets the ID before any data is stored
 
 	c := newClient(context.Background(), config)
 	k := &kv{c: c, storage: storage, identity: identity, replicas: map[PartitionID]*kvReplica{}}
@@ -145,12 +155,8 @@ func (k *kv) close() {
 	k.peers.close()
 }
 
-// do runs a read or a write at the key's primary. It retries while the request has had no effect. k is nil in a client
-// without a Storage.
+// do runs a read or a write at the key's primary. It retries while the request has had no effect.
 func (k *kv) do(ctx context.Context, r kvRequest) (Change, error) {
-	if k == nil {
-		return Change{}, errors.New("the client has no keys: set Config.Storage")
-	}
 	if err := r.Change.validate(); err != nil {
 		return Change{}, err
 	}
@@ -209,26 +215,28 @@ func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Ch
 	}
 
 	var result Change
-	var writeErr error
+	var executeErr error
 	done := make(chan struct{})
 	go func() {
 		defer exit()
 		defer close(done)
 		defer own.turn.Release(1)
-		result, writeErr = k.write(detached, p, r)
+		result, executeErr = k.execute(detached, p, r)
 	}()
 
 	select {
 	case <-done:
-		return result, writeErr
+		return result, executeErr
 	case <-ctx.Done():
 		return Change{}, fmt.Errorf("%w: %w", ErrOutcomeUnknown, ctx.Err())
 	}
 }
 
-// write replicates a write. A read replicates the value that it found, as in ABD (Attiya, Bar-Noy and Dolev, 1995),
-// so that no later primary can return an older value. A new primary therefore need not reconcile the replicas first.
-func (k *kv) write(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
+// execute runs a read or a write on all replicas. The caller holds the partition's turn.
+//
+// A read replicates the value that it found, as in ABD (Attiya, Bar-Noy and Dolev, 1995), so that no later primary can
+// return an older value. A new primary therefore need not reconcile the replicas first.
+func (k *kv) execute(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
 	own := k.replica(p.Number)
 	change := r.Change
 	err := k.c.Protocol().Write(ctx, p, func(ctx context.Context, w *Write) (err error) {

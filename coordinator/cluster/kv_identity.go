@@ -35,36 +35,36 @@ type storedIdentity struct {
 type identity struct {
 	storage *guardedStorage
 
-	mu      sync.Mutex // held across I/O, because calls for one partition must not overlap
+	// mu guards the fields below. It is held across I/O, because the Storage's calls for metadataPartition must not
+	// overlap.
+	mu      sync.Mutex
 	stored  storedIdentity
 	epochs  map[PartitionID]Epoch // the epoch of each StoredReplica
 	lastMap *partition.Map        // the last map that saveMap has stored, or nil if the next call must not be skipped
 }
 
 // openIdentity loads the server's identity, or creates one in an empty Storage. It then stores a new incarnation, which
-// identifies this start of the process, and sets config.Protocol and config.startsEmpty accordingly.
-func openIdentity(storage *guardedStorage, config *Config) (*identity, error) {
+// identifies this start of the process, and returns the configuration with which that incarnation registers.
+func openIdentity(storage *guardedStorage, node NodeID) (*identity, *ProtocolConfig, error) {
 	i := &identity{storage: storage, epochs: map[PartitionID]Epoch{}}
 	replicas, err := i.load()
 	if err != nil {
-		return nil, fmt.Errorf("read the metadata in Config.Storage: %w", err)
+		return nil, nil, fmt.Errorf("read the metadata in Config.Storage: %w", err)
 	}
 
-	stored := &i.stored
-	if stored.Store == partition.NoStore {
-		*stored = storedIdentity{NodeID: config.NodeID, Store: partition.StoreID(randomID())}
+	if i.stored.Store == partition.NoStore {
+		i.stored = storedIdentity{NodeID: node, Store: partition.StoreID(randomID())}
 	}
-	config.startsEmpty = stored.ClusterID == "" // saveMap sets the ID before any data is stored
-	if stored.NodeID != config.NodeID {
-		return nil, fmt.Errorf("the data in Config.Storage belongs to node %s: use that NodeID, or an empty Storage",
-			stored.NodeID)
+	if i.stored.NodeID != node {
+		return nil, nil, fmt.Errorf(
+			"the data in Config.Storage belongs to node %s: use that NodeID, or an empty Storage", i.stored.NodeID)
 	}
 
-	config.Protocol = i.beginIncarnation(replicas)
+	config := i.beginIncarnation(replicas)
 	if err := i.save(); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return i, nil
+	return i, config, nil
 }
 
 // beginIncarnation adds a new incarnation to the identity, and returns the configuration with which it registers. The

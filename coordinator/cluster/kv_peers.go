@@ -23,10 +23,10 @@ type kvPeers struct {
 	k        *kv
 	network  transport.Network
 	options  transport.Options
-	listener transport.Listener
-	closing  sync.WaitGroup // the links that are being closed
+	listener transport.Listener // set once, by listen
+	closing  sync.WaitGroup     // the links that are being closed
 
-	mu    sync.Mutex
+	mu    sync.Mutex                // guards links while calls may be in progress
 	links map[string]transport.Link // by address
 }
 
@@ -107,9 +107,9 @@ func (p *kvPeers) call(ctx context.Context, to *Node, r kvRequest) (kvReply, err
 	}
 
 	// Only a request that never left this process is sent again, so the server cannot apply it twice.
-	reply, isSent := send(ctx, link, body)
-	for !isSent && wait.Sleep(ctx, resendInterval) {
-		reply, isSent = send(ctx, link, body)
+	reply, mayBeSent := send(ctx, link, body)
+	for !mayBeSent && wait.Sleep(ctx, resendInterval) {
+		reply, mayBeSent = send(ctx, link, body)
 	}
 	if err := reply.err(); err != nil {
 		return kvReply{}, fmt.Errorf("node %s at %s: %w", to.ID, to.PeerAddr, err)
@@ -117,9 +117,9 @@ func (p *kvPeers) call(ctx context.Context, to *Node, r kvRequest) (kvReply, err
 	return reply, nil
 }
 
-// send makes one attempt, and turns a failure of the connection into a reply. isSent is false only if the request
+// send makes one attempt, and turns a failure of the connection into a reply. mayBeSent is false only if the request
 // certainly did not leave this process.
-func send(ctx context.Context, link transport.Link, body []byte) (reply kvReply, isSent bool) {
+func send(ctx context.Context, link transport.Link, body []byte) (reply kvReply, mayBeSent bool) {
 	var encoded []byte
 	done := make(chan error, 1)
 	link.Call(body, requestTimeout, func(b []byte, err error) {

@@ -128,6 +128,7 @@ func (r *kvReplica) awaitEpoch(ctx context.Context, epoch Epoch) error {
 	return nil
 }
 
+// get reads a key from the Storage. If the key does not exist, the result is marked as deleted.
 func (r *kvReplica) get(ctx context.Context, at origin, key string) (stored Change, err error) {
 	err = r.withAccepted(ctx, at, func() error {
 		stored, err = r.k.storage.get(r.name, key)
@@ -193,8 +194,7 @@ func (r *kvReplica) readPage(ctx context.Context, from string) (page, error) {
 // because the learner may be an eligible replica: one that is out of sync, but is known to hold every acknowledged
 // write, and must keep them at all times.
 func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
-	// Stop tracking at the end. trackUpdates cannot fail here, because its context is never cancelled.
-	defer func() { _ = r.trackUpdates(context.WithoutCancel(ctx), e.Sequence, nil) }()
+	defer r.stopTracking(ctx, e.Sequence)
 
 	from := ""
 	var copied int64
@@ -216,7 +216,7 @@ func (r *kvReplica) copy(ctx context.Context, e CopyEvent) error {
 // copyPage fetches and stores the page that begins at from. It starts tracking updates before it sends the request,
 // because any update from then on may be newer than the page.
 func (r *kvReplica) copyPage(ctx context.Context, e *CopyEvent, from string) (page, error) {
-	if err := r.trackUpdates(ctx, e.Sequence, map[string]bool{}); err != nil {
+	if err := r.startTracking(ctx, e.Sequence); err != nil {
 		return page{}, err
 	}
 	reply, err := r.k.peers.call(ctx, e.CopyFrom, kvRequest{Kind: pageRequest, Partition: r.id, From: from})
@@ -228,12 +228,22 @@ func (r *kvReplica) copyPage(ctx context.Context, e *CopyEvent, from string) (pa
 	return reply.Page, err
 }
 
-// trackUpdates makes apply reject the updates from before the copy, and record the keys of later ones in updated. A nil
-// map stops the recording.
-func (r *kvReplica) trackUpdates(ctx context.Context, copySequence uint64, updated map[string]bool) error {
+// startTracking makes apply reject the updates from before the copy, and record the keys of later ones. It forgets the
+// keys that were recorded for the previous page.
+func (r *kvReplica) startTracking(ctx context.Context, copySequence uint64) error {
 	return r.withLock(ctx, func() error {
 		r.sequence = max(r.sequence, copySequence)
-		r.updated = updated
+		r.updated = map[string]bool{}
+		return nil
+	})
+}
+
+// stopTracking ends the recording of keys, even if ctx is done. Updates from before the copy remain rejected.
+func (r *kvReplica) stopTracking(ctx context.Context, copySequence uint64) {
+	// withLock cannot fail here, because its context is never cancelled.
+	_ = r.withLock(context.WithoutCancel(ctx), func() error {
+		r.sequence = max(r.sequence, copySequence)
+		r.updated = nil
 		return nil
 	})
 }

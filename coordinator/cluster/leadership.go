@@ -22,9 +22,9 @@ const noSequence = 0
 // leadership is a continuous period in which this incarnation is a partition's primary. It
 // spans consecutive epochs that all name this incarnation as the primary.
 type leadership struct {
-	c     *Client
-	id    partition.ID
-	since partition.Epoch // the leadership began in this epoch
+	c          *Client
+	id         partition.ID
+	firstEpoch partition.Epoch // the leadership began in this epoch
 	// takeoverLock holds one element while a Write runs the takeover.
 	takeoverLock chan struct{}
 
@@ -50,7 +50,7 @@ type leadership struct {
 }
 
 func newLeadership(c *Client, p *Partition, lastSequence uint64) *leadership {
-	l := &leadership{c: c, id: p.Number, since: p.Epoch, takeoverLock: make(chan struct{}, 1)}
+	l := &leadership{c: c, id: p.Number, firstEpoch: p.Epoch, takeoverLock: make(chan struct{}, 1)}
 	l.mu.p = p
 	l.mu.changed = make(chan struct{})
 	l.mu.open = make(map[*Write]context.CancelFunc)

@@ -13,9 +13,9 @@ type localCopies struct {
 	mu struct {
 		sync.Mutex
 		byID map[partition.ID]*localCopy
-		// reportedAt is the map version up to which no copy may be dropped. It is set when this node reports its
+		// keepUpToVersion is the map version up to which no copy may be dropped. It is set when this node reports its
 		// copies to coordinators that have gone back to an old map, because their next map may rely on the copies.
-		reportedAt uint64
+		keepUpToVersion uint64
 	}
 }
 
@@ -158,7 +158,7 @@ func (l *localCopies) isDropping(id partition.ID) bool {
 func (l *localCopies) keepUntilAfter(version uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.reportedAt = version
+	l.mu.keepUpToVersion = version
 }
 
 // withoutDropped returns the reported replicas without those that the drop hook was called for.

@@ -16,9 +16,9 @@ type NodeState struct {
 
 // nodeList is the result of Nodes for one list of nodes in the map.
 type nodeList struct {
-	generation uint64 // the generation of the view that the list was built from
-	suspected  []partition.NodeID
-	nodes      []NodeState
+	nodesRevision uint64 // the nodesRevision of the view that the list was built from
+	suspected     []partition.NodeID
+	nodes         []NodeState
 }
 
 // Nodes returns all nodes of the newest known map, sorted by ID. It does not block, and does not
@@ -31,11 +31,15 @@ func (c *Client) Nodes() []NodeState {
 	}
 
 	last := c.nodes.Load()
-	if last != nil && last.generation == v.generation && slices.Equal(last.suspected, suspected) {
+	if last != nil && last.nodesRevision == v.nodesRevision && slices.Equal(last.suspected, suspected) {
 		return last.nodes
 	}
 
-	next := &nodeList{generation: v.generation, suspected: suspected, nodes: make([]NodeState, len(v.m.Nodes))}
+	next := &nodeList{
+		nodesRevision: v.nodesRevision,
+		suspected:     suspected,
+		nodes:         make([]NodeState, len(v.m.Nodes)),
+	}
 	for i, n := range v.m.Nodes {
 		next.nodes[i] = NodeState{Node: n, Live: !slices.Contains(suspected, n.ID)}
 	}

@@ -25,26 +25,26 @@ const (
 // renewals schedules the next renewal. A renewal is the message that extends this process's lease on the partitions
 // that it owns, and that carries its requests to acquire or give up partitions. All times are readings of Config.Clock.
 type renewals struct {
-	sentAt    time.Duration // when the last renewal was sent
-	requestAt time.Duration // requests for changes may be resent from this time on
-	pause     time.Duration // the current backoff between such requests
-	pending   int           // the renewals sent since the last reply
+	sentAt        time.Duration // when the last renewal was sent
+	requestsDueAt time.Duration // requests for changes may be resent from this time on
+	pause         time.Duration // the current backoff between such requests
+	unanswered    int           // the renewals sent since the last reply
 }
 
 // hurry lets the next renewal begin soon, because the application wants another change.
 func (r *renewals) hurry(now time.Duration) {
 	r.pause = minOwnerPause
-	r.requestAt = min(r.requestAt, now+minOwnerPause)
+	r.requestsDueAt = min(r.requestsDueAt, now+minOwnerPause)
 }
 
 // dueAt returns when the next renewal is due. It is due sooner if it carries requests to acquire or give up partitions.
 func (r *renewals) dueAt(hasRequests bool) time.Duration {
 	at := r.sentAt + renewInterval
-	if r.pending > 0 {
+	if r.unanswered > 0 {
 		at = r.sentAt + renewalRetryInterval
 	}
 	if hasRequests {
-		at = min(at, r.requestAt)
+		at = min(at, r.requestsDueAt)
 	}
 	return at
 }
@@ -54,7 +54,7 @@ func (r *renewals) dueAt(hasRequests bool) time.Duration {
 func (o *owners) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	defer o.endAll(func(partition.ID) error { return errClosed })
+	defer o.endAll(errClosed)
 
 	var last *partition.Map
 	isWoken := false // an event has woken the loop, not the timer
@@ -90,7 +90,7 @@ func (o *owners) run() {
 
 // endMoved ends the ownerships of partitions that have another primary.
 func (o *owners) endMoved(m *partition.Map) {
-	o.endAll(func(id partition.ID) error {
+	o.endEach(func(id partition.ID) error {
 		if p, placed := m.Partition(id); !placed || p.Primary != o.c.config.NodeID {
 			return ErrNotPrimary
 		}
@@ -110,7 +110,7 @@ func (o *owners) maintainLeases() (wait time.Duration, watchesMap bool) {
 	isIdle := o.mu.holder.IsIdle() && !o.c.lease.required.Load()
 	watchesMap = len(o.mu.waiting)+len(o.mu.unreleased) > 0
 
-	isDue := now >= o.mu.dueAt(o.mu.holder.HasRequests())
+	isDue := now >= o.mu.renewals.dueAt(o.mu.holder.HasRequests())
 	if isDue && !isIdle {
 		o.sendRenewal(now)
 	}
@@ -127,7 +127,7 @@ func (o *owners) maintainLeases() (wait time.Duration, watchesMap bool) {
 
 // untilNextDeadline returns the time until the next renewal is due or either lease expires. The caller holds mu.
 func (o *owners) untilNextDeadline(now time.Duration) time.Duration {
-	wait := o.mu.dueAt(o.mu.holder.HasRequests()) - now
+	wait := o.mu.renewals.dueAt(o.mu.holder.HasRequests()) - now
 	for _, left := range []time.Duration{o.mu.holder.Remaining(now), o.c.lease.Remaining(now)} {
 		if left > 0 {
 			wait = min(wait, left)
@@ -139,8 +139,8 @@ func (o *owners) untilNextDeadline(now time.Duration) time.Duration {
 // sendRenewal sends the renewal that is due. Its requests are resent after the longest pause, unless a reply or a new
 // request sets another time. The caller holds mu.
 func (o *owners) sendRenewal(now time.Duration) {
-	o.mu.sentAt = now
-	o.mu.requestAt = now + maxOwnerPause
+	o.mu.renewals.sentAt = now
+	o.mu.renewals.requestsDueAt = now + maxOwnerPause
 	o.send(o.mu.holder.Renew(now))
 }
 
@@ -172,10 +172,11 @@ func (o *owners) sendResignation() (replied <-chan struct{}) {
 func (o *owners) send(r ownership.SentRenewal) (replied chan struct{}) {
 	replied = make(chan struct{})
 	link := o.c.maps.BestCoordinator()
-	if others := o.c.maps.ConnectedCoordinators(); o.mu.pending > 0 && len(others) > 0 {
-		link = others[o.mu.pending%len(others)]
+	unanswered := o.mu.renewals.unanswered
+	if others := o.c.maps.ConnectedCoordinators(); unanswered > 0 && len(others) > 0 {
+		link = others[unanswered%len(others)]
 	}
-	o.mu.pending++
+	o.mu.renewals.unanswered++
 	if link == nil || o.c.maps.Fenced() != nil {
 		return replied // the channel stays open, as if the renewal had been lost
 	}
@@ -203,9 +204,9 @@ func (o *owners) handleReply(r *ownership.SentRenewal, reply *ownership.Reply) {
 	for _, held := range gained {
 		o.begin(held)
 	}
-	o.mu.pending = 0
-	o.mu.requestAt = now + o.mu.pause
-	o.mu.pause = min(2*o.mu.pause, maxOwnerPause)
+	o.mu.renewals.unanswered = 0
+	o.mu.renewals.requestsDueAt = now + o.mu.renewals.pause
+	o.mu.renewals.pause = min(2*o.mu.renewals.pause, maxOwnerPause)
 	o.notifyChanged()
 	o.mu.Unlock()
 

@@ -9,7 +9,7 @@ import (
 func TestRenewalWithoutReplyIsRetriedSooner(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		pending     int
+		unanswered  int
 		hasRequests bool
 		want        time.Duration
 	}{
@@ -18,7 +18,7 @@ func TestRenewalWithoutReplyIsRetriedSooner(t *testing.T) {
 		{0, true, time.Second + minOwnerPause},
 		{3, true, time.Second + minOwnerPause},
 	} {
-		r := renewals{sentAt: time.Second, requestAt: time.Second + minOwnerPause, pending: test.pending}
+		r := renewals{sentAt: time.Second, requestsDueAt: time.Second + minOwnerPause, unanswered: test.unanswered}
 		if got := r.dueAt(test.hasRequests); got != test.want {
 			t.Errorf("%+v: got %v", test, got)
 		}

@@ -14,17 +14,17 @@ import (
 
 // owners tracks this process's ownerships, and the calls of Own that are waiting for one.
 type owners struct {
-	c       *Client
-	wake    chan struct{}      // Own and Release signal when they want a renewal
-	closing context.Context    // done once no new ownership may begin
-	close   context.CancelFunc // cancels closing
-	mu      struct {
+	c            *Client
+	wake         chan struct{}      // Own and Release signal when they want a renewal
+	closing      context.Context    // done once no new ownership may begin
+	startClosing context.CancelFunc // cancels closing
+	mu           struct {
 		sync.Mutex
 		holder     *ownership.Holder             // the state of the lease protocol
 		waiting    map[partition.ID][]*ownerCall // the oldest call comes first
 		unreleased map[partition.ID]*Ownership   // the ownerships that the application has not released yet
 		changed    chan struct{}                 // closed when unreleased or holder changes
-		renewals
+		renewals   renewals
 	}
 }
 
@@ -38,7 +38,7 @@ type ownerCall struct {
 func (o *owners) init(c *Client) {
 	o.c = c
 	o.wake = make(chan struct{}, 1)
-	o.closing, o.close = context.WithCancel(c.ctx)
+	o.closing, o.startClosing = context.WithCancel(c.ctx)
 
 	o.mu.holder = ownership.NewHolder(c.config.NodeID, c.config.Protocol.Incarnation, randomID)
 	o.mu.waiting = map[partition.ID][]*ownerCall{}
@@ -80,7 +80,7 @@ func (o *owners) startWaiting(id partition.ID, call *ownerCall) error {
 	}
 
 	o.mu.waiting[id] = append(o.mu.waiting[id], call)
-	o.mu.hurry(o.c.config.Clock())
+	o.mu.renewals.hurry(o.c.config.Clock())
 	return nil
 }
 
@@ -159,7 +159,7 @@ func (o *owners) revoke(own *Ownership) {
 	defer o.mu.Unlock()
 	if o.mu.unreleased[own.held.Partition] == own {
 		o.mu.holder.Revoke(own.held)
-		o.mu.hurry(o.c.config.Clock())
+		o.mu.renewals.hurry(o.c.config.Clock())
 		signal(o.wake)
 	}
 }
@@ -171,7 +171,7 @@ func (o *owners) release(own *Ownership) {
 	if o.mu.unreleased[own.held.Partition] == own {
 		delete(o.mu.unreleased, own.held.Partition)
 		o.mu.holder.Release(own.held)
-		o.mu.hurry(o.c.config.Clock())
+		o.mu.renewals.hurry(o.c.config.Clock())
 		o.notifyChanged()
 		signal(o.wake)
 	}
@@ -186,8 +186,13 @@ func (o *owners) notifyChanged() {
 	o.mu.changed = make(chan struct{})
 }
 
-// endAll ends all ownerships for which cause returns an error.
-func (o *owners) endAll(cause func(id partition.ID) error) {
+// endAll ends all ownerships with the same cause.
+func (o *owners) endAll(cause error) {
+	o.endEach(func(partition.ID) error { return cause })
+}
+
+// endEach ends each ownership for which cause returns an error.
+func (o *owners) endEach(cause func(id partition.ID) error) {
 	o.mu.Lock()
 	unreleased := slices.Collect(maps.Values(o.mu.unreleased))
 	o.mu.Unlock()
@@ -211,13 +216,13 @@ func (o *owners) fence(reason error) {
 	clear(o.mu.waiting)
 	o.mu.Unlock()
 
-	o.endAll(func(partition.ID) error { return reason })
+	o.endAll(reason)
 }
 
 // closeAll ends all ownerships, and prevents new ones.
 func (o *owners) closeAll() {
-	o.close()
-	o.endAll(func(partition.ID) error { return errClosed })
+	o.startClosing()
+	o.endAll(errClosed)
 }
 
 // waitReleased must be called after closeAll. It returns when the coordinators know that the application has released

@@ -25,9 +25,9 @@ type Partition struct {
 
 // view is one version of the partition map, together with a cache of the Partitions that lookups have created from it.
 type view struct {
-	m          *partition.Map
-	generation uint64                         // incremented when the map's nodes change
-	found      atomic.Pointer[partitionTable] // nil before the first lookup
+	m             *partition.Map
+	nodesRevision uint64                         // incremented when the map's nodes change
+	found         atomic.Pointer[partitionTable] // nil before the first lookup
 }
 
 // partitionTable holds a Partition for each partition of a map. An entry is nil until it is first looked up.
@@ -68,10 +68,10 @@ func (c *partitionCache) partition(v *view, id partition.ID) *Partition {
 // viewOf returns the view of the map that follows last. It prepares every Partition that was looked up
 // in last, so that lookups do not allocate even after a change.
 func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
-	v := &view{m: m, generation: last.generation}
-	sharesNodes := shareNodes(last.m, m)
+	v := &view{m: m, nodesRevision: last.nodesRevision}
+	sharesNodes := haveSameNodes(last.m, m)
 	if !sharesNodes {
-		v.generation++
+		v.nodesRevision++
 	}
 
 	found := last.found.Load()
@@ -91,7 +91,7 @@ func (c *partitionCache) viewOf(m *partition.Map, last *view) *view {
 // carryOver returns the table for m, with an entry for each one in found, the table of the last map. It reuses the
 // entries that are still accurate.
 func (c *partitionCache) carryOver(found partitionTable, last, m *partition.Map) partitionTable {
-	sharesNodes := shareNodes(last, m)
+	sharesNodes := haveSameNodes(last, m)
 	changed := changedNodes(last, m)
 
 	next := make(partitionTable, len(found))
@@ -113,14 +113,14 @@ func (c *partitionCache) carryOver(found partitionTable, last, m *partition.Map)
 	return next
 }
 
-// shareNodes reports whether two maps share one slice of nodes, which consecutive maps do unless a node has changed.
-func shareNodes(a, b *partition.Map) bool {
+// haveSameNodes reports whether two maps share one slice of nodes. Consecutive maps do, unless a node has changed.
+func haveSameNodes(a, b *partition.Map) bool {
 	return len(a.Nodes) == len(b.Nodes) && (len(a.Nodes) == 0 || &a.Nodes[0] == &b.Nodes[0])
 }
 
 // changedNodes returns the nodes that differ between two maps.
 func changedNodes(last, next *partition.Map) map[partition.NodeID]bool {
-	if shareNodes(last, next) {
+	if haveSameNodes(last, next) {
 		return nil
 	}
 

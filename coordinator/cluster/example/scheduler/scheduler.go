@@ -27,15 +27,18 @@ const (
 
 // job is a request that is sent at every multiple of an interval.
 type job struct {
-	name      string
-	every     time.Duration
-	url       string
+	name  string
+	every time.Duration
+	url   string
+
+	// These fields are set once, before any job runs.
 	partition *cluster.Partition // the partition's owner runs the job
-	next      time.Time
 	transport http.RoundTripper
+
+	dueAt time.Time // the time of the next run; only the partition's goroutine uses it
 }
 
-func (j *job) schedule() { j.next = time.Now().Truncate(j.every).Add(j.every) }
+func (j *job) schedule() { j.dueAt = time.Now().Truncate(j.every).Add(j.every) }
 
 // readJobs reads a file with a job on each line.
 func readJobs(path string) ([]*job, error) {
@@ -150,11 +153,11 @@ func runJobs(owned *cluster.Ownership, jobs []*job, log *slog.Logger) {
 	}
 
 	for {
-		j := slices.MinFunc(jobs, func(a, b *job) int { return a.next.Compare(b.next) })
+		j := slices.MinFunc(jobs, func(a, b *job) int { return a.dueAt.Compare(b.dueAt) })
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(time.Until(j.next)):
+		case <-time.After(time.Until(j.dueAt)):
 		}
 		if ctx.Err() != nil { // Done may be late if the process was suspended, but Err reads the clock
 			return
