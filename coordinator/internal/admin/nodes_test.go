@@ -83,7 +83,7 @@ func TestEphemeralClusterNeedsNoUnsafeCommands(t *testing.T) {
 	if _, err := c.planDiskRemoval(m, &m.Nodes[0], &protocol.AdminRequest{DiskLost: true}, &adminjson.Result{}); !errors.Is(err, state.ErrInvalid) {
 		t.Errorf("remove --lost: got %v, want a rejection", err)
 	}
-	if _, _, err := c.planPartitionRecovery(m, &protocol.RecoverPartitionRequest{AllowDataLoss: true}); !errors.Is(err, state.ErrInvalid) {
+	if _, err := c.planPartitionRecovery(m, &protocol.RecoverPartitionRequest{AllowDataLoss: true}); !errors.Is(err, state.ErrInvalid) {
 		t.Errorf("recover partition --allow-data-loss: got %v, want a rejection", err)
 	}
 }

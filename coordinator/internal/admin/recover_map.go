@@ -41,7 +41,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) adminjson.MapReco
 	}
 
 	out.Reported, out.Waiting = c.reportingNodes(m, &frozen)
-	out.RBACPolicyFrom = c.chooseRBACPolicy(&out).From
+	out.RBACPolicyFrom = c.chooseRBACPolicy(out.Reported, lost).From
 
 	plan, err := c.FSM.PlanRecovery(lost)
 	if err != nil {
@@ -52,8 +52,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) adminjson.MapReco
 	out.Missing = plan.MissingNodes
 	out.Settings = plan.Settings
 	out.UnapprovedNodes = append(out.UnapprovedNodes, plan.UnapprovedNodes...)
-
-	addRecoveredPartitions(&out, &plan)
+	out.Partitions, out.FrozenPartitions = affectedPartitions(&plan)
 	return out
 }
 
@@ -79,18 +78,20 @@ func (c *Commands) reportingNodes(m *partition.Map, frozen *state.FrozenMap) (re
 	return reported, waiting
 }
 
-// addRecoveredPartitions lists in a preview the partitions that the plan affects. A partition is frozen if its replicas
-// have adopted another configuration than the one in the coordinators' map.
-func addRecoveredPartitions(out *adminjson.MapRecovery, plan *state.RecoveryPlan) {
+// affectedPartitions returns the partitions that a plan affects, and those among them that are frozen, because their
+// replicas have adopted another configuration than the one in the coordinators' map. Neither list is nil.
+func affectedPartitions(plan *state.RecoveryPlan) (affected []adminjson.MapRecoveryPartition, frozen []partition.ID) {
+	affected = []adminjson.MapRecoveryPartition{}
+	frozen = []partition.ID{}
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]
 		isFrozen := !p.Source.Equal(&p.Before)
 		if isFrozen {
-			out.FrozenPartitions = append(out.FrozenPartitions, p.After.ID)
+			frozen = append(frozen, p.After.ID)
 		}
 		changesReplicas := !slices.Equal(p.Before.Replicas, p.After.Replicas)
 		if isFrozen || changesReplicas || p.MayLose != "" {
-			out.Partitions = append(out.Partitions, adminjson.MapRecoveryPartition{
+			affected = append(affected, adminjson.MapRecoveryPartition{
 				ID:       p.After.ID,
 				Epoch:    p.Before.Epoch,
 				Adopted:  p.Source.Epoch,
@@ -102,6 +103,7 @@ func addRecoveredPartitions(out *adminjson.MapRecovery, plan *state.RecoveryPlan
 			})
 		}
 	}
+	return affected, frozen
 }
 
 // recoverMap applies or previews "holdfast recover map" on the leader.
@@ -185,7 +187,7 @@ func (c *Commands) planMapRecovery(
 			state.ErrOnlyReplica, joinIDs(preview.UnapprovedNodes))
 	}
 
-	choice := c.chooseRBACPolicy(preview)
+	choice := c.chooseRBACPolicy(preview.Reported, preview.Lost)
 	if err := checkRBACPolicyChoice(&choice); err != nil {
 		return nil, err
 	}
@@ -198,9 +200,9 @@ func (c *Commands) planMapRecovery(
 
 // chooseRBACPolicy compares the policies of the nodes that have reported and are not lost. A missing policy matters
 // only for data nodes with authorization on, because no other server stores one.
-func (c *Commands) chooseRBACPolicy(preview *adminjson.MapRecovery) streams.RBACPolicyChoice {
-	isLost := func(id partition.NodeID) bool { return slices.Contains(preview.Lost, id) }
-	remaining := slices.DeleteFunc(slices.Clone(preview.Reported), isLost)
+func (c *Commands) chooseRBACPolicy(reported, lost []partition.NodeID) streams.RBACPolicyChoice {
+	isLost := func(id partition.NodeID) bool { return slices.Contains(lost, id) }
+	remaining := slices.DeleteFunc(slices.Clone(reported), isLost)
 	choice := c.Nodes.ChooseRBACPolicy(remaining)
 	if !c.IsAuthorizing || c.FSM.Map().Application != state.DataNodeApplication {
 		choice.Unknown = nil

@@ -21,13 +21,18 @@ import (
 
 var (
 	errNothingToRecover  = errors.New("the partition has a live primary: there is nothing to recover")
-	errCorruptReplica    = errors.New("the eligible replica is corrupt")
-	errDamagedLog        = errors.New("the replica cannot prove that its WAL and its file are intact")
 	errUnknownState      = errors.New("the coordinators have just started, and do not know yet which nodes run")
 	errStillComparing    = errors.New("the replica is still looking for other logs")
-	errNoLiveNode        = errors.New("no node is live")
 	errUnreportedReplica = errors.New("nodes that may have a better replica have not reported their progress")
 )
+
+// partitionPlan describes how a partition is to be recovered.
+type partitionPlan struct {
+	command state.Command
+	node    partition.NodeID // the node from whose replica the partition continues
+	epoch   partition.Epoch  // the epoch for which the plan was made
+	mayLose string           // tells the operator which writes may be lost
+}
 
 // recoverPartition applies or previews the recovery of a partition on the leader.
 func (c *Commands) recoverPartition(ctx context.Context, req protocol.RecoverPartitionRequest) protocol.Reply {
@@ -45,7 +50,7 @@ func (c *Commands) recoverPartition(ctx context.Context, req protocol.RecoverPar
 	}
 
 	current := c.FSM.Map()
-	command, preview, planErr := c.planPartitionRecovery(current, &req)
+	plan, planErr := c.planPartitionRecovery(current, &req)
 	previewOnly := req.AllowDataLoss && !req.Confirmed
 	switch {
 	case errors.Is(planErr, errStillComparing), errors.Is(planErr, errUnknownState):
@@ -54,12 +59,17 @@ func (c *Commands) recoverPartition(ctx context.Context, req protocol.RecoverPar
 	case previewOnly && planErr != nil:
 		return failureReply(&op, protocol.Invalid, planErr)
 	case previewOnly:
-		preview.Operation = op.id
-		preview.Next = "resend the request with confirm: true to apply it"
-		return okReply(current.Version, preview)
+		return okReply(current.Version, adminjson.PartitionRecovery{
+			Partition: req.Partition,
+			Node:      plan.node,
+			Epoch:     plan.epoch,
+			MayLose:   plan.mayLose,
+			Operation: op.id,
+			Next:      "resend the request with confirm: true to apply it",
+		})
 	}
 
-	step := state.AdminCommand{Command: command, Node: preview.Node, Note: preview.MayLose}
+	step := state.AdminCommand{Command: plan.command, Node: plan.node, Note: plan.mayLose}
 	recorded, err = c.applyOrReject(ctx, &op, step, planErr)
 	if err != nil {
 		return raftgroup.ErrorReply(op.name, err)
@@ -102,41 +112,42 @@ func (c *Commands) newPartitionRecovery(op *operation, recorded state.OperationR
 	return done
 }
 
-// planPartitionRecovery returns the state machine's command for a recovery, and its preview. If the request names no
-// node, the plan chooses one, and if it names no epoch, the plan applies to the current one.
+// planPartitionRecovery decides how to recover a partition. If the request names no node, the plan chooses one, and if
+// it names no epoch, the plan applies to the current one.
 func (c *Commands) planPartitionRecovery(
 	current *partition.Map, req *protocol.RecoverPartitionRequest,
-) (state.Command, adminjson.PartitionRecovery, error) {
-	preview := adminjson.PartitionRecovery{Partition: req.Partition, Node: req.Node, MayLose: "nothing"}
+) (partitionPlan, error) {
 	config, err := partitionToRecover(current, req)
 	if err != nil {
-		return nil, preview, err
+		return partitionPlan{}, err
 	}
 
-	preview.Epoch = config.Epoch
 	health := c.Detector.Health(current)
 	isUnknown := func(r partition.Replica) bool { return health[r.Node].State == liveness.Unknown }
 	if !req.AllowDataLoss && slices.ContainsFunc(config.Complete(), isUnknown) {
-		return nil, preview, errUnknownState
+		return partitionPlan{}, errUnknownState
 	}
 	if hasWorkingPrimary(config, health) && config.Primary != req.Node {
-		return nil, preview, errNothingToRecover
+		return partitionPlan{}, errNothingToRecover
 	}
 
 	if req.AllowDataLoss {
-		return c.planUnsafeRecovery(config, health, preview)
+		return c.planUnsafeRecovery(config, health, req.Node)
 	}
 
 	// An in-sync replica that only waits to compare its log after a crash is preferred to an eligible one.
 	for _, r := range config.Replicas {
 		isSelected := req.Node == "" || req.Node == r.Node
 		if isSelected && liveness.AwaitsComparison(config, r.Node, health) {
-			preview.Node = r.Node
-			return planAcceptance(current.ClusterVersion, config, health, preview)
+			return planAcceptance(current.ClusterVersion, config, health, r.Node)
 		}
 	}
-	return planSafeRecovery(config, health, preview)
+	return planSafeRecovery(config, health, req.Node)
 }
+
+// ephemeralResetSeconds is roughly how long the leader waits for leases to expire before it lets an ephemeral partition
+// start empty. It serves only as a hint for the operator.
+const ephemeralResetSeconds = 4
 
 // partitionToRecover returns the configuration of the request's partition. It fails if the map rules out the recovery,
 // whatever the health of the nodes.
@@ -154,7 +165,8 @@ func partitionToRecover(
 			state.ErrStale, config.Epoch, req.Epoch)
 	case current.Settings.Ephemeral && req.AllowDataLoss: // the old primary may keep serving until its lease expires
 		return nil, fmt.Errorf("%w: the cluster is ephemeral: "+
-			"the partition starts empty by itself, some 4 s after its last server has exited", state.ErrInvalid)
+			"the partition starts empty by itself, some %d s after its last server has exited",
+			state.ErrInvalid, ephemeralResetSeconds)
 	}
 	return config, nil
 }
@@ -162,25 +174,29 @@ func partitionToRecover(
 // planAcceptance accepts the log of a crashed replica without comparing it to another one. Without this command, the
 // coordinators first wait for the duration of --replace-after, in case a replica with a longer log returns (rule T5).
 func planAcceptance(
-	version partition.ClusterVersion, config *partition.Configuration, health nodeHealth,
-	preview adminjson.PartitionRecovery,
-) (state.Command, adminjson.PartitionRecovery, error) {
+	version partition.ClusterVersion, config *partition.Configuration, health nodeHealth, node partition.NodeID,
+) (partitionPlan, error) {
 	const otherWays = "start another node with a replica, or add --allow-data-loss, which first shows what may be lost"
 	if version < partition.ClusterVersion3 {
-		return nil, preview, fmt.Errorf(
+		return partitionPlan{}, fmt.Errorf(
 			"%w: recover ends the wait of a restarted node only after holdfast upgrade finish: %s",
 			state.ErrInvalid, otherWays)
 	}
-	if h := health[preview.Node]; !h.IntactWAL || h.IsCorrupt(config.ID) {
-		return nil, preview, fmt.Errorf("%w on %s: %s", errDamagedLog, preview.Node, otherWays)
+	if h := health[node]; !h.IntactWAL || h.IsCorrupt(config.ID) {
+		return partitionPlan{}, fmt.Errorf("the replica cannot prove that its WAL and its file are intact on %s: %s",
+			node, otherWays)
 	}
 
-	accepted, ok := liveness.AcceptableLog(config, preview.Node, health)
+	accepted, ok := liveness.AcceptableLog(config, node, health)
 	if !ok {
-		return nil, preview, errStillComparing
+		return partitionPlan{}, errStillComparing
 	}
-	preview.MayLose = fmt.Sprintf("nothing, unless the disk of %s has silently lost synced data", preview.Node)
-	return state.AcceptLogs{Logs: []state.AcceptedLog{accepted}}, preview, nil
+	return partitionPlan{
+		command: state.AcceptLogs{Logs: []state.AcceptedLog{accepted}},
+		node:    node,
+		epoch:   config.Epoch,
+		mayLose: fmt.Sprintf("nothing, unless the disk of %s has silently lost synced data", node),
+	}, nil
 }
 
 // hasWorkingPrimary reports whether the primary is live and can serve without an operator's help.
@@ -190,61 +206,63 @@ func hasWorkingPrimary(c *partition.Configuration, health nodeHealth) bool {
 	return h.State == liveness.Live && !isDiverged && !liveness.AwaitsComparison(c, c.Primary, health)
 }
 
-// planSafeRecovery chooses an eligible replica, which holds every acknowledged write unless it is corrupt.
+// planSafeRecovery promotes an eligible replica, which holds every acknowledged write unless it is corrupt. node is the
+// operator's choice, or "".
 func planSafeRecovery(
-	config *partition.Configuration, health nodeHealth, preview adminjson.PartitionRecovery,
-) (state.Command, adminjson.PartitionRecovery, error) {
+	config *partition.Configuration, health nodeHealth, node partition.NodeID,
+) (partitionPlan, error) {
 	isCorrupt := func(r partition.Replica) bool { return health[r.Node].IsCorrupt(config.ID) }
 	intact := slices.DeleteFunc(slices.Clone(config.Eligible), isCorrupt)
-	if preview.Node == "" {
-		preview.Node = firstLive(intact, health)
+	if node == "" {
+		node = firstLive(intact, health)
 	}
-	hasNoChoice := preview.Node == "" // the operator named no node, and no intact eligible replica is live
-	eligible := config.IsEligible(preview.Node)
+	hasNoChoice := node == "" // the operator named no node, and no intact eligible replica is live
+	eligible := config.IsEligible(node)
 
 	switch {
 	case len(config.Eligible) == 0 && hasNoChoice:
-		return nil, preview, fmt.Errorf("%w: no replica is eligible; "+
+		return partitionPlan{}, fmt.Errorf("%w: no replica is eligible; "+
 			"--allow-data-loss promotes one of the others, and first shows what may be lost", state.ErrNotEligible)
 	case len(config.Eligible) > 0 && len(intact) == 0:
-		return nil, preview, fmt.Errorf("%w on %s; --allow-data-loss promotes it, and first shows what may be lost",
-			errCorruptReplica, joinReplicaNodes(config.Eligible))
-	case eligible && health[preview.Node].IsCorrupt(config.ID):
-		return nil, preview, fmt.Errorf("%w on %s: choose one of %s",
-			errCorruptReplica, preview.Node, joinReplicaNodes(intact))
-	case hasNoChoice || (eligible && health[preview.Node].State != liveness.Live):
-		return nil, preview, fmt.Errorf("%w of those with eligible replicas (%s): "+
-			"start one of them, then retry the command", errNoLiveNode, joinReplicaNodes(intact))
+		return partitionPlan{}, fmt.Errorf("the eligible replica is corrupt on %s; "+
+			"--allow-data-loss promotes it, and first shows what may be lost", joinReplicaNodes(config.Eligible))
+	case eligible && health[node].IsCorrupt(config.ID):
+		return partitionPlan{}, fmt.Errorf("the eligible replica is corrupt on %s: choose one of %s",
+			node, joinReplicaNodes(intact))
+	case hasNoChoice || (eligible && health[node].State != liveness.Live):
+		return partitionPlan{}, fmt.Errorf("no node is live of those with eligible replicas (%s): "+
+			"start one of them, then retry the command", joinReplicaNodes(intact))
 	}
-	return state.RecoverPartition{Partition: preview.Partition, Node: preview.Node, Epoch: config.Epoch}, preview, nil
+
+	command := state.RecoverPartition{Partition: config.ID, Node: node, Epoch: config.Epoch}
+	return partitionPlan{command: command, node: node, epoch: config.Epoch, mayLose: "nothing"}, nil
 }
 
-// planUnsafeRecovery chooses the best replica, or checks the one that the operator chose.
+// planUnsafeRecovery promotes the replica on node, even if it lacks writes. If node is "", it chooses the best replica.
 func (c *Commands) planUnsafeRecovery(
-	config *partition.Configuration, health nodeHealth, preview adminjson.PartitionRecovery,
-) (state.Command, adminjson.PartitionRecovery, error) {
+	config *partition.Configuration, health nodeHealth, node partition.NodeID,
+) (partitionPlan, error) {
 	candidates := c.recoveryCandidates(config, health)
-	if preview.Node == "" && len(candidates) > 0 {
+	if node == "" && len(candidates) > 0 {
 		if unreported := unreportedCandidates(candidates); len(unreported) > 0 {
-			return nil, preview, fmt.Errorf("%w: %v; start those nodes and retry the command, "+
+			return partitionPlan{}, fmt.Errorf("%w: %v; start those nodes and retry the command, "+
 				"or choose a replica with --node", errUnreportedReplica, unreported)
 		}
-		preview.Node = candidates[0].node
+		node = candidates[0].node
 	}
 
-	i := slices.IndexFunc(candidates, func(v candidate) bool { return v.node == preview.Node })
+	i := slices.IndexFunc(candidates, func(v candidate) bool { return v.node == node })
 	if i < 0 {
-		return nil, preview, fmt.Errorf("%w: want one of %v", state.ErrNoReplica, candidates)
+		return partitionPlan{}, fmt.Errorf("%w: want one of %v", state.ErrNoReplica, candidates)
 	}
-	preview.MayLose = candidates[i].possibleLoss()
 
 	command := state.UnsafeRecoverPartition{
-		Partition: preview.Partition,
-		Node:      preview.Node,
+		Partition: config.ID,
+		Node:      node,
 		Lineage:   newLineage(config.Lineage),
 		Epoch:     config.Epoch,
 	}
-	return command, preview, nil
+	return partitionPlan{command: command, node: node, epoch: config.Epoch, mayLose: candidates[i].possibleLoss()}, nil
 }
 
 // firstLive returns the node of the first replica that is live, or "" if none is.

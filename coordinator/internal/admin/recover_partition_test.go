@@ -23,18 +23,22 @@ func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
 	for name, test := range map[string]struct {
 		n2, n3       liveness.Health
 		chosen, want partition.NodeID
-		err          error
+		rejection    string
 	}{
-		"one is corrupt":            {corrupt, intact, "", "n3", nil},
-		"one is down":               {down, intact, "", "n3", nil},
-		"the intact one is down":    {corrupt, down, "", "", errNoLiveNode},
-		"both are corrupt":          {corrupt, corrupt, "", "", errCorruptReplica},
-		"a restart would hide it":   {corruptAndDown, intact, "n2", "n2", errCorruptReplica},
-		"the operator's is corrupt": {corrupt, intact, "n2", "n2", errCorruptReplica},
+		"one is corrupt":            {corrupt, intact, "", "n3", ""},
+		"one is down":               {down, intact, "", "n3", ""},
+		"the intact one is down":    {corrupt, down, "", "", "no node is live"},
+		"both are corrupt":          {corrupt, corrupt, "", "", "is corrupt on n2, n3"},
+		"a restart would hide it":   {corruptAndDown, intact, "n2", "", "is corrupt on n2: choose one of n3"},
+		"the operator's is corrupt": {corrupt, intact, "n2", "", "is corrupt on n2: choose one of n3"},
 	} {
 		health := map[partition.NodeID]liveness.Health{"n2": test.n2, "n3": test.n3}
-		if _, got, err := planSafeRecovery(config, health, adminjson.PartitionRecovery{Node: test.chosen}); got.Node != test.want || !errors.Is(err, test.err) {
-			t.Errorf("%s: got %s, %v, want %s, %v", name, got.Node, err, test.want, test.err)
+		got, err := planSafeRecovery(config, health, test.chosen)
+		if got.node != test.want {
+			t.Errorf("%s: got node %q, want %q", name, got.node, test.want)
+		}
+		if (err == nil) != (test.rejection == "") || (err != nil && !strings.Contains(err.Error(), test.rejection)) {
+			t.Errorf("%s: got %v, want rejection %q", name, err, test.rejection)
 		}
 	}
 	if got := (candidate{live: true, eligible: true, corrupt: true}).possibleLoss(); !strings.Contains(got, "corrupt") {
