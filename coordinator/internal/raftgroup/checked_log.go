@@ -23,10 +23,12 @@ import (
 // checkedLog stores Raft's log, term and vote in raft.db. It adds checksums, and records each write in the progress
 // file, which reveals a raft.db that was rolled back to an earlier state.
 type checkedLog struct {
-	*raftboltdb.BoltStore
-	progress *progressTracker
+	*raftboltdb.BoltStore // set by open, which must be called first
+	progress              *progressTracker
 
-	writing sync.Mutex // writing is held across a write and its progress update, and guards vote
+	// writing is held across a write and its progress update. It also guards vote once Raft runs. Before that, a single
+	// goroutine creates or verifies the file, and needs no lock.
+	writing sync.Mutex
 	vote    voteRecord
 }
 
@@ -213,6 +215,7 @@ func (s *checkedLog) Set(key, value []byte) error {
 }
 
 // storeVote writes the record to raft.db and only then to the progress file, which must never be ahead of raft.db.
+// Once Raft runs, the caller must hold writing.
 func (s *checkedLog) storeVote(v voteRecord) error {
 	raw, err := datadir.EncodeJSON(v)
 	if err != nil {

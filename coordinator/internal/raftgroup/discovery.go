@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -50,7 +48,7 @@ type Discovery struct {
 
 	// A generation counts the changes of the group. These fields store the last one that another coordinator, or a
 	// node, named in a handshake, if it was newer than ours. Otherwise they are 0. See Member.checkGeneration.
-	coordinatorGeneration, nodeGeneration atomic.Uint64
+	generationFromPeer, generationFromNode atomic.Uint64
 
 	requests   *discoveryRequests
 	callers    callers
@@ -185,15 +183,6 @@ func (d *Discovery) candidates() map[string]string {
 	return d.requests.withCallers(d.config.InitialCluster)
 }
 
-// withCallers returns a copy of the peer addresses in initial, to which it adds the coordinators that have called.
-func (r *discoveryRequests) withCallers(initial map[string]string) map[string]string {
-	addrs := maps.Clone(initial)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	maps.Copy(addrs, r.callers)
-	return addrs
-}
-
 // anyInGroup reports whether any of the replies comes from a member of a group.
 func anyInGroup(replies map[string]protocol.DiscoveryResponse) bool {
 	for _, reply := range replies {
@@ -259,62 +248,4 @@ func (d *Discovery) askPeers() map[string]protocol.DiscoveryResponse {
 
 	wg.Wait()
 	return replies
-}
-
-// describe returns what this coordinator tells others about itself and its group.
-func (mb *Member) describe() protocol.DiscoveryResponse {
-	own := mb.dir.record()
-	response := protocol.DiscoveryResponse{
-		Self:              own.identity(),
-		InitialMembers:    own.InitialMembers.encode(),
-		Members:           mb.Members().encode(),
-		ClusterID:         own.ClusterID,
-		ExistingClusterID: mb.config.ClusterID,
-		ForeignNodes:      mb.discovery.ForeignCallers(),
-		Applied:           notReadyIndex,
-	}
-
-	// Only a ready coordinator reports its applied index. One with wrong settings is about to stop, so it is not ready.
-	isReady := mb.Ready() == nil && own.ClusterID != "" && mb.dir.checkSettings(own) == nil
-	if isReady {
-		response.Applied = mb.appliedIndex()
-	}
-	response.LiveNodes = len(mb.detector.LiveNodes())
-
-	addrs := mb.addresses()
-	for id, p := range mb.peers.all() {
-		if p.link.Connected() && p.addr == addrs[id] { // after a move, the old link lasts until the next tick
-			response.Connected = append(response.Connected, id)
-		}
-	}
-	slices.Sort(response.Connected)
-	return response
-}
-
-// HandleDiscovery replies to another coordinator's request. It does not block, and may call reply later.
-func (mb *Member) HandleDiscovery(request protocol.DiscoveryRequest, reply func(protocol.DiscoveryResponse)) {
-	_, isNamed := mb.config.InitialCluster[request.Self.ID]
-	if isNamed && !request.HasGroup && !mb.dir.record().hasGroup() {
-		mb.discovery.requests.record(request)
-	}
-	response := mb.describe()
-
-	// A requester is told that it was removed only if a command has removed it. Its absence from our configuration
-	// proves nothing by itself, because this coordinator may have an old directory or belong to a second group.
-	begun, finished := mb.fsm.Removal(request.Self.Store)
-	isMissing := request.HasGroup && begun && !mb.Members().has(request.Self)
-	response.Removed = isMissing && finished
-	needsConfirmation := isMissing && !finished
-	if !needsConfirmation || !mb.Leading() {
-		reply(response)
-		return
-	}
-
-	// The removal is unfinished, so only the leader can confirm it. The barrier proves that the configuration is
-	// committed, and that no newer leader exists.
-	mb.scope.Go(func() {
-		isCommitted := mb.barrier(mb.scope.Context(), mb.running.Load()) == nil
-		response.Removed = isCommitted && !mb.Members().has(request.Self)
-		reply(response)
-	})
 }

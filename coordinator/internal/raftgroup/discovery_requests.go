@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"maps"
 	"slices"
 	"sync"
 
@@ -66,4 +67,13 @@ func (r *discoveryRequests) addMissing(replies map[string]protocol.DiscoveryResp
 			replies[id] = reply
 		}
 	}
+}
+
+// withCallers returns a copy of the peer addresses in initial, to which it adds the coordinators that have called.
+func (r *discoveryRequests) withCallers(initial map[string]string) map[string]string {
+	addrs := maps.Clone(initial)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.Copy(addrs, r.callers)
+	return addrs
 }

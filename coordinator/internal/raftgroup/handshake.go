@@ -108,9 +108,9 @@ func (d *Discovery) noteGeneration(h protocol.Handshake) {
 
 	switch h.Role {
 	case protocol.RoleCoordinator:
-		d.coordinatorGeneration.Store(h.Generation)
+		d.generationFromPeer.Store(h.Generation)
 	case protocol.RoleNode:
-		d.nodeGeneration.Store(h.Generation)
+		d.generationFromNode.Store(h.Generation)
 	case protocol.RoleFollower: // a process that only reads the map must not be able to stop a leader
 	}
 }

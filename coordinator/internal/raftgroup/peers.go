@@ -1,7 +1,6 @@
 package raftgroup
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -115,11 +114,11 @@ func (mb *Member) dialPeer(id, addr string) *peer {
 		Handshake:    mb.discovery.handshake,
 		Logger:       mb.log,
 		OnDialError:  func(error) { p.failOnce.Do(func() { close(p.dialFailed) }) },
-		Verify: func(theirs []byte, peer *certs.Peer) (any, error) {
-			if err := peer.Check(certs.Coordinator, id); err != nil {
+		Verify: func(theirs []byte, remote *certs.Peer) (any, error) {
+			if err := remote.Check(certs.Coordinator, id); err != nil {
 				return nil, fmt.Errorf("want coordinator %s at %s, but %w", id, addr, err)
 			}
-			return mb.discovery.verifyHandshake(theirs, peer)
+			return mb.discovery.verifyHandshake(theirs, remote)
 		},
 	})
 	return p
@@ -148,54 +147,6 @@ func (mb *Member) Connect(httpAddr string) (transport.Options, error) {
 		Streams:      map[byte]func(net.Conn, *certs.Peer){raftStreamKind: mb.acceptRaftConn},
 	}
 	return options, mb.scope.CloseOnStop(mb.peers.close)
-}
-
-// acceptRaftConn passes a connection of the peer port to Raft, if Raft is running. With TLS, the other
-// side must be another member.
-func (mb *Member) acceptRaftConn(conn net.Conn, peer *certs.Peer) {
-	defer mb.scope.StopOnPanic()
-
-	if err := mb.checkRaftCaller(peer); err != nil {
-		mb.log.Warn("raft connection rejected", "addr", conn.RemoteAddr().String(),
-			"identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
-		_ = conn.Close()
-		return
-	}
-
-	if running := mb.running.Load(); running != nil {
-		running.layer.handleConn(conn)
-		return
-	}
-	_ = conn.Close()
-}
-
-// checkRaftCaller returns an error unless a certificate belongs to another member. While no leader is known, any
-// coordinator's certificate is accepted, because the leader may have been added while this coordinator was down.
-func (mb *Member) checkRaftCaller(peer *certs.Peer) error {
-	if err := peer.Check(certs.Coordinator, "" /* any name */); err != nil {
-		return err
-	}
-	if peer == nil {
-		return nil // the connection does not use TLS
-	}
-	if _, isMember := mb.Members().Find(peer.Identity.Name); !isMember && mb.Leader() != "" {
-		return fmt.Errorf("coordinator %s is not a member of the group", peer.Identity.Name)
-	}
-	return nil
-}
-
-// dialRaft opens a connection for Raft to another member. The member must prove that it is the one
-// that the group lists at that address.
-func (mb *Member) dialRaft(ctx context.Context, addr string) (net.Conn, error) {
-	members := mb.Members()
-	i := slices.IndexFunc(members, func(m GroupMember) bool { return m.DialAddr() == addr })
-	if i < 0 {
-		return nil, fmt.Errorf("the group has no coordinator at %s", addr)
-	}
-
-	return mb.config.Network.DialStream(ctx, addr, raftStreamKind, mb.config.Certificates, func(p *certs.Peer) error {
-		return p.Check(certs.Coordinator, members[i].ID)
-	})
 }
 
 // SendToPeers sends a message to the other members, and drops it for those that are not connected.

@@ -44,7 +44,7 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 
 	layer := newStreamLayer(mb.config.AdvertisePeerAddr, own.groupToken(), own.Store, mb.dialRaft, mb.log)
 	transport := newRaftTransport(layer, mb.Members, log)
-	r, err := newRaft(func() (*raft.Raft, error) {
+	r, err := startGuarded(func() (*raft.Raft, error) {
 		return raft.NewRaft(conf, mb.fsm, disk, disk, snapshots, transport)
 	})
 	if first := disk.firstError(); first != nil {
@@ -92,9 +92,9 @@ func (mb *Member) wrapStores(files *raftFiles) (*failStop, raft.SnapshotStore) {
 	return disk, stores.Snapshots
 }
 
-// newRaft calls start on a goroutine of its own, because failStop terminates the goroutine that reads a damaged
+// startGuarded calls start on a goroutine of its own, because failStop terminates the goroutine that reads a damaged
 // entry. Both results are then nil, and failStop holds the error. If Raft panics, the panic is returned as an error.
-func newRaft(start func() (*raft.Raft, error)) (r *raft.Raft, err error) {
+func startGuarded(start func() (*raft.Raft, error)) (r *raft.Raft, err error) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -157,13 +157,13 @@ func (rr *runningRaft) awaitReplies() {
 	ticks := time.NewTicker(time.Millisecond)
 	defer ticks.Stop()
 
-	since := time.Now()
-	for rr.pending.Load() > 0 && time.Since(since) < replyTimeout {
-		waiting, _ := rr.stores.writes.durations(time.Now())
-		if waiting > 0 {
-			since = time.Now()
+	deadline := time.Now().Add(replyTimeout)
+	for rr.pending.Load() > 0 && time.Now().Before(deadline) {
+		diskWait, _ := rr.stores.writes.durations(time.Now())
+		if diskWait > 0 {
+			deadline = time.Now().Add(replyTimeout)
 		}
-		if waiting > replyTimeout {
+		if diskWait > replyTimeout {
 			rr.layer.pause() // without heartbeats, the others elect another leader
 		}
 		<-ticks.C

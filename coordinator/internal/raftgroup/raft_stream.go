@@ -42,6 +42,26 @@ type streamLayer struct {
 	}
 }
 
+func newStreamLayer(
+	addr string,
+	token uint64,
+	store partition.StoreID,
+	dial func(context.Context, string) (net.Conn, error),
+	log *slog.Logger,
+) *streamLayer {
+	s := &streamLayer{
+		addr:     streamAddr(addr),
+		token:    token,
+		store:    store,
+		dial:     dial,
+		log:      log,
+		accepted: make(chan net.Conn),
+		closed:   make(chan struct{}),
+	}
+	s.mu.conns = make(map[*raftConn]struct{})
+	return s
+}
+
 // pause closes all connections and rejects new ones until resume, which makes the others elect a new
 // leader. Raft's own leadership transfer is no alternative, because it would wait for a stalled disk.
 // pause returns false if the connections were already closed.
@@ -64,26 +84,6 @@ func (s *streamLayer) resume() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.paused = false
-}
-
-func newStreamLayer(
-	addr string,
-	token uint64,
-	store partition.StoreID,
-	dial func(context.Context, string) (net.Conn, error),
-	log *slog.Logger,
-) *streamLayer {
-	s := &streamLayer{
-		addr:     streamAddr(addr),
-		token:    token,
-		store:    store,
-		dial:     dial,
-		log:      log,
-		accepted: make(chan net.Conn),
-		closed:   make(chan struct{}),
-	}
-	s.mu.conns = make(map[*raftConn]struct{})
-	return s
 }
 
 // handleConn passes a connection of the peer port to Accept, if its header is right. The caller runs it

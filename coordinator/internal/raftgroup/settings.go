@@ -150,7 +150,7 @@ func (d *directory) checkSettings(m memberRecord) error {
 		return fmt.Errorf("cluster-id is %s, but the data directory belongs to cluster %s: "+
 			"give all coordinators the same cluster-id, and empty directories", given, m.ClusterID)
 	}
-	if err := compareSettings(d.config.Settings, m.Settings, d.config.Application, m.Application); err != nil {
+	if err := compareSettings(d.config, m); err != nil {
 		return fmt.Errorf("join cluster %s: %w", m.ClusterID, err)
 	}
 	return nil
@@ -158,18 +158,18 @@ func (d *directory) checkSettings(m memberRecord) error {
 
 // compareSettings returns an error that names every immutable setting whose given value differs from the
 // stored one. A zero value counts as not given.
-func compareSettings(given, stored partition.Settings, application, storedApplication string) error {
+func compareSettings(given *Config, stored memberRecord) error {
 	var errs []error
-	if given.Partitions != 0 && given.Partitions != stored.Partitions {
+	if n := given.Settings.Partitions; n != 0 && n != stored.Settings.Partitions {
 		errs = append(errs, fmt.Errorf("partitions is %d, but the cluster was created with %d; "+
-			"for another number, restore a backup into a new cluster", given.Partitions, stored.Partitions))
+			"for another number, restore a backup into a new cluster", n, stored.Settings.Partitions))
 	}
-	if given.Ephemeral && !stored.Ephemeral {
+	if given.Settings.Ephemeral && !stored.Settings.Ephemeral {
 		errs = append(errs, errors.New("ephemeral is set, but the cluster was created without it"))
 	}
-	if application != "" && application != storedApplication {
+	if given.Application != "" && given.Application != stored.Application {
 		errs = append(errs, fmt.Errorf("application is %q, but the cluster was created for %q",
-			application, storedApplication))
+			given.Application, stored.Application))
 	}
 	return errors.Join(errs...)
 }
