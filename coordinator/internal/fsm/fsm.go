@@ -21,14 +21,16 @@ import (
 // FSM is the state that this coordinator has applied. It implements raft.FSM, and is safe for
 // concurrent use.
 type FSM struct {
-	current           atomic.Pointer[partition.Map]
-	mapChanged        chan struct{}                 // mapChanged is signalled after a change, for the map stream
+	onFailure     func(error)
+	onPolicy      func(*access.Policy)
+	mapChanged    chan struct{} // see MapChanged
+	policyChanged chan struct{} // see RBACPolicyChanged
+
+	// publish writes these fields while it holds mu. Readers need no lock.
+	currentMap        atomic.Pointer[partition.Map]
 	policy            atomic.Pointer[access.Policy] // nil before the cluster exists
-	permissionsLostAt atomic.Uint64                 // see PermissionsLostAt
-	policyChanged     chan struct{}                 // policyChanged is signalled after a change, for the policy stream
+	permissionsLostAt atomic.Uint64                 // a version of the policy; see PermissionsLostAt
 	generation        atomic.Uint64
-	onFailure         func(error)
-	onPolicy          func(*access.Policy)
 
 	mu struct {
 		sync.Mutex
@@ -39,7 +41,8 @@ type FSM struct {
 }
 
 // New returns a state without a cluster. onFailure is called once if an entry cannot be applied.
-// onPolicy is called with each new RBAC policy before the change is acknowledged, and must not block.
+// onPolicy is called with each new RBAC policy before the change is acknowledged. Both run under the FSM's lock, and
+// must not block.
 func New(onFailure func(error), onPolicy func(*access.Policy)) *FSM {
 	f := &FSM{
 		mapChanged:    make(chan struct{}, 1),
@@ -49,12 +52,12 @@ func New(onFailure func(error), onPolicy func(*access.Policy)) *FSM {
 	}
 	f.mu.machine = state.New()
 	f.mu.nextMap = make(chan struct{})
-	f.current.Store(f.mu.machine.Map())
+	f.currentMap.Store(f.mu.machine.Map())
 	return f
 }
 
 // Map returns the newest map applied here.
-func (f *FSM) Map() *partition.Map { return f.current.Load() }
+func (f *FSM) Map() *partition.Map { return f.currentMap.Load() }
 
 // MapChanged returns a channel that is signalled after a change of the map. Only the map stream
 // receives from the channel.
@@ -105,7 +108,7 @@ func (f *FSM) Apply(l *raft.Log) any {
 	return r
 }
 
-// apply applies an entry to the state machine. It returns a panic as an error.
+// apply applies an entry to the state machine. It returns a panic as an error. The caller holds mu.
 func (f *FSM) apply(l *raft.Log) (r state.Result, err error) {
 	defer lifecycle.RecoverTo(&err)
 
@@ -155,11 +158,11 @@ func (f *FSM) publishPolicy(source stateSource) {
 // publishMap makes a changed map visible to readers, and wakes those that wait for it. The caller holds mu.
 func (f *FSM) publishMap() {
 	m := f.mu.machine.Map()
-	if m == f.current.Load() {
+	if m == f.currentMap.Load() {
 		return
 	}
 
-	f.current.Store(m)
+	f.currentMap.Store(m)
 	close(f.mu.nextMap)
 	f.mu.nextMap = make(chan struct{})
 	select {

@@ -28,18 +28,18 @@ type Scope struct {
 	cancel    context.CancelFunc
 	shutDown  func(context.Context) error
 
-	running struct {
+	mu struct {
 		sync.Mutex
-		stopping   bool           // Stop was called, so nothing new may start
-		err        error          // why the coordinator stopped by itself
-		closers    []func() error // see CloseOnStop
-		goroutines sync.WaitGroup
+		stopping bool           // Stop was called, so nothing new may start
+		err      error          // why the coordinator stopped by itself
+		closers  []func() error // see CloseOnStop; immutable once stopping is set
 	}
-	steps pendingSteps
+	goroutines sync.WaitGroup // Go adds to it under mu, and only until the coordinator is stopping
+	pending    pendingSteps
 
 	stopOnce sync.Once
 	stopped  chan struct{} // stopped is closed when shutDown has returned
-	stopErr  error         // the result of shutDown
+	stopErr  error         // the result of shutDown; it may be read once stopped is closed
 }
 
 // New returns a running scope. Stop calls shutDown once, on a separate goroutine.
@@ -62,13 +62,13 @@ func (s *Scope) Now() time.Duration { return time.Since(s.startedAt) }
 // Go runs work on a goroutine that CloseAndWait waits for. It returns false if the coordinator is
 // stopping.
 func (s *Scope) Go(work func()) bool {
-	s.running.Lock()
-	defer s.running.Unlock()
-	if s.running.stopping {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.stopping {
 		return false
 	}
 
-	s.running.goroutines.Go(func() {
+	s.goroutines.Go(func() {
 		defer s.StopOnPanic()
 		work()
 	})
@@ -96,12 +96,12 @@ func panicError(p any) error { return fmt.Errorf("panic: %v\n%s", p, debug.Stack
 // CloseOnStop registers a function for CloseAndWait to call. If the coordinator is already stopping,
 // CloseOnStop calls it immediately and returns an error.
 func (s *Scope) CloseOnStop(closer func() error) error {
-	s.running.Lock()
-	defer s.running.Unlock()
-	if s.running.stopping {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.stopping {
 		return errors.Join(errStopping, closer())
 	}
-	s.running.closers = append(s.running.closers, closer)
+	s.mu.closers = append(s.mu.closers, closer)
 	return nil
 }
 
@@ -118,10 +118,10 @@ func (s *Scope) Fail(err error) {
 func (s *Scope) Stop(ctx context.Context, reason error) (first bool) {
 	s.stopOnce.Do(func() {
 		first = true
-		s.running.Lock()
-		s.running.stopping = true
-		s.running.err = reason
-		s.running.Unlock()
+		s.mu.Lock()
+		s.mu.stopping = true
+		s.mu.err = reason
+		s.mu.Unlock()
 
 		if reason != nil {
 			s.cancel()
@@ -140,7 +140,9 @@ func (s *Scope) Cancel() { s.cancel() }
 // CloseAndWait runs all closers at the same time, and then waits for all goroutines. If the disk hangs,
 // CloseAndWait returns only when the disk responds.
 func (s *Scope) CloseAndWait() error {
-	closers := s.running.closers // no lock is needed, because the list does not change after Stop
+	// The list is immutable after Stop. Taking mu could block, because a late CloseOnStop runs its closer under it.
+	closers := s.mu.closers
+
 	errs := make([]error, len(closers))
 	var closing sync.WaitGroup
 	for i, closer := range closers {
@@ -150,7 +152,7 @@ func (s *Scope) CloseAndWait() error {
 
 	// The wait cannot fail. It runs as a step so that PendingSteps names it if it hangs.
 	_ = s.Step("stop goroutines", func() error {
-		s.running.goroutines.Wait()
+		s.goroutines.Wait()
 		return nil
 	})
 	return errors.Join(errs...)
@@ -174,9 +176,9 @@ func (s *Scope) Wait(ctx context.Context) (hasStopped bool, err error) {
 
 // Err returns why the coordinator stopped by itself, or nil.
 func (s *Scope) Err() error {
-	s.running.Lock()
-	defer s.running.Unlock()
-	return s.running.err
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.err
 }
 
 // Sleep waits for d, or until the coordinator stops.
@@ -191,6 +193,17 @@ func (s *Scope) WaitTick(interval time.Duration) bool {
 	return s.ctx.Err() == nil
 }
 
+// Step runs a step that uses the disk or waits for other processes. PendingSteps lists it while it runs.
+func (s *Scope) Step(name string, do func() error) error {
+	step := &pendingStep{name: name, since: time.Now()}
+	s.pending.add(step)
+	defer s.pending.remove(step)
+	return do()
+}
+
+// PendingSteps returns the steps under way with their durations, or "".
+func (s *Scope) PendingSteps() string { return s.pending.describe(time.Now()) }
+
 // pendingSteps tracks the running steps that may block, so that the errors of Start and Close can name
 // the one that hangs.
 type pendingSteps struct {
@@ -203,32 +216,24 @@ type pendingStep struct {
 	since time.Time
 }
 
-// Step runs a step that uses the disk or waits for other processes. PendingSteps lists it while it runs.
-func (s *Scope) Step(name string, do func() error) error {
-	pending := &s.steps
-	step := &pendingStep{name: name, since: time.Now()}
-	pending.mu.Lock()
-	pending.steps = append(pending.steps, step)
-	pending.mu.Unlock()
-
-	defer func() {
-		pending.mu.Lock()
-		defer pending.mu.Unlock()
-		pending.steps = slices.DeleteFunc(pending.steps, func(other *pendingStep) bool { return other == step })
-	}()
-
-	return do()
+func (p *pendingSteps) add(step *pendingStep) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.steps = append(p.steps, step)
 }
 
-// PendingSteps returns the steps under way with their durations, or "".
-func (s *Scope) PendingSteps() string {
-	pending := &s.steps
-	now := time.Now()
-	pending.mu.Lock()
-	defer pending.mu.Unlock()
+func (p *pendingSteps) remove(step *pendingStep) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.steps = slices.DeleteFunc(p.steps, func(other *pendingStep) bool { return other == step })
+}
+
+func (p *pendingSteps) describe(now time.Time) string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 
 	var steps []string
-	for _, step := range pending.steps {
+	for _, step := range p.steps {
 		steps = append(steps, fmt.Sprintf("%s (%v)", step.name, now.Sub(step.since).Round(time.Millisecond)))
 	}
 	slices.Sort(steps)

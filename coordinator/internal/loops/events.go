@@ -59,14 +59,14 @@ func (l *Loops) recordEvents(r *recorder, now time.Duration) {
 
 	observed := l.takeSurvey(now - r.electedAt)
 	if isFrozen { // the map names incarnations that may have exited long ago
-		observed.forgetNodes()
+		observed.markNodesSilent()
 	}
 	recorded := l.FSM.EventState()
 	observed.addFindings(l.Findings(), recorded.Conditions)
 
 	command, isNeeded := r.reconcile(now, recorded, observed)
 	if recorded.Term != r.term { // this leader's election has not been recorded yet
-		gap := observed.leaderless()
+		gap := observed.leaderlessTime()
 		isOutage := gap > max(minOutage, outageLeaderTimeouts*l.LeaderTimeout)
 		command.Election = state.Election{Leader: l.ID, Term: r.term, Leaderless: gap, IsOutage: isOutage}
 		isNeeded = true

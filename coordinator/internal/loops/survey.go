@@ -160,8 +160,8 @@ func (s *survey) addFindings(findings []status.Finding, recorded []state.Conditi
 	}
 }
 
-// forgetNodes treats all nodes of the map as not reporting, so that their conditions neither begin nor end.
-func (s *survey) forgetNodes() {
+// markNodesSilent treats all nodes of the map as not reporting, so that their conditions neither begin nor end.
+func (s *survey) markNodesSilent() {
 	for i := range s.m.Nodes {
 		s.notReporting[string(s.m.Nodes[i].ID)] = true
 	}
@@ -174,9 +174,9 @@ func (s *survey) isUnobservable(key conditionKey) bool {
 	return s.notReporting[key.subject] && key.kind != state.ProcessRejected
 }
 
-// leaderless returns how long the nodes knew of no leader. It uses the median, because a single node may
+// leaderlessTime returns how long the nodes knew of no leader. It uses the median, because a single node may
 // have been cut off, or may be lying.
-func (s *survey) leaderless() time.Duration {
+func (s *survey) leaderlessTime() time.Duration {
 	if len(s.leaderlessTimes) == 0 {
 		return 0
 	}

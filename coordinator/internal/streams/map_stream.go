@@ -61,10 +61,15 @@ type mapStream struct {
 	deltas             []encodedDelta // each delta continues the previous one
 	snapshot           []byte         // the encoded map with snapshotStamp
 	snapshotStamp      partition.Stamp
-	frozen             bool                      // the last keepalive reported that the map awaits its recovery
-	keepalive          []byte                    // the last keepalive, encoded
-	keepaliveChangedAt time.Time                 // when keepalive last changed
-	translated         struct{ from, to []byte } // the last result of translate
+	frozen             bool      // the last keepalive reported that the map awaits its recovery
+	keepalive          []byte    // the last keepalive, encoded
+	keepaliveChangedAt time.Time // when keepalive last changed
+	lastTranslation    translation
+}
+
+// translation is a message together with its encoding at an older cluster version.
+type translation struct {
+	original, translated []byte
 }
 
 // encodedDelta is the message that turns the map with one stamp into the map with another.
@@ -73,13 +78,13 @@ type encodedDelta struct {
 	body     []byte
 }
 
-// follower is a connection that receives the map, or only keepalives.
+// follower is a connection that receives the map, or only keepalives. mapStream.mu guards its fields.
 type follower struct {
 	conn transport.Conn
 	// keepaliveOnly is set for a node that follows another coordinator. Keepalives show the node whether its
 	// own coordinator is behind.
-	keepaliveOnly bool
-	keepaliveAt   time.Time // when the last keepalive was sent
+	keepaliveOnly   bool
+	keepaliveSentAt time.Time // when the last keepalive was sent
 
 	have      partition.Stamp // the stamp of the follower's map
 	clusterID string          // the cluster of the follower's map, or "" if the follower has no map
@@ -91,18 +96,21 @@ type follower struct {
 
 	// retryAt is when sending resumes after the connection was full, and otherwise zero.
 	retryAt time.Time
-	// unsent is a message whose first unsentOffset bytes were sent in chunks. Once the rest is sent,
-	// the follower holds the map with unsentStamp.
-	unsent       []byte
-	unsentOffset int
-	unsentStamp  partition.Stamp
+	partial partialMessage
+}
+
+// partialMessage is a large message that is being sent in chunks.
+type partialMessage struct {
+	body  []byte          // nil if no message is under way
+	sent  int             // the number of bytes sent so far
+	stamp partition.Stamp // the follower's map once the message is complete
 }
 
 // isBacklogged reports whether the last attempt to send found the follower's connection full.
 func (f *follower) isBacklogged() bool { return !f.retryAt.IsZero() }
 
 // hasPartialMessage reports whether the follower is waiting for the remaining chunks of a message.
-func (f *follower) hasPartialMessage() bool { return f.unsent != nil }
+func (f *follower) hasPartialMessage() bool { return f.partial.body != nil }
 
 var errOtherCluster = errors.New("the follower belongs to another cluster")
 
@@ -274,14 +282,15 @@ func (s *mapStream) sendKeepalive(f *follower, keepalive []byte, now time.Time) 
 	if err := f.conn.Send(keepalive); err != nil {
 		return err
 	}
-	f.keepaliveAt = now
+	f.keepaliveSentAt = now
 	return nil
 }
 
 // needsKeepalive reports whether the current keepalive should be sent to a follower. The caller holds mu.
 func (s *mapStream) needsKeepalive(f *follower, now time.Time) bool {
 	if f.keepaliveOnly {
-		return f.keepaliveAt.Before(s.keepaliveChangedAt) || now.Sub(f.keepaliveAt) >= unchangedKeepaliveInterval
+		hasChanged := f.keepaliveSentAt.Before(s.keepaliveChangedAt)
+		return hasChanged || now.Sub(f.keepaliveSentAt) >= unchangedKeepaliveInterval
 	}
 	return !f.foreign || s.frozen
 }
@@ -386,9 +395,7 @@ func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error 
 	}
 
 	if len(body) > s.messageLimit {
-		f.unsent = body
-		f.unsentOffset = 0
-		f.unsentStamp = stamp
+		f.partial = partialMessage{body: body, stamp: stamp}
 		return s.sendChunks(f)
 	}
 
@@ -412,38 +419,35 @@ func (s *mapStream) translate(body []byte, to transport.Conn) ([]byte, error) {
 		return body, nil
 	}
 
-	cache := &s.translated
-	isCached := bytes.Equal(cache.from, body) && partition.ClusterVersion(cache.to[0]) == h.ClusterVersions.Highest
+	cache := &s.lastTranslation
+	isCached := bytes.Equal(cache.original, body) &&
+		partition.ClusterVersion(cache.translated[0]) == h.ClusterVersions.Highest
 	if !isCached {
 		m, err := protocol.Decode(body)
 		if err != nil {
 			return nil, err
 		}
-		cache.from = body
-		cache.to = protocol.EncodeAt(h.ClusterVersions.Highest, m)
+		*cache = translation{original: body, translated: protocol.EncodeAt(h.ClusterVersions.Highest, m)}
 	}
-	return cache.to, nil
+	return cache.translated, nil
 }
 
-// sendChunks sends the rest of an unsent message. The caller holds mu.
+// sendChunks sends the rest of a follower's partial message. The caller holds mu.
 func (s *mapStream) sendChunks(f *follower) error {
-	for f.unsentOffset < len(f.unsent) {
-		to := min(f.unsentOffset+s.messageLimit, len(f.unsent))
-		chunk := protocol.Chunk{
-			Offset: uint64(f.unsentOffset),
-			Size:   uint64(len(f.unsent)),
-			Body:   f.unsent[f.unsentOffset:to],
-		}
+	m := &f.partial
+	for m.sent < len(m.body) {
+		end := min(m.sent+s.messageLimit, len(m.body))
+		chunk := protocol.Chunk{Offset: uint64(m.sent), Size: uint64(len(m.body)), Body: m.body[m.sent:end]}
 		if err := f.conn.Send(protocol.Encode(chunk)); err != nil {
-			if f.unsentOffset == 0 {
-				f.unsent = nil // nothing was sent, so a newer map can replace the message
+			if m.sent == 0 {
+				f.partial = partialMessage{} // nothing was sent, so a newer map can replace the message
 			}
 			return err
 		}
-		f.unsentOffset = to
+		m.sent = end
 	}
 
-	f.unsent = nil
-	f.have = f.unsentStamp
+	f.have = m.stamp
+	f.partial = partialMessage{}
 	return nil
 }

@@ -208,11 +208,11 @@ func TestUnchangedKeepalivesAreRareForOtherNodes(t *testing.T) {
 	} {
 		s := newMapStream(mapSource{})
 		s.keepaliveChangedAt = now.Add(-test.changed)
-		f := &follower{keepaliveOnly: true, keepaliveAt: now.Add(-test.last)}
+		f := &follower{keepaliveOnly: true, keepaliveSentAt: now.Add(-test.last)}
 		if got := s.needsKeepalive(f, now); got != test.want {
 			t.Errorf("%s: got %t, want %t", name, got, test.want)
 		}
-		if !s.needsKeepalive(&follower{keepaliveAt: f.keepaliveAt}, now) {
+		if !s.needsKeepalive(&follower{keepaliveSentAt: f.keepaliveSentAt}, now) {
 			t.Errorf("%s: a follower of this coordinator gets no keepalive", name)
 		}
 	}

@@ -93,7 +93,7 @@ func (s *Streams) ReportedNodes() map[string]bool {
 // NodeWithNewerRBACPolicy returns a node whose RBAC policy is newer than a version and may still be adopted,
 // or "".
 func (s *Streams) NodeWithNewerRBACPolicy(version uint64) string {
-	return s.policies.newerThan(version)
+	return s.policies.nodeAheadOf(version)
 }
 
 // WaitRBACPolicyStored waits until all connected servers have stored a version of the RBAC policy, or ctx

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// policyRetryInterval is the time after which a message is resent, if the connection was full or the node
-	// has not acknowledged it.
+	// policyRetryInterval is the time after which the stream retries a full connection, or repeats its request for a
+	// node's newer policy.
 	policyRetryInterval = time.Second
 	// adoptTimeout is how long changes wait for the newer policy that a node claims to hold. Without a limit, a
 	// node could prevent the revocation of its own certificate with a false claim.
@@ -35,12 +35,12 @@ type policyStream struct {
 		sync.Mutex
 		holders map[transport.Conn]*policyHolder
 		changed chan struct{} // changed is closed when a node has stored another version, or has disconnected
-		// claims records when each node first claimed a newer policy. Reconnecting does not reset the time.
-		claims map[string]time.Time
+		// claimedAt records when each node first claimed a newer policy. Reconnecting does not reset the time.
+		claimedAt map[string]time.Time
 	}
 }
 
-// policyHolder is a connected node or coordinator that authorizes requests.
+// policyHolder is a connected node or coordinator that authorizes requests. policyStream.mu guards its fields.
 type policyHolder struct {
 	name          string
 	stored        uint64 // the version on the server's disk
@@ -62,7 +62,7 @@ func newPolicyStream(current func() *access.Policy, isLeading func() bool) *poli
 	}
 	s.mu.holders = map[transport.Conn]*policyHolder{}
 	s.mu.changed = make(chan struct{})
-	s.mu.claims = map[string]time.Time{}
+	s.mu.claimedAt = map[string]time.Time{}
 	return s
 }
 
@@ -87,14 +87,14 @@ func (s *policyStream) setStored(conn transport.Conn, sender protocol.Handshake,
 func (s *policyStream) noteClaim(h *policyHolder) {
 	p := s.current()
 	claimsNewer := p != nil && h.claimsNewerThan(p.Version)
-	if _, known := s.mu.claims[h.name]; known || !claimsNewer {
+	if _, known := s.mu.claimedAt[h.name]; known || !claimsNewer {
 		return
 	}
 
-	if len(s.mu.claims) >= maxClaims {
-		clear(s.mu.claims)
+	if len(s.mu.claimedAt) >= maxClaims {
+		clear(s.mu.claimedAt)
 	}
-	s.mu.claims[h.name] = time.Now()
+	s.mu.claimedAt[h.name] = time.Now()
 }
 
 // remove forgets a connection that has closed.
@@ -171,14 +171,14 @@ func (h *policyHolder) send(conn transport.Conn, encoded []byte, version uint64)
 	}
 }
 
-// newerThan returns a node that claims a policy newer than version, or "". It ignores claims older than
+// nodeAheadOf returns a node that claims a policy newer than version, or "". It ignores claims older than
 // adoptTimeout, by when the coordinators would have adopted any policy that they had signed.
-func (s *policyStream) newerThan(version uint64) string {
+func (s *policyStream) nodeAheadOf(version uint64) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	for _, h := range s.mu.holders {
-		if h.claimsNewerThan(version) && time.Since(s.mu.claims[h.name]) < adoptTimeout {
+		if h.claimsNewerThan(version) && time.Since(s.mu.claimedAt[h.name]) < adoptTimeout {
 			return h.name
 		}
 	}

@@ -57,7 +57,7 @@ func TestNodeCannotHoldUpRBACPolicyChanges(t *testing.T) {
 		for i := range 10 { // a new connection does not prolong it
 			conn := &policyConn{}
 			s.setStored(conn, n3, 1<<60+uint64(i))
-			if got, want := s.newerThan(5) != "", i < 3; got != want {
+			if got, want := s.nodeAheadOf(5) != "", i < 3; got != want {
 				t.Errorf("after %d s: got that changes wait for the node: %v, want %v", i, got, want)
 			}
 			if i < 9 {
@@ -101,7 +101,7 @@ func TestRBACPolicyStream(t *testing.T) {
 		check("same version", same)
 		check("older version", old, 5)
 		check("newer version", newer)
-		if _, asked := newer.received(); len(asked) == 0 || asked[0] != 5 || s.newerThan(5) != "n3" {
+		if _, asked := newer.received(); len(asked) == 0 || asked[0] != 5 || s.nodeAheadOf(5) != "n3" {
 			t.Errorf("a node with a newer policy: got asked with %v, want 5", asked)
 		}
 		s.remove(newer)
