@@ -35,11 +35,11 @@ type Client struct {
 	ctx    context.Context // Close cancels the context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	// closing ensures that only one goroutine closes the links. That goroutine closes the channel when it is done.
-	closing sync.Once
-	closed  chan struct{}
 
-	acceptance
+	closeOnce sync.Once
+	closed    chan struct{} // closed once all goroutines have exited and all links are closed
+
+	acceptance acceptance
 
 	links        atomic.Pointer[[]*coordinatorLink] // the list is replaced, never modified
 	announced    atomic.Pointer[[]knownCoordinator] // the members of the coordinators' group, as last announced
@@ -48,7 +48,7 @@ type Client struct {
 
 	keepalive atomic.Pointer[protocol.Keepalive] // the last one from the followed coordinator
 	stream    mapStream
-	mapUpdate sync.Mutex // held while a received map is compared with newest and replaces it
+	publishMu sync.Mutex // held while a received map is compared with newest and replaces it
 	newest    atomic.Pointer[partition.Map]
 	delivered atomic.Pointer[partition.Map] // the last map that Config.OnMap handled
 	changed   atomic.Pointer[chan struct{}] // Notify closes and replaces the channel
@@ -130,7 +130,7 @@ func (c *Client) Start() {
 // than once.
 func (c *Client) Close(ctx context.Context) error {
 	c.cancel()
-	c.closing.Do(func() {
+	c.closeOnce.Do(func() {
 		go func() {
 			c.wg.Wait() // no goroutine adds a link after this wait
 			for _, link := range c.allLinks() {
@@ -230,21 +230,21 @@ func (c *Client) registrationError() error {
 	if reason := c.permanentRejection(); reason != nil { // Config.OnFenced may have cancelled the caller's wait
 		return reason
 	}
-	if rejected := c.rejected.Load(); rejected != nil {
+	if rejected := c.acceptance.rejected.Load(); rejected != nil {
 		return rejected
 	}
-	if err := c.registerError.Load(); err != nil {
+	if err := c.acceptance.registerError.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
 
 // publish makes a map the newest one. The map is stored last, so that a replaced node is fenced and the layer is up to
-// date before any goroutine sees it. The caller holds mapUpdate.
+// date before any goroutine sees it. The caller holds publishMu.
 func (c *Client) publish(m *partition.Map) {
 	c.stream.endFreeze(m.Version)
 	if c.config.IsFollower {
-		c.rejected.Store(nil) // a follower never registers, so a map is its only sign of acceptance
+		c.acceptance.rejected.Store(nil) // a follower never registers, so a map is its only sign of acceptance
 	} else {
 		c.updateFencing(m)
 	}

@@ -65,11 +65,11 @@ type acceptance struct {
 	fencedForever atomic.Bool                   // Fence was called, so the client never registers again
 	// registerError is the error of the last registration, or nil.
 	registerError atomic.Pointer[error]
-	// supersededAt is the version of the map that replaced this incarnation by another, or notSuperseded.
-	supersededAt atomic.Uint64
+	// supersededVersion is the version of the map that replaced this incarnation by another, or notSuperseded.
+	supersededVersion atomic.Uint64
 }
 
-// notSuperseded is the value of supersededAt while no other incarnation has replaced this one.
+// notSuperseded is the value of supersededVersion while no other incarnation has replaced this one.
 const notSuperseded = 0
 
 // namesSelf reports whether the map names this incarnation of this node.
@@ -82,12 +82,13 @@ func (c *Client) namesSelf(m *partition.Map) bool {
 // nil if they accept it. If the rejection is temporary, the process keeps its last map and registers
 // again. Otherwise the process is fenced: see [Client.Fenced].
 func (c *Client) Err() error {
-	if reason := c.fenced.Load(); reason != nil {
+	if reason := c.acceptance.fenced.Load(); reason != nil {
 		return reason
 	}
 
 	// A map that names this incarnation overrules a rejected registration, but not a rejected handshake.
-	if rejected := c.rejected.Load(); rejected != nil && (rejected.HandshakeRejected || !c.namesSelf(c.Map())) {
+	rejected := c.acceptance.rejected.Load()
+	if rejected != nil && (rejected.HandshakeRejected || !c.namesSelf(c.Map())) {
 		return rejected
 	}
 	return nil
@@ -95,20 +96,20 @@ func (c *Client) Err() error {
 
 // Fenced returns nil while this process may act as its node, and otherwise the reason. The reason comes from the
 // map at first, and from the coordinators once they have replied.
-func (c *Client) Fenced() *RejectedError { return c.fenced.Load() }
+func (c *Client) Fenced() *RejectedError { return c.acceptance.fenced.Load() }
 
 // Fence fences the process permanently. It is for reasons that only a Layer can detect.
 func (c *Client) Fence(reason *RejectedError) {
-	c.fencedForever.Store(true)
+	c.acceptance.fencedForever.Store(true)
 	c.setFenced(reason)
 }
 
 // permanentRejection returns why the coordinators will never accept this incarnation, or nil.
 func (c *Client) permanentRejection() *RejectedError {
-	if c.fencedForever.Load() {
-		return c.fenced.Load()
+	if c.acceptance.fencedForever.Load() {
+		return c.acceptance.fenced.Load()
 	}
-	if rejected := c.rejected.Load(); rejected != nil && !rejected.Temporary {
+	if rejected := c.acceptance.rejected.Load(); rejected != nil && !rejected.Temporary {
 		return rejected
 	}
 	return nil
@@ -126,10 +127,10 @@ func (c *Client) updateFencing(next *partition.Map) {
 	}
 
 	switch {
-	case c.accepted.Load() && partition.IsSuperseded(c.Map(), next, &self):
+	case c.acceptance.accepted.Load() && partition.IsSuperseded(c.Map(), next, &self):
 		// Until this incarnation is accepted, the map is expected to name another one, so that case fences nothing.
 		other, _ := next.Node(self.ID)
-		c.supersededAt.Store(next.Version)
+		c.acceptance.supersededVersion.Store(next.Version)
 		c.log.Warn("fenced: the map names another incarnation of this node; asking the coordinators",
 			"node", self.ID, "store", other.Store.String(), "incarnation", other.Incarnation().String(),
 			"addr", other.PeerAddr)
@@ -138,8 +139,8 @@ func (c *Client) updateFencing(next *partition.Map) {
 		c.setFenced(&RejectedError{Node: self.ID, Reason: reason})
 
 	case c.namesSelf(next):
-		c.accepted.Store(true)
-		c.supersededAt.Store(notSuperseded)
+		c.acceptance.accepted.Store(true)
+		c.acceptance.supersededVersion.Store(notSuperseded)
 		c.liftProvisionalFence()
 	}
 }
@@ -147,18 +148,18 @@ func (c *Client) updateFencing(next *partition.Map) {
 // liftProvisionalFence unfences a process that was fenced only because an earlier map named another incarnation. The
 // process stays fenced if the coordinators have rejected it, or if Fence was called.
 func (c *Client) liftProvisionalFence() {
-	reason := c.fenced.Load()
+	reason := c.acceptance.fenced.Load()
 
 	// If a rejection has fenced the process, handleRejection has stored the same pointer in rejected and fenced.
-	isProvisional := reason != nil && c.rejected.Load() != reason && !c.fencedForever.Load()
+	isProvisional := reason != nil && c.acceptance.rejected.Load() != reason && !c.acceptance.fencedForever.Load()
 	if isProvisional {
-		c.fenced.CompareAndSwap(reason, nil) // a reason that was stored meanwhile stays
+		c.acceptance.fenced.CompareAndSwap(reason, nil) // a reason that was stored meanwhile stays
 	}
 }
 
 // setFenced stops this process from acting as its node. It calls Config.OnFenced unless the process is fenced already.
 func (c *Client) setFenced(reason *RejectedError) {
-	previous := c.fenced.Swap(reason)
+	previous := c.acceptance.fenced.Swap(reason)
 	if previous == nil && c.config.OnFenced != nil {
 		c.config.OnFenced(reason)
 	}
@@ -166,7 +167,7 @@ func (c *Client) setFenced(reason *RejectedError) {
 
 // handleRejection records a rejection and wakes Join. It fences a node that is permanently rejected.
 func (c *Client) handleRejection(reason *RejectedError) {
-	previous := c.rejected.Swap(reason)
+	previous := c.acceptance.rejected.Swap(reason)
 	if previous == nil || *previous != *reason {
 		c.logRejection(reason)
 	}

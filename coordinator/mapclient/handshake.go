@@ -92,7 +92,7 @@ func (c *Client) allRejected() (string, bool) {
 // wasRemoved reports whether the node was removed and its certificate revoked before it could ask the
 // coordinators. In that case the map no longer contains the node, and every coordinator rejects its certificate.
 func (c *Client) wasRemoved() bool {
-	if _, known := c.Map().Node(c.config.NodeID); known || !c.accepted.Load() {
+	if _, known := c.Map().Node(c.config.NodeID); known || !c.acceptance.accepted.Load() {
 		return false
 	}
 
@@ -104,15 +104,16 @@ func (c *Client) wasRemoved() bool {
 // one when that is no longer the case.
 func (c *Client) checkHandshakeRejections() {
 	reason, rejectedByAll := c.allRejected()
-	last := c.rejected.Load()
+	last := c.acceptance.rejected.Load()
 	wasTemporary := last != nil && last.HandshakeRejected && last.Temporary
 
 	switch {
 	case rejectedByAll && last == nil:
 		c.handleRejection(&RejectedError{
-			Node:              c.config.NodeID,
-			Reason:            reason,
-			Temporary:         c.accepted.Load(), // a process that was accepted before carries on, as in an outage
+			Node:   c.config.NodeID,
+			Reason: reason,
+			// A process that was accepted before carries on, as in an outage.
+			Temporary:         c.acceptance.accepted.Load(),
 			HandshakeRejected: true,
 		})
 	case c.wasRemoved() && c.permanentRejection() == nil:
@@ -122,7 +123,7 @@ func (c *Client) checkHandshakeRejections() {
 			Removed: true,
 		})
 	case !rejectedByAll && wasTemporary:
-		c.rejected.CompareAndSwap(last, nil) // a rejection that was stored meanwhile stays
+		c.acceptance.rejected.CompareAndSwap(last, nil) // a rejection that was stored meanwhile stays
 	}
 }
 

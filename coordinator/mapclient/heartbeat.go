@@ -21,7 +21,7 @@ func (c *Client) sendHeartbeats() {
 	var pending pendingMap
 	var gap leaderGap
 	for {
-		if c.fenced.Load() == nil { // a fenced process must not report for its node
+		if c.acceptance.fenced.Load() == nil { // a fenced process must not report for its node
 			c.sendHeartbeat(&pending, &gap)
 		}
 		select {

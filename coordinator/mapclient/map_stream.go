@@ -33,13 +33,13 @@ type mapStream struct {
 		conn        transport.Conn                      // the stream's connection; nil while the stream is down
 		streamCount uint64                              // the number of streams started
 
-		freeze    freeze // the freeze that the stream currently reports
-		recovered freeze // the freeze that a new map has ended
+		freeze      freeze // the freeze that the stream currently reports
+		endedFreeze freeze // the freeze that a new map has ended
 
-		lastMessage     time.Time // when the stream last delivered anything
+		messageAt       time.Time // when the stream last delivered anything
 		leaderWaitStart time.Time // like leaderAt, but also reset by a new stream and by each chunk of a map
 		leaderAt        time.Time // when a keepalive last named a leader
-		lastCurrent     time.Time // when a keepalive last had a map at least as new as the client's
+		upToDateAt      time.Time // when a keepalive last had a map at least as new as the client's
 		newer           newerMap
 	}
 }
@@ -135,9 +135,9 @@ func (s *mapStream) chooseOther(
 // isHealthy reports whether the followed coordinator has recently sent a message, named a leader, and had a current
 // map. The caller holds mu.
 func (s *mapStream) isHealthy(now time.Time) bool {
-	isActive := s.mu.conn != nil && now.Sub(s.mu.lastMessage) < silenceTimeout
+	isActive := s.mu.conn != nil && now.Sub(s.mu.messageAt) < silenceTimeout
 	hasLeader := now.Sub(s.mu.leaderWaitStart) < silenceTimeout
-	isCurrent := now.Sub(s.mu.lastCurrent) < lagTimeout
+	isCurrent := now.Sub(s.mu.upToDateAt) < lagTimeout
 	return isActive && hasLeader && isCurrent
 }
 
@@ -175,7 +175,7 @@ func (s *mapStream) recordFreeze(m *protocol.Keepalive) bool {
 	defer s.mu.Unlock()
 
 	reported := noFreeze
-	isRecovered := m.FrozenSince == s.mu.recovered.id && s.mu.streamCount == s.mu.recovered.stream
+	isRecovered := m.FrozenSince == s.mu.endedFreeze.id && s.mu.streamCount == s.mu.endedFreeze.stream
 	if m.FrozenSince != 0 && !isRecovered {
 		reported = freeze{stream: s.mu.streamCount, id: m.FrozenSince, version: m.Version}
 	}
@@ -192,7 +192,7 @@ func (s *mapStream) endFreeze(version uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.freeze != noFreeze && version > s.mu.freeze.version {
-		s.mu.recovered = s.mu.freeze
+		s.mu.endedFreeze = s.mu.freeze
 		s.mu.freeze = noFreeze
 	}
 }
@@ -211,9 +211,9 @@ func (s *mapStream) nextCheck(now time.Time, ownVersion uint64) time.Duration {
 	}
 
 	if s.mu.conn != nil {
-		checkBy(s.mu.lastMessage.Add(silenceTimeout))
+		checkBy(s.mu.messageAt.Add(silenceTimeout))
 		checkBy(s.mu.leaderWaitStart.Add(silenceTimeout))
-		checkBy(s.mu.lastCurrent.Add(lagTimeout))
+		checkBy(s.mu.upToDateAt.Add(lagTimeout))
 	}
 	if s.mu.newer.version > ownVersion {
 		checkBy(s.mu.newer.since.Add(newerMapTimeout))
@@ -231,12 +231,12 @@ func (s *mapStream) recordActivity(conn transport.Conn, m protocol.Message, ownM
 		return false
 	}
 
-	s.mu.lastMessage = now
+	s.mu.messageAt = now
 	switch m := m.(type) {
 	case protocol.Chunk:
 		// No keepalives arrive while a map is being sent, so a chunk stands in for them.
 		s.mu.leaderWaitStart = now
-		s.mu.lastCurrent = now
+		s.mu.upToDateAt = now
 		s.mu.newer.since = now // this chunk may belong to the newer map
 	case protocol.Keepalive:
 		if m.Leader != "" {
@@ -245,7 +245,7 @@ func (s *mapStream) recordActivity(conn transport.Conn, m protocol.Message, ownM
 		}
 		// A frozen map is expected to be older than the client's, so it does not count as lag.
 		if m.Version >= ownMap().Version || m.FrozenSince != 0 {
-			s.mu.lastCurrent = now
+			s.mu.upToDateAt = now
 		}
 	}
 	return true
@@ -261,59 +261,12 @@ func (s *mapStream) switchTo(from *coordinatorLink, conn transport.Conn) (old tr
 	s.mu.followed = from
 	s.mu.conn = conn
 	s.mu.streamCount++
-	s.mu.lastMessage = now
+	s.mu.messageAt = now
 	s.mu.leaderWaitStart = now
-	s.mu.lastCurrent = now
+	s.mu.upToDateAt = now
 	s.mu.newer.since = now
 	if s.mu.newer.from == from {
 		s.mu.newer = newerMap{}
 	}
 	return old
-}
-
-// startStream requests the stream on a connection and stops the previous one.
-func (c *Client) startStream(from *coordinatorLink, conn transport.Conn) {
-	old := c.stream.switchTo(from, conn)
-
-	// If a message is lost, the new stream stays silent and supervise replaces it; the old one is ignored.
-	if old != nil && old != conn {
-		_ = old.Send(protocol.Encode(protocol.Follow{Stop: true}))
-	}
-	_ = conn.Send(protocol.Encode(protocol.Follow{Stamp: c.Map().Stamp(), ClusterID: c.ClusterID()}))
-}
-
-const (
-	// superviseMin is the shortest time between two checks of the stream that no event caused.
-	superviseMin = 50 * time.Millisecond
-	// superviseMax is the longest time. Everything that may need an earlier check wakes
-	// supervise.
-	superviseMax = 10 * time.Second
-)
-
-// supervise switches to another coordinator when the followed one is silent, has no leader, or falls behind. Because
-// an idle process should rarely wake, it checks only when a connection or the list of coordinators changes, and when a
-// timeout of the stream may have expired, which is about once a second.
-func (c *Client) supervise() {
-	timer := time.NewTimer(0) // the first check runs at once
-	defer timer.Stop()
-
-	for {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-c.stream.check:
-		case <-timer.C:
-		}
-
-		now := time.Now()
-		c.updateLinks()
-		c.reportUnreachable(now)
-		next, conn, shouldSwitch := c.stream.chooseOther(c.allLinks(), now, c.Map().Version)
-		if shouldSwitch {
-			c.startStream(next, conn)
-		}
-		c.checkHandshakeRejections()
-
-		timer.Reset(c.stream.nextCheck(time.Now(), c.Map().Version))
-	}
 }

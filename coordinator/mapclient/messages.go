@@ -138,14 +138,15 @@ func (c *Client) takeKeepalive(m *protocol.Keepalive) {
 
 // takeSnapshot replaces the map with a newer one. A map of another application counts as a rejection.
 func (c *Client) takeSnapshot(s protocol.MapSnapshot) {
-	c.mapUpdate.Lock()
-	defer c.mapUpdate.Unlock()
+	c.publishMu.Lock()
+	defer c.publishMu.Unlock()
 
 	current := c.Map()
 	if own := c.config.Application; own != "" && own != s.Map.Application {
-		if c.rejected.Load() == nil {
+		if c.acceptance.rejected.Load() == nil {
 			reason := fmt.Sprintf("this process is for application %q, the cluster serves %q", own, s.Map.Application)
-			c.handleRejection(&RejectedError{Node: c.config.NodeID, Reason: reason, Temporary: c.accepted.Load()})
+			wasAccepted := c.acceptance.accepted.Load()
+			c.handleRejection(&RejectedError{Node: c.config.NodeID, Reason: reason, Temporary: wasAccepted})
 		}
 		return
 	}
@@ -158,8 +159,8 @@ func (c *Client) takeSnapshot(s protocol.MapSnapshot) {
 
 // takeDelta applies a delta to the map. If the delta does not fit, takeDelta requests a snapshot.
 func (c *Client) takeDelta(conn transport.Conn, d partition.Delta) {
-	c.mapUpdate.Lock()
-	defer c.mapUpdate.Unlock()
+	c.publishMu.Lock()
+	defer c.publishMu.Unlock()
 
 	current := c.Map()
 	if d.Version <= current.Version {

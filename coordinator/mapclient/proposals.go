@@ -94,7 +94,7 @@ func (c *Client) sendProposals() {
 func (c *Client) sendPending() {
 	pending := c.proposals.take()
 	link := c.BestCoordinator()
-	if link == nil || c.fenced.Load() != nil {
+	if link == nil || c.acceptance.fenced.Load() != nil {
 		dropAll(pending)
 		return
 	}

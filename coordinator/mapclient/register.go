@@ -35,7 +35,7 @@ func (c *Client) registerLoop() {
 		changed := c.Changed()
 		current := c.Map()
 		frozen := c.stream.freeze()
-		if c.accepted.Load() { // the map shows the acceptance even if the reply was lost
+		if c.acceptance.accepted.Load() { // the map shows the acceptance even if the reply was lost
 			r.wasAccepted = true
 		}
 
@@ -73,8 +73,8 @@ func (r *registerer) attempt(current *partition.Map, frozen freeze, changed <-ch
 	if err == nil {
 		r.wasAccepted = true
 		r.reported = frozen
-		c.rejected.Store(nil)
-		c.registerError.Store(nil)
+		c.acceptance.rejected.Store(nil)
+		c.acceptance.registerError.Store(nil)
 		c.waitRegistered(reply.Version)
 		return true
 	}
@@ -83,7 +83,7 @@ func (r *registerer) attempt(current *partition.Map, frozen freeze, changed <-ch
 	switch {
 	case !isRejected: // the request failed, or the coordinators asked for a retry
 		r.logFailure(err, reply.Text)
-		c.registerError.Store(&err)
+		c.acceptance.registerError.Store(&err)
 		c.pause(registerRetry, nil /* wake */)
 		return true
 	case rejection.Temporary:
@@ -148,7 +148,7 @@ func (r *registerer) register(frozen freeze) (protocol.Reply, error) {
 	// Reporting replicas for a freeze that has ended would make them wait for yet another map.
 	current := c.Map()
 	if c.stream.freeze() != frozen {
-		return protocol.Reply{}, errors.New("the coordinators' map was recovered, or is another one")
+		return protocol.Reply{}, errors.New("the coordinators' map was frozen or recovered in the meantime")
 	}
 
 	frozenUpTo := NotFrozen
@@ -217,7 +217,7 @@ func (c *Client) registration(current *partition.Map, replicas []partition.Store
 		AcceptedIncarnation:  config.AcceptedIncarnation,
 		AcceptedMapVersion:   config.AcceptedMapVersion,
 		LaterIncarnations:    config.LaterIncarnations,
-		SupersededMapVersion: c.supersededAt.Load(),
+		SupersededMapVersion: c.acceptance.supersededVersion.Load(),
 		MapStamp:             current.Stamp(),
 		ClusterVersion:       c.clusterVersion(),
 		Stateless:            config.CurrentReplicas == nil,

@@ -22,22 +22,22 @@ func TestNextCheckOfStream(t *testing.T) {
 	}{
 		"not connected":    {func(s *mapStream) { s.mu.conn = nil }, superviseMax},
 		"connected":        {func(*mapStream) {}, silenceTimeout},
-		"silent":           {func(s *mapStream) { s.mu.lastMessage = now.Add(-600 * time.Millisecond) }, silenceTimeout - 600*time.Millisecond},
+		"silent":           {func(s *mapStream) { s.mu.messageAt = now.Add(-600 * time.Millisecond) }, silenceTimeout - 600*time.Millisecond},
 		"without a leader": {func(s *mapStream) { s.mu.leaderWaitStart = now.Add(-700 * time.Millisecond) }, silenceTimeout - 700*time.Millisecond},
-		"with an old map":  {func(s *mapStream) { s.mu.lastCurrent = now.Add(-1500 * time.Millisecond) }, lagTimeout - 1500*time.Millisecond},
+		"with an old map":  {func(s *mapStream) { s.mu.upToDateAt = now.Add(-1500 * time.Millisecond) }, lagTimeout - 1500*time.Millisecond},
 		"another coordinator has a newer map": {func(s *mapStream) {
 			s.mu.newer = newerMap{version: version + 1, since: now.Add(-100 * time.Millisecond)}
 		}, newerMapTimeout - 100*time.Millisecond},
 		"the newer map has arrived": {func(s *mapStream) {
 			s.mu.newer = newerMap{version: version, since: now.Add(-100 * time.Millisecond)}
 		}, silenceTimeout},
-		"a limit has passed": {func(s *mapStream) { s.mu.lastMessage = now.Add(-time.Minute) }, superviseMin},
+		"a limit has passed": {func(s *mapStream) { s.mu.messageAt = now.Add(-time.Minute) }, superviseMin},
 	} {
 		s := &mapStream{}
 		s.mu.conn = transport.Conn(&sentMessages{})
-		s.mu.lastMessage = now
+		s.mu.messageAt = now
 		s.mu.leaderWaitStart = now
-		s.mu.lastCurrent = now
+		s.mu.upToDateAt = now
 		test.change(s)
 		if got := s.nextCheck(now, version); got != test.want {
 			t.Errorf("%s: got %v, want %v", name, got, test.want)
@@ -76,7 +76,7 @@ func TestRemovedNodeWithRevokedCertificateStops(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := newNode(t)
-			c.accepted.Store(true)
+			c.acceptance.accepted.Store(true)
 			c.publish(test.next)
 			var links []*coordinatorLink
 			for _, err := range test.errs {
