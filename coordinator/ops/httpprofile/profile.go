@@ -58,28 +58,28 @@ var (
 	}
 )
 
-// busy holds a token while a profile is being taken. It is global because the runtime supports only one CPU profile
-// and one trace at a time, even if several servers run in the process.
-var busy = make(chan struct{}, 1)
+// profilerSlot holds a token while a profile is being taken. It is global because the runtime supports only one
+// CPU profile and one trace at a time, even if several servers run in the process.
+var profilerSlot = make(chan struct{}, 1)
 
-// busyTimeout is how long a request waits for another one. Most profiles take milliseconds.
-const busyTimeout = 500 * time.Millisecond
+// profilerTimeout is how long a request waits for another one. Most profiles take milliseconds.
+const profilerTimeout = 500 * time.Millisecond
 
-// acquireProfiler waits until no other profile is in progress. It returns false after busyTimeout. Otherwise the caller
-// must call releaseProfiler.
+// acquireProfiler waits until no other profile is in progress. It returns false after profilerTimeout. Otherwise the
+// caller must call releaseProfiler.
 func acquireProfiler(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, busyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, profilerTimeout)
 	defer cancel()
 
 	select {
-	case busy <- struct{}{}:
+	case profilerSlot <- struct{}{}:
 		return true
 	case <-ctx.Done():
 		return false
 	}
 }
 
-func releaseProfiler() { <-busy }
+func releaseProfiler() { <-profilerSlot }
 
 // Handler returns the handler of Route. If localOnly is set, profiles are served only to the server's own machine. A
 // server that does not authenticate its callers must set it.

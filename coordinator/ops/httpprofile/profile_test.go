@@ -23,8 +23,8 @@ func serve(t *testing.T, isOpen bool) *httptest.Server {
 	router := chi.NewRouter()
 	router.Get(Route, Handler(isOpen))
 	s := httptest.NewUnstartedServer(router)
-	s.Config.ReadTimeout = busyTimeout + 2*time.Second
-	s.Config.WriteTimeout = busyTimeout + 2*time.Second
+	s.Config.ReadTimeout = profilerTimeout + 2*time.Second
+	s.Config.WriteTimeout = profilerTimeout + 2*time.Second
 	s.Start()
 	t.Cleanup(s.Close)
 	return s

@@ -34,6 +34,8 @@ const (
 	maxJSONBytes = 64 << 20
 )
 
+var errOtherServer = errors.New("another process responds at this address")
+
 // Server is a server of the cluster.
 type Server struct {
 	Role certs.Role // certs.Node or certs.Coordinator
@@ -115,7 +117,7 @@ func (c *Client) connect(ctx context.Context, network, _ string) (net.Conn, erro
 	}
 
 	// Replace idle connections when the certificates change, and abort this one when it is no longer valid.
-	closeIdle := func() { go c.Close() }
+	closeIdle := func() { go c.transport.CloseIdleConnections() }
 	abort := func(error) { secured.Abort() }
 	secured.Watch(closeIdle, abort) // the watch ends with the connection
 	return secured, nil
@@ -146,8 +148,6 @@ func (c *Client) send(to Server, r *http.Request) (*http.Response, error) {
 	}
 	return response, nil
 }
-
-var errOtherServer = errors.New("another process responds at this address")
 
 // StatusError is an error response of a server.
 type StatusError struct{ httpguard.Problem }

@@ -57,7 +57,7 @@ func (d *diagnosis) skewedClocks() (clocks []skewedClock, nodes []partition.Node
 		}
 	}
 
-	for _, r := range d.reports() {
+	for _, r := range reportsOf(d.coordinators) {
 		if offset := toDuration(r.ClockOffset); offset.Abs() >= skewNote {
 			clocks = append(clocks, skewedClock{server: "coordinator " + r.ID, machine: r.Machine, offset: offset})
 		}

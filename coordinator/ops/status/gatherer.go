@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
-	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -83,14 +81,16 @@ type Gatherer struct {
 	events       eventCopy
 
 	response httpguard.ResponseCache[statusKey]
-	rates    map[partition.Move]*RateEstimator // the lock of response guards rates and starts
-	starts   findingStarts
-	latest   atomic.Pointer[Status]    // the status whose JSON is cached in response
-	lasting  atomic.Pointer[[]Finding] // the findings that Monitor has seen in several consecutive rounds
+	// Only buildStatus uses rates and starts, under the lock of response.
+	rates  map[partition.Move]*RateEstimator
+	starts findingStarts
+
+	latest  atomic.Pointer[Status]    // the status whose JSON is cached in response
+	lasting atomic.Pointer[[]Finding] // the findings that Monitor has seen in several consecutive rounds
 
 	partPollers map[string]*poller[Report] // one poller for each optional part of a report
 	traffic     trafficSums
-	started     time.Time
+	createdAt   time.Time
 }
 
 // statusKey identifies the responses from which a status was computed.
@@ -104,7 +104,7 @@ type statusKey struct {
 
 // NewGatherer returns an idle Gatherer. The caller must close it.
 func NewGatherer(c Config) *Gatherer {
-	g := &Gatherer{config: c, partPollers: map[string]*poller[Report]{}, started: time.Now()}
+	g := &Gatherer{config: c, partPollers: map[string]*poller[Report]{}, createdAt: time.Now()}
 	g.workers.ctx, g.workers.cancel = context.WithCancel(context.Background())
 	g.coordinators = newPoller[CoordinatorReport](&g.workers, c.Client, statusInterval)
 	g.nodes = newPoller[Report](&g.workers, c.Client, statusInterval)
@@ -202,7 +202,7 @@ func (g *Gatherer) endCooldowns() {
 // awaitMap waits up to mapTimeout for the server to receive the newest map that a coordinator has reported, and
 // returns what the server knows then. An older map may show a node as in sync although it has restarted since.
 func (g *Gatherer) awaitMap(ctx context.Context) (local Local, isBehind bool, err error) {
-	reports := (&facts{coordinators: g.coordinators.responses()}).reports()
+	reports := reportsOf(g.coordinators.responses())
 	isNewer := func(r *CoordinatorReport) bool {
 		return r.Cluster.ID == local.Map.ClusterID && r.Cluster.MapVersion > local.Map.Version
 	}
@@ -337,40 +337,4 @@ func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, erro
 		}
 	}
 	return out, context.Cause(ctx)
-}
-
-// eventCopy is a local copy of the events that coordinators have reported. It is safe for concurrent use.
-type eventCopy struct {
-	mu     sync.Mutex
-	events mapjson.Events // the list is replaced, never modified
-}
-
-func (c *eventCopy) all() mapjson.Events {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.events
-}
-
-// add adds a report's new events to the copy. All coordinators record the same events, but some may lag behind.
-func (c *eventCopy) add(r *CoordinatorReport) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if added := r.Events.Filter(mapjson.EventFilter{After: c.events.LastEvent}).Events; len(added) > 0 {
-		all := dropSurplusDeletions(slices.Concat(added, c.events.Events))
-		c.events = mapjson.Events{Events: all[:min(len(all), state.MaxEvents)], LastEvent: all[0].ID}
-	}
-}
-
-// dropSurplusDeletions applies the coordinators' limit on deletion events to a list that is ordered newest first.
-// Reports do not mention dropped events, so deletions would otherwise displace all other events from the copy.
-func dropSurplusDeletions(all []mapjson.Event) []mapjson.Event {
-	for {
-		last := len(all) - 1
-		oldestFirst := func(i int) (kind, subject string) { return all[last-i].Kind, all[last-i].Subject }
-		count, i := state.FindDeletionToDrop(len(all), oldestFirst)
-		if count <= state.MaxDeletionEvents {
-			return all
-		}
-		all = slices.Delete(all, last-i, last-i+1)
-	}
 }

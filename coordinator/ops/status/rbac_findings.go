@@ -44,7 +44,7 @@ func (d *diagnosis) checkRBACPolicy() {
 // urgentCredentials returns the credentials of clients that any server reports as expiring, the most urgent first.
 func (d *diagnosis) urgentCredentials() []httpaccess.Credential {
 	var all []httpaccess.Credential
-	for _, r := range d.reports() {
+	for _, r := range reportsOf(d.coordinators) {
 		all = append(all, r.Credentials...)
 	}
 	for _, r := range d.nodes {

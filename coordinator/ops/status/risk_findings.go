@@ -231,7 +231,7 @@ func (d *diagnosis) checkEqualSettings() {
 			}
 		}
 	}
-	for _, r := range d.reports() {
+	for _, r := range reportsOf(d.coordinators) {
 		values.add(r.ID, "`--replace-after`", time.Duration(r.ReplaceAfter).String())
 	}
 

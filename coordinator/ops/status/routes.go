@@ -68,7 +68,7 @@ func (g *Gatherer) mergingHandler(part string, merge func(*gatheredParts, *http.
 
 func (g *Gatherer) trafficResponse(parts *gatheredParts, _ *http.Request) any {
 	now := time.Now()
-	return g.traffic.merge(parts, now, now.Sub(g.started))
+	return g.traffic.merge(parts, now, now.Sub(g.createdAt))
 }
 
 func loadResponse(parts *gatheredParts, _ *http.Request) any { return mergeLoad(parts) }
