@@ -88,15 +88,14 @@ func (cmd *command) info() resp.Reply {
 		resp.Set(flags...),
 		resp.Int(keys.first), resp.Int(keys.last), resp.Int(keys.step),
 		resp.Set(categories...),
-		resp.Set(tips[cmd.name]...),
+		resp.Set(commandTips[cmd.name]...),
 		resp.Set(keys.specs(keyAccess)...),
 		infoOf(cmd.subcommands),
 	)
 }
 
-// tips contains Redis's command tips, which tell cluster clients which commands to send to all nodes, and how to
-// combine the replies.
-var tips = map[string][]resp.Reply{
+// commandTips tell cluster clients which commands to send to all nodes, and how to combine the replies.
+var commandTips = map[string][]resp.Reply{
 	"dbsize":   {resp.Text("request_policy:all_shards"), resp.Text("response_policy:agg_sum")},
 	"flushdb":  {resp.Text("request_policy:all_shards"), resp.Text("response_policy:all_succeeded")},
 	"flushall": {resp.Text("request_policy:all_shards"), resp.Text("response_policy:all_succeeded")},
@@ -157,12 +156,15 @@ func (c *conn) commandDocs(args [][]byte) resp.Reply {
 	return resp.Map(items...)
 }
 
+// firstRedisRelease is the release that introduced the Redis protocol. COMMAND DOCS reports it for every command.
+const firstRedisRelease = "0.2.0"
+
 func docsOf(commands []*command) resp.Reply {
 	var items []resp.Reply
 	for _, cmd := range commands {
 		docs := []resp.Reply{
 			resp.Text("summary"), resp.Text(cmd.summary),
-			resp.Text("since"), resp.Text("0.2.0"),
+			resp.Text("since"), resp.Text(firstRedisRelease),
 			resp.Text("group"), resp.Text(cmd.group),
 		}
 		if cmd.subcommands != nil {
@@ -174,18 +176,19 @@ func docsOf(commands []*command) resp.Reply {
 }
 
 func (c *conn) commandGetKeys(args [][]byte) resp.Reply {
-	cmd, err := c.server.commands.lookUp(args[2:])
+	described := args[2:]
+	cmd, err := c.server.commands.lookUp(described)
 	switch {
 	case err != nil:
 		return resp.Error("ERR Invalid command specified")
-	case !cmd.acceptsArity(len(args[2:])):
+	case !cmd.acceptsArity(len(described)):
 		return resp.Error("ERR Invalid number of arguments specified for command")
 	case cmd.keys == keyRange{}:
 		return resp.Error("ERR The command has no key arguments")
 	}
 
 	var keys []resp.Reply
-	for _, key := range cmd.keysOf(args[2:]) {
+	for _, key := range cmd.keysOf(described) {
 		keys = append(keys, resp.Bytes(key))
 	}
 	if keys == nil && !cmd.isEval() { // only a script may declare no keys

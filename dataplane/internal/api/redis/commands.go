@@ -12,11 +12,14 @@ type command struct {
 	flags       flags
 	keys        keyRange
 	summary     string
-	plan        func(invocation) (plan, error)
+	plan        parser
 	run         func(c *conn, args [][]byte) resp.Reply
 	group       string
 	subcommands []*command
 }
+
+// A parser turns a command that names keys into a plan, which describes how to run the command.
+type parser = func(invocation) (plan, error)
 
 // keyRange describes which arguments are keys. A last of -1 stands for the last argument.
 type keyRange struct {
@@ -42,16 +45,16 @@ var (
 type flags uint16
 
 const (
-	reads       flags = 1 << iota
-	writes            // the command may change keys
-	noAuth            // the command needs no authentication
-	neverQueued       // the command runs immediately, even after MULTI
-	notInMulti        // the command is rejected after MULTI
-	deferred          // the command only replies, so later commands need not wait for those before it
-	splittable        // outside a transaction, the command need not be atomic
-	acquires          // the command can acquire a lock, so later reads of its pipeline wait for it
-	releases          // the command can release a lock, so it waits for all earlier commands of its pipeline
-	observes          // the command reads what a lock may protect, so it waits for earlier acquisitions
+	reads       flags = 1 << iota // the command reads keys, and changes none
+	writes                        // the command may change keys
+	noAuth                        // the command needs no authentication
+	neverQueued                   // the command runs immediately, even after MULTI
+	notInMulti                    // the command is rejected after MULTI
+	deferred                      // the command only replies, so later commands need not wait for those before it
+	splittable                    // outside a transaction, the command need not be atomic
+	acquires                      // the command can acquire a lock, so later reads of its pipeline wait for it
+	releases                      // the command can release a lock, so it waits for all earlier commands
+	observes                      // the command reads what a lock may protect, so it waits for earlier acquisitions
 
 	locking       = acquires | releases
 	noFlags flags = 0

@@ -26,6 +26,9 @@ var (
 	timeUnits = map[string]timeUnit{"ex": seconds, "px": milliseconds, "exat": unixSeconds, "pxat": unixMilliseconds}
 )
 
+// maxTTLInWords is request.MaxTTL, as error messages state it.
+const maxTTLInWords = "ten years"
+
 // parse returns the time until an expiry, in whole milliseconds. The result is zero if the expiry has passed.
 func (u timeUnit) parse(arg []byte, r *invocation) (time.Duration, error) {
 	n, err := parseInt(arg)
@@ -46,7 +49,8 @@ func (u timeUnit) parse(arg []byte, r *invocation) (time.Duration, error) {
 		if !u.isAbsolute && ttlMillis > math.MaxInt64-r.clock.Now().UnixMilli() {
 			return 0, invalidExpiry(r.name)
 		}
-		return 0, overLimit("invalid expire time in '" + r.name + "' command: a value may expire in at most ten years")
+		return 0, overLimit(fmt.Sprintf("invalid expire time in '%s' command: a value may expire in at most %s",
+			r.name, maxTTLInWords))
 	}
 	return time.Duration(ttlMillis) * time.Millisecond, nil
 }

@@ -41,13 +41,13 @@ type group struct {
 	isAlone      bool // only the leader runs
 	maxExtraKeys int  // how many keys the group may use in addition to the leader's
 
-	// These fields belong to the current attempt.
-	chains    []*chain // the first is the leader's, which is kept across attempts
-	copies    []*value // one copy for each distinct key
-	byKey     map[string]*value
-	extraKeys int // how many keys the group has asked for in addition to the leader's
-	members   []member
-	isWriting bool // the write may be applied, and the members have not ended yet
+	// These fields belong to the current attempt, and endAttempt clears them.
+	chains         []*chain // the first is the leader's, which is kept across attempts
+	copies         []*value // one copy for each distinct key
+	byKey          map[string]*value
+	extraKeys      int // how many keys the group has asked for in addition to the leader's
+	members        []member
+	mayHaveWritten bool // the write may be applied, and the members have not ended yet
 }
 
 // member is a job that has run on the copies.
@@ -60,7 +60,7 @@ type member struct {
 // if a conflict shows that the leader belongs in another queue.
 func (g *group) run() {
 	leader := g.leader
-	if leader.overlaps { // overlapping MSETs read nothing, so they need no copies: see mset.go
+	if leader.overlapsMSet { // overlapping MSETs read nothing, so they need no copies: see mset.go
 		g.runMSets()
 		return
 	}
@@ -86,7 +86,8 @@ func (g *group) makeAttempts() {
 	lostAttempts := 0
 	for !leader.isDone {
 		needsTurn := g.maxExtraKeys > 0 || leader.needsTurn(lostAttempts)
-		switch err := g.attempt(needsTurn); {
+		err := g.attempt(needsTurn)
+		switch {
 		case mayBeApplied(err):
 			g.endMembers(err)
 		case leader.call.TimeLeft() <= 0:
@@ -256,7 +257,7 @@ func (g *group) evaluate(j *job, limit timeLimit, previous validity) error {
 	j.reply.Detach() // a short reply must not keep a large value, whose memory the job does not hold
 
 	hasChanges := !j.reply.IsError() && slices.ContainsFunc(private, (*value).isChanged)
-	j.validate(hasChanges, previous)
+	j.setValidity(hasChanges, previous)
 	m := member{job: j, hasChanges: hasChanges && j.validity == valid}
 	if m.hasChanges {
 		g.mergeChanges(private)
@@ -312,17 +313,17 @@ func (g *group) commit() error {
 		op.Turn = replica.Turn{ID: leader.turn.id, Step: replica.EndTurn}
 	}
 
-	// After a success, isWriting stays set until endMembers, so that a panic in between cannot make a job run twice.
-	g.isWriting = true
+	// After a success, the flag stays set until endMembers, so that a panic in between cannot make a job run twice.
+	g.mayHaveWritten = true
 	result, err := leader.resultOf(&op, leader.do(op))
 	if err != nil {
-		g.isWriting = false
+		g.mayHaveWritten = false
 		return err
 	}
 
 	leader.turn = nil // the write has ended the turn
 	if result.FailedCheck != transaction.NoFailedCheck {
-		g.isWriting = false
+		g.mayHaveWritten = false
 		g.noteContended(t.Checks[result.FailedCheck].Key)
 		return errConflict
 	}
@@ -348,7 +349,7 @@ func (g *group) noteContended(key []byte) {
 
 // endMembers ends the jobs that have run. err is either nil or an unknown outcome of the write.
 func (g *group) endMembers(err error) {
-	g.isWriting = false
+	g.mayHaveWritten = false
 	written := g.leader.written // the leader has sent the write, so it has recorded the durability for all
 	for _, m := range g.members {
 		m.written = notWritten
@@ -368,16 +369,20 @@ func (g *group) endMembers(err error) {
 // endAttempt forgets an attempt, and returns the other chains to the queue. Their jobs may run again, unless they are
 // done or a panic has interrupted the write.
 func (g *group) endAttempt() {
-	if g.isWriting {
+	if g.mayHaveWritten {
 		g.endMembers(request.ErrOutcomeUnknown)
 	}
 
-	// The leader is no member if the attempt failed before it ran, but it may hold memory for the read.
-	for _, m := range append(g.members, member{job: g.leader}) {
+	for _, m := range g.members {
 		if !m.isDone {
 			m.reset()
 		}
 	}
+	// The leader is no member if the attempt failed before it ran, but it may hold memory for the read.
+	if !g.leader.isDone {
+		g.leader.reset()
+	}
+
 	for _, c := range g.chains[1:] {
 		g.leader.server.queues.giveBack(c)
 	}

@@ -38,29 +38,36 @@ func infoLines(pairs ...any) string {
 // info implements INFO. It counts the keys only if the client asks for the section "keyspace" or for all sections,
 // because clients send INFO on every new connection and a count waits for all partitions.
 func (c *conn) info(args [][]byte) resp.Reply {
-	isNamed := func(names ...string) bool {
-		return slices.ContainsFunc(args[1:], func(arg []byte) bool {
-			return slices.ContainsFunc(names, func(name string) bool { return is(arg, strings.ToLower(name)) })
-		})
-	}
+	requested := sectionNames(args[1:])
+	wantsAll := requested.contains("all") || requested.contains("everything")
+	wantsDefault := wantsAll || len(requested) == 0 || requested.contains("default")
 
 	var sections []string
 	for _, section := range c.infoSections() {
-		if len(args) == 1 || isNamed(section.name, "all", "default", "everything") {
+		if wantsDefault || requested.contains(section.name) {
 			sections = append(sections, "# "+section.name+"\r\n"+section.text)
 		}
 	}
 
-	if isNamed("keyspace", "all", "everything") {
-		// If the count fails, still return the other sections, which an exporter needs most during an outage.
+	if wantsAll || requested.contains("keyspace") {
 		section, err := c.keyspaceSection()
-		if err == nil {
+		switch {
+		case err == nil:
 			sections = append(sections, section)
-		} else if isNamed("keyspace") {
+		case requested.contains("keyspace"):
 			return c.errorReplyWithoutMoved(err)
+		default:
+			// Still return the other sections, which an exporter needs most during an outage.
 		}
 	}
 	return resp.Verbatim(strings.Join(sections, "\r\n"))
+}
+
+// sectionNames are the arguments of INFO, in any case.
+type sectionNames [][]byte
+
+func (s sectionNames) contains(name string) bool {
+	return slices.ContainsFunc(s, func(arg []byte) bool { return is(arg, strings.ToLower(name)) })
 }
 
 // namedText is a section of INFO, or a parameter of CONFIG GET.
@@ -114,8 +121,9 @@ func oneIf(condition bool) int {
 func (c *conn) keyspaceSection() (string, error) {
 	// If authorization is off, the check below is never called, and no database is hidden.
 	isHidden := make([]bool, c.databaseCount())
-	k, err := c.openKeyspace(scope{isEverything: true}, func(caller *access.Caller) error {
-		return markHiddenDatabases(caller, isHidden)
+	k, err := c.openKeyspace(scope{isEverything: true}, func(caller *access.Caller) (denial error) {
+		isHidden, denial = hiddenDatabases(caller, len(isHidden))
+		return denial
 	})
 	if err != nil {
 		return "", err
@@ -141,8 +149,10 @@ func (c *conn) keyspaceSection() (string, error) {
 	return section, nil
 }
 
-// markHiddenDatabases sets isHidden for each database that the caller may not list. It fails only if all are hidden.
-func markHiddenDatabases(caller *access.Caller, isHidden []bool) error {
+// hiddenDatabases reports which of the first count databases the caller may not list. It also returns an error if all
+// are hidden.
+func hiddenDatabases(caller *access.Caller, count int) ([]bool, error) {
+	isHidden := make([]bool, count)
 	var firstDenial error
 	for db := range isHidden {
 		err := caller.CheckDatabase(access.List, database.Number(db), "")
@@ -153,9 +163,9 @@ func markHiddenDatabases(caller *access.Caller, isHidden []bool) error {
 	}
 
 	if slices.Contains(isHidden, false) {
-		return nil
+		return isHidden, nil
 	}
-	return firstDenial
+	return isHidden, firstDenial
 }
 
 // databaseCount returns how many databases the connection can select.

@@ -18,26 +18,31 @@ type job struct {
 	slot      int
 	isWatched bool            // the job is an EXEC after WATCH
 	isSplit   bool            // each key is read or written separately
-	overlaps  bool            // the job is an MSET that shares a key with another one: see mergeQueue
 	blind     *blindWrite     // set if the job is an EXEC that needs no copies
 	writeOnly map[string]bool // the job must not read these keys: see write_only.go
 	// complete, if set, finishes the reply on the connection's goroutine, after all commands before it.
 	complete func(*job)
 
-	index    int  // the job's place in the pipeline
-	wave     int  // 0 for a command without keys
-	chain    int  // the index in the pipeline of the first job of the chain
-	next     int  // the index in the pipeline of the next job of the chain, or 0
-	behind   int  // the distance back to the previous job of the chain, or 0
-	hasStack bool // the pipeline has reserved memory for a goroutine
-	isLate   bool // the job had to wait for an earlier one when it was added
+	// The pipeline sets these fields once, when it adds the job.
+	index     int  // the job's place in the pipeline
+	hasStack  bool // the pipeline has reserved memory for a goroutine
+	hadToWait bool // the first schedule placed the job after an earlier one
+
+	// Each schedule sets these fields anew.
+	wave          int // 0 for a command without keys
+	chain         int // identifies the chain, by the index of its first job
+	toPredecessor int // the distance in the pipeline to the previous job of the chain, or 0 if there is none
+	toSuccessor   int // the distance to the next job of the chain, or 0 if there is none
+
+	// These fields belong to the job's latest run.
 	speculation
+	server       *Server
+	call         request.Call
+	memory       jobMemory
+	turn         *turn // set while the primaries delay other writes of the keys for this job
+	overlapsMSet bool  // the job is an MSET that shares a key with another one: see msetQueue
 
-	server *Server
-	call   request.Call
-	memory jobMemory
-	turn   *turn // set while the primaries delay other writes of the keys for this job
-
+	// The outcome is valid once isDone is set.
 	isDone  bool
 	reply   resp.Reply
 	err     error
@@ -45,10 +50,10 @@ type job struct {
 }
 
 // hasPredecessor reports whether another job precedes this one in its chain.
-func (j *job) hasPredecessor() bool { return j.behind > 0 }
+func (j *job) hasPredecessor() bool { return j.toPredecessor > 0 }
 
 // hasSuccessor reports whether another job follows this one in its chain.
-func (j *job) hasSuccessor() bool { return j.next != 0 }
+func (j *job) hasSuccessor() bool { return j.toSuccessor > 0 }
 
 // durability is how many replicas had synced a write when it was committed, the primary among them.
 type durability int
@@ -66,7 +71,7 @@ func (j *job) begin(server *Server, call request.Call, share int) {
 }
 
 // onlyOperation returns the operation of a command that needs only one. Call endWithResult afterwards.
-func (j *job) onlyOperation() (op replica.Operation, ok bool) {
+func (j *job) onlyOperation() (replica.Operation, bool) {
 	switch {
 	case j.isRead() && len(j.keys) == 1 && j.bind == nil:
 		return j.firstRead(j.keys[0]), true
@@ -74,7 +79,7 @@ func (j *job) onlyOperation() (op replica.Operation, ok bool) {
 		op, err := operationFor(j.write, j.hidesAbsence)
 		return op, err == nil // run reports the error
 	}
-	return op, false
+	return replica.Operation{}, false
 }
 
 // endWithResult ends a job with the result of its only operation.
@@ -126,7 +131,7 @@ func (j *job) canLead() bool {
 		return false
 	}
 	isSingleWrite := j.write != nil && len(j.keys) == 1
-	return j.isModifying() || (isSingleWrite && j.isLate)
+	return j.isModifying() || (isSingleWrite && j.hadToWait)
 }
 
 // end marks the job as done, either with the reply that is already set or with an error.

@@ -14,6 +14,18 @@ import (
 	"github.com/holdfast-io/holdfast/partition/database"
 )
 
+const (
+	// maxPageKeys is the maximum number of keys in a page.
+	maxPageKeys = 10_000
+	// listedKeyBytes is the memory for a key of a reply beside its name, with room for the array to grow.
+	listedKeyBytes = 2 * resp.ItemBytes
+	// partitionListBytes is the memory for a partition in the lists of a query.
+	partitionListBytes = 16
+)
+
+// everyKey is the pattern that matches any name.
+var everyKey = []byte("*")
+
 // scope describes the keys of a command that does not name them one by one, such as SCAN or FLUSHDB.
 type scope struct {
 	database     database.Number
@@ -122,7 +134,7 @@ func (k *keyspace) list(partitions []partition.ID, after []byte, limit int) (lis
 
 // match returns the client's name for a stored key, and whether the scope includes the key. A page can contain keys of
 // other databases if this node's map predates cluster version 3.
-func (s *scope) match(key []byte) (name []byte, ok bool) {
+func (s scope) match(key []byte) (name []byte, ok bool) {
 	db, name, ok := database.Split(key)
 	if s.isEverything {
 		return name, true
@@ -130,7 +142,8 @@ func (s *scope) match(key []byte) (name []byte, ok bool) {
 	return name, ok && db == s.database && matches(s.pattern, name)
 }
 
-// appendMatches appends the keys of a page that match the pattern, and have not expired.
+// appendMatches appends the keys of a page that match the pattern, and have not expired. It counts them as held
+// memory, for which list has made the reservation.
 func (k *keyspace) appendMatches(keys []resp.Reply, page *listing.Page) []resp.Reply {
 	for i := range page.Items {
 		item := &page.Items[i]
@@ -145,8 +158,6 @@ func (k *keyspace) appendMatches(keys []resp.Reply, page *listing.Page) []resp.R
 
 // lastKey returns a copy of a page's last key, which does not keep the page in memory.
 func lastKey(page *listing.Page) []byte { return bytes.Clone(page.Items[len(page.Items)-1].Name) }
-
-var everyKey = []byte("*")
 
 // allKeys implements KEYS.
 func (c *conn) allKeys(args [][]byte) resp.Reply {

@@ -132,7 +132,7 @@ func planLSet(r invocation) (plan, error) {
 }
 
 func planLRange(r invocation) (plan, error) {
-	first, last, err := parseSpan(r.args[2:])
+	first, last, err := parseIntPair(r.args[2:])
 	if err != nil {
 		return plan{}, err
 	}
@@ -143,7 +143,7 @@ func planLRange(r invocation) (plan, error) {
 }
 
 func planLTrim(r invocation) (plan, error) {
-	first, last, err := parseSpan(r.args[2:])
+	first, last, err := parseIntPair(r.args[2:])
 	if err != nil {
 		return plan{}, err
 	}

@@ -79,7 +79,8 @@ func (j *job) loadChunk(chunk []*value, sizeLimit int) error {
 	return nil
 }
 
-// readOmitted reserves memory for all values of some reads, and then reads those that were too large.
+// readOmitted reserves memory for all values of some reads, and then repeats those whose values were too large. It
+// updates ops and results in place, as readAgain does.
 func (j *job) readOmitted(ops []replica.Operation, results []request.Result) error {
 	bytes := 0
 	for i := range results {
@@ -109,20 +110,21 @@ func missingBytes(op *replica.Operation, r *request.Result) int {
 	return r.Response.OmittedSize
 }
 
-// countWithin returns how many of the first operations have missing values that together fit into bytes. It always
+// countWithin returns how many of the first operations have missing values that together fit into maxBytes. It always
 // admits the first one.
-func countWithin(ops []replica.Operation, results []request.Result, bytes int) int {
+func countWithin(ops []replica.Operation, results []request.Result, maxBytes int) int {
+	total := 0
 	for i := range ops {
-		bytes -= missingBytes(&ops[i], &results[i])
-		if bytes < 0 {
+		total += missingBytes(&ops[i], &results[i])
+		if total > maxBytes {
 			return max(1, i)
 		}
 	}
 	return len(ops)
 }
 
-// readAgain repeats the reads whose values were omitted, and replaces their results. The caller has reserved the
-// memory.
+// readAgain repeats the reads whose values were omitted. It raises their size limits in ops, and replaces their
+// results. The caller has reserved the memory.
 func readAgain(call *request.Call, ops []replica.Operation, results []request.Result) {
 	var again []replica.Operation
 	var indexes []int
@@ -218,7 +220,7 @@ func (v *value) setFrom(response *replica.Response) {
 }
 
 // completeRead fetches the value if a read has returned only its size, and counts it in the job's memory. That may take
-// several attempts, because the value can grow in between.
+// several attempts, because the value can grow in between. Each attempt raises op.MaxValueSize.
 func (j *job) completeRead(op *replica.Operation, r *request.Result) (*request.Result, error) {
 	for missingBytes(op, r) > 0 {
 		op.MaxValueSize = r.Response.OmittedSize

@@ -119,9 +119,9 @@ func (s *chainSet) add(chain int) {
 
 func (s *chainSet) hasOtherThan(chain int) bool { return s.hasSeveral || (s.hasAny && s.last != chain) }
 
-// validate sets the validity of a run before its changes are kept. previous is the validity of the job before it in
-// its chain. A tentative job may have to read again, so the rest of its chain must not change the keys yet.
-func (j *job) validate(hasChanges bool, previous validity) {
+// setValidity judges a run before its changes are kept. previous is the validity of the job before it in its chain.
+// A tentative job may have to read again, so the rest of its chain must not change the keys yet.
+func (j *job) setValidity(hasChanges bool, previous validity) {
 	j.hasOnlyRead = j.actualOrder&observes != 0 && !hasChanges
 	isEarly := j.actualOrder&j.tooEarlyFor != 0
 	switch {
@@ -136,14 +136,14 @@ func (j *job) validate(hasChanges bool, previous validity) {
 
 // resetEarlyJobs discards the results of the jobs that ran too early in a wave, and reports whether there were any.
 // It makes all jobs valid again for the next wave.
-func (r *round) resetEarlyJobs(wave int) (hasAny bool) {
+func (r *round) resetEarlyJobs(wave int) (hasReset bool) {
 	mayHaveAcquired := false // an earlier job may have acquired a lock during this wave, or may still do so
 	for i := r.replied; i < len(r.jobs); i++ {
 		j := &r.jobs[i]
 		wasEarly := j.validity == discarded || (j.validity == tentative && mayHaveAcquired)
 		if wasEarly && j.hasSucceeded() {
 			j.undoEarlyRun()
-			hasAny = true
+			hasReset = true
 		}
 		j.validity = valid
 
@@ -151,7 +151,7 @@ func (r *round) resetEarlyJobs(wave int) (hasAny bool) {
 			mayHaveAcquired = true
 		}
 	}
-	return hasAny
+	return hasReset
 }
 
 func (j *job) hasSucceeded() bool { return j.isDone && j.err == nil }

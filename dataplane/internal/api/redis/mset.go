@@ -11,13 +11,13 @@ import (
 // into one transaction. Because they are concurrent and read nothing, they may all take effect at one moment, in the
 // order of the queue.
 
-// mergeQueue names the queue of overlapping MSETs. It is not the keySet of any command, because no key is empty.
-const mergeQueue keySet = "\x00"
+// msetQueue names the queue of overlapping MSETs. It is not the keySet of any command, because no key is empty.
+const msetQueue keySet = "\x00"
 
 // keysInUse counts the running and waiting MSETs for each key. It is safe for concurrent use.
 type keysInUse struct {
 	mu     sync.Mutex
-	counts map[string]int
+	counts map[string]int // guarded by mu
 }
 
 // add counts the keys of writes, and reports whether one was in use.
@@ -60,18 +60,20 @@ func (j *job) isMSetAcrossSlots() bool {
 
 // runMSetAcrossSlots runs an MSET, together with the others on this node if it shares a key with one of them.
 func (j *job) runMSetAcrossSlots() {
-	j.overlaps = j.server.msets.add(j.write.Then)
+	j.overlapsMSet = j.server.msets.add(j.write.Then)
 	defer j.server.msets.remove(j.write.Then)
-	if j.mayMerge() {
+	if j.belongsInMSetQueue() {
 		j.server.queues.run([]*job{j})
 	} else {
 		j.writeAlone()
 	}
 }
 
-// mayMerge reports whether the job belongs in the mergeQueue. A job with an unavailable key stays out, because it would
-// make the others fail.
-func (j *job) mayMerge() bool { return j.overlaps && j.server.requests.MayTryTurn(j.keys) }
+// belongsInMSetQueue reports whether the job should be merged with other MSETs. A job with an unavailable key stays
+// out, because it would make the others fail.
+func (j *job) belongsInMSetQueue() bool {
+	return j.overlapsMSet && j.server.requests.MayTryTurn(j.keys)
+}
 
 // writeAlone sends the job's write as an operation of its own, and ends the job.
 func (j *job) writeAlone() {
@@ -93,7 +95,7 @@ func (g *group) runMSets() {
 	}
 
 	leader := g.leader
-	g.isWriting = false
+	g.mayHaveWritten = false
 	mayRetry := len(g.members) > 1 && leader.call.TimeLeft() > 0
 	g.endAttempt()
 	if mayRetry {
@@ -111,7 +113,7 @@ func (g *group) commitMSets(t *transaction.Transaction) error {
 		return err
 	}
 
-	g.isWriting = true
+	g.mayHaveWritten = true
 	if _, err = g.leader.resultOf(&op, g.leader.do(op)); err != nil {
 		return err
 	}
@@ -126,7 +128,7 @@ func (g *group) commitMSets(t *transaction.Transaction) error {
 func (g *group) gatherMSets() *transaction.Transaction {
 	merged := mergedWrites{indexes: map[string]int{}}
 	merged.add(g.leader.write.Then)
-	if g.chains[0].queue == mergeQueue { // an outage can move the leader to a queue that also contains other commands
+	if g.chains[0].queue == msetQueue { // an outage can move the leader to a queue that also contains other commands
 		g.mergeWaiting(&merged)
 	}
 
@@ -149,7 +151,7 @@ func (g *group) mergeWaiting(merged *mergedWrites) {
 		merged.add(writes)
 		return true
 	}
-	taken := g.leader.server.queues.take(mergeQueue, tryMerge)
+	taken := g.leader.server.queues.take(msetQueue, tryMerge)
 	g.chains = append(g.chains, taken...)
 }
 

@@ -3,7 +3,6 @@ package redis
 import (
 	"hash/maphash"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -11,12 +10,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-const (
-	// maxPipeline is the maximum number of commands of a connection that run together.
-	maxPipeline = 128
-	// maxReadAhead limits the large values that several commands read together, in bytes.
-	maxReadAhead = 256 << 10
-)
+// maxPipeline is the maximum number of commands of a connection that run together.
+const maxPipeline = 128
 
 // pipeline contains the commands that a connection has read but not yet replied to. They run in waves, and the commands
 // of a wave run concurrently. Each command goes into the wave after the last earlier command that shares a key with it.
@@ -24,9 +19,13 @@ const (
 //
 // Commands for different keys keep their order around locks: see lock_order.go and merged_run.go.
 type pipeline struct {
-	conn       *conn
-	*round                // nil while there are no commands
-	bytes      int        // the request memory of the commands
+	conn *conn
+
+	// These fields last from begin to release. At other times round is nil, so every entry point must check isEmpty.
+	*round
+	bytes int // the request memory of the commands
+
+	// These fields last as long as the connection.
 	lastLength int        // the number of commands in the previous round
 	lastWrite  durability // the durability of the last command that wrote
 	backoff    mergeBackoff
@@ -44,10 +43,13 @@ type round struct {
 	unreserved        int           // the working memory of the first job for keys, until a second job reserves it
 	replied           int           // the number of jobs whose replies are in the output
 	waves             int           // the number of waves in the current schedule
-	firstFailed       int           // the index of the first failed job; the jobs before it still run
 	wavesRun          int           // the number of waves that have run, across all schedules
 	waited            time.Duration // how long the jobs have waited for further commands
 	lastAcquiringWave int           // the last wave with a job that can acquire a lock
+
+	// rejectFrom is the index from which jobs are rejected if pipeline.hasFailed is set. It stays 0, and so rejects all
+	// jobs, unless the failure is that of a job in this round.
+	rejectFrom int
 
 	// lastJob maps the hash of a key to the index of its last job. A collision only causes a needless wait.
 	lastJob map[uint64]int
@@ -83,12 +85,9 @@ func (p *pipeline) add(j job) {
 	j.isDone = len(j.keys) == 0
 	if !j.isDone {
 		p.schedule(&j)
-		j.isLate = j.wave > 1 || j.hasPredecessor()
+		j.hadToWait = j.wave > 1 || j.hasPredecessor()
 	}
-	// The leader of a chain reads its key, which it must not do for a caller who may only write: see write_only.go.
-	if j.write != nil && j.canLead() && !p.conn.mayRead(j.keys[0]) {
-		j.writeOnly = map[string]bool{string(j.keys[0]): true}
-	}
+	p.conn.restrictLeader(&j)
 
 	p.jobs = append(p.jobs, j)
 	p.bytes += p.conn.memory.command
@@ -127,8 +126,8 @@ func (r *round) reschedule() {
 	for i := range r.jobs {
 		j := &r.jobs[i]
 		j.wave = 0
-		j.next = 0
-		j.behind = 0
+		j.toSuccessor = 0
+		j.toPredecessor = 0
 		if !j.isDone {
 			r.schedule(j)
 		}
@@ -161,10 +160,16 @@ func (r *round) joinChain(j *job) {
 	}
 
 	j.chain = last.chain
-	last.next = j.index
-	j.behind = j.index - i
+	j.toPredecessor = j.index - i
+	last.toSuccessor = j.toPredecessor
 	j.wave = last.wave
 }
+
+// predecessor returns the job before j in its chain, which must have one.
+func (r *round) predecessor(j *job) *job { return &r.jobs[j.index-j.toPredecessor] }
+
+// successor returns the job after j in its chain, which must have one.
+func (r *round) successor(j *job) *job { return &r.jobs[j.index+j.toSuccessor] }
 
 // followers returns the later jobs of j's chain, which may share its commit. It stops at a job that is done already,
 // because the end of the chain may have been rejected after a failure.
@@ -172,8 +177,9 @@ func (r *round) followers(j *job) (jobs []*job) {
 	if !j.canLead() {
 		return nil
 	}
-	for i := j.next; i != 0 && !r.jobs[i].isDone; i = r.jobs[i].next {
-		jobs = append(jobs, &r.jobs[i])
+	for j.hasSuccessor() && !r.successor(j).isDone {
+		j = r.successor(j)
+		jobs = append(jobs, j)
 	}
 	return jobs
 }
@@ -224,152 +230,18 @@ func (p *pipeline) advance(wave int) (next int) {
 	return wave // a chain has jobs left
 }
 
-// beginJobs prepares the jobs of a wave, and rejects those after a failure. It adds the jobs with one operation to
-// singles, and returns the others.
-func (p *pipeline) beginJobs(wave int, call *request.Call) (others []*job) {
-	share := p.conn.memory.takeShare(len(p.jobs))
-	for i := p.replied; i < len(p.jobs); i++ {
-		j := &p.jobs[i]
-		if j.wave != wave || j.isDone {
-			continue
-		}
-
-		j.begin(p.conn.server, *call, share)
-		switch {
-		case p.followsFailure(j):
-			j.end(errEarlierFailure)
-		case j.hasPredecessor() && !p.jobs[i-j.behind].isDone:
-			continue // the leader of its chain runs the job
-		case j.hasSuccessor() && j.canLead() && !p.followsFailure(&p.jobs[j.next]):
-			others = append(others, j) // the job leads a chain
-		default:
-			if op, ok := j.onlyOperation(); ok {
-				p.singles = append(p.singles, j)
-				p.ops = append(p.ops, op)
-			} else {
-				others = append(others, j)
-			}
-		}
-	}
-	return others
-}
-
-// runWave sends all single-operation commands together. Each other command, or its chain, gets a goroutine.
-// runWave reports whether a job has run earlier than the lock order allows, and needs another wave.
-func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
-	p.wavesRun++
-	others := p.beginJobs(wave, call)
-	if len(others) > 0 { // only a script can turn out to be early, and a script is never a single operation
-		p.markEarlyJobs()
-	}
-
-	waitForOthers := p.start(others)
-	defer waitForOthers() // even after a panic, the jobs must exit before their memory is released
-
-	p.sendSingles(call)
-	waitForOthers()
-	if len(others) > 0 {
-		wasEarly = p.resetEarlyJobs(wave)
-	}
-
-	p.endSingles()
-	for _, j := range others {
-		p.noteFailure(j)
-	}
-	return wasEarly
-}
-
-// sendSingles runs the operations of the jobs in singles, and sets their results.
-func (r *round) sendSingles(call *request.Call) {
-	for len(r.results) < len(r.ops) { // getAtOnce may have left the first result
-		r.results = append(r.results, request.Result{})
-	}
-	if len(r.ops) > 0 {
-		call.Do(r.ops, r.results)
-	}
-}
-
-// endSingles ends the jobs in singles with their results, and empties the list.
-func (p *pipeline) endSingles() {
-	for i, j := range p.singles {
-		lacksValue := p.results[i].Response.OmittedSize > 0 && !j.needsNoData
-		if lacksValue && !p.hasFailed {
-			// Read large values a few at a time, so that the client's pace limits their memory.
-			p.writeReplies()
-			if p.replied > 0 { // the client's timeout begins again with each reply
-				j.call = p.conn.newCall()
-			}
-			p.readAhead(i)
-		}
-		j.endWithResult(&p.ops[i], &p.results[i])
-		p.results[i] = request.Result{} // the value must not outlive the job's reservation
-		p.noteFailure(j)
-	}
-
-	clear(p.ops)
-	p.singles = p.singles[:0]
-	p.ops = p.ops[:0]
-	p.results = p.results[:0]
-}
-
-// readAhead fetches the values that were too large for the first read of p.singles[from:], as far as memory is free.
-func (p *pipeline) readAhead(from int) {
-	ops := p.ops[from:]
-	results := p.results[from:]
-	count := countWithin(ops, results, maxReadAhead)
-	if count <= 1 { // a single job reads its value itself
-		return
-	}
-
-	jobs := p.singles[from : from+count]
-	reserved := 0
-	for i, j := range jobs {
-		j.call = jobs[0].call // endSingles may have renewed the first job's timeout
-		if j.memory.reserve(missingBytes(&ops[i], &results[i]), noWait) != nil {
-			j.memory.release()
-			break
-		}
-		reserved++
-	}
-	readAgain(&jobs[0].call, ops[:reserved], results[:reserved])
-}
-
-// start runs jobs in the background, and returns a function that waits for them. The only job of a wave runs at
-// once, which saves the stack of a goroutine.
-func (p *pipeline) start(jobs []*job) (wait func()) {
-	if len(jobs) == 1 && len(p.singles) == 0 {
-		p.runJob(jobs[0], p.followers(jobs[0]))
-		return func() {}
-	}
-	if len(jobs) == 0 {
-		return func() {}
-	}
-
-	var running sync.WaitGroup
-	for _, j := range jobs {
-		followers := p.followers(j)
-		running.Go(func() { p.runJob(j, followers) })
-	}
-	return running.Wait
-}
-
-func (p *pipeline) runJob(j *job, followers []*job) {
-	defer func() { p.conn.abortOnPanic(recover()) }()
-	j.run(followers)
-}
-
 // noteFailure marks the pipeline as failed from j onwards, if the client may retry j.
 func (p *pipeline) noteFailure(j *job) {
 	if (isRetryable(j.err) || j.written == inDoubt) && !p.followsFailure(j) {
 		p.hasFailed = true
-		p.firstFailed = j.index
+		p.rejectFrom = j.index
 	}
 }
 
 // followsFailure reports whether a job must be rejected because an earlier command has failed. Jobs that were sent
 // before that command still run, even in a later wave. They overtake nothing, and may be releasing locks that would
 // otherwise stay held.
-func (p *pipeline) followsFailure(j *job) bool { return p.hasFailed && j.index >= p.firstFailed }
+func (p *pipeline) followsFailure(j *job) bool { return p.hasFailed && j.index >= p.rejectFrom }
 
 // writeReplies writes the replies to the output, up to the first unfinished command.
 func (p *pipeline) writeReplies() {

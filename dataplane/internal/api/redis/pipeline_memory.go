@@ -125,7 +125,7 @@ func (r *round) reset() {
 	r.jobs = r.jobs[:0]
 	r.replied = 0
 	r.waves = 0
-	r.firstFailed = 0
+	r.rejectFrom = 0
 	r.wavesRun = 0
 	r.waited = 0
 	r.lastAcquiringWave = 0

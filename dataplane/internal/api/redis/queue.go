@@ -38,7 +38,7 @@ const maxSharingKeys = 16
 func (j *job) sharedKey() []byte {
 	// A transaction that reads nothing is faster without a turn, overlapping MSETs have a queue of their own, and the
 	// ETags of a WATCH would only grow stale during the wait.
-	gainsNothing := j.blind != nil || j.overlaps || j.isWatched
+	gainsNothing := j.blind != nil || j.overlapsMSet || j.isWatched
 	if gainsNothing || j.writeOnly != nil || len(j.keys) > maxSharingKeys {
 		return nil
 	}
@@ -58,22 +58,25 @@ type chain struct {
 	deadline time.Time
 	wake     chan struct{} // signals that the first job is done, or that the chain has become the leader
 
+	// Only the chain's own goroutine changes these fields, and never while the chain is waiting or taken.
 	sharedKey []byte // see job.sharedKey
-	queue     keySet // the name of the chain's queue: its shared key, mergeQueue, or else all its keys
+	queue     keySet // the name of the chain's queue: its shared key, msetQueue, or else all its keys
 }
 
 // isInSharedQueue reports whether the chain's queue may also contain chains with other keys.
 func (c *chain) isInSharedQueue() bool { return c.queue != c.keys }
 
 // chooseQueue sets the chain's queue, and reports whether it has changed.
-func (c *chain) chooseQueue() bool {
+func (c *chain) chooseQueue() (hasMoved bool) {
 	before := c.queue
-	c.queue = c.keys
 	c.sharedKey = c.jobs[0].sharedKey()
-	if c.sharedKey != nil {
+	switch {
+	case c.sharedKey != nil:
 		c.queue = keySetOf([][]byte{c.sharedKey})
-	} else if c.jobs[0].mayMerge() {
-		c.queue = mergeQueue
+	case c.jobs[0].belongsInMSetQueue():
+		c.queue = msetQueue
+	default:
+		c.queue = c.keys
 	}
 	return c.queue != before
 }
@@ -93,7 +96,7 @@ type queue struct {
 
 // queues tracks the node's queues, each of which exists only while it has a leader. It is safe for concurrent use.
 type queues struct {
-	mu     sync.Mutex
+	mu     sync.Mutex // guards byName, and the fields of each queue in it
 	byName map[keySet]*queue
 }
 
@@ -181,15 +184,15 @@ func (q *queues) hasWaiting(name keySet) bool {
 	return found != nil && len(found.waiting) > 0
 }
 
-// take removes and returns the waiting chains that isWanted accepts. It offers each one once, in the order of the
-// queue and under the lock, so isWanted may keep count of what it has accepted.
-func (q *queues) take(name keySet, isWanted func(*chain) bool) (taken []*chain) {
+// take removes and returns the waiting chains for which accept returns true. It offers each one once, in the order of
+// the queue and under the lock, so accept may keep count of what it has accepted.
+func (q *queues) take(name keySet, accept func(*chain) bool) (taken []*chain) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
 	if found := q.byName[name]; found != nil {
 		found.waiting = slices.DeleteFunc(found.waiting, func(c *chain) bool {
-			if !isWanted(c) {
+			if !accept(c) {
 				return false
 			}
 			taken = append(taken, c)

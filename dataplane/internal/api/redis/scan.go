@@ -6,9 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -16,65 +13,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A cursor of SCAN is a number, so it cannot contain a key. It consists of a partition's ID and the hash of the last
-// key that was read there. To continue, a node recalls that key, or searches the partition for the hash.
-
+// These constants determine how much one SCAN reads.
 const (
-	// hashBits is the size of a key's hash in a cursor. With 14 more bits for the partition, a cursor fits into the 53
-	// bits of a float, which is how some clients read it.
-	hashBits = 39
-	// maxPageKeys is the maximum number of keys in a page.
-	maxPageKeys = 10_000
 	// defaultScanCount is the default of the option COUNT.
 	defaultScanCount = 10
 	// scanGrowth limits the partitions of a SCAN's next page, as a multiple of those that it has read.
 	scanGrowth = 16
 	// scanSlack is how far a page of several partitions may exceed COUNT, which is only a hint in Redis too.
 	scanSlack = 20
-	// listedKeyBytes is the memory for a key of a reply beside its name, with room for the array to grow.
-	listedKeyBytes = 2 * resp.ItemBytes
-	// partitionListBytes is the memory for a partition in the lists of a query.
-	partitionListBytes = 16
-	// rememberedCursors is the minimum number of recent cursors whose keys a node remembers.
-	rememberedCursors = 2048
 )
-
-// cursorAt returns the cursor that follows a key in a partition. A nil key stands for the partition's beginning.
-func cursorAt(id partition.ID, key []byte) uint64 {
-	if key == nil {
-		return uint64(id) << hashBits
-	}
-	hash := max(1, xxhash.Sum64(key)>>(64-hashBits)) // a hash of 0 is reserved for the beginning
-	return uint64(id)<<hashBits | hash
-}
-
-// cursors remembers the keys of recent cursors. It keeps two maps, and drops the older one when the newer one is full.
-// It is safe for concurrent use.
-type cursors struct {
-	mu           sync.Mutex
-	newer, older map[uint64][]byte
-}
-
-func (c *cursors) remember(cursor uint64, key []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	if c.newer == nil || len(c.newer) == rememberedCursors {
-		c.older = c.newer
-		c.newer = map[uint64][]byte{}
-	}
-	c.newer[cursor] = key
-}
-
-// key returns the key of a cursor, or nil.
-func (c *cursors) key(cursor uint64) []byte {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if key := c.newer[cursor]; key != nil {
-		return key
-	}
-	return c.older[cursor]
-}
 
 // typeFilter is the option TYPE of SCAN.
 type typeFilter struct {
@@ -95,7 +42,7 @@ type scanOptions struct {
 	pattern   []byte
 	count     int
 	onlyNames bool
-	typeFilter
+	types     typeFilter
 }
 
 // parseScan parses the cursor, which is args[1], and the options of SCAN or one of its relatives.
@@ -131,7 +78,7 @@ func (o *scanOptions) set(command string, option, arg []byte) error {
 	case is(option, "match"):
 		o.pattern = arg
 	case is(option, "type") && command == "scan":
-		o.typeFilter = typeFilter{hasType: true, name: arg}
+		o.types = typeFilter{hasType: true, name: arg}
 		if !slices.Contains(redisTypes, string(appendLower(nil, arg))) {
 			return replyError(fmt.Sprintf("ERR unknown type name '%.64s'", arg))
 		}
@@ -157,7 +104,7 @@ func (c *conn) scan(args [][]byte) resp.Reply {
 	}
 
 	return c.forKeyspace(access.List, c.matching(o.pattern), func(k *keyspace) (resp.Reply, error) {
-		k.types = o.typeFilter
+		k.types = o.types
 		cursor, keys, err := c.server.scan(k, o.cursor, o.count)
 		if err != nil {
 			return resp.Null, err

@@ -15,13 +15,13 @@ import (
 
 // call runs a command for the script on its drafts, which are private copies of the declared keys. After a rejection,
 // the script continues and every command fails, because the only way to stop the script would be to kill its worker.
-func (s *script) call(args [][]byte, own drafts) resp.Reply {
+func (s *script) call(args [][]byte, declared drafts) resp.Reply {
 	if s.rejection != nil {
 		return replyFor(s.rejection)
 	}
 
 	s.failedProbe = nil
-	reply := s.runCommand(args, own)
+	reply := s.runCommand(args, declared)
 	if s.failedProbe != nil { // the script may catch this error
 		return reply
 	}
@@ -37,10 +37,10 @@ func (s *script) reject(e unsupportedError) resp.Reply {
 	return e.reply()
 }
 
-// runCommand checks a command, and replies to it directly if it uses no keys.
-func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
+// runCommand checks that a script may call a command, and runs it.
+func (s *script) runCommand(args [][]byte, declared drafts) resp.Reply {
 	if len(args) > 1 && is(args[0], interpreter.PermissionCheck) {
-		return s.checkPermission(args[1:], own)
+		return s.checkPermission(args[1:], declared)
 	}
 	cmd, err := s.limits.server.commands.lookUp(args)
 	if err != nil {
@@ -54,12 +54,10 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 		return s.reject(overLimit(fmt.Sprintf("the command is too large; the limit is %d bytes per value", s.maxValue)))
 	case cmd.name == "time":
 		return timeReply(s.limits.server.requests.ClusterClock.Now())
-	case cmd.name == "echo" || (cmd.name == "ping" && len(args) == 2):
+	case cmd.name == "echo":
 		return resp.Bytes(args[1])
-	case cmd.name == "ping" && len(args) == 1:
-		return resp.Status("PONG")
 	case cmd.name == "ping":
-		return wrongArity(cmd.name).reply()
+		return scriptPing(args)
 	case cmd.name == "select":
 		return s.selectDatabase(args[1])
 	case cmd.plan == nil || cmd.isEval():
@@ -67,18 +65,29 @@ func (s *script) runCommand(args [][]byte, own drafts) resp.Reply {
 	case cmd.flags&writes != 0 && s.verbs&access.Write == 0:
 		return resp.Error("ERR Write commands are not allowed from read-only scripts.")
 	}
-	return s.runForKeys(cmd, args, own)
+	return s.runForKeys(cmd, args, declared)
+}
+
+// scriptPing implements PING inside a script.
+func scriptPing(args [][]byte) resp.Reply {
+	switch len(args) {
+	case 1:
+		return resp.Status("PONG")
+	case 2:
+		return resp.Bytes(args[1])
+	}
+	return wrongArity("ping").reply()
 }
 
 // runForKeys parses a command, and runs it on the drafts of its keys.
-func (s *script) runForKeys(cmd *command, args [][]byte, own drafts) resp.Reply {
+func (s *script) runForKeys(cmd *command, args [][]byte, declared drafts) resp.Reply {
 	keys, err := cmd.storedKeys(s.database, args)
 	if err != nil {
 		return replyFor(err)
 	}
 	values := make([]*value, len(keys))
 	for i, key := range keys {
-		values[i] = own[string(key)]
+		values[i] = declared[string(key)]
 		if values[i] == nil {
 			return s.reject(s.undeclared(key))
 		}

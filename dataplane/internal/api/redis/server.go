@@ -39,9 +39,6 @@ const (
 const ClusterService = "redis-cluster"
 
 const (
-	// defaultTimeout outlasts the failover of a node that stops together with the leading coordinator. It stays below
-	// 3 s, after which go-redis sends a command again.
-	defaultTimeout = 2900 * time.Millisecond
 	// maxPause is how long the process may be paused without losing its connections. Jedis gives up after this time,
 	// and sends its command to another node. The copy that has waited here must not run too.
 	maxPause = 2 * time.Second
@@ -54,54 +51,9 @@ const (
 // tlsRequired is the reply to a client that connects without TLS although the node has certificates.
 const tlsRequired = "-ERR this server has certificates and accepts only TLS: use rediss://, or redis-cli --tls\r\n"
 
-// Limits are the limits for Redis clients, in addition to request.Limits. WithDefaults lists the values that replace
-// zero fields.
-type Limits struct {
-	Timeout          time.Duration // the time within which every command is answered
-	MaxKeys          int           // the most keys that KEYS may return
-	DisableFlush     bool          // rejects FLUSHDB and FLUSHALL
-	AtomicMultiKey   bool          // makes MGET, DEL and their relatives atomic across slots on the StandalonePort
-	MaxConnectionAge time.Duration // how soon a client of the StandalonePort must reconnect; 0 means never
-	ScriptWorkers    int           // the most processes that may run scripts
-	DisableScripts   bool          // rejects EVAL, SCRIPT and their relatives
-
-	LacksScriptMemory bool // rejects scripts, because a worker might cause an OOM kill
-}
-
-// WithDefaults returns the limits with defaults for the zero fields.
-func (l Limits) WithDefaults() Limits {
-	l.Timeout = cmp.Or(l.Timeout, defaultTimeout)
-	l.MaxKeys = cmp.Or(l.MaxKeys, 10_000)
-	l.ScriptWorkers = cmp.Or(l.ScriptWorkers, 4)
-	return l
-}
-
-// Validate reports everything that is wrong with the limits. Call WithDefaults first.
-func (l Limits) Validate() error {
-	errs := []error{request.CheckMaxAge("redis-max-connection-age", l.MaxConnectionAge)}
-	if l.Timeout < 10*time.Millisecond || l.Timeout > time.Minute {
-		errs = append(errs, fmt.Errorf("redis-timeout: %v, want 10ms to 1m", l.Timeout))
-	}
-	if l.MaxKeys < 1 {
-		errs = append(errs, fmt.Errorf("redis-max-keys: %d, want more than 0", l.MaxKeys))
-	}
-	if l.ScriptWorkers < 1 || l.ScriptWorkers > 256 {
-		errs = append(errs, fmt.Errorf("redis-script-workers: %d, want 1 to 256", l.ScriptWorkers))
-	}
-	return errors.Join(errs...)
-}
-
-// Options configure a Server. Only Requests is required.
-type Options struct {
-	Requests *request.Service
-	Limits   Limits
-	Version  string       // the binary's version, for INFO
-	Logger   *slog.Logger // if this is nil, the server does not log
-	CallNode ScriptCall   // if this is nil, EVALSHA knows only the scripts of this node
-}
-
 // Server serves Redis clients. It is safe for concurrent use.
 type Server struct {
+	// These fields do not change after NewServer.
 	requests     *request.Service
 	backend      request.Backend
 	limits       Limits
@@ -109,27 +61,27 @@ type Server struct {
 	log          *slog.Logger
 	startedAt    time.Time
 	commands     commandTable
-	cursors      cursors
-	queues       queues
-	conflicts    conflicts // other clients have recently changed these keys between a job's read and its write
-	busyKeys     conflicts // these keys were recently in use when a pipeline tried to merge its jobs: see merged_run.go
-	msets        keysInUse
-	newestMap    mapAge
-	httpWarnings rate.Sometimes // limits the warnings about HTTP requests
-	received     atomic.Int64   // counts the commands, for INFO
-
 	descriptions func() *descriptions // builds the replies of COMMAND on first use
+	callNode     ScriptCall
 
+	// Each of these fields synchronizes itself.
+	cursors        cursors
+	queues         queues
+	conflicts      conflicts // other clients have recently changed these keys between a job's read and its write
+	busyKeys       conflicts // a recent merge has found these keys in use: see merged_run.go
+	msets          keysInUse
+	newestMap      mapAge
+	httpWarnings   rate.Sometimes // limits the warnings about HTTP requests
+	received       atomic.Int64   // counts the commands, for INFO
 	scripts        scriptCache
 	workers        *sandbox.Pool
-	callNode       ScriptCall
 	workerFailures rate.Sometimes // limits the warnings about failed workers
 
 	ctx     context.Context // cancels the commands in progress
 	cancel  context.CancelFunc
 	running sync.WaitGroup // counts the connections
 
-	mu        sync.Mutex
+	mu        sync.Mutex // guards the fields below
 	isClosing bool
 	listeners []net.Listener
 	conns     map[int64]*conn // indexed by CLIENT ID
@@ -192,14 +144,18 @@ func (s *Server) start(socket net.Conn, port Port) {
 		s.conns[c.client.id] = c
 		s.running.Go(func() {
 			c.serve()
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			delete(s.conns, c.client.id)
+			s.removeConn(c)
 		})
 	})
 	if !isAdded {
 		_ = socket.Close() // no command has been read
 	}
+}
+
+func (s *Server) removeConn(c *conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.conns, c.client.id)
 }
 
 func (s *Server) isAccepting() bool {
@@ -251,7 +207,8 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return nil
 }
 
-// Close calls Shutdown with a timeout of 2 s. Then it abandons the commands in progress, and closes all connections.
+// Close calls Shutdown, and waits for up to closeGrace. Then it abandons the commands in progress, and closes all
+// connections.
 func (s *Server) Close() {
 	s.shutdownWithin(closeGrace)
 	s.cancel()

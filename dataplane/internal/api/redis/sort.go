@@ -38,7 +38,7 @@ func parseSort(command string, args [][]byte) (q sortQuery, err error) {
 		case is(word, "alpha"):
 			q.isAlpha = true
 		case is(word, "limit") && len(rest) >= 2:
-			if q.offset, q.count, err = parseSpan(rest); err != nil {
+			if q.offset, q.count, err = parseIntPair(rest); err != nil {
 				return q, err
 			}
 			i += 2

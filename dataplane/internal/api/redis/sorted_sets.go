@@ -315,7 +315,7 @@ func (q *rangeQuery) parseOptions(name string, args [][]byte) (offset, count int
 		case name != "zrangestore" && is(word, "withscores"):
 			q.withScores = true
 		case is(word, "limit") && i+2 < len(args):
-			if offset, count, err = parseSpan(args[i+1:]); err != nil {
+			if offset, count, err = parseIntPair(args[i+1:]); err != nil {
 				return 0, 0, err
 			}
 			i += 2

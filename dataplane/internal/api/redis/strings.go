@@ -42,7 +42,7 @@ func planStrLen(invocation) (plan, error) {
 }
 
 func planGetRange(r invocation) (plan, error) {
-	start, end, err := parseSpan(r.args[2:])
+	start, end, err := parseIntPair(r.args[2:])
 	if err != nil {
 		return plan{}, err
 	}

@@ -18,10 +18,12 @@ const (
 	maxReplyDepth = 32
 	// commandDigits is the precision of a number in a command.
 	commandDigits = 17
+)
 
-	logWarning     = 3   // the highest log level
-	replicateAll   = 3.0 // the only mode of redis.set_repl that Holdfast accepts
-	wrongArguments = "ERR wrong number or type of arguments"
+// These values of the table redis are also needed to check arguments.
+const (
+	highestLogLevel = 3   // LOG_WARNING
+	replicateAll    = 3.0 // REPL_ALL, the only mode of redis.set_repl that Holdfast accepts
 )
 
 // Digest returns the SHA-1 by which clients refer to a script.
@@ -35,7 +37,7 @@ func (in *Interpreter) redisLibrary() *lua.Table {
 	t := lualib.Functions{
 		"call":               in.redisCall,
 		"pcall":              in.redisPCall,
-		"setresp":            in.setVersion,
+		"setresp":            in.setRESPVersion,
 		"error_reply":        errorReply,
 		"status_reply":       statusReply,
 		"replicate_commands": func(lua.Call) []lua.Value { return lualib.Return(true) },
@@ -53,7 +55,7 @@ func (in *Interpreter) redisLibrary() *lua.Table {
 		"LOG_DEBUG":         0,
 		"LOG_VERBOSE":       1,
 		"LOG_NOTICE":        2,
-		"LOG_WARNING":       logWarning,
+		"LOG_WARNING":       highestLogLevel,
 		"REPL_NONE":         0,
 		"REPL_AOF":          1,
 		"REPL_REPLICA":      2,
@@ -98,11 +100,14 @@ func discardLog(c lua.Call) []lua.Value {
 		raise(c, "ERR redis.log() requires two arguments or more.")
 	case !isNumber:
 		raise(c, "ERR First argument must be a number (log level).")
-	case c.Int(1) < 0 || c.Int(1) > logWarning:
+	case c.Int(1) < 0 || c.Int(1) > highestLogLevel:
 		raise(c, "ERR Invalid debug level.")
 	}
 	return nil
 }
+
+// wrongArguments is the error of redis.status_reply and redis.error_reply.
+const wrongArguments = "ERR wrong number or type of arguments"
 
 func statusReply(c lua.Call) []lua.Value {
 	if text, ok := c.Arg(1).(string); ok && len(c.Args) == 1 {
@@ -124,8 +129,8 @@ func errorReply(c lua.Call) []lua.Value {
 	return lualib.Return(tagged("err", strings.Trim(message, "\r\n")))
 }
 
-// setVersion implements redis.setresp.
-func (in *Interpreter) setVersion(c lua.Call) []lua.Value {
+// setRESPVersion implements redis.setresp.
+func (in *Interpreter) setRESPVersion(c lua.Call) []lua.Value {
 	version := c.Int(1)
 	if version != 2 && version != 3 {
 		raise(c, "ERR RESP version must be 2 or 3.")

@@ -49,7 +49,7 @@ func (e ProtocolError) Error() string { return "Protocol error: " + string(e) }
 type Limits struct {
 	ArgumentBytes int  // limits an argument
 	CommandBytes  int  // limits all arguments together, each with ArgumentOverhead
-	IsUntrusted   bool // more than 10 arguments, or one above 16 KiB, are a ProtocolError
+	IsUntrusted   bool // a command beyond untrustedArguments or untrustedBytes is a ProtocolError
 }
 
 // Memory accounts for what a Reader allocates beyond its small buffer. The Reader asks before it allocates.
@@ -145,11 +145,11 @@ func (r *Reader) readArray(length []byte, l Limits) ([][]byte, error) {
 		}
 		args = append(args, arg)
 		total += size
-		missing := size - len(arg)
 		if !isWholeArgument(arg, size) {
-			return r.skipCommand(ErrNoMemory, onlyName(args), remainder{bytes: missing, arguments: following}, l)
+			rest := remainder{bytes: size - len(arg), arguments: following}
+			return r.skipCommand(ErrNoMemory, onlyName(args), rest, l)
 		}
-		if err = r.endArgument(missing); err != nil {
+		if err = r.endArgument(0); err != nil { // only the end of the line is left
 			return nil, err
 		}
 	}

@@ -107,6 +107,9 @@ func Set(items ...Reply) Reply { return Reply{kind: kindSet, Items: items} }
 // Map returns a map of alternating names and values. Version 2 sends it as an array.
 func Map(items ...Reply) Reply { return Reply{kind: kindMap, Items: items} }
 
+// Pairs returns an array of pairs, made from alternating items. Version 2 sends it as a flat array.
+func Pairs(items ...Reply) Reply { return Reply{kind: kindPairs, Items: items} }
+
 // Boolean returns a boolean. Version 2 sends it as an integer.
 func Boolean(b bool) Reply { return Reply{kind: kindBoolean, integer: Bool(b).integer} }
 
@@ -129,9 +132,6 @@ func (r *Reply) Integer() int64 { return r.integer }
 
 // Content returns the text of a string or an error.
 func (r *Reply) Content() string { return r.text + string(r.bytes) }
-
-// Pairs returns an array of pairs, made from alternating items. Version 2 sends it as a flat array.
-func Pairs(items ...Reply) Reply { return Reply{kind: kindPairs, Items: items} }
 
 // In returns the reply as a client of version v sees it. This affects only Pairs, which version 3 nests.
 func (r *Reply) In(v Version) Reply {

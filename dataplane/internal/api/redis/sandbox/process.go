@@ -76,10 +76,10 @@ func closeAll(files ...*os.File) {
 }
 
 // run sends a script, and serves its commands. After an error, the worker must be closed.
-func (w *process) run(s *Script, cpuTime time.Duration) (resp.Reply, error) {
-	wasIdle := w.hasGreeted // a worker that has greeted before this script comes from the pool's idle list
-	if !w.hasGreeted {
-		if err := w.awaitGreeting(); err != nil {
+func (p *process) run(s *Script, cpuTime time.Duration) (resp.Reply, error) {
+	wasIdle := p.hasGreeted // a worker that has greeted before this script comes from the pool's idle list
+	if !p.hasGreeted {
+		if err := p.awaitGreeting(); err != nil {
 			return resp.Null, err
 		}
 	}
@@ -89,34 +89,34 @@ func (w *process) run(s *Script, cpuTime time.Duration) (resp.Reply, error) {
 		kind = kindCompile
 	}
 	message := resp.Array(resp.Int(int64(cpuTime)), resp.Bytes(s.Text), arrayOf(s.Keys), arrayOf(s.Args))
-	if err := w.send(kind, message); err != nil {
+	if err := p.send(kind, message); err != nil {
 		if wasIdle {
 			return resp.Null, errExitedWhileIdle
 		}
-		return resp.Null, w.killAndExplain(err)
+		return resp.Null, p.killAndExplain(err)
 	}
-	return w.serveCommands(s)
+	return p.serveCommands(s)
 }
 
 // awaitGreeting waits until a new worker has set its limits, and checks the version of its protocol.
-func (w *process) awaitGreeting() error {
-	kind, m, err := w.receive()
+func (p *process) awaitGreeting() error {
+	kind, m, err := p.receive()
 	if err != nil {
-		return w.killAndExplain(err)
+		return p.killAndExplain(err)
 	}
 	if kind != kindGreeting || m.Integer() != protocolVersion {
-		return fmt.Errorf("%w: the binary was replaced by another version; restart the node", ErrWorker)
+		return fmt.Errorf("%p: the binary was replaced by another version; restart the node", ErrWorker)
 	}
-	w.hasGreeted = true
+	p.hasGreeted = true
 	return nil
 }
 
 // serveCommands runs the commands that the worker sends, until it sends the script's reply.
-func (w *process) serveCommands(s *Script) (resp.Reply, error) {
+func (p *process) serveCommands(s *Script) (resp.Reply, error) {
 	for {
-		h, err := w.readHeader()
+		h, err := p.readHeader()
 		if err != nil {
-			return resp.Null, w.killAndExplain(err)
+			return resp.Null, p.killAndExplain(err)
 		}
 		if s.Reserve != nil {
 			if err := s.Reserve(h.weight); err != nil {
@@ -124,26 +124,26 @@ func (w *process) serveCommands(s *Script) (resp.Reply, error) {
 			}
 		}
 
-		m, err := w.readBody(h)
+		m, err := p.readBody(h)
 		if err != nil {
-			return resp.Null, w.killAndExplain(err)
+			return resp.Null, p.killAndExplain(err)
 		}
 		if h.kind == kindReply {
 			return m, nil
 		}
 		isCommand := h.kind == kindCommand && len(m.Items) > 0
 		if !isCommand || s.isCompileOnly() {
-			return resp.Null, w.killAndExplain(resp.ErrMalformed)
+			return resp.Null, p.killAndExplain(resp.ErrMalformed)
 		}
 
-		if err = w.serveCommand(s, m.Items); err != nil {
+		if err = p.serveCommand(s, m.Items); err != nil {
 			return resp.Null, err
 		}
 	}
 }
 
 // serveCommand runs one command of a script, and sends its reply to the worker.
-func (w *process) serveCommand(s *Script, command []resp.Reply) error {
+func (p *process) serveCommand(s *Script, command []resp.Reply) error {
 	args := make([][]byte, len(command))
 	for i := range args {
 		args[i] = []byte(command[i].Content())
@@ -153,8 +153,8 @@ func (w *process) serveCommand(s *Script, command []resp.Reply) error {
 	if err != nil {
 		return err
 	}
-	if err = w.send(kindReply, reply); err != nil {
-		return w.killAndExplain(err)
+	if err = p.send(kindReply, reply); err != nil {
+		return p.killAndExplain(err)
 	}
 	return nil
 }
@@ -168,24 +168,24 @@ func arrayOf(list [][]byte) resp.Reply {
 }
 
 // killAndExplain kills the worker, and uses its exit code to explain why the pipe failed.
-func (w *process) killAndExplain(cause error) error {
-	w.kill()
-	state, _ := w.wait() // after an error the state is nil, and its exit code is -1
+func (p *process) killAndExplain(cause error) error {
+	p.kill()
+	state, _ := p.wait() // after an error the state is nil, and its exit code is -1
 	switch code := state.ExitCode(); {
 	case code == exitTime:
 		return ErrTimeLimit
-	case code == exitMemory && w.hasGreeted: // before the greeting, no script can have been the cause
+	case code == exitMemory && p.hasGreeted: // before the greeting, no script can have been the cause
 		return ErrMemoryLimit
 	}
 
-	output, _ := io.ReadAll(io.LimitReader(w.output, maxOutputBytes)) // the output only adds detail
-	return fmt.Errorf("%w: %w; %v; output %q", ErrWorker, cause, state, output)
+	output, _ := io.ReadAll(io.LimitReader(p.output, maxOutputBytes)) // the output only adds detail
+	return fmt.Errorf("%p: %p; %v; output %q", ErrWorker, cause, state, output)
 }
 
-func (w *process) kill() { _ = w.process.Kill() } // an error means that the worker has exited
+func (p *process) kill() { _ = p.process.Kill() } // an error means that the worker has exited
 
-func (w *process) close() {
-	w.kill()
-	_, _ = w.wait() // only killAndExplain needs the exit code
-	closeAll(w.files...)
+func (p *process) close() {
+	p.kill()
+	_, _ = p.wait() // only killAndExplain needs the exit code
+	closeAll(p.files...)
 }

@@ -25,6 +25,14 @@ const (
 	MaxMemory = 128 << 20
 	// checkInterval is how often a worker checks a running script.
 	checkInterval = 5 * time.Millisecond
+
+	// A worker collects garbage rarely while its heap is small, but before it reaches the watchdog's limit.
+	gcPercent       = 400
+	softMemoryLimit = MaxMemory * 3 / 4
+	// maxStackBytes limits the recursion of the interpreter.
+	maxStackBytes = MaxMemory / 4
+	// maxLeftoverBytes is how much memory a script may leave in use without forcing a collection.
+	maxLeftoverBytes = MaxMemory / 3
 )
 
 // These are the exit codes of a worker.
@@ -103,10 +111,9 @@ func serveScript(node pipes, in *interpreter.Interpreter, w *watchdog) error {
 func confine() error {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP) // systemd signals all processes of a service
 
-	// Collect garbage rarely while the heap is small, but before it reaches the watchdog's limit.
-	debug.SetGCPercent(400)
-	debug.SetMemoryLimit(MaxMemory * 3 / 4)
-	debug.SetMaxStack(MaxMemory / 4)
+	debug.SetGCPercent(gcPercent)
+	debug.SetMemoryLimit(softMemoryLimit)
+	debug.SetMaxStack(maxStackBytes)
 
 	err := confineMemory()
 	for _, resource := range []int{syscall.RLIMIT_NOFILE, syscall.RLIMIT_FSIZE, syscall.RLIMIT_CORE} {
@@ -118,7 +125,7 @@ func confine() error {
 // watchdog exits the worker if a script exceeds a limit. It can always run, because Go preempts the script even inside
 // a library function.
 type watchdog struct {
-	mu       sync.Mutex
+	mu       sync.Mutex // guards the other fields, because check runs on the timer's goroutine
 	timer    *time.Timer
 	cpuLimit time.Duration // the value of usedCPU beyond which the worker exits, or betweenScripts
 	memory   uint64        // the bytes in use at the script's last check
@@ -142,12 +149,12 @@ func (w *watchdog) start(cpuTime time.Duration) {
 }
 
 // stop ends the checks, and reports whether the script left so much garbage that the next one might lack memory.
-func (w *watchdog) stop() bool {
+func (w *watchdog) stop() (hasMuchGarbage bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.cpuLimit = betweenScripts
 	w.timer.Stop()
-	return w.memory > MaxMemory/3
+	return w.memory > maxLeftoverBytes
 }
 
 func (w *watchdog) check() {

@@ -25,7 +25,7 @@ func (c *compiler) declaration() statement {
 		return declare(variables[0], list[0])
 	}
 	return func(f *frame) flow {
-		f.declare(variables, f.list(list))
+		f.declare(variables, f.evalList(list))
 		return flowNext
 	}
 }
@@ -77,7 +77,7 @@ func (c *compiler) assignment(first *expression) statement {
 }
 
 // assignment builds a statement that keeps Lua's order. It evaluates the objects and keys of the targets, then the
-// values, and then assigns from right to left. As in frame.pair, a local variable is read only when it is used.
+// values, and then assigns from right to left. As in frame.evalPair, a local variable is read only when it is used.
 type assignment struct {
 	scope   *scope
 	steps   []statement
@@ -132,7 +132,7 @@ func (a *assignment) build(list []*expression, line int) statement {
 	}
 
 	return sequence(append(a.steps, func(f *frame) flow {
-		values := f.list(list)
+		values := f.evalList(list)
 		for i, target := range slices.Backward(targets) {
 			f.store(target, At(values, i), line)
 		}

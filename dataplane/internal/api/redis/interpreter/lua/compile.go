@@ -8,8 +8,8 @@ const maxNesting = 200
 // compiler parses by recursive descent, and returns a closure for each expression and statement.
 type compiler struct {
 	lexer
-	*scope
-	nesting int
+	*scope      // the innermost function; never nil, and replaced while a nested function is compiled
+	nesting int // the number of open blocks and expressions, across all functions
 }
 
 // scope is the state of a function that is being compiled.

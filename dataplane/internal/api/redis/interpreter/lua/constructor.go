@@ -70,7 +70,7 @@ func (c *constructor) build(f *frame) Value {
 		if field.key == nil {
 			batch = append(batch, field.value.value(f))
 		} else {
-			key, value := f.pair(field.key, field.value)
+			key, value := f.evalPair(field.key, field.value)
 			f.line = field.line
 			f.RawSet(t, key, value)
 		}

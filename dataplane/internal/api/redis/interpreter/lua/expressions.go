@@ -29,9 +29,9 @@ func (e *expression) operand() *expression {
 	return &expression{value: e.value, name: e.name, isConstant: e.isConstant, local: e.local}
 }
 
-// pair evaluates two operands. If the left one is a local variable, it is read last: Lua does not copy such a variable,
-// so "x + g()" sees what g has assigned to x.
-func (f *frame) pair(left, right *expression) (a, b Value) {
+// evalPair evaluates two operands. If the left one is a local variable, it is read last: Lua does not copy such a
+// variable, so "x + g()" sees what g has assigned to x.
+func (f *frame) evalPair(left, right *expression) (a, b Value) {
 	if left.local != nil {
 		b = right.value(f)
 		return *left.local.place(f), b
@@ -40,9 +40,9 @@ func (f *frame) pair(left, right *expression) (a, b Value) {
 	return a, right.value(f)
 }
 
-// list evaluates expressions, and returns their values after the leading ones. Only the last expression can yield
+// evalList evaluates expressions, and returns their values after the leading ones. Only the last expression can yield
 // several values.
-func (f *frame) list(list []*expression, leading ...Value) []Value {
+func (f *frame) evalList(list []*expression, leading ...Value) []Value {
 	values := append(make([]Value, 0, len(leading)+len(list)), leading...)
 	for i, e := range list {
 		if i == len(list)-1 && e.isMultiValued() {
@@ -135,7 +135,7 @@ func fold(op arithmetic, left, right *expression) *expression {
 func (c *compiler) binary(operator string, left, right *expression) *expression {
 	switch operator {
 	case "and", "or":
-		return logical(operator == "or", left, right)
+		return logical(operator, left, right)
 	case "..":
 		return c.concatenation(left, right)
 	}
@@ -143,7 +143,7 @@ func (c *compiler) binary(operator string, left, right *expression) *expression 
 	line := c.lastLine
 	if compare := comparisons[operator]; compare != nil {
 		return &expression{value: func(f *frame) Value {
-			a, b := f.pair(left, right)
+			a, b := f.evalPair(left, right)
 			f.line = line
 			return compare(f.State, a, b)
 		}}
@@ -154,7 +154,7 @@ func (c *compiler) binary(operator string, left, right *expression) *expression 
 		return folded
 	}
 	return &expression{value: func(f *frame) Value {
-		a, b := f.pair(left, right)
+		a, b := f.evalPair(left, right)
 		if x, y, ok := both[float64](a, b); ok {
 			return op.apply(x, y)
 		}
@@ -163,8 +163,9 @@ func (c *compiler) binary(operator string, left, right *expression) *expression 
 	}}
 }
 
-// logical compiles "and" or "or". decisive is the truth value of the left operand that skips the right one.
-func logical(decisive bool, left, right *expression) *expression {
+// logical compiles "and" or "or".
+func logical(operator string, left, right *expression) *expression {
+	decisive := operator == "or" // the truth value of the left operand that skips the right one
 	if left.isConstant && IsTrue(left.value(nil)) != decisive {
 		return right.operand()
 	}
@@ -184,7 +185,7 @@ func (c *compiler) concatenation(left, right *expression) *expression {
 	}
 
 	return &expression{joined: operands, value: func(f *frame) Value {
-		values := f.list(operands)
+		values := f.evalList(operands)
 		f.line = line
 		return f.concat(values, operands)
 	}}
@@ -243,7 +244,8 @@ func (c *compiler) prefix() *expression {
 
 // suffixed compiles an expression such as a.b[c]:d(e).
 func (c *compiler) suffixed() *expression {
-	for e := c.prefix(); ; {
+	e := c.prefix()
+	for {
 		switch {
 		case c.accept("."):
 			e = c.index(e, constant(c.expect(tokenName)))
@@ -271,7 +273,7 @@ func (c *compiler) index(object, key *expression) *expression {
 	}
 
 	return &expression{name: "field '" + name + "'", object: object, key: key, value: func(f *frame) Value {
-		o, k := f.pair(object, key)
+		o, k := f.evalPair(object, key)
 		f.line = line
 		return f.Index(o, k, object.name)
 	}}
@@ -302,7 +304,7 @@ func (c *compiler) call(function *expression) *expression {
 	list := c.arguments()
 	return callOf(func(f *frame) (*Function, []Value) {
 		callee := function.value(f)
-		args := f.list(list)
+		args := f.evalList(list)
 		f.line = line
 		return f.callable(callee, args, function.name)
 	})
@@ -318,7 +320,7 @@ func (c *compiler) methodCall(object *expression, method string) *expression {
 		self := object.value(f)
 		f.line = line
 		callee := f.Index(self, key, object.name)
-		args := f.list(list, self)
+		args := f.evalList(list, self)
 		f.line = line // the arguments may have changed it
 		return f.callable(callee, args, name)
 	})

@@ -33,17 +33,17 @@ type syntaxError struct{ error }
 
 // lexer splits a text into tokens, and holds the current one. To look ahead, advance a copy.
 type lexer struct {
-	chunk    string // names the text in errors
-	rest     string // the text after the token
-	start    string // the text from the token on
-	kind     string
-	value    Value // the value of a number or a string
-	line     int   // the line on which the token ends
-	lastLine int   // the line on which the previous token ends
+	chunk     string // names the text in errors
+	rest      string // the text after the token
+	fromToken string // the text from the token on
+	kind      string // a constant such as tokenName, or the text of a keyword or a symbol
+	value     Value  // the value of a number or a string
+	line      int    // the line on which the token ends
+	lastLine  int    // the line on which the previous token ends
 }
 
 // text returns the source of the token.
-func (l *lexer) text() string { return l.start[:len(l.start)-len(l.rest)] }
+func (l *lexer) text() string { return l.fromToken[:len(l.fromToken)-len(l.rest)] }
 
 // fail panics with a syntax error at the current token.
 func (l *lexer) fail(format string, args ...any) {
@@ -86,7 +86,7 @@ func beginsWithAny(text, set string) bool { return text != "" && strings.IndexBy
 func (l *lexer) advance() {
 	l.lastLine = l.line
 	l.skipSpacesAndComments()
-	l.start = l.rest
+	l.fromToken = l.rest
 
 	switch {
 	case l.rest == "":

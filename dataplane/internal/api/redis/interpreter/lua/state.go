@@ -42,12 +42,12 @@ type code struct {
 
 // frame is a call in progress. The next call at the same depth reuses it.
 type frame struct {
-	*State
+	*State    // the owner of the frame; never nil
 	function  *Function
 	slots     []Value   // the local variables
 	dots      []Value   // the extra arguments, which "..." yields
 	line      int       // an operation that can fail sets the line first
-	results   []Value   // the results, or the arguments of a tail call
+	outgoing  []Value   // what "return" passes on: the results, or the arguments of a tail call
 	tail      *Function // the function that replaces this one in a tail call
 	tailCalls int       // the number of functions that tail calls have replaced in this frame
 }
@@ -63,7 +63,7 @@ type State struct {
 	Globals    *Table
 	StringMeta *Table
 
-	stack
+	stack                       // the calls of the running coroutine, or of the script itself outside coroutines
 	goCalls int                 // the number of nested calls of State.Call
 	running *Coroutine          // nil outside coroutines
 	started map[*Coroutine]bool // the coroutines whose goroutines are alive
@@ -162,16 +162,16 @@ func (f *frame) run(args []Value) []Value {
 	for {
 		f.bind(args)
 		ending := f.function.code.body(f)
-		results := f.results
-		f.results = nil
+		outgoing := f.outgoing
+		f.outgoing = nil
 		clear(f.slots)
 		if ending != flowTailCall {
-			return results
+			return outgoing
 		}
 
 		f.function = f.tail
 		f.tailCalls++
-		args = results
+		args = outgoing
 	}
 }
 

@@ -200,7 +200,7 @@ func (c *compiler) iteratorLoop(line int, names []string) statement {
 	body, variables := c.loopBody("for", line, names...)
 
 	return func(f *frame) flow {
-		header := f.list(list)
+		header := f.evalList(list)
 		iterator := At(header, 0)
 		state := At(header, 1)
 		control := At(header, 2)
@@ -232,7 +232,7 @@ func (c *compiler) numericLoop(line int, name string) statement {
 	body, variables := c.loopBody("for", line, name)
 
 	return func(f *frame) flow {
-		header := f.list(list)
+		header := f.evalList(list)
 		f.line = line
 		first := f.loopNumber(header[0], "initial value")
 		limit := f.loopNumber(header[1], "limit")
@@ -275,7 +275,7 @@ func (c *compiler) returning() statement {
 	isTailCall := len(list) == 1 && list[0].isCall()
 	if !isTailCall {
 		return func(f *frame) flow {
-			f.results = f.list(list)
+			f.outgoing = f.evalList(list)
 			return flowReturn
 		}
 	}
@@ -283,11 +283,11 @@ func (c *compiler) returning() statement {
 	return func(f *frame) flow {
 		function, args := list[0].callee(f)
 		if function.IsNative() { // keep this frame, because the errors of a Go function name its caller's line
-			f.results = f.call(function, args)
+			f.outgoing = f.call(function, args)
 			return flowReturn
 		}
 		f.tail = function
-		f.results = args
+		f.outgoing = args
 		return flowTailCall
 	}
 }

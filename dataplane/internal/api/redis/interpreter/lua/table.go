@@ -43,7 +43,8 @@ type hashedText struct {
 	hash uint32
 }
 
-// hashText is the hash function of Redis's Lua, on which the order of pairs depends.
+// hashText is the hash function of Redis's Lua, on which the order of pairs depends. It caches the hash of a long key,
+// so even a lookup may write to a table that is not read-only.
 func (t *Table) hashText(text string) uint32 {
 	if t.lastLong != nil && t.lastLong.text == text {
 		return t.lastLong.hash
@@ -321,9 +322,11 @@ func (t *Table) lenBeforeHole() (length int) {
 // false if after is not in the table.
 func (t *Table) Next(after Value) (key, value Value, ok bool) {
 	from := 0 // an index into the array, followed by the nodes
-	if i, isInArray := arrayIndex(after, len(t.array)); isInArray {
+	i, isInArray := arrayIndex(after, len(t.array))
+	switch {
+	case isInArray:
 		from = i + 1
-	} else if after != nil {
+	case after != nil:
 		position := t.find(after)
 		if position == noNode {
 			return nil, nil, false

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// longText is the length from which %s copies a string unchanged, including its zero bytes.
-	longText = 100
+	// verbatimLength is the length from which %s copies a string unchanged, including its zero bytes.
+	verbatimLength = 100
 	// formatFlags are the flags that may follow a %.
 	formatFlags = "-+ #0"
 	// maxWidthDigits limits the digits of a width or a precision.
@@ -31,13 +31,15 @@ func format(c lua.Call) []lua.Value {
 	for rest := c.Text(1); rest != ""; {
 		before, after, hasPercent := strings.Cut(rest, "%")
 		out.WriteString(before)
-		rest = after
-		if strings.HasPrefix(rest, "%") {
+		switch {
+		case !hasPercent:
+			rest = ""
+		case strings.HasPrefix(after, "%"):
 			out.WriteByte('%')
-			rest = rest[1:]
-		} else if hasPercent {
+			rest = after[1:]
+		default:
 			var d directive
-			d, rest = cutDirective(c, rest)
+			d, rest = cutDirective(c, after)
 			out.WriteString(d.format(c, nextArg))
 			nextArg++
 		}
@@ -120,7 +122,7 @@ func (d directive) text(s string) string {
 	if d.hasPrecision() {
 		s = s[:min(len(s), d.precision)]
 	}
-	if len(s) >= longText {
+	if len(s) >= verbatimLength {
 		return s
 	}
 	return d.padText(lua.BeforeZero(s))

@@ -44,7 +44,7 @@ func newUnanchoredMatcher(c lua.Call) *matcher {
 func (m *matcher) search(from int) bool {
 	m.captures = m.captures[:0]
 	for m.start = from; m.start <= len(m.subject); m.start++ {
-		if ok := m.matches(m.start, m.pattern); ok || m.isAnchored {
+		if ok := m.tryMatch(m.start, m.pattern); ok || m.isAnchored {
 			return ok
 		}
 	}
@@ -79,8 +79,9 @@ func (m *matcher) results() []lua.Value {
 	return values
 }
 
-// matches reports whether the rest of the pattern matches at an offset. If not, the captures stay as they were.
-func (m *matcher) matches(at int, pattern string) bool {
+// tryMatch matches the rest of the pattern at an offset, and sets the end and the captures. If it returns false, the
+// captures stay as they were.
+func (m *matcher) tryMatch(at int, pattern string) bool {
 	switch {
 	case pattern == "", pattern == "$":
 		m.end = at
@@ -103,7 +104,7 @@ func (m *matcher) matches(at int, pattern string) bool {
 	class, rest := m.cutClass(pattern)
 	switch byteAt(rest, 0) {
 	case '?':
-		return (m.hasClassAt(at, class) && m.matches(at+1, rest[1:])) || m.matches(at, rest[1:])
+		return (m.hasClassAt(at, class) && m.tryMatch(at+1, rest[1:])) || m.tryMatch(at, rest[1:])
 	case '+':
 		return m.hasClassAt(at, class) && m.longest(at+1, class, rest[1:])
 	case '*':
@@ -111,7 +112,7 @@ func (m *matcher) matches(at int, pattern string) bool {
 	case '-':
 		return m.shortest(at, class, rest[1:])
 	}
-	return m.hasClassAt(at, class) && m.matches(at+1, rest)
+	return m.hasClassAt(at, class) && m.tryMatch(at+1, rest)
 }
 
 // longest matches as many characters of a class as still let the rest of the pattern match.
@@ -120,7 +121,7 @@ func (m *matcher) longest(at int, class, rest string) bool {
 	for m.hasClassAt(end, class) {
 		end++
 	}
-	for end >= at && !m.matches(end, rest) {
+	for end >= at && !m.tryMatch(end, rest) {
 		end--
 	}
 	return end >= at
@@ -128,7 +129,7 @@ func (m *matcher) longest(at int, class, rest string) bool {
 
 // shortest matches as few characters of a class as let the rest of the pattern match.
 func (m *matcher) shortest(at int, class, rest string) bool {
-	for ; !m.matches(at, rest); at++ {
+	for ; !m.tryMatch(at, rest); at++ {
 		if !m.hasClassAt(at, class) {
 			return false
 		}
@@ -142,7 +143,7 @@ func (m *matcher) openCapture(c capture, rest string) bool {
 	}
 
 	m.captures = append(m.captures, c)
-	ok := m.matches(c.start, rest)
+	ok := m.tryMatch(c.start, rest)
 	if !ok {
 		m.captures = m.captures[:len(m.captures)-1]
 	}
@@ -154,7 +155,7 @@ func (m *matcher) closeCapture(at int, rest string) bool {
 	for i, c := range slices.Backward(m.captures) {
 		if c.end == captureOpen {
 			m.captures[i].end = at
-			ok := m.matches(at, rest)
+			ok := m.tryMatch(at, rest)
 			if !ok {
 				m.captures[i] = c
 			}
@@ -171,7 +172,7 @@ func (m *matcher) backReference(at, i int, rest string) bool {
 		m.call.Fail("invalid capture index")
 	}
 	text, ok := m.result(i).(string)
-	return ok && strings.HasPrefix(m.subject[at:], text) && m.matches(at+len(text), rest)
+	return ok && strings.HasPrefix(m.subject[at:], text) && m.tryMatch(at+len(text), rest)
 }
 
 // balanced matches %bxy: a text from an x to the y that balances it. pattern begins after the %b.
@@ -192,7 +193,7 @@ func (m *matcher) balanced(at int, pattern string) bool {
 			depth++
 		}
 	}
-	return depth == 0 && m.matches(at, pattern[2:])
+	return depth == 0 && m.tryMatch(at, pattern[2:])
 }
 
 // frontier matches %f[set]: the point between a byte outside the set and one inside it. pattern begins after the %f.
@@ -202,7 +203,7 @@ func (m *matcher) frontier(at int, pattern string) bool {
 	}
 	set, rest := m.cutClass(pattern)
 	entersSet := !isInSet(byteAt(m.subject, at-1), set) && isInSet(byteAt(m.subject, at), set)
-	return entersSet && m.matches(at, rest)
+	return entersSet && m.tryMatch(at, rest)
 }
 
 // cutClass splits a pattern after its first character class: a, %a or [a].
@@ -240,72 +241,4 @@ func (m *matcher) hasClassAt(at int, class string) bool {
 		return isInSet(m.subject[at], class)
 	}
 	return class == "." || class[0] == m.subject[at]
-}
-
-// isInSet reports whether b belongs to a set, which is given with its brackets.
-func isInSet(b byte, set string) bool {
-	rest, isNegated := strings.CutPrefix(set[1:], "^")
-	isFound := false
-	for !isFound && len(rest) > 1 {
-		switch {
-		case rest[0] == '%':
-			isFound = isInClass(b, rest[1])
-			rest = rest[2:]
-		case len(rest) >= len("a-z]") && rest[1] == '-':
-			isFound = rest[0] <= b && b <= rest[2]
-			rest = rest[3:]
-		default:
-			isFound = b == rest[0]
-			rest = rest[1:]
-		}
-	}
-	return isFound != isNegated
-}
-
-// lowerBit turns an ASCII letter into lower case.
-const lowerBit = 'a' - 'A'
-
-// isInClass reports whether b belongs to the class %name. A capital letter names the complement of a class.
-func isInClass(b, name byte) bool {
-	var ok bool
-	switch name | lowerBit {
-	case 'a':
-		ok = isLetter(b)
-	case 'c':
-		ok = b < ' ' || b == 0x7f
-	case 'd':
-		ok = isDigit(b)
-	case 'l':
-		ok = 'a' <= b && b <= 'z'
-	case 'p':
-		isGraphic := '!' <= b && b <= '~'
-		ok = isGraphic && !isLetter(b) && !isDigit(b)
-	case 's':
-		ok = strings.IndexByte(lua.Spaces, b) >= 0
-	case 'u':
-		ok = 'A' <= b && b <= 'Z'
-	case 'w':
-		ok = isLetter(b) || isDigit(b)
-	case 'x':
-		ok = isDigit(b) || ('a' <= b|lowerBit && b|lowerBit <= 'f')
-	case 'z':
-		ok = b == 0
-	default: // % escapes any other character
-		return b == name
-	}
-
-	isComplement := name&lowerBit == 0
-	return ok != isComplement
-}
-
-func isDigit(b byte) bool { return '0' <= b && b <= '9' }
-
-func isLetter(b byte) bool { return 'a' <= b|lowerBit && b|lowerBit <= 'z' }
-
-// byteAt returns text[i], or 0 if i is out of range.
-func byteAt(text string, i int) byte {
-	if i < 0 || i >= len(text) {
-		return 0
-	}
-	return text[i]
 }
