@@ -131,3 +131,66 @@ func (d *diagnosis) checkFailingRequests() {
 		Wait: "This finding ends a few seconds after the last failure.",
 	})
 }
+
+// A node is dominant if it carries over half of the load, and more than unevenFactor times its fair share by weight.
+// That is harmless as long as the load stays below busyRequests or busyCPU.
+const (
+	unevenFactor = 1.75
+	busyRequests = 500 // per second
+	busyCPU      = 0.5 // cores
+)
+
+// checkLoadBalance finds a node that gets most requests of the clients, or does most of the work for them.
+func (d *diagnosis) checkLoadBalance() {
+	f := Finding{
+		Code:     "uneven-load",
+		Severity: Info,
+		Runbook:  "One node has most of the load",
+		Risk:     "That node limits the throughput of the cluster, and adding nodes does not help.",
+	}
+
+	receiver, requests := d.dominantNode(func(s *Stats) float64 { return s.Requests })
+	worker, cpu := d.dominantNode(func(s *Stats) float64 { return s.CPUUsed })
+	switch {
+	case requests < busyRequests:
+		return
+	case receiver != nil:
+		f.Nodes = []partition.NodeID{receiver.ID}
+		f.Title = fmt.Sprintf("Node %s gets most of the requests.", receiver.ID)
+		f.Detail = fmt.Sprintf("Clients send it %.0f of %.0f requests per second.", receiver.Stats.Requests, requests)
+		f.ToDo = "Give the clients the addresses of all nodes, or check the load balancer."
+	case worker != nil && worker.Stats.CPUUsed >= busyCPU:
+		f.Nodes = []partition.NodeID{worker.ID}
+		f.Title = fmt.Sprintf("Node %s does most of the work.", worker.ID)
+		f.Detail = fmt.Sprintf("It uses %.1f CPU cores, and all nodes together use %.1f.", worker.Stats.CPUUsed, cpu)
+		f.ToDo = "Find the busiest partitions under Hot keys in the console. Spread their keys over more hash tags."
+	default:
+		return
+	}
+	d.add(f)
+}
+
+// dominantNode returns the node that carries most of a load, or nil, and the total load of the responding nodes.
+func (d *diagnosis) dominantNode(load func(*Stats) float64) (dominant *Node, total float64) {
+	weights := 0.0
+	for i := range d.out.Nodes {
+		if n := &d.out.Nodes[i]; n.Stats != nil {
+			total += load(n.Stats)
+			weights += float64(n.Weight)
+			if dominant == nil || load(n.Stats) > load(dominant.Stats) {
+				dominant = n
+			}
+		}
+	}
+
+	if weights == 0 { // this includes the case that no node has responded, in which dominant is nil
+		return nil, total
+	}
+
+	const half = 0.5
+	unevenShare := unevenFactor * float64(dominant.Weight) / weights
+	if load(dominant.Stats) <= total*max(half, unevenShare) {
+		return nil, total
+	}
+	return dominant, total
+}

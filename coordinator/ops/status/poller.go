@@ -38,7 +38,7 @@ type poller[T any] struct {
 	mu struct {
 		sync.Mutex
 		round   *round
-		servers map[httprelay.Server]*response[T]
+		servers map[httprelay.Server]*serverEntry[T]
 		forget  *time.Timer // drops the responses when they are too old
 	}
 }
@@ -52,10 +52,15 @@ type round struct {
 // response is the result of the last request to a server. Once the first request has ended, either value or err
 // is set.
 type response[T any] struct {
-	value         *T
-	err           error
-	at            time.Time // when the request ended
-	failingSince  time.Time // when the current series of failures began; meaningful only if err is set
+	value        *T
+	err          error
+	at           time.Time // when the request ended
+	failingSince time.Time // when the current series of failures began; meaningful only if err is set
+}
+
+// serverEntry is what a poller remembers about one server. The poller's mu guards it.
+type serverEntry[T any] struct {
+	last          response[T]
 	askedAt       time.Time // when the last request was started
 	cooldownUntil time.Time // until then, rounds skip the server if it has responded
 	isPending     bool      // a request is in progress
@@ -92,15 +97,15 @@ func (p *poller[T]) poll(
 
 	var awaited sync.WaitGroup
 	for _, s := range servers {
-		result := known[s]
-		inCooldown := result.value != nil && s.ID != alwaysPolled && now.Before(result.cooldownUntil)
-		if inCooldown || result.isPending || p.client == nil {
+		entry := known[s]
+		inCooldown := entry.last.value != nil && s.ID != alwaysPolled && now.Before(entry.cooldownUntil)
+		if inCooldown || entry.isPending || p.client == nil {
 			continue
 		}
 		if p.limiter.AllowN(now, 1) {
-			result.askedAt = now
-			result.cooldownUntil = now.Add(cooldownTime)
-			p.startRequest(s, path, result, &awaited)
+			entry.askedAt = now
+			entry.cooldownUntil = now.Add(cooldownTime)
+			p.startRequest(s, path, entry, &awaited)
 		}
 	}
 
@@ -126,12 +131,12 @@ func (p *poller[T]) startRound(now time.Time, awaited *sync.WaitGroup) *round {
 
 // entriesFor returns the entries of a new round, in which a server of the last round keeps its response. The caller
 // holds mu.
-func (p *poller[T]) entriesFor(servers []httprelay.Server) map[httprelay.Server]*response[T] {
-	entries := make(map[httprelay.Server]*response[T], len(servers))
+func (p *poller[T]) entriesFor(servers []httprelay.Server) map[httprelay.Server]*serverEntry[T] {
+	entries := make(map[httprelay.Server]*serverEntry[T], len(servers))
 	for _, s := range servers {
 		entries[s] = p.mu.servers[s]
 		if entries[s] == nil {
-			entries[s] = &response[T]{}
+			entries[s] = &serverEntry[T]{}
 		}
 	}
 	return entries
@@ -139,17 +144,17 @@ func (p *poller[T]) entriesFor(servers []httprelay.Server) map[httprelay.Server]
 
 // startRequest asks a server in the background. The round awaits the result unless the server's last request timed
 // out. The caller holds mu.
-func (p *poller[T]) startRequest(s httprelay.Server, path string, result *response[T], awaited *sync.WaitGroup) {
+func (p *poller[T]) startRequest(s httprelay.Server, path string, entry *serverEntry[T], awaited *sync.WaitGroup) {
 	ended := func() {}
-	if !errors.Is(result.err, context.DeadlineExceeded) {
+	if !errors.Is(entry.last.err, context.DeadlineExceeded) {
 		awaited.Add(1)
 		ended = awaited.Done
 	}
 
-	result.isPending = true
+	entry.isPending = true
 	started := p.workers.start(func() {
 		defer ended()
-		p.ask(s, path, result)
+		p.ask(s, path, entry)
 	})
 	if !started {
 		ended()
@@ -160,16 +165,16 @@ func (p *poller[T]) startRequest(s httprelay.Server, path string, result *respon
 func (p *poller[T]) endCooldowns() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, result := range p.mu.servers {
-		result.cooldownUntil = time.Time{}
+	for _, entry := range p.mu.servers {
+		entry.cooldownUntil = time.Time{}
 	}
 }
 
-// ask sends one request, and stores its result.
-func (p *poller[T]) ask(s httprelay.Server, path string, result *response[T]) {
+// ask sends one request, and stores its result in entry.
+func (p *poller[T]) ask(s httprelay.Server, path string, entry *serverEntry[T]) {
 	p.slots <- struct{}{} // when the workers stop, all requests fail at once, and free their slots
 	p.mu.Lock()
-	isWanted := p.mu.servers[s] == result // the entry may have been dropped during the wait for a slot
+	isWanted := p.mu.servers[s] == entry // the entry may have been dropped during the wait for a slot
 	p.mu.Unlock()
 	if !isWanted { // without this, requests to stuck servers would queue up faster than they time out
 		<-p.slots
@@ -187,11 +192,12 @@ func (p *poller[T]) ask(s httprelay.Server, path string, result *response[T]) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	result.finish(value, err)
+	entry.isPending = false
+	entry.last.update(value, err)
 }
 
-// finish stores the outcome of the pending request. The caller holds the poller's mu.
-func (r *response[T]) finish(value *T, err error) {
+// update replaces the response by the outcome of a request that has just ended.
+func (r *response[T]) update(value *T, err error) {
 	r.at = time.Now()
 	wasFailing := r.err != nil
 	if !wasFailing {
@@ -199,7 +205,6 @@ func (r *response[T]) finish(value *T, err error) {
 	}
 	r.value = value
 	r.err = err
-	r.isPending = false
 	if err != nil {
 		r.value = nil
 	}
@@ -219,7 +224,7 @@ func (p *poller[T]) forgetAfter(r *round) {
 			return
 		}
 		for s, old := range p.mu.servers {
-			p.mu.servers[s] = &response[T]{askedAt: old.askedAt} // a request in progress still writes to old
+			p.mu.servers[s] = &serverEntry[T]{askedAt: old.askedAt} // a request in progress still writes to old
 		}
 	})
 }
@@ -229,8 +234,8 @@ func (p *poller[T]) responses() map[string]response[T] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	out := make(map[string]response[T], len(p.mu.servers))
-	for s, result := range p.mu.servers {
-		out[s.ID] = *result
+	for s, entry := range p.mu.servers {
+		out[s.ID] = entry.last
 	}
 	return out
 }
@@ -252,32 +257,4 @@ func (r *round) wait(ctx context.Context, timeout time.Duration) (isDone bool) {
 	default:
 		return false
 	}
-}
-
-// workers are the goroutines of a Gatherer.
-type workers struct {
-	ctx    context.Context
-	cancel context.CancelFunc
-
-	mu      sync.Mutex // orders start and stop
-	running sync.WaitGroup
-}
-
-// start runs work on a goroutine. It returns false after stop.
-func (w *workers) start(work func()) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.ctx.Err() != nil {
-		return false
-	}
-	w.running.Go(work)
-	return true
-}
-
-// stop cancels ctx, and waits for the goroutines.
-func (w *workers) stop() {
-	w.mu.Lock()
-	w.cancel()
-	w.mu.Unlock()
-	w.running.Wait()
 }

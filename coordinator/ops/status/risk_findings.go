@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -52,6 +50,11 @@ const MachineRisk = "machine-risk"
 func (d *diagnosis) checkMachines() {
 	stopped := d.countStopped(func(n *Node) string { return n.Machine })
 	machines := slices.Sorted(maps.Keys(stopped))
+	quorumMachine, voters := d.machineOfMostCoordinators()
+	if len(machines) == 0 && quorumMachine == "" {
+		return
+	}
+
 	f := Finding{
 		Code:     MachineRisk,
 		Severity: Warning,
@@ -73,15 +76,12 @@ func (d *diagnosis) checkMachines() {
 		f.Risk = "Those partitions reject writes until the machine returns, or other nodes get copies."
 	}
 
-	if machine, ids := d.machineOfMostCoordinators(); machine != "" {
-		f.Title = sentences(f.Title, fmt.Sprintf("No coordinator can lead if machine %s fails.", machine))
-		f.Detail = sentences(f.Detail, fmt.Sprintf("Coordinators %s share machine %s.", list(ids), machine))
+	if quorumMachine != "" {
+		f.Title = sentences(f.Title, fmt.Sprintf("No coordinator can lead if machine %s fails.", quorumMachine))
+		f.Detail = sentences(f.Detail, fmt.Sprintf("Coordinators %s share machine %s.", list(voters), quorumMachine))
 		f.Risk = sentences(f.Risk, "Without a leader, no node takes over from one that fails.")
 	}
-
-	if f.Title != "" { // without a title, neither of the two risks applies
-		d.add(f)
-	}
+	d.add(f)
 }
 
 // machineOfMostCoordinators returns a machine that runs several voters and whose loss would cost the majority, or "".
@@ -136,116 +136,4 @@ func (d *diagnosis) checkZones() {
 		Wait: "If there are enough zones, moves spread the replicas: see `holdfast moves plan`.",
 		Risk: "Those partitions reject writes until the zone returns, or other nodes get copies.",
 	})
-}
-
-// A node is dominant if it carries over half of the load, and more than unevenFactor times its fair share by weight.
-// That is harmless as long as the load stays below busyRequests or busyCPU.
-const (
-	unevenFactor = 1.75
-	busyRequests = 500 // per second
-	busyCPU      = 0.5 // cores
-)
-
-// checkLoadBalance finds a node that gets most requests of the clients, or does most of the work for them.
-func (d *diagnosis) checkLoadBalance() {
-	f := Finding{
-		Code:     "uneven-load",
-		Severity: Info,
-		Runbook:  "One node has most of the load",
-		Risk:     "That node limits the throughput of the cluster, and adding nodes does not help.",
-	}
-
-	receiver, requests := d.dominantNode(func(s *Stats) float64 { return s.Requests })
-	worker, cpu := d.dominantNode(func(s *Stats) float64 { return s.CPUUsed })
-	switch {
-	case requests < busyRequests:
-		return
-	case receiver != nil:
-		f.Nodes = []partition.NodeID{receiver.ID}
-		f.Title = fmt.Sprintf("Node %s gets most of the requests.", receiver.ID)
-		f.Detail = fmt.Sprintf("Clients send it %.0f of %.0f requests per second.", receiver.Stats.Requests, requests)
-		f.ToDo = "Give the clients the addresses of all nodes, or check the load balancer."
-	case worker != nil && worker.Stats.CPUUsed >= busyCPU:
-		f.Nodes = []partition.NodeID{worker.ID}
-		f.Title = fmt.Sprintf("Node %s does most of the work.", worker.ID)
-		f.Detail = fmt.Sprintf("It uses %.1f CPU cores, and all nodes together use %.1f.", worker.Stats.CPUUsed, cpu)
-		f.ToDo = "Find the busiest partitions under Hot keys in the console. Spread their keys over more hash tags."
-	default:
-		return
-	}
-	d.add(f)
-}
-
-// dominantNode returns the node that carries most of a load, or nil, and the total load of the responding nodes.
-func (d *diagnosis) dominantNode(load func(*Stats) float64) (dominant *Node, total float64) {
-	weights := 0.0
-	for i := range d.out.Nodes {
-		if n := &d.out.Nodes[i]; n.Stats != nil {
-			total += load(n.Stats)
-			weights += float64(n.Weight)
-			if dominant == nil || load(n.Stats) > load(dominant.Stats) {
-				dominant = n
-			}
-		}
-	}
-
-	if weights == 0 { // this includes the case that no node has responded, in which dominant is nil
-		return nil, total
-	}
-
-	const half = 0.5
-	unevenShare := unevenFactor * float64(dominant.Weight) / weights
-	if load(dominant.Stats) <= total*max(half, unevenShare) {
-		return nil, total
-	}
-	return dominant, total
-}
-
-// settingValues lists servers by the name and then by the value of a setting.
-type settingValues map[string]map[string][]string
-
-func (v settingValues) add(server, name, value string) {
-	if v[name] == nil {
-		v[name] = map[string][]string{}
-	}
-	v[name][value] = append(v[name][value], server)
-}
-
-// describe returns a sentence with the values of a setting.
-func (v settingValues) describe(name string) string {
-	var parts []string
-	for _, value := range slices.Sorted(maps.Keys(v[name])) {
-		parts = append(parts, value+" at "+list(v[name][value]))
-	}
-	return fmt.Sprintf("%s is %s.", name, strings.Join(parts[:min(len(parts), maxListed)], "; "))
-}
-
-// checkEqualSettings finds the settings that differ between servers although they should not.
-func (d *diagnosis) checkEqualSettings() {
-	values := settingValues{}
-	for i := range d.out.Nodes {
-		id := string(d.out.Nodes[i].ID)
-		if r := d.nodes[id].value; r != nil {
-			for flag, value := range r.Settings {
-				values.add(id, "`--"+flag+"`", value)
-			}
-		}
-	}
-	for _, r := range reportsOf(d.coordinators) {
-		values.add(r.ID, "`--replace-after`", time.Duration(r.ReplaceAfter).String())
-	}
-
-	isUniform := func(name string) bool { return len(values[name]) == 1 }
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(values)), isUniform)
-	if len(names) > 0 {
-		d.add(Finding{
-			Code:     "settings-differ",
-			Severity: Info,
-			Runbook:  "Settings differ between servers",
-			Title:    fmt.Sprintf("The servers differ in %s.", list(names)),
-			Detail:   each(names, values.describe),
-			ToDo:     "Give all servers the same value, and restart the changed ones in turn.",
-			Risk:     "The cluster's behaviour depends on which server gets a request, or leads.",
-		})
-	}
 }

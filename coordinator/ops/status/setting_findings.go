@@ -3,7 +3,9 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -15,7 +17,6 @@ import (
 
 const (
 	wrongSettingsCode = "wrong-settings"
-	upgradeCode       = "upgrade"
 	settingsRunbook   = "Settings do not match"
 	silentRunbook     = "A server is silent over HTTP"
 	movesRunbook      = "A move is stuck"
@@ -194,56 +195,6 @@ func (d *diagnosis) checkInsecureServers() {
 	}
 }
 
-// checkUpgrade reports which processes are behind, and until when a rollback is possible.
-func (d *diagnosis) checkUpgrade() {
-	clusterVersion := d.out.Cluster.ClusterVersion
-	u := d.out.Cluster.Upgrade
-	if u == nil || d.report.FrozenMap != nil { // the recovery of a frozen map takes the cluster version from the nodes
-		return
-	}
-
-	if u.HighestClusterVersion == clusterVersion { // no upgrade is available, but "holdfast upgrade hold" is in effect
-		d.add(Finding{
-			Code:     upgradeCode,
-			Severity: Info,
-			Title:    fmt.Sprintf("The cluster version is held at %d.", clusterVersion),
-			ToDo:     "Nothing, if you finish upgrades by hand. `holdfast upgrade finish` ends the hold.",
-		})
-		return
-	}
-	d.add(d.upgradeFinding(u))
-}
-
-// upgradeFinding returns the note about an upgrade that is under way.
-func (d *diagnosis) upgradeFinding(u *mapjson.Upgrade) Finding {
-	f := Finding{
-		Code:     upgradeCode,
-		Severity: Info,
-		Title: fmt.Sprintf("An upgrade from cluster version %d to %d is under way.",
-			d.out.Cluster.ClusterVersion, u.HighestClusterVersion),
-		Detail: fmt.Sprintf("All processes know cluster version %d.", u.HighestClusterVersion),
-		ToDo:   "To raise the cluster version now: `holdfast upgrade finish`.",
-		Risk:   "Once the cluster version is raised, a rollback needs a backup.",
-	}
-	if n := len(u.Behind); n > 0 {
-		f.Detail = fmt.Sprintf("%s %s behind.", list(u.Behind), english.PluralWord(n, "is", "are"))
-		f.ToDo = fmt.Sprintf("Restart %s with the new release, one process after another. "+
-			"A process that is gone counts until it is removed.", list(u.Behind))
-	}
-
-	switch {
-	case u.Held:
-		f.Wait = "The cluster version is held, so a rollback stays possible until `holdfast upgrade finish`."
-	case u.RaiseAt.IsZero():
-		f.Wait = "A rollback stays possible until a day after the last process has the new release."
-	default:
-		f.ToDo += " To keep it: `holdfast upgrade hold`."
-		f.Wait = fmt.Sprintf("A rollback is possible until %s, for %s. Then the cluster version is raised.",
-			u.RaiseAt.Format("2006-01-02 15:04 UTC"), duration(u.RaiseAt.Sub(d.now)))
-	}
-	return f
-}
-
 // insecureServers returns the servers without TLS that other machines can reach. Only --insecure allows that. If
 // this server uses TLS, so do all others, because they could not connect to each other otherwise.
 func (d *diagnosis) insecureServers() (names []string) {
@@ -264,4 +215,53 @@ func (d *diagnosis) insecureServers() (names []string) {
 		add(string(n.ID), n.HTTPAddr, n.PeerAddr, n.Services["redis-cluster"])
 	}
 	return names
+}
+
+// settingValues lists servers by the name and then by the value of a setting.
+type settingValues map[string]map[string][]string
+
+func (v settingValues) add(server, name, value string) {
+	if v[name] == nil {
+		v[name] = map[string][]string{}
+	}
+	v[name][value] = append(v[name][value], server)
+}
+
+// describe returns a sentence with the values of a setting.
+func (v settingValues) describe(name string) string {
+	var parts []string
+	for _, value := range slices.Sorted(maps.Keys(v[name])) {
+		parts = append(parts, value+" at "+list(v[name][value]))
+	}
+	return fmt.Sprintf("%s is %s.", name, strings.Join(parts[:min(len(parts), maxListed)], "; "))
+}
+
+// checkEqualSettings finds the settings that differ between servers although they should not.
+func (d *diagnosis) checkEqualSettings() {
+	values := settingValues{}
+	for i := range d.out.Nodes {
+		id := string(d.out.Nodes[i].ID)
+		if r := d.nodes[id].value; r != nil {
+			for flag, value := range r.Settings {
+				values.add(id, "`--"+flag+"`", value)
+			}
+		}
+	}
+	for _, r := range reportsOf(d.coordinators) {
+		values.add(r.ID, "`--replace-after`", time.Duration(r.ReplaceAfter).String())
+	}
+
+	isUniform := func(name string) bool { return len(values[name]) == 1 }
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(values)), isUniform)
+	if len(names) > 0 {
+		d.add(Finding{
+			Code:     "settings-differ",
+			Severity: Info,
+			Runbook:  "Settings differ between servers",
+			Title:    fmt.Sprintf("The servers differ in %s.", list(names)),
+			Detail:   each(names, values.describe),
+			ToDo:     "Give all servers the same value, and restart the changed ones in turn.",
+			Risk:     "The cluster's behaviour depends on which server gets a request, or leads.",
+		})
+	}
 }

@@ -45,19 +45,19 @@ const (
 // it falls into on this server's wall clock, where slot n begins at Unix time n*stepSeconds. Keeping only sums bounds
 // the memory and preserves the history of dead nodes. It is safe for concurrent use.
 type trafficSums struct {
-	mu      sync.Mutex
-	origin  time.Time // the wall clock's time at which the monotonic clock was 0
-	slots   map[int64]*Counts
-	first   int64 // no known node ran before this slot
-	cursors map[partition.NodeID]trafficCursor
+	mu        sync.Mutex
+	origin    time.Time // the wall clock's time at which the monotonic clock was 0
+	slots     map[int64]*Counts
+	firstSlot int64 // no known node ran before this slot
+	cursors   map[partition.NodeID]trafficCursor
 }
 
 // trafficCursor tracks which of a node's steps the sums include.
 type trafficCursor struct {
-	run   string    // identifies the node's numbering of its steps: see NodeTraffic.Run
-	next  int64     // the first step that is not included yet
-	shift int64     // a step's slot is its number plus shift
-	at    time.Time // when the last added report arrived
+	run        string    // identifies the node's numbering of its steps: see NodeTraffic.Run
+	nextStep   int64     // the first step that is not included yet
+	shift      int64     // a step's slot is its number plus shift
+	reportedAt time.Time // when the last added report arrived
 }
 
 // query returns the parameter that makes a node omit the steps that are already included.
@@ -65,7 +65,7 @@ func (s *trafficSums) query(node partition.NodeID) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.cursors[node]
-	return fmt.Sprintf("&from=%s.%d", url.QueryEscape(c.run), c.next)
+	return fmt.Sprintf("&from=%s.%d", url.QueryEscape(c.run), c.nextStep)
 }
 
 // merge adds the steps that the sums lack, and returns the last hour. monotonic is a reading of the monotonic clock.
@@ -79,7 +79,7 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, monotonic time.
 
 	out := &Traffic{MissingNodes: missing}
 	for slot := end - TrafficSteps; slot < end; slot++ {
-		isKnown := slot >= s.first
+		isKnown := slot >= s.firstSlot
 		out.appendSlot(slot, s.slots[slot], isKnown)
 	}
 	return out
@@ -103,7 +103,7 @@ func (s *trafficSums) addReports(parts *gatheredParts, now time.Time) (end int64
 
 		// A slot that lacks a node would look like a drop in traffic, so end before it.
 		c := s.cursors[r.Node]
-		end = min(end, c.next+c.shift)
+		end = min(end, c.nextStep+c.shift)
 	}
 
 	end = max(end, current-maxLateSlots) // one late node must not hold back the whole chart
@@ -120,7 +120,7 @@ func (s *trafficSums) resetIfClockJumped(now time.Time, monotonic time.Duration)
 	if isFirstMerge || clockJumped {
 		s.origin = origin
 		s.slots = map[int64]*Counts{}
-		s.first = math.MaxInt64 // no node is known yet
+		s.firstSlot = math.MaxInt64 // no node is known yet
 		s.cursors = map[partition.NodeID]trafficCursor{}
 	}
 }
@@ -133,7 +133,7 @@ func (s *trafficSums) prune(now time.Time) {
 		return slot < current-maxLateSlots-TrafficSteps || slot > current+1
 	})
 	maps.DeleteFunc(s.cursors, func(_ partition.NodeID, c trafficCursor) bool {
-		return now.Sub(c.at) > 2*TrafficSteps*TrafficStep
+		return now.Sub(c.reportedAt) > 2*TrafficSteps*TrafficStep
 	})
 }
 
@@ -141,7 +141,7 @@ func (s *trafficSums) prune(now time.Time) {
 // holds mu.
 func (s *trafficSums) add(node partition.NodeID, report *NodeTraffic, arrivedAt, now time.Time) bool {
 	cursor, isKnown := s.cursors[node]
-	if isKnown && !arrivedAt.After(cursor.at) { // another caller has already added this report
+	if isKnown && !arrivedAt.After(cursor.reportedAt) { // another caller has already added this report
 		return true
 	}
 
@@ -149,7 +149,7 @@ func (s *trafficSums) add(node partition.NodeID, report *NodeTraffic, arrivedAt,
 		cursor = trafficCursor{run: report.Run}
 		isKnown = false
 	}
-	if report.From > cursor.next {
+	if report.From > cursor.nextStep {
 		return false
 	}
 
@@ -164,16 +164,16 @@ func (s *trafficSums) add(node partition.NodeID, report *NodeTraffic, arrivedAt,
 	}
 
 	s.addSteps(report, cursor)
-	cursor.next = max(cursor.next, report.Next)
-	cursor.at = arrivedAt
+	cursor.nextStep = max(cursor.nextStep, report.Next)
+	cursor.reportedAt = arrivedAt
 	s.cursors[node] = cursor
-	s.first = min(s.first, cursor.shift) // shift is the slot of the node's step 0
+	s.firstSlot = min(s.firstSlot, cursor.shift) // shift is the slot of the node's step 0
 	return true
 }
 
 // addSteps adds to their slots the finished steps of the last hour that the cursor has not passed. The caller holds mu.
 func (s *trafficSums) addSteps(report *NodeTraffic, cursor trafficCursor) {
-	firstNew := max(cursor.next, report.Next-TrafficSteps)
+	firstNew := max(cursor.nextStep, report.Next-TrafficSteps)
 	for i := range report.Steps {
 		step := &report.Steps[i]
 		if step.Number < firstNew || step.Number >= report.Next {
@@ -230,13 +230,16 @@ func (b *Buckets) quantile(q float64) *float64 {
 	upper := FirstLatencyBound
 	for _, count := range b[:LatencyBounds] {
 		if rank <= float64(count) {
-			lower += (upper - lower) * rank / float64(count)
-			break
+			return new(roundLatency(lower + (upper-lower)*rank/float64(count)))
 		}
 		rank -= float64(count)
 		lower = upper
 		upper *= LatencyFactor
 	}
-	microseconds := max(1, math.Round(lower*1e6))
-	return new(microseconds / 1e6)
+	return new(roundLatency(lower))
+}
+
+// roundLatency rounds seconds to whole microseconds, but not down to zero.
+func roundLatency(seconds float64) float64 {
+	return max(1, math.Round(seconds*1e6)) / 1e6
 }
