@@ -90,7 +90,7 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSent, err)
 	}
-	body := &requestBody{onRead: func() {
+	body := &bodyGuard{onRead: func() {
 		sent.Store(true)
 		stall.progress()
 	}}

@@ -41,25 +41,20 @@ func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error)
 	ctx, cancel := c.withDefaultTimeout(ctx)
 	defer cancel()
 
-	results := make([]OpResult, len(operations))
-	pending := make([]int, len(operations)) // the indices of the operations that the next round sends
-	for i := range pending {
-		pending[i] = i
-	}
-
+	b := newBatch(operations)
 	delays := newDelays(firstRetryDelay, maxRetryDelay)
-	for len(pending) > 0 {
-		if err := c.sendBatch(ctx, operations, pending, results); err != nil {
-			if len(pending) == len(operations) {
+	for len(b.pending) > 0 {
+		if err := b.sendPending(ctx, c); err != nil {
+			if len(b.pending) == len(operations) {
 				return nil, err // no operation has a final result, so the batch fails as a whole
 			}
-			markUnknown(err, operations, pending, results)
+			b.recordFailedRetry(err)
 			break
 		}
 
 		var pause time.Duration
-		pending, pause = retryableOps(pending, results)
-		if len(pending) == 0 {
+		b.pending, pause = b.retryable()
+		if len(b.pending) == 0 {
 			break
 		}
 		pause = max(pause, delays.NextBackOff())
@@ -67,26 +62,42 @@ func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error)
 			break // the pending operations keep the errors of this round
 		}
 	}
-	return results, newBatchError(results)
+	return b.results, newBatchError(b.results)
 }
 
-// markUnknown updates results after a retry has failed as a whole. If the retry's outcome is unknown, so is that of the
+// batch is the state that Client.Batch keeps between its rounds.
+type batch struct {
+	operations []Op
+	results    []OpResult // the latest result of each operation
+	pending    []int      // the indices of the operations that the next round sends
+}
+
+// newBatch returns a batch in which all operations are pending.
+func newBatch(operations []Op) batch {
+	pending := make([]int, len(operations))
+	for i := range pending {
+		pending[i] = i
+	}
+	return batch{operations: operations, results: make([]OpResult, len(operations)), pending: pending}
+}
+
+// recordFailedRetry handles a retry that has failed as a whole. If the retry's outcome is unknown, so is that of the
 // pending operations. Otherwise their earlier results remain valid.
-func markUnknown(err error, operations []Op, pending []int, results []OpResult) {
+func (b *batch) recordFailedRetry(err error) {
 	var e *Error
 	if !errors.As(err, &e) || !e.isUnknown() {
 		return
 	}
 
-	for _, i := range pending {
-		op := &operations[i]
+	for _, i := range b.pending {
+		op := &b.operations[i]
 		opErr := *e
 		opErr.Operation = op.name
 		opErr.Key = op.key
 		if !op.isWrite() {
 			opErr.Kind = ErrUnavailable // only a write can have an unknown outcome
 		}
-		results[i] = OpResult{Err: &opErr}
+		b.results[i] = OpResult{Err: &opErr}
 	}
 }
 
@@ -115,12 +126,11 @@ func isReadResult(err error) bool {
 	return errors.Is(e.Kind, ErrNotFound) || errors.Is(e.Kind, ErrNotModified)
 }
 
-// retryableOps returns the operations that were not applied and may succeed later, and how long to wait at
-// least.
-func retryableOps(pending []int, results []OpResult) (again []int, pause time.Duration) {
-	for _, i := range pending {
+// retryable returns the pending operations that were not applied and may succeed later, and how long to wait at least.
+func (b *batch) retryable() (again []int, pause time.Duration) {
+	for _, i := range b.pending {
 		var e *Error
-		if !errors.As(results[i].Err, &e) || !e.retryable || e.isUnknown() {
+		if !errors.As(b.results[i].Err, &e) || !e.retryable || e.isUnknown() {
 			continue
 		}
 		again = append(again, i)
@@ -137,12 +147,11 @@ type batchRequest struct {
 	Operations []map[string]any `json:"operations"`
 }
 
-// sendBatch runs the operations whose indices are in pending, and stores their results at the same indices of results.
-// If it fails, it leaves results unchanged.
-func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, results []OpResult) error {
-	running := make([]Op, len(pending))
-	for n, i := range pending {
-		running[n] = operations[i]
+// sendPending runs the pending operations, and stores their results. If it fails, it leaves the results unchanged.
+func (b *batch) sendPending(ctx context.Context, c *Client) error {
+	running := make([]Op, len(b.pending))
+	for n, i := range b.pending {
+		running[n] = b.operations[i]
 	}
 	objects, writes := jsonOf(running)
 	body, err := json.Marshal(batchRequest{Operations: objects})
@@ -157,17 +166,17 @@ func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, 
 	if err != nil {
 		return err
 	}
-	if len(response.Results) != len(pending) {
+	if len(response.Results) != len(running) {
 		return &Error{
 			Operation: op.name,
 			Status:    http.StatusOK,
 			Kind:      op.kindWithoutResponse(),
-			Detail:    fmt.Sprintf("the response has %d results, want %d", len(response.Results), len(pending)),
+			Detail:    fmt.Sprintf("the response has %d results, want %d", len(response.Results), len(running)),
 		}
 	}
 
-	for n, i := range pending {
-		results[i] = running[n].batchResult(&response.Results[n])
+	for n, i := range b.pending {
+		b.results[i] = running[n].batchResult(&response.Results[n])
 	}
 	return nil
 }

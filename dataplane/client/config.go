@@ -90,10 +90,14 @@ func (c Config) normalize() (Config, error) {
 
 	c.Servers = servers
 	c.Header = header
+	return c.withDefaults(), errors.Join(errs...)
+}
+
+func (c Config) withDefaults() Config {
 	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
 	c.MaxWatches = cmp.Or(c.MaxWatches, defaultMaxWatches)
 	c.MaxIdleConnsPerServer = cmp.Or(c.MaxIdleConnsPerServer, defaultMaxIdleConns)
-	return c, errors.Join(errs...)
+	return c
 }
 
 // checkFields returns an error for each field that is missing, out of range or in conflict with another.

@@ -49,9 +49,9 @@ type directRouter struct {
 	cancel    context.CancelFunc
 	refreshes sync.WaitGroup
 
-	mu          sync.Mutex
-	refreshing  chan struct{} // closed when the running refresh ends; nil while none runs
-	lastRefresh time.Time     // when the last refresh began
+	mu               sync.Mutex    // guards the fields below
+	refreshing       chan struct{} // closed when the running refresh ends; nil while none runs
+	refreshStartedAt time.Time     // when the last refresh began
 }
 
 func newDirectRouter(c *Client, scheme string) *directRouter {
@@ -138,13 +138,13 @@ func (d *directRouter) refresh() <-chan struct{} {
 	}
 
 	done := make(chan struct{})
-	if d.ctx.Err() != nil || time.Since(d.lastRefresh) < minRefreshInterval {
+	if d.ctx.Err() != nil || time.Since(d.refreshStartedAt) < minRefreshInterval {
 		close(done)
 		return done
 	}
 
 	d.refreshing = done
-	d.lastRefresh = time.Now()
+	d.refreshStartedAt = time.Now()
 	d.refreshes.Go(func() {
 		d.updateTable()
 

@@ -153,7 +153,7 @@ func (op *operation) serverTimeout(ctx context.Context) time.Duration {
 }
 
 // fillRequest sets the request's header and body.
-func (op *operation) fillRequest(req *http.Request, common http.Header, body *requestBody) {
+func (op *operation) fillRequest(req *http.Request, common http.Header, guard *bodyGuard) {
 	maps.Copy(req.Header, common)
 	maps.Copy(req.Header, op.header)
 	if key, ok := op.header[idempotencyHeader]; ok {
@@ -175,7 +175,7 @@ func (op *operation) fillRequest(req *http.Request, common http.Header, body *re
 	}
 	req.ContentLength = int64(len(op.body))
 	req.GetBody = func() (io.ReadCloser, error) {
-		return io.NopCloser(&bodyReader{requestBody: body, rest: op.body}), nil
+		return io.NopCloser(&bodyReader{guard: guard, rest: op.body}), nil
 	}
 	req.Body, _ = req.GetBody() // the function above never fails
 }
@@ -183,9 +183,9 @@ func (op *operation) fillRequest(req *http.Request, common http.Header, body *re
 // errAttemptEnded ends the sending of a body whose attempt has ended.
 var errAttemptEnded = errors.New("the attempt has ended")
 
-// requestBody guards the body of one attempt. A transport may try to read the body after the attempt has ended, for
+// bodyGuard guards the body of one attempt. A transport may try to read the body after the attempt has ended, for
 // example if the server rejected the request early. Such reads must fail, because the caller may be changing the value.
-type requestBody struct {
+type bodyGuard struct {
 	onRead func() // bodyReader.Read calls onRead whenever it returns bytes
 
 	mu    sync.Mutex
@@ -193,25 +193,25 @@ type requestBody struct {
 }
 
 // end waits for a read in progress, and makes all later reads fail.
-func (b *requestBody) end() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.ended = true
+func (g *bodyGuard) end() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.ended = true
 }
 
 // bodyReader reads a body from its beginning. It has no WriteTo method, which would read everything in
 // one call.
 type bodyReader struct {
-	*requestBody
-	rest []byte
+	guard *bodyGuard
+	rest  []byte
 }
 
 // Read implements io.Reader.
 func (r *bodyReader) Read(b []byte) (int, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.guard.mu.Lock()
+	defer r.guard.mu.Unlock()
 	switch {
-	case r.ended:
+	case r.guard.ended:
 		return 0, errAttemptEnded
 	case len(r.rest) == 0:
 		return 0, io.EOF
@@ -219,6 +219,6 @@ func (r *bodyReader) Read(b []byte) (int, error) {
 
 	n := copy(b[:min(len(b), maxProgressStep)], r.rest)
 	r.rest = r.rest[n:]
-	r.onRead()
+	r.guard.onRead()
 	return n, nil
 }

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -146,42 +145,6 @@ func parseRetryAfter(h http.Header) time.Duration {
 		return 0
 	}
 	return time.Duration(seconds) * time.Second
-}
-
-// Route lists the nodes that took part in a request.
-type Route struct {
-	ReceivedBy string   // the node that received the request
-	ServedBy   string   // the node that served the request
-	Role       string   // the role of ServedBy: "primary", "replica", or "driver" of a cross-partition transaction
-	StoredBy   []string // the other nodes that stored a write
-	Primaries  string   // the nodes that a driver called, as in "n2 (partition-3), n1 (partition-9)"
-}
-
-// ParseRoute parses i.Route. It returns false if the request had no Explain option. Then only
-// ReceivedBy is set.
-func (i ResponseInfo) ParseRoute() (Route, bool) {
-	r := Route{ReceivedBy: i.Node}
-	if i.Route == "" {
-		return r, false
-	}
-
-	// The hop with a role in parentheses served the request. The hop after it lists the nodes that it called.
-	for n, hop := range strings.Split(i.Route, " > ") {
-		name, role, hasRole := strings.Cut(strings.TrimSuffix(hop, ")"), " (")
-		if n == 0 {
-			r.ReceivedBy = name
-		}
-		switch {
-		case r.Role == "driver": // this case comes first, because the list of primaries contains parentheses too
-			r.Primaries = hop
-		case hasRole:
-			r.ServedBy = name
-			r.Role = role
-		case r.ServedBy != "":
-			r.StoredBy = strings.Split(hop, ", ")
-		}
-	}
-	return r, true
 }
 
 // doJSON makes a request and decodes the response.

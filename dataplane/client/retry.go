@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"math/rand/v2"
-	"net/http"
 	"slices"
 	"time"
 
@@ -14,14 +11,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
-
-// retryWindow is how long a write may be retried after its first attempt with an unknown outcome. The servers remember
-// its Idempotency-Key for 10 minutes. If their clocks run 10 % fast and the client's runs 10 % slow, the client
-// measures only 8.2 minutes. The window is shorter still, to allow for requests that the network delays.
-const retryWindow = 6 * time.Minute
-
-// These are the first and the longest delay between two attempts.
-const firstRetryDelay, maxRetryDelay = 10 * time.Millisecond, 500 * time.Millisecond
 
 var (
 	errIdempotencyKeyExpired = errors.New("not retried, because the servers may have forgotten the Idempotency-Key")
@@ -56,6 +45,19 @@ func (c *Client) do(ctx context.Context, op *operation) (*response, error) {
 	return c.newRetrier(ctx, op).run(ctx)
 }
 
+// newRetrier prepares the attempts at op. With direct routing, it may wait for the partition map.
+func (c *Client) newRetrier(ctx context.Context, op *operation) *retrier {
+	r := &retrier{
+		client:    c,
+		op:        op,
+		startedAt: time.Now(),
+		delays:    newDelays(firstRetryDelay, maxRetryDelay),
+		unknown:   op.earlier,
+	}
+	r.servers, r.target = c.chooseServers(ctx, op)
+	return r
+}
+
 // run makes attempts until one succeeds, or until the operation must not be retried. ErrNotFound and ErrNotModified
 // come with their response.
 func (r *retrier) run(ctx context.Context) (*response, error) {
@@ -68,19 +70,6 @@ func (r *retrier) run(ctx context.Context) (*response, error) {
 			return resp, err
 		}
 	}
-}
-
-// newRetrier prepares the attempts at op. With direct routing, it may wait for the partition map.
-func (c *Client) newRetrier(ctx context.Context, op *operation) *retrier {
-	r := &retrier{
-		client:    c,
-		op:        op,
-		startedAt: time.Now(),
-		delays:    newDelays(firstRetryDelay, maxRetryDelay),
-		unknown:   op.earlier,
-	}
-	r.servers, r.target = c.chooseServers(ctx, op)
-	return r
 }
 
 // restart prepares the next poll of a Wait, after run has returned. The poll stays with the server that responded
@@ -96,18 +85,6 @@ func (r *retrier) restart(ctx context.Context) {
 	r.lastErr = nil
 	r.startedAt = time.Now()
 	r.delays.Reset()
-}
-
-// newDelays returns delays that double from first to longest. Each has up to 50 % of jitter.
-func newDelays(first, longest time.Duration) *backoff.ExponentialBackOff {
-	delays := &backoff.ExponentialBackOff{
-		InitialInterval:     first,
-		RandomizationFactor: 0.5,
-		Multiplier:          2,
-		MaxInterval:         longest,
-	}
-	delays.Reset()
-	return delays
 }
 
 // try makes the next attempt. Its error takes earlier attempts into account.
@@ -183,8 +160,8 @@ func (r *retrier) tryWithinWindow(ctx context.Context, at *attempt) (*response, 
 	return r.client.tryOnce(ctx, at)
 }
 
-// prepareRetry waits until the next attempt is due. If the operation must not be retried, it returns
-// the final error instead.
+// prepareRetry decides whether the operation is retried after e. If so, it waits until the next attempt is due.
+// Otherwise it returns the final error.
 func (r *retrier) prepareRetry(ctx context.Context, e *Error) error {
 	triedAll := r.attempts >= len(r.servers)
 	mayApplyTwice := r.op.lacksIdempotency && r.unknown.exists()
@@ -201,93 +178,23 @@ func (r *retrier) prepareRetry(ctx context.Context, e *Error) error {
 	if triedAll { // back off only when no untried server is left
 		pause = max(pause, r.delays.NextBackOff())
 	}
-	if err := r.wait(ctx, pause); err != nil {
-		return e.withStopReason(err)
-	}
-	return nil
-}
 
-// wait pauses before the next attempt, or returns the reason why there cannot be one.
-func (r *retrier) wait(ctx context.Context, pause time.Duration) error {
-	if r.unknown.retryTimeLeft() <= pause {
-		return errIdempotencyKeyExpired
-	}
-
-	// A write that the deadline cuts short has an unknown outcome, so it is better to report what is known now.
-	deadline, _ := ctx.Deadline()
-	if r.op.write && time.Until(deadline) < pause+responseGrace {
-		return errNoTimeLeft
-	}
-
-	if pause == 0 {
+	switch {
+	case r.unknown.retryTimeLeft() <= pause:
+		return e.withStopReason(errIdempotencyKeyExpired)
+	case r.op.write && !hasTimeToWrite(ctx, pause, responseGrace):
+		return e.withStopReason(errNoTimeLeft)
+	case pause == 0:
 		return nil
 	}
+
 	if !wait.Sleep(ctx, pause) {
-		return contextError(ctx)
+		return e.withStopReason(contextError(ctx))
 	}
 	if r.unknown.retryTimeLeft() <= 0 { // the pause took longer than planned, as when the machine is suspended
-		return errIdempotencyKeyExpired
+		return e.withStopReason(errIdempotencyKeyExpired)
 	}
 	return nil
-}
-
-// pauseBeforeWrite waits before the next round of a Batch or an Update. It returns an error if less than grace would
-// remain for the round, because a round that the deadline cuts short has an unknown outcome.
-func pauseBeforeWrite(ctx context.Context, pause, grace time.Duration) error {
-	if deadline, _ := ctx.Deadline(); time.Until(deadline) < pause+grace {
-		return errNoTimeLeft
-	}
-	if !wait.Sleep(ctx, pause) {
-		return contextError(ctx)
-	}
-	return nil
-}
-
-// unknownAttempt remembers the first attempt at a write whose outcome is unknown. The zero value means that there
-// has been no such attempt.
-type unknownAttempt struct {
-	err   *Error
-	since time.Time // when the attempt began, which is when retryWindow starts
-}
-
-// exists reports whether any attempt has had an unknown outcome.
-func (a *unknownAttempt) exists() bool { return a.err != nil }
-
-// record remembers a failed attempt if it is the first one with an unknown outcome.
-func (a *unknownAttempt) record(e *Error, startedAt time.Time) {
-	if e.isUnknown() && !a.exists() {
-		a.err = e
-		a.since = startedAt
-	}
-}
-
-// combine returns the error of the whole write after a failed attempt. Once the outcome of any attempt
-// is unknown, so is that of the write.
-func (a *unknownAttempt) combine(e *Error) *Error {
-	if e.isUnknown() || !a.exists() {
-		return e
-	}
-
-	unknown := *e
-	unknown.Kind = ErrOutcomeUnknown
-	unknown.Cause = a.err
-	return &unknown
-}
-
-// retryTimeLeft returns how long the write may still be retried. There is no limit while no attempt can have been
-// applied.
-func (a *unknownAttempt) retryTimeLeft() time.Duration {
-	if !a.exists() {
-		return math.MaxInt64
-	}
-	return retryWindow - elapsed(a.since)
-}
-
-// elapsed returns the time since a moment. It uses the monotonic clock or the wall clock, whichever advanced
-// more: the monotonic one may stop while the machine is suspended.
-func elapsed(since time.Time) time.Duration {
-	now := time.Now()
-	return max(now.Sub(since), now.Round(0).Sub(since.Round(0))) // Round(0) selects the wall clock
 }
 
 // contextError returns why the context is done: its error, and the cause that the caller set.
@@ -298,21 +205,6 @@ func contextError(ctx context.Context) error {
 		return err
 	}
 	return fmt.Errorf("%w: %w", err, cause)
-}
-
-// retryDelay returns how long to wait because of the server's Retry-After. The client
-// also waits before it tries another server: if the partition's replicas are overloaded or full,
-// every server gives the same response. The jitter keeps clients from retrying all at once.
-func retryDelay(e *Error) time.Duration {
-	switch e.Status {
-	case http.StatusConflict:
-		return e.RetryAfter / 10 // another attempt at the same write is in progress, and should end soon
-	case http.StatusTooManyRequests, http.StatusInsufficientStorage:
-		maxJitter := e.RetryAfter / 4
-		return e.RetryAfter + rand.N(maxJitter+1) // rand.N panics for 0
-	default:
-		return 0
-	}
 }
 
 // moreInformative chooses between the errors of the last two attempts. If the deadline cut the last attempt short,

@@ -90,7 +90,7 @@ func (s *stream) request(c *Client, at *attempt) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	at.op.fillRequest(req, c.header, &requestBody{onRead: func() {}})
+	at.op.fillRequest(req, c.header, &bodyGuard{onRead: func() {}})
 
 	resp, err := c.http.do(req)
 	if err != nil {
