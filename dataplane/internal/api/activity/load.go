@@ -13,10 +13,8 @@ import (
 )
 
 const (
-	// The recorder divides time into intervals of status.TrafficStep, which are called steps.
-	//
-	// A key is hot if it receives hotRate operations per second during a step, and hotShare of all operations. It
-	// stays hot down to half of both, so that a key near the thresholds does not cause an event in every step.
+	// A key is hot if it receives hotRate operations per second during a step of the Recorder, and hotShare of all
+	// operations. It stays hot down to half of both, so that a key near the thresholds does not keep causing events.
 	hotRate  = 200
 	hotShare = 0.25
 	// loneHotRate replaces hotRate for a key used by a single connection that is not known to pipeline its requests.
@@ -24,8 +22,6 @@ const (
 	loneHotRate = 5000
 	// keptKeys is the number of top keys in a step or a report, once by requests and once by bytes.
 	keptKeys = 32
-	// minSamples is how many samples an estimate requires. A single sample out of many requests may be mere chance.
-	minSamples = 3
 	// maxClusterRates roughly limits the total number of partition rates in the reports of all nodes.
 	maxClusterRates = 1 << 18
 )

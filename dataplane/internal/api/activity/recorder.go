@@ -48,13 +48,14 @@ type Recorder struct {
 	failures   failureSeries
 	hot        atomic.Pointer[status.HotPartition]
 
-	mu        sync.Mutex
-	current   int64         // the number of the step in progress
-	stepStart reading       // the reading at the start of that step
-	baselines [2]reading    // Rates measures from the first reading, which the second one will replace
-	hour      []status.Step // the finished steps with requests
-	earlier   []status.Step // the steps of earlier processes; the step of a restart appears once per process
-	recent    []recentStep  // the finished steps of the last minute
+	mu           sync.Mutex    // guards the fields below
+	current      int64         // the number of the step in progress
+	stepStart    reading       // the reading at the start of that step
+	baseline     reading       // Rates measures from this reading
+	nextBaseline reading       // replaces baseline once it is rateWindow old
+	hour         []status.Step // this process's finished steps of the last hour, except those without requests
+	earlier      []status.Step // the steps of earlier processes; the step of a restart appears once per process
+	recent       []recentStep  // the finished steps of the last minute
 }
 
 // reading is a snapshot of the totals at one time of the monotonic clock.
@@ -88,7 +89,8 @@ func NewRecorder(c Config) *Recorder {
 	r.origin = r.startedMono - intoStep
 	r.resume(c.Saved)
 	r.stepStart = r.read(r.startedMono)
-	r.baselines = [2]reading{r.stepStart, r.stepStart}
+	r.baseline = r.stepStart
+	r.nextBaseline = r.stepStart
 	return r
 }
 
@@ -162,11 +164,12 @@ func (r *Recorder) stepUntil(totals status.Counts) status.Step {
 	return status.Step{Number: r.current, Counts: totals}
 }
 
-// updateBaselines drops the older baseline and appends now, provided that the newer baseline is at least rateWindow
-// old. With two baselines, Rates can measure over a whole window even right after an update. The caller holds mu.
+// updateBaselines moves both baselines forward, provided that the newer one is at least rateWindow old. With two
+// baselines, Rates can measure over a whole window even right after an update. The caller holds mu.
 func (r *Recorder) updateBaselines(now reading) {
-	if now.at-r.baselines[1].at >= rateWindow {
-		r.baselines = [2]reading{r.baselines[1], now}
+	if now.at-r.nextBaseline.at >= rateWindow {
+		r.baseline = r.nextBaseline
+		r.nextBaseline = now
 	}
 }
 
@@ -180,7 +183,7 @@ func (r *Recorder) Rates() (requests, cores float64) {
 	now := r.read(at)
 	r.updateBaselines(now)
 
-	since := &r.baselines[0]
+	since := &r.baseline
 	seconds := max(rateWindow, at-since.at).Seconds()
 	requests = float64(now.Requests()-since.Requests()) / seconds
 	cores = (now.cpu - since.cpu).Seconds() / seconds

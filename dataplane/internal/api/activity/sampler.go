@@ -18,6 +18,8 @@ const (
 	bytesPerChance = 4 << 10
 	// summarySize is how many keys a summary counts. Any key with more than 1/summarySize of the weight is included.
 	summarySize = 128
+	// minSamples is how many samples an estimate requires. A single sample out of many requests may be mere chance.
+	minSamples = 3
 )
 
 // sampler finds the keys with the most requests and the most bytes in the Recorder's current step. A sample that is
@@ -26,8 +28,8 @@ const (
 type sampler struct {
 	level atomic.Uint32 // one of 2^level operations is a sample
 
-	mu                  sync.Mutex
-	samples             int
+	mu                  sync.Mutex // guards the fields below, and is held to change level
+	samples             int        // the number of samples in this step
 	byRequests, byBytes summary
 }
 
@@ -175,8 +177,8 @@ func (s *summary) top(size func(*amount) float64) (top []keyCount) {
 // clients detects whether several clients use a key, either from two hosts or alternately on two connections. A new
 // port alone proves nothing, because a client may open a connection for each request.
 type clients struct {
-	last, before string // the last two different addresses
-	areSeveral   bool
+	last, previous string // the last two different addresses
+	areSeveral     bool
 }
 
 func (c *clients) add(addr string) {
@@ -184,10 +186,10 @@ func (c *clients) add(addr string) {
 		return
 	}
 	if c.last != "" {
-		alternates := addr == c.before
+		alternates := addr == c.previous
 		c.areSeveral = alternates || hostOf(addr) != hostOf(c.last)
 	}
-	c.before = c.last
+	c.previous = c.last
 	c.last = addr
 }
 

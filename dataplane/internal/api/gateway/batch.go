@@ -32,15 +32,18 @@ const (
 // them, and later rounds repeat the reads whose values were larger than the memory reserved for them.
 type batchRequest struct {
 	exchange
-	operations    []replica.Operation
-	conditions    []replica.Condition // the conditions of reads: replicas ignore them, so the gateway applies them
-	results       []batchResult
-	pending       []int  // the indices of the operations that still lack a result
-	partitions    int    // the number of partitions in the cluster
-	restore       string // the ID of the restore that sends the batch, or ""
-	readCount     int    // the number of reads that have passed checkOperation
-	largeBytes    int    // the size of the response's values above firstReadSize
-	isOutOfMemory bool   // a reservation has failed, so the batch does not wait for memory again
+	operations []replica.Operation
+	conditions []replica.Condition // the conditions of reads: replicas ignore them, so the gateway applies them
+	results    []batchResult
+	pending    []int // the indices of the operations that the next round runs
+
+	partitionCount int    // the number of partitions in the cluster
+	restoreID      string // the restore that sends the batch, or ""
+
+	// These fields track the memory of the response.
+	readCount     int  // the number of reads that have passed checkOperation
+	largeBytes    int  // the size of the response's values above firstReadSize
+	isOutOfMemory bool // a reservation has failed, so the batch does not wait for memory again
 }
 
 // batch serves POST /v1/batch.
@@ -158,8 +161,8 @@ func (req *batchRequest) prepare() *problem {
 		return p
 	}
 
-	req.partitions = len(m.Partitions)
-	req.restore = req.r.Header.Get(headerRestore)
+	req.partitionCount = len(m.Partitions)
+	req.restoreID = req.r.Header.Get(headerRestore)
 	deadline := req.newDeadline(req.gateway.backend.Now())
 	session := req.session()
 
@@ -199,7 +202,7 @@ func (req *batchRequest) checkOperation(s *httpaccess.Session, op *replica.Opera
 	if p := denied(s.CheckKey(verbs, string(op.Key))); p != nil {
 		return p
 	}
-	if op.Action == replica.Remember && req.restore == "" {
+	if op.Action == replica.Remember && req.restoreID == "" {
 		return badOperation.with("only a restore may send the op remember. Nothing was applied")
 	}
 	if int64(len(op.Value)) > req.gateway.limits.MaxValueBytes {
@@ -234,7 +237,7 @@ func (req *batchRequest) run() {
 func (req *batchRequest) runRound(indices []int) {
 	f := req.gateway.requests.AcquireForwarder(req.handOverBody())
 	defer f.Finish()
-	f.Restore = req.restore
+	f.Restore = req.restoreID
 
 	// Serve reads locally where possible. Recording the result for a large value may wait for memory, so those
 	// results are recorded last, when they cannot delay the writes.
@@ -305,7 +308,7 @@ func (req *batchRequest) recordResult(i int, d *routing.Decision) {
 	condition := &req.conditions[i]
 	isOmitted := d.Verdict == routing.Responded && d.Response.OmittedSize != 0
 	if isOmitted && readStatus(condition, etagOf(&d.Response)) == http.StatusOK {
-		req.readAgain(i, d.Response.OmittedSize)
+		req.scheduleReread(i, d.Response.OmittedSize)
 		return
 	}
 
@@ -321,16 +324,16 @@ func (req *batchRequest) recordResult(i int, d *routing.Decision) {
 	}
 	activity.Count(req.gateway.requests.Activity, op.Key, activity.Operation{
 		Partition:  op.Partition,
-		Partitions: req.partitions,
+		Partitions: req.partitionCount,
 		IsRead:     isRead,
 		ValueBytes: size,
 		From:       req.r.RemoteAddr,
 	})
 }
 
-// readAgain reserves memory for a value of the given size and adds operation i to the next round. The operation
+// scheduleReread reserves memory for a value of the given size and adds operation i to the next round. The operation
 // fails if there is no room for the value.
-func (req *batchRequest) readAgain(i, size int) {
+func (req *batchRequest) scheduleReread(i, size int) {
 	op := &req.operations[i]
 	before := req.largeBytes
 	req.largeBytes += size

@@ -31,9 +31,9 @@ func (k *jsonKey) bytes() (key []byte, err error) {
 	case k.Key != nil && k.KeyBase64 != nil:
 		return nil, errors.New("it has both key and key_base64; send one")
 	case len(key) == 0:
-		return nil, errors.New("it has no key; add one of 1 to 1024 bytes")
+		return nil, fmt.Errorf("it has no key; add one of 1 to %d bytes", request.MaxKeySize)
 	case len(key) > request.MaxKeySize:
-		return nil, errors.New("its key is too long; use 1 to 1024 bytes")
+		return nil, fmt.Errorf("its key is too long; use 1 to %d bytes", request.MaxKeySize)
 	}
 	return key, nil
 }

@@ -82,8 +82,8 @@ func (req *readRequest) count(resp *replica.Response) {
 	activity.Count(req.gateway.requests.Activity, req.key, req.operation(isRead, size))
 }
 
-// fetch reads the key from a replica. A large value takes two reads: the first returns only the size, and the second
-// returns the value once memory has been reserved for it.
+// fetch reads the key from a replica into resp. A large value takes two reads: the first returns only the size, and the
+// second returns the value once memory has been reserved for it.
 func (req *readRequest) fetch(resp *replica.Response) *problem {
 	f := req.gateway.requests.AcquireForwarder(request.NoBody)
 	defer f.Finish()
@@ -116,7 +116,7 @@ func (req *readRequest) fetch(resp *replica.Response) *problem {
 	}
 }
 
-// fetchOnce asks this node's replica. If that replica cannot respond at once, fetchOnce asks the primary.
+// fetchOnce overwrites resp with the response of this node's replica or, if that cannot respond at once, the primary's.
 func (req *readRequest) fetchOnce(f *request.Forwarder, resp *replica.Response) *problem {
 	op := &f.Operations[0].Op
 	isLocal := false
