@@ -35,7 +35,7 @@ func Decode(t Type, data []byte) (*Collection, error) {
 	}
 
 	const spareElements = 4 // most commands add fewer elements than this
-	c := &Collection{typ: t, decoded: data, elements: make([]element, 0, mostElements(t, data)+spareElements)}
+	c := &Collection{typ: t, decoded: data, elements: make([]element, 0, maxElementCount(t, data)+spareElements)}
 	if !utf8.Valid(data) || !c.parse() {
 		return nil, &MalformedError{t}
 	}
@@ -74,15 +74,15 @@ func DecodedSize(t Type, data []byte) int {
 	if len(data) > MaxBytes {
 		return 0 // Decode rejects the value before it allocates
 	}
-	n := mostElements(t, data)
+	n := maxElementCount(t, data)
 	if t == List {
 		return n * elementBytes
 	}
 	return n*elementBytes + indexSlots(n)*slotBytes
 }
 
-// mostElements returns an upper bound for the number of elements. Quotes and commas in strings inflate it.
-func mostElements(t Type, data []byte) int {
+// maxElementCount returns an upper bound for the number of elements. Quotes and commas in strings inflate it.
+func maxElementCount(t Type, data []byte) int {
 	byQuotes := bytes.Count(data, []byte{'"'}) / 2
 	if t.isObject() {
 		byQuotes /= 2 // each element has two strings: a name, and a value or a score
@@ -94,7 +94,7 @@ func mostElements(t Type, data []byte) int {
 // parse validates and splits the JSON in one pass. It reports whether the JSON is valid.
 func (c *Collection) parse() bool {
 	data := c.decoded
-	i, ok := skip(data, 0, types[c.typ].open)
+	i, ok := skipDelimiter(data, 0, types[c.typ].open)
 	if !ok {
 		return false
 	}
@@ -103,9 +103,9 @@ func (c *Collection) parse() bool {
 		if i, ok = c.parseElement(i); !ok {
 			return false
 		}
-		i, hasMore = skip(data, i, ',')
+		i, hasMore = skipDelimiter(data, i, ',')
 	}
-	i, ok = skip(data, i, types[c.typ].close)
+	i, ok = skipDelimiter(data, i, types[c.typ].close)
 	return ok && i == len(data)
 }
 
@@ -124,7 +124,7 @@ func (c *Collection) parseElement(start int) (end int, ok bool) {
 	}
 
 	if c.typ.isObject() {
-		valueStart, ok := skip(data, end, ':')
+		valueStart, ok := skipDelimiter(data, end, ':')
 		if !ok {
 			return 0, false
 		}
@@ -153,8 +153,8 @@ func parseQuotedScore(quoted []byte, hasEscapes bool) (score float64, ok bool) {
 	return ParseScore(quoted[1 : len(quoted)-1])
 }
 
-// skip returns the offset after a delimiter and the whitespace around it, and whether the delimiter is there.
-func skip(data []byte, i int, delimiter byte) (next int, ok bool) {
+// skipDelimiter returns the offset after a delimiter and the whitespace around it, and whether the delimiter is there.
+func skipDelimiter(data []byte, i int, delimiter byte) (next int, ok bool) {
 	for ; i < len(data); i++ {
 		switch c := data[i]; {
 		case c == delimiter && !ok:

@@ -71,12 +71,14 @@ type write struct {
 
 // Importer collects records, and writes each batch in a goroutine of its own. One goroutine calls its methods.
 type Importer struct {
-	client    *client.Client
-	slots     chan struct{} // a semaphore for the running batches
-	running   sync.WaitGroup
-	pending   sync.Map // the keys that were added, and whose batch has not ended
-	next      []write  // the batch that is being collected
-	nextBytes int      // the size of the keys and values in next
+	client      *client.Client
+	slots       chan struct{} // a semaphore for the running batches
+	running     sync.WaitGroup
+	pendingKeys sync.Map // the keys that were added, and whose batch has not ended
+
+	// Only the goroutine that calls the methods uses these fields.
+	collected      []write // the next batch
+	collectedBytes int     // the size of its keys and values
 }
 
 // New returns an Importer. The caller must call Wait at the end.
@@ -88,37 +90,37 @@ func New(c *client.Client) *Importer {
 // ErrExpired or an error of the client.
 func (i *Importer) Add(ctx context.Context, r Record, done func(error)) {
 	// Concurrent batches may be applied in any order, so an earlier record of the same key must be written first.
-	if _, isPending := i.pending.Load(r.Key); isPending {
+	if _, isPending := i.pendingKeys.Load(r.Key); isPending {
 		i.Wait(ctx)
 	}
-	i.pending.Store(r.Key, nil)
+	i.pendingKeys.Store(r.Key, nil)
 
 	size := len(r.Key) + len(r.Value)
-	if len(i.next) == BatchRecords || i.nextBytes+size > batchBytes {
+	if len(i.collected) == BatchRecords || i.collectedBytes+size > batchBytes {
 		i.Flush(ctx)
 	}
-	i.next = append(i.next, write{r, done})
-	i.nextBytes += size
+	i.collected = append(i.collected, write{r, done})
+	i.collectedBytes += size
 }
 
 // Flush starts to write the collected records. It blocks while the maximum number of batches is running.
 func (i *Importer) Flush(ctx context.Context) {
-	batch := i.next
-	i.next = nil
-	i.nextBytes = 0
+	batch := i.collected
+	i.collected = nil
+	i.collectedBytes = 0
 
 	i.slots <- struct{}{}
 	i.running.Go(func() {
 		const firstAttempt = 1
 		i.send(ctx, batch, firstAttempt)
 		for _, w := range batch {
-			i.pending.Delete(w.Key)
+			i.pendingKeys.Delete(w.Key)
 		}
 		<-i.slots
 	})
 }
 
-// Wait returns when all records have a result.
+// Wait flushes the collected records, and returns when all records have a result.
 func (i *Importer) Wait(ctx context.Context) {
 	i.Flush(ctx)
 	i.running.Wait()

@@ -8,7 +8,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/importer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/partition/database"
 )
 
 // Key is a key of the source. Either Record or Err is set.
@@ -91,9 +90,9 @@ func (k *kind) hasPairs() bool {
 	return *k.collection == collection.Hash || *k.collection == collection.SortedSet
 }
 
-// read returns the command that reads a value. Because the ranges of Redis include their end, it asks for one element
-// more than the limit, so that a truncated value can never pass for one that fits.
-func (k *kind) read(name string) command {
+// commandToRead returns the command that reads a value. Because the ranges of Redis include their end, it asks for
+// one element more than the limit, so that a truncated value can never pass for one that fits.
+func (k *kind) commandToRead(name string) command {
 	if !k.hasRange {
 		return command{k.readCommand, name}
 	}
@@ -129,54 +128,6 @@ func checkTTL(milliseconds int64) UnfitError {
 		return "the TTL is above ten years"
 	}
 	return mayFit
-}
-
-// checkName rejects a key that is unfit because of its database, name or type.
-func (c *candidate) checkName(version partition.ClusterVersion) UnfitError {
-	if c.Database >= database.Count {
-		return unfit("Holdfast has only the databases 0 to %d", database.Count-1)
-	}
-
-	maxName := request.MaxKeySize - len(database.Number(c.Database).Prefix())
-	needsVersion3 := c.Database > 0 || c.Type == "set" || c.Type == "zset"
-	switch {
-	case c.kind == nil:
-		return unfit("Holdfast lacks the type %q", c.Type)
-	case c.Name == "":
-		return "the name is empty"
-	case len(c.Name) > maxName:
-		return unfit("the name has %d bytes; the limit is %d", len(c.Name), maxName)
-	case c.Database == 0 && database.IsReserved(c.Name):
-		return unfit("the prefix %s is reserved for the other databases", database.Reserved)
-	case needsVersion3 && version < partition.ClusterVersion3:
-		return unfit("sets, sorted sets and databases above 0 need cluster version %d, and the cluster has %d; "+
-			"run holdfast upgrade finish", partition.ClusterVersion3, version)
-	}
-	return mayFit
-}
-
-// finish encodes a key whose reads are complete, and returns it with its record or its error.
-func (c *candidate) finish(version partition.ClusterVersion) Key {
-	switch {
-	case c.Err != nil:
-		return c.Key
-	case c.isStale:
-		c.unfit = unfit("the key has changed during each of %d reads; stop its writers", readAttempts)
-	case c.unfit != mayFit:
-		// An earlier check has rejected the key, and its reason stands.
-	case c.kind.isCollection():
-		c.Record.ContentType = c.kind.collection.ContentType()
-		c.Record.Value, c.unfit = c.kind.encode(c.elements, version)
-	default:
-		// The string may have grown since its length was checked.
-		c.unfit = c.kind.checkLength(len(c.Record.Value))
-	}
-
-	if c.unfit != mayFit {
-		return Key{Database: c.Database, Name: c.Name, Type: c.Type, Err: c.unfit}
-	}
-	c.Record.Key = string(database.Number(c.Database).Key([]byte(c.Name)))
-	return c.Key
 }
 
 // encode returns the value that Holdfast stores for the reply of readCommand.

@@ -39,37 +39,6 @@ type reader struct {
 	lacksFieldTTLs   bool
 }
 
-// A candidate is a key that SCAN has listed, with what the reader's steps have found out about it so far.
-type candidate struct {
-	Key
-	kind     *kind      // nil before readTypes, and for a type that Holdfast lacks
-	length   int        // the bytes of a string, or the elements of a collection
-	bytes    int        // the size of the value, or an estimate
-	elements [][]byte   // the strings of a collection
-	unfit    UnfitError // why Holdfast cannot store the key, or mayFit
-	isGone   bool       // the key was deleted, or has expired
-	isStale  bool       // the key has changed between two steps, and must be read again
-}
-
-// isPending reports whether the next step applies to the key.
-func (c *candidate) isPending() bool {
-	isRejected := c.Err != nil || c.unfit != mayFit
-	return !isRejected && !c.isGone && !c.isStale
-}
-
-func (c *candidate) isPendingCollection() bool { return c.isPending() && c.kind.isCollection() }
-
-func (c *candidate) isPendingHash() bool { return c.isPending() && c.Type == "hash" }
-
-// absorbWrongType marks the key as stale after WRONGTYPE. It returns any other error.
-func (c *candidate) absorbWrongType(err error) error {
-	if hasCode(err, "WRONGTYPE") {
-		c.isStale = true
-		return nil
-	}
-	return err
-}
-
 // readDatabase scans a database, and calls r.visit for each of its keys.
 func (r *reader) readDatabase(database int) error {
 	if err := r.selectDatabase(database); err != nil {
@@ -159,12 +128,12 @@ func groups(keys []*candidate) (all [][]*candidate) {
 		if !c.isPending() {
 			continue // the key stays in its group to be visited, but its value is not read
 		}
-		if bytes > 0 && bytes+c.bytes > groupBytes {
+		if bytes > 0 && bytes+c.size > groupBytes {
 			all = append(all, keys[start:i])
 			start = i
 			bytes = 0
 		}
-		bytes += c.bytes
+		bytes += c.size
 	}
 	return append(all, keys[start:])
 }
@@ -227,7 +196,7 @@ func (r *reader) receiveType(c *candidate, reply any) (err error) {
 	c.Type = printable(c.Type)
 	c.isGone = c.Type == "none"
 	c.kind = kinds[c.Type]
-	c.unfit = c.checkName(r.version)
+	c.unfit = c.checkKey(r.version)
 	return nil
 }
 
@@ -243,9 +212,9 @@ func receiveLength(c *candidate, reply any) (err error) {
 	}
 
 	c.unfit = c.kind.checkLength(c.length)
-	c.bytes = c.length
+	c.size = c.length
 	if c.kind.isCollection() {
-		c.bytes = c.length * elementBytes
+		c.size = c.length * elementBytes
 	}
 	return nil
 }
@@ -276,7 +245,7 @@ func (r *reader) receiveMemory(c *candidate, reply any) error {
 	case err != nil:
 		return err
 	default:
-		c.bytes = bytes
+		c.size = bytes
 		c.unfit = c.kind.checkMemory(c.length, bytes)
 	}
 	return nil
@@ -289,7 +258,7 @@ func (r *reader) readValues(keys []*candidate) error {
 	sent := time.Now()
 	return r.ask(keys, (*candidate).isPending,
 		func(c *candidate) []command {
-			return []command{{"multi"}, c.kind.read(c.Name), {"pttl", c.Name}, {"exec"}}
+			return []command{{"multi"}, c.kind.commandToRead(c.Name), {"pttl", c.Name}, {"exec"}}
 		},
 		func(c *candidate, reply any) error {
 			results, err := redis.Values(reply, nil)
@@ -298,52 +267,6 @@ func (r *reader) readValues(keys []*candidate) error {
 			}
 			return c.absorbWrongType(c.setValue(results, sent))
 		})
-}
-
-// setValue stores the results of the transaction of readValues.
-func (c *candidate) setValue(results []any, sent time.Time) error {
-	const noKey, noTTL = -2, -1 // the special replies of PTTL
-	if len(results) != 2 {
-		return malformed("EXEC has returned %d results, want 2", len(results))
-	}
-	valueReply := results[0]
-	ttlReply := results[1]
-
-	switch ttl, ok := ttlReply.(int64); {
-	case !ok || ttl < noKey:
-		return malformed("PTTL has returned %.80q", fmt.Sprint(ttlReply))
-	case ttl == noKey:
-		c.isGone = true
-		return nil
-	case ttl != noTTL:
-		c.unfit = checkTTL(ttl)
-		c.Record.ExpiresAt = new(sent.Add(time.Duration(ttl) * time.Millisecond))
-	}
-
-	if rejection, ok := valueReply.(redis.Error); ok {
-		return rejection
-	}
-	if c.kind.isCollection() {
-		return c.setElements(valueReply)
-	}
-	value, ok := valueReply.([]byte)
-	if !ok {
-		return malformed("want a string")
-	}
-	c.Record.Value = value
-	return nil
-}
-
-// setElements stores the reply with the content of a collection.
-func (c *candidate) setElements(reply any) (err error) {
-	if c.elements, err = stringsOf(reply); err != nil {
-		return err
-	}
-	if c.kind.hasPairs() && len(c.elements)%2 != 0 {
-		return malformed("a %s has an odd number of strings, want pairs", c.kind.collection.Noun())
-	}
-	c.isGone = len(c.elements) == 0 // all fields of a hash have expired, and the server has not deleted it yet
-	return nil
 }
 
 // readFieldTTLs finds hashes whose fields expire. A field that is gone may have had a TTL, so its hash is read again.

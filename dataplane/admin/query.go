@@ -1,0 +1,86 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/client"
+)
+
+// firstResponse calls request with one server after another, skipping those that are unreachable or respond with 503.
+// Any other error response is final.
+func (c *Client) firstResponse(
+	ctx context.Context, servers []*Server, request func(context.Context, *Server) error,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
+	defer cancel()
+
+	var failures []error
+	for i, server := range servers {
+		attemptCtx, cancelAttempt := context.WithTimeout(ctx, timeShare(ctx, len(servers)-i))
+		err := request(attemptCtx, server)
+		cancelAttempt()
+		if err == nil {
+			return nil
+		}
+
+		if response, ok := errors.AsType[*ResponseError](err); ok && response.Status != http.StatusServiceUnavailable {
+			return err
+		}
+		failures = append(failures, err)
+	}
+	return withClass(ErrUnavailable, fmt.Errorf("no server responded: %w", errors.Join(failures...)))
+}
+
+// timeShare divides the time until the deadline among the remaining servers, so that one that hangs cannot use it up.
+// ctx must have a deadline.
+func timeShare(ctx context.Context, servers int) time.Duration {
+	deadline, _ := ctx.Deadline()
+	return time.Until(deadline) / time.Duration(servers)
+}
+
+// query sends a GET request to the first of the servers that responds.
+func query[Response any](ctx context.Context, c *Client, servers []*Server, path string) (*Response, error) {
+	var response *Response
+	err := c.firstResponse(ctx, servers, func(ctx context.Context, server *Server) error {
+		response = new(Response)
+		_, err := server.request(ctx, http.MethodGet, path, response)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return response, nil
+}
+
+// queryCoordinators sends a GET request to the first coordinator that responds.
+func queryCoordinators[Response any](ctx context.Context, c *Client, path string) (*Response, error) {
+	coordinators, err := c.coordinators(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return query[Response](ctx, c, coordinators, path)
+}
+
+// queryMap runs a query of the key-value client, and translates its error into those of this package.
+func queryMap[Response any](
+	ctx context.Context, c *Client, get func(context.Context) (*Response, error),
+) (*Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
+	defer cancel()
+
+	response, err := get(ctx)
+	switch {
+	case err == nil:
+		return response, nil
+	case errors.Is(err, client.ErrPermissionDenied):
+		return nil, withClass(ErrPermissionDenied, err)
+	case errors.Is(err, client.ErrInvalid):
+		return nil, withClass(ErrInvalid, err)
+	default:
+		return nil, withClass(ErrUnavailable, err)
+	}
+}
