@@ -50,7 +50,7 @@ type DeletedRange struct {
 // Deletions collects the requests that delete a prefix or clear a Redis database, for the cluster's events. No request
 // waits for the coordinators. The zero value is ready to use, and is safe for concurrent use.
 type Deletions struct {
-	mu       sync.Mutex
+	mu       sync.Mutex // guards both maps, and the sums themselves
 	sums     map[deletionKey]*deletionSum
 	byCaller map[string]int // the number of sums of each caller
 }
@@ -61,9 +61,10 @@ type deletionKey struct{ caller, command, prefix string }
 // deletionSum accumulates the requests of a deletion since its last report.
 type deletionSum struct {
 	partition.Deletion
-	first, last time.Time     // when the first unreported request began, and when the latest request ended
-	delay       time.Duration // the minimum time between the last report and the next
-	due         time.Time     // the earliest time of the next report
+	beganAt  time.Time     // when the first unreported request began
+	endedAt  time.Time     // when the latest request ended
+	delay    time.Duration // the minimum time between the last report and the next
+	reportAt time.Time     // the earliest time of the next report
 }
 
 func (s *deletionSum) hasUnreported() bool { return s.Requests > 0 }
@@ -89,13 +90,13 @@ func (d *Deletions) Add(r DeletedRange) {
 		prefix:  truncate(r.Prefix),
 	})
 	if !s.hasUnreported() {
-		s.first = now.Add(-r.Took)
-		if earliest := now.Add(firstDeletionDelay); s.due.Before(earliest) {
-			s.due = earliest
+		s.beganAt = now.Add(-r.Took)
+		if earliest := now.Add(firstDeletionDelay); s.reportAt.Before(earliest) {
+			s.reportAt = earliest
 		}
 	}
 
-	s.last = now
+	s.endedAt = now
 	s.Address = truncate(r.Address)
 	s.Keys += r.Keys
 	s.Requests++
@@ -138,17 +139,17 @@ func (d *Deletions) take(dueBy time.Time, limit int) (taken []deletionSum) {
 
 	var due []*deletionSum
 	for _, s := range d.sums {
-		if s.hasUnreported() && !s.due.After(dueBy) {
+		if s.hasUnreported() && !s.reportAt.After(dueBy) {
 			due = append(due, s)
 		}
 	}
 
-	slices.SortFunc(due, func(a, b *deletionSum) int { return a.first.Compare(b.first) })
+	slices.SortFunc(due, func(a, b *deletionSum) int { return a.beganAt.Compare(b.beganAt) })
 	for _, s := range due[:min(len(due), limit)] {
 		taken = append(taken, *s)
 		s.Deletion = partition.Deletion{Caller: s.Caller, Command: s.Command, Prefix: s.Prefix}
 		s.delay = min(deletionBackoff*s.delay, maxDeletionDelay)
-		s.due = now.Add(s.delay)
+		s.reportAt = now.Add(s.delay)
 	}
 	return taken
 }
@@ -156,7 +157,7 @@ func (d *Deletions) take(dueBy time.Time, limit int) (taken []deletionSum) {
 // forgetIdle removes the sums that are reported and have seen no request for a long time. The caller holds mu.
 func (d *Deletions) forgetIdle(now time.Time) {
 	for key, s := range d.sums {
-		if s.hasUnreported() || now.Sub(s.last) <= maxDeletionDelay {
+		if s.hasUnreported() || now.Sub(s.endedAt) <= maxDeletionDelay {
 			continue
 		}
 
@@ -200,8 +201,8 @@ func (d *Deletions) appendDue(unsent []deletionSum, dueBy time.Time) []deletionS
 
 func reportOf(sums []deletionSum) (report []partition.Deletion) {
 	for _, s := range sums {
-		s.Ago = time.Since(s.first)
-		s.Took = s.last.Sub(s.first)
+		s.Ago = time.Since(s.beganAt)
+		s.Took = s.endedAt.Sub(s.beganAt)
 		report = append(report, s.Deletion)
 	}
 	return report

@@ -13,88 +13,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/twophase"
 )
 
-// Outcome is the result of a request, as a label of the metrics.
-type Outcome uint8
-
-// These are the outcomes.
-const (
-	OutcomeFailed Outcome = iota // the handler panicked; all others are set explicitly
-	OutcomeOK
-	OutcomeNotFound
-	OutcomeNotModified
-	OutcomePrecondition
-	OutcomeRejected // the request is not valid
-	OutcomeOverloaded
-	OutcomeDiskFull
-	OutcomeUnavailable
-	OutcomeUnknown
-	OutcomeTruncated // the client received only a part of the value
-	outcomeCount
-)
-
-// outcomeNames are the label values. Where an HTTP problem means the same, the label equals its code.
-var outcomeNames = [outcomeCount]string{
-	OutcomeFailed:       "failed",
-	OutcomeOK:           "ok",
-	OutcomeNotFound:     "key-not-found",
-	OutcomeNotModified:  "not-modified",
-	OutcomePrecondition: "precondition-failed",
-	OutcomeRejected:     "rejected",
-	OutcomeOverloaded:   "overloaded",
-	OutcomeDiskFull:     "disk-full",
-	OutcomeUnavailable:  "unavailable",
-	OutcomeUnknown:      "outcome-unknown",
-	OutcomeTruncated:    "truncated",
-}
-
-// Method is the kind of a request. It appears in the metrics as the label "method".
-type Method uint8
-
-// These are the methods.
-const (
-	MethodGet  Method = iota
-	MethodWait        // a GET waits for a change
-	MethodPut
-	MethodPatch
-	MethodDelete
-	MethodTransaction
-	MethodReadTransaction // neither branch writes
-	MethodBatch
-	MethodReadBatch // no operation writes
-	MethodList
-	MethodDeletePrefix
-	MethodWatch
-	methodCount
-)
-
-var methodNames = [methodCount]string{
-	MethodGet:             "get",
-	MethodWait:            "wait",
-	MethodPut:             "put",
-	MethodPatch:           "patch",
-	MethodDelete:          "delete",
-	MethodTransaction:     "txn",
-	MethodReadTransaction: "read-txn",
-	MethodBatch:           "batch",
-	MethodReadBatch:       "read-batch",
-	MethodList:            "list",
-	MethodDeletePrefix:    "delete-prefix",
-	MethodWatch:           "watch",
-}
-
-// Route identifies which node served a request, and how.
-type Route uint8
-
-// These are the routes.
-const (
-	RouteLocal     Route = iota // this node's replica served it without its executor
-	RoutePrimary                // this node's replica served it as the primary
-	RouteForwarded              // another node served it
-	routeCount
-)
-
-var routeNames = [routeCount]string{"local", "primary", "forwarded"}
-
 // Metrics counts the requests of all protocols. It resolves each combination of labels in advance, because looking
 // up a counter costs more than incrementing it.
 type Metrics struct {
@@ -120,10 +38,11 @@ type Metrics struct {
 	batchesRejected         prometheus.Counter
 
 	// These metrics are about transactions across partitions.
-	committed, unwritten, failed, outcomeUnknown prometheus.Counter
-	transactionRetries, transactionsRejected     prometheus.Counter
-	recoveries                                   prometheus.Counter
-	transactionParts                             prometheus.Gauge
+	transactionOutcomes  struct{ committed, unwritten, failed, unknown prometheus.Counter }
+	transactionRetries   prometheus.Counter
+	transactionsRejected prometheus.Counter
+	recoveries           prometheus.Counter
+	transactionParts     prometheus.Gauge
 }
 
 func newMetrics(r *metrics.Registry) *Metrics {
@@ -185,10 +104,10 @@ func (m *Metrics) registerRequests(r *metrics.Registry) {
 func (m *Metrics) registerTransactions(r *metrics.Registry) {
 	results := r.CounterVec("transactions_total",
 		"Transactions across partitions that this node has driven, by outcome.", "outcome")
-	m.committed = results.WithLabelValues("committed")
-	m.unwritten = results.WithLabelValues("no-write")
-	m.failed = results.WithLabelValues("failed")
-	m.outcomeUnknown = results.WithLabelValues("outcome-unknown")
+	m.transactionOutcomes.committed = results.WithLabelValues("committed")
+	m.transactionOutcomes.unwritten = results.WithLabelValues("no-write")
+	m.transactionOutcomes.failed = results.WithLabelValues("failed")
+	m.transactionOutcomes.unknown = results.WithLabelValues("outcome-unknown")
 
 	m.transactionRetries = r.Counter("transaction_retries_total",
 		"Aborted tries of transactions across partitions that this node has repeated.")
@@ -205,27 +124,15 @@ func (m *Metrics) countTransaction(r *twophase.Result) {
 	m.transactionRetries.Add(float64(max(0, r.Tries-1)))
 	switch d := &r.Decision; {
 	case d.Verdict == routing.OutcomeUnknown:
-		m.outcomeUnknown.Inc()
+		m.transactionOutcomes.unknown.Inc()
 	case d.Response.Outcome == replica.Done:
-		m.committed.Inc()
+		m.transactionOutcomes.committed.Inc()
 	case d.Response.Outcome != replica.Decided:
-		m.failed.Inc()
+		m.transactionOutcomes.failed.Inc()
 	case d.Response.OmittedSize == 0: // if the result was omitted for its size, the handler's next run is counted
-		m.unwritten.Inc()
+		m.transactionOutcomes.unwritten.Inc()
 	}
 }
-
-// failureStatuses lists the HTTP status of each outcome for which the cluster, rather than the client, is at fault.
-var failureStatuses = [outcomeCount]int{
-	OutcomeFailed:      500,
-	OutcomeOverloaded:  429,
-	OutcomeUnavailable: 503,
-	OutcomeUnknown:     504,
-	OutcomeDiskFull:    507,
-}
-
-// IsFailure reports whether the cluster could not serve a valid request.
-func (o Outcome) IsFailure() bool { return failureStatuses[o] != 0 }
 
 // CountRequest counts a request that has ended.
 func (m *Metrics) CountRequest(method Method, o Outcome, took time.Duration) {
