@@ -203,9 +203,10 @@ func (e *Entry) Clone() *Entry {
 // Result returns the result of the entry's request.
 func (e *Entry) Result() Result {
 	r := Result{Sequence: e.Sequence, Existed: e.Existed}
-	if e.transaction != nil {
+	switch {
+	case e.transaction != nil:
 		r.Details = e.transaction.details
-	} else if e.Kind == Remember {
+	case e.Kind == Remember:
 		r.Details = string(e.Value)
 	}
 	return r
@@ -253,19 +254,4 @@ type Result struct {
 	// Details is the rest of a transaction's result, as package transaction encodes it; otherwise
 	// empty.
 	Details string
-}
-
-// Record is one record of the WAL that a node's partitions share. Either Entry or Adopted is
-// set.
-type Record struct {
-	Partition partition.ID
-	Lineage   uint32 // the ID of the partition's history, which changes after a recovery with possible data loss
-	// Entry replaces all entries of the partition's log from its sequence on.
-	Entry *Entry
-	// Adopted is the highest epoch that the replica has adopted, and Configuration is the
-	// partition's configuration in that epoch.
-	Adopted       partition.Epoch
-	Configuration *partition.Configuration
-	// Mark states whether the replica is known to be corrupt, from this record on. It is ignored if Entry is set.
-	Mark partition.Mark
 }

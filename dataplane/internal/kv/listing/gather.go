@@ -4,13 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
-	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Cluster is what Gather needs from a node. All methods are safe for concurrent use.
@@ -29,12 +26,6 @@ var (
 	ErrNotPlaced = errors.New("the cluster has no partitions yet")
 	// ErrNoMemory means that there is no memory for the pages.
 	ErrNoMemory = errors.New("no memory for a page")
-)
-
-// The wait between two rounds of requests doubles from minBackoff up to maxBackoff.
-const (
-	minBackoff = 5 * time.Millisecond
-	maxBackoff = 200 * time.Millisecond
 )
 
 // largeItemOverhead is an upper bound for the size of an item without its value, in bytes.
@@ -183,125 +174,4 @@ func (q *Query) MaxPageBytes() int {
 		return q.MaxBytes
 	}
 	return min(q.MaxBytes, q.Limit*largeItemOverhead)
-}
-
-// maxRemoteBytes limits the pages of all other nodes together, so that they fit into the smallest response memory.
-const maxRemoteBytes = 12 << 20
-
-// dividedAmong returns the query to send to each of that many nodes, so that their pages fit into maxRemoteBytes.
-func (q *Query) dividedAmong(nodes int) *Query {
-	if nodes*q.MaxPageBytes() <= maxRemoteBytes {
-		return q
-	}
-	divided := *q
-	divided.MaxBytes = max(maxRemoteBytes/nodes, largeItemOverhead)
-	return &divided
-}
-
-func bytesOf(pages []Page) (n int) {
-	for i := range pages {
-		n += pages[i].Bytes()
-	}
-	return n
-}
-
-// collectPages returns pages that together cover all the missing partitions. It retries until ctx is done.
-func collectPages(
-	ctx context.Context, c Cluster, q *Query, missing []partition.ID, reserve func(int) bool,
-) (pages []Page, err error) {
-	if len(missing) == 0 {
-		return nil, nil
-	}
-
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
-		pages, missing, err = collectOnce(ctx, c, q, missing, pages, reserve)
-		if err != nil {
-			return nil, err
-		}
-		if len(missing) == 0 {
-			return pages, nil
-		}
-		if !wait.Sleep(ctx, backoff) {
-			return nil, fmt.Errorf("%d partitions did not respond in time, %s among them", len(missing), missing[0])
-		}
-	}
-}
-
-// collectOnce makes one attempt at each of the wanted partitions. It appends the new pages to the given ones, and also
-// returns the partitions that are still missing.
-func collectOnce(
-	ctx context.Context, c Cluster, q *Query, wanted []partition.ID, pages []Page, reserve func(int) bool,
-) ([]Page, []partition.ID, error) {
-	// This node lists whatever it can serve itself.
-	if !reserve(bytesOf(pages) + q.MaxPageBytes()) {
-		return nil, nil, ErrNoMemory
-	}
-	localPage, remote := c.List(ctx, c.Self(), q, wanted)
-	if hasServed := len(remote) < len(wanted); hasServed {
-		pages = append(pages, localPage)
-	}
-
-	// The primaries list the rest.
-	groups, unasked := byPrimary(c, remote)
-	divided := q.dividedAmong(len(groups))
-	if !reserve(bytesOf(pages) + len(groups)*divided.MaxPageBytes()) {
-		return nil, nil, ErrNoMemory
-	}
-	pages, unserved := askPrimaries(ctx, c, divided, groups, pages)
-
-	// Adjust the reservation to the actual size of the pages.
-	if !reserve(bytesOf(pages)) {
-		return nil, nil, ErrNoMemory
-	}
-	return pages, append(unasked, unserved...), nil
-}
-
-// byPrimary groups partitions by their primaries. It returns those without a primary on another node as missing.
-func byPrimary(
-	c Cluster, partitions []partition.ID,
-) (groups map[partition.NodeID][]partition.ID, missing []partition.ID) {
-	groups = map[partition.NodeID][]partition.ID{}
-	m := c.Map()
-	for _, id := range partitions {
-		var primary partition.NodeID
-		if m != nil && int(id) < len(m.Partitions) {
-			primary = m.Partitions[id].Primary
-		}
-
-		if primary == "" || primary == c.Self() { // this node was just asked
-			missing = append(missing, id)
-			continue
-		}
-		groups[primary] = append(groups[primary], id)
-	}
-	return groups, missing
-}
-
-// askPrimaries asks nodes for their partitions, all at once. It appends the nodes' pages to the given ones, and also
-// returns the partitions that are still missing.
-func askPrimaries(
-	ctx context.Context, c Cluster, q *Query, groups map[partition.NodeID][]partition.ID, pages []Page,
-) (_ []Page, missing []partition.ID) {
-	type result struct {
-		page      Page
-		hasServed bool
-		unserved  []partition.ID
-	}
-
-	results := make(chan result, len(groups))
-	for node, ids := range groups {
-		go func() {
-			page, unserved := c.List(ctx, node, q, ids)
-			results <- result{page: page, hasServed: len(unserved) < len(ids), unserved: unserved}
-		}()
-	}
-
-	for range groups {
-		r := <-results
-		if r.hasServed {
-			pages = append(pages, r.page)
-		}
-		missing = append(missing, r.unserved...)
-	}
-	return pages, missing
 }

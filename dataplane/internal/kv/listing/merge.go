@@ -20,8 +20,12 @@ type Source interface {
 	Item(maxSize int) (Item, error)
 }
 
-// noValue is the maxSize that no value fits.
-const noValue = -1
+const (
+	// noValue is the maxSize that no value fits.
+	noValue = -1
+	// maxKeyBytes is the length of the longest key, in bytes.
+	maxKeyBytes = 1024
+)
 
 // SourceError identifies the source that failed, so that the caller can continue with the others.
 type SourceError struct {
@@ -156,9 +160,6 @@ func (m *merger) takeKey(s Source, b *builder) (fits bool, err error) {
 	return true, s.Next()
 }
 
-// maxKeyBytes is the length of the longest key, in bytes.
-const maxKeyBytes = 1024
-
 // builder collects the items of a page.
 type builder struct {
 	limit, maxBytes int
@@ -195,83 +196,4 @@ func (b *builder) tryAdd(item Item) bool {
 	b.items = append(b.items, item)
 	b.bytes += item.bytes()
 	return true
-}
-
-// MaxPageBytes is roughly the size of the largest page of the cluster.
-const MaxPageBytes = 4 << 20
-
-// Combine merges the pages of several nodes, which must cover disjoint partitions. An item whose value was omitted is
-// returned on a page of its own.
-func Combine(q *Query, pages []Page) Page {
-	if len(pages) == 1 && !pages[0].startsWithOmittedValue() {
-		return pages[0]
-	}
-
-	combined := combineItems(pages, q.Limit)
-	for _, p := range pages {
-		combined.Offsets = append(combined.Offsets, p.Offsets...)
-	}
-	return combined
-}
-
-// combineItems returns a page with up to limit of the first items of the pages, and without offsets.
-func combineItems(pages []Page, limit int) Page {
-	bound := completeUpTo(pages)
-	b := builder{limit: limit, maxBytes: MaxPageBytes}
-	next := make([]int, len(pages))
-	for {
-		first := smallestNext(pages, next)
-		if first < 0 { // all pages are exhausted
-			return Page{Items: b.items, More: bound != nil}
-		}
-		item := pages[first].Items[next[first]]
-		next[first]++
-		if item.IsPrefix && b.endsWithPrefix(item.Name) {
-			continue // another node has listed the same common prefix
-		}
-
-		isBeyondBound := bound != nil && bytes.Compare(item.Name, bound) > 0
-		needsOwnPage := item.IsOmitted && len(b.items) > 0
-		if isBeyondBound || needsOwnPage {
-			break
-		}
-		if !b.tryAdd(item) {
-			break
-		}
-		if item.IsOmitted { // nothing may follow it on its page
-			break
-		}
-	}
-	return Page{Items: b.items, More: true}
-}
-
-// completeUpTo returns the name up to which the pages are known to be complete, because a truncated page reveals
-// nothing about the keys after its last one. It returns nil if no page is truncated.
-func completeUpTo(pages []Page) (bound []byte) {
-	for _, p := range pages {
-		if !p.More || len(p.Items) == 0 {
-			continue
-		}
-		if last := p.Items[len(p.Items)-1].Name; bound == nil || bytes.Compare(last, bound) < 0 {
-			bound = last
-		}
-	}
-	return bound
-}
-
-// smallestNext returns the index of the page whose next item sorts first, or -1 if all pages are exhausted. next[i] is
-// the index of the next item in pages[i].
-func smallestNext(pages []Page, next []int) int {
-	first := -1
-	var smallest []byte
-	for i := range pages {
-		if next[i] >= len(pages[i].Items) {
-			continue
-		}
-		if name := pages[i].Items[next[i]].Name; first < 0 || bytes.Compare(name, smallest) < 0 {
-			first = i
-			smallest = name
-		}
-	}
-	return first
 }

@@ -86,7 +86,7 @@ func (e *Effect) omit() {
 
 // ValueBytes returns about how many bytes the values take in the vote's encoding, even before their data is filled in.
 func (v *Vote) ValueBytes() (size int) {
-	const overhead = 64
+	const overhead = 64 // a generous estimate for the other fields of an effect and its value
 	for _, effects := range [...][]Effect{{v.Current}, v.Then, v.Else} {
 		for i := range effects {
 			if e := &effects[i]; e.Value != nil {
@@ -97,6 +97,7 @@ func (v *Vote) ValueBytes() (size int) {
 	return size
 }
 
+// sizeOf returns the size of the values that a branch returns or writes, including omitted ones.
 func sizeOf(branch []Effect) (size int) {
 	for i := range branch {
 		size += branch[i].Size
