@@ -7,7 +7,6 @@ package executor
 
 import (
 	"runtime"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -99,18 +98,18 @@ type Executor struct {
 	heldCold  atomic.Int64  // the part of held that waits for the disk
 	unsynced  atomic.Int64  // bytes of entries that wait for the WAL
 	completed atomic.Uint64 // the number of operations that the replicas have responded to
-	stepAt    atomic.Int64  // the replica.Time at which the running step began; replica.NoTime between steps
+	busySince atomic.Int64  // the replica.Time at which the running step began, or replica.NoTime
 	status    atomic.Pointer[Status]
 	stamp     atomic.Pointer[partition.Stamp] // the stamp of the replicas' map; nil before the first map
 
 	// Only the executor's goroutine uses the fields below.
-	requests requestList // the operations that the replicas are handling
-	large    largeWrites
-	touched  []*ownedGroup // the groups that received an input in this batch
-	copied   int64         // bytes of stored values that the replicas copied in this batch
-	ticks    int           // the number of ticks so far
-	ticker   *time.Timer   // the timer for tickAt
-	tickAt   replica.Time  // when the next tick is due
+	requests  requestList // the operations that the replicas are handling
+	large     largeWrites
+	touched   []*ownedGroup // the groups that received an input in this batch
+	copied    int64         // bytes of stored values that the replicas copied in this batch
+	ticks     int           // the number of ticks so far
+	tickTimer *time.Timer   // the timer for tickAt
+	tickAt    replica.Time  // when the next tick is due
 }
 
 // ownedGroup is a group of this executor, with the group's latest output.
@@ -124,11 +123,11 @@ type ownedGroup struct {
 // New returns an executor without groups.
 func New(c Config) *Executor {
 	e := &Executor{
-		Config:  c,
-		stopped: make(chan struct{}),
-		inbox:   newInbox(c.InboxBytes),
-		outbox:  newOutbox(&c),
-		ticker:  time.NewTimer(TickInterval),
+		Config:    c,
+		stopped:   make(chan struct{}),
+		inbox:     newInbox(c.InboxBytes),
+		outbox:    newOutbox(&c),
+		tickTimer: time.NewTimer(TickInterval),
 	}
 	e.requests.init()
 	e.status.Store(&Status{})
@@ -147,7 +146,7 @@ func (e *Executor) Load(c replica.Copy) { e.byNumber[replica.ExecutorGroupOf(c.P
 // Run handles inputs until stop is closed. Then Run ends all waiting operations.
 func (e *Executor) Run(stop <-chan struct{}) {
 	defer close(e.stopped)
-	defer e.ticker.Stop()
+	defer e.tickTimer.Stop()
 
 	var b batch
 	for {
@@ -156,7 +155,7 @@ func (e *Executor) Run(stop <-chan struct{}) {
 		case <-stop:
 			e.shutDown(b)
 			return
-		case <-e.ticker.C:
+		case <-e.tickTimer.C:
 			isTickDue = true
 		case <-e.inbox.wake:
 			runtime.Gosched() // goroutines that are about to add inputs go first, so batches get larger
@@ -193,8 +192,8 @@ func (e *Executor) shutDown(b batch) {
 // the leases behind responses with a newer time.
 func (e *Executor) step(b *batch, isTickDue bool) {
 	now := e.Now()
-	e.stepAt.Store(int64(now))
-	defer e.stepAt.Store(int64(replica.NoTime))
+	e.busySince.Store(int64(now))
+	defer e.busySince.Store(int64(replica.NoTime))
 	e.Metrics.ExecutorSteps.Inc()
 	e.copied = 0
 
@@ -259,7 +258,7 @@ func (e *Executor) scheduleTick(now replica.Time, ticked bool) {
 	next := max(e.nextWork(soonest), soonest)
 	if ticked || next < e.tickAt {
 		e.tickAt = next
-		e.ticker.Reset(next.Sub(e.Now())) // a delay from the start of the batch would add its duration
+		e.tickTimer.Reset(next.Sub(e.Now())) // a delay from the start of the batch would add its duration
 		for _, g := range e.groups {
 			g.PlanTick(next)
 		}
@@ -335,109 +334,5 @@ func (e *Executor) touch(number int) *replica.ExecutorGroup {
 func (e *Executor) touchEach(f func(*replica.ExecutorGroup)) {
 	for _, g := range e.groups {
 		f(e.touch(g.number))
-	}
-}
-
-// handleOutput carries out the output of the touched executor groups: first records, then messages, then
-// responses, then the rest.
-func (e *Executor) handleOutput() {
-	for _, g := range e.touched {
-		g.TakeOutput(&g.output)
-		if len(g.output.Records) > 0 {
-			e.appendToWAL(g)
-		}
-		e.outbox.add(g.number, g.output.Messages)
-	}
-	e.outbox.flush()
-
-	// Response.CheckLease needs a clock reading from after the responses were produced. One reading serves them all.
-	now := replica.NoTime
-	for _, g := range e.touched {
-		g.touched = false
-		for i := range g.output.Responses {
-			if now == replica.NoTime && g.output.Responses[i].Leased {
-				now = e.Now()
-			}
-			e.respond(now, &g.output.Responses[i])
-		}
-		e.completed.Add(uint64(len(g.output.Responses)))
-		e.passOn(&g.output)
-		clear(g.output.Messages)
-		clear(g.output.Responses)
-	}
-	e.touched = e.touched[:0]
-}
-
-// appendToWAL appends an executor group's records to the WAL. The WAL reads the slice until the records are synced,
-// so the group gets another slice for its next records.
-func (e *Executor) appendToWAL(g *ownedGroup) {
-	number := g.number
-	records := g.output.Records
-	upTo := g.output.LastRecord
-	after := upTo - uint64(len(records))
-
-	g.output.Records = nil
-	if spare, ok := recordsPool.Get().(*[]entry.Record); ok {
-		g.output.Records = *spare
-	}
-	e.Metrics.Records.Add(float64(len(records)))
-
-	bytes := recordBytes(records)
-	e.unsynced.Add(bytes)
-	e.WAL.Append(records, func() {
-		e.unsynced.Add(-bytes)
-		e.inbox.addSynced(number, after, upTo)
-		records = emptied(records)
-		recordsPool.Put(&records)
-	})
-}
-
-// recordsPool recycles empty slices of records.
-var recordsPool sync.Pool
-
-// respond frees the memory and the reservation of a request, and sends its response. now is used only to check the
-// lease, so it may be replica.NoTime if the response does not depend on one.
-func (e *Executor) respond(now replica.Time, response *replica.Response) {
-	r := response.Tag.(*request)
-	e.requests.remove(r)
-	if r.reservation != nil {
-		e.large.release(e.Now(), r.reservation)
-		e.inbox.signal() // the next large write may begin
-	}
-	e.held.Add(-r.size)
-
-	switch response.Outcome {
-	case replica.Overloaded:
-		e.Metrics.OperationsRejected[metrics.RejectedByMemory].Inc()
-	case replica.DiskFull:
-		e.Metrics.OperationsRejected[metrics.RejectedByDisk].Inc()
-	default: // the operation was not rejected for lack of resources
-	}
-
-	r.respond(response.CheckLease(now))
-}
-
-// passOn passes observations, overdue transactions, proposals and snapshot requests to the node, and starts the reads
-// of retained logs.
-func (e *Executor) passOn(o *replica.Output) {
-	for _, obs := range o.Observations {
-		e.Host.Report(obs)
-	}
-	for _, overdue := range o.Overdue {
-		e.Host.Recover(overdue)
-	}
-	for _, change := range o.Changes {
-		onDropped := func() { // no coordinator has received the proposal (C1)
-			e.tell(change.Partition, func(group *replica.ExecutorGroup, now replica.Time) {
-				group.ChangeNotSent(now, change)
-			})
-		}
-		e.Coordinators.ProposeNotify(change, onDropped)
-	}
-	for _, read := range o.RetainedReads {
-		e.readRetained(read)
-	}
-	for _, s := range o.SnapshotRequests {
-		e.Snapshots.Send(s)
 	}
 }

@@ -252,7 +252,7 @@ func TestLongBatchDoesNotDelayNextTick(t *testing.T) {
 		e.AddGroup(0, replica.NewExecutorGroup(replica.Config{Timings: replica.DefaultTimings(), StartedAt: began}))
 		time.Sleep(TickInterval / 2) //nolint:forbidigo // the batch takes this long, in virtual time
 		e.scheduleTick(began, true)
-		<-e.ticker.C
+		<-e.tickTimer.C
 		if got := now().Sub(began); got != TickInterval {
 			t.Errorf("got %v between two ticks, want %v", got, TickInterval)
 		}

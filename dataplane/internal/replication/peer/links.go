@@ -25,9 +25,10 @@ type Links struct {
 
 	nodes atomic.Pointer[remotes] // each change stores a new value, so readers need no lock
 
-	mu      sync.Mutex // mu guards changes of nodes, and closed
-	closed  bool
-	closing sync.WaitGroup
+	mu     sync.Mutex // serializes the stores to nodes, and guards closed
+	closed bool
+
+	closing sync.WaitGroup // counts the links that are being closed in the background
 }
 
 type remotes map[partition.NodeID]*remote
@@ -44,7 +45,7 @@ type remote struct {
 }
 
 // NewLinks returns an empty set of links, which SetMap fills. Links calls onChange when the data link to a
-// node goes up or down. onChange must not block, and must not call Links.
+// node goes up or down. onChange runs under a lock, so it must not block, and must not call Links.
 func NewLinks(c Config, onChange func(node partition.NodeID, up bool)) *Links {
 	l := &Links{Config: c, onChange: onChange}
 	l.sendBuffers[Data] = transport.NewSharedBuffer(c.bufferBytes() / 2)
@@ -111,6 +112,7 @@ func (l *Links) SetMap(m *partition.Map) {
 }
 
 // retryIfRestarted ends the pause before the next attempt to connect, if the node has restarted.
+// The caller holds Links.mu.
 func (r *remote) retryIfRestarted(incarnation partition.Incarnation) {
 	if !r.incarnation.SupersededBy(incarnation) {
 		return
@@ -183,6 +185,7 @@ func (l *Links) verifyHandshake(target *partition.Node, encoded []byte, peer *ce
 }
 
 // closeInBackground closes links without waiting until their last bytes are sent.
+// The caller holds mu, so that no goroutine starts once Close is waiting.
 func (l *Links) closeInBackground(gone remotes) {
 	for _, r := range gone {
 		for _, link := range r.links[Data:] {
