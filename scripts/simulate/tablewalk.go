@@ -73,7 +73,7 @@ var walkRules = []rule{
 	{"C9 a damaged last copy serves nothing", []edit{{replicaDir + "read.go",
 		" && len(r.conf.Eligible) > 0", ""}}},
 	{"C9 a diverged primary continues serving", []edit{{replicaDir + "corrupt.go",
-		"if r.isDiverged() && r.isPrimary() {", "if false {"}}},
+		"if r.isDiverged() && r.isActingPrimary() {", "if false {"}}},
 	{"C9 a marked primary reads beside an eligible replica", []edit{{replicaDir + "read.go",
 		"(r.isMarked() ||", "(false ||"}}},
 	{"K1 a snapshot need not be ahead of the copy", []edit{{replicaDir + "snapshot.go",

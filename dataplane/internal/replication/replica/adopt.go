@@ -2,7 +2,6 @@ package replica
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
@@ -17,8 +16,6 @@ import (
 //   - A node acts in no epoch before the map names its incarnation, because a restart may have lost entries that a
 //     primary counts on (W4). A superseded process stops permanently, so two processes never act as one node (F1).
 //   - A former primary reports its logged writes as unknown, because its successor may still commit them (Q4).
-//   - A node deletes its copy of a partition's data only if enough other replicas are in sync, and never for a
-//     configuration older than the copy. So an outdated map cannot delete a copy that is needed (K3).
 
 // mapState is what the executor group knows about the partition map.
 type mapState struct {
@@ -105,19 +102,6 @@ func (g *ExecutorGroup) isRegisteredBy(n *partition.Node) bool {
 	return n.Store == self.Store && (namesSelf || isRestored)
 }
 
-// NotFrozen is the version for which Freeze changes nothing.
-const NotFrozen = 0
-
-// Freeze stops the replicas from adopting configurations until SetMap receives a map above version.
-//
-// When the coordinators have reverted to an old map, they recover the current one from the nodes' reports. The driver
-// calls Freeze before it reports the result of Copies, because maps and messages from the lost history may still
-// arrive, and would make the report outdated.
-func (g *ExecutorGroup) Freeze(version uint64) { g.frozenUpTo = max(g.frozenUpTo, version) }
-
-// isFrozen reports whether Freeze keeps the replicas from adopting configurations.
-func (g *ExecutorGroup) isFrozen() bool { return g.frozenUpTo != NotFrozen }
-
 // adopt switches to a newer configuration. The adoption is not yet on disk when adopt returns. Acknowledgements,
 // commits, beacons and changes wait for isEpochDurable, because a crash could undo the adoption (W4).
 func (r *replica) adopt(c *partition.Configuration) {
@@ -173,7 +157,7 @@ func (r *replica) switchTo(c *partition.Configuration) {
 
 // adoptOnDisk ensures that a copy exists, and hands its adoption of the current epoch to the WAL.
 func (r *replica) adoptOnDisk() {
-	r.openState()
+	r.ensureCopy()
 	r.adoptLineage()
 	if r.conf.Epoch > r.adopted {
 		r.adopted = r.conf.Epoch
@@ -195,8 +179,10 @@ func (r *replica) followMap(c *partition.Configuration) {
 	// This replica must not release anyone from a promise, because a takeover in another cluster ends no lease in this
 	// one (L4).
 	r.release = release{}
-	r.markCorrupt(partition.Diverged, fmt.Sprintf("it has followed another configuration of epoch %d than the map's: "+
-		"a copy of this cluster has the same addresses, or the coordinators were restored from old copies", c.Epoch))
+	reason := fmt.Sprintf("it has followed another configuration in epoch %d, which differs from the one in the map; "+
+		"either a copy of this cluster uses the same addresses, or the coordinators were restored from old data",
+		c.Epoch)
+	r.markCorrupt(partition.Diverged, reason)
 	r.switchTo(c) // otherwise the replica would pass the other configuration on
 }
 
@@ -204,9 +190,9 @@ func (r *replica) followMap(c *partition.Configuration) {
 func (r *replica) adoptAsPrimary(old *partition.Configuration) {
 	r.release = release{}
 	switch {
-	case r.isPrimary() && r.conf.Epoch == old.Epoch+1:
+	case r.isActingPrimary() && r.conf.Epoch == old.Epoch+1:
 		r.continueAsPrimary(old)
-	case r.isPrimary():
+	case r.isActingPrimary():
 		// Another node may have been primary in an intervening epoch. Replicas may then have replaced
 		// entries that they acknowledged to this node (C6).
 		r.stepDown()
@@ -224,8 +210,8 @@ func (r *replica) adoptAsPrimary(old *partition.Configuration) {
 // adoptAsFollower takes the role that the configuration gives this node. A former primary releases its
 // successor from the successor's promises.
 func (r *replica) adoptAsFollower(old *partition.Configuration) {
-	wasPrimary := r.isPrimary()
-	if wasPrimary || r.role == Waiting {
+	wasPrimary := r.isActingPrimary()
+	if r.isNamedPrimary() {
 		r.stepDown()
 	}
 
@@ -249,7 +235,7 @@ func (r *replica) adoptAsFollower(old *partition.Configuration) {
 // persistAdoption writes the adopted epoch, its configuration and any mark of corruption to the WAL. The coordinators
 // can recover a lost map from these records.
 func (r *replica) persistAdoption() {
-	r.group.writeRecords(r, entry.Position{}, r.adopted, entry.Record{
+	r.group.writeRecord(r, entry.Position{}, r.adopted, entry.Record{
 		Partition:     r.id,
 		Lineage:       r.lineage,
 		Adopted:       r.adopted,
@@ -258,8 +244,8 @@ func (r *replica) persistAdoption() {
 	})
 }
 
-// openState creates an empty copy, unless the replica already stores one.
-func (r *replica) openState() {
+// ensureCopy creates an empty copy, unless the replica already stores one.
+func (r *replica) ensureCopy() {
 	if !r.hasCopy() {
 		r.lineage = r.conf.Lineage
 		r.state = r.group.cfg.Driver.Open(r.id, r.lineage)
@@ -269,7 +255,7 @@ func (r *replica) openState() {
 
 // adoptLineage handles a new lineage (the ID of a partition's history), which an operator or a recovery assigns.
 // In-sync and eligible copies join it with their data. Any other copy keeps its old lineage, even on disk, and will be
-// discarded unless crossSwitchpoints admits it.
+// discarded unless trySettleLineage admits it.
 func (r *replica) adoptLineage() {
 	if r.lineage == r.conf.Lineage {
 		return
@@ -356,53 +342,4 @@ func (r *replica) fence() {
 	r.primary = primary{}
 	r.sendQueued = false
 	r.publish()
-}
-
-// tryDrop deletes a copy that the map lists in no role. The replica's promises and read grants stay in memory, because
-// other nodes may still serve reads under them.
-func (r *replica) tryDrop() {
-	if r.role != Idle || !r.hasCopy() || !r.isUnneeded() {
-		return
-	}
-	if r.isWriting() || r.release.pending {
-		return
-	}
-	if mayDelete := r.crossSwitchpoints(); !mayDelete {
-		return
-	}
-
-	r.group.cfg.Driver.Drop(r.id)
-	r.forgetCopy()
-	r.publish()
-}
-
-// isUnneeded reports whether an up-to-date configuration is fully replicated without this node (K3).
-func (r *replica) isUnneeded() bool {
-	c := r.conf
-	if c == nil || c.Epoch < r.adopted || !r.group.registered {
-		return false
-	}
-	return !c.Contains(r.self()) && len(c.Replicas) >= r.group.current.Settings.ReplicationFactor
-}
-
-// isWriting reports whether records or a snapshot of the copy are on the way to the disk.
-func (r *replica) isWriting() bool {
-	isOwn := func(u unsynced) bool { return u.replica == r }
-	return r.installingSnapshot || slices.ContainsFunc(r.group.unsynced, isOwn)
-}
-
-// forgetCopy forgets the log, the state and any mark of corruption. It keeps the adopted epoch, which must never fall.
-func (r *replica) forgetCopy() {
-	invariant.Assert(r.role == Idle || r.role == Learner, "an in-sync copy is never discarded (C9, K3)", r)
-
-	r.untrackEntriesFrom(r.applied + 1)
-	r.transactions.reset(nil)
-	r.localData = localData{
-		adopted:        r.adopted,
-		adoptedConf:    r.adoptedConf,
-		adoptedDurable: r.adoptedDurable,
-		dirtyKeys:      r.dirtyKeys,
-	}
-	r.follower = follower{}
-	r.view = nil // readers need a new view for the next state
 }

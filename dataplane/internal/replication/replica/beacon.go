@@ -101,7 +101,7 @@ func (g *ExecutorGroup) sendBeacons() {
 func (g *ExecutorGroup) collectClaims() map[partition.NodeID]*recipient {
 	recipients := map[partition.NodeID]*recipient{}
 	for _, r := range g.sorted {
-		if !r.isPrimary() || !r.isEpochDurable() {
+		if !r.isActingPrimary() || !r.isEpochDurable() {
 			continue
 		}
 		for _, pr := range r.progress {
@@ -210,7 +210,7 @@ func (g *ExecutorGroup) acceptPromises(from Peer, sent *sentBeacon, rejected map
 		if c.Grant == NoGrant {
 			r.dropReturnedGrant(from, sent.id)
 		}
-		if !r.isPrimary() || sent.at < r.tookOverAt {
+		if !r.isActingPrimary() || sent.at < r.tookOverAt {
 			continue // the promise may have been released since
 		}
 
@@ -257,23 +257,6 @@ func (r *replica) extendLease(pr *progress, until Time) {
 		r.retryLeaseWaiters()
 		r.retryQueue()
 	}
-}
-
-// receivedBeacons are the beacons that one incarnation of another node sent.
-type receivedBeacons struct {
-	from          Peer
-	highestID     uint64
-	replicas      []*replica  // the replicas that the last beacon claimed; the next one usually claims the same
-	replies       []sentReply // the replies to the beacons that may still extend a grant
-	forgottenID   uint64      // the highest ID no longer in replies; duplicates of forgotten beacons do not count
-	shutdownID    uint64      // the first beacon that got a reply with ShuttingDown, or noID
-	shutdownKnown bool        // the sender has received such a reply
-}
-
-// sentReply records when this node first replied to a beacon.
-type sentReply struct {
-	id uint64
-	at Time
 }
 
 // onBeacon promises or rejects each claimed partition, and takes the read grants.
@@ -357,7 +340,7 @@ func (r *replica) acceptClaim(from Peer, c *Claim) bool {
 		r.adopt(c.Configuration)
 	}
 	if r.conf == nil || r.conf.Epoch < c.Epoch {
-		return r.role < Waiting
+		return !r.isNamedPrimary()
 	}
 	return r.conf.Primary == from.Node
 }
@@ -376,49 +359,4 @@ func (g *ExecutorGroup) promiseDuration(lease time.Duration) time.Duration {
 		length++
 	}
 	return time.Duration(length)
-}
-
-// receivedFrom returns the record of one incarnation's beacons. A new incarnation starts a new record.
-func (b *beacons) receivedFrom(from Peer) *receivedBeacons {
-	r := b.received[from.Node]
-	if r == nil || r.from != from {
-		r = &receivedBeacons{from: from}
-		b.received[from.Node] = r
-	}
-	return r
-}
-
-// recordReply records when a beacon got its first reply, and forgets replies sent before cutoff.
-func (r *receivedBeacons) recordReply(id uint64, at, cutoff Time) {
-	if _, known := r.repliedAt(id); known || id <= r.forgottenID {
-		return
-	}
-
-	for _, reply := range r.replies {
-		if reply.at < cutoff {
-			r.forgottenID = max(r.forgottenID, reply.id)
-		}
-	}
-	r.replies = slices.DeleteFunc(r.replies, func(reply sentReply) bool { return reply.at < cutoff })
-	r.replies = append(r.replies, sentReply{id: id, at: at})
-}
-
-// repliedAt returns when this node first replied to a beacon, or false if that time is unknown.
-func (r *receivedBeacons) repliedAt(id uint64) (Time, bool) {
-	for _, reply := range r.replies {
-		if reply.id == id {
-			return reply.at, true
-		}
-	}
-	return NoTime, false
-}
-
-// recordShutdown records the first beacon that got a reply with ShuttingDown, and whether the sender has
-// received such a reply.
-func (r *receivedBeacons) recordShutdown(b *Beacon) {
-	if r.shutdownID == noID {
-		r.shutdownID = b.ID
-	} else if b.LastReply >= r.shutdownID {
-		r.shutdownKnown = true
-	}
 }

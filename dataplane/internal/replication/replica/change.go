@@ -24,10 +24,11 @@ import (
 // change is a change of the configuration that the primary proposed to the coordinators.
 type change struct {
 	partition.Change
-	proposedAt, retryAt Time
-	possiblySent        int // the number of proposals that a coordinator may have received, or may still receive
-	kind                changeKind
-	raisesEpochOnly     bool // the change is no longer wanted, so the primary proposes only a higher epoch
+	proposedAt      Time // when the change was first proposed
+	retryAt         Time // when the next proposal is due
+	possiblySent    int  // the number of proposals that a coordinator may have received, or may still receive
+	kind            changeKind
+	raisesEpochOnly bool // the change is no longer wanted, so the primary proposes only a higher epoch
 
 	accused    []partition.NodeID // the unresponsive nodes that the change removes
 	allRespond bool               // all accused nodes are responding again

@@ -144,7 +144,7 @@ func (r *replica) commit(upTo uint64) {
 		r.retryStalled()
 	}
 
-	if r.mayUpdateCommits() {
+	if r.mayAnnounceCommits() {
 		r.queueSend()
 	}
 }
@@ -154,13 +154,13 @@ func (r *replica) commit(upTo uint64) {
 func (r *replica) applyTo(sequence uint64) {
 	r.committed = max(r.committed, sequence)
 	if at := r.hashSequence(); r.applied < at && at < r.committed {
-		r.apply(at)
+		r.applyAtOnce(at)
 	}
-	r.apply(r.committed)
+	r.applyAtOnce(r.committed)
 }
 
-// apply applies the entries up to sequence in one step. Unlike applyTo, it does not stop for a hash check.
-func (r *replica) apply(sequence uint64) {
+// applyAtOnce applies the entries up to sequence. Unlike applyTo, it does not stop for a hash check.
+func (r *replica) applyAtOnce(sequence uint64) {
 	if sequence <= r.applied {
 		return
 	}
@@ -240,7 +240,7 @@ func (r *replica) inSyncCount() int {
 // updateCommitBlock recomputes until when commits are blocked: until every grant has expired whose holder is not
 // required to acknowledge them.
 func (r *replica) updateCommitBlock() {
-	if !r.isPrimary() {
+	if !r.isActingPrimary() {
 		return
 	}
 
@@ -280,52 +280,6 @@ func (r *replica) unblockCommits() {
 	}
 }
 
-// waiter is an operation whose response waits until the log is committed up to sequence.
-type waiter struct {
-	sequence uint64
-	tag      any
-	deadline Time
-	verdict  *Response // the response if nothing was logged (W5), or nil if the operation logged the entry at sequence
-}
-
-// hasLoggedEntry reports whether the operation waits for its own entry, rather than for one that it has only read.
-func (w *waiter) hasLoggedEntry() bool { return w.verdict == nil }
-
-// addWaiter keeps the waiters sorted by sequence. A new waiter is nearly always the last.
-func (r *replica) addWaiter(w waiter) {
-	at := len(r.waiters)
-	for at > 0 && r.waiters[at-1].sequence > w.sequence {
-		at--
-	}
-	r.waiters = slices.Insert(r.waiters, at, w)
-}
-
-// respondToWaiters responds to the operations that waited for entries up to sequence.
-func (r *replica) respondToWaiters(sequence uint64) {
-	n := 0
-	for n < len(r.waiters) && r.waiters[n].sequence <= sequence {
-		n++
-	}
-	done := r.waiters[:n]
-	r.waiters = r.waiters[n:]
-
-	for _, w := range done {
-		if !w.hasLoggedEntry() {
-			r.respondUnderLease(w)
-			continue
-		}
-		r.respondCommitted(w.tag, r.log.at(w.sequence).Result())
-	}
-
-	clear(done) // the tags are freed, although the array may stay
-	if len(r.waiters) == 0 {
-		r.waiters = nil
-		if cap(done) <= maxReusedWaiters {
-			r.waiters = done[:0]
-		}
-	}
-}
-
 // respondCommitted responds to a write whose entry is committed. The response counts the other in-sync replicas that
 // have acknowledged the entry to this primary, because the map of the client's node may be outdated (W6).
 func (r *replica) respondCommitted(tag any, result entry.Result) {
@@ -341,6 +295,3 @@ func (p *primary) replicasWith(sequence uint64) (n int) {
 	}
 	return n
 }
-
-// maxReusedWaiters is the size of the largest array of waiters that a replica keeps for its next writes.
-const maxReusedWaiters = 4

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
@@ -61,19 +62,29 @@ func DefaultTimings() Timings {
 	}
 }
 
-// Config configures an ExecutorGroup. Self and Driver are required.
+// Unlimited is a number of bytes that sets no limit: see SetLearnerLogLimit and AllowCatchUp.
+const Unlimited = -1
+
+// These defaults replace the limits of a Config that are zero.
+const (
+	defaultMaxAppendBytes   = 1 << 20
+	defaultMaxInflightBytes = 8 << 20
+	defaultExpiryBatch      = 16
+	defaultLogRetention     = 64 << 20
+)
+
+// Config configures an ExecutorGroup. Self and Driver are required, and the other fields have defaults.
 type Config struct {
 	Self    Peer
 	Timings Timings
 
-	// MaxAppendBytes limits the size of the entries in one Append. The default is 1 MiB.
+	// MaxAppendBytes limits the size of the entries in one Append.
 	MaxAppendBytes int
-	// MaxInflightBytes limits both a partition's uncommitted bytes and a peer's unacknowledged bytes. The default is
-	// 8 MiB.
+	// MaxInflightBytes limits both a partition's uncommitted bytes and a peer's unacknowledged bytes.
 	MaxInflightBytes int
-	// ExpiryBatch limits the number of expired values that one tick removes. The default is 16.
+	// ExpiryBatch limits the number of expired values that one tick removes.
 	ExpiryBatch int
-	// LogRetention is how many bytes of log are kept in memory for returning replicas. The default is 64 MiB.
+	// LogRetention is how many bytes of log are kept in memory for returning replicas.
 	LogRetention int
 
 	// Owns reports whether a partition belongs to this executor group. If it is nil, all partitions do.
@@ -110,22 +121,16 @@ type Driver interface {
 	Publish(id partition.ID, view *View)
 }
 
-// Unlimited is a number of bytes that sets no limit: see SetLearnerLogLimit and AllowCatchUp.
-const Unlimited = -1
-
+// setDefaults fills in zero timings. Those of leases and timeouts depend on each other, so they get their defaults
+// only all together.
 func (t *Timings) setDefaults() {
+	defaults := DefaultTimings()
 	if *t == (Timings{}) {
-		*t = DefaultTimings()
+		*t = defaults
 	}
-	if t.HashCheckInterval == 0 {
-		t.HashCheckInterval = DefaultTimings().HashCheckInterval
-	}
-	if t.SlowReplicaAfter == 0 {
-		t.SlowReplicaAfter = DefaultTimings().SlowReplicaAfter
-	}
-	if t.SteadyAfter == 0 {
-		t.SteadyAfter = DefaultTimings().SteadyAfter
-	}
+	t.HashCheckInterval = cmp.Or(t.HashCheckInterval, defaults.HashCheckInterval)
+	t.SlowReplicaAfter = cmp.Or(t.SlowReplicaAfter, defaults.SlowReplicaAfter)
+	t.SteadyAfter = cmp.Or(t.SteadyAfter, defaults.SteadyAfter)
 }
 
 func (c *Config) setDefaults() {
@@ -134,18 +139,10 @@ func (c *Config) setDefaults() {
 		c.DetectSlow = NewSlowDetector(c.Self, c.Timings).Update
 	}
 
-	if c.MaxAppendBytes == 0 {
-		c.MaxAppendBytes = 1 << 20
-	}
-	if c.MaxInflightBytes == 0 {
-		c.MaxInflightBytes = 8 << 20
-	}
-	if c.ExpiryBatch == 0 {
-		c.ExpiryBatch = 16
-	}
-	if c.LogRetention == 0 {
-		c.LogRetention = 64 << 20
-	}
+	c.MaxAppendBytes = cmp.Or(c.MaxAppendBytes, defaultMaxAppendBytes)
+	c.MaxInflightBytes = cmp.Or(c.MaxInflightBytes, defaultMaxInflightBytes)
+	c.ExpiryBatch = cmp.Or(c.ExpiryBatch, defaultExpiryBatch)
+	c.LogRetention = cmp.Or(c.LogRetention, defaultLogRetention)
 }
 
 // State is the applied state of one partition. Storage implements State, and so does the simulator's

@@ -36,7 +36,7 @@ func (r *replica) markCorrupt(mark partition.Mark, reason string) {
 	r.report(Observation{Kind: CorruptReplica, Partition: r.id, Sequence: r.applied, Reason: reason})
 
 	r.grantUntil = NoTime
-	if r.isDiverged() && r.isPrimary() {
+	if r.isDiverged() && r.isActingPrimary() {
 		r.rejectUnlogged()
 		r.stepDown()
 		r.role = Waiting
@@ -72,15 +72,15 @@ func (r *replica) tryDiscard() {
 	if !r.isObsolete() || r.isWriting() || r.group.isFrozen() {
 		return
 	}
-	if mayDelete := r.crossSwitchpoints(); !mayDelete {
+	if isSettled := r.trySettleLineage(); !isSettled {
 		return
 	}
-	if !r.isObsolete() { // crossSwitchpoints has moved the copy to the current lineage
+	if !r.isObsolete() { // trySettleLineage has moved the copy to the current lineage
 		return
 	}
 
 	r.forgetCopy()
-	r.openState()
+	r.ensureCopy()
 	r.updateRetention()
 	r.persistAdoption()
 	r.publish()

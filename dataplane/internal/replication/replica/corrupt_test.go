@@ -161,7 +161,7 @@ func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
 	foreign.Primary = "n3"
 	c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
 	c.advance(3 * time.Second)
-	if !n3.group.replicas[0].isPrimary() {
+	if !n3.group.replicas[0].isActingPrimary() {
 		t.Fatal("n3 has not taken over")
 	}
 	c.setPrimary("n2", "n1", "n2")

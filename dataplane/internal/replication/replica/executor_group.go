@@ -14,7 +14,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -54,25 +53,25 @@ type ExecutorGroup struct {
 	now      Time // the time of the latest input
 	schedule schedule
 
-	mapState
+	mapState    // changed by SetMap, Freeze and Fence
 	replicas    map[partition.ID]*replica
 	sorted      []*replica                      // the replicas sorted by partition, for deterministic iteration
 	peers       map[partition.NodeID]Peer       // the newest incarnation seen of each node
 	connections map[partition.NodeID]connection // the state of each replication link
 
-	beacons          beacons
-	shuttingDown     bool // read grants are recalled, so that a successor need not wait for them (L4)
-	backpressure     Backpressure
-	pacing           pacing
-	commitsUpdatedAt Time // when idle replicas were last notified of commits before a tick
-	throttle         throttle
-	retainedReads    retainedQueue
-	ackTimes         AckTimes // the times that were measured since the last tick
-	speeds           Speeds
-	learnerLogLimit  int       // the most bytes of log that stay in memory for one learner alone
-	preparedBytes    lockBytes // the size of the locks of all replicas
-	lastSnapshotID   uint64    // the highest ID of this incarnation's snapshot requests
-	sweepStart       int       // index among the visited replicas where the next sweep of expired values starts
+	beacons            beacons
+	shuttingDown       bool // read grants are recalled, so that a successor need not wait for them (L4)
+	backpressure       Backpressure
+	pacing             pacing
+	commitsAnnouncedAt Time // when idle replicas were last notified of commits before a tick
+	throttle           throttle
+	retainedReads      retainedQueue
+	ackTimes           AckTimes // the times that were measured since the last tick
+	speeds             Speeds
+	learnerLogLimit    int       // the most bytes of log that stay in memory for one learner alone
+	preparedBytes      lockBytes // the size of the locks of all replicas
+	lastSnapshotID     uint64    // the highest ID of this incarnation's snapshot requests
+	sweepStart         int       // index among the visited replicas where the next sweep of expired values starts
 
 	lastRecord uint64     // the number of the last record handed out
 	unsynced   []unsynced // the records on their way to the disk, sorted by number
@@ -211,7 +210,7 @@ func (g *ExecutorGroup) SetConnected(now Time, node partition.NodeID, up bool) {
 			continue
 		}
 		r.wake()
-		if up && r.isPrimary() {
+		if up && r.isActingPrimary() {
 			pr.resendUnacked(g.now)
 			pr.snapshot.failures = 0
 			r.queueSend()
@@ -261,57 +260,3 @@ func (g *ExecutorGroup) intern(node partition.NodeID) partition.NodeID {
 }
 
 func compareNodes(a, b partition.NodeID) int { return strings.Compare(string(a), string(b)) }
-
-// Output is the work that an ExecutorGroup leaves to its driver. The driver hands the records to the WAL, then
-// sends the messages and the responses, and does the rest. The driver does not wait for the WAL in
-// between: the executor group acknowledges and commits entries only after ExecutorGroup.Synced.
-type Output struct {
-	// Records are for the WAL. The records of each partition are in order.
-	Records []entry.Record
-	// LastRecord is the number of the last record, for ExecutorGroup.Synced; zero without records. The
-	// records of an executor group are numbered from 1.
-	LastRecord       uint64
-	Messages         []Envelope
-	Responses        []Response
-	Changes          []partition.Change // proposals for the coordinators; the executor group resends lost ones
-	RetainedReads    []RetainedRead
-	SnapshotRequests []SnapshotRequest
-	Observations     []Observation
-	Overdue          []Overdue // the driver runs twophase.Recover for each
-}
-
-// TakeOutput moves the output of all inputs since the last call into out. It reuses the slices of out,
-// and so overwrites their previous contents.
-func (g *ExecutorGroup) TakeOutput(out *Output) {
-	if g.fenced {
-		g.discardOutput()
-	}
-
-	for i := 0; i < len(g.sendQueue); i++ { // sending may queue more
-		g.sendQueue[i].sendQueued = false
-		g.sendQueue[i].sendPending()
-	}
-	g.sendQueue = g.sendQueue[:0]
-	g.startRetainedRead()
-	if g.shouldSendBeacons() {
-		g.sendBeacons()
-	}
-
-	g.out.LastRecord = 0
-	if len(g.out.Records) > 0 {
-		g.out.LastRecord = g.lastRecord
-	}
-
-	empty := Output{
-		Records:          out.Records[:0],
-		Messages:         out.Messages[:0],
-		Responses:        out.Responses[:0],
-		Changes:          out.Changes[:0],
-		RetainedReads:    out.RetainedReads[:0],
-		SnapshotRequests: out.SnapshotRequests[:0],
-		Observations:     out.Observations[:0],
-		Overdue:          out.Overdue[:0],
-	}
-	*out = g.out
-	g.out = empty
-}

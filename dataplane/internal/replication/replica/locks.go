@@ -213,6 +213,7 @@ func (l *lockTable) adjust(e *entry.Entry, delta int) {
 	}
 }
 
+// adjustKey changes a key's count in l.keys or l.written, and sets hasFreed if the count reaches zero.
 func (l *lockTable) adjustKey(counts map[string]int, key []byte, delta int) {
 	counts[string(key)] += delta
 	if counts[string(key)] == 0 {

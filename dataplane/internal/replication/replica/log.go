@@ -36,7 +36,7 @@ func (r *replica) appendEntry(e *entry.Entry) {
 	if r.log.bytes(r.durable, e.Sequence) <= maxTimedBytes {
 		r.diskTimer.start(e.Sequence, r.group.now)
 	}
-	r.group.writeRecords(r, e.Position, noEpoch, entry.Record{Partition: r.id, Lineage: r.lineage, Entry: e})
+	r.group.writeRecord(r, e.Position, noEpoch, entry.Record{Partition: r.id, Lineage: r.lineage, Entry: e})
 }
 
 // logBytes returns the size of the log in memory.
@@ -68,22 +68,20 @@ func (r *replica) untrackEntriesFrom(sequence uint64) {
 	}
 }
 
-// unsynced describes records of one replica that are not known to be on disk.
+// unsynced describes a record that is not known to be on disk.
 type unsynced struct {
-	record  uint64 // the number of the last record
+	record  uint64 // the number of the record
 	replica *replica
-	last    entry.Position  // the last entry in the records, or zero
-	adopted partition.Epoch // the epoch that the records adopt, or noEpoch
-	mark    partition.Mark  // whether the replica is recorded as corrupt after the records
+	last    entry.Position  // the entry in the record, or zero
+	adopted partition.Epoch // the epoch that the record adopts, or noEpoch
+	mark    partition.Mark  // whether the replica is recorded as corrupt after the record
 }
 
-// writeRecords hands WAL records of one replica to the driver. It remembers the last entry and the adopted epoch in
-// them, either of which may be zero, until Synced reports that they are on disk.
-func (g *ExecutorGroup) writeRecords(
-	r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record,
-) {
-	g.out.Records = append(g.out.Records, records...)
-	g.lastRecord += uint64(len(records))
+// writeRecord hands a replica's WAL record to the driver. It remembers the position of its entry and its adopted epoch,
+// either of which may be zero, until Synced reports that the record is on disk.
+func (g *ExecutorGroup) writeRecord(r *replica, last entry.Position, adopted partition.Epoch, record entry.Record) {
+	g.out.Records = append(g.out.Records, record)
+	g.lastRecord++
 	g.unsynced = append(g.unsynced, unsynced{
 		record:  g.lastRecord,
 		replica: r,
@@ -99,28 +97,28 @@ func (g *ExecutorGroup) Synced(now Time, after, upTo uint64) {
 	invariant.Assert(upTo <= g.lastRecord, "a synced record was handed to the WAL (W2)", g)
 
 	g.advanceClock(now)
-	first, _ := slices.BinarySearchFunc(g.unsynced, after+1, func(run unsynced, record uint64) int {
-		return cmp.Compare(run.record, record)
+	first, _ := slices.BinarySearchFunc(g.unsynced, after+1, func(u unsynced, record uint64) int {
+		return cmp.Compare(u.record, record)
 	})
 
 	end := first
 	for end < len(g.unsynced) && g.unsynced[end].record <= upTo {
-		run := g.unsynced[end]
-		run.replica.wake()
-		run.replica.markDurable = run.mark
-		run.replica.synced(run.last, run.adopted)
+		u := g.unsynced[end]
+		u.replica.wake()
+		u.replica.markDurable = u.mark
+		u.replica.onSynced(u.last, u.adopted)
 		end++
 	}
 
 	g.unsynced = slices.Delete(g.unsynced, first, end)
 }
 
-// synced records that the entries up to last, or the adoption of an epoch, have reached the disk. It then resumes the
+// onSynced records that the entries up to last, or the adoption of an epoch, have reached the disk. It then resumes the
 // work that was waiting for them.
-func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
+func (r *replica) onSynced(last entry.Position, adopted partition.Epoch) {
 	if adopted > r.adoptedDurable {
 		r.adoptedDurable = adopted
-		if r.isPrimary() {
+		if r.isActingPrimary() {
 			// The primary has sent nothing in this epoch, so no replica may be removed for its silence (C3).
 			r.resetTimeouts()
 			r.group.beacons.due = true

@@ -121,12 +121,13 @@ func (r *replica) updateProgress() {
 }
 
 // carryOverProgress returns a replica's existing progress, or a fresh one if its store or incarnation has changed.
-func (r *replica) carryOverProgress(c partition.Replica, inSync bool) *progress {
+func (r *replica) carryOverProgress(c partition.Replica, m membership) *progress {
 	old := r.progressOf(c.Node)
 	if old == nil || old.store != c.Store {
 		return &progress{node: r.group.intern(c.Node), store: c.Store}
 	}
 
+	inSync := m == asInSync
 	awaitsFirstReply := inSync && old.incarnation.IsZero()
 	if old.incarnation == r.group.peers[c.Node].Incarnation || awaitsFirstReply {
 		return old
@@ -142,15 +143,14 @@ func (r *replica) carryOverProgress(c partition.Replica, inSync bool) *progress 
 
 // prepareProgress prepares the progress of a replica for the next epoch.
 func (r *replica) prepareProgress(c partition.Replica, m membership) *progress {
-	inSync := m == asInSync
-	pr := r.carryOverProgress(c, inSync)
+	pr := r.carryOverProgress(c, m)
 	if pr.state == stateRetained { // no reply to the message of the old epoch will count
 		pr.state = stateProbe
 	}
 
-	pr.inSync = inSync
+	pr.inSync = m == asInSync
 	pr.knowsEpoch = false
-	if inSync {
+	if pr.inSync {
 		pr.pace = pace{}
 	} else { // a learner may discard its copy in the new epoch, so its acknowledgements no longer count (K2)
 		pr.sendFrom(pr.resumePoint())
@@ -168,7 +168,7 @@ func (r *replica) prepareProgress(c partition.Replica, m membership) *progress {
 // not count: this replica is not a primary, or the sender is not the replica's current store and incarnation.
 func (r *replica) recordReply(from Peer) *progress {
 	pr := r.progressOf(from.Node)
-	if pr == nil || !r.isPrimary() {
+	if pr == nil || !r.isActingPrimary() {
 		return nil
 	}
 	if pr.store != from.Store || from.Incarnation.SupersededBy(pr.incarnation) {

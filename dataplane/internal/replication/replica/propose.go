@@ -29,12 +29,12 @@ func (r *replica) propose(op Operation) {
 	case op.Action == Get:
 		r.read(op)
 	default:
-		r.proposeWrite(&op)
+		r.dispatchOperation(&op)
 	}
 }
 
-// proposeWrite dispatches any operation other than a Get.
-func (r *replica) proposeWrite(op *Operation) {
+// dispatchOperation passes any operation other than a Get to its handler, unless a later attempt has superseded it.
+func (r *replica) dispatchOperation(op *Operation) {
 	isSuperseded := r.noteAttempt(op)
 	switch {
 	case isSuperseded:

@@ -184,11 +184,11 @@ func (r *replica) read(op Operation) {
 		r.respondLeased(response)
 		return
 	}
-	r.respondFound(&op, &response)
+	r.respondFound(&op, response)
 }
 
 // respondFound completes the response to a Get with the value, or with only its size, and responds.
-func (r *replica) respondFound(op *Operation, response *Response) {
+func (r *replica) respondFound(op *Operation, response Response) {
 	size, err := r.state.ValueSize(op.Key)
 	if err != nil {
 		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
@@ -196,7 +196,7 @@ func (r *replica) respondFound(op *Operation, response *Response) {
 	}
 	if !op.hasRoomFor(size) {
 		response.OmittedSize = size
-		r.respondLeased(*response)
+		r.respondLeased(response)
 		return
 	}
 
@@ -208,7 +208,7 @@ func (r *replica) respondFound(op *Operation, response *Response) {
 		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return
 	}
-	r.respondLeased(*response)
+	r.respondLeased(response)
 }
 
 // lease returns when this primary's lease expires: the earliest expiry of the leases that commits need

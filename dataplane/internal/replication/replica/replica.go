@@ -1,8 +1,6 @@
 package replica
 
 import (
-	"slices"
-
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -66,10 +64,10 @@ type replica struct {
 
 	transactions transactionTable
 
-	obligations
-	follower
-	localData
-	primary
+	obligations // never reset as a whole
+	follower    // reset in each epoch by switchTo, and by forgetCopy and fence
+	localData   // reset by forgetCopy
+	primary     // reset by stepDown and fence
 }
 
 // localData is the replica's log and state, on disk or on the way there.
@@ -96,7 +94,7 @@ type localData struct {
 
 	mark        partition.Mark  // what is wrong with the copy (C9)
 	markDurable partition.Mark  // the mark on disk
-	markedIn    partition.Epoch // when the mark was set, or noEpoch if an earlier incarnation set it
+	markedIn    partition.Epoch // the epoch in which the mark was set, or noEpoch if an earlier incarnation set it
 
 	// unverified means that the log may have lost its end before this incarnation started (T4).
 	unverified         bool
@@ -132,7 +130,8 @@ type follower struct {
 	grantHorizon entry.LoggedTime // the primary's logged time cannot pass this while the grant is valid (R2)
 }
 
-// primary is the state of a primary, from Waiting on.
+// primary is the state of a replica for which isNamedPrimary holds. Only queue and removals outlast that role, because
+// any replica queues the operations of an epoch that it has not adopted yet, and may become primary again.
 type primary struct {
 	takeover
 	progress []*progress // one element for every other replica and learner, sorted by node
@@ -174,9 +173,11 @@ func (r *replica) hasCopy() bool { return r.state != nil }
 // replica to an earlier epoch, so it must not act in this one (W4).
 func (r *replica) isEpochDurable() bool { return r.adoptedDurable >= r.conf.Epoch }
 
-// isPrimary reports whether this replica acts as primary: it has waited out its
-// promises. A Waiting replica does not act as primary yet.
-func (r *replica) isPrimary() bool { return r.role >= Comparing }
+// isNamedPrimary reports whether the configuration makes this replica the primary, even if it is still Waiting.
+func (r *replica) isNamedPrimary() bool { return r.role >= Waiting }
+
+// isActingPrimary reports whether this replica is the primary, and has waited out its promises to earlier ones.
+func (r *replica) isActingPrimary() bool { return r.role >= Comparing }
 
 // isEligible reports whether the map relies on this copy although it is not in sync (C5).
 func (r *replica) isEligible() bool { return r.conf.IsEligible(r.self()) }
@@ -286,50 +287,10 @@ func (r *replica) tickPrimary() {
 func (r *replica) tickFollower() {
 	r.tryRelease()
 	r.tickAck()
-	if r.primaryEnd != noSequence { // the locks of a replica that gets no entries may have ended long ago
+
+	// Only a replica that has received an Append in this epoch asks for recoveries. Any other one may be far behind,
+	// and hold locks that the primary has removed long ago.
+	if r.primaryEnd != noSequence {
 		twoPhase{r}.reportOverdue(RecoveryInterval)
 	}
-}
-
-func (p *primary) hasWaitingOperations() bool {
-	return len(p.queue)+len(p.lockQueue.operations)+len(p.waiters)+len(p.leaseWaiters) > 0
-}
-
-// timeOutOperations ends the turns that have expired, and responds to the operations whose deadline has passed.
-func (r *replica) timeOutOperations() {
-	if !r.hasWaitingOperations() && len(r.turns) == 0 { // the empty loops took 4 % of the instructions of a PUT
-		return
-	}
-
-	now := r.group.now
-	hasTurnExpired := r.turns.expire(now)
-	if hasTurnExpired || r.transactions.locks.hasFreed || r.lockQueue.hasTimedOut(now) {
-		r.retryLockQueue()
-	}
-
-	r.queue = slices.DeleteFunc(r.queue, func(op Operation) bool {
-		if now < op.Deadline {
-			return false
-		}
-		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
-		return true
-	})
-	r.waiters = r.timeOutWaiters(r.waiters)
-	r.leaseWaiters = r.timeOutWaiters(r.leaseWaiters)
-}
-
-// timeOutWaiters responds to the waiters whose deadline has passed, and returns the others. A logged write may still
-// commit, so its outcome is unknown.
-func (r *replica) timeOutWaiters(waiters []waiter) []waiter {
-	return slices.DeleteFunc(waiters, func(w waiter) bool {
-		if r.group.now < w.deadline {
-			return false
-		}
-		outcome := Unknown
-		if !w.hasLoggedEntry() {
-			outcome = TimedOut
-		}
-		r.respond(Response{Tag: w.tag, Outcome: outcome})
-		return true
-	})
 }

@@ -37,7 +37,7 @@ func (r *replica) broadcastAppend() {
 		}
 	}
 
-	if r.mayUpdateCommits() {
+	if r.mayAnnounceCommits() {
 		r.sendCommitUpdates()
 	}
 }
@@ -183,45 +183,6 @@ func (r *replica) resendTimeout(pr *progress) time.Duration {
 	return r.group.cfg.Timings.ResendAfter + transferTime(r.log.bytes(pr.resumePoint(), pr.next-1))
 }
 
-// commitUpdateInterval is the shortest time between commit updates that do not wait for a tick. It makes a write to an
-// idle node visible at all replicas immediately, yet keeps a busy node from sending an update for every write.
-const commitUpdateInterval = 5 * time.Millisecond
-
-// mayUpdateCommits reports whether idle replicas may get commit updates before the next tick.
-func (r *replica) mayUpdateCommits() bool {
-	last := r.group.commitsUpdatedAt
-	return r.role >= Committing && (last == NoTime || r.group.now.Sub(last) >= commitUpdateInterval)
-}
-
-// sendCommitUpdates tells idle replicas what is committed.
-func (r *replica) sendCommitUpdates() {
-	for _, pr := range r.progress {
-		if pr.state != stateReplicate || !pr.knowsEpoch {
-			continue
-		}
-		if isSent := r.sendCommitUpdate(pr); isSent {
-			r.group.commitsUpdatedAt = r.group.now
-		}
-	}
-}
-
-// sendCommitUpdate tells an idle replica what is committed, and what the epoch is. The reply also confirms
-// how far the logs match. The result is false if nothing was sent.
-func (r *replica) sendCommitUpdate(pr *progress) bool {
-	last := r.log.last().Sequence
-	isUnconfirmed := pr.match < last && pr.next > last
-	isCurrent := pr.sentCommit >= r.committed && pr.knowsEpoch && !isUnconfirmed
-	if isCurrent || pr.inflight {
-		return false
-	}
-	if !r.isEpochDurable() || r.isTrimmed(pr.next) {
-		return false
-	}
-
-	r.sendAppend(pr, nil)
-	return true
-}
-
 // transferTime returns how long the transfer of that many bytes may take. Entries that are resent
 // sooner wait behind their first copy.
 func transferTime(bytes int) time.Duration {
@@ -317,7 +278,7 @@ func (r *replica) onReject(from Peer, m *Message) {
 // onWrongEpoch makes the next messages carry the configuration, if the sender is in a lower epoch
 // (W4). A sender in a higher epoch sent its configuration, which step has adopted.
 func (r *replica) onWrongEpoch(from Peer, m *Message) {
-	if pr := r.progressOf(from.Node); pr != nil && m.Epoch < r.conf.Epoch && r.isPrimary() {
+	if pr := r.progressOf(from.Node); pr != nil && m.Epoch < r.conf.Epoch && r.isActingPrimary() {
 		pr.knowsEpoch = false
 	}
 }

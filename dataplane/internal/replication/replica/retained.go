@@ -100,7 +100,7 @@ func (r *replica) lacksSpaceForLog(pr *progress) bool {
 // ownerOf returns the primary and the progress that a read belongs to, or nil if the read is no longer wanted.
 func (g *ExecutorGroup) ownerOf(read RetainedRead) (*replica, *progress) {
 	r := g.replicas[read.Partition]
-	if r == nil || !r.isPrimary() {
+	if r == nil || !r.isActingPrimary() {
 		return nil, nil
 	}
 	pr := r.progressOf(read.To)

@@ -64,7 +64,7 @@ func (r *replica) requestSnapshot(pr *progress) {
 // request is no longer valid.
 func (g *ExecutorGroup) requestedSnapshot(request SnapshotRequest) (*replica, *progress) {
 	r := g.replicas[request.Partition]
-	if r == nil || !r.isPrimary() {
+	if r == nil || !r.isActingPrimary() {
 		return nil, nil
 	}
 	pr := r.progressOf(request.To)

@@ -133,7 +133,7 @@ func (r *replica) status() Status {
 	if r.role >= Waiting {
 		_, s.CommitWait = r.commitLimit()
 	}
-	if r.isPrimary() {
+	if r.isActingPrimary() {
 		s.Learners = r.learnerStatuses()
 	}
 	return s

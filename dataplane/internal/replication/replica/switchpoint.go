@@ -54,9 +54,10 @@ func (r *replica) switchpointTo(lineage uint32) (partition.Switchpoint, bool) {
 	return partition.Switchpoint{}, false
 }
 
-// crossSwitchpoints handles a copy of an old lineage that the map does not rely on. The copy joins the current lineage
-// if that lineage contains all its committed entries. The result is false as long as the copy must not be deleted.
-func (r *replica) crossSwitchpoints() (mayDelete bool) {
+// trySettleLineage handles a copy of an old lineage that the map does not rely on. The copy joins the current lineage
+// if that lineage contains all its committed entries. It returns false while it waits for the map or for the
+// quarantine, during which time the copy must not be deleted.
+func (r *replica) trySettleLineage() (isSettled bool) {
 	if r.lineage == r.conf.Lineage {
 		return true
 	}

@@ -48,7 +48,7 @@ func (g *ExecutorGroup) CatchUpBacklog() (bytes int) {
 	}
 
 	for _, r := range g.sorted {
-		if !r.throttled || !r.isPrimary() {
+		if !r.throttled || !r.isActingPrimary() {
 			continue
 		}
 		for _, pr := range r.progress {
