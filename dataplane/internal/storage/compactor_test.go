@@ -151,7 +151,7 @@ func TestQuarantineLimit(t *testing.T) {
 	}
 	now := time.Now()
 	for id, age := range map[partition.ID]time.Duration{1: 3, 2: 1, 3: 4, 4: 2} {
-		path := filepath.Join(dir, fmt.Sprintf(quarantineName, id, 1))
+		path := filepath.Join(dir, fmt.Sprintf(quarantineFormat, id, 1))
 		if err := os.WriteFile(path, make([]byte, 1000), 0o600); err != nil {
 			t.Fatal(err)
 		}

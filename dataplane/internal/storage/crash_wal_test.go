@@ -27,7 +27,7 @@ func crashWorkload(e *Engine, batches int, acked *atomic.Uint64) {
 		e.Append(records(1, puts(next, last, 300+n%5*400)...), func() { close(done) })
 		select {
 		case <-done:
-		case <-e.writer.done:
+		case <-e.writer.exited:
 			return // the WAL has failed
 		}
 		acked.Store(last)

@@ -72,7 +72,7 @@ func (e *Engine) preserveWithRetries(h *partitionHandle, p *Partition, sequence 
 		}
 	}
 
-	file := filepath.Join(QuarantineDir, fmt.Sprintf(quarantineName, uint32(p.id), p.generation))
+	file := filepath.Join(QuarantineDir, fmt.Sprintf(quarantineFormat, uint32(p.id), p.generation))
 	e.options.Logger.Warn(
 		"replica has writes that its partition lacks; preserved in the quarantine, and rebuilt from the primary",
 		"partition", p.id.String(), "file", file)

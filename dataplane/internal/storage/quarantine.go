@@ -19,11 +19,11 @@ import (
 // A replica is lost if Open cannot use it, and discarded if CreatePartition has replaced it.
 const QuarantineDir = "quarantine"
 
-// quarantineName is the name format of a quarantined partition file: its partition, then its generation.
-const quarantineName = "%05d.%d.db"
+// quarantineFormat is the name format of a quarantined partition file: its partition, then its generation.
+const quarantineFormat = "%05d.%d.db"
 
-// quarantineWALName is the name format of a quarantined WAL segment: the lost partition, then the first batch.
-const quarantineWALName = "%05d.%d.wal"
+// quarantineWALFormat is the name format of a quarantined WAL segment: the lost partition, then the first batch.
+const quarantineWALFormat = "%05d.%d.wal"
 
 // parseQuarantineName returns the two numbers in a name, and whether the name matches the format.
 func parseQuarantineName(format, name string) (id partition.ID, number uint64, ok bool) {
@@ -47,7 +47,7 @@ func (e *Engine) quarantineWAL(id partition.ID) {
 func (e *Engine) linkWALSegments(dir string, id partition.ID) (lastErr error) {
 	paths, lastErr := wal.Paths(e.options.walOptions(0 /* salt */))
 	for first, path := range paths {
-		err := os.Link(path, filepath.Join(dir, fmt.Sprintf(quarantineWALName, uint32(id), first)))
+		err := os.Link(path, filepath.Join(dir, fmt.Sprintf(quarantineWALFormat, uint32(id), first)))
 		if err != nil && !errors.Is(err, os.ErrExist) {
 			lastErr = err
 		}
@@ -55,7 +55,8 @@ func (e *Engine) linkWALSegments(dir string, id partition.ID) (lastErr error) {
 	return lastErr
 }
 
-// quarantine durably links the partition's file into the quarantine. A missing or already linked file is no error.
+// quarantine durably links the partition's file into the quarantine, or moves it there if linking fails. A missing or
+// already linked file is no error.
 func (e *Engine) quarantine(id partition.ID, generation uint64) error {
 	dir := filepath.Join(e.options.Dir, QuarantineDir)
 	if err := datadir.MakeDir(dir); err != nil {
@@ -63,7 +64,7 @@ func (e *Engine) quarantine(id partition.ID, generation uint64) error {
 	}
 
 	from := partitionPath(e.partitionsDir(), id)
-	to := filepath.Join(dir, fmt.Sprintf(quarantineName, uint32(id), generation))
+	to := filepath.Join(dir, fmt.Sprintf(quarantineFormat, uint32(id), generation))
 	err := os.Link(from, to)
 	if err != nil && !errors.Is(err, os.ErrExist) { // some file systems have no hard links
 		err = os.Rename(from, to)
@@ -87,7 +88,7 @@ func (e *Engine) finishDiscard(h *partitionHandle, id partition.ID) {
 // quarantineDiscarded moves the partition's file to the quarantine, if CreatePartition has replaced its replica.
 // In that case another node holds a complete copy, so an error does not stop the repair. The caller holds fileMu.
 func (e *Engine) quarantineDiscarded(h *partitionHandle, id partition.ID) {
-	isOfDiscardedReplica := h.fileGeneration != noFile && h.fileGeneration <= h.discarded.Load()
+	isOfDiscardedReplica := h.fileGeneration != noFile && h.fileGeneration <= h.discardedGeneration.Load()
 	if !isOfDiscardedReplica {
 		return
 	}
@@ -98,6 +99,7 @@ func (e *Engine) quarantineDiscarded(h *partitionHandle, id partition.ID) {
 	}
 }
 
+// moveToQuarantine is like quarantine, but leaves the partition without a file. The caller holds fileMu.
 func (e *Engine) moveToQuarantine(h *partitionHandle, id partition.ID) error {
 	if err := e.quarantine(id, h.fileGeneration); err != nil {
 		return err
@@ -125,9 +127,9 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 
 	var files []QuarantinedFile
 	for _, n := range names {
-		id, _, ok := parseQuarantineName(quarantineName, n.Name())
+		id, _, ok := parseQuarantineName(quarantineFormat, n.Name())
 		if !ok {
-			id, _, ok = parseQuarantineName(quarantineWALName, n.Name())
+			id, _, ok = parseQuarantineName(quarantineWALFormat, n.Name())
 		}
 		if !ok {
 			continue

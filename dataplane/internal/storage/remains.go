@@ -168,11 +168,11 @@ func (r *Remains) list() error {
 // addQuarantined adds a file of the quarantine. A segment counts only if the WAL itself lacks it.
 func (r *Remains) addQuarantined(name string) {
 	path := filepath.Join(r.Dir, QuarantineDir, name)
-	if id, generation, ok := parseQuarantineName(quarantineName, name); ok {
+	if id, generation, ok := parseQuarantineName(quarantineFormat, name); ok {
 		r.files = append(r.files, remainingFile{path: path, partition: id, generation: generation, isQuarantined: true})
 		return
 	}
-	if _, first, ok := parseQuarantineName(quarantineWALName, name); ok && r.walPaths[first] == "" {
+	if _, first, ok := parseQuarantineName(quarantineWALFormat, name); ok && r.walPaths[first] == "" {
 		r.walPaths[first] = path
 	}
 }

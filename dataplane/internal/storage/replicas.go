@@ -13,13 +13,20 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// partitionsDirName is the subdirectory of the data directory that contains the partitions' files.
+const partitionsDirName = "partitions"
+
+// noFile is the fileGeneration of a partition without a file that a replica can use. Generations begin at 1.
+const noFile = 0
+
 // partitionHandle holds a partition's current replica, and guards the partition's file. A handle stays the
 // same when the replica is dropped or replaced. Each new replica gets a higher generation, which tells its file and
 // its WAL records from those of earlier replicas.
 type partitionHandle struct {
-	current    *Partition    // the replica, or nil; guarded by Engine.mu
-	generation uint64        // the highest generation that a replica was given; guarded by Engine.mu
-	discarded  atomic.Uint64 // the generation of the last replica that CreatePartition has replaced
+	current    *Partition // the replica, or nil; guarded by Engine.mu
+	generation uint64     // the highest generation that a replica was given; guarded by Engine.mu
+
+	discardedGeneration atomic.Uint64 // the generation of the last replica that CreatePartition has replaced
 
 	// fileMu is held during I/O. Flush, drop, compaction and snapshot installation take fileMu before
 	// they write or replace the partition's file.
@@ -36,7 +43,7 @@ func (e *Engine) CreatePartition(id partition.ID, lineage uint32) *Partition {
 
 	h := e.handleLocked(id)
 	if h.current != nil && !e.closed {
-		h.discarded.Store(h.current.generation)
+		h.discardedGeneration.Store(h.current.generation)
 		// This is deferred because finishDiscard waits for the created record, which must be queued first.
 		defer e.tasks.Go(func() { e.finishDiscard(h, id) })
 	}
@@ -46,9 +53,6 @@ func (e *Engine) CreatePartition(id partition.ID, lineage uint32) *Partition {
 	e.writer.append(appendRequest{internal: created})
 	return p
 }
-
-// noFile is the fileGeneration of a partition without a file that a replica can use. Generations begin at 1.
-const noFile = 0
 
 // newPartitionLocked gives the handle an empty partition of the next generation. The previous
 // file is closed in the background. The caller holds mu.
@@ -209,8 +213,6 @@ func (e *Engine) removeDropped(h *partitionHandle, id partition.ID, generation u
 	}
 	return nil
 }
-
-const partitionsDirName = "partitions"
 
 // partitionsDir returns the directory of the partitions' files.
 func (e *Engine) partitionsDir() string { return filepath.Join(e.options.Dir, partitionsDirName) }

@@ -15,7 +15,7 @@ import (
 type retention struct {
 	unflushedBytes atomic.Int64 // memory of all entries in unflushed
 
-	mu        sync.Mutex
+	mu        sync.Mutex   // mu guards the fields below
 	segments  []walSegment // the oldest segment is first
 	unflushed map[partition.ID]*unflushedLog
 	// generations records the current generation of each partition whose replica was replaced since Open.
@@ -188,13 +188,13 @@ func (r *retention) entriesFrom(id partition.ID, sequence uint64, maxBytes int) 
 	return entries, i < len(u.entries)
 }
 
-// markRewritten records that all unflushed entries of a partition are now in segment first or later ones.
-func (r *retention) markRewritten(id partition.ID, first uint64) {
+// markRewritten records that all unflushed entries of a partition are now in the given segment or later ones.
+func (r *retention) markRewritten(id partition.ID, segment uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if u := r.unflushed[id]; u != nil {
 		for i := range u.spans {
-			u.spans[i].segment = max(u.spans[i].segment, first)
+			u.spans[i].segment = max(u.spans[i].segment, segment)
 		}
 	}
 }

@@ -30,13 +30,21 @@ const minScrubPause = 10 * time.Millisecond
 // scrubber verifies all stored data in rate-limited passes, on its own goroutine. Without it, a node might notice
 // the corruption of rarely read data only after the other replicas are lost.
 type scrubber struct {
-	engine    *Engine
-	rate      int64 // bytes per second
-	quit      chan struct{}
-	owedPause time.Duration                         // the pause owed for the bytes read since the last pause
-	readTime  time.Duration                         // how long reading those bytes took
-	due       time.Time                             // when a pass at exactly the rate would have come this far
-	pass      struct{ read, total, replicas int64 } // this pass: bytes read, estimated total bytes, replicas visited
+	engine *Engine
+	rate   int64 // bytes per second
+	quit   chan struct{}
+	pass   scrubPass // the running pass, or the last one during a rest
+}
+
+// scrubPass is the progress of one pass over all stored data.
+type scrubPass struct {
+	replicas   int   // how many replicas the pass visits
+	totalBytes int64 // an estimate of what the pass reads
+	readBytes  int64
+
+	dueAt     time.Time     // when a pass at exactly the rate would have come this far
+	owedPause time.Duration // the pause owed for the bytes read since the last pause
+	readTime  time.Duration // how long reading those bytes took
 }
 
 func (s *scrubber) run() {
@@ -66,13 +74,10 @@ func (s *scrubber) rest() time.Duration {
 // runPass reads everything once: partition files, the WAL, store.json. It returns false if the
 // engine closes, as do throttle, scrubPartition, scrubWAL and scrubIdentity.
 func (s *scrubber) runPass() bool {
-	s.due = time.Now()
-	s.owedPause = 0
-	s.readTime = 0
-	s.pass.read = 0
-	s.pass.total = s.engine.measureUsage().FileBytes + s.engine.retention.bytes()
+	s.pass = scrubPass{dueAt: time.Now()}
+	s.pass.totalBytes = s.engine.measureUsage().FileBytes + s.engine.retention.bytes()
 	ids := s.engine.partitionIDs()
-	s.pass.replicas = int64(len(ids))
+	s.pass.replicas = len(ids)
 
 	for _, id := range ids {
 		if !s.scrubPartition(id) {
@@ -86,22 +91,23 @@ func (s *scrubber) runPass() bool {
 // are shorter, by half at most, until the delay is made up for. A pause is never shorter than the preceding reads,
 // so that a slow disk keeps half of its time for other work.
 func (s *scrubber) throttle(bytes int64, took time.Duration) bool {
-	s.pass.read += bytes
-	s.engine.metrics.scrubProgressed(bytes, s.pass.read, s.pass.total)
+	pass := &s.pass
+	pass.readBytes += bytes
+	s.engine.metrics.scrubProgressed(bytes, pass.readBytes, pass.totalBytes)
 
 	cost := time.Duration(float64(bytes) / float64(s.rate) * float64(time.Second))
-	s.due = s.due.Add(cost)
-	s.owedPause += cost
-	s.readTime += took
-	if s.owedPause < minScrubPause {
+	pass.dueAt = pass.dueAt.Add(cost)
+	pass.owedPause += cost
+	pass.readTime += took
+	if pass.owedPause < minScrubPause {
 		return true
 	}
 
-	catchUpPause := max(s.owedPause/2, time.Until(s.due))
-	pause := min(s.owedPause, catchUpPause)
-	pause = max(pause, s.readTime)
-	s.owedPause = 0
-	s.readTime = 0
+	catchUpPause := max(pass.owedPause/2, time.Until(pass.dueAt))
+	pause := min(pass.owedPause, catchUpPause)
+	pause = max(pause, pass.readTime)
+	pass.owedPause = 0
+	pass.readTime = 0
 	return sleep(s.quit, pause)
 }
 

@@ -159,7 +159,7 @@ func TestScrubRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &Engine{}
 		e.metrics = newMetrics(prometheus.NewRegistry())
-		s := scrubber{engine: e, rate: 1 << 20, due: time.Now()}
+		s := scrubber{engine: e, rate: 1 << 20, pass: scrubPass{dueAt: time.Now()}}
 		read := func(bytes int64, waits, reads time.Duration) time.Duration {
 			began := time.Now()
 			for range bytes / 4096 {

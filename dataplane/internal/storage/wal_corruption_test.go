@@ -313,7 +313,8 @@ func TestIdleRecordProtectsLastBatch(t *testing.T) {
 		f := open(t, smallOptions(t.TempDir()))
 		f.write(1, f.CreatePartition(1, lineage), puts(1, 1, 10)...)
 		before := f.wal.LastIndex()
-		waittest.Eventually(t, "an idle record is written", func() bool { return f.writer.lastIdle.Load() > before })
+		waittest.Eventually(t, "an idle record is written",
+			func() bool { return f.writer.lastIdleIndex.Load() > before })
 		if got := f.wal.LastIndex(); got != before+2 {
 			t.Errorf("%d batches written while idle, want 2", got-before)
 		}

@@ -26,7 +26,7 @@ type idleTimer struct {
 func (w *walWriter) whileIdle() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	endsWithIdleRecords := w.wal.LastIndex() == w.lastIdle.Load()
+	endsWithIdleRecords := w.wal.LastIndex() == w.lastIdleIndex.Load()
 	if !endsWithIdleRecords || w.isBusyLocked() {
 		return nil
 	}
@@ -44,7 +44,7 @@ func (w *walWriter) writeIdleRecord(now time.Time) {
 		w.idle.last = last
 		w.idle.since = now
 	}
-	needsIdleRecords := last != w.lastIdle.Load() && last != w.idle.requested
+	needsIdleRecords := last != w.lastIdleIndex.Load() && last != w.idle.requested
 	if !needsIdleRecords || now.Sub(w.idle.since) < idleAfter {
 		return
 	}

@@ -45,7 +45,7 @@ func (w *walWriter) writeLarge(r appendRequest) error {
 			}
 		}
 		// The records are in the batch now, so only the callback remains for the next commit.
-		w.added = append(w.added, appendRequest{done: r.done, queuedAt: r.queuedAt})
+		w.endingLarge = append(w.endingLarge, appendRequest{done: r.done, queuedAt: r.queuedAt})
 
 		if w.isBatchFull(&r) {
 			break
@@ -83,11 +83,11 @@ func (w *walWriter) addInParts(r *appendRequest, rec record) error {
 	}
 
 	// Split the record evenly, so that the last part is not tiny.
-	w.whole = appendRecord(w.whole[:0], &rec)
+	w.wholeRecord = appendRecord(w.wholeRecord[:0], &rec)
 	parts := (len(rec.entry.Value) + w.largeBytes - 1) / w.largeBytes
-	partSize := len(w.whole)/parts + 1
+	partSize := len(w.wholeRecord)/parts + 1
 	offset := uint64(0)
-	for part := range slices.Chunk(w.whole, partSize) {
+	for part := range slices.Chunk(w.wholeRecord, partSize) {
 		if err := w.makeRoom(r); err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func (w *walWriter) isBatchFull(large *appendRequest) bool {
 		return true
 	}
 
-	prefersFullBatches := time.Since(large.queuedAt) > maxPartsAge || time.Since(w.lastSmall) > maxPartsAge
+	prefersFullBatches := time.Since(large.queuedAt) > maxPartsAge || time.Since(w.lastSmallAt) > maxPartsAge
 	if prefersFullBatches {
 		return len(w.buf) >= groupCommitBytes
 	}
@@ -133,14 +133,14 @@ func (w *walWriter) commitWithOvertakers(large *appendRequest) error {
 	w.mu.Lock()
 	small, rest := overtakers(large, w.queue)
 	w.queue = rest
-	w.oldestAppend = large.queuedAt
-	if len(w.added) > 0 { // earlier large requests end in this batch, so they are not synced yet either
-		w.oldestAppend = w.added[0].queuedAt
+	w.oldestQueuedAt = large.queuedAt
+	if len(w.endingLarge) > 0 { // earlier large requests end in this batch, so they are not synced yet either
+		w.oldestQueuedAt = w.endingLarge[0].queuedAt
 	}
 	w.mu.Unlock()
 
-	batch := slices.Concat(w.added, small)
-	w.added = nil
+	batch := slices.Concat(w.endingLarge, small)
+	w.endingLarge = nil
 	return w.write(batch)
 }
 

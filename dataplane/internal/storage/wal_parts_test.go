@@ -29,7 +29,7 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 		p := newPowerLoss(t)
 		f := open(t, p.options())
 		f.writer.largeBytes = partSize
-		f.writer.lastSmall = time.Now()
+		f.writer.lastSmallAt = time.Now()
 		var acked [partitions + 1]atomic.Uint64
 		for id := partition.ID(1); id <= partitions; id++ {
 			f.CreatePartition(id, lineage)

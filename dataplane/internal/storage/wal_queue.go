@@ -40,7 +40,7 @@ func (w *walWriter) append(r appendRequest) {
 	r.queuedAt = time.Now()
 	if !w.isBusyLocked() { // a stall is measured from the first append to an idle writer
 		w.commitStart = r.queuedAt
-		w.oldestAppend = r.queuedAt
+		w.oldestQueuedAt = r.queuedAt
 	}
 	w.queue = append(w.queue, r)
 
@@ -74,7 +74,7 @@ func (w *walWriter) barrierUnlessBlocked(id partition.ID) error {
 		select {
 		case <-done:
 			return nil
-		case <-w.done:
+		case <-w.exited:
 			return ErrClosed
 		case <-time.After(minWALRetryDelay): // check again whether the writer is blocked
 		}
@@ -88,7 +88,7 @@ func (w *walWriter) waitSynced(done <-chan struct{}) bool {
 	select {
 	case <-done:
 		return true
-	case <-w.done:
+	case <-w.exited:
 	}
 
 	// The writer may have synced the append just before it exited.
@@ -122,7 +122,7 @@ func (w *walWriter) takeQueue(spare []appendRequest) []appendRequest {
 	clear(deferred) // the memory of batch becomes the next spare, and must keep no values
 	if len(batch) > 0 {
 		w.commitStart = time.Now()
-		w.oldestAppend = batch[0].queuedAt
+		w.oldestQueuedAt = batch[0].queuedAt
 	}
 	return batch
 }
@@ -133,7 +133,7 @@ func (w *walWriter) stop() {
 	w.closing = true
 	w.wake.Signal()
 	w.mu.Unlock()
-	<-w.done
+	<-w.exited
 }
 
 // nextCommit splits the queue into what is written now and what is deferred. A large request is written
@@ -177,7 +177,7 @@ func (w *walWriter) stall() time.Duration {
 	if !w.isBusyLocked() {
 		return 0
 	}
-	return max(time.Since(w.commitStart), time.Since(w.oldestAppend)-queueAllowance)
+	return max(time.Since(w.commitStart), time.Since(w.oldestQueuedAt)-queueAllowance)
 }
 
 // queueAge returns the age of the oldest append that is not synced; 0 if there is none.
@@ -187,5 +187,5 @@ func (w *walWriter) queueAge() time.Duration {
 	if !w.isBusyLocked() {
 		return 0
 	}
-	return time.Since(w.oldestAppend)
+	return time.Since(w.oldestQueuedAt)
 }

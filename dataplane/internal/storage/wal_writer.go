@@ -15,6 +15,13 @@ import (
 // each byte, and every append in a group commit waits for the whole commit.
 const groupCommitBytes = 8 << 20
 
+// The delay before the WAL writer retries a write that failed for lack of space doubles from the
+// minimum to the maximum.
+const (
+	minWALRetryDelay = 50 * time.Millisecond
+	maxWALRetryDelay = time.Second
+)
+
 // errStopped is returned by a WAL write that was waiting for disk space when the engine was closed.
 var errStopped = errors.New("closed while the WAL waited for free space")
 
@@ -34,32 +41,34 @@ type walWriter struct {
 	beforeWrite func() error                          // its error is treated as an error of the write
 	largeBytes  int                                   // largeAppendBytes, except in tests
 
-	lastIdle  atomic.Uint64 // index of the last batch that contains only idle records
-	idle      idleTimer     // writeIdleRecord owns the timer
-	isBlocked atomic.Bool   // the writer waits for disk space or another resource
-	syncTimes syncTimes
+	lastIdleIndex atomic.Uint64 // index of the last batch that contains only idle records
+	idle          idleTimer     // writeIdleRecord owns the timer
+	isBlocked     atomic.Bool   // the writer waits for disk space or another resource
+	syncTimes     syncTimes
 
-	mu           sync.Mutex // mu guards the fields up to closing
-	wake         *sync.Cond
-	queue        []appendRequest
-	commitStart  time.Time     // when the running group commit began; zero if the writer is idle
-	oldestAppend time.Time     // when the oldest append that is not synced was queued
-	idleEnded    chan struct{} // the next append closes this channel, which is nil if nobody is waiting
-	closing      bool          // stop was called or a write has failed, so further appends are dropped
+	mu             sync.Mutex // mu guards the fields up to closing
+	wake           *sync.Cond
+	queue          []appendRequest
+	commitStart    time.Time     // when the running group commit began; zero if the writer is idle
+	oldestQueuedAt time.Time     // when the oldest append that is not synced was queued
+	idleEnded      chan struct{} // the next append closes this channel, which is nil if nobody is waiting
+	closing        bool          // stop was called or a write has failed, so further appends are dropped
 
 	// These fields describe the batch that is being gathered. Only the writer's goroutine uses them.
-	buf            []byte
-	recordCount    int
-	hasContent     bool            // the batch contains more than idle records
-	beginsSegment  bool            // the batch begins a WAL segment
-	isWritingLarge bool            // writeLarge is running, so its request is the oldest one that is not synced
-	isMidRecord    bool            // only some parts of a large record were added, so no WAL segment may begin
-	whole          []byte          // the encoding of the record that is written in parts
-	added          []appendRequest // the large requests that end in the batch, without their records
-	lastSmall      time.Time       // when the last small append with records was queued
+	buf           []byte
+	recordCount   int
+	hasContent    bool            // the batch contains more than idle records
+	beginsSegment bool            // the batch begins a WAL segment
+	endingLarge   []appendRequest // the large requests that end in the batch, without their records
+
+	// These fields pace and split large requests, and outlast a batch. Only the writer's goroutine uses them.
+	isWritingLarge bool      // writeLarge is running, so its request is the oldest one that is not synced
+	isMidRecord    bool      // only some parts of a large record were added, so no WAL segment may begin
+	wholeRecord    []byte    // the encoding of the record that is written in parts
+	lastSmallAt    time.Time // when the last small append with records was queued
 
 	abortWait chan struct{} // Engine.Close closes this channel first, and the writer stops waiting for disk space
-	done      chan struct{} // the writer closes this channel when it exits
+	exited    chan struct{} // the writer closes this channel when it exits
 }
 
 func newWALWriter(
@@ -75,7 +84,7 @@ func newWALWriter(
 		beforeWrite: func() error { return nil },
 		largeBytes:  largeAppendBytes,
 		abortWait:   make(chan struct{}),
-		done:        make(chan struct{}),
+		exited:      make(chan struct{}),
 	}
 	w.wake = sync.NewCond(&w.mu)
 	return w
@@ -84,7 +93,7 @@ func newWALWriter(
 // run writes until stop is called or a write fails. Everything that was appended before stop is
 // written.
 func (w *walWriter) run() {
-	defer close(w.done)
+	defer close(w.exited)
 	var spare []appendRequest
 	for {
 		requests := w.takeQueue(spare)
@@ -123,7 +132,7 @@ func (w *walWriter) write(requests []appendRequest) error {
 	reported := 0 // done has been called for the requests before this index
 	for i := range requests {
 		if len(requests[i].records) > 0 {
-			w.lastSmall = requests[i].queuedAt
+			w.lastSmallAt = requests[i].queuedAt
 		}
 		for j := range requests[i].records {
 			w.add(newRecord(&requests[i].records[j]))
@@ -159,7 +168,7 @@ func (w *walWriter) advanceOldestAppend(queuedAt time.Time) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.oldestAppend = queuedAt
+	w.oldestQueuedAt = queuedAt
 }
 
 func notifySynced(synced []appendRequest) {
@@ -169,13 +178,6 @@ func notifySynced(synced []appendRequest) {
 		}
 	}
 }
-
-// The delay before the WAL writer retries a write that failed for lack of space doubles from the
-// minimum to the maximum.
-const (
-	minWALRetryDelay = 50 * time.Millisecond
-	maxWALRetryDelay = time.Second
-)
 
 // add encodes a record into the batch that is being gathered, and applies the record to manifest and
 // retention.
@@ -270,7 +272,7 @@ func (w *walWriter) commit() error {
 	}
 
 	if !w.hasContent {
-		w.lastIdle.Store(w.wal.LastIndex())
+		w.lastIdleIndex.Store(w.wal.LastIndex())
 	}
 	w.hasContent = false
 

@@ -17,6 +17,9 @@ import (
 //	key:   logged time 8 (big-endian), then the value's key
 //	value: checksum 4 of the key
 
+// Never is the expiry of a value without a TTL, and the next expiry if no value has a TTL.
+const Never entry.LoggedTime = 0
+
 // indexTimeSize is the size of the logged time at the start of an index key.
 const indexTimeSize = 8
 
@@ -68,9 +71,6 @@ func scanIndex(
 	return due, Never, nil
 }
 
-// Never is the expiry of a value without a TTL, and the next expiry if no value has a TTL.
-const Never entry.LoggedTime = 0
-
 // ExpiryScan is a place in the expiry bucket. A flush makes it invalid.
 type ExpiryScan struct {
 	Next  entry.LoggedTime // expiry of the next item, or Never
@@ -84,7 +84,7 @@ type ExpiryScan struct {
 // needs the disk. If a key is unreadable, the keys end before it, but the scan continues after it.
 func (f *File) Expired(
 	reader Reader, scan ExpiryScan, until entry.LoggedTime, limit int,
-) (keys [][]byte, _ ExpiryScan, err error) {
+) (keys [][]byte, rest ExpiryScan, err error) {
 	err = f.view(reader, func(tx *mappedTx) error {
 		due, next, err := scanIndex(tx, scan.after, limit, until)
 		if err != nil {
@@ -231,8 +231,8 @@ func (c indexChange) put(w *bucketWriter, old []byte) error {
 	return w.put(expiryKind, c.key, old, indexValue(c.key))
 }
 
-// indexExpiry adds a value to the index, unless at is Never.
-func indexExpiry(w *bucketWriter, key []byte, at entry.LoggedTime) error {
+// addToIndex adds a value to the index, unless at is Never.
+func addToIndex(w *bucketWriter, key []byte, at entry.LoggedTime) error {
 	if at == Never {
 		return nil
 	}

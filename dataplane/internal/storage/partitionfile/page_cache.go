@@ -41,6 +41,8 @@ var ErrCold = errors.New("not in the page cache")
 const (
 	// groupPages is how many pages one system call checks.
 	groupPages = 32
+	// periodShift is where the period begins in a word of pageCache.groups, above the bits of the pages.
+	periodShift = groupPages
 	// trustPeriod is the longest time for which a page counts as cached after a check. A check for each use would
 	// double the CPU time of a lookup. A page that is evicted earlier costs a page fault.
 	trustPeriod = time.Second
@@ -51,16 +53,16 @@ const (
 )
 
 var (
-	systemPageSize = os.Getpagesize()
-	firstPeriod    = time.Now().Add(-trustPeriod)
-	readBuffers    = sync.Pool{New: func() any { return new([maxReadBytes]byte) }}
+	systemPageSize  = os.Getpagesize()
+	periodZeroStart = time.Now().Add(-trustPeriod)
+	readBuffers     = sync.Pool{New: func() any { return new([maxReadBytes]byte) }}
 )
 
 // period numbers the intervals of length trustPeriod since the process started. The first one is 1, so that a zero
 // word in pageCache.groups counts as expired.
 type period uint32
 
-func currentPeriod() period { return period(time.Since(firstPeriod) / trustPeriod) }
+func currentPeriod() period { return period(time.Since(periodZeroStart) / trustPeriod) }
 
 // pageCache knows which of the system's pages of one mapped file are cached. It is safe for concurrent use.
 type pageCache struct {
@@ -135,7 +137,7 @@ func (c *pageCache) group(page int) *atomic.Uint64 {
 func (c *pageCache) probe(page int, now period) bool {
 	group := c.group(page)
 	known := group.Load()
-	checkedAt := period(known >> groupPages)
+	checkedAt := period(known >> periodShift)
 	switch {
 	case checkedAt < now:
 		return c.probeGroup(group, page, now)
@@ -157,7 +159,7 @@ func (c *pageCache) probeGroup(group *atomic.Uint64, page int, now period) bool 
 	count := min(groupPages, filePages-first)
 	missing := c.missing(first, count)
 
-	checkedNow := uint64(now) << groupPages
+	checkedNow := uint64(now) << periodShift
 	if missing == 0 {
 		allPages := uint64(1)<<count - 1
 		group.Store(checkedNow | allPages)

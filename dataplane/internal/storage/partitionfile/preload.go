@@ -44,8 +44,8 @@ type preloader struct {
 // isSweeping reports whether a sweep has started whose end beginBatch has not seen yet.
 func (p *preloader) isSweeping() bool { return p.sweepEnded != nil }
 
-// hasSweptWholeFile reports whether the one sweep of the whole file has been started.
-func (p *preloader) hasSweptWholeFile() bool { return p.reservedBytes != 0 }
+// hasBegunFileSweep reports whether the one sweep of the whole file has been started.
+func (p *preloader) hasBegunFileSweep() bool { return p.reservedBytes != 0 }
 
 // beginBatch waits for the pacer, and for a running sweep. The caller needs no transaction.
 func (p *preloader) beginBatch() {
@@ -64,7 +64,7 @@ func (p *preloader) beginBatch() {
 }
 
 // endBatch accounts for a batch of the given size, and starts the next sweep if the batch had to wait for the disk.
-// The cursor is at key, the next one to be copied.
+// The cursor is at key, the next one to be copied. endBatch resets the count of waits in the cursor's transaction.
 func (p *preloader) endBatch(c *cursor, kind bucketKind, key []byte, bytes int) {
 	if c.tx.waits == 0 {
 		return
@@ -81,10 +81,10 @@ func (p *preloader) endBatch(c *cursor, kind bucketKind, key []byte, bytes int) 
 
 // startNextSweep sweeps the whole file if it can, and otherwise the window that follows the cursor.
 func (p *preloader) startNextSweep(c *cursor, kind bucketKind, key []byte) {
-	if !p.hasSweptWholeFile() {
+	if !p.hasBegunFileSweep() {
 		fileBytes := int64(len(c.tx.data))
 		if p.pacer.cache.TryAcquire(fileBytes) {
-			p.start(p.file.sweepUsedPages())
+			p.start(p.file.planFileSweep())
 			p.reservedBytes = fileBytes
 			return
 		}

@@ -49,7 +49,7 @@ func TestColdCopyIsPreloaded(t *testing.T) {
 		minDuration := 80 * time.Millisecond
 		if pageSize >= minRequestBytes { // a sweep skips most free pages of this size instead of reading through them
 			used := 0
-			for _, word := range f.sweepUsedPages().pages {
+			for _, word := range f.planFileSweep().pages {
 				used += bits.OnesCount64(word)
 			}
 			minDuration = minDuration * time.Duration(used) / time.Duration(pages)

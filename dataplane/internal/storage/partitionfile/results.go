@@ -191,7 +191,8 @@ func (s *session) encode(origin partition.StoreID) []byte {
 // decodeSessionItem decodes an item of the requests bucket.
 func decodeSessionItem(key, b []byte) (partition.StoreID, *session, error) {
 	if len(key) != originSize {
-		return 0, nil, fmt.Errorf("%w: the key of a session has %d bytes, want 8", disk.ErrCorrupt, len(key))
+		return 0, nil, fmt.Errorf("%w: the key of a session has %d bytes, want %d",
+			disk.ErrCorrupt, len(key), originSize)
 	}
 	origin := partition.StoreID(binary.BigEndian.Uint64(key))
 	s, err := decodeSession(origin, b)
@@ -233,7 +234,7 @@ func decodeSession(origin partition.StoreID, b []byte) (*session, error) {
 	return s, nil
 }
 
-// minResultSize is the encoded size of a result with every uvarint of 1 byte.
+// minResultSize is the smallest encoding of a sessionResult: one byte each for its counter, sequence and flags.
 const minResultSize = 3
 
 // The flags of an encoded result.
@@ -266,7 +267,8 @@ func readResult(r *codec.Reader) entry.Result {
 	}
 
 	if flags&resultHasDetails != 0 {
-		if out.Details = r.String("details"); out.Details == "" {
+		out.Details = r.String("details")
+		if out.Details == "" {
 			r.Fail("details")
 		}
 	}

@@ -130,7 +130,7 @@ func (w *SnapshotWriter) addValue(i *chunkItem) error {
 	if err != nil {
 		return err
 	}
-	if err := indexExpiry(w.writer, i.key, version.Expires); err != nil {
+	if err := addToIndex(w.writer, i.key, version.Expires); err != nil {
 		return err
 	}
 

@@ -64,9 +64,9 @@ func (s pageSet) firstFrom(id uint64) (first uint64, found bool) {
 	return 0, false
 }
 
-// sweepUsedPages returns a sweep of the pages in use. These are exact only if the caller holds the write lock. If the
+// planFileSweep returns a sweep of the pages in use. These are exact only if the caller holds the write lock. If the
 // freelist is damaged, the sweep is empty, which only makes its user slower.
-func (f *File) sweepUsedPages() sweep {
+func (f *File) planFileSweep() sweep {
 	r := pageReader{file: f.handle, pageSize: f.pageSize}
 	free, err := r.readNewestFreelist()
 	if err != nil {

@@ -117,7 +117,8 @@ type segmentReader struct {
 	salt        uint64 // the salt in the file's header
 	createdSize int64  // the size in the file's header
 	index       uint64 // the index of the next batch
-	start, end  int64  // the byte range of the last valid batch
+	lastBatchAt int64  // the offset of the last valid batch
+	end         int64  // the offset after that batch, where the next one begins
 	header      [HeaderSize]byte
 	payload     []byte
 }
@@ -174,7 +175,7 @@ func (r *segmentReader) next() ([]byte, error) {
 	}
 
 	r.index++
-	r.start = r.end
+	r.lastBatchAt = r.end
 	r.end += HeaderSize + int64(h.length)
 	return r.payload, nil
 }

@@ -107,7 +107,8 @@ type foundSegment struct {
 	path        string
 	first, next uint64 // index of the first batch, and the index after the last valid batch
 	size        int64  // the size in the file's header
-	start, end  int64  // the byte range of the last valid batch
+	lastBatchAt int64  // the offset of the last valid batch
+	end         int64  // the offset after that batch
 	stopReason  error  // why no batch follows: errEndMark, or an error that wraps disk.ErrCorrupt
 }
 
@@ -217,12 +218,12 @@ func (r *recovery) readSegment(first uint64) (foundSegment, error) {
 		}
 		batch := StoredBatch{Index: seg.next, BeginsSegment: seg.next == first, Payload: payload}
 		if err := r.yield(batch); err != nil {
-			return seg, fmt.Errorf("batch %d at byte %d: %w", seg.next, in.start, err)
+			return seg, fmt.Errorf("batch %d at byte %d: %w", seg.next, in.lastBatchAt, err)
 		}
 
 		seg.next = in.index
 		seg.size = in.createdSize
-		seg.start = in.start
+		seg.lastBatchAt = in.lastBatchAt
 		seg.end = in.end
 		r.lastBatch = append(r.lastBatch[:0], in.header[:]...)
 		r.lastBatch = append(r.lastBatch, payload...)
@@ -307,7 +308,7 @@ func (r *recovery) rewriteLastEndMark() error {
 // not read the batch again: the system may have evicted pages that never reached the disk.
 func (r *recovery) rewriteTail(file WritableFile) error {
 	tail := &r.segments[len(r.segments)-1]
-	from := tail.start
+	from := tail.lastBatchAt
 	content := r.lastBatch
 	if from == segmentHeaderSize { // one sync covered the file's header and its first batch
 		from = 0
