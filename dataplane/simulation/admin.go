@@ -28,6 +28,14 @@ const (
 	commandUnknown    // the command may have been applied, or may still be
 )
 
+var commandOutcomeNames = [...]string{
+	commandPending:    "pending",
+	commandApplied:    "applied",
+	commandRejected:   "rejected",
+	commandNotApplied: "not applied",
+	commandUnknown:    "unknown",
+}
+
 // attemptReply is the reply to one attempt at a command. The zero value means that the attempt was not applied.
 type attemptReply struct {
 	result       *state.OperationRecord
@@ -256,5 +264,3 @@ func (a *adminCommand) retryOrGiveUp(failed attemptReply) {
 }
 
 func (a *adminCommand) String() string { return fmt.Sprintf("%s (%T)", a.id, a.command) }
-
-var commandOutcomeNames = [...]string{"pending", "applied", "rejected", "not applied", "unknown"}

@@ -38,6 +38,16 @@ const (
 	callNotApplied                         // a write that was not applied and never will be, or a read that failed
 )
 
+var callOutcomeNames = [...]string{
+	callUnknown:         "outcome unknown",
+	callApplied:         "applied",
+	callFound:           "found",
+	callAbsent:          "not found",
+	callConditionFailed: "precondition failed",
+	callDecided:         "decided",
+	callNotApplied:      "not applied",
+}
+
 // call is a client's request, and its response.
 type call struct {
 	w         *world
@@ -58,20 +68,24 @@ type call struct {
 	node        *node
 	probe       bool // the call is sent after all faults have ended, and must get a response
 
-	request       entry.RequestID
-	startedAt     instant
-	returnedAt    instant
-	outcome       callOutcome
-	sequence      uint64 // the sequence of the value that was written, found, or compared with the condition
-	existed       bool   // an applied write replaced a value
-	readValue     []byte
-	readFormat    entry.Format
-	keySeenBefore uint64 // the newest sequence of the key that any client had seen before the call
-	// partitionSeenBefore is the newest sequence of the whole partition that any client had seen before the call.
-	partitionSeenBefore uint64
-	startMoment         uint64       // the number of commits in all partitions before the call
-	committedAs         *entry.Entry // the entry that has committed the transaction
-	tries               int          // the number of tries of two-phase commit
+	// sendCall records what the response must be consistent with.
+	startedAt           instant
+	startMoment         uint64 // the number of commits in all partitions before the call
+	keySeenBefore       uint64 // the newest sequence of the key that any client had seen before the call
+	partitionSeenBefore uint64 // the same for the whole partition
+
+	// These fields record what the cluster does with the call. The client does not see them.
+	request     entry.RequestID
+	committedAs *entry.Entry // the entry that has committed the transaction
+	tries       int          // the number of tries of two-phase commit
+
+	// recordOutcome sets these fields from the response.
+	returnedAt instant
+	outcome    callOutcome
+	sequence   uint64 // the sequence of the value that was written, found, or compared with the condition
+	existed    bool   // an applied write replaced a value
+	readValue  []byte
+	readFormat entry.Format
 }
 
 func (c *call) String() string {
@@ -203,14 +217,4 @@ func (c *call) checkOutcome(resp *replica.Response) {
 		}
 		w.truth[c.key.partition].checkReturned(c)
 	}
-}
-
-var callOutcomeNames = [...]string{
-	callUnknown:         "outcome unknown",
-	callApplied:         "applied",
-	callFound:           "found",
-	callAbsent:          "not found",
-	callConditionFailed: "precondition failed",
-	callDecided:         "decided",
-	callNotApplied:      "not applied",
 }

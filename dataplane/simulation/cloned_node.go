@@ -1,12 +1,10 @@
 package simulation
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // A clone is a process that runs on a copy of a node's data directory, at another address.
@@ -21,58 +19,6 @@ func (w *world) spare() *node { return w.nodes[w.profile.nodes] }
 
 // isIdle reports whether no node is assigned to the machine, which happens only to the spare machine.
 func (n *node) isIdle() bool { return n.id == "" }
-
-// newAddress returns an address that no process has used before.
-func (w *world) newAddress() int {
-	w.addressCount++
-	return w.addressCount
-}
-
-func (n *node) peerAddr() string { return fmt.Sprintf("%s-%d:7071", n.id, n.address) }
-
-// machineOf returns the machine where a node runs according to the coordinators' map.
-func (w *world) machineOf(id partition.NodeID) *node {
-	mapped, known := w.raft.machine.Map().Node(id)
-	if known && w.spare().id == id && mapped.PeerAddr == w.spare().peerAddr() {
-		return w.spare()
-	}
-	return w.nodes[w.nodeIndex(id)]
-}
-
-// machineIndexOf returns the index of the machine where a node runs according to this process's map.
-func (p *process) machineIndexOf(id partition.NodeID) int {
-	w := p.n.w
-	if spare := w.spare(); spare.id == id && p.currentMap != nil {
-		if mapped, known := p.currentMap.Node(id); known && mapped.PeerAddr == spare.peerAddr() {
-			return spare.index
-		}
-	}
-	return w.nodeIndex(id)
-}
-
-// disconnectMoved closes the connections to machines that no longer run their node according
-// to a newer map.
-func (p *process) disconnectMoved() {
-	for to, other := range p.n.w.nodes {
-		isPeer := !other.isIdle() && other.id != p.n.id
-		if p.links[to].up && isPeer && p.machineIndexOf(other.id) != to {
-			p.disconnect(to)
-		}
-	}
-}
-
-// isAtMappedAddress reports whether the node runs at the address that the map lists for it, if any.
-func (n *node) isAtMappedAddress() bool {
-	mapped, known := n.w.raft.machine.Map().Node(n.id)
-	return !known || mapped.PeerAddr == n.peerAddr()
-}
-
-// useMappedAddress moves the node to the address that the map lists for it.
-func (n *node) useMappedAddress() {
-	if mapped, known := n.w.raft.machine.Map().Node(n.id); known {
-		_, _ = fmt.Sscanf(mapped.PeerAddr, string(n.id)+"-%d:7071", &n.address) // the inverse of peerAddr
-	}
-}
 
 // startClone starts a copy of a running node's directory on the spare machine.
 func (w *world) startClone(n *node) {
@@ -149,25 +95,6 @@ func (n *node) adoptDisk(d *disk) {
 	n.stoppedClones = nil
 	n.address = w.newAddress()
 	n.start()
-}
-
-// correctAddresses plays the operator for nodes with an empty disk that the coordinators reject
-// because of their address. It restarts them at the address listed in the map.
-func (w *world) correctAddresses() {
-	m := w.raft.machine.Map()
-	for _, n := range w.regularNodes() {
-		mapped, known := m.Node(n.id)
-		isRegistering := n.up && !n.paused && !n.process.isRegistered()
-		isMisplaced := known && mapped.Store != n.disk.store && !n.isAtMappedAddress()
-		if !isRegistering || !isMisplaced || w.now < n.startedAt.add(3*time.Second) {
-			continue
-		}
-
-		w.logf("%s starts at the address that the map has", n.id)
-		n.crash(processExit)
-		n.useMappedAddress()
-		n.start()
-	}
 }
 
 // maxRegistrationDelay bounds how long a registration may be in the network after its

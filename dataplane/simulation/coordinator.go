@@ -18,21 +18,24 @@ const (
 // coordinator is one of the three coordinators. It consists of a Raft member with a state machine,
 // and its own list of live nodes.
 type coordinator struct {
-	w     *world
-	index int // the machine's index in the network
-	up    bool
-	pid   uint64 // pid counts the coordinator's processes
 	raftMember
-	binary                partition.ClusterVersion // the highest cluster version of the installed binary
+
+	// These fields describe the machine, and survive a restart.
+	w                *world
+	index            int // the machine's index in the network
+	clock            clock
+	snapshotInterval int                      // the number of entries between two snapshots of the state machine
+	binary           partition.ClusterVersion // the highest cluster version of the installed binary
+	restoreMark      state.RaftPosition       // the last entry, if the directory is marked as restored
+	pid              uint64                   // pid counts the coordinator's processes
+
+	// These fields describe the running process.
+	up                    bool
 	highestClusterVersion partition.ClusterVersion // the highest cluster version of the running binary
 	isLeading             bool                     // Raft elected the coordinator, which has since caught up
 	isVerifying           bool                     // the coordinator verifies its leadership, to compare a node's map
-	restoreMark           state.RaftPosition       // the last entry, if the directory is marked as restored
-	clock                 clock
 	detector              *liveness.Detector
 	rebalancer            *rebalance.Rebalancer
-	// snapshotInterval is the number of entries between two snapshots of the state machine.
-	snapshotInterval int
 }
 
 // ignoreResult is the reply function of a proposal whose result nobody awaits.

@@ -14,7 +14,7 @@ import (
 // written as sequence/epoch.
 func describe(from partition.NodeID, e *replica.Envelope) string {
 	m := &e.Message
-	s := fmt.Sprintf("%s > %s %s", from, e.To, kindNames[m.Kind])
+	s := fmt.Sprintf("%s > %s %s", from, e.To, messageNames[m.Kind])
 	switch m.Kind {
 	case replica.BeaconMessage:
 		s += fmt.Sprintf(" %d", m.Beacon.ID)
@@ -49,7 +49,7 @@ func describeEntry(e *entry.Entry) string {
 	return fmt.Sprintf("[%d/%d %s %q request %d]", e.Sequence, e.Epoch, entryNames[e.Kind], e.Key, e.Request.Counter)
 }
 
-var kindNames = map[replica.MessageKind]string{
+var messageNames = map[replica.MessageKind]string{
 	replica.Probe:              "probe",
 	replica.ProbeReply:         "probe reply",
 	replica.Fetch:              "fetch",
@@ -160,11 +160,13 @@ func describeTransaction(t *transaction.Transaction) string {
 	for i := range t.Checks {
 		s += fmt.Sprintf(" check %s %d", t.Checks[i].Key, t.Checks[i].Condition)
 	}
-	for i, branch := range [2][]transaction.Op{t.Then, t.Else} {
-		s += [...]string{" then", " else"}[i]
-		for j := range branch {
-			s += fmt.Sprintf(" %d(%s %q %+d)", branch[j].Action, branch[j].Key, branch[j].Value, branch[j].Delta)
-		}
+	return s + " then" + describeOps(t.Then) + " else" + describeOps(t.Else)
+}
+
+func describeOps(ops []transaction.Op) string {
+	s := ""
+	for i := range ops {
+		s += fmt.Sprintf(" %d(%s %q %+d)", ops[i].Action, ops[i].Key, ops[i].Value, ops[i].Delta)
 	}
 	return s
 }

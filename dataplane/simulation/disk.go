@@ -23,7 +23,7 @@ type disk struct {
 
 	pending       []pendingRecord // the records that are written and not synced, in order
 	syncing       bool
-	oldestPending instant // when the first pending record was written
+	pendingSince  instant // when the first pending record was written, or the last sync ended if later
 	slowUntil     instant // until then, a sync takes up to 1.5 s
 	verySlowUntil instant // until then, every sync takes 0.7 s
 	stallsUntil   instant // until then, the disk stops for stallTime in every stallPeriod
@@ -68,7 +68,7 @@ func (d *disk) append(p *process, g *executorGroup, records []entry.Record, tick
 // startPendingTime must precede each write. It starts the clock of pendingTime, unless an earlier record has.
 func (d *disk) startPendingTime() {
 	if len(d.pending) == 0 {
-		d.oldestPending = d.w.now
+		d.pendingSince = d.w.now
 	}
 }
 
@@ -187,7 +187,7 @@ func (d *disk) finishSync(p *process, count int) {
 		d.write(&d.pending[i])
 	}
 	d.pending = append(d.pending[:0], d.pending[count:]...)
-	d.oldestPending = w.now
+	d.pendingSince = w.now
 
 	for i, group := range p.groups {
 		if len(synced[i]) > 0 {
@@ -234,12 +234,12 @@ func (d *disk) syncTime() time.Duration {
 	}
 }
 
-// pendingTime returns how long the oldest record has been waiting for its sync.
+// pendingTime returns how long records have been waiting without the end of any sync.
 func (d *disk) pendingTime() time.Duration {
 	if len(d.pending) == 0 {
 		return 0
 	}
-	return time.Duration(d.w.now - d.oldestPending)
+	return time.Duration(d.w.now - d.pendingSince)
 }
 
 // crash keeps a random prefix of the records that were not synced, and loses the rest.

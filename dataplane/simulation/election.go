@@ -38,9 +38,9 @@ func (w *world) tickRaft() {
 // isDiskStalled reports whether the member's disk currently completes no writes.
 func (c *coordinator) isDiskStalled() bool { return c.stalledUntil > c.w.now }
 
-// isBlocked reports whether Raft's main loop waits for the disk. The member still sends
+// waitsForDisk reports whether Raft's main loop waits for the disk. The member still sends
 // heartbeats, but it notices nothing that happens.
-func (c *coordinator) isBlocked() bool { return c.isDiskStalled() && len(c.pendingWrites) > 0 }
+func (c *coordinator) waitsForDisk() bool { return c.isDiskStalled() && len(c.pendingWrites) > 0 }
 
 // sendRaftHeartbeats sends a leader's heartbeat to all other members. A leader steps down
 // if it has not heard from a majority within its lease.
@@ -68,7 +68,7 @@ func (c *coordinator) sendRaftHeartbeats() {
 		}
 	}
 
-	if reached <= voters/2 && !c.isBlocked() {
+	if reached <= voters/2 && !c.waitsForDisk() {
 		w.coverage[raftLeasesLost]++
 		w.logf("%s has lost its majority", c.name())
 		c.stepDown()
@@ -89,7 +89,7 @@ func (c *coordinator) sendRaftHeartbeat(to *coordinator) (isDeposed bool) {
 	switch {
 	case accepts && replies:
 		progress.lastHeard = w.now
-	case replies && to.term > c.term && !c.isBlocked():
+	case replies && to.term > c.term && !c.waitsForDisk():
 		return true
 	}
 
@@ -203,7 +203,11 @@ func (c *coordinator) becomeRaftLeader() {
 		c.peers[i] = peer{lastHeard: w.now}
 	}
 
-	term := c.term
+	c.leadAfterBarrier(c.term)
+}
+
+// leadAfterBarrier calls startLeading once the member has applied all earlier entries, or has failed to.
+func (c *coordinator) leadAfterBarrier(term uint64) {
 	c.barrier(func(done *state.Result) { c.startLeading(term, done) })
 }
 
@@ -215,9 +219,7 @@ func (c *coordinator) startLeading(term uint64, committed *state.Result) {
 	case !c.up || !c.isRaftLeader || c.term != term:
 		return
 	case committed == nil:
-		w.after(25*time.Millisecond, c.whileRunning(func() {
-			c.barrier(func(done *state.Result) { c.startLeading(term, done) })
-		}))
+		w.after(25*time.Millisecond, c.whileRunning(func() { c.leadAfterBarrier(term) }))
 		return
 	}
 
@@ -274,7 +276,7 @@ func (w *world) suspendLeadership(d time.Duration) {
 	w.logf("the coordinators have no leader for %v", d)
 	w.raft.noElectionBefore = max(w.raft.noElectionBefore, w.now.add(d))
 	for _, c := range w.coordinators {
-		if c.isRaftLeader && c.isBlocked() {
+		if c.isRaftLeader && c.waitsForDisk() {
 			continue
 		}
 		c.stepDown()

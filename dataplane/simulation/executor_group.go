@@ -89,8 +89,8 @@ func (p *process) statuses(visit func(s replica.Status)) {
 	}
 }
 
-// forEachGroup gives each executor group an input.
-func (p *process) forEachGroup(do func(g *replica.ExecutorGroup, now replica.Time)) {
+// inputToAllGroups gives each executor group an input.
+func (p *process) inputToAllGroups(do func(g *replica.ExecutorGroup, now replica.Time)) {
 	for _, g := range p.groups {
 		g.input(do)
 	}
@@ -206,7 +206,8 @@ func (p *process) handleObservation(o replica.Observation) {
 		}
 	case replica.CorruptReplica:
 		w.corruptAt[o.Partition] = w.now
-		if !n.disk.copies[o.Partition].isCorrupt() && !slices.Contains(p.group(o.Partition).justDropped, o.Partition) {
+		wasJustDropped := slices.Contains(p.group(o.Partition).justDropped, o.Partition)
+		if !n.disk.copies[o.Partition].isCorrupt() && !wasJustDropped {
 			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, o.Partition, o.Reason)
 		}
 	case replica.InvalidEntries:

@@ -168,7 +168,7 @@ func (n *node) isTouchOnFullDisk(q *request) bool {
 func (n *node) reportBackpressure() {
 	if n.up {
 		n.process.later(0, func() {
-			n.process.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) {
+			n.process.inputToAllGroups(func(g *replica.ExecutorGroup, now replica.Time) {
 				g.SetBackpressure(now, n.backpressure)
 			})
 		})

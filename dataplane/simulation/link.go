@@ -43,7 +43,7 @@ func (p *process) dial(to int) {
 		l.pid = other.pid
 		l.id = w.connectionCount
 		l.node = other.id
-		p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetConnected(now, other.id, true) })
+		p.inputToAllGroups(func(g *replica.ExecutorGroup, now replica.Time) { g.SetConnected(now, other.id, true) })
 	})
 }
 
@@ -62,7 +62,7 @@ func (p *process) disconnect(to int) {
 
 	// The node may already be connected from another machine.
 	if !slices.ContainsFunc(p.links, func(o link) bool { return o.up && o.node == l.node }) {
-		p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetConnected(now, l.node, false) })
+		p.inputToAllGroups(func(g *replica.ExecutorGroup, now replica.Time) { g.SetConnected(now, l.node, false) })
 	}
 	for _, q := range p.requestsTo(to) {
 		q.failAttempt()

@@ -87,7 +87,7 @@ func (p *process) reportCopies(frozen uint64) {
 		frozenUpTo = max(frozenUpTo, p.currentMap.Version)
 	}
 
-	p.forEachGroup(func(g *replica.ExecutorGroup, _ replica.Time) {
+	p.inputToAllGroups(func(g *replica.ExecutorGroup, _ replica.Time) {
 		g.Freeze(frozenUpTo)
 		g.Copies(func(c replica.Copy) {
 			p.reportedCopies = append(p.reportedCopies, c.Stored())

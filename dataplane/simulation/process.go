@@ -115,7 +115,7 @@ func (p *process) now() replica.Time { return p.n.clock.read(p.n.w.now) }
 // tick runs the periodic work of all executor groups, and schedules the next tick.
 func (p *process) tick() {
 	w := p.n.w
-	p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) {
+	p.inputToAllGroups(func(g *replica.ExecutorGroup, now replica.Time) {
 		p.setLearnerLimit(g, now)
 		if now >= g.NextTick() {
 			g.Tick(now)

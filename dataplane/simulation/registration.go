@@ -151,7 +151,7 @@ func (p *process) adoptMap(m *partition.Map) {
 
 	p.detectSuperseded(m)
 	p.injectForeignConfiguration(m)
-	p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.SetMap(now, m) })
+	p.inputToAllGroups(func(g *replica.ExecutorGroup, now replica.Time) { g.SetMap(now, m) })
 	p.abandonRequests()
 	p.disconnectMoved()
 

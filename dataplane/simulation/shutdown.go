@@ -26,7 +26,7 @@ func (n *node) shutDown() {
 	w.logf("%s begins a graceful shutdown", n.id)
 	w.coverage[faultShutdown]++
 	p.shuttingDown = true
-	p.forEachGroup(func(g *replica.ExecutorGroup, now replica.Time) { g.BeginShutdown(now) })
+	p.inputToAllGroups(func(g *replica.ExecutorGroup, now replica.Time) { g.BeginShutdown(now) })
 	p.awaitHandover(w.now.add(shutdownTimeout))
 }
 
