@@ -41,7 +41,7 @@ func (s *retainedSend) isSent() bool { return s.deadline != NoTime }
 // the front.
 type retainedQueue struct {
 	lastID  uint64
-	current RetainedRead
+	current RetainedRead // the latest read that was started; it has ended once it is no longer wanted
 	waiting []RetainedRead
 	pacer   pacer // delays the reads for a learner whose flushes are behind
 
@@ -97,8 +97,8 @@ func (r *replica) lacksSpaceForLog(pr *progress) bool {
 	return r.group.isFull(pr.node) && !r.needsReplicas()
 }
 
-// ownerOf returns the primary and the progress that a read belongs to, or nil if the read is no longer wanted.
-func (g *ExecutorGroup) ownerOf(read RetainedRead) (*replica, *progress) {
+// requestedRead returns the primary and the progress that a read belongs to, or nil if the read is no longer wanted.
+func (g *ExecutorGroup) requestedRead(read RetainedRead) (*replica, *progress) {
 	r := g.replicas[read.Partition]
 	if r == nil || !r.isActingPrimary() {
 		return nil, nil
@@ -111,7 +111,7 @@ func (g *ExecutorGroup) ownerOf(read RetainedRead) (*replica, *progress) {
 }
 
 func (g *ExecutorGroup) isReadWanted(read RetainedRead) bool {
-	_, pr := g.ownerOf(read)
+	_, pr := g.requestedRead(read)
 	return pr != nil
 }
 
@@ -147,7 +147,7 @@ func (g *ExecutorGroup) mustPostponeRead(read RetainedRead) bool {
 // FinishRetainedRead sends the result of a read to its learner. An empty run means that the read has failed.
 func (g *ExecutorGroup) FinishRetainedRead(now Time, read RetainedRead, run entry.Run) {
 	g.advanceClock(now)
-	r, pr := g.ownerOf(read)
+	r, pr := g.requestedRead(read)
 	if pr == nil {
 		return
 	}

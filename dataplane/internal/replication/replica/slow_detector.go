@@ -75,11 +75,11 @@ type SlowDetector struct {
 	self    Peer
 	timings Timings
 
-	round     int // only rounds with measurements count
-	startedAt Time
-	times     AckTimes // the times of this round
-	nodes     map[Peer]*ackHistory
-	speeds    Speeds
+	round          int // only rounds with measurements count
+	roundStartedAt Time
+	times          AckTimes // the times of this round
+	nodes          map[Peer]*ackHistory
+	speeds         Speeds
 }
 
 // NewSlowDetector returns the detector of a node.
@@ -99,13 +99,13 @@ func (d *SlowDetector) Update(now Time, times AckTimes) (Speeds, []Observation) 
 		d.times.merge(s)
 	}
 	isIdle := len(d.times) == 0 && len(d.speeds.slow) == 0
-	if isIdle || now.Sub(d.startedAt) < slowCheckInterval {
+	if isIdle || now.Sub(d.roundStartedAt) < slowCheckInterval {
 		return d.speeds, nil
 	}
 
-	d.startedAt = now
+	d.roundStartedAt = now
 	d.recordRound()
-	observations := d.compare(now)
+	observations := d.markSlowNodes(now)
 	d.times = d.times[:0]
 	d.publish(now)
 	return d.speeds, observations
@@ -139,25 +139,25 @@ func (d *SlowDetector) recordRound() {
 	}
 }
 
-// compare marks the nodes for which this round was slow, and reports those that become slow.
-func (d *SlowDetector) compare(now Time) (observations []Observation) {
+// markSlowNodes marks the nodes for which this round was slow, and reports those that become slow.
+func (d *SlowDetector) markSlowNodes(now Time) (observations []Observation) {
 	for _, s := range d.times {
 		if s.mean() < slowAck {
 			continue
 		}
 		h := d.nodes[s.peer]
 		others := d.comparableWith(h)
-		if len(others) == 0 || !isMuchSlower(s.mean(), d.usualTime(s.peer, others)) {
+		if len(others) == 0 || !isMuchSlower(s.mean(), d.usualAckTime(s.peer, others)) {
 			continue
 		}
 
 		h.latest().isSlow = true
-		h.slowAt = now
-		h.slowTime = s.mean()
+		h.lastSlowAt = now
+		h.slowAckTime = s.mean()
 		if !h.isSlow && h.standsOut(others, d.slowRounds()) {
 			h.isSlow = true
 			d.speeds.detections++
-			observations = append(observations, Observation{Kind: SlowNode, Slow: s.peer.Node, AckTime: h.slowTime})
+			observations = append(observations, Observation{Kind: SlowNode, Slow: s.peer.Node, AckTime: h.slowAckTime})
 		}
 	}
 	return observations
@@ -176,9 +176,9 @@ func (d *SlowDetector) comparableWith(h *ackHistory) (others []*ackHistory) {
 	return others
 }
 
-// usualTime returns the time that a node is compared with: the median of the others. This node's disk is compared
+// usualAckTime returns the time that a node is compared with: the median of the others. This node's disk is compared
 // with the quickest of them, because their times include the network.
-func (d *SlowDetector) usualTime(peer Peer, others []*ackHistory) time.Duration {
+func (d *SlowDetector) usualAckTime(peer Peer, others []*ackHistory) time.Duration {
 	times := make([]time.Duration, len(others))
 	for i, o := range others {
 		times[i] = o.latest().ackTime
@@ -193,7 +193,7 @@ func (d *SlowDetector) usualTime(peer Peer, others []*ackHistory) time.Duration 
 func (d *SlowDetector) publish(now Time) {
 	maps.DeleteFunc(d.nodes, func(_ Peer, h *ackHistory) bool {
 		if h.isSlow {
-			return now.Sub(h.slowAt) >= d.timings.SteadyAfter
+			return now.Sub(h.lastSlowAt) >= d.timings.SteadyAfter
 		}
 		return len(h.rounds) == 0
 	})
@@ -202,7 +202,7 @@ func (d *SlowDetector) publish(now Time) {
 	d.speeds.slow = nil
 	for peer, h := range d.nodes {
 		if h.isSlow {
-			d.speeds.ackTimes[peer] = h.slowTime
+			d.speeds.ackTimes[peer] = h.slowAckTime
 			d.speeds.slow = append(d.speeds.slow, peer)
 		} else {
 			d.speeds.ackTimes[peer] = h.latest().ackTime
@@ -212,10 +212,10 @@ func (d *SlowDetector) publish(now Time) {
 
 // ackHistory records the acknowledgement times of one incarnation of a node.
 type ackHistory struct {
-	rounds   []ackRound    // the rounds of the window in which the node was measured, the oldest first
-	slowAt   Time          // the end of the last slow round
-	slowTime time.Duration // the time of that round
-	isSlow   bool          // the node stood out, and has not been steady for SteadyAfter since then
+	rounds      []ackRound    // the rounds of the window in which the node was measured, the oldest first
+	lastSlowAt  Time          // the end of the last slow round
+	slowAckTime time.Duration // the acknowledgement time in that round
+	isSlow      bool          // the node stood out, and has not been steady for SteadyAfter since then
 }
 
 type ackRound struct {

@@ -91,6 +91,7 @@ func (r *replica) isSlowed() bool {
 
 // pacerOf returns the pacer that an operation waits for, and that its entry is charged to. A large operation that is
 // exempt from delays is charged to the pacer of small writes, because those must wait in its place.
+// op is nil for an entry that no operation asked for.
 func (p *pacing) pacerOf(op *Operation) *pacer {
 	if op != nil && op.ValueSize() >= LargeValue && op.isPaced() {
 		return &p.largeWrites

@@ -108,7 +108,7 @@ func (g *ExecutorGroup) Tick(now Time) {
 	g.sweepExpired(due)
 	for _, r := range due { // this loop follows the sweep, which may log entries
 		r.pauseSlowLearners()
-		r.rest()
+		r.endVisit()
 	}
 
 	if g.registered && g.now >= g.beacons.nextAt {
@@ -128,21 +128,21 @@ func (g *ExecutorGroup) discountPause() {
 }
 
 // takeDue wakes and returns the replicas that a tick must visit.
-func (c *schedule) takeDue(now Time) []*replica {
-	c.visited = c.visited[:0]
+func (s *schedule) takeDue(now Time) []*replica {
+	s.visited = s.visited[:0]
 	earliest := never
-	for i := range c.slots {
-		if slot := &c.slots[i]; c.allDue || slot.dueAt <= now {
+	for i := range s.slots {
+		if slot := &s.slots[i]; s.allDue || slot.dueAt <= now {
 			slot.replica.wake()
-			c.visited = append(c.visited, slot.replica)
+			s.visited = append(s.visited, slot.replica)
 		} else {
 			earliest = min(earliest, slot.dueAt)
 		}
 	}
 
-	c.earliest = earliest
-	c.allDue = false
-	return c.visited
+	s.earliest = earliest
+	s.allDue = false
+	return s.visited
 }
 
 // wake makes the next tick visit this replica.
@@ -151,21 +151,21 @@ func (r *replica) wake() {
 		return
 	}
 
-	c := &r.group.schedule
+	s := &r.group.schedule
 	r.workAt = NoTime
-	c.slots[r.slot].dueAt = NoTime
-	c.earliest = NoTime
+	s.slots[r.slot].dueAt = NoTime
+	s.earliest = NoTime
 	for _, pr := range r.progress {
 		pr.progressAt = r.group.runTime() // the other replicas were caught up while this one was quiescent
 	}
 }
 
-// rest ends a visit, and schedules the next one.
-func (r *replica) rest() {
-	c := &r.group.schedule
+// endVisit schedules the next visit of this replica.
+func (r *replica) endVisit() {
+	s := &r.group.schedule
 	r.workAt = r.quiescentUntil()
-	c.slots[r.slot] = slot{replica: r, dueAt: r.dueAt(), role: r.role, logBytes: r.logBytes()}
-	c.earliest = min(c.earliest, c.slots[r.slot].dueAt)
+	s.slots[r.slot] = slot{replica: r, dueAt: r.dueAt(), role: r.role, logBytes: r.logBytes()}
+	s.earliest = min(s.earliest, s.slots[r.slot].dueAt)
 }
 
 // dueAt returns when a tick must visit this replica: when it has work, or when a reply to a beacon is late. Beacons

@@ -48,7 +48,7 @@ func (r *replica) transact(op Operation) {
 
 // logWrites logs the writes of a transaction together with its result, unless they must wait or are rejected.
 func (ev *evaluation) logWrites(op *Operation, writes []entry.Entry) {
-	if !ev.reserve(op, Copies{Logged: ev.touched}) {
+	if !ev.reserve(op, Copies{Logged: ev.touchedBytes}) {
 		return // the driver has taken the operation back
 	}
 	if err := ev.copyTouched(writes); err != nil {
@@ -63,8 +63,8 @@ func (ev *evaluation) logWrites(op *Operation, writes []entry.Entry) {
 // respondWithResult gives the verdict of a transaction that writes nothing.
 func (ev *evaluation) respondWithResult(op *Operation, branch []transaction.Op) {
 	verdict := Response{Tag: op.Tag, Outcome: Decided}
-	size := ev.result.Size() + ev.bytes
-	if !op.hasRoomFor(ev.bytes) {
+	size := ev.result.Size() + ev.valueBytes
+	if !op.hasRoomFor(ev.valueBytes) {
 		verdict.OmittedSize = size
 		ev.respondUnlogged(op, ev.newest, verdict)
 		return
@@ -132,10 +132,10 @@ func (r *replica) beginEvaluation(op *Operation) bool {
 // evaluation is the state of one transaction while the primary evaluates it.
 type evaluation struct {
 	*replica
-	result  transaction.Result
-	newest  uint64 // the newest entry that the result relies on
-	bytes   int    // the size of the values that the branch returns or writes
-	touched int    // the size of the values that touches write again
+	result       transaction.Result
+	newest       uint64 // the newest entry that the result relies on
+	valueBytes   int    // the size of the values that the branch returns or writes
+	touchedBytes int    // the size of the values that touches write again
 
 	hasAbsentKey bool // the result relies on the absence of a value
 }
@@ -166,7 +166,7 @@ func (ev *evaluation) choose(t *transaction.Transaction) ([]transaction.Op, erro
 
 		ev.result.FailedCheck = i
 		if t.ReturnCurrent {
-			ev.result.Current, err = ev.current(c.Key)
+			ev.result.Current, err = ev.describeCurrent(c.Key)
 			if err != nil {
 				return nil, err
 			}
@@ -214,8 +214,8 @@ func (ev *evaluation) hasValue(key, want []byte) (bool, error) {
 	return string(value) == string(want), nil
 }
 
-// current describes the value of a failed check's key. It returns nil if the key has no value.
-func (ev *evaluation) current(key []byte) (*transaction.Value, error) {
+// describeCurrent describes the value of a failed check's key. It returns nil if the key has no value.
+func (ev *evaluation) describeCurrent(key []byte) (*transaction.Value, error) {
 	version, ok, err := ev.observeVersion(key)
 	if err != nil || !ok {
 		return nil, err
@@ -230,7 +230,7 @@ func (ev *evaluation) describe(key []byte, version entry.Version) (*transaction.
 		return nil, err
 	}
 
-	ev.bytes += size
+	ev.valueBytes += size
 	return &transaction.Value{
 		Lineage:   ev.lineage,
 		Sequence:  version.Sequence,
@@ -273,11 +273,11 @@ func (ev *evaluation) runOne(
 	result.Existed = ok
 	if o.Writes() {
 		w := entry.Entry{Kind: entry.Put, Key: o.Key, Existed: ok, Format: o.Format}
-		rejection, err = ev.fill(&w, o, version, result)
+		rejection, err = ev.fillWrite(&w, o, version, result)
 		if err != nil {
 			return nil, rejection, err
 		}
-		ev.bytes += len(w.Value)
+		ev.valueBytes += len(w.Value)
 		writes = append(writes, w)
 	} else if ok {
 		result.Value, err = ev.describe(o.Key, version)
@@ -286,7 +286,7 @@ func (ev *evaluation) runOne(
 		}
 	}
 
-	if rejection == transaction.NotRejected && ev.bytes > transaction.MaxBytes {
+	if rejection == transaction.NotRejected && ev.valueBytes > transaction.MaxBytes {
 		rejection = transaction.TooLarge
 	}
 	return writes, rejection, nil
@@ -298,11 +298,11 @@ func (ev *evaluation) reject(why transaction.Rejection, operation int) {
 	ev.result.Rejected = operation
 	ev.result.Operations = nil
 	ev.result.Current = nil
-	ev.bytes = 0
+	ev.valueBytes = 0
 }
 
-// fill stores the effect of a writing operation in w. version describes the key's value, if it exists.
-func (ev *evaluation) fill(
+// fillWrite stores the effect of a writing operation in w. version describes the key's value, if it exists.
+func (ev *evaluation) fillWrite(
 	w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult,
 ) (transaction.Rejection, error) {
 	if o.TTL > 0 {
@@ -334,8 +334,8 @@ func (ev *evaluation) touch(w *entry.Entry, version entry.Version) error {
 		return err
 	}
 
-	ev.bytes += size
-	ev.touched += size
+	ev.valueBytes += size
+	ev.touchedBytes += size
 	w.Refreshed = true
 	w.Format = version.Format
 	return nil

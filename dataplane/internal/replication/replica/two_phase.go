@@ -269,7 +269,7 @@ func (p twoPhase) respondVote(op *Operation, vote *transaction.Vote, sequence ui
 // has taken the operation back.
 func (p twoPhase) evaluate(op *Operation) *ballot {
 	b := &ballot{evaluation: newEvaluation(p.replica), vote: transaction.NewVote()}
-	if err := b.cast(op.Part); err != nil {
+	if err := b.evaluatePart(op.Part); err != nil {
 		p.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
 		return nil
 	}
@@ -277,9 +277,9 @@ func (p twoPhase) evaluate(op *Operation) *ballot {
 	b.vote.OmitValues(op.Part.MaxValueSize)
 	if op.Action == Inspect { // an Inspect logs nothing
 		b.lock = entry.Lock{}
-		b.touched = 0
+		b.touchedBytes = 0
 	}
-	if !p.reserve(op, Copies{Returned: b.vote.ValueBytes(), Logged: b.touched}) {
+	if !p.reserve(op, Copies{Returned: b.vote.ValueBytes(), Logged: b.touchedBytes}) {
 		return nil
 	}
 	if err := b.copyValues(&op.Part.Transaction); err != nil {
@@ -287,63 +287,4 @@ func (p twoPhase) evaluate(op *Operation) *ballot {
 		return nil
 	}
 	return b
-}
-
-// ballot is the evaluation of both branches of a part. The branches share one size limit if both write or both read,
-// because they then share the entry or the response.
-type ballot struct {
-	evaluation
-	vote *transaction.Vote
-	lock entry.Lock
-}
-
-// cast evaluates the part's checks and branches. It skips Then if a check fails here. It never skips Else, because a
-// check may fail in another partition.
-func (b *ballot) cast(part *transaction.Part) (err error) {
-	t := &part.Transaction
-	if _, err = b.choose(t); err != nil {
-		return err
-	}
-
-	if failed := b.result.FailedCheck; failed != transaction.NoFailedCheck {
-		b.vote.FailedCheck = part.CheckIndexes[failed]
-		b.vote.Current.Value = b.result.Current
-		b.vote.Current.Size = b.bytes
-	} else {
-		b.vote.Then, b.lock.Then, err = b.runBranch(t.Then, part.ThenIndexes)
-		if err != nil {
-			return err
-		}
-	}
-
-	if transaction.Writes(t.Then) != transaction.Writes(t.Else) {
-		b.bytes = b.vote.Current.Size // the branches do not share the size limit, so Then no longer counts
-	}
-	b.vote.Else, b.lock.Else, err = b.runBranch(t.Else, part.ElseIndexes)
-	return err
-}
-
-// runBranch evaluates a branch up to its first rejected operation. It returns no writes for a rejected branch.
-func (b *ballot) runBranch(
-	branch []transaction.Op, indexes []int,
-) (effects []transaction.Effect, writes []entry.Entry, err error) {
-	touchedBefore := b.touched
-	for i := range branch {
-		e := transaction.Effect{Index: indexes[i], Writes: branch[i].Writes()}
-		bytesBefore := b.bytes
-		writes, e.Rejection, err = b.runOne(writes, &branch[i], &e.OperationResult)
-		if err != nil {
-			return nil, nil, err
-		}
-
-		if e.Rejection != transaction.NotRejected {
-			b.bytes = bytesBefore     // the vote still contains the earlier effects
-			b.touched = touchedBefore // none of the branch's writes is logged
-			e.Value = nil
-			return append(effects, e), nil, nil
-		}
-		e.Size = b.bytes - bytesBefore
-		effects = append(effects, e)
-	}
-	return effects, writes, nil
 }
