@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
@@ -58,5 +59,18 @@ func (in *incoming) replyToLateParts(err error) {
 		default:
 			p.reply(encodeReply(errNoTransfer))
 		}
+	}
+}
+
+// awaitPart waits for the next part, unless the timeout fires or the transfer is ended first.
+func (in *incoming) awaitPart(timeout <-chan time.Time) (incomingPart, error) {
+	select {
+	case <-timeout:
+		return incomingPart{}, errIdle
+	case p, open := <-in.parts:
+		if !open {
+			return incomingPart{}, errEnded
+		}
+		return p, nil
 	}
 }

@@ -52,7 +52,7 @@ var (
 	errUnwanted   = errors.New("the learner does not need the snapshot")
 	errIdle       = errors.New("the sender stopped sending")
 	errAborted    = errors.New("the sender aborted the transfer")
-	errFailed     = errors.New("the receiver rejected a part")
+	errRejected   = errors.New("the receiver rejected a part")
 	errMalformed  = errors.New("malformed")
 	errNoTransfer = errors.New("the receiver has no such transfer")
 	errEnded      = errors.New("the receiver ended the transfer: " +
@@ -69,10 +69,10 @@ type transferID struct {
 	number    uint64 // replica.SnapshotRequest.ID
 }
 
-// appendPart appends the header of a part.
-func appendPart(b []byte, kind partKind, id transferID) []byte {
+// appendPartHeader appends the header of a part.
+func appendPartHeader(b []byte, kind partKind, id transferID) []byte {
 	w := codec.Walker{Out: b}
-	walkPart(&w, &kind, &id)
+	walkPartHeader(&w, &kind, &id)
 	return w.Out
 }
 
@@ -80,11 +80,11 @@ func appendPart(b []byte, kind partKind, id transferID) []byte {
 func decodePart(b []byte) (kind partKind, id transferID, body []byte, err error) {
 	var w codec.Walker
 	w.Decode("snapshot part", errMalformed, b)
-	walkPart(&w, &kind, &id)
+	walkPartHeader(&w, &kind, &id)
 	return kind, id, w.Rest(), w.Err()
 }
 
-func walkPart(w *codec.Walker, kind *partKind, id *transferID) {
+func walkPartHeader(w *codec.Walker, kind *partKind, id *transferID) {
 	codec.Uint(w, kind, "kind")
 	w.Check(*kind >= partBegin && *kind <= partAbort, "kind")
 	codec.Fixed32(w, &id.partition, "partition")
@@ -130,7 +130,7 @@ func encodeReply(err error) []byte {
 
 func decodeReply(b []byte) error {
 	if len(b) > 0 && b[0] == replyFailed {
-		return fmt.Errorf("%w: %s", errFailed, b[1:])
+		return fmt.Errorf("%w: %s", errRejected, b[1:])
 	}
 
 	if len(b) == 1 {

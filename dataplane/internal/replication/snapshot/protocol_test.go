@@ -16,7 +16,7 @@ func TestPartRoundTrip(t *testing.T) {
 	t.Parallel()
 	meta := replica.SnapshotMeta{Partition: 5, Epoch: 9, Lineage: 77, ID: 3, Applied: entry.Position{Sequence: 1 << 40, Epoch: 8}, EstimatedBytes: 1 << 33}
 	id := transferID{partition: 5, number: 3}
-	kind, got, body, err := decodePart(appendMeta(appendPart(nil, partBegin, id), &meta))
+	kind, got, body, err := decodePart(appendMeta(appendPartHeader(nil, partBegin, id), &meta))
 	if err != nil || kind != partBegin || got != id {
 		t.Fatalf("got part %d of %+v, %v, want part %d of %+v", kind, got, err, partBegin, id)
 	}
@@ -31,7 +31,7 @@ func TestReplyRoundTrip(t *testing.T) {
 		{nil, nil},
 		{errUnwanted, errUnwanted},
 		{errNoTransfer, errNoTransfer},
-		{errTooMany, errFailed},
+		{errTooMany, errRejected},
 	} {
 		if got := decodeReply(encodeReply(test.sent)); !errors.Is(got, test.want) {
 			t.Errorf("reply %v: got %v, want %v", test.sent, got, test.want)
@@ -73,16 +73,16 @@ func FuzzReply(f *testing.F) {
 }
 
 func FuzzPart(f *testing.F) {
-	f.Add(appendMeta(appendPart(nil, partBegin, transferID{partition: 1, number: 2}), &replica.SnapshotMeta{Lineage: 3}))
-	f.Add(appendMeta(appendPart(nil, partResume, transferID{partition: 1, number: 2}), &replica.SnapshotMeta{Epoch: 4}))
-	f.Add(appendPart(nil, partAbort, transferID{partition: 1, number: 2}))
-	f.Add(append(appendPart(nil, partChunk, transferID{partition: 1, number: 2}), "chunk"...))
+	f.Add(appendMeta(appendPartHeader(nil, partBegin, transferID{partition: 1, number: 2}), &replica.SnapshotMeta{Lineage: 3}))
+	f.Add(appendMeta(appendPartHeader(nil, partResume, transferID{partition: 1, number: 2}), &replica.SnapshotMeta{Epoch: 4}))
+	f.Add(appendPartHeader(nil, partAbort, transferID{partition: 1, number: 2}))
+	f.Add(append(appendPartHeader(nil, partChunk, transferID{partition: 1, number: 2}), "chunk"...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		kind, id, body, err := decodePart(b)
 		if err != nil {
 			return
 		}
-		if encoded := append(appendPart(nil, kind, id), body...); !bytes.Equal(encoded, b) {
+		if encoded := append(appendPartHeader(nil, kind, id), body...); !bytes.Equal(encoded, b) {
 			t.Errorf("%x decodes to a part that encodes to %x", b, encoded)
 		}
 		if m, err := decodeMeta(id, body); err == nil && !bytes.Equal(appendMeta(nil, &m), body) {
@@ -155,7 +155,7 @@ func TestEncodingIsFixed(t *testing.T) {
 		got  []byte
 		want string
 	}{
-		{appendMeta(appendPart(nil, partBegin, id), &meta), "0106000000070000000000000008090000000a0b18"},
+		{appendMeta(appendPartHeader(nil, partBegin, id), &meta), "0106000000070000000000000008090000000a0b18"},
 		{[]byte{byte(partChunk), byte(partEnd), byte(partResume), byte(partAbort), chunkPlain, chunkZstd}, "020304050001"},
 		{slices.Concat(encodeReply(nil), encodeReply(errUnwanted), encodeReply(errNoTransfer), encodeReply(errors.New("no"))), "010205036e6f"},
 		{encodeResumeReply(13), "040d00000000000000"},

@@ -75,11 +75,11 @@ type Receiver struct {
 	goroutines  sync.WaitGroup
 	largeSlot   chan struct{} // a semaphore for one large chunk at a time, because writing one makes two more copies
 
-	mu     sync.Mutex
+	mu     sync.Mutex // mu guards the fields below
 	closed bool
 	open   map[incomingKey]*incoming
-	// latest maps each partition to a channel that is closed when the partition's latest transfer ends.
-	latest map[partition.ID]chan struct{}
+	// latestDone maps each partition to a channel that is closed when the partition's latest transfer ends.
+	latestDone map[partition.ID]chan struct{}
 	// tooLarge records each partition's latest snapshot if it would not fit even without the other transfers.
 	tooLarge map[partition.ID]replica.SnapshotMeta
 }
@@ -100,7 +100,7 @@ func NewReceiver(c ReceiverConfig) *Receiver {
 		idleTimeout:    idleTimeout,
 		largeSlot:      make(chan struct{}, 1),
 		open:           map[incomingKey]*incoming{},
-		latest:         map[partition.ID]chan struct{}{},
+		latestDone:     map[partition.ID]chan struct{}{},
 		tooLarge:       map[partition.ID]replica.SnapshotMeta{},
 	}
 }
@@ -112,13 +112,12 @@ func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte
 		reply(encodeReply(err))
 		return
 	}
-	p := incomingPart{kind: kind, reply: reply}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	key := incomingKey{peer: from.Peer, transferID: id}
 	if kind == partBegin {
-		if err := r.begin(key, from, body, p); err != nil {
+		if err := r.begin(key, from, body, reply); err != nil {
 			reply(encodeReply(err))
 		}
 		return
@@ -130,7 +129,7 @@ func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte
 		return
 	}
 
-	p.body = body
+	p := incomingPart{kind: kind, body: body, reply: reply}
 	if len(request) <= transport.OwnedBodySize { // a shorter request is valid only during this call
 		p.body = bytes.Clone(body)
 	}
@@ -166,8 +165,8 @@ func (r *Receiver) attach(key incomingKey, from *peer.Session, kind partKind, bo
 	return in
 }
 
-// begin checks a partBegin, and starts its transfer. The caller holds mu.
-func (r *Receiver) begin(key incomingKey, from *peer.Session, body []byte, first incomingPart) error {
+// begin checks a partBegin, and starts its transfer, which then calls reply. The caller holds mu.
+func (r *Receiver) begin(key incomingKey, from *peer.Session, body []byte, reply func([]byte)) error {
 	meta, err := decodeMeta(key.transferID, body)
 	switch {
 	case err != nil:
@@ -185,6 +184,7 @@ func (r *Receiver) begin(key incomingKey, from *peer.Session, body []byte, first
 	if len(r.open) >= r.maxOpen() {
 		return errTooMany
 	}
+	first := incomingPart{kind: partBegin, reply: reply}
 	r.start(key, newIncoming(meta, from, first))
 	return nil
 }
@@ -215,9 +215,9 @@ func (r *Receiver) endEarlier(key incomingKey, meta *replica.SnapshotMeta) error
 // which may be replacing the files. The caller holds mu.
 func (r *Receiver) start(key incomingKey, in *incoming) {
 	r.open[key] = in
-	previous := r.latest[key.partition]
+	previous := r.latestDone[key.partition]
 	done := make(chan struct{})
-	r.latest[key.partition] = done
+	r.latestDone[key.partition] = done
 
 	r.goroutines.Go(func() {
 		if previous != nil {
@@ -235,8 +235,8 @@ func (r *Receiver) remove(key incomingKey, in *incoming, done chan struct{}) {
 	close(done)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.latest[key.partition] == done {
-		delete(r.latest, key.partition)
+	if r.latestDone[key.partition] == done {
+		delete(r.latestDone, key.partition)
 	}
 	if r.open[key] == in {
 		r.end(key, in)
@@ -324,19 +324,6 @@ func (r *Receiver) receive(in *incoming) error {
 			return nil
 		}
 		idle.Reset(r.idleTimeout)
-	}
-}
-
-// awaitPart waits for the next part, unless the timeout fires or the transfer is ended first.
-func (in *incoming) awaitPart(timeout <-chan time.Time) (incomingPart, error) {
-	select {
-	case <-timeout:
-		return incomingPart{}, errIdle
-	case p, open := <-in.parts:
-		if !open {
-			return incomingPart{}, errEnded
-		}
-		return p, nil
 	}
 }
 

@@ -43,7 +43,7 @@ func TestFullDiskReceivesNoSnapshot(t *testing.T) {
 
 // send sends a part of a partition's snapshot, and waits for the reply.
 func (r *Receiver) send(from *peer.Session, kind partKind, id partition.ID) error {
-	b := appendPart(nil, kind, transferID{partition: id, number: 1})
+	b := appendPartHeader(nil, kind, transferID{partition: id, number: 1})
 	if kind == partBegin {
 		b = appendMeta(b, &replica.SnapshotMeta{Applied: entry.Position{Sequence: 9, Epoch: 1}})
 	}
@@ -65,11 +65,11 @@ func TestReceivedSnapshotsAreLimited(t *testing.T) {
 			t.Fatalf("snapshot %d of %d: %v", id+1, limit, err)
 		}
 	}
-	if err := r.send(from, partBegin, limit); !errors.Is(err, errFailed) {
-		t.Errorf("snapshot above the limit: got %v, want %v", err, errFailed)
+	if err := r.send(from, partBegin, limit); !errors.Is(err, errRejected) {
+		t.Errorf("snapshot above the limit: got %v, want %v", err, errRejected)
 	}
-	if err := r.send(from, partAbort, 3); !errors.Is(err, errFailed) {
-		t.Errorf("abort: got %v, want %v", err, errFailed)
+	if err := r.send(from, partAbort, 3); !errors.Is(err, errRejected) {
+		t.Errorf("abort: got %v, want %v", err, errRejected)
 	}
 	for r.send(from, partBegin, limit) != nil { // until the aborted transfer has ended
 		runtime.Gosched()
@@ -83,8 +83,8 @@ func TestUnknownPartitionIsRejected(t *testing.T) {
 	if err := r.send(&peer.Session{}, partBegin, 7); err != nil {
 		t.Errorf("last partition: %v", err)
 	}
-	if err := r.send(&peer.Session{}, partBegin, 8); !errors.Is(err, errFailed) {
-		t.Errorf("partition that does not exist: got %v, want %v", err, errFailed)
+	if err := r.send(&peer.Session{}, partBegin, 8); !errors.Is(err, errRejected) {
+		t.Errorf("partition that does not exist: got %v, want %v", err, errRejected)
 	}
 }
 
@@ -108,8 +108,8 @@ func TestFailedInstallIsReported(t *testing.T) {
 	if err := r.send(from, partBegin, 5); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.send(from, partEnd, 5); !errors.Is(err, errFailed) {
-		t.Errorf("snapshot without chunks: got %v, want %v", err, errFailed)
+	if err := r.send(from, partEnd, 5); !errors.Is(err, errRejected) {
+		t.Errorf("snapshot without chunks: got %v, want %v", err, errRejected)
 	}
 	select {
 	case id := <-aborted:
@@ -204,7 +204,7 @@ func TestTransferWaitsForPreviousOne(t *testing.T) {
 		r.Learners = node
 		r.Destination = node
 		request := func(from *peer.Session, kind partKind, id uint64, meta []byte) {
-			r.Request(from, append(appendPart(nil, kind, transferID{partition: 5, number: id}), meta...), func([]byte) {})
+			r.Request(from, append(appendPartHeader(nil, kind, transferID{partition: 5, number: id}), meta...), func([]byte) {})
 			synctest.Wait()
 		}
 		meta := appendMeta(nil, &replica.SnapshotMeta{Applied: entry.Position{Sequence: 9, Epoch: 1}})
@@ -234,7 +234,7 @@ func TestSnapshotMustFit(t *testing.T) {
 		id := partition.ID(i)
 		meta := replica.SnapshotMeta{Epoch: 3, Applied: entry.Position{Sequence: 9, Epoch: 1}, EstimatedBytes: step.bytes}
 		replies := make(chan error, 1)
-		r.Request(&peer.Session{}, appendMeta(appendPart(nil, partBegin, transferID{partition: id, number: 1}), &meta), func(reply []byte) {
+		r.Request(&peer.Session{}, appendMeta(appendPartHeader(nil, partBegin, transferID{partition: id, number: 1}), &meta), func(reply []byte) {
 			replies <- decodeReply(reply)
 		})
 		if err := <-replies; (err == nil) != step.isAccepted || r.LacksSpace(id, 3) != step.lacksSpace {

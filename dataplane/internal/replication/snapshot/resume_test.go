@@ -151,7 +151,7 @@ func TestOnlySameTransferResumes(t *testing.T) {
 			t.Errorf("resume with metadata %+v accepted for a transfer with %+v", other.meta, original.meta)
 		}
 	}
-	if err := query(next, appendPart(nil, partResume, original.id())); err == nil {
+	if err := query(next, appendPartHeader(nil, partResume, original.id())); err == nil {
 		t.Error("resume without metadata accepted")
 	}
 	if err := query(next, original.metaPart(partResume)); err != nil {

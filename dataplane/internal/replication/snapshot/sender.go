@@ -79,9 +79,9 @@ type Sender struct {
 	ctx        context.Context
 	goroutines sync.WaitGroup
 
-	mu      sync.Mutex
+	mu      sync.Mutex  // mu guards the fields below
 	waiting []*transfer // interrupted transfers come before new transfers
-	workers int
+	workers int         // how many workers are running
 }
 
 // NewSender returns a sender that works until ctx is done.
@@ -94,7 +94,7 @@ func (s *Sender) Send(r replica.SnapshotRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.waiting = append(s.waiting, &transfer{request: r})
-	s.startWorker()
+	s.maybeStartWorker()
 }
 
 // Wait waits until all goroutines of the sender have exited. The sender's context must have been cancelled before.
@@ -108,8 +108,8 @@ func (s *Sender) maxWorkers() int {
 	return maxSenders
 }
 
-// startWorker starts another worker if the limit allows it. The caller holds mu.
-func (s *Sender) startWorker() {
+// maybeStartWorker starts another worker if the limit allows it. The caller holds mu.
+func (s *Sender) maybeStartWorker() {
 	if s.workers < s.maxWorkers() && s.ctx.Err() == nil {
 		s.workers++
 		s.goroutines.Go(s.work)
@@ -229,7 +229,7 @@ func (s *Sender) requeue(t *transfer) {
 		at = len(s.waiting)
 	}
 	s.waiting = slices.Insert(s.waiting, at, t)
-	s.startWorker()
+	s.maybeStartWorker()
 }
 
 // awaitReceived retries queryReceived until the connection is back, for at most resumeTimeout.
@@ -302,7 +302,7 @@ func (s *Sender) fail(t *transfer, cause error) {
 	t.close()
 	if link := s.Links.Get(t.request.To, peer.Bulk); link != nil && t.hasBegun() {
 		ignoreReply := func([]byte, error) {} // if the abort is lost, the receiver cleans up after a timeout
-		link.Call(appendPart(nil, partAbort, t.id()), partTimeout, ignoreReply)
+		link.Call(appendPartHeader(nil, partAbort, t.id()), partTimeout, ignoreReply)
 	}
 
 	err := fmt.Errorf("snapshot of %v: %w", t.request.Partition, cause)

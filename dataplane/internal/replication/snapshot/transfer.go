@@ -56,7 +56,7 @@ func (t *transfer) open(source Source) (err error) {
 
 // metaPart encodes a part with the metadata: partBegin or partResume.
 func (t *transfer) metaPart(kind partKind) []byte {
-	return appendMeta(appendPart(nil, kind, t.id()), &t.meta)
+	return appendMeta(appendPartHeader(nil, kind, t.id()), &t.meta)
 }
 
 // next encodes the next part: a chunk, or the end. The throttle counts a chunk before its compression,
@@ -69,7 +69,7 @@ func (t *transfer) next(ctx context.Context, c *Compressor, throttle *Throttle) 
 	chunk, err := t.snapshot.Next()
 	switch {
 	case errors.Is(err, io.EOF):
-		t.part = appendPart(t.part[:0], partEnd, t.id())
+		t.part = appendPartHeader(t.part[:0], partEnd, t.id())
 		t.isFinal = true
 	case err != nil:
 		return fmt.Errorf("read: %w", err)
@@ -77,7 +77,7 @@ func (t *transfer) next(ctx context.Context, c *Compressor, throttle *Throttle) 
 		if err := throttle.wait(ctx, len(chunk)); err != nil {
 			return err
 		}
-		header := appendPart(t.part[:0], partChunk, t.id())
+		header := appendPartHeader(t.part[:0], partChunk, t.id())
 		t.part = c.compress(header, chunk)
 	}
 
