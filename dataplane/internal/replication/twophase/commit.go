@@ -90,15 +90,6 @@ func (d *Driver) beginTry() {
 	d.prepare(d.participants())
 }
 
-// configuration returns a partition's configuration in the node's map. It is empty if there is none.
-func (d *Driver) configuration(id partition.ID) *partition.Configuration {
-	m := d.node.Map()
-	if m == nil || int(id) >= len(m.Partitions) {
-		return new(partition.Configuration)
-	}
-	return &m.Partitions[id]
-}
-
 // prepare locks the keys of the remaining participants. Prepares that are sent in parallel never wait for a lock. Only
 // Prepares in the order of partitions do, so they cannot wait for each other in a cycle (X10).
 func (d *Driver) prepare(remaining []member) {
@@ -117,7 +108,7 @@ func (d *Driver) prepare(remaining []member) {
 	}
 
 	d.then(func(verdicts []routing.Decision) {
-		if d.takeVotes(asked, verdicts) {
+		if d.handleVotes(asked, verdicts) {
 			d.prepare(remaining[len(asked):])
 		} else {
 			d.abort()
@@ -125,15 +116,16 @@ func (d *Driver) prepare(remaining []member) {
 	})
 }
 
-// takeVotes reports whether all Prepares have locked their keys. A conflict leads to another try. So does a participant
-// that already stores the result of the Idempotency-Key: it becomes the home of the next try, which returns that result
-// once the first request's locks are gone (X8). Any other failure becomes the transaction's result.
-func (d *Driver) takeVotes(asked []member, verdicts []routing.Decision) bool {
+// handleVotes records the verdicts of Prepares, and reports whether all have locked their keys. A conflict leads to
+// another try. So does a participant that already stores the result of the Idempotency-Key: it becomes the home of the
+// next try, which returns that result once the first request's locks are gone (X8). Any other failure becomes the
+// transaction's result.
+func (d *Driver) handleVotes(asked []member, verdicts []routing.Decision) bool {
 	haveAllVoted := true
 	for i := range asked {
 		m := &asked[i]
 		m.mayHaveLock = true
-		if m.takeVote(&verdicts[i]) {
+		if m.recordVote(&verdicts[i]) {
 			m.mayHaveTurn = false // the Prepare has ended the turn
 			continue
 		}
@@ -161,12 +153,12 @@ func (d *Driver) decide() {
 	part.Votes = mergeVotes(d.participants())
 	part.Votes.OmitValues(noValues)
 	d.send(replica.Decide, d.step.Home, part)
-	d.then(func(verdicts []routing.Decision) { d.takeDecision(verdicts[0]) })
+	d.then(func(verdicts []routing.Decision) { d.handleDecision(verdicts[0]) })
 }
 
-// takeDecision commits or aborts. Any verdict other than a commit or an unknown outcome proves that no attempt at the
-// Decide was logged, or ever will be (Q4). An unknown outcome leaves the locks to recovery.
-func (d *Driver) takeDecision(verdict routing.Decision) {
+// handleDecision commits or aborts. Any verdict other than a commit or an unknown outcome proves that no attempt at
+// the Decide was logged, or ever will be (Q4). An unknown outcome leaves the locks to recovery.
+func (d *Driver) handleDecision(verdict routing.Decision) {
 	switch {
 	case outcomeOf(&verdict) == replica.Done:
 		d.commit(verdict)
@@ -174,13 +166,13 @@ func (d *Driver) takeDecision(verdict routing.Decision) {
 	case verdict.Verdict == routing.OutcomeUnknown && !d.request.Transaction.IsReadOnly():
 		d.conclude(d.step.Home, verdict)
 	default:
-		d.takeUnloggedDecision(verdict)
+		d.handleUnloggedDecision(verdict)
 		d.abort()
 	}
 }
 
-// takeUnloggedDecision either sets the result or prepares the next try, after a Decide that has written nothing.
-func (d *Driver) takeUnloggedDecision(verdict routing.Decision) {
+// handleUnloggedDecision either sets the result or prepares the next try, after a Decide that has written nothing.
+func (d *Driver) handleUnloggedDecision(verdict routing.Decision) {
 	switch outcome := outcomeOf(&verdict); {
 	case outcome == replica.Aborted && verdict.Response.Epoch == d.step.HomeEpoch:
 		// Recovery has aborted this try, so the next one asks for more time (X9). It also returns to the default home,
@@ -196,7 +188,7 @@ func (d *Driver) takeUnloggedDecision(verdict routing.Decision) {
 		d.conclude(d.step.Home, verdict)
 	default:
 		// The home returns a vote if the chosen branch writes nowhere.
-		if d.home().takeVote(&verdict) {
+		if d.home().recordVote(&verdict) {
 			d.concludeWithVotes(verdict)
 		} else {
 			d.fail(d.step.Home, verdict)

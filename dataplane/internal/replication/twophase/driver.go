@@ -32,16 +32,18 @@ const (
 	// partitionsPerTimeout is how many partitions a driver can lock within LockTimeout. Wider transactions ask for a
 	// multiple of that timeout.
 	partitionsPerTimeout = 512
+	// cleanupTimeout is the time for a round that no client waits for. Recovery repeats a round that has failed.
+	cleanupTimeout = 2 * replica.RecoveryInterval
+)
+
+// These constants limit the values that votes carry.
+const (
 	// maxUnmeasured is how many partitions may return values before the driver knows their sizes.
 	maxUnmeasured = 128
 	// minUnmeasuredShare is how many bytes of values each of those partitions may return, regardless of their number.
 	minUnmeasuredShare = 4 << 10
-	// cleanupTimeout is the time for a round that no client waits for. Recovery repeats a round that has failed.
-	cleanupTimeout = 2 * replica.RecoveryInterval
 	// noValues is the MaxValueSize of a vote whose values are not needed. Zero would mean no limit.
 	noValues = 1
-	// noResponse is the outcome of an operation to which no replica has responded.
-	noResponse replica.Outcome = 0
 )
 
 // Node is the driver's view of the node that runs it.
@@ -189,9 +191,24 @@ func (d *Driver) home() *member { return &d.members[len(d.members)-1] }
 
 func (d *Driver) participants() []member { return d.members[:len(d.members)-1] }
 
+// configuration returns a partition's configuration in the node's map. It is empty if there is none.
+func (d *Driver) configuration(id partition.ID) *partition.Configuration {
+	m := d.node.Map()
+	if m == nil || int(id) >= len(m.Partitions) {
+		return new(partition.Configuration)
+	}
+	return &m.Partitions[id]
+}
+
 // send adds an operation to the round.
 func (d *Driver) send(action replica.Action, to partition.ID, part transaction.Part) {
 	part.Step = d.step
+	if action == replica.Decide {
+		for _, m := range d.participants() {
+			part.Step.Participants = append(part.Step.Participants, m.id)
+		}
+	}
+
 	op := replica.Operation{
 		Action:      action,
 		Partition:   to,
@@ -205,11 +222,6 @@ func (d *Driver) send(action replica.Action, to partition.ID, part transaction.P
 	}
 	if action == replica.Prepare || action == replica.Decide {
 		op.Idempotency = d.request.Idempotency // any partition may have been the home of an earlier request
-	}
-	if action == replica.Decide {
-		for _, m := range d.participants() {
-			part.Step.Participants = append(part.Step.Participants, m.id)
-		}
 	}
 
 	d.round = append(d.round, op)
@@ -257,12 +269,11 @@ func (d *Driver) fail(id partition.ID, verdict routing.Decision) {
 func (d *Driver) concludeWithVotes(home routing.Decision) {
 	votes := mergeVotes(d.members)
 	result, _ := votes.Result()
-	response := &home.Response
-	*response = replica.Response{
+	response := replica.Response{
 		Outcome:   replica.Decided,
-		Partition: response.Partition,
-		Epoch:     response.Epoch,
-		Lineage:   response.Lineage,
+		Partition: home.Response.Partition,
+		Epoch:     home.Response.Epoch,
+		Lineage:   home.Response.Lineage,
 	}
 	if result.Rejection == transaction.NotRejected {
 		response.OmittedSize = votes.OmittedSize()
@@ -277,6 +288,8 @@ func (d *Driver) concludeWithVotes(home routing.Decision) {
 		// askPrimaries does so for any size above LargeValue.
 		response.OmittedSize = max(response.OmittedSize, replica.LargeValue+1)
 	}
+
+	home.Response = response
 	d.conclude(d.step.Home, home)
 }
 
@@ -288,8 +301,8 @@ func mergeVotes(members []member) *transaction.Vote {
 	return transaction.Merge(votes...)
 }
 
-// takeVote stores the vote that a verdict carries, and reports whether there was a valid one.
-func (m *member) takeVote(verdict *routing.Decision) bool {
+// recordVote stores the vote that a verdict carries, and reports whether there was a valid one.
+func (m *member) recordVote(verdict *routing.Decision) bool {
 	if outcomeOf(verdict) != replica.Voted {
 		return false
 	}
@@ -306,6 +319,9 @@ func (m *member) takeVote(verdict *routing.Decision) bool {
 func versionOf(verdict *routing.Decision) entry.ETag {
 	return entry.ETag{Lineage: verdict.Response.Lineage, Sequence: verdict.Response.Result.Sequence}
 }
+
+// noResponse is the outcome of an operation to which no replica has responded.
+const noResponse replica.Outcome = 0
 
 // outcomeOf returns the outcome of a verdict's response, or noResponse.
 func outcomeOf(verdict *routing.Decision) replica.Outcome {

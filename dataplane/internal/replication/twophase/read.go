@@ -46,7 +46,7 @@ func (d *Driver) inspect() {
 // takeInspections reports whether all partitions have voted. A failure becomes the transaction's result.
 func (d *Driver) takeInspections(verdicts []routing.Decision) bool {
 	for i := range d.members {
-		if m := &d.members[i]; !m.takeVote(&verdicts[i]) {
+		if m := &d.members[i]; !m.recordVote(&verdicts[i]) {
 			d.fail(m.id, verdicts[i])
 			return false
 		}

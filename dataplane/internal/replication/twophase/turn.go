@@ -26,9 +26,9 @@ const (
 
 // acquisition takes one turn in several partitions. Each step sends one round, whose verdicts choose the next step:
 //
-//  1. tryAll asks all partitions at once. If all of them grant the turn, the acquisition is complete.
+//  1. askAll asks all partitions at once. If all of them grant the turn, the acquisition is complete.
 //  2. After a rejection, wait queues at that partition, and releases the turn in the later ones.
-//  3. try asks those later partitions again, in batches that grow. Another rejection leads back to step 2.
+//  3. askBatch asks those later partitions again, in batches that grow. Another rejection leads back to step 2.
 //  4. After the last partition, renewOrComplete returns to step 1 if the turn may soon expire in the first ones.
 type acquisition struct {
 	*Driver
@@ -74,17 +74,17 @@ func (d *Driver) takeTurnForTry() {
 // takeTurn calls onGranted once all wanted partitions have granted the request's turn. A failure ends the transaction.
 func (d *Driver) takeTurn(wanted []member, onGranted func()) {
 	a := &acquisition{Driver: d, wanted: wanted, onGranted: onGranted}
-	a.tryAll()
+	a.askAll()
 }
 
-// tryAll asks all wanted partitions at once, which begins the turn or renews it.
-func (a *acquisition) tryAll() {
+// askAll asks all wanted partitions at once, which begins the turn or renews it.
+func (a *acquisition) askAll() {
 	a.renewedAt = a.node.Now()
-	a.try(0, len(a.wanted))
+	a.askBatch(0, len(a.wanted))
 }
 
-// try asks up to count partitions at once, without waiting. The driver already holds the turn in wanted[:from].
-func (a *acquisition) try(from, count int) {
+// askBatch asks up to count partitions at once, without waiting. The driver already holds the turn in wanted[:from].
+func (a *acquisition) askBatch(from, count int) {
 	asked := a.wanted[from:min(from+count, len(a.wanted))]
 	// Waiting for a single partition cannot break the order, and primaries before cluster version 3 lack TryTurn.
 	if len(asked) == 1 || !a.hasClusterVersion3() {
@@ -133,7 +133,7 @@ func (a *acquisition) wait(at int) {
 // proceed asks up to count partitions of wanted[from:], if any are left.
 func (a *acquisition) proceed(from, count int) {
 	if from < len(a.wanted) {
-		a.try(from, count)
+		a.askBatch(from, count)
 		return
 	}
 	a.renewOrComplete()
@@ -146,7 +146,7 @@ func (a *acquisition) renewOrComplete() {
 	isOld := a.node.Now().Sub(a.renewedAt) > replica.MaxTurn/2
 	canRenew := len(a.wanted) > 1 && a.hasClusterVersion3()
 	if isOld && canRenew {
-		a.tryAll()
+		a.askAll()
 		return
 	}
 	a.onGranted()
