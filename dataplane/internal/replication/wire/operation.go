@@ -78,30 +78,28 @@ func decodeOperation(b []byte, now replica.Time, input ownership) (op replica.Op
 		op.Key = nil // an empty key is nil whether or not it was copied
 	}
 
-	if err := decodeTransaction(&op); err != nil {
+	op.Transaction, op.Part, err = decodeTransaction(op.Action, op.Value)
+	if err != nil {
 		return replica.Operation{}, fmt.Errorf("operation: %w: %w", ErrMalformed, err)
 	}
 	return op, nil
 }
 
-// decodeTransaction decodes the value of an operation that carries a transaction, or a part of one.
-func decodeTransaction(op *replica.Operation) error {
+// decodeTransaction decodes the value of an operation that carries a transaction, or a part of one. For any other
+// action it returns nil.
+func decodeTransaction(action replica.Action, value []byte) (*transaction.Transaction, *transaction.Part, error) {
 	switch {
-	case op.Action == replica.Transact:
-		t, err := transaction.Decode(op.Value)
+	case action == replica.Transact:
+		t, err := transaction.Decode(value)
+		return t, nil, err
+	case action.IsTwoPhase():
+		part, err := transaction.DecodePart(value)
 		if err != nil {
-			return err
+			return nil, nil, err
 		}
-		op.Transaction = t
-	case op.Action.IsTwoPhase():
-		part, err := transaction.DecodePart(op.Value)
-		if err != nil {
-			return err
-		}
-		op.Part = part
-		op.Transaction = &part.Transaction
+		return &part.Transaction, part, nil
 	}
-	return nil
+	return nil, nil, nil
 }
 
 // walkOperation visits all fields except the bytes of the value, which come last.
