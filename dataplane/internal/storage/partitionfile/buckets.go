@@ -88,10 +88,14 @@ type sumChange struct {
 // DataStats counts the keys in the data bucket, and the bytes of keys and values.
 type DataStats struct{ Keys, Bytes int64 }
 
-// addItem adds an item with sign 1, or removes it with sign -1.
-func (s *DataStats) addItem(key, stored []byte, sign int64) {
-	s.Keys += sign
-	s.Bytes += sign * int64(len(key)+valueLength(stored))
+func (s *DataStats) addItem(key, stored []byte) {
+	s.Keys++
+	s.Bytes += int64(len(key) + valueLength(stored))
+}
+
+func (s *DataStats) removeItem(key, stored []byte) {
+	s.Keys--
+	s.Bytes -= int64(len(key) + valueLength(stored))
 }
 
 // bucketWriter writes items in one transaction and keeps the sums and statistics up to date. All writes to the
@@ -102,16 +106,16 @@ func (s *DataStats) addItem(key, stored []byte, sign int64) {
 // have just read or written the key's leaf. A load with the reader forPrefetch only looks ahead, and is repeated for
 // the real write, so it does not count towards the footprint.
 type bucketWriter struct {
-	tx            *mappedTx
-	buckets       [numBuckets]*bbolt.Bucket // a bucket is nil until its first use
-	cursors       [numBuckets]*cursor       // the cursors see the state before the transaction
-	hasLoadedEnd  [numBuckets]bool          // loadEnd has loaded the last leaf of the bucket
-	merges        merges
-	footprint     footprint // the estimated memory of the commit
-	sums          bucketSums
-	stats         DataStats
-	recordChanges bool // a running scrub or compaction needs the list of changes
-	changes       []sumChange
+	tx             *mappedTx
+	buckets        [numBuckets]*bbolt.Bucket // a bucket is nil until its first use
+	cursors        [numBuckets]*cursor       // the cursors see the state before the transaction
+	hasLoadedEnd   [numBuckets]bool          // loadEnd has loaded the last leaf of the bucket
+	merges         merges
+	footprint      footprint // the estimated memory of the commit
+	sums           bucketSums
+	stats          DataStats
+	recordsChanges bool // a running scrub or compaction needs the list of changes
+	changes        []sumChange
 }
 
 // bucket returns a bucket, or nil if it does not exist.
@@ -211,9 +215,9 @@ func (w *bucketWriter) put(kind bucketKind, key, old, stored []byte) error {
 		delta -= itemSum(kind, key, old)
 	}
 	if kind == dataKind {
-		w.stats.addItem(key, stored, 1)
+		w.stats.addItem(key, stored)
 		if old != nil {
-			w.stats.addItem(key, old, -1)
+			w.stats.removeItem(key, old)
 		}
 	}
 
@@ -228,17 +232,17 @@ func (w *bucketWriter) delete(kind bucketKind, key, old []byte) error {
 		return nil
 	}
 	if kind == dataKind {
-		w.stats.addItem(key, old, -1)
+		w.stats.removeItem(key, old)
 	}
 	w.addChange(kind, key, -itemSum(kind, key, old))
 	w.footprint.bytes += itemOverhead
 	return w.bucket(kind).Delete(key)
 }
 
-// addChange adds delta to the sum of a bucket, and records the change if recordChanges is set.
+// addChange adds delta to the sum of a bucket, and records the change if recordsChanges is set.
 func (w *bucketWriter) addChange(kind bucketKind, key []byte, delta uint64) {
 	w.sums[kind] += delta
-	if w.recordChanges {
+	if w.recordsChanges {
 		w.changes = append(w.changes, sumChange{kind, string(key), delta})
 	}
 }

@@ -249,14 +249,14 @@ func replaceItem(w *bucketWriter, item *copiedItem) error {
 }
 
 // writeItems writes items to the new file with insertItem or replaceItem.
-func (c *Compaction) writeItems(items []copiedItem, put func(*bucketWriter, *copiedItem) error) error {
+func (c *Compaction) writeItems(items []copiedItem, write func(*bucketWriter, *copiedItem) error) error {
 	return c.updateTarget(func() error {
 		for i := range items {
 			if err := c.target.makeRoom(); err != nil {
 				return err
 			}
 			c.target.pendingBytes += items[i].size()
-			if err := put(c.target.writer, &items[i]); err != nil {
+			if err := write(c.target.writer, &items[i]); err != nil {
 				return err
 			}
 		}
@@ -273,7 +273,7 @@ type itemKey struct {
 // changedKeys collects the keys that flushes change during a compaction. It is safe for
 // concurrent use.
 type changedKeys struct {
-	mu    sync.Mutex
+	mu    sync.Mutex // mu guards the fields below
 	keys  map[itemKey]struct{}
 	bytes int
 }

@@ -39,15 +39,19 @@ const (
 // which of its items to remove, and a retry computes the plan again. Writing a change twice is harmless.
 type flushPlan struct {
 	*Flush
-	index      []indexChange    // in key order
-	writes     []*entry.Entry   // the latest write of each key, in key order
+
+	// Each step removes the changes that it writes from the front of these lists.
+	index  []indexChange  // in key order
+	writes []*entry.Entry // the latest write of each key, in key order
+
+	// These fields are set before the first step.
 	isAppended [numBuckets]bool // most new keys of the bucket follow its last key
 	pageBytes  int64            // about the size of a page with values
 	stepBytes  int64            // the memory of a step, beyond its first change
 	stepPages  int64            // how many pages a step may change, unless the flush is urgent
 
 	reserved reservation // the memory of the running step
-	current  Meta        // the meta record of the latest step
+	stepMeta Meta        // the meta record of the latest step, whereas Flush.Meta is that of the finished flush
 }
 
 // Write writes a flush in synced transactions, each of which takes up to stepBytes of memory beyond its first change.
@@ -56,28 +60,28 @@ type flushPlan struct {
 // After an error that wraps disk.ErrTransient, the caller may retry the same flush. After any other error, the file
 // may or may not contain the failed step, and the caller must not write to it again.
 func (f *File) Write(flush *Flush, stepBytes int64) (nextExpiry entry.LoggedTime, err error) {
-	p := &flushPlan{Flush: flush, writes: latestWrites(flush.Entries), stepBytes: stepBytes, current: f.Meta()}
-	if p.current.IsUnfinished() && p.current.Unfinished.End != flush.Meta.Applied {
-		return Never, fmt.Errorf("%s: the flush up to %v must be finished first", f.path, p.current.Unfinished.End)
+	p := &flushPlan{Flush: flush, writes: latestWrites(flush.Entries), stepBytes: stepBytes, stepMeta: f.Meta()}
+	if p.stepMeta.IsUnfinished() && p.stepMeta.Unfinished.End != flush.Meta.Applied {
+		return Never, fmt.Errorf("%s: the flush up to %v must be finished first", f.path, p.stepMeta.Unfinished.End)
 	}
 
-	p.pageBytes = max(int64(f.pageSize), largePageBytes(p.current.Stats))
+	p.pageBytes = max(int64(f.pageSize), largePageBytes(p.stepMeta.Stats))
 	if err := f.view(ForFlush, p.prepare); err != nil {
 		return Never, err
 	}
 
-	readerWait := maxReaderWait
+	waitBudget := maxReaderWait
 	for {
 		if err := f.writeStep(p); err != nil {
 			return Never, err
 		}
-		if !p.current.IsUnfinished() {
-			f.dropForgottenFilters(p.current.LoggedTime)
+		if !p.stepMeta.IsUnfinished() {
+			f.dropForgottenFilters(p.stepMeta.LoggedTime)
 			return f.NextExpiry(ForFlush)
 		}
 		// The next step can reuse the freed pages once their readers have ended. A snapshot takes too long for that.
 		if !flush.IsUrgent && !f.HasSnapshots() {
-			readerWait = f.readers.awaitEarlier(int(f.committedTx.Load()), readerWait)
+			waitBudget = f.readers.awaitEarlier(int(f.committedTx.Load()), waitBudget)
 		}
 	}
 }
@@ -176,9 +180,9 @@ func (p *flushPlan) putStep(w *bucketWriter) error {
 	}
 
 	p.reserved.grow(w.footprint.bytes) // the last step has added results and locks
-	p.current.sums = w.sums
-	p.current.Stats = w.stats
-	return putMeta(w.tx, &p.current)
+	p.stepMeta.sums = w.sums
+	p.stepMeta.Stats = w.stats
+	return putMeta(w.tx, &p.stepMeta)
 }
 
 // hasChangesLeft reports whether any change is still to be written. It need not check the index, which precedes the
@@ -282,16 +286,16 @@ func (p *flushPlan) endStep(w *bucketWriter) error {
 // markUnfinished ends a step that is not the last one. The meta record keeps the position of the previous flush. The
 // first such step also calls BeforeSplit.
 func (p *flushPlan) markUnfinished() error {
-	before := p.current
+	before := p.stepMeta
 	if before.IsUnfinished() {
 		return nil // an earlier step has already marked the flush
 	}
 
-	p.current = p.Meta
-	p.current.Applied = before.Applied
-	p.current.LoggedTime = before.LoggedTime
-	p.current.Hash = before.Hash
-	p.current.Unfinished = UnfinishedFlush{End: p.Meta.Applied, StatsBefore: before.Stats}
+	p.stepMeta = p.Meta
+	p.stepMeta.Applied = before.Applied
+	p.stepMeta.LoggedTime = before.LoggedTime
+	p.stepMeta.Hash = before.Hash
+	p.stepMeta.Unfinished = UnfinishedFlush{End: p.Meta.Applied, StatsBefore: before.Stats}
 
 	if p.BeforeSplit == nil {
 		return nil
@@ -302,7 +306,7 @@ func (p *flushPlan) markUnfinished() error {
 // endLastStep advances the file's position. It also writes the results of requests, the locks and the commit records,
 // which therefore always match that position.
 func (p *flushPlan) endLastStep(w *bucketWriter) error {
-	p.current = p.Meta
+	p.stepMeta = p.Meta
 	if err := putSessions(w, p.Sessions); err != nil {
 		return err
 	}
@@ -324,9 +328,9 @@ func (f *File) writeStep(p *flushPlan) error {
 	before := f.meta.Load()
 	compactionChanges := f.compactionChanges.Load()
 	w := &bucketWriter{
-		sums:          before.sums,
-		stats:         before.Stats,
-		recordChanges: compactionChanges != nil || f.scrubScan.Load() != nil,
+		sums:           before.sums,
+		stats:          before.Stats,
+		recordsChanges: compactionChanges != nil || f.scrubScan.Load() != nil,
 	}
 	err := f.update(func(tx *mappedTx) error {
 		w.tx = tx
@@ -335,7 +339,7 @@ func (f *File) writeStep(p *flushPlan) error {
 		}
 		txID = tx.bolt.ID()
 		// A scrub must learn of the changes before the commit makes them visible: see scrubScan.
-		if s := f.scrubScan.Load(); s != nil && w.recordChanges {
+		if s := f.scrubScan.Load(); s != nil && w.recordsChanges {
 			announced = s.announce(txID, w.changes)
 		}
 		return nil
@@ -348,7 +352,7 @@ func (f *File) writeStep(p *flushPlan) error {
 		return err
 	}
 
-	f.publishCommit(w.tx, txID, p.current)
+	f.publishCommit(w.tx, txID, p.stepMeta)
 	if announced != nil {
 		announced.markCommitted()
 		announced.scan.sweep.forgetFreePages(f)
