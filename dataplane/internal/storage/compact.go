@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
@@ -15,7 +16,7 @@ type compaction struct {
 	handle    *partitionHandle
 	partition *Partition
 	source    *partitionfile.File
-	copy      *partitionfile.Compaction
+	copier    *partitionfile.Compaction
 }
 
 // errReplaced is returned by a compaction whose replica or file was replaced while it ran.
@@ -53,7 +54,7 @@ func (e *Engine) newCompaction(id partition.ID) (*compaction, error) {
 		return nil, errReplaced
 	}
 	path := compactingPath(e.partitionsDir(), id)
-	if c.copy, err = c.source.BeginCompaction(path, e.mapSize(), e.pacer); err != nil {
+	if c.copier, err = c.source.BeginCompaction(path, e.mapSize(), e.pacer); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -61,7 +62,7 @@ func (e *Engine) newCompaction(id partition.ID) (*compaction, error) {
 
 // run copies the file and installs the copy. After an error it discards the copy.
 func (c *compaction) run(throttle func(size int64) error) error {
-	if err := c.copy.Copy(throttle); err != nil {
+	if err := c.copier.Copy(throttle); err != nil {
 		return c.abort(err)
 	}
 	if err := c.install(); err != nil {
@@ -74,7 +75,7 @@ func (c *compaction) run(throttle func(size int64) error) error {
 // abort reports why the compaction failed, and discards the new file.
 func (c *compaction) abort(cause error) error {
 	cause = c.partition.reportError("compact", cause)
-	return errors.Join(cause, c.copy.Abort())
+	return errors.Join(cause, c.copier.Abort())
 }
 
 // install copies the last changes, verifies the new file and replaces the old one. It blocks
@@ -89,7 +90,7 @@ func (c *compaction) install() error {
 		return errReplaced
 	}
 
-	f, err := c.copy.Finish()
+	f, err := c.copier.Finish()
 	if err != nil {
 		return err
 	}
@@ -129,6 +130,9 @@ func (c *compaction) failRename(err error) error {
 	return err
 }
 
+// replacedFilePollInterval is the time between checks whether a snapshot still reads from a replaced file.
+const replacedFilePollInterval = 100 * time.Millisecond
+
 // closeCompacted closes a file that a compaction has replaced. If snapshots are reading the file, it stays open,
 // and occupies its disk space, until they end.
 func (e *Engine) closeCompacted(f *partitionfile.File, id partition.ID) {
@@ -145,41 +149,4 @@ func (e *Engine) closeCompacted(f *partitionfile.File, id partition.ID) {
 		}
 		e.closeReplaced(f, id)
 	})
-}
-
-// CompactionStatus is the progress of the last compaction that Compact requested.
-type CompactionStatus struct {
-	Number      uint64 // how many compactions were requested since the start
-	Running     bool
-	Files       int   // compacted files
-	Candidates  int   // files that were worth a compaction
-	Skipped     int   // files that failed, or for which the disk was too full
-	BytesBefore int64 // size of the compacted files before their compaction
-	BytesAfter  int64 // size of the same files afterwards
-	Reclaimable int64 // estimate of what more compactions would free, in bytes
-}
-
-// Compact requests a compaction of all partition files with enough free space, and returns at once. If a requested
-// compaction is still running, Compact only returns its status.
-func (e *Engine) Compact() CompactionStatus { return e.compactor.request() }
-
-// CompactionStatus returns the progress of the last requested compaction.
-func (e *Engine) CompactionStatus() CompactionStatus { return e.compactor.currentStatus() }
-
-func (c *compactor) request() CompactionStatus {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.status.Running {
-		c.status = CompactionStatus{Number: c.status.Number + 1, Running: true}
-		c.requests <- struct{}{} // the buffer has room, because Running admits one request at a time
-	}
-	return c.status
-}
-
-func (c *compactor) currentStatus() CompactionStatus {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	status := c.status
-	status.Reclaimable = c.reclaimable.Load()
-	return status
 }

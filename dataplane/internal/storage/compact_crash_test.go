@@ -51,7 +51,7 @@ func TestPowerLossDuringCompaction(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.watch(boltOf(c.copy, "target", "file"))
+	p.watch(boltOf(c.copier, "target", "file"))
 	written := p.content[compactingPath(f.partitionsDir(), 1)]
 	batches := 0
 	err = c.run(func(int64) error {
@@ -101,7 +101,7 @@ func TestFailedCompactionKeepsOldFile(t *testing.T) {
 		}
 		count := 0
 		fault := []error{syscall.ENOSPC, syscall.EIO}[n%2]
-		newFaultyDB(boltOf(c.copy, "target", "file")).failWrite(n*n, fault, &count)
+		newFaultyDB(boltOf(c.copier, "target", "file")).failWrite(n*n, fault, &count)
 		err = c.run(func(int64) error { b.flushSome(); return nil })
 		if count < n*n {
 			if err != nil || n < 5 {

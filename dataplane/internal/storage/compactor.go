@@ -26,9 +26,6 @@ const (
 	// urgentRateFactor is how many times faster files are compacted while the disk is full, and
 	// on request.
 	urgentRateFactor = 4
-	// replacedFilePollInterval is the time between checks whether a snapshot still reads from a
-	// replaced file.
-	replacedFilePollInterval = 100 * time.Millisecond
 )
 
 // Compactions leave a fraction of Options.DiskReserve free, which these divisors determine. See chooseKeepFree.
@@ -47,18 +44,20 @@ type compactor struct {
 	automatic bool  // if false, only Compact starts compactions
 	quit      <-chan struct{}
 
+	// Only the compactor's goroutine uses these fields.
 	candidates    map[partition.ID]*compactionCandidate
-	lastFlush     time.Time // when flushAll last ended
-	nextCheck     time.Time // when to look for candidates again while the disk has free space
+	flushedAt     time.Time // when flushAll last ended
+	nextCheckAt   time.Time // when to look for candidates again while the disk has free space
 	warnedNoSpace bool      // the compactor has logged that the disk is too full for compactions
 	keepFree      int64     // disk space that compactions leave for the WAL and for flushes, in bytes
 
 	unfinishedBytes atomic.Int64 // size of the file that is being written
 	reclaimable     atomic.Int64 // estimate of what compactions would free, in bytes
 
-	requests chan struct{}
-	mu       sync.Mutex // mu guards status
-	status   CompactionStatus
+	requests chan struct{} // requests signals a call of Compact
+
+	mu     sync.Mutex // mu guards status
+	status CompactionStatus
 }
 
 func newCompactor(e *Engine) *compactor {
@@ -110,21 +109,21 @@ func (c *compactor) compactIfDue(now time.Time) {
 			c.flushAll()
 		}
 		c.compactFiles(urgentThreshold, automaticCompaction)
-	case !now.Before(c.nextCheck):
+	case !now.Before(c.nextCheckAt):
 		c.warnedNoSpace = false
 		c.compactFiles(normalThreshold, automaticCompaction)
-		c.nextCheck = time.Now().Add(compactInterval)
+		c.nextCheckAt = time.Now().Add(compactInterval)
 	}
 }
 
 // isFlushDue reports whether a full disk would call for another flushAll by now.
-func (c *compactor) isFlushDue() bool { return time.Since(c.lastFlush) >= fullDiskFlushInterval }
+func (c *compactor) isFlushDue() bool { return time.Since(c.flushedAt) >= fullDiskFlushInterval }
 
 // flushAll flushes all partitions, the smallest memtable first, until the next one does not fit
 // on the disk. It also waits for a flush that is running.
 func (c *compactor) flushAll() {
 	c.chooseKeepFree(0 /* need */)
-	defer func() { c.lastFlush = time.Now() }()
+	defer func() { c.flushedAt = time.Now() }()
 
 	bytes := map[partition.ID]int64{}
 	for _, id := range c.engine.partitionIDs() {
@@ -139,7 +138,7 @@ func (c *compactor) flushAll() {
 
 	bySize := func(a, b partition.ID) int { return cmp.Compare(bytes[a], bytes[b]) }
 	for _, id := range slices.SortedFunc(maps.Keys(bytes), bySize) {
-		if c.isStopped() || bytes[id] > c.freeSpace() {
+		if c.isStopped() || bytes[id] > c.usableSpace() {
 			return
 		}
 		_ = c.engine.flush(id, false /* force */) // the flusher retries and logs a failed flush
@@ -155,8 +154,8 @@ func (c *compactor) isStopped() bool {
 	}
 }
 
-// freeSpace returns how many bytes compactions may use now, which is none if the disk cannot be measured.
-func (c *compactor) freeSpace() int64 {
+// usableSpace returns how many bytes compactions may use now, which is none if the disk cannot be measured.
+func (c *compactor) usableSpace() int64 {
 	free, err := c.engine.options.FreeSpace(c.engine.options.Dir)
 	if err != nil {
 		return 0
@@ -169,7 +168,7 @@ func (c *compactor) freeSpace() int64 {
 // because flushes of accepted writes may have used the rest, and only a compaction can free space then.
 func (c *compactor) chooseKeepFree(need int64) {
 	c.keepFree = c.engine.options.DiskReserve / keepFreeDivisor
-	if need > c.freeSpace() && c.engine.DiskFull() {
+	if need > c.usableSpace() && c.engine.DiskFull() {
 		c.keepFree = c.engine.options.DiskReserve / lastResortKeepFreeDivisor
 	}
 }
@@ -181,13 +180,6 @@ const (
 	automaticCompaction compactionCause = iota
 	requestedCompaction                 // Compact was called, so the compaction runs faster and reports its progress
 )
-
-// reportProgress changes the status, which describes only requested compactions.
-func (c *compactor) reportProgress(cause compactionCause, change func(*CompactionStatus)) {
-	if cause == requestedCompaction {
-		c.updateStatus(change)
-	}
-}
 
 // compactFiles compacts the files that meet a threshold. It begins with the smallest, which frees space for the
 // next one.
@@ -209,7 +201,7 @@ func (c *compactor) compactFiles(threshold compactionThreshold, cause compaction
 		if i == 0 { // only the smallest file decides how much of the reserve may be used
 			c.chooseKeepFree(need)
 		}
-		if need > c.freeSpace() {
+		if need > c.usableSpace() {
 			remaining := len(files) - i // the files are sorted by size, so none of the later ones fits either
 			c.warnNoSpace(remaining, need)
 			c.reportProgress(cause, func(t *CompactionStatus) { t.Skipped += remaining })
@@ -232,12 +224,6 @@ func (c *compactor) compactFiles(threshold compactionThreshold, cause compaction
 		c.engine.options.Logger.Info("partition files compacted",
 			"files", done.Files, "before", done.BytesBefore, "after", done.BytesAfter)
 	}
-}
-
-func (s *CompactionStatus) addFile(before, after int64) {
-	s.Files++
-	s.BytesBefore += before
-	s.BytesAfter += after
 }
 
 // warnNoSpace logs once that compactions cannot free space on a full disk.
@@ -284,7 +270,7 @@ func (c *compactor) newBatchThrottle(cause compactionCause) func(size int64) err
 	written := int64(0)
 	return func(size int64) error {
 		c.unfinishedBytes.Store(size)
-		if c.freeSpace() < 0 {
+		if c.usableSpace() < 0 {
 			return errNoSpace
 		}
 
@@ -306,138 +292,4 @@ func (c *compactor) newBatchThrottle(cause compactionCause) func(size int64) err
 func (c *compactor) throttle(began time.Time, bytes, rate int64) bool {
 	target := time.Duration(float64(bytes) / float64(rate) * float64(time.Second))
 	return sleep(c.quit, target-time.Since(began))
-}
-
-// compactionThreshold is how much a compaction must free: both in bytes and as a
-// share of the file.
-type compactionThreshold struct {
-	bytes int64
-	share float64
-}
-
-var (
-	// normalThreshold requires more than a third of the file, because pages that were filled in random order are
-	// always about a third empty.
-	normalThreshold = compactionThreshold{bytes: 4 << 20, share: 0.5}
-	// urgentThreshold applies on a full disk and to requested compactions.
-	urgentThreshold = compactionThreshold{bytes: 64 << 10, share: 0.2}
-	// nearlyEmptyThreshold always applies too. Without it, each replica could keep 4 MiB after its keys are deleted.
-	nearlyEmptyThreshold = compactionThreshold{bytes: 64 << 10, share: 0.75}
-)
-
-func (t compactionThreshold) isMetBy(c *compactionCandidate) bool {
-	gain := c.reclaimableBytes()
-	return gain >= t.bytes && float64(gain) >= t.share*float64(c.Size)
-}
-
-// compactionCandidate holds the measured usage of a partition's file.
-type compactionCandidate struct {
-	file       *partitionfile.File
-	measuredAt *partitionfile.Meta // the file's meta record when Usage was measured; nil until then
-	partitionfile.Usage
-	// excess is the share by which the last compaction exceeded CompactedSize, because values do not fill their pages.
-	excess    float64
-	notBefore time.Time // the file is not compacted before this time
-}
-
-// reclaimableBytes returns how many bytes a compaction would free.
-func (c *compactionCandidate) reclaimableBytes() int64 {
-	expectedSize := c.EmptySize + int64((1+c.excess)*float64(c.CompactedSize))
-	return max(0, c.Size-expectedSize)
-}
-
-// neededSpace returns the free disk space that a compaction of the file requires, in bytes.
-func (c *compactionCandidate) neededSpace() int64 {
-	margin := c.CompactedSize/8 + partitionfile.GrowStep // CompactedSize is only an estimate
-	return c.CompactedSize + margin
-}
-
-// calibrate records how far a file that was just compacted exceeds its estimate, so that the difference does not
-// count as reclaimable.
-func (c *compactionCandidate) calibrate() {
-	actual := float64(c.Size - c.EmptySize)
-	estimated := float64(max(1, c.CompactedSize))
-	c.excess = max(0, actual/estimated-1)
-}
-
-// updateReclaimable updates the sum over all candidates.
-func (c *compactor) updateReclaimable() {
-	total := int64(0)
-	for _, candidate := range c.candidates {
-		total += candidate.reclaimableBytes()
-	}
-	c.reclaimable.Store(total)
-}
-
-// measureCandidates measures the files that have changed, and returns those that are worth a
-// compaction, the smallest first.
-func (c *compactor) measureCandidates(threshold compactionThreshold) (files []partition.ID) {
-	ids := c.engine.partitionIDs()
-	present := make(map[partition.ID]bool, len(ids))
-	for _, id := range ids {
-		if c.isStopped() {
-			return nil
-		}
-		present[id] = true
-		candidate := c.refreshCandidate(id)
-		if candidate == nil {
-			continue
-		}
-
-		// A snapshot would keep the old file on the disk, so compacting that file would free nothing yet.
-		isWorthwhile := threshold.isMetBy(candidate) || nearlyEmptyThreshold.isMetBy(candidate)
-		if isWorthwhile && time.Now().After(candidate.notBefore) && !candidate.file.HasSnapshots() {
-			files = append(files, id)
-		}
-	}
-
-	maps.DeleteFunc(c.candidates, func(id partition.ID, _ *compactionCandidate) bool { return !present[id] })
-	c.updateReclaimable()
-
-	slices.SortStableFunc(files, func(a, b partition.ID) int {
-		return cmp.Compare(c.candidates[a].CompactedSize, c.candidates[b].CompactedSize)
-	})
-	return files
-}
-
-// refreshCandidate returns the candidate for a partition's file, measuring the file again if it has changed. It
-// returns nil if the file is missing or corrupt. After a measurement it sleeps, to limit the rate of its reads.
-func (c *compactor) refreshCandidate(id partition.ID) *compactionCandidate {
-	_, p, err := c.engine.lookup(id)
-	if err != nil {
-		return nil
-	}
-	f := p.currentFile()
-	if f == nil || f.IsCorrupt() {
-		return nil
-	}
-
-	candidate := c.candidates[id]
-	if candidate == nil || candidate.file != f {
-		candidate = &compactionCandidate{file: f}
-		c.candidates[id] = candidate
-	}
-	meta := f.Meta()
-	if candidate.measuredAt != nil && *candidate.measuredAt == meta {
-		return candidate
-	}
-
-	began := time.Now()
-	u, ok, err := f.Usage()
-	if err != nil {
-		_ = p.reportError("measure", err) // corruption goes to Options.OnCorruption
-		return nil
-	}
-	if ok { // otherwise flushes have interfered, and the next call measures again
-		candidate.Usage = u
-		candidate.measuredAt = &meta
-		c.throttle(began, u.BytesRead, c.rate*urgentRateFactor)
-	}
-	return candidate
-}
-
-func (c *compactor) updateStatus(change func(*CompactionStatus)) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	change(&c.status)
 }

@@ -42,6 +42,7 @@ var (
 // Engine is an open data directory. All methods are safe for concurrent use.
 type Engine struct {
 	options         Options
+	shared          sharedResources
 	lock            *flock.Flock
 	identity        *identityFile
 	clusterVersions clusterVersions

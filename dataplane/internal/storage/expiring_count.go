@@ -12,12 +12,14 @@ import (
 
 // expiringCount counts the keys with a TTL in each database, starting when the count is first requested. An entry
 // does not record whether the value that it replaces had a TTL, and Apply must not read the file. Apply therefore only
-// notes such a key, and the next request or flush looks it up. Partition.mu guards all fields except readMu.
+// notes such a key, and the next request or flush looks it up.
 type expiringCount struct {
 	// readMu is held while the count reads the file. A flush acquires it before writing, so that the file keeps the
 	// values that the count has yet to read. readMu is locked before Partition.mu.
 	readMu sync.Mutex
 
+	// Partition.mu guards the fields below. A change of isComplete requires readMu too, so either lock suffices to
+	// read it.
 	isActive   bool           // the count has been requested, so Apply keeps it up to date
 	isComplete bool           // keys also counts the keys in the file's expiry index
 	keys       database.Sizes // the count, which still includes the old values of the keys in replaced

@@ -35,6 +35,14 @@ func (h *expiryHeap) Pop() any {
 	return e
 }
 
+// earliest returns the earliest expiry, or Never if the heap is empty.
+func (h expiryHeap) earliest() entry.LoggedTime {
+	if len(h) == 0 {
+		return partitionfile.Never
+	}
+	return h[0].Expires
+}
+
 // popExpired removes the entries that expire no later than until, and appends the keys of those that are still
 // current. It stops at limit keys, or after maxPops entries, because a failover can leave many replaced entries.
 func (h *expiryHeap) popExpired(
@@ -76,7 +84,7 @@ func (p *Partition) Expired(until entry.LoggedTime, limit int) (keys [][]byte, e
 	case p.wasCompacted(f, err):
 		return keys, nil // the next call reads the new file
 	case errors.Is(err, ErrCold): // found and scan are valid, and end before the first cold key
-		p.requestLoad(expiryLoad{partition: p, until: until, keys: max(expiryLoadKeys, limit)})
+		p.requestLoad(expiryLoad{partition: p, until: until, maxKeys: max(expiryLoadKeys, limit)})
 	case err != nil:
 		return keys, p.reportError("look for expired values", err)
 	}
@@ -123,7 +131,7 @@ const expiryLoadKeys = 128
 type expiryLoad struct {
 	partition *Partition
 	until     entry.LoggedTime
-	keys      int // at least the limit of Expired, which returns no key while any of its index items is cold
+	maxKeys   int // at least the limit of Expired, which returns no key while any of its index items is cold
 }
 
 // requestLoad queues a request for the expiry loader, unless one is already pending for the partition.
@@ -161,7 +169,7 @@ func (l expiryLoad) run() {
 	flushes := p.flushCount
 	p.mu.RUnlock()
 
-	loaded, rest, err := f.Expired(partitionfile.ForExpiry, scan, l.until, l.keys)
+	loaded, rest, err := f.Expired(partitionfile.ForExpiry, scan, l.until, l.maxKeys)
 	err = p.reportError("look for expired values", err)
 	isFirstKeyUnreadable := errors.Is(err, ErrCorrupt) && len(loaded) == 0
 	if !isFirstKeyUnreadable {
@@ -188,12 +196,4 @@ func earlierExpiry(a, b entry.LoggedTime) entry.LoggedTime {
 		return b
 	}
 	return a
-}
-
-// earliest returns the earliest expiry, or Never if the heap is empty.
-func (h expiryHeap) earliest() entry.LoggedTime {
-	if len(h) == 0 {
-		return partitionfile.Never
-	}
-	return h[0].Expires
 }

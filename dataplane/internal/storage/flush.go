@@ -15,9 +15,11 @@ import (
 // flushBatch is a running flush.
 type flushBatch struct {
 	partitionfile.Flush
-	previous   entry.Position          // the last entry of the previous flush
-	keys       int                     // how many keys the entries change
-	retry      bool                    // an earlier attempt has failed
+	previous entry.Position // the last entry of the previous flush
+	keys     int            // how many keys the entries change
+	retry    bool           // an earlier attempt has failed
+
+	// writeFlush stores its results here, for Partition.finishFlush.
 	nextExpiry entry.LoggedTime        // the earliest expiry in the file after the flush
 	stats      partitionfile.DataStats // the size of the file's data after the flush
 }
@@ -59,7 +61,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		return err
 	}
 
-	f := p.file // fileMu guards changes of p.file
+	f := p.file // fileMu suffices to read the field
 	created := f == nil
 	if created {
 		f, err = e.writeNewFile(h, p, b)
@@ -76,7 +78,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	if retired && created { // no other goroutine knows the new file
 		return f.Close()
 	}
-	e.metrics.flushDone(b.keys, time.Since(start))
+	e.metrics.observeFlush(b.keys, time.Since(start))
 	e.logFlush(p, b)
 	return nil
 }
@@ -97,7 +99,7 @@ func (e *Engine) writeNewFile(h *partitionHandle, p *Partition, b *flushBatch) (
 	if err != nil {
 		return nil, err
 	}
-	f.ObserveWaits(e.options.onDiskWait)
+	f.ObserveWaits(e.shared.onDiskWait)
 
 	if err := e.writeFile(p, f, b); err != nil {
 		return nil, disk.MarkTransient(disk.JoinClose(err, f))
@@ -108,7 +110,7 @@ func (e *Engine) writeNewFile(h *partitionHandle, p *Partition, b *flushBatch) (
 	return f, nil
 }
 
-// writeFile completes the meta record of a flush, and writes the flush to f.
+// writeFile completes the meta record and the settings in b, writes the flush to f, and sets b.nextExpiry.
 func (e *Engine) writeFile(p *Partition, f *partitionfile.File, b *flushBatch) (err error) {
 	// Once the file contains the entries, a restart no longer recovers them from the WAL, so the log that is retained
 	// for missing replicas must receive them first.
@@ -178,18 +180,6 @@ func (e *Engine) handleFlushError(p *Partition, b *flushBatch, err error) error 
 	p.disableFlush(err)
 	e.fail(err)
 	return err
-}
-
-// notifyFlushDone tells the flusher that the flushed record is synced. It runs on the WAL
-// writer's goroutine and must not block.
-func (f *flusher) notifyFlushDone(n flushDone) {
-	f.mu.Lock()
-	f.flushesDone = append(f.flushesDone, n)
-	f.mu.Unlock()
-	select {
-	case f.wake <- struct{}{}:
-	default: // a wake-up is already pending
-	}
 }
 
 // createFile creates the partition's file and removes the file of an earlier generation. The caller

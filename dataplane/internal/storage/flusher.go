@@ -27,6 +27,8 @@ const (
 	rewritePressure = 2
 	// rewriteInterval is the pause after unflushed entries were rewritten.
 	rewriteInterval = 100 * time.Millisecond
+	// failedFlushPause is the pause of all flushes after one has failed with a transient error.
+	failedFlushPause = 100 * time.Millisecond
 	// flushRetryDelay is the time before a flush or a WAL repair that failed for lack of space is retried.
 	flushRetryDelay = time.Second
 	// measureInterval is how long a result of usefulMemory is cached. With 4,096 replicas, computing that result costs
@@ -44,7 +46,8 @@ const (
 	memoryPerDataByte = 2
 )
 
-// flusher chooses the memtables that its workers flush, and truncates the WAL. It runs on its own goroutine.
+// flusher chooses the memtables that its workers flush, and truncates the WAL. It runs on its own goroutine, which owns
+// all fields that change, except flushesDone.
 type flusher struct {
 	engine  *Engine
 	workers *flushWorkers
@@ -63,7 +66,7 @@ type flusher struct {
 	unchecked []partition.ID // the partitions that the search for overdue memtables has yet to visit
 	searchAt  time.Time      // when the next such search begins
 
-	mu          sync.Mutex
+	mu          sync.Mutex  // mu guards flushesDone
 	flushesDone []flushDone // the flusher has not handled these yet
 
 	stopping sync.Once
@@ -149,7 +152,7 @@ func (f *flusher) repairRequests() <-chan struct{} {
 // scheduleTick resets the timer. While the WAL is idle, the flusher may sleep longer, and the returned channel wakes it
 // at the next append. Otherwise the channel is nil.
 func (f *flusher) scheduleTick(tick *time.Timer) (idleEnded <-chan struct{}) {
-	next := f.nextTick()
+	next := f.tickInterval()
 	idleEnded = f.engine.writer.whileIdle()
 	if idleEnded != nil && next == idleFlushTick {
 		next = idlePollInterval
@@ -158,8 +161,8 @@ func (f *flusher) scheduleTick(tick *time.Timer) (idleEnded <-chan struct{}) {
 	return idleEnded
 }
 
-// nextTick returns the time until the next check of the pressure.
-func (f *flusher) nextTick() time.Duration {
+// tickInterval returns the time until the next check of the pressure.
+func (f *flusher) tickInterval() time.Duration {
 	memory, wal := f.pressure()
 	hasWork := max(memory, wal) >= minFlushPressure || f.isRepairingWAL() || len(f.unchecked) > 0
 	if !hasWork {
@@ -295,7 +298,7 @@ func (f *flusher) scheduleRetry(id partition.ID, err error) {
 	}
 
 	f.retryAt[id] = time.Now().Add(flushRetryDelay)
-	f.pauseFor(rewriteInterval) // a smaller partition may fit
+	f.pauseFor(failedFlushPause) // a smaller partition may fit
 }
 
 // canFlush reports whether a flush of the partition may begin.
@@ -352,6 +355,18 @@ func (f *flusher) largestWhere(eligible func(partition.ID, *Partition) bool) (be
 		}
 	}
 	return best, found
+}
+
+// notifyFlushDone tells the flusher that the flushed record is synced. It runs on the WAL
+// writer's goroutine and must not block.
+func (f *flusher) notifyFlushDone(n flushDone) {
+	f.mu.Lock()
+	f.flushesDone = append(f.flushesDone, n)
+	f.mu.Unlock()
+	select {
+	case f.wake <- struct{}{}:
+	default: // a wake-up is already pending
+	}
 }
 
 // handleFlushesDone releases the entries of all completed flushes, and truncates the WAL if possible.

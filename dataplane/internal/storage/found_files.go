@@ -21,7 +21,7 @@ import (
 type foundFiles struct {
 	main      map[partition.ID]*foundFile   // the files under their final names
 	receiving map[partition.ID][]*foundFile // the files of snapshots that were being received
-	errs      map[partition.ID]error        // why a main file could not be opened
+	openErrs  map[partition.ID]error        // why a main file could not be opened
 	lost      map[partition.ID]uint64       // the generations of lost replicas, whose files are kept
 }
 
@@ -42,23 +42,25 @@ func readFiles(dir string, mapSize int64) (*foundFiles, error) {
 	f := &foundFiles{
 		main:      map[partition.ID]*foundFile{},
 		receiving: map[partition.ID][]*foundFile{},
-		errs:      map[partition.ID]error{},
+		openErrs:  map[partition.ID]error{},
 		lost:      map[partition.ID]uint64{},
 	}
 	for _, n := range names {
-		if err := f.read(filepath.Join(dir, n.Name()), mapSize); err != nil {
+		path := filepath.Join(dir, n.Name())
+		if strings.HasSuffix(path, compactingSuffix) {
+			err = os.Remove(path)
+		} else {
+			err = f.open(path, mapSize)
+		}
+		if err != nil {
 			return nil, errors.Join(err, f.close())
 		}
 	}
 	return f, nil
 }
 
-// read opens one file. A corrupt file is not an error: its replica is lost, or its snapshot was not
-// finished.
-func (f *foundFiles) read(path string, mapSize int64) error {
-	if strings.HasSuffix(path, compactingSuffix) {
-		return os.Remove(path)
-	}
+// open opens one file. A corrupt file is not an error: its replica is lost, or its snapshot was not finished.
+func (f *foundFiles) open(path string, mapSize int64) error {
 	id, receiving, ok := parseFileName(filepath.Base(path))
 	if !ok {
 		return nil // the file is not a partition's
@@ -74,7 +76,7 @@ func (f *foundFiles) read(path string, mapSize int64) error {
 	case err != nil && receiving:
 		// The snapshot is unfinished, and removeUnclaimed removes its file.
 	case err != nil:
-		f.errs[id] = err
+		f.openErrs[id] = err
 	case receiving:
 		f.receiving[id] = append(f.receiving[id], &foundFile{opened, opened.Meta()})
 	default:
@@ -197,7 +199,7 @@ func (f *foundFiles) install(dir string, id partition.ID, found *foundFile) erro
 
 // missingReason returns why no file could be claimed for a replica that must have one.
 func (f *foundFiles) missingReason(id partition.ID) error {
-	if err := f.errs[id]; err != nil {
+	if err := f.openErrs[id]; err != nil {
 		return err
 	}
 	if m := f.main[id]; m != nil {

@@ -103,8 +103,9 @@ const storeFile = "store.json"
 // identityFile reads and writes store.json. It keeps the file's content in memory.
 type identityFile struct {
 	path           string
-	releaseReserve func() bool // see Engine.releaseReserve
+	releaseReserve func() bool // Engine.releaseReserve; it must be set before the first update
 
+	// mu guards state. It is held while the file is written, so that get returns no change before it is durable.
 	mu    sync.Mutex
 	state storeState
 }

@@ -82,8 +82,8 @@ func (in *Installer) commit() (*Partition, error) {
 		return nil, err
 	}
 
-	p := newPartition(in.id, f.Meta().Generation, &e.memtableBytes, &e.options)
-	if err := p.load(f, &e.options); err != nil {
+	p := newPartition(in.id, f.Meta().Generation, &e.memtableBytes, &e.shared)
+	if err := p.load(f, &e.shared); err != nil {
 		return nil, err
 	}
 	if err := in.install(p); err != nil {

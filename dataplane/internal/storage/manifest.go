@@ -87,7 +87,7 @@ func decodeReplicaMeta(r *codec.Reader) replicaMeta {
 // that it reads, and afterwards the WAL writer applies those that it writes. Because a checkpoint is a copy of the
 // manifest, it supersedes all earlier records except entries. manifest is safe for concurrent use.
 type manifest struct {
-	mu       sync.Mutex
+	mu       sync.Mutex // mu guards replicas
 	replicas map[partition.ID]replicaMeta
 }
 

@@ -141,7 +141,7 @@ func (m *storageMetrics) registerDiskGauges(e *Engine) {
 	m.gauge("disk_own_bytes", "Disk space that this node takes: partition files, WAL, quarantine and reserve file.",
 		func() float64 { return float64(e.DiskUsage().OwnBytes) })
 	m.gauge("retained_bytes", "Disk space of the log that is retained for missing replicas. It counts as free space.",
-		func() float64 { return float64(e.options.retained.Bytes()) })
+		func() float64 { return float64(e.shared.retained.Bytes()) })
 	m.gauge("disk_reserve_bytes", "Free space below which the disk counts as full.",
 		func() float64 { return float64(e.options.DiskReserve) })
 	m.gauge("disk_full", "1 while the disk counts as full, so that PUTs are rejected.", func() float64 {
@@ -152,7 +152,7 @@ func (m *storageMetrics) registerDiskGauges(e *Engine) {
 	})
 }
 
-func (m *storageMetrics) flushDone(keys int, took time.Duration) {
+func (m *storageMetrics) observeFlush(keys int, took time.Duration) {
 	m.flushes.Inc()
 	m.flushedKeys.Add(float64(keys))
 	m.flushSeconds.Observe(took.Seconds())

@@ -18,8 +18,8 @@ import (
 // A corrupt partition file costs only its own replica. A corrupt WAL may have lost acknowledged records of any
 // partition, so Open fails with an error that wraps ErrCorrupt, names the file and tells the operator what to do.
 func Open(o Options) (*Engine, error) {
-	o, err := o.withDefaults()
-	if err != nil {
+	o.setDefaults()
+	if err := o.validate(); err != nil {
 		return nil, err
 	}
 	if build, ok := debug.ReadBuildInfo(); ok {
@@ -34,17 +34,23 @@ func Open(o Options) (*Engine, error) {
 		o.AddressSpace = fitted
 	}
 
+	lock, err := lockDir(o.Dir)
+	if err != nil {
+		return nil, err
+	}
 	e := &Engine{
 		options:   o,
+		lock:      lock,
 		manifest:  newManifest(),
 		retention: newRetention(),
 		handles:   map[partition.ID]*partitionHandle{},
 	}
-	if e.lock, err = lockDir(o.Dir); err != nil {
-		return nil, err
-	}
 	if err := e.load(); err != nil {
-		return e.handleLoadError(o, err)
+		hasFreedSpace, err := e.abortLoad(err)
+		if hasFreedSpace {
+			return Open(o) // this happens at most once, because only a running engine recreates the reserve file
+		}
+		return nil, err
 	}
 
 	e.start()
@@ -69,6 +75,7 @@ func (e *Engine) load() error {
 	e.writer.beforeWrite = e.storeQueuedClusterVersion
 	e.flusher = newFlusher(e)
 	e.compactor = newCompactor(e)
+	e.estimator = &databaseEstimator{engine: e, quit: e.flusher.quit, wanted: make(chan struct{}, 1)}
 
 	if err := e.recordWatchedPaths(); err != nil {
 		return err
@@ -82,17 +89,23 @@ func (e *Engine) load() error {
 	return e.metrics.register(e)
 }
 
-// createSharedResources creates the limits, metrics and queues that all partitions share. Partitions find most of
-// them in the options, so they must exist before the first replica is recovered.
+// createSharedResources creates the limits, metrics and queues that all partitions share. They must exist before the
+// first replica is recovered.
 func (e *Engine) createSharedResources() {
 	o := &e.options
 	e.pacer = partitionfile.NewPacer(o.MaintenanceRate, o.MemoryLimit/2)
 	e.pacer.Memory = partitionfile.NewPageMemory(o.pageMemory())
-	o.filterMemory = partitionfile.NewFilterMemory(max(o.MemtableSize/2, minFilterMemory))
-	o.retained = e.newRetainedStore()
+	retainedStore := e.newRetainedStore()
 	e.metrics = newMetrics(o.Registerer)
-	o.onDiskWait = e.metrics.observeDiskWait
-	o.expiryLoads = make(chan expiryLoad, partition.MaxPartitions) // each partition has at most one request pending
+
+	e.shared = sharedResources{
+		history:      o.History,
+		retained:     retainedStore,
+		filterMemory: partitionfile.NewFilterMemory(o.filterMemory()),
+		expiryLoads:  make(chan expiryLoad, partition.MaxPartitions), // each partition has at most one request pending
+		onCorruption: o.OnCorruption,
+		onDiskWait:   e.metrics.observeDiskWait,
+	}
 }
 
 // loadIdentity reads store.json. If there is none, the store is new, and loadIdentity creates its WAL.
@@ -120,9 +133,9 @@ func (e *Engine) beginIncarnation() error {
 	})
 }
 
-// handleLoadError closes what load has opened. If the disk was full, it removes the reserve file and opens the
-// directory again. That happens at most once, because only a running engine recreates the file.
-func (e *Engine) handleLoadError(o Options, loadErr error) (*Engine, error) {
+// abortLoad closes what a failed load has opened, and unlocks the directory. If the disk was full, it also removes the
+// reserve file. It returns loadErr together with any errors of its own.
+func (e *Engine) abortLoad(loadErr error) (hasFreedSpace bool, _ error) {
 	errs := []error{loadErr, e.closeFiles()}
 	if e.metrics != nil {
 		e.metrics.registry.Close()
@@ -131,16 +144,11 @@ func (e *Engine) handleLoadError(o Options, loadErr error) (*Engine, error) {
 		errs = append(errs, e.wal.Close())
 	}
 
-	hasFreedSpace := false
 	if isRetriableWithSpace(loadErr) {
 		hasFreedSpace = e.releaseReserve()
 	}
 	errs = append(errs, e.lock.Unlock())
-
-	if hasFreedSpace {
-		return Open(o)
-	}
-	return nil, errors.Join(errs...)
+	return hasFreedSpace, errors.Join(errs...)
 }
 
 // start starts the engine's goroutines, all of which exit in Close.
@@ -149,9 +157,8 @@ func (e *Engine) start() {
 	e.tasks.Go(e.flusher.run)
 	e.tasks.Go(func() { e.watchDisk(e.flusher.quit) })
 	e.tasks.Go(e.compactor.run)
-	e.estimator = &databaseEstimator{engine: e, quit: e.flusher.quit, wanted: make(chan struct{}, 1)}
 	e.tasks.Go(e.estimator.run)
-	e.tasks.Go(func() { runExpiryLoader(e.options.expiryLoads, e.flusher.quit) })
+	e.tasks.Go(func() { runExpiryLoader(e.shared.expiryLoads, e.flusher.quit) })
 	if e.options.ScrubRate > 0 {
 		scrub := scrubber{engine: e, rate: e.options.ScrubRate, quit: e.flusher.quit}
 		e.tasks.Go(scrub.run)

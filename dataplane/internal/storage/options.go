@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -13,8 +14,6 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/internal/disk"
-	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
-	"github.com/holdfast-io/holdfast/dataplane/internal/storage/retained"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/wal"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -81,6 +80,9 @@ type Options struct {
 	// WALFiles is the file system of the WAL. Default: the operating system's. Tests
 	// inject faults with faultfiles.Files.
 	WALFiles wal.FileSystem
+
+	// Only tests set the fields below.
+
 	// syncPartitionsDir makes the names in partitions/ durable. Default: datadir.SyncDir.
 	syncPartitionsDir func(dir string) error
 	// flushWorkers is the maximum number of concurrent flushes. Default: see defaultFlushWorkers.
@@ -93,12 +95,6 @@ type Options struct {
 	// reserveFileBytes is the size of the reserve file. Default: the largest WAL segment, and 256 KiB
 	// for the other files that a start writes.
 	reserveFileBytes int64
-
-	// Open sets these fields for the engine's partitions.
-	onDiskWait   func(Reader, time.Duration)
-	expiryLoads  chan expiryLoad
-	filterMemory *partitionfile.FilterMemory
-	retained     *retained.Store
 }
 
 const (
@@ -119,8 +115,8 @@ const (
 	maxSegmentBytes   = 32 << 20
 )
 
-// withDefaults fills in the defaults. Its error lists everything that is wrong.
-func (o Options) withDefaults() (Options, error) {
+// validate returns an error that lists everything that is wrong. The defaults must be set.
+func (o *Options) validate() error {
 	var errs []error
 	if o.Dir == "" {
 		errs = append(errs, errors.New("the data directory is not set"))
@@ -129,49 +125,59 @@ func (o Options) withDefaults() (Options, error) {
 		errs = append(errs, errors.New("the node ID is not set"))
 	}
 
-	limitErrs := o.setLimitDefaults()
-	errs = append(errs, limitErrs...)
-	o.setTuningDefaults()
-	if len(errs) > 0 {
-		return o, fmt.Errorf("storage options: %w", errors.Join(errs...))
-	}
-	return o.withDefaultHooks(), nil
-}
-
-// setLimitDefaults fills in the limits that are not set, and returns an error for each invalid one.
-func (o *Options) setLimitDefaults() (errs []error) {
-	for _, v := range []struct {
-		name      string
-		value     *int64
-		byDefault int64
+	for _, limit := range []struct {
+		name  string
+		value int64
 	}{
-		{"memtable size", &o.MemtableSize, defaultMemtableSize},
-		{"WAL retention", &o.WALRetention, defaultWALRetention},
-		{"size of the reserve file", &o.reserveFileBytes, defaultReserveFileBytes},
-		{"disk reserve", &o.DiskReserve, defaultDiskReserve},
-		{"maintenance rate", &o.MaintenanceRate, defaultMaintenanceRate},
-		{"quarantine limit", &o.QuarantineLimit, defaultQuarantineLimit},
-		{"address space", &o.AddressSpace, defaultAddressSpace},
+		{"memtable size", o.MemtableSize},
+		{"WAL retention", o.WALRetention},
+		{"size of the reserve file", o.reserveFileBytes},
+		{"disk reserve", o.DiskReserve},
+		{"maintenance rate", o.MaintenanceRate},
+		{"quarantine limit", o.QuarantineLimit},
+		{"address space", o.AddressSpace},
 	} {
-		if *v.value < 0 {
-			errs = append(errs, fmt.Errorf("%s is %d bytes, must not be negative", v.name, *v.value))
+		if limit.value < 0 {
+			errs = append(errs, fmt.Errorf("%s is %d bytes, must not be negative", limit.name, limit.value))
 		}
-		if *v.value == 0 {
-			*v.value = v.byDefault
-		}
-	}
-
-	if o.DiskResume == 0 {
-		o.DiskResume = o.DiskReserve + o.DiskReserve/4
 	}
 	if o.DiskResume < o.DiskReserve {
 		errs = append(errs, fmt.Errorf("disk resume is %d bytes, must be at least the disk reserve, %d bytes",
 			o.DiskResume, o.DiskReserve))
 	}
-	return errs
+
+	if len(errs) > 0 {
+		return fmt.Errorf("storage options: %w", errors.Join(errs...))
+	}
+	return nil
 }
 
-// setTuningDefaults fills in the sizes and rates that need no validation. MemtableSize and WALRetention must be set.
+// setDefaults fills in the fields that are not set.
+func (o *Options) setDefaults() {
+	o.setLimitDefaults()
+	o.setTuningDefaults()
+	o.setHookDefaults()
+}
+
+func (o *Options) setLimitDefaults() {
+	o.MemtableSize = cmp.Or(o.MemtableSize, defaultMemtableSize)
+	o.AddressSpace = cmp.Or(o.AddressSpace, defaultAddressSpace)
+	if machine := disk.MachineMemory(); o.MemoryLimit <= 0 || o.MemoryLimit > machine {
+		o.MemoryLimit = machine
+	}
+
+	o.WALRetention = cmp.Or(o.WALRetention, defaultWALRetention)
+	o.DiskReserve = cmp.Or(o.DiskReserve, defaultDiskReserve)
+	o.DiskResume = cmp.Or(o.DiskResume, o.DiskReserve+o.DiskReserve/4)
+	o.QuarantineLimit = cmp.Or(o.QuarantineLimit, defaultQuarantineLimit)
+	o.reserveFileBytes = cmp.Or(o.reserveFileBytes, defaultReserveFileBytes)
+
+	o.ScrubRate = cmp.Or(o.ScrubRate, defaultScrubRate)
+	o.CompactRate = cmp.Or(o.CompactRate, defaultCompactRate)
+	o.MaintenanceRate = cmp.Or(o.MaintenanceRate, defaultMaintenanceRate)
+}
+
+// setTuningDefaults derives the sizes of segments and flushes from MemtableSize and WALRetention, which must be set.
 func (o *Options) setTuningDefaults() {
 	if o.segmentBytes == 0 {
 		o.segmentBytes = min(max(o.walLimit()/32, minSegmentBytes), maxSegmentBytes)
@@ -183,16 +189,6 @@ func (o *Options) setTuningDefaults() {
 	if o.flushStepBytes == 0 {
 		o.flushStepBytes = stepMemory / int64(o.flushWorkers)
 	}
-
-	if machine := disk.MachineMemory(); o.MemoryLimit <= 0 || o.MemoryLimit > machine {
-		o.MemoryLimit = machine
-	}
-	if o.ScrubRate == 0 {
-		o.ScrubRate = defaultScrubRate
-	}
-	if o.CompactRate == 0 {
-		o.CompactRate = defaultCompactRate
-	}
 }
 
 // defaultFlushWorkers returns one worker for each two CPUs. The workers share the memory for steps, which are the
@@ -201,17 +197,7 @@ func defaultFlushWorkers(cpus int, stepMemory int64) int {
 	return max(1, min(cpus/2, int(stepMemory/minWorkerMemory)))
 }
 
-// minFilterMemory is the least size of the engine's partitionfile.FilterMemory, in bytes. It suffices for the
-// idempotency records of 15,000 writes a second.
-const minFilterMemory = 16 << 20
-
-// pageMemory returns the size of the engine's PageMemory: enough for one step of each worker, and as much again for
-// other flushes, snapshots and compactions.
-func (o *Options) pageMemory() int64 {
-	return 2 * max(int64(o.flushWorkers)*o.flushStepBytes, minWorkerMemory)
-}
-
-func (o Options) withDefaultHooks() Options {
+func (o *Options) setHookDefaults() {
 	if o.FreeSpace == nil {
 		o.FreeSpace = FreeSpace
 	}
@@ -234,7 +220,18 @@ func (o Options) withDefaultHooks() Options {
 	if o.OnCorruption == nil {
 		o.OnCorruption = func(partition.ID, error) {}
 	}
-	return o
+}
+
+// filterMemory returns the size of the engine's FilterMemory, in bytes.
+func (o *Options) filterMemory() int64 {
+	const minFilterMemory = 16 << 20 // this suffices for the idempotency records of 15,000 writes a second
+	return max(o.MemtableSize/2, minFilterMemory)
+}
+
+// pageMemory returns the size of the engine's PageMemory: enough for one step of each worker, and as much again for
+// other flushes, snapshots and compactions.
+func (o *Options) pageMemory() int64 {
+	return 2 * max(int64(o.flushWorkers)*o.flushStepBytes, minWorkerMemory)
 }
 
 func (o *Options) walOptions(salt uint64) wal.Options {

@@ -32,13 +32,14 @@ type Partition struct {
 	isLoadingExpired atomic.Bool  // a request to the expiry loader is queued or running
 	skips            atomic.Int64 // how often scans have skipped a deleted key since the last flush
 
-	mu           sync.RWMutex   // mu guards the fields below
+	// mu guards the fields below. A change of file requires the handle's fileMu too, so either suffices to read it.
+	mu           sync.RWMutex
 	mutable      memtable       // Apply puts the entries here
 	immutable    memtable       // the running flush writes this memtable; it is empty between flushes
 	applied      entry.Position // the last applied entry
 	flushed      entry.Position // the last entry in the file
 	loggedTime   entry.LoggedTime
-	loggedSince  time.Time                // when the partition's logged time was loggedTime
+	loggedTimeAt time.Time                // when the partition's logged time was loggedTime
 	hash         uint64                   // rolling hash of all applied entries
 	requests     partitionfile.Requests   // the results of applied requests, for their retries
 	unfinished   entry.Unfinished         // the locks and commit records of transactions across partitions
@@ -54,16 +55,26 @@ type Partition struct {
 	retired      bool                     // the replica was dropped or replaced, and totalBytes excludes it
 }
 
-func newPartition(id partition.ID, generation uint64, totalBytes *atomic.Int64, o *Options) *Partition {
+// sharedResources are what an engine provides to all of its partitions. The fields do not change after Open.
+type sharedResources struct {
+	history      *history.Log
+	retained     *retained.Store
+	filterMemory *partitionfile.FilterMemory
+	expiryLoads  chan expiryLoad
+	onCorruption func(partition.ID, error)
+	onDiskWait   func(Reader, time.Duration)
+}
+
+func newPartition(id partition.ID, generation uint64, totalBytes *atomic.Int64, shared *sharedResources) *Partition {
 	return &Partition{
 		id:           id,
 		generation:   generation,
 		totalBytes:   totalBytes,
-		filterMemory: o.filterMemory,
-		onCorruption: o.OnCorruption,
-		history:      o.History.Begin(0),
-		retained:     o.retained.NewLog(id, generation),
-		expiryLoads:  o.expiryLoads,
+		filterMemory: shared.filterMemory,
+		onCorruption: shared.onCorruption,
+		history:      shared.history.Begin(0),
+		retained:     shared.retained.NewLog(id, generation),
+		expiryLoads:  shared.expiryLoads,
 		mutable:      memtable{entries: map[string]*entry.Entry{}},
 		requests:     partitionfile.NewRequests(),
 	}
@@ -237,10 +248,10 @@ func (p *Partition) Logged() entry.LoggedTime {
 func (p *Partition) LoggedNow() entry.LoggedTime {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	if p.loggedSince.IsZero() { // the replica is new, and its clock has not started
+	if p.loggedTimeAt.IsZero() { // the replica is new, and its clock has not started
 		return p.loggedTime
 	}
-	return p.loggedTime + entry.LoggedTime(time.Since(p.loggedSince)/time.Millisecond)
+	return p.loggedTime + entry.LoggedTime(time.Since(p.loggedTimeAt)/time.Millisecond)
 }
 
 // SetLoggedNow corrects LoggedNow until the next entry.
@@ -248,7 +259,7 @@ func (p *Partition) SetLoggedNow(t entry.LoggedTime) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	elapsed := time.Duration(max(t, p.loggedTime)-p.loggedTime) * time.Millisecond
-	p.loggedSince = time.Now().Add(-elapsed)
+	p.loggedTimeAt = time.Now().Add(-elapsed)
 }
 
 // Apply applies committed entries, in order and without gaps. Reads see the entries when Apply returns. Apply
@@ -270,9 +281,9 @@ func (p *Partition) apply(entries []*entry.Entry) {
 		grown += p.applyEntryLocked(e)
 	}
 
-	p.loggedSince = time.Now()
+	p.loggedTimeAt = time.Now()
 	if len(p.mutable.log) == 0 {
-		p.mutable.since = p.loggedSince
+		p.mutable.since = p.loggedTimeAt
 	}
 	p.mutable.log = append(p.mutable.log, entries...)
 	p.mutable.bytes += grown
@@ -338,9 +349,10 @@ func (p *Partition) idempotencyResult(
 	}
 }
 
-// load initializes the partition from a file and its meta record.
-func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
-	f.ObserveWaits(o.onDiskWait)
+// load initializes the partition from a file and its meta record. It takes no lock, because no other goroutine knows
+// the partition yet.
+func (p *Partition) load(f *partitionfile.File, shared *sharedResources) (err error) {
+	f.ObserveWaits(shared.onDiskWait)
 
 	m := f.Meta()
 	p.applied = m.Applied
@@ -357,8 +369,8 @@ func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
 		return err
 	}
 
-	p.loggedSince = time.Now()
-	p.history = o.History.Begin(m.Applied.Sequence)
+	p.loggedTimeAt = time.Now()
+	p.history = shared.history.Begin(m.Applied.Sequence)
 	p.fileExpiries.Next, err = f.NextExpiry(partitionfile.ForMaintenance)
 	return err
 }

@@ -29,7 +29,7 @@ func TestMemtableBytesAreReleased(t *testing.T) {
 		"dropped twice":              {apply, retire, retire},
 	} {
 		var total atomic.Int64
-		p := &flushedPartition{Partition: newPartition(1, 1, &total, &Options{})}
+		p := &flushedPartition{Partition: newPartition(1, 1, &total, &sharedResources{})}
 		for _, step := range steps {
 			step(p)
 		}

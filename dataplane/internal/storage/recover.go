@@ -158,7 +158,7 @@ func (e *Engine) addLostReplica(meta replicaMeta, l *recoveredLog, files *foundF
 // loadReplica returns a replica in the state of its file's latest flush, or an empty one if found is nil. After an
 // error the file is closed.
 func (e *Engine) loadReplica(meta replicaMeta, found *foundFile) (*Partition, error) {
-	p := newPartition(meta.partition, meta.generation, &e.memtableBytes, &e.options)
+	p := newPartition(meta.partition, meta.generation, &e.memtableBytes, &e.shared)
 	if found == nil {
 		return p, nil
 	}
@@ -168,7 +168,7 @@ func (e *Engine) loadReplica(meta replicaMeta, found *foundFile) (*Partition, er
 		err := fmt.Errorf("%s: %w: it belongs to %s of store %s", path, ErrCorrupt, m.Partition, m.Store)
 		return nil, errors.Join(err, found.file.Close())
 	}
-	if err := p.load(found.file, &e.options); err != nil {
+	if err := p.load(found.file, &e.shared); err != nil {
 		return nil, errors.Join(err, found.file.Close())
 	}
 	return p, nil

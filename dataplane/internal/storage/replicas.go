@@ -59,7 +59,7 @@ func (e *Engine) CreatePartition(id partition.ID, lineage uint32) *Partition {
 func (e *Engine) newPartitionLocked(h *partitionHandle, id partition.ID) *Partition {
 	h.generation++
 	e.retireLocked(h)
-	h.current = newPartition(id, h.generation, &e.memtableBytes, &e.options)
+	h.current = newPartition(id, h.generation, &e.memtableBytes, &e.shared)
 	return h.current
 }
 

@@ -38,7 +38,7 @@ func (e *Engine) newRetainedStore() *retained.Store {
 
 // loadRetainedLogs gives the recovered replicas the entries that an earlier process has retained.
 func (e *Engine) loadRetainedLogs() {
-	e.options.retained.Load(func(id partition.ID) (*retained.Log, uint64) {
+	e.shared.retained.Load(func(id partition.ID) (*retained.Log, uint64) {
 		_, p, err := e.lookup(id)
 		if err != nil {
 			return nil, 0
@@ -51,12 +51,12 @@ func (e *Engine) loadRetainedLogs() {
 // limitRetainedLogs makes the retained logs yield to everything else on a filling disk. It takes the measured free
 // space, and returns the space that would be free without them, in bytes.
 func (e *Engine) limitRetainedLogs(free int64) (available int64) {
-	available = free + e.options.retained.Bytes()
+	available = free + e.shared.retained.Bytes()
 
 	limit := min(e.options.WALRetention, available-e.options.DiskResume)
 	if e.hasRunOutOfSpace() { // the measurement does not include quotas
 		limit = 0
 	}
-	e.options.retained.SetLimit(limit)
+	e.shared.retained.SetLimit(limit)
 	return available
 }

@@ -72,11 +72,11 @@ type threeNodes struct {
 }
 
 // memtableDriver gives replicas no files.
-type memtableDriver struct{ options Options }
+type memtableDriver struct{ shared sharedResources }
 
 func (d *memtableDriver) Open(id partition.ID, _ uint32) replica.State {
-	d.options.retained = retained.NewStore(retained.Options{})
-	return newPartition(id, 1, new(atomic.Int64), &d.options)
+	d.shared.retained = retained.NewStore(retained.Options{})
+	return newPartition(id, 1, new(atomic.Int64), &d.shared)
 }
 func (*memtableDriver) Preserve(partition.ID) bool          { return true }
 func (*memtableDriver) Drop(partition.ID)                   {}
@@ -91,7 +91,7 @@ func newThreeNodes(tb testing.TB, c threeNodesCase) *threeNodes {
 		m.Nodes = append(m.Nodes, partition.Node{ID: p.Node, Store: p.Store, IncarnationNumber: 1})
 		replicas = append(replicas, partition.Replica{Node: p.Node, Store: p.Store})
 		n.peers[i] = p
-		n.groups[i] = replica.NewExecutorGroup(replica.Config{Self: p, Driver: &memtableDriver{Options{History: history.NewLog(256 << 20)}}})
+		n.groups[i] = replica.NewExecutorGroup(replica.Config{Self: p, Driver: &memtableDriver{sharedResources{history: history.NewLog(256 << 20)}}})
 	}
 	for i := range c.partitions {
 		m.Partitions = append(m.Partitions, partition.Configuration{

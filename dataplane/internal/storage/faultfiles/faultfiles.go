@@ -46,10 +46,10 @@ func (n unsyncedName) isCreation() bool { return n.from == "" }
 
 func (n unsyncedName) isRemoval() bool { return n.to == "" }
 
-// unsyncedWrite is a write together with the content that it replaced.
+// unsyncedWrite records the content that a write has replaced.
 type unsyncedWrite struct {
-	offset        int64
-	before, after []byte
+	offset int64
+	before []byte
 }
 
 // New returns a file system on which no operation fails.
@@ -77,7 +77,7 @@ func (f *Files) Create(path string, size int64) (wal.WritableFile, error) {
 	delete(f.unsynced, path)
 	f.durableSizes[path] = 0
 	file, err := f.os.Create(path, size)
-	return &writer{file, f, path}, err
+	return &writer{WritableFile: file, files: f, path: path}, err
 }
 
 // Open implements wal.FileSystem.
@@ -88,7 +88,7 @@ func (f *Files) Open(path string) (wal.WritableFile, error) {
 		return nil, err
 	}
 	file, err := f.os.Open(path)
-	return &writer{file, f, path}, err
+	return &writer{WritableFile: file, files: f, path: path}, err
 }
 
 // Rename implements wal.FileSystem. The file must have no unsynced writes.
@@ -143,23 +143,23 @@ func (f *Files) SyncDir(string) error {
 // writer is a file that is open for writing.
 type writer struct {
 	wal.WritableFile
-	f    *Files
-	path string
+	files *Files
+	path  string
 }
 
 // WriteAt implements wal.WritableFile.
 func (w *writer) WriteAt(b []byte, offset int64) (int, error) {
-	w.f.operationMu.Lock()
-	defer w.f.operationMu.Unlock()
-	if err := w.f.At("write"); err != nil {
+	w.files.operationMu.Lock()
+	defer w.files.operationMu.Unlock()
+	if err := w.files.At("write"); err != nil {
 		return 0, err
 	}
 
-	u := unsyncedWrite{offset: offset, before: make([]byte, len(b)), after: append([]byte(nil), b...)}
+	u := unsyncedWrite{offset: offset, before: make([]byte, len(b))}
 	_, _ = w.WritableFile.(io.ReaderAt).ReadAt(u.before, offset) // bytes after the end of the file are zero
-	w.f.mu.Lock()
-	w.f.unsynced[w.path] = append(w.f.unsynced[w.path], u)
-	w.f.mu.Unlock()
+	w.files.mu.Lock()
+	w.files.unsynced[w.path] = append(w.files.unsynced[w.path], u)
+	w.files.mu.Unlock()
 	return w.WritableFile.WriteAt(b, offset)
 }
 
@@ -171,24 +171,24 @@ func (w *writer) SyncData() error { return w.sync(false /* withMetadata */) }
 
 // sync does not call the operating system, because Forget alone decides what survives a crash.
 func (w *writer) sync(withMetadata bool) error {
-	w.f.operationMu.Lock()
-	defer w.f.operationMu.Unlock()
-	if err := w.f.At("sync"); err != nil {
+	w.files.operationMu.Lock()
+	defer w.files.operationMu.Unlock()
+	if err := w.files.At("sync"); err != nil {
 		return err
 	}
 
-	w.f.mu.Lock()
-	defer w.f.mu.Unlock()
+	w.files.mu.Lock()
+	defer w.files.mu.Unlock()
 	if withMetadata {
-		delete(w.f.durableSizes, w.path)
+		delete(w.files.durableSizes, w.path)
 	}
-	if size, isNew := w.f.durableSizes[w.path]; isNew {
-		for _, write := range w.f.unsynced[w.path] {
-			size = max(size, write.offset+int64(len(write.after)))
+	if size, isNew := w.files.durableSizes[w.path]; isNew {
+		for _, write := range w.files.unsynced[w.path] {
+			size = max(size, write.offset+int64(len(write.before)))
 		}
-		w.f.durableSizes[w.path] = size
+		w.files.durableSizes[w.path] = size
 	}
-	delete(w.f.unsynced, w.path)
+	delete(w.files.unsynced, w.path)
 	return nil
 }
 
@@ -273,9 +273,9 @@ func (f *Files) forgetSizes(inImage func(path string) string, keep func() bool) 
 
 // undo writes the earlier content of the sectors for which keep returns false.
 func (u *unsyncedWrite) undo(file *os.File, keep func() bool) error {
-	for from := 0; from < len(u.after); {
+	for from := 0; from < len(u.before); {
 		offsetInSector := int((u.offset + int64(from)) % Sector)
-		to := min(len(u.after), from+Sector-offsetInSector)
+		to := min(len(u.before), from+Sector-offsetInSector)
 		if !keep() {
 			if _, err := file.WriteAt(u.before[from:to], u.offset+int64(from)); err != nil {
 				return err
