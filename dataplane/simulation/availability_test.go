@@ -76,7 +76,7 @@ func TestNodeFailureCausesNoErrors(t *testing.T) {
 		{"kill", func(_ *world, n *node) { n.crash(processExit) }, 3 * time.Second},
 		{"kill and start", func(w *world, n *node) {
 			n.crash(processExit)
-			w.restart(n, w.between(50*time.Millisecond, 10*time.Second))
+			w.startAfter(n, w.between(50*time.Millisecond, 10*time.Second))
 		}, 3 * time.Second},
 		{"power loss", func(_ *world, n *node) { n.crash(powerLoss) }, 3 * time.Second},
 		{"pause", func(_ *world, n *node) { n.pause(20 * time.Second) }, 4 * time.Second},

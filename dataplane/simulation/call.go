@@ -130,7 +130,7 @@ func (w *world) sendCall(c *call, n *node) {
 	}
 
 	c.startedAt = w.now
-	c.startMoment = w.reference.now()
+	c.startMoment = w.reference.moment()
 	c.keySeenBefore = w.truth[c.key.partition].key(c.key.name).lastSeen
 	c.partitionSeenBefore = w.truth[c.key.partition].lastSeen
 	w.calls = append(w.calls, c)

@@ -74,7 +74,7 @@ func (w *world) injectWipe(n *node) {
 	if w.canWipe(n) {
 		w.coverage[faultWipe]++
 		n.wipe()
-		w.restart(n, w.drawDuration(5*time.Second))
+		w.startAfter(n, w.drawDuration(5*time.Second))
 	}
 }
 
@@ -101,7 +101,7 @@ func (w *world) damageCopy(n *node) {
 	n.crash(processExit)
 	n.loseCopy(id)
 	w.logf("the copy of %s at %s is damaged", partition.ID(id), n.id)
-	w.restart(n, w.drawDuration(3*time.Second))
+	w.startAfter(n, w.drawDuration(3*time.Second))
 }
 
 // loseCopy removes a partition's copy from the disk. The checks still remember what it contained.
@@ -132,6 +132,6 @@ func (w *world) loseAllInSync() {
 		n := w.nodes[w.nodeIndex(r.Node)]
 		n.crash(powerLoss)
 		n.loseCopy(id)
-		w.restart(n, w.drawDuration(3*time.Second))
+		w.startAfter(n, w.drawDuration(3*time.Second))
 	}
 }

@@ -16,6 +16,10 @@ const (
 	maxClockRate = 1.1
 )
 
+// expiryGrace is how long a value may outlive its TTL after all faults have ended: for a
+// takeover, a slow clock and the sweep.
+const expiryGrace = 4 * time.Second
+
 // noCallIndex is the index of a call that no client has made.
 const noCallIndex = -1
 
@@ -35,14 +39,14 @@ func (t *groundTruth) checkExpiry(expired *keyVersion, e *entry.Entry) {
 		return // an unsafe recovery discarded the value
 	}
 
-	if !expired.present || expired.put.Expires == entry.Never {
+	if !expired.present || expired.write.Expires == entry.Never {
 		w.fail("%s: %q expires at sequence %d, but has no value with a TTL (value present: %v)",
 			t.id, e.Key, e.Sequence, expired.present)
 		return
 	}
-	if expired.put.Expires > e.LoggedAt {
+	if expired.write.Expires > e.LoggedAt {
 		w.fail("%s: %q expires at sequence %d in logged time %d, want %d or later",
-			t.id, e.Key, e.Sequence, e.LoggedAt, expired.put.Expires)
+			t.id, e.Key, e.Sequence, e.LoggedAt, expired.write.Expires)
 	}
 
 	if expired.ttlFrom != nil {
@@ -87,10 +91,10 @@ func (t *groundTruth) checkUnexpired(q *request, v *replica.View, read entry.Ver
 	w := t.w
 	w.coverage[localReadsWithTTL]++
 	for _, version := range t.key(q.op.Key).versions {
-		if version.sequence != read.Sequence || version.put.Epoch != v.Epoch || t.wasUnsafelyRecovered() {
+		if version.sequence != read.Sequence || version.write.Epoch != v.Epoch || t.wasUnsafelyRecovered() {
 			continue
 		}
-		longest := time.Duration(float64(read.TimeLeft(version.put.LoggedAt)) / minClockRate)
+		longest := time.Duration(float64(read.TimeLeft(version.write.LoggedAt)) / minClockRate)
 		if age := time.Duration(w.now - version.at); age > longest {
 			w.fail("%s finds the value with sequence %d after %v, want at most %v", q, version.sequence, age, longest)
 		}
@@ -105,10 +109,10 @@ func (t *groundTruth) checkRefreshed(old *keyVersion, e *entry.Entry) {
 	}
 
 	t.w.coverage[valuesRefreshed]++
-	if !old.present || !bytes.Equal(old.value, e.Value) || old.put.Format != e.Format {
+	if !old.present || !bytes.Equal(old.value, e.Value) || old.write.Format != e.Format {
 		t.w.fail("%s: sequence %d changes only the expiry of %q, but its value is %q of format %q, "+
 			"and was %q of format %q (value present: %v)",
-			t.id, e.Sequence, e.Key, e.Value, e.Format, old.value, old.put.Format, old.present)
+			t.id, e.Sequence, e.Key, e.Value, e.Format, old.value, old.write.Format, old.present)
 	}
 }
 
@@ -125,7 +129,7 @@ func (t *groundTruth) checkKeptExpiry(old *keyVersion, parent, e *entry.Entry) *
 	want := entry.Never
 	chosenBy := c
 	if old != nil && old.present {
-		want = old.put.Expires
+		want = old.write.Expires
 		chosenBy = old.ttlFrom
 	}
 	if e.Expires != want {
@@ -152,16 +156,12 @@ func (t *groundTruth) checkKeptInTime(c *call, parent, write *entry.Entry, kept 
 	}
 }
 
-// expiryGrace is how long a value may outlive its TTL after all faults have ended: for a
-// takeover, a slow clock and the sweep.
-const expiryGrace = 4 * time.Second
-
 // isOverdue reports whether a value must have expired by an instant, even by the slowest
 // clock. The TTL counts from the latest of three events: the write, the end of all faults,
 // and the start of the partition's only copy. While no copy runs, the partition's time
 // stands still.
 func (w *world) isOverdue(t *groundTruth, v *keyVersion, at instant) bool {
-	if !v.present || v.put.Expires == entry.Never || !w.healed {
+	if !v.present || v.write.Expires == entry.Never || !w.healed {
 		return false
 	}
 

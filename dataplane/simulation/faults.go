@@ -93,7 +93,7 @@ func (w *world) injectCrash(n *node, kind crashKind) {
 			w.coverage[faultCrash]++
 		}
 		n.crash(kind)
-		w.restart(n, w.drawDuration(5*time.Second))
+		w.startAfter(n, w.drawDuration(5*time.Second))
 	}
 
 	if w.chance(0.5) {
@@ -109,13 +109,13 @@ func (w *world) crashAll() {
 	for _, n := range w.nodes {
 		if n.up {
 			n.crash(powerLoss)
-			w.restart(n, w.drawDuration(2*time.Second))
+			w.startAfter(n, w.drawDuration(2*time.Second))
 		}
 	}
 }
 
-// restart starts a node after a delay, unless the node has been started meanwhile.
-func (w *world) restart(n *node, d time.Duration) {
+// startAfter starts a node after a delay, unless the node has been started meanwhile.
+func (w *world) startAfter(n *node, d time.Duration) {
 	pid := n.pid
 	w.after(d, func() {
 		if n.pid == pid {

@@ -50,14 +50,23 @@ func (k *keyHistory) latest() *keyVersion {
 	return &k.versions[len(k.versions)-1]
 }
 
+// versionsUpTo returns the key's versions up to a sequence.
+func (k *keyHistory) versionsUpTo(sequence uint64) []keyVersion {
+	n := len(k.versions)
+	for n > 0 && k.versions[n-1].sequence > sequence {
+		n--
+	}
+	return k.versions[:n:n]
+}
+
 // keyVersion is one committed write of a key.
 type keyVersion struct {
 	sequence uint64
 	present  bool // false if the write deleted the key
 	value    []byte
-	at       instant // when the first replica applied the write
-	put      *entry.Entry
-	ttlFrom  *call // the call that chose when the value expires, if any
+	at       instant      // when the first replica applied the write
+	write    *entry.Entry // the put or the delete
+	ttlFrom  *call        // the call that chose when the value expires, if any
 }
 
 func newGroundTruth(w *world, id partition.ID) *groundTruth {
@@ -147,7 +156,7 @@ func (t *groundTruth) recordWrites(e *entry.Entry) {
 			present:  write.Kind == entry.Put,
 			value:    write.Value,
 			at:       t.w.now,
-			put:      write,
+			write:    write,
 			ttlFrom:  ttlFrom,
 		})
 		t.checkExpiry(replaced, e)
@@ -276,13 +285,4 @@ func (w *world) checkDisks(n *node) {
 	for _, t := range w.truth {
 		t.checkCopies("after the crash of " + string(n.id))
 	}
-}
-
-// versionsUpTo returns the key's versions up to a sequence.
-func (k *keyHistory) versionsUpTo(sequence uint64) []keyVersion {
-	n := len(k.versions)
-	for n > 0 && k.versions[n-1].sequence > sequence {
-		n--
-	}
-	return k.versions[:n:n]
 }

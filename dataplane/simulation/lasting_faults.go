@@ -134,7 +134,7 @@ func (w *world) loseMachine(nodes []*node) []*node {
 		const attempts = 6 // the coordinators may have no leader yet, or the epoch may change first
 		for range attempts {
 			w.runFor(time.Second)
-			w.recoverFrom(absent)
+			w.recoverWithout(absent)
 		}
 	}
 
@@ -170,9 +170,9 @@ func (w *world) loseSeveralNodes(nodes []*node) []*node {
 	return nodes[lostCount:]
 }
 
-// recoverFrom runs "holdfast recover partition" wherever the absent node is the only in-sync replica. The coordinators
-// have not seen that node exit, so only an operator knows that it serves no reads (rule C5).
-func (w *world) recoverFrom(absent *node) {
+// recoverWithout runs "holdfast recover partition" wherever the absent node is the only in-sync replica. The
+// coordinators have not seen that node exit, so only an operator knows that it serves no reads (rule C5).
+func (w *world) recoverWithout(absent *node) {
 	for _, c := range w.raft.machine.Map().Partitions {
 		if len(c.Replicas) == 1 && c.Primary == absent.id && len(c.Eligible) > 0 {
 			w.coverage[solePrimariesLostForever]++

@@ -18,15 +18,17 @@ type node struct {
 	nodeDirectories
 	binary partition.ClusterVersion // the highest cluster version of the installed binary, which the next start runs
 
-	machine   string   // the --machine label, which makes nodes fail together, or ""
-	address   int      // the number of the address that the node runs at
-	process   *process // the latest process
-	up        bool     // the process has not exited, but may be paused
+	machine   string // the --machine label, which makes nodes fail together, or ""
+	address   int    // the number of the address that the node runs at
+	staysDown bool   // nothing restarts the process
+
+	// These fields describe the latest process, and start sets all of them.
+	process   *process
+	pid       uint64 // pid counts the processes, over all disks
+	startedAt instant
+	up        bool // the process has not exited, but may be paused
 	paused    bool
-	staysDown bool     // nothing restarts the process
 	deferred  []func() // events that wait for the end of the pause
-	startedAt instant  // when process started
-	pid       uint64   // pid counts the processes, over all disks
 
 	replacedPID  uint64          // the process whose node ID was given to a second process, or 0 if there was none
 	pendingCrash func()          // the crash runs soon after the next write, usually before the write is synced
@@ -82,7 +84,7 @@ func (n *node) start() {
 	n.startedAt = w.now
 
 	if n.binary < n.disk.clusterVersion {
-		n.binary = w.replaceOldBinary()
+		n.binary = w.rejectOldBinary()
 	}
 	n.chooseMachine()
 	n.maybeBackUp()

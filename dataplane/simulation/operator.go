@@ -72,7 +72,7 @@ func (w *world) stopReplacedSolePrimary(old, next *partition.Configuration) {
 // stopForRecovery stops the node of an unusable replica for a while, as the runbook does before a recovery.
 func (w *world) stopForRecovery(n *node) {
 	n.crash(processExit)
-	w.restart(n, 2*time.Second)
+	w.startAfter(n, 2*time.Second)
 }
 
 // onlyUnusableReplica returns the node of a partition's only in-sync replica, if that replica is corrupt

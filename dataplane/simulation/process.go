@@ -18,18 +18,18 @@ type process struct {
 	slowDetector          *replica.SlowDetector
 	states                []*replicaState // the state of each partition; nil without a copy
 	views                 []*replica.View // the published view of each partition
-	leases                []replica.Time  // the expiry of each view's lease, when it was last checked
+	leaseExpiries         []replica.Time  // the expiry of each view's lease, when it was last checked
 	links                 []link          // the link to each machine
 	newestPIDs            []uint64        // each machine's latest process that sent a message
 	mapClient
 	registrationState
 
-	outgoing      []*outgoingSnapshot
-	incoming      []*incomingSnapshot
-	requests      []*request
-	waitingForMap []*request // the requests that wait for a newer map
-	watches       watchFeeds
-	lastRequest   uint64 // counter of the latest request ID
+	outgoing       []*outgoingSnapshot
+	incoming       []*incomingSnapshot
+	requests       []*request
+	waitingForMap  []*request // the requests that wait for a newer map
+	watches        watchFeeds
+	requestCounter uint64 // counter of the latest request ID
 
 	superseded     bool // a map names another incarnation of the node
 	shuttingDown   bool
@@ -52,7 +52,7 @@ func (n *node) newProcess() *process {
 		self:                  replica.Peer{Node: n.id, Store: n.disk.store, Incarnation: starts.latest},
 		states:                make([]*replicaState, w.settings.Partitions),
 		views:                 make([]*replica.View, w.settings.Partitions),
-		leases:                make([]replica.Time, w.settings.Partitions),
+		leaseExpiries:         make([]replica.Time, w.settings.Partitions),
 		links:                 make([]link, len(w.nodes)),
 		newestPIDs:            make([]uint64, len(w.nodes)),
 		mapClient:             mapClient{mapCoordinator: noCoordinator},
@@ -187,18 +187,25 @@ func (p *process) endCopy(id partition.ID) {
 		}
 	}
 
-	ended := n.disk.copies[id]
-	if ended.hashCorruption != intactHash {
-		w.lostWrongHash[id] = true
-	}
-	if ended.isCorrupt() {
-		g := p.group(id)
-		g.justDropped = append(g.justDropped, id)
-
+	p.rememberCorruption(id)
+	if ended := n.disk.copies[id]; ended.isCorrupt() {
 		// A paused primary may still commit an entry that this copy has acknowledged.
 		lost := &disk{w: w, copies: make([]diskCopy, len(n.disk.copies))}
 		lost.copies[id] = ended
 		w.lostDisks = append(w.lostDisks, lost)
+	}
+}
+
+// rememberCorruption must precede the deletion or replacement of a copy. If the copy is corrupt, the checks then still
+// accept late reports of that corruption.
+func (p *process) rememberCorruption(id partition.ID) {
+	c := &p.n.disk.copies[id]
+	if c.hashCorruption != intactHash {
+		p.n.w.lostWrongHash[id] = true
+	}
+	if c.isCorrupt() {
+		g := p.group(id)
+		g.justDropped = append(g.justDropped, id)
 	}
 }
 
@@ -222,8 +229,8 @@ func (p *process) Publish(id partition.ID, view *replica.View) {
 // checkRenewals checks each view whose lease has changed, because a renewal does not publish a new view.
 func (p *process) checkRenewals() {
 	for id, v := range p.views {
-		if v != nil && v.LeaseUntil() != p.leases[id] {
-			p.leases[id] = v.LeaseUntil()
+		if v != nil && v.LeaseUntil() != p.leaseExpiries[id] {
+			p.leaseExpiries[id] = v.LeaseUntil()
 			p.n.w.truth[id].checkView(p, v)
 		}
 	}

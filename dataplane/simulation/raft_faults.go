@@ -9,6 +9,10 @@ const (
 	isolatedNodeShare = 0.3 // the share of nodes that end up on that coordinator's side
 )
 
+// maxLeaderStall bounds a stall of the leader's disk. In this model the leader keeps its
+// leadership meanwhile, so the coordinators commit no failover.
+const maxLeaderStall = 5 * time.Second
+
 // cutCoordinators cuts a coordinator, usually the leader, off from one of the others or from
 // both.
 func (w *world) cutCoordinators(kind int) {
@@ -158,10 +162,6 @@ func (w *world) stallFollower() {
 		w.stallDisk(c, w.drawDuration(5*time.Second))
 	}
 }
-
-// maxLeaderStall bounds a stall of the leader's disk. In this model the leader keeps its
-// leadership meanwhile, so the coordinators commit no failover.
-const maxLeaderStall = 5 * time.Second
 
 func (w *world) stallDisk(c *coordinator, d time.Duration) {
 	w.logf("the disk of %s stalls for %v", c.name(), d)

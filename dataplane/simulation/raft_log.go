@@ -11,6 +11,9 @@ import (
 // coordinator.
 const enqueueTimeout = time.Second
 
+// snapshotThreshold is the number of missing entries above which a member gets a snapshot.
+const snapshotThreshold = 40
+
 // propose appends a command to the leader's log. reply gets the result, or nil if the
 // outcome is unknown.
 func (c *coordinator) propose(command state.Command, reply func(*state.Result)) {
@@ -129,7 +132,7 @@ func (c *coordinator) replicate(to *coordinator) {
 		arrives := canReceive && !w.net.isCut(c.index, to.index)
 		if c.term == term && arrives && to.acceptLeader(c) {
 			to.acceptLog(c)
-			c.handleAppendReply(to, len(c.log))
+			c.scheduleAppendReply(to, len(c.log))
 		}
 	})
 }
@@ -151,9 +154,6 @@ func (c *coordinator) acceptLog(leader *coordinator) {
 	c.commit(min(leader.committed, n))
 }
 
-// snapshotThreshold is the number of missing entries above which a member gets a snapshot.
-const snapshotThreshold = 40
-
 // countOverwritten counts the commands that are not in a later leader's log.
 func (c *coordinator) countOverwritten(leaderLog []*logEntry) {
 	for i := len(c.log) - 1; i >= 0 && (i >= len(leaderLog) || leaderLog[i] != c.log[i]); i-- {
@@ -163,8 +163,8 @@ func (c *coordinator) countOverwritten(leaderLog []*logEntry) {
 	}
 }
 
-// handleAppendReply handles a member's reply at the leader. stored is the length of the member's log.
-func (c *coordinator) handleAppendReply(follower *coordinator, stored int) {
+// scheduleAppendReply lets a member's reply reach the leader after a delay. stored is the length of the member's log.
+func (c *coordinator) scheduleAppendReply(follower *coordinator, stored int) {
 	w := c.w
 	term := c.term
 	w.after(w.between(200*time.Microsecond, 2*time.Millisecond), c.whileRunning(func() {

@@ -65,7 +65,7 @@ type raftLeaderState struct {
 type peer struct {
 	lastHeard instant // when the follower's last reply came
 	matched   int     // number of entries that both logs share
-	inFlight  bool    // a message to the follower has no reply yet
+	inFlight  bool    // the log is on its way to the follower
 }
 
 // pendingWrite is an entry that the leader is writing to its disk.
@@ -89,76 +89,6 @@ func (c *coordinator) position() int { return c.index - len(c.w.nodes) }
 
 // name returns the coordinator's ID.
 func (c *coordinator) name() string { return fmt.Sprintf("c%d", c.position()+1) }
-
-// loseCoordinator loses a coordinator's disk, if no other one is lost. An operator then
-// removes the coordinator from the group, and adds it again with an empty directory.
-func (w *world) loseCoordinator() {
-	for _, c := range w.coordinators {
-		if !c.voter || c.isDiskLost {
-			return
-		}
-	}
-
-	c := w.randomCoordinator()
-	w.coverage[faultCoordinatorDiskLost]++
-	w.logf("%s loses its disk", c.name())
-	c.stop()
-	c.isDiskLost = true
-	c.term = 0
-	c.log = nil
-	c.snapshot = nil
-	c.snapshotIndex = 0
-	w.after(w.drawDuration(3*time.Second), func() { w.removeCoordinator(c) })
-}
-
-// canChangeMembers reports whether a change of the members would commit: the leader and all
-// other voters, except one, store every committed entry.
-func (r *raftGroup) canChangeMembers(leader, except *coordinator) bool {
-	if leader == nil || leader == except || leader.committed < len(r.log) {
-		return false
-	}
-
-	for i, o := range r.w.coordinators {
-		if o == leader || o == except || !o.voter {
-			continue
-		}
-		if !o.up || !r.w.net.isConnected(leader.index, o.index) || leader.peers[i].matched < len(r.log) {
-			return false
-		}
-	}
-	return true
-}
-
-// removeCoordinator removes a lost coordinator from the group as soon as the others can
-// commit that.
-func (w *world) removeCoordinator(c *coordinator) {
-	leader := w.raft.leader()
-	if !w.raft.canChangeMembers(leader, c) {
-		w.after(300*time.Millisecond, func() { w.removeCoordinator(c) })
-		return
-	}
-
-	c.voter = false
-	w.coverage[coordinatorRemoved]++
-	w.logf("%s is removed", c.name())
-	w.after(w.between(100*time.Millisecond, 2*time.Second), func() { w.addCoordinator(c) })
-}
-
-// addCoordinator adds a coordinator with an empty directory to the group. It counts as a
-// voter at once, and receives the log a little later.
-func (w *world) addCoordinator(c *coordinator) {
-	leader := w.raft.leader()
-	if !w.raft.canChangeMembers(leader, c) {
-		w.after(300*time.Millisecond, func() { w.addCoordinator(c) })
-		return
-	}
-
-	w.coverage[coordinatorAdded]++
-	w.logf("%s is added", c.name())
-	c.voter = true
-	c.isDiskLost = false
-	c.start()
-}
 
 // checkCoordinatorsEqual checks at the end that lost coordinators were replaced, and that all coordinators reach the
 // same state. It applies the last few entries at those that are slightly behind.

@@ -38,8 +38,8 @@ func newReference(w *world) *reference {
 	return &reference{w: w, versions: map[string][]*referenceVersion{}, commits: map[*entry.Entry][]*referenceVersion{}}
 }
 
-// now returns the current moment: the number of commits in all partitions.
-func (r *reference) now() uint64 { return r.w.coverage[entriesCommitted] }
+// moment returns the current moment: the number of commits in all partitions.
+func (r *reference) moment() uint64 { return r.w.coverage[entriesCommitted] }
 
 // at returns the store's contents at a moment.
 func (r *reference) at(moment uint64) contents {
@@ -60,13 +60,13 @@ func (r *reference) commit(id partition.ID, e *entry.Entry) {
 
 	switch e.Kind {
 	case entry.Put, entry.Delete:
-		r.write(keyVersion{sequence: e.Sequence, present: e.Kind == entry.Put, value: e.Value, put: e})
+		r.write(keyVersion{sequence: e.Sequence, present: e.Kind == entry.Put, value: e.Value, write: e})
 	case entry.Transaction, entry.Decide:
 		r.transact(e)
-		r.checkPart(id, e, r.commits[e])
+		r.finishPart(id, e, r.commits[e])
 	case entry.Finish:
 		decide := findStep(r.w.truth[e.Step().Home].log, entry.Decide, e.Step().ID)
-		r.checkPart(id, e, r.commits[decide])
+		r.finishPart(id, e, r.commits[decide])
 		if decide == nil {
 			r.w.coverage[locksAborted]++
 		}
@@ -76,16 +76,16 @@ func (r *reference) commit(id partition.ID, e *entry.Entry) {
 
 // latest returns the current version of a key.
 func (r *reference) latest(name []byte) keyVersion {
-	store := r.at(r.now())
+	store := r.at(r.moment())
 	return store(name)
 }
 
 func (r *reference) write(v keyVersion) *referenceVersion {
-	name := v.put.Key
+	name := v.write.Key
 	if r.latest(name).sequence == awaitsFinish {
 		r.w.fail("%s is written, but its partition lacks the write of a transaction that has committed before", name)
 	}
-	added := &referenceVersion{keyVersion: v, key: r.w.keyNamed(name), since: r.now()}
+	added := &referenceVersion{keyVersion: v, key: r.w.keyNamed(name), since: r.moment()}
 	r.versions[string(name)] = append(r.versions[string(name)], added)
 	return added
 }
@@ -103,7 +103,7 @@ func (r *reference) transact(e *entry.Entry) {
 	}
 	c.committedAs = e
 
-	want, writes := r.at(r.now()).evaluate(c.transaction)
+	want, writes := r.at(r.moment()).evaluate(c.transaction)
 	if got, err := transaction.DecodeResult([]byte(e.Result().Details)); err != nil || !sameResult(got, want) {
 		w.fail("%s commits with the result %+v (error %v), want %+v", c, got, err, want)
 	}
@@ -117,9 +117,9 @@ func (r *reference) transact(e *entry.Entry) {
 	}
 }
 
-// checkPart checks that an entry contains exactly those writes of a transaction that belong to its partition, and
-// assigns them its sequence. A try that did not commit must write nothing.
-func (r *reference) checkPart(id partition.ID, e *entry.Entry, writes []*referenceVersion) {
+// finishPart assigns an entry's sequence to those writes of a transaction that belong to its partition, and checks that
+// the entry contains exactly these. A try that did not commit must write nothing.
+func (r *reference) finishPart(id partition.ID, e *entry.Entry, writes []*referenceVersion) {
 	var want []keyVersion
 	for _, v := range writes {
 		if v.key.partition == id && v.sequence == awaitsFinish {
@@ -153,7 +153,7 @@ func (r *reference) checkResponse(c *call, resp *replica.Response) {
 
 // fitsSince reports whether the store has met a condition at some moment since a call.
 func (r *reference) fitsSince(c *call, fits func(contents) bool) bool {
-	for moment := c.startMoment; moment <= r.now(); moment++ {
+	for moment := c.startMoment; moment <= r.moment(); moment++ {
 		if fits(r.at(moment)) {
 			return true
 		}

@@ -95,9 +95,9 @@ func (k *keyHistory) findSeen(sequence uint64) (seen *keyVersion, replacedAt uin
 
 // checkReadValue checks that a read has returned the bytes and the format of a version.
 func (c *call) checkReadValue(v *keyVersion) {
-	if !bytes.Equal(v.value, c.readValue) || v.put.Format != c.readFormat {
+	if !bytes.Equal(v.value, c.readValue) || v.write.Format != c.readFormat {
 		c.w.fail("%s returns %q of format %q, but the value with sequence %d is %q of format %q",
-			c, c.readValue, c.readFormat, v.sequence, v.value, v.put.Format)
+			c, c.readValue, c.readFormat, v.sequence, v.value, v.write.Format)
 	}
 }
 

@@ -64,7 +64,7 @@ func (w *world) cutPowerOfNeighbors(n *node) {
 		if o.up {
 			w.coverage[neighborsCrashed]++
 			o.crash(powerLoss)
-			w.restart(o, w.drawDuration(5*time.Second))
+			w.startAfter(o, w.drawDuration(5*time.Second))
 		}
 	}
 }

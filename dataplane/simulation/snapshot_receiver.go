@@ -154,15 +154,9 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 // replaceDiskCopy makes a snapshot the partition's file, which also ends any corruption of the old one.
 func (p *process) replaceDiskCopy(meta replica.SnapshotMeta, image *replicaState) {
 	p.n.disk.discardEntries(meta.Partition)
-	c := &p.n.disk.copies[meta.Partition]
-	if c.isCorrupt() {
-		g := p.group(meta.Partition)
-		g.justDropped = append(g.justDropped, meta.Partition)
-	}
-	if c.hashCorruption != intactHash {
-		p.n.w.lostWrongHash[meta.Partition] = true
-	}
+	p.rememberCorruption(meta.Partition)
 
+	c := &p.n.disk.copies[meta.Partition]
 	if !c.exists || c.lineage != meta.Lineage {
 		*c = diskCopy{exists: true, lineage: meta.Lineage}
 	}

@@ -168,7 +168,7 @@ func (o *outgoingSnapshot) injectInterruption() {
 	w.logf("the snapshot of %s to %s is interrupted", o.request.Partition, to.id)
 	if to.up && w.chance(0.5) {
 		to.crash(processExit)
-		w.restart(to, w.between(20*time.Millisecond, time.Second))
+		w.startAfter(to, w.between(20*time.Millisecond, time.Second))
 		return
 	}
 	p.later(0, func() { p.disconnect(o.to) })
@@ -178,7 +178,7 @@ func (o *outgoingSnapshot) injectInterruption() {
 func (o *outgoingSnapshot) handleDisconnect() {
 	w := o.p.n.w
 	if o.connection == noConnection || o.isThrottled {
-		return // the sender already waits for another connection, or sendNext will notice
+		return // the sender already waits for another connection, or sendAfterThrottle will notice
 	}
 
 	w.coverage[snapshotsInterrupted]++

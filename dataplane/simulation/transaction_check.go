@@ -3,7 +3,6 @@ package simulation
 import (
 	"bytes"
 	"math"
-	"strconv"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -90,10 +89,10 @@ func (t *groundTruth) checkWrites(c *call, e *entry.Entry, want []keyVersion) {
 		}
 		got := e.Write(i)
 		sameKind := (got.Kind == entry.Put) == want[i].present
-		if !sameKind || !bytes.Equal(got.Value, want[i].value) || !bytes.Equal(got.Key, want[i].put.Key) {
+		if !sameKind || !bytes.Equal(got.Value, want[i].value) || !bytes.Equal(got.Key, want[i].write.Key) {
 			t.w.fail("%s writes %s %q to %q at sequence %d, want %q (present: %v) in %q",
 				c, entryNames[got.Kind], got.Value, got.Key, e.Sequence,
-				want[i].value, want[i].present, want[i].put.Key)
+				want[i].value, want[i].present, want[i].write.Key)
 		}
 	}
 
@@ -102,115 +101,9 @@ func (t *groundTruth) checkWrites(c *call, e *entry.Entry, want []keyVersion) {
 	}
 }
 
-// contents returns the version of each key in some state. The zero version has no value.
-type contents func(name []byte) keyVersion
-
 // contentsAt returns the committed state after a sequence.
 func (t *groundTruth) contentsAt(sequence uint64) contents {
 	return func(name []byte) keyVersion { return t.versionAt(name, sequence) }
-}
-
-// satisfies reports whether a check holds for this version of its key.
-func (v keyVersion) satisfies(c *transaction.Check) bool {
-	switch c.Condition {
-	case transaction.Absent:
-		return !v.present
-	case transaction.Exists:
-		return v.present
-	case transaction.HasETag:
-		return v.present && v.sequence == c.ETag.Sequence
-	case transaction.HasValue:
-		return v.present && bytes.Equal(v.value, c.Value)
-	}
-	return false
-}
-
-// evaluate returns the result of a transaction, and the writes of its branch. It shares no code with the product.
-func (versionOf contents) evaluate(tx *transaction.Transaction) (*transaction.Result, []keyVersion) {
-	result, branch := versionOf.chooseBranch(tx)
-
-	// A branch uses each key at most once, so every operation sees the state from before the transaction.
-	var writes []keyVersion
-	for i := range branch {
-		o := &branch[i]
-		current := versionOf(o.Key)
-		r := transaction.OperationResult{Existed: current.present}
-		next := keyVersion{put: &entry.Entry{Key: o.Key}}
-		switch o.Action {
-		case transaction.Get:
-			r.Value = current.resultValue()
-		case transaction.Put:
-			next.present = true
-			next.value = o.Value
-		case transaction.Touch:
-			next.present = current.present
-			next.value = current.value
-		case transaction.Increment:
-			sum, why := current.plus(o.Delta)
-			if why != transaction.NotRejected {
-				return rejected(result, why, i), nil
-			}
-			r.Sum = sum
-			next.present = true
-			next.value = []byte(strconv.FormatInt(sum, 10))
-		case transaction.Delete: // next has no value
-		}
-
-		result.Operations = append(result.Operations, r)
-		if o.Writes() {
-			writes = append(writes, next)
-		}
-	}
-	return result, writes
-}
-
-// chooseBranch returns the result of a transaction's checks, and the branch to run: Else if any check fails.
-func (versionOf contents) chooseBranch(tx *transaction.Transaction) (*transaction.Result, []transaction.Op) {
-	for i := range tx.Checks {
-		c := &tx.Checks[i]
-		current := versionOf(c.Key)
-		if current.satisfies(c) {
-			continue
-		}
-
-		result := &transaction.Result{FailedCheck: i}
-		if tx.ReturnCurrent {
-			result.Current = current.resultValue()
-		}
-		return result, tx.Else
-	}
-	return &transaction.Result{FailedCheck: transaction.NoFailedCheck}, tx.Then
-}
-
-// resultValue returns the value as a transaction reports it, or nil if there is none.
-func (v keyVersion) resultValue() *transaction.Value {
-	if !v.present {
-		return nil
-	}
-	return &transaction.Value{Sequence: v.sequence, Data: v.value}
-}
-
-// plus returns the result of an increment, or why it is rejected. A missing value counts as zero.
-func (v keyVersion) plus(delta int64) (sum int64, why transaction.Rejection) {
-	text := "0"
-	if v.present {
-		text = string(v.value)
-	}
-	old, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		return 0, transaction.NotAnInteger
-	}
-
-	sum = old + delta
-	if (sum > old) != (delta > 0) { // the sum has wrapped around
-		return 0, transaction.Overflow
-	}
-	return sum, transaction.NotRejected
-}
-
-// rejected returns the result of a transaction that is rejected because of the operation at an index.
-func rejected(partial *transaction.Result, why transaction.Rejection, index int) *transaction.Result {
-	return &transaction.Result{FailedCheck: partial.FailedCheck, Rejection: why, Rejected: index}
 }
 
 // versionAt returns the version of a key after a sequence. The zero version has no value.

@@ -91,8 +91,8 @@ func (w *world) installAtCoordinator(c *coordinator, binary partition.ClusterVer
 	w.crashCoordinator(c)
 }
 
-// replaceOldBinary counts a binary that is too old for its data, and returns the one that an operator installs instead.
-func (w *world) replaceOldBinary() partition.ClusterVersion {
+// rejectOldBinary counts a binary that is too old for its data, and returns the one that an operator installs instead.
+func (w *world) rejectOldBinary() partition.ClusterVersion {
 	w.coverage[oldBinariesRejected]++
 	return newBinary
 }
@@ -104,7 +104,7 @@ func (p *process) restartIfTooOld(m *partition.Map) bool {
 		return false
 	}
 
-	n.binary = n.w.replaceOldBinary()
+	n.binary = n.w.rejectOldBinary()
 	p.checkClusterVersion(m.ClusterVersion, "a map")
 	p.later(100*time.Millisecond, func() {
 		n.crash(processExit)
@@ -167,7 +167,7 @@ func (c *coordinator) restartIfTooOld() {
 		return
 	}
 
-	c.binary = w.replaceOldBinary()
+	c.binary = w.rejectOldBinary()
 	c.highestClusterVersion = newBinary
 	w.after(0, func() {
 		if w.allowsFaults() {

@@ -278,7 +278,7 @@ func (t *watcher) checkFollows(truth *groundTruth) {
 			continue
 		}
 
-		isMissing := t.isWatched(latest.put) && latest.sequence > t.seen.partitions[truth.id].upTo
+		isMissing := t.isWatched(latest.write) && latest.sequence > t.seen.partitions[truth.id].upTo
 		if isMissing && w.now > latest.at.add(watchGrace) {
 			w.fail("NOT FOLLOWING: a watch of %q at %s has not seen the change of %q at sequence %d of %s after %v",
 				t.target.Text, t.p.n.id, name, latest.sequence, truth.id, time.Duration(w.now-latest.at))

@@ -15,7 +15,7 @@ const (
 	shortTimeoutChance     = 0.4
 	localTransactionChance = 0.1 // a call becomes a transaction within one partition
 	deleteShare            = 0.12
-	deleteOrTouchShare     = 0.2
+	deleteOrTouchShare     = 0.2 // includes deleteShare
 	earlierKeyChance       = 0.6 // an idempotent write takes the Idempotency-Key of a recent call
 	misusedKeyChance       = 0.1 // such a write is a different request rather than a retry
 
@@ -91,7 +91,7 @@ func (c *call) drawOperation() {
 	}
 
 	if c.action != replica.Get && w.chance(w.profile.conditional) {
-		c.condition = c.randomCondition()
+		c.condition = c.drawCondition()
 	}
 	takesTTL := c.action == replica.Put || c.action == replica.Touch
 	if takesTTL && w.chance(w.profile.ttls) {
@@ -153,8 +153,8 @@ func (c *call) becomeRetryOf(earlier *call) {
 	c.keepTTL = earlier.keepTTL
 }
 
-// randomCondition draws a precondition for a write. The thresholds are cumulative probabilities.
-func (c *call) randomCondition() replica.Condition {
+// drawCondition draws a precondition for a write. The thresholds are cumulative probabilities.
+func (c *call) drawCondition() replica.Condition {
 	w := c.w
 	etags := c.key.etags
 	switch x := w.random.Float64(); {
