@@ -118,6 +118,7 @@ const noNode = -1
 // plan is a placement under construction. It considers only active nodes, and refers to them by
 // their index in nodes. A domain is a failure domain: a zone or a machine.
 type plan struct {
+	// These fields are the input, and do not change after newPlan.
 	m           *Map
 	nodes       []*Node
 	index       map[NodeID]int // the index of each active node in nodes
@@ -125,19 +126,20 @@ type plan struct {
 	spread      spread
 	factor      int    // the replicas of each partition
 	mayLead     []bool // whether the node is live and its disk is not full, so that it may get primary roles
-	accepts     []bool // whether the node may get replicas
 	full        []bool // whether the node's disk is full
 	unreachable []bool // whether another node cannot connect to the node
 	avoided     []int  // the nodes for which ShouldAvoid is true
 	allMayLead  bool   // every active node may get primary roles, and none is avoided or unreachable
 	isCorrupt   func(ID, NodeID) bool
 
+	// These fields describe the placement. Only current stays as newPlan has set it.
 	current      [][]int // the nodes of each partition, with the moves in progress completed
 	planned      [][]int // the nodes of each partition in the new placement
 	pinned       []bool  // whether the plan must not change the partition
 	hosted       [][]ID  // the planned partitions of each node
 	replicaCount []int   // the length of hosted for each node
 	quota        []int   // the replicas that each node should have
+	accepts      []bool  // whether the node may get replicas in the running step
 
 	sizes    []int64    // the bytes of each partition
 	space    []Space    // the space of each node, after the planned moves

@@ -27,20 +27,20 @@ type label struct {
 	reached bool // whether the search has found any chain to the node
 }
 
-// pathSearch searches for the cheapest chain of hops that ends at a node below its quota. A
+// chainSearch searches for the cheapest chain of hops that ends at a node below its quota. A
 // hop to a node that does not hold the partition now costs one move, and a hop away from a node
 // that received it in this plan saves one. The search thus revises earlier decisions of
 // the plan where that is cheaper. This is the successive shortest path algorithm for
 // minimum-cost flows (Ahuja, Magnanti and Orlin, Network Flows, 1993, ch. 9).
-type pathSearch struct {
+type chainSearch struct {
 	p      *plan
 	labels []label // indexed by node
 	queue  []int   // the nodes whose label has improved since they were last expanded
 }
 
 // searchFromPartition starts a search at a partition that lacks a replica.
-func (p *plan) searchFromPartition(id ID) *pathSearch {
-	s := &pathSearch{p: p, labels: make([]label, len(p.nodes))}
+func (p *plan) searchFromPartition(id ID) *chainSearch {
+	s := &chainSearch{p: p, labels: make([]label, len(p.nodes))}
 	for n := range p.nodes {
 		if p.canPlace(id, n, noNode) {
 			s.relax(n, p.moveCost(id, n), hop{id: id, from: noNode, to: n})
@@ -50,8 +50,8 @@ func (p *plan) searchFromPartition(id ID) *pathSearch {
 }
 
 // searchFromOverloaded starts a search at all nodes above their quota.
-func (p *plan) searchFromOverloaded() *pathSearch {
-	s := &pathSearch{p: p, labels: make([]label, len(p.nodes))}
+func (p *plan) searchFromOverloaded() *chainSearch {
+	s := &chainSearch{p: p, labels: make([]label, len(p.nodes))}
 	for n := range p.nodes {
 		if p.replicaCount[n] > p.quota[n] {
 			s.relax(n, 0 /* cost */, chainStart)
@@ -71,7 +71,7 @@ func (p *plan) moveCost(id ID, node int) int {
 
 // applyCheapestChain finds the cheapest chain and applies it to the plan. It returns false
 // if there is none.
-func (p *plan) applyCheapestChain(s *pathSearch) bool {
+func (p *plan) applyCheapestChain(s *chainSearch) bool {
 	// Earlier decisions can create a cycle with a negative cost. The limit ends the search.
 	maxSteps := 8 * len(p.nodes) * len(p.nodes)
 	for steps := 0; len(s.queue) > 0 && steps < maxSteps; steps++ {
@@ -88,7 +88,7 @@ func (p *plan) applyCheapestChain(s *pathSearch) bool {
 }
 
 // cheapestEnd returns the node below its quota that the search has reached at the lowest cost, or noNode.
-func (s *pathSearch) cheapestEnd() int {
+func (s *chainSearch) cheapestEnd() int {
 	p := s.p
 	best := noNode
 	for n := range p.nodes {
@@ -102,7 +102,7 @@ func (s *pathSearch) cheapestEnd() int {
 }
 
 // relax records a way to a node if it is the cheapest so far.
-func (s *pathSearch) relax(node, cost int, by hop) {
+func (s *chainSearch) relax(node, cost int, by hop) {
 	if l := &s.labels[node]; !l.reached || cost < l.cost {
 		*l = label{cost: cost, hop: by, reached: true}
 		if !slices.Contains(s.queue, node) {
@@ -112,7 +112,7 @@ func (s *pathSearch) relax(node, cost int, by hop) {
 }
 
 // expand tries to move each replica of a node to every other node.
-func (s *pathSearch) expand(node int) {
+func (s *chainSearch) expand(node int) {
 	p := s.p
 	cost := s.labels[node].cost
 	for _, id := range p.hosted[node] {
@@ -134,7 +134,7 @@ func (s *pathSearch) expand(node int) {
 // applyChain applies the chain that ends at a node, starting with its last hop. It stops at
 // a hop that earlier hops of the chain made impossible, and where the chain returns to a
 // node. The hops applied until then are valid on their own. It reports whether it has applied any hop.
-func (s *pathSearch) applyChain(end int) bool {
+func (s *chainSearch) applyChain(end int) bool {
 	p := s.p
 	moved := false
 	seen := map[int]bool{}

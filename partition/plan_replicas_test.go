@@ -269,7 +269,7 @@ func TestChainStopsAtImpossibleHop(t *testing.T) {
 		}
 		m := placeMap(t, list, Settings{Partitions: 4, ReplicationFactor: 2, MinInSync: 1, ExpectNodes: nodes})
 		p := newPlan(m, PlanOptions{})
-		s := &pathSearch{p: p, labels: make([]label, nodes)}
+		s := &chainSearch{p: p, labels: make([]label, nodes)}
 		for n := range nodes {
 			h := hop{id: ID(rapid.IntRange(0, 3).Draw(t, "partition")), from: rapid.IntRange(-1, nodes-1).Draw(t, "from"), to: n}
 			s.labels[n] = label{hop: h, reached: true}

@@ -18,8 +18,9 @@ func choosePrimaries(sets [][]int, weights, current []int) []int {
 	b.loadSets(current)
 	b.assignRemaining()
 
-	for b.moveOne() {
-		// Every move makes the load more even, so the loop ends.
+	// Every move makes the load more even, so the loop ends.
+	for hasMoved := true; hasMoved; {
+		hasMoved = b.moveOne()
 	}
 	return b.primaryOf
 }
