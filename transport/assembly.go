@@ -29,9 +29,6 @@ func (a *assembly) isOpen() bool { return a.size != 0 }
 // missing returns the number of bytes that are still to arrive.
 func (a *assembly) missing() int { return a.size - a.received }
 
-// discardedRequest stands in for a request that the reader had no memory for. It never appears on the wire.
-const discardedRequest = lastKind + 1
-
 // makeRoomForPiece handles a body that is too small for the next piece: it grows the body, or discards the message.
 func (f *frameReader) makeRoomForPiece(a *assembly) {
 	if a.kind == replyFrame { // a reply needs no reservation, because this side has asked for it
@@ -83,7 +80,7 @@ func (f *frameReader) startLarge(id uint64, body []byte) error {
 	}
 
 	*a = assembly{kind: k, id: id, size: size, body: make([]byte, 0, min(size, initialAllocation))}
-	f.openLarge++
+	f.openAssemblies++
 	return nil
 }
 
@@ -139,7 +136,7 @@ func (f *frameReader) readFull(dst []byte) error {
 func (f *frameReader) finishLarge(a *assembly) (k kind, id uint64, body []byte) {
 	whole := *a
 	*a = assembly{}
-	f.openLarge--
+	f.openAssemblies--
 	f.shared.release(whole.reserved)
 
 	switch {

@@ -47,7 +47,7 @@ func (c *conn) recordProbeReply(body []byte) {
 		return
 	}
 	reading := time.Unix(0, int64(binary.LittleEndian.Uint64(body[probeSize:])))
-	c.options.Clock.Observe(owner, reading, c.started.Add(time.Duration(sentAt)))
+	c.options.Clock.Observe(owner, reading, c.startedAt.Add(time.Duration(sentAt)))
 }
 
 func (o *Options) measuresClock() bool { return o.Clock != nil && o.ClockOwner != nil }

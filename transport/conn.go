@@ -36,15 +36,17 @@ const (
 // conn is one verified connection. Three goroutines serve it: the one that calls serve
 // reads frames and calls the handler, one writes, and one checks the timers.
 type conn struct {
-	options  *Options
-	nc, raw  net.Conn    // raw is the connection below TLS; without TLS, it equals nc
-	secured  *certs.Conn // nil without TLS
-	reader   *frameReader
-	identity any // the result of Options.Verify
-	remote   string
-	started  time.Time
-	onClose  func(err error) // if set, runs before the calls end and before Handler.Down
-	onRenew  func()          // if set, runs when another connection should replace this one
+	options   *Options
+	nc, raw   net.Conn    // raw is the connection below TLS; without TLS, it equals nc
+	secured   *certs.Conn // nil without TLS
+	reader    *frameReader
+	identity  any // the result of Options.Verify
+	remote    string
+	startedAt time.Time
+
+	// A link sets these callbacks before it calls serve. They are nil on the accepting side.
+	onClose func(err error) // runs before the calls end and before Handler.Down
+	onRenew func()          // runs when another connection should replace this one; nil without TLS
 
 	activity
 	requestBytes atomic.Int64  // the cost of the pending requests
@@ -66,7 +68,7 @@ type conn struct {
 	err           error // why the connection closed; set once
 }
 
-// activity holds the timestamps that the timers check, in nanoseconds since conn.started.
+// activity holds the timestamps that the timers check, in nanoseconds since conn.startedAt.
 type activity struct {
 	lastRead, lastWrite atomic.Int64
 	frameDeadline       atomic.Int64 // deadline for the rest of the current frame, or noDeadline
@@ -74,7 +76,7 @@ type activity struct {
 }
 
 // now returns the nanoseconds since the connection started. All its timestamps and deadlines use this clock.
-func (c *conn) now() int64 { return int64(time.Since(c.started)) }
+func (c *conn) now() int64 { return int64(time.Since(c.startedAt)) }
 
 // isOpen reports whether the connection still accepts data to send. The caller holds mu.
 func (c *conn) isOpen() bool { return !c.closing && c.err == nil }
@@ -173,7 +175,7 @@ func (c *conn) fail(err error) {
 // readFrames reads frames and passes them to the handler until the connection closes.
 func (c *conn) readFrames() error {
 	for {
-		if c.reader.openLarge > 0 {
+		if c.reader.openAssemblies > 0 {
 			c.pieceDeadline.Store(c.reader.armDeadlines(c.now(), int64(c.options.frameTimeout())))
 		}
 		k, id, body, err := c.reader.next()
@@ -191,7 +193,7 @@ func (c *conn) readFrames() error {
 		if err := c.handleFrame(k, id, body); err != nil {
 			return err
 		}
-		if suspendedAt != notSuspended && c.reader.openLarge > 0 {
+		if suspendedAt != notSuspended && c.reader.openAssemblies > 0 {
 			c.reader.extendDeadlines(c.now() - suspendedAt)
 		}
 	}

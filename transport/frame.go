@@ -27,6 +27,9 @@ const (
 	lastKind          = renewFrame
 )
 
+// discardedRequest stands in for a request that the reader had no memory for. It never appears on the wire.
+const discardedRequest = lastKind + 1
+
 const (
 	// A header consists of the checksum, the length of the body, and a word with the kind and the ID.
 	lengthOffset = 4 // the checksum covers everything from here on
@@ -72,11 +75,11 @@ type frameReader struct {
 	maxBody    int // maximum length of a body
 	buf        []byte
 	start, end int // buf[start:end] is unread
-	underused  int // consecutive reads that needed little of a large buffer
+	smallReads int // consecutive reads that needed little of a large buffer
 
-	largeMessages [priorityCount]assembly // each priority may have an incomplete large message
-	shared        *SharedBuffer           // limits the memory of large messages; nil means no limit
-	openLarge     int                     // number of incomplete large messages
+	largeMessages  [priorityCount]assembly // each priority may have an incomplete large message
+	shared         *SharedBuffer           // limits the memory of large messages; nil means no limit
+	openAssemblies int                     // number of incomplete large messages
 }
 
 // next returns the next frame. The body is valid until the next call, except for bodies
@@ -148,14 +151,14 @@ func (f *frameReader) makeRoom(n int) {
 	held := f.end - f.start
 	isOversized := len(f.buf) > minBufferSize && n <= minBufferSize && held <= minBufferSize/2
 	if isOversized {
-		f.underused++
+		f.smallReads++
 	} else {
-		f.underused = 0
+		f.smallReads = 0
 	}
 
 	lacksRoomAtEnd := f.start+n > len(f.buf) || f.end == len(f.buf)
 	switch {
-	case f.buf == nil || f.underused > shrinkAfter:
+	case f.buf == nil || f.smallReads > shrinkAfter:
 		f.resize(minBufferSize)
 	case n > len(f.buf) && held == len(f.buf): // grow only once the peer has filled the buffer
 		f.resize(min(2*held, max(n, minBufferSize)))
@@ -172,7 +175,7 @@ func (f *frameReader) resize(size int) {
 	f.end = copy(buf, f.buf[f.start:f.end])
 	f.start = 0
 	f.buf = buf
-	f.underused = 0
+	f.smallReads = 0
 }
 
 // unexpectedEOF returns io.ErrUnexpectedEOF for io.EOF, and other errors unchanged.

@@ -124,17 +124,17 @@ func newVerifiedConn(o *Options, nc, raw net.Conn, secured *certs.Conn, in *fram
 	}
 
 	c := &conn{
-		options:  o,
-		nc:       nc,
-		raw:      raw,
-		secured:  secured,
-		reader:   in,
-		identity: identity,
-		remote:   raw.RemoteAddr().String(),
-		started:  time.Now(),
-		closed:   make(chan struct{}),
-		wake:     make(chan struct{}, 1),
-		calls:    newCallTable(),
+		options:   o,
+		nc:        nc,
+		raw:       raw,
+		secured:   secured,
+		reader:    in,
+		identity:  identity,
+		remote:    raw.RemoteAddr().String(),
+		startedAt: time.Now(),
+		closed:    make(chan struct{}),
+		wake:      make(chan struct{}, 1),
+		calls:     newCallTable(),
 	}
 	c.outputQueued.L = &c.mu
 

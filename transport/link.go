@@ -66,7 +66,7 @@ func (l *link) connectAndServe(ctx context.Context) time.Duration {
 	for c := first; c != nil; {
 		c = l.serveUntilReplaced(ctx, c)
 	}
-	return time.Since(first.started)
+	return time.Since(first.startedAt)
 }
 
 // reportDialError makes the error of a failed attempt available to Err and to Options.OnDialError.

@@ -29,7 +29,7 @@ type listener struct {
 	limitWarnings rate.Sometimes // limits the warnings about too many connections
 	tlsWarnings   rate.Sometimes // limits the warnings about peers that disagree on using TLS
 
-	mu         sync.Mutex
+	mu         sync.Mutex // guards unverified
 	unverified []net.Conn // the connections that are still in their handshake, oldest first
 }
 
@@ -43,7 +43,7 @@ func newListener(nl net.Listener, o Options) *listener {
 	l.byPeer = NewLimiter(2*total, l.options.MaxConnsPerPeer)
 
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	l.wg.Go(l.accept)
+	l.wg.Go(l.acceptLoop)
 	return l
 }
 
@@ -68,8 +68,8 @@ func (l *listener) Close() error {
 	return nil
 }
 
-// accept accepts connections until the listener is closed.
-func (l *listener) accept() {
+// acceptLoop accepts connections until the listener is closed.
+func (l *listener) acceptLoop() {
 	wait := newBackoff()
 	for {
 		raw, err := l.nl.Accept()
@@ -105,7 +105,7 @@ func (l *listener) admit(raw net.Conn) {
 	}
 }
 
-// acquire takes a slot of a limiter for a connection.
+// acquire takes a slot of a limiter for a connection, and adds it to held.
 func (l *listener) acquire(held *slots, limiter *Limiter, source string) error {
 	if err := limiter.Acquire(source); err != nil {
 		l.limitWarnings.Do(func() { l.options.Logger.Warn("too many peer connections; closing new ones", "err", err) })

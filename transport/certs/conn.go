@@ -53,10 +53,11 @@ type Conn struct {
 
 	undelivered atomic.Int64 // bytes received since the last application data; see maxControlBytes
 
+	// The handshake sets these fields, and they do not change afterwards.
 	chain []*x509.Certificate // the peer's chain; empty for an HTTP client without a certificate
 	peer  *Peer               // nil if the certificate names no identity in this cluster
 
-	mu             sync.Mutex  // guards the fields below
+	mu             sync.Mutex  // guards the fields below, once the handshake has ended
 	verified       *set        // the set that last verified the chain
 	expires        time.Time   // when the chain expires
 	invalid        error       // why the chain is not valid, or nil
@@ -123,7 +124,8 @@ func (c *Conn) verifyProcess(state tls.ConnectionState) error {
 	return nil
 }
 
-// verifyChain checks the peer's certificates, and stores them for later checks.
+// verifyChain checks the peer's certificates, and stores them for later checks. It needs no lock, because no other
+// goroutine knows the connection during the handshake.
 func (c *Conn) verifyChain(chain []*x509.Certificate) (err error) {
 	if len(chain) == 0 {
 		return errors.New("the other side has no certificate: start both processes with --certs-dir")

@@ -26,13 +26,18 @@ type Server struct {
 	IsCoordinator bool
 }
 
-// weight gives coordinators a smaller vote. Otherwise one machine with a node and the only coordinator would tie
-// with two other nodes.
+// Coordinators have a smaller vote. Otherwise one machine with a node and the only coordinator would tie with two
+// other nodes.
+const (
+	coordinatorWeight = 2
+	nodeWeight        = 3
+)
+
 func (s Server) weight() int {
 	if s.IsCoordinator {
-		return 2
+		return coordinatorWeight
 	}
-	return 3
+	return nodeWeight
 }
 
 // bounds is an interval that contains what a wall clock showed at a given moment. The interval advances with the
@@ -73,7 +78,7 @@ type Clock struct {
 	// median caches the result of refresh. It is nil when it must be computed again.
 	median atomic.Pointer[bounds]
 
-	mu     sync.Mutex
+	mu     sync.Mutex        // guards others, and serializes the changes of median
 	others map[Server]bounds // the measured clocks of the other servers
 }
 

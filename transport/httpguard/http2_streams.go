@@ -66,7 +66,8 @@ type streamAccount struct {
 	conn     *limitedConn
 	progress chan struct{} // receives a token when a stream leaves pending
 
-	bytes int
+	// shared.mu guards the fields below.
+	bytes int // the sum of all charges
 	// pending holds the sizes of the streams before Admit, in ascending order. net/http responds to a malformed request
 	// without a handler, so such a stream stays here until the connection closes.
 	pending []int

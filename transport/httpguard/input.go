@@ -61,6 +61,7 @@ var (
 	partialValue      = ErrorResponse{Status: http.StatusBadRequest, Code: "partial-value"}
 )
 
+// withDetail returns a copy of the rejection with a detail, to which it adds that nothing was applied.
 func (e ErrorResponse) withDetail(detail string) *ErrorResponse {
 	return &ErrorResponse{Status: e.Status, Code: e.Code, Detail: detail + ". Nothing was applied"}
 }

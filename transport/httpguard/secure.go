@@ -32,13 +32,14 @@ func (o *SecureOptions) isHTTP() bool { return o.PlainReply == nil }
 
 // Secure wraps l in TLS, or returns it unchanged if there are no certificates. Accept returns only connections whose
 // handshake has finished. Client certificates are optional, and an HTTP port also offers HTTP/2.
+// Secure marks l as a TLS port, and takes it over: the caller must accept only from the result.
 func Secure(l *Listener, o SecureOptions) net.Listener {
 	if o.Certificates == nil {
 		return l
 	}
 
 	l.isSecure = true
-	s := &secureListener{Listener: l, SecureOptions: o, accepted: make(chan acceptResult), plainWarning: onceAMinute()}
+	s := &secureListener{Listener: l, options: o, accepted: make(chan acceptResult), plainWarning: onceAMinute()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.goroutines.Go(s.acceptLoop)
 	return s
@@ -48,7 +49,7 @@ func Secure(l *Listener, o SecureOptions) net.Listener {
 // delay the others.
 type secureListener struct {
 	*Listener
-	SecureOptions
+	options      SecureOptions
 	accepted     chan acceptResult
 	plainWarning rate.Sometimes  // limits the warnings about clients without TLS
 	ctx          context.Context // cancelled by Close
@@ -89,7 +90,7 @@ func (s *secureListener) deliver(r acceptResult) bool {
 func (s *secureListener) secureAndDeliver(raw net.Conn) {
 	c := &clientConn{Conn: raw, raw: raw}
 	if err := s.handshake(c); err != nil {
-		s.Logger.Debug("connection closed: the TLS handshake failed",
+		s.options.Logger.Debug("connection closed: the TLS handshake failed",
 			"protocol", s.protocol, "addr", raw.RemoteAddr().String(), "err", err)
 		_ = c.Close()
 		return
@@ -106,7 +107,7 @@ func (s *secureListener) secureAndDeliver(raw net.Conn) {
 
 // handshake runs the TLS handshake within the timeout, sets c.secured, and starts to watch the certificates.
 func (s *secureListener) handshake(c *clientConn) error {
-	ctx, cancel := context.WithTimeout(s.ctx, s.Timeout)
+	ctx, cancel := context.WithTimeout(s.ctx, s.options.Timeout)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = c.raw.Close() })
 	defer stop()
@@ -122,10 +123,10 @@ func (s *secureListener) handshake(c *clientConn) error {
 	c.Conn = transport.Unread(c.raw, first[0])
 
 	var err error
-	if s.isHTTP() {
-		c.secured, err = s.Certificates.ServerHTTP(ctx, c)
+	if s.options.isHTTP() {
+		c.secured, err = s.options.Certificates.ServerHTTP(ctx, c)
 	} else {
-		c.secured, err = s.Certificates.ServerForClient(ctx, c)
+		c.secured, err = s.options.Certificates.ServerForClient(ctx, c)
 	}
 	if err != nil {
 		return err
@@ -142,14 +143,14 @@ var needsTLS = ErrorResponse{http.StatusBadRequest, "tls-required",
 // rejectPlain responds to a client that does not use TLS.
 func (s *secureListener) rejectPlain(raw net.Conn) error {
 	s.plainWarning.Do(func() {
-		s.Logger.Warn(
+		s.options.Logger.Warn(
 			"a client does not use TLS: it needs https:// or rediss://, and --certs-dir with holdfast commands",
 			slog.String("protocol", s.protocol), slog.String("addr", raw.RemoteAddr().String()))
 	})
 
-	reply := s.PlainReply
-	if s.isHTTP() {
-		reply = needsTLS.Response(s.Header)
+	reply := s.options.PlainReply
+	if s.options.isHTTP() {
+		reply = needsTLS.Response(s.options.Header)
 	}
 	_, _ = raw.Write(reply) // the connection is closed whether or not the reply arrives
 	transport.DrainConn(raw)

@@ -121,6 +121,19 @@ func (f *flow) pollArrival() (hasArrived bool) {
 	return false
 }
 
+// receive moves data of the first segment, which must have arrived, to b. The caller holds mu.
+func (f *flow) receive(b []byte) int {
+	first := &f.segments[0]
+	n := copy(b, first.data)
+	first.data = first.data[n:]
+	f.bufferedBytes -= n
+	if len(first.data) == 0 {
+		f.segments = f.segments[1:]
+	}
+	f.cond.Broadcast()
+	return n
+}
+
 func (f *flow) wake() {
 	f.network.mu.Lock()
 	defer f.network.mu.Unlock()
@@ -156,19 +169,6 @@ func (c *conn) Read(b []byte) (int, error) {
 			return f.receive(b), nil
 		}
 	}
-}
-
-// receive moves data of the first segment, which must have arrived, to b. The caller holds mu.
-func (f *flow) receive(b []byte) int {
-	first := &f.segments[0]
-	n := copy(b, first.data)
-	first.data = first.data[n:]
-	f.bufferedBytes -= n
-	if len(first.data) == 0 {
-		f.segments = f.segments[1:]
-	}
-	f.cond.Broadcast()
-	return n
 }
 
 // Write implements net.Conn.
