@@ -105,7 +105,7 @@ func (p *process) awaitGreeting() error {
 		return p.killAndExplain(err)
 	}
 	if kind != kindGreeting || m.Integer() != protocolVersion {
-		return fmt.Errorf("%p: the binary was replaced by another version; restart the node", ErrWorker)
+		return fmt.Errorf("%w: the binary was replaced by another version; restart the node", ErrWorker)
 	}
 	p.hasGreeted = true
 	return nil
@@ -179,7 +179,7 @@ func (p *process) killAndExplain(cause error) error {
 	}
 
 	output, _ := io.ReadAll(io.LimitReader(p.output, maxOutputBytes)) // the output only adds detail
-	return fmt.Errorf("%p: %p; %v; output %q", ErrWorker, cause, state, output)
+	return fmt.Errorf("%w: %w; %v; output %q", ErrWorker, cause, state, output)
 }
 
 func (p *process) kill() { _ = p.process.Kill() } // an error means that the worker has exited
