@@ -114,8 +114,12 @@ func (c *Coordinator) addMaintenanceGauges() {
 		func() float64 { return float64(c.Map().Backups.Last.Time) / millisPerSecond })
 	m.Gauge("backup_behind", "1 while the next change file of the continuous backup is overdue.",
 		func() float64 { return boolValue(c.Map().IsContinuousBackupBehind(c.clock.Now())) })
-	m.Gauge("backup_gap", "1 while the continuous backup waits for the base backup that ends a gap.",
-		func() float64 { return boolValue(c.Map().Backups.Continuous.HasOpenGap()) })
+	m.Gauge("backup_gap", "1 during a gap in the continuous backup, and for 10 minutes after it.",
+		func() float64 {
+			const shownFor = 10 * time.Minute // a small cluster may end a gap between two scrapes
+			backup := c.Map().Backups.Continuous
+			return boolValue(backup.HasOpenGap() || c.clock.Now().Sub(time.UnixMilli(backup.GapTo)) < shownFor)
+		})
 	m.Gauge("backup_newest_point_timestamp_seconds", "Newest point of the continuous backup; 0 before the first.",
 		func() float64 { return float64(c.Map().Backups.Continuous.Newest) / millisPerSecond })
 	m.Gauge("backup_window_start_timestamp_seconds", "Start of the continuous backup's window; 0 without a window.",

@@ -29,7 +29,7 @@ const (
 )
 
 var (
-	chainPattern      = regexp.MustCompile(`^([A-Za-z0-9_-]+)-(\d{8})$`)
+	chainPattern      = regexp.MustCompile(`^([A-Za-z0-9_-]+)-(\d{10})$`)
 	changeFilePattern = regexp.MustCompile(`^changes/([^/]+)/(.+Z)-(\d+)-(\d+)\.changes$`)
 )
 
@@ -90,8 +90,10 @@ func (f ChangeFile) continues(c Cursor) bool { return f.From <= c.Position && f.
 
 func chainDir(chain string) string { return changesDir + chain + "/" }
 
-// ChainName returns the name of one of a cluster's chains, which are numbered from 1.
-func ChainName(clusterID string, number int) string { return fmt.Sprintf("%s-%08d", clusterID, number) }
+// ChainName returns the name of one of a cluster's chains. A later chain has a higher number.
+func ChainName(clusterID string, number int) string {
+	return fmt.Sprintf("%s-%010d", clusterID, number)
+}
 
 // ParseChain is the inverse of ChainName. It returns zero values for any other name.
 func ParseChain(chain string) (clusterID string, number int) {
@@ -138,20 +140,46 @@ func (r Repository) joinChain(ctx context.Context, m *Manifest) error {
 	if err != nil || chain == "" {
 		return err
 	}
+	at := Cursor{Chain: chain, Position: positionOf(m.Points())}
+	if err := r.CheckChainReaches(ctx, at); err != nil {
+		return ignoreDamage(err)
+	}
 
-	position := positionOf(m.Points())
-	for f, err := range r.changeFiles(ctx, chainDir(chain), "" /* after */) {
-		if err != nil {
-			return err
-		}
-		if f.From <= position {
-			m.Chain = chain
-			m.Position = position
-			m.Time = m.Time.Add(time.Millisecond) // round up, as nextPointTime does
-			break
-		}
+	// After a recovery that has lost data, a later chain may begin at a lower position.
+	newest, err := r.NewestChangeFile(ctx, chain)
+	if err != nil {
+		return err
+	}
+	changes, err := r.OpenChanges(ctx, newest)
+	if err != nil {
+		return ignoreDamage(err)
+	}
+
+	if slices.EqualFunc(changes.Points, m.Points(), func(a, b capture.Point) bool { return a.Lineage == b.Lineage }) {
+		m.Chain = chain
+		m.Position = at.Position
+		m.Time = m.Time.Add(time.Millisecond) // round up, as nextPointTime does
 	}
 	return nil
+}
+
+// ignoreDamage keeps an unusable chain from failing a backup, which is of use on its own.
+func ignoreDamage(err error) error {
+	if errors.Is(err, ErrCorrupt) || errors.Is(err, ErrKey) {
+		return nil
+	}
+	return err
+}
+
+// CheckChainReaches returns a *BrokenChainError unless a chain reaches back to a base backup. No deletion removes the
+// last file before a base, so this distinguishes a chain that was lost from one that ends with the base.
+func (r Repository) CheckChainReaches(ctx context.Context, base Cursor) error {
+	for f, err := range r.changeFiles(ctx, chainDir(base.Chain), "" /* after */) {
+		if err != nil || f.From <= base.Position {
+			return err
+		}
+	}
+	return BrokenAfter(base, fmt.Errorf("%w: change files are missing from %s", ErrCorrupt, chainDir(base.Chain)))
 }
 
 // walk returns all files below a directory whose names sort after a given one. It keeps one page in memory.

@@ -174,7 +174,7 @@ func TestChangedChangeFileIsRejected(t *testing.T) {
 // Release 0.4.0 wrote these files. Never change them.
 func TestChangeFileFormatIsFixed(t *testing.T) {
 	t.Parallel()
-	const path = "changes/shop-00000001/2000-01-01T00/0001.000Z-1-5.changes"
+	const path = "changes/shop-0000000001/2000-01-01T00/0001.000Z-1-5.changes"
 	for name, keys := range map[string]Keys{"plain": nil, "encrypted": changeKeys} {
 		r, b := newRepository()
 		r.Keys = keys

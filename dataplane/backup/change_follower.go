@@ -82,6 +82,10 @@ func (f *changeFollower) Point(point *capture.Result) error {
 	if err != nil {
 		return err
 	}
+	if !keys.canRead(f.encoder.file.key) { // the file was replaced rather than rotated, perhaps on this node alone
+		return fmt.Errorf("%w: %s lacks the key of the last change file; keep that key as a later line",
+			ErrKey, f.schedule.EncryptionKeyFile)
+	}
 	f.encoder.Begin(f.spool, keys)
 	return nil
 }

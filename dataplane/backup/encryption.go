@@ -13,6 +13,7 @@ import (
 	"hash/crc32"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -88,6 +89,14 @@ func (keys Keys) current() key {
 		return nil
 	}
 	return keys[0]
+}
+
+// canRead reports whether the keys open what k has sealed.
+func (keys Keys) canRead(k key) bool {
+	if k.isPlaintext() {
+		return len(keys) == 0
+	}
+	return slices.ContainsFunc(keys, func(other key) bool { return bytes.Equal(other, k) })
 }
 
 // cipherOf derives a separate cipher for each file. As a result, data is valid only under its file's name, and no AES

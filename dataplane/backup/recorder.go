@@ -27,8 +27,8 @@ const (
 	// resumeTimeout limits the search for the point at which a recording begins.
 	resumeTimeout = 30 * time.Second
 	// spoolGrace is how long a recorder waits for the spool of a node that has failed, before it accepts a gap. It
-	// exceeds one attempt to upload a small file.
-	spoolGrace = 2 * uploadTimeout
+	// exceeds one attempt to upload a file of 10 MiB.
+	spoolGrace = time.Minute
 )
 
 // RecorderNode is the node on which a Recorder runs.
@@ -129,7 +129,7 @@ func (r *Recorder) record(ctx context.Context, m *partition.Map) error {
 		}
 	}
 
-	start, err := r.findStart(resuming, repository, m.ClusterID)
+	start, err := r.findStart(resuming, repository, m)
 	if err != nil {
 		return err
 	}
@@ -149,8 +149,8 @@ func (r *Recorder) record(ctx context.Context, m *partition.Map) error {
 }
 
 // findStart returns the newest change file of a cluster. If a new chain must begin, only the result's Chain is set.
-func (r *Recorder) findStart(ctx context.Context, repository Repository, clusterID string) (*Changes, error) {
-	chain, err := repository.NewestChain(ctx, clusterID)
+func (r *Recorder) findStart(ctx context.Context, repository Repository, m *partition.Map) (*Changes, error) {
+	chain, err := repository.NewestChain(ctx, m.ClusterID)
 	if err != nil {
 		return nil, err
 	}
@@ -177,13 +177,20 @@ func (r *Recorder) findStart(ctx context.Context, repository Repository, cluster
 		return nil, ErrNotInitialized
 	}
 
-	_, number := ParseChain(chain)
 	start := new(Changes)
-	start.Chain = ChainName(clusterID, number+1)
+	start.Chain = nextChain(m, chain)
 	if !chainPattern.MatchString(start.Chain) {
 		return nil, fmt.Errorf("chain %q: want a cluster ID of letters, digits, '_' and '-'", start.Chain)
 	}
 	return start, nil
+}
+
+// nextChain names a new chain, given the newest one in the repository. A standby relies on rising numbers even if the
+// repository was emptied or replaced, so they begin with the time at which the schedule was set.
+func nextChain(m *partition.Map, newestStored string) string {
+	_, number := ParseChain(max(newestStored, m.Backups.Continuous.Chain))
+	scheduledAt := int(time.UnixMilli(m.Backups.Since).Unix())
+	return ChainName(m.ClusterID, max(number+1, scheduledAt))
 }
 
 // openNewest opens the newest file of a chain, unless the cluster is known to be unable to continue it.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -42,6 +43,7 @@ type siteNode struct {
 	*site
 	id       partition.NodeID
 	staleMap atomic.Pointer[partition.Map]
+	keys     atomic.Pointer[Keys]
 }
 
 func onSite(t *testing.T, test func(*testing.T, *site)) {
@@ -68,6 +70,7 @@ func onSite(t *testing.T, test func(*testing.T, *site)) {
 		for i, id := range []partition.NodeID{"n1", "n2"} {
 			s.nodes[i] = siteNode{site: s, id: id}
 			recorder := NewRecorder(open, &s.nodes[i], t.TempDir(), log, metrics.NewRegistry(nil))
+			recorder.readKeys = func(string) (Keys, error) { return *cmp.Or(s.nodes[i].keys.Load(), new(Keys)), nil }
 			running.Go(func() { recorder.Run(t.Context()) })
 			running.Go(func() { NewScheduler(open, &s.nodes[i], log, metrics.NewRegistry(nil)).Run(t.Context()) })
 		}
@@ -231,12 +234,12 @@ func TestGapBeginsNewChainAndEarlyBase(t *testing.T) {
 		s.pass(time.Minute)
 		all, w := s.expect(2, 2)
 		_, _, err := s.PlanRestore(t.Context(), inGap, "")
-		if !all[1].IsEarly || w.Chain == firstChain || !errors.Is(err, ErrOutsideWindow) || !strings.Contains(err.Error(), w.String()) {
+		if !all[1].IsEarly || w.Chain <= all[0].Chain || !errors.Is(err, ErrOutsideWindow) || !strings.Contains(err.Error(), w.String()) {
 			t.Errorf("got %+v and %v", all, err)
 		}
 
 		_, err = s.Delete(t.Context(), all[0].Name)
-		if err != nil || s.files()[0].Chain == firstChain {
+		if err != nil || s.files()[0].Chain == all[0].Chain {
 			t.Errorf("the chain outlives its only base: %v", err)
 		}
 		s.expect(1, 1)
@@ -271,7 +274,7 @@ func TestLargeChangesCauseEarlyBase(t *testing.T) {
 		path := s.files()[5].Path()
 		s.bucket.do("put", path, func() error { s.bucket.files[path] = File{Size: minEarlyBaseBytes}; return nil })
 		s.pass(5 * time.Minute)
-		if all, _ := s.List(t.Context()); len(all) != 2 || !all[1].IsEarly || all[1].Chain != firstChain {
+		if all, _ := s.List(t.Context()); len(all) != 2 || !all[1].IsEarly || all[1].Chain != all[0].Chain {
 			t.Errorf("got %+v, want one early base of the same chain", all)
 		}
 	})
@@ -301,6 +304,13 @@ func TestEarlyBasesDoNotShortenWindow(t *testing.T) {
 	got := Retention{Last: 2}.expired(all)
 	if !slices.EqualFunc(got, []string{"R1", "e1", "e2"}, func(b Summary, name string) bool { return b.Name == name }) {
 		t.Errorf("got %+v", got)
+	}
+
+	for i := 3; i < len(all); i++ {
+		all[i].Chain = "after a gap"
+	}
+	if got = (Retention{Last: 2}).expired(all); len(got) != 2 {
+		t.Errorf("got %+v, want e2 to stay, because it begins a window", got)
 	}
 }
 
@@ -353,4 +363,46 @@ func TestTimesOfChainRise(t *testing.T) {
 	if _, err := nextPointTime(second(100), second(0)); !errors.Is(err, capture.ErrGap) {
 		t.Errorf("after a large step back: got %v, want ErrGap", err)
 	}
+}
+
+func TestNodeWithReplacedKeyPassesTurn(t *testing.T) {
+	onSite(t, func(_ *testing.T, s *site) {
+		s.nodes[0].keys.Store(&changeKeys)
+		s.pass(time.Minute)
+		s.expect(1, 1)
+	})
+}
+
+func TestUnreadableBaseDoesNotHideNewerChain(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		s.position.Add(20)
+		s.pass(time.Minute)
+		all, _ := s.expect(2, 2)
+		s.bucket.Put(t.Context(), manifestPath(all[1].Name), []byte("damaged"))
+		if m, err := s.NewestBase(t.Context(), "shop"); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("got %v, %v; want ErrCorrupt", m, err)
+		}
+	})
+}
+
+func TestBaseNeedsChainOfItsHistory(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		base, err := s.NewestBase(t.Context(), "shop")
+		noError(t, err)
+		other := &Manifest{Summary: Summary{ClusterID: "shop"}, Partitions: slices.Clone(base.Partitions)}
+		other.Partitions[1].Lineage++
+		if err := s.joinChain(t.Context(), other); err != nil || other.Chain != "" {
+			t.Errorf("a backup of another lineage has joined %q, %v", other.Chain, err)
+		}
+
+		for _, f := range s.files() {
+			s.bucket.Delete(t.Context(), f.Path())
+		}
+		if _, err := s.VerifyChanges(t.Context(), base); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("without any change file: got %v, want ErrCorrupt", err)
+		}
+		if next := nextChain(s.nodes[0].Map(), ""); next <= base.Chain {
+			t.Errorf("chain %s follows %s", next, base.Chain)
+		}
+	})
 }

@@ -101,7 +101,10 @@ func (r *recording) isNeeded(m *partition.Map) bool {
 
 	// While the bucket is unreachable, the turn goes from node to node, but only this spool prevents a gap.
 	bridgesOutage := m.Backups.Continuous.Failure != "" && r.hasStored.Load() && !m.Restore.IsRunning()
-	return bridgesOutage || (r.hasTurn(m) && m.Settings.Backup == r.schedule)
+	current := m.Settings.Backup
+	isUnchanged := current.ChangesEvery == r.schedule.ChangesEvery &&
+		current.EncryptionKeyFile == r.schedule.EncryptionKeyFile
+	return bridgesOutage || (r.hasTurn(m) && isUnchanged)
 }
 
 // uploadAll uploads the finished files in order, so that the chain in the bucket never has a hole.

@@ -41,17 +41,21 @@ func (k Retention) expired(all []Summary) (old []Summary) {
 	return old
 }
 
-// keepLast sets isKept for the last count regular backups, and for as many early ones among them. Early backups are
-// counted separately, because a burst of writes would otherwise shorten the window.
+// keepLast sets isKept for the last count regular backups, and for some of the early ones among them. Those that begin
+// a chain, and the other early ones, are each counted separately. Otherwise a burst of writes would shorten a window.
 func keepLast(all []Summary, isKept []bool, count int) {
-	var regular, early int
+	var regular, firstOfChain, otherEarly int
 	for i := len(all) - 1; i >= 0 && regular < count; i-- {
-		if !all[i].IsEarly {
+		switch {
+		case !all[i].IsEarly:
 			regular++
 			isKept[i] = true
-		} else if early < count {
-			early++
-			isKept[i] = true
+		case i == 0 || all[i].Chain != all[i-1].Chain:
+			firstOfChain++
+			isKept[i] = isKept[i] || firstOfChain <= count
+		default:
+			otherEarly++
+			isKept[i] = isKept[i] || otherEarly <= count
 		}
 	}
 }

@@ -16,6 +16,8 @@ import (
 const (
 	// reviewInterval is the time between two reviews, unless a backup or a new chain calls for one.
 	reviewInterval = time.Minute
+	// fullReviewInterval is the longest time between two reviews that also list the files before the newest base.
+	fullReviewInterval = time.Hour
 	// minEarlyBaseBytes keeps a small cluster from making one early base backup after another.
 	minEarlyBaseBytes = 256 << 20
 )
@@ -31,6 +33,7 @@ type review struct {
 	names      []string
 	newestBase Summary // zero if the chain has no base backup
 	windowFrom time.Time
+	listedAt   time.Time
 }
 
 // awaitsChain reports whether a base backup should wait for the first change file, because it could not join a chain
@@ -117,7 +120,8 @@ func (v *review) run(ctx context.Context, r Repository) (_ partition.WindowRepor
 func (v *review) refreshBases(ctx context.Context, r Repository) error {
 	files, err := r.Bucket.List(ctx, backupsDir)
 	names := backupNames(files)
-	if err != nil || slices.Equal(names, v.names) {
+	isCurrent := slices.Equal(names, v.names) && time.Since(v.listedAt) < fullReviewInterval
+	if err != nil || isCurrent {
 		return err
 	}
 
@@ -139,8 +143,9 @@ func (v *review) refreshBases(ctx context.Context, r Repository) error {
 	}
 
 	v.names = names
+	v.listedAt = time.Now()
 	v.newestBase = Summary{}
-	if len(bases) > 0 {
+	if len(windows) > 0 { // Windows omits a base that was deleted meanwhile
 		v.newestBase = bases[len(bases)-1]
 		v.windowFrom = windows[len(windows)-1].From
 	}

@@ -215,8 +215,11 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, j job) (partition.LastBack
 
 // handleForeignBackup either fails or skips a scheduled backup whose name another cluster has taken.
 func (s *Scheduler) handleForeignBackup(foreign *Manifest, name string) error {
-	// A backup that was made while this node ran shows that two running clusters share the URL.
-	if foreign.Time.After(s.began) {
+	// A backup that was made while this node ran the schedule shows that two running clusters share the URL. The nodes
+	// of a promoted standby have run for longer than their schedule.
+	m := s.node.Map()
+	predatesSchedule := m != nil && m.Restore.ID != "" && foreign.Time.UnixMilli() < m.Backups.Since
+	if foreign.Time.After(s.began) && !predatesSchedule {
 		return fmt.Errorf("cluster %s has made backup %s, so this cluster has none; "+
 			"give each running cluster a URL of its own", foreign.ClusterID, name)
 	}

@@ -44,7 +44,13 @@ func (r Repository) Windows(ctx context.Context, backups []Summary) (windows []W
 		}
 
 		w := windowAt(base)
-		if err := r.extend(ctx, &w); err != nil {
+		err := r.CheckChainReaches(ctx, base.Cursor())
+		if err == nil {
+			err = r.extend(ctx, &w)
+		}
+		if errors.Is(err, ErrCorrupt) {
+			w.Damage = err.Error()
+		} else if err != nil {
 			return nil, err
 		}
 		if w.Damage != "" && errors.Is(r.checkExists(ctx, base.Name), ErrNotFound) {
@@ -84,14 +90,14 @@ func (r Repository) extend(ctx context.Context, w *Window) error {
 }
 
 // listBases returns the base backups of a cluster's chains, the oldest first. The cluster ID "" selects all clusters.
-// An unreadable manifest matters only if no base is left, because an earlier base leads to the same points.
+// Like List, it may return both backups and an error. It never returns neither.
 func (r Repository) listBases(ctx context.Context, clusterID string) ([]Summary, error) {
 	all, err := r.List(ctx)
 	bases := slices.DeleteFunc(all, func(b Summary) bool {
 		return b.Chain == "" || (clusterID != "" && b.ClusterID != clusterID)
 	})
 	if len(bases) > 0 {
-		return bases, nil
+		return bases, err
 	}
 	return nil, cmp.Or(err, fmt.Errorf("%w: the URL has no base backup of a continuous backup; "+
 		"holdfast backup schedule set URL --changes-every 10s starts one", ErrNotFound))
@@ -99,19 +105,35 @@ func (r Repository) listBases(ctx context.Context, clusterID string) ([]Summary,
 
 // NewestBase returns the newest base backup of a cluster's chains. The cluster ID "" selects all clusters.
 func (r Repository) NewestBase(ctx context.Context, clusterID string) (*Manifest, error) {
-	bases, err := r.listBases(ctx, clusterID)
-	if err != nil {
-		return nil, err
+	bases, errList := r.listBases(ctx, clusterID)
+	if len(bases) == 0 {
+		return nil, errList
 	}
-	return r.Open(ctx, bases[len(bases)-1].Name)
+
+	// Within a cluster, the order does not depend on times, which a wrong clock may have put in the future.
+	newest := bases[len(bases)-1]
+	for _, b := range bases {
+		isLater := b.Chain > newest.Chain || (b.Chain == newest.Chain && b.Position > newest.Position)
+		if b.ClusterID == newest.ClusterID && isLater {
+			newest = b
+		}
+	}
+
+	// An earlier base leads to the same points as an unreadable one only if there is no later chain.
+	if errList != nil {
+		if chain, err := r.NewestChain(ctx, newest.ClusterID); err != nil || chain != newest.Chain {
+			return nil, errors.Join(errList, err)
+		}
+	}
+	return r.Open(ctx, newest.Name)
 }
 
 // PlanRestore returns a base backup, and the files that lead from it to the last point at or before a time. Unless
 // name selects the base, it is the newest one that is early enough.
 func (r Repository) PlanRestore(ctx context.Context, at time.Time, name string) (*Manifest, []ChangeFile, error) {
-	bases, err := r.listBases(ctx, "" /* clusterID */)
-	if err != nil {
-		return nil, nil, err
+	bases, errList := r.listBases(ctx, "" /* clusterID */)
+	if len(bases) == 0 {
+		return nil, nil, errList
 	}
 	if name != "" {
 		if bases = slices.DeleteFunc(bases, func(b Summary) bool { return b.Name != name }); len(bases) == 0 {
@@ -147,7 +169,7 @@ func (r Repository) PlanRestore(ctx context.Context, at time.Time, name string) 
 	}
 
 	if chosen == "" {
-		return nil, nil, r.withWindows(ctx, bases, cmp.Or(errBroken, ErrOutsideWindow))
+		return nil, nil, errors.Join(r.withWindows(ctx, bases, cmp.Or(errBroken, ErrOutsideWindow)), errList)
 	}
 	m, err := r.Open(ctx, chosen)
 	return m, files, err
@@ -189,6 +211,10 @@ func (r Repository) withWindows(ctx context.Context, bases []Summary, cause erro
 // window that it has verified, even with an error.
 func (r Repository) VerifyChanges(ctx context.Context, base *Manifest) (Window, error) {
 	w := windowAt(base.Summary)
+	if err := r.CheckChainReaches(ctx, base.Cursor()); err != nil {
+		return w, err
+	}
+
 	points := base.Points()
 	for f, err := range r.ChangesAfter(ctx, base.Cursor()) {
 		if err != nil {
