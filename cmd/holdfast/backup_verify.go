@@ -101,7 +101,7 @@ func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name stri
 	}
 
 	if c.Restore {
-		if err := trialRestore(ctx, t, r, m); err != nil {
+		if err := trialRestore(ctx, t, r, m, result.Window); err != nil {
 			return fmt.Errorf("backup %s is intact, but its restore on this machine has failed: %w", m.Name, err)
 		}
 		result.Restored = true
@@ -192,8 +192,10 @@ const (
 )
 
 // trialRestore restores a backup into a new in-process cluster and compares the two. The cluster uses certificates,
-// so that other users of the machine cannot read the keys.
-func trialRestore(ctx context.Context, t *terminal, r backup.Repository, m *backup.Manifest) (err error) {
+// so that other users of the machine cannot read the keys. If window is set, the restore leads to its end.
+func trialRestore(
+	ctx context.Context, t *terminal, r backup.Repository, m *backup.Manifest, window *backup.Window,
+) (err error) {
 	dir, remove, err := devcluster.CreateTempDir(os.TempDir())
 	if err != nil {
 		return err
@@ -246,6 +248,17 @@ func trialRestore(ctx context.Context, t *terminal, r backup.Repository, m *back
 
 	job := newRestore(t, cluster, r, m)
 	job.AllowsWeaker = true // a single node may not reach the original replication factor
+	defer job.Close()
+	if window != nil && window.Files > 0 {
+		_, files, err := r.PlanRestore(ctx, window.To, m.Name)
+		if err != nil {
+			return err
+		}
+		if err := job.AddChanges(ctx, files, nil /* prefix */); err != nil {
+			return err
+		}
+	}
+
 	_, err = job.All(ctx)
 	return err
 }

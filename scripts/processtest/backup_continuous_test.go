@@ -67,7 +67,7 @@ func TestContinuousBackupResumesByItself(t *testing.T) {
 	window := awaitNewPoint(2)
 
 	runBackup(t, nil, 0, "  gap ", "list", dir, keyFlag)
-	runBackup(t, nil, 0, "intact change files", "verify", dir, keyFlag)
+	runBackup(t, nil, 0, "intact change files", "verify", dir, "--restore", keyFlag)
 	newest, err := r.NewestChangeFile(t.Context(), window.Chain)
 	must(t, err, os.Truncate(filepath.Join(dir, newest.Path()), newest.Size-1))
 	runBackup(t, nil, 1, "the last good point is", "verify", dir, keyFlag)
