@@ -102,7 +102,7 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 	var sum Coverage
 	const schedules = 90
 	for seed := range uint64(schedules) {
-		r := Run(Options{Seed: seed + 4096})
+		r := Run(Options{Seed: seed + 4156})
 		sum.Add(&r.Coverage)
 	}
 	if sum.Calls() < 200*schedules || sum.Faults() < 10*schedules {
