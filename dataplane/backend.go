@@ -106,7 +106,7 @@ func (b backend) ReadStale(ctx context.Context, op *replica.Operation) (resp rep
 	}
 
 	// As in Read, the result is discarded if the node has been fenced meanwhile.
-	return resp, ok && b.Fenced() == nil
+	return resp, ok && b.Fenced() == nil && !b.mayBeClosed(op.Partition, b.published.Epoch(op.Partition))
 }
 
 // Send implements request.Backend.

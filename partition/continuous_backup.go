@@ -70,7 +70,7 @@ func (c ContinuousBackup) HasOpenGap() bool { return c.GapFrom != 0 && c.GapTo =
 // FormatVersion returns the lowest cluster version whose encodings keep all of the settings. Restored coordinators need
 // it for the settings that nodes report, because their own cluster version may be lower until the map is recovered.
 func (s Settings) FormatVersion() ClusterVersion {
-	if s.Backup.IsContinuous() {
+	if s.Backup.IsContinuous() || s.IsPassive {
 		return ClusterVersion4
 	}
 	return FirstClusterVersion

@@ -27,6 +27,9 @@ type Settings struct {
 	// Revision counts changes to the settings. Restored coordinators adopt the highest revision that a node reports.
 	Revision uint64         `json:"revision,omitempty"`
 	Backup   BackupSchedule `json:"backup,omitzero"`
+	// IsPassive means that the cluster is a standby, or was closed for a switch. It repeats what the map says, because
+	// nodes store the settings, so coordinators that have lost their state do not open the cluster by accident.
+	IsPassive bool `json:"passive,omitzero" cluster_version:"4"`
 }
 
 // Majority returns the smallest number of replicas that is more than half of them.

@@ -264,7 +264,11 @@ func (c *backupRestoreCommand) abort(
 	ctx context.Context, t *terminal, cluster *admin.Client, current partition.Restore,
 ) error {
 	name, _ := restore.ParseBackupID(current.Backup)
-	if c.Name == "" && name == "" {
+	if current.Phase == partition.RestoreFollowing && c.Name != name {
+		return exitErrorf(exitPrecondition, "the cluster is a standby, which holdfast backup promote opens safely; "+
+			"an abort may leave transactions incomplete, so confirm it by adding the name %s", safeText(name))
+	}
+	if c.Name == "" && current.ID == "" {
 		return exitErrorf(exitPrecondition, "the cluster is not restoring a backup; see holdfast status")
 	}
 	if c.Name != "" && c.Name != name {

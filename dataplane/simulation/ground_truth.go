@@ -123,6 +123,7 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 
 // commit extends the committed log by an entry that a replica is the first to apply, and checks its effects.
 func (t *groundTruth) commit(by *replicaState, e *entry.Entry) {
+	t.w.checkFences(e)
 	w := t.w
 	t.log = append(t.log, e)
 	t.hashes = append(t.hashes, by.hash)

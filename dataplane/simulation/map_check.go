@@ -13,6 +13,7 @@ func (w *world) checkMapChange(c state.Command, reports []state.RecoveryReport, 
 		w.recordMapRecovered(after)
 		w.checkRecoveredSettings(after, reports)
 	}
+	w.closures.noteFence(before, after)
 	w.trace.mix(uint64(w.now), after.Version)
 	if err := after.Validate(); err != nil {
 		w.fail("the map is invalid after %T: %v", c, err)
@@ -36,7 +37,7 @@ func (w *world) checkPartitionChange(old, next *partition.Configuration, recover
 	switch {
 	case next.Epoch < old.Epoch:
 		w.fail("the epoch of %s goes back from %d to %d", next.ID, old.Epoch, next.Epoch)
-	case next.Epoch > old.Epoch+1 && !recovers:
+	case next.Epoch > old.Epoch+1 && !recovers && !w.closures.isFence(next.Epoch):
 		w.fail("one command raises the epoch of %s from %d to %d, want by 1", next.ID, old.Epoch, next.Epoch)
 	case next.Lineage != old.Lineage && w.mayChangeLineage(): // nothing may be lost
 		w.coverage[faultNewLineage]++

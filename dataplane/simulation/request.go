@@ -166,6 +166,7 @@ func (q *request) send(d routing.Decision) {
 	op.Attempt = d.Attempt
 	op.LowestOpen = p.lowestOpen()
 	op.Tag = a
+	w.closures.noteAttempt(op.Request, p.currentMap)
 
 	w.logf("%s sends %s to %s in epoch %d", p.n.id, q, d.To, d.Epoch)
 	if d.To == p.n.id {

@@ -61,7 +61,16 @@ func (t *groundTruth) findLongestLog(c *partition.Configuration) (best *node) {
 
 // newLineage gives every partition a new lineage, the ID of its history, as an operator does after a restore. Here
 // nothing was restored, so the checks notice any data that the command loses.
-func (w *world) newLineage() { w.runAdminCommand(state.NewLineage{Mask: w.random.Uint32()}) }
+//
+// Half of the time it sets a fence instead, which is the other way to stop the writes of nodes with an old map.
+func (w *world) newLineage() {
+	mask := w.random.Uint32()
+	if mask%2 == 0 && w.raft.machine.Map().ClusterVersion >= partition.ClusterVersion4 {
+		w.closeAndReopen()
+		return
+	}
+	w.runAdminCommand(state.NewLineage{Mask: mask})
+}
 
 // mayChangeLineage reports whether a partition may get a new lineage and keep its data. Clients then use no ETags,
 // because the checks compare only sequences.

@@ -26,6 +26,7 @@ type world struct {
 	coordinators []*coordinator
 	raft         *raftGroup
 	restore      coordinatorRestore
+	closures     closures
 	clients
 	operator
 

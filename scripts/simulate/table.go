@@ -184,6 +184,8 @@ var nodeRules = []rule{
 		"case op.Epoch < r.conf.Epoch || r.role < Waiting:", "case r.role < Waiting:"}}},
 	{"Q4 a logged write is reported as not applied", []edit{{replicaDir + "adopt.go",
 		"r.respond(Response{Tag: w.tag, Outcome: Unknown})", "r.respond(Response{Tag: w.tag, Outcome: TimedOut})"}}},
+	{"Q4 a node follows a rejection beyond a fence", []edit{{routingDir + "request.go",
+		"c.Epoch.IsFencedBy(r.newerConf.Epoch)", "false"}}},
 	{"Q4 a rejection in the same epoch settles an attempt of unknown outcome", []edit{{routingDir + "request.go",
 		"d.Attempt = r.attempts", "d.Attempt = 0"}}},
 	{"Q4 a write is reported as not applied after an attempt of unknown outcome", []edit{{routingDir + "request.go",

@@ -70,6 +70,7 @@ func (t *txn) setRestore(c SetRestore) error {
 	}
 	t.restore = &next
 	t.forgetStandby()
+	t.setPassive(false)
 	return nil
 }
 
@@ -82,7 +83,12 @@ func isValidRestore(r *partition.Restore) bool {
 
 // recoverRestore keeps a restore from continuing with a recovered map. The restore may have ended in the
 // lost history, and would then overwrite what clients have written since.
+//
+// If only the nodes remember that the cluster is passive, it stays closed until an operator aborts the restore.
 func (t *txn) recoverRestore() {
+	if t.settings.IsPassive && !t.old.BlocksClients() {
+		t.restore = &partition.Restore{Backup: "unknown", ID: "unknown", Phase: partition.RestoreUnknown}
+	}
 	if r := t.old.Restore; r.IsRunning() {
 		r.Phase = partition.RestoreUnknown
 		t.restore = &r

@@ -116,9 +116,19 @@ func (t *txn) follow(restoreID string, source partition.StandbySource) error {
 
 	restore.Phase = partition.RestoreFollowing
 	next.Source = source
+	t.setPassive(true)
 	t.restore = &restore
 	t.standby = &next
 	return nil
+}
+
+// setPassive has the nodes store whether another cluster may be serving in place of this one.
+func (t *txn) setPassive(isPassive bool) {
+	if next := t.old.Settings; next.IsPassive != isPassive {
+		next.IsPassive = isPassive
+		next.Revision++
+		t.settings = &next
+	}
 }
 
 // forgetStandby clears the state of a standby, if there is any. The counters continue, so that no late report or step
@@ -181,6 +191,7 @@ func (t *txn) finishPromotion(c ChangeStandby) error {
 		return err
 	}
 	restore.Phase = partition.RestoreComplete
+	t.setPassive(false)
 	next.Promotion.IsRunning = false
 	t.restore = &restore
 	t.standby = &next
@@ -225,6 +236,7 @@ func (t *txn) closeSource(s partition.Switch) error {
 		return err
 	}
 	t.closure = &partition.Closure{Switch: s, IsClosed: true, Epoch: epoch}
+	t.setPassive(true)
 	return nil
 }
 
@@ -238,6 +250,9 @@ func (t *txn) reopenSource(s partition.Switch) error {
 		return closedError(current)
 	}
 
+	if current.IsClosed {
+		t.setPassive(false)
+	}
 	if !isLate {
 		t.closure = &partition.Closure{Switch: s}
 	}

@@ -84,7 +84,9 @@ func TestNextNodeOfStandbyFencesTheLastOne(t *testing.T) {
 	if err != nil || m.StandbyNode() != "n2" || m.Admits("a") || m.Admits("") || !m.Admits("b") {
 		t.Fatalf("got %+v, %v", m, err)
 	}
-	if old, next := before.Partitions[0], m.Partitions[0]; !old.Epoch.IsFencedBy(next.Epoch) || old.Lineage != next.Lineage {
+	old := before.Partitions[0]
+	next := m.Partitions[0]
+	if !old.Epoch.IsFencedBy(next.Epoch) || old.Lineage != next.Lineage {
 		t.Errorf("%+v does not fence %+v within its lineage", next, old)
 	}
 }
@@ -173,6 +175,9 @@ func exploreSwitches(t *testing.T, reopensEarly bool) (violation string, promote
 			continue
 		}
 		seen[w.String()] = true
+		if w.source.Settings.IsPassive == w.source.Admits("") || w.standby.Settings.IsPassive == w.standby.Admits("") {
+			t.Fatalf("the settings contradict the map in %v", w)
+		}
 		if w.standby.Admits("") {
 			promoted++
 			if w.source.Admits("") {
@@ -207,4 +212,28 @@ func TestSourceIsClosedForOneStandby(t *testing.T) {
 
 	c.mustApply(c.standbyStep(partition.StandbyReopen, 2))
 	c.mustReject(c.standbyStep(partition.StandbyClose, 2), ErrStale)
+}
+
+func TestPassiveClusterStaysClosedAfterMapRecovery(t *testing.T) {
+	t.Parallel()
+	closed := newSource(t)
+	closed.mustApply(closed.standbyStep(partition.StandbyClose, 1))
+	for _, lost := range []*cluster{closed, newStandby(t)} {
+		c := newSource(t)
+		stored := lost.m.Map().Settings
+		recovery := &txn{old: c.m.Map(), bookkeeping: &c.m.bookkeeping, settings: &stored}
+		recovery.recoverRestore()
+		m := recovery.commit()
+		if !m.BlocksClients() || stored.Revision == 0 || stored.FormatVersion() != partition.ClusterVersion4 {
+			t.Fatalf("got %+v from %+v", m.Restore, stored)
+		}
+
+		c.m.current.Store(m)
+		abort := SetRestore{Step: partition.RestoreStep{Restore: m.Restore}, Mask: 8}
+		abort.Step.Restore.Phase = partition.RestoreAborted
+		c.mustApply(abort)
+		if m := c.m.Map(); m.BlocksClients() || m.Settings.IsPassive {
+			t.Errorf("after the abort: got %+v", m)
+		}
+	}
 }

@@ -2528,6 +2528,7 @@ components:
         expect_nodes: { type: integer, description: Nodes that the first placement waits for. }
         ephemeral: { type: boolean, description: Whether the servers keep no data on disk. }
         key_hash: { const: crc16 }
+        passive: { type: boolean, description: "The cluster is a standby, or was closed for a switch." }
         fixed_min_in_sync: { type: boolean, description: Whether min-in-sync was set by hand. Otherwise it is the majority of the replication factor. }
         revision: { type: integer, format: int64, description: Counts the changes of the settings. }
         backup: { $ref: "#/components/schemas/BackupSchedule" }

@@ -9,9 +9,10 @@ import (
 
 // checkBackups finds a restore that is not complete, and scheduled backups that fail.
 func (d *diagnosis) checkBackups() {
-	d.checkClosure()
 	if d.local.Map.IsStandby() {
 		d.checkStandby()
+	} else if d.local.Map.Settings.IsPassive || d.local.Map.Closure.IsClosed {
+		d.checkClosure()
 	} else if r := d.local.Map.Restore; r.IsRunning() {
 		d.add(Finding{
 			Code:     "restoring",

@@ -99,18 +99,21 @@ func (d *diagnosis) describeStandby(s *partition.Standby) string {
 	return text
 }
 
-// checkClosure finds that the cluster was closed for a switch to its standby.
+// checkClosure adds the finding of a passive cluster that is not a working standby.
 func (d *diagnosis) checkClosure() {
-	if c := d.local.Map.Closure; c.IsClosed {
-		d.add(Finding{
-			Code:     "closed",
-			Severity: Critical,
-			Title:    "The cluster serves no clients, because it was closed for a switch.",
-			Runbook:  "A switch was interrupted",
-			Detail:   fmt.Sprintf("Cluster %s replaces it.", c.Switch.Standby),
-			ToDo: "If that cluster serves, stop this one. " +
-				"Otherwise rerun `holdfast backup promote --from`, or add `--cancel` to reopen this cluster.",
-			Wait: "Requests for keys get status 503.",
-		})
+	f := Finding{
+		Code:     "closed",
+		Severity: Critical,
+		Title:    "The cluster serves no clients, because another one may be serving them.",
+		Runbook:  "A switch was interrupted",
+		Detail:   "Before its map was recovered, it was a standby or was closed for a switch.",
+		ToDo:     "Stop it. Only if no other cluster has the data, open it with `holdfast backup restore URL --abort`.",
+		Wait:     "Requests for keys get status 503.",
 	}
+	if c := d.local.Map.Closure; c.IsClosed {
+		f.Detail = fmt.Sprintf("It was closed for a switch to cluster %s.", c.Switch.Standby)
+		f.ToDo = "If that cluster serves, stop this one. " +
+			"Otherwise rerun `holdfast backup promote --from`, or add `--cancel` to reopen this cluster."
+	}
+	d.add(f)
 }

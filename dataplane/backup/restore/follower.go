@@ -153,6 +153,8 @@ func (f *follower) checkNoGap(ctx context.Context) error {
 		return err
 	case newest == "":
 		return fmt.Errorf("the URL has no change files of cluster %s", f.sourceID)
+	case newest < f.progress.Point.Chain:
+		return fmt.Errorf("the URL lacks chain %s, and has only older change files", f.progress.Point.Chain)
 	case newest > f.progress.Point.Chain:
 		return errGap
 	case f.isPromotedWithoutSource():

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -79,6 +80,21 @@ func (f *follower) skipToNewerBase(ctx context.Context, obstacle error) error {
 	return f.record(ctx, "" /* newRestoreID */)
 }
 
+// replaceDamagedBase chooses another base backup. An older one of the same chain leads to the same points.
+func (f *follower) replaceDamagedBase(ctx context.Context, damaged *backup.Manifest, damage error) error {
+	all, _ := f.repository.List(ctx) // any readable backup will do
+	for _, b := range slices.Backward(all) {
+		if b.ClusterID != f.sourceID || b.Chain < damaged.Chain || b.ID == damaged.ID {
+			continue
+		}
+		if base, err := f.repository.Open(ctx, b.Name); err == nil && f.verifyBase(ctx, base) == nil {
+			f.progress = partition.StandbyProgress{Base: base.ID}
+			return f.record(ctx, "" /* newRestoreID */)
+		}
+	}
+	return damage
+}
+
 func (f *follower) verifyBase(ctx context.Context, base *backup.Manifest) error {
 	if known := f.standby.damagedBase; known.id == base.ID && time.Since(known.foundAt) < damageMemory {
 		return known.err
@@ -133,7 +149,7 @@ func (f *follower) loadBase(ctx context.Context) error {
 		err = f.writeBase(ctx, base, reader)
 	}
 	if isDamage(err) {
-		return f.skipToNewerBase(ctx, err)
+		return f.replaceDamagedBase(ctx, base, err)
 	}
 	if err != nil {
 		return err

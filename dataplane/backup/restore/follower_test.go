@@ -241,7 +241,8 @@ func TestStandbyEqualsItsPointDespiteLateBatches(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newModelStandby(t, seed)
 			s.hasFaults = true
-			current, other := s.newFollower(), s.newFollower()
+			current := s.newFollower()
+			other := s.newFollower()
 			for range 50 {
 				s.source.addFile(2)
 				switch s.source.random.IntN(8) {

@@ -71,6 +71,9 @@ func PlanNewest(ctx context.Context, r backup.Repository, name string) (*backup.
 	}
 
 	files, err := listChanges(ctx, r, base.Cursor())
+	if err == nil && len(files) == 0 {
+		err = r.CheckChainReaches(ctx, base.Cursor())
+	}
 	if err != nil {
 		return nil, nil, err
 	}

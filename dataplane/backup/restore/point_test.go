@@ -34,7 +34,8 @@ func FuzzSorterKeepsLastValues(f *testing.F) {
 		defer s.close()
 		want := []map[string]string{{}, {}}
 		for i := range 500 {
-			index, key := random.IntN(2), fmt.Sprint(random.IntN(100))
+			index := random.IntN(2)
+			key := fmt.Sprint(random.IntN(100))
 			want[index][key] = []string{"", fmt.Sprint(i)}[random.IntN(2)]
 			must(t, s.put(index, key, []byte(want[index][key])))
 			if s.bytes > s.maxBytes {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -77,8 +78,8 @@ func (p *Promotion) Run(ctx context.Context) (time.Time, error) {
 		return at, fmt.Errorf("%w. The old cluster may be closed: "+
 			"retry the command to finish the switch, or add --cancel to reopen the old cluster", err)
 	default:
-		return at, fmt.Errorf("%w. Retry the command, add --allow-data-loss to serve the point that the standby has, "+
-			"or add --cancel to keep it following", err)
+		return at, fmt.Errorf("%w. The nodes keep working, for example on a newer base backup, so you can retry. "+
+			"Or add --allow-data-loss to give up all later points, or --cancel to keep following", err)
 	}
 }
 
@@ -109,22 +110,30 @@ func (p *Promotion) describe(ctx context.Context) (standby, source *mapjson.Clus
 	return standby, source, nil
 }
 
-// checkPromoted returns ErrComplete, unless a switch was asked for and the standby was promoted without one.
+// checkPromoted returns ErrComplete, unless a switch was asked for and the source may still serve.
 func checkPromoted(standby, source *mapjson.Cluster) error {
 	if source != nil && !standby.Standby.Promotion.IsSwitch {
 		return fmt.Errorf("%w: the standby was promoted without --from, so the old cluster may still serve, "+
 			"and may have writes that the standby lacks; stop it", ErrNotPromotable)
+	}
+	if source != nil && !source.Settings.IsPassive {
+		return fmt.Errorf("%w: the standby was promoted, but the old cluster does not report itself closed; stop it",
+			ErrNotPromotable)
 	}
 	return ErrComplete
 }
 
 // checkSwitch keeps a serving cluster from being closed for a switch that would not end soon.
 func (p *Promotion) checkSwitch(ctx context.Context, standby, source *mapjson.Cluster) error {
-	switch state := &standby.Standby; {
+	state := &standby.Standby
+	switch {
 	case source.Closure.IsClosed && source.Closure.Switch.Standby != standby.ID:
 		return fmt.Errorf("the old cluster was closed for another standby, %s", source.Closure.Switch.Standby)
 	case source.Closure.IsClosed:
 		return nil
+	case state.Promotion.IsRunning && state.Progress.Fence == switchOf(standby).String():
+		return errors.New("the old cluster may have been reopened since the standby received its last point; " +
+			"add --cancel, and then begin the switch again")
 	case !source.Settings.Backup.IsContinuous():
 		return errors.New("the old cluster has no continuous backup; see holdfast backup schedule")
 	case state.Failure != "":
@@ -256,7 +265,7 @@ func (p *Promotion) ReopenSource(ctx context.Context) error {
 	}
 
 	standby, err := p.Standby.Cluster(ctx)
-	if err == nil && standby.ID == source.Closure.Switch.Standby {
+	if errors.Is(err, admin.ErrPermissionDenied) || (err == nil && standby.ID == source.Closure.Switch.Standby) {
 		return fmt.Errorf("%w: the standby responds; cancel without --standby-lost, or stop it first", ErrNotPromotable)
 	}
 	step := partition.StandbyStep{Action: partition.StandbyReopen, ClusterID: source.ID, Switch: source.Closure.Switch}
