@@ -43,7 +43,7 @@ type queue struct {
 	inFlight     [][]byte // buffers being written
 	pieces       []piece  // pieces being written
 	freeBuffers  [][]byte // empty buffers for reuse
-	smallReads   int      // consecutive uses that needed little of a large buffer
+	underused    int      // consecutive uses that needed little of a large buffer
 }
 
 // backlog returns the number of bytes that are not written yet.
@@ -130,13 +130,13 @@ func (q *queue) recycle(b []byte) {
 
 	isUnderused := cap(b) > minBufferSize && len(b) <= cap(b)/4
 	if isUnderused {
-		q.smallReads++
+		q.underused++
 	} else {
-		q.smallReads = 0
+		q.underused = 0
 	}
 
-	if q.smallReads >= shrinkAfter {
-		q.smallReads = 0
+	if q.underused >= shrinkAfter {
+		q.underused = 0
 		return
 	}
 	q.freeBuffers = append(q.freeBuffers, b[:0])
