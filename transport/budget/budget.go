@@ -47,7 +47,7 @@ type Budget struct {
 	// a good place in the queue is then of little use to the other callers.
 	KeepsSpare bool
 
-	size        int64 // all limits are in bytes
+	size        int64 // all amounts are in bytes after NewMemory, and in any unit after New
 	largeLimit  int64
 	oldestExtra int64
 	usedGauge   prometheus.Gauge
@@ -92,9 +92,6 @@ func (b *Budget) WaitingTransfers() int {
 // largeBytes returns how many of a body's n bytes count as large.
 func largeBytes(n int64) int64 { return max(0, n-SmallBodySize) }
 
-// withinBudget is the argument of fits for a transfer that may not use oldestExtra.
-const withinBudget = false
-
 // fits reports whether n more bytes are free. large is how many of them count as large, and mayExceed allows the use
 // of oldestExtra. The caller holds mu.
 func (b *Budget) fits(n, large int64, mayExceed bool) bool {
@@ -117,7 +114,7 @@ func (b *Budget) fits(n, large int64, mayExceed bool) bool {
 func (b *Budget) TryReserve(n int64) bool {
 	b.mu.Lock()
 	const large = 0
-	ok := b.fits(n, large, withinBudget)
+	ok := b.fits(n, large, false /* mayExceed */)
 	if ok {
 		b.used += n
 	}
@@ -136,7 +133,7 @@ func (b *Budget) tryGrow(t *Transfer, from, to int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	wouldOvertake := large > 0 && b.waiting > 0
-	if wouldOvertake || !b.fits(to-from, large, withinBudget) {
+	if wouldOvertake || !b.fits(to-from, large, false /* mayExceed */) {
 		return false
 	}
 
@@ -163,7 +160,8 @@ func (b *Budget) Release(n int64) {
 	b.usedGauge.Sub(float64(n))
 }
 
-// Shrink releases what a transfer has reserved beyond size bytes.
+// Shrink releases what a transfer has reserved beyond size bytes. size must not exceed t.Reserved(), or the
+// reservation would grow without regard to the limits.
 func (b *Budget) Shrink(t *Transfer, size int64) {
 	b.mu.Lock()
 	freed := t.reserved - size
@@ -278,32 +276,43 @@ func (b *Budget) cancelRequest(t *Transfer) (granted bool) {
 	return false
 }
 
-// grantWaiting grants memory to waiting transfers. The caller holds mu.
+// grantWaiting grants memory to waiting transfers, the oldest first. The caller holds mu.
+//
+// The first pass serves only callers within their equal share, so that one busy caller cannot starve the others. The
+// second pass offers the rest to everyone. A lone waiter needs no first pass, unless KeepsSpare needs the accounts.
 func (b *Budget) grantWaiting() {
-	earlierAwaitsLarge := false
+	round := grantRound{budget: b}
 	if b.waiting > 1 || b.KeepsSpare {
 		b.sumDemands()
-		earlierAwaitsLarge = b.grantInOrder(b.isWithinShare, false)
+		round.offerTo(b.isWithinShare)
 	}
-	b.grantInOrder(nil, earlierAwaitsLarge)
+	round.offerTo(anyTransfer)
 }
 
-// grantInOrder grants memory to the waiting transfers that isEligible accepts, or to all if it is nil, the oldest
-// first. earlierAwaitsLarge means that a transfer ahead of them waits for large memory, and the result is its new
-// value. Small bodies do not wait behind large ones. Nor does the oldest transfer, on which all others may depend.
-func (b *Budget) grantInOrder(isEligible func(*Transfer) bool, earlierAwaitsLarge bool) bool {
+func anyTransfer(*Transfer) bool { return true }
+
+// grantRound is the state that the passes of one grantWaiting share.
+type grantRound struct {
+	budget             *Budget
+	earlierAwaitsLarge bool // a transfer that had its turn still waits for large memory
+}
+
+// offerTo grants memory to the waiting transfers that isEligible accepts, the oldest first. Small bodies do not wait
+// behind large ones. Nor does the oldest transfer, on which all others may depend.
+func (r *grantRound) offerTo(isEligible func(*Transfer) bool) {
+	b := r.budget
 	for element := b.transfers.Front(); element != nil && b.waiting > 0; element = element.Next() {
 		t := element.Value.(*Transfer)
-		if !t.isWaiting() || (isEligible != nil && !isEligible(t)) {
+		if !t.isWaiting() || !isEligible(t) {
 			continue
 		}
 
 		large := largeBytes(t.reserved+t.requested) - largeBytes(t.reserved)
 		// oldestExtra only breaks deadlocks between growing bodies, so a transfer that holds nothing does not get it.
 		mayExceed := element == b.transfers.Front() && t.reserved > 0
-		wouldOvertake := large > 0 && earlierAwaitsLarge && !mayExceed
+		wouldOvertake := large > 0 && r.earlierAwaitsLarge && !mayExceed
 		if wouldOvertake || !b.fits(t.requested, large, mayExceed) || b.wouldTakeSpare(t) {
-			earlierAwaitsLarge = earlierAwaitsLarge || large > 0
+			r.earlierAwaitsLarge = r.earlierAwaitsLarge || large > 0
 			continue
 		}
 
@@ -318,5 +327,4 @@ func (b *Budget) grantInOrder(isEligible func(*Transfer) bool, earlierAwaitsLarg
 		t.waitTime += time.Since(t.requestedAt)
 		t.granted <- struct{}{} // this never blocks, because every request consumes its signal
 	}
-	return earlierAwaitsLarge
 }
