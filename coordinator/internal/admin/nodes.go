@@ -14,16 +14,21 @@ import (
 // nodeHealth is the failure detector's view of all nodes.
 type nodeHealth = map[partition.NodeID]liveness.Health
 
-// planNodeCommand is the part of planAdminCommand for requests that refer to a node in the map.
-func (c *Commands) planNodeCommand(
-	m *partition.Map, req *protocol.AdminRequest, preview *adminjson.Result,
-) (state.Command, error) {
-	n, known := m.Node(req.Node)
+// findNode returns a node of the map, or an error that lists the known nodes.
+func findNode(m *partition.Map, id partition.NodeID) (*partition.Node, error) {
+	n, known := m.Node(id)
 	if !known {
 		return nil, fmt.Errorf("%w; want one of %s", state.ErrUnknownNode, joinIDs(nodeIDs(m)))
 	}
-	preview.Membership = n.Membership
-	preview.Weight = n.Weight
+	return n, nil
+}
+
+// planNodeCommand is the part of planPlainCommand for requests that refer to a node in the map.
+func planNodeCommand(m *partition.Map, req *protocol.AdminRequest) (state.Command, error) {
+	n, err := findNode(m, req.Node)
+	if err != nil {
+		return nil, err
+	}
 
 	switch req.Action {
 	case protocol.ActionDrain:
@@ -33,52 +38,84 @@ func (c *Commands) planNodeCommand(
 	case protocol.ActionWeight:
 		return state.SetWeight{Node: n.ID, Weight: req.Weight}, nil
 	case protocol.ActionRemove:
-		if req.DiskLost {
-			return c.planDiskRemoval(m, n, req, preview)
-		}
 		return state.SetMembership{Node: n.ID, Membership: partition.Removing}, nil
 	default:
 		return nil, fmt.Errorf("%w: unknown action %v", state.ErrInvalid, req.Action)
 	}
 }
 
-// planDiskRemoval returns the command that removes a node whose disk the operator has declared lost. It describes the
-// possible loss of data in the preview.
-func (c *Commands) planDiskRemoval(
-	m *partition.Map, n *partition.Node, req *protocol.AdminRequest, preview *adminjson.Result,
-) (state.Command, error) {
-	if m.Settings.Ephemeral { // the node may keep serving until its lease expires
-		return nil, fmt.Errorf("%w: the cluster is ephemeral: stop the process, and its node is removed within 4 s",
-			state.ErrInvalid)
+// isDiskRemoval reports whether a request removes a node whose disk the operator has declared lost.
+func isDiskRemoval(req *protocol.AdminRequest) bool {
+	return req.Action == protocol.ActionRemove && req.DiskLost
+}
+
+// previewDiskRemoval replies with what a disk removal may lose, without applying it.
+func (c *Commands) previewDiskRemoval(m *partition.Map, op *operation, req *protocol.AdminRequest) protocol.Reply {
+	planned, err := c.planDiskRemoval(m, req)
+	if err != nil {
+		return failureReply(op, protocol.Invalid, err)
 	}
 
-	// A request that names the previewed incarnation must not remove a node that has restarted since.
-	namesIncarnation := req.IncarnationNumber != 0
-	if namesIncarnation && req.IncarnationNumber != n.IncarnationNumber {
-		return nil, fmt.Errorf("%w: the node was restarted: it has incarnation %d, and the preview had %d",
-			state.ErrStale, n.IncarnationNumber, req.IncarnationNumber)
+	n, _ := m.Node(req.Node) // planDiskRemoval has found the node
+	return okReply(m.Version, adminjson.Result{
+		Node:           req.Node,
+		Operation:      req.Operation,
+		Version:        m.Version,
+		Rebalance:      m.Rebalance,
+		ClusterVersion: m.ClusterVersion,
+		Membership:     n.Membership,
+		Weight:         n.Weight,
+		Incarnation:    n.IncarnationNumber,
+		MayLose:        planned.Note,
+	})
+}
+
+// planDiskRemoval returns the command for a disk removal. Its note describes the possible loss of data.
+func (c *Commands) planDiskRemoval(m *partition.Map, req *protocol.AdminRequest) (state.AdminCommand, error) {
+	n, err := findNode(m, req.Node)
+	if err != nil {
+		return state.AdminCommand{}, err
+	}
+	if err := checkDiskRemoval(m, n, req); err != nil {
+		return state.AdminCommand{}, err
 	}
 
 	health := c.Detector.Health(m)
-	preview.MayLose = lossWithoutNode(m, n.ID, health)
-	preview.Incarnation = n.IncarnationNumber
+	mayLose := lossWithoutNode(m, n.ID, health)
 	switch health[n.ID].State {
 	case liveness.Live:
-		preview.MayLose += "; the node is live: without --lost its replicas move away first"
+		mayLose += "; the node is live: without --lost its replicas move away first"
 	case liveness.Unknown:
-		preview.MayLose += "; the node may be live: the coordinators still wait for its first heartbeat"
+		mayLose += "; the node may be live: the coordinators still wait for its first heartbeat"
 	case liveness.Suspected, liveness.Leaving:
 		// The node is down or going down, as the operator expects.
 	}
 
-	return state.RemoveNode{
+	command := state.RemoveNode{
 		Node:              n.ID,
 		Store:             n.Store,
 		IncarnationNumber: n.IncarnationNumber,
 		Membership:        n.Membership,
 		DiskLost:          true,
 		LiveNodes:         c.Detector.LiveNodes(),
-	}, nil
+	}
+	return state.AdminCommand{Command: command, Note: mayLose}, nil
+}
+
+// checkDiskRemoval returns an error if the request may not give up the node's disk.
+func checkDiskRemoval(m *partition.Map, n *partition.Node, req *protocol.AdminRequest) error {
+	if m.Settings.Ephemeral { // the node may keep serving until its lease expires
+		return fmt.Errorf("%w: the cluster is ephemeral: stop the process, and its node is removed within 4 s",
+			state.ErrInvalid)
+	}
+
+	// A request that names the previewed incarnation must not remove a node that has restarted since.
+	namesIncarnation := req.IncarnationNumber != 0
+	if namesIncarnation && req.IncarnationNumber != n.IncarnationNumber {
+		return fmt.Errorf("%w: the node was restarted: it has incarnation %d, and the preview had %d",
+			state.ErrStale, n.IncarnationNumber, req.IncarnationNumber)
+	}
+	return nil
 }
 
 // lossWithoutNode describes the worst consequence of giving up a node's disk.

@@ -9,7 +9,6 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
-	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -80,7 +79,7 @@ func TestEphemeralClusterNeedsNoUnsafeCommands(t *testing.T) {
 	m := &partition.Map{Settings: partition.Settings{Ephemeral: true}, Nodes: []partition.Node{{ID: "n1", Store: 1}},
 		Partitions: make([]partition.Configuration, 1)}
 	c := &Commands{}
-	if _, err := c.planDiskRemoval(m, &m.Nodes[0], &protocol.AdminRequest{DiskLost: true}, &adminjson.Result{}); !errors.Is(err, state.ErrInvalid) {
+	if _, err := c.planDiskRemoval(m, &protocol.AdminRequest{Node: m.Nodes[0].ID, DiskLost: true}); !errors.Is(err, state.ErrInvalid) {
 		t.Errorf("remove --lost: got %v, want a rejection", err)
 	}
 	if _, err := c.planPartitionRecovery(m, &protocol.RecoverPartitionRequest{AllowDataLoss: true}); !errors.Is(err, state.ErrInvalid) {

@@ -8,7 +8,6 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
-	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -82,7 +81,7 @@ func TestNewLineageClearsNoMark(t *testing.T) {
 	var c Commands
 	c.Detector = divergedNode{}
 	m := &partition.Map{Nodes: []partition.Node{{ID: "n1"}}}
-	if _, err := c.planAdminCommand(m, &protocol.AdminRequest{Action: protocol.ActionNewLineage}, &adminjson.Result{}); !errors.Is(err, state.ErrStale) {
+	if _, err := c.planAdminCommand(m, &protocol.AdminRequest{Action: protocol.ActionNewLineage}); !errors.Is(err, state.ErrStale) {
 		t.Errorf("got %v, want %v", err, state.ErrStale)
 	}
 }

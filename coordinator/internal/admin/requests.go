@@ -38,43 +38,49 @@ func (c *Commands) runMapCommand(
 	ctx context.Context, op *operation, req *protocol.AdminRequest, response func(state.OperationRecord) any,
 ) protocol.Reply {
 	m := c.FSM.Map()
+	if rejection, ok := c.admitMapCommand(ctx, m, op, req); !ok {
+		return rejection
+	}
+	if isDiskRemoval(req) && !req.Confirmed {
+		return c.previewDiskRemoval(m, op, req)
+	}
+	return c.applyMapCommand(ctx, m, op, req, response)
+}
+
+// admitMapCommand reports whether the cluster is ready for a command. If not, it returns the reply.
+func (c *Commands) admitMapCommand(
+	ctx context.Context, m *partition.Map, op *operation, req *protocol.AdminRequest,
+) (rejection protocol.Reply, ok bool) {
 	if m.ClusterID == "" {
-		return raftgroup.ErrorReply(op.name, state.ErrNoCluster)
+		return raftgroup.ErrorReply(op.name, state.ErrNoCluster), false
 	}
 
 	// The recovery of a frozen map may require the operator to approve a node first, so that command stays allowed.
 	if c.FSM.IsFrozen() && req.Action != protocol.ActionAcceptStart {
-		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
+		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen), false
 	}
 
 	// A coordinator may just have restarted with a different binary, so refresh what each one supports.
 	if req.Action == protocol.ActionFinishUpgrade {
 		if err := c.Member.RecordClusterVersions(ctx); err != nil {
 			text := fmt.Sprintf("%s: record the cluster versions of the coordinators: %v", op.name, err)
-			return protocol.Reply{Code: protocol.Retry, Text: text}
+			return protocol.Reply{Code: protocol.Retry, Text: text}, false
 		}
 	}
 
-	preview := adminjson.Result{
-		Node:           req.Node,
-		Operation:      req.Operation,
-		Version:        m.Version,
-		Rebalance:      m.Rebalance,
-		ClusterVersion: m.ClusterVersion,
-	}
-	command, planErr := c.planAdminCommand(m, req, &preview)
-	previewOnly := req.Action == protocol.ActionRemove && req.DiskLost && !req.Confirmed
-	if previewOnly {
-		if planErr != nil {
-			return failureReply(op, protocol.Invalid, planErr)
-		}
-		return okReply(m.Version, preview)
-	}
+	return protocol.Reply{}, true
+}
 
+// applyMapCommand plans a command, and applies or rejects it.
+func (c *Commands) applyMapCommand(
+	ctx context.Context, m *partition.Map, op *operation, req *protocol.AdminRequest,
+	response func(state.OperationRecord) any,
+) protocol.Reply {
+	planned, planErr := c.planAdminCommand(m, req)
 	if planErr == nil {
-		c.avoidCancelledTargets(m, command)
+		c.avoidCancelledTargets(m, planned.Command)
 	}
-	recorded, err := c.applyOrReject(ctx, op, state.AdminCommand{Command: command, Note: preview.MayLose}, planErr)
+	recorded, err := c.applyOrReject(ctx, op, planned, planErr)
 	if err != nil {
 		return raftgroup.ErrorReply(op.name, err)
 	}
@@ -85,11 +91,9 @@ func (c *Commands) runMapCommand(
 	return recordedReply(op, recorded, response)
 }
 
-// adminOperation returns the command's operation. The fingerprint does not depend on whether the
-// command is a preview, or which incarnation was previewed: a caller that retries a command may
-// preview it again.
+// adminOperation returns the command's operation.
 func adminOperation(req *protocol.AdminRequest) operation {
-	op := operation{name: req.Action.String(), id: req.Operation, node: req.Node}
+	op := operation{name: req.Action.String(), id: req.Operation, node: req.Node, fingerprint: adminFingerprint(req)}
 	if isReplacement(req) {
 		op.name = "replace coordinator"
 	}
@@ -99,19 +103,23 @@ func adminOperation(req *protocol.AdminRequest) operation {
 	if req.PeerAddr != "" {
 		op.name += " at " + req.PeerAddr
 	}
+	return op
+}
 
+// adminFingerprint returns the command's fingerprint. It does not depend on whether the command is a preview, or which
+// incarnation was previewed: a caller that retries a command may preview it again.
+func adminFingerprint(req *protocol.AdminRequest) uint64 {
 	request := *req
 	request.Operation = ""
 	request.Confirmed = false
 	request.IncarnationNumber = 0
-	op.fingerprint = fingerprintOf(request)
 
 	// The usual encoding lacks these arguments. All other commands keep the fingerprints of earlier releases.
 	schedule := req.Settings.Backup
 	if req.Action == protocol.ActionStandby || (schedule != nil && schedule.IsContinuous()) {
-		op.fingerprint = xxhash.Sum64(protocol.EncodeAt(partition.ClusterVersion4, request))
+		return xxhash.Sum64(protocol.EncodeAt(partition.ClusterVersion4, request))
 	}
-	return op
+	return fingerprintOf(request)
 }
 
 // newAdminResult returns the result of an applied command.
@@ -129,10 +137,17 @@ func newAdminResult(op *operation, recorded state.OperationRecord) adminjson.Res
 	}
 }
 
-// planAdminCommand translates a request into a command for the state machine, and fills in the preview.
-func (c *Commands) planAdminCommand(
-	m *partition.Map, req *protocol.AdminRequest, preview *adminjson.Result,
-) (state.Command, error) {
+// planAdminCommand translates a request into a command for the state machine.
+func (c *Commands) planAdminCommand(m *partition.Map, req *protocol.AdminRequest) (state.AdminCommand, error) {
+	if isDiskRemoval(req) {
+		return c.planDiskRemoval(m, req)
+	}
+	command, err := c.planPlainCommand(m, req)
+	return state.AdminCommand{Command: command}, err
+}
+
+// planPlainCommand is the part of planAdminCommand for commands that carry no note about a loss of data.
+func (c *Commands) planPlainCommand(m *partition.Map, req *protocol.AdminRequest) (state.Command, error) {
 	switch req.Action {
 	case protocol.ActionRebalance:
 		return state.SetRebalance{Change: req.Rebalance}, validateRebalance(m, &req.Rebalance)
@@ -154,7 +169,7 @@ func (c *Commands) planAdminCommand(
 	case protocol.ActionCancelMoves:
 		return cancelMoves(m, req.Moves)
 	default:
-		return c.planNodeCommand(m, req, preview)
+		return planNodeCommand(m, req)
 	}
 }
 
