@@ -13,22 +13,22 @@ type AdminAction uint8
 
 // The actions. Their numbers are part of the protocol.
 const (
-	ActionDrain AdminAction = iota + 1
-	ActionUndrain
-	ActionRemove
-	ActionWeight
-	ActionRebalance
-	ActionAddCoordinator
-	ActionRemoveCoordinator
-	ActionAcceptStart
-	ActionCancelMoves
-	ActionNewLineage
-	ActionFinishUpgrade
-	ActionHoldUpgrade
-	ActionSettings
-	ActionRestore
-	ActionMoveCoordinator
-	ActionStandby
+	ActionDrain             AdminAction = iota + 1 // mark a node as draining
+	ActionUndrain                                  // make a node active again
+	ActionRemove                                   // remove a node once its replicas have moved; see DiskLost
+	ActionWeight                                   // set a node's weight
+	ActionRebalance                                // change the rebalancing settings
+	ActionAddCoordinator                           // add a member to the Raft group; see DiskLost
+	ActionRemoveCoordinator                        // remove a member from the Raft group
+	ActionAcceptStart                              // approve an incarnation that waits for the operator
+	ActionCancelMoves                              // cancel moves that are under way
+	ActionNewLineage                               // give every partition a new lineage
+	ActionFinishUpgrade                            // raise the cluster version
+	ActionHoldUpgrade                              // pin the cluster version until ActionFinishUpgrade
+	ActionSettings                                 // change the cluster's settings
+	ActionRestore                                  // begin, advance or end a restore from a backup
+	ActionMoveCoordinator                          // change the address of a member of the Raft group
+	ActionStandby                                  // set up a standby, or take a step of its promotion
 )
 
 var adminActionNames = [...]string{
@@ -62,8 +62,9 @@ func (a AdminAction) String() string {
 type AdminRequest struct {
 	Action AdminAction
 	Node   partition.NodeID // the ID of the node or of the coordinator
-	// With ActionRemove, DiskLost means that the node is permanently stopped and its replicas are given up.
-	// With ActionAddCoordinator, it means that the coordinator replaces the member with the same ID.
+	// DiskLost declares that the data of Node is gone for good. The consequence depends on the action:
+	//   - ActionRemove gives up the node's replicas instead of moving them. The node must be permanently stopped.
+	//   - ActionAddCoordinator replaces the member with the same ID instead of adding one.
 	DiskLost bool
 	// Confirmed is required to remove a node with DiskLost. Without it, the reply only describes what
 	// may be lost.
