@@ -7,13 +7,14 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// ClaimResult tells whether a new incarnation may replace the node's incarnation in the map.
+// ClaimResult tells whether a new incarnation may replace the node's incarnation in the map. The zero value is not a
+// valid result.
 type ClaimResult uint8
 
 const (
 	// ClaimGranted means that the map names no other incarnation, or that the other one has either
 	// exited or been silent for suspectAfter since the claim.
-	ClaimGranted ClaimResult = iota
+	ClaimGranted ClaimResult = iota + 1
 	// ClaimPending means that the incarnation in the map may still be running. Claim again later.
 	ClaimPending
 	// ClaimRejected means that the incarnation in the map has sent a heartbeat since the claim.
@@ -114,8 +115,8 @@ func (d *Detector) ReadyToLead(now time.Duration, m *partition.Map, registering 
 
 		// A node that has moved to another address becomes a learner wherever n is in sync. That may leave n with
 		// the only in-sync replica, which must therefore be neither corrupt nor unverified (rule T4).
-		needsRegistering := hasMoved && needsCopyOf(m, n.ID, health[n.ID], registering.ID)
-		canTakeOver := d.isReadyToLead(now, n.ID) && !needsRegistering
+		risksDoubtfulLastCopy := hasMoved && needsCopyOf(m, n.ID, health[n.ID], registering.ID)
+		canTakeOver := d.isReadyToLead(now, n.ID) && !risksDoubtfulLastCopy
 		addressConflicts := n.PeerAddr == registering.PeerAddr
 		if canTakeOver || addressConflicts {
 			nodes = append(nodes, n.ID)
