@@ -32,9 +32,9 @@ func (m *PageMemory) summaryLimit() int {
 //
 // Only forgetFreePages may run concurrently with the other methods.
 type scrubSweep struct {
+	mu sync.Mutex // guards plan, from which flushes remove pages
 	// plan yields the disk requests. Its pages are those that have been in use ever since the scrub began, so they
-	// also tell which summaries are current. Flushes remove pages under mu, but only the scrub uses plan.position.
-	mu   sync.Mutex
+	// also tell which summaries are current.
 	plan sweep
 
 	isDone    bool
@@ -107,7 +107,9 @@ func (s *scrubSweep) step(r *pageReader, maxBytes int) {
 
 	// Do not request the overflow pages again that were read beyond the plan.
 	pagesRead := len(s.buffer) / r.pageSize
+	s.mu.Lock()
 	s.plan.position = first + uint64(pagesRead)
+	s.mu.Unlock()
 }
 
 // summarizeLeaves summarizes the leaves that begin in the buffer, which contains count pages from the ID first on. It
