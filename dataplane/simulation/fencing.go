@@ -78,7 +78,7 @@ func (q *request) abandonIfFenced() bool {
 		return false
 	}
 	d := q.routing.Abandon(q.p.now())
-	q.p.n.w.coverage[requestsAbandoned]++
+	q.world().coverage[requestsAbandoned]++
 	q.finish(d.Verdict, d.Response)
 	return true
 }

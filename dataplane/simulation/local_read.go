@@ -80,7 +80,7 @@ func (r *localRead) confirm() {
 // respond checks a read that a view has confirmed against the ground truth, and finishes the request.
 func (r *localRead) respond(view *replica.View) {
 	q := r.q
-	truth := q.p.n.w.truth[q.op.Partition]
+	truth := q.world().truth[q.op.Partition]
 	q.p.checkFencedRead(q)
 	truth.checkHorizon(q.p, view)
 	if r.hasTTL() {

@@ -29,6 +29,9 @@ type request struct {
 	done          bool
 }
 
+// world returns the simulation that the request belongs to.
+func (q *request) world() *world { return q.p.n.w }
+
 // attempt is one operation that was sent. It is the tag of the operation's response.
 type attempt struct {
 	q  *request
@@ -148,7 +151,7 @@ func (q *request) advance() {
 // wakeAt advances the request when the node's clock shows t, unless the request has advanced before.
 func (q *request) wakeAt(t replica.Time) {
 	timer := q.wakeID
-	q.p.later(q.p.n.clock.timeUntil(q.p.n.w.now, t), func() {
+	q.p.later(q.p.n.clock.timeUntil(q.world().now, t), func() {
 		if q.wakeID == timer {
 			q.advance()
 		}
@@ -340,5 +343,5 @@ func (q *request) finish(verdict routing.Verdict, resp replica.Response) {
 // outcome.
 func (q *request) loseConnection() {
 	q.done = true
-	q.p.n.w.coverage[callsLost]++
+	q.world().coverage[callsLost]++
 }

@@ -13,13 +13,17 @@ import (
 // A turn is a short time in which a primary delays other writes of some keys, so that one node can read them and
 // write them back.
 
-// startInTurn takes a turn for a write's keys, as a node does for a contended command. The write then ends the turn,
-// or follows its cancellation. Sometimes the node abandons both. No check knows about turns, because they only delay.
+// maxWriteBackDelay is the longest time between taking a turn and sending the write that ends it.
+const maxWriteBackDelay = 50 * time.Millisecond
+
+// startInTurn takes a turn for a write's keys, as a node does for a contended command. Usually the write then ends
+// the turn. Otherwise the node cancels the turn before it writes, or sends nothing more, as if it had crashed.
+// The simulation's checks ignore turns, because a turn affects only when other writes run.
 func (q *request) startInTurn() {
-	// These probabilities are cumulative.
+	// One draw from [0, 1) chooses the outcome. Without faults, a turn is cancelled instead of abandoned.
 	const abandonBelow, cancelBelow = 0.1, 0.3
 
-	w := q.p.n.w
+	w := q.world()
 	id := w.drawID()
 	q.routeInOrder(q.turnOperations(replica.Turn{ID: id, Step: replica.TakeTurn}), func() {
 		switch x := w.random.Float64(); {
@@ -31,7 +35,7 @@ func (q *request) startInTurn() {
 		default:
 			w.coverage[turnsUsed]++
 			q.op.Turn = replica.Turn{ID: id, Step: replica.EndTurn}
-			q.p.later(w.drawDuration(50*time.Millisecond), q.start)
+			q.p.later(w.drawDuration(maxWriteBackDelay), q.start)
 		}
 	})
 }
@@ -43,7 +47,7 @@ func (q *request) turnOperations(turn replica.Turn) (ops []replica.Operation) {
 		keys = slices.Collect(q.op.Transaction.Keys)
 	}
 
-	parts := transaction.ReadOf(slices.Values(keys)).Split(q.p.n.w.settings.Partitions)
+	parts := transaction.ReadOf(slices.Values(keys)).Split(q.world().settings.Partitions)
 	for _, id := range slices.Sorted(maps.Keys(parts)) {
 		t := &parts[id].Transaction
 		ops = append(ops, replica.Operation{
@@ -58,7 +62,8 @@ func (q *request) turnOperations(turn replica.Turn) (ops []replica.Operation) {
 	return ops
 }
 
-// routeInOrder routes one operation after the other as a read, whatever their verdicts are.
+// routeInOrder sends each operation once the previous one has succeeded or failed, and then calls done.
+// The operations write nothing, so they are routed like reads.
 func (q *request) routeInOrder(ops []replica.Operation, done func()) {
 	if len(ops) == 0 {
 		done()
