@@ -213,7 +213,7 @@ func (req *batchRequest) checkOperation(s *httpaccess.Session, op *replica.Opera
 
 // responseBytes returns how much memory the operations and their results need.
 func (req *batchRequest) responseBytes() int {
-	return itemBytesOf(len(req.operations)) + req.readCount*firstReadSize + req.largeBytes
+	return reservationForItems(len(req.operations)) + req.readCount*firstReadSize + req.largeBytes
 }
 
 // run runs the operations. A later round reads the values that were too large for the first round.

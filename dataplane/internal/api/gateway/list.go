@@ -134,8 +134,8 @@ func (req *listRequest) readPage() (listing.Page, *problem) {
 
 // reservePage grows or shrinks the reservation for the current page, and reports whether that succeeded.
 func (req *listRequest) reservePage(bytes int) bool {
-	if req.hasResponseMemory() && int64(bytes) < req.memory.Reserved() {
-		req.gateway.requests.ResponseMemory.Shrink(req.memory, int64(bytes))
+	if req.hasResponseMemory() && int64(bytes) < req.transfer.Reserved() {
+		req.gateway.requests.ResponseMemory.Shrink(req.transfer, int64(bytes))
 	}
 	return req.reserveResponse(bytes)
 }
@@ -144,7 +144,7 @@ func (req *listRequest) reservePage(bytes int) bool {
 // gets a truncated list and a closed connection.
 func (req *listRequest) sendPage(page *listing.Page) error {
 	// The time that the node takes to read the next page must not count against the client.
-	defer req.gateway.requests.ResponseMemory.RestartClock(req.memory, nil /* stop */)
+	defer req.gateway.requests.ResponseMemory.RestartClock(req.transfer, nil /* stop */)
 	req.beginSending()
 
 	w := newJSONWriter(page.Bytes(), req.send)

@@ -52,7 +52,7 @@ func (req *listRequest) serveDeletion() (p *problem) {
 		return p
 	}
 
-	if !req.reserveResponse(page.Bytes() + itemBytesOf(len(page.Items))) {
+	if !req.reserveResponse(page.Bytes() + reservationForItems(len(page.Items))) {
 		return overloaded
 	}
 	counts = req.gateway.deleteAll(req.r.Context(), page.Items, req.query.timeout)

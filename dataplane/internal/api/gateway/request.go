@@ -28,8 +28,8 @@ type exchange struct {
 	timeout time.Duration // how long the request may wait for the cluster
 	mapWait time.Duration // how long the request has waited for the node's first map
 
-	body   body             // the exchange holds the body's memory until a forwarder takes it
-	memory *budget.Transfer // the memory reserved for the response; see hasResponseMemory
+	body     body             // the exchange holds the body's memory until a forwarder takes it
+	transfer *budget.Transfer // the memory reserved for the response; see hasResponseMemory
 
 	hasUnreadBody bool // a long body was rejected for lack of memory
 }

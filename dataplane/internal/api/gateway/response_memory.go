@@ -13,7 +13,7 @@ const smallValueSize = 64 << 10
 const http2BufferSize = 4 << 10
 
 // hasResponseMemory reports whether the response is registered with the memory budget. A small response never is.
-func (e *exchange) hasResponseMemory() bool { return e.memory != nil }
+func (e *exchange) hasResponseMemory() bool { return e.transfer != nil }
 
 // unreservedSize returns the size of the largest value that can be sent without reserving memory. It is smaller over
 // HTTP/2, where a response stays in memory until the client's flow-control window has room for it.
@@ -31,41 +31,42 @@ func (e *exchange) unreservedSize() int {
 // a replica reads large values.
 func (e *exchange) reserveResponse(size int) bool {
 	e.w.expectLongWait()
-	memory := e.gateway.requests.ResponseMemory
+	responses := e.gateway.requests.ResponseMemory
 	if !e.hasResponseMemory() {
-		e.memory = memory.Add(nil) // the budget cannot abort the response before beginSending
+		e.transfer = responses.Add(nil) // the budget cannot abort the response before beginSending
 	}
 
 	wanted := min(int64(size), e.gateway.limits.ResponseMemory) // a larger reservation could never succeed
-	missing := wanted - e.memory.Reserved()
+	missing := wanted - e.transfer.Reserved()
 	if missing <= 0 {
 		return true
 	}
-	return memory.Reserve(e.r.Context(), e.memory, missing)
+	return responses.Reserve(e.r.Context(), e.transfer, missing)
 }
 
 // shrinkResponse reduces the response's reservation to at most size bytes.
 func (e *exchange) shrinkResponse(size int) {
 	if size == 0 {
 		e.releaseResponse()
-	} else if e.hasResponseMemory() && e.memory.Reserved() > int64(size) {
-		e.gateway.requests.ResponseMemory.Shrink(e.memory, int64(size))
+	} else if e.hasResponseMemory() && e.transfer.Reserved() > int64(size) {
+		e.gateway.requests.ResponseMemory.Shrink(e.transfer, int64(size))
 	}
 }
 
 // releaseResponse releases the response's reservation, if there is one.
 func (e *exchange) releaseResponse() {
 	if e.hasResponseMemory() {
-		e.gateway.requests.ResponseMemory.Remove(e.memory)
-		e.gateway.requests.ResponseMemory.Release(e.memory.Reserved())
-		e.memory = nil
+		e.gateway.requests.ResponseMemory.Remove(e.transfer)
+		e.gateway.requests.ResponseMemory.Release(e.transfer.Reserved())
+		e.transfer = nil
 	}
 }
 
 // reserveForDecoding reserves memory for the decoded form of a JSON body with at most the given number of items, which
-// are checks and operations. It reports whether that succeeded.
+// are checks and operations. It reports whether that succeeded. The body's own reservation is not enough, because a
+// short body can decode into thousands of items, each much larger than its text.
 func (e *exchange) reserveForDecoding(items int) bool {
-	size := itemBytesOf(items)
+	size := reservationForItems(items)
 	if len(e.body.bytes) > budget.SmallBodySize {
 		size += len(e.body.bytes) // decoding copies the keys and values
 	}
@@ -79,8 +80,9 @@ func (e *exchange) reserveForDecoding(items int) bool {
 // memory that each connection is allowed covers that many.
 const maxUnreservedItems = 16
 
-// itemBytesOf returns the memory to reserve for a number of checks and operations.
-func itemBytesOf(items int) int {
+// reservationForItems returns the memory to reserve for a number of checks and operations: none up to
+// maxUnreservedItems, and enough for all of them beyond that.
+func reservationForItems(items int) int {
 	if items <= maxUnreservedItems {
 		return 0
 	}
@@ -90,7 +92,7 @@ func itemBytesOf(items int) int {
 // beginSending allows the budget to abort the response from now on, if the client is slow while others wait for memory.
 func (e *exchange) beginSending() {
 	if e.hasResponseMemory() {
-		e.gateway.requests.ResponseMemory.RestartClock(e.memory, e.w.stop)
+		e.gateway.requests.ResponseMemory.RestartClock(e.transfer, e.w.stop)
 	}
 }
 
@@ -103,7 +105,7 @@ func (e *exchange) send(data []byte) error {
 
 	for len(data) > 0 {
 		n, err := e.w.Write(data[:min(len(data), writeChunkSize)])
-		e.memory.AddProgress(n)
+		e.transfer.AddProgress(n)
 		if err != nil {
 			return err
 		}

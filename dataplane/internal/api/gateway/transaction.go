@@ -80,7 +80,7 @@ func (req *transactionRequest) parse() (p *problem) {
 	}
 	req.body.bytes = nil // the transaction takes over the reservation of the body
 
-	req.itemBytes = itemBytesOf(req.transaction.ItemCount())
+	req.itemBytes = reservationForItems(req.transaction.ItemCount())
 	req.shrinkResponse(req.itemBytes)
 	return nil
 }
