@@ -67,10 +67,14 @@ func sourceError(err error) error {
 	case errors.Is(err, context.Canceled):
 		return exitError{errInterrupted, exitNotApplied}
 	}
-
-	// Keep only the message, or a failure to dial Redis would trigger the advice meant for Holdfast's own servers.
-	return exitError{errors.New(err.Error()), exitNotApplied}
+	return exitError{opaqueError{err}, exitNotApplied}
 }
+
+// opaqueError has the message of its cause, but deliberately no Unwrap. Otherwise target.explain would answer a failure
+// to dial Redis with the advice meant for Holdfast's own servers.
+type opaqueError struct{ cause error }
+
+func (e opaqueError) Error() string { return e.cause.Error() }
 
 // isOffline implements offlineCommand.
 func (f redisSourceFlags) isOffline() bool { return f.DryRun }
