@@ -202,8 +202,8 @@ func (c *conn) awaitInput(b []byte) (n int, err error) {
 // commits. That does not pay off on a busy node, where other connections fill the commits.
 func (c *conn) shouldGather() bool {
 	p := &c.pipeline
-	hasJobs := !p.isEmpty() && p.hasJobForKeys()
-	if !hasJobs || !c.reader.IsInsideCommand() || p.waited >= maxGatherWait {
+	hasJobs := !p.isEmpty() && p.round.hasJobForKeys()
+	if !hasJobs || !c.reader.IsInsideCommand() || p.round.waited >= maxGatherWait {
 		return false
 	}
 
@@ -221,7 +221,7 @@ func (c *conn) readMore(b []byte) int {
 
 	p := &c.pipeline
 	began := time.Now()
-	if c.socket.SetReadDeadline(began.Add(maxGatherWait-p.waited)) != nil {
+	if c.socket.SetReadDeadline(began.Add(maxGatherWait-p.round.waited)) != nil {
 		return 0
 	}
 	if c.isStopped.Load() { // the new deadline may have replaced the one that stopReading set
@@ -233,7 +233,7 @@ func (c *conn) readMore(b []byte) int {
 		n, _ = c.socket.Read(b) // any error other than a timeout recurs in the next read
 		return n
 	})
-	p.waited += time.Since(began)
+	p.round.waited += time.Since(began)
 	return n
 }
 
@@ -258,8 +258,8 @@ func (c *conn) forReservations(f func(*budget.Reservation)) {
 	if c.pipeline.isEmpty() {
 		return
 	}
-	for i := range c.pipeline.jobs {
-		if r := c.pipeline.jobs[i].memory.reservation; r != nil {
+	for i := range c.pipeline.round.jobs {
+		if r := c.pipeline.round.jobs[i].memory.reservation; r != nil {
 			f(r)
 		}
 	}

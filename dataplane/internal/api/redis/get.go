@@ -54,6 +54,6 @@ func (c *conn) getAtOnce(p *plan, slot int) {
 		c.pipeline.add(job{plan: *p, slot: slot})
 
 		// The pipeline continues from this result. It was empty, so the first result belongs to the new job.
-		c.pipeline.results = append(c.pipeline.results, result)
+		c.pipeline.round.results = append(c.pipeline.round.results, result)
 	}
 }

@@ -50,12 +50,12 @@ func (b *mergeBackoff) adapt(hasMerged bool) {
 
 // tryMerge runs the first unfinished jobs as one group if that saves time, and reports whether any has ended.
 func (p *pipeline) tryMerge(wave int, call *request.Call) bool {
-	hasReadAlready := len(p.results) > 0 // getAtOnce has left a result, which only runWave can use
-	wavesLeft := p.waves - wave + 1
+	hasReadAlready := len(p.round.results) > 0 // getAtOnce has left a result, which only runWave can use
+	wavesLeft := p.round.waves - wave + 1
 	if wavesLeft < minMergedWaves || hasReadAlready {
 		return false
 	}
-	if p.wavesRun < independentWaves && p.hasSeveralChains(wave) {
+	if p.round.wavesRun < independentWaves && p.round.hasSeveralChains(wave) {
 		return false // the jobs of this wave run concurrently anyway: see independentWaves
 	}
 
@@ -80,7 +80,7 @@ func (p *pipeline) runMerged(jobs []*job, keys [][]byte, call *request.Call) boo
 	}
 	defer func() { p.bytes -= bytes }()
 
-	share := p.conn.memory.takeShare(len(p.jobs))
+	share := p.conn.memory.takeShare(len(p.round.jobs))
 	for _, j := range jobs {
 		j.begin(p.conn.server, *call, share)
 		j.tooEarlyFor = noFlags // the jobs run in order
@@ -108,8 +108,8 @@ func (r *round) hasSeveralChains(wave int) bool {
 // mergeableJobs returns the first unfinished jobs and their keys, if it is worthwhile to merge them.
 func (p *pipeline) mergeableJobs() (jobs []*job, keys [][]byte) {
 	keyCount := 0
-	for i := p.replied; i < len(p.jobs); i++ {
-		j := &p.jobs[i]
+	for i := p.round.replied; i < len(p.round.jobs); i++ {
+		j := &p.round.jobs[i]
 		if j.isDone {
 			continue
 		}

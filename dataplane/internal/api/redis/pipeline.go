@@ -22,7 +22,7 @@ type pipeline struct {
 	conn *conn
 
 	// These fields last from begin to release. At other times round is nil, so every entry point must check isEmpty.
-	*round
+	round *round
 	bytes int // the request memory of the commands
 
 	// These fields last as long as the connection.
@@ -62,7 +62,7 @@ type round struct {
 
 var keySeed = maphash.MakeSeed()
 
-// isEmpty reports whether the pipeline has no commands. The fields of its round must not be used then.
+// isEmpty reports whether the pipeline has no commands. Its round is nil then.
 func (p *pipeline) isEmpty() bool { return p.round == nil }
 
 // hasJobForKeys reports whether a job that uses keys is scheduled. Other jobs belong to no wave.
@@ -81,18 +81,18 @@ func (p *pipeline) add(j job) {
 		p.begin()
 	}
 
-	j.index = len(p.jobs)
+	j.index = len(p.round.jobs)
 	j.isDone = len(j.keys) == 0
 	if !j.isDone {
-		p.schedule(&j)
+		p.round.schedule(&j)
 		j.hadToWait = j.wave > 1 || j.hasPredecessor()
 	}
 	p.conn.restrictLeader(&j)
 
-	p.jobs = append(p.jobs, j)
+	p.round.jobs = append(p.round.jobs, j)
 	p.bytes += p.conn.memory.command
 	p.conn.memory.command = 0
-	if len(p.jobs) == maxPipeline {
+	if len(p.round.jobs) == maxPipeline {
 		p.run()
 	}
 }
@@ -200,7 +200,7 @@ func (p *pipeline) run() {
 		return
 	}
 
-	for wave := 1; wave <= p.waves && !p.conn.output.hasFailed.Load(); {
+	for wave := 1; wave <= p.round.waves && !p.conn.output.hasFailed.Load(); {
 		wave = p.advance(wave)
 	}
 
@@ -211,7 +211,7 @@ func (p *pipeline) run() {
 // advance runs a wave, or a merged run in its place, writes the replies that are ready, and returns the next wave.
 func (p *pipeline) advance(wave int) (next int) {
 	call := p.conn.newCall()
-	call.IsPipelined = len(p.jobs) > 1
+	call.IsPipelined = len(p.round.jobs) > 1
 
 	// Both a merge and a job that has run too early change which jobs must wait for which.
 	isScheduleStale := p.tryMerge(wave, &call)
@@ -222,9 +222,9 @@ func (p *pipeline) advance(wave int) (next int) {
 
 	switch {
 	case isScheduleStale:
-		p.reschedule()
+		p.round.reschedule()
 		return 1
-	case p.isWaveDone(wave):
+	case p.round.isWaveDone(wave):
 		return wave + 1
 	}
 	return wave // a chain has jobs left
@@ -234,19 +234,19 @@ func (p *pipeline) advance(wave int) (next int) {
 func (p *pipeline) noteFailure(j *job) {
 	if (isRetryable(j.err) || j.written == inDoubt) && !p.followsFailure(j) {
 		p.hasFailed = true
-		p.rejectFrom = j.index
+		p.round.rejectFrom = j.index
 	}
 }
 
 // followsFailure reports whether a job must be rejected because an earlier command has failed. Jobs that were sent
 // before that command still run, even in a later wave. They overtake nothing, and may be releasing locks that would
 // otherwise stay held.
-func (p *pipeline) followsFailure(j *job) bool { return p.hasFailed && j.index >= p.rejectFrom }
+func (p *pipeline) followsFailure(j *job) bool { return p.hasFailed && j.index >= p.round.rejectFrom }
 
 // writeReplies writes the replies to the output, up to the first unfinished command.
 func (p *pipeline) writeReplies() {
-	for ; p.replied < len(p.jobs) && p.jobs[p.replied].isDone; p.replied++ {
-		j := &p.jobs[p.replied]
+	for ; p.round.replied < len(p.round.jobs) && p.round.jobs[p.round.replied].isDone; p.round.replied++ {
+		j := &p.round.jobs[p.round.replied]
 		if j.written != notWritten {
 			p.lastWrite = j.written
 		}
@@ -283,5 +283,5 @@ func (p *pipeline) isFirstOfWrites() bool {
 	}
 
 	isWrite := func(j job) bool { return len(j.keys) > 0 && !j.isRead() }
-	return p.replied == 0 && (p.conn.reader.IsInsideCommand() || slices.ContainsFunc(p.jobs[1:], isWrite))
+	return p.round.replied == 0 && (p.conn.reader.IsInsideCommand() || slices.ContainsFunc(p.round.jobs[1:], isWrite))
 }

@@ -46,18 +46,18 @@ func (p *pipeline) begin() {
 // tryAdmit reserves the memory that a job needs to run together with the earlier ones, if the memory is free. A single
 // job for keys counts as a fixed cost of the connection, so its memory is reserved only when a second one joins.
 func (p *pipeline) tryAdmit(j *job) bool {
-	places := p.places
-	if len(p.jobs) == places {
+	places := p.round.places
+	if len(p.round.jobs) == places {
 		places *= 2
 	}
-	more := (places - p.places) * placeBytes
+	more := (places - p.round.places) * placeBytes
 
-	unreserved := p.unreserved
+	unreserved := p.round.unreserved
 	if len(j.keys) > 0 {
-		size, needsStack := p.workingMemory(j)
+		size, needsStack := p.round.workingMemory(j)
 		j.hasStack = needsStack
 		unreserved += size
-		if p.hasJobForKeys() {
+		if p.round.hasJobForKeys() {
 			more += unreserved
 			unreserved = 0
 		}
@@ -66,8 +66,8 @@ func (p *pipeline) tryAdmit(j *job) bool {
 	if more > 0 && !p.conn.memory.tryAdd(&p.bytes, more) {
 		return false
 	}
-	p.places = places
-	p.unreserved = unreserved
+	p.round.places = places
+	p.round.unreserved = unreserved
 	return true
 }
 

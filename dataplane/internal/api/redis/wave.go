@@ -15,9 +15,9 @@ const maxReadAhead = 256 << 10
 // beginJobs prepares the jobs of a wave, and rejects those after a failure. It adds the jobs with one operation to
 // singles, and returns the others.
 func (p *pipeline) beginJobs(wave int, call *request.Call) (others []*job) {
-	share := p.conn.memory.takeShare(len(p.jobs))
-	for i := p.replied; i < len(p.jobs); i++ {
-		j := &p.jobs[i]
+	share := p.conn.memory.takeShare(len(p.round.jobs))
+	for i := p.round.replied; i < len(p.round.jobs); i++ {
+		j := &p.round.jobs[i]
 		if j.wave != wave || j.isDone {
 			continue
 		}
@@ -26,14 +26,14 @@ func (p *pipeline) beginJobs(wave int, call *request.Call) (others []*job) {
 		switch {
 		case p.followsFailure(j):
 			j.end(errEarlierFailure)
-		case j.hasPredecessor() && !p.predecessor(j).isDone:
+		case j.hasPredecessor() && !p.round.predecessor(j).isDone:
 			continue // the leader of its chain runs the job
-		case j.hasSuccessor() && j.canLead() && !p.followsFailure(p.successor(j)):
+		case j.hasSuccessor() && j.canLead() && !p.followsFailure(p.round.successor(j)):
 			others = append(others, j) // the job leads a chain
 		default:
 			if op, ok := j.onlyOperation(); ok {
-				p.singles = append(p.singles, j)
-				p.ops = append(p.ops, op)
+				p.round.singles = append(p.round.singles, j)
+				p.round.ops = append(p.round.ops, op)
 			} else {
 				others = append(others, j)
 			}
@@ -45,19 +45,19 @@ func (p *pipeline) beginJobs(wave int, call *request.Call) (others []*job) {
 // runWave sends all single-operation commands together. Each other command, or its chain, gets a goroutine.
 // runWave reports whether a job has run earlier than the lock order allows, and needs another wave.
 func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
-	p.wavesRun++
+	p.round.wavesRun++
 	others := p.beginJobs(wave, call)
 	if len(others) > 0 { // only a script can turn out to be early, and a script is never a single operation
-		p.markEarlyJobs()
+		p.round.markEarlyJobs()
 	}
 
 	waitForOthers := p.start(others)
 	defer waitForOthers() // even after a panic, the jobs must exit before their memory is released
 
-	p.sendSingles(call)
+	p.round.sendSingles(call)
 	waitForOthers()
 	if len(others) > 0 {
-		wasEarly = p.resetEarlyJobs(wave)
+		wasEarly = p.round.resetEarlyJobs(wave)
 	}
 
 	p.endSingles()
@@ -79,37 +79,37 @@ func (r *round) sendSingles(call *request.Call) {
 
 // endSingles ends the jobs in singles with their results, and empties the list.
 func (p *pipeline) endSingles() {
-	for i, j := range p.singles {
-		lacksValue := p.results[i].Response.OmittedSize > 0 && !j.needsNoData
+	for i, j := range p.round.singles {
+		lacksValue := p.round.results[i].Response.OmittedSize > 0 && !j.needsNoData
 		if lacksValue && !p.hasFailed {
 			// Read large values a few at a time, so that the client's pace limits their memory.
 			p.writeReplies()
-			if p.replied > 0 { // the client's timeout begins again with each reply
+			if p.round.replied > 0 { // the client's timeout begins again with each reply
 				j.call = p.conn.newCall()
 			}
 			p.readAhead(i)
 		}
-		j.endWithResult(&p.ops[i], &p.results[i])
-		p.results[i] = request.Result{} // the value must not outlive the job's reservation
+		j.endWithResult(&p.round.ops[i], &p.round.results[i])
+		p.round.results[i] = request.Result{} // the value must not outlive the job's reservation
 		p.noteFailure(j)
 	}
 
-	clear(p.ops)
-	p.singles = p.singles[:0]
-	p.ops = p.ops[:0]
-	p.results = p.results[:0]
+	clear(p.round.ops)
+	p.round.singles = p.round.singles[:0]
+	p.round.ops = p.round.ops[:0]
+	p.round.results = p.round.results[:0]
 }
 
-// readAhead fetches the values that were too large for the first read of p.singles[from:], as far as memory is free.
+// readAhead fetches the values that were too large for the first read of singles[from:], as far as memory is free.
 func (p *pipeline) readAhead(from int) {
-	ops := p.ops[from:]
-	results := p.results[from:]
+	ops := p.round.ops[from:]
+	results := p.round.results[from:]
 	count := countWithin(ops, results, maxReadAhead)
 	if count <= 1 { // a single job reads its value itself
 		return
 	}
 
-	jobs := p.singles[from : from+count]
+	jobs := p.round.singles[from : from+count]
 	reserved := 0
 	for i, j := range jobs {
 		j.call = jobs[0].call // endSingles may have renewed the first job's timeout
@@ -125,8 +125,8 @@ func (p *pipeline) readAhead(from int) {
 // start runs jobs in the background, and returns a function that waits for them. The only job of a wave runs at
 // once, which saves the stack of a goroutine.
 func (p *pipeline) start(jobs []*job) (wait func()) {
-	if len(jobs) == 1 && len(p.singles) == 0 {
-		p.runJob(jobs[0], p.followers(jobs[0]))
+	if len(jobs) == 1 && len(p.round.singles) == 0 {
+		p.runJob(jobs[0], p.round.followers(jobs[0]))
 		return func() {}
 	}
 	if len(jobs) == 0 {
@@ -135,7 +135,7 @@ func (p *pipeline) start(jobs []*job) (wait func()) {
 
 	var running sync.WaitGroup
 	for _, j := range jobs {
-		followers := p.followers(j)
+		followers := p.round.followers(j)
 		running.Go(func() { p.runJob(j, followers) })
 	}
 	return running.Wait
