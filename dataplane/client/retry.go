@@ -124,7 +124,7 @@ func (r *retrier) recordFailure(e *Error, startedAt time.Time) *Error {
 	combined := r.unknown.combine(e)
 	if e.Code == codeTokenRequired {
 		hasUntried := r.attempts < len(r.servers)
-		return skipServer(r.lastErr, combined, hasUntried)
+		return resolveTokenRequired(r.lastErr, combined, hasUntried)
 	}
 
 	// A response from another service usually means a wrong address. For a write, assume instead that it came from a
@@ -139,10 +139,10 @@ func (r *retrier) recordFailure(e *Error, startedAt time.Time) *Error {
 // codeTokenRequired means that a server would have to relay the request, which it cannot do without a token.
 const codeTokenRequired = "token-required"
 
-// skipServer returns the error to act on after a server has responded with e, whose code is codeTokenRequired. If an
-// earlier server failed for another reason, the result is that server's lastErr, because it should have served the
-// request. Otherwise the result is e, which skipServer marks as retryable until every server has been tried.
-func skipServer(lastErr, e *Error, hasUntried bool) *Error {
+// resolveTokenRequired returns the error to act on after a response e with codeTokenRequired. If an earlier server
+// failed for another reason, the result is that server's lastErr, because it should have served the request.
+// Otherwise it returns e, which it marks as retryable until every server has been tried.
+func resolveTokenRequired(lastErr, e *Error, hasUntried bool) *Error {
 	if lastErr != nil && lastErr.Code != codeTokenRequired {
 		return lastErr
 	}

@@ -157,7 +157,7 @@ func (w *watcher) hasUntriedServers() bool { return w.failures < len(w.servers) 
 // recordFailure notes why a stream has ended, and returns the error of the watch so far.
 func (w *watcher) recordFailure(e *Error) *Error {
 	if e.Code == codeTokenRequired {
-		e = skipServer(w.lastErr, e, w.hasUntriedServers())
+		e = resolveTokenRequired(w.lastErr, e, w.hasUntriedServers())
 	} else if !errors.Is(e, errNotSent) && !e.isFromWrongServer() {
 		w.reachedServer = true
 	}
