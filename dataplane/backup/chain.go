@@ -224,12 +224,14 @@ func (r Repository) ChangesAfter(ctx context.Context, from Cursor) iter.Seq2[Cha
 			return
 		}
 
-		// If clocks differ or a writer was paused, the next file may have an earlier time than the cursor. So a file
-		// counts as missing only after a second pass, which searches the whole chain.
+		// If clocks differ or a writer was paused, the next file may have an earlier time than the cursor. The listing
+		// of a directory may also miss a new file and yet include a newer one. So a file counts as missing only after a
+		// further pass, which searches the whole chain and gets no further.
 		at := from
 		var stranded ChangeFile // the first file that begins after the cursor
 		var highest uint64      // the highest position of such files
-		for _, after := range []string{from.pathPrefix(), ""} {
+		for after := from.pathPrefix(); ; after = "" {
+			began := at.Position
 			stranded = ChangeFile{}
 			for f, err := range r.changeFiles(ctx, chainDir(from.Chain), after) {
 				switch {
@@ -250,6 +252,9 @@ func (r Repository) ChangesAfter(ctx context.Context, from Cursor) iter.Seq2[Cha
 			}
 			if highest <= at.Position {
 				return
+			}
+			if after == "" && at.Position == began {
+				break
 			}
 		}
 

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -265,4 +266,33 @@ func TestPollOfLongChainIsOneRequest(t *testing.T) {
 			t.Errorf("after file %d: got %d files with %d requests, want %d requests", from, w.Files, requests, want)
 		}
 	}
+}
+
+// The listing of a directory is not atomic, so it may show a new file without its predecessor.
+func TestFilesThatAppearDuringListingsAreNotMissing(t *testing.T) {
+	t.Parallel()
+	r, b := newRepository()
+	cursor := func(i int) Cursor { return Cursor{Chain: firstChain, Time: second(i), Position: uint64(i)} }
+	r.Bucket = &growingBucket{Bucket: b, arrivals: [][]int{{1, 3}, {2, 5}, {4, 7}, {6}}, cursor: cursor}
+
+	w := Window{end: cursor(0)}
+	noError(t, r.extend(t.Context(), &w))
+	if w.Files != 7 || w.Damage != "" {
+		t.Errorf("got %d files and damage %q, want 7 files", w.Files, w.Damage)
+	}
+}
+
+// growingBucket stores some numbered change files before each listing.
+type growingBucket struct {
+	Bucket
+	arrivals [][]int
+	cursor   func(number int) Cursor
+}
+
+func (b *growingBucket) ListAfter(ctx context.Context, dir, after string, limit int) ([]NamedFile, error) {
+	for _, number := range b.arrivals[0] {
+		b.Put(ctx, ChangeFile{Cursor: b.cursor(number), From: uint64(number - 1)}.Path(), nil)
+	}
+	b.arrivals = append(b.arrivals[1:], nil)
+	return b.Bucket.ListAfter(ctx, dir, after, limit)
 }
