@@ -13,6 +13,7 @@ type content struct {
 	etag      string        // the ETag, or unknownETag
 	touched   bool          // a touch or an increment may have changed the ETag, and no response names the new one
 	mayExpire time.Duration // the time since the run began, or never
+	ttl       time.Duration // the TTL that the value was given, or 0 if it may have none
 }
 
 const (
@@ -58,8 +59,12 @@ func (s content) written(o *Operation) content {
 	foundNothing := reportsExistence && !o.Found
 	if o.TTL > 0 {
 		next.mayExpire = o.Call + o.TTL*9/10
+		next.ttl = o.TTL
 	} else if o.KeepTTL && !foundNothing {
 		next.mayExpire = s.mayExpire
+		if reportsExistence || o.Kind == Swap { // any other write may have come after the expiry
+			next.ttl = s.ttl
+		}
 	}
 	return next
 }
@@ -116,6 +121,7 @@ func (s content) touch(o *Operation) (bool, content) {
 		etag:      o.ETag,
 		touched:   o.ETag == unknownETag,
 		mayExpire: s.written(o).mayExpire,
+		ttl:       o.TTL,
 	}
 	extendsLife := s.mayExpire != never && (next.mayExpire == never || s.mayExpire < next.mayExpire)
 	if !known && extendsLife {
@@ -152,4 +158,22 @@ func conditional(o *Operation, s content, mayHold, mayFail bool) (bool, content)
 		return true, s.written(o)
 	}
 	return true, s // the outcome is unknown, and the condition did not hold
+}
+
+// allowsRestored reports whether a restore of this state may lead to a read, whose TTL is the time that the value had
+// left. age is Page.Age.
+func (s content) allowsRestored(read *Operation, age time.Duration) bool {
+	mayExpireBy := func(at time.Duration) bool { return s.mayExpire != never && s.mayExpire <= at }
+	readAt := read.Return + age
+
+	switch {
+	case !read.Found:
+		return !s.exists || mayExpireBy(readAt)
+	case !s.exists || s.value != read.Read:
+		return false
+	case read.TTL == 0:
+		return s.ttl == 0
+	}
+	hasGrown := s.ttl > 0 && read.TTL > s.ttl
+	return !hasGrown && mayExpireBy(readAt+read.TTL)
 }

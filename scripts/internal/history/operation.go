@@ -86,6 +86,9 @@ func (o *Operation) IsWrite() bool {
 	return o.Kind != Get && o.Kind != List
 }
 
+// IsRestored reports whether the operation lists a restored point in time.
+func (o *Operation) IsRestored() bool { return o.Page != nil && o.Page.IsRestored }
+
 // WritesValue reports whether the operation writes a new value.
 func (o *Operation) WritesValue() bool {
 	return o.Kind == Put || o.Kind == Create || o.Kind == Swap

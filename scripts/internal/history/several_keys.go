@@ -3,6 +3,7 @@ package history
 import (
 	"fmt"
 	"strings"
+	"time"
 )
 
 // Page is what a list says about the keys in a range: which of them have a value.
@@ -12,14 +13,20 @@ type Page struct {
 	Last     string `json:"last,omitempty"`      // the last key of the range; empty: the last one with the prefix
 	IsStream bool   `json:"is_stream,omitempty"` // a stream has several pages, so its keys are from different moments
 	Items    []Item `json:"items,omitempty"`
+
+	// IsRestored means that the page was read from another cluster, into which a point in time had been restored. The
+	// operation's Call and Return enclose that point. Age is the longest time for which TTLs may have run there.
+	IsRestored bool          `json:"is_restored,omitempty"`
+	Age        time.Duration `json:"age,omitempty"`
 }
 
 // Item is a key in a list.
 type Item struct {
-	Key      string `json:"key"`
-	ETag     string `json:"etag"`
-	Value    string `json:"value,omitempty"`
-	HasValue bool   `json:"has_value,omitempty"` // the list was asked for values
+	Key      string        `json:"key"`
+	ETag     string        `json:"etag"`
+	Value    string        `json:"value,omitempty"`
+	HasValue bool          `json:"has_value,omitempty"` // the list was asked for values
+	TTL      time.Duration `json:"ttl,omitempty"`       // in a restored page, the time until the value expires
 }
 
 // Covers reports whether the page would list the key if the key had a value.
@@ -125,6 +132,7 @@ func (o *Operation) read(key string, item *Item) Operation {
 		get.Found = true
 		get.Read = item.Value
 		get.ETag = item.ETag
+		get.TTL = item.TTL
 		get.Blind = !item.HasValue
 	}
 	return get

@@ -161,3 +161,41 @@ func TestTransactionAsText(t *testing.T) {
 		t.Errorf("got %q, want %q in it", got, want)
 	}
 }
+
+func TestCheckRestoredPages(t *testing.T) {
+	t.Parallel()
+	const second = time.Second
+	for _, test := range []struct {
+		name   string
+		ttl    time.Duration // of the value "current"
+		items  []Item
+		age    time.Duration
+		isGood bool
+	}{
+		{"the current value", 0, []Item{{Key: "k", Value: "current"}}, 0, true},
+		{"an earlier value", 0, []Item{{Key: "k", Value: "earlier"}}, 0, false},
+		{"a later value", 0, []Item{{Key: "k", Value: "later"}}, 0, false},
+		{"a foreign key", 0, []Item{{Key: "k", Value: "current"}, {Key: "other", Value: "v"}}, 0, false},
+		{"a lost key", 0, nil, time.Hour, false},
+		{"an invented TTL", 0, []Item{{Key: "k", Value: "current", TTL: second}}, 0, false},
+		{"the remaining TTL", time.Minute, []Item{{Key: "k", Value: "current", TTL: 58 * second}}, 0, true},
+		{"a lost TTL", time.Minute, []Item{{Key: "k", Value: "current"}}, 0, false},
+		{"a longer TTL", time.Minute, []Item{{Key: "k", Value: "current", TTL: 61 * second}}, 0, false},
+		{"a shorter TTL", time.Minute, []Item{{Key: "k", Value: "current", TTL: second}}, 0, false},
+		{"an expiry after the restore", time.Minute, nil, time.Minute, true},
+		{"an early expiry", time.Minute, nil, second, false},
+	} {
+		for i := range test.items {
+			test.items[i].HasValue = true
+		}
+		verdict := Check([]Operation{
+			at(1, 2, Operation{Kind: Put, Key: "k", Value: "earlier"}),
+			at(3, 4, Operation{Kind: Put, Key: "k", Value: "current", TTL: test.ttl, Found: true}),
+			at(5, 6, Operation{Kind: List, Page: &Page{IsRestored: true, Age: test.age, Items: test.items}}),
+			at(7, 8, Operation{Kind: Put, Key: "k", Value: "later", Found: true}),
+		}, time.Minute, filepath.Join(t.TempDir(), "history.html"))
+		if verdict.Good() != test.isGood {
+			t.Errorf("%s: got %+v, want good: %t", test.name, verdict, test.isGood)
+		}
+	}
+}

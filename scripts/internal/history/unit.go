@@ -26,6 +26,9 @@ func (in *input) String() string {
 		return in.Operation.String()
 	}
 	text := "list:"
+	if in.IsRestored() {
+		text = in.Node + ":"
+	}
 	for i := range in.reads {
 		text += " " + in.reads[i].Key + " " + in.reads[i].String()
 	}
@@ -134,10 +137,23 @@ func (u *unit) apply(s []content, in *input) (bool, []content) {
 	switch {
 	case in.Transaction != nil:
 		return u.transact(s, in.Operation)
+	case in.IsRestored():
+		return u.allowsRestored(s, in), s // an expiry in the other cluster says nothing about this one
 	case in.Page != nil:
 		return u.run(s, in.reads)
 	}
 	return u.run(s, []Operation{*in.Operation})
+}
+
+// allowsRestored reports whether a restore of these contents may lead to a page.
+func (u *unit) allowsRestored(s []content, in *input) bool {
+	for i := range in.reads {
+		read := &in.reads[i]
+		if !s[u.keys[read.Key]].allowsRestored(read, in.Page.Age) {
+			return false
+		}
+	}
+	return true
 }
 
 // run is the step of operations on one key each, at one moment.

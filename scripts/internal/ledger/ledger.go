@@ -36,13 +36,17 @@ type Receipt struct {
 	Unit int64
 }
 
+// Count returns how often the receipt's transfer was applied in a state.
+func (r Receipt) Count(state State) int64 { return state[r.Key] / r.Unit % 10 }
+
 // Transfer moves an amount between two accounts.
 type Transfer struct {
-	Client   int
-	From, To string
-	Amount   int64
-	IsRedis  bool
-	Receipt  Receipt
+	Client      int
+	From, To    string
+	Amount      int64
+	IsRedis     bool
+	IsRetryable bool // the transfer has an idempotency key that follows from its receipt
+	Receipt     Receipt
 
 	outcome      history.Outcome
 	began, ended time.Time
@@ -111,6 +115,19 @@ func (l *Ledger) Keys() (keys []string) {
 	return keys
 }
 
+// Retryable returns the transfers that may be sent again and began between two times, the oldest first.
+func (l *Ledger) Retryable(from, to time.Time) (found []*Transfer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	for _, t := range l.transfers {
+		if t.IsRetryable && t.began.After(from) && t.began.Before(to) {
+			found = append(found, t)
+		}
+	}
+	return found
+}
+
 // CheckGroup checks the state of one group.
 func (l *Ledger) CheckGroup(group State) error {
 	l.mu.Lock()
@@ -129,6 +146,11 @@ func (l *Ledger) CheckGroup(group State) error {
 
 // Audit checks a state of all keys. It must include every transfer that was acknowledged before it was requested.
 func (l *Ledger) Audit(state State, requested time.Time) error {
+	return l.AuditBetween(state, requested, time.Now())
+}
+
+// AuditBetween checks that a state of all keys is from a moment between two times.
+func (l *Ledger) AuditBetween(state State, from, to time.Time) error {
 	keys := l.Keys()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -138,13 +160,15 @@ func (l *Ledger) Audit(state State, requested time.Time) error {
 	// Replay the transfers whose receipts are in the state.
 	want := State{}
 	for _, t := range l.transfers {
-		switch times := state[t.Receipt.Key] / t.Receipt.Unit % 10; {
+		switch times := t.Receipt.Count(state); {
 		case times > 1:
 			return fmt.Errorf("%v was applied %d times", t, times)
-		case times == 0 && t.outcome == history.Applied && t.ended.Before(requested):
+		case times == 0 && t.outcome == history.Applied && t.ended.Before(from):
 			return fmt.Errorf("%v was acknowledged, but is lost", t)
 		case times == 1 && t.outcome == history.NotApplied:
 			return fmt.Errorf("%v was rejected, but is applied", t)
+		case times == 1 && t.began.After(to):
+			return fmt.Errorf("%v is applied, but began after %s", t, to.Format(time.StampMilli))
 		case times == 1:
 			want[t.From] -= t.Amount
 			want[t.To] += t.Amount

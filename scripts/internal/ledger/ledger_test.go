@@ -54,3 +54,16 @@ func TestAudit(t *testing.T) {
 		}
 	}
 }
+
+func TestAuditRejectsLaterTransfer(t *testing.T) {
+	t.Parallel()
+	var l Ledger
+	later := &Transfer{From: Group(0)[0], To: Group(0)[1], Amount: 7}
+	l.Begin(later)
+
+	state := State{later.From: -7, later.To: 7, later.Receipt.Key: 1}
+	earlier := later.began.Add(-time.Second)
+	if err := l.AuditBetween(state, earlier, earlier); !strings.Contains(fmt.Sprint(err), "began after") {
+		t.Errorf("got %v, want an error about a later transfer", err)
+	}
+}

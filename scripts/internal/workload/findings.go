@@ -3,6 +3,7 @@ package workload
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,9 +50,11 @@ func Check(operations []history.Operation, streams []*partitionlog.Stream, parti
 		}
 	}
 	f.Violations, f.GroupReads = CheckGroups(operations)
-	log := partitionlog.New(partitions, operations, streams)
+	// The sequences of this cluster mean nothing in a restored one.
+	served := slices.DeleteFunc(slices.Clone(operations), func(o history.Operation) bool { return o.IsRestored() })
+	log := partitionlog.New(partitions, served, streams)
 	log.MarkCounters(ledger.Prefix)
-	f.Ordered = log.CheckOrder(operations, streams)
+	f.Ordered = log.CheckOrder(served, streams)
 	f.Watches = *log.CheckWatches(streams)
 	f.Violations = append(f.Violations, log.Violations...)
 	f.Verdict = history.Check(withoutLedger(operations), timeout, visualization)

@@ -119,7 +119,7 @@ func addItem(o *history.Operation, i *jsonItem, hasValues bool) error {
 	o.Page.Items = append(o.Page.Items, history.Item{
 		Key:      i.Key,
 		ETag:     i.ETag,
-		Value:    unpad(i.value()),
+		Value:    Unpad(i.value()),
 		HasValue: hasValues,
 	})
 	return nil

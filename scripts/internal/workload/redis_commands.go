@@ -117,7 +117,7 @@ func noteResult(o *history.Operation, r redistest.Reply) bool {
 	switch o.Kind {
 	case history.Get:
 		o.Found = !r.IsNull
-		o.Read = unpad(r.Text)
+		o.Read = Unpad(r.Text)
 		o.Size = len(r.Text)
 		return r.IsNull || r.Type == '$'
 	case history.Delete, history.Touch:

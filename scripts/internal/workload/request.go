@@ -162,7 +162,7 @@ func setResult(o *history.Operation, r *jsonResult) {
 	switch o.Kind {
 	case history.Get:
 		if o.Found = r.ETag != ""; o.Found {
-			o.Read = unpad(r.value())
+			o.Read = Unpad(r.value())
 		}
 	case history.Increment:
 		o.Found = r.Existed

@@ -22,6 +22,8 @@ type Session struct {
 	Random  *rand.Rand
 	Values  *atomic.Int64 // all sessions share this counter, so values are unique
 	Retries *atomic.Int64 // writes that were retried and got a response
+	// HasLongTTLs makes half of all TTLs outlast the run, so that they can be compared after a restore.
+	HasLongTTLs bool
 
 	seen map[string]seenValue // each key's value after the session's last operation on the key
 }
@@ -56,6 +58,9 @@ func (s *Session) Choose(key string) history.Operation {
 	}
 	if (o.WritesValue() && s.Random.IntN(6) == 0) || (o.Kind == history.Touch && s.Random.IntN(2) == 0) {
 		o.TTL = Between(s.Random, 50*time.Millisecond, 3*time.Second)
+		if s.HasLongTTLs && s.Random.IntN(2) == 0 {
+			o.TTL = Between(s.Random, time.Hour, 100*time.Hour)
+		}
 	} else if o.Kind == history.Put || o.Kind == history.Swap {
 		o.KeepTTL = s.Random.IntN(4) == 0
 	}
@@ -147,7 +152,7 @@ func (s *Session) send(o *history.Operation, timeout time.Duration, options []cl
 		}
 	}
 	o.Return = time.Since(s.Start)
-	o.Read = unpad(o.Read)
+	o.Read = Unpad(o.Read)
 	return noteOutcome(o, err)
 }
 
@@ -228,8 +233,8 @@ func pad(value string, size int) string {
 	return strings.Repeat(value+" ", size/(len(value)+1)+1)[:size]
 }
 
-// unpad returns the value that was padded. It returns a torn text unchanged.
-func unpad(text string) string {
+// Unpad returns the value that was padded. It returns a torn text unchanged.
+func Unpad(text string) string {
 	value, _, _ := strings.Cut(text, " ")
 	if text != pad(value, len(text)) {
 		return text

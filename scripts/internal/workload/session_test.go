@@ -106,11 +106,11 @@ func TestPaddedValueShowsTornWrites(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{0, 2, 3, 4, 5, 100, 4096} {
 		text := pad("v17", size)
-		if len(text) != max(3, size) || unpad(text) != "v17" {
-			t.Errorf("%d bytes: got %q, which unpads to %q", size, text, unpad(text))
+		if len(text) != max(3, size) || Unpad(text) != "v17" {
+			t.Errorf("%d bytes: got %q, which unpads to %q", size, text, Unpad(text))
 		}
 	}
-	if torn := pad("v17", 600)[:300] + pad("v18", 600)[300:]; unpad(torn) != torn {
-		t.Errorf("a torn value unpads to %s", unpad(torn))
+	if torn := pad("v17", 600)[:300] + pad("v18", 600)[300:]; Unpad(torn) != torn {
+		t.Errorf("a torn value unpads to %s", Unpad(torn))
 	}
 }

@@ -66,6 +66,8 @@ func (w *Workload) RunTeller(ctx context.Context, l *ledger.Ledger, number int, 
 		transfer := via.increment
 		if c.Random.IntN(3) == 0 {
 			transfer = via.update
+		} else {
+			t.IsRetryable = !isRedis
 		}
 
 		l.Begin(t)
@@ -112,10 +114,18 @@ func (c httpTeller) readGroup(keys []string) (state ledger.State, err error) {
 
 func (c httpTeller) increment(t *ledger.Transfer) (history.Outcome, error) {
 	return c.do(func(ctx context.Context, via *client.Client) error {
-		_, err := via.Txn().Then(client.IncrementOp(t.From, -t.Amount), client.IncrementOp(t.To, t.Amount),
-			client.IncrementOp(t.Receipt.Key, t.Receipt.Unit)).Do(ctx)
-		return err
+		return SendTransfer(ctx, via, t)
 	})
+}
+
+// SendTransfer makes a transfer with increments. Its receipt serves as the idempotency key, so it may be sent again.
+func SendTransfer(ctx context.Context, via *client.Client, t *ledger.Transfer) error {
+	_, err := via.Txn().Then(
+		client.IncrementOp(t.From, -t.Amount),
+		client.IncrementOp(t.To, t.Amount),
+		client.IncrementOp(t.Receipt.Key, t.Receipt.Unit),
+	).Do(ctx, client.IdempotencyKey(fmt.Sprintf("%s-%d", t.Receipt.Key, t.Receipt.Unit)))
+	return err
 }
 
 func (c httpTeller) update(t *ledger.Transfer) (history.Outcome, error) {

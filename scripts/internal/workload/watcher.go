@@ -162,7 +162,7 @@ func (w *Watcher) receive(s *partitionlog.Stream, text string) (ended bool, err 
 	defer w.mu.Unlock()
 	for i := range m.Events {
 		e := &m.Events[i]
-		e.Value = unpad(e.Value)
+		e.Value = Unpad(e.Value)
 		switch e.Type {
 		case "resync":
 			w.cursor = ""

@@ -3,6 +3,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,6 +38,9 @@ type Workload struct {
 	LargeOneIn  int                        // one value in so many has up to 8 MiB; 0: none
 	Pause       time.Duration              // mean time between two operations of a client
 	IsReachable func(*cluster.Member) bool // whether a node's links work; nil: all do
+	// KeyLifetime is how long a set of keys is in use. The default is keySetLifetime.
+	KeyLifetime time.Duration
+	HasLongTTLs bool // see Session.HasLongTTLs
 	// UncheckedUpTo, if set, sorts after all keys that are not in the history. No client lists or watches those.
 	UncheckedUpTo string
 	// Certificates are those of the clients. Nil: the nodes use plain HTTP. UseCertificates needs the same ones.
@@ -45,13 +49,13 @@ type Workload struct {
 	values       atomic.Int64
 }
 
-// keys returns the keys in use at a time of the run. The keys change every 15 s, because
+// keys returns the keys in use at a time of the run. The keys change regularly, because
 // the checker needs short histories. At the end, clients read the old keys again.
 func (w *Workload) keys(at time.Duration) KeySet {
 	if w.FixedKeys != nil {
 		return KeySet{Prefix: w.Prefix, Keys: w.FixedKeys}
 	}
-	out := KeySet{Prefix: fmt.Sprintf("%s-%d-", w.Prefix, at/keySetLifetime)}
+	out := KeySet{Prefix: fmt.Sprintf("%s-%d-", w.Prefix, at/cmp.Or(w.KeyLifetime, keySetLifetime))}
 	for i := range w.Keys {
 		out.Keys = append(out.Keys, out.Prefix+strconv.Itoa(i))
 	}
@@ -68,7 +72,14 @@ type Client struct {
 }
 
 func (w *Workload) newSession(number int, seed uint64) *Session {
-	return &Session{Number: number, Start: w.Start, Random: rand.New(rand.NewPCG(seed, uint64(number))), Values: &w.values, Retries: &w.Retries}
+	return &Session{
+		Number:      number,
+		Start:       w.Start,
+		Random:      rand.New(rand.NewPCG(seed, uint64(number))),
+		Values:      &w.values,
+		Retries:     &w.Retries,
+		HasLongTTLs: w.HasLongTTLs,
+	}
 }
 
 // newClient returns a client. Its number decides how it finds a node: any node in turn,
