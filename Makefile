@@ -20,7 +20,7 @@ ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 KUBERNETES   := bin/tools/kubernetes/installed
 COMPARE      := go build -C scripts/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: help build run docs fmt clean test ci nightly soak lint lint-workflows fuzz-test process-test redis-suite applications simulate walk rules chaos upgrade examples powerloss damage overload bench scale instructions measure compare dist manifest install-test kubernetes-test vulncheck release
+.PHONY: help build run docs fmt clean test ci nightly soak lint lint-workflows fuzz-test process-test redis-suite applications simulate walk rules chaos upgrade continuous examples powerloss damage overload bench scale instructions measure compare dist manifest install-test kubernetes-test vulncheck release
 
 ##@ Build and run
 
@@ -97,6 +97,9 @@ chaos: build ## inject faults into real processes: CHAOS="-race -secure"; -grey 
 upgrade: build ## upgrade and roll back under load: OLD=path/to/holdfast UPGRADE="-rounds 10 -faults"
 	@go run ./scripts/chaos upgrade $(if $(OLD),-old '$(OLD)') $(UPGRADE)
 
+continuous: build $(if $(S3),bin/tools/minio/installed) ## check restored points and a standby under faults; S3=1 uses MinIO
+	@go run ./scripts/chaos continuous $(if $(S3),-minio bin/tools/minio/bin/minio) $(CONTINUOUS)
+
 examples: build ## inject faults into the cluster library's examples: EXAMPLES="-only bbolt"
 	@go run ./scripts/chaos examples $(EXAMPLES)
 
@@ -136,6 +139,12 @@ measure: ## measure Holdfast alone: WHAT=growth FLAGS="-axes keys"
 bin/tools/valkey/installed: scripts/compare/clients/environment.yml
 	rm -rf $(@D)
 	micromamba create --quiet --yes --prefix $(abspath $(@D)) --channel conda-forge $$(grep -o 'valkey-server=.*' $<)
+	touch $@
+
+# The nightly check of continuous backups uses the same S3 server as the Kubernetes tests.
+bin/tools/minio/installed: scripts/installtest/environment.yml
+	rm -rf $(@D)
+	micromamba create --quiet --yes --prefix $(abspath $(@D)) --channel conda-forge $$(grep -o 'minio-server=.*' $<)
 	touch $@
 
 compare: ## compare more operations with etcd or Redis Cluster: WHAT=etcd

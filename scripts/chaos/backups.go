@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,77 +15,22 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
-	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
-	"github.com/holdfast-io/holdfast/scripts/internal/history"
 	"github.com/holdfast-io/holdfast/scripts/internal/ledger"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-const (
-	numberKeys   = 64
-	numberPrefix = "number-"
-	// maxBackupGap is the longest time without a complete backup, whatever the faults.
-	maxBackupGap = 3 * time.Minute
-)
+// maxBackupGap is the longest time without a complete backup, whatever the faults.
+const maxBackupGap = 3 * time.Minute
 
-// backups makes one backup after another, while one client writes 1, 2, 3, ... to 64 keys in turn. Each write
-// begins when the one before is acknowledged. So the keys have 64 consecutive numbers at any time.
+// backups makes one backup after another, and checks the accounts and the numbers in each.
 type backups struct {
 	*nemesis
-	nodes        []*cluster.Member
-	acknowledged atomic.Int64 // the highest number that is written
-	made         atomic.Int64
-	hasFailed    atomic.Bool
-}
-
-// keysInTurn returns the keys. They are in different partitions, if there are enough.
-func keysInTurn(partitions int) (keys []string) {
-	for n := 0; len(keys) < numberKeys; n++ {
-		if key := numberPrefix + strconv.Itoa(n); int(partition.OfString(key, partitions)) == len(keys)%partitions {
-			keys = append(keys, key)
-		}
-	}
-	return keys
-}
-
-// writeNumbers writes until ctx is done.
-func (b *backups) writeNumbers(ctx context.Context) error {
-	config := client.Config{Certificates: b.cluster.Client, Timeout: 3 * time.Second, RoundRobin: true}
-	for _, m := range b.nodes {
-		config.Servers = append(config.Servers, m.HTTP)
-	}
-	c, err := client.New(config)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	for keys := keysInTurn(b.cluster.Options.Partitions); ctx.Err() == nil; {
-		n := b.acknowledged.Load() + 1
-		o := history.Operation{
-			Client:  numberWriter,
-			Kind:    history.Put,
-			Key:     keys[n%numberKeys],
-			Value:   strconv.FormatInt(n, 10),
-			Call:    time.Since(b.start),
-			Outcome: history.Unknown,
-		}
-		for ctx.Err() == nil && o.Outcome != history.Applied { // all attempts are one write
-			if w, err := c.Put(ctx, o.Key, []byte(o.Value), client.IdempotencyKey(o.Value)); err == nil {
-				o.Outcome = history.Applied
-				o.Node = w.Info.Node
-				o.ETag = w.ETag
-				o.Found = !w.Created
-				b.acknowledged.Store(n)
-			} else {
-				wait.Sleep(ctx, 20*time.Millisecond)
-			}
-		}
-		o.Return = time.Since(b.start)
-		b.history.Add(o)
-	}
-	return nil
+	nodes     []*cluster.Member
+	numbers   *numberClient
+	made      atomic.Int64
+	hasFailed atomic.Bool
 }
 
 // run makes and checks backups until ctx is done.
@@ -103,11 +47,11 @@ func (b *backups) run(ctx context.Context) (err error) {
 	lastAt := time.Now()
 	defer func() {
 		fmt.Printf("%d backups had %d consecutive numbers, of %d in all; %d attempts ended without a backup\n",
-			b.made.Load(), numberKeys, b.acknowledged.Load(), attempts-int(b.made.Load()))
+			b.made.Load(), numberKeys, b.numbers.acknowledged.Load(), attempts-int(b.made.Load()))
 	}()
 	for wait.Sleep(ctx, 10*time.Millisecond) {
 		name := strconv.Itoa(attempts)
-		before := b.acknowledged.Load()
+		before := b.numbers.acknowledged.Load()
 		if before < numberKeys {
 			continue
 		}
@@ -124,7 +68,7 @@ func (b *backups) run(ctx context.Context) (err error) {
 			}
 			continue
 		}
-		after := b.acknowledged.Load()
+		after := b.numbers.acknowledged.Load()
 		// The deletion comes first: it must keep what the new backup shares with the old ones.
 		_, err = r.Delete(context.WithoutCancel(ctx), kept...)
 		if err = errors.Join(err, b.check(context.WithoutCancel(ctx), r, name, requested, before, after+1)); err != nil {
@@ -187,12 +131,11 @@ func (b *backups) check(ctx context.Context, r backup.Repository, name string, r
 
 // checkNumbers checks that the numbers of a backup are consecutive, and the highest one between two limits.
 func checkNumbers(name string, numbers []int64, lowest, highest int64) error {
-	slices.Sort(numbers)
-	numbers = slices.Compact(numbers)
-	if len(numbers) != numberKeys || numbers[numberKeys-1]-numbers[0] != numberKeys-1 {
-		return violation("backup %s is not from a single point in time: it has the numbers %v", name, numbers)
+	last, err := highestNumber("backup "+name, numbers)
+	if err != nil {
+		return err
 	}
-	if last := numbers[numberKeys-1]; last < lowest || last > highest {
+	if last < lowest || last > highest {
 		return violation("backup %s ends with the number %d, but was made between %d and %d", name, last, lowest, highest)
 	}
 	return nil

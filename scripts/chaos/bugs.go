@@ -12,12 +12,13 @@ import (
 // bug breaks one guarantee. The flag -sabotage plants the bug, and a trial must notice it.
 type bug struct {
 	name          string
-	noticedBy     string                 // a kind of fault, a kind of file, or an example
+	noticedBy     string                 // a kind of fault, a kind of file, an ending, or an example
 	edits         []overlay.Edit         // changes of the binary
 	lie           func(path string) bool // the paths whose fsync has no effect
 	isRace        bool                   // only the race detector notices the bug
 	backups       int                    // this value replaces the flag -backups
 	tellers       int                    // this value replaces the flag -tellers
+	needsGap      bool                   // this value replaces the flag -gap
 	recreateEvery int                    // this value replaces the flag -recreate
 }
 
@@ -104,6 +105,42 @@ var upgradeBugs = []bug{
 		edits: edit("dataplane/cluster.go", "RaiseClusterVersion(m.ClusterVersion)",
 			"RaiseClusterVersion(partition.HighestClusterVersion())"),
 	},
+}
+
+const restoreSources = "dataplane/backup/restore/"
+
+// delayedBatches makes a standby retry some batches whose first attempt takes effect seconds later. That alone is no
+// bug, but real faults cause it too rarely.
+var delayedBatches = edit(restoreSources+"batcher.go", "	b.bytes = 0\n", `	b.bytes = 0
+	if late := slices.Clone(operations); b.hasFailed != nil && time.Now().UnixMilli()%8 == 0 {
+		b.hasFailed.Store(true)
+		time.AfterFunc(2*time.Second, func() { _, _ = b.client.Batch(context.Background(), late) })
+	}
+`)
+
+var continuousBugs = []bug{
+	{name: "torn-point", noticedBy: disaster, edits: edit(restoreSources+"chain_reader.go",
+		"return c.addCommittedLocks(set)", "return nil")},
+	{name: "lost-ttl", noticedBy: disaster, edits: edit(restoreSources+"change_set.go",
+		", TTL: version.TimeLeft(now)", "")},
+	{name: "lost-deletion", noticedBy: disaster, edits: edit(restoreSources+"follower_write.go",
+		"err = b.remove(ctx, r.key)", "continue")},
+	{name: "lost-idempotency-record", noticedBy: disaster, edits: edit(restoreSources+"follower_write.go",
+		"return b.restoreResult(ctx, tags, m)", "return nil")},
+	{name: "late-batch", noticedBy: disaster, edits: append(
+		edit(restoreSources+"follower_write.go", "f.isInDoubt.Load() || ", ""), delayedBatches...)},
+	{name: "keys-from-before-gap", noticedBy: disaster, needsGap: true, edits: edit(restoreSources+"follower_base.go",
+		"return f.deleteAll(ctx, b)", "return nil")},
+	{name: "pruned-chain", noticedBy: disaster, edits: edit("dataplane/backup/delete_changes.go",
+		"oldest.isAfter(base)", "base.isAfter(oldest)")},
+	// The standby applies the last point of the switch, but the command then reopens the source.
+	{name: "both-serve", noticedBy: plannedSwitch, edits: edit(restoreSources+"promote.go",
+		"	// Wait until the server admits clients.", `	_ = p.Source.ChangeStandby(ctx,
+		partition.StandbyStep{Action: partition.StandbyReopen, ClusterID: sourceID, Switch: s})
+	//`)},
+	// Once a switch has begun, the standby applies no further point.
+	{name: "early-switch", noticedBy: plannedSwitch, edits: edit(restoreSources+"follower.go",
+		"f.progress.Fence == running.String()", `running.String() != ""`)},
 }
 
 var exampleBugs = []bug{

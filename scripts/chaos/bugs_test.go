@@ -39,7 +39,7 @@ func TestLiesMatchTheirFiles(t *testing.T) {
 func TestBugsCompile(t *testing.T) {
 	t.Chdir("../..")
 	var edited []overlay.Mutation
-	for _, b := range slices.Concat(faultBugs, powerBugs, damageBugs, upgradeBugs, exampleBugs) {
+	for _, b := range slices.Concat(faultBugs, powerBugs, damageBugs, upgradeBugs, continuousBugs, exampleBugs) {
 		edited = append(edited, overlay.Mutation{Name: b.name, Edits: b.edits})
 	}
 	_, errOwners := overlay.Write(t.TempDir(), recordOwners)

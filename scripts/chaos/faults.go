@@ -239,9 +239,9 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 		for i := range t.flags.Tellers {
 			load.Go(func() error { return t.runTeller(loading, t.workload, firstTeller+i, t.flags.Seed) })
 		}
-		b := &backups{nemesis: t.nemesis, nodes: t.cluster.Nodes}
+		b := &backups{nemesis: t.nemesis, nodes: t.cluster.Nodes, numbers: newNumberClient(t.flags.Partitions, 0)}
 		if t.flags.Backups > 0 {
-			load.Go(func() error { return b.writeNumbers(loading) })
+			load.Go(func() error { return b.numbers.run(loading, t.nemesis) })
 			load.Go(func() error { return b.run(loading) })
 			defer func() { printHolds(ctx, t.cluster.Nodes) }()
 		}

@@ -16,12 +16,13 @@ import (
 
 func main() {
 	cli.Main("Inject faults into clusters of real processes, and check what the clients saw.", &struct {
-		Faults    faultsCommand    `cmd:"" default:"withargs" help:"Inject random faults while clients read, write, list, transact and watch. The default."`
-		Powerloss powerLossCommand `cmd:"" help:"Cut the power of a cluster under load, and check that no acknowledged write is lost. Needs root."`
-		Damage    damageCommand    `cmd:"" help:"Damage the files of one machine, restart the processes in a random order, and check that no acknowledged write is lost."`
-		Examples  examplesCommand  `cmd:"" help:"Inject faults into the example applications of the cluster library, and check what they promise."`
-		Upgrade   upgradeCommand   `cmd:"" help:"Replace the binaries of a cluster one after another, roll back, and upgrade permanently, under the load and checks of the command faults."`
-		Check     checkCommand     `cmd:"" help:"Check the history of an earlier run again."`
+		Faults     faultsCommand     `cmd:"" default:"withargs" help:"Inject random faults while clients read, write, list, transact and watch. The default."`
+		Powerloss  powerLossCommand  `cmd:"" help:"Cut the power of a cluster under load, and check that no acknowledged write is lost. Needs root."`
+		Damage     damageCommand     `cmd:"" help:"Damage the files of one machine, restart the processes in a random order, and check that no acknowledged write is lost."`
+		Examples   examplesCommand   `cmd:"" help:"Inject faults into the example applications of the cluster library, and check what they promise."`
+		Upgrade    upgradeCommand    `cmd:"" help:"Replace the binaries of a cluster one after another, roll back, and upgrade permanently, under the load and checks of the command faults."`
+		Continuous continuousCommand `cmd:"" help:"Inject faults into a cluster, its continuous backup and its standby, and check restored points and the promotion."`
+		Check      checkCommand      `cmd:"" help:"Check the history of an earlier run again."`
 	}{})
 }
 

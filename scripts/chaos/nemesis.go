@@ -31,12 +31,14 @@ const notYet time.Duration = 0
 
 // nemesis injects one fault after another into a cluster, and repairs each.
 type nemesis struct {
+	name     string // the name of the cluster in the output, if a trial has several
 	dir      string
 	output   io.Writer // the destination of one line for each step
 	cluster  *cluster.Cluster
 	network  *network.Network // nil: links cannot be cut
 	disks    *powerfs.FS      // nil: disks cannot fail
 	names    *dnsServer       // nil: members have no host names
+	bucket   bucketRoute      // nil: the cluster has no backup repository
 	history  *history.Recorder
 	workload *workload.Workload // nil: the nodes are example applications
 	ledger   *ledger.Ledger     // nil: the trial has no tellers
@@ -69,6 +71,9 @@ func (s *lockedSource) Uint64() uint64 {
 }
 
 func (n *nemesis) log(format string, args ...any) {
+	if n.name != "" {
+		format = n.name + ": " + format
+	}
 	fmt.Fprintf(n.output, "%6.1f s  %s\n", time.Since(n.start).Seconds(), fmt.Sprintf(format, args...))
 }
 

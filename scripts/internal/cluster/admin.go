@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os/exec"
@@ -77,6 +78,29 @@ func (c *Cluster) RunCommand(ctx context.Context, args ...string) error {
 	cmd.Env = append(cmd.Environ(), "HOLDFAST_SERVER="+c.Nodes[0].HTTP)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("holdfast %s: %w: %s", strings.Join(args, " "), err, out)
+	}
+	return nil
+}
+
+// Command returns a command of the binary that knows all nodes of a cluster without certificates, and prints JSON.
+func (c *Cluster) Command(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, c.Options.Binary, slices.Concat(args, []string{"--json"})...)
+	cmd.Env = append(cmd.Environ(), "HOLDFAST_SERVER="+strings.Join(c.HTTPAddresses(), ","))
+	return cmd
+}
+
+// RunJSON runs a Command, and decodes its output unless into is nil.
+func (c *Cluster) RunJSON(ctx context.Context, into any, args ...string) error {
+	var messages strings.Builder
+	cmd := c.Command(ctx, args...)
+	cmd.Stderr = &messages
+
+	out, err := cmd.Output()
+	if err == nil && into != nil {
+		err = json.Unmarshal(out, into)
+	}
+	if err != nil {
+		return fmt.Errorf("holdfast %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(messages.String()))
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,6 +72,24 @@ func (c *Cluster) Leader(ctx context.Context, except *Member) *Member {
 		}
 	}
 	return nil
+}
+
+// BackupWorker returns the node that writes the change files or, in a standby, the one that applies them.
+func (c *Cluster) BackupWorker(ctx context.Context) (*Member, error) {
+	type worker struct{ Node string }
+	var status struct {
+		Backups struct{ Continuous worker }
+		Standby worker
+	}
+	if err := c.Get(ctx, "/v1/status", &status); err != nil {
+		return nil, err
+	}
+
+	m := c.Member(cmp.Or(status.Standby.Node, status.Backups.Continuous.Node))
+	if m == nil {
+		return nil, errors.New("the status names no node that writes or applies change files")
+	}
+	return m, nil
 }
 
 // WaitReady waits until every running node is ready.
