@@ -32,6 +32,7 @@ func main() {
 		YCSB         ycsbCommand         `cmd:"" help:"The YCSB workloads with more data than memory, on a model of a rented machine. Needs root."`
 		Coldreads    coldReadsCommand    `cmd:"" help:"Check that many reads from the disk of a rented machine do not disturb a cluster. Needs root."`
 		Maintenance  maintenanceCommand  `cmd:"" help:"Time of a start, a move, a compaction, a backup and the scrub on a rented machine. Needs root."`
+		Continuous   continuousCommand   `cmd:"" help:"Writes at risk, size and cost of a continuous backup; speed of a standby, and the pause of a switch."`
 		Load         loadCommand         `cmd:"" help:"Send requests to servers that run already."`
 		IdleApp      idleAppCommand      `cmd:"" hidden:"" help:"An application that idle measures."`
 	}{})
