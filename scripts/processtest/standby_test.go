@@ -159,6 +159,14 @@ func TestSwitchToStandbyLosesNoWrite(t *testing.T) {
 	crashAndRestart(t, old.Cluster)
 	awaitCluster(t, old.Nodes[0], "the old cluster is closed", func(c *mapjson.Cluster) bool { return c.Closure.IsClosed })
 	mustDo(t, old.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
+
+	id, err := old.ID(t.Context())
+	must(t, err)
+	killAll(t, old.Coordinators...)
+	must(t, old.RecreateCoordinators(id), old.Start())
+	waitForExitCode(t, old.Coordinators, 0, nil, "recover", "map", "--yes")
+	awaitCluster(t, old.Nodes[0], "the map is recovered", func(c *mapjson.Cluster) bool { return !c.Closure.IsClosed })
+	mustDo(t, old.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
 }
 
 func TestStandbySurvivesAGapAndTheLossOfItsSource(t *testing.T) {
