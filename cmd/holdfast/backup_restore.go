@@ -172,6 +172,10 @@ func newRestore(t *terminal, cluster *admin.Client, r backup.Repository, manifes
 		Step:         cluster.RecordRestoreStep,
 		FileProgress: func(done, total int) { fmt.Fprintf(t.err, "Reading change files: %d of %d.\n", done, total) },
 		Progress: func(p restore.Progress) {
+			if !p.CountsPartitions() {
+				fmt.Fprintf(t.err, "%s: %d so far.\n", p.Stage, p.Items)
+				return
+			}
 			fmt.Fprintf(t.err, "%s: %d so far, %d of %d partitions done.\n",
 				p.Stage, p.Items, p.Partitions, len(manifest.Partitions))
 		},

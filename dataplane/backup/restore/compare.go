@@ -104,6 +104,7 @@ func (f *fullRestore) compareOrRewrite(
 // checkNoExtraKeys returns ErrDiffers if the cluster contains more keys of either kind than the backup.
 func (f *fullRestore) checkNoExtraKeys(ctx context.Context, want keyCounts) error {
 	var got keyCounts
+	reportedAt := time.Now()
 	for item, err := range f.restorer.List(ctx, "", client.PageSize(10_000)) {
 		if err != nil {
 			return err
@@ -115,6 +116,11 @@ func (f *fullRestore) checkNoExtraKeys(ctx context.Context, want keyCounts) erro
 		}
 		if got.expiring > want.expiring || got.lasting > want.lasting {
 			return fmt.Errorf("%w: it has more keys", ErrDiffers)
+		}
+
+		if f.Progress != nil && time.Since(reportedAt) >= progressInterval {
+			reportedAt = time.Now()
+			f.Progress(Progress{Stage: stageCount, Items: got.lasting + got.expiring})
 		}
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 const (
 	stageKeys         = "Writing keys"
 	stageVerification = "Verifying keys"
+	stageCount        = "Counting keys"
 	stageResults      = "Writing results of Idempotency-Keys"
 )
 
@@ -24,6 +25,9 @@ type Progress struct {
 	Partitions int   // the stage has finished this many of the backup's partitions
 	Items      int64 // the stage has handled this many keys or results
 }
+
+// CountsPartitions reports whether the stage works partition by partition, so that Partitions has a meaning.
+func (p Progress) CountsPartitions() bool { return p.Stage != stageCount }
 
 // passes goes through the partitions of a backup, once for each stage. It leaves out those that were damaged.
 type passes struct {
