@@ -44,7 +44,9 @@ func parseExportLine(text string) (line exportLine, isEnd bool, err error) {
 		}
 		return line, false, fmt.Errorf("line %.80q: %w", text, err)
 	}
-	return line, false, line.validate(text)
+
+	err = line.validate(text)
+	return line, false, err
 }
 
 // validate checks that a line has exactly one key and one value. Its error quotes text, the line before decoding.

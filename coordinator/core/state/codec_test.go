@@ -95,7 +95,9 @@ func sampleCommands() []Command {
 		RecordCoordinators{Coordinators: []ProcessClusterVersion{{Name: "c1", Highest: 1}}},
 		SetClusterVersion{To: partition.ClusterVersionMark{ClusterVersion: 1, Release: "0.2.0"}, Since: 5, ByOperator: true},
 		HoldClusterVersion{},
-		ChangeStandby{Step: partition.StandbyStep{Action: partition.StandbyClose, ClusterID: "a", Switch: partition.Switch{Standby: "b", Promotion: 2}}, Mask: 5},
+		ChangeStandby{Step: partition.StandbyStep{
+			Action: partition.StandbyClose, ClusterID: "a", Switch: partition.Switch{Standby: "b", Promotion: 2},
+		}, Mask: 5},
 		RecordStandby{Report: partition.StandbyReport{Node: "n1", Revision: 3, RestoreID: "r", Progress: partition.StandbyProgress{Point: somePoint}}},
 		SetRestore{Step: partition.RestoreStep{
 			Restore:  partition.Restore{Backup: "b", Partitions: 3, ID: "r", Phase: partition.RestoreWriting},

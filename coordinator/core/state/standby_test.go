@@ -142,7 +142,8 @@ func (w switchWorld) successors(c *cluster, reopensEarly bool) (all []switchWorl
 	for n := uint64(1); n <= modelSwitches; n++ {
 		step := func(m **partition.Map, a partition.StandbyAction) bool { return try(m, c.standbyStep(a, n)) }
 		add := func(isPossible bool, change func(*switchWorld)) {
-			if next := w; isPossible {
+			if isPossible {
+				next := w
 				change(&next)
 				all = append(all, next)
 			}

@@ -88,7 +88,9 @@ func (q *rangeQuery) parse(name string, args [][]byte) (selector, error) {
 	if err != nil {
 		return nil, err
 	}
-	offset, count := q.offset, q.count // the selector must not move q to the heap
+	// The selector captures copies, so that q does not move to the heap.
+	offset := q.offset
+	count := q.count
 	return func(z *collection.Collection) interval { return unlimited(z).limit(offset, count) }, nil
 }
 
