@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/alecthomas/kong"
@@ -119,8 +120,14 @@ type roleSetCommand struct {
 	WriteRate   byteSize `env:"-" placeholder:"SIZE" computed:"no limit" help:"Bytes per second that each caller may write through each node, such as 64KiB."`
 }
 
-// Validate checks --database. kong calls it after parsing the command line.
+// Validate rejects flags that require --grant. kong calls it after parsing the command line.
 func (c *roleSetCommand) Validate() error {
+	hasLimits := c.RequestRate > 0 || c.WriteRate > 0
+	allowsNothing := len(c.Grant) == 0 && c.Capability == "none"
+	if hasLimits && allowsNothing {
+		return errors.New("the command replaces the whole role, so a rate alone would remove all its permissions; " +
+			"repeat each --grant that holdfast role list shows")
+	}
 	if c.Database == nil {
 		return nil
 	}
@@ -151,12 +158,54 @@ func (c *roleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Cl
 		role.Grants = append(role.Grants, admin.Grant{Prefix: databasePrefix + grant.Prefix, Verbs: grant.Verbs})
 	}
 
+	// The old role only serves a warning, so a failure to read it must not prevent the change.
+	before, listErr := cluster.Roles(ctx)
 	result, err := cluster.SetRole(ctx, role)
 	if err != nil {
 		return err
 	}
+
+	if listErr != nil {
+		fmt.Fprintln(t.err, "Warning: any earlier grants and limits of the role were replaced, and could not be read.")
+	} else if dropped := droppedFromRole(before.Roles, role); len(dropped) > 0 {
+		fmt.Fprintf(t.err, "Warning: the command replaces the whole role, and has dropped: %s\n",
+			strings.Join(dropped, " "))
+	}
 	return c.printPolicyChange(t, result, fmt.Sprintf("Role %s is set.", c.Name))
 }
+
+// droppedFromRole returns the parts of an existing role that its replacement omits, written as flags.
+func droppedFromRole(existing []access.Role, next access.Role) (flags []string) {
+	i := slices.IndexFunc(existing, func(r access.Role) bool { return r.Name == next.Name })
+	if i < 0 {
+		return nil
+	}
+	old := existing[i]
+
+	for _, grant := range old.Grants {
+		for _, kept := range next.Grants {
+			if kept.Prefix == grant.Prefix {
+				grant.Verbs &^= kept.Verbs
+			}
+		}
+		if grant.Verbs != 0 {
+			flags = append(flags, "--grant "+grantText(grant))
+		}
+	}
+
+	if old.Capability != access.NoCapability && next.Capability == access.NoCapability {
+		flags = append(flags, fmt.Sprintf("--capability %v", old.Capability))
+	}
+	if old.Limits.Requests > 0 && next.Limits.Requests == 0 {
+		flags = append(flags, fmt.Sprintf("--request-rate %d", old.Limits.Requests))
+	}
+	if old.Limits.WrittenBytes > 0 && next.Limits.WrittenBytes == 0 {
+		flags = append(flags, fmt.Sprintf("--write-rate %dB", old.Limits.WrittenBytes))
+	}
+	return flags
+}
+
+func grantText(g access.Grant) string { return fmt.Sprintf("%v:%s", g.Verbs, quoteWord(g.Prefix)) }
 
 type roleDeleteCommand struct {
 	adminFlags
@@ -186,7 +235,7 @@ func (c *roleListCommand) Run(ctx context.Context, t *terminal, cluster *admin.C
 	for _, r := range list.Roles {
 		var grants []string
 		for _, g := range r.Grants {
-			grants = append(grants, fmt.Sprintf("%v:%s", g.Verbs, quoteWord(g.Prefix)))
+			grants = append(grants, grantText(g))
 		}
 		if rate := r.Limits.Requests; rate > 0 {
 			grants = append(grants, fmt.Sprintf("(%d requests/s)", rate))

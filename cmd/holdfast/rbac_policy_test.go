@@ -8,6 +8,8 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -75,6 +77,8 @@ func TestRBACCommandsSendChanges(t *testing.T) {
 			"role set r --grant read",
 			"role set r --grant reed:a",
 			"role set r --capability all",
+			"role set r --request-rate 2",
+			"role set r --write-rate 1KiB",
 			"user set ci",
 			"cert revoke n3",
 			"cert revoke c1",
@@ -136,4 +140,38 @@ func TestRBACLists(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestRoleSetNamesWhatItDrops(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server, _ := newRBACCoordinator(t, http.StatusOK, `{"version":9,"roles":[{"name":"r","capability":"view",
+			"grants":[{"prefix":"a/","verbs":["read","write"]}],
+			"limits":{"requests_per_second":2,"written_bytes_per_second":4096}}]}`)
+		for args, want := range map[string]string{
+			"r --grant read:a/":     "--grant write:a/ --capability view --request-rate 2 --write-rate 4096B",
+			"other --grant read:b/": "",
+
+			"r --grant read,write,list:a/ --capability view --request-rate 3 --write-rate 4096B": "",
+		} {
+			code, _, errOut := execute(t, "", strings.Fields("role set "+args+" --server "+server)...)
+			if _, got, _ := strings.Cut(strings.TrimSpace(errOut), "dropped: "); code != exitOK || got != want {
+				t.Errorf("%s: got exit code %d and %q, want %q", args, code, errOut, want)
+			}
+		}
+	})
+}
+
+func TestTokenSignRejectsACertificate(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "ca.crt")
+	const certificate = "-----BEGIN CERTIFICATE-----\nMAIwAA==\n-----END CERTIFICATE-----\n"
+	if err := os.WriteFile(path, []byte(certificate), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	code, _, errOut := execute(t, "", "token", "sign", "ann", "--key", path)
+	if code != exitUsage || strings.Contains(errOut, "asn1") || !strings.Contains(errOut, "--signed-tokens") {
+		t.Errorf("got exit code %d and %q, want to be told which file is right", code, errOut)
+	}
 }

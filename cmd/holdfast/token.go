@@ -65,7 +65,9 @@ func (c *tokenSignCommand) Run(t *terminal) error {
 	}
 	key, err := signedtoken.ParsePrivateKey(text)
 	if err != nil {
-		return usageError(fmt.Errorf("--key %s: %w", c.Key, err))
+		// The parser's error describes ASN.1 tags, which would not help someone who picked the wrong file.
+		return usageErrorf("--key %s: want the private key that holdfast dev --signed-tokens created "+
+			"(PKCS #8 in PEM format, for ES256, EdDSA or RS256)", c.Key)
 	}
 
 	token, err := key.Sign(devcluster.IssuerName, devcluster.IssuerAudience, c.Subject, time.Now().Add(c.TTL))
