@@ -29,7 +29,7 @@ func (c *recoverMapCommand) Run(ctx context.Context, t *terminal, cluster *admin
 	}
 	if c.DryRun {
 		if c.JSON {
-			return printJSON(t.out, preview)
+			return cmp.Or(printJSON(t.out, preview), checkReports(preview))
 		}
 		printMapRecovery(t.out, preview)
 		return checkReports(preview)

@@ -71,6 +71,10 @@ func TestRecoverMapNeedsAllReports(t *testing.T) {
 		if code != exitPrecondition || !strings.Contains(errOut, "n3") || !strings.Contains(errOut, "--lost") {
 			t.Errorf("got exit code %d: %s", code, errOut)
 		}
+		code, out, _ := execute(t, "", "recover", "map", "--dry-run", "--json", "--server", url)
+		if code != exitPrecondition || !strings.Contains(out, `"n3"`) {
+			t.Errorf("--dry-run --json: got exit code %d: %s", code, out)
+		}
 		if strings.Contains(requests(), "confirm") {
 			t.Errorf("got a confirmed request, want none: %s", requests())
 		}

@@ -133,7 +133,7 @@ func parseSetting(name, value string) (partition.SettingsChange, error) {
 		change.ExpectNodes, err = parseCount(name, value)
 	case "partitions":
 		err = errors.New("the number of partitions is fixed: " +
-			"create a cluster with another number, and restore a backup into it")
+			"create a cluster with another number, and make it a standby or restore a backup into it")
 	default:
 		err = fmt.Errorf("setting %q: want replication-factor, min-in-sync or expect-nodes", name)
 	}
@@ -159,14 +159,16 @@ func (c *settingsSetCommand) wait(
 
 	for {
 		current, err := cluster.Settings(ctx)
+		if err == nil && current.Version < rollout.targetVersion {
+			err = errors.New("the coordinator that responds has an outdated partition map")
+		}
+
 		switch {
 		case err != nil:
-			// Tolerate failed requests for as long as --timeout.
+			// Tolerate failed requests and lagging coordinators for as long as --timeout.
 			if time.Since(respondedAt) > c.Timeout {
 				return nil, c.waitError(err)
 			}
-		case current.Version < rollout.targetVersion:
-			// This coordinator is lagging, so try again.
 		case !isIncluded(change, current.Settings):
 			return nil, fmt.Errorf("%s has a different value now, because %w", c.Name, admin.ErrSuperseded)
 		default:

@@ -67,3 +67,27 @@ func TestSettingsSetWaits(t *testing.T) {
 		})
 	}
 }
+
+func TestSettingsSetGivesUpOnALaggingCoordinator(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Holdfast-Coordinator", "c1")
+			w.Header().Set("Holdfast-Operation-Id", r.Header.Get("Holdfast-Operation-Id"))
+			switch {
+			case r.URL.Path == "/v1/cluster":
+				fmt.Fprintf(w, clusterJSON, "c1", r.Host, "leader")
+			case r.Method == http.MethodPost:
+				io.WriteString(w, applied.body)
+			default:
+				io.WriteString(w, `{"version":8}`)
+			}
+		}))
+		defer server.Close()
+
+		code, _, errOut := execute(t, "", "settings", "set", "min-in-sync", "2", "--timeout=2s", "--server", server.URL)
+		if code != exitOutcomeUnknown || !strings.Contains(errOut, "outdated") {
+			t.Errorf("got exit code %d, want %d: %s", code, exitOutcomeUnknown, errOut)
+		}
+	})
+}
