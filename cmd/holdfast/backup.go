@@ -208,7 +208,7 @@ func (c *backupListCommand) Run(ctx context.Context, t *terminal) error {
 		if b.IsPinned {
 			pinned = "yes"
 		}
-		rows.add(b.Name, b.Time.Format(time.RFC3339), b.ClusterID, byteSize(b.Bytes), byteSize(b.NewBytes),
+		rows.add(b.Name, pointText(b.Time), b.ClusterID, byteSize(b.Bytes), byteSize(b.NewBytes),
 			len(b.Missing), madeBy, pinned)
 	}
 
@@ -243,7 +243,9 @@ func printWindows(t *terminal, windows []backup.Window) {
 func missingChangesError(windows []backup.Window) (err error) {
 	for _, w := range windows {
 		if w.Damage != "" {
-			err = errors.Join(err, errors.New(w.Damage))
+			err = errors.Join(err, fmt.Errorf("%s. To clear this error, put the file back. Or, once a later window "+
+				"exists, give up this one: holdfast backup delete the scheduled backups of cluster %s from %v",
+				w.Damage, safeText(w.ClusterID), w))
 		}
 	}
 	return err

@@ -101,8 +101,9 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 
 	defer job.Close()
 	if c.Name == "" || c.At.isSet() {
-		fmt.Fprintf(t.err, "Restoring the point %s, from backup %s and %s.\n",
-			pointText(restore.TimeOf(manifest, files)), name, plural(len(files), "change file", "change files"))
+		fmt.Fprintf(t.err, "Restoring the point %s of cluster %s, from backup %s and %s.\n",
+			pointText(restore.TimeOf(manifest, files)), safeText(manifest.ClusterID),
+			name, plural(len(files), "change file", "change files"))
 	}
 	if err := job.AddChanges(ctx, files, c.Prefix); err != nil {
 		return restoreError(err)
@@ -250,6 +251,13 @@ func (c *backupRestoreCommand) printRestored(
 		origin += " as of " + pointText(point.Time)
 	}
 
+	restored := written.Keys - kept
+	if c.Prefix != nil && restored == 0 {
+		fmt.Fprintf(t.err, "The backup has nothing to restore under this prefix as of %s. "+
+			"If the keys were deleted before then, choose an earlier point with --at, or name an earlier backup; "+
+			"see holdfast events --kind deletion and holdfast backup list.\n", pointText(point.Time))
+	}
+
 	speed := speedText(written.Bytes, began)
 	if !c.Missing {
 		text := fmt.Sprintf("Restored %s from backup %s, and verified the keys (%s).",
@@ -257,7 +265,6 @@ func (c *backupRestoreCommand) printRestored(
 		return c.printResult(t, restoredJSON{written, point.Time}, text)
 	}
 
-	restored := written.Keys - kept
 	text := fmt.Sprintf("Restored %s from backup %s, and kept the values of %s (%s).",
 		plural(int(restored), "missing key", "missing keys"), origin, plural(int(kept), "key", "keys"), speed)
 	return c.printResult(t, map[string]any{"keys": restored, "kept_keys": kept, "time": point.Time}, text)

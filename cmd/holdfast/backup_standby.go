@@ -158,11 +158,10 @@ func (c *backupPromoteCommand) promote(ctx context.Context, t *terminal, promoti
 		return restoreError(err)
 	case promotion.Source != nil:
 		text = "The standby is promoted, and has every write of the old cluster, which stays closed. " +
-			"Send the clients here, and set a backup schedule with a new URL."
+			"Send the clients here, and set a backup schedule."
 	default:
 		text = "The standby is promoted, and has the old cluster's writes up to " + pointText(at) + ". " +
-			"Make sure that the old cluster stays stopped, send the clients here, " +
-			"and set a backup schedule with a new URL."
+			"Make sure that the old cluster stays stopped, send the clients here, and set a backup schedule."
 	}
 	return c.printResult(t, map[string]any{"time": at}, text)
 }

@@ -52,6 +52,10 @@ func (c *backupVerifyCommand) Run(ctx context.Context, t *terminal) error {
 	}
 
 	newest := readable[len(readable)-1]
+	if !c.JSON {
+		fmt.Fprintf(t.err, "Verifying the newest backup at this URL: %s, of cluster %s.\n",
+			newest.Name, safeText(newest.ClusterID))
+	}
 	return errors.Join(c.verify(ctx, t, newest.Name), listErr)
 }
 

@@ -31,7 +31,7 @@ type coordinatorCommand struct {
 
 // clusterFlags are the initial settings of a cluster. A zero value means that the flag was not given.
 type clusterFlags struct {
-	Partitions        int    `placeholder:"N" computed:"256" limit:"a power of two, 1 to 16384" help:"Number of partitions. To change it later, restore a backup into a new cluster."`
+	Partitions        int    `placeholder:"N" computed:"256" limit:"a power of two, 1 to 16384" help:"Number of partitions. To change it later, switch to a standby cluster, or restore a backup into a new cluster."`
 	ReplicationFactor int    `placeholder:"N" computed:"3" limit:"at least 1" help:"Number of replicas per partition."`
 	MinInSync         int    `placeholder:"N" computed:"the majority of --replication-factor" limit:"1 to --replication-factor" help:"Number of replicas that must store a write on disk before it is acknowledged."`
 	ExpectNodes       int    `placeholder:"N" computed:"the value of --replication-factor" limit:"at least --replication-factor" help:"Number of nodes that must join before partitions are placed."`

@@ -134,13 +134,13 @@ func (p *eventPrinter) printEvent(e *mapjson.Event) error {
 	if p.asJSON {
 		return printJSONLine(p.out, e)
 	}
-	at := e.Time.Local().Format(time.DateTime)
+	at := e.Time.UTC().Format(time.RFC3339) // holdfast backup restore --at accepts this form
 	return p.printRow(at, e.Severity, e.Kind, e.Subject, tookText(time.Duration(e.Took)), eventText(e))
 }
 
 // printRow prints one row. The first three columns are as wide as their longest possible values.
 func (p *eventPrinter) printRow(at, severity, kind, subject, took, text string) error {
-	_, err := fmt.Fprintf(p.out, "%-19s  %-8s  %-11s  %-*s  %*s  %s\n",
+	_, err := fmt.Fprintf(p.out, "%-20s  %-8s  %-11s  %-*s  %*s  %s\n",
 		at, severity, kind, p.subjectWidth, subject, p.tookWidth, took, text)
 	return err
 }

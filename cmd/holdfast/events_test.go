@@ -59,8 +59,11 @@ func TestEventsCommand(t *testing.T) {
 		f.set(4, 3, 2, 1)
 		server := memnet.NewHTTPServer(f)
 		defer server.Close()
-		now := time.Now().Format(time.DateTime)
-		want := "TIME                 SEVERITY  KIND         SUBJECT              TOOK  EVENT\n" +
+		now := time.Now().UTC().Format(time.RFC3339)
+		if err := new(pointInTime).UnmarshalText([]byte(now)); err != nil {
+			t.Errorf("--at rejects the time of an event: %v", err)
+		}
+		want := "TIME                  SEVERITY  KIND         SUBJECT              TOOK  EVENT\n" +
 			now + "  info      node         n2                      -  event 3\n" +
 			now + "  info      failover     n1                   1.4s  event 4\n"
 		if code, out, errOut := execute(t, "", "events", "--server", server.URL, "--limit", "2"); code != exitOK || out != want {

@@ -25,7 +25,7 @@ func TestNoCommandIgnoresRepeatedFlag(t *testing.T) {
 				traced, err := kong.Trace(parser, append(strings.Fields(command.Path()), arg, arg))
 				return err == nil && strings.Contains(fmt.Sprint(ignoredFlags(traced)), "--"+flag.Name+" is repeated")
 			}
-			if !slices.ContainsFunc([]string{"1", "1s", "1MiB", "info", key}, isReported) {
+			if !slices.ContainsFunc([]string{"1", "1s", "1MiB", "info", "latest", key}, isReported) {
 				t.Errorf("%s takes --%s twice", command.Path(), flag.Name)
 			}
 		}

@@ -35,8 +35,25 @@ type site struct {
 	isIdle        atomic.Bool
 	rejectedVerbs atomic.Value // the verbs that the bucket rejects, as one string
 
-	mu sync.Mutex
-	m  partition.Map
+	mu   sync.Mutex
+	m    partition.Map
+	logs strings.Builder
+}
+
+// Write receives the logs of both nodes.
+func (s *site) Write(line []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.logs.Write(line)
+}
+
+func (s *site) expectLoggedGaps(want int) {
+	s.t.Helper()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if got := strings.Count(s.logs.String(), "continuous backup has a gap"); got != want {
+		s.t.Errorf("got %d gaps in the logs, want %d:\n%s", got, want, &s.logs)
+	}
 }
 
 type siteNode struct {
@@ -65,7 +82,7 @@ func onSite(t *testing.T, test func(*testing.T, *site)) {
 		s.m.Partitions = []partition.Configuration{{Replicas: []partition.Replica{{Node: "n1"}, {Node: "n2"}}}}
 
 		open := func(string) (Repository, error) { return s.Repository, nil }
-		log := slog.New(slog.DiscardHandler)
+		log := slog.New(slog.NewTextHandler(s, nil))
 		var running sync.WaitGroup
 		for i, id := range []partition.NodeID{"n1", "n2"} {
 			s.nodes[i] = siteNode{site: s, id: id}
@@ -261,11 +278,18 @@ func TestMissingFilesCauseEarlyBase(t *testing.T) {
 		}
 		s.pass(2 * time.Minute)
 		all, _ := s.expect(2, 2)
+		s.expectLoggedGaps(1)
 
 		// Release 0.3.0 deletes a base without regard for its chain.
 		s.bucket.Delete(t.Context(), manifestPath(all[1].Name))
 		s.pass(2 * time.Minute)
 		s.expect(2, 2)
+		s.expectLoggedGaps(2)
+
+		// As the runbook promises, the broken window disappears with its base.
+		_, err = s.Delete(t.Context(), all[0].Name)
+		noError(t, err)
+		s.expect(1, 1)
 	})
 }
 

@@ -24,9 +24,10 @@ const (
 
 // review is what a scheduler remembers between two reviews.
 type review struct {
-	chain   string
-	dueAt   time.Time
-	earlyAt time.Time // when the last early base backup began
+	chain    string
+	dueAt    time.Time
+	earlyAt  time.Time // when the last early base backup began
+	gapCause error     // why the last review found no window, or nil if it found one
 
 	// The window changes with the set of backups. It is remembered because finding it requires all manifests, and a
 	// listing of the whole chain.
@@ -87,6 +88,11 @@ func (s *Scheduler) reviewIfDue(ctx context.Context, schedule partition.BackupSc
 		return state.WindowFrom == 0 && !errors.Is(err, errSuperseded)
 	}
 
+	// A new chain has no window yet either, but the recorder has logged the cause of that gap.
+	if s.review.gapCause != nil && state.WindowFrom != 0 {
+		s.log.Warn("continuous backup has a gap; beginning a base backup", slog.Any("err", s.review.gapCause))
+	}
+
 	report := partition.BackupReport{Node: s.node.Self(), URL: schedule.URL, Window: &window}
 	if window.From != state.WindowFrom && !tryReport(ctx, s.node, report) {
 		s.review.dueAt = time.Now().Add(changesReportInterval)
@@ -98,10 +104,12 @@ func (s *Scheduler) reviewIfDue(ctx context.Context, schedule partition.BackupSc
 // window, or if a restore would read more bytes of change files than of its base.
 func (v *review) run(ctx context.Context, r Repository) (_ partition.WindowReport, needsBase bool, _ error) {
 	report := partition.WindowReport{Chain: v.chain}
+	v.gapCause = nil
 	if err := v.refreshBases(ctx, r); err != nil {
 		return report, false, err
 	}
 	if v.newestBase.Chain == "" {
+		v.gapCause = errors.New("the chain has no readable base backup")
 		return report, true, nil
 	}
 
@@ -110,6 +118,7 @@ func (v *review) run(ctx context.Context, r Repository) (_ partition.WindowRepor
 		return report, false, err
 	}
 	if sinceBase.Damage != "" {
+		v.gapCause = errors.New(sinceBase.Damage)
 		report.LastGood = sinceBase.To.UnixMilli()
 		return report, true, nil
 	}

@@ -94,6 +94,11 @@ func TestPointInTimeUndoesADeletion(t *testing.T) {
 
 	runBackup(t, old.Nodes, 2, "choose a time from", "restore", old.dir, "--at", "2020-01-01T00:00:00Z")
 	runBackup(t, old.Nodes, 0, "Restored 0", "restore", old.dir, "--prefix", "users/", "--missing")
+	runBackup(t, old.Nodes, 0, "an earlier point with --at", "restore", old.dir, "--prefix", "users/", "--missing")
+	_, listed := holdfast(t, nil, "backup", "list", old.dir)
+	base := strings.Fields(strings.Split(listed, "\n")[1]) // the name, the time and the cluster
+	runBackup(t, old.Nodes, 0, "of cluster "+base[2], "restore", old.dir, "--at", base[1], "--prefix", "users/")
+	runBackup(t, nil, 0, "of cluster "+base[2], "verify", old.dir)
 	runBackup(t, old.Nodes, 0, "as of "+at, "restore", old.dir, "--at", at, "--prefix", "users/", "--missing")
 	wantStored(t, old.Cluster, "users/a", "second")
 	lose(t, old.Cluster)
@@ -186,6 +191,9 @@ func TestStandbySurvivesAGapAndTheLossOfItsSource(t *testing.T) {
 	old.awaitPoint()
 	lose(t, old.Cluster)
 
+	fromLost := append([]string{"promote", "--timeout", "2s"}, fromFlags(old.Cluster)...)
+	runBackup(t, standby.Nodes, 4, "nothing was changed", fromLost...)
+	runBackup(t, standby.Nodes, 4, "promote without --from", fromLost...)
 	runBackup(t, standby.Nodes, 0, "is promoted", "promote")
 	mustDo(t, standby.Nodes[0], http.StatusCreated, http.MethodPut, "/v1/kv/k", "first", "Idempotency-Key", "once")
 	wantStored(t, standby, "k", "second")

@@ -17,6 +17,9 @@ import (
 // ErrNotPromotable means that the state of a cluster does not allow a promotion or its cancellation.
 var ErrNotPromotable = errors.New("nothing was changed")
 
+// errSourceUnreachable means that the state of the old cluster could not be read, which precedes every step.
+var errSourceUnreachable = errors.New("nothing was changed, because the old cluster could not be reached")
+
 // Cluster is a standby or its source. An *admin.Client implements it.
 type Cluster interface {
 	// Cluster may return an outdated state, so the coordinators check each step that is based on it.
@@ -45,6 +48,11 @@ type Promotion struct {
 // promoted before.
 func (p *Promotion) Run(ctx context.Context) (time.Time, error) {
 	standby, source, err := p.describe(ctx)
+	if errors.Is(err, errSourceUnreachable) && errors.Is(err, admin.ErrUnavailable) {
+		return time.Time{}, fmt.Errorf("%w. Check --from and retry. If the old cluster is lost, make sure that it "+
+			"stays stopped, and promote without --from, which loses the writes after its last change file. "+
+			"If an earlier command began a switch, first run holdfast backup promote --cancel", err)
+	}
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -101,7 +109,7 @@ func (p *Promotion) describe(ctx context.Context) (standby, source *mapjson.Clus
 	}
 
 	if source, err = p.Source.Cluster(ctx); err != nil {
-		return nil, nil, fmt.Errorf("reach the old cluster: %w", err)
+		return nil, nil, fmt.Errorf("%w: %w", errSourceUnreachable, err)
 	}
 	if want := standby.Standby.Source.ClusterID; source.ID != want {
 		return nil, nil, fmt.Errorf("%w: --from names cluster %s, but the standby follows cluster %s",
