@@ -22,9 +22,9 @@ func TestPlantedPlacementBugs(t *testing.T) {
 		{"mean sizes", "takes the target's headroom", []overlay.Edit{
 			edit("space.go", "return int64(r.Bytes)", "return min(int64(r.Bytes), s.mean)"),
 		}},
-		{"copies under way are ignored", "takes the target's headroom", []overlay.Edit{edit("space.go", " - incoming[id]", "")}},
+		{"copies under way are ignored", "takes the target's headroom", []overlay.Edit{edit("space.go", "- incoming[id]", "- 0*incoming[id]")}},
 		{"heartbeats count as current", "takes the target's headroom", []overlay.Edit{edit("space.go", "now-recent.at > reportDelay", "now > recent.at")}},
-		{"no shedding", "stays short", []overlay.Edit{edit("space.go", "shortage(&h) - outgoing[id]", "0")}},
+		{"no shedding", "stays short", []overlay.Edit{edit("space.go", "shortage(&h) - outgoing[id]", "0 * outgoing[id]")}},
 		{"a node accepts until it is full", "moves do not end", []overlay.Edit{
 			edit("space.go", "- int64(h.HeadroomBytes)", "- int64(h.ReserveBytes)"),
 			edit("space.go", "r.shortages.isUnreliable(now, id)", "false"),   // the backoff would hide the bug

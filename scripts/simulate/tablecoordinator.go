@@ -61,8 +61,6 @@ var coordinatorRules = []rule{
 	{"4 admin: a rejected command is not remembered", []edit{{stateDir + "operation.go",
 		"	m.bookkeeping.setOperation(operation)\n", "	if operation.Rejected == \"\" {\n		m.bookkeeping.setOperation(operation)\n	}\n"}}},
 	{"4 admin: a recovery replaces a newer configuration", []edit{{stateDir + "changes.go", "	if epoch != cur.Epoch {", "	if false {"}}},
-	{"4 admin: a node is removed after its removal was cancelled", []edit{{stateDir + "membership.go",
-		"isStillWanted := ", "isStillWanted := true || "}}},
 	{"4 admin: a new weight cancels a drain", []edit{{stateDir + "membership.go",
 		"		next.Weight = c.Weight\n", "		next.Weight, next.Membership = c.Weight, partition.Active\n"}}},
 	{"4 admin: two drains leave too few active nodes", []edit{{stateDir + "membership.go",
@@ -71,6 +69,13 @@ var coordinatorRules = []rule{
 		"c.Change.ApplyTo(t.old.Rebalance)", "c.Change.ApplyTo(partition.DefaultRebalance)"}}},
 	{"4 admin: a move begins after rebalancing was paused", []edit{{stateDir + "moves.go",
 		"if c.Version < t.bookkeeping.PlanInputsVersion {", "if false {"}}},
+}
+
+// lateRemovalRules are checked by a test of package state. A cancellation must commit while the removal is being
+// proposed, which thousands of random schedules can miss.
+var lateRemovalRules = []rule{
+	{"4 admin: a node is removed after its removal was cancelled", []edit{{stateDir + "membership.go",
+		"isStillWanted := ", "isStillWanted := true || "}}},
 }
 
 // clusterVersionRules has the rules of cluster versions that the tests of package state check.
@@ -159,6 +164,7 @@ var testedRules = map[test][]rule{
 	{"dataplane/simulation", "^TestCompetingTransactions", failedTest}:                              lockOrderRules,
 	{replicaDir, "^TestLateDuplicateOfClosedRequest", failedTest}:                                   lateDuplicateRules,
 	{replicaDir, "Slow|Stall", failedTest}:                                                          slowNodeRules,
+	{stateDir, "^TestRemovalIsRejectedAfterUndrain$", failedTest}:                                   lateRemovalRules,
 	{stateDir, "ClusterVersion", failedTest}:                                                        clusterVersionRules,
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,
 	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,

@@ -27,11 +27,11 @@ var twoPhaseRules = []rule{
 		"r.transactions.reset(state.Unfinished())\n",
 		"r.transactions.reset(state.Unfinished())\n\tfor id, u := range r.transactions.byID {\n" +
 			"\t\tif u.Kind == entry.Decide {\n\t\t\tr.transactions.remove(id)\n\t\t}\n\t}\n"}}},
-	{"X2 a restart loses locks", []edit{{replicaDir + "executor_group.go",
+	{"X2 a restart loses locks", []edit{importEntry, {replicaDir + "executor_group.go",
 		"r.transactions.reset(c.State.Unfinished())\n",
 		"r.transactions.reset(c.State.Unfinished())\n\tfor id, u := range r.transactions.byID {\n" +
 			"\t\tif u.Kind == entry.Prepare {\n\t\t\tr.transactions.remove(id)\n\t\t}\n\t}\n"}}},
-	{"X2 a restart loses commit records", []edit{{replicaDir + "executor_group.go",
+	{"X2 a restart loses commit records", []edit{importEntry, {replicaDir + "executor_group.go",
 		"r.transactions.reset(c.State.Unfinished())\n",
 		"r.transactions.reset(c.State.Unfinished())\n\tfor id, u := range r.transactions.byID {\n" +
 			"\t\tif u.Kind == entry.Decide {\n\t\t\tr.transactions.remove(id)\n\t\t}\n\t}\n"}}},
@@ -111,3 +111,7 @@ var lockOrderRules = []rule{
 	{"X12 no lock is preempted", []edit{{replicaDir + "two_phase.go",
 		"isOld(u) || p.mustPreempt(u)", "isOld(u)"}}},
 }
+
+// importEntry lets the other edits of executor_group.go name the kinds of entries.
+var importEntry = edit{replicaDir + "executor_group.go",
+	"import (\n", "import (\n\t\"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry\"\n"}
