@@ -31,7 +31,7 @@ const (
 func allRules() []rule {
 	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, lateDuplicateRules,
 		transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules,
-		lateRemovalRules, libraryWriteRules, storageRules)
+		fenceRules, lateRemovalRules, libraryWriteRules, storageRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an
@@ -184,8 +184,6 @@ var nodeRules = []rule{
 		"case op.Epoch < r.conf.Epoch || r.role < Waiting:", "case r.role < Waiting:"}}},
 	{"Q4 a logged write is reported as not applied", []edit{{replicaDir + "adopt.go",
 		"r.respond(Response{Tag: w.tag, Outcome: Unknown})", "r.respond(Response{Tag: w.tag, Outcome: TimedOut})"}}},
-	{"Q4 a node follows a rejection beyond a fence", []edit{{routingDir + "request.go",
-		"c.Epoch.IsFencedBy(r.newerConf.Epoch)", "false"}}},
 	{"Q4 a rejection in the same epoch settles an attempt of unknown outcome", []edit{{routingDir + "request.go",
 		"d.Attempt = r.attempts", "d.Attempt = 0"}}},
 	{"Q4 a write is reported as not applied after an attempt of unknown outcome", []edit{{routingDir + "request.go",
@@ -280,4 +278,10 @@ var slowNodeRules = []rule{
 	{"C7 a node is compared with old times of others", []edit{{replicaDir + "slow_detector.go", " && d.round-o.latest().number < recentRounds", ""}}},
 	{"C7 a slow replica is removed only while a write waits for it", []edit{{replicaDir + "slow.go",
 		"r.group.now.Sub(r.appendedAt) < r.group.cfg.Timings.SlowReplicaAfter", "pr.match < r.log.last().Sequence"}}},
+}
+
+// fenceRules are checked by schedules that concentrate on fences and isolated nodes, which others rarely combine.
+var fenceRules = []rule{
+	{"Q4 a node follows a rejection beyond a fence", []edit{{routingDir + "request.go",
+		"c.Epoch.IsFencedBy(r.newerConf.Epoch)", "false"}}},
 }

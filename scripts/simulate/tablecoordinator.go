@@ -165,6 +165,7 @@ var testedRules = map[test][]rule{
 	{replicaDir, "^TestLateDuplicateOfClosedRequest", failedTest}:                                   lateDuplicateRules,
 	{replicaDir, "Slow|Stall", failedTest}:                                                          slowNodeRules,
 	{stateDir, "^TestRemovalIsRejectedAfterUndrain$", failedTest}:                                   lateRemovalRules,
+	{"dataplane/simulation", "^TestNoWriteCrossesAFence", failedTest}:                               fenceRules,
 	{stateDir, "ClusterVersion", failedTest}:                                                        clusterVersionRules,
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,
 	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,
