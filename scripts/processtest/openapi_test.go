@@ -64,9 +64,16 @@ func TestResponsesMatchOpenAPIDocument(t *testing.T) {
 	if other == leader {
 		other = c.Coordinators[1]
 	}
+	var m struct {
+		ClusterID string `json:"cluster_id"`
+	}
+	if err := c.Nodes[0].Get(t.Context(), "/v1/cluster", &m); err != nil {
+		t.Fatal(err)
+	}
+
 	successful := map[string]bool{}
 	for _, e := range slices.Concat(keyExchanges(c.Nodes[0]), mapExchanges(c.Nodes[0]), mapExchanges(other),
-		nodeExchanges(c.Nodes[0]), coordinatorExchanges(leader, other.Name)) {
+		nodeExchanges(c.Nodes[0]), coordinatorExchanges(leader, other.Name, m.ClusterID)) {
 		if strings.HasSuffix(e.operation, "/coordinators/{id}/remove") { // another one may lead by now
 			leads := c.Leader(t.Context(), nil)
 			for _, m := range c.Coordinators {
@@ -235,8 +242,10 @@ func nodeExchanges(n *cluster.Member) []exchange {
 	}
 }
 
-func coordinatorExchanges(leader *cluster.Member, other string) []exchange {
+func coordinatorExchanges(leader *cluster.Member, other, clusterID string) []exchange {
 	const node = "/v1/nodes/{id}/"
+	follow := `{"action":"follow","cluster_id":"` + clusterID + `",` +
+		`"restore_id":"r","source":{"cluster_id":"a","url":"/nonexistent"}}`
 	return []exchange{
 		{leader, "GET /v1/plan", "", "", "", 200, nil},
 		{leader, "GET /v1/owners", "", "", "", 200, nil},
@@ -277,6 +286,7 @@ func coordinatorExchanges(leader *cluster.Member, other string) []exchange {
 		{leader, "POST /v1/new-lineage", "", "", "", 200, nil},
 		{leader, "POST /v1/restore", "", "", `{"restore":{"backup":"b","partitions":0,"id":"r","phase":"checking"}}`, 200, nil},
 		{leader, "POST /v1/restore", "", "", `{"restore":{"backup":"c","partitions":1,"id":"s","phase":"writing"}}`, 409, nil},
+		{leader, "POST /v1/standby", "", "", follow, 200, nil},
 		{leader, "POST /v1/restore", "", "", `{"restore":{"backup":"b","partitions":0,"id":"r","phase":"aborted"}}`, 200, nil},
 		{leader, "POST /v1/standby", "", "", `{"action":"cancel","cluster_id":"a","switch":{"standby":"a","promotion":1}}`, 409, nil},
 		{leader, "POST /v1/rebalance", "", "", `{"throttle":65536}`, 200, nil},
