@@ -113,8 +113,9 @@ case "$kind" in
     go test -count=1 -timeout 0 ./dataplane/simulation/walk "$@"
     ;;
   scenarios)
-    # Some seeds are new each time, so cached results do not count.
-    go_test -count=1 -timeout 10m "$@" ./dataplane/simulation ./dataplane/simulation/golden
+    # Some seeds are new each time, so cached results do not count. The timeout allows for make ci, which runs these
+    # tests at the lowest priority.
+    go_test -count=1 -timeout 30m "$@" ./dataplane/simulation ./dataplane/simulation/golden
     ;;
   process | kill)
     tests=./scripts/processtest

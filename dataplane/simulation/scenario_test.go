@@ -93,6 +93,11 @@ var scenarios = []scenario{
 	{"values are renewed on a full disk", func(w *world) {
 		only(kindBackpressure)(w)
 		w.profile.ttls = 1
+
+		// Only a successful touch without an Idempotency-Key counts, so make those frequent.
+		w.profile.idempotent = 0
+		w.profile.conditional = 0
+		w.profile.callInterval = 40 * time.Millisecond
 	}, valuesRenewedOnFullDisk},
 	{"slowed writes", transactional(only(kindBackpressure)), responsesSlowed},
 	{"locks move to another node", transactional(elastic(only(kindDrain, kindWipedDisk, kindBackpressure))), snapshotsInstalled},
