@@ -65,7 +65,7 @@ func TestResponsesMatchOpenAPIDocument(t *testing.T) {
 		other = c.Coordinators[1]
 	}
 	var m struct {
-		ClusterID string `json:"cluster_id"`
+		ClusterID string `json:"id"`
 	}
 	if err := c.Nodes[0].Get(t.Context(), "/v1/cluster", &m); err != nil {
 		t.Fatal(err)
