@@ -112,7 +112,8 @@ func TestScheduleMakesNoBackupWithoutItsKey(t *testing.T) {
 		s := newScheduler(b, &fakeNode{fakeCluster: c})
 		schedule := hourly(1)
 		schedule.EncryptionKeyFile = filepath.Join(t.TempDir(), "key")
-		if _, err := s.makeAndPrune(t.Context(), job{BackupSchedule: schedule, name: "a"}); !errors.Is(err, os.ErrNotExist) || len(b.files) != 1 {
+		_, err := s.makeAndPrune(t.Context(), job{BackupSchedule: schedule, name: "a"})
+		if !errors.Is(err, os.ErrNotExist) || len(b.files) != 1 {
 			t.Errorf("without the file: got %v and %v, want no backup", err, b.files)
 		}
 		os.WriteFile(schedule.EncryptionKeyFile, []byte(strings.Repeat("01", keyBytes)), 0o600)
@@ -144,7 +145,8 @@ func TestHangingKeyFileFailsBackup(t *testing.T) {
 		schedule := hourly(1)
 		schedule.EncryptionKeyFile = "dead"
 		for range 2 {
-			if _, err := s.makeAndPrune(t.Context(), job{BackupSchedule: schedule, name: "a"}); !errors.Is(err, context.DeadlineExceeded) || len(hanging) != 1 {
+			_, err := s.makeAndPrune(t.Context(), job{BackupSchedule: schedule, name: "a"})
+			if !errors.Is(err, context.DeadlineExceeded) || len(hanging) != 1 {
 				t.Errorf("got %v and %d reads, want a timeout and one read", err, len(hanging))
 			}
 		}

@@ -62,7 +62,7 @@ func (f *follower) run(ctx context.Context) error {
 			return err
 		}
 
-		// A new map ends the pause. So there is none after a step that has made progress, or when a promotion begins.
+		// A new map ends the pause, so the follower continues at once after progress or when a promotion begins.
 		pausing, cancel := context.WithTimeout(ctx, pause)
 		f.standby.awaitMap(pausing, func(next *partition.Map) bool { return next.Version != m.Version })
 		cancel()
