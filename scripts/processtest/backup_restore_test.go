@@ -172,7 +172,7 @@ func TestEncryptedScheduledBackupRestores(t *testing.T) {
 	runBackup(t, nil, 0, "", "init", s.dir)
 	runBackup(t, s.Nodes, 0, "encrypted", "schedule", "set", s.dir, key)
 	waitForExitCode(t, nil, 0, []string{"schedule"}, "backup", "list", s.dir, key)
-	name := strings.Fields(runBackup(t, nil, 0, "the key authenticates it", "verify", s.dir, key))[1]
+	name := verifyNewestBackup(t, "the key authenticates it", s.dir, key)
 	runBackup(t, s.Nodes, 1, "the backup is encrypted", "create", s.dir, "--name", "plain")
 	runBackup(t, s.Nodes, 2, "path of a file", "create", t.TempDir(), "--encryption-key-file", "")
 	s.takeKey("secret")

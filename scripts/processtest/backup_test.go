@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -84,6 +85,17 @@ func runBackup(t *testing.T, servers []*cluster.Member, code int, text string, a
 	}
 	t.Logf("backup %s: %s", args[0], out)
 	return out
+}
+
+// verifyNewestBackup runs backup verify, expects the text in its output, and returns the name of the backup.
+func verifyNewestBackup(t *testing.T, text string, args ...string) string {
+	t.Helper()
+	out := runBackup(t, nil, 0, text, append([]string{"verify"}, args...)...)
+	match := regexp.MustCompile(`Backup (\S+) is intact`).FindStringSubmatch(out)
+	if match == nil {
+		t.Fatalf("backup verify named no intact backup:\n%s", out)
+	}
+	return match[1]
 }
 
 func mustDo(t *testing.T, m *cluster.Member, status int, method, path, body string, headers ...string) *cluster.Response {
@@ -307,7 +319,7 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 		return nil
 	})
 	lose(t, old.Cluster)
-	name := strings.Fields(runBackup(t, nil, 0, "roles [app], users [ci=app], tokens ["+idOf(token), "verify", dir))[1]
+	name := verifyNewestBackup(t, "roles [app], users [ci=app], tokens ["+idOf(token), dir)
 
 	options.Nodes = 1
 	c := accessCluster{start(t, options), t}
