@@ -2,7 +2,7 @@
 # docs/operate/containers.md describes how to run it.
 
 # This is the Go of the latest release. make release fails with any other.
-FROM golang:1.27.3 AS build
+FROM golang:1.27.5 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
