@@ -70,7 +70,7 @@ func (f *fullRestore) verify(ctx context.Context, p *passes, firstWritten int, b
 			if int(id) < firstWritten {
 				return compareValue(got, want, unknownAge)
 			}
-			return compareValue(got, want, time.Since(began)*11/10) // clock rates may differ by 10 %
+			return compareValue(got, want, time.Since(began))
 		}
 		counts, err := f.compareOrRewrite(ctx, b, id, compare)
 		lasting.Add(counts.lasting)
@@ -128,6 +128,7 @@ func (f *fullRestore) checkNoExtraKeys(ctx context.Context, want keyCounts) erro
 
 // compareValue compares what a cluster has returned, or nil, with a value that was restored at most age ago.
 func compareValue(got *client.Value, want capture.Value, age time.Duration) error {
+	age += age / 10    // clock rates may differ by 10 %
 	age += time.Second // the partition's clock for TTLs is rounded, and may be ahead on a new primary
 	wantType := cmp.Or(want.Format.ContentType(), "application/octet-stream")
 

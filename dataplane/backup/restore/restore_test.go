@@ -94,6 +94,7 @@ func TestDifferencesAreNoticed(t *testing.T) {
 		"equal":          {&client.Value{Data: []byte("v"), ContentType: text}, 0, false},
 		"older":          {&client.Value{Data: []byte("v"), ContentType: text, ExpiresIn: time.Hour - age}, time.Hour, false},
 		"expired":        {nil, age, false},
+		"fast clock":     {nil, age + age/10, false},
 		"missing":        {nil, 0, true},
 		"expired early":  {nil, time.Hour, true},
 		"other value":    {&client.Value{Data: []byte("w"), ContentType: text}, 0, true},
