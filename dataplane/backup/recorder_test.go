@@ -33,6 +33,7 @@ type site struct {
 	position      atomic.Uint64
 	policyVersion atomic.Uint64
 	isIdle        atomic.Bool
+	hasBurst      atomic.Bool  // the next change file exceeds the spool
 	rejectedVerbs atomic.Value // the verbs that the bucket rejects, as one string
 
 	mu   sync.Mutex
@@ -111,7 +112,7 @@ func (s *site) pass(d time.Duration) {
 }
 
 func (n *siteNode) Self() partition.NodeID { return n.id }
-func (s *site) SpareDiskBytes() int64      { return 1 << 30 }
+func (s *site) SpareDiskBytes() int64      { return minSpoolBytes }
 func (s *site) RBACPolicy() access.Policy  { return access.Policy{Version: s.policyVersion.Load()} }
 
 func (s *site) Describe(context.Context) (Cluster, error) {
@@ -138,6 +139,9 @@ func (s *site) RecordBackup(_ context.Context, r partition.BackupReport) bool {
 		c.Failure = r.Changes.Failure
 		c.Turn = s.m.NextBackupNode(r.Node)
 	default:
+		if c.Chain != r.Changes.Chain {
+			c.WindowFrom = 0
+		}
 		c.Failure = ""
 		c.Chain = r.Changes.Chain
 	}
@@ -168,8 +172,13 @@ func (s *site) Follow(ctx context.Context, o capture.Options, f capture.Follower
 
 		f.BeforeHold()
 		pieces, points := siteHistory.between(from, to)
+		if s.hasBurst.Swap(false) {
+			pieces, _ = history(minSpoolBytes/2).between(0, 2)
+		}
 		for _, p := range pieces {
-			f.Write(p)
+			if err := f.Write(p); err != nil {
+				return err
+			}
 		}
 		if err := f.Point(&capture.Result{Time: time.Now(), Points: points}); err != nil {
 			return err
@@ -222,6 +231,27 @@ func TestSpoolBridgesOutageThatOutlastsHistory(t *testing.T) {
 			if _, w := s.expect(1, 1); w.Files < int(w.To.Sub(w.From)/(10*time.Second)) {
 				t.Errorf("the window %v has only %d points", w, w.Files)
 			}
+		}
+	})
+}
+
+func TestFullSpoolIsUploadedAndItsGapReported(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		s.rejectedVerbs.Store("put")
+		s.pass(90 * time.Second)
+		spooled := time.Now().Add(-10 * time.Second)
+		s.hasBurst.Store(true)
+		s.pass(90 * time.Second)
+		lost := time.Now()
+
+		s.rejectedVerbs.Store("")
+		s.pass(3 * time.Minute)
+		s.expect(2, 2)
+		s.expectLoggedGaps(1)
+		_, _, errSpooled := s.PlanRestore(t.Context(), spooled, "")
+		_, _, errLost := s.PlanRestore(t.Context(), lost, "")
+		if errSpooled != nil || !errors.Is(errLost, ErrOutsideWindow) {
+			t.Errorf("got %v for a point in the spool, and %v for one in the gap", errSpooled, errLost)
 		}
 	})
 }

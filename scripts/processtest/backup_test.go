@@ -195,6 +195,27 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	}
 }
 
+// flipBackupBit damages one partition of a backup. A second call repairs it.
+func flipBackupBit(t *testing.T, dir, name string, id partition.ID) {
+	t.Helper()
+	m, err := openRepository(t, dir).Open(t.Context(), name)
+	must(t, err)
+	block := m.Partitions[id].Snapshot[0]
+	path := filepath.Join(dir, "objects", m.Objects[block.Object].Name+".blocks")
+
+	data, err := os.ReadFile(path)
+	must(t, err)
+	data[block.Offset] ^= 1
+	must(t, os.WriteFile(path, data, 0o600))
+}
+
+func openRepository(t *testing.T, dir string) backup.Repository {
+	t.Helper()
+	files, err := bucket.Open(dir)
+	must(t, err)
+	return backup.Repository{Bucket: files}
+}
+
 func TestBrokenRestoreContinues(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -204,18 +225,7 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	runBackup(t, old.Nodes, 0, " 0 B of them new", "create", dir, "--name", "b")
 	runBackup(t, old.Nodes, 0, "", "create", dir, "--name", "full", "--rate", "1GiB", "--full")
 	lose(t, old)
-	files, err := bucket.Open(dir)
-	must(t, err)
-	m, err := backup.Repository{Bucket: files}.Open(t.Context(), "a")
-	must(t, err)
-	block := m.Partitions[20].Snapshot[0]
-	flipBit := func() {
-		path := filepath.Join(dir, "objects", m.Objects[block.Object].Name+".blocks")
-		data, err := os.ReadFile(path)
-		must(t, err)
-		data[block.Offset] ^= 1
-		must(t, os.WriteFile(path, data, 0o600))
-	}
+	flipBit := func() { flipBackupBit(t, dir, "a", 20) }
 	flipBit()
 	runBackup(t, nil, 1, "partition-20: the backup is damaged", "verify", dir, "a")
 	must(t, os.WriteFile(filepath.Join(dir, "backups", "unreadable.json.gz"), []byte("?"), 0o600))

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/backup"
-	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
@@ -39,9 +39,7 @@ func startRecorded(t *testing.T, o cluster.Options) recordedCluster {
 // awaitPoint returns a restorable point that contains all writes so far.
 func (c recordedCluster) awaitPoint() (point time.Time) {
 	c.t.Helper()
-	files, err := bucket.Open(c.dir)
-	must(c.t, err)
-	r := backup.Repository{Bucket: files}
+	r := openRepository(c.t, c.dir)
 	after := time.Now()
 	waitUntil(c.t, time.Minute, "a new point is stored", func() error {
 		_, _ = c.Nodes[0].Do(c.t.Context(), http.MethodPut, "/v1/kv/tick", "") // an idle cluster stores few points
@@ -54,6 +52,17 @@ func (c recordedCluster) awaitPoint() (point time.Time) {
 		return nil
 	})
 	return point
+}
+
+// baseNames returns the names of the base backups, the oldest first.
+func (c recordedCluster) baseNames() (names []string) {
+	c.t.Helper()
+	all, err := openRepository(c.t, c.dir).List(c.t.Context())
+	must(c.t, err)
+	for _, base := range all {
+		names = append(names, base.Name)
+	}
+	return names
 }
 
 func awaitCluster(t *testing.T, m *cluster.Member, what string, holds func(*mapjson.Cluster) bool) {
@@ -115,6 +124,59 @@ func TestPointInTimeUndoesADeletion(t *testing.T) {
 	runBackup(t, fresh.Nodes, 0, "verified", "restore", old.dir, "--at", first.Format(backup.TimeLayout))
 	wantStored(t, fresh, "users/a", "first")
 	checkFilled(t, fresh, "data/")
+}
+
+func TestInterruptedRestoreKeepsItsPoint(t *testing.T) {
+	t.Parallel()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	mustRun(t, old.Nodes, "put", "k", "first")
+	first := old.awaitPoint().Format(backup.TimeLayout)
+	bases := old.baseNames()
+	flipBits := func() {
+		for _, name := range bases {
+			flipBackupBit(t, old.dir, name, partition.OfString("k", 4))
+		}
+	}
+
+	fresh := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
+	flipBits()
+	runBackup(t, fresh.Nodes, 1, "damaged", "restore", old.dir, "--at", first)
+	flipBits()
+
+	mustRun(t, old.Nodes, "put", "k", "second")
+	second := old.awaitPoint().Format(backup.TimeLayout)
+	runBackup(t, fresh.Nodes, 3, "another backup", "restore", old.dir, "--at", second)
+	runBackup(t, fresh.Nodes, 0, first, "restore", old.dir)
+	wantStored(t, fresh, "k", "first")
+	checkFilled(t, fresh, "data/")
+}
+
+func TestDamagedBaseIsReplacedByAnOlderOne(t *testing.T) {
+	t.Parallel()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	mustRun(t, old.Nodes, "put", "k", "v") // later base backups do not share this partition with the first
+	earlier := len(old.baseNames())
+	runBackup(t, old.Nodes, 0, "", "schedule", "set", old.dir, "--every", "2s", "--changes-every", "1s")
+	waitUntil(t, time.Minute, "there is another base backup", func() error {
+		if names := old.baseNames(); len(names) == earlier {
+			return fmt.Errorf("got %v", names)
+		}
+		return nil
+	})
+	at := old.awaitPoint().Format(backup.TimeLayout)
+	lose(t, old.Cluster)
+	bases := old.baseNames()
+	flipBackupBit(t, old.dir, bases[len(bases)-1], partition.OfString("k", 4))
+
+	standby := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
+	runBackup(t, standby.Nodes, 0, "is a standby", "restore", old.dir, "--follow")
+	runBackup(t, standby.Nodes, 0, "is promoted", "promote")
+	wantStored(t, standby, "k", "v")
+	checkFilled(t, standby, "data/")
+
+	// In a restore, the operator names the older base backup.
+	runBackup(t, standby.Nodes, 0, "", "restore", old.dir, bases[0], "--at", at, "--prefix", "k", "--to", "copy")
+	wantStored(t, standby, "copy", "v")
 }
 
 func TestSwitchToStandbyLosesNoWrite(t *testing.T) {
