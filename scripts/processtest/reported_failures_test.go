@@ -3,10 +3,15 @@ package processtest
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -189,13 +194,32 @@ func testCertificateExpires(t *testing.T) {
 	c := start(t, cluster.Options{Partitions: 8, Secure: true})
 	i := expectIncident(t, c, "certificate-expiring", "HoldfastCertificateExpiresSoon", "HoldfastCertificateExpiresNow")
 	n2 := c.Nodes[1]
-	_, err := c.CA.Write(n2.Certs, certs.Identity{Cluster: cluster.ClusterName, Role: certs.Node, Name: n2.Name}, []string{"127.0.0.1"}, 72*time.Hour, true)
-	must(t, err, n2.Hangup())
+	ageCertificate(t, c, n2)
+	must(t, n2.Hangup())
 	i.waitForReports(n2)
 	i.waitForEvent()
 
 	i.runAdvice("holdfast cert create-node") // the node finds the files by itself
 	i.waitForEnd()
+}
+
+// ageCertificate replaces a node's certificate with one that is a year old and expires in three days. A new one for
+// three days would not do, because warnings depend on the remaining share of the lifetime.
+func ageCertificate(t *testing.T, c *cluster.Cluster, n *cluster.Member) {
+	t.Helper()
+	path := filepath.Join(n.Certs, certs.NodeFile)
+	own, errOwn := tls.LoadX509KeyPair(path, filepath.Join(n.Certs, certs.NodeKeyFile))
+	key, errKey := c.CA.KeyPEM()
+	authority, err := tls.X509KeyPair(c.CA.CertificatePEM(), key)
+	must(t, errOwn, errKey, err)
+
+	aged := own.Leaf
+	aged.SerialNumber = nil // CreateCertificate chooses a new one
+	aged.NotBefore = time.Now().AddDate(-1, 0, 0)
+	aged.NotAfter = time.Now().Add(72 * time.Hour)
+	raw, err := x509.CreateCertificate(rand.Reader, aged, authority.Leaf, aged.PublicKey, authority.PrivateKey)
+	must(t, err)
+	must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: raw}), 0o600))
 }
 
 func testHotKey(t *testing.T) {
