@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -35,5 +36,15 @@ func TestSettingsChange(t *testing.T) {
 		if !strings.Contains(got, test.want) {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
+	}
+}
+
+// Nodes of release 0.4.0 store these settings in store.json. Never change them.
+func TestStoredSettingsAreFixed(t *testing.T) {
+	t.Parallel()
+	var got Settings
+	err := json.Unmarshal([]byte(`{"passive":true,"backup":{"changes_every":10}}`), &got)
+	if want := (Settings{IsPassive: true, Backup: BackupSchedule{ChangesEvery: 10}}); err != nil || got != want {
+		t.Errorf("got %+v and %v, want %+v", got, err, want)
 	}
 }

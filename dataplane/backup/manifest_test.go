@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"encoding/json"
 	"errors"
 	"math"
 	"slices"
@@ -91,4 +92,20 @@ func TestNodeLimitsManifestsToItsMemory(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Release 0.4.0 ties base backups to their change files with these fields. Never change them.
+func TestChainFieldsAreFixed(t *testing.T) {
+	t.Parallel()
+	var m Manifest
+	noError(t, json.Unmarshal([]byte(`{"chain":"shop-0000000001","position":5,"early":true}`), &m))
+	if m.Chain != ChainName("shop", 1) || m.Position != 5 || !m.IsEarly {
+		t.Errorf("got the manifest %+v", m.Summary)
+	}
+
+	var c claim
+	noError(t, json.Unmarshal([]byte(`{"chain":"shop-0000000001"}`), &c))
+	if c.Chain != m.Chain {
+		t.Errorf("got the claim %+v", c)
+	}
 }

@@ -55,7 +55,7 @@ func TestLogsWithoutEffectsAreRejected(t *testing.T) {
 }
 
 // The hashes of a script whose commands are rejected would pin nothing.
-func TestScriptsOfClusterVersion3TakeEffect(t *testing.T) {
+func TestScriptsTakeEffect(t *testing.T) {
 	t.Parallel()
 	run := func(script []state.Command) *partition.Map {
 		l, err := scriptedLog(script)
@@ -79,6 +79,19 @@ func TestScriptsOfClusterVersion3TakeEffect(t *testing.T) {
 	}
 	if got, _ := run(machineScript()).Node("n1"); got.Machine != "m1" {
 		t.Errorf("got the machine %q, want m1", got.Machine)
+	}
+
+	if m := run(standbyScript()); !m.Standby.IsPromoted(m.Restore) || m.Closure.Switch.Promotion != 1 {
+		t.Errorf("got %+v and %+v, want a promoted standby and a cancelled switch", m.Restore, m.Closure)
+	}
+	if m := run(forcedStandbyScript()); !m.Standby.IsPromoted(m.Restore) || m.Standby.Source.URL != "/moved" {
+		t.Errorf("got %+v, want a promoted standby with the second URL", m.Standby)
+	}
+	if m := run(abortedStandbyScript()); m.BlocksClients() || m.Standby.Revision != 2 {
+		t.Errorf("got %+v, want an open cluster that has forgotten its source", m.Standby)
+	}
+	if m := run(recoveredStandbyScript()); m.Standby.Progress.Point.IsSet() || m.Standby.Revision != 2 {
+		t.Errorf("got %+v, want a standby that has forgotten its point", m.Standby)
 	}
 }
 

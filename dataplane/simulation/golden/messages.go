@@ -185,6 +185,11 @@ func samples() map[string][]byte {
 		"numbers of pressures": numbers(replica.MemoryPressure, replica.DiskPressure,
 			replica.LargeValuePressure, replica.LowDiskSpace),
 		"numbers of requests": {wire.CaptureRequest, wire.ScriptRequest},
+		"numbers of admin actions": numbers(protocol.ActionDrain, protocol.ActionUndrain, protocol.ActionRemove,
+			protocol.ActionWeight, protocol.ActionRebalance, protocol.ActionAddCoordinator,
+			protocol.ActionRemoveCoordinator, protocol.ActionAcceptStart, protocol.ActionCancelMoves,
+			protocol.ActionNewLineage, protocol.ActionFinishUpgrade, protocol.ActionHoldUpgrade,
+			protocol.ActionSettings, protocol.ActionRestore, protocol.ActionMoveCoordinator, protocol.ActionStandby),
 
 		"manifest with a commit record": commitRecords(&backup.Manifest{Decisions: entry.Decisions{
 			5: {{ID: entry.TransactionID{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4}, Branch: entry.Else}},

@@ -252,13 +252,8 @@ func machineScript() []state.Command {
 
 // continuousBackupScript passes the turn of a continuous backup on, and then begins and ends two gaps.
 func continuousBackupScript() []state.Command {
-	script := startScript(false)
-	create := script[0].(state.CreateCluster)
-	create.Application = state.DataNodeApplication
-	script[0] = create
-
 	schedule := &partition.BackupSchedule{URL: "/backups", Every: 3600, ChangesEvery: 10}
-	script = append(script, state.ChangeSettings{Change: partition.SettingsChange{Backup: schedule}})
+	script := append(dataNodeScript(), state.ChangeSettings{Change: partition.SettingsChange{Backup: schedule}})
 	for _, r := range []partition.BackupReport{
 		{Node: "n1", Changes: &partition.ChangesReport{Failure: "denied"}},
 		{Node: "n2", Changes: &partition.ChangesReport{Chain: "a", Newest: 20}},
@@ -309,7 +304,8 @@ func issuersScript() []state.Command {
 func scriptedLogs() (logs []raftLog, _ error) {
 	scripts := [][]state.Command{
 		ownersScript(), ephemeralScript(), deletionsScript(), acceptedLogsScript(),
-		resignationScript(), machineScript(), continuousBackupScript(), issuersScript(), standbyScript(),
+		resignationScript(), machineScript(), continuousBackupScript(), issuersScript(),
+		standbyScript(), forcedStandbyScript(), abortedStandbyScript(), recoveredStandbyScript(),
 	}
 	for _, script := range scripts {
 		l, err := scriptedLog(script)
