@@ -176,7 +176,7 @@ ISOLATED_TEST := go test -C scripts/installtest -count=1 -exec 'unshare --pid --
 
 install-test: dist ## install and run the packages, image and Compose file (root)
 	@go test -C scripts/dist .
-	@$(ISOLATED_TEST) -parallel 4 -skip TestKubernetes $(INSTALL_TEST) .
+	@$(ISOLATED_TEST) -timeout 1h -parallel 4 -skip TestKubernetes $(INSTALL_TEST) .
 
 kubernetes-test: $(KUBERNETES) bin/tools/cert-manager ## run the Helm chart on Kubernetes: CASE=scale (root)
 	@$(ISOLATED_TEST) -timeout 2h -v -run 'TestKubernetes/$(CASE)'

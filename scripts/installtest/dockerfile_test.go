@@ -26,18 +26,18 @@ import (
 // debianRoots is the file with the root certificates in Debian, and so in the image golang.
 const debianRoots = "/etc/ssl/certs/ca-certificates.crt"
 
-// buildImage builds the Dockerfile's image. An instruction that it does not know fails the test.
+// buildImage builds the image of the Dockerfile in sources. An instruction that it does not know fails the test.
 // The file roots stands in for the root certificates of the base image.
-func buildImage(t *testing.T, roots string) v1.Image {
+func buildImage(t *testing.T, sources, roots string) v1.Image {
 	t.Helper()
-	parsed, err := parser.Parse(strings.NewReader(readFile(t, repository, "Dockerfile")))
+	parsed, err := parser.Parse(strings.NewReader(readFile(t, sources, "Dockerfile")))
 	check(t, err)
 	stages, _, err := instructions.Parse(parsed.AST, nil)
 	check(t, err)
 	if len(stages) != 2 || stages[1].BaseName != "scratch" {
 		t.Fatalf("got %d stages, want one that builds and one FROM scratch", len(stages))
 	}
-	built := runBuildStage(t, stages[0])
+	built := runBuildStage(t, sources, stages[0])
 	run(t, exec.Command("install", "-D", "-m", "644", roots, filepath.Join(built, debianRoots)))
 
 	image := empty.Image
@@ -86,7 +86,7 @@ func buildImage(t *testing.T, roots string) v1.Image {
 
 // runBuildStage runs a stage in a directory, and returns it. This machine's Go stands in for the
 // base image, so the stage's commands must write only to relative paths.
-func runBuildStage(t *testing.T, stage instructions.Stage) (root string) {
+func runBuildStage(t *testing.T, sources string, stage instructions.Stage) (root string) {
 	t.Helper()
 	root = t.TempDir()
 	dir := root
@@ -103,7 +103,7 @@ func runBuildStage(t *testing.T, stage instructions.Stage) (root string) {
 			env = appendVariables(env, c)
 		case *instructions.CopyCommand:
 			for _, source := range c.SourcePaths {
-				copyFromContext(t, source, filepath.Join(dir, c.DestPath))
+				copyFromContext(t, sources, source, filepath.Join(dir, c.DestPath))
 			}
 		case *instructions.RunCommand:
 			args := commandLine(c.ShellDependantCmdLine)
@@ -118,15 +118,15 @@ func runBuildStage(t *testing.T, stage instructions.Stage) (root string) {
 	return root
 }
 
-// copyFromContext copies what .dockerignore leaves of a source in the repository's root.
-func copyFromContext(t *testing.T, source, to string) {
+// copyFromContext copies what .dockerignore leaves of a source in the build's context.
+func copyFromContext(t *testing.T, context, source, to string) {
 	t.Helper()
-	patterns, err := ignorefile.ReadAll(strings.NewReader(readFile(t, repository, ".dockerignore")))
+	patterns, err := ignorefile.ReadAll(strings.NewReader(readFile(t, context, ".dockerignore")))
 	check(t, err)
 	ignore, err := patternmatcher.New(patterns)
 	check(t, err)
 	check(t, os.MkdirAll(to, 0o755))
-	walk(t, filepath.Join(repository, source), func(relative string, info fs.FileInfo) error {
+	walk(t, filepath.Join(context, source), func(relative string, info fs.FileInfo) error {
 		path := filepath.Join(source, relative)
 		switch isIgnored, err := ignore.MatchesOrParentMatches(path); {
 		case err != nil || isIgnored:
@@ -134,7 +134,7 @@ func copyFromContext(t *testing.T, source, to string) {
 		case info.IsDir():
 			return os.MkdirAll(filepath.Join(to, path), 0o755)
 		}
-		return os.WriteFile(filepath.Join(to, path), []byte(readFile(t, repository, path)), info.Mode())
+		return os.WriteFile(filepath.Join(to, path), []byte(readFile(t, context, path)), info.Mode())
 	})
 }
 

@@ -20,7 +20,7 @@ const imageName = "holdfast:latest"
 
 func TestImage(t *testing.T) {
 	t.Parallel()
-	image := unpack(t, buildImage(t, debianRoots))
+	image := unpack(t, buildImage(t, repository, debianRoots))
 	for name, test := range map[string]func(*testing.T, unpackedImage){"health check": testHealthCheck, "compose": testCompose, "dev": testDev} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -60,7 +60,7 @@ const prepareMachine = `
 // defineDaemon defines a command that starts a binary as a unit. A failed test shows the logs of such units.
 const defineDaemon = `
 	daemon() {
-		systemd-run --quiet --same-dir --unit "holdfast-$1" -p Restart=always -p RestartSec=2 -E HOME=/root -E KUBECONFIG=/root/.kube/config "${@:2}"
+		systemd-run --quiet --collect --same-dir --unit "holdfast-$1" -p Restart=always -p RestartSec=2 -E HOME=/root -E KUBECONFIG=/root/.kube/config "${@:2}"
 	}`
 
 const startControlPlane = defineDaemon + `
@@ -170,7 +170,7 @@ func startKubernetes(t *testing.T) kubernetes {
 		"conntrack", "openssl", "curl", "redis-tools")
 	home := filepath.Join(debian, "root")
 	run(t, shell(createS3Certificates, filepath.Join(home, "s3")))
-	writeImages(t, debian, buildImage(t, filepath.Join(home, "s3/public/public.crt")))
+	writeImages(t, debian, filepath.Join(home, "s3/public/public.crt"))
 	run(t, exec.Command("cp", kubernetesTool("kubelet"), filepath.Join(debian, "usr/local/bin")))
 
 	k := kubernetes{network: newNetwork(t)}
@@ -183,7 +183,7 @@ func startKubernetes(t *testing.T) kubernetes {
 	}
 	run(t, shell(`
 		cp "$1"/{etcd,coredns,kube-apiserver,kube-controller-manager,kube-scheduler,kube-proxy,kubectl,helm,minio} \
-			"$2/bin/tools/cert-manager" "$3/usr/local/bin"
+			"$3/usr/local/bin"
 		mkdir "$3/root/scripts"
 		cp -rL "$2/scripts/deploy" "$3/root/scripts"`, kubernetesTool(""), repository, k.root))
 	run(t, k.shell(startControlPlane))
@@ -197,27 +197,39 @@ func startKubernetes(t *testing.T) kubernetes {
 	return k
 }
 
-// buildOldRelease builds the binary of 0.2.0 in a directory, and saves its manifest as a file.
-const buildOldRelease = `
-	git -C "$1" archive 5327f08a6dfc | tar -x -C "$2"
-	CGO_ENABLED=0 go build -C "$2" -trimpath -buildvcs=false -ldflags '-s -w -X main.version=v0.2.0' -o holdfast ./cmd/holdfast
-	sed s/holdfast:latest/holdfast:0.2.0/ "$2/scripts/deploy/kubernetes.yaml" >"$3"`
+// buildManifestRelease builds the binary of 0.2.0 among its sources, and saves its manifest as a file.
+const buildManifestRelease = `
+	CGO_ENABLED=0 go build -C "$1" -trimpath -buildvcs=false -ldflags '-s -w -X main.version=v0.2.0' -o holdfast ./cmd/holdfast
+	sed s/holdfast:latest/holdfast:0.2.0/ "$1/scripts/deploy/kubernetes.yaml" >"$2"`
 
-// writeImages saves three images as images.tar in the home directory of a Debian root: the current one, the same with
-// the binary of 0.2.0, and one for the pods' sandboxes. The current binary also becomes the operator's.
-func writeImages(t *testing.T, debian string, image v1.Image) {
+// writeImages saves four images as images.tar in the home directory of a Debian root: the current one, that of the
+// previous release, one with the binary of 0.2.0, and one for the pods' sandboxes. The current binary also becomes the
+// operator's, and the directory "previous" receives the binary and the chart of the previous release.
+func writeImages(t *testing.T, debian, roots string) {
 	t.Helper()
+	image := buildImage(t, repository, roots)
 	run(t, exec.Command("cp", filepath.Join(unpack(t, image).root, "bin/holdfast"), filepath.Join(debian, "usr/local/bin")))
-	sources := t.TempDir()
-	run(t, shell(buildOldRelease, repository, sources, filepath.Join(debian, "root/kubernetes-0.2.0.yaml")))
-	old, err := mutate.AppendLayers(image, newLayer(t, filepath.Join(sources, "holdfast"), "/bin/holdfast", "0:0"))
+
+	sources := checkOutRelease(t, previousRelease)
+	previous := buildImage(t, sources, roots)
+	run(t, shell(`mkdir "$3"; cp -rL "$1/bin/holdfast" "$2/scripts/deploy/chart" "$3"`,
+		unpack(t, previous).root, sources, filepath.Join(debian, "root/previous")))
+
+	sources = checkOutRelease(t, "0.2.0")
+	run(t, shell(buildManifestRelease, sources, filepath.Join(debian, "root/kubernetes-0.2.0.yaml")))
+	oldest, err := mutate.AppendLayers(image, newLayer(t, filepath.Join(sources, "holdfast"), "/bin/holdfast", "0:0"))
 	check(t, err)
+
 	pause, err := mutate.AppendLayers(empty.Image, newLayer(t, filepath.Join(debian, "usr/bin/catatonit"), "/pause", "0:0"))
 	check(t, err)
 	pause, err = mutate.Config(pause, v1.Config{Entrypoint: []string{"/pause", "-P"}})
 	check(t, err)
+
+	images := map[string]v1.Image{
+		imageName: image, previousImage: previous, "holdfast:0.2.0": oldest, "pause:latest": pause,
+	}
 	tagged := map[name.Tag]v1.Image{}
-	for text, image := range map[string]v1.Image{imageName: image, "holdfast:0.2.0": old, "pause:latest": pause} {
+	for text, image := range images {
 		file, err := image.ConfigFile()
 		check(t, err)
 		file.OS = "linux"
@@ -234,6 +246,7 @@ func writeImages(t *testing.T, debian string, image v1.Image) {
 func (k kubernetes) startS3(t *testing.T, trust string, port int) string {
 	t.Helper()
 	run(t, k.shell(defineDaemon+fmt.Sprintf("\ndaemon s3-%[1]s minio server --address :%[2]d --certs-dir s3/%[1]s /srv/%[1]s", trust, port)))
+	t.Cleanup(func() { run(t, k.shell("systemctl stop holdfast-s3-"+trust+"; rm -r /srv/"+trust)) })
 	endpoint := fmt.Sprint("https://10.0.0.4:", port)
 	k.await(t, "curl -fsSk -X PUT --aws-sigv4 aws:amz:us-east-1:s3 -u minioadmin:minioadmin -H x-amz-content-sha256:UNSIGNED-PAYLOAD "+endpoint+"/backups", "")
 	return "s3://backups/shop?endpoint=" + endpoint

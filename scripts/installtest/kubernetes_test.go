@@ -23,6 +23,7 @@ func TestKubernetes(t *testing.T) {
 	}{
 		{"manifest", testManifest},
 		{"upgrade", testUpgradeFromManifest},
+		{"rollback", testChartUpgradeAndRollback},
 		{"secrets", testSecrets},
 		{"cert-manager", testCertManager},
 		{"trial", testTrial},
@@ -64,7 +65,7 @@ func (k kubernetes) useNamespace(t *testing.T) {
 // follow runs the block of commands in containers.md that begins with the given words. replacements are pairs of old and new text.
 func (k kubernetes) follow(t *testing.T, beginning string, replacements ...string) string {
 	t.Helper()
-	replacements = append(replacements, "registry.example.com/holdfast:0.3.0", imageName)
+	replacements = append(replacements, "registry.example.com/holdfast:0.4.0", imageName)
 	return run(t, k.shell(strings.NewReplacer(replacements...).Replace(documented(t, "containers.md", beginning))))
 }
 
@@ -247,10 +248,10 @@ func testBackups(t *testing.T, k kubernetes, c *serviceClient) {
 	c.during(t, func() {
 		k.follow(t, "(umask 077; openssl rand", "=ID", "=minioadmin", "=SECRET", "=minioadmin",
 			"--from-file=backup.key", "--from-file=backup.key --from-file=ca.crt=s3/private/public.crt",
-			"s3://shop-backups/production", "'"+private+"'")
+			"s3://shop-backups/production", "'"+private+"' --set backups.changesEvery=10s")
 		k.awaitHealthy(t)
 	})
-	run(t, k.shell("kubectl wait --for condition=Complete --timeout 5m job -l app=holdfast-backups"))
+	k.awaitSchedule(t)
 	succeeds(t, func() *exec.Cmd { return k.shell(command + "backup verify '" + private + "'") })
 	outside := "AWS_ACCESS_KEY_ID=minioadmin AWS_SECRET_ACCESS_KEY=minioadmin SSL_CERT_FILE=s3/private/public.crt holdfast backup verify '" + private + "'"
 	run(t, k.shell(outside+" --encryption-key-file backup.key"))
@@ -258,6 +259,18 @@ func testBackups(t *testing.T, k kubernetes, c *serviceClient) {
 		t.Error("a backup was verified without its key")
 	}
 	run(t, k.shell(command+"backup create '"+public+"'"))
+
+	// With backups.changesEvery, change files follow the base backup.
+	_, err := c.writeKeys("continuous")
+	check(t, err)
+	k.awaitStatus(t, `Restorable .* newest point`)
+	k.await(t, outside+" --encryption-key-file backup.key | grep -cE '[1-9][0-9]* intact change file'", "1")
+}
+
+// awaitSchedule waits until the chart's job has set the schedule of backups.
+func (k kubernetes) awaitSchedule(t *testing.T) {
+	t.Helper()
+	run(t, k.shell("kubectl wait --for condition=Complete --timeout 5m job -l app=holdfast-backups"))
 }
 
 // The API server checks the objects against the operator's definitions. curl then does what the PodMonitor says.
@@ -285,6 +298,7 @@ func testCertManager(t *testing.T, k kubernetes) {
 	const definitions = "deploy/crds/cert-manager.io_"
 	k.installDefinitions(t, "github.com/cert-manager/cert-manager", definitions+"issuers.yaml",
 		definitions+"clusterissuers.yaml", definitions+"certificates.yaml", definitions+"certificaterequests.yaml")
+	run(t, shell(`cp "$1/bin/tools/cert-manager" "$2/usr/local/bin"`, repository, k.root))
 	run(t, k.shell(defineDaemon+"\ndaemon cert-manager cert-manager"))
 	zones := map[string]string{"m1": "a", "m2": "a", "m3": "b", "m4": "c"}
 	for machine, zone := range zones {

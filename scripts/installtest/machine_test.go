@@ -20,7 +20,8 @@ func newDebian(t *testing.T, packages ...string) (root string) {
 	root = filepath.Join(t.TempDir(), "debian")
 	run(t, shell(`
 		apt-config dump Acquire::http Acquire::https Acquire::Check-Date Acquire::Check-Valid-Until >"$1.conf"
-		mmdebstrap --variant=apt --include="systemd,rpm,$4" --aptopt="$1.conf" "$2" "$1" "deb $3 $2 main"`, root,
+		mmdebstrap --variant=apt --include="systemd,rpm,$4" --aptopt="$1.conf" --dpkgopt=force-unsafe-io \
+			"$2" "$1" "deb $3 $2 main"`, root,
 		source[0], source[1], strings.Join(packages, ",")))
 	return root
 }

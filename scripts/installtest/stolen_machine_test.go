@@ -10,7 +10,7 @@ import (
 // The administrator follows "A stolen machine" in docs/operate/security.md, while that machine stays in the network.
 func TestStolenMachine(t *testing.T) {
 	t.Parallel()
-	site := newSite(t)
+	site := newSite(t, repository)
 	admin := site.admin
 	machines := site.takeTenSteps(t)
 	stolen := machines[2]

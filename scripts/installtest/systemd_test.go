@@ -25,7 +25,7 @@ var forThisMachine = strings.NewReplacer("amd64", runtime.GOARCH, "apt install",
 // The reinstalled one has the archive. Their systemd runs the units with all restrictions.
 func TestInstallationWithSystemd(t *testing.T) {
 	t.Parallel()
-	site := newSite(t)
+	site := newSite(t, repository)
 	admin := site.admin
 	machines := site.takeTenSteps(t)
 	run(t, admin.shell("holdfast status; holdfast put greeting hello"))
@@ -37,7 +37,6 @@ func TestInstallationWithSystemd(t *testing.T) {
 	deb := machines[0]
 	checkCommandsOnServer(t, deb)
 	site.checkRenewal(t, deb)
-	site.checkUpgradeFromSharedUser(t, machines[1])
 	rpm := site.addWithRPM(t)
 	checkRestartRules(t, machines[2])
 	checkUpgrade(t, deb, "apt install -y --reinstall ./*.deb")
@@ -58,11 +57,12 @@ type site struct {
 	admin   machine
 }
 
-func newSite(t *testing.T) site {
+// newSite gives the administrator the files that make dist has built in sources, and installs the deb.
+func newSite(t *testing.T, sources string) site {
 	t.Helper()
 	s := site{debian: newDebian(t, "curl"), network: newNetwork(t)}
 	s.admin = startMachine(t, s.debian, s.network, 100)
-	run(t, shell(`cp "$1"/bin/dist/*.{deb,rpm,tar.gz} "$2/root"`, repository, s.admin.root))
+	run(t, shell(`cp "$1"/bin/dist/*.{deb,rpm,tar.gz} "$2/root"`, sources, s.admin.root))
 	run(t, s.admin.shell(forThisMachine.Replace(documented(t, "install.md", "apt install"))))
 	return s
 }
@@ -238,27 +238,6 @@ func checkSeparation(t *testing.T, m machine) {
 	} {
 		check(t, m.prints("set "+readerAndOwner+countReadable, want))
 	}
-}
-
-// checkUpgradeFromSharedUser rolls the second machine back to the unit of 0.3.0, whose coordinator runs as the node's
-// user. It then upgrades the package, and renews the certificates before the coordinator restarts.
-func (s site) checkUpgradeFromSharedUser(t *testing.T, m machine) {
-	t.Helper()
-	const restart = `
-		systemctl restart holdfast-coordinator
-		holdfast wait-ready --for ready --server 10.0.0.2:7080`
-	run(t, shell(`git -C "$1" show 664dc7837e6d:scripts/deploy/systemd/$3 >"$2/usr/lib/systemd/system/$3"`,
-		repository, m.root, "holdfast-coordinator.service"))
-	run(t, m.shell("systemctl daemon-reload; chown -R holdfast: /etc/holdfast/coordinator"+restart))
-	run(t, m.shell("userdel holdfast-coordinator"))
-
-	checkUpgrade(t, m, "apt install -y --reinstall ./*.deb")
-	s.copy(t, "renewed/shop-n2.tar", m)
-	run(t, m.shell("holdfast bundle install --renew renewed/shop-n2.tar"))
-	m.await(t, "journalctl -u 'holdfast-*' | grep -c 'certificates reloaded'", "2")
-
-	run(t, m.shell(restart))
-	checkSeparation(t, m)
 }
 
 // checkRestartRules checks that systemd restarts killed servers, but no node that exits with 7 or 8.

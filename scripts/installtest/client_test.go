@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// serviceClient sends requests to the clients' service. Each has a new connection, and none is retried.
+// serviceClient sends requests to the clients' service or to a node. Each has a new connection, and none is retried.
 type serviceClient struct {
 	http.Client
 	url, token string
