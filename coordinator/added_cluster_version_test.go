@@ -1,7 +1,9 @@
 package coordinator_test
 
 import (
+	"context"
 	"errors"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -15,6 +17,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // silentCoordinator accepts connections as c2 with a binary that knows only the first cluster version. It never replies.
@@ -67,6 +70,44 @@ func TestNewClusterHasHighestClusterVersion(t *testing.T) {
 			g.Start("c3")
 			if got := g.Leader().Map().ClusterVersion; got != partition.HighestClusterVersion() {
 				t.Errorf("c3 starts after %v: got cluster version %d, want %d", delay, got, partition.HighestClusterVersion())
+			}
+		})
+	}
+}
+
+// lateNames is a host that cannot resolve the name of one peer until a given time.
+type lateNames struct {
+	*memnet.Host
+	peerAddr string
+	until    time.Time
+}
+
+func (h lateNames) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if addr == h.peerAddr && time.Now().Before(h.until) {
+		return nil, &net.DNSError{Err: "no such host", Name: addr, IsNotFound: true}
+	}
+	return h.Host.Dial(ctx, addr)
+}
+
+// Each coordinator lacks the name of the next one, so whichever is elected cannot ask one member for its version.
+func TestFirstLeaderWaitsForNamesOfMembers(t *testing.T) {
+	t.Parallel()
+	next := map[string]string{"c1": "c2", "c2": "c3", "c3": "c1"}
+	for delay, want := range map[time.Duration]partition.ClusterVersion{
+		30 * time.Second: partition.HighestClusterVersion(),
+		time.Hour:        partition.FirstClusterVersion,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := coordinatortest.New(t, 3)
+			until := time.Now().Add(delay)
+			g.Configure = func(c *coordinator.Config) {
+				c.Network = transport.New(lateNames{g.Network.Host(c.ID), coordinatortest.PeerAddr(next[c.ID]), until})
+			}
+			g.Start()
+
+			time.Sleep(40 * time.Second) //nolint:forbidigo // virtual time
+			if got := g.Leader().Map().ClusterVersion; got != want {
+				t.Errorf("names resolve after %v: got cluster version %d, want %d", delay, got, want)
 			}
 		})
 	}

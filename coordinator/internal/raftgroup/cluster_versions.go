@@ -54,22 +54,14 @@ func (mb *Member) RecordClusterVersions(ctx context.Context) error {
 }
 
 // bootstrapClusterVersionWait limits how long the first leader waits to learn the other members' cluster versions.
-// It exceeds the longest pause of a link between two attempts to connect.
-const bootstrapClusterVersionWait = 2 * time.Second
+// Without them, the cluster runs at the first cluster version for a day. The limit exceeds the 30 s for which the DNS
+// of Kubernetes may remember that a new member's name did not exist.
+const bootstrapClusterVersionWait = 40 * time.Second
 
 // bootstrapClusterVersion returns the cluster version of a new cluster: the highest one that all coordinators know.
 func (mb *Member) bootstrapClusterVersion() partition.ClusterVersion {
 	if mb.config.ClusterID != "" {
 		return partition.FirstClusterVersion // recreated coordinators learn the real one from the nodes
-	}
-
-	// Wait for the links to the others. The coordinator that started last may have bootstrapped the group over its
-	// own links, before this one could connect to it.
-	deadline := mb.scope.Now() + bootstrapClusterVersionWait
-	for id := range mb.voters.Stores() {
-		if id != mb.config.ID {
-			mb.awaitLink(id, deadline)
-		}
 	}
 
 	clusterVersion := partition.HighestClusterVersion()
@@ -79,16 +71,19 @@ func (mb *Member) bootstrapClusterVersion() partition.ClusterVersion {
 	return clusterVersion
 }
 
-// awaitLink waits until another member is connected, the deadline has passed, or the coordinator stops.
-func (mb *Member) awaitLink(id string, deadline time.Duration) {
-	for mb.scope.Now() < deadline {
-		if _, connected := mb.handshakeOf(id); connected {
-			return
-		}
-		if !mb.scope.WaitTick(RetryInterval) {
-			return
+// knowsBootstrapClusterVersion reports whether bootstrapClusterVersion has all the handshakes that it needs. A member
+// may have bootstrapped the group over its own links, before this one could connect to it.
+func (mb *Member) knowsBootstrapClusterVersion() bool {
+	if mb.config.ClusterID != "" {
+		return true // recreated coordinators need no handshake
+	}
+
+	for id := range mb.voters.Stores() {
+		if _, connected := mb.handshakeOf(id); !connected && id != mb.config.ID {
+			return false
 		}
 	}
+	return true
 }
 
 // clusterVersion returns the cluster version, as far as this coordinator knows.

@@ -129,9 +129,11 @@ func (mb *Member) isElected(running *runningRaft) bool {
 // awaitCreationAllowed polls the other members until the cluster exists or may be created, or leadership is lost. That
 // may last until an operator acts, so retrying in becomeLeader instead would fill Raft's log with barriers.
 func (mb *Member) awaitCreationAllowed(running *runningRaft) {
+	deadline := mb.scope.Now() + bootstrapClusterVersionWait
 	for mb.fsm.Map().ClusterID == "" {
 		mayCreate := mb.discovery.pollForCreation()
-		if mayCreate || !mb.isElected(running) {
+		awaitsMember := !mb.knowsBootstrapClusterVersion() && mb.scope.Now() < deadline
+		if (mayCreate && !awaitsMember) || !mb.isElected(running) {
 			return
 		}
 		mb.scope.Sleep(RetryInterval)
