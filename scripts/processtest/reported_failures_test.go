@@ -263,7 +263,9 @@ func testWrongSettings(t *testing.T) {
 }
 
 func testCorruptReplica(t *testing.T) {
-	c := start(t, cluster.Options{Partitions: 4, NodeFlags: []string{"--memtable-size", "64KiB", "--wal-retention", "64KiB"}})
+	c := start(t, cluster.Options{Partitions: 4, NodeFlags: []string{
+		"--memtable-size", "64KiB", "--wal-retention", "64KiB", "--scrub-rate", "1GiB",
+	}})
 	user := newClient(t, client.Config{}, c.Nodes...)
 	for _, key := range keys("key", 200) {
 		_, err := user.Put(t.Context(), key, bytes.Repeat([]byte("value;"), 200))
