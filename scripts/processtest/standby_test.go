@@ -67,8 +67,7 @@ func (c recordedCluster) baseNames() (names []string) {
 
 func awaitCluster(t *testing.T, m *cluster.Member, what string, holds func(*mapjson.Cluster) bool) {
 	t.Helper()
-	const timeout = 4 * time.Minute // at night, a standby deletes and reloads 200 MB beside three other tests
-	waitUntil(t, timeout, what, func() error {
+	waitUntil(t, time.Minute, what, func() error {
 		var seen mapjson.Cluster
 		if err := m.Get(t.Context(), "/v1/cluster", &seen); err != nil || !holds(&seen) {
 			return fmt.Errorf("got %+v and %+v, %w", seen.Standby, seen.Closure, err)
