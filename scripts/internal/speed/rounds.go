@@ -225,6 +225,9 @@ func (m *Method) begin(ctx context.Context, t *Trial) (err error) {
 		}
 	}
 
+	if err := s.warmPageCache(); err != nil {
+		return err
+	}
 	discard := func(run func() (*load.Round, error)) error {
 		_, err := run()
 		return err

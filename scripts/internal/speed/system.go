@@ -5,6 +5,7 @@ package speed
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -211,4 +212,27 @@ func (s *System) latestFlush() (latest int64, err error) {
 		}
 	}
 	return latest, nil
+}
+
+// warmPageCache reads Holdfast's partition files. Some hosts evict the pages of a cluster while it waits for its turn.
+// Its secondaries would then forward reads for much longer than the warm-up lasts.
+func (s *System) warmPageCache() error {
+	if s.cluster == nil {
+		return nil
+	}
+
+	for _, n := range s.cluster.Nodes {
+		dir := filepath.Join(n.Data, "partitions")
+		files, err := os.ReadDir(dir)
+		if err != nil {
+			return err
+		}
+		for _, file := range files {
+			_, err := os.ReadFile(filepath.Join(dir, file.Name()))
+			if err != nil && !errors.Is(err, os.ErrNotExist) { // a compaction may have renamed the file
+				return err
+			}
+		}
+	}
+	return nil
 }
