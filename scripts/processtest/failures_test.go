@@ -193,6 +193,8 @@ func TestWritesResumeAfterZoneKill(t *testing.T) {
 	}
 	l := startLoad(t, keyOfEachPartition(), inTurn(live...))
 	l.waitForWrites(t, 1000)
+	l.waitForEveryKey(t)
+	l.resetLongest() // the first writes have waited for hundreds of new connections
 	killAll(t, down...)
 	l.waitForWrites(t, 5*defaultPartitions)
 	must(t, c.Start())

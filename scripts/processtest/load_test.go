@@ -47,8 +47,14 @@ type load struct {
 // startLoad starts a load. It is stopped with the test.
 func startLoad(t *testing.T, keys []string, choose func(i int) *cluster.Member) *load {
 	ctx, cancel := context.WithCancel(t.Context())
+	transport := &http.Transport{
+		// All writers can wait at one node. A smaller pool would spend the machine's time on TLS handshakes.
+		MaxIdleConnsPerHost: max(len(keys), 64),
+		// The pool also gets connections that have carried no request, which a server closes after 10 s.
+		IdleConnTimeout: 5 * time.Second,
+	}
 	l := &load{
-		choose: choose, transport: &http.Transport{MaxIdleConnsPerHost: 64}, stopping: ctx, cancel: cancel,
+		choose: choose, transport: transport, stopping: ctx, cancel: cancel,
 		lowest: map[string]int{}, highest: map[string]int{}, open: map[*cluster.Member]int{},
 	}
 	l.transport.DialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
