@@ -33,9 +33,11 @@ func TestConsoleShowsFailures(t *testing.T) {
 	b.openForeign(`data:text/html,<h1 style="font-family: sans-serif">a <code>b`).setLook(wide, "light")
 	p := b.open(server.URL(), "")
 	p.waitForText(verdict, "Healthy")
-	loaded := evaluate[float64](p, "performance.now()")
-	if loaded > 1000 {
-		t.Errorf("the page has taken %.0f ms to show the cluster, want at most 1 s", loaded)
+	shown := time.UnixMilli(int64(evaluate[float64](p, "Date.now()")))
+	opened := time.UnixMilli(int64(evaluate[float64](p, "performance.timeOrigin")))
+	loaded := runningBetween(opened, shown)
+	if loaded > time.Second {
+		t.Errorf("the page has taken %v to show the cluster, want at most 1 s", loaded)
 	}
 
 	// A browser has six connections to a host. No tab may keep one for itself.
@@ -55,7 +57,7 @@ func TestConsoleShowsFailures(t *testing.T) {
 	if took := runningSince(killed); took > 3*time.Second {
 		t.Errorf("eight tabs have shown the killed node after %v, want at most 3 s", took)
 	}
-	t.Logf("the page has loaded in %.0f ms, and shown the killed node after %v", loaded, time.Since(killed))
+	t.Logf("the page has loaded in %v, and shown the killed node after %v", loaded, time.Since(killed))
 	p.waitForText(".advice", victim.Name)
 	p.waitForText(`.advice a[href$="/docs/operate/runbooks.md#a-process-died"]`, "A process died")
 	tabs[1].show("#/events?kind=failover") // the overview has only the newest events
