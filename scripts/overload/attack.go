@@ -109,7 +109,7 @@ func (a *attack) outcomeOf(ctx context.Context, c client, stalls bool) string {
 	case ctx.Err() != nil:
 		return outcomeUnfinished
 	}
-	fmt.Printf("  %v\n", err)
+	fmt.Printf("  %s: %v\n", a.name, err)
 	return outcomeDisconnected
 }
 

@@ -94,7 +94,7 @@ func (c *httpClient) send(ctx context.Context, stalls bool) (string, error) {
 
 	response, err := c.RoundTrip(request)
 	if err != nil {
-		return "", err
+		return "", fmt.Errorf("no response on %T: %w", c.httpConn, err)
 	}
 	context.AfterFunc(ctx, func() { _ = response.Body.Close() })
 	if !stalls {
