@@ -173,13 +173,12 @@ func (b *Budget) Shrink(t *Transfer, size int64) {
 	b.usedGauge.Sub(float64(freed))
 }
 
-// Add registers a transfer. The budget calls stop to end the transfer early and get its memory back. If
-// stop is nil, the transfer is not stopped before RestartClock.
-func (b *Budget) Add(stop func()) *Transfer { return b.addHolding(0, stop) }
+// Add registers a transfer, which is not stopped before RestartClock.
+func (b *Budget) Add() *Transfer { return b.addHolding(0, Client{}) }
 
 // addHolding is like Add, for a transfer that already holds some bytes from TryReserve.
-func (b *Budget) addHolding(reserved int64, stop func()) *Transfer {
-	t := &Transfer{reserved: reserved, stop: stop, startedAt: time.Now()}
+func (b *Budget) addHolding(reserved int64, client Client) *Transfer {
+	t := &Transfer{reserved: reserved, client: client, startedAt: client.Clock.Now()}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.element = b.transfers.PushBack(t)
@@ -230,7 +229,7 @@ func (b *Budget) tryGrant(t *Transfer, caller string, n int64) bool {
 		t.caller = caller
 	}
 	t.requested = n
-	t.requestedAt = time.Now()
+	t.requestedAt = t.now()
 	b.waiting++
 	b.grantWaiting()
 
@@ -270,10 +269,16 @@ func (b *Budget) cancelRequest(t *Transfer) (granted bool) {
 		return true
 	}
 
-	t.requested = notWaiting
-	b.waiting--
+	b.endWait(t)
 	b.grantWaiting() // smaller requests behind this one may fit
 	return false
+}
+
+// endWait ends a transfer's wait for memory. Granted or not, the wait is not the client's fault. The caller holds mu.
+func (b *Budget) endWait(t *Transfer) {
+	b.waiting--
+	t.requested = notWaiting
+	t.waitTime += t.now().Sub(t.requestedAt)
 }
 
 // grantWaiting grants memory to waiting transfers, the oldest first. The caller holds mu.
@@ -318,13 +323,11 @@ func (r *grantRound) offerTo(isEligible func(*Transfer) bool) {
 
 		b.used += t.requested
 		b.usedLarge += large
-		b.waiting--
 		if t.account != nil {
 			t.account.held += t.requested
 		}
 		t.reserved += t.requested
-		t.requested = notWaiting
-		t.waitTime += time.Since(t.requestedAt)
+		b.endWait(t)
 		t.granted <- struct{}{} // this never blocks, because every request consumes its signal
 	}
 }

@@ -25,7 +25,8 @@ func TestGrowingBodiesDoNotDeadlock(t *testing.T) {
 		done := make(chan bool)
 		for range 40 {
 			go func() {
-				tr := b.Add(func() { t.Error("the budget stopped a transfer") })
+				tr := b.Add()
+				b.RestartClock(tr, Client{Stop: func() { t.Error("the budget stopped a transfer") }})
 				ok := true
 				held := int64(0)
 				for size := int64(SmallBodySize); ok && held < value; size *= 4 {
@@ -55,7 +56,7 @@ func TestMemoryIsGrantedInOrder(t *testing.T) {
 	const value = 1 << 20
 	b := newBudget(2*value, 0)
 	b.largeLimit = value
-	begin := func() *Transfer { return b.Add(func() {}) }
+	begin := func() *Transfer { return b.Add() }
 	holder := begin()
 	first := begin()
 	second := begin()
@@ -83,7 +84,8 @@ func TestOnlySlowTransfersAreStopped(t *testing.T) {
 		b := newBudget(5*part, 0)
 		stopped := map[string]bool{}
 		begin := func(name string, age time.Duration, moved int) *Transfer {
-			tr := b.Add(func() { stopped[name] = true })
+			tr := b.Add()
+			b.RestartClock(tr, Client{Stop: func() { stopped[name] = true }})
 			if !b.Reserve(t.Context(), tr, part) {
 				t.Fatalf("%s: no memory, want %d bytes", name, part)
 			}
@@ -98,7 +100,7 @@ func TestOnlySlowTransfersAreStopped(t *testing.T) {
 		slower := begin("slower", minute*time.Second, minute*minRate/4)
 		request := func(n int64, want string) {
 			t.Helper()
-			late := b.Add(func() {})
+			late := b.Add()
 			defer b.Remove(late)
 			if b.tryGrant(late, "", n) {
 				t.Fatalf("%d bytes were granted, want a full budget", n)
@@ -124,16 +126,37 @@ func TestCongestedServerGivesClientsMoreTime(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBudget(1<<20, 0)
 			b.IsCongested = func() bool { return true }
-			stalled := b.Add(func() {})
+			stalled := b.Add()
+			b.RestartClock(stalled, Client{Stop: func() {}})
 			b.Reserve(t.Context(), stalled, 1<<20)
 			stalled.startedAt = stalled.startedAt.Add(-age)
 
-			b.Reserve(t.Context(), b.Add(nil), 1<<20)
+			b.Reserve(t.Context(), b.Add(), 1<<20)
 			if got := stalled.isStopped(); got != want {
 				t.Errorf("stalled for %v: stopped %t, want %t", age, got, want)
 			}
 		})
 	}
+}
+
+func TestFailedWaitForMemoryDoesNotMakeClientSlow(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const part = 1 << 20
+		b := newBudget(2*part, 0)
+		b.Reserve(t.Context(), b.Add(), part)
+		upload := b.Add()
+		b.RestartClock(upload, Client{Stop: func() {}})
+		if !b.Reserve(t.Context(), upload, part) || b.Reserve(t.Context(), upload, part) {
+			t.Fatal("want memory for the first part only")
+		}
+
+		b.tryGrant(b.Add(), "", part)
+		b.stopSlowTransfers()
+		if b.Remove(upload) {
+			t.Error("the upload was stopped, although it has waited only for memory")
+		}
+	})
 }
 
 func TestCallerWithinItsShareGoesFirst(t *testing.T) {

@@ -79,10 +79,11 @@ func (w *documentWriter) Write(b []byte) (int, error) {
 
 	// A deadline in the past interrupts a blocked write.
 	stop := func() { _ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Unix(1, 0)) }
+	client := Client{Clock: httpguard.RequestConn(w.ctx).ClientClock(), Stop: stop}
 	written := 0
 	for written < len(b) {
 		chunk := b[written:min(len(b), written+documentChunk)]
-		memory.BeginClientWait(stop)
+		memory.BeginClientWait(client)
 		n, err := w.ResponseWriter.Write(chunk)
 		memory.EndClientWait(n)
 		written += n

@@ -10,7 +10,7 @@ import (
 type Reservation struct {
 	budget   *Budget
 	bytes    int64
-	stop     func()    // the argument of BeginClientWait; nil outside such a wait
+	client   Client    // the argument of BeginClientWait; zero outside such a wait
 	transfer *Transfer // nil until the reservation becomes large or must wait
 }
 
@@ -40,7 +40,7 @@ func (r *Reservation) Grow(ctx context.Context, bytes int, timeout time.Duration
 			r.bytes += more
 			return true
 		}
-		r.transfer = r.budget.addHolding(r.bytes, r.stop)
+		r.transfer = r.budget.addHolding(r.bytes, r.client)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -64,7 +64,7 @@ func (r *Reservation) TryGrow(bytes int) bool {
 	}
 
 	if r.transfer == nil && size > SmallBodySize {
-		r.transfer = r.budget.addHolding(size, r.stop)
+		r.transfer = r.budget.addHolding(size, r.client)
 	}
 	r.bytes = size
 	return true
@@ -97,22 +97,21 @@ func (r *Reservation) Release() {
 	}
 }
 
-// BeginClientWait notes that the owner now waits for its client. Until EndClientWait, the budget may call stop if the
-// client is slow while others wait for memory. Only these waits count, so a client is not blamed for a busy server.
-// stop must not block, and must interrupt the wait so that the owner calls Release.
-func (r *Reservation) BeginClientWait(stop func()) {
-	r.stop = stop
+// BeginClientWait notes that the owner now waits for its client. Until EndClientWait, the budget may stop a client
+// that is slow while others wait for memory. Only these waits count, so a client is not blamed for a busy server.
+func (r *Reservation) BeginClientWait(client Client) {
+	r.client = client
 	if r.transfer == nil && r.bytes > 0 {
-		r.transfer = r.budget.addHolding(r.bytes, nil /* stop */)
+		r.transfer = r.budget.addHolding(r.bytes, Client{})
 	}
 	if r.transfer != nil {
-		r.budget.resumeClock(r.transfer, stop)
+		r.budget.resumeClock(r.transfer, client)
 	}
 }
 
 // EndClientWait ends a wait during which the client has sent or received this many bytes.
 func (r *Reservation) EndClientWait(bytes int) {
-	r.stop = nil
+	r.client = Client{}
 	if r.transfer != nil {
 		r.transfer.AddProgress(bytes)
 		r.budget.pauseClock(r.transfer)

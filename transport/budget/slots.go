@@ -26,7 +26,7 @@ func NewSlots(count int64, callerOf func(context.Context) string) *Slots {
 // Acquire waits for a slot until the timeout expires or ctx is done. release may be called more than once.
 func (s *Slots) Acquire(ctx context.Context, timeout time.Duration) (release func(), ok bool) {
 	b := s.budget
-	t := b.Add(nil /* stop */)
+	t := b.Add()
 	if !b.tryGrant(t, b.caller(ctx), 1) && !s.awaitGrant(ctx, t, timeout) {
 		b.Remove(t)
 		return nil, false

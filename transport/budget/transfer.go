@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // SlowTransferGrace and minRate define a slow transfer.
@@ -22,13 +24,22 @@ const (
 // notWaiting is the value of Transfer.requested while the transfer is not waiting for memory.
 const notWaiting = 0
 
+// Client is the other end of a transfer. A transfer with the zero Client is never stopped.
+type Client struct {
+	// Clock times the transfer. If it is nil, the real time counts.
+	Clock *httpguard.ClientClock
+	// Stop interrupts the wait for a slow client, so that the transfer's owner releases its memory. It must not block.
+	Stop func()
+}
+
 // Transfer is a large request body or response. Only the request that added it may call its methods.
 type Transfer struct {
 	transferred atomic.Int64 // the bytes sent or received so far
 
 	// The budget's lock guards these fields. Other goroutines change reserved and waitTime only while the transfer
-	// waits for memory, and startedAt never, so the transfer's own request may read those three without the lock.
-	stop        func() // ends the transfer early, with mu held; nil while the transfer must not be stopped
+	// waits for memory, and client and startedAt never, so the transfer's own request may read those without the lock.
+	// All times are those of the client's clock, and have no meaning between pauseClock and resumeClock.
+	client      Client // its Stop is called with mu held
 	startedAt   time.Time
 	element     *list.Element
 	caller      string
@@ -41,7 +52,7 @@ type Transfer struct {
 	granted     chan struct{} // receives when the request is granted
 
 	mu      sync.Mutex
-	stopped bool // the budget has called stop
+	stopped bool // the budget has called client.Stop
 }
 
 // isWaiting reports whether the transfer waits for memory. The caller holds the budget's lock.
@@ -49,7 +60,7 @@ func (t *Transfer) isWaiting() bool { return t.requested != notWaiting }
 
 // isStoppable reports whether the transfer may be stopped now, and holds any memory that this would free. The caller
 // holds the budget's lock.
-func (t *Transfer) isStoppable() bool { return t.reserved > 0 && t.stop != nil }
+func (t *Transfer) isStoppable() bool { return t.reserved > 0 && t.client.Stop != nil }
 
 // Reserved returns how many bytes of the budget the transfer holds.
 func (t *Transfer) Reserved() int64 { return t.reserved }
@@ -57,19 +68,24 @@ func (t *Transfer) Reserved() int64 { return t.reserved }
 // Transferred returns the total number of bytes passed to AddProgress.
 func (t *Transfer) Transferred() int64 { return t.transferred.Load() }
 
-// ActiveSince returns the start of the transfer, plus the time that it has waited for memory.
-func (t *Transfer) ActiveSince() time.Time { return t.startedAt.Add(t.waitTime) }
+// ActiveSince returns the real time at which the transfer would have started if it had not had to wait for the server.
+func (t *Transfer) ActiveSince() time.Time { return time.Now().Add(-t.activeTime()) }
+
+// activeTime returns the age of the transfer by the client's clock, without its waits for memory.
+func (t *Transfer) activeTime() time.Duration { return t.now().Sub(t.startedAt) - t.waitTime }
+
+func (t *Transfer) now() time.Time { return t.client.Clock.Now() }
 
 // AddProgress notes that n bytes were transferred.
 func (t *Transfer) AddProgress(n int) { t.transferred.Add(int64(n)) }
 
-// RestartClock starts timing a response at the moment when the client can begin to read it. From then
-// on the transfer may be stopped.
-func (b *Budget) RestartClock(t *Transfer, stop func()) {
+// RestartClock starts timing a transfer at the moment when the client can begin to send or read it. From then
+// on the transfer may be stopped, unless client is the zero Client.
+func (b *Budget) RestartClock(t *Transfer, client Client) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	t.stop = stop
-	t.startedAt = time.Now()
+	t.client = client
+	t.startedAt = t.now()
 	t.waitTime = 0
 }
 
@@ -77,16 +93,16 @@ func (b *Budget) RestartClock(t *Transfer, stop func()) {
 func (b *Budget) pauseClock(t *Transfer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	t.stop = nil
-	t.clientTime = time.Since(t.ActiveSince())
+	t.clientTime = t.activeTime()
+	t.client = Client{}
 }
 
 // resumeClock undoes pauseClock. It backdates the start, so that the earlier waits for the client still count.
-func (b *Budget) resumeClock(t *Transfer, stop func()) {
+func (b *Budget) resumeClock(t *Transfer, client Client) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	t.stop = stop
-	t.startedAt = time.Now().Add(-t.clientTime)
+	t.client = client
+	t.startedAt = t.now().Add(-t.clientTime)
 	t.waitTime = 0
 }
 
@@ -111,14 +127,14 @@ func (t *Transfer) IfNotStopped(f func()) {
 func (t *Transfer) stopOnce() {
 	t.IfNotStopped(func() {
 		t.stopped = true
-		t.stop()
+		t.client.Stop()
 	})
 }
 
-// rate returns the transfer's average rate in bytes per second, without the time of its
-// waits for memory. slow reports whether the transfer may be stopped.
-func (t *Transfer) rate(now time.Time, grace time.Duration) (rate float64, slow bool) {
-	active := now.Sub(t.startedAt) - t.waitTime
+// rate returns the transfer's average rate in bytes per second of its activeTime. slow reports whether the transfer
+// may be stopped.
+func (t *Transfer) rate(grace time.Duration) (rate float64, slow bool) {
+	active := t.activeTime()
 	rate = float64(t.transferred.Load()) / active.Seconds()
 	return rate, active > grace && rate < minRate
 }
@@ -132,7 +148,6 @@ func (b *Budget) stopSlowTransfers() {
 	}
 	var candidates []slow
 	missing := int64(0) // the bytes that must be freed for the waiting transfers
-	now := time.Now()
 	grace := SlowTransferGrace
 	if b.IsCongested != nil && b.IsCongested() {
 		grace = congestedGrace
@@ -142,13 +157,15 @@ func (b *Budget) stopSlowTransfers() {
 	defer b.mu.Unlock()
 	for element := b.transfers.Front(); element != nil; element = element.Next() {
 		t := element.Value.(*Transfer)
-		switch rate, isSlow := t.rate(now, grace); {
+		switch {
 		case t.isWaiting():
 			missing += t.requested
 		case t.isStopped():
 			missing -= t.reserved // the transfer releases its memory soon
-		case isSlow && t.isStoppable():
-			candidates = append(candidates, slow{t, rate})
+		case t.isStoppable():
+			if rate, isSlow := t.rate(grace); isSlow {
+				candidates = append(candidates, slow{t, rate})
+			}
 		}
 	}
 

@@ -50,6 +50,15 @@ func (c Conn) MarkAuthenticated() {
 // is closed and its commands must not run. As with AbortIfPaused, call it after setting a command's deadline.
 func (c Conn) WasPaused() bool { return c.limited != nil && c.limited.wasPaused() }
 
+// ClientClock returns the clock by which the client's speed should be judged. It is nil if no Listener has accepted
+// the connection.
+func (c Conn) ClientClock() *ClientClock {
+	if c.limited == nil {
+		return nil
+	}
+	return &c.limited.clientClock
+}
+
 // PlainSocket returns the underlying socket for non-blocking writes, or nil if the connection uses TLS or is not
 // backed by a socket. Do not read from the socket, because that would bypass the check for pauses.
 func (c Conn) PlainSocket() syscall.RawConn {

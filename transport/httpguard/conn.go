@@ -25,6 +25,7 @@ type limitedConn struct {
 	hasData     bool          // the client has sent something; only the reading goroutine uses this field
 	isStale     atomic.Bool   // the process was paused while the connection was open
 	acceptedAt  time.Duration // by ConnLimiter.clock
+	clientClock ClientClock
 
 	// requests counts all requests of a connection that is over the limit. For any other HTTP/2 connection, it is 1
 	// while a request uses the connection's own slot, and 0 otherwise.
@@ -47,7 +48,7 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 		return 0, err
 	}
 
-	c.listener.pacer.pace(c.listener.pacer.now())
+	c.pace()
 	if c.wasPaused() { // the bytes may be a request that the client has long since retried elsewhere
 		return 0, errNoResponse
 	}
@@ -71,10 +72,12 @@ func (c *limitedConn) warnAboutTLS() {
 func (c *limitedConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	if n >= minPacedWrite {
-		c.listener.pacer.pace(c.listener.pacer.now())
+		c.pace()
 	}
 	return n, err
 }
+
+func (c *limitedConn) pace() { c.listener.pacer.pace(c.listener.pacer.now(), &c.clientClock) }
 
 // minPacedWrite is the smallest write, in bytes, that is paced. Pacing the read suffices for smaller ones.
 const minPacedWrite = 4 << 10

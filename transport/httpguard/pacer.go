@@ -38,14 +38,16 @@ func newPacer() *pacer {
 
 func (p *pacer) now() time.Duration { return time.Since(p.created) }
 
-// pace returns when the caller's connection may continue.
-func (p *pacer) pace(now time.Duration) {
+// pace returns when the caller's connection may continue. The connection's clock slows down in the meantime.
+func (p *pacer) pace(now time.Duration, clock *ClientClock) {
 	// A punctual probe proves nothing while all turns are taken, because pacing itself keeps the run queue short.
 	isProbeLate := p.pollProbe(now)
 	if !isProbeLate && len(p.turns) < cap(p.turns) {
 		return
 	}
 
+	clock.BeginCPUWait()
+	defer clock.EndCPUWait()
 	p.congestedUntil.Store(int64(now + congestionHoldTime))
 	p.turns <- struct{}{}
 	runtime.Gosched()

@@ -128,7 +128,7 @@ func (req *batchRequest) execute() (p *problem) {
 func (req *batchRequest) admitOperations(count int64) bool {
 	running := req.gateway.requests.RunningOperations
 	req.w.expectLongWait()
-	waiter := running.Add(nil /* stop */)
+	waiter := running.Add()
 	isAdmitted := running.Reserve(req.r.Context(), waiter, count)
 	running.Remove(waiter)
 	return isAdmitted

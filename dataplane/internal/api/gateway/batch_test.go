@@ -281,7 +281,7 @@ func TestWritesOfBatchDoNotWaitForMemoryOfItsReads(t *testing.T) {
 		f.values["big"] = fakeValue{value: make([]byte, 4<<20), sequence: 1}
 		n := serve(t, f, Limits{})
 		memory := n.gateway.requests.ResponseMemory
-		other := memory.Add(nil)
+		other := memory.Add()
 		_ = memory.Reserve(t.Context(), other, n.gateway.limits.ResponseMemory-1<<20)
 		defer func() { memory.Remove(other); memory.Release(other.Reserved()) }()
 		r := n.post("/v1/batch?timeout=1s", `{"operations":[{"op":"put","key":"w","value":"v"},{"op":"get","key":"big"}]}`)

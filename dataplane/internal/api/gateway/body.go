@@ -98,7 +98,7 @@ func (b bodyReader) read() error {
 func (b bodyReader) reserveSmall(size int64) bool {
 	memory := b.gateway.requests.RequestMemory
 	if !memory.TryReserve(size) {
-		transfer := memory.Add(func() {}) // no read is in progress, so there is nothing to interrupt
+		transfer := memory.Add()
 		defer memory.Remove(transfer)
 		if !memory.Reserve(b.r.Context(), transfer, size) {
 			return false
@@ -148,12 +148,14 @@ func (b bodyReader) readPart(part []byte) (n int, err error) {
 // memory, the memory budget interrupts the read by setting a deadline in the past.
 func (b bodyReader) readLarge() error {
 	conn := http.NewResponseController(b.w)
-	transfer := b.gateway.requests.RequestMemory.Add(func() {
+	memory := b.gateway.requests.RequestMemory
+	transfer := memory.Add()
+	memory.RestartClock(transfer, b.budgetClient(func() {
 		_ = conn.SetReadDeadline(aLongTimeAgo) // if this fails, the body's own deadline ends the read
-	})
+	}))
 
 	err := b.readGrowing(transfer, conn)
-	if stopped := b.gateway.requests.RequestMemory.Remove(transfer); stopped {
+	if stopped := memory.Remove(transfer); stopped {
 		// Even if the whole body arrived just in time, the expired deadline may have failed a read on the
 		// connection. net/http then cancels this request and all later ones, so the connection must be closed.
 		if !b.w.isHTTP2 {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -144,7 +145,7 @@ func (req *listRequest) reservePage(bytes int) bool {
 // gets a truncated list and a closed connection.
 func (req *listRequest) sendPage(page *listing.Page) error {
 	// The time that the node takes to read the next page must not count against the client.
-	defer req.gateway.requests.ResponseMemory.RestartClock(req.transfer, nil /* stop */)
+	defer req.gateway.requests.ResponseMemory.RestartClock(req.transfer, budget.Client{})
 	req.beginSending()
 
 	w := newJSONWriter(page.Bytes(), req.send)

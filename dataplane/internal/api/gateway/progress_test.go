@@ -186,7 +186,7 @@ func TestReaderIsNotStoppedForSlowPrimary(t *testing.T) {
 		advance(2 * budget.SlowTransferGrace)
 		granted := make(chan bool)
 		go func() {
-			other := g.requests.ResponseMemory.Add(nil)
+			other := g.requests.ResponseMemory.Add()
 			defer g.requests.ResponseMemory.Remove(other)
 			ok := g.requests.ResponseMemory.Reserve(t.Context(), other, value)
 			g.requests.ResponseMemory.Release(other.Reserved())

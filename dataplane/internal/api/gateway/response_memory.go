@@ -3,6 +3,7 @@ package gateway
 import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/transport/budget"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // smallValueSize is the largest value, in bytes, that needs no reserved memory. Such a value fits into the
@@ -33,7 +34,7 @@ func (e *exchange) reserveResponse(size int) bool {
 	e.w.expectLongWait()
 	responses := e.gateway.requests.ResponseMemory
 	if !e.hasResponseMemory() {
-		e.transfer = responses.Add(nil) // the budget cannot abort the response before beginSending
+		e.transfer = responses.Add() // the budget cannot abort the response before beginSending
 	}
 
 	wanted := min(int64(size), e.gateway.limits.ResponseMemory) // a larger reservation could never succeed
@@ -92,8 +93,13 @@ func reservationForItems(items int) int {
 // beginSending allows the budget to abort the response from now on, if the client is slow while others wait for memory.
 func (e *exchange) beginSending() {
 	if e.hasResponseMemory() {
-		e.gateway.requests.ResponseMemory.RestartClock(e.transfer, e.w.stop)
+		e.gateway.requests.ResponseMemory.RestartClock(e.transfer, e.budgetClient(e.w.stop))
 	}
+}
+
+// budgetClient describes the request's client to a budget, which calls stop if the client is too slow.
+func (e *exchange) budgetClient(stop func()) budget.Client {
+	return budget.Client{Clock: httpguard.RequestConn(e.r.Context()).ClientClock(), Stop: stop}
 }
 
 // send writes a part of the response, and reports the progress to the budget.

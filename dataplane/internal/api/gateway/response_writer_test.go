@@ -129,7 +129,7 @@ func TestReadDeadlineDoesNotPassWhileNodeWaits(t *testing.T) {
 		},
 		"memory": func(n *secureNode) func() {
 			memory := n.gateway.requests.RequestMemory
-			other := memory.Add(nil)
+			other := memory.Add()
 			memory.Reserve(t.Context(), other, n.gateway.limits.RequestMemory/8*7) // all that large bodies may have
 			return func() { memory.Remove(other); memory.Release(other.Reserved()) }
 		},

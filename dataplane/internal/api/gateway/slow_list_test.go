@@ -39,7 +39,7 @@ func TestSlowListIsStopped(t *testing.T) {
 				}
 			})
 			advance(2 * budget.SlowTransferGrace)
-			other := g.requests.ResponseMemory.Add(nil)
+			other := g.requests.ResponseMemory.Add()
 			if !g.requests.ResponseMemory.Reserve(t.Context(), other, value) {
 				t.Errorf("%s: a reader got no memory, because the client of a list is slow", accept)
 			}

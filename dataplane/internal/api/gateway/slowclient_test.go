@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/budget"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
@@ -147,6 +148,48 @@ func TestStalledReadersDoNotBlockOthers(t *testing.T) {
 		n.do("GET", "/v1/kv/small", "").want(t, 200, "")
 		waittest.Within(t, soon, "a large value is read", func() bool { return n.do("GET", "/v1/kv/large", "").StatusCode == 200 })
 	})
+}
+
+func TestWaitForCPUDoesNotMakeClientSlow(t *testing.T) {
+	t.Parallel()
+	const value = 1 << 20
+	for method, length := range map[string]int{"PUT": value, "GET": 0} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeBackend("n2")
+			f.values["a"] = fakeValue{value: make([]byte, value), sequence: 1}
+			g, c := servePipes(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value})
+			memory := g.requests.ResponseMemory
+			if method == "PUT" {
+				memory = g.requests.RequestMemory
+			}
+
+			// The handler slows the clock down in place of a congested process.
+			synctest.Wait()
+			var clock *httpguard.ClientClock
+			next := g.server.http.Handler
+			g.server.http.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				clock = httpguard.RequestConn(r.Context()).ClientClock()
+				clock.BeginCPUWait()
+				next.ServeHTTP(w, r)
+			})
+			fmt.Fprintf(c, "%s /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", method, length)
+			synctest.Wait()
+
+			isStoppedWhenMemoryRunsShort := func() bool {
+				other := memory.NewReservation()
+				other.Grow(t.Context(), 2*value, budget.MemoryTimeout)
+				other.Release()
+				return memory.InUse() == 0
+			}
+			if isStoppedWhenMemoryRunsShort() {
+				t.Errorf("%s: the client was stopped while its connection waited for a CPU", method)
+			}
+			clock.EndCPUWait()
+			if !isStoppedWhenMemoryRunsShort() {
+				t.Errorf("%s: the client was not stopped after it had stalled", method)
+			}
+		})
+	}
 }
 
 // A client that has closed its sending side has disconnected.

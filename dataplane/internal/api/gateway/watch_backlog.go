@@ -41,7 +41,7 @@ func (s *stream) acquireReadSlot() error {
 	defer queue.Release(s.caller)
 
 	reads := s.gateway.initialReads
-	slot := reads.Add(nil /* stop */)
+	slot := reads.Add()
 	if !reads.Reserve(s.ctx, slot, 1) {
 		reads.Remove(slot)
 		return endTooBusy

@@ -3,6 +3,8 @@ package gateway
 import (
 	"io"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
 // messageOutput writes one message of a stream within the time limits. The caller holds stream.mu, and ends the
@@ -19,7 +21,7 @@ func (s *stream) newOutput(fields ...string) *messageOutput {
 	if s.holdsReadSlot() {
 		// The budget of initial reads may stop the stream only during a write, so that a slow client is stopped but a
 		// slow cluster is not held against it.
-		s.gateway.initialReads.RestartClock(s.readSlot, s.w.stop)
+		s.gateway.initialReads.RestartClock(s.readSlot, s.budgetClient(s.w.stop))
 	}
 	return &messageOutput{stream: s, fields: fields, deadline: time.Now().Add(messageTimeout)}
 }
@@ -27,7 +29,7 @@ func (s *stream) newOutput(fields ...string) *messageOutput {
 // protectFromStop keeps the budget of initial reads from stopping the stream until its next message.
 func (s *stream) protectFromStop() {
 	if s.holdsReadSlot() {
-		s.gateway.initialReads.RestartClock(s.readSlot, nil /* stop */)
+		s.gateway.initialReads.RestartClock(s.readSlot, budget.Client{})
 	}
 }
 
@@ -67,7 +69,7 @@ func (m *messageOutput) finish(data []byte) {
 func (m *messageOutput) send(size int, write func() error) {
 	s := m.stream
 	if s.backlog.Bytes() > 0 {
-		s.backlog.BeginClientWait(s.w.stop)
+		s.backlog.BeginClientWait(s.budgetClient(s.w.stop))
 		defer s.backlog.EndClientWait(size)
 	}
 	s.err = s.w.within(time.Until(m.deadline), write)

@@ -37,7 +37,7 @@ const (
 var aLongTimeAgo = time.Unix(1, 0)
 
 // conn is a connection of a client. One goroutine reads its commands, runs them, and owns all fields. Other
-// goroutines use only stopReading, closed, client and output.abort.
+// goroutines use only stopReading, budgetClient, closed, client and output.abort.
 type conn struct {
 	server *Server
 	socket net.Conn
@@ -246,9 +246,14 @@ func (c *conn) stopReading() {
 // awaitClient calls wait, which blocks on the client and returns the bytes transferred. Only during such a wait may the
 // node's memory budgets call stop, which closes the connection in order to reclaim its memory.
 func (c *conn) awaitClient(stop func(), wait func() int) {
-	c.forReservations(func(r *budget.Reservation) { r.BeginClientWait(stop) })
+	c.forReservations(func(r *budget.Reservation) { r.BeginClientWait(c.budgetClient(stop)) })
 	bytes := wait()
 	c.forReservations(func(r *budget.Reservation) { r.EndClientWait(bytes) })
+}
+
+// budgetClient describes the client to a budget, which calls stop if the client is too slow.
+func (c *conn) budgetClient(stop func()) budget.Client {
+	return budget.Client{Clock: c.guard.ClientClock(), Stop: stop}
 }
 
 // forReservations calls f for each reservation of the connection's goroutine. No job may be running.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -127,6 +128,40 @@ func TestSlowSendersLoseTheirMemory(t *testing.T) {
 		slow.wantEnd()
 		n.wantNoMemory()
 	})
+}
+
+func TestWaitForCPUDoesNotMakeClientSlow(t *testing.T) {
+	t.Parallel()
+	for name, input := range map[string]string{
+		"command": fmt.Sprintf("*2\r\n$4\r\nECHO\r\n$%d\r\n%s", largeSize, make([]byte, largeSize/4)),
+		"reply":   "GET a\r\nGET a\r\n",
+	} {
+		withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+			n.put("a", make([]byte, largeSize))
+			n.dial(StandalonePort).write(input)
+			synctest.Wait()
+			c := n.server.openConns()[0]
+
+			isStoppedWhenMemoryRunsShort := func() bool {
+				for _, memory := range []*budget.Budget{n.server.requests.RequestMemory, n.server.requests.ResponseMemory} {
+					other := memory.NewReservation()
+					other.Grow(t.Context(), 8*largeSize, budget.MemoryTimeout)
+					other.Release()
+				}
+				return c.isStopped.Load() || c.output.hasFailed.Load()
+			}
+
+			c.guard.ClientClock().BeginCPUWait()
+			<-time.After(4 * time.Second) // what a socket buffers counts as 4 s of progress
+			if isStoppedWhenMemoryRunsShort() {
+				t.Errorf("%s: the client was stopped while its connection waited for a CPU", name)
+			}
+			c.guard.ClientClock().EndCPUWait()
+			if !isStoppedWhenMemoryRunsShort() {
+				t.Errorf("%s: the client was not stopped after it had stalled", name)
+			}
+		})
+	}
 }
 
 // largeCommand is a command that requires request memory.

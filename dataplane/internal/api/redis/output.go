@@ -260,7 +260,7 @@ func (o *output) write(buffer []byte) bool {
 	}
 
 	o.mu.Lock()
-	o.memory.BeginClientWait(o.stop)
+	o.memory.BeginClientWait(o.conn.budgetClient(o.stop))
 	o.mu.Unlock()
 
 	n, err := o.socket.Write(buffer)
