@@ -81,7 +81,11 @@ func (f *File) ObserveWaits(onWait func(Reader, time.Duration)) { f.cache.onWait
 
 // setMap records the address of the memory map, and how many of its bytes are in use.
 func (c *pageCache) setMap(address uintptr, size int) {
-	c.address.Store(address)
+	// A transaction checks the meta pages before it learns that a commit has moved the map. What it has found at the
+	// former address says nothing about the file.
+	if former := c.address.Swap(address); former != address {
+		c.groups.Store(nil)
+	}
 	if pages := int64(size / systemPageSize); pages > c.pages.Load() {
 		c.pages.Store(pages)
 	}

@@ -153,6 +153,19 @@ func TestEvictionIsNoticedAfterTrustPeriod(t *testing.T) {
 	}
 }
 
+// A commit that grows the file may move the memory map, and only the next transaction finds the new address.
+func TestChecksOfFormerMapAreNotTrusted(t *testing.T) {
+	t.Parallel()
+	f := newTestFileIn(t, faultfiles.DiskDir(t), puts(1, 10, 900)...)
+	f.evict()
+	unmapped := uintptr(systemPageSize)
+	f.cache.address.Store(unmapped)
+
+	if err := getAll(f.File, CacheOnly, 5); !errors.Is(err, ErrCold) {
+		t.Errorf("got %v, want ErrCold", err)
+	}
+}
+
 // The time of a start must not grow with the data.
 func TestOpenReadsFewPages(t *testing.T) {
 	t.Parallel()
