@@ -239,7 +239,8 @@ func stalledError(s *partition.Standby, waited time.Duration) error {
 		waited)
 }
 
-// Cancel ends the promotion, so that the standby keeps following. With a Source, it then reopens that cluster.
+// Cancel ends the promotion, so that the standby keeps following. With a Source, it then reopens that cluster, and
+// fails if the Source stays closed for another reason.
 func (p *Promotion) Cancel(ctx context.Context) error {
 	standby, source, err := p.describe(ctx)
 	if err != nil {
@@ -249,35 +250,67 @@ func (p *Promotion) Cancel(ctx context.Context) error {
 	if source != nil && source.Closure.Switch.Standby == standby.ID { // either state may be outdated
 		s.Promotion = max(s.Promotion, source.Closure.Switch.Promotion)
 	}
-	if s.Promotion == 0 {
-		return nil
-	}
 
 	// The order matters. Only the standby's confirmation proves that no other command can finish the switch.
-	step := partition.StandbyStep{Action: partition.StandbyCancel, ClusterID: standby.ID, Switch: s}
-	if err := p.Standby.ChangeStandby(ctx, step); err != nil || source == nil {
-		return err
+	hasBegun := s.Promotion > 0
+	if hasBegun {
+		step := partition.StandbyStep{Action: partition.StandbyCancel, ClusterID: standby.ID, Switch: s}
+		if err := p.Standby.ChangeStandby(ctx, step); err != nil {
+			return err
+		}
 	}
-	step = partition.StandbyStep{Action: partition.StandbyReopen, ClusterID: source.ID, Switch: s}
-	if err := p.Source.ChangeStandby(ctx, step); err != nil {
-		return fmt.Errorf("the promotion is cancelled, but the old cluster may still be closed: %w", err)
+	if source == nil {
+		return nil
+	}
+	if hasBegun {
+		step := partition.StandbyStep{Action: partition.StandbyReopen, ClusterID: source.ID, Switch: s}
+		if err := p.Source.ChangeStandby(ctx, step); err != nil {
+			return fmt.Errorf("the promotion is cancelled, but the old cluster may still be closed: %w", err)
+		}
+	}
+
+	if err := checkReopened(source, standby.ID); err != nil {
+		return fmt.Errorf("no promotion of this standby is under way, but %w", err)
 	}
 	return nil
 }
 
 // ReopenSource reopens a closed cluster without asking its standby, for which the operator vouches that it is gone.
+// Like Cancel, it fails if the Source stays closed for another reason.
 func (p *Promotion) ReopenSource(ctx context.Context) error {
 	source, err := p.Source.Cluster(ctx)
-	if err != nil || !source.Closure.IsClosed {
+	if err != nil {
 		return err
 	}
 
-	standby, err := p.Standby.Cluster(ctx)
-	if errors.Is(err, admin.ErrPermissionDenied) || (err == nil && standby.ID == source.Closure.Switch.Standby) {
-		return fmt.Errorf("%w: the standby responds; cancel without --standby-lost, or stop it first", ErrNotPromotable)
+	s := source.Closure.Switch
+	if source.Closure.IsClosed {
+		standby, err := p.Standby.Cluster(ctx)
+		if errors.Is(err, admin.ErrPermissionDenied) || (err == nil && standby.ID == s.Standby) {
+			return fmt.Errorf("%w: the standby responds; cancel without --standby-lost, or stop it first",
+				ErrNotPromotable)
+		}
+		step := partition.StandbyStep{Action: partition.StandbyReopen, ClusterID: source.ID, Switch: s}
+		if err := p.Source.ChangeStandby(ctx, step); err != nil {
+			return err
+		}
 	}
-	step := partition.StandbyStep{Action: partition.StandbyReopen, ClusterID: source.ID, Switch: source.Closure.Switch}
-	return p.Source.ChangeStandby(ctx, step)
+	return checkReopened(source, s.Standby)
+}
+
+// checkReopened returns an error if the source rejects its clients for any reason other than a switch to this standby.
+func checkReopened(source *mapjson.Cluster, standbyID string) error {
+	switch closure := source.Closure; {
+	case closure.IsClosed && closure.Switch.Standby != standbyID:
+		return fmt.Errorf("the old cluster stays closed for a switch to another standby, %s; name that one in --server",
+			closure.Switch.Standby)
+	case source.Restore.Phase == partition.RestoreUnknown:
+		return errors.New("the old cluster stays closed, because its map was recovered. If no standby was promoted, " +
+			"open it with holdfast backup restore URL --abort --server OLD")
+	case source.Restore.IsRunning():
+		return errors.New("the old cluster stays closed, because it is being restored; see holdfast status there")
+	}
+	return nil
 }
 
 // SourcePolicy returns the newest RBAC policy of a standby's source, from a base backup or an applied change file.
