@@ -39,19 +39,26 @@ func startRecorded(t *testing.T, o cluster.Options) recordedCluster {
 // awaitPoint returns a restorable point that contains all writes so far.
 func (c recordedCluster) awaitPoint() (point time.Time) {
 	c.t.Helper()
-	r := openRepository(c.t, c.dir)
 	after := time.Now()
-	waitUntil(c.t, time.Minute, "a new point is stored", func() error {
+	waitUntil(c.t, time.Minute, "a new point is stored", func() (err error) {
 		_, _ = c.Nodes[0].Do(c.t.Context(), http.MethodPut, "/v1/kv/tick", "") // an idle cluster stores few points
-		all, _ := r.List(c.t.Context())
-		windows, err := r.Windows(c.t.Context(), all)
-		if len(windows) == 0 || windows[len(windows)-1].To.Before(after.Add(time.Second/2)) {
-			return fmt.Errorf("got %v, %w", windows, err)
+		if point, err = c.newestPoint(); point.Before(after.Add(time.Second / 2)) {
+			return fmt.Errorf("got %v, %w", point, err)
 		}
-		point = windows[len(windows)-1].To
 		return nil
 	})
 	return point
+}
+
+// newestPoint returns the end of the last window, or the zero time if there is none.
+func (c recordedCluster) newestPoint() (time.Time, error) {
+	r := openRepository(c.t, c.dir)
+	all, _ := r.List(c.t.Context())
+	windows, err := r.Windows(c.t.Context(), all)
+	if len(windows) == 0 {
+		return time.Time{}, err
+	}
+	return windows[len(windows)-1].To, err
 }
 
 // baseNames returns the names of the base backups, the oldest first.
@@ -194,7 +201,7 @@ func TestSwitchToStandbyLosesNoWrite(t *testing.T) {
 	mustDo(t, standby.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
 	runBackup(t, standby.Nodes, 3, "follows cluster", append([]string{"promote"}, fromFlags(standby)...)...)
 
-	promote(1, "--cancel", "--wait", "1ns")
+	old.interruptSwitch(standby)
 	runBackup(t, standby.Nodes, 3, "a switch is under way", "promote")
 	promote(3, "the standby responds", "--cancel", "--standby-lost")
 	promote(0, "serves clients", "--cancel")
@@ -227,13 +234,141 @@ func TestSwitchToStandbyLosesNoWrite(t *testing.T) {
 	awaitCluster(t, old.Nodes[0], "the old cluster is closed", func(c *mapjson.Cluster) bool { return c.Closure.IsClosed })
 	mustDo(t, old.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
 
-	id, err := old.ID(t.Context())
-	must(t, err)
-	killAll(t, old.Coordinators...)
-	must(t, old.RecreateCoordinators(id), old.Start())
-	waitForExitCode(t, old.Coordinators, 0, nil, "recover", "map", "--yes")
-	awaitCluster(t, old.Nodes[0], "the map is recovered", func(c *mapjson.Cluster) bool { return !c.Closure.IsClosed })
+	old.replaceCoordinators()
 	mustDo(t, old.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
+}
+
+// replaceCoordinators recovers the map of a closed cluster on new coordinators, which do not know why it was closed.
+func (c recordedCluster) replaceCoordinators() {
+	t := c.t
+	t.Helper()
+	id, err := c.ID(t.Context())
+	must(t, err)
+	killAll(t, c.Coordinators...)
+	must(t, c.RecreateCoordinators(id), c.Start())
+	waitForExitCode(t, c.Coordinators, 0, nil, "recover", "map", "--yes")
+	awaitCluster(t, c.Nodes[0], "the map is recovered", func(seen *mapjson.Cluster) bool {
+		return seen.Restore.Phase == partition.RestoreUnknown
+	})
+}
+
+// startStandby starts a standby with one node, and waits until it has caught up.
+func (c recordedCluster) startStandby() *cluster.Cluster {
+	c.t.Helper()
+	standby := start(c.t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
+	runBackup(c.t, standby.Nodes, 0, "is a standby", "restore", c.dir, "--follow")
+	c.awaitStandby(standby)
+	return standby
+}
+
+// interruptSwitch leaves both clusters closed. It pauses the standby's nodes, so that they cannot finish first.
+func (c recordedCluster) interruptSwitch(standby *cluster.Cluster) {
+	c.t.Helper()
+	for _, node := range standby.Nodes {
+		must(c.t, node.Pause())
+	}
+	promote := append([]string{"promote", "--wait", "1ns"}, fromFlags(c.Cluster)...)
+	runBackup(c.t, standby.Coordinators, 1, "--cancel", promote...)
+	for _, node := range standby.Nodes {
+		must(c.t, node.Resume())
+	}
+
+	awaitCluster(c.t, c.Nodes[0], "the old cluster is closed", func(seen *mapjson.Cluster) bool {
+		return seen.Closure.IsClosed
+	})
+}
+
+func TestOldClusterReopensAfterItsStandbyIsLost(t *testing.T) {
+	t.Parallel()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	standby := old.startStandby()
+	old.interruptSwitch(standby)
+	lose(t, standby)
+
+	cancel := append([]string{"promote", "--cancel", "--timeout", "2s"}, fromFlags(old.Cluster)...)
+	runBackup(t, standby.Nodes, 4, "", cancel...)
+	mustDo(t, old.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
+
+	runBackup(t, standby.Nodes, 0, "serves clients", append(cancel, "--standby-lost")...)
+	mustRun(t, old.Nodes, "put", "k", "v")
+	checkFilled(t, old.Cluster, "data/")
+}
+
+func TestSwitchIsCancelledAfterCoordinatorsAreLost(t *testing.T) {
+	t.Parallel()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	standby := old.startStandby()
+	old.interruptSwitch(standby)
+	old.replaceCoordinators()
+
+	runBackup(t, standby.Nodes, 1, "--abort", append([]string{"promote", "--cancel"}, fromFlags(old.Cluster)...)...)
+	mustDo(t, old.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
+
+	runBackup(t, old.Nodes, 0, "", "restore", old.dir, "--abort")
+	mustRun(t, old.Nodes, "put", "k", "v")
+	checkFilled(t, old.Cluster, "data/")
+
+	// The standby follows the reopened cluster again.
+	old.awaitStandby(standby)
+	runBackup(t, standby.Nodes, 0, "is promoted", "promote")
+	wantStored(t, standby, "k", "v")
+}
+
+func TestStandbyIsPromotedWithoutItsRepository(t *testing.T) {
+	t.Parallel()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	standby := old.startStandby()
+	lose(t, old.Cluster)
+	newest, err := old.newestPoint()
+	must(t, err)
+	awaitCluster(t, standby.Nodes[0], "the standby has the last point", func(seen *mapjson.Cluster) bool {
+		return seen.Standby.Progress.Point.UTC().Equal(newest)
+	})
+	must(t, os.Rename(old.dir, filepath.Join(t.TempDir(), "lost")))
+
+	runBackup(t, standby.Nodes, 1, "--allow-data-loss", "promote", "--wait", "2s")
+	mustDo(t, standby.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
+
+	// The RBAC policy, which a cluster with certificates would need, was lost with the repository.
+	runBackup(t, standby.Nodes, 0, newest.Format(backup.TimeLayout), "promote", "--allow-data-loss", "--no-rbac-policy")
+	checkFilled(t, standby, "data/")
+	mustRun(t, standby.Nodes, "put", "k", "v")
+}
+
+func TestWindowAndLagAreShown(t *testing.T) {
+	t.Parallel()
+	b := newBrowser(t)
+	began := time.Now()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	standby := old.startStandby()
+
+	// Each gauge is a time since the test began, or the age of such a time.
+	awaitGauge := func(c *cluster.Cluster, name string, timeOf func(seconds float64) time.Time) {
+		waitUntil(t, time.Minute, name+" is set", func() error {
+			metrics, err := c.Coordinators[0].Metrics(t.Context())
+			seconds := metrics.Sum("holdfast_coordinator_" + name)
+			if at := timeOf(seconds); err != nil || seconds <= 0 || at.Before(began) || at.After(time.Now()) {
+				return fmt.Errorf("got %v, %w", seconds, err)
+			}
+			return nil
+		})
+	}
+	timestamp := func(seconds float64) time.Time { return time.UnixMilli(int64(seconds * 1000)) }
+	age := func(seconds float64) time.Time { return time.Now().Add(-time.Duration(seconds * float64(time.Second))) }
+	awaitGauge(old.Cluster, "backup_window_start_timestamp_seconds", timestamp)
+	awaitGauge(old.Cluster, "backup_newest_point_timestamp_seconds", timestamp)
+	awaitGauge(standby, "standby_lag_seconds", age)
+	waitForExitCode(t, standby.Nodes, 0, []string{"Standby       lag ", "follows " + old.dir}, "status")
+
+	if allSecure() { // the console would ask for a token
+		return
+	}
+	p := b.open(old.Nodes[0].URL(), "")
+	p.waitFor(`/Restorable\s*\d.* to \d.* ago/.test(document.querySelector('.works')?.innerText)`)
+	p.inspect("continuous-backup")
+	p = b.open(standby.Nodes[0].URL(), "")
+	p.waitFor(`/Standby lag\s*\d/.test(document.querySelector('.works')?.innerText)`)
+	p.inspect("standby")
 }
 
 func TestStandbySurvivesAGapAndTheLossOfItsSource(t *testing.T) {

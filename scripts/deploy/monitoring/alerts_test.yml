@@ -221,6 +221,24 @@ tests:
           - {value: 1, labels: '{alertname="HoldfastContinuousBackupBehind", severity="warning", job="holdfast"}'}
           - {value: 1, labels: '{alertname="HoldfastContinuousBackupGap", severity="warning", job="holdfast"}'}
 
+  - name: the alert for a continuous backup shows its window
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_coordinator_backup_behind{job="holdfast", instance="c1"}', values: 1x30}
+      - {series: 'holdfast_coordinator_backup_window_start_timestamp_seconds{job="holdfast", instance="c1"}', values: 60x30}
+      - {series: 'holdfast_coordinator_backup_newest_point_timestamp_seconds{job="holdfast", instance="c1"}', values: 600x30}
+    alert_rule_test:
+      - alertname: HoldfastContinuousBackupBehind
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: holdfast}
+            exp_annotations:
+              summary: The continuous backup of holdfast is behind.
+              description: >-
+                Its window ended 20m 0s ago.  It began at 1970-01-01 00:01:00 +0000 UTC.
+                If the cluster is lost, so are the later writes. holdfast status shows the window and the reason.
+              runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#the-continuous-backup-is-behind
+
   - name: a standby is behind
     interval: 1m
     input_series:
