@@ -24,8 +24,8 @@ import (
 // continuousCommand measures continuous backups to a directory, and standbys. All values are random, so compression
 // gains nothing.
 type continuousCommand struct {
-	Parts    []string      `default:"risk,bytes,cost,switch,rate" enum:"risk,bytes,cost,switch,rate,chain" help:"What to measure. chain takes long, and needs root."`
-	Rounds   int           `default:"5" help:"Rounds of risk, cost and switch."`
+	Parts    []string      `default:"risk,bytes,cost,switch,rate,backlog" enum:"risk,bytes,cost,switch,rate,backlog,chain" help:"What to measure. chain takes long, and needs root."`
+	Rounds   int           `default:"5" help:"Rounds of risk, cost, switch and backlog."`
 	Duration time.Duration `default:"20s" help:"Duration of each load."`
 	BaseMB   int           `default:"2000" help:"Size of the base backup of chain, in MB."`
 	Files    int           `default:"8640" help:"Change files of chain."`
@@ -43,12 +43,13 @@ const (
 // Run prints the results of each part.
 func (m *continuousCommand) Run(ctx context.Context) error {
 	parts := map[string]func(ctx context.Context, dir string) error{
-		"risk":   m.measureRisk,
-		"bytes":  m.measureBytes,
-		"cost":   m.measureCost,
-		"switch": m.measureSwitch,
-		"rate":   m.measureRate,
-		"chain":  m.measureChain,
+		"risk":    m.measureRisk,
+		"bytes":   m.measureBytes,
+		"cost":    m.measureCost,
+		"switch":  m.measureSwitch,
+		"rate":    m.measureRate,
+		"backlog": m.measureBacklog,
+		"chain":   m.measureChain,
 	}
 	fmt.Println(bench.Machine(os.TempDir()))
 	for _, name := range m.Parts {
@@ -90,10 +91,7 @@ func startBackup(ctx context.Context, c *cluster.Cluster, dir string, interval t
 		return nil, err
 	}
 
-	// With the default of --every, a measurement at midnight would include a second base backup.
-	err = c.RunCommand(ctx, "backup", "schedule", "set", chain.url,
-		"--every", "1001h", "--changes-every", interval.String(), "--rate", "1GiB")
-	if err != nil {
+	if err := chain.setSchedule(ctx, c, interval); err != nil {
 		return nil, err
 	}
 
@@ -105,6 +103,12 @@ func startBackup(ctx context.Context, c *cluster.Cluster, dir string, interval t
 		}
 		return err
 	})
+}
+
+func (o *observedChain) setSchedule(ctx context.Context, c *cluster.Cluster, interval time.Duration) error {
+	// With the default of --every, a measurement at midnight would include a second base backup.
+	return c.RunCommand(ctx, "backup", "schedule", "set", o.url,
+		"--every", "1001h", "--changes-every", interval.String(), "--rate", "1GiB")
 }
 
 // withBackup runs a cluster that has a continuous backup.
@@ -208,6 +212,18 @@ type randomWrites struct {
 	batch     int  // the writes in a batch, or 0 for single PUTs
 	keys      int  // the number of keys to choose from at random, or 0 for a new key each time
 	usesGo    bool // single PUTs use the Go client, which adds an Idempotency-Key
+}
+
+// saturatingLoads are the loads for which the highest rates are measured.
+var saturatingLoads = []randomWrites{
+	{valueSize: smallValue},
+	{valueSize: smallValue, batch: 1000},
+	{valueSize: 10_000},
+}
+
+// count returns the number of values that a round has written.
+func (w randomWrites) count(round *load.Round) float64 {
+	return float64(round.Operations()) * float64(max(1, w.batch))
 }
 
 // String describes the load.

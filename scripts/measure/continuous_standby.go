@@ -123,11 +123,7 @@ func (s *switchingClients) checkNoneLost(ctx context.Context) error {
 // measureRate saturates a source, and prints how far its backup falls behind. Then it times a standby that applies
 // those changes. The source has stopped by then, because the two would not share a machine.
 func (m *continuousCommand) measureRate(ctx context.Context, dir string) error {
-	for _, writes := range []randomWrites{
-		{valueSize: smallValue},
-		{valueSize: smallValue, batch: 1000},
-		{valueSize: 10_000},
-	} {
+	for _, writes := range saturatingLoads {
 		var chain *observedChain
 		var round *load.Round
 		var age time.Duration
@@ -149,7 +145,7 @@ func (m *continuousCommand) measureRate(ctx context.Context, dir string) error {
 			return err
 		}
 
-		count := float64(round.Operations()) * float64(max(1, writes.batch))
+		count := writes.count(round)
 		fmt.Printf("%v: the source writes %.0f/s with at most %.1f s at risk; a standby applies %.0f/s\n",
 			writes, count/round.Elapsed.Seconds(), age.Seconds(), count/took.Seconds())
 	}
