@@ -24,8 +24,9 @@ func (c *backupRestoreCommand) follow(
 ) error {
 	name, err := c.nameOrNewest(ctx, current, func(b backup.Summary) bool { return b.Chain != "" })
 	if errors.Is(err, backup.ErrNotFound) {
-		return usageErrorf("the URL has no continuous backup to follow; in the old cluster, run holdfast backup " +
-			"schedule set URL --changes-every 10s, and wait until holdfast backup list shows a window")
+		return usageErrorf("the URL has no continuous backup to follow, so check that it is right and mounted. " +
+			"If it is, add --changes-every 10s to the old cluster's holdfast backup schedule set, " +
+			"and wait until holdfast backup list shows a window")
 	}
 	if err != nil {
 		return err
@@ -168,7 +169,7 @@ func (c *backupPromoteCommand) promote(ctx context.Context, t *terminal, promoti
 
 func (c *backupPromoteCommand) cancel(ctx context.Context, t *terminal, promotion *restore.Promotion) error {
 	cancel := promotion.Cancel
-	text := "No promotion is under way any more, and the standby keeps following. "
+	text := "No promotion is under way, and the standby keeps following. "
 	if c.StandbyLost {
 		cancel = promotion.ReopenSource
 		text = ""
