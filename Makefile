@@ -188,7 +188,7 @@ vulncheck: $(GOVULNCHECK) ## look for known vulnerabilities; VULNCHECK="-db URL"
 	exit $$code
 
 CHECKS ?= nightly
-release: ## check, write golden files, date the changelog, commit, tag and build: VERSION=0.4.0
+release: ## check, write golden files, date the changelog, commit, tag and build: VERSION=0.5.0
 	@scripts/release.sh '$(if $(filter command,$(origin VERSION)),$(VERSION))' $(CHECKS)
 
 # Tools, built once for each version.

@@ -23,7 +23,7 @@ if compgen -G "$archives/*.zip" >/dev/null; then
 fi
 last=$(tail -1 <<<"$releases")
 
-[[ $version =~ ^(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}$ ]] || fail "want a version such as VERSION=0.4.0"
+[[ $version =~ ^(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}$ ]] || fail "want a version such as VERSION=0.5.0"
 [[ -z "$(git tag --list "v$version")" ]] || fail "the tag v$version exists"
 [[ "$(printf '%s\n' "$last" "$version" | sort -V | tail -1)" != "$last" ]] || fail "v$last is released: want a higher version"
 commits=
