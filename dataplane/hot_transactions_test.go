@@ -125,8 +125,8 @@ func TestWideTransactionsKeepTheirRate(t *testing.T) {
 		}
 
 		// In about one load of a hundred, a deadline falls within a commit. The locks of that transaction then stop all
-		// others for a second, until they are recovered (X9). Such a load says nothing about the gate, so it is repeated.
-		for attempt := 1; attempt < 3 && hasUnknownOutcome.Swap(false); attempt++ {
+		// others for a second, until they are recovered (X9). Only such a load is repeated, and only once.
+		if many < 0.75*few && hasUnknownOutcome.Load() {
 			<-time.After(3 * time.Second) // recovery removes the locks
 			many, _ = load(96, time.Second)
 		}
