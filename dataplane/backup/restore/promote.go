@@ -251,26 +251,32 @@ func (p *Promotion) Cancel(ctx context.Context) error {
 		s.Promotion = max(s.Promotion, source.Closure.Switch.Promotion)
 	}
 
-	// The order matters. Only the standby's confirmation proves that no other command can finish the switch.
-	hasBegun := s.Promotion > 0
-	if hasBegun {
-		step := partition.StandbyStep{Action: partition.StandbyCancel, ClusterID: standby.ID, Switch: s}
-		if err := p.Standby.ChangeStandby(ctx, step); err != nil {
+	if hasBegun := s.Promotion > 0; hasBegun {
+		if err := p.undo(ctx, s, source); err != nil {
 			return err
 		}
 	}
 	if source == nil {
 		return nil
 	}
-	if hasBegun {
-		step := partition.StandbyStep{Action: partition.StandbyReopen, ClusterID: source.ID, Switch: s}
-		if err := p.Source.ChangeStandby(ctx, step); err != nil {
-			return fmt.Errorf("the promotion is cancelled, but the old cluster may still be closed: %w", err)
-		}
-	}
 
 	if err := checkReopened(source, standby.ID); err != nil {
 		return fmt.Errorf("no promotion of this standby is under way, but %w", err)
+	}
+	return nil
+}
+
+// undo cancels a promotion in the standby, and then reopens the source, if there is one.
+func (p *Promotion) undo(ctx context.Context, s partition.Switch, source *mapjson.Cluster) error {
+	// The order matters. Only the standby's confirmation proves that no other command can finish the switch.
+	step := partition.StandbyStep{Action: partition.StandbyCancel, ClusterID: s.Standby, Switch: s}
+	if err := p.Standby.ChangeStandby(ctx, step); err != nil || source == nil {
+		return err
+	}
+
+	step = partition.StandbyStep{Action: partition.StandbyReopen, ClusterID: source.ID, Switch: s}
+	if err := p.Source.ChangeStandby(ctx, step); err != nil {
+		return fmt.Errorf("the promotion is cancelled, but the old cluster may still be closed: %w", err)
 	}
 	return nil
 }
