@@ -53,7 +53,11 @@ func (c recordedCluster) awaitPoint() (point time.Time) {
 // newestPoint returns the end of the last window, or the zero time if there is none.
 func (c recordedCluster) newestPoint() (time.Time, error) {
 	r := openRepository(c.t, c.dir)
-	all, _ := r.List(c.t.Context())
+	all, err := r.List(c.t.Context())
+	if err != nil {
+		return time.Time{}, err
+	}
+
 	windows, err := r.Windows(c.t.Context(), all)
 	if len(windows) == 0 {
 		return time.Time{}, err
@@ -195,6 +199,7 @@ func TestSwitchToStandbyLosesNoWrite(t *testing.T) {
 		runBackup(t, standby.Nodes, code, text, append(append([]string{"promote"}, fromFlags(old.Cluster)...), flags...)...)
 	}
 	promote(3, "not a standby")
+	runBackup(t, standby.Nodes, 2, "check that it is right", "restore", filepath.Join(old.dir, "typo"), "--follow")
 	runBackup(t, old.Nodes, 3, "own backups", "restore", old.dir, "--follow")
 	runBackup(t, standby.Nodes, 0, "is a standby", "restore", old.dir, "--follow")
 	old.awaitStandby(standby)
