@@ -3,6 +3,7 @@ package dataplane
 import (
 	"net/http"
 	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,4 +45,24 @@ func TestNodeWithoutTheMapOfAFenceServesNothing(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPassiveClusterEndsRedisConnections(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 1, 1, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
+		c.coordinators.changeMap(func(m *partition.Map) {
+			m.Closure.IsClosed = true
+			m.Settings.IsPassive = true
+		})
+		<-time.After(time.Second)
+
+		for command, want := range map[string]string{"PING": "CLUSTERDOWN", "GET k": "TRYAGAIN"} {
+			conn := c.dialRedis("n1")
+			reply, _ := conn.Do(strings.Fields(command)...)
+			if _, err := conn.Do("ECHO", "open"); !strings.HasPrefix(reply.Text, want) || err == nil {
+				t.Errorf("%s: got %v and then %v, want %s and a closed connection", command, reply, err, want)
+			}
+		}
+	})
 }

@@ -120,6 +120,65 @@ func TestRollingRestartBehindProxies(t *testing.T) {
 	})
 }
 
+func TestProxiesFollowASwitch(t *testing.T) {
+	plainOnly(t)
+	nightlyOnly(t)
+	t.Parallel()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4, Redis: true})
+	standby := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2, Redis: true})
+	runBackup(t, standby.Nodes, 0, "is a standby", "restore", old.dir, "--follow", "--allow-weaker")
+	old.awaitStandby(standby)
+
+	s1 := standby.Nodes[0]
+	_, port, _ := net.SplitHostPort(s1.HTTP)
+	addStandby := []string{
+		"#server s1 10.0.1.1:7070", "server s1 " + s1.HTTP,
+		"#server s1 10.0.1.1:6379 backup check port 7070", "server s1 " + s1.RedisAddr + " backup check port " + port,
+		"#server 10.0.1.1:7070", "server " + s1.HTTP,
+	}
+	haproxy := startProxy(t, "haproxy.cfg", old.Nodes, addStandby...)
+	nginx := startProxy(t, "nginx.conf", old.Nodes, addStandby...)
+	putAll := func(proxy *cluster.Member) error {
+		for range 30 {
+			if r, err := proxy.Do(t.Context(), http.MethodPut, "/v1/kv/k", proxy.Name); err != nil || r.Status >= 300 {
+				return fmt.Errorf("%s: got %+v, %w", proxy.Name, r, err)
+			}
+		}
+		return nil
+	}
+	must(t, putAll(haproxy), putAll(nginx))
+	pooled, err := redistest.Dial(t.Context(), haproxy.RedisAddr)
+	must(t, err)
+	defer pooled.Close()
+
+	runBackup(t, standby.Nodes, 0, "has every write", append([]string{"promote"}, fromFlags(old.Cluster)...)...)
+	must(t, putAll(nginx))
+	wantStored(t, standby, "k", "nginx")
+	waitUntil(t, time.Minute, "HAProxy uses the promoted cluster", func() error { return putAll(haproxy) })
+	wantStored(t, standby, "k", "haproxy")
+
+	// The closed cluster ends the connections that it has, so that their clients reconnect.
+	setKey := func(conn *redistest.Conn) error {
+		if reply, err := conn.Do("SET", "k", "redis"); err != nil || reply.Text != "OK" {
+			return fmt.Errorf("got %v, %w", reply, err)
+		}
+		return nil
+	}
+	waitUntil(t, time.Minute, "a Redis client reaches the promoted cluster", func() error {
+		_, errClosed := pooled.Do("GET", "k")
+		if errClosed == nil {
+			return errors.New("the connection to the closed cluster is open")
+		}
+		conn, err := redistest.Dial(t.Context(), haproxy.RedisAddr)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		return setKey(conn)
+	})
+	wantStored(t, standby, "k", "redis")
+}
+
 func TestKilledNodeBehindProxies(t *testing.T) {
 	plainOnly(t)
 	nightlyOnly(t)
@@ -316,7 +375,7 @@ func TestNginxServesAfter503AtAllNodes(t *testing.T) {
 	t.Parallel()
 	nodes, _ := scriptedNodes(t, []int{503, 503, 503, 503, 503, 503, 503, 503, 200}, "/v1/kv/a", "")
 	proxy := startProxy(t, "nginx.conf", nodes)
-	for _, want := range []int{503, 503, 503, 503, 200} {
+	for _, want := range []int{503, 200} { // the first request tries each node twice
 		if r, err := proxy.Do(t.Context(), http.MethodGet, "/v1/kv/a", ""); err != nil || r.Status != want {
 			t.Fatalf("got %+v, %v, want %d", r, err, want)
 		}

@@ -1543,6 +1543,8 @@ paths:
       security: []
       summary: Succeed while the process should get requests
       tags: [nodes, coordinators]
+      parameters:
+        - { name: serving, in: query, description: "Nodes only: also fail while the cluster is a standby, closed or being restored.", schema: { type: boolean } }
       responses:
         "200": { $ref: "#/components/responses/ProbeSucceeded" }
         "503": { $ref: "#/components/responses/NotReady" }
@@ -2607,6 +2609,7 @@ components:
         security:
           description: "How the responding server protects its connections: with certificates; because only its machine can reach it; or not at all."
           enum: [tls, loopback, insecure]
+        time: { type: string, format: date-time, description: "The cluster time, if the server knows it." }
         foreign_nodes: { type: array, items: { $ref: "#/components/schemas/ForeignNode" } }
         rejected:
           description: Nodes and coordinators that were rejected because of their settings, cluster or address. Each is listed for ten minutes after its last attempt, or until the node is accepted.

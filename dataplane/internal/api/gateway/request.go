@@ -86,11 +86,11 @@ func (e *exchange) fail(p *problem) {
 }
 
 // setConnectionHeader asks to close the connection after the response if the client should choose a node again: this
-// node is about to stop, it is isolated and thus cannot serve any partition, or the connection is too old.
+// node is about to stop, it cannot serve any key, or the connection is too old.
 func (e *exchange) setConnectionHeader() {
 	lifetime, _ := e.r.Context().Value(lifetimeKey{}).(request.Lifetime)
 	switch h := e.w.Header(); {
-	case e.gateway.keepAlivesDisabled.Load() || e.gateway.backend.Isolated() != nil:
+	case e.gateway.keepAlivesDisabled.Load() || e.gateway.requests.ServesNoKey():
 		h[headerConnection] = closeConnection
 	case lifetime.IsOver():
 		h[headerConnection] = closeConnection

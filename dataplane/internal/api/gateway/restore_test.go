@@ -45,6 +45,32 @@ func TestRestoreKeepsOtherClientsOut(t *testing.T) {
 	})
 }
 
+func TestLoadBalancersLeaveClusterThatRejectsClients(t *testing.T) {
+	t.Parallel()
+	for name, block := range map[string]func(*partition.Map){
+		"restoring": func(m *partition.Map) { m.Restore.Phase = partition.RestoreWriting },
+		"standby":   func(m *partition.Map) { m.Restore.Phase = partition.RestoreFollowing },
+		"closed":    func(m *partition.Map) { m.Closure.IsClosed = true },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeBackend("n2")
+			n := serve(t, f, Limits{})
+			n.do("GET", "/readyz?serving=true", "").want(t, 200, "")
+			n.do("GET", "/readyz?serving=yes", "").want(t, 400, "bad-parameter")
+
+			m := newFakeMap(2, 1, "n2")
+			block(m)
+			m.Settings.IsPassive = name != "restoring"
+			f.setMap(m)
+			n.do("GET", "/readyz?serving=true", "").want(t, 503, "not-ready")
+			n.do("GET", "/readyz", "").want(t, 200, "") // Kubernetes can restart the cluster
+			if r := n.do("PUT", "/v1/kv/k", "").want(t, 503, "unavailable"); r.Close != m.Settings.IsPassive {
+				t.Errorf("%s: the connection closes: %t", name, r.Close)
+			}
+		})
+	}
+}
+
 func TestRestoreEndsWatches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

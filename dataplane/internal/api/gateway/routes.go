@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/go-chi/chi/v5"
@@ -38,7 +39,7 @@ func (g *Gateway) addRoutes(o Options) {
 	// Health checks are public, but only callers with the view capability learn why one fails.
 	routes.Add("GET /livez", httpaccess.Public, g.livez)
 	routes.Add("GET /startupz", httpaccess.Public, g.startupz)
-	routes.Add("GET /readyz", httpaccess.Public, g.readyz)
+	routes.WithParameters("serving").Add("GET /readyz", httpaccess.Public, g.readyz)
 	routes.Add("GET /syncz", httpaccess.Public, g.syncz)
 
 	routes.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
@@ -123,12 +124,25 @@ func (g *Gateway) livez(w http.ResponseWriter, r *http.Request) {
 // always succeeds, because the node listens only after it has opened its data directory.
 func (g *Gateway) startupz(w http.ResponseWriter, _ *http.Request) { writeText(w, "started\n") }
 
-// readyz succeeds while this node should receive requests. Its text also names unreachable
-// coordinators.
+// readyz succeeds while this node should receive requests. Its text also names unreachable coordinators.
+//
+// With serving=true, it also fails while the whole cluster rejects its clients, so that a load balancer can fail over
+// to another one. That is not the default, because Kubernetes neither restarts a cluster whose pods are not ready, nor
+// passes it the admin commands that would open it.
 func (g *Gateway) readyz(w http.ResponseWriter, r *http.Request) {
+	serving := r.URL.Query().Get("serving")
+	if !slices.Contains([]string{"", "true", "false"}, serving) {
+		badParameter.with("serving: want true or false").write(w)
+		return
+	}
+
 	mayView := g.authorizer.Session(r).MayView()
 	if err := g.backend.Ready(); err != nil {
 		withReason(notReady, mayView, err).write(w)
+		return
+	}
+	if m := g.backend.Map(); serving == "true" && m != nil && m.BlocksClients() {
+		withReason(notReady, mayView, request.BlockedError(m)).write(w)
 		return
 	}
 

@@ -91,7 +91,7 @@ func (c *conn) errorReply(err error, slot int) resp.Reply {
 	}
 
 	c.pipeline.hasFailed = true
-	if c.server.backend.Isolated() != nil {
+	if c.server.requests.ServesNoKey() {
 		c.stopReading() // a retry on this connection would fail too
 	}
 

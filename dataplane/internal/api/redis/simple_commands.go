@@ -17,9 +17,9 @@ func ping(c *conn, args [][]byte) resp.Reply {
 	}
 
 	backend := c.server.backend
-	if backend.Fenced() != nil || backend.Isolated() != nil {
+	if backend.Fenced() != nil || c.server.requests.ServesNoKey() {
 		c.stopReading() // a load balancer sends the next connection to another node
-		return resp.Error("CLUSTERDOWN this node can serve no key; use another node. See /readyz for the reason")
+		return resp.Error("CLUSTERDOWN this node can serve no key; use another node. See /readyz?serving=true for the reason")
 	}
 	if m := backend.Map(); m == nil || !m.Placed() {
 		return resp.Error("LOADING this node has no partitions yet; see /readyz for the reason")

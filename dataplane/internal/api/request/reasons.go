@@ -74,6 +74,13 @@ func BlockedError(m *partition.Map) *Error {
 	return NewUnavailable(blockedReason(m) + ". Nothing was applied")
 }
 
+// ServesNoKey reports whether clients should reconnect elsewhere, because this node is isolated, or because its
+// cluster is a standby or closed for a switch. Otherwise their connections through a load balancer would stay here.
+func (s *Service) ServesNoKey() bool {
+	m := s.Backend.Map()
+	return (m != nil && m.Settings.IsPassive) || s.Backend.Isolated() != nil
+}
+
 const noMapReason = "this node has not received the partition map from the coordinators yet; " +
 	"to see why, run holdfast status with --server at a coordinator"
 
