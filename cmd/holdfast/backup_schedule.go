@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -40,7 +42,7 @@ func (c *backupInitCommand) Run(ctx context.Context, t *terminal) error {
 
 type backupScheduleCommand struct {
 	Show scheduleShowCommand `cmd:"" default:"withargs" help:"Show the schedule and its last backup."`
-	Set  scheduleSetCommand  `cmd:"" help:"Create or replace the schedule. First run holdfast backup init for the URL."`
+	Set  scheduleSetCommand  `cmd:"" help:"Create the schedule, or change some of its settings and keep the others. First run holdfast backup init for the URL."`
 	Off  scheduleOffCommand  `cmd:"" help:"Turn off scheduled backups. Existing backups are kept."`
 }
 
@@ -85,43 +87,72 @@ func backupsText(s *status.Status) string {
 	}
 }
 
+// scheduleSetCommand has a nil or empty field for each setting that it keeps.
 type scheduleSetCommand struct {
 	adminFlags
-	URL        string        `arg:"" name:"url" help:"s3://BUCKET/PREFIX, or the absolute path of a directory that the nodes share."`
-	Every      time.Duration `env:"-" placeholder:"DURATION" default:"24h" help:"Interval between backups, in whole seconds. Backups start at multiples of the interval, so 24h means midnight UTC."`
-	Keep       int           `env:"-" placeholder:"N" default:"48" help:"Keep this many of the newest backups. If all three --keep flags are 0, backups are never deleted."`
-	KeepDaily  int           `env:"-" placeholder:"N" default:"0" help:"Also keep one backup per day for this many days."`
-	KeepWeekly int           `env:"-" placeholder:"N" default:"0" help:"Also keep one backup per week for this many weeks."`
-	Rate       byteSize      `env:"-" placeholder:"SIZE" default:"32MiB" help:"Maximum bytes to copy per second, across all nodes."`
+	URL        string         `arg:"" optional:"" name:"url" help:"s3://BUCKET/PREFIX, or the absolute path of a directory that the nodes share. A new schedule requires it."`
+	Every      *time.Duration `env:"-" placeholder:"DURATION" computed:"unchanged, or 24h" help:"Interval between backups, in whole seconds. Backups start at multiples of the interval, so 24h means midnight UTC."`
+	Keep       *int           `env:"-" placeholder:"N" computed:"unchanged, or 48" help:"Keep this many of the newest backups, and their change files. If all three --keep flags are 0, backups are never deleted."`
+	KeepDaily  *int           `env:"-" placeholder:"N" computed:"unchanged, or 0" help:"Also keep one backup per day for this many days."`
+	KeepWeekly *int           `env:"-" placeholder:"N" computed:"unchanged, or 0" help:"Also keep one backup per week for this many weeks."`
+	Rate       *byteSize      `env:"-" placeholder:"SIZE" computed:"unchanged, or 32MiB" help:"Maximum bytes to copy per second, across all nodes."`
 
-	ChangesEvery time.Duration `env:"-" placeholder:"DURATION" computed:"no continuous backup" help:"Also store the changes between backups at this interval, such as 10s. Point-in-time restores and standbys require it."`
+	ChangesEvery *time.Duration `env:"-" placeholder:"DURATION" computed:"unchanged, or 0s" help:"Also store the changes between backups at this interval, such as 10s. Point-in-time restores and standbys require it. 0s turns it off."`
 
-	EncryptionKeyFile *string `placeholder:"FILE" computed:"no encryption" help:"Absolute path of the file with the encryption keys, on the nodes."`
+	EncryptionKeyFile *string `placeholder:"FILE" computed:"unchanged, or none" help:"Absolute path of the file with the encryption keys, on the nodes. The value none turns encryption off."`
 }
 
-// Run replaces the schedule.
-func (c *scheduleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
-	if c.Every < time.Second || c.Every%time.Second != 0 {
-		return usageErrorf("--every %v: want whole seconds, such as 1h", c.Every)
+// defaultSchedule has the settings of a new schedule.
+var defaultSchedule = partition.BackupSchedule{Every: 24 * 60 * 60, KeepLast: 48, Rate: 32 << 20}
+
+func (c *scheduleSetCommand) validate() error {
+	switch {
+	case c.Every != nil && (*c.Every < time.Second || *c.Every%time.Second != 0):
+		return fmt.Errorf("--every %v: want whole seconds, such as 1h", *c.Every)
+	case c.ChangesEvery != nil && *c.ChangesEvery%time.Second != 0:
+		return fmt.Errorf("--changes-every %v: want whole seconds, such as 10s", *c.ChangesEvery)
+	case c.EncryptionKeyFile != nil && *c.EncryptionKeyFile == "":
+		// An unset shell variable must not turn encryption off.
+		return errors.New("--encryption-key-file: want the path of a file, or none")
 	}
-	if c.ChangesEvery%time.Second != 0 {
-		return usageErrorf("--changes-every %v: want whole seconds, such as 10s", c.ChangesEvery)
+	return nil
+}
+
+// applyTo returns a schedule with the settings of the command line.
+func (c *scheduleSetCommand) applyTo(s partition.BackupSchedule) partition.BackupSchedule {
+	s.URL = cmp.Or(c.URL, s.URL)
+	s.KeepLast = *cmp.Or(c.Keep, &s.KeepLast)
+	s.KeepDaily = *cmp.Or(c.KeepDaily, &s.KeepDaily)
+	s.KeepWeekly = *cmp.Or(c.KeepWeekly, &s.KeepWeekly)
+	s.EncryptionKeyFile = *cmp.Or(c.EncryptionKeyFile, &s.EncryptionKeyFile)
+	if s.EncryptionKeyFile == "none" {
+		s.EncryptionKeyFile = ""
+	}
+	if c.Every != nil {
+		s.Every = int64(*c.Every / time.Second)
+	}
+	if c.ChangesEvery != nil {
+		s.ChangesEvery = int64(*c.ChangesEvery / time.Second)
+	}
+	if c.Rate != nil {
+		s.Rate = int64(*c.Rate)
+	}
+	return s
+}
+
+// Run creates or changes the schedule.
+func (c *scheduleSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	if err := c.validate(); err != nil {
+		return usageError(err)
+	}
+	old, err := cluster.BackupSchedule(ctx)
+	if err != nil {
+		return err
 	}
 
-	schedule := partition.BackupSchedule{
-		URL:          c.URL,
-		Every:        int64(c.Every / time.Second),
-		KeepLast:     c.Keep,
-		KeepDaily:    c.KeepDaily,
-		KeepWeekly:   c.KeepWeekly,
-		Rate:         int64(c.Rate),
-		ChangesEvery: int64(c.ChangesEvery / time.Second),
-	}
-	if c.EncryptionKeyFile != nil {
-		if *c.EncryptionKeyFile == "" { // an unset shell variable must not turn encryption off
-			return usageErrorf("--encryption-key-file: want the path of a file")
-		}
-		schedule.EncryptionKeyFile = *c.EncryptionKeyFile
+	schedule := c.applyTo(cmp.Or(old, defaultSchedule))
+	if schedule.URL == "" {
+		return usageErrorf("the cluster has no schedule yet, so give the URL of the backups")
 	}
 	if err := schedule.Validate(); err != nil {
 		return usageError(err)
@@ -131,18 +162,32 @@ func (c *scheduleSetCommand) Run(ctx context.Context, t *terminal, cluster *admi
 	if err != nil {
 		return err
 	}
-	text := fmt.Sprintf("The cluster makes backups %v. Check the first one with holdfast status.", schedule)
-	return c.printResult(t, result, text)
+	text := fmt.Sprintf("The cluster makes backups %v. Check the next one with holdfast status.", schedule)
+	return c.printResult(t, result, text+endOfChangesText(old, schedule))
+}
+
+// endOfChangesText returns a sentence if a URL no longer receives the changes that standbys may be following.
+func endOfChangesText(old, next partition.BackupSchedule) string {
+	if !old.IsContinuous() || (next.IsContinuous() && next.URL == old.URL) {
+		return ""
+	}
+	return fmt.Sprintf(" The continuous backup to %s has ended, so any standby that follows it falls behind.",
+		safeText(old.URL))
 }
 
 type scheduleOffCommand struct{ adminFlags }
 
 // Run removes the schedule.
 func (c *scheduleOffCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
+	old, err := cluster.BackupSchedule(ctx)
+	if err != nil {
+		return err
+	}
+
 	noSchedule := &partition.BackupSchedule{} // nil would leave the schedule unchanged
 	result, err := cluster.ChangeSettings(ctx, partition.SettingsChange{Backup: noSchedule})
 	if err != nil {
 		return err
 	}
-	return c.printResult(t, result, "Scheduled backups are turned off.")
+	return c.printResult(t, result, "Scheduled backups are turned off."+endOfChangesText(old, *noSchedule))
 }

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -13,6 +14,16 @@ import (
 
 // This file contains the low-level requests behind "holdfast backup create" and "holdfast backup restore". To schedule
 // backups, use Client.ChangeSettings instead.
+
+// BackupSchedule returns the backup schedule, which is zero if there is none. It prefers the leader's view, because
+// another server may not have received the last change yet.
+func (c *Client) BackupSchedule(ctx context.Context) (partition.BackupSchedule, error) {
+	cluster, err := c.Cluster(ctx)
+	if err != nil {
+		return partition.BackupSchedule{}, err
+	}
+	return cmp.Or(c.leaderView(ctx, cluster), cluster).Settings.Backup, nil
+}
 
 // BackupMetadata is the information that a backup stores besides the keys.
 type BackupMetadata struct {

@@ -27,15 +27,11 @@ template:
           - --server=holdfast:7070
           - --timeout=5m
           - --every={{ $backups.every }}
-          {{- with $backups.changesEvery }}
-          - --changes-every={{ . }}
-          {{- end }}
+          - --changes-every={{ $backups.changesEvery | default "0s" }}
           - --keep={{ int $backups.keep }}
           - --keep-daily={{ int $backups.keepDaily }}
           - --keep-weekly={{ int $backups.keepWeekly }}
-          {{- if $backups.encrypted }}
-          - --encryption-key-file=/backups/backup.key
-          {{- end }}
+          - --encryption-key-file={{ ternary "/backups/backup.key" "none" $backups.encrypted }}
           {{- if $secure }}
           - --certs-dir=/certs
         volumeMounts: [{name: certs, mountPath: /certs, readOnly: true}]
