@@ -109,7 +109,7 @@ func (c *Coordinator) addMaintenanceGauges() {
 
 	const millisPerSecond = 1000
 	m.Gauge("backup_overdue", "1 while the scheduled backup is overdue.",
-		func() float64 { return boolValue(c.Map().IsBackupOverdue(time.Now())) })
+		func() float64 { return boolValue(c.Map().IsBackupOverdue(c.clock.Now())) })
 	m.Gauge("backup_last_timestamp_seconds", "Point in time of the last scheduled backup; 0 before the first.",
 		func() float64 { return float64(c.Map().Backups.Last.Time) / millisPerSecond })
 	m.Gauge("backup_behind", "1 while the next change file of the continuous backup is overdue.",
@@ -130,14 +130,14 @@ func (c *Coordinator) addStandbyGauges() {
 	c.metrics.Gauge("standby_lag_seconds", "Age of a standby's data; 0 if the cluster is not a standby.",
 		func() float64 {
 			if m := c.Map(); m.IsStandby() {
-				return m.Standby.Lag(time.Now()).Seconds()
+				return m.Standby.Lag(c.clock.Now()).Seconds()
 			}
 			return 0
 		})
 	c.metrics.Gauge("standby_behind", "1 while a standby is behind, or is loading a base backup for long.",
 		func() float64 {
 			m := c.Map()
-			return boolValue(m.IsStandby() && m.Standby.IsBehind(time.Now()))
+			return boolValue(m.IsStandby() && m.Standby.IsBehind(c.clock.Now()))
 		})
 }
 

@@ -193,10 +193,10 @@ func (m *Map) firstInSyncNode(isPreferred func(NodeID) bool) NodeID {
 }
 
 // IsBackupOverdue reports whether the next scheduled backup is late by more than half an interval, and by more than
-// minBackupGrace. Without a schedule, no backup is overdue.
+// minBackupGrace. No backup is overdue without a schedule, or in a cluster that is closed for a switch.
 func (m *Map) IsBackupOverdue(now time.Time) bool {
 	interval := m.Settings.Backup.Interval()
-	if interval <= 0 {
+	if interval <= 0 || m.Closure.IsClosed {
 		return false
 	}
 

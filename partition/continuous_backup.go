@@ -10,6 +10,17 @@ const (
 	maxChangesEvery = 60 * 60
 )
 
+// LongestPointInterval returns the time between two points of an idle cluster, given that of a busy one.
+func LongestPointInterval(interval time.Duration) time.Duration {
+	return max(interval, IdleChangesInterval)
+}
+
+// LongestSilence returns how long the repository of a running cluster may receive no change file. It adds the time for
+// a failover and an upload to LongestPointInterval.
+func LongestSilence(interval time.Duration) time.Duration {
+	return LongestPointInterval(interval) + 8*time.Second
+}
+
 // ContinuousBackup is the state of the continuous backup, for operators and alerts. What can be restored depends on
 // the repository alone. Times are in Unix milliseconds.
 type ContinuousBackup struct {
@@ -57,11 +68,11 @@ func (m *Map) ChangesNode() NodeID {
 // IsContinuousBackupBehind reports whether the next change file is late by more than minBackupGrace.
 func (m *Map) IsContinuousBackupBehind(now time.Time) bool {
 	schedule := m.Settings.Backup
-	if !schedule.IsContinuous() || m.Restore.IsRunning() {
+	if !schedule.IsContinuous() || m.BlocksClients() {
 		return false
 	}
 	waitingSince := time.UnixMilli(max(m.Backups.Since, m.Backups.Continuous.Newest))
-	return now.Sub(waitingSince) > max(schedule.ChangesInterval(), IdleChangesInterval)+minBackupGrace
+	return now.Sub(waitingSince) > LongestPointInterval(schedule.ChangesInterval())+minBackupGrace
 }
 
 // HasOpenGap reports whether the window has ended, and no base backup has begun a new one yet.

@@ -2,6 +2,7 @@ package partition
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -128,6 +129,11 @@ type Switch struct {
 
 // String returns the text by which the last point of a closed cluster names the switch.
 func (s Switch) String() string { return fmt.Sprintf("%s/%d", s.Standby, s.Promotion) }
+
+// StandbyOfFence returns the standby's cluster ID from the result of Switch.String. It returns "" for "".
+func StandbyOfFence(fence string) string {
+	return fence[:max(0, strings.LastIndex(fence, "/"))]
+}
 
 // Closure records the latest switch from this cluster to a standby.
 type Closure struct {

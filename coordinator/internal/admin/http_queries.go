@@ -118,7 +118,9 @@ func (s *Server) describeNodes(m *partition.Map) mapjson.Nodes {
 }
 
 func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, s.describeCluster(s.FSM.Map()))
+	cluster := s.describeCluster(s.FSM.Map())
+	cluster.Time = s.Commands.Clock.Now().UTC()
+	writeJSON(w, cluster)
 }
 
 // describeCluster describes the coordinators and the cluster as a whole, in this coordinator's view.

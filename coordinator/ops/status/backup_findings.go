@@ -28,11 +28,13 @@ func (d *diagnosis) checkBackups() {
 	}
 
 	if d.local.Map.Settings.Backup.IsSet() {
-		d.out.Backups = backupsOf(d.local.Map, d.now)
+		d.out.Backups = backupsOf(d.local.Map, d.clusterTime())
 		d.checkSchedule(d.out.Backups)
+	} else if d.local.Map.Standby.IsPromoted(d.local.Map.Restore) {
+		d.addMissingSchedule()
 	}
 	if d.local.Map.Settings.Backup.IsContinuous() {
-		d.out.Backups.Continuous = continuousBackupOf(d.local.Map, d.now)
+		d.out.Backups.Continuous = continuousBackupOf(d.local.Map, d.clusterTime())
 		d.checkChangeFiles(d.out.Backups.Continuous)
 		d.checkGap(d.out.Backups.Continuous)
 	}

@@ -84,7 +84,7 @@ func (d *diagnosis) checkClocks() {
 			"The reference is the median of all servers' clocks."),
 		ToDo: "Check the machine's time synchronization with `timedatectl`. No restart is needed.",
 		Wait: "The server keeps working, and uses the median for TIME, absolute expiries and tokens.",
-		Risk: "If other servers stop, the wrong clock may become the median. TLS, logs and backups use it already.",
+		Risk: "If other servers stop, the wrong clock may become the median. TLS and logs use it already.",
 	}
 	if clocks[0].offset.Abs() >= skewWarning {
 		f.Severity = Warning

@@ -549,6 +549,15 @@ var findingCases = map[string]struct {
 	"standby loads":        {func(s *scene) { s.follows(0).Progress.Point.Chain = "" }, "warning standby-loading", nil},
 	"standby is promoted":  {func(s *scene) { s.follows(0).Promotion.IsRunning = true }, "warning standby-promoting", nil},
 	"closed":               {func(s *scene) { s.m.Closure.IsClosed = true }, "critical closed", []string{"--cancel"}},
+	"closed, so without backups": {func(s *scene) {
+		s.storedChanges(time.Hour)
+		s.m.Backups.Last.Time = 1
+		s.m.Closure.IsClosed = true
+	}, "critical closed", nil},
+	"source of the standby is closed": {func(s *scene) { s.follows(0).Progress.Fence = "other/3" },
+		"warning standby-source-closed", []string{"switch to cluster other."}},
+	"promoted without a schedule":          {func(s *scene) { s.promoted(time.Hour) }, "warning no-backup-schedule", []string{"cluster old"}},
+	"promoted without a schedule long ago": {func(s *scene) { s.promoted(8 * 24 * time.Hour) }, "info no-backup-schedule", nil},
 }
 
 func (s *scene) follows(lag time.Duration) *partition.Standby {
@@ -556,6 +565,12 @@ func (s *scene) follows(lag time.Duration) *partition.Standby {
 	s.m.Standby.ReachedAt = s.now.UnixMilli()
 	s.m.Standby.Progress.Point = partition.BackupPoint{Chain: "c", Time: s.now.Add(-lag).UnixMilli()}
 	return &s.m.Standby
+}
+
+func (s *scene) promoted(ago time.Duration) {
+	s.m.Restore.Phase = partition.RestoreComplete
+	s.m.Standby.Source.ClusterID = "old"
+	s.m.Standby.ReachedAt = s.now.Add(-ago).UnixMilli()
 }
 
 func (s *scene) backedUp(ago time.Duration, failure string) {

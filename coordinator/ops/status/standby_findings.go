@@ -45,7 +45,7 @@ func (s *Standby) String() string {
 // checkStandby adds one finding about a standby, which is only a note while the standby keeps up.
 func (d *diagnosis) checkStandby() {
 	s := &d.local.Map.Standby
-	d.out.Standby = StandbyOf(s, d.now)
+	d.out.Standby = StandbyOf(s, d.clusterTime())
 	d.out.Standby.Node = d.local.Map.StandbyNode()
 	f := Finding{
 		Severity: Warning,
@@ -70,7 +70,16 @@ func (d *diagnosis) checkStandby() {
 		f.Code = "standby-loading"
 		f.Title = "The standby is loading a base backup."
 		f.ToDo = "Nothing. It can be promoted once the backup is loaded."
-	case s.IsBehind(d.now):
+	case s.Progress.Fence != "":
+		f.Code = "standby-source-closed"
+		f.Title = "The cluster that this standby follows is closed."
+		f.Runbook = "The source of a standby is closed"
+		f.Detail += fmt.Sprintf(" That cluster was then closed for a switch to cluster %s.",
+			partition.StandbyOfFence(s.Progress.Fence))
+		f.ToDo = "If the switch is finished, replace this standby by an empty one that follows the new cluster. " +
+			"Otherwise finish or cancel the switch."
+		f.Risk = "This standby receives none of the new cluster's writes."
+	case d.out.Standby.IsBehind:
 		f.Code = "standby-behind"
 		f.Title = "The standby is behind."
 		f.ToDo = "It has found no newer point. Run `holdfast status` in the old cluster, and check the clocks."
@@ -97,6 +106,27 @@ func (d *diagnosis) describeStandby(s *partition.Standby) string {
 		text += sentence(fmt.Sprintf(" Node %s reports: %s", s.FailedNode, s.Failure))
 	}
 	return text
+}
+
+// missingScheduleWarnedFor is how long the lack of a schedule is a warning after a promotion. It then becomes a note,
+// because the operator may have chosen to make backups in another way.
+const missingScheduleWarnedFor = 7 * 24 * time.Hour
+
+// addMissingSchedule adds the finding of a promoted standby that has no backup schedule.
+func (d *diagnosis) addMissingSchedule() {
+	s := &d.local.Map.Standby
+	f := Finding{
+		Code:     "no-backup-schedule",
+		Severity: Warning,
+		Title:    "The cluster makes no backups.",
+		Detail:   fmt.Sprintf("It has replaced cluster %s, but a promotion does not copy the schedule.", s.Source.ClusterID),
+		ToDo:     "Run `holdfast backup schedule set`, for which you can reuse the old URL.",
+		Risk:     "If the cluster is lost, so are all writes since its promotion.",
+	}
+	if d.now.Sub(time.UnixMilli(s.ReachedAt)) > missingScheduleWarnedFor {
+		f.Severity = Info
+	}
+	d.add(f)
 }
 
 // checkClosure adds the finding of a passive cluster that is not a working standby.

@@ -49,7 +49,9 @@ func (g *Gateway) getNodes(w http.ResponseWriter, _ *http.Request) {
 
 func (g *Gateway) getCluster(w http.ResponseWriter, _ *http.Request) {
 	if m := g.requireMap(w); m != nil {
-		writeJSON(w, g.cluster(m))
+		cluster := g.cluster(m)
+		cluster.Time = g.requests.ClusterClock.Now().UTC()
+		writeJSON(w, cluster)
 	}
 }
 
