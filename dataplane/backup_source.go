@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"context"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
@@ -16,6 +17,9 @@ const backupSpoolDir = "backup-spool"
 
 // backupSource is the node as its backup scheduler and its recorder see it.
 type backupSource struct{ backend }
+
+// Now implements backup.Node.
+func (s backupSource) Now() time.Time { return s.clusterClock.Now() }
 
 // RecordBackup implements backup.Node.
 func (s backupSource) RecordBackup(ctx context.Context, r partition.BackupReport) bool {
@@ -38,15 +42,13 @@ func (s backupSource) Describe(context.Context) (backup.Cluster, error) {
 func (s backupSource) Capture(
 	ctx context.Context, o capture.Options, write func(capture.Piece) error,
 ) (*capture.Result, error) {
-	if s.cluster.client().Map().Settings.Backup.IsContinuous() {
-		o.Now = s.clusterClock.Now // a restore compares the times of base backups with those of change files
-	}
+	o.Now = s.Now
 	return capture.Run(ctx, s.captures.Call, o, write)
 }
 
 // Follow implements backup.RecorderNode.
 func (s backupSource) Follow(ctx context.Context, o capture.Options, f capture.Follower) error {
-	o.Now = s.clusterClock.Now
+	o.Now = s.Now
 	return capture.Follow(ctx, s.captures.Call, o, f)
 }
 

@@ -352,3 +352,19 @@ func TestCaptureLaysTransactionOverSnapshot(t *testing.T) {
 		}
 	})
 }
+
+func TestNodeDatesBackupsByClusterTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const skew = 72 * time.Hour
+		c := newCluster(t, 3, 1)
+		c.node("n2").clusterClock.SimulateSkew(skew)
+		c.node("n3").clusterClock.SimulateSkew(skew)
+		<-time.After(3 * time.Second) // n1 measures the other clocks
+
+		result, err := backupSource{backend{c.node("n1")}}.Capture(t.Context(), capture.Options{}, func(capture.Piece) error { return nil })
+		if err != nil || (time.Until(result.Time)-skew).Abs() > time.Second {
+			t.Errorf("got %+v and %v, want the time of the majority", result, err)
+		}
+	})
+}

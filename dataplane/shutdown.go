@@ -25,6 +25,11 @@ const (
 	// leaveLinger is the shortest time that Leave takes, so that clients and load balancers notice:
 	// all responses close their connections, and /readyz returns 503.
 	leaveLinger = 500 * time.Millisecond
+	// lastPointTimeout limits the wait for a point of the continuous backup, unless the shutdown has a deadline.
+	lastPointTimeout = 5 * time.Second
+	// finalPointTimeout limits the wait for another point after the ports have closed. It is short because there is
+	// none if the other nodes have stopped too.
+	finalPointTimeout = 2 * time.Second
 )
 
 // Withdraw prepares load balancers and clients for the shutdown of the node: /readyz returns 503, and
@@ -38,10 +43,10 @@ func (n *DataNode) Withdraw(ctx context.Context, delay time.Duration) {
 	n.leaving.withdrawn.Store(true)
 	n.gateway.DisableKeepAlives()
 
-	wait := time.NewTimer(delay)
-	defer wait.Stop()
+	ctx, cancel := context.WithTimeout(ctx, delay)
+	defer cancel()
+	_ = n.recorder.Flush(ctx) // if all nodes stop at once, the point that Leave wants may come too late
 	select {
-	case <-wait.C:
 	case <-ctx.Done():
 	case <-n.fence.ctx.Done():
 	case <-n.Done():
@@ -50,10 +55,11 @@ func (n *DataNode) Withdraw(ctx context.Context, delay time.Duration) {
 
 // Leave hands over the node's partitions, so that its shutdown interrupts no request:
 //
-//  1. The replicas end all read grants, by which primaries let secondaries serve reads.
-//  2. The coordinators make other replicas primary, and remove this node's replicas from the in-sync
+//  1. If the node writes the change files of a continuous backup, it stores a point.
+//  2. The replicas end all read grants, by which primaries let secondaries serve reads.
+//  3. The coordinators make other replicas primary, and remove this node's replicas from the in-sync
 //     sets, in one change (L4). The node forwards requests that still arrive.
-//  3. The gateway and the Redis ports accept no more connections, and wait for the requests in progress.
+//  4. The gateway and the Redis ports accept no more connections, and wait for the requests in progress.
 //
 // Leave returns early if ctx is done, and at once if the node is fenced. Call Close afterwards. The
 // node may start again at any time.
@@ -76,6 +82,7 @@ func (n *DataNode) Leave(ctx context.Context) {
 	linger := time.NewTimer(leaveLinger)
 	defer linger.Stop()
 
+	n.storeLastPoint(ctx)
 	n.settleGrants(ctx)
 	if !n.waitUntil(ctx, n.isHandedOver) {
 		n.cfg.Logger.Warn("partitions not handed over in time; other nodes take them over after the node has exited",
@@ -91,6 +98,26 @@ func (n *DataNode) Leave(ctx context.Context) {
 	case <-n.Done():
 	}
 	n.drainPorts(ctx)
+
+	// A node without a successor still writes the change files, and its clients have written since the last point.
+	ctx, cancel := context.WithTimeout(ctx, finalPointTimeout)
+	defer cancel()
+	_ = n.recorder.Flush(ctx) // without the point, the next start usually finds these entries in the WAL
+}
+
+// storeLastPoint lets the next node continue the change files without a gap. It leaves half of the time to the handover.
+func (n *DataNode) storeLastPoint(ctx context.Context) {
+	timeout := lastPointTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = time.Until(deadline) / 2
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	if err := n.recorder.Flush(ctx); err != nil {
+		n.cfg.Logger.Warn("last changes not stored before the shutdown; the continuous backup may have a gap",
+			slog.String("node", string(n.cfg.NodeID)))
+	}
 }
 
 // drainPorts closes the HTTP and Redis ports concurrently, and waits for the requests in progress.

@@ -124,7 +124,7 @@ func newTextLog(t *terminal, level slog.Level) *logging.Log {
 type backupCreateCommand struct {
 	serverFlags
 	repositoryArgument
-	Name        string   `env:"-" placeholder:"NAME" computed:"the current time, as in 2026-03-01T040000Z" help:"Name of the backup."`
+	Name        string   `env:"-" placeholder:"NAME" computed:"the cluster time, as in 2026-03-01T040000Z" help:"Name of the backup."`
 	Rate        byteSize `env:"-" placeholder:"SIZE" default:"32MiB" help:"Maximum bytes to copy per second, across all nodes."`
 	Full        bool     `env:"-" help:"Also copy the partitions that have not changed since the last backup."`
 	Partial     bool     `env:"-" help:"Skip unavailable partitions and list them. The exit code is 6 if there are any."`
@@ -134,8 +134,7 @@ type backupCreateCommand struct {
 // Run makes a backup.
 func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	began := time.Now()
-	name := cmp.Or(c.Name, backup.NameOf(began))
-	if err := backup.CheckName(name); err != nil {
+	if err := backup.CheckName(c.Name); err != nil && c.Name != "" {
 		return usageError(err)
 	}
 
@@ -156,7 +155,7 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, cluster *adm
 	logs := newTextLog(t, slog.LevelWarn)
 	defer logs.Close()
 	m, err := c.repository().Create(ctx, source, backup.Options{
-		Name:      name,
+		Name:      cmp.Or(c.Name, backup.NameOf(time.Now().Add(source.clockOffset))),
 		Rate:      int64(c.Rate),
 		IsFull:    c.Full,
 		IsPartial: c.Partial,
@@ -264,7 +263,7 @@ func (c *backupPinCommand) Run(ctx context.Context, t *terminal) error {
 	}
 	text := fmt.Sprintf("Backup %s is pinned. It is kept until you run holdfast backup unpin.", c.Name)
 	if m, err := c.repository().Open(ctx, c.Name); err == nil && m.Chain != "" {
-		text += " So are all change files after it, which keep growing."
+		text += " The pin does not keep the change files after it, which follow the schedule's --keep."
 	}
 	return c.printResult(t, map[string]any{"name": c.Name, "pinned": true}, text)
 }
@@ -300,6 +299,9 @@ func (c *backupDeleteCommand) Run(ctx context.Context, t *terminal) error {
 	}
 
 	text := fmt.Sprintf("%s deleted, %v freed.", plural(len(c.Names), "backup", "backups"), byteSize(done.FreedBytes))
+	if done.ChangeBytes > 0 {
+		text += " That includes change files, so holdfast backup list now shows a shorter window, or none."
+	}
 	if done.IsPostponed {
 		text += " Another backup is being made, and may need the data. The next deletion frees the space."
 	}

@@ -16,7 +16,7 @@ import (
 type backupRestoreCommand struct {
 	serverFlags
 	repositoryArgument
-	Name        string      `arg:"" optional:"" help:"Name of a backup, from holdfast backup list. Without it and --at, the newest point at the URL is restored."`
+	Name        string      `arg:"" optional:"" help:"Name of a backup, from holdfast backup list. If change files continue it, add --at. Without either, the newest point at the URL is restored."`
 	At          pointInTime `env:"-" placeholder:"TIME" computed:"the named backup, or the newest point" help:"Restore the last point of a continuous backup at or before this time, such as 2026-03-01T14:03:00Z, or latest."`
 	Follow      bool        `env:"-" excludes:"at,prefix,partial,abort" help:"Make the cluster a standby: its nodes keep applying the continuous backup until holdfast backup promote."`
 	RBACPolicy  bool        `env:"-" help:"Also restore the backup's roles, users, tokens and issuers. Tokens that were revoked after the backup become valid again."`
@@ -102,9 +102,10 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	defer job.Close()
 	if c.Name == "" || c.At.isSet() {
 		fmt.Fprintf(t.err, "Restoring the point %s of cluster %s, from backup %s and %s.\n",
-			pointText(restore.TimeOf(manifest, files)), safeText(manifest.ClusterID),
+			pointText(restore.TimeOf(manifest.Summary, files)), safeText(manifest.ClusterID),
 			name, plural(len(files), "change file", "change files"))
 	}
+	c.warnOfOmissions(ctx, t, manifest.Summary, files)
 	if err := job.AddChanges(ctx, files, c.Prefix); err != nil {
 		return restoreError(err)
 	}
@@ -249,6 +250,9 @@ func (c *backupRestoreCommand) printRestored(
 	origin := point.Name
 	if c.Name == "" || c.At.isSet() {
 		origin += " as of " + pointText(point.Time)
+	}
+	if c.Prefix == nil {
+		fmt.Fprintln(t.err, "A restore does not include the backup schedule. Set one with holdfast backup schedule set.")
 	}
 
 	restored := written.Keys - kept

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
@@ -19,6 +20,9 @@ type remoteSource struct {
 	cluster *admin.Client
 	nodes   []*admin.Server
 	current atomic.Int64 // the index of the node in use, which advances when a request fails
+	// clockOffset is how far the cluster time is ahead of this machine's clock. It counts whole seconds, so that the
+	// latency of its measurement does not disturb a correct clock.
+	clockOffset time.Duration
 }
 
 func newRemoteSource(ctx context.Context, cluster *admin.Client) (*remoteSource, error) {
@@ -26,7 +30,14 @@ func newRemoteSource(ctx context.Context, cluster *admin.Client) (*remoteSource,
 	if err != nil {
 		return nil, err
 	}
-	return &remoteSource{cluster: cluster, nodes: nodes}, nil
+
+	s := &remoteSource{cluster: cluster, nodes: nodes}
+	metadata, err := s.fetchMetadata(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s.clockOffset = time.Until(clusterTime(&metadata.Cluster)).Truncate(time.Second)
+	return s, nil
 }
 
 // Describe implements backup.Source.
@@ -64,7 +75,11 @@ func (s *remoteSource) fetchMetadata(ctx context.Context) (*admin.BackupMetadata
 func (s *remoteSource) Capture(
 	ctx context.Context, options backup.CaptureOptions, write func(backup.Piece) error,
 ) (*backup.CaptureResult, error) {
-	return backup.Capture(ctx, s.send, options, write)
+	result, err := backup.Capture(ctx, s.send, options, write)
+	if err == nil {
+		result.Time = result.Time.Add(s.clockOffset)
+	}
+	return result, err
 }
 
 // send passes one message of the backup protocol to the current node.

@@ -22,8 +22,8 @@ import (
 func (c *backupRestoreCommand) follow(
 	ctx context.Context, t *terminal, cluster *admin.Client, current *mapjson.Cluster,
 ) error {
-	name, err := c.nameOrNewest(ctx, current, func(b backup.Summary) bool { return b.Chain != "" })
-	if errors.Is(err, backup.ErrNotFound) {
+	named, err := c.namedOrNewest(ctx, current, func(b backup.Summary) bool { return b.Chain != "" })
+	if errors.Is(err, backup.ErrNotFound) && c.Name == "" {
 		return usageErrorf("the URL has no continuous backup to follow, so check that it is right and mounted. " +
 			"If it is, add --changes-every 10s to the old cluster's holdfast backup schedule set, " +
 			"and wait until holdfast backup list shows a window")
@@ -31,6 +31,7 @@ func (c *backupRestoreCommand) follow(
 	if err != nil {
 		return err
 	}
+	name := named.Name
 	if c.Name == "" && current.Restore.Phase == partition.RestoreChecking { // an earlier command was interrupted
 		name, _ = restore.ParseBackupID(current.Restore.Backup)
 	}
@@ -57,6 +58,10 @@ func (c *backupRestoreCommand) follow(
 	if err := job.Follow(ctx, cluster, source); err != nil {
 		return err
 	}
+	if names := policyNamesOf(&base.RBACPolicy); !names.isEmpty() && current.Security != mapjson.SecurityTLS {
+		fmt.Fprintln(t.err, "Warning: this cluster has no certificates, so a promotion will leave out the RBAC policy, "+
+			"and will admit every client.", names)
+	}
 	return c.printResult(t, source, fmt.Sprintf("The cluster is a standby of cluster %s, and its nodes follow %s. "+
 		"Check its lag with holdfast status.", safeText(source.ClusterID), source.URL))
 }
@@ -68,7 +73,8 @@ type backupPromoteCommand struct {
 	FromTokenFile directory     `env:"-" placeholder:"FILE" computed:"--token-file" help:"Like --token-file, for the old cluster."`
 	Wait          time.Duration `env:"-" placeholder:"DURATION" default:"1m" help:"Give up if the standby makes no progress for this long. You can then retry or cancel."`
 	NoRBACPolicy  bool          `name:"no-rbac-policy" env:"-" help:"Do not copy the old cluster's roles, users, tokens and issuers."`
-	AllowDataLoss bool          `env:"-" excludes:"from,cancel" help:"Serve the point that the standby has, even if it cannot read later ones."`
+	AllowDataLoss bool          `env:"-" excludes:"from,cancel" help:"Serve the point that the standby has, even if it cannot read later ones. Implies --source-lost."`
+	SourceLost    bool          `env:"-" excludes:"from,cancel" help:"Do not wait to see whether the old cluster still stores changes. No other cluster may serve its clients."`
 	Cancel        bool          `env:"-" help:"Cancel an interrupted promotion. With --from, the old cluster serves clients again."`
 	StandbyLost   bool          `env:"-" help:"With --cancel and --from: reopen the old cluster without asking the standby, which must never run again."`
 
@@ -93,7 +99,16 @@ func (c *backupPromoteCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	if err := c.validate(); err != nil {
 		return usageError(err)
 	}
-	promotion := &restore.Promotion{Standby: cluster, AllowsDataLoss: c.AllowDataLoss, Wait: c.Wait}
+	promotion := &restore.Promotion{
+		Standby:        cluster,
+		AllowsDataLoss: c.AllowDataLoss,
+		IsSourceLost:   c.SourceLost,
+		Wait:           c.Wait,
+	}
+	promotion.Watching = func(d time.Duration) {
+		fmt.Fprintf(t.err, "The old cluster has stored a point recently. Waiting up to %v to see whether it still "+
+			"runs; --source-lost skips this.\n", d.Round(time.Second))
+	}
 	promotion.Progress = func(s *partition.Standby) {
 		fmt.Fprintf(t.err, "Waiting for the last point. Standby: %s\n",
 			safeText(status.StandbyOf(s, time.Now()).String()))
@@ -117,6 +132,10 @@ func (c *backupPromoteCommand) Run(ctx context.Context, t *terminal, cluster *ad
 	}
 
 	promotion.BeforeEnd = func(ctx context.Context, standby *mapjson.Cluster) error {
+		if p := standby.Standby.Progress; p.Newest > p.Point.Time {
+			fmt.Fprintf(t.err, "Warning: the promotion leaves out changes up to %s, which the standby has not applied.\n",
+				pointText(time.UnixMilli(p.Newest)))
+		}
 		if c.NoRBACPolicy || standby.Security != mapjson.SecurityTLS {
 			return nil
 		}

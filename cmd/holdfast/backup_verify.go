@@ -35,8 +35,8 @@ type verification struct {
 	Window     *backup.Window  `json:"window,omitempty"`        // the verified change files after a base backup
 }
 
-// Run verifies the named backup, or the newest one. In the latter case, any unreadable manifest is an error, because
-// it may belong to an even newer backup.
+// Run verifies the named backup, or the newest one. In the latter case, an unreadable manifest or a date in the future
+// is an error, because another backup may be newer.
 func (c *backupVerifyCommand) Run(ctx context.Context, t *terminal) error {
 	if c.Name != "" {
 		return c.verify(ctx, t, c.Name)
@@ -56,7 +56,8 @@ func (c *backupVerifyCommand) Run(ctx context.Context, t *terminal) error {
 		fmt.Fprintf(t.err, "Verifying the newest backup at this URL: %s, of cluster %s.\n",
 			newest.Name, safeText(newest.ClusterID))
 	}
-	return errors.Join(c.verify(ctx, t, newest.Name), listErr)
+	return errors.Join(c.verify(ctx, t, newest.Name), listErr,
+		backup.CheckNotFuture(newest.Name, newest.Time, time.Now()))
 }
 
 // verify reads one backup and prints the result. It returns an error if the backup is damaged or partial.

@@ -54,6 +54,11 @@ func (c Cursor) isAfter(other Cursor) bool {
 	return c.Position > other.Position || (c.Position == other.Position && c.Time.After(other.Time))
 }
 
+// IsBeyond reports whether a point of a cluster has entries that another one lacks.
+func (c Cursor) IsBeyond(other Cursor) bool {
+	return c.Chain > other.Chain || (c.Chain == other.Chain && c.Position > other.Position)
+}
+
 // pathPrefix sorts after the paths of all earlier files, and before those with the cursor's time.
 func (c Cursor) pathPrefix() string {
 	return chainDir(c.Chain) + c.Time.UTC().Format(changeTimeLayout)
@@ -300,6 +305,22 @@ func (r Repository) NewestChangeFile(ctx context.Context, chain string) (newest 
 		}
 	}
 	return ChangeFile{}, fmt.Errorf("chain %s: %w", chain, ErrNotFound)
+}
+
+// NewestChanges opens the newest file of a cluster's newest chain, or returns ErrNotFound.
+func (r Repository) NewestChanges(ctx context.Context, clusterID string) (*Changes, error) {
+	chain, err := r.NewestChain(ctx, clusterID)
+	if err != nil {
+		return nil, err
+	}
+	if chain == "" {
+		return nil, fmt.Errorf("the change files of cluster %s: %w", clusterID, ErrNotFound)
+	}
+	newest, err := r.NewestChangeFile(ctx, chain)
+	if err != nil {
+		return nil, err
+	}
+	return r.OpenChanges(ctx, newest)
 }
 
 // BrokenChainError means that a change file is missing or damaged. It wraps ErrCorrupt.

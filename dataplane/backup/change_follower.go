@@ -28,11 +28,14 @@ type changeFollower struct {
 	ctx     context.Context
 	encoder *ChangeEncoder
 
-	last        Cursor         // the point before the current file; only Chain is set if the chain is empty
-	lastPointAt time.Time      // when the hold of the last point began, by the monotonic clock
-	heldAt      time.Time      // when the latest hold began
-	mapAtHold   *partition.Map // the node's map just before that hold; may be nil
-	lastFence   string         // the Changes.Fence of the last point
+	last        Cursor    // the point before the current file; only Chain is set if the chain is empty
+	lastPointAt time.Time // when the hold of the last point began, by the monotonic clock
+	lastFlushes uint64    // the spooledFile.flushes of the last point
+
+	// These fields describe the moment before the latest hold.
+	heldAt        time.Time
+	mapAtHold     *partition.Map // may be nil
+	flushesAtHold uint64
 
 	policyVersion   uint64 // the version of the RBAC policy at the last point
 	policyChangedAt time.Time
@@ -43,13 +46,17 @@ func (f *changeFollower) Write(p Piece) error { return f.encoder.Add(p) }
 
 // IsPointDue implements capture.Follower. The first point of a recording is due at once.
 func (f *changeFollower) IsPointDue(newBytes int) bool {
+	if f.isEnding.Load() || f.requestedFlushes.Load() > f.lastFlushes {
+		return true
+	}
+
 	interval := f.schedule.ChangesInterval()
 	if isIdle := newBytes == 0 && f.node.RBACPolicy().Version == f.policyVersion; isIdle {
-		interval = max(interval, partition.IdleChangesInterval)
+		interval = partition.LongestPointInterval(interval)
 	}
 
 	// The clients of a closed cluster wait until its standby has the last point.
-	if m := f.node.Map(); m != nil && m.Closure.IsClosed && m.Closure.Switch.String() != f.lastFence {
+	if m := f.node.Map(); m != nil && m.Closure.IsClosed {
 		interval = closingInterval
 	}
 	return time.Since(f.lastPointAt) >= interval || newBytes >= f.spool.fileBytes()
@@ -59,10 +66,14 @@ func (f *changeFollower) IsPointDue(newBytes int) bool {
 func (f *changeFollower) BeforeHold() {
 	f.heldAt = time.Now()
 	f.mapAtHold = f.node.Map()
+	f.flushesAtHold = f.requestedFlushes.Load()
 }
 
 // Point implements capture.Follower. It finishes the current file, and begins the next one.
 func (f *changeFollower) Point(point *capture.Result) error {
+	if hasMissedFence(f.mapAtHold, point.Points) {
+		return errSuperseded
+	}
 	changes, err := f.describe(point)
 	if err != nil {
 		return err
@@ -71,11 +82,14 @@ func (f *changeFollower) Point(point *capture.Result) error {
 	if err != nil {
 		return err
 	}
-	if err := f.spool.finish(file); err != nil {
+	if err := f.spool.finish(spooledFile{file, f.flushesAtHold}); err != nil {
 		return err
 	}
+	if f.isEnding.Load() || isLastPoint(f.mapAtHold, changes.Fence) {
+		return errSuperseded
+	}
 	f.last = file.Cursor
-	f.lastFence = changes.Fence
+	f.lastFlushes = f.flushesAtHold
 	f.lastPointAt = f.heldAt
 
 	keys, err := f.loadKeys(f.ctx, f.schedule.EncryptionKeyFile)
@@ -126,6 +140,20 @@ func fenceOf(m *partition.Map, points []capture.Point) string {
 		}
 	}
 	return m.Closure.Switch.String()
+}
+
+// hasMissedFence reports whether the cluster was closed without this node's knowledge, for example while the node was
+// paused. Its point could follow the last one of the switch, and would not name the switch.
+func hasMissedFence(m *partition.Map, points []capture.Point) bool {
+	if m == nil {
+		return true
+	}
+	for i := range min(len(points), len(m.Partitions)) {
+		if m.Partitions[i].Epoch.IsFencedBy(points[i].Position.Epoch) {
+			return true
+		}
+	}
+	return false
 }
 
 // notePolicy records the current RBAC policy, and returns it if the file must contain it.

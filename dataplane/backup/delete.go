@@ -17,6 +17,8 @@ import (
 // Deletion is the result of a deletion.
 type Deletion struct {
 	FreedBytes int64 `json:"freed_bytes"`
+	// ChangeBytes is the part of FreedBytes that was in change files, whose points can no longer be restored.
+	ChangeBytes int64 `json:"change_bytes"`
 	// IsPostponed means that objects were kept because another backup is being made, which may need them.
 	// The next Delete removes them.
 	IsPostponed bool `json:"postponed"`
@@ -141,7 +143,9 @@ func (s *sweep) run(ctx context.Context) (Deletion, error) {
 	d, garbage := s.findGarbage(unnamed, before, unreadAt)
 	if errUnread == nil { // an unreadable manifest may be the base of any chain
 		// The change files go before the claims, which are among the garbage.
-		if d.FreedBytes, err = s.trimChains(ctx, began.Add(-s.keepsChangesFor)); err != nil {
+		d.ChangeBytes, err = s.trimChains(ctx, began.Add(-s.keepsChangesFor))
+		d.FreedBytes = d.ChangeBytes
+		if err != nil {
 			return d, err
 		}
 	}
@@ -249,11 +253,16 @@ func countOrphans(unnamed map[string]File, index claimIndex) (count int, size in
 	return count, size, newest
 }
 
-// leftoverFiles returns the files that crashed processes have left in backupsDir.
+// leftoverFiles returns the files that crashed processes and deleted backups have left in backupsDir.
 func leftoverFiles(files map[string]File, index claimIndex) (garbage []string) {
 	for path, file := range files {
 		isClaimed := strings.HasSuffix(path, PartialSuffix) && index.covering(path, file) != nil
 		if hasExpired(files, path) || (isClaimed && time.Since(file.Modified) >= pendingTimeout) {
+			garbage = append(garbage, path)
+		}
+
+		backup, marksArchived := strings.CutSuffix(path, archivedSuffix)
+		if _, hasManifest := files[backup+manifestSuffix]; marksArchived && !hasManifest {
 			garbage = append(garbage, path)
 		}
 	}

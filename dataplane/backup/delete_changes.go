@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A change file is needed as long as an earlier base backup of its chain exists. A deletion thus only ever shortens a
-// chain at its beginning, and cannot break it.
+// A change file is needed as long as an earlier base backup of its chain exists and is not archived. A deletion thus
+// only ever shortens a chain at its beginning, and cannot break it.
 
 // parallelDeletions is how many change files are deleted at a time.
 const parallelDeletions = 8

@@ -50,6 +50,7 @@ func (d *destination) openRepository(ctx context.Context, schedule partition.Bac
 			return r, err
 		}
 		r.manifestMemory = (&capture.Options{BufferBytes: d.BufferBytes}).Scale(maxManifestBytes)
+		r.summaries = map[NamedFile]Summary{}
 		d.url = schedule.URL
 		d.repository = r
 	}

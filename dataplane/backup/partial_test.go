@@ -42,7 +42,7 @@ func TestPartialBackupReplacesNoWholeOne(t *testing.T) {
 		if s.makeOnly(t.Context(), "partial") == nil {
 			t.Error("the schedule counts a partial backup as its own")
 		}
-		if _, err := r.Prune(t.Context(), c.cluster.ID, "partial", Retention{Last: 1}); err != nil || check(t, r, "whole") != nil {
+		if _, err := r.Prune(t.Context(), c.cluster.ID, "partial", Retention{Last: 1}, time.Now()); err != nil || check(t, r, "whole") != nil {
 			t.Errorf("after pruning: %v, %v", err, check(t, r, "whole"))
 		}
 		if err := s.makeOnly(t.Context(), "next"); err != nil || check(t, r, "next") != nil || !slices.Equal(c.copied, m.Missing) {

@@ -40,13 +40,21 @@ func checkUnprotected(files map[string]File, name string, grace time.Duration) e
 	if _, isPinned := files[pinPath(name)]; isPinned {
 		return fmt.Errorf("%w: run holdfast backup unpin URL %s first", ErrProtected, name)
 	}
-	for file, f := range files {
-		if protectedBy(file) == name && time.Since(f.Modified) < grace {
-			return fmt.Errorf("%w: a restore or a verification reads %s, or has failed in the last %v",
-				ErrProtected, name, grace)
-		}
+	if hasReader(files, name, grace) {
+		return fmt.Errorf("%w: a restore or a verification reads %s, or has failed in the last %v",
+			ErrProtected, name, grace)
 	}
 	return nil
+}
+
+// hasReader reports whether a reader of a backup was seen within grace.
+func hasReader(files map[string]File, name string, grace time.Duration) bool {
+	for file, f := range files {
+		if strings.HasSuffix(file, readerSuffix) && protectedBy(file) == name && time.Since(f.Modified) < grace {
+			return true
+		}
+	}
+	return false
 }
 
 func (r Repository) checkExists(ctx context.Context, name string) error {

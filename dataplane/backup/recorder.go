@@ -29,6 +29,8 @@ const (
 	// spoolGrace is how long a recorder waits for the spool of a node that has failed, before it accepts a gap. It
 	// exceeds one attempt to upload a file of 10 MiB.
 	spoolGrace = time.Minute
+	// flushPoll is how often Flush checks whether its point is stored.
+	flushPoll = 10 * time.Millisecond
 )
 
 // RecorderNode is the node on which a Recorder runs.
@@ -55,7 +57,13 @@ type Recorder struct {
 
 	unsent atomic.Pointer[partition.BackupReport] // the newest report, or nil once it is sent
 
-	gap suspectedGap // only Run uses this field
+	isRecording      atomic.Bool
+	requestedFlushes atomic.Uint64 // the number of calls of Flush
+	storedFlushes    atomic.Uint64 // how many of these calls preceded the newest stored point
+
+	// Only Run uses these fields.
+	gap       suspectedGap
+	lastFence string // the switch whose last point is known to be stored
 }
 
 // suspectedGap is a point that the cluster could not continue. Because a gap costs a base backup, a recorder accepts
@@ -95,12 +103,14 @@ func (r *Recorder) Run(ctx context.Context) {
 
 	for wait.Sleep(ctx, turnInterval) {
 		m := r.node.Map()
-		if !r.hasTurn(m) {
+		if !r.hasTurn(m) || isLastPoint(m, r.lastFence) {
 			r.gap = suspectedGap{}
 			continue
 		}
 
+		r.isRecording.Store(true)
 		err := r.record(ctx, m)
+		r.isRecording.Store(false)
 		isExpected := ctx.Err() != nil || errors.Is(err, errSuperseded) || errors.Is(err, capture.ErrGap)
 		if !isExpected {
 			r.reportFailure(m.Settings.Backup.URL, err)
@@ -109,9 +119,35 @@ func (r *Recorder) Run(ctx context.Context) {
 	}
 }
 
+// Flush waits until a point is stored that contains all earlier writes, if that is this node's task. A node calls it
+// before it stops, because the unfinished file and the node's history end with the process. After a rolling restart of
+// the other nodes, they are the only copies of the entries since the last point.
+func (r *Recorder) Flush(ctx context.Context) error {
+	requested := r.requestedFlushes.Add(1)
+	for r.storedFlushes.Load() < requested {
+		m := r.node.Map()
+		if !r.isRecording.Load() && (!r.hasTurn(m) || m.Closure.IsClosed) {
+			return nil
+		}
+		if !wait.Sleep(ctx, flushPoll) {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+func storesChanges(m *partition.Map) bool {
+	return m != nil && m.Settings.Backup.IsContinuous() && !m.Restore.IsRunning()
+}
+
 func (r *Recorder) hasTurn(m *partition.Map) bool {
-	isEnabled := m != nil && m.Settings.Backup.IsContinuous() && !m.Restore.IsRunning()
-	return isEnabled && m.ChangesNode() == r.node.Self()
+	return storesChanges(m) && m.ChangesNode() == r.node.Self()
+}
+
+// isLastPoint reports whether the cluster is closed, and a point with this fence contains all its writes. No point may
+// follow it, because that would claim that nothing has changed, although another cluster serves the clients.
+func isLastPoint(m *partition.Map, fence string) bool {
+	return m != nil && m.Closure.IsClosed && m.Closure.Switch.String() == fence
 }
 
 // record writes change files for as long as it can and should, and returns the reason why it has stopped.
@@ -132,6 +168,11 @@ func (r *Recorder) record(ctx context.Context, m *partition.Map) error {
 	start, err := r.findStart(resuming, repository, m)
 	if err != nil {
 		return err
+	}
+	if isLastPoint(m, start.Fence) {
+		r.lastFence = start.Fence
+		r.report(m.Settings.Backup.URL, partition.ChangesReport{Chain: start.Chain, Newest: start.Time.UnixMilli()})
+		return errSuperseded
 	}
 
 	session := &recording{

@@ -32,6 +32,8 @@ type site struct {
 	nodes         [2]siteNode
 	position      atomic.Uint64
 	policyVersion atomic.Uint64
+	forgotten     atomic.Uint64 // the nodes have restarted, and lack the entries up to this position
+	epoch         atomic.Uint64 // the epoch of the points, once the cluster was closed
 	isIdle        atomic.Bool
 	hasBurst      atomic.Bool  // the next change file exceeds the spool
 	rejectedVerbs atomic.Value // the verbs that the bucket rejects, as one string
@@ -62,11 +64,16 @@ type siteNode struct {
 	id       partition.NodeID
 	staleMap atomic.Pointer[partition.Map]
 	keys     atomic.Pointer[Keys]
+	recorder *Recorder
 }
 
-func onSite(t *testing.T, test func(*testing.T, *site)) {
+func onSite(t *testing.T, test func(*testing.T, *site)) { onSiteFrom(t, 0, test) }
+
+// onSiteFrom begins at a time of day.
+func onSiteFrom(t *testing.T, timeOfDay time.Duration, test func(*testing.T, *site)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
+		wait.Sleep(t.Context(), timeOfDay)
 		s := &site{t: t}
 		s.Repository, s.bucket = newRepository()
 		noError(t, s.Init(t.Context()))
@@ -89,6 +96,7 @@ func onSite(t *testing.T, test func(*testing.T, *site)) {
 			s.nodes[i] = siteNode{site: s, id: id}
 			recorder := NewRecorder(open, &s.nodes[i], t.TempDir(), log, metrics.NewRegistry(nil))
 			recorder.readKeys = func(string) (Keys, error) { return *cmp.Or(s.nodes[i].keys.Load(), new(Keys)), nil }
+			s.nodes[i].recorder = recorder
 			running.Go(func() { recorder.Run(t.Context()) })
 			running.Go(func() { NewScheduler(open, &s.nodes[i], log, metrics.NewRegistry(nil)).Run(t.Context()) })
 		}
@@ -112,6 +120,7 @@ func (s *site) pass(d time.Duration) {
 }
 
 func (n *siteNode) Self() partition.NodeID { return n.id }
+func (s *site) Now() time.Time             { return time.Now() }
 func (s *site) SpareDiskBytes() int64      { return minSpoolBytes }
 func (s *site) RBACPolicy() access.Policy  { return access.Policy{Version: s.policyVersion.Load()} }
 
@@ -161,6 +170,10 @@ func (s *site) Follow(ctx context.Context, o capture.Options, f capture.Follower
 		from = positionOf(o.Previous.Points)
 	}
 
+	if from < s.forgotten.Load() {
+		return capture.ErrGap
+	}
+
 	for wait.Sleep(ctx, time.Second) {
 		to := s.position.Load()
 		if to-from > rememberedEntries {
@@ -179,6 +192,9 @@ func (s *site) Follow(ctx context.Context, o capture.Options, f capture.Follower
 			if err := f.Write(p); err != nil {
 				return err
 			}
+		}
+		for i := range points {
+			points[i].Position.Epoch = max(points[i].Position.Epoch, partition.Epoch(s.epoch.Load()))
 		}
 		if err := f.Point(&capture.Result{Time: time.Now(), Points: points}); err != nil {
 			return err
@@ -334,18 +350,177 @@ func TestLargeChangesCauseEarlyBase(t *testing.T) {
 	})
 }
 
-func TestPruningShortensChainToItsOldestBase(t *testing.T) {
+func (s *site) changeMap(change func(*partition.Map)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.m.Partitions = slices.Clone(s.m.Partitions)
+	change(&s.m)
+}
+
+// expectTrimmed checks that the change files begin with the window, which contains two base backups.
+func (s *site) expectTrimmed(backups int) {
+	s.t.Helper()
+	all, w := s.expect(backups, 1)
+	if len(s.files()) != w.Files+1 || !w.From.Equal(all[backups-2].Time) {
+		s.t.Errorf("got %d files and the window %+v, want one more file than the last two bases need", len(s.files()), w)
+	}
+}
+
+func TestOnlyBasesWithinKeepHoldChangeFiles(t *testing.T) {
+	for name, keepOlder := range map[string]func(s *site, base string){
+		"pin": func(s *site, base string) { noError(s.t, s.Pin(s.t.Context(), base)) },
+		"day": func(s *site, _ string) { s.changeMap(func(m *partition.Map) { m.Settings.Backup.KeepDaily = 2 }) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onSiteFrom(t, 24*time.Hour-10*time.Minute, func(t *testing.T, s *site) {
+				first, _ := s.expect(1, 1)
+				keepOlder(s, first[0].Name)
+				s.pass(30 * time.Minute)
+				s.expectTrimmed(3)
+
+				all, _ := s.List(t.Context())
+				if archived, err := s.Open(t.Context(), all[0].Name); err != nil || archived.Chain != "" {
+					t.Errorf("got %+v and %v, want an ordinary backup", archived, err)
+				}
+
+				noError(t, s.Unpin(t.Context(), all[0].Name))
+				s.changeMap(func(m *partition.Map) { m.Settings.Backup.KeepDaily = 0 })
+				s.pass(10 * time.Minute)
+				s.expectTrimmed(2)
+				if files, _ := s.bucket.List(t.Context(), archivedPath(all[0].Name)); len(files) > 0 {
+					t.Errorf("the marker %v outlives its backup", files)
+				}
+			})
+		})
+	}
+}
+
+func TestReaderHoldsChangeFiles(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
 		first, _ := s.expect(1, 1)
 		noError(t, s.Pin(t.Context(), first[0].Name))
+		end, err := s.BeginReading(t.Context(), first[0].Name)
+		noError(t, err)
 		s.pass(30 * time.Minute)
-		s.expect(3, 1)
-
-		noError(t, s.Unpin(t.Context(), first[0].Name))
-		s.pass(10 * time.Minute)
-		if _, w := s.expect(2, 1); len(s.files()) != w.Files+1 {
-			t.Errorf("got %d files, want the %d of the window and one before it", len(s.files()), w.Files)
+		if _, w := s.expect(3, 1); !w.From.Equal(first[0].Time) {
+			t.Errorf("the window %v has lost the base that is being restored", w)
 		}
+
+		end(false)
+		s.pass(10 * time.Minute)
+		s.expectTrimmed(3)
+	})
+}
+
+// The other nodes have restarted since the last point, so only the recorder has the entries that follow it.
+func TestRecorderStoresAPointBeforeItsTurnEnds(t *testing.T) {
+	for name, endTurn := range map[string]func(*site){
+		"it stops": func(s *site) {
+			noError(s.t, s.nodes[0].recorder.Flush(s.t.Context()))
+			s.nodes[0].staleMap.Store(&partition.Map{})
+		},
+		"its replicas move away": func(s *site) {
+			drained := s.nodes[0].Map()
+			drained.Backups.Continuous.Turn = "n2"
+			s.nodes[0].staleMap.Store(drained)
+			s.pass(2 * time.Second)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onSite(t, func(t *testing.T, s *site) {
+				s.changeMap(func(m *partition.Map) { m.Settings.Backup.ChangesEvery = 50 })
+				s.pass(20 * time.Second)
+				s.forgotten.Store(s.position.Load())
+				noError(t, s.nodes[1].recorder.Flush(t.Context())) // it is not this node's task
+
+				endTurn(s)
+				s.changeMap(func(m *partition.Map) {
+					m.Backups.Continuous.Turn = "n2"
+					m.Backups.Turn = "n2"
+					m.Settings.Backup.ChangesEvery = 10
+				})
+				s.pass(time.Minute)
+				s.expect(1, 1)
+				s.expectLoggedGaps(0)
+			})
+		})
+	}
+}
+
+func (s *site) closeForSwitch() {
+	s.isIdle.Store(true)
+	s.epoch.Store(2 * partition.FenceEpochGap)
+	s.changeMap(func(m *partition.Map) {
+		m.Partitions[0].Epoch = partition.Epoch(s.epoch.Load())
+		m.Closure = partition.Closure{Switch: partition.Switch{Standby: "new", Promotion: 1}, IsClosed: true, Epoch: m.Partitions[0].Epoch}
+	})
+}
+
+func TestNoPointFollowsASwitch(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		beforeClosing := s.nodes[0].Map()
+		s.closeForSwitch()
+		s.pass(5 * time.Second)
+		last, err := s.NewestChanges(t.Context(), "shop")
+		if err != nil || last.Fence != "new/1" {
+			t.Fatalf("got %+v and %v, want the point of the switch", last, err)
+		}
+		expectNothingLater := func(after string) {
+			t.Helper()
+			s.pass(time.Minute)
+			all, err := s.List(t.Context())
+			if files := s.files(); err != nil || len(all) != 1 || files[len(files)-1] != last.ChangeFile {
+				t.Errorf("after %s: got %+v, %v and %v, want nothing after %v", after, all, err, files[len(files)-1], last.Time)
+			}
+		}
+
+		s.pass(time.Hour)
+		expectNothingLater("an hour")
+		s.changeMap(func(m *partition.Map) { m.Backups.Continuous.Turn = "n2" })
+		expectNothingLater("another node's turn")
+
+		_, _, err = s.PlanRestore(t.Context(), last.Time.Add(time.Second), "")
+		if !errors.Is(err, ErrOutsideWindow) || !strings.Contains(err.Error(), "switch to cluster new") {
+			t.Errorf("a time after the switch: got %v", err)
+		}
+
+		beforeClosing.Backups.Turn = "n2"
+		s.nodes[0].staleMap.Store(beforeClosing)
+		expectNothingLater("the return of a node that has missed the map")
+		s.nodes[0].staleMap.Store(nil)
+
+		s.changeMap(func(m *partition.Map) { m.Closure.IsClosed = false })
+		s.pass(5 * time.Second)
+		if reopened, err := s.NewestChanges(t.Context(), "shop"); err != nil || reopened.Fence != "" || reopened.Chain != last.Chain {
+			t.Errorf("after a cancellation: got %+v and %v, want the same chain to continue", reopened, err)
+		}
+	})
+}
+
+func TestClosedClusterMakesTheBaseThatItsSwitchNeeds(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		s.position.Add(20)
+		s.closeForSwitch()
+		s.pass(time.Hour)
+		if all, err := s.List(t.Context()); err != nil || len(all) != 2 || all[1].Chain <= all[0].Chain {
+			t.Errorf("got %+v and %v, want one base backup after the gap", all, err)
+		}
+	})
+}
+
+func TestTooRecentTimeSaysWhenToRetry(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		at := time.Now()
+		_, _, err := s.PlanRestore(t.Context(), at, "")
+		retryAt := at.Add(partition.LongestSilence(0))
+		if want := "retry after " + retryAt.UTC().Format(time.RFC3339); !errors.Is(err, ErrOutsideWindow) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+
+		s.isIdle.Store(true)
+		s.pass(time.Until(retryAt))
+		_, _, err = s.PlanRestore(t.Context(), at, "")
+		noError(t, err)
 	})
 }
 
@@ -441,7 +616,8 @@ func TestUnreadableBaseDoesNotHideNewerChain(t *testing.T) {
 
 func TestBaseNeedsChainOfItsHistory(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
-		base, err := s.NewestBase(t.Context(), "shop")
+		all, _ := s.expect(1, 1)
+		base, err := s.Open(t.Context(), all[0].Name)
 		noError(t, err)
 		other := &Manifest{Summary: Summary{ClusterID: "shop"}, Partitions: slices.Clone(base.Partitions)}
 		other.Partitions[1].Lineage++

@@ -21,7 +21,7 @@ const (
 	minUploadRate = 256 << 10
 	// uploadRetryPause is the time between two attempts to upload a file.
 	uploadRetryPause = 2 * time.Second
-	// drainTimeout is how long a recording may still upload its spool after it was superseded.
+	// drainTimeout is how long a recording may still find its last point and upload its spool after it was superseded.
 	drainTimeout = time.Minute
 	// chainCheckInterval is how often a recording checks that no other node has begun a newer chain.
 	chainCheckInterval = time.Minute
@@ -36,6 +36,7 @@ type recording struct {
 	schedule  partition.BackupSchedule
 	spool     *spool
 	hasStored atomic.Bool // an upload has succeeded
+	isEnding  atomic.Bool // the recording is superseded, and its next point is its last
 }
 
 // run records the changes after start, and returns the reason why it has stopped. When the capture ends, the files
@@ -77,17 +78,22 @@ func (r *recording) supervise(ctx context.Context, stopCapture context.CancelCau
 	for wait.Sleep(ctx, turnInterval) {
 		r.spooledBytes.Set(float64(r.spool.bytes.Load()))
 		m := r.node.Map()
+		isNeeded := r.isNeeded(m)
+		r.isEnding.Store(!isNeeded)
 		switch {
 		case r.spool.isCrowdingOutData():
 			return errSpoolFull
 		case m != nil && m.Settings.Backup.URL != r.schedule.URL:
 			return errSuperseded // the old URL must not delay the new one
-		case r.isNeeded(m):
+		case isNeeded:
 			neededAt = time.Now()
-		case time.Since(neededAt) < drainTimeout:
+		case time.Since(neededAt) >= drainTimeout:
+			return errSuperseded
+		case !storesChanges(m) || m.Closure.IsClosed:
 			stopCapture(errSuperseded)
 		default:
-			return errSuperseded
+			// The capture ends with one more point. After restarts or moves, the replicas may no longer have the
+			// entries that it has read, so the next recording could not continue without them.
 		}
 	}
 	return context.Cause(ctx)
@@ -111,13 +117,14 @@ func (r *recording) isNeeded(m *partition.Map) bool {
 func (r *recording) uploadAll(ctx context.Context) error {
 	checkedAt := time.Now()
 	for f := range r.spool.finished {
-		if err := r.uploadWithRetries(ctx, f); err != nil {
+		if err := r.uploadWithRetries(ctx, f.ChangeFile); err != nil {
 			return err
 		}
 		r.hasStored.Store(true)
+		r.storedFlushes.Store(f.flushes)
 		r.storedBytes.Add(float64(f.Size))
 		r.report(r.schedule.URL, partition.ChangesReport{Chain: f.Chain, Newest: f.Time.UnixMilli()})
-		if err := r.spool.remove(f); err != nil {
+		if err := r.spool.remove(f.ChangeFile); err != nil {
 			return err
 		}
 

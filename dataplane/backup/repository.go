@@ -59,10 +59,11 @@ const (
 	backupsDir     = "backups/"
 	objectsDir     = "objects/"
 	manifestSuffix = ".json.gz"
-	pendingSuffix  = ".pending" // announces a backup that is being made
-	claimSuffix    = ".claim"   // marks objects as garbage unless a manifest refers to them
-	pinSuffix      = ".pin"     // protects a backup until an operator unpins it
-	readerSuffix   = ".reader"  // protects a backup while it is being read
+	pendingSuffix  = ".pending"  // announces a backup that is being made
+	claimSuffix    = ".claim"    // marks objects as garbage unless a manifest refers to them
+	pinSuffix      = ".pin"      // protects a backup until an operator unpins it
+	readerSuffix   = ".reader"   // protects a backup while it is being read
+	archivedSuffix = ".archived" // turns a base backup into an ordinary one, which holds no change files
 	objectSuffix   = ".blocks"
 	// PartialSuffix follows the name of a file while a Bucket writes it.
 	PartialSuffix = ".partial"
@@ -88,11 +89,15 @@ type Repository struct {
 	Keys   Keys
 
 	manifestMemory int // a node may hold this many bytes of a manifest's JSON; 0 means maxManifestBytes
+	// summaries, unless it is nil, caches the manifests for a node that lists the same backups again and again. Calls of
+	// List must then not overlap.
+	summaries map[NamedFile]Summary
 }
 
 func (r Repository) manifestLimit() int { return cmp.Or(r.manifestMemory, maxManifestBytes) }
 
 func manifestPath(name string) string { return backupsDir + name + manifestSuffix }
+func archivedPath(name string) string { return backupsDir + name + archivedSuffix }
 
 // randomSuffix returns the part of a file's name that makes it unique. Its form must match transientFile.
 func randomSuffix() string { return rand.Text()[:10] }
@@ -159,8 +164,17 @@ func (r Repository) open(ctx context.Context, files map[string]File, name string
 	}
 
 	m.Name = name
-	_, m.IsPinned = files[pinPath(name)]
+	m.applyMarkers(files)
 	return m, nil
+}
+
+// applyMarkers adds what the empty files beside a manifest say about its backup.
+func (s *Summary) applyMarkers(files map[string]File) {
+	_, s.IsPinned = files[pinPath(s.Name)]
+	if _, isArchived := files[archivedPath(s.Name)]; isArchived {
+		s.Chain = ""
+		s.Position = 0
+	}
 }
 
 // checkKeys returns ErrKey if the keys open no backup, and some backup needs other keys.
@@ -185,15 +199,34 @@ func (r Repository) List(ctx context.Context) (all []Summary, err error) {
 		return nil, err
 	}
 
+	maps.DeleteFunc(r.summaries, func(known NamedFile, _ Summary) bool { return files[known.Name] != known.File })
 	for _, name := range backupNames(files) {
-		switch m, errOpen := r.open(ctx, files, name); {
+		switch summary, errOpen := r.summary(ctx, files, name); {
 		case errors.Is(errOpen, ErrNotFound): // the backup was deleted after the listing
 		case errOpen != nil:
 			err = errors.Join(err, errOpen)
 		default:
-			all = append(all, m.Summary)
+			all = append(all, summary)
 		}
 	}
 	slices.SortFunc(all, func(a, b Summary) int { return a.Time.Compare(b.Time) })
 	return all, err
+}
+
+// summary is like open, but does not read a manifest whose summary is cached.
+func (r Repository) summary(ctx context.Context, files map[string]File, name string) (Summary, error) {
+	file := NamedFile{manifestPath(name), files[manifestPath(name)]}
+	if summary, isCached := r.summaries[file]; isCached {
+		summary.applyMarkers(files)
+		return summary, nil
+	}
+
+	m, err := r.open(ctx, files, name)
+	if err != nil {
+		return Summary{}, err
+	}
+	if r.summaries != nil {
+		r.summaries[file] = m.Summary
+	}
+	return m.Summary, nil
 }

@@ -41,6 +41,15 @@ func (k Retention) expired(all []Summary) (old []Summary) {
 	return old
 }
 
+// beforeWindow returns the backups that Last does not keep, which therefore need no change files. The newest backup
+// always does, or nothing would continue. Both lists are sorted oldest first.
+func (k Retention) beforeWindow(all []Summary) []Summary {
+	if max(k.Last, k.Daily, k.Weekly) == 0 {
+		return nil
+	}
+	return Retention{Last: max(k.Last, 1)}.expired(all)
+}
+
 // keepLast sets isKept for the last count regular backups, and for some of the early ones among them. Those that begin
 // a chain, and the other early ones, are each counted separately. Otherwise a burst of writes would shorten a window.
 func keepLast(all []Summary, isKept []bool, count int) {
@@ -73,20 +82,31 @@ func keepNewestPerPeriod(all []Summary, isKept []bool, period time.Duration, cou
 }
 
 // maxClockSkew is how far in the future the time of a backup may be.
-const maxClockSkew = 10 * time.Minute
+const maxClockSkew = time.Minute
 
-var errFuture = errors.New("a backup's time is in the future")
+// ErrFuture means that a wrong clock has dated a backup, or that the present time is wrong.
+var ErrFuture = errors.New("a backup's time is in the future")
+
+// CheckNotFuture returns ErrFuture if the point of the named backup is so far ahead that it cannot be compared with
+// those of other backups.
+func CheckNotFuture(name string, point, now time.Time) error {
+	if point.Sub(now) <= maxClockSkew {
+		return nil
+	}
+	return fmt.Errorf("%w: %s leads to %s, and it is %s now",
+		ErrFuture, name, point.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+}
 
 // withoutFuture drops the backups that are dated in the future from a list that is sorted oldest first. They would
 // otherwise count as the newest ones and displace all others. It reports them with an error, because they also occupy
 // the names of backups that are yet to be made.
-func withoutFuture(all []Summary) ([]Summary, error) {
-	i := slices.IndexFunc(all, func(b Summary) bool { return time.Until(b.Time) > maxClockSkew })
-	if i < 0 {
-		return all, nil
+func withoutFuture(all []Summary, now time.Time) ([]Summary, error) {
+	for i, b := range all {
+		if err := CheckNotFuture(b.Name, b.Time, now); err != nil {
+			return all[:i], fmt.Errorf("%w. If the clocks are right now, delete that backup and all later ones", err)
+		}
 	}
-	return all[:i], fmt.Errorf("%w: check this node's clock; if it is right, delete backup %s and all later ones",
-		errFuture, all[i].Name)
+	return all, nil
 }
 
 var errIncomplete = errors.New("a backup lacks objects")
@@ -134,7 +154,12 @@ func (r Repository) listScheduled(
 //   - backups that are pinned or being read;
 //   - backups that are unreadable, lack an object, or are dated in the future. These do not count towards the
 //     retention, and cause an error.
-func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Retention) (Deletion, error) {
+//
+// It archives the base backups that stay although keep.Last does not keep them, and deletes their change files. now is
+// the cluster time.
+func (r Repository) Prune(
+	ctx context.Context, clusterID, newest string, keep Retention, now time.Time,
+) (Deletion, error) {
 	files, err := r.Bucket.List(ctx, backupsDir)
 	if err != nil {
 		return Deletion{}, err
@@ -142,7 +167,7 @@ func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Re
 
 	// These two errors only shorten the list, so the rest is pruned before they are reported.
 	all, claims, errList := r.listScheduled(ctx, files, clusterID)
-	all, errClock := withoutFuture(all)
+	all, errClock := withoutFuture(all, now)
 	if files, err = r.Bucket.List(ctx, backupsDir); err != nil { // a backup may have been pinned meanwhile
 		return Deletion{}, err
 	}
@@ -159,6 +184,16 @@ func (r Repository) Prune(ctx context.Context, clusterID, newest string, keep Re
 		}
 	}
 
+	// A base backup that stays for its pin, its day or its week would otherwise hold all later change files. This comes
+	// after the deletions, which make room on a full disk.
+	var errArchive error
+	for _, b := range keep.beforeWindow(all) {
+		isDeleted := slices.Contains(s.claims, claims[b.Name])
+		if b.Chain != "" && !isDeleted && b.Name != newest && !hasReader(files, b.Name, readerGrace) {
+			errArchive = cmp.Or(errArchive, r.Bucket.Put(ctx, archivedPath(b.Name), nil))
+		}
+	}
+
 	d, err := s.run(ctx)
-	return d, cmp.Or(err, errList, errClock)
+	return d, cmp.Or(err, errArchive, errList, errClock)
 }

@@ -53,7 +53,7 @@ func TestPruningSparesPinsAndReaders(t *testing.T) {
 		pruneAfter := func(d time.Duration, files int, names ...string) {
 			t.Helper()
 			wait.Sleep(t.Context(), d+time.Second) // no renewal runs at that time
-			_, err := r.Prune(t.Context(), "shop", "new", Retention{Last: 1})
+			_, err := r.Prune(t.Context(), "shop", "new", Retention{Last: 1}, time.Now())
 			for _, name := range names {
 				err = errors.Join(err, check(t, r, name))
 			}
@@ -87,7 +87,7 @@ func TestSuccessfulPinSurvivesConcurrentPruning(t *testing.T) {
 				createScheduled(t, r, c, "old", "new")
 				var errPin, errPrune error
 				inner := func() { errPin = r.Pin(t.Context(), "old") }
-				outer := func() { _, errPrune = r.Prune(t.Context(), "shop", "new", Retention{Last: 1}) }
+				outer := func() { _, errPrune = r.Prune(t.Context(), "shop", "new", Retention{Last: 1}, time.Now()) }
 				if isPinOuter {
 					inner, outer = outer, inner
 				}

@@ -39,8 +39,8 @@ type review struct {
 
 // awaitsChain reports whether a base backup should wait for the first change file, because it could not join a chain
 // that begins after it.
-func awaitsChain(m *partition.Map) bool {
-	isNew := time.Since(time.UnixMilli(m.Backups.Since)).Abs() < resumeTimeout
+func awaitsChain(m *partition.Map, now time.Time) bool {
+	isNew := now.Sub(time.UnixMilli(m.Backups.Since)).Abs() < resumeTimeout
 	return m.Settings.Backup.IsContinuous() && m.Backups.Continuous == partition.ContinuousBackup{} && isNew
 }
 
@@ -52,7 +52,7 @@ func (s *Scheduler) maintainChain(ctx context.Context, j job) *partition.BackupR
 	}
 
 	s.review.earlyAt = time.Now()
-	j.name = NameOf(time.Now())
+	j.name = NameOf(s.node.Now())
 	j.isEarly = true
 	return s.attempt(ctx, j)
 }

@@ -30,6 +30,8 @@ const (
 type Node interface {
 	Source
 	Self() partition.NodeID
+	// Now returns the cluster time, by which the backups are planned, dated and pruned.
+	Now() time.Time
 	// Map returns the newest map, or nil if the node must not serve.
 	Map() *partition.Map
 	// RecordBackup reports an attempt to the coordinators. It returns false if the caller should retry.
@@ -77,11 +79,19 @@ func (s *Scheduler) currentJob() (job, bool) {
 	if m == nil || !m.Settings.Backup.IsSet() {
 		return job{}, false
 	}
-	if m.Restore.IsRunning() || m.BackupNode() != s.node.Self() || awaitsChain(m) {
+	now := s.node.Now()
+	if m.Restore.IsRunning() || m.BackupNode() != s.node.Self() || awaitsChain(m, now) {
 		return job{}, false
 	}
 
-	planned := time.Now().Truncate(m.Settings.Backup.Interval())
+	// A backup of a closed cluster would claim that nothing has changed, although another cluster serves. But a standby
+	// cannot finish the switch while the last point has no base.
+	lacksBase := m.Settings.Backup.IsContinuous() && m.Backups.Continuous.WindowFrom == 0
+	if m.Closure.IsClosed && !lacksBase {
+		return job{}, false
+	}
+
+	planned := now.Truncate(m.Settings.Backup.Interval())
 	return job{BackupSchedule: m.Settings.Backup, name: NameOf(planned), since: m.Backups.Since}, true
 }
 
@@ -219,7 +229,8 @@ func (s *Scheduler) handleForeignBackup(foreign *Manifest, name string) error {
 	// of a promoted standby have run for longer than their schedule.
 	m := s.node.Map()
 	predatesSchedule := m != nil && m.Restore.ID != "" && foreign.Time.UnixMilli() < m.Backups.Since
-	if foreign.Time.After(s.began) && !predatesSchedule {
+	startedAt := s.node.Now().Add(-time.Since(s.began))
+	if foreign.Time.After(startedAt) && !predatesSchedule {
 		return fmt.Errorf("cluster %s has made backup %s, so this cluster has none; "+
 			"give each running cluster a URL of its own", foreign.ClusterID, name)
 	}
@@ -240,7 +251,7 @@ func (s *Scheduler) prune(
 		Weekly:        schedule.KeepWeekly,
 		RecentChanges: min(schedule.Interval(), maxRecentChanges),
 	}
-	pruned, err := r.Prune(ctx, clusterID, name, keep)
+	pruned, err := r.Prune(ctx, clusterID, name, keep, s.node.Now())
 	if err != nil {
 		return fmt.Errorf("backup %s is complete, but old data remains: %w", name, err)
 	}

@@ -25,7 +25,10 @@ type fakeNode struct {
 	captures atomic.Int32 // captures counts the complete captures
 	reports  atomic.Int32
 	report   atomic.Value
+	ahead    time.Duration // how far the cluster time is ahead of the local clock
 }
+
+func (n *fakeNode) Now() time.Time { return time.Now().Add(n.ahead) }
 
 func (n *fakeNode) Self() partition.NodeID { return "n1" }
 
@@ -216,11 +219,31 @@ func TestBackupsOfFastClockDisplaceNoOthers(t *testing.T) {
 		}
 		createScheduled(t, r, c, "expired", "kept")
 		made, err := newScheduler(b, &fakeNode{fakeCluster: c}).makeAndPrune(t.Context(), job{BackupSchedule: hourly(2), name: "now"})
-		if made.Name != "now" || !errors.Is(err, errFuture) {
-			t.Errorf("got %+v and %v, want a backup and errFuture", made, err)
+		if made.Name != "now" || !errors.Is(err, ErrFuture) {
+			t.Errorf("got %+v and %v, want a backup and ErrFuture", made, err)
 		}
 		if all, err := r.List(t.Context()); err != nil || len(all) != 4 || all[0].Name != "kept" {
 			t.Errorf("got %+v and %v, want all but the expired backup", all, err)
+		}
+	})
+}
+
+func TestScheduleFollowsClusterTime(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) { // the time is 2000-01-01 00:00 UTC
+		const ahead = 72 * time.Hour
+		earlier := mustCreate(t, r, c, "earlier", defaultSizes)
+		earlier.IsScheduled = true
+		earlier.Time = earlier.Time.Add(ahead - time.Hour)
+		data, _ := earlier.encode(maxManifestBytes)
+		b.Put(t.Context(), manifestPath(earlier.Name), data)
+
+		n := &fakeNode{fakeCluster: c, ahead: ahead}
+		n.hasTurn.Store(true)
+		go newScheduler(b, n).Run(t.Context())
+		wait.Sleep(t.Context(), 2*time.Minute)
+		if got := n.lastReport(); got.Made.Name != "2000-01-04T000000Z" || got.Failure != "" {
+			t.Errorf("got %+v, want a backup that the cluster time names, and none that seems to be in the future", got)
 		}
 	})
 }

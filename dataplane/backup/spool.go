@@ -25,13 +25,19 @@ type spool struct {
 	dir        string
 	spareBytes func() int64 // see RecorderNode.SpareDiskBytes
 	bytes      atomic.Int64
-	files      atomic.Int64    // the finished files, including one that is being uploaded
-	finished   chan ChangeFile // the files that wait for their upload, in order
-	current    *os.File        // the file that is being written; nil before its first block
+	files      atomic.Int64     // the finished files, including one that is being uploaded
+	finished   chan spooledFile // the files that wait for their upload, in order
+	current    *os.File         // the file that is being written; nil before its first block
+}
+
+// spooledFile is a change file that waits for its upload.
+type spooledFile struct {
+	ChangeFile
+	flushes uint64 // how many calls of Recorder.Flush preceded its point
 }
 
 func newSpool(dir string, spareBytes func() int64) *spool {
-	return &spool{dir: dir, spareBytes: spareBytes, finished: make(chan ChangeFile, maxSpoolFiles)}
+	return &spool{dir: dir, spareBytes: spareBytes, finished: make(chan spooledFile, maxSpoolFiles)}
 }
 
 func (s *spool) pathOf(f ChangeFile) string {
@@ -66,10 +72,10 @@ func (s *spool) Write(data []byte) (_ int, err error) {
 }
 
 // finish queues the current file for its upload.
-func (s *spool) finish(f ChangeFile) error {
+func (s *spool) finish(f spooledFile) error {
 	written := s.current
 	s.current = nil
-	if err := errors.Join(written.Close(), os.Rename(written.Name(), s.pathOf(f))); err != nil {
+	if err := errors.Join(written.Close(), os.Rename(written.Name(), s.pathOf(f.ChangeFile))); err != nil {
 		return err
 	}
 	s.files.Add(1)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // ErrOutsideWindow means that no window contains the time of a point-in-time restore.
@@ -104,17 +106,16 @@ func (r Repository) listBases(ctx context.Context, clusterID string) ([]Summary,
 }
 
 // NewestBase returns the newest base backup of a cluster's chains. The cluster ID "" selects all clusters.
-func (r Repository) NewestBase(ctx context.Context, clusterID string) (*Manifest, error) {
+func (r Repository) NewestBase(ctx context.Context, clusterID string) (Summary, error) {
 	bases, errList := r.listBases(ctx, clusterID)
 	if len(bases) == 0 {
-		return nil, errList
+		return Summary{}, errList
 	}
 
 	// Within a cluster, the order does not depend on times, which a wrong clock may have put in the future.
 	newest := bases[len(bases)-1]
 	for _, b := range bases {
-		isLater := b.Chain > newest.Chain || (b.Chain == newest.Chain && b.Position > newest.Position)
-		if b.ClusterID == newest.ClusterID && isLater {
+		if b.ClusterID == newest.ClusterID && b.Cursor().IsBeyond(newest.Cursor()) {
 			newest = b
 		}
 	}
@@ -122,10 +123,19 @@ func (r Repository) NewestBase(ctx context.Context, clusterID string) (*Manifest
 	// An earlier base leads to the same points as an unreadable one only if there is no later chain.
 	if errList != nil {
 		if chain, err := r.NewestChain(ctx, newest.ClusterID); err != nil || chain != newest.Chain {
-			return nil, errors.Join(errList, err)
+			return Summary{}, errors.Join(errList, err)
 		}
 	}
-	return r.Open(ctx, newest.Name)
+	return newest, nil
+}
+
+// OpenBase is like Open, but returns ErrNotFound unless change files continue the backup.
+func (r Repository) OpenBase(ctx context.Context, name string) (*Manifest, error) {
+	m, err := r.Open(ctx, name)
+	if err == nil && m.Chain == "" {
+		return nil, fmt.Errorf("%q: %w with change files", name, ErrNotFound)
+	}
+	return m, err
 }
 
 // PlanRestore returns a base backup, and the files that lead from it to the last point at or before a time. Unless
@@ -169,7 +179,7 @@ func (r Repository) PlanRestore(ctx context.Context, at time.Time, name string) 
 	}
 
 	if chosen == "" {
-		return nil, nil, errors.Join(r.withWindows(ctx, bases, cmp.Or(errBroken, ErrOutsideWindow)), errList)
+		return nil, nil, errors.Join(r.withWindows(ctx, bases, at, cmp.Or(errBroken, ErrOutsideWindow)), errList)
 	}
 	m, err := r.Open(ctx, chosen)
 	return m, files, err
@@ -194,17 +204,34 @@ func (r Repository) changesUpTo(ctx context.Context, from Cursor, at time.Time) 
 	return nil, ErrOutsideWindow
 }
 
-// withWindows adds the times that can be restored to an error.
-func (r Repository) withWindows(ctx context.Context, bases []Summary, cause error) error {
+// withWindows adds the times that can be restored to an error about the time at. If that time is only too recent, as
+// it often is just after a mistake, the error also says when to retry.
+func (r Repository) withWindows(ctx context.Context, bases []Summary, at time.Time, cause error) error {
 	windows, err := r.Windows(ctx, bases)
-	if err != nil {
+	if err != nil || len(windows) == 0 {
 		return errors.Join(cause, err)
 	}
 	var bounds []string
 	for _, w := range windows {
 		bounds = append(bounds, w.String())
 	}
-	return fmt.Errorf("%w; choose a time from %s", cause, strings.Join(bounds, ", or from "))
+	cause = fmt.Errorf("%w; choose a time from %s", cause, strings.Join(bounds, ", or from "))
+
+	last := windows[len(windows)-1]
+	if !errors.Is(cause, ErrOutsideWindow) || !at.After(last.To) {
+		return cause
+	}
+	newest, err := r.NewestChanges(ctx, last.ClusterID)
+	switch {
+	case err != nil || newest.Chain != last.Chain:
+		return cause
+	case newest.Fence != "":
+		return fmt.Errorf("%w. The cluster was then closed for a switch to cluster %s, which has the later writes",
+			cause, partition.StandbyOfFence(newest.Fence))
+	}
+	return fmt.Errorf("%w. While the cluster runs, it stores a point at least every %v, so retry after %s",
+		cause, partition.LongestPointInterval(newest.Interval),
+		at.Add(partition.LongestSilence(newest.Interval)).UTC().Format(time.RFC3339))
 }
 
 // VerifyChanges reads all change files that follow a base backup, and proves that they continue it. It returns the

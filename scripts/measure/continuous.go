@@ -66,7 +66,7 @@ func (m *continuousCommand) Run(ctx context.Context) error {
 type observedChain struct {
 	url        string
 	repository backup.Repository
-	base       *backup.Manifest
+	base       backup.Summary
 	newest     backup.Cursor
 	files      int
 	bytes      int64

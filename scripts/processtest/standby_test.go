@@ -1,11 +1,18 @@
 package processtest
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -118,6 +125,7 @@ func TestPointInTimeUndoesADeletion(t *testing.T) {
 	_, listed := holdfast(t, nil, "backup", "list", old.dir)
 	base := strings.Fields(strings.Split(listed, "\n")[1]) // the name, the time and the cluster
 	runBackup(t, old.Nodes, 0, "of cluster "+base[2], "restore", old.dir, "--at", base[1], "--prefix", "users/")
+	runBackup(t, old.Nodes, 2, "retry after", "restore", old.dir, "--at", time.Now().Add(time.Hour).Format(time.RFC3339))
 	runBackup(t, nil, 0, "of cluster "+base[2], "verify", old.dir)
 	runBackup(t, old.Nodes, 0, "as of "+at, "restore", old.dir, "--at", at, "--prefix", "users/", "--missing")
 	wantStored(t, old.Cluster, "users/a", "second")
@@ -135,6 +143,159 @@ func TestPointInTimeUndoesADeletion(t *testing.T) {
 	runBackup(t, fresh.Nodes, 0, "verified", "restore", old.dir, "--at", first.Format(backup.TimeLayout))
 	wantStored(t, fresh, "users/a", "first")
 	checkFilled(t, fresh, "data/")
+}
+
+func TestNamedRestoreLeavesOutNothingSilently(t *testing.T) {
+	t.Parallel()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	base, err := openRepository(t, old.dir).NewestBase(t.Context(), "" /* clusterID */)
+	must(t, err)
+	runBackup(t, old.Nodes, 0, "", "create", old.dir, "--name", "manual")
+	mustRun(t, old.Nodes, "put", "late", "v")
+	old.awaitPoint()
+
+	fresh := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
+	runBackup(t, fresh.Nodes, 3, "Add --at latest", "restore", old.dir, base.Name)
+	runBackup(t, fresh.Nodes, 3, "Add --at latest", "restore", old.dir, base.Name, "--prefix", "")
+	runBackup(t, fresh.Nodes, 0, "does not include the backup schedule", "restore", old.dir, base.Name, "--at", "latest")
+	wantStored(t, fresh, "late", "v")
+
+	restoreLate := []string{"restore", old.dir, "--prefix", "late", "--to", "copy"}
+	runBackup(t, fresh.Nodes, 0, "Restored 0 keys", append(restoreLate, base.Name, "--at", base.Time.Format(backup.TimeLayout))...)
+	runBackup(t, fresh.Nodes, 0, "the URL has data of that cluster up to", append(restoreLate, "manual")...)
+
+	// With a second cluster at the URL, a name must choose between them.
+	runBackup(t, fresh.Nodes, 0, "", "create", old.dir, "--name", "of-the-second")
+	empty := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
+	runBackup(t, empty.Nodes, 3, "add --at latest", "restore", old.dir)
+
+	runBackup(t, old.Nodes, 0, "any standby that follows it", "schedule", "off")
+	runBackup(t, nil, 0, "includes change files", append([]string{"delete", old.dir}, old.baseNames()...)...)
+}
+
+func TestScheduleKeepsTheSettingsThatAreNotGiven(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
+	runBackup(t, c.Nodes, 2, "give the URL", "schedule", "set", "--keep", "14")
+
+	want := partition.BackupSchedule{URL: "/mnt/a", Every: 24 * 3600, KeepLast: 48, Rate: 32 << 20}
+	for _, step := range []struct {
+		args   string
+		change func()
+	}{
+		{"/mnt/a", func() {}},
+		{"/mnt/a --changes-every 10s", func() { want.ChangesEvery = 10 }},
+		{"--encryption-key-file /etc/key", func() { want.EncryptionKeyFile = "/etc/key" }},
+		{"--every 1h", func() { want.Every = 3600 }},
+		{"--keep-daily 7", func() { want.KeepDaily = 7 }},
+		{"--keep-weekly 4", func() { want.KeepWeekly = 4 }},
+		{"--rate 1MiB", func() { want.Rate = 1 << 20 }},
+		{"/mnt/a --keep 14", func() { want.KeepLast = 14 }},
+		{"/mnt/b", func() { want.URL = "/mnt/b" }},
+		{"--keep-daily 0", func() { want.KeepDaily = 0 }},
+		{"--changes-every 0s", func() { want.ChangesEvery = 0 }},
+		{"--encryption-key-file none", func() { want.EncryptionKeyFile = "" }},
+	} {
+		runBackup(t, c.Nodes, 0, "", append([]string{"schedule", "set"}, strings.Fields(step.args)...)...)
+		step.change()
+		var got mapjson.Cluster
+		if err := c.Coordinators[0].Get(t.Context(), "/v1/cluster", &got); err != nil || got.Settings.Backup != want {
+			t.Fatalf("after %s: got %+v and %v, want %+v", step.args, got.Settings.Backup, err, want)
+		}
+	}
+}
+
+// A proxy makes the cluster seem three days ahead, which to the command is the same as its own clock being behind.
+func TestBackupHasClusterTimeAndFutureIsNeverChosen(t *testing.T) {
+	plainOnly(t)
+	t.Parallel()
+	const ahead = 72 * time.Hour
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
+	proxy := httptest.NewServer(&httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: c.Nodes[0].HTTP}) },
+		ModifyResponse: func(r *http.Response) error {
+			if r.Request.URL.Path != "/v1/cluster" {
+				return nil
+			}
+			defer r.Body.Close()
+			var described mapjson.Cluster
+			errDecode := json.NewDecoder(r.Body).Decode(&described)
+			described.Time = described.Time.Add(ahead)
+			body, err := json.Marshal(described)
+			r.Body = io.NopCloser(bytes.NewReader(body))
+			r.Header.Del("Content-Length")
+			return errors.Join(errDecode, err)
+		},
+	})
+	defer proxy.Close()
+
+	dir := t.TempDir()
+	var made backup.Summary
+	out := runBackup(t, nil, 0, "", "create", dir, "--json", "--server", proxy.URL)
+	must(t, json.Unmarshal([]byte(out), &made))
+	if time.Until(made.Time) < ahead-time.Hour || made.Name < backup.NameOf(time.Now().Add(ahead-time.Hour)) {
+		t.Errorf("got %+v, want the cluster's time in its name and date", made)
+	}
+
+	runBackup(t, c.Nodes, 0, "", "create", dir, "--name", "newer")
+	runBackup(t, c.Nodes, 3, "in the future", "restore", dir)
+	runBackup(t, c.Nodes, 3, "in the future", "restore", dir, "newer", "--at", "latest")
+	runBackup(t, nil, 1, "in the future", "verify", dir)
+	runBackup(t, c.Nodes, 0, "Restored", "restore", dir, "newer")
+}
+
+func TestRollingRestartMakesNoGap(t *testing.T) {
+	t.Parallel()
+	c := recordedCluster{t: t, dir: t.TempDir()}
+	c.Cluster = start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4})
+	runBackup(t, nil, 0, "", "init", c.dir)
+	runBackup(t, c.Nodes, 0, "", "schedule", "set", c.dir, "--every", "8760h", "--changes-every", "1h")
+	waitForExitCode(t, c.Nodes, 0, []string{"newest point"}, "status")
+	fillForBackup(t, c.Cluster)
+
+	// A backup flushes the replicas that it reads, so a restart no longer finds their entries in the WAL. The first
+	// node writes the change files, and is the last to restart.
+	for _, n := range slices.Backward(c.Nodes) {
+		for range c.Nodes {
+			runBackup(t, c.Nodes, 0, "", "create", t.TempDir())
+		}
+		must(t, n.Terminate(t.Context()), n.Start())
+		mustRun(t, []*cluster.Member{n}, "wait-ready", "--timeout", "1m")
+	}
+
+	runBackup(t, c.Nodes, 0, "", "schedule", "set", "--changes-every", "1s")
+	c.awaitPoint()
+	if chains, err := openRepository(t, c.dir).Chains(t.Context(), ""); err != nil || len(chains) != 1 {
+		t.Errorf("got the chains %v and %v, want one", chains, err)
+	}
+}
+
+func TestTwoStandbysNeverBothServe(t *testing.T) {
+	t.Parallel()
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	standby := old.startStandby()
+	remote := old.startStandby()
+
+	// The operator forgets --from, while clients keep the old cluster busy.
+	writes := startLoad(t, keys("busy", 1), inTurn(old.Nodes...))
+	runBackup(t, standby.Nodes, 3, "the old cluster is running", "promote")
+	mustDo(t, standby.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
+	writes.stop()
+
+	runBackup(t, standby.Nodes, 0, "has every write", append([]string{"promote"}, fromFlags(old.Cluster)...)...)
+	waitForExitCode(t, standby.Nodes, 6, []string{"makes no backups"}, "status")
+	waitForExitCode(t, remote.Nodes, 6, []string{"this standby follows is closed"}, "status")
+	runBackup(t, remote.Nodes, 3, "which may be serving", "promote")
+	runBackup(t, standby.Nodes, 0, "whose writes this restore leaves out", "restore", old.dir, "--prefix", "busy", "--to", "copy")
+
+	// An orchestrator can still restart both, and waits for the same checks as ever.
+	for _, c := range []*cluster.Cluster{old.Cluster, remote} {
+		n := c.Nodes[0]
+		must(t, n.Terminate(t.Context()), n.Start())
+		waitUntilReady(t, n)
+		mustRun(t, c.Nodes, "wait-ready", "--timeout", "1m")
+		mustDo(t, n, http.StatusServiceUnavailable, http.MethodGet, "/readyz?serving=true", "")
+	}
 }
 
 func TestInterruptedRestoreKeepsItsPoint(t *testing.T) {
@@ -181,7 +342,7 @@ func TestDamagedBaseIsReplacedByAnOlderOne(t *testing.T) {
 
 	standby := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
 	runBackup(t, standby.Nodes, 0, "is a standby", "restore", old.dir, "--follow")
-	runBackup(t, standby.Nodes, 0, "is promoted", "promote")
+	runBackup(t, standby.Nodes, 0, "is promoted", "promote", "--source-lost")
 	wantStored(t, standby, "k", "v")
 	checkFilled(t, standby, "data/")
 
@@ -315,7 +476,7 @@ func TestSwitchIsCancelledAfterCoordinatorsAreLost(t *testing.T) {
 
 	// The standby follows the reopened cluster again.
 	old.awaitStandby(standby)
-	runBackup(t, standby.Nodes, 0, "is promoted", "promote")
+	runBackup(t, standby.Nodes, 0, "is promoted", "promote", "--source-lost")
 	wantStored(t, standby, "k", "v")
 }
 
@@ -396,7 +557,7 @@ func TestStandbySurvivesAGapAndTheLossOfItsSource(t *testing.T) {
 	fromLost := append([]string{"promote", "--timeout", "2s"}, fromFlags(old.Cluster)...)
 	runBackup(t, standby.Nodes, 4, "nothing was changed", fromLost...)
 	runBackup(t, standby.Nodes, 4, "promote without --from", fromLost...)
-	runBackup(t, standby.Nodes, 0, "is promoted", "promote")
+	runBackup(t, standby.Nodes, 0, "is promoted", "promote", "--source-lost")
 	mustDo(t, standby.Nodes[0], http.StatusCreated, http.MethodPut, "/v1/kv/k", "first", "Idempotency-Key", "once")
 	wantStored(t, standby, "k", "second")
 	mustDo(t, standby.Nodes[0], http.StatusNotFound, http.MethodGet, "/v1/kv/deleted", "")
@@ -426,7 +587,7 @@ func TestPromotionBringsTheNewestRBACPolicy(t *testing.T) {
 
 	// The first standby takes the policy from the old cluster, and the second one from the last change file.
 	run(old, "user", "set", "late", "--role", "admin")
-	for _, flags := range [][]string{fromFlags(old), nil} {
+	for _, flags := range [][]string{fromFlags(old), {"--source-lost"}} {
 		standby := start(t, options)
 		run(standby, "backup", "restore", dir, "--follow", "--encryption-key-file", key)
 		awaitCluster(t, standby.Nodes[0], "the base backup is loaded", func(c *mapjson.Cluster) bool {

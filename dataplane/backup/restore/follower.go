@@ -13,12 +13,15 @@ import (
 )
 
 const (
-	// A standby lists the repository pollsPerInterval times in each of the source's intervals, within these bounds.
+	// A standby lists the repository pollsPerInterval times in each of the source's intervals, or in the time for which
+	// the source has been idle, within these bounds.
 	pollsPerInterval = 4
 	minPollInterval  = 100 * time.Millisecond
 	maxPollInterval  = 5 * time.Second
+	// readyPollInterval is how often a standby that awaits the end of its promotion looks for signs of a running source.
+	readyPollInterval = time.Second
 	// gapCheckInterval is how often a standby without new files looks for a new chain.
-	gapCheckInterval = 5 * time.Second
+	gapCheckInterval = 10 * time.Second
 	// listTimeout limits the search for new files, so that a node whose mount hangs soon passes the turn on.
 	listTimeout = 30 * time.Second
 	// roundBytes is the size of the change files after which a round ends, so that its progress is recorded.
@@ -45,6 +48,7 @@ type follower struct {
 
 	reader       *chainReader // the reader of the last round, or nil
 	gapCheckedAt time.Time
+	busyAt       time.Time // when the turn began, or a round last brought new entries
 }
 
 // run takes steps until one fails.
@@ -55,7 +59,7 @@ func (f *follower) run(ctx context.Context) error {
 			return errors.New("the node must not serve")
 		}
 
-		pause := pollInterval(&m.Standby)
+		pause := f.pollInterval(&m.Standby)
 		if err := f.step(ctx, m); errors.Is(err, errUnrecorded) {
 			pause = failurePause
 		} else if err != nil {
@@ -70,11 +74,14 @@ func (f *follower) run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func pollInterval(s *partition.Standby) time.Duration {
-	if s.Promotion.IsRunning {
+func (f *follower) pollInterval(s *partition.Standby) time.Duration {
+	switch {
+	case s.IsReady():
+		return readyPollInterval
+	case s.Promotion.IsRunning:
 		return minPollInterval
 	}
-	interval := time.Duration(s.Progress.Interval) * time.Second
+	interval := max(time.Duration(s.Progress.Interval)*time.Second, time.Since(f.busyAt))
 	return min(max(interval/pollsPerInterval, minPollInterval), maxPollInterval)
 }
 
@@ -85,6 +92,8 @@ func (f *follower) step(ctx context.Context, m *partition.Map) error {
 	f.revision = m.Standby.Revision
 
 	switch {
+	case f.cluster.Standby.IsReady() && f.isPromotedWithoutSource():
+		return f.watchSource(ctx)
 	case f.cluster.Standby.IsReady():
 		return nil
 	case !f.progress.Point.IsSet():
@@ -104,6 +113,11 @@ func (f *follower) step(ctx context.Context, m *partition.Map) error {
 	// The files were listed after the promotion began. Those beyond a gap cannot be restored without a base backup.
 	isAtEndOfChain := hasAll && (err == nil || errors.Is(err, errGap))
 	if f.isPromotedWithoutSource() && isAtEndOfChain && f.progress.IsConsistent() {
+		if errors.Is(err, errGap) {
+			if err := f.noteNewestPoint(ctx); err != nil {
+				return err
+			}
+		}
 		return f.recordReady(ctx)
 	}
 	if err == nil && f.cluster.Standby.Failure != "" {
@@ -127,6 +141,27 @@ func (f *follower) hasLastPointOfSwitch() bool {
 func (f *follower) recordReady(ctx context.Context) error {
 	f.progress.ReadyFor = f.cluster.Standby.Promotion.Number
 	return f.record(ctx, "" /* newRestoreID */)
+}
+
+// watchSource records each point that appears after the standby is ready. It shows the command that the source still
+// runs, so that a promotion would leave two clusters accepting writes.
+func (f *follower) watchSource(ctx context.Context) error {
+	if err := f.noteNewestPoint(ctx); err != nil || f.progress == f.cluster.Standby.Progress {
+		return err
+	}
+	return f.record(ctx, "" /* newRestoreID */)
+}
+
+// noteNewestPoint sets the progress's newest point, if the repository has one that the standby lacks.
+func (f *follower) noteNewestPoint(ctx context.Context) error {
+	newest, err := f.repository.NewestChanges(ctx, f.sourceID)
+	if err != nil {
+		return err
+	}
+	if at := cursorOf(f.progress.Point); newest.IsBeyond(at) || newest.Time.After(at.Time) {
+		f.progress.Newest = newest.Time.UnixMilli()
+	}
+	return nil
 }
 
 // record stores f.progress in the map. It fails if any other report has taken effect since the step began.
@@ -262,6 +297,9 @@ func joinFiles(reread, round []backup.ChangeFile) []backup.ChangeFile {
 // notePoint advances the progress to a reader's point.
 func (f *follower) notePoint(reader *chainReader) {
 	p := &f.progress
+	if reader.at.Position != p.Point.Position {
+		f.busyAt = time.Now()
+	}
 	p.Point = pointOf(reader.at)
 	p.Fence = reader.last.Fence
 	p.Interval = int64(reader.last.Interval / time.Second)

@@ -32,7 +32,7 @@ type damagedBase struct {
 // openBase opens the base backup that the progress names.
 func (f *follower) openBase(ctx context.Context) (*backup.Manifest, error) {
 	name, _ := ParseBackupID(f.progress.Base)
-	base, err := f.repository.Open(ctx, name)
+	base, err := f.repository.OpenBase(ctx, name)
 	if err == nil && base.ID != f.progress.Base {
 		return nil, fmt.Errorf("%s: %w", f.progress.Base, backup.ErrNotFound)
 	}
@@ -52,7 +52,7 @@ func (f *follower) readerAtBase(ctx context.Context, base *backup.Manifest) (*ch
 // skipToNewerBase makes a standby that cannot continue begin again with a base backup beyond the obstacle. If there is
 // none, it returns the obstacle, and the standby keeps its keys.
 func (f *follower) skipToNewerBase(ctx context.Context, obstacle error) error {
-	base, err := f.repository.NewestBase(ctx, f.sourceID)
+	newest, err := f.repository.NewestBase(ctx, f.sourceID)
 	if errors.Is(err, backup.ErrNotFound) {
 		return obstacle
 	}
@@ -63,15 +63,15 @@ func (f *follower) skipToNewerBase(ctx context.Context, obstacle error) error {
 	// A base backup at or after the restart point leads to the current point again, and needs no earlier file. That
 	// helps if such a file was pruned, but not if a later one is damaged.
 	at := f.progress.Point
-	isBeyond := base.Chain > at.Chain || (base.Chain == at.Chain && base.Position > at.Position)
-	replacesPruned := errors.Is(obstacle, backup.ErrNotFound) && base.Chain == at.Chain &&
-		base.Position >= f.progress.Restart.Position
-	if base.ID == f.progress.Base || (!isBeyond && !replacesPruned) {
+	replacesPruned := errors.Is(obstacle, backup.ErrNotFound) && newest.Chain == at.Chain &&
+		newest.Position >= f.progress.Restart.Position
+	if newest.ID == f.progress.Base || (!newest.Cursor().IsBeyond(cursorOf(at)) && !replacesPruned) {
 		return obstacle
 	}
 
 	// The standby may be the only good copy, so it gives up its keys only for a backup that is intact.
-	if err := f.verifyBase(ctx, base); err != nil {
+	base, err := f.openIntactBase(ctx, newest)
+	if err != nil {
 		return err
 	}
 	f.standby.Log.Warn("standby cannot continue with the change files; loading a newer base backup",
@@ -87,7 +87,7 @@ func (f *follower) replaceDamagedBase(ctx context.Context, damaged *backup.Manif
 		if b.ClusterID != f.sourceID || b.Chain < damaged.Chain || b.ID == damaged.ID {
 			continue
 		}
-		if base, err := f.repository.Open(ctx, b.Name); err == nil && f.verifyBase(ctx, base) == nil {
+		if base, err := f.openIntactBase(ctx, b); err == nil {
 			f.progress = partition.StandbyProgress{Base: base.ID}
 			return f.record(ctx, "" /* newRestoreID */)
 		}
@@ -95,12 +95,17 @@ func (f *follower) replaceDamagedBase(ctx context.Context, damaged *backup.Manif
 	return damage
 }
 
-func (f *follower) verifyBase(ctx context.Context, base *backup.Manifest) error {
-	if known := f.standby.damagedBase; known.id == base.ID && time.Since(known.foundAt) < damageMemory {
-		return known.err
+// openIntactBase opens a base backup, and verifies all its partitions.
+func (f *follower) openIntactBase(ctx context.Context, b backup.Summary) (*backup.Manifest, error) {
+	if known := f.standby.damagedBase; known.id == b.ID && time.Since(known.foundAt) < damageMemory {
+		return nil, known.err
 	}
-	if err := f.checkClusterVersion(base.ClusterVersion); err != nil {
-		return err
+	if err := f.checkClusterVersion(b.ClusterVersion); err != nil {
+		return nil, err
+	}
+	base, err := f.repository.OpenBase(ctx, b.Name)
+	if err != nil {
+		return nil, err
 	}
 
 	for id := range partition.ID(len(base.Partitions)) {
@@ -109,10 +114,10 @@ func (f *follower) verifyBase(ctx context.Context, base *backup.Manifest) error 
 			f.standby.damagedBase = damagedBase{id: base.ID, err: err, foundAt: time.Now()}
 		}
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
-	return nil
+	return base, nil
 }
 
 // chooseBase returns the base backup whose loading has begun, or else the newest one.
@@ -123,7 +128,11 @@ func (f *follower) chooseBase(ctx context.Context) (*backup.Manifest, error) {
 			return base, err
 		}
 	}
-	return f.repository.NewestBase(ctx, f.sourceID)
+	newest, err := f.repository.NewestBase(ctx, f.sourceID)
+	if err != nil {
+		return nil, err
+	}
+	return f.repository.OpenBase(ctx, newest.Name)
 }
 
 // loadBase replaces the standby's keys by those of a base backup, or continues to do so.
@@ -153,6 +162,15 @@ func (f *follower) loadBase(ctx context.Context) error {
 	}
 	if err != nil {
 		return err
+	}
+
+	// No file follows the last point of a closed source. A base backup that includes that point thus takes its place.
+	switch newest, err := f.repository.NewestChanges(ctx, f.sourceID); {
+	case isDamage(err) || errors.Is(err, backup.ErrNotFound): // the next round reports it
+	case err != nil:
+		return err
+	case newest.Chain == base.Chain && newest.Position <= base.Position:
+		f.progress.Fence = newest.Fence
 	}
 
 	f.reader = reader

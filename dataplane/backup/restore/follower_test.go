@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,6 +28,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 	"github.com/holdfast-io/holdfast/dataplane/internal/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // modelSource writes the change files of one partition, and knows its keys at each point. One key is written by
@@ -43,6 +45,8 @@ type modelSource struct {
 	keys      map[string]string
 	keysAt    map[uint64]map[string]string
 	last      backup.ChangeFile
+	chain     int           // the number of gaps
+	ahead     time.Duration // how much later than the last point a backup is dated
 }
 
 func (s *modelSource) log(e *entry.Entry) {
@@ -89,7 +93,7 @@ func (s *modelSource) addFile(writes int) {
 	}
 
 	end := backup.Changes{ClusterVersion: partition.ClusterVersion4, Points: []capture.Point{s.point}, Decisions: s.decisions}
-	end.Cursor = backup.Cursor{Chain: backup.ChainName("old", 1), Time: time.Unix(int64(len(s.keysAt)), 0)}
+	end.Cursor = backup.Cursor{Chain: backup.ChainName("old", 1+s.chain), Time: time.Unix(max(0, s.last.Time.Unix()+1), 0)}
 	end.From = s.last.Position
 	var err error
 	s.last, err = s.encoder.Finish(end)
@@ -222,10 +226,8 @@ func (s *modelStandby) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func (s *modelStandby) newFollower() *follower {
-	files, err := bucket.Open(s.source.dir)
-	must(s.source.t, err)
 	standby := &Standby{Node: s, Transport: s, TempDir: s.source.dir, BufferBytes: 400, Log: slog.New(slog.DiscardHandler)}
-	return &follower{standby: standby, repository: backup.Repository{Bucket: files}, sourceID: "old"}
+	return &follower{standby: standby, repository: s.source.repository(), sourceID: "old"}
 }
 
 func (s *modelStandby) step(f *follower) error {
@@ -288,6 +290,123 @@ func TestStandbyStopsAtLastGoodPoint(t *testing.T) {
 		if !p.IsConsistent() || s.m.Standby.IsReady() {
 			t.Errorf("%s: got %+v, want a standby that only --allow-data-loss can promote", name, p)
 		}
+	}
+}
+
+func TestReadyStandbyReportsLaterPoints(t *testing.T) {
+	t.Parallel()
+	for name, gaps := range map[string]int{"in its chain": 0, "beyond a gap": 1} {
+		s := newModelStandby(t, 1)
+		s.m.Standby.Promotion = partition.Promotion{Number: 1, IsRunning: true}
+		s.source.addFile(1)
+		applied := pointOf(s.source.last.Cursor)
+		f := s.newFollower()
+		must(t, s.step(f))
+
+		s.source.chain = gaps
+		s.source.addFile(0)
+		must(t, s.step(f))
+		if p := s.m.Standby.Progress; !s.m.Standby.IsReady() || p.Point != applied || p.Newest != s.source.last.Time.UnixMilli() {
+			t.Errorf("%s: got %+v, want the point %v and the newest time %v", name, p, applied, s.source.last.Time)
+		}
+	}
+}
+
+// Describe and Capture make the source's base backups. They have no keys, because the tests write none before them.
+func (*modelSource) Describe(context.Context) (backup.Cluster, error) {
+	return backup.Cluster{ID: "old", ClusterVersion: partition.ClusterVersion4}, nil
+}
+
+func (s *modelSource) Capture(context.Context, capture.Options, func(capture.Piece) error) (*capture.Result, error) {
+	return &capture.Result{ClusterID: "old", Time: s.last.Time.Add(s.ahead), Points: []capture.Point{s.point}}, nil
+}
+
+func (s *modelSource) repository() backup.Repository {
+	files, err := bucket.Open(s.dir)
+	must(s.t, err)
+	return backup.Repository{Bucket: files}
+}
+
+func (s *modelSource) addBackup(name string, isBase bool) backup.Summary {
+	m, err := s.repository().Create(s.t.Context(), s, backup.Options{Name: name, IsBase: isBase})
+	must(s.t, err)
+	return m.Summary
+}
+
+// countingBucket counts the listings, and the reads of manifests.
+type countingBucket struct {
+	backup.Bucket
+	lists, manifests atomic.Int64
+}
+
+func (b *countingBucket) List(ctx context.Context, dir string) (map[string]backup.File, error) {
+	b.lists.Add(1)
+	return b.Bucket.List(ctx, dir)
+}
+
+func (b *countingBucket) ListAfter(ctx context.Context, dir, after string, limit int) ([]backup.NamedFile, error) {
+	b.lists.Add(1)
+	return b.Bucket.ListAfter(ctx, dir, after, limit)
+}
+
+func (b *countingBucket) Get(ctx context.Context, name string, offset, size int64) ([]byte, error) {
+	if strings.HasSuffix(name, ".json.gz") {
+		b.manifests.Add(1)
+	}
+	return b.Bucket.Get(ctx, name, offset, size)
+}
+
+// waitingStandby is a modelStandby whose map changes only through its own reports, which may be failures.
+type waitingStandby struct{ *modelStandby }
+
+func (waitingStandby) WaitMap(ctx context.Context, _ uint64) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func (s waitingStandby) RecordStandby(ctx context.Context, r partition.StandbyReport) error {
+	s.m.Standby.Failure = r.Failure
+	if r.Failure != "" {
+		return nil
+	}
+	return s.modelStandby.RecordStandby(ctx, r)
+}
+
+// The guide to standbys derives its monthly requests from these rates.
+func TestWaitingStandbySendsFewRequests(t *testing.T) {
+	t.Parallel()
+	const backups = 5
+	for name, test := range map[string]struct{ gaps, listsPerMinute, manifests int64 }{
+		"idle source": {0, 18, 0},
+		"gap":         {1, 24, backups},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newModelStandby(t, 1)
+			s.m.Partitions[0].Replicas = []partition.Replica{{Node: s.Self()}}
+			s.m.Standby.Source = partition.StandbySource{ClusterID: "old", URL: "/mnt"}
+			s.m.Standby.Progress.Interval = 1
+			must(t, s.source.repository().Init(t.Context()))
+			for i := range backups {
+				s.source.addBackup(fmt.Sprint("base-", i), true)
+			}
+			if test.gaps > 0 {
+				s.source.chain++
+				s.source.addFile(0)
+			}
+
+			counted := &countingBucket{Bucket: s.source.repository().Bucket}
+			standby := s.newFollower().standby
+			standby.Node = waitingStandby{s}
+			standby.Open = backup.NewOpener(func(string) (backup.Repository, error) { return backup.Repository{Bucket: counted}, nil }, 0)
+			go standby.Run(t.Context())
+
+			wait.Sleep(t.Context(), time.Minute+time.Millisecond)
+			counted.lists.Store(0)
+			wait.Sleep(t.Context(), 10*time.Minute)
+			if lists, manifests := counted.lists.Load()/10, counted.manifests.Load(); lists > test.listsPerMinute || manifests != test.manifests {
+				t.Errorf("%s: got %d listings a minute and %d reads of manifests, want %+v", name, lists, manifests, test)
+			}
+		})
 	}
 }
 

@@ -34,57 +34,118 @@ func ParseBackupID(id string) (name string, at time.Time) {
 	return id[:max(0, strings.LastIndex(id, "-"))], at
 }
 
-// NewestBackup returns the name of the newest complete backup among those that isWanted accepts. It does not guess
-// between clusters, because the newest backup may be that of an empty replacement.
-func NewestBackup(ctx context.Context, r backup.Repository, isWanted func(backup.Summary) bool) (string, error) {
+// ErrSeveralClusters means that the operator must say which cluster's backups are meant.
+var ErrSeveralClusters = fmt.Errorf("%w: the URL has backups of several clusters", ErrRejected)
+
+// NewestBackup returns the newest complete backup among those that isWanted accepts. It does not guess between
+// clusters, because the newest backup may be that of an empty replacement.
+func NewestBackup(
+	ctx context.Context, r backup.Repository, isWanted func(backup.Summary) bool,
+) (backup.Summary, error) {
 	all, err := r.List(ctx)
 	if err != nil {
-		return "", fmt.Errorf("find the newest backup: %w", err)
+		return backup.Summary{}, fmt.Errorf("find the newest backup: %w", err)
 	}
 	all = slices.DeleteFunc(all, func(b backup.Summary) bool { return len(b.Missing) > 0 || !isWanted(b) })
 	if len(all) == 0 {
-		return "", fmt.Errorf("%w; see holdfast backup list", backup.ErrNotFound)
+		return backup.Summary{}, fmt.Errorf("%w; see holdfast backup list", backup.ErrNotFound)
 	}
 
 	newest := all[len(all)-1]
 	for _, other := range slices.Backward(all) {
 		if other.ClusterID != newest.ClusterID {
-			return "", fmt.Errorf("%w: the URL has backups of several clusters; name one, such as %s of cluster %s "+
-				"or %s of cluster %s", ErrRejected, newest.Name, newest.ClusterID, other.Name, other.ClusterID)
+			return backup.Summary{}, fmt.Errorf("%w. Choose a cluster by naming one of its backups, "+
+				"such as %s of cluster %s or %s of cluster %s",
+				ErrSeveralClusters, newest.Name, newest.ClusterID, other.Name, other.ClusterID)
 		}
 	}
-	return newest.Name, nil
+	return newest, nil
 }
 
-// PlanNewest returns the backup and the change files that lead to the newest point of the named backup's cluster.
-func PlanNewest(ctx context.Context, r backup.Repository, name string) (*backup.Manifest, []backup.ChangeFile, error) {
-	named, err := r.Open(ctx, name)
-	if err != nil {
-		return nil, nil, err
-	}
-	base, err := r.NewestBase(ctx, named.ClusterID)
+// PlanNewest returns the backup and the change files that lead to the newest point of a backup's cluster. It fails
+// with backup.ErrFuture if that point is later than now, because a wrong clock may have made an old one seem newest.
+func PlanNewest(
+	ctx context.Context, r backup.Repository, named backup.Summary, now time.Time,
+) (newest backup.Summary, files []backup.ChangeFile, _ error) {
+	newest, err := r.NewestBase(ctx, named.ClusterID)
 	if errors.Is(err, backup.ErrNotFound) {
-		return named, nil, nil
-	}
-	if err != nil {
-		return nil, nil, err
+		newest = named
+	} else if err != nil {
+		return newest, nil, err
 	}
 
-	files, err := listChanges(ctx, r, base.Cursor())
-	if err == nil && len(files) == 0 {
-		err = r.CheckChainReaches(ctx, base.Cursor())
+	if newest.Chain != "" {
+		if files, err = listChanges(ctx, r, newest.Cursor()); err == nil && len(files) == 0 {
+			err = r.CheckChainReaches(ctx, newest.Cursor())
+		}
+		if err != nil {
+			return newest, nil, err
+		}
 	}
-	if err != nil {
-		return nil, nil, err
+
+	// A manual backup may be newer than the whole chain, and so may a scheduled one if the changes were turned off.
+	all, _ := r.List(ctx) // NewestBase has decided whether an unreadable manifest matters
+	for _, b := range all {
+		isUsable := b.ClusterID == named.ClusterID && len(b.Missing) == 0
+		if isUsable && b.Chain == "" && b.Time.After(TimeOf(newest, files)) {
+			newest = b
+			files = nil
+		}
 	}
-	if named.Time.After(TimeOf(base, files)) { // a manual backup may be newer than the whole chain
-		return named, nil, nil
+	return newest, files, backup.CheckNotFuture(newest.Name, TimeOf(newest, files), now)
+}
+
+// IsContinued reports whether a backup's own chain has later writes, even if the files that contain them are damaged.
+func IsContinued(ctx context.Context, r backup.Repository, b backup.Summary) (bool, error) {
+	for f, err := range r.ChangesAfter(ctx, b.Cursor()) {
+		switch {
+		case isDamage(err):
+			return true, nil
+		case err != nil:
+			return false, err
+		case f.Position > b.Position:
+			return true, nil
+		}
 	}
-	return base, files, nil
+	return false, nil
+}
+
+// Omissions describes what a restore leaves out, as far as its repository reveals it.
+type Omissions struct {
+	// LaterTime is the time of the cluster's newest backup or change file. It is zero if none follows the point.
+	LaterTime time.Time
+	// Successor is the cluster for which the backup's cluster was closed in the end, or "".
+	Successor string
+}
+
+// FindOmissions looks for data that follows the point to which some files lead. It skips what it cannot read, because
+// that must not prevent a restore.
+func FindOmissions(ctx context.Context, r backup.Repository, b backup.Summary, files []backup.ChangeFile) Omissions {
+	var found Omissions
+	at := b.Cursor()
+	if len(files) > 0 {
+		at = files[len(files)-1].Cursor
+	}
+
+	if newest, err := r.NewestChanges(ctx, b.ClusterID); err == nil {
+		if newest.Time.After(at.Time) && newest.IsBeyond(at) {
+			found.LaterTime = newest.Time
+		}
+		found.Successor = partition.StandbyOfFence(newest.Fence)
+	}
+
+	all, _ := r.List(ctx)
+	for _, other := range all {
+		isLater := other.Time.After(at.Time) && other.Time.After(found.LaterTime)
+		if other.ClusterID == b.ClusterID && isLater {
+			found.LaterTime = other.Time
+		}
+	}
+	return found
 }
 
 // TimeOf returns the point in time to which change files lead from their base backup.
-func TimeOf(base *backup.Manifest, files []backup.ChangeFile) time.Time {
+func TimeOf(base backup.Summary, files []backup.ChangeFile) time.Time {
 	if len(files) == 0 {
 		return base.Time
 	}

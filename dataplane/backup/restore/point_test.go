@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
 )
@@ -123,5 +124,50 @@ func TestBackupIDNamesOneBackup(t *testing.T) {
 	}
 	if name, at := ParseBackupID("daily-ABCDEFGHIJ@1970-01-01T00:00:01.500Z"); name != "daily" || at.UnixMilli() != 1500 {
 		t.Errorf("got %q at %v", name, at)
+	}
+}
+
+func TestNewestPointOfACluster(t *testing.T) {
+	t.Parallel()
+	s := newModelStandby(t, 1).source
+	r := s.repository()
+	base := s.addBackup("base", true)
+	expect := func(name string, files int, later time.Time) {
+		t.Helper()
+		newest, plan, err := PlanNewest(t.Context(), r, base, time.Now())
+		omitted := FindOmissions(t.Context(), r, newest, plan)
+		if err != nil || newest.Name != name || len(plan) != files || !omitted.LaterTime.Equal(later) {
+			t.Errorf("got %s, %d files, %+v and %v; want %s, %d and %v", newest.Name, len(plan), omitted, err, name, files, later)
+		}
+	}
+	expectContinued := func(want bool) {
+		t.Helper()
+		if got, err := IsContinued(t.Context(), r, base); err != nil || got != want {
+			t.Errorf("got %t and %v, want the base to be continued: %t", got, err, want)
+		}
+	}
+
+	s.addFile(0)
+	expectContinued(false)
+	s.addFile(1)
+	expectContinued(true)
+	expect("base", 2, time.Time{})
+
+	// No base backup leads to the changes after a gap.
+	s.chain++
+	s.addFile(0)
+	expect("base", 2, s.last.Time)
+
+	s.ahead = time.Minute
+	manual := s.addBackup("manual", false)
+	expect("manual", 0, time.Time{})
+	if omitted := FindOmissions(t.Context(), r, base, nil); !omitted.LaterTime.Equal(manual.Time) {
+		t.Errorf("a restore of the base alone: got %+v, want %v", omitted, manual.Time)
+	}
+
+	s.ahead = time.Until(s.last.Time).Abs() + time.Hour
+	s.addBackup("future", false)
+	if newest, _, err := PlanNewest(t.Context(), r, base, time.Now()); !errors.Is(err, backup.ErrFuture) {
+		t.Errorf("got %s and %v, want ErrFuture", newest.Name, err)
 	}
 }

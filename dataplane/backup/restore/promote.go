@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,9 @@ type Promotion struct {
 	Source Cluster
 	// AllowsDataLoss opens the standby at its current point, without waiting for later ones. A switch ignores it.
 	AllowsDataLoss bool
+	// IsSourceLost skips the search for signs that the old cluster, or one that has replaced it, still serves clients.
+	// Only a promotion without Source makes that search, and AllowsDataLoss skips it too.
+	IsSourceLost bool
 	// Wait limits the time in which the standby may make no progress towards the last point.
 	Wait time.Duration
 	// CheckSource, if set, returns an error if the open Source could not store its last point soon.
@@ -42,6 +46,8 @@ type Promotion struct {
 	BeforeEnd func(context.Context, *mapjson.Cluster) error
 	// Progress, if set, is called periodically while the standby catches up.
 	Progress func(*partition.Standby)
+	// Watching, if set, is called before the promotion waits to see whether the old cluster stores another point.
+	Watching func(time.Duration)
 }
 
 // Run promotes the standby, and returns the point in time of its keys. The error is ErrComplete if the standby was
@@ -82,9 +88,15 @@ func (p *Promotion) Run(ctx context.Context) (time.Time, error) {
 	switch {
 	case err == nil:
 		return at, nil
+	case errors.Is(err, ErrNotPromotable):
+		step.Action = partition.StandbyCancel
+		return at, errors.Join(err, p.Standby.ChangeStandby(ctx, step))
 	case source != nil:
 		return at, fmt.Errorf("%w. The old cluster may be closed: "+
 			"retry the command to finish the switch, or add --cancel to reopen the old cluster", err)
+	case p.AllowsDataLoss:
+		return at, fmt.Errorf("%w. The standby can open only while its keys are those of one point. "+
+			"The nodes keep working, so you can retry. Or replace --allow-data-loss by --cancel to keep following", err)
 	default:
 		return at, fmt.Errorf("%w. The nodes keep working, for example on a newer base backup, so you can retry. "+
 			"Or add --allow-data-loss to give up all later points, or --cancel to keep following", err)
@@ -94,6 +106,9 @@ func (p *Promotion) Run(ctx context.Context) (time.Time, error) {
 func switchOf(standby *mapjson.Cluster) partition.Switch {
 	return partition.Switch{Standby: standby.ID, Promotion: standby.Standby.Promotion.Number}
 }
+
+// timeOf returns the time of a cluster's state. The clock of the command's machine is only the second choice.
+func timeOf(c *mapjson.Cluster) time.Time { return cmp.Or(c.Time, time.Now()) }
 
 // describe returns the states of both clusters, and checks that they belong together. source is nil without p.Source.
 func (p *Promotion) describe(ctx context.Context) (standby, source *mapjson.Cluster, err error) {
@@ -148,9 +163,9 @@ func (p *Promotion) checkSwitch(ctx context.Context, standby, source *mapjson.Cl
 		return fmt.Errorf("the standby cannot follow: %s", state.Failure)
 	case !state.Progress.Point.IsSet():
 		return errors.New("the standby is still loading a base backup; wait until holdfast status shows its lag")
-	case state.IsBehind(time.Now()):
+	case state.IsBehind(timeOf(standby)):
 		return fmt.Errorf("the standby is %v behind; wait until it has caught up, and see holdfast status",
-			state.Lag(time.Now()).Round(time.Second))
+			state.Lag(timeOf(standby)).Round(time.Second))
 	case p.CheckSource != nil:
 		return p.CheckSource(ctx)
 	}
@@ -175,6 +190,12 @@ func (p *Promotion) complete(ctx context.Context, s partition.Switch, sourceID s
 	if err != nil {
 		return time.Time{}, err
 	}
+	isVouchedFor := p.Source != nil || p.IsSourceLost || p.AllowsDataLoss
+	if !isVouchedFor && standby.Restore.IsRunning() {
+		if err := p.checkSourceStopped(ctx, standby); err != nil {
+			return time.Time{}, err
+		}
+	}
 	if p.BeforeEnd != nil && standby.Restore.IsRunning() {
 		if err := p.BeforeEnd(ctx, standby); err != nil {
 			return time.Time{}, err
@@ -189,6 +210,37 @@ func (p *Promotion) complete(ctx context.Context, s partition.Switch, sourceID s
 		standby = opened
 	}
 	return standby.Standby.Progress.Point.UTC(), nil
+}
+
+// checkSourceStopped returns ErrNotPromotable if another cluster evidently serves the clients. The standby is ready, so
+// it has seen all points so far. A running source stores another one within partition.LongestSilence.
+func (p *Promotion) checkSourceStopped(ctx context.Context, ready *mapjson.Cluster) error {
+	progress := ready.Standby.Progress
+	if other := partition.StandbyOfFence(progress.Fence); other != "" && other != ready.ID {
+		return fmt.Errorf("%w: the old cluster was closed for a switch to cluster %s, which may be serving, and has "+
+			"all writes after %s. If that cluster is lost too, restore its backup, or add --source-lost to serve "+
+			"the earlier point", ErrNotPromotable, other, progress.Point.UTC().Format(backup.TimeLayout))
+	}
+
+	// The clocks of either cluster may be wrong. So the latest of their times counts, but none prolongs the wait.
+	lastSeen := time.UnixMilli(max(ready.Standby.ReachedAt, progress.Point.Time, progress.Newest))
+	silence := partition.LongestSilence(time.Duration(progress.Interval) * time.Second)
+	left := silence - max(0, timeOf(ready).Sub(lastSeen))
+	if left > 0 && p.Watching != nil {
+		p.Watching(left)
+	}
+
+	for deadline := time.Now().Add(left); time.Now().Before(deadline); {
+		if !wait.Sleep(ctx, minPollInterval) {
+			return ctx.Err()
+		}
+		c, err := p.Standby.Cluster(ctx)
+		if err == nil && c.Standby.Revision > ready.Standby.Revision && c.Standby.Progress.Newest != progress.Newest {
+			return fmt.Errorf("%w: the old cluster is running, because it has just stored another point, and both "+
+				"clusters would accept writes. Add --from to close it first, or stop it and retry", ErrNotPromotable)
+		}
+	}
+	return nil
 }
 
 // await polls the standby until a running promotion has reached a state, or until it has opened the standby.
@@ -321,7 +373,11 @@ func checkReopened(source *mapjson.Cluster, standbyID string) error {
 
 // SourcePolicy returns the newest RBAC policy of a standby's source, from a base backup or an applied change file.
 func SourcePolicy(ctx context.Context, r backup.Repository, s *partition.Standby) (*access.Policy, error) {
-	base, err := r.NewestBase(ctx, s.Source.ClusterID)
+	newest, err := r.NewestBase(ctx, s.Source.ClusterID)
+	if err != nil {
+		return nil, err
+	}
+	base, err := r.Open(ctx, newest.Name)
 	if err != nil {
 		return nil, err
 	}

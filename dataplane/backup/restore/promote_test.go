@@ -2,9 +2,12 @@ package restore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition"
@@ -57,4 +60,94 @@ func TestCancellationFailsIfSourceStaysClosed(t *testing.T) {
 			t.Errorf("%s, standby lost: got %q, want %q", test.name, got, test.wantLost)
 		}
 	}
+}
+
+// followingCluster is a standby that is ready as soon as a promotion begins. Its source stores a point at each of some
+// times, counted from the start of the test.
+type followingCluster struct {
+	state  mapjson.Cluster
+	began  time.Time
+	points []time.Duration
+	skew   time.Duration // how far the source's clock is ahead
+}
+
+func (c *followingCluster) ChangeStandby(_ context.Context, step partition.StandbyStep) error {
+	s := &c.state.Standby
+	s.Promotion = partition.Promotion{Number: step.Switch.Promotion, IsRunning: step.Action == partition.StandbyPromote}
+	s.Progress.ReadyFor = step.Switch.Promotion
+	if step.Action == partition.StandbyFinish || step.Action == partition.StandbyForce {
+		c.state.Restore.Phase = partition.RestoreComplete
+	}
+	return nil
+}
+
+func (c *followingCluster) Cluster(context.Context) (*mapjson.Cluster, error) {
+	state := c.state
+	state.Standby.ReachedAt = c.began.Add(c.points[0]).UnixMilli()
+	state.Standby.Progress.Point = partition.BackupPoint{Chain: "c", Time: c.began.Add(c.points[0] + c.skew).UnixMilli()}
+	for _, at := range c.points {
+		if at <= time.Since(c.began) {
+			state.Standby.Revision++
+			state.Standby.Progress.Newest = c.began.Add(at + c.skew).UnixMilli()
+		}
+	}
+	return &state, nil
+}
+
+func TestPromotionIsRefusedBesideRunningSource(t *testing.T) {
+	t.Parallel()
+	const s = time.Second
+	for name, test := range map[string]struct {
+		source    followingCluster
+		fence     string
+		promotion Promotion
+		refusal   string
+		longest   time.Duration
+	}{
+		"busy":                 {source: followingCluster{points: []time.Duration{-s, s}}, refusal: "--from", longest: 2 * s},
+		"idle":                 {source: followingCluster{points: []time.Duration{0, 35 * s}}, refusal: "--from", longest: 36 * s},
+		"busy, clock behind":   {source: followingCluster{points: []time.Duration{-s, s}, skew: -time.Hour}, refusal: "--from", longest: 2 * s},
+		"just lost":            {source: followingCluster{points: []time.Duration{0}}, longest: 39 * s},
+		"lost, clock ahead":    {source: followingCluster{points: []time.Duration{0}, skew: time.Hour}, longest: 39 * s},
+		"lost a minute ago":    {source: followingCluster{points: []time.Duration{-60 * s}}},
+		"vouched for":          {source: followingCluster{points: []time.Duration{0, s}}, promotion: Promotion{IsSourceLost: true}},
+		"data loss is allowed": {source: followingCluster{points: []time.Duration{0, s}}, promotion: Promotion{AllowsDataLoss: true}},
+		"replaced":             {source: followingCluster{points: []time.Duration{-60 * s}}, fence: "other/1", refusal: "cluster other"},
+		"closed for this one":  {source: followingCluster{points: []time.Duration{-60 * s}}, fence: "new/1"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &test.source
+			c.began = time.Now()
+			c.state.ID = "new"
+			c.state.Restore.Phase = partition.RestoreFollowing
+			c.state.Standby.Source.ClusterID = "old"
+			c.state.Standby.Progress.Fence = test.fence
+			test.promotion.Standby = c
+
+			_, err := test.promotion.Run(t.Context())
+			isRefused := errors.Is(err, ErrNotPromotable) && strings.Contains(err.Error(), test.refusal)
+			isOpen := c.state.Restore.Phase == partition.RestoreComplete
+			if isRefused != (test.refusal != "") || isOpen == isRefused || c.state.Standby.Promotion.IsRunning {
+				t.Errorf("%s: got %v and %+v, want the refusal %q", name, err, c.state.Standby, test.refusal)
+			}
+			if took := time.Since(c.began); took > test.longest {
+				t.Errorf("%s: it took %v, want at most %v", name, took, test.longest)
+			}
+		})
+	}
+}
+
+func TestStalledPromotionAdvisesOnlyFlagsThatItLacks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		standby := fixedCluster{&mapjson.Cluster{ID: "new"}}
+		standby.state.Restore.Phase = partition.RestoreFollowing
+		for _, allowsDataLoss := range []bool{false, true} {
+			promotion := Promotion{Standby: standby, AllowsDataLoss: allowsDataLoss, Wait: time.Minute}
+			_, err := promotion.Run(t.Context())
+			if strings.Contains(err.Error(), "add --allow-data-loss") == allowsDataLoss {
+				t.Errorf("with --allow-data-loss=%t: got %v", allowsDataLoss, err)
+			}
+		}
+	})
 }

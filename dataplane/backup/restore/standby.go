@@ -15,8 +15,11 @@ import (
 )
 
 const (
-	// failurePause is how long a node waits after its own failure. The other nodes try meanwhile.
+	// failurePause is how long a node waits after it has failed to reach the coordinators, or during a promotion.
 	failurePause = 3 * time.Second
+	// retryInterval is the time between two attempts of the whole cluster once each node has failed. A wait for a base
+	// backup can last for hours, and every attempt costs several requests.
+	retryInterval = 10 * time.Second
 	// reportTimeout limits one attempt to reach the coordinators.
 	reportTimeout = 5 * time.Second
 )
@@ -42,7 +45,8 @@ type Standby struct {
 	BufferBytes int
 	Log         *slog.Logger
 
-	lastFailure string // only a failure that differs from this one is logged
+	lastFailure string // empty after a success; only a failure that differs from this one is logged
+	failedAt    time.Time
 	damagedBase damagedBase
 }
 
@@ -86,15 +90,31 @@ func (s *Standby) takeTurn(ctx context.Context, source partition.StandbySource) 
 		endTurn()
 	})
 
+	s.pauseBeforeRetry(turn)
 	repository, err := s.Open(turn, source.URL, source.EncryptionKeyFile)
 	if err == nil {
-		f := follower{standby: s, repository: repository, sourceID: source.ClusterID}
+		f := follower{standby: s, repository: repository, sourceID: source.ClusterID, busyAt: time.Now()}
 		err = f.run(turn)
 	}
 	if turn.Err() == nil {
 		s.reportFailure(ctx, err)
-		wait.Sleep(ctx, failurePause)
 	}
+}
+
+// pauseBeforeRetry delays the turn of a node whose last attempt has failed. The node keeps the turn meanwhile, so the
+// rate of attempts does not grow with the number of nodes. A promotion shortens the pause.
+func (s *Standby) pauseBeforeRetry(ctx context.Context) {
+	// Another node has succeeded since then if the map shows no failure. But this node's report may also have been lost.
+	m := s.Node.Map()
+	hasRecovered := m != nil && m.Standby.Failure == "" && time.Since(s.failedAt) > retryInterval
+	if s.lastFailure == "" || hasRecovered {
+		return
+	}
+
+	pausing, cancel := context.WithTimeout(ctx, retryInterval)
+	defer cancel()
+	s.awaitMap(pausing, func(m *partition.Map) bool { return m.Standby.Promotion.IsRunning })
+	wait.Sleep(ctx, failurePause-time.Since(s.failedAt))
 }
 
 // reportFailure shows a failure to the operator, and passes the turn to the next node.
@@ -104,6 +124,7 @@ func (s *Standby) reportFailure(ctx context.Context, failure error) {
 		return
 	}
 
+	s.failedAt = time.Now()
 	text := failure.Error()
 	if text != s.lastFailure {
 		s.lastFailure = text
