@@ -133,6 +133,11 @@ var continuousBugs = []bug{
 		"return f.deleteAll(ctx, b)", "return nil")},
 	{name: "pruned-chain", noticedBy: disaster, edits: edit("dataplane/backup/delete_changes.go",
 		"oldest.isAfter(base)", "base.isAfter(oldest)")},
+	{name: "restart-without-point", noticedBy: disaster, edits: append(
+		edit("dataplane/backup/recorder.go", "r.requestedFlushes.Add(1)", "uint64(0)"),
+		edit("dataplane/backup/recording.go", "!storesChanges(m) || m.Closure.IsClosed", "true")...)},
+	{name: "point-after-switch", noticedBy: plannedSwitch, edits: edit("dataplane/backup/recorder.go",
+		"m.Closure.Switch.String() == fence", "false")},
 	// The standby applies the last point of the switch, but the command then reopens the source.
 	{name: "both-serve", noticedBy: plannedSwitch, edits: edit(restoreSources+"promote.go",
 		"	// Wait until the server admits clients.", `	_ = p.Source.ChangeStandby(ctx,

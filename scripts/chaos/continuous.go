@@ -94,6 +94,7 @@ type continuousTest struct {
 	flags   *continuousCommand
 	ending  string
 	standby *nemesis
+	remote  *cluster.Cluster // a second standby, which suffers no faults and takes no part in the switch
 	numbers *numberClient
 
 	url      string   // the test's own route to the repository, which never fails
@@ -135,7 +136,7 @@ func (t *continuousTest) run(ctx context.Context) error {
 	})
 }
 
-// runWithRoutes starts the standby's cluster, and gives both clusters a route to the repository.
+// runWithRoutes starts the clusters of both standbys, and gives the source and the first one a route to the repository.
 func (t *continuousTest) runWithRoutes(
 	ctx context.Context, newRoute func(name string) (bucketRoute, error),
 ) (err error) {
@@ -166,9 +167,25 @@ func (t *continuousTest) runWithRoutes(
 			return c.Wait(ctx, "all replicas of the standby are in sync", c.FullyReplicated)
 		}
 
-		err := t.underLoad(ctx, t.followAndPromote)
-		return errors.Join(err, t.checkHistory(), c.UnexpectedExit(), checkLogs(c.Options.Dir))
+		err := cluster.Run(ctx, t.smallCluster("remote"), func(remote *cluster.Cluster) error {
+			t.remote = remote
+			err := t.underLoad(ctx, t.followAndPromote)
+			return errors.Join(err, t.checkHistory(), remote.UnexpectedExit(), checkLogs(remote.Options.Dir))
+		})
+		return errors.Join(err, c.UnexpectedExit(), checkLogs(c.Options.Dir))
 	})
+}
+
+// smallCluster describes a cluster of one node in a subdirectory of the trial.
+func (t *continuousTest) smallCluster(name string) cluster.Options {
+	return cluster.Options{
+		Binary:       t.cluster.Options.Binary,
+		Dir:          filepath.Join(t.dir, name),
+		Coordinators: 1,
+		Nodes:        1,
+		Partitions:   samplePartitions,
+		NodeFlags:    []string{"--shutdown-delay", "0s"},
+	}
 }
 
 // underLoad runs the source's clients while do runs.
@@ -217,6 +234,12 @@ func (t *continuousTest) followAndPromote(ctx context.Context) error {
 	if err := t.standby.cluster.RunJSON(ctx, nil, follow...); err != nil {
 		return err
 	}
+	if err := t.remote.RunJSON(ctx, nil, t.backupArgs("restore", t.url, "--follow", "--allow-weaker")...); err != nil {
+		return err
+	}
+	if err := t.restartSourceInTurn(ctx); err != nil {
+		return err
+	}
 
 	chaos, running := errgroup.WithContext(ctx)
 	chaos.Go(func() error { return t.repeat(running, t.flags.Duration, t.injectIntoSource) })
@@ -249,11 +272,15 @@ func (t *continuousTest) startBackup(ctx context.Context) error {
 		return err
 	}
 
-	schedule := t.backupArgs("schedule", "set", t.bucket.url(), "--every", "8s", "--keep", "3", "--changes-every", "1s")
-	if err := t.cluster.RunJSON(ctx, nil, schedule...); err != nil {
+	if err := t.setSchedule(ctx, "8s", "1s"); err != nil {
 		return err
 	}
 	return t.awaitPointAfter(ctx, t.start)
+}
+
+func (t *continuousTest) setSchedule(ctx context.Context, every, changesEvery string) error {
+	flags := []string{"schedule", "set", t.bucket.url(), "--every", every, "--keep", "3", "--changes-every", changesEvery}
+	return t.cluster.RunJSON(ctx, nil, t.backupArgs(flags...)...)
 }
 
 // awaitNumbers waits until the source has acknowledged that many more numbers.

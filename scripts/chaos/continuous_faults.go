@@ -69,7 +69,8 @@ func (t *continuousTest) injectIntoSource(ctx context.Context) error {
 
 	needs := onlyProcesses
 	switch draw := t.random.IntN(100); {
-	case len(t.faults) == 0 && t.flags.Gap: // a later reload of the standby would erase the traces of earlier faults
+	case len(t.faults) == len(t.cluster.Nodes) && t.flags.Gap: // only the rolling restart has come before
+		// A later reload of the standby would erase the traces of earlier faults.
 		return t.overflowHistory(context.WithoutCancel(ctx))
 	case draw < 50:
 		return t.interrupt(ctx)
@@ -100,4 +101,36 @@ func (t *continuousTest) overflowHistory(ctx context.Context) (err error) {
 		}
 	}
 	return kill(allNodes, time.Second)(t.nemesis, ctx, killAllNodes)
+}
+
+// restartSourceInTurn checks that a rolling restart makes no gap. No point is due while it lasts, and the node that
+// writes the change files restarts last, when the others no longer remember the entries since the last point.
+func (t *continuousTest) restartSourceInTurn(ctx context.Context) error {
+	before, errList := t.listWindows(ctx)
+	worker, errWorker := t.cluster.BackupWorker(ctx)
+	if err := errors.Join(errList, errWorker, t.setSchedule(ctx, "1h", "1h")); err != nil {
+		return err
+	}
+
+	for _, m := range append(without(t.cluster.Nodes, worker), worker) {
+		if err := t.restart("rolling restart", m, 15*time.Second); err != nil {
+			return err
+		}
+		isInSync := func(ctx context.Context) error { return m.Get(ctx, "/syncz", nil) }
+		if err := await(ctx, t.cluster, m.Name+" is in sync", isInSync); err != nil {
+			return err
+		}
+	}
+
+	if err := t.setSchedule(ctx, "8s", "1s"); err != nil {
+		return err
+	}
+	if err := t.awaitPointAfter(ctx, time.Now()); err != nil {
+		return err
+	}
+	windows, err := t.listWindows(ctx)
+	if err == nil && windows[len(windows)-1].Chain != before[0].Chain {
+		return violation("a rolling restart has caused a gap: the windows were %v, and are %v", before, windows)
+	}
+	return err
 }

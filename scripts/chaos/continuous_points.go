@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -67,14 +66,7 @@ func (t *continuousTest) awaitPointAfter(ctx context.Context, since time.Time) e
 
 // samplePoints restores random points for the duration of the trial, and until it has enough of them.
 func (t *continuousTest) samplePoints(ctx context.Context) error {
-	options := cluster.Options{
-		Binary:       t.cluster.Options.Binary,
-		Dir:          filepath.Join(t.dir, "sample"),
-		Coordinators: 1,
-		Nodes:        1,
-		Partitions:   samplePartitions,
-		NodeFlags:    []string{"--shutdown-delay", "0s"},
-	}
+	options := t.smallCluster("sample")
 	for began := time.Now(); time.Since(began) < t.flags.Duration || t.checkEnoughSamples() != nil; {
 		if time.Since(began) > t.flags.Duration+overtime {
 			return t.checkEnoughSamples()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -24,10 +25,14 @@ const (
 	exitRejected = 3
 )
 
-// promoteAfterDisaster kills the source for good. The standby must open with the newest point of the repository.
+// promoteAfterDisaster kills the source for good. Both standbys must open with the newest point of the repository, but
+// not while the source runs.
 func (t *continuousTest) promoteAfterDisaster(ctx context.Context) error {
 	if servesClients(ctx, t.standby.cluster) {
 		return violation("the standby serves clients before its promotion")
+	}
+	if err := t.checkRemoteRefuses(ctx, "the old cluster is running"); err != nil {
+		return err
 	}
 
 	var fault errgroup.Group
@@ -37,7 +42,7 @@ func (t *continuousTest) promoteAfterDisaster(ctx context.Context) error {
 	t.cluster.Kill()()
 
 	newest, errList := t.newestPoint(ctx)
-	promoted, errPromote := t.promote(ctx)
+	promoted, errPromote := t.promote(ctx, "--source-lost")
 	if err := errors.Join(errList, errPromote, fault.Wait()); err != nil {
 		return err
 	}
@@ -51,7 +56,30 @@ func (t *continuousTest) promoteAfterDisaster(ctx context.Context) error {
 	if err := t.cluster.RunJSON(ctx, nil, t.backupArgs("verify", t.url)...); err != nil {
 		return violation("%v", err)
 	}
+	return t.promoteRemote(ctx, &restoredState{claimed: newest})
+}
+
+// checkRemoteRefuses checks that the second standby cannot be promoted by mistake.
+func (t *continuousTest) checkRemoteRefuses(ctx context.Context, reason string) error {
+	err := t.remote.RunJSON(ctx, nil, "backup", "promote")
+	if err == nil || !strings.Contains(err.Error(), reason) || servesClients(ctx, t.remote) {
+		return violation("the promotion of the second standby: got %v, want a refusal with %q", err, reason)
+	}
 	return nil
+}
+
+// promoteRemote promotes the second standby after the source's end, which it must have reached.
+func (t *continuousTest) promoteRemote(ctx context.Context, want *restoredState, flags ...string) error {
+	var point printedPoint
+	if err := t.remote.RunJSON(ctx, &point, append([]string{"backup", "promote"}, flags...)...); err != nil {
+		return violation("the second standby: %v", err)
+	}
+	if point.Time.Before(want.claimed) {
+		return violation("the second standby was promoted at %v, but the repository reaches %v", point.Time, want.claimed)
+	}
+
+	promoted := &restoredState{name: "the second standby", claimed: point.Time, isFinal: want.isFinal}
+	return t.addState(ctx, promoted, t.remote, "" /* prefix */, t.start)
 }
 
 // promote repeats the command until it succeeds, as an operator would. The result has not been read yet.
@@ -128,13 +156,47 @@ func (t *continuousTest) switchUnderFaults(ctx context.Context) error {
 		return err
 	}
 
+	last, err := t.newestPoint(ctx)
+	if err != nil {
+		return err
+	}
+
 	// The source must remain closed after a restart. Its clients are still running, and would lose their writes.
 	if err := kill(allMembers, time.Second)(t.nemesis, ctx, "kill everything"); err != nil {
 		return err
 	}
-	err = await(ctx, t.cluster, "the source has restarted", t.cluster.FullyReplicated)
-	wait.Sleep(ctx, 4*time.Second) // the primaries take over
-	return err
+	if err := await(ctx, t.cluster, "the source has restarted", t.cluster.FullyReplicated); err != nil {
+		return err
+	}
+	wait.Sleep(ctx, 4*time.Second) // the primaries take over, and a node would store its first point
+
+	if newest, err := t.newestPoint(ctx); err != nil || newest.After(last) {
+		return violation("a point follows the switch at %v: got %v, %v", last, newest, err)
+	}
+	return t.checkRemoteAfterSwitch(ctx, promoted)
+}
+
+// checkRemoteAfterSwitch checks that the second standby knows of the switch, and has all writes up to it.
+func (t *continuousTest) checkRemoteAfterSwitch(ctx context.Context, final *restoredState) error {
+	const finding = "standby-source-closed"
+	err := await(ctx, t.remote, "the second standby reports "+finding, func(ctx context.Context) error {
+		var status struct{ Findings []struct{ Code string } }
+		if err := t.remote.Get(ctx, "/v1/status", &status); err != nil {
+			return err
+		}
+		if !slices.Contains(status.Findings, struct{ Code string }{finding}) {
+			return fmt.Errorf("its findings are %v", status.Findings)
+		}
+		return nil
+	})
+	if err != nil {
+		return violation("%v", err)
+	}
+
+	if err := t.checkRemoteRefuses(ctx, "closed for a switch"); err != nil {
+		return err
+	}
+	return t.promoteRemote(ctx, final, "--source-lost")
 }
 
 // interruptSwitch kills the command as soon as it has closed the source.
