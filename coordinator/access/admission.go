@@ -38,6 +38,11 @@ func (p *Policy) checkChange(c Change, at Time, limit int) error {
 	if err := next.checkPersonalGrants(c); err != nil {
 		return err
 	}
+	if set, ok := c.(SetIssuer); ok {
+		if err := p.checkSubjectsStayRevoked(&set.Issuer); err != nil {
+			return err
+		}
+	}
 
 	if _, isRevocation := c.(RevokeCertificate); isRevocation {
 		return next.CheckSize(limit)

@@ -93,6 +93,26 @@ func (p *Policy) isRevokedAtAllIssuers(subject string) bool {
 	return found
 }
 
+// checkSubjectsStayRevoked returns an error if replacing an issuer would let a revoked subject in again. That happens
+// when the issuer's role changes, because a revocation of "subject/ROLE/NAME" identifies the issuer by its role.
+func (p *Policy) checkSubjectsStayRevoked(next *Issuer) error {
+	old, found := p.Issuer(next.Name)
+	if !found {
+		return nil
+	}
+
+	for _, r := range p.Revocations {
+		subject, isOfIssuer := strings.CutPrefix(r.Subject, subjectPrefix+old.Role+"/")
+		renamed := subjectPrefix + next.Role + "/" + subject
+		if isOfIssuer && !p.IsRevoked(renamed, "" /* serial */) && !p.isRevokedAtAllIssuers(subject) {
+			return fmt.Errorf("%w: the revocation of %s would not apply to the new role; "+
+				"first run holdfast cert revoke %s, and do the same for the other revoked subjects of role %s",
+				ErrInvalid, r.Subject, renamed, old.Role)
+		}
+	}
+	return nil
+}
+
 // trusts reports whether the signer's tokens are still valid. Adding or removing other keys does not affect them.
 func (p *Policy) trusts(s *Signer) bool {
 	issuer, found := p.Issuer(s.Issuer)

@@ -163,6 +163,27 @@ func TestChangesThatConcernSubjects(t *testing.T) {
 	}
 }
 
+func TestNewRoleOfIssuerKeepsSubjectsRevoked(t *testing.T) {
+	t.Parallel()
+	revoke := func(name string) Change { return RevokeCertificate{Revocation{Subject: name}} }
+	web := issuerFor("web")
+	p, err := admitAll(&Policy{}, roleWith("web"), roleWith("next"), SetIssuer{web},
+		revoke("subject/web/eve"), revoke("subject/web2/bob"), revoke("subject/web"), SetIssuer{web})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	web.Role = "next"
+	if _, err := admitAll(p, SetIssuer{web}); err == nil || !strings.Contains(err.Error(), "revoke subject/next/eve") {
+		t.Errorf("got %v, want the advice to revoke eve for the new role", err)
+	}
+	for _, remedy := range []Change{revoke("subject/next/eve"), revoke("subject/eve"), UnrevokeCertificate{"subject/web/eve"}} {
+		if _, err := admitAll(p, remedy, SetIssuer{web}); err != nil {
+			t.Errorf("after %+v: %v", remedy, err)
+		}
+	}
+}
+
 func TestRevokedSubjectIsFoundAmongOtherRevocations(t *testing.T) {
 	t.Parallel()
 	p := &Policy{}
