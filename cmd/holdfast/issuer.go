@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
@@ -47,9 +49,19 @@ func (c *issuerSetCommand) Run(ctx context.Context, t *terminal, cluster *admin.
 		return usageError(err)
 	}
 
+	// The old issuer only serves a warning, so a failure to read it must not prevent the change.
+	before, listErr := cluster.Issuers(ctx)
 	result, err := cluster.SetIssuer(ctx, issuer)
 	if err != nil {
 		return err
+	}
+
+	if issuer.KeysURL != "" && issuer.KeysCA == "" {
+		hadCA := func(old access.Issuer) bool { return old.Name == c.Name && old.KeysCA != "" }
+		if listErr != nil || slices.ContainsFunc(before.Issuers, hadCA) {
+			fmt.Fprintln(t.err, "Warning: the command replaces the whole issuer, and has dropped any earlier --keys-ca, "+
+				"so the coordinators trust their system's CAs for the URL.")
+		}
 	}
 	return c.printPolicyChange(t, result, fmt.Sprintf("Tokens of issuer %s have the role %s.", c.Name, c.Role))
 }

@@ -162,6 +162,21 @@ func TestRoleSetNamesWhatItDrops(t *testing.T) {
 	})
 }
 
+func TestIssuerSetNamesDroppedCA(t *testing.T) {
+	t.Parallel()
+	ca := writeConfig(t, "the certificate")
+	synctest.Test(t, func(t *testing.T) {
+		server, _ := newRBACCoordinator(t, http.StatusOK, `{"version":9,"issuers":[{"name":"a","keys_ca":"x"},{"name":"b"}]}`)
+		for args, want := range map[string]bool{"a": true, "a --keys-ca " + ca: false, "b": false} {
+			line := "issuer set " + args + " --audience x --role r --keys https://login --server " + server
+			code, _, errOut := execute(t, "", strings.Fields(line)...)
+			if code != exitOK || strings.Contains(errOut, "--keys-ca") != want {
+				t.Errorf("%s: got exit code %d and %q, want a warning: %t", args, code, errOut, want)
+			}
+		}
+	})
+}
+
 func TestTokenSignRejectsACertificate(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "ca.crt")
