@@ -71,17 +71,42 @@ func (c *bundleInstallCommand) installOnMachine(ctx context.Context, t *terminal
 
 // write installs the bundle's files in dir or, with --renew, replaces only the certificates there.
 func (c *bundleInstallCommand) write(t *terminal, b *bundle.Bundle, dir string, owners bundle.Owners) error {
-	writeFiles := b.Install
-	message := "Installed the bundle of cluster %s in %s.\n"
 	if c.Renew {
-		writeFiles = b.Renew
-		message = "Replaced the certificates of cluster %s in %s.\n"
+		return renewCertificates(t, b, dir, owners)
 	}
 
-	if err := writeFiles(dir, owners); err != nil {
+	if err := b.Install(dir, owners); err != nil {
 		return usageError(err)
 	}
-	_, err := fmt.Fprintf(t.out, message, b.Cluster, dir)
+	_, err := fmt.Fprintf(t.out, "Installed the bundle of cluster %s in %s.\n", b.Cluster, dir)
+	return err
+}
+
+// renewCertificates replaces the certificates in dir and its subdirectories. Because a bundle knows nothing of what an
+// operator has added there by hand, it warns of what the renewal drops or leaves out.
+func renewCertificates(t *terminal, b *bundle.Bundle, dir string, owners bundle.Owners) error {
+	// These lists only serve the warnings, and most files contain no certificates, so errors are ignored.
+	paths, _ := filepath.Glob(filepath.Join(dir, "*"))
+	paths = append(paths, dir)
+	before := map[string][]certs.Certificate{}
+	for _, path := range paths {
+		before[path], _ = certs.List(path)
+	}
+
+	if err := b.Renew(dir, owners); err != nil {
+		return usageError(err)
+	}
+
+	for _, path := range paths {
+		t.warnOfDroppedNames(path, before[path])
+		for _, old := range before[path] {
+			if old.File != certs.CAFile && !b.HasCertificateOf(old.Owner) {
+				fmt.Fprintf(t.err, "Warning: the bundle does not renew the certificate of %s in %s; "+
+					"use holdfast cert with --overwrite.\n", safeText(old.Owner), path)
+			}
+		}
+	}
+	_, err := fmt.Fprintf(t.out, "Replaced the certificates of cluster %s in %s.\n", b.Cluster, dir)
 	return err
 }
 

@@ -69,12 +69,40 @@ func (f certFlags) create(t *terminal, role certs.Role, name string, hosts []str
 	}
 
 	identity := certs.Identity{Cluster: cmp.Or(f.ClusterName, authority.Cluster()), Role: role, Name: name}
+	replaced, _ := certs.List(dir) // the list only serves a warning, and a new directory has none
 	path, err := authority.Write(dir, identity, hosts, cmp.Or(f.Lifetime, ca.DefaultLeafLifetime), f.Overwrite)
 	if err != nil {
 		return usageError(err)
 	}
+	t.warnOfDroppedNames(dir, replaced)
 	_, err = fmt.Fprintf(t.out, "Created %s for %s.\n", path, identity)
 	return err
+}
+
+// warnOfDroppedNames prints the CAs, identities and hosts that a directory has lost since it contained the certificates
+// in before. They are not carried over, because the operator may have meant to drop them.
+func (t *terminal) warnOfDroppedNames(dir string, before []certs.Certificate) {
+	after, _ := certs.List(dir) // if the directory has become unreadable, all names count as dropped
+	kept := namesIn(after)
+	dropped := slices.DeleteFunc(namesIn(before), func(name string) bool { return slices.Contains(kept, name) })
+	if len(dropped) > 0 {
+		fmt.Fprintf(t.err, "Warning: the certificates in %s no longer include: %s.\n",
+			dir, safeText(strings.Join(dropped, ", ")))
+	}
+}
+
+func namesIn(certificates []certs.Certificate) (names []string) {
+	for _, c := range certificates {
+		if c.File == certs.CAFile { // the CAs of a rotation differ only in their serial numbers
+			names = append(names, fmt.Sprintf("CA %s (serial %s)", c.Owner, c.Serial))
+			continue
+		}
+		names = append(names, "identity "+c.Owner)
+		for _, host := range c.Hosts {
+			names = append(names, "host "+host)
+		}
+	}
+	return names
 }
 
 // caKeyPath locates the signing key: --ca-key, the key in --certs-dir, or the key of the user's cluster, in that order

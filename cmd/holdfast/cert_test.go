@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
@@ -81,6 +83,69 @@ func TestCertCommands(t *testing.T) {
 	} {
 		if code, _, errOut := execute(t, "", append([]string{"cert"}, args...)...); code != exitUsage {
 			t.Errorf("%s: got exit code %d, want %d: %s", name, code, exitUsage, errOut)
+		}
+	}
+}
+
+func TestOverwrittenCertificateNamesWhatItDrops(t *testing.T) {
+	t.Parallel()
+	c := newComputer(t, "shop a")
+	for _, step := range []struct{ command, want string }{
+		{"create-node n1 a lb.example", ""},
+		{"create-node n1 a lb.example b", ""},
+		{"create-node n1 a", "host lb.example, host b."},
+		{"create-client admin", ""},
+		{"create-client anna", "identity holdfast://shop/client/admin."},
+	} {
+		out := c.mustRun(t, strings.Fields("cert "+step.command+" --overwrite --certs-dir "+filepath.Join(c.root, "n1"))...)
+		_, got, _ := strings.Cut(out, "no longer include: ")
+		if got, _, _ = strings.Cut(got, "\n"); got != step.want {
+			t.Errorf("%s: got %q, want a warning about %q", step.command, out, step.want)
+		}
+	}
+}
+
+func TestRenewalNamesWhatItDropsAndLeavesOut(t *testing.T) {
+	t.Parallel()
+	c := newComputer(t, "shop a", "other b")
+	dir := filepath.Join(c.asMachine(t, "shop-n1.tar").root, "etc")
+	read := func(path ...string) []byte {
+		content, err := os.ReadFile(filepath.Join(path...))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return content
+	}
+	renew := func() string {
+		out := t.TempDir()
+		c.mustRun(t, "bundle", "create", "shop", "--renew", "--out", out)
+		b, err := bundle.Read(bytes.NewReader(read(out, "shop-n1.tar")))
+		if err != nil {
+			t.Fatal(err)
+		}
+		terminal, output := c.terminal()
+		if err := (&bundleInstallCommand{Renew: true}).write(terminal, b, dir, nil); err != nil {
+			t.Fatal(err)
+		}
+		return output.String()
+	}
+	if out := renew(); strings.Contains(out, "Warning") {
+		t.Errorf("got %q, want no warning for a machine with only the bundle's certificates", out)
+	}
+
+	// The operator adds a host, a coordinator and a CA by hand.
+	node := filepath.Join(dir, "node")
+	c.mustRun(t, "cert", "create-node", "n1", "a", "lb.example", "--overwrite", "--cluster-name=shop", "--certs-dir", node)
+	c.mustRun(t, "cert", "create-coordinator", "c4", "--cluster-name=shop", "--certs-dir", filepath.Join(dir, "c4"))
+	trusted := append(read(node, certs.CAFile), read(c.root, "user", "other", certs.CAFile)...)
+	if err := os.WriteFile(filepath.Join(node, certs.CAFile), trusted, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	out := renew()
+	for _, want := range []string{"host lb.example", "CA CN=other", "does not renew the certificate of holdfast://shop/coordinator/c4"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("got %q, want %q in it", out, want)
 		}
 	}
 }

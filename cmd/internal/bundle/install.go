@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -97,6 +98,11 @@ func (b *Bundle) initForAdmin() error {
 func (b *Bundle) addHolder(dir string, role certs.Role, name string) {
 	identity := certs.Identity{Cluster: b.Cluster, Role: role, Name: name}
 	b.holders = append(b.holders, holder{dir: dir, identity: identity})
+}
+
+// HasCertificateOf reports whether the bundle contains a certificate for an identity, given in its URI form.
+func (b *Bundle) HasCertificateOf(identity string) bool {
+	return slices.ContainsFunc(b.holders, func(h holder) bool { return h.identity.String() == identity })
 }
 
 // verify checks that a holder's certificate matches its key and its identity, and was issued by a trusted CA.
