@@ -92,6 +92,12 @@ func printMapRecovery(w io.Writer, p *adminjson.MapRecovery) {
 
 	fmt.Fprintf(w, "The cluster continues with replication factor %d and min-in-sync %s.\n",
 		p.Settings.ReplicationFactor, minInSyncText(p.Settings))
+	fmt.Fprintln(w, "The recovery does not bring back weights, limits and pauses of moves, drains, removals, "+
+		"or a hold of the cluster version. Set them again afterwards.")
+	if len(p.RBACPolicyFrom) == 0 {
+		fmt.Fprintln(w, "No users, tokens or revocations are taken from the nodes. "+
+			"Set again any that the coordinators have lost.")
+	}
 	fmt.Fprintf(w, "%s a newer configuration than the map.\n",
 		plural(len(p.FrozenPartitions), "partition has", "partitions have"))
 

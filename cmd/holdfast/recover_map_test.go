@@ -63,6 +63,19 @@ func TestRecoverMapAsksForConfirmation(t *testing.T) {
 	})
 }
 
+func TestRecoverMapNamesWhatItDoesNotRecover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		url, _ := newRestoredCoordinator(t, "", "")
+		code, _, errOut := execute(t, "", "recover", "map", "--yes", "--json", "--server", url)
+		for _, want := range []string{"weights", "drains", "hold of the cluster version", "revocations"} {
+			if code != exitOK || !strings.Contains(errOut, want) {
+				t.Errorf("got exit code %d and %q, want %q in it", code, errOut, want)
+			}
+		}
+	})
+}
+
 func TestRecoverMapNeedsAllReports(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
