@@ -161,10 +161,25 @@ func (c *quarantineEmptyCommand) Run(ctx context.Context, t *terminal, cluster *
 		return err
 	}
 
+	empty := func(node *admin.Server, ctx context.Context) (partition.NodeID, *adminjson.Quarantine, error) {
+		id, deleted, err := node.EmptyQuarantine(ctx)
+		if err != nil {
+			return "", nil, err
+		}
+
+		switch _, kept, err := node.Quarantine(ctx); {
+		case err != nil:
+			fmt.Fprintf(t.err, "Warning: the files that %s keeps could not be listed: %v\n", id, err)
+		case len(kept.Files) > 0:
+			fmt.Fprintf(t.err, "Warning: %s keeps %s, %v, of partitions whose replicas are not all in sync.\n",
+				id, plural(len(kept.Files), "file", "files"), byteSize(kept.Bytes))
+		}
+		return id, deleted, nil
+	}
 	show := func(id partition.NodeID, deleted *adminjson.Quarantine) error {
 		files := plural(len(deleted.Files), "file", "files")
 		_, err := fmt.Fprintf(t.out, "%s: deleted %s, %v\n", id, files, byteSize(deleted.Bytes))
 		return err
 	}
-	return forEachNode(ctx, t, c.nodeSetFlags, nodes, (*admin.Server).EmptyQuarantine, show)
+	return forEachNode(ctx, t, c.nodeSetFlags, nodes, empty, show)
 }

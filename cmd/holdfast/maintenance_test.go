@@ -91,3 +91,19 @@ func TestQuarantineListsAndDeletesFiles(t *testing.T) {
 		}
 	})
 }
+
+func TestQuarantineEmptyCountsKeptFiles(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for remaining, want := range map[string]string{
+			`{"files":[]}`: "",
+			`{"bytes":2048,"files":[{"partition":7,"bytes":2048}]}`: "n4 keeps 1 file, 2 KiB",
+		} {
+			responses := map[string]string{"POST /v1/quarantine/empty": `{"files":[]}`, "GET /v1/quarantine": remaining}
+			code, _, errOut := execute(t, "", "quarantine", "empty", "--server", newFakeNode(t, responses, http.StatusOK))
+			if code != exitOK || !strings.Contains(errOut, want) || (errOut == "") != (want == "") {
+				t.Errorf("got exit code %d and %q, want %q", code, errOut, want)
+			}
+		}
+	})
+}
