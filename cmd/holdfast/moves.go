@@ -40,6 +40,13 @@ func (c *movesPlanCommand) Run(ctx context.Context, t *terminal, cluster *admin.
 	for _, move := range plan.Moves {
 		fmt.Fprintf(t.out, "%v (%s)\n", move, move.Reason)
 	}
+	printObstacles(t, plan)
+	_, err = fmt.Fprintln(t.out, planSummary(plan))
+	return err
+}
+
+// printObstacles explains what the planned moves do not achieve.
+func printObstacles(t *terminal, plan *mapjson.Plan) {
 	for _, unplaced := range plan.Unplaced {
 		size := humanize.IBytes(uint64(unplaced.Bytes))
 		fmt.Fprintf(t.out, "%v needs %s and fits on no other node (%s)\n", unplaced.Partition, size, unplaced.Reason)
@@ -47,8 +54,6 @@ func (c *movesPlanCommand) Run(ctx context.Context, t *terminal, cluster *admin.
 	for _, obstacle := range plan.Obstacles {
 		fmt.Fprintln(t.out, obstacle)
 	}
-	_, err = fmt.Fprintln(t.out, planSummary(plan))
-	return err
 }
 
 // planSummary returns the sentence that follows the list of planned moves.
@@ -125,55 +130,54 @@ func printMoves(t *terminal, moves *mapjson.Moves) error {
 // quietPolls is how many consecutive polls must find no moves before --watch ends.
 const quietPolls = 3
 
-// watch displays moves until none is in progress or planned.
+// watch displays moves until none is in progress or about to start, and then explains what remains undone.
 func (c *movesListCommand) watch(ctx context.Context, t *terminal, cluster *admin.Client) error {
 	display := newMoveDisplay(t.out)
-	err := waitForMoves(ctx, cluster, display)
+	plan, err := waitForMoves(ctx, cluster, display)
 	display.close()
 	if err != nil {
 		return err
 	}
 
-	_, err = fmt.Fprintln(t.out, "No moves left.")
+	printObstacles(t, plan)
+	summary := "No moves left."
+	if len(plan.Moves) > 0 {
+		summary = planSummary(plan)
+	}
+	_, err = fmt.Fprintln(t.out, summary)
 	return err
 }
 
-// waitForMoves updates the display until quietPolls consecutive polls have found no moves.
-func waitForMoves(ctx context.Context, cluster *admin.Client, display *moveDisplay) error {
+// waitForMoves updates the display until quietPolls consecutive polls have found no moves, and returns the last plan.
+func waitForMoves(ctx context.Context, cluster *admin.Client, display *moveDisplay) (plan *mapjson.Plan, _ error) {
 	for quiet := 0; quiet < quietPolls; {
 		moves, err := cluster.Moves(ctx)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		display.update(moves)
 
-		left, err := countRemainingMoves(ctx, cluster, moves)
-		if err != nil {
-			return err
+		// Planned moves count too if they may start, because the throttle may merely be delaying the next one.
+		left := len(moves.Moves)
+		if left == 0 {
+			if plan, err = cluster.Plan(ctx); err != nil {
+				return nil, err
+			}
+			if allowsNewMoves(moves.Rebalance) {
+				left = plan.InProgress + len(plan.Moves)
+			}
 		}
+
 		if left == 0 {
 			quiet++
 		} else {
 			quiet = 0
 		}
 		if !wait.Sleep(ctx, pollInterval) {
-			return ctx.Err()
+			return nil, ctx.Err()
 		}
 	}
-	return nil
-}
-
-// countRemainingMoves returns the number of moves in progress. If there are none, it counts the planned ones that may
-// still start, because the throttle may merely be delaying the next move.
-func countRemainingMoves(ctx context.Context, cluster *admin.Client, current *mapjson.Moves) (int, error) {
-	if len(current.Moves) > 0 || !allowsNewMoves(current.Rebalance) {
-		return len(current.Moves), nil
-	}
-	plan, err := cluster.Plan(ctx)
-	if err != nil {
-		return 0, err
-	}
-	return plan.InProgress + len(plan.Moves), nil
+	return plan, nil
 }
 
 func allowsNewMoves(s partition.RebalanceSettings) bool {

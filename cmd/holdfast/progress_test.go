@@ -72,6 +72,34 @@ func TestWatchWaitsForThrottledMoves(t *testing.T) {
 	})
 }
 
+func TestWatchNamesMovesThatCannotStart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for plan, want := range map[string]string{
+			`{"paused":true,"moves":[{"partition":3,"to":"n4"}]}`: "1 move planned; moves are paused",
+			`{"obstacles":["n4 has a full disk"]}`:                "n4 has a full disk",
+		} {
+			leader := newThrottledLeader(t, 0)
+			others := leader.Config.Handler
+			leader.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("Holdfast-Coordinator", "c1")
+				switch r.URL.Path {
+				case "/v1/plan":
+					fmt.Fprint(w, plan)
+				case "/v1/moves":
+					fmt.Fprint(w, `{"rebalance":{"paused":true}}`)
+				default:
+					others.ServeHTTP(w, r)
+				}
+			})
+			code, out, errOut := execute(t, "", "moves", "--watch", "--server", leader.URL)
+			if code != exitOK || !strings.Contains(out, want) {
+				t.Errorf("got exit code %d and %q, want %q: %s", code, out, want, errOut)
+			}
+		}
+	})
+}
+
 // Only the leading coordinator knows the members of the group, whichever server the command asks.
 func TestCoordinatorStatesComeFromLeader(t *testing.T) {
 	t.Parallel()
