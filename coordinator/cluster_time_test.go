@@ -62,3 +62,31 @@ func TestLeaderWithWrongClockKeepsValidTokens(t *testing.T) {
 		})
 	}
 }
+
+// The coordinator measures the clock of a new node only a second after it has connected.
+func TestFirstTokenIsDatedByClusterTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
+		g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled = true }
+		g.Start()
+		leader := g.Leader()
+		leader.SimulateSkew(72 * time.Hour)
+		node := dataNodeConfig(nodeConfig(g, 1, numbered(1), numbered(0)))
+		node.OnRBACPolicy = new(policyStore).store
+		joined, err := mapclient.Join(t.Context(), node)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer joined.Close(t.Context())
+
+		secret := strings.Repeat("1", 64)
+		changePolicy(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":"shop","role":"viewer","secret_sha256":%q,"ttl":"1h"}`, secret))
+		var tokens string
+		requestAsAdmin(t, leader, http.MethodGet, "/v1/tokens", "", &tokens)
+		if want := time.Now().Add(time.Hour).UTC().Format(`"expires_at":"2006-01-02T15`); !strings.Contains(tokens, want) {
+			t.Errorf("got the tokens %s, want %s", tokens, want)
+		}
+	})
+}

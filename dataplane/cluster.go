@@ -165,6 +165,24 @@ func (n *DataNode) coordinatorStatus() mapclient.Status {
 	return n.cluster.client().Status()
 }
 
+// expectClocks tells the cluster clock which servers can confirm the time.
+func (n *DataNode) expectClocks() {
+	client := n.cluster.client()
+	m := client.Map()
+	if !m.ClusterVersion.HasClusterTime() {
+		n.clusterClock.Expect(0, 0)
+		return
+	}
+
+	coordinators := 0
+	for _, c := range client.Status().Coordinators {
+		if !c.Unlisted {
+			coordinators++
+		}
+	}
+	n.clusterClock.Expect(len(m.Nodes), coordinators)
+}
+
 // reportDeletions tells the coordinators who has deleted ranges of keys, until the node closes.
 func (n *DataNode) reportDeletions() {
 	n.requestService.Deletions.Run(n.ctx, func(ctx context.Context, all []partition.Deletion) bool {

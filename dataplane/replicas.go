@@ -49,6 +49,7 @@ func (n *DataNode) startReplicas(context.Context) error {
 	n.cluster.acceptsPeers.Store(true)
 	n.cluster.follow(n.setMap)
 	n.catchUp.begin(client.Map(), n.cfg.NodeID)
+	n.expectClocks()
 	n.ready.Store(true)
 
 	n.startBackgroundTasks()

@@ -5,6 +5,8 @@
 package clusterclock
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,6 +20,14 @@ const (
 	driftDivisor = 10_000
 	// refreshInterval limits how often the measurements are sorted.
 	refreshInterval = 100 * time.Millisecond
+
+	// confirmTolerance is how close to the cluster time a clock must be in order to confirm it.
+	confirmTolerance = 100 * time.Millisecond
+	// maxSilence is how long a server that has started waits for clocks that do not reply. It covers a second probe,
+	// and is shorter than the timeout of a Redis command.
+	maxSilence = 2 * time.Second
+	// awaitInterval is how often Await checks for the confirmation.
+	awaitInterval = 5 * time.Millisecond
 )
 
 // Server identifies the owner of a clock.
@@ -70,8 +80,8 @@ func (b bounds) intersect(other bounds) bounds {
 	return b
 }
 
-// Clock is one server's view of the cluster time. It is safe for concurrent use. Local, Now and Offset treat a nil
-// Clock as the local wall clock.
+// Clock is one server's view of the cluster time. It is safe for concurrent use. The methods that read the time or
+// wait for it treat a nil Clock as the local wall clock.
 type Clock struct {
 	self Server
 	skew atomic.Int64 // the argument of SimulateSkew
@@ -80,9 +90,18 @@ type Clock struct {
 
 	mu     sync.Mutex        // guards others, and serializes the changes of median
 	others map[Server]bounds // the measured clocks of the other servers
+
+	isConfirmed  atomic.Bool // the result of checkConfirmation
+	confirmation struct {
+		sync.Mutex              // guards the fields below, and is locked before mu
+		expected    int         // the votes of all servers; 0 until Expect is called
+		hasMeasured bool        // another server has replied
+		silence     *time.Timer // sets isOverdue; nil while this server is alone
+		isOverdue   bool        // the servers that have not replied yet are assumed to be down
+	}
 }
 
-// New returns a clock that follows the local one until it has measurements.
+// New returns a clock that follows the local one until it has measurements. It is unconfirmed until Expect is called.
 func New(self Server) *Clock { return &Clock{self: self, others: map[Server]bounds{}} }
 
 // SimulateSkew makes the local wall clock appear to be ahead. It is for tests, whose servers share one machine.
@@ -136,6 +155,17 @@ func (c *Clock) read() (local, cluster time.Time) {
 
 // Observe records that a server has read its wall clock at some moment between sentAt and now.
 func (c *Clock) Observe(server Server, reading, sentAt time.Time) {
+	c.record(server, reading, sentAt)
+
+	c.confirmation.Lock()
+	defer c.confirmation.Unlock()
+	c.confirmation.hasMeasured = true
+	if !c.IsConfirmed() {
+		c.checkConfirmation()
+	}
+}
+
+func (c *Clock) record(server Server, reading, sentAt time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
@@ -155,20 +185,82 @@ func (c *Clock) Observe(server Server, reading, sentAt time.Time) {
 }
 
 // Agreeing counts the clocks that are within a tolerance of the cluster time, including the local one.
-func (c *Clock) Agreeing(tolerance time.Duration) (count int) {
-	local, cluster := c.read()
-	if local.Sub(cluster).Abs() <= tolerance {
-		count++
-	}
-
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, b := range c.others {
-		if b.advancedTo(time.Now()).earliest.Sub(cluster).Abs() <= tolerance {
+func (c *Clock) Agreeing(tolerance time.Duration) int {
+	count := 0
+	for _, offset := range c.offsets() {
+		if offset.Abs() <= tolerance {
 			count++
 		}
 	}
 	return count
+}
+
+// offsets returns how far each known clock is ahead of the cluster time, including the local one.
+func (c *Clock) offsets() map[Server]time.Duration {
+	local, cluster := c.read()
+	offsets := map[Server]time.Duration{c.self: local.Sub(cluster)}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for server, b := range c.others {
+		offsets[server] = b.advancedTo(time.Now()).earliest.Sub(cluster)
+	}
+	return offsets
+}
+
+// Expect tells the clock how many servers take part in the cluster time, including this one. Both numbers are 0 at a
+// cluster version at which each server uses its own clock.
+func (c *Clock) Expect(nodes, coordinators int) {
+	s := &c.confirmation
+	s.Lock()
+	defer s.Unlock()
+	s.expected = max(c.self.weight(), nodes*nodeWeight+coordinators*coordinatorWeight)
+	c.checkConfirmation()
+
+	if s.silence == nil && s.expected > c.self.weight() {
+		s.silence = time.AfterFunc(maxSilence, func() {
+			s.Lock()
+			defer s.Unlock()
+			s.isOverdue = true
+			c.checkConfirmation()
+		})
+	}
+}
+
+// checkConfirmation updates isConfirmed. One reply is not enough, because the first one usually comes from the same
+// machine, which has the same wrong clock. The caller holds the lock of confirmation.
+func (c *Clock) checkConfirmation() {
+	var measured, agreeing int
+	for server, offset := range c.offsets() {
+		measured += server.weight()
+		if offset.Abs() <= confirmTolerance {
+			agreeing += server.weight()
+		}
+	}
+
+	s := &c.confirmation
+	isMedianKnown := s.expected > 0 && (2*agreeing > s.expected || measured >= s.expected)
+	c.isConfirmed.Store(isMedianKnown || (s.isOverdue && s.hasMeasured))
+}
+
+// IsConfirmed reports whether this server has heard from enough other clocks since its start. Until then, Now may
+// return the time of a wrong local clock.
+func (c *Clock) IsConfirmed() bool { return c == nil || c.isConfirmed.Load() }
+
+// ErrUnconfirmed means that a server does not know the cluster time yet.
+var ErrUnconfirmed = errors.New("this server has not compared its clock with those of the other servers since its start")
+
+// Await waits until IsConfirmed is true, and returns ErrUnconfirmed if ctx is done first. Call it before a reading of
+// Now that has a lasting effect.
+func (c *Clock) Await(ctx context.Context) error {
+	for !c.IsConfirmed() {
+		select {
+		case <-ctx.Done():
+			return ErrUnconfirmed
+		case <-time.After(awaitInterval):
+		}
+	}
+	return nil
 }
 
 // These times are before and after every reading of a clock.

@@ -1,6 +1,7 @@
 package clusterclock
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -76,4 +77,53 @@ func TestDelaysAndJumps(t *testing.T) {
 		<-time.After(maxAge + time.Second)
 		wantAhead(t, "the others are silent", c, -time.Hour)
 	})
+}
+
+func TestConfirmation(t *testing.T) {
+	t.Parallel()
+	const day, never = 24 * time.Hour, time.Minute
+	type skews map[string]time.Duration
+	for name, test := range map[string]struct {
+		nodes, coordinators int
+		skews               skews // the clocks that n1 has measured, and its own
+		wantWait            time.Duration
+	}{
+		"before cluster version 4":   {0, 0, skews{"n1": 0}, 0},
+		"alone with one coordinator": {1, 1, skews{"n1": 0}, 0},
+		"a majority agrees":          {3, 3, skews{"n1": 0, "c1": 0, "n2": 0}, 0},
+		"all coordinators are down":  {3, 3, skews{"n1": 0, "n2": 0, "n3": 0}, 0},
+		"a majority outvotes n1":     {3, 3, skews{"n1": day, "c2": 0, "n2": 0, "n3": 0}, 0},
+		"all have replied":           {3, 0, skews{"n1": -day, "n2": 0, "n3": day}, 0},
+		"only its own machine":       {3, 3, skews{"n1": day, "c1": day}, maxSilence},
+		"a majority that disagrees":  {3, 3, skews{"n1": day, "c1": day, "n2": 0}, maxSilence},
+		"no other server replies":    {3, 3, skews{"n1": 0}, never},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := New(named("n1"))
+			c.SimulateSkew(test.skews["n1"])
+			if c.IsConfirmed() {
+				t.Errorf("%s: confirmed before the servers are known", name)
+			}
+			c.Expect(test.nodes, test.coordinators)
+			for other, skew := range test.skews {
+				if other != "n1" {
+					c.Observe(named(other), time.Now().Add(skew), time.Now())
+				}
+			}
+
+			began := time.Now()
+			ctx, cancel := context.WithTimeout(t.Context(), never)
+			defer cancel()
+			err := c.Await(ctx)
+			waited := time.Since(began)
+			if (waited-test.wantWait).Abs() > awaitInterval || (err != nil) != (test.wantWait == never) {
+				t.Errorf("%s: got %v after %v, want a wait of %v", name, err, waited, test.wantWait)
+			}
+
+			<-time.After(2 * maxAge)
+			if c.IsConfirmed() != (err == nil) {
+				t.Errorf("%s: the confirmation changed when the other servers fell silent", name)
+			}
+		})
+	}
 }

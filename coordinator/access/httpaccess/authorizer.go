@@ -90,6 +90,8 @@ type Authorizer struct {
 	signed      *signedTokens
 	usages      *usages
 	release     func() // releases Server.Certificates, if that is set
+	// clockDeadline returns the time at which tokens stop waiting for the cluster time. Its first call sets that time.
+	clockDeadline func() time.Time
 
 	// mu guards the fields below. It is held while long-running requests are reauthorized.
 	mu           sync.Mutex
@@ -111,6 +113,7 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 	maxWaiting := int64(max(1, cmp.Or(server.MaxConns, defaultMaxConns)/suspectShare))
 	a.signed = newSignedTokens(server.TokenMemory, maxWaiting)
 	a.usages = newUsages()
+	a.clockDeadline = sync.OnceValue(func() time.Time { return time.Now().Add(maxClockWait) })
 	a.denials = denials{log: server.Logger, audit: slog.New(slog.DiscardHandler), from: map[string]*window{}}
 	a.denials.delayed = semaphore.NewWeighted(maxWaiting)
 	if settings.AuditLog != "" {
@@ -154,6 +157,22 @@ func (a *Authorizer) enforceRevocations(store *certs.Store) (err error) {
 
 // now returns the time by which credentials expire.
 func (a *Authorizer) now() access.Time { return access.TimeOf(a.server.Clock.Now()) }
+
+// maxClockWait is how long after the first token a server that has just started waits for the cluster time.
+const maxClockWait = 2500 * time.Millisecond
+
+// awaitClock keeps a wrong local clock from rejecting a valid token, or accepting an expired one, right after the
+// start. A server that remains cut off uses its own clock after all, because operators must be able to examine it.
+func (a *Authorizer) awaitClock(ctx context.Context) {
+	deadline := a.clockDeadline()
+	if a.server.Clock.IsConfirmed() {
+		return
+	}
+
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	_ = a.server.Clock.Await(ctx)
+}
 
 // policyAgeInterval is how often the Authorizer checks whether the policy is too old for tokens.
 const policyAgeInterval = time.Second

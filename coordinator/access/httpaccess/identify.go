@@ -94,6 +94,7 @@ func (s *Session) identify(ctx context.Context, token string, hasToken bool) err
 
 // identifyByToken authenticates the caller by a bearer token.
 func (s *Session) identifyByToken(ctx context.Context, token string) (err error) {
+	s.authorizer.awaitClock(ctx)
 	policy := s.authorizer.policy.Load()
 	now := s.authorizer.now()
 	if err := s.authorizer.checkPolicyAge(); err != nil {

@@ -131,6 +131,13 @@ func (c *Commands) applyPolicyChange(
 		return c.recordRejection(ctx, op, err)
 	}
 
+	// A wrong clock would give a token a wrong lifetime.
+	if req.TTL > 0 {
+		if err := c.Clock.Await(ctx); err != nil {
+			return state.OperationRecord{}, fmt.Errorf("%w: %w", raftgroup.ErrNotApplied, err)
+		}
+	}
+
 	// Admit one change at a time, except for revocations of certificates. Several changes that were checked against
 	// the same policy could together fill the space that is reserved for those revocations.
 	if _, isRevocation := req.Change.(access.RevokeCertificate); !isRevocation {

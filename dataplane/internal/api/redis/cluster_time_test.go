@@ -12,6 +12,7 @@ import (
 func TestScriptsUseClusterTime(t *testing.T) {
 	t.Parallel()
 	clock := clusterclock.New(clusterclock.Server{})
+	clock.Expect(1, 0)
 	clock.SimulateSkew(time.Hour)
 	withNode(t, request.Options{ClusterClock: clock}, func(t *testing.T, n *testNode) {
 		const script = `redis.call('set', KEYS[1], 'v', 'exat', ARGV[1] + 100)

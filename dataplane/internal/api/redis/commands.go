@@ -55,6 +55,7 @@ const (
 	acquires                      // the command can acquire a lock, so later reads of its pipeline wait for it
 	releases                      // the command can release a lock, so it waits for all earlier commands
 	observes                      // the command reads what a lock may protect, so it waits for earlier acquisitions
+	timed                         // the command always reads the cluster time
 
 	locking       = acquires | releases
 	noFlags flags = 0
@@ -121,18 +122,18 @@ func commandGroups() map[string][]*command {
 			forKeys("type", 2, reads, oneKey, planType, "Returns string, hash, list, set, zset or none."),
 			forKeys("ttl", 2, reads, oneKey, seconds.planTTL, "Returns the seconds until a value expires."),
 			forKeys("pttl", 2, reads, oneKey, milliseconds.planTTL, "Returns the milliseconds until a value expires."),
-			forKeys("expiretime", 2, reads, oneKey, unixSeconds.planTTL,
+			forKeys("expiretime", 2, reads|timed, oneKey, unixSeconds.planTTL,
 				"Returns when a value expires, in seconds since 1970."),
-			forKeys("pexpiretime", 2, reads, oneKey, unixMilliseconds.planTTL,
+			forKeys("pexpiretime", 2, reads|timed, oneKey, unixMilliseconds.planTTL,
 				"Returns when a value expires, in milliseconds since 1970."),
 
 			forKeys("del", -2, writes|splittable|releases, onlyKeys, planDel, "Deletes keys."),
 			forKeys("unlink", -2, writes|splittable|releases, onlyKeys, planDel, "Deletes keys."),
 			forKeys("expire", -3, writes, oneKey, seconds.planExpire, "Sets the TTL of a key in seconds."),
 			forKeys("pexpire", -3, writes, oneKey, milliseconds.planExpire, "Sets the TTL of a key in milliseconds."),
-			forKeys("expireat", -3, writes, oneKey, unixSeconds.planExpire,
+			forKeys("expireat", -3, writes|timed, oneKey, unixSeconds.planExpire,
 				"Sets when a key expires, in seconds since 1970."),
-			forKeys("pexpireat", -3, writes, oneKey, unixMilliseconds.planExpire,
+			forKeys("pexpireat", -3, writes|timed, oneKey, unixMilliseconds.planExpire,
 				"Sets when a key expires, in milliseconds since 1970."),
 			forKeys("persist", 2, writes, oneKey, planPersist, "Removes the expiry of a value."),
 
@@ -205,7 +206,7 @@ func commandGroups() map[string][]*command {
 			withoutKeys("flushall", -1, writes|notInMulti, (*conn).flush,
 				"Deletes the keys of all databases, one after the other."),
 			withoutKeys("info", -1, noFlags, (*conn).info, "Describes this node."),
-			withoutKeys("time", 1, noFlags, clusterTime, "Returns the cluster time."),
+			withoutKeys("time", 1, timed, clusterTime, "Returns the cluster time."),
 			withoutKeys("memory", -2, noFlags, nil, "Describes sizes."),
 			forKeys("memory|usage", -3, reads, keyRange{first: 2, last: 2, step: 1}, planMemoryUsage,
 				"Returns the size of a key and its value."),

@@ -77,6 +77,9 @@ func (c *conn) acceptCommand(cmd *command, args [][]byte) (*command, [][]byte, e
 	if err := c.checkDatabase(cmd, args); err != nil {
 		return cmd, args, err
 	}
+	if err := c.awaitClusterTime(cmd, args); err != nil {
+		return cmd, args, err
+	}
 	if err := c.admit(cmd, args); err != nil {
 		return cmd, args, err
 	}

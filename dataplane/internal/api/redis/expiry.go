@@ -3,6 +3,7 @@ package redis
 import (
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -25,6 +26,30 @@ var (
 	// timeUnits maps the options of SET to their units.
 	timeUnits = map[string]timeUnit{"ex": seconds, "px": milliseconds, "exat": unixSeconds, "pxat": unixMilliseconds}
 )
+
+// awaitClusterTime delays a command that may read the cluster time until the node has compared its clock with others.
+// With a clock that is ahead, an absolute expiry would otherwise delete the key at once.
+func (c *conn) awaitClusterTime(cmd *command, args [][]byte) error {
+	if c.server.requests.ClusterClock.IsConfirmed() {
+		return nil
+	}
+
+	// A key or a value that looks like an option only costs a needless wait.
+	isAbsoluteOption := func(arg []byte) bool { return is(arg, "exat") || is(arg, "pxat") }
+	if cmd.flags&timed == 0 && !cmd.isEval() && !slices.ContainsFunc(args, isAbsoluteOption) {
+		return nil
+	}
+
+	began := time.Now()
+	waitedBefore := c.timeWaited // newCall resets the field
+	call := c.newCall()
+	failure := call.AwaitClusterTime()
+	c.timeWaited = waitedBefore + time.Since(began)
+	if failure != nil {
+		return failure
+	}
+	return nil
+}
 
 // maxTTLInWords is request.MaxTTL, as error messages state it.
 const maxTTLInWords = "ten years"

@@ -137,6 +137,21 @@ func (c *Call) Map() (*partition.Map, *Error) {
 	return m, nil
 }
 
+// AwaitClusterTime waits until a node that has just started knows the cluster time.
+func (c *Call) AwaitClusterTime() *Error {
+	_, mapErr := c.Map() // the map names the other clocks
+	if mapErr != nil && c.service.Backend.Map() == nil {
+		return mapErr
+	}
+
+	ctx, cancel := c.context()
+	defer cancel()
+	if err := c.service.ClusterClock.Await(ctx); err != nil {
+		return NewUnavailable(err.Error())
+	}
+	return nil
+}
+
 // Do runs operations concurrently and independently, and sets their results. It sets the partitions and the
 // deadlines of the operations, and the node may retain their keys and values. On entry, each result must either be
 // zero or come from ReadLocal.
