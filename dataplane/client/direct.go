@@ -43,7 +43,7 @@ type directRouter struct {
 	client      *Client
 	scheme      string
 	table       atomic.Pointer[routingTable] // nil before the first map
-	nextReplica atomic.Uint32                // rotates reads through the replicas
+	nextReplica atomic.Uint64                // rotates reads through the replicas
 
 	ctx       context.Context // the parent of all refreshes, which close cancels
 	cancel    context.CancelFunc
@@ -91,8 +91,7 @@ func (d *directRouter) chooseServer(ctx context.Context, key string, write bool)
 	if write || len(replicas) == 0 {
 		return table.primaries[id]
 	}
-	next := int(d.nextReplica.Add(1))
-	return replicas[next%len(replicas)]
+	return replicas[d.nextReplica.Add(1)%uint64(len(replicas))]
 }
 
 // awaitFirstMap fetches the first map and waits for it. The map only saves a hop, so the wait leaves most of the time

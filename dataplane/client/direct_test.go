@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"fmt"
+	"math"
 	"net/http"
 	"strings"
 	"sync"
@@ -84,6 +85,24 @@ func (m *fakeCluster) client(t *testing.T, servers ...string) *client.Client {
 // counts returns the number of key requests to n1, n2 and n3.
 func (m *fakeCluster) counts() string {
 	return fmt.Sprint(m.keyRequests["n1"].Load(), m.keyRequests["n2"].Load(), m.keyRequests["n3"].Load())
+}
+
+// The count of reads exceeds an int, which takes only hours on a 32-bit system.
+func TestDirectReadsOutlastLargestInt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newFakeCluster(t, "n1", "n2", "n3")
+		c := m.client(t, "n3")
+		c.SkipDirectReads(math.MaxInt - 1)
+		for range 4 {
+			if _, err := c.Get(t.Context(), "k"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := m.counts(); got != "2 2 0" {
+			t.Errorf("requests by node %s, want 2 2 0", got)
+		}
+	})
 }
 
 func TestDirectRoutingUsesMap(t *testing.T) {
