@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
@@ -186,6 +187,33 @@ func TestOperationIDIsSent(t *testing.T) {
 			t.Errorf("preview without a response: got exit code %d, want %d", code, exitNotApplied)
 		}
 	})
+}
+
+// A retry with the ID of the hint must send the IDs of the first run again, or it would apply the steps twice.
+func TestRetryHintRepeatsAllSteps(t *testing.T) {
+	t.Parallel()
+	// The second ID leaves no room for the name of the step.
+	for _, flags := range [][]string{nil, {"--operation-id", strings.Repeat("x", state.MaxOperationID)}} {
+		synctest.Test(t, func(t *testing.T) {
+			promoted := response{status: 200, body: `{"partition":5,"node":"n2","done":true,"unverified":true}`}
+			run := func(flags ...string) (sent []string, errOut string) {
+				s := newFakeCoordinator(t, "", promoted, outcomeUnknown)
+				args := []string{"recover", "partition", "5", "--server", s.URL, "--timeout", "1100ms"}
+				_, _, errOut = execute(t, "", append(args, flags...)...)
+				return slices.Compact(s.operationIDs()), errOut
+			}
+
+			first, errOut := run(flags...)
+			_, hint, _ := strings.Cut(errOut, "--operation-id ")
+			id, _, _ := strings.Cut(hint, ";")
+			if again, _ := run("--operation-id", id); len(first) != 2 || !slices.Equal(again, first) {
+				t.Fatalf("got the IDs %q, and %q after the hint %q; want the same two", first, again, errOut)
+			}
+			if err := state.ValidateOperationID(first[1]); err != nil {
+				t.Error(err)
+			}
+		})
+	}
 }
 
 // A server with an older map does not end the wait. Another command for the node does.

@@ -1,11 +1,13 @@
 package main
 
 import (
-	"cmp"
+	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 )
 
@@ -33,7 +35,7 @@ func (f serverFlags) endpoints() ([]string, time.Duration) { return f.Server, f.
 // An adminCommand changes the cluster. The *admin.Client that it receives already carries its operation ID, by which
 // the coordinators recognize a retry and apply the change only once.
 type adminCommand interface {
-	operationID() string
+	chooseOperationID() string
 }
 
 // adminFlags are the flags of an adminCommand.
@@ -42,23 +44,30 @@ type adminFlags struct {
 	OperationID string `name:"operation-id" env:"-" placeholder:"ID" computed:"a random ID" help:"ID that makes retries safe: repeating the command with the same ID returns the first result."`
 }
 
-func (f adminFlags) operationID() string { return f.OperationID }
+// chooseOperationID gives --operation-id its default and returns it. The ID is chosen before the command runs, so that
+// the same ID repeats all of its steps.
+func (f *adminFlags) chooseOperationID() string {
+	if f.OperationID == "" {
+		f.OperationID = rand.Text()
+	}
+	return f.OperationID
+}
 
 // forStep returns the client for one of several changes that a command makes. Each change requires its own operation
 // ID, which is derived from --operation-id so that repeating the whole command remains safe.
 func (f adminFlags) forStep(cluster *admin.Client, step string) *admin.Client {
-	if f.OperationID == "" {
-		return cluster // each change gets a random ID
+	id := f.OperationID + "-" + step
+	if len(id) > state.MaxOperationID { // a step can be named after a node
+		id = fmt.Sprintf("%x", sha256.Sum256([]byte(id)))
 	}
-	return cluster.WithOperationID(f.OperationID + "-" + step)
+	return cluster.WithOperationID(id)
 }
 
-// withRetryHint tells the user how to resolve an unknown outcome. given is the value of --operation-id.
-func withRetryHint(err error, given string) error {
-	unknown, ok := errors.AsType[*admin.OutcomeUnknownError](err)
-	if !ok {
+// withRetryHint tells the user how to resolve an unknown outcome.
+func withRetryHint(err error, operationID string) error {
+	if _, isUnknown := errors.AsType[*admin.OutcomeUnknownError](err); !isUnknown {
 		return err
 	}
 	return fmt.Errorf("%w. To get the result, retry the command with --operation-id %s; it is applied only once",
-		err, cmp.Or(given, unknown.OperationID))
+		err, operationID)
 }

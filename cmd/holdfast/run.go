@@ -110,8 +110,9 @@ func runClientCommand(
 
 	// A command that changes the cluster carries an operation ID, so that a retry applies it only once.
 	if change, ok := command.(adminCommand); ok {
-		err := parsed.Run(t, kv, cluster.WithOperationID(change.operationID()))
-		return chosen.explain(withRetryHint(err, change.operationID()))
+		id := change.chooseOperationID()
+		err := parsed.Run(t, kv, cluster.WithOperationID(id))
+		return chosen.explain(withRetryHint(err, id))
 	}
 	return chosen.explain(parsed.Run(t, kv, cluster))
 }
