@@ -432,6 +432,10 @@ var findingCases = map[string]struct {
 		s.nodes["n1"].value.LargeCollections = LargeCollections{{mapjson.Key{Text: "k"}, 1, 600 << 10}}
 		s.nodes["n2"].value.LargeCollections = LargeCollections{{mapjson.Key{Text: "k"}, 1, 601 << 10}}
 	}, "info large-collections", []string{"1 Redis collection exceeds", "A key in partition-1 that you may not list takes 601 KiB."}},
+	"a nearly full collection": {func(s *scene) {
+		s.nodes["n1"].value.LargeCollections = LargeCollections{{mapjson.Key{Text: "a"}, 1, 600 << 10}}
+		s.nodes["n2"].value.LargeCollections = LargeCollections{{mapjson.Key{Text: "b"}, 2, 922 << 10}}
+	}, "warning large-collections", []string{"has reached 90 % of the limit", "takes 922 KiB."}},
 	"old locks": {func(s *scene) {
 		s.stats(2).OldLocks = []OldLock{{Partition: 1, Home: 3, Age: mapjson.Seconds(time.Minute), LockedKeys: 2}}
 	}, "warning old-locks", []string{"they wait for partition-3", "At n2, partition-1 has 2 locked keys"}},

@@ -15,6 +15,8 @@ import (
 const (
 	largeCollectionsCode = "large-collections"
 	maxLargeCollections  = maxListed
+	// nearlyFullCollectionBytes is 90 % of the size limit of a collection.
+	nearlyFullCollectionBytes = (1 << 20) * 9 / 10
 )
 
 // LargeCollection is a Redis collection that exceeds half of its size limit. Key is empty unless the caller may
@@ -90,13 +92,20 @@ func (d *diagnosis) checkLargeCollections() {
 		count = "At least " + count
 	}
 
+	severity := Info
+	title := count + " half of the limit of 1 MiB."
+	if largest[0].Bytes >= nearlyFullCollectionBytes {
+		severity = Warning
+		title = "A Redis collection has reached 90 % of the limit of 1 MiB."
+	}
+
 	d.out.largeCollections = largest
 	listNone := func(string) bool { return false } // withKeys adds the names for each caller
 	d.add(Finding{
 		Code:     largeCollectionsCode,
-		Severity: Info,
+		Severity: severity,
 		Runbook:  "A collection is nearly full",
-		Title:    count + " half of the limit of 1 MiB.",
+		Title:    title,
 		Detail:   largest.describe(listNone),
 		ToDo:     "If a collection keeps growing, remove old elements, or split it over several keys.",
 		Risk:     "At 1,024 KiB, each command that adds to the collection fails with UNSUPPORTED.",
