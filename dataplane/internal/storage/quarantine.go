@@ -200,8 +200,8 @@ func (e *Engine) enforceQuarantineLimit() {
 
 		total -= f.Bytes
 		if err := os.Remove(filepath.Join(e.options.Dir, f.Path)); err != nil {
-			e.options.Logger.Warn("quarantine over its limit, but its oldest file cannot be removed; "+
-				"removing the next one", "file", f.Path, "err", err)
+			e.options.Logger.Warn("quarantine over its limit, but its oldest file cannot be removed",
+				"file", f.Path, "err", err)
 			continue
 		}
 		e.options.Logger.Warn("quarantine over its limit; oldest file removed",
