@@ -91,16 +91,17 @@ func (f *frameReader) next() (k kind, id uint64, body []byte, err error) {
 		return 0, 0, nil, err
 	}
 
-	length := int(binary.LittleEndian.Uint32(header[lengthOffset:]))
+	declared := binary.LittleEndian.Uint32(header[lengthOffset:])
 	word := binary.LittleEndian.Uint64(header[kindOffset:])
 	k = kind(word >> idBits)
 	id = word & idMask
 	if k < handshakeFrame || k > lastKind {
 		return 0, 0, nil, fmt.Errorf("%w: frame of unknown kind %d", ErrProtocol, k)
 	}
-	if limit := min(f.maxBody, pieceBytes); length > limit {
-		return 0, 0, nil, fmt.Errorf("%w: frame of %d bytes, the limit is %d", ErrProtocol, length, limit)
+	if limit := min(f.maxBody, pieceBytes); int64(declared) > int64(limit) {
+		return 0, 0, nil, fmt.Errorf("%w: frame of %d bytes, the limit is %d", ErrProtocol, declared, limit)
 	}
+	length := int(declared) // before the check, the result could be negative on a 32-bit system
 
 	if k == pieceFrame {
 		f.start += headerSize

@@ -64,6 +64,7 @@ func TestMalformedFrames(t *testing.T) {
 		"kind 0":             {change(15, 0), ErrProtocol},
 		"unknown kind":       {change(15, 77), ErrProtocol},
 		"too large":          {change(7, 0x40), ErrProtocol},
+		"above 2 GiB":        {change(7, 0x80), ErrProtocol},
 	} {
 		in := &frameReader{r: bytes.NewReader(c.stream), maxBody: 1000}
 		if _, _, _, err := in.next(); !errors.Is(err, c.want) {
