@@ -17,8 +17,8 @@ import (
 const (
 	// burstTime is how long clients stall or watch. It exceeds the time that a request may wait for memory.
 	burstTime = 2500 * time.Millisecond
-	// responseTime is how long clients that read wait for their responses. It exceeds the timeout of a request,
-	// and counts from the last bytes that a server has taken, because an upload in the mix can itself take as long.
+	// responseTime is how long a client that reads waits for its response. It exceeds the timeout of a request. Over
+	// HTTP, it counts from the last bytes that this client has sent, because an upload in the mix can take as long.
 	responseTime = 30 * time.Second
 )
 
@@ -73,28 +73,35 @@ func (a *attack) burst(ctx context.Context, t *target, count int, stalls bool, t
 	}
 	_ = connecting.Wait()
 
+	a.sendAll(ctx, clients, stalls, tally)
+	t.sampleMemory() // a short burst may fall between two regular samples
+}
+
+// sendAll lets all clients send at once, and disconnects them when the last one has finished. Each client has its own
+// deadline, so that the progress of others cannot hide a response that hangs.
+func (a *attack) sendAll(ctx context.Context, clients []client, stalls bool, tally *tally) {
 	timeout := responseTime
 	if stalls || a.isEndless {
 		timeout = burstTime
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	deadline := time.AfterFunc(timeout, cancel)
-	defer deadline.Stop()
 
 	var sending sync.WaitGroup
 	for _, c := range clients {
 		if c == nil {
 			continue
 		}
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		deadline := time.AfterFunc(timeout, cancel)
+		defer deadline.Stop()
 		if uploader, ok := c.(*httpClient); ok && timeout == responseTime {
 			uploader.onUpload = func() { deadline.Reset(responseTime) }
 		}
+
 		context.AfterFunc(ctx, func() { _ = c.Close() })
 		sending.Go(func() { tally.add(a, a.outcomeOf(ctx, c, stalls)) })
 	}
 	sending.Wait()
-	t.sampleMemory() // a short burst may fall between two regular samples
 }
 
 func (a *attack) outcomeOf(ctx context.Context, c client, stalls bool) string {
@@ -106,10 +113,12 @@ func (a *attack) outcomeOf(ctx context.Context, c client, stalls bool) string {
 		return outcomeStalled
 	case a.isEndless: // a watch that falls behind is disconnected
 		return outcomeWatched
-	case ctx.Err() != nil:
+	}
+
+	fmt.Printf("  %s: %v\n", a.name, err)
+	if ctx.Err() != nil {
 		return outcomeUnfinished
 	}
-	fmt.Printf("  %s: %v\n", a.name, err)
 	return outcomeDisconnected
 }
 

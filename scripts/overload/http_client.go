@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -88,13 +89,14 @@ func (c *httpClient) send(ctx context.Context, stalls bool) (string, error) {
 	if stalls && c.stallsUpload && len(body) > 64<<10 {
 		request.Body = io.NopCloser(io.MultiReader(strings.NewReader(body[:len(body)-1]), blockedReader{ctx}))
 	}
+	sent := &upload{client: c, body: strings.NewReader(body), began: time.Now()}
 	if c.onUpload != nil && body != "" {
-		request.Body = io.NopCloser(&upload{client: c, body: strings.NewReader(body), began: time.Now()})
+		request.Body = io.NopCloser(sent)
 	}
 
 	response, err := c.RoundTrip(request)
 	if err != nil {
-		return "", fmt.Errorf("no response on %T: %w", c.httpConn, err)
+		return "", fmt.Errorf("no response on %T after %d of %d bytes: %w", c.httpConn, sent.bytes.Load(), len(body), err)
 	}
 	context.AfterFunc(ctx, func() { _ = response.Body.Close() })
 	if !stalls {
@@ -111,14 +113,23 @@ type upload struct {
 	client *httpClient
 	body   *strings.Reader
 	began  time.Time
+	bytes  atomic.Int64 // how much the transport has taken
+
+	took, longestPause time.Duration // as of the last Read
 }
 
 func (u *upload) Read(b []byte) (int, error) {
 	u.client.onUpload()
+	took := time.Since(u.began)
+	u.longestPause = max(u.longestPause, took-u.took)
+	u.took = took
+
 	n, err := u.body.Read(b)
-	if took := time.Since(u.began); n > 0 && u.body.Len() == 0 && took > slowUpload {
+	u.bytes.Add(int64(n))
+	if n > 0 && u.body.Len() == 0 && took > slowUpload {
 		_, isHTTP1 := u.client.httpConn.(http1Conn)
-		fmt.Printf("  an upload of %d KiB took %.0f s; HTTP/2: %t\n", u.body.Size()>>10, took.Seconds(), !isHTTP1)
+		fmt.Printf("  an upload of %d KiB took %.0f s, and paused for at most %.1f s; HTTP/2: %t\n",
+			u.body.Size()>>10, took.Seconds(), u.longestPause.Seconds(), !isHTTP1)
 	}
 	return n, err
 }
