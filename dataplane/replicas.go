@@ -79,8 +79,13 @@ func (n *DataNode) createReplication(partitions int, earlierPromise time.Duratio
 func (n *DataNode) startBackgroundTasks() {
 	n.background.Go(n.detectIsolation)
 	n.workers.Go(n.trustVerifiedWAL)
-	n.workers.Go(func() { n.backups.Run(n.ctx) })
-	n.workers.Go(func() { n.recorder.Run(n.ctx) })
+	for _, makeBackups := range []func(context.Context){n.backups.Run, n.recorder.Run} {
+		n.workers.Go(func() {
+			if n.clusterClock.Await(n.ctx) == nil { // until then, a wrong local clock would date the backups
+				makeBackups(n.ctx)
+			}
+		})
+	}
 	n.workers.Go(n.runStandby)
 	n.deletionReporter.Go(n.reportDeletions)
 	if n.cfg.Authorization.PolicyTimeout > 0 {

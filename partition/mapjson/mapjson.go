@@ -129,7 +129,7 @@ type Cluster struct {
 	BootstrapBlocked string `json:"bootstrap_blocked,omitempty"`
 	// Security describes how the responding server protects its connections.
 	Security Security `json:"security"`
-	// Time is the cluster time of the response. It is zero if the server does not know it, as in release 0.4.0.
+	// Time is the cluster time of the response. It is zero just after the server's start, and in release 0.4.0.
 	Time time.Time `json:"time,omitzero"`
 }
 

@@ -119,7 +119,9 @@ func (s *Server) describeNodes(m *partition.Map) mapjson.Nodes {
 
 func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) {
 	cluster := s.describeCluster(s.FSM.Map())
-	cluster.Time = s.Commands.Clock.Now().UTC()
+	if clock := s.Commands.Clock; clock.IsConfirmed() {
+		cluster.Time = clock.Now().UTC()
+	}
 	writeJSON(w, cluster)
 }
 

@@ -50,7 +50,9 @@ func (g *Gateway) getNodes(w http.ResponseWriter, _ *http.Request) {
 func (g *Gateway) getCluster(w http.ResponseWriter, _ *http.Request) {
 	if m := g.requireMap(w); m != nil {
 		cluster := g.cluster(m)
-		cluster.Time = g.requests.ClusterClock.Now().UTC()
+		if clock := g.requests.ClusterClock; clock.IsConfirmed() {
+			cluster.Time = clock.Now().UTC()
+		}
 		writeJSON(w, cluster)
 	}
 }
