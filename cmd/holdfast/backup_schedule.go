@@ -99,11 +99,19 @@ type scheduleSetCommand struct {
 
 	ChangesEvery *time.Duration `env:"-" placeholder:"DURATION" computed:"unchanged, or 0s" help:"Also store the changes between backups at this interval, such as 10s. Point-in-time restores and standbys require it. 0s turns it off."`
 
-	EncryptionKeyFile *string `placeholder:"FILE" computed:"unchanged, or none" help:"Absolute path of the file with the encryption keys, on the nodes. The value none turns encryption off."`
+	EncryptionKeyFile *string `env:"-" placeholder:"FILE" computed:"unchanged, or HOLDFAST_ENCRYPTION_KEY_FILE, or none" help:"Absolute path of the file with the encryption keys, on the nodes. The value none turns encryption off."`
 }
 
-// defaultSchedule has the settings of a new schedule.
-var defaultSchedule = partition.BackupSchedule{Every: 24 * 60 * 60, KeepLast: 48, Rate: 32 << 20}
+// defaultSchedule returns the settings of a new schedule. The environment applies only here, because the path of an
+// operator's own key file must not replace that of the nodes.
+func defaultSchedule() partition.BackupSchedule {
+	return partition.BackupSchedule{
+		Every:             24 * 60 * 60,
+		KeepLast:          48,
+		Rate:              32 << 20,
+		EncryptionKeyFile: os.Getenv("HOLDFAST_ENCRYPTION_KEY_FILE"),
+	}
+}
 
 func (c *scheduleSetCommand) validate() error {
 	switch {
@@ -150,7 +158,7 @@ func (c *scheduleSetCommand) Run(ctx context.Context, t *terminal, cluster *admi
 		return err
 	}
 
-	schedule := c.applyTo(cmp.Or(old, defaultSchedule))
+	schedule := c.applyTo(cmp.Or(old, defaultSchedule()))
 	if schedule.URL == "" {
 		return usageErrorf("the cluster has no schedule yet, so give the URL of the backups")
 	}
