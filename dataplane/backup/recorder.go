@@ -103,7 +103,8 @@ func (r *Recorder) Run(ctx context.Context) {
 
 	for wait.Sleep(ctx, turnInterval) {
 		m := r.node.Map()
-		if !r.hasTurn(m) || isLastPoint(m, r.lastFence) {
+		isFinished := isLastPoint(m, r.lastFence) && m.Backups.Continuous.Failure == ""
+		if !r.hasTurn(m) || isFinished {
 			r.gap = suspectedGap{}
 			continue
 		}

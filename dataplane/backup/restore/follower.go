@@ -18,8 +18,6 @@ const (
 	pollsPerInterval = 4
 	minPollInterval  = 100 * time.Millisecond
 	maxPollInterval  = 5 * time.Second
-	// readyPollInterval is how often a standby that awaits the end of its promotion looks for signs of a running source.
-	readyPollInterval = time.Second
 	// gapCheckInterval is how often a standby without new files looks for a new chain.
 	gapCheckInterval = 10 * time.Second
 	// listTimeout limits the search for new files, so that a node whose mount hangs soon passes the turn on.
@@ -75,10 +73,7 @@ func (f *follower) run(ctx context.Context) error {
 }
 
 func (f *follower) pollInterval(s *partition.Standby) time.Duration {
-	switch {
-	case s.IsReady():
-		return readyPollInterval
-	case s.Promotion.IsRunning:
+	if s.Promotion.IsRunning {
 		return minPollInterval
 	}
 	interval := max(time.Duration(s.Progress.Interval)*time.Second, time.Since(f.busyAt))
@@ -92,8 +87,6 @@ func (f *follower) step(ctx context.Context, m *partition.Map) error {
 	f.revision = m.Standby.Revision
 
 	switch {
-	case f.cluster.Standby.IsReady() && f.isPromotedWithoutSource():
-		return f.watchSource(ctx)
 	case f.cluster.Standby.IsReady():
 		return nil
 	case !f.progress.Point.IsSet():
@@ -114,7 +107,7 @@ func (f *follower) step(ctx context.Context, m *partition.Map) error {
 	isAtEndOfChain := hasAll && (err == nil || errors.Is(err, errGap))
 	if f.isPromotedWithoutSource() && isAtEndOfChain && f.progress.IsConsistent() {
 		if errors.Is(err, errGap) {
-			if err := f.noteNewestPoint(ctx); err != nil {
+			if err := f.noteNewestFile(ctx); err != nil {
 				return err
 			}
 		}
@@ -143,23 +136,29 @@ func (f *follower) recordReady(ctx context.Context) error {
 	return f.record(ctx, "" /* newRestoreID */)
 }
 
-// watchSource records each point that appears after the standby is ready. It shows the command that the source still
-// runs, so that a promotion would leave two clusters accepting writes.
-func (f *follower) watchSource(ctx context.Context) error {
-	if err := f.noteNewestPoint(ctx); err != nil || f.progress == f.cluster.Standby.Progress {
-		return err
-	}
-	return f.record(ctx, "" /* newRestoreID */)
-}
-
-// noteNewestPoint sets the progress's newest point, if the repository has one that the standby lacks.
-func (f *follower) noteNewestPoint(ctx context.Context) error {
+// noteNewestFile adds what the newest change file reveals about the source to the progress, for a standby whose point
+// does not come from that file. A promotion decides by it whether another cluster may be serving.
+func (f *follower) noteNewestFile(ctx context.Context) error {
 	newest, err := f.repository.NewestChanges(ctx, f.sourceID)
+	if isDamage(err) || errors.Is(err, backup.ErrNotFound) {
+		return nil // the source may have died during an upload
+	}
 	if err != nil {
 		return err
 	}
-	if at := cursorOf(f.progress.Point); newest.IsBeyond(at) || newest.Time.After(at.Time) {
-		f.progress.Newest = newest.Time.UnixMilli()
+
+	p := &f.progress
+	p.Interval = int64(newest.Interval / time.Second)
+	isApplied := !newest.IsBeyond(cursorOf(p.Point))
+	if !isApplied {
+		p.Newest = newest.Time.UnixMilli()
+	}
+
+	// No file follows the last point of a closed source, so a base backup that includes that point takes its place.
+	// The fence of this standby's own switch would make it ready, and therefore requires all writes up to it.
+	isOwnSwitch := partition.StandbyOfFence(newest.Fence) == f.cluster.ClusterID
+	if !isOwnSwitch || (isApplied && newest.Chain == p.Point.Chain) {
+		p.Fence = newest.Fence
 	}
 	return nil
 }

@@ -164,18 +164,12 @@ func (f *follower) loadBase(ctx context.Context) error {
 		return err
 	}
 
-	// No file follows the last point of a closed source. A base backup that includes that point thus takes its place.
-	switch newest, err := f.repository.NewestChanges(ctx, f.sourceID); {
-	case isDamage(err) || errors.Is(err, backup.ErrNotFound): // the next round reports it
-	case err != nil:
-		return err
-	case newest.Chain == base.Chain && newest.Position <= base.Position:
-		f.progress.Fence = newest.Fence
-	}
-
 	f.reader = reader
 	f.progress.Point = pointOf(reader.at)
 	f.progress.Restart = f.progress.Point
+	if err := f.noteNewestFile(ctx); err != nil {
+		return err
+	}
 	return f.record(ctx, "" /* newRestoreID */)
 }
 

@@ -46,6 +46,7 @@ type modelSource struct {
 	keysAt    map[uint64]map[string]string
 	last      backup.ChangeFile
 	chain     int           // the number of gaps
+	fence     string        // the switch for which the source is closed
 	ahead     time.Duration // how much later than the last point a backup is dated
 }
 
@@ -95,6 +96,8 @@ func (s *modelSource) addFile(writes int) {
 	end := backup.Changes{ClusterVersion: partition.ClusterVersion4, Points: []capture.Point{s.point}, Decisions: s.decisions}
 	end.Cursor = backup.Cursor{Chain: backup.ChainName("old", 1+s.chain), Time: time.Unix(max(0, s.last.Time.Unix()+1), 0)}
 	end.From = s.last.Position
+	end.Fence = s.fence
+	end.Interval = time.Minute
 	var err error
 	s.last, err = s.encoder.Finish(end)
 	must(s.t, err)
@@ -293,21 +296,39 @@ func TestStandbyStopsAtLastGoodPoint(t *testing.T) {
 	}
 }
 
-func TestReadyStandbyReportsLaterPoints(t *testing.T) {
+func TestReadyStandbyReportsTheSourceBeyondAGap(t *testing.T) {
 	t.Parallel()
-	for name, gaps := range map[string]int{"in its chain": 0, "beyond a gap": 1} {
+	for fence, want := range map[string]string{"": "", "other/1": "other/1", "new/1": ""} {
 		s := newModelStandby(t, 1)
+		applied := s.m.Standby.Progress.Point
+		s.m.ClusterID = "new"
 		s.m.Standby.Promotion = partition.Promotion{Number: 1, IsRunning: true}
-		s.source.addFile(1)
-		applied := pointOf(s.source.last.Cursor)
-		f := s.newFollower()
-		must(t, s.step(f))
-
-		s.source.chain = gaps
+		s.source.chain++
+		s.source.fence = fence
 		s.source.addFile(0)
-		must(t, s.step(f))
-		if p := s.m.Standby.Progress; !s.m.Standby.IsReady() || p.Point != applied || p.Newest != s.source.last.Time.UnixMilli() {
-			t.Errorf("%s: got %+v, want the point %v and the newest time %v", name, p, applied, s.source.last.Time)
+
+		must(t, s.step(s.newFollower()))
+		p := s.m.Standby.Progress
+		if !s.m.Standby.IsReady() || p.Point != applied || p.Newest != s.source.last.Time.UnixMilli() || p.Fence != want {
+			t.Errorf("got %+v, want the point %v, the newest time %v and the fence %q", p, applied, s.source.last.Time, want)
+		}
+	}
+}
+
+func TestBaseTakesThePlaceOfTheLastPointThatItIncludes(t *testing.T) {
+	t.Parallel()
+	for laterWrites, want := range []string{"new/1", ""} {
+		s := newModelStandby(t, 1)
+		s.m.ClusterID = "new"
+		base := s.source.addBackup("base", true)
+		s.source.fence = "new/1"
+		s.source.addFile(laterWrites)
+
+		f := s.newFollower()
+		f.cluster = s.Map()
+		f.progress.Point = pointOf(base.Cursor())
+		if err := f.noteNewestFile(t.Context()); err != nil || f.progress.Fence != want || f.progress.Interval != 60 {
+			t.Errorf("with %d later writes: got %+v and %v, want the fence %q and the interval", laterWrites, f.progress, err, want)
 		}
 	}
 }

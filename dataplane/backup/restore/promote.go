@@ -89,8 +89,7 @@ func (p *Promotion) Run(ctx context.Context) (time.Time, error) {
 	case err == nil:
 		return at, nil
 	case errors.Is(err, ErrNotPromotable):
-		step.Action = partition.StandbyCancel
-		return at, errors.Join(err, p.Standby.ChangeStandby(ctx, step))
+		return at, err
 	case source != nil:
 		return at, fmt.Errorf("%w. The old cluster may be closed: "+
 			"retry the command to finish the switch, or add --cancel to reopen the old cluster", err)
@@ -192,9 +191,11 @@ func (p *Promotion) complete(ctx context.Context, s partition.Switch, sourceID s
 	}
 	isVouchedFor := p.Source != nil || p.IsSourceLost || p.AllowsDataLoss
 	if !isVouchedFor && standby.Restore.IsRunning() {
-		if err := p.checkSourceStopped(ctx, standby); err != nil {
+		if standby, err = p.checkSourceStopped(ctx, standby); err != nil {
 			return time.Time{}, err
 		}
+		s = switchOf(standby)
+		finish.Switch = s
 	}
 	if p.BeforeEnd != nil && standby.Restore.IsRunning() {
 		if err := p.BeforeEnd(ctx, standby); err != nil {
@@ -212,35 +213,70 @@ func (p *Promotion) complete(ctx context.Context, s partition.Switch, sourceID s
 	return standby.Standby.Progress.Point.UTC(), nil
 }
 
-// checkSourceStopped returns ErrNotPromotable if another cluster evidently serves the clients. The standby is ready, so
-// it has seen all points so far. A running source stores another one within partition.LongestSilence.
-func (p *Promotion) checkSourceStopped(ctx context.Context, ready *mapjson.Cluster) error {
-	progress := ready.Standby.Progress
-	if other := partition.StandbyOfFence(progress.Fence); other != "" && other != ready.ID {
-		return fmt.Errorf("%w: the old cluster was closed for a switch to cluster %s, which may be serving, and has "+
-			"all writes after %s. If that cluster is lost too, restore its backup, or add --source-lost to serve "+
-			"the earlier point", ErrNotPromotable, other, progress.Point.UTC().Format(backup.TimeLayout))
+// checkSourceStopped cancels the promotion and returns ErrNotPromotable if another cluster evidently serves the clients.
+// Otherwise it returns a state in which the standby is ready, possibly for a later promotion than the given one.
+//
+// A running source stores a point within partition.LongestSilence. If its last one is more recent, the standby follows
+// for the rest of that time, and a second promotion then proves that it has found nothing new.
+func (p *Promotion) checkSourceStopped(ctx context.Context, ready *mapjson.Cluster) (*mapjson.Cluster, error) {
+	seen := ready.Standby.Progress
+	step := partition.StandbyStep{Action: partition.StandbyCancel, ClusterID: ready.ID, Switch: switchOf(ready)}
+	refuse := func(format string, args ...any) error {
+		reason := fmt.Errorf("%w: %s", ErrNotPromotable, fmt.Sprintf(format, args...))
+		return errors.Join(reason, p.undo(ctx, step.Switch, nil /* source */))
+	}
+	if other := partition.StandbyOfFence(seen.Fence); other != "" && other != ready.ID {
+		return nil, refuse("the old cluster was closed for a switch to cluster %s, which may be serving, and has the "+
+			"writes after %s. If that cluster is lost too, restore its backup, or add --source-lost to serve the "+
+			"earlier point", other, seen.Point.UTC().Format(backup.TimeLayout))
 	}
 
-	// The clocks of either cluster may be wrong. So the latest of their times counts, but none prolongs the wait.
-	lastSeen := time.UnixMilli(max(ready.Standby.ReachedAt, progress.Point.Time, progress.Newest))
-	silence := partition.LongestSilence(time.Duration(progress.Interval) * time.Second)
-	left := silence - max(0, timeOf(ready).Sub(lastSeen))
-	if left > 0 && p.Watching != nil {
+	left := silenceLeft(ready)
+	if left <= 0 {
+		return ready, nil
+	}
+	if err := p.Standby.ChangeStandby(ctx, step); err != nil {
+		return nil, err
+	}
+	if p.Watching != nil {
 		p.Watching(left)
 	}
 
-	for deadline := time.Now().Add(left); time.Now().Before(deadline); {
-		if !wait.Sleep(ctx, minPollInterval) {
-			return ctx.Err()
-		}
-		c, err := p.Standby.Cluster(ctx)
-		if err == nil && c.Standby.Revision > ready.Standby.Revision && c.Standby.Progress.Newest != progress.Newest {
-			return fmt.Errorf("%w: the old cluster is running, because it has just stored another point, and both "+
-				"clusters would accept writes. Add --from to close it first, or stop it and retry", ErrNotPromotable)
+	const isRunning = "the old cluster is running, because it has just stored another point, and both clusters would " +
+		"accept writes. Add --from to close it first, or stop it and retry"
+	hasNewPoint := func(c *mapjson.Cluster) bool {
+		now := &c.Standby.Progress
+		return c.Standby.Revision > ready.Standby.Revision && (now.Point != seen.Point || now.Newest != seen.Newest)
+	}
+	for deadline := time.Now().Add(left); time.Now().Before(deadline) && wait.Sleep(ctx, minPollInterval); {
+		if c, err := p.Standby.Cluster(ctx); err == nil && hasNewPoint(c) {
+			return nil, refuse(isRunning)
 		}
 	}
-	return nil
+
+	step.Action = partition.StandbyPromote
+	step.Switch.Promotion++
+	if err := p.Standby.ChangeStandby(ctx, step); err != nil {
+		return nil, err
+	}
+	again, err := p.await(ctx, step.Switch.Promotion, (*partition.Standby).IsReady)
+	if err == nil && hasNewPoint(again) {
+		return nil, refuse(isRunning)
+	}
+	return again, err
+}
+
+// silenceLeft returns how much longer the source of a ready standby must store no point in order to count as stopped.
+func silenceLeft(ready *mapjson.Cluster) time.Duration {
+	p := &ready.Standby.Progress
+	silence := partition.LongestSilence(time.Duration(p.Interval) * time.Second)
+	if isBeyondGap := p.Newest != 0 && p.Newest != p.Point.Time; isBeyondGap {
+		return silence // only the source's clock has dated that point
+	}
+
+	// The clocks of either cluster may be wrong. So the later of their times counts, but neither prolongs the wait.
+	lastSeen := time.UnixMilli(max(ready.Standby.ReachedAt, p.Point.Time))
+	return silence - max(0, timeOf(ready).Sub(lastSeen))
 }
 
 // await polls the standby until a running promotion has reached a state, or until it has opened the standby.

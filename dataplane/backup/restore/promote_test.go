@@ -69,6 +69,7 @@ type followingCluster struct {
 	began  time.Time
 	points []time.Duration
 	skew   time.Duration // how far the source's clock is ahead
+	hasGap bool          // the standby finds the later points only during a promotion, and cannot apply them
 }
 
 func (c *followingCluster) ChangeStandby(_ context.Context, step partition.StandbyStep) error {
@@ -86,7 +87,7 @@ func (c *followingCluster) Cluster(context.Context) (*mapjson.Cluster, error) {
 	state.Standby.ReachedAt = c.began.Add(c.points[0]).UnixMilli()
 	state.Standby.Progress.Point = partition.BackupPoint{Chain: "c", Time: c.began.Add(c.points[0] + c.skew).UnixMilli()}
 	for _, at := range c.points {
-		if at <= time.Since(c.began) {
+		if at <= time.Since(c.began) && (!c.hasGap || state.Standby.Promotion.IsRunning) {
 			state.Standby.Revision++
 			state.Standby.Progress.Newest = c.began.Add(at + c.skew).UnixMilli()
 		}
@@ -104,9 +105,13 @@ func TestPromotionIsRefusedBesideRunningSource(t *testing.T) {
 		refusal   string
 		longest   time.Duration
 	}{
-		"busy":                 {source: followingCluster{points: []time.Duration{-s, s}}, refusal: "--from", longest: 2 * s},
-		"idle":                 {source: followingCluster{points: []time.Duration{0, 35 * s}}, refusal: "--from", longest: 36 * s},
-		"busy, clock behind":   {source: followingCluster{points: []time.Duration{-s, s}, skew: -time.Hour}, refusal: "--from", longest: 2 * s},
+		"busy":               {source: followingCluster{points: []time.Duration{-s, s}}, refusal: "--from", longest: 2 * s},
+		"idle":               {source: followingCluster{points: []time.Duration{0, 35 * s}}, refusal: "--from", longest: 36 * s},
+		"busy, clock behind": {source: followingCluster{points: []time.Duration{-s, s}, skew: -time.Hour}, refusal: "--from", longest: 2 * s},
+		"beyond a gap, clock behind": {
+			source:  followingCluster{points: []time.Duration{-time.Hour, -s, s}, skew: -time.Hour, hasGap: true},
+			refusal: "--from", longest: 39 * s,
+		},
 		"just lost":            {source: followingCluster{points: []time.Duration{0}}, longest: 39 * s},
 		"lost, clock ahead":    {source: followingCluster{points: []time.Duration{0}, skew: time.Hour}, longest: 39 * s},
 		"lost a minute ago":    {source: followingCluster{points: []time.Duration{-60 * s}}},
