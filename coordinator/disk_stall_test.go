@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // noticeStallsSoon is a configuration with a short timeout for the disk.
@@ -68,12 +70,83 @@ func TestOneCoordinatorLeadsWithSlowDisks(t *testing.T) {
 	})
 }
 
-// slowLog takes 150 ms for each write. Votes are not slower: they would take longer than an election.
+// slowLog takes 150 ms for each write. Votes are not slower.
 type slowLog struct{ raft.LogStore }
 
 func (l slowLog) StoreLogs(logs []*raft.Log) error {
 	<-time.After(150 * time.Millisecond)
 	return l.LogStore.StoreLogs(logs)
+}
+
+// A write of Raft takes three syncs, so these are the writes of disks whose syncs take 70 and 200 ms.
+const (
+	slowWrite     = 210 * time.Millisecond
+	verySlowWrite = 600 * time.Millisecond
+)
+
+// slowDown makes each write of the named coordinators take that long.
+func slowDown(t *testing.T, g *coordinatortest.Group, write time.Duration, ids ...string) {
+	for _, id := range ids {
+		g.Disk(id).SlowDown(write)
+	}
+	t.Cleanup(func() {
+		// Stopping waits for a write with a mutex, which would stop the virtual clock.
+		for _, id := range ids {
+			g.Disk(id).Repair()
+		}
+		<-time.After(write)
+	})
+}
+
+// waitForLeader waits until one of the named coordinators leads.
+func waitForLeader(t *testing.T, g *coordinatortest.Group, limit time.Duration, ids []string) {
+	t.Helper()
+	waittest.Within(t, limit, "a leader", func() bool {
+		return slices.ContainsFunc(ids, func(id string) bool { return g.Coordinator(id).Leading() })
+	})
+}
+
+func TestElectionOnSlowDisks(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		write     time.Duration
+		slowDisks int  // of the two coordinators that remain
+		stops     bool // the leader hands over instead of crashing
+		within    time.Duration
+	}{
+		"slow":               {write: slowWrite, slowDisks: 2, within: 10 * time.Second},
+		"very slow":          {write: verySlowWrite, slowDisks: 2, within: time.Minute},
+		"one very slow":      {write: verySlowWrite, slowDisks: 1, within: time.Minute},
+		"very slow handover": {write: verySlowWrite, slowDisks: 2, stops: true, within: time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				g := coordinatortest.New(t, 3)
+				g.Start()
+				waitSameCluster(t, g)
+				old := g.Leader().ID()
+				slowDown(t, g, test.write, others(g, old)[:test.slowDisks]...)
+
+				if test.stops {
+					g.Stop(old)
+				} else {
+					isolate(g, old)
+				}
+				waitForLeader(t, g, test.within, others(g, old))
+			})
+		})
+	}
+}
+
+func TestBootstrapOnSlowDisks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		slowDown(t, g, verySlowWrite, g.IDs...)
+		g.Start()
+		waitForLeader(t, g, time.Minute, g.IDs)
+	})
 }
 
 func TestSingleCoordinatorLeadsAgainAfterStall(t *testing.T) {

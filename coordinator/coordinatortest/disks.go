@@ -42,7 +42,7 @@ func (d *Disk) Stall() {
 }
 
 // SlowDown makes each write take at least that long. An election needs several writes on each
-// coordinator within 300 ms, so delays above 100 ms on a majority may prevent one.
+// coordinator, so with delays above 100 ms on a majority it takes a few seconds.
 func (d *Disk) SlowDown(delay time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

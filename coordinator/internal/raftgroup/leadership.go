@@ -151,6 +151,44 @@ func (mb *Member) ensureCluster() bool {
 	return mb.createCluster()
 }
 
+const (
+	// slowElectionTimeout is the election timeout after one failed election. It doubles with each further one.
+	slowElectionTimeout = 2 * time.Second
+	// maxElectionTimeout ends the doubling. An election takes up to six consecutive writes, and a disk that needs more
+	// than a second for each of them counts as stalled.
+	maxElectionTimeout = 6 * time.Second
+)
+
+// electionLoop lengthens Raft's election timeout while elections fail. A candidate and its voter each store the term
+// and the vote, and a candidate that gives up before these writes end is never elected.
+//
+// Raft reads the timeout before it begins a term, so a change affects only the next attempt. The first election
+// therefore keeps LeaderTimeout, and a split vote on fast disks is repeated without further delay. Failed pre-votes
+// begin no term, so a coordinator that is merely cut off keeps the short timeout too.
+func (mb *Member) electionLoop() {
+	lastTerm := mb.Term()
+	for mb.scope.WaitTick(mb.config.TickInterval) {
+		running := mb.running.Load()
+		if running == nil {
+			continue // Raft has not started yet
+		}
+
+		conf := running.raft.ReloadableConfig()
+		term := running.raft.CurrentTerm()
+		// The target of a leadership transfer still names the old leader while it is a candidate.
+		hasLeader := mb.Leader() != "" && running.raft.State() != raft.Candidate
+		switch {
+		case hasLeader:
+			conf.ElectionTimeout = mb.config.LeaderTimeout
+		case term > lastTerm && lastTerm > 0:
+			longer := min(max(2*conf.ElectionTimeout, slowElectionTimeout), maxElectionTimeout)
+			conf.ElectionTimeout = max(longer, mb.config.LeaderTimeout)
+		}
+		lastTerm = term
+		_ = running.raft.ReloadConfig(conf) // any timeout from LeaderTimeout upwards is valid
+	}
+}
+
 // transferTimeout limits the wait for another leader. Raft itself gives up earlier, unless its disk
 // is stalled.
 const transferTimeout = 2 * time.Second

@@ -200,6 +200,7 @@ func (mb *Member) startGroup() error {
 // Start starts the goroutines that run until the coordinator stops.
 func (mb *Member) Start() {
 	mb.scope.Go(mb.leadershipLoop)
+	mb.scope.Go(mb.electionLoop)
 	mb.scope.Go(mb.saveClusterSettings)
 	mb.scope.Go(mb.diskLoop)
 	mb.scope.Go(mb.announceLoop)
