@@ -10,8 +10,7 @@ import (
 // measures no time. It has a file of its own, because scripts/test.sh kill compiles only the files that it needs.
 func TestKilledNodeLosesNoWrite(t *testing.T) {
 	t.Parallel()
-	// Three coordinators that share a slow drive may not store their votes before each election times out.
-	c := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 16})
+	c := start(t, cluster.Options{Nodes: 3, Partitions: 16})
 	l := startLoad(t, keys("key", 48), inTurn(c.Nodes...))
 	l.waitForEveryKey(t)
 	must(t, c.Nodes[0].Kill())
