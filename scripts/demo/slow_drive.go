@@ -12,7 +12,7 @@ import (
 )
 
 // maxSyncTime is the slowest sync at which one drive can stand in for the disks of all servers. Their syncs queue up
-// behind each other, so at 20 ms the coordinators cannot store their votes before an election times out.
+// behind each other. At 20 ms they share 50 syncs a second, and the moves to two new nodes alone take eight minutes.
 const maxSyncTime = 3 * time.Millisecond
 
 const skipSyncs = "-ldflags=-X=github.com/holdfast-io/holdfast/coordinator/datadir.unsafeSkipSyncs=true"
