@@ -159,6 +159,8 @@ func (n idleNode) RecordBackup(_ context.Context, r partition.BackupReport) bool
 	return true
 }
 
+func (idleNode) Now() time.Time { return time.Now() }
+
 func (idleNode) Self() partition.NodeID                           { return "n1" }
 func (idleNode) Describe(context.Context) (backup.Cluster, error) { return backup.Cluster{}, nil }
 
