@@ -73,6 +73,22 @@ func (r *replica) queueIfBlocked(op *Operation) bool {
 	return isBlocked
 }
 
+// rejectWaiting responds with an outcome to the waiting operations that match, and removes them from the queue.
+func (r *replica) rejectWaiting(outcome Outcome, matches func(Operation) bool) {
+	if !slices.ContainsFunc(r.lockQueue.operations, matches) {
+		return
+	}
+
+	for _, op := range r.lockQueue.take() {
+		if matches(op) {
+			r.respond(Response{Tag: op.Tag, Outcome: outcome})
+		} else {
+			r.lockQueue.add(&op)
+		}
+	}
+	r.transactions.locks.hasFreed = true // others may have waited only behind a rejected operation
+}
+
 // retryLockQueue retries the operations that are waiting for locks. Those that can run without locking go first,
 // because they delay no other operation. Those that have waited for half of their time go last. Otherwise a long queue
 // would give its keys only to transactions that time out before they commit (X10).

@@ -42,8 +42,7 @@ func (r *replica) dispatchOperation(op *Operation) {
 	case op.Turn.Begins():
 		r.takeTurn(op)
 	case op.Turn.Step == CancelTurn:
-		r.endTurn(op)
-		r.respond(Response{Tag: op.Tag, Outcome: Decided})
+		r.cancelTurn(op)
 	case op.Action == Transact:
 		r.transact(*op)
 	case op.Action.IsTwoPhase():

@@ -116,6 +116,14 @@ func (r *replica) grantTurn(op *Operation, until Time) {
 	r.respond(Response{Tag: op.Tag, Outcome: Decided})
 }
 
+// cancelTurn ends a turn, or the wait for it, because a turn that began afterwards would block its keys until it
+// expired. If the cancellation is late and the sender waits for the turn again, TimedOut makes it retry.
+func (r *replica) cancelTurn(op *Operation) {
+	r.endTurn(op)
+	r.rejectWaiting(TimedOut, func(w Operation) bool { return w.Turn == Turn{ID: op.Turn.ID, Step: TakeTurn} })
+	r.respond(Response{Tag: op.Tag, Outcome: Decided})
+}
+
 // endTurn ends the operation's turn. The waiting operations are retried after this one.
 func (r *replica) endTurn(op *Operation) {
 	for key := range op.keys {

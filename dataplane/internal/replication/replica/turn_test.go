@@ -44,6 +44,19 @@ func TestTurnsAndWritesAlternate(t *testing.T) {
 	c.want("third", Decided)
 }
 
+func TestCancelledTurnStopsWaiting(t *testing.T) { // X9
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.turn("first", Turn{1, TakeTurn}, "a"), Decided)
+	c.do("n1", c.turn("abandoned", Turn{2, TakeTurn}, "a"))
+	c.do("n1", c.turn("third", Turn{3, TakeTurn}, "a"))
+	c.ask(c.turn("cancel", Turn{2, CancelTurn}, "a"), Decided)
+	c.want("abandoned", TimedOut)
+
+	c.ask(c.turn("first ends", Turn{1, CancelTurn}, "a"), Decided)
+	c.want("third", Decided)
+}
+
 func TestTurnExpires(t *testing.T) {
 	t.Parallel()
 	c := newServingCluster(t)

@@ -190,7 +190,10 @@ func (p twoPhase) end(op *Operation, kind entry.Kind) {
 	switch u := p.transactions.find(kind, step.ID); {
 	case p.isCommitStalled():
 		p.queue = append(p.queue, *op)
-	case u == nil: // there is nothing left to remove
+	case u == nil: // there is nothing to remove, but an abort may have overtaken its Prepare, which must not lock later
+		if kind == entry.Prepare {
+			p.rejectWaiting(Aborted, func(w Operation) bool { return w.Action == Prepare && w.Part.Step.ID == step.ID })
+		}
 		p.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: Done, Replicas: p.replicasWith(p.committed)})
 	case u.endedBy != noSequence: // an earlier attempt has logged the entry
 		p.addWaiter(waiter{sequence: u.endedBy, tag: op.Tag, deadline: op.Deadline})
@@ -207,13 +210,9 @@ func (p twoPhase) end(op *Operation, kind entry.Kind) {
 // rejectWaitingPrepares rejects the waiting Prepares from the node of an overdue transaction. If that node is dead,
 // each of them would lock its keys until recovery. If it is alive, its drivers simply begin another try (X9).
 func (p twoPhase) rejectWaitingPrepares(overdue entry.TransactionID) {
-	for _, op := range p.lockQueue.take() {
-		if op.Action == Prepare && op.Part.Step.ID.Origin == overdue.Origin {
-			p.respond(Response{Tag: op.Tag, Outcome: Aborted})
-			continue
-		}
-		p.lockQueue.add(&op)
-	}
+	p.rejectWaiting(Aborted, func(w Operation) bool {
+		return w.Action == Prepare && w.Part.Step.ID.Origin == overdue.Origin
+	})
 }
 
 // logEnd logs a Finish or a Forget. The entry needs no request ID, because a retry finds nothing left to remove.

@@ -94,6 +94,22 @@ func TestPrepareDoesNotOvertakeWaitingOperation(t *testing.T) {
 	c.want("later", Voted)
 }
 
+func TestAbortedPrepareStopsWaiting(t *testing.T) { // X9
+	t.Parallel()
+	c := newServingCluster(t)
+	c.ask(c.step("holder", Prepare, 1, "a"), Voted)
+	c.do("n1", c.step("abandoned", Prepare, 2, "a", "b"))
+	c.do("n1", c.step("later", Prepare, 3, "b"))
+	c.do("n1", c.step("other", Prepare, 4, "a"))
+	c.ask(c.step("abort", Finish, 2), Done)
+	c.want("abandoned", Aborted)
+
+	c.advance(100 * time.Millisecond)
+	c.want("later", Voted)
+	c.ask(c.step("finish", Finish, 1), Done)
+	c.want("other", Voted)
+}
+
 func TestLockedValueDoesNotExpire(t *testing.T) {
 	t.Parallel()
 	c := newServingCluster(t)
