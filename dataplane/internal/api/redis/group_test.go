@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
@@ -139,6 +140,20 @@ func TestTurnWithoutWriteIsCancelled(t *testing.T) {
 			last != (replica.Turn{ID: first.ID, Step: replica.CancelTurn}) {
 			t.Errorf("got the turns %v and %v", first, last)
 		}
+	})
+}
+
+func TestTurnIsCancelledAfterDeadline(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.server.conflicts.note([]byte("lost"), n.Now())
+		n.dial(StandalonePort).run("APPEND lost x -> -OUTCOMEUNKNOWN ...")
+		synctest.Wait()
+		n.locked(func() {
+			if first, last := n.sent[0].Turn, n.sent[len(n.sent)-1].Turn; last != (replica.Turn{ID: first.ID, Step: replica.CancelTurn}) {
+				t.Errorf("got the turns %v and %v, want a cancellation at the end", first, last)
+			}
+		})
 	})
 }
 

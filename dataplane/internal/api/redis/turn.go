@@ -72,7 +72,7 @@ func (j *job) takeTurn(values []*value) error {
 }
 
 // extendTurn adds the keys that are free now to the turn, and returns them. It never waits for a key, which could
-// deadlock because the job already holds others. If a reply comes too late, that key's turn expires unused.
+// deadlock because the job already holds others.
 func (j *job) extendTurn(values []*value) (added []*value) {
 	const bundleSize = 1 // each key is granted or rejected on its own
 	for i, r := range j.stepTurn(replica.TryTurn, values, bundleSize) {
@@ -84,7 +84,7 @@ func (j *job) extendTurn(values []*value) (added []*value) {
 	return added
 }
 
-// cancelTurn ends a turn that no write has ended. If that fails, the turn expires.
+// cancelTurn ends a turn that no write has ended.
 func (j *job) cancelTurn() {
 	if j.hasTurn() {
 		j.stepTurn(replica.CancelTurn, j.turn.keys, maxKeysPerBundle)
@@ -109,5 +109,16 @@ func (j *job) stepTurn(step replica.TurnStep, values []*value, bundleSize int) [
 	results := make([]request.Result, len(ops))
 	call := j.briefCall()
 	call.Do(ops, results)
+
+	// After a failed step, a primary may hold a turn that the job will neither use nor end.
+	var inDoubt []replica.Operation
+	for i := range results {
+		if results[i].Failure != nil {
+			inDoubt = append(inDoubt, ops[i])
+		}
+	}
+	if len(inDoubt) > 0 {
+		call.CancelTurnLater(inDoubt)
+	}
 	return results
 }

@@ -172,6 +172,17 @@ func (c *Call) Do(ops []replica.Operation, results []Result) {
 	}
 }
 
+// CancelTurnLater cancels a turn in the background, with a deadline of its own, so that a call that has run out of time
+// does not leave its keys blocked until the turn expires. Do must have set the partitions of the operations.
+func (c *Call) CancelTurnLater(ops []replica.Operation) {
+	s := c.service
+	for i := range ops {
+		ops[i].Turn.Step = replica.CancelTurn
+		ops[i].Deadline = s.Backend.Now().Add(replica.MaxTurn)
+	}
+	s.drivers.start(func() { s.routeRound(s.drivers.ctx, ops, never, nil) }) // this fails only after Service.Close
+}
+
 // SizeOnly is the MaxValueSize of a read that needs only the size of the value.
 const SizeOnly = 1
 
