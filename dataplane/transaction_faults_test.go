@@ -87,11 +87,20 @@ func (s *txnScene) begin(ctx context.Context, query string) <-chan txnResponse {
 	return response
 }
 
-// leaveCommittedLock loses the response to the Decide, so that only recovery can end the lock.
+// leaveCommittedLock cuts the driver off from the home once the Decide has arrived, so that only recovery can end the
+// lock.
 func (s *txnScene) leaveCommittedLock() {
 	s.t.Helper()
 	s.network.Cut("n3", "n4")
-	(<-s.begin(s.t.Context(), "?timeout=100ms")).want(s.t, 504, "partition-2: ")
+	response := s.begin(s.t.Context(), "?timeout=100ms")
+	s.network.Cut("n4", "n3")
+	(<-response).want(s.t, 504, "partition-2: ")
+}
+
+// stopPartition leaves a partition without a primary. It then heals the network, because no driver can finish now.
+func (s *txnScene) stopPartition(id partition.ID) {
+	s.setPrimary(id, "")
+	synctest.Wait()
 	s.network.HealAll()
 }
 
@@ -176,10 +185,19 @@ func TestCommitAtDeadlineLeavesNoLock(t *testing.T) {
 	})
 }
 
+func TestUnknownDecisionLeavesNoLock(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		s.leaveCommittedLock()
+		s.network.HealAll()
+		s.wantNoRecovery()
+		s.wantValues("n2", s.keys, "2")
+	})
+}
+
 func TestOldLocksNameTheirHomeAndSurviveFullDisk(t *testing.T) {
 	withTxnScene(t, func(t *testing.T, s *txnScene) {
 		s.leaveCommittedLock()
-		s.setPrimary(2, "")
+		s.stopPartition(2)
 		s.isDiskFull.Store(true)
 		<-time.After(status.OldLockAge)
 		if code, body := s.do("n4", http.MethodGet, s.keys[0]+"?timeout=1s", nil); code != 503 || !strings.Contains(body, "partition-0 is locked") {
@@ -243,7 +261,7 @@ func (s *txnScene) moveToDriver(id partition.ID) {
 func TestLockMovesWithItsPartition(t *testing.T) {
 	withTxnScene(t, func(t *testing.T, s *txnScene) {
 		s.leaveCommittedLock()
-		s.setPrimary(2, "")
+		s.stopPartition(2)
 		s.moveToDriver(0)
 		waittest.Eventually(t, "the lock at n4", func() bool { return s.metric("n4", "holdfast_transaction_locks") == 1 })
 		s.setPrimary(2, "n2")
@@ -260,7 +278,7 @@ func TestLocksAndCommitRecordsMoveBySnapshot(t *testing.T) {
 		t.Run(gauge, func(t *testing.T) {
 			withConfiguredTxnScene(t, smallLimits, func(t *testing.T, s *txnScene) {
 				s.leaveCommittedLock()
-				s.setPrimary(test.stopped, "")
+				s.stopPartition(test.stopped)
 				s.putLarge("{"+keyOf(test.moved, 4, 0)+"}", 100)
 				waittest.Eventually(t, "a trimmed log", func() bool {
 					<-time.After(time.Second) // the status lags
@@ -338,7 +356,7 @@ func TestWaitForLockIsOverloadUnlessPartitionIsDown(t *testing.T) {
 		s.leaveCommittedLock()
 		s.postTxn(t.Context(), "n2", "?timeout=100ms", competitor).want(t, 429, "other transactions for the same keys")
 
-		s.setPrimary(2, "")
+		s.stopPartition(2)
 		s.postTxn(t.Context(), "n2", "?timeout=100ms", competitor).want(t, 503, "partition-0 is locked")
 		s.setPrimary(2, "n2")
 	})

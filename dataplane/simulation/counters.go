@@ -241,6 +241,9 @@ const (
 	commitRecordsOverdue
 	recoveriesEarly
 	driversStopped
+	resolvesCommitted
+	resolvesAborted
+	finishesRepeated
 	backupLocksApplied
 	backupLocksDropped
 	turnsUsed

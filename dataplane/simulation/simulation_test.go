@@ -123,6 +123,7 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 		watchesSynced, watchesResumed, watchesRestarted, changesWatched, pointsInTimeFound, holdsOver, holdsWithoutLease,
 		transactionsSpanning, transactionsRetried, readsWithoutLocks, readsWithLocks, lockedKeyReads, responsesVoted, responsesAborted, responsesDuplicate,
 		locksAborted, locksOverdue, locksPreempted, transactionGets, commitRecordsOverdue, recoveriesEarly,
+		resolvesCommitted, resolvesAborted, finishesRepeated,
 		driversStopped, backupLocksApplied, backupLocksDropped, turnsUsed, turnsCancelled, turnsAbandoned,
 		adminRetried, adminRepliesLost, adminAttemptsLate, adminResultsLate, adminRejected, adminUnknown,
 	} {

@@ -23,6 +23,10 @@ type transactionDriver struct {
 	call         *call // nil if the driver recovers an unfinished transaction, for which no client waits
 	driver       *twophase.Driver
 	hasResponded bool
+
+	locks            []replica.Operation // the Prepares whose votes the driver has received
+	hasFinishFailed  bool                // a Finish before the result had no response
+	hasCleanupFailed bool                // an operation after the result had no response
 }
 
 // Self implements twophase.Node.
@@ -123,8 +127,8 @@ func (d *transactionDriver) runRound() {
 	}
 
 	round := d.driver.Round()
-	if len(round) == 0 && d.call != nil && !d.hasResponded {
-		w.fail("the driver of %s ends without a result", d.call)
+	if len(round) == 0 && d.call != nil {
+		d.checkEnd()
 	}
 	if w.allowsFaults() && w.chance(w.profile.stoppedDrivers) {
 		w.coverage[driversStopped]++
@@ -139,6 +143,7 @@ func (d *transactionDriver) routeAll(round []replica.Operation) {
 	open := len(round)
 	for i, op := range round {
 		d.route(op, func(verdict routing.Decision) {
+			d.recordVerdict(&op, &verdict)
 			verdicts[i] = verdict
 			open--
 			if open == 0 {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
 )
 
 // checkStepResponse checks a primary's response to an operation of two-phase commit.
@@ -30,6 +31,44 @@ func (t *groundTruth) checkStepResponse(by *process, q *request, resp replica.Re
 		resp.Result.Sequence = finish.Sequence
 	}
 	t.checkReplicaCount(by, &resp)
+}
+
+// recordVerdict notes what checkEnd needs to know, and counts the ways in which a driver cleans up.
+func (d *transactionDriver) recordVerdict(op *replica.Operation, verdict *routing.Decision) {
+	w := d.p.n.w
+	switch outcome := verdict.Response.Outcome; {
+	case verdict.Verdict != routing.Responded && d.hasResponded:
+		d.hasCleanupFailed = true
+	case verdict.Verdict != routing.Responded:
+		d.hasFinishFailed = d.hasFinishFailed || op.Action == replica.Finish
+	case op.Action == replica.Prepare && outcome == replica.Voted:
+		d.locks = append(d.locks, *op)
+	case !d.hasResponded: // only the cleanup is counted
+	case op.Action == replica.Resolve && outcome == replica.Decided:
+		w.coverage[resolvesCommitted]++
+	case op.Action == replica.Resolve && outcome == replica.Aborted:
+		w.coverage[resolvesAborted]++
+	case op.Action == replica.Finish && d.hasFinishFailed:
+		w.coverage[finishesRepeated]++
+	}
+}
+
+// checkEnd checks a client's driver after its last round. Whenever the client's deadline passes, the driver must
+// remove its locks, unless a partition does not respond to the cleanup either (rule X9).
+func (d *transactionDriver) checkEnd() {
+	w := d.p.n.w
+	if !d.hasResponded {
+		w.fail("the driver of %s ends without a result", d.call)
+	}
+	if d.hasCleanupFailed || w.reference.isVoid {
+		return
+	}
+
+	for _, prepare := range d.locks {
+		if findStep(w.truth[prepare.Partition].log, entry.Finish, prepare.Part.Step.ID) == nil {
+			w.fail("the driver of %s leaves its lock in %s to recovery", d.call, prepare.Partition)
+		}
+	}
 }
 
 // findStep returns the entry of the given kind that belongs to a try, or nil if the log contains none.

@@ -15,7 +15,7 @@ func TestCompetingTransactionsNeedNoRecovery(t *testing.T) {
 	runSeeds(t, 3, func(w *world) {
 		withoutFaults(w, func() {
 			w.stopCoordinators()
-			w.compete()
+			w.compete(func() time.Duration { return 10 * time.Second })
 		})
 		w.profile.keys = 4 // each partition has one key
 	}, func(w *world, r *Result) {
@@ -38,8 +38,34 @@ func TestCompetingTransactionsNeedNoRecovery(t *testing.T) {
 	})
 }
 
+// Rule X9. The deadlines of these transactions pass in all rounds, and nothing else fails.
+func TestShortTimeoutsNeedNoRecovery(t *testing.T) {
+	t.Parallel()
+	var sum Coverage
+	runSeeds(t, 3, func(w *world) {
+		withoutFaults(w, w.competeBriefly)
+		w.profile.slowCommits = 0.2 // a primary notices a deadline only at its next tick
+	}, func(_ *world, r *Result) {
+		sum.Add(&r.Coverage)
+		if overdue := r.Coverage[locksOverdue] + r.Coverage[commitRecordsOverdue]; overdue > 0 {
+			t.Errorf("seed %d: %d locks and commit records were overdue, want none", r.Seed, overdue)
+		}
+	})
+	for _, c := range []counter{resolvesCommitted, finishesRepeated} {
+		t.Logf("%d %s", sum[c], counterNames[c])
+		if sum[c] == 0 {
+			t.Errorf("no schedule had %s, want some", counterNames[c])
+		}
+	}
+}
+
+// competeBriefly is compete with timeouts that are about as long as a commit.
+func (w *world) competeBriefly() {
+	w.compete(func() time.Duration { return w.between(time.Millisecond, 60*time.Millisecond) })
+}
+
 // compete sends four transactions on random keys at once, every second.
-func (w *world) compete() {
+func (w *world) compete(drawTimeout func() time.Duration) {
 	if w.healed {
 		return
 	}
@@ -48,11 +74,11 @@ func (w *world) compete() {
 		for _, k := range w.random.Perm(len(w.keys))[:2+w.pick(3)] {
 			t.Then = append(t.Then, transaction.Op{Action: transaction.Put, Key: w.keys[k].name, Value: []byte{'0' + byte(i)}})
 		}
-		c := &call{w: w, index: len(w.calls), timeout: 10 * time.Second}
+		c := &call{w: w, index: len(w.calls), timeout: drawTimeout()}
 		c.useTransaction(t)
 		w.sendCall(c, w.nodes[i%w.profile.nodes])
 	}
-	w.after(time.Second, w.compete)
+	w.after(time.Second, func() { w.compete(drawTimeout) })
 }
 
 // A failed node may have been a driver, a participant or a home. The other nodes still respond to every call.

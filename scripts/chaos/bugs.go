@@ -60,7 +60,7 @@ var faultBugs = []bug{
 	{name: "torn-read", noticedBy: "restart node", tellers: 16, edits: edit("dataplane/internal/replication/twophase/read.go",
 		"if isUnchanged {", "if isUnchanged || true {")},
 	{name: "kept-commit-record", noticedBy: "kill everything", tellers: 16, edits: edit("dataplane/internal/replication/twophase/recover.go",
-		"d.then(d.forget)", "d.then(ignore)")},
+		"d.then(d.forget)\n\treturn d", "d.then(ignore)\n\treturn d")},
 	{name: "long-pause", noticedBy: "stale requests", edits: edit("transport/httpguard/pause.go",
 		"maxPause = 10 * time.Second", "maxPause = time.Hour")},
 	{name: "any-directory", noticedBy: "returning directory", edits: edit("coordinator/internal/raftgroup/raft_stream.go",

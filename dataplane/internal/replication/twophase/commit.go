@@ -1,6 +1,8 @@
 package twophase
 
 import (
+	"slices"
+
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
@@ -157,7 +159,8 @@ func (d *Driver) decide() {
 }
 
 // handleDecision commits or aborts. Any verdict other than a commit or an unknown outcome proves that no attempt at
-// the Decide was logged, or ever will be (Q4). An unknown outcome leaves the locks to recovery.
+// the Decide was logged, or ever will be (Q4). After an unknown outcome, the driver asks the home as recovery does,
+// because the keys would otherwise stay locked until the locks are overdue (X9).
 func (d *Driver) handleDecision(verdict routing.Decision) {
 	switch {
 	case outcomeOf(&verdict) == replica.Done:
@@ -165,6 +168,7 @@ func (d *Driver) handleDecision(verdict routing.Decision) {
 	// Only a Decide that may have written needs recovery. A read-only one is safe to abort whatever its outcome.
 	case verdict.Verdict == routing.OutcomeUnknown && !d.request.Transaction.IsReadOnly():
 		d.conclude(d.step.Home, verdict)
+		d.resolve()
 	default:
 		d.handleUnloggedDecision(verdict)
 		d.abort()
@@ -201,17 +205,29 @@ func (d *Driver) handleUnloggedDecision(verdict routing.Decision) {
 func (d *Driver) abort() {
 	invariant.Assert(d.step.Branch == entry.Abort, "a committed try is never aborted (X6)", d)
 
-	for i := range d.members {
-		if m := &d.members[i]; m.mayHaveLock {
-			m.mayHaveLock = false
+	for _, m := range d.members {
+		if m.mayHaveLock {
 			d.send(replica.Finish, m.id, transaction.Part{})
 		}
 	}
 	d.cancelTurn(d.members)
 
-	d.then(func([]routing.Decision) {
+	round := d.round
+	d.then(func(verdicts []routing.Decision) {
 		if d.result != nil {
 			return
+		}
+
+		// The request's deadline may have cut the round short. After the result, it has a deadline of its own (X9).
+		isUnanswered := func(v routing.Decision) bool { return outcomeOf(&v) == noResponse }
+		if failed := slices.IndexFunc(verdicts, isUnanswered); failed >= 0 {
+			d.fail(round[failed].Partition, verdicts[failed])
+			d.abort()
+			return
+		}
+
+		for i := range d.members {
+			d.members[i].mayHaveLock = false
 		}
 		d.setHome(d.nextHome)
 		d.awaitPartitions(d.beginLaterTry)
@@ -221,14 +237,20 @@ func (d *Driver) abort() {
 // commit applies the participants' writes, and then sets the result.
 func (d *Driver) commit(decided routing.Decision) {
 	result, err := transaction.DecodeResult([]byte(decided.Response.Result.Details))
-	if err != nil { // the chosen branch is unknown, so the locks are left to recovery
+	if err != nil { // only the commit record can tell the chosen branch
 		d.conclude(d.step.Home, withoutResponse(routing.OutcomeUnknown, decided))
+		d.resolve()
 		return
 	}
 
 	d.finish(result.Branch())
 	d.then(func(finished []routing.Decision) {
 		d.concludeCommit(decided, finished)
+		if !areAllDone(finished) { // as in abort, the round is repeated with a deadline of its own
+			d.finish(d.step.Branch)
+			d.then(d.forget)
+			return
+		}
 		d.forget(finished)
 	})
 }
@@ -259,11 +281,12 @@ func (d *Driver) finish(branch entry.Branch) {
 
 // forget removes the commit record, if every Finish has committed.
 func (d *Driver) forget(finished []routing.Decision) {
-	for i := range finished {
-		if outcomeOf(&finished[i]) != replica.Done {
-			return
-		}
+	if areAllDone(finished) {
+		d.send(replica.Forget, d.step.Home, transaction.Part{})
+		d.then(ignore)
 	}
-	d.send(replica.Forget, d.step.Home, transaction.Part{})
-	d.then(ignore)
+}
+
+func areAllDone(verdicts []routing.Decision) bool {
+	return !slices.ContainsFunc(verdicts, func(v routing.Decision) bool { return outcomeOf(&v) != replica.Done })
 }

@@ -187,6 +187,8 @@ func (d *Driver) String() string {
 	return fmt.Sprintf("try %d across %d partitions: %+v", d.tries, len(d.members), d.step)
 }
 
+func (d *Driver) isRecovery() bool { return d.request.Transaction == nil }
+
 func (d *Driver) home() *member { return &d.members[len(d.members)-1] }
 
 func (d *Driver) participants() []member { return d.members[:len(d.members)-1] }
@@ -229,8 +231,7 @@ func (d *Driver) send(action replica.Action, to partition.ID, part transaction.P
 
 // deadline returns the deadline of a new operation.
 func (d *Driver) deadline() replica.Time {
-	isRecovery := d.request.Transaction == nil
-	if d.result != nil || isRecovery {
+	if d.result != nil || d.isRecovery() {
 		return d.node.Now().Add(cleanupTimeout)
 	}
 	return d.request.Deadline

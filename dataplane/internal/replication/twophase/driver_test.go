@@ -143,16 +143,21 @@ const prepared = "prepare 0 1: voted voted; "
 func TestRoundsOfWrite(t *testing.T) {
 	t.Parallel()
 	for name, script := range map[string]string{
-		"commit":            prepared + "decide 2: done; commit 0 1: done done; = done; forget 2: done; end",
-		"nothing to write":  prepared + "decide 2: voted; = decided; abort 0 1: done done; end",
-		"idempotency key":   prepared + "decide 2: duplicate; = done; abort 0 1: done done; end",
-		"home not reached":  prepared + "decide 2: 503; = 503; abort 0 1: done done; end",
-		"decision in doubt": prepared + "decide 2: 504; = 504; end",
-		"finish fails":      prepared + "decide 2: done; commit 0 1: done 503; = 504; end",
-		"lock lost":         prepared + "decide 2: done; commit 0 1: done lost; = 504; forget 2",
-		"prepare in doubt":  "prepare 0 1: voted 504; = 503; abort 0 1: done 503; end",
-		"full disk":         "prepare 0 1: aborted 507; = 507; abort 1: done; end",
-		"conflict":          "prepare 0 1: aborted voted; abort 1: done; wait 0: voted; wait 1: voted; decide 2",
+		"commit":              prepared + "decide 2: done; commit 0 1: done done; = done; forget 2: done; end",
+		"nothing to write":    prepared + "decide 2: voted; = decided; abort 0 1: done done; end",
+		"idempotency key":     prepared + "decide 2: duplicate; = done; abort 0 1: done done; end",
+		"home not reached":    prepared + "decide 2: 503; = 503; abort 0 1: done done; end",
+		"in doubt, committed": prepared + "decide 2: 504; = 504; resolve 2: decided; commit 0 1: done done; forget 2: done; end",
+		"in doubt, barred":    prepared + "decide 2: 504; = 504; resolve 2: aborted; abort 0 1: done done; end",
+		"in doubt, no home":   prepared + "decide 2: 504; = 504; resolve 2: 503; end",
+		"in doubt, no finish": prepared + "decide 2: 504; = 504; resolve 2: decided; commit 0 1: done 504; end",
+		"finish is late":      prepared + "decide 2: done; commit 0 1: done 503; = 504; commit 0 1: done done; forget 2: done; end",
+		"finish fails":        prepared + "decide 2: done; commit 0 1: done 503; = 504; commit 0 1: done 503; end",
+		"abort is late":       "prepare 0 1: aborted voted; abort 1: 504; = 503; abort 1: 503; end",
+		"lock lost":           prepared + "decide 2: done; commit 0 1: done lost; = 504; forget 2",
+		"prepare in doubt":    "prepare 0 1: voted 504; = 503; abort 0 1: done 503; end",
+		"full disk":           "prepare 0 1: aborted 507; = 507; abort 1: done; end",
+		"conflict":            "prepare 0 1: aborted voted; abort 1: done; wait 0: voted; wait 1: voted; decide 2",
 	} {
 		t.Run(name, func(t *testing.T) { play(t, begin(newTestNode(), transaction.Put), script) })
 	}
@@ -311,6 +316,7 @@ func TestRoundsOfWideTransaction(t *testing.T) {
 		"free":     "try 0 1 2: decided decided decided; " + prepared + "decide 2: done; commit 0 1",
 		"conflict": "try 0 1 2: aborted decided decided; take 0 cancel 1 2: decided decided decided; try 1 2: decided aborted; take 2: decided; prepare 0 1",
 		"timeout":  "try 0 1 2: decided 503 503; take 1 cancel 2: 503 503; = 503; cancel 0 1 2: decided decided decided; end",
+		"in doubt": "try 0 1 2: decided decided decided; " + prepared + "decide 2: 504; = 504; resolve 2 cancel 2: aborted decided; abort 0 1",
 		"lost": "try 0 1 2: decided decided decided; prepare 0 1: voted aborted; " +
 			"abort 0 cancel 1 2: done decided decided; try 0 1 2: decided decided decided; prepare 0 1",
 	} {

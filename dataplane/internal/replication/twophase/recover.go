@@ -37,19 +37,27 @@ func Recover(node Node, o replica.Overdue) *Driver {
 	return d
 }
 
-// resolve asks the home for its decision, and ends one lock with it.
+// resolve asks the home for its decision, and ends the participants' locks with it. The driver of a client calls it
+// too, if the outcome of its Decide is unknown.
 func (d *Driver) resolve() {
 	d.send(replica.Resolve, d.step.Home, transaction.Part{})
+	d.cancelTurn(d.members) // a Decide that has not been evaluated has not ended the turn either
+
 	d.then(func(verdicts []routing.Decision) {
 		branch := verdicts[0].Response.Value // a commit is reported as one byte, the entry.Branch
 		isValidBranch := len(branch) == 1 && entry.Branch(branch[0]) <= entry.Else
 		switch outcome := outcomeOf(&verdicts[0]); {
 		case outcome == replica.Aborted:
 			d.finish(entry.Abort)
+			d.then(ignore)
 		case outcome == replica.Decided && isValidBranch:
 			d.finish(entry.Branch(branch[0]))
-		default: // without a verdict, the lock stays until the next recovery
+			if d.isRecovery() { // it knows only one of the locks, and the others still need the commit record (X8)
+				d.then(ignore)
+			} else {
+				d.then(d.forget)
+			}
+		default: // without a verdict, the locks stay until the next recovery
 		}
-		d.then(ignore)
 	})
 }
