@@ -96,7 +96,6 @@ func TestWideTransactionsKeepTheirRate(t *testing.T) {
 			c.Redis.Timeout = 500 * time.Millisecond
 		})
 		<-time.After(3 * time.Second)
-		var hasUnknownOutcome atomic.Bool
 		load := func(clients int, duration time.Duration) (perSecond float64, failed int) {
 			var commits atomic.Int64
 			began := time.Now()
@@ -109,9 +108,6 @@ func TestWideTransactionsKeepTheirRate(t *testing.T) {
 				_, _ = conn.Do(mset...)
 				reply, err := conn.Do("EXEC")
 				commits.Add(int64(len(reply.Items)))
-				if reply.Code() == "OUTCOMEUNKNOWN" {
-					hasUnknownOutcome.Store(true)
-				}
 				return err
 			}))
 			return float64(commits.Load()) / time.Since(began).Seconds(), calls - int(commits.Load())
@@ -122,13 +118,6 @@ func TestWideTransactionsKeepTheirRate(t *testing.T) {
 		many, _ := load(96, time.Second)
 		if got := <-parts; got > 200 { // all 32 clients of the node would have about 640
 			t.Errorf("got %.0f parts of running transactions, want most clients to wait at the node's gate", got)
-		}
-
-		// In about one load of a hundred, a deadline falls within a commit. The locks of that transaction then stop all
-		// others for a second, until they are recovered (X9). Only such a load is repeated, and only once.
-		if many < 0.75*few && hasUnknownOutcome.Load() {
-			<-time.After(3 * time.Second) // recovery removes the locks
-			many, _ = load(96, time.Second)
 		}
 		if failed > 0 || many < 0.75*few {
 			t.Errorf("got %.0f commits a second and %d errors with 9 clients, and %.0f with 96; want no errors, and the same rate", few, failed, many)
