@@ -41,6 +41,9 @@ type Client struct {
 	requests   atomic.Uint64 // counts calls of Route and Write; the coordinators pace moves while it rises
 	leaving    atomic.Bool   // set by Leave, so that heartbeats ask the coordinators for other primaries
 
+	leavePauseEnds atomic.Pointer[time.Time] // nil until Leave is called
+	misrouted      atomic.Uint64             // counts the forwarded requests that came from an old map
+
 	// Each component synchronizes its own state.
 	callbacks    callbacks      // the application's functions that are running
 	hooks        partitionHooks // runs the hooks that copy and delete partitions

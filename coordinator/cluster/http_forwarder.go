@@ -143,7 +143,7 @@ func (f HTTPForwarder) serveAt(w http.ResponseWriter, r *http.Request, route Rou
 
 // serveLocally calls Handler. It returns the errors that allow a retry, and responds to all others.
 func (f HTTPForwarder) serveLocally(w http.ResponseWriter, r *http.Request, p *Partition) error {
-	err := f.Handler(w, r, p)
+	err := f.Handler(w, r.WithContext(withRetries(r.Context())), p)
 	if err == nil {
 		return nil
 	}

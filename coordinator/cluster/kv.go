@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
 )
@@ -66,6 +68,8 @@ type kv struct {
 	identity *identity
 	peers    *kvPeers
 
+	forwarding *semaphore.Weighted // each forwarded write holds one unit, and Leave takes all
+
 	mu       sync.Mutex // guards replicas, and orders running.Add before running.Wait
 	replicas map[PartitionID]*kvReplica
 	running  sync.WaitGroup // the calls between enter and exit
@@ -87,6 +91,7 @@ func newNodeClient(config Config) (*Client, error) {
 
 	c := newClient(context.Background(), config)
 	k := &kv{c: c, storage: storage, identity: identity, replicas: map[PartitionID]*kvReplica{}}
+	k.forwarding = semaphore.NewWeighted(math.MaxInt64)
 	c.kv = k
 	storage.fence = func(err error) { c.maps.Fence(&RejectedError{Node: config.NodeID, Cause: err}) }
 	c.Protocol().OnCopy(func(ctx context.Context, e CopyEvent) error { return k.replica(e.Partition).copy(ctx, e) })
@@ -194,25 +199,35 @@ func (k *kv) attempt(ctx context.Context, r kvRequest) (Change, error) {
 		return k.serveAsPrimary(ctx, route.Partition, &r)
 	}
 
+	if r.Kind == writeRequest {
+		if !k.forwarding.TryAcquire(1) {
+			return Change{}, errClosed
+		}
+		defer k.forwarding.Release(1)
+	}
 	r.Route = route.String()
 	reply, err := k.peers.call(ctx, route.Node, r)
 	return reply.Change, err
 }
 
-// serveAsPrimary runs a request once the partition's earlier requests have ended. From then on, the request continues
-// even if ctx is done, because callers with short deadlines would otherwise keep a dead target from ever being marked
-// as failed.
+// serveAsPrimary runs a request once the partition's earlier requests have ended. Once its write has begun, the
+// request continues even if ctx is done, because callers with short deadlines would otherwise keep a dead target from
+// ever being marked as failed.
 func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
 	own := k.replica(p.Number)
 	if err := own.turn.Acquire(ctx, 1); err != nil {
 		return Change{}, err
 	}
 
-	detached, exit, err := k.enter(context.WithoutCancel(ctx))
+	detached, exit, err := k.enter(withRetries(context.WithoutCancel(ctx)))
 	if err != nil {
 		own.turn.Release(1)
 		return Change{}, err
 	}
+
+	// The write may still have to wait, for example for a handover. If ctx is done first, it never begins, so its
+	// outcome is known. The first call decides that for both goroutines.
+	errBeforeWrite := sync.OnceValue(ctx.Err)
 
 	var result Change
 	var executeErr error
@@ -221,25 +236,35 @@ func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Ch
 		defer exit()
 		defer close(done)
 		defer own.turn.Release(1)
-		result, executeErr = k.execute(detached, p, r)
+		result, executeErr = k.execute(detached, p, r, errBeforeWrite)
 	}()
 
 	select {
 	case <-done:
-		return result, executeErr
+		if errBeforeWrite() == nil {
+			return result, executeErr
+		}
 	case <-ctx.Done():
-		return Change{}, fmt.Errorf("%w: %w", ErrOutcomeUnknown, ctx.Err())
 	}
+
+	if err := errBeforeWrite(); err != nil {
+		return Change{}, err
+	}
+	return Change{}, fmt.Errorf("%w: %w", ErrOutcomeUnknown, ctx.Err())
 }
 
 // execute runs a read or a write on all replicas. The caller holds the partition's turn.
 //
 // A read replicates the value that it found, as in ABD (Attiya, Bar-Noy and Dolev, 1995), so that no later primary can
 // return an older value. A new primary therefore need not reconcile the replicas first.
-func (k *kv) execute(ctx context.Context, p *Partition, r *kvRequest) (Change, error) {
+func (k *kv) execute(ctx context.Context, p *Partition, r *kvRequest, errBeforeWrite func() error) (Change, error) {
 	own := k.replica(p.Number)
 	change := r.Change
 	err := k.c.Protocol().Write(ctx, p, func(ctx context.Context, w *Write) (err error) {
+		if err := errBeforeWrite(); err != nil {
+			return err
+		}
+
 		at := originOf(w.Partition)
 		if r.Kind == readRequest {
 			if change, err = own.get(ctx, at, r.Change.Key); err != nil {

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // maxLeavePause limits how long Leave pauses new writes. The limit leaves time for a heartbeat, and for the
@@ -16,6 +18,9 @@ const maxLeavePause = 5 * time.Second
 // leavePollInterval is how often Leave checks whether the open writes and the handovers have ended.
 const leavePollInterval = 5 * time.Millisecond
 
+// leaveQuietTime is longer than the pause between two attempts of a server that has an old map.
+const leaveQuietTime = 2 * forwardRetryInterval
+
 // Leave hands this node's partitions over to other nodes, and then closes the client. Call Leave before a
 // planned stop, while the server still serves requests. Clients then need not wait until the coordinators
 // notice that the node is gone.
@@ -24,7 +29,10 @@ const leavePollInterval = 5 * time.Millisecond
 // returns ErrNotPrimary, and the server forwards the request. The node stays in the map and may join again. In an
 // ephemeral cluster, a partition whose only replica is here starts empty on another node.
 //
-// Leave returns an error if ctx is done first, for example because too few other replicas are in sync.
+// After the handover, Leave waits until no server has forwarded a request here for half a second, and until the
+// calls of Put and Delete that this server has forwarded have their replies.
+//
+// Leave returns an error if ctx is done before the handover, for example because too few other replicas are in sync.
 //
 // The client is closed in any case, but Leave does not wait for hooks after ctx is done.
 // For a follower, Leave is Close.
@@ -33,33 +41,34 @@ func (c *Client) Leave(ctx context.Context) error {
 		return c.Close(ctx)
 	}
 
-	err := c.handOver(ctx)
-	if err != nil {
+	if err := c.handOver(ctx); err != nil {
 		err = fmt.Errorf("leave: wait until other nodes have replaced %s: %w", c.config.NodeID, err)
+		return errors.Join(err, c.Close(ctx))
 	}
-	return errors.Join(err, c.Close(ctx))
+
+	c.drainForwarded(ctx)
+	return c.Close(ctx)
 }
 
 // handOver pauses new writes, tells the coordinators that this node leaves, and waits until other nodes have taken
 // over its partitions.
 func (c *Client) handOver(ctx context.Context) error {
 	began := time.Now()
+	c.leavePauseEnds.Store(new(began.Add(maxLeavePause)))
 	ticks := time.NewTicker(leavePollInterval)
 	defer ticks.Stop()
 
 	for {
-		m := c.Map()
-		if c.hasHandedOver(m) {
+		// A write that is open during a handover has an unknown outcome, so open writes may end first.
+		if !c.leaderships.hasOpenWrites() || time.Since(began) > maxHandoverPause {
+			c.leaving.Store(true) // the next heartbeat announces that the node is leaving
+		}
+
+		if c.hasHandedOver(c.Map()) {
 			return nil
 		}
 		if err := c.Fenced(); err != nil {
 			return err
-		}
-
-		// A write that is open during a handover has an unknown outcome, so open writes may end first.
-		isIdle := c.leaderships.pauseWrites(m, began.Add(maxLeavePause))
-		if isIdle || time.Since(began) > maxHandoverPause {
-			c.leaving.Store(true) // the next heartbeat announces that the node is leaving
 		}
 
 		select {
@@ -72,31 +81,66 @@ func (c *Client) handOver(ctx context.Context) error {
 	}
 }
 
-// pauseWrites pauses new writes to this node's partitions. It reports whether no write is open.
-func (l *leaderships) pauseWrites(m *partition.Map, until time.Time) (idle bool) {
-	idle = true
-	for i := range m.Partitions {
-		if m.Partitions[i].Primary != l.c.config.NodeID {
-			continue
-		}
-		lead, err := l.refresh(m.Partitions[i].ID)
-		if err != nil {
-			continue // without a leadership, there are no writes to pause
-		}
-		if !lead.pauseWrites(until) {
-			idle = false
+// drainForwarded waits until no forwarded request is on its way to or from this server, because Close would make its
+// outcome unknown.
+func (c *Client) drainForwarded(ctx context.Context) {
+	limit := maxLeavePause
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/2) // Close needs time to give up the ownerships and the lease
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	defer context.AfterFunc(c.ctx, cancel)()
+
+	// Other servers learn of the handover at different times. Until then, this server rejects their requests.
+	for {
+		rejected := c.misrouted.Load()
+		if !wait.Sleep(ctx, leaveQuietTime) || c.misrouted.Load() == rejected {
+			break
 		}
 	}
-	return idle
+
+	if c.kv != nil {
+		_ = c.kv.forwarding.Acquire(ctx, math.MaxInt64) // if ctx is done first, Close cancels the remaining writes
+	}
 }
 
-// pauseWrites pauses the partition's new writes in the current epoch. It reports whether no write is open.
-func (l *leadership) pauseWrites(until time.Time) (idle bool) {
+// leavePauseRemaining returns how long Leave still pauses new writes. The result is zero or negative if it does not.
+// The pause covers all partitions and epochs, because the coordinators may replace a leaving primary at any moment.
+func (c *Client) leavePauseRemaining() time.Duration {
+	if ends := c.leavePauseEnds.Load(); ends != nil {
+		return time.Until(*ends)
+	}
+	return 0
+}
+
+// retriedKey marks the context of a request that the library retries at the next primary.
+type retriedKey struct{}
+
+// withRetries makes a Write fail with ErrNotPrimary instead of waiting for Leave. The server that has forwarded the
+// request treats a leaving node as failed, so it would stop waiting, and report an unknown outcome.
+func withRetries(ctx context.Context) context.Context {
+	return context.WithValue(ctx, retriedKey{}, true)
+}
+
+func hasRetries(ctx context.Context) bool { return ctx.Value(retriedKey{}) != nil }
+
+// hasOpenWrites reports whether any partition has an open write.
+func (l *leaderships) hasOpenWrites() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.pausedEpoch = l.mu.p.Epoch
-	l.mu.pauseEnds = until
-	return len(l.mu.open) == 0
+	for _, lead := range l.mu.active {
+		if lead.hasOpenWrites() {
+			return true
+		}
+	}
+	return false
+}
+
+func (l *leadership) hasOpenWrites() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.mu.open) > 0
 }
 
 // hasHandedOver reports whether this node is no longer the primary of any partition, and has left every

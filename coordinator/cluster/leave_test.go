@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -152,5 +155,153 @@ func TestPrimaryEvents(t *testing.T) {
 			}
 			return matches()
 		})
+	})
+}
+
+// withLeavingPrimary runs a test with one partition on three of four servers. outsider has no replica.
+func withLeavingPrimary(t *testing.T, test func(t *testing.T, w *kvCluster, primary, outsider *kvServer)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newKVCluster(t, 4, partition.Settings{Partitions: 1, ReplicationFactor: 3})
+		primary, others := w.roles()
+		hasNoReplica := func(s *kvServer) bool { return len(s.GetPartitionsForNode(s.NodeID())) == 0 }
+		outsider := others[slices.IndexFunc(others, hasNoReplica)]
+		w.put(outsider, "key", "first") // this opens the connections
+		test(t, w, primary, outsider)
+	})
+}
+
+// goPut writes in the background, and reports an error to the test.
+func goPut(t *testing.T, writes *sync.WaitGroup, s *kvServer) {
+	writes.Go(func() {
+		if err := s.Put(t.Context(), "key", []byte("second")); err != nil {
+			t.Errorf("write at %s: %v", s.NodeID(), err)
+		}
+	})
+}
+
+// Some request of the outsider is on its way to the old primary at all times, until the outsider gets the new map.
+func TestLeaveOutlastsOldMaps(t *testing.T) {
+	withLeavingPrimary(t, func(t *testing.T, w *kvCluster, primary, outsider *kvServer) {
+		w.g.Network.Delay("c1", string(outsider.NodeID()), 900*time.Millisecond)
+		w.g.Network.Delay(string(outsider.NodeID()), string(primary.NodeID()), 100*time.Millisecond)
+
+		var running sync.WaitGroup
+		running.Go(func() {
+			if err := primary.Leave(t.Context()); err != nil {
+				t.Error(err)
+			}
+		})
+		for range 30 {
+			goPut(t, &running, outsider)
+			w.sleep(50 * time.Millisecond)
+		}
+		running.Wait()
+	})
+}
+
+// The sender learns that the primary is leaving long before the primary learns of its successor.
+func TestForwardedWriteSurvivesSlowHandover(t *testing.T) {
+	withLeavingPrimary(t, func(t *testing.T, w *kvCluster, primary, outsider *kvServer) {
+		w.g.Network.Delay("c1", string(primary.NodeID()), 900*time.Millisecond)
+
+		var writes sync.WaitGroup
+		goPut(t, &writes, outsider) // it arrives after Leave has paused the writes
+		if err := primary.Leave(t.Context()); err != nil {
+			t.Error(err)
+		}
+		writes.Wait()
+	})
+}
+
+func TestLeavingServerRejectsForwardedHTTPRequest(t *testing.T) {
+	withLeavingPrimary(t, func(t *testing.T, w *kvCluster, primary, outsider *kvServer) {
+		w.g.Network.Delay("c1", string(primary.NodeID()), 900*time.Millisecond)
+		route, err := outsider.Protocol().Route(t.Context(), "key", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		forwarder := cluster.HTTPForwarder{
+			Client: primary.Client,
+			Key:    func(*http.Request) string { return "key" },
+			Handler: func(_ http.ResponseWriter, r *http.Request, p *cluster.Partition) error {
+				return primary.Protocol().Write(r.Context(), p, func(context.Context, *cluster.Write) error { return nil })
+			},
+		}
+
+		var leaving sync.WaitGroup
+		defer leaving.Wait()
+		leaving.Go(func() { _ = primary.Leave(t.Context()) })
+		synctest.Wait()
+
+		request := httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/key", nil)
+		request.Header.Set(cluster.ReceiverHeader, route.String())
+		response := httptest.NewRecorder()
+		began := time.Now()
+		forwarder.ServeHTTP(response, request)
+		if took := time.Since(began); response.Code != http.StatusMisdirectedRequest || took > 0 {
+			t.Errorf("got %d after %v, want 421 at once", response.Code, took)
+		}
+	})
+}
+
+func TestLeaveWaitsForOwnForwardedWrite(t *testing.T) {
+	withLeavingPrimary(t, func(t *testing.T, w *kvCluster, primary, outsider *kvServer) {
+		w.g.Network.Delay(string(primary.NodeID()), string(outsider.NodeID()), 2*time.Second)
+
+		var writes sync.WaitGroup
+		goPut(t, &writes, outsider)
+		synctest.Wait()
+		if err := outsider.Leave(t.Context()); err != nil {
+			t.Error(err)
+		}
+		writes.Wait()
+	})
+}
+
+// A write that began in a later epoch could be open during the handover.
+func TestLeavePausesWritesInLaterEpochs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newKVCluster(t, 2, partition.Settings{Partitions: 1, ReplicationFactor: 1})
+		primary, _ := w.roles()
+		p, err := primary.GetPartition("key")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var running sync.WaitGroup
+		running.Go(func() {
+			if err := primary.Leave(t.Context()); err != nil {
+				t.Error(err)
+			}
+		})
+		synctest.Wait()
+		running.Go(func() {
+			err := primary.Protocol().Write(t.Context(), p, func(context.Context, *cluster.Write) error { return nil })
+			if !errors.Is(err, cluster.ErrNotPrimary) || errors.Is(err, cluster.ErrOutcomeUnknown) {
+				t.Errorf("got %v, want ErrNotPrimary before the write has begun", err)
+			}
+		})
+		w.post("/v1/settings", `{"replication_factor":2}`) // the successor first becomes a learner
+		running.Wait()
+	})
+}
+
+func TestWriteThatEndsDuringHandoverHasKnownOutcome(t *testing.T) {
+	withLeavingPrimary(t, func(t *testing.T, w *kvCluster, primary, _ *kvServer) {
+		// The delay makes the handover's pause longer than the timeout of a write.
+		w.g.Network.Delay(string(primary.NodeID()), "c1", 600*time.Millisecond)
+		w.command(primary, "drain")
+
+		var err error
+		for err == nil && primary.Map().Partitions[0].Primary == primary.NodeID() {
+			ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
+			err = primary.Put(ctx, "key", nil)
+			cancel()
+		}
+		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, cluster.ErrOutcomeUnknown) {
+			t.Errorf("got %v, want a timeout without effect", err)
+		}
 	})
 }

@@ -122,6 +122,7 @@ func (c *Client) waitUntilPrimary(ctx context.Context, key string, epoch uint64)
 		case lookupErr == nil && c.IsPrimary(p):
 			return Route{Partition: p, Node: p.primary, Local: true}, nil
 		case lookupErr == nil && uint64(p.Epoch) >= epoch:
+			c.misrouted.Add(1)
 			return Route{}, fmt.Errorf("accept a forwarded request: %s at epoch %d: %w", p.ID, p.Epoch, ErrNotPrimary)
 		}
 

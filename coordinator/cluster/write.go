@@ -93,9 +93,11 @@ func (l *leadership) markFailed(w *Write, node *Node) {
 //   - ErrTooFewInSync, ErrFenced, ErrNotPlaced
 //
 // Write may wait: for the takeover hook, for the removal of a failed replica, and for up to
-// a second during a handover, or five if the node leaves. Several Writes of a partition may run
-// concurrently and in any order. If two writes need an order, hold a lock around them. The
-// context of function is cancelled with ctx, and when this node is not the primary any more.
+// a second during a handover, or five if the node leaves. With the context of a request of [HTTPForwarder], which
+// retries at the next primary, it returns ErrNotPrimary instead of waiting for Leave.
+//
+// Several Writes of a partition may run concurrently and in any order. If two writes need an order, hold a
+// lock around them. The context of function is cancelled with ctx, and when this node is not the primary any more.
 //
 // Write calls function again, with another Sequence, if function returns ErrStaleEpoch or
 // ErrNotReplica from a target and this node is still the primary. Targets reject writes for a moment after
@@ -267,9 +269,10 @@ func (l *leadership) tryBegin(
 	defer l.mu.Unlock()
 
 	p := l.mu.p
-	var pause time.Duration
+	var pause, leavePause time.Duration
 	if !isRetry {
-		pause = l.pauseRemaining(time.Now())
+		leavePause = l.c.leavePauseRemaining()
+		pause = max(leavePause, l.pauseRemaining(time.Now()))
 	}
 
 	awaitsRemoval := len(l.mu.failedNodes) > 0
@@ -278,7 +281,7 @@ func (l *leadership) tryBegin(
 		return nil, beginRetry{}, ctx.Err()
 	case l.c.ctx.Err() != nil:
 		return nil, beginRetry{}, errClosed
-	case l.mu.ended:
+	case l.mu.ended, leavePause > 0 && hasRetries(ctx):
 		return nil, beginRetry{}, ErrNotPrimary
 	case awaitsRemoval || pause > 0:
 		return nil, beginRetry{changed: l.mu.changed, pause: pause}, nil
