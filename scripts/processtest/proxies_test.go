@@ -124,7 +124,7 @@ func TestProxiesFollowASwitch(t *testing.T) {
 	plainOnly(t)
 	nightlyOnly(t)
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4, Redis: true})
+	old := recordChanges(t, start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4, Redis: true}))
 	standby := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2, Redis: true})
 	runBackup(t, standby.Nodes, 0, "is a standby", "restore", old.dir, "--follow", "--allow-weaker")
 	old.awaitStandby(standby)

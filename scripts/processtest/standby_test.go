@@ -25,18 +25,24 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
-// recordedCluster is a cluster with the keys of fillForBackup, and its continuous backup.
+// recordedCluster is a cluster and its continuous backup.
 type recordedCluster struct {
 	*cluster.Cluster
 	t   *testing.T
 	dir string
 }
 
+// startRecorded starts a cluster with the keys of fillForBackup, and its continuous backup.
 func startRecorded(t *testing.T, o cluster.Options) recordedCluster {
 	t.Helper()
-	c := recordedCluster{t: t, dir: t.TempDir()}
-	c.Cluster = start(t, o)
-	fillForBackup(t, c.Cluster)
+	c := start(t, o)
+	fillForBackup(t, c)
+	return recordChanges(t, c)
+}
+
+func recordChanges(t *testing.T, source *cluster.Cluster) recordedCluster {
+	t.Helper()
+	c := recordedCluster{Cluster: source, t: t, dir: t.TempDir()}
 	runBackup(t, nil, 0, "", "init", c.dir)
 	runBackup(t, c.Nodes, 0, "", "schedule", "set", c.dir, "--changes-every", "1s")
 	c.awaitPoint()
@@ -147,7 +153,7 @@ func TestPointInTimeUndoesADeletion(t *testing.T) {
 
 func TestNamedRestoreLeavesOutNothingSilently(t *testing.T) {
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	old := recordChanges(t, start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}))
 	base, err := openRepository(t, old.dir).NewestBase(t.Context(), "" /* clusterID */)
 	must(t, err)
 	runBackup(t, old.Nodes, 0, "", "create", old.dir, "--name", "manual")
@@ -251,7 +257,9 @@ func TestRollingRestartMakesNoGap(t *testing.T) {
 	runBackup(t, nil, 0, "", "init", c.dir)
 	runBackup(t, c.Nodes, 0, "", "schedule", "set", c.dir, "--every", "8760h", "--changes-every", "1h")
 	waitForExitCode(t, c.Nodes, 0, []string{"newest point"}, "status")
-	fillForBackup(t, c.Cluster)
+	for _, key := range keys("k", 16) {
+		mustDo(t, c.Nodes[0], http.StatusCreated, http.MethodPut, "/v1/kv/"+key, "v")
+	}
 
 	// A backup flushes the replicas that it reads, so a restart no longer finds their entries in the WAL. The first
 	// node writes the change files, and is the last to restart.
@@ -272,7 +280,7 @@ func TestRollingRestartMakesNoGap(t *testing.T) {
 
 func TestTwoStandbysNeverBothServe(t *testing.T) {
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	old := recordChanges(t, start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}))
 	standby := old.startStandby()
 	remote := old.startStandby()
 
