@@ -424,7 +424,9 @@ func TestWaitingStandbySendsFewRequests(t *testing.T) {
 			wait.Sleep(t.Context(), time.Minute+time.Millisecond)
 			counted.lists.Store(0)
 			wait.Sleep(t.Context(), 10*time.Minute)
-			if lists, manifests := counted.lists.Load()/10, counted.manifests.Load(); lists > test.listsPerMinute || manifests != test.manifests {
+			lists := counted.lists.Load() / 10
+			manifests := counted.manifests.Load()
+			if lists > test.listsPerMinute || manifests != test.manifests {
 				t.Errorf("%s: got %d listings a minute and %d reads of manifests, want %+v", name, lists, manifests, test)
 			}
 		})
