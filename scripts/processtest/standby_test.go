@@ -302,7 +302,9 @@ func TestTwoStandbysNeverBothServe(t *testing.T) {
 		must(t, n.Terminate(t.Context()), n.Start())
 		waitUntilReady(t, n)
 		mustRun(t, c.Nodes, "wait-ready", "--timeout", "1m")
-		mustDo(t, n, http.StatusServiceUnavailable, http.MethodGet, "/readyz?serving=true", "")
+		for _, m := range c.Members() {
+			mustDo(t, m, http.StatusServiceUnavailable, http.MethodGet, "/readyz?serving=true", "")
+		}
 	}
 }
 

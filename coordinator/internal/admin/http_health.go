@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"errors"
 	"net/http"
 )
 
@@ -17,9 +18,21 @@ func alwaysHealthy(status string) http.HandlerFunc {
 }
 
 // getReady serves the readiness check. The route is public, so it reveals the reason for a failure only to callers
-// that may view the cluster.
+// that may view the cluster. As on a node, serving=true also fails it while the cluster rejects its clients.
 func (s *Server) getReady(w http.ResponseWriter, r *http.Request) {
-	if err := s.Member.Ready(); err != nil {
+	err := s.Member.Ready()
+	switch r.URL.Query().Get("serving") {
+	case "", "false":
+	case "true":
+		if err == nil && s.FSM.Map().BlocksClients() {
+			err = errors.New("the cluster rejects its clients; see holdfast status")
+		}
+	default:
+		problem(w, http.StatusBadRequest, "bad-parameter", "serving: want true or false")
+		return
+	}
+
+	if err != nil {
 		reason := "the coordinator is not ready"
 		if s.Authorizer.Session(r).MayView() {
 			reason = err.Error()

@@ -76,7 +76,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	// A started coordinator has opened its data directory, and has waited up to a second for the
 	// others. The next process may then start.
 	r.Add("GET /startupz", httpaccess.Public, alwaysHealthy("started"))
-	r.Add("GET /readyz", httpaccess.Public, s.getReady) // only callers with the view capability see the reason
+	r.WithParameters("serving").Add("GET /readyz", httpaccess.Public, s.getReady)
 	scrape := budget.Buffered(promhttp.HandlerFor(s.Gatherer, promhttp.HandlerOpts{}))
 	r.WithParameters("name[]").Add("GET /metrics", httpaccess.CanView, scrape)
 }

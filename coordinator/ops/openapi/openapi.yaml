@@ -1544,7 +1544,7 @@ paths:
       summary: Succeed while the process should get requests
       tags: [nodes, coordinators]
       parameters:
-        - { name: serving, in: query, description: "Nodes only: also fail while the cluster is a standby, closed or being restored.", schema: { type: boolean } }
+        - { name: serving, in: query, description: "Also fail while the cluster is a standby, closed or being restored.", schema: { type: boolean } }
       responses:
         "200": { $ref: "#/components/responses/ProbeSucceeded" }
         "503": { $ref: "#/components/responses/NotReady" }
