@@ -119,6 +119,7 @@ func (d *diagnosis) addMissingSchedule() {
 		Code:     "no-backup-schedule",
 		Severity: Warning,
 		Title:    "The cluster makes no backups.",
+		Runbook:  "A promoted cluster makes no backups",
 		Detail:   fmt.Sprintf("It has replaced cluster %s, but a promotion does not copy the schedule.", s.Source.ClusterID),
 		ToDo:     "Run `holdfast backup schedule set`, for which you can reuse the old URL.",
 		Risk:     "If the cluster is lost, so are all writes since its promotion.",
