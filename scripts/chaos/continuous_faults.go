@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // interruptions are the faults that suit a cluster without clients, such as a standby or a closed source.
@@ -104,12 +105,20 @@ func (t *continuousTest) overflowHistory(ctx context.Context) (err error) {
 }
 
 // restartSourceInTurn checks that a rolling restart makes no gap. No point is due while it lasts, and the node that
-// writes the change files restarts last, when the others no longer remember the entries since the last point.
+// writes the change files restarts last, when no replica remembers all entries since the last point.
 func (t *continuousTest) restartSourceInTurn(ctx context.Context) error {
 	before, errList := t.listWindows(ctx)
 	worker, errWorker := t.cluster.BackupWorker(ctx)
 	if err := errors.Join(errList, errWorker, t.setSchedule(ctx, "1h", "1h")); err != nil {
 		return err
+	}
+
+	// A restart alone would find these few entries in the WAL. The pace lets the worker read them in time.
+	for range 2 * sourceHistoryMiB {
+		if err := t.mustPut(ctx, worker, "overflow", 1<<20); err != nil {
+			return err
+		}
+		wait.Sleep(ctx, 250*time.Millisecond)
 	}
 
 	for _, m := range append(without(t.cluster.Nodes, worker), worker) {

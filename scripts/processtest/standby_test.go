@@ -253,20 +253,16 @@ func TestBackupHasClusterTimeAndFutureIsNeverChosen(t *testing.T) {
 func TestRollingRestartMakesNoGap(t *testing.T) {
 	t.Parallel()
 	c := recordedCluster{t: t, dir: t.TempDir()}
-	c.Cluster = start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4})
+	c.Cluster = start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4, NodeFlags: []string{"--memtable-size", "128KiB"}})
 	runBackup(t, nil, 0, "", "init", c.dir)
 	runBackup(t, c.Nodes, 0, "", "schedule", "set", c.dir, "--every", "8760h", "--changes-every", "1h")
 	waitForExitCode(t, c.Nodes, 0, []string{"newest point"}, "status")
-	for _, key := range keys("k", 16) {
-		mustDo(t, c.Nodes[0], http.StatusCreated, http.MethodPut, "/v1/kv/"+key, "v")
-	}
 
-	// A backup flushes the replicas that it reads, so a restart no longer finds their entries in the WAL. The first
-	// node writes the change files, and is the last to restart.
-	for _, n := range slices.Backward(c.Nodes) {
-		for range c.Nodes {
-			runBackup(t, c.Nodes, 0, "", "create", t.TempDir())
-		}
+	// The nodes flush these values, so a restart no longer finds their entries in the WAL.
+	for _, key := range keys("k", 64) {
+		mustDo(t, c.Nodes[0], http.StatusCreated, http.MethodPut, "/v1/kv/"+key, strings.Repeat("v", 16<<10))
+	}
+	for _, n := range slices.Backward(c.Nodes) { // the first node writes the change files
 		must(t, n.Terminate(t.Context()), n.Start())
 		mustRun(t, []*cluster.Member{n}, "wait-ready", "--timeout", "1m")
 	}
