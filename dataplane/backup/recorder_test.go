@@ -513,7 +513,8 @@ func TestTooRecentTimeSaysWhenToRetry(t *testing.T) {
 		at := time.Now()
 		_, _, err := s.PlanRestore(t.Context(), at, "")
 		retryAt := at.Add(partition.LongestSilence(0))
-		if want := "retry after " + retryAt.UTC().Format(time.RFC3339); !errors.Is(err, ErrOutsideWindow) || !strings.Contains(err.Error(), want) {
+		want := "retry after " + retryAt.UTC().Format(time.RFC3339)
+		if !errors.Is(err, ErrOutsideWindow) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 
