@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/waittest"
@@ -134,6 +135,37 @@ func TestRecoveryCompletesTransactionOfDeadDriver(t *testing.T) {
 		}
 		s.mustTxn("n2", thenEach(s.keys, opIncrement), "Idempotency-Key", "once")
 		s.wantValues("n2", s.keys, "2")
+	})
+}
+
+// A client commits a transaction, and then writes another key of the participant. That key is not locked, so only the
+// late response keeps its write from overtaking the Finish (X8).
+func TestWatchShowsTransactionBeforeNextWrite(t *testing.T) {
+	withTxnScene(t, func(t *testing.T, s *txnScene) {
+		want := []string{s.keys[0], keyOf(0, 4, 1)}
+		var got []string
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		var watching sync.WaitGroup
+		watching.Go(func() {
+			_ = backend{s.node("n2")}.Watch(ctx, watch.Request{}, func(c *watch.Content) error { // ctx ends the watch
+				for _, e := range c.Events {
+					if e.Kind == watch.Changed && e.Partition == 0 {
+						got = append(got, string(e.Write.Key))
+					}
+				}
+				return nil
+			})
+		})
+		<-time.After(2 * time.Second)
+
+		s.network.Delay("n4", "n1", 2*time.Millisecond)
+		s.mustTxn("n4", thenEach(s.keys, opIncrement))
+		s.do("n1", http.MethodPut, want[1], []byte("ready"))
+		watching.Wait()
+		if !slices.Equal(got, want) {
+			t.Errorf("the watch shows %q, but the writes were acknowledged in the order %q", got, want)
+		}
 	})
 }
 

@@ -204,7 +204,7 @@ func (r *reference) checkNotRemembered(c *call) {
 }
 
 // checkAcknowledged checks the acknowledgement of a committed transaction, or of a retry of one. From now on, lists
-// and watches must show all its writes (rule X8).
+// and watches must show all its writes, and no new write may precede them in a log (rule X8).
 func (r *reference) checkAcknowledged(c *call, resp *replica.Response) {
 	w := r.w
 	e := w.truth[resp.Partition].idempotentEntry(c.idempotency, c.sequence)

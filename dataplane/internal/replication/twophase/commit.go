@@ -21,7 +21,8 @@ import (
 //   - After a Decide that may write, it aborts only with a proof that the home never logs that Decide. After a mere
 //     timeout, the participants could drop the writes of a committed transaction (X6).
 //   - It reports success, and removes the commit record, only when every Finish has committed. Otherwise a list could
-//     lack an acknowledged write, and recovery could abort a lock of a committed transaction (X8).
+//     lack an acknowledged write, a watch could show the client's next write first, and recovery could abort a lock of
+//     a committed transaction (X8).
 
 // awaitPartitions calls next once all partitions accept writes, so that a known outage or a cut link locks no keys
 // elsewhere. It probes with a Forget of an unknown ID, which waits like a write but changes nothing. The try's ID is
