@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -79,7 +79,7 @@ func (c *recoverNodeCommand) acceptAll(ctx context.Context, t *terminal, cluster
 
 // previewAcceptable prints the waiting nodes, and returns those that --all accepts. It skips nodes with conflicting
 // histories or several data directories, because each of those requires an individual decision.
-func previewAcceptable(t *terminal, waiting []state.UnsettledIncarnation) (acceptable []state.UnsettledIncarnation) {
+func previewAcceptable(t *terminal, waiting []status.WaitingStart) (acceptable []status.WaitingStart) {
 	directories := map[partition.NodeID]int{}
 	for _, start := range waiting {
 		directories[start.Node]++

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"hash/maphash"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/coordinator/access/credential"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
@@ -18,58 +18,7 @@ const (
 	maxTrackedCredentials = 10_000
 	// maxReportedCredentials limits the credentials in a server's report and metrics.
 	maxReportedCredentials = 8
-	// recentUse limits the urgency of an idle credential: this long after its last use, it is at most certs.StageSoon.
-	recentUse = 5 * time.Minute
 )
-
-// Credential describes a token or a client certificate that is in use, and that expires.
-type Credential struct {
-	Subject string `json:"subject"`        // "token/ID" or "client/NAME"
-	Role    string `json:"role,omitempty"` // only a token names its role
-	certs.Validity
-	LastUsed time.Time `json:"last_used"`
-}
-
-// isInUse reports whether the last use was within a fiftieth of the lifetime. With a token of 90 days, that includes
-// a job that runs once a day.
-func (c *Credential) isInUse(now time.Time) bool {
-	const minIdle, maxIdle = 10 * time.Second, 48 * time.Hour
-	allowedIdle := min(max(c.Lifetime()/50, minIdle), maxIdle)
-	return now.Sub(c.LastUsed) < allowedIdle
-}
-
-// Urgency returns how close the credential was to its expiry at its last use. A credential that was replaced in time
-// therefore never becomes urgent, and certs.StageExpired means that requests are being denied.
-func (c *Credential) Urgency(now time.Time) certs.Stage {
-	stage := c.StageAt(c.LastUsed)
-	switch {
-	case stage != certs.StageExpired && !now.Before(c.Until):
-		// The credential has expired, but no client has tried to use it since.
-		return certs.StageValid
-	case now.Sub(c.LastUsed) > recentUse:
-		return min(stage, certs.StageSoon)
-	}
-	return stage
-}
-
-// RankCredentials sorts credentials with the most urgent first, and keeps only the first of each subject.
-func RankCredentials(all []Credential, now time.Time) []Credential {
-	slices.SortFunc(all, func(a, b Credential) int {
-		return cmp.Or(
-			cmp.Compare(b.Urgency(now), a.Urgency(now)),
-			a.Until.Compare(b.Until),
-			cmp.Compare(a.Subject, b.Subject),
-			b.LastUsed.Compare(a.LastUsed),
-		)
-	})
-
-	seen := map[string]bool{}
-	return slices.DeleteFunc(all, func(c Credential) bool {
-		isRepeated := seen[c.Subject]
-		seen[c.Subject] = true
-		return isRepeated
-	})
-}
 
 // credentialKey identifies a token by its ID, or a certificate by its serial number.
 type credentialKey struct{ token, serial string }
@@ -81,7 +30,7 @@ type credentialUses struct {
 	recorded [1024]atomic.Uint64
 
 	mu    sync.Mutex
-	byKey map[credentialKey]Credential
+	byKey map[credentialKey]credential.Use
 }
 
 var useSeed = maphash.MakeSeed()
@@ -104,12 +53,12 @@ func (u *credentialUses) claimRecording(id string, isExpired bool, now access.Ti
 }
 
 // record stores the last use of a credential. It ignores a new credential while maxTrackedCredentials are tracked.
-func (u *credentialUses) record(key credentialKey, c Credential) {
+func (u *credentialUses) record(key credentialKey, c credential.Use) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
 	if u.byKey == nil {
-		u.byKey = map[credentialKey]Credential{}
+		u.byKey = map[credentialKey]credential.Use{}
 	}
 	if _, isKnown := u.byKey[key]; isKnown || len(u.byKey) < maxTrackedCredentials {
 		u.byKey[key] = c
@@ -130,7 +79,7 @@ func (u *credentialUses) noteRejection(serial string, now time.Time) {
 }
 
 // keepInUse forgets the credentials that are idle or revoked, and returns the others. The policy may be nil.
-func (u *credentialUses) keepInUse(policy *access.Policy, now time.Time) (inUse []Credential) {
+func (u *credentialUses) keepInUse(policy *access.Policy, now time.Time) (inUse []credential.Use) {
 	policy = cmp.Or(policy, &access.Policy{})
 
 	u.mu.Lock()
@@ -139,7 +88,7 @@ func (u *credentialUses) keepInUse(policy *access.Policy, now time.Time) (inUse 
 		_, exists := policy.Token(key.token)
 		isTokenRemoved := key.token != "" && !exists
 		isRevoked := isTokenRemoved || policy.IsRevoked(c.Subject, key.serial)
-		if isRevoked || !c.isInUse(now) {
+		if isRevoked || !c.IsOngoing(now) {
 			delete(u.byKey, key)
 			continue
 		}
@@ -169,7 +118,7 @@ func (a *Authorizer) noteUse(c *access.Caller, err error, now access.Time) {
 		return // servers report their own certificates
 	}
 	if a.uses.claimRecording(i.Serial, isExpired, now) {
-		a.uses.record(credentialKey{serial: i.Serial}, Credential{
+		a.uses.record(credentialKey{serial: i.Serial}, credential.Use{
 			Subject:  i.Name,
 			Validity: certs.Validity{From: i.ValidFrom.UTC(), Until: i.ExpiresAt.UTC()},
 			LastUsed: now.UTC(),
@@ -183,7 +132,7 @@ func (a *Authorizer) noteTokenUse(id string, isExpired bool, now access.Time) {
 		return
 	}
 	if token, found := a.policy.Load().Token(id); found {
-		a.uses.record(credentialKey{token: token.ID}, Credential{
+		a.uses.record(credentialKey{token: token.ID}, credential.Use{
 			Subject:  "token/" + token.ID,
 			Role:     token.Role,
 			LastUsed: now.UTC(),
@@ -193,7 +142,7 @@ func (a *Authorizer) noteTokenUse(id string, isExpired bool, now access.Time) {
 }
 
 // Credentials returns the most urgent of the credentials that the clients of this server use.
-func (a *Authorizer) Credentials() []Credential {
+func (a *Authorizer) Credentials() []credential.Use {
 	if a == nil {
 		return nil
 	}
@@ -206,6 +155,6 @@ func (a *Authorizer) Credentials() []Credential {
 	}
 	a.mu.Unlock()
 
-	ranked := RankCredentials(a.uses.keepInUse(a.policy.Load(), now.UTC()), now.UTC())
+	ranked := credential.Rank(a.uses.keepInUse(a.policy.Load(), now.UTC()), now.UTC())
 	return ranked[:min(len(ranked), maxReportedCredentials)]
 }

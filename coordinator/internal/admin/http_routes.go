@@ -8,8 +8,8 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
+	"github.com/holdfast-io/holdfast/coordinator/ops/health"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httpprofile"
-	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/transport/budget"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/clusterclock"
@@ -30,7 +30,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/plan", httpaccess.CanView, s.getPlan)
 	r.Add("GET /v1/moves", httpaccess.CanView, s.getMoves)
 	r.Add("GET /v1/settings", httpaccess.CanView, s.getSettings)
-	r.WithParameters(status.EventParameters...).Add("GET /v1/events", httpaccess.CanView, s.getEvents)
+	r.WithParameters(health.EventParameters...).Add("GET /v1/events", httpaccess.CanView, s.getEvents)
 	r.Add("GET /v1/recover-map", httpaccess.CanView, s.getRecoverMap)
 	r.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
 

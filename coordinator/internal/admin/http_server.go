@@ -21,8 +21,8 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/ops/health"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
-	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -72,7 +72,7 @@ type Server struct {
 	log *slog.Logger
 
 	responses    cachedResponses
-	status       *status.Gatherer
+	status       *health.Gatherer
 	keys         *keyRefresher
 	lastRejected atomic.Pointer[rejectedConnection] // nil until a connection exceeds the limit
 

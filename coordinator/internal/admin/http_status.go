@@ -8,14 +8,15 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/core/rebalance"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/ops/health"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // newGatherer returns the component that serves /v1/status.
-func (s *Server) newGatherer() *status.Gatherer {
-	return status.NewGatherer(status.Config{
+func (s *Server) newGatherer() *health.Gatherer {
+	return health.NewGatherer(health.Config{
 		Self:         s.ID,
 		Client:       s.HTTPClient,
 		Certificates: s.Certificates,
@@ -32,23 +33,23 @@ func (s *Server) newGatherer() *status.Gatherer {
 func (s *Server) Findings() []status.Finding { return s.status.LastingFindings() }
 
 // localStatus returns the part of the status that this coordinator knows without asking other servers.
-func (s *Server) localStatus() (status.Local, error) {
+func (s *Server) localStatus() (health.Local, error) {
 	m := s.FSM.Map()
-	health := s.Detector.Health(m)
-	return status.Local{
+	nodes := s.Detector.Health(m)
+	return health.Local{
 		Map:          m,
 		Cluster:      s.describeCluster(m),
-		NodeState:    nodeStates(health),
-		NodeReasons:  stateReasons(health),
+		NodeState:    nodeStates(nodes),
+		NodeReasons:  stateReasons(nodes),
 		LeaderAt:     s.Member.LeaderAt(),
 		HasDataNodes: m.Application == state.DataNodeApplication,
 	}, nil
 }
 
 // report returns this coordinator's view of the cluster, including the events after the given ID.
-func (s *Server) report(after uint64) *status.CoordinatorReport {
+func (s *Server) report(after uint64) *health.CoordinatorReport {
 	m := s.FSM.Map()
-	r := &status.CoordinatorReport{
+	r := &health.CoordinatorReport{
 		ID:           s.ID,
 		Machine:      s.Machine,
 		Cluster:      s.describeCluster(m),
@@ -59,7 +60,7 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 		Certificates: status.ExpiryOf(s.Certificates),
 		Credentials:  s.Authorizer.Credentials(),
 		Events:       mapjson.Events{LastEvent: s.FSM.LastEvent()},
-		Conditions:   status.ConditionsOf(s.FSM.EventState().Conditions),
+		Conditions:   health.ConditionsOf(s.FSM.EventState().Conditions),
 	}
 	r.ClockOffset = s.Commands.Clock.Offset().Seconds()
 	r.RefreshFailures = s.keys.failures()
@@ -74,7 +75,7 @@ func (s *Server) report(after uint64) *status.CoordinatorReport {
 	}
 	if s.FSM.IsFrozen() {
 		p := s.Commands.previewMapRecovery(nil /* lost */)
-		r.FrozenMap = &status.FrozenMap{
+		r.FrozenMap = &health.FrozenMap{
 			FrozenPartitions: p.FrozenPartitions,
 			Waiting:          p.Waiting,
 			Missing:          p.Missing,

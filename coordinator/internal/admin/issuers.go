@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
-	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/coordinator/ops/health"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -156,13 +156,13 @@ func (r *keyRefresher) expedite(issuer string) {
 }
 
 // failures returns the issuers whose last refresh failed, sorted by name.
-func (r *keyRefresher) failures() (failures []status.RefreshFailure) {
+func (r *keyRefresher) failures() (failures []health.RefreshFailure) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	for _, name := range slices.Sorted(maps.Keys(r.attempts)) {
 		if err := r.attempts[name].err; err != nil {
-			failures = append(failures, status.RefreshFailure{Issuer: name, Error: fmt.Sprintf("%.400s", err)})
+			failures = append(failures, health.RefreshFailure{Issuer: name, Error: fmt.Sprintf("%.400s", err)})
 		}
 	}
 	return failures

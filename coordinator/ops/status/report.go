@@ -1,15 +1,18 @@
 package status
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/access/credential"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
 // Report is the response of a data node to GET /v1/report: what the node knows of itself.
@@ -29,7 +32,7 @@ type Report struct {
 	// LargeCollections lists the collections of this node's replicas that are nearest to their limit.
 	LargeCollections LargeCollections `json:"large_collections,omitempty"`
 	// Credentials lists the most urgent tokens and certificates of the server's clients.
-	Credentials []httpaccess.Credential `json:"credentials,omitempty"`
+	Credentials []credential.Use `json:"credentials,omitempty"`
 	// UnknownKeys counts, by issuer, the recent signed tokens that named an unknown key.
 	UnknownKeys map[string]int64 `json:"unknown_keys,omitempty"`
 	// The other parts are nil unless the parameter "with" names them.
@@ -77,9 +80,9 @@ func (r *Report) UnmarshalJSON(text []byte) error {
 	decode("load", raw.Load, 16<<20, &r.Load)
 	decode("hot_keys", raw.HotKeys, 1<<20, &r.HotKeys)
 
-	if len(r.LargeCollections) > maxLargeCollections {
+	if len(r.LargeCollections) > MaxLargeCollections {
 		return fmt.Errorf("the report has %d large collections: want at most %d",
-			len(r.LargeCollections), maxLargeCollections)
+			len(r.LargeCollections), MaxLargeCollections)
 	}
 
 	// A status embeds the stats, so they must be encodable. Go parses some times that it refuses to encode.
@@ -133,6 +136,9 @@ type Stats struct {
 	OldLocks []OldLock `json:"old_locks,omitempty"`
 }
 
+// DiskWarningPercent is the disk usage that causes a finding. The alert HoldfastDiskNearlyFull uses the same value.
+const DiskWarningPercent = 85
+
 const (
 	// OldLockAge is the age at which a transaction's lock is a finding. A failover and a recovery take less time.
 	OldLockAge = 5 * time.Second
@@ -171,91 +177,124 @@ type HotPartition struct {
 	Share     float64      `json:"share"`    // the key's fraction of all operations at this node, from 0 to 1
 }
 
-const (
-	// TrafficStep is the interval at which a node samples its counters.
-	TrafficStep = 10 * time.Second
-	// TrafficSteps is how many steps nodes and gatherers keep: one hour.
-	TrafficSteps = 360
-)
-
-// NodeTraffic is a node's traffic in the last hour. The node numbers its steps from 0 by its monotonic clock and
-// reports no time of day, so it does not matter if its wall clock is wrong or jumps.
-type NodeTraffic struct {
-	Run   string          `json:"run"`   // changes when the numbering restarts
-	From  int64           `json:"from"`  // the steps before this number are omitted
-	Next  int64           `json:"next"`  // the number of the step in progress
-	Age   mapjson.Seconds `json:"age"`   // the time since that step began
-	Steps []Step          `json:"steps"` // oldest first; steps without requests are omitted
+// CertificateExpiry contains the validity of a server's most urgent certificates. All times are zero without TLS.
+// Releases up to 0.3.0 report only the expiry times.
+type CertificateExpiry struct {
+	Own     time.Time `json:"own,omitzero"` // when the server's certificate, or an intermediate one, expires
+	OwnFrom time.Time `json:"own_from,omitzero"`
+	CA      time.Time `json:"ca,omitzero"` // when a certificate in ca.crt expires
+	CAFrom  time.Time `json:"ca_from,omitzero"`
 }
 
-// Step counts the requests that a node finished in one TrafficStep.
-type Step struct {
-	Number int64 `json:"number"`
-	Counts
+// OwnValidity returns the period from OwnFrom to Own.
+func (e CertificateExpiry) OwnValidity() certs.Validity {
+	return certs.Validity{From: e.OwnFrom, Until: e.Own}
 }
 
-// Counts counts requests by their outcome. An operation of a batch counts as a request.
-type Counts struct {
-	Reads       int64 `json:"reads,omitempty"`
-	Writes      int64 `json:"writes,omitempty"`
-	Overloaded  int64 `json:"overloaded,omitempty"`  // status 429
-	Unavailable int64 `json:"unavailable,omitempty"` // status 503
-	Unknown     int64 `json:"unknown,omitempty"`     // status 504
-	DiskFull    int64 `json:"disk_full,omitempty"`   // status 507
-	// RejectedConnections counts the connections beyond the limit. They do not count as requests, because they
-	// receive status 429 whatever they ask for.
-	RejectedConnections int64 `json:"rejected_connections,omitempty"`
-
-	ReadLatency  Buckets `json:"read_latency,omitzero"`
-	WriteLatency Buckets `json:"write_latency,omitzero"`
+// CAValidity returns the period from CAFrom to CA.
+func (e CertificateExpiry) CAValidity() certs.Validity {
+	return certs.Validity{From: e.CAFrom, Until: e.CA}
 }
 
-// A histogram of latencies has LatencyBounds upper bounds, in seconds. Each is LatencyFactor times the one before.
-const (
-	LatencyBounds     = 16
-	FirstLatencyBound = 50e-6
-	LatencyFactor     = 2.5
-)
-
-// Buckets counts the requests in each bucket of a histogram. The last bucket has no upper bound.
-type Buckets [LatencyBounds + 1]int64
-
-// Add adds other counts with sign 1, or subtracts them with sign -1.
-func (c *Counts) Add(other *Counts, sign int64) {
-	c.Reads += sign * other.Reads
-	c.Writes += sign * other.Writes
-	c.Overloaded += sign * other.Overloaded
-	c.Unavailable += sign * other.Unavailable
-	c.Unknown += sign * other.Unknown
-	c.DiskFull += sign * other.DiskFull
-	c.RejectedConnections += sign * other.RejectedConnections
-	for i := range c.ReadLatency {
-		c.ReadLatency[i] += sign * other.ReadLatency[i]
-		c.WriteLatency[i] += sign * other.WriteLatency[i]
+// Near returns when the most urgent certificate expires, or zero if that is too far away to warrant a finding.
+func (e CertificateExpiry) Near(now time.Time) time.Time {
+	if v := certs.MostUrgent(now, e.OwnValidity(), e.CAValidity()); v.StageAt(now) != certs.StageValid {
+		return v.Until
 	}
+	return time.Time{}
 }
 
-// Requests returns the sum of all outcomes.
-func (c *Counts) Requests() int64 {
-	return c.Reads + c.Writes + c.Overloaded + c.Unavailable + c.Unknown + c.DiskFull
+// ExpiryOf describes the certificates in a store. The store is nil in a cluster without TLS.
+func ExpiryOf(store *certs.Store) CertificateExpiry {
+	if store == nil {
+		return CertificateExpiry{}
+	}
+
+	now := time.Now()
+	var own, ca certs.Validity
+	for certificate, validity := range store.Validities() {
+		if certificate.File == certs.CAFile {
+			ca = certs.MostUrgent(now, ca, validity)
+		} else {
+			own = certs.MostUrgent(now, own, validity)
+		}
+	}
+	return CertificateExpiry{Own: own.Until, OwnFrom: own.From, CA: ca.Until, CAFrom: ca.From}
 }
 
-// NodeLoad is a node's view of the load on partitions.
-type NodeLoad struct {
-	Replicas []ReplicaSize   `json:"replicas"`
-	Rates    []PartitionRate `json:"rates"` // the requests of this node's clients in the last minute
+const (
+	// MaxUnsupported limits Report.Unsupported.
+	MaxUnsupported = 16
+	// UnsupportedLifetime is how long a node reports a command after its last rejection.
+	UnsupportedLifetime = 15 * time.Minute
+	// OtherCommand stands for all names that Holdfast does not know. Such a name could be a key or a secret.
+	OtherCommand = "other"
+)
+
+// UnsupportedReason explains why a Redis command failed with UNSUPPORTED.
+type UnsupportedReason string
+
+// The values of UnsupportedReason.
+const (
+	UnsupportedCommand  UnsupportedReason = "command"
+	UnsupportedDatabase UnsupportedReason = "database"
+	UnsupportedDisabled UnsupportedReason = "disabled"
+	UnsupportedKey      UnsupportedReason = "undeclared-key"
+	UnsupportedLimit    UnsupportedReason = "limit"
+	UnsupportedNested   UnsupportedReason = "nested"
+)
+
+// UnsupportedUse identifies a rejected Redis command and the role of the clients that send it.
+type UnsupportedUse struct {
+	Command string            `json:"command"` // in lower case, such as "client|tracking"
+	Reason  UnsupportedReason `json:"reason"`
+	Role    string            `json:"role,omitempty"` // empty without authorization, and before AUTH
 }
 
-// ReplicaSize is the number of keys in a replica, and the total size of its keys and values.
-type ReplicaSize struct {
+// UnsupportedCount counts the rejections at a node. It restarts after UnsupportedLifetime without a rejection.
+type UnsupportedCount struct {
+	UnsupportedUse
+	Count int `json:"count"`
+}
+
+// LargeCollection is a Redis collection that exceeds half of its size limit. Key is empty unless the caller may
+// list it.
+type LargeCollection struct {
+	mapjson.Key
 	Partition partition.ID `json:"partition"`
-	Keys      int64        `json:"keys"`
-	Bytes     int64        `json:"bytes"`
+	Bytes     int          `json:"bytes"`
 }
 
-// PartitionRate counts the operations on a partition, and the bytes of their keys and values, per second.
-type PartitionRate struct {
-	Partition partition.ID `json:"partition"`
-	Requests  float64      `json:"requests"`
-	Traffic   float64      `json:"traffic"`
+// StoredKey returns the key including the prefix of its database, or "" if the key is hidden from the caller.
+func (c LargeCollection) StoredKey() string { return c.Text + string(c.Base64) }
+
+// MaxLargeCollections limits the length of LargeCollections.
+const MaxLargeCollections = 8
+
+// LargeCollections lists the largest collections in descending order.
+type LargeCollections []LargeCollection
+
+// Add adds a collection if it is among the largest. If replicas report several sizes for a key, the largest counts.
+func (l *LargeCollections) Add(c LargeCollection) {
+	all := *l
+	sameKey := func(other LargeCollection) bool { return other.StoredKey() == c.StoredKey() }
+	if i := slices.IndexFunc(all, sameKey); i >= 0 {
+		all[i].Bytes = max(all[i].Bytes, c.Bytes)
+	} else {
+		all = append(all, c)
+	}
+
+	slices.SortStableFunc(all, func(a, b LargeCollection) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	*l = all[:min(len(all), MaxLargeCollections)]
+}
+
+// VisibleTo returns a copy without the keys that a caller may not list.
+func (l LargeCollections) VisibleTo(mayList func(key string) bool) LargeCollections {
+	visible := slices.Clone(l)
+	for i, c := range visible {
+		if !mayList(c.StoredKey()) {
+			visible[i].Key = mapjson.Key{}
+		}
+	}
+	return visible
 }

@@ -1,18 +1,15 @@
-// Package status reports the cluster's health, what is wrong with it, and what an operator should do. Nodes and
-// coordinators each run a Gatherer, which queries the other servers while the console or "holdfast status" polls it.
-// Both display its texts unchanged. The leader also polls on its own, in order to record findings as events.
-//
-// The package changes nothing in the cluster, and no request for a key depends on it. See DESIGN.md.
+// Package status defines the JSON in which servers describe the cluster: its status, its activity, and the reports of
+// its nodes. Package health gathers and diagnoses them. Because applications link this package through the admin
+// client, it must not import the code of a server.
 //
 // This package is not a supported API: it may change in any release.
 package status
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
-	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
@@ -35,14 +32,11 @@ type Status struct {
 	Standby  *Standby        `json:"standby,omitempty"` // nil unless the cluster is a standby
 	Nodes    []Node          `json:"nodes"`
 	// WaitingStarts lists the node processes that may join only after an operator runs "holdfast recover node".
-	WaitingStarts []state.UnsettledIncarnation `json:"waiting_starts"`
-	Rebalance     partition.RebalanceSettings  `json:"rebalance"`
-	Moves         []Move                       `json:"moves"`
-	PlannedMoves  *int                         `json:"planned_moves,omitempty"` // only the leader knows them
-	LastEvent     uint64                       `json:"last_event"`
-
-	superseded       []string         // the codes that still apply but were replaced by a more specific finding
-	largeCollections LargeCollections // includes the key names that the finding omits
+	WaitingStarts []WaitingStart              `json:"waiting_starts"`
+	Rebalance     partition.RebalanceSettings `json:"rebalance"`
+	Moves         []Move                      `json:"moves"`
+	PlannedMoves  *int                        `json:"planned_moves,omitempty"` // only the leader knows them
+	LastEvent     uint64                      `json:"last_event"`
 }
 
 // IsDegraded reports whether a finding is critical or a warning.
@@ -74,6 +68,9 @@ type Finding struct {
 	Runbook  string             `json:"runbook,omitempty"` // a heading of docs/operate/runbooks.md
 }
 
+// MachineRisk is the code of the finding that the loss of one machine would stop writes or elections.
+const MachineRisk = "machine-risk"
+
 // Served counts what the cluster still serves.
 type Served struct {
 	Partitions     int `json:"partitions"`
@@ -93,6 +90,20 @@ type Node struct {
 	Stats     *Stats    `json:"stats,omitempty"` // nil if the node did not respond
 }
 
+// WaitingStart is a node process that could not register. It is converted from the coordinators'
+// state.UnsettledIncarnation, which explains the fields, so that clients need not link their state machine.
+type WaitingStart struct {
+	Node                partition.NodeID      `json:"node"`
+	Store               partition.StoreID     `json:"store_id"`
+	PeerAddr            string                `json:"peer_addr"`
+	Incarnation         partition.Incarnation `json:"incarnation"`
+	AcceptedIncarnation partition.Incarnation `json:"accepted_incarnation"`
+	HighestIncarnation  uint64                `json:"highest_incarnation"`
+	Conflicting         bool                  `json:"conflicting"`
+	AddressChanged      bool                  `json:"address_changed"`
+	Approved            bool                  `json:"approved"`
+}
+
 // Move is a move in progress. Rate and TimeLeft are zero while they are unknown.
 type Move struct {
 	mapjson.Move
@@ -100,38 +111,69 @@ type Move struct {
 	TimeLeft mapjson.Seconds `json:"time_left,omitempty"`
 }
 
-// CoordinatorReport is the response to GET /v1/coordinator-report: what only a coordinator knows.
-type CoordinatorReport struct {
-	ID      string          `json:"id"`
-	Machine string          `json:"machine,omitempty"`
-	Cluster mapjson.Cluster `json:"cluster"`
-	Nodes   []mapjson.Node  `json:"nodes"`
-	Moves   mapjson.Moves   `json:"moves"`
-	// PlannedMoves counts the moves that have not begun. Only the leader reports it, from its second report on.
-	PlannedMoves *int                         `json:"planned_moves,omitempty"`
-	ReplaceAfter mapjson.Seconds              `json:"replace_after"`
-	FrozenMap    *FrozenMap                   `json:"frozen_map,omitempty"`
-	Unsettled    []state.UnsettledIncarnation `json:"unsettled_incarnations"`
-	Certificates CertificateExpiry            `json:"certificates"`
-	Events       mapjson.Events               `json:"events"` // the events that the caller lacks
-	Conditions   []Condition                  `json:"conditions,omitempty"`
-	// ClockOffset is how many seconds the server's wall clock is ahead of the cluster time.
-	ClockOffset float64 `json:"clock_offset,omitempty"`
-	// Credentials lists the most urgent tokens and certificates of the server's clients.
-	Credentials []httpaccess.Credential `json:"credentials,omitempty"`
-	// RBACPolicyPercent is the result of access.Policy.PercentUsed.
-	RBACPolicyPercent int `json:"rbac_policy_percent,omitempty"`
-	// RefreshFailures lists the issuers whose keys could not be refreshed. Only the leader reports it.
-	RefreshFailures []RefreshFailure `json:"refresh_failures,omitempty"`
+// Backups is the state of the backup schedule.
+type Backups struct {
+	Schedule  partition.BackupSchedule `json:"schedule"`
+	Node      partition.NodeID         `json:"node"`           // the node that makes the next backup
+	Last      *Backup                  `json:"last,omitempty"` // nil before the first backup
+	IsOverdue bool                     `json:"overdue"`
+
+	Continuous *ContinuousBackup `json:"continuous,omitempty"` // nil unless the schedule stores changes
 }
 
-// isFromLeader reports whether the report comes from the leader.
-func (r *CoordinatorReport) isFromLeader() bool { return r.ID == r.Cluster.Leader }
+// Backup is a scheduled backup.
+type Backup struct {
+	Name  string    `json:"name"`
+	Time  time.Time `json:"time"`
+	Bytes int64     `json:"bytes"`
+}
 
-// FrozenMap describes a map that is waiting for "holdfast recover map". adminjson.MapRecovery explains the fields.
-type FrozenMap struct {
-	FrozenPartitions []partition.ID     `json:"frozen_partitions"`
-	Waiting          []partition.NodeID `json:"waiting"`
-	Missing          []partition.NodeID `json:"missing"`
-	UnapprovedNodes  []partition.NodeID `json:"unapproved_nodes"`
+// ContinuousBackup is the state of the continuous backup.
+type ContinuousBackup struct {
+	Node partition.NodeID `json:"node"` // the node that writes the change files
+	// WindowFrom and NewestPoint bound the times that can be restored. WindowFrom is zero without a base backup.
+	WindowFrom  time.Time `json:"window_from,omitzero"`
+	NewestPoint time.Time `json:"newest_point,omitzero"`
+	// GapFrom and GapTo bound the latest period that cannot be restored. GapTo is zero until a base backup ends it.
+	GapFrom  time.Time `json:"gap_from,omitzero"`
+	GapTo    time.Time `json:"gap_to,omitzero"`
+	IsBehind bool      `json:"behind"`
+}
+
+// Standby is the state of a cluster that follows the continuous backup of another one.
+type Standby struct {
+	Source partition.StandbySource `json:"source"`
+	Node   partition.NodeID        `json:"node"`          // the node that applies the changes
+	Time   time.Time               `json:"time,omitzero"` // the last applied point; zero while a base backup is loaded
+	// LoadedPartitions counts the partitions of the base backup that are loaded.
+	LoadedPartitions int     `json:"loaded_partitions"`
+	LagSeconds       float64 `json:"lag_seconds"`
+	IsBehind         bool    `json:"behind"`
+}
+
+// StandbyOf summarizes the state in the map.
+func StandbyOf(s *partition.Standby, now time.Time) *Standby {
+	out := &Standby{
+		Source:           s.Source,
+		LoadedPartitions: s.Progress.Partitions,
+		LagSeconds:       s.Lag(now).Round(time.Millisecond).Seconds(),
+		IsBehind:         s.IsBehind(now),
+	}
+	if s.Progress.Point.IsSet() {
+		out.Time = s.Progress.Point.UTC()
+	}
+	return out
+}
+
+// String describes the standby in one line.
+func (s *Standby) String() string {
+	if s.Time.IsZero() {
+		unit := "partitions"
+		if s.LoadedPartitions == 1 {
+			unit = "partition"
+		}
+		return fmt.Sprintf("loading a base backup from %s, %d %s done", s.Source.URL, s.LoadedPartitions, unit)
+	}
+	lag := time.Duration(s.LagSeconds * float64(time.Second)).Round(time.Second / 10)
+	return fmt.Sprintf("lag %v, at %s; follows %s", lag, s.Time.Format(time.RFC3339), s.Source.URL)
 }

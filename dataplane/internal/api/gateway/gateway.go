@@ -23,6 +23,7 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
+	"github.com/holdfast-io/holdfast/coordinator/ops/health"
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
@@ -74,7 +75,7 @@ type Gateway struct {
 	authorizer   *httpaccess.Authorizer // nil if authorization is off
 	metrics      *gatewayMetrics
 	router       *chi.Mux
-	status       *status.Gatherer
+	status       *health.Gatherer
 	keyRoutes    map[string]http.HandlerFunc // handlers by method, for requests that bypass the router
 	server       *server
 	initialReads *budget.Budget // limits how many watches read initial contents or missed changes at a time

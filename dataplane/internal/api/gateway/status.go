@@ -4,15 +4,15 @@ import (
 	"errors"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/coordinator/ops/health"
 )
 
 // leaderSilence is how long a node still reports a leader without a keepalive. Keepalives come four times a second.
 const leaderSilence = 2 * time.Second
 
-// newGatherer returns the status.Gatherer that serves /v1/status.
-func (g *Gateway) newGatherer(o Options) *status.Gatherer {
-	return status.NewGatherer(status.Config{
+// newGatherer returns the health.Gatherer that serves /v1/status.
+func (g *Gateway) newGatherer(o Options) *health.Gatherer {
+	return health.NewGatherer(health.Config{
 		Self:         string(g.backend.Self()),
 		Client:       o.HTTPClient,
 		Certificates: g.certificates,
@@ -22,14 +22,14 @@ func (g *Gateway) newGatherer(o Options) *status.Gatherer {
 	})
 }
 
-func (g *Gateway) localStatus() (status.Local, error) {
+func (g *Gateway) localStatus() (health.Local, error) {
 	m := g.backend.Map()
 	if m == nil {
 		err := errors.New("this node has no partition map; ask another server")
-		return status.Local{}, errors.Join(err, g.backend.Ready())
+		return health.Local{}, errors.Join(err, g.backend.Ready())
 	}
 
-	local := status.Local{
+	local := health.Local{
 		Map:          m,
 		Cluster:      g.cluster(m),
 		NodeState:    g.backend.NodeState,
