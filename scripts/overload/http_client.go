@@ -99,7 +99,11 @@ func (c *httpClient) send(ctx context.Context, stalls bool) (string, error) {
 		return "", fmt.Errorf("no response on %T after %d of %d bytes: %w", c.httpConn, sent.bytes.Load(), len(body), err)
 	}
 	context.AfterFunc(ctx, func() { _ = response.Body.Close() })
-	if !stalls {
+	switch {
+	case response.StatusCode >= http.StatusInternalServerError: // only the body tells why the check may fail
+		problem, _ := io.ReadAll(response.Body)
+		fmt.Printf("  %s %.60s: %s\n", c.request.method, c.request.path, strings.TrimSpace(string(problem)))
+	case !stalls:
 		_, err = io.Copy(io.Discard, response.Body)
 	}
 	return strconv.Itoa(response.StatusCode), err
