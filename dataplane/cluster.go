@@ -134,6 +134,10 @@ func (n *DataNode) setMap(m *partition.Map) {
 	n.storeSettings(m)
 	n.executors.SetMap(m)
 
+	// A node that hands over its partitions becomes their learner, but it is not going to copy them.
+	if !n.leaving.begun.Load() {
+		n.copyLog.update(n.cfg.Logger, m, n.cfg.NodeID)
+	}
 	if m.BlocksClients() {
 		n.gateway.EndBlockedWatches(m)
 	}

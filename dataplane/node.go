@@ -84,6 +84,7 @@ type DataNode struct {
 	longestHold atomic.Int64 // the longest time.Duration for which a backup has stopped a primary's commits
 	// storedSettings are the cluster's settings in the data directory. After join, only setMap uses the field.
 	storedSettings partition.Settings
+	copyLog        copyLog // only setMap uses the field
 
 	failOnce  sync.Once
 	failed    context.Context // fail cancels the context, with the reason as its cause

@@ -83,6 +83,21 @@ func TestRecordsOfManyPartitionsBecomeOneLine(t *testing.T) {
 	})
 }
 
+func TestSummaryOfCopiesKeepsSource(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		out := &safeBuffer{}
+		log := New(out, slog.LevelInfo, false)
+		for i := range 64 {
+			log.Info("copying replica", "partition", fmt.Sprintf("partition-%d", i), "source", fmt.Sprintf("n%d", i%2))
+		}
+		log.Close()
+		if all := strings.Join(out.lines(), "\n"); len(out.lines()) != 2 || !strings.Contains(all, "source=n1 partitions=32") {
+			t.Errorf("got\n%s\nwant one summary for each source", all)
+		}
+	})
+}
+
 func TestDebugWritesEveryRecord(t *testing.T) {
 	t.Parallel()
 	out := &safeBuffer{}

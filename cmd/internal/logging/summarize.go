@@ -22,7 +22,7 @@ const (
 
 // identifyingKeys are the attributes that distinguish records with the same message. Records that
 // differ only in other attributes, such as a duration, are duplicates.
-var identifyingKeys = []string{"addr", "component", "node", "peer", "reason", "server-id"}
+var identifyingKeys = []string{"addr", "component", "node", "peer", "reason", "server-id", "source"}
 
 // handler condenses a group of similar records into periodic summaries. It writes the first record of a group
 // immediately, except that a record about a partition may wait for partitionDelay.
