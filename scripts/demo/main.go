@@ -1,5 +1,6 @@
 // Command demo starts a cluster of ten nodes and shows how it works: the spread of partitions,
 // the routes of requests, a killed node, and, under load, nodes that join, are drained and fail.
+// It also kills the leading coordinator, and ends with servers that are built on the cluster library.
 // make run starts it. It exits with an error if any request fails.
 package main
 
@@ -12,11 +13,12 @@ import (
 	"maps"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
-
-	"golang.org/x/term"
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -32,6 +34,7 @@ type demo struct {
 	cluster *cluster.Cluster
 	step    int
 	user    user
+	served  atomic.Int64 // the requests of the load that have succeeded
 }
 
 // Run shows everything, and removes the data if nothing failed.
@@ -44,6 +47,11 @@ func (d *demo) Run(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(dir))
 	}
+	server, err := build(ctx, dir, libraryExample)
+	if err != nil {
+		return errors.Join(err, os.RemoveAll(dir))
+	}
+
 	if d.cluster, err = cluster.New(cluster.Options{Binary: binary, Dir: dir, Nodes: 10, Secure: d.Secure}); err != nil {
 		return err
 	}
@@ -51,40 +59,54 @@ func (d *demo) Run(ctx context.Context) error {
 	d.user.close()
 	d.cluster.Kill()() // handovers and flushes would only take time
 	d.cluster.Close()
+	if err == nil {
+		err = d.showLibrary(ctx, server)
+	}
 	if err != nil {
 		return fmt.Errorf("%w\nData and logs are in %s", err, dir)
 	}
-	fmt.Println("\nNo acknowledged write was lost. The processes have exited, and their data is removed.")
+
+	fmt.Printf("\n%s\n", styled(green, "No acknowledged write was lost."))
+	fmt.Println(wrap("The processes have exited, and their data is removed. To try a cluster yourself, run:", "", "", width()))
+	say("bin/holdfast dev")
 	return os.RemoveAll(dir)
 }
 
-// title begins a step.
-func (d *demo) title(format string, args ...any) {
-	d.step++
-	text := fmt.Sprintf("%d. %s", d.step, fmt.Sprintf(format, args...))
-	if term.IsTerminal(int(os.Stdout.Fd())) {
-		text = "\x1b[1m" + text + "\x1b[0m"
+// build compiles a command of this module into dir, and returns the path of the binary.
+func build(ctx context.Context, dir, command string, flags ...string) (string, error) {
+	binary := filepath.Join(dir, filepath.Base(command))
+	args := slices.Concat([]string{"build", "-o", binary}, flags, []string{"github.com/holdfast-io/holdfast/" + command})
+	if output, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build %s: %w: %s", command, err, output)
 	}
-	fmt.Printf("\n%s\n", text)
+	return binary, nil
 }
 
 func (d *demo) show(ctx context.Context) error {
 	c := d.cluster
-	d.title("Three coordinators and ten nodes start. Each is a process.")
+	d.title("Three coordinators and ten data nodes start. Each is a process.")
 	if err := c.Start(); err != nil {
 		return err
 	}
 	if err := c.WaitFullyReplicated(ctx); err != nil {
 		return err
 	}
-	fmt.Println("   Three nodes store each partition. One of them is its primary, which orders the writes.")
-	fmt.Printf("   Watch what follows in the console: %s/\n", c.Coordinators[0].URL())
+	leader, err := d.waitForLeader(ctx)
+	if err != nil {
+		return err
+	}
+	say("The coordinators form a Raft group, led by %s, which keeps the partition map.", leader.Name)
+	say("Three nodes store each partition in bbolt. One of them is its primary, which orders the writes.")
+
+	// A follower serves the console, because the leader is going to be killed.
+	follower := slices.IndexFunc(c.Coordinators, func(m *cluster.Member) bool { return m != leader })
+	say("Watch what follows in the console: %s/", c.Coordinators[follower].URL())
 	if d.Secure {
 		if err := d.createUser(ctx); err != nil {
 			return err
 		}
 	}
-	d.title("How partitions are spread over the nodes (dark: primaries, light: other replicas).")
+	d.title("The partitions are spread evenly over the nodes.")
 	if err := d.printSpread(ctx); err != nil {
 		return err
 	}
@@ -125,12 +147,12 @@ func (d *demo) showRoutes(ctx context.Context, key string) (*cluster.Member, err
 		node *cluster.Member
 	}{
 		{"its primary", primary},
-		{"another replica", d.cluster.Member(string(l.Replicas[other]))},
+		{"a secondary", d.cluster.Member(string(l.Replicas[other]))},
 		{"a node without a replica", d.cluster.Nodes[none]},
 	} {
-		fmt.Printf("   %s is %s.\n", at.node.Name, at.kind)
+		say("%s is %s:", at.node.Name, at.kind)
 		for _, args := range [][]string{{"put", key, "the value of user 42"}, {"get", key}} {
-			if err := d.holdfast(ctx, at.node, "     "+args[0]+": ", append(args, "-v")...); err != nil {
+			if err := d.holdfast(ctx, at.node, args[0]+": ", append(args, "-v")...); err != nil {
 				return nil, err
 			}
 		}
@@ -142,43 +164,33 @@ func (d *demo) showRoutes(ctx context.Context, key string) (*cluster.Member, err
 // election at any time.
 const patience = time.Minute
 
-// holdfast runs a command of the binary at a node, and prints its output with a prefix.
+// holdfast runs a command of the binary at a node. After a prefix, it prints the command's standard error, or its
+// standard output if there is none.
 func (d *demo) holdfast(ctx context.Context, at *cluster.Member, prefix string, args ...string) error {
-	text, err := d.run(ctx, at, args...)
-	printLines(prefix, text)
-	return err
-}
-
-// run runs a command of the binary at a node. It returns standard error, or standard output if there is none.
-func (d *demo) run(ctx context.Context, at *cluster.Member, args ...string) (string, error) {
 	var out, errOut bytes.Buffer
 	command := exec.CommandContext(ctx, d.cluster.Options.Binary, append(args, "--timeout", patience.String(), "--server", at.HTTP)...)
 	command.Env = append(os.Environ(), d.credentials(args[0])...)
 	command.Stdout = &out
 	command.Stderr = &errOut
 	err := command.Run()
+	quote(prefix + cmp.Or(errOut.String(), out.String()))
 	if err != nil {
-		err = fmt.Errorf("holdfast %s: %w", strings.Join(args, " "), err)
+		return fmt.Errorf("holdfast %s: %w", strings.Join(args, " "), err)
 	}
-	return cmp.Or(errOut.String(), out.String()), err
+	return nil
 }
 
-// healthyStatus returns the output of holdfast status as soon as the cluster is healthy, or else the last one.
-// Unlike other commands, status does not wait for the end of an election.
-func (d *demo) healthyStatus(ctx context.Context, at *cluster.Member) (text string, err error) {
-	waiting, cancel := context.WithTimeout(ctx, patience)
+// waitForLeader returns the leading coordinator, once there is one.
+func (d *demo) waitForLeader(ctx context.Context) (leader *cluster.Member, err error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	err = d.cluster.Wait(waiting, "the cluster is healthy", func(context.Context) (err error) {
-		text, err = d.run(ctx, at, "status")
-		return err
+	err = d.cluster.Wait(ctx, "a coordinator leads", func(ctx context.Context) error {
+		if leader = d.cluster.Leader(ctx, nil); leader == nil {
+			return errors.New("the election has not ended")
+		}
+		return nil
 	})
-	return text, err
-}
-
-func printLines(prefix, text string) {
-	for line := range strings.Lines(text) {
-		fmt.Print(prefix, line)
-	}
+	return leader, err
 }
 
 // showFailover kills the primary of a key, writes the key, and starts the node again.
@@ -188,10 +200,10 @@ func (d *demo) showFailover(ctx context.Context, key string, victim *cluster.Mem
 		return err
 	}
 	killed := time.Now()
-	if err := d.holdfast(ctx, d.running()[0], "   next put: ", "put", key, "the value of user 42", "-v"); err != nil {
+	if err := d.holdfast(ctx, d.running()[0], "put: ", "put", key, "the value of user 42", "-v"); err != nil {
 		return err
 	}
-	fmt.Printf("   The key was written %d ms after the kill. The write waited for the new primary, and did not fail.\n", time.Since(killed).Milliseconds())
+	say("The write waited for the new primary, and succeeded %d ms after the kill.", time.Since(killed).Milliseconds())
 	d.title("All keys are read through the nine nodes that are left.")
 	if err := d.useKeys(ctx, false); err != nil {
 		return err
@@ -203,18 +215,13 @@ func (d *demo) showFailover(ctx context.Context, key string, victim *cluster.Mem
 	if err := d.cluster.WaitFullyReplicated(ctx); err != nil {
 		return err
 	}
-	if err := d.waitForMoves(ctx, 10, func() error { return nil }); err != nil {
-		return err
-	}
-	status, err := d.healthyStatus(ctx, victim)
-	printLines("   ", status)
-	return err
+	return d.waitForMoves(ctx, 10, func() error { return nil })
 }
 
-// showChanges adds nodes, drains one and kills one under load.
+// showChanges adds nodes, drains one, and kills the leading coordinator and a node, all under load.
 func (d *demo) showChanges(ctx context.Context, victim *cluster.Member) error {
 	d.title("Two nodes join under load. Replicas move to them, and no others move.")
-	if err := d.holdfast(ctx, victim, "   ", "moves", "throttle", "128MiB"); err != nil {
+	if err := d.holdfast(ctx, victim, "", "moves", "throttle", "128MiB"); err != nil {
 		return err
 	}
 	stopLoad := d.startLoad(ctx)
@@ -230,19 +237,31 @@ func (d *demo) showChanges(ctx context.Context, victim *cluster.Member) error {
 	if err != nil {
 		return err
 	}
+	for _, joined := range d.cluster.Nodes[10:] {
+		if err := d.showCopies(ctx, joined); err != nil {
+			return err
+		}
+	}
+	fmt.Println()
 	if err := d.printSpread(ctx); err != nil {
 		return err
 	}
+
 	drained := "n3"
 	if victim.Name == drained {
 		drained = "n4"
 	}
 	d.title("%s is drained under load: its replicas move away, and it stays in the cluster.", drained)
-	err = d.waitForMoves(ctx, 11, func() error { return d.holdfast(ctx, victim, "   ", "drain", drained, "--detach") })
+	err = d.waitForMoves(ctx, 11, func() error { return d.holdfast(ctx, victim, "", "drain", drained, "--detach") })
 	if err != nil {
 		return err
 	}
-	d.title("kill -9 %s, under load.", victim.Name)
+
+	if err := d.showElection(ctx); err != nil {
+		return err
+	}
+
+	d.title("kill -9 %s, under load. The new leader handles the failover, and all keys are read.", victim.Name)
 	if err := victim.Kill(); err != nil {
 		return err
 	}
@@ -250,6 +269,66 @@ func (d *demo) showChanges(ctx context.Context, victim *cluster.Member) error {
 		return err
 	}
 	return stopLoad()
+}
+
+// showCopies prints a few of the lines that a new node has logged about its copies.
+func (d *demo) showCopies(ctx context.Context, node *cluster.Member) error {
+	say("From the log of %s:", node.Name)
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+
+	// A node holds such lines back for a moment, in order to summarize them.
+	return d.cluster.Wait(ctx, node.Name+" logs its copies", func(context.Context) error {
+		log, err := os.ReadFile(node.Log)
+		if err != nil {
+			return err
+		}
+		excerpt := copyExcerpt(string(log))
+		if excerpt == "" {
+			return errors.New("the log contains no finished copy")
+		}
+		quote(excerpt)
+		return nil
+	})
+}
+
+// copyLine matches a log line about a copy. Its groups are the message, the attributes up to a summary's long list of
+// partitions, and the source.
+var copyLine = regexp.MustCompile(`msg="(copying replica|replica copied and in sync)"(.* source=(\w+).*?)(?: list=.*)?\n`)
+
+// copyExcerpt returns the first two lines that report the start and the end of copies from one source, or "".
+func copyExcerpt(log string) string {
+	starts := map[string]string{}
+	for _, match := range copyLine.FindAllStringSubmatch(log, -1) {
+		message, attributes, source := match[1], match[2], match[3]
+		if message == "copying replica" {
+			starts[source] = cmp.Or(starts[source], message+attributes)
+		} else if start, found := starts[source]; found {
+			return start + "\n" + message + attributes
+		}
+	}
+	return ""
+}
+
+// showElection kills the leading coordinator, and counts the requests of the load until another one leads.
+func (d *demo) showElection(ctx context.Context) error {
+	leader, err := d.waitForLeader(ctx)
+	if err != nil {
+		return err
+	}
+	d.title("kill -9 %s, the leading coordinator, under load.", leader.Name)
+	if err := leader.Kill(); err != nil {
+		return err
+	}
+	killed := time.Now()
+	servedBefore := d.served.Load()
+
+	if leader, err = d.waitForLeader(ctx); err != nil {
+		return err
+	}
+	say("The Raft group elected %s after %d ms.", leader.Name, time.Since(killed).Milliseconds())
+	say("Meanwhile the nodes served %d requests, because each has a copy of the partition map.", d.served.Load()-servedBefore)
+	return nil
 }
 
 // running returns the nodes that run.
@@ -272,10 +351,15 @@ func (d *demo) printSpread(ctx context.Context) error {
 		primaries[one.Primary]++
 		others[one.Primary]--
 	}
+
+	const replicasPerCell = 3
+	say("■ primaries + □ secondaries")
 	for _, m := range d.cluster.Nodes {
 		id := partition.NodeID(m.Name)
-		fmt.Printf("   %-4s %s%s  %d primaries, %d other replicas\n", id,
-			strings.Repeat("█", primaries[id]/2), strings.Repeat("░", others[id]/2), primaries[id], others[id])
+		dark := primaries[id] / replicasPerCell
+		light := (primaries[id]+others[id])/replicasPerCell - dark
+		bar := strings.Repeat("■", dark) + strings.Repeat("□", light)
+		fmt.Printf("%s%-3s %s %d + %d\n", indent, id, styled(cyan, bar), primaries[id], others[id])
 	}
 	return nil
 }
@@ -305,7 +389,7 @@ func (d *demo) waitForMoves(ctx context.Context, nodes int, change func() error)
 	for id := range maps.Keys(after) {
 		needed += max(0, after[id]-before[id])
 	}
-	fmt.Printf("   Balanced after %.0f s: %.0f replicas moved, the minimum is %d.\n", time.Since(start).Seconds(), d.moves(ctx)-movedBefore, needed)
+	say("Balanced after %.0f s: %.0f replicas moved, the minimum is %d.", time.Since(start).Seconds(), d.moves(ctx)-movedBefore, needed)
 	return nil
 }
 

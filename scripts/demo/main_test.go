@@ -1,27 +1,28 @@
 package main
 
-import (
-	"os"
-	"path/filepath"
-	"testing"
+import "testing"
 
-	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
-)
-
-// electingBinary stands for holdfast status during an election that ends after the first call.
-const electingBinary = `#!/bin/sh
-if mkdir "$0.called" 2>/dev/null; then echo "No coordinator leads."; exit 6; fi
-echo Healthy
-`
-
-func TestStatusWaitsForElection(t *testing.T) {
+func TestWrap(t *testing.T) {
 	t.Parallel()
-	binary := filepath.Join(t.TempDir(), "holdfast")
-	if err := os.WriteFile(binary, []byte(electingBinary), 0o700); err != nil {
-		t.Fatal(err)
+	got := wrap("one two three http://a-long-address four\n", "│ ", "│  ", 9)
+	if want := "│ one two\n│  three\n│  http://a-long-address\n│  four"; got != want {
+		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
-	d := &demo{cluster: &cluster.Cluster{Options: cluster.Options{Binary: binary}}}
-	if text, err := d.healthyStatus(t.Context(), &cluster.Member{}); err != nil || text != "Healthy\n" {
-		t.Errorf("got %q and error %v, want only the healthy status", text, err)
+}
+
+func TestCopyExcerpt(t *testing.T) {
+	t.Parallel()
+	const begun = `level=INFO msg="node started" node=n11
+level=INFO msg="copying replica" partition=partition-7 source=n10
+level=INFO msg="copying replica" source=n1 partitions=2 list="partition-1 partition-2" records=2
+`
+	if got := copyExcerpt(begun); got != "" {
+		t.Errorf("got %q before any copy has ended", got)
+	}
+
+	got := copyExcerpt(begun + `level=INFO msg="replica copied and in sync" partition=partition-1 source=n1 took=1s` + "\n")
+	want := "copying replica source=n1 partitions=2\nreplica copied and in sync partition=partition-1 source=n1 took=1s"
+	if got != want {
+		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
 }

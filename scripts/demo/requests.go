@@ -63,7 +63,7 @@ func (d *demo) useKeys(ctx context.Context, write bool) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	fmt.Printf("   %d requests in %.1f s: %d reached the key's primary, %d another replica, %d a node without one.\n",
+	say("%d requests in %.1f s: %d reached the key's primary, %d a secondary, %d another node.",
 		keys, time.Since(start).Seconds(), roles["primary"], roles["replica"], roles["none"])
 	return nil
 }
@@ -74,7 +74,6 @@ func (d *demo) startLoad(ctx context.Context) (stop func() error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var group errgroup.Group
 	var mu sync.Mutex
-	requests := 0
 	slowest := time.Duration(0)
 	servers := d.cluster.HTTPAddresses()
 	for i := range 8 {
@@ -101,8 +100,8 @@ func (d *demo) startLoad(ctx context.Context) (stop func() error) {
 				if err != nil {
 					return err
 				}
+				d.served.Add(2)
 				mu.Lock()
-				requests += 2
 				slowest = max(slowest, took)
 				mu.Unlock()
 			}
@@ -113,7 +112,7 @@ func (d *demo) startLoad(ctx context.Context) (stop func() error) {
 		cancel()
 		err := group.Wait()
 		if err == nil {
-			fmt.Printf("   Meanwhile %d other requests were sent, and none failed. The slowest write took %d ms.\n", requests, slowest.Milliseconds())
+			say("The load sent %d requests in all, and none failed. The slowest write took %d ms.", d.served.Load(), slowest.Milliseconds())
 		}
 		return err
 	})

@@ -54,7 +54,7 @@ func (d *demo) createUser(ctx context.Context) (err error) {
 	for _, args := range [][]string{
 		{"role", "set", "app", "--grant", "read,write:user:", "--grant", "read,write:load:"}, {"token", "create", "--role", "app"},
 	} {
-		fmt.Printf("   holdfast %s\n", strings.Join(args, " "))
+		quote("$ holdfast " + strings.Join(args, " "))
 		if d.user.token, err = d.output(ctx, args...); err != nil {
 			return err
 		}
@@ -87,7 +87,7 @@ func (d *demo) showDenial(ctx context.Context, key string) error {
 	if _, err = c.Get(ctx, key); !errors.As(err, &denial) || (denial.Status != 401 && denial.Status != 403) {
 		return fmt.Errorf("get %s: got %w, want a denial", key, err)
 	}
-	fmt.Printf("   get %s: %d: %s\n", key, denial.Status, denial.Detail)
+	quote(fmt.Sprintf("get %s: %d: %s", key, denial.Status, denial.Detail))
 	return nil
 }
 
@@ -98,7 +98,7 @@ func (d *demo) revokeToken(ctx context.Context) error {
 	if _, err := d.output(ctx, "token", "revoke", strings.Split(d.user.token, "_")[1]); err != nil {
 		return err
 	}
-	fmt.Printf("   All nodes knew it after %d ms.\n", time.Since(began).Milliseconds())
+	say("All nodes knew it after %d ms.", time.Since(began).Milliseconds())
 	return d.showDenial(ctx, "user:0042")
 }
 

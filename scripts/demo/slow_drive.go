@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
@@ -27,10 +25,5 @@ func chooseBinary(ctx context.Context, dir string) (string, error) {
 
 	fmt.Printf("A sync takes %v on this drive, which is too slow to share among 15 servers.\n", syncTime.Round(time.Millisecond))
 	fmt.Println("The demo therefore uses a temporary build that skips syncs, which matter only if the power fails.")
-	binary := filepath.Join(dir, "holdfast")
-	build := exec.CommandContext(ctx, "go", "build", skipSyncs, "-o", binary, "github.com/holdfast-io/holdfast/cmd/holdfast")
-	if output, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build the demo's binary: %w: %s", err, output)
-	}
-	return binary, nil
+	return build(ctx, dir, "cmd/holdfast", skipSyncs)
 }

@@ -39,7 +39,9 @@ func main() {
 	}
 
 	client.OnPartitionChange(func(partition string, copyFrom, copyTo *cluster.Node) {
-		log.Printf("%s is on %s; copied: %t", partition, copyTo.ID, copyFrom != nil)
+		if copyFrom != nil { // otherwise the partition starts empty
+			log.Printf("OnPartitionChange: %s copied from %s to %s", partition, copyFrom.ID, copyTo.ID)
+		}
 	})
 
 	mux := http.NewServeMux()
