@@ -122,7 +122,8 @@ func (op *operation) attempt(ctx context.Context, to *Server, timeout time.Durat
 	// from a proxy, and then says nothing about the outcome.
 	isEchoed := op.id == "" || resp.Header.Get(adminjson.OperationHeader) == op.id
 	isInvalidOrDenied := requestErrorClass(resp.StatusCode) != nil
-	if !isEchoed && !isInvalidOrDenied {
+	isNotRelayed := resp.StatusCode == http.StatusServiceUnavailable && senderOf(resp).Node != ""
+	if !isEchoed && !isInvalidOrDenied && !isNotRelayed {
 		return fmt.Errorf("%s: status %d, but not from a coordinator that got this command", req.URL, resp.StatusCode)
 	}
 	return decodeResponse(resp, result)

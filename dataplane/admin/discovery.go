@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -83,7 +84,8 @@ func (c *Client) advertised(nodes *mapjson.Nodes) ([]*Server, error) {
 }
 
 // coordinators returns the coordinators in the order in which to try them. Configured addresses come before advertised
-// ones, because the latter are unreachable through a forwarded port or from outside a container network.
+// ones, because the latter are unreachable through a forwarded port or from outside a container network. If the
+// client can reach no coordinator, it uses the configured nodes instead, which relay commands as they do for the console.
 func (c *Client) coordinators(ctx context.Context) ([]*Server, error) {
 	if c.config.SkipDiscovery {
 		return c.Servers(), nil
@@ -93,7 +95,12 @@ func (c *Client) coordinators(ctx context.Context) ([]*Server, error) {
 		return nil, err
 	}
 
-	servers, _ := c.splitByRole(ctx)
+	servers, nodes := c.splitByRole(ctx)
+
+	// With TLS, a command must go to a server that proves to be a coordinator.
+	relays := slices.DeleteFunc(nodes, func(s *Server) bool { return strings.HasPrefix(s.url, "https://") })
+	canRelay := len(servers) == 0 && len(relays) > 0 && cluster.Leader != ""
+
 	for _, coordinator := range cluster.Coordinators {
 		server, err := c.Server(coordinator.HTTPAddr)
 		if err != nil {
@@ -108,7 +115,35 @@ func (c *Client) coordinators(ctx context.Context) ([]*Server, error) {
 		err := errors.New("the server does not know the address of any coordinator; connect to a coordinator directly")
 		return nil, withClass(ErrUnavailable, err)
 	}
+	if canRelay && !c.reachesAny(ctx, servers, cluster.ID) {
+		for _, node := range relays {
+			node.isRelay = true
+		}
+		return relays, nil
+	}
 	return servers, nil
+}
+
+// reachesAny reports whether any of the servers responds promptly. A server of another cluster does not count, because
+// a loopback address that a container advertises may belong to a different cluster on the client's machine.
+func (c *Client) reachesAny(ctx context.Context, servers []*Server, clusterID string) bool {
+	ctx, cancel := context.WithTimeout(ctx, c.probeTimeout())
+	defer cancel()
+
+	var isReached atomic.Bool
+	var probes sync.WaitGroup
+	for _, server := range servers {
+		probes.Go(func() {
+			var view mapjson.Cluster
+			sender, _ := server.request(ctx, http.MethodGet, "/v1/cluster", &view) // an error leaves the ID empty
+			if sender.Coordinator != "" && (view.ID == "" || view.ID == clusterID) {
+				isReached.Store(true)
+				cancel()
+			}
+		})
+	}
+	probes.Wait()
+	return isReached.Load()
 }
 
 // splitByRole separates the configured servers that identify themselves as coordinators from all others, which include

@@ -2,12 +2,18 @@ package admin
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ops/adminjson"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func newClient(t *testing.T, config Config) *Client {
@@ -79,5 +85,63 @@ func TestServerAddressMayHaveIPv6Zone(t *testing.T) {
 		if got := newClient(t, Config{Servers: []string{address}}).Servers()[0].URL(); got != want {
 			t.Errorf("%s: got %s, want %s", address, got, want)
 		}
+	}
+}
+
+// Outside a container, the address that a coordinator advertises leads nowhere, or to another cluster.
+func TestNodeRelaysCommandIfNoCoordinatorIsReachable(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		advertised string // the ID of the cluster at the coordinator's address, if there is one
+		relayFails bool
+		wantAt     any
+		wantErr    error
+	}{
+		"reachable":                    {advertised: "ours", wantAt: "Coordinator"},
+		"unreachable":                  {wantAt: "Node"},
+		"another cluster":              {advertised: "theirs", wantAt: "Node"},
+		"unreachable for the node too": {relayFails: true, wantErr: ErrUnavailable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				var appliedAt atomic.Value
+				serve := func(role string, view mapjson.Cluster) (addr string) {
+					server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+						w.Header().Set("Holdfast-"+role, "id")
+						switch {
+						case r.Method != http.MethodPost:
+							json.NewEncoder(w).Encode(view)
+						case test.relayFails:
+							http.Error(w, `{"code":"unavailable"}`, http.StatusServiceUnavailable)
+						default:
+							appliedAt.Store(role)
+							w.Header().Set(adminjson.OperationHeader, r.Header.Get(adminjson.OperationHeader))
+							fmt.Fprint(w, `{"done":true}`)
+						}
+					}))
+					t.Cleanup(server.Close)
+					return server.Listener.Addr().String()
+				}
+
+				leader := mapjson.Coordinator{ID: "c1", HTTPAddr: memnet.FreeHTTPAddr()}
+				if test.advertised != "" {
+					leader.HTTPAddr = serve("Coordinator", mapjson.Cluster{ID: test.advertised})
+				}
+				node := serve("Node", mapjson.Cluster{ID: "ours", Leader: "c1", Coordinators: []mapjson.Coordinator{leader}})
+				transport := memnet.NewHTTPTransport()
+				defer transport.CloseIdleConnections()
+
+				c := newClient(t, Config{Servers: []string{node}, Transport: transport})
+				_, err := c.Drain(t.Context(), "n1")
+				if at := appliedAt.Load(); at != test.wantAt || !errors.Is(err, test.wantErr) {
+					t.Errorf("got %v at %v, want %v at %v", err, at, test.wantErr, test.wantAt)
+				}
+				_, err = queryCoordinators[struct{}](t.Context(), c, "/v1/nodes")
+				if (err == nil) != (test.advertised == "ours") {
+					t.Errorf("got %v, want only our coordinator's response to count", err)
+				}
+			})
+		})
 	}
 }

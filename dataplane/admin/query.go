@@ -47,7 +47,10 @@ func query[Response any](ctx context.Context, c *Client, servers []*Server, path
 	var response *Response
 	err := c.firstResponse(ctx, servers, func(ctx context.Context, server *Server) error {
 		response = new(Response)
-		_, err := server.request(ctx, http.MethodGet, path, response)
+		sender, err := server.request(ctx, http.MethodGet, path, response)
+		if err == nil && server.isRelay && sender.Coordinator == "" { // a recovery must not rely on a node's own view
+			return fmt.Errorf("%s does not relay GET %s; connect to a coordinator directly", server.url, path)
+		}
 		return err
 	})
 	if err != nil {

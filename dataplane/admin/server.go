@@ -21,8 +21,9 @@ const maxResponseBytes = 64 << 20
 // Server sends requests to one particular node or coordinator. Unlike those of [Client], its methods do not fail over
 // to another server, and return connection errors as they are.
 type Server struct {
-	client *Client
-	url    string
+	client  *Client
+	url     string
+	isRelay bool // the server is a node that stands in for the coordinators
 }
 
 // URL returns the server's base URL, such as https://10.0.0.1:7070.

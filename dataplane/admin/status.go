@@ -62,7 +62,7 @@ func (c *Client) leaderView(ctx context.Context, cluster *mapjson.Cluster) *mapj
 	ctx, cancel := context.WithTimeout(ctx, c.probeTimeout())
 	defer cancel()
 	view, err := leader.Cluster(ctx)
-	if err != nil || view.Leader != cluster.Leader {
+	if err != nil || view.ID != cluster.ID || view.Leader != cluster.Leader {
 		return nil
 	}
 	return view
