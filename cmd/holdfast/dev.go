@@ -25,6 +25,7 @@ import (
 type devCommand struct {
 	Nodes     int        `placeholder:"N" default:"3" limit:"at least 1" help:"Number of data nodes."`
 	DataDir   directory  `placeholder:"DIR" computed:"a temporary directory, which is deleted at the end" help:"Data directory, which preserves the cluster across restarts."`
+	Listen    string     `placeholder:"HOST" default:"127.0.0.1" help:"Address for HTTP, Redis and the console, without a port. Use 0.0.0.0 in a container. Any address other than loopback opens the cluster to other machines, under any host name."`
 	Secure    bool       `help:"Use TLS, with new certificates for all servers and for a client."`
 	Port      int        `hidden:"" env:"-" default:"7070" help:"First port to try."`
 	RedisPort int        `hidden:"" env:"-" default:"6379" help:"First port to try for Redis clients."`
@@ -42,6 +43,10 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 	}
 	if err := httpguard.ValidateOrigins(c.AllowedOrigins); err != nil {
 		return usageError(err)
+	}
+	host, err := devcluster.ParseHost(c.Listen)
+	if err != nil {
+		return usageErrorf("--listen %s: %w", c.Listen, err)
 	}
 
 	// Shut down cleanly even if Ctrl-C kills the reader of our output first, or if the terminal closes. Under nohup,
@@ -78,6 +83,7 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 		return usageErrorf("--nodes %d: the cluster in %s has %d; use that number, or another --data-dir",
 			c.Nodes, dir, n)
 	}
+	layout.MoveTo(host)
 
 	setup := devSetup{
 		layout:        layout,

@@ -22,6 +22,7 @@ func (g devGuide) print(w io.Writer) {
 	g.printAddresses(w)
 	g.printExamples(w)
 	g.printEnvironment(w)
+	g.printExposure(w)
 	fmt.Fprintln(w, "\nPress Ctrl-C to stop.")
 }
 
@@ -83,7 +84,10 @@ func (g devGuide) printExamples(w io.Writer) {
 	fmt.Fprintf(w, "  %s -X PUT -d 'hello' %s/v1/kv/greeting\n", curl, nodeURL(0))
 	fmt.Fprintf(w, "  %s -i -H 'Holdfast-Explain: 1' %s/v1/kv/greeting\n", curl, nodeURL(1))
 	fmt.Fprintf(w, "  %s %s/v1/locate/greeting\n", curl, nodeURL(2))
-	_, port, _ := net.SplitHostPort(g.redisAddrs[0]) // the address is valid, because the node listens at it
+	host, port, _ := net.SplitHostPort(g.redisAddrs[0]) // the address is valid, because the node listens at it
+	if host != "127.0.0.1" {
+		redisCLI += " -h " + host
+	}
 	fmt.Fprintf(w, "  %s -p %s get greeting\n", redisCLI, port)
 }
 
@@ -101,6 +105,21 @@ func (g devGuide) printEnvironment(w io.Writer) {
 		fmt.Fprintf(w, "\nYou have also installed %s. To direct holdfast commands to this cluster instead:\n\n",
 			strings.Join(g.otherClusters, ", "))
 		fmt.Fprintf(w, "  export HOLDFAST_SERVER=%s\n", g.layout.Nodes[0].HTTP)
+	} else if server := g.layout.Nodes[0].HTTP; server != defaultServer {
+		fmt.Fprintf(w, "\nTo direct holdfast commands to this cluster:\n\n  export HOLDFAST_SERVER=%s\n", server)
+	}
+}
+
+// printExposure explains who can reach the cluster.
+func (g devGuide) printExposure(w io.Writer) {
+	switch host := g.layout.Host; {
+	case !host.IsExposed():
+		fmt.Fprintln(w, "\nOnly this machine can connect. In a container, add --listen 0.0.0.0.")
+	case g.usesTLS():
+		fmt.Fprintf(w, "\nWarning: the cluster is open on %v to anyone with a token or a client certificate.\n", host)
+	default:
+		fmt.Fprintf(w, "\nWarning: the cluster is open on %v, without TLS or authentication.\n", host)
+		fmt.Fprintln(w, "Anyone who can reach its ports can read, change and delete all data.")
 	}
 }
 

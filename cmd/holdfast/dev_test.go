@@ -208,3 +208,21 @@ func TestDevClusterAcceptsSignedTokens(t *testing.T) {
 		}
 	}
 }
+
+func TestDevRejectsInvalidListenAddress(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]string{
+		"0.0.0.0:7070":   "without a port",
+		":7070":          "without a port",
+		"[::]:7070":      "without a port",
+		"http://0.0.0.0": "IP address or host name",
+		"224.0.0.1":      "of this machine",
+		"no such name":   "of this machine",
+	} {
+		var out bytes.Buffer
+		code := run([]string{"dev", "--listen", value}, http.NoBody, &out, &out)
+		if code != 2 || !strings.Contains(out.String(), want) {
+			t.Errorf("%s: got exit code %d and %q, want 2 and %q", value, code, &out, want)
+		}
+	}
+}

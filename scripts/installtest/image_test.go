@@ -21,7 +21,9 @@ const imageName = "holdfast:latest"
 func TestImage(t *testing.T) {
 	t.Parallel()
 	image := unpack(t, buildImage(t, repository, debianRoots))
-	for name, test := range map[string]func(*testing.T, unpackedImage){"health check": testHealthCheck, "compose": testCompose, "dev": testDev} {
+	for name, test := range map[string]func(*testing.T, unpackedImage){
+		"health check": testHealthCheck, "compose": testCompose, "dev": testDev, "dev with a name": testDevWithName,
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(t, image)
@@ -52,11 +54,52 @@ func testHealthCheck(t *testing.T, image unpackedImage) {
 	}
 }
 
-// holdfast dev keeps its data in /tmp, which needs no flag of the engine.
+// The first command of containers.md serves clients outside the container. It keeps its data in /tmp, which needs no
+// flag of the engine.
 func testDev(t *testing.T, image unpackedImage) {
-	c := image.start(t, newNetwork(t), containerSpec{host: 1, volume: image.newVolume(t, "/data"), mountPath: "/data", args: []string{"dev"}})
-	succeeds(t, func() *exec.Cmd { return c.command("holdfast", "put", "greeting", "hello") })
+	_, args, _ := strings.Cut(documented(t, "containers.md", "docker run"), " holdfast ")
+	n := newNetwork(t)
+	c := image.start(t, n, containerSpec{host: 1, volume: image.newVolume(t, "/data"), mountPath: "/data", args: strings.Fields(args)})
+	succeeds(t, func() *exec.Cmd { return c.healthCheck(t, image.Healthcheck.Test) })
+	succeeds(t, func() *exec.Cmd { return c.command("holdfast", "status") })
+
+	// The client uses a service name, and a port that is mapped to another number.
+	server := address(1) + ":7070"
+	n.wantResponse(t, server, "PUT", "http://kv:8080/v1/kv/greeting", "hello", "")
+	n.wantResponse(t, server, "GET", "http://kv:8080/", "", "<title>")
+	if got := askRedis(t, n, address(1), 6379, "GET greeting"); !strings.Contains(got, "hello") {
+		t.Errorf("GET greeting: got %q, want hello", got)
+	}
+
+	// The addresses that the servers advertise lead nowhere from here.
+	run(t, n.shell(`export HOLDFAST_SERVER=$2; "$1" status; "$1" moves pause; "$1" moves`, filepath.Join(image.root, "bin/holdfast"), server))
+	if conn, err := n.dial(address(1) + ":7071"); err == nil {
+		conn.Close()
+		t.Error("a peer port is open")
+	}
+
 	run(t, c.command("holdfast", "export", "--snapshot"))
+	stop(t, map[*container]time.Duration{c: time.Minute})
+}
+
+// With its service name as the address, holdfast dev sends clients of Redis Cluster to that name.
+func testDevWithName(t *testing.T, image unpackedImage) {
+	n := newNetwork(t)
+	c := image.start(t, n, containerSpec{
+		host: 1, names: map[string]int{"kv": 1}, volume: image.newVolume(t, "/data"), mountPath: "/data",
+		args: []string{"dev", "--listen", "kv"}, env: []string{"HOLDFAST_SERVER=kv:7070"},
+	})
+	succeeds(t, func() *exec.Cmd { return c.command("holdfast", "status") })
+	if got := askRedis(t, n, address(1), 16380, "CLUSTER NODES"); !strings.Contains(got, " kv:16380@") {
+		t.Errorf("CLUSTER NODES: got %q, want kv:16380", got)
+	}
+}
+
+// askRedis sends a command from outside the containers, and returns the raw replies to it and to QUIT.
+func askRedis(t *testing.T, n network, host string, port int, command string) string {
+	t.Helper()
+	const script = `exec 3<>"/dev/tcp/$1/$2"; printf '%s\r\nQUIT\r\n' "$3" >&3; timeout 60 cat <&3`
+	return run(t, n.shell(script, host, fmt.Sprint(port), command))
 }
 
 // unpackedImage is an image whose layers are extracted into a directory.

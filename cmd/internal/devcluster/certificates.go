@@ -38,9 +38,12 @@ func CreateCertificates(dir string, l *Layout) (clientDir string, err error) {
 	}
 
 	const overwrite = false // the old certificates were removed above
-	var extraHosts []string // every certificate covers localhost anyway
 	for path, identity := range identityIn {
 		identity.Cluster = clusterName
+		var extraHosts []string // every server's certificate also covers localhost
+		if identity.Role != certs.Client {
+			extraHosts = []string{l.Host.advertised()}
+		}
 		if _, err := authority.Write(path, identity, extraHosts, ca.DefaultLeafLifetime, overwrite); err != nil {
 			return "", err
 		}

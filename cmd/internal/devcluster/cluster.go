@@ -82,6 +82,7 @@ func (c *Cluster) Start(ctx context.Context) error {
 }
 
 func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
+	host := c.cfg.Layout.Host
 	registry := c.cfg.NewRegistry()
 	nodes := len(c.cfg.Layout.Nodes)
 	certificates, err := c.openCertificates(certs.Coordinator, a.Name, registry)
@@ -92,7 +93,6 @@ func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
 	running, err := coordinator.Start(ctx, coordinator.Config{
 		ID:             a.Name,
 		DataDir:        filepath.Join(c.cfg.Dir, a.Name),
-		HTTPAddr:       a.HTTP,
 		PeerAddr:       a.Peer,
 		InitialCluster: c.cfg.Layout.initialCluster(),
 		Settings:       partition.Settings{ReplicationFactor: min(replicationFactor, nodes), ExpectNodes: nodes},
@@ -100,6 +100,11 @@ func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
 		Registerer:     registry,
 		Gatherer:       registry,
 		Logger:         c.cfg.Logger,
+
+		HTTPAddr:          host.listenAddr(portOf(a.HTTP)),
+		AdvertiseHTTPAddr: a.HTTP,
+		AllowedHosts:      host.allowedNames(),
+		Insecure:          host.IsExposed() && !c.cfg.Secure,
 
 		// The shorter timeout speeds up the first election.
 		Timings: coordinator.Timings{LeaderTimeout: coordinator.DedicatedLeaderTimeout},
@@ -145,7 +150,7 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	for i, n := range nodes {
 		if n != nil { // even if another node failed to start, Close must stop this one
 			c.nodes = append(c.nodes, server{name: all[i].Name, close: n.Close})
-			c.redisAddrs = append(c.redisAddrs, n.RedisAddr())
+			c.redisAddrs = append(c.redisAddrs, c.cfg.Layout.Host.advertisedAddr(portOf(n.RedisAddr())))
 		}
 	}
 	return errors.Join(errs...)
@@ -154,7 +159,6 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 // redisPorts returns the two Redis ports that the node at index tries first. They are not stored in the layout, because
 // a real Redis server may have taken one since the last start.
 func (c *Cluster) redisPorts(index int) (port, clusterPort int) {
-	const anyPort = 0 // the operating system picks a free port
 	if c.cfg.RedisPort == anyPort {
 		return anyPort, anyPort
 	}
@@ -170,8 +174,10 @@ func (c *Cluster) redisPorts(index int) (port, clusterPort int) {
 // withRedis returns the configuration of the node at index, extended to serve Redis clients.
 func (c *Cluster) withRedis(config dataplane.Config, index int) dataplane.Config {
 	port, clusterPort := c.redisPorts(index)
-	config.RedisAddr = loopback(port)
-	config.RedisClusterAddr = loopback(clusterPort)
+	host := c.cfg.Layout.Host
+	config.RedisAddr = host.listenAddr(port)
+	config.RedisClusterAddr = host.listenAddr(clusterPort)
+	config.AdvertiseRedisClusterAddr = host.advertisedAddr(anyPort) // the node fills in the port that it obtains
 
 	// If a Redis port is taken, fall back to the next free one. Despite its name, ListenHTTP also opens these ports.
 	wanted := map[string]int{config.RedisAddr: port, config.RedisClusterAddr: clusterPort}
@@ -180,7 +186,7 @@ func (c *Cluster) withRedis(config dataplane.Config, index int) dataplane.Config
 		if !isRedis {
 			return transport.ListenTCP(addr)
 		}
-		l, _, err := listenFrom(first)
+		l, _, err := listenFrom(host, first)
 		return l, err
 	}
 	return config
@@ -196,11 +202,11 @@ const nodeAddressSpace = 64 << 30
 // nodeConfig returns the configuration of the node at index, apart from its certificates.
 func (c *Cluster) nodeConfig(index int, memoryLimit int64) dataplane.Config {
 	a := c.cfg.Layout.Nodes[index]
+	host := c.cfg.Layout.Host
 	registry := c.cfg.NewRegistry()
 	config := dataplane.Config{
 		NodeID:         partition.NodeID(a.Name),
 		DataDir:        filepath.Join(c.cfg.Dir, a.Name),
-		HTTPAddr:       a.HTTP,
 		PeerAddr:       a.Peer,
 		Coordinators:   c.cfg.Layout.coordinatorAddrs(),
 		DiskReserve:    c.cfg.DiskReserve,
@@ -210,6 +216,11 @@ func (c *Cluster) nodeConfig(index int, memoryLimit int64) dataplane.Config {
 		Gatherer:       registry,
 		Logger:         c.cfg.Logger.With("node", a.Name),
 		Failed:         func(err error) { c.cfg.Failed(a.Name, err) },
+
+		HTTPAddr:          host.listenAddr(portOf(a.HTTP)),
+		AdvertiseHTTPAddr: a.HTTP,
+		AllowedHosts:      host.allowedNames(),
+		Insecure:          host.IsExposed() && !c.cfg.Secure,
 	}.WithDefaults()
 
 	shareMemory(&config, memoryLimit, len(c.cfg.Layout.Nodes))

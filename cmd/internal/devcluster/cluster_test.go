@@ -4,7 +4,10 @@ import (
 	"log/slog"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/dataplane"
 )
@@ -49,5 +52,38 @@ func TestLayoutNeedsFreePorts(t *testing.T) {
 	t.Parallel()
 	if _, err := LoadLayout(t.TempDir(), 1, 65535); err == nil {
 		t.Error("got no error for two addresses on one port")
+	}
+}
+
+// TestImage in scripts/installtest opens such ports, in a network of its own.
+func TestHostMovesOnlyPortsForClients(t *testing.T) {
+	t.Parallel()
+	for host, want := range map[Host]struct {
+		listen, advertise string
+		isOpen            bool
+	}{
+		{}:                             {"127.0.0.1", "127.0.0.1", false},
+		{name: "::1"}:                  {"[::1]", "[::1]", false},
+		{name: "::", isWildcard: true}: {"[::]", "127.0.0.1", true},
+		{name: "holdfast"}:             {"holdfast", "holdfast", true},
+	} {
+		layout := &Layout{Nodes: []Addresses{{Name: "n1", HTTP: "127.0.0.1:7070", Peer: "127.0.0.1:7071"}}}
+		layout.MoveTo(host)
+		c := New(Config{
+			Layout: layout, Redis: true, RedisPort: 6379,
+			Logger: slog.New(slog.DiscardHandler), NewRegistry: prometheus.NewRegistry,
+		}).nodeConfig(0, 0)
+
+		got := []string{c.HTTPAddr, c.RedisAddr, c.RedisClusterAddr, c.AdvertiseHTTPAddr, c.AdvertiseRedisClusterAddr, c.PeerAddr}
+		addrs := []string{
+			want.listen + ":7070", want.listen + ":6379", want.listen + ":16379",
+			want.advertise + ":7070", want.advertise + ":0", "127.0.0.1:7071",
+		}
+		if !slices.Equal(got, addrs) {
+			t.Errorf("%v: got %q, want %q", host, got, addrs)
+		}
+		if c.Insecure != want.isOpen || slices.Contains(c.AllowedHosts, "*") != want.isOpen {
+			t.Errorf("%v: got insecure=%t and the hosts %q, want open=%t", host, c.Insecure, c.AllowedHosts, want.isOpen)
+		}
 	}
 }

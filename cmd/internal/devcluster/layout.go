@@ -18,11 +18,27 @@ import (
 // coordinatorCount is the number of coordinators in a development cluster.
 const coordinatorCount = 3
 
+// anyPort lets the operating system pick a free port.
+const anyPort = 0
+
 // Layout lists the addresses of a cluster's servers. It is stored with their data, because the
 // coordinators must keep their addresses.
 type Layout struct {
 	Coordinators []Addresses `json:"coordinators"`
 	Nodes        []Addresses `json:"nodes"`
+
+	// Host is set by MoveTo. It is not stored, so that a later start does not expose the cluster by accident.
+	Host Host `json:"-"`
+}
+
+// MoveTo moves the ports for clients to another host.
+func (l *Layout) MoveTo(h Host) {
+	l.Host = h
+	for _, servers := range [][]Addresses{l.Coordinators, l.Nodes} {
+		for i := range servers {
+			servers[i].HTTP = h.advertisedAddr(portOf(servers[i].HTTP))
+		}
+	}
 }
 
 // Addresses holds the name of one server and its addresses, each as HOST:PORT.
@@ -119,23 +135,22 @@ func assignAddresses(prefix string, count, port int) (servers []Addresses, next 
 
 // freeAddress returns the loopback address of the first free port at or above port, and the port to try next.
 func freeAddress(port int) (address string, next int, err error) {
-	l, port, err := listenFrom(port)
+	var loopback Host
+	l, port, err := listenFrom(loopback, port)
 	if err != nil {
 		return "", port, err
 	}
 	_ = l.Close() // the listener only showed that the port is free
-	return loopback(port), port + 1, nil
+	return loopback.listenAddr(port), port + 1, nil
 }
 
-// listenFrom listens on the first free loopback port at or above first.
-func listenFrom(first int) (l net.Listener, port int, err error) {
+// listenFrom listens on the host's first free port at or above first.
+func listenFrom(h Host, first int) (l net.Listener, port int, err error) {
 	err = errors.New("no port left") // this is the result if first exceeds the highest port
 	for port = first; port <= math.MaxUint16; port++ {
-		if l, err = transport.ListenTCP(loopback(port)); err == nil {
+		if l, err = transport.ListenTCP(h.listenAddr(port)); err == nil {
 			return l, port, nil
 		}
 	}
 	return nil, port, fmt.Errorf("no free port for a server: %w", err)
 }
-
-func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
