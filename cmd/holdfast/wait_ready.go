@@ -30,12 +30,12 @@ func (c *waitReadyCommand) endpoints() ([]string, time.Duration) {
 type serverState struct {
 	check admin.HealthCheck
 	name  string
-	next  string // what the user may do when all servers have reached the state
+	done  string // what the command prints when all servers have reached the state
 }
 
 // serverStates maps the values of --for to their states.
 var serverStates = map[string]serverState{
-	"sync":    {admin.InSync, "in sync", "In sync: the next node may be stopped."},
+	"sync":    {admin.InSync, "in sync", "In sync: the replicas are up to date."},
 	"ready":   {admin.Ready, "ready", "Ready: requests may be sent."},
 	"startup": {admin.Started, "started", "Started: the next server may be started."},
 }
@@ -52,7 +52,7 @@ func (c *waitReadyCommand) Run(ctx context.Context, t *terminal, cluster *admin.
 		}
 	}
 
-	_, err := fmt.Fprintln(t.out, state.next)
+	_, err := fmt.Fprintln(t.out, state.done)
 	return err
 }
 

@@ -24,7 +24,7 @@ func TestWaitReadyWaitsForState(t *testing.T) {
 		}))
 		defer server.Close()
 		if code, out, errOut := execute(t, "", "wait-ready", "--server", server.URL); code != exitOK ||
-			asked.Load() != 3 || !strings.Contains(out, "the next node may be stopped") {
+			asked.Load() != 3 || !strings.Contains(out, "the replicas are up to date") {
 			t.Errorf("got exit code %d after %d requests, want 0 after 3: %s%s", code, asked.Load(), out, errOut)
 		}
 		asked.Store(-1000)
