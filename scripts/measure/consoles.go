@@ -23,8 +23,15 @@ type consolesCommand struct {
 	speed.Method `set:"round=2s"`
 }
 
-// viewPaths are the paths that the Overview, Partitions and Hot keys ask for every 10 s.
-var viewPaths = [][]string{{"/v1/caller", "/v1/traffic"}, {"/v1/caller", "/v1/load"}, {"/v1/caller", "/v1/hot-keys", "/v1/load"}}
+// consoleView lists the paths that a view asks for, besides those that all views ask for.
+type consoleView struct{ everySecond, everyTenSeconds []string }
+
+// consoleViews are the Overview, Partitions and Hot keys.
+var consoleViews = []consoleView{
+	{everySecond: []string{"/v1/load"}, everyTenSeconds: []string{"/v1/traffic"}},
+	{everySecond: []string{"/v1/load"}},
+	{everyTenSeconds: []string{"/v1/hot-keys", "/v1/load"}},
+}
 
 // Run prints a table for PUT and one for GET.
 func (c *consolesCommand) Run(ctx context.Context) error {
@@ -72,7 +79,7 @@ func withConsoles(ctx context.Context, targets []string, n int, do func() error)
 	errs := make([]error, n)
 	var consoles sync.WaitGroup
 	for i := range n {
-		consoles.Go(func() { errs[i] = pollLikeConsole(ctx, targets[i%len(targets)], viewPaths[i%len(viewPaths)]) })
+		consoles.Go(func() { errs[i] = pollLikeConsole(ctx, targets[i%len(targets)], consoleViews[i%len(consoleViews)]) })
 	}
 	err := do()
 	stop()
@@ -80,14 +87,15 @@ func withConsoles(ctx context.Context, targets []string, n int, do func() error)
 	return errors.Join(append(errs, err)...)
 }
 
-// pollLikeConsole asks for the status every second, and for the view's paths every 10 s, until ctx is done.
-func pollLikeConsole(ctx context.Context, target string, view []string) error {
+// pollLikeConsole sends the requests of a view until ctx is done.
+func pollLikeConsole(ctx context.Context, target string, view consoleView) error {
 	client := &http.Client{Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()
 	for second := 0; ; second++ {
-		paths := []string{"/v1/status"}
+		paths := append([]string{"/v1/status"}, view.everySecond...)
 		if second%10 == 1 { // early enough to fall into every round
-			paths = append(paths, view...)
+			paths = append(paths, "/v1/caller")
+			paths = append(paths, view.everyTenSeconds...)
 		}
 		for _, path := range paths {
 			response, err := client.Get("http://" + target + path)

@@ -32,7 +32,7 @@ import (
 
 const (
 	// In a round, a poller asks the other servers for their reports. statusInterval is the minimum time between two
-	// rounds for a status, and partsInterval between two rounds for an optional part of the reports.
+	// rounds for a status or the load, and partsInterval between two rounds for the other parts of the reports.
 	statusInterval = time.Second
 	partsInterval  = 10 * time.Second
 	// maxStatusAge is the maximum age of a round that is served to the console. A later request waits for the next
@@ -123,6 +123,10 @@ func NewGatherer(c Config) *Gatherer {
 		g.partPollers[part] = newPoller[status.Report](&g.workers, c.Client, partsInterval)
 	}
 	g.partPollers["traffic"].query = func(s httprelay.Server) string { return g.traffic.query(partition.NodeID(s.ID)) }
+
+	// The load includes the number of keys, which people watch while they write. Its retention stays long, because
+	// the page of a large cluster asks less often.
+	g.partPollers["load"].interval = statusInterval
 	return g
 }
 
@@ -324,7 +328,7 @@ type gatheredParts struct {
 }
 
 // parts asks all nodes for an optional part of their reports, such as "traffic". All callers share the responses
-// for partsInterval.
+// of a round.
 func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, error) {
 	local, err := g.config.Local()
 	if err != nil {

@@ -379,3 +379,22 @@ func TestRequestsToStuckNodesEndWithTheLastCaller(t *testing.T) {
 		}
 	})
 }
+
+func TestNumberOfKeysIsAtMostThreeSecondsOld(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newGathering(t, 4)
+		for second := range int64(12) { // a client creates one key per second
+			g.servers[0].value.Store(Report{Node: "n1", Load: &NodeLoad{Replicas: []ReplicaSize{{Partition: 3, Keys: second}}}})
+
+			var load Load
+			if err := json.Unmarshal(g.get("/v1/load", "").Body.Bytes(), &load); err != nil {
+				t.Fatal(err)
+			}
+			if got := *load.Keys[3]; got < second-3 {
+				t.Fatalf("got %d keys after %d s", got, second)
+			}
+			pass(time.Second)
+		}
+	})
+}

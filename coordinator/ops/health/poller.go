@@ -28,12 +28,13 @@ const (
 // poller sends the same request to the servers in rounds, and keeps their last responses. A round begins only when a
 // caller polls. It is safe for concurrent use.
 type poller[T any] struct {
-	workers  *workers
-	client   *httprelay.Client // if this is nil, no server is asked
-	interval time.Duration     // the minimum time between two rounds
-	slots    chan struct{}     // a semaphore that enforces maxRequests
-	limiter  *rate.Limiter
-	query    func(httprelay.Server) string // if set, returns a server-specific suffix for the path
+	workers   *workers
+	client    *httprelay.Client // if this is nil, no server is asked
+	interval  time.Duration     // the minimum time between two rounds
+	retention time.Duration     // how long responses are kept for a following round
+	slots     chan struct{}     // a semaphore that enforces maxRequests
+	limiter   *rate.Limiter
+	query     func(httprelay.Server) string // if set, returns a server-specific suffix for the path
 
 	mu struct {
 		sync.Mutex
@@ -68,11 +69,12 @@ type serverEntry[T any] struct {
 
 func newPoller[T any](w *workers, client *httprelay.Client, interval time.Duration) *poller[T] {
 	return &poller[T]{
-		workers:  w,
-		client:   client,
-		interval: interval,
-		slots:    make(chan struct{}, maxRequests),
-		limiter:  rate.NewLimiter(requestRate, requestBurst),
+		workers:   w,
+		client:    client,
+		interval:  interval,
+		retention: interval + requestTimeout,
+		slots:     make(chan struct{}, maxRequests),
+		limiter:   rate.NewLimiter(requestRate, requestBurst),
 	}
 }
 
@@ -205,7 +207,7 @@ func (p *poller[T]) forgetAfter(r *round) {
 		p.mu.forget.Stop()
 	}
 
-	p.mu.forget = time.AfterFunc(p.interval+requestTimeout, func() {
+	p.mu.forget = time.AfterFunc(p.retention, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.mu.round != r {

@@ -160,5 +160,6 @@ export const useEvents = (status) => usePoll('/v1/events', { version: status.las
 // usePartitions returns the partition map, as usePoll does.
 export const usePartitions = (status) => usePoll('/v1/partitions', { version: status.cluster.map_version });
 
-// useLoad returns keys, bytes, requests and traffic of each partition, as usePoll does.
-export const useLoad = (wanted = true) => usePoll(wanted ? '/v1/load' : null, { every: 10 });
+// useLoad returns keys, bytes, requests and traffic of each partition, as usePoll does. Because the response grows with
+// the number of partitions, it asks less often if there are many.
+export const useLoad = (status, wanted) => usePoll(wanted ? '/v1/load' : null, { every: Math.min(10, status.served.partitions / 512) });

@@ -1,5 +1,5 @@
 // Hot keys: the keys and partitions that take most of the cluster's work.
-import { useLoad, usePartitions, usePoll } from '../api.js';
+import { usePartitions, usePoll } from '../api.js';
 import { Bar, Choice, Failure, Prose, Table, bytes, duration, go, html, known, nodeLink } from '../ui.js';
 import { partitionLink, perSecond, percent, rate, without } from '../ui.js';
 import { label, member } from './data-bytes.js';
@@ -9,7 +9,7 @@ const ROWS = 15;
 
 export function HotKeys({ status, params }) {
   const by = params.by === 'traffic' ? 'traffic' : 'requests';
-  const hot = usePoll('/v1/hot-keys', { every: 10 }), load = useLoad().data, map = usePartitions(status).data;
+  const hot = usePoll('/v1/hot-keys', { every: 10 }), load = usePoll('/v1/load', { every: 10 }).data, map = usePartitions(status).data;
   const most = (rows) => rows.filter((row) => row[by] > 0).sort((a, b) => b[by] - a[by]).slice(0, ROWS);
   const keys = most(hot.data?.keys ?? []);
   const partitions = most((load?.[by] ?? []).map((amount, partition) => ({ partition, [by]: amount })));

@@ -85,7 +85,7 @@ function Coordinators({ cluster }) {
 }
 
 function Details({ status, n, button }) {
-  const events = useEvents(status), load = useLoad(hasKeys(status)).data;
+  const events = useEvents(status), load = useLoad(status, hasKeys(status)).data;
   const own = fold((events.data ?? []).filter((e) => concerns(e, n.id, [n])));
   const f = n.stats;
   const part = (used, total, format) => `${known(used, format)}${total ? ` of ${format(total)}` : ''}`;

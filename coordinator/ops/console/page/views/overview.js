@@ -74,7 +74,7 @@ function Identity({ status: { cluster, nodes } }) {
 
 // Served counts what works, in every state of the cluster. What is missing has a colour, and a link that lists it.
 function Served({ status }) {
-  const { served, nodes, cluster } = status, load = useLoad(hasKeys(status)).data;
+  const { served, nodes, cluster } = status, load = useLoad(status, hasKeys(status)).data;
   const coordinators = cluster.coordinators.filter((c) => c.state !== 'joining');
   const row = (name, n, of, unit, to, severity = 'warn') => [
     name, html`<a href=${to}><b>${count(n)}</b> of ${count(of)} ${unit}</a>`, n < of ? severity : '',

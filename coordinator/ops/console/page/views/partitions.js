@@ -40,7 +40,7 @@ function rowsOf(map, status, live, load) {
 }
 
 export function Partitions({ status, params }) {
-  const map = usePartitions(status), load = useLoad(hasKeys(status)).data;
+  const map = usePartitions(status), load = useLoad(status, hasKeys(status)).data;
   const live = new Set(status.nodes.filter(isLive).map((n) => n.id));
   const rows = useMemo(() => (map.data ? rowsOf(map.data, status, live, load) : []),
     [map.data, load, [...live].join(), status.moves.map((m) => m.partition).join()]);
