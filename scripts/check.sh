@@ -23,8 +23,8 @@ trap '[[ -z "$background$progress" ]] || kill -- ${background:+"-$background"} $
 show_progress() {
   local began=$SECONDS ticks=0 total passed text
   while sleep 1 >/dev/null 2>&1; do
-    total=$(sed -n 's/^testing \([0-9]*\) packages$/\1/p' "$work/output")
-    passed=$(grep -c '^ok ' "$work/output" || true)
+    total=$(sed -n 's/^testing \([0-9]*\) packages$/\1/p' "$work/progress")
+    passed=$(grep -c '^ok ' "$work/progress" || true)
     printf -v text '%s .. %3d s%s' "$1" $((SECONDS - began)) "${total:+, $passed of $total packages}"
     if [[ -t 1 ]]; then
       printf '\r%s' "$text"
@@ -34,23 +34,48 @@ show_progress() {
   done
 }
 
+# show_failures reads the output of a step. It holds the output back until a test fails, and from then on prints it
+# at once, so that nobody has to wait for the remaining tests.
+show_failures() {
+  local text has_failed=
+  while IFS= read -r text || [[ -n "$text" ]]; do
+    case $text in
+      "ok "* | "go: downloading "* | "testing "*" packages")
+        printf '%s\n' "$text" >>"$work/progress"
+        continue
+        ;;
+      "--- FAIL"* | FAIL*) has_failed=1 ;;
+    esac
+    printf '%s\n' "$text" >>"$work/held"
+    [[ -z "$has_failed" ]] || print_held
+  done
+}
+
+# print_held replaces the line of progress with the output that was held back.
+print_held() {
+  [[ ! -t 1 ]] || printf '\r\033[K'
+  cat "$work/held" >&2
+  : >"$work/held"
+}
+
 # step NAME TEXT COMMAND... is a stage of make test. It prints one line, and the command's output only if it fails.
 step() {
   local line began=$SECONDS status=0
   printf -v line '%-11s %-39s' "$1" "$2"
   shift 2
+  : >"$work/progress" >"$work/held"
   show_progress "$line" &
   progress=$!
-  "$@" >"$work/output" 2>&1 || status=$?
+  "$@" 2>&1 | show_failures || status=$?
   kill "$progress"
   wait "$progress" 2>/dev/null || true
   progress=
-  [[ ! -t 1 ]] || printf '\r\033[K'
   if ((status != 0)); then
-    printf '%s FAILED\n\n' "$line"
-    grep -Ev '^(ok |go: downloading |testing [0-9]+ packages$)' "$work/output" >&2 || true
+    print_held
+    printf '\n%s FAILED\n' "$line"
     exit 1
   fi
+  [[ ! -t 1 ]] || printf '\r\033[K'
   printf '%s ok %3d s\n' "$line" $((SECONDS - began))
 }
 
@@ -205,8 +230,11 @@ in_background() {
   set -m # a process group of its own, so that it exits with this script
   (
     renice -n 19 -p "$(sh -c 'echo $PPID')" >/dev/null
-    "$@"
-  ) >"$work/background" 2>&1 </dev/null &
+    "$@" >"$work/background" 2>&1 || {
+      cat "$work/background" # await_background repeats this, but perhaps many minutes later
+      exit 1
+    }
+  ) </dev/null &
   background=$!
   set +m
 }

@@ -1,6 +1,6 @@
 // Command testreport reads the output of go test -json. It prints a line as soon as a package passes, whereas go test
-// holds that line back until all earlier packages have finished. For a package that fails, it prints the output of
-// the tests that failed or never finished. scripts/test.sh uses it.
+// holds that line back until all earlier packages have finished. It prints the output of a test as soon as that
+// test fails, and that of unfinished tests when their package fails. scripts/test.sh uses it.
 //
 // If SKIPPED names a file, the skipped tests are appended to it, except for those that run only at night.
 package main
@@ -78,6 +78,8 @@ func (r *reporter) handle(e event) {
 	case "fail":
 		if isPackage {
 			r.printPending(e.Package)
+		} else {
+			fmt.Fprintf(r.out, "FAIL in %s:\n%s", e.Package, r.discard(e))
 		}
 	case "skip":
 		if reason := r.discard(e); !isPackage && !strings.Contains(reason, nightlyReason) {
