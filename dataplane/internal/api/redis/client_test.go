@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -68,53 +67,65 @@ func TestSubjectsLeaveConnectionsToBackends(t *testing.T) {
 	})
 }
 
+// requiredVerbs returns commands by the permissions that they must require. For most, these follow from the flag
+// "reads" or "writes" in the table, which the server does not use to authorize them: it relies on the command's plan.
+func requiredVerbs(t *testing.T, digest string) map[access.Verbs][][]string {
+	const r, w, l = access.Read, access.Write, access.List
+
+	// These commands write without reading, depend on their options, or have no examples.
+	exceptions := map[access.Verbs]string{
+		r: "WATCH k,GETEX k,SORT k,EVAL_RO return 1 k,EVALSHA_RO " + digest + " 1 k",
+		w: "SET k 1,SET k 1 KEEPTTL,SET k 1 PXAT 1,SETEX k 9 1,PSETEX k 9 1,MSET k 1 k2 2,MSETEX 2 k 1 k2 2 EX 9,DEL k,UNLINK k k2",
+		r | w: "SET k 1 NX,SET k 1 XX,SET k 1 IFEQ 1,SET k 1 GET,MSETEX 1 k 1 NX,GETEX k EX 9,SORT k STORE k," +
+			"EVAL return 1 k,EVALSHA " + digest + " 1 k",
+		l:     "SCAN 0,KEYS *,DBSIZE,INFO keyspace,RANDOMKEY",
+		l | w: "FLUSHDB,FLUSHALL",
+	}
+	needs := map[access.Verbs][][]string{}
+	isException := map[string]bool{}
+	for verbs, commands := range exceptions {
+		for command := range strings.SplitSeq(commands, ",") {
+			words := strings.Fields(command)
+			needs[verbs] = append(needs[verbs], words)
+			isException[allCommands().nameOf(argsOf(words))] = true
+		}
+	}
+
+	all := examples(t)
+	for name, cmd := range allCommands() {
+		if !cmd.usesData() || isException[name] {
+			continue
+		}
+		valid := validExamples(all[cmd])
+		if len(valid) == 0 {
+			t.Errorf("%s: add an example to redis_commands.txt or, if it names no keys, to the exceptions here", name)
+		}
+		verbs := r
+		if cmd.flags&writes != 0 {
+			verbs |= w
+		}
+		needs[verbs] = append(needs[verbs], valid...)
+	}
+	return needs
+}
+
 func TestVerbsOfCommands(t *testing.T) {
 	t.Parallel()
 	withNode(t, authorized, func(t *testing.T, n *testNode) {
 		const r, w, l = access.Read, access.Write, access.List
-		needs := map[access.Verbs]string{
-			r: "GET k,MGET k k2,STRLEN k,GETRANGE k 0 1,EXISTS k,TOUCH k,TYPE k,TTL k,PTTL k,EXPIRETIME k,PEXPIRETIME k,WATCH k,GETEX k,MEMORY USAGE k," +
-				"HGET k f,HMGET k f,HGETALL k,HKEYS k,HVALS k,HLEN k,HEXISTS k f,HSTRLEN k f,HSCAN k 0," +
-				"HRANDFIELD k,HRANDFIELD k 1,LLEN k,LINDEX k 0,LRANGE k 0 1,LPOS k 1",
-			w: "SET k 1,SET k 1 KEEPTTL,SET k 1 PXAT 1,SETEX k 9 1,PSETEX k 9 1,MSET k 1 k2 2,DEL k,UNLINK k k2",
-			r | w: "SET k 1 NX,SET k 1 XX,SET k 1 IFEQ 1,SET k 1 GET,SETNX k 1,MSETNX k 1,GETSET k 1," +
-				"GETDEL k,GETEX k EX 9,DELIFEQ k 1,APPEND k 1,SETRANGE k 0 1," +
-				"HMSET k f 1,RPUSH k 1,LPUSHX k 1,RPUSHX k 1,LMOVE k k LEFT LEFT," +
-				"HSET k f 1,HSETNX k f 1,HDEL k f,HINCRBY k f 1,HINCRBYFLOAT k f 1,LPUSH k 1,LPOP k,RPOP k 1," +
-				"LSET k 0 1,LINSERT k AFTER 1 1,LREM k 0 1,LTRIM k 0 1,RPOPLPUSH k k," +
-				"INCR k,INCRBY k 1,DECR k,DECRBY k 1,INCRBYFLOAT k 1,EXPIRE k 9,PEXPIRE k 0,EXPIREAT k 1 NX,PEXPIREAT k 1,PERSIST k,RENAME k k",
-			l:     "SCAN 0,KEYS *,DBSIZE,INFO keyspace",
-			l | w: "FLUSHDB,FLUSHALL",
-		}
-		needs[r] += ",SUBSTR k 0 1,LCS k k2"
-		needs[r|w] += ",RENAMENX k k2,MOVE k 1,COPY k k2"
-		needs[r] += ",SCARD k,SISMEMBER k m,SMISMEMBER k m,SMEMBERS k,SSCAN k 0,SRANDMEMBER k,SUNION k,SINTER k,SDIFF k,SINTERCARD 1 k,SORT k,SORT_RO k," +
-			"ZCARD k,ZSCORE k m,ZMSCORE k m,ZRANK k m,ZREVRANK k m,ZCOUNT k 0 1,ZLEXCOUNT k - +,ZRANGE k 0 1,ZREVRANGE k 0 1,ZRANGEBYSCORE k 0 1," +
-			"ZREVRANGEBYSCORE k 0 1,ZRANGEBYLEX k - +,ZREVRANGEBYLEX k - +,ZSCAN k 0,ZRANDMEMBER k,ZUNION 1 k,ZINTER 1 k,ZDIFF 1 k,ZINTERCARD 1 k"
-		needs[r|w] += ",HGETDEL k FIELDS 1 f,HGETEX k FIELDS 1 f,HSETEX k FIELDS 1 f 1,LMPOP 1 k LEFT,SORT k STORE k,SADD k m,SREM k m,SPOP k,SMOVE k k m," +
-			"SUNIONSTORE k k,SINTERSTORE k k,SDIFFSTORE k k,ZADD k 1 m,ZINCRBY k 1 m,ZREM k m,ZREMRANGEBYRANK k 0 1,ZREMRANGEBYSCORE k 0 1," +
-			"ZREMRANGEBYLEX k - +,ZPOPMIN k,ZPOPMAX k,ZMPOP 1 k MIN,ZRANGESTORE k k 0 1,ZUNIONSTORE k 1 k,ZINTERSTORE k 1 k,ZDIFFSTORE k 1 k"
-		needs[r|w] += ",MSETEX 1 k 1 NX"
-		needs[w] += ",MSETEX 2 k 1 k2 2 EX 9"
-		needs[l] += ",RANDOMKEY"
-		digest := n.server.scripts.add([]byte("return"))
-		needs[r] += ",EVAL_RO return 1 k,EVALSHA_RO " + digest + " 1 k"
-		needs[r|w] += ",EVAL return 1 k,EVALSHA " + digest + " 1 k"
+		needs := requiredVerbs(t, n.server.scripts.add([]byte("return")))
 		for _, has := range []access.Verbs{r, w, l, r | w, r | l, w | l} {
 			c := n.dialWith(n.newToken(has, ""))
 			elsewhere := n.dialWith(n.newToken(has, "other/"))
 			for verbs, commands := range needs {
-				for command := range strings.SplitSeq(commands, ",") {
-					if got := c.do(strings.Fields(command)...); (got.Code() == "NOPERM") == (has&verbs == verbs) {
-						t.Errorf("%s needs %v: got %v with %v", command, verbs, got, has)
+				for _, words := range commands {
+					if got := c.do(words...); (got.Code() == "NOPERM") == (has&verbs == verbs) {
+						t.Errorf("%q needs %v according to requiredVerbs: got %v with %v", words, verbs, got, has)
 					}
-					elsewhere.run(command + " -> -NOPERM ...")
+					if got := elsewhere.do(words...); got.Code() != "NOPERM" {
+						t.Errorf("%q: got %v with permissions for other keys, want NOPERM", words, got)
+					}
 				}
-			}
-		}
-		for name, cmd := range n.server.commands {
-			if cmd.usesData() && !regexp.MustCompile(`(?i)\b`+name+`\b`).MatchString(fmt.Sprint(needs)) {
-				t.Errorf("the permissions of %s are not tested", name)
 			}
 		}
 	})

@@ -44,6 +44,14 @@ func examples(t *testing.T) map[*command][][]string {
 	return all
 }
 
+// validExamples returns the examples that their parser accepts.
+func validExamples(examples [][]string) [][]string {
+	return slices.DeleteFunc(slices.Clone(examples), func(words []string) bool {
+		_, err := parseExample(argsOf(words))
+		return err != nil
+	})
+}
+
 func argsOf(words []string) (args [][]byte) {
 	for _, word := range words {
 		args = append(args, []byte(word))
