@@ -122,11 +122,21 @@ func (op *operation) attempt(ctx context.Context, to *Server, timeout time.Durat
 	// from a proxy, and then says nothing about the outcome.
 	isEchoed := op.id == "" || resp.Header.Get(adminjson.OperationHeader) == op.id
 	isInvalidOrDenied := requestErrorClass(resp.StatusCode) != nil
-	isNotRelayed := resp.StatusCode == http.StatusServiceUnavailable && senderOf(resp).Node != ""
-	if !isEchoed && !isInvalidOrDenied && !isNotRelayed {
+	if !isEchoed && !isInvalidOrDenied {
+		if isRefusedByNode(resp) {
+			return fmt.Errorf("%w: %w", errNotSent, decodeResponse(resp, nil))
+		}
 		return fmt.Errorf("%s: status %d, but not from a coordinator that got this command", req.URL, resp.StatusCode)
 	}
 	return decodeResponse(resp, result)
+}
+
+// isRefusedByNode reports whether a node has rejected a command instead of relaying it. A node that loses a relayed
+// command responds with 504.
+func isRefusedByNode(resp *http.Response) bool {
+	sender := senderOf(resp)
+	isRefusal := resp.StatusCode/100 == 4 || resp.StatusCode == http.StatusServiceUnavailable
+	return isRefusal && sender.Node != "" && sender.Coordinator == ""
 }
 
 // newRequest builds the request of one attempt. ctx must have a deadline.

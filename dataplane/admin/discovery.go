@@ -136,7 +136,7 @@ func (c *Client) reachesAny(ctx context.Context, servers []*Server, clusterID st
 		probes.Go(func() {
 			var view mapjson.Cluster
 			sender, _ := server.request(ctx, http.MethodGet, "/v1/cluster", &view) // an error leaves the ID empty
-			if sender.Coordinator != "" && (view.ID == "" || view.ID == clusterID) {
+			if sender != (Sender{}) && (view.ID == "" || view.ID == clusterID) {
 				isReached.Store(true)
 				cancel()
 			}
