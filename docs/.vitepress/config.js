@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 
-import { markdown, repository } from './markdown.js'
+import { markdown, repository, repositoryOnly } from './markdown.js'
 import { miniSearch } from './search.js'
 
 const localPath = path => fileURLToPath(new URL(path, import.meta.url))
@@ -39,7 +39,7 @@ export default {
   base,
 
   srcDir: '..',
-  srcExclude: ['bin/**', '**/testdata/**'],
+  srcExclude: ['bin/**', '**/testdata/**', ...repositoryOnly],
   outDir: '../bin/docs',
   rewrites: { 'docs/index.md': 'index.md' },
   ignoreDeadLinks: 'localhostLinks',

@@ -1,22 +1,31 @@
 // The pages are written for GitHub. These rules make VitePress interpret them in the same way.
 import { posix } from 'node:path'
 
+import { renderTables } from './tables.js'
+
 export const repository = 'https://github.com/holdfast-io/holdfast'
+
+// repositoryOnly lists the maintainers' records, which would crowd the guides out of the site's search results.
+export const repositoryOnly = ['rules', 'test-record', 'performance'].map(name => `docs/internals/${name}.md`)
 
 // removeComments hides the HTML comments that delimit generated results.
 function removeComments(state) {
   state.src = state.src.replace(/^<!--.*-->$/gm, '')
 }
 
-// linkToSource points links to source files and directories at the repository, since the site contains only pages.
+// linkToSource points a link at the repository if its target, such as a source file, is not part of the site.
 function linkToSource(state) {
   const links = state.tokens.flatMap(token => token.children ?? []).filter(token => token.type === 'link_open')
 
   for (const link of links) {
     const href = link.attrGet('href')
-    const isURLOrPage = /^(\w+:|#)|\.md(#|$)/.test(href)
-    if (!isURLOrPage) {
-      const path = posix.join(posix.dirname(state.env.relativePath), href)
+    if (/^(\w+:|#)/.test(href)) {
+      continue
+    }
+
+    const path = posix.join(posix.dirname(state.env.relativePath), href)
+    const [file] = path.split('#')
+    if (!file.endsWith('.md') || repositoryOnly.includes(file)) {
       link.attrSet('href', `${repository}/blob/main/${path}`)
     }
   }
@@ -47,13 +56,15 @@ function renderDiagrams(md) {
 }
 
 // renderInlineCode stops Vue from interpreting braces, and keeps short spans such as flags on one line.
+// Long names, such as those of metrics, may wrap after an underscore.
 function renderInlineCode(md) {
   const longestUnbroken = 28
 
   md.renderer.rules.code_inline = (tokens, index) => {
     const { content } = tokens[index]
     const attributes = content.length <= longestUnbroken ? ' class="unbroken"' : ''
-    return `<code v-pre${attributes}>${md.utils.escapeHtml(content)}</code>`
+    const html = md.utils.escapeHtml(content).replace(/\w{24,}/g, name => name.replaceAll('_', '_<wbr>'))
+    return `<code v-pre${attributes}>${html}</code>`
   }
 }
 
@@ -66,6 +77,6 @@ export const markdown = {
     md.core.ruler.before('block', 'remove-comments', removeComments)
     md.core.ruler.push('link-to-source', linkToSource)
     md.core.ruler.push('fence-indented-code', fenceIndentedCode)
-    md.use(renderDiagrams).use(renderInlineCode)
+    md.use(renderDiagrams).use(renderInlineCode).use(renderTables)
   },
 }

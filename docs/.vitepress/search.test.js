@@ -27,6 +27,8 @@ const answers = {
   'what is the maximum value size': 'reference/limits.html',
   'why am I getting 503': 'runbooks.html#requests-fail-with-503',
   'a node crashed': 'runbooks.html#a-process-died',
+  'is data encrypted at rest': 'faq.html#is-data-encrypted',
+  'split brain': 'faq.html#what-happens-in-a-network-partition',
 }
 
 async function loadIndex() {

@@ -5,6 +5,7 @@ import '../search.js'
 import HomeTerminal from './HomeTerminal.vue'
 import MermaidDiagram from './MermaidDiagram.vue'
 import './style.css'
+import './tables.css'
 
 export default {
   extends: DefaultTheme,
