@@ -55,9 +55,18 @@ func writeFlagTables(b *bytes.Buffer, flags []*kong.Flag) {
 		}
 		value := defaultText(f.Value)
 		if f.Required {
-			value = "required"
+			value = "none (required)"
 		}
-		cells := []string{"`" + name + "`", "`" + strings.Join(f.Envs, "`, `") + "`", value, f.Help, limitText(f.Value)}
+
+		// The introduction explains how variables are named, so a row mentions only an exception.
+		meaning := f.Help
+		if len(f.Envs) == 0 {
+			meaning += " This flag has no environment variable."
+		} else if f.Envs[0] != "HOLDFAST_"+strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_")) {
+			meaning += " Its environment variable is `" + f.Envs[0] + "`."
+		}
+
+		cells := []string{"`" + name + "`", value, meaning, limitText(f.Value)}
 		fmt.Fprintf(b, "| %s |\n", strings.Join(cells, " | "))
 	}
 }
@@ -69,7 +78,7 @@ func writeTableHead(b *bytes.Buffer, group *kong.Group) {
 			fmt.Fprintf(b, "\n%s\n", group.Description)
 		}
 	}
-	b.WriteString("\n| flag | environment variable | default | meaning | limit |\n|---|---|---|---|---|\n")
+	b.WriteString("\n| flag | default | meaning | limit |\n|---|---|---|---|\n")
 }
 
 // The limits in the struct tags are those that the servers enforce.
