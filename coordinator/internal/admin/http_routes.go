@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
-// addRoutes adds the routes that docs/reference/http-api.md describes, each with the permission that it requires.
+// addRoutes adds the routes that openapi.yaml describes, each with the permission that it requires.
 func (s *Server) addRoutes(r httpaccess.Routes) {
 	// Clients use these routes to find nodes, so any authenticated caller may read them.
 	r.Add("GET /v1/partitions", httpaccess.Identified, s.getPartitions)

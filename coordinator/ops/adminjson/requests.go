@@ -1,6 +1,6 @@
 // Package adminjson defines the request and response bodies of the admin API. The servers and the client in
 // dataplane/admin share these types, so they cannot disagree about a field. Package mapjson defines the responses that
-// describe the partition map, and docs/reference/http-api.md lists all routes.
+// describe the partition map, and openapi.yaml lists all routes.
 package adminjson
 
 import (

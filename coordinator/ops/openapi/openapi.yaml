@@ -1399,7 +1399,7 @@ paths:
             schema:
               type: object
               properties:
-                force: { type: boolean, description: Also delete the users and tokens that have the role. }
+                force: { type: boolean, description: Also delete the users and tokens that have the role and any issuer that uses it. }
       responses: *policyResponses
 
   /v1/issuers:
@@ -2152,7 +2152,7 @@ components:
       minimum: 0
       maximum: 16383
     Epoch:
-      description: A fencing token. It only grows, and every change of the partition's replicas raises it.
+      description: A fencing token. It only grows, and every change of the partition's replicas raises it. Epochs begin again in a new cluster, even if a backup is restored into it.
       type: integer
       format: int64
     NodeIDs:
@@ -2497,10 +2497,10 @@ components:
         highest_cluster_version: { type: integer, description: The highest cluster version that the node's binary knows. }
         services: { type: object, additionalProperties: { type: string }, description: "Addresses of your own servers. A data node with Redis ports has `redis-cluster`." }
         metadata: { type: object, additionalProperties: { type: string }, description: Metadata of your own servers. }
-        corrupt_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
-        diverged_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+        corrupt_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" }, description: Partitions whose replica on this node is corrupt. }
+        diverged_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" }, description: The corrupt replicas that serve nothing. }
         intact_wal: { type: boolean, description: "With unverified_replicas: the WAL shows no sign of damage, so their wait can end." }
-        unverified_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+        unverified_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" }, description: Partitions that wait until this restarted node can compare its log with another one. }
         disk_free: { type: integer, format: int64, description: Free disk space in bytes. }
         disk_full: { type: boolean, description: Whether the node rejects values because its disk is full. }
         unreachable_from: { $ref: "#/components/schemas/NodeIDs", description: Live nodes that cannot connect to this one. }
@@ -2590,7 +2590,7 @@ components:
         too_few_replicas: { type: integer, description: Partitions with fewer replicas in sync than the replication factor. }
         too_many_replicas: { type: integer, description: Partitions that must still give up a replica. }
         other_min_in_sync: { type: integer, description: Partitions whose min-in-sync differs from the settings. }
-        adopted_version: { type: integer, format: int64, description: Version of the oldest map that a primary acts on. }
+        adopted_version: { type: integer, format: int64, description: Version of the oldest map that a primary acts on. A change is in effect when this has reached a `version` in which the three counts were 0. }
     Cluster:
       description: The cluster. Only coordinators report the fields from `foreign_nodes` on.
       type: object

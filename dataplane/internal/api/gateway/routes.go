@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// addRoutes adds the routes that docs/reference/http-api.md describes, each with the permission that it requires.
+// addRoutes adds the routes that openapi.yaml describes, each with the permission that it requires.
 func (g *Gateway) addRoutes(o Options) {
 	g.router = chi.NewRouter()
 	routes := g.authorizer.Routes(g.router, g.otherPaths(o.HTTPClient))
