@@ -50,7 +50,7 @@ const (
 	DefaultQuarantineLimit = 1 << 30
 )
 
-// Limits restrict requests and connections. docs/reference/limits.md lists them with their defaults.
+// Limits restrict requests and connections. docs/reference/limits.md lists those that users can reach.
 type Limits = request.Limits
 
 // RedisLimits restrict the commands on the Redis ports.

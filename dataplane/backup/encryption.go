@@ -21,7 +21,7 @@ import (
 
 const (
 	keyBytes        = 32
-	maxKeyFileBytes = 64 << 10
+	maxKeyFileBytes = 64 << 10 // a larger file was named by mistake, and is rejected
 	// sealOverhead is the size of the nonce and the tag that seal adds.
 	sealOverhead = 12 + 16
 	// encryptedMagic begins an encrypted manifest.

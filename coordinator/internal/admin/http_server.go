@@ -94,9 +94,11 @@ func NewServer(c ServerConfig) *Server {
 func (s *Server) isAuthorizing() bool { return s.Authorizer != nil }
 
 const (
+	// A coordinator serves only operators and tools, so it accepts fewer connections and shorter headers than a node.
 	maxHTTPConns   = 1000
 	maxHeaderBytes = 16 << 10
 
+	// These timeouts keep a stalled client from holding a connection, or from delaying a shutdown.
 	handshakeTimeout  = 5 * time.Second
 	readHeaderTimeout = 5 * time.Second
 	readTimeout       = 10 * time.Second

@@ -108,6 +108,8 @@ const (
 	defaultAddressSpace     = 16 << 40
 	defaultReserveFileBytes = maxSegmentBytes + 256<<10
 
+	// The transactions of all flushes together may dirty a quarter of MemtableSize, within these bounds. A flush that
+	// has more to write continues in another transaction.
 	minFlushStepBytes = 32 << 10
 	maxFlushStepBytes = 32 << 20
 	minWorkerMemory   = 4 << 20 // the least memory that justifies another flush worker

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	defaultListLimit  = 1000 // the number of keys in a page, unless the query sets "limit"
-	maxListLimit      = 10_000
-	maxDelimiterBytes = 64
+	defaultListLimit  = 1000   // the number of keys in a page, unless the query sets "limit"
+	maxListLimit      = 10_000 // the highest "limit", which bounds the work for one page
+	maxDelimiterBytes = 64     // a longer delimiter is rejected with bad-delimiter
 )
 
 // listQuery is the parsed query of a request for many keys.

@@ -20,8 +20,8 @@ import (
 // that it is unlikely to outgrow. A map takes address space, not memory.
 
 const (
-	minMapSize = 8 << 20
-	noMaxSize  = 0 // this bbolt.DB.MaxSize means no limit
+	minMapSize = 8 << 20 // a file's smallest memory map, however many partitions share the address space
+	noMaxSize  = 0       // this bbolt.DB.MaxSize means no limit
 	// GrowStep is how much a file grows at a time, in bytes.
 	GrowStep = 256 << 10
 )

@@ -99,6 +99,7 @@ export const put = (data, { type, encoding, ttl }) => ({
   ...(ttl ? { ttl } : { keep_ttl: true }),
 });
 
+// ATTEMPTS limits how often a write with an unknown outcome is sent before the page reports it.
 const ATTEMPTS = 3;
 
 // inDoubt holds the IDs of writes that may have been applied. The rejection of a later attempt does not change that.
@@ -123,6 +124,7 @@ export async function write(key, seen, operation, id) {
   }
 }
 
+// PAGE_SIZE is the number of folders and keys on one page.
 const PAGE_SIZE = 100;
 
 // MAX_LISTS limits the requests for one page.
