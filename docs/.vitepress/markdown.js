@@ -59,10 +59,12 @@ function renderDiagrams(md) {
 // Long names, such as those of metrics, may wrap after an underscore.
 function renderInlineCode(md) {
   const longestUnbroken = 28
+  const shortWord = /^\S{1,22}$/
 
   md.renderer.rules.code_inline = (tokens, index) => {
     const { content } = tokens[index]
-    const attributes = content.length <= longestUnbroken ? ' class="unbroken"' : ''
+    const classes = shortWord.test(content) ? 'unbroken word' : 'unbroken'
+    const attributes = content.length <= longestUnbroken ? ` class="${classes}"` : ''
     const html = md.utils.escapeHtml(content).replace(/\w{24,}/g, name => name.replaceAll('_', '_<wbr>'))
     return `<code v-pre${attributes}>${html}</code>`
   }
