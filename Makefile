@@ -122,20 +122,20 @@ everyday: build ## compare ordinary clients with the previous release, or with O
 bench: build $(ETCD_SERVER) ## compare writes and reads with etcd and Valkey: OLD=path/to/holdfast
 	@$(COMPARE) bench --etcd $(ETCD_SERVER) $(if $(OLD),--old '$(OLD)') $(FLAGS)
 
-scale: build $(ETCD_SERVER) ## compare 3, 6 and 12 nodes, and latency across zones, with etcd (root)
-	@$(COMPARE) scale --etcd $(ETCD_SERVER) $(FLAGS)
+scale: build $(ETCD_SERVER) ## measure 3, 6 and 12 nodes, and latency across zones: OLD=path/to/holdfast (root)
+	@$(COMPARE) scale --etcd $(ETCD_SERVER) $(if $(OLD),--old '$(OLD)') $(FLAGS)
 
 instructions: ## count the instructions of a write at three nodes; needs valgrind: CASES=put
 	@scripts/instructions.sh $(CASES)
 
 MEASUREMENTS = $(sort $(shell awk '/cmd:"" help/ { print tolower($$1) }' scripts/measure/main.go))
-COMPARISONS := clients etcd libraries locks shared
+COMPARISONS := clients libraries locks
 
 # $(call require_what,CHOICES) stops make unless WHAT is exactly one of the choices.
 require_what = $(if $(and $(filter 1,$(words $(WHAT))),$(filter $1,$(WHAT))),,$(error make $@ needs WHAT= with one of: $1))
 
 # The recipes build, so that a wrong WHAT fails at once.
-measure: ## measure Holdfast alone: WHAT=growth FLAGS="-axes keys"
+measure: ## measure Holdfast alone: WHAT=builds FLAGS=path/to/older/holdfast
 	$(call require_what,$(MEASUREMENTS))
 	@$(MAKE) --no-print-directory build
 	@go run ./scripts/measure $(WHAT) $(FLAGS)
@@ -152,21 +152,14 @@ bin/tools/minio/installed: scripts/installtest/environment.yml
 	micromamba create --quiet --yes --prefix $(abspath $(@D)) --channel conda-forge $$(grep -o 'minio-server=.*' $<)
 	touch $@
 
-compare: ## compare more operations with etcd or Redis Cluster: WHAT=etcd
+compare: ## compare Redis clients and libraries with Redis Cluster or Valkey: WHAT=clients
 	$(call require_what,$(COMPARISONS))
 	@$(MAKE) --no-print-directory build
-ifneq ($(filter libraries locks shared,$(WHAT)),)
+ifneq ($(filter libraries locks,$(WHAT)),)
 	@$(MAKE) --silent bin/tools/libraries/installed
 endif
-ifneq ($(filter clients libraries locks shared,$(WHAT)),)
 	@cd scripts/compare/clients && npm ci --silent --ignore-scripts
-endif
-ifeq ($(WHAT),etcd)
-	@$(MAKE) --silent $(ETCD_SERVER)
-	@$(COMPARE) etcd --etcd $(ETCD_SERVER) $(FLAGS)
-else
 	@$(COMPARE) $(WHAT) $(FLAGS)
-endif
 
 ##@ Release
 

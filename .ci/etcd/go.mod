@@ -1,4 +1,4 @@
-// The etcd that make bench and make compare WHAT=etcd measure, with the dependencies of its release.
+// The etcd that make bench and make scale measure, with the dependencies of its release.
 module github.com/holdfast-io/holdfast/scripts/etcd
 
 go 1.26.0

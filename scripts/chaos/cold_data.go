@@ -46,7 +46,7 @@ func saveBallast(ctx context.Context, like *cluster.Options, dir string) error {
 			return err
 		}
 		value := bytes.Repeat([]byte("b"), ballastValueSize)
-		if err := bench.FillStore(ctx, c.HTTPAddresses(), bench.NewHoldfastStore, ballastPrefix, keys, 32, value); err != nil {
+		if err := bench.FillStore(ctx, c.HTTPAddresses(), ballastPrefix, keys, 32, value); err != nil {
 			return err
 		}
 		if err := c.WaitFullyReplicated(ctx); err != nil {

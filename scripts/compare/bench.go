@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -18,13 +19,14 @@ import (
 
 // benchCommand compares three nodes with etcd and Valkey. docs/reference/benchmarks.md explains the method.
 type benchCommand struct {
-	Build   string `default:"bin/holdfast" help:"The build to measure: the path of a binary, and after commas any of: partitions=N, secure, VARIABLE=VALUE, --node-flag=VALUE."`
-	Old     string `help:"An older build to measure too."`
-	OldName string `default:"older build" help:"Name of the older build in the results."`
-	Valkey  string `default:"valkey-server" help:"The Valkey server. valkey-cli must be in the same directory."`
-	Dir     string `help:"Directory for data and logs, which are kept there. Default: a temporary directory."`
-	Out     string `default:"bin/bench" help:"Directory for the results and the plot."`
-	Publish bool   `help:"Also replace the results in docs/reference."`
+	Parts   []string `default:"rates,costs" enum:"rates,costs" help:"rates: the comparison with etcd and Valkey. costs: the CPU time of options such as TLS."`
+	Build   string   `default:"bin/holdfast" help:"The build to measure: the path of a binary, and after commas any of: partitions=N, secure, VARIABLE=VALUE, --node-flag=VALUE."`
+	Old     string   `help:"An older build to measure too."`
+	OldName string   `default:"older build" help:"Name of the older build in the results."`
+	Valkey  string   `default:"valkey-server" help:"The Valkey server. valkey-cli must be in the same directory."`
+	Dir     string   `help:"Directory for data and logs, which are kept there. Default: a temporary directory."`
+	Out     string   `default:"bin/bench" help:"Directory for the results and the plot."`
+	Publish bool     `help:"Also replace the results in README.md and docs/reference."`
 	speed.Method
 	peerFlags
 }
@@ -36,11 +38,16 @@ func (b *benchCommand) Run(ctx context.Context) (err error) {
 	}
 	r := &speed.Report{Method: b.Method, Build: b.Build, Old: b.Old, OldName: b.OldName}
 	err = cli.InDirectory(b.Dir, false, func(dir string) (err error) {
-		if r.Machine, err = b.describe(dir); err != nil {
+		if err := b.describe(dir, r); err != nil {
 			return err
 		}
-		if err := b.measureRates(ctx, dir, r); err != nil {
-			return err
+		if slices.Contains(b.Parts, "rates") {
+			if err := b.measureRates(ctx, dir, r); err != nil {
+				return err
+			}
+		}
+		if !slices.Contains(b.Parts, "costs") {
+			return nil
 		}
 		return r.MeasureCosts(ctx, filepath.Join(dir, "costs"))
 	})
@@ -54,24 +61,31 @@ func (b *benchCommand) Run(ctx context.Context) (err error) {
 	return r.Publish(".")
 }
 
-// describe returns what the results depend on. It rejects a directory in memory.
-func (b *benchCommand) describe(dir string) (string, error) {
+// describe records what the results depend on. It rejects a directory in memory.
+func (b *benchCommand) describe(dir string, r *speed.Report) (err error) {
 	const tmpfs = 0x01021994
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(dir, &fs); err != nil || fs.Type == tmpfs {
-		return "", errors.Join(fmt.Errorf("%s is not on a disk, so an fsync would cost nothing: set -dir or TMPDIR", dir), err)
+		return errors.Join(fmt.Errorf("%s is not on a disk, so an fsync would cost nothing: set -dir or TMPDIR", dir), err)
 	}
-	text := "Measured with"
-	for _, s := range [][2]string{{"Holdfast", b.Build}, {b.OldName, b.Old}, {"etcd", b.Etcd}, {"Valkey", b.Valkey}} {
-		if binary, _, _ := strings.Cut(s[1], ","); binary != "" {
-			v, err := version(binary)
-			if err != nil {
-				return "", err
-			}
-			text += " " + s[0] + " " + v + ","
+	r.Machine = fmt.Sprintf("All servers and clients share %s and one disk, whose fsync takes %.1f ms.",
+		bench.Machine(), bench.SyncTime(dir).Seconds()*1000)
+	r.Versions, err = describeVersions([][2]string{{"Holdfast", b.Build}, {"etcd", b.Etcd}, {"Valkey", b.Valkey}})
+	return err
+}
+
+// describeVersions returns a sentence about stores, each of which is a name and a build.
+func describeVersions(stores [][2]string) (string, error) {
+	var all []string
+	for _, s := range stores {
+		binary, _, _ := strings.Cut(s[1], ",")
+		v, err := version(binary)
+		if err != nil {
+			return "", err
 		}
+		all = append(all, s[0]+" "+v)
 	}
-	return text + " on " + bench.Machine(dir) + ".", nil
+	return "Measured with " + strings.Join(all, ", ") + ".", nil
 }
 
 // version returns the version that a server prints.

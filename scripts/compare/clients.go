@@ -17,7 +17,7 @@ import (
 )
 
 // clientsCommand runs applications on Redis clients against Holdfast and Redis Cluster at the same time, while the
-// servers of both restart and are killed. docs/reference/benchmarks.md says how the errors are compared.
+// servers of both restart and are killed. docs/internals/test-record.md says how the errors are compared.
 type clientsCommand struct {
 	Libraries []string      `default:"go-redis,rueidis,ioredis,node-redis,redis-py,redis-cli" enum:"go-redis,rueidis,ioredis,node-redis,redis-py,redis-cli" help:"Clients to try."`
 	Pause     time.Duration `default:"100ms" help:"Pause between a reply and an application's next request."`

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -16,8 +15,7 @@ import (
 
 // etcdGRPC uses etcd's own client.
 type etcdGRPC struct {
-	client   *clientv3.Client
-	isShared bool // other stores use the client too, so Close leaves it open
+	client *clientv3.Client
 }
 
 // dial returns a client of one server. The client connects when it needs to.
@@ -41,14 +39,14 @@ func dialAll(targets []string) (all etcdClients) {
 
 func (c etcdClients) close() {
 	for _, s := range c {
-		s.Close()
+		_ = s.client.Close()
 	}
 }
 
 // writeEach sends a write to each server. A new member responds when it has joined the cluster.
 func (c etcdClients) writeEach(ctx context.Context) error {
 	for _, s := range c {
-		if err := s.Put(ctx, "warm", nil); err != nil {
+		if err := s.put(ctx, "warm", nil); err != nil {
 			return err
 		}
 	}
@@ -74,14 +72,14 @@ func (c etcdClients) newCall(w speed.Workload, connection int, next func() strin
 		case w.IsRead:
 			return s.expect(ctx, next(), value)
 		case w.Pipeline == 0:
-			return s.Put(ctx, next(), value)
+			return s.put(ctx, next(), value)
 		}
 		keys := make([]string, w.Pipeline)
 		for i := range keys {
 			keys[i] = next()
 		}
 		slices.Sort(keys)
-		return s.PutAll(ctx, slices.Compact(keys), value) // a transaction must not have a key twice
+		return s.putAll(ctx, slices.Compact(keys), value) // a transaction must not have a key twice
 	}
 }
 
@@ -101,7 +99,7 @@ func (s *etcdGRPC) transact(ctx context.Context, isRead bool, next func() string
 		return err
 	}
 	if !isRead {
-		return s.PutAll(ctx, keys, value)
+		return s.putAll(ctx, keys, value)
 	}
 	var response clientv3.OpResponse
 	err = s.do(ctx, clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpGet(keys[0]), clientv3.OpGet(keys[1])}, nil), &response)
@@ -118,62 +116,16 @@ func expectValue(response *clientv3.GetResponse, key string, value []byte) error
 	return nil
 }
 
-// Close implements Store.
-func (s *etcdGRPC) Close() {
-	if !s.isShared {
-		_ = s.client.Close()
-	}
-}
-
-// Put implements Store.
-func (s *etcdGRPC) Put(ctx context.Context, key string, value []byte) error {
+func (s *etcdGRPC) put(ctx context.Context, key string, value []byte) error {
 	return s.do(ctx, clientv3.OpPut(key, string(value)), nil)
 }
 
-// PutAll implements Store.
-func (s *etcdGRPC) PutAll(ctx context.Context, keys []string, value []byte) error {
+func (s *etcdGRPC) putAll(ctx context.Context, keys []string, value []byte) error {
 	puts := make([]clientv3.Op, len(keys))
 	for i, key := range keys {
 		puts[i] = clientv3.OpPut(key, string(value))
 	}
 	return s.do(ctx, clientv3.OpTxn(nil, puts, nil), nil)
-}
-
-// Replace implements Store.
-func (s *etcdGRPC) Replace(ctx context.Context, key, version string, value []byte) (string, error) {
-	revision, _ := strconv.ParseInt(version, 10, 64) // a key without a value has the version "" and the revision 0
-	unchanged := clientv3.Compare(clientv3.ModRevision(key), "=", revision)
-	var response clientv3.OpResponse
-	if err := s.do(ctx, clientv3.OpTxn([]clientv3.Cmp{unchanged}, []clientv3.Op{clientv3.OpPut(key, string(value))}, nil), &response); err != nil {
-		return "", err
-	}
-	if !response.Txn().Succeeded {
-		return "", fmt.Errorf("%s does not have version %s", key, version)
-	}
-	return strconv.FormatInt(response.Txn().Header.Revision, 10), nil
-}
-
-// Page implements Store.
-func (s *etcdGRPC) Page(ctx context.Context, prefix, after string, limit int) (int, error) {
-	first, end := etcdRange(prefix, after)
-	var response clientv3.OpResponse
-	if err := s.do(ctx, clientv3.OpGet(string(first), clientv3.WithRange(string(end)), clientv3.WithLimit(int64(limit))), &response); err != nil {
-		return 0, err
-	}
-	return len(response.Get().Kvs), nil
-}
-
-// Watch implements Store. Each watch has a connection of its own.
-func (s *etcdGRPC) Watch(ctx context.Context, prefix string, seen func(changes int)) error {
-	client := dial(s.client.Endpoints()[0])
-	defer client.Close()
-	for response := range client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify()) {
-		if err := response.Err(); err != nil {
-			return err
-		}
-		seen(len(response.Events))
-	}
-	return ctx.Err()
 }
 
 // do sends an operation. It stores the response in into, unless into is nil.
@@ -185,11 +137,4 @@ func (s *etcdGRPC) do(ctx context.Context, operation clientv3.Op, into *clientv3
 		*into = response
 	}
 	return err
-}
-
-// etcdRange returns the first key greater than after, and the end of the prefix.
-func etcdRange(prefix, after string) (first, end []byte) {
-	end = []byte(prefix)
-	end[len(end)-1]++ // no prefix here ends with 0xff
-	return append([]byte(after), 0), end
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // locksCommand lets applications compete for locks, semaphores and a rate limit, in Holdfast and in Valkey at the same
-// time, while the servers of both fail. docs/reference/benchmarks.md has the method.
+// time, while the servers of both fail. docs/internals/test-record.md has the method.
 type locksCommand struct {
 	libraryFlags
 	Faults     []string      `default:"restart,kill,pause" enum:"restart,kill,pause" help:"Faults that each server gets."`

@@ -88,9 +88,9 @@ type etcdPlace struct {
 
 func etcdName(index int) string { return "e" + strconv.Itoa(index+1) }
 
-// newEtcdAt returns a member for each place. They have etcd's defaults, except for the flags, and for a higher
+// newEtcdAt returns a member for each place. They have etcd's defaults, except for a higher
 // limit of the store's size: a long run would reach the default.
-func (f *peerFlags) newEtcdAt(logs string, places []etcdPlace, flags ...string) (*peer, error) {
+func (f *peerFlags) newEtcdAt(logs string, places []etcdPlace) (*peer, error) {
 	s := new(peer)
 	s.Ready = func(ctx context.Context) error {
 		clients := dialAll(s.Targets)
@@ -120,7 +120,7 @@ func (f *peerFlags) newEtcdAt(logs string, places []etcdPlace, flags ...string) 
 			"--listen-client-urls", client, "--advertise-client-urls", client,
 			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
 			"--initial-cluster", strings.Join(initial, ","), "--initial-cluster-state", "new",
-			"--quota-backend-bytes", strconv.Itoa(8 << 30)}, flags)})
+			"--quota-backend-bytes", strconv.Itoa(8 << 30)})})
 	}
 	return s, nil
 }

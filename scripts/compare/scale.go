@@ -6,77 +6,82 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
-	"slices"
-	"strings"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
 	"github.com/holdfast-io/holdfast/scripts/internal/machine"
+	"github.com/holdfast-io/holdfast/scripts/internal/results"
 	"github.com/holdfast-io/holdfast/scripts/internal/scale"
 	"github.com/holdfast-io/holdfast/scripts/internal/speed"
 )
 
-// scaleCommand measures the picture of the README. docs/reference/benchmarks.md explains the method.
+// scaleCommand measures larger clusters, and clusters across zones. docs/reference/benchmarks.md explains the method.
 type scaleCommand struct {
-	Parts   []string `default:"nodes,zones" enum:"nodes,zones,contention,clients" help:"nodes: throughput by nodes. zones: latency across zones. contention: transactions with a shared counter. clients: contended transactions by clients."`
+	Parts   []string `default:"zones,nodes" enum:"zones,nodes" help:"zones: latency across zones; needs root. nodes: CPU time and forwarded share by nodes."`
 	Build   string   `default:"bin/holdfast" help:"The build to measure: the path of a binary, and after commas any of: partitions=N, VARIABLE=VALUE, --node-flag=VALUE."`
+	Old     string   `help:"An older build whose latency is measured too, together with an identical control of the newer one."`
+	OldName string   `default:"older build" help:"Name of the older build in the results."`
 	Dir     string   `help:"Directory for the logs, which are kept there. Default: a temporary directory."`
-	Out     string   `default:"bin/scale" help:"Directory for the results and the plot."`
-	Publish bool     `help:"Also replace the results in README.md and docs/reference."`
+	Publish bool     `help:"Also replace the results in docs/reference."`
 	scale.Method
 	peerFlags
 }
 
-// Run measures, and prints and saves the results.
-func (s *scaleCommand) Run(ctx context.Context) (err error) {
-	if err := machine.Check(); err != nil {
-		return err
-	}
-	r := &scale.Report{Method: s.Method, Stores: [2]scale.Store{scale.Holdfast(s.Build), {Name: "etcd", New: s.newRentedEtcd}}}
-	if r.Host, err = s.describe(); err != nil {
-		return err
-	}
-	parts := map[string]func(context.Context, string) error{
-		"nodes": r.MeasureNodes, "zones": r.MeasureZones, "contention": r.MeasureContention, "clients": r.MeasureClients,
-	}
-	err = cli.InDirectory(s.Dir, false, func(dir string) error {
+// Run measures each part, and prints its results.
+func (s *scaleCommand) Run(ctx context.Context) error {
+	return cli.InDirectory(s.Dir, false, func(dir string) error {
 		for _, part := range s.Parts {
-			if err := parts[part](ctx, dir); err != nil {
+			measure := s.measureNodes
+			stores := [][2]string{{"Holdfast", s.Build}}
+			if part == "zones" {
+				measure = s.measureZones
+				stores = append(stores, [2]string{"etcd", s.Etcd})
+			}
+			versions, err := describeVersions(stores)
+			if err != nil {
 				return err
+			}
+
+			text, err := measure(ctx, dir)
+			if err != nil {
+				return err
+			}
+			text += fmt.Sprintf("\n%s All processes share %s.\n", versions, bench.Machine())
+			fmt.Printf("\n%s\n", text)
+			if s.Publish {
+				if err := results.Publish(results.Page, "make scale, "+part, text); err != nil {
+					return err
+				}
 			}
 		}
 		return nil
 	})
-	if err != nil {
-		return err
-	}
-	fmt.Printf("\n%s\nThe results are in %s\n", r.Markdown(), s.Out)
-	if err := r.Save(s.Out); err != nil || !s.Publish {
-		return err
-	}
-	return r.Publish(".")
 }
 
-func (s *scaleCommand) describe() (string, error) {
-	binary, _, _ := strings.Cut(s.Build, ",")
-	ours, err := version(binary)
+func (s *scaleCommand) measureNodes(ctx context.Context, dir string) (string, error) {
+	return s.MeasureNodes(ctx, dir, scale.Holdfast("Holdfast", s.Build))
+}
+
+func (s *scaleCommand) measureZones(ctx context.Context, dir string) (string, error) {
+	if err := machine.Check(); err != nil {
+		return "", err
+	}
+	self, err := os.Executable()
 	if err != nil {
 		return "", err
 	}
-	stores := "Holdfast " + ours
-	if slices.Contains(s.Parts, "nodes") || slices.Contains(s.Parts, "zones") {
-		theirs, err := version(s.Etcd)
-		if err != nil {
-			return "", err
-		}
-		stores += " and etcd " + theirs
+
+	stores := []scale.Store{scale.Holdfast("Holdfast", s.Build)}
+	if s.Old != "" {
+		stores = append(stores, scale.Holdfast("control", s.Build), scale.Holdfast(s.OldName, s.Old))
 	}
-	return fmt.Sprintf("Measured with %s. Servers, disks, links and clients share %d cores.", stores, runtime.NumCPU()), nil
+	stores = append(stores, scale.Store{Name: "etcd", New: s.newRentedEtcd})
+	return s.MeasureZones(ctx, dir, stores, []string{self, "replicator"})
 }
 
 // newRentedEtcd is scale.Store.New.
-func (s *scaleCommand) newRentedEtcd(dir string, spec machine.Spec, nodes int) (*scale.Cluster, error) {
-	region, err := machine.NewRegion(spec)
+func (s *scaleCommand) newRentedEtcd(dir string, spec *machine.Spec, nodes int) (*scale.Cluster, error) {
+	region, err := machine.NewRegion(*spec)
 	if err != nil {
 		return nil, err
 	}
@@ -88,11 +93,7 @@ func (s *scaleCommand) newRentedEtcd(dir string, spec machine.Spec, nodes int) (
 		}
 		places = append(places, etcdPlace{host: m.Host, data: m.Disk.Dir, command: m.Command()})
 	}
-	var flags []string
-	if spec.CPU > 0 { // with the defaults, a leader that waits for its CPU share would lose elections
-		flags = []string{"--election-timeout=5000", "--heartbeat-interval=250"}
-	}
-	etcd, err := s.newEtcdAt(dir, places, flags...)
+	etcd, err := s.newEtcdAt(dir, places)
 	if err != nil {
 		return nil, errors.Join(err, region.Close())
 	}
@@ -100,7 +101,6 @@ func (s *scaleCommand) newRentedEtcd(dir string, spec machine.Spec, nodes int) (
 	return &scale.Cluster{
 		System:   &speed.System{Name: "etcd", Processes: etcd.Processes, NewCall: clients.newCall},
 		Machines: region,
-		Nodes:    etcd.Processes,
 		Start:    etcd.start,
 		Ready:    etcd.Ready,
 		Term:     clients.term,

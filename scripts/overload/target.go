@@ -70,7 +70,7 @@ func withTarget(ctx context.Context, binary, dir string, limit int64, use func(*
 // place gives a process a cgroup. Servers get a higher priority than their clients, which would normally run on other
 // machines: a starved server times out before it runs out of memory, and that would prove nothing.
 func (t *target) place(name string) (host string, command []string, err error) {
-	cgroup, err := machine.NewCgroup(t.limitOf(name), 0)
+	cgroup, err := machine.NewCgroup(t.limitOf(name))
 	if err != nil {
 		return "", nil, err
 	}

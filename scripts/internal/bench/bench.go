@@ -1,5 +1,5 @@
-// Package bench contains what scripts/measure and scripts/compare share: the requests that Holdfast and etcd have
-// in common, and the statistics of one system. Package speed compares several systems.
+// Package bench contains what the measuring tools share: it fills a cluster, reads its CPU time, and describes the
+// machine. Package speed compares several systems.
 package bench
 
 import (
@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -16,9 +17,14 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// Machine describes what the results depend on.
-func Machine(dir string) string {
-	return fmt.Sprintf("%d cores, %s; an fsync takes %v; servers and load generator share the machine", runtime.NumCPU(), runtime.Version(), SyncTime(dir))
+// Machine names the CPUs of this machine.
+func Machine() string {
+	model := runtime.GOARCH
+	info, _ := os.ReadFile("/proc/cpuinfo") // not every system names its model there
+	if found := regexp.MustCompile(`model name\s*: (.+)`).FindSubmatch(info); found != nil {
+		model = strings.NewReplacer("(R)", "", "(TM)", "", " Processor", "").Replace(string(found[1]))
+	}
+	return fmt.Sprintf("%d cores (%s)", runtime.NumCPU(), model)
 }
 
 // SyncTime returns the median time of a synced write of 4 KiB, or 0 after an error.

@@ -51,7 +51,7 @@ func (c *Cluster) closeMachines() {
 	}
 }
 
-// WithoutLimits lifts the limits of the machines' disks and CPUs while prepare runs.
+// WithoutLimits lifts the limits of the machines' disks while prepare runs.
 func (c *Cluster) WithoutLimits(prepare func() error) error {
 	if c.Machines == nil {
 		return prepare()

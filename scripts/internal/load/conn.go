@@ -17,7 +17,6 @@ const dialTimeout = 10 * time.Second
 // after an error. One goroutine uses a Conn.
 type Conn struct {
 	Target  string        // host:port
-	Source  net.IP        // address of this end; nil: any
 	Timeout time.Duration // the timeout of one request
 	// Dial connects to the target instead, with TLS for instance; nil: net.Dialer.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
@@ -47,11 +46,7 @@ func (e *StatusError) Error() string { return fmt.Sprintf("status %d", e.Status)
 func (c *Conn) Connect() (err error) {
 	dial := c.Dial
 	if dial == nil {
-		dialer := net.Dialer{}
-		if c.Source != nil {
-			dialer.LocalAddr = &net.TCPAddr{IP: c.Source}
-		}
-		dial = dialer.DialContext
+		dial = new(net.Dialer).DialContext
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
@@ -72,17 +67,25 @@ func (c *Conn) Close() {
 	}
 }
 
-// Abort makes the request in progress fail. Any goroutine may call it between Open and the end of the body.
-func (c *Conn) Abort() { _ = c.conn.SetDeadline(time.Unix(1, 0)) } // the call fails only if the connection is closed
-
 // Do sends a request and returns the body of the response. The error of a response that is not a
 // success is a *StatusError. After any other error the connection is closed.
 func (c *Conn) Do(r *Request) ([]byte, error) {
-	response, err := c.Open(r)
+	if c.conn == nil {
+		if err := c.Connect(); err != nil {
+			return nil, err
+		}
+	}
+	response, err := c.exchange(r)
 	if err != nil {
+		c.Close()
 		return nil, err
 	}
-	return c.readBody(response)
+
+	body, err := c.readBody(response)
+	if err == nil && response.StatusCode/100 != 2 {
+		return nil, &StatusError{Status: response.StatusCode, Body: body}
+	}
+	return body, err
 }
 
 func (c *Conn) readBody(response *http.Response) (body []byte, err error) {
@@ -97,29 +100,6 @@ func (c *Conn) readBody(response *http.Response) (body []byte, err error) {
 		c.Close()
 	}
 	return body, err
-}
-
-// Open sends a request and returns the response. The caller reads its body, within the timeout, before
-// the next request. Errors are those of Do.
-func (c *Conn) Open(r *Request) (*http.Response, error) {
-	if c.conn == nil {
-		if err := c.Connect(); err != nil {
-			return nil, err
-		}
-	}
-	response, err := c.exchange(r)
-	if err != nil {
-		c.Close()
-		return nil, err
-	}
-	if response.StatusCode/100 == 2 {
-		return response, nil
-	}
-	body, err := c.readBody(response)
-	if err != nil {
-		return nil, err
-	}
-	return nil, &StatusError{Status: response.StatusCode, Body: body}
 }
 
 func (c *Conn) exchange(r *Request) (*http.Response, error) {

@@ -1,7 +1,6 @@
 package load
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
@@ -32,9 +31,4 @@ func (l *Latencies) Count() int64 { return l.histogram().TotalCount() }
 // Milliseconds returns the duration that p percent of all did not exceed.
 func (l *Latencies) Milliseconds(p float64) float64 {
 	return float64(l.histogram().ValueAtPercentile(p)) / 1000
-}
-
-// String returns the median, the 99th percentile and the maximum.
-func (l *Latencies) String() string {
-	return fmt.Sprintf("p50 %7.2f ms   p99 %7.2f ms   max %7.2f ms", l.Milliseconds(50), l.Milliseconds(99), l.Milliseconds(100))
 }

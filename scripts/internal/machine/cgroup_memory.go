@@ -42,7 +42,7 @@ func (c *Cgroup) OOMKills() (int64, error) {
 
 // memoryCounter returns the number in the first line of a control file that begins with the prefix.
 func (c *Cgroup) memoryCounter(file, prefix string) (int64, error) {
-	text, err := os.ReadFile(filepath.Join(c.dirs["memory"], file))
+	text, err := os.ReadFile(filepath.Join(c.dir, file))
 	if err != nil {
 		return 0, err
 	}

@@ -1,4 +1,4 @@
-// Package machine models rented machines: a memory limit that includes the page cache, a share of the CPUs, a disk
+// Package machine models rented machines: a memory limit that includes the page cache, a disk
 // with the limits of a cloud volume, and round trips between the machines. Package cluster runs each node on one.
 // It needs Linux, root, FUSE, loop devices and cgroups. It changes only cgroups, devices and namespaces that it has
 // created. DESIGN.md says what the model leaves out.
@@ -23,7 +23,6 @@ type Spec struct {
 	IOPS       int64         // reads and writes a second, of up to 256 KiB each
 	Throughput int64         // bytes a second
 	Latency    time.Duration // the duration of an I/O that does not wait for a limit
-	CPU        float64       // the share of one core for the processes; 0: no limit
 	RoundTrip  time.Duration // the round trip to any other machine; 0: the machines share the loopback device
 }
 
@@ -46,7 +45,7 @@ type Machine struct {
 }
 
 func newMachine(spec Spec, name, dir string) (*Machine, error) {
-	cgroup, err := NewCgroup(spec.Memory, spec.CPU)
+	cgroup, err := NewCgroup(spec.Memory)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +66,7 @@ func (m *Machine) close() error { return errors.Join(m.Disk.close(), m.Cgroup.Cl
 
 // Check returns ErrUnsupported with the first thing that the host lacks. A tool calls it before a long preparation.
 func Check() error {
-	cgroup, err := NewCgroup(Rented.Memory, Rented.CPU)
+	cgroup, err := NewCgroup(Rented.Memory)
 	if err != nil {
 		return err
 	}

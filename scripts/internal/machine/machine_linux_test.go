@@ -129,22 +129,6 @@ func TestMemoryLimitsTheCache(t *testing.T) {
 	}
 }
 
-// The test has only a lower bound, which holds on a busy host too. It runs after the limits were lifted once.
-func TestCPUShareSlowsAProcess(t *testing.T) {
-	t.Parallel()
-	spec := Rented
-	spec.CPU = 0.1
-	region, machines := newMachines(t, spec, "one")
-	must(t, region.WithoutLimits(func() error { return nil }))
-	// The loop ends after 100 ms of CPU time, which /proc counts in steps of 10 ms.
-	busy := machines[0].shell(`while read -ra stat </proc/$$/stat && ((stat[13] + stat[14] < 10)); do :; done`)
-	start := time.Now()
-	must(t, busy.Run())
-	if took := time.Since(start); took < 500*time.Millisecond {
-		t.Errorf("100 ms of CPU time took %v, want about a second", took)
-	}
-}
-
 // A connection to a closed port takes one round trip.
 func TestMachinesAreARoundTripApart(t *testing.T) {
 	t.Parallel()
@@ -166,24 +150,14 @@ func TestCgroupV2(t *testing.T) {
 	enable := func(dir, controllers string) {
 		must(t, os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte(controllers), 0o600))
 	}
-	c := &Cgroup{dirs: map[string]string{}, cpu: 0.25}
-	enable(root, "cpuset memory\n")
-	if err := c.create(root, own); !errors.Is(err, ErrUnsupported) {
-		t.Errorf("without the CPU controller: got %v", err)
+	enable(root, "cpuset cpu\n")
+	if _, _, err := findParent(root, own); !errors.Is(err, ErrUnsupported) {
+		t.Errorf("without the memory controller: got %v", err)
 	}
-	for _, parent := range []string{root, filepath.Join(root, "user.slice")} {
-		enable(parent, "cpu memory\n")
-		must(t, c.create(root, own))
-		if dirs := c.distinctDirs(); len(dirs) != 1 || filepath.Dir(dirs[0]) != parent || c.files != cgroupV2 {
-			t.Errorf("got %+v; want one child of %s", c, parent)
-		}
-	}
-	limit := filepath.Join(c.dirs["cpu"], "cpu.max")
-	for isUnlimited, want := range map[bool]string{false: "10000 40000", true: "max"} {
-		must(t, os.WriteFile(limit, nil, 0o600))
-		must(t, c.setQuota(isUnlimited))
-		if got, err := os.ReadFile(limit); string(got) != want {
-			t.Errorf("cpu.max has %q, %v; want %q", got, err, want)
+	for _, want := range []string{root, filepath.Join(root, "user.slice")} {
+		enable(want, "cpu memory\n")
+		if got, files, err := findParent(root, own); got != want || files != cgroupV2 {
+			t.Errorf("got %s with %v, %v; want %s", got, files, err, want)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"errors"
-	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/network"
 )
@@ -57,21 +56,20 @@ func (r *Region) Add(name, dir string) (*Machine, error) {
 	return m, nil
 }
 
-// WithoutLimits lifts the limits of the disks and the CPU shares while prepare runs.
+// Machines returns the machines, in the order of their creation.
+func (r *Region) Machines() []*Machine { return r.machines }
+
+// WithoutLimits lifts the limits of the disks while prepare runs.
 func (r *Region) WithoutLimits(prepare func() error) error {
-	err := r.setUnlimited(true)
-	if err == nil {
-		err = prepare()
-	}
-	return errors.Join(err, r.setUnlimited(false))
+	r.setUnlimited(true)
+	defer r.setUnlimited(false)
+	return prepare()
 }
 
-func (r *Region) setUnlimited(isUnlimited bool) (err error) {
+func (r *Region) setUnlimited(isUnlimited bool) {
 	for _, m := range r.machines {
 		m.Disk.SetUnlimited(isUnlimited)
-		err = errors.Join(err, m.Cgroup.setUnlimitedCPU(isUnlimited))
 	}
-	return err
 }
 
 // DiskCounters returns the sums over the disks of all machines.
@@ -81,14 +79,6 @@ func (r *Region) DiskCounters() (sum Counters) {
 		sum.Reads += one.Reads
 		sum.Writes += one.Writes
 		sum.Bytes += one.Bytes
-	}
-	return sum
-}
-
-// ForgivenCPU returns the CPU time that all machines have used beyond their shares, and have not paid for.
-func (r *Region) ForgivenCPU() (sum time.Duration) {
-	for _, m := range r.machines {
-		sum += time.Duration(m.Cgroup.forgiven.Load())
 	}
 	return sum
 }

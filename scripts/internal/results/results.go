@@ -5,11 +5,13 @@ package results
 import (
 	"fmt"
 	"html"
-	"image"
 	"os"
 	"slices"
 	"strings"
 )
+
+// Page is the path of the benchmarks page in the repository.
+const Page = "docs/reference/benchmarks.md"
 
 // Publish replaces the text between the two comments of a page that name the command.
 func Publish(path, command, text string) error {
@@ -24,26 +26,6 @@ func Publish(path, command, text string) error {
 		return fmt.Errorf("%s: want the results between %q and %q", path, begin, end)
 	}
 	return os.WriteFile(path, []byte(before+begin+text+end+after), 0o644)
-}
-
-// PublishRows replaces the ends of rows in a page's tables. The first cell of each row says which one: the page must
-// have that cell once.
-func PublishRows(path string, rows [][]string) error {
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	page := string(content)
-	for _, row := range rows {
-		label := "| " + row[0] + " |"
-		if n := strings.Count(page, label); n != 1 {
-			return fmt.Errorf("%s has the cell %q %d times, want once", path, row[0], n)
-		}
-		before, rest, _ := strings.Cut(page, label)
-		_, after, _ := strings.Cut(rest, "\n")
-		page = before + "| " + strings.Join(row, " | ") + " |\n" + after
-	}
-	return os.WriteFile(path, []byte(page), 0o644)
 }
 
 // Table is a table in Markdown. Its first row is the header.
@@ -72,15 +54,12 @@ const plotStyle = `<style>
 text { font: 13px system-ui, -apple-system, "Segoe UI", Helvetica, Arial, sans-serif; fill: #1f2328 }
 .title { font-size: 18px; font-weight: 600 } .heading { font-weight: 600 } .note { fill: #59636e }
 .ratio { font-weight: 600; text-anchor: end; fill: #0969da }
-.small { font-size: 11px } .end { text-anchor: end } .middle { text-anchor: middle }
+.small { font-size: 11px } .end { text-anchor: end }
 .card { fill: #fff; stroke: #d1d9e0 } .rule { fill: #d1d9e0 } .track { fill: #eff2f5 }
 .build { fill: #0969da } .old { fill: #a5cdf7 } .other { fill: #8c959f }
-.curve { fill: none; stroke-width: 2.5; stroke-linejoin: round } .build-curve { stroke: #0969da } .other-curve { stroke: #8c959f }
-.ideal { stroke: #8c959f; stroke-dasharray: 4 4 } .range { stroke: #1f2328 }
 @media (prefers-color-scheme: dark) {
 text { fill: #f0f6fc } .note { fill: #9198a1 } .ratio, .build { fill: #4493f8 }
 .card { fill: #0d1117; stroke: #3d444d } .rule { fill: #3d444d } .track { fill: #1c222b } .old { fill: #24497a } .other { fill: #6e7681 }
-.build-curve { stroke: #4493f8 } .other-curve { stroke: #6e7681 } .range { stroke: #f0f6fc }
 }
 </style>
 `
@@ -103,21 +82,6 @@ func (c *Canvas) SVG() string { return c.elements.String() + "</svg>\n" }
 // Text draws a line of text, with its baseline at y.
 func (c *Canvas) Text(class string, x, y int, text string) {
 	fmt.Fprintf(&c.elements, "<text class=%q x=\"%d\" y=\"%d\">%s</text>\n", class, x, y, html.EscapeString(text))
-}
-
-// Curve draws a dot at each point, and a line through them. Its class is build or other.
-func (c *Canvas) Curve(class string, points []image.Point) {
-	var path []string
-	for _, p := range points {
-		path = append(path, fmt.Sprintf("%d,%d", p.X, p.Y))
-		fmt.Fprintf(&c.elements, "<circle class=%q cx=\"%d\" cy=\"%d\" r=\"4\"/>\n", class, p.X, p.Y)
-	}
-	fmt.Fprintf(&c.elements, "<polyline class=\"curve %s-curve\" points=%q/>\n", class, strings.Join(path, " "))
-}
-
-// Line draws a thin line.
-func (c *Canvas) Line(class string, from, to image.Point) {
-	fmt.Fprintf(&c.elements, "<path class=%q d=\"M%d,%d L%d,%d\"/>\n", class, from.X, from.Y, to.X, to.Y)
 }
 
 // Box draws a rectangle.

@@ -40,10 +40,7 @@ type bar struct {
 }
 
 func (c *comparison) bars() []bar {
-	if c.old == nil {
-		return []bar{{"build", c.build}, {"other", c.base}}
-	}
-	return []bar{{"build", c.build}, {"old", c.old}, {"other", c.base}}
+	return []bar{{"build", c.build}, {"other", c.base}}
 }
 
 func drawPanel(c *results.Canvas, x, y int, of *comparison) {

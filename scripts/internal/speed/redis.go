@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
-// redisRoutes returns the primaries with their keys.
-func (s *System) redisRoutes(ctx context.Context, keys []string) (all []route, err error) {
+// primaryRoutes returns the primaries with their keys.
+func (s *System) primaryRoutes(ctx context.Context, w Workload, keys []string) (all []route, err error) {
 	conn, err := s.dial(ctx, "tcp", s.SlotsAddr)
 	if err != nil {
 		return nil, err
@@ -27,7 +27,7 @@ func (s *System) redisRoutes(ctx context.Context, keys []string) (all []route, e
 	}
 	owners := map[int]string{}
 	for _, r := range ranges.Items {
-		address := s.forwardingAddr(net.JoinHostPort(r.Items[2].Items[0].Text, r.Items[2].Items[1].Text))
+		address := s.forwardingAddr(w, net.JoinHostPort(r.Items[2].Items[0].Text, r.Items[2].Items[1].Text))
 		for slot := r.Items[0].Int(); slot <= r.Items[1].Int(); slot++ {
 			owners[slot] = address
 		}
@@ -44,12 +44,15 @@ func (s *System) redisRoutes(ctx context.Context, keys []string) (all []route, e
 	return all, nil
 }
 
-// forwardingAddr replaces a node's cluster port by its other Redis port. A failover on a busy machine then causes
+// forwardingAddr replaces a node's cluster port by the port for the workload. A failover on a busy machine then causes
 // a warning in the report, and no MOVED that ends the run.
-func (s *System) forwardingAddr(address string) string {
+func (s *System) forwardingAddr(w Workload, address string) string {
 	if s.cluster != nil {
 		for _, n := range s.cluster.Nodes {
 			if n.RedisClusterAddr == address {
+				if w.IsDirect {
+					return n.HTTP
+				}
 				return n.RedisAddr
 			}
 		}
@@ -61,9 +64,6 @@ func (s *System) forwardingAddr(address string) string {
 // The call compares the replies in its buffer: parsing them would cost about as much as Valkey's GET.
 func (w Workload) redisCall(conn net.Conn, next func() string, value string) load.Call {
 	out := redistest.NewConn(conn)
-	if w.multi != noMulti {
-		return w.multiCall(out, next, value)
-	}
 	in := bufio.NewReaderSize(conn, 8<<10+len(value))
 	reply := []string{"+OK"}
 	if w.IsRead {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/results"
 )
@@ -15,23 +16,21 @@ type Report struct {
 	Method
 	Build, Old string // the builds, as buildHelp describes them; Old may be empty
 	OldName    string
-	Machine    string // a sentence about the machine and the versions
+	Machine    string // a sentence about the machine
+	Versions   string // a sentence about the versions of the stores
 
 	rates, costs []comparison
 }
 
-// comparison is a row of the summary: build over base, and old over oldBase. Without an older build,
-// old and oldBase are nil. control is the same as twin, in another cluster.
-type comparison struct{ build, base, old, oldBase, control, twin *Trial }
+// comparison is a row of a table, which divides build by base. The control repeats a trial in an identical cluster:
+// build in a comparison of rates, and base in one of costs. old may be nil.
+type comparison struct {
+	title                     string
+	build, base, control, old *Trial
+}
 
-// trials returns each trial once.
-func (c *comparison) trials() (all []*Trial) {
-	for _, t := range []*Trial{c.twin, c.control, c.build, c.base, c.oldBase, c.old} {
-		if t != nil && !slices.Contains(all, t) {
-			all = append(all, t)
-		}
-	}
-	return all
+func (c *comparison) trials() []*Trial {
+	return slices.DeleteFunc([]*Trial{c.build, c.base, c.control, c.old}, func(t *Trial) bool { return t == nil })
 }
 
 // MeasureRates compares the rates of Holdfast with those of the other stores.
@@ -47,10 +46,9 @@ func (r *Report) MeasureRates(ctx context.Context, dir string, etcd, valkey *Sys
 				other = valkey
 			}
 			t := Trials(workloads[name], append([]*System{other}, systems...)...)
-			c := comparison{base: t[0], build: t[1], twin: t[1], control: t[2]}
+			c := comparison{title: workloads[name].Title, base: t[0], build: t[1], control: t[2]}
 			if r.Old != "" {
 				c.old = t[3]
-				c.oldBase = c.base
 			}
 			if err := r.InTurn(ctx, c.trials()); err != nil {
 				return err
@@ -61,35 +59,38 @@ func (r *Report) MeasureRates(ctx context.Context, dir string, etcd, valkey *Sys
 	})
 }
 
-// MeasureCosts compares the CPU times of requests with those of their plain forms.
+// MeasureCosts compares the CPU time of a request with and without an option.
 func (r *Report) MeasureCosts(ctx context.Context, dir string) error {
-	if err := r.measureCost(ctx, dir, r.Method, "", "get", "get-ttl"); err != nil {
-		return err
-	}
 	// A keyed PUT costs more as a partition stores more results, and those of ten minutes do not fit into a run.
-	// So these clusters have a sixteenth of the partitions, keys and memtable space: each write stands for 16.
+	// So its clusters have a sixteenth of the partitions, keys and memtable space: each write stands for 16.
 	model := r.Method
 	model.Keys = max(1, r.Keys/16)
 	model.agingWrites = r.Keys
-	return r.measureCost(ctx, dir, model, ",partitions=16,--memtable-size=2400KiB", "put", "put-keyed")
-}
+	small := r.Build + ",partitions=16,--memtable-size=2400KiB"
 
-func (r *Report) measureCost(ctx context.Context, dir string, m Method, options, plainName, specialName string) error {
-	builds := []Build{{"Holdfast", r.Build + options}, {"control", r.Build + options}, {"Holdfast", r.Build + options}}
-	if r.Old != "" {
-		builds = append(builds, Build{r.OldName, r.Old + options}, Build{r.OldName, r.Old + options})
-	}
-	return WithBuilds(filepath.Join(dir, specialName), WithoutScrub(builds), func(systems []*System) error {
-		plain := Trials(workloads[plainName], systems...)
-		special := Trials(workloads[specialName], systems...)
-		c := comparison{base: plain[0], twin: plain[0], control: plain[1], build: special[2]}
-		if r.Old != "" {
-			c.oldBase = plain[3]
-			c.old = special[4]
+	type variant struct{ build, workload string }
+	for _, option := range []struct {
+		title         string
+		method        Method
+		without, with variant
+	}{
+		{"Pipelined SET with 32 partitions instead of 256", r.Method, variant{r.Build, "set-16"}, variant{r.Build + ",partitions=32", "set-16"}},
+		{"GET with TLS and RBAC", r.Method, variant{r.Build, "get"}, variant{r.Build + ",secure", "get"}},
+		{"GET of a key with a TTL", r.Method, variant{r.Build, "get"}, variant{r.Build, "get-ttl"}},
+		{"PUT with an `Idempotency-Key`", model, variant{small, "put"}, variant{small, "put-keyed"}},
+	} {
+		builds := []Build{{"without the option", option.without.build}, {"control", option.without.build}, {"with the option", option.with.build}}
+		err := WithBuilds(filepath.Join(dir, option.with.workload), WithoutScrub(builds), func(systems []*System) error {
+			t := Trials(workloads[option.without.workload], systems...)
+			t[2].Workload = workloads[option.with.workload]
+			r.costs = append(r.costs, comparison{title: option.title, base: t[0], control: t[1], build: t[2]})
+			return option.method.Together(ctx, t)
+		})
+		if err != nil {
+			return err
 		}
-		r.costs = append(r.costs, c)
-		return m.Together(ctx, c.trials())
-	})
+	}
+	return nil
 }
 
 func trialsOf(comparisons []comparison) (all []*Trial) {
@@ -97,14 +98,6 @@ func trialsOf(comparisons []comparison) (all []*Trial) {
 		all = append(all, c.trials()...)
 	}
 	return all
-}
-
-func (c *comparison) row(title string, measure func(sample) float64) []string {
-	row := []string{title, "**" + c.build.over(c.base, measure).String() + "**"}
-	if c.old != nil {
-		row = append(row, c.old.over(c.oldBase, measure).String())
-	}
-	return append(row, c.control.over(c.twin, measure).String())
 }
 
 // peakMemory returns the most memory that a system had during the comparisons of rates.
@@ -117,59 +110,110 @@ func (r *Report) peakMemory(s *System) (peak int64) {
 	return peak
 }
 
-// summary returns the plot and the ratios in Markdown.
+// summary returns the rates with which the README and the benchmarks page begin.
 func (r *Report) summary() string {
-	first := r.rates[0]
-	peak := r.peakMemory(first.build.System)
-	header := []string{"", "Holdfast"}
-	memory := []string{"memory of the cluster under load", fmt.Sprintf("**%d MiB**", peak>>20)}
-	if first.old != nil {
-		header = append(header, r.OldName)
-		memory = append(memory, fmt.Sprintf("%d MiB", r.peakMemory(first.old.System)>>20))
-	}
-	rows := results.Table{append(header, "control")}
+	rows := results.Table{{"", "Holdfast", "etcd", "Valkey"}}
 	for _, c := range r.rates {
-		rows = append(rows, c.row(c.build.Workload.Title+": rate, times "+c.base.System.Name, sample.rate))
+		row := []string{c.title, c.build.rateText(), "", ""}
+		row[slices.Index(rows[0], c.base.System.Name)] = c.base.rateText()
+		rows = append(rows, row)
 	}
-	for _, c := range r.costs {
-		rows = append(rows, c.row(c.build.Workload.Title+": CPU, times a plain "+c.base.Workload.Title, sample.cpuEach))
-	}
-	rows = append(rows, append(memory, fmt.Sprintf("%.2f", float64(r.peakMemory(first.control.System))/float64(peak))))
-	return fmt.Sprintf("![Operations a second of Holdfast, etcd and Valkey; the table has the ratios](%s)\n\n%s\n"+
-		"± is the 95 %% confidence interval from %d rounds. The control is the ratio between two identical clusters: its distance from 1 is noise.\n%s",
-		plotName, rows, r.Rounds, Warnings(trialsOf(slices.Concat(r.rates, r.costs))))
+	return fmt.Sprintf("%s\n%s\n", rows, r.Machine)
 }
 
-// Markdown returns the summary, and the figures of each trial.
-func (r *Report) Markdown() string {
-	rows := results.Table{{"workload", "system", "rate", "p50", "p99", "CPU", "flushed keys", "memory"}}
-	for _, t := range trialsOf(r.rates) {
-		rows = append(rows, []string{t.Workload.Title, t.System.Name, t.rateText(), t.latencyText(50),
-			t.latencyText(99), t.cpuText(), t.each(t.counters.flushedKeys), t.memoryText()})
+// details returns the latency, the CPU time and the memory of each store.
+func (r *Report) details() string {
+	rows := results.Table{{"request", "store", "p50", "p99", "CPU"}}
+	var memory []string
+	for _, c := range r.rates {
+		title := c.title
+		for _, t := range []*Trial{c.build, c.base} {
+			rows = append(rows, []string{title, t.System.Name, t.latencyText(50), t.latencyText(99), t.cpuText()})
+			title = ""
+			if peak := fmt.Sprintf("%s %d MiB", t.System.Name, r.peakMemory(t.System)>>20); !slices.Contains(memory, peak) {
+				memory = append(memory, peak)
+			}
+		}
 	}
-	text := fmt.Sprintf("%s\n%s\n\nOne system at a time:\n\n%s\nAll clusters of a table at the same time:\n", r.summary(), r.Machine, rows)
-	for _, c := range r.costs {
-		text += "\n" + CostTable(c.trials())
+	return fmt.Sprintf("%s\nPeak memory of each cluster, without the page cache: %s.\n", rows, strings.Join(memory, ", "))
+}
+
+// controls divides the figures of the build by those of its control, and of the older build.
+func (r *Report) controls() string {
+	rows := results.Table{{"request", "rate ÷ control", "CPU ÷ control"}}
+	if r.Old != "" {
+		rows[0] = append(rows[0], "rate ÷ "+r.OldName, "CPU ÷ "+r.OldName)
 	}
-	return text
+	for _, c := range r.rates {
+		row := []string{c.title}
+		for _, t := range []*Trial{c.control, c.old} {
+			if t != nil {
+				row = append(row, c.build.over(t, sample.rate).String(), c.build.over(t, sample.cpuEach).String())
+			}
+		}
+		rows = append(rows, row)
+	}
+	return fmt.Sprintf("%s\n± is the 95 %% confidence interval from %d rounds of %v.\n", rows, r.Rounds, r.Duration)
 }
 
 const plotName = "benchmarks.svg"
+
+// section is the text between two comments of the benchmarks page.
+type section struct{ name, text string }
+
+// sections returns the tables of the parts that were measured.
+func (r *Report) sections() (all []section) {
+	if r.rates != nil {
+		first := fmt.Sprintf("%s%s\n%s\n![The same rates as bars, with the ratios between the stores](%s)\n",
+			r.summary(), r.Versions, Warnings(trialsOf(r.rates)), plotName)
+		all = []section{
+			{"make bench", first},
+			{"make bench, details", r.details()},
+			{"make bench, controls", r.controls()},
+		}
+	}
+
+	if r.costs != nil {
+		rows := results.Table{{"request and option", "CPU, relative", "control"}}
+		for _, c := range r.costs {
+			rows = append(rows, []string{c.title, c.build.over(c.base, sample.cpuEach).String(), c.control.over(c.base, sample.cpuEach).String()})
+		}
+		all = append(all, section{"make bench, costs", rows.String() + Warnings(trialsOf(r.costs))})
+	}
+	return all
+}
+
+// Markdown returns all tables.
+func (r *Report) Markdown() string {
+	var texts []string
+	for _, s := range r.sections() {
+		texts = append(texts, s.text)
+	}
+	return strings.Join(texts, "\n")
+}
 
 // Save writes the results and the plot into a directory.
 func (r *Report) Save(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(dir, "benchmarks.md"), []byte(r.Markdown()), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "benchmarks.md"), []byte(r.Markdown()), 0o644); err != nil || r.rates == nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(dir, plotName), []byte(r.plot()), 0o644)
 }
 
-// Publish replaces the results in the benchmarks page of the repository at root.
+// Publish replaces the results in the benchmarks page and the README of the repository at root.
 func (r *Report) Publish(root string) error {
-	if err := results.Publish(filepath.Join(root, "docs/reference/benchmarks.md"), "make bench", r.Markdown()); err != nil {
+	for _, s := range r.sections() {
+		if err := results.Publish(filepath.Join(root, results.Page), s.name, s.text); err != nil {
+			return err
+		}
+	}
+	if r.rates == nil {
+		return nil
+	}
+	if err := results.Publish(filepath.Join(root, "README.md"), "make bench", r.summary()); err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(root, "docs/reference", plotName), []byte(r.plot()), 0o644)

@@ -56,25 +56,10 @@ func (m *Method) value() []byte {
 	return value
 }
 
-// A Driver runs one round with requests of its own, on data that its creator has written. It passes the round to
-// measure, so whatever it does before and after that call does not count.
-type Driver func(ctx context.Context, d time.Duration, measure Meter) error
-
-// A Meter runs a round, and records its results and its cost.
-type Meter func(round func() (*load.Round, error)) error
-
-// Repeating returns a driver that repeats the calls as fast as the system responds.
-func Repeating(calls []load.Call) Driver {
-	return func(ctx context.Context, d time.Duration, measure Meter) error {
-		return measure(func() (*load.Round, error) { return load.Repeat(ctx, load.Pace{Duration: d}, calls) })
-	}
-}
-
 // Trial is a workload on a system, with its results.
 type Trial struct {
 	System   *System
 	Workload Workload
-	Driver   Driver // if set, it replaces the requests and the data of Workload
 
 	rounds      []sample
 	latencies   load.Latencies
@@ -107,7 +92,7 @@ func (m *Method) measure(ctx context.Context, trials []*Trial, atOnce int) error
 	fmt.Fprintln(os.Stderr, "measuring", trials[len(trials)-1].Workload.Title)
 	// If one cluster of Holdfast needs other data, all get new data, so that they have the same history.
 	stale := slices.DeleteFunc(slices.Clone(trials), func(t *Trial) bool {
-		return t.Driver != nil || t.System.filled == t.Workload.aging()
+		return t.System.filled == t.Workload.aging()
 	})
 	if slices.ContainsFunc(stale, func(t *Trial) bool { return t.System.cluster != nil }) {
 		stale = trials
@@ -126,8 +111,7 @@ func (m *Method) measure(ctx context.Context, trials []*Trial, atOnce int) error
 		return err
 	}
 	round := func(ctx context.Context, t *Trial) error {
-		record := func(run func() (*load.Round, error)) error { return t.addRound(ctx, run) }
-		return t.drive(ctx, m.Duration*time.Duration(atOnce), record)
+		return t.addRound(ctx, m.Duration*time.Duration(atOnce))
 	}
 	for range m.Rounds {
 		if err := forEach(ctx, trials, atOnce, round); err != nil {
@@ -219,20 +203,14 @@ func (m *Method) begin(ctx context.Context, t *Trial) (err error) {
 	if t.epochs, err = s.waitInSync(ctx); err != nil {
 		return err
 	}
-	if t.Driver == nil {
-		if t.clients, err = m.Connect(ctx, s, t.Workload); err != nil {
-			return err
-		}
+	if t.clients, err = m.Connect(ctx, s, t.Workload); err != nil {
+		return err
 	}
 
 	if err := s.warmPageCache(); err != nil {
 		return err
 	}
-	discard := func(run func() (*load.Round, error)) error {
-		_, err := run()
-		return err
-	}
-	if err := t.drive(ctx, m.Duration, discard); err != nil {
+	if _, err := t.drive(ctx, m.Duration); err != nil {
 		return err
 	}
 	if _, err := s.finishFlushes(ctx); err != nil {
@@ -242,31 +220,35 @@ func (m *Method) begin(ctx context.Context, t *Trial) (err error) {
 }
 
 // drive runs one round.
-func (t *Trial) drive(ctx context.Context, d time.Duration, measure Meter) error {
-	if t.Driver != nil {
-		return t.Driver(ctx, d, measure)
-	}
-	return measure(func() (*load.Round, error) {
-		return t.System.repeat(ctx, t.Workload, load.Pace{Duration: d}, t.clients.Calls)
-	})
+func (t *Trial) drive(ctx context.Context, d time.Duration) (*load.Round, error) {
+	return t.System.repeat(ctx, t.Workload, load.Pace{Duration: d}, t.clients.Calls)
 }
 
-func (t *Trial) addRound(ctx context.Context, run func() (*load.Round, error)) error {
+func (t *Trial) addRound(ctx context.Context, d time.Duration) error {
 	s := t.System
 	before, err := bench.CPUTime(s.Processes)
 	if err != nil {
 		return err
 	}
-	var stats bench.Stats
 	var round *load.Round
-	err = stats.Add(s.Processes, func() (_ *load.Round, err error) {
-		round, err = run()
-		return round, err
+	cpu, err := bench.CPUDuring(s.Processes, func() (err error) {
+		round, err = t.drive(ctx, d)
+		return err
 	})
 	if err != nil {
 		return err
 	}
-	one := sample{float64(round.Operations()) * float64(t.Workload.operations()), round.Elapsed.Seconds(), stats.CPU.Seconds()}
+
+	var memory int64
+	for _, p := range s.Processes {
+		_, anonymous, err := p.MemoryByKind()
+		if err != nil {
+			return err
+		}
+		memory += anonymous
+	}
+
+	one := sample{float64(round.Operations()) * float64(t.Workload.operations()), round.Elapsed.Seconds(), cpu.Seconds()}
 	if !t.Workload.IsRead && s.cluster != nil {
 		after, err := s.finishFlushes(ctx)
 		if err != nil {
@@ -276,6 +258,6 @@ func (t *Trial) addRound(ctx context.Context, run func() (*load.Round, error)) e
 	}
 	t.rounds = append(t.rounds, one)
 	t.latencies.Merge(&round.All)
-	t.memory = max(t.memory, stats.Anonymous)
+	t.memory = max(t.memory, memory)
 	return nil
 }

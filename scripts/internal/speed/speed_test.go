@@ -1,7 +1,6 @@
 package speed
 
 import (
-	"context"
 	"encoding/xml"
 	"io"
 	"math"
@@ -54,25 +53,6 @@ func TestLateFlushesLowerTheRate(t *testing.T) {
 	}
 }
 
-func TestDriversReplaceTheWorkload(t *testing.T) {
-	t.Parallel()
-	trial := func(elapsed time.Duration) *Trial {
-		round := &load.Round{Elapsed: elapsed}
-		round.All.Record(elapsed)
-		return &Trial{System: new(System), Driver: func(_ context.Context, _ time.Duration, measure Meter) error {
-			return measure(func() (*load.Round, error) { return round, nil })
-		}}
-	}
-
-	trials := []*Trial{trial(time.Second), trial(time.Second / 4)}
-	if err := (&Method{Rounds: 3}).InTurn(t.Context(), trials); err != nil {
-		t.Fatal(err)
-	}
-	if table := RateTable(trials); len(trials[0].rounds) != 3 || !strings.Contains(table, "4.00 ± 0.00") {
-		t.Errorf("want 3 rounds without the warm-up, and four times the rate; got %d and\n%s", len(trials[0].rounds), table)
-	}
-}
-
 func TestBuildOptions(t *testing.T) {
 	t.Parallel()
 	o, err := ParseBuild("sh,secure,partitions=64,GODEBUG=a=1,--memtable-size=1GiB")
@@ -100,9 +80,6 @@ func TestRedisCallsCountOnlyFullSuccesses(t *testing.T) {
 		{"set", "+OK *2 :1 :1 ", false},
 		{"set", "+OK *2 :0 :2 ", false},
 		{"set", "-MOVED *2 :1 :2 ", false},
-		{"multi-shared", "+OK +QUEUED +QUEUED *2 +OK :7 ", true},
-		{"multi-shared", "+OK +QUEUED +QUEUED *2 +OK -ERR ", false},
-		{"multi-shared", "+OK +QUEUED +QUEUED -TRYAGAIN ", false},
 		{"redis-get", "$1 v ", true},
 		{"redis-get", "$1 w ", false},
 		{"redis-get-16", strings.Repeat("$1 v ", 15) + "$-1 ", false},
@@ -147,26 +124,35 @@ func TestPublishReplacesOnlyTheResults(t *testing.T) {
 		return &Trial{System: &System{Name: name}, Workload: workloads["txn"], memory: 1, rounds: []sample{{operations, 1, 1}, {operations, 1, 1}}}
 	}
 	c := comparison{build: trial("Holdfast", 300), base: trial("etcd", 100), old: trial("<old>", 200), control: trial("control", 330)}
-	c.twin = c.build
-	c.oldBase = c.base
 	c.build.isDisturbed = true
 	c.build.System.cluster = &cluster.Cluster{}
 	root := t.TempDir()
 	os.MkdirAll(filepath.Join(root, "docs/reference"), 0o755)
-	const benchmarks = "docs/reference/benchmarks.md"
-	original, _ := os.ReadFile("../../../" + benchmarks)
-	os.WriteFile(filepath.Join(root, benchmarks), original, 0o644)
-	for range 2 {
-		if err := (&Report{rates: []comparison{c}}).Publish(root); err != nil {
+	pages := map[string][]string{
+		"README.md": {"## Speed", "| 300/s | 100/s | |", "Two cores."},
+		"docs/reference/benchmarks.md": {
+			"# Benchmarks", "## More nodes", "| 300/s | 100/s | |", "Two cores.", "set changed; repeat", "caused no flush;",
+			"| 0.91 ± 0.00 | 1.10 ± 0.00 | 1.50 ± 0.00 | 0.67 ± 0.00 |", "| option | 0.50 ± 0.00 | 0.30 ± 0.00 |",
+		},
+	}
+	for name := range pages {
+		original, _ := os.ReadFile("../../../" + name)
+		os.WriteFile(filepath.Join(root, name), original, 0o644)
+	}
+
+	rates := &Report{rates: []comparison{c}, Old: "binary", Machine: "Two cores."}
+	costs := &Report{costs: []comparison{{title: "option", build: c.old, base: c.base, control: c.control}}}
+	for _, r := range []*Report{rates, rates, costs} {
+		if err := r.Publish(root); err != nil {
 			t.Fatal(err)
 		}
 	}
-	before, _, _ := strings.Cut(string(original), "<!-- make bench: begin -->")
-	_, after, _ := strings.Cut(string(original), "<!-- make bench: end -->")
-	page, _ := os.ReadFile(filepath.Join(root, benchmarks))
-	for _, want := range []string{before, after, "| **3.00 ± 0.00** | 2.00 ± 0.00 | 1.10 ± 0.00 |", "set changed; repeat", "caused no flush;"} {
-		if n := strings.Count(string(page), want); n != 1 {
-			t.Errorf("the page has %.60q %d times, want once", want, n)
+	for name, wanted := range pages {
+		page, _ := os.ReadFile(filepath.Join(root, name))
+		for _, want := range wanted {
+			if n := strings.Count(strings.Join(strings.Fields(string(page)), " "), want); n != 1 {
+				t.Errorf("%s has %q %d times, want once", name, want, n)
+			}
 		}
 	}
 	plot, _ := os.ReadFile(filepath.Join(root, "docs/reference", plotName))

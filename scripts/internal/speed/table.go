@@ -41,23 +41,6 @@ func CostTable(trials []*Trial) string {
 	return rows.String()
 }
 
-// RateTable compares the rates and CPU times of trials that ran in turn with those of the first trial.
-func RateTable(trials []*Trial) string {
-	rows := results.Table{{"workload", "system", "rate", "times the first", "p50", "p99", "CPU", "times the first"}}
-	for i, t := range trials {
-		var rateRatio, cpuRatio string
-		if i > 0 {
-			rateRatio = t.over(trials[0], sample.rate).String()
-			cpuRatio = t.over(trials[0], sample.cpuEach).String()
-		}
-		rows = append(rows, []string{
-			t.Workload.Title, t.System.Name, t.rateText(), rateRatio,
-			t.latencyText(50), t.latencyText(99), t.cpuText(), cpuRatio,
-		})
-	}
-	return rows.String()
-}
-
 // Warnings returns a paragraph for each trial whose figures mislead.
 func Warnings(trials []*Trial) string {
 	var b strings.Builder

@@ -20,13 +20,12 @@ type Workload struct {
 	Title         string
 	IsRead        bool
 	IsTransaction bool // each request has two keys of different partitions
+	IsDirect      bool // each HTTP request goes to the primary of its key
 	Pipeline      int  // commands that a connection sends at once in the Redis protocol; 0: HTTP
 
-	hasTTL     bool        // all values expire after an hour
-	isKeyed    bool        // each write has an Idempotency-Key
-	reconnects bool        // each request has a connection of its own
-	counter    counterKind // a transaction sets one key, and increments this counter
-	multi      multiKind   // each request is a MULTI with these commands
+	hasTTL     bool // all values expire after an hour
+	isKeyed    bool // each write has an Idempotency-Key
+	reconnects bool // each request has a connection of its own
 }
 
 var workloads = map[string]Workload{
@@ -38,17 +37,6 @@ var workloads = map[string]Workload{
 	"get-connect":      {Title: "GET with a new connection", IsRead: true, reconnects: true},
 	"txn":              {Title: "Transaction of 2 PUTs", IsTransaction: true},
 	"txn-get":          {Title: "Transaction of 2 GETs", IsTransaction: true, IsRead: true},
-	"txn-own":          {Title: "/v1/txn with a random counter", counter: ownCounter},
-	"txn-shared":       {Title: "/v1/txn with a shared counter", counter: sharedCounter},
-	"txn-keyed-own":    {Title: "/v1/txn with an Idempotency-Key and a random counter", counter: ownCounter, isKeyed: true},
-	"txn-keyed-shared": {Title: "/v1/txn with an Idempotency-Key and a shared counter", counter: sharedCounter, isKeyed: true},
-	"multi-own":        {Title: "MULTI with a random counter", Pipeline: 1, counter: ownCounter, multi: withIncrement},
-	"multi-shared":     {Title: "MULTI with a shared counter", Pipeline: 1, counter: sharedCounter, multi: withIncrement},
-	"hash-own":         {Title: "MULTI with a random hash", Pipeline: 1, counter: ownCounter, multi: withHash},
-	"hash-shared":      {Title: "MULTI with a shared hash", Pipeline: 1, counter: sharedCounter, multi: withHash},
-	"script-own":       {Title: "Script with a random counter", Pipeline: 1, counter: ownCounter, multi: withScript},
-	"script-shared":    {Title: "Script with a shared counter", Pipeline: 1, counter: sharedCounter, multi: withScript},
-	"multi-50":         {Title: "MULTI that sets 50 of 2,000 keys", Pipeline: 1, multi: withManyKeys},
 	"set":              {Title: "Redis SET", Pipeline: 1},
 	"set-16":           {Title: "Redis SET, pipelines of 16", Pipeline: 16},
 	"set-16-ttl":       {Title: "Redis SET with a TTL, pipelines of 16", Pipeline: 16, hasTTL: true},
@@ -106,13 +94,13 @@ type route struct {
 	keys    []string
 }
 
-// routes returns the servers. Only a client of the Redis protocol knows the primaries.
+// routes returns the servers. Only direct clients and those of the Redis protocol know the primaries.
 func (s *System) routes(ctx context.Context, w Workload, keys []string) (all []route, err error) {
 	switch {
 	case s.NewCall != nil:
 		return []route{{keys: keys}}, nil
-	case w.Pipeline > 0:
-		return s.redisRoutes(ctx, keys)
+	case w.Pipeline > 0 || w.IsDirect:
+		return s.primaryRoutes(ctx, w, keys)
 	}
 	for _, address := range s.cluster.HTTPAddresses() {
 		all = append(all, route{address, keys})
@@ -168,9 +156,6 @@ func (w Workload) transactionCall(conn *load.Conn, next func() string, value []b
 }
 
 func (w Workload) httpCall(conn *load.Conn, next func() string, value []byte) load.Call {
-	if w.counter != noCounter {
-		return w.counterCall(conn, next, value)
-	}
 	if w.IsTransaction {
 		return w.transactionCall(conn, next, value)
 	}

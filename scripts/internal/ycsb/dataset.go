@@ -4,7 +4,6 @@
 package ycsb
 
 import (
-	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -46,16 +45,13 @@ var noise = sync.OnceValue(func() []byte {
 // newValue returns text that hardly compresses.
 func newValue() []byte { return noise()[rand.IntN(len(noise())-valueSize):][:valueSize] }
 
-// Dataset has the flags of all measurements on rented machines.
+// Dataset has the flags that select the data and the builds.
 type Dataset struct {
 	Keys    int    `default:"1300000" help:"Keys with values of 800 bytes. The default makes files of 7 times a node's memory."`
 	Cache   string `default:"bin/datasets" help:"Directory that keeps the prepared data for later runs and other builds."`
 	Old     string `type:"existingfile" help:"An older binary to measure too. It also prepares the data, so that both builds can read it."`
 	OldName string `default:"older build" help:"Name of the older binary in the results."`
 	bench.ClusterFlags
-
-	// Machine replaces machine.Rented, if it is set.
-	Machine *machine.Spec `kong:"-"`
 }
 
 // Build is a binary to measure.
@@ -74,7 +70,7 @@ func (d *Dataset) Builds() []Build {
 }
 
 // Run calls use with a cluster on rented machines. Each node has all keys, and few of them in its cache.
-func (d *Dataset) Run(ctx context.Context, b Build, nodes int, use func(*cluster.Cluster) error, nodeFlags ...string) (err error) {
+func (d *Dataset) Run(ctx context.Context, b Build, nodes int, use func(*cluster.Cluster) error) (err error) {
 	if err := machine.Check(); err != nil {
 		return err
 	}
@@ -86,9 +82,8 @@ func (d *Dataset) Run(ctx context.Context, b Build, nodes int, use func(*cluster
 	o.Coordinators = 1
 	o.Partitions = Partitions
 	o.Redis = true
-	o.Machine = cmp.Or(d.Machine, &machine.Rented)
+	o.Machine = &machine.Rented
 	o.NodeFlags = append(o.NodeFlags, "--memtable-size="+strconv.Itoa(memtableSize))
-	o.NodeFlags = append(o.NodeFlags, nodeFlags...)
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
 		defer func() { c.Kill()() }() // handovers would only take time
 		if err := c.WaitBalanced(ctx); err != nil {
@@ -140,7 +135,7 @@ func (d *Dataset) scratchDir(nodes int) string {
 }
 
 func (d *Dataset) fill(ctx context.Context, c *cluster.Cluster) error {
-	return bench.FillWith(ctx, c.HTTPAddresses(), bench.NewHoldfastStore, d.Keys, 128, Key, newValue)
+	return bench.FillWith(ctx, c.HTTPAddresses(), d.Keys, 128, Key, newValue)
 }
 
 // replicate copies the data of the first node to all others. That is faster than a fill of all nodes.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/holdfast-io/holdfast/scripts/internal/load"
 	"github.com/holdfast-io/holdfast/scripts/internal/results"
 )
 
@@ -55,9 +54,6 @@ func milliseconds(ms float64) string {
 
 func (r *Result) rate() float64 { return r.Load.Rate() }
 
-// P99 formats the 99th percentile of a load's latencies.
-func P99(r *load.Result) string { return milliseconds(r.All.Milliseconds(99)) }
-
 func (r *Result) cachedP99() float64 { return r.Cached.All.Milliseconds(99) }
 
 func (r *Result) perOperation(ios int64) string {
@@ -66,17 +62,22 @@ func (r *Result) perOperation(ios int64) string {
 
 // Markdown returns the table and its notes.
 func (r *Report) Markdown() string {
-	table := results.Table{{"workload", "build", "rate", "p50", "p99", "cached p99", "reads", "writes", "disk", "failed", "map changes"}}
+	table := results.Table{{"workload", "rate", "p99", "reads", "writes", "failed"}}
 	var notes strings.Builder
 	for _, row := range r.rows {
 		for i, result := range row.results {
 			build := r.Dataset.Builds()[i].Name
-			latencies := &result.Load.All
+			name := row.String()
+			if i > 0 {
+				name += ", " + build
+			}
 			table = append(table, []string{
-				row.String(), build, count(result.rate()) + "/s", milliseconds(latencies.Milliseconds(50)), milliseconds(latencies.Milliseconds(99)),
-				milliseconds(result.cachedP99()), result.perOperation(result.Disk.Reads), result.perOperation(result.Disk.Writes),
-				percent(result.Utilization), count(float64(result.Failed())), count(float64(result.MapChanges)),
+				name, count(result.rate()) + "/s", milliseconds(result.Load.All.Milliseconds(99)),
+				result.perOperation(result.Disk.Reads), result.perOperation(result.Disk.Writes), count(float64(result.Failed())),
 			})
+			if result.MapChanges > 0 {
+				fmt.Fprintf(&notes, "- **Warning:** %s: the map changed %d times.\n", name, result.MapChanges)
+			}
 			if row.Name == churn.Name {
 				fmt.Fprintf(&notes,
 					"- %s: expiry was %.1f s behind at the end of TTL. Expired keys not yet deleted: %d.\n",
@@ -84,7 +85,7 @@ func (r *Report) Markdown() string {
 			}
 		}
 	}
-	return fmt.Sprintf("![Rate, use of the disk and p99 of a cached key for each workload; the table has the figures](%s)\n\n%s\n%s- %s\n",
+	return fmt.Sprintf("![Rate, use of the disk and p99 of a cached key for each workload](%s)\n\n%s\n%s- %s\n",
 		plotName, table, &notes, r.Host)
 }
 

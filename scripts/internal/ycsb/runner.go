@@ -84,14 +84,6 @@ func (r *Runner) prepare(ctx context.Context, w Workload, p load.Pace) error {
 	return err
 }
 
-// FillMemtables updates as many keys as the memtables hold.
-func (r *Runner) FillMemtables(ctx context.Context) error {
-	return r.prepare(ctx, updates, memtableOfWrites)
-}
-
-// FillCaches reads random keys until the caches are full.
-func (r *Runner) FillCaches(ctx context.Context) error { return r.warmUp(ctx, uniform) }
-
 // warmUp fills the caches with the keys that are popular in a distribution, unless they have them.
 func (r *Runner) warmUp(ctx context.Context, d distribution) error {
 	if d == latest {
@@ -149,7 +141,7 @@ func (r *Runner) measureSustained(ctx context.Context, w Workload, d time.Durati
 		return nil, err
 	}
 	steady := max(before, float64(memtableSize*len(r.cluster.Nodes)))
-	return r.Observe(ctx, func(ctx context.Context) (*load.Result, error) {
+	return r.observe(ctx, func(ctx context.Context) (*load.Result, error) {
 		sent, err := r.send(ctx, w, load.Pace{Duration: d})
 		if err != nil {
 			return nil, err
@@ -204,20 +196,8 @@ func (r *Runner) countKeys(ctx context.Context) (int, error) {
 	return reply.Int(), err
 }
 
-// Beside sends a rate of workload B while a job runs.
-func (r *Runner) Beside(ctx context.Context, rate float64, job func(context.Context) error) (result *load.Result, err error) {
-	steady := workloadB
-	steady.rate = rate
-	send := func(ctx context.Context) (err error) {
-		result, err = r.send(ctx, steady, untilCancelled)
-		return err
-	}
-	err = bench.Beside(ctx, send, job)
-	return result, err
-}
-
-// Observe calls send, and meanwhile watches the disks, the map, and the latency of a cached key.
-func (r *Runner) Observe(ctx context.Context, send func(context.Context) (*load.Result, error)) (*Result, error) {
+// observe calls send, and meanwhile watches the disks, the map, and the latency of a cached key.
+func (r *Runner) observe(ctx context.Context, send func(context.Context) (*load.Result, error)) (*Result, error) {
 	coordinator := r.cluster.Coordinators[0]
 	before, err := coordinator.Metrics(ctx)
 	if err != nil {

@@ -71,7 +71,8 @@ func TestPublishReplacesTableAndPlot(t *testing.T) {
 	}
 	page, _ = os.ReadFile(filepath.Join(dir, "benchmarks.md"))
 	for _, want := range []string{
-		"| D, latest | Holdfast | 1,000/s | 1.0 ms | 1.0 ms | 0.0 ms | 2.00 | 3.00 | 50 % | 7 | 4 | | D, latest | 0.2.0 | 500/s |",
+		"| D, latest | 1,000/s | 1.0 ms | 2.00 | 3.00 | 7 | | D, latest, 0.2.0 | 500/s |",
+		"D, latest: the map changed 4 times",
 		"0.2.0: expiry was 9.0 s behind",
 	} {
 		if !strings.Contains(strings.Join(strings.Fields(string(page)), " "), want) {
