@@ -133,7 +133,7 @@ func TestTooLowMemoryLimitIsRejected(t *testing.T) {
 
 func checkMemoryLimitIsRejected(t *testing.T, limitMiB int64, flags ...string) {
 	t.Helper()
-	cgroup, err := machine.NewCgroup(limitMiB*mib)
+	cgroup, err := machine.NewCgroup(limitMiB * mib)
 	if errors.Is(err, machine.ErrUnsupported) {
 		t.Skip(err)
 	}
