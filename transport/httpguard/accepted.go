@@ -5,6 +5,7 @@ import (
 	"syscall"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/internal/rawsocket"
 )
 
 // Conn describes an accepted connection. Servers for protocols other than HTTP use it to apply this package's checks
@@ -84,7 +85,7 @@ func (c Conn) WriteNow(fd uintptr, b []byte) int {
 		n, _ := socket.writeNow(fd, b)
 		return n
 	}
-	n, _ := syscall.Write(int(fd), b) // Go's sockets are non-blocking
+	n, _ := rawsocket.Write(fd, b) // Go's sockets are non-blocking
 	return max(0, n)
 }
 

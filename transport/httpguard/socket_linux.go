@@ -12,6 +12,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-io/holdfast/transport/internal/rawsocket"
 )
 
 // A connection moves at most one socket buffer in each round trip, so a distant client needs buffers of a megabyte.
@@ -165,18 +167,18 @@ func (p *bufferPool) set(own *loans, to loans) {
 }
 
 // manage returns a connection whose buffers borrow from the pool, although only little until isTrusted reports true.
-// It returns c itself if the pool is nil, or if c is not a TCP socket.
+// If the pool is nil, or if c is not a TCP socket, the buffers are left alone.
 func (p *bufferPool) manage(c net.Conn, isTrusted func() bool) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok || p == nil {
-		return c
+		return rawsocket.Wrap(c)
 	}
 	raw, err := tcp.SyscallConn()
 	if err != nil {
 		return c // the connection is closed
 	}
 
-	s := &socket{Conn: c, raw: raw, pool: p, isTrusted: isTrusted, sendSize: sendBuffer}
+	s := &socket{Conn: rawsocket.Wrap(c), raw: raw, pool: p, isTrusted: isTrusted, sendSize: sendBuffer}
 	s.writeFunc = s.writePending
 	_ = raw.Control(func(fd uintptr) {
 		setBuffer(fd, unix.SO_SNDBUF, sendBuffer)
@@ -258,7 +260,7 @@ func (s *socket) writeNow(fd uintptr, b []byte) (written int, _ error) {
 	for written < len(b) {
 		// The kernel checks the buffer's size only when it begins a packet. MSG_EOR keeps it from extending this one.
 		packet := b[written:min(len(b), written+min(s.sendSize+recordOverhead, maxPacket))]
-		n, err := unix.SendmsgN(int(fd), packet, nil, nil, unix.MSG_EOR|unix.MSG_NOSIGNAL)
+		n, err := rawsocket.Send(fd, packet, unix.MSG_EOR|unix.MSG_NOSIGNAL)
 		switch {
 		case err == nil:
 			written += n
