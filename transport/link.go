@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/internal/rawsocket"
 )
 
 // dialFunc opens a connection, without TLS and handshake.
@@ -147,7 +148,7 @@ func (l *link) connect(ctx context.Context) (*conn, error) {
 
 	// Closing the connection ends the handshake if ctx is done first.
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
-	c, err := l.handshake(ctx, raw)
+	c, err := l.handshake(ctx, rawsocket.Wrap(raw))
 	wasInterrupted := !stop()
 	if err != nil {
 		_ = raw.Close()

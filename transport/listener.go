@@ -12,6 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/internal/rawsocket"
 )
 
 // listener implements Listener. One goroutine accepts connections, and each connection has
@@ -75,7 +76,7 @@ func (l *listener) acceptLoop() {
 		raw, err := l.nl.Accept()
 		if err == nil {
 			wait.Reset()
-			l.admit(raw)
+			l.admit(rawsocket.Wrap(raw))
 			continue
 		}
 

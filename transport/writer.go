@@ -94,8 +94,14 @@ func (c *conn) writeBatch(batch net.Buffers) error {
 			n++
 		}
 
-		chunk := batch[:n:n]
-		if _, err := chunk.WriteTo(c.nc); err != nil {
+		var err error
+		if n == 1 { // small messages share a buffer, and only Write can use a raw system call
+			_, err = c.nc.Write(batch[0])
+		} else {
+			chunk := batch[:n:n]
+			_, err = chunk.WriteTo(c.nc)
+		}
+		if err != nil {
 			return err
 		}
 		batch = batch[n:]
