@@ -72,13 +72,37 @@ func (b backend) Read(op *replica.Operation) (replica.Response, bool) {
 	}
 
 	resp, route := b.published.Read(op, b.cfg.Clock)
+	return resp, b.finishRead(op, &resp, route)
+}
+
+// ReadBatch implements request.Backend.
+func (b backend) ReadBatch(ops []*replica.Operation, responses []replica.Response) (served int, isRefused bool) {
+	if !b.ready.Load() {
+		return 0, true
+	}
+
+	served, next := b.published.ReadBatch(ops, responses, b.cfg.Clock)
+	for i := range served {
+		if !b.finishRead(ops[i], &responses[i], metrics.ReadLocal) {
+			clear(responses[i:served])
+			return i, true
+		}
+	}
+	if next != metrics.ReadLocal {
+		b.finishRead(ops[served], &responses[served], next)
+	}
+	return served, next != metrics.ReadLocal
+}
+
+// finishRead counts a read, and reports whether its response may be used.
+func (b backend) finishRead(op *replica.Operation, resp *replica.Response, route metrics.Read) bool {
 	b.metrics.Reads[route].Inc()
 	if route == metrics.ReadCold {
 		b.executors.Of(op.Partition).NoteColdRead(op)
 	}
 
 	// Like the lease, the fence is checked after the read, because the node may have been fenced during the read.
-	return resp, route == metrics.ReadLocal && b.Fenced() == nil && !b.mayBeClosed(op.Partition, resp.Epoch)
+	return route == metrics.ReadLocal && b.Fenced() == nil && !b.mayBeClosed(op.Partition, resp.Epoch)
 }
 
 // mayBeClosed reports whether the cluster is closed for a switch, or may be because a replica has learned an epoch from

@@ -233,23 +233,19 @@ func (req *batchRequest) runRound(indices []int) {
 	// results are recorded last, when they cannot delay the writes.
 	sent := make([]int, 0, len(indices)) // the index in the batch of each of the forwarder's operations
 	large := map[int]replica.Response{}
-	for n, i := range indices {
-		op := &req.operations[i]
-		if op.Action == replica.Get {
-			if resp, ok := req.gateway.backend.Read(op); ok {
-				if resp.OmittedSize > 0 {
-					large[i] = resp
-				} else {
-					req.recordResult(i, &routing.Decision{Verdict: routing.Responded, Response: resp})
-				}
-				continue
-			}
+	opAt := func(n int) *replica.Operation { return &req.operations[indices[n]] }
+	req.gateway.requests.ReadEach(len(indices), opAt, func(n int, resp *replica.Response) {
+		switch i := indices[n]; {
+		case resp == nil:
+			f.Operations = slices.Grow(f.Operations, len(indices)-n) // allocate once, and only if something is forwarded
+			f.Add(req.operations[i])
+			sent = append(sent, i)
+		case resp.OmittedSize > 0:
+			large[i] = *resp
+		default:
+			req.recordResult(i, &routing.Decision{Verdict: routing.Responded, Response: *resp})
 		}
-
-		f.Operations = slices.Grow(f.Operations, len(indices)-n) // allocate once, and only if something is forwarded
-		f.Add(*op)
-		sent = append(sent, i)
-	}
+	})
 
 	f.Run(req.r.Context(), req.gateway.backend.Now())
 	for n, i := range sent {

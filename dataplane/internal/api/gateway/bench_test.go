@@ -28,6 +28,19 @@ func (s *instantBackend) Read(op *replica.Operation) (replica.Response, bool) {
 	return replica.Response{Outcome: replica.Found, Epoch: 1, Lineage: lineage, Result: entry.Result{Sequence: 123456}, Value: s.value}, true
 }
 
+func (s *instantBackend) ReadBatch(ops []*replica.Operation, responses []replica.Response) (int, bool) {
+	for i, op := range ops {
+		var ok bool
+		if responses[i], ok = s.Read(op); !ok {
+			return i, true
+		}
+		if len(responses[i].Value)+responses[i].OmittedSize >= replica.MaxBatchReadBytes {
+			return i + 1, false
+		}
+	}
+	return len(ops), false
+}
+
 func (s *instantBackend) Send(_ partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
 	if op.Action == replica.Get {
 		a, _ := s.Read(&op)

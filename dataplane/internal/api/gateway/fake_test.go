@@ -173,6 +173,19 @@ func (f *fakeBackend) Read(op *replica.Operation) (replica.Response, bool) {
 	return f.apply(op), true
 }
 
+func (f *fakeBackend) ReadBatch(ops []*replica.Operation, responses []replica.Response) (int, bool) {
+	for i, op := range ops {
+		var ok bool
+		if responses[i], ok = f.Read(op); !ok {
+			return i, true
+		}
+		if len(responses[i].Value)+responses[i].OmittedSize >= replica.MaxBatchReadBytes {
+			return i + 1, false
+		}
+	}
+	return len(ops), false
+}
+
 func (f *fakeBackend) ReadStale(_ context.Context, op *replica.Operation) (replica.Response, bool) {
 	if !f.partitionMap.Load().Partitions[op.Partition].InSync(f.self) {
 		return replica.Response{}, false

@@ -59,7 +59,8 @@ type conn struct {
 	isClosing bool      // the connection closes after the replies so far
 	flushedAt time.Time // every unsent reply is newer than this
 
-	get replica.Operation // getAtOnce reuses this operation
+	get  replica.Operation // getAlone reuses this operation
+	gets *getBatch         // nil unless GETs are waiting for runGets
 
 	hasFailedSelect bool // the client may believe that it uses another database
 
@@ -109,6 +110,7 @@ func (c *conn) serve() {
 		}
 		c.memory.command = 0
 	}
+	c.runGets()
 	c.pipeline.run()
 }
 

@@ -126,6 +126,8 @@ func (c *conn) runWithoutKeys(cmd *command, args [][]byte) {
 
 // reject replies with an error. If a transaction is open, its EXEC will fail too. args may be incomplete.
 func (c *conn) reject(args [][]byte, err error) {
+	c.runGets() // their replies come first
+
 	// Many clients ignore a failed SELECT, and would then change the wrong database: see checkDatabase.
 	isSelect := len(args) > 0 && is(args[0], "select")
 	namesCurrentDatabase := len(args) == 2 && is(args[1], strconv.Itoa(int(c.client.database)))

@@ -41,6 +41,7 @@ type fakeCluster struct {
 	lists           atomic.Int64 // counts the calls of List
 	requests        atomic.Uint64
 	localReads      atomic.Int64 // counts the calls of Read
+	readBatches     atomic.Int64 // counts the calls of ReadBatch
 	partitionMap    atomic.Pointer[partition.Map]
 	down            sync.Map // the nodes that are not live
 
@@ -85,6 +86,20 @@ func (f *fakeCluster) Read(op *replica.Operation) (replica.Response, bool) {
 		return replica.Response{}, false
 	}
 	return f.apply(op), true
+}
+
+func (f *fakeCluster) ReadBatch(ops []*replica.Operation, responses []replica.Response) (int, bool) {
+	f.readBatches.Add(1)
+	for i, op := range ops {
+		var ok bool
+		if responses[i], ok = f.Read(op); !ok {
+			return i, true
+		}
+		if len(responses[i].Value)+responses[i].OmittedSize >= replica.MaxBatchReadBytes {
+			return i + 1, false
+		}
+	}
+	return len(ops), false
 }
 
 func (f *fakeCluster) Now() replica.Time {

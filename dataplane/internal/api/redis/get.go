@@ -2,15 +2,28 @@ package redis
 
 import (
 	"bytes"
+	"sync"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// A GET that waits for no other command runs to completion before the next command is read. It passes the checks of
-// dispatch like any command, but needs no copy of its key, no reserved memory, no job and no deadline. That saves a
-// fifth of its CPU time.
+// A GET that waits for no other command passes the checks of dispatch like any command, but needs no copy of its key,
+// no reserved memory, no job and no deadline. That saves a fifth of its CPU time.
+//
+// Consecutive GETs in the read buffer form a batch, whose lease checks share one reading of the clock. The batch
+// contains only keys, and runs before the connection reads from its socket or handles anything else.
+
+// getBatch contains the GETs that have been accepted but have not run. An idle connection holds none.
+type getBatch struct {
+	plan  plan // the plans of GETs differ only in their keys
+	count int
+	ops   [replica.MaxBatchReads]replica.Operation // the keys may point into the read buffer
+	slots [replica.MaxBatchReads]int
+}
+
+var getBatches = sync.Pool{New: func() any { return new(getBatch) }}
 
 // canGetAtOnce reports whether a GET would be independent of all earlier commands.
 func (c *conn) canGetAtOnce() bool {
@@ -28,21 +41,87 @@ func (c *conn) readCommand(limits resp.Limits) ([][]byte, error) {
 			return args, nil
 		}
 	}
+	c.runGets()
 	return c.reader.Read(limits)
 }
 
-// getAtOnce replies to a GET from this node's replica. If the value is large or not a string, or if the primary must
-// serve it, the GET begins a pipeline instead.
+// getAtOnce adds a GET to the batch, and runs the batch unless another GET may join.
 func (c *conn) getAtOnce(p *plan, slot int) {
+	const concurrentCommands = 1 // the replica ends a batch at the first large value
+	share := c.memory.takeShare(concurrentCommands)
+	if c.gets == nil && !c.reader.IsInsideCommand() {
+		c.getAlone(p, slot, share)
+		return
+	}
+
+	if c.gets == nil {
+		c.gets = getBatches.Get().(*getBatch)
+		c.gets.plan = *p
+		c.gets.plan.keys = nil
+	}
+
+	b := c.gets
+	op := &b.ops[b.count]
+	op.Action = replica.Get
+	op.Key = p.keys[0]
+	op.MaxValueSize = share
+	b.slots[b.count] = slot
+	b.count++
+
+	if b.count == len(b.ops) || !c.reader.IsInsideCommand() {
+		c.runGets()
+	}
+}
+
+// getAlone is like runGets for a GET without a pipeline, which would take 5 % more CPU time as a batch.
+func (c *conn) getAlone(p *plan, slot, share int) {
 	var result request.Result
 	c.get.Key = p.keys[0]
-	const concurrentCommands = 1
-	c.get.MaxValueSize = c.memory.takeShare(concurrentCommands)
-	isPipelined := c.reader.IsInsideCommand()
-	c.server.requests.ReadLocal(c.client.addr, isPipelined, &c.get, &result)
+	c.get.MaxValueSize = share
+	c.server.requests.ReadLocal(c.client.addr, &c.get, &result)
 	c.get.Key = nil
 
-	switch response := &result.Response; {
+	if !c.replyToGet(&result.Response) {
+		c.addGet(p, p.keys[0], slot)
+		c.pipeline.round.results = append(c.pipeline.round.results, result)
+	}
+}
+
+// runGets replies to the batch from this node's replicas. If a value is large or not a string, or if the primary must
+// serve it, that GET and the later ones begin a pipeline instead.
+func (c *conn) runGets() {
+	b := c.gets
+	if b == nil {
+		return
+	}
+	c.gets = nil
+
+	next := 0
+	for next < b.count && c.pipeline.isEmpty() {
+		c.server.requests.ReadPipelined(c.client.addr, b.ops[next:b.count], func(result request.Result) bool {
+			if !c.replyToGet(&result.Response) {
+				c.addGet(&b.plan, b.ops[next].Key, b.slots[next])
+				// The pipeline continues from this result. It was empty, so the first result belongs to the new job.
+				c.pipeline.round.results = append(c.pipeline.round.results, result)
+			}
+			next++
+			return c.pipeline.isEmpty()
+		})
+	}
+	for ; next < b.count; next++ {
+		c.addGet(&b.plan, b.ops[next].Key, b.slots[next])
+	}
+
+	for i := range b.count {
+		b.ops[i].Key = nil
+	}
+	b.count = 0
+	getBatches.Put(b)
+}
+
+// replyToGet writes the reply if the response is sufficient, and reports whether it was.
+func (c *conn) replyToGet(response *replica.Response) bool {
+	switch {
 	case response.Outcome == replica.NotFound:
 		c.output.WriteReply(&resp.Null)
 	case response.Outcome == replica.Found && response.OmittedSize == 0 && !response.Format.IsCollection():
@@ -50,10 +129,15 @@ func (c *conn) getAtOnce(p *plan, slot int) {
 		c.memory.noteValues(len(response.Value))
 		c.output.WriteReply(&reply)
 	default:
-		p.keys = [][]byte{bytes.Clone(p.keys[0])} // the key may point into the read buffer
-		c.pipeline.add(job{plan: *p, slot: slot})
-
-		// The pipeline continues from this result. It was empty, so the first result belongs to the new job.
-		c.pipeline.round.results = append(c.pipeline.round.results, result)
+		return false
 	}
+	return true
+}
+
+// addGet moves a GET to the pipeline, which accounts for the copy of its key.
+func (c *conn) addGet(p *plan, key []byte, slot int) {
+	j := job{plan: *p, slot: slot}
+	j.keys = [][]byte{bytes.Clone(key)}
+	c.memory.command = len(j.keys[0])
+	c.pipeline.add(j)
 }

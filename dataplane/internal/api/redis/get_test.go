@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"bufio"
 	"fmt"
 	"io"
 	"net"
@@ -59,6 +60,52 @@ func TestGetAtOnceRepeatsNoRead(t *testing.T) {
 				t.Errorf("%+v: got %d reads", test, got)
 			}
 		}
+	})
+}
+
+func TestGetsShareBatches(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		const count = 2*replica.MaxBatchReads + 2
+		n.put("local", []byte("1"))
+		wantBytes(t, n.dialRaw(StandalonePort), strings.Repeat(encodeGet("local"), count), strings.Repeat(bulk("1"), count))
+		if got := n.readBatches.Load(); got != 3 {
+			t.Errorf("got %d batches, want 3", got)
+		}
+	})
+}
+
+// Whatever interrupts a batch, each GET has its reply in its own place.
+func TestBatchOfGetsKeepsOrder(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		large := strings.Repeat("v", minShare+1)
+		for key, data := range map[string]string{"local1": "1", "local2": "2", "remote": "3", "localLarge": large} {
+			n.put(key, []byte(data))
+		}
+		wantBytes(t, n.dialRaw(StandalonePort), "SADD localSet a\n", ":1\r\n")
+		errorOf := func(key string) string {
+			c := n.dialRaw(StandalonePort)
+			wantBytes(t, c, encodeGet(key), "-")
+			line, err := bufio.NewReader(c).ReadString('\n')
+			noError(t, err)
+			return "-" + line
+		}
+
+		gets := encodeGet("local1") + encodeGet("local2")
+		replies := bulk("1") + bulk("2")
+		tooLong := strings.Repeat("k", request.MaxKeySize+1)
+		for command, reply := range map[string]string{
+			"PING\n":                "+PONG\r\n",
+			"GET local1\n":          bulk("1"),
+			encodeGet("remote"):     bulk("3"),
+			encodeGet("localLarge"): bulk(large),
+			encodeGet("localSet"):   errorOf("localSet"),
+			encodeGet(tooLong):      errorOf(tooLong),
+		} {
+			wantBytes(t, n.dialRaw(StandalonePort), gets+command+gets, replies+reply+replies)
+		}
+		wantBytes(t, n.dialRaw(StandalonePort), gets+"*2\r\n$3\r\nGE", replies)
 	})
 }
 

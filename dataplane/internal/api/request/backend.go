@@ -25,6 +25,9 @@ type Backend interface {
 	// Read serves a linearizable read from this node's replica. Read returns false if the
 	// replica cannot respond at once; the caller then uses Send.
 	Read(op *replica.Operation) (replica.Response, bool)
+	// ReadBatch is a cheaper Read for several operations, of which it decides at least one. It serves the first ones in
+	// their order, sets their responses, and returns their number. isRefused means that the next one needs Send.
+	ReadBatch(ops []*replica.Operation, responses []replica.Response) (served int, isRefused bool)
 	// Send sends the operation to the replica on a node, which may be this one. Send calls done
 	// exactly once, on any goroutine and possibly before Send returns. done does not block.
 	// The response is valid only if the delivery is routing.Replied.

@@ -44,39 +44,6 @@ const (
 	needsPrimary                   // the replica could not respond at once, so the read must be forwarded
 )
 
-// ReadLocal serves a read from this node's replica, provided that it needs no disk access. from is the client's
-// address. ReadLocal requires no deadline, and does not retain the key. If the result lacks an outcome or omits the
-// value, the caller passes it on to Call.Do.
-func (s *Service) ReadLocal(from string, isPipelined bool, op *replica.Operation, r *Result) {
-	m := s.Backend.Map()
-	if m == nil || len(m.Partitions) == 0 || m.BlocksClients() {
-		return // Call.Do waits for the map, or reports the failure
-	}
-
-	began := time.Since(s.created) // cheaper than time.Now, which also reads the wall clock
-	op.Partition = partition.Of(op.Key, len(m.Partitions))
-	c := Call{service: s, from: from, IsPipelined: isPipelined}
-	c.readLocal(op, r, len(m.Partitions))
-
-	// A read that is passed on to Call.Do is counted there.
-	if r.local == servedLocally && r.Response.OmittedSize == 0 {
-		s.Metrics.CountRequest(MethodGet, r.outcome(), time.Since(s.created)-began)
-	}
-}
-
-// readLocal asks this node's replica to serve a read, and records in r whether it did.
-func (c *Call) readLocal(op *replica.Operation, r *Result, partitions int) {
-	resp, ok := c.service.Backend.Read(op)
-	if !ok {
-		r.local = needsPrimary
-		return
-	}
-
-	r.local = servedLocally
-	r.Response = resp
-	c.countServed(op, &resp, RouteLocal, partitions)
-}
-
 // NewCall begins a request for the client at the address from. All methods of the call return within the timeout,
 // counted from now, or when ctx is done.
 func (s *Service) NewCall(ctx context.Context, from string, timeout time.Duration) Call {
@@ -195,14 +162,26 @@ func (c *Call) run(ops []replica.Operation, results []Result) *Error {
 	}
 
 	partitions := len(m.Partitions)
-	unserved := make([]int, 0, 16) // indexes of ops; a short list stays on the stack
 	for i := range ops {
 		op := &ops[i]
 		op.Partition = partition.Of(homeKey(op), partitions)
 		op.Deadline = c.deadline.Add(-c.responseTime())
-		if op.Action == replica.Get && results[i].local == notTried {
-			c.readLocal(op, &results[i], partitions)
+	}
+
+	untried := func(i int) *replica.Operation {
+		if results[i].local != notTried {
+			return nil
 		}
+		return &ops[i]
+	}
+	c.service.ReadEach(len(ops), untried, func(i int, resp *replica.Response) {
+		if resp != nil {
+			c.setLocalResult(&results[i], &ops[i], resp, partitions)
+		}
+	})
+
+	unserved := make([]int, 0, 16) // indexes of ops; a short list stays on the stack
+	for i := range ops {
 		if results[i].local != servedLocally {
 			unserved = append(unserved, i)
 		}

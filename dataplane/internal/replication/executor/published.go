@@ -102,48 +102,107 @@ func (p Published) MayReadAny(now replica.Time) bool {
 //
 // Step 4 is for a reader that was paused after step 3. Another node may have been primary in the
 // meantime, and this node may be primary again.
-func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica.Response, metrics.Read) {
-	before := p.load(op.Partition)
-	if !before.hasView() {
-		return replica.Response{}, metrics.ReadForwarded
+func (p Published) Read(op *replica.Operation, now func() replica.Time) (response replica.Response, _ metrics.Read) {
+	read, route := p.beginRead(op, &response)
+	if route == metrics.ReadLocal {
+		route = read.confirm(&response, now())
+	}
+	if route != metrics.ReadLocal {
+		return replica.Response{}, route
+	}
+	return response, route
+}
+
+// ReadBatch is like Read for the first of several operations, in their order, but reads the clock only once. It sets
+// the responses of those that it has served, and returns their number. If the next operation must go to the primary,
+// next is the reason. Otherwise next is metrics.ReadLocal, because the batch has ended or reached its limits.
+//
+// All reads take steps 1 to 4 before the clock is read, and each then checks its own lease or grant against that time.
+// For any one of them, the later reads are no different from a pause between steps 4 and 5, which Read must tolerate
+// anyway. No value leaves ReadBatch unless it has passed the check.
+func (p Published) ReadBatch(
+	ops []*replica.Operation, responses []replica.Response, now func() replica.Time,
+) (served int, next metrics.Read) {
+	var reads [replica.MaxBatchReads]unconfirmedRead
+	next = metrics.ReadLocal
+	for bytes := 0; served < min(len(ops), len(reads)) && bytes < replica.MaxBatchReadBytes; served++ {
+		response := &responses[served]
+		reads[served], next = p.beginRead(ops[served], response)
+		if next != metrics.ReadLocal {
+			break
+		}
+		bytes += len(response.Value) + response.OmittedSize
+	}
+	if served == 0 {
+		return 0, next
 	}
 
-	if v := before.view; !v.Serving {
-		if !before.hasGrant() {
-			return replica.Response{}, metrics.ReadForwarded
+	t := now()
+	for i := range served {
+		if route := reads[i].confirm(&responses[i], t); route != metrics.ReadLocal {
+			clear(responses[i:served]) // a later read of the same key must not overtake this one
+			return i, route
+		}
+	}
+	return served, next
+}
+
+// unconfirmedRead is a read whose lease or grant has not been checked yet.
+type unconfirmedRead struct {
+	before, after *publishedReplica
+	version       entry.Version
+}
+
+// beginRead takes steps 1 to 4 of Read. The response is valid only after confirm has succeeded too.
+func (p Published) beginRead(op *replica.Operation, response *replica.Response) (r unconfirmedRead, _ metrics.Read) {
+	r.before = p.load(op.Partition)
+	if !r.before.hasView() {
+		return r, metrics.ReadForwarded
+	}
+
+	if v := r.before.view; !v.Serving {
+		if !r.before.hasGrant() {
+			return r, metrics.ReadForwarded
 		}
 		if !v.DirtyKeys.IsClean(op.Key) {
-			return replica.Response{}, metrics.ReadDirty
+			return r, metrics.ReadDirty
 		}
 	}
-	if before.view.MayBeLocked(op.Key) {
-		return replica.Response{}, metrics.ReadDirty
+	if r.before.view.MayBeLocked(op.Key) {
+		return r, metrics.ReadDirty
 	}
 
-	response, version, err := lookup(storage.CacheOnly, before.state, op)
+	var err error
+	*response, r.version, err = lookup(storage.CacheOnly, r.before.state, op)
 	if errors.Is(err, storage.ErrCold) {
-		return response, metrics.ReadCold
+		return r, metrics.ReadCold
 	}
 	if err != nil {
-		return response, metrics.ReadForwarded
+		return r, metrics.ReadForwarded
 	}
 
-	after := p[op.Partition].Load()
-	t := now()
-	if !before.validAfter(after, t) {
-		return replica.Response{}, metrics.ReadForwarded
+	r.after = p[op.Partition].Load()
+	return r, metrics.ReadLocal
+}
+
+// confirm takes steps 5 and 6 of Read, and completes the response. t is a clock reading from after beginRead.
+func (r *unconfirmedRead) confirm(response *replica.Response, t replica.Time) metrics.Read {
+	if !r.before.validAfter(r.after, t) {
+		return metrics.ReadForwarded
 	}
-	if version.Expires != entry.Never {
-		if !after.view.IsUnexpired(version.Expires, t) {
-			return replica.Response{}, metrics.ReadTTL
+
+	view := r.after.view
+	if r.version.Expires != entry.Never {
+		if !view.IsUnexpired(r.version.Expires, t) {
+			return metrics.ReadTTL
 		}
 		// A secondary's estimate may predate the value's own entry, which would report more time left than the TTL.
-		response.ExpiresIn = version.TimeLeft(max(after.view.LoggedAt(t), after.state.Logged()))
+		response.ExpiresIn = r.version.TimeLeft(max(view.LoggedAt(t), r.after.state.Logged()))
 	}
 
-	response.Epoch = after.view.Epoch
-	response.Lineage = after.view.Lineage
-	return response, metrics.ReadLocal
+	response.Epoch = view.Epoch
+	response.Lineage = view.Lineage
+	return metrics.ReadLocal
 }
 
 // hasView reports whether the replica exists and has published a view. p may be nil.

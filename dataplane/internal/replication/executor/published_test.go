@@ -2,6 +2,7 @@ package executor
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -75,6 +76,50 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 	}
 	if _, ok := p.ReadStale(&replica.Operation{Partition: 9}); ok {
 		t.Error("stale read of a partition that does not exist served")
+	}
+}
+
+// The clock is read once, after all values, and a lease that has expired by then lets no value out.
+func TestReadBatchChecksEachLeaseLast(t *testing.T) {
+	t.Parallel()
+	for now, want := range map[replica.Time]int{99: 3, 100: 1, 200: 0} {
+		engine := openStorage(t)
+		p := make(Published, 3)
+		putAll := func(sequence uint64, value string) {
+			for id := range p {
+				position := entry.Position{Sequence: sequence, Epoch: 3}
+				p[id].Load().state.Apply([]*entry.Entry{{Position: position, Kind: entry.Put, Key: []byte("k"), Value: []byte(value)}})
+			}
+		}
+		var ops []*replica.Operation
+		for i, until := range []replica.Time{200, 100, 300} {
+			id := partition.ID(i)
+			p.Install(id, engine.CreatePartition(id, 7))
+			p.Publish(id, (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(until))
+			ops = append(ops, &replica.Operation{Action: replica.Get, Partition: id, Key: []byte("k")})
+		}
+		putAll(1, "before")
+
+		readings := uint64(0)
+		responses := make([]replica.Response, len(ops))
+		served, next := p.ReadBatch(ops, responses, func() replica.Time {
+			readings++
+			putAll(1+readings, strings.Repeat("v", replica.MaxBatchReadBytes))
+			return now
+		})
+		if served != want || readings != 1 || (next == metrics.ReadLocal) != (want == len(ops)) {
+			t.Errorf("at %d: got %d reads, then %v, with %d clock readings, want %d reads", now, served, next, readings, want)
+		}
+		for i, r := range responses {
+			if (i < want && string(r.Value) != "before") || (i >= want && r.Value != nil) {
+				t.Errorf("at %d: response %d has the value %.20q", now, i, r.Value)
+			}
+		}
+
+		served, next = p.ReadBatch(ops, responses, func() replica.Time { return 1 })
+		if served != 1 || next != metrics.ReadLocal {
+			t.Errorf("got %d large values, then %v, want the batch to end after the first", served, next)
+		}
 	}
 }
 

@@ -20,6 +20,15 @@ import (
 // Because a process may pause at any moment, a reader loads the value first and checks the lease or grant afterwards,
 // with the clock read last.
 
+// Several reads may share that reading of the clock, provided that it follows all of them. These limits keep the values
+// that wait for it small.
+const (
+	// MaxBatchReads is the largest number of such reads.
+	MaxBatchReads = 16
+	// MaxBatchReadBytes is the total size of their values at which no further read joins.
+	MaxBatchReadBytes = 4 << 10
+)
+
 // View is what readers outside the executor may know of a replica. Only the times of its lease or grant change.
 // For any other change, a replica publishes a new View (Driver.Publish).
 type View struct {

@@ -12,7 +12,8 @@ func (r *Reader) Await() error {
 
 // BorrowPair returns the next command without copying it, provided that it is completely buffered and consists of the
 // given name and one argument. Otherwise it returns nil and leaves the command to Read. No memory is reserved for the
-// result, which is valid only until the next call of any method.
+// result, which is valid only until the next call of any method. The bytes of its arguments remain valid until Read is
+// called, or Await with an empty buffer.
 func (r *Reader) BorrowPair(name string, l Limits) [][]byte {
 	rest, ok := bytes.CutPrefix(r.buffer[r.start:r.end], []byte("*2\r\n"))
 	if !ok || l.IsUntrusted { // only Read enforces the limits for untrusted clients
