@@ -266,18 +266,19 @@ func (t *drivenTransaction) abandon() routing.Decision {
 }
 
 // refineReason replaces the driver's reason for a failure if this node knows a more specific one.
-func (t *drivenTransaction) refineReason(d *routing.Decision) {
+func (t *drivenTransaction) refineReason(r *twophase.Result) {
+	d := &r.Decision
 	if d.Reason == routing.Abandoned && t.service.Backend.Now() >= t.abandonAt {
 		d.Reason = routing.NoResponse
 	}
-	if t.hasLostToCompetitors(d) {
+	if t.hasLostToCompetitors(d, r.Tries) {
 		d.Reason = routing.Contended
 	}
 }
 
 // publish passes the result to the handler.
 func (t *drivenTransaction) publish(r twophase.Result) {
-	t.refineReason(&r.Decision)
+	t.refineReason(&r)
 
 	resp := &r.Decision.Response
 	// The partitions report only the sizes of omitted values, whereas MaxValueSize limits the whole encoded result.
@@ -296,10 +297,11 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 
 // hasLostToCompetitors reports whether the transaction has timed out in a queue, which suggests too many competitors.
 // It returns false while any partition is down, because the transaction ahead may be waiting for that partition.
-func (t *drivenTransaction) hasLostToCompetitors(d *routing.Decision) bool {
+func (t *drivenTransaction) hasLostToCompetitors(d *routing.Decision, tries int) bool {
 	hasTimedOut := d.Verdict == routing.Unavailable && d.Reason != routing.Abandoned
-	// A primary reports NotReady if the deadline falls between the locks of two competitors.
-	hasWaited := t.isLate || d.Reason == routing.KeyLocked || d.Reason == routing.NotReady
+	// A primary reports NotReady if the deadline falls between the locks of two competitors. A try after a conflict
+	// queues for its locks, and may get them too late for any reason to be reported.
+	hasWaited := t.isLate || tries > 1 || d.Reason == routing.KeyLocked || d.Reason == routing.NotReady
 	if !hasTimedOut || !hasWaited {
 		return false
 	}

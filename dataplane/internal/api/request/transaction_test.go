@@ -21,14 +21,17 @@ func TestOnlyTimeoutsInQueuesCountAsContention(t *testing.T) {
 	for name, test := range map[string]struct {
 		primary      string
 		isLate       bool
+		tries        int
 		verdict      routing.Verdict
 		reason, want routing.Reason
 	}{
-		"between two locks":  {"live", false, routing.Unavailable, routing.NotReady, routing.Contended},
-		"late from the gate": {"live", true, routing.Unavailable, routing.NoResponse, routing.Contended},
-		"silent primary":     {"live", false, routing.Unavailable, routing.NoResponse, routing.NoResponse},
-		"during an outage":   {"unreachable", true, routing.Unavailable, routing.NotReady, routing.NotReady},
-		"possibly applied":   {"live", true, routing.OutcomeUnknown, routing.NotReady, routing.NotReady},
+		"between two locks":          {"live", false, 1, routing.Unavailable, routing.NotReady, routing.Contended},
+		"late from the gate":         {"live", true, 1, routing.Unavailable, routing.NoResponse, routing.Contended},
+		"late after a conflict":      {"live", false, 2, routing.Unavailable, routing.NoResponse, routing.Contended},
+		"no time for the next round": {"live", false, 2, routing.Unavailable, 0, routing.Contended},
+		"silent primary":             {"live", false, 1, routing.Unavailable, routing.NoResponse, routing.NoResponse},
+		"during an outage":           {"unreachable", true, 1, routing.Unavailable, routing.NotReady, routing.NotReady},
+		"possibly applied":           {"live", true, 1, routing.OutcomeUnknown, routing.NotReady, routing.NotReady},
 	} {
 		s, err := New(Options{Backend: &primaryBackend{state: test.primary}})
 		if err != nil {
@@ -37,7 +40,7 @@ func TestOnlyTimeoutsInQueuesCountAsContention(t *testing.T) {
 		t.Cleanup(s.Close)
 
 		driven := &drivenTransaction{service: s, isLate: test.isLate, done: make(chan struct{})}
-		driven.publish(twophase.Result{Decision: routing.Decision{Verdict: test.verdict, Reason: test.reason}})
+		driven.publish(twophase.Result{Decision: routing.Decision{Verdict: test.verdict, Reason: test.reason}, Tries: test.tries})
 		if got := driven.result.Decision.Reason; got != test.want {
 			t.Errorf("%s: got the reason %v, want %v", name, got, test.want)
 		}
