@@ -385,9 +385,9 @@ func TestNumberOfKeysIsAtMostThreeSecondsOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGathering(t, 4)
 		for second := range int64(12) { // a client creates one key per second
-			g.servers[0].value.Store(Report{Node: "n1", Load: &NodeLoad{Replicas: []ReplicaSize{{Partition: 3, Keys: second}}}})
+			g.servers[0].value.Store(status.Report{Node: "n1", Load: &status.NodeLoad{Replicas: []status.ReplicaSize{{Partition: 3, Keys: second}}}})
 
-			var load Load
+			var load status.Load
 			if err := json.Unmarshal(g.get("/v1/load", "").Body.Bytes(), &load); err != nil {
 				t.Fatal(err)
 			}
