@@ -23,6 +23,10 @@ type getBatch struct {
 	slots [replica.MaxBatchReads]int
 }
 
+// maxBatchedKey is the length in bytes above which a key ends its batch. Outside database 0 the keys are copies, for
+// which no memory is reserved.
+const maxBatchedKey = 128
+
 var getBatches = sync.Pool{New: func() any { return new(getBatch) }}
 
 // canGetAtOnce reports whether a GET would be independent of all earlier commands.
@@ -68,7 +72,7 @@ func (c *conn) getAtOnce(p *plan, slot int) {
 	b.slots[b.count] = slot
 	b.count++
 
-	if b.count == len(b.ops) || !c.reader.IsInsideCommand() {
+	if b.count == len(b.ops) || len(op.Key) > maxBatchedKey || !c.reader.IsInsideCommand() {
 		c.runGets()
 	}
 }

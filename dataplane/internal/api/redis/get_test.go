@@ -72,6 +72,13 @@ func TestGetsShareBatches(t *testing.T) {
 		if got := n.readBatches.Load(); got != 3 {
 			t.Errorf("got %d batches, want 3", got)
 		}
+
+		long := "local" + strings.Repeat("k", maxBatchedKey)
+		n.put(long, []byte("1"))
+		wantBytes(t, n.dialRaw(StandalonePort), strings.Repeat(encodeGet(long), 4)+"PING\n", strings.Repeat(bulk("1"), 4))
+		if got := n.readBatches.Load(); got != 3+4 {
+			t.Errorf("got %d batches in all, want another for each of 4 long keys", got)
+		}
 	})
 }
 

@@ -50,7 +50,7 @@ func (b *mergeBackoff) adapt(hasMerged bool) {
 
 // tryMerge runs the first unfinished jobs as one group if that saves time, and reports whether any has ended.
 func (p *pipeline) tryMerge(wave int, call *request.Call) bool {
-	hasReadAlready := len(p.round.results) > 0 // getAtOnce has left a result, which only runWave can use
+	hasReadAlready := len(p.round.results) > 0 // a GET has left a result, which only runWave can use
 	wavesLeft := p.round.waves - wave + 1
 	if wavesLeft < minMergedWaves || hasReadAlready {
 		return false

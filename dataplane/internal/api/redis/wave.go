@@ -69,7 +69,7 @@ func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
 
 // sendSingles runs the operations of the jobs in singles, and sets their results.
 func (r *round) sendSingles(call *request.Call) {
-	for len(r.results) < len(r.ops) { // getAtOnce may have left the first result
+	for len(r.results) < len(r.ops) { // getAlone or runGets may have left the first result
 		r.results = append(r.results, request.Result{})
 	}
 	if len(r.ops) > 0 {

@@ -20,8 +20,12 @@ var readBatches = sync.Pool{New: func() any { return new(readBatch) }}
 // or nil to skip it. ReadEach calls use for every index in order, with a nil response unless it has served the
 // operation. use must not retain the pointer.
 func (s *Service) ReadEach(count int, opAt func(i int) *replica.Operation, use func(i int, resp *replica.Response)) {
-	for i := 0; i < count; {
-		i = s.readFrom(i, count, opAt, use)
+	// A read that fails its lease check wastes the rest of its batch, so a short batch limits the size of the next.
+	size := replica.MaxBatchReads
+	for first := 0; first < count; {
+		next := s.readFrom(first, min(count, first+size), opAt, use)
+		size = 2 * (next - first)
+		first = next
 	}
 }
 
