@@ -72,7 +72,8 @@ func (b backend) Read(op *replica.Operation) (replica.Response, bool) {
 	}
 
 	resp, route := b.published.Read(op, b.cfg.Clock)
-	return resp, b.finishRead(op, &resp, route)
+	isServed := b.finishRead(op, &resp, route)
+	return resp, isServed
 }
 
 // ReadBatch implements request.Backend.

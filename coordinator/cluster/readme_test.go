@@ -12,6 +12,8 @@ import (
 )
 
 // readmeLines contains the Go code of the project's README.
+//
+//nolint:forbidigo // the lines stand for an application, which may print
 func readmeLines(client *cluster.Client) {
 	p, err := client.GetPartition("user:42")
 	if err == nil && client.IsPrimary(p) {

@@ -99,9 +99,13 @@ func useLibraryKeys(ctx context.Context, c *cluster.Cluster, at *cluster.Member,
 
 	for i := range libraryKeys {
 		path := fmt.Sprintf("/kv/item:%d", i)
-		body, wantStatus, wantBody := "", http.StatusOK, path
+		body := ""
+		wantStatus := http.StatusOK
+		wantBody := path
 		if method == http.MethodPut {
-			body, wantStatus, wantBody = path, http.StatusNoContent, ""
+			body = path
+			wantStatus = http.StatusNoContent
+			wantBody = ""
 		}
 
 		got, err := at.Do(ctx, method, path, body)

@@ -300,7 +300,9 @@ var copyLine = regexp.MustCompile(`msg="(copying replica|replica copied and in s
 func copyExcerpt(log string) string {
 	starts := map[string]string{}
 	for _, match := range copyLine.FindAllStringSubmatch(log, -1) {
-		message, attributes, source := match[1], match[2], match[3]
+		message := match[1]
+		attributes := match[2]
+		source := match[3]
 		if message == "copying replica" {
 			starts[source] = cmp.Or(starts[source], message+attributes)
 		} else if start, found := starts[source]; found {

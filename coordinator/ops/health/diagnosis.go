@@ -132,14 +132,14 @@ type ledger struct {
 
 // explain records findings as the causes of their nodes' symptoms, and extends each with the partitions that are
 // under-replicated because of these nodes.
-func (l *ledger) explain(v *view, causes findings) findings {
-	for i, f := range causes {
+func (l *ledger) explain(v *view, causes findings) (extended findings) {
+	for _, f := range causes {
 		for _, id := range f.Nodes {
 			l.explainedNodes[id] = true
 		}
-		causes[i] = withEffects(v, f, l.takePartitions(v, f.Nodes))
+		extended = append(extended, withEffects(v, f, l.takePartitions(v, f.Nodes)))
 	}
-	return causes
+	return extended
 }
 
 // takePartitions removes and returns the partitions that are under-replicated because of one of the nodes,

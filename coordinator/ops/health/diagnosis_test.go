@@ -43,7 +43,8 @@ func healthyScene() *scene {
 	for i := range 4 {
 		id := partition.NodeID(fmt.Sprint("n", i+1))
 		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: id, HTTPAddr: fmt.Sprintf("10.0.0.%d:7070", i+1), PeerAddr: fmt.Sprintf("10.0.0.%d:7071", i+1)})
-		s.nodeResponses[string(id)] = response[status.Report]{value: &status.Report{Node: id, Stats: status.Stats{MaxConnections: 100, CertificateExpires: s.now.Add(365 * day)}}}
+		stats := status.Stats{MaxConnections: 100, CertificateExpires: s.now.Add(365 * day)}
+		s.nodeResponses[string(id)] = response[status.Report]{value: &status.Report{Node: id, Stats: stats}}
 	}
 	for i := range 4 {
 		p := partition.Configuration{ID: partition.ID(i), MinInSync: 2, Primary: s.m.Nodes[(i+1)%4].ID}
@@ -254,7 +255,8 @@ var findingCases = map[string]struct {
 		s.leaveSync(3)
 	}, "warning node-unreachable", []string{"n1 and n2 cannot connect to n3 at 10.0.0.3:7071", "--advertise-peer-addr"}},
 	"wrong HTTP address": {func(s *scene) {
-		s.nodeResponses["n2"] = response[status.Report]{err: errors.New("node n2 at h:1: connection refused"), at: s.now, failingSince: s.now.Add(-silenceLimit)}
+		refused := errors.New("node n2 at h:1: connection refused")
+		s.nodeResponses["n2"] = response[status.Report]{err: refused, at: s.now, failingSince: s.now.Add(-silenceLimit)}
 		s.nodeResponses["n3"] = response[status.Report]{err: errors.New("it has just died"), at: s.now, failingSince: s.now}
 	}, "info node-silent", []string{"Node n2 is live", "h:1: connection refused", "--advertise-http-addr"}},
 
@@ -424,18 +426,24 @@ var findingCases = map[string]struct {
 	"RBAC policy without a reserve": {func(s *scene) { s.leader.RBACPolicyPercent = 106 },
 		"warning rbac-policy-nearly-full", []string{"reserve for revocations is in use"}},
 	"unsupported commands": {func(s *scene) {
-		sadd := status.UnsupportedCount{status.UnsupportedUse{"sadd", status.UnsupportedCommand, "shop"}, 200}
-		s.nodeResponses["n1"].value.Unsupported = []status.UnsupportedCount{{status.UnsupportedUse{"select", status.UnsupportedDatabase, ""}, 1}, sadd}
+		sadd := status.UnsupportedCount{
+			UnsupportedUse: status.UnsupportedUse{Command: "sadd", Reason: status.UnsupportedCommand, Role: "shop"},
+			Count:          200,
+		}
+		s.nodeResponses["n1"].value.Unsupported = []status.UnsupportedCount{
+			{UnsupportedUse: status.UnsupportedUse{Command: "select", Reason: status.UnsupportedDatabase}, Count: 1},
+			sadd,
+		}
 		s.nodeResponses["n2"].value.Unsupported = []status.UnsupportedCount{sadd}
 	}, "info unsupported-commands", []string{"for SADD from role shop and SELECT",
 		"400 rejections of SADD from role shop: Holdfast lacks the command. 1 rejection of SELECT"}},
 	"a large collection": {func(s *scene) {
-		s.nodeResponses["n1"].value.LargeCollections = status.LargeCollections{{mapjson.Key{Text: "k"}, 1, 600 << 10}}
-		s.nodeResponses["n2"].value.LargeCollections = status.LargeCollections{{mapjson.Key{Text: "k"}, 1, 601 << 10}}
+		s.nodeResponses["n1"].value.LargeCollections = status.LargeCollections{{Key: mapjson.Key{Text: "k"}, Partition: 1, Bytes: 600 << 10}}
+		s.nodeResponses["n2"].value.LargeCollections = status.LargeCollections{{Key: mapjson.Key{Text: "k"}, Partition: 1, Bytes: 601 << 10}}
 	}, "info large-collections", []string{"1 Redis collection exceeds", "A key in partition-1 that you may not list takes 601 KiB."}},
 	"a nearly full collection": {func(s *scene) {
-		s.nodeResponses["n1"].value.LargeCollections = status.LargeCollections{{mapjson.Key{Text: "a"}, 1, 600 << 10}}
-		s.nodeResponses["n2"].value.LargeCollections = status.LargeCollections{{mapjson.Key{Text: "b"}, 2, 922 << 10}}
+		s.nodeResponses["n1"].value.LargeCollections = status.LargeCollections{{Key: mapjson.Key{Text: "a"}, Partition: 1, Bytes: 600 << 10}}
+		s.nodeResponses["n2"].value.LargeCollections = status.LargeCollections{{Key: mapjson.Key{Text: "b"}, Partition: 2, Bytes: 922 << 10}}
 	}, "warning large-collections", []string{"has reached 90 % of the limit", "takes 922 KiB."}},
 	"old locks": {func(s *scene) {
 		s.stats(2).OldLocks = []status.OldLock{{Partition: 1, Home: 3, Age: mapjson.Seconds(time.Minute), LockedKeys: 2}}

@@ -68,7 +68,8 @@ func TestTrafficCountsEachStepOnce(t *testing.T) {
 	}
 	// n2 is silent for a while, and then sends its whole history. n1 restarts, and then stops.
 	wantNewestReads(t, s.after(status.TrafficStep, readsReport("n1", "A", 3, 3, 40)), 1_000_010, 4, "[1,2,13,4]")
-	wantNewestReads(t, s.after(status.TrafficStep, readsReport("n1", "C", 0, 3, 50), readsReport("n2", "B", 0, 3, 100, 200, 300)), 1_000_020, 5, "[1,2,13,24,35]")
+	wantNewestReads(t, s.after(status.TrafficStep, readsReport("n1", "C", 0, 3, 50), readsReport("n2", "B", 0, 3, 100, 200, 300)),
+		1_000_020, 5, "[1,2,13,24,35]")
 	wantNewestReads(t, s.after(status.TrafficStep, readsReport("n2", "B", 3, 3, 400)), 1_000_030, 6, "[1,2,13,24,35,40]")
 	s.after(3 * time.Hour)
 	if len(s.slots)+len(s.cursors) != 0 {
@@ -123,9 +124,13 @@ func twoPartitions() *partition.Map {
 func TestMergeLoad(t *testing.T) {
 	t.Parallel()
 	report := func(node partition.NodeID, keys int64) *status.Report {
-		return &status.Report{Node: node, Load: &status.NodeLoad{Replicas: []status.ReplicaSize{{0, keys, 10 * keys}, {1, 1, 1}}, Rates: []status.PartitionRate{{1, 0.1, 2}}}}
+		return &status.Report{Node: node, Load: &status.NodeLoad{
+			Replicas: []status.ReplicaSize{{Partition: 0, Keys: keys, Bytes: 10 * keys}, {Partition: 1, Keys: 1, Bytes: 1}},
+			Rates:    []status.PartitionRate{{Partition: 1, Requests: 0.1, Traffic: 2}},
+		}}
 	}
-	parts := &gatheredParts{Map: twoPartitions(), Reports: []*status.Report{report("n1", 4), report("n2", 5), report("n3", 3)}, Missing: []partition.NodeID{"n4"}}
+	reports := []*status.Report{report("n1", 4), report("n2", 5), report("n3", 3)}
+	parts := &gatheredParts{Map: twoPartitions(), Reports: reports, Missing: []partition.NodeID{"n4"}}
 	want := `{"keys":[5,null],"bytes":[50,null],"requests":[0,0.3],"traffic":[0,6],"missing_nodes":["n4"]}`
 	if got, _ := json.Marshal(mergeLoad(parts)); string(got) != want {
 		t.Errorf("got %s, want %s", got, want)

@@ -195,7 +195,8 @@ func TestServesHTTPS(t *testing.T) {
 func TestAllocatesNothing(t *testing.T) {
 	forceRaw(t)
 	near, far := newPair(t)
-	writer, reader := Wrap(near), Wrap(far)
+	writer := Wrap(near)
+	reader := Wrap(far)
 	b := []byte{1}
 	got := testing.AllocsPerRun(100, func() {
 		writer.Write(b)
