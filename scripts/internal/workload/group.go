@@ -85,9 +85,12 @@ func (g group) check(o *history.Operation, values map[string]string) (violations
 		}
 		return false
 	}
-	where := fmt.Sprintf("client %d at %s, %.3f s: %.400s", o.Client, o.Node, o.Call.Seconds(), o)
+	where := func() string { // formatting a long page for each of its groups would take minutes
+		return fmt.Sprintf("client %d at %s, %.3f s: %.400s", o.Client, o.Node, o.Call.Seconds(), o)
+	}
 	if covers(left) && covers(right) && values[left] != values[right] {
-		violations = append(violations, fmt.Sprintf("%sleft and right were written together, but have %q and %q: %s", g, values[left], values[right], where))
+		violations = append(violations, fmt.Sprintf("%sleft and right were written together, but have %q and %q: %s",
+			g, values[left], values[right], where()))
 	}
 	sum := 0
 	for i := range accounts {
@@ -98,7 +101,7 @@ func (g group) check(o *history.Operation, values map[string]string) (violations
 		sum += balance
 	}
 	if sum != 0 {
-		violations = append(violations, fmt.Sprintf("the accounts of %s add up to %d, want 0: %s", g, sum, where))
+		violations = append(violations, fmt.Sprintf("the accounts of %s add up to %d, want 0: %s", g, sum, where()))
 	}
 	return violations
 }
