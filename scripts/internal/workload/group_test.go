@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -63,5 +64,20 @@ func TestCheckGroups(t *testing.T) {
 		if checked == 0 && !strings.Contains(name, "two increments") {
 			t.Errorf("%s: no read was checked", name)
 		}
+	}
+}
+
+// A page can contain thousands of groups, so the work for each group must not grow with the page.
+func TestCheckGroupsIsLinear(t *testing.T) {
+	allocations := func(groups int) float64 {
+		page := &history.Page{Prefix: "k-"}
+		for i := range groups {
+			page.Items = append(page.Items, history.Item{Key: fmt.Sprintf("k-{k-%d}%s", i, count), Value: "1", HasValue: true})
+		}
+		operations := []history.Operation{{Kind: history.List, Outcome: history.Applied, Page: page}}
+		return testing.AllocsPerRun(1, func() { CheckGroups(operations) })
+	}
+	if few, many := allocations(50), allocations(500); many > 20*few {
+		t.Errorf("got %.0f allocations for 50 groups and %.0f for 500, want about ten times as many", few, many)
 	}
 }
