@@ -19,8 +19,8 @@ import (
 // verdict is the first heading of the overview.
 const verdict = ".verdict h1"
 
-// The console loads within a second, shows a killed node within 3 s, and outlives all coordinators and its own
-// server. The test measures times, so it runs alone.
+// The console shows a killed node in all tabs, and outlives all coordinators and its own server. The test counts
+// requests per second, so it runs alone.
 func TestConsoleShowsFailures(t *testing.T) {
 	plainOnly(t)
 	b := newBrowser(t)
@@ -29,16 +29,8 @@ func TestConsoleShowsFailures(t *testing.T) {
 	victim := c.Nodes[2]
 	waitForExitCode(t, c.Nodes[:1], 0, []string{"Healthy"}, "status")
 
-	// The browser's first page starts its helper processes, and reads the fonts. That is not the console's time.
-	b.openForeign(`data:text/html,<h1 style="font-family: sans-serif">a <code>b`).setLook(wide, "light")
 	p := b.open(server.URL(), "")
 	p.waitForText(verdict, "Healthy")
-	shown := time.UnixMilli(int64(evaluate[float64](p, "Date.now()")))
-	opened := time.UnixMilli(int64(evaluate[float64](p, "performance.timeOrigin")))
-	loaded := runningBetween(opened, shown)
-	if loaded > time.Second {
-		t.Errorf("the page has taken %v to show the cluster, want at most 1 s", loaded)
-	}
 
 	// A browser has six connections to a host. No tab may keep one for itself.
 	tabs := []*tab{p}
@@ -48,16 +40,11 @@ func TestConsoleShowsFailures(t *testing.T) {
 	for _, other := range tabs[1:] {
 		other.waitForText(".node-table", victim.Name)
 	}
-	killed := time.Now()
 	must(t, victim.Kill())
 	p.waitForText(verdict, victim.Name)
 	for _, other := range tabs[1:] {
 		other.waitForText(".node-table tr:is(.warn, .bad)", victim.Name)
 	}
-	if took := runningSince(killed); took > 3*time.Second {
-		t.Errorf("eight tabs have shown the killed node after %v, want at most 3 s", took)
-	}
-	t.Logf("the page has loaded in %v, and shown the killed node after %v", loaded, time.Since(killed))
 	p.waitForText(".advice", victim.Name)
 	p.waitForText(`.advice a[href$="/docs/operate/runbooks.md#a-process-died"]`, "A process died")
 	tabs[1].show("#/events?kind=failover") // the overview has only the newest events

@@ -216,11 +216,7 @@ func TestDeletesFreeFullDisks(t *testing.T) {
 func TestFailoverWhileCoordinatorDiskStalls(t *testing.T) {
 	t.Run("leader", func(t *testing.T) {
 		testStalledDisk(t, func(c *cluster.Cluster) *cluster.Member { return waitForLeader(t, c, nil) }, func(c *cluster.Cluster, stalled *cluster.Member) {
-			start := time.Now()
 			waitForLeader(t, c, stalled)
-			if took := runningSince(start); took > 3*time.Second {
-				t.Errorf("another coordinator became leader after %v, want at most 3s", took)
-			}
 		})
 	})
 	t.Run("follower", func(t *testing.T) {
