@@ -20,7 +20,7 @@ ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 KUBERNETES   := bin/tools/kubernetes/installed
 COMPARE      := go build -C scripts/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: help build run docs fmt clean test ci nightly soak lint lint-workflows fuzz-test process-test redis-suite applications simulate walk rules chaos upgrade continuous examples powerloss damage overload everyday bench scale instructions measure compare dist manifest install-test kubernetes-test vulncheck release
+.PHONY: help build run docs fmt clean test ci nightly prerelease soak lint lint-workflows fuzz-test process-test redis-suite applications simulate walk rules chaos upgrade continuous examples powerloss damage overload everyday bench scale instructions measure compare dist manifest install-test kubernetes-test vulncheck release
 
 ##@ Build and run
 
@@ -53,11 +53,14 @@ test: ## while you work: unit tests, a short simulation, and a killed node; FULL
 ci: ## before a change lands: adds race detector, linter, faults; installs packages as root
 	@scripts/check.sh ci
 
-nightly: build ## the same for longer: before a release, and after protocol changes (root)
+nightly: ## the same for longer, after protocol changes; STAGES="chaos lint" selects some (root)
 	@scripts/check.sh nightly
 
-soak: build ## simulation and chaos for hours: HOURS=8
-	@scripts/check.sh soak $(HOURS)
+prerelease: ## before a release: installation, Kubernetes, Redis libraries and applications (root)
+	@scripts/check.sh prerelease
+
+soak: ## simulation and chaos for hours: HOURS=8
+	@scripts/check.sh soak
 
 lint: $(LINTER) ## run gofmt and golangci-lint
 	@unformatted=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); \
@@ -185,9 +188,8 @@ vulncheck: $(GOVULNCHECK) ## look for known vulnerabilities; VULNCHECK="-db URL"
 	if [[ $$code != 0 && $$code != 3 ]]; then echo "not run: govulncheck failed, so nothing is known about vulnerabilities" >&2; fi; \
 	exit $$code
 
-CHECKS ?= nightly
 release: ## check, write golden files, date the changelog, commit, tag and build: VERSION=0.5.0
-	@scripts/release.sh '$(if $(filter command,$(origin VERSION)),$(VERSION))' $(CHECKS)
+	@scripts/release.sh '$(if $(filter command,$(origin VERSION)),$(VERSION))'
 
 # Tools, built once for each version.
 

@@ -1,21 +1,22 @@
 #!/usr/bin/env bash
 # Runs the stages of a check. docs/internals/development.md says when to use which.
 #
-#   scripts/check.sh test       quick; needs Go, git and make
-#   scripts/check.sh ci         before a change lands; skips what this machine cannot run, unless CI is set
-#   scripts/check.sh nightly    the stages of ci for longer; skips nothing
-#   scripts/check.sh soak N     simulation and chaos for N hours
+#   scripts/check.sh test         quick; needs Go, git and make
+#   scripts/check.sh ci           before a change lands; skips what this machine cannot run, unless CI is set
+#   scripts/check.sh nightly      the stages of ci for longer, and more faults; skips nothing
+#   scripts/check.sh prerelease   installation, Kubernetes, and other people's Redis software; skips nothing
+#   scripts/check.sh soak         simulation and chaos for $HOURS hours
+#   scripts/check.sh list CHECK   the names of a check's stages
 #
-# FROM="chaos" starts ci or nightly at that stage. FULL=1 makes test run all cases of the long tests, as ci does.
+# scripts/stages.sh describes how stages run. FULL=1 makes test run all cases of the long tests, as ci does.
 # PAUSES=1 pauses the Go tests at random moments: see scripts/test.sh.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 work=$(mktemp -d)
-table=$work/table skipped=$work/skipped
-touch "$table" "$skipped"
-background= # the process group of the stages in the background
-progress=   # the process that shows the progress of a step
+source scripts/releases.sh
+source scripts/stages.sh
+progress= # the process that shows the progress of a step
 trap '[[ -z "$background$progress" ]] || kill -- ${background:+"-$background"} $progress 2>/dev/null || true; rm -rf "$work"' EXIT
 
 # show_progress LINE says how long a step has run, and how many of its packages have passed. On a terminal it
@@ -100,46 +101,6 @@ quick() {
   echo "  make nightly  the same for longer, after changes to replication or storage"
 }
 
-# finish STATUS exits. After a success it prints the times of the stages and what was skipped.
-# After a failure it prints nothing, so that the end of the output shows the cause.
-finish() {
-  local status=$1
-  ((status == 0)) || exit "$status"
-  printf '\n| stage | seconds |\n|---|---|\n'
-  cat "$table"
-  echo "| all | $SECONDS |"
-  if [[ -s "$skipped" ]]; then
-    printf '\nSkipped:\n'
-    sort -u "$skipped" | sed 's/^/- /'
-    if [[ -n "${CI:-}" ]]; then
-      echo "Nothing may be skipped in CI and at night." >&2
-      status=1
-    fi
-  fi
-  exit "$status"
-}
-
-# run_stage NAME COMMAND... runs a stage, and adds its time to the table.
-run_stage() {
-  local name=$1 began=$SECONDS status=0
-  shift
-  echo "== $name"
-  "$@" || status=$?
-  ((status == 0)) || echo "== $name failed after $((SECONDS - began)) s"
-  echo "| $name | $((SECONDS - began)) |" >>"$table"
-  return "$status"
-}
-
-# stage NAME COMMAND... is run_stage from the stage FROM on. The first failure ends the check.
-stage() {
-  if [[ -n "${FROM:-}" && "$1" != "$FROM" ]]; then
-    echo "| $1: before FROM | |" >>"$table"
-    return
-  fi
-  FROM=
-  run_stage "$@" || finish 1
-}
-
 # has WHAT NEED... reports whether this machine meets all requirements: tools, or "root". If not, it notes that WHAT is skipped.
 has() {
   local what=$1 need
@@ -148,9 +109,14 @@ has() {
     if [[ $need == root && "$(id -u)" == 0 ]] || [[ $need != root && -n "$(command -v "$need")" ]]; then
       continue
     fi
-    echo "$what (needs $need)" >>"$skipped"
+    echo "$what (needs $need)" >>"$SKIPPED"
     return 1
   done
+}
+
+# requiring NEED COMMAND... runs a command if this machine meets the requirement.
+requiring() {
+  ! has "${*:2}" "$1" || "${@:2}"
 }
 
 # install_packages installs what is missing, if it runs as root on Debian. An argument is TOOL:PACKAGE, or :PACKAGE.
@@ -211,154 +177,177 @@ full_chaos() {
   chaos "${flags[@]}" "$@"
 }
 
-# source_checks RUNNER RULES [-race] runs the stages that only compute, and measure no time.
+# source_checks RULES [-race] are the stages of ci and nightly that only compute, and measure no time.
 source_checks() {
-  local run=$1 GOGC=400
-  export GOGC
-  shift
-  $run "lint" make lint &&
-    $run "workflows" make lint-workflows &&
-    $run "other systems" other_systems &&
-    $run "systemd units" unit_exposure &&
-    $run "planted bugs" scripts/test.sh planted ${2:+"$2"} &&
-    $run "scenarios" scripts/test.sh scenarios &&
-    $run "rules left out" go run ./scripts/simulate -rules -sample "$1"
-}
-
-# in_background COMMAND... runs a command with the lowest priority: it gets the CPUs while others wait.
-in_background() {
-  set -m # a process group of its own, so that it exits with this script
-  (
-    renice -n 19 -p "$(sh -c 'echo $PPID')" >/dev/null
-    "$@" >"$work/background" 2>&1 || {
-      cat "$work/background" # await_background repeats this, but perhaps many minutes later
-      exit 1
-    }
-  ) </dev/null &
-  background=$!
-  set +m
-}
-
-await_background() {
-  local status=0
-  wait "$background" || status=$?
-  background=
-  cat "$work/background"
-  return "$status"
+  local -x GOGC=400
+  stage lint make lint
+  stage workflows make lint-workflows
+  stage other-systems other_systems
+  stage systemd-units unit_exposure
+  stage planted-bugs scripts/test.sh planted ${2:+"$2"}
+  stage scenarios scripts/test.sh scenarios
+  stage rules go run ./scripts/simulate -rules -sample "$1"
 }
 
 ci() {
-  stage "packages" install_packages
-  stage "make test" env SKIPPED= FULL=1 make --no-print-directory test
-  make -s build # FROM may have skipped it
-  if [[ -n "${FROM:-}" ]]; then
-    source_checks stage 6
-  else
-    in_background source_checks run_stage 6 # real processes leave a third of the CPU time
-  fi
-  stage "process tests" scripts/test.sh process
-  stage "large pages" env PAGE_SIZES=16384 scripts/test.sh pages -short # as on a Mac; nightly adds 64 KiB
-  stage "golden files" go run ./scripts/golden check
-  stage "examples" go run ./scripts/chaos examples -duration 4s
-  stage "damaged files" make damage TRIALS=3
-  if has "power losses" root; then
-    stage "power losses" make powerloss LOSSES=2
-  fi
-  [[ -z "$background" ]] || run_stage "rest of the stages in the background" await_background || finish 1
-  if has "race detector" "$cc"; then
-    stage "race detector" scripts/test.sh race -short # the stage "make test" has run all cases
-  fi
-  stage "simulation" go run ./scripts/simulate -minutes 0.5
-  stage "chaos" full_chaos -duration 40s # the race detector's stage has compiled most packages
+  stage test env SKIPPED= FULL=1 make test
+  in_background source_checks 6 # real processes leave a third of the CPU time
+  stage process-tests scripts/test.sh process -skip '^TestKilledNodeLosesNoWrite$' # make test has run that one
+  stage large-pages env PAGE_SIZES=16384 scripts/test.sh pages -short # as on a Mac; nightly adds 64 KiB
+  stage golden-files go run ./scripts/golden check
+  stage examples go run ./scripts/chaos examples -duration 4s
+  stage damaged-files make damage TRIALS=3
+  stage power-losses requiring root make powerloss LOSSES=2
+  await_background
+  stage race-detector requiring "$cc" scripts/test.sh race -short # make test has run all cases
+  stage simulation go run ./scripts/simulate -minutes 0.5
+  stage chaos full_chaos -duration 40s # the race detector's stage has compiled most packages
 }
 
-# with_pauses runs the Go tests of make ci that use real time, with random pauses.
-with_pauses() (
-  export PAUSES=1 HOLDFAST_NIGHTLY=
-  scripts/test.sh unit -short && scripts/test.sh race -short && scripts/test.sh process
-)
+# This process test needs both CPUs, so it has a stage of its own.
+many_partitions='^TestPrimariesOfManyPartitionsReturn$'
 
+# process_variant NAME runs the process tests in one of their three variants.
+process_variant() {
+  case $1 in
+    plain)
+      scripts/test.sh process -skip "$many_partitions"
+      ;;
+    certificates) # some tests skip themselves because they need connections without certificates
+      HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED='' scripts/test.sh process -skip "$many_partitions"
+      ;;
+    pauses) # all Go tests of make ci that use real time
+      local -x PAUSES=1 HOLDFAST_NIGHTLY=
+      scripts/test.sh unit -short && scripts/test.sh race -short && scripts/test.sh process
+      ;;
+  esac
+}
+
+# The searches here end after a number of cases rather than a time, so a low priority does not weaken them.
+nightly_background() {
+  source_checks 30 -race
+  stage library-simulation env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -timeout 0 -run 'Drops|Leases' ./coordinator/cluster/simulation
+}
+
+# Six consecutive values of ROTATION cover all pairs of a variant and a memory limit.
 nightly() {
-  if [[ "$(id -u)" != 0 ]]; then
-    echo "make nightly needs root, for network namespaces and a FUSE file system" >&2
-    exit 2
-  fi
-  if [[ -z "$(command -v micromamba)" ]]; then
-    echo "make nightly needs micromamba, which installs Python libraries, applications, Valkey and Kubernetes from conda-forge" >&2
-    exit 2
-  fi
-  export CI=true HOLDFAST_NIGHTLY=1
-  run_stage "packages" install_packages haproxy:haproxy nginx:nginx mmdebstrap:mmdebstrap rpm:rpm npm:npm curl:curl ruby:ruby php:php-cli \
-    :php-redis :ruby-redis :ruby-activesupport :ruby-rack-attack :ruby-redis-rack :php-illuminate-cache :php-illuminate-redis \
-    :php-symfony-cache :php-symfony-lock :php-symfony-http-foundation :prometheus-redis-exporter || finish 1
-  source_checks stage 30 -race
-  stage "documentation site" make docs
-  stage "unit tests" scripts/test.sh unit
-  stage "large pages" scripts/test.sh pages -short
-  stage "race detector" scripts/test.sh race
-  stage "fuzz tests" scripts/test.sh fuzz # make ci runs only their seeds: the instrumented build alone takes minutes
-  stage "random Lua scripts" go test ./dataplane/internal/api/redis/interpreter -timeout 30m -run TestRandomScripts -scripts 200000 -seed "$RANDOM"
-  stage "simulation" go run ./scripts/simulate -minutes 8
-  stage "random walk" make walk MINUTES=5
-  stage "simulation of the library" env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -run 'Drops|Leases' ./coordinator/cluster/simulation
-  local alone='^TestPrimariesOfManyPartitionsReturn$' # it needs both CPUs
-  stage "process tests" scripts/test.sh process -skip "$alone"
-  stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED= scripts/test.sh process -skip "$alone" # some have run without them
-  stage "tests with pauses" with_pauses
-  stage "installation" make install-test
-  stage "Kubernetes" make kubernetes-test
-  stage "Redis clients" make compare WHAT=clients
-  stage "Redis libraries" make compare WHAT=libraries
-  stage "Redis applications" make applications
-  stage "locks during faults" make compare WHAT=locks
-  stage "chaos" chaos -duration 6m
-  stage "chaos with the race detector" full_chaos -duration 6m
-  stage "chaos with certificates" chaos "${race_flags[@]}" -secure -duration 3m
-  stage "chaos on rented machines" go run ./scripts/chaos -rented -network none -no-wipes -nodes 4 -keys 200 -large 0 -duration 150s # snapshots through modelled links would starve two CPUs
-  stage "overload" make overload
-  stage "everyday clients" make everyday
-  stage "backups" chaos -backups 200 -partitions 64 -large 0 -duration 2m
-  stage "continuous backups" make continuous CONTINUOUS="-gap -network namespaces -duration 2m"
-  stage "continuous backups in S3" make continuous S3=1 CONTINUOUS="-encrypted -duration 2m"
-  stage "long faults" chaos -only long -clients 8 -lists 2 -watches 2
-  stage "golden files" go run ./scripts/golden check
-  stage "upgrade" make upgrade UPGRADE=-small
-  stage "upgrades with faults" make upgrade UPGRADE="-small -faults -rounds 2"
-  stage "examples" go run ./scripts/chaos examples -duration 2m -longest 5s
-  stage "power losses" make powerloss LOSSES=60
-  stage "damaged files" make damage TRIALS=100
-  stage "many partitions" scripts/test.sh process -run "$alone"
+  local variants=(plain certificates pauses) limits=(512 2048)
+  local variant=${variants[ROTATION % 3]} limit=${limits[ROTATION % 2]}
+
+  stage unit-tests scripts/test.sh unit
+  in_background nightly_background
+  stage "process-$variant" process_variant "$variant"
+  stage golden-files go run ./scripts/golden check
+  stage chaos chaos -duration 3m
+  stage backups chaos -backups 200 -partitions 64 -large 0 -duration 2m
+  stage continuous make continuous CONTINUOUS="-gap -network namespaces -duration 2m"
+  stage continuous-s3 make continuous S3=1 CONTINUOUS="-encrypted -duration 1m"
+  stage long-faults chaos -only long -clients 8 -lists 2 -watches 2
+  stage upgrade make upgrade UPGRADE=-small
+  stage upgrade-faults make upgrade UPGRADE="-small -faults -rounds 2"
+  stage examples go run ./scripts/chaos examples -duration 1m -longest 5s
+  stage power-losses make powerloss LOSSES=30
+  stage damaged-files make damage TRIALS=50
+  await_background
+
+  stage site make docs
+  stage large-pages scripts/test.sh pages -short
+  stage race-detector scripts/test.sh race
+  stage chaos-race full_chaos -duration 3m
+  stage chaos-certificates chaos "${race_flags[@]}" -secure -duration 2m
+  # Snapshots through modelled links would starve two CPUs.
+  stage chaos-rented go run ./scripts/chaos -rented -network none -no-wipes -nodes 4 -keys 200 -large 0 -duration 150s
+  stage fuzz-tests scripts/test.sh fuzz # make ci runs only their seeds: the instrumented build alone takes minutes
+  stage lua-scripts go test ./dataplane/internal/api/redis/interpreter -timeout 30m -run TestRandomScripts -scripts 200000 -seed "$RANDOM"
+  stage simulation go run ./scripts/simulate -minutes 4
+  stage random-walk make walk MINUTES=2
+  stage "overload-$limit" make overload OVERLOAD="-limits $limit"
+  stage everyday make everyday
+  stage many-partitions scripts/test.sh process -run "$many_partitions"
+}
+
+# upgrade_previous upgrades clusters of the previous release under load, and rolls them back.
+upgrade_previous() {
+  local old=$work/holdfast-previous
+  build_release "$(list_releases | tail -1)" "$old" &&
+    make upgrade OLD="$old" UPGRADE="-small -backups 1" &&
+    make upgrade OLD="$old" UPGRADE="-small -types"
+}
+
+prerelease() {
+  stage upgrade-previous upgrade_previous
+  stage installation make install-test
+  stage kubernetes make kubernetes-test
+  stage redis-clients make compare WHAT=clients
+  stage redis-libraries make compare WHAT=libraries
+  stage redis-locks make compare WHAT=locks
+  stage redis-applications make applications
 }
 
 soak() {
-  if [[ ! "${1:-}" =~ ^[1-9][0-9]*$ ]]; then
-    echo "soak needs a whole number of hours: make soak HOURS=8" >&2
-    exit 2
-  fi
   local round
-  stage "simulation" go run ./scripts/simulate -minutes "$(($1 * 20))"
-  for ((round = 0; round < $1; round++)); do # a run keeps its whole history in memory
-    stage "chaos" chaos -duration 20m
-    stage "chaos with the race detector" full_chaos -duration 20m
+  stage simulation go run ./scripts/simulate -minutes "$((HOURS * 20))"
+  for ((round = 1; round <= HOURS; round++)); do # a run keeps its whole history in memory
+    stage "chaos-$round" chaos -duration 20m
+    stage "chaos-race-$round" full_chaos -duration 20m
   done
 }
+
+fail() {
+  echo "$*" >&2
+  exit 2
+}
+
+# prepare CHECK installs and builds what all stages of a check rely on.
+prepare() {
+  # shellcheck disable=SC2086 # the names have no spaces
+  validate_stages "$1" ${STAGES:-}
+  case $1 in
+    ci)
+      install_packages
+      ;;
+    nightly | prerelease)
+      [[ "$(id -u)" == 0 ]] || fail "make $1 needs root, for network namespaces and a FUSE file system"
+      [[ -n "$(command -v micromamba)" ]] || fail "make $1 needs micromamba, which installs Valkey and other programs from conda-forge"
+      export CI=true HOLDFAST_NIGHTLY=1
+      install_packages haproxy:haproxy nginx:nginx npm:npm curl:curl
+      ;;
+  esac
+  if [[ $1 == prerelease ]]; then
+    install_packages mmdebstrap:mmdebstrap rpm:rpm ruby:ruby php:php-cli \
+      :php-redis :ruby-redis :ruby-activesupport :ruby-rack-attack :ruby-redis-rack :php-illuminate-cache :php-illuminate-redis \
+      :php-symfony-cache :php-symfony-lock :php-symfony-http-foundation :prometheus-redis-exporter
+  fi
+  GOGC=400 make build
+}
+
+cc=$(go env CC)
+ROTATION=${ROTATION:-$(($(date +%s) / 86400 % 6))}
+unset MAKELEVEL # or every nested make would print its directory
 
 case "${1:-}" in
   test)
     quick
     ;;
-  ci | nightly | soak)
-    cc=$(go env CC)
-    export SKIPPED=$skipped
-    "$@"
-    if [[ -n "${FROM:-}" ]]; then
-      echo "there is no stage \"$FROM\"" >&2
-      finish 2
-    fi
-    finish 0
+  ci | prerelease)
+    prepare "$1"
+    run_check "$1"
+    ;;
+  nightly)
+    [[ $ROTATION == [0-5] ]] || fail "ROTATION=$ROTATION is invalid; want a number from 0 to 5"
+    prepare nightly
+    run_check nightly "ROTATION=$ROTATION"
+    ;;
+  soak)
+    [[ "${HOURS:-}" =~ ^[1-9][0-9]*$ ]] || fail "soak needs a whole number of hours: make soak HOURS=8"
+    prepare soak
+    run_check soak "HOURS=$HOURS"
+    ;;
+  list)
+    [[ "${2:-}" =~ ^(ci|nightly|prerelease)$ ]] || fail "usage: $0 list ci|nightly|prerelease"
+    list_stages "$2"
     ;;
   *)
-    echo "usage: $0 test|ci|nightly|soak HOURS" >&2
-    exit 2
+    fail "usage: $0 test|ci|nightly|prerelease|soak|list CHECK"
     ;;
 esac

@@ -1,60 +1,113 @@
 package main
 
 import (
-	"bytes"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
 
-// The check of the repository in this test fails, so that nothing is built. The repository has no tags.
-func TestReleaseNeedsAllEarlierReleases(t *testing.T) {
+// releaseRepository creates a repository without tags, in which 0.9.0 and 0.10.0 are released. It has the real scripts
+// for releases and stages, but its stages only print their names, and the one that $BROKEN names fails.
+const releaseRepository = `
+	mkdir -p scripts bin dataplane docs/internals "$ARCHIVES"
+	cp "$SCRIPTS"/{release,releases,stages}.sh scripts
+	cat >scripts/check.sh <<-'END'
+		#!/usr/bin/env bash
+		set -euo pipefail
+		work=$(mktemp -d)
+		source scripts/stages.sh
+		run() { echo "<$1>"; [[ $1 != "${BROKEN:-}" ]]; }
+		prerelease() { stage install run install; stage chart run chart; }
+		nightly() { stage unit run unit; stage chaos run chaos; }
+		if [[ $1 == list ]]; then list_stages "$2"; else run_check "$1" | sed '/^== the end/,$d'; fi
+	END
+	cat >bin/go <<-'END'
+		#!/bin/sh
+		if [ "$1" = env ]; then echo "${GO:-go1.27.3}"; else [ "$BROKEN" != golden ] && touch "$ARCHIVES/$4.zip"; fi
+	END
+	chmod +x bin/go scripts/*.sh
+	echo /bin/ >.gitignore
+	printf '## [Unreleased]\n- A change.\n' >CHANGELOG.md
+	printf 'before\n<!-- stages -->\n<!-- /stages -->\nafter\n' >docs/internals/releases.md
+	printf 'vulncheck build dist:\n\t@true\n' >Makefile
+	echo 'FROM golang:1.27.3 AS build' >Dockerfile
+	git init -q && git config user.name test && git config user.email test@example.com
+	change "$ARCHIVES/0.9.0.zip" "release: 0.9.0"
+	change "$ARCHIVES/0.10.0.zip" "release: 0.10.0"`
+
+// newReleaseRepository returns a function that runs a script in a new releaseRepository.
+func newReleaseRepository(t *testing.T) func(script string) (string, error) {
+	t.Helper()
+	const functions = `
+		change() { echo change >>"$1" && git add . && git commit -qm "${2:-a change}"; }
+		release() { scripts/release.sh "${1:-0.11.0}"; }
+	`
+	scripts, err := filepath.Abs("..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	env := []string{"PATH=" + dir + "/bin:" + os.Getenv("PATH"), "TMPDIR=" + t.TempDir(), "ARCHIVES=" + archives, "SCRIPTS=" + scripts}
+
+	run := func(script string) (string, error) {
+		cmd := exec.CommandContext(t.Context(), "bash", "-ec", functions+script)
+		cmd.Dir = dir
+		cmd.Env = env
+		out, err := cmd.CombinedOutput()
+		return string(out), err
+	}
+	if out, err := run(releaseRepository); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return run
+}
+
+func TestReleaseRejectsBadInput(t *testing.T) {
 	t.Parallel()
-	script, err := os.ReadFile("../release.sh")
-	if err != nil {
-		t.Fatal(err)
-	}
-	functions, err := os.ReadFile("../releases.sh")
-	if err != nil {
-		t.Fatal(err)
-	}
-	const repository = `
-		mkdir scripts && cat >scripts/release.sh && echo "$FUNCTIONS" >scripts/releases.sh
-		printf '## [Unreleased]\n- A change.\n' >CHANGELOG.md
-		printf 'vulncheck:\n\t@echo vulncheck runs\ncheck:\n\t@echo the check runs; false\n' >Makefile
-		mkdir bin && printf '#!/bin/sh\necho %s\n' "$GO" >bin/go && chmod +x bin/go && PATH=$PWD/bin:$PATH
-		echo 'FROM golang:1.27.3 AS build' >Dockerfile
-		commit() { git add . && git -c user.name=test -c user.email=test@example.com commit -qm "$1"; }
-		git init -q && commit "a change"
-		for release in $RELEASES; do
-			mkdir -p "$ARCHIVES" && touch "$ARCHIVES/$release.zip"
-			if [[ $release == "$LOST" ]]; then commit "a change"; else commit "release: $release"; fi
-		done
-		bash scripts/release.sh "$VERSION" check`
-	const two = "0.9.0 0.10.0"
-	for _, c := range []struct{ releases, lost, version, goVersion, want string }{
-		{"", "", "0.2.0", "go1.27.3", "vulncheck runs\nthe check runs"},
-		{two, "", "0.11.0", "go1.27.3", "vulncheck runs\nthe check runs"},
-		{two, "", "0.9.1", "go1.27.3", "v0.10.0 is released: want a higher version"},
-		{two, "0.10.0", "0.11.0", "go1.27.3", "v0.10.0 is released, but this branch lacks the commit"},
-		{two, "0.9.0", "0.11.0", "go1.27.3", "v0.9.0 is released, but this branch lacks the commit"},
-		{two, "0.10.0", "0.10.0", "go1.27.3", "v0.10.0 is released: want a higher version"},
-		{two, "", "0.11.0", "go1.27.4", "the Dockerfile names another Go"},
+	for script, want := range map[string]string{
+		"release 0.9.1":                        "v0.10.0 is released: want a higher version",
+		"release 0.10.0":                       "v0.10.0 is released: want a higher version",
+		"git commit --amend -qm lost; release": "v0.10.0 is released, but this branch lacks the commit",
+		"GO=go1.27.4 release":                  "the Dockerfile names another Go",
+		"touch dataplane/new.go; release":      "not committed",
+		"UNAFFECTED=chaos release":             "want some of: install chart",
 	} {
-		cmd := exec.CommandContext(t.Context(), "bash", "-ec", repository)
-		cmd.Dir = t.TempDir()
-		cmd.Stdin = bytes.NewReader(script)
-		cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "ARCHIVES=" + archives, "RELEASES=" + c.releases, "LOST=" + c.lost, "VERSION=" + c.version}
-		cmd.Env = append(cmd.Env, "GO="+c.goVersion, "FUNCTIONS="+string(functions))
-		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), c.want) {
-			t.Errorf("version %s without the commit of %q: got %v and %q, want an error and %q", c.version, c.lost, err, out, c.want)
+		run := newReleaseRepository(t)
+		if out, err := run(script); err == nil || !strings.Contains(out, want) {
+			t.Errorf("%s: got %v and %q, want an error and %q", script, err, out, want)
 		}
-		for release := range strings.FieldsSeq(c.releases) {
-			if _, err := os.Stat(filepath.Join(cmd.Dir, archives, release+".zip")); err != nil {
-				t.Errorf("version %s without the commit of %q: %v", c.version, c.lost, err)
-			}
+		if out, err := run("git diff --exit-code HEAD"); err != nil {
+			t.Errorf("%s has changed files: %s", script, out)
 		}
+	}
+}
+
+func TestReleaseContinuesWhereItStopped(t *testing.T) {
+	t.Parallel()
+	run := newReleaseRepository(t)
+	stageName := regexp.MustCompile(`<\w+>`)
+	for _, step := range []struct{ why, script, wantStages string }{
+		{"a failure does not end the stages", "! BROKEN=install release", "<install><chart>"},
+		{"a stage that has never passed must run", "! BROKEN=install UNAFFECTED=install release", "<install>"},
+		{"nightly follows the other stages", "! BROKEN=chaos release", "<install><unit><chaos>"},
+		{"nightly passes only in one piece", "! BROKEN=golden STAGES=chaos CHECKS=test release", "<unit><chaos>"},
+		{"tests and documents are not the product", "change dataplane/a_test.go; change dataplane/A.md; ! BROKEN=golden release", ""},
+		{"a fix voids all results", "change dataplane/a.go; ! BROKEN=golden release", "<install><chart><unit><chaos>"},
+		{"unaffected stages keep their results", "change dataplane/a.go; UNAFFECTED=chart release", "<install><unit><chaos>"},
+	} {
+		out, err := run(step.script)
+		if got := strings.Join(stageName.FindAllString(out, -1), ""); err != nil || got != step.wantStages {
+			t.Fatalf("%s: got %v and the stages %q, want %q:\n%s", step.why, err, got, step.wantStages, out)
+		}
+	}
+
+	page, err := run(`git show v0.11.0:docs/internals/releases.md |
+		sed "s/$(git rev-parse --short=12 HEAD~1)/last/; s/$(git rev-parse --short=12 HEAD~2)/earlier/; s/ [0-9.]* |$//"`)
+	const rows = "|---|\n| prerelease | chart | earlier |\n| prerelease | install | last |\n| nightly | unit | last |\n| nightly | chaos | last |\n\n"
+	if err != nil || !strings.HasPrefix(page, "before\n") || !strings.HasSuffix(page, rows+"<!-- /stages -->\nafter\n") {
+		t.Errorf("got %v and the page\n%s\nwant the rows\n%s", err, page, rows)
 	}
 }
