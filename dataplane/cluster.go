@@ -172,19 +172,13 @@ func (n *DataNode) coordinatorStatus() mapclient.Status {
 // expectClocks tells the cluster clock which servers can confirm the time.
 func (n *DataNode) expectClocks() {
 	client := n.cluster.client()
-	m := client.Map()
-	if !m.ClusterVersion.HasClusterTime() {
-		n.clusterClock.Expect(0, 0)
-		return
-	}
-
 	coordinators := 0
 	for _, c := range client.Status().Coordinators {
 		if !c.Unlisted {
 			coordinators++
 		}
 	}
-	n.clusterClock.Expect(len(m.Nodes), coordinators)
+	n.clusterClock.Expect(len(client.Map().Nodes), coordinators)
 }
 
 // reportDeletions tells the coordinators who has deleted ranges of keys, until the node closes.

@@ -285,26 +285,23 @@ func TestSilentNodeDoesNotHoldUpFetches(t *testing.T) {
 	})
 }
 
-// Unrelated values stay at their source from cluster version 4 on. Before that, nodes send only the polls of 0.3.0.
 func TestChangesAreFilteredAtTheirSource(t *testing.T) {
 	t.Parallel()
-	for version, entries := range map[partition.ClusterVersion]int{partition.ClusterVersion3: 2, partition.ClusterVersion4: 1} {
-		synctest.Test(t, func(t *testing.T) {
-			c := newClusterAt(t, version, 3, 1, func(*Config) {})
-			c.putAll(0, 1, "n1")
-			<-time.After(time.Second) // the secondaries apply the write
-			start, _ := c.node("n2").readChanges(watch.Followed{}, watch.AllEntries())
-			c.putAll(1, 3, "n1")
-			<-time.After(time.Second)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.putAll(0, 1, "n1")
+		<-time.After(time.Second) // the secondaries apply the write
+		start, _ := c.node("n2").readChanges(watch.Followed{}, watch.AllEntries())
+		c.putAll(1, 3, "n1")
+		<-time.After(time.Second)
 
-			target := watch.Target{Text: "key-2"}
-			from := watch.Followed{IsKnown: true, At: watch.Offset{Lineage: start.Lineage, Sequence: start.Last}}
-			poll := watch.Poll{Kind: watch.Replay, Target: target.Digest(), Partitions: []watch.Followed{from}}
-			if b, _ := c.node("n1").watches.fetcher.fetch(t.Context(), "n2", poll); len(b.Entries) != entries || b.Span() != 2 {
-				t.Errorf("cluster version %d: got %+v, want %d of 2 entries", version, b, entries)
-			}
-		})
-	}
+		target := watch.Target{Text: "key-2"}
+		from := watch.Followed{IsKnown: true, At: watch.Offset{Lineage: start.Lineage, Sequence: start.Last}}
+		poll := watch.Poll{Kind: watch.Replay, Target: target.Digest(), Partitions: []watch.Followed{from}}
+		if b, _ := c.node("n1").watches.fetcher.fetch(t.Context(), "n2", poll); len(b.Entries) != 1 || b.Span() != 2 {
+			t.Errorf("got %+v, want 1 of 2 entries", b)
+		}
+	})
 }
 
 // A watch does not wait for the polls in flight to time out, although they lack its target.

@@ -13,7 +13,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
-	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
@@ -113,25 +112,6 @@ func TestOverlappingMSetsShareCommits(t *testing.T) {
 			t.Errorf("got %v calls, want progress of each client", calls)
 		}
 	}, func(c *Config) { c.Redis.Timeout = 400 * time.Millisecond })
-}
-
-func TestKeysAreLimitedBeforeClusterVersion3(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newClusterAt(t, partition.FirstClusterVersion, 2, 4, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
-		<-time.After(10 * time.Second) // the primaries get their leases
-		keys := numberedKeys(500, 0)
-		conn := c.dialRedis("n1")
-		const hint = "is limited to 128 keys, and 4096 once the upgrade has raised the cluster version to 3"
-		c.postTxn(t.Context(), "n1", "", thenEach(keys[:129], opGet)).want(t, 400, hint)
-		c.wantReply(conn, "-UNSUPPORTED an atomic command or a transaction "+hint, append([]string{"MSETNX"}, mset(keys[:129], "v")[1:]...)...)
-		c.wantReply(conn, "+OK", mset(keys, "v")...)
-		c.wantValues("n2", keys[500-128:], "v")
-
-		c.coordinators.changeMap(func(m *partition.Map) { m.ClusterVersion = partition.ClusterVersion3 })
-		<-time.After(time.Second)
-		c.wantValues("n2", keys, "v")
-	})
 }
 
 func TestRedisTransactionWithMostAndLongestKeys(t *testing.T) {

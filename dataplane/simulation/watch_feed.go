@@ -84,7 +84,7 @@ func (p *process) followAt(node partition.NodeID, f watch.Followed) {
 	feeds := &p.watches
 	poll := watch.Poll{Partitions: []watch.Followed{f}, Wait: pollWait}
 	feeds.asked[f.Partition] = node
-	feeds.sources.BeginPoll(feeds.hub, node, &poll, p.currentMap.ClusterVersion)
+	feeds.sources.BeginPoll(feeds.hub, node, &poll)
 
 	p.sendPoll(node, poll, func(r *watch.PollResult) {
 		if r != nil && len(r.Batches) > 0 {

@@ -51,13 +51,7 @@ func (req *transactionRequest) serve() (p *problem) {
 	if p = req.awaitPartition(string(req.transaction.HomeKey())); p != nil {
 		return p
 	}
-
-	// The request keeps no map, but the limit on keys depends on the cluster version in it.
-	m, p := req.awaitMap()
-	if p != nil {
-		return p
-	}
-	if p = checkKeyCount(req.transaction, m.ClusterVersion); p != nil {
+	if p = checkKeyCount(req.transaction); p != nil {
 		return p
 	}
 	if p = req.admitWrite(req.loggedBytes); p != nil {

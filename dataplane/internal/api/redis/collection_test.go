@@ -10,7 +10,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // putJSON stores a value as an HTTP client would.
@@ -135,46 +134,6 @@ func TestCollectionsOfHTTPClients(t *testing.T) {
 			ZUNION 2 z {z}nan        -> -UNSUPPORTED the value has the content type of a sorted set...
 			SPOP empty               -> nil
 			SRANDMEMBER empty -2     -> []`)
-	})
-}
-
-func TestSetsNeedClusterVersion3(t *testing.T) {
-	t.Parallel()
-	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		old := *n.Map()
-		old.ClusterVersion = partition.FirstClusterVersion
-		n.partitionMap.Store(&old)
-		n.putJSON("imported", entry.SetFormat, `["a"]`)
-		n.dial(StandalonePort).run(strings.ReplaceAll(`
-			SADD s a                 -> REJECTED
-			ZADD s 1 a               -> REJECTED
-			ZUNIONSTORE {imported}s 1 imported -> REJECTED
-			EVAL redis.pcall('sadd','s','a') 1 s -> REJECTED
-			EXISTS s                 -> :0
-			SMEMBERS imported        -> ["a"]
-			HSET h f v               -> :1`, "REJECTED", "-"+errSetsNeedUpgrade.Error()))
-	})
-}
-
-func TestLongCollectionsNeedClusterVersion3(t *testing.T) {
-	t.Parallel()
-	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
-		current := n.Map()
-		old := *current
-		old.ClusterVersion = partition.FirstClusterVersion
-		n.partitionMap.Store(&old)
-		n.putJSON("list", entry.ListFormat, largeSet(collection.MaxLenBeforeVersion3-1))
-		fields := strings.Trim(largeSet(collection.MaxLenBeforeVersion3), "[]")
-		n.putJSON("hash", entry.HashFormat, "{"+strings.ReplaceAll(fields, ",", `:"",`)+`:""}`)
-		c := n.dial(StandalonePort).run(strings.ReplaceAll(`
-			RPUSH list x                        -> :16384
-			RPUSH list x                        -> REJECTED
-			SORT list ALPHA GET # GET # STORE {list}2 -> REJECTED
-			HSET hash 0 v                       -> :0
-			HSET hash new v                     -> REJECTED`,
-			"REJECTED", "-UNSUPPORTED hashes and lists with more than 16384 elements need cluster version 3..."))
-		n.partitionMap.Store(current)
-		c.run("RPUSH list x -> :16385\n HSET hash new v -> :1")
 	})
 }
 

@@ -146,20 +146,15 @@ func TestOnlyDatabaseZero(t *testing.T) {
 	t.Parallel()
 	const script = `
 		CONFIG GET databases -> ["databases" "1"]
-		MOVE b 1             -> -UNSUPPORTED REASON
-		COPY b b DB 1        -> -UNSUPPORTED REASON
-		SELECT 1             -> -UNSUPPORTED REASON
+		MOVE b 1             -> -UNSUPPORTED the cluster port has only database 0...
+		COPY b b DB 1        -> -UNSUPPORTED the cluster port has only database 0...
+		SELECT 1             -> -UNSUPPORTED the cluster port has only database 0...
 		SELECT 0             -> +OK
 		KEYS *               -> []
 		FLUSHDB              -> +OK`
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
 		other := n.dial(StandalonePort).run("SELECT 1 -> +OK\n SET {b} 1 -> +OK")
-		n.dial(ClusterPort).run(strings.ReplaceAll(script, "REASON", "the cluster port has only database 0..."))
-		old := fakeMap(2, "n1", "n1", "n2", "n3")
-		old.ClusterVersion = partition.FirstClusterVersion
-		n.partitionMap.Store(old)
-		n.dial(StandalonePort).run(strings.ReplaceAll(script, "REASON", "databases other than 0 need cluster version 3..."))
-		n.dial(StandalonePort).run(`INFO keyspace -> "# Keyspace\r\ndb0:keys=1\r\n"`)
+		n.dial(ClusterPort).run(script)
 		other.run(`GET {b} -> "1"`)
 	})
 }

@@ -115,7 +115,7 @@ func planEval(r invocation) (plan, error) {
 	}
 
 	if len(keys) > transaction.MaxKeys { // a job that only reads would read them separately
-		return plan{}, tooManyKeys(transaction.MaxKeys)
+		return plan{}, errTooManyKeys
 	}
 	isReadOnly, err := parseHeader(r.args[1])
 	if err != nil {

@@ -12,7 +12,6 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -99,7 +98,7 @@ func TestScriptLimits(t *testing.T) {
 		c := n.dial(StandalonePort).run(`
 			EVAL return(('x'):rep(1e5)) 0   -> -UNSUPPORTED a script without keys may return at most 64 KiB...
 			EVAL return(('x'):rep(1e5)) 1 k -> "xxx...`)
-		c.run("EVAL_RO return 4097" + strings.Repeat(" k", 4097) + " -> -" + tooManyKeys(transaction.MaxKeys).Error())
+		c.run("EVAL_RO return 4097" + strings.Repeat(" k", 4097) + " -> -" + errTooManyKeys.Error())
 		c.run("SCRIPT LOAD " + strings.Repeat("-", maxScriptBytes+1) + " -> -" + errScriptTooLarge.Error())
 		cache := &n.server.scripts
 		used := cache.add([]byte("used"))

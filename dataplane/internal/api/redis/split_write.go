@@ -12,8 +12,8 @@ import (
 // the keys of a partition in bundles, each of which is one operation.
 
 const (
-	// maxKeysPerBundle is how many keys may share an operation. Every cluster version allows that many.
-	maxKeysPerBundle = transaction.MaxKeysBeforeVersion3
+	// maxKeysPerBundle is how many keys may share an operation.
+	maxKeysPerBundle = 128
 	// maxKeysInFlight limits the keys of all bundles that run at a time, so that they fit into the smallest inbox.
 	maxKeysInFlight = 8 << 10
 )

@@ -46,7 +46,7 @@ func (c *conn) watch(args [][]byte) resp.Reply {
 func (c *conn) watchKeys(keys [][]byte, slot int) error {
 	_, distinct := newCopies(keys)
 	added := slices.DeleteFunc(distinct, func(v *value) bool { return c.multi.findWatched(v.key) != nil })
-	if err := cmp.Or(c.checkSlot(slot), c.checkKeyCount(len(c.multi.watched)+len(added))); err != nil {
+	if err := cmp.Or(c.checkSlot(slot), checkKeyCount(len(c.multi.watched)+len(added))); err != nil {
 		return err
 	}
 	for _, key := range keys {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -129,14 +128,4 @@ func (l Limits) Validate() error {
 
 	errs = append(errs, CheckMaxAge("max-connection-age", l.MaxConnectionAge))
 	return errors.Join(errs...)
-}
-
-// DescribeMaxKeys formats a result of transaction.MaxKeysAt for an error message, and mentions whether an upgrade
-// will raise it.
-func DescribeMaxKeys(limit int) string {
-	if limit < transaction.MaxKeys {
-		return fmt.Sprintf("%d keys, and %d once the upgrade has raised the cluster version to 3",
-			limit, transaction.MaxKeys)
-	}
-	return fmt.Sprintf("%d keys", limit)
 }

@@ -11,7 +11,7 @@ import (
 // the formats of collections.
 type Format string
 
-// These are the formats of the collections of Redis clients. Sets and sorted sets need cluster version 3.
+// These are the formats of the collections of Redis clients.
 const (
 	HashFormat      Format = "application/vnd.holdfast.hash+json"
 	ListFormat      Format = "application/vnd.holdfast.list+json"

@@ -46,8 +46,7 @@ type Query struct {
 	// Stale allows replicas that may be out of date to respond.
 	Stale bool
 	// ByDatabase keeps the Redis databases apart. A count is then broken down by database, and a list contains only
-	// keys of database 0 unless its Prefix lies in the range that is reserved for the other databases. It requires
-	// cluster version 3.
+	// keys of database 0 unless its Prefix lies in the range that is reserved for the other databases.
 	ByDatabase bool
 }
 

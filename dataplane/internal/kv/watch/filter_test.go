@@ -7,7 +7,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // A resumed watch pays for unrelated changes, or gets its contents again if the client accepts them and they are few.
@@ -63,7 +62,7 @@ func TestResumeAfterUnrelatedChanges(t *testing.T) {
 // beginPoll returns a filtered poll for all followed partitions.
 func (w *world) beginPoll(s *Sources) *Poll {
 	p := &Poll{Partitions: w.hub.Followed(nil)}
-	s.BeginPoll(w.hub, "n2", p, partition.LatestClusterVersion)
+	s.BeginPoll(w.hub, "n2", p)
 	return p
 }
 

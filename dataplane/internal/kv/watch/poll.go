@@ -11,7 +11,7 @@ import (
 // corresponds to less than a millisecond.
 const maxReadCost = 5000
 
-// PollKind determines which entries the reply to a poll contains. All kinds but All require cluster version 4.
+// PollKind determines which entries the reply to a poll contains.
 type PollKind uint8
 
 const (

@@ -76,7 +76,7 @@ func partitionsBehind(at, upTo *Offsets, first int) (behind []Followed, next int
 }
 
 // discardWork measures the entries that the source has sent although they contain no change for the watch. That happens
-// below cluster version 4, and when a client has chosen a target whose digest collides with that of busy keys.
+// when a client has chosen a target whose digest collides with that of busy keys.
 func (w *watch) discardWork(entries []*entry.Entry) (work skipWork) {
 	for _, e := range entries {
 		if !w.wantsAnyWrite(e) {

@@ -43,8 +43,7 @@ const (
 const (
 	// MaxValue is the size of the largest value that nodes can send each other, in bytes.
 	MaxValue = 8 << 20
-	// maxFrame limits the size of a message. It fits the largest log entry, with room for the other fields. Before
-	// cluster version 3, no message exceeds 12 MiB.
+	// maxFrame limits the size of a message. It fits the largest log entry, with room for the other fields.
 	maxFrame = transaction.MaxEncodedBytes + 4<<20
 	// sendBuffer limits the bytes that wait to be sent on one connection, for each priority.
 	sendBuffer = 32 << 20

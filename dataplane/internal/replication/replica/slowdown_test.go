@@ -10,17 +10,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-func clusterAt(t *testing.T, v partition.ClusterVersion) *cluster {
-	c := newServingCluster(t)
-	for _, n := range c.nodes {
-		n.group.clusterVersion = v
-	}
-	return c
-}
-
 // slowedCluster returns a cluster whose next write must wait for maxPacerDebt, because of a secondary.
 func slowedCluster(t *testing.T) *cluster {
-	c := clusterAt(t, partition.ClusterVersion3)
+	c := newServingCluster(t)
 	c.setBackpressure("n3", BacklogPressure(0.99))
 	c.do("n1", c.operation("first", Put, "first", strings.Repeat("v", 8<<10)))
 	c.want("first", Done)
@@ -33,7 +25,7 @@ func TestBulkLoadSlowsToRateOfFlushes(t *testing.T) {
 	const clients, ticksPerSecond, writesPerFlush, headroom = 20, 40, 500, 4000
 	value := strings.Repeat("v", 16<<10)
 	for _, slow := range []partition.NodeID{"n1", "n3"} {
-		c := clusterAt(t, partition.ClusterVersion3)
+		c := newServingCluster(t)
 		unflushed := 0
 		isWaiting := map[string]bool{}
 		for second := 1; second <= 60; second++ {
@@ -134,20 +126,11 @@ func TestOnlyTouchOfLargeValueIsRejected(t *testing.T) {
 	}
 }
 
-func TestSlowdownIsNotSentToOldRelease(t *testing.T) {
-	t.Parallel()
-	c := clusterAt(t, partition.FirstClusterVersion)
-	c.setBackpressure("n3", BacklogPressure(0.9))
-	if got := c.nodes["n1"].group.backpressureOf("n3"); got != LargeValuePressure {
-		t.Errorf("got backpressure %b, want %b", got, LargeValuePressure)
-	}
-}
-
 // The sweep stops for full memory. During a slowdown it has its own rate, and clients keep theirs.
 func TestSweepUnderBackpressure(t *testing.T) {
 	t.Parallel()
 	const keys = 200
-	c := clusterAt(t, partition.ClusterVersion3)
+	c := newServingCluster(t)
 	for i := range keys {
 		op := c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), "v")
 		op.TTL = time.Second
@@ -182,7 +165,7 @@ func TestRejectedWriteIsNotDelayedFirst(t *testing.T) {
 
 func TestSmallWriteIsNotPacedBehindLargeOnes(t *testing.T) {
 	t.Parallel()
-	c := clusterAt(t, partition.ClusterVersion3)
+	c := newServingCluster(t)
 	c.setBackpressure("n3", BacklogPressure(0.45))
 	value := strings.Repeat("v", 8*LargeValue)
 	c.do("n1", c.operation("first", Put, "first", value))

@@ -33,8 +33,7 @@ const (
 	EndTurn
 	// CancelTurn undoes TakeTurn, with the same kind of operation.
 	CancelTurn
-	// TryTurn is like TakeTurn, but responds with Aborted if a write of the keys would have to wait. It requires
-	// cluster version 3.
+	// TryTurn is like TakeTurn, but responds with Aborted if a write of the keys would have to wait.
 	TryTurn
 )
 

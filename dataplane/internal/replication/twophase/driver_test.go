@@ -292,8 +292,6 @@ func TestHotPartitionIsHomeUntilTryIsPreempted(t *testing.T) {
 	t.Parallel()
 	n := newTestNode()
 	n.hot = keyIn(0)
-	play(t, begin(n, transaction.Put), "prepare 0 1") // the primaries may be of release 0.2.0
-	n.m.ClusterVersion = partition.ClusterVersion3
 	const conflict = "prepare 1 2: voted aborted; abort 1: done; wait 1: voted; wait 2: voted; "
 	play(t, begin(n, transaction.Put), conflict+"decide 0: done; commit 1 2: done done; = done; forget 0")
 	play(t, begin(n, transaction.Put), conflict+"decide 0: aborted; abort 1 2: done done; wait 0: voted; wait 1: voted; decide 2")
@@ -310,8 +308,6 @@ func TestRoundsOfWideTransaction(t *testing.T) {
 	t.Parallel()
 	n := newTestNode()
 	n.isWide = true
-	play(t, begin(n, transaction.Put), "prepare 0 1") // the primaries may be of release 0.2.0
-	n.m.ClusterVersion = partition.ClusterVersion3
 	for name, script := range map[string]string{
 		"free":     "try 0 1 2: decided decided decided; " + prepared + "decide 2: done; commit 0 1",
 		"conflict": "try 0 1 2: aborted decided decided; take 0 cancel 1 2: decided decided decided; try 1 2: decided aborted; take 2: decided; prepare 0 1",
@@ -355,8 +351,6 @@ func TestRoundsOfClientsTurn(t *testing.T) {
 	n := newTestNode()
 	request := begin(n, transaction.Get).request
 	request.Turn = replica.Turn{ID: 1, Step: replica.TakeTurn}
-	play(t, Begin(n, 3, request), "take 0: decided; take 1: decided; take 2: decided; = decided; end")
-	n.m.ClusterVersion = partition.ClusterVersion3
 	play(t, Begin(n, 3, request), "try 0 1 2: decided decided decided; = decided; end")
 }
 

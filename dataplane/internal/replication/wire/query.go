@@ -223,7 +223,6 @@ func walkPollResult(w *codec.Walker, r *watch.PollResult) {
 		}
 	}
 
-	// Only the polls of cluster version 4 skip entries, so an older node never receives these fields.
 	hasSkipped := func(b watch.Batch) bool { return b.Skipped > 0 }
 	if hasTrailingField(w, slices.ContainsFunc(r.Batches, hasSkipped)) {
 		for i := range r.Batches {

@@ -293,10 +293,6 @@ func TestMalformedInputIsRejected(t *testing.T) {
 		{"message kind zero", message(replica.Message{}), "bad kind"},
 		{"unknown message kind", message(replica.Message{Kind: 31}), "bad kind"},
 		{"unknown cluster version", message(replica.Message{Kind: replica.Probe, ClusterVersion: 99}), "bad cluster version"},
-		{"unknown backpressure", message(replica.Message{
-			Kind:  replica.BeaconReplyMessage,
-			Reply: &replica.BeaconReply{Backpressure: 0x80},
-		}), "bad backpressure"},
 		{"more entries than bytes", entries(append([]byte{3, 9, 0, 0, 0}, make([]byte, 30)...)...), "bad entries"},
 		{"corrupt entry", decodeMessage(corrupt), "bad entry"},
 		{"unknown action", operation(replica.Operation{Action: 99}), "bad action"},
