@@ -2,127 +2,115 @@ package dataplane
 
 import (
 	"context"
+	"errors"
+	"slices"
+	"sync"
 	"time"
 
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/watchfeed"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/routing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// backend is the gateway's view of the node. The embedded DataNode provides Fenced.
-// The gateway already runs before the node has joined, but until then the backend has no map and serves nothing.
-type backend struct{ *DataNode }
+// This file connects the clients' requests to the replicas. Package request decides where a request goes and when it
+// is retried, and the router carries out each attempt. It serves a read on the caller's goroutine if a local replica
+// has a lease or a grant, and passes any other operation to a local executor or to another node.
+//
+// Reads that bypass the executors also bypass their checks. So each of them reads first, and then confirms that the
+// node is not fenced and the cluster not closed for a switch, because either may have happened during the read.
 
-var _ gateway.Backend = backend{}
-
-// Self implements request.Backend.
-func (b backend) Self() partition.NodeID { return b.cfg.NodeID }
-
-// Now implements request.Backend.
-func (b backend) Now() replica.Time { return b.cfg.Clock() }
-
-// Map implements request.Backend. It returns nil for a fenced node, because the map describes another
-// incarnation of the node.
-func (b backend) Map() *partition.Map {
-	if !b.ready.Load() || b.Fenced() != nil {
-		return nil
-	}
-	return b.cluster.client().Map()
+// backend combines the parts that implement gateway.Backend. The ports open before the node has joined, but until then
+// the backend has no map and serves nothing.
+type backend struct {
+	*router
+	*requestIDs
+	*health
+	watches *watchfeed.Feed // set before scope.running
 }
 
-// WaitMap implements request.Backend. Shortly after the start, it also waits for the node to join.
-func (b backend) WaitMap(ctx context.Context, after uint64) error {
-	if err := b.awaitStart(ctx); err != nil {
-		return err
-	}
+var errNotReady = errors.New("the node is not ready")
 
-	// A fenced node ignores all further maps, so the fence ends the wait.
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stop := context.AfterFunc(b.fence.ctx, cancel)
-	defer stop()
-	return b.cluster.client().WaitMap(ctx, after)
+func (b *backend) Watch(ctx context.Context, q watch.Request, send func(*watch.Content) error) error {
+	if !b.router.scope.isRunning() {
+		return errNotReady
+	}
+	return b.watches.Watch(ctx, q, send)
 }
 
-// awaitStart waits until the node has joined its cluster and started its replicas.
-func (b backend) awaitStart(ctx context.Context) error {
-	// joinWait is also cancelled after a successful start, so the select below could report errNotJoined wrongly.
-	if b.hasStarted() {
-		return nil
-	}
+type router struct {
+	servingView
+	replicas  *localReplicas
+	links     *peer.Links
+	listSlots chan struct{} // limits the pages of keys that are built at once; more would only slow each other down
+}
 
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-b.joinWait.Done():
-		return errNotJoined
-	case <-b.started:
-		return nil
+func (r *router) Fenced() error { return r.scope.fenced() }
+
+func (r *router) Now() replica.Time { return r.scope.now() }
+
+func (r *router) Send(to partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
+	switch {
+	case !r.scope.isRunning() || int(op.Partition) >= len(r.replicas.published) || r.Fenced() != nil:
+		done(replica.Response{}, routing.NeverSent)
+	case to == r.scope.id:
+		r.replicas.executors.Of(op.Partition).Submit(op, done)
+	default:
+		r.links.Forward(to, &op, done)
 	}
 }
 
-// Read implements request.Backend.
-func (b backend) Read(op *replica.Operation) (replica.Response, bool) {
-	if !b.ready.Load() {
+func (r *router) Read(op *replica.Operation) (replica.Response, bool) {
+	if !r.scope.isRunning() {
 		return replica.Response{}, false
 	}
 
-	resp, route := b.published.Read(op, b.cfg.Clock)
-	isServed := b.finishRead(op, &resp, route)
+	resp, route := r.replicas.published.Read(op, r.scope.now)
+	isServed := r.finishRead(op, &resp, route)
 	return resp, isServed
 }
 
-// ReadBatch implements request.Backend.
-func (b backend) ReadBatch(ops []*replica.Operation, responses []replica.Response) (served int, isRefused bool) {
-	if !b.ready.Load() {
+func (r *router) ReadBatch(ops []*replica.Operation, responses []replica.Response) (served int, isRefused bool) {
+	if !r.scope.isRunning() {
 		return 0, true
 	}
 
-	served, next := b.published.ReadBatch(ops, responses, b.cfg.Clock)
+	served, next := r.replicas.published.ReadBatch(ops, responses, r.scope.now)
 	for i := range served {
-		if !b.finishRead(ops[i], &responses[i], metrics.ReadLocal) {
+		if !r.finishRead(ops[i], &responses[i], metrics.ReadLocal) {
 			clear(responses[i:served])
 			return i, true
 		}
 	}
 	if next != metrics.ReadLocal {
-		b.finishRead(ops[served], &responses[served], next)
+		r.finishRead(ops[served], &responses[served], next)
 	}
 	return served, next != metrics.ReadLocal
 }
 
 // finishRead counts a read, and reports whether its response may be used.
-func (b backend) finishRead(op *replica.Operation, resp *replica.Response, route metrics.Read) bool {
-	b.metrics.Reads[route].Inc()
+func (r *router) finishRead(op *replica.Operation, resp *replica.Response, route metrics.Read) bool {
+	r.scope.metrics.Reads[route].Inc()
 	if route == metrics.ReadCold {
-		b.executors.Of(op.Partition).NoteColdRead(op)
+		r.replicas.executors.Of(op.Partition).NoteColdRead(op)
 	}
-
-	// Like the lease, the fence is checked after the read, because the node may have been fenced during the read.
-	return route == metrics.ReadLocal && b.Fenced() == nil && !b.mayBeClosed(op.Partition, resp.Epoch)
+	return route == metrics.ReadLocal && r.Fenced() == nil && !r.cluster.mayBeClosed(op.Partition, resp.Epoch)
 }
 
-// mayBeClosed reports whether the cluster is closed for a switch, or may be because a replica has learned an epoch from
-// its peers that lies beyond a fence of which this node has no map. A promoted standby may then have newer values.
-func (n *DataNode) mayBeClosed(id partition.ID, epoch partition.Epoch) bool {
-	m := n.cluster.Map()
-	known, isPlaced := m.Partition(id)
-	return m.Closure.IsClosed || (isPlaced && known.Epoch.IsFencedBy(epoch))
-}
-
-// ReadStale implements gateway.Backend.
-func (b backend) ReadStale(ctx context.Context, op *replica.Operation) (resp replica.Response, ok bool) {
-	if !b.ready.Load() {
+func (r *router) ReadStale(ctx context.Context, op *replica.Operation) (resp replica.Response, ok bool) {
+	if !r.scope.isRunning() {
 		return replica.Response{}, false
 	}
 
-	read := func() { resp, ok = b.published.ReadStale(op) }
-	if b.published.IsCold(op) { // the key is not in the page cache, so the read queues for the disk
-		hasRun := b.cold.Keys.Do(ctx.Done(), op.Deadline.Sub(b.Now()), read)
+	read := func() { resp, ok = r.replicas.published.ReadStale(op) }
+	if r.replicas.published.IsCold(op) { // the key is not in the page cache, so the read queues for the disk
+		hasRun := r.replicas.cold.Keys.Do(ctx.Done(), op.Deadline.Sub(r.Now()), read)
 		if !hasRun {
 			return replica.Response{Outcome: replica.Overloaded, Partition: op.Partition}, true
 		}
@@ -130,55 +118,104 @@ func (b backend) ReadStale(ctx context.Context, op *replica.Operation) (resp rep
 		read()
 	}
 
-	// As in Read, the result is discarded if the node has been fenced meanwhile.
-	return resp, ok && b.Fenced() == nil && !b.mayBeClosed(op.Partition, b.published.Epoch(op.Partition))
+	return resp, ok && r.Fenced() == nil &&
+		!r.cluster.mayBeClosed(op.Partition, r.replicas.published.Epoch(op.Partition))
 }
 
-// Send implements request.Backend.
-func (b backend) Send(to partition.NodeID, op replica.Operation, done func(replica.Response, routing.Delivery)) {
-	switch {
-	case !b.ready.Load() || int(op.Partition) >= len(b.published) || b.Fenced() != nil:
-		done(replica.Response{}, routing.NeverSent)
-	case to == b.cfg.NodeID:
-		b.executors.Of(op.Partition).Submit(op, done)
-	default:
-		b.links.Forward(to, &op, done)
+func (r *router) List(
+	ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID,
+) (listing.Page, []partition.ID) {
+	if node == r.scope.id {
+		return r.listLocal(ctx, q, partitions)
 	}
+	return r.links.List(ctx, node, q, partitions)
 }
 
-// OpenRequest implements request.Backend.
-func (b backend) OpenRequest() (id entry.RequestID, lowestOpen uint64) { return b.requestIDs.open() }
+// listLocal returns a page of keys from the partitions that this node's replicas can serve, and the partitions
+// that they cannot serve. ctx must have a deadline.
+func (r *router) listLocal(
+	ctx context.Context, q *listing.Query, partitions []partition.ID,
+) (listing.Page, []partition.ID) {
+	if !r.scope.isRunning() {
+		return listing.Page{}, partitions
+	}
 
-// CloseRequest implements request.Backend.
-func (b backend) CloseRequest(id entry.RequestID) { b.requestIDs.close(id.Counter) }
-
-// Coordinators implements gateway.Backend.
-func (b backend) Coordinators() (leader string, all []mapjson.Coordinator) {
-	coordinators := b.coordinatorStatus()
-	for _, c := range coordinators.Coordinators {
-		if c.Unlisted { // the address is configured, but the group has no coordinator there
-			continue
+	page, unserved, err := r.listFromCache(ctx, q, partitions)
+	if errors.Is(err, storage.ErrCold) {
+		// The page requires the disk. If the queue does not run the read in time, err remains ErrCold.
+		deadline, _ := ctx.Deadline()
+		queue := r.replicas.cold.Lists
+		if q.IsKey {
+			queue = r.replicas.cold.Keys
 		}
-
-		state := "unreachable"
-		switch {
-		case c.Connected && c.ID != "" && c.ID == coordinators.Leader:
-			state = "leader"
-		case c.Connected:
-			state = "follower"
-		}
-		all = append(all, mapjson.Coordinator{ID: c.ID, PeerAddr: c.PeerAddr, HTTPAddr: c.HTTPAddr, State: state})
+		queue.Do(ctx.Done(), time.Until(deadline), func() {
+			page, unserved, err = r.replicas.published.List(storage.ForList, q, partitions, r.scope.now)
+		})
 	}
-	return coordinators.Leader, all
+	if err != nil || r.Fenced() != nil {
+		return listing.Page{}, partitions
+	}
+
+	// The node that has admitted the list may be cut off from the coordinators, and not know of a switch.
+	mayBeClosed := func(id partition.ID) bool { return r.cluster.mayBeClosed(id, r.replicas.published.Epoch(id)) }
+	if slices.ContainsFunc(partitions, mayBeClosed) {
+		return listing.Page{}, partitions
+	}
+	return page, unserved
 }
 
-// LeaderAt implements gateway.Backend.
-func (b backend) LeaderAt() time.Time { return b.coordinatorStatus().LeaderAt }
-
-// NodeState implements request.Backend.
-func (b backend) NodeState(id partition.NodeID) string {
-	if id == b.cfg.NodeID || (b.ready.Load() && b.isConnected(id)) {
-		return "live"
+// listFromCache builds a page of keys without reading from the disk, or fails with storage.ErrCold.
+func (r *router) listFromCache(
+	ctx context.Context, q *listing.Query, partitions []partition.ID,
+) (listing.Page, []partition.ID, error) {
+	select {
+	case r.listSlots <- struct{}{}:
+		defer func() { <-r.listSlots }()
+		return r.replicas.published.List(storage.CacheOnly, q, partitions, r.scope.now)
+	case <-ctx.Done():
+		return listing.Page{}, nil, ctx.Err()
 	}
-	return "unreachable"
+}
+
+// requestIDs numbers the requests that this incarnation of the node receives, and tracks the lowest number that is
+// still open, below which replicas may forget their results (Q3; RIFL, Lee et al., 2015). A slow request costs one
+// byte for each request that overtakes it. requestIDs is safe for concurrent use.
+type requestIDs struct {
+	origin      partition.StoreID
+	incarnation partition.Incarnation
+
+	mu     sync.Mutex
+	newest uint64 // the last number that OpenRequest returned
+	isOpen []bool // one element for each number from the lowest open one to the newest
+}
+
+// OpenRequest returns the ID of a new request, and the lowest open number.
+func (r *requestIDs) OpenRequest() (id entry.RequestID, lowestOpen uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.newest++
+	r.isOpen = append(r.isOpen, true)
+
+	id = entry.RequestID{
+		Origin:        r.origin,
+		Incarnation:   r.incarnation.Number,
+		IncarnationID: r.incarnation.ID,
+		Counter:       r.newest,
+	}
+	return id, r.lowest()
+}
+
+// lowest returns the lowest open number. The caller holds mu.
+func (r *requestIDs) lowest() uint64 { return r.newest + 1 - uint64(len(r.isOpen)) }
+
+// CloseRequest must be called once, after the last attempt. Replicas reject an attempt that arrives later.
+func (r *requestIDs) CloseRequest(id entry.RequestID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.isOpen[id.Counter-r.lowest()] = false
+	if first := slices.Index(r.isOpen, true); first >= 0 {
+		r.isOpen = r.isOpen[first:]
+	} else {
+		r.isOpen = r.isOpen[:0]
+	}
 }

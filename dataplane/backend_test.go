@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -27,7 +28,7 @@ func TestRequestIDsMatchModel(t *testing.T) {
 	}
 	for seed := range seeds {
 		random := rand.New(rand.NewPCG(seed, 1))
-		r := newRequestIDs(7, partition.Incarnation{Number: 3, ID: 33})
+		r := &requestIDs{origin: 7, incarnation: partition.Incarnation{Number: 3, ID: 33}}
 		var open []uint64 // sorted
 		maxOpen := 1 << random.IntN(15)
 		for range 40_000 {
@@ -36,7 +37,7 @@ func TestRequestIDsMatchModel(t *testing.T) {
 				if len(open) > 0 {
 					want = open[0]
 				}
-				id, lowest := r.open()
+				id, lowest := r.OpenRequest()
 				if lowest != want || id.Origin != 7 || id.Incarnation != 3 || id.IncarnationID != 33 || id.Counter != r.newest {
 					t.Fatalf("seed %d: got %+v with lowest open number %d, want %d", seed, id, lowest, want)
 				}
@@ -47,7 +48,7 @@ func TestRequestIDsMatchModel(t *testing.T) {
 			if random.IntN(4) > 0 {
 				i = 0 // most requests end in order
 			}
-			r.close(open[i])
+			r.CloseRequest(entry.RequestID{Counter: open[i]})
 			open = append(open[:i], open[i+1:]...)
 		}
 	}
@@ -55,33 +56,33 @@ func TestRequestIDsMatchModel(t *testing.T) {
 
 func TestRequestIDsFromManyGoroutines(t *testing.T) {
 	t.Parallel()
-	r := newRequestIDs(1, partition.Incarnation{Number: 1, ID: 1})
-	slow, _ := r.open()
+	r := &requestIDs{origin: 1, incarnation: partition.Incarnation{Number: 1, ID: 1}}
+	slow, _ := r.OpenRequest()
 	var group sync.WaitGroup
 	for range 8 {
 		group.Go(func() {
 			for range 5_000 {
-				id, lowest := r.open()
+				id, lowest := r.OpenRequest()
 				if lowest != slow.Counter {
 					t.Errorf("lowest open number: got %d, want %d", lowest, slow.Counter)
 				}
-				r.close(id.Counter)
+				r.CloseRequest(id)
 			}
 		})
 	}
 	group.Wait()
-	r.close(slow.Counter)
-	if _, lowest := r.open(); lowest != r.newest {
+	r.CloseRequest(slow)
+	if _, lowest := r.OpenRequest(); lowest != r.newest {
 		t.Errorf("lowest open number with one open request: got %d, want %d", lowest, r.newest)
 	}
 }
 
 func BenchmarkRequestIDs(b *testing.B) {
-	r := newRequestIDs(1, partition.Incarnation{Number: 1, ID: 1})
+	r := &requestIDs{origin: 1, incarnation: partition.Incarnation{Number: 1, ID: 1}}
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
-			id, _ := r.open()
-			r.close(id.Counter)
+			id, _ := r.OpenRequest()
+			r.CloseRequest(id)
 		}
 	})
 }
@@ -156,11 +157,11 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 			all = slices.DeleteFunc(all, func(key string) bool { return !slices.Contains(ids, partition.OfString(key, partitions)) })
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
-			if got, _, err := listing.Count(ctx, backend{c.node(at)}, ids, false); err != nil || got[0] != int64(len(all)) {
+			if got, _, err := listing.Count(ctx, c.node(at).backend, ids, false); err != nil || got[0] != int64(len(all)) {
 				t.Errorf("count of %v at %s: got %d, %v, want %d", ids, at, got, err, len(all))
 			}
 			q := &listing.Query{Prefix: []byte(prefix), Limit: 100, MaxBytes: 1 << 20}
-			page, err := listing.GatherFrom(ctx, backend{c.node(at)}, q, ids, func(int) bool { return true })
+			page, err := listing.GatherFrom(ctx, c.node(at).backend, q, ids, func(int) bool { return true })
 			var got []string
 			for _, i := range page.Items {
 				got = append(got, string(i.Name))
@@ -180,13 +181,13 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 		}
 
 		// A count never lacks a partition: it fails, or waits for the next primary.
-		m := backend{c.node("n1")}.Map()
+		m := c.node("n1").backend.Map()
 		failed := m.Partitions[0].Primary
 		at := m.Nodes[slices.IndexFunc(m.Nodes, func(n partition.Node) bool { return !m.Partitions[0].Contains(n.ID) })].ID
 		c.stop(failed)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if got, _, err := listing.Count(ctx, backend{c.node(at)}, []partition.ID{0, 1}, false); err == nil || got[0] != 0 {
+		if got, _, err := listing.Count(ctx, c.node(at).backend, []partition.ID{0, 1}, false); err == nil || got[0] != 0 {
 			t.Errorf("count without a primary: got %d, %v, want an error", got, err)
 		}
 		c.removeFromInSync(failed)
@@ -200,7 +201,7 @@ func TestNodeStateOfNodesThatShareNoPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, 1)
 		<-time.After(time.Minute) // idle connections stay
-		m := backend{c.node("n1")}.Map()
+		m := c.node("n1").backend.Map()
 		var idle []partition.NodeID
 		for _, n := range m.Nodes {
 			if !m.Partitions[0].Contains(n.ID) {
@@ -210,7 +211,7 @@ func TestNodeStateOfNodesThatShareNoPartition(t *testing.T) {
 		want := func(after time.Duration, at, of partition.NodeID, state string) {
 			t.Helper()
 			<-time.After(after)
-			if got := (backend{c.node(at)}).NodeState(of); got != state {
+			if got := c.node(at).backend.NodeState(of); got != state {
 				t.Errorf("after %v, %s sees %s as %s, want %s", after, at, of, got, state)
 			}
 		}

@@ -29,7 +29,7 @@ func TestCaptureNamesPartitionThatIsNotHeld(t *testing.T) {
 			turn <- struct{}{}
 			defer func() { <-turn }()
 			for _, other.IsResume = range []bool{true, false} {
-				c.node("n3").executors.Hold(&other)
+				c.node("n3").replicas.executors.Hold(&other)
 			}
 			return c.captureCall("n1")(ctx, request)
 		}

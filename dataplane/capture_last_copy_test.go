@@ -27,7 +27,7 @@ func TestCaptureSavesLastCopy(t *testing.T) {
 		c.removeFromInSync("n3")
 		c.removeFromInSync("n2")
 		first := c.capture(c.captureCall("n1"), 0, nil, nil)
-		if tail := c.node("n1").executors.Tail(partition.Of([]byte("last"), 4)); len(tail) < 2 {
+		if tail := c.node("n1").replicas.executors.Tail(partition.Of([]byte("last"), 4)); len(tail) < 2 {
 			t.Fatalf("the tail is %v, want an acknowledged write in it", tail)
 		}
 		second := c.capture(c.captureCall("n1"), 0, first, nil)

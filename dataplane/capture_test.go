@@ -314,7 +314,7 @@ func TestLongestHoldIsMeasured(t *testing.T) {
 		})
 		c.putAll(0, 1, "n1")
 		<-time.After(time.Second) // the primary rests
-		c.node("n1").executors.Hold(&hold.Request{ID: 1, Partitions: []partition.ID{0}})
+		c.node("n1").replicas.executors.Hold(&hold.Request{ID: 1, Partitions: []partition.ID{0}})
 		<-time.After(time.Second)
 		c.capture(c.captureCall("n1"), 0, nil, nil) // this hold is shorter
 		if got := c.metric("n1", "holdfast_longest_hold_seconds"); got < 0.2 || got > 0.225 {
@@ -358,11 +358,11 @@ func TestNodeDatesBackupsByClusterTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const skew = 72 * time.Hour
 		c := newCluster(t, 3, 1)
-		c.node("n2").clusterClock.SimulateSkew(skew)
-		c.node("n3").clusterClock.SimulateSkew(skew)
+		c.node("n2").cluster.clock.SimulateSkew(skew)
+		c.node("n3").cluster.clock.SimulateSkew(skew)
 		<-time.After(3 * time.Second) // n1 measures the other clocks
 
-		result, err := backupSource{backend{c.node("n1")}}.Capture(t.Context(), capture.Options{}, func(capture.Piece) error { return nil })
+		result, err := c.node("n1").backups.source.Capture(t.Context(), capture.Options{}, func(capture.Piece) error { return nil })
 		if err != nil || (time.Until(result.Time)-skew).Abs() > time.Second {
 			t.Errorf("got %+v and %v, want the time of the majority", result, err)
 		}

@@ -28,7 +28,7 @@ func (c *testCluster) sendStep(action replica.Action, key, value string, want re
 // sendPart lets n1 forward one operation of a transaction across partitions.
 func (c *testCluster) sendPart(action replica.Action, to partition.ID, part *transaction.Part, step entry.Step, want replica.Outcome) {
 	c.t.Helper()
-	f := c.node("n1").requestService.AcquireForwarder(0)
+	f := c.node("n1").requests.AcquireForwarder(0)
 	defer f.Finish()
 	part.Step = step
 	f.Add(replica.Operation{
@@ -48,7 +48,7 @@ func (c *testCluster) sendPart(action replica.Action, to partition.ID, part *tra
 // backUp makes a backup, and returns its stored manifest.
 func (c *testCluster) backUp(r backup.Repository, name string) *backup.Manifest {
 	c.t.Helper()
-	if _, err := r.Create(c.t.Context(), backupSource{backend{c.node("n1")}}, backup.Options{Name: name}); err != nil {
+	if _, err := r.Create(c.t.Context(), &c.node("n1").backups.source, backup.Options{Name: name}); err != nil {
 		c.t.Fatal(err)
 	}
 	m, err := r.Open(c.t.Context(), name)

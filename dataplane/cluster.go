@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
 
 // clusterClient is the part of mapclient.Client that the node uses.
@@ -31,8 +30,12 @@ type clusterClient interface {
 	Close(ctx context.Context) error
 }
 
-// clusterState holds what the node knows about its cluster. It implements peer.Cluster.
+// clusterState is what the node knows about its cluster: the map, the coordinators and the time. It exists before the
+// node has joined, because the ports open first and must explain what the node is waiting for.
 type clusterState struct {
+	scope *scope
+	clock *clusterclock.Clock
+
 	joined         atomic.Pointer[clusterClient] // the coordinators' client; nil until the node has joined
 	acceptsPeers   atomic.Bool                   // the replicas run, so other nodes may connect
 	newest         atomic.Pointer[partition.Map] // nil until the first map
@@ -45,6 +48,14 @@ type clusterState struct {
 
 	mu    sync.Mutex             // guards onMap, and keeps its calls in the order of the maps
 	onMap func(m *partition.Map) // nil until follow is called
+}
+
+func newClusterState(s *scope) *clusterState {
+	return &clusterState{
+		scope:          s,
+		clock:          clusterclock.New(clusterclock.Server{ID: string(s.id)}),
+		firstMapStored: make(chan struct{}),
+	}
 }
 
 // client returns the coordinators' client, or nil if the node has not joined.
@@ -63,8 +74,17 @@ func (s *clusterState) ID() string {
 	return s.client().ClusterID()
 }
 
-// Map implements peer.Cluster.
+// Map returns the newest map, even if the node is fenced.
 func (s *clusterState) Map() *partition.Map { return s.newest.Load() }
+
+// servingMap returns the map by which requests are served. It returns nil unless the replicas run, and for a fenced
+// node, because the map then describes another incarnation.
+func (s *clusterState) servingMap() *partition.Map {
+	if !s.scope.isRunning() || s.scope.fenced() != nil {
+		return nil
+	}
+	return s.client().Map()
+}
 
 // setMap stores the next map, and passes it on. The coordinators' client calls setMap with the maps in
 // order, even before join returns.
@@ -87,6 +107,35 @@ func (s *clusterState) follow(onMap func(m *partition.Map)) {
 	onMap(s.newest.Load())
 }
 
+// mayBeClosed reports whether the cluster is closed for a switch, or may be because a replica has learned an epoch from
+// its peers that lies beyond a fence of which this node has no map. A promoted standby may then have newer values.
+func (s *clusterState) mayBeClosed(id partition.ID, epoch partition.Epoch) bool {
+	m := s.Map()
+	known, isPlaced := m.Partition(id)
+	return m.Closure.IsClosed || (isPlaced && known.Epoch.IsFencedBy(epoch))
+}
+
+// status returns the latest status of the coordinators. It is empty unless the replicas run.
+func (s *clusterState) status() mapclient.Status {
+	if !s.scope.isRunning() {
+		return mapclient.Status{}
+	}
+	return s.client().Status()
+}
+
+// setCoordinatorStatus stores which coordinators are connected. The coordinators' client reports each change.
+func (s *clusterState) setCoordinatorStatus(all []mapclient.CoordinatorStatus) {
+	s.coordinators.Store(&all)
+	s.scope.metrics.CoordinatorConnected.Reset() // the metric forgets coordinators that are gone
+	for _, c := range all {
+		up := 0.0
+		if c.Connected {
+			up = 1
+		}
+		s.scope.metrics.CoordinatorConnected.WithLabelValues(c.PeerAddr).Set(up)
+	}
+}
+
 // unreachable returns an error that names the coordinators without a connection, or nil.
 func (s *clusterState) unreachable() error {
 	all := s.coordinators.Load()
@@ -103,94 +152,38 @@ func (s *clusterState) unreachable() error {
 	return errors.Join(errs...)
 }
 
-// setCoordinatorStatus stores which coordinators are connected. The coordinators' client reports each change.
-func (n *DataNode) setCoordinatorStatus(all []mapclient.CoordinatorStatus) {
-	n.cluster.coordinators.Store(&all)
-	n.metrics.CoordinatorConnected.Reset() // the metric forgets coordinators that are gone
-	for _, c := range all {
-		up := 0.0
-		if c.Connected {
-			up = 1
-		}
-		n.metrics.CoordinatorConnected.WithLabelValues(c.PeerAddr).Set(up)
-	}
-}
-
-// setMap passes a new map to all parts of the node that depend on it. A fenced node ignores the map.
-func (n *DataNode) setMap(m *partition.Map) {
-	if n.Fenced() != nil {
-		n.failIfAcceptedAgain()
-		return
-	}
-
-	if err := n.storage.RaiseClusterVersion(m.ClusterVersion); err != nil {
-		n.cfg.Logger.Warn("cluster version not stored; retrying before the first write in its format",
-			slog.Any("err", err))
-	}
-
-	n.links.SetMap(m)
-	n.listener.SetMap(m)
-	n.snapshots.throttle.SetRate(m.Rebalance.Throttle)
-	n.storeSettings(m)
-	n.executors.SetMap(m)
-
-	// A node that hands over its partitions becomes their learner, but it is not going to copy them.
-	if !n.leaving.begun.Load() {
-		n.copyLog.update(n.cfg.Logger, m, n.cfg.NodeID)
-	}
-	if m.BlocksClients() {
-		n.gateway.EndBlockedWatches(m)
-	}
-	if n.cfg.OnMap != nil {
-		n.cfg.OnMap(m)
-	}
-}
-
-// storeSettings writes changed settings to the data directory, before the replicas act on them. Coordinators
-// that have lost their map take the settings from the nodes.
-func (n *DataNode) storeSettings(m *partition.Map) {
-	if m.Settings == n.storedSettings {
-		return
-	}
-	if err := n.storage.BindCluster(m.ClusterID, m.Settings); err != nil {
-		n.cfg.Logger.Warn("changed settings of the cluster not stored; retrying with the next map",
-			slog.Any("err", err))
-		return
-	}
-	n.storedSettings = m.Settings
-}
-
-// coordinatorStatus returns the latest status of the coordinators. The status is empty until the node
-// is ready.
-func (n *DataNode) coordinatorStatus() mapclient.Status {
-	if !n.ready.Load() {
-		return mapclient.Status{}
-	}
-	return n.cluster.client().Status()
-}
-
 // expectClocks tells the cluster clock which servers can confirm the time.
-func (n *DataNode) expectClocks() {
-	client := n.cluster.client()
+func (s *clusterState) expectClocks() {
+	client := s.client()
 	coordinators := 0
 	for _, c := range client.Status().Coordinators {
 		if !c.Unlisted {
 			coordinators++
 		}
 	}
-	n.clusterClock.Expect(len(client.Map().Nodes), coordinators)
+	s.clock.Expect(len(client.Map().Nodes), coordinators)
 }
 
-// reportDeletions tells the coordinators who has deleted ranges of keys, until the node closes.
-func (n *DataNode) reportDeletions() {
-	n.requestService.Deletions.Run(n.ctx, func(ctx context.Context, all []partition.Deletion) bool {
-		return n.cluster.client().RecordDeletions(ctx, n.cfg.NodeID, all)
-	})
+// servingView is the cluster as requests and backups see it: it has a map only while the node may serve.
+type servingView struct {
+	scope   *scope
+	cluster *clusterState
 }
 
-// isConnected reports whether this node is connected to another one. It checks the link that carries the beacons,
-// the periodic messages with which primaries renew their leases.
-func (n *DataNode) isConnected(id partition.NodeID) bool {
-	link := n.links.Get(id, peer.Beacon)
-	return link != nil && link.Connected()
+func (v servingView) Self() partition.NodeID { return v.scope.id }
+
+func (v servingView) Map() *partition.Map { return v.cluster.servingMap() }
+
+// WaitMap waits for a map with a higher version. Shortly after the start, it also waits for the node to join.
+func (v servingView) WaitMap(ctx context.Context, after uint64) error {
+	if err := v.scope.awaitStart(ctx); err != nil {
+		return err
+	}
+
+	// A fenced node ignores all further maps, so the fence ends the wait.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stop := context.AfterFunc(v.scope.serving, cancel)
+	defer stop()
+	return v.cluster.client().WaitMap(ctx, after)
 }

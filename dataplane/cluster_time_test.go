@@ -19,7 +19,7 @@ func TestRedisUsesClusterTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
-		c.node("n2").clusterClock.SimulateSkew(time.Hour)
+		c.node("n2").cluster.clock.SimulateSkew(time.Hour)
 		<-time.After(time.Until(time.Now().Truncate(time.Second).Add(3100 * time.Millisecond)))
 		raw, err := memnet.DialHTTP(t.Context(), "tcp", c.node("n2").RedisAddr())
 		if err != nil {
@@ -56,7 +56,7 @@ func (c *testCluster) restartWithSkew(skew time.Duration) {
 	c.network.Delay("n2", "n1", 20*time.Millisecond)
 	c.network.Delay("n3", "n1", 20*time.Millisecond)
 	c.start("n1")
-	c.node("n1").clusterClock.SimulateSkew(skew)
+	c.node("n1").cluster.clock.SimulateSkew(skew)
 }
 
 func TestFirstCommandWaitsForClusterTime(t *testing.T) {

@@ -30,8 +30,8 @@ func (c *testCluster) evict() {
 	}
 	<-time.After(time.Second) // the secondaries apply the last entries
 	for _, n := range c.nodes {
-		for id := range n.storage.Sizes {
-			snapshot, err := n.storage.Snapshot(id)
+		for id := range n.replicas.storage.Sizes {
+			snapshot, err := n.replicas.storage.Snapshot(id)
 			check(err)
 			snapshot.Close()
 		}
@@ -153,7 +153,7 @@ func TestSaturatedDiskDelaysOnlyColdRequests(t *testing.T) {
 		c.wantStatus("n1", 200, "GET /v1/kv?prefix={a}1", "")
 		hang := make(chan struct{})
 		for _, n := range c.nodes {
-			for _, q := range []*executor.ColdQueue{n.cold.Keys, n.cold.Lists} {
+			for _, q := range []*executor.ColdQueue{n.replicas.cold.Keys, n.replicas.cold.Lists} {
 				for range DefaultMaxColdReads {
 					go q.Do(hang, time.Hour, func() { <-hang })
 				}

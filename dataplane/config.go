@@ -4,15 +4,22 @@
 // state.
 //
 // The package decides nothing about the replication protocol: that is the work of package replica.
-// DESIGN.md describes the parts, and follows a write, a read and a move through them. Names
+// DESIGN.md follows a node from its start to its shutdown, and lists the files in reading order. Names
 // such as L2 in comments are rules of the protocol: see internal/replication/replica/RULES.md.
 package dataplane
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"runtime"
+	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -21,11 +28,14 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // MinWatchHistory is the smallest Config.WatchHistory, in bytes.
@@ -49,6 +59,14 @@ const (
 	DefaultDiskHeadroom    = 15
 	DefaultQuarantineLimit = 1 << 30
 )
+
+// RedisClusterPortOffset is the distance between the two Redis ports, unless both are set.
+const RedisClusterPortOffset = 10000
+
+// RedisScriptMemory is the default limit of each process that runs scripts, in bytes. RedisLimits.ScriptWorkers limits
+// the number of these processes. Each one re-executes the running binary without the node's environment variables,
+// initializes some of its packages, and never reaches main.
+const RedisScriptMemory = sandbox.DefaultMemory
 
 // Limits restrict requests and connections. docs/reference/limits.md lists those that users can reach.
 type Limits = request.Limits
@@ -206,12 +224,7 @@ func (c Config) WithDefaults() Config {
 	c.Authorization.Enabled = c.Authorization.Enabled || c.Certificates != nil
 	setDefault(&c.Timings, replica.DefaultTimings())
 	setDefault(&c.Logger, slog.New(slog.DiscardHandler))
-	c.setEnvironmentDefaults()
-	return c
-}
 
-// setEnvironmentDefaults selects the real clock, the real network and a private metrics registry, unless they are set.
-func (c *Config) setEnvironmentDefaults() {
 	if c.Clock == nil {
 		c.Clock = func() replica.Time { return replica.Time(bootclock.Now()) }
 	}
@@ -226,6 +239,33 @@ func (c *Config) setEnvironmentDefaults() {
 		c.Registerer = registry
 		c.Gatherer = registry
 	}
+	return c
+}
+
+// setRedisDefaults derives the addresses of the cluster port. It leaves errors to checkRedis.
+func (c *Config) setRedisDefaults() {
+	c.Redis = c.Redis.WithDefaults()
+	host, portText, _ := net.SplitHostPort(c.RedisAddr)
+	port, err := strconv.ParseUint(portText, 10, 16)
+	if err != nil {
+		return
+	}
+
+	if port != 0 { // if the first port is chosen freely, so is the second
+		port += RedisClusterPortOffset
+	}
+	if port <= math.MaxUint16 {
+		setDefault(&c.RedisClusterAddr, net.JoinHostPort(host, strconv.FormatUint(port, 10)))
+	}
+
+	if checkAddress(c.RedisClusterAddr) != nil {
+		return
+	}
+	host, portText, _ = net.SplitHostPort(c.RedisClusterAddr)
+	if isUnspecified(c.RedisClusterAddr) {
+		host, _, _ = net.SplitHostPort(cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr))
+	}
+	setDefault(&c.AdvertiseRedisClusterAddr, net.JoinHostPort(host, portText))
 }
 
 // defaultExecutors returns one executor per two CPUs, because fewer executors handle larger batches, and the rest of
@@ -243,4 +283,159 @@ func setDefault[T comparable](field *T, value T) {
 	if *field == zero {
 		*field = value
 	}
+}
+
+// minMaintenanceRate is the lowest rate, in bytes per second, at which a backup's pieces arrive within their timeout.
+const minMaintenanceRate = 8 << 20
+
+// Upper bounds that Config.Validate enforces.
+const (
+	maxDiskHeadroomPercent = 90
+	maxColdReadsLimit      = 1024
+)
+
+// Validate reports all errors in a configuration to which WithDefaults has been applied. Each error begins with the
+// name of the corresponding flag.
+func (c Config) Validate() error {
+	var errs []error // errors.Join ignores those that are nil
+	addIf := func(bad bool, format string, args ...any) {
+		if bad {
+			errs = append(errs, fmt.Errorf(format, args...))
+		}
+	}
+
+	addIf(c.NodeID == "", "id: not set")
+	addIf(c.NodeID != "" && !c.NodeID.IsValid(),
+		"id %q: want at most %d letters, digits, '.', '_' and '-'", c.NodeID, partition.MaxNameSize)
+	addIf(len(c.Machine) > partition.MaxNameSize,
+		"machine: got %d bytes, want at most %d", len(c.Machine), partition.MaxNameSize)
+	addIf(len(c.Zone) > partition.MaxNameSize,
+		"zone: got %d bytes, want at most %d", len(c.Zone), partition.MaxNameSize)
+	addIf(c.DataDir == "", "data-dir: not set")
+
+	addIf(len(c.Coordinators) == 0, "coordinators: not set; want the peer address of at least one")
+	for _, addr := range c.Coordinators {
+		if err := checkAddress(addr); err != nil {
+			errs = append(errs, fmt.Errorf("coordinators: %w", err))
+		}
+	}
+	errs = append(errs,
+		checkAdvertised("http-addr", c.HTTPAddr, "advertise-http-addr", c.AdvertiseHTTPAddr),
+		checkAdvertised("peer-addr", c.PeerAddr, "advertise-peer-addr", c.AdvertisePeerAddr),
+		c.checkRedis(),
+		c.Redis.Validate(),
+		c.checkSecurity(),
+		httpguard.ValidateOrigins(c.AllowedOrigins))
+
+	addIf(c.MemtableSize < 0, "memtable-size: %d is negative", c.MemtableSize)
+	addIf(c.WALRetention < 0, "wal-retention: %d is negative", c.WALRetention)
+	addIf(c.MaintenanceRate < minMaintenanceRate,
+		"maintenance-rate: got %d, want at least %d", c.MaintenanceRate, minMaintenanceRate)
+	addIf(c.ExpiryRate < 0, "expiry-rate: %d is negative", c.ExpiryRate)
+	addIf(c.DiskHeadroom < 1 || c.DiskHeadroom > maxDiskHeadroomPercent,
+		"disk-headroom: got %d, want 1 to %d", c.DiskHeadroom, maxDiskHeadroomPercent)
+	addIf(c.QuarantineLimit < 0, "quarantine-limit: %d is negative", c.QuarantineLimit)
+	addIf(c.WatchHistory < MinWatchHistory,
+		"watch-history: got %d, want at least %d", c.WatchHistory, MinWatchHistory)
+	addIf(c.DiskReserve < 0, "disk-reserve: %d is negative", c.DiskReserve)
+	addIf(c.DiskResume < c.DiskReserve,
+		"disk-resume: got %d, want at least disk-reserve, %d", c.DiskResume, c.DiskReserve)
+
+	if err := c.Limits.Validate(); err != nil {
+		errs = append(errs, fmt.Errorf("limits: %w", err))
+	}
+	addIf(c.Limits.MaxValueBytes > peer.MaxValue,
+		"limits: got values of %d bytes, want at most %d", c.Limits.MaxValueBytes, peer.MaxValue)
+	addIf(c.MaxColdReads < 1 || c.MaxColdReads > maxColdReadsLimit,
+		"max-cold-reads: got %d, want 1 to %d", c.MaxColdReads, maxColdReadsLimit)
+	addIf(c.InboxBytes < 2*c.Limits.MaxValueBytes,
+		"inbox-memory: got %d, want at least two values of the largest size, %d",
+		c.InboxBytes, 2*c.Limits.MaxValueBytes)
+	addIf(c.Executors < 1 || c.Executors > replica.ExecutorGroups,
+		"executors: got %d, want 1 to %d", c.Executors, replica.ExecutorGroups)
+
+	// A promise must outlast the lease even if its clock runs 10 % fast and the primary's clock 10 % slow.
+	addIf(c.Timings.Promise*9 < c.Timings.Lease*11,
+		"timings: got a promise of %v, want at least 11/9 of the lease of %v", c.Timings.Promise, c.Timings.Lease)
+	addIf(c.Timings.BeaconInterval <= 0 || c.Timings.BeaconInterval*2 > c.Timings.Lease,
+		"timings: got a beacon interval of %v, want at most half of the lease of %v",
+		c.Timings.BeaconInterval, c.Timings.Lease)
+	return errors.Join(errs...)
+}
+
+// checkRedis returns the first error in the Redis addresses.
+func (c *Config) checkRedis() error {
+	if c.RedisAddr == "" {
+		if c.RedisClusterAddr != "" || c.AdvertiseRedisClusterAddr != "" {
+			return errors.New("redis-addr: not set; --redis-cluster-addr and --advertise-redis-cluster-addr need it")
+		}
+		return nil
+	}
+
+	if err := checkAddress(c.RedisAddr); err != nil {
+		return fmt.Errorf("redis-addr: %w", err)
+	}
+	if c.RedisClusterAddr == "" {
+		return fmt.Errorf("redis-cluster-addr: not set, and no port is %d above that of %s",
+			RedisClusterPortOffset, c.RedisAddr)
+	}
+	return checkAdvertised("redis-cluster-addr", c.RedisClusterAddr,
+		"advertise-redis-cluster-addr", c.AdvertiseRedisClusterAddr)
+}
+
+// checkSecurity returns an error if the certificates belong to another process, or if there are none
+// and other machines can reach the node.
+func (c *Config) checkSecurity() error {
+	if c.Certificates != nil {
+		if err := c.Certificates.CheckOwner(certs.Node, string(c.NodeID)); err != nil {
+			return fmt.Errorf("certs-dir: %w", err)
+		}
+	}
+
+	exposed := []string{c.HTTPAddr, c.AdvertiseHTTPAddr, c.RedisAddr, c.RedisClusterAddr, c.AdvertiseRedisClusterAddr}
+	if transport.ReachesOtherMachines(c.Network) {
+		exposed = append(exposed, c.PeerAddr, c.AdvertisePeerAddr)
+	}
+	return transport.CheckExposure(c.Certificates, c.Insecure, exposed...)
+}
+
+// sharedSettings returns the flags that "holdfast status" compares between nodes. It leaves out addresses, and the
+// sizes and rates that depend on the machine.
+func (c *Config) sharedSettings() map[string]string {
+	origins := strings.Join(slices.Sorted(slices.Values(c.AllowedOrigins)), ",")
+	return map[string]string{
+		"zone":                   describePresence(c.Zone != ""),
+		"redis-addr":             describePresence(c.RedisAddr != ""),
+		"redis-disable-flush":    describePresence(c.Redis.DisableFlush),
+		"redis-atomic-multi-key": describePresence(c.Redis.AtomicMultiKey),
+		"redis-max-keys":         strconv.Itoa(c.Redis.MaxKeys),
+		"redis-timeout":          c.Redis.Timeout.String(),
+		"http-idle-timeout":      c.Limits.IdleTimeout.String(),
+		"allowed-origins":        cmp.Or(origins, notSet),
+		"audit-log":              describePresence(c.Authorization.AuditLog != ""),
+		"trusted-proxies":        describePresence(len(c.Authorization.TrustedProxies) > 0),
+		"rbac-policy-timeout":    c.Authorization.PolicyTimeout.String(),
+		"hash-check-interval":    c.Timings.HashCheckInterval.String(),
+		"slow-replica-after":     max(0, c.Timings.SlowReplicaAfter).String(),
+	}
+}
+
+const notSet = "not set"
+
+// describePresence describes a flag of which nodes compare only whether it is set, and not its value.
+func describePresence(isSet bool) string {
+	if isSet {
+		return "set"
+	}
+	return notSet
+}
+
+// listenForClients opens a port whose socket buffers fit the node's memory limit.
+func (c *Config) listenForClients(addr string) (net.Listener, error) {
+	l, err := c.ListenHTTP(addr)
+	if err != nil {
+		return nil, err
+	}
+	c.Limits.ConnLimits().LimitBuffers(l)
+	return l, nil
 }

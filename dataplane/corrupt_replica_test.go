@@ -32,10 +32,10 @@ func (c *testCluster) waitReplaced(id partition.NodeID) {
 	n := c.node(id)
 	wasMarked := false
 	waittest.Eventually(c.t, string(id)+" in sync again with another copy", func() bool {
-		marked := n.heartbeat(nil).CorruptReplicas
+		marked := n.heartbeat().CorruptReplicas
 		for _, report := range marked {
 			wasMarked = true
-			c.coordinators.loseReplica(partition.Replica{Node: id, Store: n.self.Store}, report)
+			c.coordinators.loseReplica(partition.Replica{Node: id, Store: n.replicas.self.Store}, report)
 		}
 		return wasMarked && len(marked) == 0 && c.isFullyReplicated()
 	})
@@ -203,7 +203,7 @@ func TestOnlyReplicaIsKeptWhenDamaged(t *testing.T) {
 			c.tryPut(fmt.Sprint("other-", i), "", bytes.Repeat([]byte("damage me;"), 200))
 		}
 		c.corruptFiles("n1", []byte("damage m"))
-		waittest.Eventually(t, "the mark in a heartbeat", func() bool { return len(c.node("n1").heartbeat(nil).CorruptReplicas) == 1 })
+		waittest.Eventually(t, "the mark in a heartbeat", func() bool { return len(c.node("n1").heartbeat().CorruptReplicas) == 1 })
 		c.stop("n1")
 		scrubRate = -1
 		c.start("n1")
@@ -226,7 +226,7 @@ func TestUnsafeRecoveryClearsMark(t *testing.T) {
 			smallLimits(c)
 			c.ScrubRate = 1 << 30
 		})
-		isMarked := func() bool { return len(c.node("n1").heartbeat(nil).CorruptReplicas) > 0 }
+		isMarked := func() bool { return len(c.node("n1").heartbeat().CorruptReplicas) > 0 }
 		want := func(when string, status int, marked bool) {
 			t.Helper()
 			got, body := c.do("n1", http.MethodGet, "absent?timeout=5s", nil)

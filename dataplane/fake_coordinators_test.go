@@ -194,3 +194,8 @@ func (c *fakeClient) fence(err error) {
 }
 
 func (c *fakeClient) RecordStandby(context.Context, partition.StandbyReport) error { return nil }
+
+// heartbeat returns what the node would report to the coordinators now.
+func (n *DataNode) heartbeat() mapclient.Report {
+	return n.cluster.client().(*fakeClient).config.Report()
+}

@@ -106,7 +106,7 @@ func TestFenceEndsWritesInProgress(t *testing.T) {
 			responses <- response{status, body}
 		}()
 		waittest.Eventually(t, "the write in the WAL", func() bool {
-			return n1.executors.Of(partition.OfString(key, 8)).Status().Uncommitted > 0
+			return n1.replicas.executors.Of(partition.OfString(key, 8)).Status().Uncommitted > 0
 		})
 		client.fence(errors.New("another incarnation runs at elsewhere:1"))
 		if r := <-responses; r.status != http.StatusGatewayTimeout || !strings.Contains(r.body, "elsewhere:1") {
@@ -155,10 +155,10 @@ func TestTemporarilyRejectedNodeServes(t *testing.T) {
 			t.Errorf("node failed: %v", n.Err())
 		default:
 		}
-		n.ready.Store(false) // as during the join
-		if err := (backend{n}).Ready(); err == nil || !strings.Contains(err.Error(), "the map is behind") {
+		n.scope.running.Store(false) // as during the join
+		if err := n.backend.Ready(); err == nil || !strings.Contains(err.Error(), "the map is behind") {
 			t.Errorf("Ready: got %v, want the coordinators' reason", err)
 		}
-		n.ready.Store(true)
+		n.scope.running.Store(true)
 	})
 }

@@ -6,48 +6,82 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/executor"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/coordinator/ops/status"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
+	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // unreachableAfter is how long the data link to a node must be down before a heartbeat reports it.
 const unreachableAfter = 3 * time.Second
 
-// heartbeat returns the contents of the next heartbeat. The coordinators' client also calls heartbeat
+// A heartbeater collects what the node tells the coordinators in each heartbeat. From these reports they decide whether
+// the node is alive, which of its replicas they can rely on, and whether it has room for more.
+type heartbeater struct {
+	scope    *scope
+	replicas *localReplicas
+	storage  *storage.Engine
+	links    *peer.Links
+	requests *request.Service
+	gateway  *gateway.Gateway
+
+	registered   []partition.StoredReplica // the replicas with which the node has registered
+	diskReserve  int64
+	diskHeadroom int
+}
+
+// report returns the contents of the next heartbeat. The coordinators' client also calls it
 // during join, when only the registered replicas are known.
-func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Report {
-	r := mapclient.Report{OldestFsync: n.storage.WALStall(), OldestUnsynced: n.storage.WALQueueAge()}
-	n.reportDisk(&r)
-	r.IntactWAL = n.storage.HasIntactWAL()
+func (h *heartbeater) report() mapclient.Report {
+	r := mapclient.Report{OldestFsync: h.storage.WALStall(), OldestUnsynced: h.storage.WALQueueAge()}
+	h.reportDisk(&r)
+	r.IntactWAL = h.storage.HasIntactWAL()
 
 	// A node that shuts down asks for its partitions to be handed over only after it has ended its read grants.
-	r.Resigned = n.leaving.grantsSettled.Load()
+	r.Resigned = h.scope.resigned.Load()
 
 	// A node that failed may still send heartbeats for a while. It must not count as alive, or the coordinators would
 	// reject the proposals of other nodes to remove its unresponsive replicas (C4).
-	r.Leaving = r.Resigned || n.Err() != nil
+	r.Leaving = r.Resigned || h.scope.err() != nil
 
-	if !n.ready.Load() {
-		reportRegistered(&r, registered)
+	if !h.scope.isRunning() {
+		reportRegistered(&r, h.registered)
 		return r
 	}
 
-	stamp := n.executors.MapStamp()
+	stamp := h.replicas.executors.MapStamp()
 	r.MapVersion = stamp.Version
 	r.MapHistory = stamp.History
-	r.CorruptReplicas = n.corruptReplicas()
-	r.UnreachableNodes = n.links.Unreachable(unreachableAfter)
-	r.SlowNodes = n.executors.SlowNodes()
+	r.CorruptReplicas = h.replicas.executors.Corrupt()
+	r.UnreachableNodes = h.links.Unreachable(unreachableAfter)
+	r.SlowNodes = h.replicas.executors.SlowNodes()
 
-	now := n.cfg.Clock()
-	n.sampleDisk(now)
-	r.Stuck = n.isStuck()
-	r.Notices = n.notices(now)
-	r.Load.Operations = n.requestService.Metrics.ReadsWithoutExecutor()
-	for _, e := range n.executors {
+	now := h.scope.now()
+	h.replicas.saturation.add(now, h.replicas.cold.IsSaturated(), h.storage.SlowsWrites())
+	r.Stuck = h.replicas.isStuck()
+
+	// Notices are findings that only this node knows. The coordinators turn them into events.
+	expiry := status.ExpiryOf(h.requests.Certificates).Near(time.Now())
+	notices := append(noticesOf(h.gateway.HealthStats(), expiry), h.replicas.observed.recentNotices(now)...)
+	r.Notices = notices[:min(len(notices), mapclient.MaxNotices)]
+
+	r.Load.Operations = h.requests.Metrics.ReadsWithoutExecutor()
+	for _, e := range h.replicas.executors {
 		r.Load.Operations += e.Completed()
-		n.reportStatus(&r, e.Status(), now)
+		s := e.Status()
+		r.UnverifiedReplicas = append(r.UnverifiedReplicas, s.Unverified...)
+		r.WaitingLogs = append(r.WaitingLogs, s.WaitingLogs...)
+		for _, t := range s.PendingTakeovers {
+			pending := mapclient.NotServing{Partition: t.Partition, Epoch: t.Epoch, For: now.Sub(t.Since)}
+			r.NotServing = append(r.NotServing, pending)
+		}
+		for _, l := range s.CatchingUp {
+			l.CopiedBytes, l.TotalBytes = h.replicas.snapshots.receiver.Progress(l.Partition)
+			l.NoSpace = h.replicas.snapshots.receiver.LacksSpace(l.Partition, l.Epoch)
+			r.Learners = append(r.Learners, l)
+		}
 	}
 
 	slices.Sort(r.UnverifiedReplicas)
@@ -56,18 +90,18 @@ func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Rep
 }
 
 // reportDisk adds the disk space, and the sizes of the largest replicas.
-func (n *DataNode) reportDisk(r *mapclient.Report) {
-	usage := n.storage.DiskUsage()
-	r.Load.FreeBytes = uint64(max(0, n.storage.DiskFree()))
-	r.Load.DiskFull = n.storage.DiskFull()
+func (h *heartbeater) reportDisk(r *mapclient.Report) {
+	usage := h.storage.DiskUsage()
+	r.Load.FreeBytes = uint64(max(0, h.storage.DiskFree()))
+	r.Load.DiskFull = h.storage.DiskFull()
 
 	// The headroom is the space that new replicas must leave free for writes. It is a share of the space that this
 	// node can use, and not of the whole disk, which other programs may fill.
 	stored := usage.FileBytes
-	usable := max(0, stored+n.storage.DiskFree()-n.cfg.DiskReserve)
+	usable := max(0, stored+h.storage.DiskFree()-h.diskReserve)
 	r.Load.StoredBytes = uint64(stored)
-	r.Load.HeadroomBytes = uint64(max(0, n.cfg.DiskReserve) + usable/100*int64(n.cfg.DiskHeadroom))
-	r.Load.ReserveBytes = uint64(max(0, n.cfg.DiskReserve))
+	r.Load.HeadroomBytes = uint64(max(0, h.diskReserve) + usable/100*int64(h.diskHeadroom))
+	r.Load.ReserveBytes = uint64(max(0, h.diskReserve))
 
 	for _, f := range usage.Files[:min(len(usage.Files), mapclient.MaxLargestReplicas)] {
 		size := mapclient.ReplicaSize{Partition: f.Partition, Bytes: uint64(f.Bytes)}
@@ -90,26 +124,20 @@ func reportRegistered(r *mapclient.Report, registered []partition.StoredReplica)
 	}
 }
 
-// reportStatus adds the pending takeovers, the unverified replicas and the learners of an executor.
-func (n *DataNode) reportStatus(r *mapclient.Report, s *executor.Status, now replica.Time) {
-	r.UnverifiedReplicas = append(r.UnverifiedReplicas, s.Unverified...)
-	r.WaitingLogs = append(r.WaitingLogs, s.WaitingLogs...)
-	for _, t := range s.PendingTakeovers {
-		pending := mapclient.NotServing{Partition: t.Partition, Epoch: t.Epoch, For: now.Sub(t.Since)}
-		r.NotServing = append(r.NotServing, pending)
+// noticesOf returns the findings in a node's stats. expiry is zero unless a certificate expires soon.
+func noticesOf(s status.Stats, expiry time.Time) (list []mapclient.Notice) {
+	if !expiry.IsZero() {
+		list = append(list, mapclient.Notice{Kind: mapclient.CertificateExpiring, Value: expiry.Unix()})
 	}
-	for _, l := range s.CatchingUp {
-		l.CopiedBytes, l.TotalBytes = n.snapshots.receiver.Progress(l.Partition)
-		l.NoSpace = n.snapshots.receiver.LacksSpace(l.Partition, l.Epoch)
-		r.Learners = append(r.Learners, l)
+	if hot := s.HotPartition; hot != nil {
+		list = append(list, mapclient.Notice{
+			Kind:      mapclient.KeyHot,
+			Partition: hot.Partition,
+			Value:     int64(hot.Requests),
+		})
 	}
-}
-
-// corruptReplicas returns the corrupt replicas of this node, sorted by partition.
-func (n *DataNode) corruptReplicas() (corrupt []mapclient.CorruptReplica) {
-	for _, e := range n.executors {
-		corrupt = append(corrupt, e.Status().Corrupt...)
+	if s.RejectedConnections > 0 {
+		list = append(list, mapclient.Notice{Kind: mapclient.TooManyConnections, Value: int64(s.MaxConnections)})
 	}
-	slices.SortFunc(corrupt, func(a, b mapclient.CorruptReplica) int { return cmp.Compare(a.Partition, b.Partition) })
-	return corrupt
+	return list
 }

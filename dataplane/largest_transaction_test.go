@@ -134,7 +134,7 @@ func TestLargestTransactionSurvivesRestartSnapshotAndRestore(t *testing.T) {
 		s.start("n2")
 		waittest.Eventually(t, "a trimmed log", func() bool {
 			<-time.After(time.Second) // the status lags
-			return s.node("n1").logBytes() < transaction.MaxBytes
+			return s.node("n1").replicas.executors.LogBytes() < transaction.MaxBytes
 		})
 
 		s.stop("n2")

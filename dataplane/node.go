@@ -6,112 +6,48 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"path/filepath"
-	"slices"
 	"sync"
-	"sync/atomic"
+	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/access"
-	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/coordinator/ops/httprelay"
-	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/history"
 	"github.com/holdfast-io/holdfast/dataplane/internal/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/capture"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/executor"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/peer"
-	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
-	"github.com/holdfast-io/holdfast/dataplane/internal/storage"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
-
-// ErrClosed means that the node was closed.
-var ErrClosed = errors.New("node is closed")
-
-// backupBufferDivisor gives the size of a scheduled backup's buffer, as a fraction of Config.MemtableSize.
-const backupBufferDivisor = 8
 
 // DataNode is a running data node. Its methods are safe for concurrent use.
 type DataNode struct {
+	// The node owns its parts only to start and stop them. Requests, messages and maps pass directly between the
+	// parts, none of which refers to the node.
 	cfg        Config
-	self       replica.Peer
-	storage    *storage.Engine
-	recovered  []storage.RecoveredReplica // loadReplicas hands the replicas to the executors, and clears the field
-	cluster    *clusterState
-	requestIDs *requestIDs
-	rbacPolicy *access.Policy // the policy of the data directory; nil if none is stored, or authorization is off
-	metrics    *metrics.Counters
-	history    *history.Log // the newest changes of all replicas
 	registry   *metrics.Registry
-	backups    *backup.Scheduler
-	recorder   *backup.Recorder
+	httpClient *httprelay.Client // the client for the HTTP ports of other servers
+	scope      *scope
+	cluster    *clusterState
+	replicas   *localReplicas
+	backups    *backupJobs
 
-	listener       *peer.Listener
-	closeListener  func() error // listener.Close, called at most once
-	links          *peer.Links
-	snapshots      snapshots
-	captures       *capture.Server // the server for backup requests
-	requestService *request.Service
-	gateway        *gateway.Gateway
-	http           net.Listener
-	redis          redisPorts
-	httpClient     *httprelay.Client // the client for the HTTP ports of other servers
+	// Some of these parts are missing if the start has failed.
+	links         *peer.Links
+	backend       *backend
+	captures      *capture.Server // the server for backup requests
+	listener      *peer.Listener
+	closeListener func() error // listener.Close, called at most once
+	requests      *request.Service
+	http          net.Listener
+	gateway       *gateway.Gateway
+	redis         redisPorts
 
-	// startReplicas sets these fields before it sets ready. They do not change afterwards.
-	published executor.Published // the replicas' state, which any goroutine may read without asking an executor
-	executors executor.Set       // the goroutines that drive the replicas
-	watches   *watches
-
-	clusterClock *clusterclock.Clock
-
-	listSlots chan struct{} // a semaphore for the pages of keys that are being built
-
-	cold       executor.ColdQueues // reads that miss the page cache wait here for the disk
-	saturation diskSaturation
-
-	ready   atomic.Bool   // true while the replicas run; backend.Ready checks further conditions
-	started chan struct{} // startReplicas closes the channel after it has set ready
-	freeze  freeze
-	catchUp catchUp
-	leaving leaving
-	fence   fence
-
-	isolated    atomic.Bool // the node can serve no partition, not even by forwarding
-	noticeLog   noticeLog
-	longestHold atomic.Int64 // the longest time.Duration for which a backup has stopped a primary's commits
-	// storedSettings are the cluster's settings in the data directory. After join, only setMap uses the field.
-	storedSettings partition.Settings
-	copyLog        copyLog // only setMap uses the field
-
-	failOnce  sync.Once
-	failed    context.Context // fail cancels the context, with the reason as its cause
-	setFailed context.CancelCauseFunc
-
-	// joinWait is cancelled when requests no longer wait for the node to join.
-	joinWait    context.Context
-	endJoinWait context.CancelFunc
-	ctx         context.Context // cancelled when the node closes
-	cancel      context.CancelFunc
-
-	stop       chan struct{}  // closing this channel stops the workers
-	workers    sync.WaitGroup // these goroutines use storage, so they exit before storage closes
-	background sync.WaitGroup // all other goroutines of the node
-	// deletionReporter makes a last report after ctx is cancelled, so it exits before the coordinators' client closes.
+	// deletionReporter makes a last report after scope.ctx ends, so it exits before the coordinators' client closes.
 	deletionReporter sync.WaitGroup
 
+	left      chan struct{} // Leave closes the channel at its end
 	closeOnce sync.Once
 	closeErr  error
 }
-
-// Start starts a node, and returns once the coordinators' map names this incarnation. Until then, the HTTP interface
-// responds with 503 and the reason. ctx limits only the startup, not the life of the node.
-//
-// Start fails if the configuration, the data directory or an address is wrong. If the coordinators
-// reject the node, the error is a *cluster.RejectedError.
-func Start(ctx context.Context, c Config) (*DataNode, error) { return start(ctx, c, joinCluster) }
 
 // HTTPAddr returns the address of the HTTP interface, with its actual port.
 func (n *DataNode) HTTPAddr() string { return n.http.Addr().String() }
@@ -119,238 +55,267 @@ func (n *DataNode) HTTPAddr() string { return n.http.Addr().String() }
 // PeerAddr returns the address for other nodes, with its actual port.
 func (n *DataNode) PeerAddr() string { return n.listener.Addr() }
 
+// RedisAddr returns the address for Redis clients, with its actual port, or "" without Config.RedisAddr.
+func (n *DataNode) RedisAddr() string { return n.redis.addr }
+
+// RedisClusterAddr is like RedisAddr, but returns the address for clients of Redis Cluster.
+func (n *DataNode) RedisClusterAddr() string { return n.redis.clusterAddr }
+
 // Done returns a channel that is closed when the node cannot continue: its disk failed, or the
 // coordinators reject it permanently. Err then returns the reason. The caller must still close the
 // node.
-func (n *DataNode) Done() <-chan struct{} { return n.failed.Done() }
+func (n *DataNode) Done() <-chan struct{} { return n.scope.failed.Done() }
 
 // Err returns nil until Done is closed, and then the reason. The reason is a *cluster.RejectedError if the
 // coordinators reject the node.
-func (n *DataNode) Err() error { return context.Cause(n.failed) }
+func (n *DataNode) Err() error { return n.scope.err() }
 
-// hasStarted reports whether startReplicas has succeeded. Unlike ready, it stays true when the node closes.
-func (n *DataNode) hasStarted() bool {
+// Fenced returns nil, or the reason why this incarnation no longer acts for its node: the map names
+// another one, or the coordinators reject this one permanently. A fenced node serves no requests, and
+// its replicas reply to no other node.
+func (n *DataNode) Fenced() error { return n.scope.fenced() }
+
+const (
+	// leavePoll is the time between two checks of a condition during the shutdown.
+	leavePoll = 5 * time.Millisecond
+	// leaveLinger is the shortest time that Leave takes, so that clients and load balancers notice:
+	// all responses close their connections, and /readyz returns 503.
+	leaveLinger = 500 * time.Millisecond
+	// lastPointTimeout limits the wait for a point of the continuous backup, unless the shutdown has a deadline.
+	lastPointTimeout = 5 * time.Second
+	// finalPointTimeout limits the wait for another point after the ports have closed. It is short because there is
+	// none if the other nodes have stopped too.
+	finalPointTimeout = 2 * time.Second
+)
+
+// Withdraw prepares load balancers and clients for the shutdown of the node: /readyz returns 503, and
+// all responses close their connections. The node serves all requests as before. Withdraw returns
+// after the delay, or when ctx is done. Call Leave afterwards.
+func (n *DataNode) Withdraw(ctx context.Context, delay time.Duration) {
+	if !n.scope.isRunning() || n.Fenced() != nil {
+		return
+	}
+
+	n.scope.withdrawn.Store(true)
+	n.gateway.DisableKeepAlives()
+
+	ctx, cancel := context.WithTimeout(ctx, delay)
+	defer cancel()
+	_ = n.backups.recorder.Flush(ctx) // if all nodes stop at once, the point that Leave wants may come too late
 	select {
-	case <-n.started:
+	case <-ctx.Done():
+	case <-n.scope.serving.Done():
+	case <-n.Done():
+	}
+}
+
+// Leave hands over the node's partitions, so that its shutdown interrupts no request:
+//
+//  1. If the node writes the change files of a continuous backup, it stores a point.
+//  2. The replicas end all read grants, by which primaries let secondaries serve reads.
+//  3. The coordinators make other replicas primary, and remove this node's replicas from the in-sync
+//     sets, in one change (L4). The node forwards requests that still arrive.
+//  4. The gateway and the Redis ports accept no more connections, and wait for the requests in progress.
+//
+// Leave returns early if ctx is done, and at once if the node is fenced. Call Close afterwards. The
+// node may start again at any time.
+func (n *DataNode) Leave(ctx context.Context) {
+	if !n.scope.isRunning() || n.Fenced() != nil {
+		return
+	}
+	if n.scope.leaving.Swap(true) {
+		select { // a second call waits for the first
+		case <-n.left:
+		case <-n.Done():
+		case <-ctx.Done():
+		}
+		return
+	}
+	defer close(n.left)
+
+	n.scope.log.Info("node shutting down; handing over its partitions", n.scope.logID())
+	n.gateway.DisableKeepAlives()
+	linger := time.NewTimer(leaveLinger)
+	defer linger.Stop()
+
+	n.storeLastPoint(ctx)
+	n.settleGrants(ctx)
+	if !n.waitUntil(ctx, n.isHandedOver) {
+		n.scope.log.Warn("partitions not handed over in time; other nodes take them over after the node has exited",
+			n.scope.logID())
+	}
+
+	if n.redis.isEnabled() {
+		linger.Reset(leaveLinger) // clients of Redis Cluster learn of the handover only now, from MOVED replies
+	}
+	select {
+	case <-linger.C:
+	case <-ctx.Done():
+	case <-n.Done():
+	}
+	n.drainPorts(ctx)
+
+	// A node without a successor still writes the change files, and its clients have written since the last point.
+	ctx, cancel := context.WithTimeout(ctx, finalPointTimeout)
+	defer cancel()
+	_ = n.backups.recorder.Flush(ctx) // without the point, the next start usually finds these entries in the WAL
+}
+
+// storeLastPoint lets the next node continue the change files without a gap. It leaves half of the time to the handover.
+func (n *DataNode) storeLastPoint(ctx context.Context) {
+	timeout := lastPointTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = time.Until(deadline) / 2
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	if err := n.backups.recorder.Flush(ctx); err != nil {
+		n.scope.log.Warn("last changes not stored before the shutdown; the continuous backup may have a gap",
+			n.scope.logID())
+	}
+}
+
+// settleGrants ends all read grants, by which primaries let secondaries serve reads. A grant that its holder does not
+// return expires within Timings.Promise.
+func (n *DataNode) settleGrants(ctx context.Context) {
+	n.replicas.executors.BeginShutdown()
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timings.Promise)
+	defer cancel()
+	n.waitUntil(ctx, n.replicas.executors.GrantsSettled) // the shutdown continues after a timeout too
+	n.scope.resigned.Store(true)
+}
+
+// waitUntil polls a condition until it holds. It returns false if ctx is done or the node stops first.
+func (n *DataNode) waitUntil(ctx context.Context, holds func() bool) bool {
+	ticks := time.NewTicker(leavePoll)
+	defer ticks.Stop()
+	for !holds() {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-n.scope.serving.Done():
+			return false
+		case <-n.Done():
+			return false
+		case <-ticks.C:
+		}
+	}
+	return true
+}
+
+// isHandedOver reports whether the coordinators have removed this node from the in-sync set of each
+// partition that has a successor, and whether all executors have that map.
+func (n *DataNode) isHandedOver() bool {
+	m := n.cluster.Map()
+	if !m.Placed() {
+		return true // no node has partitions yet
+	}
+	if n.cluster.status().Leader == "" {
+		return true // the map cannot change, so waiting is useless
+	}
+
+	for i := range m.Partitions {
+		c := &m.Partitions[i]
+		if c.InSync(n.scope.id) && n.hasSuccessor(c) {
+			return false
+		}
+	}
+	return n.replicas.executors.MapStamp().Version >= m.Version
+}
+
+// hasSuccessor reports whether the coordinators will remove this node from a partition's in-sync
+// set: enough other replicas are in sync, or a learner is connected and may join the set.
+func (n *DataNode) hasSuccessor(c *partition.Configuration) bool {
+	if len(c.Replicas)-1 >= c.MinInSync {
 		return true
-	default:
-		return false
 	}
-}
-
-// fail ends the node's service permanently. It does not block.
-func (n *DataNode) fail(err error) {
-	n.failOnce.Do(func() {
-		if n.Fenced() == nil { // for a fenced node, setFenced has already logged the reason
-			n.cfg.Logger.Error("node failed; its process must restart", slog.Any("err", err))
-		}
-		n.setFailed(err)
-		if n.cfg.Failed != nil {
-			n.background.Go(func() { n.cfg.Failed(err) })
-		}
-	})
-}
-
-// start is Start with a replaceable way to join the cluster, for tests.
-func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
-	c = c.WithDefaults()
-	if err := c.Validate(); err != nil {
-		return nil, fmt.Errorf("node configuration: %w", err)
-	}
-
-	n := newDataNode(c)
-	defer n.endJoinWait()
-
-	steps := []func(context.Context) error{
-		n.registerMetrics,
-		n.openStorage,
-		n.listen, // the node listens before it joins, because it registers its actual ports
-		n.startRequestService,
-		n.serveHTTP,
-		n.serveRedis,
-		func(ctx context.Context) error { return n.join(ctx, join) },
-		n.startReplicas,
-	}
-	for _, step := range steps {
-		if err := step(ctx); err != nil {
-			return nil, errors.Join(fmt.Errorf("start node %s: %w", c.NodeID, err), n.Close())
+	for _, l := range c.Learners {
+		if n.links.IsConnected(l.Node) {
+			return true
 		}
 	}
-	return n, nil
+	return false
 }
 
-// newDataNode returns a node that has opened neither its data directory nor any port.
-func newDataNode(c Config) *DataNode {
-	n := &DataNode{
-		cfg:        c,
-		cluster:    &clusterState{firstMapStored: make(chan struct{})},
-		registry:   metrics.NewRegistry(c.Registerer),
-		started:    make(chan struct{}),
-		stop:       make(chan struct{}),
-		leaving:    leaving{done: make(chan struct{})},
-		listSlots:  newListSlots(),
-		httpClient: httprelay.NewClient(c.Certificates, c.DialHTTP),
-	}
-	n.clusterClock = clusterclock.New(clusterclock.Server{ID: string(c.NodeID)})
-	n.captures = capture.NewServer(captureNode{backend{n}})
-
-	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.failed, n.setFailed = context.WithCancelCause(context.Background())
-	n.fence.ctx, n.fence.cancel = context.WithCancel(n.ctx)
-	n.joinWait, n.endJoinWait = context.WithTimeout(n.fence.ctx, joinTimeout)
-	return n
-}
-
-// registerMetrics registers the node's counters. It creates the backup workers, which register their own.
-func (n *DataNode) registerMetrics(context.Context) error {
-	n.metrics = metrics.NewCounters(n.registry, replica.MessageKindNames())
-	n.backups = backup.NewScheduler(n.cfg.OpenRepository, backupSource{backend{n}}, n.cfg.Logger, n.registry)
-	n.backups.BufferBytes = int(n.cfg.MemtableSize / backupBufferDivisor)
-	spoolDir := filepath.Join(n.cfg.DataDir, backupSpoolDir)
-	n.recorder = backup.NewRecorder(n.cfg.OpenRepository, backupSource{backend{n}}, spoolDir, n.cfg.Logger, n.registry)
-	n.recorder.BufferBytes = n.backups.BufferBytes
-	if err := n.registry.Err(); err != nil {
-		return fmt.Errorf("metrics: %w", err)
-	}
-	return nil
-}
-
-// openStorage opens the data directory, and recovers its replicas.
-func (n *DataNode) openStorage(context.Context) error {
-	n.history = history.NewLog(n.cfg.WatchHistory)
-	datadir.Restrict(n.cfg.DataDir, n.cfg.Logger)
-	engine, err := storage.Open(storage.Options{
-		Dir:               n.cfg.DataDir,
-		NodeID:            n.cfg.NodeID,
-		MemtableSize:      n.cfg.MemtableSize,
-		WALRetention:      n.cfg.WALRetention,
-		DiskReserve:       n.cfg.DiskReserve,
-		DiskResume:        n.cfg.DiskResume,
-		FreeSpace:         n.cfg.FreeSpace,
-		History:           n.history,
-		Logger:            n.cfg.Logger,
-		Registerer:        n.cfg.Registerer,
-		OnFailure:         n.fail,
-		OnCorruption:      n.onCorruption,
-		ScrubRate:         n.cfg.ScrubRate,
-		CompactRate:       n.cfg.CompactRate,
-		MaintenanceRate:   n.cfg.MaintenanceRate,
-		MemoryLimit:       n.cfg.MemoryLimit,
-		QuarantineLimit:   n.cfg.QuarantineLimit,
-		IsFullyReplicated: n.isFullyReplicated,
-		AddressSpace:      n.cfg.AddressSpace,
-	})
-	if err != nil {
-		return fmt.Errorf("open %s: %w", n.cfg.DataDir, err)
-	}
-
-	n.storage = engine
-	n.recovered = engine.TakeRecovered()
-	identity := engine.Identity()
-	n.self = replica.Peer{Node: n.cfg.NodeID, Store: identity.StoreID, Incarnation: identity.Incarnation}
-	n.requestIDs = newRequestIDs(identity.StoreID, identity.Incarnation)
-	if n.cfg.Authorization.Enabled {
-		n.loadRBACPolicy()
-	}
-
-	for _, lost := range engine.LostReplicas() {
-		n.cfg.Logger.Error("replica lost; keeping its file in the quarantine, "+
-			"and copying it from another node if one has it",
-			slog.String("partition", lost.Partition.String()), slog.Any("err", lost.Reason))
-	}
-	return nil
-}
-
-// peerConfig returns the configuration of all connections to other nodes.
-func (n *DataNode) peerConfig() peer.Config {
-	return peer.Config{
-		Self:         n.self,
-		Cluster:      n.cluster,
-		Network:      n.cfg.Network,
-		Certificates: n.cfg.Certificates,
-		Now:          n.cfg.Clock,
-		ClusterClock: n.clusterClock,
-		Lease:        n.cfg.Timings.Lease,
-		Metrics:      n.metrics,
-		Logger:       n.cfg.Logger,
-		HTTPResponse: gateway.ResponseAtPeerPort(n.cfg.NodeID),
-		BufferBytes:  n.cfg.InboxBytes,
+// drainPorts closes the HTTP and Redis ports concurrently, and waits for the requests in progress.
+func (n *DataNode) drainPorts(ctx context.Context) {
+	redisStopped := make(chan error, 1)
+	go func() { redisStopped <- n.redis.shutdown(ctx) }()
+	httpErr := n.gateway.Shutdown(ctx)
+	redisErr := <-redisStopped
+	if err := errors.Join(httpErr, redisErr); err != nil {
+		n.scope.log.Warn("requests still in progress at the end of the shutdown; closing the node",
+			n.scope.logID(), slog.Any("err", err))
 	}
 }
 
-// listen binds the peer address. Handshakes are rejected until startReplicas has run.
-func (n *DataNode) listen(context.Context) (err error) {
-	if n.listener, err = peer.Listen(n.cfg.PeerAddr, n.peerConfig(), peerNode{n}); err != nil {
-		return fmt.Errorf("listen on peer address %s: %w", n.cfg.PeerAddr, err)
-	}
-	n.closeListener = sync.OnceValue(n.listener.Close)
-	return nil
+// Close stops the node, and waits for all its goroutines. First it waits up to 2 s for HTTP requests
+// to finish. The node stays in the map, and may start again.
+func (n *DataNode) Close() error {
+	n.closeOnce.Do(func() { n.closeErr = n.closeParts() })
+	return n.closeErr
 }
 
-// startRequestService creates the service that the HTTP and Redis ports share.
-func (n *DataNode) startRequestService(context.Context) (err error) {
-	n.requestService, err = request.New(request.Options{
-		Backend:       backend{n},
-		Limits:        n.cfg.Limits,
-		Logger:        n.cfg.Logger,
-		Registerer:    n.cfg.Registerer,
-		Certificates:  n.cfg.Certificates,
-		Authorization: n.cfg.Authorization,
-		SavedHour:     n.loadHour(),
-		ClusterClock:  n.clusterClock,
-	})
-	if err != nil {
-		return err
-	}
-
-	n.requestService.Authorizer.SetPolicy(n.rbacPolicy)
-	n.workers.Go(n.saveHourLoop)
-	return nil
-}
-
-// listenForClients opens a port whose socket buffers fit the node's memory limit.
-func (n *DataNode) listenForClients(addr string) (net.Listener, error) {
-	l, err := n.cfg.ListenHTTP(addr)
-	if err != nil {
-		return nil, err
-	}
-	n.cfg.Limits.ConnLimits().LimitBuffers(l)
-	return l, nil
-}
-
-// serveHTTP starts the gateway. The gateway returns 503 until the node is ready.
-func (n *DataNode) serveHTTP(context.Context) error {
-	var err error
-	if n.http, err = n.listenForClients(n.cfg.HTTPAddr); err != nil {
-		return fmt.Errorf("listen on HTTP address %s: %w", n.cfg.HTTPAddr, err)
-	}
-
-	n.gateway, err = gateway.New(gateway.Options{
-		Backend:        backend{n},
-		Requests:       n.requestService,
-		HTTPClient:     n.httpClient,
-		NodeConfig:     n.cfg,
-		StorageAdmin:   storageAdmin{n.storage},
-		Capture:        n.captures.Call,
-		Logger:         n.cfg.Logger,
-		Registerer:     n.cfg.Registerer,
-		Gatherer:       n.cfg.Gatherer,
-		Version:        n.cfg.Version,
-		Origins:        n.cfg.AllowedOrigins,
-		Insecure:       n.cfg.Insecure,
-		OldLocks:       n.oldLocks,
-		DiskSaturation: n.saturation.get,
-		Hosts:          slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}),
-		SharedSettings: n.cfg.sharedSettings(),
-	})
-	if err != nil {
-		return errors.Join(err, n.http.Close())
-	}
-
-	n.background.Go(func() {
-		if err := n.gateway.Serve(n.http); err != nil {
-			n.fail(err)
+// closeParts closes each part of the node before the parts that it uses. Some parts are nil if the start has failed.
+func (n *DataNode) closeParts() error {
+	var errs []error
+	addError := func(part string, err error) {
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", part, err))
 		}
-	})
-	return nil
+	}
+
+	if n.scope.isRunning() {
+		n.scope.log.Info("node closing", n.scope.logID())
+	}
+	n.scope.leaving.Store(true) // /readyz fails from now on, but the gateway still serves requests
+	if n.redis.isEnabled() {
+		n.redis.server.Close()
+	}
+	if n.gateway != nil {
+		addError("gateway", n.gateway.Close())
+	}
+	if n.requests != nil {
+		n.requests.Close()
+	}
+
+	n.scope.running.Store(false)
+	n.scope.cancel()
+	n.deletionReporter.Wait() // its last report requires the coordinators' client
+	if c := n.cluster.client(); c != nil {
+		addError("coordinators", c.Close(context.Background()))
+	}
+
+	snapshots := &n.replicas.snapshots
+	if snapshots.sender != nil {
+		snapshots.sender.Wait()
+	}
+	if n.closeListener != nil {
+		addError("peer listener", n.closeListener())
+	}
+	if snapshots.receiver != nil {
+		snapshots.receiver.Close()
+	}
+	if snapshots.compressor != nil {
+		snapshots.compressor.Close()
+	}
+
+	// The workers, which include the executors, use the links and the storage until they have exited.
+	close(n.scope.stop)
+	n.scope.workers.Wait()
+	if n.captures != nil {
+		n.captures.Close()
+	}
+	if n.links != nil {
+		n.links.Close()
+	}
+	if n.replicas.storage != nil {
+		addError("storage", n.replicas.storage.CloseVerified(n.replicas.verifiedLogs()))
+	}
+
+	n.scope.background.Wait()
+	n.httpClient.Close()
+	n.registry.Close()
+	return errors.Join(errs...)
 }

@@ -24,16 +24,16 @@ func TestFailedNodeReportsReason(t *testing.T) {
 			t.Fatal(n.Err())
 		}
 		first := errors.New("the disk failed")
-		n.fail(first)
-		n.fail(errors.New("second failure"))
+		n.scope.fail(first)
+		n.scope.fail(errors.New("second failure"))
 		<-n.Done()
 		if err := <-failed; !errors.Is(err, first) || !errors.Is(n.Err(), first) {
 			t.Errorf("Failed got %v, Err returned %v, want %v", err, n.Err(), first)
 		}
-		if err := (backend{n}).Ready(); !errors.Is(err, first) {
+		if err := n.backend.Ready(); !errors.Is(err, first) {
 			t.Errorf("Ready: got %v, want %v", err, first)
 		}
-		if r := n.heartbeat(nil); !r.Leaving {
+		if r := n.heartbeat(); !r.Leaving {
 			t.Error("heartbeat of a failed node: got Leaving false, want true")
 		}
 	})
@@ -52,12 +52,12 @@ func TestThrottleFollowsMap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := newCluster(t, 1, 8).nodes["n1"]
-		waittest.Eventually(t, "the newest map on all executors", func() bool { return n.executors.MapStamp().Version >= n.cluster.Map().Version })
+		waittest.Eventually(t, "the newest map on all executors", func() bool { return n.replicas.executors.MapStamp().Version >= n.cluster.Map().Version })
 		for _, want := range []int64{123 << 10, 0, 456 << 10} {
 			m := *n.cluster.Map()
 			m.Rebalance.Throttle = want
-			n.setMap(&m)
-			if got := n.snapshots.throttle.Rate(); got != want {
+			n.cluster.onMap(&m)
+			if got := n.replicas.snapshots.throttle.Rate(); got != want {
 				t.Errorf("throttle: got %d, want %d", got, want)
 			}
 		}
@@ -144,11 +144,11 @@ func TestHeartbeatReportsSpace(t *testing.T) {
 			c.do("n1", http.MethodPut, fmt.Sprint("big-", i), make([]byte, 2000))
 		}
 		n := c.node("n1")
-		waittest.Eventually(t, "partition files in a heartbeat", func() bool { return n.heartbeat(nil).Load.StoredBytes > 0 })
-		if load := n.heartbeat(nil).Load; load.HeadroomBytes <= uint64(max(0, n.cfg.DiskReserve)) || load.HeadroomBytes >= load.FreeBytes+load.StoredBytes {
+		waittest.Eventually(t, "partition files in a heartbeat", func() bool { return n.heartbeat().Load.StoredBytes > 0 })
+		if load := n.heartbeat().Load; load.HeadroomBytes <= uint64(max(0, n.cfg.DiskReserve)) || load.HeadroomBytes >= load.FreeBytes+load.StoredBytes {
 			t.Errorf("got %+v, want a headroom above the reserve, and below the usable space", load)
 		}
-		load := n.heartbeat(nil).Load
+		load := n.heartbeat().Load
 		sum := uint64(0)
 		for i, r := range load.LargestReplicas {
 			sum += r.Bytes
@@ -156,7 +156,7 @@ func TestHeartbeatReportsSpace(t *testing.T) {
 				t.Errorf("got %v, want the largest replica first", load.LargestReplicas)
 			}
 		}
-		if usage := n.storage.DiskUsage(); sum != load.StoredBytes || usage.OwnBytes <= usage.FileBytes {
+		if usage := n.replicas.storage.DiskUsage(); sum != load.StoredBytes || usage.OwnBytes <= usage.FileBytes {
 			t.Errorf("got %+v and %+v, want the sizes of all files, and own bytes that include the WAL", load, usage)
 		}
 	})
@@ -169,7 +169,7 @@ func TestHeartbeatCountsOnlyRequests(t *testing.T) {
 		c := newCluster(t, 1, 4)
 		count := func() uint64 {
 			<-time.After(10 * time.Second) // virtual time
-			return c.node("n1").heartbeat(nil).Load.Operations
+			return c.node("n1").heartbeat().Load.Operations
 		}
 		c.putAll(0, 30, "n1")
 		busy := count()
@@ -185,5 +185,23 @@ func TestHeartbeatCountsOnlyRequests(t *testing.T) {
 				t.Errorf("GET %s: got %d operations after 30 requests, want at least 30", path, got)
 			}
 		}
+	})
+}
+
+// A load balancer needs time to notice that a node leaves, even if the handover takes none.
+func TestLeavingNodeServesWhileItIsNotReady(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 2)
+		c.putAll(0, 2, "n1")
+		n := c.node("n1")
+		go n.Leave(t.Context())
+		c.removeFromInSync("n1")
+		<-time.After(leaveLinger * 4 / 5)
+		if status, body := c.request(n, http.MethodGet, "/readyz", nil); status != http.StatusServiceUnavailable {
+			t.Errorf("/readyz: got %d %s, want 503", status, body)
+		}
+		c.checkAll(0, 2, "n1")
+		n.Leave(t.Context())
 	})
 }

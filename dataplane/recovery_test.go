@@ -51,7 +51,7 @@ func TestWipedNodeIsRebuiltFromSnapshots(t *testing.T) {
 		c.putLarge("big-", 200)
 		waittest.Eventually(t, "a trimmed log", func() bool {
 			<-time.After(time.Second) // the status lags
-			return c.node("n1").logBytes() < 100*int64(len(largeValue))
+			return c.node("n1").replicas.executors.LogBytes() < 100*int64(len(largeValue))
 		})
 		c.stop("n2")
 		c.removeFromInSync("n2")
@@ -152,7 +152,7 @@ func TestUnsafeRecoveryRemovesLostWritesEverywhere(t *testing.T) {
 			n := c.nodes[id]
 			waittest.Eventually(t, "the new epochs adopted by "+string(id), func() bool {
 				return !slices.ContainsFunc(c.coordinators.currentMap().Partitions, func(p partition.Configuration) bool {
-					a, ok := n.published.ReadStale(&replica.Operation{Action: replica.Get, Partition: p.ID, Key: []byte("k")})
+					a, ok := n.replicas.published.ReadStale(&replica.Operation{Action: replica.Get, Partition: p.ID, Key: []byte("k")})
 					return !ok || a.Epoch != p.Epoch
 				})
 			})

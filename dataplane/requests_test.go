@@ -62,7 +62,7 @@ func TestEveryReplicaServesReads(t *testing.T) {
 				op := replica.Operation{Action: replica.Get, Partition: partition.Of(key, 8), Key: key}
 				var a replica.Response
 				waittest.Eventually(t, "a read from the replica of "+string(id), func() bool {
-					response, read := n.published.Read(&op, c.now)
+					response, read := n.replicas.published.Read(&op, c.now)
 					a = response
 					return read == metrics.ReadLocal
 				})
@@ -267,7 +267,7 @@ func TestExpiredValuesAreDeleted(t *testing.T) {
 		id := partition.Of([]byte("unread"), 4)
 		for _, n := range c.nodes {
 			waittest.Eventually(t, "the unread value deleted on every replica", func() bool {
-				a, ok := n.published.ReadStale(&replica.Operation{Action: replica.Get, Partition: id, Key: []byte("unread")})
+				a, ok := n.replicas.published.ReadStale(&replica.Operation{Action: replica.Get, Partition: id, Key: []byte("unread")})
 				return ok && a.Outcome == replica.NotFound
 			})
 		}

@@ -39,7 +39,7 @@ func testReturningNode(t *testing.T, isDamaged bool) {
 	c.stop("n3")
 	c.removeFromInSync("n3")
 	c.putLarge("missed", 100)
-	waittest.Eventually(t, "n2 has flushed", func() bool { return c.node("n2").storage.MemtableBytes() < 32<<10 })
+	waittest.Eventually(t, "n2 has flushed", func() bool { return c.node("n2").replicas.storage.MemtableBytes() < 32<<10 })
 	for _, id := range []partition.NodeID{"n1", "n2"} {
 		c.stop(id)
 		c.start(id)

@@ -42,12 +42,12 @@ func TestSlowNodeIsReportedAndRemoved(t *testing.T) {
 		c.network.Delay("n3", "n1", 400*time.Millisecond)
 		waittest.Eventually(t, "n3 reported as slow and removed", func() bool {
 			put()
-			return slices.Equal(c.nodes["n1"].heartbeat(nil).SlowNodes, []partition.NodeID{"n3"}) && c.metric("n1", "holdfast_slow_nodes") == 1 && !isInSync()
+			return slices.Equal(c.nodes["n1"].heartbeat().SlowNodes, []partition.NodeID{"n3"}) && c.metric("n1", "holdfast_slow_nodes") == 1 && !isInSync()
 		})
 		c.network.Delay("n3", "n1", 0)
 		waittest.Eventually(t, "n3 in sync again", func() bool {
 			put()
-			return isInSync() && len(c.nodes["n1"].heartbeat(nil).SlowNodes) == 0
+			return isInSync() && len(c.nodes["n1"].heartbeat().SlowNodes) == 0
 		})
 	})
 }

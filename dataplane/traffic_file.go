@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -19,44 +18,38 @@ import (
 const trafficFile = "traffic.json.gz"
 
 // loadHour returns the last hour of traffic that the previous process has saved, or an empty one.
-func (n *DataNode) loadHour() activity.SavedHour {
-	h, err := readHour(filepath.Join(n.cfg.DataDir, trafficFile))
+func loadHour(path string, log *slog.Logger) (h activity.SavedHour) {
+	f, err := os.Open(path)
+	if err == nil {
+		defer f.Close()
+		h, err = activity.DecodeHour(f)
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		n.cfg.Logger.Info("saved traffic not readable; the charts lack this node's last hour", slog.Any("err", err))
+		log.Info("saved traffic not readable; the charts lack this node's last hour", slog.Any("err", err))
 	}
 	return h
 }
 
-// readHour reads a saved hour. After an error, the hour is empty.
-func readHour(path string) (activity.SavedHour, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return activity.SavedHour{}, err
-	}
-	defer f.Close()
-	return activity.DecodeHour(f)
-}
-
 // saveHourLoop saves the last hour once per chart step and when the node closes, if the hour has changed.
-func (n *DataNode) saveHourLoop() {
+func saveHourLoop(s *scope, path string, recorder *activity.Recorder) {
 	ticker := time.NewTicker(status.TrafficStep)
 	defer ticker.Stop()
 
 	var saved []status.Step
 	for isClosing := false; !isClosing; {
 		select {
-		case <-n.stop:
+		case <-s.stop:
 			isClosing = true
 		case <-ticker.C:
 		}
 
-		h := n.requestService.Activity.SavedHour()
+		h := recorder.SavedHour()
 		if slices.Equal(h.Steps, saved) {
 			continue
 		}
-		if err := saveHour(filepath.Join(n.cfg.DataDir, trafficFile), &h); err != nil {
+		if err := saveHour(path, &h); err != nil {
 			// Storage already reports a full or failed disk.
-			n.cfg.Logger.Debug("traffic not saved; retrying", slog.Any("err", err))
+			s.log.Debug("traffic not saved; retrying", slog.Any("err", err))
 			continue
 		}
 		saved = h.Steps

@@ -24,7 +24,7 @@ func (c *testCluster) awaitTransactions() {
 	c.t.Helper()
 	<-time.After(300 * time.Millisecond) // the gauges lag
 	for id, n := range c.nodes {
-		s := n.requestService
+		s := n.requests
 		waittest.Eventually(c.t, "the end of all transactions at "+string(id), func() bool {
 			return c.metric(id, "holdfast_transaction_locks")+c.metric(id, "holdfast_transaction_commit_records") == 0 &&
 				s.TransactionParts.InUse()+s.RequestMemory.InUse()+s.ResponseMemory.InUse() == 0
@@ -148,7 +148,7 @@ func TestWatchShowsTransactionBeforeNextWrite(t *testing.T) {
 		defer cancel()
 		var watching sync.WaitGroup
 		watching.Go(func() {
-			_ = backend{s.node("n2")}.Watch(ctx, watch.Request{}, func(c *watch.Content) error { // ctx ends the watch
+			_ = s.node("n2").backend.Watch(ctx, watch.Request{}, func(c *watch.Content) error { // ctx ends the watch
 				for _, e := range c.Events {
 					if e.Kind == watch.Changed && e.Partition == 0 {
 						got = append(got, string(e.Write.Key))
@@ -279,7 +279,7 @@ func (s *txnScene) moveToDriver(id partition.ID) {
 	s.t.Helper()
 	s.coordinators.changeMap(func(m *partition.Map) {
 		m.Partitions[id].Epoch++
-		m.Partitions[id].Learners = []partition.Replica{{Node: "n4", Store: s.node("n4").self.Store}}
+		m.Partitions[id].Learners = []partition.Replica{{Node: "n4", Store: s.node("n4").replicas.self.Store}}
 	})
 	waittest.Eventually(s.t, "n4 in sync", func() bool { return s.coordinators.currentMap().Partitions[id].InSync("n4") })
 	s.coordinators.changeMap(func(m *partition.Map) {
@@ -314,7 +314,7 @@ func TestLocksAndCommitRecordsMoveBySnapshot(t *testing.T) {
 				s.putLarge("{"+keyOf(test.moved, 4, 0)+"}", 100)
 				waittest.Eventually(t, "a trimmed log", func() bool {
 					<-time.After(time.Second) // the status lags
-					return s.node(test.primary).logBytes() < 80*int64(len(largeValue))
+					return s.node(test.primary).replicas.executors.LogBytes() < 80*int64(len(largeValue))
 				})
 				s.moveToDriver(test.moved)
 				waittest.Eventually(t, "a snapshot with the transaction at n4", func() bool {
@@ -338,7 +338,7 @@ func TestValueExpiresAfterItsLock(t *testing.T) {
 		(<-s.begin(t.Context(), "?timeout=100ms")).want(t, 504, "partition-2: ")
 		<-time.After(3 * time.Second)
 		s.network.HealAll()
-		if a, _ := s.node("n1").published.ReadStale(&replica.Operation{Key: []byte(s.keys[0])}); a.Outcome != replica.NotFound {
+		if a, _ := s.node("n1").replicas.published.ReadStale(&replica.Operation{Key: []byte(s.keys[0])}); a.Outcome != replica.NotFound {
 			t.Errorf("got %+v, want that the value is deleted", a)
 		}
 	})
@@ -354,7 +354,7 @@ func TestRecoveryRunsDuringRestore(t *testing.T) {
 
 func TestRunningTransactionsAreLimited(t *testing.T) {
 	withTxnScene(t, func(t *testing.T, s *txnScene) {
-		budget := s.node("n4").requestService.TransactionParts
+		budget := s.node("n4").requests.TransactionParts
 		budget.TryReserve(request.MaxTransactionParts - 1)
 		(<-s.begin(t.Context(), "")).want(t, 429, "")
 		response := s.begin(t.Context(), "")

@@ -211,7 +211,7 @@ func transactOperation(t transaction.Transaction) replica.Operation {
 // call runs operations without the cost of JSON. All must get a response.
 func (c *testCluster) call(at partition.NodeID, ops ...replica.Operation) []request.Result {
 	results := make([]request.Result, len(ops))
-	call := c.node(at).requestService.NewCall(c.t.Context(), "client", 10*time.Second)
+	call := c.node(at).requests.NewCall(c.t.Context(), "client", 10*time.Second)
 	call.Do(ops, results)
 	for i, r := range results {
 		if r.Failure != nil {

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/watchfeed"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/watch"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/waittest"
@@ -45,7 +46,7 @@ func startWatch(t *testing.T, n *DataNode, cursor string) *watcher {
 	var ctx context.Context
 	ctx, w.cancel = context.WithCancel(t.Context())
 	w.done.Go(func() {
-		if err := (backend{n}).Watch(ctx, q, w.receive); !errors.Is(err, context.Canceled) {
+		if err := n.backend.Watch(ctx, q, w.receive); !errors.Is(err, context.Canceled) {
 			t.Errorf("watch: got %v, want %v", err, context.Canceled)
 		}
 	})
@@ -153,16 +154,6 @@ func TestEveryNodeWatchesAllKeys(t *testing.T) {
 	})
 }
 
-func TestNodesOfReplicas(t *testing.T) {
-	t.Parallel()
-	replicas := []partition.Replica{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}}
-	for self, want := range map[partition.NodeID]string{"n1": "[n1 n2 n3]", "n3": "[n3 n2 n1]", "n4": "[n1 n2 n3]"} {
-		if got := fmt.Sprint(nodesOf(replicas, self)); got != want {
-			t.Errorf("%s asks %s, want %s", self, got, want)
-		}
-	}
-}
-
 // A watch may continue at any node. So all nodes keep their whole history, also those that no watch reads from.
 func TestWatchMakesAllNodesKeepChanges(t *testing.T) {
 	t.Parallel()
@@ -171,7 +162,7 @@ func TestWatchMakesAllNodesKeepChanges(t *testing.T) {
 		c.putAll(0, 20, "n1")
 		waittest.Eventually(t, "read grants at n1", func() bool {
 			n := c.node("n1")
-			return !slices.ContainsFunc(n.cluster.Map().Partitions, func(p partition.Configuration) bool { return !n.published.Serves(&p, "n1", c.now()) })
+			return !slices.ContainsFunc(n.cluster.Map().Partitions, func(p partition.Configuration) bool { return !n.replicas.published.Serves(&p, "n1", c.now()) })
 		})
 		startWatch(t, c.node("n1"), "").awaitKeys(0, 20)
 		const values, size = 10, 1 << 20
@@ -181,7 +172,7 @@ func TestWatchMakesAllNodesKeepChanges(t *testing.T) {
 			}
 		}
 		for _, id := range []partition.NodeID{"n1", "n2", "n3"} {
-			waittest.Eventually(t, "all changes at "+string(id), func() bool { return c.node(id).history.Bytes() >= values*size })
+			waittest.Eventually(t, "all changes at "+string(id), func() bool { return c.node(id).replicas.history.Bytes() >= values*size })
 		}
 	})
 }
@@ -209,7 +200,7 @@ func TestWatchedKeyExpiresOnTime(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 					defer cancel()
 					q := watch.Request{Target: watch.Target{Text: key, IsKey: true, IgnoreTTL: true}}
-					err := backend{c.node(id)}.Watch(ctx, q, func(c *watch.Content) error {
+					err := c.node(id).backend.Watch(ctx, q, func(c *watch.Content) error {
 						if c.Events[0].Kind == watch.Changed {
 							cancel()
 						}
@@ -240,13 +231,13 @@ func TestFetchesOfMissedChangesAreLimited(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.Limits.ResponseMemory = 16 << 20 })
 		c.putAll(0, 8, "n1")
 		c.network.Delay("n2", "n1", delay)
-		fetcher := c.node("n1").watches.fetcher
+		fetcher := c.node("n1").backend.watches.Fetcher
 
 		began := time.Now()
 		var fetching sync.WaitGroup
-		for range rounds * minFetches {
+		for range rounds * watchfeed.MinFetches {
 			fetching.Go(func() {
-				if _, ok := fetcher.fetch(t.Context(), "n2", watch.Poll{Partitions: []watch.Followed{{}}}); !ok {
+				if _, ok := fetcher.Fetch(t.Context(), "n2", watch.Poll{Partitions: []watch.Followed{{}}}); !ok {
 					t.Error("got no batch")
 				}
 			})
@@ -265,14 +256,14 @@ func TestSilentNodeDoesNotHoldUpFetches(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.Limits.ResponseMemory = 16 << 20 })
 		c.putAll(0, 8, "n1")
 		fetch := func() bool {
-			_, ok := c.node("n1").watches.fetcher.fetch(t.Context(), "n2", watch.Poll{Partitions: []watch.Followed{{}}})
+			_, ok := c.node("n1").backend.watches.Fetcher.Fetch(t.Context(), "n2", watch.Poll{Partitions: []watch.Followed{{}}})
 			return ok
 		}
 
 		c.network.Cut("n2", "n1")
 		began := time.Now()
 		var fetching sync.WaitGroup
-		for range 20 * minFetches {
+		for range 20 * watchfeed.MinFetches {
 			fetching.Go(func() { fetch() })
 		}
 		fetching.Wait()
@@ -291,14 +282,14 @@ func TestChangesAreFilteredAtTheirSource(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.putAll(0, 1, "n1")
 		<-time.After(time.Second) // the secondaries apply the write
-		start, _ := c.node("n2").readChanges(watch.Followed{}, watch.AllEntries())
+		start, _ := c.node("n2").replicas.changes.Read(watch.Followed{}, watch.AllEntries())
 		c.putAll(1, 3, "n1")
 		<-time.After(time.Second)
 
 		target := watch.Target{Text: "key-2"}
 		from := watch.Followed{IsKnown: true, At: watch.Offset{Lineage: start.Lineage, Sequence: start.Last}}
 		poll := watch.Poll{Kind: watch.Replay, Target: target.Digest(), Partitions: []watch.Followed{from}}
-		if b, _ := c.node("n1").watches.fetcher.fetch(t.Context(), "n2", poll); len(b.Entries) != 1 || b.Span() != 2 {
+		if b, _ := c.node("n1").backend.watches.Fetcher.Fetch(t.Context(), "n2", poll); len(b.Entries) != 1 || b.Span() != 2 {
 			t.Errorf("got %+v, want 1 of 2 entries", b)
 		}
 	})
@@ -316,12 +307,12 @@ func TestNewWatchHurriesPolls(t *testing.T) {
 		began := time.Now()
 		for i := range 10 {
 			q := watch.Request{Target: watch.Target{Text: fmt.Sprint("new-", i)}}
-			err := backend{c.node("n1")}.Watch(t.Context(), q, func(*watch.Content) error { return errSynced })
+			err := c.node("n1").backend.Watch(t.Context(), q, func(*watch.Content) error { return errSynced })
 			if !errors.Is(err, errSynced) {
 				t.Fatal(err)
 			}
 		}
-		if took := time.Since(began); took > pollInterval {
+		if took := time.Since(began); took > watchfeed.PollInterval {
 			t.Errorf("10 watches took %v of simulated time to begin, want less than one poll", took)
 		}
 	})

@@ -143,7 +143,7 @@ func TestLargeTransactionsWaitForEachOther(t *testing.T) {
 	withRedisCluster(t, func(_ *testing.T, c *testCluster) {
 		keys := numberedKeys(1000, 0)
 		conn := c.dialRedis("n1")
-		running := c.node("n1").requestService.RunningOperations
+		running := c.node("n1").requests.RunningOperations
 		const others = request.MaxRunningOperations - 1000
 		running.TryReserve(others)
 		c.wantReply(conn, "-TRYAGAIN", mset(keys, "v")...)
@@ -158,7 +158,7 @@ func TestLargeTransactionsReserveMemory(t *testing.T) {
 	withRedisCluster(t, func(t *testing.T, c *testCluster) {
 		keys := numberedKeys(1000, 0)
 		conn := c.dialRedis("n1")
-		service := c.node("n1").requestService
+		service := c.node("n1").requests
 		for _, id := range redisNodes {
 			c.network.Delay("n1", string(id), 10*time.Millisecond)
 		}
@@ -187,7 +187,7 @@ func TestBracesInValueKeepNoMemory(t *testing.T) {
 			c.postTxn(t.Context(), "n1", "", thenEach([]string{"a", "b"}, `"op":"put","value":"`+strings.Repeat("{}", 5000)+`"`))
 		})
 		synctest.Wait()
-		if service := c.node("n1").requestService; service.RequestMemory.InUse() == 0 || service.ResponseMemory.InUse() > 0 {
+		if service := c.node("n1").requests; service.RequestMemory.InUse() == 0 || service.ResponseMemory.InUse() > 0 {
 			t.Errorf("got %d bytes of response memory, want a running transaction without any", service.ResponseMemory.InUse())
 		}
 	})

@@ -54,8 +54,8 @@ var faultBugs = []bug{
 	// The bug shows only if a whole write fits between the replies of two nodes, so one node is slow.
 	{name: "no-hold", noticedBy: "restart node", backups: 50, edits: append(
 		edit("dataplane/internal/replication/replica/commit.go", "case r.isHeld():", "case r.isHeld() && false:"),
-		edit("dataplane/capture_node.go", "return n.executors.Hold(q)",
-			`if n.cfg.NodeID == "n2" { <-time.After(100 * time.Millisecond) }; return n.executors.Hold(q)`)...)},
+		edit("dataplane/backups.go", "return n.replicas.executors.Hold(q)",
+			`if n.Self() == "n2" { <-time.After(100 * time.Millisecond) }; return n.replicas.executors.Hold(q)`)...)},
 	{name: "torn-transfer", noticedBy: "kill everything", tellers: 16, edits: recoveryAborts},
 	{name: "torn-read", noticedBy: "restart node", tellers: 16, edits: edit("dataplane/internal/replication/twophase/read.go",
 		"if isUnchanged {", "if isUnchanged || true {")},
@@ -102,7 +102,7 @@ var upgradeBugs = []bug{
 	// A node prevents a rollback as soon as it runs the new binary.
 	{
 		name: "converts-at-start",
-		edits: edit("dataplane/cluster.go", "RaiseClusterVersion(m.ClusterVersion)",
+		edits: edit("dataplane/maps.go", "RaiseClusterVersion(m.ClusterVersion)",
 			"RaiseClusterVersion(partition.HighestClusterVersion())"),
 	},
 }

@@ -30,7 +30,7 @@ func TestLogsOfEarlierStartsAreChecked(t *testing.T) {
 // With other messages, checkLogs would never notice a wrong replica.
 func TestNodesLogTheCheckedTexts(t *testing.T) {
 	t.Parallel()
-	source, err := os.ReadFile("../../dataplane/observations.go")
+	source, err := os.ReadFile("../../dataplane/replica_host.go")
 	if err != nil {
 		t.Fatal(err)
 	}

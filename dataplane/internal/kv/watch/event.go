@@ -1,6 +1,6 @@
 // Package watch lets clients follow the committed changes of keys. A Hub passes the changes of a node's
 // partitions to groups of watches, and Run is one watch, from its start to its end. The package does no
-// I/O: package dataplane feeds the hub and reads for the watches, package gateway encodes events, and the
+// I/O: package watchfeed feeds the hub and reads for the watches, package gateway encodes events, and the
 // simulator drives both. DESIGN.md lists the guarantees.
 package watch
 

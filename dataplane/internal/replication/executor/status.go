@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
@@ -152,4 +153,30 @@ func (s Set) SlowNodes() (nodes []partition.NodeID) {
 	}
 	slices.Sort(nodes)
 	return slices.Compact(nodes)
+}
+
+// Corrupt returns the corrupt replicas, sorted by partition.
+func (s Set) Corrupt() (corrupt []mapclient.CorruptReplica) {
+	for _, e := range s {
+		corrupt = append(corrupt, e.Status().Corrupt...)
+	}
+	slices.SortFunc(corrupt, func(a, b mapclient.CorruptReplica) int { return cmp.Compare(a.Partition, b.Partition) })
+	return corrupt
+}
+
+// LogBytes returns how many bytes the logs of all replicas take in memory.
+func (s Set) LogBytes() int64 {
+	return Sum(s, func(status *Status) int64 { return status.LogBytes })
+}
+
+// TransactionTotals sums the locks and commit records of the primaries, and finds the age of the oldest lock.
+func (s Set) TransactionTotals() (all replica.TransactionStatus) {
+	for _, e := range s {
+		for _, t := range e.Status().Transactions {
+			all.Locks += t.Locks
+			all.CommitRecords += t.CommitRecords
+			all.OldestLock = max(all.OldestLock, t.OldestLock)
+		}
+	}
+	return all
 }

@@ -38,13 +38,14 @@ func TestHeartbeatResendsNewestNotices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newCluster(t, 1, 1).node("n1")
 		for id := range partition.ID(100) {
-			replicaHost{n}.Report(replica.Observation{Kind: replica.LearnerPaused, Partition: id, Learner: "n2"})
+			host := replicaHost{scope: n.scope, observed: &n.replicas.observed}
+			host.Report(replica.Observation{Kind: replica.LearnerPaused, Partition: id, Learner: "n2"})
 		}
-		got := n.heartbeat(nil).Notices
+		got := n.heartbeat().Notices
 		newest := mapclient.Notice{Kind: mapclient.LearnerPaused, Partition: 99, Learner: "n2"}
 		if len(got) != mapclient.MaxNotices || !slices.Contains(got, newest) {
 			t.Errorf("got %+v, want %d notices with %+v", got, mapclient.MaxNotices, newest)
 		}
-		waittest.Eventually(t, "a heartbeat without notices", func() bool { return len(n.heartbeat(nil).Notices) == 0 })
+		waittest.Eventually(t, "a heartbeat without notices", func() bool { return len(n.heartbeat().Notices) == 0 })
 	})
 }

@@ -29,7 +29,8 @@ func TestForwardedColdReadDoesNotBlockConnection(t *testing.T) {
 			var returned atomic.Bool
 			replies := make(chan []byte)
 			go func() {
-				peerNode{n}.Operation(op, func(body []byte) { replies <- bytes.Clone(body) })
+				handler := peerHandler{scope: n.scope, replicas: n.replicas}
+				handler.Operation(op, func(body []byte) { replies <- bytes.Clone(body) })
 				returned.Store(true)
 			}()
 			synctest.Wait()
