@@ -17,6 +17,8 @@ import (
 
 const (
 	restartKeys = 200
+	// maxMapDelay is how late a map may arrive here, on a busy machine.
+	maxMapDelay = 2 * time.Second
 )
 
 // cacheTest checks that an ephemeral cluster loses values only with all replicas of a partition.

@@ -94,7 +94,7 @@ func TestReleaseContinuesWhereItStopped(t *testing.T) {
 		{"a stage that has never passed must run", "! BROKEN=install UNAFFECTED=install release", "<install>"},
 		{"nightly follows the other stages", "! BROKEN=chaos release", "<install><unit><chaos>"},
 		{"nightly passes only in one piece", "! BROKEN=golden STAGES=chaos CHECKS=test release", "<unit><chaos>"},
-		{"tests and documents are not the product", "change dataplane/a_test.go; change dataplane/A.md; ! BROKEN=golden release", ""},
+		{"tests and documents are not the product", "change dataplane/a_test.go; change dataplane/DESIGN.md; ! BROKEN=golden release", ""},
 		{"a fix voids all results", "change dataplane/a.go; ! BROKEN=golden release", "<install><chart><unit><chaos>"},
 		{"unaffected stages keep their results", "change dataplane/a.go; UNAFFECTED=chart release", "<install><unit><chaos>"},
 	} {
