@@ -36,7 +36,6 @@ func (c *testCluster) sendPart(action replica.Action, to partition.ID, part *tra
 		Partition:   to,
 		Part:        part,
 		Transaction: &part.Transaction,
-		Value:       part.Encode(),
 		Deadline:    c.now().Add(time.Minute),
 	})
 	f.Run(c.t.Context(), c.now())

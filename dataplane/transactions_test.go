@@ -205,7 +205,7 @@ func TestTransactionWithMostAndLongestKeys(t *testing.T) {
 
 // transactOperation returns the operation of a transaction, for request.Call.
 func transactOperation(t transaction.Transaction) replica.Operation {
-	return replica.Operation{Action: replica.Transact, Transaction: &t, Value: t.Encode()}
+	return replica.NewOperation(replica.Transact, &t)
 }
 
 // call runs operations without the cost of JSON. All must get a response.

@@ -42,14 +42,16 @@ type attempt struct {
 func (p *process) handleCall(c *call) {
 	now := p.now()
 	q := &request{p: p, call: c, op: replica.Operation{
-		Action:      c.action,
-		Partition:   c.key.partition,
-		Key:         c.key.name,
-		Value:       c.value,
-		Condition:   c.condition,
-		TTL:         c.ttl,
-		KeepTTL:     c.keepTTL && c.action == replica.Put,
-		Format:      c.format,
+		Action:    c.action,
+		Partition: c.key.partition,
+		Key:       c.key.name,
+		Write: replica.Write{
+			Value:     c.value,
+			Condition: c.condition,
+			TTL:       c.ttl,
+			KeepTTL:   c.keepTTL && c.action == replica.Put,
+			Format:    c.format,
+		},
 		Idempotency: c.idempotency,
 		Deadline:    now.Add(c.timeout),
 	}}

@@ -101,9 +101,7 @@ func (c *call) isRead() bool {
 // setTransaction stores the call's transaction in an operation, as the node's gateway does.
 func (c *call) setTransaction(op *replica.Operation) {
 	op.Key = nil
-	op.Value = c.transaction.Encode()
-	var err error
-	if op.Transaction, err = transaction.Decode(op.Value); err != nil {
+	if err := op.SetBody(c.transaction.Encode()); err != nil {
 		c.w.fail("%s: decode the transaction: %v", c, err)
 	}
 }

@@ -25,23 +25,23 @@ func (q *request) startInTurn() {
 
 	w := q.world()
 	id := w.drawID()
-	q.routeInOrder(q.turnOperations(replica.Turn{ID: id, Step: replica.TakeTurn}), func() {
+	q.routeInOrder(q.turnOperations(replica.TakeTurn, id), func() {
 		switch x := w.random.Float64(); {
 		case x < abandonBelow && w.allowsFaults():
 			w.coverage[turnsAbandoned]++
 		case x < cancelBelow:
 			w.coverage[turnsCancelled]++
-			q.routeInOrder(q.turnOperations(replica.Turn{ID: id, Step: replica.CancelTurn}), q.start)
+			q.routeInOrder(q.turnOperations(replica.CancelTurn, id), q.start)
 		default:
 			w.coverage[turnsUsed]++
-			q.op.Turn = replica.Turn{ID: id, Step: replica.EndTurn}
+			q.op.Turn = replica.Turn{ID: id, Ends: true}
 			q.p.later(w.drawDuration(maxWriteBackDelay), q.start)
 		}
 	})
 }
 
 // turnOperations returns an operation for each partition of the request, in the order of locks (rule X10).
-func (q *request) turnOperations(turn replica.Turn) (ops []replica.Operation) {
+func (q *request) turnOperations(action replica.Action, turnID uint64) (ops []replica.Operation) {
 	keys := [][]byte{q.op.Key}
 	if q.op.Transaction != nil {
 		keys = slices.Collect(q.op.Transaction.Keys)
@@ -49,15 +49,11 @@ func (q *request) turnOperations(turn replica.Turn) (ops []replica.Operation) {
 
 	parts := transaction.ReadOf(slices.Values(keys)).Split(q.world().settings.Partitions)
 	for _, id := range slices.Sorted(maps.Keys(parts)) {
-		t := &parts[id].Transaction
-		ops = append(ops, replica.Operation{
-			Action:      replica.Transact,
-			Partition:   id,
-			Transaction: t,
-			Value:       t.Encode(),
-			Turn:        turn,
-			Deadline:    q.op.Deadline,
-		})
+		op := replica.NewOperation(action, &parts[id].Transaction)
+		op.Partition = id
+		op.Turn.ID = turnID
+		op.Deadline = q.op.Deadline
+		ops = append(ops, op)
 	}
 	return ops
 }

@@ -175,7 +175,7 @@ func (d *transactionDriver) start(q *request) {
 		w.coverage[transactionGets]++
 		q.open(replica.Get)
 		p.readLocally(q)
-	case replica.Transact: // it only asks the primary to delay competing writes, or to stop that
+	case replica.TakeTurn, replica.TryTurn, replica.CancelTurn:
 		w.coverage[turnsOfDrivers]++
 		q.open(replica.Get)
 		q.advance()

@@ -111,7 +111,7 @@ var lockOrderRules = []rule{
 	{"X14 a driver waits for a turn, and keeps later ones", []edit{{twoPhaseDir + "turn.go",
 		"\ta.cancelTurn(a.wanted[at+1:])\n", ""}}},
 	{"X14 TryTurn waits", []edit{{replicaDir + "turn.go",
-		"case op.Turn.Step == TakeTurn && !isNext:", "case !isNext:"}}},
+		"case op.Action == TakeTurn && !isNext:", "case !isNext:"}}},
 	{"X14 a later try of a wide transaction takes no turn", []edit{{twoPhaseDir + "commit.go",
 		"\tcase d.request.Turn.ID == 0:\n\t\td.takeOwnTurn()\n\tdefault:\n\t\td.takeTurnForTry()\n", "\tdefault:\n\t\td.beginTry()\n"}}},
 	{"X12 no lock is preempted", []edit{{replicaDir + "two_phase.go",

@@ -122,7 +122,7 @@ func (n *threeNodes) write(count int) (messages float64) {
 		primary := k % n.partitions % 3
 		op := replica.Operation{
 			Action: replica.Put, Partition: partition.ID(k % n.partitions), Epoch: 1, Deadline: n.now.Add(time.Minute),
-			Key: []byte{byte(k >> 16), byte(k >> 8), byte(k), 11: 0}, Value: value, TTL: n.ttl,
+			Key: []byte{byte(k >> 16), byte(k >> 8), byte(k), 11: 0}, Write: replica.Write{Value: value, TTL: n.ttl},
 			Request: entry.RequestID{Origin: n.peers[primary].Store, Incarnation: 1, Counter: uint64(i)}, LowestOpen: uint64(max(1, i-n.round)),
 		}
 		if n.isKeyed {

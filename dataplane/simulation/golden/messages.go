@@ -180,8 +180,11 @@ func samples() map[string][]byte {
 			replica.HoldNoLease, replica.Held),
 		"numbers of rejections": numbers(transaction.NotAnInteger, transaction.Overflow,
 			transaction.TooLarge, transaction.WrongType),
-		"numbers of turns":       numbers(replica.KeepTurn, replica.TakeTurn, replica.EndTurn, replica.CancelTurn),
-		"numbers of later turns": numbers(replica.TryTurn),
+		"numbers of turns": {
+			turnStep(replica.Put, false), turnStep(replica.TakeTurn, false),
+			turnStep(replica.Put, true), turnStep(replica.CancelTurn, false),
+		},
+		"numbers of later turns": {turnStep(replica.TryTurn, false)},
 		"numbers of pressures": numbers(replica.MemoryPressure, replica.DiskPressure,
 			replica.LargeValuePressure, replica.LowDiskSpace),
 		"numbers of requests": {wire.CaptureRequest, wire.ScriptRequest},
@@ -293,4 +296,10 @@ func recode(kind string, b []byte) ([]byte, error) {
 		return nil, err
 	}
 	return protocol.EncodeAt(partition.ClusterVersion(b[0]), m), nil
+}
+
+// turnStep returns the byte that encodes what an operation does with its turn.
+func turnStep(action replica.Action, endsTurn bool) byte {
+	const offset = 25 // the length of the earlier fields, if all of them are zero
+	return wire.AppendOperation(nil, &replica.Operation{Action: action, Turn: replica.Turn{Ends: endsTurn}}, 0)[offset]
 }

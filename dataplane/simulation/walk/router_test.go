@@ -169,7 +169,7 @@ func (r *router) send(q *route, d routing.Decision) {
 	})
 	w.later(operationEvent, deliver)
 	// Q4 needs a transport that delivers each attempt at a client's write at most once. Only routing duplicates those.
-	if op.Action != replica.Decide && op.Action != replica.Transact {
+	if op.Action != replica.Decide && op.Action != replica.Transact && !op.Action.IsTurn() {
 		w.sentOperations = append(w.sentOperations, deliver)
 	}
 }

@@ -195,7 +195,7 @@ func (req *batchRequest) checkOperation(s *httpaccess.Session, op *replica.Opera
 	if op.Action == replica.Remember && req.restoreID == "" {
 		return badOperation.with("only a restore may send the op remember. Nothing was applied")
 	}
-	if int64(len(op.Value)) > req.gateway.limits.MaxValueBytes {
+	if int64(op.BodySize()) > req.gateway.limits.MaxValueBytes {
 		return valueTooLarge
 	}
 	return nil
@@ -304,7 +304,7 @@ func (req *batchRequest) recordResult(i int, d *routing.Decision) {
 		req.results[i].Existed = nil // the caller must not learn whether the key exists
 	}
 
-	size := len(op.Value)
+	size := op.BodySize()
 	if isRead && req.results[i].Status == http.StatusOK {
 		size = len(d.Response.Value)
 	}

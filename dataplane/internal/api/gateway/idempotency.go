@@ -31,8 +31,9 @@ func newIdempotency(principal, key string, op *replica.Operation) *entry.Idempot
 	h := sha256.New()
 	b = append(b[:0], byte(op.Action))
 	b = appendField(b, op.Key)
-	h.Write(appendNumber(b, uint64(len(op.Value))))
-	h.Write(op.Value)
+	body := op.Body()
+	h.Write(appendNumber(b, uint64(len(body))))
+	h.Write(body)
 
 	b = appendField(b[:0], op.Format)
 	b = appendNumber(b, uint64(op.TTL))

@@ -19,7 +19,7 @@ import (
 func TestFingerprint(t *testing.T) {
 	t.Parallel()
 	base := func() replica.Operation {
-		return replica.Operation{Action: replica.Put, Key: []byte("k"), Value: []byte("v")}
+		return replica.Operation{Action: replica.Put, Key: []byte("k"), Write: replica.Write{Value: []byte("v")}}
 	}
 	first := base()
 	was := newIdempotency("", "name", &first)
@@ -66,7 +66,8 @@ func TestIdempotencyOfTransaction(t *testing.T) {
 	t.Parallel()
 	idempotency := func(key string) *entry.Idempotency {
 		tx := &transaction.Transaction{Then: []transaction.Op{{Action: transaction.Delete, Key: []byte(key)}}}
-		return newIdempotency("", "name", &replica.Operation{Action: replica.Transact, Transaction: tx, Value: tx.Encode()})
+		op := replica.NewOperation(replica.Transact, tx)
+		return newIdempotency("", "name", &op)
 	}
 	a := idempotency("{user-1}a")
 	if b := idempotency("{user-1}b"); b.ID != a.ID || b.Fingerprint == a.Fingerprint {

@@ -64,6 +64,5 @@ func unpackIdempotencyRecord(op *replica.Operation) error {
 	copy(record.ID[:], op.Value)
 	copy(record.Fingerprint[:], op.Value[len(record.ID):])
 	op.Idempotency = &record
-	op.Value = op.Value[headerSize:]
-	return nil
+	return op.SetBody(op.Value[headerSize:])
 }

@@ -141,17 +141,14 @@ func (req *transactionRequest) encodeInto(op *replica.Operation) *problem {
 	*op = replica.Operation{
 		Action:       replica.Transact,
 		Partition:    req.partition.id,
-		Value:        req.transaction.Encode(),
 		MaxValueSize: req.unreservedSize(),
 	}
 
 	// Replace the parsed transaction with one that shares the operation's memory.
-	decoded, err := transaction.Decode(op.Value)
-	if err != nil {
+	if err := op.SetBody(req.transaction.Encode()); err != nil {
 		panic(err) // parseTransaction has validated the transaction
 	}
-	op.Transaction = decoded
-	req.transaction = decoded
+	req.transaction = op.Transaction
 
 	if req.idempotencyKey != noIdempotencyKey {
 		op.Idempotency = newIdempotency(req.session().Principal(), req.idempotencyKey, op)

@@ -270,7 +270,7 @@ func TestReadsOfMissedChangesAreLimited(t *testing.T) {
 		g := newBubbleGateway(t, f, Limits{MaxInitialReads: 1})
 		const changes = 6
 		for i := range changes {
-			op := replica.Operation{Action: replica.Put, Key: []byte("a"), Value: make([]byte, 900<<10)}
+			op := replica.Operation{Action: replica.Put, Key: []byte("a"), Write: replica.Write{Value: make([]byte, 900<<10)}}
 			f.watches.add(uint64(i)+1, &op, true)
 		}
 		cursor := func(sequence uint64) string {
@@ -325,7 +325,7 @@ func TestDroppedMessageIsTakenFromStalledClient(t *testing.T) {
 			if w.hasEnded() && i*size <= limit {
 				t.Fatalf("the watch has ended after %d messages, before the node had to drop one", i)
 			}
-			f.watches.add(uint64(i)+1, &replica.Operation{Action: replica.Put, Key: []byte("a"), Value: make([]byte, size)}, true)
+			f.watches.add(uint64(i)+1, &replica.Operation{Action: replica.Put, Key: []byte("a"), Write: replica.Write{Value: make([]byte, size)}}, true)
 			advance(time.Second)
 		}
 		if !w.hasEnded() {

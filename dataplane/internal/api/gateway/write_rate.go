@@ -182,7 +182,7 @@ func (req *batchRequest) loggedBytes() (size int, _ *problem) {
 		credit -= int64(stored)
 		runnable = append(runnable, i)
 		if op.Action != replica.Get {
-			size += stored + len(op.Key) + len(op.Value) + len(op.Format)
+			size += stored + len(op.Key) + op.BodySize() + len(op.Format)
 		}
 	}
 	req.pending = runnable

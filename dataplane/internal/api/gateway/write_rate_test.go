@@ -83,7 +83,7 @@ func TestWriteRateOfTouchesBehindUncommittedWrite(t *testing.T) {
 			touches.Go(func() { n.as("web", "PATCH", "/v1/kv/a?ttl=1h", "") })
 		}
 		synctest.Wait()
-		backend.apply(&replica.Operation{Action: replica.Put, Key: []byte("a"), Value: make([]byte, 100_000)})
+		backend.apply(&replica.Operation{Action: replica.Put, Key: []byte("a"), Write: replica.Write{Value: make([]byte, 100_000)}})
 		close(committed)
 		touches.Wait()
 

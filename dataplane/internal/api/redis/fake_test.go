@@ -147,7 +147,7 @@ func (f *fakeCluster) Send(_ partition.NodeID, op replica.Operation, done func(r
 		done(a, routing.Replied)
 	case strings.Contains(key, "panic"):
 		panic("a bug")
-	case strings.Contains(key, "busy") && op.Turn.Step == replica.TryTurn:
+	case strings.Contains(key, "busy") && op.Action == replica.TryTurn:
 		a.Outcome = replica.Aborted
 		done(a, routing.Replied)
 	case strings.Contains(key, "delayed"):
@@ -185,7 +185,7 @@ func (f *fakeCluster) apply(op *replica.Operation) replica.Response {
 		a.Result.Sequence = v.etag.Sequence
 	case f.isFull && op.Action == replica.Put:
 		a.Outcome = replica.DiskFull
-	case op.Action == replica.Transact:
+	case op.Action == replica.Transact || op.Action.IsTurn():
 		r := f.transact(op.Transaction)
 		a.Outcome = replica.Decided
 		a.Value = r.Encode()

@@ -314,7 +314,7 @@ func (g *group) commit() error {
 		return err
 	}
 	if leader.hasTurn() {
-		op.Turn = replica.Turn{ID: leader.turn.id, Step: replica.EndTurn}
+		op.Turn = replica.Turn{ID: leader.turn.id, Ends: true}
 	}
 	g.chargeCallers()
 

@@ -136,8 +136,8 @@ func TestTurnWithoutWriteIsCancelled(t *testing.T) {
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.server.conflicts.note([]byte("a"), n.Now())
 		n.dial(StandalonePort).run("GETDEL a -> nil")
-		if first, last := n.sent[0].Turn, n.sent[len(n.sent)-1].Turn; first.Step != replica.TakeTurn ||
-			last != (replica.Turn{ID: first.ID, Step: replica.CancelTurn}) {
+		if first, last := n.sent[0], n.sent[len(n.sent)-1]; first.Action != replica.TakeTurn ||
+			last.Action != replica.CancelTurn || last.Turn != first.Turn {
 			t.Errorf("got the turns %v and %v", first, last)
 		}
 	})
@@ -150,7 +150,7 @@ func TestTurnIsCancelledAfterDeadline(t *testing.T) {
 		n.dial(StandalonePort).run("APPEND lost x -> -OUTCOMEUNKNOWN ...")
 		synctest.Wait()
 		n.locked(func() {
-			if first, last := n.sent[0].Turn, n.sent[len(n.sent)-1].Turn; last != (replica.Turn{ID: first.ID, Step: replica.CancelTurn}) {
+			if first, last := n.sent[0], n.sent[len(n.sent)-1]; last.Action != replica.CancelTurn || last.Turn != first.Turn {
 				t.Errorf("got the turns %v and %v, want a cancellation at the end", first, last)
 			}
 		})

@@ -67,7 +67,7 @@ func TestMergedRunLeavesOutPopularKey(t *testing.T) {
 		}
 		transactions := 0
 		for _, op := range n.sent {
-			if op.Transaction != nil && strings.Contains(string(op.Value), "busy") {
+			if op.Transaction != nil && strings.Contains(string(op.Body()), "busy") {
 				transactions++
 			}
 		}
@@ -83,7 +83,7 @@ func TestMergedRunBacksOffAfterConflicts(t *testing.T) {
 		c := n.dial(StandalonePort).run(forUsers(0, 100, "SET @ 1 -> +OK"))
 		attempts := 0
 		n.before = func(op *replica.Operation) {
-			if op.Turn.Step == replica.EndTurn {
+			if op.Turn.Ends {
 				attempts++
 				n.store(string(op.Transaction.Then[0].Key), value{exists: true})
 			}

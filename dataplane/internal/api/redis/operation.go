@@ -13,12 +13,9 @@ import (
 func operationFor(t *transaction.Transaction, logsDelete bool) (replica.Operation, error) {
 	w := &t.Then[0]
 	op := replica.Operation{
-		Action:  plainActions[w.Action],
-		Key:     w.Key,
-		Value:   w.Value,
-		Format:  w.Format,
-		TTL:     w.TTL,
-		KeepTTL: w.KeepTTL,
+		Action: plainActions[w.Action],
+		Key:    w.Key,
+		Write:  replica.Write{Value: w.Value, Format: w.Format, TTL: w.TTL, KeepTTL: w.KeepTTL},
 	}
 
 	needsTransaction := op.Action == noPlainAction || (logsDelete && op.Action == replica.Delete)
@@ -56,7 +53,7 @@ func trySetCondition(op *replica.Operation, c *transaction.Check) bool {
 }
 
 func transactOperation(t *transaction.Transaction) replica.Operation {
-	return replica.Operation{Action: replica.Transact, Transaction: t, Value: t.Encode()}
+	return replica.NewOperation(replica.Transact, t)
 }
 
 // noPlainAction stands for an action that only a transaction can perform.

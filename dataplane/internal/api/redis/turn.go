@@ -67,7 +67,8 @@ func (j *job) needsTurn(lost int) bool {
 func (j *job) takeTurn(values []*value) error {
 	j.turn = &turn{id: newTurnID(), keys: slices.Clip(values)}
 	op := readOf(values)
-	op.Turn = replica.Turn{ID: j.turn.id, Step: replica.TakeTurn}
+	op.Action = replica.TakeTurn
+	op.Turn.ID = j.turn.id
 	return failed(j.do(op).Failure)
 }
 
@@ -97,13 +98,13 @@ func (j *job) briefCall() request.Call { return j.call.Within(j.server.limits.Ti
 
 // stepTurn sends a step of the turn to the primaries, in bundles of keys that share a partition. It returns the result
 // of each bundle.
-func (j *job) stepTurn(step replica.TurnStep, values []*value, bundleSize int) []request.Result {
+func (j *job) stepTurn(step replica.Action, values []*value, bundleSize int) []request.Result {
 	gets := getsOf(values)
 	bundles := j.makeBundles(gets, bundleSize)
 	ops := make([]replica.Operation, len(bundles))
 	for i, b := range bundles {
-		ops[i] = transactOperation(b.transactionOf(gets))
-		ops[i].Turn = replica.Turn{ID: j.turn.id, Step: step}
+		ops[i] = replica.NewOperation(step, b.transactionOf(gets))
+		ops[i].Turn.ID = j.turn.id
 	}
 
 	results := make([]request.Result, len(ops))

@@ -144,7 +144,7 @@ func (c *Call) Do(ops []replica.Operation, results []Result) {
 func (c *Call) CancelTurnLater(ops []replica.Operation) {
 	s := c.service
 	for i := range ops {
-		ops[i].Turn.Step = replica.CancelTurn
+		ops[i].Action = replica.CancelTurn
 		ops[i].Deadline = s.Backend.Now().Add(replica.MaxTurn)
 	}
 	s.drivers.start(func() { s.routeRound(s.drivers.ctx, ops, never, nil) }) // this fails only after Service.Close
@@ -310,7 +310,7 @@ func (c *Call) countServed(op *replica.Operation, resp *replica.Response, route 
 		Partition:   op.Partition,
 		Partitions:  partitions,
 		IsRead:      IsRead(op),
-		ValueBytes:  len(op.Value) + len(resp.Value),
+		ValueBytes:  op.BodySize() + len(resp.Value),
 		From:        c.from,
 		IsPipelined: c.IsPipelined,
 	})

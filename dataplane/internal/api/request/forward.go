@@ -179,7 +179,8 @@ func (f *Forwarder) Run(ctx context.Context, now replica.Time) {
 	for i := range f.Operations {
 		o := &f.Operations[i]
 		o.driven = nil
-		if o.Op.Action == replica.Transact && f.startDriver(ctx, o) {
+		maySpanPartitions := o.Op.Action == replica.Transact || o.Op.Action.IsTurn()
+		if maySpanPartitions && f.startDriver(ctx, o) {
 			continue
 		}
 
@@ -241,7 +242,10 @@ func (f *Forwarder) abandon(now replica.Time) {
 
 // IsRead reports whether an operation cannot change anything.
 func IsRead(op *replica.Operation) bool {
-	return op.Action == replica.Get || (op.Action == replica.Transact && op.Transaction.IsReadOnly())
+	if op.Action == replica.Transact {
+		return op.Transaction.IsReadOnly()
+	}
+	return op.Action == replica.Get || op.Action.IsTurn()
 }
 
 // wait waits until all attempts have ended, an operation may need a retry or is due, or ctx is done.

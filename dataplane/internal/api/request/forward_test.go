@@ -82,7 +82,7 @@ func TestLateLargeWriteIsNotSent(t *testing.T) {
 		s := &Service{}
 		s.Backend = idleBackend{}
 		c := Call{service: s, timeout: test.waited + test.left, deadline: replica.Time(test.left)}
-		ops := []replica.Operation{{Action: replica.Put, Value: make([]byte, test.size)}}
+		ops := []replica.Operation{{Action: replica.Put, Write: replica.Write{Value: make([]byte, test.size)}}}
 		results := make([]Result, 1)
 
 		isSent := len(c.rejectLate(ops, results, []int{0})) == 1

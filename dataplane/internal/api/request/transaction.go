@@ -170,7 +170,7 @@ func (t *drivenTransaction) runningOperations(parts int) int {
 // passGate waits at the node's keyGate if the first round asks many partitions for a turn. It returns the function that
 // leaves the gate, or nil if the wait has timed out or was cancelled.
 func (t *drivenTransaction) passGate(ctx context.Context, firstRound []replica.Operation) (leave func()) {
-	if len(firstRound) < wideTransaction || !firstRound[0].Turn.Begins() {
+	if len(firstRound) < wideTransaction || !firstRound[0].Action.BeginsTurn() {
 		return func() {}
 	}
 
@@ -288,7 +288,7 @@ func (t *drivenTransaction) publish(r twophase.Result) {
 	}
 	resp.OmitLongValue(t.op.MaxValueSize)
 
-	if !t.op.Turn.Begins() { // a request for a turn only precedes the client's transaction
+	if !t.op.Action.BeginsTurn() { // a request for a turn only precedes the client's transaction
 		t.service.Metrics.countTransaction(&r)
 	}
 	t.result = r

@@ -31,7 +31,7 @@ func (e *Executor) Reserve(op replica.Operation, c replica.Copies) bool {
 
 	// A turn gives one node brief exclusive access to a hot key. An operation that has just ended its turn would lose
 	// the key to the next one while it waits.
-	mayWait := op.Turn.Step != replica.EndTurn
+	mayWait := !op.Turn.Ends
 	if mayWait && isBatchFull {
 		e.takeBack(r)
 		e.enqueue(&op, r)

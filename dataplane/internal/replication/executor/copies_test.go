@@ -99,7 +99,7 @@ func TestTouchesOfLargeValuesAreLargeWrites(t *testing.T) {
 	withLargeValues(t, func(t *testing.T, e *Executor, d *testDisk) {
 		before := d.written()
 		ends := make(chan result, 16)
-		touch := replica.Operation{Action: replica.Touch, Key: []byte("k"), TTL: time.Hour}
+		touch := replica.Operation{Action: replica.Touch, Key: []byte("k"), Write: replica.Write{TTL: time.Hour}}
 		submitBurst(e, touch, 16, func(a replica.Response) { ends <- result{response: a} })
 		if got := d.written() - before; got != maxLargeBytes/storedSize {
 			t.Errorf("got %d touches in the WAL, want %d", got, maxLargeBytes/storedSize)

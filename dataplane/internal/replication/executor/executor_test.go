@@ -171,7 +171,7 @@ type result struct {
 func submitPut(e *Executor, id partition.ID, counter uint64, value []byte) <-chan result {
 	end := make(chan result, 1)
 	e.Submit(replica.Operation{
-		Action: replica.Put, Partition: id, Epoch: 1, Key: []byte("k"), Value: value,
+		Action: replica.Put, Partition: id, Epoch: 1, Key: []byte("k"), Write: replica.Write{Value: value},
 		Request: entry.RequestID{Origin: 11, Incarnation: 1, Counter: counter}, LowestOpen: 1, Deadline: e.Now().Add(time.Minute),
 	}, func(a replica.Response, d routing.Delivery) { end <- result{a, d} })
 	return end
@@ -288,7 +288,7 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 		e.Submit(op, func(a replica.Response, d routing.Delivery) { end <- result{a, d} })
 		return end
 	}
-	cold := replica.Operation{Action: replica.Put, Value: make([]byte, 2_000), Idempotency: &entry.Idempotency{}}
+	cold := replica.Operation{Action: replica.Put, Write: replica.Write{Value: make([]byte, 2_000)}, Idempotency: &entry.Idempotency{}}
 	first, second := submit(cold), submit(cold)
 	if len(reads) != 1 {
 		t.Fatalf("got %d reads from the disk, want one for the operation that fits", len(reads))

@@ -91,7 +91,7 @@ func TestEmptiedBatchKeepsNothingAlive(t *testing.T) {
 
 func BenchmarkInbox(b *testing.B) {
 	in := newInbox(1 << 40)
-	op := replica.Operation{Key: []byte("key"), Value: make([]byte, 100)}
+	op := replica.Operation{Key: []byte("key"), Write: replica.Write{Value: make([]byte, 100)}}
 	var taken batch
 	for i := range b.N {
 		in.addOperation(&op)

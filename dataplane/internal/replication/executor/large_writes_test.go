@@ -53,7 +53,7 @@ func TestReservationOfLargeWriteEnds(t *testing.T) {
 	now := replica.Time(1)
 	large := largeWrites{}
 	write := func(deadline replica.Time) *replica.Operation {
-		return &replica.Operation{Value: make([]byte, maxLargeBytes), Deadline: deadline, Tag: &request{size: maxLargeBytes}}
+		return &replica.Operation{Write: replica.Write{Value: make([]byte, maxLargeBytes)}, Deadline: deadline, Tag: &request{size: maxLargeBytes}}
 	}
 	never := now.Add(time.Hour)
 	if !large.admit(now, write(never)) || large.admit(now, write(never)) || large.admit(now, write(now.Add(2*maxReservation))) {
@@ -103,7 +103,7 @@ func TestLargeWritesPauseForSmallOnes(t *testing.T) {
 	} {
 		now := replica.Time(time.Hour)
 		write := func() *replica.Operation {
-			return &replica.Operation{Action: replica.Put, Value: make([]byte, test.size), Deadline: now.Add(time.Hour), Tag: &request{}}
+			return &replica.Operation{Action: replica.Put, Write: replica.Write{Value: make([]byte, test.size)}, Deadline: now.Add(time.Hour), Tag: &request{}}
 		}
 		var large largeWrites
 		first := write()

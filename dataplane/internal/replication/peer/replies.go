@@ -82,6 +82,6 @@ func replySize(op *replica.Operation) int {
 // may be waiting for their locks.
 func waitsForReplyMemory(op *replica.Operation) bool {
 	hasLargeReply := replySize(op) > replica.LargeValue
-	isCommitStep := op.Action > replica.Inspect
+	isCommitStep := op.Action.IsTwoPhase() && op.Action != replica.Inspect
 	return hasLargeReply && !isCommitStep && op.Weight() < replica.LargeValue
 }

@@ -23,7 +23,7 @@ func classOf(op *replica.Operation) Class {
 	switch {
 	case op.Action.EndsTransaction(): // operations that wait for a lock may have filled the other connections (X7)
 		return Beacon
-	case op.ValueSize() >= replica.LargeValue || replySize(op) > replica.LargeValue:
+	case op.BodySize() >= replica.LargeValue || replySize(op) > replica.LargeValue:
 		return Large
 	}
 	return Data

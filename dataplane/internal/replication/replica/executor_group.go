@@ -185,7 +185,7 @@ func (g *ExecutorGroup) Propose(now Time, op Operation) {
 func (r *replica) admit(op *Operation) {
 	r.wake()
 	r.propose(*op)
-	if op.Turn.Step == EndTurn || op.Turn.Step == CancelTurn {
+	if op.Turn.Ends || op.Action == CancelTurn {
 		r.retryLockQueue() // other operations may have waited for the keys of this turn
 	}
 }

@@ -234,7 +234,7 @@ func (c *cluster) kill(id partition.NodeID) {
 
 func (c *cluster) operation(tag string, a Action, key, value string) Operation {
 	return Operation{
-		Action: a, Epoch: c.m.Partitions[0].Epoch, Key: []byte(key), Value: []byte(value),
+		Action: a, Epoch: c.m.Partitions[0].Epoch, Key: []byte(key), Write: Write{Value: []byte(value)},
 		Deadline: c.now.Add(10 * time.Second), Tag: tag,
 	}
 }

@@ -62,12 +62,12 @@ func (r *replica) queueForLock(op *Operation) {
 }
 
 // queueIfBlocked queues an operation if it is blocked, and reports whether it has done so (X3). Otherwise the operation
-// is about to be evaluated, which is the moment at which EndTurn takes effect.
+// is about to be evaluated, which is the moment at which Turn.Ends takes effect.
 func (r *replica) queueIfBlocked(op *Operation) bool {
 	isBlocked := r.isBlocked(op)
 	if isBlocked {
 		r.queueForLock(op)
-	} else if op.Turn.Step == EndTurn {
+	} else if op.Turn.Ends {
 		r.endTurn(op)
 	}
 	return isBlocked

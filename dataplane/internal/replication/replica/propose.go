@@ -39,9 +39,9 @@ func (r *replica) dispatchOperation(op *Operation) {
 	switch {
 	case isSuperseded:
 		r.respond(Response{Tag: op.Tag, Outcome: TimedOut})
-	case op.Turn.Begins():
+	case op.Action.BeginsTurn():
 		r.takeTurn(op)
-	case op.Turn.Step == CancelTurn:
+	case op.Action == CancelTurn:
 		r.cancelTurn(op)
 	case op.Action == Transact:
 		r.transact(*op)
@@ -169,8 +169,8 @@ func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 	case Remember:
 		e.Kind = entry.Remember
 		e.Key = nil
-		e.Existed = op.Value[0] == 1 // see Remember for the layout of the value
-		e.Value = op.Value[1:]
+		e.Existed = op.Result.Existed
+		e.Value = []byte(op.Result.Details)
 	case Touch:
 		if !r.reserve(op, Copies{Logged: r.loggedSize(op)}) {
 			return // the driver has taken the operation back

@@ -78,7 +78,7 @@ func (op *Operation) isPaced() bool {
 	if op.Action.IsTwoPhase() {
 		return op.Action == Prepare
 	}
-	hasTurn := op.Turn.ID != noID && op.Turn.Step != TakeTurn
+	hasTurn := op.Turn.ID != noID && op.Action != TakeTurn
 	return !hasTurn && !op.onlyReads()
 }
 
@@ -93,7 +93,7 @@ func (r *replica) isSlowed() bool {
 // exempt from delays is charged to the pacer of small writes, because those must wait in its place.
 // op is nil for an entry that no operation asked for.
 func (p *pacing) pacerOf(op *Operation) *pacer {
-	if op != nil && op.ValueSize() >= LargeValue && op.isPaced() {
+	if op != nil && op.BodySize() >= LargeValue && op.isPaced() {
 		return &p.largeWrites
 	}
 	return &p.writes
@@ -137,7 +137,7 @@ func (p *pacing) placeOf(op *Operation) int {
 }
 
 // takesKeys reports whether the operation waits to reserve its keys, with a lock or a turn.
-func (op *Operation) takesKeys() bool { return op.Action == Prepare || op.Turn.Step == TakeTurn }
+func (op *Operation) takesKeys() bool { return op.Action == Prepare || op.Action == TakeTurn }
 
 // releaseDelayed proposes the delayed writes that the pacer allows, and rejects those that have waited too long.
 func (g *ExecutorGroup) releaseDelayed() {

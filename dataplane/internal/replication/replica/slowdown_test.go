@@ -99,12 +99,12 @@ func TestReadsAndHoldersOfKeysAreNotPaced(t *testing.T) {
 	for want, operations := range map[bool][]Operation{
 		true: {
 			{Action: Put}, {Action: Delete}, {Action: Touch}, {Action: Prepare}, {Action: Transact, Transaction: write},
-			{Action: Transact, Transaction: read, Turn: Turn{1, TakeTurn}}, {Action: Prepare, Turn: Turn{1, EndTurn}},
+			{Action: TakeTurn, Transaction: read, Turn: Turn{ID: 1}}, {Action: Prepare, Turn: Turn{ID: 1, Ends: true}},
 		},
 		false: {
 			{Action: Get}, {Action: Inspect}, {Action: Decide}, {Action: Resolve}, {Action: Finish}, {Action: Forget},
-			{Action: Transact, Transaction: read}, {Action: Transact, Transaction: write, Turn: Turn{1, EndTurn}},
-			{Action: Transact, Transaction: read, Turn: Turn{1, TryTurn}},
+			{Action: Transact, Transaction: read}, {Action: Transact, Transaction: write, Turn: Turn{ID: 1, Ends: true}},
+			{Action: TryTurn, Transaction: read, Turn: Turn{ID: 1}},
 		},
 	} {
 		for _, op := range operations {
@@ -183,8 +183,8 @@ func TestLargeEndOfTurnDelaysNextTurn(t *testing.T) {
 	t.Parallel()
 	var p pacing
 	write := &transaction.Transaction{Then: []transaction.Op{{Action: transaction.Put}}}
-	take := &Operation{Action: Transact, Transaction: write, Turn: Turn{1, TakeTurn}}
-	end := &Operation{Action: Transact, Transaction: write, Turn: Turn{1, EndTurn}, Value: make([]byte, LargeValue)}
+	take := &Operation{Action: TakeTurn, Transaction: write, Turn: Turn{ID: 1}}
+	end := &Operation{Action: Transact, Transaction: write, Turn: Turn{ID: 1, Ends: true}, Write: Write{Value: make([]byte, LargeValue)}}
 	if p.pacerOf(end) != p.pacerOf(take) {
 		t.Error("the entry counts for a pacer that no turn waits for")
 	}

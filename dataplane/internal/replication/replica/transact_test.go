@@ -15,9 +15,7 @@ func (c *cluster) transaction(tag string, t transaction.Transaction) Operation {
 	c.t.Helper()
 	op := c.operation(tag, Transact, "", "")
 	op.Key = nil
-	op.Value = t.Encode()
-	var err error
-	if op.Transaction, err = transaction.Decode(op.Value); err != nil {
+	if err := op.SetBody(t.Encode()); err != nil {
 		c.t.Fatal(err)
 	}
 	return op

@@ -15,30 +15,12 @@ import (
 // MaxTurn is how long a turn lasts if its node does not end it.
 const MaxTurn = time.Second
 
-// Turn lets a node read keys, compute and write them back, while other writes of these keys wait.
+// Turn lets a node read keys, compute and write them back, while other writes of these keys wait. An operation
+// may write the keys of the turn whose ID it carries.
 type Turn struct {
 	ID   uint64 // a random number other than zero
-	Step TurnStep
+	Ends bool   // the turn ends when the primary evaluates this operation
 }
-
-// TurnStep specifies what an operation does with its Turn.
-type TurnStep uint8
-
-const (
-	// KeepTurn neither begins nor ends a turn. The operation may write the keys of the turn whose ID it carries.
-	KeepTurn TurnStep = iota
-	// TakeTurn begins a turn for the keys of a read-only Transact, which is not evaluated. The response is Decided.
-	TakeTurn
-	// EndTurn is like KeepTurn, but ends the turn when the operation is evaluated.
-	EndTurn
-	// CancelTurn undoes TakeTurn, with the same kind of operation.
-	CancelTurn
-	// TryTurn is like TakeTurn, but responds with Aborted if a write of the keys would have to wait.
-	TryTurn
-)
-
-// Begins reports whether the operation asks for the turn.
-func (t Turn) Begins() bool { return t.Step == TakeTurn || t.Step == TryTurn }
 
 // turnTable maps keys to their current turns.
 type turnTable map[string]heldTurn
@@ -81,9 +63,9 @@ func (t turnTable) expire(now Time) bool {
 // onlyReads reports whether the operation neither writes nor asks for a turn.
 func (op *Operation) onlyReads() bool {
 	if op.Action == Transact {
-		return op.Transaction.IsReadOnly() && !op.Turn.Begins()
+		return op.Transaction.IsReadOnly()
 	}
-	return op.Action == Get || op.Action == Inspect
+	return op.Action == Get || op.Action == Inspect || op.Action == CancelTurn
 }
 
 // takeTurn begins a turn if the keys are free and no earlier operation waits for them. Otherwise TakeTurn waits and
@@ -93,9 +75,9 @@ func (r *replica) takeTurn(op *Operation) {
 	isNext := r.mayAcquireKeys(op)
 	acceptsWrites := r.role >= Serving && !r.isBelowMinInSync()
 	switch {
-	case op.Turn.Step == TakeTurn && !isNext:
+	case op.Action == TakeTurn && !isNext:
 		r.queueForLock(op)
-	case op.Turn.Step == TakeTurn:
+	case op.Action == TakeTurn:
 		r.grantTurn(op, min(until, op.Deadline)) // it may have waited, and its sender gives up at the deadline
 	case isNext && acceptsWrites: // a TryTurn whose write would not have to wait
 		r.grantTurn(op, until)
@@ -119,7 +101,7 @@ func (r *replica) grantTurn(op *Operation, until Time) {
 // expired. If the cancellation is late and the sender waits for the turn again, TimedOut makes it retry.
 func (r *replica) cancelTurn(op *Operation) {
 	r.endTurn(op)
-	r.rejectWaiting(TimedOut, func(w Operation) bool { return w.Turn == Turn{ID: op.Turn.ID, Step: TakeTurn} })
+	r.rejectWaiting(TimedOut, func(w Operation) bool { return w.Action == TakeTurn && w.Turn.ID == op.Turn.ID })
 	r.respond(Response{Tag: op.Tag, Outcome: Decided})
 }
 

@@ -249,7 +249,7 @@ func (p twoPhase) mustPreempt(u *unfinished) bool {
 
 	return slices.ContainsFunc(p.lockQueue.operations, func(op Operation) bool {
 		mayHoldLocks := op.Action == Prepare || op.Action == Decide
-		return op.Turn.Step == TakeTurn || (mayHoldLocks && op.Part.Step.Home != home)
+		return op.Action == TakeTurn || (mayHoldLocks && op.Part.Step.Home != home)
 	})
 }
 

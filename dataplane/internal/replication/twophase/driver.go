@@ -113,7 +113,7 @@ type Result struct {
 	Tries int
 }
 
-// Begin returns the driver of a Transact operation whose keys are in several partitions. It uses the operation's
+// Begin returns the driver of a Transact or TakeTurn whose keys are in several partitions. It uses the operation's
 // Transaction, Idempotency, MaxValueSize, Turn and Deadline. With TakeTurn, the driver only takes that turn.
 func Begin(node Node, partitions int, request replica.Operation) *Driver {
 	d := &Driver{node: node, request: request}
@@ -130,7 +130,7 @@ func Begin(node Node, partitions int, request replica.Operation) *Driver {
 	d.nextHome = d.step.Home
 
 	switch {
-	case request.Turn.Step == replica.TakeTurn:
+	case request.Action == replica.TakeTurn:
 		d.awaitPartitions(d.takeClientsTurn)
 	case d.mayReadLocally():
 		read := &localRead{Driver: d, partitions: partitions}

@@ -75,7 +75,7 @@ var (
 		"503":       {Verdict: routing.Unavailable},
 		"504":       {Verdict: routing.OutcomeUnknown},
 	}
-	turnNames   = map[replica.TurnStep]string{replica.TryTurn: "try", replica.TakeTurn: "take", replica.CancelTurn: "cancel"}
+	turnNames   = map[replica.Action]string{replica.TryTurn: "try", replica.TakeTurn: "take", replica.CancelTurn: "cancel"}
 	actionNames = map[replica.Action]string{
 		replica.Get: "get", replica.Inspect: "inspect", replica.Prepare: "prepare", replica.Decide: "decide",
 		replica.Resolve: "resolve", replica.Finish: "commit", replica.Forget: "forget",
@@ -98,8 +98,8 @@ func describe(round []replica.Operation) string {
 
 func nameOf(op *replica.Operation) string {
 	switch {
-	case op.Action == replica.Transact:
-		return turnNames[op.Turn.Step]
+	case op.Action.IsTurn():
+		return turnNames[op.Action]
 	case op.Action == replica.Finish && op.Part.Step.Branch == entry.Abort:
 		return "abort"
 	case op.Action == replica.Prepare && op.Part.MayWait:
@@ -277,8 +277,10 @@ func TestRoundCopiesNoValue(t *testing.T) {
 		request.Transaction.Then[i].Value = value
 	}
 	op := Begin(newTestNode(), 3, request).Round()[0]
-	if op.Value != nil || &op.Transaction.Then[0].Value[0] != &value[0] || op.ValueSize() < len(value) {
-		t.Errorf("got %d encoded bytes and size %d, want only the request's %d bytes", len(op.Value), op.ValueSize(), len(value))
+	first, second := op.Body(), op.Body()
+	keepsEncoding := &first[0] == &second[0]
+	if keepsEncoding || &op.Transaction.Then[0].Value[0] != &value[0] || op.BodySize() < len(value) {
+		t.Errorf("got a kept encoding %t and size %d, want only the request's %d bytes", keepsEncoding, op.BodySize(), len(value))
 	}
 }
 
@@ -350,7 +352,8 @@ func TestRoundsOfClientsTurn(t *testing.T) {
 	t.Parallel()
 	n := newTestNode()
 	request := begin(n, transaction.Get).request
-	request.Turn = replica.Turn{ID: 1, Step: replica.TakeTurn}
+	request.Action = replica.TakeTurn
+	request.Turn.ID = 1
 	play(t, Begin(n, 3, request), "try 0 1 2: decided decided decided; = decided; end")
 }
 

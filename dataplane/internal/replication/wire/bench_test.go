@@ -62,7 +62,7 @@ func BenchmarkMessage(b *testing.B) {
 
 func BenchmarkOperation(b *testing.B) {
 	op := replica.Operation{
-		Action: replica.Put, Partition: 5, Epoch: 7, Key: []byte("key-000123456789"), Value: make([]byte, 100),
+		Action: replica.Put, Partition: 5, Epoch: 7, Key: []byte("key-000123456789"), Write: replica.Write{Value: make([]byte, 100)},
 		Request: entry.RequestID{Origin: 1, Incarnation: 2, Counter: 3000}, LowestOpen: 2990,
 	}
 	var dst []byte

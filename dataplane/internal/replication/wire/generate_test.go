@@ -172,10 +172,13 @@ func drawETag(t *rapid.T) entry.ETag {
 func drawOperation(t *rapid.T) replica.Operation {
 	op := replica.Operation{
 		Action:    rapid.SampledFrom([]replica.Action{replica.Get, replica.Put, replica.Delete, replica.Touch}).Draw(t, "action"),
-		Partition: drawPartition(t), Epoch: drawEpoch(t), Key: drawBytes(t, 30), Value: drawBytes(t, 300),
-		Condition: replica.Condition{
-			IfMatch: drawList(t, 3, drawETag), IfMatchAny: rapid.Bool().Draw(t, "if match any"),
-			IfNoneMatch: drawList(t, 3, drawETag), IfNoneMatchAny: rapid.Bool().Draw(t, "if none match any"),
+		Partition: drawPartition(t), Epoch: drawEpoch(t), Key: drawBytes(t, 30),
+		Write: replica.Write{
+			Value: drawBytes(t, 300),
+			Condition: replica.Condition{
+				IfMatch: drawList(t, 3, drawETag), IfMatchAny: rapid.Bool().Draw(t, "if match any"),
+				IfNoneMatch: drawList(t, 3, drawETag), IfNoneMatchAny: rapid.Bool().Draw(t, "if none match any"),
+			},
 		},
 	}
 	op.Request, op.LowestOpen = drawRequest(t)
@@ -184,21 +187,19 @@ func drawOperation(t *rapid.T) replica.Operation {
 	op.MaxValueSize = drawSize(t)
 	op.Format = drawFormat(t)
 	op.Attempt = drawSize(t)
-	op.Turn = replica.Turn{ID: rapid.Uint64().Draw(t, "turn"), Step: replica.TurnStep(rapid.IntRange(0, int(replica.TryTurn)).Draw(t, "step"))}
+	op.Turn = replica.Turn{ID: rapid.Uint64().Draw(t, "turn"), Ends: rapid.Bool().Draw(t, "ends turn")}
 	if rapid.IntRange(0, 3).Draw(t, "transaction") == 0 {
 		key := append(drawBytes(t, 5), 'k')
 		encoded := (&transaction.Transaction{
 			Checks: []transaction.Check{{Key: key, Condition: transaction.HasValue, Value: drawBytes(t, 20)}},
 			Then:   []transaction.Op{{Action: transaction.Put, Key: key, Value: drawBytes(t, 300)}},
 		}).Encode()
-		decoded, err := transaction.Decode(encoded)
-		if err != nil {
+		op.Action = rapid.SampledFrom([]replica.Action{replica.Transact, replica.TakeTurn, replica.TryTurn, replica.CancelTurn}).Draw(t, "action")
+		op.Turn.Ends = op.Turn.Ends && op.Action == replica.Transact
+		op.Key = nil
+		if err := op.SetBody(encoded); err != nil {
 			t.Fatal(err)
 		}
-		op.Action = replica.Transact
-		op.Key = nil
-		op.Value = encoded
-		op.Transaction = decoded
 	}
 	if op.Action == replica.Put && rapid.Bool().Draw(t, "keep ttl") {
 		op.TTL = 0

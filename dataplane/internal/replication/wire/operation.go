@@ -2,13 +2,14 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
@@ -32,14 +33,17 @@ func AppendOperationDetached(
 	dst []byte, detached *[]DetachedValue, op *replica.Operation, remaining time.Duration,
 ) []byte {
 	w := codec.Walker{Out: dst}
-	value := op.Value
-	if op.Part != nil && value == nil {
-		value = op.Part.Encode()
+	value := op.Body()
+	f := operationFields{action: op.Action, step: keepTurn, remaining: remaining, bodySize: len(value)}
+	if op.Action.IsTurn() {
+		f.action = replica.Transact
+		f.step = turnStep(slices.Index(turnActions, op.Action))
+	} else if op.Turn.Ends {
+		f.step = endTurn
 	}
-	valueSize := len(value)
-	walkOperation(&w, op, &remaining, &valueSize)
+	walkOperation(&w, op, &f)
 
-	if detached == nil || valueSize < detachedValueSize {
+	if detached == nil || f.bodySize < detachedValueSize {
 		return append(w.Out, value...)
 	}
 	*detached = append(*detached, DetachedValue{Offset: len(w.Out), Value: value})
@@ -61,54 +65,60 @@ func DecodeOperationInPlace(b []byte, now replica.Time) (replica.Operation, erro
 
 func decodeOperation(b []byte, now replica.Time, input ownership) (op replica.Operation, err error) {
 	var w codec.Walker
-	var remaining time.Duration
-	var valueSize int
+	var f operationFields
 	w.Decode("operation", ErrMalformed, b)
-	walkOperation(&w, &op, &remaining, &valueSize)
-	op.Value = w.Bytes(uint64(valueSize), "value")
-	op.Deadline = deadline(now, remaining)
+	walkOperation(&w, &op, &f)
+	body := w.Bytes(uint64(f.bodySize), "value")
 	if err := w.End(); err != nil {
 		return replica.Operation{}, err
 	}
 
+	op.Deadline = deadline(now, f.remaining)
+	op.Action = cmp.Or(turnActions[f.step], f.action)
+	op.Turn.Ends = f.step == endTurn
+
 	// A small value is copied even from an owned input, so that it does not keep a much larger buffer alive.
-	if input == borrowedInput || valueSize < len(b)/2 {
-		op.Key, op.Value = copyKeyValue(op.Key, op.Value)
+	if input == borrowedInput || f.bodySize < len(b)/2 {
+		op.Key, body = copyKeyValue(op.Key, body)
 	} else if len(op.Key) == 0 {
 		op.Key = nil // an empty key is nil whether or not it was copied
 	}
 
-	op.Transaction, op.Part, err = decodeTransaction(op.Action, op.Value)
-	if err != nil {
+	if err := op.SetBody(body); err != nil {
 		return replica.Operation{}, fmt.Errorf("operation: %w: %w", ErrMalformed, err)
 	}
 	return op, nil
 }
 
-// decodeTransaction decodes the value of an operation that carries a transaction, or a part of one. For any other
-// action it returns nil.
-func decodeTransaction(action replica.Action, value []byte) (*transaction.Transaction, *transaction.Part, error) {
-	switch {
-	case action == replica.Transact:
-		t, err := transaction.Decode(value)
-		return t, nil, err
-	case action.IsTwoPhase():
-		part, err := transaction.DecodePart(value)
-		if err != nil {
-			return nil, nil, err
-		}
-		return &part.Transaction, part, nil
-	}
-	return nil, nil, nil
+// turnStep is what an operation does with its turn. The encoding has no actions for turns: they travel as a Transact
+// with one of the steps in turnActions.
+type turnStep uint8
+
+const (
+	keepTurn turnStep = iota
+	takeTurn
+	endTurn
+	cancelTurn
+	tryTurn
+)
+
+var turnActions = []replica.Action{takeTurn: replica.TakeTurn, cancelTurn: replica.CancelTurn, tryTurn: replica.TryTurn}
+
+// operationFields are the fields whose encoding differs from their form in a replica.Operation.
+type operationFields struct {
+	action    replica.Action
+	step      turnStep
+	remaining time.Duration
+	bodySize  int
 }
 
-// walkOperation visits all fields except the bytes of the value, which come last.
-func walkOperation(w *codec.Walker, op *replica.Operation, remaining *time.Duration, valueSize *int) {
-	codec.Uint(w, &op.Action, "action")
-	w.Check(op.Action >= replica.Get && op.Action <= replica.LastAction, "action")
+// walkOperation visits all fields except the bytes of the body, which come last.
+func walkOperation(w *codec.Walker, op *replica.Operation, f *operationFields) {
+	codec.Uint(w, &f.action, "action")
+	w.Check(f.action >= replica.Get && f.action <= replica.Forget, "action")
 	codec.Uint(w, &op.Partition, "partition")
 	codec.Uint(w, &op.Epoch, "epoch")
-	codec.Duration(w, remaining, "remaining time")
+	codec.Duration(w, &f.remaining, "remaining time")
 
 	codec.Fixed64(w, &op.Request.Origin, "origin")
 	codec.Uint(w, &op.Request.Incarnation, "incarnation")
@@ -118,8 +128,9 @@ func walkOperation(w *codec.Walker, op *replica.Operation, remaining *time.Durat
 	codec.Size(w, &op.Attempt, "attempt")
 
 	codec.Uint(w, &op.Turn.ID, "turn")
-	codec.Uint(w, &op.Turn.Step, "step of the turn")
-	w.Check(op.Turn.Step <= replica.TryTurn, "step of the turn")
+	codec.Uint(w, &f.step, "step of the turn")
+	isTurnAction := f.action == replica.Transact && f.step <= tryTurn
+	w.Check(f.step == keepTurn || f.step == endTurn || isTurnAction, "step of the turn")
 
 	if codec.Optional(w, &op.Idempotency, "idempotency") {
 		codec.Array(w, op.Idempotency.ID[:], "idempotency ID")
@@ -130,14 +141,14 @@ func walkOperation(w *codec.Walker, op *replica.Operation, remaining *time.Durat
 	walkETags(w, &op.Condition.IfNoneMatch, &op.Condition.IfNoneMatchAny, "if-none-match")
 	codec.Duration(w, &op.TTL, "ttl")
 	codec.Bool(w, &op.KeepTTL, "keep ttl")
-	w.Check(!op.KeepTTL || (op.Action == replica.Put && op.TTL == 0), "keep ttl")
+	w.Check(!op.KeepTTL || (f.action == replica.Put && op.TTL == 0), "keep ttl")
 
 	codec.Size(w, &op.MaxValueSize, "max value size")
 	op.Format.Walk(w)
 	codec.Bytes(w, &op.Key, "key")
-	codec.Size(w, valueSize, "value length")
-	if op.Action == replica.Remember {
-		w.Check(op.Idempotency != nil && *valueSize > 0 && op.Format == "", "result to remember")
+	codec.Size(w, &f.bodySize, "value length")
+	if f.action == replica.Remember {
+		w.Check(op.Idempotency != nil && f.bodySize > 0 && op.Format == "", "result to remember")
 	}
 }
 

@@ -96,7 +96,7 @@ func TestLargeMessageValuesAreNotCopied(t *testing.T) {
 func TestLargeOperationValueIsNotCopied(t *testing.T) {
 	t.Parallel()
 	large := bytes.Repeat([]byte("large"), 100_000)
-	op := replica.Operation{Action: replica.Put, Partition: 1, Epoch: 2, Key: []byte("k"), Value: large}
+	op := replica.Operation{Action: replica.Put, Partition: 1, Epoch: 2, Key: []byte("k"), Write: replica.Write{Value: large}}
 	var detached []DetachedValue
 	b := AppendOperationDetached(nil, &detached, &op, time.Second)
 	want := AppendOperation(nil, &op, time.Second)
@@ -220,9 +220,12 @@ func sample(kind replica.MessageKind) replica.Message {
 func sampleOperation() replica.Operation {
 	tags := []entry.ETag{{Lineage: 1, Sequence: 2}, {Lineage: 3, Sequence: 400}}
 	return replica.Operation{
-		Action: replica.Put, Partition: 5, Epoch: 7, Key: []byte("key"), Value: []byte("value"), LowestOpen: 2,
-		Condition: replica.Condition{IfMatch: tags, IfMatchAny: true, IfNoneMatch: tags, IfNoneMatchAny: true},
-		Request:   entry.RequestID{Origin: 1, Incarnation: 2, Counter: 3},
+		Action: replica.Put, Partition: 5, Epoch: 7, Key: []byte("key"),
+		Write: replica.Write{
+			Value:     []byte("value"),
+			Condition: replica.Condition{IfMatch: tags, IfMatchAny: true, IfNoneMatch: tags, IfNoneMatchAny: true},
+		}, LowestOpen: 2,
+		Request: entry.RequestID{Origin: 1, Incarnation: 2, Counter: 3},
 	}
 }
 
@@ -296,8 +299,8 @@ func TestMalformedInputIsRejected(t *testing.T) {
 		{"more entries than bytes", entries(append([]byte{3, 9, 0, 0, 0}, make([]byte, 30)...)...), "bad entries"},
 		{"corrupt entry", decodeMessage(corrupt), "bad entry"},
 		{"unknown action", operation(replica.Operation{Action: 99}), "bad action"},
-		{"long format", operation(replica.Operation{Action: replica.Put, Format: entry.Format(make([]byte, 512))}), "bad format"},
-		{"malformed transaction", operation(replica.Operation{Action: replica.Transact, Value: []byte{2}}), "bad return current"},
+		{"long format", operation(replica.Operation{Action: replica.Put, Write: replica.Write{Format: entry.Format(make([]byte, 512))}}), "bad format"},
+		{"malformed transaction", operation(replica.Operation{Action: replica.Transact, Write: replica.Write{Value: []byte{2}}}), "bad return current"},
 		{"unknown outcome", response(replica.Response{Outcome: 99}), "bad outcome"},
 		{"list without a limit", noLimit, "bad limits"},
 		{"poll of another kind", otherKind, "bad kind"},
