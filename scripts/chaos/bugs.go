@@ -53,7 +53,7 @@ var faultBugs = []bug{
 		"	config := dataplane.Config{\n", "	go func() { c.Zone = \"\" }()\n	config := dataplane.Config{\n")},
 	// The bug shows only if a whole write fits between the replies of two nodes, so one node is slow.
 	{name: "no-hold", noticedBy: "restart node", backups: 50, edits: append(
-		edit("dataplane/internal/replication/replica/commit.go", "case r.isHeld():", "case r.isHeld() && false:"),
+		edit("dataplane/internal/replication/replica/commit.go", "case r.hold.isActive():", "case r.hold.isActive() && false:"),
 		edit("dataplane/backups.go", "return n.replicas.executors.Hold(q)",
 			`if n.Self() == "n2" { <-time.After(100 * time.Millisecond) }; return n.replicas.executors.Hold(q)`)...)},
 	{name: "torn-transfer", noticedBy: "kill everything", tellers: 16, edits: recoveryAborts},

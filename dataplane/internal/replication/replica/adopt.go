@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
@@ -16,6 +17,10 @@ import (
 //   - A node acts in no epoch before the map names its incarnation, because a restart may have lost entries that a
 //     primary counts on (W4). A superseded process stops permanently, so two processes never act as one node (F1).
 //   - A former primary reports its logged writes as unknown, because its successor may still commit them (Q4).
+//
+// A frozen executor group adopts no configuration, whether it arrives in a map or in a message. The epochs that the
+// node has reported for the recovery of a map thus remain its highest ones. That matters because a replica never
+// returns to a lower epoch (W4). Only a map that is newer than the report ends the freeze.
 
 // mapState is what the executor group knows about the partition map.
 type mapState struct {
@@ -58,7 +63,9 @@ func (g *ExecutorGroup) SetMap(now Time, m *partition.Map) {
 	}
 
 	for i := range m.Partitions {
-		if c := &m.Partitions[i]; g.isAffectedBy(c) {
+		c := &m.Partitions[i]
+		isOwned := g.cfg.Owns == nil || g.cfg.Owns(c.ID)
+		if isOwned && (g.replicas[c.ID] != nil || c.Contains(g.self.Node)) {
 			r := g.replica(c.ID)
 			r.wake()
 			r.followMap(c)
@@ -66,14 +73,6 @@ func (g *ExecutorGroup) SetMap(now Time, m *partition.Map) {
 			r.tryDrop()
 		}
 	}
-}
-
-// isAffectedBy reports whether the executor group has a replica of the configuration's partition, or must create one.
-func (g *ExecutorGroup) isAffectedBy(c *partition.Configuration) bool {
-	if g.cfg.Owns != nil && !g.cfg.Owns(c.ID) {
-		return false
-	}
-	return g.replicas[c.ID] != nil || c.Contains(g.cfg.Self.Node)
 }
 
 // updateIncarnations takes the incarnations of all nodes from the map, unless a newer incarnation is
@@ -100,6 +99,26 @@ func (g *ExecutorGroup) isRegisteredBy(n *partition.Node) bool {
 	namesSelf := n.Incarnation() == self.Incarnation
 	isRestored := g.registered && n.IncarnationNumber < self.Incarnation.Number
 	return n.Store == self.Store && (namesSelf || isRestored)
+}
+
+// followMap adopts the map's configuration. If this replica already follows a different configuration with the same
+// epoch, that configuration came from a clone of the cluster. Because the replica's entries may come from there too,
+// its copy is marked as diverged (C9).
+func (r *replica) followMap(c *partition.Configuration) {
+	isSameEpoch := r.conf != nil && c.Epoch == r.conf.Epoch
+	if !isSameEpoch || !r.hasCopy() || c.Equal(r.conf) {
+		r.adopt(c)
+		return
+	}
+
+	// This replica must not release anyone from a promise, because a takeover in another cluster ends no lease in this
+	// one (L4).
+	r.promises.release = release{}
+	reason := fmt.Sprintf("it has followed another configuration in epoch %d, which differs from the one in the map; "+
+		"either a copy of this cluster uses the same addresses, or the coordinators were restored from old data",
+		c.Epoch)
+	r.markCorrupt(partition.Diverged, reason)
+	r.switchTo(c) // otherwise the replica would pass the other configuration on
 }
 
 // adopt switches to a newer configuration. The adoption is not yet on disk when adopt returns. Acknowledgements,
@@ -140,7 +159,13 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	r.attempts = nil
 
 	if c.InSync(r.self()) || c.IsLearner(r.self()) {
-		r.adoptOnDisk()
+		r.ensureCopy()
+		r.adoptLineage()
+		if r.conf.Epoch > r.adopted {
+			r.adopted = r.conf.Epoch
+			r.adoptedConf = r.conf
+			r.persistAdoption()
+		}
 	}
 	r.updateRetention()
 
@@ -155,44 +180,13 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	r.queueSend()
 }
 
-// adoptOnDisk ensures that a copy exists, and hands its adoption of the current epoch to the WAL.
-func (r *replica) adoptOnDisk() {
-	r.ensureCopy()
-	r.adoptLineage()
-	if r.conf.Epoch > r.adopted {
-		r.adopted = r.conf.Epoch
-		r.adoptedConf = r.conf
-		r.persistAdoption()
-	}
-}
-
-// followMap adopts the map's configuration. If this replica already follows a different configuration with the same
-// epoch, that configuration came from a clone of the cluster. Because the replica's entries may come from there too,
-// its copy is marked as diverged (C9).
-func (r *replica) followMap(c *partition.Configuration) {
-	isSameEpoch := r.conf != nil && c.Epoch == r.conf.Epoch
-	if !isSameEpoch || !r.hasCopy() || c.Equal(r.conf) {
-		r.adopt(c)
-		return
-	}
-
-	// This replica must not release anyone from a promise, because a takeover in another cluster ends no lease in this
-	// one (L4).
-	r.release = release{}
-	reason := fmt.Sprintf("it has followed another configuration in epoch %d, which differs from the one in the map; "+
-		"either a copy of this cluster uses the same addresses, or the coordinators were restored from old data",
-		c.Epoch)
-	r.markCorrupt(partition.Diverged, reason)
-	r.switchTo(c) // otherwise the replica would pass the other configuration on
-}
-
 // adoptAsPrimary starts a takeover, or continues as primary.
 func (r *replica) adoptAsPrimary(old *partition.Configuration) {
-	r.release = release{}
+	r.promises.release = release{}
 	switch {
-	case r.isActingPrimary() && r.conf.Epoch == old.Epoch+1:
+	case r.role.isActingPrimary() && r.conf.Epoch == old.Epoch+1:
 		r.continueAsPrimary(old)
-	case r.isActingPrimary():
+	case r.role.isActingPrimary():
 		// Another node may have been primary in an intervening epoch. Replicas may then have replaced
 		// entries that they acknowledged to this node (C6).
 		r.stepDown()
@@ -202,16 +196,37 @@ func (r *replica) adoptAsPrimary(old *partition.Configuration) {
 	default:
 		// The replica keeps waiting in the new epoch, but may have missed grants in between (L6).
 		if !r.promisesCoverGrants(old) {
-			r.unknownGrantsUntil = r.group.now.Add(r.group.cfg.Timings.Promise)
+			r.grants.unknownUntil = r.group.now.Add(r.group.cfg.Timings.Promise)
 		}
 	}
+}
+
+// continueAsPrimary moves a primary to the next epoch without a takeover: it keeps its leases and the progress of
+// replicas that stay, and logs no no-op entry.
+func (r *replica) continueAsPrimary(old *partition.Configuration) {
+	r.grants.dropExited(&r.replicaSet, old)
+	r.updateProgress(r.group.runTime())
+	r.updateCommitBlock()
+	r.hashCheck.dropStale(old, r.conf)
+	for _, c := range old.Replicas {
+		if !r.conf.InSync(c.Node) && c.Node != r.move.movedAway {
+			r.removals.record(c.Node, r.group.peers[c.Node], r.group.now)
+		}
+	}
+
+	if r.role == Comparing {
+		r.takeover.restartComparison()
+		r.compareLogs()
+		return
+	}
+	r.maybeCommit()
 }
 
 // adoptAsFollower takes the role that the configuration gives this node. A former primary releases its
 // successor from the successor's promises.
 func (r *replica) adoptAsFollower(old *partition.Configuration) {
-	wasPrimary := r.isActingPrimary()
-	if r.isNamedPrimary() {
+	wasPrimary := r.role.isActingPrimary()
+	if r.role.isNamedPrimary() {
 		r.stepDown()
 	}
 
@@ -225,10 +240,12 @@ func (r *replica) adoptAsFollower(old *partition.Configuration) {
 	}
 
 	if wasPrimary {
-		r.release.lastEpoch = old.Epoch
+		r.promises.release.lastEpoch = old.Epoch
 	}
-	if wasPrimary || r.release.pending {
-		r.startRelease()
+	if wasPrimary || r.promises.release.pending {
+		r.promises.release.start(r.group.now)
+		r.publish() // the view must stop serving before the release is sent
+		r.tryRelease()
 	}
 }
 
@@ -266,8 +283,8 @@ func (r *replica) adoptLineage() {
 	case isChosenByRecovery:
 		r.preserved = false
 		r.lineage = r.conf.Lineage
-		if _, isAccepted := r.switchpointTo(r.lineage); !isAccepted { // only an operator accepts a marked copy
-			r.clearMark()
+		if _, isAccepted := r.group.switchpointTo(r.id, r.lineage); !isAccepted {
+			r.clearMark() // only an operator accepts a marked copy
 		}
 	case r.conf.InSync(r.self()) || r.isEligible():
 		r.lineage = r.conf.Lineage
@@ -335,11 +352,75 @@ func (r *replica) fence() {
 	}
 
 	r.role = Idle
-	r.change = nil
-	r.release = release{}
+	r.promises.release = release{}
 	r.installingSnapshot = false
 	r.follower = follower{}
 	r.primary = primary{}
 	r.sendQueued = false
 	r.publish()
+}
+
+// NotFrozen is the version for which Freeze changes nothing.
+const NotFrozen = 0
+
+// Freeze stops the replicas from adopting configurations until SetMap receives a map above version.
+//
+// When the coordinators have reverted to an old map, they recover the current one from the nodes' reports. The driver
+// calls Freeze before it reports the result of Copies, because maps and messages from the lost history may still
+// arrive, and would make the report outdated.
+func (g *ExecutorGroup) Freeze(version uint64) { g.frozenUpTo = max(g.frozenUpTo, version) }
+
+func (g *ExecutorGroup) isFrozen() bool { return g.frozenUpTo != NotFrozen }
+
+// A node deletes its copy of a partition's data only if enough other replicas are in sync, and never for a
+// configuration older than the copy. So an outdated map cannot delete a copy that is needed (K3). The adopted epoch
+// outlives the copy, or the replica could acknowledge entries to a deposed primary (W4).
+
+// tryDrop deletes a copy that the map lists in no role. The replica's promises and read grants stay in memory, because
+// other nodes may still serve reads under them.
+func (r *replica) tryDrop() {
+	if r.role != Idle || !r.hasCopy() {
+		return
+	}
+
+	// An up-to-date configuration must be fully replicated without this node (K3).
+	c := r.conf
+	isCurrent := c != nil && c.Epoch >= r.adopted && r.group.registered
+	if !isCurrent || c.Contains(r.self()) || len(c.Replicas) < r.group.current.Settings.ReplicationFactor {
+		return
+	}
+
+	if r.isWriting() || r.promises.release.pending {
+		return
+	}
+	if isSettled := r.trySettleLineage(); !isSettled {
+		return
+	}
+
+	r.group.cfg.Driver.Drop(r.id)
+	r.forgetCopy()
+	r.publish()
+}
+
+// isWriting reports whether records or a snapshot of the copy are on the way to the disk.
+func (r *replica) isWriting() bool {
+	isOwn := func(u unsynced) bool { return u.replica == r }
+	return r.installingSnapshot || slices.ContainsFunc(r.group.unsynced, isOwn)
+}
+
+// forgetCopy forgets the log, the state and any mark of corruption. It keeps the adopted epoch, which must never fall.
+func (r *replica) forgetCopy() {
+	invariant.Assert(r.role == Idle || r.role == Learner, "an in-sync copy is never discarded (C9, K3)", r)
+
+	r.untrackEntriesFrom(r.applied + 1)
+	r.transactions.reset(nil)
+	r.localData = localData{
+		adopted:        r.adopted,
+		adoptedConf:    r.adoptedConf,
+		adoptedDurable: r.adoptedDurable,
+		dirtyKeys:      r.dirtyKeys,
+		transactions:   r.transactions,
+	}
+	r.follower = follower{}
+	r.view = nil // readers need a new view for the next state
 }

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -283,9 +284,9 @@ func TestGrantBindsAfterChangeIsWithdrawn(t *testing.T) { // C1, C3
 	c.acceptChanges = false
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	r := c.nodes["n1"].group.replicas[0]
-	r.proposeChange(slices.Clone(c.m.Partitions[0].Replicas), "n1", "adds n3", addsReplicas)
+	r.proposeChange(slices.Clone(c.m.Partitions[0].Replicas), "n1", "adds n3")
 	r.change.Replicas = append(r.change.Replicas, c.m.Partitions[0].Learners...)
-	r.grants = issuedGrants{{node: "n3", epoch: 1, holder: c.nodes["n3"].self.Incarnation, until: c.now.Add(time.Second)}}
+	r.grants.issued = []issuedGrant{{node: "n3", epoch: 1, holder: c.nodes["n3"].self.Incarnation, until: c.now.Add(time.Second)}}
 	r.updateCommitBlock()
 	if r.commitsBlockedUntil != 0 {
 		t.Fatal("commits are blocked by the grant of a replica whose acknowledgement they need")
@@ -293,5 +294,280 @@ func TestGrantBindsAfterChangeIsWithdrawn(t *testing.T) { // C1, C3
 	c.nodes["n1"].group.ChangeNotSent(c.now, r.change.Change)
 	if r.change != nil || r.commitsBlockedUntil == 0 {
 		t.Errorf("got change %v, commits blocked until %v; want none, and the expiry of n3's grant", r.change, r.commitsBlockedUntil)
+	}
+}
+
+func TestReplicaRemovedTwiceBacksOff(t *testing.T) { // K3
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	for range 2 {
+		c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
+		c.settle()
+		if c.m.Partitions[0].InSync("n3") {
+			t.Fatal("n3 is in sync again at once")
+		}
+		c.advance(time.Second)
+	}
+	if c.m.Partitions[0].InSync("n3") {
+		t.Fatal("n3 is in sync again 1 s after its second removal")
+	}
+	c.advance(5 * time.Second)
+	if !c.m.Partitions[0].InSync("n3") {
+		t.Fatal("n3 is not in sync 6 s after its second removal")
+	}
+}
+
+// The backoff is for replicas that come and go. A restarted node was down for long enough.
+func TestRestartEndsBackoff(t *testing.T) { // K3
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	for range 4 { // the backoff is 20 s then
+		c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
+		c.advance(time.Second)
+	}
+	if c.m.Partitions[0].InSync("n3") {
+		t.Fatal("n3 is in sync again 1 s after its fourth removal")
+	}
+	c.restart("n3")
+	c.advance(4 * time.Second)
+	if !c.m.Partitions[0].InSync("n3") {
+		t.Fatal("n3 is not in sync 4 s after its restart")
+	}
+}
+
+// disconnectN3Twice cuts n3's link to n1 twice, for long enough that n3 is removed.
+func (c *cluster) disconnectN3Twice() {
+	c.t.Helper()
+	for range 2 {
+		c.cut[[2]partition.NodeID{"n3", "n1"}] = true
+		c.advance(1500 * time.Millisecond)
+		delete(c.cut, [2]partition.NodeID{"n3", "n1"})
+		c.advance(time.Second)
+	}
+}
+
+func TestFlappingReplicaBacksOff(t *testing.T) { // K3
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.disconnectN3Twice()
+	if c.m.Partitions[0].InSync("n3") {
+		t.Fatal("n3 is in sync 1 s after its second removal within a minute")
+	}
+	c.advance(time.Minute)
+	if !c.m.Partitions[0].InSync("n3") {
+		t.Fatal("n3 is not in sync a minute later")
+	}
+}
+
+// Below min-in-sync nothing commits without the replica, so there is no backoff.
+func TestNoBackoffBelowMinInSync(t *testing.T) { // K3
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.kill("n2")
+	c.advance(time.Second)
+	c.disconnectN3Twice()
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.advance(time.Second)
+	c.want("put", Done)
+}
+
+// Each acknowledgement of the learner arrives after the next commit. The wait for it ends if it fails (K2).
+func TestLearnerThatIsOneEntryBehindIsAdded(t *testing.T) {
+	t.Parallel()
+	for _, fails := range []bool{false, true} {
+		c := newCluster(t, 4)
+		c.waitUntilServing("n1")
+		c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n4" && e.Message.Kind == Ack }
+		c.addLearner("n4")
+		for i := 0; i < 40 && !c.m.Partitions[0].InSync("n4"); i++ {
+			late := c.held
+			c.held = nil
+			c.do("n1", c.operation(fmt.Sprint(i), Put, "k", "v"))
+			if _, hasResponse := c.responses[fmt.Sprint(i)]; fails && !hasResponse {
+				c.advance(learnerWait + 25*time.Millisecond)
+				c.want(fmt.Sprint(i), Done)
+				break
+			}
+			for _, d := range late {
+				c.deliver(d)
+			}
+			c.advance(25 * time.Millisecond)
+		}
+		if got := c.m.Partitions[0].InSync("n4"); got == fails {
+			t.Errorf("learner fails: %t; in sync after 1 s: %t", fails, got)
+		}
+	}
+}
+
+// A primary that has restarted knows of no commit, so it has no commit to tell a learner about.
+func TestLearnerIsComparedAgainAlthoughNothingIsCommitted(t *testing.T) { // K2
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.acceptChanges = false
+	c.setPrimary("n1", "n1")
+	c.kill("n3")
+	c.kill("n1")
+	c.restart("n1")
+	c.advance(2 * time.Second)
+	c.configure(func(*partition.Configuration) {})
+	epoch := c.m.Partitions[0].Epoch
+	// The learner acknowledges in the new epoch before the logs are compared.
+	ack := Message{Kind: Ack, Epoch: epoch}
+	c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n1", Message: ack}})
+	c.acceptChanges = true
+	c.advance(2 * time.Second)
+	if !c.m.Partitions[0].InSync("n2") {
+		t.Fatal("n2 has all entries, but is not in sync after 2 s")
+	}
+}
+
+// A handover waits for no lease, promise or grant to expire.
+func TestHandoverNeedsNoTimeout(t *testing.T) { // L4
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	began := c.now
+	c.move(partition.Move{Primary: "n2"})
+	c.advance(100 * time.Millisecond)
+	if got := c.m.Partitions[0].Primary; got != "n2" {
+		t.Fatalf("%s is primary after %v, want n2", got, c.now.Sub(began))
+	}
+	if role := c.status("n2").Role; role != Serving {
+		t.Fatalf("n2 is %v after %v, want serving", role, c.now.Sub(began))
+	}
+	c.do("n2", c.operation("put", Put, "k", "v"))
+	c.want("put", Done)
+	c.move(partition.Move{})
+	c.advance(2 * time.Second)
+	if !c.mayRead("n1") || !c.mayRead("n3") {
+		t.Error("n1 or n3 has no grant of the new primary")
+	}
+}
+
+// The partition is handed over again while promises to earlier primaries still hold.
+func TestRepeatedHandoversNeedNoTimeout(t *testing.T) { // L4
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	for _, id := range []partition.NodeID{"n2", "n3", "n1"} {
+		c.move(partition.Move{Primary: id})
+		c.advance(100 * time.Millisecond)
+		if role := c.status(id).Role; role != Serving {
+			t.Fatalf("%s is %v after 100 ms, want serving", id, role)
+		}
+	}
+}
+
+// A node that started recently may not take over yet. Until it may, the primary continues.
+func TestNoHandoverToStartingNode(t *testing.T) { // L4, L5
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.kill("n2")
+	c.restart("n2")
+	c.advance(300 * time.Millisecond)
+	if !c.m.Partitions[0].InSync("n2") {
+		t.Fatalf("n2 is not in sync: %+v", c.m.Partitions[0])
+	}
+	c.move(partition.Move{Primary: "n2"})
+	for i := range 20 {
+		tag := fmt.Sprint("put ", i)
+		c.do(c.m.Partitions[0].Primary, c.operation(tag, Put, "k", "v"))
+		c.advance(100 * time.Millisecond)
+		c.want(tag, Done)
+	}
+	if p := c.m.Partitions[0]; p.Primary != "n2" || c.status("n2").Role != Serving {
+		t.Fatalf("n2 is %v in %+v, want the serving primary", c.status("n2").Role, p)
+	}
+}
+
+// A replica that was just added becomes primary only when it has learned that it is in sync.
+// Otherwise it would have to wait for grants of the epoch that it missed.
+func TestSuccessorMustKnowItIsInSync(t *testing.T) { // L4, L6
+	t.Parallel()
+	c := newCluster(t, 5)
+	c.waitUntilServing("n1")
+	c.addLearner("n4")
+	n4 := c.nodes["n4"]
+	n4.withoutMap = true
+	learns := c.m.Partitions[0].Epoch
+	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n4" && c.m.Partitions[0].Epoch > learns }
+	c.move(partition.Move{From: "n1", To: "n4"})
+	c.advance(300 * time.Millisecond)
+	if p := c.m.Partitions[0]; !p.InSync("n4") || p.Primary != "n1" {
+		t.Fatalf("got %+v, want n4 in sync and n1 primary", p)
+	}
+	c.hold = nil
+	n4.withoutMap = false
+	c.advance(200 * time.Millisecond)
+	if p := c.m.Partitions[0]; p.Primary != "n4" || c.status("n4").Role != Serving {
+		t.Fatalf("n4 is %v in %+v, want the serving primary", c.status("n4").Role, p)
+	}
+	c.do("n4", c.operation("put at once", Put, "k", "v"))
+	c.want("put at once", Done)
+}
+
+// The grant of an outgoing secondary is recalled before the removal, so no commit waits for its
+// expiry.
+func TestOutgoingSecondaryIsRemovedWithoutPause(t *testing.T) { // C3, L6
+	t.Parallel()
+	c := clusterWithFourReplicas(t)
+	c.advance(time.Second)
+	if !c.mayRead("n2") {
+		t.Fatal("n2 has no grant")
+	}
+	c.move(partition.Move{From: "n2", To: "n4"})
+	c.advance(50 * time.Millisecond)
+	if p := c.m.Partitions[0]; p.InSync("n2") {
+		t.Fatalf("got %+v after 50 ms, want n2 removed", p)
+	}
+	c.do("n1", c.operation("put at once", Put, "k", "v"))
+	c.want("put at once", Done)
+}
+
+func TestHandoverWaitsForGrants(t *testing.T) { // L4, L6
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
+	asked := len(c.proposed)
+	c.move(partition.Move{Primary: "n2"})
+	if len(c.proposed) > asked {
+		t.Fatalf("got proposals %+v while n3 may read, want none", c.proposed[asked:])
+	}
+	c.do("n1", c.operation("get", Get, "k", ""))
+	c.cut = map[[2]partition.NodeID]bool{}
+	c.advance(2 * time.Second)
+	if got := c.m.Partitions[0].Primary; got != "n2" {
+		t.Fatalf("%s is primary after 2 s, want n2", got)
+	}
+}
+
+func TestCancelledMoveKeepsPrimary(t *testing.T) {
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
+	c.move(partition.Move{Primary: "n2"})
+	c.move(partition.Move{})
+	c.cut = map[[2]partition.NodeID]bool{}
+	c.advance(2 * time.Second)
+	if got := c.m.Partitions[0].Primary; got != "n1" {
+		t.Fatalf("%s is primary after the move was cancelled, want n1", got)
+	}
+	if !c.mayRead("n2") {
+		t.Error("n2 has no grant after the move was cancelled")
+	}
+}
+
+func TestOutgoingPrimaryHandsOverToIncomingReplica(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 4)
+	c.waitUntilServing("n1")
+	c.addLearner("n4")
+	c.move(partition.Move{From: "n1", To: "n4"})
+	c.advance(5 * time.Second)
+	if p := c.m.Partitions[0]; p.Primary != "n4" || len(p.Replicas) != 3 || !p.IsLearner("n1") {
+		t.Fatalf("got %+v, want primary n4, three replicas, and n1 as learner", p)
 	}
 }

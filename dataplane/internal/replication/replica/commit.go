@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -17,6 +18,10 @@ import (
 //   - A new primary commits earlier entries only together with its no-op entry. Until every replica stores that entry,
 //     a later takeover could prefer another log, and replace them (T3).
 //   - The epoch must be on disk, or a crash could return this replica to an earlier one (W4).
+//
+// An operation that has logged an entry, or whose verdict relies on one, gets its result only after that entry is
+// committed and applied (W3, W5). Until then it is a waiter. Each waiter is removed when it gets its response, so no
+// operation gets two.
 
 // WaitCause is the reason why a primary does not commit its next entry.
 type WaitCause uint8
@@ -71,19 +76,19 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 	switch {
 	case r.role < Committing:
 		return r.committed, CommitWait{Cause: WaitTakeover}
-	case r.group.now < r.commitsBlockedUntil: // this case precedes the others, so that unblockCommits is armed
+	case r.group.now < r.commitsBlockedUntil: // this case precedes the others, so that a tick retries the commit
 		return r.committed, CommitWait{Cause: WaitGrants}
 	case r.isBelowMinInSync():
 		return r.committed, CommitWait{Cause: WaitMinInSync}
 	case !r.isEpochDurable():
 		return r.committed, CommitWait{Cause: WaitEpoch}
-	case r.isHeld():
+	case r.hold.isActive():
 		return r.committed, CommitWait{Cause: WaitHold}
 	}
 
-	upTo, wait := r.replicatedUpTo()
+	upTo, wait := r.replicatedUpTo(r.durable)
 	switch {
-	case upTo < r.noopSequence: // a new primary commits nothing before its no-op entry (T3)
+	case upTo < r.takeover.noopSequence: // a new primary commits nothing before its no-op entry (T3)
 		return r.committed, wait
 	case upTo == r.log.last().Sequence:
 		return upTo, CommitWait{Cause: NoWait}
@@ -92,15 +97,15 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 }
 
 // replicatedUpTo returns the last entry that is on all disks that commits wait for, and which disk is furthest behind.
-func (r *replica) replicatedUpTo() (uint64, CommitWait) {
-	upTo := r.durable
+func (s *replicaSet) replicatedUpTo(durable uint64) (uint64, CommitWait) {
+	upTo := durable
 	wait := CommitWait{Cause: WaitOwnDisk}
-	for _, pr := range r.progress {
+	for _, pr := range s.progress {
 		if pr.match >= upTo {
 			continue
 		}
 		switch {
-		case r.mustWaitFor(pr):
+		case s.mustWaitFor(pr):
 			upTo = pr.match
 			wait = CommitWait{Cause: WaitReplica, Node: pr.node}
 		case pr.approach.isAwaited(): // the learner has almost caught up (K2)
@@ -111,7 +116,6 @@ func (r *replica) replicatedUpTo() (uint64, CommitWait) {
 	return upTo, wait
 }
 
-// maybeCommit commits the entries that commitLimit allows.
 func (r *replica) maybeCommit() {
 	upTo, wait := r.commitLimit()
 	if wait.Cause == WaitGrants {
@@ -127,7 +131,7 @@ func (r *replica) commit(upTo uint64) {
 	r.assertMayCommit(upTo)
 
 	r.applyTo(upTo)
-	r.unindexUpTo(upTo)
+	r.newest.removeUpTo(upTo)
 	endsTakeover := r.role == Committing
 	if endsTakeover {
 		r.role = Serving
@@ -154,129 +158,68 @@ func (r *replica) commit(upTo uint64) {
 func (r *replica) applyTo(sequence uint64) {
 	r.committed = max(r.committed, sequence)
 	if at := r.hashSequence(); r.applied < at && at < r.committed {
-		r.applyAtOnce(at)
+		r.apply(at)
+		r.maybeReportHash()
 	}
-	r.applyAtOnce(r.committed)
+	if r.applied < r.committed {
+		r.apply(r.committed)
+		r.maybeReportHash()
+	}
 }
 
-// applyAtOnce applies the entries up to sequence. Unlike applyTo, it does not stop for a hash check.
-func (r *replica) applyAtOnce(sequence uint64) {
-	if sequence <= r.applied {
-		return
-	}
+// maxReusedWaiters is the size of the largest array of waiters that a replica keeps for its next writes.
+const maxReusedWaiters = 4
 
-	entries := r.log.between(r.applied, sequence)
-	r.state.Apply(entries)
-	for _, e := range entries {
-		r.dirtyKeys.remove(e) // this follows Apply, or a reader could take the old value for the newest (R1)
-		r.transactions.applied(e)
-	}
-	r.applied = sequence
-	r.maybeReportHash()
+// waiter is an operation whose response waits until the log is committed up to sequence.
+type waiter struct {
+	sequence uint64
+	tag      any
+	deadline Time
+	verdict  *Response // the response if nothing was logged (W5), or nil if the operation logged the entry at sequence
 }
 
-// hashSequence returns the sequence whose hash is requested from this replica, or noSequence.
-func (r *replica) hashSequence() uint64 {
-	if r.role == Secondary {
-		return r.hashRequest.Sequence
-	}
-	return r.hashCheck.sequence
+// hasLoggedEntry reports whether the operation waits for its own entry, rather than for one that it has only read.
+func (w *waiter) hasLoggedEntry() bool { return w.verdict == nil }
+
+func waiterFor(op *Operation, sequence uint64) waiter {
+	return waiter{sequence: sequence, tag: op.Tag, deadline: op.Deadline}
 }
 
-// maybeReportHash reports the requested hash if exactly the entries up to its sequence are applied.
-func (r *replica) maybeReportHash() {
-	sequence := r.hashSequence()
-	if sequence == noSequence || r.applied != sequence {
-		return
-	}
+// waiterList is sorted by sequence.
+type waiterList []waiter
 
-	hash := r.state.Hash()
-	if r.role != Secondary {
-		r.hashCheck.hashes[r.self()] = hash
-		return
+// add searches from the end, because a new waiter is nearly always the last.
+func (l *waiterList) add(w waiter) {
+	at := len(*l)
+	for at > 0 && (*l)[at-1].sequence > w.sequence {
+		at--
 	}
-	r.send(r.conf.Primary, Message{Kind: HashReply, Last: r.hashRequest, Hash: hash})
-	r.hashRequest = entry.Position{}
+	*l = slices.Insert(*l, at, w)
 }
 
-// mustWaitFor reports whether commits need the replica's acknowledgement, and reads need its lease: the
-// replica is in the configuration's in-sync set, or in the set of the change in flight (C2).
-func (r *replica) mustWaitFor(pr *progress) bool {
-	if pr.inSync {
-		return true
-	}
-	if r.change == nil {
-		return false
-	}
-	_, ok := partition.FindReplica(r.change.Replicas, pr.node)
-	return ok
-}
-
-// isBelowMinInSync reports whether too few replicas are in sync to commit anything. The number is that of the current
-// epoch, because the coordinators use that number to decide which removed replicas stay eligible (C10).
-func (r *replica) isBelowMinInSync() bool { return r.inSyncCount() < r.conf.MinInSync }
-
-// inSyncCount returns the number of replicas that min-in-sync is compared with. While a change is
-// in flight, a replica counts only if both configurations have it (C2).
-//
-// If the change only removes replicas, and all these replicas respond again, the whole old set counts.
-// An entry still needs every replica of that set. If the removal happens and the set falls below
-// min-in-sync, the removed replicas stay eligible (C5). So each copy that the map may rely on has the
-// entry.
-func (r *replica) inSyncCount() int {
-	if r.change == nil || r.change.allRespond {
-		return len(r.conf.Replicas)
-	}
-
+// respondToWaiters responds to the operations that waited for entries up to sequence.
+func (r *replica) respondToWaiters(sequence uint64) {
 	n := 0
-	for _, c := range r.conf.Replicas {
-		if slices.Contains(r.change.Replicas, c) {
-			n++
-		}
+	for n < len(r.waiters) && r.waiters[n].sequence <= sequence {
+		n++
 	}
-	return n
-}
+	done := r.waiters[:n]
+	r.waiters = r.waiters[n:]
 
-// updateCommitBlock recomputes until when commits are blocked: until every grant has expired whose holder is not
-// required to acknowledge them.
-func (r *replica) updateCommitBlock() {
-	if !r.isActingPrimary() {
-		return
-	}
-
-	r.commitsBlockedUntil = NoTime
-	for _, g := range r.grants {
-		pr := r.progressOf(g.node)
-		holderAcks := pr != nil && r.mustWaitFor(pr) && g.holder == r.group.peers[g.node].Incarnation
-		if !holderAcks {
-			r.commitsBlockedUntil = max(r.commitsBlockedUntil, g.until)
-		}
-	}
-	if r.unknownGrantsUntil > r.group.now && !r.waitsForAllNodes() {
-		r.commitsBlockedUntil = max(r.commitsBlockedUntil, r.unknownGrantsUntil)
-	}
-}
-
-// waitsForAllNodes reports whether commits need the acknowledgement of every node in the map. Then
-// no other node can hold a grant.
-func (r *replica) waitsForAllNodes() bool {
-	for i := range r.group.current.Nodes {
-		id := r.group.current.Nodes[i].ID
-		if id == r.self() {
+	for _, w := range done {
+		if !w.hasLoggedEntry() {
+			r.respondUnderLease(w)
 			continue
 		}
-		if pr := r.progressOf(id); pr == nil || !r.mustWaitFor(pr) {
-			return false
-		}
+		r.respondCommitted(w.tag, r.log.at(w.sequence).Result())
 	}
-	return true
-}
 
-// unblockCommits commits the waiting entries once the blocking grants have expired.
-func (r *replica) unblockCommits() {
-	if r.hasBlockedEntries && r.group.now >= r.commitsBlockedUntil {
-		r.hasBlockedEntries = false
-		r.maybeCommit()
+	clear(done) // the tags are freed, although the array may stay
+	if len(r.waiters) == 0 {
+		r.waiters = nil
+		if cap(done) <= maxReusedWaiters {
+			r.waiters = done[:0]
+		}
 	}
 }
 
@@ -286,12 +229,62 @@ func (r *replica) respondCommitted(tag any, result entry.Result) {
 	r.respond(Response{Tag: tag, Outcome: Done, Result: result, Replicas: r.replicasWith(result.Sequence)})
 }
 
-// replicasWith returns how many other in-sync replicas have acknowledged an entry.
-func (p *primary) replicasWith(sequence uint64) (n int) {
-	for _, pr := range p.progress {
-		if pr.inSync && pr.match >= sequence {
-			n++
-		}
+// Some operations log nothing: a write whose condition fails, a delete or touch of an absent key, a
+// read of an expired value. Their response, the verdict, is a read at the moment when the operation was
+// evaluated. Later entries of the key do not change the verdict (W5).
+//
+// A verdict is given when two things hold:
+//
+//   - The entries that the verdict relies on are committed, by this primary, in the same epoch.
+//   - The lease holds after that commit. This proves that no other primary has served, and that every write that was
+//     acknowledged before the operation arrived was in this log at the evaluation.
+//
+// A higher epoch voids a verdict, even if the primary stays the same. A response names its epoch,
+// and so proves that no attempt in an earlier epoch was logged (Q4). An older verdict is no such proof:
+// another attempt may have been logged after the verdict.
+
+// respondUnlogged gives a verdict once the log is committed up to sequence, which is the newest entry
+// that the verdict relies on.
+func (r *replica) respondUnlogged(op *Operation, sequence uint64, verdict Response) {
+	w := waiterFor(op, sequence)
+	w.verdict = &verdict
+	if sequence > r.committed {
+		r.waiters.add(w)
+		return
 	}
-	return n
+	r.respondUnderLease(w)
+}
+
+// respondUnderLease gives a verdict now, or when the primary has a lease.
+func (r *replica) respondUnderLease(w waiter) {
+	invariant.Assert(w.sequence <= r.committed, "a verdict or a vote relies only on committed entries (W5, X1)", r)
+
+	if !r.hasLease() {
+		r.leaseWaiters = append(r.leaseWaiters, w)
+		return
+	}
+	r.respondLeased(*w.verdict)
+}
+
+// retryLeaseWaiters gives the verdicts that waited for the lease.
+func (r *replica) retryLeaseWaiters() {
+	waiting := r.leaseWaiters
+	r.leaseWaiters = nil
+	for _, w := range waiting {
+		r.respondUnderLease(w)
+	}
+}
+
+// rejectUnlogged rejects all operations whose verdicts wait. Nothing was logged for these operations,
+// so their senders may retry.
+func (r *replica) rejectUnlogged() {
+	rejectIfUnlogged := func(w waiter) (isRejected bool) {
+		if w.hasLoggedEntry() {
+			return false
+		}
+		r.respond(Response{Tag: w.tag, Outcome: NotPrimary, Configuration: r.conf})
+		return true
+	}
+	r.waiters = slices.DeleteFunc(r.waiters, rejectIfUnlogged)
+	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, rejectIfUnlogged)
 }

@@ -18,16 +18,8 @@ import (
 // readExpired serves a read of a key whose applied value has expired. The response comes from an
 // uncommitted entry, and so waits until that entry commits (W5): a newer entry of the key, or the
 // deletion of the expired value.
-func (r *replica) readExpired(op Operation) {
-	e := r.uncommitted[string(op.Key)]
-	if e == nil || (e.Kind == entry.Put && r.isExpired(e.Version())) {
-		if r.role != Serving || r.isCommitStalled() {
-			r.queue = append(r.queue, op)
-			return
-		}
-		e = r.deleteExpired(op.Key)
-	}
-
+func (r *replica) readExpired(op *Operation) {
+	e := r.newest.byKey[string(op.Key)]
 	response := Response{Tag: op.Tag, Outcome: NotFound}
 	if e.Kind == entry.Put {
 		response.Outcome = Found
@@ -36,7 +28,7 @@ func (r *replica) readExpired(op Operation) {
 		response.Format = e.Format
 		response.ExpiresIn = e.Version().TimeLeft(r.loggedNow())
 	}
-	r.respondUnlogged(&op, e.Sequence, response)
+	r.respondUnlogged(op, e.Sequence, response)
 }
 
 // deleteExpired logs the deletion of an expired value.
@@ -66,39 +58,32 @@ func (g *ExecutorGroup) sweepExpired(due []*replica) {
 const timeEntryInterval = time.Minute
 
 // nextSweep returns the earliest time at which the sweep may find work for this primary, barring new input.
-func (r *replica) nextSweep() Time {
-	if len(r.transactions.locks.expired) > 0 {
-		return r.group.now
+func (d *localData) nextSweep(now Time) Time {
+	if len(d.transactions.locks.expired) > 0 {
+		return now
 	}
-	next := r.state.NextExpiry()
+	next := d.state.NextExpiry()
 	if next == entry.Never {
 		return never
 	}
 
-	if next <= r.clock.last { // a value may have expired already
-		return r.clock.at
+	if next <= d.clock.last { // a value may have expired already
+		return d.clock.at
 	}
 
 	// The sweep also logs the time at regular intervals.
-	left := min(next-r.clock.last, toLoggedTime(timeEntryInterval))
-	return r.clock.at.Add(time.Duration(left) * time.Millisecond)
-}
-
-// maySweep reports whether this replica can log deletions without delaying clients. It cannot while operations are
-// queued, many entries are uncommitted, or a node is short of memory.
-func (r *replica) maySweep() bool {
-	canCommit := r.role == Serving && r.change == nil && !r.isBelowMinInSync()
-	if !canCommit || len(r.queue) > 0 {
-		return false
-	}
-
-	uncommitted := r.log.bytes(r.committed, r.log.last().Sequence)
-	return uncommitted <= r.group.cfg.MaxInflightBytes/4 && r.group.pacing.allowsSweep(r)
+	left := min(next-d.clock.last, toLoggedTime(timeEntryInterval))
+	return d.clock.at.Add(time.Duration(left) * time.Millisecond)
 }
 
 // sweepExpired deletes up to limit expired values of this partition, and returns the number of keys it examined.
 func (r *replica) sweepExpired(limit int) int {
-	if !r.maySweep() {
+	// The sweep must not delay clients, so it yields to queued operations, uncommitted entries and a lack of memory.
+	canCommit := r.role == Serving && r.change == nil && !r.isBelowMinInSync()
+	if !canCommit || len(r.queue) > 0 || r.uncommittedBytes() > r.group.cfg.MaxInflightBytes/4 {
+		return 0
+	}
+	if b := r.backpressure(); b&MemoryPressure != 0 || (b.slowsWrites() && !r.group.pacing.expiries.isDue(r.group.now)) {
 		return 0
 	}
 
@@ -140,7 +125,7 @@ func (r *replica) sweepKey(key []byte) {
 	}
 
 	// A key that cannot be read is skipped, because storage reports the damage itself.
-	version, ok, err := r.newestVersion(key)
+	version, ok, err := r.newest.version(key)
 	if err == nil && ok && r.isExpired(version) {
 		r.deleteExpired(key)
 	}

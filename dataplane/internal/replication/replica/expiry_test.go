@@ -202,7 +202,7 @@ func TestPutKeepsExpiry(t *testing.T) {
 		op := c.operation(tag, Put, "k", "w")
 		op.KeepTTL = true
 		c.do("n1", op)
-		return c.nodes["n1"].group.replicas[0].uncommitted["k"].Expires
+		return c.nodes["n1"].group.replicas[0].newest.byKey["k"].Expires
 	}
 	c.advance(100 * time.Millisecond)
 	c.nodes["n2"].stalled = true
@@ -213,7 +213,7 @@ func TestPutKeepsExpiry(t *testing.T) {
 	touch.TTL = time.Minute
 	c.do("n1", touch)
 	c.wantNoResponse("touch")
-	want := c.nodes["n1"].group.replicas[0].uncommitted["k"].Expires
+	want := c.nodes["n1"].group.replicas[0].newest.byKey["k"].Expires
 	c.advance(10 * time.Millisecond)
 	if got := keep("after the touch"); got != want || want == entry.Never {
 		t.Errorf("after an uncommitted touch: got expiry %d, want %d", got, want)

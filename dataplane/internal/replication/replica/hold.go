@@ -57,26 +57,24 @@ type hold struct {
 	since Time
 }
 
-func (r *replica) isHeld() bool { return r.hold != hold{} }
-
-// isStranded reports whether a new primary cannot commit its no-op entry, because too few replicas are in sync (B4).
-func (r *replica) isStranded() bool { return r.role == Committing && r.isBelowMinInSync() }
+func (h hold) isActive() bool { return h != hold{} }
 
 // Tail returns the unapplied entries of a stranded primary, up to its no-op entry. The previous primary may have
 // acknowledged them. For any other replica, Tail returns nil.
 func (g *ExecutorGroup) Tail(p partition.ID) []*entry.Entry {
 	r := g.replicas[p]
-	if r == nil || !r.isStranded() || !r.hasLease() {
+	isStranded := r != nil && r.role == Committing && r.isBelowMinInSync()
+	if !isStranded || !r.hasLease() {
 		return nil
 	}
-	return r.log.between(r.applied, r.noopSequence)
+	return r.log.between(r.applied, r.takeover.noopSequence)
 }
 
 // Decisions returns a held primary's commit records as of its applied state and its Tail. A backup needs them because
 // it keeps the pending writes of a transaction only if the partition that decides it has a commit record (B5).
 func (g *ExecutorGroup) Decisions(p partition.ID) []entry.Decision {
 	r := g.replicas[p]
-	if r == nil || !r.isHeld() {
+	if r == nil || !r.hold.isActive() {
 		return nil
 	}
 
@@ -95,7 +93,7 @@ func (g *ExecutorGroup) Hold(now Time, id uint64, p partition.ID) (Point, HoldRe
 	switch {
 	case r == nil || (r.role != Serving && g.Tail(p) == nil):
 		return Point{}, HoldNotServing
-	case r.isHeld(): // holds that overlap could stop the commits forever
+	case r.hold.isActive(): // holds that overlap could stop the commits forever
 		return Point{}, HoldBusy
 	}
 
@@ -118,7 +116,7 @@ func (g *ExecutorGroup) Resume(now Time, id uint64, p partition.ID) HoldResult {
 	if !r.hasLease() {
 		result = HoldNoLease
 	}
-	if !r.isHeld() || r.hold.id != id {
+	if !r.hold.isActive() || r.hold.id != id {
 		return HoldOver
 	}
 
@@ -127,18 +125,9 @@ func (g *ExecutorGroup) Resume(now Time, id uint64, p partition.ID) HoldResult {
 	return result
 }
 
-// expireHold ends a hold whose Resume is late or lost (B3).
-func (r *replica) expireHold() {
-	if r.isHeld() && r.group.now.Sub(r.hold.since) >= MaxHold {
-		r.endHold()
-		r.maybeCommit()
-	}
-}
-
-// endHold ends the hold, if there is one.
 func (r *replica) endHold() {
-	if r.isHeld() {
-		r.report(Observation{Kind: HoldEnded, Partition: r.id, Pause: r.group.now.Sub(r.hold.since)})
+	if r.hold.isActive() {
+		r.group.report(Observation{Kind: HoldEnded, Partition: r.id, Pause: r.group.now.Sub(r.hold.since)})
 		r.hold = hold{}
 	}
 }

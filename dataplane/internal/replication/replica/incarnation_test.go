@@ -53,7 +53,7 @@ func TestGrantsOfEarlierIncarnationBindAfterReadmission(t *testing.T) { // L6, L
 	until := c.now.Add(10 * time.Second)
 	grant := r.grants.to("n3")
 	grant.until = until // longer than real grants, so that the node is in sync before it expires
-	r.grants[r.grants.index("n3")] = grant
+	r.grants.issued[r.grants.index("n3")] = grant
 	r.updateCommitBlock()
 	conf := func(conf *partition.Configuration) {
 		conf.Replicas = append(conf.Replicas, conf.Learners...)
@@ -112,7 +112,7 @@ func TestReleaseOfOtherIncarnationReleasesNothing(t *testing.T) { // L4
 	r := c.nodes["n3"].group.replicas[0]
 	earlier := c.nodes["n2"].self
 	earlier.Incarnation.Number--
-	r.promise(earlier, 1, time.Second)
+	r.promises.give(earlier, 1, r.group.now, time.Second)
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n3" })
 	c.nodes["n3"].group.Step(c.now, c.nodes["n2"].self, &Message{Kind: ReleasePromise, Epoch: r.conf.Epoch})
 	c.settle()

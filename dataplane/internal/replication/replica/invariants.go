@@ -37,7 +37,7 @@ func (r *replica) assertMayCommit(sequence uint64) {
 	}
 
 	invariant.Assert(sequence <= r.durable, "a committed entry is on the primary's disk (W3)", r)
-	invariant.Assert(sequence >= r.noopSequence, "a new primary commits its no-op entry first (T3)", r)
+	invariant.Assert(sequence >= r.takeover.noopSequence, "a new primary commits its no-op entry first (T3)", r)
 	invariant.Assert(len(r.conf.Replicas) >= r.conf.MinInSync, "a commit requires min-in-sync replicas (W3)", r)
 	invariant.Assert(r.adoptedDurable >= r.conf.Epoch, "the epoch of a commit is on disk (W4)", r)
 	invariant.Assert(r.group.now >= r.commitsBlockedUntil, "a commit waits for the grants of removed replicas (C3)", r)
@@ -98,8 +98,7 @@ func (r *replica) assertMayLogStep(e *entry.Entry, step *entry.Step) {
 			invariant.Assert(!r.transactions.locks.isLocked(key), "locks are exclusive (X3)", r)
 		}
 	case entry.Decide:
-		_, isBarred := r.attempts[entry.RequestID(step.ID)]
-		invariant.Assert(!isBarred, "an aborted try never commits (X5)", r)
+		invariant.Assert(!r.attempts.isBarred(step.ID), "an aborted try never commits (X5)", r)
 		invariant.Assert(step.HomeEpoch == r.conf.Epoch, "a try commits only in the epoch that it names (X4)", r)
 	case entry.Finish:
 		invariant.Assert(isOpen && known.Kind == entry.Prepare, "a Finish ends an open lock (X7)", r)

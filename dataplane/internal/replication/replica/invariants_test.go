@@ -31,13 +31,13 @@ func TestAssertionsStopForbiddenSteps(t *testing.T) {
 	try := func(number uint64) entry.Step {
 		return entry.Step{ID: entry.TransactionID{Origin: 1, Counter: number}, HomeEpoch: 1}
 	}
-	propose := func(r *replica) { r.proposeChange(r.conf.Replicas, "n1", "test", addsNoReplica) }
+	propose := func(r *replica) { r.proposeChange(r.conf.Replicas, "n1", "test") }
 	addLaggingLearner := func(r *replica) {
 		propose(r)
 		r.progress[0].inSync = false
 		r.progress[0].match = 0
 	}
-	bar := func(r *replica) { r.recordAttempt(entry.RequestID(try(2).ID), 1) }
+	bar := func(r *replica) { r.attempts.bar(try(2).ID) }
 	install := func(r *replica) { r.group.FinishSnapshotInstall(r.group.now, SnapshotMeta{}, newTestState()) }
 
 	for _, test := range []struct {
@@ -51,7 +51,7 @@ func TestAssertionsStopForbiddenSteps(t *testing.T) {
 		{"diverged copy", "n2", func(r *replica) { r.mark = partition.Diverged }, ack},
 
 		{"on the primary's disk", "n1", func(r *replica) { r.durable-- }, commit},
-		{"no-op entry first", "n1", func(r *replica) { r.noopSequence = last + 1 }, commit},
+		{"no-op entry first", "n1", func(r *replica) { r.takeover.noopSequence = last + 1 }, commit},
 		{"min-in-sync", "n1", func(r *replica) { r.conf.MinInSync = 4 }, commit},
 		{"epoch of a commit", "n1", func(r *replica) { r.adoptedDurable-- }, commit},
 		{"waits for the grants", "n1", func(r *replica) { r.commitsBlockedUntil = never }, commit},

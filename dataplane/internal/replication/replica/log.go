@@ -23,15 +23,47 @@ import (
 //     a value that an acknowledged write has replaced (R1).
 //   - Logged time follows the entries and the monotonic clock, so no TTL depends on a node's wall clock (Q5).
 
+// localData is the replica's log and state, on disk or on the way there.
+type localData struct {
+	lineage        uint32
+	adopted        partition.Epoch          // the highest epoch handed to the WAL
+	adoptedConf    *partition.Configuration // the configuration of that epoch
+	adoptedDurable partition.Epoch          // the highest epoch on disk
+
+	state        State // nil if this node stores no copy
+	log          window
+	clock        loggedClock
+	appendedAt   Time // when this incarnation last appended an entry
+	diskTimer    stopwatch
+	dirtyKeys    *DirtyKeys // the keys of unapplied entries, for readers outside the executor
+	transactions *transactionTable
+
+	durable   uint64 // entries up to this sequence are on disk
+	committed uint64
+	applied   uint64
+	flushed   uint64 // entries up to this sequence are in the partition's file
+	// accepted is the last entry that matched a primary's log on arrival. The replica has acknowledged
+	// the entries up to there, or will after their sync, so primaries may rely on these entries.
+	accepted uint64
+
+	mark        partition.Mark  // what is wrong with the copy (C9)
+	markDurable partition.Mark  // the mark on disk
+	markedIn    partition.Epoch // the epoch in which the mark was set, or noEpoch if an earlier incarnation set it
+
+	// unverified means that the log may have lost its end before this incarnation started (T4).
+	unverified         bool
+	preserved          bool // the copy has entries that the new lineage lacks, and goes to the quarantine (T5)
+	installingSnapshot bool // storage is replacing the copy
+}
+
+// hasCopy reports whether this node stores data of the partition.
+func (d *localData) hasCopy() bool { return d.state != nil }
+
 // appendEntry adds an entry to the log in memory, and hands it to the disk.
 func (r *replica) appendEntry(e *entry.Entry) {
 	r.assertMayAppend(e)
 
-	r.clock.observeEntry(e.LoggedAt, r.group.now)
-	r.dirtyKeys.add(e)
-	r.transactions.appended(e)
-	r.log.append(e)
-
+	r.addEntry(e, r.group.now)
 	r.appendedAt = r.group.now
 	if r.log.bytes(r.durable, e.Sequence) <= maxTimedBytes {
 		r.diskTimer.start(e.Sequence, r.group.now)
@@ -39,8 +71,33 @@ func (r *replica) appendEntry(e *entry.Entry) {
 	r.group.writeRecord(r, e.Position, noEpoch, entry.Record{Partition: r.id, Lineage: r.lineage, Entry: e})
 }
 
+func (d *localData) addEntry(e *entry.Entry, now Time) {
+	d.clock.observeEntry(e.LoggedAt, now)
+	d.dirtyKeys.add(e)
+	d.transactions.appended(e)
+	d.log.append(e)
+}
+
+// apply makes the entries up to sequence readable.
+func (d *localData) apply(sequence uint64) {
+	entries := d.log.between(d.applied, sequence)
+	d.state.Apply(entries)
+	for _, e := range entries {
+		d.dirtyKeys.remove(e) // this follows Apply, or a reader could take the old value for the newest (R1)
+		d.transactions.applied(e)
+	}
+	d.applied = sequence
+}
+
 // logBytes returns the size of the log in memory.
-func (r *replica) logBytes() int { return r.log.bytes(r.log.base.Sequence, r.log.last().Sequence) }
+func (d *localData) logBytes() int { return d.log.bytes(d.log.base.Sequence, d.log.last().Sequence) }
+
+func (d *localData) uncommittedBytes() int { return d.log.bytes(d.committed, d.log.last().Sequence) }
+
+func (d *localData) logEnd() partition.LogEnd {
+	last := d.log.last()
+	return partition.LogEnd{Epoch: last.Epoch, Sequence: last.Sequence}
+}
 
 // truncateFrom removes the entries from sequence on. The entries stay on disk until the next entry
 // replaces them.
@@ -57,14 +114,14 @@ func (r *replica) truncateFrom(sequence uint64) {
 
 // untrackEntriesFrom undoes the effect on the dirty and locked keys of all entries from sequence on. These entries
 // must be unapplied.
-func (r *replica) untrackEntriesFrom(sequence uint64) {
+func (d *localData) untrackEntriesFrom(sequence uint64) {
 	for s := sequence; ; s++ {
-		e := r.log.at(s)
+		e := d.log.at(s)
 		if e == nil {
 			return
 		}
-		r.dirtyKeys.remove(e)
-		r.transactions.truncated(e)
+		d.dirtyKeys.remove(e)
+		d.transactions.truncated(e)
 	}
 }
 
@@ -118,7 +175,7 @@ func (g *ExecutorGroup) Synced(now Time, after, upTo uint64) {
 func (r *replica) onSynced(last entry.Position, adopted partition.Epoch) {
 	if adopted > r.adoptedDurable {
 		r.adoptedDurable = adopted
-		if r.isActingPrimary() {
+		if r.role.isActingPrimary() {
 			// The primary has sent nothing in this epoch, so no replica may be removed for its silence (C3).
 			r.resetTimeouts()
 			r.group.beacons.due = true
@@ -128,7 +185,9 @@ func (r *replica) onSynced(last entry.Position, adopted partition.Epoch) {
 	// The sync does not count if its last entry was replaced in the meantime.
 	if last.Sequence > r.durable && r.log.has(last) {
 		r.durable = last.Sequence
-		r.measureSync()
+		if took, isTimed := r.diskTimer.stop(r.durable, r.group.now); isTimed {
+			r.group.ackTimes.add(r.group.cfg.Self, took)
+		}
 	}
 	r.maybeVerify()
 
@@ -176,6 +235,9 @@ type sizedEntry struct {
 func (w *window) reset(base entry.Position) { *w = window{base: base, end: base} }
 
 func (w *window) last() entry.Position { return w.end }
+
+// isTrimmed reports whether the entry with that sequence has been dropped from the log in memory.
+func (w *window) isTrimmed(sequence uint64) bool { return sequence-1 < w.base.Sequence }
 
 // at returns the entry with that sequence, or nil if it is outside the window.
 func (w *window) at(sequence uint64) *entry.Entry {

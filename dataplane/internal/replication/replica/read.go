@@ -1,11 +1,9 @@
 package replica
 
 import (
-	"slices"
 	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
-	"github.com/holdfast-io/holdfast/dataplane/internal/kv/invariant"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -118,10 +116,7 @@ func (v *View) renew(until, origin Time, horizon entry.LoggedTime) {
 
 // publish brings the View of readers outside the executor up to date.
 func (r *replica) publish() {
-	epoch := noEpoch
-	if r.conf != nil {
-		epoch = r.conf.Epoch
-	}
+	epoch := r.epoch()
 	serving := r.role == Serving
 	diverged := r.isDiverged() || r.preserved // a copy bound for the quarantine may have applied uncommitted entries
 
@@ -156,29 +151,15 @@ func (r *replica) publish() {
 	r.group.cfg.Driver.Publish(r.id, r.view)
 }
 
-// read serves a read at the primary.
-func (r *replica) read(op Operation) {
-	isInDoubt := r.role == Committing && r.uncommitted[string(op.Key)] != nil
-	if r.role < Committing || !r.hasLease() || isInDoubt {
-		r.queue = append(r.queue, op)
-		return
-	}
-
-	// A key that a transaction only reads or checks does not wait, because no decision changes its value (X3).
-	if r.transactions.locks.mayChange(op.Key) && r.queueIfBlocked(&op) {
-		return
-	}
-
+// tryRead responds to a Get from the applied state. It returns false, and does nothing, if the value has expired.
+func (r *replica) tryRead(op *Operation) bool {
 	version, ok, err := r.state.Lookup(op.Key)
 	if err != nil {
-		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-		return
+		r.reject(op, StorageFailed)
+		return true
 	}
 	if ok && r.isExpired(version) {
-		if !r.queueIfBlocked(&op) { // an expiry is a write
-			r.readExpired(op)
-		}
-		return
+		return false
 	}
 
 	response := Response{
@@ -191,61 +172,30 @@ func (r *replica) read(op Operation) {
 	if !ok {
 		response.Outcome = NotFound
 		r.respondLeased(response)
-		return
+		return true
 	}
-	r.respondFound(&op, response)
-}
 
-// respondFound completes the response to a Get with the value, or with only its size, and responds.
-func (r *replica) respondFound(op *Operation, response Response) {
 	size, err := r.state.ValueSize(op.Key)
 	if err != nil {
-		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-		return
+		r.reject(op, StorageFailed)
+		return true
 	}
 	if !op.hasRoomFor(size) {
 		response.OmittedSize = size
 		r.respondLeased(response)
-		return
+		return true
 	}
 
-	if !r.reserve(op, Copies{Returned: size}) {
-		return // the driver has taken the operation back
+	if !r.group.cfg.reserve(op, Copies{Returned: size}) {
+		return true // the driver has taken the operation back
 	}
 	response.Value, _, _, err = r.state.Get(op.Key)
 	if err != nil {
-		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-		return
+		r.reject(op, StorageFailed)
+		return true
 	}
 	r.respondLeased(response)
-}
-
-// lease returns when this primary's lease expires: the earliest expiry of the leases that commits need
-// (L3, C2). A sole in-sync replica needs no lease.
-func (r *replica) lease() (until Time, alone bool) {
-	if (r.isMarked() || r.group.shuttingDown) && len(r.conf.Eligible) > 0 {
-		return NoTime, false // the coordinators may promote an eligible replica, which has promised nothing (C5, C9)
-	}
-
-	until = NoTime
-	alone = true
-	for _, pr := range r.progress {
-		if !r.mustWaitFor(pr) {
-			continue
-		}
-		if alone || pr.lease.until < until {
-			until = pr.lease.until
-		}
-		alone = false
-	}
-	return until, alone
-}
-
-// hasLease reports whether the lease holds at the time of this input. Responses that rely on the lease
-// are marked, and the driver checks the lease again before sending such a response (Response.CheckLease).
-func (r *replica) hasLease() bool {
-	until, alone := r.lease()
-	return alone || r.group.now < until
+	return true
 }
 
 // respondLeased gives a response that is valid only under the lease (L3, W5).
@@ -254,63 +204,4 @@ func (r *replica) respondLeased(response Response) {
 	response.Leased = !alone
 	response.LeaseUntil = until
 	r.respond(response)
-}
-
-// Some operations log nothing: a write whose condition fails, a delete or touch of an absent key, a
-// read of an expired value. Their response, the verdict, is a read at the moment when the operation was
-// evaluated. Later entries of the key do not change the verdict (W5).
-//
-// A verdict is given when two things hold:
-//
-//   - The entries that the verdict relies on are committed, by this primary, in the same epoch.
-//   - The lease holds after that commit. This proves that no other primary has served, and that every write that was
-//     acknowledged before the operation arrived was in this log at the evaluation.
-//
-// A higher epoch voids a verdict, even if the primary stays the same. A response names its epoch,
-// and so proves that no attempt in an earlier epoch was logged (Q4). An older verdict is no such proof:
-// another attempt may have been logged after the verdict.
-
-// respondUnlogged gives a verdict once the log is committed up to sequence, which is the newest entry
-// that the verdict relies on.
-func (r *replica) respondUnlogged(op *Operation, sequence uint64, verdict Response) {
-	w := waiter{sequence: sequence, tag: op.Tag, deadline: op.Deadline, verdict: &verdict}
-	if sequence > r.committed {
-		r.addWaiter(w)
-		return
-	}
-	r.respondUnderLease(w)
-}
-
-// respondUnderLease gives a verdict now, or when the primary has a lease.
-func (r *replica) respondUnderLease(w waiter) {
-	invariant.Assert(w.sequence <= r.committed, "a verdict or a vote relies only on committed entries (W5, X1)", r)
-
-	if !r.hasLease() {
-		r.leaseWaiters = append(r.leaseWaiters, w)
-		return
-	}
-	r.respondLeased(*w.verdict)
-}
-
-// retryLeaseWaiters gives the verdicts that waited for the lease.
-func (r *replica) retryLeaseWaiters() {
-	waiting := r.leaseWaiters
-	r.leaseWaiters = nil
-	for _, w := range waiting {
-		r.respondUnderLease(w)
-	}
-}
-
-// rejectUnlogged rejects all operations whose verdicts wait. Nothing was logged for these operations,
-// so their senders may retry.
-func (r *replica) rejectUnlogged() {
-	rejectIfUnlogged := func(w waiter) (isRejected bool) {
-		if w.hasLoggedEntry() {
-			return false
-		}
-		r.respond(Response{Tag: w.tag, Outcome: NotPrimary, Configuration: r.conf})
-		return true
-	}
-	r.waiters = slices.DeleteFunc(r.waiters, rejectIfUnlogged)
-	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, rejectIfUnlogged)
 }

@@ -5,15 +5,17 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// A replica's fields are grouped by lifetime, so that one assignment resets each group:
+// A replica connects parts that each own their state, and that do not know the replica. The parts differ in lifetime:
 //
+//   - localData (log.go) lasts as long as the copy, which is the partition's data on this node's disk. Only the adopted
+//     epoch and the tables that readers share outlive it.
+//   - replicaSet (replica_set.go) follows the configuration.
 //   - follower lasts for one epoch, because the next primary's log may differ (W4).
 //   - primary lasts until the replica steps down. Another primary may then replace what the others have acknowledged.
-//   - localData lasts as long as the copy, which is the partition's data on this node's disk. Only the adopted epoch
-//     and the table of dirty keys outlive it.
-//   - obligations outlive the role and the copy, because other nodes serve reads under these promises and grants.
+//   - promises and grants (lease.go) outlive the role and the copy, because other nodes serve reads under them.
 //
-// step passes on only messages of the replica's own epoch. Otherwise a deposed primary could still commit (W4).
+// Messages arrive at step, time at tick, and operations at receive (admission.go). step passes on only messages of the
+// replica's own epoch. Otherwise a deposed primary could still commit (W4).
 
 // Role is what a replica does for its partition. The roles of a primary come last, in the order of
 // a takeover.
@@ -41,6 +43,12 @@ var roleNames = [...]string{"idle", "secondary", "learner", "waiting", "comparin
 // String returns the role's name in lower case.
 func (r Role) String() string { return roleNames[r] }
 
+// isNamedPrimary reports whether the configuration makes the replica the primary, even if it is still Waiting.
+func (r Role) isNamedPrimary() bool { return r >= Waiting }
+
+// isActingPrimary reports whether the replica is the primary, and has waited out its promises to earlier ones.
+func (r Role) isActingPrimary() bool { return r >= Comparing }
+
 // These zero values stand for "none".
 const (
 	noNode     partition.NodeID = ""
@@ -54,62 +62,20 @@ type replica struct {
 	group      *ExecutorGroup
 	id         partition.ID
 	role       Role
-	conf       *partition.Configuration // the newest adopted configuration; nil before the first
-	adoptedAt  Time                     // when this incarnation adopted conf
-	view       *View                    // the last published view, or nil
-	sendQueued bool                     // the replica is in ExecutorGroup.sendQueue
+	adoptedAt  Time  // when this incarnation adopted conf
+	view       *View // the last published view, or nil
+	sendQueued bool  // the replica is in ExecutorGroup.sendQueue
 
 	slot   int  // the index of the replica in ExecutorGroup.schedule
 	workAt Time // the result of quiescentUntil after the last visit, or NoTime while the replica is awake
 
-	transactions transactionTable
+	promises promises
+	grants   grants
 
-	obligations // never reset as a whole
-	follower    // reset in each epoch by switchTo, and by forgetCopy and fence
-	localData   // reset by forgetCopy
-	primary     // reset by stepDown and fence
-}
-
-// localData is the replica's log and state, on disk or on the way there.
-type localData struct {
-	lineage        uint32
-	adopted        partition.Epoch          // the highest epoch handed to the WAL
-	adoptedConf    *partition.Configuration // the configuration of that epoch
-	adoptedDurable partition.Epoch          // the highest epoch on disk
-
-	state      State // nil if this node stores no copy
-	log        window
-	clock      loggedClock
-	appendedAt Time // when this incarnation last appended an entry
-	diskTimer  stopwatch
-	dirtyKeys  *DirtyKeys // the keys of unapplied entries, for readers outside the executor
-
-	durable   uint64 // entries up to this sequence are on disk
-	committed uint64
-	applied   uint64
-	flushed   uint64 // entries up to this sequence are in the partition's file
-	// accepted is the last entry that matched a primary's log on arrival. The replica has acknowledged
-	// the entries up to there, or will after their sync, so primaries may rely on these entries.
-	accepted uint64
-
-	mark        partition.Mark  // what is wrong with the copy (C9)
-	markDurable partition.Mark  // the mark on disk
-	markedIn    partition.Epoch // the epoch in which the mark was set, or noEpoch if an earlier incarnation set it
-
-	// unverified means that the log may have lost its end before this incarnation started (T4).
-	unverified         bool
-	preserved          bool // the copy has entries that the new lineage lacks, and goes to the quarantine (T5)
-	installingSnapshot bool // storage is replacing the copy
-}
-
-// obligations are what this replica has promised and granted to other nodes. The obligations outlive
-// the replica's role and copy.
-type obligations struct {
-	promises []promise
-	release  release
-	grants   issuedGrants
-	// unknownGrantsUntil is the expiry of all grants that this node does not know of (L6).
-	unknownGrantsUntil Time
+	replicaSet
+	follower  // reset in each epoch by switchTo, and by forgetCopy and fence
+	localData // reset by forgetCopy
+	primary   // reset by stepDown and fence
 }
 
 // follower is the state of a secondary or learner, in one epoch.
@@ -130,16 +96,14 @@ type follower struct {
 	grantHorizon entry.LoggedTime // the primary's logged time cannot pass this while the grant is valid (R2)
 }
 
-// primary is the state of a replica for which isNamedPrimary holds. Only queue and removals outlast that role, because
+// primary is the state of a replica in the roles from Waiting on. Only queue and removals outlast that role, because
 // any replica queues the operations of an epoch that it has not adopted yet, and may become primary again.
 type primary struct {
-	takeover
-	progress []*progress // one element for every other replica and learner, sorted by node
-	uncommittedIndex
+	takeover takeover
+	newest   newestState
 
-	change       *change // the change in flight, or nil
-	nextChangeAt Time    // no change is proposed before this time
-	removals     map[partition.NodeID]removals
+	nextChangeAt Time // no change is proposed before this time
+	removals     removalHistory
 	move         moveTargets
 	hashCheck    hashCheck
 	hold         hold
@@ -150,9 +114,7 @@ type primary struct {
 	recallingGrants     bool // grants are recalled, so that a learner can be added (L7)
 	throttled           bool // a learner waits for ExecutorGroup.AllowCatchUp
 
-	// attempts records the latest attempt of each request whose earlier attempts may still arrive in this epoch (Q4).
-	// It also records the transactions that were reported as aborted, and whose Decide must be rejected (X5).
-	attempts map[entry.RequestID]int
+	attempts attemptTable
 	// votedOn is the newest entry that a vote on a Decide relies on. The locks of that transaction must last until
 	// the entry commits (X5).
 	votedOn uint64
@@ -160,31 +122,19 @@ type primary struct {
 	queue        []Operation // operations that this replica cannot handle yet
 	lockQueue    lockQueue
 	turns        turnTable
-	waiters      []waiter // operations waiting for an entry to commit, sorted by sequence
-	leaseWaiters []waiter // operations whose entries are committed, and that are waiting for the lease (W5)
+	waiters      waiterList // operations waiting for an entry to commit
+	leaseWaiters []waiter   // operations whose entries are committed, and that are waiting for the lease (W5)
 }
-
-func (r *replica) self() partition.NodeID { return r.group.cfg.Self.Node }
-
-// hasCopy reports whether this node stores data of the partition.
-func (r *replica) hasCopy() bool { return r.state != nil }
 
 // isEpochDurable reports whether the adoption of the current epoch is on disk. Until then a crash could return the
 // replica to an earlier epoch, so it must not act in this one (W4).
 func (r *replica) isEpochDurable() bool { return r.adoptedDurable >= r.conf.Epoch }
 
-// isNamedPrimary reports whether the configuration makes this replica the primary, even if it is still Waiting.
-func (r *replica) isNamedPrimary() bool { return r.role >= Waiting }
-
-// isActingPrimary reports whether this replica is the primary, and has waited out its promises to earlier ones.
-func (r *replica) isActingPrimary() bool { return r.role >= Comparing }
-
-// isEligible reports whether the map relies on this copy although it is not in sync (C5).
-func (r *replica) isEligible() bool { return r.conf.IsEligible(r.self()) }
-
 // resetPrimary forgets the state of a primary, except for queued operations and recent removals.
 func (r *replica) resetPrimary() {
 	r.primary = primary{queue: append(r.lockQueue.operations, r.queue...), removals: r.removals}
+	r.progress = nil
+	r.change = nil
 }
 
 // step handles a message about this partition. A message of another epoch gets the reply WrongEpoch.
@@ -197,7 +147,10 @@ func (r *replica) step(from Peer, m *Message) {
 	}
 
 	if m.Kind == WrongEpoch {
-		r.onWrongEpoch(from, m)
+		// A sender in a lower epoch needs the configuration (W4). One in a higher epoch has just supplied its own.
+		if pr := r.progressOf(from.Node); pr != nil && m.Epoch < r.conf.Epoch && r.role.isActingPrimary() {
+			pr.knowsEpoch = false
+		}
 		return
 	}
 	if m.Epoch < r.conf.Epoch {
@@ -214,18 +167,15 @@ func (r *replica) step(from Peer, m *Message) {
 	if from.Node == r.conf.Primary {
 		r.tryDiscard()
 	}
-	r.dispatch(from, m)
-}
-
-// dispatch passes a message of the current epoch to its handler.
-func (r *replica) dispatch(from Peer, m *Message) {
 	switch m.Kind {
 	case Probe:
 		r.onProbe(from)
 	case Append:
 		r.onAppend(from, m)
 	case Fetch:
-		r.onFetch(from, m)
+		if r.isFollowing(from) {
+			r.send(from.Node, r.log.replyToFetch(m, r.group.cfg.MaxAppendBytes))
+		}
 	case ProbeReply:
 		r.onProbeReply(from, m)
 	case FetchReply:
@@ -235,14 +185,13 @@ func (r *replica) dispatch(from Peer, m *Message) {
 	case Reject:
 		r.onReject(from, m)
 	case ReleasePromise:
-		r.onRelease(from, m.Last.Epoch)
-	case HashCheck:
-		r.onHashCheck(from, m)
-	case HashReply:
-		r.onHashReply(from, m)
-	case MarkCorrupt:
-		r.onMarkCorrupt(from, m)
-	case WrongEpoch, BeaconMessage, BeaconReplyMessage: // step and the executor group handle these
+		if r.role == Waiting {
+			r.promises.onRelease(from, m.Last.Epoch)
+			r.maybeBecomePrimary()
+		}
+	case HashCheck, HashReply, MarkCorrupt:
+		r.onHashMessage(from, m)
+	case WrongEpoch, BeaconMessage, BeaconReplyMessage: // these were handled earlier
 	}
 }
 
@@ -260,7 +209,16 @@ func (r *replica) tick() {
 		r.tryRelease()
 		r.tryDrop()
 	case Secondary, Learner:
-		r.tickFollower()
+		r.tryRelease()
+		if r.isAckOverdue(r.group.now, r.group.cfg.Timings.ResendAfter) {
+			r.scheduleAck(ackNow)
+		}
+
+		// Only a replica that has received an Append in this epoch asks for recoveries. Any other one may be far
+		// behind, and hold locks that the primary has removed long ago.
+		if r.primaryEnd != noSequence {
+			r.reportOverdue(RecoveryInterval)
+		}
 	}
 
 	r.trim(r.flushed) // a learner may no longer need the entries that were kept for it
@@ -269,8 +227,15 @@ func (r *replica) tick() {
 
 // tickPrimary runs the time-based work of a primary that has logged its no-op entry.
 func (r *replica) tickPrimary() {
-	r.expireHold()
-	r.unblockCommits()
+	if r.hold.isActive() && r.group.now.Sub(r.hold.since) >= MaxHold { // the Resume is late or lost (B3)
+		r.endHold()
+		r.maybeCommit()
+	}
+	if r.hasBlockedEntries && r.group.now >= r.commitsBlockedUntil {
+		r.hasBlockedEntries = false
+		r.maybeCommit()
+	}
+
 	r.tickProgress()
 	r.awaitLearners()
 	r.recallGrants()
@@ -279,18 +244,34 @@ func (r *replica) tickPrimary() {
 
 	if r.role == Serving {
 		r.tickHashCheck()
-		twoPhase{r}.reportOverdue(0 /* delay */)
+		r.reportOverdue(0 /* delay */)
 	}
 }
 
-// tickFollower runs the time-based work of a secondary or a learner.
-func (r *replica) tickFollower() {
-	r.tryRelease()
-	r.tickAck()
-
-	// Only a replica that has received an Append in this epoch asks for recoveries. Any other one may be far behind,
-	// and hold locks that the primary has removed long ago.
-	if r.primaryEnd != noSequence {
-		twoPhase{r}.reportOverdue(RecoveryInterval)
+// queueSend makes the next TakeOutput send the entries that other replicas lack, or the acknowledgement that is due.
+// That happens once for each batch of inputs, so that they share messages.
+func (r *replica) queueSend() {
+	if !r.sendQueued {
+		r.sendQueued = true
+		r.group.sendQueue = append(r.group.sendQueue, r)
 	}
+}
+
+func (r *replica) respond(response Response) {
+	response.Partition = r.id
+	response.Lineage = r.lineage
+	response.Epoch = r.epoch()
+	r.group.out.Responses = append(r.group.out.Responses, response)
+}
+
+func (r *replica) send(to partition.NodeID, m Message) {
+	if m.Kind == Ack {
+		r.assertMayAck(m.Last.Sequence)
+	}
+
+	m.Partition = r.id
+	if m.Epoch == noEpoch {
+		m.Epoch = r.conf.Epoch
+	}
+	r.group.send(to, m)
 }

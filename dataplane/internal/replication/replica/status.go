@@ -14,6 +14,9 @@ import (
 //     the removed replica back as healthy (C9).
 //   - Unverified keeps the coordinators from removing the only complete log (T4).
 //   - LogEnd is set only when the whole log is on disk, because a new lineage may begin there (T5).
+//
+// The state machine does no I/O, so it hands noteworthy events to its driver instead of logging them. Observations only
+// inform operators: the protocol remains correct if the driver drops them.
 
 // Status describes a replica for operators, metrics and invariants.
 type Status struct {
@@ -98,6 +101,7 @@ func (r *replica) hasStatus() bool { return r.conf != nil || r.hasCopy() }
 func (r *replica) status() Status {
 	s := Status{
 		Partition:         r.id,
+		Epoch:             r.epoch(),
 		Lineage:           r.lineage,
 		Role:              r.role,
 		Serving:           r.role == Serving,
@@ -115,9 +119,6 @@ func (r *replica) status() Status {
 		PendingOperations: len(r.waiters) + len(r.leaseWaiters),
 	}
 
-	if r.conf != nil {
-		s.Epoch = r.conf.Epoch
-	}
 	if r.lacksLogToCompare() {
 		s.WaitedFor = r.group.now.Sub(r.group.cfg.StartedAt)
 		s.LogEnd = r.logEnd()
@@ -128,32 +129,66 @@ func (r *replica) status() Status {
 
 	isTakingOver := r.role >= Waiting && r.role < Serving
 	if isTakingOver && !r.isBelowMinInSync() && !r.isDiverged() {
-		s.NotServingSince = r.takeoverStartedAt
+		s.NotServingSince = r.takeover.startedAt
 	}
 	if r.role >= Waiting {
 		_, s.CommitWait = r.commitLimit()
 	}
-	if r.isActingPrimary() {
-		s.Learners = r.learnerStatuses()
+	if r.role.isActingPrimary() {
+		for _, pr := range r.progress {
+			if pr.inSync {
+				continue
+			}
+			s.Learners = append(s.Learners, LearnerStatus{
+				Node:             pr.node,
+				Acked:            pr.match,
+				Last:             r.log.last().Sequence,
+				SnapshotInFlight: pr.state == stateSnapshot,
+				Promoting:        r.mustWaitFor(pr),
+				RetainedBytes:    r.bytesKeptFor(pr, r.group.now, r.group.retention()),
+				PausedUntil:      pr.pace.pausedUntil,
+			})
+		}
 	}
 	return s
 }
 
-func (r *replica) learnerStatuses() []LearnerStatus {
-	var out []LearnerStatus
-	for _, pr := range r.progress {
-		if pr.inSync {
-			continue
-		}
-		out = append(out, LearnerStatus{
-			Node:             pr.node,
-			Acked:            pr.match,
-			Last:             r.log.last().Sequence,
-			SnapshotInFlight: pr.state == stateSnapshot,
-			Promoting:        r.mustWaitFor(pr),
-			RetainedBytes:    r.bytesKeptFor(pr),
-			PausedUntil:      pr.pace.pausedUntil,
-		})
-	}
-	return out
+// ObservationKind identifies the subject of an Observation.
+type ObservationKind uint8
+
+const (
+	// HashesEqual means that all replicas that replied to a hash check have the same hash.
+	HashesEqual ObservationKind = iota + 1
+	// HashesDiffer means that the hashes of these replicas differ. If CorruptNode is empty, there is no
+	// majority: an operator must compare the replicas.
+	HashesDiffer
+	// CorruptReplica means that this node's replica has been marked as corrupt (C9).
+	CorruptReplica
+	// InvalidEntries means that Sender sent entries with a gap or out of order. No entry was written.
+	InvalidEntries
+	// LearnerPaused means that Learner was slower than the writes. The primary retries after Pause.
+	LearnerPaused
+	// SlowNode means that the node Slow delays writes. Partition is not set.
+	SlowNode
+	// HoldEnded means that a backup suspended a primary's commits for the duration Pause (B1).
+	HoldEnded
+)
+
+// Observation is something that a replica or its executor group has noticed. The driver counts and logs it.
+type Observation struct {
+	Kind        ObservationKind
+	Partition   partition.ID
+	Sequence    uint64
+	HashCount   int              // HashesEqual, HashesDiffer: how many replicas replied
+	CorruptNode partition.NodeID // HashesDiffer: the replica to be replaced, if any
+	Reason      string           // CorruptReplica, LearnerPaused
+	Sender      partition.NodeID // InvalidEntries
+	Learner     partition.NodeID // LearnerPaused
+	Pause       time.Duration    // LearnerPaused, HoldEnded
+	Slow        partition.NodeID // SlowNode
+	AckTime     time.Duration    // SlowNode: how long the node takes to write entries to disk
+}
+
+func (g *ExecutorGroup) report(o Observation) {
+	g.out.Observations = append(g.out.Observations, o)
 }

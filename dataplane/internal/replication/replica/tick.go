@@ -1,9 +1,11 @@
 package replica
 
 import (
+	"fmt"
 	"math"
-	"slices"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 )
 
 // A tick visits only the replicas with work due, because visiting all of them took 19 % of a core on an idle node
@@ -108,7 +110,11 @@ func (g *ExecutorGroup) Tick(now Time) {
 	g.sweepExpired(due)
 	for _, r := range due { // this loop follows the sweep, which may log entries
 		r.pauseSlowLearners()
-		r.endVisit()
+
+		s := &g.schedule
+		r.workAt = r.quiescentUntil()
+		s.slots[r.slot] = slot{replica: r, dueAt: r.dueAt(), role: r.role, logBytes: r.logBytes()}
+		s.earliest = min(s.earliest, s.slots[r.slot].dueAt)
 	}
 
 	if g.registered && g.now >= g.beacons.nextAt {
@@ -160,14 +166,6 @@ func (r *replica) wake() {
 	}
 }
 
-// endVisit schedules the next visit of this replica.
-func (r *replica) endVisit() {
-	s := &r.group.schedule
-	r.workAt = r.quiescentUntil()
-	s.slots[r.slot] = slot{replica: r, dueAt: r.dueAt(), role: r.role, logBytes: r.logBytes()}
-	s.earliest = min(s.earliest, s.slots[r.slot].dueAt)
-}
-
 // dueAt returns when a tick must visit this replica: when it has work, or when a reply to a beacon is late. Beacons
 // wake no replica, so a failed secondary would otherwise stay in sync (C3). The visits begin after half of the timeout,
 // because only frequent ticks show how long the process waits for a CPU.
@@ -188,8 +186,8 @@ func (r *replica) dueAt() Time {
 // any tick. Only a replica in a steady state is quiescent: all of its operations, messages and changes have ended.
 func (r *replica) quiescentUntil() Time {
 	switch {
-	case r.hasPendingTimeout():
-		return NoTime
+	case r.hasWaitingOperations() || r.promises.release.pending || r.hold.isActive() || r.isAvoidingFull():
+		return NoTime // a tick may have to end a wait, or to resend a release
 	case r.isMarked() || r.unverified:
 		return NoTime // the status must keep reporting that the data is corrupt or may be incomplete
 	case r.role == Idle && !r.hasCopy():
@@ -198,47 +196,27 @@ func (r *replica) quiescentUntil() Time {
 		return never // only input gives this secondary work
 	case r.role != Serving:
 		return NoTime
-	case r.mayReconfigureSoon() || r.hasRequestsToCleanUp() || r.hasPendingReplication():
+	case r.change != nil || r.move != (moveTargets{}) || r.group.hasSlowDisk():
+		return NoTime // a change is in flight, or may be due
+	case len(r.transactions.byID) > 0 || len(r.turns) > 0 || len(r.attempts) >= maxRequestsInDoubt:
+		return NoTime // a tick may have to remove what requests have left behind
+	case r.hasBlockedEntries || r.committed < r.log.last().Sequence:
 		return NoTime
 	}
 
-	if at := min(r.nextHashCheck(), r.nextSweep()); at > r.group.now {
+	// The primary may have to send something to another replica, or propose a change for it.
+	for _, pr := range r.progress {
+		isBehind := pr.inflight || pr.match < r.committed || pr.sentCommit < r.committed
+		isUpToDate := pr.inSync && pr.isReplicating() && !isBehind
+		if !isUpToDate || !r.group.connections[pr.node].up || r.delaysWrites(pr) {
+			return NoTime
+		}
+	}
+
+	if at := min(r.hashCheck.dueAt(r.conf), r.nextSweep(r.group.now)); at > r.group.now {
 		return at
 	}
 	return NoTime
-}
-
-// hasPendingTimeout reports whether a tick may have to end a wait or to resend a release.
-func (r *replica) hasPendingTimeout() bool {
-	return r.hasWaitingOperations() || r.release.pending || r.isHeld() || r.isAvoidingFull()
-}
-
-// mayReconfigureSoon reports whether a primary has proposed a change of the configuration, or may be about to.
-func (r *replica) mayReconfigureSoon() bool {
-	isMoving := r.move != moveTargets{}
-	return r.change != nil || isMoving || r.group.hasSlowDisk()
-}
-
-// hasRequestsToCleanUp reports whether requests have left state at a primary that a tick may have to remove.
-func (r *replica) hasRequestsToCleanUp() bool {
-	return len(r.transactions.byID) > 0 || len(r.turns) > 0 || len(r.attempts) >= maxRequestsInDoubt
-}
-
-// hasPendingReplication reports whether a primary has entries to commit, or work to do for another replica.
-func (r *replica) hasPendingReplication() bool {
-	hasEntriesToCommit := r.hasBlockedEntries || r.committed < r.log.last().Sequence
-	return hasEntriesToCommit || slices.ContainsFunc(r.progress, r.needsAttention)
-}
-
-// needsAttention reports whether a primary may have to send something to another replica, or propose a change
-// for that replica.
-func (r *replica) needsAttention(pr *progress) bool {
-	isReplicating := pr.inSync && pr.state == stateReplicate && pr.knowsEpoch
-	isBehind := pr.inflight || pr.match < r.committed || pr.sentCommit < r.committed
-	if !isReplicating || isBehind {
-		return true
-	}
-	return !r.group.connections[pr.node].up || r.delaysWrites(pr)
 }
 
 // Quiescent describes the replicas of an executor group that have nothing to do.
@@ -269,4 +247,108 @@ func (g *ExecutorGroup) AwakeStatuses(yield func(Status)) (sum Quiescent) {
 		}
 	}
 	return sum
+}
+
+// CheckSkipped verifies that ticks skip only replicas without work. It runs the work of a tick (a visit) for each
+// replica that the tick at now has skipped, or for all replicas if there was no such tick, and returns an error if a
+// visit has any effect. Tests and the simulator call CheckSkipped; a node does not.
+func (g *ExecutorGroup) CheckSkipped(now Time) error {
+	g.advanceClock(now)
+	if g.fenced { // the ticks of a fenced group visit no replica
+		return nil
+	}
+
+	hasTicked := g.schedule.lastTick == g.now
+	for _, slot := range g.schedule.slots {
+		isAwake := slot.dueAt == NoTime
+		if hasTicked && isAwake { // a tick skips only quiescent replicas
+			continue
+		}
+		if err := checkVisit(slot); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkVisit visits a quiescent replica, and returns an error if that has any effect.
+func checkVisit(slot slot) error {
+	r := slot.replica
+
+	// The slot's cached values take the place of the real ones, so that an outdated cache is noticed too.
+	before := r.effects()
+	before.role = slot.role
+	before.logBytes = slot.logBytes
+
+	var array [4]progress // the usual number of replicas then needs no allocation
+	saved := array[:0]
+	for _, pr := range r.progress {
+		saved = append(saved, *pr)
+	}
+
+	r.tick()
+	const maxKeys = 1 // one deletion suffices as an effect
+	r.sweepExpired(maxKeys)
+	r.pauseSlowLearners()
+
+	// A visit may restart the timeouts of replicas that have caught up. That does not count as an effect, because wake
+	// makes up for it. Undo it, so that the check itself postpones no timeout.
+	for i, pr := range r.progress {
+		pr.progressAt = saved[i].progressAt
+	}
+
+	for i, pr := range r.progress {
+		if *pr != saved[i] {
+			return fmt.Errorf("%s was skipped, but a visit changes %+v to %+v", r.id, saved[i], *pr)
+		}
+	}
+	if after := r.effects(); after != before {
+		return fmt.Errorf("%s was skipped, but a visit changes %+v to %+v", r.id, before, after)
+	}
+	return nil
+}
+
+// effects captures what a visit can change, apart from the progress of other replicas.
+type effects struct {
+	role      Role
+	logBytes  int
+	last      entry.Position
+	committed uint64
+	follower  follower
+	release   release
+	change    *change
+	hashing   uint64 // the sequence of the running hash check, or noSequence
+	outputs   int    // the number of items in the executor group's Output
+
+	hasCopy           bool
+	sendQueued        bool
+	hasBlockedEntries bool
+	recallingGrants   bool
+	throttled         bool
+	beaconsDue        bool
+}
+
+func (r *replica) effects() effects {
+	out := &r.group.out
+	outputs := len(out.Records) + len(out.Messages) + len(out.Responses) + len(out.Changes) +
+		len(out.RetainedReads) + len(out.SnapshotRequests) + len(out.Observations) + len(out.Overdue)
+
+	return effects{
+		role:      r.role,
+		logBytes:  r.logBytes(),
+		last:      r.log.last(),
+		committed: r.committed,
+		follower:  r.follower,
+		release:   r.promises.release,
+		change:    r.change,
+		hashing:   r.hashCheck.sequence,
+		outputs:   outputs,
+
+		hasCopy:           r.hasCopy(),
+		sendQueued:        r.sendQueued,
+		hasBlockedEntries: r.hasBlockedEntries,
+		recallingGrants:   r.recallingGrants,
+		throttled:         r.throttled,
+		beaconsDue:        r.group.beacons.due,
+	}
 }

@@ -1,7 +1,9 @@
 package replica
 
 import (
+	"bytes"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -17,121 +19,76 @@ import (
 // entries. Its response, called a verdict, waits for the newest of them, or it could report a value that a failover
 // loses (W5).
 
-// transact evaluates a transaction, and logs the effect of the chosen branch. If the branch writes nothing, the
-// response is a verdict.
-func (r *replica) transact(op Operation) {
-	if r.role < Serving {
-		r.queue = append(r.queue, op)
-		return
-	}
-	if r.respondToKnownRequest(&op) || r.respondToKnownIdempotencyKey(&op) || !r.beginEvaluation(&op) {
-		return
-	}
-
-	ev := newEvaluation(r)
+// evaluateTransaction finds the effect of a Transact. If the chosen branch writes nothing, the response is a verdict.
+func (r *replica) evaluateTransaction(op *Operation, ef *effect) error {
+	ev := newEvaluation(&r.newest, r.loggedNow())
 	branch, err := ev.choose(op.Transaction)
 	if err != nil {
-		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-		return
+		return err
 	}
-	writes, err := ev.run(branch)
-	if err != nil {
-		r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-		return
+	if ef.writes, err = ev.run(branch); err != nil {
+		return err
 	}
-	if len(writes) == 0 {
-		ev.respondWithResult(&op, branch)
-		return
-	}
-	ev.logWrites(&op, writes)
-}
 
-// logWrites logs the writes of a transaction together with its result, unless they must wait or are rejected.
-func (ev *evaluation) logWrites(op *Operation, writes []entry.Entry) {
-	if !ev.reserve(op, Copies{Logged: ev.touchedBytes}) {
-		return // the driver has taken the operation back
+	if len(ef.writes) > 0 {
+		if !r.group.cfg.reserve(op, Copies{Logged: ev.touchedBytes}) {
+			return nil // the driver has taken the operation back
+		}
+		ef.needsEntry = true
+		ef.result = string(ev.result.Encode())
+		return r.newest.copyTouched(ef.writes)
 	}
-	if err := ev.copyTouched(writes); err != nil {
-		ev.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-		return
-	}
-	if ev.admitWrites(op, writes) {
-		ev.logTransaction(op, entry.NewTransaction(string(ev.result.Encode()), writes))
-	}
-}
 
-// respondWithResult gives the verdict of a transaction that writes nothing.
-func (ev *evaluation) respondWithResult(op *Operation, branch []transaction.Op) {
 	verdict := Response{Tag: op.Tag, Outcome: Decided}
-	size := ev.result.Size() + ev.valueBytes
-	if !op.hasRoomFor(ev.valueBytes) {
+	switch size := ev.result.Size() + ev.valueBytes; {
+	case !op.hasRoomFor(ev.valueBytes):
 		verdict.OmittedSize = size
-		ev.respondUnlogged(op, ev.newest, verdict)
-		return
+	case !r.group.cfg.reserve(op, Copies{Returned: size}):
+		return nil
+	default:
+		if err := ev.copyResult(op.Transaction, branch); err != nil {
+			return err
+		}
+		verdict.Value = ev.result.Encode()
 	}
-
-	if !ev.reserve(op, Copies{Returned: size}) {
-		return // the driver has taken the operation back
-	}
-	if err := ev.copyResult(op.Transaction, branch); err != nil {
-		ev.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-		return
-	}
-	verdict.Value = ev.result.Encode()
-	ev.respondUnlogged(op, ev.newest, verdict)
+	r.respondUnlogged(op, ev.newest, verdict)
+	return nil
 }
 
-// admitWrites rejects or queues a transaction whose writes cannot be logged now. It returns true if they can.
-func (r *replica) admitWrites(op *Operation, writes []entry.Entry) bool {
-	if outcome := r.transactionRejection(writes); outcome != notRejected {
-		r.rejectOrQueue(op, outcome)
-		return false
+// logTransaction logs the effect of a Transact, a Prepare or a Decide. The response waits until the entry commits.
+func (r *replica) logTransaction(op *Operation, ef *effect) {
+	var e *entry.Entry
+	switch op.Action {
+	case Prepare:
+		lock := ef.ballot.lock
+		sortedKeys := slices.SortedFunc(op.Transaction.Keys, bytes.Compare)
+		lock.Keys = slices.CompactFunc(sortedKeys, bytes.Equal)
+		e = entry.NewPrepare(op.Part.Step, lock)
+	case Decide:
+		step := op.Part.Step
+		step.Branch = ef.branch
+		e = entry.NewDecide(step, ef.result, ef.writes)
+	default:
+		e = entry.NewTransaction(ef.result, ef.writes)
 	}
-	if r.isCommitStalled() {
-		r.queue = append(r.queue, *op)
-		return false
-	}
-	return true
-}
-
-// logTransaction logs the entry of an operation. The response waits until the entry commits.
-func (r *replica) logTransaction(op *Operation, e *entry.Entry) {
 	e.Request = op.Request
 	e.LowestOpen = op.LowestOpen
+
+	if op.Action == Prepare { // it has no result to remember, and responds with its vote (X1)
+		r.appendOwnEntry(op, e)
+		r.respondVote(op, ef.ballot.vote, e.Sequence)
+		return
+	}
 	e.Idempotency = op.Idempotency
 	r.appendOwnEntry(op, e)
-	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
+	r.waiters.add(waiterFor(op, e.Sequence))
 }
 
-// beginEvaluation logs the deletion of a transaction's expired values. It returns false if it has queued or rejected
-// the operation instead, because a key is locked or unreadable, or because commits have stalled.
-func (r *replica) beginEvaluation(op *Operation) bool {
-	if r.queueIfBlocked(op) {
-		return false
-	}
-
-	for key := range op.Transaction.Keys {
-		version, ok, err := r.newestVersion(key)
-		if err != nil {
-			r.respond(Response{Tag: op.Tag, Outcome: StorageFailed})
-			return false
-		}
-		if !ok || !r.isExpired(version) {
-			continue
-		}
-
-		if r.isCommitStalled() {
-			r.queue = append(r.queue, *op)
-			return false
-		}
-		r.deleteExpired(key)
-	}
-	return true
-}
-
-// evaluation is the state of one transaction while the primary evaluates it.
+// evaluation is the state of one transaction while the primary evaluates it. It changes nothing in the replica.
 type evaluation struct {
-	*replica
+	state *newestState
+	now   entry.LoggedTime
+
 	result       transaction.Result
 	newest       uint64 // the newest entry that the result relies on
 	valueBytes   int    // the size of the values that the branch returns or writes
@@ -140,13 +97,13 @@ type evaluation struct {
 	hasAbsentKey bool // the result relies on the absence of a value
 }
 
-func newEvaluation(r *replica) evaluation {
-	return evaluation{replica: r, result: transaction.Result{FailedCheck: transaction.NoFailedCheck}}
+func newEvaluation(state *newestState, now entry.LoggedTime) evaluation {
+	return evaluation{state: state, now: now, result: transaction.Result{FailedCheck: transaction.NoFailedCheck}}
 }
 
 // observeVersion returns the newest version of a key, and notes that the result relies on that version.
 func (ev *evaluation) observeVersion(key []byte) (entry.Version, bool, error) {
-	v, ok, err := ev.newestVersion(key)
+	v, ok, err := ev.state.version(key)
 	ev.newest = max(ev.newest, v.Sequence)
 	ev.hasAbsentKey = ev.hasAbsentKey || !ok
 	return v, ok, err
@@ -188,7 +145,7 @@ func (ev *evaluation) holds(c *transaction.Check) (bool, error) {
 	case transaction.Exists:
 		return ok, nil
 	case transaction.HasETag:
-		return ok && c.ETag == entry.ETag{Lineage: ev.lineage, Sequence: version.Sequence}, nil
+		return ok && c.ETag == entry.ETag{Lineage: ev.state.data.lineage, Sequence: version.Sequence}, nil
 	default: // transaction.HasValue
 		if !ok {
 			return false, nil
@@ -199,7 +156,7 @@ func (ev *evaluation) holds(c *transaction.Check) (bool, error) {
 
 // hasValue reports whether an existing key has the given value. It reads the value only if the lengths match.
 func (ev *evaluation) hasValue(key, want []byte) (bool, error) {
-	size, err := ev.newestSize(key)
+	size, err := ev.state.size(key)
 	if err != nil {
 		return false, err
 	}
@@ -207,7 +164,7 @@ func (ev *evaluation) hasValue(key, want []byte) (bool, error) {
 		return false, nil
 	}
 
-	value, _, err := ev.newestValue(key)
+	value, _, err := ev.state.value(key)
 	if err != nil {
 		return false, err
 	}
@@ -225,17 +182,17 @@ func (ev *evaluation) describeCurrent(key []byte) (*transaction.Value, error) {
 
 // describe returns a value for the client without its data, and counts the size of the data.
 func (ev *evaluation) describe(key []byte, version entry.Version) (*transaction.Value, error) {
-	size, err := ev.newestSize(key)
+	size, err := ev.state.size(key)
 	if err != nil {
 		return nil, err
 	}
 
 	ev.valueBytes += size
 	return &transaction.Value{
-		Lineage:   ev.lineage,
+		Lineage:   ev.state.data.lineage,
 		Sequence:  version.Sequence,
 		Format:    version.Format,
-		ExpiresIn: version.TimeLeft(ev.loggedNow()),
+		ExpiresIn: version.TimeLeft(ev.now),
 	}, nil
 }
 
@@ -306,7 +263,7 @@ func (ev *evaluation) fillWrite(
 	w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult,
 ) (transaction.Rejection, error) {
 	if o.TTL > 0 {
-		w.Expires = ev.loggedNow() + entry.LoggedTime(o.TTL/time.Millisecond)
+		w.Expires = ev.now + entry.LoggedTime(o.TTL/time.Millisecond)
 	} else if o.KeepTTL && w.Existed {
 		w.Expires = version.Expires
 	}
@@ -329,7 +286,7 @@ func (ev *evaluation) fillWrite(
 // touch stores the effect of a Touch of an existing key in w. It only counts the size of the value, which copyTouched
 // fills in once its memory is reserved.
 func (ev *evaluation) touch(w *entry.Entry, version entry.Version) error {
-	size, err := ev.newestSize(w.Key)
+	size, err := ev.state.size(w.Key)
 	if err != nil {
 		return err
 	}
@@ -347,7 +304,7 @@ const maxIntegerLength = len("-9223372036854775808")
 // readInteger parses the value of an existing key. Only the canonical form counts as an integer, so "+1" and "01" do
 // not. A value that is too long for an integer is not read.
 func (ev *evaluation) readInteger(key []byte) (n int64, isInteger bool, err error) {
-	size, err := ev.newestSize(key)
+	size, err := ev.state.size(key)
 	if err != nil {
 		return 0, false, err
 	}
@@ -355,7 +312,7 @@ func (ev *evaluation) readInteger(key []byte) (n int64, isInteger bool, err erro
 		return 0, false, nil
 	}
 
-	value, _, err := ev.newestValue(key)
+	value, _, err := ev.state.value(key)
 	if err != nil {
 		return 0, false, err
 	}
@@ -394,4 +351,64 @@ func (ev *evaluation) increment(
 	result.Sum = old + o.Delta
 	w.Value = strconv.AppendInt(nil, result.Sum, 10)
 	return transaction.NotRejected, nil
+}
+
+// An operation of a few bytes can make the primary copy megabytes, either into its response or, for a touch, into the
+// log. The primary therefore first evaluates an operation using only the sizes of the values. It then copies the values
+// that fit into the sender's memory, after its own driver has reserved their total size. Both steps happen in one call
+// to the executor group, so no value changes in between.
+
+// Copies counts the bytes of stored values that a primary copies for one operation.
+type Copies struct {
+	Returned int // the response contains these bytes
+	Logged   int // touches write these bytes to the log again
+}
+
+// reserve reports whether the primary may copy values for an operation. If not, the driver is responsible for the
+// operation again, and the caller must neither log it nor respond.
+func (c *Config) reserve(op *Operation, copies Copies) bool {
+	if copies == (Copies{}) || c.Reserve == nil {
+		return true
+	}
+	return c.Reserve(*op, copies)
+}
+
+// copyTouched fills in the values that touches write again.
+func (n *newestState) copyTouched(writes []entry.Entry) error {
+	for i := range writes {
+		if !writes[i].Refreshed {
+			continue
+		}
+
+		value, _, err := n.value(writes[i].Key)
+		if err != nil {
+			return err
+		}
+		writes[i].Value = value
+	}
+	return nil
+}
+
+// copyReturned fills in the data of a value, unless v is nil.
+func (n *newestState) copyReturned(key []byte, v *transaction.Value) (err error) {
+	if v != nil {
+		v.Data, _, err = n.value(key)
+	}
+	return err
+}
+
+// copyResult fills in the values that a transaction returns.
+func (ev *evaluation) copyResult(t *transaction.Transaction, branch []transaction.Op) error {
+	if current := ev.result.Current; current != nil {
+		if err := ev.state.copyReturned(t.Checks[ev.result.FailedCheck].Key, current); err != nil {
+			return err
+		}
+	}
+
+	for i := range ev.result.Operations {
+		if err := ev.state.copyReturned(branch[i].Key, ev.result.Operations[i].Value); err != nil {
+			return err
+		}
+	}
+	return nil
 }
