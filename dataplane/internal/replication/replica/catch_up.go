@@ -167,7 +167,7 @@ func (s *replicaSet) isPaused(pr *progress, now Time) bool {
 //
 // Retained entries are applied, and therefore committed. They travel in ordinary Append messages, which name the
 // previous entry of the primary's log, so that the learner notices where its own log differs (T2). The learner's match
-// stays zero until replication from memory begins, which means that no commit or promotion relies on this file.
+// stays zero until replication from memory begins, which means that no commit or promotion relies on them.
 //
 // An executor group serves one learner at a time, with one message in flight. That bounds the memory of a catch-up
 // regardless of how many partitions need one.

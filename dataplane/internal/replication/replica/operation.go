@@ -126,7 +126,7 @@ type Operation struct {
 	// response omits a larger one. Zero means no limit.
 	MaxValueSize int
 
-	// These are the payloads.
+	// The header ends here. The comment above lists which of these payloads each action uses.
 	Key []byte
 	Write
 	Result      *entry.Result
