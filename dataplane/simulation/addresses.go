@@ -21,7 +21,7 @@ func (w *world) machineOf(id partition.NodeID) *node {
 	if known && w.spare().id == id && mapped.PeerAddr == w.spare().peerAddr() {
 		return w.spare()
 	}
-	return w.nodes[w.nodeIndex(id)]
+	return w.nodes[nodeIndex(id)]
 }
 
 // machineIndexOf returns the index of the machine where a node runs according to this process's map.
@@ -32,7 +32,7 @@ func (p *process) machineIndexOf(id partition.NodeID) int {
 			return spare.index
 		}
 	}
-	return w.nodeIndex(id)
+	return nodeIndex(id)
 }
 
 // disconnectMoved closes the connections to machines that no longer run their node according

@@ -3,6 +3,7 @@ package simulation
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
@@ -15,6 +16,17 @@ const (
 	adminAttemptTimeout = time.Second
 	adminCommandTimeout = 5 * time.Second
 )
+
+// adminClient is the operator's command line. It sends admin commands to the coordinators over an unreliable
+// connection, retries them, and checks that what it is told about each command is true.
+type adminClient struct {
+	*environment
+	net  *network
+	raft *raftGroup
+
+	seenMap  *partition.Map           // the map that the operator has read, or nil for the newest map
+	commands map[string]*adminCommand // the key is the operation ID
+}
 
 // commandOutcome is what the operator knows about an admin command. A command is pending until a result makes it
 // applied or rejected, or its deadline makes it unknown or not applied. A late result still settles an unknown one.
@@ -45,7 +57,7 @@ type attemptReply struct {
 // adminCommand tracks a command that the operator has issued. Every attempt carries the same
 // operation ID, and attempts continue until one of them returns a result.
 type adminCommand struct {
-	w       *world
+	client  *adminClient
 	id      string
 	command state.Command
 	seenMap *partition.Map // the map that the operator had read
@@ -57,18 +69,18 @@ type adminCommand struct {
 	result       *state.OperationRecord // nil until the command has a result
 }
 
-// runAdminCommand sends an admin command, and retries the command until it has a result or it times out.
-func (w *world) runAdminCommand(command state.Command) *adminCommand {
+// run sends an admin command, and retries the command until it has a result or it times out.
+func (c *adminClient) run(command state.Command) *adminCommand {
 	a := &adminCommand{
-		w:        w,
-		id:       fmt.Sprintf("op-%d", len(w.commands)),
+		client:   c,
+		id:       fmt.Sprintf("op-%d", len(c.commands)),
 		command:  command,
-		seenMap:  cmp.Or(w.operatorMap, w.raft.machine.Map()),
-		deadline: w.now.add(adminCommandTimeout),
+		seenMap:  cmp.Or(c.seenMap, c.raft.machine.Map()),
+		deadline: c.now.add(adminCommandTimeout),
 	}
-	w.commands[a.id] = a
-	w.coverage[adminCommands]++
-	w.logf("admin command %s: %T %+v", a.id, command, command)
+	c.commands[a.id] = a
+	c.coverage[adminCommands]++
+	c.logf("admin command %s: %T %+v", a.id, command, command)
 
 	a.attempt()
 	return a
@@ -77,16 +89,16 @@ func (w *world) runAdminCommand(command state.Command) *adminCommand {
 // attempt sends the command to a random coordinator. A coordinator that is down receives
 // nothing, so the command is surely not applied by that attempt.
 func (a *adminCommand) attempt() {
-	w := a.w
-	via := w.randomCoordinator()
+	c := a.client
+	via := c.raft.randomCoordinator()
 	if !via.up {
 		a.retryOrGiveUp(attemptReply{})
 		return
 	}
 
 	sent := &adminAttempt{command: a, isAwaited: true}
-	w.after(adminAttemptTimeout, func() { sent.endWithoutResult(attemptReply{maybeApplied: true}) })
-	w.sendAdminUnreliably(func() { a.forward(via, sent.handleReply) })
+	c.after(adminAttemptTimeout, func() { sent.endWithoutResult(attemptReply{maybeApplied: true}) })
+	c.sendUnreliably(func() { a.forward(via, sent.handleReply) })
 }
 
 // adminAttempt is an attempt that the operator has sent.
@@ -97,9 +109,9 @@ type adminAttempt struct {
 
 // handleReply delivers a reply to the operator, unless the reply is lost. Even a late result counts.
 func (t *adminAttempt) handleReply(r attemptReply) {
-	w := t.command.w
-	if !w.healed && w.chance(w.profile.unreliableAdmin) {
-		w.coverage[adminRepliesLost]++
+	c := t.command.client
+	if !c.healed && c.chance(c.profile.unreliableAdmin) {
+		c.coverage[adminRepliesLost]++
 		return
 	}
 
@@ -119,23 +131,23 @@ func (t *adminAttempt) endWithoutResult(r attemptReply) {
 	}
 }
 
-// sendAdminUnreliably calls send at once, late, or never.
-func (w *world) sendAdminUnreliably(send func()) {
+// sendUnreliably calls send at once, late, or never.
+func (c *adminClient) sendUnreliably(send func()) {
 	switch {
-	case w.healed || !w.chance(w.profile.unreliableAdmin):
+	case c.healed || !c.chance(c.profile.unreliableAdmin):
 		send()
-	case w.chance(0.5):
-		w.coverage[adminAttemptsLost]++
+	case c.chance(0.5):
+		c.coverage[adminAttemptsLost]++
 	default: // the attempt arrives after the operator has stopped waiting
-		w.coverage[adminAttemptsLate]++
-		w.after(w.between(adminAttemptTimeout, 4*time.Second), send)
+		c.coverage[adminAttemptsLate]++
+		c.after(c.between(adminAttemptTimeout, 4*time.Second), send)
 	}
 }
 
 // forward sends an attempt to the leader that the coordinator knows. Without a leader the
 // attempt is not applied.
 func (a *adminCommand) forward(via *coordinator, reply func(attemptReply)) {
-	w := a.w
+	c := a.client
 	leader := via.knownLeader()
 	switch leader {
 	case nil:
@@ -143,9 +155,9 @@ func (a *adminCommand) forward(via *coordinator, reply func(attemptReply)) {
 	case via:
 		a.handleAtLeader(via, reply)
 	default:
-		w.net.send(via.index, leader.index, func() {
+		c.net.send(via.index, leader.index, func() {
 			a.handleAtLeader(leader, func(r attemptReply) {
-				w.net.send(leader.index, via.index, func() { reply(r) })
+				c.net.send(leader.index, via.index, func() { reply(r) })
 			})
 		})
 	}
@@ -159,7 +171,7 @@ func (a *adminCommand) handleAtLeader(leader *coordinator, reply func(attemptRep
 		reply(attemptReply{})
 		return
 	}
-	if o, known := leader.machine.Operation(a.id); known && a.w.chance(0.5) {
+	if o, known := leader.machine.Operation(a.id); known && a.client.chance(0.5) {
 		reply(attemptReply{result: &o})
 		return
 	}
@@ -206,61 +218,196 @@ func partitionOf(c state.Command) (partition.ID, bool) {
 // handleResult records the result of the operation, which may come from an earlier attempt.
 func (a *adminCommand) handleResult(o *state.OperationRecord) {
 	// Coordinators that were restored from a backup have forgotten their replies.
-	remembered := !a.w.wereCoordinatorsRestored()
+	remembered := !a.client.raft.wasRestored()
 	if remembered && a.result != nil && *o != *a.result {
-		a.w.fail("%s has the result %+v, and had %+v before", a, *o, *a.result)
+		a.client.fail("%s has the result %+v, and had %+v before", a, *o, *a.result)
 	}
 
 	a.result = o
 	outcome := commandApplied
 	if o.Rejected != "" {
 		outcome = commandRejected
-		a.w.coverage[adminRejected]++
+		a.client.coverage[adminRejected]++
 	}
 
 	switch a.outcome {
 	case commandPending, commandUnknown:
 		a.outcome = outcome
-		a.w.logf("%s was %s", a, commandOutcomeNames[outcome])
+		a.client.logf("%s was %s", a, commandOutcomeNames[outcome])
 	case commandNotApplied:
 		if remembered && outcome == commandApplied {
-			a.w.fail("%s was reported as not applied, and was applied", a)
+			a.client.fail("%s was reported as not applied, and was applied", a)
 		}
 	case commandApplied, commandRejected: // the result repeats an earlier one
 	}
 
 	if a.maybeApplied {
-		a.w.coverage[adminResultsLate]++
+		a.client.coverage[adminResultsLate]++
 	}
 }
 
 // retryOrGiveUp retries a command without a result, or gives up once its deadline has passed. If any attempt may have
 // been applied, the command's outcome is unknown, even if all later attempts were certainly not applied.
 func (a *adminCommand) retryOrGiveUp(failed attemptReply) {
-	w := a.w
+	c := a.client
 	a.maybeApplied = a.maybeApplied || failed.maybeApplied
 	if a.outcome != commandPending {
 		return
 	}
 
 	switch {
-	case w.now < a.deadline:
-		w.coverage[adminRetried]++
-		w.after(w.between(20*time.Millisecond, 700*time.Millisecond), func() {
+	case c.now < a.deadline:
+		c.coverage[adminRetried]++
+		c.after(c.between(20*time.Millisecond, 700*time.Millisecond), func() {
 			if a.outcome == commandPending {
 				a.attempt()
 			}
 		})
 	case a.maybeApplied:
 		a.outcome = commandUnknown
-		w.coverage[adminUnknown]++
+		c.coverage[adminUnknown]++
 	default:
 		a.outcome = commandNotApplied
-		w.coverage[adminNotApplied]++
+		c.coverage[adminNotApplied]++
 		if a.applications > 0 {
-			w.fail("%s is reported as not applied, but was applied", a)
+			c.fail("%s is reported as not applied, but was applied", a)
 		}
 	}
 }
 
+// recordApplied counts a log entry with the command's ID that changed the map.
+func (a *adminCommand) recordApplied() {
+	a.applications++
+	switch {
+	case a.client.raft.wasRestored(): // restored coordinators may have forgotten that they applied the command
+	case a.applications > 1:
+		a.client.fail("%s is applied %d times", a, a.applications)
+	case a.outcome == commandNotApplied || a.outcome == commandRejected:
+		a.client.fail("%s is applied after it was reported as %s", a, commandOutcomeNames[a.outcome])
+	}
+}
+
 func (a *adminCommand) String() string { return fmt.Sprintf("%s (%T)", a.id, a.command) }
+
+// The rest of this file chooses the commands that schedules inject as faults, and undoes them after the faults.
+
+// maxFactor is the highest replication factor of a schedule.
+const maxFactor = 5
+
+// changeSettings changes the replication factor, min-in-sync, or both. The coordinators reject some of the
+// values.
+func (c *adminClient) changeSettings() {
+	m := c.raft.machine.Map()
+	if !m.Placed() {
+		return
+	}
+
+	const factorChance, bothChance = 0.6, 0.3
+	var change partition.SettingsChange
+	factor := m.Settings.ReplicationFactor
+	if c.chance(factorChance) {
+		factor = 1 + c.pick(min(maxFactor, len(m.Nodes)))
+		change.ReplicationFactor = &factor
+	}
+	if change.ReplicationFactor == nil || c.chance(bothChance) {
+		change.MinInSync = new(c.pick(factor + 1)) // 0 is partition.FollowMajority
+	}
+
+	c.coverage[faultSettings]++
+	c.run(state.ChangeSettings{Change: change})
+}
+
+// canSpare reports whether enough active nodes would remain without a node of the map.
+func (c *adminClient) canSpare(n *node) bool {
+	m := c.raft.machine.Map()
+	others := 0
+	for i := range m.Nodes {
+		if m.Nodes[i].Membership == partition.Active && m.Nodes[i].ID != n.id {
+			others++
+		}
+	}
+	_, known := m.Node(n.id)
+	return known && m.Placed() && others >= m.Settings.ReplicationFactor
+}
+
+// removeNode begins to remove a node. Half of the removals are cancelled.
+func (c *adminClient) removeNode(n *node) {
+	if !c.canSpare(n) {
+		return
+	}
+
+	c.coverage[faultRemove]++
+	c.run(state.SetMembership{Node: n.id, Membership: partition.Removing})
+	if c.chance(0.5) {
+		c.cancelRemovalLate(n.id, c.now.add(8*time.Second))
+	}
+}
+
+// cancelRemovalLate cancels a node's removal at the last moment: when the node has no
+// replicas any more.
+func (c *adminClient) cancelRemovalLate(id partition.NodeID, until instant) {
+	m := c.raft.machine.Map()
+	hostsReplica := slices.ContainsFunc(m.Partitions, func(p partition.Configuration) bool { return p.Contains(id) })
+	n, known := m.Node(id)
+	isLastMoment := known && n.Membership == partition.Removing && !hostsReplica
+	switch {
+	case isLastMoment:
+		c.run(state.SetMembership{Node: id, Membership: partition.Active})
+	case c.now < until:
+		c.after(5*time.Millisecond, func() { c.cancelRemovalLate(id, until) })
+	}
+}
+
+// drainNode drains a node for a while.
+func (c *adminClient) drainNode(n *node) {
+	if !c.canSpare(n) {
+		return
+	}
+
+	c.coverage[faultDrain]++
+	c.run(state.SetMembership{Node: n.id, Membership: partition.Draining})
+	c.after(c.drawDuration(8*time.Second), func() {
+		c.run(state.SetMembership{Node: n.id, Membership: partition.Active})
+	})
+}
+
+// changeWeight changes a node's weight, often at the same time as other commands about the
+// node.
+func (c *adminClient) changeWeight(n *node) {
+	if _, known := c.raft.machine.Map().Node(n.id); !known {
+		return
+	}
+	c.coverage[faultWeight]++
+	c.run(state.SetWeight{Node: n.id, Weight: []partition.Weight{1, 0.5, 3}[c.pick(3)]})
+}
+
+// pauseMoves pauses rebalancing, and limits the number of concurrent moves. After some
+// seconds it resumes.
+func (c *adminClient) pauseMoves() {
+	if !isClusterCreated(c.raft.machine.Map()) {
+		return
+	}
+
+	c.coverage[faultPauseMoves]++
+	limits := partition.RebalanceChange{MaxConcurrentMoves: new(1 + c.pick(3)), MaxConcurrentMovesPerNode: new(1)}
+
+	// Two commands at the same time change different settings: neither may undo the other.
+	c.run(state.SetRebalance{Change: partition.RebalanceChange{Paused: new(true)}})
+	c.run(state.SetRebalance{Change: limits})
+	c.after(c.drawDuration(4*time.Second), func() {
+		c.run(state.SetRebalance{Change: partition.RebalanceChange{Paused: new(false)}})
+	})
+}
+
+// undrainAll ends all drains and removals, and restores the rebalancing settings, after all
+// faults have ended.
+func (c *adminClient) undrainAll(m *partition.Map) {
+	for i := range m.Nodes {
+		if n := &m.Nodes[i]; n.Membership == partition.Draining || n.Membership == partition.Removing {
+			c.run(state.SetMembership{Node: n.ID, Membership: partition.Active})
+		}
+	}
+	if isClusterCreated(m) && m.Rebalance != partition.DefaultRebalance {
+		c.run(state.SetRebalance{Change: partition.DefaultRebalance.AsChange()})
+	}
+}

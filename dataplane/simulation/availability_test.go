@@ -76,7 +76,7 @@ func TestNodeFailureCausesNoErrors(t *testing.T) {
 		{"kill", func(_ *world, n *node) { n.crash(processExit) }, 3 * time.Second},
 		{"kill and start", func(w *world, n *node) {
 			n.crash(processExit)
-			w.startAfter(n, w.between(50*time.Millisecond, 10*time.Second))
+			n.startAfter(w.between(50*time.Millisecond, 10*time.Second))
 		}, 3 * time.Second},
 		{"power loss", func(_ *world, n *node) { n.crash(powerLoss) }, 3 * time.Second},
 		{"pause", func(_ *world, n *node) { n.pause(20 * time.Second) }, 4 * time.Second},
@@ -93,7 +93,7 @@ func TestNodeFailureCausesNoErrors(t *testing.T) {
 			var failed *node
 			runSeeds(t, 12, func(w *world) {
 				withoutFaults(w, func() {
-					failed = w.nodes[w.nodeIndex(w.raft.machine.Map().Partitions[0].Primary)]
+					failed = w.nodes[nodeIndex(w.raft.machine.Map().Partitions[0].Primary)]
 					failure.fail(w, failed)
 				})
 			}, func(w *world, _ *Result) { slowest = max(slowest, slowestCall(t, w, failed)) })
@@ -104,7 +104,7 @@ func TestNodeFailureCausesNoErrors(t *testing.T) {
 
 // stopCoordinators stops all coordinators.
 func (w *world) stopCoordinators() {
-	for _, c := range w.coordinators {
+	for _, c := range w.raft.coordinators {
 		c.stop()
 	}
 }

@@ -21,15 +21,15 @@ func (w *world) newClock() clock {
 	return clock{
 		since: w.now,
 		base:  replica.Time(w.between(time.Second, 1000*time.Hour)),
-		rate:  w.drawRate(),
+		rate:  w.profile.drawRate(w.scheduler),
 	}
 }
 
-func (w *world) drawRate() float64 {
-	if !w.profile.clockSkew {
+func (p *profile) drawRate(s *scheduler) float64 {
+	if !p.clockSkew {
 		return 1
 	}
-	return rates[w.pick(len(rates))]
+	return rates[s.pick(len(rates))]
 }
 
 // read returns the clock's reading at an instant.

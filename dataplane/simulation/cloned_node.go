@@ -64,7 +64,7 @@ func (w *world) resolveClone() {
 		return
 	}
 
-	original := w.nodes[w.nodeIndex(spare.id)]
+	original := w.nodes[nodeIndex(spare.id)]
 	accepted := spare.isAcceptedClone()
 	spare.crash(processExit)
 	if accepted {
@@ -139,7 +139,7 @@ func (w *world) adoptLateClones() {
 // isAcceptedClone reports whether the map names an incarnation of the clone.
 func (n *node) isAcceptedClone() bool {
 	mapped, known := n.w.raft.machine.Map().Node(n.id)
-	original := n.w.nodes[n.w.nodeIndex(n.id)]
+	original := n.w.nodes[nodeIndex(n.id)]
 	return known && n.disk.incarnations.contains(mapped.Incarnation()) &&
 		!original.disk.incarnations.contains(mapped.Incarnation())
 }
@@ -161,11 +161,11 @@ func (p *process) stopIfReplacedByClone() bool {
 // It approves those that really belong to their node.
 func (w *world) acceptIncarnations(asked *coordinator) {
 	for _, u := range asked.machine.UnsettledIncarnations() {
-		n := w.nodes[w.nodeIndex(u.Node)]
+		n := w.nodes[nodeIndex(u.Node)]
 		isGenuine := n.up && n.peerAddr() == u.PeerAddr && n.disk.store == u.Store
 		if u.AddressChanged && !u.Approved && isGenuine {
 			w.coverage[incarnationsApproved]++
-			w.runAdminCommand(state.AcceptIncarnation{
+			w.admin.run(state.AcceptIncarnation{
 				Node:                u.Node,
 				Store:               u.Store,
 				Incarnation:         u.Incarnation,

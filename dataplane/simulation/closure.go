@@ -30,10 +30,10 @@ func (w *world) closeAndReopen() {
 		ClusterID: w.raft.machine.Map().ClusterID,
 		Switch:    partition.Switch{Standby: "standby", Promotion: w.closures.switches},
 	}
-	w.runAdminCommand(state.ChangeStandby{Step: step})
+	w.admin.run(state.ChangeStandby{Step: step})
 
 	step.Action = partition.StandbyReopen
-	w.after(w.between(0, 3*time.Second), func() { w.runAdminCommand(state.ChangeStandby{Step: step}) })
+	w.after(w.between(0, 3*time.Second), func() { w.admin.run(state.ChangeStandby{Step: step}) })
 }
 
 // noteFence records the fence of a map, if the map has set one.

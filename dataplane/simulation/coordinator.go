@@ -44,13 +44,10 @@ func ignoreResult(*state.Result) {}
 func (w *world) newCoordinator(i int) *coordinator {
 	c := &coordinator{w: w, index: len(w.nodes) + i, clock: w.newClock(), snapshotInterval: 20 + w.pick(300)}
 	c.voter = true
-	c.binary = w.drawBinary()
+	c.binary = w.profile.drawBinary(w.scheduler)
 	c.start()
 	return c
 }
-
-// randomCoordinator draws any coordinator, which may be down.
-func (w *world) randomCoordinator() *coordinator { return w.coordinators[w.pick(coordinatorCount)] }
 
 // isClusterCreated reports whether a map is from after the CreateCluster command.
 func isClusterCreated(m *partition.Map) bool { return m.ClusterID != "" }

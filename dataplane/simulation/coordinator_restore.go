@@ -36,8 +36,8 @@ type coordinatorRestore struct {
 	undisturbedUntil instant // no other fault is injected before this instant
 }
 
-// wereCoordinatorsRestored reports whether the coordinators were restored at any time in this schedule.
-func (w *world) wereCoordinatorsRestored() bool { return w.restore.count > 0 }
+// wasRestored reports whether the coordinators were restored at any time in this schedule.
+func (r *raftGroup) wasRestored() bool { return r.restore.count > 0 }
 
 // backup holds the directories of all coordinators at one point in time.
 type backup struct {
@@ -49,7 +49,7 @@ type backup struct {
 // backUp copies all directories, with the uncommitted entries of their logs.
 func (r *raftGroup) backUp() backup {
 	b := backup{machine: r.machine.Snapshot(), log: slices.Clip(r.log)}
-	for i, c := range r.w.coordinators {
+	for i, c := range r.coordinators {
 		b.members[i] = raftDirectory{
 			term:          c.term,
 			log:           slices.Clip(c.log),
@@ -63,12 +63,12 @@ func (r *raftGroup) backUp() backup {
 // restoreFromBackup backs up all coordinators now and restores them a few seconds later, which
 // takes them back to an earlier map and log.
 func (w *world) restoreFromBackup() {
-	inProgress := w.restore.pending || w.restore.mapBehind
+	inProgress := w.raft.restore.pending || w.raft.restore.mapBehind
 	if !w.profile.restoredCoordinators || inProgress || !w.raft.machine.Map().Placed() {
 		return
 	}
 
-	w.restore.pending = true
+	w.raft.restore.pending = true
 	b := w.raft.backUp()
 	marked := w.chance(0.5)
 	recreate := w.chance(recreateChance)
@@ -87,7 +87,7 @@ func (w *world) restoreFromBackup() {
 			return
 		}
 
-		w.restore.pending = false
+		w.raft.restore.pending = false
 		if w.healed || w.hasFailed() {
 			return
 		}
@@ -101,7 +101,7 @@ func (w *world) restoreFromBackup() {
 		}
 		w.logf("the coordinators are restored from a backup (marked: %v): the log goes back from entry %d to %d",
 			marked, len(w.raft.log), len(b.log))
-		w.startFromBackup(&b, marked)
+		w.raft.startFromBackup(&b, marked)
 	}
 	w.after(w.between(300*time.Millisecond, 6*time.Second), try)
 }
@@ -138,58 +138,57 @@ func (w *world) recreatedBackup() backup {
 // startFromBackup starts all coordinators on a backup, within 250 ms. If the operator has
 // marked the directories, or some of them, the coordinators freeze their map themselves. If
 // not, no other fault is injected meanwhile, and the nodes show that the map is old.
-func (w *world) startFromBackup(b *backup, marked bool) {
-	r := w.raft
+func (r *raftGroup) startFromBackup(b *backup, marked bool) {
 	m, err := state.Restore(b.machine)
 	if err != nil {
-		w.fail("restore the backup of the coordinators: %v", err)
+		r.fail("restore the backup of the coordinators: %v", err)
 		return
 	}
 
-	for _, c := range w.coordinators {
+	for _, c := range r.coordinators {
 		c.stop()
 	}
-	w.suspendLeadership(w.between(300*time.Millisecond, time.Second))
-	w.restore.count++
+	r.suspendLeadership(r.between(300*time.Millisecond, time.Second))
+	r.restore.count++
 
 	newest := r.machine.Map()
 	r.machine = m
 	r.log = b.log
 	switch {
 	case marked:
-		w.coverage[faultRestoredMarked]++
-	case !isMapFrozen(m) && w.chance(0.5):
-		r.advanceBeyond(b, newest.Version+uint64(w.pick(3)))
+		r.coverage[faultRestoredMarked]++
+	case !isMapFrozen(m) && r.chance(0.5):
+		r.advanceBeyond(b, newest.Version+uint64(r.pick(3)))
 	}
-	w.restore.mapBehind = marked || m.Map().Stamp() != newest.Stamp()
+	r.restore.mapBehind = marked || m.Map().Stamp() != newest.Stamp()
 	if !marked {
-		w.restore.undisturbedUntil = w.now.add(undisturbedTime)
+		r.restore.undisturbedUntil = r.now.add(undisturbedTime)
 	}
-	w.restoreDirectories(b, marked)
+	r.restoreDirectories(b, marked)
 }
 
 // restoreDirectories gives each stopped coordinator its directory from a backup, and schedules its start.
-func (w *world) restoreDirectories(b *backup, marked bool) {
-	w.restore.marked = 0
-	w.restore.reported = false
-	w.restore.lastTerm = 0
-	w.restore.mustFreeze = false
-	for i, c := range w.coordinators {
+func (r *raftGroup) restoreDirectories(b *backup, marked bool) {
+	r.restore.marked = 0
+	r.restore.reported = false
+	r.restore.lastTerm = 0
+	r.restore.mustFreeze = false
+	for i, c := range r.coordinators {
 		d := &b.members[i]
-		w.restore.lastTerm = max(w.restore.lastTerm, d.term)
+		r.restore.lastTerm = max(r.restore.lastTerm, d.term)
 		c.term = d.term
 		c.log = d.log
 		c.snapshot = d.snapshot
 		c.snapshotIndex = d.snapshotIndex
 		c.restoreMark = notMarked
-		if marked && (i == 0 || w.chance(markChance)) {
-			w.restore.marked++
+		if marked && (i == 0 || r.chance(markChance)) {
+			r.restore.marked++
 			isSuperseded := len(c.log) < lastReportIndex(b.log)
-			w.restore.mustFreeze = w.restore.mustFreeze || !isSuperseded
+			r.restore.mustFreeze = r.restore.mustFreeze || !isSuperseded
 			c.restoreMark = state.RaftPosition{Term: c.lastLogTerm(), Index: uint64(len(c.log))}
-			w.after(w.between(0, 300*time.Millisecond), c.reportRestored)
+			r.after(r.between(0, 300*time.Millisecond), c.reportRestored)
 		}
-		w.after(w.between(10*time.Millisecond, 250*time.Millisecond), func() {
+		r.after(r.between(10*time.Millisecond, 250*time.Millisecond), func() {
 			if !c.up {
 				c.start()
 			}
@@ -215,7 +214,7 @@ const undisturbedTime = 6 * time.Second
 
 // allowsFaults reports whether a fault may begin now. After an unmarked restore, nothing is promised
 // while the nodes with newer maps are silent.
-func (w *world) allowsFaults() bool { return !w.healed && w.now >= w.restore.undisturbedUntil }
+func (w *world) allowsFaults() bool { return !w.healed && w.now >= w.raft.restore.undisturbedUntil }
 
 // isUndisturbed reports whether every node runs, is not about to exit, and has no delayed heartbeats.
 func (w *world) isUndisturbed() bool {
@@ -229,24 +228,27 @@ func (w *world) isUndisturbed() bool {
 
 	return !slices.ContainsFunc(w.nodes, isDisturbed) &&
 		!w.net.hasFaults() &&
-		!slices.ContainsFunc(w.coordinators, (*coordinator).isDiskStalled)
+		!slices.ContainsFunc(w.raft.coordinators, (*coordinator).isDiskStalled)
 }
 
 // checkRestoreMarks checks a command that was applied. If all coordinators are marked as
 // restored, they must freeze the map before they apply a new command. Entries that were in
-// the logs of the backup are not new.
-func (w *world) checkRestoreMarks(c state.Command, term uint64, before, after *partition.Map) {
-	w.restore.reported = w.restore.reported || isMapFrozen(w.raft.machine)
-	isNewChange := before != after && term > w.restore.lastTerm
-	if w.restore.marked == coordinatorCount && !w.restore.reported && isNewChange {
-		w.fail("the coordinators are marked as restored, and apply %T before they freeze the map", c)
+// the logs of the backup are not new. Coordinators that were never restored must not freeze the map.
+func (r *raftGroup) checkRestoreMarks(a *appliedCommand) {
+	r.restore.reported = r.restore.reported || isMapFrozen(r.machine)
+	isNewChange := a.before != a.after && a.term > r.restore.lastTerm
+	if r.restore.marked == coordinatorCount && !r.restore.reported && isNewChange {
+		r.fail("the coordinators are marked as restored, and apply %T before they freeze the map", a.command)
+	}
+	if !a.wasRestored && isMapFrozen(r.machine) {
+		r.fail("the coordinators freeze their map after %T, but were never restored", a.command)
 	}
 }
 
 // checkRestoreReported checks at the end that marked coordinators froze their map.
-func (w *world) checkRestoreReported() {
-	if w.restore.mustFreeze && !w.restore.reported {
-		w.fail("%d coordinators are marked as restored, but the map was never frozen", w.restore.marked)
+func (r *raftGroup) checkRestoreReported() {
+	if r.restore.mustFreeze && !r.restore.reported {
+		r.fail("%d coordinators are marked as restored, but the map was never frozen", r.restore.marked)
 	}
 }
 
@@ -275,7 +277,7 @@ func (c *coordinator) reportRestored() {
 // version, while they hear from no node. The map's version then no longer shows that they
 // were restored. The new entries are also added to the directories in b, from which the coordinators will start.
 func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
-	r.w.coverage[faultHistoryOvertaken]++
+	r.coverage[faultHistoryOvertaken]++
 	term := uint64(0)
 	m := r.machine
 	for i := range b.members {
@@ -283,20 +285,20 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 	}
 
 	// Switching a node's weight between 1 and 2 changes the map every time, and so raises its version.
-	id := m.Map().Nodes[r.w.pick(len(m.Map().Nodes))].ID
+	id := m.Map().Nodes[r.pick(len(m.Map().Nodes))].ID
 	for m.Map().Version < version {
 		n, _ := m.Map().Node(id)
 		toggle := state.SetWeight{Node: id, Weight: partition.Weight(int(n.Weight)%2 + 1)}
 		raw, err := state.EncodeAt(m.Map().ClusterVersion, toggle)
 		if err != nil {
-			r.w.fail("encode a weight for %s: %v", id, err)
+			r.fail("encode a weight for %s: %v", id, err)
 			return
 		}
 
 		e := &logEntry{term: term, command: raw}
 		r.log = append(r.log, e)
-		if result := m.Apply(uint64(len(r.log)), r.w.decodeCommand(e)); result.Err != nil {
-			r.w.fail("the restored coordinators reject a weight for %s: %v", id, result.Err)
+		if result := m.Apply(uint64(len(r.log)), r.codec.decodeCommand(e)); result.Err != nil {
+			r.fail("the restored coordinators reject a weight for %s: %v", id, result.Err)
 			return
 		}
 		e.mapStamp = m.Map().Stamp()

@@ -20,7 +20,7 @@ func runCoordinatorScenario(t *testing.T, scenario func(w *world, leader *coordi
 					return
 				}
 				n := leader.position()
-				scenario(w, leader, []*coordinator{w.coordinators[(n+1)%coordinatorCount], w.coordinators[(n+2)%coordinatorCount]})
+				scenario(w, leader, []*coordinator{w.raft.coordinators[(n+1)%coordinatorCount], w.raft.coordinators[(n+2)%coordinatorCount]})
 			})
 			w.profile.slowCommits = 0
 		})
@@ -51,7 +51,7 @@ func TestIsolatedLeaderCommitsNothing(t *testing.T) {
 	t.Parallel()
 	runCoordinatorScenario(t, func(w *world, leader *coordinator, others []*coordinator) {
 		for _, o := range others {
-			w.disconnectCoordinators(leader, o, 5*time.Second)
+			w.raft.disconnect(leader, o, 5*time.Second)
 		}
 		result, replied := leader.proposeWeight(7)
 		w.after(raftLease+2*raftTick, func() {
@@ -69,7 +69,7 @@ func TestIsolatedLeaderCommitsNothing(t *testing.T) {
 			next.proposeWeight(5)
 		})
 		w.after(7*time.Second, func() {
-			for _, c := range w.coordinators {
+			for _, c := range w.raft.coordinators {
 				if c.weight() != 5 {
 					t.Errorf("seed %d: %s has weight %v, want 5 from the new leader", w.seed, c.name(), c.weight())
 				}
@@ -81,7 +81,7 @@ func TestIsolatedLeaderCommitsNothing(t *testing.T) {
 func TestLeaderWithMajorityKeepsLeading(t *testing.T) {
 	t.Parallel()
 	runCoordinatorScenario(t, func(w *world, leader *coordinator, others []*coordinator) {
-		w.disconnectCoordinators(leader, others[0], 5*time.Second)
+		w.raft.disconnect(leader, others[0], 5*time.Second)
 		w.after(3*time.Second, func() {
 			if result, _ := leader.proposeWeight(5); !leader.isRaftLeader || *result != nil {
 				t.Errorf("seed %d: the leader has stepped down, though it reaches a majority", w.seed)
@@ -123,9 +123,9 @@ func TestNewLeaderCatchesUpFirst(t *testing.T) {
 func TestStalledIsolatedLeaderKeepsOldMap(t *testing.T) {
 	t.Parallel()
 	runCoordinatorScenario(t, func(w *world, leader *coordinator, others []*coordinator) {
-		w.stallDisk(leader, 4*time.Second)
+		leader.stallDisk(4 * time.Second)
 		for _, o := range others {
-			w.disconnectCoordinators(leader, o, 4*time.Second)
+			w.raft.disconnect(leader, o, 4*time.Second)
 		}
 		w.after(2*time.Second, func() {
 			if next := w.raft.leader(); next != leader {
@@ -150,7 +150,7 @@ func TestStalledIsolatedLeaderKeepsOldMap(t *testing.T) {
 func TestStalledCoordinatorDisk(t *testing.T) {
 	t.Parallel()
 	runCoordinatorScenario(t, func(w *world, leader *coordinator, others []*coordinator) {
-		w.stallDisk(others[0], 2*time.Second)
+		others[0].stallDisk(2 * time.Second)
 		leader.proposeWeight(5)
 		w.after(time.Second, func() {
 			if leader.weight() != 5 || others[0].weight() != 1 || others[0].raftLeader != leader {
@@ -161,7 +161,7 @@ func TestStalledCoordinatorDisk(t *testing.T) {
 			if others[0].weight() != 5 {
 				t.Errorf("seed %d: weight %v at the follower after its stall, want 5", w.seed, others[0].weight())
 			}
-			w.stallDisk(leader, 2*time.Second)
+			leader.stallDisk(2 * time.Second)
 			leader.proposeWeight(7)
 		})
 		w.after(4500*time.Millisecond, func() {
@@ -177,12 +177,12 @@ func TestDifferentStateMachinesAreDetected(t *testing.T) {
 	t.Parallel()
 	r := run(Options{Seed: 1}, func(w *world) {
 		withoutFaults(w, func() {
-			follower := w.coordinators[(w.raft.leader().position()+1)%coordinatorCount]
+			follower := w.raft.coordinators[(w.raft.leader().position()+1)%coordinatorCount]
 			raw, err := state.Encode(state.AdminCommand{ID: "unknown to the others"})
 			if err != nil {
 				t.Fatal(err)
 			}
-			follower.machine.Apply(1, w.decodeCommand(&logEntry{command: raw}))
+			follower.machine.Apply(1, w.codec.decodeCommand(&logEntry{command: raw}))
 		})
 	})
 	if r.Failure == "" {

@@ -189,3 +189,22 @@ func (c *Coverage) countMembershipChange(command state.Command) {
 		c[nodesRemoved]++
 	}
 }
+
+func (c *Coverage) countPartitionChange(old, next *partition.Configuration) {
+	switch {
+	case next.Primary != old.Primary:
+		c[primariesMoved]++
+	case len(next.Replicas) < len(old.Replicas):
+		c[replicasRemoved]++
+	case len(next.Replicas) > len(old.Replicas):
+		c[replicasAdded]++
+	default:
+		c[epochsRaised]++
+	}
+	if len(next.Eligible) > 0 {
+		c[configurationsWithEligible]++
+	}
+	if len(next.Replicas) == 0 {
+		c[configurationsWithoutReplica]++
+	}
+}

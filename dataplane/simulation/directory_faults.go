@@ -72,7 +72,7 @@ func (w *world) restoreDirectory(n *node) {
 	n.disk = b.clone()
 	w.logf("the directory of %s is restored from a copy made before incarnation %v",
 		n.id, n.originalDisk.incarnations.latest)
-	w.startAfter(n, w.between(10*time.Millisecond, 500*time.Millisecond))
+	n.startAfter(w.between(10*time.Millisecond, 500*time.Millisecond))
 
 	original := n.originalDisk
 	w.after(w.between(time.Second, 6*time.Second), func() {
@@ -111,5 +111,5 @@ func (w *world) moveDirectory(n *node) {
 	n.crash(kind)
 	n.address = w.newAddress()
 	w.logf("%s moves to another address", n.id)
-	w.startAfter(n, w.drawDuration(3*time.Second))
+	n.startAfter(w.drawDuration(3 * time.Second))
 }

@@ -51,7 +51,7 @@ func (d *disk) append(p *process, g *executorGroup, records []entry.Record, tick
 			d.raiseClusterVersion(r.Entry.ClusterVersion)
 		}
 		d.pending = append(d.pending, pendingRecord{
-			Record: d.w.recodeRecord(r),
+			Record: d.w.codec.recodeRecord(r),
 			group:  g,
 			ticket: ticket - uint64(len(records)-1-i),
 		})

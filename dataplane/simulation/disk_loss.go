@@ -14,7 +14,7 @@ import (
 // remove the replicas that still have the data, and keep the lost one.
 func (w *world) canWipe(n *node) bool {
 	noExcuse := func(*partition.Configuration) bool { return false }
-	return !w.restore.mapBehind && !w.cloneMayRegister() && w.hasOtherCopies(n, noExcuse)
+	return !w.raft.restore.mapBehind && !w.cloneMayRegister() && w.hasOtherCopies(n, noExcuse)
 }
 
 // canMove reports whether a node may start at another address. Its replicas are then out of sync until they have
@@ -74,7 +74,7 @@ func (w *world) injectWipe(n *node) {
 	if w.canWipe(n) {
 		w.coverage[faultWipe]++
 		n.wipe()
-		w.startAfter(n, w.drawDuration(5*time.Second))
+		n.startAfter(w.drawDuration(5 * time.Second))
 	}
 }
 
@@ -101,7 +101,7 @@ func (w *world) damageCopy(n *node) {
 	n.crash(processExit)
 	n.loseCopy(id)
 	w.logf("the copy of %s at %s is damaged", partition.ID(id), n.id)
-	w.startAfter(n, w.drawDuration(3*time.Second))
+	n.startAfter(w.drawDuration(3 * time.Second))
 }
 
 // loseCopy removes a partition's copy from the disk. The checks still remember what it contained.
@@ -129,9 +129,9 @@ func (w *world) loseAllInSync() {
 	w.coverage[faultAllInSyncLost]++
 	w.logf("all in-sync copies of %s are lost", c.ID)
 	for _, r := range c.Replicas {
-		n := w.nodes[w.nodeIndex(r.Node)]
+		n := w.nodes[nodeIndex(r.Node)]
 		n.crash(powerLoss)
 		n.loseCopy(id)
-		w.startAfter(n, w.drawDuration(3*time.Second))
+		n.startAfter(w.drawDuration(3 * time.Second))
 	}
 }

@@ -17,17 +17,17 @@ const (
 	raftElectionTimeout = 300 * time.Millisecond // the shortest timeout; the longest is twice as long
 )
 
-// tickRaft sends the leaders' heartbeats, and starts elections at members without a leader.
-func (w *world) tickRaft() {
-	w.after(raftTick, w.tickRaft)
-	for _, c := range w.coordinators {
+// tick sends the leaders' heartbeats, and starts elections at members without a leader.
+func (r *raftGroup) tick() {
+	r.after(raftTick, r.tick)
+	for _, c := range r.coordinators {
 		if c.up && c.isRaftLeader {
 			c.completeWrites()
 			c.sendRaftHeartbeats()
 		}
 	}
 
-	for _, c := range w.coordinators {
+	for _, c := range r.coordinators {
 		if c.up {
 			c.apply()
 			c.campaign()
@@ -48,7 +48,7 @@ func (c *coordinator) sendRaftHeartbeats() {
 	w := c.w
 	reached := 0
 	voters := 0
-	for i, other := range w.coordinators {
+	for i, other := range w.raft.coordinators {
 		if !other.voter {
 			continue
 		}
@@ -152,7 +152,7 @@ func (c *coordinator) findSupporters() (supporters []*coordinator, term uint64, 
 	w := c.w
 	term = c.term
 	voters := 0
-	for _, other := range w.coordinators {
+	for _, other := range w.raft.coordinators {
 		if !other.voter {
 			continue
 		}
@@ -190,7 +190,7 @@ func (c *coordinator) becomeRaftLeader() {
 	w := c.w
 	w.raft.checkLeader(c)
 	w.logf("%s is elected in term %d", c.name(), c.term)
-	for _, o := range w.coordinators {
+	for _, o := range w.raft.coordinators {
 		if o != c && o.up && o.isRaftLeader {
 			w.coverage[staleLeaders]++
 			w.logf("%s has not stepped down yet", o.name())
@@ -267,21 +267,5 @@ func (c *coordinator) stepDown() {
 	}
 	for _, next := range writes {
 		next.reply(nil)
-	}
-}
-
-// suspendLeadership leaves the coordinators without a leader for a while. A leader whose
-// main loop waits for its disk does not notice, and continues.
-func (w *world) suspendLeadership(d time.Duration) {
-	w.logf("the coordinators have no leader for %v", d)
-	w.raft.noElectionBefore = max(w.raft.noElectionBefore, w.now.add(d))
-	for _, c := range w.coordinators {
-		if c.isRaftLeader && c.waitsForDisk() {
-			continue
-		}
-		c.stepDown()
-		c.raftLeader = nil
-		c.lastHeard = w.now
-		c.electionTimeout = d + w.between(0, raftTick)
 	}
 }

@@ -11,77 +11,81 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Everything that processes exchange, or write to disk, is encoded and decoded, as in the
+// codec encodes and decodes everything that processes exchange or write to disk, as in the
 // product. This exposes any field that an encoding omits, and keeps processes from sharing memory.
+type codec struct {
+	*journal
+	recording *Recording // nil unless Options.Record is set
+}
 
 // decodeMessage decodes a message between replicas at its receiver.
-func (w *world) decodeMessage(body []byte) replica.Message {
+func (c *codec) decodeMessage(body []byte) replica.Message {
 	m, rest, err := wire.DecodeMessage(body)
 	if err != nil || len(rest) > 0 {
-		w.fail("decode a message of %d bytes: %d bytes are left, error %v", len(body), len(rest), err)
+		c.fail("decode a message of %d bytes: %d bytes are left, error %v", len(body), len(rest), err)
 	}
 	return m
 }
 
 // decodeOperation decodes a forwarded operation at its receiver. The deadline is converted to the
 // receiver's clock.
-func (w *world) decodeOperation(body []byte, now replica.Time) replica.Operation {
+func (c *codec) decodeOperation(body []byte, now replica.Time) replica.Operation {
 	op, err := wire.DecodeOperation(body, now)
 	if err != nil {
-		w.fail("decode an operation: %v", err)
+		c.fail("decode an operation: %v", err)
 	}
 	return op
 }
 
 // recodeResponse encodes a response, and decodes it as the forwarding node does.
-func (w *world) recodeResponse(sent replica.Response) replica.Response {
-	body := recordMessage(w, "response", sent.Outcome, wire.AppendResponse(nil, &sent))
+func (c *codec) recodeResponse(sent replica.Response) replica.Response {
+	body := recordMessage(c, "response", sent.Outcome, wire.AppendResponse(nil, &sent))
 	received, err := wire.DecodeResponse(body)
 	if err != nil {
-		w.fail("decode a response: %v", err)
+		c.fail("decode a response: %v", err)
 	}
 	received.Tag = sent.Tag // the tag is not encoded
 	return received
 }
 
 // recodeRecord encodes a record of the WAL, and decodes it as a replay does.
-func (w *world) recodeRecord(r entry.Record) entry.Record {
+func (c *codec) recodeRecord(r entry.Record) entry.Record {
 	if r.Entry != nil {
 		e, rest, err := entry.DecodeEntry(r.Entry.AppendTo(nil))
 		if err != nil || len(rest) > 0 {
-			w.fail("decode a log entry: %d bytes are left, error %v", len(rest), err)
+			c.fail("decode a log entry: %d bytes are left, error %v", len(rest), err)
 		}
 		r.Entry = &e
 	}
 
 	if r.Configuration != nil {
-		c, rest, err := wire.DecodeConfiguration(wire.AppendConfiguration(nil, r.Configuration))
+		decoded, rest, err := wire.DecodeConfiguration(wire.AppendConfiguration(nil, r.Configuration))
 		if err != nil || len(rest) > 0 {
-			w.fail("decode a configuration: %d bytes are left, error %v", len(rest), err)
+			c.fail("decode a configuration: %d bytes are left, error %v", len(rest), err)
 		}
-		r.Configuration = c
+		r.Configuration = decoded
 	}
 	return r
 }
 
 // recode encodes a message between a node and a coordinator, and decodes it.
-func recode[M protocol.Message](w *world, m M) M {
-	return recodeAt(w, partition.FirstClusterVersion, m)
+func recode[M protocol.Message](c *codec, m M) M {
+	return recodeAt(c, partition.FirstClusterVersion, m)
 }
 
 // recodeAt is recode in the format of a cluster version.
-func recodeAt[M protocol.Message](w *world, clusterVersion partition.ClusterVersion, m M) M {
-	body := recordMessage(w, "protocol", reflect.TypeFor[M](), protocol.EncodeAt(clusterVersion, m))
+func recodeAt[M protocol.Message](c *codec, clusterVersion partition.ClusterVersion, m M) M {
+	body := recordMessage(c, "protocol", reflect.TypeFor[M](), protocol.EncodeAt(clusterVersion, m))
 	decoded, err := protocol.Decode(body)
 	if err != nil {
-		w.fail("decode a %T: %v", m, err)
+		c.fail("decode a %T: %v", m, err)
 		return m
 	}
 	return decoded.(M)
 }
 
 // recodeRegistration encodes a registration, decodes it, and turns it into the coordinators' command.
-func (w *world) recodeRegistration(r state.RegisterNode) state.RegisterNode {
+func (c *codec) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 	m := protocol.Register{
 		Node:                r.Node,
 		Replicas:            r.Replicas,
@@ -94,7 +98,7 @@ func (w *world) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 		StartsEmpty:         r.StartsEmpty,
 		ClusterVersion:      r.ClusterVersion,
 	}
-	m = recodeAt(w, oldBinary, m) // a node encodes a registration in the newest format that both sides know
+	m = recodeAt(c, oldBinary, m) // a node encodes a registration in the newest format that both sides know
 
 	return state.RegisterNode{
 		Node:                m.Node,
@@ -122,16 +126,25 @@ const (
 )
 
 // recodeMap returns a streamed map as the node decodes it.
-func (w *world) recodeMap(current, m *partition.Map, encoding mapEncoding) *partition.Map {
+func (c *codec) recodeMap(current, m *partition.Map, encoding mapEncoding) *partition.Map {
 	if current == nil || encoding == asSnapshot {
-		return recodeAt(w, m.ClusterVersion, protocol.MapSnapshot{Map: m}).Map
+		return recodeAt(c, m.ClusterVersion, protocol.MapSnapshot{Map: m}).Map
 	}
 
-	delta := recodeAt(w, m.ClusterVersion, protocol.MapDelta{Delta: partition.NewDelta(current, m)}).Delta
+	delta := recodeAt(c, m.ClusterVersion, protocol.MapDelta{Delta: partition.NewDelta(current, m)}).Delta
 	next, err := current.Apply(delta)
 	if err != nil {
-		w.fail("apply the delta from map version %d to %d: %v", current.Version, m.Version, err)
+		c.fail("apply the delta from map version %d to %d: %v", current.Version, m.Version, err)
 		return m
 	}
 	return next
+}
+
+// decodeCommand decodes the command of a log entry, as each coordinator does.
+func (c *codec) decodeCommand(e *logEntry) state.Command {
+	command, err := state.Decode(e.command)
+	if err != nil {
+		c.fail("decode a command: %v", err)
+	}
+	return state.WithTerm(command, e.term)
 }

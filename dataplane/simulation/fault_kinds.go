@@ -107,14 +107,17 @@ var faultTable = [faultKinds]faultKind{
 	kindSlowLearner:         {name: "throttled link to a learner", atNode: (*world).slowLearner},
 	kindSnapshotInterrupted: {name: "interrupted snapshot", anywhere: func(w *world) { w.pendingInterruptions++ }},
 
-	kindLeaderChange:      {name: "forced leader election", anywhere: (*world).forceElection},
-	kindCoordinatorOutage: {name: "seconds without a leader", anywhere: (*world).injectCoordinatorOutage},
+	kindLeaderChange:      {name: "forced leader election", anywhere: func(w *world) { w.raft.forceElection() }},
+	kindCoordinatorOutage: {name: "seconds without a leader", anywhere: func(w *world) { w.raft.injectOutage() }},
 	kindCoordinatorCrash: {
 		name:     "crash of a coordinator",
-		anywhere: func(w *world) { w.crashCoordinator(w.randomCoordinator()) },
+		anywhere: func(w *world) { w.raft.randomCoordinator().crash() },
 	},
-	kindAllCoordinatorsCrash: {name: "crash of all coordinators", anywhere: (*world).crashAllCoordinators},
-	kindCoordinatorDiskLost:  {name: "lost disk of a coordinator", anywhere: (*world).loseCoordinator},
+	kindAllCoordinatorsCrash: {name: "crash of all coordinators", anywhere: func(w *world) { w.raft.crashAll() }},
+	kindCoordinatorDiskLost: {
+		name:     "lost disk of a coordinator",
+		anywhere: func(w *world) { w.raft.loseCoordinator() },
+	},
 	kindCoordinatorCutOneWay: {
 		name:     "one-way cut between coordinators",
 		anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorCutOneWay) },
@@ -128,9 +131,15 @@ var faultTable = [faultKinds]faultKind{
 		anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorIsolated) },
 	},
 
-	kindStaleLeader:          {name: "isolated leader with a stalled disk", anywhere: (*world).isolateStalledLeader},
-	kindFollowerStalled:      {name: "stalled disk of a follower", anywhere: (*world).stallFollower},
-	kindLeaderStalled:        {name: "stalled disk of the leader", anywhere: (*world).stallLeader},
+	kindStaleLeader: {
+		name:     "isolated leader with a stalled disk",
+		anywhere: func(w *world) { w.raft.isolateStalledLeader() },
+	},
+	kindFollowerStalled: {
+		name:     "stalled disk of a follower",
+		anywhere: func(w *world) { w.raft.stallFollower() },
+	},
+	kindLeaderStalled:        {name: "stalled disk of the leader", anywhere: func(w *world) { w.raft.stallLeader() }},
 	kindCoordinatorsRestored: {name: "coordinators restored from a backup", anywhere: (*world).restoreFromBackup},
 
 	kindMovePrimary: {
@@ -141,10 +150,13 @@ var faultTable = [faultKinds]faultKind{
 		name:     "unneeded removal of a replica",
 		anywhere: func(w *world) { w.injectSpuriousChange(kindFalseSuspicion) },
 	},
-	kindDrain:      {name: "drain", atNode: (*world).drainNode},
-	kindRemove:     {name: "removal", atNode: (*world).removeNode},
-	kindPauseMoves: {name: "paused rebalancing", anywhere: (*world).pauseMoves},
+	kindDrain:      {name: "drain", atNode: func(w *world, n *node) { w.admin.drainNode(n) }},
+	kindRemove:     {name: "removal", atNode: func(w *world, n *node) { w.admin.removeNode(n) }},
+	kindPauseMoves: {name: "paused rebalancing", anywhere: func(w *world) { w.admin.pauseMoves() }},
 	kindUpgrade:    {name: "step of an upgrade", atNode: (*world).stepUpgrade},
-	kindWeight:     {name: "changed weight", atNode: (*world).changeWeight},
-	kindSettings:   {name: "changed replication factor or min-in-sync", anywhere: (*world).changeSettings},
+	kindWeight:     {name: "changed weight", atNode: func(w *world, n *node) { w.admin.changeWeight(n) }},
+	kindSettings: {
+		name:     "changed replication factor or min-in-sync",
+		anywhere: func(w *world) { w.admin.changeSettings() },
+	},
 }

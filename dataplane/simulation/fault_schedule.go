@@ -27,14 +27,6 @@ func newFaultSchedule(seed uint64, keep []int) faultSchedule {
 	return faultSchedule{faultRandom: rand.New(rand.NewPCG(seed, 0xbf58476d1ce4e5b9)), onlyFaults: keep}
 }
 
-// withRandom runs do with another random source.
-func (s *scheduler) withRandom(random *rand.Rand, do func()) {
-	previous := s.random
-	s.random = random
-	do()
-	s.random = previous
-}
-
 // scheduleFaults schedules bursts of faults until the cluster heals.
 func (w *world) scheduleFaults() {
 	if w.healed {

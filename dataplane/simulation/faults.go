@@ -40,14 +40,6 @@ func (p *process) isTakingOver() (found bool) {
 	return found
 }
 
-// drawDuration draws how long a fault lasts. Half of the faults are short.
-func (w *world) drawDuration(longest time.Duration) time.Duration {
-	if w.chance(0.5) {
-		longest /= 8
-	}
-	return w.between(longest/20, longest)
-}
-
 // injectFault injects a fault of a random kind.
 func (w *world) injectFault(number int) {
 	n := w.pickNode()
@@ -88,12 +80,12 @@ func (w *world) injectCrash(n *node, kind crashKind) {
 		}
 		if kind == powerLoss {
 			w.coverage[faultPowerLoss]++
-			w.cutPowerOfNeighbors(n)
+			n.cutPowerOfNeighbors()
 		} else {
 			w.coverage[faultCrash]++
 		}
 		n.crash(kind)
-		w.startAfter(n, w.drawDuration(5*time.Second))
+		n.startAfter(w.drawDuration(5 * time.Second))
 	}
 
 	if w.chance(0.5) {
@@ -109,15 +101,15 @@ func (w *world) crashAll() {
 	for _, n := range w.nodes {
 		if n.up {
 			n.crash(powerLoss)
-			w.startAfter(n, w.drawDuration(2*time.Second))
+			n.startAfter(w.drawDuration(2 * time.Second))
 		}
 	}
 }
 
 // startAfter starts a node after a delay, unless the node has been started meanwhile.
-func (w *world) startAfter(n *node, d time.Duration) {
+func (n *node) startAfter(d time.Duration) {
 	pid := n.pid
-	w.after(d, func() {
+	n.w.after(d, func() {
 		if n.pid == pid {
 			n.start()
 		}
@@ -127,7 +119,7 @@ func (w *world) startAfter(n *node, d time.Duration) {
 func (w *world) injectClockRate(n *node) {
 	if w.profile.clockSkew {
 		w.coverage[faultClockRate]++
-		n.clock.setRate(w.now, w.drawRate())
+		n.clock.setRate(w.now, w.profile.drawRate(w.scheduler))
 	}
 }
 
@@ -179,7 +171,7 @@ func (n *node) reportBackpressure() {
 // primary (kindMovePrimary), or remove a replica that works (kindFalseSuspicion).
 func (w *world) injectSpuriousChange(kind int) {
 	m := w.raft.machine.Map()
-	if !m.Placed() || w.restore.mapBehind {
+	if !m.Placed() || w.raft.restore.mapBehind {
 		return
 	}
 	c := &m.Partitions[w.pick(len(m.Partitions))]
@@ -216,7 +208,7 @@ func (w *world) heal() {
 	w.healed = true
 	w.healedAt = w.now
 	w.net.heal()
-	w.healCoordinators()
+	w.raft.heal()
 
 	for _, n := range w.nodes {
 		n.restoreOriginalDisk()

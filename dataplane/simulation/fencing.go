@@ -25,7 +25,7 @@ func (p *process) detectSuperseded(m *partition.Map) {
 	if sameStore && mapped.Incarnation() == p.self.Incarnation {
 		return
 	}
-	if sameStore && p.n.w.wereCoordinatorsRestored() && !p.self.Incarnation.SupersededBy(mapped.Incarnation()) {
+	if sameStore && p.n.w.raft.wasRestored() && !p.self.Incarnation.SupersededBy(mapped.Incarnation()) {
 		return
 	}
 

@@ -71,7 +71,7 @@ func TestNoDiskIsLostBeforeSecondProcessRegisters(t *testing.T) {
 		n.replacedPID = n.pid
 		w.registerSecondProcess(n, false)
 		n.crash(processExit)
-		w.startAfter(n, 0)
+		n.startAfter(0)
 		w.after(0, func() {
 			if n.pid == n.replacedPID || !w.raft.isRegistrationPending(n.id) {
 				return

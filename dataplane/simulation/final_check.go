@@ -43,8 +43,8 @@ func (w *world) checkFinalState() {
 	w.checkFullyReplicated()
 	w.checkSettingsFollowed()
 	w.checkCorruptRemoved()
-	w.checkCoordinatorsEqual()
-	w.checkRestoreReported()
+	w.raft.checkCoordinatorsEqual()
+	w.raft.checkRestoreReported()
 	w.checkExpiredRemoved()
 	w.checkWatchersFollow()
 	w.checkHistories()
@@ -75,7 +75,7 @@ func (w *world) mayFail(c *call) bool {
 // The operator would create a new cluster instead.
 func (w *world) isRestoredBeforeData() bool {
 	isApplied := func(c *call) bool { return c.outcome == callApplied }
-	return w.wereCoordinatorsRestored() && !w.raft.machine.Map().Placed() && !slices.ContainsFunc(w.calls, isApplied)
+	return w.raft.wasRestored() && !w.raft.machine.Map().Placed() && !slices.ContainsFunc(w.calls, isApplied)
 }
 
 // isRecoveryLeftToOperator reports whether "holdfast recover map" fails because a partition has never had a replica.
@@ -101,7 +101,7 @@ func (w *world) dataLossExpected(id partition.ID) bool {
 	}
 
 	isFromRecoveredMap := c.Epoch >= partition.RecoveryEpochGap // nothing else raises an epoch this far
-	if w.wereCoordinatorsRestored() && isFromRecoveredMap {
+	if w.raft.wasRestored() && isFromRecoveredMap {
 		w.coverage[partitionsLeftToUnsafeRecover]++
 		return true
 	}

@@ -194,7 +194,7 @@ func (t *groundTruth) checkCopies(when string) {
 
 	err := model.CheckComplete(c, uint64(len(t.log)), func(r partition.Replica) (uint64, bool) {
 		d := w.machineOf(r.Node).mappedDisk()
-		if w.restore.mapBehind || d.store != r.Store || d.copies[t.id].damaged {
+		if w.raft.restore.mapBehind || d.store != r.Store || d.copies[t.id].damaged {
 			return 0, false // the map is outdated, or the coordinators have not noticed the loss of the copy yet
 		}
 		return d.copies[t.id].matchCommitted(t), true
@@ -224,8 +224,8 @@ func (t *groundTruth) checkEnoughDisks() {
 		}
 	}
 
-	want := c.MinInSync      // the number holds for a primary of an earlier epoch too (rule C10)
-	if w.restore.mapBehind { // the restored map may not show the min-in-sync that the primary uses
+	want := c.MinInSync           // the number holds for a primary of an earlier epoch too (rule C10)
+	if w.raft.restore.mapBehind { // the restored map may not show the min-in-sync that the primary uses
 		want = w.lowestMinInSync
 	}
 	if disks < want {

@@ -19,8 +19,8 @@ func (p *process) heartbeat() {
 	p.maintainMapStream()
 	p.reportIfMapFrozen()
 
-	report := recodeAt(w, oldBinary, protocol.Heartbeat{Report: p.healthReport()}).Report
-	for _, c := range w.coordinators {
+	report := recodeAt(w.codec, oldBinary, protocol.Heartbeat{Report: p.healthReport()}).Report
+	for _, c := range w.raft.coordinators {
 		w.net.send(p.n.index, c.index, func() {
 			if c.up {
 				c.compareMap(p.n.id, partition.Stamp{Version: report.MapVersion, History: report.MapHistory})

@@ -54,7 +54,7 @@ func (w *world) runLastingFault() {
 // toleratesOneFault reports whether the cluster is healthy, and every partition has a min-in-sync of at least two and
 // more in-sync replicas than that.
 func (w *world) toleratesOneFault() bool {
-	mapIsWrong := w.mapNamesMissingProcess || w.restore.mapBehind
+	mapIsWrong := w.mapNamesMissingProcess || w.raft.restore.mapBehind
 	if w.needsOperator() || w.reference.isVoid || mapIsWrong {
 		return false
 	}
@@ -79,7 +79,7 @@ type outage struct {
 func (w *world) drawOutage() outage {
 	o := outage{isClean: w.chance(0.5), coordinators: map[*node]*coordinator{}}
 	if w.chance(0.5) {
-		for i, c := range w.coordinators {
+		for i, c := range w.raft.coordinators {
 			o.coordinators[w.nodes[i]] = c
 		}
 	}
@@ -176,7 +176,7 @@ func (w *world) recoverWithout(absent *node) {
 	for _, c := range w.raft.machine.Map().Partitions {
 		if len(c.Replicas) == 1 && c.Primary == absent.id && len(c.Eligible) > 0 {
 			w.coverage[solePrimariesLostForever]++
-			w.runAdminCommand(state.RecoverPartition{Partition: c.ID, Node: c.Eligible[0].Node, Epoch: c.Epoch})
+			w.admin.run(state.RecoverPartition{Partition: c.ID, Node: c.Eligible[0].Node, Epoch: c.Epoch})
 		}
 	}
 }

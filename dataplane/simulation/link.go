@@ -98,21 +98,22 @@ func (p *process) unreachableNodes() (ids []partition.NodeID) {
 // disconnectPeers closes the links to a process that has exited. Usually the peers notice at
 // once, by a reset. After a power loss, or through a cut, they notice after seconds of
 // silence.
-func (w *world) disconnectPeers(dead *node, kind crashKind) {
-	pid := dead.pid
+func (n *node) disconnectPeers(kind crashKind) {
+	w := n.w
+	pid := n.pid
 	for _, other := range w.nodes {
-		if other == dead || !other.up {
+		if other == n || !other.up {
 			continue
 		}
 
 		p := other.process
 		delay := w.between(100*time.Microsecond, 5*time.Millisecond)
-		if kind == powerLoss || !w.net.isConnected(dead.index, other.index) {
+		if kind == powerLoss || !w.net.isConnected(n.index, other.index) {
 			delay = w.between(500*time.Millisecond, 4*time.Second)
 		}
 		p.later(delay, func() {
-			if l := &p.links[dead.index]; l.up && l.pid == pid {
-				p.disconnect(dead.index)
+			if l := &p.links[n.index]; l.up && l.pid == pid {
+				p.disconnect(n.index)
 			}
 		})
 	}

@@ -15,7 +15,7 @@ func (p *process) receiveMap(m *partition.Map, encoding mapEncoding) {
 	if p.restartIfTooOld(m) {
 		return
 	}
-	p.adoptMap(p.n.w.recodeMap(p.currentMap, m, encoding))
+	p.adoptMap(p.n.w.codec.recodeMap(p.currentMap, m, encoding))
 }
 
 // adoptMap makes a newer map the node's current one.

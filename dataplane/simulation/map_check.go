@@ -5,13 +5,31 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// checkApplied runs all checks of a command that the coordinators have committed, and counts its effects.
+func (w *world) checkApplied(a *appliedCommand) {
+	w.commandChecker.checkVersionChange(a)
+	if w.trace.text {
+		w.logf("coordinators apply %T %s", a.command, describeResult(a.result))
+	}
+
+	w.coverage[logsAccepted] += uint64(len(a.after.Switchpoints) - len(a.before.Switchpoints))
+	w.coverage.countRejections(a.result)
+	w.coverage.countMoves(a.command, a.before, a.after, a.result)
+
+	w.commandChecker.checkCommand(a.command, a.before, a.after)
+	w.raft.checkRestoreMarks(a)
+	if a.after != a.before {
+		w.checkMapChange(a.command, a.reports, a.before, a.after)
+	}
+}
+
 // checkMapChange checks the map that a command has produced. reports are what the nodes had reported before the
 // command, for a recovery of the map.
 func (w *world) checkMapChange(c state.Command, reports []state.RecoveryReport, before, after *partition.Map) {
 	_, recovers := c.(state.RecoverMap)
 	if recovers {
-		w.recordMapRecovered(after)
-		w.checkRecoveredSettings(after, reports)
+		w.raft.recordMapRecovered(after)
+		w.commandChecker.checkRecoveredSettings(after, reports)
 	}
 	w.closures.noteFence(before, after)
 	w.trace.mix(uint64(w.now), after.Version)
@@ -50,27 +68,8 @@ func (w *world) checkPartitionChange(old, next *partition.Configuration, recover
 
 	w.configuredAt[next.ID] = w.now
 	w.stopReplacedSolePrimary(old, next)
-	w.countPartitionChange(old, next)
+	w.coverage.countPartitionChange(old, next)
 	w.checkMinInSyncChange(old, next, recovers)
 	w.countRemovals(old, next)
 	w.truth[next.ID].checkCopies("after a change of the map")
-}
-
-func (w *world) countPartitionChange(old, next *partition.Configuration) {
-	switch {
-	case next.Primary != old.Primary:
-		w.coverage[primariesMoved]++
-	case len(next.Replicas) < len(old.Replicas):
-		w.coverage[replicasRemoved]++
-	case len(next.Replicas) > len(old.Replicas):
-		w.coverage[replicasAdded]++
-	default:
-		w.coverage[epochsRaised]++
-	}
-	if len(next.Eligible) > 0 {
-		w.coverage[configurationsWithEligible]++
-	}
-	if len(next.Replicas) == 0 {
-		w.coverage[configurationsWithoutReplica]++
-	}
 }

@@ -23,7 +23,7 @@ func (p *process) reportIfMapFrozen() {
 		return
 	}
 
-	c := w.coordinators[p.mapCoordinator-len(w.nodes)]
+	c := w.raft.coordinators[p.mapCoordinator-len(w.nodes)]
 	if !c.up || !w.net.isConnected(p.n.index, c.index) {
 		return
 	}
@@ -114,8 +114,8 @@ func (w *world) recoverMap() bool {
 	return true
 }
 
-func (w *world) recordMapRecovered(after *partition.Map) {
-	w.restore.mapBehind = false
-	w.coverage[mapsRecovered]++
-	w.logf("the map is recovered, version %d", after.Version)
+func (r *raftGroup) recordMapRecovered(after *partition.Map) {
+	r.restore.mapBehind = false
+	r.coverage[mapsRecovered]++
+	r.logf("the map is recovered, version %d", after.Version)
 }

@@ -88,7 +88,7 @@ func (p *process) closeOutdatedMapStream() {
 		return
 	}
 
-	c := w.coordinators[p.mapCoordinator-len(w.nodes)]
+	c := w.raft.coordinators[p.mapCoordinator-len(w.nodes)]
 	if c.raftLeader != nil {
 		p.mapSource.hadLeaderAt = w.now
 	}
@@ -105,7 +105,7 @@ func (p *process) closeOutdatedMapStream() {
 // openMapStream opens a map stream to a random coordinator, if that coordinator can be reached.
 func (p *process) openMapStream() {
 	w := p.n.w
-	c := w.randomCoordinator()
+	c := w.raft.randomCoordinator()
 	if p.mapCoordinator != noCoordinator {
 		return
 	}
@@ -135,7 +135,7 @@ func (p *process) maintainMapStream() {
 
 	w := p.n.w
 	if source := p.mapCoordinator; source != noCoordinator {
-		isDead := !w.coordinators[source-len(w.nodes)].up || !w.net.isConnected(source, p.n.index)
+		isDead := !w.raft.coordinators[source-len(w.nodes)].up || !w.net.isConnected(source, p.n.index)
 		if isDead && w.chance(noticeChance) {
 			p.closeMapStream(source)
 		}

@@ -26,7 +26,7 @@ func (p *process) send(e *replica.Envelope) {
 	w.checkMessageRate()
 
 	from := p.n.index
-	body := recordMessage(w, "message", m.Kind, wire.AppendMessage(nil, &m))
+	body := recordMessage(w.codec, "message", m.Kind, wire.AppendMessage(nil, &m))
 	p.withBeaconFaults(&m, func() {
 		if d := w.nodes[to].queueForLearner(&m); d > 0 {
 			w.after(d, func() { w.net.send(from, to, p.delivery(body, l, to)) })
@@ -74,7 +74,7 @@ func (p *process) delivery(body []byte, l link, to int) func() {
 			}
 			receiver.newestPIDs[senderIndex] = senderPID
 
-			m := w.decodeMessage(body) // a duplicate must be a separate value
+			m := w.codec.decodeMessage(body) // a duplicate must be a separate value
 			if !receiver.checkClusterVersion(m.ClusterVersion, "a message") {
 				return
 			}

@@ -35,9 +35,9 @@ func (w *world) drainInTurn(index int) {
 		return
 	}
 	n := w.regularNodes()[index%w.profile.nodes]
-	w.runAdminCommand(state.SetMembership{Node: n.id, Membership: partition.Draining})
+	w.admin.run(state.SetMembership{Node: n.id, Membership: partition.Draining})
 	w.after(3*time.Second, func() {
-		w.runAdminCommand(state.SetMembership{Node: n.id, Membership: partition.Active})
+		w.admin.run(state.SetMembership{Node: n.id, Membership: partition.Active})
 		w.drainInTurn(index + 1)
 	})
 }

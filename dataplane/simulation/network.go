@@ -16,15 +16,20 @@ const (
 // coordinators the last. It delays, loses, duplicates and reorders messages. A cut loses
 // everything from one machine to another while it lasts.
 type network struct {
-	w           *world
+	*environment
 	size        int
 	activeCuts  []int     // the number of cuts in force; the index is from*size+to
 	lastArrival []instant // the arrival of the last message on links that keep the order; the index is from*size+to
 	stormUntil  instant   // until then, all messages are delayed
 }
 
-func newNetwork(w *world, size int) *network {
-	return &network{w: w, size: size, activeCuts: make([]int, size*size), lastArrival: make([]instant, size*size)}
+func newNetwork(env *environment, size int) *network {
+	return &network{
+		environment: env,
+		size:        size,
+		activeCuts:  make([]int, size*size),
+		lastArrival: make([]instant, size*size),
+	}
 }
 
 func (n *network) isCut(from, to int) bool { return n.activeCuts[from*n.size+to] > 0 }
@@ -34,7 +39,7 @@ func (n *network) isConnected(a, b int) bool { return !n.isCut(a, b) && !n.isCut
 
 // hasFaults reports whether a cut or a high delay is in force.
 func (n *network) hasFaults() bool {
-	return n.w.now < n.stormUntil || slices.ContainsFunc(n.activeCuts, func(inForce int) bool { return inForce > 0 })
+	return n.now < n.stormUntil || slices.ContainsFunc(n.activeCuts, func(inForce int) bool { return inForce > 0 })
 }
 
 // cut cuts one direction for a while.
@@ -44,7 +49,7 @@ func (n *network) cut(from, to int, d time.Duration) {
 	}
 	i := from*n.size + to
 	n.activeCuts[i]++
-	n.w.after(d, func() {
+	n.after(d, func() {
 		if n.activeCuts[i] > 0 { // heal may have removed the cut
 			n.activeCuts[i]--
 		}
@@ -53,63 +58,60 @@ func (n *network) cut(from, to int, d time.Duration) {
 
 // delay draws the delay of a message.
 func (n *network) delay() time.Duration {
-	w := n.w
-	if w.healed {
-		return w.between(200*time.Microsecond, 2*time.Millisecond)
+	if n.healed {
+		return n.between(200*time.Microsecond, 2*time.Millisecond)
 	}
-	if w.now < n.stormUntil {
-		return w.between(time.Millisecond, w.profile.stormDelay)
+	if n.now < n.stormUntil {
+		return n.between(time.Millisecond, n.profile.stormDelay)
 	}
 
-	switch x := w.random.Float64(); {
-	case x < w.profile.delayed/8:
-		return w.between(0, 3*time.Second)
-	case x < w.profile.delayed:
-		return w.between(0, 500*time.Millisecond)
+	switch x := n.random.Float64(); {
+	case x < n.profile.delayed/8:
+		return n.between(0, 3*time.Second)
+	case x < n.profile.delayed:
+		return n.between(0, 500*time.Millisecond)
 	case x < slowMessageShare:
-		return w.between(2*time.Millisecond, 30*time.Millisecond)
+		return n.between(2*time.Millisecond, 30*time.Millisecond)
 	default:
-		return w.between(200*time.Microsecond, 3*time.Millisecond)
+		return n.between(200*time.Microsecond, 3*time.Millisecond)
 	}
 }
 
 // send calls arrive after a delay, unless the message is lost. A duplicated message arrives twice.
 func (n *network) send(from, to int, arrive func()) {
-	w := n.w
 	if n.isCut(from, to) {
-		w.coverage[messagesCut]++
+		n.coverage[messagesCut]++
 		return
 	}
-	if !w.healed && w.chance(w.profile.loss) {
-		w.coverage[messagesLost]++
+	if !n.healed && n.chance(n.profile.loss) {
+		n.coverage[messagesLost]++
 		return
 	}
 
 	n.deliver(from, to, arrive)
-	if !w.healed && w.chance(w.profile.duplicate) {
-		w.coverage[messagesDuplicated]++
-		w.after(n.delay(), arrive)
+	if !n.healed && n.chance(n.profile.duplicate) {
+		n.coverage[messagesDuplicated]++
+		n.after(n.delay(), arrive)
 	}
 }
 
 // sendOnce is send for requests and responses, which are never duplicated.
 func (n *network) sendOnce(from, to int, arrive func()) {
-	w := n.w
-	if n.isCut(from, to) || (!w.healed && w.chance(w.profile.loss)) {
-		w.coverage[messagesCut]++
+	if n.isCut(from, to) || (!n.healed && n.chance(n.profile.loss)) {
+		n.coverage[messagesCut]++
 		return
 	}
 	n.deliver(from, to, arrive)
 }
 
 func (n *network) deliver(from, to int, arrive func()) {
-	at := n.w.now.add(n.delay())
-	if n.w.profile.inOrder || n.w.healed || n.w.chance(inOrderShare) {
+	at := n.now.add(n.delay())
+	if n.profile.inOrder || n.healed || n.chance(inOrderShare) {
 		last := &n.lastArrival[from*n.size+to]
 		at = max(at, *last)
 		*last = at
 	}
-	n.w.at(at, arrive)
+	n.at(at, arrive)
 }
 
 // heal ends all cuts and delays.

@@ -56,7 +56,7 @@ func (w *world) newNode(index int) *node {
 		id:     partition.NodeID(fmt.Sprintf("n%d", index+1)),
 		clock:  w.newClock(),
 		disk:   w.newDisk(),
-		binary: w.drawBinary(),
+		binary: w.profile.drawBinary(w.scheduler),
 	}
 }
 
@@ -145,7 +145,7 @@ func (n *node) crash(kind crashKind) {
 		q.loseConnection()
 	}
 	n.process.loseWatchers()
-	w.disconnectPeers(n, kind)
+	n.disconnectPeers(kind)
 	w.checkDisks(n)
 }
 

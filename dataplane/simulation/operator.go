@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
@@ -11,17 +12,17 @@ import (
 // directories, corrects addresses, and recovers partitions without a usable in-sync or eligible replica.
 func (w *world) runOperator() {
 	w.after(300*time.Millisecond, w.runOperator)
-	asked := w.randomCoordinator()
+	asked := w.raft.randomCoordinator()
 	if !asked.up {
 		return
 	}
 
 	m := asked.machine.Map()
-	w.operatorMap = m
-	defer func() { w.operatorMap = nil }()
+	w.admin.seenMap = m
+	defer func() { w.admin.seenMap = nil }()
 
 	if w.healed {
-		w.undrainAll(m)
+		w.admin.undrainAll(m)
 	}
 	if w.recoverMap() {
 		return
@@ -43,13 +44,13 @@ func (w *world) recoverPartition(c *partition.Configuration) {
 	case len(c.Eligible) > 0:
 		r := c.Eligible[w.pick(len(c.Eligible))]
 		if len(c.Replicas) == 0 && !w.healed { // the command races the coordinators' own promotion
-			w.runAdminCommand(state.RecoverPartition{Partition: c.ID, Node: r.Node, Epoch: c.Epoch})
+			w.admin.run(state.RecoverPartition{Partition: c.ID, Node: r.Node, Epoch: c.Epoch})
 		}
 	case len(c.Replicas) == 0 && w.profile.unsafeRecovery:
 		w.recoverUnsafely(c)
 	case unusable != nil && c.MinInSync == 1 && canIntervene:
 		w.profile.unsafeRecovery = true // with min-in-sync 1 no replica is eligible, so this is the only way
-		w.stopForRecovery(unusable)
+		unusable.stopForRecovery()
 		w.recoverUnsafely(c)
 	}
 }
@@ -64,15 +65,15 @@ func (w *world) stopReplacedSolePrimary(old, next *partition.Configuration) {
 	n := w.machineOf(old.Replicas[0].Node)
 	w.after(0, func() {
 		if n.up && n.isReplaced() {
-			w.stopForRecovery(n)
+			n.stopForRecovery()
 		}
 	})
 }
 
 // stopForRecovery stops the node of an unusable replica for a while, as the runbook does before a recovery.
-func (w *world) stopForRecovery(n *node) {
+func (n *node) stopForRecovery() {
 	n.crash(processExit)
-	w.startAfter(n, 2*time.Second)
+	n.startAfter(2 * time.Second)
 }
 
 // onlyUnusableReplica returns the node of a partition's only in-sync replica, if that replica is corrupt
@@ -91,4 +92,24 @@ func (w *world) onlyUnusableReplica(c *partition.Configuration) *node {
 		return n
 	}
 	return nil
+}
+
+// isRemoved reports whether the leader knows that this disk was removed from the cluster.
+func (p *process) isRemoved() bool {
+	leader := p.n.w.raft.leader()
+	self := partition.Replica{Node: p.n.id, Store: p.self.Store}
+	return leader != nil && slices.Contains(leader.machine.RemovedStores(), self)
+}
+
+// rejoinWithEmptyDisk plays the operator for a removed node, by restarting it with an empty disk.
+func (p *process) rejoinWithEmptyDisk() {
+	n := p.n
+	p.later(time.Second, func() {
+		if n == n.w.spare() {
+			n.w.resolveClone()
+			return
+		}
+		n.wipe()
+		n.start()
+	})
 }

@@ -181,7 +181,7 @@ func (p *process) endCopy(id partition.ID) {
 	w := n.w
 	w.logf("%s deletes its copy of %s", n.id, id)
 	m := w.raft.machine.Map()
-	if c, placed := m.Partition(id); placed && !w.restore.mapBehind && n.isLatestIn(m) {
+	if c, placed := m.Partition(id); placed && !w.raft.restore.mapBehind && n.isLatestIn(m) {
 		if err := model.CheckDiscard(c, partition.Replica{Node: n.id, Store: p.self.Store}); err != nil {
 			w.fail("%s: %v", id, err)
 		}

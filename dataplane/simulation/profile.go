@@ -2,6 +2,9 @@ package simulation
 
 import (
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // noLimit is the value of a limit that does not apply.
@@ -93,4 +96,170 @@ type faultProfile struct {
 	burstInterval time.Duration // mean time between two bursts of faults
 	burstSize     int
 	faultGap      time.Duration // mean time between two faults of a burst
+}
+
+// drawProfile draws the schedule's profile, settings and timings. Reordering the draws would change the
+// schedule of every seed.
+func drawProfile(s *scheduler) (p profile, settings partition.Settings, timings replica.Timings) {
+	p.nodes = 3 + s.pick(5)
+	p.keys = 2 + s.pick(5)
+	p.clockSkew = s.chance(0.8)
+
+	p.networkProfile.draw(s)
+	p.processProfile.draw(s)
+	p.replicationProfile.draw(s)
+	p.clientProfile.draw(s)
+	p.drawFaults(s)
+	settings = drawSettings(s, p.nodes)
+
+	p.restoredCoordinators = s.chance(0.2) && !p.unsafeRecovery
+	if p.restoredCoordinators {
+		p.faultWeights[kindCoordinatorsRestored] = max(1, p.faultWeights[kindCoordinatorsRestored])
+	}
+	p.upgrades = s.chance(0.3)
+	p.faultWeights[kindUpgrade] = s.oneOf(10, 30) // an upgrade takes many steps
+	p.dropImpossibleFaults()
+
+	p.historyBytes = int64(s.oneOf(1000, 10_000, 1<<20, 1<<20))
+	timings = replica.DefaultTimings()
+	timings.HashCheckInterval = time.Duration(s.oneOf(1, 3) * float64(time.Second))
+	timings.SlowReplicaAfter = 3 * time.Second
+	timings.SteadyAfter = 4 * time.Second
+	p.drawTwoPhase(s, &settings)
+	return p, settings, timings
+}
+
+func (p *networkProfile) draw(s *scheduler) {
+	p.loss = s.oneOf(0, 0, 0.005, 0.02, 0.05)
+	p.duplicate = s.oneOf(0, 0.01, 0.05)
+	p.inOrder = s.chance(0.5)
+	p.delayed = s.oneOf(0, 0.005, 0.04)
+	p.badBeacons = s.oneOf(0, 0, 0.1, 0.4)
+	p.stormDelay = time.Duration(s.oneOf(0.1, 0.5, 1.5) * float64(time.Second))
+}
+
+func (p *processProfile) draw(s *scheduler) {
+	p.slowSyncs = s.oneOf(0, 0.01, 0.05)
+	p.reorderedSyncs = s.oneOf(0, 0.05, 0.4)
+	p.slowCommits = 0.02
+	p.batchedInputs = s.oneOf(0, 0, 0.1, 0.7)
+	p.groups = int(s.oneOf(1, 1, 2, 3))
+	p.droppedProposals = s.oneOf(0, 0.1, 0.5)
+	p.unreceivedProposals = s.oneOf(0, 0.1, 0.5)
+	p.lateTicks = s.oneOf(0, 0, 0.01)
+	p.stuckForwards = s.oneOf(0, 0.005, 0.03)
+	p.pausedChecks = s.oneOf(0, 0.002, 0.01)
+}
+
+func (p *replicationProfile) draw(s *scheduler) {
+	p.snapshotTime = time.Duration(s.oneOf(0.01, 0.1, 1) * float64(time.Second))
+	p.flushInterval = time.Duration(s.oneOf(0.2, 1, 5) * float64(time.Second))
+	if s.chance(0.4) { // the limits are so small that a few entries reach them
+		p.maxAppendBytes = int(s.oneOf(300, 1000))
+		p.maxUnackedBytes = int(s.oneOf(1000, 4000))
+	}
+	p.logRetention = int(s.oneOf(0, 1, 1, 3000))
+	p.retainedEntries = int(s.oneOf(0, 10, 1000, 1000))
+	p.backlogPerTick = int(s.oneOf(0, 0, 0, 20, 400))
+	p.learnerLogLimit = int(s.oneOf(0, 0, 500, 3000))
+}
+
+func (p *clientProfile) draw(s *scheduler) {
+	p.callInterval = time.Duration(s.oneOf(40, 70, 110) * float64(time.Millisecond))
+	p.reads = s.oneOf(0.2, 0.4, 0.6)
+	p.conditional = s.oneOf(0, 0.3, 0.7)
+	p.ttls = s.oneOf(0, 0.1, 0.5)
+	p.idempotent = s.oneOf(0, 0.3, 0.8)
+}
+
+// drawFaults draws the weights of all kinds of fault, and what the operator does.
+func (p *profile) drawFaults(s *scheduler) {
+	for i := range p.faultWeights {
+		p.faultWeights[i] = s.oneOf(0, 0.3, 1, 1, 3)
+	}
+
+	// The faults that take longest to recover from are made rarer.
+	costlyFaults := map[int]float64{
+		kindCrashAll:             0.15,
+		kindRemove:               0.3,
+		kindCoordinatorOutage:    0.4,
+		kindAllCoordinatorsCrash: 0.4,
+		kindCoordinatorDiskLost:  0.4,
+		kindLeaderStalled:        0.4,
+		kindWipedDisk:            0.6,
+		kindDuplicateNode:        0.6,
+		kindDamagedCopy:          0.6,
+	}
+	for kind, factor := range costlyFaults {
+		p.faultWeights[kind] *= factor
+	}
+
+	p.unsafeRecovery = s.chance(0.1)
+	p.newLineages = s.chance(0.1)
+	p.replaceAfter = time.Duration(s.oneOf(1, 3, 8) * float64(time.Second))
+	p.unreliableAdmin = s.oneOf(0, 0.1, 0.4)
+	p.rebalancing = s.chance(0.6)
+
+	p.burstInterval = time.Duration(s.oneOf(1, 2.5, 5) * float64(time.Second))
+	p.burstSize = 1 + s.pick(8)
+	p.faultGap = time.Duration(s.oneOf(0.02, 0.15, 0.6) * float64(time.Second))
+}
+
+// drawSettings draws the cluster's settings. Most clusters have three replicas and a
+// min-in-sync of two.
+func drawSettings(s *scheduler, nodes int) partition.Settings {
+	settings := partition.Settings{Partitions: 1 + s.pick(4), ReplicationFactor: 3, ExpectNodes: nodes}
+	switch x := s.random.Float64(); {
+	case x < 0.1:
+		settings.ReplicationFactor = 2
+	case x < 0.15:
+		settings.ReplicationFactor = 1
+	case x < 0.25 && nodes >= 5:
+		settings.ReplicationFactor = 5
+	}
+
+	rf := settings.ReplicationFactor
+	settings.MinInSync = rf/2 + 1
+	switch x := s.random.Float64(); {
+	case x < 0.15:
+		settings.MinInSync = 1
+	case x < 0.2:
+		settings.MinInSync = rf
+	}
+
+	if s.chance(0.3) {
+		settings.ExpectNodes = rf
+	}
+	return settings
+}
+
+// drawTwoPhase leaves half of the schedules without transactions across partitions, because calls that wait for
+// locks test little else.
+func (p *profile) drawTwoPhase(s *scheduler, settings *partition.Settings) {
+	p.lateSteps = s.oneOf(0, 0.01, 0.05)
+	p.stoppedDrivers = s.oneOf(0, 0, 0.01)
+	p.earlyRecoveries = s.oneOf(0, 0.2, 0.8)
+
+	switch s.pick(4) {
+	case 0:
+		p.spanning = 0.1
+	case 1:
+		p.stressTransactions(s, settings)
+	default: // no transaction spans partitions
+	}
+	if p.spanning > 0 {
+		p.turns = s.oneOf(0, 0, 0.2)
+	}
+}
+
+// stressTransactions makes many transactions compete. Each takes dozens of messages, so few would commit unless the
+// network were made more reliable between faults.
+func (p *profile) stressTransactions(s *scheduler, settings *partition.Settings) {
+	p.spanning = 0.4
+	p.keys = 4 + s.pick(8)
+	p.loss /= 10
+	p.delayed /= 10
+	p.pausedChecks /= 10
+	p.badBeacons /= 4
+	settings.Partitions = max(settings.Partitions, 2+s.pick(3))
 }

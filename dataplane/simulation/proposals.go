@@ -27,7 +27,7 @@ func (p *process) sendProposals(changes []partition.Change) {
 		p.dropProposals(changes)
 		return
 	}
-	changes = recode(w, protocol.ProposeChanges{Changes: changes}).Changes
+	changes = recode(w.codec, protocol.ProposeChanges{Changes: changes}).Changes
 	p.sendToLeader(func(c *coordinator) { c.reviewChanges(changes) })
 }
 
@@ -59,7 +59,7 @@ func (c *coordinator) reviewChanges(changes []partition.Change) {
 // coordinator receives.
 func (p *process) isProposalDropped() bool {
 	w := p.n.w
-	connected := slices.ContainsFunc(w.coordinators, func(c *coordinator) bool {
+	connected := slices.ContainsFunc(w.raft.coordinators, func(c *coordinator) bool {
 		return c.up && w.net.isConnected(p.n.index, c.index)
 	})
 	if !connected {

@@ -5,23 +5,27 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// raftGroup is the true state of the coordinators' Raft group: the committed log, and a
-// state machine that applies each entry when it is committed. Only checks, and the choice
-// of faults, may use raftGroup. Product code reads the state machine of one coordinator
-// (raft_log.go, election.go).
+// raftGroup is the coordinators' Raft group: its members, their faults, and its true state, which is the committed
+// log and a state machine that applies each entry when it is committed. Only checks, and the choice of faults, may use
+// the true state. Product code reads the state machine of one coordinator (raft_log.go, election.go).
 type raftGroup struct {
-	w                *world
-	machine          *state.Machine
-	log              []*logEntry
-	noElectionBefore instant // no election succeeds before this instant
-}
+	*scheduler
+	*journal
+	net   *network
+	codec *codec
 
-func newRaftGroup(w *world) *raftGroup { return &raftGroup{w: w, machine: state.New()} }
+	coordinators     []*coordinator
+	noElectionBefore instant // no election succeeds before this instant
+	restore          coordinatorRestore
+
+	machine *state.Machine
+	log     []*logEntry
+}
 
 // leader returns the coordinator that leads in the latest term, or nil. A leader of an
 // earlier term may not have stepped down yet.
 func (r *raftGroup) leader() (newest *coordinator) {
-	for _, c := range r.w.coordinators {
+	for _, c := range r.coordinators {
 		isNewer := newest == nil || c.term > newest.term
 		if c.up && c.isLeading && isNewer {
 			newest = c
@@ -30,11 +34,14 @@ func (r *raftGroup) leader() (newest *coordinator) {
 	return newest
 }
 
+// randomCoordinator draws any coordinator, which may be down.
+func (r *raftGroup) randomCoordinator() *coordinator { return r.coordinators[r.pick(coordinatorCount)] }
+
 // propose hands a command to the leader. The caller gets no result.
 func (r *raftGroup) propose(c state.Command) {
 	leader := r.leader()
 	if leader == nil {
-		r.w.coverage[proposalsWithoutLeader]++
+		r.coverage[proposalsWithoutLeader]++
 		return
 	}
 	leader.propose(c, ignoreResult)
@@ -42,7 +49,7 @@ func (r *raftGroup) propose(c state.Command) {
 
 // isRegistrationPending reports whether a registration of the node may still be applied.
 func (r *raftGroup) isRegistrationPending(id partition.NodeID) bool {
-	for _, c := range r.w.coordinators {
+	for _, c := range r.coordinators {
 		for i := range c.pendingWrites {
 			if c.pendingWrites[i].entry.registeredNode == id {
 				return true
@@ -61,21 +68,21 @@ func (r *raftGroup) isRegistrationPending(id partition.NodeID) bool {
 // whole state, with the events. The map's stamp and the last event's ID are compared after every entry.
 const fullCheckInterval = 32
 
-// commit records that the leader of a term has committed its log up to here.
-func (r *raftGroup) commit(term uint64, log []*logEntry) {
+// commit records that the leader of a term has committed its log up to here. It calls check after each new command.
+func (r *raftGroup) commit(term uint64, log []*logEntry, check func(*appliedCommand)) {
 	if known := min(len(r.log), len(log)); known > 0 && log[known-1] != r.log[known-1] {
-		r.w.fail("two leaders commit different entries at index %d", known)
+		r.fail("two leaders commit different entries at index %d", known)
 		return
 	}
 
-	for len(r.log) < len(log) && !r.w.hasFailed() {
+	for len(r.log) < len(log) && !r.hasFailed() {
 		e := log[len(r.log)]
 		r.log = append(r.log, e)
 		if e.command != nil {
 			if e.term < term {
-				r.w.coverage[commandsInherited]++
+				r.coverage[commandsInherited]++
 			}
-			r.applyCommitted(e)
+			check(r.applyCommitted(e))
 		}
 
 		e.mapStamp = r.machine.Map().Stamp()
@@ -90,39 +97,64 @@ func (r *raftGroup) commit(term uint64, log []*logEntry) {
 // checkLeader checks that a new leader stores all committed entries.
 func (r *raftGroup) checkLeader(c *coordinator) {
 	if n := len(r.log); n > 0 && (len(c.log) < n || c.log[n-1] != r.log[n-1]) {
-		r.w.fail("%s is elected, but its log of %d entries lacks some of the %d committed ones",
+		r.fail("%s is elected, but its log of %d entries lacks some of the %d committed ones",
 			c.name(), len(c.log), n)
 	}
 }
 
-// applyCommitted applies a committed entry, and checks the change of the map.
-func (r *raftGroup) applyCommitted(e *logEntry) {
-	w := r.w
-	c := w.decodeCommand(e)
-	before := r.machine.Map()
-	upgrade := r.machine.Upgrade()
-	frozen := r.machine.FrozenMap()
+// appliedCommand is a committed command, with the state around it that the checks compare.
+type appliedCommand struct {
+	command       state.Command
+	term          uint64
+	result        state.Result
+	before, after *partition.Map
+	upgrade       state.Upgrade          // the state of the upgrade before the command
+	reports       []state.RecoveryReport // what the nodes had reported for a recovery of the map before the command
+	wasRestored   bool                   // the coordinators have been restored from a backup, at any earlier time
+}
+
+// applyCommitted applies a committed entry to the group's state machine.
+func (r *raftGroup) applyCommitted(e *logEntry) *appliedCommand {
+	a := &appliedCommand{
+		command:     r.codec.decodeCommand(e),
+		term:        e.term,
+		before:      r.machine.Map(),
+		upgrade:     r.machine.Upgrade(),
+		reports:     r.machine.FrozenMap().Reports,
+		wasRestored: r.wasRestored(),
+	}
 
 	result, err := r.machine.ApplyEntry(e.term, uint64(len(r.log)), e.time, e.command)
 	if err != nil {
-		w.fail("apply %T: %v", c, err)
+		r.fail("apply %T: %v", a.command, err)
 	}
-	after := r.machine.Map()
-	w.checkVersionChange(c, upgrade, frozen, before, after)
-	if w.trace.text {
-		w.logf("coordinators apply %T %s", c, describeResult(result))
-	}
+	a.result = result
+	a.after = r.machine.Map()
+	return a
+}
 
-	w.coverage[logsAccepted] += uint64(len(after.Switchpoints) - len(before.Switchpoints))
-	w.coverage.countRejections(result)
-	w.coverage.countMoves(c, before, after, result)
+// checkCoordinatorsEqual checks at the end that lost coordinators were replaced, and that all coordinators reach the
+// same state. It applies the last few entries at those that are slightly behind.
+func (r *raftGroup) checkCoordinatorsEqual() {
+	for _, c := range r.coordinators {
+		if !c.voter || c.isDiskLost {
+			r.fail("NOT SERVING: the lost coordinator %s was not replaced", c.name())
+		}
+		if behind := len(r.log) - c.applied; behind > fullCheckInterval {
+			r.fail("NOT SERVING: %s has not applied %d of %d entries, want at most %d",
+				c.name(), behind, len(r.log), fullCheckInterval)
+		}
 
-	w.checkCommand(c, before, after)
-	w.checkRestoreMarks(c, e.term, before, after)
-	if !w.wereCoordinatorsRestored() && isMapFrozen(r.machine) {
-		w.fail("the coordinators freeze their map after %T, but were never restored", c)
-	}
-	if after != before {
-		w.checkMapChange(c, frozen.Reports, before, after)
+		for c.applied < len(r.log) && !r.hasFailed() {
+			e := r.log[c.applied]
+			c.applied++
+			if e.command != nil {
+				// applyCommitted has already checked that the entry applies.
+				_, _ = c.machine.ApplyEntry(e.term, uint64(c.applied), e.time, e.command)
+			}
+		}
+		if !r.hasFailed() && snapshotHash(c.machine) != snapshotHash(r.machine) {
+			r.fail("the state of %s differs from the other coordinators' after all %d entries", c.name(), c.applied)
+		}
 	}
 }

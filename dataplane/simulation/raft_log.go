@@ -103,7 +103,7 @@ func (c *coordinator) completeWrites() {
 	}
 
 	if len(c.log) > before {
-		for _, to := range w.coordinators {
+		for _, to := range w.raft.coordinators {
 			c.replicate(to)
 		}
 	}
@@ -184,7 +184,7 @@ func (c *coordinator) scheduleAppendReply(follower *coordinator, stored int) {
 func (c *coordinator) advanceCommit(upTo int) {
 	for n := upTo; n > c.committed && n <= len(c.log) && c.log[n-1].term == c.term; n-- {
 		if c.isOnMajority(n) {
-			c.w.raft.commit(c.term, c.log[:n])
+			c.w.raft.commit(c.term, c.log[:n], c.w.checkApplied)
 			c.commit(n)
 			return
 		}
@@ -195,7 +195,7 @@ func (c *coordinator) advanceCommit(upTo int) {
 func (c *coordinator) isOnMajority(n int) bool {
 	storedBy := 0
 	voters := 0
-	for i, o := range c.w.coordinators {
+	for i, o := range c.w.raft.coordinators {
 		if !o.voter {
 			continue
 		}

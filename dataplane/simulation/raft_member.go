@@ -89,29 +89,3 @@ func (c *coordinator) position() int { return c.index - len(c.w.nodes) }
 
 // name returns the coordinator's ID.
 func (c *coordinator) name() string { return fmt.Sprintf("c%d", c.position()+1) }
-
-// checkCoordinatorsEqual checks at the end that lost coordinators were replaced, and that all coordinators reach the
-// same state. It applies the last few entries at those that are slightly behind.
-func (w *world) checkCoordinatorsEqual() {
-	for _, c := range w.coordinators {
-		if !c.voter || c.isDiskLost {
-			w.fail("NOT SERVING: the lost coordinator %s was not replaced", c.name())
-		}
-		if behind := len(w.raft.log) - c.applied; behind > fullCheckInterval {
-			w.fail("NOT SERVING: %s has not applied %d of %d entries, want at most %d",
-				c.name(), behind, len(w.raft.log), fullCheckInterval)
-		}
-
-		for c.applied < len(w.raft.log) && !w.hasFailed() {
-			e := w.raft.log[c.applied]
-			c.applied++
-			if e.command != nil {
-				// applyCommitted has already checked that the entry applies.
-				_, _ = c.machine.ApplyEntry(e.term, uint64(c.applied), e.time, e.command)
-			}
-		}
-		if !w.hasFailed() && snapshotHash(c.machine) != snapshotHash(w.raft.machine) {
-			w.fail("the state of %s differs from the other coordinators' after all %d entries", c.name(), c.applied)
-		}
-	}
-}

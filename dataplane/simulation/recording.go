@@ -27,8 +27,8 @@ type RecordedCommand struct {
 const recordedPerKind = 5
 
 // recordMessage keeps an encoded message, if the schedule is recorded. It returns the message.
-func recordMessage[K any](w *world, family string, kind K, body []byte) []byte {
-	if r := w.recording; r != nil {
+func recordMessage[K any](c *codec, family string, kind K, body []byte) []byte {
+	if r := c.recording; r != nil {
 		if key := fmt.Sprint(family, " ", kind); len(r.Messages[key]) < recordedPerKind {
 			r.Messages[key] = append(r.Messages[key], body)
 		}
@@ -38,8 +38,8 @@ func recordMessage[K any](w *world, family string, kind K, body []byte) []byte {
 
 // finishRecording adds the logs. It returns nil if the schedule is not recorded, or has raised the cluster version.
 func (w *world) finishRecording() *Recording {
-	r := w.recording
-	if r == nil || w.highestClusterVersion != oldBinary {
+	r := w.codec.recording
+	if r == nil || w.commandChecker.highestClusterVersion != oldBinary {
 		return nil
 	}
 

@@ -23,7 +23,7 @@ type registrationState struct {
 // coordinator.
 func (p *process) sendToLeader(run func(c *coordinator)) {
 	w := p.n.w
-	via := w.randomCoordinator()
+	via := w.raft.randomCoordinator()
 	w.net.send(p.n.index, via.index, func() {
 		if via.up {
 			via.forwardToLeader(run)
@@ -97,7 +97,7 @@ func (p *process) registration() state.RegisterNode {
 	}
 	r.Settings = p.n.disk.settings
 	r.Replicas = p.reportedCopies
-	return p.n.w.recodeRegistration(r)
+	return p.n.w.codec.recodeRegistration(r)
 }
 
 // hasConnectionTo reports whether the process that the map names for the newcomer's node is

@@ -192,7 +192,7 @@ func (q *request) forward(a *attempt, op replica.Operation) {
 		return
 	}
 
-	body := recordMessage(w, "operation", op.Action, wire.AppendOperation(nil, &op, op.Deadline.Sub(p.now())))
+	body := recordMessage(w.codec, "operation", op.Action, wire.AppendOperation(nil, &op, op.Deadline.Sub(p.now())))
 	other := w.nodes[a.to]
 	w.coverage[callsForwarded]++
 	arrive := func() {
@@ -201,7 +201,7 @@ func (q *request) forward(a *attempt, op replica.Operation) {
 		}
 		receiver := other.process
 		receiver.later(0, func() {
-			received := w.decodeOperation(body, receiver.now())
+			received := w.codec.decodeOperation(body, receiver.now())
 			received.Tag = a
 			receiver.execute(received)
 		})
@@ -261,7 +261,7 @@ func (p *process) sendResponse(a *attempt, resp replica.Response) {
 
 	w := p.n.w
 	q := a.q
-	resp = w.recodeResponse(resp)
+	resp = w.codec.recodeResponse(resp)
 	w.net.sendOnce(p.n.index, q.p.n.index, func() {
 		q.p.later(0, func() {
 			if l := q.p.links[a.to]; l.up && l.pid == p.n.pid {

@@ -72,14 +72,14 @@ func (p *profile) dropImpossibleFaults() {
 
 // checkRequirements fails a schedule that enables a fault which cannot have any effect.
 // Otherwise the schedule would seem to survive that fault.
-func (w *world) checkRequirements() {
+func (p *profile) checkRequirements(j *journal) {
 	for _, r := range requirements {
-		if r.isMet(&w.profile) {
+		if r.isMet(p) {
 			continue
 		}
 		for _, kind := range r.kinds {
-			if w.profile.faultWeights[kind] > 0 {
-				w.fail("fault %q has no effect in this schedule: it needs %s", faultTable[kind].name, r.name)
+			if p.faultWeights[kind] > 0 {
+				j.fail("fault %q has no effect in this schedule: it needs %s", faultTable[kind].name, r.name)
 			}
 		}
 	}

@@ -107,7 +107,7 @@ func (w *world) start() {
 	for _, n := range w.regularNodes() {
 		w.after(w.between(0, 300*time.Millisecond), n.start)
 	}
-	w.after(raftTick, w.tickRaft)
+	w.after(raftTick, w.raft.tick)
 	w.after(clientsStart, w.runClients)
 	w.after(clientsStart, w.startWatchers)
 	w.after(faultsStart, w.startFaults)

@@ -124,7 +124,7 @@ func only(kinds ...int) func(w *world) {
 func transactional(adjust func(w *world)) func(w *world) {
 	return func(w *world) {
 		adjust(w)
-		w.stressTransactions()
+		w.profile.stressTransactions(w.scheduler, &w.settings)
 	}
 }
 

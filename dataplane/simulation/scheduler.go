@@ -130,3 +130,22 @@ func (s *scheduler) drawID() uint64 { return s.random.Uint64() | 1 }
 
 // pick draws an index below n.
 func (s *scheduler) pick(n int) int { return s.random.IntN(n) }
+
+// oneOf draws one of the values. Listing a value twice makes it twice as likely.
+func (s *scheduler) oneOf(values ...float64) float64 { return values[s.pick(len(values))] }
+
+// drawDuration draws how long a fault lasts. Half of the faults are short.
+func (s *scheduler) drawDuration(longest time.Duration) time.Duration {
+	if s.chance(0.5) {
+		longest /= 8
+	}
+	return s.between(longest/20, longest)
+}
+
+// withRandom runs do with another random source.
+func (s *scheduler) withRandom(random *rand.Rand, do func()) {
+	previous := s.random
+	s.random = random
+	do()
+	s.random = previous
+}

@@ -1,35 +1,6 @@
 package simulation
 
-import (
-	"github.com/holdfast-io/holdfast/coordinator/core/state"
-	"github.com/holdfast-io/holdfast/partition"
-)
-
-// maxFactor is the highest replication factor of a schedule.
-const maxFactor = 5
-
-// changeSettings changes the replication factor, min-in-sync, or both. The coordinators reject some of the
-// values.
-func (w *world) changeSettings() {
-	m := w.raft.machine.Map()
-	if !m.Placed() {
-		return
-	}
-
-	const factorChance, bothChance = 0.6, 0.3
-	var change partition.SettingsChange
-	factor := m.Settings.ReplicationFactor
-	if w.chance(factorChance) {
-		factor = 1 + w.pick(min(maxFactor, len(m.Nodes)))
-		change.ReplicationFactor = &factor
-	}
-	if change.ReplicationFactor == nil || w.chance(bothChance) {
-		change.MinInSync = new(w.pick(factor + 1)) // 0 is partition.FollowMajority
-	}
-
-	w.coverage[faultSettings]++
-	w.runAdminCommand(state.ChangeSettings{Change: change})
-}
+import "github.com/holdfast-io/holdfast/partition"
 
 // replicationFactor returns the map's current factor, whereas world.settings keeps the initial one.
 func (w *world) replicationFactor() int { return w.raft.machine.Map().Settings.ReplicationFactor }
@@ -55,15 +26,6 @@ func (w *world) checkMinInSyncChange(old, next *partition.Configuration, recover
 		w.fail("min-in-sync rises with too few replicas: %s", describeConfiguration(next))
 	default:
 		w.coverage[minInSyncRaised]++
-	}
-}
-
-// checkRecoveredSettings checks that a recovered map does not undo a change that a node has reported.
-func (w *world) checkRecoveredSettings(m *partition.Map, reports []state.RecoveryReport) {
-	for i := range reports {
-		if r := &reports[i]; r.Settings.Revision > m.Settings.Revision {
-			w.fail("the recovered map has the settings %+v, but %s has reported %+v", m.Settings, r.Node.ID, r.Settings)
-		}
 	}
 }
 

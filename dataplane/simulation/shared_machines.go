@@ -20,10 +20,10 @@ const (
 
 // drawMachines draws how many machines the nodes share. It uses its own random source, so that schedules without
 // shared machines are unaffected.
-func (w *world) drawMachines() {
-	w.withRandom(rand.New(rand.NewPCG(w.seed, 0xd6e8feb86659fd93)), func() {
-		if w.chance(sharedMachinesShare) {
-			w.profile.machines = 2 + w.pick(w.profile.nodes-1)
+func (p *profile) drawMachines(s *scheduler, seed uint64) {
+	s.withRandom(rand.New(rand.NewPCG(seed, 0xd6e8feb86659fd93)), func() {
+		if s.chance(sharedMachinesShare) {
+			p.machines = 2 + s.pick(p.nodes-1)
 		}
 	})
 }
@@ -59,12 +59,12 @@ func (n *node) neighbors() []*node {
 }
 
 // cutPowerOfNeighbors crashes the other nodes on the machine of a node that loses power.
-func (w *world) cutPowerOfNeighbors(n *node) {
+func (n *node) cutPowerOfNeighbors() {
 	for _, o := range n.neighbors() {
 		if o.up {
-			w.coverage[neighborsCrashed]++
+			n.w.coverage[neighborsCrashed]++
 			o.crash(powerLoss)
-			w.startAfter(o, w.drawDuration(5*time.Second))
+			o.startAfter(n.w.drawDuration(5 * time.Second))
 		}
 	}
 }

@@ -51,7 +51,7 @@ func (p *process) awaitHandover(until instant) {
 
 		p.n.disk.verifiedLogs = p.verifiedLogs()
 		p.n.crash(processExit)
-		w.startAfter(p.n, w.drawDuration(4*time.Second))
+		p.n.startAfter(w.drawDuration(4 * time.Second))
 	})
 }
 

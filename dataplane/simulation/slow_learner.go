@@ -54,7 +54,7 @@ func (w *world) removeReplica(m *partition.Map, id partition.NodeID) {
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		isSpareSecondary := c.InSync(id) && c.Primary != id && len(c.Replicas) > c.MinInSync
-		if !isSpareSecondary || w.restore.mapBehind {
+		if !isSpareSecondary || w.raft.restore.mapBehind {
 			continue
 		}
 

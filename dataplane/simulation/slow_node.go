@@ -22,15 +22,16 @@ func (w *world) slowNode(n *node, d time.Duration) {
 		n.disk.stallsUntil = until
 	default:
 		w.logf("%s pauses for 0.7 s of every 0.8 s for %v", n.id, d)
-		w.stutter(n, until)
+		n.stutter(until)
 	}
 }
 
 // stutter pauses a node for 0.7 s of every 0.8 s until an instant.
-func (w *world) stutter(n *node, until instant) {
+func (n *node) stutter(until instant) {
+	w := n.w
 	if !w.allowsFaults() || w.now >= until {
 		return
 	}
 	n.pause(700 * time.Millisecond)
-	w.after(800*time.Millisecond, func() { w.stutter(n, until) })
+	w.after(800*time.Millisecond, func() { n.stutter(until) })
 }

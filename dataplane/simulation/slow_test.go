@@ -16,7 +16,7 @@ func TestSlowLearnerDelaysNoWrites(t *testing.T) {
 	runSeeds(t, 10, func(w *world) {
 		withoutFaults(w, func() {
 			m := w.raft.machine.Map()
-			n := w.nodes[w.nodeIndex(m.Partitions[0].Replicas[2].Node)]
+			n := w.nodes[nodeIndex(m.Partitions[0].Replicas[2].Node)]
 			n.throttle = learnerThrottle{until: w.now.add(20 * time.Second), bytesPerSecond: 300}
 			w.removeReplica(m, n.id)
 		})
@@ -46,7 +46,7 @@ func TestMoveWaitsForPausedLearner(t *testing.T) {
 	paused := uint64(0)
 	runSeeds(t, 8, func(w *world) {
 		withoutFaults(w, func() {
-			w.runAdminCommand(state.ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(3)}})
+			w.admin.run(state.ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(3)}})
 		})
 		w.settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 3}
 		p := &w.profile
@@ -81,7 +81,7 @@ func TestSlowNodeDelaysWritesBriefly(t *testing.T) {
 	}{
 		{"disk of a secondary", func(w *world, n *node) { n.disk.verySlowUntil = w.now.add(time.Minute) }, false},
 		{"stalling disk of a secondary", func(w *world, n *node) { n.disk.stallsUntil = w.now.add(time.Minute) }, false},
-		{"process of a secondary", func(w *world, n *node) { w.stutter(n, w.now.add(time.Minute)) }, false},
+		{"process of a secondary", func(w *world, n *node) { n.stutter(w.now.add(time.Minute)) }, false},
 		{"disk of a primary", func(w *world, n *node) { n.disk.verySlowUntil = w.now.add(time.Minute) }, true},
 	} {
 		t.Run(slow.name, func(t *testing.T) {

@@ -168,7 +168,7 @@ func (o *outgoingSnapshot) injectInterruption() {
 	w.logf("the snapshot of %s to %s is interrupted", o.request.Partition, to.id)
 	if to.up && w.chance(0.5) {
 		to.crash(processExit)
-		w.startAfter(to, w.between(20*time.Millisecond, time.Second))
+		to.startAfter(w.between(20*time.Millisecond, time.Second))
 		return
 	}
 	p.later(0, func() { p.disconnect(o.to) })

@@ -74,15 +74,6 @@ func (c *coordinator) checkMachine(e *logEntry) {
 // snapshotHash hashes the whole state. It sets the lowest bit, so that the result differs from notHashed.
 func snapshotHash(m *state.Machine) uint64 { return xxhash.Sum64(m.Snapshot()) | 1 }
 
-// decodeCommand decodes the command of a log entry, as each coordinator does.
-func (w *world) decodeCommand(e *logEntry) state.Command {
-	c, err := state.Decode(e.command)
-	if err != nil {
-		w.fail("decode a command: %v", err)
-	}
-	return state.WithTerm(c, e.term)
-}
-
 // restoreSnapshot replaces the state machine by a snapshot that covers a number of entries.
 func (c *coordinator) restoreSnapshot(snapshot []byte, covered int) {
 	m := state.New()

@@ -27,7 +27,7 @@ func (w *world) recoverUnsafely(c *partition.Configuration) {
 	}
 
 	t.recoveryRequestedAt = w.now
-	w.runAdminCommand(state.UnsafeRecoverPartition{
+	w.admin.run(state.UnsafeRecoverPartition{
 		Partition: c.ID,
 		Node:      source.id,
 		Lineage:   w.random.Uint32() | 1, // never zero
@@ -69,7 +69,7 @@ func (w *world) newLineage() {
 		w.closeAndReopen()
 		return
 	}
-	w.runAdminCommand(state.NewLineage{Mask: mask})
+	w.admin.run(state.NewLineage{Mask: mask})
 }
 
 // mayChangeLineage reports whether a partition may get a new lineage and keep its data. Clients then use no ETags,
@@ -81,7 +81,7 @@ func (w *world) mayChangeLineage() bool {
 // startLineage records an unsafe recovery: from now on, the committed log is what the chosen copy contains.
 func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 	w := t.w
-	n := w.nodes[w.nodeIndex(c.Primary)]
+	n := w.nodes[nodeIndex(c.Primary)]
 	kept := n.disk.copies[t.id].matchCommitted(t)
 	w.logf("%s is recovered from %s: %d of %d committed entries remain", t.id, n.id, kept, len(t.log))
 

@@ -33,8 +33,8 @@ const (
 )
 
 // drawBinary returns the binary that is installed on a machine when the schedule begins.
-func (w *world) drawBinary() partition.ClusterVersion {
-	if w.profile.upgrades && w.chance(startsUpgradedChance) {
+func (p *profile) drawBinary(s *scheduler) partition.ClusterVersion {
+	if p.upgrades && s.chance(startsUpgradedChance) {
 		return newBinary
 	}
 	return oldBinary
@@ -48,23 +48,23 @@ func (w *world) stepUpgrade(n *node) {
 	m := w.raft.machine.Map()
 	upgrade := w.raft.machine.Upgrade()
 	oldNode := slices.IndexFunc(w.regularNodes(), func(other *node) bool { return other.binary == oldBinary })
-	oldCoordinator := slices.IndexFunc(w.coordinators, func(c *coordinator) bool { return c.binary == oldBinary })
+	oldCoordinator := slices.IndexFunc(w.raft.coordinators, func(c *coordinator) bool { return c.binary == oldBinary })
 
 	switch x := w.random.Float64(); {
 	case x < rollBackNodeBelow:
-		w.install(n, oldBinary)
+		n.install(oldBinary)
 	case x < rollBackCoordinatorBelow:
-		w.installAtCoordinator(w.pickLikelyLeader(), oldBinary)
+		w.raft.pickLikelyLeader().install(oldBinary)
 	case oldNode >= 0:
-		w.install(w.nodes[oldNode], newBinary)
+		w.nodes[oldNode].install(newBinary)
 	case oldCoordinator >= 0:
-		w.installAtCoordinator(w.coordinators[oldCoordinator], newBinary)
+		w.raft.coordinators[oldCoordinator].install(newBinary)
 	case !isClusterCreated(m): // there is no cluster version to hold or raise yet
 	case x < holdVersionBelow:
-		w.runAdminCommand(state.HoldClusterVersion{})
+		w.admin.run(state.HoldClusterVersion{})
 	case x < finishUpgradeBelow:
 		if finish, err := upgrade.Finish(m); err == nil { // otherwise the upgrade cannot be finished now
-			w.runAdminCommand(finish)
+			w.admin.run(finish)
 		}
 	default:
 		const afterAnyDelay = math.MaxInt64
@@ -75,7 +75,8 @@ func (w *world) stepUpgrade(n *node) {
 }
 
 // install restarts a node with a binary.
-func (w *world) install(n *node, binary partition.ClusterVersion) {
+func (n *node) install(binary partition.ClusterVersion) {
+	w := n.w
 	w.logf("%s gets the binary of cluster version %d", n.id, binary)
 	n.binary = binary
 	if w.chance(gracefulRestartChance) {
@@ -85,10 +86,10 @@ func (w *world) install(n *node, binary partition.ClusterVersion) {
 	}
 }
 
-func (w *world) installAtCoordinator(c *coordinator, binary partition.ClusterVersion) {
-	w.logf("%s gets the binary of cluster version %d", c.name(), binary)
+func (c *coordinator) install(binary partition.ClusterVersion) {
+	c.w.logf("%s gets the binary of cluster version %d", c.name(), binary)
 	c.binary = binary
-	w.crashCoordinator(c)
+	c.crash()
 }
 
 // rejectOldBinary counts a binary that is too old for its data, and returns the one that an operator installs instead.
@@ -123,7 +124,7 @@ func (p *process) checkClusterVersion(clusterVersion partition.ClusterVersion, w
 	w := p.n.w
 	n, known := w.raft.machine.Map().Node(p.n.id)
 	isAccepted := known && n.Incarnation() == p.self.Incarnation
-	if isAccepted && !w.wereCoordinatorsRestored() {
+	if isAccepted && !w.raft.wasRestored() {
 		w.fail("%s is in the map with the old binary, and gets %s of cluster version %d", p.n.id, what, clusterVersion)
 	}
 	return false
@@ -132,9 +133,9 @@ func (p *process) checkClusterVersion(clusterVersion partition.ClusterVersion, w
 // raiseClusterVersion records the cluster version of data that is about to be written. No process may write a
 // format before the cluster has reached that format's version.
 func (d *disk) raiseClusterVersion(clusterVersion partition.ClusterVersion) {
-	if clusterVersion > d.w.highestClusterVersion {
+	if clusterVersion > d.w.commandChecker.highestClusterVersion {
 		d.w.fail("a node writes the format of cluster version %d, but the cluster has had at most %d",
-			clusterVersion, d.w.highestClusterVersion)
+			clusterVersion, d.w.commandChecker.highestClusterVersion)
 	}
 	d.clusterVersion = max(d.clusterVersion, clusterVersion)
 }
@@ -143,8 +144,8 @@ func (d *disk) raiseClusterVersion(clusterVersion partition.ClusterVersion) {
 func (c *coordinator) recordClusterVersions() {
 	w := c.w
 	recorded := c.machine.Upgrade().Coordinators
-	clusterVersions := make([]state.ProcessClusterVersion, len(w.coordinators))
-	for i, o := range w.coordinators {
+	clusterVersions := make([]state.ProcessClusterVersion, len(w.raft.coordinators))
+	for i, o := range w.raft.coordinators {
 		// An unreachable coordinator keeps its record. Without one, it counts as supporting only the current version.
 		clusterVersions[i] = state.ProcessClusterVersion{Name: o.name(), Highest: c.machine.Map().ClusterVersion}
 		if o.up && (o == c || w.net.isConnected(c.index, o.index)) {
@@ -171,55 +172,7 @@ func (c *coordinator) restartIfTooOld() {
 	c.highestClusterVersion = newBinary
 	w.after(0, func() {
 		if w.allowsFaults() {
-			w.crashCoordinator(c)
+			c.crash()
 		}
 	})
-}
-
-// checkVersionChange checks what a command did to the cluster version. u and frozen are from before the command.
-func (w *world) checkVersionChange(
-	c state.Command, u state.Upgrade, frozen state.FrozenMap, before, after *partition.Map,
-) {
-	w.highestClusterVersion = max(w.highestClusterVersion, after.ClusterVersion)
-	if _, recovers := c.(state.RecoverMap); recovers && after != before {
-		w.checkRecoveredVersion(frozen.Reports, before, after)
-		return
-	}
-
-	switch {
-	case after.ClusterVersion < before.ClusterVersion:
-		w.fail("%T lowers the cluster version", c)
-	case after.ClusterVersion > before.ClusterVersion && isClusterCreated(before):
-		w.coverage[clusterVersionsRaised]++
-		w.checkVersionRaise(c, u, after.ClusterVersion)
-	}
-
-	isTooOld := func(n partition.Node) bool { return n.HighestClusterVersion < after.ClusterVersion }
-	if !w.wereCoordinatorsRestored() && slices.ContainsFunc(after.Nodes, isTooOld) {
-		w.fail("after %T, the map has a node that does not know its cluster version", c)
-	}
-}
-
-// checkVersionRaise checks that all coordinators support a new cluster version, and that only an operator overrides a
-// hold.
-func (w *world) checkVersionRaise(c state.Command, u state.Upgrade, raised partition.ClusterVersion) {
-	isBehind := func(p state.ProcessClusterVersion) bool { return p.Highest < raised }
-	coordinatorsReady := len(u.Coordinators) > 0 && !slices.ContainsFunc(u.Coordinators, isBehind)
-	_, byOperator := c.(state.AdminCommand)
-	ignoresHold := u.Held && !byOperator
-	if ignoresHold || !coordinatorsReady {
-		w.fail("the cluster version is raised, although it is held or a coordinator does not know it: %+v", u)
-	}
-}
-
-// checkRecoveredVersion checks that a recovered map has at least the cluster version that any node has reported.
-func (w *world) checkRecoveredVersion(reports []state.RecoveryReport, before, after *partition.Map) {
-	reportsHigher := func(r state.RecoveryReport) bool { return r.ClusterVersion > after.ClusterVersion }
-	if slices.ContainsFunc(reports, reportsHigher) {
-		w.fail("recover map leaves the cluster version at %d, but a node has reported a higher one",
-			after.ClusterVersion)
-	}
-	if after.ClusterVersion > before.ClusterVersion {
-		w.coverage[clusterVersionsRecovered]++
-	}
 }

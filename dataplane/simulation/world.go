@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
@@ -12,23 +13,21 @@ import (
 // world is the state of one schedule: a cluster, its clients, its faults, and what the checks
 // know.
 type world struct {
-	*scheduler
+	environment
 	faultSchedule
 	seed     uint64
-	profile  profile
 	settings partition.Settings // the cluster is created with these settings
 	// lowestMinInSync is the lowest min-in-sync that a partition has had.
 	lowestMinInSync int
 	timings         replica.Timings
 
-	net          *network
-	nodes        []*node // one machine for each node, and the spare machine
-	coordinators []*coordinator
-	raft         *raftGroup
-	restore      coordinatorRestore
-	closures     closures
+	net      *network
+	nodes    []*node // one machine for each node, and the spare machine
+	raft     *raftGroup
+	admin    *adminClient
+	codec    *codec
+	closures closures
 	clients
-	operator
 
 	addressCount         int    // addresses given out beyond the first of each node
 	connectionCount      uint64 // connections between nodes so far
@@ -41,11 +40,6 @@ type world struct {
 	// interceptForward, if a test sets it, sees each operation that is forwarded to another
 	// node. If interceptForward returns true, the test itself delivers the operation.
 	interceptForward func(q *request, arrive func()) bool
-
-	recording *Recording // nil unless Options.Record is set
-	trace     trace
-	coverage  Coverage
-	failure   string // the first failed check; see hasFailed
 }
 
 // clients is the state of all clients.
@@ -58,15 +52,8 @@ type clients struct {
 	watchers        []*watcher
 }
 
-// operator is the state of the person who runs admin commands.
-type operator struct {
-	operatorMap *partition.Map           // the map that the operator has read, or nil for the newest map
-	commands    map[string]*adminCommand // the key is the operation ID
-}
-
 // recovery is the time after the faults, in which the cluster must recover.
 type recovery struct {
-	healed         bool // all faults have ended
 	healedAt       instant
 	recoveryPeriod time.Duration // the time from healedAt to the final checks
 	backupErr      error         // the result of the last attempt of probeBackup
@@ -81,10 +68,11 @@ type recovery struct {
 
 // checkState is what the checks remember.
 type checkState struct {
-	reference     *reference
-	truth         []*groundTruth        // indexed by partition
-	lostDisks     []*disk               // each lost disk, with its contents at the time of the loss
-	lostWrongHash map[partition.ID]bool // a copy with a wrong hash was deleted or replaced
+	commandChecker *commandChecker
+	reference      *reference
+	truth          []*groundTruth        // indexed by partition
+	lostDisks      []*disk               // each lost disk, with its contents at the time of the loss
+	lostWrongHash  map[partition.ID]bool // a copy with a wrong hash was deleted or replaced
 	// foreignConfigurations came from a copy of the cluster. Their unsynced records may outlive the replica.
 	foreignConfigurations []*partition.Configuration
 	corruptAt             []instant       // for each partition, when a copy was last found corrupt
@@ -92,7 +80,6 @@ type checkState struct {
 	removals              map[removal]int // how often each replica was removed from an in-sync set
 	// mapNamesMissingProcess is set if the map names a process that does not exist in the schedule.
 	mapNamesMissingProcess bool
-	highestClusterVersion  partition.ClusterVersion // the highest version ever reached, even before a restore
 
 	currentSecond    instant // the second of the latest message between replicas
 	sentBeforeSecond uint64  // messages before that second
@@ -100,20 +87,21 @@ type checkState struct {
 
 // newWorld draws a schedule. adjust, if not nil, may change it before the cluster is built.
 func newWorld(o Options, adjust func(w *world)) *world {
-	w := &world{scheduler: newScheduler(o.Seed), faultSchedule: newFaultSchedule(o.Seed, o.OnlyFaults), seed: o.Seed}
+	w := &world{faultSchedule: newFaultSchedule(o.Seed, o.OnlyFaults), seed: o.Seed}
+	w.scheduler = newScheduler(o.Seed)
+	w.journal = &journal{clock: w.scheduler, trace: trace{text: o.Trace}}
+	w.codec = &codec{journal: w.journal}
 	w.callsByRequest = map[entry.RequestID]*call{}
 	w.reference = newReference(w)
-	w.commands = map[string]*adminCommand{}
 	w.removals = map[removal]int{}
 	w.lostWrongHash = map[partition.ID]bool{}
 	w.pausedLearners = map[partition.ID]int{}
-	w.trace.text = o.Trace
 	if o.Record {
-		w.recording = &Recording{Messages: map[string][][]byte{}}
+		w.codec.recording = &Recording{Messages: map[string][][]byte{}}
 	}
 
-	w.drawProfile()
-	w.drawMachines()
+	w.profile, w.settings, w.timings = drawProfile(w.scheduler)
+	w.profile.drawMachines(w.scheduler, o.Seed)
 	w.startFaults = func() {
 		w.scheduleFaults()
 		w.runBackups()
@@ -128,7 +116,7 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	if adjust != nil {
 		adjust(w)
 	}
-	w.checkRequirements()
+	w.profile.checkRequirements(w.journal)
 	w.buildCluster()
 
 	w.logf("seed %d: %d nodes, %+v, %+v", o.Seed, w.profile.nodes, w.settings, w.profile)
@@ -140,15 +128,19 @@ func (w *world) buildCluster() {
 	w.corruptAt = make([]instant, w.settings.Partitions)
 	w.configuredAt = make([]instant, w.settings.Partitions)
 	w.profile.groups = max(1, w.profile.groups)
-	w.net = newNetwork(w, w.profile.nodes+1+coordinatorCount)
-	w.raft = newRaftGroup(w)
+
+	w.net = newNetwork(&w.environment, w.profile.nodes+1+coordinatorCount)
+	w.raft = &raftGroup{scheduler: w.scheduler, journal: w.journal, net: w.net, codec: w.codec, machine: state.New()}
+	w.admin = &adminClient{environment: &w.environment, net: w.net, raft: w.raft, commands: map[string]*adminCommand{}}
+	w.commandChecker = &commandChecker{journal: w.journal, issued: w.admin.commands}
+
 	w.lowestMinInSync = w.settings.MinInSync
 	for i := range w.profile.nodes {
 		w.nodes = append(w.nodes, w.newNode(i))
 	}
 	w.nodes = append(w.nodes, w.newSpare())
 	for i := range coordinatorCount {
-		w.coordinators = append(w.coordinators, w.newCoordinator(i))
+		w.raft.coordinators = append(w.raft.coordinators, w.newCoordinator(i))
 	}
 
 	for id := range w.settings.Partitions {
@@ -160,20 +152,8 @@ func (w *world) buildCluster() {
 	}
 }
 
-// hasFailed reports whether a check has failed.
-func (w *world) hasFailed() bool { return w.failure != "" }
-
-// fail records the first failed check. The schedule ends after the current event.
-func (w *world) fail(format string, args ...any) {
-	if w.hasFailed() {
-		return
-	}
-	w.failure = fmt.Sprintf("%.6f s: ", time.Duration(w.now).Seconds()) + fmt.Sprintf(format, args...)
-	w.logf("CHECK FAILED %s", w.failure)
-}
-
 // nodeIndex returns the index of a node's machine: 0 for "n1", and so on.
-func (w *world) nodeIndex(id partition.NodeID) int {
+func nodeIndex(id partition.NodeID) int {
 	n := 0
 	for _, c := range id[1:] {
 		n = n*10 + int(c-'0')
@@ -189,5 +169,5 @@ func (w *world) machineName(index int) string {
 	case index < len(w.nodes):
 		return "the spare machine"
 	}
-	return w.coordinators[index-len(w.nodes)].name()
+	return w.raft.coordinators[index-len(w.nodes)].name()
 }

@@ -5,6 +5,42 @@ import (
 	"time"
 )
 
+// environment is what the models of a schedule run in: time, chance, the journal, and the rates of their faults.
+// It contains no machine, so a model that receives it cannot reach the rest of the cluster through it.
+type environment struct {
+	*scheduler
+	*journal
+	profile profile
+	healed  bool // all faults have ended
+}
+
+// journal collects the outcome of a schedule: what happened, how often, and which check failed first.
+type journal struct {
+	clock    *scheduler // the source of timestamps
+	trace    trace
+	coverage Coverage
+	failure  string // the first failed check; see hasFailed
+}
+
+// hasFailed reports whether a check has failed.
+func (j *journal) hasFailed() bool { return j.failure != "" }
+
+// fail records the first failed check. The schedule ends after the current event.
+func (j *journal) fail(format string, args ...any) {
+	if j.hasFailed() {
+		return
+	}
+	j.failure = fmt.Sprintf("%.6f s: ", time.Duration(j.clock.now).Seconds()) + fmt.Sprintf(format, args...)
+	j.logf("CHECK FAILED %s", j.failure)
+}
+
+// logf adds a line to the trace, if text is recorded.
+func (j *journal) logf(format string, args ...any) {
+	if j.trace.text {
+		j.trace.log(j.clock.now, format, args...)
+	}
+}
+
 // maxTraceLines is how many of the last events a trace keeps.
 const maxTraceLines = 20000
 
@@ -47,11 +83,4 @@ func (t *trace) log(now instant, format string, args ...any) {
 // recent returns the recorded lines, oldest first.
 func (t *trace) recent() []string {
 	return append(append([]string(nil), t.lines[t.next:]...), t.lines[:t.next]...)
-}
-
-// logf adds a line to the trace, if text is recorded.
-func (w *world) logf(format string, args ...any) {
-	if w.trace.text {
-		w.trace.log(w.now, format, args...)
-	}
 }
