@@ -117,7 +117,7 @@ func TestBatchOfGetsKeepsOrder(t *testing.T) {
 }
 
 // dialTCP starts a server with a real socket, because only that gets inline writes.
-func dialTCP(t *testing.T) (*fakeCluster, net.Conn) {
+func dialTCP(t testing.TB) (*fakeCluster, net.Conn) {
 	f := &fakeCluster{began: time.Now(), values: map[string]value{}}
 	f.partitionMap.Store(fakeMap(1, "n1", "n1", "n2", "n3"))
 	requests, err := request.New(request.Options{Backend: stoppedClock{f}})

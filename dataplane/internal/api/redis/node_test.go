@@ -91,7 +91,7 @@ func (n *testNode) wantNoMemory() {
 	}
 }
 
-func noError(t *testing.T, err error) {
+func noError(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,8 @@
 package redis
 
 import (
+	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"time"
@@ -196,4 +198,36 @@ func TestPipelineOfLargeValuesSharesCommits(t *testing.T) {
 		}
 		c.write("SET a 1\r\nSET b").want("+OK") // the rest never arrives
 	})
+}
+
+// BenchmarkPipeline measures one pipeline for different keys, including the socket and the fake cluster.
+func BenchmarkPipeline(b *testing.B) {
+	for _, test := range []struct{ name, command, reply string }{
+		{"SET", "*3\r\n" + bulk("SET") + bulk("key##") + bulk("value"), "+OK\r\n"},
+		{"local GET", encodeGet("local##"), "$-1\r\n"},
+		{"forwarded GET", encodeGet("key##"), "$-1\r\n"},
+		{"SETRANGE", "SETRANGE key## 0 v\r\n", ":1\r\n"},
+	} {
+		for _, length := range []int{1, 64} {
+			b.Run(fmt.Sprint(test.name, "/", length), func(b *testing.B) {
+				f, c := dialTCP(b)
+				var commands []byte
+				for i := range length {
+					commands = append(commands, strings.ReplaceAll(test.command, "##", fmt.Sprintf("%02d", i))...)
+				}
+				replies := make([]byte, length*len(test.reply))
+
+				b.ReportAllocs()
+				for b.Loop() {
+					c.Write(commands)
+					_, err := io.ReadFull(c, replies)
+					noError(b, err)
+					f.locked(func() { f.sent = f.sent[:0] })
+				}
+				if string(replies) != strings.Repeat(test.reply, length) {
+					b.Errorf("got the replies %q", replies)
+				}
+			})
+		}
+	}
 }
