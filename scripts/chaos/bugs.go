@@ -47,8 +47,8 @@ var faultBugs = []bug{
 	{name: "redis-unknown-as-rejected", noticedBy: "pause node", edits: append(
 		edit("dataplane/internal/api/redis/failure.go", `"OUTCOMEUNKNOWN "`, `"TRYAGAIN "`),
 		edit("dataplane/internal/api/request/call.go", "deadline: s.Backend.Now().Add(timeout)", "deadline: s.Backend.Now().Add(timeout / 5)")...)},
-	{name: "redis-one-wave", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/pipeline.go",
-		"j.wave = max(j.wave, r.lastWave(key)+1)", "j.wave = min(1, len(key))")},
+	{name: "redis-one-wave", noticedBy: "restart node", edits: edit("dataplane/internal/api/redis/schedule.go",
+		"if previous != noStep && s.positions[previous]", "after = 0\nif previous != noStep && s.positions[previous]")},
 	{name: "data-race", noticedBy: "kill everything", isRace: true, edits: edit("cmd/holdfast/node.go",
 		"	config := dataplane.Config{\n", "	go func() { c.Zone = \"\" }()\n	config := dataplane.Config{\n")},
 	// The bug shows only if a whole write fits between the replies of two nodes, so one node is slow.

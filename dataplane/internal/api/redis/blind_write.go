@@ -27,30 +27,30 @@ func newBlindWrite(plans []plan, replies []resp.Reply, keys [][]byte) *blindWrit
 	return &blindWrite{plans: plans, replies: replies}
 }
 
-// run sends the writes as one transaction, and ends the job. If the transaction is too large or an increment is
-// rejected, nothing is written and the job stays unfinished. It must then run on copies, because Redis would commit
+// run sends the writes as one transaction, and ends the attempt. If the transaction is too large or an increment is
+// rejected, nothing is written and the attempt stays unfinished. It must then run on copies, because Redis would commit
 // the other commands.
-func (b *blindWrite) run(j *job) {
+func (b *blindWrite) run(a *attempt) {
 	t := new(transaction.Transaction)
 	for i := range b.plans {
 		if write := b.plans[i].write; write != nil {
 			t.Then = append(t.Then, write.Then...)
 		}
 	}
-	op, err := operationFor(t, j.hidesAbsence)
+	op, err := operationFor(t, a.job.hidesAbsence)
 	if err != nil {
 		return // the transaction is too large
 	}
 
 	// Check for a rejection before the error, because resultOf reports a transaction that is too large as both.
-	result, err := j.resultOf(&op, j.do(op))
+	result, err := a.write(op)
 	if result.Rejection != transaction.NotRejected {
 		return
 	}
 	if err == nil {
-		j.reply = b.replyTo(result.Operations)
+		a.reply = b.replyTo(result.Operations)
 	}
-	j.end(err)
+	a.end(err)
 }
 
 // replyTo gives each command its part of the results.

@@ -212,7 +212,7 @@ func (c *conn) awaitInput(b []byte) (n int, err error) {
 // commits. That does not pay off on a busy node, where other connections fill the commits.
 func (c *conn) shouldGather() bool {
 	p := &c.pipeline
-	hasJobs := !p.isEmpty() && p.round.hasJobForKeys()
+	hasJobs := !p.isEmpty() && p.round.hasJobForKeys
 	if !hasJobs || !c.reader.IsInsideCommand() || p.round.waited >= maxGatherWait {
 		return false
 	}
@@ -277,8 +277,8 @@ func (c *conn) forReservations(f func(*budget.Reservation)) {
 	if c.pipeline.isEmpty() {
 		return
 	}
-	for i := range c.pipeline.round.jobs {
-		if r := c.pipeline.round.jobs[i].memory.reservation; r != nil {
+	for i := range c.pipeline.round.attempts {
+		if r := c.pipeline.round.attempts[i].memory.reservation; r != nil {
 			f(r)
 		}
 	}

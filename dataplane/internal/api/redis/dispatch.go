@@ -58,7 +58,7 @@ func (c *conn) dispatch(args [][]byte) {
 		c.multi = multi{}
 	}
 	if isWatchedExec && isRetryable(err) {
-		c.pipeline.add(job{err: err, isWatched: true}) // the reply is null, so that the client begins again with WATCH
+		c.pipeline.addReply(resp.NullArray) // null makes the client begin again with WATCH
 	} else if err != nil {
 		c.reject(args, err)
 	}
@@ -107,7 +107,7 @@ func (c *conn) scheduleCommand(cmd *command, args [][]byte) error {
 	case cmd.name == "multi" && !c.multi.hasWatchedKeys(): // the transaction need not wait for earlier commands
 		c.pipeline.addReply(cmd.run(c, args))
 	case cmd.flags&deferred != 0:
-		c.pipeline.add(job{complete: func(j *job) { j.reply = cmd.run(c, args) }})
+		c.pipeline.add(&job{complete: func(a *attempt) { a.reply = cmd.run(c, args) }})
 	default:
 		c.runWithoutKeys(cmd, args)
 	}
@@ -169,7 +169,7 @@ func (c *conn) addForKeys(cmd *command, args [][]byte) error {
 		return err
 	}
 	c.multi.observe(&j.plan)
-	c.pipeline.add(j)
+	c.pipeline.add(&j)
 	return nil
 }
 

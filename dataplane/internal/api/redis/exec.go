@@ -24,7 +24,7 @@ func (c *conn) exec() error {
 		return err
 	}
 
-	c.pipeline.add(j)
+	c.pipeline.add(&j)
 
 	// A command without keys may change the connection's state, so it must run before the next command is read.
 	mayChangeConn := func(q queuedCommand) bool { return q.plan == nil && q.flags&deferred == 0 }
@@ -91,13 +91,16 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 
 	if len(j.keys) > 0 {
 		j.slot = slotOf(j.keys)
-	} else {
-		j.reply = resp.Array(slices.Clone(replies)...) // the plan must not keep what completeTransaction adds
 	}
 	if err := c.admitAtomic(j.keys, j.slot); err != nil {
 		return job{}, err
 	}
-	j.complete = func(done *job) { c.completeTransaction(m, done) }
+	j.complete = func(a *attempt) {
+		if len(a.job.keys) == 0 {
+			a.reply = resp.Array(slices.Clone(replies)...) // the plan must not keep what completeTransaction adds
+		}
+		c.completeTransaction(m, a)
+	}
 	return j, nil
 }
 
@@ -118,31 +121,31 @@ func (p *plan) addNeedsOf(part *plan) {
 
 // completeTransaction runs the queued commands that have no keys, after the job has committed the others. They share
 // what remains of the job's timeout.
-func (c *conn) completeTransaction(m *multi, j *job) {
+func (c *conn) completeTransaction(m *multi, a *attempt) {
 	if m.exceeded != nil {
-		j.reply = c.errorReply(fmt.Errorf("%w. The whole transaction is discarded", m.exceeded), j.slot)
+		a.reply = c.errorReply(fmt.Errorf("%w. The whole transaction is discarded", m.exceeded), a.job.slot)
 		return
 	}
 
 	timeLeft := c.timeLeft()
-	if len(j.keys) > 0 {
-		timeLeft = j.call.TimeLeft()
+	if len(a.job.keys) > 0 {
+		timeLeft = a.call.TimeLeft()
 	}
 	c.execDeadline = time.Now().Add(timeLeft)
 	defer func() { c.execDeadline = time.Time{} }()
 
-	c.runQueuedWithoutKeys(m, j)
+	c.runQueuedWithoutKeys(m, a)
 }
 
 // runQueuedWithoutKeys runs the commands that a transaction's job has skipped, and fills in their places in its reply.
-func (c *conn) runQueuedWithoutKeys(m *multi, j *job) {
+func (c *conn) runQueuedWithoutKeys(m *multi, a *attempt) {
 	allowance := replyAllowance{memory: &c.replyMemory, prepaid: m.bytes, room: m.bytes + maxKeylessReply}
-	replies := j.reply.Items // there are none if the transaction has not run
+	replies := a.reply.Items // there are none if the transaction has not run
 	for i := range replies {
 		q := m.queued[i]
 
 		// A job with keys has also run the scripts without keys: see planQueued.
-		hasRun := q.plan != nil || (len(j.keys) > 0 && c.server.commands[q.name].plan != nil)
+		hasRun := q.plan != nil || (len(a.job.keys) > 0 && c.server.commands[q.name].plan != nil)
 		if hasRun {
 			continue
 		}

@@ -51,28 +51,28 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 // flushKeyspace deletes the keys, and adds the completed record to the node's deletions. It returns errPartial if it
 // fails after it may have deleted some keys.
 func (c *conn) flushKeyspace(k *keyspace, record request.DeletedRange) error {
-	j := job{server: c.server, slot: severalSlots} // the job only tracks the durability of the deletions, for WAIT
+	written := notWritten
 	began := time.Now()
-	deleted, err := c.deleteAll(k, &j)
+	deleted, err := c.deleteAll(k, &written)
 	record.Keys = deleted
 	record.Took = time.Since(began)
 	record.HasFailed = err != nil
 	c.server.requests.Deletions.Add(record)
 
-	if j.written == notWritten {
+	if written == notWritten {
 		return err
 	}
 	if err != nil {
 		c.pipeline.lastWrite = inDoubt
 		return errPartial
 	}
-	c.pipeline.lastWrite = j.written
+	c.pipeline.lastWrite = written
 	return nil
 }
 
 // deleteAll deletes the keys page by page, and returns how many it has deleted, even after an error. Each page is
 // allowed the full timeout of a command, and is authorized against the newest RBAC policy.
-func (c *conn) deleteAll(k *keyspace, j *job) (int64, error) {
+func (c *conn) deleteAll(k *keyspace, written *durability) (int64, error) {
 	session := c.client.session
 	var total int64
 	var after []byte
@@ -85,7 +85,7 @@ func (c *conn) deleteAll(k *keyspace, j *job) (int64, error) {
 			return total, err
 		}
 
-		deleted, err := c.deleteKeys(k.deletionsOf(&page), j)
+		deleted, err := c.deleteKeys(k.deletionsOf(&page), written)
 		total += deleted
 		if err != nil {
 			return total, err
@@ -114,10 +114,10 @@ func (k *keyspace) deletionsOf(page *listing.Page) (ops []replica.Operation) {
 // deleteKeys runs deletions. It retries those that were not applied as long as others succeed, because a long flush
 // is likely to meet an overload. It stops at an unknown outcome, since that deletion could take effect after the reply.
 // It returns how many keys it has deleted, even after an error.
-func (c *conn) deleteKeys(ops []replica.Operation, j *job) (int64, error) {
+func (c *conn) deleteKeys(ops []replica.Operation, written *durability) (int64, error) {
 	var deleted int64
 	for len(ops) > 0 {
-		attempt := c.attemptDeletions(ops, j)
+		attempt := c.attemptDeletions(ops, written)
 		deleted += attempt.deleted
 		if attempt.fatalErr != nil {
 			return deleted, attempt.fatalErr
@@ -138,13 +138,14 @@ type deletionAttempt struct {
 	fatalErr     error               // the last error of any other kind
 }
 
-func (c *conn) attemptDeletions(ops []replica.Operation, j *job) (a deletionAttempt) {
+func (c *conn) attemptDeletions(ops []replica.Operation, written *durability) (a deletionAttempt) {
 	results := make([]request.Result, len(ops))
 	call := c.newCall()
 	call.Do(ops, results)
 
 	for i := range ops {
-		_, err := j.resultOf(&ops[i], &results[i])
+		written.note(&results[i])
+		err := failed(results[i].Failure)
 		switch {
 		case isRetryable(err):
 			a.retries = append(a.retries, replica.Operation{Action: replica.Delete, Key: ops[i].Key})

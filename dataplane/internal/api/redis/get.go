@@ -143,5 +143,5 @@ func (c *conn) addGet(p *plan, key []byte, slot int) {
 	j := job{plan: *p, slot: slot}
 	j.keys = [][]byte{bytes.Clone(key)}
 	c.memory.command = len(j.keys[0])
-	c.pipeline.add(j)
+	c.pipeline.add(&j)
 }

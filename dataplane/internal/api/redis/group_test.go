@@ -219,10 +219,10 @@ func TestJobInOutageAvoidsQueueOfSharedKey(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		n.server.conflicts.note([]byte("b"), n.Now())
-		j := job{server: n.server, plan: plan{keys: [][]byte{[]byte("a"), []byte("b")}}}
-		before := string(j.sharedKey())
+		j := job{plan: plan{keys: [][]byte{[]byte("a"), []byte("b")}}}
+		before := string(j.sharedKey(n.server))
 		n.down.Store("n3", true)
-		if after := j.sharedKey(); before != "b" || after != nil {
+		if after := j.sharedKey(n.server); before != "b" || after != nil {
 			t.Errorf("got the shared key %q, and %q in the outage; want b, and none", before, after)
 		}
 	})

@@ -107,14 +107,14 @@ type timeLimit struct {
 var noWait timeLimit
 
 // ownTime returns the limit of a job that runs for itself.
-func (j *job) ownTime() timeLimit { return timeLimit{call: &j.call, mayWait: true} }
+func ownTime(call *request.Call) timeLimit { return timeLimit{call: call, mayWait: true} }
 
-// followerTime returns the limit for another job in the group that j leads. Such a follower never waits for memory,
+// followerTime returns the limit for a job that runs in the call of a leader. Such a follower never waits for memory,
 // because the rest of the group would hold theirs in the meantime. It may use only a quarter of the remaining time, so
 // that a slow script or transaction leaves enough for the commit.
-func (j *job) followerTime() timeLimit {
-	forCommit := j.call.TimeLeft() * 3 / 4
-	return timeLimit{call: &j.call, kept: forCommit}
+func followerTime(leader *request.Call) timeLimit {
+	forCommit := leader.TimeLeft() * 3 / 4
+	return timeLimit{call: leader, kept: forCommit}
 }
 
 func (l timeLimit) left() time.Duration { return l.call.TimeLeft() - l.kept }

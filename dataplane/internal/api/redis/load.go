@@ -31,26 +31,34 @@ func newCopies(keys [][]byte) (values, distinct []*value) {
 	return values, distinct
 }
 
-// load reads keys into their copies. The read is atomic unless the job is split. During a turn (see turn.go) it always
-// uses a transaction, which also sees the writes that the primary has logged but not yet committed.
-func (j *job) load(values []*value) error {
+// A loader reads keys into their copies, within the time of a call and the memory of a job.
+type loader struct {
+	call        *request.Call
+	memory      *jobMemory
+	needsNoData bool  // separate reads return only the sizes of the values
+	turn        *turn // set if the read is a part of a turn
+}
+
+// load reads keys at one moment. During a turn it always uses a transaction, which also sees the writes that the
+// primary has logged but not yet committed.
+func (l loader) load(values []*value) error {
 	if len(values) == 0 {
 		return nil
 	}
-	if j.hasTurn() || (len(values) > 1 && !j.isSplit) {
-		return j.loadTogether(values)
+	if l.turn != nil || len(values) > 1 {
+		return l.loadTogether(values)
 	}
-	return j.loadSeparately(values)
+	return l.loadSeparately(values)
 }
 
 // loadSeparately reads keys into their copies with one operation each.
-func (j *job) loadSeparately(values []*value) error {
+func (l loader) loadSeparately(values []*value) error {
 	for chunk := range slices.Chunk(values, maxOperations) {
-		sizeLimit := j.memory.share
-		if len(values) > 1 && !j.needsNoData {
-			sizeLimit = j.memory.reserveEach(len(chunk))
+		sizeLimit := l.memory.share
+		if len(values) > 1 && !l.needsNoData {
+			sizeLimit = l.memory.reserveEach(len(chunk))
 		}
-		if err := j.loadChunk(chunk, sizeLimit); err != nil {
+		if err := l.loadChunk(chunk, sizeLimit); err != nil {
 			return err
 		}
 	}
@@ -58,21 +66,21 @@ func (j *job) loadSeparately(values []*value) error {
 }
 
 // loadChunk reads keys concurrently. The first read of each omits a value above sizeLimit.
-func (j *job) loadChunk(chunk []*value, sizeLimit int) error {
+func (l loader) loadChunk(chunk []*value, sizeLimit int) error {
 	ops := make([]replica.Operation, len(chunk))
 	results := make([]request.Result, len(chunk))
 	for i, v := range chunk {
-		ops[i] = j.firstRead(v.key)
+		ops[i] = l.firstRead(v.key)
 		ops[i].MaxValueSize = min(ops[i].MaxValueSize, sizeLimit)
 	}
 
-	j.call.Do(ops, results)
-	if err := j.readOmitted(ops, results); err != nil {
+	l.call.Do(ops, results)
+	if err := l.readOmitted(ops, results); err != nil {
 		return err
 	}
 
 	for i, v := range chunk {
-		if err := j.fill(v, &ops[i], &results[i]); err != nil {
+		if err := l.fill(v, &ops[i], &results[i]); err != nil {
 			return err
 		}
 	}
@@ -81,7 +89,7 @@ func (j *job) loadChunk(chunk []*value, sizeLimit int) error {
 
 // readOmitted reserves memory for all values of some reads, and then repeats those whose values were too large. It
 // updates ops and results in place, as readAgain does.
-func (j *job) readOmitted(ops []replica.Operation, results []request.Result) error {
+func (l loader) readOmitted(ops []replica.Operation, results []request.Result) error {
 	bytes := 0
 	for i := range results {
 		if results[i].Failure != nil {
@@ -89,13 +97,13 @@ func (j *job) readOmitted(ops []replica.Operation, results []request.Result) err
 		}
 		bytes += len(results[i].Response.Value) + missingBytes(&ops[i], &results[i])
 	}
-	if err := j.memory.reserve(bytes, j.ownTime()); err != nil {
+	if err := l.memory.reserve(bytes, ownTime(l.call)); err != nil {
 		return err
 	}
 
 	for len(ops) > 0 {
 		n := countWithin(ops, results, maxReadTogether)
-		readAgain(&j.call, ops[:n], results[:n])
+		readAgain(l.call, ops[:n], results[:n])
 		ops = ops[n:]
 		results = results[n:]
 	}
@@ -160,18 +168,18 @@ func getsOf(values []*value) []transaction.Op {
 }
 
 // loadTogether reads keys into their copies with one transaction.
-func (j *job) loadTogether(values []*value) error {
+func (l loader) loadTogether(values []*value) error {
 	op := readOf(values)
-	op.MaxValueSize = j.memory.share
-	if j.hasTurn() {
-		op.Turn.ID = j.turn.id
+	op.MaxValueSize = l.memory.share
+	if l.turn != nil {
+		op.Turn.ID = l.turn.id
 	}
 
-	r, err := j.completeRead(&op, j.do(op))
+	r, err := l.completeRead(&op, do(l.call, op))
 	if err != nil {
 		return err
 	}
-	result, err := j.resultOf(&op, r)
+	result, err := resultOf(&op, r)
 	if err != nil {
 		return err
 	}
@@ -190,16 +198,16 @@ func (j *job) loadTogether(values []*value) error {
 
 // firstRead returns the operation for the first read of a key. It omits a value for which the job would have to reserve
 // memory.
-func (j *job) firstRead(key []byte) replica.Operation {
-	if j.needsNoData {
+func (l loader) firstRead(key []byte) replica.Operation {
+	if l.needsNoData {
 		return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: request.SizeOnly}
 	}
-	return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: j.memory.share}
+	return replica.Operation{Action: replica.Get, Key: key, MaxValueSize: l.memory.share}
 }
 
 // fill completes the first read of a key, and stores the value in its copy.
-func (j *job) fill(v *value, op *replica.Operation, r *request.Result) error {
-	r, err := j.completeRead(op, r)
+func (l loader) fill(v *value, op *replica.Operation, r *request.Result) error {
+	r, err := l.completeRead(op, r)
 	if err != nil {
 		return err
 	}
@@ -221,17 +229,17 @@ func (v *value) setFrom(response *replica.Response) {
 
 // completeRead fetches the value if a read has returned only its size, and counts it in the job's memory. That may take
 // several attempts, because the value can grow in between. Each attempt raises op.MaxValueSize.
-func (j *job) completeRead(op *replica.Operation, r *request.Result) (*request.Result, error) {
+func (l loader) completeRead(op *replica.Operation, r *request.Result) (*request.Result, error) {
 	for missingBytes(op, r) > 0 {
 		op.MaxValueSize = r.Response.OmittedSize
-		if err := j.memory.reserve(op.MaxValueSize, j.ownTime()); err != nil {
+		if err := l.memory.reserve(op.MaxValueSize, ownTime(l.call)); err != nil {
 			return nil, err
 		}
-		r = j.do(*op)
+		r = do(l.call, *op)
 	}
 
 	if r.Failure != nil {
 		return nil, r.Failure
 	}
-	return r, j.memory.hold(len(r.Response.Value), j.ownTime())
+	return r, l.memory.hold(len(r.Response.Value), ownTime(l.call))
 }

@@ -6,20 +6,23 @@ import (
 	"strconv"
 )
 
-// An application's lock protects other keys, but the node cannot tell which key is a lock. A pipeline therefore keeps
-// two rules across all keys: a release follows all earlier commands, and a read follows all earlier acquisitions. It
-// does so by placing a job in a later wave, or behind the other job in a chain. A wave is a set of jobs that run
-// concurrently, and a chain is a sequence of jobs with the same keys that run in order within one wave.
+// The lock order (see schedule.go) depends on whether a job acquires a lock, releases one or reads. A command declares
+// that in its flags, but what a script does is known only after it has run. The pipeline therefore schedules a script
+// as a write that may acquire a lock, and checks each run in three stages:
 //
-// Whether a script releases a lock or only reads is known only after it has run. The pipeline therefore schedules it as
-// a write that may acquire a lock, and discards the run if it has broken a rule. That is safe because a script runs on
-// local copies of its keys.
+//  1. Before a wave, markEarlyJobs tells each attempt what it would be too early for.
+//  2. Before a group keeps the changes of a run, judge compares that with what the script has done. The changes are
+//     still only in local copies, so the group can drop them.
+//  3. After the wave, dropEarlyAttempts forgets the runs that do not count, and corrects their steps, so that the next
+//     schedule makes the jobs wait.
+//
+// The first unfinished job is never too early, so every wave ends at least one job.
 
-// speculation is the state of a job that may run earlier than the lock order turns out to allow.
+// speculation is the state of an attempt that may run earlier than the lock order turns out to allow.
 type speculation struct {
 	tooEarlyFor flags // which of the flags "releases" and "observes" would have made the job wait for another chain
-	actualOrder flags // which of these two flags turned out to apply to the scripts of the last run
-	hasOnlyRead bool  // the last run was that of a script, and has changed nothing
+	actualOrder flags // which of these two flags turned out to apply to the job's scripts
+	hasOnlyRead bool  // the job has run a script, and has changed nothing
 	validity    validity
 }
 
@@ -32,77 +35,24 @@ const (
 	discarded          // the changes of the run were dropped, and the job must run again
 )
 
-// mustFollow reports whether the lock order makes the job wait for an earlier one.
-func (j *job) mustFollow(earlier *job) bool {
-	switch {
-	case j.order&releases != 0:
-		return true
-	case earlier.order&acquires == 0:
-		return false
-	case j.order&observes != 0:
-		return true
-	}
-	// Scripts that have only read will probably do so again, so they do not wait for each other.
-	return j.hasOnlyRead && !earlier.hasOnlyRead
-}
-
-// lockWave returns the last wave that a job must follow because of locks, or 0.
-func (r *round) lockWave(j *job) (wave int) {
-	switch {
-	case j.order&releases != 0:
-		return r.waves
-	case j.order&observes != 0:
-		return r.lastAcquiringWave
-	}
-
-	if !j.hasOnlyRead {
-		return 0
-	}
-
-	// lastAcquiringWave would be too strict for a script that has only read, which need not follow others like it.
-	for i := range j.index {
-		if j.mustFollow(&r.jobs[i]) {
-			wave = max(wave, r.jobs[i].wave)
-		}
-	}
-	return wave
-}
-
-// wouldOvertake reports whether j would break the lock order by joining the chain that ends with last. It would if it
-// must follow a job of another chain in the same wave.
-func (r *round) wouldOvertake(j *job, last *job) bool {
-	if r.lockWave(j) < last.wave {
-		return false
-	}
-	for i := range j.index {
-		if other := &r.jobs[i]; other.wave == last.wave && other.chain != last.chain && j.mustFollow(other) {
-			return true
-		}
-	}
-	return false
-}
-
 // markEarlyJobs sets tooEarlyFor before a wave. The earlier jobs of a chain do not count, because they commit before
 // the job or together with it.
 func (r *round) markEarlyJobs() {
 	var unfinished, acquiring chainSet
-	for i := r.replied; i < len(r.jobs); i++ {
-		j := &r.jobs[i]
-		if j.isDone {
-			continue
+	for i := range r.unfinished {
+		chain := r.schedule.positions[i].chain
+		tooEarlyFor := noFlags
+		if unfinished.hasOtherThan(chain) {
+			tooEarlyFor |= releases
 		}
+		if acquiring.hasOtherThan(chain) {
+			tooEarlyFor |= observes
+		}
+		r.attempts[i].speculation = speculation{tooEarlyFor: tooEarlyFor}
 
-		j.tooEarlyFor = noFlags
-		if unfinished.hasOtherThan(j.chain) {
-			j.tooEarlyFor |= releases
-		}
-		if acquiring.hasOtherThan(j.chain) {
-			j.tooEarlyFor |= observes
-		}
-
-		unfinished.add(j.chain)
-		if j.order&acquires != 0 {
-			acquiring.add(j.chain)
+		unfinished.add(chain)
+		if r.steps[i].order&acquires != 0 {
+			acquiring.add(chain)
 		}
 	}
 }
@@ -119,57 +69,49 @@ func (s *chainSet) add(chain int) {
 
 func (s *chainSet) hasOtherThan(chain int) bool { return s.hasSeveral || (s.hasAny && s.last != chain) }
 
-// setValidity judges a run before its changes are kept. previous is the validity of the job before it in its chain.
+// judge sets the validity of a run before its changes are kept. previous is that of the job before it in its chain.
 // A tentative job may have to read again, so the rest of its chain must not change the keys yet.
-func (j *job) setValidity(hasChanges bool, previous validity) {
-	j.hasOnlyRead = j.actualOrder&observes != 0 && !hasChanges
-	isEarly := j.actualOrder&j.tooEarlyFor != 0
+func (s *speculation) judge(hasChanges bool, previous validity) {
+	s.hasOnlyRead = s.actualOrder&observes != 0 && !hasChanges
+	isEarly := s.actualOrder&s.tooEarlyFor != 0
 	switch {
 	case !isEarly && previous == valid:
-		j.validity = valid
+		s.validity = valid
 	case hasChanges:
-		j.validity = discarded
+		s.validity = discarded
 	default:
-		j.validity = tentative
+		s.validity = tentative
 	}
 }
 
-// resetEarlyJobs discards the results of the jobs that ran too early in a wave, and reports whether there were any.
-// It makes all jobs valid again for the next wave.
-func (r *round) resetEarlyJobs(wave int) (hasReset bool) {
+// dropEarlyAttempts makes the jobs that ran too early in a wave unfinished again, and reports whether there were any.
+func (r *round) dropEarlyAttempts(wave int) (hasDropped bool) {
 	mayHaveAcquired := false // an earlier job may have acquired a lock during this wave, or may still do so
-	for i := r.replied; i < len(r.jobs); i++ {
-		j := &r.jobs[i]
-		wasEarly := j.validity == discarded || (j.validity == tentative && mayHaveAcquired)
-		if wasEarly && j.hasSucceeded() {
-			j.undoEarlyRun()
-			hasReset = true
-		}
-		j.validity = valid
+	for i := r.replied; i < len(r.attempts); i++ {
+		a := &r.attempts[i]
+		st := &r.steps[i]
+		run := a.speculation
+		a.speculation.validity = valid // a run that counts now must also count after the next wave
 
-		if j.wave >= wave && j.mayAcquire() {
+		hasSucceeded := a.isDone && a.err == nil
+		wasEarly := run.validity == discarded || (run.validity == tentative && mayHaveAcquired)
+		if wasEarly && hasSucceeded {
+			if run.validity == discarded {
+				st.order |= run.actualOrder
+			}
+			st.hasOnlyRead = run.hasOnlyRead
+			a.reset()
+			a.isDone = false
+			hasDropped = true
+		}
+
+		// Every script that may write carries the flag "acquires", but one that has only read has acquired nothing.
+		wasRead := hasSucceeded && !wasEarly && run.hasOnlyRead
+		if r.schedule.positions[i].wave >= wave && st.order&acquires != 0 && !wasRead {
 			mayHaveAcquired = true
 		}
 	}
-	return hasReset
-}
-
-func (j *job) hasSucceeded() bool { return j.isDone && j.err == nil }
-
-// undoEarlyRun makes a job that has run too early unfinished again.
-func (j *job) undoEarlyRun() {
-	if j.validity == discarded {
-		j.order |= j.actualOrder // the next schedule makes the job wait
-	}
-	j.isDone = false
-	j.reset()
-}
-
-// mayAcquire reports whether the job may have acquired a lock, or may still do so. Every script that may write carries
-// the flag "acquires", but one that has only read has acquired nothing.
-func (j *job) mayAcquire() bool {
-	wasRead := j.hasSucceeded() && j.hasOnlyRead
-	return j.order&acquires != 0 && !wasRead
+	return hasDropped
 }
 
 // transactionOrder returns the flags of all commands of a transaction. A read of keys that the transaction has written

@@ -77,31 +77,6 @@ func TestPipelinesKeepOrderOfLocks(t *testing.T) {
 	}
 }
 
-func TestChainsKeepOrderOfLocks(t *testing.T) {
-	t.Parallel()
-	for seed := range uint64(2000) {
-		random := rand.New(rand.NewPCG(seed, 0))
-		r := round{lastJob: map[uint64]int{}}
-		keys := 1 + random.IntN(3)
-		for range 10 {
-			j := job{plan: modifying(nil).ordered([]flags{0, observes, acquires, releases, locking}[random.IntN(5)])}
-			j.keys = [][]byte{fmt.Append(nil, random.IntN(keys))}
-			j.index = len(r.jobs)
-			r.schedule(&j)
-			for i, earlier := range r.jobs {
-				mustFollow := j.order&releases != 0 || (j.order&observes != 0 && earlier.order&acquires != 0)
-				if mustFollow && earlier.wave >= j.wave && earlier.chain != j.chain {
-					t.Fatalf("seed %d: job %d overtakes job %d", seed, len(r.jobs), i)
-				}
-			}
-			r.jobs = append(r.jobs, j)
-		}
-		if keys == 1 && r.waves != 1 {
-			t.Fatalf("seed %d: got %d waves for one key, want one shared commit", seed, r.waves)
-		}
-	}
-}
-
 func TestLockOutlastsWriteInDoubt(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {

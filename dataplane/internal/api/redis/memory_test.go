@@ -234,18 +234,19 @@ func TestCollectionIsDecodedInReservedMemory(t *testing.T) {
 	t.Parallel()
 	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
 		var j job
-		j.begin(n.server, n.server.requests.NewCall(t.Context(), "", timeout), minShare)
-		defer j.memory.release()
+		call := n.server.requests.NewCall(t.Context(), "", timeout)
+		a := attempt{job: &j, server: n.server, memory: jobMemory{server: n.server, share: minShare}}
+		defer a.memory.release()
 		const elements = 1 << 14
 		j.growth = 1
 		j.onCopies = func([]*value) resp.Reply {
-			if got := j.memory.reservation.Bytes(); got < 48*elements {
+			if got := a.memory.reservation.Bytes(); got < 48*elements {
 				t.Errorf("got %d reserved bytes for %d elements", got, elements)
 			}
 			return resp.OK
 		}
 		list := &value{exists: true, format: entry.ListFormat, data: []byte("[" + strings.Repeat(`"",`, elements) + `""]`)}
-		noError(t, j.evaluate([]*value{list}, j.ownTime()))
+		noError(t, a.evaluate([]*value{list}, ownTime(&call)))
 	})
 }
 

@@ -15,26 +15,24 @@ const maxMergedTime = 100 * time.Millisecond
 // mergedRun is a group of consecutive jobs of one pipeline, with any keys. It enters no queue.
 type mergedRun struct {
 	group
-	jobs []*job
+	attempts []*attempt
+	ends     []int // see schedule.mergeEnds
 }
 
 // run completes a prefix of the jobs, which may be empty. It stops before the first key that is busy, unavailable or
 // too large.
 func (m *mergedRun) run(keys [][]byte) {
-	leader := m.leader
-	defer m.endAttempt()
-	leader.turn = &turn{id: newTurnID()}
-	defer leader.cancelTurn()
+	defer m.resetUnfinished()
+	m.turn = newTurn(m.leader.server, &m.leader.call)
+	defer m.turn.cancel()
 
 	_, wanted := newCopies(keys)
 	free := m.takeFreeKeys(wanted)
-	m.limitTo(free)
-	if len(m.jobs) == 0 {
+	if !m.limitTo(free) {
 		return
 	}
 	loaded := m.load(free)
-	m.limitTo(loaded)
-	if len(m.jobs) == 0 {
+	if !m.limitTo(loaded) {
 		return
 	}
 
@@ -47,8 +45,8 @@ func (m *mergedRun) run(keys [][]byte) {
 	switch err := m.commit(); {
 	case mayBeApplied(err):
 		m.endMembers(err)
-	case leader.call.TimeLeft() <= 0:
-		leader.end(err)
+	case m.leader.call.TimeLeft() <= 0:
+		m.leader.end(err)
 	default:
 		// Nothing is written. The jobs run again in their waves, where the error fails only the one that caused it.
 	}
@@ -58,7 +56,7 @@ func (m *mergedRun) run(keys [][]byte) {
 // the busy keys, so that the next merges avoid them.
 func (m *mergedRun) takeFreeKeys(wanted []*value) []*value {
 	s := m.leader.server
-	granted := copiesByKey(m.leader.extendTurn(wanted))
+	granted := copiesByKey(m.turn.extend(wanted))
 	end := len(wanted)
 	for i, v := range wanted {
 		if granted[string(v.key)] == nil {
@@ -69,33 +67,28 @@ func (m *mergedRun) takeFreeKeys(wanted []*value) []*value {
 	return wanted[:end]
 }
 
-// limitTo makes copies the group's only keys, and keeps the jobs before the first one that needs another key. If too
-// few would remain to be worth merging, it drops all.
-func (m *mergedRun) limitTo(copies []*value) {
+// limitTo makes copies the group's only keys, and keeps the jobs before the first one that needs another key. It
+// reports whether they are still worth merging.
+func (m *mergedRun) limitTo(copies []*value) bool {
 	m.byKey = copiesByKey(copies)
-	if end := slices.IndexFunc(m.jobs, m.lacksCopies); end >= 0 {
-		m.jobs = worthMerging(m.jobs[:end])
+	if limit := slices.IndexFunc(m.attempts, m.lacksCopies); limit >= 0 {
+		m.attempts = m.attempts[:worthMerging(m.ends, limit)]
 	}
-}
-
-// keysWithUsedValues returns the keys whose bytes some job needs.
-func (m *mergedRun) keysWithUsedValues() map[string]bool {
-	isUsed := map[string]bool{}
-	for _, j := range m.jobs {
-		if !j.usesValues() {
-			continue
-		}
-		for _, key := range j.keys {
-			isUsed[string(key)] = true
-		}
-	}
-	return isUsed
+	return len(m.attempts) > 0
 }
 
 // prepareReads returns a read for each copy, and reserves free memory for their values. The reads skip the values that
 // no job uses, so a run of DELs costs the same for values of any size.
 func (m *mergedRun) prepareReads(copies []*value) []replica.Operation {
-	isUsed := m.keysWithUsedValues()
+	isUsed := map[string]bool{}
+	for _, a := range m.attempts {
+		if a.job.usesValues() {
+			for _, key := range a.job.keys {
+				isUsed[string(key)] = true
+			}
+		}
+	}
+
 	size := m.leader.memory.reserveEach(max(1, len(isUsed)))
 	ops := make([]replica.Operation, len(copies))
 	for i, v := range copies {
@@ -111,7 +104,7 @@ func (m *mergedRun) prepareReads(copies []*value) []replica.Operation {
 func (m *mergedRun) load(copies []*value) []*value {
 	ops := m.prepareReads(copies)
 	results := make([]request.Result, len(ops))
-	call := m.leader.briefCall()
+	call := m.turn.briefCall()
 	call.Do(ops, results)
 
 	// Fetch the values that were too large for the first read.
@@ -138,31 +131,31 @@ func (m *mergedRun) load(copies []*value) []*value {
 func (m *mergedRun) evaluateJobs() {
 	began := time.Now()
 	held := 0
-	for _, j := range m.jobs {
+	for _, a := range m.attempts {
 		if held >= maxGroupBytes || time.Since(began) >= maxMergedTime {
 			break
 		}
-		if m.deletesNothing(j) {
+		if m.deletesNothing(a.job) {
 			missing := &value{} // the group's own copy must stay unchanged
-			j.reply = j.apply([]*value{missing})
-			m.members = append(m.members, member{job: j})
+			a.reply = a.job.apply([]*value{missing})
+			m.members = append(m.members, member{attempt: a})
 			continue
 		}
 
-		before := j.memory.held
-		if m.evaluate(j, m.leader.followerTime(), valid) != nil {
-			j.reset() // the job runs again in its wave
+		before := a.memory.held
+		if m.evaluate(a, followerTime(&m.leader.call), valid) != nil {
+			a.reset() // the job runs again in its wave
 			break
 		}
-		held += j.memory.held - before
+		held += a.memory.held - before
 	}
 }
 
 // mayCommit reports whether the results of the jobs count. A job with several keys must see them at one moment, and
 // only the checks of a write prove that the separate reads have done so.
 func (m *mergedRun) mayCommit() bool {
-	hasWrites := slices.ContainsFunc(m.members, func(j member) bool { return j.hasChanges })
-	needsOneMoment := slices.ContainsFunc(m.members, func(j member) bool { return len(j.keys) > 1 })
+	hasWrites := slices.ContainsFunc(m.members, func(a member) bool { return a.hasChanges })
+	needsOneMoment := slices.ContainsFunc(m.members, func(a member) bool { return len(a.job.keys) > 1 })
 	return len(m.members) > 0 && (hasWrites || !needsOneMoment)
 }
 
@@ -176,8 +169,8 @@ func (m *mergedRun) deletesNothing(j *job) bool {
 // dropUnusedKeys limits the commit to the keys of the jobs that have run, and ends the turn of all others.
 func (m *mergedRun) dropUnusedKeys() {
 	isUsed := map[*value]bool{}
-	for _, j := range m.members {
-		for _, key := range j.keys {
+	for _, a := range m.members {
+		for _, key := range a.job.keys {
 			if v := m.byKey[string(key)]; !isUsed[v] {
 				isUsed[v] = true
 				m.copies = append(m.copies, v)
@@ -185,10 +178,9 @@ func (m *mergedRun) dropUnusedKeys() {
 		}
 	}
 
-	leader := m.leader
-	unused := slices.DeleteFunc(leader.turn.keys, func(v *value) bool { return isUsed[v] })
+	unused := slices.DeleteFunc(m.turn.keys, func(v *value) bool { return isUsed[v] })
 	if len(unused) > 0 {
-		leader.stepTurn(replica.CancelTurn, unused, maxKeysPerBundle)
+		m.turn.send(replica.CancelTurn, unused, maxKeysPerBundle)
 	}
-	leader.turn.keys = m.copies
+	m.turn.keys = m.copies
 }

@@ -11,7 +11,7 @@ import (
 // with its own commit. To avoid a long series of commits, a pipeline merges its first unfinished jobs into one group.
 // They take effect at one moment, so none overtakes another.
 //
-// Merging is only an attempt. It asks for a turn, in which the primaries delay other writes of the keys, but waits for
+// A merge may achieve nothing. It asks for a turn, in which the primaries delay other writes of the keys, but waits for
 // no key. Whatever it has not committed is left to the waves.
 
 const (
@@ -50,27 +50,40 @@ func (b *mergeBackoff) adapt(hasMerged bool) {
 
 // tryMerge runs the first unfinished jobs as one group if that saves time, and reports whether any has ended.
 func (p *pipeline) tryMerge(wave int, call *request.Call) bool {
-	hasReadAlready := len(p.round.results) > 0 // a GET has left a result, which only runWave can use
-	wavesLeft := p.round.waves - wave + 1
+	r := p.round
+	hasReadAlready := len(r.results) > 0 // a GET has left a result, which only runWave can use
+	wavesLeft := r.schedule.waves - wave + 1
 	if wavesLeft < minMergedWaves || hasReadAlready {
 		return false
 	}
-	if p.round.wavesRun < independentWaves && p.round.hasSeveralChains(wave) {
+	if r.wavesRun < independentWaves && r.hasSeveralChains(wave) {
 		return false // the jobs of this wave run concurrently anyway: see independentWaves
 	}
 
-	jobs, keys := p.mergeableJobs()
-	if len(jobs) == 0 {
+	var jobs []int
+	keyCount := 0
+	for i := range r.unfinished {
+		keyCount += len(r.jobs[i].keys)
+		if keyCount > maxOperations || p.followsFailure(i) || !p.conn.server.isMergeable(&r.jobs[i]) {
+			break
+		}
+		jobs = append(jobs, i)
+	}
+
+	ends := r.schedule.mergeEnds(jobs)
+	jobs = jobs[:worthMerging(ends, len(jobs))]
+	if len(jobs) == 0 || p.backoff.takeSkip() {
 		return false
 	}
-	if p.backoff.takeSkip() {
-		return false
-	}
-	return p.runMerged(jobs, keys, call)
+	return p.runMerged(jobs, ends, call)
 }
 
 // runMerged runs jobs as one group if the memory for their keys is free, and reports whether any has ended.
-func (p *pipeline) runMerged(jobs []*job, keys [][]byte, call *request.Call) bool {
+func (p *pipeline) runMerged(jobs, ends []int, call *request.Call) bool {
+	var keys [][]byte
+	for _, i := range jobs {
+		keys = append(keys, p.round.jobs[i].keys...)
+	}
 	bytes := len(keys) * placeBytes
 	for _, key := range keys {
 		bytes += 4 * len(key) // the turn, the index, the check and the write each keep a copy
@@ -80,52 +93,25 @@ func (p *pipeline) runMerged(jobs []*job, keys [][]byte, call *request.Call) boo
 	}
 	defer func() { p.bytes -= bytes }()
 
+	m := mergedRun{ends: ends}
 	share := p.conn.memory.takeShare(len(p.round.jobs))
-	for _, j := range jobs {
-		j.begin(p.conn.server, *call, share)
-		j.tooEarlyFor = noFlags // the jobs run in order
+	for _, i := range jobs {
+		m.attempts = append(m.attempts, p.beginAttempt(i, call, share))
 	}
-
-	leader := jobs[0]
-	placeholder := &chain{} // a group expects its leader's chain, but a merged run enters no queue
-	m := mergedRun{group: group{leader: leader, chains: []*chain{placeholder}}, jobs: jobs}
+	m.leader = m.attempts[0]
 	m.run(keys)
-	p.noteFailure(leader)
-	p.backoff.adapt(leader.isDone)
-	return leader.isDone
+
+	p.noteFailure(jobs[0])
+	p.backoff.adapt(m.leader.isDone)
+	return m.leader.isDone
 }
 
 func (r *round) hasSeveralChains(wave int) bool {
 	var chains chainSet
-	for i := r.replied; i < len(r.jobs); i++ {
-		if j := &r.jobs[i]; j.wave == wave && !j.isDone {
-			chains.add(j.chain)
-		}
+	for i := range r.unfinishedIn(wave) {
+		chains.add(r.schedule.positions[i].chain)
 	}
 	return chains.hasSeveral
-}
-
-// mergeableJobs returns the first unfinished jobs and their keys, if it is worthwhile to merge them.
-func (p *pipeline) mergeableJobs() (jobs []*job, keys [][]byte) {
-	keyCount := 0
-	for i := p.round.replied; i < len(p.round.jobs); i++ {
-		j := &p.round.jobs[i]
-		if j.isDone {
-			continue
-		}
-
-		keyCount += len(j.keys)
-		if keyCount > maxOperations || p.followsFailure(j) || !p.conn.server.isMergeable(j) {
-			break
-		}
-		jobs = append(jobs, j)
-	}
-
-	jobs = worthMerging(jobs)
-	for _, j := range jobs {
-		keys = append(keys, j.keys...)
-	}
-	return jobs, keys
 }
 
 // isMergeable reports whether a job may be a part of a merged run. The run locks its keys for the time of several
@@ -140,21 +126,14 @@ func (s *Server) isMergeable(j *job) bool {
 	return !isPopular && s.requests.MayTryTurn(j.keys)
 }
 
-// worthMerging returns the jobs up to the last one that adds a wave because of locks, or nil if too few do.
-func worthMerging(jobs []*job) []*job {
-	var waves, lastWave, end int
-	for i, j := range jobs {
-		if j.order&locking != 0 && j.wave > lastWave {
-			waves++
-			lastWave = j.wave
-			end = i + 1
-		}
-	}
-
+// worthMerging returns how many jobs to merge, up to a limit, or 0 if they would replace too few waves. ends is the
+// result of schedule.mergeEnds.
+func worthMerging(ends []int, limit int) int {
+	waves, _ := slices.BinarySearch(ends, limit+1)
 	if waves < minMergedWaves {
-		return nil
+		return 0
 	}
-	return jobs[:end]
+	return ends[waves-1]
 }
 
 // usesValues reports whether apply needs the bytes of the values. It never does for a caller who may only write.

@@ -59,100 +59,78 @@ func (j *job) isMSetAcrossSlots() bool {
 }
 
 // runMSetAcrossSlots runs an MSET, together with the others on this node if it shares a key with one of them.
-func (j *job) runMSetAcrossSlots() {
-	j.overlapsMSet = j.server.msets.add(j.write.Then)
-	defer j.server.msets.remove(j.write.Then)
-	if j.belongsInMSetQueue() {
-		j.server.queues.run([]*job{j})
-	} else {
-		j.writeAlone()
+func (a *attempt) runMSetAcrossSlots() {
+	s := a.server
+	overlaps := s.msets.add(a.job.write.Then)
+	defer s.msets.remove(a.job.write.Then)
+
+	// An MSET with an unavailable key stays out of the queue, because it would make the others fail.
+	if !overlaps || !s.requests.MayTryTurn(a.job.keys) {
+		a.writeAlone()
+		return
 	}
+	c := newChain(a)
+	c.isOverlappingMSet = true
+	s.queues.run(c)
 }
 
-// belongsInMSetQueue reports whether the job should be merged with other MSETs. A job with an unavailable key stays
-// out, because it would make the others fail.
-func (j *job) belongsInMSetQueue() bool {
-	return j.overlapsMSet && j.server.requests.MayTryTurn(j.keys)
-}
-
-// writeAlone sends the job's write as an operation of its own, and ends the job.
-func (j *job) writeAlone() {
-	op, err := operationFor(j.write, j.hidesAbsence)
+// writeAlone sends the attempt's write as an operation of its own, and ends the attempt.
+func (a *attempt) writeAlone() {
+	op, err := operationFor(a.job.write, a.job.hidesAbsence)
 	if err != nil {
-		j.end(err)
+		a.end(err)
 		return
 	}
-	j.endWithResult(&op, j.do(op))
+	a.endWithResult(&op, do(&a.call, op))
 }
 
-// runMSets commits the leader's MSET together with the waiting ones. If nothing is written, the leader retries alone,
-// because another job may have been the cause.
-func (g *group) runMSets() {
-	err := g.commitMSets(g.gatherMSets())
-	if mayBeApplied(err) {
-		g.endMembers(err)
-		return
-	}
-
-	leader := g.leader
-	g.mayHaveWritten = false
-	mayRetry := len(g.members) > 1 && leader.call.TimeLeft() > 0
-	g.endAttempt()
-	if mayRetry {
+// leadMSets commits the chain's MSET together with the waiting ones. If nothing is written, it retries alone, because
+// another job may have been the cause.
+func (c *chain) leadMSets() {
+	leader := c.attempts[0]
+	g := newQueuedGroup(c)
+	switch err := g.runMSets(); {
+	case leader.isDone:
+	case len(g.members) > 1 && leader.call.TimeLeft() > 0:
 		leader.writeAlone()
-	} else {
+	default:
 		leader.end(err)
 	}
 }
 
-// commitMSets sends the merged transaction, and sets the reply of each member if it succeeds.
-func (g *group) commitMSets(t *transaction.Transaction) error {
+// runMSets is like run for MSETs, which need no copies. Each of them waits as a chain of one job.
+func (g *queuedGroup) runMSets() error {
+	defer g.dissolve()
+
+	merged := mergedWrites{indexes: map[string]int{}}
+	merged.add(g.leader.job.write.Then)
+	if g.chains[0].queue == msetQueue { // an outage can move the leader to a queue that also contains other commands
+		// Each MSET is merged as it is taken, because it reduces the room for the next one.
+		g.takeWaiting(func(c *chain) bool {
+			writes := c.attempts[0].job.write.Then
+			if !merged.hasRoomFor(writes) {
+				return false
+			}
+			merged.add(writes)
+			return true
+		})
+	}
+	for _, c := range g.chains {
+		a := c.attempts[0]
+		a.reply = a.job.replyTo(&transaction.Result{FailedCheck: transaction.NoFailedCheck})
+		g.members = append(g.members, member{attempt: a, hasChanges: true})
+	}
+
 	const logsDelete = false // an MSET deletes nothing
-	op, err := operationFor(t, logsDelete)
+	op, err := operationFor(&transaction.Transaction{Then: merged.writes}, logsDelete)
 	if err != nil {
 		return err
 	}
-
-	g.mayHaveWritten = true
-	if _, err = g.leader.resultOf(&op, g.leader.do(op)); err != nil {
-		return err
+	_, err = g.write(op)
+	if mayBeApplied(err) {
+		g.endMembers(err)
 	}
-	for _, m := range g.members {
-		m.reply = m.replyTo(&transaction.Result{FailedCheck: transaction.NoFailedCheck})
-	}
-	return nil
-}
-
-// gatherMSets makes the leader and the waiting MSETs members of the group, and returns a transaction with the last
-// write of each key. Each MSET waits as a chain of one job.
-func (g *group) gatherMSets() *transaction.Transaction {
-	merged := mergedWrites{indexes: map[string]int{}}
-	merged.add(g.leader.write.Then)
-	if g.chains[0].queue == msetQueue { // an outage can move the leader to a queue that also contains other commands
-		g.mergeWaiting(&merged)
-	}
-
-	for _, c := range g.chains {
-		g.members = append(g.members, member{job: c.jobs[0], hasChanges: true})
-	}
-	return &transaction.Transaction{Then: merged.writes}
-}
-
-// mergeWaiting moves the waiting MSETs that fit from the queue into the group, and adds their writes to merged.
-func (g *group) mergeWaiting(merged *mergedWrites) {
-	mayJoin := g.chains[0].admission()
-
-	// Each MSET is merged as it is taken, because it reduces the room for the next one.
-	tryMerge := func(c *chain) bool {
-		writes := c.jobs[0].write.Then
-		if !mayJoin(c) || !merged.hasRoomFor(writes) {
-			return false
-		}
-		merged.add(writes)
-		return true
-	}
-	taken := g.leader.server.queues.take(msetQueue, tryMerge)
-	g.chains = append(g.chains, taken...)
+	return err
 }
 
 // mergedWrites keeps the last write of each key.

@@ -67,22 +67,8 @@ var plainActions = [...]replica.Action{
 	transaction.Increment: noPlainAction,
 }
 
-// noteDurability updates j.written, which tracks the least durable of the job's writes.
-func (j *job) noteDurability(r *request.Result) {
-	response := &r.Response
-	synced := durability(1 + response.Replicas) // the primary counts too
-	hasWritten := response.Outcome == replica.Done && response.Result.Sequence != 0
-	switch {
-	case r.Failure != nil && r.Failure.Kind == request.KindOutcomeUnknown:
-		j.written = inDoubt
-	case hasWritten && (j.written == notWritten || synced < j.written): // inDoubt is negative, so it remains
-		j.written = synced
-	}
-}
-
-// resultOf notes the durability of any operation, and converts its result into that of a transaction.
-func (j *job) resultOf(op *replica.Operation, r *request.Result) (transaction.Result, error) {
-	j.noteDurability(r)
+// resultOf converts the result of any operation into that of a transaction.
+func resultOf(op *replica.Operation, r *request.Result) (transaction.Result, error) {
 	if r.Failure != nil {
 		return transaction.Result{}, r.Failure
 	}
@@ -107,4 +93,32 @@ func (j *job) resultOf(op *replica.Operation, r *request.Result) (transaction.Re
 		return *result, errTooLarge
 	}
 	return *result, nil
+}
+
+// do runs a single operation.
+func do(call *request.Call, op replica.Operation) *request.Result {
+	results := make([]request.Result, 1)
+	call.Do([]replica.Operation{op}, results)
+	return &results[0]
+}
+
+// durability is how many replicas had synced a write when it was committed, the primary among them.
+type durability int
+
+const (
+	notWritten durability = 0
+	inDoubt    durability = -1 // the write may have been applied
+)
+
+// note lowers d to the durability of one more write.
+func (d *durability) note(r *request.Result) {
+	response := &r.Response
+	synced := durability(1 + response.Replicas) // the primary counts too
+	hasWritten := response.Outcome == replica.Done && response.Result.Sequence != 0
+	switch {
+	case r.Failure != nil && r.Failure.Kind == request.KindOutcomeUnknown:
+		*d = inDoubt
+	case hasWritten && (*d == notWritten || synced < *d): // inDoubt is negative, so it remains
+		*d = synced
+	}
 }

@@ -1,7 +1,7 @@
 package redis
 
 import (
-	"hash/maphash"
+	"iter"
 	"slices"
 	"time"
 
@@ -13,11 +13,7 @@ import (
 // maxPipeline is the maximum number of commands of a connection that run together.
 const maxPipeline = 128
 
-// pipeline contains the commands that a connection has read but not yet replied to. They run in waves, and the commands
-// of a wave run concurrently. Each command goes into the wave after the last earlier command that shares a key with it.
-// If the two use exactly the same keys, they may instead form a chain, which runs in order within a single wave.
-//
-// Commands for different keys keep their order around locks: see lock_order.go and merged_run.go.
+// pipeline contains the commands that a connection has read but not yet replied to.
 type pipeline struct {
 	conn *conn
 
@@ -38,160 +34,70 @@ type pipeline struct {
 
 // round is the state of one batch of commands. Rounds are pooled, so an idle connection holds none.
 type round struct {
-	jobs              []job
-	places            int           // the number of jobs for which memory is reserved; a power of two
-	unreserved        int           // the working memory of the first job for keys, until a second job reserves it
-	replied           int           // the number of jobs whose replies are in the output
-	waves             int           // the number of waves in the current schedule
-	wavesRun          int           // the number of waves that have run, across all schedules
-	waited            time.Duration // how long the jobs have waited for further commands
-	lastAcquiringWave int           // the last wave with a job that can acquire a lock
+	// These lists match by index, in the order of the commands.
+	jobs     []job
+	steps    []step    // the input of the next schedule
+	attempts []attempt // the latest attempt of each job
 
+	// These fields change while the commands arrive.
+	hasJobForKeys bool
+	places        int           // the number of jobs for which memory is reserved; a power of two
+	unreserved    int           // the working memory of the first job for keys, until a second job reserves it
+	waited        time.Duration // how long the jobs have waited for further commands
+	// usedKeys contains the hash of each key. The value tells whether the key's last job names it first and has
+	// the memory for a goroutine.
+	usedKeys map[uint64]bool
+
+	// These fields change while the jobs run.
+	schedule schedule
+	wavesRun int // counts across all schedules
+	replied  int // the number of jobs whose replies are in the output
 	// rejectFrom is the index from which jobs are rejected if pipeline.hasFailed is set. It stays 0, and so rejects all
 	// jobs, unless the failure is that of a job in this round.
 	rejectFrom int
 
-	// lastJob maps the hash of a key to the index of its last job. A collision only causes a needless wait.
-	lastJob map[uint64]int
-
 	// singles lists the jobs of the current wave that begin with one operation. ops and results match it by index.
-	singles []*job
+	singles []int
 	ops     []replica.Operation
 	results []request.Result
 }
 
-var keySeed = maphash.MakeSeed()
-
 // isEmpty reports whether the pipeline has no commands. Its round is nil then.
 func (p *pipeline) isEmpty() bool { return p.round == nil }
 
-// hasJobForKeys reports whether a job that uses keys is scheduled. Other jobs belong to no wave.
-func (r *round) hasJobForKeys() bool { return r.waves > 0 }
+// add adds the command that the connection has just read. If memory is short, the earlier commands run first.
+func (p *pipeline) add(j *job) { p.addWithReply(j, resp.Reply{}) }
 
 // addReply adds a command whose reply is already known.
-func (p *pipeline) addReply(reply resp.Reply) { p.add(job{reply: reply}) }
+func (p *pipeline) addReply(reply resp.Reply) { p.addWithReply(&job{}, reply) }
 
-// add adds the command that the connection has just read. If memory is short, the earlier commands run first.
-func (p *pipeline) add(j job) {
+func (p *pipeline) addWithReply(j *job, reply resp.Reply) {
 	if p.isEmpty() {
 		p.begin()
 	}
-	for !p.tryAdmit(&j) { // an empty round admits any job
+	needs := p.round.needsOf(j)
+	for !p.tryAdmit(j, needs) { // an empty round admits any job
 		p.run()
 		p.begin()
+		needs = p.round.needsOf(j)
 	}
 
-	j.index = len(p.round.jobs)
-	j.isDone = len(j.keys) == 0
-	if !j.isDone {
-		p.round.schedule(&j)
-		j.hadToWait = j.wave > 1 || j.hasPredecessor()
+	// The leader of a chain reads its keys, which the caller must be allowed to do. For a plain write that read is
+	// extra, so it leads only if it waits anyway, and never with several keys, whose old values might be too large.
+	canLead := j.isModifying() && j.writeOnly == nil
+	if needs.isWaitingWrite && len(j.keys) == 1 {
+		canLead = p.conn.mayRead(j.keys[0])
 	}
-	p.conn.restrictLeader(&j)
 
-	p.round.jobs = append(p.round.jobs, j)
+	r := p.round
+	r.jobs = append(r.jobs, *j)
+	r.steps = append(r.steps, step{keys: j.keys, order: j.order, canLead: canLead})
+	r.attempts = append(r.attempts, attempt{job: &r.jobs[len(r.jobs)-1], isDone: len(j.keys) == 0, reply: reply})
 	p.bytes += p.conn.memory.command
 	p.conn.memory.command = 0
-	if len(p.round.jobs) == maxPipeline {
+	if len(r.jobs) == maxPipeline {
 		p.run()
 	}
-}
-
-// schedule chooses the wave and the chain of a job, after those of all earlier jobs.
-func (r *round) schedule(j *job) {
-	j.chain = j.index
-	j.wave = r.lockWave(j) + 1
-	for _, key := range j.keys {
-		j.wave = max(j.wave, r.lastWave(key)+1)
-	}
-	if j.wave > 1 {
-		r.joinChain(j)
-	}
-
-	for _, key := range j.keys {
-		r.lastJob[maphash.Bytes(keySeed, key)] = j.index
-	}
-	r.waves = max(r.waves, j.wave)
-	if j.order&acquires != 0 {
-		r.lastAcquiringWave = max(r.lastAcquiringWave, j.wave)
-	}
-}
-
-// reschedule divides the unfinished jobs into new waves, which count from 1 again.
-func (r *round) reschedule() {
-	clear(r.lastJob)
-	r.waves = 0
-	r.lastAcquiringWave = 0
-
-	for i := range r.jobs {
-		j := &r.jobs[i]
-		j.wave = 0
-		j.toSuccessor = 0
-		j.toPredecessor = 0
-		if !j.isDone {
-			r.schedule(j)
-		}
-	}
-}
-
-// lastWave returns the wave of the last job for a key, or 0.
-func (r *round) lastWave(key []byte) int {
-	if i, ok := r.lastJob[maphash.Bytes(keySeed, key)]; ok {
-		return r.jobs[i].wave
-	}
-	return 0
-}
-
-// joinChain moves a job into the wave before, if it can share a commit there.
-func (r *round) joinChain(j *job) {
-	i, ok := r.lastJob[maphash.Bytes(keySeed, j.keys[0])]
-	if !ok {
-		return
-	}
-
-	last := &r.jobs[i]
-	isInWaveBefore := last.wave == j.wave-1
-	acceptsFollowers := last.hasPredecessor() || last.canLead()
-	if !isInWaveBefore || !acceptsFollowers {
-		return
-	}
-	if keySetOf(last.keys) != keySetOf(j.keys) || r.wouldOvertake(j, last) {
-		return
-	}
-
-	j.chain = last.chain
-	j.toPredecessor = j.index - i
-	last.toSuccessor = j.toPredecessor
-	j.wave = last.wave
-}
-
-// predecessor returns the job before j in its chain, which must have one.
-func (r *round) predecessor(j *job) *job { return &r.jobs[j.index-j.toPredecessor] }
-
-// successor returns the job after j in its chain, which must have one.
-func (r *round) successor(j *job) *job { return &r.jobs[j.index+j.toSuccessor] }
-
-// followers returns the later jobs of j's chain, which may share its commit. It stops at a job that is done already,
-// because the end of the chain may have been rejected after a failure.
-func (r *round) followers(j *job) (jobs []*job) {
-	if !j.canLead() {
-		return nil
-	}
-	for j.hasSuccessor() && !r.successor(j).isDone {
-		j = r.successor(j)
-		jobs = append(jobs, j)
-	}
-	return jobs
-}
-
-// isWaveDone reports whether all jobs of a wave are done. A chain may need several runs.
-func (r *round) isWaveDone(wave int) bool {
-	for i := r.replied; i < len(r.jobs); i++ {
-		if j := &r.jobs[i]; j.wave == wave && !j.isDone {
-			return false
-		}
-	}
-	return true
 }
 
 // run runs all commands, and adds their replies to the output, in order.
@@ -200,7 +106,8 @@ func (p *pipeline) run() {
 		return
 	}
 
-	for wave := 1; wave <= p.round.waves && !p.conn.output.hasFailed.Load(); {
+	p.round.scheduleUnfinished()
+	for wave := 1; wave <= p.round.schedule.waves && !p.conn.output.hasFailed.Load(); {
 		wave = p.advance(wave)
 	}
 
@@ -222,7 +129,7 @@ func (p *pipeline) advance(wave int) (next int) {
 
 	switch {
 	case isScheduleStale:
-		p.round.reschedule()
+		p.round.scheduleUnfinished()
 		return 1
 	case p.round.isWaveDone(wave):
 		return wave + 1
@@ -230,48 +137,85 @@ func (p *pipeline) advance(wave int) (next int) {
 	return wave // a chain has jobs left
 }
 
-// noteFailure marks the pipeline as failed from j onwards, if the client may retry j.
-func (p *pipeline) noteFailure(j *job) {
-	if (isRetryable(j.err) || j.written == inDoubt) && !p.followsFailure(j) {
-		p.hasFailed = true
-		p.round.rejectFrom = j.index
+// scheduleUnfinished divides the unfinished jobs into waves, which count from 1.
+func (r *round) scheduleUnfinished() {
+	for i := range r.attempts {
+		if r.attempts[i].isDone {
+			r.steps[i] = step{}
+		}
+	}
+	r.schedule = scheduleOf(r.steps, r.schedule)
+}
+
+// unfinished yields the indexes of the jobs that are not done.
+func (r *round) unfinished(yield func(int) bool) {
+	for i := r.replied; i < len(r.attempts); i++ {
+		if !r.attempts[i].isDone && !yield(i) {
+			return
+		}
 	}
 }
 
-// followsFailure reports whether a job must be rejected because an earlier command has failed. Jobs that were sent
+func (r *round) unfinishedIn(wave int) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for i := range r.unfinished {
+			if r.schedule.positions[i].wave == wave && !yield(i) {
+				return
+			}
+		}
+	}
+}
+
+func (r *round) isWaveDone(wave int) bool {
+	for range r.unfinishedIn(wave) {
+		return false
+	}
+	return true
+}
+
+// noteFailure marks the pipeline as failed from job i onwards, if the client may retry that job.
+func (p *pipeline) noteFailure(i int) {
+	a := &p.round.attempts[i]
+	if (isRetryable(a.err) || a.written == inDoubt) && !p.followsFailure(i) {
+		p.hasFailed = true
+		p.round.rejectFrom = i
+	}
+}
+
+// followsFailure reports whether job i must be rejected because an earlier command has failed. Jobs that were sent
 // before that command still run, even in a later wave. They overtake nothing, and may be releasing locks that would
 // otherwise stay held.
-func (p *pipeline) followsFailure(j *job) bool { return p.hasFailed && j.index >= p.round.rejectFrom }
+func (p *pipeline) followsFailure(i int) bool { return p.hasFailed && i >= p.round.rejectFrom }
 
 // writeReplies writes the replies to the output, up to the first unfinished command.
 func (p *pipeline) writeReplies() {
-	for ; p.round.replied < len(p.round.jobs) && p.round.jobs[p.round.replied].isDone; p.round.replied++ {
-		j := &p.round.jobs[p.round.replied]
-		if j.written != notWritten {
-			p.lastWrite = j.written
+	for r := p.round; r.replied < len(r.attempts) && r.attempts[r.replied].isDone; r.replied++ {
+		a := &r.attempts[r.replied]
+		if a.written != notWritten {
+			p.lastWrite = a.written
 		}
-		p.completeReply(j)
+		p.completeReply(a)
 
-		p.conn.output.WriteReply(&j.reply)
-		j.reply = resp.Null
-		p.conn.memory.noteValues(j.memory.peak)
-		j.memory.release()
+		p.conn.output.WriteReply(&a.reply)
+		p.conn.memory.noteValues(a.memory.peak)
+		a.reset()
 		p.conn.replyMemory.release()
 	}
 }
 
 // completeReply turns the result of a finished job into the reply for the client.
-func (p *pipeline) completeReply(j *job) {
+func (p *pipeline) completeReply(a *attempt) {
+	j := a.job
 	switch {
-	case j.isWatched && isRetryable(j.err):
+	case j.isWatched && isRetryable(a.err):
 		// Null makes the client begin again with WATCH. After an error, it might retry EXEC without WATCH.
-		j.reply = resp.NullArray
-	case j.err != nil:
-		j.reply = p.conn.errorReply(withCommand(j.err, j.name), j.slot)
+		a.reply = resp.NullArray
+	case a.err != nil:
+		a.reply = p.conn.errorReply(withCommand(a.err, j.name), j.slot)
 	case j.complete != nil:
-		j.complete(j)
-	case j.reply.IsError() && len(j.keys) > 0: // a plan reports an exceeded limit in its reply, not in j.err
-		p.conn.countUnsupported(withCommand(limitErrorOf(&j.reply), j.name))
+		j.complete(a)
+	case a.reply.IsError() && len(j.keys) > 0: // a plan reports an exceeded limit in its reply, not in a.err
+		p.conn.countUnsupported(withCommand(limitErrorOf(&a.reply), j.name))
 	}
 }
 

@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// A round, which is one batch of a pipeline's commands, has a place for each job. The number of places doubles when
-// they are all taken, and the connection reserves request memory for them.
+// A round has a place for each job. The number of places doubles when they are all taken, and the connection reserves
+// request memory for them.
 
 const (
 	// minPlaces is the number of jobs that a connection may hold without reserving memory.
@@ -17,7 +17,7 @@ const (
 	placeBytes = 2 << 10
 	// stackBytes is the memory of a goroutine that runs a job.
 	stackBytes = 16 << 10
-	// maxPooledKeys is the number of keys per place beyond which a round's lastJob is not reused.
+	// maxPooledKeys is the number of keys per place beyond which a round's maps are not reused.
 	maxPooledKeys = 16
 )
 
@@ -39,59 +39,70 @@ func (p *pipeline) begin() {
 
 	p.round, _ = poolFor(places).Get().(*round)
 	if p.round == nil {
-		p.round = &round{places: places, jobs: make([]job, 0, places), lastJob: map[uint64]int{}}
+		p.round = &round{
+			jobs:     make([]job, 0, places),
+			attempts: make([]attempt, 0, places),
+			places:   places,
+			usedKeys: map[uint64]bool{},
+		}
 	}
+}
+
+// jobNeeds describes what the next job of a round requires, given the earlier ones.
+type jobNeeds struct {
+	bytes          int  // the job may use this much without response memory
+	hasStack       bool // the job may run on a goroutine of its own
+	isWaitingWrite bool // the job is a plain write that follows another job, so it may lead a chain
+}
+
+func (r *round) needsOf(j *job) (n jobNeeds) {
+	if len(j.keys) == 0 {
+		return n
+	}
+
+	// Jobs with the same first key never run at the same time, so one stack is enough for all of them.
+	reusesStack, isKeyUsed := r.usedKeys[maphash.Bytes(keySeed, j.keys[0])]
+	waits := isKeyUsed || (j.order&releases != 0 && r.hasJobForKeys)
+	n.isWaitingWrite = j.write != nil && waits
+	n.hasStack = n.isWaitingWrite || j.isModifying() || len(j.keys) > 1 || j.bind != nil
+	if n.hasStack && !reusesStack {
+		n.bytes += stackBytes + minShare
+	}
+	if j.write == nil && !j.needsNoData { // the job reads values
+		n.bytes += minShare
+	}
+	if j.growth > 0 || j.bind != nil { // the reply may be larger than the values
+		n.bytes += minShare
+	}
+	return n
 }
 
 // tryAdmit reserves the memory that a job needs to run together with the earlier ones, if the memory is free. A single
 // job for keys counts as a fixed cost of the connection, so its memory is reserved only when a second one joins.
-func (p *pipeline) tryAdmit(j *job) bool {
-	places := p.round.places
-	if len(p.round.jobs) == places {
+func (p *pipeline) tryAdmit(j *job, needs jobNeeds) bool {
+	r := p.round
+	places := r.places
+	if len(r.jobs) == places {
 		places *= 2
 	}
-	more := (places - p.round.places) * placeBytes
+	more := (places - r.places) * placeBytes
 
-	unreserved := p.round.unreserved
-	if len(j.keys) > 0 {
-		size, needsStack := p.round.workingMemory(j)
-		j.hasStack = needsStack
-		unreserved += size
-		if p.round.hasJobForKeys() {
-			more += unreserved
-			unreserved = 0
-		}
+	unreserved := r.unreserved + needs.bytes
+	if len(j.keys) > 0 && r.hasJobForKeys {
+		more += unreserved
+		unreserved = 0
 	}
-
 	if more > 0 && !p.conn.memory.tryAdd(&p.bytes, more) {
 		return false
 	}
-	p.round.places = places
-	p.round.unreserved = unreserved
+
+	r.places = places
+	r.unreserved = unreserved
+	for _, key := range j.keys {
+		r.hasJobForKeys = true
+		r.usedKeys[maphash.Bytes(keySeed, key)] = needs.hasStack && bytes.Equal(key, j.keys[0])
+	}
 	return true
-}
-
-// workingMemory returns the bytes that the next job may use without response memory, and whether it needs a goroutine.
-func (r *round) workingMemory(j *job) (size int, needsStack bool) {
-	previous, hasPrevious := r.lastJob[maphash.Bytes(keySeed, j.keys[0])]
-
-	// A job gets a goroutine if it needs several operations, or leads later jobs in a shared commit.
-	mayLead := j.write != nil && (hasPrevious || r.lockWave(j) > 0)
-	isComplex := j.isModifying() || len(j.keys) > 1 || j.bind != nil
-	needsStack = mayLead || isComplex
-
-	// Jobs with the same first key never run at the same time.
-	reusesStack := hasPrevious && r.jobs[previous].hasStack && bytes.Equal(r.jobs[previous].keys[0], j.keys[0])
-	if needsStack && !reusesStack {
-		size += stackBytes + minShare
-	}
-	if j.write == nil && !j.needsNoData { // the job reads values
-		size += minShare
-	}
-	if j.growth > 0 || j.bind != nil { // the reply may be larger than the values
-		size += minShare
-	}
-	return size, needsStack
 }
 
 // release drops the commands and frees their memory. The round is reused only if all of them were replied to.
@@ -101,8 +112,8 @@ func (p *pipeline) release() {
 		return
 	}
 
-	for i := range r.jobs {
-		r.jobs[i].memory.release()
+	for i := range r.attempts {
+		r.attempts[i].memory.release()
 	}
 	p.round = nil
 	p.bytes = 0
@@ -116,18 +127,25 @@ func (p *pipeline) release() {
 
 // reset empties a round, and keeps the memory of its lists.
 func (r *round) reset() {
-	if len(r.lastJob) > maxPooledKeys*r.places { // a map keeps the memory of its largest size
-		r.lastJob = map[uint64]int{}
+	if len(r.usedKeys) > maxPooledKeys*r.places { // a map keeps the memory of its largest size
+		r.usedKeys = map[uint64]bool{}
+		r.schedule = schedule{}
 	}
 
-	clear(r.jobs)
-	clear(r.lastJob)
-	r.jobs = r.jobs[:0]
-	r.replied = 0
-	r.waves = 0
-	r.rejectFrom = 0
-	r.wavesRun = 0
-	r.waited = 0
-	r.lastAcquiringWave = 0
+	clear(r.usedKeys)
+	r.jobs = emptied(r.jobs)
+	r.steps = emptied(r.steps)
+	r.attempts = emptied(r.attempts)
+	r.hasJobForKeys = false
 	r.unreserved = 0
+	r.waited = 0
+	r.wavesRun = 0
+	r.replied = 0
+	r.rejectFrom = 0
+}
+
+// emptied returns a list without its elements, which no longer keep anything from being freed.
+func emptied[T any](list []T) []T {
+	clear(list)
+	return list[:0]
 }

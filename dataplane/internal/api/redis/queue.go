@@ -2,10 +2,13 @@ package redis
 
 import (
 	"bytes"
+	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/codec"
 )
 
@@ -35,17 +38,17 @@ const maxSharingKeys = 16
 
 // sharedKey returns the contended key in whose queue the job should wait, together with jobs whose other keys differ.
 // It returns nil if the job should wait only with jobs for exactly the same keys.
-func (j *job) sharedKey() []byte {
-	// A transaction that reads nothing is faster without a turn, overlapping MSETs have a queue of their own, and the
-	// ETags of a WATCH would only grow stale during the wait.
-	gainsNothing := j.blind != nil || j.overlapsMSet || j.isWatched
+func (j *job) sharedKey(s *Server) []byte {
+	// A transaction that reads nothing is faster without a turn, and the ETags of a WATCH would only grow stale
+	// during the wait.
+	gainsNothing := j.blind != nil || j.isWatched
 	if gainsNothing || j.writeOnly != nil || len(j.keys) > maxSharingKeys {
 		return nil
 	}
 
 	// A job with an unavailable key would block the shared queue.
-	key := j.server.conflicts.lowestContended(j.keys, j.server.backend.Now())
-	if key == nil || !j.server.requests.MayTryTurn(j.keys) {
+	key := s.conflicts.lowestContended(j.keys, s.backend.Now())
+	if key == nil || !s.requests.MayTryTurn(j.keys) {
 		return nil
 	}
 	return key
@@ -53,10 +56,11 @@ func (j *job) sharedKey() []byte {
 
 // A chain is a sequence of consecutive jobs from one connection, with the same keys and the same deadline.
 type chain struct {
-	jobs     []*job
-	keys     keySet
-	deadline time.Time
-	wake     chan struct{} // signals that the first job is done, or that the chain has become the leader
+	attempts          []*attempt
+	keys              keySet
+	deadline          time.Time
+	wake              chan struct{} // signals that the first job is done, or that the chain has become the leader
+	isOverlappingMSet bool          // see mset.go
 
 	// Only the chain's own goroutine changes these fields, and never while the chain is waiting or taken.
 	sharedKey []byte // see job.sharedKey
@@ -66,26 +70,33 @@ type chain struct {
 // isInSharedQueue reports whether the chain's queue may also contain chains with other keys.
 func (c *chain) isInSharedQueue() bool { return c.queue != c.keys }
 
+func newChain(attempts ...*attempt) *chain {
+	first := attempts[0]
+	return &chain{
+		attempts: attempts,
+		keys:     keySetOf(first.job.keys),
+		deadline: time.Now().Add(first.call.TimeLeft()),
+		wake:     make(chan struct{}, 1),
+	}
+}
+
 // chooseQueue sets the chain's queue, and reports whether it has changed.
 func (c *chain) chooseQueue() (hasMoved bool) {
+	first := c.attempts[0]
+	if !c.isOverlappingMSet {
+		c.sharedKey = first.job.sharedKey(first.server)
+	}
+
 	before := c.queue
-	c.sharedKey = c.jobs[0].sharedKey()
 	switch {
 	case c.sharedKey != nil:
 		c.queue = keySetOf([][]byte{c.sharedKey})
-	case c.jobs[0].belongsInMSetQueue():
+	case c.isOverlappingMSet && first.server.requests.MayTryTurn(first.job.keys):
 		c.queue = msetQueue
 	default:
 		c.queue = c.keys
 	}
 	return c.queue != before
-}
-
-// admission returns a function that reports whether another chain may join the group of this one now. No job may run
-// after its deadline. Nor does a job join a leader that is about to time out, which would leave its outcome unknown.
-func (c *chain) admission() func(*chain) bool {
-	latest := c.deadline.Add(time.Until(c.deadline)) // the other chain may have at most twice as much time left
-	return func(other *chain) bool { return !other.deadline.Before(c.deadline) && !other.deadline.After(latest) }
 }
 
 // A queue contains the chains that wait behind a leader, which is the chain whose goroutine runs a group.
@@ -100,16 +111,9 @@ type queues struct {
 	byName map[keySet]*queue
 }
 
-// run runs consecutive jobs with the same keys, and returns when at least the first one is done.
-func (q *queues) run(jobs []*job) {
-	first := jobs[0]
-	c := &chain{
-		jobs:     jobs,
-		keys:     keySetOf(first.keys),
-		deadline: time.Now().Add(first.call.TimeLeft()),
-		wake:     make(chan struct{}, 1),
-	}
-
+// run runs a chain, and returns when at least its first job is done.
+func (q *queues) run(c *chain) {
+	first := c.attempts[0]
 	for !first.isDone {
 		c.chooseQueue()
 		if isLeader := q.enter(c); !isLeader {
@@ -131,14 +135,15 @@ func (q *queues) lead(c *chain) {
 		if hasMoved := c.chooseQueue(); hasMoved { // an outage may have begun while the chain was waiting
 			return
 		}
-		timer := time.AfterFunc(c.jobs[0].server.limits.Timeout/2, func() { q.passOn(name, c) })
+		timer := time.AfterFunc(c.attempts[0].server.limits.Timeout/2, func() { q.passOn(name, c) })
 		defer timer.Stop()
 	}
 
-	g := group{leader: c.jobs[0], chains: []*chain{c}}
-	g.isAlone = g.leader.writeOnly != nil // other jobs would need the values that the leader does not read
-	defer g.endAttempt()
-	g.run()
+	if c.isOverlappingMSet {
+		c.leadMSets()
+	} else {
+		c.leadGroups()
+	}
 }
 
 // enter makes the chain the leader of its queue, or lets it wait there.
@@ -170,7 +175,7 @@ func (q *queues) await(c *chain) {
 	case <-time.After(time.Until(c.deadline)):
 		removed := q.take(c.queue, func(other *chain) bool { return other == c })
 		if len(removed) > 0 {
-			c.jobs[0].end(errQueueTimeout)
+			c.attempts[0].end(errQueueTimeout)
 			return
 		}
 		<-c.wake // a leader has taken the chain, and the leader's deadline is no later than ours
@@ -204,7 +209,7 @@ func (q *queues) take(name keySet, accept func(*chain) bool) (taken []*chain) {
 
 // giveBack undoes take. The chain continues if its first job is done, and otherwise waits again.
 func (q *queues) giveBack(c *chain) {
-	first := c.jobs[0]
+	first := c.attempts[0]
 	if !first.isDone && !time.Now().Before(c.deadline) {
 		first.end(errQueueTimeout)
 	}
@@ -234,4 +239,211 @@ func (q *queues) passOn(name keySet, c *chain) {
 	found.leader = found.waiting[0]
 	found.waiting = slices.Delete(found.waiting, 0, 1)
 	found.leader.wake <- struct{}{}
+}
+
+// maxGroupKeys limits a group of jobs with different keys. Each key beyond the leader's costs a message for its turn.
+const maxGroupKeys = 128
+
+// leadGroups runs one group after the other until the chain's first job is done. It returns early if a conflict shows
+// that the chain belongs in another queue.
+func (c *chain) leadGroups() {
+	leader := c.attempts[0]
+	j := leader.job
+
+	// A blind write, which depends on no old value, can skip the read. That pays off only when no other job wants the
+	// same keys, because competing jobs are faster when they share a commit.
+	if j.blind != nil && len(c.attempts) == 1 && !leader.server.queues.hasWaiting(c.queue) {
+		j.blind.run(leader)
+	}
+
+	size := groupSize{isAlone: j.writeOnly != nil} // other jobs would need the values that the leader does not read
+	if c.sharedKey != nil {                        // the jobs of this queue have only that key in common
+		size.maxExtraKeys = maxGroupKeys - len(j.keys)
+	}
+
+	for lost := 0; !leader.isDone; {
+		g := newQueuedGroup(c)
+		g.groupSize = size
+		if size.maxExtraKeys > 0 || j.needsTurn(leader.server, lost) {
+			g.turn = newTurn(leader.server, &leader.call)
+		}
+
+		err := g.run()
+		dependsOnSize := request.KindOf(err) == request.KindDiskFull || errors.Is(err, errTooLarge)
+		switch {
+		case mayBeApplied(err): // the members have ended
+		case leader.call.TimeLeft() <= 0:
+			leader.end(err)
+		case errors.Is(err, errConflict):
+			if hasMoved := c.chooseQueue(); hasMoved {
+				return
+			}
+			lost++
+		case g.extraKeys > 0:
+			// The values of the extra keys may be too large, or one of their partitions may have rejected the write.
+			size.maxExtraKeys = g.extraKeys / 4
+		case len(g.members) > 1 && dependsOnSize:
+			size.isAlone = true
+		default:
+			leader.end(err)
+		}
+	}
+}
+
+// needsTurn reports whether the job should take a turn, because it would probably lose against other writers. lost is
+// the number of conflicts that it has already had.
+func (j *job) needsTurn(s *Server, lost int) bool {
+	if j.isWatched { // after one conflict, EXEC usually returns null, and writes nothing
+		return lost > 1
+	}
+	return lost > 0 || s.conflicts.lowestContended(j.keys, s.backend.Now()) != nil
+}
+
+// A queuedGroup consists of the leader of a queue and the chains that it takes from there. Only the leader can fail on
+// its own: any other job that meets an error waits for the next group.
+type queuedGroup struct {
+	group
+	groupSize
+	chains    []*chain // the first is the leader's
+	extraKeys int      // how many keys the group has asked for in addition to the leader's
+}
+
+// groupSize limits a group. A leader reduces it after an error that other jobs may have caused.
+type groupSize struct {
+	isAlone      bool // only the leader runs
+	maxExtraKeys int
+}
+
+func newQueuedGroup(leader *chain) *queuedGroup {
+	return &queuedGroup{group: group{leader: leader.attempts[0]}, chains: []*chain{leader}}
+}
+
+// run commits the group, and ends its members if the write may have been applied.
+func (g *queuedGroup) run() error {
+	defer g.dissolve()
+	err := g.readModifyWrite()
+	if mayBeApplied(err) {
+		g.endMembers(err)
+	}
+	return err
+}
+
+// readModifyWrite reads the keys, runs the jobs, and writes what they have changed. It returns errConflict if another
+// client has changed a key meanwhile.
+func (g *queuedGroup) readModifyWrite() error {
+	leader := g.leader
+	_, own := newCopies(leader.job.keys)
+	g.addCopies(own)
+	if g.turn != nil {
+		defer g.turn.cancel()
+		if err := g.turn.take(own); err != nil {
+			return err
+		}
+	}
+	if !g.isAlone {
+		g.gather()
+	}
+
+	l := leader.loader()
+	l.turn = g.turn
+	if err := l.load(leader.job.excludeWriteOnly(g.copies)); err != nil {
+		return err
+	}
+
+	began := time.Now()
+	if err := g.evaluate(leader, ownTime(&leader.call), valid); err != nil {
+		return err
+	}
+	if !g.isAlone {
+		g.evaluateFollowers(began)
+	}
+	if err := g.commit(); err != nil {
+		return err
+	}
+
+	// Without their common queue, jobs with different keys would have conflicted, so the key remains contended.
+	shared := g.byKey[string(g.chains[0].sharedKey)]
+	if g.extraKeys > 0 && shared != nil && shared.isChanged() {
+		g.noteContended(shared.key)
+	}
+	return nil
+}
+
+// gather takes waiting chains from the queue, and adds their keys to the turn. It must precede the read, because the
+// jobs take effect at the read if nothing is written.
+func (g *queuedGroup) gather() {
+	wanted := map[string]*value{}
+	g.takeWaiting(func(c *chain) bool {
+		return c.keys == g.chains[0].keys || g.tryAddKeys(wanted, c.attempts[0].job.keys)
+	})
+	if len(wanted) > 0 {
+		g.extraKeys = len(wanted)
+		granted := g.turn.extend(slices.Collect(maps.Values(wanted)))
+		g.addCopies(granted)
+	}
+}
+
+// takeWaiting moves chains from the queue into the group if their deadlines and accept allow it. No job may run after
+// its deadline. Nor does a job join a leader that is about to time out, which would leave its outcome unknown.
+func (g *queuedGroup) takeWaiting(accept func(*chain) bool) {
+	own := g.chains[0]
+	latest := own.deadline.Add(time.Until(own.deadline)) // another chain may have at most twice as much time left
+	taken := g.leader.server.queues.take(own.queue, func(c *chain) bool {
+		return !c.deadline.Before(own.deadline) && !c.deadline.After(latest) && accept(c)
+	})
+	g.chains = append(g.chains, taken...)
+}
+
+// tryAddKeys adds to wanted an empty copy of each key that the group lacks. It adds nothing and returns false if the
+// keys are too many, or cannot be part of a turn.
+func (g *queuedGroup) tryAddKeys(wanted map[string]*value, keys [][]byte) bool {
+	isKnown := func(key []byte) bool { return g.byKey[string(key)] != nil || wanted[string(key)] != nil }
+	_, missing := newCopies(slices.DeleteFunc(slices.Clone(keys), isKnown))
+	if len(wanted)+len(missing) > g.maxExtraKeys || !g.leader.server.requests.MayTryTurn(keys) {
+		return false
+	}
+
+	for _, v := range missing {
+		wanted[string(v.key)] = v
+	}
+	return true
+}
+
+// evaluateFollowers runs jobs until one fails or the group is full. It skips chains with a key outside the turn.
+func (g *queuedGroup) evaluateFollowers(began time.Time) {
+	held := 0
+	for _, c := range g.chains {
+		if g.lacksCopies(c.attempts[0]) {
+			continue
+		}
+
+		previous := valid
+		for _, a := range c.attempts {
+			if a == g.leader {
+				previous = a.speculation.validity
+				continue
+			}
+			if previous == discarded { // the rest of the chain must not overtake a job that will run again
+				break
+			}
+			if held >= maxGroupBytes || time.Since(began) >= maxGroupTime {
+				return
+			}
+
+			if err := g.evaluate(a, followerTime(&g.leader.call), previous); err != nil {
+				a.reset() // the job runs again in a later group
+				return
+			}
+			held += a.memory.held
+			previous = a.speculation.validity
+		}
+	}
+}
+
+// dissolve gives the other chains back to the queue. Their attempts belong to other goroutines from then on.
+func (g *queuedGroup) dissolve() {
+	g.resetUnfinished()
+	for _, c := range g.chains[1:] {
+		g.leader.server.queues.giveBack(c)
+	}
 }

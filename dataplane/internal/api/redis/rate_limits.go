@@ -1,8 +1,6 @@
 package redis
 
-import (
-	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
-)
+import "github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 
 // admit applies the rate limits of the caller's role. A transaction counts as one request, at its EXEC. Commands that
 // only control the connection are free, because rejecting a MULTI would let the commands after it run one by one.
@@ -62,16 +60,17 @@ func (g *group) chargeCallers() {
 	isCharged := map[callerKey]bool{}
 
 	for _, m := range g.members {
+		charge := m.job.charge
 		logged := 0
 		for _, v := range m.chargeable {
-			if key := (callerKey{m.charge.meter, v}); !isCharged[key] {
+			if key := (callerKey{charge.meter, v}); !isCharged[key] {
 				isCharged[key] = true
 				logged += len(v.data)
 			}
 		}
-		if m.charge != nil && logged > m.charge.paid {
-			m.charge.meter.Charge(logged - m.charge.paid)
-			m.charge.paid = logged
+		if charge != nil && logged > charge.paid {
+			charge.meter.Charge(logged - charge.paid)
+			charge.paid = logged
 		}
 	}
 }

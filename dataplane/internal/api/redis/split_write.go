@@ -20,8 +20,8 @@ const (
 
 // writeEach runs a split command, whose writes need not be atomic. It returns errPartial if it fails after some of them
 // may have been applied.
-func (j *job) writeEach() (resp.Reply, error) {
-	writes := j.write.Then
+func (a *attempt) writeEach() (resp.Reply, error) {
+	writes := a.job.write.Then
 	bundleSize := 1
 	if len(writes) > maxOperations && writes[0].Action == transaction.Delete {
 		// One log entry per key would take longer than the timeout.
@@ -32,38 +32,39 @@ func (j *job) writeEach() (resp.Reply, error) {
 		FailedCheck: transaction.NoFailedCheck,
 		Operations:  make([]transaction.OperationResult, len(writes)),
 	}
-	for rest := j.makeBundles(writes, bundleSize); len(rest) > 0; {
+	for rest := makeBundles(a.server.backend.Map(), writes, bundleSize); len(rest) > 0; {
 		bundles := nextBundles(rest)
 		rest = rest[len(bundles):]
-		if err := j.writeBundles(bundles, all.Operations); err != nil {
-			if j.written == notWritten {
+		if err := a.writeBundles(bundles, all.Operations); err != nil {
+			if a.written == notWritten {
 				return resp.Null, err
 			}
-			j.written = inDoubt
+			a.written = inDoubt
 			return resp.Null, errPartial
 		}
 
 		// Each step of a large deletion gets a new timeout, because a cache's clear() must not fail due to its size.
 		if bundleSize > 1 {
-			j.call = j.call.Renewed()
+			a.call = a.call.Renewed()
 		}
 	}
-	return j.replyTo(&all), nil
+	return a.job.replyTo(&all), nil
 }
 
 // writeBundles sends bundles concurrently, and stores the result of each write at its index in out. If any bundles
 // fail, it returns the last error.
-func (j *job) writeBundles(bundles []bundle, out []transaction.OperationResult) (failure error) {
+func (a *attempt) writeBundles(bundles []bundle, out []transaction.OperationResult) (failure error) {
 	ops := make([]replica.Operation, len(bundles))
 	results := make([]request.Result, len(bundles))
 	for i, b := range bundles {
 		// Neither a single write nor a bundle of deletes can be too large.
-		ops[i], _ = operationFor(b.transactionOf(j.write.Then), j.hidesAbsence)
+		ops[i], _ = operationFor(b.transactionOf(a.job.write.Then), a.job.hidesAbsence)
 	}
-	j.call.Do(ops, results)
+	a.call.Do(ops, results)
 
 	for i := range ops {
-		result, err := j.resultOf(&ops[i], &results[i])
+		a.written.note(&results[i])
+		result, err := resultOf(&ops[i], &results[i])
 		if err != nil {
 			failure = err
 			continue
@@ -100,9 +101,9 @@ func nextBundles(bundles []bundle) []bundle {
 }
 
 // makeBundles divides operations into bundles of up to size. Without a map, only keys of the same slot share a bundle.
-func (j *job) makeBundles(ops []transaction.Op, size int) (bundles []bundle) {
+func makeBundles(m *partition.Map, ops []transaction.Op, size int) (bundles []bundle) {
 	partitions := partition.Slots
-	if m := j.server.backend.Map(); m != nil && m.Placed() {
+	if m != nil && m.Placed() {
 		partitions = len(m.Partitions)
 	}
 

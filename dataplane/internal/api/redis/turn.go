@@ -44,74 +44,65 @@ func (c *conflicts) lowestContended(keys [][]byte, now replica.Time) (first []by
 
 // turn is a replica.Turn at one or more primaries.
 type turn struct {
-	id   uint64
-	keys []*value // the primaries may hold back the writes of these keys
+	server *Server
+	call   *request.Call
+	id     uint64
+	keys   []*value // the primaries may hold back the writes of these keys
 }
 
-// newTurnID returns a random ID other than 0, which would mean no turn.
-func newTurnID() uint64 { return rand.Uint64() | 1 }
-
-// hasTurn reports whether the job has asked for a turn and not yet ended it.
-func (j *job) hasTurn() bool { return j.turn != nil }
-
-// needsTurn reports whether the job should take a turn, because it would probably lose against other writers. lost is
-// the number of attempts that it has already lost.
-func (j *job) needsTurn(lost int) bool {
-	if j.isWatched { // after one conflict, EXEC usually returns null, and writes nothing
-		return lost > 1
-	}
-	return lost > 0 || j.server.conflicts.lowestContended(j.keys, j.server.backend.Now()) != nil
+// newTurn returns a turn without keys.
+func newTurn(s *Server, call *request.Call) *turn {
+	return &turn{server: s, call: call, id: rand.Uint64() | 1} // the ID 0 would mean no turn
 }
 
-// takeTurn waits until the primaries hold back other writes of the keys.
-func (j *job) takeTurn(values []*value) error {
-	j.turn = &turn{id: newTurnID(), keys: slices.Clip(values)}
+// take waits until the primaries hold back other writes of the keys.
+func (t *turn) take(values []*value) error {
+	t.keys = slices.Clip(values)
 	op := readOf(values)
 	op.Action = replica.TakeTurn
-	op.Turn.ID = j.turn.id
-	return failed(j.do(op).Failure)
+	op.Turn.ID = t.id
+	return failed(do(t.call, op).Failure)
 }
 
-// extendTurn adds the keys that are free now to the turn, and returns them. It never waits for a key, which could
-// deadlock because the job already holds others.
-func (j *job) extendTurn(values []*value) (added []*value) {
+// extend adds the keys that are free now to the turn, and returns them. It never waits for a key, which could
+// deadlock because the turn already holds others.
+func (t *turn) extend(values []*value) (added []*value) {
 	const bundleSize = 1 // each key is granted or rejected on its own
-	for i, r := range j.stepTurn(replica.TryTurn, values, bundleSize) {
+	for i, r := range t.send(replica.TryTurn, values, bundleSize) {
 		if r.Response.Outcome == replica.Decided {
 			added = append(added, values[i])
 		}
 	}
-	j.turn.keys = append(j.turn.keys, added...)
+	t.keys = append(t.keys, added...)
 	return added
 }
 
-// cancelTurn ends a turn that no write has ended.
-func (j *job) cancelTurn() {
-	if j.hasTurn() {
-		j.stepTurn(replica.CancelTurn, j.turn.keys, maxKeysPerBundle)
-		j.turn = nil
+// cancel ends the turn for the keys that it still holds.
+func (t *turn) cancel() {
+	if len(t.keys) > 0 {
+		t.send(replica.CancelTurn, t.keys, maxKeysPerBundle)
 	}
 }
 
 // briefCall returns a call with little time, so that one silent primary does not fail a whole group.
-func (j *job) briefCall() request.Call { return j.call.Within(j.server.limits.Timeout / 8) }
+func (t *turn) briefCall() request.Call { return t.call.Within(t.server.limits.Timeout / 8) }
 
-// stepTurn sends a step of the turn to the primaries, in bundles of keys that share a partition. It returns the result
+// send sends a step of the turn to the primaries, in bundles of keys that share a partition. It returns the result
 // of each bundle.
-func (j *job) stepTurn(step replica.Action, values []*value, bundleSize int) []request.Result {
+func (t *turn) send(step replica.Action, values []*value, bundleSize int) []request.Result {
 	gets := getsOf(values)
-	bundles := j.makeBundles(gets, bundleSize)
+	bundles := makeBundles(t.server.backend.Map(), gets, bundleSize)
 	ops := make([]replica.Operation, len(bundles))
 	for i, b := range bundles {
 		ops[i] = replica.NewOperation(step, b.transactionOf(gets))
-		ops[i].Turn.ID = j.turn.id
+		ops[i].Turn.ID = t.id
 	}
 
 	results := make([]request.Result, len(ops))
-	call := j.briefCall()
+	call := t.briefCall()
 	call.Do(ops, results)
 
-	// After a failed step, a primary may hold a turn that the job will neither use nor end.
+	// After a failed step, a primary may hold a turn that the group will neither use nor end.
 	var inDoubt []replica.Operation
 	for i := range results {
 		if results[i].Failure != nil {

@@ -58,12 +58,11 @@ func (c *conn) watchKeys(keys [][]byte, slot int) error {
 		return err
 	}
 
-	// The job only loads the ETags, so its plan needs no function. It may read them separately, because EXEC compares
-	// all of them at one moment.
-	j := job{plan: inspecting(nil), slot: slot, isSplit: true}
-	j.begin(c.server, c.newCall(), minShare)
-	defer j.memory.release()
-	if err := j.load(added); err != nil {
+	// The ETags may be read separately, because EXEC compares all of them at one moment.
+	call := c.newCall()
+	l := loader{call: &call, memory: &jobMemory{server: c.server, share: minShare}, needsNoData: true}
+	defer l.memory.release()
+	if err := l.loadSeparately(added); err != nil {
 		return err
 	}
 	c.multi.addWatched(added)

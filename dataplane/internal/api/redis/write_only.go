@@ -44,11 +44,3 @@ func (j *job) excludeWriteOnly(copies []*value) []*value {
 	}
 	return slices.DeleteFunc(slices.Clone(copies), func(v *value) bool { return v.isUnread })
 }
-
-// restrictLeader keeps a plain write from leading a chain if the caller may only write its key, because a leader reads
-// that key. The job must have been scheduled.
-func (c *conn) restrictLeader(j *job) {
-	if j.write != nil && j.canLead() && !c.mayRead(j.keys[0]) {
-		j.writeOnly = map[string]bool{string(j.keys[0]): true}
-	}
-}
