@@ -24,16 +24,17 @@ type attempt struct {
 	speculation speculation
 
 	// The outcome is valid once isDone is set.
-	isDone  bool
-	reply   resp.Reply
-	err     error
-	written durability // that of the least durable write
+	isDone   bool
+	reply    resp.Reply
+	err      error
+	exceeded error      // see jobLimits
+	written  durability // that of the least durable write
 }
 
 // onlyOperation returns the operation of a command that needs only one. Call endWithResult afterwards.
 func (a *attempt) onlyOperation() (replica.Operation, bool) {
 	switch j := a.job; {
-	case j.isRead() && len(j.keys) == 1 && j.bind == nil:
+	case j.isRead() && len(j.keys) == 1 && !j.isCostly():
 		return a.loader().firstRead(j.keys[0]), true
 	case j.write != nil && !j.isSplit && !j.isMSetAcrossSlots():
 		op, err := operationFor(j.write, j.hidesAbsence)
@@ -131,18 +132,18 @@ func (a *attempt) evaluate(values []*value, limit timeLimit) error {
 	}
 
 	var limits *jobLimits
-	if j.bind != nil {
+	if j.withLimits != nil {
 		limits = a.newLimits(limit)
 		defer limits.cache.release()
-		j.bind(limits)
 	}
 
-	a.reply = j.apply(values)
+	a.reply = j.apply(values, limits)
 	if limits != nil {
 		if limits.err != nil {
 			return limits.err
 		}
 		a.speculation.actualOrder = limits.order
+		a.exceeded = limits.exceeded
 		limits.cache.flush()
 	}
 
@@ -150,15 +151,19 @@ func (a *attempt) evaluate(values []*value, limit timeLimit) error {
 	return a.memory.holdReply(a.reply.Weight(), limit)
 }
 
-// jobLimits gives scripts and transactions access to the time and the memory of their job.
+// jobLimits gives one run of a script or a transaction access to the time and the memory of its attempt.
 type jobLimits struct {
 	server    *Server
 	timeLeft  func() time.Duration
-	hold      func(bytes int) error // reserves memory until the job ends
+	hold      func(bytes int) error // reserves memory until the attempt ends
 	holdReply func(size int) error  // see jobMemory.holdReply
-	err       error                 // fails the whole job
-	order     flags                 // scripts add the flag "releases" or "observes", according to what they have done
 	cache     decodedCache
+
+	// The run reports back in these fields.
+	err              error // fails the whole job
+	exceeded         error // the limit that has aborted a transaction
+	order            flags // scripts add "releases" or "observes", according to what they have done
+	hasDroppedWrites bool  // a script has failed after it had changed a key; Redis would keep the change
 }
 
 // newLimits returns the job's limits. They flush their cache before waiting for memory, because the job might otherwise

@@ -7,33 +7,23 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
 
-// blindWrite is an EXEC without WATCH whose commands are unconditional writes of different keys. The primaries can
-// evaluate it, so this node need not read the keys into local copies, and cannot conflict with other writers.
-type blindWrite struct {
-	plans   []plan       // one for each command
-	replies []resp.Reply // the replies of the commands that have no plan
+// isBlind reports whether the commands are unconditional writes of different keys. Without WATCH, the primaries can
+// evaluate such a transaction, so it needs no read and cannot conflict. keys lists the keys of all plans.
+func (e *execPlan) isBlind(keys [][]byte) bool {
+	needsRead := func(p plan) bool { return p.needsCopies() || (p.write != nil && len(p.write.Checks) > 0) }
+	if len(keys) == 0 || slices.ContainsFunc(e.plans, needsRead) {
+		return false
+	}
+	return countDistinct(keys, len(keys)) == len(keys) // a transaction may write each key only once
 }
 
-// newBlindWrite returns nil unless the plans of a transaction qualify as a blindWrite. keys lists the keys of all
-// plans.
-func newBlindWrite(plans []plan, replies []resp.Reply, keys [][]byte) *blindWrite {
-	needsCopies := func(p plan) bool { return p.onCopies != nil || (p.write != nil && len(p.write.Checks) > 0) }
-	if len(keys) == 0 || slices.ContainsFunc(plans, needsCopies) {
-		return nil
-	}
-	if _, distinct := newCopies(keys); len(distinct) < len(keys) { // a transaction may write each key only once
-		return nil
-	}
-	return &blindWrite{plans: plans, replies: replies}
-}
-
-// run sends the writes as one transaction, and ends the attempt. If the transaction is too large or an increment is
+// writeBlindly sends the writes as one transaction, and ends the attempt. If it is too large or an increment is
 // rejected, nothing is written and the attempt stays unfinished. It must then run on copies, because Redis would commit
 // the other commands.
-func (b *blindWrite) run(a *attempt) {
+func (e *execPlan) writeBlindly(a *attempt) {
 	t := new(transaction.Transaction)
-	for i := range b.plans {
-		if write := b.plans[i].write; write != nil {
+	for i := range e.plans {
+		if write := e.plans[i].write; write != nil {
 			t.Then = append(t.Then, write.Then...)
 		}
 	}
@@ -48,16 +38,16 @@ func (b *blindWrite) run(a *attempt) {
 		return
 	}
 	if err == nil {
-		a.reply = b.replyTo(result.Operations)
+		a.reply = e.replyTo(result.Operations)
 	}
 	a.end(err)
 }
 
 // replyTo gives each command its part of the results.
-func (b *blindWrite) replyTo(results []transaction.OperationResult) resp.Reply {
-	replies := slices.Clone(b.replies)
-	for i := range b.plans {
-		if p := &b.plans[i]; p.write != nil {
+func (e *execPlan) replyTo(results []transaction.OperationResult) resp.Reply {
+	replies := slices.Clone(e.replies)
+	for i := range e.plans {
+		if p := &e.plans[i]; p.write != nil {
 			n := len(p.write.Then)
 			replies[i] = p.replyTo(&transaction.Result{FailedCheck: transaction.NoFailedCheck, Operations: results[:n]})
 			results = results[n:]

@@ -88,7 +88,7 @@ func storedValues(t *testing.T, words []string) []value {
 			args[slices.Index(args, "@")] = word
 			p, err := parseExample(argsOf(args))
 			noError(t, err)
-			p.apply([]*value{&v})
+			p.apply([]*value{&v}, nil)
 			v.encode()
 		}
 		values = append(values, value{exists: true, data: v.data, format: v.format})
@@ -144,7 +144,7 @@ func trials(t *testing.T, examples [][]string) iter.Seq[trial] {
 // apply runs the command as a job does.
 func (tr *trial) apply(values []*value) resp.Reply {
 	defer encodeAll(values)
-	return tr.plan.apply(values)
+	return tr.plan.apply(values, nil)
 }
 
 // run returns the reply, and whether any value differs afterwards.

@@ -3,6 +3,7 @@ package redis
 import (
 	"slices"
 
+	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/partition/database"
 )
@@ -54,15 +55,15 @@ func planCopy(r invocation) (plan, error) {
 		return plan{}, errSameObject
 	}
 
-	var limits *jobLimits // stays nil in a script, which accounts for its own copies
-	p := modifying(func(v []*value) resp.Reply {
+	p := plan{verbs: access.Read | access.Write}
+	p.withLimits = func(v []*value, limits *jobLimits) resp.Reply {
 		from, to := v[0], v[1]
 		if !from.exists || (to.exists && !o.mayReplace) {
 			return resp.Int(0)
 		}
 
 		// Each copy needs memory of its own once it is written, although it shares the bytes until then.
-		if limits != nil {
+		if limits != nil { // a script accounts for its own copies
 			if limits.err = limits.hold(from.size()); limits.err != nil {
 				return replyFor(limits.err)
 			}
@@ -73,9 +74,8 @@ func planCopy(r invocation) (plan, error) {
 			from.remove()
 		}
 		return resp.Int(1)
-	})
+	}
 
-	p.bind = func(l *jobLimits) { limits = l }
 	if r.name == "copy" {
 		p.isSource = func(i int) bool { return i == 0 }
 	}

@@ -71,8 +71,10 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 		return job{}, err
 	}
 
-	run := func(values []*value) resp.Reply { return m.run(plans, replies, values) }
-	j := job{plan: modifying(run), isWatched: m.hasWatchedKeys()}
+	e := &execPlan{watched: m.watched, plans: plans, replies: replies}
+	e.isCheap = len(plans) == 1 && plans[0].withLimits == nil && plans[0].growth == 0
+	j := job{isWatched: m.hasWatchedKeys(), isCheap: e.isCheap}
+	j.withLimits = e.run
 	j.name = "exec"
 	j.verbs = access.Read // the job writes only if one of its commands does
 	j.keys = m.watchedKeys()
@@ -84,9 +86,10 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 		j.order = locking
 	} else {
 		j.order = transactionOrder(plans)
-		j.blind = newBlindWrite(plans, replies, j.keys)
+		if e.isBlind(j.keys) {
+			j.blind = e
+		}
 	}
-	j.bind = m.binder(plans)
 	j.writeOnly = c.writeOnlyKeys(m, plans)
 
 	if len(j.keys) > 0 {
@@ -122,8 +125,8 @@ func (p *plan) addNeedsOf(part *plan) {
 // completeTransaction runs the queued commands that have no keys, after the job has committed the others. They share
 // what remains of the job's timeout.
 func (c *conn) completeTransaction(m *multi, a *attempt) {
-	if m.exceeded != nil {
-		a.reply = c.errorReply(fmt.Errorf("%w. The whole transaction is discarded", m.exceeded), a.job.slot)
+	if a.exceeded != nil {
+		a.reply = c.errorReply(fmt.Errorf("%w. The whole transaction is discarded", a.exceeded), a.job.slot)
 		return
 	}
 

@@ -256,7 +256,8 @@ func TestFailedTransactionKeepsNoReplies(t *testing.T) {
 	large.keys = [][]byte{[]byte("k")}
 	values, _ := newCopies(large.keys)
 	kept := make([]resp.Reply, 1)
-	if got := new(multi).run([]plan{large}, kept, values); !got.IsError() || kept[0].Size() > minShare {
+	e := execPlan{plans: []plan{large}, replies: kept, isCheap: true}
+	if got := e.run(values, new(jobLimits)); !got.IsError() || kept[0].Size() > minShare {
 		t.Errorf("got a reply of %d bytes, and %d kept bytes; want an error, and none", got.Size(), kept[0].Size())
 	}
 }

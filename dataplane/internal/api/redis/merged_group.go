@@ -137,7 +137,7 @@ func (m *mergedRun) evaluateJobs() {
 		}
 		if m.deletesNothing(a.job) {
 			missing := &value{} // the group's own copy must stay unchanged
-			a.reply = a.job.apply([]*value{missing})
+			a.reply = a.job.apply([]*value{missing}, nil)
 			m.members = append(m.members, member{attempt: a})
 			continue
 		}

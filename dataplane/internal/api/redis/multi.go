@@ -19,9 +19,6 @@ type multi struct {
 	queued    []queuedCommand
 	database  database.Number // the database of the next queued command
 	bytes     int             // the size of the keys and the commands
-
-	limits   *jobLimits // nil if EXEC runs only one cheap command
-	exceeded error      // the limit that has aborted the last run
 }
 
 type queuedCommand struct {

@@ -64,14 +64,14 @@ func (r *round) needsOf(j *job) (n jobNeeds) {
 	reusesStack, isKeyUsed := r.usedKeys[maphash.Bytes(keySeed, j.keys[0])]
 	waits := isKeyUsed || (j.order&releases != 0 && r.hasJobForKeys)
 	n.isWaitingWrite = j.write != nil && waits
-	n.hasStack = n.isWaitingWrite || j.isModifying() || len(j.keys) > 1 || j.bind != nil
+	n.hasStack = n.isWaitingWrite || j.isModifying() || len(j.keys) > 1 || j.isCostly()
 	if n.hasStack && !reusesStack {
 		n.bytes += stackBytes + minShare
 	}
 	if j.write == nil && !j.needsNoData { // the job reads values
 		n.bytes += minShare
 	}
-	if j.growth > 0 || j.bind != nil { // the reply may be larger than the values
+	if j.growth > 0 || j.isCostly() { // the reply may be larger than the values
 		n.bytes += minShare
 	}
 	return n

@@ -10,7 +10,7 @@ import (
 )
 
 // plan is a parsed command for keys. It takes one of two forms: a write that the primary can evaluate by itself, or a
-// function that this node runs on copies of the keys.
+// function that this node runs on copies of the keys. A plan may run several times, so it keeps no state of a run.
 type plan struct {
 	name  string       // the name of the command
 	keys  [][]byte     // the stored keys, in the order of the command; a key may repeat
@@ -19,7 +19,7 @@ type plan struct {
 	isSource func(i int) bool
 	order    flags // which of the flags "acquires", "releases" and "observes" apply: see lock_order.go
 
-	// write and replyTo are set only in the first form, and onCopies only in the second.
+	// write and replyTo are set only in the first form, and onCopies or withLimits only in the second.
 	write   *transaction.Transaction // contains each key once, and no Else
 	replyTo func(*transaction.Result) resp.Reply
 	// hidesAbsence means that a deletion is logged even if the key has no value. Otherwise its latency, or WAIT,
@@ -28,17 +28,16 @@ type plan struct {
 
 	// onCopies receives a value for each key. If it replies with an error, nothing is written.
 	onCopies func(values []*value) resp.Reply
+	// withLimits replaces onCopies if the command accounts for its time or memory while it runs, as scripts do.
+	withLimits func(values []*value, limits *jobLimits) resp.Reply
 
 	needsNoData bool // onCopies does not look at the bytes of a value
 	growth      int  // the bytes that onCopies may allocate; if not 0, it also scans its values in full
 	decodes     bool // onCopies works on collections, so it need not scan one that is already decoded
 	combines    bool // onCopies decodes all its collections at once, and builds another
 
-	// bind is set if onCopies may need much time or memory, as scripts do. The job calls it first, with its limits.
-	bind func(*jobLimits)
-	// script is set for EVAL.
-	script *script
-	// charge is set if the command may write, and the caller has a write rate.
+	// charge is set if the command may write, and the caller has a write rate. All runs share it, so that the
+	// caller pays once.
 	charge *writeCharge
 }
 
@@ -78,10 +77,15 @@ func (p *plan) verbsFor(i int) access.Verbs {
 	return p.verbs
 }
 
+func (p *plan) needsCopies() bool { return p.onCopies != nil || p.withLimits != nil }
+
 func (p *plan) isRead() bool { return p.verbs == access.Read }
 
-// apply runs a command of either form on copies.
-func (p *plan) apply(values []*value) resp.Reply {
+// apply runs a command of either form on copies. limits is nil if the caller does the accounting.
+func (p *plan) apply(values []*value, limits *jobLimits) resp.Reply {
+	if p.withLimits != nil {
+		return p.withLimits(values, limits)
+	}
 	if p.write == nil {
 		return p.onCopies(values)
 	}

@@ -253,7 +253,7 @@ func (c *chain) leadGroups() {
 	// A blind write, which depends on no old value, can skip the read. That pays off only when no other job wants the
 	// same keys, because competing jobs are faster when they share a commit.
 	if j.blind != nil && len(c.attempts) == 1 && !leader.server.queues.hasWaiting(c.queue) {
-		j.blind.run(leader)
+		j.blind.writeBlindly(leader)
 	}
 
 	size := groupSize{isAlone: j.writeOnly != nil} // other jobs would need the values that the leader does not read

@@ -46,7 +46,7 @@ var (
 		"the worker process for scripts has failed; nothing was applied. See the node's log for the reason")
 )
 
-// script is a parsed EVAL, with the state of its current run. A run works on drafts: private copies of its keys.
+// script is a parsed EVAL.
 type script struct {
 	role       string
 	subject    string
@@ -56,10 +56,16 @@ type script struct {
 	port       Port
 	verbs      access.Verbs // the caller's permissions for every key, which no command may exceed
 	maxValue   int
-	limits     *jobLimits
-	work       int // counts toward maxScriptWork
-	newBytes   int // the total size of the changed drafts
-	reserved   int // the memory that the run holds for decoded collections
+}
+
+// scriptRun is the state of one run of a script.
+type scriptRun struct {
+	*script
+	drafts   drafts
+	limits   *jobLimits
+	work     int // counts toward maxScriptWork
+	newBytes int // the total size of the changed drafts
+	reserved int // the memory that the run holds for decoded collections
 
 	// rejection is the first unsupportedError of a command, or a lack of memory. It fails the run even if the script
 	// catches it.
@@ -67,9 +73,7 @@ type script struct {
 	// failedProbe is the unsupportedError of the last command, if the script may catch it. Scripts probe for optional
 	// commands in that way: see script_probes.go.
 	failedProbe error
-	// hasDroppedWrites means that the last run has failed after it had changed a key. Redis would keep the change.
-	hasDroppedWrites bool
-	// released contains the drafts whose change in the current run may have released an application's lock.
+	// released contains the drafts whose change may have released an application's lock.
 	released map[*value]bool
 }
 
@@ -136,7 +140,7 @@ func planEval(r invocation) (plan, error) {
 	if !isReadOnly && r.name == "eval" {
 		s.verbs |= access.Write
 	}
-	return plan{verbs: s.verbs, script: s, onCopies: s.run, bind: func(l *jobLimits) { s.limits = l }}, nil
+	return plan{verbs: s.verbs, withLimits: s.run}, nil
 }
 
 // parseHeader checks the size of a script, and parses an optional first line such as "#!lua flags=no-writes".
@@ -197,38 +201,28 @@ func (d drafts) newBytes() (size int) {
 	return size
 }
 
-// resetRun forgets the previous run, because a job runs its script again after a conflict.
-func (s *script) resetRun() {
-	s.work = 0
-	s.reserved = 0
-	s.rejection = nil
-	s.failedProbe = nil
-	s.hasDroppedWrites = false
-}
-
 // run runs the script on drafts of the values, and copies the drafts back if it succeeds.
-func (s *script) run(values []*value) resp.Reply {
-	s.resetRun()
-
-	s.limits.cache.flush()              // a draft must not share a collection that the script may change
-	defer func() { s.released = nil }() // the job holds no memory for the drafts after the run
+func (s *script) run(values []*value, limits *jobLimits) resp.Reply {
+	limits.cache.flush() // a draft must not share a collection that the script may change
 	own := drafts{}
 	for _, v := range values {
 		own[string(v.key)] = new(*v)
 	}
 
-	reply, err := s.runInWorker(own)
-	s.limits.cache.flush() // encode the drafts, which are compared and copied below
-	if err = s.failureOf(&reply, err); err != nil {
+	run := scriptRun{script: s, drafts: own, limits: limits}
+	reply, err := run.runInWorker()
+	limits.cache.flush() // encode the drafts, which are compared and copied below
+	if err = run.failureOf(&reply, err); err != nil {
 		if isRetryable(err) || isUnsupported(err) {
-			s.limits.err = err // this fails the whole job, including a surrounding transaction
+			limits.err = err // this fails the whole job, including a surrounding transaction
 		}
 		return replyFor(err)
 	}
 
-	s.limits.order |= s.classifyRun(values, own, &reply)
+	limits.order |= run.classifyRun(values, &reply)
 	if reply.IsError() {
-		s.hasDroppedWrites = slices.ContainsFunc(values, func(v *value) bool { return !v.equals(own[string(v.key)]) })
+		isDropped := func(v *value) bool { return !v.equals(own[string(v.key)]) }
+		limits.hasDroppedWrites = slices.ContainsFunc(values, isDropped)
 		return reply
 	}
 	for _, v := range values {
@@ -238,9 +232,9 @@ func (s *script) run(values []*value) resp.Reply {
 }
 
 // runInWorker runs the Lua code, serves its commands, and reserves memory as the drafts and the messages grow.
-func (s *script) runInWorker(own drafts) (resp.Reply, error) {
+func (s *scriptRun) runInWorker() (resp.Reply, error) {
 	limits := s.limits
-	before := own.newBytes()
+	before := s.drafts.newBytes()
 	s.newBytes = before
 
 	held := 0
@@ -256,7 +250,7 @@ func (s *script) runInWorker(own drafts) (resp.Reply, error) {
 		Keys:    s.keys,
 		Args:    s.args,
 		Call: func(args [][]byte) (resp.Reply, error) {
-			reply := s.call(args, own)
+			reply := s.call(args)
 			if s.work > maxScriptWork || s.newBytes+reply.Size() > maxTransactionWork {
 				return resp.Null, errTooLarge
 			}
@@ -271,7 +265,7 @@ func (s *script) runInWorker(own drafts) (resp.Reply, error) {
 }
 
 // failureOf returns the reason why Holdfast fails a run, or nil. An error of the script itself is an ordinary reply.
-func (s *script) failureOf(reply *resp.Reply, workerErr error) error {
+func (s *scriptRun) failureOf(reply *resp.Reply, workerErr error) error {
 	var cause error
 	switch {
 	case s.rejection != nil:
@@ -288,12 +282,12 @@ func (s *script) failureOf(reply *resp.Reply, workerErr error) error {
 
 // classifyRun returns the flags of a run for the lock order (see lock_order.go). A key that the run itself created
 // cannot have been a held lock.
-func (s *script) classifyRun(values []*value, own drafts, reply *resp.Reply) flags {
-	isReleased := func(v *value) bool { return v.exists && s.released[own[string(v.key)]] }
+func (s *scriptRun) classifyRun(values []*value, reply *resp.Reply) flags {
+	isReleased := func(v *value) bool { return v.exists && s.released[s.drafts[string(v.key)]] }
 	switch {
 	case len(values) == 0:
 		return noFlags
-	case reply.IsError() || own.isReadOf(values): // an error drops the drafts, so such a run has only read too
+	case reply.IsError() || s.drafts.isReadOf(values): // an error drops the drafts, so such a run has only read too
 		return observes
 	case slices.ContainsFunc(values, isReleased):
 		return releases
@@ -376,8 +370,7 @@ func (c *conn) evalWithoutKeys(args [][]byte) resp.Reply {
 		return c.replyMemory.hold(2 * bytes) // twice, as in jobMemory.reserve
 	}}
 
-	p.bind(&limits)
-	reply := p.onCopies(nil)
+	reply := p.apply(nil, &limits)
 	if limits.err != nil {
 		return c.errorReplyWithoutMoved(limits.err)
 	}

@@ -15,13 +15,13 @@ import (
 
 // call runs a command for the script on its drafts, which are private copies of the declared keys. After a rejection,
 // the script continues and every command fails, because the only way to stop the script would be to kill its worker.
-func (s *script) call(args [][]byte, declared drafts) resp.Reply {
+func (s *scriptRun) call(args [][]byte) resp.Reply {
 	if s.rejection != nil {
 		return replyFor(s.rejection)
 	}
 
 	s.failedProbe = nil
-	reply := s.runCommand(args, declared)
+	reply := s.runCommand(args)
 	if s.failedProbe != nil { // the script may catch this error
 		return reply
 	}
@@ -32,15 +32,15 @@ func (s *script) call(args [][]byte, declared drafts) resp.Reply {
 }
 
 // reject returns the reply for e, and makes the run fail even if the script catches the error.
-func (s *script) reject(e unsupportedError) resp.Reply {
+func (s *scriptRun) reject(e unsupportedError) resp.Reply {
 	s.rejection = e
 	return e.reply()
 }
 
 // runCommand checks that a script may call a command, and runs it.
-func (s *script) runCommand(args [][]byte, declared drafts) resp.Reply {
+func (s *scriptRun) runCommand(args [][]byte) resp.Reply {
 	if len(args) > 1 && is(args[0], interpreter.PermissionCheck) {
-		return s.checkPermission(args[1:], declared)
+		return s.checkPermission(args[1:])
 	}
 	cmd, err := s.limits.server.commands.lookUp(args)
 	if err != nil {
@@ -65,7 +65,7 @@ func (s *script) runCommand(args [][]byte, declared drafts) resp.Reply {
 	case cmd.flags&writes != 0 && s.verbs&access.Write == 0:
 		return resp.Error("ERR Write commands are not allowed from read-only scripts.")
 	}
-	return s.runForKeys(cmd, args, declared)
+	return s.runForKeys(cmd, args)
 }
 
 // scriptPing implements PING inside a script.
@@ -80,14 +80,14 @@ func scriptPing(args [][]byte) resp.Reply {
 }
 
 // runForKeys parses a command, and runs it on the drafts of its keys.
-func (s *script) runForKeys(cmd *command, args [][]byte, declared drafts) resp.Reply {
+func (s *scriptRun) runForKeys(cmd *command, args [][]byte) resp.Reply {
 	keys, err := cmd.storedKeys(s.database, args)
 	if err != nil {
 		return replyFor(err)
 	}
 	values := make([]*value, len(keys))
 	for i, key := range keys {
-		values[i] = declared[string(key)]
+		values[i] = s.drafts[string(key)]
 		if values[i] == nil {
 			return s.reject(s.undeclared(key))
 		}
@@ -112,7 +112,7 @@ func (s *script) runForKeys(cmd *command, args [][]byte, declared drafts) resp.R
 }
 
 // runPlan runs a parsed command, and accounts for its work and memory.
-func (s *script) runPlan(p *plan, values []*value, mayRemove bool) resp.Reply {
+func (s *scriptRun) runPlan(p *plan, values []*value, mayRemove bool) resp.Reply {
 	if err := s.reserveFor(p, values); err != nil {
 		s.rejection = err
 		return replyFor(err)
@@ -144,7 +144,7 @@ func (p *plan) workOn(v *value) int {
 }
 
 // undeclared returns the error for a stored key that the script has not declared.
-func (s *script) undeclared(key []byte) unsupportedError {
+func (s *scriptRun) undeclared(key []byte) unsupportedError {
 	db, name, _ := database.Split(key)
 	if db != s.database {
 		return errOtherDatabase
@@ -155,7 +155,7 @@ func (s *script) undeclared(key []byte) unsupportedError {
 
 // reserveFor reserves memory for a command that combines collections. The others decode at most two at a time, and the
 // number of workers limits that memory.
-func (s *script) reserveFor(p *plan, values []*value) error {
+func (s *scriptRun) reserveFor(p *plan, values []*value) error {
 	if !p.combines {
 		return nil
 	}
@@ -165,9 +165,9 @@ func (s *script) reserveFor(p *plan, values []*value) error {
 }
 
 // apply runs a command on drafts, and notes each change that may have released a lock.
-func (s *script) apply(p *plan, values []*value, mayRemove bool) resp.Reply {
+func (s *scriptRun) apply(p *plan, values []*value, mayRemove bool) resp.Reply {
 	if p.isRead() {
-		return p.apply(values)
+		return p.apply(values, nil)
 	}
 
 	before := map[*value]value{}
@@ -175,7 +175,7 @@ func (s *script) apply(p *plan, values []*value, mayRemove bool) resp.Reply {
 		before[v] = *v
 	}
 
-	reply := p.apply(values)
+	reply := p.apply(values, nil)
 	for v, old := range before {
 		if isRelease(&old, v, mayRemove) {
 			if s.released == nil {

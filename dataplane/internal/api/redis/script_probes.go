@@ -30,7 +30,7 @@ func usesDataInScripts(name string) bool {
 }
 
 // unknown returns the reply for a command that Holdfast lacks. err is the error of its lookup.
-func (s *script) unknown(args [][]byte, err error) resp.Reply {
+func (s *scriptRun) unknown(args [][]byte, err error) resp.Reply {
 	missing, ok := errors.AsType[unsupportedError](err)
 	if !ok {
 		missing = unsupported(status.UnsupportedCommand, strings.TrimPrefix(err.Error(), "ERR "))
@@ -45,7 +45,7 @@ func (s *script) unknown(args [][]byte, err error) resp.Reply {
 }
 
 // notAllowed returns the reply for a command that Holdfast runs only outside scripts.
-func (s *script) notAllowed(cmd *command, args [][]byte) resp.Reply {
+func (s *scriptRun) notAllowed(cmd *command, args [][]byte) resp.Reply {
 	text := "This Redis command is not allowed from script: '" + cmd.name + "'"
 	switch parent, _, _ := strings.Cut(cmd.name, "|"); {
 	case cmd.usesData() && cmd.keys == keyRange{}: // for example, KEYS or FLUSHDB
@@ -58,13 +58,13 @@ func (s *script) notAllowed(cmd *command, args [][]byte) resp.Reply {
 }
 
 // failProbe returns an error that counts as a rejection only if the script does not catch it.
-func (s *script) failProbe(args [][]byte, e unsupportedError) resp.Reply {
+func (s *scriptRun) failProbe(args [][]byte, e unsupportedError) resp.Reply {
 	s.failedProbe = withCommand(e, s.limits.server.commands.nameOf(args))
 	return e.reply()
 }
 
 // selectDatabase accepts only the script's own database, because the node has read the declared keys from that one.
-func (s *script) selectDatabase(arg []byte) resp.Reply {
+func (s *scriptRun) selectDatabase(arg []byte) resp.Reply {
 	switch n, err := parseInt(arg); {
 	case err != nil:
 		return replyFor(err)
@@ -79,13 +79,13 @@ func (s *script) selectDatabase(arg []byte) resp.Reply {
 }
 
 // checkPermission serves redis.acl_check_cmd. A script knows only the permissions that were checked before it began.
-func (s *script) checkPermission(args [][]byte, own drafts) resp.Reply {
+func (s *scriptRun) checkPermission(args [][]byte) resp.Reply {
 	cmd, err := s.limits.server.commands.find(args)
 	if err != nil {
 		return resp.Error("ERR Invalid command passed to redis.acl_check_cmd()")
 	}
 
-	if !s.isKnownToPermit(cmd, args, own) {
+	if !s.isKnownToPermit(cmd, args) {
 		const text = "acl_check_cmd knows only what the script may do with its declared keys"
 		return s.failProbe(args, unsupported(status.UnsupportedKey, text))
 	}
@@ -94,7 +94,7 @@ func (s *script) checkPermission(args [][]byte, own drafts) resp.Reply {
 
 // isKnownToPermit reports whether the script certainly may run a command. That is so if the command uses no data, or
 // uses only declared keys within the script's permissions.
-func (s *script) isKnownToPermit(cmd *command, args [][]byte, own drafts) bool {
+func (s *scriptRun) isKnownToPermit(cmd *command, args [][]byte) bool {
 	if cmd.plan == nil {
 		return !cmd.usesData()
 	}
@@ -106,6 +106,6 @@ func (s *script) isKnownToPermit(cmd *command, args [][]byte, own drafts) bool {
 	if err != nil {
 		return false
 	}
-	isUndeclared := func(key []byte) bool { return own[string(key)] == nil }
+	isUndeclared := func(key []byte) bool { return s.drafts[string(key)] == nil }
 	return !slices.ContainsFunc(keys, isUndeclared)
 }

@@ -164,7 +164,7 @@ func (o setOptions) order(action transaction.Action) flags {
 func withOldValue(write plan) plan {
 	return modifying(func(v []*value) resp.Reply {
 		old := v[0].reply()
-		write.apply(v)
+		write.apply(v, nil)
 		return old
 	}).forString()
 }

@@ -14,7 +14,7 @@ func (p plan) forString() plan {
 		if v[0].format.IsCollection() {
 			return errWrongType.reply()
 		}
-		return p.apply(v)
+		return p.apply(v, nil)
 	}}
 }
 

@@ -122,19 +122,30 @@ func (m *multi) watchedKeys() (keys [][]byte) {
 // observe makes a plan record any change that it sees in a watched key. EXEC alone would not notice that a missing key
 // was set and deleted again, although the client may have read the value in between and acted on it.
 func (m *multi) observe(p *plan) {
-	run := p.onCopies
-	if !m.hasWatchedKeys() || run == nil {
+	if !m.hasWatchedKeys() {
 		return
 	}
 
 	// Capture the current watches, because the connection may begin its next transaction before the plan runs.
 	current := multi{watched: m.watched, watchedAt: m.watchedAt}
-	p.onCopies = func(values []*value) resp.Reply {
+	compare := func(values []*value) {
 		for _, v := range values {
 			if w := current.findWatched(v.key); w != nil && v.etag != w.etag {
 				w.hasChanged = true
 			}
 		}
-		return run(values)
+	}
+
+	if run := p.onCopies; run != nil {
+		p.onCopies = func(values []*value) resp.Reply {
+			compare(values)
+			return run(values)
+		}
+	}
+	if run := p.withLimits; run != nil {
+		p.withLimits = func(values []*value, limits *jobLimits) resp.Reply {
+			compare(values)
+			return run(values, limits)
+		}
 	}
 }
