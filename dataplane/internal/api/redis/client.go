@@ -50,7 +50,6 @@ func (cl *client) init(c *conn) {
 	cl.version = c.output.Version
 }
 
-// requiresAuth reports whether access control is enabled on this node.
 func (s *Server) requiresAuth() bool { return s.requests.Authorizer != nil }
 
 // isTrusted reports whether the client may send large commands, and stay idle.
@@ -180,20 +179,15 @@ func checkName(what string, name []byte) error {
 	return nil
 }
 
-// okUnless returns OK, or the reply for an error.
-func (c *conn) okUnless(err error) resp.Reply {
-	if err != nil {
-		return c.errorReplyWithoutMoved(err)
-	}
-	return resp.OK
-}
-
 // auth serves AUTH [username] password. The username is ignored, because the token identifies the caller.
 func (c *conn) auth(args [][]byte) resp.Reply {
 	if len(args) > 3 {
 		return errSyntax.reply()
 	}
-	return c.okUnless(c.client.authenticate(args[len(args)-1]))
+	if err := c.client.authenticate(args[len(args)-1]); err != nil {
+		return c.errorReplyWithoutMoved(err)
+	}
+	return resp.OK
 }
 
 func (c *conn) hello(args [][]byte) resp.Reply {
@@ -397,4 +391,36 @@ func clientNoEvict(_ *conn, args [][]byte) resp.Reply {
 		return errSyntax.reply()
 	}
 	return resp.OK
+}
+
+// A subject is a caller with a signed token. It may use its keys, but must learn nothing about the cluster.
+
+// errSubjectAtClusterPort rejects signed tokens at the ClusterPort, whose redirections reveal the nodes' addresses.
+const errSubjectAtClusterPort replyError = "NOPERM signed tokens are not accepted at the Redis Cluster port; " +
+	"use the node's other Redis port"
+
+// subjectCommands lists the commands without keys that are open to signed tokens. The others, such as INFO and
+// CLIENT INFO, describe the node or the cluster.
+var subjectCommands = []string{
+	"ping", "echo", "time", "select", "wait", "waitaof",
+	"multi", "exec", "discard", "unwatch", "script|load", "script|exists",
+	"client|id", "client|getname", "client|setname", "client|setinfo",
+	"command", "command|count", "command|docs", "command|getkeys", "command|info",
+}
+
+// isOpenToSubjects reports whether a caller with a signed token may send the command.
+func (cmd *command) isOpenToSubjects() bool {
+	return cmd.usesData() || slices.Contains(subjectCommands, cmd.name)
+}
+
+// withoutReason removes the reason for an outage from an error, because it can contain the address of a server.
+func withoutReason(err error) error {
+	switch request.KindOf(err) {
+	case request.KindUnavailable:
+		return request.ErrUnavailable
+	case request.KindOutcomeUnknown:
+		return request.ErrOutcomeUnknown
+	default:
+		return err
+	}
 }

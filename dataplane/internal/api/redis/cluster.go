@@ -1,12 +1,121 @@
 package redis
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
 	"fmt"
+	"net"
+	"strconv"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
+
+// Cluster clients send each command to the node that serves its slot. They learn the slots from the CLUSTER commands,
+// which describe a slotTable derived from the partition map, and MOVED corrects them when the map has changed.
+
+// endpoint is a node to which the clients of a cluster can connect.
+type endpoint struct {
+	node   partition.NodeID
+	id     string // 40 hexadecimal digits, as clients expect
+	host   string
+	port   int
+	isSelf bool
+	ranges []slotRange
+}
+
+// slotRange includes both of its ends.
+type slotRange struct {
+	first, last int
+}
+
+// addr returns the address as Redis writes it, which is without brackets even for IPv6.
+func (e *endpoint) addr() string { return e.host + ":" + strconv.Itoa(e.port) }
+
+// redisNodeID derives the ID by which Redis clients know a node.
+func redisNodeID(m *partition.Map, node partition.NodeID) string {
+	sum := sha256.Sum256([]byte(m.ClusterID + "/" + string(node)))
+	return hex.EncodeToString(sum[:20])
+}
+
+// endpointOf returns the endpoint of a node, or nil if the node lacks a cluster port or is unreachable from here.
+func (s *Server) endpointOf(m *partition.Map, id partition.NodeID) *endpoint {
+	node, ok := m.Node(id)
+	if !ok || s.backend.NodeState(id) != "live" {
+		return nil
+	}
+
+	host, portText, _ := net.SplitHostPort(node.Services[ClusterService]) // after an error, the port is empty
+	port, err := strconv.Atoi(portText)
+	if err != nil {
+		return nil
+	}
+	return &endpoint{node: id, id: redisNodeID(m, id), host: host, port: port, isSelf: id == s.backend.Self()}
+}
+
+// slotTable assigns each slot to the node that cluster clients should ask for it.
+type slotTable struct {
+	endpoints []*endpoint
+	owners    []*endpoint // indexed by partition; empty if there are no endpoints
+}
+
+// slotTable assigns each partition to its primary. If the primary is down, it uses another replica, or else any node.
+func (s *Server) slotTable(m *partition.Map) (t slotTable) {
+	byNode := map[partition.NodeID]*endpoint{}
+	for i := range m.Nodes {
+		if e := s.endpointOf(m, m.Nodes[i].ID); e != nil {
+			byNode[e.node] = e
+			t.endpoints = append(t.endpoints, e)
+		}
+	}
+	if len(t.endpoints) == 0 {
+		return t
+	}
+
+	for id := range m.Partitions {
+		owner := preferredEndpoint(&m.Partitions[id], byNode)
+		if owner == nil {
+			owner = t.endpoints[id%len(t.endpoints)]
+		}
+
+		// Begin a new range, or extend the owner's last one.
+		width := partition.Slots / len(m.Partitions)
+		if id == 0 || t.owners[id-1] != owner {
+			owner.ranges = append(owner.ranges, slotRange{first: id * width})
+		}
+		owner.ranges[len(owner.ranges)-1].last = (id+1)*width - 1
+		t.owners = append(t.owners, owner)
+	}
+	return t
+}
+
+// preferredEndpoint returns the endpoint of a partition's primary, or else of another replica, or else nil.
+func preferredEndpoint(c *partition.Configuration, byNode map[partition.NodeID]*endpoint) *endpoint {
+	if e := byNode[c.Primary]; e != nil {
+		return e
+	}
+	for _, r := range c.Replicas {
+		if e := byNode[r.Node]; e != nil {
+			return e
+		}
+	}
+	return nil
+}
+
+// isOwn reports whether the table assigns a partition to this node.
+func (t *slotTable) isOwn(id partition.ID) bool {
+	return int(id) < len(t.owners) && t.owners[id].isSelf
+}
+
+// configurationOf returns the configuration of a slot's partition. The partitions of m must be placed.
+func configurationOf(m *partition.Map, slot int) *partition.Configuration {
+	return &m.Partitions[slot*len(m.Partitions)/partition.Slots]
+}
 
 // These sizes bound the memory of a description of the cluster, in bytes.
 const (
@@ -173,4 +282,96 @@ func (s *Server) countFailedSlots(m *partition.Map) (unreachable, withoutPrimary
 
 func clusterKeySlot(_ *conn, args [][]byte) resp.Reply {
 	return resp.Int(int(partition.SlotOf(args[2])))
+}
+
+// mapSpreadTime is how long a new map may take to reach the other nodes.
+const mapSpreadTime = 50 * time.Millisecond
+
+// movedError sends the client to another node.
+type movedError struct{ replyError }
+
+func moved(slot int, addr string) movedError {
+	return movedError{replyError("MOVED " + strconv.Itoa(slot) + " " + addr)}
+}
+
+func isMoved(err error) bool { return errors.As(err, new(movedError)) }
+
+// redirect returns MOVED if another node is the primary of a slot. If that node is down, redirect returns nil, and
+// this node forwards the command itself. After a change of the map, redirect may block for up to mapSpreadTime.
+func (s *Server) redirect(slot int) error {
+	primary, untilSpread := s.observePrimary(slot)
+	if untilSpread > 0 {
+		// Give a new map time to spread. A primary without it would send the client back, and clients give up after a
+		// few redirections.
+		wait.Sleep(s.ctx, untilSpread)
+		primary, _ = s.observePrimary(slot) // a command waits only once, even if another map has arrived
+	}
+
+	if primary == nil {
+		return nil
+	}
+	return moved(slot, primary.addr())
+}
+
+// observePrimary returns the primary of a slot, or nil unless that is another node which clients can reach. It also
+// records the map in newestMap, and returns how much longer the map may take to reach the other nodes.
+func (s *Server) observePrimary(slot int) (primary *endpoint, untilSpread time.Duration) {
+	m := s.backend.Map()
+	if m != nil && m.Placed() {
+		primary = s.remoteEndpoint(m, configurationOf(m, slot).Primary)
+	}
+	if primary == nil {
+		return nil, 0
+	}
+	return primary, mapSpreadTime - s.newestMap.observe(m.Version)
+}
+
+// remoteEndpoint is like endpointOf, but returns nil for this node.
+func (s *Server) remoteEndpoint(m *partition.Map, id partition.NodeID) *endpoint {
+	if id == s.backend.Self() {
+		return nil
+	}
+	return s.endpointOf(m, id)
+}
+
+// otherAddr returns the address of another live node for a slot, or "". It prefers the slot's primary, and then
+// other primaries, because a node that is stuck or about to stop may look live but is soon primary of no partition.
+func (s *Server) otherAddr(slot int) string {
+	m := s.backend.Map()
+	if m == nil || !m.Placed() {
+		return ""
+	}
+
+	first := int(configurationOf(m, slot).ID)
+	for i := range m.Partitions {
+		primary := m.Partitions[(first+i)%len(m.Partitions)].Primary
+		if e := s.remoteEndpoint(m, primary); e != nil {
+			return e.addr()
+		}
+	}
+	for i := range m.Nodes {
+		if e := s.remoteEndpoint(m, m.Nodes[i].ID); e != nil {
+			return e.addr()
+		}
+	}
+	return ""
+}
+
+// mapAge records when the server first saw the newest map. It is safe for concurrent use.
+type mapAge struct {
+	mu      sync.Mutex // guards the other fields
+	version uint64
+	seenAt  time.Time
+}
+
+// observe records the version of a map, and returns for how long the newest one has been known.
+func (a *mapAge) observe(version uint64) (age time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if version > a.version {
+		a.version = version
+		a.seenAt = time.Now()
+	}
+	return time.Since(a.seenAt)
 }

@@ -111,7 +111,7 @@ func parseExample(args [][]byte) (plan, error) {
 	if err != nil {
 		return plan{}, err
 	}
-	p, err := cmd.parse(invocation{args: args, backend: exampleCluster, maxValue: 8 << 20}, keys)
+	p, err := cmd.parse(invocation{args: args, maxValue: 8 << 20}, keys)
 	return p.ordered(cmd.flags & locking), err
 }
 

@@ -55,3 +55,56 @@ func TestCommandsWithAnyNumberOfArguments(t *testing.T) {
 		}
 	})
 }
+
+// The arity rejects an extra argument only if it is fixed. Each other command must do so itself, or take a list.
+func TestNoCommandIgnoresArguments(t *testing.T) {
+	t.Parallel()
+	takesList := strings.Fields(`mget exists touch del unlink watch hmget hdel lpush rpush lpushx rpushx info
+		sadd srem smismember sunion sinter sdiff sunionstore sinterstore sdiffstore zrem zmscore config|get
+		command|info command|docs command|getkeys eval evalsha eval_ro evalsha_ro script|exists
+		quit`) // QUIT takes anything, as in Redis
+
+	for cmd, examples := range examples(t) {
+		if cmd.arity > 0 || slices.Contains(takesList, cmd.name) {
+			continue
+		}
+		for _, words := range validExamples(examples) {
+			longer := append(slices.Clone(words), "junk")
+			for tr := range trials(t, [][]string{longer}) {
+				// As in Redis, a scan reads its options only if the key exists.
+				if !tr.values[0].exists || tr.text != strings.Join(longer, " ") {
+					continue
+				}
+				if reply, _ := tr.run(); !reply.IsError() {
+					t.Errorf("%s succeeds; reject the last argument, or add the command to takesList", tr.text)
+					break
+				}
+			}
+		}
+	}
+
+	// The commands without keys have no examples.
+	valid := map[string]string{
+		"scan": "0", "hello": "2", "auth": "user password", "ping": "a",
+		"client|list": "", "flushdb": "", "flushall": "", "command": "", "script|flush": "", "function|flush": "",
+	}
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		c := n.dial(StandalonePort)
+		for name, cmd := range n.server.commands {
+			if cmd.arity > 0 || slices.Contains(takesList, name) || cmd.run == nil {
+				continue
+			}
+			text, ok := valid[name]
+			if !ok {
+				t.Errorf("%s: add valid arguments to this test", name)
+			}
+			args := append(strings.Split(name, "|"), strings.Fields(text)...)
+			without := c.do(args...)
+			with := c.do(append(args, "junk")...)
+			if with.Code() == "" || with.Text == without.Text {
+				t.Errorf("%q: got %v, and %v with one more argument, want an error about that", args, without, with)
+			}
+		}
+		c.run("CLIENT LIST TYPE junk -> -ERR Unknown client type 'junk'")
+	})
+}

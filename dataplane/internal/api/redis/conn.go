@@ -92,7 +92,6 @@ func newConn(s *Server, socket net.Conn, port Port) *conn {
 	return c
 }
 
-// serve runs commands until the connection closes.
 func (c *conn) serve() {
 	defer c.close()
 	if c.guard.IsOverLimit() {
@@ -114,7 +113,6 @@ func (c *conn) serve() {
 	c.pipeline.run()
 }
 
-// readLimits returns the limits for the next command.
 func (c *conn) readLimits() resp.Limits {
 	// A SET of the largest value must always fit, along with its options.
 	const maxSetArguments = 8

@@ -9,11 +9,14 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
-	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/database"
 	"github.com/holdfast-io/holdfast/transport/clusterclock"
 )
+
+// Dispatch takes a command from the parser to the pipeline. It looks the command up, checks the caller and its rates,
+// maps the keys to their database and slot, and parses the arguments into a plan. A command that fails any of these
+// steps still enters the pipeline, as a finished reply, so that the replies stay in order.
 
 // severalSlots stands in for the slot of keys that do not all share one.
 const severalSlots = -1
@@ -68,6 +71,15 @@ func (c *conn) dispatch(args [][]byte) {
 	c.isAsking = hasJustAsked || (c.isAsking && c.multi.isOpen)
 }
 
+// closeAfterHTTPRequest closes a connection that speaks HTTP, so that the request's body cannot run as commands.
+func (c *conn) closeAfterHTTPRequest() {
+	c.server.httpWarnings.Do(func() {
+		c.server.log.Warn("an HTTP request at a Redis port; connection closed, because a web page may have sent it",
+			slog.String("addr", c.client.addr))
+	})
+	c.isClosing = true
+}
+
 // acceptCommand checks the caller and the database, and returns the command to run with its arguments. It returns them
 // even with an error, because the rejection needs them.
 func (c *conn) acceptCommand(cmd *command, args [][]byte) (*command, [][]byte, error) {
@@ -86,13 +98,45 @@ func (c *conn) acceptCommand(cmd *command, args [][]byte) (*command, [][]byte, e
 	return c.withScript(cmd, args)
 }
 
-// closeAfterHTTPRequest closes a connection that speaks HTTP, so that the request's body cannot run as commands.
-func (c *conn) closeAfterHTTPRequest() {
-	c.server.httpWarnings.Do(func() {
-		c.server.log.Warn("an HTTP request at a Redis port; connection closed, because a web page may have sent it",
-			slog.String("addr", c.client.addr))
-	})
-	c.isClosing = true
+// admit applies the rate limits of the caller's role. A transaction counts as one request, at its EXEC. Commands that
+// only control the connection are free, because rejecting a MULTI would let the commands after it run one by one.
+func (c *conn) admit(cmd *command, args [][]byte) error {
+	meter := c.client.session.Meter()
+	if !meter.IsLimited() {
+		return nil
+	}
+
+	switch {
+	case cmd.name == "exec":
+		bytes := 0
+		for _, q := range c.multi.queued {
+			bytes += writtenBytes(q.command, q.args)
+		}
+		return denied(meter.Admit(1, bytes))
+	case c.multi.isOpen && (cmd.isEval() || cmd.name == "script|load"):
+		return denied(meter.Admit(1, 0)) // queuing a script already caches it, or fetches it from other nodes
+	case c.multi.isOpen:
+		return nil
+	case cmd.usesData(), cmd.name == "script|load", cmd.name == "script|exists":
+		return denied(meter.Admit(1, writtenBytes(cmd, args)))
+	}
+	return nil
+}
+
+// writtenBytes returns the size of a write's arguments, not counting the text of a script. It returns 0 for a read.
+func writtenBytes(cmd *command, args [][]byte) (bytes int) {
+	if cmd.flags&writes == 0 {
+		return 0
+	}
+
+	data := args[1:]
+	if cmd.name == "eval" || cmd.name == "evalsha" {
+		data = args[2:]
+	}
+	for _, arg := range data {
+		bytes += len(arg)
+	}
+	return bytes
 }
 
 // scheduleCommand adds an accepted command to the open transaction or the pipeline, or runs it.
@@ -164,8 +208,8 @@ func (c *conn) addForKeys(cmd *command, args [][]byte) error {
 		return nil
 	}
 
-	j, err := c.newJob(cmd, p, slot)
-	if err != nil {
+	j := job{plan: p, slot: slot}
+	if err := c.admitOrSplit(cmd, &j); err != nil {
 		return err
 	}
 	c.multi.observe(&j.plan)
@@ -240,7 +284,6 @@ func (c *conn) plan(cmd *command, db database.Number, args, keys [][]byte) (plan
 		args:     args,
 		database: db,
 		session:  session,
-		backend:  c.server.backend,
 		clock:    c.server.requests.ClusterClock,
 		port:     c.port,
 		maxValue: int(c.server.requests.Limits.MaxValueBytes),
@@ -274,7 +317,6 @@ type invocation struct {
 	args, keys [][]byte // args[0] is the name as the client has sent it; keys lack the prefix of the database
 	database   database.Number
 	session    *httpaccess.Session
-	backend    request.Backend
 	port       Port
 	clock      *clusterclock.Clock
 	isInScript bool

@@ -1,14 +1,21 @@
 package redis
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
+
+// EXEC becomes one job, whose keys are the watched keys and those of all queued commands. It compares the ETags of
+// WATCH, and runs the commands on copies, so one commit writes all their changes or none. The commands without keys
+// run after that commit, on the connection's goroutine, because they cannot be undone.
 
 // exec adds the transaction to the pipeline, as one job that runs all commands on local copies of their keys.
 func (c *conn) exec() error {
@@ -34,33 +41,6 @@ func (c *conn) exec() error {
 	return nil
 }
 
-// planQueued returns a plan for each queued command. The plan is zero for a command without keys, and for one that has
-// failed to parse, whose error is in replies.
-func (c *conn) planQueued(m *multi) (plans []plan, replies []resp.Reply, err error) {
-	plans = make([]plan, len(m.queued))
-	replies = make([]resp.Reply, len(m.queued))
-	for i, q := range m.queued {
-		// A script without keys is queued without a parser, so use the table's entry. Such a script must run before
-		// the commit too, because it may use an undeclared key.
-		cmd := c.server.commands[q.name]
-		if cmd.plan == nil {
-			continue
-		}
-
-		keys, _ := cmd.storedKeys(q.database, q.args) // queue has checked them
-		switch p, planErr := c.plan(cmd, q.database, q.args, keys); {
-		case planErr == nil:
-			plans[i] = p
-		case abortsTransaction(planErr), errors.Is(planErr, errNoScript):
-			// A missing script aborts too, because the cache may have evicted one that Redis would have kept.
-			return nil, nil, withCommand(planErr, q.name)
-		default:
-			replies[i] = replyFor(planErr)
-		}
-	}
-	return plans, replies, nil
-}
-
 // transactionJob plans the queued commands, and combines them into one job.
 func (c *conn) transactionJob(m *multi) (job, error) {
 	if err := m.checkComplete(); err != nil {
@@ -77,7 +57,9 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	j.withLimits = e.run
 	j.name = "exec"
 	j.verbs = access.Read // the job writes only if one of its commands does
-	j.keys = m.watchedKeys()
+	for _, w := range m.watched {
+		j.keys = append(j.keys, w.key)
+	}
 	for i := range plans {
 		j.addNeedsOf(&plans[i])
 	}
@@ -107,6 +89,33 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	return j, nil
 }
 
+// planQueued returns a plan for each queued command. The plan is zero for a command without keys, and for one that has
+// failed to parse, whose error is in replies.
+func (c *conn) planQueued(m *multi) (plans []plan, replies []resp.Reply, err error) {
+	plans = make([]plan, len(m.queued))
+	replies = make([]resp.Reply, len(m.queued))
+	for i, q := range m.queued {
+		// A script without keys is queued without a parser, so use the table's entry. Such a script must run before
+		// the commit too, because it may use an undeclared key.
+		cmd := c.server.commands[q.name]
+		if cmd.plan == nil {
+			continue
+		}
+
+		keys, _ := cmd.storedKeys(q.database, q.args) // queue has checked them
+		switch p, planErr := c.plan(cmd, q.database, q.args, keys); {
+		case planErr == nil:
+			plans[i] = p
+		case abortsTransaction(planErr), errors.Is(planErr, errNoScript):
+			// A missing script aborts too, because the cache may have evicted one that Redis would have kept.
+			return nil, nil, withCommand(planErr, q.name)
+		default:
+			replies[i] = replyFor(planErr)
+		}
+	}
+	return plans, replies, nil
+}
+
 // addNeedsOf extends the plan of a transaction by the keys, permissions and memory that one of its commands needs.
 func (p *plan) addNeedsOf(part *plan) {
 	p.verbs |= part.verbs
@@ -120,6 +129,153 @@ func (p *plan) addNeedsOf(part *plan) {
 	} else if part.charge != nil {
 		p.charge.paid += part.charge.paid
 	}
+}
+
+// maxTransactionWork limits the bytes that the commands of a transaction copy and return.
+const maxTransactionWork = 4 * transaction.MaxBytes
+
+// An execPlan contains the parsed commands of a transaction.
+type execPlan struct {
+	watched []watchedKey
+	plans   []plan       // one for each command: see planQueued
+	replies []resp.Reply // the replies of the commands that have failed to parse
+	isCheap bool         // the only command stays within what its job has reserved
+}
+
+// run runs the commands that have plans, and returns all replies, or null if a watched key has changed. values contains
+// the watched keys, followed by the keys of each plan. An error as the reply discards the whole transaction.
+func (e *execPlan) run(values []*value, limits *jobLimits) resp.Reply {
+	for i, w := range e.watched {
+		if w.hasChanged || values[i].etag != w.etag {
+			return resp.NullArray
+		}
+	}
+
+	replies := slices.Clone(e.replies) // after a failure, the job has no memory to keep them
+	var copied, replied int            // in bytes; the replies may keep values that have since been replaced
+	rest := values[len(e.watched):]
+	for i := range e.plans {
+		p := &e.plans[i]
+		if p.write == nil && !p.needsCopies() { // the command has no plan
+			continue
+		}
+		own := rest[:len(p.keys)]
+		rest = rest[len(p.keys):]
+
+		before := dataBytes(own)
+		replies[i] = p.apply(own, limits)
+		if !e.isCheap {
+			limits.cache.update(own)
+		}
+		after := dataBytes(own)
+
+		// Copying whole values counts as work. Commands that change a collection in place are limited by the deadline.
+		if p.combines || (p.growth > 0 && !p.decodes) {
+			copied += after
+		}
+		size := replies[i].Size()
+		replied += size
+		limits.exceeded = p.abortReason(&replies[i], limits)
+		if copied+replied > maxTransactionWork {
+			limits.exceeded = withCommand(errTooLarge, "exec")
+		}
+
+		if !e.isCheap && limits.err == nil {
+			limits.err = limits.charge(p.builtBytes(after-before, &replies[i], size), replied)
+		}
+		if err := cmp.Or(limits.exceeded, limits.err); err != nil {
+			return replyFor(err)
+		}
+	}
+	return resp.Array(replies...)
+}
+
+func dataBytes(values []*value) (size int) {
+	for _, v := range values {
+		size += v.size()
+	}
+	return size
+}
+
+// abortReason returns an error if a command has not done what Redis would do, so that its transaction must not commit.
+func (p *plan) abortReason(reply *resp.Reply, limits *jobLimits) error {
+	if limits.hasDroppedWrites {
+		cause := strings.TrimSuffix(reply.Content(), ".")
+		return withCommand(overLimit("a script has failed after a write: "+cause), p.name)
+	}
+	return withCommand(limitErrorOf(reply), p.name)
+}
+
+// builtBytes returns what a command has allocated beyond the growth that its job reserved in advance.
+func (p *plan) builtBytes(actualGrowth int, reply *resp.Reply, replySize int) int {
+	if p.growth <= 0 {
+		return 0
+	}
+	built := max(0, actualGrowth-p.growth)
+	if reply.IsAggregate() {
+		built += replySize
+	}
+	return built
+}
+
+// charge checks the job's deadline, and reserves memory for new values and for the replies.
+func (l *jobLimits) charge(built, replied int) error {
+	if l.timeLeft() <= 0 {
+		return errSlowCommands
+	}
+	if err := l.hold(built); err != nil {
+		return err
+	}
+	return l.holdReply(replied)
+}
+
+// isBlind reports whether the commands are unconditional writes of different keys. Without WATCH, the primaries can
+// evaluate such a transaction, so it needs no read and cannot conflict. keys lists the keys of all plans.
+func (e *execPlan) isBlind(keys [][]byte) bool {
+	needsRead := func(p plan) bool { return p.needsCopies() || (p.write != nil && len(p.write.Checks) > 0) }
+	if len(keys) == 0 || slices.ContainsFunc(e.plans, needsRead) {
+		return false
+	}
+	return countDistinct(keys, len(keys)) == len(keys) // a transaction may write each key only once
+}
+
+// writeBlindly sends the writes as one transaction, and ends the attempt. If it is too large or an increment is
+// rejected, nothing is written and the attempt stays unfinished. It must then run on copies, because Redis would commit
+// the other commands.
+func (e *execPlan) writeBlindly(a *attempt) {
+	t := new(transaction.Transaction)
+	for i := range e.plans {
+		if write := e.plans[i].write; write != nil {
+			t.Then = append(t.Then, write.Then...)
+		}
+	}
+	op, err := operationFor(t, a.job.hidesAbsence)
+	if err != nil {
+		return // the transaction is too large
+	}
+
+	// Check for a rejection before the error, because resultOf reports a transaction that is too large as both.
+	result, err := a.write(op)
+	if result.Rejection != transaction.NotRejected {
+		return
+	}
+	if err == nil {
+		a.reply = e.replyTo(result.Operations)
+	}
+	a.end(err)
+}
+
+// replyTo gives each command its part of the results.
+func (e *execPlan) replyTo(results []transaction.OperationResult) resp.Reply {
+	replies := slices.Clone(e.replies)
+	for i := range e.plans {
+		if p := &e.plans[i]; p.write != nil {
+			n := len(p.write.Then)
+			replies[i] = p.replyTo(&transaction.Result{FailedCheck: transaction.NoFailedCheck, Operations: results[:n]})
+			results = results[n:]
+		}
+	}
+	return resp.Array(replies...)
 }
 
 // completeTransaction runs the queued commands that have no keys, after the job has committed the others. They share
@@ -137,11 +293,6 @@ func (c *conn) completeTransaction(m *multi, a *attempt) {
 	c.execDeadline = time.Now().Add(timeLeft)
 	defer func() { c.execDeadline = time.Time{} }()
 
-	c.runQueuedWithoutKeys(m, a)
-}
-
-// runQueuedWithoutKeys runs the commands that a transaction's job has skipped, and fills in their places in its reply.
-func (c *conn) runQueuedWithoutKeys(m *multi, a *attempt) {
 	allowance := replyAllowance{memory: &c.replyMemory, prepaid: m.bytes, room: m.bytes + maxKeylessReply}
 	replies := a.reply.Items // there are none if the transaction has not run
 	for i := range replies {

@@ -124,7 +124,6 @@ func (u timeUnit) planTTL(r invocation) (plan, error) {
 // long.
 const releasingTTL = 10 * time.Second
 
-// expireOptions are the conditions of EXPIRE and its relatives.
 type expireOptions struct{ nx, xx, gt, lt bool }
 
 func parseExpireOptions(args [][]byte) (o expireOptions, err error) {

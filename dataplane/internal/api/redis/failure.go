@@ -12,7 +12,6 @@ const docsPage = "docs/use/redis.md"
 // For a condition that does not exist in Redis, use an unsupportedError.
 type replyError string
 
-// Error implements error.
 func (e replyError) Error() string { return string(e) }
 
 func (e replyError) reply() resp.Reply { return resp.Error(string(e)) }
@@ -113,4 +112,9 @@ func (c *conn) errorReply(err error, slot int) resp.Reply {
 // codedReply returns the text of an error, preceded by the code for its kind if it has one.
 func codedReply(err error) resp.Reply {
 	return resp.Error(errorCodes[request.KindOf(err)] + err.Error())
+}
+
+// errorReplyWithoutMoved returns the reply for a failed command that belongs to no slot, and so cannot be redirected.
+func (c *conn) errorReplyWithoutMoved(failure error) resp.Reply {
+	return c.errorReply(failure, severalSlots)
 }

@@ -77,7 +77,8 @@ func (c *conn) getAtOnce(p *plan, slot int) {
 	}
 }
 
-// getAlone is like runGets for a GET without a pipeline, which would take 5 % more CPU time as a batch.
+// getAlone is like runGets for a GET that no other command follows. As a batch of one, it would take 5 % more CPU time,
+// because it would pay for the pool, the lists and the callbacks of a batch without sharing a reading of the clock.
 func (c *conn) getAlone(p *plan, slot, share int) {
 	var result request.Result
 	c.get.Key = p.keys[0]

@@ -1,15 +1,27 @@
 package redis
 
 import (
+	"bytes"
+	"hash/maphash"
 	"math"
+	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/access/httpaccess"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
+
+// A command such as HSET reads its key, changes a copy, and writes it back unless the key has changed meanwhile. On a
+// popular key, that alone would allow one command for each commit, and most commands would lose and retry. Two things
+// prevent it: the jobs of one node share a commit as a group, and the groups of different nodes take turns.
+//
+// No member replies before the commit, because it may have seen the changes of an earlier one. Once the commit may have
+// been applied, all members end, because none may run twice.
 
 // A group accepts no more jobs once they have computed for maxGroupTime, or once those after the leader hold
 // maxGroupBytes.
@@ -194,4 +206,138 @@ func (g *group) resetUnfinished() {
 	if !g.leader.isDone {
 		g.leader.reset()
 	}
+}
+
+// A writeCharge records what a caller with a write rate has paid for one command or transaction.
+type writeCharge struct {
+	meter httpaccess.Meter
+	paid  int // in bytes; admit has charged the arguments
+}
+
+// chargeCallers charges for the values that the group is about to log, as far as they exceed what the jobs have paid.
+// Even a small change, such as a new TTL or one more element, logs the whole value. A caller pays once for each key,
+// however many of its commands share the commit, and a job that runs again after a conflict does not pay twice.
+func (g *group) chargeCallers() {
+	type callerKey struct {
+		meter httpaccess.Meter
+		value *value
+	}
+	isCharged := map[callerKey]bool{}
+
+	for _, m := range g.members {
+		charge := m.job.charge
+		logged := 0
+		for _, v := range m.chargeable {
+			if key := (callerKey{charge.meter, v}); !isCharged[key] {
+				isCharged[key] = true
+				logged += len(v.data)
+			}
+		}
+		if charge != nil && logged > charge.paid {
+			charge.meter.Charge(logged - charge.paid)
+			charge.paid = logged
+		}
+	}
+}
+
+// A turn is a short time in which the primaries delay other writes of some keys. It costs a round trip, so a group from
+// a queue takes one only for contended keys. It merely avoids conflicts: the commit still checks each key.
+
+// contendedTime is how long after a conflict the jobs for a key begin with a turn.
+const contendedTime = time.Second
+
+// conflicts records until when each key counts as contended. It is indexed by the key's hash, and a collision only
+// costs a needless turn. It is safe for concurrent use.
+type conflicts [4096]atomic.Int64
+
+func (c *conflicts) contendedUntil(key []byte) *atomic.Int64 {
+	return &c[maphash.Bytes(keySeed, key)%uint64(len(c))]
+}
+
+func (c *conflicts) note(key []byte, now replica.Time) {
+	c.contendedUntil(key).Store(int64(now.Add(contendedTime)))
+}
+
+// lowestContended returns the lowest of the keys that is contended, or nil if none is.
+func (c *conflicts) lowestContended(keys [][]byte, now replica.Time) (first []byte) {
+	for _, key := range keys {
+		isLower := first == nil || bytes.Compare(key, first) < 0
+		if isLower && int64(now) < c.contendedUntil(key).Load() {
+			first = key
+		}
+	}
+	return first
+}
+
+// turn is a replica.Turn at one or more primaries.
+type turn struct {
+	server *Server
+	call   *request.Call
+	id     uint64
+	keys   []*value // the primaries may hold back the writes of these keys
+}
+
+// newTurn returns a turn without keys.
+func newTurn(s *Server, call *request.Call) *turn {
+	return &turn{server: s, call: call, id: rand.Uint64() | 1} // the ID 0 would mean no turn
+}
+
+// take waits until the primaries hold back other writes of the keys.
+func (t *turn) take(values []*value) error {
+	t.keys = slices.Clip(values)
+	op := readOf(values)
+	op.Action = replica.TakeTurn
+	op.Turn.ID = t.id
+	return failed(do(t.call, op).Failure)
+}
+
+// extend adds the keys that are free now to the turn, and returns them. It never waits for a key, which could
+// deadlock because the turn already holds others.
+func (t *turn) extend(values []*value) (added []*value) {
+	const bundleSize = 1 // each key is granted or rejected on its own
+	for i, r := range t.send(replica.TryTurn, values, bundleSize) {
+		if r.Response.Outcome == replica.Decided {
+			added = append(added, values[i])
+		}
+	}
+	t.keys = append(t.keys, added...)
+	return added
+}
+
+// cancel ends the turn for the keys that it still holds.
+func (t *turn) cancel() {
+	if len(t.keys) > 0 {
+		t.send(replica.CancelTurn, t.keys, maxKeysPerBundle)
+	}
+}
+
+// briefCall returns a call with little time, so that one silent primary does not fail a whole group.
+func (t *turn) briefCall() request.Call { return t.call.Within(t.server.limits.Timeout / 8) }
+
+// send sends a step of the turn to the primaries, in bundles of keys that share a partition. It returns the result
+// of each bundle.
+func (t *turn) send(step replica.Action, values []*value, bundleSize int) []request.Result {
+	gets := getsOf(values)
+	bundles := makeBundles(t.server.backend.Map(), gets, bundleSize)
+	ops := make([]replica.Operation, len(bundles))
+	for i, b := range bundles {
+		ops[i] = replica.NewOperation(step, b.transactionOf(gets))
+		ops[i].Turn.ID = t.id
+	}
+
+	results := make([]request.Result, len(ops))
+	call := t.briefCall()
+	call.Do(ops, results)
+
+	// After a failed step, a primary may hold a turn that the group will neither use nor end.
+	var inDoubt []replica.Operation
+	for i := range results {
+		if results[i].Failure != nil {
+			inDoubt = append(inDoubt, ops[i])
+		}
+	}
+	if len(inDoubt) > 0 {
+		call.CancelTurnLater(inDoubt)
+	}
+	return results
 }

@@ -1,5 +1,14 @@
 package redis
 
+import (
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
+)
+
 // A job is a command, or a whole transaction, that has been parsed, authorized and admitted. It does not change once it
 // is in a pipeline: a schedule says when it runs, and an attempt holds the state of each run.
 type job struct {
@@ -19,3 +28,144 @@ func (j *job) isModifying() bool { return j.write == nil && !j.isRead() }
 
 // isCostly reports whether the job may need much time or memory once it has its values.
 func (j *job) isCostly() bool { return j.withLimits != nil && !j.isCheap }
+
+// isMSetAcrossSlots reports whether the job is an MSET that may need locks.
+func (j *job) isMSetAcrossSlots() bool {
+	return j.name == "mset" && j.slot == severalSlots
+}
+
+// A command for several keys either runs atomically, as one transaction with a limited number of keys, or is split into
+// an independent operation for each key.
+
+var errTooManyKeys = overLimit(fmt.Sprintf(
+	"an atomic command or a transaction is limited to %d keys; nothing was applied", transaction.MaxKeys))
+
+// admitOrSplit decides whether a job is atomic or split, and reserves the memory for its keys.
+func (c *conn) admitOrSplit(cmd *command, j *job) error {
+	isAtomicAcrossSlots := c.port == StandalonePort && c.server.limits.AtomicMultiKey
+	switch {
+	case cmd.name == "mset": // it is always atomic, and may span several slots on either port
+		if len(j.write.Then) > 1 && j.write.IsTooLarge() {
+			return errTooLarge
+		}
+		return c.admitKeys(j.keys)
+	case cmd.flags&splittable == 0:
+		return c.admitAtomic(j.keys, j.slot)
+	case j.slot == severalSlots && !isAtomicAcrossSlots:
+		return c.split(j)
+	}
+
+	// With too many keys, split rather than fail, because a cache's clear() sends one DEL with all its keys.
+	err := c.admitKeys(j.keys)
+	if isUnsupported(err) {
+		return c.split(j)
+	}
+	return err
+}
+
+func (c *conn) split(j *job) error {
+	j.isSplit = true
+	return c.reserveSplit(j.keys)
+}
+
+// admitAtomic is like admitKeys, for a command whose keys must share a slot on the cluster port.
+func (c *conn) admitAtomic(keys [][]byte, slot int) error {
+	if err := c.checkSlot(slot); err != nil {
+		return err
+	}
+	return c.admitKeys(keys)
+}
+
+func (c *conn) checkSlot(slot int) error {
+	if slot == severalSlots && c.port == ClusterPort {
+		return errCrossSlot
+	}
+	return nil
+}
+
+// admitKeys returns an error unless the keys fit into one transaction. It adds their memory to that of the command.
+func (c *conn) admitKeys(keys [][]byte) error {
+	const fewKeys = 128 // so few keys take little memory, and are not worth a search for duplicates
+	count := len(keys)
+	if count > fewKeys {
+		count = countDistinct(keys, transaction.MaxKeys+1)
+	}
+	if err := checkKeyCount(count); err != nil {
+		return err
+	}
+	extraKeys := count - 1 // the job's place in the pipeline covers one key
+	return c.reserveKeys(keys, extraKeys*request.ItemBytes)
+}
+
+// reserveSplit reserves memory for a command that runs an operation for each key.
+func (c *conn) reserveSplit(keys [][]byte) error {
+	extraOperations := min(len(keys), maxOperations) - 1 // the job's place in the pipeline covers one operation
+	return c.reserveKeys(keys, extraOperations*placeBytes)
+}
+
+// reserveKeys reserves the given bytes for a command's operations, plus room for copies of its keys. A single key is
+// already covered by the job's place in the pipeline.
+func (c *conn) reserveKeys(keys [][]byte, bytes int) error {
+	if len(keys) <= 1 {
+		return nil
+	}
+	for _, key := range keys {
+		bytes += len(key)
+	}
+	return c.memory.addToCommand(bytes)
+}
+
+// countDistinct returns the number of different keys, up to a limit.
+func countDistinct(keys [][]byte, limit int) int {
+	seen := make(map[string]bool, min(len(keys), limit))
+	for i := 0; i < len(keys) && len(seen) < limit; i++ {
+		seen[string(keys[i])] = true
+	}
+	return len(seen)
+}
+
+func checkKeyCount(count int) error {
+	if count > transaction.MaxKeys {
+		return errTooManyKeys
+	}
+	return nil
+}
+
+// A job never reads a key that its caller may only write. The value would count towards the limits of the job, so an
+// error or a wait for memory would reveal its size. The job does not need the value either, because such a caller can
+// only replace or delete the key unconditionally.
+
+// writeOnlyKeys returns the keys of some plans that the caller may not read, or nil. A watched key is never among them,
+// because WATCH had the permission, and EXEC must compare the ETag.
+func (c *conn) writeOnlyKeys(m *multi, plans []plan) (keys map[string]bool) {
+	for i := range plans {
+		if plans[i].verbs != access.Write { // any other plan has required the permission to read
+			continue
+		}
+		for _, key := range plans[i].keys {
+			if c.mayRead(key) || m.findWatched(key) != nil {
+				continue
+			}
+			if keys == nil {
+				keys = map[string]bool{}
+			}
+			keys[string(key)] = true
+		}
+	}
+	return keys
+}
+
+// excludeWriteOnly marks the job's copies of write-only keys as unread, and returns the others.
+func (j *job) excludeWriteOnly(copies []*value) []*value {
+	if j.writeOnly == nil {
+		return copies
+	}
+	for _, v := range copies {
+		v.isUnread = j.writeOnly[string(v.key)]
+	}
+	return slices.DeleteFunc(slices.Clone(copies), func(v *value) bool { return v.isUnread })
+}
+
+func (c *conn) mayRead(key []byte) bool {
+	return c.client.session == nil || c.client.session.MayRead(string(key))
+}

@@ -157,7 +157,6 @@ func planLTrim(r invocation) (plan, error) {
 const errZeroRank replyError = "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... " +
 	"or use negative to start from the end of the list"
 
-// positionOptions are the options of LPOS.
 type positionOptions struct {
 	rank          int64
 	count, maxLen int64 // 0 means no limit

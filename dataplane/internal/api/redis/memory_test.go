@@ -3,15 +3,21 @@ package redis
 import (
 	"fmt"
 	"io"
+	"math/rand/v2"
+	"net"
+	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
+	"github.com/holdfast-io/holdfast/dataplane/redistest"
 	"github.com/holdfast-io/holdfast/transport/budget"
 )
 
@@ -328,5 +334,257 @@ func TestTransactionsHaveLimits(t *testing.T) {
 		}
 		c.run("DBSIZE -> :1")
 		n.wantNoMemory()
+	})
+}
+
+// maxConnectionBytes is what a connection may hold outside the budgets. The connection limit relies on it.
+const maxConnectionBytes = 64 << 10
+
+// liveBytes returns the size of the reachable heap and of all stacks. A test that calls it cannot be parallel.
+func liveBytes() int {
+	var before, after runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&before)
+	runtime.GC() // the second cycle empties the pools, but also shrinks the stacks further
+	runtime.ReadMemStats(&after)
+	return int(after.HeapAlloc + before.StackInuse)
+}
+
+// stall connects clients that send some input and never read. Their pipes have no buffer.
+func (n *testNode) stall(clients int, input []byte) {
+	port := StandalonePort
+	if strings.Contains(string(input), "CLUSTER") {
+		port = ClusterPort
+	}
+	for range clients {
+		client, server := net.Pipe()
+		n.t.Cleanup(func() { client.Close() })
+		n.server.start(server, port)
+		noError(n.t, client.SetWriteDeadline(time.Now().Add(time.Millisecond)))
+		go func() { _, _ = client.Write(input) }() // the server may stop reading
+	}
+	<-time.After(2 * time.Millisecond)
+}
+
+func TestConnectionHoldsLittleOutsideBudgets(t *testing.T) {
+	const clients = 32
+	noResponse := smallBudgets.Limits
+	noResponse.RequestMemory = 256 << 20
+	for name, input := range map[string]string{
+		"idle":              "",
+		"single GETs":       strings.Repeat("GET local\n", 20),
+		"small GETs":        numbered("GET k#\n", 256),
+		"large GETs":        numbered("GET large#\n", 20),
+		"MGET":              "MGET" + numbered(" k#", 200) + "\n",
+		"waiting MGET":      "MGET stuck" + numbered(" k#", 200) + "\n",
+		"waiting GETs":      "GET stuck\n" + numbered("GET k#\n", 127),
+		"waiting SETs":      numbered("SET stuck# 1\n", 128),
+		"waiting HSETs":     numbered("HSET stuck# f 1\n", 128),
+		"parts of values":   "GET stuck\n" + numbered("MULTI\nGETRANGE large# 0 0\nPERSIST large#\nEXEC\n", 20),
+		"all at once":       "GET k1\nTIME\nMULTI\nAPPEND k2 x\nSET {k2}lost " + strings.Repeat("v", 3500) + "\nEXEC\n",
+		"COMMAND INFO":      "COMMAND INFO" + strings.Repeat(" client", 500) + "\n",
+		"COMMAND":           strings.Repeat("COMMAND\nCOMMAND DOCS\n", 5),
+		"CLIENT LIST":       strings.Repeat("CLIENT LIST\n", 50),
+		"CLUSTER SHARDS":    "MULTI\n" + strings.Repeat("CLUSTER SHARDS\nINFO\n", 50) + "EXEC\n",
+		"SCAN":              strings.Repeat("SCAN 0 COUNT 1000\n", 2),
+		"open transaction":  "MULTI\n" + strings.Repeat("SET k 1\n", 400),
+		"WATCH":             numbered("WATCH #"+strings.Repeat("k", 1000)+"\n", 100),
+		"many inline words": "DEL stuck" + strings.Repeat(" k", 4000) + "\n",
+		"partial command":   "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$200000\r\n" + strings.Repeat("v", 100_000),
+	} {
+		for budgets, options := range map[string]request.Options{"ample": {}, "no response": {Limits: noResponse}, "exhausted": smallBudgets} {
+			withNode(t, options, func(t *testing.T, n *testNode) {
+				n.put("local", make([]byte, 60_000))
+				for i := range 256 {
+					n.put(fmt.Sprint("k", i+1), make([]byte, 4000))
+					n.put(fmt.Sprint("large", i%20+1), make([]byte, 60_000))
+					n.put(fmt.Sprint(i, strings.Repeat("k", 500)), nil)
+				}
+				if budgets == "exhausted" {
+					defer n.takeRequestMemory()()
+				}
+				if budgets != "ample" {
+					defer n.takeAll(n.server.requests.ResponseMemory)()
+				}
+				n.dial(StandalonePort).do("COMMAND", "COUNT") // the descriptions belong to the server
+
+				before := liveBytes() - n.reserved()
+				n.stall(clients, []byte(input))
+				n.locked(func() { n.sent = nil })
+				each := (liveBytes() - n.reserved() - before) / clients
+				t.Logf("%s, %s budgets: %d KiB", name, budgets, each>>10)
+				if each > maxConnectionBytes {
+					t.Errorf("%s, %s budgets: a connection holds %d KiB outside them", name, budgets, each>>10)
+				}
+			})
+		}
+	}
+}
+
+func TestSmallCommandsNeedNoBudget(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+		defer n.takeRequestMemory()()
+		defer n.takeAll(n.server.requests.ResponseMemory)()
+		c := n.dial(StandalonePort)
+		took := c.pipeline(numbered(`
+			SET k# #       -> +OK
+			MGET k# absent -> ["#" nil]
+			HSET h# f 1    -> :1
+			MULTI          -> +OK
+			GETDEL k#      -> +QUEUED
+			EXEC           -> ["#"]`, 200))
+		if took > 0 {
+			t.Errorf("the commands have waited for %v", took)
+		}
+
+		if got := c.do("COMMAND"); len(got.Items) != c.do("COMMAND", "COUNT").Int() {
+			t.Errorf("got %.100v, want a reply that is longer than the small buffer", got)
+		}
+		n.put("large", make([]byte, 2*minShare))
+		c.run("GETDEL large -> -TRYAGAIN ...\n EXISTS large -> :1\n SCAN 0 -> -TRYAGAIN ...")
+		n.dial(ClusterPort).run("CLUSTER SLOTS -> -TRYAGAIN ...")
+	})
+}
+
+// Each transaction is too small to count as a large transfer, but together they fill the budget.
+func TestManySmallStalledTransactionsLoseTheirMemory(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
+		for range smallBudgets.Limits.RequestMemory / (12 << 10) {
+			n.dial(StandalonePort).run("MULTI -> +OK\n" + strings.Repeat("ECHO "+strings.Repeat("v", 3300)+" -> +QUEUED\n", 5))
+		}
+		n.dial(StandalonePort).run("SET a " + strings.Repeat("v", largeSize) + " -> +OK")
+	})
+}
+
+func TestClientIsNotSlowWhileItWaitsForServer(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+		value := strings.Repeat("v", 30_000)
+		waiting := n.dial(StandalonePort).write("SET stuck " + value + "\n")
+		defer n.takeRequestMemory()()
+		_, err := io.WriteString(n.dial(StandalonePort), "SET a "+value+"\n")
+		noError(t, err)
+		waiting.want("-OUTCOMEUNKNOWN ...")
+		waiting.run("PING -> +PONG")
+	})
+}
+
+func TestManyCommandsForOneCollection(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		c := n.dial(StandalonePort)
+		long := strings.Repeat("x", 50)
+		for _, command := range []string{"SADD s", "SISMEMBER s", "SREM s", "RPUSH l", "HSET h #", "ZADD z #"} {
+			c.pipeline("MULTI -> +OK\n" + numbered(command+" #"+long+" -> +QUEUED\n", 1500) + "EXEC -> [:1 ...")
+		}
+		c.run("EXISTS s -> :0\n LLEN l -> :1500\n HLEN h -> :1500\n ZCARD z -> :1500")
+
+		got := c.do("EVAL", "for i = 1, 800 do redis.call('sadd', 's', ('x'):rep(1000) .. i) end return redis.call('scard', 's')", "1", "s")
+		if got.Int() != 800 {
+			t.Errorf("got %v from the script, want 800", got)
+		}
+	})
+}
+
+func TestCollectionsStayDecodedWithinBudget(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		var kept []*collection.Collection
+		n.addProbe(func(v *value) { kept = append(kept, v.decoded) })
+		n.putJSON("{a}1", entry.ListFormat, longestList())
+		n.putJSON("{a}2", entry.ListFormat, longestList())
+		n.dial(StandalonePort).pipeline(`MULTI -> +OK
+			RPOP {a}1     -> +QUEUED
+			PROBE {a}1    -> +QUEUED
+			EXPIRE {a}1 9 -> +QUEUED
+			RPOP {a}1     -> +QUEUED
+			PROBE {a}1    -> +QUEUED
+			RPOP {a}2     -> +QUEUED
+			PROBE {a}2    -> +QUEUED
+			EXEC          -> [...
+			LLEN {a}1     -> :349523
+			LLEN {a}2     -> :349524`)
+		if kept[0] == nil || kept[1] != kept[0] || kept[2] != nil {
+			t.Errorf("got %p, %p and %p, want the first list twice, and no room for the second", kept[0], kept[1], kept[2])
+		}
+	})
+}
+
+// A single command decodes and encodes its collections. Commands that share them must get the same replies.
+func TestDecodedCollectionsChangeNoReply(t *testing.T) {
+	t.Parallel()
+	forms := strings.Split("ZADD K N N N N,ZADD K N N,ZINCRBY K N N,ZREM K N N,ZRANK K N,ZRANGE K 0 -1 WITHSCORES,ZPOPMIN K,"+
+		"ZRANGESTORE K K N N,ZUNIONSTORE K 2 K K WEIGHTS N N,ZMPOP 2 K K MAX,ZDIFF 2 K K,SADD K N N,SREM K N,SMOVE K K N,"+
+		"SMEMBERS K,SUNIONSTORE K K K,SORT K STORE K,RPUSH K N N,RPOPLPUSH K K,LREM K 0 N,LSET K N N,LRANGE K 0 -1,"+
+		"HSET K N N,HINCRBY K N N,HGETDEL K FIELDS 1 N,HGETALL K,COPY K K REPLACE,RENAME K K,DEL K,DELIFEQ K N,"+
+		"SET K N IFEQ N,MEMORY USAGE K", ",")
+	forms = append(forms, "EVAL return(redis.call('zadd',KEYS[1],1,1)) 1 K")
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		random := rand.New(rand.NewPCG(1, 2))
+		single := n.dial(StandalonePort).run("SELECT 1 -> +OK")
+		together := n.dial(StandalonePort).run("SELECT 2 -> +OK")
+		for range 20 {
+			together.run("MULTI -> +OK")
+			var commands [][]string
+			var want []redistest.Reply
+			for range 200 {
+				command := strings.Fields(forms[random.IntN(len(forms))])
+				for i, word := range command {
+					switch word {
+					case "K":
+						command[i] = "{k}" + strconv.Itoa(random.IntN(3))
+					case "N":
+						command[i] = []string{"-1", "-0", "0", "1", "2", "3"}[random.IntN(6)]
+					}
+				}
+				commands = append(commands, command)
+				want = append(want, single.do(command...))
+				together.do(command...)
+			}
+			got := together.do("EXEC")
+			if len(got.Items) != len(want) {
+				t.Fatalf("EXEC: got %v", got)
+			}
+			for i := range want {
+				if got.Items[i].String() != want[i].String() {
+					t.Fatalf("after %q: got %v, want %v", commands[:i+1], got.Items[i], want[i])
+				}
+			}
+		}
+	})
+}
+
+func TestHSetNXIgnoresEarlierChanges(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		n.dial(StandalonePort).run("MULTI -> +OK\n HSETNX h f 1 -> +QUEUED\n HSETNX h f 2 -> +QUEUED\n EXEC -> [:1 :0]")
+	})
+}
+
+// A decoded collection keeps the JSON that it came from, however much it has shrunk since.
+func TestShrunkCollectionsStayWithinBudget(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		const size = 1_000_000
+		kept := 0
+		n.addProbe(func(v *value) {
+			if v.decoded != nil {
+				kept += size
+			}
+		})
+		n.putJSON("{a}list", entry.ListFormat, `["`+strings.Repeat("x", size)+`"]`)
+
+		const script = `for i = 2, #KEYS do
+			redis.call('rpush', KEYS[1], i)
+			redis.call('copy', KEYS[1], KEYS[i])
+			redis.call('ltrim', KEYS[i], -1, -1)
+			redis.call('probe', KEYS[i])
+		end`
+		command := append([]string{"EVAL", script, "25", "{a}list"}, strings.Fields(numbered("{a}# ", 24))...)
+		if got := n.dial(StandalonePort).do(command...); got.String() != "nil" || kept > maxDecodedBytes {
+			t.Errorf("got %v with %d bytes kept, want nil with at most %d", got, kept, maxDecodedBytes)
+		}
 	})
 }

@@ -53,11 +53,6 @@ func (k *keysInUse) remove(writes []transaction.Op) {
 	}
 }
 
-// isMSetAcrossSlots reports whether the job is an MSET that may need locks.
-func (j *job) isMSetAcrossSlots() bool {
-	return j.name == "mset" && j.slot == severalSlots && !j.isSplit
-}
-
 // runMSetAcrossSlots runs an MSET, together with the others on this node if it shares a key with one of them.
 func (a *attempt) runMSetAcrossSlots() {
 	s := a.server
@@ -74,7 +69,7 @@ func (a *attempt) runMSetAcrossSlots() {
 	s.queues.run(c)
 }
 
-// writeAlone sends the attempt's write as an operation of its own, and ends the attempt.
+// writeAlone sends the job's write as an operation of its own, and ends the attempt.
 func (a *attempt) writeAlone() {
 	op, err := operationFor(a.job.write, a.job.hidesAbsence)
 	if err != nil {

@@ -1,14 +1,30 @@
 package redis
 
 import (
+	"bytes"
+	"hash/maphash"
 	"iter"
+	"math/bits"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
+
+// A connection collects the commands that arrive together, and runs them as one round:
+//
+//  1. add appends each job, as long as memory is free for running it beside the earlier ones.
+//  2. run asks for a schedule (see schedule.go), and runs one wave after the other. Each job of a wave gets an attempt.
+//  3. After each wave, writeReplies sends the replies up to the first unfinished job.
+//
+// A wave runs again if the commit of a chain has covered only some of its jobs. The unfinished jobs get a new schedule
+// if a script has run too early (see lock_order.go), or if one transaction has replaced many waves (see merged_run.go).
+//
+// After a failure that the client may retry, the later jobs that have not run are rejected, because the retry would
+// take effect after them.
 
 // maxPipeline is the maximum number of commands of a connection that run together.
 const maxPipeline = 128
@@ -173,6 +189,156 @@ func (r *round) isWaveDone(wave int) bool {
 	return true
 }
 
+// runWave runs the unfinished jobs of a wave concurrently. Those that need one operation, the singles, are sent
+// together from the connection's goroutine. Each other job, or its chain, gets a goroutine. runWave reports whether a
+// job has run earlier than the lock order allows, and needs another wave.
+func (p *pipeline) runWave(wave int, call *request.Call) (wasEarly bool) {
+	r := p.round
+	r.wavesRun++
+	others := p.beginWave(wave, call)
+	if len(others) == 0 { // only a script can turn out to be early, and a script is never a single
+		r.sendSingles(call)
+	} else {
+		r.markEarlyJobs()
+		p.runConcurrently(others, call)
+		wasEarly = r.dropEarlyAttempts(wave)
+	}
+
+	p.endSingles()
+	for _, i := range others {
+		p.noteFailure(i)
+	}
+	return wasEarly
+}
+
+// beginWave begins an attempt for each unfinished job of a wave, and rejects those after a failure. It adds the jobs
+// with one operation to singles, and returns the first job of each other chain.
+func (p *pipeline) beginWave(wave int, call *request.Call) (others []int) {
+	r := p.round
+	share := p.conn.memory.takeShare(len(r.jobs))
+	for i := range r.unfinishedIn(wave) {
+		a := p.beginAttempt(i, call, share)
+		switch at := r.schedule.positions[i]; {
+		case p.followsFailure(i):
+			a.end(errEarlierFailure)
+		case at.previous != noStep && !r.attempts[at.previous].isDone:
+			// The leader of its chain runs the job.
+		case at.next != noStep && r.steps[i].canLead && !p.followsFailure(at.next):
+			others = append(others, i)
+		default:
+			if op, ok := a.onlyOperation(); ok {
+				r.singles = append(r.singles, i)
+				r.ops = append(r.ops, op)
+			} else {
+				others = append(others, i)
+			}
+		}
+	}
+	return others
+}
+
+// beginAttempt gives job i a new attempt, which may hold share bytes of values without a reservation.
+func (p *pipeline) beginAttempt(i int, call *request.Call, share int) *attempt {
+	s := p.conn.server
+	a := &p.round.attempts[i]
+	*a = attempt{job: &p.round.jobs[i], server: s, call: *call, memory: jobMemory{server: s, share: share}}
+	return a
+}
+
+// runConcurrently runs the chains that begin with the given jobs, and sends the singles meanwhile.
+func (p *pipeline) runConcurrently(firsts []int, call *request.Call) {
+	r := p.round
+	if len(firsts) == 1 && len(r.singles) == 0 { // this saves the stack of a goroutine
+		p.runOrAbort(r.chainFrom(firsts[0]))
+		return
+	}
+
+	var running sync.WaitGroup
+	defer running.Wait() // even after a panic, the jobs must exit before their memory is released
+	for _, i := range firsts {
+		attempts := r.chainFrom(i)
+		running.Go(func() { p.runOrAbort(attempts) })
+	}
+	r.sendSingles(call)
+}
+
+// runOrAbort runs a chain, and closes the connection if it panics.
+func (p *pipeline) runOrAbort(attempts []*attempt) {
+	defer func() { p.conn.abortOnPanic(recover()) }()
+	runChain(attempts)
+}
+
+// chainFrom returns the attempts of a job and of the later ones that may share its commit. It stops at a job that is
+// done already, because the end of the chain may have been rejected after a failure.
+func (r *round) chainFrom(first int) (attempts []*attempt) {
+	for i := first; i != noStep && !r.attempts[i].isDone; i = r.schedule.positions[i].next {
+		attempts = append(attempts, &r.attempts[i])
+		if !r.steps[first].canLead { // the job's own leader has left it unfinished
+			break
+		}
+	}
+	return attempts
+}
+
+// sendSingles runs the operations of the jobs in singles, and sets their results.
+func (r *round) sendSingles(call *request.Call) {
+	for len(r.results) < len(r.ops) { // getAlone or runGets may have left the first result
+		r.results = append(r.results, request.Result{})
+	}
+	if len(r.ops) > 0 {
+		call.Do(r.ops, r.results)
+	}
+}
+
+// endSingles ends the jobs in singles with their results, and empties the list.
+func (p *pipeline) endSingles() {
+	r := p.round
+	for n, i := range r.singles {
+		a := &r.attempts[i]
+		lacksValue := r.results[n].Response.OmittedSize > 0 && !a.job.needsNoData
+		if lacksValue && !p.hasFailed {
+			// Read large values a few at a time, so that the client's pace limits their memory.
+			p.writeReplies()
+			if r.replied > 0 { // the client's timeout begins again with each reply
+				a.call = p.conn.newCall()
+			}
+			r.readAhead(n, &a.call)
+		}
+		a.endWithResult(&r.ops[n], &r.results[n])
+		r.results[n] = request.Result{} // the value must not outlive the job's reservation
+		p.noteFailure(i)
+	}
+
+	r.singles = r.singles[:0]
+	r.ops = emptied(r.ops)
+	r.results = r.results[:0]
+}
+
+// maxReadAhead limits the large values that several commands read together, in bytes.
+const maxReadAhead = 256 << 10
+
+// readAhead fetches the values that were too large for the first read of singles[from:], as far as memory is free.
+func (r *round) readAhead(from int, call *request.Call) {
+	ops := r.ops[from:]
+	results := r.results[from:]
+	count := countWithin(ops, results, maxReadAhead)
+	if count <= 1 { // a single job reads its value itself
+		return
+	}
+
+	reserved := 0
+	for n, i := range r.singles[from : from+count] {
+		a := &r.attempts[i]
+		a.call = *call // endSingles may have renewed the timeout
+		if a.memory.reserve(missingBytes(&ops[n], &results[n]), noWait) != nil {
+			a.memory.release()
+			break
+		}
+		reserved++
+	}
+	readAgain(call, ops[:reserved], results[:reserved])
+}
+
 // noteFailure marks the pipeline as failed from job i onwards, if the client may retry that job.
 func (p *pipeline) noteFailure(i int) {
 	a := &p.round.attempts[i]
@@ -228,4 +394,147 @@ func (p *pipeline) isFirstOfWrites() bool {
 
 	isWrite := func(j job) bool { return len(j.keys) > 0 && !j.isRead() }
 	return p.round.replied == 0 && (p.conn.reader.IsInsideCommand() || slices.ContainsFunc(p.round.jobs[1:], isWrite))
+}
+
+// A round has a place for each job. The number of places doubles when they are all taken, and the connection reserves
+// request memory for them.
+
+const (
+	// minPlaces is the number of jobs that a connection may hold without reserving memory.
+	minPlaces = 4
+	// placeBytes is the memory for each further job: its plan, its operation, and their entries in the round's lists.
+	placeBytes = 2 << 10
+	// stackBytes is the memory of a goroutine that runs a job.
+	stackBytes = 16 << 10
+	// maxPooledKeys is the number of keys per place beyond which a round's maps are not reused.
+	maxPooledKeys = 16
+)
+
+// rounds contains a pool for each number of places, so that a short pipeline never holds the lists of a long one.
+// Pool i is for 2^i places, up to maxPipeline.
+var rounds [8]sync.Pool
+
+func poolFor(places int) *sync.Pool { return &rounds[bits.Len(uint(places-1))] }
+
+// begin takes a round from a pool. If memory is free, the round is large enough for the connection's previous pipeline.
+func (p *pipeline) begin() {
+	places := minPlaces
+	for places < p.lastLength {
+		places *= 2
+	}
+	if !p.conn.memory.tryAdd(&p.bytes, (places-minPlaces)*placeBytes) {
+		places = minPlaces
+	}
+
+	p.round, _ = poolFor(places).Get().(*round)
+	if p.round == nil {
+		p.round = &round{
+			jobs:     make([]job, 0, places),
+			attempts: make([]attempt, 0, places),
+			places:   places,
+			usedKeys: map[uint64]bool{},
+		}
+	}
+}
+
+// jobNeeds describes what the next job of a round requires, given the earlier ones.
+type jobNeeds struct {
+	bytes          int  // the job may use this much without response memory
+	hasStack       bool // the job may run on a goroutine of its own
+	isWaitingWrite bool // the job is a plain write that follows another job, so it may lead a chain
+}
+
+func (r *round) needsOf(j *job) (n jobNeeds) {
+	if len(j.keys) == 0 {
+		return n
+	}
+
+	// Jobs with the same first key never run at the same time, so one stack is enough for all of them.
+	reusesStack, isKeyUsed := r.usedKeys[maphash.Bytes(keySeed, j.keys[0])]
+	waits := isKeyUsed || (j.order&releases != 0 && r.hasJobForKeys)
+	n.isWaitingWrite = j.write != nil && waits
+	n.hasStack = n.isWaitingWrite || j.isModifying() || len(j.keys) > 1 || j.isCostly()
+	if n.hasStack && !reusesStack {
+		n.bytes += stackBytes + minShare
+	}
+	if j.write == nil && !j.needsNoData { // the job reads values
+		n.bytes += minShare
+	}
+	if j.growth > 0 || j.isCostly() { // the reply may be larger than the values
+		n.bytes += minShare
+	}
+	return n
+}
+
+// tryAdmit reserves the memory that a job needs to run together with the earlier ones, if the memory is free. A single
+// job for keys counts as a fixed cost of the connection, so its memory is reserved only when a second one joins.
+func (p *pipeline) tryAdmit(j *job, needs jobNeeds) bool {
+	r := p.round
+	places := r.places
+	if len(r.jobs) == places {
+		places *= 2
+	}
+	more := (places - r.places) * placeBytes
+
+	unreserved := r.unreserved + needs.bytes
+	if len(j.keys) > 0 && r.hasJobForKeys {
+		more += unreserved
+		unreserved = 0
+	}
+	if more > 0 && !p.conn.memory.tryAdd(&p.bytes, more) {
+		return false
+	}
+
+	r.places = places
+	r.unreserved = unreserved
+	for _, key := range j.keys {
+		r.hasJobForKeys = true
+		r.usedKeys[maphash.Bytes(keySeed, key)] = needs.hasStack && bytes.Equal(key, j.keys[0])
+	}
+	return true
+}
+
+// release drops the commands and frees their memory. The round is reused only if all of them were replied to.
+func (p *pipeline) release() {
+	r := p.round
+	if r == nil {
+		return
+	}
+
+	for i := range r.attempts {
+		r.attempts[i].memory.release()
+	}
+	p.round = nil
+	p.bytes = 0
+	p.lastLength = len(r.jobs)
+
+	if r.replied == len(r.jobs) {
+		r.reset()
+		poolFor(r.places).Put(r)
+	}
+}
+
+// reset empties a round, and keeps the memory of its lists.
+func (r *round) reset() {
+	if len(r.usedKeys) > maxPooledKeys*r.places { // a map keeps the memory of its largest size
+		r.usedKeys = map[uint64]bool{}
+		r.schedule = schedule{}
+	}
+
+	clear(r.usedKeys)
+	r.jobs = emptied(r.jobs)
+	r.steps = emptied(r.steps)
+	r.attempts = emptied(r.attempts)
+	r.hasJobForKeys = false
+	r.unreserved = 0
+	r.waited = 0
+	r.wavesRun = 0
+	r.replied = 0
+	r.rejectFrom = 0
+}
+
+// emptied returns a list without its elements, which no longer keep anything from being freed.
+func emptied[T any](list []T) []T {
+	clear(list)
+	return list[:0]
 }

@@ -1,13 +1,22 @@
 package redis
 
 import (
+	"bytes"
 	"slices"
+	"strconv"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 )
+
+// A command for keys is written once, as a plan, and then runs alone, in a transaction or in a script. Most plans are
+// functions on copies: the node reads the keys into values, the function changes them, and writeBack turns the changes
+// into a transaction that fails if any key has changed since the read. A plan that is a plain write needs no read when
+// it runs alone, and elsewhere apply does to the copies what the primary would have done to the keys.
 
 // plan is a parsed command for keys. It takes one of two forms: a write that the primary can evaluate by itself, or a
 // function that this node runs on copies of the keys. A plan may run several times, so it keeps no state of a run.
@@ -17,7 +26,7 @@ type plan struct {
 	verbs access.Verbs // the caller needs these permissions for each key
 	// isSource, if set, reports whether the command only reads the key at an index. That key needs no other permission.
 	isSource func(i int) bool
-	order    flags // which of the flags "acquires", "releases" and "observes" apply: see lock_order.go
+	order    flags // which of the flags "acquires", "releases" and "observes" apply: see schedule.go
 
 	// write and replyTo are set only in the first form, and onCopies or withLimits only in the second.
 	write   *transaction.Transaction // contains each key once, and no Else
@@ -63,7 +72,6 @@ func writing(checks []transaction.Check, ops []transaction.Op, replyTo func(*tra
 	return p
 }
 
-// ordered returns the plan with the given flags added to its order.
 func (p plan) ordered(order flags) plan {
 	p.order |= order
 	return p
@@ -80,6 +88,15 @@ func (p *plan) verbsFor(i int) access.Verbs {
 func (p *plan) needsCopies() bool { return p.onCopies != nil || p.withLimits != nil }
 
 func (p *plan) isRead() bool { return p.verbs == access.Read }
+
+// usesValues reports whether apply needs the bytes of the values. It never does for a caller who may only write.
+func (p *plan) usesValues() bool {
+	if p.write == nil {
+		return true
+	}
+	comparesValue := func(c transaction.Check) bool { return c.Condition == transaction.HasValue }
+	return p.write.Then[0].Action == transaction.Increment || slices.ContainsFunc(p.write.Checks, comparesValue)
+}
 
 // apply runs a command of either form on copies. limits is nil if the caller does the accounting.
 func (p *plan) apply(values []*value, limits *jobLimits) resp.Reply {
@@ -114,12 +131,159 @@ func (p *plan) apply(values []*value, limits *jobLimits) resp.Reply {
 	return p.replyTo(&result)
 }
 
+// noTTL is the ttl of a value that does not expire.
+const noTTL time.Duration = 0
+
+// value is the local copy of a key, including the changes that commands have made to it.
+type value struct {
+	key         []byte     // the stored key; a reply takes the client's name from invocation.keys
+	etag        entry.ETag // the ETag that was read; zero if the key had no value
+	data        []byte     // may be appended to, but never changed: replies and storage share it
+	omittedSize int        // the size of data that was not read
+	format      entry.Format
+	ttl         time.Duration
+	// decoded is the collection in data. Once it has changed, data is invalid until encode. It is set only while a job
+	// evaluates its commands, and no two values share it.
+	decoded *collection.Collection
+	changes uint32 // the Changes of decoded when it was last stored; 0 while data is valid
+
+	exists                bool
+	isUnread              bool // the copy began empty without a read, so the write-back does not check it
+	hasNewData, hasNewTTL bool
+}
+
+// newCopies returns an empty copy for each key, where equal keys share a copy. distinct lists each copy once.
+func newCopies(keys [][]byte) (values, distinct []*value) {
+	byKey := make(map[string]*value, len(keys))
+	for _, key := range keys {
+		v := byKey[string(key)]
+		if v == nil {
+			v = &value{key: key}
+			byKey[string(key)] = v
+			distinct = append(distinct, v)
+		}
+		values = append(values, v)
+	}
+	return values, distinct
+}
+
 func copiesByKey(values []*value) map[string]*value {
 	byKey := make(map[string]*value, len(values))
 	for _, v := range values {
 		byKey[string(v.key)] = v
 	}
 	return byKey
+}
+
+// reply returns what GET replies for the value.
+func (v *value) reply() resp.Reply {
+	if !v.exists {
+		return resp.Null
+	}
+	if v.format.IsCollection() {
+		return errWrongType.reply()
+	}
+	return resp.Bytes(v.data)
+}
+
+func (v *value) equals(other *value) bool {
+	hasSameMetadata := v.exists == other.exists && v.ttl == other.ttl && v.format == other.format
+	return hasSameMetadata && v.hasSameData(other)
+}
+
+// hasSameData compares two states of a value. Comparing only their data would miss the changes of a decoded collection.
+func (v *value) hasSameData(other *value) bool {
+	return v.changes == other.changes && bytes.Equal(v.data, other.data)
+}
+
+func (v *value) isChanged() bool { return v.hasNewData || v.hasNewTTL }
+
+// setData replaces the data, and keeps the expiry and the format.
+func (v *value) setData(data []byte) {
+	v.exists = true
+	v.data = data
+	v.decoded = nil
+	v.changes = 0
+	v.hasNewData = true
+}
+
+func (v *value) setTTL(ttl time.Duration) {
+	v.ttl = ttl
+	v.hasNewTTL = true
+}
+
+// copyFrom takes the data, the format and the expiry of another value.
+func (v *value) copyFrom(other *value) {
+	other.encode()
+	v.setData(slices.Clip(other.data)) // both values may be appended to
+	v.setTTL(other.ttl)
+	v.format = other.format
+}
+
+// expireIn sets the TTL, or removes the value if the TTL is not positive.
+func (v *value) expireIn(ttl time.Duration) {
+	v.setTTL(ttl)
+	if ttl <= 0 {
+		v.remove()
+	}
+}
+
+// remove deletes the value. It keeps the ETag that was read, because the commit must still check it.
+func (v *value) remove() {
+	*v = value{key: v.key, etag: v.etag, isUnread: v.isUnread, hasNewData: true, hasNewTTL: true}
+}
+
+func (v *value) meets(c *transaction.Check) bool {
+	switch c.Condition {
+	case transaction.Absent:
+		return !v.exists
+	case transaction.Exists:
+		return v.exists
+	default: // HasValue is the only other condition in a plan
+		return v.exists && bytes.Equal(v.data, c.Value)
+	}
+}
+
+// apply does to the copy what the primary would do to the key.
+func (v *value) apply(op *transaction.Op) (transaction.OperationResult, transaction.Rejection) {
+	r := transaction.OperationResult{Existed: v.exists}
+	switch op.Action {
+	case transaction.Put:
+		v.setData(slices.Clip(op.Value))
+		v.format = op.Format
+		if !op.KeepTTL {
+			v.setTTL(op.TTL)
+		}
+	case transaction.Touch:
+		if v.exists {
+			v.setTTL(op.TTL)
+		}
+	case transaction.Increment:
+		sum, rejection := v.increment(op.Delta)
+		r.Sum = sum
+		return r, rejection
+	default: // Delete is the only other action in a plan
+		v.remove()
+	}
+	return r, transaction.NotRejected
+}
+
+// increment adds to the integer in the copy. A missing value counts as 0.
+func (v *value) increment(delta int64) (int64, transaction.Rejection) {
+	if v.format.IsCollection() {
+		return 0, transaction.WrongType
+	}
+	old, ok := resp.ParseInt(v.data)
+	if v.exists && !ok {
+		return 0, transaction.NotAnInteger
+	}
+	if overflows(old, delta) {
+		return 0, transaction.Overflow
+	}
+
+	sum := old + delta
+	v.setData(strconv.AppendInt(nil, sum, 10))
+	return sum, transaction.NotRejected
 }
 
 // writeBack returns a transaction that writes the changed copies, provided that no key has changed since it was read.

@@ -73,6 +73,9 @@ func scheduleOf(steps []step, old schedule) schedule {
 		if steps[i].order&acquires != 0 {
 			s.lastAcquiringWave = max(s.lastAcquiringWave, at.wave)
 		}
+		if i == len(steps)-1 { // no step will look for its keys, so a single command does not use the map
+			break
+		}
 		for _, key := range steps[i].keys {
 			s.lastStep[maphash.Bytes(keySeed, key)] = i
 		}

@@ -71,7 +71,7 @@ type scriptRun struct {
 	// catches it.
 	rejection error
 	// failedProbe is the unsupportedError of the last command, if the script may catch it. Scripts probe for optional
-	// commands in that way: see script_probes.go.
+	// commands in that way: see script_calls.go.
 	failedProbe error
 	// released contains the drafts whose change may have released an application's lock.
 	released map[*value]bool
@@ -89,7 +89,6 @@ func (c *conn) checkScripting(cmd *command) error {
 	return denied(c.client.session.Check((*access.Caller).CheckAnyKey))
 }
 
-// scriptKeys returns the keys that an EVAL declares.
 func scriptKeys(args [][]byte) ([][]byte, error) {
 	count, err := parseInt(args[2])
 	switch {

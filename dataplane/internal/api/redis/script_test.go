@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/access"
+	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/interpreter"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/sandbox"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/request"
 	"github.com/holdfast-io/holdfast/partition"
@@ -136,5 +137,98 @@ func TestOtherNodesCannotDelayOrForgeScripts(t *testing.T) {
 		if want := n.server.limits.Timeout / 3; took != want {
 			t.Errorf("took %v of virtual time, want %v", took, want)
 		}
+	})
+}
+
+// wantNoScripts checks that each command for scripts gets an error, and leaves the cache empty.
+func wantNoScripts(t *testing.T, n *testNode, c testConn, want string) {
+	t.Helper()
+	digest := interpreter.Digest([]byte("return"))
+	for _, command := range []string{
+		"EVAL return 0", "EVAL return 1 k", "EVAL_RO return 0", "EVALSHA " + digest + " 0", "EVALSHA_RO " + digest + " 0",
+		"SCRIPT LOAD return", "SCRIPT EXISTS " + digest, "SCRIPT FLUSH",
+	} {
+		step := command + " -> -" + want + "\n"
+		c.run(step + "MULTI -> +OK\n" + step + "EXEC -> -EXECABORT ...")
+	}
+	if _, ok := n.server.scripts.get(digest); ok {
+		t.Error("a rejected script is in the cache")
+	}
+}
+
+func TestScriptsNeedGrant(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(t *testing.T, n *testNode) {
+		token, text := access.NewToken(access.TokenRandomness{200})
+		token.Role = "viewer"
+		n.changePolicy(access.CreateToken{Token: token})
+		wantNoScripts(t, n, n.dialWith(text), "NOPERM ...")
+		n.dialWith(n.newToken(access.Read, "a/")).run("EVAL return(1) 0 -> :1")
+	})
+}
+
+func TestDisabledScripts(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		n.server.limits.DisableScripts = true
+		wantNoScripts(t, n, n.dial(StandalonePort), errScriptsDisabled.Error())
+	})
+}
+
+func TestScriptsCountForTheirRole(t *testing.T) {
+	t.Parallel()
+	withNode(t, authorized, func(t *testing.T, n *testNode) {
+		n.server.workers = sandbox.NewPool(2, time.Minute)
+		busy := n.dialWith(n.newToken(access.Read, ""))
+		role := n.server.requests.RBACPolicy().Tokens[0].Role
+		other := n.dialWith(n.newToken(access.Read, ""))
+		_, err := n.server.workers.Run(t.Context(), &sandbox.Script{Role: role, Reserve: func(int) error {
+			busy.run("EVAL return 0 -> -TRYAGAIN ...\n EVAL_RO return 1 k -> -TRYAGAIN ...\n SCRIPT LOAD return -> -TRYAGAIN ...")
+			other.run("EVAL return 0 -> nil\n EVAL_RO return 1 k -> nil")
+			return nil
+		}})
+		noError(t, err)
+	})
+}
+
+func TestScriptsContinueAfterProbes(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(t *testing.T, n *testNode) {
+		probes := []string{
+			"assert(not(pcall(redis.set_repl,redis.REPL_NONE)))",
+			"assert(not(pcall(function()return(os)end)))",
+			"assert(redis.acl_check_cmd('incr','k')==true)",
+			"assert(not(pcall(redis.acl_check_cmd,'get','other')))",
+		}
+		for _, command := range []string{
+			"'info','server'", "'cluster','info'", "'command','info','unlink'", "'wait',0,0", "'role'", "'module','list'",
+			"'config','set','a','b'", "'object','encoding','k'", "'PUBLISH','c','m'", "'nosuch'", "'select','x'", "'select',-1",
+		} {
+			probes = append(probes, "assert(redis.pcall("+command+").err)", "assert(not(pcall(redis.call,"+command+")))")
+		}
+
+		c := n.dial(StandalonePort)
+		for _, probe := range probes {
+			script := "EVAL " + probe + "return(redis.call('incr',KEYS[1])) 1 k"
+			c.run(script + " -> :1\n MULTI -> +OK\n" + script + " -> +QUEUED\n EXEC -> [:2]\n DEL k -> :1")
+			c.run("EVAL " + probe + "return{err='LOCKED'} 1 k -> -LOCKED")
+		}
+		if got := n.unsupportedSeries(); got != nil {
+			t.Errorf("got the series %q, want none", got)
+		}
+		c.run("EVAL os.clock() 0 -> -UNSUPPORTED ...\n EVAL redis.set_repl(0) 0 -> -UNSUPPORTED ...")
+	})
+}
+
+func TestScriptSelectsItsOwnDatabase(t *testing.T) {
+	t.Parallel()
+	withNode(t, request.Options{}, func(_ *testing.T, n *testNode) {
+		const lock = "EVAL redis.pcall('select',ARGV[1])return(redis.call('setnx',KEYS[1],1)) 1 b "
+		n.dial(StandalonePort).run(lock + `0 -> :1
+			SELECT 3 -> +OK
+			EVAL return(redis.call('select',3)) 0 -> +OK
+			` + lock + `0 -> -UNSUPPORTED Script attempted to access another database...
+			` + lock + "3 -> :1")
+		n.dial(ClusterPort).run(lock + "5 -> :0") // Redis Cluster rejects this SELECT too
 	})
 }

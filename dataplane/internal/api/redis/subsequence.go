@@ -10,7 +10,6 @@ import (
 // maxSubsequenceCells limits the product of the two lengths in LCS, to which its time and memory are proportional.
 const maxSubsequenceCells = 1 << 20
 
-// subsequenceOptions are the options of LCS.
 type subsequenceOptions struct {
 	wantsLength, wantsRanges, wantsRangeLengths bool
 

@@ -1,10 +1,12 @@
 package redis
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/holdfast-io/holdfast/coordinator/ops/status"
 	"github.com/holdfast-io/holdfast/dataplane/internal/api/redis/resp"
@@ -24,7 +26,6 @@ func unsupported(reason status.UnsupportedReason, text string) unsupportedError 
 
 func overLimit(text string) unsupportedError { return unsupported(status.UnsupportedLimit, text) }
 
-// Error implements error.
 func (e unsupportedError) Error() string { return resp.UnsupportedCode + e.text }
 
 func (e unsupportedError) reply() resp.Reply { return resp.Unsupported(e.text) }
@@ -143,4 +144,28 @@ var missingFeatures = map[string]string{
 	"pub/sub": "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
 	"geospatial indexes": "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember " +
 		"georadiusbymember_ro geosearch geosearchstore",
+}
+
+// Support describes whether a node can run a command.
+type Support struct {
+	IsSupported bool
+	IsProbe     bool   // the command is missing, and its callers continue without it
+	Feature     string // the missing feature, such as "streams"; "" for a single command
+}
+
+var allCommands = sync.OnceValue(newCommandTable)
+
+// SupportOf looks up a command by the name that Redis uses in INFO commandstats, such as "get" or "client|tracking".
+func SupportOf(name string) Support {
+	var args [][]byte
+	for word := range strings.SplitSeq(name, "|") {
+		args = append(args, []byte(word))
+	}
+	if _, err := allCommands().lookUp(args); err == nil {
+		return Support{IsSupported: true}
+	}
+
+	parent := string(args[0])
+	feature := cmp.Or(featureOf[name], featureOf[parent])
+	return Support{IsProbe: feature == "" && slices.Contains(probes, parent), Feature: feature}
 }
