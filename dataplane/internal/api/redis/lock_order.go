@@ -22,7 +22,7 @@ import (
 type speculation struct {
 	tooEarlyFor flags // which of the flags "releases" and "observes" would have made the job wait for another chain
 	actualOrder flags // which of these two flags turned out to apply to the job's scripts
-	hasOnlyRead bool  // the job has run a script, and has changed nothing
+	hasOnlyRead bool  // the job's last run was that of a script, and has changed nothing
 	validity    validity
 }
 
@@ -48,7 +48,7 @@ func (r *round) markEarlyJobs() {
 		if acquiring.hasOtherThan(chain) {
 			tooEarlyFor |= observes
 		}
-		r.attempts[i].speculation = speculation{tooEarlyFor: tooEarlyFor}
+		r.attempts[i].speculation.tooEarlyFor = tooEarlyFor
 
 		unfinished.add(chain)
 		if r.steps[i].order&acquires != 0 {
@@ -99,7 +99,6 @@ func (r *round) dropEarlyAttempts(wave int) (hasDropped bool) {
 			if run.validity == discarded {
 				st.order |= run.actualOrder
 			}
-			st.hasOnlyRead = run.hasOnlyRead
 			a.reset()
 			a.isDone = false
 			hasDropped = true

@@ -156,8 +156,10 @@ func (p *pipeline) advance(wave int) (next int) {
 // scheduleUnfinished divides the unfinished jobs into waves, which count from 1.
 func (r *round) scheduleUnfinished() {
 	for i := range r.attempts {
-		if r.attempts[i].isDone {
+		if a := &r.attempts[i]; a.isDone {
 			r.steps[i] = step{}
+		} else {
+			r.steps[i].hasOnlyRead = a.speculation.hasOnlyRead
 		}
 	}
 	r.schedule = scheduleOf(r.steps, r.schedule)
@@ -241,7 +243,13 @@ func (p *pipeline) beginWave(wave int, call *request.Call) (others []int) {
 func (p *pipeline) beginAttempt(i int, call *request.Call, share int) *attempt {
 	s := p.conn.server
 	a := &p.round.attempts[i]
-	*a = attempt{job: &p.round.jobs[i], server: s, call: *call, memory: jobMemory{server: s, share: share}}
+	*a = attempt{
+		job:         &p.round.jobs[i],
+		server:      s,
+		call:        *call,
+		memory:      jobMemory{server: s, share: share},
+		speculation: speculation{hasOnlyRead: a.speculation.hasOnlyRead}, // this holds until the script runs again
+	}
 	return a
 }
 

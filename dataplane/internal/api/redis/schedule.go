@@ -29,7 +29,7 @@ type step struct {
 	keys        [][]byte
 	order       flags // which of "acquires", "releases" and "observes" apply
 	canLead     bool  // later jobs for the same keys may share this job's commit
-	hasOnlyRead bool  // the job is a script whose last attempt was too early, and changed nothing
+	hasOnlyRead bool  // the job is a script whose last run did not count, and changed nothing
 }
 
 // A position says when a step runs. Steps are identified by their indexes.
