@@ -96,12 +96,6 @@ func storedValues(t *testing.T, words []string) []value {
 	return append(values, value{exists: true, data: []byte("1"), ttl: releasingTTL})
 }
 
-var exampleCluster = func() *fakeCluster {
-	f := new(fakeCluster)
-	f.partitionMap.Store(fakeMap(1, "n1"))
-	return f
-}()
-
 func parseExample(args [][]byte) (plan, error) {
 	cmd, err := allCommands().find(args)
 	if err != nil {
