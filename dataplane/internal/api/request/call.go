@@ -330,18 +330,20 @@ func (r *Result) outcome() Outcome {
 }
 
 var actionMethods = [...]Method{
-	replica.Get:      MethodGet,
-	replica.Put:      MethodPut,
-	replica.Delete:   MethodDelete,
-	replica.Touch:    MethodPatch,
-	replica.Transact: MethodTransaction,
+	replica.Get:    MethodGet,
+	replica.Put:    MethodPut,
+	replica.Delete: MethodDelete,
+	replica.Touch:  MethodPatch,
 }
 
 func methodOf(op *replica.Operation) Method {
-	if op.Transaction != nil && op.Transaction.IsReadOnly() {
+	switch {
+	case op.Transaction == nil:
+		return actionMethods[op.Action]
+	case op.Transaction.IsReadOnly():
 		return MethodReadTransaction
 	}
-	return actionMethods[op.Action]
+	return MethodTransaction
 }
 
 // homeKey returns the key that selects an operation's partition. For a transaction, that is a key in its home, the

@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/kv/listing"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -288,6 +289,9 @@ func TestMalformedInputIsRejected(t *testing.T) {
 	corrupt[len(corrupt)-1] ^= 1
 	_, _, noLimit := DecodeListRequest(AppendListRequest(nil, &listing.Query{MaxBytes: 1}, nil))
 	_, otherKind := DecodePoll([]byte{listRequest, 0, 0})
+	turn := AppendOperation(nil, new(replica.NewOperation(replica.TakeTurn, &transaction.Transaction{})), 0)
+	turn[0] = byte(replica.Put)
+	_, putTakesTurn := DecodeOperation(turn, 0)
 	for _, c := range []struct {
 		name string
 		err  error
@@ -301,6 +305,7 @@ func TestMalformedInputIsRejected(t *testing.T) {
 		{"unknown action", operation(replica.Operation{Action: 99}), "bad action"},
 		{"long format", operation(replica.Operation{Action: replica.Put, Write: replica.Write{Format: entry.Format(make([]byte, 512))}}), "bad format"},
 		{"malformed transaction", operation(replica.Operation{Action: replica.Transact, Write: replica.Write{Value: []byte{2}}}), "bad return current"},
+		{"put that takes a turn", putTakesTurn, "bad step of the turn"},
 		{"unknown outcome", response(replica.Response{Outcome: 99}), "bad outcome"},
 		{"list without a limit", noLimit, "bad limits"},
 		{"poll of another kind", otherKind, "bad kind"},
