@@ -229,7 +229,7 @@ var nodeRules = []rule{
 
 	// Watches miss no change, and duplicate none.
 	{"10 a replica applies entries, and so shows them to watches, before they are committed", []edit{{replicaDir + "replicate.go",
-		"r.applyTo(min(r.leaderCommit, r.matched, r.durable))", "r.applyTo(min(r.matched, r.durable))"}}},
+		"r.applyTo(min(r.primaryCommit, r.matched, r.durable))", "r.applyTo(min(r.matched, r.durable))"}}},
 	{"10 a watch that continues at another node skips to its newest changes", []edit{{watchDir + "catch_up.go",
 		"w.eachChange(id, at.List[i], upTo.List[i], func", "w.eachChange(id, upTo.List[i], upTo.List[i], func"}}},
 	{"10 a watch replays the last change before its cursor", []edit{{watchDir + "offsets.go",

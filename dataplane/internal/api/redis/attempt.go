@@ -67,7 +67,7 @@ func (a *attempt) endWithResult(op *replica.Operation, r *request.Result) {
 func runChain(attempts []*attempt) {
 	a := attempts[0]
 	switch j := a.job; {
-	case j.isModifying() || len(attempts) > 1:
+	case j.runsOnCopies() || len(attempts) > 1:
 		a.server.queues.run(newChain(attempts...))
 	case j.write == nil:
 		a.end(a.read())

@@ -119,7 +119,7 @@ func (u timeUnit) planTTL(r invocation) (plan, error) {
 }
 
 // releasingTTL is the TTL below which EXPIRE counts as the release of an application's lock, and so waits for the
-// earlier commands of its pipeline (see lock_order.go). Otherwise the key might expire before their writes commit. A
+// earlier commands of its pipeline (see schedule.go). Otherwise the key might expire before their writes commit. A
 // longer TTL outlasts a failover. If every EXPIRE waited, the pipelines of rate limiters would take up to five times as
 // long.
 const releasingTTL = 10 * time.Second

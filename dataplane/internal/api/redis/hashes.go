@@ -186,7 +186,7 @@ func planHSetEx(r invocation) (plan, error) {
 		return resp.Int(1)
 	})
 
-	// Applications build locks from conditional writes, so a pipeline must keep their order: see lock_order.go.
+	// Applications build locks from conditional writes, so a pipeline must keep their order: see schedule.go.
 	if o.nx || o.fnx {
 		p.order |= acquires
 	}

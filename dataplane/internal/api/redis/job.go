@@ -23,8 +23,8 @@ type job struct {
 	complete func(*attempt)
 }
 
-// isModifying reports whether the job reads its keys into local copies, and may write them back.
-func (j *job) isModifying() bool { return j.write == nil && !j.isRead() }
+// runsOnCopies reports whether the job reads its keys into local copies, and may write them back.
+func (j *job) runsOnCopies() bool { return j.write == nil && !j.isRead() }
 
 // isCostly reports whether the job may need much time or memory once it has its values.
 func (j *job) isCostly() bool { return j.withLimits != nil && !j.isCheap }

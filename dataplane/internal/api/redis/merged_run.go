@@ -9,9 +9,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 )
 
-// A command that may release a lock waits for all earlier ones, so each needs a wave of its own: a step of the pipeline
-// with its own commit. To avoid a long series of commits, a pipeline merges its first unfinished jobs into one group.
-// They take effect at one moment, so none overtakes another.
+// A command that may release a lock waits for all earlier ones, so each needs a wave and a commit of its own. To avoid
+// a long series of commits, a pipeline merges its first unfinished jobs into one group. They take effect at one
+// moment, so none overtakes another.
 //
 // A merge may achieve nothing. It asks for a turn, in which the primaries delay other writes of the keys, but waits for
 // no key. Whatever it has not committed is left to the waves.

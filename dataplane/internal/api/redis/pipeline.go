@@ -21,7 +21,7 @@ import (
 //  3. After each wave, writeReplies sends the replies up to the first unfinished job.
 //
 // A wave runs again if the commit of a chain has covered only some of its jobs. The unfinished jobs get a new schedule
-// if a script has run too early (see lock_order.go), or if one transaction has replaced many waves (see merged_run.go).
+// if a script has run too early (see speculation.go), or if one transaction has replaced many waves (see merged_run.go).
 //
 // After a failure that the client may retry, the later jobs that have not run are rejected, because the retry would
 // take effect after them.
@@ -100,7 +100,7 @@ func (p *pipeline) addWithReply(j *job, reply resp.Reply) {
 
 	// The leader of a chain reads its keys, which the caller must be allowed to do. For a plain write that read is
 	// extra, so it leads only if it waits anyway, and never with several keys, whose old values might be too large.
-	canLead := j.isModifying() && j.writeOnly == nil
+	canLead := j.runsOnCopies() && j.writeOnly == nil
 	if needs.isWaitingWrite && len(j.keys) == 1 {
 		canLead = p.conn.mayRead(j.keys[0])
 	}
@@ -461,7 +461,7 @@ func (r *round) needsOf(j *job) (n jobNeeds) {
 	reusesStack, isKeyUsed := r.usedKeys[maphash.Bytes(keySeed, j.keys[0])]
 	waits := isKeyUsed || (j.order&releases != 0 && r.hasJobForKeys)
 	n.isWaitingWrite = j.write != nil && waits
-	n.hasStack = n.isWaitingWrite || j.isModifying() || len(j.keys) > 1 || j.isCostly()
+	n.hasStack = n.isWaitingWrite || j.runsOnCopies() || len(j.keys) > 1 || j.isCostly()
 	if n.hasStack && !reusesStack {
 		n.bytes += stackBytes + minShare
 	}

@@ -279,7 +279,7 @@ func (s *scriptRun) failureOf(reply *resp.Reply, workerErr error) error {
 	return withCommand(cause, "eval")
 }
 
-// classifyRun returns the flags of a run for the lock order (see lock_order.go). A key that the run itself created
+// classifyRun returns the flags of a run for the lock order (see speculation.go). A key that the run itself created
 // cannot have been a held lock.
 func (s *scriptRun) classifyRun(values []*value, reply *resp.Reply) flags {
 	isReleased := func(v *value) bool { return v.exists && s.released[s.drafts[string(v.key)]] }

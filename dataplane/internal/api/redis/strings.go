@@ -326,7 +326,7 @@ func (o setOptions) operation(r *invocation) (transaction.Op, error) {
 	return transaction.Op{Action: transaction.Put, TTL: ttl}, nil
 }
 
-// order returns what a SET can do to an application's lock (see lock_order.go). A SET that depends on the old value, or
+// order returns what a SET can do to an application's lock (see schedule.go). A SET that depends on the old value, or
 // returns it, can both acquire and release a lock.
 func (o setOptions) order(action transaction.Action) flags {
 	switch {

@@ -53,7 +53,7 @@ func (r *replica) receive(op *Operation) {
 type admission uint8
 
 const (
-	admitted admission = iota // the operation has run, although its response may wait for a commit or for the lease
+	admitted admission = iota // the operation has run, or an earlier one has determined its outcome
 	rejected
 	waitsInQueue
 	waitsForKeys
@@ -297,9 +297,9 @@ func (t *attemptTable) bar(id entry.TransactionID) { t.note(entry.RequestID(id),
 
 func (t *attemptTable) isBarred(id entry.TransactionID) bool { return (*t)[entry.RequestID(id)] > 0 }
 
-// retryQueue proposes the queued operations again, after an event that may have removed any obstacle: a new epoch, a
+// retryQueues proposes the queued operations again, after an event that may have removed any obstacle: a new epoch, a
 // step of the takeover, a new lease, or the end of a change. Operations that must still wait return to their queue.
-func (r *replica) retryQueue() {
+func (r *replica) retryQueues() {
 	r.retryLockQueue()
 	if len(r.queue) == 0 {
 		return
@@ -352,8 +352,8 @@ func (r *replica) retryLockQueue() {
 	}
 }
 
-// rejectWaiting responds with an outcome to the waiting operations that match, and removes them from the queue.
-func (r *replica) rejectWaiting(outcome Outcome, matches func(Operation) bool) {
+// rejectFromLockQueue responds with an outcome to the waiting operations that match, and removes them from the queue.
+func (r *replica) rejectFromLockQueue(outcome Outcome, matches func(Operation) bool) {
 	if !slices.ContainsFunc(r.lockQueue.operations, matches) {
 		return
 	}
@@ -540,6 +540,6 @@ func (r *replica) cancelTurn(op *Operation) {
 	if r.turns.end(op) {
 		r.transactions.locks.hasFreed = true
 	}
-	r.rejectWaiting(TimedOut, func(w Operation) bool { return w.Action == TakeTurn && w.Turn.ID == op.Turn.ID })
+	r.rejectFromLockQueue(TimedOut, func(w Operation) bool { return w.Action == TakeTurn && w.Turn.ID == op.Turn.ID })
 	r.respond(Response{Tag: op.Tag, Outcome: Decided})
 }

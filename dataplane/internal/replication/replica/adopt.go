@@ -176,7 +176,7 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	}
 
 	r.publish()
-	r.retryQueue()
+	r.retryQueues()
 	r.queueSend()
 }
 
@@ -291,7 +291,7 @@ func (r *replica) adoptLineage() {
 	}
 }
 
-// stepDown ends this replica's time as primary. Queued operations stay in the queue. The next call of retryQueue
+// stepDown ends this replica's time as primary. Queued operations stay in the queue. The next call of retryQueues
 // rejects the operations of an earlier epoch, and their senders try the new primary.
 func (r *replica) stepDown() {
 	for _, w := range r.waiters {

@@ -234,7 +234,7 @@ func (g *ExecutorGroup) ChangeNotSent(now Time, notSent partition.Change) {
 func (r *replica) resumeCommits() {
 	r.maybeCommit()
 	r.retryLeaseWaiters()
-	r.retryQueue()
+	r.retryQueues()
 	r.queueSend()
 }
 
@@ -448,9 +448,9 @@ func (r *replica) retryAfterFullDisk() {
 	switch {
 	case r.removableFullNode(r.mark) == noNode:
 		r.avoidingFullSince = NoTime
-		r.retryQueue()
+		r.retryQueues()
 	case r.group.now.Sub(r.avoidingFullSince) >= maxFullDiskWait:
-		r.retryQueue()
+		r.retryQueues()
 	}
 }
 

@@ -143,7 +143,7 @@ func (r *replica) commit(upTo uint64) {
 		r.retryLockQueue()
 	}
 	if endsTakeover {
-		r.retryQueue()
+		r.retryQueues()
 	} else {
 		r.retryStalled()
 	}

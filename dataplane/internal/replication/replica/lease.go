@@ -395,7 +395,7 @@ func (r *replica) extendLease(pr *progress, until Time) {
 
 	if !hadLease && r.hasLease() { // a retry is useless otherwise, and the queue can be long
 		r.retryLeaseWaiters()
-		r.retryQueue()
+		r.retryQueues()
 	}
 }
 

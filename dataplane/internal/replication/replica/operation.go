@@ -243,7 +243,8 @@ func (op *Operation) hasRoomFor(size int) bool {
 type Outcome uint8
 
 const (
-	// Done means that a write is committed, and applied on this replica. See Response.Result for details.
+	// Done means that a write is committed, and applied on this replica, or that a Delete found nothing to remove.
+	// See Response.Result for details.
 	Done Outcome = iota + 1
 	// Found means that a read found a value.
 	Found

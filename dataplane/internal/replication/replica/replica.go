@@ -80,8 +80,8 @@ type replica struct {
 
 // follower is the state of a secondary or learner, in one epoch.
 type follower struct {
-	matched      uint64 // entries up to this sequence match the primary's log
-	leaderCommit uint64 // the primary has committed up to this sequence
+	matched       uint64 // entries up to this sequence match the primary's log
+	primaryCommit uint64 // the primary has committed up to this sequence
 	// primaryEnd is the end of the primary's log according to its first Append, or noSequence. This log is verified
 	// once it reaches that entry (T4).
 	primaryEnd uint64

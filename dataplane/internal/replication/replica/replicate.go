@@ -182,7 +182,7 @@ func (r *replica) onAppend(from Peer, m *Message) {
 
 	r.matched = max(r.matched, last)
 	r.accepted = max(r.accepted, last)
-	r.leaderCommit = max(r.leaderCommit, m.Committed)
+	r.primaryCommit = max(r.primaryCommit, m.Committed)
 	if r.primaryEnd == noSequence {
 		r.primaryEnd = m.Last.Sequence
 	}
@@ -227,7 +227,7 @@ func (r *replica) storeEntries(primary partition.NodeID, m *Message) (last uint6
 // are on disk here.
 func (r *replica) applyCommitted() {
 	if r.hasCopy() && !r.isDiverged() {
-		r.applyTo(min(r.leaderCommit, r.matched, r.durable))
+		r.applyTo(min(r.primaryCommit, r.matched, r.durable))
 	}
 }
 

@@ -111,7 +111,7 @@ func (r *replica) status() Status {
 		Last:              r.log.last().Sequence,
 		Durable:           r.durable,
 		Committed:         r.committed,
-		KnownCommitted:    max(r.committed, r.leaderCommit),
+		KnownCommitted:    max(r.committed, r.primaryCommit),
 		Applied:           r.applied,
 		LogBytes:          r.logBytes(),
 		Transactions:      r.transactions.status(r.loggedNow()),

@@ -263,7 +263,7 @@ func (r *replica) startCommitting() {
 	}
 	r.takeover.logEnds = nil
 
-	r.retryQueue()
+	r.retryQueues()
 	r.queueSend()
 }
 

@@ -149,7 +149,7 @@ func (r *replica) endTransaction(op *Operation) {
 	switch {
 	case u == nil: // there is nothing to remove, but an abort may have overtaken its Prepare, which must not lock later
 		if kind == entry.Prepare {
-			r.rejectWaiting(Aborted, func(w Operation) bool { return w.Action == Prepare && w.Part.Step.ID == step.ID })
+			r.rejectFromLockQueue(Aborted, func(w Operation) bool { return w.Action == Prepare && w.Part.Step.ID == step.ID })
 		}
 		r.respondUnlogged(op, noSequence, Response{Tag: op.Tag, Outcome: Done, Replicas: r.replicasWith(r.committed)})
 		return
@@ -158,7 +158,7 @@ func (r *replica) endTransaction(op *Operation) {
 		// If the node of an overdue transaction is dead, each of its waiting Prepares would lock its keys until
 		// recovery. If it is alive, its drivers simply begin another try (X9).
 		if isOverdue := u.age(r.loggedNow()) >= u.Step().Timeout; isOverdue {
-			r.rejectWaiting(Aborted, func(w Operation) bool {
+			r.rejectFromLockQueue(Aborted, func(w Operation) bool {
 				return w.Action == Prepare && w.Part.Step.ID.Origin == step.ID.Origin
 			})
 		}
