@@ -46,6 +46,14 @@ func TestFlagsReachServerConfiguration(t *testing.T) {
 	})
 }
 
+func TestPrefixWithoutFlagGetsHint(t *testing.T) {
+	t.Parallel()
+	const want = "holdfast list --prefix"
+	if code, _, errOut := execute(t, "", "list", "users/"); code != exitUsage || !strings.Contains(errOut, want) {
+		t.Errorf("got exit code %d, %s; want %d and %q", code, errOut, exitUsage, want)
+	}
+}
+
 func TestFlushFlagOfOldRelease(t *testing.T) {
 	t.Parallel()
 	for flags, want := range map[string]bool{
