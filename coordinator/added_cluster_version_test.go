@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/coordinator/core/protocol"
 	"github.com/holdfast-io/holdfast/partition"
@@ -20,7 +21,9 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
-// silentCoordinator accepts connections as c2 with a binary that knows only the first cluster version. It never replies.
+func init() { partition.EnableTrialClusterVersion() }
+
+// silentCoordinator accepts connections as c2 with a binary that lacks the trial cluster version. It never replies.
 type silentCoordinator struct{}
 
 func (silentCoordinator) Up(transport.Conn)                            {}
@@ -29,16 +32,17 @@ func (silentCoordinator) Message(transport.Conn, []byte)               {}
 func (silentCoordinator) Request(transport.Conn, []byte, func([]byte)) {}
 
 // listenAsC2 starts a silentCoordinator. Unless rejection is nil, it rejects every caller.
-func listenAsC2(t *testing.T, g *coordinatortest.Group, rejection error) {
+func listenAsC2(t *testing.T, g *coordinatortest.Group, clusterID string, rejection error) {
 	t.Helper()
 	o := silentCoordinator{}
 	l, err := g.Host("c2").Listen(coordinatortest.PeerAddr("c2"), transport.Options{
 		Handshake: protocol.Handshake{
-			Role:  protocol.RoleCoordinator,
-			Name:  "c2",
-			Store: 2,
+			Role:      protocol.RoleCoordinator,
+			Name:      "c2",
+			Store:     2,
+			ClusterID: clusterID,
 			ClusterVersions: partition.ClusterVersionRange{
-				Highest: partition.FirstClusterVersion,
+				Highest: partition.OldestSupportedClusterVersion,
 				Cluster: partition.FirstClusterVersion.Mark(),
 			},
 		}.Encode,
@@ -95,7 +99,7 @@ func TestFirstLeaderWaitsForNamesOfMembers(t *testing.T) {
 	next := map[string]string{"c1": "c2", "c2": "c3", "c3": "c1"}
 	for delay, want := range map[time.Duration]partition.ClusterVersion{
 		30 * time.Second: partition.HighestClusterVersion(),
-		time.Hour:        partition.FirstClusterVersion,
+		time.Hour:        partition.OldestSupportedClusterVersion,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g := coordinatortest.New(t, 3)
@@ -119,7 +123,7 @@ func TestOldCoordinatorIsNotAdded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 1)
 		g.Start()
-		listenAsC2(t, g, nil)
+		listenAsC2(t, g, "", nil)
 		if w := send(t, g, http.MethodPost, "/v1/coordinators/c2/add", `{"peer_addr":"c2:7081"}`); w.Code != http.StatusConflict ||
 			!strings.Contains(w.Body.String(), "install that release") {
 			t.Errorf("got %d %s, want 409 with the version that is needed", w.Code, w.Body)
@@ -150,7 +154,7 @@ func TestOldCoordinatorWithEmptyDirectoryStops(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				g := coordinatortest.New(t, 3)
-				reject := func() { listenAsC2(t, g, c.rejection) }
+				reject := func() { listenAsC2(t, g, "", c.rejection) }
 				if c.delay == 0 {
 					reject()
 				} else {
@@ -174,14 +178,14 @@ func TestOldCoordinatorWithEmptyDirectoryStops(t *testing.T) {
 	}
 }
 
-// Recreated coordinators begin at the first cluster version.
+// Recreated coordinators begin at the oldest supported cluster version.
 func TestOnlyMembersHoldClusterVersionBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 1)
 		g.Configure = func(c *coordinator.Config) { c.ClusterID = "recreated" }
 		g.Start()
-		listenAsC2(t, g, nil)
+		listenAsC2(t, g, "", nil)
 		send(t, g, http.MethodPost, "/v1/coordinators/c2/add", `{"peer_addr":"c2:7081"}`) // it stays without a vote
 		if got := send(t, g, http.MethodGet, "/v1/cluster", "").Body.String(); !strings.Contains(got, `"behind"`) {
 			t.Errorf("got %s, want c2 to be behind", got)
@@ -191,6 +195,37 @@ func TestOnlyMembersHoldClusterVersionBack(t *testing.T) {
 		}
 		if got := send(t, g, http.MethodGet, "/v1/cluster", "").Body.String(); strings.Contains(got, `"behind"`) {
 			t.Errorf("got %s, want no process to be behind", got)
+		}
+	})
+}
+
+// The cluster runs the previous release, but nobody has finished that upgrade.
+func TestNewServersDoNotJoinOldCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		listenAsC2(t, g, "old", nil)
+		want := partition.FirstClusterVersion.CheckSupported().Error()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		config := g.ClusterConfig("n1")
+		config.Coordinators = []string{coordinatortest.PeerAddr("c2")}
+		if _, err := cluster.Join(ctx, config); !errors.Is(err, cluster.ErrFenced) || !strings.Contains(err.Error(), want) {
+			t.Errorf("node: got %v, want a permanent rejection with %q", err, want)
+		}
+
+		started, err := g.TryStart("c1")
+		if err == nil {
+			defer g.Stop("c1")
+			select {
+			case <-started.Done():
+				err = started.Err()
+			case <-ctx.Done():
+			}
+		}
+		if !errors.Is(err, partition.ErrUpgradeSkipped) {
+			t.Errorf("coordinator: got %v, want ErrUpgradeSkipped", err)
 		}
 	})
 }

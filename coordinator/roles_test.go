@@ -94,7 +94,7 @@ func TestRequestsNeedTheirRole(t *testing.T) {
 }
 
 // ownClusterVersions are the cluster versions in the handshake of a process that has seen no map.
-var ownClusterVersions = partition.OwnClusterVersions(partition.FirstClusterVersion)
+var ownClusterVersions = partition.ClusterVersionRange{Highest: partition.TrialClusterVersion, Cluster: partition.FirstClusterVersion.Mark()}
 
 // keepalives counts the keepalives that a connection gets.
 type keepalives struct {

@@ -13,7 +13,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/dataplane/collection"
 	"github.com/holdfast-io/holdfast/dataplane/importer/redissource"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // keyCensus summarizes the Redis keys that fit, meaning that Holdfast can store them.
@@ -67,7 +66,7 @@ func (c *importCommand) dryRun(
 	fmt.Fprintf(t.err, "Checking %s of %v.\n", plural(source.Keys(), "key", "keys"), source)
 	census := keyCensus{byType: map[string]int{}}
 	p := newImportProgress(t, "check", int64(source.Keys()))
-	err = source.Read(ctx, partition.LatestClusterVersion, func(k redissource.Key) {
+	err = source.Read(ctx, func(k redissource.Key) {
 		if k.Err == nil {
 			census.add(&k)
 		}

@@ -11,7 +11,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/importer"
 	"github.com/holdfast-io/holdfast/dataplane/importer/redissource"
-	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
@@ -93,10 +92,13 @@ func (c *importCommand) importRedis(ctx context.Context, t *terminal, kv *client
 	if err != nil {
 		return dataError(err)
 	}
+	if err := cluster.ClusterVersion.CheckSupported(); err != nil {
+		return exitErrorf(exitPrecondition, "import from Redis: %w", err)
+	}
 
 	fmt.Fprintf(t.err, "Importing %s from %v.\n", plural(source.Keys(), "key", "keys"), source)
 	p := newImportProgress(t, "import", int64(source.Keys()))
-	err = c.copyKeys(ctx, source, importer.New(kv), cluster.ClusterVersion, p)
+	err = c.copyKeys(ctx, source, importer.New(kv), p)
 	p.close()
 
 	fmt.Fprintf(t.err, "%s.\n", plural(p.done, "key imported", "keys imported"))
@@ -115,12 +117,11 @@ func (c *importCommand) importRedis(ctx context.Context, t *terminal, kv *client
 
 // copyKeys imports every key of the source, and records each result in p. It fails only if it cannot read the source.
 func (c *importCommand) copyKeys(
-	ctx context.Context, source *redissource.Source, to *importer.Importer, version partition.ClusterVersion,
-	p *importProgress,
+	ctx context.Context, source *redissource.Source, to *importer.Importer, p *importProgress,
 ) error {
 	defer to.Wait(ctx) // the counts in p are final only after the last batch
 
-	return source.Read(ctx, version, func(k redissource.Key) {
+	return source.Read(ctx, func(k redissource.Key) {
 		done := func(err error) {
 			// After a signal, naming only the keys in flight would suggest that all others were imported.
 			if err == nil || ctx.Err() == nil {

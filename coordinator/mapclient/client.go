@@ -242,6 +242,14 @@ func (c *Client) registrationError() error {
 // publish makes a map the newest one. The map is stored last, so that a replaced node is fenced and the layer is up to
 // date before any goroutine sees it. The caller holds publishMu.
 func (c *Client) publish(m *partition.Map) {
+	// A handshake cannot reveal the version of a cluster that is created later. Maps that do not name this incarnation
+	// may come from a coordinator that replays its log, and the node does not act on them.
+	if err := m.ClusterVersion.CheckSupported(); err != nil && c.namesSelf(m) {
+		c.acceptance.fencedForever.Store(true)
+		c.handleRejection(&RejectedError{Node: c.config.NodeID, Reason: err.Error()})
+		return
+	}
+
 	c.stream.endFreeze(m.Version)
 	if c.config.IsFollower {
 		c.acceptance.rejected.Store(nil) // a follower never registers, so a map is its only sign of acceptance

@@ -62,6 +62,9 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 
 	// A follower may be older than the cluster version, because the coordinators re-encode the map for it.
 	if !c.config.IsFollower {
+		if err := h.CheckClusterSupported(c.clusterVersion()); err != nil {
+			return nil, err
+		}
 		if err := h.ClusterVersions.Check(c.clusterVersion()); err != nil {
 			return nil, err
 		}

@@ -82,7 +82,8 @@ func TestFreezeEndsWithNewMap(t *testing.T) {
 // mapAtVersion returns a map with the nodes n1 and n2.
 func mapAtVersion(version uint64) *partition.Map {
 	return &partition.Map{
-		Version: version, ClusterID: "c", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1},
+		Version: version, ClusterID: "c", ClusterVersion: partition.LatestClusterVersion,
+		Settings: partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1},
 		Nodes: []partition.Node{
 			{ID: "n1", Store: 1, IncarnationNumber: 1, IncarnationID: 1, Weight: 1},
 			{ID: "n2", Store: 2, IncarnationNumber: 1, IncarnationID: 1, Weight: 1},
@@ -149,3 +150,20 @@ type mapTaker struct {
 }
 
 func (l mapTaker) TakeMap(*partition.Map) { l.take() }
+
+func TestNodeDoesNotActInOldCluster(t *testing.T) {
+	t.Parallel()
+	c := newNode(t)
+	replayed := &partition.Map{Version: 6, ClusterVersion: partition.ClusterVersion3}
+	c.publish(replayed)
+	if err := c.Err(); err != nil {
+		t.Fatalf("a map without the node: got %v, want no error", err)
+	}
+
+	old := mapAtVersion(7)
+	old.ClusterVersion = partition.ClusterVersion3
+	c.publish(old)
+	if err := c.Err(); !errors.Is(err, ErrFenced) || c.Map() != replayed {
+		t.Errorf("got %v and map version %d, want ErrFenced and version 6", err, c.Map().Version)
+	}
+}

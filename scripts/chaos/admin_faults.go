@@ -97,14 +97,7 @@ func (n *nemesis) replaceCoordinator(_ context.Context, kind string) error {
 	if err := errors.Join(m.Kill(), m.Wipe()); err != nil {
 		return err
 	}
-	if n.newBinary == "" {
-		return n.startReplacement(m)
-	}
-	// Members may run 0.2.0, which lacks the command, and exits with an empty directory unless it was removed first.
-	if err := n.sendUntilApplied(n.cluster.RemoveCoordinator(m)); err != nil {
-		return err
-	}
-	return n.startAndSend(m, n.cluster.AddCoordinator(m))
+	return n.startReplacement(m)
 }
 
 // startReplacement starts a coordinator that has lost its data directory, and gives it its vote back.

@@ -3,12 +3,9 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -123,8 +120,9 @@ func (p *binary) readClusterVersion(ctx context.Context) error {
 	if err == nil {
 		err = json.Unmarshal(out, &version)
 	}
-	if err != nil || version.ClusterVersion < partition.FirstClusterVersion {
-		return errors.Join(fmt.Errorf("%s does not know cluster version %d: want a later binary", p.path, partition.FirstClusterVersion), err)
+	if err != nil || version.ClusterVersion < partition.OldestSupportedClusterVersion {
+		return errors.Join(fmt.Errorf("%s does not know cluster version %d: want a later binary", p.path,
+			partition.OldestSupportedClusterVersion), err)
 	}
 	p.clusterVersion = version.ClusterVersion
 	return nil
@@ -133,14 +131,14 @@ func (p *binary) readClusterVersion(ctx context.Context) error {
 // run upgrades and rolls back for each round. Then it upgrades permanently, and checks that a rollback is rejected.
 func (u *upgrade) run(ctx context.Context, n *nemesis) error {
 	u.nemesis = n
-	if err := u.runRedis(ctx, redisWritesOfVersion2); err != nil {
+	if err := u.runRedis(ctx, redisWrites); err != nil {
 		return err
 	}
 	for _, p := range append(slices.Repeat([]*binary{&u.new, &u.old}, u.flags.Rounds), &u.new) {
 		if err := u.roll(ctx, p, u.old.clusterVersion); err != nil {
 			return err
 		}
-		if err := u.checkRedisBeforeFinish(ctx, p); err != nil {
+		if err := u.runRedis(ctx, redisReads); err != nil {
 			return err
 		}
 	}
@@ -148,9 +146,6 @@ func (u *upgrade) run(ctx context.Context, n *nemesis) error {
 		return err
 	}
 	u.log("upgrade finished: cluster version %d", u.new.clusterVersion)
-	if err := u.runRedis(ctx, redisWritesOfVersion3); err != nil {
-		return err
-	}
 	if u.old.clusterVersion < u.new.clusterVersion {
 		if err := u.roll(ctx, &u.new, u.new.clusterVersion); err != nil { // each process reads what it has written in the new formats
 			return err
@@ -162,7 +157,7 @@ func (u *upgrade) run(ctx context.Context, n *nemesis) error {
 	if u.flags.Faults {
 		return nil
 	}
-	if err := u.runRedis(ctx, redisReadsOfVersion2+redisReadsOfVersion3); err != nil {
+	if err := u.runRedis(ctx, redisReads); err != nil {
 		return err
 	}
 	if err := u.runRedis(ctx, redisDeletions); err != nil {
@@ -253,9 +248,9 @@ func (u *upgrade) checkOldIsRejected(ctx context.Context) error {
 	for _, m := range []*cluster.Member{u.anyNode(), u.anyOf(u.cluster.Coordinators)} {
 		ended := u.record("old binary", m.Name+" is started with the old binary")
 		m.Stop(30 * time.Second)
-		before, errBefore := hashFiles(m.Data)
+		before, errBefore := m.HashData()
 		err := u.wantRejection(ctx, m)
-		after, errAfter := hashFiles(m.Data)
+		after, errAfter := m.HashData()
 		if before != after {
 			err = errors.Join(err, violation("the old binary has changed the directory of %s", m.Name))
 		}
@@ -290,20 +285,6 @@ func (u *upgrade) wantRejection(ctx context.Context, m *cluster.Member) error {
 	}
 	u.log("%s", m.LogTail(1))
 	return nil
-}
-
-// hashFiles returns a hash of the names and contents of all files below a directory.
-func hashFiles(dir string) (string, error) {
-	h := sha256.New()
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		content, err := os.ReadFile(path)
-		fmt.Fprintf(h, "%s %x\n", path, sha256.Sum256(content))
-		return err
-	})
-	return string(h.Sum(nil)), err
 }
 
 // checkNoRequestFailed checks the requests of the HTTP clients that know all nodes. The others also ask nodes that are

@@ -50,17 +50,22 @@ func (e *exchange) send(ctx context.Context, node *cluster.Member) (response str
 
 const keys = 60
 
-// withCluster runs a coordinator and a node on the directories in o.Data, and calls use when they serve.
-func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Context, c *cluster.Cluster) error) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
+// newCluster prepares a coordinator and a node for the directories in o.Data.
+func newCluster(o cluster.Options) (*cluster.Cluster, error) {
 	o.Coordinators = 1
 	o.Nodes = 1
 	o.Partitions = 4
 	o.Redis = true
 	o.Secure = true // only a secure cluster has an RBAC policy
 	o.NodeFlags = []string{"--memtable-size", "256KiB", "--wal-retention", "256KiB", "--disk-reserve", "1MiB", "--shutdown-delay", "0s"}
-	c, err := cluster.New(o)
+	return cluster.New(o)
+}
+
+// withCluster runs the servers of newCluster, and calls use when they serve.
+func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Context, c *cluster.Cluster) error) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	c, err := newCluster(o)
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,7 @@
 // Command golden writes the golden files of a release, and checks that this build reads those of all releases.
 // make release calls write, and make ci calls check. Each release has one archive in testdata, which never changes.
-// Package dataplane/simulation/golden describes its logs and messages, directories.go its data directories, and
-// backup.go its backup.
+// Package dataplane/simulation/golden describes its logs and messages, directories.go its data directories,
+// backup.go its backup, and upgraded.go what becomes of directories that are too old for this build.
 package main
 
 import (
@@ -26,8 +26,9 @@ const archives = "scripts/golden/testdata"
 
 func main() {
 	cli.Main("Write and check the files that each release leaves for later builds. Run it at the top of the repository.", &struct {
-		Check checkCommand `cmd:"" default:"1" help:"Read the files of all releases with bin/holdfast. Also write new ones, and read them with a build of the next cluster version."`
-		Write writeCommand `cmd:"" help:"Write the files of a release with bin/holdfast."`
+		Check   checkCommand   `cmd:"" default:"1" help:"Read the files of all releases, and new ones with a build of the next cluster version."`
+		Write   writeCommand   `cmd:"" help:"Write the files of a release with bin/holdfast."`
+		Upgrade upgradeCommand `cmd:"" help:"Take the directories that are too old for this build through the previous release."`
 	}{})
 }
 
@@ -54,7 +55,7 @@ func (c *writeCommand) Run(ctx context.Context) error {
 	return cli.InDirectory("", false, func(dir string) error {
 		archive, err := writeArchive(ctx, binary, dir)
 		if err == nil {
-			err = checkArchive(ctx, binary, dir, archive)
+			err = checkArchive(ctx, binary, dir, archive, "" /* upgraded */)
 		}
 		if err != nil {
 			return err
@@ -77,7 +78,7 @@ func (checkCommand) Run(ctx context.Context) error {
 		for _, path := range paths {
 			archive, err := os.ReadFile(path)
 			if err == nil {
-				err = checkArchive(ctx, binary, dir, archive)
+				err = checkArchive(ctx, binary, dir, archive, upgradedPath(path))
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w\nA change of a format or of an effect needs a new cluster version: see docs/internals/releases.md", path, err)
@@ -90,7 +91,7 @@ func (checkCommand) Run(ctx context.Context) error {
 		}
 		archive, err := writeArchive(ctx, binary, dir)
 		if err == nil {
-			err = checkArchive(ctx, next, dir, archive)
+			err = checkArchive(ctx, next, dir, archive, "" /* upgraded */)
 		}
 		if err == nil {
 			fmt.Println("a build of the next cluster version reads the files of this build")
@@ -124,14 +125,19 @@ func writeArchive(ctx context.Context, binary, dir string) ([]byte, error) {
 	if err := errors.Join(writeJSON(filepath.Join(content, responsesFile), responses), writeJSON(filepath.Join(content, logsFile), logs)); err != nil {
 		return nil, err
 	}
+	return compress(content)
+}
+
+func compress(dir string) ([]byte, error) {
 	var archive bytes.Buffer
 	w := zip.NewWriter(&archive)
-	err = errors.Join(w.AddFS(os.DirFS(content)), w.Close())
+	err := errors.Join(w.AddFS(os.DirFS(dir)), w.Close())
 	return archive.Bytes(), err
 }
 
 // checkArchive checks the logs with this tool's packages, and the directories with a binary. It works below dir.
-func checkArchive(ctx context.Context, binary, dir string, archive []byte) error {
+// Directories that are too old must be rejected, and those in the file upgraded then take their place.
+func checkArchive(ctx context.Context, binary, dir string, archive []byte, upgraded string) error {
 	dir, errDir := os.MkdirTemp(dir, "check-")
 	r, errZip := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
 	if err := errors.Join(errDir, errZip); err != nil {
@@ -146,7 +152,18 @@ func checkArchive(ctx context.Context, binary, dir string, archive []byte) error
 	if err := logs.Check(dir); err != nil {
 		return err
 	}
-	return checkDirectories(ctx, cluster.Options{Binary: binary, Dir: dir, Data: filepath.Join(dir, dataDir)}, &responses)
+
+	o := cluster.Options{Binary: binary, Dir: dir, Data: filepath.Join(dir, dataDir)}
+	if isTooOld(o.Data) {
+		if err := checkRejection(ctx, o); err != nil {
+			return err
+		}
+		if err := extract(upgraded, o.Data); err != nil || isTooOld(o.Data) {
+			return errors.Join(errors.New("the directories are too old: run go run ./scripts/golden upgrade"), err)
+		}
+		responses.BackupRequests = nil // an old binary cannot back up a cluster of a higher cluster version
+	}
+	return checkDirectories(ctx, o, &responses)
 }
 
 func writeJSON(path string, v any) error {

@@ -197,14 +197,14 @@ func (target importTarget) startProxy(t *testing.T, edit func(response string) s
 	return []*cluster.Member{{HTTP: proxy.Listener.Addr().String()}}
 }
 
-func TestImportOfNewTypesNeedsClusterVersion3(t *testing.T) {
+func TestImportIntoOldClusterIsRejected(t *testing.T) {
 	t.Parallel()
 	source := startRedis(t)
 	source.addAllTypes()
 	old := startImportTarget(t).startProxy(t, func(response string) string {
 		return regexp.MustCompile(`("cluster_version": ?)\d`).ReplaceAllString(response, "${1}2")
 	})
-	wantImport(t, old, "--from "+source.url(), 6, "4 keys imported", "14 keys do not fit", "need cluster version 3, and the cluster has 2")
+	wantImport(t, old, "--from "+source.url(), 3, "cluster version 2 is too old")
 }
 
 func TestImportFromRedisCluster(t *testing.T) {

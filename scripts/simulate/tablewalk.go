@@ -33,7 +33,7 @@ var walkRules = []rule{
 	{"T4 a clean stop verifies all logs", []edit{{replicaDir + "status.go",
 		"!r.unverified,", "true,"}}},
 	{"T5 the wait never ends", []edit{{livenessDir + "waiting_logs.go",
-		"if len(logs) == 0 ||", "if true ||"}}},
+		"if len(logs) == 0 {", "if true {"}}},
 	{"T5 a log with a sign of damage is accepted", []edit{{livenessDir + "waiting_logs.go",
 		" || !h.IntactWAL", ""}}},
 	{"T5 a waiting primary ignores the learners", []edit{{replicaDir + "takeover.go",

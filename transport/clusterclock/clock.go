@@ -208,8 +208,8 @@ func (c *Clock) offsets() map[Server]time.Duration {
 	return offsets
 }
 
-// Expect tells the clock how many servers take part in the cluster time, including this one. Both numbers are 0 at a
-// cluster version at which each server uses its own clock.
+// Expect tells the clock how many servers take part in the cluster time, including this one. Both numbers are 0 for a
+// coordinator without a map, which uses its own clock.
 func (c *Clock) Expect(nodes, coordinators int) {
 	s := &c.confirmation
 	s.Lock()

@@ -88,7 +88,7 @@ func TestConfirmation(t *testing.T) {
 		skews               skews // the clocks that n1 has measured, and its own
 		wantWait            time.Duration
 	}{
-		"before cluster version 4":   {0, 0, skews{"n1": 0}, 0},
+		"a server without a map":     {0, 0, skews{"n1": 0}, 0},
 		"alone with one coordinator": {1, 1, skews{"n1": 0}, 0},
 		"a majority agrees":          {3, 3, skews{"n1": 0, "c1": 0, "n2": 0}, 0},
 		"all coordinators are down":  {3, 3, skews{"n1": 0, "n2": 0, "n3": 0}, 0},

@@ -50,7 +50,7 @@ func newCoordinators(w *world) *coordinators {
 		c.members = append(c.members, k)
 	}
 	c.elect(w.seed.newRand("election"))
-	c.apply(state.CreateCluster{ClusterID: "c", Application: "simulation", Settings: w.settings})
+	c.apply(state.CreateCluster{ClusterID: "c", Application: "simulation", Settings: w.settings, ClusterVersion: partition.LatestClusterVersion})
 	return c
 }
 
@@ -103,7 +103,7 @@ func (c *coordinators) sendMap(l *link) {
 	case have.Version > 0 && (c.machine.FrozenMap().Since != 0 || time.Now().Before(c.mapsAfter)):
 	default:
 		l.stamp = m.Stamp()
-		l.deliver(protocol.Encode(protocol.MapSnapshot{Map: m}))
+		l.deliver(protocol.EncodeAt(m.ClusterVersion, protocol.MapSnapshot{Map: m}))
 	}
 }
 

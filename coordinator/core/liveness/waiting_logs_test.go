@@ -27,7 +27,7 @@ func TestWhenWaitEnds(t *testing.T) { // T5
 	} {
 		all := []partition.Replica{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}}
 		m := &partition.Map{
-			ClusterVersion: partition.ClusterVersion3, Nodes: []partition.Node{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}},
+			Nodes:      []partition.Node{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}},
 			Partitions: []partition.Configuration{{Epoch: 4, MinInSync: 2, Primary: "n3", Replicas: all[2:], Learners: all[:2], Eligible: all[1:2]}},
 		}
 		waiting := Health{State: Live, IntactWAL: true, UnverifiedReplicas: []partition.ID{0}, waitingLogs: []WaitingLog{{Epoch: 4, For: test.waited}}}

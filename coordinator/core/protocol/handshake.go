@@ -135,3 +135,12 @@ func AddressCheckReply(store partition.StoreID, incarnation partition.Incarnatio
 	b = binary.LittleEndian.AppendUint64(b, incarnation.Number)
 	return binary.LittleEndian.AppendUint64(b, uint64(incarnation.ID))
 }
+
+// CheckClusterSupported returns an error if the sender is a coordinator of a cluster that is too old for this binary.
+// known is the cluster version as far as this process knows, which is higher if the sender lags or was restored.
+func (h Handshake) CheckClusterSupported(known partition.ClusterVersion) error {
+	if h.Role != RoleCoordinator || h.ClusterID == "" {
+		return nil
+	}
+	return max(known, h.ClusterVersions.Cluster.ClusterVersion).CheckSupported()
+}

@@ -30,15 +30,11 @@ type testCluster struct {
 }
 
 func newTestCluster(t rapid.TB, nodes int, s partition.Settings) *testCluster {
-	return newTestClusterAt(t, partition.FirstClusterVersion, nodes, s)
-}
-
-func newTestClusterAt(t rapid.TB, v partition.ClusterVersion, nodes int, s partition.Settings) *testCluster {
 	w := &testCluster{
 		t: t, m: state.New(), r: New(time.Minute), health: NodeHealth{},
 		epochs: map[partition.ID]partition.Epoch{}, changedAt: map[partition.ID]time.Duration{},
 	}
-	w.apply(state.CreateCluster{ClusterID: "c", Application: "a", Settings: s, ClusterVersion: v})
+	w.apply(state.CreateCluster{ClusterID: "c", Application: "a", Settings: s, ClusterVersion: partition.LatestClusterVersion})
 	for i := range nodes {
 		w.join(i + 1)
 	}

@@ -25,23 +25,21 @@ func TestOnlyIdleClusterIsNotPaced(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		requests    func(now time.Duration) uint64 // what each of the first three nodes serves in 500 ms
-		version     partition.ClusterVersion
 		throttle    int64
 		least, most int // the replicas of the fourth node after the period
 	}{
-		"no clients":            {steady(0), partition.ClusterVersion3, 32 << 20, 128, 128},
-		"probes":                {steady(1), partition.ClusterVersion3, 32 << 20, 128, 128},
-		"the default of 0.2.0":  {steady(0), partition.ClusterVersion3, 8 << 20, 128, 128},
-		"clients that stop":     {during(0, time.Second), partition.ClusterVersion3, 32 << 20, 128, 128},
-		"clients that begin":    {during(time.Second, period), partition.ClusterVersion3, 32 << 20, 40, 70},
-		"a few at each node":    {steady(5), partition.ClusterVersion3, 32 << 20, 25, 55},
-		"many clients":          {steady(1000), partition.ClusterVersion3, 32 << 20, 25, 35},
-		"a low throttle":        {steady(0), partition.ClusterVersion3, 4 << 20, 12, 20},
-		"servers may not count": {steady(0), partition.FirstClusterVersion, 32 << 20, 25, 35},
+		"no clients":           {steady(0), 32 << 20, 128, 128},
+		"probes":               {steady(1), 32 << 20, 128, 128},
+		"the default of 0.2.0": {steady(0), 8 << 20, 128, 128},
+		"clients that stop":    {during(0, time.Second), 32 << 20, 128, 128},
+		"clients that begin":   {during(time.Second, period), 32 << 20, 40, 70},
+		"a few at each node":   {steady(5), 32 << 20, 25, 55},
+		"many clients":         {steady(1000), 32 << 20, 25, 35},
+		"a low throttle":       {steady(0), 4 << 20, 12, 20},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newTestClusterAt(t, test.version, 3, threeReplicas(256))
+			w := newTestCluster(t, 3, threeReplicas(256))
 			w.apply(state.SetRebalance{Change: partition.RebalanceChange{Throttle: &test.throttle}})
 			w.join(4)
 			for w.now < period {
@@ -64,7 +62,7 @@ func TestRestartIsNoRequest(t *testing.T) {
 	i := New(0).idleness
 	i.observe(time.Second, NodeHealth{"n1": {Operations: 1000}})
 	i.observe(time.Minute, NodeHealth{"n1": {Operations: 0}})
-	m := &partition.Map{ClusterVersion: partition.ClusterVersion3, Rebalance: partition.DefaultRebalance}
+	m := &partition.Map{Rebalance: partition.DefaultRebalance}
 	if got := i.limits(time.Minute, m).Throttle; got != 0 {
 		t.Errorf("got the throttle %d, want none", got)
 	}

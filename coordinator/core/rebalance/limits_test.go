@@ -27,6 +27,7 @@ func countBegun(t *testing.T, throttle int64, drain bool, period time.Duration) 
 	} else {
 		w.join(4)
 	}
+	w.r.idleness.busyUntil = w.now + 2*period // an idle cluster has no throttle
 	for end := w.now + period; w.now < end; {
 		w.now += 50 * time.Millisecond
 		for _, c := range w.r.Tick(w.now, w.m.Map(), w.health) {

@@ -18,6 +18,10 @@ import (
 //
 // Because no earlier release can run once the version is raised, the leader first waits for UpgradeDelay. The machine
 // checks the proposal again when it applies it, so that a late proposal cannot override a hold or a rollback.
+//
+// Unlike other packages, this one keeps the effects of cluster versions below partition.OldestSupportedClusterVersion.
+// An upgraded cluster still has the entries from before its upgrade, and every coordinator that replays them must
+// arrive at the same state.
 
 // UpgradeDelay is how long all processes must know a higher cluster version before the leader proposes it.
 const UpgradeDelay = 24 * time.Hour

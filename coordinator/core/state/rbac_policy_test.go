@@ -216,7 +216,7 @@ func TestRevocationFitsPolicyThatAnEarlierReleaseFilled(t *testing.T) {
 		c.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: settings, ClusterVersion: version})
 		c.m.bookkeeping.setPolicy(full)
 
-		_, admitted := full.Admit(revoke, 1, MaxPolicySize(version))
+		_, admitted := full.Admit(revoke, 1, maxPolicySize(version))
 		applied := c.apply(ChangeRBACPolicy{Change: revoke, SigningKey: access.SigningKey{1}}).Err
 		if !errors.Is(admitted, want) || !errors.Is(applied, want) {
 			t.Errorf("cluster version %d: admission %v, effect %v; want %v", version, admitted, applied, want)
@@ -243,7 +243,7 @@ func TestIssuersAndLimitsAtEarlierClusterVersion(t *testing.T) {
 		access.SetRole{Role: access.Role{Name: "web", Limits: access.Limits{Requests: 1}}},
 		access.RevokeCertificate{Revocation: access.Revocation{Subject: "subject/ada"}},
 	} {
-		if CheckPolicyChange(change, partition.ClusterVersion3) == nil {
+		if checkPolicyChange(change, partition.ClusterVersion3) == nil {
 			t.Errorf("%+v is allowed at cluster version 3", change)
 		}
 

@@ -50,7 +50,7 @@ func (c *cluster) report(restoreID string, p partition.StandbyProgress) RecordSt
 
 func TestStandbyNeedsAnEmptyClusterOfVersion4(t *testing.T) {
 	t.Parallel()
-	if CheckStandbySupport(partition.ClusterVersion3) == nil {
+	if checkStandbySupport(partition.ClusterVersion3) == nil {
 		t.Error("cluster version 3 supports standbys")
 	}
 	c := newSource(t)

@@ -33,8 +33,7 @@ func changesVoters(action protocol.AdminAction) bool {
 		action == protocol.ActionMoveCoordinator
 }
 
-// isReplacement reports whether a request replaces a coordinator. Encoding a replacement as an addition avoids a new
-// cluster version: a 0.2.0 leader simply rejects it, and explains the steps that its release requires.
+// isReplacement reports whether a request replaces a coordinator, which is encoded as a kind of addition.
 func isReplacement(req *protocol.AdminRequest) bool {
 	return req.Action == protocol.ActionAddCoordinator && req.DiskLost
 }

@@ -24,7 +24,8 @@ func (d *directory) raiseClusterVersionFor(encoded []byte) error {
 	clusterVersion, _, err := partition.ReadClusterVersion(encoded)
 	switch {
 	case err == nil:
-		return d.raiseClusterVersion(clusterVersion)
+		// A new member may receive entries from before the cluster's upgrades, and must be able to restart among them.
+		return d.raiseClusterVersion(max(clusterVersion, partition.OldestSupportedClusterVersion))
 	case errors.As(err, new(*partition.ClusterVersionError)):
 		return err
 	default:

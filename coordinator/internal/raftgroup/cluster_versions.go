@@ -38,7 +38,7 @@ func (mb *Member) highestClusterVersionOf(id string, recorded []state.ProcessClu
 			return p.Highest
 		}
 	}
-	return max(mb.fsm.Map().ClusterVersion, partition.FirstClusterVersion)
+	return max(mb.fsm.Map().ClusterVersion, partition.OldestSupportedClusterVersion)
 }
 
 // RecordClusterVersions commits the coordinators' highest cluster versions if they have changed. It runs on the
@@ -54,14 +54,14 @@ func (mb *Member) RecordClusterVersions(ctx context.Context) error {
 }
 
 // bootstrapClusterVersionWait limits how long the first leader waits to learn the other members' cluster versions.
-// Without them, the cluster runs at the first cluster version for a day. The limit exceeds the 30 s for which the DNS
-// of Kubernetes may remember that a new member's name did not exist.
+// Without them, the cluster runs at the oldest supported version for a day. The limit exceeds the 30 s for which the
+// DNS of Kubernetes may remember that a new member's name did not exist.
 const bootstrapClusterVersionWait = 40 * time.Second
 
 // bootstrapClusterVersion returns the cluster version of a new cluster: the highest one that all coordinators know.
 func (mb *Member) bootstrapClusterVersion() partition.ClusterVersion {
 	if mb.config.ClusterID != "" {
-		return partition.FirstClusterVersion // recreated coordinators learn the real one from the nodes
+		return partition.OldestSupportedClusterVersion // recreated coordinators learn the real one from the nodes
 	}
 
 	clusterVersion := partition.HighestClusterVersion()
@@ -92,13 +92,17 @@ func (d *Discovery) clusterVersion() partition.ClusterVersion {
 }
 
 // checkClusterVersions returns an error unless both sides of a connection know the cluster version. Followers of the
-// map are exempt. If another member runs at a cluster version that this binary does not know, the coordinator stops.
+// map are exempt. If another member runs at a cluster version that is too new or too old, the coordinator stops.
 func (d *Discovery) checkClusterVersions(h protocol.Handshake) error {
 	if h.Role == protocol.RoleFollower {
 		return nil
 	}
 	if err := h.ClusterVersions.Cluster.Check(); err != nil && d.IsMember(h) {
 		d.scope.Fail(fmt.Errorf("join the other coordinators: %w", err))
+	}
+	if err := h.CheckClusterSupported(d.clusterVersion()); err != nil {
+		d.scope.Fail(fmt.Errorf("join the other coordinators: %w", err))
+		return err
 	}
 	return h.ClusterVersions.Check(d.clusterVersion())
 }

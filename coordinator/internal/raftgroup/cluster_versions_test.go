@@ -101,3 +101,32 @@ func TestDirectoryOfWithdrawnClusterVersionIsRejectedUnchanged(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyDirectoryOfOldClusterIsRejected(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		clusterID string
+		entry     []byte // what this binary has stored in the log
+		want      error
+	}{
+		"no cluster yet":               {},
+		"an old cluster":               {clusterID: "c", want: partition.ErrUpgradeSkipped},
+		"a new member that catches up": {clusterID: "c", entry: partition.AppendClusterVersion(nil, partition.FirstClusterVersion)},
+	} {
+		log := slog.New(slog.DiscardHandler)
+		d := &directory{config: &Config{ID: "c1", DataDir: t.TempDir()}, log: log, scope: lifecycle.New(log, func(context.Context) error { return nil })}
+		if err := d.open(); err != nil {
+			t.Fatal(err)
+		}
+		bind := func(m *memberRecord) { m.ClusterID = test.clusterID }
+		if err := errors.Join(d.admit(test.entry), d.update(bind), d.lock.Unlock()); err != nil {
+			t.Fatal(err)
+		}
+
+		if _, err := readOrCreateRecord(d.config.DataDir, "c1"); !errors.Is(err, test.want) {
+			t.Errorf("%s: got %v, want %v", name, err, test.want)
+		}
+		d.scope.Stop(t.Context(), nil)
+		d.scope.Cancel()
+	}
+}

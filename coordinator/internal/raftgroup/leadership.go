@@ -113,6 +113,13 @@ func (mb *Member) becomeLeader(running *runningRaft) {
 			continue // leadership was lost, and other leaders may have committed entries since the barrier
 		}
 
+		// A member of the previous release may have created the cluster at an old version after all handshakes. A
+		// frozen map is exempt, because its recovery takes the cluster version from the nodes.
+		if err := mb.fsm.Map().ClusterVersion.CheckSupported(); err != nil && !mb.fsm.IsFrozen() {
+			mb.scope.Fail(fmt.Errorf("lead the coordinators: %w", err))
+			return
+		}
+
 		mb.leases.BecameLeader(term, mb.fsm.Owners())
 		mb.metrics.Elections.Inc()
 		mb.leadership.ready.Store(true)

@@ -124,14 +124,13 @@ func checkUnverifiedReplicas(v *view, l *ledger) findings {
 
 	// The advice is milder if no WAL shows signs of damage.
 	suspect := v.nodesWhere(func(n *node) bool { return len(n.UnverifiedReplicas) > 0 && !n.IntactWAL })
-	switch {
-	case len(suspect) == 0:
+	if len(suspect) == 0 {
 		f.ToDo = sentences(start, v.ifStatesKnown("Or end the wait now: `holdfast recover partition --all`."))
 		f.Wait = fmt.Sprintf("These partitions serve nothing. If enough nodes run for writes, "+
 			"the wait ends %v after the restart.", time.Duration(v.report.ReplaceAfter))
 		f.Risk = "The WAL shows no sign of damage. " +
 			"The end of the wait loses writes only if the disk has silently lost synced data."
-	case v.Map.ClusterVersion >= partition.ClusterVersion3:
+	} else {
 		f.Detail = sentences(f.Detail, fmt.Sprintf("The WAL of %s may be damaged, so the wait does not end by itself.",
 			list(suspect)))
 	}

@@ -38,9 +38,6 @@ func reportedCertificates(v *view) (servers []serverCertificate, authorities []c
 	for _, n := range v.nodes {
 		if r := n.report; r != nil {
 			expiry := r.Certificates
-			if expiry == (status.CertificateExpiry{}) {
-				expiry.Own = r.Stats.CertificateExpires // release 0.3.0 reports only this
-			}
 			authorities = append(authorities, expiry.CAValidity())
 			servers = append(servers, serverCertificate{
 				role: certs.Node, id: string(n.ID), addr: n.HTTPAddr, Validity: expiry.OwnValidity(),

@@ -43,8 +43,9 @@ func healthyScene() *scene {
 	for i := range 4 {
 		id := partition.NodeID(fmt.Sprint("n", i+1))
 		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: id, HTTPAddr: fmt.Sprintf("10.0.0.%d:7070", i+1), PeerAddr: fmt.Sprintf("10.0.0.%d:7071", i+1)})
-		stats := status.Stats{MaxConnections: 100, CertificateExpires: s.now.Add(365 * day)}
-		s.nodeResponses[string(id)] = response[status.Report]{value: &status.Report{Node: id, Stats: stats}}
+		stats := status.Stats{MaxConnections: 100}
+		expiry := status.CertificateExpiry{Own: s.now.Add(365 * day)}
+		s.nodeResponses[string(id)] = response[status.Report]{value: &status.Report{Node: id, Stats: stats, Certificates: expiry}}
 	}
 	for i := range 4 {
 		p := partition.Configuration{ID: partition.ID(i), MinInSync: 2, Primary: s.m.Nodes[(i+1)%4].ID}
@@ -380,22 +381,21 @@ var findingCases = map[string]struct {
 	"no moves allowed": {func(s *scene) { s.m.Rebalance.MaxConcurrentMoves = 0 },
 		"info moves-paused", []string{"`holdfast moves throttle 32MiB --max-concurrent-moves 4096 --max-concurrent-moves-per-node 4`"}},
 
-	"certificate of a node": {func(s *scene) { s.stats(2).CertificateExpires = s.now.Add(12 * day) }, "info certificate-expiring", []string{
+	"certificate of a node": {func(s *scene) { s.nodeResponses["n2"].value.Certificates.Own = s.now.Add(12 * day) }, "info certificate-expiring", []string{
 		"The certificate of node n2 expires in 12 days", "`holdfast cert create-node n2 10.0.0.2 --certs-dir n2 --ca-key ca/ca.key --overwrite`",
 	}},
 	"certificate of a coordinator": {func(s *scene) {
 		s.leader.Certificates.Own = s.now.Add(3 * time.Hour)
-		s.stats(2).CertificateExpires = s.now.Add(12 * day)
+		s.nodeResponses["n2"].value.Certificates.Own = s.now.Add(12 * day)
 	}, "warning certificate-expiring", []string{"coordinator c1 expires in 3 hours",
 		"cert create-coordinator c1 10.0.1.1", "node n2 is valid until 2030-01-13 12:00 UTC"}},
 	"certificate authority": {func(s *scene) {
 		s.leader.Certificates.CA = s.now.Add(3 * day)
-		s.stats(2).CertificateExpires = s.now.Add(3 * day)
+		s.nodeResponses["n2"].value.Certificates.Own = s.now.Add(3 * day)
 	}, "warning certificate-expiring", []string{"The certificate authority expires in 3 days", "holdfast cert create-ca"}},
 	"new certificates of three days": {func(s *scene) {
 		s.leader.Certificates = status.CertificateExpiry{OwnFrom: s.now, Own: s.now.Add(3 * day), CAFrom: s.now, CA: s.now.Add(6 * day)}
 		s.nodeResponses["n2"].value.Certificates = s.leader.Certificates
-		s.stats(2).CertificateExpires = s.leader.Certificates.Own
 	}, "", nil},
 	"old CA behind a short certificate": {func(s *scene) {
 		s.nodeResponses["n2"].value.Certificates = status.CertificateExpiry{

@@ -2478,7 +2478,7 @@ components:
         incarnation: { type: integer, format: int64, description: Number of the node's last start. }
         incarnation_id: { type: string, description: Random ID of the same start. }
         zone: { type: string }
-        machine: { type: string, description: "`--machine`, or its default. It is missing if the node has none, and below cluster version 3." }
+        machine: { type: string, description: "`--machine`, or its default. It is missing if the node has none." }
         http_addr: { type: string }
         peer_addr: { type: string }
         state:
@@ -2543,7 +2543,7 @@ components:
         keep_last: { type: integer, description: "The number of newest backups that stay. If all three numbers are 0, all stay." }
         keep_daily: { type: integer, description: The number of days whose newest backup stays. }
         keep_weekly: { type: integer, description: The number of weeks whose newest backup stays. }
-        changes_every: { type: integer, format: int64, description: "Seconds between two change files, at most 3600; absent without a continuous backup. It requires cluster version 4." }
+        changes_every: { type: integer, format: int64, description: "Seconds between two change files, at most 3600; absent without a continuous backup." }
         encryption_key_file: { type: string, description: The absolute path of the key file on the nodes; absent for plain backups. }
         rate: { type: integer, format: int64, description: Bytes per second; 0 means no limit. }
     Backups:

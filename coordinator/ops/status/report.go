@@ -21,8 +21,8 @@ type Report struct {
 	Stats Stats            `json:"stats"`
 	// Settings holds the flags that should be the same on all nodes, named without their dashes.
 	Settings map[string]string `json:"settings,omitempty"`
-	// Unsupported lists the Redis commands that the node rejected most recently. It is not part of Stats, because
-	// release 0.2.0 limits the size of that.
+	// Unsupported lists the Redis commands that the node rejected most recently. It is not part of Stats, whose
+	// size is limited.
 	Unsupported []UnsupportedCount `json:"unsupported,omitempty"`
 	// DatabaseBytes estimates the size of each database on this node. It is nil unless the disk is nearly full.
 	DatabaseBytes *database.Sizes   `json:"database_bytes,omitempty"`
@@ -122,7 +122,7 @@ type Stats struct {
 	MaxConnections int `json:"max_connections"`
 	// RejectedConnections counts the connections that were beyond the limit in the last minute.
 	RejectedConnections int `json:"rejected_connections"`
-	// Watches counts the open watches, including GETs that wait for a change. MaxWatches is 0 for a node of 0.3.0.
+	// Watches counts the open watches, including GETs that wait for a change.
 	Watches    int `json:"watches,omitempty"`
 	MaxWatches int `json:"max_watches,omitempty"`
 	// CertificateExpires is the earliest expiry of the node's certificates. It is zero without TLS.
@@ -178,7 +178,6 @@ type HotPartition struct {
 }
 
 // CertificateExpiry contains the validity of a server's most urgent certificates. All times are zero without TLS.
-// Releases up to 0.3.0 report only the expiry times.
 type CertificateExpiry struct {
 	Own     time.Time `json:"own,omitzero"` // when the server's certificate, or an intermediate one, expires
 	OwnFrom time.Time `json:"own_from,omitzero"`

@@ -42,8 +42,7 @@ type Restore struct {
 	changes *changeSet // what has changed since the backup, or nil
 }
 
-// checkClusterVersion rejects a cluster whose nodes may misread the backup's values. For example, nodes at cluster
-// version 2 mistake a Redis set for a string.
+// checkClusterVersion rejects a cluster whose nodes may misread the backup's values.
 func (r *Restore) checkClusterVersion(target partition.ClusterVersion) error {
 	if r.AllowsWeaker || target >= r.Manifest.ClusterVersion {
 		return nil

@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/gomodule/redigo/redis"
-
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 const (
@@ -31,8 +29,7 @@ const (
 // fields. Each step is a pipeline for many keys; DESIGN.md explains why.
 type reader struct {
 	conn
-	version partition.ClusterVersion // the version of the target cluster, which decides what fits
-	visit   func(Key)
+	visit func(Key)
 
 	// These are set once the server has rejected the command of a step, which is skipped from then on.
 	lacksMemoryUsage bool
@@ -103,7 +100,7 @@ func (r *reader) readKeys(database int, names []string, isLastAttempt bool) (aga
 			if c.isStale && !isLastAttempt {
 				again = append(again, c.Name)
 			} else if !c.isGone {
-				r.visit(c.finish(r.version))
+				r.visit(c.finish())
 			}
 			*c = candidate{} // release the value, so that only one group's values are in memory at a time
 		}
@@ -196,7 +193,7 @@ func (r *reader) receiveType(c *candidate, reply any) (err error) {
 	c.Type = printable(c.Type)
 	c.isGone = c.Type == "none"
 	c.kind = kinds[c.Type]
-	c.unfit = c.checkKey(r.version)
+	c.unfit = c.checkKey()
 	return nil
 }
 

@@ -7,8 +7,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // scriptedServer is a connection that ignores commands, and returns fixed replies.
@@ -37,7 +35,7 @@ func importFrom(replies string) (keys []Key, _ error) {
 		return nil, err
 	}
 
-	r := reader{conn: c, version: partition.LatestClusterVersion, visit: func(k Key) { keys = append(keys, k) }}
+	r := reader{conn: c, visit: func(k Key) { keys = append(keys, k) }}
 	for n := range databases {
 		if err := r.readDatabase(n); err != nil {
 			return keys, err

@@ -18,8 +18,6 @@ import (
 	"syscall"
 
 	"github.com/gomodule/redigo/redis"
-
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // maxProbedDatabases limits the search for databases without INFO, because a proxy may accept any number.
@@ -211,11 +209,10 @@ func probeDatabases(c conn) (map[int]int, error) {
 	return databases, nil
 }
 
-// Read calls visit for each key that exists during the whole call. As with SCAN, a key may come twice. version is the
-// cluster version of the target, which decides what fits.
-func (s *Source) Read(ctx context.Context, version partition.ClusterVersion, visit func(Key)) error {
+// Read calls visit for each key that exists during the whole call. As with SCAN, a key may come twice.
+func (s *Source) Read(ctx context.Context, visit func(Key)) error {
 	err := s.forEachShard(ctx, func(c conn, sh *shard) error {
-		r := reader{conn: c, version: version, visit: visit}
+		r := reader{conn: c, visit: visit}
 		for _, n := range slices.Sorted(maps.Keys(sh.databases)) {
 			if err := r.readDatabase(n); err != nil {
 				return err

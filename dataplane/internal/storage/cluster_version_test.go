@@ -67,6 +67,34 @@ func TestDirectoryOfOtherClusterVersionIsRejectedUnchanged(t *testing.T) {
 	}
 }
 
+func TestDirectoryOfOldClusterIsRejectedUnchanged(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	open(t, o).close()
+	f := open(t, o) // a directory without a cluster has the first cluster version, but is not old
+	if err := f.BindCluster("c", partition.Settings{}); err != nil {
+		t.Fatal(err)
+	}
+	f.close()
+
+	f = open(t, o) // nor is that of a node which stopped before it stored the version of its first map
+	if err := f.identity.update(func(s *storeState) error {
+		s.ClusterVersionMark = partition.ClusterVersion3.Mark()
+		return nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	f.close()
+
+	before := contentsByPath(t, o.Dir)
+	if _, err := Open(o); !errors.Is(err, partition.ErrUpgradeSkipped) {
+		t.Errorf("got %v, want ErrUpgradeSkipped", err)
+	}
+	if !maps.Equal(contentsByPath(t, o.Dir), before) {
+		t.Error("the directory has changed")
+	}
+}
+
 func TestDamagedClusterVersionIsCorruption(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())

@@ -78,6 +78,11 @@ func (e *Engine) AdvanceIncarnation(number uint64) error {
 // BindCluster records durably that the directory belongs to a cluster, and the cluster's
 // settings. For a directory of another cluster the error wraps ErrWrongCluster.
 func (e *Engine) BindCluster(id string, settings partition.Settings) error {
+	// This comes first, or a crash would leave a directory that seems to belong to an old cluster.
+	if err := e.RaiseClusterVersion(partition.OldestSupportedClusterVersion); err != nil {
+		return err
+	}
+
 	return e.identity.update(func(s *storeState) error {
 		if s.ClusterID != "" && s.ClusterID != id {
 			return fmt.Errorf("data directory %s %w: its cluster is %q, this one is %q",
@@ -128,6 +133,10 @@ func readIdentity(dir string, node partition.NodeID) (f *identityFile, found boo
 	case f.state.NodeID != node:
 		return nil, false, fmt.Errorf("data directory %s %w: its node is %q, this one is %q",
 			dir, ErrWrongNode, f.state.NodeID, node)
+	}
+
+	if err := f.state.ClusterVersion.CheckSupported(); err != nil && f.state.ClusterID != "" {
+		return nil, false, fmt.Errorf("%w: %w", ErrUnsupportedFormat, err)
 	}
 	return f, true, nil
 }

@@ -40,9 +40,9 @@ type storeState struct {
 	// records.
 	WALEnd uint64 `json:"wal_end"`
 	// VerifiedLogs are the partitions whose logs were verified when the last accepted incarnation stopped cleanly,
-	// sorted. WALEnd then covers everything that they acknowledged. The field requires cluster version 3.
+	// sorted. WALEnd then covers everything that they acknowledged.
 	VerifiedLogs []partition.ID `json:"verified_logs,omitempty"`
-	// IntactWAL is the result of Engine.HasIntactWAL. The field requires cluster version 3.
+	// IntactWAL is the result of Engine.HasIntactWAL.
 	IntactWAL bool `json:"intact_wal,omitzero"`
 }
 

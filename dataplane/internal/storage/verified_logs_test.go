@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"errors"
 	"testing"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -11,14 +10,12 @@ func TestCleanStopKeepsLogsVerified(t *testing.T) {
 	t.Parallel()
 	nothing := func(*Engine) error { return nil }
 	for name, test := range map[string]struct {
-		clusterVersion partition.ClusterVersion
-		nextStart      func(*Engine) error // that start ends with a crash
-		want           bool
+		nextStart func(*Engine) error // that start ends with a crash
+		want      bool
 	}{
-		"the next start never registers": {partition.ClusterVersion3, nothing, true},
-		"the next start is accepted":     {partition.ClusterVersion3, func(e *Engine) error { return e.AcceptIncarnation(1) }, false},
-		"the directory is an old copy":   {partition.ClusterVersion3, func(e *Engine) error { return e.AdvanceIncarnation(9) }, false},
-		"0.2.0 must read the directory":  {partition.FirstClusterVersion, nothing, false},
+		"the next start never registers": {nothing, true},
+		"the next start is accepted":     {func(e *Engine) error { return e.AcceptIncarnation(1) }, false},
+		"the directory is an old copy":   {func(e *Engine) error { return e.AdvanceIncarnation(9) }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -26,7 +23,7 @@ func TestCleanStopKeepsLogsVerified(t *testing.T) {
 			f := open(t, o)
 			f.write(1, f.CreatePartition(1, 7), put(1, "k", "v"))
 			f.write(2, f.CreatePartition(2, 7), put(1, "k", "v"))
-			if err := errors.Join(f.RaiseClusterVersion(test.clusterVersion), f.CloseVerified([]partition.ID{1})); err != nil {
+			if err := f.CloseVerified([]partition.ID{1}); err != nil {
 				t.Fatal(err)
 			}
 			if err := test.nextStart(open(t, o).Engine); err != nil {

@@ -6,8 +6,10 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/http"
 	"os"
@@ -377,6 +379,20 @@ func (c *Cluster) Close() {
 	if c.Client != nil {
 		c.Client.Close()
 	}
+}
+
+// HashData returns a hash of the names and contents of all files in the member's data directory.
+func (m *Member) HashData() (string, error) {
+	h := sha256.New()
+	err := filepath.WalkDir(m.Data, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		fmt.Fprintf(h, "%s %x\n", path, sha256.Sum256(content))
+		return err
+	})
+	return string(h.Sum(nil)), err
 }
 
 // Wipe removes the member's data directory. The process must have exited.
