@@ -99,16 +99,6 @@ func (s *scheduler) popEarliest() event {
 	return next
 }
 
-// suspendAll lets time pass without any event: processes, disks and messages stand still.
-// It returns at the end of that time.
-func (s *scheduler) suspendAll(d time.Duration) {
-	for i := range s.events {
-		s.events[i].at = s.events[i].at.add(d)
-	}
-	s.now = s.now.add(d)
-	s.suspended += d
-}
-
 // chance returns true with probability p.
 func (s *scheduler) chance(p float64) bool { return s.random.Float64() < p }
 

@@ -166,3 +166,13 @@ func TestSuspendedCluster(t *testing.T) {
 		t.Errorf("%d replicas were removed, want none", removed)
 	}
 }
+
+// suspendAll lets time pass without any event: processes, disks and messages stand still.
+// It returns at the end of that time.
+func (s *scheduler) suspendAll(d time.Duration) {
+	for i := range s.events {
+		s.events[i].at = s.events[i].at.add(d)
+	}
+	s.now = s.now.add(d)
+	s.suspended += d
+}
