@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/bundle"
-	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/admin"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/wait"
@@ -52,7 +51,7 @@ func (c *bundleInstallCommand) Run(ctx context.Context, t *terminal) error {
 
 // installOnMachine installs a machine's bundle. Unless this is a renewal, it also starts the servers.
 func (c *bundleInstallCommand) installOnMachine(ctx context.Context, t *terminal, b *bundle.Bundle) error {
-	owners, err := certificateOwners(t.machineDir, b.Config)
+	owners, err := certificateOwners(b.Config)
 	if err != nil {
 		return usageError(err)
 	}
@@ -118,8 +117,8 @@ const (
 	nodeUser        = "holdfast"
 )
 
-// certificateOwners returns the owners of the servers' certificates in a machine's directory.
-func certificateOwners(dir string, config bundle.Config) (bundle.Owners, error) {
+// certificateOwners returns the owners of the servers' certificates on a machine.
+func certificateOwners(config bundle.Config) (bundle.Owners, error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("this is the bundle of a machine: install it there, as root")
 	}
@@ -129,13 +128,6 @@ func certificateOwners(dir string, config bundle.Config) (bundle.Owners, error) 
 	}
 	if config.Coordinator == nil {
 		return bundle.Owners{certs.Node: node}, nil
-	}
-
-	// A coordinator started by the 0.3.0 unit still runs as the node's user, and must be able to read the renewed
-	// certificates. The current unit changes their owner at the next start.
-	installed, err := os.Stat(filepath.Join(dir, string(certs.Coordinator)))
-	if err == nil && datadir.UserOf(installed) == node.UID {
-		return bundle.Owners{certs.Node: node, certs.Coordinator: node}, nil
 	}
 
 	coordinator, err := lookUpOwner(coordinatorUser)

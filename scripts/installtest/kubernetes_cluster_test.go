@@ -197,13 +197,8 @@ func startKubernetes(t *testing.T) kubernetes {
 	return k
 }
 
-// buildManifestRelease builds the binary of 0.2.0 among its sources, and saves its manifest as a file.
-const buildManifestRelease = `
-	CGO_ENABLED=0 go build -C "$1" -trimpath -buildvcs=false -ldflags '-s -w -X main.version=v0.2.0' -o holdfast ./cmd/holdfast
-	sed s/holdfast:latest/holdfast:0.2.0/ "$1/scripts/deploy/kubernetes.yaml" >"$2"`
-
-// writeImages saves four images as images.tar in the home directory of a Debian root: the current one, that of the
-// previous release, one with the binary of 0.2.0, and one for the pods' sandboxes. The current binary also becomes the
+// writeImages saves three images as images.tar in the home directory of a Debian root: the current one, that of the
+// previous release, and one for the pods' sandboxes. The current binary also becomes the
 // operator's, and the directory "previous" receives the binary and the chart of the previous release.
 func writeImages(t *testing.T, debian, roots string) {
 	t.Helper()
@@ -215,19 +210,12 @@ func writeImages(t *testing.T, debian, roots string) {
 	run(t, shell(`mkdir "$3"; cp -rL "$1/bin/holdfast" "$2/scripts/deploy/chart" "$3"`,
 		unpack(t, previous).root, sources, filepath.Join(debian, "root/previous")))
 
-	sources = checkOutRelease(t, "0.2.0")
-	run(t, shell(buildManifestRelease, sources, filepath.Join(debian, "root/kubernetes-0.2.0.yaml")))
-	oldest, err := mutate.AppendLayers(image, newLayer(t, filepath.Join(sources, "holdfast"), "/bin/holdfast", "0:0"))
-	check(t, err)
-
 	pause, err := mutate.AppendLayers(empty.Image, newLayer(t, filepath.Join(debian, "usr/bin/catatonit"), "/pause", "0:0"))
 	check(t, err)
 	pause, err = mutate.Config(pause, v1.Config{Entrypoint: []string{"/pause", "-P"}})
 	check(t, err)
 
-	images := map[string]v1.Image{
-		imageName: image, previousImage: previous, "holdfast:0.2.0": oldest, "pause:latest": pause,
-	}
+	images := map[string]v1.Image{imageName: image, previousImage: previous, "pause:latest": pause}
 	tagged := map[name.Tag]v1.Image{}
 	for text, image := range images {
 		file, err := image.ConfigFile()

@@ -22,7 +22,6 @@ func TestKubernetes(t *testing.T) {
 		test func(*testing.T, kubernetes)
 	}{
 		{"manifest", testManifest},
-		{"upgrade", testUpgradeFromManifest},
 		{"rollback", testChartUpgradeAndRollback},
 		{"secrets", testSecrets},
 		{"cert-manager", testCertManager},
@@ -193,21 +192,6 @@ func testLostVolumes(t *testing.T, k kubernetes) {
 		k.follow(t, command+named)
 		k.awaitHealthy(t)
 	})
-}
-
-func testUpgradeFromManifest(t *testing.T, k kubernetes) {
-	run(t, k.shell("kubectl apply -f kubernetes-0.2.0.yaml"))
-	run(t, k.shell("kubectl rollout status statefulset coordinator node --timeout 15m"))
-	k.awaitService(t)
-	c := k.newClient(t)
-	c.url = "http://holdfast:7070" // the only name that the old pods allow
-	c.during(t, func() {
-		k.follow(t, "helm install holdfast scripts/deploy/chart --take-ownership")
-		k.awaitHealthy(t)
-		succeeds(t, func() *exec.Cmd { return k.shell(command + "upgrade finish") })
-		k.awaitHealthy(t)
-	})
-	check(t, k.prints("kubectl get poddisruptionbudgets -o jsonpath={..metadata.name}", "holdfast-coordinator holdfast-node"))
 }
 
 // A running cluster gets TLS from secrets, and then a node, backups and monitoring.

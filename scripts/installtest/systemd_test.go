@@ -151,23 +151,13 @@ func (s site) checkRenewal(t *testing.T, m machine) {
 	s.admin.await(t, "holdfast get greeting --server 10.0.0.1:7070", "hello")
 }
 
-// formerRPM installs a package that owns the configuration file, as that of release 0.2.0 does.
-const formerRPM = `
-	printf '%s\n' 'Name: holdfast' 'Version: 0' 'Release: 1' 'Summary: -' 'License: -' 'BuildArch: noarch' '%description' '%install' \
-		'install -D -m 644 /dev/null %{buildroot}/etc/holdfast/holdfast.yaml' '%files' '%config(noreplace) /etc/holdfast/holdfast.yaml' >former.spec
-	rpmbuild -bb --nodeps --define '__os_install_post %{nil}' former.spec
-	rpm --install --nodeps rpmbuild/RPMS/noarch/*.rpm`
-
-// addWithRPM adds a fourth machine. Its package first upgrades one with an edited configuration file.
+// addWithRPM adds a fourth machine.
 func (s site) addWithRPM(t *testing.T) machine {
 	t.Helper()
 	m := s.startServer(t, 4)
 	run(t, s.admin.shell("holdfast bundle create shop "+address(4)))
 	s.copy(t, "*."+map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH]+".rpm shop-n4.tar", m)
-	run(t, m.shell(formerRPM+`
-		echo edited >/etc/holdfast/holdfast.yaml
-		rpm --upgrade --nodeps ./*.rpm`)) // Debian's files are not in rpm's database
-	check(t, m.prints("cat /etc/holdfast/holdfast.yaml; rm /etc/holdfast/holdfast.yaml", "edited"))
+	run(t, m.shell("rpm --install --nodeps ./*.rpm")) // Debian's files are not in rpm's database
 	run(t, m.shell("holdfast bundle install shop-n4.tar"))
 	s.admin.await(t, "holdfast status | grep -c 'is live'", "4")
 	check(t, m.prints("systemctl is-enabled "+units+" | xargs", "disabled enabled"))

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	previousRelease        = "0.3.0"
+	previousRelease        = "0.4.0"
 	previousImage          = "holdfast:" + previousRelease
-	previousClusterVersion = "3"
+	previousClusterVersion = "4"
 	currentClusterVersion  = "4"
 )
 
@@ -81,15 +81,15 @@ func testChartUpgradeAndRollback(t *testing.T, k kubernetes) {
 		helm install holdfast previous/chart --set tls.source=secrets,tls.clusterName=shop \
 			--set backups.secret=holdfast-backups,backups.url=`+bucket+",image.name="+previousImage))
 
-	awaitRelease := func(image, policies string) {
+	awaitRelease := func(image string) {
 		t.Helper()
 		k.awaitHealthy(t)
 		k.awaitSchedule(t)
 		check(t, k.prints("kubectl get pods -l app=holdfast -o jsonpath={..spec..image} | xargs -n1 | uniq", image))
-		check(t, k.prints("kubectl get networkpolicies -o jsonpath={..metadata.name}", policies))
+		check(t, k.prints("kubectl get networkpolicies -o jsonpath={..metadata.name}", "holdfast"))
 		succeeds(t, func() *exec.Cmd { return k.shell(command + "backup verify " + bucket) })
 	}
-	awaitRelease(previousImage, "")
+	awaitRelease(previousImage)
 
 	upgradable{
 		admin:    k.machine,
@@ -97,11 +97,11 @@ func testChartUpgradeAndRollback(t *testing.T, k kubernetes) {
 		client:   k.newSecureClient(t),
 		upgrade: func() {
 			k.follow(t, "helm upgrade holdfast scripts/deploy/chart --reset-then-reuse-values")
-			awaitRelease(imageName, "holdfast")
+			awaitRelease(imageName)
 		},
 		rollBack: func() {
 			k.follow(t, "helm rollback")
-			awaitRelease(previousImage, "")
+			awaitRelease(previousImage)
 		},
 	}.checkUpgradeAndRollback(t)
 }
@@ -130,7 +130,7 @@ func TestPackageUpgradeAndRollback(t *testing.T) {
 	installCurrent += " --allow-downgrades" // in a clone without tags, the current package has the version 0.0.0
 	installPrevious := forThisMachine.Replace(documented(t, "upgrades.md", "apt install --allow-downgrades"))
 
-	// The package may arrive long before the restart, so a renewal must still reach the coordinator's old user.
+	// The package may arrive long before the restart, so a renewal must still reach the old servers.
 	checkUpgrade(t, machines[0], installCurrent)
 	run(t, machines[0].shell("holdfast bundle install --renew renewed/shop-n1.tar"))
 	machines[0].await(t, "journalctl -u 'holdfast-*' | grep -c 'certificates reloaded'", "2")

@@ -42,5 +42,3 @@ overrides:
 
 rpm:
   buildhost: localhost
-  scripts:
-    posttrans: scripts/deploy/package/posttrans.sh

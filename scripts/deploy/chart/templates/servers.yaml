@@ -1,4 +1,4 @@
-{{- /* Names, selectors, peer addresses and volume claims are those of 0.2.0's manifest, so its clusters can upgrade. */}}
+{{- /* Names, selectors, peer addresses and volume claims must never change, or existing clusters cannot upgrade. */}}
 {{- $secure := include "holdfast.secure" . }}
 {{- $room := include "holdfast.room" . | int }}
 {{- $backups := .Values.backups }}
