@@ -114,7 +114,7 @@ func (w *world) recreatedBackup() backup {
 		Application:    "holdfast",
 		Settings:       w.settings,
 		Recreated:      true,
-		ClusterVersion: partition.FirstClusterVersion,
+		ClusterVersion: partition.OldestSupportedClusterVersion,
 	}
 	raw, err := state.Encode(create)
 	if err != nil {

@@ -41,9 +41,6 @@ func (p *process) adoptMap(m *partition.Map) {
 	switch {
 	case p.isRegistered():
 		p.wasRegistered = true
-		if p.lacksMachine() { // recreated coordinators take the reports at a cluster version without machines
-			p.later(0, p.register)
-		}
 	case p.wasRegistered:
 		p.restartUnregistered()
 	}

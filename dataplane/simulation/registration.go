@@ -37,7 +37,7 @@ func (p *process) register() {
 	if p.mapCoordinator == noCoordinator {
 		p.openMapStream()
 	}
-	if p.isRegistered() && !p.lacksMachine() {
+	if p.isRegistered() {
 		return
 	}
 	if p.isRemoved() {

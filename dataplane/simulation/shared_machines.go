@@ -44,13 +44,6 @@ func (n *node) chooseMachine() {
 	}
 }
 
-// lacksMachine reports whether the map names this incarnation without its machine, although the cluster version
-// supports machines.
-func (p *process) lacksMachine() bool {
-	self, _ := p.currentMap.Node(p.n.id)
-	return self.Machine == "" && p.n.machine != "" && p.currentMap.ClusterVersion >= partition.ClusterVersion3
-}
-
 // neighbors returns the other nodes on a node's machine.
 func (n *node) neighbors() []*node {
 	return slices.DeleteFunc(slices.Clone(n.w.regularNodes()), func(o *node) bool {

@@ -35,7 +35,7 @@ func (d *transactionDriver) Self() partition.NodeID { return d.p.n.id }
 // HotKey implements twophase.Node. It chooses at random, because the protocol must be safe with any key.
 func (d *transactionDriver) HotKey(t *transaction.Transaction) []byte {
 	w := d.p.n.w
-	if !d.hasUsableMap() || w.chance(0.5) {
+	if w.chance(0.5) {
 		return nil
 	}
 	keys := slices.Collect(t.Keys)
@@ -43,13 +43,7 @@ func (d *transactionDriver) HotKey(t *transaction.Transaction) []byte {
 }
 
 // IsWide implements twophase.Node. It chooses at random, because the protocol must be safe either way.
-func (d *transactionDriver) IsWide(int) bool { return d.hasUsableMap() && d.p.n.w.chance(wideChance) }
-
-// hasUsableMap is false while the node is fenced, has no map, or has only that of recreated coordinators.
-func (d *transactionDriver) hasUsableMap() bool {
-	m := d.Map()
-	return m != nil && m.ClusterVersion >= partition.OldestSupportedClusterVersion
-}
+func (d *transactionDriver) IsWide(int) bool { return d.p.n.w.chance(wideChance) }
 
 // Now implements twophase.Node.
 func (d *transactionDriver) Now() replica.Time { return d.p.now() }

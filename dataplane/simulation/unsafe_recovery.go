@@ -65,7 +65,7 @@ func (t *groundTruth) findLongestLog(c *partition.Configuration) (best *node) {
 // Half of the time it sets a fence instead, which is the other way to stop the writes of nodes with an old map.
 func (w *world) newLineage() {
 	mask := w.random.Uint32()
-	if mask%2 == 0 && w.raft.machine.Map().ClusterVersion >= partition.ClusterVersion4 {
+	if mask%2 == 0 {
 		w.closeAndReopen()
 		return
 	}
