@@ -162,7 +162,9 @@ func TestWatchMakesAllNodesKeepChanges(t *testing.T) {
 		c.putAll(0, 20, "n1")
 		waittest.Eventually(t, "read grants at n1", func() bool {
 			n := c.node("n1")
-			return !slices.ContainsFunc(n.cluster.Map().Partitions, func(p partition.Configuration) bool { return !n.replicas.published.Serves(&p, "n1", c.now()) })
+			return !slices.ContainsFunc(n.cluster.Map().Partitions, func(p partition.Configuration) bool {
+				return !n.replicas.published.Serves(&p, "n1", c.now())
+			})
 		})
 		startWatch(t, c.node("n1"), "").awaitKeys(0, 20)
 		const values, size = 10, 1 << 20

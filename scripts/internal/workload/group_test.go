@@ -77,7 +77,8 @@ func TestCheckGroupsIsLinear(t *testing.T) {
 		operations := []history.Operation{{Kind: history.List, Outcome: history.Applied, Page: page}}
 		return testing.AllocsPerRun(1, func() { CheckGroups(operations) })
 	}
-	if few, many := allocations(50), allocations(500); many > 20*few {
+	few := allocations(50)
+	if many := allocations(500); many > 20*few {
 		t.Errorf("got %.0f allocations for 50 groups and %.0f for 500, want about ten times as many", few, many)
 	}
 }
