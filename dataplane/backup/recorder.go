@@ -68,9 +68,12 @@ type Recorder struct {
 
 // suspectedGap is a point that the cluster could not continue. Because a gap costs a base backup, a recorder accepts
 // it only if further attempts fail too, and no other node has stored a later point in the meantime.
+//
+// The suspicion outlasts the turn. Otherwise a node that fails every minute would keep restarting the wait for a spool,
+// and no node would ever store another point.
 type suspectedGap struct {
 	after       Cursor
-	confirmAt   time.Time
+	since       time.Time
 	isConfirmed bool
 	cause       error
 }
@@ -105,7 +108,7 @@ func (r *Recorder) Run(ctx context.Context) {
 		m := r.node.Map()
 		isFinished := isLastPoint(m, r.lastFence) && m.Backups.Continuous.Failure == ""
 		if !r.hasTurn(m) || isFinished {
-			r.gap = suspectedGap{}
+			r.gap.isConfirmed = false
 			continue
 		}
 
@@ -114,6 +117,7 @@ func (r *Recorder) Run(ctx context.Context) {
 		r.isRecording.Store(false)
 		isExpected := ctx.Err() != nil || errors.Is(err, errSuperseded) || errors.Is(err, capture.ErrGap)
 		if !isExpected {
+			r.gap = suspectedGap{} // a spool needs its whole grace after the bucket has returned
 			r.reportFailure(m.Settings.Backup.URL, err)
 			wait.Sleep(ctx, changesReportInterval)
 		}
@@ -248,15 +252,13 @@ func (r *Recorder) openNewest(ctx context.Context, repository Repository, chain 
 }
 
 func (r *Recorder) suspectGap(m *partition.Map, after Cursor, cause error) {
-	if r.gap.after == after {
-		r.gap.isConfirmed = time.Now().After(r.gap.confirmAt)
+	if r.gap.after != after {
+		r.gap = suspectedGap{after: after, since: time.Now(), cause: cause}
 		return
 	}
 
-	r.gap = suspectedGap{after: after, cause: cause}
-	if m.Backups.Continuous.Failure != "" {
-		r.gap.confirmAt = time.Now().Add(spoolGrace)
-	}
+	mayBeSpooled := m.Backups.Continuous.Failure != ""
+	r.gap.isConfirmed = !mayBeSpooled || time.Since(r.gap.since) > spoolGrace
 }
 
 func (r *Recorder) reportFailure(url string, err error) {

@@ -272,6 +272,32 @@ func TestFullSpoolIsUploadedAndItsGapReported(t *testing.T) {
 	})
 }
 
+// The spool for which the recorders wait has died with its node. The turn moves whenever a node fails or returns.
+func TestWaitForLostSpoolEndsWhileTheTurnMoves(t *testing.T) {
+	onSite(t, func(t *testing.T, s *site) {
+		s.changeMap(func(m *partition.Map) { m.Backups.Continuous.Failure = "refused" })
+		s.position.Add(20)
+		passTurns := func(count int) {
+			for range count {
+				s.changeMap(func(m *partition.Map) { m.Backups.Continuous.Turn = m.NextBackupNode(m.ChangesNode()) })
+				s.pass(spoolGrace / 4)
+			}
+		}
+		passTurns(3)
+		s.expectLoggedGaps(0)
+
+		// No spool can be uploaded during another outage, so that time does not count.
+		s.rejectedVerbs.Store("put")
+		s.pass(spoolGrace)
+		s.rejectedVerbs.Store("")
+		passTurns(3)
+		s.expectLoggedGaps(0)
+
+		passTurns(4)
+		s.expectLoggedGaps(1)
+	})
+}
+
 func TestTwoRecordersKeepOneChain(t *testing.T) {
 	onSite(t, func(t *testing.T, s *site) {
 		s.nodes[0].staleMap.Store(s.nodes[0].Map())
