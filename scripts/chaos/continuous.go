@@ -42,6 +42,8 @@ const (
 
 	// sourceHistoryMiB is the --watch-history of the source's nodes. It is small, so that a fault can exceed it.
 	sourceHistoryMiB = 16
+	// spoolGrace is how long the nodes wait for a lost spool before they accept a gap.
+	spoolGrace = time.Minute
 	// minSamples is how many points a trial must restore to be conclusive.
 	minSamples = 6
 )
@@ -242,8 +244,8 @@ func (t *continuousTest) followAndPromote(ctx context.Context) error {
 	}
 
 	chaos, running := errgroup.WithContext(ctx)
-	chaos.Go(func() error { return t.repeat(running, t.flags.Duration, t.injectIntoSource) })
-	chaos.Go(func() error { return t.standby.repeat(running, t.flags.Duration, t.standby.interruptLater) })
+	chaos.Go(func() error { return t.repeat(running, t.duration(), t.injectIntoSource) })
+	chaos.Go(func() error { return t.standby.repeat(running, t.duration(), t.standby.interruptLater) })
 	chaos.Go(func() error { return t.samplePoints(running) })
 	if err := chaos.Wait(); err != nil {
 		return err
@@ -256,6 +258,14 @@ func (t *continuousTest) followAndPromote(ctx context.Context) error {
 		return t.promoteAfterDisaster(ctx)
 	}
 	return t.switchToStandby(ctx)
+}
+
+// duration is the time from the first fault to the promotion. The wait after a gap does not count as time with faults.
+func (t *continuousTest) duration() time.Duration {
+	if t.flags.Gap {
+		return t.flags.Duration + spoolGrace
+	}
+	return t.flags.Duration
 }
 
 // backupArgs returns the arguments of a backup command that reads or writes the repository.

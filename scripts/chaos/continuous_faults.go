@@ -72,7 +72,10 @@ func (t *continuousTest) injectIntoSource(ctx context.Context) error {
 	switch draw := t.random.IntN(100); {
 	case len(t.faults) == len(t.cluster.Nodes) && t.flags.Gap: // only the rolling restart has come before
 		// A later reload of the standby would erase the traces of earlier faults.
-		return t.overflowHistory(context.WithoutCancel(ctx))
+		if err := t.overflowHistory(context.WithoutCancel(ctx)); err != nil {
+			return err
+		}
+		return t.awaitNewChain(ctx)
 	case draw < 50:
 		return t.interrupt(ctx)
 	case draw < 75 && t.network != nil:
@@ -102,6 +105,17 @@ func (t *continuousTest) overflowHistory(ctx context.Context) (err error) {
 		}
 	}
 	return kill(allNodes, time.Second)(t.nemesis, ctx, killAllNodes)
+}
+
+// awaitNewChain injects no fault while the nodes wait for the lost spool. Each outage of the bucket would restart that
+// wait, so the trial would pass its faults without storing any point.
+func (t *continuousTest) awaitNewChain(ctx context.Context) error {
+	lostAt := time.Now()
+	wait.Sleep(ctx, spoolGrace)
+	if err := t.awaitPointAfter(ctx, lostAt); err != nil && ctx.Err() == nil {
+		return violation("the backup does not resume after a gap: %v", err)
+	}
+	return nil
 }
 
 // restartSourceInTurn checks that a rolling restart makes no gap. No point is due while it lasts, and the node that

@@ -67,8 +67,8 @@ func (t *continuousTest) awaitPointAfter(ctx context.Context, since time.Time) e
 // samplePoints restores random points for the duration of the trial, and until it has enough of them.
 func (t *continuousTest) samplePoints(ctx context.Context) error {
 	options := t.smallCluster("sample")
-	for began := time.Now(); time.Since(began) < t.flags.Duration || t.checkEnoughSamples() != nil; {
-		if time.Since(began) > t.flags.Duration+overtime {
+	for began := time.Now(); time.Since(began) < t.duration() || t.checkEnoughSamples() != nil; {
+		if time.Since(began) > t.duration()+overtime {
 			return t.checkEnoughSamples()
 		}
 
