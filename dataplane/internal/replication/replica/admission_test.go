@@ -503,3 +503,12 @@ func TestLateWaiterGoesLast(t *testing.T) { // X10
 	c.ask(c.turn("timely ends", CancelTurn, 3, "a"), Decided)
 	c.want("late", Decided)
 }
+
+func TestRememberDoesNotCopyItsBody(t *testing.T) {
+	t.Parallel()
+	body := []byte("\x01details")
+	op := Operation{Action: Remember}
+	if err := op.SetBody(body); err != nil || !op.Result.Existed || &op.Result.Details[0] != &body[1] {
+		t.Errorf("got %+v and %v, want a result that shares the memory of the body", op.Result, err)
+	}
+}

@@ -129,7 +129,7 @@ func TestFenceOfRestoreWaitsForAllLocks(t *testing.T) {
 	c.ask(c.step("first", Prepare, 1, "a"), Voted)
 	c.ask(c.step("second", Prepare, 2, "b"), Voted)
 	fence := c.operation("fence", Remember, "other", "")
-	fence.Result = new(entry.Result)
+	fence.Result = new(RestoredResult)
 	fence.Idempotency = new(entry.Idempotency)
 	c.do("n1", fence)
 	c.ask(c.step("finish first", Finish, 1), Done)

@@ -129,7 +129,7 @@ type Operation struct {
 	// The header ends here. The comment above lists which of these payloads each action uses.
 	Key []byte
 	Write
-	Result      *entry.Result
+	Result      *RestoredResult
 	Transaction *transaction.Transaction
 	Part        *transaction.Part
 
@@ -147,6 +147,13 @@ type Write struct {
 	TTL       time.Duration // whole milliseconds; zero means no expiry
 	KeepTTL   bool          // a Put keeps the key's current expiry, if any; TTL must be zero
 	Condition Condition
+}
+
+// RestoredResult is the payload of a Remember. Its fields mean the same as in entry.Result, but Details shares the
+// memory of the request, because no budget covers a copy.
+type RestoredResult struct {
+	Existed bool
+	Details []byte
 }
 
 // NewOperation returns a Transact, or an action of a turn, with its payload.
@@ -185,7 +192,7 @@ func (op *Operation) SetBody(body []byte) (err error) {
 		if len(body) == 0 {
 			return errors.New("the result to remember is empty")
 		}
-		op.Result = &entry.Result{Existed: body[0] == 1, Details: string(body[1:])}
+		op.Result = &RestoredResult{Existed: body[0] == 1, Details: body[1:]}
 	default:
 		op.Value = body
 		return nil

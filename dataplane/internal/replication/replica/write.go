@@ -92,7 +92,7 @@ func (r *replica) logWrite(op *Operation, ef *effect) error {
 		e.Kind = entry.Remember
 		e.Key = nil
 		e.Existed = op.Result.Existed
-		e.Value = []byte(op.Result.Details)
+		e.Value = op.Result.Details
 	case Touch:
 		if !r.group.cfg.reserve(op, Copies{Logged: r.newest.loggedSize(op, nil)}) {
 			return nil // the driver has taken the operation back
