@@ -238,29 +238,29 @@ nightly() {
   in_background nightly_background
   stage "process-$variant" process_variant "$variant"
   stage golden-files go run ./scripts/golden check
-  stage chaos chaos -duration 3m
+  stage chaos chaos -duration 6m
   stage backups chaos -backups 200 -partitions 64 -large 0 -duration 2m
   stage continuous make continuous CONTINUOUS="-gap -network namespaces -duration 2m"
-  stage continuous-s3 make continuous S3=1 CONTINUOUS="-encrypted -duration 1m"
+  stage continuous-s3 make continuous S3=1 CONTINUOUS="-encrypted -duration 2m"
   stage long-faults chaos -only long -clients 8 -lists 2 -watches 2
   stage upgrade make upgrade UPGRADE=-small
   stage upgrade-faults make upgrade UPGRADE="-small -faults -rounds 2"
-  stage examples go run ./scripts/chaos examples -duration 1m -longest 5s
-  stage power-losses make powerloss LOSSES=30
-  stage damaged-files make damage TRIALS=50
+  stage examples go run ./scripts/chaos examples -duration 2m -longest 5s
+  stage power-losses make powerloss LOSSES=60
+  stage damaged-files make damage TRIALS=100
   await_background
 
   stage site make docs
   stage large-pages scripts/test.sh pages -short
   stage race-detector scripts/test.sh race
-  stage chaos-race full_chaos -duration 3m
-  stage chaos-certificates chaos "${race_flags[@]}" -secure -duration 2m
+  stage chaos-race full_chaos -duration 6m
+  stage chaos-certificates chaos "${race_flags[@]}" -secure -duration 3m
   # Snapshots through modelled links would starve two CPUs.
   stage chaos-rented go run ./scripts/chaos -rented -network none -no-wipes -nodes 4 -keys 200 -large 0 -duration 150s
   stage fuzz-tests scripts/test.sh fuzz # make ci runs only their seeds: the instrumented build alone takes minutes
   stage lua-scripts go test ./dataplane/internal/api/redis/interpreter -timeout 30m -run TestRandomScripts -scripts 200000 -seed "$RANDOM"
-  stage simulation go run ./scripts/simulate -minutes 4
-  stage random-walk make walk MINUTES=2
+  stage simulation go run ./scripts/simulate -minutes 8
+  stage random-walk make walk MINUTES=5
   stage "overload-$limit" make overload OVERLOAD="-limits $limit"
   stage everyday make everyday
   stage many-partitions scripts/test.sh process -run "$many_partitions"
