@@ -50,7 +50,12 @@ func newCoordinators(w *world) *coordinators {
 		c.members = append(c.members, k)
 	}
 	c.elect(w.seed.newRand("election"))
-	c.apply(state.CreateCluster{ClusterID: "c", Application: "simulation", Settings: w.settings, ClusterVersion: partition.LatestClusterVersion})
+	c.apply(state.CreateCluster{
+		ClusterID:      "c",
+		Application:    "simulation",
+		Settings:       w.settings,
+		ClusterVersion: partition.LatestClusterVersion,
+	})
 	return c
 }
 

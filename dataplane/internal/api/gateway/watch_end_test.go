@@ -325,7 +325,8 @@ func TestDroppedMessageIsTakenFromStalledClient(t *testing.T) {
 			if w.hasEnded() && i*size <= limit {
 				t.Fatalf("the watch has ended after %d messages, before the node had to drop one", i)
 			}
-			f.watches.add(uint64(i)+1, &replica.Operation{Action: replica.Put, Key: []byte("a"), Write: replica.Write{Value: make([]byte, size)}}, true)
+			put := replica.Operation{Action: replica.Put, Key: []byte("a"), Write: replica.Write{Value: make([]byte, size)}}
+			f.watches.add(uint64(i)+1, &put, true)
 			advance(time.Second)
 		}
 		if !w.hasEnded() {
