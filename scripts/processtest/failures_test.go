@@ -127,8 +127,8 @@ func TestDataSurvivesTwoWipedDisks(t *testing.T) {
 	l.verify(t, c.Nodes[:2]...)
 }
 
-// A node that was paused for longer than its lease does not block writes. When it continues,
-// it does not respond with old values.
+// Guarantee 6: a paused node is failed over as if it had stopped, so every key takes writes again within 3 s. When the
+// node continues, it does not respond with old values.
 func TestPausedNodeReturnsNoOldValue(t *testing.T) {
 	plainOnly(t) // a paused node completes no TLS handshake
 	c := start(t, cluster.Options{Nodes: 4})
@@ -169,7 +169,7 @@ func TestPausedNodeReturnsNoOldValue(t *testing.T) {
 	}
 	l.waitForWrites(t, 500)
 	waitForReplicas(t, c)
-	l.finish(t, 5*time.Second, c.Nodes...)
+	l.finish(t, 3*time.Second, c.Nodes...)
 }
 
 // Six nodes are in three zones. Each partition has its replicas in different zones. After
