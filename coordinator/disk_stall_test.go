@@ -139,6 +139,35 @@ func TestElectionOnSlowDisks(t *testing.T) {
 	}
 }
 
+// The target of a leadership transfer receives heartbeats while it stores its new term, and so becomes a candidate
+// that names a leader. Once that leader is gone, the target must vote for the third coordinator, whose log is longer.
+func TestElectionAfterTimedOutTransfer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start()
+		waitSameCluster(t, g)
+		old := g.Leader()
+		survivors := others(g, old.ID())
+		target, third := survivors[0], survivors[1]
+
+		// Raft chooses the follower with the longest log as the target.
+		g.Disk(third).Stall()
+		join(t, g, 1, 1)
+		synctest.Wait()
+		g.Disk(target).Stall()
+		old.TransferLeadership(t.Context())
+
+		// The transfer has timed out, and the old leader commits an entry without the target.
+		g.Disk(third).Repair()
+		join(t, g, 2, 1)
+
+		isolate(g, old.ID())
+		g.Disk(target).Repair()
+		waitForLeader(t, g, 20*time.Second, survivors)
+	})
+}
+
 func TestBootstrapOnSlowDisks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -193,7 +193,37 @@ func (mb *Member) electionLoop() {
 		}
 		lastTerm = term
 		_ = running.raft.ReloadConfig(conf) // any timeout from LeaderTimeout upwards is valid
+
+		mb.forgetSilentLeader(running)
 	}
+}
+
+// forgetSilentLeader makes a candidate forget a leader that it no longer hears from. The target of a leadership
+// transfer records the old leader if a heartbeat arrives while it stores its new term, and Raft times a leader out only
+// on followers. The candidate would reject all other candidates forever, although its own log may be too short to win.
+//
+// The member therefore sends itself TimeoutNow, which makes it a candidate without a leader. Raft tolerates that
+// request at any time: if an election has just ended, the request only causes another one.
+func (mb *Member) forgetSilentLeader(running *runningRaft) {
+	leader := mb.Leader()
+	if leader == "" || running.raft.State() != raft.Candidate {
+		return
+	}
+
+	// A candidate that is storing its vote may be about to win.
+	isSilent := time.Since(running.raft.LastContact()) > max(slowElectionTimeout, 2*mb.config.LeaderTimeout)
+	if !isSilent || mb.DiskWait() > 0 {
+		return
+	}
+
+	self := serverID(mb.config.ID, running.layer.store)
+	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
+	err := running.transport.TimeoutNow(self, running.transport.LocalAddr(), request, &raft.TimeoutNowResponse{})
+	if err != nil {
+		mb.log.Warn("candidate still names a silent leader; retrying", "leader", leader, "err", err)
+		return
+	}
+	mb.log.Info("candidate forgot a silent leader, and can vote for others again", "leader", leader)
 }
 
 // transferTimeout limits the wait for another leader. Raft itself gives up earlier, unless its disk

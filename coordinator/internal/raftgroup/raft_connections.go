@@ -43,13 +43,22 @@ func (mb *Member) checkRaftCaller(caller *certs.Peer) error {
 	return nil
 }
 
-// dialRaft opens a connection for Raft to another member. The member must prove that it is the one
+// dialRaft opens a connection for Raft to a member. The member must prove that it is the one
 // that the group lists at that address.
 func (mb *Member) dialRaft(ctx context.Context, addr string) (net.Conn, error) {
 	members := mb.Members()
 	i := slices.IndexFunc(members, func(m GroupMember) bool { return m.DialAddr() == addr })
 	if i < 0 {
 		return nil, fmt.Errorf("the group has no coordinator at %s", addr)
+	}
+
+	// forgetSilentLeader calls this member itself, which may be unable to reach its own advertised address.
+	if members[i].ID == mb.config.ID {
+		client, server := net.Pipe()
+		if !mb.scope.Go(func() { mb.acceptRaftConn(server, nil) }) {
+			return nil, errNotRunning
+		}
+		return client, nil
 	}
 
 	return mb.config.Network.DialStream(ctx, addr, raftStreamKind, mb.config.Certificates, func(p *certs.Peer) error {
