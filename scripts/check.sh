@@ -3,7 +3,7 @@
 #
 #   scripts/check.sh test         quick; needs Go, git and make
 #   scripts/check.sh ci           before a change lands; skips what this machine cannot run, unless CI is set
-#   scripts/check.sh nightly      the stages of ci for longer, and more faults; skips nothing
+#   scripts/check.sh nightly      the tests of ci for longer, and more faults; skips nothing
 #   scripts/check.sh prerelease   installation, Kubernetes, and other people's Redis software; skips nothing
 #   scripts/check.sh soak         simulation and chaos for $HOURS hours
 #   scripts/check.sh list CHECK   the names of a check's stages
@@ -177,21 +177,22 @@ full_chaos() {
   chaos "${flags[@]}" "$@"
 }
 
-# source_checks RULES [-race] are the stages of ci and nightly that only compute, and measure no time.
-source_checks() {
+# These stages only compute, and measure no time. The first four depend on nothing but the sources, so nightly does
+# not repeat them.
+ci_background() {
   local -x GOGC=400
   stage lint make lint
   stage workflows make lint-workflows
   stage other-systems other_systems
   stage systemd-units unit_exposure
-  stage planted-bugs scripts/test.sh planted ${2:+"$2"}
+  stage planted-bugs scripts/test.sh planted
   stage scenarios scripts/test.sh scenarios
-  stage rules go run ./scripts/simulate -rules -sample "$1"
+  stage rules go run ./scripts/simulate -rules -sample 6
 }
 
 ci() {
   stage test env SKIPPED= FULL=1 make test
-  in_background source_checks 6 # real processes leave a third of the CPU time
+  in_background ci_background # real processes leave a third of the CPU time
   stage process-tests scripts/test.sh process -skip '^TestKilledNodeLosesNoWrite$' # make test has run that one
   stage large-pages env PAGE_SIZES=16384 scripts/test.sh pages -short # as on a Mac; nightly adds 64 KiB
   stage golden-files go run ./scripts/golden check
@@ -223,44 +224,50 @@ process_variant() {
   esac
 }
 
-# The searches here end after a number of cases rather than a time, so a low priority does not weaken them.
+# The searches here end after a number of cases or an amount of CPU time, so a low priority does not weaken them.
 nightly_background() {
-  source_checks 30 -race
+  local -x GOGC=400
+  stage random-walk make walk MINUTES=5
+  stage planted-bugs scripts/test.sh planted -race
+  stage scenarios scripts/test.sh scenarios
+  stage rules go run ./scripts/simulate -rules -sample 30
   stage library-simulation env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -timeout 0 -run 'Drops|Leases' ./coordinator/cluster/simulation
 }
 
-# Six consecutive values of ROTATION cover all pairs of a variant and a memory limit.
+# Six consecutive values of ROTATION cover all pairs of a variant and a memory limit. The lengths of the random
+# searches are chosen so that the run takes at most 150 minutes on two cores. Each night has new seeds.
 nightly() {
-  local variants=(plain certificates pauses) limits=(512 2048)
+  local variants=(plain certificates pauses) limits=(512 2048) endings=(disaster switch)
   local variant=${variants[ROTATION % 3]} limit=${limits[ROTATION % 2]}
+  local ending=${endings[ROTATION % 2]} other_ending=${endings[1 - ROTATION % 2]}
 
   stage unit-tests scripts/test.sh unit
   in_background nightly_background
   stage "process-$variant" process_variant "$variant"
   stage golden-files go run ./scripts/golden check
-  stage chaos chaos -duration 6m
+  stage chaos chaos -duration 3m
   stage backups chaos -backups 200 -partitions 64 -large 0 -duration 2m
-  stage continuous make continuous CONTINUOUS="-gap -network namespaces -duration 2m"
-  stage continuous-s3 make continuous S3=1 CONTINUOUS="-encrypted -duration 2m"
+  stage continuous make continuous CONTINUOUS="-gap -network namespaces -duration 2m -endings $ending"
+  stage continuous-s3 make continuous S3=1 CONTINUOUS="-encrypted -duration 2m -endings $other_ending"
   stage long-faults chaos -only long -clients 8 -lists 2 -watches 2
   stage upgrade make upgrade UPGRADE=-small
   stage upgrade-faults make upgrade UPGRADE="-small -faults -rounds 2"
-  stage examples go run ./scripts/chaos examples -duration 2m -longest 5s
-  stage power-losses make powerloss LOSSES=60
-  stage damaged-files make damage TRIALS=100
+  # The library's guide promises a new owner about 4 s after a server's death.
+  stage examples go run ./scripts/chaos examples -duration 1m -longest 5s
+  stage power-losses make powerloss LOSSES=30
+  stage damaged-files make damage TRIALS=50
   await_background
 
   stage site make docs
   stage large-pages scripts/test.sh pages -short
-  stage race-detector scripts/test.sh race
-  stage chaos-race full_chaos -duration 6m
-  stage chaos-certificates chaos "${race_flags[@]}" -secure -duration 3m
+  stage race-detector env HOLDFAST_NIGHTLY= scripts/test.sh race # unit-tests has measured the large files
+  stage chaos-race full_chaos -duration 3m
+  stage chaos-certificates chaos "${race_flags[@]}" -secure -duration 2m
   # Snapshots through modelled links would starve two CPUs.
   stage chaos-rented go run ./scripts/chaos -rented -network none -no-wipes -nodes 4 -keys 200 -large 0 -duration 150s
   stage fuzz-tests scripts/test.sh fuzz # make ci runs only their seeds: the instrumented build alone takes minutes
   stage lua-scripts go test ./dataplane/internal/api/redis/interpreter -timeout 30m -run TestRandomScripts -scripts 200000 -seed "$RANDOM"
-  stage simulation go run ./scripts/simulate -minutes 8
-  stage random-walk make walk MINUTES=5
+  stage simulation go run ./scripts/simulate -minutes 4
   stage "overload-$limit" make overload OVERLOAD="-limits $limit"
   stage everyday make everyday
   stage many-partitions scripts/test.sh process -run "$many_partitions"
