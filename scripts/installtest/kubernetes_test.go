@@ -45,6 +45,7 @@ func (k kubernetes) useNamespace(t *testing.T) {
 			out, err := try(k.shell(`exec 2>&1; set +e
 				kubectl get pods -o wide
 				kubectl events --types Warning | tail -20
+				conntrack -L -p tcp --orig-dst 10.96.0.0/24 --dport 7070 | grep -vwE 'TIME_WAIT|CLOSE' | tail -20
 				kubectl exec coordinator-0 -- holdfast status
 				for pod in $(kubectl get pods -o name); do
 					kubectl logs --prefix --all-containers --ignore-errors $pod | grep -v component=raft | tail

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -97,11 +98,21 @@ func (n network) dial(to string) (conn net.Conn, err error) {
 		defer close(done)
 		runtime.LockOSThread() // the thread exits with the goroutine
 		if err = unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET); err == nil {
-			conn, err = net.DialTimeout("tcp", to, 5*time.Second)
+			dialer := net.Dialer{Timeout: 5 * time.Second, LocalAddr: &net.TCPAddr{Port: nextSourcePort()}}
+			conn, err = dialer.Dial("tcp", to)
 		}
 	}()
 	<-done
 	return conn, err
+}
+
+var dials atomic.Int64
+
+// nextSourcePort cycles through ports below the kernel's ephemeral range. The kernel itself may reuse a port within
+// seconds, while conntrack still maps it to a pod that has been deleted since, and no server would see that connection.
+func nextSourcePort() int {
+	const first, count = 10_000, 20_000
+	return first + int(dials.Add(1)%count)
 }
 
 // request sends a request for url to the address to, as a published port or a service does. It
