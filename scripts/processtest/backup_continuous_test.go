@@ -55,7 +55,7 @@ func TestContinuousBackupResumesByItself(t *testing.T) {
 	awaitNewPoint(2)
 	waitForExitCode(t, c.Nodes, 0, []string{"No point between"}, "status")
 
-	fillForBackup(t, c)
+	fillForBackup(t, c, backupKeys)
 	killAll(t, c.Nodes[0]) // the first node has the turn
 	awaitNewPoint(2)
 

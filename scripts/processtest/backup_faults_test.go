@@ -63,7 +63,7 @@ func TestBackupInS3SurvivesBrokenConnections(t *testing.T) {
 	url := "s3://shop/nightly?region=here&endpoint=" + server.URL
 
 	old := start(t, cluster.Options{Nodes: 3, Partitions: 8})
-	fillForBackup(t, old)
+	fillForBackup(t, old, backupKeys)
 	s3.isFull.Store(true)
 	runBackup(t, old.Nodes, 1, "The storage is full", "create", url, "--name", "a", "--rate", "1GiB")
 	s3.isFull.Store(false)
@@ -72,7 +72,7 @@ func TestBackupInS3SurvivesBrokenConnections(t *testing.T) {
 	lose(t, old)
 	c := start(t, cluster.Options{Nodes: 5, Partitions: 32})
 	runBackup(t, c.Nodes, 0, "", "restore", url, "a")
-	checkFilled(t, c, "data/")
+	checkFilled(t, c, "data/", backupKeys)
 	runBackup(t, nil, 0, "1 backup deleted", "delete", url, "a")
 	if left, err := objects.ListBucket("shop", &gofakes3.Prefix{}, gofakes3.ListBucketPage{}); err != nil || len(left.Contents) > 0 {
 		t.Errorf("the bucket still has %+v, %v", left, err)
@@ -87,7 +87,7 @@ func TestBackupOnFullDiskFailsCleanly(t *testing.T) {
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
 	mustRun(t, c.Nodes, "put", "k", "v")
 	runBackup(t, c.Nodes, 0, "", "create", dir, "--name", "small")
-	fillForBackup(t, c)
+	fillForBackup(t, c, backupKeys)
 	disk.Resize(disk.Used() + 500<<10)
 	runBackup(t, c.Nodes, 1, "no space left", "create", dir, "--name", "large", "--rate", "1GiB")
 	for _, subdir := range []string{"backups", "objects"} {

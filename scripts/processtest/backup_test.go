@@ -25,10 +25,13 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
+// fewBackupKeys is enough for the tests of commands whose work does not depend on the size of a backup.
+const fewBackupKeys = 2000
+
 // backupKeys is the number of keys of 1,000 bytes in the backups. HOLDFAST_BACKUP_KEYS sets it, for measurements.
 var backupKeys = func() int {
 	n, _ := strconv.Atoi(os.Getenv("HOLDFAST_BACKUP_KEYS"))
-	return cmp.Or(n, map[bool]int{false: 2000, true: 200_000}[isNightly()])
+	return cmp.Or(n, map[bool]int{false: fewBackupKeys, true: 200_000}[isNightly()])
 }()
 
 func backupKey(i int) string { return fmt.Sprintf("data/%08d", i) }
@@ -40,12 +43,12 @@ func backupValue(i int) []byte {
 	return value
 }
 
-func fillForBackup(t *testing.T, c *cluster.Cluster) {
+func fillForBackup(t *testing.T, c *cluster.Cluster, count int) {
 	t.Helper()
 	user := newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...)
-	for from := 0; from < backupKeys; from += 1000 {
+	for from := 0; from < count; from += 1000 {
 		var batch []client.Op
-		for i := from; i < min(from+1000, backupKeys); i++ {
+		for i := from; i < min(from+1000, count); i++ {
 			batch = append(batch, client.PutOp(backupKey(i), backupValue(i)))
 		}
 		waitUntil(t, time.Minute, "a batch is written", func() error { _, err := user.Batch(t.Context(), batch); return err })
@@ -53,7 +56,7 @@ func fillForBackup(t *testing.T, c *cluster.Cluster) {
 }
 
 // checkFilled fails unless the keys with a prefix are those of fillForBackup.
-func checkFilled(t *testing.T, c *cluster.Cluster, prefix string) {
+func checkFilled(t *testing.T, c *cluster.Cluster, prefix string, count int) {
 	t.Helper()
 	i := 0
 	for item, err := range newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...).List(t.Context(), prefix, client.WithValues()) {
@@ -62,8 +65,8 @@ func checkFilled(t *testing.T, c *cluster.Cluster, prefix string) {
 		}
 		i++
 	}
-	if i != backupKeys {
-		t.Fatalf("%s has %d keys, want %d", prefix, i, backupKeys)
+	if i != count {
+		t.Fatalf("%s has %d keys, want %d", prefix, i, count)
 	}
 }
 
@@ -121,7 +124,7 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	old := start(t, withRedis(cluster.Options{Nodes: 3, Partitions: 16}))
-	fillForBackup(t, old)
+	fillForBackup(t, old, backupKeys)
 	must(t, old.RunRedis(t.Context(), old.Nodes[0], collectionWrites))
 	const increment = `{"then":[{"op":"increment","key":"counter","delta":1}]}`
 	once := []string{"Idempotency-Key", "once", "Content-Type", "application/json"}
@@ -149,7 +152,7 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	runBackup(t, nil, 0, "contained every key", "verify", dir, "--restore")
 	c := start(t, withRedis(cluster.Options{Nodes: 5, Partitions: 64}))
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys+collectionKeys+5), "restore", dir, "second")
-	checkFilled(t, c, "data/")
+	checkFilled(t, c, "data/", backupKeys)
 	n = c.Nodes[4]
 	waitUntil(t, time.Minute, "the node serves", func() error { return n.Get(t.Context(), "/v1/kv/page", nil) })
 	must(t, c.RunRedis(t.Context(), n, collectionReads))
@@ -187,7 +190,7 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 
 	runBackup(t, c.Nodes, 3, "--overwrite", "restore", dir, "second", "--prefix", "data/")
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys), "restore", dir, "second", "--prefix", "data/", "--to", "copy/")
-	checkFilled(t, c, "copy/")
+	checkFilled(t, c, "copy/", backupKeys)
 	mustDo(t, n, 200, "PUT", "/v1/kv/changed", "third")
 	runBackup(t, c.Nodes, 0, "Restored 1 key", "restore", dir, "second", "--prefix", "changed", "--overwrite")
 	if got := mustDo(t, n, 200, "GET", "/v1/kv/changed", "").Body; got != "second" {
@@ -220,7 +223,7 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	old := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 64})
-	fillForBackup(t, old)
+	fillForBackup(t, old, backupKeys)
 	runBackup(t, old.Nodes, 0, "", "create", dir, "--name", "a", "--rate", "1GiB")
 	runBackup(t, old.Nodes, 0, " 0 B of them new", "create", dir, "--name", "b")
 	runBackup(t, old.Nodes, 0, "", "create", dir, "--name", "full", "--rate", "1GiB", "--full")
@@ -265,7 +268,7 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	}
 	flipBit()
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", left), "restore", dir, "a")
-	checkFilled(t, c, "data/")
+	checkFilled(t, c, "data/", backupKeys)
 	mustDo(t, n, 503, "POST", "/v1/batch", `{"operations":[{"op":"put","key":"late","value":""}]}`, "Content-Type",
 		"application/json", "Holdfast-Restore", seen.Restore.ID)
 	runBackup(t, c.Nodes, 0, "already complete", "restore", dir, "a")

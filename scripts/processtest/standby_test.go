@@ -2,6 +2,7 @@ package processtest
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,6 +24,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // recordedCluster is a cluster and its continuous backup.
@@ -33,10 +35,10 @@ type recordedCluster struct {
 }
 
 // startRecorded starts a cluster with the keys of fillForBackup, and its continuous backup.
-func startRecorded(t *testing.T, o cluster.Options) recordedCluster {
+func startRecorded(t *testing.T, o cluster.Options, count int) recordedCluster {
 	t.Helper()
 	c := start(t, o)
-	fillForBackup(t, c)
+	fillForBackup(t, c, count)
 	return recordChanges(t, c)
 }
 
@@ -89,15 +91,36 @@ func (c recordedCluster) baseNames() (names []string) {
 	return names
 }
 
+// awaitCluster waits until a node's view of its cluster meets a condition. No guarantee says how fast a standby loads a
+// backup, so the wait fails only after a minute in which the node has hardly written, or if it loads again and again.
 func awaitCluster(t *testing.T, m *cluster.Member, what string, holds func(*mapjson.Cluster) bool) {
 	t.Helper()
-	waitUntil(t, time.Minute, what, func() error {
+	check := func(ctx context.Context) error {
 		var seen mapjson.Cluster
-		if err := m.Get(t.Context(), "/v1/cluster", &seen); err != nil || !holds(&seen) {
+		if err := m.Get(ctx, "/v1/cluster", &seen); err != nil || !holds(&seen) {
 			return fmt.Errorf("got %+v and %+v, %w", seen.Standby, seen.Closure, err)
 		}
 		return nil
-	})
+	}
+
+	const minProgress = 1 << 20
+	backupSize := float64(backupKeys * len(backupValue(0)))
+	var written float64
+	for {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		unmet := wait.Until(ctx, what, check)
+		cancel()
+		if unmet == nil {
+			return
+		}
+
+		before := written
+		metrics, err := m.Metrics(t.Context())
+		written = metrics.Sum("holdfast_storage_wal_written_bytes_total")
+		if err != nil || written-before < minProgress || written > 5*backupSize {
+			t.Fatalf("%s has written %.0f bytes: %v", m.Name, written, errors.Join(unmet, err))
+		}
+	}
 }
 
 func (c recordedCluster) awaitStandby(standby *cluster.Cluster) {
@@ -117,7 +140,7 @@ func wantStored(t *testing.T, c *cluster.Cluster, key, want string) {
 
 func TestPointInTimeUndoesADeletion(t *testing.T) {
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}, backupKeys)
 	mustRun(t, old.Nodes, "put", "users/a", "first")
 	first := old.awaitPoint()
 	mustRun(t, old.Nodes, "put", "users/a", "second")
@@ -148,7 +171,7 @@ func TestPointInTimeUndoesADeletion(t *testing.T) {
 	runBackup(t, fresh.Nodes, 1, "the last good point is "+first.Format(backup.TimeLayout), "restore", old.dir)
 	runBackup(t, fresh.Nodes, 0, "verified", "restore", old.dir, "--at", first.Format(backup.TimeLayout))
 	wantStored(t, fresh, "users/a", "first")
-	checkFilled(t, fresh, "data/")
+	checkFilled(t, fresh, "data/", backupKeys)
 }
 
 func TestNamedRestoreLeavesOutNothingSilently(t *testing.T) {
@@ -306,7 +329,7 @@ func TestTwoStandbysNeverBothServe(t *testing.T) {
 
 func TestInterruptedRestoreKeepsItsPoint(t *testing.T) {
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}, backupKeys)
 	mustRun(t, old.Nodes, "put", "k", "first")
 	first := old.awaitPoint().Format(backup.TimeLayout)
 	bases := old.baseNames()
@@ -326,12 +349,12 @@ func TestInterruptedRestoreKeepsItsPoint(t *testing.T) {
 	runBackup(t, fresh.Nodes, 3, "another backup", "restore", old.dir, "--at", second)
 	runBackup(t, fresh.Nodes, 0, first, "restore", old.dir)
 	wantStored(t, fresh, "k", "first")
-	checkFilled(t, fresh, "data/")
+	checkFilled(t, fresh, "data/", backupKeys)
 }
 
 func TestDamagedBaseIsReplacedByAnOlderOne(t *testing.T) {
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}, fewBackupKeys)
 	mustRun(t, old.Nodes, "put", "k", "v") // later base backups do not share this partition with the first
 	earlier := len(old.baseNames())
 	runBackup(t, old.Nodes, 0, "", "schedule", "set", old.dir, "--every", "2s", "--changes-every", "1s")
@@ -350,7 +373,7 @@ func TestDamagedBaseIsReplacedByAnOlderOne(t *testing.T) {
 	runBackup(t, standby.Nodes, 0, "is a standby", "restore", old.dir, "--follow")
 	runBackup(t, standby.Nodes, 0, "is promoted", "promote", "--source-lost")
 	wantStored(t, standby, "k", "v")
-	checkFilled(t, standby, "data/")
+	checkFilled(t, standby, "data/", fewBackupKeys)
 
 	// In a restore, the operator names the older base backup.
 	runBackup(t, standby.Nodes, 0, "", "restore", old.dir, bases[0], "--at", at, "--prefix", "k", "--to", "copy")
@@ -359,7 +382,7 @@ func TestDamagedBaseIsReplacedByAnOlderOne(t *testing.T) {
 
 func TestSwitchToStandbyLosesNoWrite(t *testing.T) {
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 16})
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 16}, backupKeys)
 	standby := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 64})
 	promote := func(code int, text string, flags ...string) {
 		t.Helper()
@@ -398,7 +421,7 @@ func TestSwitchToStandbyLosesNoWrite(t *testing.T) {
 	wantStored(t, standby, "n/"+strconv.Itoa(acknowledged-1), "v")
 	t.Logf("the switch took %v, after %d writes", time.Since(began), acknowledged)
 	wantStored(t, standby, "reopened", "yes")
-	checkFilled(t, standby, "data/")
+	checkFilled(t, standby, "data/", backupKeys)
 
 	promote(0, "already promoted")
 	promote(3, "promoted already", "--cancel")
@@ -452,7 +475,7 @@ func (c recordedCluster) interruptSwitch(standby *cluster.Cluster) {
 
 func TestOldClusterReopensAfterItsStandbyIsLost(t *testing.T) {
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}, fewBackupKeys)
 	standby := old.startStandby()
 	old.interruptSwitch(standby)
 	lose(t, standby)
@@ -463,12 +486,12 @@ func TestOldClusterReopensAfterItsStandbyIsLost(t *testing.T) {
 
 	runBackup(t, standby.Nodes, 0, "serves clients", append(cancel, "--standby-lost")...)
 	mustRun(t, old.Nodes, "put", "k", "v")
-	checkFilled(t, old.Cluster, "data/")
+	checkFilled(t, old.Cluster, "data/", fewBackupKeys)
 }
 
 func TestSwitchIsCancelledAfterCoordinatorsAreLost(t *testing.T) {
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}, fewBackupKeys)
 	standby := old.startStandby()
 	old.interruptSwitch(standby)
 	old.replaceCoordinators()
@@ -478,7 +501,7 @@ func TestSwitchIsCancelledAfterCoordinatorsAreLost(t *testing.T) {
 
 	runBackup(t, old.Nodes, 0, "", "restore", old.dir, "--abort")
 	mustRun(t, old.Nodes, "put", "k", "v")
-	checkFilled(t, old.Cluster, "data/")
+	checkFilled(t, old.Cluster, "data/", fewBackupKeys)
 
 	// The standby follows the reopened cluster again.
 	old.awaitStandby(standby)
@@ -488,7 +511,7 @@ func TestSwitchIsCancelledAfterCoordinatorsAreLost(t *testing.T) {
 
 func TestStandbyIsPromotedWithoutItsRepository(t *testing.T) {
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}, fewBackupKeys)
 	standby := old.startStandby()
 	lose(t, old.Cluster)
 	newest, err := old.newestPoint()
@@ -503,7 +526,7 @@ func TestStandbyIsPromotedWithoutItsRepository(t *testing.T) {
 
 	// The RBAC policy, which a cluster with certificates would need, was lost with the repository.
 	runBackup(t, standby.Nodes, 0, newest.Format(backup.TimeLayout), "promote", "--allow-data-loss", "--no-rbac-policy")
-	checkFilled(t, standby, "data/")
+	checkFilled(t, standby, "data/", fewBackupKeys)
 	mustRun(t, standby.Nodes, "put", "k", "v")
 }
 
@@ -511,7 +534,7 @@ func TestWindowAndLagAreShown(t *testing.T) {
 	t.Parallel()
 	b := newBrowser(t)
 	began := time.Now()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}, fewBackupKeys)
 	standby := old.startStandby()
 
 	// Each gauge is a time since the test began, or the age of such a time.
@@ -545,7 +568,7 @@ func TestWindowAndLagAreShown(t *testing.T) {
 
 func TestStandbySurvivesAGapAndTheLossOfItsSource(t *testing.T) {
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 8})
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 8}, backupKeys)
 	standby := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
 	runBackup(t, standby.Nodes, 0, "is a standby", "restore", old.dir, "--follow")
 	mustRun(t, old.Nodes, "put", "deleted", "v")
@@ -567,7 +590,7 @@ func TestStandbySurvivesAGapAndTheLossOfItsSource(t *testing.T) {
 	mustDo(t, standby.Nodes[0], http.StatusCreated, http.MethodPut, "/v1/kv/k", "first", "Idempotency-Key", "once")
 	wantStored(t, standby, "k", "second")
 	mustDo(t, standby.Nodes[0], http.StatusNotFound, http.MethodGet, "/v1/kv/deleted", "")
-	checkFilled(t, standby, "data/")
+	checkFilled(t, standby, "data/", backupKeys)
 }
 
 func TestPromotionBringsTheNewestRBACPolicy(t *testing.T) {
