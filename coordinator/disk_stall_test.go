@@ -149,7 +149,8 @@ func TestElectionAfterTimedOutTransfer(t *testing.T) {
 		waitSameCluster(t, g)
 		old := g.Leader()
 		survivors := others(g, old.ID())
-		target, third := survivors[0], survivors[1]
+		target := survivors[0]
+		third := survivors[1]
 
 		// Raft chooses the follower with the longest log as the target.
 		g.Disk(third).Stall()
