@@ -232,6 +232,7 @@ nightly_background() {
   stage scenarios scripts/test.sh scenarios
   stage rules go run ./scripts/simulate -rules -sample 30
   stage library-simulation env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -timeout 0 -run 'Drops|Leases' ./coordinator/cluster/simulation
+  stage fuzz-tests scripts/test.sh fuzz # make ci runs only their seeds: the instrumented build alone takes minutes
 }
 
 # Six consecutive values of ROTATION cover all pairs of a variant and a memory limit. The lengths of the random
@@ -265,7 +266,6 @@ nightly() {
   stage chaos-certificates chaos "${race_flags[@]}" -secure -duration 2m
   # Snapshots through modelled links would starve two CPUs.
   stage chaos-rented go run ./scripts/chaos -rented -network none -no-wipes -nodes 4 -keys 200 -large 0 -duration 150s
-  stage fuzz-tests scripts/test.sh fuzz # make ci runs only their seeds: the instrumented build alone takes minutes
   stage lua-scripts go test ./dataplane/internal/api/redis/interpreter -timeout 30m -run TestRandomScripts -scripts 200000 -seed "$RANDOM"
   stage simulation go run ./scripts/simulate -minutes 4
   stage "overload-$limit" make overload OVERLOAD="-limits $limit"
