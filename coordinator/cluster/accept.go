@@ -11,7 +11,7 @@ var (
 	// ErrStaleEpoch means that this node knows a later epoch of the partition.
 	ErrStaleEpoch = errors.New("stale epoch")
 	// ErrNotReplica means that in the newest map, this incarnation has neither an in-sync
-	// replica nor a learner of the partition.
+	// replica nor a learner of the partition, or that the map of the sender's epoch has not arrived yet.
 	ErrNotReplica = errors.New("this node has no replica of the partition")
 )
 
@@ -21,10 +21,11 @@ var (
 // A receiver must call Accept for writes, copies and takeovers while holding the lock that
 // protects its data. This ensures that no data from an old epoch is stored after a later primary
 // has read the data. The primary must also call Accept before it stores a write locally.
+// A server with a disk then stores the partition's current Configuration no later than the data.
 //
 // The error wraps ErrStaleEpoch if this node knows a later epoch, ErrNotReplica if the node has
-// no replica of the partition or its hook of OnDrop still runs, ErrFenced if the node was fenced, and
-// ErrNotPlaced if its map has no placement yet. In an ephemeral cluster, a node whose
+// no replica of the partition, lacks the map of that epoch or still runs its hook of OnDrop, ErrFenced if the node
+// was fenced, and ErrNotPlaced if its map has no placement yet. In an ephemeral cluster, a node whose
 // lease has expired has no replica; the error then wraps ErrLeaseExpired too.
 func (pr Protocol) Accept(p *Partition, epoch partition.Epoch) error {
 	c := pr.c
@@ -49,7 +50,7 @@ func (pr Protocol) Accept(p *Partition, epoch partition.Epoch) error {
 	c.copies.mu.Lock()
 	defer c.copies.mu.Unlock()
 
-	// An accepted epoch fences older primaries even before the map with that epoch has arrived.
+	// An epoch on the disk fences older primaries even if the map is older, as it can be after a restart.
 	own := c.copies.get(p.Number)
 	if known := max(cur.Epoch, own.epoch); epoch < known {
 		stale := fmt.Errorf("accept for %s at epoch %d: %w, the current epoch is %d", p.ID, epoch, ErrStaleEpoch, known)
@@ -64,6 +65,12 @@ func (pr Protocol) Accept(p *Partition, epoch partition.Epoch) error {
 	}
 	if own.state == copyDropping {
 		return fmt.Errorf("accept for %s at epoch %d: %w: %w", p.ID, epoch, ErrNotReplica, errDropping)
+	}
+
+	// A recovery of the map sees only the configurations that nodes report. If this node stored data of an epoch that it
+	// cannot report, the recovery could trust a replica that this epoch has removed, and lose acknowledged writes.
+	if epoch > cur.Epoch {
+		return fmt.Errorf("accept for %s at epoch %d: %w yet, its map has epoch %d", p.ID, epoch, ErrNotReplica, cur.Epoch)
 	}
 
 	own.state = copyHeld

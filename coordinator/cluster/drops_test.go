@@ -53,10 +53,10 @@ func TestDropConditions(t *testing.T) {
 		"this node is unavailable":         role(func(c *partition.Configuration, r []partition.Replica) { c.Unavailable = r }),
 		"there are too few other replicas": role(func(c *partition.Configuration, _ []partition.Replica) { c.Replicas = c.Replicas[:2] }),
 		"the cluster has lost data":        role(func(c *partition.Configuration, _ []partition.Replica) { c.Lineage++ }),
-		"a later primary has sent data": func(c *Client, _ *partition.Map) {
-			if err := c.Protocol().Accept(partitionZero(t, c), 7); err != nil {
-				t.Error(err)
-			}
+		"the disk has data of a later epoch": func(c *Client, _ *partition.Map) {
+			c.copies.mu.Lock()
+			defer c.copies.mu.Unlock()
+			c.copies.get(0).epoch = 7
 		},
 		"the coordinators have gone back to an old map": func(c *Client, m *partition.Map) { c.copies.keepUntilAfter(m.Version) },
 	} {

@@ -149,7 +149,10 @@ func (p *process) store(id partition.ID, epoch partition.Epoch, change func(r *r
 		return err
 	}
 	err = change(r)
-	if r.configuration == nil && !r.incomplete {
+
+	// A disk records a configuration with the first data of its epoch, or a recovery of the map would overlook that data.
+	isNewer := r.configuration == nil || r.configuration.Epoch < part.Epoch
+	if isNewer && !r.incomplete {
 		r.configuration = part.Configuration
 		r.lineage = part.Configuration.Lineage
 	}

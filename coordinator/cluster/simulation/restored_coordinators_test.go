@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -75,4 +76,56 @@ func (w *world) moveAway(from partition.NodeID) {
 		pause(100 * time.Millisecond)
 	}
 	pause(time.Second)
+}
+
+// A secondary with an old map receives a write of a new epoch, and then the primary's data and the coordinators' latest
+// map are lost. If that write was acknowledged, the recovery must not trust the replica that the new epoch has removed.
+func TestRecoveryFindsEpochOfAcknowledgedWrite(t *testing.T) {
+	t.Parallel()
+	for _, k := range []kind{{name: "with stores", hasStores: true}, {name: "in memory"}} {
+		t.Run(k.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, k, seed(rand.Uint32()), 3, 2)
+				rng := w.seed.newRand("test")
+				w.calm.Store(true)
+				defer w.begin()()
+				pause(time.Second)
+				w.noOperator.Store(true)
+
+				conf := w.c.currentMap().Partitions[0]
+				primary := w.process(conf.Primary)
+				if _, err := primary.write(rng, conf.ID); err != nil {
+					t.Fatal(err)
+				}
+				w.c.backUp()
+
+				// Only the primary learns that a secondary has failed.
+				w.c.mu.Lock()
+				for _, l := range w.c.links {
+					l.follows = l.follows && l.client.Node == primary.id
+				}
+				w.c.mu.Unlock()
+				failed := slices.IndexFunc(conf.Replicas, func(r partition.Replica) bool { return r.Node != primary.id })
+				w.removeFromReplicas(conf.Replicas[failed].Node)
+				pause(50 * time.Millisecond)
+				if written, err := primary.write(rng, conf.ID); err == nil {
+					w.acknowledge(primary, conf.ID, written)
+				}
+
+				w.disturbLinks(primary, func(l *link) { l.cut(time.Minute) })
+				w.c.restore(rng)
+				w.stop(primary)
+				w.startLater(rng, primary.id, true)
+				pause(30 * time.Second)
+				if lost, done := w.c.recoverMap(rng); !done || len(lost) > 0 {
+					t.Fatalf("got a recovery: %t, with losses in %v; want one without losses", done, lost)
+				}
+				w.checkReplicas("after the recovery")
+				for _, violation := range w.violations {
+					t.Error(violation)
+				}
+			})
+		})
+	}
 }
