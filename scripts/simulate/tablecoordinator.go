@@ -132,7 +132,10 @@ var storageRules = []rule{
 	{"11 a write of unknown outcome is retried", []edit{{libraryDir + "kv.go", "mayBeApplied := ", "mayBeApplied := false && "}}},
 	{"11 a server accepts messages for another process", []edit{{libraryDir + "kv.go", "(r.Receiver); err != nil", "(r.Receiver); false"}}},
 	{"11 a replica accepts an old epoch", []edit{{libraryDir + "kv_replica.go", "Accept(p, at.Epoch); err != nil", "Accept(p, at.Epoch); false"}}},
-	{"11 a replica stores a write before its configuration", []edit{{libraryDir + "kv_replica.go", "p.Epoch >= epoch", "p.Epoch > 0"}}},
+	{"11 a replica stores a write before its configuration", []edit{
+		{libraryDir + "kv_replica.go", "p.Epoch >= epoch", "p.Epoch > 0"},
+		{libraryDir + "accept.go", "if epoch > cur.Epoch {", "if false {"},
+	}},
 	{"11 a restarted server hides its replicas from recover map", []edit{{libraryDir + "layer.go", "hasJoined := ", "hasJoined := true || "}}},
 	{"11 a late update replaces a later one", []edit{{libraryDir + "kv_replica.go", "update.Sequence <= r.sequence", "false"}}},
 	{"11 a page replaces a later update", []edit{{libraryDir + "kv_replica.go", "r.updated[change.Key] = true", ""}}},
