@@ -21,6 +21,14 @@ func TestAcceptRejectsStaleEpochs(t *testing.T) {
 			t.Errorf("Accept(%d) = %v, want %v", test.epoch, err, test.want)
 		}
 	}
+
+	c.copies.mu.Lock()
+	c.copies.get(0).epoch = 8
+	c.copies.mu.Unlock()
+	if err := c.Protocol().Accept(p, 5); !errors.Is(err, ErrStaleEpoch) {
+		t.Errorf("below the disk's epoch: got %v, want ErrStaleEpoch", err)
+	}
+
 	c.publish(mapAtEpoch(9, nil))
 	if err := c.Protocol().Accept(p, 8); !errors.Is(err, ErrStaleEpoch) {
 		t.Errorf("below the map's epoch: got %v, want ErrStaleEpoch", err)

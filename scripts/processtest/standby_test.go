@@ -491,7 +491,7 @@ func TestOldClusterReopensAfterItsStandbyIsLost(t *testing.T) {
 
 func TestSwitchIsCancelledAfterCoordinatorsAreLost(t *testing.T) {
 	t.Parallel()
-	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}, fewBackupKeys)
+	old := startRecorded(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}, backupKeys)
 	standby := old.startStandby()
 	old.interruptSwitch(standby)
 	old.replaceCoordinators()
@@ -501,7 +501,7 @@ func TestSwitchIsCancelledAfterCoordinatorsAreLost(t *testing.T) {
 
 	runBackup(t, old.Nodes, 0, "", "restore", old.dir, "--abort")
 	mustRun(t, old.Nodes, "put", "k", "v")
-	checkFilled(t, old.Cluster, "data/", fewBackupKeys)
+	checkFilled(t, old.Cluster, "data/", backupKeys)
 
 	// The standby follows the reopened cluster again.
 	old.awaitStandby(standby)
