@@ -236,7 +236,7 @@ nightly_background() {
 }
 
 # Six consecutive values of ROTATION cover all pairs of a variant and a memory limit. The lengths of the random
-# searches are chosen so that the run takes at most 150 minutes on two cores. Each night has new seeds.
+# searches are chosen for a budget of 150 minutes on two cores. Each night has new seeds.
 nightly() {
   local variants=(plain certificates pauses) limits=(512 2048) endings=(disaster switch)
   local variant=${variants[ROTATION % 3]} limit=${limits[ROTATION % 2]}
