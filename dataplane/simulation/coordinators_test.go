@@ -172,6 +172,22 @@ func TestStalledCoordinatorDisk(t *testing.T) {
 	})
 }
 
+// A leader encodes commands at the cluster version of its map. One that it accepted before the cluster exists would
+// lose its newer fields, such as the machine of a registration. Slow commits prolong that period.
+func TestCommandsWaitUntilClusterExists(t *testing.T) {
+	t.Parallel()
+	for seed := uint64(1); seed <= 6; seed++ {
+		r := run(Options{Seed: seed}, func(w *world) {
+			withoutFaults(w, func() {})
+			w.profile.machines = 2
+			w.profile.slowCommits = 0.5
+		})
+		if r.Failure != "" {
+			t.Errorf("seed %d: %s", seed, r.Failure)
+		}
+	}
+}
+
 // The checks notice a state machine that differs, even if its map is the same.
 func TestDifferentStateMachinesAreDetected(t *testing.T) {
 	t.Parallel()

@@ -29,6 +29,7 @@ func (p *process) adoptMap(m *partition.Map) {
 	p.n.w.logf("%s has map version %d", p.n.id, m.Version)
 
 	if p.isRegistered() {
+		p.checkMachine(m)
 		p.persistAcceptance(m)
 	}
 

@@ -58,13 +58,16 @@ func (c *coordinator) compareMap(node partition.NodeID, stamp partition.Stamp) {
 }
 
 // mayPropose reports whether a leader may propose a command now. A leader must not change the map
-// until it has compared the maps of all nodes.
+// until it has created the cluster and compared the maps of all nodes.
 func (c *coordinator) mayPropose(command state.Command) bool {
 	switch command.(type) {
 	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap:
 		return true
 	}
-	return isMapFrozen(c.machine) || (c.isLeading && c.detector.AllMapsCompared(c.now(), c.machine.Map()))
+
+	m := c.machine.Map()
+	isReady := c.isLeading && isClusterCreated(m)
+	return isMapFrozen(c.machine) || (isReady && c.detector.AllMapsCompared(c.now(), m))
 }
 
 // hasReportedTo reports whether the coordinators have received this incarnation's report.

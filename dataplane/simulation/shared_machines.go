@@ -44,6 +44,14 @@ func (n *node) chooseMachine() {
 	}
 }
 
+// checkMachine checks that a map which names this incarnation also names its machine. Placement depends on that, but
+// only a few schedules would notice.
+func (p *process) checkMachine(m *partition.Map) {
+	if self, _ := m.Node(p.n.id); self.Machine != p.n.machine {
+		p.n.w.fail("map version %d has %s on machine %q, want %q", m.Version, p.n.id, self.Machine, p.n.machine)
+	}
+}
+
 // neighbors returns the other nodes on a node's machine.
 func (n *node) neighbors() []*node {
 	return slices.DeleteFunc(slices.Clone(n.w.regularNodes()), func(o *node) bool {
