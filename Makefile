@@ -53,7 +53,7 @@ test: ## while you work: unit tests, a short simulation, and a killed node; FULL
 ci: ## before a change lands: adds race detector, linter, faults; installs packages as root
 	@scripts/check.sh ci
 
-nightly: ## the same for longer, after protocol changes; STAGES="chaos lint" selects some (root)
+nightly: ## the same for longer, after protocol changes; STAGES="chaos site" selects some (root)
 	@scripts/check.sh nightly
 
 prerelease: ## before a release: installation, Kubernetes, Redis libraries and applications (root)
