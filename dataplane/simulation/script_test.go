@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/dataplane/internal/kv/entry"
 	"github.com/holdfast-io/holdfast/dataplane/internal/replication/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -129,12 +130,19 @@ func TestConditionFailureIsNotReturnedInNewEpoch(t *testing.T) {
 	}
 }
 
-// A snapshot replaces the copy while the record of its foreign configuration waits for a sync. Then the node crashes.
+// The record of a foreign configuration may wait for its sync until a snapshot has replaced the copy, which is then no
+// longer marked as foreign.
 func TestForeignConfigurationNeverReachesDisk(t *testing.T) {
 	t.Parallel()
-	for _, seed := range []uint64{1420700471, 1798334722133005537} {
-		if r := Run(Options{Seed: seed}); r.Failure != "" {
-			t.Errorf("seed %d: %s", seed, r.Failure)
-		}
+	own := &partition.Configuration{Epoch: 1, Primary: "n1"}
+	foreign := &partition.Configuration{Epoch: 2}
+	d := &disk{w: new(world), copies: make([]diskCopy, 1)}
+	d.w.foreignConfigurations = []*partition.Configuration{foreign}
+
+	for _, c := range []*partition.Configuration{own, foreign} {
+		d.write(&pendingRecord{Record: entry.Record{Adopted: c.Epoch, Configuration: c.Clone()}})
+	}
+	if stored := d.copies[0].configuration; !own.Equal(stored) {
+		t.Errorf("the disk has the configuration %+v, want %+v", stored, own)
 	}
 }
