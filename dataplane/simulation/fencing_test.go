@@ -57,6 +57,31 @@ func TestSupersededProcessIsSilent(t *testing.T) {
 	}
 }
 
+// If the registration of a second process was lost, the operator has no reason to kill the first one when it leaves
+// the in-sync set later. That would turn a clean stop into a crash.
+func TestLostRegistrationStopsNoPrimary(t *testing.T) {
+	t.Parallel()
+	checked := 0
+	runScript(t, 2, func(w *world) {
+		n, _, _, ready := w.roles()
+		if !ready {
+			return
+		}
+		n.replacedPID = n.pid
+		only := []partition.Replica{{Node: n.id, Store: n.disk.store}}
+		w.stopReplacedSolePrimary(&partition.Configuration{Replicas: only}, &partition.Configuration{Eligible: only})
+		w.after(time.Millisecond, func() {
+			checked++
+			if !n.up {
+				t.Errorf("seed %d: %s was stopped, although the map still names its disk", w.seed, n.id)
+			}
+		})
+	})
+	if checked == 0 {
+		t.Error("no schedule had a primary")
+	}
+}
+
 // Until a second process has registered, the node's copies are about to stop counting. So no other copy may be lost,
 // also after a restart of the node.
 func TestNoDiskIsLostBeforeSecondProcessRegisters(t *testing.T) {

@@ -62,7 +62,12 @@ func (w *world) stopReplacedSolePrimary(old, next *partition.Configuration) {
 		return
 	}
 
-	n := w.machineOf(old.Replicas[0].Node)
+	sole := old.Replicas[0]
+	if mapped, known := w.raft.machine.Map().Node(sole.Node); known && mapped.Store == sole.Store {
+		return // the replica has left for another reason, such as a clean stop
+	}
+
+	n := w.machineOf(sole.Node)
 	w.after(0, func() {
 		if n.up && n.isReplaced() {
 			n.stopForRecovery()
