@@ -172,8 +172,8 @@ func TestStalledCoordinatorDisk(t *testing.T) {
 	})
 }
 
-// A leader encodes commands at the cluster version of its map. One that it accepted before the cluster exists would
-// lose its newer fields, such as the machine of a registration. Slow commits prolong that period.
+// A leader encodes commands at the cluster version of its map. Before the cluster exists, a command would therefore
+// lose its newer fields, such as the machine of a registration. The test delays the creation with slow commits.
 func TestCommandsWaitUntilClusterExists(t *testing.T) {
 	t.Parallel()
 	for seed := uint64(1); seed <= 6; seed++ {
