@@ -243,6 +243,7 @@ nightly() {
   local ending=${endings[ROTATION % 2]} other_ending=${endings[1 - ROTATION % 2]}
 
   stage unit-tests scripts/test.sh unit
+  stage simulation go run ./scripts/simulate -minutes 4
   in_background nightly_background
   stage "process-$variant" process_variant "$variant"
   stage golden-files go run ./scripts/golden check
@@ -267,7 +268,6 @@ nightly() {
   # Snapshots through modelled links would starve two CPUs.
   stage chaos-rented go run ./scripts/chaos -rented -network none -no-wipes -nodes 4 -keys 200 -large 0 -duration 150s
   stage lua-scripts go test ./dataplane/internal/api/redis/interpreter -timeout 30m -run TestRandomScripts -scripts 200000 -seed "$RANDOM"
-  stage simulation go run ./scripts/simulate -minutes 4
   stage "overload-$limit" make overload OVERLOAD="-limits $limit"
   stage everyday make everyday
   stage many-partitions scripts/test.sh process -run "$many_partitions"
