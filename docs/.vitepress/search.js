@@ -65,6 +65,8 @@ export const miniSearch = {
     processTerm: word => globalThis.holdfastSearch.queryTerms(word),
     boostDocument: url => globalThis.holdfastSearch.pageWeight(url),
     boost: { title: 4, text: 2, titles: 1 },
+    // An HTTP status says more than the words around it, of which "getting" even matches the method GET.
+    boostTerm: term => (/^[45]\d\d$/.test(term) ? 10 : 1),
     // Only the last word can be incomplete, and only long words are matched despite a typo.
     prefix: (term, index, terms) => index === terms.length - 1 && term.length > 2,
     fuzzy: term => (term.length > 5 ? 1 : 0),

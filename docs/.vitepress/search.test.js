@@ -26,6 +26,7 @@ const answers = {
   'deploy on k8s': 'operate/containers.html',
   'what is the maximum value size': 'reference/limits.html',
   'why am I getting 503': 'runbooks.html#requests-fail-with-503',
+  'I keep getting 403': 'runbooks.html#requests-fail-with-401-or-403',
   'a node crashed': 'runbooks.html#a-process-died',
   'is data encrypted at rest': 'faq.html#is-data-encrypted',
   'split brain': 'faq.html#what-happens-in-a-network-partition',
