@@ -242,6 +242,7 @@ nightly() {
   local variant=${variants[ROTATION % 3]} limit=${limits[ROTATION % 2]}
   local ending=${endings[ROTATION % 2]} other_ending=${endings[1 - ROTATION % 2]}
 
+  stage site make docs # make ci does not build it, so its failures are likely and should show early
   stage unit-tests scripts/test.sh unit
   stage simulation go run ./scripts/simulate -minutes 4
   in_background nightly_background
@@ -260,7 +261,6 @@ nightly() {
   stage damaged-files make damage TRIALS=50
   await_background
 
-  stage site make docs
   stage large-pages scripts/test.sh pages -short
   stage race-detector env HOLDFAST_NIGHTLY= scripts/test.sh race # unit-tests has measured the large files
   stage chaos-race full_chaos -duration 3m
@@ -318,6 +318,7 @@ prepare() {
       [[ -n "$(command -v micromamba)" ]] || fail "make $1 needs micromamba, which installs Valkey and other programs from conda-forge"
       export CI=true HOLDFAST_NIGHTLY=1
       install_packages haproxy:haproxy nginx:nginx npm:npm curl:curl
+      go clean -testcache # or unchanged packages would pass on the results of an earlier run
       ;;
   esac
   if [[ $1 == prerelease ]]; then
