@@ -327,6 +327,17 @@ var findingCases = map[string]struct {
 	"coordinator without its directory": {func(s *scene) {
 		s.leader.Cluster.Coordinators[1] = mapjson.Coordinator{ID: "c2", PeerAddr: "10.0.1.2:7081", State: "empty"}
 	}, "warning coordinator-empty", []string{"`holdfast coordinators replace c2 10.0.1.2:7081`"}},
+	"coordinator without its directory, and the leader has just stepped down": {func(s *scene) {
+		s.leader.Cluster.Leader = ""
+		s.leader.Cluster.Coordinators[1] = mapjson.Coordinator{ID: "c2", PeerAddr: "10.0.1.2:7081", State: "empty"}
+	}, "warning coordinator-empty", []string{"`holdfast coordinators replace c2 10.0.1.2:7081`"}},
+	"coordinator joins, and only a follower responds": {func(s *scene) {
+		follower := *s.leader
+		follower.ID = "c2"
+		follower.Cluster.Coordinators = append(follower.Cluster.Coordinators, mapjson.Coordinator{ID: "c4", State: "joining"})
+		s.local.Cluster.Coordinators = append(s.local.Cluster.Coordinators, mapjson.Coordinator{ID: "c4", State: "follower"})
+		s.coordinators = map[string]response[CoordinatorReport]{"c1": {err: errors.New("connection refused")}, "c2": {value: &follower}}
+	}, "warning coordinator-joins", []string{"Coordinator c4 is being added"}},
 	"coordinator lags": {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "lagging" }, "warning coordinator-lags", []string{"network of c2"}},
 	"coordinator removed": {func(s *scene) { s.leader.Cluster.Coordinators = s.leader.Cluster.Coordinators[:2] },
 		"warning coordinators-even", []string{"`holdfast coordinators add`"}},

@@ -124,6 +124,7 @@ func newView(f *facts) *view {
 }
 
 // fillCluster takes the coordinators' states from the leader, because only it knows the members of the Raft group.
+// Without its report, the server's own view applies.
 func (v *view) fillCluster() {
 	cluster := v.local.Cluster
 	cluster.ForeignNodes = nil
@@ -152,6 +153,8 @@ func (v *view) fillCluster() {
 		if v.report.ID == cluster.Leader && v.report.isFromLeader() {
 			cluster.Coordinators = v.report.Cluster.Coordinators
 			v.PlannedMoves = v.report.PlannedMoves
+		} else {
+			cluster.Coordinators = withNonvoters(cluster.Coordinators, v.report.Cluster.Coordinators)
 		}
 	}
 
@@ -160,6 +163,19 @@ func (v *view) fillCluster() {
 		return sortorder.NaturalCompare(a.ID, b.ID)
 	})
 	v.Cluster = cluster
+}
+
+// withNonvoters returns the server's own view of the coordinators, except for those that are reported to have no vote.
+// A node cannot tell them from followers, because it sees only its connections.
+func withNonvoters(own, reported []mapjson.Coordinator) []mapjson.Coordinator {
+	merged := slices.Clone(own)
+	for _, r := range reported {
+		i := slices.IndexFunc(merged, func(c mapjson.Coordinator) bool { return c.ID == r.ID })
+		if i >= 0 && (r.State == stateEmpty || r.State == stateJoining) {
+			merged[i] = r
+		}
+	}
+	return merged
 }
 
 // fillNodes combines the server's own view of the nodes with what the coordinators know from heartbeats and what
