@@ -47,9 +47,16 @@ func TestEmptyCoordinatorIsReplacedByOneCommand(t *testing.T) {
 	must(t, c2.Kill(), c2.Wipe(), c2.Start())
 	command := "holdfast coordinators replace c2 " + c2.Peer
 	waitForExitCode(t, c.Nodes, 6, []string{"c2 (empty)", "`" + command + "`"}, "status")
-	if _, out := holdfast(t, c.Nodes, "status"); strings.Contains(out, "Critical") || strings.Count(out, "Warning") != 1 {
-		t.Errorf("want one warning, got:\n%s", out)
-	}
+	waitUntil(t, time.Minute, "the coordinators know the states of the nodes", func() error {
+		_, out := holdfast(t, c.Nodes, "status")
+		if strings.Contains(out, "do not know yet whether") { // there has just been an election
+			return errors.New(out)
+		}
+		if strings.Contains(out, "Critical") || strings.Count(out, "Warning") != 1 {
+			t.Errorf("want one warning, got:\n%s", out)
+		}
+		return nil
+	})
 	waitUntil(t, time.Minute, "c2 logs the command", func() error {
 		if log := c2.LogTail(20); !strings.Contains(log, command) {
 			return errors.New(log)
@@ -67,8 +74,11 @@ func TestEmptyCoordinatorIsReplacedByOneCommand(t *testing.T) {
 	waitForExitCode(t, c.Nodes, 0, nil, "moves", "pause") // the commit needs the vote of c2
 	must(t, c3.Kill(), c1.Wipe(), c3.Wipe(), c1.Start(), c3.Start())
 	waitForExitCode(t, c.Nodes, 6, []string{"No coordinator leads", "Runbook: Most coordinators are lost"}, "status")
-	if code, out := holdfast(t, c.Nodes, "coordinators", "replace", "c1", c1.Peer, "--timeout", "3s"); code == 0 ||
-		!strings.Contains(out, "Most coordinators are lost") {
+	begin := time.Now()
+	code, out := holdfast(t, c.Nodes, "coordinators", "replace", "c1", c1.Peer, "--timeout", "3s")
+	if code == 5 && hasPausedSince(begin) {
+		t.Logf("a pause has delayed the refusal beyond the client's deadline: %s", out)
+	} else if code != 4 || !strings.Contains(out, "Most coordinators are lost") {
 		t.Errorf("replace without a majority: got exit code %d: %s", code, out)
 	}
 	writeAndRead(t, c, "without a leader")

@@ -1,6 +1,7 @@
 package processtest
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -54,3 +55,8 @@ func runningBetween(from, to time.Time) time.Duration {
 
 // runningSince is runningBetween until now. A test compares this time with a promised one.
 func runningSince(from time.Time) time.Duration { return runningBetween(from, time.Now()) }
+
+// hasPausedSince reports whether a pause has ended after a moment.
+func hasPausedSince(from time.Time) bool {
+	return slices.ContainsFunc(pauses.update(), func(p pause) bool { return p.to.After(from) })
+}
