@@ -17,7 +17,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
-// wantEnd checks the last event of a stream.
+// wantEnd checks the last event of a stream. It then waits until the node has released what the stream held, because
+// the client sees the end first, and its next request could find the connection limit still reached.
 func (s *testStream) wantEnd(reason string, minRetry, maxRetry float64, id string) {
 	s.t.Helper()
 	e := s.want("end").Events[0]
@@ -27,6 +28,7 @@ func (s *testStream) wantEnd(reason string, minRetry, maxRetry float64, id strin
 	if rest, err := s.in.ReadString(0); rest != "" {
 		s.t.Errorf("after the end: got %q, %v, want nothing", rest, err)
 	}
+	synctest.Wait()
 }
 
 // openWatches returns the number of open watches.
@@ -67,6 +69,7 @@ func TestRejectedWatchKeepsID(t *testing.T) {
 		n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", cursor).wantEnd("too-many-watchers", 2, 10, cursor)
 		n.watch(t, "GET", "/v1/watch?key=a", "").wantEnd("too-many-watchers", 2, 10, "")
 		n.do("GET", "/v1/kv/a?wait=1s", "").want(t, 429, "too-many-watchers")
+		synctest.Wait() // until the node has closed this connection too
 		f.setMap(nil)
 		n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", cursor).wantEnd("unavailable", 2, 10, cursor)
 		n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", resyncPosition).wantEnd("unavailable", 2, 10, resyncPosition)
