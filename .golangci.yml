@@ -300,6 +300,8 @@ linters:
           msg: metrics take the Registerer they are handed
         - pattern: ^http\.(DefaultClient|DefaultServeMux|Get|Post|Head|PostForm|HandleFunc|Handle|ListenAndServe)$
           msg: the global client has no timeouts, and the global mux is shared
+        - pattern: ^raft\.Raft\.VerifyLeader$
+          msg: it relies on responses to heartbeats, which prove nothing; use Member.ConfirmTerm
 
   exclusions:
     generated: strict

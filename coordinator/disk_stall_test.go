@@ -139,8 +139,8 @@ func TestElectionOnSlowDisks(t *testing.T) {
 	}
 }
 
-// The target of a leadership transfer receives heartbeats while it stores its new term, and so becomes a candidate
-// that names a leader. Once that leader is gone, the target must vote for the third coordinator, whose log is longer.
+// The target of a leadership transfer receives heartbeats while it stores its new term. Once their leader is gone, the
+// target must vote for the third coordinator, whose log is longer.
 func TestElectionAfterTimedOutTransfer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -8,6 +8,7 @@
 #   fuzz         new inputs for each fuzz test
 #   scenarios    the simulator's own tests
 #   walk         random walks through replication and transactions
+#   raft         the coordinators' Raft group under random faults; HOLDFAST_TEST_SCHEDULES sets the length
 #   process      the binary as real processes
 #   kill         one of these tests, in which a node is killed
 #
@@ -55,14 +56,15 @@ use_memory_for_files() {
 sequential='partition.*|coordinator/(access|core/.*|ops/openapi)|dataplane/simulation.*|dataplane/internal/(replication/(replica|routing|twophase|wire)|kv/(entry|codec|transaction))'
 planting='scripts/(chaos|simulate|internal/overlay)'
 
+# No unit test can see whether a sync reaches the disk, so the kinds unit and raft skip most syncs. All others make them.
+skip_syncs="-ldflags=-X=$(go list -m)/coordinator/datadir.unsafeSkipSyncs=true"
+
 kind=${1:-}
 shift || true
 # shellcheck disable=SC2086 # the names of packages have no spaces
 case "$kind" in
   unit)
     use_memory_for_files
-    # No unit test can see whether a sync reaches the disk, so they skip most syncs. All other kinds make them.
-    skip_syncs="-ldflags=-X=$(go list -m)/coordinator/datadir.unsafeSkipSyncs=true"
     list=$(packages '.*' 'dataplane/simulation.*|scripts/.*')
     echo "testing $(($(wc -l <<<"$list") + 1)) packages" # scripts/check.sh shows the progress
     # Tests that wait leave the CPUs to others.
@@ -112,6 +114,10 @@ case "$kind" in
   walk)
     go test -count=1 -timeout 0 ./dataplane/simulation/walk "$@"
     ;;
+  raft)
+    use_memory_for_files
+    go_test -count=1 -timeout 0 "$skip_syncs" -run '^TestRaftUnderRandomFaults$' "$@" ./coordinator
+    ;;
   scenarios)
     # Some seeds are new each time, so cached results do not count. The timeout allows for make ci, which runs these
     # tests at the lowest priority.
@@ -127,7 +133,7 @@ case "$kind" in
     HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -parallel 4 -timeout 40m "$@" $tests
     ;;
   *)
-    echo "usage: $0 unit|race|planted|pages|fuzz|walk|scenarios|process|kill" >&2
+    echo "usage: $0 unit|race|planted|pages|fuzz|walk|raft|scenarios|process|kill" >&2
     exit 2
     ;;
 esac

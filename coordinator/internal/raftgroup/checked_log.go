@@ -41,6 +41,12 @@ type voteRecord struct {
 
 const voteKey = "vote"
 
+// These are the keys under which Raft stores its last vote.
+const (
+	voteTermKey      = "LastVoteTerm"
+	voteCandidateKey = "LastVoteCand"
+)
+
 // open opens raft.db. The list of free pages is kept in the file, because bbolt would otherwise rebuild
 // it on its own goroutine, where a damaged page crashes the process.
 func (s *checkedLog) open(dir string, readOnly bool) error {
@@ -210,6 +216,12 @@ func (s *checkedLog) Set(key, value []byte) error {
 	if !bytes.Equal(next.Values[string(key)], value) {
 		next.Values[string(key)] = slices.Clone(value)
 		next.Revision++
+
+		// Raft stores the term of a vote before its candidate. After a crash in between, the previous candidate would
+		// get the new term's vote without a comparison of the logs (hashicorp/raft issue 661).
+		if string(key) == voteTermKey {
+			delete(next.Values, voteCandidateKey)
+		}
 	}
 	return s.storeVote(next)
 }

@@ -18,6 +18,7 @@ type leadership struct {
 	diskResumed      chan struct{} // diskResumed is signalled when the disk responds again
 	committed        chan struct{} // committed is signalled if the followers may not know of a commit
 	detectingRestore atomic.Bool   // DetectRestore is running
+	transferTerm     atomic.Uint64 // the last term in which this coordinator began a leadership transfer
 	followerLag      followerLag
 }
 
@@ -198,12 +199,10 @@ func (mb *Member) electionLoop() {
 	}
 }
 
-// forgetSilentLeader makes a candidate forget a leader that it no longer hears from. The target of a leadership
-// transfer records the old leader if a heartbeat arrives while it stores its new term, and Raft times a leader out only
-// on followers. The candidate would reject all other candidates forever, although its own log may be too short to win.
-//
-// The member therefore sends itself TimeoutNow, which makes it a candidate without a leader. Raft tolerates that
-// request at any time: if an election has just ended, the request only causes another one.
+// forgetSilentLeader makes a candidate forget a leader that it no longer hears from. Raft lets a candidate record a
+// leader without becoming its follower, if that leader sends a snapshot, or if the candidate is the target of a
+// leadership transfer. Because Raft times a leader out only on followers, the candidate would then reject all other
+// candidates forever, although its own log may be too short to win.
 func (mb *Member) forgetSilentLeader(running *runningRaft) {
 	leader := mb.Leader()
 	if leader == "" || running.raft.State() != raft.Candidate {
@@ -216,14 +215,15 @@ func (mb *Member) forgetSilentLeader(running *runningRaft) {
 		return
 	}
 
-	self := serverID(mb.config.ID, running.layer.store)
-	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
-	err := running.transport.TimeoutNow(self, running.transport.LocalAddr(), request, &raft.TimeoutNowResponse{})
-	if err != nil {
-		mb.log.Warn("candidate still names a silent leader; retrying", "leader", leader, "err", err)
-		return
-	}
-	mb.log.Info("candidate forgot a silent leader, and can vote for others again", "leader", leader)
+	mb.log.Info("candidate forgets a silent leader, so that it can vote for others", "leader", leader)
+	running.stepDown()
+}
+
+// stepDown makes this member forget its leader, or stop leading, so that an ordinary election follows. Raft has no
+// method for that, but does it for a heartbeat of the current term that names no leader. That is safe at any time.
+func (rr *runningRaft) stepDown() {
+	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
+	rr.transport.offer(&raft.AppendEntriesRequest{RPCHeader: header, Term: rr.raft.CurrentTerm()})
 }
 
 // transferTimeout limits the wait for another leader. Raft itself gives up earlier, unless its disk
@@ -236,6 +236,14 @@ func (mb *Member) TransferLeadership(ctx context.Context) {
 	running := mb.running.Load()
 	isLeader := running != nil && running.raft.State() == raft.Leader && !mb.leadership.diskStalled.Load()
 	if !isLeader || ctx.Err() != nil {
+		return
+	}
+
+	// A second transfer in one term can block forever behind the first. Raft would then reject every command whenever
+	// this member leads again (hashicorp/raft issue 696).
+	term := running.raft.CurrentTerm()
+	if previous := mb.leadership.transferTerm.Swap(term); previous == term {
+		running.stepDown()
 		return
 	}
 

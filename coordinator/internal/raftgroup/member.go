@@ -225,12 +225,14 @@ func (mb *Member) Ready() error {
 		return err
 	}
 
+	// Raft sees no heartbeat while it waits for the disk, so that time is not the leader's silence.
+	silence := time.Since(running.raft.LastContact()) - mb.DiskWait()
 	switch {
 	case mb.Leader() == "":
 		return errNoLeader
 	case mb.fsm.Map().ClusterID == "":
 		return errors.New("the cluster is being created")
-	case running.raft.State() == raft.Follower && time.Since(running.raft.LastContact()) > 2*mb.config.LeaderTimeout:
+	case running.raft.State() == raft.Follower && silence > 2*mb.config.LeaderTimeout:
 		return errNoLeader // Raft has not noticed yet that the leader is gone
 	}
 	return nil

@@ -57,6 +57,8 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 		return nil, errors.Join(err, transport.Close(), files.Close())
 	}
 
+	transport.forwarding.Go(func() { transport.forwardRequests(r, layer.closed) })
+
 	// Raft may have started despite a failure of the disk, and must then be stopped again.
 	running := &runningRaft{
 		raft:      r,
@@ -146,7 +148,6 @@ func (rr *runningRaft) close() error {
 	if err != nil {
 		err = fmt.Errorf("stop Raft: %w", err)
 	}
-	rr.transport.stopHeartbeats()
 	return errors.Join(err, rr.files.Close())
 }
 

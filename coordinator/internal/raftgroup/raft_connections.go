@@ -52,15 +52,6 @@ func (mb *Member) dialRaft(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, fmt.Errorf("the group has no coordinator at %s", addr)
 	}
 
-	// forgetSilentLeader calls this member itself, which may be unable to reach its own advertised address.
-	if members[i].ID == mb.config.ID {
-		client, server := net.Pipe()
-		if !mb.scope.Go(func() { mb.acceptRaftConn(server, nil) }) {
-			return nil, errNotRunning
-		}
-		return client, nil
-	}
-
 	return mb.config.Network.DialStream(ctx, addr, raftStreamKind, mb.config.Certificates, func(p *certs.Peer) error {
 		return p.Check(certs.Coordinator, members[i].ID)
 	})

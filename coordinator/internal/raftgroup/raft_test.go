@@ -3,6 +3,7 @@ package raftgroup
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 )
 
 func TestRaftLogger(t *testing.T) {
@@ -55,7 +58,7 @@ func TestTransportWaitsForSlowMember(t *testing.T) {
 		defer member.Close()
 
 		respondLate := func(response any) {
-			rpc := <-member.Consumer()
+			rpc := <-member.NetworkTransport.Consumer()
 			if rpc.Reader != nil {
 				_, _ = io.Copy(io.Discard, rpc.Reader)
 			}
@@ -78,4 +81,74 @@ func TestTransportWaitsForSlowMember(t *testing.T) {
 			t.Errorf("a late pre-vote was held back for %v, want %v", held, maxPreVoteDelay)
 		}
 	})
+}
+
+func TestCorrectAppend(t *testing.T) {
+	t.Parallel()
+	snapshot := state.RaftPosition{Term: 3, Index: 10}
+	for name, test := range map[string]struct {
+		previous                 state.RaftPosition
+		entries                  int
+		wantPrevious, wantCommit uint64
+	}{
+		"all committed entries":        {state.RaftPosition{Term: 3, Index: 18}, 5, 18, 20},
+		"some committed entries":       {state.RaftPosition{Term: 3, Index: 12}, 2, 12, 14},
+		"no entries":                   {state.RaftPosition{Term: 3, Index: 12}, 0, 12, 12},
+		"after the snapshot":           {snapshot, 2, 0, 12},
+		"another term than snapshot's": {state.RaftPosition{Term: 2, Index: 10}, 2, 10, 12},
+	} {
+		request := &raft.AppendEntriesRequest{
+			PrevLogEntry:      test.previous.Index,
+			PrevLogTerm:       test.previous.Term,
+			Entries:           make([]*raft.Log, test.entries),
+			LeaderCommitIndex: 20,
+		}
+
+		correctAppend(request, snapshot)
+		if request.PrevLogEntry != test.wantPrevious {
+			t.Errorf("%s: got previous entry %d, want %d", name, request.PrevLogEntry, test.wantPrevious)
+		}
+		if request.LeaderCommitIndex != test.wantCommit {
+			t.Errorf("%s: got commit index %d, want %d", name, request.LeaderCommitIndex, test.wantCommit)
+		}
+	}
+}
+
+// A member crashes between the two writes of a vote. The real library must still compare the logs when the candidate
+// of an earlier term asks for that vote (hashicorp/raft issue 661).
+func TestTornVoteElectsNoStaleCandidate(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	must(t, withStore(dir, func(s testStore) error {
+		return errors.Join(
+			s.appendEntries(2, 1, 3),
+			s.log.SetUint64([]byte("LastVoteTerm"), 2),
+			s.log.Set([]byte("LastVoteCand"), []byte("stale")),
+			s.log.SetUint64([]byte("CurrentTerm"), 3),
+			s.log.SetUint64([]byte("LastVoteTerm"), 3),
+		)
+	}))
+
+	var response raft.RequestVoteResponse
+	must(t, withStore(dir, func(s testStore) error {
+		conf := raft.DefaultConfig()
+		conf.LocalID = "voter"
+		conf.Logger = hclog.NewNullLogger()
+		addr, voter := raft.NewInmemTransportWithTimeout("voter", time.Minute)
+		r, err := raft.NewRaft(conf, &raft.MockFSM{}, s.log, s.log, s.snapshots, voter)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = r.Shutdown().Error() }()
+
+		_, candidate := raft.NewInmemTransportWithTimeout("stale", time.Minute)
+		candidate.Connect(addr, voter)
+		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, Addr: []byte("stale")}
+		request := &raft.RequestVoteRequest{RPCHeader: header, Term: 3, LastLogIndex: 2, LastLogTerm: 2}
+		return candidate.RequestVote(conf.LocalID, addr, request, &response)
+	}))
+
+	if response.Granted {
+		t.Error("a candidate with a shorter log got the vote")
+	}
 }

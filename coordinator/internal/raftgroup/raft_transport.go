@@ -6,18 +6,20 @@ import (
 	"io"
 	"maps"
 	"net"
+	"strconv"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 )
 
 // rpcTimeout limits an attempt to connect, and a request that waits for at most one write.
 const rpcTimeout = time.Second
 
-// raftTransport extends Raft's network transport. It tracks the followers' progress, and it stops heartbeats before
-// Raft's store is closed. Raft handles heartbeats on the connections' goroutines, which its Shutdown does not wait
-// for, and would panic on a closed store.
+// raftTransport extends Raft's network transport. It passes every request to Raft's main loop, and tracks the
+// followers' progress.
 type raftTransport struct {
 	*raft.NetworkTransport
 
@@ -25,39 +27,81 @@ type raftTransport struct {
 	// has one timeout for all requests, and heartbeats need a short one to replace a broken connection soon.
 	slow *raft.NetworkTransport
 
-	heartbeatMu sync.Mutex // heartbeatMu is held while a heartbeat is handled
+	requests   chan raft.RPC // Raft's main loop reads this channel, which has room for one request
+	forwarding sync.WaitGroup
 
 	mu          sync.RWMutex
-	stopped     bool
 	lastIndexes map[string]uint64 // the index of the last entry in each follower's log
 }
 
-// SetHeartbeatHandler implements raft.Transport.
-func (t *raftTransport) SetHeartbeatHandler(handle func(raft.RPC)) {
+// SetHeartbeatHandler implements raft.Transport, but ignores Raft's handler. That handler changes the term and the
+// state beside the main loop, which can give one term two leaders (hashicorp/raft issue 695).
+//
+// A heartbeat still gets its response at once, so that the slow disk of a follower does not depose the leader. The
+// response proves only that this process runs, and so it reports no success.
+func (t *raftTransport) SetHeartbeatHandler(func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		// A heartbeat with a new term waits for the disk. Further heartbeats are rejected meanwhile, because each
-		// would hold a connection while it waited, and could then write an older term after a newer one.
-		if !t.heartbeatMu.TryLock() {
-			rpc.Respond(nil, errDiskStalled)
-			return
-		}
-		defer t.heartbeatMu.Unlock()
-
-		t.mu.RLock()
-		defer t.mu.RUnlock()
-		if t.stopped {
-			rpc.Respond(nil, raft.ErrRaftShutdown)
-			return
-		}
-		handle(rpc)
+		t.offer(rpc.Command)
+		rpc.Respond(&raft.AppendEntriesResponse{}, nil)
 	})
 }
 
-// stopHeartbeats waits for the heartbeat that is being handled, and rejects all later ones.
-func (t *raftTransport) stopHeartbeats() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.stopped = true
+// offer passes a request to Raft's main loop, and discards the response. If another request is waiting there, offer
+// drops this one, as the network might have done.
+func (t *raftTransport) offer(request any) {
+	select {
+	case t.requests <- raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)}:
+	default:
+	}
+}
+
+// Consumer implements raft.Transport.
+func (t *raftTransport) Consumer() <-chan raft.RPC { return t.requests }
+
+// forwardRequests passes all requests except heartbeats to Raft's main loop, until the connections are closed.
+func (t *raftTransport) forwardRequests(r *raft.Raft, closed <-chan struct{}) {
+	for {
+		var rpc raft.RPC
+		select {
+		case rpc = <-t.NetworkTransport.Consumer():
+		case <-closed:
+			return
+		}
+
+		if request, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
+			correctAppend(request, lastSnapshot(r))
+		}
+
+		select {
+		case t.requests <- rpc:
+		case <-closed:
+			return
+		}
+	}
+}
+
+// correctAppend changes a request so that the library handles it as the Raft paper prescribes. snapshot is the last
+// entry of this member's snapshot.
+func correctAppend(request *raft.AppendEntriesRequest, snapshot state.RaftPosition) {
+	// The library would also commit the entries that follow the request's, although they may differ from the leader's.
+	lastVerified := request.PrevLogEntry + uint64(len(request.Entries))
+	request.LeaderCommitIndex = min(request.LeaderCommitIndex, lastVerified)
+
+	// Unless its log ends there, the library looks for the snapshot's last entry in the log, where that entry may be
+	// missing or stale. It would then reject the request, and receive the same snapshot forever (hashicorp/raft issue
+	// 697). A previous entry of zero skips that lookup.
+	previous := state.RaftPosition{Term: request.PrevLogTerm, Index: request.PrevLogEntry}
+	if previous == snapshot {
+		request.PrevLogEntry = 0
+	}
+}
+
+// lastSnapshot returns the last entry of Raft's snapshot, or zero if there is none.
+func lastSnapshot(r *raft.Raft) state.RaftPosition {
+	stats := r.Stats()
+	term, _ := strconv.ParseUint(stats["last_snapshot_term"], 10, 64)
+	index, _ := strconv.ParseUint(stats["last_snapshot_index"], 10, 64)
+	return state.RaftPosition{Term: term, Index: index}
 }
 
 // followerIndexes returns the index of the last entry in each follower's log.
@@ -118,7 +162,10 @@ func (t *raftTransport) InstallSnapshot(
 }
 
 // Close implements raft.WithClose.
-func (t *raftTransport) Close() error { return errors.Join(t.slow.Close(), t.NetworkTransport.Close()) }
+func (t *raftTransport) Close() error {
+	defer t.forwarding.Wait()
+	return errors.Join(t.slow.Close(), t.NetworkTransport.Close())
+}
 
 func newRaftTransport(layer *streamLayer, members memberAddresses, log *raftLogger) *raftTransport {
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
@@ -138,7 +185,13 @@ func newRaftTransport(layer *streamLayer, members memberAddresses, log *raftLogg
 		MaxPool:               1,
 		Timeout:               maxElectionTimeout,
 	})
-	return &raftTransport{NetworkTransport: network, slow: slow, lastIndexes: map[string]uint64{}}
+
+	return &raftTransport{
+		NetworkTransport: network,
+		slow:             slow,
+		requests:         make(chan raft.RPC, 1),
+		lastIndexes:      map[string]uint64{},
+	}
 }
 
 // outgoingLayer is a streamLayer that leaves the incoming connections to another transport.
