@@ -3,8 +3,11 @@ package coordinator_test
 import (
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
@@ -102,4 +105,72 @@ func checkOverrides(t *testing.T, c *coordinator.Coordinator) {
 	if o := recorded.Overrides; len(o) != 2 || o[0].Unsafe || !o[1].Unsafe {
 		t.Errorf("/v1/overrides: got %+v, want a safe and an unsafe recovery", o)
 	}
+}
+
+// forgetfulLog is a log in which the next command turns into an empty entry, once forget is set. A second leader in one
+// term left such logs.
+type forgetfulLog struct {
+	raft.LogStore
+	forget *atomic.Bool
+}
+
+func (l forgetfulLog) StoreLogs(logs []*raft.Log) error {
+	for _, entry := range logs {
+		if entry.Type == raft.LogCommand && l.forget.Swap(false) {
+			entry.Type = raft.LogNoop
+		}
+	}
+	return l.LogStore.StoreLogs(logs)
+}
+
+// The status finds coordinators that have diverged, and its runbook gives them one map again.
+func TestDivergedCoordinatorsAreRecreated(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		forget := map[string]*atomic.Bool{}
+		g := startGroupWithNodes(t, 3, func(c *coordinator.Config) {
+			flag := &atomic.Bool{}
+			forget[c.ID] = flag
+			c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
+				s.Log = forgetfulLog{LogStore: s.Log, forget: flag}
+				return s
+			}
+		})
+		leader := g.Leader()
+		statusHas := func(code string) bool {
+			var status string
+			request(t, g.Leader(), http.MethodGet, "/v1/status?fresh=true", "", &status)
+			return strings.Contains(status, `"code":"`+code+`"`)
+		}
+		if statusHas("coordinators-diverged") {
+			t.Fatal("got the finding before the fault")
+		}
+
+		forget[others(g, leader.ID())[0]].Store(true)
+		commitCommands(t, leader, 2)
+		coordinatortest.Eventually(t, "the finding", func() bool { return statusHas("coordinators-diverged") })
+
+		// The operator follows the runbook.
+		before := leader.Map()
+		g.Stop(g.IDs...)
+		for _, id := range g.IDs {
+			g.RemoveDataDir(id)
+		}
+		g.Configure = func(c *coordinator.Config) { c.ClusterID = before.ClusterID }
+		g.PermitBootstrap("c1")
+		g.Start()
+		coordinatortest.Eventually(t, "recover map to be applied", func() bool {
+			var body string
+			return request(t, g.Leader(), http.MethodPost, "/v1/recover-map", `{"confirm":true}`, &body) == http.StatusOK &&
+				len(g.Leader().Map().Nodes) == len(before.Nodes)
+		})
+
+		version := commitCommands(t, g.Leader(), 1)
+		for _, id := range g.IDs {
+			waitForVersion(t, g.Coordinator(id), version)
+		}
+		if statusHas("coordinators-diverged") {
+			t.Error("got the finding after the recovery")
+		}
+	})
 }

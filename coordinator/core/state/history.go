@@ -46,6 +46,9 @@ func (m *Machine) CompareStamp(s partition.Stamp) StampRelation {
 	return m.bookkeeping.History.compare(s)
 }
 
+// History returns the hash of all commands so far. It is the same on all coordinators after the same entry.
+func (m *Machine) History() uint64 { return m.bookkeeping.History.Hash }
+
 func (h *mapHistory) compare(s partition.Stamp) StampRelation {
 	var currentVersion uint64
 	if n := len(h.RecentStamps); n > 0 {

@@ -64,6 +64,7 @@ func (s *Server) report(after uint64) *health.CoordinatorReport {
 	}
 	r.ClockOffset = s.Commands.Clock.Offset().Seconds()
 	r.RefreshFailures = s.keys.failures()
+	r.LastCommand, r.History = s.FSM.LastCommand()
 
 	if r.Events.LastEvent > after {
 		r.Events = Events(s.FSM)

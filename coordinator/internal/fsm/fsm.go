@@ -37,6 +37,7 @@ type FSM struct {
 		machine *state.Machine
 		err     error         // after this error nothing is applied
 		nextMap chan struct{} // nextMap is closed when the next map is published
+		index   uint64        // the index of the last command; 0 after a snapshot, which does not record it
 	}
 }
 
@@ -104,6 +105,7 @@ func (f *FSM) Apply(l *raft.Log) any {
 		return state.Result{Err: f.mu.err}
 	}
 
+	f.mu.index = l.Index
 	f.publish(fromEntry)
 	return r
 }
@@ -200,6 +202,7 @@ func (f *FSM) Restore(r io.ReadCloser) (err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.machine = m
+	f.mu.index = 0
 	f.publish(fromSnapshot)
 	return nil
 }
@@ -310,6 +313,14 @@ func (f *FSM) CompareStamp(s partition.Stamp) state.StampRelation {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.machine.CompareStamp(s)
+}
+
+// LastCommand returns the index of the last command applied here, and the hash of all commands up to it. The index is
+// 0 until a command follows the start or a snapshot.
+func (f *FSM) LastCommand() (index, history uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.index, f.mu.machine.History()
 }
 
 // HasLostRBACPolicy reports whether the coordinators lack the key that signed their RBAC policies, and thus cannot

@@ -251,6 +251,41 @@ func checkReports(v *view) findings {
 	return findings{f}
 }
 
+// checkMap finds coordinators whose map cannot be trusted. Divergence often freezes the map too, but it requires new
+// coordinators, because the present ones would each apply the recovery to a different state.
+func checkMap(v *view) findings {
+	if diverged := checkDivergence(v); diverged != nil {
+		return diverged
+	}
+	return checkFrozenMap(v)
+}
+
+// checkDivergence finds two coordinators that have applied different commands up to the same entry of Raft's log.
+func checkDivergence(v *view) findings {
+	first := map[uint64]*CoordinatorReport{} // by the index of the last command
+	for _, r := range reportsOf(v.coordinators) {
+		other := cmp.Or(first[r.LastCommand], r)
+		first[r.LastCommand] = other
+		if r.LastCommand == 0 || r.History == other.History {
+			continue
+		}
+
+		return findings{{
+			Code:     "coordinators-diverged",
+			Severity: status.Warning,
+			Title:    "The coordinators have diverged.",
+			Runbook:  "The coordinators have diverged",
+			Detail: fmt.Sprintf("%s and %s have applied different commands up to entry %d of Raft's log. "+
+				"Releases up to 0.5.0 could cause that during an election.", other.ID, r.ID, r.LastCommand),
+			ToDo: "Leave the nodes running. Stop all coordinators, and start them with empty directories and " +
+				"`--cluster-id`, as the runbook describes. Only then can the map be recovered.",
+			Wait: "The coordinators never agree again.",
+			Risk: "Nodes can receive contradictory maps. Once the map freezes, no node takes over from one that fails.",
+		}}
+	}
+	return nil
+}
+
 // checkFrozenMap finds coordinators that were recreated, or that have an old map. They freeze their map until an
 // operator recovers it from the nodes.
 func checkFrozenMap(v *view) findings {

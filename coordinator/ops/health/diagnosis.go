@@ -35,7 +35,7 @@ func diagnose(f *facts) *diagnosis {
 
 	// Causes come before their effects. Findings of the same severity are also shown in this order.
 	found := slices.Concat(
-		l.explain(v, checkFrozenMap(v)),
+		l.explain(v, checkMap(v)),
 		checkUnverifiedReplicas(v, l),
 		checkPreservedReplicas(v),
 		l.explain(v, checkWaitingStarts(v)),

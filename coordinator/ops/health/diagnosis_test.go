@@ -364,6 +364,15 @@ var findingCases = map[string]struct {
 		s.leader.FrozenMap = &FrozenMap{}
 		s.leader.Cluster.Upgrade = &mapjson.Upgrade{HighestClusterVersion: 1}
 	}, "warning map-frozen", nil},
+	"diverged coordinators": {func(s *scene) {
+		s.leader.FrozenMap = &FrozenMap{Missing: []partition.NodeID{"n3"}}
+		s.leader.LastCommand = 30
+		s.leader.History = 1
+		follower := *s.leader
+		follower.ID = "c2"
+		follower.History = 2
+		s.coordinators["c2"] = response[CoordinatorReport]{value: &follower}
+	}, "warning coordinators-diverged", []string{"c1 and c2", "entry 30", "`--cluster-id`"}},
 	"frozen map": {func(s *scene) {
 		s.leader.FrozenMap = &FrozenMap{FrozenPartitions: []partition.ID{3}, Waiting: []partition.NodeID{"n2"}, Missing: []partition.NodeID{"n3"}}
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}} // holdfast recover map does not ask for its approval

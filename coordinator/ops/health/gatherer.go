@@ -376,6 +376,10 @@ type CoordinatorReport struct {
 	RBACPolicyPercent int `json:"rbac_policy_percent,omitempty"`
 	// RefreshFailures lists the issuers whose keys could not be refreshed. Only the leader reports it.
 	RefreshFailures []RefreshFailure `json:"refresh_failures,omitempty"`
+	// LastCommand is the index of the last applied command, or 0 if it is unknown. History is the hash of all commands
+	// up to that one.
+	LastCommand uint64 `json:"last_command,omitempty"`
+	History     uint64 `json:"history,omitempty,string"`
 }
 
 func (r *CoordinatorReport) isFromLeader() bool { return r.ID == r.Cluster.Leader }
