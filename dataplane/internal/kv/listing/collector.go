@@ -1,8 +1,11 @@
 package listing
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"slices"
+	"sort"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -36,11 +39,18 @@ func bytesOf(pages []Page) (n int) {
 }
 
 // collector accumulates the pages of the nodes for one query.
+//
+// Because hashes spread the keys evenly, a node contributes only its share of a page, and asking each node for a whole
+// page would multiply the traffic by the number of nodes. The collector therefore asks for shares first. Keys with one
+// hash tag are neighbours on one node, however, so it asks a node again, for a whole page, if its share was too small.
 type collector struct {
 	cluster Cluster
 	query   *Query
 	pages   []Page
 	missing []partition.ID // the partitions that no page covers yet
+	total   int            // the number of partitions to list
+
+	wantsWholePages bool // a share was too small
 }
 
 // collectPages returns pages that together cover the partitions. It retries until ctx is done.
@@ -51,13 +61,17 @@ func collectPages(
 		return nil, nil
 	}
 
-	c := collector{cluster: cluster, query: q, missing: partitions}
+	c := collector{cluster: cluster, query: q, missing: partitions, total: len(partitions)}
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		if err := c.askOnce(ctx, reserve); err != nil {
 			return nil, err
 		}
 		if len(c.missing) == 0 {
-			return c.pages, nil
+			c.dropSmallShares()
+			if len(c.missing) == 0 {
+				return c.pages, nil
+			}
+			continue
 		}
 		if !wait.Sleep(ctx, backoff) {
 			return nil, fmt.Errorf("%d partitions did not respond in time, %s among them", len(c.missing), c.missing[0])
@@ -125,8 +139,14 @@ func (c *collector) askPrimaries(ctx context.Context, q *Query, groups map[parti
 	cluster := c.cluster // the goroutines do not share the collector
 	results := make(chan result, len(groups))
 	for node, ids := range groups {
+		share := *q
+		share.Limit = c.limitFor(ids)
 		go func() {
-			page, unserved := cluster.List(ctx, node, q, ids)
+			page, unserved := cluster.List(ctx, node, &share, ids)
+			if page.More && len(page.Items) == share.Limit && share.Limit < q.Limit {
+				isUnserved := func(id partition.ID) bool { return slices.Contains(unserved, id) }
+				page.shareOf = slices.DeleteFunc(slices.Clone(ids), isUnserved)
+			}
 			results <- result{page: page, hasServed: len(unserved) < len(ids), unserved: unserved}
 		}()
 	}
@@ -138,4 +158,47 @@ func (c *collector) askPrimaries(ctx context.Context, q *Query, groups map[parti
 		}
 		c.missing = append(c.missing, r.unserved...)
 	}
+}
+
+// shareMargin is added to each share, because small samples of keys are uneven.
+const shareMargin = 16
+
+// limitFor returns how many items to request from a node that lists some of the partitions.
+func (c *collector) limitFor(ids []partition.ID) int {
+	q := c.query
+	if c.wantsWholePages || len(q.Delimiter) > 0 { // every node may list the same common prefixes
+		return q.Limit
+	}
+
+	// If the previous page has ended with a hash tag, all keys of this one may have that tag too.
+	if m := c.cluster.Map(); m != nil {
+		if id, hasTag := partition.OfPrefix(q.After, len(m.Partitions)); hasTag && slices.Contains(ids, id) {
+			return q.Limit
+		}
+	}
+	return min(q.Limit, 2*q.Limit*len(ids)/c.total+shareMargin)
+}
+
+// dropSmallShares drops the shares that end before the combined page would be full, and notes their partitions as
+// missing. A share is replaced instead of continued, because a page shows each partition at one point in time.
+func (c *collector) dropSmallShares() {
+	var kept []Page
+	for _, p := range c.pages {
+		isTooSmall := p.shareOf != nil && countUpTo(c.pages, p.Items[len(p.Items)-1].Name) < c.query.Limit
+		if !isTooSmall {
+			kept = append(kept, p)
+			continue
+		}
+		c.missing = append(c.missing, p.shareOf...)
+		c.wantsWholePages = true
+	}
+	c.pages = kept
+}
+
+// countUpTo returns how many items of the pages have at most that name.
+func countUpTo(pages []Page, name []byte) (count int) {
+	for _, p := range pages {
+		count += sort.Search(len(p.Items), func(i int) bool { return bytes.Compare(p.Items[i].Name, name) > 0 })
+	}
+	return count
 }

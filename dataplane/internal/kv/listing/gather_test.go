@@ -1,8 +1,11 @@
 package listing
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -41,5 +44,113 @@ func TestPagesOfManyNodesShareLimit(t *testing.T) {
 	}
 	if got := c.requested.Load(); got > maxRemoteBytes {
 		t.Errorf("the pages may take %d bytes, want at most %d", got, maxRemoteBytes)
+	}
+}
+
+// keyCluster spreads sorted keys over nodes other than itself, and counts what they send.
+type keyCluster struct {
+	m        partition.Map
+	keys     [][]byte
+	requests atomic.Int64
+	sent     atomic.Int64 // the items of all pages
+}
+
+func newKeyCluster(nodes, keys int, name func(i int) string) *keyCluster {
+	c := &keyCluster{}
+	for i := range 4 * nodes {
+		primary := partition.NodeID(fmt.Sprint("n", i%nodes))
+		c.m.Partitions = append(c.m.Partitions, partition.Configuration{Primary: primary})
+	}
+	for i := range keys {
+		c.keys = append(c.keys, []byte(name(i)))
+	}
+	slices.SortFunc(c.keys, bytes.Compare)
+	return c
+}
+
+func (*keyCluster) Self() partition.NodeID { return "self" }
+func (c *keyCluster) Map() *partition.Map  { return &c.m }
+
+func (c *keyCluster) List(_ context.Context, node partition.NodeID, q *Query, ids []partition.ID) (Page, []partition.ID) {
+	if node == c.Self() {
+		return Page{}, ids
+	}
+
+	var page Page
+	for _, key := range c.keys {
+		if bytes.Compare(key, q.After) <= 0 || !slices.Contains(ids, partition.Of(key, len(c.m.Partitions))) {
+			continue
+		}
+		if len(page.Items) == q.Limit {
+			page.More = true
+			break
+		}
+		page.Items = append(page.Items, Item{Name: key})
+	}
+	for _, id := range ids {
+		page.Offsets = append(page.Offsets, PartitionOffset{Partition: id})
+	}
+
+	c.requests.Add(1)
+	c.sent.Add(int64(len(page.Items)))
+	return page, nil
+}
+
+// listAll checks that the pages contain all keys in order, and that only the last is short. It returns their number.
+func (c *keyCluster) listAll(t *testing.T, limit int) (pages int) {
+	t.Helper()
+	q := &Query{Limit: limit, MaxBytes: 1 << 20}
+	for want := range slices.Chunk(c.keys, limit) {
+		page, err := Gather(t.Context(), c, q, func(int) bool { return true })
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if !slices.EqualFunc(page.Items, want, func(item Item, key []byte) bool { return bytes.Equal(item.Name, key) }) {
+			t.Fatalf("after %q: got %d keys, want the next %d", q.After, len(page.Items), len(want))
+		}
+		if got := len(page.Offsets); got != len(c.m.Partitions) {
+			t.Fatalf("after %q: got %d offsets, want one for each of %d partitions", q.After, got, len(c.m.Partitions))
+		}
+		q.After = want[len(want)-1]
+		pages++
+	}
+	return pages
+}
+
+func TestTrafficOfListDoesNotGrowWithNodes(t *testing.T) {
+	t.Parallel()
+	for _, nodes := range []int{12, 48} {
+		c := newKeyCluster(nodes, 10_000, func(i int) string { return fmt.Sprintf("key/%05d", i) })
+
+		pages := c.listAll(t, 1000)
+		if got, limit := int(c.sent.Load()), 3*len(c.keys); got > limit {
+			t.Errorf("%d nodes sent %d items, want at most %d", nodes, got, limit)
+		}
+		if got, want := int(c.requests.Load()), pages*nodes; got != want {
+			t.Errorf("%d nodes got %d requests, want %d", nodes, got, want)
+		}
+	}
+}
+
+// Within a long run of one hash tag, only the first page takes a second request.
+func TestListOfOneHashTagAsksEachNodeOnce(t *testing.T) {
+	t.Parallel()
+	const nodes = 12
+	c := newKeyCluster(nodes, 5000, func(i int) string { return fmt.Sprintf("{tag}%05d", i) })
+
+	pages := c.listAll(t, 1000)
+	if got, want := int(c.requests.Load()), pages*nodes+1; got != want {
+		t.Errorf("got %d requests, want %d", got, want)
+	}
+}
+
+func TestPagesAreFullWithRunsOfHashTags(t *testing.T) {
+	t.Parallel()
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 20 {
+		run := 1 + random.IntN(500)
+		c := newKeyCluster(2+random.IntN(20), 2000, func(i int) string { return fmt.Sprintf("{%04d}%04d", i/run, i) })
+		c.listAll(t, 50+random.IntN(500))
 	}
 }

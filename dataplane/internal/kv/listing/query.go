@@ -83,6 +83,8 @@ type Page struct {
 	Databases *database.Sizes
 	// Expiring counts the keys with a TTL in each database, if the query asked for that.
 	Expiring *database.Sizes
+
+	shareOf []partition.ID // the page's partitions, if it ends only because the collector has asked for a share
 }
 
 // Bytes returns roughly how much memory the items take.
