@@ -23,6 +23,7 @@ type raftChecker struct {
 	leaders    map[uint64]string // the leader of each term, which is the first member to store an entry of it
 	entries    map[position]*loggedEntry
 	committed  []position        // the committed entries, by index
+	commitTerm []uint64          // the term in which each of them was committed
 	histories  map[uint64]uint64 // the history hash of each version of the map
 	latestTerm uint64            // the highest term that has had a leader
 }
@@ -42,13 +43,14 @@ var firstEntry = position{index: 1, term: 1}
 
 func newRaftChecker(t *testing.T, members int) *raftChecker {
 	return &raftChecker{
-		t:         t,
-		members:   members,
-		terms:     map[string]uint64{},
-		leaders:   map[uint64]string{},
-		entries:   map[position]*loggedEntry{},
-		committed: []position{{}, firstEntry},
-		histories: map[uint64]uint64{},
+		t:          t,
+		members:    members,
+		terms:      map[string]uint64{},
+		leaders:    map[uint64]string{},
+		entries:    map[position]*loggedEntry{},
+		committed:  []position{{}, firstEntry},
+		commitTerm: []uint64{0, firstEntry.term},
+		histories:  map[uint64]uint64{},
 	}
 }
 
@@ -113,7 +115,7 @@ func (c *raftChecker) createdEntry(id string, at, previous position) {
 
 	// A leader that was slow to store its first entry need not have what later leaders have committed since.
 	last := len(c.committed) - 1
-	for c.committed[last].term > at.term {
+	for c.commitTerm[last] > at.term {
 		last--
 	}
 	if needed := c.committed[last]; c.ancestor(previous, needed.index) != needed {
@@ -136,6 +138,7 @@ func (c *raftChecker) ancestor(last position, index uint64) position {
 func (c *raftChecker) commit(at position) {
 	for index := uint64(len(c.committed)); index <= at.index; index++ {
 		c.committed = append(c.committed, c.ancestor(at, index))
+		c.commitTerm = append(c.commitTerm, at.term)
 	}
 }
 

@@ -156,7 +156,12 @@ func (s *raftSchedule) sendRequests() {
 			continue
 		}
 
-		for range rand.IntN(4) {
+		// A burst at a deposed leader leaves more stale entries than one request can carry.
+		commands := rand.IntN(4)
+		if isBurst := rand.IntN(20) == 0; isBurst {
+			commands = 80
+		}
+		for range commands {
 			command := randomCommand()
 			s.calls.Go(func() { _ = commitWithin(time.Second, c, command) }) // the checker sees the outcome
 		}

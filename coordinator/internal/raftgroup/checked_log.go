@@ -199,6 +199,23 @@ func (s *checkedLog) DeleteRange(from, to uint64) error {
 	return s.BoltStore.DeleteRange(from, to)
 }
 
+// dropStaleEntries deletes the entries up to a snapshot, unless the log contains the snapshot's last entry. They may
+// never have been committed, and the library would keep them, and send them to others as committed when it leads.
+func (s *checkedLog) dropStaleEntries(snapshot state.RaftPosition) error {
+	return guardFile(func() error {
+		first, err := s.FirstIndex()
+		if err != nil || first == 0 || first > snapshot.Index {
+			return err
+		}
+
+		own, err := s.position(snapshot.Index)
+		if err != nil || own == snapshot {
+			return err
+		}
+		return s.DeleteRange(first, snapshot.Index)
+	})
+}
+
 // Get implements raft.StableStore.
 func (s *checkedLog) Get(key []byte) ([]byte, error) {
 	s.writing.Lock()

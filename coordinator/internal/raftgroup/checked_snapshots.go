@@ -12,6 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/hashicorp/raft"
 
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
 )
 
@@ -21,6 +22,7 @@ import (
 type checkedSnapshots struct {
 	store    raft.SnapshotStore
 	dir      string
+	log      *checkedLog
 	progress *progressTracker
 	onDamage func(error)
 
@@ -115,12 +117,12 @@ func (s *checkedSnapshots) Create(
 		return nil, errors.Join(err, sink.Cancel())
 	}
 
-	commit := sync.OnceValue(func() error { return s.commit(sink, index) })
+	commit := sync.OnceValue(func() error { return s.commit(sink, state.RaftPosition{Term: term, Index: index}) })
 	return checkedSink{SnapshotSink: sink, commit: commit}, nil
 }
 
-// commit completes a snapshot, which replaces the previous one.
-func (s *checkedSnapshots) commit(sink raft.SnapshotSink, index uint64) error {
+// commit completes a snapshot, which replaces the previous one. last is the last entry that it contains.
+func (s *checkedSnapshots) commit(sink raft.SnapshotSink, last state.RaftPosition) error {
 	// Raft's store does not sync the directory entries of the snapshot's files.
 	if err := syncDirs(s.dir); err != nil {
 		return errors.Join(err, sink.Cancel())
@@ -133,13 +135,27 @@ func (s *checkedSnapshots) commit(sink raft.SnapshotSink, index uint64) error {
 		return err
 	}
 
-	if err := s.progress.update(func(p *progress) { p.SnapshotIndex = max(p.SnapshotIndex, index) }); err != nil {
+	if err := s.progress.update(func(p *progress) { p.SnapshotIndex = max(p.SnapshotIndex, last.Index) }); err != nil {
 		return err
 	}
 
 	// Verify the result, because damaged metadata can make the store delete the wrong snapshot.
-	_, err = s.List()
-	return err
+	return s.reconcileLog()
+}
+
+// reconcileLog verifies the newest snapshot, and deletes the entries that it has made stale.
+func (s *checkedSnapshots) reconcileLog() error {
+	list, err := s.List()
+	if err != nil || len(list) == 0 {
+		return err
+	}
+
+	if err := s.log.dropStaleEntries(state.RaftPosition{Term: list[0].Term, Index: list[0].Index}); err != nil {
+		err = fmt.Errorf("delete the entries before Raft's snapshot: %w", err)
+		s.onDamage(err)
+		return err
+	}
+	return nil
 }
 
 // checkedSink is a snapshot that checkedSnapshots commits.

@@ -68,14 +68,13 @@ func openRaftFiles(dir string, tracker *progressTracker, log hclog.Logger, onDam
 	if err != nil {
 		return nil, fmt.Errorf("open Raft's snapshots in %s: %w", dir, err)
 	}
-	f := &raftFiles{
-		log: &checkedLog{progress: tracker},
-		snapshots: &checkedSnapshots{
-			store:    store,
-			dir:      filepath.Join(dir, snapshotsPath),
-			progress: tracker,
-			onDamage: onDamage,
-		},
+	f := &raftFiles{log: &checkedLog{progress: tracker}}
+	f.snapshots = &checkedSnapshots{
+		store:    store,
+		dir:      filepath.Join(dir, snapshotsPath),
+		log:      f.log,
+		progress: tracker,
+		onDamage: onDamage,
 	}
 
 	if err := f.verifyReadOnly(dir); err != nil {
@@ -92,6 +91,11 @@ func openRaftFiles(dir string, tracker *progressTracker, log hclog.Logger, onDam
 
 	if err := f.startRecordingProgress(dir); err != nil {
 		return nil, errors.Join(fmt.Errorf("record the progress in %s: %w", dir, err), f.Close())
+	}
+
+	// A crash may have interrupted the installation of a snapshot.
+	if err := f.snapshots.reconcileLog(); err != nil {
+		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
 }

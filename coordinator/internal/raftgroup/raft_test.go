@@ -152,3 +152,36 @@ func TestTornVoteElectsNoStaleCandidate(t *testing.T) {
 		t.Error("a candidate with a shorter log got the vote")
 	}
 }
+
+// The entries before a snapshot stay only if the snapshot continues them, also after a crash during its installation.
+func TestSnapshotDropsStaleEntries(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		snapshot  state.RaftPosition
+		wantFirst uint64 // 0 is an empty log
+	}{
+		"of this log":       {state.RaftPosition{Term: 2, Index: 4}, 1},
+		"of another leader": {state.RaftPosition{Term: 3, Index: 4}, 5},
+		"beyond the log":    {state.RaftPosition{Term: 3, Index: 9}, 0},
+	} {
+		checkFirstEntry := func(s testStore) error {
+			first, err := s.log.FirstIndex()
+			if first != test.wantFirst {
+				t.Errorf("snapshot %s: got first entry %d, want %d", name, first, test.wantFirst)
+			}
+			return err
+		}
+
+		must(t, withStore(t.TempDir(), func(s testStore) error {
+			must(t, s.appendEntries(2, 1, 6), s.snapshot(test.snapshot.Term, test.snapshot.Index))
+			return checkFirstEntry(s)
+		}))
+
+		// In the opposite order, the two writes leave the same files as the crash.
+		dir := t.TempDir()
+		must(t, withStore(dir, func(s testStore) error {
+			return errors.Join(s.snapshot(test.snapshot.Term, test.snapshot.Index), s.appendEntries(2, 1, 6))
+		}))
+		must(t, withStore(dir, checkFirstEntry))
+	}
+}
