@@ -58,8 +58,10 @@ func (t *raftTransport) offer(request any) {
 // Consumer implements raft.Transport.
 func (t *raftTransport) Consumer() <-chan raft.RPC { return t.requests }
 
-// forwardRequests passes all requests except heartbeats to Raft's main loop, until the connections are closed.
+// forwardRequests passes all requests except heartbeats to Raft's main loop, until the connections are closed. It waits
+// for each response, so that no snapshot is installed between the correction of a request and its execution.
 func (t *raftTransport) forwardRequests(r *raft.Raft, closed <-chan struct{}) {
+	responses := make(chan raft.RPCResponse, 1)
 	for {
 		var rpc raft.RPC
 		select {
@@ -73,7 +75,14 @@ func (t *raftTransport) forwardRequests(r *raft.Raft, closed <-chan struct{}) {
 		}
 
 		select {
-		case t.requests <- rpc:
+		case t.requests <- raft.RPC{Command: rpc.Command, Reader: rpc.Reader, RespChan: responses}:
+		case <-closed:
+			return
+		}
+
+		select {
+		case response := <-responses:
+			rpc.RespChan <- response
 		case <-closed:
 			return
 		}
