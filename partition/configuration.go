@@ -92,6 +92,9 @@ func NodeIDs(list []Replica) []NodeID {
 	return out
 }
 
+// Nodes returns a new list of the nodes that have an in-sync replica or a learner.
+func (c *Configuration) Nodes() []NodeID { return NodeIDs(slices.Concat(c.Replicas, c.Learners)) }
+
 // InSync reports whether the node has an in-sync replica. The primary is in sync too.
 func (c *Configuration) InSync(node NodeID) bool {
 	_, ok := FindReplica(c.Replicas, node)

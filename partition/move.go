@@ -3,6 +3,7 @@ package partition
 import (
 	"cmp"
 	"fmt"
+	"slices"
 )
 
 // Move is one rebalancing step of a partition. It adds a replica on To, waits until that
@@ -42,6 +43,15 @@ func (m Move) transfersPrimary() bool { return m.Primary != "" }
 // Involves reports whether the move names the node.
 func (m Move) Involves(node NodeID) bool {
 	return m.From == node || m.To == node || m.Primary == node
+}
+
+// ApplyTo returns the nodes of a partition after the move, given those before it. It does not modify its argument.
+func (m Move) ApplyTo(nodes []NodeID) []NodeID {
+	after := slices.DeleteFunc(slices.Clone(nodes), func(id NodeID) bool { return id == m.From })
+	if m.To != "" {
+		after = append(after, m.To)
+	}
+	return after
 }
 
 // compareMoves is the sort order of the moves of a map.

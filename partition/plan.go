@@ -57,6 +57,8 @@ type PlanOptions struct {
 //  4. replicas that must leave their node
 //  5. replicas that balance the load
 //
+// The moves of one partition must run in their order, or they could weaken it (see Map.IsWeakened).
+//
 // Plan balances the primaries only if no replica has to move and every active node is live
 // and has free space. It skips partitions that are moving already and those that wait for an
 // operator.

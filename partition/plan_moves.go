@@ -16,91 +16,131 @@ const (
 	urgencyCount
 )
 
+// step is a planned move and its urgency.
+type step struct {
+	move    Move
+	urgency urgency
+}
+
 // moves returns the planned moves, the most urgent first.
 func (p *plan) moves() []Move {
 	// Clip keeps the appends below from writing into the array of writeRepairs.
 	byUrgency := [urgencyCount][]Move{missingReplica: slices.Clip(p.writeRepairs), shortOfSpace: p.shedding}
 	for i := range p.planned {
-		if p.pinned[i] {
+		c := &p.m.Partitions[i]
+		hasOtherNodes := len(c.Replicas)+len(c.Learners) > len(p.current[i]) // such nodes are inactive, or lack space
+		if p.pinned[i] || (!hasOtherNodes && !p.isChanged(c.ID)) {
 			continue
 		}
-		c := &p.m.Partitions[i]
-		for _, move := range p.partitionMoves(c) {
-			class, reason := p.classify(c, move)
-			move.Reason = reason
-			byUrgency[class] = append(byUrgency[class], move)
+
+		goal := make([]NodeID, 0, p.factor)
+		for _, n := range p.planned[i] {
+			goal = append(goal, p.nodes[n].ID)
+		}
+		steps := p.partitionSteps(c, goal)
+
+		// The moves of a partition must keep their order, so each is as urgent as any that waits for it.
+		for j := len(steps) - 2; j >= 0; j-- {
+			steps[j].urgency = min(steps[j].urgency, steps[j+1].urgency)
+		}
+		for _, s := range steps {
+			byUrgency[s.urgency] = append(byUrgency[s.urgency], s.move)
 		}
 	}
 	return slices.Concat(byUrgency[:]...)
 }
 
-// partitionMoves returns the moves that lead to the planned nodes of a partition. Each
-// move pairs a node to add with one to remove, until one of the two lists runs out.
-func (p *plan) partitionMoves(c *Configuration) (out []Move) {
-	added := p.nodesOnlyInFirst(p.planned[c.ID], p.current[c.ID])
-	removed := p.outgoingNodes(c, p.planned[c.ID])
+// partitionSteps returns the moves that take a partition to the nodes of goal, in an order in which none weakens it.
+func (p *plan) partitionSteps(c *Configuration, goal []NodeID) (steps []step) {
+	now := c.Nodes()
+	for {
+		next, found := p.nextStep(c, now, goal)
+		if !found {
+			break
+		}
+		steps = append(steps, next)
+		now = next.move.ApplyTo(now)
+	}
 
-	for i := range max(len(added), len(removed)) {
-		move := Move{Partition: c.ID}
-		if i < len(added) {
-			move.To = added[i]
-		}
-		if i < len(removed) {
-			move.From = removed[i]
-		}
+	// The partition keeps the replicas that it needs and that no other node can take. They may give the real goal more
+	// zones or machines than the order has allowed for.
+	if len(now) > len(goal) {
+		return p.partitionSteps(c, now)
+	}
+	return steps
+}
 
-		isUnreplaced := move.To == ""
-		if isUnreplaced && !p.isSpare(c, move.From) {
-			continue // the partition needs the replica, and no other node can take it
+// nextStep returns the most urgent move that leads from now towards goal without weakening the partition. It finds
+// none if the goal is reached, or if only removals remain that the partition cannot afford.
+//
+// The choice never leads into a dead end. A move within a machine is always safe. If there is none, a move to a new
+// zone is safe, or else one to a new machine, or else any move, provided that it stays in its zone if such a move can.
+// Once only additions or only removals remain, all of them are safe.
+func (p *plan) nextStep(c *Configuration, now, goal []NodeID) (best step, found bool) {
+	sources := without(now, goal)
+	targets := without(goal, now)
+	isLast := len(sources) <= 1 && len(targets) <= 1 // the last move reaches the goal, so it needs no check
+
+	// Among equally urgent moves the first one wins. Corrupt replicas come first, because the leading coordinator may
+	// refuse to remove an intact one before them.
+	if i := slices.IndexFunc(sources, func(id NodeID) bool { return p.isCorrupt(c.ID, id) }); i > 0 {
+		sources[0], sources[i] = sources[i], sources[0]
+	}
+
+	// A move only adds or only removes if the number of replicas must change, so no extra move is needed.
+	switch {
+	case len(targets) > len(sources):
+		sources = append(sources, "")
+	case len(sources) > len(targets):
+		targets = append(targets, "")
+	}
+
+	for _, from := range sources {
+		for _, to := range targets {
+			if to == "" && !p.isSpare(c, now, from) {
+				continue
+			}
+
+			s := step{move: Move{Partition: c.ID, From: from, To: to}}
+			s.urgency, s.move.Reason = p.classify(c, s.move)
+			isBetter := !found || s.urgency < best.urgency
+			if isBetter && (isLast || !p.m.IsWeakened(now, s.move.ApplyTo(now), goal)) {
+				best = s
+				found = true
+			}
 		}
-		out = append(out, move)
+	}
+	return best, found
+}
+
+// without returns a new list of the nodes that are not excluded.
+func without(nodes, excluded []NodeID) (out []NodeID) {
+	for _, id := range nodes {
+		if !slices.Contains(excluded, id) {
+			out = append(out, id)
+		}
 	}
 	return out
 }
 
-// isSpare reports whether a partition is fully replicated even without its replica on node. Learners without disk
-// space do not count, because the leading coordinator would cancel the removal and the next plan would start it again.
-// An eligible replica is never spare, because it holds every acknowledged write and may have to become primary (C5).
-func (p *plan) isSpare(c *Configuration, node NodeID) bool {
+// isSpare reports whether a partition on the nodes in now is fully replicated even without its replica on node.
+// Learners without disk space do not count, because the leading coordinator would cancel the removal and the next plan
+// would start it again. An eligible replica is never spare, because it holds every acknowledged write and may have to
+// become primary (C5).
+func (p *plan) isSpare(c *Configuration, now []NodeID, node NodeID) bool {
 	if c.IsEligible(node) {
 		return false
 	}
 
-	others := len(p.current[c.ID])
-	if n, isActive := p.index[node]; isActive && slices.Contains(p.current[c.ID], n) {
-		others--
+	others := 0
+	for _, id := range now {
+		if n, isActive := p.index[id]; isActive && id != node && !slices.Contains(p.blocked[c.ID], n) {
+			others++
+		}
 	}
 	enoughRemain := others >= p.factor
-	hasSurplus := len(c.Replicas)+len(c.Learners) > p.m.Settings.ReplicationFactor
+	hasSurplus := len(now) > p.m.Settings.ReplicationFactor
 	return enoughRemain && hasSurplus
-}
-
-// nodesOnlyInFirst returns the nodes that are in a and not in b.
-func (p *plan) nodesOnlyInFirst(a, b []int) (out []NodeID) {
-	for _, n := range a {
-		if !slices.Contains(b, n) {
-			out = append(out, p.nodes[n].ID)
-		}
-	}
-	return out
-}
-
-// outgoingNodes returns the nodes that have a replica of the partition but are not in the
-// planned set. Nodes that are not active come first.
-func (p *plan) outgoingNodes(c *Configuration, planned []int) (out []NodeID) {
-	var active []NodeID
-	for _, list := range [2][]Replica{c.Replicas, c.Learners} {
-		for _, r := range list {
-			n, isActive := p.index[r.Node]
-			switch {
-			case !isActive:
-				out = append(out, r.Node)
-			case !slices.Contains(planned, n):
-				active = append(active, r.Node)
-			}
-		}
-	}
-	return append(out, active...)
 }
 
 // classify returns the urgency of a move and its reason for operators.

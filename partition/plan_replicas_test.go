@@ -129,6 +129,8 @@ func applyPlansInSteps(t rapid.TB, m *Map, o PlanOptions) *Map {
 		if len(moves) == 0 {
 			return m
 		}
+		checkNoMoveWeakens(t, m, moves)
+
 		first := map[ID]bool{} // partitions with a move in this step
 		moves = slices.DeleteFunc(moves, func(v Move) bool {
 			again := first[v.Partition]

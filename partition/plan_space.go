@@ -177,7 +177,8 @@ func (p *plan) giveAway(from int, bytes int64, reason string) int64 {
 
 // isChanged reports whether the plan already moves the partition.
 func (p *plan) isChanged(id ID) bool {
-	return len(p.planned[id]) != len(p.current[id]) || len(p.nodesOnlyInFirst(p.planned[id], p.current[id])) > 0
+	isNew := func(n int) bool { return !slices.Contains(p.current[id], n) }
+	return len(p.planned[id]) != len(p.current[id]) || slices.ContainsFunc(p.planned[id], isNew)
 }
 
 // targetWithMostSpace returns the node with the most available space that can take over the partition's replica from

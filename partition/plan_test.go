@@ -87,6 +87,7 @@ func applyPlans(t rapid.TB, m *Map) (*Map, int) {
 		if rounds == 3 {
 			t.Fatalf("the map is not balanced after 3 plans; the next one is %v", moves)
 		}
+		checkNoMoveWeakens(t, m, moves)
 		m = applyMoves(t, m, moves)
 	}
 }

@@ -29,6 +29,46 @@ func machineKey(n *Node) domainKey {
 	return domainKey{zone: n.Zone, name: n.Machine}
 }
 
+// IsWeakened reports whether a partition whose replicas are on the nodes in now breaks the rule "No move weakens a
+// partition" of DESIGN.md, on its way from start to goal. All these nodes must be in the map.
+func (m *Map) IsWeakened(start, now, goal []NodeID) bool {
+	startNodes := m.findNodes(start)
+	goalNodes := m.findNodes(goal)
+	nodes := m.findNodes(now)
+
+	for _, keyOf := range [2]func(*Node) domainKey{zoneKey, machineKey} {
+		atStart := countByDomain(startNodes, keyOf)
+		atGoal := countByDomain(goalNodes, keyOf)
+		counts := countByDomain(nodes, keyOf)
+		if len(counts) < min(len(atStart), len(atGoal)) {
+			return true
+		}
+
+		for domain, count := range counts {
+			if count > max(atStart[domain], atGoal[domain]) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (m *Map) findNodes(ids []NodeID) []*Node {
+	nodes := make([]*Node, len(ids))
+	for i, id := range ids {
+		nodes[i], _ = m.Node(id)
+	}
+	return nodes
+}
+
+func countByDomain(nodes []*Node, keyOf func(*Node) domainKey) map[domainKey]int {
+	counts := map[domainKey]int{}
+	for _, n := range nodes {
+		counts[keyOf(n)]++
+	}
+	return counts
+}
+
 // newLevel puts nodes with the same key into the same domain. The limit starts at one replica.
 func newLevel(kind string, nodes []*Node, keyOf func(*Node) domainKey) level {
 	l := level{kind: kind, limit: 1}
