@@ -12,7 +12,6 @@ type moveLimits struct {
 	m           *partition.Map
 	remaining   int                          // the moves that may still begin in the cluster
 	movesOfNode map[partition.NodeID]float64 // the weight of the moves under way that each node takes part in
-	begun       map[partition.ID]bool        // the partitions that begin a move in this round
 	throttle    *moveThrottle
 }
 
@@ -23,7 +22,6 @@ func newMoveLimits(m *partition.Map, throttle *moveThrottle, isStuck func(*parti
 		m:           m,
 		remaining:   m.Rebalance.MaxConcurrentMoves,
 		movesOfNode: map[partition.NodeID]float64{},
-		begun:       map[partition.ID]bool{},
 		throttle:    throttle,
 	}
 
@@ -79,7 +77,7 @@ func (l *moveLimits) busyNodes(move *partition.Move) []partition.NodeID {
 
 // tryBegin reports whether the move may begin, and counts it if so.
 func (l *moveLimits) tryBegin(move *partition.Move) bool {
-	if l.remaining <= 0 || l.begun[move.Partition] {
+	if l.remaining <= 0 {
 		return false
 	}
 	for _, id := range l.busyNodes(move) {
@@ -90,7 +88,6 @@ func (l *moveLimits) tryBegin(move *partition.Move) bool {
 	}
 
 	l.remaining--
-	l.begun[move.Partition] = true
 	l.countMove(move)
 	for _, id := range l.busyNodes(move) {
 		l.throttle.charge(id, l.weight(move))

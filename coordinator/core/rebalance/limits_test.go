@@ -177,3 +177,30 @@ func TestNodeWithoutSpaceTakesPrimaries(t *testing.T) {
 		t.Errorf("the full node has %d primaries, want none", got)
 	}
 }
+
+// The plan moves partition 1 from zone z1 to z0, and only then from z2 to z1. The first target is busy with partition
+// 0, but the second move must not begin instead, because it would put two replicas into z1.
+func TestMoveWaitsForEarlierMoveOfItsPartition(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 6, partition.Settings{Partitions: 2, ReplicationFactor: 2, MinInSync: 1, ExpectNodes: 6})
+	w.apply(state.SetRebalance{Change: partition.RebalanceChange{MaxConcurrentMovesPerNode: new(1)}})
+	w.r.Watch(w.now, w.m.Map(), w.health)
+
+	m := *w.m.Map()
+	m.Partitions = slices.Clone(m.Partitions)
+	for id, nodes := range [][2]int{{5, 6}, {1, 2}} {
+		c := &m.Partitions[id]
+		c.Primary = nodeID(nodes[0])
+		c.Replicas = []partition.Replica{{Node: nodeID(nodes[0])}, {Node: nodeID(nodes[1])}}
+	}
+	plan := []partition.Move{
+		{Partition: 0, From: nodeID(6), To: nodeID(3)},
+		{Partition: 1, From: nodeID(1), To: nodeID(3)},
+		{Partition: 1, From: nodeID(2), To: nodeID(4)},
+	}
+
+	limits := newMoveLimits(&m, w.r.throttle, func(*partition.Move) bool { return false })
+	if got := w.r.chooseMoves(w.now+cooldownTime, &m, w.health, plan, limits); !slices.Equal(got, plan[:1]) {
+		t.Errorf("got the moves %v, want only %v", got, plan[0])
+	}
+}

@@ -287,10 +287,15 @@ func (r *Rebalancer) PlanState(now time.Duration, m *partition.Map, health NodeH
 func (r *Rebalancer) chooseMoves(
 	now time.Duration, m *partition.Map, health NodeHealth, planned []partition.Move, limits *moveLimits,
 ) (moves []partition.Move) {
+	hasEarlierMove := make([]bool, len(m.Partitions))
 	for _, move := range planned {
+		// A move must not overtake an earlier one of its partition, because that could weaken the partition.
+		isNext := !hasEarlierMove[move.Partition]
+		hasEarlierMove[move.Partition] = true
+
 		c, _ := m.Partition(move.Partition)
 		isSafe := r.cooldown.unchangedSince(move.Partition, now-cooldownTime) && !removesNeededReplica(c, &move, health)
-		if isSafe && limits.tryBegin(&move) {
+		if isNext && isSafe && limits.tryBegin(&move) {
 			moves = append(moves, move)
 			continue
 		}
