@@ -134,6 +134,9 @@ func (c *coordinator) maintainMap(m *partition.Map) {
 	if w.profile.rebalancing {
 		survey := c.detector.Survey(c.now(), m)
 		for _, command := range c.rebalancer.Tick(c.now(), m, survey) {
+			if begin, ok := command.(state.BeginMoves); ok {
+				w.moveChecker.recordPlan(m, c.rebalancer.PlanState(c.now(), m, survey).Options, begin)
+			}
 			c.propose(command, ignoreResult)
 		}
 	}

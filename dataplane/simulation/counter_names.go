@@ -238,6 +238,8 @@ var counterNames = [counters]string{
 	movesBegun:         "moves begun",
 	movesDone:          "moves completed",
 	movesCancelled:     "moves cancelled",
+	movesShortOfGoal:   "moves completed short of their plan's goal",
+	goalsChanged:       "goals replaced by a new plan halfway",
 	handoversRequested: "handovers of a primary requested",
 	nodesReplaced:      "nodes replaced",
 	nodesReinstated:    "replaced nodes that returned",

@@ -255,6 +255,8 @@ const (
 	movesBegun
 	movesDone
 	movesCancelled
+	movesShortOfGoal
+	goalsChanged
 	handoversRequested
 	nodesReplaced
 	nodesReinstated

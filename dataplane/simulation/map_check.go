@@ -17,6 +17,7 @@ func (w *world) checkApplied(a *appliedCommand) {
 	w.coverage.countMoves(a.command, a.before, a.after, a.result)
 
 	w.commandChecker.checkCommand(a.command, a.before, a.after)
+	w.moveChecker.checkCommand(a)
 	w.raft.checkRestoreMarks(a)
 	if a.after != a.before {
 		w.checkMapChange(a.command, a.reports, a.before, a.after)

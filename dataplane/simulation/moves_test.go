@@ -86,3 +86,85 @@ func (w *world) restartInTurn(index int) {
 	w.regularNodes()[index%w.profile.nodes].shutDown()
 	w.after(4*time.Second, func() { w.restartInTurn(index + 1) })
 }
+
+// Each operation changes several nodes at once, so that partitions need more than one move. The checks of every
+// schedule then notice a move that weakens a partition.
+func TestNoMoveWeakensAPartition(t *testing.T) {
+	t.Parallel()
+	setMembership := func(to partition.Membership) func(*world, *node) {
+		return func(w *world, n *node) { w.admin.run(state.SetMembership{Node: n.id, Membership: to}) }
+	}
+	drain := setMembership(partition.Draining)
+	setFactor := func(factor int) func(*world, *node) {
+		return func(w *world, _ *node) {
+			w.admin.run(state.ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: &factor}})
+		}
+	}
+
+	for _, test := range []struct {
+		name    string
+		factor  int
+		changed int // the number of nodes that the operation applies to
+		joins   bool
+		operate func(w *world, n *node)
+		event   counter // the event must happen in some schedule
+	}{
+		{"joins", 3, 6, true, func(_ *world, n *node) {
+			n.staysDown = false
+			n.start()
+		}, movesShortOfGoal},
+		{"drains", 3, 4, false, drain, movesShortOfGoal},
+		{"removals", 3, 4, false, setMembership(partition.Removing), movesShortOfGoal},
+		{"replacements", 5, 2, false, func(w *world, n *node) {
+			n.staysDown = true
+			n.crash(powerLoss)
+			w.after(15*time.Second, func() {
+				n.staysDown = false
+				n.start()
+			})
+		}, movesShortOfGoal},
+		{"weights", 3, 4, false, func(w *world, n *node) {
+			w.admin.run(state.SetWeight{Node: n.id, Weight: 20})
+		}, movesShortOfGoal},
+		{"a higher replication factor", 2, 1, false, setFactor(5), movesShortOfGoal},
+		{"a lower replication factor", 5, 1, false, setFactor(2), movesShortOfGoal},
+		{"a new plan", 3, 5, false, func(w *world, n *node) {
+			drain(w, n)
+			w.after(w.between(0, 2*time.Second), func() { setMembership(partition.Active)(w, n) })
+		}, goalsChanged},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			var sum Coverage
+			runSeeds(t, 2, func(w *world) {
+				const nodes = 10
+				w.profile.nodes = nodes
+				changed := func() []*node { return w.regularNodes()[nodes-test.changed:] }
+				withoutFaults(w, func() {
+					for _, n := range changed() {
+						test.operate(w, n)
+					}
+				})
+				w.profile.zones = 3
+				w.profile.machines = 6
+				w.profile.rebalancing = true
+				w.profile.replaceAfter = time.Second
+				w.profile.callInterval = time.Second
+				w.settings = partition.Settings{Partitions: 8, ReplicationFactor: test.factor, MinInSync: 2, ExpectNodes: nodes}
+
+				if test.joins {
+					w.settings.ExpectNodes -= test.changed
+					w.after(0, func() {
+						for _, n := range changed() {
+							n.staysDown = true
+						}
+					})
+				}
+			}, func(_ *world, r *Result) { sum.Add(&r.Coverage) })
+
+			if sum[test.event] == 0 {
+				t.Errorf("no schedule had %s, want some", counterNames[test.event])
+			}
+		})
+	}
+}

@@ -19,6 +19,7 @@ type node struct {
 	binary partition.ClusterVersion // the highest cluster version of the installed binary, which the next start runs
 
 	machine   string // the --machine label, which makes nodes fail together, or ""
+	zone      string // the --zone label, or ""
 	address   int    // the number of the address that the node runs at
 	staysDown bool   // nothing restarts the process
 
@@ -86,7 +87,7 @@ func (n *node) start() {
 	if n.binary < n.disk.clusterVersion {
 		n.binary = w.rejectOldBinary()
 	}
-	n.chooseMachine()
+	n.chooseDomains()
 	n.maybeBackUp()
 	n.disk.incarnations.startNext(w.random.Uint64())
 

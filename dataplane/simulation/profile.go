@@ -15,6 +15,7 @@ const noLimit = 0
 type profile struct {
 	nodes     int
 	machines  int // how many machines the nodes share, or 0 if no node names its machine
+	zones     int // how many zones the nodes are in, or 0 if no node names its zone
 	keys      int
 	clockSkew bool // the nodes' clocks run at different rates
 	upgrades  bool // the cluster mixes old and new binaries

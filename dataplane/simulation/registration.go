@@ -81,6 +81,7 @@ func (p *process) registration() state.RegisterNode {
 			IncarnationID:         p.self.Incarnation.ID,
 			HTTPAddr:              fmt.Sprintf("%s-%d:7070", p.n.id, p.n.address),
 			PeerAddr:              p.n.peerAddr(),
+			Zone:                  p.n.zone,
 			Machine:               p.n.machine,
 			Weight:                1,
 			HighestClusterVersion: p.highestClusterVersion,

@@ -12,18 +12,23 @@ import (
 const (
 	// sharedMachinesShare is the share of schedules whose nodes name their machines, and share them.
 	sharedMachinesShare = 0.25
+	// zonesShare is the share of schedules whose nodes name their zones.
+	zonesShare = 0.4
 	// machineChangeChance is the share of starts at which a node has moved to another machine.
 	machineChangeChance = 0.2
 	// spreadTime is how long a healthy cluster may need to spread its replicas over the machines.
 	spreadTime = time.Minute
 )
 
-// drawMachines draws how many machines the nodes share. It uses its own random source, so that schedules without
-// shared machines are unaffected.
-func (p *profile) drawMachines(s *scheduler, seed uint64) {
+// drawDomains draws how many machines and zones the nodes share. It uses its own random source, so that schedules
+// with neither are unaffected.
+func (p *profile) drawDomains(s *scheduler, seed uint64) {
 	s.withRandom(rand.New(rand.NewPCG(seed, 0xd6e8feb86659fd93)), func() {
 		if s.chance(sharedMachinesShare) {
 			p.machines = 2 + s.pick(p.nodes-1)
+		}
+		if s.chance(zonesShare) {
+			p.zones = 2 + s.pick(3)
 		}
 	})
 }
@@ -31,17 +36,28 @@ func (p *profile) drawMachines(s *scheduler, seed uint64) {
 // sharesMachines reports whether the nodes of this schedule name their machines, so that several may share one.
 func (p *profile) sharesMachines() bool { return p.machines > 0 }
 
-// chooseMachine sets the machine of a node's next process.
-func (n *node) chooseMachine() {
+// chooseDomains sets the machine and the zone of a node's next process. The zones take the machines in turn.
+func (n *node) chooseDomains() {
 	w := n.w
 	if !w.profile.sharesMachines() {
+		n.zone = w.profile.zoneOf(nodeIndex(n.id))
 		return
 	}
 
 	if n.machine == "" || (!w.healed && w.chance(machineChangeChance)) {
-		n.machine = fmt.Sprintf("m%d", 1+w.pick(w.profile.machines))
+		machine := w.pick(w.profile.machines)
+		n.machine = fmt.Sprintf("m%d", 1+machine)
+		n.zone = w.profile.zoneOf(machine)
 		w.logf("%s runs on %s", n.id, n.machine)
 	}
+}
+
+// zoneOf returns the zone of the machine with an index, or "" if the schedule has no zones.
+func (p *profile) zoneOf(machine int) string {
+	if p.zones == 0 {
+		return ""
+	}
+	return fmt.Sprintf("z%d", 1+machine%p.zones)
 }
 
 // checkMachine checks that a map which names this incarnation also names its machine. Placement depends on that, but
@@ -70,22 +86,34 @@ func (n *node) cutPowerOfNeighbors() {
 	}
 }
 
-// machineLimit returns the lowest limit on a partition's replicas per machine that leaves room for all of them.
+// machineLimit returns the lowest limit on a partition's replicas per machine that leaves room for all of them, within
+// the lowest such limit per zone.
 func (w *world) machineLimit() int {
-	nodesOn := map[string]int{}
-	for _, n := range w.regularNodes() {
-		nodesOn[n.machine]++
+	factor := min(w.raft.machine.Map().Settings.ReplicationFactor, len(w.regularNodes()))
+	zoneLimit := 1
+	for w.countRoom(zoneLimit, factor) < factor {
+		zoneLimit++
 	}
 
-	for limit := 1; ; limit++ {
-		room := 0
-		for _, count := range nodesOn {
-			room += min(limit, count)
-		}
-		if room >= min(w.raft.machine.Map().Settings.ReplicationFactor, len(w.regularNodes())) {
-			return limit
+	limit := 1
+	for w.countRoom(zoneLimit, limit) < factor {
+		limit++
+	}
+	return limit
+}
+
+// countRoom returns how many replicas of a partition fit on the nodes within both limits.
+func (w *world) countRoom(zoneLimit, machineLimit int) (room int) {
+	inZone := map[string]int{}
+	onMachine := map[string]int{}
+	for _, n := range w.regularNodes() {
+		if inZone[n.zone] < zoneLimit && onMachine[n.machine] < machineLimit {
+			inZone[n.zone]++
+			onMachine[n.machine]++
+			room++
 		}
 	}
+	return room
 }
 
 // countReplicasOn counts the in-sync replicas of a partition on a machine.

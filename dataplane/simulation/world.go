@@ -69,6 +69,7 @@ type recovery struct {
 // checkState is what the checks remember.
 type checkState struct {
 	commandChecker *commandChecker
+	moveChecker    *moveChecker
 	reference      *reference
 	truth          []*groundTruth        // indexed by partition
 	lostDisks      []*disk               // each lost disk, with its contents at the time of the loss
@@ -101,7 +102,7 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	}
 
 	w.profile, w.settings, w.timings = drawProfile(w.scheduler)
-	w.profile.drawMachines(w.scheduler, o.Seed)
+	w.profile.drawDomains(w.scheduler, o.Seed)
 	w.startFaults = func() {
 		w.scheduleFaults()
 		w.runBackups()
@@ -133,6 +134,7 @@ func (w *world) buildCluster() {
 	w.raft = &raftGroup{scheduler: w.scheduler, journal: w.journal, net: w.net, codec: w.codec, machine: state.New()}
 	w.admin = &adminClient{environment: &w.environment, net: w.net, raft: w.raft, commands: map[string]*adminCommand{}}
 	w.commandChecker = &commandChecker{journal: w.journal, issued: w.admin.commands}
+	w.moveChecker = newMoveChecker(w.journal)
 
 	w.lowestMinInSync = w.settings.MinInSync
 	for i := range w.profile.nodes {

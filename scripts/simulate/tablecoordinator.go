@@ -10,6 +10,8 @@ var coordinatorRules = []rule{
 		"	p.repairWrites(o)\n", ""}}},
 	{"4 replicas are not spread over machines", []edit{{"partition/spread.go",
 		"if len(machines.names) < len(nodes) {", "if len(machines.names) < 0 {"}}},
+	{"4 moves pair nodes regardless of their zones and machines", []edit{{"partition/plan_moves.go",
+		"(isLast || !p.m.IsWeakened(", "(true || isLast || !p.m.IsWeakened("}}},
 
 	// The state machine and its map.
 	{"4 a change is applied to another epoch than it was proposed for", []edit{{stateDir + "changes.go",
