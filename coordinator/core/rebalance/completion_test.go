@@ -315,3 +315,22 @@ func TestNewLeaderKeepsCopiesWithUnknownProgress(t *testing.T) {
 	w.run(10 * time.Second)
 	w.wantMoves(t, "after the election", 4)
 }
+
+// A new primary cannot finish its takeover without min-in-sync replicas, so it never hands over.
+func TestHandoverDoesNotBlockRepairOfWrites(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 4, partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 3, ExpectNodes: 4})
+	c := w.m.Map().Partitions[0]
+	secondaries := slices.DeleteFunc(c.Nodes(), func(id partition.NodeID) bool { return id == c.Primary })
+	w.apply(state.BeginMoves{Version: w.m.Map().Version, Moves: []partition.Move{{Primary: secondaries[0]}}})
+	w.wantMoves(t, "before the failure", 1)
+
+	w.suspect(secondaries[1])
+	for end := w.now + w.r.replaceAfter + time.Second; w.now < end; {
+		w.tick()
+	}
+
+	if moves := w.m.Map().Moves; len(moves) != 1 || moves[0].From != secondaries[1] {
+		t.Errorf("got the moves %v, want the replica on %s replaced", moves, secondaries[1])
+	}
+}

@@ -35,6 +35,9 @@ const (
 	// cancelAfter is how long a move may go without progress before it is cancelled. Its target is then
 	// avoided for the same time.
 	cancelAfter = 10 * time.Minute
+	// cancelHandoverAfter replaces cancelAfter for a handover of a partition that rejects writes, because the handover
+	// blocks the repair.
+	cancelHandoverAfter = 5 * time.Second
 )
 
 // DefaultReplaceAfter is the default time that a node may be down before its replicas are rebuilt on other nodes.

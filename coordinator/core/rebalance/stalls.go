@@ -145,6 +145,9 @@ func (r *Rebalancer) whyStopWaiting(
 		return fmt.Sprintf("the copy does not fit on the disk of %s", move.To)
 	case r.stalls.bothEndsStalledFor(c, move) >= cancelAfter:
 		return fmt.Sprintf("no progress for %v", cancelAfter)
+	case isHandover(move) && len(c.Replicas) < c.MinInSync && r.stalls.targetStalledFor(move) >= cancelHandoverAfter:
+		// A primary hands over only after its own takeover, which requires a commit.
+		return "the partition rejects writes, and its primary does not hand over"
 	case !r.isStuck(move, health):
 		return ""
 	case !isHandover(move) && health[c.Primary].DiskFull:
