@@ -142,20 +142,26 @@ func (c *raftChecker) commit(at position) {
 	}
 }
 
-func (c *raftChecker) isCommitted(at position) bool {
-	return at.index < uint64(len(c.committed)) && c.committed[at.index] == at
+// committedAt returns the committed entry with an index, or false if there is none yet.
+func (c *raftChecker) committedAt(index uint64) (position, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if index >= uint64(len(c.committed)) {
+		return position{}, false
+	}
+	return c.committed[index], true
 }
 
 // deletedEntry checks the deletion of an entry that the member's snapshot does not contain.
 func (c *raftChecker) deletedEntry(id string, at position) {
+	if committed, ok := c.committedAt(at.index); ok && committed == at {
+		c.t.Errorf("%s deleted the committed entry %+v", id, at)
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
 	if c.leaders[c.terms[id]] == id {
 		c.t.Errorf("Leader Append-Only: %s deleted %+v while it led", id, at)
-	}
-	if c.isCommitted(at) {
-		c.t.Errorf("%s deleted the committed entry %+v", id, at)
 	}
 }
 
@@ -218,15 +224,16 @@ func (s watchedStores) positionOf(index uint64) position {
 	err := s.GetLog(index, &l)
 	stored := position{index: l.Index, term: l.Term}
 
-	s.checker.mu.Lock()
-	isCurrent := err == nil && s.checker.isCommitted(stored)
-	s.checker.mu.Unlock()
-	if isCurrent {
+	if committed, ok := s.checker.committedAt(index); ok && err == nil && stored == committed {
 		return stored // reading the snapshot would double the time of the test
 	}
 
-	if snapshot := s.snapshot(); snapshot.index == index {
+	switch snapshot := s.snapshot(); {
+	case index == snapshot.index:
 		return snapshot
+	case index < snapshot.index && err != nil: // the snapshot stands for all committed entries before it
+		committed, _ := s.checker.committedAt(index)
+		return committed
 	}
 	return stored
 }
