@@ -124,8 +124,8 @@ func TestTrafficOfListDoesNotGrowWithNodes(t *testing.T) {
 		c := newKeyCluster(nodes, 10_000, func(i int) string { return fmt.Sprintf("key/%05d", i) })
 
 		pages := c.listAll(t, 1000)
-		if got, limit := int(c.sent.Load()), 3*len(c.keys); got > limit {
-			t.Errorf("%d nodes sent %d items, want at most %d", nodes, got, limit)
+		if got, want := int(c.sent.Load()), 3*len(c.keys); got > want {
+			t.Errorf("%d nodes sent %d items, want at most %d", nodes, got, want)
 		}
 		if got, want := int(c.requests.Load()), pages*nodes; got != want {
 			t.Errorf("%d nodes got %d requests, want %d", nodes, got, want)
