@@ -4,7 +4,7 @@
 #   scripts/check.sh test         quick; needs Go, git and make
 #   scripts/check.sh ci           before a change lands; skips what this machine cannot run, unless CI is set
 #   scripts/check.sh nightly      the tests of ci for longer, and more faults; skips nothing
-#   scripts/check.sh prerelease   installation, Kubernetes, and other people's Redis software; skips nothing
+#   scripts/check.sh prerelease   many nodes, installation, Kubernetes, and other people's Redis software; skips nothing
 #   scripts/check.sh soak         simulation and chaos for $HOURS hours
 #   scripts/check.sh list CHECK   the names of a check's stages
 #
@@ -205,17 +205,18 @@ ci() {
   stage chaos full_chaos -duration 40s # the race detector's stage has compiled most packages
 }
 
-# This process test needs both CPUs, so it has a stage of its own.
+# These process tests need both CPUs, so each has a stage of its own.
 many_partitions='^TestPrimariesOfManyPartitionsReturn$'
+many_nodes='^TestManyNodesJoinAndLoseZone$'
 
 # process_variant NAME runs the process tests in one of their three variants.
 process_variant() {
   case $1 in
     plain)
-      scripts/test.sh process -skip "$many_partitions"
+      scripts/test.sh process -skip "$many_partitions|$many_nodes"
       ;;
     certificates) # some tests skip themselves because they need connections without certificates
-      HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED='' scripts/test.sh process -skip "$many_partitions"
+      HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED='' scripts/test.sh process -skip "$many_partitions|$many_nodes"
       ;;
     pauses) # all Go tests of make ci that use real time
       local -x PAUSES=1 HOLDFAST_NIGHTLY=
@@ -284,6 +285,7 @@ upgrade_previous() {
 
 prerelease() {
   stage upgrade-previous upgrade_previous
+  stage many-nodes scripts/test.sh process -v -run "$many_nodes"
   stage installation make install-test
   stage kubernetes make kubernetes-test
   stage redis-clients make compare WHAT=clients
