@@ -275,14 +275,9 @@ func (l *localReplicas) createExecutors(
 		})
 	}
 
-	// All groups share one detector of slow nodes, which each of them calls once per tick.
-	var detectorMu sync.Mutex
-	detector := replica.NewSlowDetector(l.self, c.Timings)
-	detectSlow := func(now replica.Time, times replica.AckTimes) (replica.Speeds, []replica.Observation) {
-		detectorMu.Lock()
-		defer detectorMu.Unlock()
-		return detector.Update(now, times)
-	}
+	// All groups share the detectors of slow nodes, which each of them calls once per tick.
+	acks := &sharedDetector{detector: replica.NewSlowDetector(l.self, c.Timings)}
+	roundTrips := &sharedDetector{detector: replica.NewSlowDetector(l.self, c.Timings)}
 
 	expiriesPerTick := int(time.Duration(c.ExpiryRate) * executor.TickInterval / time.Second)
 	for group := range replica.ExecutorGroups {
@@ -297,9 +292,23 @@ func (l *localReplicas) createExecutors(
 			ExpiryBatch:    max(1, expiriesPerTick/replica.ExecutorGroups),
 			Owns:           func(id partition.ID) bool { return replica.ExecutorGroupOf(id) == group },
 			Driver:         host,
-			DetectSlow:     detectSlow,
+
+			DetectSlow:        acks.update,
+			DetectSlowNetwork: roundTrips.update,
 		}))
 	}
+}
+
+// A sharedDetector is a replica.SlowDetector that is safe for concurrent use.
+type sharedDetector struct {
+	mu       sync.Mutex
+	detector *replica.SlowDetector
+}
+
+func (s *sharedDetector) update(now replica.Time, times replica.AckTimes) (replica.Speeds, []replica.Observation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.detector.Update(now, times)
 }
 
 // run starts the executors' goroutines. It passes on a freeze that began during the join, so that no replica
@@ -452,7 +461,7 @@ func (l *localReplicas) registerGauges(registry *metrics.Registry) {
 		func() float64 { return time.Duration(l.observed.longestHold.Load()).Seconds() })
 
 	gauge("slow_nodes",
-		"Nodes whose disk or process delays the writes of this node's primaries. "+
+		"Nodes whose disk, process or network delays this node's primaries. "+
 			"This node is counted if its own disk is slow.",
 		func() float64 { return float64(len(l.executors.SlowNodes())) })
 	gauge("disk_saturation",

@@ -52,6 +52,52 @@ func TestSlowNodeIsReportedAndRemoved(t *testing.T) {
 	})
 }
 
+// No write shows that the network of n3 is slow, but the beacons do. The reports last as long as the delay, so the
+// coordinators do not return the primaries of n3 whenever the clients pause.
+func TestSlowNetworkIsReportedWithoutWrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const steadyAfter = 2 * time.Second
+		c := newConfiguredCluster(t, 3, 3, func(c *Config) {
+			c.Timings = replica.DefaultTimings()
+			c.Timings.SlowReplicaAfter = 2 * time.Second
+			c.Timings.SteadyAfter = steadyAfter
+		})
+		ids := []partition.NodeID{"n1", "n2", "n3"}
+		c.coordinators.changeMap(func(m *partition.Map) {
+			for i, id := range ids {
+				m.Partitions[i].Epoch++
+				m.Partitions[i].Primary = id
+			}
+		})
+		delay := func(by time.Duration) {
+			for _, other := range []string{"n1", "n2"} {
+				c.network.Delay(other, "n3", by)
+				c.network.Delay("n3", other, by)
+			}
+		}
+		reports := func() string {
+			var all [][]partition.NodeID
+			for _, id := range ids {
+				all = append(all, c.nodes[id].heartbeat().SlowNodes)
+			}
+			return fmt.Sprint(all)
+		}
+		const want = "[[n3] [n3] []]"
+
+		delay(150 * time.Millisecond)
+		waittest.Eventually(t, "n3 reported by n1 and n2", func() bool { return reports() == want })
+
+		<-time.After(2 * steadyAfter)
+		if got := reports(); got != want {
+			t.Errorf("got the reports %s while the delay lasts, want %s", got, want)
+		}
+
+		delay(0)
+		waittest.Eventually(t, "no reports", func() bool { return reports() == "[[] [] []]" })
+	})
+}
+
 // Partition 1 has too few writes to show that n3 is slow. Its executor group learns that from the group of partition 0.
 func TestExecutorGroupsShareSlowNodes(t *testing.T) {
 	t.Parallel()

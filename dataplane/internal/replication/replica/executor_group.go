@@ -69,6 +69,8 @@ type ExecutorGroup struct {
 	throttle           throttle
 	retainedReads      retainedQueue
 	ackTimes           AckTimes  // the times that were measured since the last tick
+	roundTrips         AckTimes  // the round trips of beacons since the last tick
+	network            Speeds    // the result of the comparison of round trips
 	learnerLogLimit    int       // the most bytes of log that stay in memory for one learner alone
 	preparedBytes      lockBytes // the size of the locks of all replicas
 	lastSnapshotID     uint64    // the highest ID of this incarnation's snapshot requests
@@ -369,6 +371,8 @@ type Config struct {
 	// DetectSlow calls Update on the SlowDetector that all executor groups of the node share. If it is nil, the group
 	// creates its own detector.
 	DetectSlow func(Time, AckTimes) (Speeds, []Observation)
+	// DetectSlowNetwork is like DetectSlow, for a second detector that compares the round trips of beacons.
+	DetectSlowNetwork func(Time, AckTimes) (Speeds, []Observation)
 	// Reserve is called before a primary copies stored values for an operation. If it returns false, the driver has
 	// taken the operation back, and the group neither logs it nor responds. Reserve must not call the group.
 	// If it is nil, there is no limit.
@@ -409,6 +413,9 @@ func (c *Config) setDefaults() {
 	c.Timings.setDefaults()
 	if c.DetectSlow == nil {
 		c.DetectSlow = NewSlowDetector(c.Self, c.Timings).Update
+	}
+	if c.DetectSlowNetwork == nil {
+		c.DetectSlowNetwork = NewSlowDetector(c.Self, c.Timings).Update
 	}
 
 	c.MaxAppendBytes = cmp.Or(c.MaxAppendBytes, defaultMaxAppendBytes)

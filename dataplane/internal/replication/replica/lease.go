@@ -343,6 +343,7 @@ func (g *ExecutorGroup) onBeaconReply(from Peer, reply *BeaconReply) {
 	}
 	sent := g.beacons.sent[from.Node][at]
 
+	g.roundTrips.add(from, g.now.Sub(sent.at))
 	g.noteReply(from, reply)
 	if reply.ShuttingDown {
 		// The process has returned all its grants, and accepts no more.

@@ -23,6 +23,11 @@ import (
 // The slow rounds need not be consecutive, because a disk that stalls every few seconds sets the 99th percentile. A
 // node stays slow until it has had no slow round for SteadyAfter, or it would be added and removed again and again. The
 // result only leads to ordinary changes of the configuration, so a wrong result loses no write.
+//
+// A primary cannot tell that its own network is slow, because all others then look equally slow. The other nodes report
+// it, and the coordinators move its primaries. These reports must not depend on which partitions are written, so a
+// second SlowDetector compares the round trips of beacons. One detector cannot take both kinds of times: next to a
+// round trip, an ordinary sync may look slow.
 
 // maxTimedBytes limits the bytes that may be on their way to a disk when an entry is timed, because a larger backlog
 // is slow on any disk.
@@ -63,8 +68,11 @@ func (g *ExecutorGroup) measureAck(from Peer, pr *progress) {
 	}
 }
 
-// updateSpeeds passes the times since the last tick to the node's detector, and takes its result.
+// updateSpeeds passes the times since the last tick to the node's detectors, and takes their results.
 func (g *ExecutorGroup) updateSpeeds() {
+	g.network, _ = g.cfg.DetectSlowNetwork(g.now, g.roundTrips) // the heartbeat reports the result
+	g.roundTrips = g.roundTrips[:0]
+
 	speeds, observations := g.cfg.DetectSlow(g.now, g.ackTimes)
 	g.ackTimes = g.ackTimes[:0]
 	g.out.Observations = append(g.out.Observations, observations...)
@@ -78,13 +86,21 @@ func (g *ExecutorGroup) updateSpeeds() {
 // SlowNodes returns the nodes that this node's primaries measure as slow, sorted. The list includes this
 // node if its disk is slow.
 func (g *ExecutorGroup) SlowNodes() (nodes []partition.NodeID) {
-	for _, peer := range g.speeds.slow {
+	slow := slices.Concat(g.speeds.slow, g.network.slow)
+
+	// Writes may single out one of several distant nodes. The coordinators must learn of them all, or they would take a
+	// distant zone for one slow node.
+	if slices.ContainsFunc(slow, func(peer Peer) bool { return slices.Contains(g.network.late, peer) }) {
+		slow = append(slow, g.network.late...)
+	}
+
+	for _, peer := range slow {
 		if peer == g.cfg.Self || peer == g.peers[peer.Node] {
 			nodes = append(nodes, peer.Node)
 		}
 	}
 	slices.Sort(nodes)
-	return nodes
+	return slices.Compact(nodes)
 }
 
 // avoidSlow proposes a change if a slow node delays writes: a primary with a slow disk hands over
@@ -175,7 +191,7 @@ const (
 	recentRounds = 3
 )
 
-// AckTimes records how long nodes, including this one, took to write entries to disk.
+// AckTimes records how long nodes, including this one, took to write entries to disk, or to reply to beacons.
 type AckTimes []ackSums
 
 // ackSums are the sums of one node's times and of their squares, in nanoseconds.
@@ -208,7 +224,8 @@ func (s ackSums) mean() time.Duration { return time.Duration(s.squares / s.sum) 
 type Speeds struct {
 	ackTimes   map[Peer]time.Duration // each node's latest time or, for a slow node, that of its last slow round
 	slow       []Peer
-	detections int // how often a node has become slow
+	late       []Peer // the nodes that recently took slowAck for SlowReplicaAfter without a break, whatever the others took
+	detections int    // how often a node has become slow
 }
 
 // SlowDetector finds the slow nodes (C7). It combines the times of all executor groups of a node, because one group
@@ -246,7 +263,7 @@ func (d *SlowDetector) Update(now Time, times AckTimes) (Speeds, []Observation) 
 	}
 
 	d.roundStartedAt = now
-	d.recordRound()
+	d.recordRound(now)
 	observations := d.markSlowNodes(now)
 	d.times = d.times[:0]
 	d.publish(now)
@@ -259,7 +276,7 @@ func (d *SlowDetector) slowRounds() int {
 }
 
 // recordRound adds this round's times to the histories, and forgets the rounds before the window.
-func (d *SlowDetector) recordRound() {
+func (d *SlowDetector) recordRound(now Time) {
 	if len(d.times) == 0 {
 		return
 	}
@@ -271,6 +288,13 @@ func (d *SlowDetector) recordRound() {
 		}
 		h := d.nodes[s.peer]
 		h.rounds = append(h.rounds, ackRound{number: d.round, ackTime: s.mean()})
+
+		h.lateRounds++
+		if s.mean() < slowAck {
+			h.lateRounds = 0
+		} else if h.lateRounds >= d.slowRounds() {
+			h.lateUntil = now.Add(d.timings.SteadyAfter)
+		}
 	}
 
 	lastForgotten := d.round - slowWindowFactor*d.slowRounds()
@@ -342,7 +366,11 @@ func (d *SlowDetector) publish(now Time) {
 
 	d.speeds.ackTimes = make(map[Peer]time.Duration, len(d.nodes))
 	d.speeds.slow = nil
+	d.speeds.late = nil
 	for peer, h := range d.nodes {
+		if now < h.lateUntil {
+			d.speeds.late = append(d.speeds.late, peer)
+		}
 		if h.isSlow {
 			d.speeds.ackTimes[peer] = h.slowAckTime
 			d.speeds.slow = append(d.speeds.slow, peer)
@@ -358,6 +386,8 @@ type ackHistory struct {
 	lastSlowAt  Time          // the end of the last slow round
 	slowAckTime time.Duration // the acknowledgement time in that round
 	isSlow      bool          // the node stood out, and has not been steady for SteadyAfter since then
+	lateRounds  int           // the latest rounds in a row in which the node took at least slowAck
+	lateUntil   Time          // until then, the node is in Speeds.late
 }
 
 type ackRound struct {

@@ -258,6 +258,35 @@ func TestPrimaryWithSlowDiskHandsOver(t *testing.T) { // C8
 	}
 }
 
+// n2 and n3 are equally distant. If the writes single out one of them, both are reported. A slow disk of n1 itself says
+// nothing about them.
+func TestDistantNodesAreReportedTogether(t *testing.T) {
+	t.Parallel()
+	for slow, want := range map[partition.NodeID][]partition.NodeID{"n3": {"n2", "n3"}, "n1": {"n1"}} {
+		s := newSlowDisks(t, 3)
+		s.hold = func(from partition.NodeID, e Envelope) bool {
+			return e.Message.Kind == BeaconReplyMessage && s.ackDelay[from] > 0
+		}
+		group := s.nodes["n1"].group
+		group.cfg.DetectSlow = func(Time, AckTimes) (Speeds, []Observation) {
+			return Speeds{slow: []Peer{s.nodes[slow].self}, detections: 1}, nil
+		}
+
+		s.ackDelay["n2"] = 300 * time.Millisecond
+		s.ackDelay["n3"] = 300 * time.Millisecond
+		s.idle(12 * time.Second)
+		if got := group.SlowNodes(); !slices.Equal(got, want) {
+			t.Errorf("writes find %s slow: got the slow nodes %v, want %v", slow, got, want)
+		}
+
+		clear(s.ackDelay)
+		s.idle(30 * time.Second)
+		if got := group.SlowNodes(); !slices.Equal(got, want) {
+			t.Errorf("writes find %s slow: got the slow nodes %v soon after the delay, want %v", slow, got, want)
+		}
+	}
+}
+
 // The quick node has left. All disks that remain are slow, so no other primary would help.
 func TestNodeThatLeftMakesNoOtherSlow(t *testing.T) {
 	t.Parallel()
