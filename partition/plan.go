@@ -19,6 +19,8 @@ type PlanOptions struct {
 	// IsUnreachable reports whether another node cannot connect to a live node, and so cannot forward requests to it.
 	// Its primary roles go to nodes that everyone can reach.
 	IsUnreachable func(NodeID) bool
+	// IsSlow reports whether a live node responds much more slowly than the others. Its primary roles go to them.
+	IsSlow func(NodeID) bool
 	// Size returns the disk space that one replica of a partition occupies, in bytes. A nil function means 0.
 	Size func(ID) int64
 	// Space holds the disk space of each node. A node without an entry is unlimited. A node without
@@ -51,7 +53,7 @@ type PlanOptions struct {
 //
 // The moves are in the order in which they should start:
 //
-//  1. transfers of the primary role away from full and unreachable nodes
+//  1. transfers of the primary role away from full, unreachable and slow nodes
 //  2. missing replicas, first those that end the rejection of writes
 //  3. replicas of nodes that are short of disk space, or that need the space for another replica
 //  4. replicas that must leave their node
@@ -130,8 +132,9 @@ type plan struct {
 	mayLead     []bool // whether the node is live and its disk is not full, so that it may get primary roles
 	full        []bool // whether the node's disk is full
 	unreachable []bool // whether another node cannot connect to the node
+	slow        []bool // whether the node is much slower than the others
 	avoided     []int  // the nodes for which ShouldAvoid is true
-	allMayLead  bool   // every active node may get primary roles, and none is avoided or unreachable
+	allMayLead  bool   // every active node may get primary roles, and none is avoided, unreachable or slow
 	isCorrupt   func(ID, NodeID) bool
 
 	// These fields describe the placement. Only current stays as newPlan has set it.
@@ -180,6 +183,7 @@ func (p *plan) addNode(n *Node, o PlanOptions) {
 	full := o.IsFull != nil && o.IsFull(n.ID)
 	mayLead := !full && (o.IsLive == nil || o.IsLive(n.ID))
 	unreachable := o.IsUnreachable != nil && o.IsUnreachable(n.ID)
+	slow := o.IsSlow != nil && o.IsSlow(n.ID)
 	avoid := o.ShouldAvoid != nil && o.ShouldAvoid(n.ID)
 
 	index := len(p.nodes)
@@ -190,11 +194,12 @@ func (p *plan) addNode(n *Node, o PlanOptions) {
 	p.accepts = append(p.accepts, mayLead) // later steps of the plan exclude more nodes
 	p.full = append(p.full, full)
 	p.unreachable = append(p.unreachable, unreachable)
+	p.slow = append(p.slow, slow)
 
 	if mayLead && avoid {
 		p.avoided = append(p.avoided, index)
 	}
-	if !mayLead || avoid || unreachable {
+	if !mayLead || avoid || unreachable || slow {
 		p.allMayLead = false
 	}
 }

@@ -5,10 +5,39 @@ import (
 	"slices"
 )
 
-// relieveNodes returns transfers of the primary role away from nodes whose disk is full, or to which another node
-// cannot connect.
+// A handicap is a reason why a node should not be a primary. A higher value is worse.
+type handicap int
+
+const (
+	noHandicap handicap = iota
+	slowNode
+	unreachableNode
+	fullDisk
+)
+
+// reliefReasons are the formats of the reasons that moves show. The argument is the node.
+var reliefReasons = map[handicap]string{
+	slowNode:        "%s is slow",
+	unreachableNode: "not all nodes reach %s",
+	fullDisk:        "the disk of %s is full",
+}
+
+// handicapOf returns the worst handicap of a node.
+func (p *plan) handicapOf(n int) handicap {
+	switch {
+	case p.full[n]:
+		return fullDisk
+	case p.unreachable[n]:
+		return unreachableNode
+	case p.slow[n]:
+		return slowNode
+	}
+	return noHandicap
+}
+
+// relieveNodes returns transfers of the primary role away from nodes with a handicap.
 func (p *plan) relieveNodes() []Move {
-	if !slices.Contains(p.full, true) && !slices.Contains(p.unreachable, true) {
+	if p.allMayLead {
 		return nil
 	}
 
@@ -17,7 +46,7 @@ func (p *plan) relieveNodes() []Move {
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
 		from, isActive := p.index[c.Primary]
-		needsRelief := isActive && (p.full[from] || p.unreachable[from])
+		needsRelief := isActive && p.handicapOf(from) != noHandicap
 		if !needsRelief || p.pinned[i] {
 			continue
 		}
@@ -27,30 +56,33 @@ func (p *plan) relieveNodes() []Move {
 			continue
 		}
 
-		reason := fmt.Sprintf("not all nodes reach %s", c.Primary)
-		if p.full[from] {
-			reason = fmt.Sprintf("the disk of %s is full", c.Primary)
-		}
+		reason := fmt.Sprintf(reliefReasons[p.handicapOf(from)], c.Primary)
 		primaryCounts[best]++
 		out = append(out, Move{Partition: c.ID, Primary: best, Reason: reason})
 	}
 	return out
 }
 
-// chooseSuccessor returns the replica that should replace a full or unreachable primary on node from, or "". Among
-// the intact in-sync replicas on nodes without the same problem, it is the one that leads the fewest partitions.
+// chooseSuccessor returns the replica that should replace the primary on node from, or "". Among the intact
+// in-sync replicas on nodes with a lesser handicap or none, it prefers those that are not avoided, and then the one
+// that leads the fewest partitions.
 func (p *plan) chooseSuccessor(c *Configuration, from int, primaryCounts map[NodeID]int) NodeID {
 	var best NodeID
+	isBestAvoided := false
 	for _, r := range c.Replicas {
 		n, isActive := p.index[r.Node]
 		if !isActive || !p.mayLead[n] || p.isCorrupt(c.ID, r.Node) {
 			continue
 		}
-		if p.unreachable[n] && !p.full[from] { // an unreachable primary is an improvement only over a full one
+		if p.handicapOf(n) >= p.handicapOf(from) {
 			continue
 		}
-		if best == "" || primaryCounts[r.Node] < primaryCounts[best] {
+
+		isAvoided := slices.Contains(p.avoided, n) // such a node may be the next one to be relieved
+		isLessLoaded := isAvoided == isBestAvoided && primaryCounts[r.Node] < primaryCounts[best]
+		if best == "" || (isBestAvoided && !isAvoided) || isLessLoaded {
 			best = r.Node
+			isBestAvoided = isAvoided
 		}
 	}
 	return best

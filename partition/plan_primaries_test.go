@@ -26,6 +26,43 @@ func TestPlanRelievesFullNodes(t *testing.T) {
 	}
 }
 
+// A primary role moves only to a node with a lesser handicap, so it cannot move in a circle.
+func TestPlanRelievesSlowNodes(t *testing.T) {
+	t.Parallel()
+	among := func(ids ...NodeID) func(NodeID) bool {
+		return func(id NodeID) bool { return slices.Contains(ids, id) }
+	}
+
+	for name, test := range map[string]struct {
+		options PlanOptions
+		want    []Move
+	}{
+		"a quick node takes over": {
+			PlanOptions{IsSlow: among("n01", "n02")},
+			[]Move{{Primary: "n03", Reason: "n01 is slow"}},
+		},
+		"an avoided node is the last choice": {
+			PlanOptions{IsSlow: among("n01"), ShouldAvoid: among("n02")},
+			[]Move{{Primary: "n03", Reason: "n01 is slow"}},
+		},
+		"the others are slow or unreachable": {
+			PlanOptions{IsSlow: among("n01", "n02"), IsUnreachable: among("n03")},
+			nil,
+		},
+		"a slow node is better than an unreachable one": {
+			PlanOptions{IsSlow: among("n01", "n02"), IsUnreachable: among("n01", "n03")},
+			[]Move{{Primary: "n02", Reason: "not all nodes reach n01"}},
+		},
+	} {
+		m := placedMap(t, nodesIn("", "", ""), settings(1, 3))
+		placeOn(m, 0, "n01", "n02", "n03")
+
+		if got := Plan(m, test.options); !slices.Equal(got, test.want) {
+			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		}
+	}
+}
+
 // A learner on a full node may never get in sync. It is replaced if another node has free space.
 func TestPlanReplacesLearnerOnFullNode(t *testing.T) {
 	t.Parallel()
