@@ -271,7 +271,7 @@ func (p *failoverPlanner) successor(c *partition.Configuration, removed map[part
 
 // choosePrimary returns the live replica that should become primary, or "". It prefers nodes that
 // are ready to lead, and have a recent heartbeat, free disk space and an intact replica. Among these it
-// takes the node with the fewest primaries in the whole map. A diverged replica is never chosen.
+// avoids slow nodes, and takes the one with the fewest primaries in the whole map. A diverged replica is never chosen.
 func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Replica) partition.NodeID {
 	if p.primaryCounts == nil {
 		p.primaryCounts = p.m.PrimaryCounts()
@@ -289,13 +289,22 @@ func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Re
 		isHealthy := mark == partition.Unmarked && !h.DiskFull && h.hasRecentHeartbeat
 		ready := isHealthy && p.isReadyToLead(r.Node)
 		isReadier := ready && !bestReady
-		isLessLoaded := ready == bestReady && p.primaryCounts[r.Node] < p.primaryCounts[best]
-		if best == "" || isReadier || isLessLoaded {
+		if best == "" || isReadier || (ready == bestReady && p.isQuickerOrLessLoaded(r.Node, best)) {
 			best = r.Node
 			bestReady = ready
 		}
 	}
 	return best
+}
+
+// isQuickerOrLessLoaded compares two candidates for a primary role. Speed comes first, because a slow node has the
+// fewest primaries once they have moved away.
+func (p *failoverPlanner) isQuickerOrLessLoaded(node, than partition.NodeID) bool {
+	isQuick := func(id partition.NodeID) bool { return len(p.health[id].ReportedSlowBy) == 0 }
+	if isQuick(node) != isQuick(than) {
+		return isQuick(node)
+	}
+	return p.primaryCounts[node] < p.primaryCounts[than]
 }
 
 // EvaluateAccusation checks a change that a node proposes against the heartbeats, and returns the

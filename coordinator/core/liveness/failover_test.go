@@ -51,6 +51,15 @@ func TestFailover(t *testing.T) {
 			want:       []string{"fail n1: 0 n3 [n2 n3], 1 n2 [n2 n3], 2 n3 [n2 n3], 3 n2 [n2 n4]"},
 		},
 		{
+			name: "a slow node is not promoted, although it has the fewest primaries", nodes: 3,
+			partitions: []string{"n1 n2 n3", "n3 n1 n2"},
+			prepare: func(w *testDetector) {
+				w.reports["n3"] = Report{SlowNodes: []partition.NodeID{"n2"}}
+				w.sendHeartbeats()
+			},
+			silent: []partition.NodeID{"n1"}, want: []string{"fail n1: 0 n3 [n2 n3], 1 n3 [n2 n3]"},
+		},
+		{
 			name: "below min-in-sync", nodes: 3, partitions: []string{"n1 n2 n3"},
 			silent: []partition.NodeID{"n2", "n3"}, want: []string{"fail n2: 0 n1 [n1]"},
 		},

@@ -195,6 +195,24 @@ func (d *Detector) addReports(now time.Duration, m *partition.Map, health map[pa
 			addComplaints(health, n.ID, &d.incarnations[IncarnationOf(n)].report)
 		}
 	}
+	dropReportsOfSlowerNodes(health)
+}
+
+// dropReportsOfSlowerNodes discards the report that a node is slow if more nodes find the reporter slow. A node with a
+// slow network measures its own delay in every response, and may blame all the others.
+func dropReportsOfSlowerNodes(health map[partition.NodeID]Health) {
+	reports := map[partition.NodeID]int{}
+	for id, h := range health {
+		if len(h.ReportedSlowBy) > 0 {
+			reports[id] = len(h.ReportedSlowBy)
+		}
+	}
+
+	for id, count := range reports {
+		h := health[id]
+		h.ReportedSlowBy = slices.DeleteFunc(h.ReportedSlowBy, func(by partition.NodeID) bool { return reports[by] > count })
+		health[id] = h
+	}
 }
 
 // addComplaints adds a reporter to the health of the live nodes that it finds unreachable or slow.

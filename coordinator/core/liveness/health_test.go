@@ -49,6 +49,24 @@ func TestReportsAboutOtherNodes(t *testing.T) {
 	}
 }
 
+// The network of n3 is slow, so all responses are late for n3 too.
+func TestSlowNodeCannotBlameOthers(t *testing.T) {
+	t.Parallel()
+	w := newTestDetector(t, 3, 2, "n1 n2 n3")
+	w.reports["n1"] = Report{SlowNodes: []partition.NodeID{"n3"}}
+	w.reports["n2"] = Report{SlowNodes: []partition.NodeID{"n3"}}
+	w.reports["n3"] = Report{SlowNodes: []partition.NodeID{"n1", "n2"}}
+
+	w.sendHeartbeats()
+	health := w.d.Survey(w.now, w.m.Map())
+
+	for id, want := range map[partition.NodeID]string{"n1": "[]", "n2": "[]", "n3": "[n1 n2]"} {
+		if got := fmt.Sprint(health[id].ReportedSlowBy); got != want {
+			t.Errorf("%s is slow for %s, want %s", id, got, want)
+		}
+	}
+}
+
 func TestSilentNodeIsSuspected(t *testing.T) {
 	t.Parallel()
 	w := newTestDetector(t, 3, 2, "n1 n2 n3")

@@ -38,7 +38,7 @@ type Report struct {
 
 	// UnreachableNodes lists the nodes of the map that this node has been unable to reach for several seconds.
 	UnreachableNodes []partition.NodeID `json:"unreachable_nodes,omitempty"`
-	// SlowNodes lists the nodes whose disks or processes delayed writes of the node's primaries.
+	// SlowNodes lists the nodes whose disks, processes or networks delay the node's primaries.
 	// It may contain the node itself.
 	SlowNodes []partition.NodeID `json:"slow_nodes,omitempty"`
 

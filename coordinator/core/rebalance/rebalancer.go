@@ -27,8 +27,8 @@ const (
 	// cooldownTime is how long a partition must be unchanged before a move of it begins, which gives its
 	// primary time to learn of the last change.
 	cooldownTime = 250 * time.Millisecond
-	// relieveAfter is how long a live node must be unreachable before its primary roles move. It gives the other
-	// nodes time to connect to a node that has just started.
+	// relieveAfter is how long a live node must be unreachable or slow before its primary roles move. It gives the
+	// other nodes time to connect to a node that has just started, or to report the rest of a slow node's zone.
 	relieveAfter = 2 * time.Second
 	// stuckAfter is how long a move may go without progress before others begin in its place.
 	stuckAfter = 30 * time.Second
@@ -75,6 +75,7 @@ type Rebalancer struct {
 	recent           recentMoves
 	shortages        shortages
 	unreachableSince unreachableSince
+	slowNodes        slowNodes
 
 	// cleared contains the nodes whose replicas were moved away to make room for a partition that fits nowhere.
 	// The freed space is reserved until every partition fits (rule D6 in DESIGN.md).
@@ -115,6 +116,7 @@ func New(replaceAfter time.Duration) *Rebalancer {
 		recent:           recentMoves{},
 		shortages:        shortages{},
 		unreachableSince: unreachableSince{},
+		slowNodes:        slowNodes{},
 		cleared:          map[partition.NodeID]bool{},
 	}
 }
@@ -166,6 +168,7 @@ func (r *Rebalancer) observe(
 	r.rememberMoves(now, m, health, m.Moves)
 	r.shortages.observe(now, m, health)
 	r.unreachableSince.observe(now, health)
+	r.slowNodes.observe(now, m, health)
 	r.idleness.observe(now, health)
 	r.cooldown.observe(now, m)
 	r.stalls.observe(m, health)
@@ -225,6 +228,7 @@ func (r *Rebalancer) rememberUnplaced(m *partition.Map, plan *partition.Explanat
 func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth) partition.PlanOptions {
 	live := map[partition.NodeID]bool{}
 	avoided := map[partition.NodeID]bool{}
+	slow := map[partition.NodeID]bool{}
 	unreachable := map[partition.NodeID]bool{}
 	for id, since := range r.unreachableSince {
 		unreachable[id] = now-since >= relieveAfter
@@ -232,8 +236,9 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 
 	for id, h := range health {
 		live[id] = h.State == liveness.Live && now >= r.avoided.afterFailure[id]
-		// A slow node has handed over its primaries. It regains its share once no node reports it as slow.
-		avoided[id] = now < r.avoided.byOperator[id] || len(h.ReportedSlowBy) > 0
+		slow[id] = r.slowNodes[id].isSlow
+		// A slow node regains its share once no node reports it, unless it has been slow repeatedly.
+		avoided[id] = now < r.avoided.byOperator[id] || len(h.ReportedSlowBy) > 0 || r.slowNodes[id].phase == relapsed
 	}
 
 	for i := range m.Moves {
@@ -248,6 +253,7 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 		IsLost:          lostWithin(r.down, 0),
 		IsFull:          func(id partition.NodeID) bool { return health[id].DiskFull },
 		IsUnreachable:   func(id partition.NodeID) bool { return unreachable[id] },
+		IsSlow:          func(id partition.NodeID) bool { return slow[id] },
 		Size:            sizes.of,
 		Space:           r.spaceOf(now, sizes),
 		IsSpaceChanging: len(r.recent) > 0,
@@ -304,8 +310,9 @@ func (r *Rebalancer) chooseMoves(
 		}
 
 		// Handovers must keep their order, or the next plan could undo those that have begun. Only a handover away
-		// from a full or unreachable node may be overtaken.
-		isUrgent := health[c.Primary].DiskFull || len(health[c.Primary].UnreachableFrom) > 0
+		// from a full, unreachable or slow node may be overtaken.
+		primary := health[c.Primary]
+		isUrgent := primary.DiskFull || len(primary.UnreachableFrom) > 0 || r.slowNodes[c.Primary].isSlow
 		if isHandover(&move) && !isUrgent {
 			break
 		}

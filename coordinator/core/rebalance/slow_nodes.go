@@ -1,0 +1,113 @@
+package rebalance
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// provenQuickAfter is how long a live node must go unreported before it counts as quick. By default, the other
+	// nodes take half as long to find a slow one.
+	provenQuickAfter = 20 * time.Second
+	// probation is how long it is remembered that a node was slow.
+	probation = 10 * time.Minute
+)
+
+// slowNodes decides which of the nodes that are reported as slow lose their primary roles. DESIGN.md explains the
+// rules. A node's record is dropped when the node restarts.
+type slowNodes map[partition.NodeID]slowRecord
+
+// slowRecord describes the speed of one incarnation of a node.
+type slowRecord struct {
+	incarnation nodeIncarnation
+	isSlow      bool // the node has stood out for relieveAfter
+	phase       slowPhase
+
+	doubtedAt  time.Duration // when the node was last reported, or not live
+	ordinaryAt time.Duration // when the node last did not stand out
+	slowAt     time.Duration // when isSlow was last true
+}
+
+// slowPhase is what has happened to a node during its probation.
+type slowPhase int
+
+const (
+	notOnProbation slowPhase = iota
+	relieved                 // the node is slow for the first time
+	recovered                // the reports have ended, so its primary roles return
+	relapsed                 // the node was slow again, so they stay away until the probation ends
+)
+
+// observe updates the records from the current reports.
+func (s *slowNodes) observe(now time.Duration, m *partition.Map, health NodeHealth) {
+	records := make(slowNodes, len(m.Nodes))
+	active := map[string]int{} // the key is the zone
+	quick := map[string]int{}
+	for i := range m.Nodes {
+		n := &m.Nodes[i]
+		r := (*s)[n.ID]
+		if r.incarnation != incarnationOf(n) {
+			r = slowRecord{incarnation: incarnationOf(n), doubtedAt: now, ordinaryAt: now}
+		}
+		if h := health[n.ID]; h.State != liveness.Live || len(h.ReportedSlowBy) > 0 {
+			r.doubtedAt = now
+		}
+		records[n.ID] = r
+
+		if n.Membership == partition.Active {
+			active[n.Zone]++
+			if now-r.doubtedAt >= provenQuickAfter {
+				quick[n.Zone]++
+			}
+		}
+	}
+
+	for i := range m.Nodes {
+		n := &m.Nodes[i]
+		// If most other nodes of the zone are slow too, the zone is merely far away.
+		isZoneQuick := 2*quick[n.Zone] >= active[n.Zone]-1
+		records[n.ID] = records[n.ID].next(now, isZoneQuick && isConfirmedSlow(m, health, n.ID))
+	}
+	*s = records
+}
+
+// isConfirmedSlow reports whether a node finds itself slow, or is at the end of two slow links. A single slow link may
+// be the fault of either end.
+func isConfirmedSlow(m *partition.Map, health NodeHealth, id partition.NodeID) bool {
+	reporters := health[id].ReportedSlowBy
+	if len(reporters) > 1 || slices.Contains(reporters, id) {
+		return true
+	}
+
+	// With two replicas, only one primary may measure the node. The node's own report then shows the second link.
+	isSecondLink := func(other partition.Node) bool {
+		return other.ID != reporters[0] && slices.Contains(health[other.ID].ReportedSlowBy, id)
+	}
+	return len(reporters) == 1 && m.Settings.ReplicationFactor == 2 && slices.ContainsFunc(m.Nodes, isSecondLink)
+}
+
+// next returns the record after a tick at which the node does or does not stand out.
+func (r slowRecord) next(now time.Duration, standsOut bool) slowRecord {
+	if !standsOut {
+		r.ordinaryAt = now
+	}
+	r.isSlow = now-r.ordinaryAt >= relieveAfter
+	if r.isSlow {
+		r.slowAt = now
+	}
+
+	switch {
+	case now-r.slowAt >= probation:
+		r.phase = notOnProbation
+	case r.phase == notOnProbation && r.isSlow:
+		r.phase = relieved
+	case r.phase == relieved && now-r.doubtedAt >= relieveAfter: // reports also pause briefly after an election
+		r.phase = recovered
+	case r.phase == recovered && r.isSlow:
+		r.phase = relapsed
+	}
+	return r
+}
