@@ -77,7 +77,7 @@ func (s *survey) addNode(n *partition.Node, report liveness.Report) {
 		s.add(state.DiskFull, id, "The disk is full: the node takes no writes")
 	}
 	if len(h.ReportedSlowBy) > 0 {
-		s.add(state.NodeSlow, id, "Delays writes: its disk or its process is slow")
+		s.add(state.NodeSlow, id, "Delays writes: its disk, its process or its network is slow")
 	}
 
 	surveyed := min(len(report.CorruptReplicas), maxSurveyedPartitions)

@@ -247,6 +247,9 @@ func checkSlowNodes(v *view) findings {
 	}
 
 	todo := fmt.Sprintf("Check the disk and the load of %s, for example with `iostat -x 1`.", v.listWithHosts(slow))
+	if len(v.nodesWhere(isReportedSlow)) > 0 {
+		todo += " The network may be the cause too: compare the round trips between the nodes with `ping`."
+	}
 	others := v.nodesWhere(func(n *node) bool { return n.Membership == partition.Active && n.ID != slow[0] })
 	if len(others) >= v.Map.Settings.ReplicationFactor { // otherwise the coordinators reject the drain
 		todo += fmt.Sprintf(" To move the replicas away: `holdfast drain %s`.", slow[0])
@@ -267,30 +270,55 @@ func checkSlowNodes(v *view) findings {
 		}),
 		ToDo: todo,
 		Wait: "Writes do not wait for a slow node if enough other replicas are in sync. " +
-			"The node returns by itself when it is fast again.",
+			"Its primaries move, unless most of its zone is slow too. The node returns by itself when it is fast again.",
 	}}
 }
 
-// checkPeerAddresses finds the live nodes that other nodes cannot reach.
+// checkPeerAddresses finds the live nodes that other nodes cannot reach, or that cannot reach the others.
 func checkPeerAddresses(v *view) findings {
-	cutOff := v.nodesWhere(func(n *node) bool { return len(n.UnreachableFrom) > 0 })
-	if len(cutOff) == 0 {
+	targets := map[partition.NodeID][]partition.NodeID{} // the nodes to which a node cannot connect
+	for _, id := range v.nodesWhere(func(n *node) bool { return len(n.UnreachableFrom) > 0 }) {
+		for _, from := range v.byID[id].UnreachableFrom {
+			targets[from] = append(targets[from], id)
+		}
+	}
+	if len(targets) == 0 {
 		return nil
 	}
 
-	return findings{{
+	// Of the two ends of a broken link, the one with more broken links is the likely cause.
+	isCallerAtFault := func(from, to partition.NodeID) bool { return len(targets[from]) > len(v.byID[to].UnreachableFrom) }
+	cutOff := v.nodesWhere(func(n *node) bool {
+		return slices.ContainsFunc(n.UnreachableFrom, func(from partition.NodeID) bool { return !isCallerAtFault(from, n.ID) })
+	})
+	blocked := v.nodesWhere(func(n *node) bool {
+		return slices.ContainsFunc(targets[n.ID], func(to partition.NodeID) bool { return isCallerAtFault(n.ID, to) })
+	})
+
+	f := status.Finding{
 		Code:     "node-unreachable",
 		Severity: status.Warning,
-		Nodes:    cutOff,
+		Nodes:    v.nodesWhere(func(n *node) bool { return slices.Contains(cutOff, n.ID) || slices.Contains(blocked, n.ID) }),
 		Runbook:  "Other nodes cannot reach a node",
-		Title:    nodesAre(cutOff) + " live, but other nodes cannot connect.",
-		Detail: v.eachNode(cutOff, func(n *node) string {
-			return fmt.Sprintf("%s cannot connect to %s at %s.", list(n.UnreachableFrom), n.ID, n.PeerAddr)
-		}),
-		ToDo: fmt.Sprintf("Check the `--advertise-peer-addr` of %s, the firewall and the network.", list(cutOff)),
-		Wait: "The other nodes keep retrying. Primaries move to nodes that everyone can reach; " +
+		Wait: "The nodes keep retrying. Primaries move to nodes that everyone can reach; " +
 			"until then, requests that need the link fail.",
-	}}
+	}
+	if len(cutOff) > 0 {
+		f.Title = nodesAre(cutOff) + " live, but other nodes cannot connect."
+		f.Detail = v.eachNode(cutOff, func(n *node) string {
+			return fmt.Sprintf("%s cannot connect to %s at %s.", list(n.UnreachableFrom), n.ID, n.PeerAddr)
+		})
+		f.ToDo = fmt.Sprintf("Check the `--advertise-peer-addr` of %s, the firewall and the network.", list(cutOff))
+	}
+	if len(blocked) > 0 {
+		f.Title = sentences(f.Title, nodesAre(blocked)+" live, but cannot connect to other nodes.")
+		f.Detail = sentences(f.Detail, v.eachNode(blocked, func(n *node) string {
+			return fmt.Sprintf("%s cannot connect to %s.", n.ID, list(targets[n.ID]))
+		}))
+		f.ToDo = sentences(f.ToDo, fmt.Sprintf("Check the firewall for outgoing connections, the routes and the DNS of %s.",
+			v.listWithHosts(blocked)))
+	}
+	return findings{f}
 }
 
 const silentRunbook = "A server is silent over HTTP"

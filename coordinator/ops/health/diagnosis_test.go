@@ -190,7 +190,7 @@ var findingCases = map[string]struct {
 	"slow disk, and no node to drain to": {func(s *scene) {
 		s.node(3).ReportedSlowBy = []partition.NodeID{"n1"}
 		s.m.Nodes[3].Membership = partition.Draining
-	}, "warning slow-node", []string{"n1 reports that n3", "`iostat -x 1`.\n"}},
+	}, "warning slow-node", []string{"n1 reports that n3", "`iostat -x 1`. The network may be the cause too", "`ping`.\n"}},
 	"stalled disk": {func(s *scene) {
 		s.kill(2)
 		s.node(2).Reason = mapjson.StateReason{Code: mapjson.ReasonSlowFsync, Text: "an fsync takes over 1s"}
@@ -255,6 +255,24 @@ var findingCases = map[string]struct {
 		s.unreachable = []partition.NodeID{"n3"}
 		s.leaveSync(3)
 	}, "warning node-unreachable", []string{"n1 and n2 cannot connect to n3 at 10.0.0.3:7071", "--advertise-peer-addr"}},
+	"firewall blocks outgoing connections": {func(s *scene) {
+		s.node(1).UnreachableFrom = []partition.NodeID{"n4"}
+		s.node(2).UnreachableFrom = []partition.NodeID{"n4"}
+		s.leaveSync(4)
+	}, "warning node-unreachable", []string{
+		"Node n4 is live, but cannot connect to other nodes.", "n4 cannot connect to n1 and n2.",
+		"\nCheck the firewall for outgoing connections, the routes and the DNS of n4 on 10.0.0.4.\n",
+	}},
+	"firewall blocks both directions": {func(s *scene) {
+		s.node(1).UnreachableFrom = []partition.NodeID{"n4"}
+		s.node(2).UnreachableFrom = []partition.NodeID{"n4"}
+		s.node(4).UnreachableFrom = []partition.NodeID{"n1", "n2"}
+		s.leaveSync(4)
+	}, "warning node-unreachable", []string{
+		"Node n4 is live, but other nodes cannot connect.", "`--advertise-peer-addr` of n4,", "the DNS of n4 on 10.0.0.4.",
+	}},
+	"one link is cut": {func(s *scene) { s.node(2).UnreachableFrom = []partition.NodeID{"n4"} },
+		"warning node-unreachable", []string{"Node n2 is live, but other nodes cannot connect.", "n4 cannot connect to n2 at"}},
 	"wrong HTTP address": {func(s *scene) {
 		refused := errors.New("node n2 at h:1: connection refused")
 		s.nodeResponses["n2"] = response[status.Report]{err: refused, at: s.now, failingSince: s.now.Add(-silenceLimit)}

@@ -282,7 +282,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.node }} of {{ $labels.job }} is slow.
-          description: It delays writes, so it leaves the in-sync sets. Check its disk and its load.
+          description: It delays writes, so it leaves the in-sync sets. Check its disk, its network and its load.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/operate/runbooks.md#a-node-is-slow
 
       - alert: HoldfastNodeUnreachable
