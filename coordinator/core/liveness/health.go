@@ -195,22 +195,33 @@ func (d *Detector) addReports(now time.Duration, m *partition.Map, health map[pa
 			addComplaints(health, n.ID, &d.incarnations[IncarnationOf(n)].report)
 		}
 	}
-	dropReportsOfSlowerNodes(health)
+	dropReportsOfSlowerNodes(m, health)
 }
 
 // dropReportsOfSlowerNodes discards the report that a node is slow if more nodes find the reporter slow. A node with a
-// slow network measures its own delay in every response, and may blame all the others.
-func dropReportsOfSlowerNodes(health map[partition.NodeID]Health) {
+// slow network measures its own delay in every response, and may blame all the others. The reporter must also stand out
+// in its own zone, because two distant zones rightly report each other.
+func dropReportsOfSlowerNodes(m *partition.Map, health map[partition.NodeID]Health) {
+	zones := map[string][]partition.NodeID{} // the reported nodes of each zone
 	reports := map[partition.NodeID]int{}
-	for id, h := range health {
-		if len(h.ReportedSlowBy) > 0 {
-			reports[id] = len(h.ReportedSlowBy)
+	for i := range m.Nodes {
+		if n := &m.Nodes[i]; len(health[n.ID].ReportedSlowBy) > 0 {
+			zones[n.Zone] = append(zones[n.Zone], n.ID)
+			reports[n.ID] = len(health[n.ID].ReportedSlowBy)
 		}
+	}
+
+	standsOut := map[partition.NodeID]bool{}
+	for _, ids := range zones {
+		slices.SortFunc(ids, func(a, b partition.NodeID) int { return reports[b] - reports[a] })
+		standsOut[ids[0]] = len(ids) == 1 || reports[ids[0]] > reports[ids[1]]
 	}
 
 	for id, count := range reports {
 		h := health[id]
-		h.ReportedSlowBy = slices.DeleteFunc(h.ReportedSlowBy, func(by partition.NodeID) bool { return reports[by] > count })
+		h.ReportedSlowBy = slices.DeleteFunc(h.ReportedSlowBy, func(by partition.NodeID) bool {
+			return standsOut[by] && reports[by] > count
+		})
 		health[id] = h
 	}
 }

@@ -67,6 +67,23 @@ func TestSlowNodeCannotBlameOthers(t *testing.T) {
 	}
 }
 
+// n1 and n2 are far from n3 and n4. Fewer nodes measure n2, but it must not look quick, or n1 would lose its primaries.
+func TestDistantNodesReportEachOther(t *testing.T) {
+	t.Parallel()
+	w := newTestDetector(t, 4, 2, "n1 n2 n3")
+	w.reports["n1"] = Report{SlowNodes: []partition.NodeID{"n3", "n4"}}
+	w.reports["n2"] = Report{SlowNodes: []partition.NodeID{"n3", "n4"}}
+	w.reports["n3"] = Report{SlowNodes: []partition.NodeID{"n1", "n2"}}
+	w.reports["n4"] = Report{SlowNodes: []partition.NodeID{"n1"}}
+
+	w.sendHeartbeats()
+	health := w.d.Survey(w.now, w.m.Map())
+
+	if got, want := fmt.Sprint(health["n2"].ReportedSlowBy), "[n3]"; got != want {
+		t.Errorf("n2 is slow for %s, want %s", got, want)
+	}
+}
+
 func TestSilentNodeIsSuspected(t *testing.T) {
 	t.Parallel()
 	w := newTestDetector(t, 3, 2, "n1 n2 n3")
