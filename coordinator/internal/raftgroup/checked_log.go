@@ -26,10 +26,11 @@ type checkedLog struct {
 	*raftboltdb.BoltStore // set by open, which must be called first
 	progress              *progressTracker
 
-	// writing is held across a write and its progress update. It also guards vote once Raft runs. Before that, a single
-	// goroutine creates or verifies the file, and needs no lock.
-	writing sync.Mutex
-	vote    voteRecord
+	// writing is held across a write and its progress update. It also guards the fields below once Raft runs. Before
+	// that, a single goroutine creates or verifies the file, and needs no lock.
+	writing  sync.Mutex
+	vote     voteRecord
+	voteTerm []byte // the term of a vote that Set has not written yet, or nil
 }
 
 // voteRecord contains all values of raft.StableStore. They are stored under one key that always exists, so that a
@@ -224,21 +225,32 @@ func (s *checkedLog) Get(key []byte) ([]byte, error) {
 }
 
 // Set implements raft.StableStore. It writes even an unchanged value, because failStop.probe uses it to test the disk.
+//
+// Raft sets the term of a vote, and then its candidate. After a crash in between, the previous candidate would get the
+// new term's vote without a comparison of the logs (hashicorp/raft issue 661). Set therefore holds the term back, and
+// writes both together. Raft grants the vote only after the second call.
 func (s *checkedLog) Set(key, value []byte) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 
 	next := voteRecord{Revision: s.vote.Revision, Values: map[string][]byte{}}
 	maps.Copy(next.Values, s.vote.Values)
-	if !bytes.Equal(next.Values[string(key)], value) {
-		next.Values[string(key)] = slices.Clone(value)
-		next.Revision++
+	next.Values[string(key)] = slices.Clone(value)
 
-		// Raft stores the term of a vote before its candidate. After a crash in between, the previous candidate would
-		// get the new term's vote without a comparison of the logs (hashicorp/raft issue 661).
-		if string(key) == voteTermKey {
-			delete(next.Values, voteCandidateKey)
+	switch string(key) {
+	case voteTermKey:
+		s.voteTerm = slices.Clone(value)
+		return nil
+	case voteCandidateKey:
+		if s.voteTerm == nil {
+			return errors.New("got the candidate of a vote before its term")
 		}
+		next.Values[voteTermKey] = s.voteTerm
+		s.voteTerm = nil
+	}
+
+	if !maps.EqualFunc(next.Values, s.vote.Values, bytes.Equal) {
+		next.Revision++
 	}
 	return s.storeVote(next)
 }

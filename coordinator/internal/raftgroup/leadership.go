@@ -162,8 +162,8 @@ func (mb *Member) ensureCluster() bool {
 const (
 	// slowElectionTimeout is the election timeout after one failed election. It doubles with each further one.
 	slowElectionTimeout = 2 * time.Second
-	// maxElectionTimeout ends the doubling. An election takes up to six consecutive writes, and a disk that needs more
-	// than a second for each of them counts as stalled.
+	// maxElectionTimeout ends the doubling. An election takes up to four consecutive writes, and a disk that needs more
+	// than a second for one of them counts as stalled.
 	maxElectionTimeout = 6 * time.Second
 )
 

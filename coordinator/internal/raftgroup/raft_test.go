@@ -185,3 +185,26 @@ func TestSnapshotDropsStaleEntries(t *testing.T) {
 		must(t, withStore(dir, checkFirstEntry))
 	}
 }
+
+func TestVoteSurvivesRestart(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	must(t, withStore(dir, func(s testStore) error {
+		return errors.Join(s.log.SetUint64([]byte("LastVoteTerm"), 7), s.log.Set([]byte("LastVoteCand"), []byte("c2")))
+	}))
+
+	must(t, withStore(dir, func(s testStore) error {
+		if term, _ := s.log.GetUint64([]byte("LastVoteTerm")); term != 7 {
+			t.Errorf("got the term %d, want 7", term)
+		}
+		if candidate, _ := s.log.Get([]byte("LastVoteCand")); string(candidate) != "c2" {
+			t.Errorf("got the candidate %q, want c2", candidate)
+		}
+
+		// A library that changed the order of its calls must not grant votes whose terms are not stored.
+		if err := s.log.Set([]byte("LastVoteCand"), []byte("c3")); err == nil {
+			t.Error("a candidate without a term was accepted")
+		}
+		return nil
+	}))
+}
