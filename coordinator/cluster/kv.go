@@ -16,17 +16,22 @@ import (
 )
 
 const (
-	// requestTimeout limits Get, Put, Delete and the request for one page of a copy. It is longer than a failover.
+	// requestTimeout limits the calls for keys, and the request for one page of a copy. It is longer than a failover.
 	requestTimeout = 10 * time.Second
 	// replicateTimeout is how long a target may take to store a write before it counts as failed.
 	replicateTimeout = 2 * time.Second
 )
+
+var errNoStorage = errors.New("the client has no keys: set Config.Storage")
 
 // Put sets a key. Any server with a Config.Storage may call it: the client forwards the write to the primary. If Put
 // returns nil, every in-sync replica has stored the value.
 //
 // During a failover, Put retries for up to 10 seconds, or until ctx is done. If the error wraps ErrOutcomeUnknown, the
 // write may have taken effect, or may still do so. After any other error, such as ErrInvalid, it has no effect.
+//
+// Put replaces whatever the key holds by then. To compute a value from the previous one, use Update: Get and Put can
+// lose the write of another server, even at the key's primary and under a mutex.
 func (c *Client) Put(ctx context.Context, key string, value []byte) error {
 	_, err := c.doKV(ctx, kvRequest{Kind: writeRequest, Change: Change{Key: key, Value: bytes.Clone(value)}})
 	return err
@@ -54,21 +59,23 @@ func (c *Client) Get(ctx context.Context, key string) (value []byte, found bool,
 // doKV runs a read or a write, or fails if the client has no Storage.
 func (c *Client) doKV(ctx context.Context, r kvRequest) (Change, error) {
 	if c.kv == nil {
-		return Change{}, errors.New("the client has no keys: set Config.Storage")
+		return Change{}, errNoStorage
 	}
-	return c.kv.do(ctx, r)
+	return c.kv.retry(ctx, r, c.kv.attempt)
 }
 
-// kv implements Put, Get and Delete on top of a Config.Storage. It forwards each request to the key's primary, which
-// sends the change to its targets (the other in-sync replicas and the learners) and then stores it locally. DESIGN.md
-// explains why this is safe.
+// kv implements Put, Get, Delete and Update on top of a Config.Storage. It forwards each request to the key's primary,
+// which sends the change to its targets (the other in-sync replicas and the learners) and then stores it locally.
+// DESIGN.md explains why this is safe.
 type kv struct {
 	c        *Client
 	storage  *guardedStorage
 	identity *identity
 	peers    *kvPeers
 
-	forwarding *semaphore.Weighted // each forwarded write holds one unit, and Leave takes all
+	forwarding *semaphore.Weighted // each forwarded write and each Update holds one unit, and Leave takes all
+	locks      keyLocks            // the writes of the keys whose primary is this server
+	callers    keyLocks            // this server's calls of Update
 
 	mu       sync.Mutex // guards replicas, and orders running.Add before running.Wait
 	replicas map[PartitionID]*kvReplica
@@ -160,8 +167,10 @@ func (k *kv) close() {
 	k.peers.close()
 }
 
-// do runs a read or a write at the key's primary. It retries while the request has had no effect.
-func (k *kv) do(ctx context.Context, r kvRequest) (Change, error) {
+// retry repeats the attempt to run a read or a write at the key's primary, while the request has had no effect.
+func (k *kv) retry(
+	ctx context.Context, r kvRequest, attempt func(context.Context, kvRequest) (Change, error),
+) (Change, error) {
 	if err := r.Change.validate(); err != nil {
 		return Change{}, err
 	}
@@ -174,13 +183,14 @@ func (k *kv) do(ctx context.Context, r kvRequest) (Change, error) {
 
 	for {
 		version := k.c.Map().Version // read before the attempt, so that waitToRetry misses no map
-		result, err := k.attempt(ctx, r)
+		result, err := attempt(ctx, r)
 		if err == nil {
 			return result, nil
 		}
 
-		mayBeApplied := r.Kind == writeRequest && errors.Is(err, ErrOutcomeUnknown)
-		if mayBeApplied || errors.Is(err, ErrFenced) {
+		mayBeApplied := r.isWrite() && errors.Is(err, ErrOutcomeUnknown)
+		isFinal := errors.Is(err, ErrFenced) || errors.Is(err, errConflict) || errors.Is(err, errOldLibrary)
+		if mayBeApplied || isFinal {
 			return result, err
 		}
 		if !k.c.waitToRetry(ctx, version) {
@@ -196,10 +206,10 @@ func (k *kv) attempt(ctx context.Context, r kvRequest) (Change, error) {
 		return Change{}, err
 	}
 	if route.Local {
-		return k.serveAsPrimary(ctx, route.Partition, &r)
+		return k.serveWithLock(ctx, route.Partition, &r)
 	}
 
-	if r.Kind == writeRequest {
+	if r.Kind == writeRequest { // an Update holds its unit from the lock on
 		if !k.forwarding.TryAcquire(1) {
 			return Change{}, errClosed
 		}
@@ -256,20 +266,34 @@ func (k *kv) serveAsPrimary(ctx context.Context, p *Partition, r *kvRequest) (Ch
 // execute runs a read or a write on all replicas. The caller holds the partition's turn.
 //
 // A read replicates the value that it found, as in ABD (Attiya, Bar-Noy and Dolev, 1995), so that no later primary can
-// return an older value. A new primary therefore need not reconcile the replicas first.
+// return an older value. A new primary therefore need not reconcile the replicas first. A conditional write whose
+// condition fails does the same.
 func (k *kv) execute(ctx context.Context, p *Partition, r *kvRequest, errBeforeWrite func() error) (Change, error) {
 	own := k.replica(p.Number)
 	change := r.Change
+	expected := r.Expected
+	hasConflict := false
 	err := k.c.Protocol().Write(ctx, p, func(ctx context.Context, w *Write) (err error) {
 		if err := errBeforeWrite(); err != nil {
 			return err
 		}
 
 		at := originOf(w.Partition)
-		if r.Kind == readRequest {
+		if !r.isWrite() {
 			if change, err = own.get(ctx, at, r.Change.Key); err != nil {
 				return err
 			}
+		}
+		if expected != nil {
+			stored, err := own.get(ctx, at, change.Key)
+			if err != nil {
+				return err
+			}
+			hasConflict = !stored.hasSameValue(expected)
+			if hasConflict {
+				change = stored
+			}
+			expected = nil // Write may call this function again, and every call must make the same write
 		}
 
 		update := kvRequest{
@@ -284,10 +308,13 @@ func (k *kv) execute(ctx context.Context, p *Partition, r *kvRequest, errBeforeW
 		}
 		return own.apply(ctx, &update)
 	})
-	if err != nil {
+
+	switch {
+	case hasConflict: // the new value was sent nowhere, so the outcome is known even if Write has failed
+		return Change{}, errConflict
+	case err != nil:
 		return Change{}, err
-	}
-	if r.Kind == writeRequest {
+	case r.isWrite():
 		return Change{}, nil // only a read has a result
 	}
 	return change, nil
@@ -330,7 +357,7 @@ func (k *kv) serve(ctx context.Context, r *kvRequest) (reply kvReply, err error)
 	}
 
 	switch r.Kind {
-	case readRequest, writeRequest:
+	case readRequest, writeRequest, lockRequest, swapRequest, unlockRequest:
 		reply.Change, err = k.attempt(ctx, *r)
 	case replicateRequest:
 		err = k.replica(p.Number).apply(ctx, r)

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"maps"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/coordinator/internal/historytest"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/wait"
@@ -92,9 +94,9 @@ func (s *testStorage) Drop(name string) error {
 type kvCluster struct {
 	t         *testing.T
 	g         *coordinatortest.Group
-	history   kvHistory
-	started   time.Time
+	history   historytest.History
 	redeliver atomic.Pointer[func()] // it delivers the last request between servers again
+	isOld     atomic.Bool            // the servers reject the requests of Update, as those of release 0.5.0 do
 
 	mu      sync.Mutex
 	servers map[cluster.NodeID]*kvServer // the running ones
@@ -106,7 +108,7 @@ type kvServer struct {
 }
 
 func newKVCluster(t *testing.T, servers int, settings partition.Settings) *kvCluster {
-	w := &kvCluster{t: t, g: coordinatortest.New(t, 1), started: time.Now(), servers: map[cluster.NodeID]*kvServer{}}
+	w := &kvCluster{t: t, g: coordinatortest.New(t, 1), servers: map[cluster.NodeID]*kvServer{}}
 	w.g.Application = "shop"
 	w.g.Settings = settings
 	w.g.Settings.ExpectNodes = servers
@@ -127,7 +129,7 @@ func (w *kvCluster) config(id cluster.NodeID, storage *testStorage) cluster.Conf
 	config := w.g.ClusterConfig(id)
 	config.Storage = storage
 	config.PeerAddr = coordinatortest.PeerAddr(string(id))
-	config.Network = slowNetwork{config.Network, &w.redeliver}
+	config.Network = slowNetwork{config.Network, w}
 	return config
 }
 
@@ -228,17 +230,17 @@ func (w *kvCluster) get(s *kvServer, key string) string {
 // slowNetwork delays each request that a server receives from another, and each reply.
 type slowNetwork struct {
 	transport.Network
-	redeliver *atomic.Pointer[func()]
+	w *kvCluster
 }
 
 func (n slowNetwork) Listen(addr string, o transport.Options) (transport.Listener, error) {
-	o.Handler = slowHandler{o.Handler, n.redeliver}
+	o.Handler = slowHandler{o.Handler, n.w}
 	return n.Network.Listen(addr, o)
 }
 
 type slowHandler struct {
 	transport.Handler
-	redeliver *atomic.Pointer[func()]
+	w *kvCluster
 }
 
 func (h slowHandler) Request(c transport.Conn, body []byte, reply func([]byte)) {
@@ -248,8 +250,13 @@ func (h slowHandler) Request(c transport.Conn, body []byte, reply func([]byte)) 
 		}
 		return rand.N(2 * time.Millisecond)
 	}
+	if h.w.isOld.Load() && bytes.Contains(body, []byte("\xa4Lock")) {
+		reply([]byte("\x82\xa4Code\x02\xa5Error\xb9unknown kind of request 5"))
+		return
+	}
+
 	body = slices.Clone(body)
-	h.redeliver.Store(new(func() { h.Handler.Request(c, body, func([]byte) {}) }))
+	h.w.redeliver.Store(new(func() { h.Handler.Request(c, body, func([]byte) {}) }))
 	time.AfterFunc(delay(), func() {
 		h.Handler.Request(c, body, func(b []byte) { time.AfterFunc(delay(), func() { reply(b) }) })
 	})

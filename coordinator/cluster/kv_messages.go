@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// kvProtocol is the handshake between two servers with a Config.Storage. Change it whenever the messages change.
+// kvProtocol is the handshake between two servers with a Config.Storage. Servers of different releases must agree on
+// it. A server ignores unknown fields but rejects an unknown requestKind, so a new meaning needs a new kind.
 const kvProtocol = "holdfast-library/1"
 
 // requestKind is the operation that a kvRequest asks for. Zero is invalid.
@@ -18,6 +19,9 @@ const (
 	writeRequest                            // a forwarded Put or Delete
 	replicateRequest                        // an update from the primary
 	pageRequest                             // a learner asks the primary for the next range of keys to copy
+	lockRequest                             // the read of an Update, which locks the key first
+	swapRequest                             // the conditional write of an Update, which then unlocks the key
+	unlockRequest                           // an Update ends without a write
 )
 
 // kvRequest is a message to another server.
@@ -30,7 +34,14 @@ type kvRequest struct {
 	Sequence  uint64 // the Write.Sequence of an update
 	Change    Change // a read sets only the key
 	From      string // the first key of a page
+
+	// Only the requests of an Update have these fields, so the others are encoded as in release 0.5.0.
+	Lock     uint64  `codec:",omitempty"` // the random ID of the lock's holder
+	Expected *Change `codec:",omitempty"` // the condition of a swapRequest
 }
+
+// isWrite reports whether a forwarded request may change its key.
+func (r *kvRequest) isWrite() bool { return r.Kind == writeRequest || r.Kind == swapRequest }
 
 // replyCode reports whether a request took effect. A reply without a code counts as an unknown outcome.
 type replyCode uint8
@@ -40,6 +51,7 @@ const (
 	applied
 	notApplied
 	otherEpoch // not applied, because the two servers have different maps
+	conflict   // not applied, because the condition of a swapRequest has failed
 )
 
 // kvReply is the reply to a kvRequest.
@@ -48,7 +60,12 @@ type kvReply struct {
 	Error  string
 	Change Change // the result of a readRequest
 	Page   page   // the result of a pageRequest
+	Lock   uint64 `codec:",omitempty"` // the Lock of the request, which only a server that knows Update repeats
 }
+
+// errOldLibrary means that the primary has rejected a request of an Update, because it does not know that kind.
+var errOldLibrary = errors.New("the primary runs release 0.5.0 of the library or an older one: " +
+	"upgrade all servers before you call Update")
 
 // errorReply converts an error to a reply. ErrOutcomeUnknown is checked first, because such an error also wraps its
 // cause, which may be one of the others.
@@ -59,6 +76,8 @@ func errorReply(err error) kvReply {
 		code = outcomeUnknown
 	case errors.Is(err, ErrStaleEpoch), errors.Is(err, ErrNotReplica), errors.Is(err, ErrNotPlaced):
 		code = otherEpoch
+	case errors.Is(err, errConflict):
+		code = conflict
 	}
 	return kvReply{Code: code, Error: err.Error()}
 }
@@ -72,6 +91,8 @@ func (r *kvReply) err() error {
 		return errors.New(r.Error)
 	case otherEpoch:
 		return fmt.Errorf("%w: %s", ErrStaleEpoch, r.Error)
+	case conflict:
+		return errConflict
 	default:
 		return fmt.Errorf("%w: %s", ErrOutcomeUnknown, r.Error)
 	}
@@ -92,6 +113,9 @@ func decodeRequest(b []byte) (r kvRequest, err error) {
 	}
 	if r.Kind == pageRequest { // the request carries no change
 		return r, nil
+	}
+	if (r.Kind == swapRequest) != (r.Expected != nil) {
+		return r, fmt.Errorf("a request of kind %d has an unexpected condition, or lacks one", r.Kind)
 	}
 	return r, r.Change.validate()
 }

@@ -111,7 +111,12 @@ func (p *kvPeers) call(ctx context.Context, to *Node, r kvRequest) (kvReply, err
 	for !mayBeSent && wait.Sleep(ctx, resendInterval) {
 		reply, mayBeSent = send(ctx, link, body)
 	}
-	if err := reply.err(); err != nil {
+
+	err := reply.err()
+	if isRejected := mayBeSent && reply.Code == notApplied; isRejected && reply.Lock != r.Lock {
+		err = errOldLibrary
+	}
+	if err != nil {
 		return kvReply{}, fmt.Errorf("node %s at %s: %w", to.ID, to.PeerAddr, err)
 	}
 	return reply, nil
@@ -149,16 +154,17 @@ func send(ctx context.Context, link transport.Link, body []byte) (reply kvReply,
 
 // Request implements transport.Handler.
 func (p *kvPeers) Request(_ transport.Conn, body []byte, sendReply func([]byte)) {
+	r, err := decodeRequest(bytes.Clone(body))
 	respond := func(reply kvReply, err error) {
 		if err != nil {
 			reply = errorReply(err)
 		} else {
 			reply.Code = applied
 		}
+		reply.Lock = r.Lock
 		sendReply(encodeMessage(&reply))
 	}
 
-	r, err := decodeRequest(bytes.Clone(body))
 	if err != nil {
 		respond(kvReply{}, err)
 		return

@@ -154,7 +154,7 @@ func (r *kvReplica) apply(ctx context.Context, update *kvRequest) error {
 		if err != nil {
 			return err
 		}
-		if stored.Deleted == change.Deleted && bytes.Equal(stored.Value, change.Value) {
+		if stored.hasSameValue(&change) {
 			return nil
 		}
 		return r.k.storage.apply(r.name, change)

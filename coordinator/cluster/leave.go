@@ -23,14 +23,15 @@ const leaveQuietTime = 2 * forwardRetryInterval
 
 // Leave hands this node's partitions over to other nodes, and then closes the client. Call Leave before a
 // planned stop, while the server still serves requests. Clients then need not wait until the coordinators
-// notice that the node is gone.
+// notice that the node is gone. A server with a Storage may first stop accepting its own clients, because the other
+// servers reach it through PeerAddr.
 //
 // New writes wait meanwhile, and open writes are given a second to end. Once other nodes are the primaries, Write
 // returns ErrNotPrimary, and the server forwards the request. The node stays in the map and may join again. In an
 // ephemeral cluster, a partition whose only replica is here starts empty on another node.
 //
 // After the handover, Leave waits until no server has forwarded a request here for half a second, and until the
-// calls of Put and Delete that this server has forwarded have their replies.
+// writes that this server has forwarded have their replies.
 //
 // Leave returns an error if ctx is done before the handover, for example because too few other replicas are in sync.
 //

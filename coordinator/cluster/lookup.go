@@ -78,8 +78,8 @@ func (c *Client) GetPartitionsForNode(node partition.NodeID) []*Partition {
 }
 
 // IsPrimary reports whether this node was the partition's primary when p was looked up. The result is only
-// a hint, because for a moment it may be true on two nodes. For safety, use Put, Own or Protocol.Write,
-// which fence the older primary.
+// a hint, because for a moment it may be true on two nodes. Nor does it protect a later Put, which a former
+// primary forwards to the new one. Use Update to change a value atomically, and Own to work at one server only.
 //
 // IsPrimary returns false if the map named another incarnation of this node, if this node has been fenced, and,
 // in an ephemeral cluster, while this node's lease is expired.

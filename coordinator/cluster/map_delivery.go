@@ -18,6 +18,7 @@ func (c *Client) deliverMaps() {
 		last = m
 
 		if isNew && c.kv != nil {
+			c.kv.unlockMovedKeys()
 			_ = c.kv.identity.saveMap(c) // guardedStorage handles an error by fencing the server
 		}
 		if isNew && c.config.OnMap != nil {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,7 +16,7 @@ const (
 )
 
 // Storage holds the keys and values of one server: see Config.Storage. It knows nothing about replication.
-// coordinatortest.TestStorage checks an implementation.
+// Packages memstorage and boltstorage implement it, and coordinatortest.TestStorage checks an implementation.
 //
 // A partition is a name such as "partition-5". The client keeps its own state in the partition "metadata". An unknown
 // partition is empty, and so is a new Storage. Only the client may change the data. Calls for one partition never
@@ -41,6 +42,11 @@ type Change struct {
 	Key     string
 	Value   []byte
 	Deleted bool
+}
+
+// hasSameValue reports whether two changes leave a key in the same state.
+func (c *Change) hasSameValue(other *Change) bool {
+	return c.Deleted == other.Deleted && (c.Deleted || bytes.Equal(c.Value, other.Value))
 }
 
 // ErrInvalid means that a key is empty, or that a key or a value exceeds its limit. A retry cannot succeed.

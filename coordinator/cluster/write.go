@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	// ErrOutcomeUnknown means that a Write failed after its function was called. Some
+	// ErrOutcomeUnknown means that a Put, Delete, Update or Protocol.Write failed after its write had begun. Some
 	// replicas may have stored the write, so it may take effect or not.
 	ErrOutcomeUnknown = errors.New("the outcome of the write is unknown")
 	// ErrTooFewInSync means that fewer than min-in-sync replicas are in sync. The partition
