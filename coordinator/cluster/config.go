@@ -45,7 +45,8 @@ type Config struct {
 	// The client learns the addresses of the others, and keeps up as coordinators are added, moved or removed.
 	Coordinators []string
 	// Storage holds this server's keys and values. The client then forwards, replicates, copies and deletes them: see
-	// Client.Put. It listens at PeerAddr for the other servers. Close the Storage after the Client.
+	// Client.Put. It listens at PeerAddr for the other servers. Packages memstorage and boltstorage provide a Storage.
+	// Close the Storage after the Client.
 	Storage Storage
 	// OnFenced, if set, is called when the process must stop acting as its node at once:
 	// the map names another incarnation, the coordinators reject this one permanently, or the Storage has failed.

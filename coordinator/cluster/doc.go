@@ -6,11 +6,14 @@
 //		NodeID:       "s1",
 //		PeerAddr:     "127.0.0.1:9101",
 //		Coordinators: []string{"127.0.0.1:7081"},
-//		Storage:      storage, // Get, Apply, Scan and Drop
+//		Storage:      memstorage.New(), // or boltstorage.Open, or your own
 //		OnFenced:     func(err error) { log.Fatal(err) },
 //	})
 //	err = client.Put(ctx, "greeting", []byte("hello")) // at any server
 //	value, found, err := client.Get(ctx, "greeting")
+//	err = client.Update(ctx, "greeting", func(old []byte, found bool) ([]byte, error) { // atomically
+//		return append(old, '!'), nil
+//	})
 //	err = client.Delete(ctx, "greeting")
 //	err = client.Leave(ctx) // before the process exits
 //

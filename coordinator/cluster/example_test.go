@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/cluster/memstorage"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -20,7 +21,7 @@ func Example() {
 		NodeID:       "node-1",
 		PeerAddr:     "node-1:9101",
 		Coordinators: coordinators.PeerAddrs(),
-		Storage:      newTestStorage(), // docs/use/library.md shows one
+		Storage:      memstorage.New(), // or boltstorage.Open(dir)
 		OnFenced:     func(err error) { panic(err) },
 		Network:      coordinators.Host("node-1"), // default: TCP
 	})
@@ -35,6 +36,34 @@ func Example() {
 	value, found, err := client.Get(ctx, "greeting")
 	fmt.Println(string(value), found, err)
 	// Output: hello true <nil>
+}
+
+// A seat goes to the first user who asks for it, at whichever server.
+func ExampleClient_Update() {
+	ctx := context.Background()
+	coordinators := startCoordinators()
+	defer coordinators.stop()
+	config := coordinators.ClusterConfig("node-1")
+	config.Storage = memstorage.New()
+	config.PeerAddr = "node-1:9101"
+	client, err := cluster.Join(ctx, config)
+	if err != nil {
+		panic(err)
+	}
+	defer client.Close(ctx)
+
+	for _, user := range []string{"ada", "bob"} {
+		err := client.Update(ctx, "seat-7", func(holder []byte, found bool) ([]byte, error) {
+			if found {
+				return nil, fmt.Errorf("the seat belongs to %s", holder)
+			}
+			return []byte(user), nil
+		})
+		fmt.Println(user, err)
+	}
+	// Output:
+	// ada <nil>
+	// bob the seat belongs to ada
 }
 
 // A server joins the cluster. Other applications find its address in the map.

@@ -5,17 +5,17 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"io"
 	"log"
 	"log/slog"
-	"maps"
 	"net/http"
-	"slices"
+	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/cluster/memstorage"
 )
 
 func main() {
@@ -30,7 +30,7 @@ func main() {
 		NodeID:       cluster.NodeID(*id),
 		PeerAddr:     *peerAddr,
 		Coordinators: strings.Split(*coordinators, ","),
-		Storage:      &storage{},
+		Storage:      memstorage.New(),
 		OnFenced:     func(err error) { log.Fatal(err) },
 		Logger:       slog.Default(),
 	})
@@ -60,9 +60,26 @@ func main() {
 		}
 		respond(w, status, value, err)
 	})
+	mux.HandleFunc("POST /kv/{key}/increment", func(w http.ResponseWriter, r *http.Request) {
+		count, err := increment(r.Context(), client, r.PathValue("key"))
+		respond(w, http.StatusOK, count, err)
+	})
 
 	server := http.Server{Addr: *addr, Handler: mux, ReadHeaderTimeout: 5 * time.Second}
 	log.Fatal(server.ListenAndServe())
+}
+
+// increment adds one to a decimal number, and returns the sum. It loses no increment of any other server.
+func increment(ctx context.Context, client *cluster.Client, key string) (sum []byte, err error) {
+	err = client.Update(ctx, key, func(value []byte, found bool) ([]byte, error) {
+		n, err := strconv.ParseInt(string(value), 10, 64)
+		if found && err != nil {
+			return nil, fmt.Errorf("%w: %s does not hold a number", cluster.ErrInvalid, key)
+		}
+		sum = strconv.AppendInt(nil, n+1, 10)
+		return sum, nil
+	})
+	return sum, err
 }
 
 func respond(w http.ResponseWriter, status int, value []byte, err error) {
@@ -78,43 +95,4 @@ func respond(w http.ResponseWriter, status int, value []byte, err error) {
 		w.WriteHeader(status)
 		_, _ = w.Write(value)
 	}
-}
-
-// storage implements cluster.Storage. Calls for one partition never overlap.
-type storage struct{ partitions sync.Map }
-
-func (s *storage) values(partition string) map[string][]byte {
-	values, _ := s.partitions.LoadOrStore(partition, map[string][]byte{})
-	return values.(map[string][]byte)
-}
-
-func (s *storage) Get(partition, key string) ([]byte, bool, error) {
-	value, found := s.values(partition)[key]
-	return value, found, nil
-}
-
-func (s *storage) Apply(partition string, changes []cluster.Change) error {
-	for _, c := range changes {
-		if c.Deleted {
-			delete(s.values(partition), c.Key)
-		} else {
-			s.values(partition)[c.Key] = c.Value
-		}
-	}
-	return nil
-}
-
-func (s *storage) Scan(partition, from string, yield func(string, []byte) bool) error {
-	values := s.values(partition)
-	for _, key := range slices.Sorted(maps.Keys(values)) { // with many keys, use a B-tree
-		if key >= from && !yield(key, values[key]) {
-			break
-		}
-	}
-	return nil
-}
-
-func (s *storage) Drop(partition string) error {
-	s.partitions.Delete(partition)
-	return nil
 }
