@@ -233,6 +233,7 @@ nightly_background() {
   stage scenarios scripts/test.sh scenarios
   stage rules go run ./scripts/simulate -rules -sample 30
   stage library-simulation env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -timeout 0 -run 'Drops|Leases' ./coordinator/cluster/simulation
+  stage library-updates env HOLDFAST_TEST_SCHEDULES=30 go test -count=1 -timeout 0 -run Updates ./coordinator/cluster/simulation
   stage raft-faults env HOLDFAST_TEST_SCHEDULES=200 scripts/test.sh raft
   stage fuzz-tests scripts/test.sh fuzz # make ci runs only their seeds: the instrumented build alone takes minutes
 }

@@ -155,6 +155,16 @@ var exampleBugs = []bug{
 	// New replicas start empty.
 	{name: "memory-copies", noticedBy: "memory", edits: edit("coordinator/cluster/kv_replica.go",
 		"range p.Records {", "range p.Records[:0] {")},
+	// Update is only a Get and a Put.
+	{name: "get-and-put", noticedBy: "memory", edits: edit("coordinator/cluster/kv_update.go",
+		"	// The limit does not cancel", `	value, found, err := c.Get(ctx, key)
+	if err != nil {
+		return errors.New(err.Error())
+	}
+	if value, err = compute(value, found); err == nil {
+		return c.Put(ctx, key, value)
+	}
+	//`)},
 	// A server owns its partitions until it hears from the coordinators.
 	{name: "scheduler-lease", noticedBy: "scheduler", edits: edit("coordinator/core/ownership/lease.go",
 		"		if int64(now) < expiry {\n", "		if int64(now) < expiry || expiry != 0 {\n")},

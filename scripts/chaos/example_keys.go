@@ -27,6 +27,7 @@ const (
 	// the checker needs short histories. coldKeys keep a lost write visible until the end.
 	hotKeys, coldKeys = 8, 2000
 	hotKeyLifetime    = 10 * time.Second
+	counters          = 2 // they change like the hot keys, and are few so that increments compete
 	minAcknowledged   = 200
 )
 
@@ -131,22 +132,31 @@ func (t *keyTest) injectUnderLoad(ctx context.Context) error {
 
 func (t *keyTest) runClient(ctx context.Context, number int) {
 	for wait.Sleep(ctx, rand.N(20*time.Millisecond)) {
-		key := fmt.Sprintf("cold-%d", rand.IntN(coldKeys))
-		if rand.IntN(2) == 0 {
-			key = fmt.Sprintf("hot-%d-%d", time.Since(t.start)/hotKeyLifetime, rand.IntN(hotKeys))
+		period := time.Since(t.start) / hotKeyLifetime
+		kind := []history.Kind{history.Get, history.Put}[rand.IntN(2)]
+		switch rand.IntN(3) {
+		case 0:
+			t.sendToAny(number, kind, fmt.Sprintf("cold-%d", rand.IntN(coldKeys)))
+		case 1:
+			t.sendToAny(number, kind, fmt.Sprintf("hot-%d-%d", period, rand.IntN(hotKeys)))
+		default:
+			t.sendToAny(number, history.Increment, fmt.Sprintf("counter-%d-%d", period, rand.IntN(counters)))
 		}
-		t.sendToAny(number, []history.Kind{history.Get, history.Put}[rand.IntN(2)], key)
 	}
 }
 
 // sendToAny sends a request to a random server, once, and records the request.
 func (t *keyTest) sendToAny(client int, kind history.Kind, key string) history.Operation {
 	to := t.cluster.Nodes[rand.IntN(len(t.cluster.Nodes))]
-	o := history.Operation{Client: client, Node: to.Name, Kind: kind, Key: key, Blind: kind == history.Put, Call: time.Since(t.start)}
+	o := history.Operation{Client: client, Node: to.Name, Kind: kind, Key: key, Blind: kind != history.Get, Call: time.Since(t.start)}
 	method := http.MethodGet
 	if kind == history.Put {
 		method = http.MethodPut
 		o.Value = fmt.Sprintf("%d", t.values.Add(1))
+	}
+	if kind == history.Increment {
+		method = http.MethodPost
+		o.Delta = 1
 	}
 	o.Outcome, o.Detail = t.send(to, method, &o)
 	o.Return = time.Since(t.start)
@@ -156,7 +166,11 @@ func (t *keyTest) sendToAny(client int, kind history.Kind, key string) history.O
 
 // send sends the request of an operation. It returns the outcome and the text of an error.
 func (t *keyTest) send(to *cluster.Member, method string, o *history.Operation) (outcome history.Outcome, detail string) {
-	r, err := http.NewRequest(method, "http://"+to.HTTP+"/kv/"+o.Key, strings.NewReader(o.Value))
+	url := "http://" + to.HTTP + "/kv/" + o.Key
+	if o.Kind == history.Increment {
+		url += "/increment"
+	}
+	r, err := http.NewRequest(method, url, strings.NewReader(o.Value))
 	if err != nil {
 		return history.NotApplied, err.Error()
 	}
@@ -177,8 +191,8 @@ func (t *keyTest) send(to *cluster.Member, method string, o *history.Operation) 
 		return history.Unknown, err.Error()
 	case response.StatusCode == http.StatusNoContent && o.Kind == history.Put, response.StatusCode == http.StatusNotFound && o.Kind == history.Get:
 		return history.Applied, ""
-	case response.StatusCode == http.StatusOK && o.Kind == history.Get:
-		o.Found = true
+	case response.StatusCode == http.StatusOK && o.Kind != history.Put:
+		o.Found = o.Kind == history.Get
 		o.Read = string(body)
 		return history.Applied, ""
 	}

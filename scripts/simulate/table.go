@@ -31,7 +31,7 @@ const (
 func allRules() []rule {
 	return slices.Concat(nodeRules, walkRules, twoPhaseRules, lockOrderRules, lateDuplicateRules,
 		transactionWalkRules, coordinatorRules, slowNodeRules, clusterVersionRules, ownerRules,
-		fenceRules, lateRemovalRules, libraryWriteRules, storageRules)
+		fenceRules, lateRemovalRules, libraryWriteRules, storageRules, updateRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an

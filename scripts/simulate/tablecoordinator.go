@@ -149,6 +149,17 @@ var storageRules = []rule{
 	{"11 an empty partition keeps old values", []edit{{libraryDir + "kv_replica.go", "r.lineage != at.Lineage &&", "false &&"}}},
 }
 
+// updateRules has the rules of the cluster library's Update.
+var updateRules = []rule{
+	{"11 an update is a Get and a Put", []edit{
+		{libraryDir + "kv_update.go", "Kind: lockRequest,", "Kind: readRequest,"},
+		{libraryDir + "kv_update.go", "Kind: swapRequest, Change: next, Expected: &stored,", "Kind: writeRequest, Change: next,"},
+	}},
+	{"11 an update trusts its lock, and has no condition", []edit{{libraryDir + "kv.go", "hasConflict = !stored", "hasConflict = false && !stored"}}},
+	{"11 an update of unknown outcome calls its function again", []edit{{libraryDir + "kv_update.go",
+		"return errors.Is(err, errConflict), err", "return err != nil, err"}}},
+}
+
 // test is a test that notices rules in place of the simulator.
 type test struct {
 	dir, pattern string
@@ -174,4 +185,5 @@ var testedRules = map[test][]rule{
 	{stateDir, "ClusterVersion", failedTest}:                                                        clusterVersionRules,
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,
 	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,
+	{libraryDir + "simulation", "^TestUpdatesAreLinearizable$/^storage$", failedSchedule}:           updateRules,
 }

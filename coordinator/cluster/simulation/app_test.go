@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
 )
 
 var errUnreachable = errors.New("unreachable")
@@ -21,6 +22,7 @@ type disk struct {
 	store                 partition.StoreID
 	incarnation, accepted partition.Incarnation
 	later                 []partition.Incarnation // the incarnations started after accepted
+	storage               cluster.Storage         // it replaces all other data if kind.usesStorage is set
 
 	mu       sync.Mutex
 	replicas map[partition.ID]*replica
@@ -80,7 +82,8 @@ type process struct {
 	id     partition.NodeID
 	disk   *disk
 	client *cluster.Client
-	name   string // the node's ID and the number of the start
+	name   string            // the node's ID and the number of the start
+	peers  transport.Handler // it serves the other servers, if this one has a Storage
 
 	// world.mu guards the fields below.
 	links          []*link

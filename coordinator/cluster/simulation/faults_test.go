@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/internal/historytest"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -257,6 +258,8 @@ func (w *world) forget(ids ...partition.ID) {
 	for _, id := range ids {
 		delete(w.acked, id)
 		w.givenUp[id] = time.Now()
+		w.histories[len(w.histories)-1].End()
+		w.histories = append(w.histories, &historytest.History{})
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,11 +17,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// network connects one client with the simulated coordinators. It implements transport.Network.
+// network connects one client with the simulated coordinators and the other servers. It implements transport.Network.
 type network struct{ p *process }
 
-func (network) Listen(string, transport.Options) (transport.Listener, error) {
-	return nil, errors.ErrUnsupported
+func (n network) Listen(_ string, o transport.Options) (transport.Listener, error) {
+	n.p.peers = o.Handler
+	return listener{}, nil
 }
 
 func (network) DialStream(context.Context, string, byte, *certs.Store, func(*certs.Peer) error) (net.Conn, error) {
@@ -30,7 +32,12 @@ func (network) DialStream(context.Context, string, byte, *certs.Store, func(*cer
 func (n network) Dial(addr string, o transport.Options) transport.Link {
 	p := n.p
 	w := p.w
-	to := w.c.members[slices.IndexFunc(w.c.members, func(k *coordinator) bool { return k.name+":1" == addr })]
+	i := slices.IndexFunc(w.c.members, func(k *coordinator) bool { return k.name+":1" == addr })
+	if i < 0 {
+		return &peerLink{from: p, to: partition.NodeID(strings.TrimSuffix(addr, ":1"))}
+	}
+
+	to := w.c.members[i]
 	l := &link{
 		p: p, to: to, name: p.name + "-" + to.name, handler: o.Handler,
 		toClient: make(chan []byte, 1<<10), closed: make(chan struct{}), down: make(chan struct{}),
@@ -49,7 +56,7 @@ func (n network) Dial(addr string, o transport.Options) transport.Link {
 	}
 	w.mu.Lock()
 	p.links = append(p.links, l)
-	if !w.kind.hasStores { // the client has drawn the identity
+	if !w.kind.hasStores || w.kind.usesStorage { // the client has drawn the identity
 		p.disk.store = l.client.Store
 		p.disk.incarnation = l.client.Incarnation
 	}

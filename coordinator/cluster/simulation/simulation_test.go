@@ -1,6 +1,7 @@
 // Package simulation tests applications of package cluster with random faults. The clients are real. The
 // coordinators are their pure parts under changing leaders, and the network delivers messages late. The
-// clock is simulated, so a schedule takes less than a second. A seed decides all that happens.
+// clock is simulated, so a schedule takes less than a second. A seed decides all that happens, except for the order
+// of some requests between servers with a Storage.
 //
 // HOLDFAST_TEST_SCHEDULES sets the number of schedules for each kind of cluster. HOLDFAST_TEST_SEED runs one
 // schedule again, and logs its events.
@@ -23,6 +24,11 @@ import (
 var (
 	dropKinds  = []kind{{name: "with stores", hasStores: true}, {name: "in memory"}, {name: "ephemeral", ephemeral: true}}
 	leaseKinds = []kind{{name: "owners", hasStores: true, expiresLeases: true, isIdle: true}, {name: "ephemeral owners", ephemeral: true, expiresLeases: true}}
+
+	storageKinds = []kind{
+		{name: "storage", usesStorage: true, hasStores: true, expiresLeases: true},
+		{name: "ephemeral storage", usesStorage: true, ephemeral: true, expiresLeases: true},
+	}
 )
 
 // A server deletes its data of partitions that have moved away, and never data that is still needed.
@@ -35,6 +41,12 @@ func TestDropsLoseNoAcknowledgedWrite(t *testing.T) {
 func TestLeasesNeverOverlap(t *testing.T) {
 	t.Parallel()
 	search(t, leaseKinds, 6, func(c counts) bool { return c.ownerships > partitions })
+}
+
+// The calls of Get, Put, Delete and Update at all servers with a Storage are linearizable.
+func TestUpdatesAreLinearizable(t *testing.T) {
+	t.Parallel()
+	search(t, storageKinds, 3, func(c counts) bool { return c.updates > 0 })
 }
 
 func TestSeedReplaysSchedule(t *testing.T) {
@@ -70,7 +82,7 @@ func search(t *testing.T, kinds []kind, schedules int, hasTested func(counts) bo
 			var sum counts
 			for n, s := range seeds(seed(rand.Uint32()), schedules) {
 				events, c := runSchedule(t, k, s)
-				sum = counts{sum.writes + c.writes, sum.drops + c.drops, sum.ownerships + c.ownerships}
+				sum = counts{sum.writes + c.writes, sum.drops + c.drops, sum.ownerships + c.ownerships, sum.updates + c.updates}
 				if os.Getenv(seedVariable) != "" {
 					for _, e := range events {
 						fmt.Fprintln(t.Output(), e)
@@ -122,6 +134,7 @@ func runSchedule(t *testing.T, k kind, s seed) (events []event, c counts) {
 		w.run()
 		events = w.trace.sorted()
 		end()
+		w.checkHistories()
 		violations = w.violations
 		c = w.counts
 	})
@@ -134,6 +147,8 @@ func runSchedule(t *testing.T, k kind, s seed) (events []event, c counts) {
 // run injects the faults, and then waits until the cluster has recovered.
 func (w *world) run() {
 	switch {
+	case w.kind.usesStorage:
+		w.every("load", 20*time.Millisecond, w.callStorage)
 	case w.kind.expiresLeases && !w.kind.isIdle:
 		w.every("load", 100*time.Millisecond, w.load)
 	case !w.kind.isIdle:
@@ -144,11 +159,14 @@ func (w *world) run() {
 		w.move, w.move, w.move, w.move, w.cancelMove, w.suspect, w.suspect,
 		w.delayMaps, w.delayMaps, w.restart, w.replace, w.changeLeader,
 	}
-	if w.kind.expiresLeases {
-		faults = []func(randSource){
-			w.move, w.suspect, w.delayMaps, w.restart, w.replace, w.changeLeader,
-			w.isolate, w.isolate, w.isolate, w.cutLinks, w.delayReplies, w.disturbCoordinators,
-		}
+	leaseFaults := []func(randSource){
+		w.move, w.suspect, w.delayMaps, w.restart, w.replace, w.changeLeader,
+		w.isolate, w.isolate, w.isolate, w.cutLinks, w.delayReplies, w.disturbCoordinators,
+	}
+	if w.kind.usesStorage {
+		faults = append(faults, leaseFaults...)
+	} else if w.kind.expiresLeases {
+		faults = leaseFaults
 	}
 	if w.seed.newRand("changing settings").oneIn(2) {
 		faults = append(faults, w.changeSettings)

@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/cluster/memstorage"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/coordinator/core/state"
+	"github.com/holdfast-io/holdfast/coordinator/internal/historytest"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -26,6 +28,7 @@ type kind struct {
 	ephemeral     bool
 	expiresLeases bool // faults may last longer than a lease
 	isIdle        bool // no client writes
+	usesStorage   bool // the servers have a cluster.Storage, and not the protocol of process
 }
 
 // drawFactor draws a replication factor.
@@ -37,7 +40,7 @@ func (k kind) drawFactor(rng randSource) int {
 }
 
 // counts say how much a schedule has tested.
-type counts struct{ writes, drops, ownerships int }
+type counts struct{ writes, drops, ownerships, updates int }
 
 // world is a cluster of servers under load, with simulated coordinators and network.
 type world struct {
@@ -60,6 +63,7 @@ type world struct {
 	acked      map[partition.ID][]ack
 	owners     map[partition.ID][]owner // owners has all owners so far, the oldest first
 	givenUp    [partitions]time.Time    // when each partition was last recovered with loss
+	histories  []*historytest.History   // a new one begins whenever the cluster gives up data
 	openWrites int
 	starts     uint64
 	violations []string
@@ -78,7 +82,7 @@ func newWorld(t *testing.T, k kind, s seed, factor, minInSync int) *world {
 		t: t, kind: k, seed: s, trace: &trace{start: time.Now()},
 		settings: partition.Settings{Partitions: partitions, ReplicationFactor: factor, MinInSync: minInSync, ExpectNodes: factor, Ephemeral: k.ephemeral},
 		disks:    map[partition.NodeID]*disk{}, running: map[partition.NodeID]*process{},
-		acked: map[partition.ID][]ack{}, owners: map[partition.ID][]owner{},
+		acked: map[partition.ID][]ack{}, owners: map[partition.ID][]owner{}, histories: []*historytest.History{{}},
 	}
 	w.c = newCoordinators(w)
 	return w
@@ -118,7 +122,7 @@ func (w *world) start(id partition.NodeID) {
 	start := w.starts
 	d := w.disks[id]
 	if d == nil {
-		d = &disk{store: partition.StoreID(1000 + start), replicas: map[partition.ID]*replica{}}
+		d = &disk{store: partition.StoreID(1000 + start), replicas: map[partition.ID]*replica{}, storage: memstorage.New()}
 	}
 	w.mu.Unlock()
 	if d.incarnation != d.accepted { // the coordinators may have accepted the last start without its knowledge
@@ -132,7 +136,12 @@ func (w *world) start(id partition.NodeID) {
 		PeerAddr: string(id) + ":1", Network: network{p}, Clock: newClock(rng),
 		OnMap: p.handleMap, Protocol: &cluster.ProtocolConfig{}, Logger: coordinatortest.Logger(w.t).With("self", id),
 	}
-	if w.kind.hasStores {
+	if w.kind.usesStorage {
+		config.Storage = d.storage
+		config.Insecure = true
+		config.Protocol = nil
+		config.OnMap = nil
+	} else if w.kind.hasStores {
 		d.forgetIncompleteLineages()
 		config.Protocol.Store = d.store
 		config.Protocol.Incarnation = d.incarnation
@@ -163,9 +172,11 @@ func (w *world) start(id partition.NodeID) {
 	}
 	w.trace.add("%s has joined", p.name)
 	p.client = client
-	client.OnDrop(p.dropPartition)
-	client.Protocol().OnTakeover(p.takeOver)
-	client.Protocol().OnCopy(p.copyPartition)
+	if !w.kind.usesStorage {
+		client.OnDrop(p.dropPartition)
+		client.Protocol().OnTakeover(p.takeOver)
+		client.Protocol().OnCopy(p.copyPartition)
+	}
 	w.mu.Lock()
 	w.running[id] = p
 	w.joined = append(w.joined, p)
