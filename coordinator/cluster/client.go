@@ -197,7 +197,10 @@ func (c *Client) Close(ctx context.Context) error {
 	case <-c.closed:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("close the client: wait for callbacks (%s): %w", c.callbacks.names(), ctx.Err())
+		if names := c.callbacks.names(); names != "" {
+			return fmt.Errorf("close the client: wait for callbacks (%s): %w", names, ctx.Err())
+		}
+		return fmt.Errorf("close the client: %w", ctx.Err())
 	}
 }
 

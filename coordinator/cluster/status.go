@@ -93,7 +93,7 @@ func (c *Client) healthOf(m *partition.Map) Health {
 
 // WaitReady waits until every replica that the map gives this node is in sync. In a rolling
 // restart, call WaitReady before you stop the next node. The error wraps ctx's error, or
-// ErrFenced.
+// ErrFenced. In a new cluster, WaitReady also waits until enough nodes have joined to place the partitions.
 //
 // The map of an ephemeral cluster forgets the replicas of a node that has exited. In such a cluster,
 // WaitReady waits until every partition has all its replicas again.
