@@ -45,24 +45,36 @@ func clusterTime(c *mapjson.Cluster) time.Time { return cmp.Or(c.Time, time.Now(
 func (c *backupRestoreCommand) choosePoint(
 	ctx context.Context, current *mapjson.Cluster,
 ) (name string, files []backup.ChangeFile, err error) {
-	wantsNewest := c.At.isLatest || (c.Name == "" && !c.At.isSet())
+	hasChosen := c.Name != "" || c.At.isSet()
 
-	// The newest point moves on, so a repeated command must keep to the one that the cluster has recorded.
+	// The newest point moves on, so a repeated command must keep to the one that the cluster has recorded. But that
+	// record never replaces the operator's choice: if the two differ, the restore is rejected later.
 	phase := current.Restore.Phase
 	isResumable := phase == partition.RestoreChecking || phase == partition.RestoreWriting
 	switch {
-	case wantsNewest && c.Prefix == nil && isResumable:
-		name, at := restore.ParseBackupID(current.Restore.Backup)
-		if at.IsZero() {
-			return name, nil, nil
-		}
-		return c.planAt(ctx, name, at)
-	case wantsNewest:
+	case !hasChosen && c.Prefix == nil && isResumable:
+		return c.planRecorded(ctx, current.Restore)
+	case !hasChosen || c.At.isLatest:
 		return c.planNewest(ctx, current)
 	case c.At.isSet():
 		return c.planAt(ctx, c.Name, c.At.time)
 	}
 	return c.Name, nil, c.checkNameIsEnough(ctx, current)
+}
+
+// planRecorded chooses the point of an interrupted restore.
+func (c *backupRestoreCommand) planRecorded(
+	ctx context.Context, interrupted partition.Restore,
+) (string, []backup.ChangeFile, error) {
+	name, at := restore.ParseBackupID(interrupted.Backup)
+	_, err := c.repository().Open(ctx, name)
+	if errors.Is(err, backup.ErrNotFound) {
+		return "", nil, restore.UnfinishedError(interrupted)
+	}
+	if err != nil || at.IsZero() {
+		return name, nil, err
+	}
+	return c.planAt(ctx, name, at)
 }
 
 func (c *backupRestoreCommand) planNewest(

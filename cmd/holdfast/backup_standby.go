@@ -32,14 +32,17 @@ func (c *backupRestoreCommand) follow(
 		return err
 	}
 	name := named.Name
-	if c.Name == "" && current.Restore.Phase == partition.RestoreChecking { // an earlier command was interrupted
+	isResumed := c.Name == "" && current.Restore.Phase == partition.RestoreChecking
+	if isResumed {
 		name, _ = restore.ParseBackupID(current.Restore.Backup)
 	}
 	base, err := c.repository().Open(ctx, name)
-	if err != nil {
+	switch isNoBase := errors.Is(err, backup.ErrNotFound) || (err == nil && base.Chain == ""); {
+	case isResumed && isNoBase:
+		return restore.UnfinishedError(current.Restore)
+	case err != nil:
 		return err
-	}
-	if base.Chain == "" {
+	case isNoBase:
 		return usageErrorf("backup %s is not the base of a continuous backup; omit the name", name)
 	}
 

@@ -160,8 +160,7 @@ func (r *Restore) resumeOrCreate(
 	case last.Phase == partition.RestoreFollowing:
 		return last, fmt.Errorf("%w: the cluster is a standby; open it with holdfast backup promote", ErrRejected)
 	case last.IsRunning() && last.Backup != r.Manifest.ID:
-		return last, fmt.Errorf("%w: the restore of another backup, %s, is not complete; "+
-			"continue that one, or begin with a new cluster", ErrRejected, last.Backup)
+		return last, UnfinishedError(last)
 	case last.IsRunning():
 		return last, nil
 	}
@@ -174,6 +173,13 @@ func (r *Restore) resumeOrCreate(
 		return last, err
 	}
 	return partition.Restore{ID: rand.Text(), Phase: partition.RestoreChecking}, nil
+}
+
+// UnfinishedError returns the ErrRejected for a cluster in which the restore of another backup or point has begun.
+func UnfinishedError(other partition.Restore) error {
+	return fmt.Errorf("%w: the restore of another backup, %s, is not complete. "+
+		"To continue it, repeat its command with the same URL, but without a name and without --at. "+
+		"To restore something else, start again with a new cluster in empty data directories", ErrRejected, other.Backup)
 }
 
 // checkSettings rejects a cluster that survives fewer failures than the backup's did.
