@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -60,7 +61,9 @@ type job struct {
 	name string
 	// since is a copy of Backups.Since. It makes the job differ after a recovery of the map, which may have lost the
 	// report of the last backup.
-	since   int64
+	since int64
+	// restore is the ID of the last restore. It makes the job differ even if a restore took less than checkInterval.
+	restore string
 	isEarly bool // see Summary.IsEarly
 }
 
@@ -92,7 +95,8 @@ func (s *Scheduler) currentJob() (job, bool) {
 	}
 
 	planned := now.Truncate(m.Settings.Backup.Interval())
-	return job{BackupSchedule: m.Settings.Backup, name: NameOf(planned), since: m.Backups.Since}, true
+	j := job{BackupSchedule: m.Settings.Backup, name: NameOf(planned), since: m.Backups.Since, restore: m.Restore.ID}
+	return j, true
 }
 
 // Run makes backups until ctx is done. If several were missed, it makes up only for the latest.
@@ -193,7 +197,7 @@ func (s *Scheduler) whileResponsible(
 }
 
 // makeAndPrune makes the backup unless it exists, and then deletes the old ones. If only the deletion fails, it returns
-// both the backup and the error. If it skips the backup, it returns neither.
+// both the backup and the error.
 func (s *Scheduler) makeAndPrune(ctx context.Context, j job) (partition.LastBackup, error) {
 	repository, err := s.openRepository(ctx, j.BackupSchedule)
 	if err != nil {
@@ -209,8 +213,19 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, j job) (partition.LastBack
 		return partition.LastBackup{}, err
 	}
 
+	// A cluster that replaces another one must not stay without a backup until the next scheduled time.
+	if s.isOfEarlierData(manifest, cluster.ID) {
+		if j.name, err = s.chooseSubstitute(ctx, repository, cluster.ID, manifest); err != nil {
+			return partition.LastBackup{}, err
+		}
+		if manifest, err = s.createOrOpen(ctx, repository, cluster.ID, j); err != nil {
+			return partition.LastBackup{}, err
+		}
+	}
+
 	if manifest.ClusterID != cluster.ID {
-		return partition.LastBackup{}, s.handleForeignBackup(manifest, j.name)
+		return partition.LastBackup{}, fmt.Errorf("cluster %s has made backup %s, so this cluster has none; "+
+			"give each running cluster a URL of its own", manifest.ClusterID, j.name)
 	}
 	if err := manifest.CheckWhole(); err != nil { // an operator's partial backup has taken the name
 		return partition.LastBackup{}, err
@@ -223,22 +238,47 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, j job) (partition.LastBack
 	return made, s.prune(ctx, repository, j.BackupSchedule, cluster.ID, j.name)
 }
 
-// handleForeignBackup either fails or skips a scheduled backup whose name another cluster has taken.
-func (s *Scheduler) handleForeignBackup(foreign *Manifest, name string) error {
-	// A backup that was made while this node ran the schedule shows that two running clusters share the URL. The nodes
-	// of a promoted standby have run for longer than their schedule.
+// isOfEarlierData reports whether a backup is that of a cluster which this one may have replaced, or was made before
+// a restore filled this cluster.
+func (s *Scheduler) isOfEarlierData(b *Manifest, clusterID string) bool {
 	m := s.node.Map()
-	predatesSchedule := m != nil && m.Restore.ID != "" && foreign.Time.UnixMilli() < m.Backups.Since
-	startedAt := s.node.Now().Add(-time.Since(s.began))
-	if foreign.Time.After(startedAt) && !predatesSchedule {
-		return fmt.Errorf("cluster %s has made backup %s, so this cluster has none; "+
-			"give each running cluster a URL of its own", foreign.ClusterID, name)
+	if m == nil {
+		return false
 	}
 
-	// An older backup may come from the lost cluster that this one replaces, which is not a failure.
-	s.log.Warn("scheduled backup skipped: an earlier cluster has made one of this name",
-		slog.String("backup", name), slog.String("cluster", foreign.ClusterID))
-	return nil
+	// A backup that was made while this node ran the schedule shows that two running clusters share the URL. The nodes
+	// of a promoted standby have run for longer than their schedule.
+	if b.ClusterID != clusterID {
+		predatesSchedule := m.Restore.ID != "" && b.Time.UnixMilli() < m.Backups.Since
+		startedAt := s.node.Now().Add(-time.Since(s.began))
+		return predatesSchedule || !b.Time.After(startedAt)
+	}
+
+	// A restore gives every partition a new lineage. A continuous backup then has a gap, and its review makes a base.
+	isOlder := func(p Partition, c partition.Configuration) bool { return p.Lineage != c.Lineage }
+	return m.Restore.Phase == partition.RestoreComplete && !m.Settings.Backup.IsContinuous() &&
+		slices.EqualFunc(b.Partitions, m.Partitions, isOlder)
+}
+
+// chooseSubstitute returns the name for a scheduled backup whose own name is taken by a backup of earlier data.
+func (s *Scheduler) chooseSubstitute(
+	ctx context.Context, r Repository, clusterID string, taken *Manifest,
+) (string, error) {
+	// Reuse the substitute from before a restart or a change of the turn, or each of them would add a backup. Names sort
+	// by time.
+	if m := s.node.Map(); m != nil && m.Backups.Last.Name > taken.Name {
+		if last, err := r.Open(ctx, m.Backups.Last.Name); err == nil && !s.isOfEarlierData(last, clusterID) {
+			return last.Name, nil
+		}
+	}
+
+	// Names count whole seconds, and the scheduled one may have only just begun.
+	if !wait.Sleep(ctx, time.Second) {
+		return "", ctx.Err()
+	}
+	s.log.Info("name of the scheduled backup is taken by earlier data; naming it after the current time",
+		slog.String("backup", taken.Name), slog.String("cluster", taken.ClusterID))
+	return NameOf(s.node.Now()), nil
 }
 
 // prune deletes the backups that the schedule no longer keeps, now that the named one is complete.

@@ -26,6 +26,7 @@ type fakeNode struct {
 	reports  atomic.Int32
 	report   atomic.Value
 	ahead    time.Duration // how far the cluster time is ahead of the local clock
+	restored atomic.Bool   // a restore has filled the cluster, whose partitions then have another lineage
 }
 
 func (n *fakeNode) Now() time.Time { return time.Now().Add(n.ahead) }
@@ -33,11 +34,23 @@ func (n *fakeNode) Now() time.Time { return time.Now().Add(n.ahead) }
 func (n *fakeNode) Self() partition.NodeID { return "n1" }
 
 func (n *fakeNode) Map() *partition.Map {
-	m := &partition.Map{Settings: partition.Settings{Backup: hourly(2)}, Backups: partition.Backups{Failure: n.lastReport().Failure}}
+	m := &partition.Map{Settings: partition.Settings{Backup: hourly(2)}}
+	m.Backups = partition.Backups{Last: n.lastReport().Made, Failure: n.lastReport().Failure}
+	if n.restored.Load() {
+		m.Restore = partition.Restore{ID: "restore", Phase: partition.RestoreComplete}
+	}
 	if n.hasTurn.Load() {
-		m.Partitions = []partition.Configuration{{Replicas: []partition.Replica{{Node: n.Self()}}}}
+		c := partition.Configuration{Lineage: n.lineage(), Replicas: []partition.Replica{{Node: n.Self()}}}
+		m.Partitions = slices.Repeat([]partition.Configuration{c}, len(n.sequences))
 	}
 	return m
+}
+
+func (n *fakeNode) lineage() uint32 {
+	if n.restored.Load() {
+		return 8
+	}
+	return 7
 }
 
 // RecordBackup loses every other report.
@@ -76,7 +89,18 @@ func (n *fakeNode) Capture(ctx context.Context, o capture.Options, write func(ca
 		return nil, ctx.Err()
 	}
 	n.captures.Add(1)
-	return n.fakeCluster.Capture(ctx, o, write)
+
+	if n.restored.Load() {
+		o.Previous = nil
+	}
+	result, err := n.fakeCluster.Capture(ctx, o, write)
+	if err != nil {
+		return nil, err
+	}
+	for id := range result.Points {
+		result.Points[id].Lineage = n.lineage()
+	}
+	return result, nil
 }
 
 func TestScheduleMakesEachBackupOnce(t *testing.T) {
@@ -205,6 +229,50 @@ func TestScheduleLosesNoBackupInSilence(t *testing.T) {
 			t.Errorf("after a backup with a wrong clock: %v, %v", err, check(t, r, "now"))
 		}
 	})
+}
+
+func TestScheduleDoesNotCountBackupOfEarlierData(t *testing.T) {
+	t.Parallel()
+	const scheduled = "2000-01-01T000000Z" // a bubble begins at that time
+	for name, owner := range map[string]string{"of the replaced cluster": "lost", "from before the restore": "shop"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, _ *fakeCluster) {
+				createScheduled(t, r, newFakeCluster(owner), scheduled)
+				n := &fakeNode{fakeCluster: newFakeCluster("shop")}
+				n.hasTurn.Store(true)
+
+				// The cluster's own backup counts until the restore, which is too brief for the scheduler to see it run.
+				n.restored.Store(owner != "shop")
+				go newScheduler(b, n).Run(t.Context())
+				wait.Sleep(t.Context(), 5*time.Minute)
+				n.restored.Store(true)
+				wait.Sleep(t.Context(), 5*time.Minute)
+
+				report := n.lastReport()
+				if report.Made.Name <= scheduled || report.Failure != "" {
+					t.Fatalf("got %+v, want a backup under a later name", report)
+				}
+				if _, err := r.Open(t.Context(), report.Made.Name); err != nil {
+					t.Errorf("the reported backup: %v", err)
+				}
+
+				// The turn leaves the node and returns, as in a rolling restart.
+				n.hasTurn.Store(false)
+				wait.Sleep(t.Context(), time.Minute)
+				n.hasTurn.Store(true)
+				wait.Sleep(t.Context(), 5*time.Minute)
+				if got := n.captures.Load(); got != 1 {
+					t.Errorf("got %d backups in the interval, want 1", got)
+				}
+
+				wait.Sleep(t.Context(), time.Hour)
+				if got, want := n.lastReport().Made.Name, "2000-01-01T010000Z"; got != want {
+					t.Errorf("the next backup is %s, want %s", got, want)
+				}
+			})
+		})
+	}
 }
 
 func TestBackupsOfFastClockDisplaceNoOthers(t *testing.T) {

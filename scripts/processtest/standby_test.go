@@ -347,9 +347,60 @@ func TestInterruptedRestoreKeepsItsPoint(t *testing.T) {
 	mustRun(t, old.Nodes, "put", "k", "second")
 	second := old.awaitPoint().Format(backup.TimeLayout)
 	runBackup(t, fresh.Nodes, 3, "another backup", "restore", old.dir, "--at", second)
+	runBackup(t, fresh.Nodes, 3, "without a name and without --at", "restore", old.dir, "--at", "latest")
+	runBackup(t, fresh.Nodes, 3, "start again with a new cluster", "restore", old.dir, bases[0], "--at", "latest")
+	runBackup(t, fresh.Nodes, 3, "with the same URL", "restore", t.TempDir())
 	runBackup(t, fresh.Nodes, 0, first, "restore", old.dir)
 	wantStored(t, fresh, "k", "first")
 	checkFilled(t, fresh, "data/", backupKeys)
+}
+
+// A restore is killed in its first phase, which is also the only one that --follow has to resume.
+func TestInterruptedRestoreIsNotFinishedForAnotherBackup(t *testing.T) {
+	t.Parallel()
+	s := restoreFixture{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2}), t, t.TempDir()}
+	mustRun(t, s.Nodes, "put", "k", "backup")
+	runBackup(t, s.Nodes, 0, "", "create", s.dir, "--name", "a")
+	s.takeKey("backup")
+	s.wantError(s.restore(partition.RestoreChecking, killAfterStep), "killed")
+
+	other := recordChanges(t, start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2}))
+	runBackup(t, other.Nodes, 0, "", "create", s.dir, "--name", "b")
+	runBackup(t, s.Nodes, 3, "another backup", "restore", s.dir, "b", "--at", "latest")
+	runBackup(t, s.Nodes, 3, "another backup", "restore", other.dir, "--follow")
+
+	// The arguments may still select the point that the restore has begun with.
+	runBackup(t, s.Nodes, 0, "Restored", "restore", s.dir, "a", "--at", "latest")
+	wantStored(t, s.Cluster, "k", "backup")
+}
+
+// The old cluster has taken the name of the current backup, and the next one is due only in a year.
+func TestPromotedClusterBacksUpAtOnce(t *testing.T) {
+	t.Parallel()
+	old := recordedCluster{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2}), t, t.TempDir()}
+	runBackup(t, nil, 0, "", "init", old.dir)
+	runBackup(t, old.Nodes, 0, "", "schedule", "set", old.dir, "--every", "8760h", "--changes-every", "1s")
+	old.awaitPoint()
+	standby := old.startStandby()
+	lose(t, old.Cluster)
+	runBackup(t, standby.Nodes, 0, "is promoted", "promote", "--source-lost")
+	mustRun(t, standby.Nodes, "put", "k", "promoted")
+
+	runBackup(t, standby.Nodes, 0, "", "schedule", "set", old.dir, "--every", "8760h")
+	waitForExitCode(t, standby.Nodes, 0, []string{"Healthy", "every 8760h"}, "status")
+	lose(t, standby)
+
+	// The schedule of the third cluster precedes its restore, as with the Helm chart.
+	third := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
+	names := old.baseNames()
+	own := t.TempDir()
+	runBackup(t, nil, 0, "", "init", own)
+	runBackup(t, third.Nodes, 0, "", "schedule", "set", own, "--every", "8760h")
+	waitForExitCode(t, third.Nodes, 0, []string{"Backups: last"}, "backup", "schedule")
+	runBackup(t, third.Nodes, 0, "Restored", "restore", old.dir, names[len(names)-1], "--at", "latest")
+	wantStored(t, third, "k", "promoted")
+
+	waitForExitCode(t, third.Nodes, 0, []string{"Restored 1 key"}, "backup", "restore", own, "--prefix", "k", "--to", "copy")
 }
 
 func TestDamagedBaseIsReplacedByAnOlderOne(t *testing.T) {
