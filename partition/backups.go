@@ -195,12 +195,16 @@ func (m *Map) firstInSyncNode(isPreferred func(NodeID) bool) NodeID {
 // IsBackupOverdue reports whether the next scheduled backup is late by more than half an interval, and by more than
 // minBackupGrace. No backup is overdue without a schedule, or in a cluster that is closed for a switch.
 func (m *Map) IsBackupOverdue(now time.Time) bool {
+	return m.IsBackupOverdueSince(max(m.Backups.Since, m.Backups.Last.Time), now)
+}
+
+// IsBackupOverdueSince is like IsBackupOverdue, for a wait that began at the given time in Unix milliseconds.
+func (m *Map) IsBackupOverdueSince(began int64, now time.Time) bool {
 	interval := m.Settings.Backup.Interval()
 	if interval <= 0 || m.Closure.IsClosed {
 		return false
 	}
 
-	waitingSince := time.UnixMilli(max(m.Backups.Since, m.Backups.Last.Time))
 	grace := max(interval/2, minBackupGrace)
-	return now.Sub(waitingSince) > interval+grace
+	return now.Sub(time.UnixMilli(began)) > interval+grace
 }

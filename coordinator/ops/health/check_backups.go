@@ -8,7 +8,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-const backupFailedCode = "backup-failed"
+const (
+	backupFailedCode  = "backup-failed"
+	backupOverdueCode = "backup-overdue"
+)
+
+// staysOverdue reports whether a warning about the schedule must outlast a change of its URL or its interval. Such a
+// change restarts the wait for the next backup, and a new URL also clears the failure, but neither protects any data.
+func (v *view) staysOverdue(now time.Time) bool {
+	m := v.Map
+	isRecorded := func(code string) bool { return !v.recordedStart(code, nil /* nodes */).IsZero() }
+	hasWarned := isRecorded(backupOverdueCode) || (isRecorded(backupFailedCode) && m.Backups.Failure == "")
+	return hasWarned && m.IsBackupOverdueSince(m.Backups.Last.Time, now)
+}
 
 // checkSchedule names no node in its finding, because a lasting failure moves from node to node.
 func checkSchedule(v *view) findings {
@@ -39,7 +51,7 @@ func checkSchedule(v *view) findings {
 	}
 
 	if b.IsOverdue {
-		f.Code = "backup-overdue"
+		f.Code = backupOverdueCode
 		f.Title = "The scheduled backup is overdue."
 	}
 
@@ -186,10 +198,11 @@ func checkStandby(v *view) findings {
 // because the operator may have chosen to make backups in another way.
 const missingScheduleWarnedFor = 7 * 24 * time.Hour
 
-// checkMissingSchedule finds a promoted standby that has no backup schedule.
+// checkMissingSchedule finds a promoted standby that has no backup schedule, or whose schedule has yet to make a backup.
 func checkMissingSchedule(v *view) findings {
 	s := &v.Map.Standby
-	if v.Backups != nil || !s.IsPromoted(v.Map.Restore) {
+	hasBackup := v.Backups != nil && v.Map.Backups.Last.Time >= s.ReachedAt
+	if hasBackup || !s.IsPromoted(v.Map.Restore) {
 		return nil
 	}
 
@@ -201,6 +214,12 @@ func checkMissingSchedule(v *view) findings {
 		Detail:   fmt.Sprintf("It has replaced cluster %s, but a promotion does not copy the schedule.", s.Source.ClusterID),
 		ToDo:     "Run `holdfast backup schedule set`, for which you can reuse the old URL.",
 		Risk:     "If the cluster is lost, so are all writes since its promotion.",
+	}
+	if v.Backups != nil {
+		f.Title = "The cluster has no backup yet."
+		f.Detail = fmt.Sprintf("It has replaced cluster %s, and the first backup of its schedule is not complete.",
+			s.Source.ClusterID)
+		f.ToDo = fmt.Sprintf("Nothing, while node %s makes that backup.", v.Backups.Node)
 	}
 	if v.now.Sub(time.UnixMilli(s.ReachedAt)) > missingScheduleWarnedFor {
 		f.Severity = status.Info

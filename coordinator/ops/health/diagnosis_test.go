@@ -524,9 +524,24 @@ var findingCases = map[string]struct {
 	"restore": {func(s *scene) {
 		s.m.Restore = partition.Restore{Backup: "b-1", Partitions: 2, Phase: partition.RestoreWriting}
 	}, "critical restoring", []string{"2 partitions of backup b-1"}},
-	"backup in time":        {func(s *scene) { s.backedUp(89*time.Minute, "") }, "", nil},
-	"backup overdue":        {func(s *scene) { s.backedUp(91*time.Minute, "") }, "warning backup-overdue", []string{"b-1, from 91 min ago", "log of node n1"}},
-	"backup fails":          {func(s *scene) { s.backedUp(time.Hour, "no space") }, "warning backup-failed", []string{"n2 reports: no space", "/mnt"}},
+	"backup in time":       {func(s *scene) { s.backedUp(89*time.Minute, "") }, "", nil},
+	"backup overdue":       {func(s *scene) { s.backedUp(91*time.Minute, "") }, "warning backup-overdue", []string{"b-1, from 91 min ago", "log of node n1"}},
+	"backup fails":         {func(s *scene) { s.backedUp(time.Hour, "no space") }, "warning backup-failed", []string{"n2 reports: no space", "/mnt"}},
+	"new URL":              {func(s *scene) { s.changedURL() }, "", nil},
+	"new URL, was overdue": {func(s *scene) { s.changedURL(backupOverdueCode) }, "warning backup-overdue", []string{"no backup yet"}},
+	"new URL, was failing": {func(s *scene) { s.changedURL(backupFailedCode) }, "warning backup-overdue", []string{"no backup yet"}},
+	"new interval, was overdue": {func(s *scene) {
+		s.changedURL(backupOverdueCode)
+		s.m.Backups.Last = partition.LastBackup{Name: "b-1", Time: s.now.Add(-9 * time.Hour).UnixMilli()}
+	}, "warning backup-overdue", nil},
+	"backup made, was overdue": {func(s *scene) {
+		s.changedURL(backupOverdueCode)
+		s.backedUp(0, "")
+	}, "", nil},
+	"first backup keeps failing": {func(s *scene) {
+		s.changedURL(backupFailedCode)
+		s.m.Backups.Failure = "no mount"
+	}, "warning backup-failed", nil},
 	"backup fails for long": {func(s *scene) { s.backedUp(9*time.Hour, "no space") }, "warning backup-overdue", []string{"n2 reports: no space"}},
 	"changes in time":       {func(s *scene) { s.storedChanges(time.Minute - time.Second) }, "", nil},
 	"changes behind":        {func(s *scene) { s.storedChanges(5 * time.Minute) }, "warning backup-behind", []string{"from 5 min ago"}},
@@ -611,6 +626,18 @@ var findingCases = map[string]struct {
 		"warning standby-source-closed", []string{"switch to cluster other."}},
 	"promoted without a schedule":          {func(s *scene) { s.promoted(time.Hour) }, "warning no-backup-schedule", []string{"cluster old"}},
 	"promoted without a schedule long ago": {func(s *scene) { s.promoted(8 * 24 * time.Hour) }, "info no-backup-schedule", nil},
+	"promoted, first backup under way": {func(s *scene) {
+		s.promoted(time.Minute)
+		s.changedURL()
+	}, "warning no-backup-schedule", []string{"no backup yet", "node n1"}},
+	"promoted after its last backup": {func(s *scene) {
+		s.promoted(time.Minute)
+		s.backedUp(time.Hour, "")
+	}, "warning no-backup-schedule", []string{"no backup yet"}},
+	"promoted and backed up": {func(s *scene) {
+		s.promoted(time.Hour)
+		s.backedUp(time.Minute, "")
+	}, "", nil},
 }
 
 func (s *scene) follows(lag time.Duration) *partition.Standby {
@@ -629,6 +656,15 @@ func (s *scene) promoted(ago time.Duration) {
 func (s *scene) backedUp(ago time.Duration, failure string) {
 	s.m.Settings.Backup = partition.BackupSchedule{URL: "/mnt", Every: 3600}
 	s.m.Backups = partition.Backups{Last: partition.LastBackup{Name: "b-1", Time: s.now.Add(-ago).UnixMilli()}, Failure: failure, FailedNode: "n2"}
+}
+
+// changedURL gives the cluster a new schedule, while the coordinators have recorded the findings with these codes.
+func (s *scene) changedURL(codes ...string) {
+	s.m.Settings.Backup = partition.BackupSchedule{URL: "/mnt", Every: 3600}
+	s.m.Backups = partition.Backups{Since: s.now.UnixMilli()}
+	for _, code := range codes {
+		s.leader.Conditions = append(s.leader.Conditions, Condition{Code: code, Since: s.now.Add(-time.Hour)})
+	}
 }
 
 func (s *scene) storedChanges(ago time.Duration) *partition.ContinuousBackup {

@@ -267,7 +267,8 @@ func (v *view) fillBackups() {
 	}
 
 	if m.Settings.Backup.IsSet() {
-		v.Backups = &status.Backups{Schedule: m.Settings.Backup, Node: m.BackupNode(), IsOverdue: m.IsBackupOverdue(now)}
+		v.Backups = &status.Backups{Schedule: m.Settings.Backup, Node: m.BackupNode()}
+		v.Backups.IsOverdue = m.IsBackupOverdue(now) || v.staysOverdue(now)
 		if last := m.Backups.Last; last.Name != "" {
 			v.Backups.Last = &status.Backup{Name: last.Name, Time: time.UnixMilli(last.Time).UTC(), Bytes: last.Bytes}
 		}
