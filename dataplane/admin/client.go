@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -55,6 +56,10 @@ type Client struct {
 	// maps fetches the partition map, which every server can provide.
 	maps *client.Client
 
+	// fallback holds the coordinators once the client has begun to remove a node. They provide the map if no configured
+	// server does, because that node may be the only one.
+	fallback *atomic.Pointer[[]*Server]
+
 	// unpooled opens a new connection for each request. That lets a command verify that it is talking to a
 	// coordinator, and tell a server that is down from one that failed after receiving the request.
 	unpooled *http.Client
@@ -68,6 +73,7 @@ func New(config Config) (*Client, error) {
 	config.Timeout = cmp.Or(config.Timeout, DefaultTimeout)
 	c := &Client{
 		config:   config,
+		fallback: new(atomic.Pointer[[]*Server]),
 		unpooled: config.newHTTPClient(&http.Transport{DisableKeepAlives: true}),
 		pooled:   config.newHTTPClient(&http.Transport{MaxIdleConnsPerHost: maxIdleConnsPerServer}),
 	}

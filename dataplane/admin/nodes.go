@@ -37,7 +37,7 @@ func (c *Client) nodesSince(ctx context.Context, minVersion uint64) ([]Node, err
 	if err != nil {
 		return nil, err
 	}
-	partitions, err := queryMap(ctx, c, c.maps.Partitions)
+	partitions, err := queryMap(ctx, c, c.maps.Partitions, "/v1/partitions")
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func countReplicas(listed *mapjson.Nodes, partitions *mapjson.Partitions) []Node
 }
 
 func (c *Client) sortedNodes(ctx context.Context) (*mapjson.Nodes, error) {
-	nodes, err := queryMap(ctx, c, c.maps.Nodes)
+	nodes, err := queryMap(ctx, c, c.maps.Nodes, "/v1/nodes")
 	if err != nil {
 		return nil, err
 	}
@@ -93,8 +93,14 @@ func (c *Client) Undrain(ctx context.Context, node partition.NodeID) (*adminjson
 }
 
 // RemoveNode starts draining a node, which leaves the cluster once it is empty. Use [Client.WaitRemoved] to wait for
-// that.
+// that. The node may be the client's only server, because the client turns to the coordinators when it has exited.
 func (c *Client) RemoveNode(ctx context.Context, node partition.NodeID) (*adminjson.Result, error) {
+	coordinators, err := c.coordinators(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c.fallback.Store(&coordinators)
+
 	return c.apply(ctx, nodePath(node, "remove"), adminjson.RemoveNode{})
 }
 

@@ -68,14 +68,21 @@ func queryCoordinators[Response any](ctx context.Context, c *Client, path string
 	return query[Response](ctx, c, coordinators, path)
 }
 
-// queryMap runs a query of the key-value client, and translates its error into those of this package.
+// queryMap runs a query of the key-value client, and translates its error into those of this package. path is the
+// same query for Client.fallback.
 func queryMap[Response any](
-	ctx context.Context, c *Client, get func(context.Context) (*Response, error),
+	ctx context.Context, c *Client, get func(context.Context) (*Response, error), path string,
 ) (*Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
+	// A removed node may no longer respond at all, so it must leave time for the coordinators.
+	fallback := c.fallback.Load()
+	timeout := c.config.Timeout
+	if fallback != nil {
+		timeout /= 2
+	}
+	getCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	response, err := get(ctx)
+	response, err := get(getCtx)
 	switch {
 	case err == nil:
 		return response, nil
@@ -83,6 +90,8 @@ func queryMap[Response any](
 		return nil, withClass(ErrPermissionDenied, err)
 	case errors.Is(err, client.ErrInvalid):
 		return nil, withClass(ErrInvalid, err)
+	case fallback != nil:
+		return query[Response](ctx, c, *fallback, path)
 	default:
 		return nil, withClass(ErrUnavailable, err)
 	}

@@ -28,7 +28,7 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 
 // Cluster returns the cluster's identity, settings and coordinators, as the first responding server sees them.
 func (c *Client) Cluster(ctx context.Context) (*mapjson.Cluster, error) {
-	return queryMap(ctx, c, c.maps.Cluster)
+	return queryMap(ctx, c, c.maps.Cluster, "/v1/cluster")
 }
 
 // Coordinators returns the coordinators and the ID of their leader, which is empty if there is none. It prefers the

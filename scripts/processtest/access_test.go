@@ -250,7 +250,7 @@ func (c *accessCluster) removeAndRevoke() {
 		return []error{dialPeer(t, c.Nodes[0].Peer, own, toNode), dialPeer(t, c.Coordinators[0].Peer, own, toCoordinator)}
 	}
 	must(t, connect()...)
-	c.run("remove", n4.Name, "--revoke")
+	mustRun(t, c.Nodes[3:], "remove", n4.Name, "--revoke", "--certs-dir", c.ClientCerts) // n4 exits before the revocation
 	c.Remove(n4)
 	for i, err := range connect() {
 		if err == nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -105,6 +106,34 @@ func TestGrowAndShrinkWithoutErrors(t *testing.T) {
 	mustRun(t, c.Nodes, "drain", "n1")
 	if code, out := holdfast(t, c.Nodes, "drain", "n2"); code == 0 || !strings.Contains(out, "too few other nodes") {
 		t.Errorf("drain n2, which leaves two nodes: got exit code %d: %s", code, out)
+	}
+}
+
+// Each command is sent only to the server that it removes.
+func TestServerIsRemovedThroughItself(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Options{Nodes: 4, Partitions: 4})
+
+	n1 := c.Member("n1")
+	mustRun(t, []*cluster.Member{n1}, "remove", "n1")
+	waitForExit(t, n1, 8, "removed from the cluster")
+	c.Remove(n1)
+
+	for _, isLeader := range []bool{true, false} {
+		var seen mapjson.Cluster
+		waitUntil(t, time.Minute, "a coordinator leads", func() error {
+			if err := c.Coordinators[0].Get(t.Context(), "/v1/cluster", &seen); err != nil || seen.Leader == "" {
+				return fmt.Errorf("got %+v, %w", seen.Coordinators, err)
+			}
+			return nil
+		})
+		m := c.Coordinators[slices.IndexFunc(c.Coordinators, func(m *cluster.Member) bool {
+			return (m.Name == seen.Leader) == isLeader
+		})]
+
+		mustRun(t, []*cluster.Member{m}, "coordinators", "remove", m.Name, "--timeout", "50s")
+		waitForExit(t, m, 8, "removed from its group")
+		c.Remove(m)
 	}
 }
 
