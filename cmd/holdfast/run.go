@@ -56,9 +56,12 @@ func runCommand(ctx context.Context, t *terminal, transport http.RoundTripper) (
 		}
 	}()
 
+	if len(t.args) == 0 {
+		t.args = []string{"--help"}
+	}
 	parsed, err := parseCommand(&commandLine{}, t)
 	if err != nil {
-		fmt.Fprintf(t.err, "holdfast: %v%s\n", datadir.Explain(err), usageHint(err))
+		fmt.Fprintf(t.err, "holdfast: %v\n", explainUsage(datadir.Explain(err)))
 		return exitUsage
 	}
 

@@ -178,7 +178,6 @@ func TestUsageErrors(t *testing.T) {
 		args []string
 		want string
 	}{
-		"no command":             {nil, "expected one of"},
 		"unknown command":        {[]string{"nonsense"}, "nonsense"},
 		"unknown flag":           {[]string{"node", "--nonsense"}, "nonsense"},
 		"missing flags":          {[]string{"node"}, "--id"},
@@ -219,6 +218,47 @@ func TestUsageErrors(t *testing.T) {
 				t.Errorf("got exit code %d, want %d and %q: %q %q", code, exitUsage, c.want, out, errOut)
 			}
 		})
+	}
+}
+
+func TestMistakesShowTheWayOn(t *testing.T) {
+	t.Parallel()
+	const seeCommands = "\nFor the commands, run: holdfast --help\n"
+	const seeGet = "\nFor its usage, run: holdfast get --help\n"
+	for args, wantEnd := range map[string]string{
+		"nonsense":               "nonsense" + seeCommands,
+		"--server host get k":    "follow its name" + seeCommands,
+		"help nonsense":          "nonsense" + seeCommands,
+		"del k":                  "holdfast: unknown command del; use holdfast delete" + seeCommands,
+		"backup":                 "run: holdfast backup --help\n",
+		"backup nonsense":        "run: holdfast backup --help\n",
+		"get":                    seeGet,
+		"get k --endpoints host": "--endpoints" + seeGet,
+		"get --prefix flags/":    "holdfast list --prefix PREFIX --values" + seeGet,
+	} {
+		t.Run(args, func(t *testing.T) {
+			t.Parallel()
+			code, _, errOut := execute(t, "", strings.Fields(args)...)
+			if code != exitUsage {
+				t.Errorf("got exit code %d, want %d", code, exitUsage)
+			}
+			if !strings.HasSuffix(errOut, wantEnd) {
+				t.Errorf("got %q, want it to end with %q", errOut, wantEnd)
+			}
+		})
+	}
+}
+
+func TestNoArgumentsPrintTheHelp(t *testing.T) {
+	t.Parallel()
+	_, want, _ := execute(t, "", "--help")
+
+	code, out, _ := execute(t, "")
+	if code != exitOK {
+		t.Errorf("got exit code %d, want 0", code)
+	}
+	if out != want {
+		t.Errorf("got %q, want the help", out)
 	}
 }
 
