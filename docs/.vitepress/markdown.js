@@ -40,8 +40,8 @@ function fenceIndentedCode(state) {
   }
 }
 
-// renderDiagrams draws Mermaid blocks, and marks text diagrams so that the theme can join their lines.
-function renderDiagrams(md) {
+// renderBlocks draws Mermaid blocks. It also marks text diagrams and the output of commands, which the theme styles.
+function renderBlocks(md) {
   const renderCode = md.renderer.rules.fence
 
   md.renderer.rules.fence = (tokens, index, ...rest) => {
@@ -51,8 +51,41 @@ function renderDiagrams(md) {
     }
 
     const html = renderCode(tokens, index, ...rest)
+    if (info === 'text output') {
+      return `<div class="output">${html}</div>`
+    }
     return /[│─]/.test(content) ? `<div class="text-diagram">${html}</div>` : html
   }
+}
+
+// copyOnlyCommands makes the Copy button of a console block leave out the prompts and the output. As in the tests of the
+// documents, "$ " begins a command, "> " continues one, and all other lines are output.
+const copyOnlyCommands = {
+  preprocess(code, options) {
+    if (options.lang !== 'console') {
+      return
+    }
+
+    let hasPrompt = false
+    this.meta.hasPrompt = code.split('\n').map(text => {
+      hasPrompt = text.startsWith('$ ') || (hasPrompt && text.startsWith('> '))
+      return hasPrompt
+    })
+
+    const properties = { class: 'vp-copy-ignore prompt' }
+    options.decorations = this.meta.hasPrompt.flatMap((hasPrompt, line) =>
+      hasPrompt ? [{ start: { line, character: 0 }, end: { line, character: 2 }, properties }] : [],
+    )
+  },
+
+  // The children of the code are its lines, with a line break between each two. A line of output is left out together
+  // with the break before it. This cannot happen in the earlier hook for the code, where decorations count the lines.
+  pre({ children: [code] }) {
+    const properties = { class: 'vp-copy-ignore' }
+    const ignored = child => ({ type: 'element', tagName: 'span', properties, children: [child] })
+    const isOutput = index => this.meta.hasPrompt?.[Math.ceil(index / 2)] === false
+    code.children = code.children.map((child, index) => (isOutput(index) ? ignored(child) : child))
+  },
 }
 
 // renderInlineCode stops Vue from interpreting braces, and keeps short spans such as flags on one line.
@@ -73,12 +106,13 @@ function renderInlineCode(md) {
 export const markdown = {
   html: false,
   attrs: { disable: true },
+  codeTransformers: [copyOnlyCommands],
   anchor: { slugify: heading => heading.toLowerCase().replace(/[^\p{L}\p{N} _-]/gu, '').replaceAll(' ', '-') },
 
   config(md) {
     md.core.ruler.before('block', 'remove-comments', removeComments)
     md.core.ruler.push('link-to-source', linkToSource)
     md.core.ruler.push('fence-indented-code', fenceIndentedCode)
-    md.use(renderDiagrams).use(renderInlineCode).use(renderTables)
+    md.use(renderBlocks).use(renderInlineCode).use(renderTables)
   },
 }

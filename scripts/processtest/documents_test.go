@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -28,11 +29,49 @@ type shownCommand struct {
 	eventually bool // the output is this after a few seconds
 }
 
+// commandOfFence returns a command without a text, with the marks that follow the language of its block. A block marked
+// "background" has a server that keeps running. The output of a block marked "example" differs each time, so only the
+// command's success is checked. A block marked "eventually" shows what a command prints once the cluster has noticed a
+// change.
+func commandOfFence(fence string) shownCommand {
+	return shownCommand{
+		background: strings.Contains(fence, "background"),
+		example:    strings.Contains(fence, "example"),
+		eventually: strings.Contains(fence, "eventually"),
+	}
+}
+
+// pastedBlock matches a fenced block and the block of output that may follow it. Its groups are the fence, the content
+// and the output.
+var pastedBlock = regexp.MustCompile("(?ms)^```([^\n]*)\n(.*?)^```\n(?:\n```text output\n(.*?)\n```\n)?")
+
+// pastedCommands returns the commands of a document that newcomers paste from GitHub, whose button copies whole blocks.
+// Each "sh" block counts as one command unless it is marked "untested". If no output follows it, it must succeed.
+func pastedCommands(t *testing.T, path string) (commands []shownCommand) {
+	t.Helper()
+	content, err := os.ReadFile(path)
+	must(t, err)
+	text := string(content)
+
+	for _, block := range pastedBlock.FindAllStringSubmatch(text, -1) {
+		c := commandOfFence(block[1])
+		c.line = strings.Count(text[:strings.Index(text, block[0])], "\n") + 2
+		c.text = strings.TrimSpace(block[2])
+		c.want = strings.Split(block[3], "\n")
+		c.example = c.example || block[3] == ""
+
+		switch language, marks, _ := strings.Cut(block[1], " "); {
+		case language == "sh" && marks != "untested":
+			commands = append(commands, c)
+		case strings.Contains("\n"+c.text, "\n$ "), marks == "output":
+			t.Errorf("%s:%d: want commands without prompts in an sh block, and their output right after it", path, c.line)
+		}
+	}
+	return commands
+}
+
 // shownCommands returns the commands of a document's "console" blocks. Lines that begin
-// with "$ " are commands, "> " continues one, and the others are output. A block marked
-// "console background" has a server that keeps running. The output of a block marked "console
-// example" differs each time, so only the command's success is checked. A block marked "console
-// eventually" shows what a command prints once the cluster has noticed a change.
+// with "$ " are commands, "> " continues one, and the others are output.
 func shownCommands(t *testing.T, path string) (commands []shownCommand) {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -51,11 +90,7 @@ func shownCommands(t *testing.T, path string) (commands []shownCommand) {
 		switch {
 		case strings.HasPrefix(line, "```"):
 			inBlock = !inBlock && strings.HasPrefix(line, "```console")
-			block = shownCommand{
-				background: strings.Contains(line, "background"),
-				example:    strings.Contains(line, "example"),
-				eventually: strings.Contains(line, "eventually"),
-			}
+			block = commandOfFence(line)
 		case !inBlock:
 		case strings.HasPrefix(line, "$ "):
 			command := block
@@ -164,12 +199,17 @@ func TestDocumentedCommandsWork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"README.md", "docs/tutorial.md", "docs/operate/security.md", "docs/use/library.md", "docs/use/browsers.md"} {
+	pasted := []string{"README.md", "docs/tutorial.md"}
+	for _, name := range append(pasted, "docs/operate/security.md", "docs/use/library.md", "docs/use/browsers.md") {
 		t.Run(name, func(t *testing.T) {
 			for port := 7070; port < 7090; port++ { // the documents name the default ports
 				waitForFreePort(t, fmt.Sprintf("127.0.0.1:%d", port))
 			}
-			commands := shownCommands(t, filepath.Join(root, name))
+			read := shownCommands
+			if slices.Contains(pasted, name) {
+				read = pastedCommands
+			}
+			commands := read(t, filepath.Join(root, name))
 			if len(commands) == 0 {
 				t.Fatal("no command found")
 			}
