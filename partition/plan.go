@@ -53,7 +53,7 @@ type PlanOptions struct {
 //
 // The moves are in the order in which they should start:
 //
-//  1. transfers of the primary role away from full, unreachable and slow nodes
+//  1. transfers of the primary role away from full, unreachable and slow nodes, unless writes need a copy first
 //  2. missing replicas, first those that end the rejection of writes
 //  3. replicas of nodes that are short of disk space, or that need the space for another replica
 //  4. replicas that must leave their node

@@ -51,6 +51,12 @@ func (p *plan) relieveNodes() []Move {
 			continue
 		}
 
+		// A partition that rejects writes until it gets another copy may be unable to hand over, and the attempts would
+		// block that copy. If it only waits for a live learner, the next primary may be the one that can reach it.
+		if p.countUsable(c) < c.MinInSync {
+			continue
+		}
+
 		best := p.chooseSuccessor(c, from, primaryCounts)
 		if best == "" {
 			continue

@@ -63,6 +63,22 @@ func TestPlanRelievesSlowNodes(t *testing.T) {
 	}
 }
 
+// A primary has removed the replica at the other end of a cut link. Only another primary can add it again.
+func TestPlanRelievesPrimaryThatCannotReachNeededLearner(t *testing.T) {
+	t.Parallel()
+	m := placedMap(t, nodesIn("", "", ""), settings(1, 3))
+	placeOn(m, 0, "n01", "n02", "n03")
+	c := &m.Partitions[0]
+	c.MinInSync = 3
+	c.Learners = c.Replicas[2:]
+	c.Replicas = c.Replicas[:2:2]
+
+	got := Plan(m, PlanOptions{IsUnreachable: func(id NodeID) bool { return id != "n02" }})
+	if want := []Move{{Primary: "n02", Reason: "not all nodes reach n01"}}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
 // A learner on a full node may never get in sync. It is replaced if another node has free space.
 func TestPlanReplacesLearnerOnFullNode(t *testing.T) {
 	t.Parallel()

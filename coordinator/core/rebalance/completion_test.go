@@ -334,3 +334,32 @@ func TestHandoverDoesNotBlockRepairOfWrites(t *testing.T) {
 		t.Errorf("got the moves %v, want the replica on %s replaced", moves, secondaries[1])
 	}
 }
+
+// The handover that relieves a primary is planned before all copies, and would begin again after each cancellation.
+func TestReliefDoesNotBlockRepairOfWrites(t *testing.T) {
+	t.Parallel()
+	others := []partition.NodeID{nodeID(8), nodeID(9)}
+	for name, primary := range map[string]liveness.Health{
+		"slow":        {State: liveness.Live, ReportedSlowBy: others},
+		"unreachable": {State: liveness.Live, UnreachableFrom: others},
+		"full":        {State: liveness.Live, DiskFull: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newTestCluster(t, 4, partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 3, ExpectNodes: 4})
+			w.run(provenQuickAfter + time.Second)
+			c := w.m.Map().Partitions[0]
+			secondaries := slices.DeleteFunc(c.Nodes(), func(id partition.NodeID) bool { return id == c.Primary })
+
+			w.suspect(secondaries[1])
+			w.health[c.Primary] = primary
+			for end := w.now + w.r.replaceAfter + 2*cancelHandoverAfter; w.now < end; {
+				w.tick() // the primary does not act
+			}
+
+			if moves := w.m.Map().Moves; len(moves) != 1 || moves[0].To == "" {
+				t.Errorf("got the moves %v, want a copy", moves)
+			}
+		})
+	}
+}
