@@ -168,7 +168,7 @@ func (r *Rebalancer) observe(
 	r.rememberMoves(now, m, health, m.Moves)
 	r.shortages.observe(now, m, health)
 	r.unreachableSince.observe(now, health)
-	r.slowNodes.observe(now, m, health)
+	r.slowNodes.observe(now, m, health, r.countReplicas(m))
 	r.idleness.observe(now, health)
 	r.cooldown.observe(now, m)
 	r.stalls.observe(m, health)

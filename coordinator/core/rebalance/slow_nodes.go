@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// provenQuickAfter is how long a live node must go unreported before it counts as quick. By default, the other
-	// nodes take half as long to find a slow one.
+	// provenQuickAfter is how long a live node must hold replicas and go unreported before it counts as quick. By
+	// default, the other nodes take half as long to find a slow one.
 	provenQuickAfter = 20 * time.Second
 	// probation is how long it is remembered that a node was slow.
 	probation = 10 * time.Minute
@@ -26,7 +26,7 @@ type slowRecord struct {
 	isSlow      bool // the node has stood out for relieveAfter
 	phase       slowPhase
 
-	doubtedAt  time.Duration // when the node was last reported, or not live
+	doubtedAt  time.Duration // when the node was last reported, not live, or without replicas
 	ordinaryAt time.Duration // when the node last did not stand out
 	slowAt     time.Duration // when isSlow was last true
 }
@@ -41,10 +41,11 @@ const (
 	relapsed                 // the node was slow again, so they stay away until the probation ends
 )
 
-// observe updates the records from the current reports.
-func (s *slowNodes) observe(now time.Duration, m *partition.Map, health NodeHealth) {
+// observe updates the records from the current reports. inSync counts the in-sync replicas of each node.
+func (s *slowNodes) observe(now time.Duration, m *partition.Map, health NodeHealth, inSync map[partition.NodeID]int64) {
+	hasLearner := nodesWithLearners(m)
 	records := make(slowNodes, len(m.Nodes))
-	active := map[string]int{} // the key is the zone
+	measured := map[string]int{} // the key is the zone
 	quick := map[string]int{}
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
@@ -52,26 +53,40 @@ func (s *slowNodes) observe(now time.Duration, m *partition.Map, health NodeHeal
 		if r.incarnation != incarnationOf(n) {
 			r = slowRecord{incarnation: incarnationOf(n), doubtedAt: now, ordinaryAt: now}
 		}
-		if h := health[n.ID]; h.State != liveness.Live || len(h.ReportedSlowBy) > 0 {
+
+		// Primaries measure only the nodes of their replicas, so a node without any says nothing about its zone.
+		isReported := len(health[n.ID].ReportedSlowBy) > 0
+		isMeasured := isReported || inSync[n.ID] > 0 || hasLearner[n.ID]
+		if health[n.ID].State != liveness.Live || isReported || !isMeasured {
 			r.doubtedAt = now
 		}
 		records[n.ID] = r
 
-		if n.Membership == partition.Active {
-			active[n.Zone]++
-			if now-r.doubtedAt >= provenQuickAfter {
-				quick[n.Zone]++
-			}
+		if isMeasured {
+			measured[n.Zone]++
+		}
+		if now-r.doubtedAt >= provenQuickAfter {
+			quick[n.Zone]++
 		}
 	}
 
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		// If most other nodes of the zone are slow too, the zone is merely far away.
-		isZoneQuick := 2*quick[n.Zone] >= active[n.Zone]-1
+		isZoneQuick := 2*quick[n.Zone] >= measured[n.Zone]-1
 		records[n.ID] = records[n.ID].next(now, isZoneQuick && isConfirmedSlow(m, health, n.ID))
 	}
 	*s = records
+}
+
+func nodesWithLearners(m *partition.Map) map[partition.NodeID]bool {
+	nodes := map[partition.NodeID]bool{}
+	for i := range m.Partitions {
+		for _, learner := range m.Partitions[i].Learners {
+			nodes[learner.Node] = true
+		}
+	}
+	return nodes
 }
 
 // isConfirmedSlow reports whether a node finds itself slow, or is at the end of two slow links. A single slow link may

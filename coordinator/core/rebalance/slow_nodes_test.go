@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/core/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/core/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -116,6 +117,45 @@ func TestFarZoneKeepsPrimariesWhileReportsChange(t *testing.T) {
 
 	w.restart(nodeID(6))
 	runAndCheck(15*time.Second, "the others have not measured node 6 since its restart")
+}
+
+// newFarZoneCluster returns six nodes, of which 3 and 6 are in a distant zone.
+func newFarZoneCluster(t *testing.T) *testCluster {
+	t.Helper()
+	w := newQuickCluster(t, 6, 3)
+	w.reportSlow(3, 1, 2, 4, 5)
+	w.reportSlow(6, 1, 2, 4, 5)
+	w.run(5 * time.Second)
+	return w
+}
+
+func (w *testCluster) drain(node int) {
+	if r := w.apply(state.SetMembership{Node: nodeID(node), Membership: partition.Draining}); r.Err != nil {
+		w.t.Fatal(r.Err)
+	}
+}
+
+func TestFarZoneKeepsPrimariesWhileItsMembersChange(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*testCluster){
+		"a node drains":                  func(w *testCluster) { w.drain(3) },
+		"a new node has no replicas yet": func(w *testCluster) { w.join(9) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newFarZoneCluster(t)
+
+			change(w)
+			for end := w.now + 2*provenQuickAfter; w.now < end; {
+				w.now += 100 * time.Millisecond
+				w.r.Watch(w.now, w.m.Map(), w.health) // no move begins
+			}
+
+			if w.r.PlanState(w.now, w.m.Map(), w.health).Options.IsSlow(nodeID(6)) {
+				t.Error("node 6 counts as slow, want it to keep its primaries")
+			}
+		})
+	}
 }
 
 func TestNodeThatIsSlowAgainStaysWithoutPrimaries(t *testing.T) {
