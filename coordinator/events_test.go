@@ -359,3 +359,41 @@ func TestEventsOfOverdueBackup(t *testing.T) {
 		}
 	})
 }
+
+// The reports about a distant zone never end, so they must not keep the cluster from being healthy.
+func TestDistantZoneCausesNoLastingWarning(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1, ExpectNodes: 3}
+		g.Start()
+		leader := g.Leader()
+
+		var slow atomic.Pointer[[]partition.NodeID]
+		slow.Store(&[]partition.NodeID{"n2"})
+		for i, zone := range []string{"near", "far", "far"} {
+			c := nodeConfig(g, i+1, numbered(1), partition.Incarnation{})
+			c.Zone = zone
+			if zone == "near" {
+				c.Report = func() cluster.Report { return cluster.Report{SlowNodes: *slow.Load()} }
+			}
+			mustJoin(t, c)
+		}
+		waitEvent(t, leader, "node=n2", "Delays writes")
+
+		slow.Store(&[]partition.NodeID{"n2", "n3"})
+		waitEvent(t, leader, "node=n2", "No longer delays writes")
+
+		var nodes mapjson.Nodes
+		request(t, leader, http.MethodGet, "/v1/nodes", "", &nodes)
+		if got := nodes.Nodes[1].ReportedSlowBy; len(got) > 0 {
+			t.Errorf("got the reporters %v of n2, want none", got)
+		}
+
+		var metrics string
+		request(t, leader, http.MethodGet, "/metrics", "", &metrics)
+		if strings.Contains(metrics, `fault="slow"`) {
+			t.Error("the metrics show a slow node, want none")
+		}
+	})
+}

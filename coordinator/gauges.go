@@ -65,7 +65,7 @@ func (c *Coordinator) addServerGauges(detector *loops.Detector) {
 	const nodeFaultHelp = "1 for each node that the leader finds suspected, slow or unreachable."
 	m.Faults("node_fault", nodeFaultHelp, "node", func(report func(node, fault string)) {
 		if c.member.Leading() {
-			reportNodeFaults(detector.Health(c.Map()), report)
+			reportNodeFaults(c.loops.PlanState().WithoutExcusedReports(detector.Health(c.Map())), report)
 		}
 	})
 

@@ -65,7 +65,7 @@ type Node struct {
 	// live too.
 	UnreachableFrom []partition.NodeID `json:"unreachable_from,omitempty"`
 	// ReportedSlowBy are the live nodes that found that this node delays writes. They may
-	// include the node itself.
+	// include the node itself. The list is empty if the node is in sync and merely in a distant zone.
 	ReportedSlowBy []partition.NodeID `json:"reported_slow_by,omitempty"`
 }
 

@@ -236,9 +236,12 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 
 	for id, h := range health {
 		live[id] = h.State == liveness.Live && now >= r.avoided.afterFailure[id]
-		slow[id] = r.slowNodes[id].isSlow
+
 		// A slow node regains its share once no node reports it, unless it has been slow repeatedly.
-		avoided[id] = now < r.avoided.byOperator[id] || len(h.ReportedSlowBy) > 0 || r.slowNodes[id].phase == relapsed
+		record := r.slowNodes[id]
+		isReported := len(h.ReportedSlowBy) > 0 && !record.isExcused()
+		slow[id] = record.isSlow
+		avoided[id] = now < r.avoided.byOperator[id] || isReported || record.phase == relapsed
 	}
 
 	for i := range m.Moves {
@@ -270,6 +273,21 @@ type PlanState struct {
 	NoSpace    []partition.NodeID      // the live nodes on whose disks no copy of average size fits
 	Unplaced   []partition.Unplaced    // the partitions that fit nowhere, as of the leader's last plan
 	Down       []DownNode              // the suspected nodes
+
+	excused map[partition.NodeID]bool // the nodes that are reported as slow only because their zone is far away
+}
+
+// WithoutExcusedReports returns a copy of health without the reports about nodes that are merely in a distant zone.
+// Such reports never end and require no action, so operators should not see them.
+func (s PlanState) WithoutExcusedReports(health NodeHealth) NodeHealth {
+	result := make(NodeHealth, len(health))
+	for id, h := range health {
+		if s.excused[id] {
+			h.ReportedSlowBy = nil
+		}
+		result[id] = h
+	}
+	return result
 }
 
 // PlanState returns the plan state after the last Tick or Watch. The caller must not change health afterwards.
@@ -280,6 +298,7 @@ func (r *Rebalancer) PlanState(now time.Duration, m *partition.Map, health NodeH
 		StuckMoves: r.StuckMoves(m, health),
 		Unplaced:   r.unplaced,
 		Down:       r.down,
+		excused:    map[partition.NodeID]bool{},
 	}
 
 	for i := range m.Nodes {
@@ -287,6 +306,9 @@ func (r *Rebalancer) PlanState(now time.Duration, m *partition.Map, health NodeH
 		space, isLimited := result.Options.Space[id]
 		if isLimited && space.Available < mean && health[id].State == liveness.Live {
 			result.NoSpace = append(result.NoSpace, id)
+		}
+		if r.slowNodes[id].isExcused() {
+			result.excused[id] = true
 		}
 	}
 	return result

@@ -24,6 +24,8 @@ type slowNodes map[partition.NodeID]slowRecord
 type slowRecord struct {
 	incarnation nodeIncarnation
 	isSlow      bool // the node has stood out for relieveAfter
+	isDistant   bool // the node is reported only because its zone is far away
+	isOutOfSync bool // the node has a learner that no move is adding
 	phase       slowPhase
 
 	doubtedAt  time.Duration // when the node was last reported, not live, or without replicas
@@ -37,16 +39,17 @@ type slowPhase int
 const (
 	notOnProbation slowPhase = iota
 	relieved                 // the node is slow for the first time
-	recovered                // the reports have ended, so its primary roles return
+	recovered                // the reports have ended or are excused, so its primary roles return
 	relapsed                 // the node was slow again, so they stay away until the probation ends
 )
 
 // observe updates the records from the current reports. inSync counts the in-sync replicas of each node.
 func (s *slowNodes) observe(now time.Duration, m *partition.Map, health NodeHealth, inSync map[partition.NodeID]int64) {
-	hasLearner := nodesWithLearners(m)
+	hasLearner, isOutOfSync := findLearners(m)
 	records := make(slowNodes, len(m.Nodes))
 	measured := map[string]int{} // the key is the zone
 	quick := map[string]int{}
+	far := map[string]int{}
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		r := (*s)[n.ID]
@@ -60,6 +63,7 @@ func (s *slowNodes) observe(now time.Duration, m *partition.Map, health NodeHeal
 		if health[n.ID].State != liveness.Live || isReported || !isMeasured {
 			r.doubtedAt = now
 		}
+		r.isOutOfSync = isOutOfSync[n.ID]
 		records[n.ID] = r
 
 		if isMeasured {
@@ -68,25 +72,49 @@ func (s *slowNodes) observe(now time.Duration, m *partition.Map, health NodeHeal
 		if now-r.doubtedAt >= provenQuickAfter {
 			quick[n.Zone]++
 		}
+		if isReportedOnlyFromAfar(m, health, n) {
+			far[n.Zone]++
+		}
 	}
 
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
-		// If most other nodes of the zone are slow too, the zone is merely far away.
-		isZoneQuick := 2*quick[n.Zone] >= measured[n.Zone]-1
-		records[n.ID] = records[n.ID].next(now, isZoneQuick && isConfirmedSlow(m, health, n.ID))
+		r := records[n.ID]
+		others := measured[n.Zone] - 1
+		isZoneQuick := 2*quick[n.Zone] >= others
+
+		// If most other nodes of the zone are reported too, the zone is merely far away. It remains so until they have
+		// proven quick, because their reports pause when they restart.
+		isZoneFar := 2*(far[n.Zone]-1) > others || (r.isDistant && !isZoneQuick)
+		r.isDistant = isZoneFar && isReportedOnlyFromAfar(m, health, n)
+		records[n.ID] = r.next(now, isZoneQuick && isConfirmedSlow(m, health, n.ID))
 	}
 	*s = records
 }
 
-func nodesWithLearners(m *partition.Map) map[partition.NodeID]bool {
-	nodes := map[partition.NodeID]bool{}
+// findLearners returns the nodes that have a learner, and those that have one which is not the target of a move.
+func findLearners(m *partition.Map) (hasLearner, isOutOfSync map[partition.NodeID]bool) {
+	hasLearner = map[partition.NodeID]bool{}
+	isOutOfSync = map[partition.NodeID]bool{}
 	for i := range m.Partitions {
-		for _, learner := range m.Partitions[i].Learners {
-			nodes[learner.Node] = true
+		c := &m.Partitions[i]
+		for _, learner := range c.Learners {
+			hasLearner[learner.Node] = true
+			if move, isMoving := m.Move(c.ID); !isMoving || move.To != learner.Node {
+				isOutOfSync[learner.Node] = true
+			}
 		}
 	}
-	return nodes
+	return hasLearner, isOutOfSync
+}
+
+// isReportedOnlyFromAfar reports whether a node is reported as slow, but neither by itself nor from its own zone.
+func isReportedOnlyFromAfar(m *partition.Map, health NodeHealth, n *partition.Node) bool {
+	reporters := health[n.ID].ReportedSlowBy
+	return len(reporters) > 0 && !slices.ContainsFunc(reporters, func(id partition.NodeID) bool {
+		reporter, known := m.Node(id)
+		return known && reporter.Zone == n.Zone
+	})
 }
 
 // isConfirmedSlow reports whether a node finds itself slow, or is at the end of two slow links. A single slow link may
@@ -104,6 +132,10 @@ func isConfirmedSlow(m *partition.Map, health NodeHealth, id partition.NodeID) b
 	return len(reporters) == 1 && m.Settings.ReplicationFactor == 2 && slices.ContainsFunc(m.Nodes, isSecondLink)
 }
 
+// isExcused reports whether the reports about the node are ignored. Distance is no excuse for a node that is out of
+// sync: its primaries may have removed it for delaying writes (C7), and would not add a new replica on it either.
+func (r slowRecord) isExcused() bool { return r.isDistant && !r.isOutOfSync }
+
 // next returns the record after a tick at which the node does or does not stand out.
 func (r slowRecord) next(now time.Duration, standsOut bool) slowRecord {
 	if !standsOut {
@@ -114,12 +146,13 @@ func (r slowRecord) next(now time.Duration, standsOut bool) slowRecord {
 		r.slowAt = now
 	}
 
+	haveReportsEnded := now-r.doubtedAt >= relieveAfter // reports also pause briefly after an election
 	switch {
 	case now-r.slowAt >= probation:
 		r.phase = notOnProbation
 	case r.phase == notOnProbation && r.isSlow:
 		r.phase = relieved
-	case r.phase == relieved && now-r.doubtedAt >= relieveAfter: // reports also pause briefly after an election
+	case r.phase == relieved && (haveReportsEnded || r.isExcused()):
 		r.phase = recovered
 	case r.phase == recovered && r.isSlow:
 		r.phase = relapsed

@@ -158,6 +158,70 @@ func TestFarZoneKeepsPrimariesWhileItsMembersChange(t *testing.T) {
 	}
 }
 
+func TestWhichReportsAreExcused(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		change    func(*testCluster)
+		isExcused bool
+	}{
+		"the zone is far away":      {func(*testCluster) {}, true},
+		"the other node is down":    {func(w *testCluster) { w.suspect(nodeID(6)) }, true},
+		"the other node is quick":   {func(w *testCluster) { w.reportSlow(6) }, false},
+		"the node reports itself":   {func(w *testCluster) { w.reportSlow(3, 1, 2, 3) }, false},
+		"its own zone reports it":   {func(w *testCluster) { w.reportSlow(3, 1, 2, 6) }, false},
+		"its replicas were removed": {func(w *testCluster) { w.keepOutOfSync(3) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newFarZoneCluster(t)
+
+			test.change(w)
+			w.run(provenQuickAfter + time.Second)
+
+			plan := w.r.PlanState(w.now, w.m.Map(), w.health)
+			if got := plan.Options.ShouldAvoid(nodeID(3)); got == test.isExcused {
+				t.Errorf("node 3 is avoided: got %t, want %t", got, !got)
+			}
+			if got := plan.WithoutExcusedReports(w.health)[nodeID(3)].ReportedSlowBy == nil; got != test.isExcused {
+				t.Errorf("the reports about node 3 are omitted: got %t, want %t", got, !got)
+			}
+		})
+	}
+}
+
+// keepOutOfSync turns the replicas of a live node into learners that are never added, as rule C7 does.
+func (w *testCluster) keepOutOfSync(node int) {
+	id := nodeID(node)
+	h := w.health[id]
+	w.suspect(id)
+	w.health[id] = h
+	w.stuckNode = id
+}
+
+func TestFarZoneBlocksNoDrain(t *testing.T) {
+	t.Parallel()
+	w := newFarZoneCluster(t)
+
+	w.drain(3)
+	w.run(time.Minute)
+
+	if got := w.replicaCount(nodeID(3)); got != 0 {
+		t.Errorf("got %d replicas on the drained node, want none", got)
+	}
+}
+
+func TestFarZoneRegainsPrimariesAfterRestart(t *testing.T) {
+	t.Parallel()
+	w := newFarZoneCluster(t)
+
+	w.suspect(nodeID(3))
+	w.run(3 * time.Second)
+	w.restart(nodeID(3))
+	w.reportSlow(3, 1, 2, 4, 5)
+
+	w.runUntilIdle() // it checks the balance
+}
+
 func TestNodeThatIsSlowAgainStaysWithoutPrimaries(t *testing.T) {
 	t.Parallel()
 	w := newQuickCluster(t, 3, 3)

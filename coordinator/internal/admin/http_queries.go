@@ -86,7 +86,7 @@ func stateReasons(health nodeHealth) map[partition.NodeID]mapjson.StateReason {
 
 // describeNodes describes the nodes of a map, with the details that only the failure detector knows.
 func (s *Server) describeNodes(m *partition.Map) mapjson.Nodes {
-	health := s.Detector.Health(m)
+	health := s.Rebalancer.PlanState().WithoutExcusedReports(s.Detector.Health(m))
 	nodes := mapjson.NodesOf(m, nodeStates(health))
 	reasons := stateReasons(health)
 

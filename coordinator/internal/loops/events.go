@@ -121,7 +121,7 @@ func (l *Loops) HandleReport(report protocol.CoordinatorReport) protocol.Reply {
 // takeSurvey returns the conditions that this coordinator sees now. It consumes the pending reports of coordinators.
 func (l *Loops) takeSurvey(sinceElection time.Duration) *survey {
 	m := l.FSM.Map()
-	observed := newSurvey(m, l.Detector.Health(m))
+	observed := newSurvey(m, l.PlanState().WithoutExcusedReports(l.Detector.Health(m)))
 	for i := range m.Nodes {
 		observed.addNode(&m.Nodes[i], l.Detector.Report(&m.Nodes[i]))
 	}
