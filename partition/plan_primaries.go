@@ -37,7 +37,7 @@ func (p *plan) handicapOf(n int) handicap {
 
 // relieveNodes returns transfers of the primary role away from nodes with a handicap.
 func (p *plan) relieveNodes() []Move {
-	if p.allMayLead {
+	if p.allMayLead && !slices.Contains(p.slow, true) {
 		return nil
 	}
 
@@ -96,9 +96,15 @@ func (p *plan) chooseSuccessor(c *Configuration, from int, primaryCounts map[Nod
 
 // balancePrimaries returns the transfers of the primary role that balance the primaries, as
 // few as possible. It returns none while a partition moves or has a learner, or while an
-// active node cannot take replicas: the next plan would undo them.
+// active node cannot take replicas: the next plan would undo them. It does not wait for slow nodes,
+// which may stay slow for good.
 func (p *plan) balancePrimaries() []Move {
 	if !p.allMayLead || len(p.m.Moves) > 0 {
+		return nil
+	}
+
+	// The roles that slow nodes have given away will probably return, so it is not worth spreading them evenly.
+	if slices.Contains(p.mayBeSlow, true) && !p.anyQuickNodeLacksPrimaries() {
 		return nil
 	}
 
@@ -119,8 +125,27 @@ func (p *plan) balancePrimaries() []Move {
 	return out
 }
 
+// anyQuickNodeLacksPrimaries reports whether a node that is not suspected of being slow leads fewer partitions than
+// it would if no node were slow.
+func (p *plan) anyQuickNodeLacksPrimaries() bool {
+	totalWeight := 0
+	for _, weight := range p.weights {
+		totalWeight += weight
+	}
+
+	primaryCounts := p.m.PrimaryCounts()
+	for n, node := range p.nodes {
+		share := len(p.m.Partitions) * p.weights[n] / totalWeight
+		if !p.mayBeSlow[n] && primaryCounts[node.ID] < share {
+			return true
+		}
+	}
+	return false
+}
+
 // primaryCandidates returns the nodes that may lead each partition, and the one that does. A pinned partition has
-// neither. isSettled is false if any other partition has a learner, or a replica on a node that is not active.
+// neither. isSettled is false if any other partition has a replica on a node that is not active, or a learner on a node
+// that is not suspected of being slow.
 func (p *plan) primaryCandidates() (candidates [][]int, current []int, isSettled bool) {
 	candidates = make([][]int, len(p.planned))
 	current = make([]int, len(p.planned))
@@ -131,16 +156,24 @@ func (p *plan) primaryCandidates() (candidates [][]int, current []int, isSettled
 			continue
 		}
 
+		for _, r := range c.Learners {
+			if n, isActive := p.index[r.Node]; !isActive || !p.mayBeSlow[n] {
+				return nil, nil, false
+			}
+		}
+
+		awaitsLearner := len(c.Learners) > 0 && len(c.Replicas) < c.MinInSync
 		for _, r := range c.Replicas {
 			n, isActive := p.index[r.Node]
-			if !isActive || len(c.Learners) > 0 {
+			if !isActive {
 				return nil, nil, false
 			}
 
-			// A corrupt replica may keep the primary role, but never receives it.
+			// A replica that is corrupt or may be slow can keep the primary role, but never receives it. Neither does
+			// a replica of a partition that rejects writes, because it could not finish its takeover.
 			if r.Node == c.Primary {
 				current[i] = n
-			} else if p.isCorrupt(c.ID, r.Node) {
+			} else if p.mayBeSlow[n] || p.isCorrupt(c.ID, r.Node) || awaitsLearner {
 				continue
 			}
 			candidates[i] = append(candidates[i], n)

@@ -228,6 +228,8 @@ func (r *Rebalancer) rememberUnplaced(m *partition.Map, plan *partition.Explanat
 func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth) partition.PlanOptions {
 	live := map[partition.NodeID]bool{}
 	avoided := map[partition.NodeID]bool{}
+	mayBeSlow := map[partition.NodeID]bool{}
+	lastResort := map[partition.NodeID]bool{}
 	slow := map[partition.NodeID]bool{}
 	unreachable := map[partition.NodeID]bool{}
 	for id, since := range r.unreachableSince {
@@ -241,7 +243,12 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 		record := r.slowNodes[id]
 		isReported := len(h.ReportedSlowBy) > 0 && !record.isExcused()
 		slow[id] = record.isSlow
-		avoided[id] = now < r.avoided.byOperator[id] || isReported || record.phase == relapsed
+		wasCancelled := now < r.avoided.byOperator[id]
+		mayBeSlow[id] = !wasCancelled && (isReported || record.phase == relapsed)
+		avoided[id] = wasCancelled || mayBeSlow[id]
+
+		// A node may stay slow for good, so drains do not wait for it unless its primaries keep it out of sync.
+		lastResort[id] = mayBeSlow[id] && !record.isOutOfSync
 	}
 
 	for i := range m.Moves {
@@ -262,6 +269,8 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 		IsSpaceChanging: len(r.recent) > 0,
 		HasNoSpaceFor:   func(p partition.ID, id partition.NodeID) bool { return health[id].HasNoSpaceFor(p) },
 		ShouldAvoid:     func(id partition.NodeID) bool { return avoided[id] },
+		MayBeSlow:       func(id partition.NodeID) bool { return mayBeSlow[id] },
+		IsLastResort:    func(id partition.NodeID) bool { return lastResort[id] },
 		IsCorrupt:       func(p partition.ID, id partition.NodeID) bool { return health[id].IsCorrupt(p) },
 	}
 }

@@ -222,6 +222,69 @@ func TestFarZoneRegainsPrimariesAfterRestart(t *testing.T) {
 	w.runUntilIdle() // it checks the balance
 }
 
+// A distant node that is alone in its zone is reported for good.
+func TestPrimariesAreBalancedAroundSlowNode(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*testCluster){
+		"it is in sync":            func(*testCluster) {},
+		"it is out of sync":        func(w *testCluster) { w.keepOutOfSync(3) },
+		"only one node reports it": func(w *testCluster) { w.reportSlow(3, 2) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newQuickCluster(t, 3, 3)
+			w.reportSlow(3, 1, 2)
+			w.run(10 * time.Second)
+
+			w.suspect(nodeID(1))
+			w.run(3 * time.Second)
+			w.restart(nodeID(1))
+			w.run(200 * time.Millisecond) // node 1 catches up
+			change(w)
+			w.run(time.Minute)
+
+			if got, want := w.primaryCount(1), len(w.m.Map().Partitions)/3; got < want {
+				t.Errorf("got %d primaries on the restarted node, want at least %d", got, want)
+			}
+			if got := w.runAndCountHandovers(time.Minute); got != 0 {
+				t.Errorf("got %d further handovers, want none", got)
+			}
+		})
+	}
+}
+
+func TestWhenDrainUsesSlowNode(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		change     func(*testCluster)
+		getsCopies bool
+	}{
+		"no other node can take the replicas": {func(*testCluster) {}, true},
+		"another node can take them":          {func(w *testCluster) { w.join(4) }, false},
+		"it is out of sync":                   {func(w *testCluster) { w.keepOutOfSync(3) }, false},
+		"an operator cancelled a move to it":  {func(w *testCluster) { w.r.Avoid(w.now, nodeID(3)) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newQuickCluster(t, 3, 2)
+			w.reportSlow(3, 1, 2)
+			w.run(10 * time.Second)
+			had := w.replicaCount(nodeID(3))
+
+			test.change(w)
+			w.drain(1)
+			w.run(20 * time.Second)
+
+			if got := w.replicaCount(nodeID(3)) > had; got != test.getsCopies {
+				t.Errorf("the slow node got copies: got %t, want %t", got, test.getsCopies)
+			}
+			if got := w.replicaCount(nodeID(1)); test.getsCopies && got != 0 {
+				t.Errorf("got %d replicas on the drained node, want none", got)
+			}
+		})
+	}
+}
+
 func TestNodeThatIsSlowAgainStaysWithoutPrimaries(t *testing.T) {
 	t.Parallel()
 	w := newQuickCluster(t, 3, 3)
