@@ -140,7 +140,11 @@ install_packages() {
 # It only type-checks: go vet for two more systems would take three minutes on a fresh machine.
 other_systems() {
   go list -C scripts/compare -deps ./... >/dev/null || return # a new import of the product needs go mod tidy there
-  (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir ../scripts/compare linux/amd64)
+  (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir ../scripts/compare linux/amd64) || return
+
+  # Applications on Windows may import every supported package except the data node.
+  local importable='./coordinator/... ./partition/... ./transport/... ./dataplane/admin ./dataplane/client/...'
+  go run -C .ci ./typecheck -dir .. -packages "$importable" windows/amd64
 }
 
 # unit_exposure fails if systemd rates a unit above 2.0 of 10.
