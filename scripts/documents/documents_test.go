@@ -18,12 +18,8 @@ const root = "../.."
 // sourceFiles returns the repository's text files, relative to its root. It adds the files with the extra extensions.
 func sourceFiles(t *testing.T, extra ...string) (paths []string) {
 	t.Helper()
-	out, err := exec.Command("git", "-C", root, "ls-files", "--cached", "--others", "--exclude-standard").Output()
-	if err != nil {
-		t.Fatalf("git ls-files: %v", err)
-	}
 	extensions := append([]string{".go", ".md", ".sh", ".yml", ".yaml", ""}, extra...)
-	for _, path := range strings.Fields(string(out)) {
+	for _, path := range listFiles(t, root) {
 		if !slices.Contains(extensions, filepath.Ext(path)) {
 			continue
 		}
@@ -38,6 +34,34 @@ func sourceFiles(t *testing.T, extra ...string) (paths []string) {
 		t.Fatalf("only %d files found", len(paths))
 	}
 	return paths
+}
+
+// listFiles returns the files of a clone or a source archive that git does not ignore.
+func listFiles(t *testing.T, dir string) []string {
+	t.Helper()
+	args := []string{"ls-files", "--cached", "--others", "--exclude-standard"}
+
+	// An archive has no repository, but git applies .gitignore with an empty one too.
+	if _, err := os.Stat(filepath.Join(dir, ".git")); err != nil {
+		empty := t.TempDir()
+		git(t, empty, "init", "--bare")
+		args = append([]string{"--git-dir", empty, "--work-tree", "."}, args...)
+	}
+	return strings.Fields(git(t, dir, args...))
+}
+
+func git(t *testing.T, dir string, args ...string) (output string) {
+	t.Helper()
+	var complaint strings.Builder
+	cmd := exec.Command("git", args...)
+	cmd.Dir = dir
+	cmd.Stderr = &complaint
+
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v: %s", cmd, err, &complaint)
+	}
+	return string(out)
 }
 
 func readDocuments(t *testing.T) map[string]string {
