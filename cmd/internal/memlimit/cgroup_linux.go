@@ -51,6 +51,19 @@ func cgroupMemoryLimit(root string) (int64, error) {
 	return lowest, nil
 }
 
+// machineMemory returns the size of the machine's memory in bytes, or noLimit if /proc does not reveal it.
+func machineMemory() int64 {
+	system, err := procfs.NewDefaultFS()
+	if err != nil {
+		return noLimit
+	}
+	info, err := system.Meminfo()
+	if err != nil || info.MemTotalBytes == nil {
+		return noLimit
+	}
+	return int64(*info.MemTotalBytes)
+}
+
 // stricter returns the lower of two limits, either of which may be noLimit.
 func stricter(a, b int64) int64 {
 	if a == noLimit {

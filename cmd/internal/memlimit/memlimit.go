@@ -18,10 +18,14 @@ import (
 const noLimit = 0
 
 // ApplyToNode fits a node's memory budgets to the cgroup's limit, logs them, and sets the Go runtime's soft limit. It
-// fails if the budgets cannot fit. The budgets leave room for the given number of nodes, and c.OnMap is set to detect
-// when the cluster outgrows that number.
+// fails if the budgets cannot fit, and warns if they exceed the machine's memory. The budgets leave room for the given
+// number of nodes, and c.OnMap is set to detect when the cluster outgrows that number.
 func ApplyToNode(c *dataplane.Config, nodes int) error {
-	limit := readLimit(c.Logger)
+	return applyToNode(c, readLimit(c.Logger), machineMemory(), nodes, setSoftLimit)
+}
+
+// applyToNode takes the cgroup's limit and the machine's memory in bytes. Either may be noLimit.
+func applyToNode(c *dataplane.Config, limit, machine int64, nodes int, applySoftLimit func(bytes int64)) error {
 	if lacksScriptMemory(c, limit) {
 		c.Redis.LacksScriptMemory = true
 		c.Logger.Warn(
@@ -33,8 +37,17 @@ func ApplyToNode(c *dataplane.Config, nodes int) error {
 	}
 
 	logBudgets(c, limit)
-	setSoftLimit(softLimit(c, limit, nodes))
-	c.OnMap = followClusterSize(*c, limit, nodes, setSoftLimit)
+
+	// The machine's memory does not count as a limit, which would lower the connections and could disable scripts
+	// although nobody has asked for that.
+	if needed := memoryNeeded(c, limit, nodes); machine != noLimit && needed > machine {
+		const warning = "memory budgets exceed the machine's memory, so the kernel may kill this node under load; " +
+			"set a lower memory limit, such as MemoryMax in its systemd unit, or add memory"
+		c.Logger.Warn(warning, "budgets", mib(needed), "machine_memory", mib(machine))
+	}
+
+	applySoftLimit(softLimit(c, limit, nodes))
+	c.OnMap = followClusterSize(*c, limit, nodes, applySoftLimit)
 	return nil
 }
 
