@@ -65,10 +65,11 @@ func (c etcdClients) term(ctx context.Context) (uint64, error) {
 // newCall is speed.System.NewCall. A transaction stands for a pipeline, which only the fill uses.
 func (c etcdClients) newCall(w speed.Workload, connection int, next func() string, value []byte) load.Call {
 	s := c[connection%len(c)]
+	nextPair := w.KeyPairs(next)
 	return func(ctx context.Context, _ int) error {
 		switch {
 		case w.IsTransaction:
-			return s.transact(ctx, w.IsRead, next, value)
+			return s.transact(ctx, w.IsRead, nextPair, value)
 		case w.IsRead:
 			return s.expect(ctx, next(), value)
 		case w.Pipeline == 0:
@@ -93,8 +94,8 @@ func (s *etcdGRPC) expect(ctx context.Context, key string, value []byte) error {
 }
 
 // transact writes or reads two keys in a transaction. It chooses them as for Holdfast.
-func (s *etcdGRPC) transact(ctx context.Context, isRead bool, next func() string, value []byte) error {
-	keys, err := bench.KeysOfTwoPartitions(next)
+func (s *etcdGRPC) transact(ctx context.Context, isRead bool, nextPair func() ([]string, error), value []byte) error {
+	keys, err := nextPair()
 	if err != nil {
 		return err
 	}

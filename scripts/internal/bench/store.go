@@ -29,6 +29,24 @@ func KeysOfTwoPartitions(next func() string) ([]string, error) {
 	return nil, errors.New("found no keys of two partitions: use more keys")
 }
 
+// PairsInOnePartition returns a source of two keys with the same hash slot, which no cluster separates. It remembers the
+// keys that have no partner yet, so that a pair soon takes only a few draws. It is not safe for concurrent use.
+func PairsInOnePartition(next func() string) func() ([]string, error) {
+	unpaired := map[partition.ID]string{}
+	return func() ([]string, error) {
+		for range partition.MaxPartitions {
+			key := next()
+			slot := partition.OfString(key, partition.MaxPartitions)
+			if partner, exists := unpaired[slot]; exists && partner != key {
+				delete(unpaired, slot)
+				return []string{partner, key}, nil
+			}
+			unpaired[slot] = key
+		}
+		return nil, errors.New("found no two keys of one partition: use more keys")
+	}
+}
+
 // FillStore writes keys with the numbers from 0, in batches.
 func FillStore(ctx context.Context, targets []string, prefix string, keys, batch int, value []byte) error {
 	return FillWith(ctx, targets, keys, batch, func(number int) string { return fmt.Sprintf("%s%09d", prefix, number) }, func() []byte { return value })

@@ -40,7 +40,7 @@ func (r *Report) MeasureRates(ctx context.Context, dir string, etcd, valkey *Sys
 		builds = append(builds, Build{r.OldName, r.Old})
 	}
 	return WithBuilds(dir, builds, func(systems []*System) error {
-		for _, name := range []string{"put", "get", "txn", "txn-get", "set", "redis-get", "set-16", "redis-get-16"} {
+		for _, name := range []string{"put", "get", "txn-local", "txn-get-local", "txn", "txn-get", "set", "redis-get", "set-16", "redis-get-16"} {
 			other := etcd
 			if workloads[name].Pipeline > 0 {
 				other = valkey

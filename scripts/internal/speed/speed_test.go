@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
@@ -103,7 +104,7 @@ func TestHTTPWorkloads(t *testing.T) {
 	defer conn.Close()
 	seen := map[string]bool{"": true}
 	for name, w := range workloads {
-		call := w.httpCall(conn, atRandom([]string{"foo", "bar"}), []byte("v"))
+		call := w.httpCall(conn, atRandom([]string{"foo", "{foo}2", "bar", "{bar}2"}), []byte("v"))
 		for i := 0; i < 2 && w.Pipeline == 0; i++ {
 			if err := call(t.Context(), i); (err != nil) != w.IsRead {
 				t.Fatalf("%s: %v; want an error only for a read of the wrong value", name, err)
@@ -114,6 +115,28 @@ func TestHTTPWorkloads(t *testing.T) {
 				t.Errorf("%s sent %s with the Idempotency-Key %q", name, r.URL, key)
 			}
 			seen[key] = true
+		}
+	}
+}
+
+func TestTransactionsSpanTheirPartitions(t *testing.T) {
+	t.Parallel()
+	keys := (&Method{Keys: 100_000}).keys()
+	for name, want := range map[string]int{"txn-local": 1, "txn-get-local": 1, "txn": 2, "txn-get": 2} {
+		nextPair := workloads[name].KeyPairs(atRandom(keys))
+
+		for range 1000 {
+			pair, err := nextPair()
+			if err != nil {
+				t.Fatalf("%s: %v", name, err)
+			}
+			if pair[0] == pair[1] {
+				t.Fatalf("%s: got %q, want different keys", name, pair)
+			}
+			partitions := map[partition.ID]bool{partition.OfString(pair[0], 256): true, partition.OfString(pair[1], 256): true}
+			if len(partitions) != want {
+				t.Fatalf("%s: %q are in %d partitions, want %d", name, pair, len(partitions), want)
+			}
 		}
 	}
 }

@@ -19,12 +19,13 @@ import (
 type Workload struct {
 	Title         string
 	IsRead        bool
-	IsTransaction bool // each request has two keys of different partitions
+	IsTransaction bool // each request has the two keys that KeyPairs chooses
 	IsDirect      bool // each HTTP request goes to the primary of its key
 	Pipeline      int  // commands that a connection sends at once in the Redis protocol; 0: HTTP
 
 	hasTTL     bool // all values expire after an hour
 	isKeyed    bool // each write has an Idempotency-Key
+	isLocal    bool // the keys of a transaction are in one partition
 	reconnects bool // each request has a connection of its own
 }
 
@@ -35,8 +36,10 @@ var workloads = map[string]Workload{
 	"get":              {Title: "GET", IsRead: true},
 	"get-ttl":          {Title: "GET with a TTL", IsRead: true, hasTTL: true},
 	"get-connect":      {Title: "GET with a new connection", IsRead: true, reconnects: true},
-	"txn":              {Title: "Transaction of 2 PUTs", IsTransaction: true},
-	"txn-get":          {Title: "Transaction of 2 GETs", IsTransaction: true, IsRead: true},
+	"txn":              {Title: "Transaction of 2 PUTs, 2 partitions", IsTransaction: true},
+	"txn-local":        {Title: "Transaction of 2 PUTs, 1 partition", IsTransaction: true, isLocal: true},
+	"txn-get":          {Title: "Transaction of 2 GETs, 2 partitions", IsTransaction: true, IsRead: true},
+	"txn-get-local":    {Title: "Transaction of 2 GETs, 1 partition", IsTransaction: true, IsRead: true, isLocal: true},
 	"set":              {Title: "Redis SET", Pipeline: 1},
 	"set-16":           {Title: "Redis SET, pipelines of 16", Pipeline: 16},
 	"set-16-ttl":       {Title: "Redis SET with a TTL, pipelines of 16", Pipeline: 16, hasTTL: true},
@@ -133,14 +136,23 @@ func (s *System) connect(ctx context.Context, w Workload, routes []route, connec
 	return c, nil
 }
 
+// KeyPairs returns the source of the keys of one connection's transactions, which it draws from next.
+func (w Workload) KeyPairs(next func() string) func() ([]string, error) {
+	if w.isLocal {
+		return bench.PairsInOnePartition(next)
+	}
+	return func() ([]string, error) { return bench.KeysOfTwoPartitions(next) }
+}
+
 func (w Workload) transactionCall(conn *load.Conn, next func() string, value []byte) load.Call {
 	valueMember := fmt.Appendf(nil, `"value":%q`, value)
 	members := `"op":"get"`
 	if !w.IsRead {
 		members = `"op":"put",` + string(valueMember)
 	}
+	nextPair := w.KeyPairs(next)
 	return func(context.Context, int) error {
-		keys, err := bench.KeysOfTwoPartitions(next)
+		keys, err := nextPair()
 		if err != nil {
 			return err
 		}
