@@ -46,7 +46,7 @@ type everydayCommand struct {
 	Only   string  `placeholder:"REGEXP" help:"Run only the cases whose names match."`
 	Dir    string  `help:"Directory for data and logs. Default: a temporary directory."`
 
-	hosts map[time.Duration]string // the address of the nodes, by round trip
+	hosts map[link]string // the address of the nodes, by link
 }
 
 // Run runs all cases, also after a failure.
@@ -61,10 +61,12 @@ func (c *everydayCommand) Run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, links.Close()) }()
-	c.hosts = map[time.Duration]string{local: links.Host()}
-	for _, roundTrip := range []time.Duration{near, far} {
-		if c.hosts[roundTrip], err = links.Mirror(roundTrip); err != nil {
-			return err
+	c.hosts = map[link]string{local: links.Host()}
+	for _, control := range congestionControls {
+		for _, l := range []link{near.with(control), far.with(control)} {
+			if c.hosts[l], err = links.Mirror(l.roundTrip, l.congestionControl); err != nil {
+				return err
+			}
 		}
 	}
 
@@ -98,7 +100,7 @@ func (c *everydayCommand) Run(ctx context.Context) (err error) {
 // everydayNode is a target of one node, which its clients reach at several distances.
 type everydayNode struct {
 	*target
-	hosts map[time.Duration]string
+	hosts map[link]string
 }
 
 // withNode starts and fills a node, calls use, and stops the node. It omits the flag if the binary is too old for it.

@@ -32,13 +32,13 @@ func everydayCases(limit int64) (cases []everydayCase) {
 		cases = append(cases, everydayCase{name: fmt.Sprintf(format, args...), measure: measure})
 	}
 
-	addRequests := func(p protocol, callers int, keys keySet, roundTrip time.Duration) {
+	addRequests := func(p protocol, callers int, keys keySet, l link) {
 		who := string(p)
 		if callers > 1 {
 			who += fmt.Sprintf(", %d callers on one connection", callers)
 		}
-		add(oneConnection(callers, caller{p, roundTrip, keys.get}), "%s: GET of %s at %v", who, keys.name, roundTrip)
-		add(oneConnection(callers, caller{p, roundTrip, keys.set}), "%s: SET of %s at %v", who, keys.name, roundTrip)
+		add(oneConnection(callers, caller{p, l, keys.get}), "%s: GET of %s at %v", who, keys.name, l)
+		add(oneConnection(callers, caller{p, l, keys.set}), "%s: SET of %s at %v", who, keys.name, l)
 	}
 
 	// To save time, the long cases run under only one limit: most of them under the low one, which is the harder test.
@@ -62,12 +62,20 @@ func everydayCases(limit int64) (cases []everydayCase) {
 		return cases
 	}
 
+	for _, control := range congestionControls {
+		add(pooledUploads(near.with(control)), "Redis: SETs of 200 kB over an idle pool at %v", near.with(control))
+		if l := far.with(control); l != far {
+			add(oneConnection(1, caller{overRedis, l, megabytes.set}), "Redis: SET of 1 MB at %v", l)
+		}
+	}
 	addRequests(overHTTP2, 16, pages, far)
 	addRequests(overRedis, 16, pages, far)
 	add(pools(overHTTP1, 1, 300), "HTTP/1.1: pool of 300 from one address")
 	add(pools(overRedis, 1, 300), "Redis: pool of 300 from one address")
 	add(longPipeline(10_000, near, kilobytes.set), "pipeline of 10,000 SETs of 1 kB at %v", near)
 	add(besidePausedProcess, "local GET of 30 kB while 40 connections pause for 3 s")
+	add(afterUploads(besidePausedProcess), "local GET of 30 kB during a pause, beside an idle pool")
+	add(afterUploads(oneConnection(1, caller{overRedis, far, megabytes.get})), "Redis: GET of 1 MB at %v beside an idle pool", far)
 	add(besideDistantReaders, "local GET of 30 kB beside 60 distant readers")
 	add(longPipeline(100_000, near, kilobytes.get), "pipeline of 100,000 GETs of 1 kB at %v", near)
 	return append(cases, everydayCase{"Redis: 50 pods with pools of 20", "--max-connections=1200", pools(overRedis, 50, 20)})
@@ -83,6 +91,7 @@ type keySet struct {
 var (
 	kilobytes = keySet{"1 kB", 1000, randomValue(1000)}
 	pages     = keySet{"30 kB", 64, randomValue(30_000)}
+	images    = keySet{"200 kB", 40, randomValue(200_000)}
 	megabytes = keySet{"1 MB", 14, randomValue(1_000_000)}
 )
 
@@ -141,7 +150,7 @@ func oneConnection(callers int, c caller) measurement {
 
 		// At a long distance, one request is enough, because the round trips outweigh the noise.
 		requests := 5
-		if c.roundTrip == far {
+		if c.link == far {
 			requests = 1
 		}
 		return medianLatency(ctx, load.Pace{Count: requests * callers}, calls...)
@@ -171,9 +180,62 @@ func pools(p protocol, addresses, size int) measurement {
 	}
 }
 
-func longPipeline(commands int, roundTrip time.Duration, op operation) measurement {
+// uploadPool is an application's pool of connections, which it uses in turn for large values. It has enough of them to
+// borrow all the memory that a node lends for receive buffers.
+type uploadPool []load.Call
+
+// newIdlePool returns a pool that has uploaded and then paused, and the p90 of those uploads.
+func newIdlePool(ctx context.Context, n *everydayNode, l link) (pool uploadPool, milliseconds float64, err error) {
+	pool = make(uploadPool, 40)
+	for i := range pool {
+		if pool[i], err = (caller{overRedis, l, images.set}).connect(ctx, n, routedSource); err != nil {
+			return nil, 0, err
+		}
+	}
+
+	milliseconds, err = pool.upload(ctx)
+	wait.Sleep(ctx, 3*time.Second)
+	return pool, milliseconds, err
+}
+
+// upload uses each connection once, and returns the p90, because a fault may hit only some of them.
+func (p uploadPool) upload(ctx context.Context) (milliseconds float64, err error) {
+	inTurn := func(ctx context.Context, number int) error { return p[number](ctx, number) }
+	round, err := load.Repeat(ctx, load.Pace{Count: len(p)}, []load.Call{inTurn})
+	return round.All.Milliseconds(90), err
+}
+
+// pooledUploads measures the uploads of a pool after a pause. Its first uploads are a control, so that the case also
+// fails if the reference has the same fault.
+func pooledUploads(l link) measurement {
+	const retransmissionTimeout = 200 // Linux's minimum, in milliseconds
 	return func(ctx context.Context, n *everydayNode) (float64, error) {
-		conn, err := n.openRedis(ctx, roundTrip, routedSource)
+		pool, first, err := newIdlePool(ctx, n, l)
+		if err != nil {
+			return 0, err
+		}
+
+		second, err := pool.upload(ctx)
+		if err == nil && second > first+retransmissionTimeout/2 {
+			err = fmt.Errorf("the p90 has risen from %.0f to %.0f ms after the pause, as if packets were dropped", first, second)
+		}
+		return second, err
+	}
+}
+
+// afterUploads takes a sample while an idle pool keeps its receive buffers.
+func afterUploads(measure measurement) measurement {
+	return func(ctx context.Context, n *everydayNode) (float64, error) {
+		if _, _, err := newIdlePool(ctx, n, near); err != nil {
+			return 0, err
+		}
+		return measure(ctx, n)
+	}
+}
+
+func longPipeline(commands int, l link, op operation) measurement {
+	return func(ctx context.Context, n *everydayNode) (float64, error) {
+		conn, err := n.openRedis(ctx, l, routedSource)
 		if err != nil {
 			return 0, err
 		}

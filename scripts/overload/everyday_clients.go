@@ -14,12 +14,32 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
-// These are the round trips between a client and its node.
-const (
-	local time.Duration = 0
-	near                = 2 * time.Millisecond
-	far                 = 50 * time.Millisecond
+// link is the way between a client and its node.
+type link struct {
+	roundTrip         time.Duration
+	congestionControl string
+}
+
+// Most cases use Reno, because CUBIC and BBR can take the jitter of a busy machine for congestion.
+var (
+	local = link{}
+	near  = link{2 * time.Millisecond, "reno"}
+	far   = link{50 * time.Millisecond, "reno"}
+
+	// congestionControls differ in how they upload. After a pause, Reno and CUBIC begin with slow start again,
+	// whereas BBR sends as much as the node's window allows.
+	congestionControls = []string{"reno", "cubic", "bbr"}
 )
+
+func (l link) with(congestionControl string) link { return link{l.roundTrip, congestionControl} }
+
+// String implements fmt.Stringer.
+func (l link) String() string {
+	if l.congestionControl == "reno" {
+		return l.roundTrip.String()
+	}
+	return fmt.Sprintf("%v with %s", l.roundTrip, strings.ToUpper(l.congestionControl))
+}
 
 // routedSource is the client number for which dial lets the kernel choose the source address, because a loopback
 // address cannot cross a link.
@@ -39,14 +59,14 @@ type operation func(number int) []string
 // caller is an ordinary client that repeats one operation. It never retries.
 type caller struct {
 	protocol  protocol
-	roundTrip time.Duration
+	link      link
 	operation operation
 }
 
 // connect opens a connection, which lasts until ctx is done. Except with HTTP/1.1, concurrent calls may share it.
 func (c caller) connect(ctx context.Context, n *everydayNode, source int) (_ load.Call, err error) {
 	if c.protocol == overRedis {
-		conn, err := n.openRedis(ctx, c.roundTrip, source)
+		conn, err := n.openRedis(ctx, c.link, source)
 		if err != nil {
 			return nil, err
 		}
@@ -54,7 +74,7 @@ func (c caller) connect(ctx context.Context, n *everydayNode, source int) (_ loa
 	}
 
 	var conn httpConn
-	addr := n.at(c.roundTrip, n.nodes[0].HTTP)
+	addr := n.at(c.link, n.nodes[0].HTTP)
 	if c.protocol == overHTTP1 {
 		conn, err = n.dialHTTP(ctx, addr, source, false)
 	} else { // the small window of dialHTTP would hide the server's limits
@@ -86,14 +106,14 @@ func (c caller) connect(ctx context.Context, n *everydayNode, source int) (_ loa
 	}, nil
 }
 
-// at returns the address at which a port of the node is a round trip away.
-func (n *everydayNode) at(roundTrip time.Duration, addr string) string {
-	return strings.Replace(addr, n.hosts[local], n.hosts[roundTrip], 1)
+// at returns the address at which a link leads to a port of the node.
+func (n *everydayNode) at(l link, addr string) string {
+	return strings.Replace(addr, n.hosts[local], n.hosts[l], 1)
 }
 
 // openRedis opens a connection, which lasts until ctx is done.
-func (n *everydayNode) openRedis(ctx context.Context, roundTrip time.Duration, source int) (*redistest.Conn, error) {
-	conn, err := n.connectRedisAt(ctx, n.at(roundTrip, n.nodes[0].RedisAddr), source)
+func (n *everydayNode) openRedis(ctx context.Context, l link, source int) (*redistest.Conn, error) {
+	conn, err := n.connectRedisAt(ctx, n.at(l, n.nodes[0].RedisAddr), source)
 	if err == nil {
 		context.AfterFunc(ctx, func() { _ = conn.Close() })
 	}

@@ -104,7 +104,8 @@ func (n *Network) Place(name string) (host string, command []string, err error) 
 
 // Mirror returns a second address of Host, which is a round trip away. A server that listens on Host can thus have
 // both local and distant clients in this process. The server sees the distant ones at the returned address.
-func (n *Network) Mirror(roundTrip time.Duration) (host string, err error) {
+// Connections through it use the given congestion control of TCP, such as "reno" or "bbr".
+func (n *Network) Mirror(roundTrip time.Duration, congestionControl string) (host string, err error) {
 	n.mu.Lock()
 	addr := n.ports[len(n.ports)-1].addr.Next()
 	host = addr.String()
@@ -113,10 +114,9 @@ func (n *Network) Mirror(roundTrip time.Duration) (host string, err error) {
 	n.mu.Unlock()
 	n.Delay("", host, roundTrip/2)
 
-	// The route has the packets of Ethernet. It uses Reno, because CUBIC and BBR would take the jitter of a busy
-	// machine for congestion. The device must queue whole windows of such packets.
+	// The route has the packets of Ethernet, and the device must queue whole windows of them.
 	return host, errors.Join(
-		ip("route", "add", host, "dev", device.Name(), "mtu", "1500", "congctl", "reno"),
+		ip("route", "add", host, "dev", device.Name(), "mtu", "1500", "congctl", congestionControl),
 		ip("link", "set", device.Name(), "txqueuelen", strconv.Itoa(maxDelayedPackets)))
 }
 

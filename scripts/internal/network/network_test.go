@@ -83,7 +83,7 @@ func TestNetworkCutsAndDelays(t *testing.T) {
 func TestMirrorDelaysHandshake(t *testing.T) {
 	const roundTrip = 50 * time.Millisecond
 	n := newNetwork(t)
-	mirror, err := n.Mirror(roundTrip)
+	mirror, err := n.Mirror(roundTrip, "reno")
 	if err != nil {
 		t.Fatal(err)
 	}
