@@ -10,17 +10,17 @@ COPY . .
 ARG VERSION=devel
 ENV CGO_ENABLED=0
 RUN go build -trimpath -buildvcs=false -ldflags "-s -w -X main.version=$VERSION" -o bin/holdfast ./cmd/holdfast
-RUN mkdir bin/empty bin/licenses && cp LICENSE bin/licenses && scripts/licenses.sh >bin/licenses/THIRD-PARTY-LICENSES
+RUN mkdir -p bin/root/data && mkdir -m 1777 bin/root/tmp
+RUN mkdir bin/licenses && cp LICENSE bin/licenses && scripts/licenses.sh >bin/licenses/THIRD-PARTY-LICENSES
 
 FROM scratch
 # Backups to S3 need the root certificates.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /src/bin/holdfast /bin/holdfast
 COPY --from=build /src/bin/licenses /usr/share/doc/holdfast
-# A new volume takes its owner from these directories.
-COPY --from=build --chown=65532:65532 /src/bin/empty /data
-COPY --from=build --chown=65532:65532 /src/bin/empty /tmp
-# dev, export --snapshot and backup verify --restore write there, also if the root is read-only.
+# A new volume takes its owner and mode from /data or /tmp. COPY keeps the mode only of directories below its source.
+COPY --from=build --chown=65532:65532 /src/bin/root /
+# dev, export --snapshot and backup verify --restore write there, as any user, also if the root is read-only.
 VOLUME /tmp
 ENV PATH=/bin
 USER 65532:65532

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -148,6 +149,11 @@ func newLayer(t *testing.T, source, to, owner string) v1.Layer {
 		header := &tar.Header{Name: filepath.Join(".", to, relative), Mode: int64(info.Mode().Perm()), Uid: uid, Gid: gid}
 		if info.IsDir() {
 			header.Typeflag = tar.TypeDir
+			if relative == "." {
+				header.Mode = 0o755 // COPY creates its destination, and copies only the contents
+			} else if info.Mode()&fs.ModeSticky != 0 {
+				header.Mode |= syscall.S_ISVTX
+			}
 			return archive.WriteHeader(header)
 		}
 		header.Size = info.Size()

@@ -23,6 +23,7 @@ func TestImage(t *testing.T) {
 	image := unpack(t, buildImage(t, repository, debianRoots))
 	for name, test := range map[string]func(*testing.T, unpackedImage){
 		"health check": testHealthCheck, "compose": testCompose, "dev": testDev, "dev with a name": testDevWithName,
+		"dev as another user": testDevAsAnotherUser,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -93,6 +94,18 @@ func testDevWithName(t *testing.T, image unpackedImage) {
 	if got := askRedis(t, n, address(1), 16380, "CLUSTER NODES"); !strings.Contains(got, " kv:16380@") {
 		t.Errorf("CLUSTER NODES: got %q, want kv:16380", got)
 	}
+}
+
+// With docker run --user, and on OpenShift, the process does not own /tmp.
+func testDevAsAnotherUser(t *testing.T, image unpackedImage) {
+	image.uid = 1000123
+	image.gid = 0
+
+	c := image.start(t, newNetwork(t), containerSpec{
+		host: 1, volume: image.newVolume(t, "/data"), mountPath: "/data", args: []string{"dev"},
+	})
+
+	succeeds(t, func() *exec.Cmd { return c.command("holdfast", "put", "greeting", "hello") })
 }
 
 // askRedis sends a command from outside the containers, and returns the raw replies to it and to QUIT.
