@@ -31,6 +31,23 @@ jobs:
           go-version-file: go.mod
       - run: make ${{ matrix.target }}
 
+  macos:
+    name: make ${{ matrix.target }} on macOS
+    runs-on: macos-15
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [run, test]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+      - run: make ${{ matrix.target }}
+
   docs:
     name: make docs
     runs-on: ubuntu-24.04
