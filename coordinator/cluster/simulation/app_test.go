@@ -87,8 +87,9 @@ type process struct {
 
 	// world.mu guards the fields below.
 	links          []*link
-	hasLostAddress bool      // another process runs at the address of this one
-	replaced       time.Time // when the other process joined
+	hasLostAddress bool             // another process runs at the address of this one
+	replaced       time.Time        // when the other process joined
+	isGivenUp      [partitions]bool // the operator has accepted the loss of the partition since this process lost its address
 
 	// disk.mu guards the fields below.
 	frozenUpTo uint64 // the highest argument of ProtocolConfig.CurrentReplicas

@@ -33,7 +33,8 @@ func (w *world) acknowledge(p *process, id partition.ID, a attempt) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	isOnGivenUpDisk := p.hasLostAddress && a.isAlone && a.lineage != a.newestLineage
+	hasAcceptedLoss := a.lineage != a.newestLineage || p.isGivenUp[id] // recover map may keep the lineage
+	isOnGivenUpDisk := p.hasLostAddress && a.isAlone && hasAcceptedLoss
 	w.counts.writes++
 	if a.began.After(w.givenUp[id]) && !isOnGivenUpDisk {
 		w.acked[id] = append(w.acked[id], ack{a.key, a.sequence, time.Now()})

@@ -258,6 +258,9 @@ func (w *world) forget(ids ...partition.ID) {
 	for _, id := range ids {
 		delete(w.acked, id)
 		w.givenUp[id] = time.Now()
+		for _, p := range w.joined {
+			p.isGivenUp[id] = p.hasLostAddress
+		}
 		w.histories[len(w.histories)-1].End()
 		w.histories = append(w.histories, &historytest.History{})
 	}

@@ -31,7 +31,8 @@ func (w *world) callStorage(rng randSource) {
 		return
 	}
 	// A sole replica serves data that the cluster has given up, until it gets the new map.
-	if known, isPlaced := p.client.Map().Partition(id); !isPlaced || known.Lineage != newest.Partitions[id].Lineage {
+	known, isPlaced := p.client.Map().Partition(id)
+	if !isPlaced || known.Lineage != newest.Partitions[id].Lineage || p.isGivenUp[id] {
 		return
 	}
 
