@@ -14,6 +14,8 @@ import (
 var supportedPackages = []string{
 	"coordinator",
 	"coordinator/cluster",
+	"coordinator/cluster/boltstorage",
+	"coordinator/cluster/memstorage",
 	"coordinator/coordinatortest",
 	"coordinator/ops/adminjson",
 	"dataplane",
