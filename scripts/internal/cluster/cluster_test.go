@@ -30,8 +30,9 @@ func start(t *testing.T, script string) *Process {
 	return p
 }
 
-// forever is a script that exits only on a signal.
-const forever = `echo ready; while :; do read -r -t 0.05 <> <(:); done`
+// forever is a script that exits only on a signal. It must not wait in the builtin read, because bash can then lose a
+// signal for which it has a trap.
+const forever = `echo ready; while :; do sleep 0.05; done`
 
 func waitForLog(t *testing.T, p *Process, text string) {
 	t.Helper()
