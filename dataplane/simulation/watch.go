@@ -156,21 +156,21 @@ func (r *watchReader) await(wait waitFunc) error {
 func (r *watchReader) Now() time.Time { return r.p.wallTime() }
 
 // Wait polls the channel in virtual time, because blocking on it would stop the scheduler.
-func (r *watchReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
+func (r *watchReader) Wait(ready <-chan struct{}, atMost time.Duration) (hasToken bool, _ error) {
 	const checkInterval = 10 * time.Millisecond
 
 	sleep := func(resume func()) { r.p.later(checkInterval, resume) }
 	for waited := time.Duration(0); waited < atMost; waited += checkInterval {
 		select {
 		case <-ready:
-			return nil
+			return true, nil
 		default:
 		}
 		if err := r.await(sleep); err != nil {
-			return err
+			return false, err
 		}
 	}
-	return nil
+	return false, nil
 }
 
 // poll returns the batches with which a node replies, if it does.

@@ -174,16 +174,17 @@ func (r *fakeReader) Skip(p watch.Poll) ([]watch.Batch, error) {
 	return result.Batches, nil
 }
 
-func (r *fakeReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
+func (r *fakeReader) Wait(ready <-chan struct{}, atMost time.Duration) (bool, error) {
 	timer := time.NewTimer(atMost)
 	defer timer.Stop()
 	select {
 	case <-ready:
+		return true, nil
 	case <-timer.C:
+		return false, nil
 	case <-r.ctx.Done():
-		return context.Cause(r.ctx)
+		return false, context.Cause(r.ctx)
 	}
-	return nil
 }
 
 func (r *fakeReader) Now() time.Time { return time.Now() }

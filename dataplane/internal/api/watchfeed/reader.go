@@ -119,18 +119,19 @@ func (r *reader) Skip(p watch.Poll) ([]watch.Batch, error) {
 	return r.fetcher.skip(r.ctx, p)
 }
 
-func (r *reader) Wait(ready <-chan struct{}, atMost time.Duration) error {
+func (r *reader) Wait(ready <-chan struct{}, atMost time.Duration) (hasToken bool, _ error) {
 	timer := time.NewTimer(atMost)
 	defer timer.Stop()
 	select {
 	case <-ready:
+		return true, nil
 	case <-timer.C:
+		return false, nil
 	case <-r.ctx.Done():
-		return context.Cause(r.ctx)
+		return false, context.Cause(r.ctx)
 	case <-r.stopped:
-		return r.fenced()
+		return false, r.fenced()
 	}
-	return nil
 }
 
 // Now does not read the clock of leases, because the hub compares the result with the times that Hub.Flush receives

@@ -229,7 +229,7 @@ func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
 			}
 			waited = 0
 		}
-		if err := w.reader.Wait(nil, interval); err != nil {
+		if _, err := w.reader.Wait(nil, interval); err != nil {
 			return nil, nil, err
 		}
 	}

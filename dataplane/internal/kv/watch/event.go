@@ -135,16 +135,17 @@ func (c *Content) AfterDrop(f func()) (stop func() bool) {
 // message is a link in the list of a group's messages. Each watch points to the last message that it
 // has sent.
 type message struct {
-	content atomic.Pointer[Content] // nil once the hub has dropped the message for lack of memory
-	size    int64                   // the bytes that count towards the hub's limit, including the room for encodings
-	ready   chan struct{}           // the hub closes the channel when it has set next
-	next    *message
-	queued  queuing
+	content    atomic.Pointer[Content] // nil once the hub has dropped the message for lack of memory
+	size       int64                   // the bytes that count towards the hub's limit, including the room for encodings
+	ready      chan struct{}           // receives tokens once next is set; see wakeWidth
+	next       *message
+	wakesCrowd bool // more watches wait for next than there are tokens
+	queued     queuing
 }
 
 // newMessage returns an unlinked message. If c is nil, a watch that reaches the message treats it as dropped.
 func newMessage(c *Content) *message {
-	m := &message{ready: make(chan struct{})}
+	m := &message{ready: make(chan struct{}, wakeWidth)}
 	m.content.Store(c)
 	return m
 }

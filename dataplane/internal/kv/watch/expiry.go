@@ -38,9 +38,9 @@ func (h *Hub) DueProbes(now time.Time) (probes []Probe) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	for _, g := range h.groups {
+	for g := range h.index.keyGroups {
 		s := &g.probes
-		isDue := g.target.IsKey && !s.isIdle && !now.Before(s.dueAt)
+		isDue := !s.isIdle && !now.Before(s.dueAt)
 		// Until the hub knows the partition's offset and polls for the key, it could miss a write after the probe.
 		if f := &h.feeds[g.first]; !isDue || !f.isKnown || f.omits(g) {
 			continue

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"runtime"
 	"slices"
 	"time"
 
@@ -17,22 +18,56 @@ type group struct {
 	caller  string // the Request.Caller of all watches so far, or severalCallers
 	listed  *listedTarget
 
-	tail        *message  // the newest message
-	pending     []Event   // the events that are not in a message yet
-	isDirty     bool      // the group is in Hub.dirty
-	cursorAt    time.Time // when the last message with a cursor was created
-	needsCursor bool      // the newest message lacks a cursor
+	tail        *message      // the newest message
+	tailReady   chan struct{} // the ready channel of the message before tail
+	pending     []Event       // the events that are not in a message yet
+	isDirty     bool          // the group is in Hub.dirty
+	cursorAt    time.Time     // when the last message with a cursor was created
+	needsCursor bool          // the newest message lacks a cursor
 	probes      probeSchedule
 	// isAbandoned means that all watches will run into a dropped message, so the group needs no more events.
 	isAbandoned bool
 }
 
-// link appends a message to the group's list, and wakes its watches. The caller holds the hub's lock.
+// wakeWidth is how many watches of a group are woken at a time. Waking thousands at once would fill Go's run queue, and
+// heartbeats and replication would wait behind them. A new message therefore comes with this many tokens, and a watch
+// that receives one passes it on before it does anything else, so neither a slow client nor the end of a watch can
+// hold up the others. A single token would take one round of the run queue for each watch, which is long on a busy node.
+const wakeWidth = 64
+
+// link appends a message to the group's list, and wakes its first watches. The caller holds the hub's lock.
 func (g *group) link(m *message) {
 	g.tail.next = m
-	close(g.tail.ready)
+	g.tail.wakesCrowd = g.isCrowd()
+	g.tailReady = g.tail.ready
 	g.tail = m
+	for range min(g.watches, wakeWidth) {
+		g.tailReady <- struct{}{}
+	}
 }
+
+// passToken wakes the next watch. It never blocks, because the channel can hold all tokens.
+func (m *message) passToken() {
+	// Go runs goroutines that wake each other ahead of those that return from a system call or from the network. Without
+	// a yield, a message to 100,000 watches made an fsync appear to take seconds.
+	if m.wakesCrowd {
+		runtime.Gosched()
+	}
+	m.ready <- struct{}{}
+}
+
+// isCrowd reports whether the group has more watches than are woken at a time. The caller holds the hub's lock.
+func (g *group) isCrowd() bool { return g.watches > wakeWidth }
+
+// maxMergedBytes is the size up to which changes wait for a crowd. They count towards no limit meanwhile.
+const maxMergedBytes = 64 << 10
+
+// isWaking reports whether a crowd is still being woken for its newest message. A token stays in its channel as soon as
+// no watch is waiting for it, so stalled watches do not count. The caller holds the hub's lock.
+func (g *group) isWaking() bool { return g.isCrowd() && g.tailReady != nil && len(g.tailReady) == 0 }
+
+// shouldMerge reports whether the pending changes should wait, and share a message with later ones.
+func (g *group) shouldMerge() bool { return g.isWaking() && sizeOf(g.pending) < maxMergedBytes }
 
 // join adds a watch to the group of its target. The watch must call leave at the end.
 func (h *Hub) join(t Target, caller string) *group {
@@ -107,6 +142,33 @@ func (g *group) flushToTail(now time.Time) (*message, *Offsets) {
 	return g.tail, h.offsetsOf(g)
 }
 
+// idleBookmark returns the bookmark for a watch that has waited in vain for a message after last. It returns nil if
+// there is such a message by now, or if an offset is unknown. A crowd gets the bookmark as a message of the group,
+// because the timers of its watches would wake them all at once.
+func (g *group) idleBookmark(last *message, now time.Time) *Content {
+	h := g.hub
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	if g.isWaking() { // bookmarks must not be produced faster than they can be sent
+		return nil
+	}
+	if g.tail == last && len(g.pending) > 0 {
+		h.flush(g, now)
+	}
+	offsets := h.offsetsOf(g)
+	if g.tail != last || offsets == nil {
+		return nil
+	}
+
+	c := &Content{Events: []Event{{Kind: Bookmark, Behind: h.behind(g)}}, Offsets: offsets}
+	if g.isCrowd() {
+		h.append(g, c)
+		return nil
+	}
+	return c
+}
+
 // index finds the groups that a key belongs to.
 type index struct {
 	keys     map[string][]*group
@@ -157,6 +219,17 @@ func (x *index) remove(g *group) {
 	x.lengths[at].groups--
 	if x.lengths[at].groups == 0 {
 		x.lengths = slices.Delete(x.lengths, at, at+1)
+	}
+}
+
+// keyGroups yields the groups whose target is a key.
+func (x *index) keyGroups(yield func(*group) bool) {
+	for _, groups := range x.keys {
+		for _, g := range groups {
+			if !yield(g) {
+				return
+			}
+		}
 	}
 }
 

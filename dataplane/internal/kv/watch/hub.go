@@ -88,7 +88,8 @@ func (h *Hub) signal() {
 	}
 }
 
-// Wake returns a channel that receives a token when the result of Followed or TakeAwaited changes.
+// Wake returns a channel that receives a token when the result of Followed or TakeAwaited changes, and when Flush has
+// held changes back.
 func (h *Hub) Wake() <-chan struct{} { return h.wake }
 
 // Followed is a partition whose entries the hub needs.
@@ -268,8 +269,13 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 			continue // the last watch has left since the group became dirty
 		}
 		if len(g.pending) > 0 {
-			h.flush(g, now)
 			hadChanges = true
+			if g.shouldMerge() {
+				h.markDirty(g)
+				h.signal() // the driver must call Flush again, even if nothing else changes
+				continue
+			}
+			h.flush(g, now)
 		}
 
 		// The group stays dirty, so that a later Flush sends its cursor even if no more changes arrive.

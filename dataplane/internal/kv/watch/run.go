@@ -20,8 +20,8 @@ type Reader interface {
 	Changes(p Poll) (Batch, error)
 	// Skip divides a Skip poll among nodes with replicas of its partitions, and returns the batches that it gets.
 	Skip(p Poll) ([]Batch, error)
-	// Wait waits until the channel is closed, or until a time has passed.
-	Wait(ready <-chan struct{}, atMost time.Duration) error
+	// Wait waits until it has received a token from the channel, or until a time has passed.
+	Wait(ready <-chan struct{}, atMost time.Duration) (hasToken bool, err error)
 	// Now returns the current time.
 	Now() time.Time
 }
@@ -49,6 +49,8 @@ type Request struct {
 	// Pace charges the client for unrelated entries that were skipped for this watch, and waits until the client may
 	// cause more such work. See history.Selection for the unit. An error ends the watch. Pace may be nil.
 	Pace func(cost int) error
+	// OnCaughtUp, if set, is called whenever the watch has caught up, and begins to share the messages of its group.
+	OnCaughtUp func()
 }
 
 // Run runs a watch until send or the reader returns an error, and returns that error, or ErrSlow.
@@ -157,6 +159,9 @@ func (w *watch) run(resync bool) error {
 	// From here on the watch shares its group's messages, and requires no memory of its own.
 	w.at = nil
 	w.request.Memory.holdOnlyOffsets(0)
+	if w.request.OnCaughtUp != nil {
+		w.request.OnCaughtUp()
+	}
 	return w.follow(last)
 }
 
@@ -224,33 +229,23 @@ func itemEvents(items []listing.Item) []Event {
 	return events
 }
 
-// sendIdleBookmark sends the current cursor, unless a message has arrived after last or an offset is unknown.
-func (w *watch) sendIdleBookmark(last *message) error {
-	newest, offsets := w.group.flushToTail(w.reader.Now())
-	if newest != last || offsets == nil {
-		return nil
-	}
-
-	bookmark := Event{Kind: Bookmark, Behind: w.hub.behind(w.group)}
-	return w.send(&Content{Events: []Event{bookmark}, Offsets: offsets})
-}
-
 // follow sends the group's messages that come after last, and bookmarks while there are none.
 func (w *watch) follow(last *message) error {
 	for {
-		if err := w.reader.Wait(last.ready, bookmarkInterval); err != nil {
+		hasToken, err := w.reader.Wait(last.ready, bookmarkInterval)
+		if err != nil {
 			return err
 		}
-
-		select {
-		case <-last.ready:
-		default: // bookmarkInterval has passed without a message
-			if err := w.sendIdleBookmark(last); err != nil {
-				return err
+		if !hasToken {
+			if c := w.group.idleBookmark(last, w.reader.Now()); c != nil {
+				if err := w.send(c); err != nil {
+					return err
+				}
 			}
 			continue
 		}
 
+		last.passToken()
 		last = last.next
 		c := last.content.Load()
 		switch {

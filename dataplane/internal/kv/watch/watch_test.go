@@ -162,7 +162,7 @@ type countingReader struct {
 	waits atomic.Int64
 }
 
-func (r *countingReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
+func (r *countingReader) Wait(ready <-chan struct{}, atMost time.Duration) (bool, error) {
 	r.waits.Add(1)
 	return r.reader.Wait(ready, atMost)
 }

@@ -132,14 +132,15 @@ func (w *world) Skip(p Poll) ([]Batch, error) {
 	return r.Batches, nil
 }
 
-func (w *world) Wait(ready <-chan struct{}, atMost time.Duration) error {
+func (w *world) Wait(ready <-chan struct{}, atMost time.Duration) (bool, error) {
 	select {
 	case <-ready:
+		return true, nil
 	case <-time.After(atMost):
+		return false, nil
 	case <-w.stop:
-		return errDone
+		return false, errDone
 	}
-	return nil
 }
 
 func (w *world) Now() time.Time { return time.Now() }
