@@ -80,9 +80,13 @@ func (req *waitRequest) awaitChange() {
 		return backlog.Grow(waiting, bytes, budget.MemoryTimeout)
 	})
 
-	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}
-	q := watch.Request{Target: target, Memory: memory, Caller: owner.caller.Key}
-	err := g.backend.Watch(waiting, q, req.readAfterChange)
+	endStart, err := g.watches.starts.acquire(waiting, owner.client)
+	if err == nil {
+		defer endStart()
+		target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}
+		q := watch.Request{Target: target, Memory: memory, Caller: owner.caller.Key, OnCaughtUp: endStart}
+		err = g.backend.Watch(waiting, q, req.readAfterChange)
+	}
 
 	why = endOfContext(ctx)
 	switch {

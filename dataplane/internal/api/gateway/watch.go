@@ -102,16 +102,23 @@ func (s *stream) run(q watch.Request) request.Outcome {
 	s.begin()
 	defer s.end(nil) // after a panic, nothing else would stop the bookmarks
 
-	err := s.follow(q)
+	err := s.follow(q, owner.client)
 	return s.endAfter(err)
 }
 
 // follow delivers the messages of the watch, and returns the error that has ended it.
-func (s *stream) follow(q watch.Request) error {
+func (s *stream) follow(q watch.Request, client string) error {
 	defer s.releaseBacklog()
 	q.Caller = s.caller
 	q.Memory = watch.NewMemory(s.reserveBacklog)
 	q.Pace = func(cost int) error { return s.gateway.watches.skips.pace(s.ctx, s.caller, cost) }
+
+	endStart, err := s.gateway.watches.starts.acquire(s.ctx, client)
+	if err != nil {
+		return err
+	}
+	defer endStart()
+	q.OnCaughtUp = endStart
 
 	if q.Initial && q.Cursor == nil { // a watch that resumes skips the initial contents
 		if err := s.acquireReadSlot(); err != nil {

@@ -64,6 +64,7 @@ func TestCallersShareInitialReads(t *testing.T) {
 		for range maxWaitingReads + 4 {
 			n.watchAs(t, "eve", "key=a&initial=true")
 		}
+		advance(maxWaitingReads / clientStartSlots * maxStartTime) // all of them get past the start queue
 		wantReads(3)
 		n.watchAs(t, "ada", "key=a&initial=true")
 		wantReads(4)

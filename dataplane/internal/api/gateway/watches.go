@@ -83,6 +83,7 @@ func (e *watchEnd) retryDelay() time.Duration {
 // concurrent use.
 type watches struct {
 	gauge     prometheus.Gauge
+	starts    *startQueue
 	skips     *skipPacer
 	readQueue *transport.Limiter // the watches that wait for a slot of Gateway.initialReads, by caller
 
@@ -98,6 +99,7 @@ const maxWaitingReads = 256
 func newWatches(limit int, gauge prometheus.Gauge) *watches {
 	return &watches{
 		gauge:     gauge,
+		starts:    newStartQueue(),
 		skips:     newSkipPacer(),
 		readQueue: transport.NewLimiter(maxWaitingReads, maxWaitingReads),
 		slots:     newWatchSlots(limit),

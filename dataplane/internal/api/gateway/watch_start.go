@@ -1,0 +1,91 @@
+package gateway
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	// startSlots is how many watches may catch up at a time, and clientStartSlots is the share of one client.
+	startSlots       = 64
+	clientStartSlots = 48
+	// maxStartTime is how long a watch keeps its slot. One that takes longer is probably waiting for its client or for
+	// a partition, and uses no CPU.
+	maxStartTime = 250 * time.Millisecond
+)
+
+// A startQueue limits how many watches catch up at a time. After a crash or a broken network, all users return at once,
+// and thousands of starting watches would fill Go's run queue until the node is failed over. In this queue they cost
+// nothing, and their clients receive bookmarks, so nobody has to be rejected and try again.
+//
+// A watch first waits for a slot of its own client, so that one client's watches cannot delay those of the others.
+// A startQueue is safe for concurrent use.
+type startQueue struct {
+	slots chan struct{} // holds a token for each slot in use
+
+	mu      sync.Mutex
+	clients map[string]*clientStarts
+}
+
+// clientStarts contains the watches of one client that are starting or waiting.
+type clientStarts struct {
+	slots   chan struct{}
+	watches int // guarded by startQueue.mu
+}
+
+func newStartQueue() *startQueue {
+	return &startQueue{slots: make(chan struct{}, startSlots), clients: map[string]*clientStarts{}}
+}
+
+// acquire waits for a slot until ctx is done. client is a watchOwner.client. release may be called more than once, and
+// runs by itself after maxStartTime.
+func (q *startQueue) acquire(ctx context.Context, client string) (release func(), _ error) {
+	own := q.join(client)
+	select {
+	case own.slots <- struct{}{}:
+	case <-ctx.Done():
+		q.leave(client)
+		return nil, ctx.Err()
+	}
+	releaseOwn := func() {
+		<-own.slots
+		q.leave(client)
+	}
+
+	select {
+	case q.slots <- struct{}{}:
+	case <-ctx.Done():
+		releaseOwn()
+		return nil, ctx.Err()
+	}
+	releaseBoth := sync.OnceFunc(func() {
+		<-q.slots
+		releaseOwn()
+	})
+
+	timer := time.AfterFunc(maxStartTime, releaseBoth)
+	return func() {
+		timer.Stop()
+		releaseBoth()
+	}, nil
+}
+
+func (q *startQueue) join(client string) *clientStarts {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.clients[client] == nil {
+		q.clients[client] = &clientStarts{slots: make(chan struct{}, clientStartSlots)}
+	}
+	q.clients[client].watches++
+	return q.clients[client]
+}
+
+func (q *startQueue) leave(client string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.clients[client].watches--
+	if q.clients[client].watches == 0 {
+		delete(q.clients, client)
+	}
+}
