@@ -17,8 +17,10 @@ import (
 const (
 	// defaultTokenMemory is the default of Server.TokenMemory.
 	defaultTokenMemory = 1 << 20
-	// verifyTimeout is how long a token may wait for its verification.
-	verifyTimeout = 5 * time.Second
+	// suspectTimeout is how long the token of a suspect may wait behind those of other suspects.
+	suspectTimeout = 5 * time.Second
+	// abandonedAfter ends the wait of a token whose client must have left, which a server does not always notice.
+	abandonedAfter = time.Minute
 )
 
 var errVerifierBusy = &RateError{Reason: "too many new tokens are waiting to be verified", Wait: time.Second}
@@ -28,9 +30,11 @@ var errVerifierBusy = &RateError{Reason: "too many new tokens are waiting to be 
 type signedTokens struct {
 	verifier atomic.Pointer[signedtoken.Verifier]
 	cache    *signedtoken.Cache
-	// slots limits verification to half of the cores.
-	slots *semaphore.Weighted
-	// suspects queues the addresses that have sent many invalid tokens, so that together they compete for one slot.
+	// workers holds a token for each goroutine that verifies, which limits that work to half of the cores.
+	workers chan struct{}
+	// jobs is unbuffered, so its senders form the queue, and each can leave it.
+	jobs chan func()
+	// suspects queues the addresses that have sent many invalid tokens, so that together they have one place in the queue.
 	suspects *semaphore.Weighted
 	// queued limits the length of that queue, because every waiting token occupies a connection.
 	queued *semaphore.Weighted
@@ -39,7 +43,8 @@ type signedTokens struct {
 func newSignedTokens(cacheBytes, maxQueued int64) *signedTokens {
 	t := &signedTokens{
 		cache:    signedtoken.NewCache(cmp.Or(cacheBytes, defaultTokenMemory)),
-		slots:    semaphore.NewWeighted(int64(max(1, runtime.GOMAXPROCS(0)/2))),
+		workers:  make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+		jobs:     make(chan func()),
 		suspects: semaphore.NewWeighted(1),
 		queued:   semaphore.NewWeighted(maxQueued),
 	}
@@ -52,14 +57,27 @@ func (t *signedTokens) setIssuers(issuers []access.Issuer) {
 	t.verifier.Store(signedtoken.NewVerifier(issuers, t.verifier.Load()))
 }
 
-// verify waits for a slot, verifies a token, and caches its claims.
-func (t *signedTokens) verify(ctx context.Context, token string) (*access.Claims, error) {
-	if err := t.slots.Acquire(ctx, 1); err != nil {
-		return nil, errVerifierBusy
+// verify waits for a worker, verifies a token, and caches its claims.
+//
+// A token keeps its place for as long as its client waits. Reading a request costs about as much as verifying its
+// token, so a rejected client would return and take the CPU time that the queue needs. The exception is a token whose
+// address has become a suspect meanwhile, as isSuspect reports.
+func (t *signedTokens) verify(ctx context.Context, token string, isSuspect func() bool) (*access.Claims, error) {
+	wasSuspect := isSuspect()
+	if wasSuspect {
+		if err := t.enterAsSuspect(ctx); err != nil {
+			return nil, err
+		}
+		defer t.suspects.Release(1)
 	}
-	defer t.slots.Release(1)
 
-	claims, err := t.verifier.Load().Verify(token)
+	var claims *access.Claims
+	var err error = errVerifierBusy
+	t.runOnWorker(ctx, func() {
+		if wasSuspect || !isSuspect() {
+			claims, err = t.verifier.Load().Verify(token)
+		}
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -67,18 +85,56 @@ func (t *signedTokens) verify(ctx context.Context, token string) (*access.Claims
 	return claims, nil
 }
 
-// verifySuspect is like verify, for an address that has sent many invalid tokens.
-func (t *signedTokens) verifySuspect(ctx context.Context, token string) (*access.Claims, error) {
+// runOnWorker queues f and waits for its end, or returns without it if the client leaves first. A worker verifies one
+// token after another. If each request verified its own, it would first wait in the run queue behind the requests that
+// are being read, and a crowd would arrive faster than it is verified.
+func (t *signedTokens) runOnWorker(ctx context.Context, f func()) {
+	ctx, cancel := context.WithTimeout(ctx, abandonedAfter)
+	defer cancel()
+	panicked := make(chan any, 1)
+	job := func() {
+		defer func() { panicked <- recover() }()
+		f()
+	}
+
+	select {
+	case t.jobs <- job:
+	case t.workers <- struct{}{}:
+		go t.work(job)
+	case <-ctx.Done():
+		return
+	}
+	if reason := <-panicked; reason != nil {
+		panic(reason) // the server ends only the request
+	}
+}
+
+// work runs a job, and then the queued ones until there are none.
+func (t *signedTokens) work(job func()) {
+	defer func() { <-t.workers }()
+	for {
+		job()
+		select {
+		case job = <-t.jobs:
+		default:
+			return
+		}
+	}
+}
+
+// enterAsSuspect acquires t.suspects, unless too many tokens are waiting for it or the wait is too long.
+func (t *signedTokens) enterAsSuspect(ctx context.Context) error {
 	if !t.queued.TryAcquire(1) {
-		return nil, errVerifierBusy
+		return errVerifierBusy
 	}
 	defer t.queued.Release(1)
 
+	ctx, cancel := context.WithTimeout(ctx, suspectTimeout)
+	defer cancel()
 	if err := t.suspects.Acquire(ctx, 1); err != nil {
-		return nil, errVerifierBusy
+		return errVerifierBusy
 	}
-	defer t.suspects.Release(1)
-	return t.verify(ctx, token)
+	return nil
 }
 
 // identifySubject authenticates the caller by a signed token.
@@ -99,13 +155,8 @@ func (s *Session) identifySubject(ctx context.Context, token string) error {
 		}
 	}
 
-	verify := a.signed.verify
-	if a.denials.isSuspect(s.address()) {
-		verify = a.signed.verifySuspect
-	}
-	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
-	defer cancel()
-	claims, err := verify(ctx, token)
+	address := s.address()
+	claims, err := a.signed.verify(ctx, token, func() bool { return a.denials.isSuspect(address) })
 	if err != nil {
 		return err
 	}

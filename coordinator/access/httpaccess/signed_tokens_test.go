@@ -10,8 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/holdfast-io/holdfast/coordinator/access"
 	"github.com/holdfast-io/holdfast/coordinator/access/signedtoken"
 	"github.com/holdfast-io/holdfast/transport/wait"
@@ -133,17 +131,52 @@ func TestDelayedResponsesLeaveConnectionsFree(t *testing.T) {
 	})
 }
 
-func TestVerificationTimesOut(t *testing.T) {
+// A rejected user would return at once, so a token keeps its place in the queue however long the crowd takes.
+func TestQueuedTokenIsVerified(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(t, Settings{}, 0)
 		sign := s.addIssuer(t, access.Limits{})
 		ada := sign("ada")
 		s.wantStatus(t, "/kv/u/ada/a", ada, 200)
+		synctest.Wait()
 
-		s.signed.slots = semaphore.NewWeighted(0)
-		s.wantStatus(t, "/kv/u/bob/a", sign("bob"), 429)
-		s.wantStatus(t, "/kv/u/ada/a", ada, 200)
+		s.signed.workers = make(chan struct{}, 1)
+		s.signed.workers <- struct{}{} // a crowd keeps the verifier busy
+		var queued sync.WaitGroup
+		defer queued.Wait()
+		queued.Go(func() { s.wantStatus(t, "/kv/u/bob/a", sign("bob"), 200) })
+		wait.Sleep(t.Context(), 45*time.Second)
+
+		s.wantStatus(t, "/kv/u/ada/a", ada, 200) // a cached token does not queue
+		<-s.signed.workers
+	})
+}
+
+// A forger becomes a suspect only after its first tokens are verified, so it can queue many while the verifier is busy.
+func TestQueuedForgeriesAreNotVerified(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t, Settings{}, 0)
+		forged := s.addIssuer(t, access.Limits{})("ada")
+		bob := s.addIssuer(t, access.Limits{})("bob")
+		s.signed.workers = make(chan struct{}, 1)
+		s.signed.workers <- struct{}{}
+
+		var queued sync.WaitGroup
+		defer queued.Wait()
+		for range 100 {
+			queued.Go(func() { s.wantStatus(t, "/kv/u/ada/a", forged, 429) })
+		}
+		synctest.Wait()
+		queued.Go(func() {
+			s.wantStatus(t, "/kv/u/bob/a", bob, 200, func(r *http.Request) { r.RemoteAddr = "198.51.100.1:1" })
+		})
+
+		for range freeFailures + 1 {
+			s.wantStatus(t, "/kv/a/x", "hf_wrong_token", 401)
+		}
+		<-s.signed.workers
 	})
 }
 
