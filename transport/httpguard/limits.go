@@ -2,9 +2,9 @@ package httpguard
 
 // All sizes are in bytes.
 const (
-	// connHeap is the memory that a connection may hold in the process without a reservation: stacks, the buffers of
+	// ConnHeap is the memory that a connection may hold in the process without a reservation: stacks, the buffers of
 	// TLS and of its protocol, a request header and a small response.
-	connHeap = 112 << 10
+	ConnHeap = 112 << 10
 	// sendBuffer is the size of a socket's send buffer while it has borrowed nothing. It costs sendBufferMemory,
 	// because the kernel lets the last packet exceed it.
 	sendBuffer       = 16 << 10
@@ -12,7 +12,7 @@ const (
 	// minReceiveBuffer is the smallest size of a socket's receive buffer.
 	minReceiveBuffer = 16 << 10
 	// baseConnMemory is the cost of a connection with the smallest buffers.
-	baseConnMemory = connHeap + sendBufferMemory + minReceiveBuffer
+	baseConnMemory = ConnHeap + sendBufferMemory + minReceiveBuffer
 
 	// ConnShare means that client connections may use 1/ConnShare of a process's memory limit.
 	ConnShare = 4
@@ -59,6 +59,8 @@ func (l ConnLimits) SocketMemory() int64 {
 }
 
 // MaxPinned returns how many slots long-lived clients may hold, so that a fifth remains for other requests.
-func (l ConnLimits) MaxPinned() int { return l.MaxConns * 4 / 5 }
+func (l ConnLimits) MaxPinned() int { return pinnedShare(l.MaxConns) }
+
+func pinnedShare(total int) int { return total * 4 / 5 }
 
 func (l ConnLimits) hasMemoryLimit() bool { return l.ReceiveBuffer > 0 }

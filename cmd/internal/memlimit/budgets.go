@@ -1,6 +1,7 @@
 package memlimit
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -182,7 +183,10 @@ func memoryNeeded(c *dataplane.Config, limit int64, nodes int) int64 {
 	}
 	peers := int64(max(0, nodes-nodesInBase)) * peerMemory
 
-	clients := c.Limits.ConnMemory + c.Limits.RequestMemory + c.Limits.ResponseMemory + tokenMemory(c)
+	// Without a limit, no memory is set aside for connections, unless the user has chosen their number.
+	conns := cmp.Or(c.Limits.ConnMemory, int64(c.Limits.MaxConnections)*httpguard.ConnHeap)
+
+	clients := conns + c.Limits.RequestMemory + c.Limits.ResponseMemory + tokenMemory(c)
 	inboxes := 2 * int64(c.Executors) * c.InboxBytes // InboxBytes limits operations and messages separately
 	replicas := c.WatchHistory + c.LearnerMemory + inboxes
 	return base + peers + workerMemory(c, limit) + clients + replicas

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/dataplane"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 func TestWarnsIfBudgetsExceedMachine(t *testing.T) {
@@ -30,5 +31,19 @@ func TestWarnsIfBudgetsExceedMachine(t *testing.T) {
 		if got := strings.Contains(log.String(), "MemoryMax"); got != test.wantWarning {
 			t.Errorf("%s: got a warning: %v, want %v; the log:\n%s", name, got, test.wantWarning, &log)
 		}
+	}
+}
+
+func TestSoftLimitCoversChosenConnections(t *testing.T) {
+	t.Parallel()
+	const connections = 125_000
+	c := dataplane.Config{}.WithDefaults()
+	byDefault := softLimit(&c, noLimit, 3)
+
+	c.Limits.MaxConnections = connections
+	added := softLimit(&c, noLimit, 3) - byDefault
+
+	if want := int64(connections * httpguard.ConnHeap); added != want {
+		t.Errorf("%d connections raise the soft limit by %d bytes, want %d", connections, added, want)
 	}
 }
