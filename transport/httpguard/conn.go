@@ -26,16 +26,19 @@ type limitedConn struct {
 	isStale     atomic.Bool   // the process was paused while the connection was open
 	acceptedAt  time.Duration // by ConnLimiter.clock
 	clientClock ClientClock
+	evicted     chan struct{} // closed when the connection has had to make room for another
 
 	requests        atomic.Int32 // counts the requests of a connection that is over the limit
 	isAuthenticated atomic.Bool
 
 	// The ConnLimiter's lock guards these fields.
-	slots       int // the number of slots that the connection holds; see Listener.addSlot
-	streams     int // the HTTP/2 requests in progress
-	pins        pins
-	pinnedSlots int
-	anonymous   *list.Element // the element in ConnLimiter.anonymous; nil if the connection is not in that list
+	slots         int  // the number of slots that the connection holds; see Listener.addSlot
+	hasSocket     bool // the connection counts in ConnLimiter.sockets
+	streams       int  // the HTTP/2 requests in progress
+	pins          pins
+	pinnedSlots   int
+	pinnedSockets int           // 0 or 1
+	anonymous     *list.Element // the element in ConnLimiter.anonymous; nil if the connection is not in that list
 }
 
 // isTrusted reports whether the client has authenticated, or need not.
@@ -54,7 +57,11 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 		return 0, err
 	}
 
-	c.pace()
+	if c.hasData {
+		c.pace()
+	} else if !c.listener.pacer.paceNew(&c.clientClock, c.evicted) {
+		return 0, errNoResponse
+	}
 	if c.wasPaused() { // the bytes may be a request that the client has long since retried elsewhere
 		return 0, errNoResponse
 	}
@@ -85,8 +92,9 @@ func (c *limitedConn) Write(b []byte) (int, error) {
 
 func (c *limitedConn) pace() { c.listener.pacer.pace(c.listener.pacer.now(), &c.clientClock) }
 
-// minPacedWrite is the smallest write, in bytes, that is paced. Pacing the read suffices for smaller ones.
-const minPacedWrite = 4 << 10
+// minPacedWrite is the smallest write, in bytes, that is paced. Pacing the read suffices for smaller ones. It
+// exceeds the 4 KiB in which HTTP/2 collects small frames, so that the events of watches do not wait behind new requests.
+const minPacedWrite = 8 << 10
 
 // Close implements net.Conn.
 func (c *limitedConn) Close() error {

@@ -31,16 +31,23 @@ const authenticationGrace = 2 * time.Second
 //
 // A connection within the limit holds a slot, which transport.Limiter grants by the client's address. A connection
 // beyond the limit may send one request, which Admit rejects unless it is a probe, such as a health check.
+//
+// HTTP/2 streams take slots too, but no file descriptors. The descriptors are therefore a second limit, which only
+// sockets count against, and which is shared by the same rules.
 type ConnLimiter struct {
-	limits    ConnLimits
-	maxExcess int
-	slots     *transport.Limiter
-	callers   *transport.Limiter // the requests in progress of proxies and end users, by caller
-	pinned    *transport.Limiter // the slots of long-lived clients, by address
-	buffers   *bufferPool        // nil without a memory limit
-	pacer     *pacer
-	clock     func() time.Duration
-	log       *slog.Logger
+	limits        ConnLimits
+	maxSockets    int
+	maxExcess     int
+	slots         *transport.Limiter
+	sockets       *transport.Limiter // the connections with a slot, by address
+	callers       *transport.Limiter // the requests in progress of proxies and end users, by caller
+	socketCallers *transport.Limiter // those over HTTP/1, each of which occupies a socket
+	pinned        *transport.Limiter // the slots of long-lived clients, by address
+	pinnedSockets *transport.Limiter // their connections, by address
+	buffers       *bufferPool        // nil without a memory limit
+	pacer         *pacer
+	clock         func() time.Duration
+	log           *slog.Logger
 
 	// OnRejected, if set, is called for each connection beyond the limit. Set it before the first Accept.
 	OnRejected func()
@@ -86,20 +93,26 @@ func MaxConnsByFiles() int { return transport.OpenFileLimit()/2 - excessByFiles(
 
 func excessByFiles() int { return min(maxExcess, transport.OpenFileLimit()/16) }
 
-// NewConnLimiter returns a ConnLimiter, whose limit is at most MaxConnsByFiles. clock must be monotonic, and should keep
-// running while the machine sleeps.
+// NewConnLimiter returns a ConnLimiter. clock must be monotonic, and should keep running while the machine sleeps.
 func NewConnLimiter(limits ConnLimits, clock func() time.Duration, log *slog.Logger) *ConnLimiter {
-	limits.MaxConns = min(limits.MaxConns, MaxConnsByFiles())
+	return newConnLimiter(limits, min(limits.MaxConns, MaxConnsByFiles()), clock, log)
+}
+
+func newConnLimiter(limits ConnLimits, maxSockets int, clock func() time.Duration, log *slog.Logger) *ConnLimiter {
 	return &ConnLimiter{
-		limits:    limits,
-		maxExcess: excessByFiles(),
-		slots:     transport.NewLimiter(limits.MaxConns, limits.MaxConns),
-		callers:   transport.NewLimiter(addressShare(limits.MaxConns), limits.MaxConns),
-		pinned:    transport.NewLimiter(limits.MaxPinned(), limits.MaxConns),
-		buffers:   newBufferPool(limits),
-		pacer:     newPacer(),
-		clock:     clock,
-		log:       log,
+		limits:        limits,
+		maxSockets:    maxSockets,
+		sockets:       transport.NewLimiter(maxSockets, maxSockets),
+		pinnedSockets: transport.NewLimiter(pinnedShare(maxSockets), maxSockets),
+		maxExcess:     excessByFiles(),
+		slots:         transport.NewLimiter(limits.MaxConns, limits.MaxConns),
+		callers:       transport.NewLimiter(addressShare(limits.MaxConns), limits.MaxConns),
+		socketCallers: transport.NewLimiter(addressShare(maxSockets), maxSockets),
+		pinned:        transport.NewLimiter(limits.MaxPinned(), limits.MaxConns),
+		buffers:       newBufferPool(limits),
+		pacer:         newPacer(),
+		clock:         clock,
+		log:           log,
 	}
 }
 
@@ -126,8 +139,8 @@ func (s *ConnLimiter) Share(other net.Listener, protocol string, maxPause time.D
 	return l
 }
 
-// Limit returns the maximum number of connections.
-func (s *ConnLimiter) Limit() int { return s.limits.MaxConns }
+// Limit returns the maximum number of connections, which is at most MaxConnsByFiles.
+func (s *ConnLimiter) Limit() int { return s.maxSockets }
 
 // MaxPinned returns how many slots watches and end users may hold.
 func (s *ConnLimiter) MaxPinned() int { return s.limits.MaxPinned() }
@@ -144,6 +157,7 @@ func (s *ConnLimiter) unlockAndCloseEvicted() {
 	s.mu.Unlock()
 
 	for _, c := range evicted {
+		close(c.evicted)
 		_ = c.Conn.Close() // the connection's goroutine notices, and calls limitedConn.Close
 	}
 }
@@ -157,7 +171,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 		}
 
 		addr := accepted.RemoteAddr().String()
-		c := &limitedConn{listener: l, from: transport.SourceNetwork(addr)}
+		c := &limitedConn{listener: l, from: transport.SourceNetwork(addr), evicted: make(chan struct{})}
 		c.Conn = l.buffers.manage(accepted, c.isTrusted)
 		c.isProxy = l.IsProxy != nil && l.IsProxy(addr)
 		if l.add(c) {
@@ -189,7 +203,7 @@ func (l *Listener) add(c *limitedConn) bool {
 // grantSlot gives a connection one more slot. If none is free, the connection loses the slots that it has and is marked
 // as over the limit. The caller holds mu.
 func (l *Listener) grantSlot(c *limitedConn) {
-	if l.acquire(c) {
+	if (c.hasSocket || l.acquireSocket(c)) && l.acquire(l.slots, c) {
 		c.slots++
 		l.open.Add(1)
 		return
@@ -217,7 +231,7 @@ func (l *Listener) addSlot(c *limitedConn) {
 func (l *Listener) beginStream(c *limitedConn) bool {
 	l.mu.Lock()
 	defer l.unlockAndCloseEvicted()
-	if c.streams > 0 && !l.acquire(c) {
+	if c.streams > 0 && !l.acquire(l.slots, c) {
 		return false
 	}
 	c.streams++
@@ -234,12 +248,18 @@ func (l *Listener) endStream(c *limitedConn) {
 	}
 }
 
-// acquire takes a slot for a connection's address, evicting anonymous connections if necessary. If that fails, it
-// records the rejection and returns false. The caller holds mu.
-func (l *Listener) acquire(c *limitedConn) bool {
-	err := l.slots.AcquireWeighted(c.from, addressWeight)
+// acquireSocket counts a new connection against the limit of sockets, or returns false. The caller holds mu.
+func (l *Listener) acquireSocket(c *limitedConn) bool {
+	c.hasSocket = l.acquire(l.sockets, c)
+	return c.hasSocket
+}
+
+// acquire takes a slot or a socket for a connection's address, evicting anonymous connections if necessary. If that
+// fails, it records the rejection and returns false. The caller holds mu.
+func (l *Listener) acquire(limiter *transport.Limiter, c *limitedConn) bool {
+	err := limiter.AcquireWeighted(c.from, addressWeight)
 	for err != nil && l.evictAnonymous(c) {
-		err = l.slots.AcquireWeighted(c.from, addressWeight)
+		err = limiter.AcquireWeighted(c.from, addressWeight)
 	}
 
 	if err == nil {
@@ -291,9 +311,13 @@ func (s *ConnLimiter) evictAnonymous(other *limitedConn) bool {
 	return true
 }
 
-// releaseSlots returns the slots of a connection, if it has any. The caller holds mu.
+// releaseSlots returns the slots and the socket of a connection, if it has any. The caller holds mu.
 func (s *ConnLimiter) releaseSlots(c *limitedConn) {
 	s.removeAnonymous(c)
+	if c.hasSocket {
+		c.hasSocket = false
+		s.sockets.Release(c.from)
+	}
 	for ; c.slots > 0; c.slots-- {
 		s.open.Add(-1)
 		s.slots.Release(c.from)

@@ -13,6 +13,10 @@ const (
 	probeInterval = 10 * time.Millisecond
 	// turnsPerCPU is how many client connections may be in the run queue of a congested process.
 	turnsPerCPU = 2
+	// maxNewConns is how many new connections may wait for a turn at a time.
+	maxNewConns = 32
+	// maxNewConnWait is how long a further one waits to become one of them.
+	maxNewConnWait = 10 * time.Second
 	// congestionHoldTime is how long a process counts as congested after the last connection had to take a turn.
 	congestionHoldTime = time.Second
 )
@@ -23,8 +27,9 @@ const (
 // A probe goroutine measures the wait in the run queue. While that is long, connections take turns after each read and
 // write: a few go to the end of the run queue, and the others sleep in FIFO order. No CPU is left idle.
 type pacer struct {
-	turns   chan struct{} // holds a token for each connection that waits in the run queue
-	created time.Time
+	turns    chan struct{} // holds a token for each connection that waits in the run queue
+	newConns chan struct{} // holds a token for each connection that waits for its first turn
+	created  time.Time
 
 	// The times are durations since created.
 	probedAt       atomic.Int64
@@ -33,7 +38,11 @@ type pacer struct {
 }
 
 func newPacer() *pacer {
-	return &pacer{created: time.Now(), turns: make(chan struct{}, turnsPerCPU*runtime.GOMAXPROCS(0))}
+	return &pacer{
+		created:  time.Now(),
+		turns:    make(chan struct{}, turnsPerCPU*runtime.GOMAXPROCS(0)),
+		newConns: make(chan struct{}, maxNewConns),
+	}
 }
 
 func (p *pacer) now() time.Duration { return time.Since(p.created) }
@@ -52,6 +61,27 @@ func (p *pacer) pace(now time.Duration, clock *ClientClock) {
 	p.turns <- struct{}{}
 	runtime.Gosched()
 	<-p.turns
+}
+
+// paceNew is like pace, for the first turn of a connection. Only a few new connections queue among the others, so that
+// begun work is finished first. When thousands connect at once, each step of a TLS handshake would otherwise wait for
+// that step of all the others, and every handshake would time out after most of its work was done.
+//
+// paceNew returns false if the connection is evicted or has waited for maxNewConnWait, before it has cost anything.
+func (p *pacer) paceNew(clock *ClientClock, evicted <-chan struct{}) bool {
+	timeout := time.NewTimer(maxNewConnWait)
+	defer timeout.Stop()
+	select {
+	case p.newConns <- struct{}{}:
+	case <-evicted:
+		return false
+	case <-timeout.C:
+		return false
+	}
+
+	defer func() { <-p.newConns }()
+	p.pace(p.now(), clock)
+	return true
 }
 
 // pollProbe reports whether the current probe has waited too long. It starts the next probe if one is due.

@@ -1,6 +1,10 @@
 package httpguard
 
-import "net/http"
+import (
+	"net/http"
+
+	"github.com/holdfast-io/holdfast/transport"
+)
 
 // Watches, and the connections of end users, keep their slots for hours, and there is no bound on how many users come.
 // Their slots count as pinned, and at most ConnLimits.MaxPinned may be, so that the server always has room for other
@@ -71,7 +75,7 @@ func (c Conn) changePins(change func(*pins)) bool {
 	return false
 }
 
-// recountPins brings a connection's pinned slots up to date, or returns false at the limit. The caller holds mu.
+// recountPins brings a connection's pinned slots and socket up to date, or returns false at the limit. The caller holds mu.
 func (s *ConnLimiter) recountPins(c *limitedConn) bool {
 	wanted := 0
 	if c.slots > 0 && c.pins != (pins{}) {
@@ -79,16 +83,25 @@ func (s *ConnLimiter) recountPins(c *limitedConn) bool {
 	}
 	weight := pinWeight
 	if c.isProxy {
-		weight = s.Limit()
+		weight = s.limits.MaxConns
 	}
 
-	for ; c.pinnedSlots < wanted; c.pinnedSlots++ {
-		if s.pinned.AcquireWeighted(c.from, weight) != nil {
+	// Both counts are updated in any case, because a release must not be skipped.
+	hasSlots := adjustHeld(s.pinned, c.from, weight, &c.pinnedSlots, wanted)
+	hasSocket := adjustHeld(s.pinnedSockets, c.from, weight, &c.pinnedSockets, min(wanted, 1))
+	return hasSlots && hasSocket
+}
+
+// adjustHeld acquires or releases slots of a limiter until a source holds as many as it wants for one connection, and
+// reports whether it succeeded.
+func adjustHeld(limiter *transport.Limiter, source string, weight int, held *int, wanted int) bool {
+	for ; *held < wanted; *held++ {
+		if limiter.AcquireWeighted(source, weight) != nil {
 			return false
 		}
 	}
-	for ; c.pinnedSlots > wanted; c.pinnedSlots-- {
-		s.pinned.Release(c.from)
+	for ; *held > wanted; *held-- {
+		limiter.Release(source)
 	}
 	return true
 }

@@ -21,7 +21,7 @@ func (c Conn) AdmitCaller(w http.ResponseWriter, r *http.Request, caller string,
 		return true
 	}
 	l := c.limited.listener
-	if l.callers.AcquireWeighted(caller, weight) == nil {
+	if l.acquireForCaller(r, caller, weight) {
 		return true
 	}
 
@@ -37,10 +37,26 @@ func (c Conn) AdmitCaller(w http.ResponseWriter, r *http.Request, caller string,
 	return false
 }
 
+func (s *ConnLimiter) acquireForCaller(r *http.Request, caller string, weight int) bool {
+	if s.callers.AcquireWeighted(caller, weight) != nil {
+		return false
+	}
+	if r.ProtoMajor == 1 && s.socketCallers.AcquireWeighted(caller, weight) != nil {
+		s.callers.Release(caller)
+		return false
+	}
+	return true
+}
+
 // ReleaseCaller undoes AdmitCaller.
-func (c Conn) ReleaseCaller(caller string) {
-	if c.limited != nil {
-		c.limited.listener.callers.Release(caller)
+func (c Conn) ReleaseCaller(r *http.Request, caller string) {
+	if c.limited == nil {
+		return
+	}
+	l := c.limited.listener
+	l.callers.Release(caller)
+	if r.ProtoMajor == 1 {
+		l.socketCallers.Release(caller)
 	}
 }
 

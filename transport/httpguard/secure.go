@@ -20,7 +20,7 @@ import (
 // SecureOptions configure Secure.
 type SecureOptions struct {
 	Certificates *certs.Store  // nil disables TLS
-	Timeout      time.Duration // limits a TLS handshake
+	Timeout      time.Duration // limits the wait for a TLS handshake to begin, and then the handshake
 	Header       string        // an extra header field in the response to a client that does not use TLS
 	// PlainReply is sent to a client that does not use TLS. Set it if and only if the port's protocol is not HTTP.
 	PlainReply []byte
@@ -107,8 +107,10 @@ func (s *secureListener) secureAndDeliver(raw net.Conn) {
 
 // handshake runs the TLS handshake within the timeout, sets c.secured, and starts to watch the certificates.
 func (s *secureListener) handshake(c *clientConn) error {
-	ctx, cancel := context.WithTimeout(s.ctx, s.options.Timeout)
+	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
+	timeout := time.AfterFunc(s.options.Timeout, cancel)
+	defer timeout.Stop()
 	stop := context.AfterFunc(ctx, func() { _ = c.raw.Close() })
 	defer stop()
 
@@ -121,6 +123,11 @@ func (s *secureListener) handshake(c *clientConn) error {
 		return s.rejectPlain(c.raw)
 	}
 	c.Conn = transport.Unread(c.raw, first[0])
+
+	// A congested server may have made the connection wait for its first turn, which is not the client's fault.
+	if isInTime := timeout.Reset(s.options.Timeout); !isInTime {
+		return context.DeadlineExceeded
+	}
 
 	var err error
 	if s.options.isHTTP() {

@@ -30,7 +30,7 @@ func Serve(server *http.Server, l *Listener, o SecureOptions) error {
 	return server.Serve(httpListener{
 		Listener:       Secure(l, o),
 		maxHeaderBytes: cmp.Or(server.MaxHeaderBytes, http.DefaultMaxHeaderBytes),
-		streams:        newStreamLimit(l.Limit()),
+		streams:        newStreamLimit(l.limits.MaxConns),
 	})
 }
 

@@ -321,7 +321,7 @@ func (a *Authorizer) Require(permission Permission, next http.HandlerFunc) http.
 			if !conn.AdmitCaller(w, r, share.Key, share.Weight) {
 				return
 			}
-			defer conn.ReleaseCaller(share.Key)
+			defer conn.ReleaseCaller(r, share.Key)
 		}
 		if err != nil {
 			a.deny(w, s, err)

@@ -51,7 +51,8 @@ type Limits struct {
 	MaxTimeout        time.Duration // the longest timeout that a request may set
 
 	// MaxConnections limits open connections. Zero means 10,000, or one for each 256 KiB of ConnMemory if that is less.
-	// They are also limited to half of the open-file limit. Watches and waiting GETs may take four fifths of them.
+	// Each further request on an HTTP/2 connection counts as one. Sockets are also limited to half of the open-file
+	// limit. Watches and waiting GETs may take four fifths of both.
 	MaxConnections int
 	// ConnMemory limits the memory of all connections, including their socket buffers, and may thereby lower
 	// MaxConnections. Zero means no limit.
@@ -120,8 +121,6 @@ func (l Limits) Validate() error {
 	shortestTimeout := min(l.ReadHeaderTimeout, l.IdleTimeout, l.BodyStallTimeout, l.WriteStallTimeout)
 	check(shortestTimeout > 0 && l.MinBodyRate > 0, "timeouts and lowest body rate: want more than 0")
 	check(l.MaxConnections >= 0, "max-connections: %d, want more than 0", l.MaxConnections)
-	check(l.MaxConnections <= httpguard.MaxConnsByFiles(),
-		"max-connections: %d, want at most %d, or a higher ulimit -n", l.MaxConnections, httpguard.MaxConnsByFiles())
 	check(l.MaxInitialReads > 0, "max-initial-reads: %d, want more than 0", l.MaxInitialReads)
 	check(l.DefaultTimeout > 0 && l.MaxTimeout >= l.DefaultTimeout,
 		"longest request timeout: %v, want at least the default, %v", l.MaxTimeout, l.DefaultTimeout)

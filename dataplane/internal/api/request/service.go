@@ -101,14 +101,13 @@ func New(o Options) (*Service, error) {
 	now := func() time.Duration { return time.Duration(s.Backend.Now()) }
 	s.Activity = activity.NewRecorder(activity.Config{Now: now, Totals: s.Metrics.totals, Saved: o.SavedHour})
 	s.Metrics.activity = s.Activity
-	s.ConnLimiter = httpguard.NewConnLimiter(limits.ConnLimits(), now, s.log)
-	s.ConnLimiter.OnRejected = s.Metrics.connectionsRejected.Inc
+	s.createConnLimiter(now)
 	s.createBudgets()
 	s.registerGauges()
 
 	var err error
 	s.Authorizer, err = httpaccess.New(o.Authorization, httpaccess.Server{
-		MaxConns:     limits.ConnLimits().MaxConns,
+		MaxConns:     s.ConnLimiter.Limit(),
 		TokenMemory:  limits.TokenMemory(),
 		Certificates: o.Certificates,
 		Logger:       s.log,
@@ -137,6 +136,22 @@ func New(o Options) (*Service, error) {
 // responseGrowth is the extra memory needed to decode and change a Redis collection whose read already holds a
 // reservation. The worst case is a list of empty strings.
 const responseGrowth = 20 << 20
+
+// createConnLimiter allows more connections than there are file descriptors only if the user has asked for them.
+func (s *Service) createConnLimiter(now func() time.Duration) {
+	limits := s.Limits.ConnLimits()
+	sockets := httpguard.MaxConnsByFiles()
+	switch {
+	case s.Limits.MaxConnections == 0:
+		limits.MaxConns = min(limits.MaxConns, sockets)
+	case limits.MaxConns > sockets:
+		s.log.Warn("--max-connections exceeds half of the file descriptors, so only HTTP/2 streams can use the rest; "+
+			"raise ulimit -n for more sockets", "connections", limits.MaxConns, "sockets", sockets)
+	}
+
+	s.ConnLimiter = httpguard.NewConnLimiter(limits, now, s.log)
+	s.ConnLimiter.OnRejected = s.Metrics.connectionsRejected.Inc
+}
 
 func (s *Service) createBudgets() {
 	m := s.Metrics

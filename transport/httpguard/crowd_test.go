@@ -1,0 +1,186 @@
+package httpguard
+
+import (
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/transport/memnet"
+)
+
+func TestOnlySocketsTakeDescriptors(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const maxSockets = 10
+		network := memnet.New()
+		limiter := newConnLimiter(ConnLimits{MaxConns: 1000}, maxSockets, monotonicClock(), slog.New(slog.DiscardHandler))
+		l := limiter.HTTP(listenAt(t, network, "server:80"))
+		l.IsProxy = func(string) bool { return true }
+		defer l.Close()
+		connect := func(from string) Conn {
+			dialFrom(t, network, from, l)
+			return ConnOf(acceptFrom(t, l))
+		}
+
+		// Watches get four fifths of the sockets, although most slots are free.
+		var pinned []Conn
+		for i := range maxSockets {
+			c := connect(fmt.Sprint("proxy", i))
+			if c.IsOverLimit() {
+				t.Fatalf("socket %d of %d is over the limit", i+1, maxSockets)
+			}
+			if c.PinWatch() {
+				pinned = append(pinned, c)
+			}
+		}
+		if len(pinned) != 8 {
+			t.Fatalf("%d sockets have a watch, want 8", len(pinned))
+		}
+		if !connect("late").IsOverLimit() {
+			t.Error("got more sockets than the descriptors allow")
+		}
+
+		// Streams on one of these sockets can take the remaining slots for watches.
+		watches := len(pinned)
+		for l.beginStream(pinned[0].limited) && pinned[0].PinWatch() {
+			watches++
+		}
+		if watches != 800 {
+			t.Errorf("got %d watches with streams, want 800", watches)
+		}
+
+		_ = pinned[1].limited.Close()
+		next := connect("later")
+		if next.IsOverLimit() {
+			t.Error("a closed connection has not returned its socket")
+		}
+		if !next.PinWatch() {
+			t.Error("a closed connection has not returned its pinned socket")
+		}
+	})
+}
+
+// While thousands connect at once, a connection that has begun must not wait behind all of them for each of its turns.
+func TestNewConnectionsWaitBehindBegunOnes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const newConns = 20 * maxNewConns
+		network := memnet.New()
+		limits := ConnLimits{MaxConns: 2 * newConns}
+		l := NewListener(listenAt(t, network, "server:80"), limits, monotonicClock(), slog.New(slog.DiscardHandler))
+		defer l.Close()
+		begunClient := dialFrom(t, network, "client", l)
+		begun := acceptFrom(t, l)
+		begunClient.Write([]byte{0, 0})
+		begun.Read(make([]byte, 1))
+
+		// The test takes all turns, and then grants one at a time.
+		l.pacer.turns = make(chan struct{}, 1)
+		l.pacer.turns <- struct{}{}
+		var reads sync.WaitGroup
+		var served atomic.Int64
+		for range newConns {
+			dialFrom(t, network, "client", l).Write([]byte{0})
+			c := acceptFrom(t, l)
+			reads.Go(func() {
+				c.Read(make([]byte, 1))
+				served.Add(1)
+			})
+		}
+		synctest.Wait()
+
+		var servedBefore int64
+		reads.Go(func() {
+			begun.Read(make([]byte, 1))
+			servedBefore = served.Load()
+		})
+		synctest.Wait()
+		<-l.pacer.turns
+		reads.Wait()
+
+		if servedBefore > newConns/2 {
+			t.Errorf("%d of %d new connections were served first, want about %d", servedBefore, newConns, maxNewConns)
+		}
+	})
+}
+
+func TestWaitForFirstTurnDoesNotShortenHandshake(t *testing.T) {
+	withSecurePort(t, ConnLimits{MaxConns: 10}, func(t *testing.T, p *securePort) {
+		const handshakeTimeout, wait = time.Hour, maxNewConnWait / 2
+		newConns := p.listener.pacer.newConns
+		for range maxNewConns {
+			newConns <- struct{}{}
+		}
+		time.AfterFunc(wait, func() { <-newConns })
+
+		verifySlowly := func(tls.ConnectionState) error {
+			<-time.After(handshakeTimeout - wait/2)
+			return nil
+		}
+		c := tls.Client(p.dialPlain(), &tls.Config{InsecureSkipVerify: true, VerifyConnection: verifySlowly})
+
+		if status := get(c, "/"); status != http.StatusOK {
+			t.Errorf("got status %d, want 200", status)
+		}
+	})
+}
+
+func TestConnectionsDoNotPileUpBeforeFirstTurn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const maxConns, attempts = 4, 3 * maxExcess
+		network := memnet.New()
+		limits := ConnLimits{MaxConns: maxConns}
+		l := NewListener(listenAt(t, network, "server:80"), limits, monotonicClock(), slog.New(slog.DiscardHandler))
+		defer l.Close()
+		for range maxNewConns {
+			l.pacer.newConns <- struct{}{}
+		}
+
+		var failed atomic.Int64
+		for range attempts {
+			dialFrom(t, network, "client", l).Write([]byte{0})
+			c := acceptFrom(t, l)
+			go func() {
+				if _, err := c.Read(make([]byte, 1)); err != nil {
+					failed.Add(1)
+				}
+			}()
+			synctest.Wait()
+		}
+		if got, want := int(attempts-failed.Load()), maxConns+l.maxExcess; got != want {
+			t.Errorf("%d connections are waiting, want only the %d that are open", got, want)
+		}
+
+		<-time.After(maxNewConnWait)
+		synctest.Wait()
+		if got := attempts - failed.Load(); got != 0 {
+			t.Errorf("%d connections are waiting after %v, want none", got, maxNewConnWait)
+		}
+	})
+}
+
+func TestCallersShareSocketsOfProxy(t *testing.T) {
+	t.Parallel()
+	const maxSockets = 16
+	limiter := newConnLimiter(ConnLimits{MaxConns: 1600}, maxSockets, monotonicClock(), nil)
+	admitted := func(protoMajor int) (count int) {
+		for limiter.acquireForCaller(&http.Request{ProtoMajor: protoMajor}, "ada", 1) {
+			count++
+		}
+		return count
+	}
+
+	if got := admitted(1); got != maxSockets/2 {
+		t.Errorf("a caller got %d requests over HTTP/1, want %d, which is half of the sockets", got, maxSockets/2)
+	}
+	if got := admitted(2); got <= maxSockets {
+		t.Errorf("a caller got %d requests over HTTP/2, want more than there are sockets", got)
+	}
+}
