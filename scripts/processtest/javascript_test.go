@@ -58,3 +58,9 @@ func TestTypeScriptClients(t *testing.T) {
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
 	runNodeTool(t, dir, "node", "typed.js", c.Nodes[0].URL())
 }
+
+func TestJavaScriptClientBacksOff(t *testing.T) {
+	plainOnly(t)
+	t.Parallel()
+	runNodeTool(t, "testdata/web", "node", "backoff.test.js")
+}

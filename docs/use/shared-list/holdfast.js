@@ -8,6 +8,8 @@ const SILENCE_TIMEOUT = 25_000; // an idle watch receives a bookmark every 10 s
 const ROTATION_TIMEOUT = 20_000; // nodes learn of an issuer's new signing key within this time
 const RENEWAL_INTERVAL = 5_000;
 const RENEWAL_TIMEOUT = 30_000;
+const FIRST_BACKOFF = 500;
+const MAX_BACKOFF = 5_000;
 
 // fetch does not report the progress of an upload, so timeouts allow for a link of 128 kbit/s.
 const UPLOAD_BYTES_PER_MS = 16;
@@ -97,12 +99,12 @@ export class Holdfast {
 
   async *watch(prefix, { signal } = {}) {
     let cursor;
-    let retries = new RetryPolicy(this.#tokens);
+    const retries = new RetryPolicy(this.#tokens, this.#nodes.length);
     for (;;) {
       const token = await abortable(this.#tokens.get(), signal);
       const index = this.#current;
       const attempt = new Attempt(SILENCE_TIMEOUT, signal);
-      let delay = backoff();
+      let delay;
 
       try {
         // EventSource cannot send a token, and only a POST accepts a cursor of any length.
@@ -111,7 +113,7 @@ export class Holdfast {
           headers: { ...JSON_BODY, Accept: "application/x-ndjson" },
           body: JSON.stringify({ prefix, initial: true, values: true, cursor }),
         });
-        retries = new RetryPolicy(this.#tokens);
+        retries.noteAuthenticated();
         yield { type: "connected", node: response.headers.get("Holdfast-Node") };
         if (!cursor) yield { type: "resync" };
 
@@ -123,10 +125,15 @@ export class Holdfast {
             else yield event;
           }
           cursor = message.cursor ?? cursor;
+
+          // An overloaded node also accepts a watch, but ends it at once. Only a cursor on a live stream is progress.
+          const hasEnded = delay !== undefined;
+          if (message.cursor && !hasEnded) retries.resetBackoff();
         }
+        delay ??= retries.nextBackoff();
       } catch (error) {
         signal?.throwIfAborted();
-        delay = retries.delayOrThrow(error, token);
+        delay ??= retries.delayOrThrow(error, token);
       } finally {
         attempt.close();
       }
@@ -166,7 +173,7 @@ export class Holdfast {
   }
 
   async #retry(target, request, { isWrite, signal, expected }) {
-    const retries = new RetryPolicy(this.#tokens);
+    const retries = new RetryPolicy(this.#tokens, this.#nodes.length);
     const start = Date.now(); // unlike performance.now, this clock advances while the device sleeps
     let mayBeApplied = false;
     for (;;) {
@@ -189,7 +196,11 @@ export class Holdfast {
 
         delay = retries.delayOrThrow(error, token);
         this.#avoid(index);
-        if (Date.now() + delay > start + RETRY_TIMEOUT + uploadTime) throw error;
+
+        // The last backoff is cut short, so that the call uses all of its time. A node's Retry-After never is.
+        const retryTimeLeft = start + RETRY_TIMEOUT + uploadTime - Date.now();
+        if (retryTimeLeft <= 1000 * (error.retryAfter ?? 0)) throw error;
+        delay = Math.min(delay, retryTimeLeft);
       } finally {
         attempt.close();
       }
@@ -269,9 +280,31 @@ class Attempt {
 class RetryPolicy {
   #tokens;
   #unauthenticatedSince;
+  #quickRetries;
+  #failures = 0;
 
-  constructor(tokens) {
+  constructor(tokens, nodeCount) {
     this.#tokens = tokens;
+    this.#quickRetries = Math.max(2, nodeCount - 1); // dead nodes must not delay the first attempt at a healthy one
+  }
+
+  /**
+   * Counts a failure, and returns 100 to 500 ms for the quick retries. The range then doubles with each failure, up
+   * to 1 to 5 s, so that a crowd of clients does not keep a recovering node overloaded.
+   */
+  nextBackoff() {
+    this.#failures++;
+    const doublings = Math.max(0, this.#failures - this.#quickRetries);
+    const longest = Math.min(FIRST_BACKOFF * 2 ** doublings, MAX_BACKOFF);
+    return longest * (0.2 + 0.8 * Math.random());
+  }
+
+  resetBackoff() {
+    this.#failures = 0;
+  }
+
+  noteAuthenticated() {
+    this.#unauthenticatedSince = undefined;
   }
 
   delayOrThrow(error, token) {
@@ -279,13 +312,14 @@ class RetryPolicy {
     if (error instanceof Rejection && !RETRYABLE_STATUSES.includes(error.status)) throw error;
 
     this.#unauthenticatedSince = undefined;
-    return 1000 * (error.retryAfter ?? 0) + backoff();
+    return 1000 * (error.retryAfter ?? 0) + this.nextBackoff();
   }
 
   delayAfterEnd(event, token) {
-    if (event.reason !== "unauthenticated") return 1000 * event.retry_after;
+    if (event.reason === "max-age") return 1000 * event.retry_after; // nothing has failed
+    if (event.reason !== "unauthenticated") return Math.max(1000 * event.retry_after, this.nextBackoff());
     this.#tokens.discard(token);
-    return backoff();
+    return this.nextBackoff();
   }
 
   #renewOrThrow(error, token) {
@@ -299,7 +333,7 @@ class RetryPolicy {
     // Even a new token fails for a while if the issuer has just rotated its signing key.
     if (Date.now() - this.#unauthenticatedSince > ROTATION_TIMEOUT) throw error;
     if (this.#tokens.age > RENEWAL_INTERVAL) this.#tokens.discard(token);
-    return 1000 + backoff();
+    return 1000 + this.nextBackoff();
   }
 }
 
@@ -420,7 +454,6 @@ function sleep(ms, signal) {
   return abortable(elapsed, signal).finally(() => clearTimeout(timer));
 }
 
-const backoff = () => 100 + 400 * Math.random();
 const timeoutError = (what = "no node has responded") => new DOMException(`${what} in time`, "TimeoutError");
 const unsettledError = () => new Error("outcome unknown: a retry wrote nothing, but an earlier attempt still may");
 const containsWrite = (operations) => operations?.some(({ op }) => op !== "get");

@@ -1,0 +1,116 @@
+// Tests of the delays between the attempts of holdfast.js. They replace fetch and the clock, and so require no node.
+import assert from "node:assert/strict";
+import { webcrypto } from "node:crypto";
+import { describe, it } from "node:test";
+import { Holdfast } from "../../../../docs/use/shared-list/holdfast.js";
+
+globalThis.crypto ??= webcrypto; // Debian 12 ships Node.js 18
+
+/**
+ * Returns a client whose nth attempt ends with the nth step, and the delays between its attempts so far. The last step
+ * repeats. The clock starts at 0, and jumps ahead whenever the client waits.
+ */
+function simulate(t, steps, { nodeCount = 1, random = 1 } = {}) {
+  const nodes = Array.from({ length: nodeCount }, (_, i) => `http://n${i}`);
+  const client = new Holdfast(nodes);
+
+  let now = 0;
+  t.mock.method(Math, "random", () => random);
+  t.mock.method(Date, "now", () => now);
+  t.mock.method(globalThis, "clearTimeout", clearImmediate);
+  t.mock.method(globalThis, "setTimeout", (expire, ms) =>
+    setImmediate(() => {
+      now += Math.round(ms);
+      expire();
+    }),
+  );
+
+  const delays = [];
+  let lastAttempt;
+  t.mock.method(globalThis, "fetch", async () => {
+    if (lastAttempt !== undefined) delays.push(now - lastAttempt);
+    lastAttempt = now;
+    return steps[Math.min(delays.length, steps.length - 1)]();
+  });
+  return { client, delays };
+}
+
+/** Returns the first delays of a watch whose attempts end with the steps. */
+async function watchDelays(t, count, steps) {
+  const { client, delays } = simulate(t, steps);
+  for await (const _ of client.watch("k")) {
+    if (delays.length === count) return delays;
+  }
+}
+
+const fromNode = { "Holdfast-Node": "n1" };
+const dead = () => Promise.reject(new TypeError("fetch failed"));
+const reply = (status, headers) => () => new Response("{}", { status, headers: { ...fromNode, ...headers } });
+const line = (message) => `${JSON.stringify(message)}\n`;
+const stream = (...messages) => () => new Response(messages.map(line).join(""), { headers: fromNode });
+const end = (seconds, reason = "overloaded") => ({ type: "end", reason, retry_after: seconds });
+const times = (count, step) => Array(count).fill(step);
+
+const LONGEST_DELAYS = [500, 500, 1000, 2000, 4000, 5000, 5000];
+const SHORTEST_DELAYS = [100, 100, 200, 400, 800, 1000, 1000];
+
+describe("a call", () => {
+  for (const [random, want] of [[0, SHORTEST_DELAYS], [1, LONGEST_DELAYS]]) {
+    it(`backs off when the random number is ${random}`, async (t) => {
+      const { client, delays } = simulate(t, [...times(7, reply(503)), reply(200)], { random });
+
+      await client.get("k");
+      assert.deepEqual(delays, want);
+    });
+  }
+
+  it("tries every node before it backs off", async (t) => {
+    const { client, delays } = simulate(t, [...times(7, dead), reply(200)], { nodeCount: 6 });
+
+    await client.get("k");
+    assert.deepEqual(delays, [500, 500, 500, 500, 500, 1000, 2000]);
+  });
+
+  it("makes its last attempt after 30 s", async (t) => {
+    const { client } = simulate(t, [reply(503)]);
+
+    await assert.rejects(client.get("k"), { status: 503 });
+    assert.equal(Date.now(), 30_000);
+  });
+
+  it("gives up rather than retry before Retry-After", async (t) => {
+    const { client, delays } = simulate(t, [reply(429, { "Retry-After": "20" })]);
+
+    await assert.rejects(client.get("k"), { status: 429 });
+    assert.deepEqual(delays, [20_500]);
+  });
+});
+
+describe("a watch", () => {
+  for (const [failure, step] of Object.entries({
+    "the node is dead": dead,
+    "a proxy rejects it": () => new Response("<html>", { status: 429 }),
+    "the node closes the stream at once": stream(),
+    "the node ends the stream at once": stream({ events: [end(0)] }),
+    "a cursor arrives only with the end": stream({ events: [end(0)], cursor: "c" }),
+    "the initial contents never complete": stream({ events: [{ type: "item", key: "k" }] }),
+  })) {
+    it(`backs off if ${failure}`, async (t) => {
+      assert.deepEqual(await watchDelays(t, 7, [step]), LONGEST_DELAYS);
+    });
+  }
+
+  it("retries quickly again after a cursor", async (t) => {
+    const steps = [...times(4, dead), stream({ events: [], cursor: "c" }), dead];
+
+    assert.deepEqual(await watchDelays(t, 7, steps), [500, 500, 1000, 2000, 500, 500, 1000]);
+  });
+
+  it("waits as long as the node asks", async (t) => {
+    assert.deepEqual(await watchDelays(t, 2, [stream({ events: [end(8)] })]), [8000, 8000]);
+  });
+
+  it("does not count the age limit of a stream as a failure", async (t) => {
+    assert.deepEqual(await watchDelays(t, 3, [stream({ events: [end(0.05, "max-age")] })]), [50, 50, 50]);
+  });
+});
