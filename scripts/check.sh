@@ -4,7 +4,7 @@
 #   scripts/check.sh test         quick; needs Go, git and make
 #   scripts/check.sh ci           before a change lands; skips what this machine cannot run, unless CI is set
 #   scripts/check.sh nightly      the tests of ci for longer, and more faults; skips nothing
-#   scripts/check.sh prerelease   many nodes, arm64, installation, Kubernetes, and other people's Redis software; skips nothing
+#   scripts/check.sh prerelease   many nodes, a crowd, arm64, installation, Kubernetes, and other people's Redis software; skips nothing
 #   scripts/check.sh soak         simulation and chaos for $HOURS hours
 #   scripts/check.sh list CHECK   the names of a check's stages
 #
@@ -291,6 +291,7 @@ upgrade_previous() {
 prerelease() {
   stage upgrade-previous upgrade_previous
   stage many-nodes scripts/test.sh process -v -run "$many_nodes"
+  stage crowd make crowd
   stage arm64 make arm64-test
   stage installation make install-test
   stage kubernetes make kubernetes-test

@@ -1,6 +1,7 @@
 // Command overload checks that no client can kill a server. It runs three nodes and a coordinator under enforced memory
 // limits, and sends every HTTP route and every Redis command in bursts against the largest legal values. It needs root.
-// Its command "everyday" checks that ordinary clients do not notice the limits.
+// Its command "everyday" checks that ordinary clients do not notice the limits, and "crowd" that a node serves all the
+// users that it admits.
 // docs/internals/development.md describes what it checks.
 package main
 
@@ -26,6 +27,7 @@ func main() {
 	cli.Main("Check servers with enforced memory limits. Needs root.", &struct {
 		Bursts   command         `cmd:"" default:"withargs" help:"Send bursts of all requests."`
 		Everyday everydayCommand `cmd:"" help:"Compare how two builds serve ordinary clients."`
+		Crowd    crowdCommand    `cmd:"" help:"Serve thousands of users who watch keys at one node."`
 	}{})
 }
 
@@ -52,7 +54,8 @@ func (c *command) Run(ctx context.Context) error {
 	return cli.InDirectory(c.Dir, false, func(dir string) (errs error) {
 		for _, limit := range c.Limits {
 			fmt.Printf("\n-- nodes of %d MiB\n", limit)
-			err := withTarget(ctx, c.Binary, dir, limit*mib, func(t *target) error { return c.check(ctx, t, only) })
+			t := &target{binary: c.Binary, limit: limit * mib}
+			err := t.serve(ctx, dir, func() error { return c.check(ctx, t, only) })
 			if err != nil {
 				errs = errors.Join(errs, fmt.Errorf("%d MiB: %w", limit, err))
 			}

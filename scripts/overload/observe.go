@@ -33,7 +33,7 @@ func (t *target) observe(ctx context.Context, name string, deletesAll bool, load
 	if err != nil {
 		return err
 	}
-	w, err := newWitness(ctx, t)
+	w, err := newWitness(ctx, t, 0, witnessValue)
 	if err != nil {
 		return err
 	}
@@ -57,9 +57,7 @@ func (t *target) observe(ctx context.Context, name string, deletesAll bool, load
 	peak := t.takePeak()
 	fmt.Printf("%-52s %3.0f %% at %s, sockets %3d MiB, normal after %.1f s; %s\n",
 		name, 100*peak.share, peak.name, peak.sockets/mib, recovery.Seconds(), outcomes)
-	if peak.share >= maxShare {
-		errs = errors.Join(errs, fmt.Errorf("%s has used %d MiB, want less than %.0f %% of its limit", peak.name, peak.bytes/mib, 100*maxShare))
-	}
+	errs = errors.Join(errs, peak.check())
 
 	after, err := t.failovers(ctx)
 	if err == nil && after != failovers {
@@ -73,6 +71,14 @@ func (t *target) observe(ctx context.Context, name string, deletesAll bool, load
 		return fmt.Errorf("%s: %w", name, errs)
 	}
 	return nil
+}
+
+// check returns an error if the process has used too much of its limit.
+func (s sample) check() error {
+	if s.share < maxShare {
+		return nil
+	}
+	return fmt.Errorf("%s has used %d MiB, want less than %.0f %% of its limit", s.name, s.bytes/mib, 100*maxShare)
 }
 
 // watchMemory samples the memory until ctx is done. It saves a heap profile of the first process that uses too much.

@@ -27,10 +27,13 @@ const coordinatorLimit = 256 * mib
 type target struct {
 	*cluster.Cluster
 	binary string
-	limit  int64             // the memory limit of a node, in bytes
+	limit  int64             // the memory limit of a node, in bytes, or 0 for none
 	nodes  []*cluster.Member // the three nodes that get requests
 	token  string            // a token with all permissions
 	roots  *x509.CertPool
+
+	nodeFlags []string
+	sharesCPU bool // the servers have the same priority as their clients
 
 	issuerKey *signedtoken.PrivateKey
 
@@ -46,30 +49,40 @@ type sample struct {
 	share          float64 // bytes divided by the limit
 }
 
-// withTarget starts a cluster with TLS and tokens, calls use, and stops the cluster.
-func withTarget(ctx context.Context, binary, dir string, limit int64, use func(*target) error) (err error) {
-	t := &target{binary: binary, limit: limit, cgroups: map[string]*machine.Cgroup{}, roots: x509.NewCertPool()}
+// serve starts a cluster with TLS and tokens, calls use, and stops the cluster.
+func (t *target) serve(ctx context.Context, dir string, use func() error) (err error) {
+	t.cgroups = map[string]*machine.Cgroup{}
+	t.roots = x509.NewCertPool()
 	defer func() {
 		for _, cgroup := range t.cgroups {
 			err = errors.Join(err, cgroup.Close())
 		}
 	}()
 
-	o := cluster.Options{Binary: binary, Dir: dir, Coordinators: 1, Partitions: 16, Secure: true, Redis: true, Place: t.place}
+	o := cluster.Options{Binary: t.binary, Dir: dir, Coordinators: 1, Partitions: 16, Secure: true, Redis: true, Place: t.place}
 	o.NodeFlags = []string{"--max-connection-age=1h"} // the witness must keep its connections during the mix
+	o.NodeFlags = append(o.NodeFlags, t.nodeFlags...)
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
 		t.Cluster = c
 		t.nodes = slices.Clone(c.Nodes)
 		if err := errors.Join(c.WaitBalanced(ctx), t.createCredentials(ctx), t.createIssuer(ctx)); err != nil {
 			return err
 		}
-		return use(t)
+		return use()
 	})
 }
 
 // place gives a process a cgroup. Servers get a higher priority than their clients, which would normally run on other
 // machines: a starved server times out before it runs out of memory, and that would prove nothing.
 func (t *target) place(name string) (host string, command []string, err error) {
+	nice := []string{"nice", "-n", "-5"}
+	if t.sharesCPU {
+		nice = nil
+	}
+	if t.limitOf(name) == 0 {
+		return "127.0.0.1", nice, nil
+	}
+
 	cgroup, err := machine.NewCgroup(t.limitOf(name))
 	if err != nil {
 		return "", nil, err
@@ -77,7 +90,7 @@ func (t *target) place(name string) (host string, command []string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.cgroups[name] = cgroup
-	return "127.0.0.1", append(cgroup.Command(), "nice", "-n", "-5"), cgroup.CountSockets()
+	return "127.0.0.1", append(cgroup.Command(), nice...), cgroup.CountSockets()
 }
 
 func (t *target) limitOf(name string) int64 {
@@ -135,10 +148,14 @@ func (t *target) node(number int) *cluster.Member { return t.nodes[number%len(t.
 
 // dial connects from one of 250 addresses, because a single address does not get all of a server's connections.
 func dial(ctx context.Context, addr string, number int) (net.Conn, error) {
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(1+number%250))}}
 	if number == routedSource {
-		dialer.LocalAddr = nil
+		return dialFrom(ctx, addr, nil)
 	}
+	return dialFrom(ctx, addr, &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(1+number%250))})
+}
+
+func dialFrom(ctx context.Context, addr string, source net.Addr) (net.Conn, error) {
+	dialer := net.Dialer{LocalAddr: source}
 	c, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
@@ -174,7 +191,7 @@ func (t *target) sampleMemory() sample {
 	for name, cgroup := range t.cgroups {
 		anonymous, sockets, err := cgroup.Memory()
 		if err != nil {
-			panic(err) // the cgroup exists until the end of withTarget
+			panic(err) // the cgroup exists until the end of serve
 		}
 		bytes := anonymous + sockets
 		if share := float64(bytes) / float64(t.limitOf(name)); share > t.peak.share {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/redistest"
+	"github.com/holdfast-io/holdfast/scripts/internal/load"
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
@@ -21,18 +22,23 @@ type witness struct {
 	redis  *redistest.Conn
 	http   httpConn
 	exists map[string]bool // the keys whose writes have a known outcome
+	value  string
+
+	puts       load.Latencies
+	failedPuts []string // their statuses
 }
 
 // witnessValue is large enough to compete with the bursts for memory.
 var witnessValue = strings.Repeat("w", 40<<10)
 
-func newWitness(ctx context.Context, t *target) (*witness, error) {
-	w := &witness{target: t, exists: map[string]bool{}}
+// newWitness connects to the node with this number.
+func newWitness(ctx context.Context, t *target, number int, value string) (*witness, error) {
+	w := &witness{target: t, exists: map[string]bool{}, value: value}
 	return w, retry(ctx, func() (err error) {
-		if w.redis, err = t.connectRedis(ctx, 0); err != nil {
+		if w.redis, err = t.connectRedis(ctx, number); err != nil {
 			return err
 		}
-		if w.http, err = t.connectHTTP(ctx, t.node(0).HTTP, 0, false); err != nil {
+		if w.http, err = t.connectHTTP(ctx, t.node(number).HTTP, number, false); err != nil {
 			return errors.Join(err, w.redis.Close())
 		}
 		return nil
@@ -43,17 +49,19 @@ func (w *witness) close() { _ = errors.Join(w.redis.Close(), w.http.Close()) }
 
 // write writes new keys over both protocols until ctx is done.
 func (w *witness) write(ctx context.Context) error {
-	for wait.Sleep(ctx, 100*time.Millisecond) {
+	for {
 		err := errors.Join(w.set("witness/"+rand.Text()), w.put(context.WithoutCancel(ctx), "witness/"+rand.Text()))
 		if err != nil {
 			return fmt.Errorf("an established client has lost its connection: %w", err)
 		}
+		if !wait.Sleep(ctx, 100*time.Millisecond) {
+			return nil
+		}
 	}
-	return nil
 }
 
 func (w *witness) set(key string) error {
-	reply, err := w.redis.Do("SET", key, witnessValue)
+	reply, err := w.redis.Do("SET", key, w.value)
 	if err == nil && reply.Code() != "OUTCOMEUNKNOWN" {
 		w.exists[key] = reply.Code() == ""
 	}
@@ -61,9 +69,15 @@ func (w *witness) set(key string) error {
 }
 
 func (w *witness) put(ctx context.Context, key string) error {
-	request := httpRequest{method: http.MethodPut, path: "/v1/kv/" + key, body: witnessValue}
+	request := httpRequest{method: http.MethodPut, path: "/v1/kv/" + key, body: w.value}
 	put := httpClient{httpConn: w.http, token: w.target.token, request: request}
+	began := time.Now()
 	status, err := put.send(ctx, false)
+	w.puts.Record(time.Since(began))
+
+	if status != "201" {
+		w.failedPuts = append(w.failedPuts, status)
+	}
 	if err == nil && status != "504" {
 		w.exists[key] = status == "201"
 	}
