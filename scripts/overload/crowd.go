@@ -162,9 +162,16 @@ func (c *crowd) check(ctx context.Context, users int) (*crowdResult, error) {
 
 	var errs error
 	fmt.Printf(stepFormat, stepHeader...)
+	hasCrashed := false
 	for _, step := range plan {
 		err := c.measure(ctx, step)
 		fmt.Print(step.row())
+
+		// After the crash, the map changes for a while because the node regains its replicas.
+		hasCrashed = hasCrashed || step.killsNode
+		if step.mapChanges > 0 && !hasCrashed {
+			step.verdict = errors.Join(step.verdict, fmt.Errorf("the map has changed %d times", step.mapChanges))
+		}
 		if failure := errors.Join(err, step.verdict); failure != nil {
 			fmt.Printf("  FAILED: %v\n", failure)
 			errs = errors.Join(errs, fmt.Errorf("%s: %w", step.name, failure))
