@@ -23,6 +23,7 @@ type limitedConn struct {
 	isProxy     bool          // the client is a trusted proxy
 	isOverLimit bool          // the connection is beyond the limit, and has no slot
 	hasData     bool          // the client has sent something; only the reading goroutine uses this field
+	quantumLeft int           // the bytes that it may still read in its current turn; likewise
 	isStale     atomic.Bool   // the process was paused while the connection was open
 	acceptedAt  time.Duration // by ConnLimiter.clock
 	clientClock ClientClock
@@ -57,9 +58,7 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 		return 0, err
 	}
 
-	if c.hasData {
-		c.pace()
-	} else if !c.listener.pacer.paceNew(&c.clientClock, c.evicted) {
+	if !c.paceRead(n, n == len(b)) {
 		return 0, errNoResponse
 	}
 	if c.wasPaused() { // the bytes may be a request that the client has long since retried elsewhere
@@ -73,6 +72,30 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 		}
 	}
 	return n, err
+}
+
+// readQuantum is how many bytes a connection may read in one turn, however small its reads are. TLS reads about one
+// record at a time, so a proxy's requests would otherwise stay in the socket until their clients have given up, and
+// would then be served in vain.
+const readQuantum = 8 << 10
+
+// paceRead waits for a turn in which to process n bytes, and returns false if the connection gets none. hasMore means
+// that the socket may contain further bytes.
+func (c *limitedConn) paceRead(n int, hasMore bool) bool {
+	if c.quantumLeft < n {
+		if c.hasData {
+			c.pace()
+		} else if !c.listener.pacer.paceNew(&c.clientClock, c.evicted) {
+			return false
+		}
+		c.quantumLeft = readQuantum
+	}
+
+	c.quantumLeft -= n
+	if !hasMore {
+		c.quantumLeft = 0
+	}
+	return true
 }
 
 func (c *limitedConn) warnAboutTLS() {

@@ -184,3 +184,38 @@ func TestCallersShareSocketsOfProxy(t *testing.T) {
 		t.Errorf("a caller got %d requests over HTTP/2, want more than there are sockets", got)
 	}
 }
+
+func TestSmallReadsShareTurn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const readSize = 1 << 10
+		network := memnet.New()
+		limits := ConnLimits{MaxConns: 2}
+		l := NewListener(listenAt(t, network, "server:80"), limits, monotonicClock(), slog.New(slog.DiscardHandler))
+		defer l.Close()
+		client := dialFrom(t, network, "client", l)
+		server := acceptFrom(t, l)
+		client.Write(make([]byte, readQuantum+readSize))
+		synctest.Wait()
+		server.Read(make([]byte, readSize))
+
+		// From now on the process is congested, and no turn is free.
+		for range cap(l.pacer.turns) {
+			l.pacer.turns <- struct{}{}
+		}
+		var read atomic.Int64
+		read.Store(readSize)
+		go func() {
+			for range readQuantum / readSize {
+				n, _ := server.Read(make([]byte, readSize))
+				read.Add(int64(n))
+			}
+		}()
+		synctest.Wait()
+
+		if got := read.Load(); got != readQuantum {
+			t.Errorf("the connection has read %d bytes in one turn, want %d", got, readQuantum)
+		}
+		<-l.pacer.turns
+	})
+}

@@ -17,7 +17,7 @@ const (
 	maxNewConns = 32
 	// maxNewConnWait is how long a further one waits to become one of them.
 	maxNewConnWait = 10 * time.Second
-	// congestionHoldTime is how long a process counts as congested after the last connection had to take a turn.
+	// congestionHoldTime is how long a process counts as congested after the last late probe or turn.
 	congestionHoldTime = time.Second
 )
 
@@ -98,11 +98,19 @@ func (p *pacer) pollProbe(now time.Duration) (isLate bool) {
 		p.isProbing.Store(true)
 		go func() {
 			runtime.Gosched() // a new goroutine skips the queue
+			if endedAt := p.now(); endedAt-now > maxSchedulingDelay {
+				p.congestedUntil.Store(int64(endedAt + congestionHoldTime))
+			}
 			p.isProbing.Store(false)
 		}()
 	}
 	return false
 }
 
-// IsCongested reports whether client connections have had to wait for the CPUs within the last second.
-func (s *ConnLimiter) IsCongested() bool { return int64(s.pacer.now()) < s.pacer.congestedUntil.Load() }
+// IsCongested reports whether goroutines have had to wait for the CPUs within the last second. Each call also keeps the
+// measurement going, because a process can be busy while its clients send nothing.
+func (s *ConnLimiter) IsCongested() bool {
+	now := s.pacer.now()
+	s.pacer.pollProbe(now)
+	return int64(now) < s.pacer.congestedUntil.Load()
+}
