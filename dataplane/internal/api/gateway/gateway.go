@@ -128,7 +128,7 @@ func New(o Options) (*Gateway, error) {
 	g.initialReads.IsCongested = g.requests.ConnLimiter.IsCongested
 	g.initialReads.CallerOf = httpaccess.ShareKeyOf
 	g.initialReads.KeepsSpare = true
-	g.watches = newWatches(g.requests.ConnLimiter.MaxPinned(), g.metrics.watches)
+	g.watches = newWatches(g.requests.ConnLimiter, g.metrics.watches)
 
 	g.status = g.newGatherer(o)
 	g.addRoutes(o)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (
@@ -11,8 +13,9 @@ const (
 	startSlots       = 64
 	clientStartSlots = 48
 	// maxStartTime is how long a watch keeps its slot. One that takes longer is probably waiting for its client or for
-	// a partition, and uses no CPU.
-	maxStartTime = 250 * time.Millisecond
+	// a partition, and uses no CPU. On a congested node it may be waiting for a CPU, so maxCongestedStartTime applies.
+	maxStartTime          = 250 * time.Millisecond
+	maxCongestedStartTime = 5 * time.Second
 )
 
 // A startQueue limits how many watches catch up at a time. After a crash or a broken network, all users return at once,
@@ -22,7 +25,8 @@ const (
 // A watch first waits for a slot of its own client, so that one client's watches cannot delay those of the others.
 // A startQueue is safe for concurrent use.
 type startQueue struct {
-	slots chan struct{} // holds a token for each slot in use
+	slots       chan struct{} // holds a token for each slot in use
+	isCongested func() bool
 
 	mu      sync.Mutex
 	clients map[string]*clientStarts
@@ -34,12 +38,16 @@ type clientStarts struct {
 	watches int // guarded by startQueue.mu
 }
 
-func newStartQueue() *startQueue {
-	return &startQueue{slots: make(chan struct{}, startSlots), clients: map[string]*clientStarts{}}
+func newStartQueue(isCongested func() bool) *startQueue {
+	return &startQueue{
+		slots:       make(chan struct{}, startSlots),
+		isCongested: isCongested,
+		clients:     map[string]*clientStarts{},
+	}
 }
 
-// acquire waits for a slot until ctx is done. client is a watchOwner.client. release may be called more than once, and
-// runs by itself after maxStartTime.
+// acquire waits for a slot until ctx is done. client is a watchOwner.client. The slot is held until it expires or
+// release is called, which may happen more than once.
 func (q *startQueue) acquire(ctx context.Context, client string) (release func(), _ error) {
 	own := q.join(client)
 	select {
@@ -59,16 +67,18 @@ func (q *startQueue) acquire(ctx context.Context, client string) (release func()
 		releaseOwn()
 		return nil, ctx.Err()
 	}
-	releaseBoth := sync.OnceFunc(func() {
+
+	starting, release := context.WithTimeout(context.Background(), maxCongestedStartTime)
+	go func() {
+		for wait.Sleep(starting, maxStartTime) {
+			if !q.isCongested() {
+				break
+			}
+		}
 		<-q.slots
 		releaseOwn()
-	})
-
-	timer := time.AfterFunc(maxStartTime, releaseBoth)
-	return func() {
-		timer.Stop()
-		releaseBoth()
-	}, nil
+	}()
+	return release, nil
 }
 
 func (q *startQueue) join(client string) *clientStarts {

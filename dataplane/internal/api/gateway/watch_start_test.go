@@ -18,8 +18,9 @@ func startStalled(
 	var started atomic.Int64
 	for number := range count {
 		all.Go(func() {
-			if _, err := q.acquire(ctx, clientOf(number)); err == nil {
+			if release, err := q.acquire(ctx, clientOf(number)); err == nil {
 				started.Add(1)
+				context.AfterFunc(ctx, release)
 			}
 		})
 	}
@@ -30,7 +31,7 @@ func startStalled(
 func TestFewWatchesStartAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		q := newStartQueue()
+		q := newStartQueue(func() bool { return false })
 		var all sync.WaitGroup
 		defer all.Wait()
 		release, err := q.acquire(t.Context(), "app")
@@ -58,10 +59,31 @@ func TestFewWatchesStartAtOnce(t *testing.T) {
 	})
 }
 
+// If slots expired while their watches waited for a CPU, more and more would start, and each would be slower.
+func TestStartSlotsLastLongerOnCongestedNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		q := newStartQueue(func() bool { return true })
+		var all sync.WaitGroup
+		defer all.Wait()
+		started := startStalled(t.Context(), q, &all, 2*startSlots, strconv.Itoa)
+
+		advance(maxCongestedStartTime - maxStartTime/2)
+		if got := started.Load(); got != startSlots {
+			t.Errorf("%d watches have started, want %d", got, startSlots)
+		}
+
+		advance(maxStartTime)
+		if got := started.Load(); got != 2*startSlots {
+			t.Errorf("%d have started after %v, want %d", got, maxCongestedStartTime, 2*startSlots)
+		}
+	})
+}
+
 func TestStalledClientDoesNotDelayStartsOfOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		q := newStartQueue()
+		q := newStartQueue(func() bool { return false })
 		var all sync.WaitGroup
 		ctx, disconnect := context.WithCancel(t.Context())
 		startStalled(ctx, q, &all, 50*startSlots, func(int) string { return "greedy" })

@@ -96,13 +96,13 @@ type watches struct {
 // maxWaitingReads is how many watches may wait for a slot to read initial contents or missed changes.
 const maxWaitingReads = 256
 
-func newWatches(limit int, gauge prometheus.Gauge) *watches {
+func newWatches(conns *httpguard.ConnLimiter, gauge prometheus.Gauge) *watches {
 	return &watches{
 		gauge:     gauge,
-		starts:    newStartQueue(),
+		starts:    newStartQueue(conns.IsCongested),
 		skips:     newSkipPacer(),
 		readQueue: transport.NewLimiter(maxWaitingReads, maxWaitingReads),
-		slots:     newWatchSlots(limit),
+		slots:     newWatchSlots(conns.MaxPinned()),
 		open:      map[context.Context]context.CancelCauseFunc{},
 	}
 }
