@@ -142,11 +142,19 @@ func (g *group) flushToTail(now time.Time) (*message, *Offsets) {
 	return g.tail, h.offsetsOf(g)
 }
 
+// maxBookmarkTurns is how many watches may be in the run queue for an idle bookmark. Timers fire whether or not a CPU is
+// free, so on a busy node thousands would otherwise pile up at the hub's lock, and the driver would wait behind them.
+const maxBookmarkTurns = 16
+
 // idleBookmark returns the bookmark for a watch that has waited in vain for a message after last. It returns nil if
 // there is such a message by now, or if an offset is unknown. A crowd gets the bookmark as a message of the group,
 // because the timers of its watches would wake them all at once.
 func (g *group) idleBookmark(last *message, now time.Time) *Content {
 	h := g.hub
+	h.bookmarkTurns <- struct{}{}
+	defer func() { <-h.bookmarkTurns }()
+	runtime.Gosched() // see passToken
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 

@@ -37,6 +37,8 @@ type Hub struct {
 
 	limit int64         // the size limit of all messages together
 	wake  chan struct{} // the channel holds a token if the driver has new work
+	// bookmarkTurns holds a token for each watch that prepares an idle bookmark.
+	bookmarkTurns chan struct{}
 
 	mu      sync.Mutex
 	feeds   []feed // the index is the partition
@@ -72,12 +74,13 @@ const unfiltered = 0
 // wait for slow watches, in bytes.
 func NewHub(partitions int, limit int64) *Hub {
 	return &Hub{
-		limit:   limit,
-		wake:    make(chan struct{}, 1),
-		feeds:   make([]feed, partitions),
-		groups:  map[Target]*group{},
-		index:   newIndex(),
-		targets: targetList{listed: map[Digest]*listedTarget{}},
+		limit:         limit,
+		wake:          make(chan struct{}, 1),
+		bookmarkTurns: make(chan struct{}, maxBookmarkTurns),
+		feeds:         make([]feed, partitions),
+		groups:        map[Target]*group{},
+		index:         newIndex(),
+		targets:       targetList{listed: map[Digest]*listedTarget{}},
 	}
 }
 
