@@ -21,6 +21,8 @@ const (
 	suspectTimeout = 5 * time.Second
 	// abandonedAfter ends the wait of a token whose client must have left, which a server does not always notice.
 	abandonedAfter = time.Minute
+	// tokensPerYield keeps a worker, and the requests that it wakes, from delaying heartbeats on a node with little CPU.
+	tokensPerYield = 16
 )
 
 var errVerifierBusy = &RateError{Reason: "too many new tokens are waiting to be verified", Wait: time.Second}
@@ -112,8 +114,12 @@ func (t *signedTokens) runOnWorker(ctx context.Context, f func()) {
 // work runs a job, and then the queued ones until there are none.
 func (t *signedTokens) work(job func()) {
 	defer func() { <-t.workers }()
-	for {
+	for done := 1; ; done++ {
 		job()
+		if done%tokensPerYield == 0 {
+			runtime.Gosched()
+		}
+
 		select {
 		case job = <-t.jobs:
 		default:
