@@ -38,6 +38,7 @@ func BenchmarkAppend(b *testing.B) {
 			for id := range appenders {
 				e.CreatePartition(partition.ID(id), lineage)
 			}
+
 			b.ReportAllocs()
 			b.ResetTimer()
 			var wg sync.WaitGroup
@@ -101,6 +102,7 @@ func BenchmarkGetFile(b *testing.B) {
 	for i := range keys {
 		keys[i] = fmt.Appendf(nil, "key-%08d", uint64(i)*104729%n)
 	}
+
 	b.Run("lookup", func(b *testing.B) {
 		b.ReportAllocs()
 		i := 0
@@ -111,6 +113,7 @@ func BenchmarkGetFile(b *testing.B) {
 			i++
 		}
 	})
+
 	b.Run("get", func(b *testing.B) {
 		b.ReportAllocs()
 		i := 0
@@ -142,6 +145,7 @@ func BenchmarkGetRandom(b *testing.B) {
 			}
 		}
 	}
+
 	runtime.GC()
 	b.ReportAllocs()
 	var key []byte
@@ -152,6 +156,7 @@ func BenchmarkGetRandom(b *testing.B) {
 			b.Fatal(ok, err)
 		}
 	}
+
 	b.ReportMetric(float64((cpuTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
 	b.ReportMetric(float64((e.measureUsage().FileBytes+e.retention.bytes())>>20), "MiB-stored")
 }
@@ -204,6 +209,7 @@ func BenchmarkManyKeys(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+
 	randomKey := func() []byte { return fmt.Appendf(nil, "key-%06d", 1+rand.IntN(keys)) }
 	measure := func(name string, operation func(id partition.ID) error) {
 		b.Run(name, func(b *testing.B) {
@@ -218,6 +224,7 @@ func BenchmarkManyKeys(b *testing.B) {
 			b.ReportMetric(float64(e.measureUsage().FileBytes>>20), "MiB-stored")
 		})
 	}
+
 	value := make([]byte, 100)
 	measure("put", func(id partition.ID) error {
 		at, _ := all[id].Applied()
@@ -228,6 +235,7 @@ func BenchmarkManyKeys(b *testing.B) {
 		}
 		return e.flush(id, false)
 	})
+
 	measure("get", func(partition.ID) error {
 		_, _, _, err := all[rand.IntN(partitions)].Get(randomKey())
 		return err
@@ -245,6 +253,7 @@ func BenchmarkOpen(b *testing.B) {
 	if err := e.Close(); err != nil {
 		b.Fatal(err)
 	}
+
 	b.ResetTimer()
 	for range b.N {
 		e, err := Open(o)
@@ -277,6 +286,7 @@ func BenchmarkCopy(b *testing.B) {
 			if err := from.flush(0, false); err != nil {
 				b.Fatal(err)
 			}
+
 			b.SetBytes(all)
 			b.ReportAllocs()
 			before := cpuTime()
@@ -296,10 +306,12 @@ func copyOnce(from, to *Engine) (err error) {
 		return err
 	}
 	defer s.Close()
+
 	r, err := to.Receive(0, s.Lineage, s.Applied)
 	if err != nil {
 		return err
 	}
+
 	for {
 		chunk, err := s.Next()
 		if errors.Is(err, io.EOF) {
@@ -312,6 +324,7 @@ func copyOnce(from, to *Engine) (err error) {
 			return err
 		}
 	}
+
 	_, err = r.Commit()
 	return err
 }

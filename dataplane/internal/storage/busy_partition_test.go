@@ -38,6 +38,7 @@ func newBusyPartition(t *testing.T, o Options, seed uint64) *busyPartition {
 	b.fixture = open(t, o)
 	f := b.fixture
 	b.state = f.CreatePartition(1, lineage)
+
 	var entries []*entry.Entry
 	for i := range 600 {
 		entries = append(entries, b.nextEntry(fmt.Sprintf("%c-%04d", "ak"[i%2], i), entry.LoggedTime(1_000_000+i*i%601)))
@@ -45,6 +46,7 @@ func newBusyPartition(t *testing.T, o Options, seed uint64) *busyPartition {
 	for try, kind := range []entry.Kind{entry.Prepare, entry.Decide} {
 		entries = append(entries, twoPhaseEntry(kind, uint64(try), b.nextEntry("a-0000", 0)))
 	}
+
 	f.write(1, b.state, entries...)
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)

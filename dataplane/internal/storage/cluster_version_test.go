@@ -23,17 +23,20 @@ func TestDirectoryHasClusterVersionBeforeItsData(t *testing.T) {
 	entries := puts(1, 2, 10)
 	entries[0].ClusterVersion = partition.FirstClusterVersion
 	entries[1].ClusterVersion = partition.TrialClusterVersion
+
 	for _, e := range entries {
 		from.write(9, p, e)
 		if got := from.ClusterVersion(); got != e.ClusterVersion {
 			t.Errorf("after an entry of cluster version %d: got cluster version %d", e.ClusterVersion, got)
 		}
+
 		s, all := chunks(t, from.Engine, 9)
 		if copied := receive(t, to.Engine, 9, s, all); copied.Hash() != p.Hash() || to.ClusterVersion() != e.ClusterVersion {
 			t.Errorf("after a snapshot of cluster version %d: got cluster version %d and hash %x, want hash %x",
 				e.ClusterVersion, to.ClusterVersion(), copied.Hash(), p.Hash())
 		}
 	}
+
 	from.close()
 	again := open(t, o)
 	if err := again.RaiseClusterVersion(partition.FirstClusterVersion); err != nil || again.ClusterVersion() != partition.TrialClusterVersion {
@@ -57,6 +60,7 @@ func TestDirectoryOfOtherClusterVersionIsRejectedUnchanged(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(o.Dir, storeFile), []byte(identity), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		before := contentsByPath(t, o.Dir)
 		if _, err := Open(o); !errors.Is(err, ErrUnsupportedFormat) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want ErrUnsupportedFormat with %q", identity, err, want)

@@ -24,12 +24,14 @@ func TestPowerLossDuringCompaction(t *testing.T) {
 	state := f.CreatePartition(1, lineage)
 	f.write(1, state, puts(1, 900, size)...)
 	p.flush(f)
+
 	path := partitionPath(f.partitionsDir(), 1)
 	// An image has the files of the directory now. Without the sync of the new name, the old file
 	// may have its name back after a crash. This link lets the check restore it.
 	if err := os.Link(path, filepath.Join(p.dir, "before.db")); err != nil {
 		t.Fatal(err)
 	}
+
 	var acked atomic.Uint64
 	acked.Store(900)
 	restored := 0
@@ -41,6 +43,7 @@ func TestPowerLossDuringCompaction(t *testing.T) {
 		}
 		wantEntries(t, dir, when, acked.Load(), size)
 	})
+
 	write := func() {
 		n := acked.Load()
 		f.write(1, state, puts(n+1, n+10, size)...)
@@ -53,6 +56,7 @@ func TestPowerLossDuringCompaction(t *testing.T) {
 	}
 	p.watch(boltOf(c.copier, "target", "file"))
 	written := p.content[compactingPath(f.partitionsDir(), 1)]
+
 	batches := 0
 	err = c.run(func(int64) error {
 		batches++
@@ -65,6 +69,7 @@ func TestPowerLossDuringCompaction(t *testing.T) {
 	if err != nil || batches < 4 {
 		t.Fatalf("compaction with %d batches: %v; want at least 4 and no error", batches, err)
 	}
+
 	if restored == 0 {
 		t.Error("no power loss between the rename and its sync")
 	}
@@ -72,6 +77,7 @@ func TestPowerLossDuringCompaction(t *testing.T) {
 		t.Errorf("%d writes to the new file not synced before its rename, want 0", n)
 	}
 	p.losePower("after the compaction")
+
 	restored = 0
 	for range 3 {
 		write()
@@ -94,11 +100,13 @@ func TestFailedCompactionKeepsOldFile(t *testing.T) {
 	if err := b.flush(1, false); err != nil {
 		t.Fatal(err)
 	}
+
 	for n := 1; ; n++ {
 		c, err := b.newCompaction(1)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		count := 0
 		fault := []error{syscall.ENOSPC, syscall.EIO}[n%2]
 		newFaultyDB(boltOf(c.copier, "target", "file")).failWrite(n*n, fault, &count)
@@ -109,6 +117,7 @@ func TestFailedCompactionKeepsOldFile(t *testing.T) {
 			}
 			break
 		}
+
 		if !errors.Is(err, fault) || disk.IsCorrupt(err) {
 			t.Errorf("write %d fails: compaction returns %v, want %v without ErrCorrupt", n*n, err, fault)
 		}
@@ -119,6 +128,7 @@ func TestFailedCompactionKeepsOldFile(t *testing.T) {
 			t.Errorf("stat of the new file: %v, want ErrNotExist", err)
 		}
 	}
+
 	b.scrubber().scrubPartition(1)
 	if n := b.corruptionReports.Load(); n > 0 {
 		t.Errorf("corruption reported %d times, want 0", n)
@@ -144,6 +154,7 @@ func TestUnsyncedCompactionStopsEngine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p := e.CreatePartition(1, lineage)
 	write := func(first, last uint64) {
 		t.Helper()
@@ -153,16 +164,19 @@ func TestUnsyncedCompactionStopsEngine(t *testing.T) {
 		<-done
 		p.Apply(entries)
 	}
+
 	write(1, 100)
 	if err := e.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
 	path := partitionPath(e.partitionsDir(), 1)
 	old := readFile(t, path)
+
 	broken.Store(true)
 	if err := e.compactFile(1, unthrottled); !errors.Is(err, syscall.EIO) || !errors.Is(<-failed, syscall.EIO) {
 		t.Errorf("compaction returns %v, want EIO, and the engine must fail with it", err)
 	}
+
 	write(101, 200)
 	if err := e.flush(1, true); !errors.Is(err, syscall.EIO) {
 		t.Errorf("later flush returns %v, want EIO", err)
@@ -170,6 +184,7 @@ func TestUnsyncedCompactionStopsEngine(t *testing.T) {
 	if err := e.Close(); err != nil {
 		t.Error(err)
 	}
+
 	wantEntries(t, o.Dir, "with the new file", 200, 1000)
 	if err := os.WriteFile(path, old, 0o600); err != nil {
 		t.Fatal(err)

@@ -63,11 +63,13 @@ func TestCompactionFreesSpace(t *testing.T) {
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
+
 	before := f.fileSize()
 	u, ok, err := p.file.Usage()
 	if !ok || err != nil {
 		t.Fatal(ok, err)
 	}
+
 	if err := f.compactFile(1, unthrottled); err != nil {
 		t.Fatal(err)
 	}
@@ -75,6 +77,7 @@ func TestCompactionFreesSpace(t *testing.T) {
 	if after > before/5 || after > u.CompactedSize*5/4+2*partitionfile.GrowStep {
 		t.Errorf("file has %d bytes after the compaction and %d before; estimate was %d", after, before, u.CompactedSize)
 	}
+
 	next := uint64(n + n*9/10 + 1)
 	check := func(p *Partition) {
 		t.Helper()
@@ -88,6 +91,7 @@ func TestCompactionFreesSpace(t *testing.T) {
 		}
 	}
 	check(p)
+
 	f.write(1, p, put(next, "later", "x"))
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
@@ -98,6 +102,7 @@ func TestCompactionFreesSpace(t *testing.T) {
 	if err := f.compactFile(1, unthrottled); err != nil {
 		t.Fatal(err)
 	}
+
 	f.close()
 	g := open(t, o)
 	r := g.recovered(1)
@@ -118,6 +123,7 @@ func TestFlushesDuringCompactionAreKept(t *testing.T) {
 			if err := b.flush(1, false); err != nil {
 				t.Fatal(err)
 			}
+
 			var end atomic.Bool
 			var reading sync.WaitGroup
 			defer reading.Wait()
@@ -131,6 +137,7 @@ func TestFlushesDuringCompactionAreKept(t *testing.T) {
 					}
 				}
 			})
+
 			for range 3 {
 				batches := 0
 				err := b.compactFile(1, func(int64) error {
@@ -159,6 +166,7 @@ func TestSnapshotSurvivesCompaction(t *testing.T) {
 	const n = 2000
 	f, p := manyValues(t, o, n)
 	old := p.file
+
 	read := func(s *Snapshot, err error) {
 		t.Helper()
 		var all [][]byte
@@ -178,6 +186,7 @@ func TestSnapshotSurvivesCompaction(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	before, err := f.Snapshot(1)
 	if err != nil {
 		t.Fatal(err)
@@ -195,6 +204,7 @@ func TestSnapshotSurvivesCompaction(t *testing.T) {
 	if p.file == old {
 		t.Fatal("the compaction did not replace the file")
 	}
+
 	read(before, nil)
 	read(during, nil)
 	waittest.Eventually(t, "the old file is closed", func() bool {
@@ -216,6 +226,7 @@ func TestReplicaReplacedDuringCompaction(t *testing.T) {
 			t.Parallel()
 			o := smallOptions(t.TempDir())
 			f, _ := manyValues(t, o, 1000)
+
 			done := false
 			err := f.compactFile(1, func(int64) error {
 				if done {
@@ -227,6 +238,7 @@ func TestReplicaReplacedDuringCompaction(t *testing.T) {
 			if !errors.Is(err, errReplaced) && !partitionfile.IsClosed(err) {
 				t.Errorf("compaction returns %v, want errReplaced or a closed file", err)
 			}
+
 			f.close()
 			g := open(t, o)
 			r, found := g.find(1)
@@ -272,6 +284,7 @@ func TestLookupsSucceedDuringCompactions(t *testing.T) {
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
+
 	compacted := make(chan struct{})
 	var lookups sync.WaitGroup
 	for range 4 {
@@ -293,6 +306,7 @@ func TestLookupsSucceedDuringCompactions(t *testing.T) {
 			}
 		})
 	}
+
 	for range 30 {
 		if err := f.compactFile(1, unthrottled); err != nil {
 			t.Error(err)
@@ -308,6 +322,7 @@ func TestDataStats(t *testing.T) {
 	o := smallOptions(t.TempDir())
 	f := open(t, o)
 	p := f.CreatePartition(1, lineage)
+
 	want := func(f *fixture, when string, keys, bytes int64) {
 		t.Helper()
 		if got := f.dataStats(); got != (partitionfile.DataStats{Keys: keys, Bytes: bytes}) {
@@ -320,22 +335,27 @@ func TestDataStats(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	want(f, "before the first flush", 0, 0)
 	expiring := put(3, "ccc", "three")
 	expiring.Expires = 1 << 40
 	f.write(1, p, put(1, "a", "one"), put(2, "bb", "two"), expiring, put(4, "dddd", ""))
 	flush()
 	want(f, "after puts", 4, 1+3+2+3+3+5+4)
+
 	f.write(1, p, put(5, "a", "longer"), remove(6, "bb"), put(7, "ccc", "x"), remove(8, "never"))
 	flush()
 	want(f, "after replacing and deleting", 3, 1+6+3+1+4)
+
 	if err := f.compactFile(1, unthrottled); err != nil {
 		t.Fatal(err)
 	}
 	want(f, "after a compaction", 3, 15)
+
 	f.write(1, p, remove(9, "dddd"))
 	flush()
 	want(f, "after another delete", 2, 11)
+
 	f.close()
 	want(open(t, o), "after a restart", 2, 11)
 }

@@ -50,6 +50,7 @@ func TestDeletesFreeFullDisk(t *testing.T) {
 		o.FreeSpace = smallDisk(64 << 20)
 		f := open(t, o)
 		partitions := map[partition.ID]*Partition{1: f.CreatePartition(1, lineage), 2: f.CreatePartition(2, lineage), 3: f.CreatePartition(3, lineage)}
+
 		count := uint64(0)
 		// The engine notices the full disk a little later, and WAL truncation may free space in
 		// between.
@@ -63,6 +64,7 @@ func TestDeletesFreeFullDisk(t *testing.T) {
 			count += 250
 			return false
 		})
+
 		for id, p := range partitions {
 			f.write(id, p, removes(count+1, count)...)
 		}
@@ -75,6 +77,7 @@ func TestDeletesFreeFullDisk(t *testing.T) {
 		if lowest < 0 {
 			t.Errorf("free space fell to %d bytes, want at least 0", lowest)
 		}
+
 		for _, p := range partitions {
 			wantValue(t, p, fmt.Sprintf("key-%06d", count), fmt.Sprintf("%01000d", count), count)
 			wantAbsent(t, p, fmt.Sprintf("key-%06d", count-1))
@@ -95,6 +98,7 @@ func TestRequestedCompaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.write(1, p, removes(n+1, n)...) // not flushed
+
 	done := func() CompactionStatus {
 		t.Helper()
 		asked := f.Compact()
@@ -104,6 +108,7 @@ func TestRequestedCompaction(t *testing.T) {
 		waittest.Eventually(t, "the compaction is done", func() bool { return !f.CompactionStatus().Running })
 		return f.CompactionStatus()
 	}
+
 	if got := done(); got.Files != 1 || got.Candidates != 1 || got.Skipped != 0 || got.BytesBefore-got.BytesAfter < n*700 {
 		t.Errorf("first compaction: %+v, want 1 of 1 file and at least %d bytes freed", got, n*700)
 	}
@@ -122,6 +127,7 @@ func TestUnreclaimableSpaceIsNotCompactedAgain(t *testing.T) {
 	p := f.CreatePartition(1, lineage)
 	next := uint64(1)
 	c := f.compactor
+
 	for range 3 {
 		f.write(1, p, puts(next, next+299, 2500)...) // one on each page
 		next += 300
@@ -149,6 +155,7 @@ func TestQuarantineLimit(t *testing.T) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	now := time.Now()
 	for id, age := range map[partition.ID]time.Duration{1: 3, 2: 1, 3: 4, 4: 2} {
 		path := filepath.Join(dir, fmt.Sprintf(quarantineFormat, id, 1))
@@ -164,11 +171,13 @@ func TestQuarantineLimit(t *testing.T) {
 	if err := os.WriteFile(notes, make([]byte, 5000), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	f := open(t, o)
 	files, err := f.QuarantinedFiles()
 	if err != nil || len(files) != 2 || files[0].Partition != 4 || files[1].Partition != 2 {
 		t.Errorf("quarantined files %+v, %v; want those of partitions 4 and 2", files, err)
 	}
+
 	removed, err := f.EmptyQuarantine()
 	if err != nil || len(removed) != 2 {
 		t.Errorf("EmptyQuarantine removed %+v, %v; want 2 files", removed, err)

@@ -48,6 +48,7 @@ func wantRecovered(t *testing.T, dir, what string, acked uint64) {
 		return
 	}
 	defer e.Close()
+
 	var log []*entry.Entry
 	if r := e.TakeRecovered(); len(r) == 1 {
 		log = r[0].Log
@@ -56,6 +57,7 @@ func wantRecovered(t *testing.T, dir, what string, acked uint64) {
 		t.Errorf("%s: recovered %d entries, want at least %d, which were acknowledged", what, len(log), acked)
 		return
 	}
+
 	for i, got := range log {
 		want := puts(uint64(i+1), uint64(i+1), len(got.Value))[0]
 		if got.Position != want.Position || string(got.Key) != string(want.Key) || string(got.Value) != string(want.Value) {
@@ -63,6 +65,7 @@ func wantRecovered(t *testing.T, dir, what string, acked uint64) {
 			return
 		}
 	}
+
 	if len(log) == 0 {
 		return
 	}
@@ -93,6 +96,7 @@ func crashEveryNth(t *testing.T, batches, n int) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
+
 	files := faultfiles.New()
 	dir := t.TempDir()
 	var acked atomic.Uint64
@@ -128,6 +132,7 @@ func crashEveryNth(t *testing.T, batches, n int) {
 		}
 		return nil
 	}
+
 	o := smallOptions(dir)
 	o.ScrubRate = -1
 	o.WALFiles = files
@@ -136,6 +141,7 @@ func crashEveryNth(t *testing.T, batches, n int) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	crashWorkload(e, batches, &acked)
 	if n := len(segmentPaths(t, dir)); n < 3 {
 		t.Errorf("%d WAL segments, want at least 3", n)
@@ -190,6 +196,7 @@ func failFrom(t *testing.T, failing int, fault error) bool {
 		}
 		return &os.PathError{Op: operation, Path: "the WAL", Err: fault}
 	}
+
 	o := smallOptions(t.TempDir())
 	o.ScrubRate = -1
 	o.WALFiles = files
@@ -203,6 +210,8 @@ func failFrom(t *testing.T, failing int, fault error) bool {
 		}
 		return failedAny.Load()
 	}
+
+	// Space becomes free as soon as the WAL waits for it.
 	onBlocked := e.writer.onBlocked
 	var waited atomic.Bool
 	e.writer.mu.Lock()
@@ -215,6 +224,7 @@ func failFrom(t *testing.T, failing int, fault error) bool {
 		spaceFreed.Store(true)
 	}
 	e.writer.mu.Unlock()
+
 	var acked atomic.Uint64
 	ended := make(chan struct{})
 	go func() {
@@ -226,6 +236,7 @@ func failFrom(t *testing.T, failing int, fault error) bool {
 	case <-time.After(hangLimit):
 		t.Fatalf("operation %d: after 20 s the appends are neither acknowledged nor failed", failing)
 	}
+
 	failure := failed.Load()
 	switch {
 	case failure == nil && acked.Load() < 31, waited.Load() && !failedSync.Load() && failure != nil:
@@ -235,6 +246,7 @@ func failFrom(t *testing.T, failing int, fault error) bool {
 	case failure != nil && !errors.Is(*failure, fault):
 		t.Errorf("operation %d: engine failed with %v, want %v", failing, *failure, fault)
 	}
+
 	_ = e.Close() // after a failure it may return the error again
 	wantRecovered(t, e.options.Dir, fmt.Sprintf("operation %d fails with %v", failing, fault), acked.Load())
 	return failedAny.Load()
@@ -251,6 +263,7 @@ func TestLastWritesAreWrittenAgain(t *testing.T) {
 	if err := f.flush(1, true); err != nil || !f.writer.barrier() {
 		t.Fatal("not flushed:", err)
 	}
+
 	image := crashImage(t, o.Dir)
 	files := segmentPaths(t, image)
 	if len(files) != 1 {
@@ -260,6 +273,8 @@ func TestLastWritesAreWrittenAgain(t *testing.T) {
 	batches := batchOffsets(t, files[0])
 	last := batches[len(batches)-1]
 	editFile(t, files[0], zeroRange(last[0], last[1]))
+
+	// Old modification times reveal which files the recovery writes.
 	files = append(files, partitionPath(filepath.Join(image, "partitions"), 1))
 	long := time.Now().Add(-time.Hour)
 	for _, path := range files {
@@ -267,6 +282,7 @@ func TestLastWritesAreWrittenAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	o.Dir = image
 	recovered := open(t, o)
 	wantValue(t, recovered.recovered(1).State, "a", "x", 1)

@@ -27,6 +27,7 @@ func walWithTruncatedPart(t *testing.T, o Options) (dir string, last uint64, tru
 			f.write(1, p, put(last, "a", fmt.Sprintf("value-%0500d", last)))
 		}
 	}
+
 	write(40)
 	before := crashImage(t, f.dir)
 	if err := f.flush(1, false); err != nil {
@@ -36,6 +37,7 @@ func walWithTruncatedPart(t *testing.T, o Options) (dir string, last uint64, tru
 	write(20)
 	<-time.After(2 * idleAfter)
 	synctest.Wait()
+
 	dir = crashImage(t, f.dir)
 	first := filepath.Base(segmentPaths(t, dir)[0])
 	for _, path := range segmentPaths(t, before) {
@@ -61,6 +63,7 @@ func recoverTwice(t *testing.T, o Options) (last uint64, err error) {
 		} else {
 			last = 0
 		}
+
 		f.write(2+id, f.CreatePartition(2+id, lineage), put(1, "b", "x"))
 		o.Dir = crashImage(t, o.Dir)
 		if err := e.Close(); err != nil {
@@ -82,6 +85,7 @@ func TestDamagedBlockOfWAL(t *testing.T) {
 				o.segmentBytes = fileBytes
 				o.ScrubRate = -1
 				dir, want, truncated := walWithTruncatedPart(t, o)
+
 				ignored := 0
 				noticed := 0
 				for n, path := range segmentPaths(t, dir) {
@@ -93,6 +97,7 @@ func TestDamagedBlockOfWAL(t *testing.T) {
 						if err := os.WriteFile(segmentPaths(t, o.Dir)[n], damaged, 0o600); err != nil {
 							t.Fatal(err)
 						}
+
 						isNeeded := n >= truncated
 						switch last, err := recoverTwice(t, o); {
 						case errors.Is(err, ErrCorrupt) && isNeeded:
@@ -104,6 +109,7 @@ func TestDamagedBlockOfWAL(t *testing.T) {
 						}
 					}
 				}
+
 				if ignored == 0 || noticed == 0 {
 					t.Errorf("%d damaged blocks were not needed and %d were noticed, want some of each", ignored, noticed)
 				}
@@ -124,11 +130,13 @@ func TestRepairedWALSurvivesRestarts(t *testing.T) {
 		for _, e := range puts(1, 10, 500) {
 			f.write(1, p, e)
 		}
+
 		for at := range 512 {
 			writeByte(t, segmentPaths(t, f.dir)[0], at, 0)
 		}
 		f.scrubber().scrubWAL()
 		<-time.After(idleAfter / 2) // for the repair
+
 		f.write(1, p, put(11, "a", "acknowledged"))
 		o.Dir = crashImage(t, f.dir)
 		if last, err := recoverTwice(t, o); err != nil || last != 11 {

@@ -24,6 +24,7 @@ func TestDatabaseBytesAreEstimated(t *testing.T) {
 				want[n] += int64(len(key) + valueSize)
 			}
 		}
+
 		add(0, 50, 10)
 		add(1, 1, 2000)
 		if id == 5 {

@@ -23,11 +23,13 @@ func TestDatabaseSizes(t *testing.T) {
 	}
 	create := func(sequence uint64, key string) *entry.Entry { return put(sequence, key, "") }
 	replace := func(sequence uint64, key string) *entry.Entry { return overwrite(sequence, key, "") }
+
 	const one, two = ".holdfast/db/1/", ".holdfast/db/2/"
 	for i := range keysPerCount {
 		write(create, fmt.Sprint(one, i))
 	}
 	write(create, "a", database.ReservedEnd, database.Reserved+"none", two+"a", two+"b")
+
 	if _, err := p.CountDatabases(ForList); err != nil {
 		t.Fatal(err)
 	}

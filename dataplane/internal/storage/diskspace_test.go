@@ -28,6 +28,7 @@ func TestDiskFull(t *testing.T) {
 	if f.DiskFull() {
 		t.Error("disk full with exactly the reserve free")
 	}
+
 	for _, c := range []struct {
 		free int64
 		full bool
@@ -77,6 +78,7 @@ func TestRemovedDataDirectoryStopsEngine(t *testing.T) {
 				_, err := os.Stat(filepath.Join(o.Dir, reserveFile))
 				return err == nil
 			})
+
 			if err := inject(o.Dir); err != nil {
 				t.Fatal(err)
 			}

@@ -27,6 +27,7 @@ func TestReopen(t *testing.T) {
 	if first.Incarnation.Number != 1 || first.StoreID == 0 || first.ClusterID != "" {
 		t.Fatalf("identity of a new directory: %+v", first)
 	}
+
 	p := f.CreatePartition(5, lineage)
 	f.sync(entry.Record{Partition: 5, Lineage: lineage, Adopted: 1})
 	f.write(5, p, puts(1, 100, 50)...)
@@ -37,6 +38,7 @@ func TestReopen(t *testing.T) {
 	f.sync(records(5, put(123, "key-000003", "not committed"))...)
 	wantAbsent(t, p, "key-000001")
 	wantValue(t, p, "key-000002", "new", 122)
+
 	if err := f.BindCluster("c", partition.Settings{}); err != nil {
 		t.Fatal(err)
 	}
@@ -47,6 +49,7 @@ func TestReopen(t *testing.T) {
 	if again.Incarnation.Number != 2 || again.StoreID != first.StoreID || again.ClusterID != "c" {
 		t.Fatalf("identity after a restart: %+v, before it %+v", again, first)
 	}
+
 	r := f.recovered(5)
 	if r.Lineage != lineage || r.AdoptedEpoch != 1 || r.Applied != (entry.Position{Sequence: 100, Epoch: 1}) {
 		t.Errorf("recovered %+v, want epoch 1 and a file up to 100", r)
@@ -54,6 +57,7 @@ func TestReopen(t *testing.T) {
 	if want := sequences(puts(101, 123, 1)); !slices.Equal(sequences(r.Log), want) {
 		t.Errorf("log %v, want %v", sequences(r.Log), want)
 	}
+
 	wantValue(t, r.State, "key-000002", string(puts(2, 2, 50)[0].Value), 2)
 	r.State.Apply(r.Log)
 	wantAbsent(t, r.State, "key-000001")
@@ -83,6 +87,7 @@ func TestAppendCallbacksInOrder(t *testing.T) {
 	t.Parallel()
 	f := open(t, smallOptions(t.TempDir()))
 	f.CreatePartition(1, lineage)
+
 	var got []int
 	finished := make(chan struct{})
 	for i := range 200 {
@@ -93,6 +98,7 @@ func TestAppendCallbacksInOrder(t *testing.T) {
 			}
 		})
 	}
+
 	<-finished
 	if !slices.IsSorted(got) || len(got) != 200 {
 		t.Errorf("%d callbacks in order %v, want 200 in order", len(got), got)
@@ -109,18 +115,21 @@ func TestIdentity(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := errors.Join(f.BindCluster("one", partition.Settings{}), f.BindCluster("one", partition.Settings{})); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.BindCluster("two", partition.Settings{}); !errors.Is(err, ErrWrongCluster) {
 		t.Errorf("bind to another cluster: %v, want ErrWrongCluster", err)
 	}
+
 	f.close()
 	other := o
 	other.NodeID = "n2"
 	if _, err := Open(other); !errors.Is(err, ErrWrongNode) {
 		t.Errorf("open as another node: %v, want ErrWrongNode", err)
 	}
+
 	f = open(t, o)
 	if id := f.Identity(); id.HeldPromise != 3*time.Second || id.ClusterID != "one" || id.Incarnation.Number != 2 {
 		t.Errorf("identity %+v, want promise 3s, cluster one, incarnation 2", id)
@@ -157,6 +166,7 @@ func TestDrop(t *testing.T) {
 	f.write(1, a, puts(1, 10, 10)...)
 	b := f.CreatePartition(2, lineage)
 	f.write(2, b, puts(1, 10, 10)...)
+
 	if err := errors.Join(f.flush(1, false), f.Drop(1), f.Drop(3)); err != nil {
 		t.Fatal(err)
 	}
@@ -166,9 +176,11 @@ func TestDrop(t *testing.T) {
 	if f.MemtableBytes() != b.mutable.bytes {
 		t.Errorf("%d memtable bytes, want %d", f.MemtableBytes(), b.mutable.bytes)
 	}
+
 	again := f.CreatePartition(1, lineage)
 	f.write(1, again, puts(1, 3, 10)...)
 	f.close()
+
 	f = open(t, o)
 	if got := sequences(f.recovered(1).Log); len(got) != 3 {
 		t.Errorf("log of the new replica has sequences %v, want 3 entries", got)
@@ -207,6 +219,7 @@ func TestLateDropKeepsNewerReplica(t *testing.T) {
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
+
 	finish := f.BeginDrop(1)
 	f.write(1, f.CreatePartition(1, lineage), puts(1, 3, 20)...)
 	if err := f.flush(1, true); err != nil {
@@ -215,6 +228,7 @@ func TestLateDropKeepsNewerReplica(t *testing.T) {
 	if err := finish(); err != nil {
 		t.Fatal(err)
 	}
+
 	f.close()
 	f = open(t, smallOptions(f.dir))
 	r := f.recovered(1)

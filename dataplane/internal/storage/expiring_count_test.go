@@ -17,6 +17,7 @@ func TestExpiringSizes(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	values := map[string]*entry.Entry{}
 	sequence := uint64(0)
+
 	write := func() {
 		sequence++
 		key := []string{"", ".holdfast/db/1/", database.Reserved}[random.IntN(3)] + strconv.Itoa(random.IntN(4))
@@ -29,6 +30,7 @@ func TestExpiringSizes(t *testing.T) {
 		values[key] = e
 		f.write(1, p, e)
 	}
+
 	check := func() {
 		t.Helper()
 		var want database.Sizes
@@ -48,6 +50,7 @@ func TestExpiringSizes(t *testing.T) {
 			t.Fatalf("after entry %d: got %v, %v, want %v", sequence, got, err, want)
 		}
 	}
+
 	for range 600 {
 		switch n := random.IntN(40); {
 		case n == 0:

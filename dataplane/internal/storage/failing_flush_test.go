@@ -90,11 +90,13 @@ func TestFailureAtEveryFlushOperation(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
+
 	writes := 0
 	checkFailedFlush(t, random, 100, "no fault", func(faultyDB) {}, nil, &writes)
 	if writes < 4 {
 		t.Fatalf("a flush has %d writes, want at least 4", writes)
 	}
+
 	for n := 1; n <= writes; n += fullOrShort(1, 4) {
 		for _, fault := range []error{syscall.ENOSPC, syscall.EIO} {
 			count := 0
@@ -102,10 +104,12 @@ func TestFailureAtEveryFlushOperation(t *testing.T) {
 				func(f faultyDB) { f.failWrite(n, fault, &count) }, fault, nil)
 		}
 	}
+
 	// bbolt syncs the pages after the second-last write, and the meta page after the last.
 	for _, n := range []int{writes - 1, writes} {
 		checkFailedFlush(t, random, 100, fmt.Sprintf("sync after write %d fails", n), func(f faultyDB) { f.failSync(t, n) }, syscall.EINVAL, nil)
 	}
+
 	// A file that is open for reading cannot grow.
 	checkFailedFlush(t, random, 30_000, "file growth fails", func(f faultyDB) { f.swap(t, f.path) }, errAny, nil)
 }
@@ -122,6 +126,7 @@ func checkFailedFlush(t *testing.T, random *rand.Rand, size int, what string, in
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f := &fixture{Engine: e, t: t, dir: o.Dir}
 	p := f.CreatePartition(1, lineage)
 	f.write(1, p, puts(1, 40, 100)...)
@@ -130,6 +135,7 @@ func checkFailedFlush(t *testing.T, random *rand.Rand, size int, what string, in
 	}
 	path := partitionPath(filepath.Join(f.dir, "partitions"), 1)
 	before := readFile(t, path)
+
 	f.write(1, p, puts(41, 120, size)...)
 	db := newFaultyDB(boltOf(p.file))
 	if writes != nil {
@@ -139,11 +145,13 @@ func checkFailedFlush(t *testing.T, random *rand.Rand, size int, what string, in
 	if err := f.flush(1, true); !errors.Is(err, want) && (err == nil || want != errAny) {
 		t.Errorf("%s: flush returns %v, want %v", what, err, want)
 	}
+
 	// A torn write can hold the whole meta record. bbolt then sees the commit, which must not be retried.
 	isVisible := failed != nil && strings.Contains(failed.Error(), "the page cache has it")
 	if retried := (want == syscall.ENOSPC || want == errAny) && !isVisible; (failed == nil) != (retried || want == nil) {
 		t.Errorf("%s: engine failed with %v; want that only for errors that cannot be retried", what, failed)
 	}
+
 	check := func(what string, p *Partition) {
 		t.Helper()
 		for _, e := range append(puts(1, 40, 100), puts(41, 120, size)...) {
@@ -160,6 +168,7 @@ func checkFailedFlush(t *testing.T, random *rand.Rand, size int, what string, in
 	_ = f.Close() // Close may fail on the faulty file
 	pages, meta := diffPages(before, after)
 	metaWritten := string(before[meta*pageSize:(meta+1)*pageSize]) != string(after[meta*pageSize:(meta+1)*pageSize])
+
 	for _, tenths := range []int{0, 5, 10} { // the share of unsynced pages that are on the disk
 		some := selectIndexes(len(pages), func(int) bool { return metaWritten || random.IntN(10) < tenths })
 		written := selectPages(pages, some)
@@ -169,6 +178,7 @@ func checkFailedFlush(t *testing.T, random *rand.Rand, size int, what string, in
 		if err := os.WriteFile(partitionPath(filepath.Join(crashed, "partitions"), 1), mixPages(before, after, written), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		reopened := open(t, smallOptions(crashed))
 		r, ok := reopened.find(1)
 		if !ok {

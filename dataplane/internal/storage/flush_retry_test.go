@@ -55,6 +55,7 @@ func TestFlushRetryAfterFullDisk(t *testing.T) {
 	}
 	wantValue(t, p, "key-000120", fmt.Sprintf("%040d", 120), 120)
 	f.write(1, p, put(150, "key-000120", "later"))
+
 	undo()
 	s, err := f.Snapshot(1)
 	if err != nil {
@@ -69,11 +70,13 @@ func TestFlushRetryAfterFullDisk(t *testing.T) {
 	if closed := s.Close(); !errors.Is(err, io.EOF) || closed != nil {
 		t.Errorf("snapshot ends with %v, Close returns %v; want EOF and nil", err, closed)
 	}
+
 	for done := false; !done; {
 		if _, done, err = scrub.Step(1); err != nil {
 			t.Fatalf("scrub: %v", err)
 		}
 	}
+
 	f.close()
 	g := open(t, o)
 	r := g.recovered(1)
@@ -97,9 +100,11 @@ func TestFlusherRetriesFailedFlush(t *testing.T) {
 		if err := f.flush(1, true); err != nil {
 			t.Fatal(err)
 		}
+
 		undo := failWritesWithNoSpace(one.file)
 		f.write(1, one, puts(2, 101, 1000)...)
 		f.write(2, two, puts(1, 60, 1000)...)
+
 		flushed := func(p *Partition, to uint64) func() bool {
 			return func() bool {
 				p.mu.RLock()
@@ -111,6 +116,7 @@ func TestFlusherRetriesFailedFlush(t *testing.T) {
 		if flushed(one, 101)() {
 			t.Fatal("the flush of partition 1 succeeded on a full disk")
 		}
+
 		h := f.handles[1]
 		h.fileMu.Lock()
 		undo()
@@ -133,6 +139,7 @@ func TestReplicaReplacedDuringFlush(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		p.Apply(puts(21, 120, 40))
 		f.manifest.mu.Lock() // the lock blocks the flush after beginFlush
 		done := make(chan error, 1)
@@ -142,6 +149,7 @@ func TestReplicaReplacedDuringFlush(t *testing.T) {
 			defer p.mu.RUnlock()
 			return p.immutable.entries != nil
 		})
+
 		f.mu.Lock()
 		f.retireLocked(f.handles[1])
 		f.mu.Unlock()
@@ -151,6 +159,7 @@ func TestReplicaReplacedDuringFlush(t *testing.T) {
 				return partitionfile.IsClosed(err)
 			})
 		}
+
 		f.manifest.mu.Unlock()
 		if err := <-done; (hasFile && !errors.Is(err, ErrNoReplica)) || (!hasFile && err != nil) {
 			t.Errorf("flush returns %v, with a file before: %v", err, hasFile)
@@ -170,6 +179,7 @@ func TestNoFlushIsForgotten(t *testing.T) {
 			t.Fatal("not flushed:", err)
 		}
 	}
+
 	called := make(chan struct{}, 10)
 	resume := make(chan struct{})
 	f.SetOnFlushed(func(partition.ID, uint64) { called <- struct{}{}; <-resume })
@@ -178,6 +188,7 @@ func TestNoFlushIsForgotten(t *testing.T) {
 	for range 16_384 {
 		f.flusher.notifyFlushDone(flushDone{id: 2})
 	}
+
 	flush()
 	close(resume)
 	waittest.Eventually(t, "all entries are flushed", func() bool {

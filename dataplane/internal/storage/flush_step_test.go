@@ -26,6 +26,7 @@ func mixedEntries(last uint64) (entries []*entry.Entry) {
 		} else if s%3 == 0 {
 			e.Expires = entry.LoggedTime(1_000_000 + s)
 		}
+
 		e.LoggedAt = entry.LoggedTime(s)
 		e.Request.Origin = partition.StoreID(1 + s/25)
 		if s%4 == 0 {
@@ -33,6 +34,7 @@ func mixedEntries(last uint64) (entries []*entry.Entry) {
 		}
 		e.Existed = exists[key]
 		exists[key] = e.Kind == entry.Put
+
 		if s%11 == 0 {
 			e = transactionEntry(e, "other", s > 11)
 		}
@@ -48,6 +50,7 @@ func (f *fixture) failAfterSteps(p *Partition, steps int) bool {
 	db := newFaultyDB(boltOf(p.file))
 	write := *db.writeAt
 	defer func() { *db.writeAt = write }()
+
 	*db.writeAt = func(b []byte, offset int64) (int, error) {
 		if offset < int64(2*pageSize) {
 			steps--
@@ -57,6 +60,7 @@ func (f *fixture) failAfterSteps(p *Partition, steps int) bool {
 		}
 		return write(b, offset)
 	}
+
 	err := f.flush(1, false)
 	if err != nil && !errors.Is(err, syscall.ENOSPC) {
 		f.t.Fatal(err)
@@ -94,11 +98,14 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 		f.write(1, p, entries[first:last]...)
 		return p
 	}
+
+	// The reference flushes the same entries without an interruption.
 	whole := open(t, smallOptions(t.TempDir()))
 	reference := prepare(whole)
 	whole.mustFlush()
 	whole.write(1, reference, entries[last:]...)
 	whole.mustFlush()
+
 	check := func(what string, p *Partition) {
 		t.Helper()
 		wantSameState(t, what, p, reference, entries)
@@ -106,6 +113,7 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 			t.Fatalf("%s: %v", what, err)
 		}
 	}
+
 	crash := func(f *fixture) (*fixture, *Partition) {
 		f.sync()
 		crashed := openWithSmallSteps(t, crashImage(t, f.dir))
@@ -116,6 +124,7 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 		r.State.Apply(r.Log)
 		return crashed, r.State
 	}
+
 	finish := func(what string, f *fixture, p *Partition) {
 		t.Helper()
 		check(what, p)
@@ -124,6 +133,7 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 			t.Fatalf("%s: %v", what, err)
 		}
 		s.Close()
+
 		got, want := p.file.Meta(), reference.file.Meta()
 		got.Store = want.Store
 		got.WALEnd = want.WALEnd
@@ -133,6 +143,7 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 		check(what+", flushed", p)
 		f.close()
 	}
+
 	for steps := 1; ; steps += fullOrShort(1, 4) {
 		f := openWithSmallSteps(t, t.TempDir())
 		p := prepare(f)
@@ -142,12 +153,15 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 			}
 			return
 		}
+
 		if _, err := p.file.BeginSnapshot(lineage, f.pacer); !errors.Is(err, disk.ErrTransient) {
 			t.Fatalf("snapshot of an unfinished flush: %v, want an error that is retried", err)
 		}
+
 		f.write(1, p, entries[last:]...)
 		crashed, recovered := crash(f)
 		finish(fmt.Sprint("retry after step ", steps), f, p)
+
 		if err := crashed.compactFile(1, unthrottled); err != nil {
 			t.Fatal(err)
 		}
@@ -168,9 +182,11 @@ func TestUnfinishedFlushNeedsItsEntries(t *testing.T) {
 	entries := puts(1, 5, 10)
 	f.sync(records(1, entries[:4]...)...)
 	p.Apply(entries)
+
 	if err := f.flush(1, false); !errors.Is(err, errNotLogged) || p.file.Meta().Stats.Keys > 0 {
 		t.Fatalf("flush before the last append: %v, and the file has %+v", err, p.file.Meta().Stats)
 	}
+
 	f.Append(records(1, entries[4]), func() {})
 	f.failAfterSteps(p, 2)
 	for _, end := range []uint64{5, 4} {
@@ -196,6 +212,7 @@ func wantSameState(t *testing.T, what string, got, want *Partition, entries []*e
 		}
 		return append(items, fmt.Sprint(err))
 	}
+
 	results := func(p *Partition) (all []string) {
 		for _, e := range entries {
 			all = append(all, fmt.Sprint(p.Request(e.Request)))
@@ -205,6 +222,7 @@ func wantSameState(t *testing.T, what string, got, want *Partition, entries []*e
 		}
 		return all
 	}
+
 	if got.Hash() != want.Hash() || !slices.Equal(results(got), results(want)) || !slices.Equal(list(got), list(want)) {
 		t.Fatalf("%s: the hash, the request results or the values differ from those of a whole flush", what)
 	}
@@ -228,11 +246,13 @@ func TestFlushStepsAreBounded(t *testing.T) {
 		if err := f.flush(1, false); err != nil {
 			t.Fatal(err)
 		}
+
 		var changes []*entry.Entry
 		for i := range keys / 4 {
 			changes = append(changes, put(keys+1+i, fmt.Sprintf("key-%06d", 1+i*148%keys), "new"))
 		}
 		f.write(1, p, changes...)
+
 		db := newFaultyDB(boltOf(p.file))
 		written := map[int64]int64{} // by the bytes of the transactions before
 		write := *db.writeAt
@@ -240,6 +260,7 @@ func TestFlushStepsAreBounded(t *testing.T) {
 			written[p.file.FlushedBytes()] += int64(len(b))
 			return write(b, offset)
 		}
+
 		if err := f.flush(1, false); err != nil || len(written) == 0 {
 			t.Fatalf("values of %d bytes: %d transactions, %v", size, len(written), err)
 		}
@@ -263,9 +284,11 @@ func TestFirstFlushIsRetriedFromItsStart(t *testing.T) {
 	p := f.CreatePartition(1, lineage)
 	entries := puts(1, 50, 500)
 	f.write(1, p, entries...)
+
 	if err := f.flush(1, false); !errors.Is(err, disk.ErrTransient) {
 		t.Fatalf("flush on a full disk: %v, want an error that is retried", err)
 	}
+
 	fault = nil
 	if err := f.flush(1, false); err != nil {
 		t.Fatal(err)

@@ -39,6 +39,7 @@ func openGated(t *testing.T, o Options, partitions, valueSize int) *gatedEngine 
 		}
 	})
 	t.Cleanup(g.openGates)
+
 	for id := range partition.ID(partitions) {
 		p := &gatedPartition{Partition: g.CreatePartition(id, lineage), gate: make(chan struct{})}
 		g.partitions = append(g.partitions, p)
@@ -46,6 +47,7 @@ func openGated(t *testing.T, o Options, partitions, valueSize int) *gatedEngine 
 		if err := g.flush(id, true); err != nil {
 			t.Fatal(err)
 		}
+
 		db := newFaultyDB(boltOf(p.file))
 		write := *db.writeAt
 		*db.writeAt = func(b []byte, offset int64) (int, error) {
@@ -107,6 +109,7 @@ func TestPowerLossDuringConcurrentFlushes(t *testing.T) {
 		g := openGated(t, o, 6, 1000)
 		check := g.wantAcked
 		loss.check.Store(&check)
+
 		for _, p := range g.partitions {
 			g.add(p, 20)
 		}
@@ -114,6 +117,7 @@ func TestPowerLossDuringConcurrentFlushes(t *testing.T) {
 		if len(running) != o.flushWorkers {
 			t.Fatalf("%d flushes run, want %d", len(running), o.flushWorkers)
 		}
+
 		slow := running[0]
 		for commit := range 30 {
 			g.add(g.partitions[random.IntN(len(g.partitions))], 4)
@@ -124,6 +128,7 @@ func TestPowerLossDuringConcurrentFlushes(t *testing.T) {
 			g.waiting()
 			loss.losePower(fmt.Sprintf("after commit %d", commit))
 		}
+
 		first := g.wal.FirstIndex()
 		for g.wal.FirstIndex() == first {
 			g.add(slow, 4) // the pressure must last
@@ -154,6 +159,7 @@ func TestConcurrentFlushesFollowPressure(t *testing.T) {
 				o.flushStepBytes = 16 << 10
 				g := openGated(t, o, 6, 100)
 				entries := test.pressure * float64(o.MemtableSize) / float64(unflushedCost(puts(1, 1, 100)[0]))
+
 				for _, p := range g.partitions {
 					g.add(p, uint64(entries)/6+1)
 				}
@@ -174,6 +180,7 @@ func TestEntriesOfRunningFlushAreNotRewritten(t *testing.T) {
 		o.segmentBytes = 4 << 10
 		g := openGated(t, o, 1, 1000)
 		g.add(g.partitions[0], 10)
+
 		for range 10 { // these records fill the WAL, and need not be kept
 			g.writer.append(appendRequest{internal: &record{kind: idleRecord}, newSegment: true})
 			for range 4 {
@@ -181,6 +188,7 @@ func TestEntriesOfRunningFlushAreNotRewritten(t *testing.T) {
 			}
 			g.sync()
 		}
+
 		before := g.wal.LastIndex()
 		if got := len(g.waiting()); got != 1 || g.wal.LastIndex() != before {
 			t.Errorf("%d flushes run and the WAL has %d more batches, want 1 and 0", got, g.wal.LastIndex()-before)

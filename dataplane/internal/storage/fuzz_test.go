@@ -79,6 +79,7 @@ func FuzzDecodeStore(f *testing.F) {
 	f.Add(whole)
 	f.Add([]byte(`{"cluster_version":99}`))
 	f.Add([]byte(`{`))
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := decodeStoreState(b)
 		if err != nil {

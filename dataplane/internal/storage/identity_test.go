@@ -21,14 +21,17 @@ func TestLaterIncarnations(t *testing.T) {
 		defer f.close()
 		return f.Identity()
 	}
+
 	first := next()
 	if first.Incarnation.ID == 0 || !first.Accepted.IsZero() || len(first.LaterIncarnations) > 0 {
 		t.Fatalf("first start: %+v", first)
 	}
+
 	second := next()
 	if second.Incarnation.ID == first.Incarnation.ID || !slices.Equal(second.LaterIncarnations, []partition.Incarnation{first.Incarnation}) {
 		t.Fatalf("second start: %+v, after incarnation %v", second, first.Incarnation)
 	}
+
 	f := open(t, o)
 	if err := f.AcceptIncarnation(7); err != nil {
 		t.Fatal(err)
@@ -41,6 +44,7 @@ func TestLaterIncarnations(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.close()
+
 	fourth := next()
 	fifth := next()
 	if fourth.Accepted != third.Incarnation || len(fourth.LaterIncarnations) > 0 ||
@@ -59,10 +63,12 @@ func TestCopiedDirectoryDrawsOtherIncarnation(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.close()
+
 	other := smallOptions(t.TempDir())
 	if err := os.CopyFS(filepath.Join(other.Dir, "."), os.DirFS(o.Dir)); err != nil {
 		t.Fatal(err)
 	}
+
 	a, b := open(t, o).Identity(), open(t, other).Identity()
 	if a.Incarnation.Number != b.Incarnation.Number || a.StoreID != b.StoreID || a.Accepted != b.Accepted {
 		t.Fatalf("identities %+v and %+v, want the same apart from the incarnation ID", a, b)
@@ -95,10 +101,12 @@ func TestAdvanceIncarnation(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.close()
+
 	f = open(t, o)
 	if got := f.Identity().Incarnation.Number; got != 42 {
 		t.Errorf("next incarnation has number %d, want 42", got)
 	}
+
 	if err := f.AcceptIncarnation(7); err != nil {
 		t.Fatal(err)
 	}
@@ -114,6 +122,7 @@ func TestRBACPolicyIsStored(t *testing.T) {
 	if got, err := e.RBACPolicy(); got != nil || err != nil {
 		t.Errorf("empty directory: got %q, %v, want nothing", got, err)
 	}
+
 	for _, want := range []string{"first", "second"} {
 		if err := e.SaveRBACPolicy([]byte(want)); err != nil {
 			t.Fatal(err)
@@ -122,10 +131,12 @@ func TestRBACPolicyIsStored(t *testing.T) {
 			t.Errorf("got %q, %v, want %q", got, err, want)
 		}
 	}
+
 	path := filepath.Join(e.options.Dir, rbacPolicyFile)
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("got %v, %v, want a file that only its owner can read", info, err)
 	}
+
 	if err := os.WriteFile(path, []byte("secone----"), 0o600); err != nil {
 		t.Fatal(err)
 	}

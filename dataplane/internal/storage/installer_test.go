@@ -45,6 +45,7 @@ func TestInvalidSnapshotIsRejected(t *testing.T) {
 	s, all := chunks(t, from.Engine, 1)
 	p := to.CreatePartition(1, lineage)
 	to.write(1, p, put(1, "stays", "x"))
+
 	flipped := append([]byte(nil), all[1]...)
 	flipped[1000] ^= 1
 	for what, sent := range map[string][][]byte{
@@ -63,6 +64,7 @@ func TestInvalidSnapshotIsRejected(t *testing.T) {
 		if what == "wrong lineage" {
 			l++
 		}
+
 		r, err := to.Receive(1, l, s.Applied)
 		if err != nil {
 			t.Fatal(err)
@@ -74,6 +76,8 @@ func TestInvalidSnapshotIsRejected(t *testing.T) {
 			t.Errorf("%s: Write returns %v and Commit %v, want ErrCorrupt", what, err, commit)
 		}
 	}
+
+	// The old replica has stayed in use.
 	wantValue(t, p, "stays", "x", 1)
 	to.write(1, p, put(2, "later", "y"))
 	to.close()
@@ -89,6 +93,7 @@ func TestLaterReplicaSupersedesReceiver(t *testing.T) {
 	to := open(t, smallOptions(t.TempDir()))
 	from.write(1, from.CreatePartition(1, lineage), puts(1, 10, 10)...)
 	s, all := chunks(t, from.Engine, 1)
+
 	r, err := to.Receive(1, s.Lineage, s.Applied)
 	if err != nil {
 		t.Fatal(err)
@@ -98,12 +103,14 @@ func TestLaterReplicaSupersedesReceiver(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	p := to.CreatePartition(1, lineage)
 	to.write(1, p, put(1, "newer", "x"))
 	if _, err := r.Commit(); err == nil {
 		t.Error("a snapshot replaced a newer replica")
 	}
 	wantValue(t, p, "newer", "x", 1)
+
 	aborted, err := to.Receive(1, s.Lineage, s.Applied)
 	if err != nil {
 		t.Fatal(err)
@@ -124,11 +131,14 @@ func TestCrashDuringInstall(t *testing.T) {
 	source := from.CreatePartition(1, lineage)
 	from.write(1, source, puts(1, 50, 100)...)
 	s, all := chunks(t, from.Engine, 1)
+
 	old := to.CreatePartition(1, lineage)
 	to.write(1, old, puts(1, 5, 10)...)
 	if err := to.flush(1, false); err != nil {
 		t.Fatal(err)
 	}
+
+	// The images are put together from the directory before and after a whole installation.
 	before := crashImage(t, to.dir)
 	receive(t, to.Engine, 1, s, all)
 	after := crashImage(t, to.dir)
@@ -138,6 +148,7 @@ func TestCrashDuringInstall(t *testing.T) {
 	withoutOld := crashImage(t, after)
 	copyFile(t, filepath.Join(before, "partitions", name), filepath.Join(after, "partitions", name))
 	copyFile(t, filepath.Join(after, "partitions", received), filepath.Join(before, "partitions", received))
+
 	for what, c := range map[string]struct {
 		dir     string
 		applied uint64
@@ -156,6 +167,7 @@ func TestCrashDuringInstall(t *testing.T) {
 		}
 		f.close()
 	}
+
 	lost := crashImage(t, after)
 	removeFile(t, "", filepath.Join(lost, "partitions", name))
 	f := open(t, smallOptions(lost))
@@ -171,6 +183,7 @@ func TestFailureAfterInstalledRecord(t *testing.T) {
 	from := open(t, smallOptions(t.TempDir()))
 	from.write(1, from.CreatePartition(1, lineage), puts(1, 50, 100)...)
 	s, all := chunks(t, from.Engine, 1)
+
 	for _, failing := range []string{"rename", "sync"} {
 		t.Run(failing, func(t *testing.T) {
 			t.Parallel()
@@ -185,11 +198,13 @@ func TestFailureAfterInstalledRecord(t *testing.T) {
 			}
 			o.WALFiles = files
 			o.OnFailure = func(error) {}
+
 			e, err := Open(o)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer e.Close()
+
 			r, err := e.Receive(1, s.Lineage, s.Applied)
 			if err != nil {
 				t.Fatal(err)
@@ -197,6 +212,7 @@ func TestFailureAfterInstalledRecord(t *testing.T) {
 			for _, c := range all {
 				err = errors.Join(err, r.Write(c))
 			}
+
 			obstacle := partitionPath(e.partitionsDir(), 1) // a file cannot replace a directory
 			if err := errors.Join(err, os.Mkdir(obstacle, 0o700)); err != nil {
 				t.Fatal(err)
@@ -205,6 +221,7 @@ func TestFailureAfterInstalledRecord(t *testing.T) {
 			if _, err := r.Commit(); err == nil {
 				t.Fatal("Commit has succeeded")
 			}
+
 			r.Abort()
 			_ = e.Close() // after a failure Close may return the error again
 			removeAll(t, obstacle)
@@ -231,12 +248,14 @@ func TestUnfinishedSnapshotIsDiscarded(t *testing.T) {
 	source := from.CreatePartition(9, lineage)
 	from.write(9, source, puts(1, 400, 5000)...)
 	s, all := chunks(t, from.Engine, 9)
+
 	old := to.CreatePartition(9, lineage)
 	to.write(9, old, put(1, "stale", "x"))
 	if err := to.flush(9, false); err != nil {
 		t.Fatal(err)
 	}
 	to.sync(records(9, put(2, "more", "x"))...) // the sync makes the flushed record durable
+
 	for _, whole := range []bool{false, true} { // the first is aborted, and its generation is in no WAL
 		r, err := to.Receive(9, s.Lineage, s.Applied)
 		if err != nil {
@@ -252,11 +271,14 @@ func TestUnfinishedSnapshotIsDiscarded(t *testing.T) {
 			r.Abort()
 		}
 	}
+
+	// The crash leaves the second received file behind, and the old replica's file is corrupt.
 	dir := crashImage(t, to.dir)
 	corrupt := partitionPath(filepath.Join(dir, "partitions"), 9)
 	if err := os.WriteFile(corrupt, make([]byte, 16384), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	again := open(t, smallOptions(dir))
 	if len(again.LostReplicas()) != 1 {
 		t.Fatalf("lost replicas %v, want 1", again.LostReplicas())
@@ -265,6 +287,7 @@ func TestUnfinishedSnapshotIsDiscarded(t *testing.T) {
 	if err != nil || !slices.Equal(left, []string{corrupt}) {
 		t.Errorf("files in partitions/: %v, %v; want only the corrupt one", left, err)
 	}
+
 	again.CreatePartition(9, lineage)
 	// A received file that could not be removed has the name of the next one.
 	next := receivingPath(again.partitionsDir(), 9, again.handles[9].generation+1)
@@ -273,6 +296,7 @@ func TestUnfinishedSnapshotIsDiscarded(t *testing.T) {
 		t.Fatalf("received files: %v, %v; want 1", stale, err)
 	}
 	copyFile(t, stale[0], next)
+
 	from.write(9, source, remove(401, "key-000007"), remove(402, "key-000300"))
 	s, all = chunks(t, from.Engine, 9)
 	p := receive(t, again.Engine, 9, s, all)
@@ -291,6 +315,7 @@ func TestLockedReceivedFileIsKept(t *testing.T) {
 	from.write(1, source, puts(1, 50, 100)...)
 	s, all := chunks(t, from.Engine, 1)
 	receive(t, to.Engine, 1, s, all)
+
 	dir := crashImage(t, to.dir)
 	received := receivingPath(filepath.Join(dir, "partitions"), 1, 1)
 	if err := os.Rename(partitionPath(filepath.Join(dir, "partitions"), 1), received); err != nil {
@@ -300,12 +325,14 @@ func TestLockedReceivedFileIsKept(t *testing.T) {
 	if locked, err := lock.TryLock(); err != nil || !locked {
 		t.Fatal(locked, err)
 	}
+
 	if e, err := Open(smallOptions(dir)); !errors.Is(err, disk.ErrTransient) {
 		t.Errorf("open with a locked file: %v, want disk.ErrTransient", err)
 		if err == nil {
 			_ = e.Close()
 		}
 	}
+
 	if err := lock.Unlock(); err != nil {
 		t.Fatal(err)
 	}

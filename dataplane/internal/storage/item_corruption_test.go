@@ -75,6 +75,7 @@ func TestCorruptIndexItemIsReported(t *testing.T) {
 			t.Errorf("Expired returns %d keys, %v; want ErrCorrupt", len(keys), err)
 		}
 	})
+
 	t.Run("age of idempotency keys", func(t *testing.T) {
 		t.Parallel()
 		b := newBusyPartition(t, smallOptions(t.TempDir()), 1)
@@ -123,6 +124,7 @@ func TestSnapshotFailsOnHiddenItem(t *testing.T) {
 			t.Parallel()
 			b := newBusyPartition(t, smallOptions(t.TempDir()), 1)
 			b.hide(kind)
+
 			s, err := b.Snapshot(1)
 			if err != nil {
 				t.Fatal(err)
@@ -147,6 +149,7 @@ func TestFlushReportsCorruption(t *testing.T) {
 		stored[0] ^= 1
 		return in.Put(key, stored)
 	}))
+
 	e := b.nextEntry(key, 0)
 	b.write(1, b.state, e)
 	if err := b.flush(1, false); !errors.Is(err, ErrCorrupt) {
@@ -194,6 +197,7 @@ func TestHiddenKeyIsNotAbsent(t *testing.T) {
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
+
 	err := boltOf(p.file).Update(func(tx *bbolt.Tx) error {
 		data := tx.Bucket(dataBucket)
 		corrupt := bytes.Clone(data.Get([]byte("key-2")))
@@ -203,6 +207,7 @@ func TestHiddenKeyIsNotAbsent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, _, _, err := p.Get([]byte("key-2")); !disk.IsCorrupt(err) {
 		t.Errorf("get a corrupt value: %v, want ErrCorrupt", err)
 	}
@@ -226,10 +231,12 @@ func TestHiddenKeyIsNotAbsentAfterScrub(t *testing.T) {
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
+
 	err := boltOf(p.file).Update(func(tx *bbolt.Tx) error { return tx.Bucket(dataBucket).Delete([]byte("key-7")) })
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f.scrubber().scrubPartition(1)
 	if _, _, found, err := p.Get([]byte("key-7")); !disk.IsCorrupt(err) {
 		t.Errorf("get the hidden key: found %v, %v; want ErrCorrupt", found, err)

@@ -14,6 +14,7 @@ func TestLargeCollectionsFollowWritesAndSurviveRestart(t *testing.T) {
 	options.ScrubRate = -1
 	f := open(t, options)
 	p := f.CreatePartition(1, lineage)
+
 	set := func(sequence uint64, key string, excess int) *entry.Entry {
 		e := put(sequence, key, strings.Repeat("x", entry.LargeCollectionBytes+excess))
 		e.Format = entry.SetFormat

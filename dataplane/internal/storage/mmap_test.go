@@ -30,6 +30,7 @@ func TestFileOutgrowsMemoryMap(t *testing.T) {
 		next += 3
 		return f.flush(1, true)
 	}
+
 	for range 2 { // the second snapshot reads from a map that bbolt has chosen
 		s, err := f.Snapshot(1)
 		if err != nil {
@@ -41,6 +42,7 @@ func TestFileOutgrowsMemoryMap(t *testing.T) {
 		if !errors.Is(err, disk.ErrTransient) {
 			t.Fatalf("flush beyond the map: %v, want disk.ErrTransient", err)
 		}
+
 		wantValue(t, p, fmt.Sprintf("key-%06d", next-1), string(puts(next-1, next-1, 1_000_000)[0].Value), next-1)
 		for err = nil; err == nil; {
 			_, err = s.Next()
@@ -52,9 +54,11 @@ func TestFileOutgrowsMemoryMap(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := scrubOnce(p.currentFile(), 1, p.generation); err != nil {
 		t.Error(err)
 	}
+
 	r := open(t, smallOptions(crashImage(t, o.Dir))).recovered(1)
 	if size := f.fileSize(); r.Applied.Sequence != next-1 || mapSizeOf(r.State) < 2*size {
 		t.Errorf("after a restart the file has %d entries and a map of %d bytes, want %d and twice %d", r.Applied.Sequence, mapSizeOf(r.State), next-1, size)
@@ -102,6 +106,7 @@ func TestAddressSpaceIsDivided(t *testing.T) {
 		if err := errors.Join(f.BindCluster("c", partition.Settings{Partitions: c.partitions}), f.flush(1, true)); err != nil {
 			t.Fatalf("%s: %v", c.what, err)
 		}
+
 		created := mapSizeOf(p)
 		f.close()
 		recovered := mapSizeOf(open(t, o).recovered(1).State)
@@ -116,6 +121,7 @@ func TestAddressSpaceIsDivided(t *testing.T) {
 func TestFailedSnapshotLeavesNoTransaction(t *testing.T) {
 	t.Parallel()
 	b := newBusyPartition(t, smallOptions(t.TempDir()), 1)
+
 	meta := 0
 	pages := len(readFile(t, partitionPath(b.partitionsDir(), 1))) / pageSize
 	for id := 2; id < pages; id++ { // corrupt every version of the list of buckets
@@ -127,6 +133,7 @@ func TestFailedSnapshotLeavesNoTransaction(t *testing.T) {
 	if meta == 0 {
 		t.Fatal("no page has the list of buckets")
 	}
+
 	for range 3 {
 		if s, err := b.Snapshot(1); !disk.IsCorrupt(err) {
 			t.Fatalf("snapshot %v, %v; want ErrCorrupt", s, err)

@@ -47,6 +47,7 @@ func TestModel(t *testing.T) {
 				rt.Error(err)
 			}
 		}()
+
 		rt.Repeat(map[string]func(*rapid.T){
 			"append":  m.append,
 			"replace": m.replace,
@@ -105,6 +106,7 @@ func (m *machine) append(rt *rapid.T) {
 	id, p := m.partition(rt)
 	n := rapid.IntRange(1, 20).Draw(rt, "entries")
 	size := rapid.SampledFrom([]int{0, 1, 100, 2000}).Draw(rt, "size")
+
 	var batch []*entry.Entry
 	for range n {
 		e := put(p.applied.Sequence+uint64(len(p.pending)+len(batch))+1, fmt.Sprintf("key-%d", rapid.IntRange(0, 9).Draw(rt, "key")), "")
@@ -120,6 +122,7 @@ func (m *machine) append(rt *rapid.T) {
 				e.Expires = p.loggedTime + entry.LoggedTime(rapid.IntRange(1, 1000).Draw(rt, "expires"))
 			}
 		}
+
 		e.Existed = p.hasValue(string(e.Key), batch)
 		p.loggedTime += entry.LoggedTime(rapid.SampledFrom([]int{0, 1, 200, 100_000}).Draw(rt, "time"))
 		e.LoggedAt = p.loggedTime
@@ -129,6 +132,7 @@ func (m *machine) append(rt *rapid.T) {
 				Fingerprint: entry.Fingerprint{byte(e.Sequence)},
 			}
 		}
+
 		if rapid.IntRange(0, 4).Draw(rt, "transaction") == 0 {
 			other := fmt.Sprintf("key-%d", rapid.IntRange(10, 12).Draw(rt, "other key"))
 			e = transactionEntry(e, other, p.hasValue(other, batch))
@@ -138,6 +142,7 @@ func (m *machine) append(rt *rapid.T) {
 		}
 		batch = append(batch, e)
 	}
+
 	m.sync(records(id, batch...))
 	p.pending = append(p.pending, batch...)
 }
@@ -203,6 +208,7 @@ func (m *machine) apply(rt *rapid.T) {
 	if len(p.pending) == 0 {
 		return
 	}
+
 	n := rapid.IntRange(1, len(p.pending)).Draw(rt, "entries")
 	p.state.Apply(p.pending[:n])
 	for _, e := range p.pending[:n] {
@@ -222,6 +228,7 @@ func (m *machine) apply(rt *rapid.T) {
 			}
 		}
 	}
+
 	p.pending = p.pending[n:]
 }
 
@@ -233,6 +240,7 @@ func (m *machine) expired(rt *rapid.T) {
 	} else {
 		m.restart(rt)
 	}
+
 	const forever = 1 << 60
 	found := map[string]bool{}
 	for {
@@ -248,6 +256,7 @@ func (m *machine) expired(rt *rapid.T) {
 			break
 		}
 	}
+
 	for k, e := range p.values {
 		if found[k] != (e.Expires != 0) {
 			rt.Fatalf("Expired returns %s: %v, its value expires at %d", k, found[k], e.Expires)
@@ -316,10 +325,12 @@ func (m *machine) open(rt *rapid.T) {
 		rt.Fatalf("lost replicas %v, want none", lost)
 	}
 	m.scrubAll(rt)
+
 	recovered := m.e.TakeRecovered()
 	if len(recovered) != len(m.models) {
 		rt.Fatalf("recovered %d replicas, want %d", len(recovered), len(m.models))
 	}
+
 	for _, r := range recovered {
 		p := m.models[r.Partition]
 		at := r.Applied.Sequence
@@ -334,6 +345,7 @@ func (m *machine) open(rt *rapid.T) {
 				rt.Fatalf("%s: log %v after a file up to %d has a gap", r.Partition, sequences(r.Log), at)
 			}
 		}
+
 		p.state = r.State
 		p.state.Apply(r.Log[:p.applied.Sequence-at])
 	}
@@ -351,12 +363,14 @@ func (m *machine) check(rt *rapid.T) {
 		if got := p.state.Size().Keys; got != int64(len(p.values)) {
 			rt.Fatalf("%s counts %d keys, want %d", id, got, len(p.values))
 		}
+
 		for id, want := range p.idempotency {
 			got, ok, err := p.state.IdempotencyResult(id)
 			if kept := want.LoggedAt+entry.IdempotencyRetention > p.appliedTime; err != nil || ok != kept || (ok && got != want) {
 				rt.Fatalf("result of idempotency key %x: %+v, found %v, %v; want %+v, found %v", id, got, ok, err, want, kept)
 			}
 		}
+
 		for i := range 10 {
 			key := fmt.Sprintf("key-%d", i)
 			want := p.values[key]

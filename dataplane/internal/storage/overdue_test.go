@@ -25,12 +25,14 @@ func TestSpaceReturns(t *testing.T) {
 				f := open(t, o)
 				f.write(2, f.CreatePartition(2, lineage), &entry.Entry{Kind: entry.Noop, Position: entry.Position{Sequence: 1, Epoch: 1}})
 				p := f.CreatePartition(1, lineage)
+
 				for round := range uint64(2) {
 					values := puts(60*round+1, 60*round+30, 100_000)
 					f.write(1, p, values...)
 					if err := f.flush(1, true); err != nil {
 						t.Fatal(err)
 					}
+
 					for _, e := range values {
 						f.write(1, p, shrink(e.Sequence+30, string(e.Key)))
 					}
@@ -71,6 +73,7 @@ func TestDeletesAreFlushed(t *testing.T) {
 					entries = append(entries, remove(test.keys+i, fmt.Sprintf("key-%06d", i)))
 				}
 				f.write(1, p, entries...)
+
 				for i := 0; i < 300 && test.scanEnd != ""; i++ {
 					s, err := p.Scan(ForList, []byte(test.scanEnd))
 					if err != nil {
@@ -81,6 +84,7 @@ func TestDeletesAreFlushed(t *testing.T) {
 					}
 					s.Close()
 				}
+
 				<-time.After(test.after + 5*time.Second)
 				if got := f.MemtableBytes() == 0; got != test.want {
 					t.Errorf("flushed: %v, want %v", got, test.want)

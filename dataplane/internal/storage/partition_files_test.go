@@ -35,6 +35,7 @@ func truncatedWALDir(t *testing.T) string {
 	o.WALRetention = 128 << 10
 	o.segmentBytes = 4 << 10
 	f := open(t, o)
+
 	for _, id := range []partition.ID{1, 2} {
 		p := f.CreatePartition(id, lineage)
 		f.sync(entry.Record{Partition: id, Lineage: lineage, Adopted: 3, Configuration: exampleConfiguration(id, 3)})
@@ -45,6 +46,7 @@ func truncatedWALDir(t *testing.T) string {
 			}
 		}
 	}
+
 	waittest.Eventually(t, "the WAL is truncated", func() bool {
 		return f.wal.FirstIndex() > 10
 	})
@@ -93,6 +95,7 @@ func TestCorruptFileMakesReplicaLost(t *testing.T) {
 			t.Parallel()
 			dir := crashImage(t, origin)
 			inject(t, partitionPath(filepath.Join(dir, "partitions"), 1))
+
 			for range 2 { // the second start must report it too
 				f := open(t, smallOptions(dir))
 				if r, ok := f.find(1); ok {
@@ -106,6 +109,8 @@ func TestCorruptFileMakesReplicaLost(t *testing.T) {
 				}
 				f.close()
 			}
+
+			// Creating the partition again ends the loss.
 			f := open(t, smallOptions(dir))
 			f.write(1, f.CreatePartition(1, 77))
 			if err := f.flush(1, true); err != nil {
@@ -177,6 +182,7 @@ func TestCrashBetweenFlushAndWALRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.close()
+
 	path := partitionPath(filepath.Join(dir, "partitions"), 1)
 	b, err := os.ReadFile(partitionPath(f.partitionsDir(), 1))
 	if err != nil {
@@ -186,10 +192,12 @@ func TestCrashBetweenFlushAndWALRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	unfinished := crashImage(t, dir)
+
 	g := open(t, smallOptions(dir))
 	if r := g.recovered(1); r.Applied.Sequence != 10 || len(r.Log) != 0 {
 		t.Errorf("recovered %+v, want a file up to 10 and no log", r)
 	}
+
 	// After a crash while the file was created, the WAL still has all entries.
 	truncateTo(5000)(t, "", partitionPath(filepath.Join(unfinished, "partitions"), 1))
 	g = open(t, smallOptions(unfinished))
@@ -215,6 +223,7 @@ func TestCorruptValueIsReported(t *testing.T) {
 	if err := f.flush(1, false); err != nil {
 		t.Fatal(err)
 	}
+
 	err := boltOf(p.file).Update(func(tx *bbolt.Tx) error {
 		b := tx.Bucket(dataBucket)
 		value := bytes.Clone(b.Get([]byte("corrupt value")))
@@ -226,6 +235,7 @@ func TestCorruptValueIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	wantValue(t, p, "good", "value", 1)
 	if v, _, ok, err := p.Get([]byte("corrupt value")); !errors.Is(err, ErrCorrupt) || ok {
 		t.Errorf("get a corrupt value: %q, found %v, %v; want ErrCorrupt", v, ok, err)
@@ -236,6 +246,7 @@ func TestCorruptValueIsReported(t *testing.T) {
 	if len(reported) != 2 || reported[0] != 1 {
 		t.Errorf("corruption reported for partitions %v, want 1 twice", reported)
 	}
+
 	s, err := f.Snapshot(1)
 	if err != nil {
 		t.Fatal(err)
@@ -260,6 +271,7 @@ func TestLockedFileIsNotLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.close()
+
 	for what, block := range map[string]func(t *testing.T, path string) (undo func() error){
 		"another process has locked it": func(t *testing.T, path string) func() error {
 			db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})
@@ -280,12 +292,14 @@ func TestLockedFileIsNotLost(t *testing.T) {
 			dir := crashImage(t, origin.Dir)
 			path := partitionPath(filepath.Join(dir, "partitions"), 1)
 			undo := block(t, path)
+
 			if e, err := Open(smallOptions(dir)); err == nil || disk.IsCorrupt(err) {
 				t.Errorf("open returns %v, want an error that is not ErrCorrupt", err)
 				if err == nil {
 					_ = e.Close()
 				}
 			}
+
 			if err := undo(); err != nil {
 				t.Fatal(err)
 			}

@@ -16,10 +16,12 @@ func TestMemtableBytesAreReleased(t *testing.T) {
 		*Partition
 		b flushBatch
 	}
+
 	apply := func(p *flushedPartition) { p.Apply(puts(p.applied.Sequence+1, p.applied.Sequence+3, 100)) }
 	begin := func(p *flushedPartition) { p.b, _ = p.beginFlush(true) }
 	finish := func(p *flushedPartition) { p.finishFlush(nil, &p.b) }
 	retire := func(p *flushedPartition) { p.retire() }
+
 	for name, steps := range map[string][]func(*flushedPartition){
 		"dropped":                    {apply, retire},
 		"flushed, then dropped":      {apply, begin, finish, retire},
@@ -67,12 +69,14 @@ func TestFormatIsStored(t *testing.T) {
 	options := smallOptions(t.TempDir())
 	f := open(t, options)
 	p := f.CreatePartition(1, lineage)
+
 	typed := put(1, "typed", "v")
 	expiring := put(2, "expiring", "w")
 	typed.Format = entry.NewFormat("text/html", "gzip")
 	expiring.Format = "text/plain"
 	expiring.Expires = 900
 	f.write(1, p, typed, expiring, put(3, "plain", "x"))
+
 	check := func(when string, p *Partition) {
 		t.Helper()
 		for _, want := range []*entry.Entry{typed, expiring, put(3, "plain", "x")} {
@@ -85,6 +89,7 @@ func TestFormatIsStored(t *testing.T) {
 			}
 		}
 	}
+
 	check("in the memtable", p)
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
@@ -98,6 +103,7 @@ func TestNextExpiryAfterFlush(t *testing.T) {
 	t.Parallel()
 	f := open(t, smallOptions(t.TempDir()))
 	p := f.CreatePartition(1, lineage)
+
 	expiring := func(sequence uint64, key string, at entry.LoggedTime) *entry.Entry {
 		e := put(sequence, key, "v")
 		e.Expires = at
@@ -115,16 +121,19 @@ func TestNextExpiryAfterFlush(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	f.write(1, p, expiring(1, "late", 900), expiring(2, "early", 500), put(3, "never", "v"))
 	want("in the memtable", 500)
 	flush()
 	want("in the file", 500)
+
 	f.write(1, p, put(4, "never", "w"))
 	flush()
 	want("after another flush", 500)
 	if keys, err := p.Expired(600, 10); err != nil || len(keys) != 1 || string(keys[0]) != "early" {
 		t.Errorf("expired at 600: %q, %v; want early", keys, err)
 	}
+
 	f.write(1, p, remove(5, "early"))
 	flush()
 	want("after the first was deleted", 900)
@@ -157,6 +166,7 @@ func TestIdempotencyResultExpires(t *testing.T) {
 	first.LoggedAt = 1000
 	first.Idempotency = &entry.Idempotency{ID: entry.IdempotencyID{1}}
 	f.write(1, p, first)
+
 	until := first.LoggedAt + entry.IdempotencyRetention
 	for i, at := range []entry.LoggedTime{1000, until - 1, until} {
 		e := put(uint64(2+i), "other", "v")
@@ -184,10 +194,12 @@ func TestRequestsSurviveFlushAndReplay(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.write(1, p, entries[10:]...)
+
 	f.close()
 	f = open(t, o)
 	r := f.recovered(1)
 	r.State.Apply(r.Log)
+
 	for _, e := range entries {
 		result, applied, forgotten := r.State.Request(e.Request)
 		if wantForgotten := e.Sequence < 15; forgotten != wantForgotten || applied == wantForgotten || (applied && result.Sequence != e.Sequence) {

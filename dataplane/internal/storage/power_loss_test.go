@@ -110,6 +110,7 @@ func (p *powerLoss) losePower(when string) {
 	if err := p.wal.Forget(crashed, p.dir, func() bool { return false }); err != nil {
 		p.t.Error(err)
 	}
+
 	for path, f := range p.content {
 		if err := f.forget(filepath.Join(crashed, "partitions"), p.nameOf(path, f)); err != nil {
 			p.t.Error(err)
@@ -118,6 +119,7 @@ func (p *powerLoss) losePower(when string) {
 	if err := p.forgetNames(filepath.Join(crashed, "partitions")); err != nil {
 		p.t.Error(err)
 	}
+
 	p.images++
 	(*p.check.Load())(crashed, when)
 	if err := os.RemoveAll(crashed); err != nil {
@@ -146,6 +148,7 @@ func (p *powerLoss) forgetNames(image string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, n := range now {
 		info, err := n.Info()
 		if err != nil {
@@ -157,6 +160,7 @@ func (p *powerLoss) forgetNames(image string) error {
 				synced = name
 			}
 		}
+
 		path := filepath.Join(image, n.Name())
 		if synced == "" {
 			err = os.Remove(path)
@@ -195,6 +199,7 @@ func (p *powerLoss) watch(f *bbolt.DB) {
 	p.mu.Lock()
 	p.content[f.Path()] = loss
 	p.mu.Unlock()
+
 	db := newFaultyDB(f)
 	write := *db.writeAt
 	*db.writeAt = func(b []byte, offset int64) (int, error) {
@@ -204,6 +209,7 @@ func (p *powerLoss) watch(f *bbolt.DB) {
 			p.files.Lock()
 			loss.committing = true
 		}
+
 		loss.mu.Lock()
 		defer loss.mu.Unlock()
 		loss.unsynced = append(loss.unsynced, u)
@@ -249,6 +255,7 @@ func wantEntries(t *testing.T, dir, when string, acked uint64, size int) {
 		return
 	}
 	defer e.Close() //nolint:errcheck // only read from
+
 	for _, lost := range e.LostReplicas() {
 		t.Errorf("%s: %s is lost: %v", when, lost.Partition, lost.Reason)
 	}
@@ -259,6 +266,7 @@ func wantEntries(t *testing.T, dir, when string, acked uint64, size int) {
 		}
 		return
 	}
+
 	r := &list[0]
 	r.State.Apply(r.Log)
 	if at, _ := r.State.Applied(); at.Sequence < acked {
@@ -310,6 +318,7 @@ func TestPowerLossDuringInstall(t *testing.T) {
 			wantEntries(t, dir, when, 5, 2000)
 		}
 	})
+
 	r, err := f.Receive(1, s.Lineage, s.Applied)
 	if err != nil {
 		t.Fatal(err)
@@ -320,12 +329,14 @@ func TestPowerLossDuringInstall(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	state, err := r.Commit()
 	if err != nil {
 		t.Fatal(err)
 	}
 	installed.Store(true)
 	p.losePower("after the installation")
+
 	f.write(1, state, put(301, "after", "y"))
 	p.losePower("after another write")
 	if p.images < 4 {
@@ -343,6 +354,7 @@ func TestPowerLossDuringWALTruncation(t *testing.T) {
 	o.WALRetention = 128 << 10
 	o.segmentBytes = 4 << 10
 	f := open(t, o)
+
 	state := f.CreatePartition(1, lineage)
 	f.write(1, state, puts(1, 20, 300)...)
 	p.flush(f)
@@ -350,10 +362,12 @@ func TestPowerLossDuringWALTruncation(t *testing.T) {
 		entries, _ := f.retention.unflushedEntries(1)
 		return len(entries) == 0
 	})
+
 	adopted := entry.Record{Partition: 1, Lineage: lineage, Adopted: 2, Configuration: exampleConfiguration(1, 2)}
 	f.sync(slices.Repeat([]entry.Record{adopted}, 100)...) // these records fill a WAL segment, and need not be kept
 	check := func(dir, when string) { wantEntries(t, dir, when, 20, 300) }
 	p.check.Store(&check)
+
 	f.manifest.mu.Lock() // the lock blocks the checkpoint
 	done := make(chan struct{})
 	f.Append([]entry.Record{adopted}, func() { close(done) })
@@ -364,6 +378,7 @@ func TestPowerLossDuringWALTruncation(t *testing.T) {
 		<-tick.C
 	}
 	blocked := begun()
+
 	f.flusher.truncateWAL()
 	p.losePower("before the checkpoint is written")
 	f.manifest.mu.Unlock()
@@ -371,6 +386,7 @@ func TestPowerLossDuringWALTruncation(t *testing.T) {
 	if !blocked {
 		t.Error("no WAL segment was begun")
 	}
+
 	f.flusher.truncateWAL()
 	p.losePower("after the checkpoint is written")
 }

@@ -59,10 +59,12 @@ func TestLostFileStaysUntilPartitionIsFullyReplicated(t *testing.T) {
 	f := open(t, o)
 	f.replaceWith("last copy")
 	f.close()
+
 	path := partitionPath(f.partitionsDir(), 1)
 	for _, metaPage := range []int{0, pageSize} {
 		writeByte(t, path, metaPage+16, 0xff)
 	}
+
 	for range 2 {
 		f = open(t, o)
 		f.replaceWith("empty learner")
@@ -71,6 +73,7 @@ func TestLostFileStaysUntilPartitionIsFullyReplicated(t *testing.T) {
 		}
 		f.close()
 	}
+
 	isFullyReplicated.Store(true)
 	if open(t, o).isInQuarantine("last copy") {
 		t.Error("the file exceeds the limit, and stays although its partition is whole")

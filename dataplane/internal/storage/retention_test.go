@@ -22,11 +22,13 @@ func TestRetention(t *testing.T) {
 			t.Errorf("%s: first needed batch %d, want %d", what, got, needed)
 		}
 	}
+
 	want("empty", 0)
 	segment(1, 1, 2, 3)
 	segment(11, 4, 5, 6)
 	segment(21)
 	want("nothing flushed", 1)
+
 	r.releaseFlushed(1, 1, 2)
 	want("part of the first segment flushed", 1)
 	r.releaseFlushed(1, 1, 3)
@@ -34,6 +36,7 @@ func TestRetention(t *testing.T) {
 	if !r.dropBefore(11) || r.dropBefore(11) || r.bytes() != 200 {
 		t.Errorf("after truncation: %d bytes, want 200", r.bytes())
 	}
+
 	r.add(1, put(5, "k", ""))
 	want("5 and 6 replaced", 11)
 	r.releaseFlushed(1, 1, 4)
@@ -41,10 +44,12 @@ func TestRetention(t *testing.T) {
 	r.add(1, put(2, "k", ""))
 	r.releaseFlushed(1, 1, 1)
 	want("everything replaced", 21)
+
 	r.beginSegment(31)
 	want("a new segment begun", 21)
 	r.forget(1)
 	want("forgotten", 31)
+
 	first, holders := r.oldestHolders()
 	if first != 31 || len(holders) != 0 {
 		t.Errorf("oldest segment %d, held by %v; want 31 and none", first, holders)
@@ -72,6 +77,7 @@ func TestUnflushedBytes(t *testing.T) {
 	t.Parallel()
 	r := newRetention()
 	r.beginSegment(1)
+
 	want := func(what string, entries ...uint64) {
 		t.Helper()
 		sum := int64(0)
@@ -82,13 +88,16 @@ func TestUnflushedBytes(t *testing.T) {
 			t.Errorf("%s: %d unflushed bytes, want %d", what, got, sum)
 		}
 	}
+
 	for s := uint64(1); s <= 4; s++ {
 		r.add(1, put(s, "key", "value"))
 	}
 	r.add(2, put(1, "key", "value"))
 	want("after appends", 1, 2, 3, 4, 1)
+
 	r.add(1, put(3, "key", "value"))
 	want("after an entry replaced later ones", 1, 2, 3, 1)
+
 	r.releaseFlushed(1, 1, 1)
 	want("after a flush of one entry", 2, 3, 1)
 	r.releaseFlushed(1, 1, 3)

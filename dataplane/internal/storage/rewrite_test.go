@@ -43,12 +43,14 @@ func TestCorruptPartitionDoesNotKeepWAL(t *testing.T) {
 		corrupt := f.CreatePartition(1, lineage)
 		busy := f.CreatePartition(2, lineage)
 		failFlushes(f, corrupt)
+
 		value := strings.Repeat("v", 1<<20)
 		var entries []*entry.Entry
 		for s := range fullOrShort[uint64](34, 9) {
 			entries = append(entries, put(s+1, fmt.Sprint(s), value))
 		}
 		f.write(1, corrupt, entries...)
+
 		written := f.wal.LastIndex()
 		for s := range uint64(len(entries) + 2) {
 			f.write(2, busy, put(s+1, "key", value))
@@ -56,6 +58,7 @@ func TestCorruptPartitionDoesNotKeepWAL(t *testing.T) {
 		waittest.Eventually(t, "the WAL is truncated", func() bool {
 			return f.wal.FirstIndex() > written
 		})
+
 		f.close()
 		wantLog(t, "restart", f.dir, entries)
 	})
@@ -74,6 +77,7 @@ func TestWALRepairRewritesCorruptPartition(t *testing.T) {
 		entries := puts(1, 100, 1000)
 		failFlushes(f, p)
 		f.write(1, p, entries...)
+
 		written := f.wal.LastIndex()
 		f.flusher.requestWALRepair()
 		waittest.Eventually(t, "the WAL is repaired", func() bool {
@@ -104,6 +108,7 @@ func TestCrashDuringRewrite(t *testing.T) {
 			f.writer.append(appendRequest{internal: &record{kind: idleRecord}, newSegment: true})
 			f.sync()
 			first := f.retention.lastSegment()
+
 			r := &rewriteProgress{partition: 1, batchBytes: 5 * want[0].Size()}
 			for batch := 1; batch <= 2; batch++ {
 				f.writer.append(appendRequest{rewrite: r})
@@ -115,10 +120,12 @@ func TestCrashDuringRewrite(t *testing.T) {
 				f.flusher.truncateWAL()
 				wantLog(t, fmt.Sprintf("crash after batch %d", batch), crashImage(t, f.dir), want)
 			}
+
 			if !f.flusher.rewrite(r) {
 				t.Fatal("the rewrite failed")
 			}
 			wantLog(t, "crash before the truncation", crashImage(t, f.dir), want)
+
 			f.flusher.truncateWAL()
 			if got := f.wal.FirstIndex(); got != first {
 				t.Fatalf("the WAL begins with batch %d, want %d", got, first)
@@ -146,6 +153,7 @@ func TestNeedlessRewriteIsLeftOut(t *testing.T) {
 			f.write(1, f.CreatePartition(1, lineage), puts(1, 20, 100)...)
 			f.writer.append(appendRequest{internal: &record{kind: idleRecord}, newSegment: true})
 			f.sync()
+
 			if test.flushed {
 				if err := f.flush(1, false); err != nil {
 					t.Fatal(err)
@@ -157,6 +165,7 @@ func TestNeedlessRewriteIsLeftOut(t *testing.T) {
 				f.flusher.retryAt[1] = later
 				f.disk.lastNoSpace.Store(&later)
 			}
+
 			before := f.wal.LastIndex()
 			f.flusher.rewriteOldest()
 			if got := f.wal.LastIndex() > before; got != test.want {

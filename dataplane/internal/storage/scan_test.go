@@ -21,6 +21,7 @@ func TestScanIsPointInTime(t *testing.T) {
 		p := f.CreatePartition(1, lineage)
 		values := map[string]string{}
 		sequence := uint64(0)
+
 		write := func() {
 			for range rapid.IntRange(1, 20).Draw(rt, "writes") {
 				sequence++
@@ -39,6 +40,7 @@ func TestScanIsPointInTime(t *testing.T) {
 				}
 			}
 		}
+
 		for range 4 {
 			write()
 			want := maps.Clone(values)
@@ -46,6 +48,7 @@ func TestScanIsPointInTime(t *testing.T) {
 			if err != nil {
 				rt.Fatal(err)
 			}
+
 			start := fmt.Sprintf("k%02d", rapid.IntRange(0, 30).Draw(rt, "start"))
 			maps.DeleteFunc(want, func(k, _ string) bool { return k < start })
 			var keys []string
@@ -61,17 +64,20 @@ func TestScanIsPointInTime(t *testing.T) {
 					rt.Fatalf("got %q with %q (%d bytes), %v, want %q", i.Key, i.Value, i.Size, err, want[string(i.Key)])
 				}
 				keys = append(keys, string(i.Key))
+
 				if len(keys) == 1 { // memtables change, and the mutable one may become immutable
 					sequence++
 					f.write(1, p, put(sequence, "k15", "later"))
 					values["k15"] = "later"
 				}
 			}
+
 			s.Close()
 			if !slices.Equal(keys, slices.Sorted(maps.Keys(want))) {
 				rt.Fatalf("got %q, want %q", keys, slices.Sorted(maps.Keys(want)))
 			}
 		}
+
 		if err := f.Close(); err != nil {
 			rt.Fatal(err)
 		}

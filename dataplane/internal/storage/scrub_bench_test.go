@@ -28,6 +28,7 @@ func BenchmarkWriteBesideScrub(b *testing.B) {
 			if err := e.flush(0, false); err != nil {
 				b.Fatal(err)
 			}
+
 			s := uint64(keys)
 			scrubbed := counterValue(b, registry, "holdfast_storage_scrubbed_bytes_total")
 			b.ResetTimer()
@@ -44,6 +45,7 @@ func BenchmarkWriteBesideScrub(b *testing.B) {
 				p.Apply(batch)
 				done += len(batch)
 			}
+
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "records/s")
 			b.ReportMetric(float64((cpuTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/record")
 			scrubbed = counterValue(b, registry, "holdfast_storage_scrubbed_bytes_total") - scrubbed
@@ -59,6 +61,7 @@ func BenchmarkScrub(b *testing.B) {
 	if err := e.flush(0, false); err != nil {
 		b.Fatal(err)
 	}
+
 	read := int64(0)
 	before := cpuTime()
 	for b.Loop() {
@@ -75,6 +78,7 @@ func BenchmarkScrub(b *testing.B) {
 		}
 		s.Close()
 	}
+
 	b.SetBytes(read / int64(b.N))
 	b.ReportMetric(float64((cpuTime()-before).Microseconds())/(float64(read)/(1<<20)), "cpu-us/MiB")
 }

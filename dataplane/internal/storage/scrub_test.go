@@ -70,6 +70,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 				}
 				reported.Store(int64(id))
 			}
+
 			f := open(t, o)
 			for id := range partition.ID(4) {
 				p := f.CreatePartition(id, lineage)
@@ -79,6 +80,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			s := f.scrubber()
 			for _, id := range f.partitionIDs() {
 				s.scrubPartition(id)
@@ -89,6 +91,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 			if got := counterValue(t, registry, "holdfast_storage_scrubbed_bytes_total"); got < 4*300*500 {
 				t.Fatalf("scrub read %v bytes, want all files", got)
 			}
+
 			flipByteOf(t, partitionPath(filepath.Join(f.dir, "partitions"), 3), text)
 			s.scrubPartition(3)
 			if reported.Load() != 3 || counterValue(t, registry, "holdfast_storage_scrub_errors_total") != 1 {
@@ -114,6 +117,8 @@ func TestScrubFindsHiddenKeyDuringFlushes(t *testing.T) {
 	if err := b.flush(1, false); err != nil {
 		t.Fatal(err)
 	}
+
+	// A lower count of elements hides the last key of a leaf.
 	id := 2
 	for page := b.page(id); page[8] != leafPage || !bytes.Contains(page, []byte("q-000900")); page = b.page(id) {
 		id++
@@ -125,6 +130,7 @@ func TestScrubFindsHiddenKeyDuringFlushes(t *testing.T) {
 	if _, _, found, err := b.state.Get([]byte(key)); found || err != nil {
 		t.Fatalf("get the hidden key %q: found %v, %v; want it absent", key, found, err)
 	}
+
 	reported.Store(0)
 	passes := counterValue(t, registry, "holdfast_storage_scrub_passes_total")
 	for deadline := time.Now().Add(hangLimit); reported.Load() == 0; {
@@ -160,6 +166,7 @@ func TestScrubRate(t *testing.T) {
 		e := &Engine{}
 		e.metrics = newMetrics(prometheus.NewRegistry())
 		s := scrubber{engine: e, rate: 1 << 20, pass: scrubPass{dueAt: time.Now()}}
+
 		read := func(bytes int64, waits, reads time.Duration) time.Duration {
 			began := time.Now()
 			for range bytes / 4096 {
@@ -168,6 +175,7 @@ func TestScrubRate(t *testing.T) {
 			}
 			return time.Since(began)
 		}
+
 		for _, c := range []struct {
 			what         string
 			bytes        int64

@@ -44,6 +44,7 @@ func TestScrubRepairsCorruptWAL(t *testing.T) {
 				o.ScrubRate = -1
 				o.Logger = slog.New(slog.NewTextHandler(logged, nil))
 				f := open(t, o)
+
 				for id := range partition.ID(3) { // half of partition 2 is not committed and cannot be flushed
 					p := f.CreatePartition(id, lineage)
 					for _, e := range puts(1, 40, 700) {
@@ -54,10 +55,12 @@ func TestScrubRepairsCorruptWAL(t *testing.T) {
 						}
 					}
 				}
+
 				s := f.scrubber()
 				if !s.scrubWAL() || counterValue(t, registry, "holdfast_storage_scrub_errors_total") != 0 {
 					t.Fatal("scrub of a valid WAL reports corruption")
 				}
+
 				files := segmentPaths(t, f.dir)
 				if len(files) < 4 {
 					t.Fatalf("%d files, want at least 4", len(files))
@@ -66,10 +69,12 @@ func TestScrubRepairsCorruptWAL(t *testing.T) {
 				if !s.scrubWAL() || counterValue(t, registry, "holdfast_storage_scrub_errors_total") != 1 {
 					t.Fatal("scrub of the corrupt WAL does not report one error")
 				}
+
 				waittest.Eventually(t, "the WAL is repaired", func() bool { return logged.has("WAL repaired") })
 				if !s.scrubWAL() || counterValue(t, registry, "holdfast_storage_scrub_errors_total") != 1 {
 					t.Error("scrub of the repaired WAL reports corruption")
 				}
+
 				g := open(t, smallOptions(crashImage(t, f.dir)))
 				for id := range partition.ID(3) {
 					r := g.recovered(id)
@@ -96,6 +101,7 @@ func TestWaitingWALRepairBeginsOneSegment(t *testing.T) {
 		f.CreatePartition(1, lineage)
 		f.sync(records(1, entries...)...) // the entries are not committed
 		corruptBatch(t, segmentPaths(t, f.dir)[0], 0)
+
 		for range 5 {
 			f.scrubber().scrubWAL()
 			<-time.After(minScrubRest)
@@ -104,6 +110,7 @@ func TestWaitingWALRepairBeginsOneSegment(t *testing.T) {
 		if len(files) != 2 {
 			t.Fatalf("the WAL has %d segments, want 2", len(files))
 		}
+
 		corruptBatch(t, files[1], 0)
 		damaged := f.wal.LastIndex()
 		free.Store(1 << 30)
@@ -131,12 +138,14 @@ func TestWALRepairRetriesTruncation(t *testing.T) {
 		o.WALFiles = files
 		o.Logger = slog.New(slog.NewTextHandler(logged, nil))
 		f := open(t, o)
+
 		f.flusher.requestWALRepair()
 		waittest.Eventually(t, "the truncation fails", func() bool { return logged.has("WAL not truncated") })
 		synctest.Wait()
 		if logged.has("WAL repaired") {
 			t.Fatal("the repair has ended without a truncation")
 		}
+
 		hasSpace.Store(true)
 		waittest.Eventually(t, "the WAL is repaired", func() bool { return logged.has("WAL repaired") && f.wal.FirstIndex() > 1 })
 	})
@@ -167,6 +176,7 @@ func TestScrubWALDuringWrites(t *testing.T) {
 	o.WALRetention = 64 << 10
 	f := open(t, o)
 	p := f.CreatePartition(1, lineage)
+
 	var writing sync.WaitGroup
 	var end atomic.Bool
 	writing.Go(func() {
@@ -175,6 +185,7 @@ func TestScrubWALDuringWrites(t *testing.T) {
 			f.write(1, p, e)
 		}
 	})
+
 	for s := f.scrubber(); !end.Load(); {
 		s.scrubWAL()
 	}
@@ -221,6 +232,7 @@ func TestScrubRepairsStoreFile(t *testing.T) {
 	path := filepath.Join(f.dir, storeFile)
 	whole := readFile(t, path)
 	s := f.scrubber()
+
 	for n, damage := range []func(){
 		func() {},
 		func() { writeByte(t, path, 30, whole[30]^1) },

@@ -17,6 +17,7 @@ func TestSizeOfPartition(t *testing.T) {
 	t.Parallel()
 	f := open(t, smallOptions(t.TempDir()))
 	p := f.CreatePartition(1, lineage)
+
 	want := func(when string, keys, bytes int64) {
 		t.Helper()
 		if got := p.Size(); got != (partitionfile.DataStats{Keys: keys, Bytes: bytes}) {
@@ -29,6 +30,7 @@ func TestSizeOfPartition(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	absent := remove(6, "x") // an Idempotency-Key logs such a deletion
 	absent.Existed = false
 	f.write(1, p, put(1, "a", "1"), put(2, "b", "123"), put(3, "c", "1"), overwrite(4, "a", "1234567"), remove(5, "c"), absent)

@@ -22,6 +22,7 @@ func chunks(t *testing.T, e *Engine, id partition.ID) (*Snapshot, [][]byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var out [][]byte
 	for {
 		c, err := s.Next()
@@ -33,6 +34,7 @@ func chunks(t *testing.T, e *Engine, id partition.ID) (*Snapshot, [][]byte) {
 		}
 		out = append(out, c)
 	}
+
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -84,6 +86,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 			t.Errorf("chunk has %d bytes, want about %d", len(c), targetChunkSize)
 		}
 	}
+
 	check := func(p *Partition) {
 		t.Helper()
 		for _, e := range entries[:200] {
@@ -102,8 +105,10 @@ func TestSnapshotRoundTrip(t *testing.T) {
 			t.Errorf("applied %v %x, want %v %x", at, hash, wantAt, wantHash)
 		}
 	}
+
 	p := receive(t, to.Engine, 9, s, all)
 	check(p)
+
 	to.write(9, p, put(202, "after", "y"))
 	to.close()
 	again := open(t, smallOptions(to.dir))
@@ -143,6 +148,7 @@ func TestSnapshotIsConsistentDuringWrites(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var all [][]byte
 	for n := uint64(301); ; n++ {
 		c, err := s.Next()
@@ -161,6 +167,7 @@ func TestSnapshotIsConsistentDuringWrites(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	p := receive(t, to.Engine, 1, s, all)
 	for _, e := range puts(1, 300, 3000) {
 		wantValue(t, p, string(e.Key), string(e.Value), e.Sequence)
@@ -181,6 +188,7 @@ func TestSnapshotFailsOnMissingKey(t *testing.T) {
 	if err := from.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := boltOf(p.file).Update(func(tx *bbolt.Tx) error {
 		c := tx.Bucket(dataBucket).Cursor()
 		c.First()
@@ -188,6 +196,7 @@ func TestSnapshotFailsOnMissingKey(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	s, err := from.Snapshot(1)
 	if err != nil {
 		t.Fatal(err)
@@ -209,6 +218,7 @@ func TestDropDuringSnapshot(t *testing.T) {
 	t.Parallel()
 	f := open(t, smallOptions(t.TempDir()))
 	f.write(1, f.CreatePartition(1, lineage), puts(1, 200, 3000)...)
+
 	s, err := f.Snapshot(1)
 	if err != nil {
 		t.Fatal(err)
@@ -216,6 +226,7 @@ func TestDropDuringSnapshot(t *testing.T) {
 	if _, err := s.Next(); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := f.Drop(1); err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ func TestSyncTimeIsMedianOfRecentSmallCommits(t *testing.T) {
 	const ms = time.Millisecond
 	var s syncTimes
 	now := time.Unix(0, 0)
+
 	for _, phase := range []struct {
 		name           string
 		commits, bytes int

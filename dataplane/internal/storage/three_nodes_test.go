@@ -93,6 +93,7 @@ func newThreeNodes(tb testing.TB, c threeNodesCase) *threeNodes {
 		n.peers[i] = p
 		n.groups[i] = replica.NewExecutorGroup(replica.Config{Self: p, Driver: &memtableDriver{sharedResources{history: history.NewLog(256 << 20)}}})
 	}
+
 	for i := range c.partitions {
 		m.Partitions = append(m.Partitions, partition.Configuration{
 			ID:        partition.ID(i),
@@ -102,6 +103,7 @@ func newThreeNodes(tb testing.TB, c threeNodesCase) *threeNodes {
 			Replicas:  replicas,
 		})
 	}
+
 	for _, g := range n.groups {
 		g.SetMap(n.now, m)
 		for _, p := range n.peers {
@@ -117,6 +119,7 @@ func (n *threeNodes) write(count int) (messages float64) {
 	random := rand.New(rand.NewPCG(1, 2))
 	value := make([]byte, 100)
 	n.messages = 0
+
 	for i := 1; i <= count; i++ {
 		k := random.IntN(100_000)
 		primary := k % n.partitions % 3
@@ -129,12 +132,14 @@ func (n *threeNodes) write(count int) (messages float64) {
 			op.Idempotency = &entry.Idempotency{}
 			binary.BigEndian.PutUint64(op.Idempotency.ID[:], random.Uint64())
 		}
+
 		n.groups[primary].Propose(n.now, op)
 		if i%n.round == 0 || i == count {
 			n.settle()
 			n.tick()
 		}
 	}
+
 	if n.done != count {
 		n.tb.Fatalf("%s: %d of %d writes are done", n.name, n.done, count)
 	}
@@ -166,6 +171,7 @@ func (n *threeNodes) handleOutput(node int) {
 	for i := range n.out.Records {
 		n.buffer = appendRecord(n.buffer[:0], new(newRecord(&n.out.Records[i])))
 	}
+
 	for i := range n.out.Messages {
 		e := &n.out.Messages[i]
 		n.buffer = wire.AppendMessage(n.buffer[:0], &e.Message)
@@ -176,6 +182,7 @@ func (n *threeNodes) handleOutput(node int) {
 		n.groups[e.To[0]-'0'].Step(n.now, n.peers[node], &n.decoded)
 		n.messages++
 	}
+
 	for i := range n.out.Responses {
 		if n.out.Responses[i].Outcome == replica.Done {
 			n.done++

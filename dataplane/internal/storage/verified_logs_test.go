@@ -26,6 +26,7 @@ func TestCleanStopKeepsLogsVerified(t *testing.T) {
 			if err := f.CloseVerified([]partition.ID{1}); err != nil {
 				t.Fatal(err)
 			}
+
 			if err := test.nextStart(open(t, o).Engine); err != nil {
 				t.Fatal(err)
 			}

@@ -106,6 +106,7 @@ func TestCorruptWALIsRejected(t *testing.T) {
 	if len(files) < 3 {
 		t.Fatalf("%d WAL segments, want at least 3", len(files))
 	}
+
 	for n, path := range files {
 		all := batchOffsets(t, path)
 		name := filepath.Base(path)
@@ -139,6 +140,7 @@ func TestIncompleteWALIsRejected(t *testing.T) {
 	t.Parallel()
 	origin := multiFileDir(t)
 	files := segmentPaths(t, origin)
+
 	for what, test := range map[string]struct {
 		file string
 		do   func(t *testing.T, dir, path string)
@@ -196,6 +198,7 @@ func TestUnfinishedLastBatchIsDropped(t *testing.T) {
 	path := files[len(files)-1]
 	all := batchOffsets(t, path)
 	last := all[len(all)-1]
+
 	for what, change := range map[string]func([]byte) []byte{
 		"missing":       zeroRange(last[0], last[1]),
 		"first half":    zeroRange((last[0]+last[1])/2, last[1]),
@@ -213,6 +216,7 @@ func TestUnfinishedLastBatchIsDropped(t *testing.T) {
 			if got := len(f.recovered(1).Log); got != 59 {
 				t.Fatalf("recovered %d entries, want 59", got)
 			}
+
 			f.sync(records(1, put(60, "short", "x"))...)
 			f.sync(records(1, put(61, "short", "y"))...)
 			f = open(t, smallOptions(crashImage(t, dir)))
@@ -231,6 +235,7 @@ func TestShortenedWALIsRejected(t *testing.T) {
 	p := f.CreatePartition(1, lineage)
 	f.write(1, p, puts(1, 5, 10)...)
 	earlier := crashImage(t, f.dir)
+
 	f.write(1, p, puts(6, 10, 10)...)
 	if err := f.flush(1, false); err != nil {
 		t.Fatal(err)
@@ -238,6 +243,7 @@ func TestShortenedWALIsRejected(t *testing.T) {
 	flushed := crashImage(t, f.dir)
 	f.close()
 	closed := crashImage(t, f.dir)
+
 	for what, dir := range map[string]string{"partition file": flushed, "store.json": closed} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
@@ -290,6 +296,7 @@ func TestWALWithoutLastBatchIsRejected(t *testing.T) {
 	f.write(1, f.CreatePartition(1, lineage), puts(1, 5, 10)...)
 	f.close()
 	open(t, smallOptions(f.dir)).close() // unchanged, it opens
+
 	id, _, err := readIdentity(f.dir, "n1")
 	if err != nil {
 		t.Fatal(err)
@@ -297,6 +304,7 @@ func TestWALWithoutLastBatchIsRejected(t *testing.T) {
 	if err := id.update(func(s *storeState) error { s.WALEnd++; return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	if e, err := Open(smallOptions(f.dir)); !errors.Is(err, ErrCorrupt) {
 		if err == nil {
 			_ = e.Close()

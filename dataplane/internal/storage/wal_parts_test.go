@@ -25,6 +25,7 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 		n := int(sequence-1)*partitions + int(id-1)
 		return put(sequence, fmt.Sprint("key ", n), fmt.Sprintf("%0*d", []int{3 * partSize, 5, partSize + 1, 5, partSize, 5, 5}[n%7], n))
 	}
+
 	synctest.Test(t, func(t *testing.T) { // no append reaches maxPartsAge
 		p := newPowerLoss(t)
 		f := open(t, p.options())
@@ -35,6 +36,7 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 			f.CreatePartition(id, lineage)
 		}
 		f.sync()
+
 		// reopen checks the logs, and appends an entry in parts to partition 1. It returns how many entries that
 		// partition had.
 		reopen := func(dir, when string) (had uint64) {
@@ -46,6 +48,7 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 				return 0
 			}
 			defer e.Close() //nolint:errcheck // the next Open shows what was written
+
 			logs := map[partition.ID][]*entry.Entry{}
 			for _, r := range e.TakeRecovered() {
 				logs[r.Partition] = r.Log
@@ -60,17 +63,20 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 					t.Errorf("%s: %s has a wrong value", when, id)
 				}
 			}
+
 			had = uint64(len(logs[1]))
 			next := entryOf(1, had+1)
 			e.writer.largeBytes = len(next.Value) - 1
 			e.Append(records(1, next), nil)
 			return had
 		}
+
 		p.everyOperation(func(dir, when string) {
 			if first, second := reopen(dir, when), reopen(dir, when+", and a restart"); second != first+1 {
 				t.Errorf("%s: %d entries after a restart, want %d", when, second, first+1)
 			}
 		})
+
 		var all sync.WaitGroup
 		overtaken := false
 		newest := 0
@@ -87,6 +93,7 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 				newest = max(newest, n)
 			})
 		}
+
 		all.Wait()
 		p.losePower("at the end")
 		if !overtaken {
@@ -150,6 +157,7 @@ func TestSegmentsBeginBetweenLargeValues(t *testing.T) {
 	t.Parallel()
 	f := open(t, smallOptions(t.TempDir()))
 	f.CreatePartition(1, lineage)
+
 	queued := make(chan struct{})
 	f.Append(nil, func() { <-queued })
 	f.Append(records(1, put(1, "odd", string(make([]byte, 3*largeAppendBytes)))), nil)
@@ -158,6 +166,7 @@ func TestSegmentsBeginBetweenLargeValues(t *testing.T) {
 	}
 	close(queued)
 	f.sync()
+
 	f.retention.mu.Lock()
 	defer f.retention.mu.Unlock()
 	for _, file := range f.retention.segments {
@@ -178,6 +187,7 @@ func TestQueueAgeCountsLargeAppends(t *testing.T) {
 		o.segmentBytes = 32 << 20
 		o.ScrubRate = -1
 		f := open(t, o)
+
 		files.sync.Store(int64(10 * tenth))
 		f.CreatePartition(1, lineage)
 		<-time.After(tenth)
@@ -188,6 +198,7 @@ func TestQueueAgeCountsLargeAppends(t *testing.T) {
 		if got := f.WALQueueAge(); got != 14*tenth {
 			t.Errorf("got %v while two large appends share a batch, want the age of the first, %v", got, 14*tenth)
 		}
+
 		f.Append(records(3, puts(1, 2, 10)...), nil) // the first entry ends a full batch
 		<-time.After(20 * tenth)
 		if got := f.WALQueueAge(); got != 33*tenth {

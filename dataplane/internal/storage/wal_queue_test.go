@@ -42,6 +42,7 @@ func TestSmallAppendsOvertakeLargeAppends(t *testing.T) {
 			}
 			queue = append(queue, r)
 		}
+
 		all := len(queue)
 		var written []appendRequest
 		for len(queue) > 0 {
@@ -54,6 +55,7 @@ func TestSmallAppendsOvertakeLargeAppends(t *testing.T) {
 				now, later = overtakers(&large, later)
 				now = append(now, large)
 			}
+
 			if slices.ContainsFunc(now[:len(now)-1], func(r appendRequest) bool { return r.large }) {
 				t.Fatal("an append waits for the end of a large one in its group commit")
 			}
@@ -63,9 +65,12 @@ func TestSmallAppendsOvertakeLargeAppends(t *testing.T) {
 			written = append(written, now...)
 			queue = later
 		}
+
 		if len(written) != all {
 			t.Fatalf("%d appends written, want %d", len(written), all)
 		}
+
+		// An append may overtake another only if both have partitions, and share none.
 		for i := range written {
 			for j := range i {
 				r := &written[j]
@@ -124,6 +129,7 @@ func TestWALStallIgnoresShortQueue(t *testing.T) {
 				all.Add(1)
 				f.Append(records(1, puts(at+uint64(i), at+uint64(i), size)...), all.Done)
 			}
+
 			done := make(chan struct{})
 			go func() { all.Wait(); close(done) }()
 			for {
@@ -138,10 +144,12 @@ func TestWALStallIgnoresShortQueue(t *testing.T) {
 				}
 			}
 		}
+
 		files.sync.Store(int64(400 * time.Millisecond))
 		if age, took := longest(10*time.Millisecond, 40, 1_000_000); age > 400*time.Millisecond || took < 2*time.Second {
 			t.Errorf("WALStall up to %v during %v of syncs of 400 ms each, want at most 400 ms", age, took)
 		}
+
 		files.sync.Store(int64(900 * time.Millisecond))
 		if age, took := longest(10*time.Millisecond, 80, 1_000_000); age < 2*time.Second || age > took-3*time.Second {
 			t.Errorf("WALStall up to %v while the queue took %v, want 2 s to 3 s less than that", age, took)
@@ -150,6 +158,7 @@ func TestWALStallIgnoresShortQueue(t *testing.T) {
 		if queued := f.WALQueueAge(); queued != 0 {
 			t.Errorf("WALQueueAge is %v with an empty queue, want 0", queued)
 		}
+
 		files.sync.Store(int64(3 * time.Second))
 		if age, _ := longest(10*time.Millisecond, 1, 10); age < 2900*time.Millisecond {
 			t.Errorf("WALStall up to %v during a sync of 3 s, want about 3 s", age)

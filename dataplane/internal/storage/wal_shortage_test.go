@@ -46,6 +46,8 @@ func TestWALContinuesAfterRepeatedFailures(t *testing.T) {
 	if err := f.ensureReserve(); err != nil {
 		t.Fatal(err)
 	}
+
+	// After the first write, the creation of a segment fails, and then another write.
 	try := 0
 	f.writer.onBlocked = func(wait time.Duration, err error) {
 		f.onWALBlocked(wait, err)
@@ -56,11 +58,13 @@ func TestWALContinuesAfterRepeatedFailures(t *testing.T) {
 		s.failCreate.Store(try == 1)
 		s.failWrite.Store(try == 2)
 	}
+
 	s.failWrite.Store(true)
 	f.write(1, p, puts(21, 30, 40)...)
 	if try != 3 {
 		t.Errorf("the write failed %d times, want 3", try)
 	}
+
 	f.close()
 	if got := len(open(t, smallOptions(o.Dir)).recovered(1).Log); got != 30 {
 		t.Errorf("recovered %d entries, want 30, which were acknowledged", got)
@@ -80,6 +84,7 @@ func TestCloseWhileWALWaitsForSpace(t *testing.T) {
 	p := f.CreatePartition(1, lineage)
 	entries := puts(1, 60, 1000)
 	f.sync(records(1, entries...)...)
+
 	blocked := make(chan struct{}, 100)
 	f.writer.onBlocked = func(time.Duration, error) {
 		select {
@@ -90,6 +95,7 @@ func TestCloseWhileWALWaitsForSpace(t *testing.T) {
 	s.failWrite.Store(true)
 	f.Append(records(1, puts(61, 61, 10)...), func() {})
 	<-blocked
+
 	p.Apply(entries) // the flusher now creates the partition's file
 	closed := make(chan struct{})
 	go func() { defer close(closed); _ = f.Close() }() // Close reports that the WAL had no space
@@ -122,6 +128,7 @@ func TestAppendLargerThanGroupCommit(t *testing.T) {
 		if !e.writer.barrier() {
 			t.Fatal("the WAL writer has exited")
 		}
+
 		var writes atomic.Int64
 		files.At = func(operation string) error {
 			if operation == "write" && writes.Add(1) == failing {
@@ -129,6 +136,7 @@ func TestAppendLargerThanGroupCommit(t *testing.T) {
 			}
 			return nil
 		}
+
 		synced := make(chan struct{})
 		large := puts(1, 4, 10)
 		for _, one := range large {
@@ -141,6 +149,7 @@ func TestAppendLargerThanGroupCommit(t *testing.T) {
 		if failing == 0 && writes.Load() < 2 {
 			t.Errorf("%d writes to the WAL, want several group commits", writes.Load())
 		}
+
 		if failing > 0 {
 			e.Append(records(1, puts(5, 5, 10)...), func() { t.Error("done called after a failure") })
 			e.writer.mu.Lock()
@@ -167,6 +176,7 @@ func TestBlockedWALDoesNotBlockCompactor(t *testing.T) {
 	f.mustFlush()
 	f.write(1, p, puts(1, 5, 10)...)
 	f.write(2, f.CreatePartition(2, lineage), puts(1, 5, 10)...)
+
 	s.failWrite.Store(true)
 	defer time.AfterFunc(time.Minute, func() { s.failWrite.Store(false) }).Stop() // a flush that waits then succeeds
 	f.Append(records(1, puts(6, 6, 10)...), func() {})
@@ -178,6 +188,7 @@ func TestBlockedWALDoesNotBlockCompactor(t *testing.T) {
 	if err := f.compactFile(1, unthrottled); err != nil {
 		t.Error(err)
 	}
+
 	s.failWrite.Store(false)
 	f.sync()
 	if err := errors.Join(f.flush(1, false), f.flush(2, false)); err != nil || p.file.Meta().Stats.Keys != 5 {

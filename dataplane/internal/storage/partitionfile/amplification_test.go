@@ -27,6 +27,7 @@ func TestAmplification(t *testing.T) {
 	if pageSize != 4096 {
 		t.Skip("the limits are for pages of 4 KiB")
 	}
+
 	for name, w := range map[string]workload{
 		"100k":        {keys: 390, valueBytes: 100, flushWrites: 600, maxFlushed: 140, maxStored: 770},
 		"100k keyed":  {keys: 390, valueBytes: 100, flushWrites: 600, isKeyed: true, maxFlushed: 215, maxStored: 2250},
@@ -47,6 +48,7 @@ func TestAmplification(t *testing.T) {
 			if w.isSlow && os.Getenv("HOLDFAST_NIGHTLY") == "" {
 				t.Skip("it needs HOLDFAST_NIGHTLY=1")
 			}
+
 			flushed, stored := w.measure(t)
 			predicted := w.predictedSize() / float64(w.keys)
 			t.Logf("%s: %d bytes flushed per write, %d stored per key, %.0f predicted", name, flushed, stored, predicted)
@@ -68,6 +70,7 @@ func (w workload) measure(t *testing.T) (flushed, stored int) {
 	order := random.Perm(w.keys)
 	value := make([]byte, w.valueBytes)
 	written := 0
+
 	flush := func() {
 		entries := make([]*entry.Entry, w.flushWrites)
 		for i := range entries {
@@ -91,6 +94,7 @@ func (w workload) measure(t *testing.T) (flushed, stored int) {
 		}
 		f.flush(entries...)
 	}
+
 	for written < w.keys || (w.isKeyed && written < 15_000) {
 		flush()
 	}
@@ -98,6 +102,7 @@ func (w workload) measure(t *testing.T) (flushed, stored int) {
 	for range flushes {
 		flush()
 	}
+
 	size, err := f.Size()
 	if err != nil || f.Meta().Stats.Keys != int64(w.keys) {
 		t.Fatalf("the file has %+v, %v", f.Meta().Stats, err)

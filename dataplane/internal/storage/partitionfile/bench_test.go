@@ -25,9 +25,11 @@ func BenchmarkColdFlush(b *testing.B) {
 		must(err)
 		must(f.Close())
 	}
+
 	f, err := Create(path, minMapSize)
 	must(err)
 	write(f, puts(1, keys, 100))
+
 	for b.Loop() {
 		f, err := Open(path, minMapSize)
 		must(err)

@@ -24,21 +24,25 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 	}
 	path := f.path
 	whole := readFile(t, path)
+
 	flips := 0
 	rejected := 0
 	right := 0
 	corrupt := 0
 	hidden := 0
+
 	// Most of a large page is unused, so a sample could miss all the bytes without which the file does not open.
 	offsets := []int{bytes.LastIndex(whole, requestBucket)}
 	for at := 0; at < len(whole); at += fullOrShort(31, 499) {
 		offsets = append(offsets, at)
 	}
+
 	for _, at := range offsets {
 		page := at / pageSize * pageSize
 		if bytes.Count(whole[page:page+pageSize], []byte{0}) == pageSize {
 			continue // an unused page
 		}
+
 		flips++
 		writeByte(t, path, at, whole[at]^1<<(at%8))
 		opened, err := Open(path, minMapSize)
@@ -50,6 +54,7 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 			writeByte(t, path, at, whole[at])
 			continue
 		}
+
 		missing := false
 		for _, e := range entries {
 			value, version, found, err := opened.get(e.Key)
@@ -68,9 +73,11 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 		if missing && scrubOnce(opened, 1, 1) == nil {
 			t.Errorf("flip in byte %d: keys are hidden, but the scrub finds no corruption", at)
 		}
+
 		_ = opened.Close() // bbolt may report its corrupt pages
 		writeByte(t, path, at, whole[at])
 	}
+
 	if rejected == 0 || corrupt == 0 || right == 0 {
 		t.Errorf("%d files rejected, %d values corrupt, %d right; want some of each", rejected, corrupt, right)
 	}
@@ -110,6 +117,7 @@ func TestCorruptKeyIsNotAbsent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	failed := 0
 	for n := 0; n < len(entries); n += fullOrShort(7, 199) {
 		key := entries[n].Key
@@ -127,6 +135,7 @@ func TestCorruptKeyIsNotAbsent(t *testing.T) {
 					}
 				}
 			}
+
 			writeByte(t, path, at+len(key)-1-n%2, whole[at+len(key)-1-n%2])
 			next := bytes.Index(whole[at+1:], key)
 			if next < 0 {
@@ -135,6 +144,7 @@ func TestCorruptKeyIsNotAbsent(t *testing.T) {
 			at += 1 + next
 		}
 	}
+
 	if failed == 0 {
 		t.Error("no read failed")
 	}

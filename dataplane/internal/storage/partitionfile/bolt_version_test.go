@@ -47,6 +47,7 @@ func TestWarningAboutUntestedBolt(t *testing.T) {
 			{Path: "example.com/other", Version: "v0.1.0"},
 			{Path: boltModule, Version: test.version, Replace: test.replace},
 		}})
+
 		if got := log.String(); (got == "") != (test.want == "") || !strings.Contains(got, test.want) {
 			t.Errorf("%s: logged %q, want %q", name, got, test.want)
 		}

@@ -126,11 +126,13 @@ func (b *busyFile) pagesOf(kind bucketKind) (branches, leaves []int) {
 			newest = m
 		}
 	}
+
 	r.pageCount = newest.pageCount
 	buckets, err := r.readBuckets(newest.root)
 	if err != nil {
 		b.t.Fatal(err)
 	}
+
 	var visit func(id uint64, level int)
 	visit = func(id uint64, level int) {
 		p, err := r.readPage(id, level)
@@ -141,6 +143,7 @@ func (b *busyFile) pagesOf(kind bucketKind) (branches, leaves []int) {
 			leaves = append(leaves, int(id))
 			return
 		}
+
 		branches = append(branches, int(id))
 		all, err := p.elements(pageSize)
 		if err != nil {
@@ -150,6 +153,7 @@ func (b *busyFile) pagesOf(kind bucketKind) (branches, leaves []int) {
 			visit(e.child, level+1)
 		}
 	}
+
 	visit(buckets[string(bucketNames[kind])].pageID, 0)
 	return branches, leaves
 }
@@ -247,6 +251,7 @@ func alteredItem(t *testing.T, kind bucketKind, key, stored []byte) []byte {
 		e.Sequence ^= 1
 		other = e.AppendTo(append([]byte(nil), key...))
 	}
+
 	if len(other) != len(key)+len(stored) {
 		t.Fatalf("altered item has %d bytes, want %d", len(other), len(key)+len(stored))
 	}

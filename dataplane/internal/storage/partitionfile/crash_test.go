@@ -24,6 +24,7 @@ func TestCrashDuringFlush(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
+
 	for name, second := range map[string][]*entry.Entry{
 		"few pages":  puts(201, 203, 50),
 		"many pages": puts(100, 500, 200),
@@ -38,6 +39,7 @@ func TestCrashDuringFlush(t *testing.T) {
 		f.flush(second...)
 		after := readFile(t, path)
 		states := map[string]map[string]string{"before": readImage(t, before), "after": readImage(t, after)}
+
 		pages, meta := diffPages(before, after)
 		if len(pages) < 3 {
 			t.Fatalf("%s: pages %v changed, want at least 3", name, pages)
@@ -48,13 +50,16 @@ func TestCrashDuringFlush(t *testing.T) {
 			wantContent(t, fmt.Sprintf("%s: pages %v without the meta page", name, written),
 				mixPages(before, after, selectPages(pages, written)), states, "before")
 		}
+
 		wantContent(t, name+": all pages", mixPages(before, after, append(slices.Clone(pages), meta)), states, "after")
+
 		torn := mixPages(before, after, pages)
 		for cut := faultfiles.Sector; cut < pageSize; cut += faultfiles.Sector {
 			one := slices.Clone(torn)
 			copy(one[meta*pageSize:meta*pageSize+cut], after[meta*pageSize:])
 			wantContent(t, fmt.Sprintf("%s: %d bytes of the meta page", name, cut), one, states, "before", "after")
 		}
+
 		t.Logf("%s: %d pages changed, %d images", name, len(pages), len(images)+8)
 	}
 }

@@ -19,6 +19,7 @@ func TestCursorAgreesWithBolt(t *testing.T) {
 		n := random.IntN(1500)
 		return fmt.Sprintf("%d%*s", n, n%7*50, "")
 	}
+
 	f := newTestFile(t)
 	for round, changes := range []int{0, 1, 5, 50, 500, 1000, 1000, 3000, 20_000} {
 		var entries []*entry.Entry
@@ -32,6 +33,7 @@ func TestCursorAgreesWithBolt(t *testing.T) {
 			entries = append(entries, e)
 		}
 		f.flush(entries...)
+
 		err := f.view(ForRequest, func(tx *mappedTx) error {
 			ours := tx.requiredCursor(dataBucket)
 			bolts := tx.bolt.Bucket(dataBucket).Cursor()
@@ -46,6 +48,7 @@ func TestCursorAgreesWithBolt(t *testing.T) {
 				if at != nil {
 					moves = append(moves, slices.Repeat([][2]func() ([]byte, []byte){{ours.Next, bolts.Next}, {ours.Prev, bolts.Prev}}, 5)...)
 				}
+
 				move := random.IntN(len(moves))
 				got, gotValue := moves[move][0]()
 				want, wantValue := moves[move][1]()

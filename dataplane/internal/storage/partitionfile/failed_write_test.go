@@ -22,11 +22,14 @@ func TestFailedCommitIsRetriedOnlyIfInvisible(t *testing.T) {
 				t.Skipf("needs /dev/full: %v", err)
 			}
 			defer full.Close()
+
 			f := newTestFile(t, put(1, "key", "old"))
 			cache := newTestFile(t, put(1, "key", "old"))
 			if visible {
 				cache.flush(put(2, "key", "new"))
 			}
+
+			// The file takes the content of cache, and all later writes fail on /dev/full.
 			err = f.update(func(*mappedTx) error {
 				_, err := f.handle.WriteAt(readFile(t, cache.path), 0)
 				return errors.Join(err, unix.Dup2(int(full.Fd()), int(f.handle.Fd())))

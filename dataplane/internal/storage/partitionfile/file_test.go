@@ -24,6 +24,7 @@ func TestReadsNeverUseOlderMetaPage(t *testing.T) {
 	for n := range 2 { // each meta page is the newest once
 		b.flush(put(b.sequence, "key", fmt.Sprint("value ", n)))
 		b.sequence++
+
 		which, _ := b.newestMeta()
 		whole := b.page(which)[pageHeaderSize+48]
 		b.writeBytes(which, pageHeaderSize+48, whole^0x80)
@@ -33,6 +34,7 @@ func TestReadsNeverUseOlderMetaPage(t *testing.T) {
 		if s, err := b.BeginSnapshot(lineage, unpaced()); !errors.Is(err, disk.ErrCorrupt) {
 			t.Errorf("flush %d: snapshot %v, %v; want ErrCorrupt", n, s, err)
 		}
+
 		b.writeBytes(which, pageHeaderSize+48, whole)
 		if value, _, _, err := b.get([]byte("key")); string(value) != fmt.Sprint("value ", n) {
 			t.Errorf("flush %d: get returns %q, %v; want the last value", n, value, err)
@@ -54,6 +56,7 @@ func TestCloseStuckFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		done := make(chan error)
 		if before {
 			close(f.stuck)
@@ -65,6 +68,7 @@ func TestCloseStuckFile(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
+
 		again, err := openFile(path, minMapSize)
 		if err != nil {
 			t.Fatalf("open the file again: %v", err)
@@ -144,6 +148,7 @@ func TestCompactionDetectsCorruption(t *testing.T) {
 				}
 				id := pages[len(pages)/2]
 				h.apply(b, kind, b.page(id), id)
+
 				c, err := b.BeginCompaction(b.path+".new", minMapSize, unpaced())
 				if err != nil {
 					t.Fatal(err)
@@ -153,6 +158,7 @@ func TestCompactionDetectsCorruption(t *testing.T) {
 				if err = c.Copy(func(int64) error { return nil }); err == nil {
 					compacted, err = c.Finish()
 				}
+
 				if err == nil && h.onBranch {
 					if err := scrubOnce(compacted, 1, 1); err != nil {
 						t.Errorf("scrub of the new file: %v", err)

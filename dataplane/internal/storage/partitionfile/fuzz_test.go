@@ -22,6 +22,7 @@ func FuzzDecodeChunk(f *testing.F) {
 	})
 	b = appendItem(b, &chunkItem{kind: itemEnd, totals: snapshotTotals{1, 1, 1, 2, 3}})
 	f.Add(b)
+
 	f.Fuzz(func(t *testing.T, body []byte) {
 		again := beginChunk(partition.FirstClusterVersion, 0, len(body))
 		if err := decodeChunk(disk.AppendChecksum(bytes.Clone(body), 0), 0, func(i *chunkItem) error {

@@ -47,6 +47,7 @@ func TestRunsAreFoundUntilForgotten(t *testing.T) {
 			wantResults(t, f.File, 100*(max(round, 3)-3)+1, 100*round+100)
 		}
 	}
+
 	reads := 0
 	for n := range uint64(10_000) {
 		if len(f.currentFilters().candidates(idOf(1<<32+n))) > 0 {
@@ -56,6 +57,8 @@ func TestRunsAreFoundUntilForgotten(t *testing.T) {
 	if reads > 30 {
 		t.Errorf("%d of 10,000 new IDs need the file, want about 10", reads)
 	}
+
+	// A flush long after the last result makes the file forget them all.
 	last := put(1201, "key", "value")
 	last.LoggedAt = 10 * entry.IdempotencyRetention
 	f.flush(last)

@@ -28,6 +28,7 @@ func TestKeptTransactionIsCurrentAndHoldsNoPage(t *testing.T) {
 		f.view(ForRequest, func(tx *mappedTx) error { size = tx.bolt.Size(); return nil })
 		return size
 	}
+
 	if got, want := usedBytes(5), usedBytes(0); got != want {
 		t.Errorf("the file uses %d bytes with lookups between flushes, and %d without", got, want)
 	}
@@ -39,10 +40,13 @@ func TestKeptTransactionBlocksNeitherRemapNorClose(t *testing.T) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	small, err := Open(f.path, minMapSize)
 	if err != nil {
 		t.Fatal(err)
 	}
+
+	// The lookups keep a transaction, and the large value makes bbolt remap the file.
 	wantValue(t, small, "k", "v")
 	err = small.update(func(tx *mappedTx) error {
 		wantValue(t, small, "k", "v")
@@ -51,6 +55,7 @@ func TestKeptTransactionBlocksNeitherRemapNorClose(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	wantValue(t, small, "k", "v")
 	if err := small.Close(); err != nil {
 		t.Fatal(err)

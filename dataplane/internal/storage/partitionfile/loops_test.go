@@ -24,15 +24,18 @@ func TestLoopsDoNotCrash(t *testing.T) {
 	if len(branches) < 3 {
 		t.Fatalf("got %d branches, want at least three levels", len(branches))
 	}
+
 	indexBranches, _ := b.pagesOf(expiryKind)
 	_, m := b.newestMeta()
 	whole := readFile(t, b.path)[:int(m.pageCount)*pageSize]
+
 	for _, id := range fullOrShort(slices.Concat(branches, indexBranches), branches[:1]) {
 		for child := range 2 {
 			for target := range int(m.pageCount) {
 				if decodePage(whole[target*pageSize:]).flags != branchPage {
 					continue
 				}
+
 				damaged := slices.Clone(whole)
 				binary.NativeEndian.PutUint64(damaged[id*pageSize+pageHeaderSize+child*pageElementSize+8:], uint64(target))
 				err := useInEveryWay(t, b.path+".copy", damaged)
@@ -61,6 +64,7 @@ func useInEveryWay(t *testing.T, path string, content []byte) error {
 		t.Fatal(err)
 	}
 	defer os.Remove(path)
+
 	f, err := Open(path, minMapSize)
 	if err != nil {
 		return err
@@ -68,8 +72,10 @@ func useInEveryWay(t *testing.T, path string, content []byte) error {
 	defer f.Close()
 	f.db.NoSync = true
 	f.db.NoGrowSync = true
+
 	_, _, err = f.Expired(ForExpiry, ExpiryScan{}, 1, 100)
 	errs := []error{err, scanAll(f, ForList), readSnapshot(f)}
+
 	entries := deepEntries()
 	slices.Reverse(entries) // the deletes merge sound pages with the damaged ones before a search meets those
 	for some := range slices.Chunk(entries, 3) {

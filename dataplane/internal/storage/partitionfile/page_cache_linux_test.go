@@ -99,11 +99,13 @@ func TestColdReadsTakeNoPageFault(t *testing.T) {
 	f := newMixedFile(t)
 	waits := 0
 	f.ObserveWaits(func(Reader, time.Duration) { waits++ })
+
 	for name, read := range coldReads {
 		_ = read(f.File, ForRequest) // the code of the test may be cold too
 		f.evict()
 		waits = 0
 		before := majorFaults(t)
+
 		if err := read(f.File, CacheOnly); !errors.Is(err, ErrCold) || waits > 0 {
 			t.Errorf("%s from the cache: got %v after %d waits, want ErrCold at once", name, err, waits)
 		}
@@ -176,11 +178,13 @@ func TestOpenReadsFewPages(t *testing.T) {
 	f := newTestFileIn(t, faultfiles.DiskDir(t), entries...)
 	f.evict()
 	f.Close()
+
 	opened, err := Open(f.path, minMapSize)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer opened.Close()
+
 	cached := 0
 	for page := range int(opened.cache.pages.Load()) {
 		if opened.cache.probe(page, currentPeriod()) {

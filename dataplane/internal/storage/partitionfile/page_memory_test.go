@@ -96,6 +96,7 @@ func TestLargePagesWaitForMemory(t *testing.T) {
 			return err
 		}
 	}
+
 	for name, work := range map[string]func(*testFile, *Pacer) error{
 		"sweep of a scrub": scrub(false),
 		"walk of a scrub":  scrub(true),
@@ -128,6 +129,7 @@ func TestLargePagesWaitForMemory(t *testing.T) {
 				if len(ended) > 0 {
 					t.Error("it did not wait for memory")
 				}
+
 				other.release()
 				if err := <-ended; err != nil {
 					t.Error(err)

@@ -70,6 +70,7 @@ func TestColdCopyIsPreloaded(t *testing.T) {
 						cached = append(cached, (pages-len(p.findMissing(0, pages)))*pageSize)
 					}
 				})
+
 				if limit := maxRequests(pages, 5); err != nil || requests.Load() > int64(limit) {
 					t.Fatalf("%s with room for %d bytes: %d requests, %v; want at most %d", what, room, requests.Load(), err, limit)
 				}

@@ -17,6 +17,7 @@ func TestStepsWaitForReaders(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.AfterFunc(readFor, reader.Close)
+
 			began := time.Now()
 			entries := puts(1, 20, 10)
 			_, err := f.Write(&Flush{Meta: Meta{Applied: entries[19].Position}, Entries: entries}, 1)

@@ -63,6 +63,7 @@ func TestRequests(t *testing.T) {
 			}
 		}
 	}
+
 	for origin, s := range r.sessions {
 		again, err := decodeSession(origin, s.encode(origin))
 		if err != nil || again.incarnation != s.incarnation || again.incarnationID != s.incarnationID ||
@@ -87,11 +88,13 @@ func TestRequestOfAnotherIncarnationIDIsForgotten(t *testing.T) {
 	if _, applied, _ := r.Lookup(e.Request); !applied {
 		t.Fatal("applied request not found")
 	}
+
 	copied := e.Request
 	copied.IncarnationID = 78
 	if _, applied, forgotten := r.Lookup(copied); applied || !forgotten {
 		t.Errorf("same counter, other incarnation ID: applied %v, forgotten %v; want forgotten", applied, forgotten)
 	}
+
 	for origin, s := range r.sessions {
 		if again, err := decodeSession(origin, s.encode(origin)); err != nil || again.incarnationID != 77 {
 			t.Errorf("encoded %+v, decoded %+v, %v", s, again, err)

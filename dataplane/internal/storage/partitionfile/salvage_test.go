@@ -20,6 +20,7 @@ func FuzzSalvage(f *testing.F) {
 	if _, err := file.Write(&Flush{Meta: meta, Entries: entries}, 1<<20); err != nil {
 		f.Fatal(err)
 	}
+
 	intact, err := os.ReadFile(path)
 	if err != nil {
 		f.Fatal(err)
@@ -30,10 +31,12 @@ func FuzzSalvage(f *testing.F) {
 		f.Add(page, uint16(24), []byte{page}) // a branch then points to itself
 		f.Add(page, uint16(10), []byte{0})    // the page has no elements
 	}
+
 	f.Fuzz(func(t *testing.T, page uint8, offset uint16, patch []byte) {
 		b := bytes.Clone(intact)
 		copy(b[(int(page)*pageSize+int(offset))%len(b):], patch)
 		states, _ := Salvage(bytes.NewReader(b), int64(len(b)))
+
 		isProven := false
 		for _, s := range states {
 			var last string
@@ -50,11 +53,13 @@ func FuzzSalvage(f *testing.F) {
 				sum += item.Sum
 				count++
 			}
+
 			if s.HasSum(sum) && count != len(entries) {
 				t.Fatalf("the sum proves %d of %d items", count, len(entries))
 			}
 			isProven = isProven || s.HasSum(sum)
 		}
+
 		if !isProven && bytes.Equal(b, intact) {
 			t.Fatal("the sum does not prove the intact file")
 		}

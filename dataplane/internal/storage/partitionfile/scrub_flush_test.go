@@ -19,6 +19,7 @@ func TestScrubBetweenFlushes(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			b := newBusyFile(t, seed)
+
 			for range 3 {
 				steps, err := b.pass(func(int) {
 					for range b.random.IntN(3) {
@@ -64,6 +65,7 @@ func TestScrubScanAppliesFlushOnce(t *testing.T) {
 	// The scan is at key d: a and c were read, and e was not. The flush changes the sum by a
 	// different power of ten for each key.
 	changes := []sumChange{{dataKind, "a", 1}, {dataKind, "c", 10}, {dataKind, "e", 100}, {expiryKind, "a", 1000}}
+
 	type event = func(s *scrubScan, f *announcedFlush) *announcedFlush
 	announce := func(s *scrubScan, _ *announcedFlush) *announcedFlush { return s.announce(2, changes) }
 	commit := func(_ *scrubScan, f *announcedFlush) *announcedFlush { f.markCommitted(); return f }
@@ -81,6 +83,7 @@ func TestScrubScanAppliesFlushOnce(t *testing.T) {
 			return f
 		}
 	}
+
 	for what, c := range map[string]struct {
 		events []event
 		want   uint64 // the changes before the position that no transaction has read
@@ -114,6 +117,7 @@ func TestScrubFindsCorruptionDuringFlushes(t *testing.T) {
 				b := newBusyFile(t, uint64(kind))
 				at := 1 + b.random.IntN(80)
 				corrupted := false
+
 				_, err := b.pass(func(step int) {
 					if !corrupted {
 						b.flushSome()
@@ -131,6 +135,7 @@ func TestScrubFindsCorruptionDuringFlushes(t *testing.T) {
 						h.apply(b, kind, b.page(id), id)
 					}
 				})
+
 				if !corrupted {
 					t.Fatal("the pass ended before the corruption")
 				}

@@ -82,6 +82,7 @@ func TestScrubFindsCorruptBboltPages(t *testing.T) {
 			if _, err := b.pass(func(int) {}); err != nil {
 				t.Fatal(err)
 			}
+
 			do(b)
 			if err := scrubOnce(b.File, 1, 1); !disk.IsCorrupt(err) {
 				t.Errorf("scrub returns %v, want ErrCorrupt", err)
@@ -96,6 +97,7 @@ func TestScrubFindsCorruptionInEachBucket(t *testing.T) {
 	t.Parallel()
 	b := newBusyFile(t, 1)
 	whole := readFile(t, b.path)
+
 	for kind := range numBuckets {
 		branches, leaves := b.pagesOf(kind)
 		for _, h := range corruptions {
@@ -110,6 +112,7 @@ func TestScrubFindsCorruptionInEachBucket(t *testing.T) {
 			b.writeBytes(id, 0, whole[id*pageSize:][:pageSize]...)
 		}
 	}
+
 	if err := scrubOnce(b.File, 1, 1); err != nil {
 		t.Error(err)
 	}

@@ -30,6 +30,7 @@ func TestMixedSnapshotChunksAreRejected(t *testing.T) {
 		}
 		return chunks
 	}
+
 	install := func(chunks [][]byte) (err error) {
 		r := newWriter(t, at)
 		for _, c := range chunks {
@@ -38,6 +39,7 @@ func TestMixedSnapshotChunksAreRejected(t *testing.T) {
 		_, commit := r.Finish(0)
 		return errors.Join(err, commit)
 	}
+
 	one := of("one", 1)
 	for what, other := range map[string][][]byte{"values": of("two", 1), "requests": of("one", 2)} {
 		for n := 1; n < len(one); n++ {
@@ -64,6 +66,7 @@ func TestSnapshotValuesMustBeInOrder(t *testing.T) {
 			end.totals.add(i)
 			err = errors.Join(err, r.Write(disk.AppendChecksum(appendItem(beginChunk(partition.FirstClusterVersion, r.decoder.nextChunk, 0), i), 0)))
 		}
+
 		write(&chunkItem{kind: itemHeader, header: snapshotHeader{partition: 1, lineage: lineage, applied: at}})
 		for _, k := range keys {
 			write(&chunkItem{kind: itemValue, key: []byte(k), stored: appendValue(nil, []byte(k), entry.Version{Sequence: 1}, []byte("v"))})
@@ -72,6 +75,7 @@ func TestSnapshotValuesMustBeInOrder(t *testing.T) {
 		_, commit := r.Finish(0)
 		return errors.Join(err, commit)
 	}
+
 	for _, keys := range [][]string{{"k", "k"}, {"l", "k"}} {
 		if err := install(keys...); !errors.Is(err, disk.ErrCorrupt) {
 			t.Errorf("install keys %q: %v, want ErrCorrupt", keys, err)
@@ -110,6 +114,7 @@ func TestClosedSnapshotIsReleased(t *testing.T) {
 				break
 			}
 		}
+
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}

@@ -39,6 +39,7 @@ func TestSweepRequests(t *testing.T) {
 		first uint64
 		count int
 	}
+
 	for what, c := range map[string]struct {
 		pages []uint64
 		want  []request
@@ -52,6 +53,7 @@ func TestSweepRequests(t *testing.T) {
 		for _, id := range c.pages {
 			s.pages.add(id)
 		}
+
 		var got []request
 		for first, count := s.next(maxReadBytes); count > 0; first, count = s.next(maxReadBytes) {
 			got = append(got, request{first, count})
@@ -83,12 +85,14 @@ func TestScrubReadsAgedFileInLargeRequests(t *testing.T) {
 	defer s.Close()
 	counter := &countingReader{ReaderAt: s.pages.file}
 	s.pages.file = counter
+
 	f.flush(put(9000, "key-004000", "changed"))
 	for done := false; !done; {
 		if _, done, err = s.Step(scrubBatchBytes); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	limit := maxRequests(pages, 8)
 	if read := int(s.pages.bytesRead) / pageSize; counter.requests > limit || read > pages*21/20 {
 		t.Errorf("the scrub read %d of %d pages in %d requests, want each once in at most %d", read, pages, counter.requests, limit)
@@ -105,10 +109,12 @@ func TestScrubForgetsReusedPages(t *testing.T) {
 		for err == nil && !s.scan.sweep.isDone {
 			_, _, err = s.Step(scrubBatchBytes)
 		}
+
 		for range flushes {
 			sequence++
 			f.flush(put(sequence, "key-000010", "changed"))
 		}
+
 		for done := false; err == nil && !done; {
 			_, done, err = s.Step(scrubBatchBytes)
 		}

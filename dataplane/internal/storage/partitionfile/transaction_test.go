@@ -30,6 +30,7 @@ func TestDestroyedFileBlocksNoCaller(t *testing.T) {
 			if _, err := f.BeginSnapshot(lineage, unpaced()); err != nil {
 				t.Fatal(err)
 			}
+
 			var readers sync.WaitGroup
 			for range 4 {
 				readers.Go(func() {
@@ -40,11 +41,13 @@ func TestDestroyedFileBlocksNoCaller(t *testing.T) {
 					wantCorrupt(t, "lookup", err)
 				})
 			}
+
 			if err := destroy(f.handle); err != nil {
 				t.Fatal(err)
 			}
 			readers.Wait()
 			scan.Close()
+
 			wantCorrupt(t, "flush", f.tryFlush(puts(201, 201, 100)...))
 			wantCorrupt(t, "scrub", scrubOnce(f.File, 1, 1))
 			if err := f.Close(); err != nil {

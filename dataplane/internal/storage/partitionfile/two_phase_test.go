@@ -28,6 +28,7 @@ func TestLocksMatchPositionDuringFlush(t *testing.T) {
 	finish := entry.NewFinish(*first.Step(), first.Lock().Then)
 	finish.Place(entry.Position{Sequence: 2, Epoch: 1}, 0)
 	b := Flush{Meta: f.Meta(), Entries: []*entry.Entry{finish, prepare(3, "v"), nil}}
+
 	for _, attempt := range []struct {
 		key  string
 		lock uint64
@@ -57,10 +58,12 @@ func TestListOfBucketsWithSeveralLeaves(t *testing.T) {
 	if !slices.ContainsFunc(slices.Collect(slices.Chunk(b, pageSize)), func(page []byte) bool { return page[8] == branchPage }) {
 		t.Fatal("the file has no branch")
 	}
+
 	_, err := f.Transactions()
 	if err := errors.Join(scrubOnce(f.File, 1, 1), err); err != nil {
 		t.Error(err)
 	}
+
 	clear(b[:2*pageSize])
 	states, err := Salvage(bytes.NewReader(b), int64(len(b)))
 	if err != nil {

@@ -203,6 +203,7 @@ func TestDamageStopsOnlyItsLog(t *testing.T) {
 		intact.Append(run)
 		l := f.start(1, 0)
 		l.Append(run)
+
 		seg := l.segments[0]
 		if err := os.WriteFile(f.path(seg), damage(seg, seg.encode(nil, storeID, run)), 0o600); err != nil {
 			t.Fatal(err)

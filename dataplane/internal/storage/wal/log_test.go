@@ -150,6 +150,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 		}
 		must(t, verify(l), l.Close())
 	}
+
 	l, created := create(t, crashes(t, &dir, 4, func(image, what string) {
 		again := crashes(t, &image, 3, func(image, second string) { reopen(image, what+", then "+second, wal.OS{}) })
 		reopen(image, what, again)
@@ -161,6 +162,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 			must(t, os.Rename(path+".away", path))
 		}
 	}))
+
 	for dir = created; last < 12; {
 		must(t, write(l))
 		last++
@@ -169,6 +171,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 			must(t, l.TruncateBefore(first))
 		}
 	}
+
 	if first == 1 || l.FirstIndex() != first || len(segmentPaths(t, dir)) > 2 {
 		t.Errorf("the WAL begins with batch %d and has the files %v, want a truncation before batch %d", l.FirstIndex(), segmentPaths(t, dir), first)
 	}
@@ -192,6 +195,7 @@ func TestOneOperationFails(t *testing.T) {
 				failed = operation
 				return &os.PathError{Op: operation, Path: dir, Err: fault}
 			}
+
 			var err error
 			for l.LastIndex() < 10 && (err == nil || errors.Is(err, disk.ErrTransient)) {
 				err = write(l)
@@ -203,6 +207,7 @@ func TestOneOperationFails(t *testing.T) {
 			if next := batch(l.LastIndex() + 1); err != nil && (l.Append(next) == nil || l.BeginSegment(next) == nil) {
 				t.Errorf("%s: the WAL accepts a batch after %v", what, err)
 			}
+
 			must(t, files.Forget(dir, dir, func() bool { return false }))
 			again, err := open(options(dir, wal.OS{}))
 			if err != nil || again.LastIndex() < l.LastIndex() {
@@ -222,6 +227,7 @@ func TestEveryDamagedByte(t *testing.T) {
 	l, dir := create(t, wal.OS{})
 	writeUpTo(t, l, last)
 	paths := segmentPaths(t, dir)
+
 	for n, path := range paths {
 		whole := readFile(t, path)
 		isTail := n == len(paths)-1
@@ -231,6 +237,7 @@ func TestEveryDamagedByte(t *testing.T) {
 		if isTail {
 			want--
 		}
+
 		for at := range end {
 			whole[at] ^= 4
 			must(t, os.WriteFile(path, whole, 0o600))
@@ -239,6 +246,7 @@ func TestEveryDamagedByte(t *testing.T) {
 			if err := verify(l); !errors.Is(err, disk.ErrCorrupt) || !strings.Contains(err.Error(), path) {
 				t.Fatalf("%s: Verify returns %v, want ErrCorrupt with the path", what, err)
 			}
+
 			if at < harmless {
 				wantRejected(t, what, dir, path)
 			} else if again, err := open(options(dir, wal.OS{})); err != nil || again.LastIndex() != want {
@@ -250,6 +258,7 @@ func TestEveryDamagedByte(t *testing.T) {
 				}
 			}
 		}
+
 		must(t, os.WriteFile(path, whole, 0o600))
 	}
 }
@@ -267,6 +276,7 @@ func TestReplacedFile(t *testing.T) {
 			older[paths[len(paths)-1]] = readFile(t, paths[len(paths)-1])
 		}
 	}
+
 	paths := segmentPaths(t, dir)
 	for n, path := range paths {
 		whole := readFile(t, path)
@@ -331,6 +341,7 @@ func TestOpenWritesLastWritesAgain(t *testing.T) {
 			old, _ := os.ReadFile(filepath.Join(before, filepath.Base(path))) // a new file has only zeros
 			files.onDisk[path] = append(old, make([]byte, len(readFile(t, path))-len(old))...)
 		}
+
 		again, err := open(options(dir, files))
 		must(t, err)
 		must(t, again.Close())

@@ -47,6 +47,7 @@ func TestKillThenPowerLoss(t *testing.T) {
 			}
 			return nil
 		}
+
 		var err error
 		for l.LastIndex() < 12 && err == nil {
 			if err = write(l); err == nil && len(segmentPaths(t, dir)) == 3 {
@@ -54,6 +55,7 @@ func TestKillThenPowerLoss(t *testing.T) {
 			}
 		}
 		isKilled = err != nil
+
 		files.At = func(string) error { return nil }
 		restarted, err := open(options(dir, files))
 		must(t, err)
@@ -106,6 +108,7 @@ func TestBatchesWithAnotherSalt(t *testing.T) {
 	t.Parallel()
 	other, otherDir := createWithSalt(t, wal.OS{}, salt+1)
 	writeUpTo(t, other, 3)
+
 	for what, add := range map[string]func(l *wal.Log, path string, foreign []byte) []byte{
 		"after the last batch": func(_ *wal.Log, path string, foreign []byte) []byte {
 			return append(written(t, path), foreign...)
@@ -119,6 +122,7 @@ func TestBatchesWithAnotherSalt(t *testing.T) {
 		path := segmentPaths(t, dir)[0]
 		valid := written(t, path)
 		foreign := written(t, segmentPaths(t, otherDir)[0])[len(valid):] // batches 2 and 3
+
 		must(t, os.WriteFile(path, add(l, path, foreign), 0o600))
 		wantBatches(t, dir, 1)
 		if got := written(t, path); !bytes.Equal(got, valid) {
