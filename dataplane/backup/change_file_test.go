@@ -234,6 +234,7 @@ func TestReaderFindsItsWayThroughOverlappingFiles(t *testing.T) {
 		for _, f := range c.files {
 			b.Put(t.Context(), history(0).changes(uint64(f[0]), uint64(f[1]), second(f[2])).Path(), nil)
 		}
+
 		var got []string
 		for f, err := range r.ChangesAfter(t.Context(), Cursor{Chain: firstChain, Time: second(10), Position: 2}) {
 			if broken, ok := errors.AsType[*BrokenChainError](err); ok {

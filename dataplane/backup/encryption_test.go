@@ -29,11 +29,13 @@ func TestDamagedBlockIsNotReused(t *testing.T) {
 			m := mustCreate(t, r, c, "a", defaultSizes)
 			b.data[m.Objects[0].path()][m.Partitions[2].Snapshot[0].Offset+20] ^= 1
 			b.data[m.Objects[0].path()][m.Partitions[5].Entries[0].Offset+20] ^= 1
+
 			c.sequences[7]++
 			mustCreate(t, r, c, "b", defaultSizes)
 			if err := check(t, r, "b"); err != nil || !slices.Equal(c.copied, []partition.ID{2, 5}) {
 				t.Errorf("got %v, and the second capture has copied %v, want the damaged partitions", err, c.copied)
 			}
+
 			b.before = func(verb, name string) error {
 				return map[bool]error{true: syscall.EACCES}[verb == "get" && name == m.Objects[0].path()]
 			}
@@ -56,6 +58,7 @@ func TestEncryptionHidesContentsAndNeedsItsKey(t *testing.T) {
 				t.Errorf("%s has plain text", path)
 			}
 		}
+
 		for _, keys := range []Keys{nil, {secondKey}} {
 			other := Repository{Bucket: b, Keys: keys}
 			_, errCreate := other.Create(t.Context(), c, Options{Name: "b", IsFull: true})
@@ -64,6 +67,7 @@ func TestEncryptionHidesContentsAndNeedsItsKey(t *testing.T) {
 				t.Errorf("got %v, %v and %v, want ErrKey", err, errCreate, errDelete)
 			}
 		}
+
 		r.Keys = Keys{secondKey, firstKey}
 		mustCreate(t, r, c, "b", smallSizes)
 		if err := errors.Join(check(t, r, "a"), check(t, Repository{Bucket: b, Keys: Keys{secondKey}}, "b")); err != nil {
@@ -78,12 +82,14 @@ func TestForgeryIsRejected(t *testing.T) {
 		r.Keys = Keys{firstKey}
 		m := mustCreate(t, r, c, "a", defaultSizes)
 		mustCreate(t, r, c, "b", defaultSizes)
+
 		plain, _ := m.encode(maxManifestBytes)
 		changed := bytes.Clone(b.data[manifestPath("a")])
 		changed[60] ^= 1
 		if _, err := r.Keys.openManifest("a", changed, maxManifestBytes); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("a flipped bit: got %v, want ErrCorrupt", err)
 		}
+
 		changed = changed[:len(changed)-crc32.Size]
 		changed = binary.BigEndian.AppendUint32(changed, crc32.Checksum(changed, castagnoli))
 		for name, file := range map[string][]byte{"plain": plain, "swapped": b.data[manifestPath("b")], "changed": changed} {
@@ -112,10 +118,12 @@ func TestScheduleMakesNoBackupWithoutItsKey(t *testing.T) {
 		s := newScheduler(b, &fakeNode{fakeCluster: c})
 		schedule := hourly(1)
 		schedule.EncryptionKeyFile = filepath.Join(t.TempDir(), "key")
+
 		_, err := s.makeAndPrune(t.Context(), job{BackupSchedule: schedule, name: "a"})
 		if !errors.Is(err, os.ErrNotExist) || len(b.files) != 1 {
 			t.Errorf("without the file: got %v and %v, want no backup", err, b.files)
 		}
+
 		os.WriteFile(schedule.EncryptionKeyFile, []byte(strings.Repeat("01", keyBytes)), 0o600)
 		r.Keys = Keys{firstKey}
 		for _, name := range []string{"a", "b"} {
@@ -124,6 +132,7 @@ func TestScheduleMakesNoBackupWithoutItsKey(t *testing.T) {
 				t.Errorf("got %v and %v, want only the encrypted backup %s", err, b.files, name)
 			}
 		}
+
 		if err := s.makeOnly(t.Context(), "c"); !errors.Is(err, ErrKey) {
 			t.Errorf("a schedule that has lost its key file: got %v, want ErrKey", err)
 		}
@@ -142,6 +151,7 @@ func TestHangingKeyFileFailsBackup(t *testing.T) {
 			}
 			return Keys{firstKey}, nil
 		}
+
 		schedule := hourly(1)
 		schedule.EncryptionKeyFile = "dead"
 		for range 2 {
@@ -150,6 +160,7 @@ func TestHangingKeyFileFailsBackup(t *testing.T) {
 				t.Errorf("got %v and %d reads, want a timeout and one read", err, len(hanging))
 			}
 		}
+
 		schedule.EncryptionKeyFile = "local"
 		if _, err := s.makeAndPrune(t.Context(), job{BackupSchedule: schedule, name: "a"}); err != nil {
 			t.Errorf("with another file: %v", err)

@@ -59,6 +59,7 @@ func TestBackupsThatAreCopiedInSurviveDeletions(t *testing.T) {
 			source.sequences[0]++
 			mustCreate(t, offsite, source, "y", smallSizes)
 			offsite.Pin(t.Context(), "x")
+
 			s := newScheduler(b, &fakeNode{fakeCluster: c})
 			paths := from.paths()
 			rand.New(rand.NewPCG(seed, 0)).Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
@@ -69,11 +70,13 @@ func TestBackupsThatAreCopiedInSurviveDeletions(t *testing.T) {
 					t.Fatal(err, errSchedule)
 				}
 			}
+
 			name, err := nextScheduled(t, s)
 			newest, errOpen := r.Open(t.Context(), name)
 			if err != nil || errOpen != nil {
 				t.Fatal(err, errOpen)
 			}
+
 			paths = append(paths, markerPath, manifestPath(name))
 			for _, o := range newest.Objects {
 				paths = append(paths, o.path())
@@ -98,13 +101,16 @@ func TestArrivingBackupKeepsWhatItSharesWithPrunedOne(t *testing.T) {
 		for _, path := range b.paths() {
 			from.copyFrom(b, path, true)
 		}
+
 		c.sequences[0]++
 		m := mustCreate(t, offsite, c, "x", defaultSizes)
 		b.copyFrom(from, m.Objects[1].path(), false) // the URL has the first object already
+
 		c.sequences = [8]uint64{2, 2, 2, 2, 2, 2, 2, 2}
 		for range 3 {
 			nextScheduled(t, s)
 		}
+
 		b.copyFrom(from, manifestPath("x"), false)
 		if _, err := nextScheduled(t, s); err != nil || check(t, r, "x") != nil || len(b.files) != 1+3+2 {
 			t.Errorf("got %v, %v and %v; want x and the newest backup", err, check(t, r, "x"), b.paths())
@@ -166,6 +172,7 @@ func TestGarbageOfCrashGoesAway(t *testing.T) {
 func TestScheduleLeavesWhatOthersHaveLeft(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+		// A backup of another cluster is killed, and leaves its files behind.
 		other := newFakeCluster("other")
 		other.during = func() error {
 			synctest.Wait()
@@ -174,11 +181,13 @@ func TestScheduleLeavesWhatOthersHaveLeft(t *testing.T) {
 		}
 		r.create(t.Context(), other, Options{Name: "killed"}, smallSizes)
 		b.before = nil
+
 		foreign := []string{"backups/a.claim", "backups/a.json.gz.partial", "backups/a.pending", "backups/a.pin", "objects/notes"}
 		for _, path := range append(foreign, "objects/of-0.2.0-000000.blocks") {
 			b.Put(t.Context(), path, []byte("x"))
 		}
 		kept := slices.DeleteFunc(b.paths(), transientFile.MatchString)
+
 		s := newScheduler(b, &fakeNode{fakeCluster: c})
 		var name string
 		for i := range uint64(3) {
@@ -188,9 +197,11 @@ func TestScheduleLeavesWhatOthersHaveLeft(t *testing.T) {
 		if got := slices.DeleteFunc(b.paths(), func(p string) bool { return p == markerPath || strings.Contains(p, name) }); !slices.Equal(got, kept) {
 			t.Errorf("beside the newest backup, the schedule has left %v, want %v", got, kept)
 		}
+
 		if d, err := r.Delete(t.Context()); err != nil || d.FreedBytes == 0 || d.Orphans != 1 || d.KeptBytes != 1 {
 			t.Errorf("got %+v and %v, want the killed backup removed, and one orphan", d, err)
 		}
+
 		b.Delete(t.Context(), markerPath)
 		if _, err := r.DeleteWithOrphans(t.Context(), name); err != nil || !slices.Equal(b.paths(), foreign) {
 			t.Errorf("got %v and %v, want %v", err, b.paths(), foreign)

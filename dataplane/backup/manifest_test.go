@@ -22,10 +22,12 @@ func TestManifestIsLimited(t *testing.T) {
 		Objects:    []Object{{Name: "a", Size: 64 << 20}},
 		Partitions: slices.Repeat([]Partition{p}, partitions),
 	}
+
 	data, err := m.encode(limit)
 	if _, errDecode := decodeManifest(data, limit); err != nil || errDecode != nil {
 		t.Errorf("24 blocks in each partition: %v, %v", err, errDecode)
 	}
+
 	many := strings.Repeat("{},", limit/elementBytes) + "{}"
 	for name, fields := range map[string]string{
 		"long text":       strings.Repeat(" ", limit) + `"id":"a"`,
@@ -38,6 +40,7 @@ func TestManifestIsLimited(t *testing.T) {
 			t.Errorf("%s: got %v, want an error that names the limit", name, err)
 		}
 	}
+
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
 		s := smallSizes
 		s.manifest = 1000

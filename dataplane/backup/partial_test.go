@@ -31,6 +31,7 @@ func TestPartialBackupReplacesNoWholeOne(t *testing.T) {
 		if err := s.makeOnly(t.Context(), "whole"); err != nil {
 			t.Fatal(err)
 		}
+
 		wait.Sleep(t.Context(), time.Hour)
 		if _, err := r.Create(t.Context(), withoutPartition3{c}, Options{Name: "partial", IsPartial: true}); err != nil {
 			t.Fatal(err)
@@ -39,12 +40,14 @@ func TestPartialBackupReplacesNoWholeOne(t *testing.T) {
 		if err != nil || m.CheckWhole() == nil || r.Read(t.Context(), m, 3, Visitor{}) != nil {
 			t.Fatalf("got %+v, %v; want a backup that lacks partition 3", m, err)
 		}
+
 		if s.makeOnly(t.Context(), "partial") == nil {
 			t.Error("the schedule counts a partial backup as its own")
 		}
 		if _, err := r.Prune(t.Context(), c.cluster.ID, "partial", Retention{Last: 1}, time.Now()); err != nil || check(t, r, "whole") != nil {
 			t.Errorf("after pruning: %v, %v", err, check(t, r, "whole"))
 		}
+
 		if err := s.makeOnly(t.Context(), "next"); err != nil || check(t, r, "next") != nil || !slices.Equal(c.copied, m.Missing) {
 			t.Errorf("the next backup: %v, %v; it has copied %v", err, check(t, r, "next"), c.copied)
 		}

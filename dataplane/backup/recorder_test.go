@@ -84,6 +84,7 @@ func onSiteFrom(t *testing.T, timeOfDay time.Duration, test func(*testing.T, *si
 			}
 			return nil
 		}
+
 		s.m.ClusterID = "shop"
 		s.m.Backups.Since = time.Now().UnixMilli()
 		s.m.Settings.Backup = partition.BackupSchedule{URL: "/mnt", Every: 600, KeepLast: 2, ChangesEvery: 10}
@@ -100,6 +101,7 @@ func onSiteFrom(t *testing.T, timeOfDay time.Duration, test func(*testing.T, *si
 			running.Go(func() { recorder.Run(t.Context()) })
 			running.Go(func() { NewScheduler(open, &s.nodes[i], log, metrics.NewRegistry(nil)).Run(t.Context()) })
 		}
+
 		running.Go(func() {
 			for wait.Sleep(t.Context(), 5*time.Second) {
 				if !s.isIdle.Load() {
@@ -193,6 +195,7 @@ func (s *site) Follow(ctx context.Context, o capture.Options, f capture.Follower
 				return err
 			}
 		}
+
 		for i := range points {
 			points[i].Position.Epoch = max(points[i].Position.Epoch, partition.Epoch(s.epoch.Load()))
 		}

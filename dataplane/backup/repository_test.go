@@ -146,6 +146,7 @@ func (c *fakeCluster) Capture(_ context.Context, o capture.Options, write func(c
 			c.copied = append(c.copied, partition.ID(id))
 		}
 	}
+
 	for _, id := range c.copied { // each partition is first copied in vain
 		err = errors.Join(err,
 			write(capture.Piece{Partition: id, IsFirst: true, Data: []byte("void")}),
@@ -157,6 +158,7 @@ func (c *fakeCluster) Capture(_ context.Context, o capture.Options, write func(c
 				write(capture.Piece{Partition: id, IsEntries: true, Data: piecesOf(id, c.sequences[id], true)[n]}))
 		}
 	}
+
 	if c.during != nil {
 		err = errors.Join(err, c.during())
 	}
@@ -180,6 +182,7 @@ func check(t *testing.T, r Repository, name string) error {
 	if err != nil {
 		return err
 	}
+
 	for id, p := range m.Partitions {
 		for isEntries, blocks := range map[bool][]Block{false: p.Snapshot, true: p.Entries} {
 			var got [][]byte
@@ -233,21 +236,26 @@ func TestUnchangedPartitionsAreShared(t *testing.T) {
 			}
 			return m
 		}
+
 		wantCopied("a", 8)
 		c.sequences[3]++
 		if m := wantCopied("b", 1); m.NewBytes == 0 || m.NewBytes > m.Bytes/3 {
 			t.Errorf("%d of %d bytes are new, want those of one partition", m.NewBytes, m.Bytes)
 		}
+
 		if d, err := r.Delete(t.Context(), "a"); err != nil || d.FreedBytes != 0 || check(t, r, "b") != nil {
 			t.Errorf("delete a: %+v, %v; b then: %v", d, err, check(t, r, "b"))
 		}
+
 		c.sequences = [8]uint64{0, 5, 5, 5, 5, 5, 5, 5}
 		wantCopied("c", 7)
 		m := wantCopied("d", 1) // partition 0 alone would keep the first object
 		b.Delete(t.Context(), m.Objects[0].path())
 		wantCopied("e", 7)
+
 		c.cluster.ID = "other"
 		wantCopied("f", 8)
+
 		b.Put(t.Context(), objectsDir+"not ours", nil)
 		if _, err := r.Delete(t.Context(), "b", "unknown"); !errors.Is(err, ErrNotFound) {
 			t.Errorf("delete of an unknown backup: %v", err)
@@ -275,6 +283,7 @@ func TestDeletionKeepsWhatAnotherBackupNeeds(t *testing.T) {
 				if !deletionIsOuter {
 					inner, outer = outer, inner
 				}
+
 				var steps atomic.Int64 // reused blocks are read concurrently
 				hasRun = false
 				b.before = func(string, string) error {
@@ -284,6 +293,7 @@ func TestDeletionKeepsWhatAnotherBackupNeeds(t *testing.T) {
 					}
 					return nil
 				}
+
 				outer()
 				b.before = nil
 				if hasRun && check(t, r, "new") != nil {
@@ -364,6 +374,7 @@ func TestObjectsOfKilledBackupAreRemovedLater(t *testing.T) {
 			return io.EOF
 		}
 		r.create(t.Context(), c, Options{Name: "a"}, smallSizes)
+
 		b.before = nil
 		b.Put(t.Context(), backupsDir+"123-a"+manifestSuffix+PartialSuffix, nil)
 		time.Sleep(pendingTimeout) //nolint:forbidigo // in virtual time

@@ -18,6 +18,7 @@ func TestRetention(t *testing.T) {
 		at, _ := time.Parse("2006-01-02T15", "2026-03-"+name)
 		all = append(all, Summary{Name: name, Time: at})
 	}
+
 	for keep, want := range map[Retention]string{
 		{}:                             names,
 		{Last: 99}:                     names,
@@ -50,6 +51,7 @@ func TestPruningSparesPinsAndReaders(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
 		createScheduled(t, r, c, "pinned", "read.1", "read", "failed", "new")
+
 		pruneAfter := func(d time.Duration, files int, names ...string) {
 			t.Helper()
 			wait.Sleep(t.Context(), d+time.Second) // no renewal runs at that time
@@ -61,6 +63,7 @@ func TestPruningSparesPinsAndReaders(t *testing.T) {
 				t.Fatalf("got %v and %v, want the %d files of %v", err, left, files, names)
 			}
 		}
+
 		r.Pin(t.Context(), "pinned")
 		end, _ := r.BeginReading(t.Context(), "read.1")
 		fail, _ := r.BeginReading(t.Context(), "failed")
@@ -71,6 +74,7 @@ func TestPruningSparesPinsAndReaders(t *testing.T) {
 				t.Errorf("delete %s: got %v, want ErrProtected", name, err)
 			}
 		}
+
 		pruneAfter(readerGrace, 8, "pinned", "read.1", "new")
 		end(false)
 		r.Unpin(t.Context(), "pinned")
@@ -91,6 +95,7 @@ func TestSuccessfulPinSurvivesConcurrentPruning(t *testing.T) {
 				if isPinOuter {
 					inner, outer = outer, inner
 				}
+
 				left := step
 				b.before = func(string, string) error {
 					left--
@@ -99,6 +104,7 @@ func TestSuccessfulPinSurvivesConcurrentPruning(t *testing.T) {
 					}
 					return nil
 				}
+
 				outer()
 				b.before = nil
 				hasRun = left < 0

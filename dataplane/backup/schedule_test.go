@@ -110,6 +110,7 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 		if _, err := r.Create(t.Context(), newFakeCluster("lost"), Options{Name: "of-another-cluster", IsScheduled: true}); err != nil {
 			t.Fatal(err)
 		}
+
 		var isFull atomic.Bool
 		b.before = func(verb, _ string) error {
 			if verb == "put" && isFull.Load() {
@@ -117,6 +118,7 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 			}
 			return nil
 		}
+
 		start := func() *fakeNode {
 			n := &fakeNode{fakeCluster: newFakeCluster("shop")}
 			s := newScheduler(b, n)
@@ -125,6 +127,7 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 		}
 		first := start()
 		second := start()
+
 		after := func(d time.Duration, captures int32, hours ...string) {
 			t.Helper()
 			wait.Sleep(t.Context(), d)
@@ -139,6 +142,7 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 				t.Fatalf("at %v: %d captures and %+v, %v; want %d and %v", time.Now(), made, all, err, captures, want)
 			}
 		}
+
 		setTurn := func(n *fakeNode) { first.hasTurn.Store(n == first); second.hasTurn.Store(n == second) }
 		setTurn(first)
 		after(30*time.Second, 0)
@@ -153,6 +157,7 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 		if !strings.Contains(second.lastReport().Failure, "no space") {
 			t.Errorf("the failure is %q", second.lastReport().Failure)
 		}
+
 		isFull.Store(false)
 		after(5*time.Minute, 4, "02", "04")
 		if second.lastReport().Failure != "" {
@@ -177,6 +182,7 @@ func TestScheduleFreesTheSpaceOfFailedBackups(t *testing.T) {
 			}
 			return nil
 		}
+
 		n := &fakeNode{fakeCluster: c}
 		n.hasTurn.Store(true)
 		s := newScheduler(b, n)
@@ -199,6 +205,7 @@ func TestScheduleReportsRemainsThatItCannotRemove(t *testing.T) {
 			}
 			return nil
 		}
+
 		n := &fakeNode{fakeCluster: c}
 		n.hasTurn.Store(true)
 		s := newScheduler(b, n)
@@ -286,6 +293,7 @@ func TestBackupsOfFastClockDisplaceNoOthers(t *testing.T) {
 			b.Put(t.Context(), manifestPath(name), data)
 		}
 		createScheduled(t, r, c, "expired", "kept")
+
 		made, err := newScheduler(b, &fakeNode{fakeCluster: c}).makeAndPrune(t.Context(), job{BackupSchedule: hourly(2), name: "now"})
 		if made.Name != "now" || !errors.Is(err, ErrFuture) {
 			t.Errorf("got %+v and %v, want a backup and ErrFuture", made, err)
@@ -326,9 +334,11 @@ func TestPruningContinuesBesideUnreadableBackup(t *testing.T) {
 				name = NameOf(time.Now())
 				return name, s.makeOnly(t.Context(), name)
 			}
+
 			next()
 			c.sequences[0]++
 			bad, _ := next() // it also names the object of the first backup
+
 			toggle := func() {
 				if isDamaged {
 					b.data[manifestPath(bad)][0] ^= 1
@@ -340,12 +350,14 @@ func TestPruningContinuesBesideUnreadableBackup(t *testing.T) {
 					}
 				}
 			}
+
 			toggle()
 			for path, file := range b.files { // a copy of the directory has given the objects later times
 				if strings.HasPrefix(path, objectsDir) {
 					b.files[path] = File{file.Size, time.Now().Add(time.Minute)}
 				}
 			}
+
 			for i := range uint64(3) {
 				c.sequences = [8]uint64(slices.Repeat([]uint64{i + 2}, 8))
 				name, err := next()
@@ -356,6 +368,7 @@ func TestPruningContinuesBesideUnreadableBackup(t *testing.T) {
 					t.Errorf("got %v and %v, want the files of %s and %s", err, slices.Sorted(maps.Keys(b.files)), bad, name)
 				}
 			}
+
 			toggle()
 			if check(t, r, bad) != nil {
 				t.Errorf("when the manifest is back: %v", check(t, r, bad))

@@ -34,6 +34,7 @@ func TestBucketsKeepFiles(t *testing.T) {
 	if err := service.CreateBucket("shop"); err != nil {
 		t.Fatal(err)
 	}
+
 	query := "?region=here&endpoint=" + server.URL
 	for _, url := range []string{filepath.Join(t.TempDir(), "new", "directory"), "s3://shop" + query, "s3://shop/a/b/" + query} {
 		b, err := Open(url)
@@ -44,6 +45,7 @@ func TestBucketsKeepFiles(t *testing.T) {
 		if files, err := b.List(ctx, "objects/"); err != nil || len(files) > 0 {
 			t.Errorf("%s has %v, %v at first", url, files, err)
 		}
+
 		err = errors.Join(b.Put(ctx, "objects/a", []byte("old")), b.Put(ctx, "objects/a", []byte("0123456789")), b.Put(ctx, "objects/empty", nil),
 			b.Put(ctx, "backups/other", nil), b.Put(ctx, "objects/gone", nil), b.Delete(ctx, "objects/gone"), b.Delete(ctx, "objects/gone"))
 		if err != nil {
@@ -52,6 +54,7 @@ func TestBucketsKeepFiles(t *testing.T) {
 		if files, err := b.List(ctx, "objects/"); err != nil || len(files) != 2 || files["objects/a"].Size != 10 || files["objects/a"].Modified.IsZero() {
 			t.Errorf("%s has %v, %v; want a and empty", url, files, err)
 		}
+
 		if part, err := b.Get(ctx, "objects/a", 2, 3); err != nil || string(part) != "234" {
 			t.Errorf("%s: read %q, %v", url, part, err)
 		}
@@ -62,6 +65,7 @@ func TestBucketsKeepFiles(t *testing.T) {
 		}
 		checkNestedFiles(t, b)
 	}
+
 	b, _ := Open("s3://missing" + query)
 	if _, err := b.List(t.Context(), "objects/"); err == nil {
 		t.Error("a missing bucket looks empty")
@@ -169,6 +173,7 @@ func TestHungDirectoryFailsBackupAndLetsNodeStop(t *testing.T) {
 	if b, _ := Open("directory"); reflect.TypeOf(b) != reflect.TypeFor[detached]() {
 		t.Errorf("a directory is a %T", b)
 	}
+
 	for _, stopAfter := range []time.Duration{2 * time.Minute, attemptTimeout + 3*time.Second, 2 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			h := &hanging{end: make(chan struct{})}
@@ -178,6 +183,7 @@ func TestHungDirectoryFailsBackupAndLetsNodeStop(t *testing.T) {
 				return backup.Repository{Bucket: detach(h, url, attemptTimeout)}, nil
 			}
 			s := backup.NewScheduler(open, idleNode{failure: &failure}, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+
 			ctx, cancel := context.WithTimeout(t.Context(), stopAfter)
 			defer cancel()
 			began := time.Now()

@@ -24,6 +24,7 @@ func TestHangingCredentialsFileIsAbandoned(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	done := make(chan error, 1)
@@ -33,10 +34,12 @@ func TestHangingCredentialsFileIsAbandoned(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer pipe.Close()
+
 	cancel()
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want context.Canceled", err)
 	}
+
 	if _, err := pipe.WriteString("[default]\naws_access_key_id=a\naws_secret_access_key=b\n"); err != nil {
 		t.Error(err)
 	}

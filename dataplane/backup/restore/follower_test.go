@@ -216,6 +216,7 @@ func (s *modelStandby) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		return nil
 	})
+
 	result := `{"status":200}`
 	if err != nil {
 		result = `{"status":504,"code":"outcome-unknown"}`
@@ -407,6 +408,7 @@ func TestWaitingStandbySendsFewRequests(t *testing.T) {
 			s.m.Standby.Source = partition.StandbySource{ClusterID: "old", URL: "/mnt"}
 			s.m.Standby.Progress.Interval = 1
 			must(t, s.source.repository().Init(t.Context()))
+
 			for i := range backups {
 				s.source.addBackup(fmt.Sprint("base-", i), true)
 			}

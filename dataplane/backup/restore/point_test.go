@@ -132,6 +132,7 @@ func TestNewestPointOfACluster(t *testing.T) {
 	s := newModelStandby(t, 1).source
 	r := s.repository()
 	base := s.addBackup("base", true)
+
 	expect := func(name string, files int, later time.Time) {
 		t.Helper()
 		newest, plan, err := PlanNewest(t.Context(), r, base, time.Now())
@@ -140,6 +141,7 @@ func TestNewestPointOfACluster(t *testing.T) {
 			t.Errorf("got %s, %d files, %+v and %v; want %s, %d and %v", newest.Name, len(plan), omitted, err, name, files, later)
 		}
 	}
+
 	expectContinued := func(want bool) {
 		t.Helper()
 		if got, err := IsContinued(t.Context(), r, base); err != nil || got != want {

@@ -33,6 +33,7 @@ func TestCancellationFailsIfSourceStaysClosed(t *testing.T) {
 		return partition.Closure{IsClosed: true, Switch: partition.Switch{Standby: standby, Promotion: 1}}
 	}
 	const success = "<nil>"
+
 	for _, test := range []struct {
 		name                 string
 		closure              partition.Closure
@@ -55,6 +56,7 @@ func TestCancellationFailsIfSourceStaysClosed(t *testing.T) {
 		if got := fmt.Sprint(promotion.Cancel(t.Context())); !strings.Contains(got, test.wantCancel) {
 			t.Errorf("%s: got %q, want %q", test.name, got, test.wantCancel)
 		}
+
 		promotion.Standby = fixedCluster{}
 		if got := fmt.Sprint(promotion.ReopenSource(t.Context())); !strings.Contains(got, test.wantLost) {
 			t.Errorf("%s, standby lost: got %q, want %q", test.name, got, test.wantLost)

@@ -70,6 +70,7 @@ func TestPassContinuesAfterDamageAndShowsProgress(t *testing.T) {
 			Manifest: &backup.Manifest{Partitions: make([]backup.Partition, 64)},
 			Progress: func(p Progress) { seen = append(seen, p) },
 		}, batcher{})
+
 		err := p.run(t.Context(), stageKeys, 0 /* first */, func(ctx context.Context, b batcher, id partition.ID) error {
 			b.put(ctx, "k", capture.Value{})
 			if id == 5 {
@@ -124,11 +125,13 @@ func TestValueOfClientIsKept(t *testing.T) {
 		io.WriteString(w, `{"results":[`+result+`]}`)
 	}))
 	defer server.Close()
+
 	c, err := client.New(client.Config{Servers: []string{server.URL}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	b := batcher{client: c, keepsValues: true}
 	if err := b.put(t.Context(), "k", capture.Value{}); err != nil {
 		t.Fatal(err)
@@ -158,6 +161,7 @@ func fakeNode(t *testing.T, list func() string, write func(key string) string) c
 					Key []byte `json:"key_base64"`
 				}
 			}
+
 			json.NewDecoder(r.Body).Decode(&batch)
 			var results []string
 			for _, op := range batch.Operations {
@@ -200,12 +204,14 @@ func TestUncommittedWriteOfClientIsFound(t *testing.T) {
 			Manifest:     &backup.Manifest{Settings: backup.Settings{ReplicationFactor: 1}},
 			Step:         func(_ context.Context, s partition.RestoreStep) error { phase = s.Restore.Phase; return nil },
 		}
+
 		r.Client = fakeNode(t, func() string { return committed }, func(written string) string {
 			if partition.OfString(written, 4) == partition.OfString(key, 4) {
 				committed = `{"key":"` + key + `"}`
 			}
 			return `{"status":200}`
 		})
+
 		if _, err := r.All(t.Context()); !errors.Is(err, ErrRejected) || phase != partition.RestoreRejected {
 			t.Errorf("%s: got %v in the phase %q, want a rejection", key, err, phase)
 		}
@@ -227,6 +233,7 @@ func TestRestoredKeyIsNotWrittenAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	b := batcher{client: c}
 	err = errors.Join(
 		b.put(t.Context(), "a", capture.Value{}), b.put(t.Context(), "b", capture.Value{}), b.flush(t.Context()))

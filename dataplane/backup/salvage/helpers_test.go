@@ -274,11 +274,13 @@ func (c *cluster) salvage(what string, dirs ...string) *result {
 	must(c.t, err)
 	defer s.Close()
 	s.passes = len(dirs)
+
 	r := &result{items: map[string]Item{}}
 	must(c.t, s.Run(c.t.Context(), []partition.ID{0, 1}, r))
 	if len(r.twice) > 0 {
 		c.t.Fatalf("%s: got %v twice", what, r.twice)
 	}
+
 	for _, key := range slices.AppendSeq(slices.Collect(maps.Keys(c.want)), maps.Keys(r.items)) {
 		item := r.items[key]
 		if item.IsCertain && string(item.Value) != c.want[key] {

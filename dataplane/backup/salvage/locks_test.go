@@ -13,6 +13,7 @@ func TestCommitRecordsResolveLocks(t *testing.T) {
 	step := entry.Step{ID: entry.TransactionID{Origin: 0x5151515151515151}, Home: 1, Branch: entry.Then}
 	const encodedID = "QQQQQQQQ"
 	writes := []entry.Entry{*put("0-key", "<new>"), {Kind: entry.Delete, Key: []byte("0-deleted")}}
+
 	decide := func(c *cluster) {
 		c.commit(1, entry.NewDecide(step, "", nil))
 		c.want["0-key"] = "<new>"
@@ -24,6 +25,7 @@ func TestCommitRecordsResolveLocks(t *testing.T) {
 		}
 		c.truncate(encodedID)
 	}
+
 	damage := func(file string, nodes int) func(*cluster) {
 		return func(c *cluster) {
 			c.stop()
@@ -34,6 +36,7 @@ func TestCommitRecordsResolveLocks(t *testing.T) {
 	}
 	proposeDecide := func(c *cluster) { c.propose(c.nodes[0], 1, entry.NewDecide(step, "", nil)) }
 	proposeFinish := func(c *cluster) { c.propose(c.nodes[0], 0, entry.NewFinish(step, writes)) }
+
 	type steps []func(*cluster)
 	for name, test := range map[string]struct {
 		steps     steps
@@ -59,12 +62,14 @@ func TestCommitRecordsResolveLocks(t *testing.T) {
 				do(c)
 			}
 			c.stop()
+
 			all := c.salvage(name, c.dirs...)
 			s, err := Open(c.dirs)
 			must(t, err)
 			defer s.Close()
 			withoutHome := &result{items: map[string]Item{}}
 			must(t, s.Run(t.Context(), []partition.ID{0}, withoutHome))
+
 			for _, r := range []*result{all, withoutHome} {
 				if got := r.items["0-key"]; string(got.Value) != test.want || got.IsCertain != test.isCertain || (len(r.warnings) == 0) != test.isCertain {
 					t.Errorf("got %q, certain: %t, and %v; want %q, certain: %t", got.Value, got.IsCertain, r.warnings, test.want, test.isCertain)

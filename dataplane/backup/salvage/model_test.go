@@ -104,6 +104,7 @@ func runHistory(c *cluster, random *rand.Rand) (older map[string][]byte) {
 		i := random.IntN(len(c.nodes))
 		n := c.nodes[i]
 		step := random.IntN(100)
+
 		switch {
 		case step < failoverBelow:
 			propose(id)
@@ -156,6 +157,7 @@ func damage(random *rand.Rand, b, older []byte) []byte {
 		default:
 			b[at] ^= 1 << random.IntN(8)
 		}
+
 		if random.IntN(2) == 0 {
 			return b
 		}

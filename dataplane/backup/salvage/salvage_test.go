@@ -92,6 +92,7 @@ func TestOnlyFile(t *testing.T) {
 			t.Parallel()
 			c := newFlushedCluster(t, 1)
 			c.edit(0, firstFile, test.damage)
+
 			r := c.salvage(name, c.dirs...)
 			if len(c.want)-len(r.items) != test.lost || len(r.items)-r.certain != test.uncertain {
 				t.Errorf("got %d of %d values, %d certain; want %d lost, %d uncertain: %v",
@@ -108,6 +109,7 @@ func TestQuarantineKeepsUnflushedEntries(t *testing.T) {
 		c := newFlushedCluster(t, 1)
 		c.edit(0, firstFile, zeroMetaPages)
 		c.start(0)
+
 		if isReplaced {
 			n := c.nodes[0]
 			c.recreate(n, 0)
@@ -118,12 +120,14 @@ func TestQuarantineKeepsUnflushedEntries(t *testing.T) {
 				Configuration: &partition.Configuration{Lineage: c.lineage, Epoch: 2, Learners: self, Unavailable: self, MinInSync: 1},
 			})
 		}
+
 		c.truncate("<unflushed>")
 		c.stop()
 		r := c.salvage("with the WAL", c.dirs...)
 		if got := string(r.items["0-00"].Value); got != "<unflushed>" || len(r.items) != len(c.want) {
 			t.Errorf("got %d of %d values, and %.20q for the last write", len(r.items), len(c.want), got)
 		}
+
 		for _, pattern := range []string{"quarantine/*.wal", "*/00000*.db"} {
 			for _, path := range c.glob(0, pattern) {
 				must(t, os.Remove(path))
@@ -214,6 +218,7 @@ func TestDivergedCopyIsLeftOut(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, longWAL)
 	c.commit(0, put("0-key", "right"))
+
 	n := c.nodes[0]
 	wrong := put("0-key", "wrong")
 	c.propose(n, 0, wrong)
@@ -223,6 +228,7 @@ func TestDivergedCopyIsLeftOut(t *testing.T) {
 	mark.Mark = partition.Diverged
 	n.sync(mark)
 	c.stop()
+
 	if got := c.salvage("all", c.dirs...).items["0-key"].Value; string(got) != "right" {
 		t.Errorf("got %q", got)
 	}
@@ -267,10 +273,12 @@ func TestOpenRejectsWrongDirectories(t *testing.T) {
 		t.Errorf("running nodes: got %v", err)
 	}
 	c.stop()
+
 	foreign := t.TempDir()
 	e, err := storage.Open(storage.Options{Dir: foreign, NodeID: "n9", DiskReserve: 1, AddressSpace: 1 << 26})
 	must(t, err)
 	must(t, errors.Join(e.BindCluster("other", partition.Settings{Partitions: partitions, MinInSync: 1}), e.Close()))
+
 	for want, dirs := range map[string][]string{
 		"its cluster is":         {c.dirs[0], foreign},
 		"the same store":         {c.dirs[0], c.dirs[0]},
@@ -291,6 +299,7 @@ func TestUnfinishedFlush(t *testing.T) {
 	c.fill(0, "v2")
 	c.stop()
 	path := filepath.Join(c.dirs[0], firstFile)
+
 	// flushUpTo ends a flush at a key, because bbolt rejects the long key that follows.
 	flushUpTo := func(key string) {
 		f, err := partitionfile.Open(path, 0)
@@ -304,6 +313,7 @@ func TestUnfinishedFlush(t *testing.T) {
 			t.Fatalf("the flush is not unfinished: %v", err)
 		}
 	}
+
 	before, err := os.ReadFile(path)
 	must(t, err)
 	for i := range 30 {
@@ -311,6 +321,7 @@ func TestUnfinishedFlush(t *testing.T) {
 		flushUpTo(fmt.Sprintf("0-%02d", i))
 		c.wantAllCertain()
 	}
+
 	must(t, os.WriteFile(path, before, 0o600))
 	c.logs[0] = append(c.logs[0], c.place(0, put("0-20", "<in no WAL>")))
 	c.want["0-20"] = "<in no WAL>"
