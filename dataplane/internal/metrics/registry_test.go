@@ -42,12 +42,14 @@ func TestCountersContinueAcrossNodes(t *testing.T) {
 	if err := second.Err(); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := valueOf(t, writes); got != 4 {
 		t.Errorf("counter: got %v, want 4", got)
 	}
 	if got := valueOf(t, reads.WithLabelValues("stale")); got != 3 {
 		t.Errorf("counter with a label: got %v, want 3", got)
 	}
+
 	families, err := process.Gather()
 	if err != nil {
 		t.Fatal(err)

@@ -18,6 +18,7 @@ func TestReaderReadsAllFieldTypes(t *testing.T) {
 	b = AppendString(b, "key")
 	b = binary.AppendUvarint(b, 2)
 	b = append(b, 1, 2)
+
 	r := NewReader("test", errMalformed, b)
 	for _, field := range []struct {
 		name      string
@@ -35,6 +36,7 @@ func TestReaderReadsAllFieldTypes(t *testing.T) {
 			t.Errorf("%s = %v, want %v", field.name, field.got, field.want)
 		}
 	}
+
 	if err := r.End(); err != nil {
 		t.Errorf("End: %v", err)
 	}
@@ -63,6 +65,7 @@ func TestMalformedFieldStopsReader(t *testing.T) {
 		if !errors.Is(err, errMalformed) || !strings.Contains(err.Error(), "bad x") {
 			t.Errorf("%s: got error %v, want one that names field x", name, err)
 		}
+
 		later := r.Byte("later")
 		end := r.End()
 		if later != 0 || end != err {

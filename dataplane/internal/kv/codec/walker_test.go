@@ -65,6 +65,7 @@ func TestWalkerRoundTrip(t *testing.T) {
 func TestWalkerRejectsMalformedFields(t *testing.T) {
 	t.Parallel()
 	number := func(n uint64) []byte { return binary.AppendUvarint(nil, n) }
+
 	for name, test := range map[string]struct {
 		b    []byte
 		walk func(w *Walker)

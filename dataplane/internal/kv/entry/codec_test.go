@@ -44,6 +44,7 @@ func TestEntryRoundTrip(t *testing.T) {
 	for _, e := range examples() {
 		b = e.AppendTo(b)
 	}
+
 	for _, want := range examples() {
 		var got Entry
 		var err error
@@ -55,6 +56,7 @@ func TestEntryRoundTrip(t *testing.T) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}
+
 	if len(b) != 0 {
 		t.Errorf("%d bytes are left over, want 0", len(b))
 	}

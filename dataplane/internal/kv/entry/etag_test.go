@@ -23,6 +23,7 @@ func TestETagText(t *testing.T) {
 			t.Errorf("ParseETag(%s) = %v, %v, want %v", c.text, got, err, c.tag)
 		}
 	}
+
 	for _, bad := range []string{
 		"", `""`, `*`, `0badcafe-17`, `W/"0badcafe-17"`, `"0badcafe17"`, `"0BADCAFE-17"`, `"0badcafe-017"`,
 		`"0badcafe-"`, `"0badcafe--1"`, `"0badcafe-+1"`, `"0badcafe-18446744073709551616"`, `"0badcaf-1"`, `"0badcafe-17`,

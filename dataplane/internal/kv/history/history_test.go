@@ -70,6 +70,7 @@ func TestAfter(t *testing.T) {
 	if _, ok := h.After(4, 1000); ok {
 		t.Error("an empty history claims to have the entry before its position")
 	}
+
 	h.Add(entries(6, 9))
 	h.Add(entries(10, 15))
 	for _, test := range []struct {
@@ -85,6 +86,7 @@ func TestAfter(t *testing.T) {
 			t.Errorf("After(%d, %d): got %d to %d, %v, want %d to %d, %v", test.after, test.maxBytes, first, last, ok, test.first, test.last, test.ok)
 		}
 	}
+
 	h.Add(entries(16, 16)) // Add drops the first chunk
 	if _, ok := h.After(8, 1000); ok {
 		t.Error("the history claims to have entries that were dropped")
@@ -137,6 +139,7 @@ func TestHistoryShrinksAfterBackup(t *testing.T) {
 		l := NewLog(2 * minUnwatched)
 		h := l.Begin(0)
 		value := make([]byte, 1<<20)
+
 		for _, isWatched := range []bool{false, false, true} {
 			l.KeepAllFor(time.Minute)
 			for range 12 {
@@ -145,6 +148,7 @@ func TestHistoryShrinksAfterBackup(t *testing.T) {
 			if isWatched {
 				l.MarkWatched()
 			}
+
 			<-time.After(40 * time.Second)
 			l.KeepAllFor(time.Minute)
 			for _, want := range []bool{true, isWatched} {

@@ -82,12 +82,14 @@ func TestPagesHaveEveryKeyOnce(t *testing.T) {
 				nodes[i] = append(nodes[i], &fakeSource{})
 			}
 		}
+
 		slices.SortFunc(keys, bytes.Compare)
 		for _, k := range keys {
 			sources := nodes[rapid.IntRange(0, len(nodes)-1).Draw(t, "node")]
 			s := sources[rapid.IntRange(0, len(sources)-1).Draw(t, "partition")].(*fakeSource)
 			s.keys = append(s.keys, k)
 		}
+
 		q := Query{Limit: rapid.IntRange(1, 9).Draw(t, "limit"), MaxBytes: rapid.SampledFrom([]int{1, itemOverhead + 12, 500, 1 << 20}).Draw(t, "bytes"),
 			Values: rapid.Bool().Draw(t, "values")}
 		if rapid.Bool().Draw(t, "with prefix") {
@@ -96,11 +98,13 @@ func TestPagesHaveEveryKeyOnce(t *testing.T) {
 		if rapid.Bool().Draw(t, "with delimiter") {
 			q.Delimiter = rapid.SampledFrom([][]byte{{'/'}, {0xff}, []byte("ab")}).Draw(t, "delimiter")
 		}
+
 		var got []string
 		for pages := 0; ; pages++ {
 			if pages > len(keys) {
 				t.Fatalf("got more pages than keys: %q", got)
 			}
+
 			page := onePage(t, &q, nodes)
 			for _, i := range page.Items {
 				if i.IsPrefix {
@@ -115,11 +119,13 @@ func TestPagesHaveEveryKeyOnce(t *testing.T) {
 					t.Fatalf("got item %+v, want its value: %v", i, q.Values)
 				}
 			}
+
 			if !page.More {
 				break
 			}
 			q.After = page.Items[len(page.Items)-1].Name
 		}
+
 		if want := listAll(&q, keys); !slices.Equal(got, want) {
 			t.Fatalf("got  %q\nwant %q", got, want)
 		}

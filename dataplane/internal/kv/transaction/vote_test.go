@@ -16,6 +16,7 @@ func TestVotesGiveResultOfWholeTransaction(t *testing.T) {
 	t.Parallel()
 	first, second := readEffect(0, MaxBytes/2), readEffect(1, MaxBytes/2)
 	overflow := Effect{Index: 3, Writes: true, Rejection: Overflow}
+
 	for name, tt := range map[string]struct {
 		votes  []*Vote
 		want   Result

@@ -33,12 +33,14 @@ func TestResumeAfterUnrelatedChanges(t *testing.T) {
 				for i := range test.keys {
 					w.put(fmt.Sprint("a", i), "1")
 				}
+
 				q := Request{Target: Target{Text: "a"}}
 				messages, _ := w.watch(q)
 				cursor, err := ParseCursor(w.want(messages, "synced"), partitions)
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				for i := range test.unrelated {
 					w.put(fmt.Sprint("b", i%20), "")
 				}

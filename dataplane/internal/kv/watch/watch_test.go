@@ -20,6 +20,7 @@ func TestInitialContentsThenChanges(t *testing.T) {
 		}
 		messages, _ := w.watch(Request{Initial: true})
 		w.want(messages, "item a=1,item b=1 | item c=1 | synced")
+
 		w.put("a", "2")
 		if cursor := w.want(messages, "a=2"); cursor == "" {
 			t.Error("the first change after a while has no cursor")
@@ -28,6 +29,7 @@ func TestInitialContentsThenChanges(t *testing.T) {
 		if cursor := w.want(messages, "a=3"); cursor != "" {
 			t.Error("each message of a watch of several partitions has a cursor")
 		}
+
 		<-time.After(2 * cursorInterval)
 		if cursor := w.want(messages, "bookmark"); cursor == "" {
 			t.Error("the watch gets no cursor after a change")
@@ -79,16 +81,19 @@ func TestMissingChangesMakeWatchBeginAgain(t *testing.T) {
 		q := Request{Target: Target{Text: "{t}"}, Initial: true}
 		messages, _ := w.watch(q)
 		cursor := w.want(messages, "item {t}a=1 | synced")
+
 		id := partition.Of([]byte("{t}"), partitions)
 		w.put("{t}a", "2") // applied, and then the replica is replaced by a snapshot
 		w.histories[id] = w.log.Begin(w.histories[id].Last())
 		w.want(messages, "resync | item {t}a=2 | synced")
+
 		var err error
 		if q.Cursor, err = ParseCursor(cursor, 1); err != nil {
 			t.Fatal(err)
 		}
 		resumed, _ := w.watch(q)
 		w.want(resumed, "bookmark | resync | item {t}a=2 | synced")
+
 		w.lineage++ // an unsafe recovery
 		w.want(messages, "resync | item {t}a=2 | synced")
 		resumed, _ = w.watch(q)
@@ -119,6 +124,7 @@ func TestCursorAheadOfHub(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		messages, _ := w.watch(Request{Target: Target{Text: "{t}"}})
 		w.want(messages, "synced")
+
 		id := partition.Of([]byte("{t}"), partitions)
 		ahead := &Offsets{First: id, List: []Offset{{w.lineage, 2}}}
 		c, err := ParseCursor(ahead.Cursor(), 1)
@@ -130,6 +136,8 @@ func TestCursorAheadOfHub(t *testing.T) {
 		w.put("{t}b", "1")
 		w.put("{t}c", "1")
 		w.want(resumed, "bookmark | {t}c=1")
+
+		// No replica reaches this cursor, so the watch begins again after a delay.
 		ahead = &Offsets{First: id, List: []Offset{{w.lineage, 99}}}
 		if c, err = ParseCursor(ahead.Cursor(), 1); err != nil {
 			t.Fatal(err)
@@ -178,11 +186,14 @@ func TestWatchCatchesUpWhileKeysChange(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		const missed, late = 4, 20
 		for i := range missed {
 			w.put(fmt.Sprintf("{t}%d", i), strings.Repeat("x", 100))
 		}
 		w.collect(others)
+
+		// More keys change each time that the resumed watch asks for what it has missed.
 		next := missed
 		w.onChanges = func() {
 			<-time.After(cursorInterval / 2)
@@ -194,6 +205,7 @@ func TestWatchCatchesUpWhileKeysChange(t *testing.T) {
 			}
 			w.feed()
 		}
+
 		q.Cursor = c
 		got := 0
 		cursors := 0
@@ -214,6 +226,7 @@ func TestWatchCatchesUpWhileKeysChange(t *testing.T) {
 			}
 			return nil
 		})
+
 		if !errors.Is(err, errDone) || cursors < 4 {
 			t.Errorf("got %d changes, %d cursors and error %v, want %d changes and several cursors", got, cursors, err, missed+late)
 		}
@@ -233,6 +246,7 @@ func TestSlowWatchEnds(t *testing.T) {
 				return nil
 			})
 		}()
+
 		fast, _ := w.watch(Request{})
 		w.want(fast, "synced")
 		for i := range 20 {
@@ -240,6 +254,7 @@ func TestSlowWatchEnds(t *testing.T) {
 			w.want(fast, "a="+strings.Repeat("x", 100))
 			_ = i
 		}
+
 		close(block)
 		synctest.Wait()
 		if err := <-end; !errors.Is(err, ErrSlow) {
@@ -256,12 +271,14 @@ func TestTargets(t *testing.T) {
 		for _, m := range []chan *Content{key, prefix, ignoring} {
 			w.want(m, "synced")
 		}
+
 		w.put("ab", "1")
 		w.put("abc", "1")
 		w.put("b", "1")
 		w.apply(&entry.Entry{Kind: entry.Put, Existed: true, Refreshed: true, Key: []byte("ab"), Value: []byte("1")})
 		w.apply(&entry.Entry{Kind: entry.Delete, Key: []byte("abd")}) // the key does not exist
 		w.apply(&entry.Entry{Kind: entry.Delete, Existed: true, Key: []byte("abc")})
+
 		for _, test := range []struct {
 			messages chan *Content
 			want     int
