@@ -14,12 +14,14 @@ func TestWriteIsSyncedEverywhereBeforeResponse(t *testing.T) { // W2, W3
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	c.nodes["n3"].stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.wantNoResponse("put")
 	if got := c.status("n1").Committed; got != 1 {
 		t.Fatalf("got committed %d while n3 has not synced, want 1, the no-op entry", got)
 	}
+
 	c.nodes["n3"].stalled = false
 	c.settle()
 	c.want("put", Done)
@@ -41,11 +43,13 @@ func TestWriteBelowMinInSyncIsNotLogged(t *testing.T) { // W3
 	if n := len(c.m.Partitions[0].Replicas); n != 1 {
 		t.Fatalf("got %d replicas in sync, want 1", n)
 	}
+
 	last := c.status("n1").Last
 	op := c.operation("put", Put, "k", "v")
 	op.Deadline = c.now.Add(time.Second)
 	c.do("n1", op)
 	c.wantNoResponse("put")
+
 	c.advance(1100 * time.Millisecond)
 	c.want("put", TimedOut)
 	if got := c.status("n1").Last; got != last {
@@ -118,11 +122,14 @@ func TestUnloggedResponsesNeedLease(t *testing.T) { // W5, L3
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("put", Put, "k", "v"))
+
+	// The lease of n1 expires, and the coordinators do not remove the silent secondaries.
 	c.acceptChanges = false
 	for _, n := range []partition.NodeID{"n2", "n3"} {
 		c.cut[[2]partition.NodeID{n, "n1"}] = true
 	}
 	c.advance(1100 * time.Millisecond)
+
 	create := c.operation("create", Put, "k", "w")
 	create.Condition.IfNoneMatchAny = true
 	c.do("n1", create)
@@ -131,6 +138,7 @@ func TestUnloggedResponsesNeedLease(t *testing.T) { // W5, L3
 	for _, tag := range []string{"create", "get", "delete"} {
 		c.wantNoResponse(tag)
 	}
+
 	clear(c.cut)
 	c.advance(500 * time.Millisecond)
 	c.want("create", PreconditionFailed)
@@ -142,6 +150,7 @@ func TestConditionsSeeUncommittedEntries(t *testing.T) { // W1
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	c.nodes["n2"].stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	swap := c.operation("swap", Put, "k", "w")
@@ -150,6 +159,7 @@ func TestConditionsSeeUncommittedEntries(t *testing.T) { // W1
 	c.do("n1", c.operation("delete", Delete, "k", ""))
 	c.do("n1", c.operation("get", Get, "k", ""))
 	c.want("get", NotFound) // reads see only committed entries
+
 	c.nodes["n2"].stalled = false
 	c.settle()
 	if a := c.want("swap", Done); !a.Result.Existed || a.Result.Sequence != 3 {
@@ -164,6 +174,7 @@ func TestSameRequestIsAppliedOnce(t *testing.T) { // Q1, Q3
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	id := entry.RequestID{Origin: 9, Incarnation: 1, Counter: 1}
 	c.nodes["n2"].stalled = true
 	for _, tag := range []string{"first", "again"} {
@@ -171,11 +182,13 @@ func TestSameRequestIsAppliedOnce(t *testing.T) { // Q1, Q3
 		op.Request = id
 		c.do("n1", op)
 	}
+
 	c.nodes["n2"].stalled = false
 	c.settle()
 	late := c.operation("late", Put, "k", "late")
 	late.Request = id
 	c.do("n1", late)
+
 	first := c.want("first", Done)
 	for _, tag := range []string{"again", "late"} {
 		if a := c.want(tag, Done); a.Result != first.Result {
@@ -267,16 +280,19 @@ func TestIdempotencyKeyInUseIsInProgress(t *testing.T) { // Q2
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	c.nodes["n2"].stalled = true
 	c.do("n1", c.keyedPut("first", 1, 1, 1))
 	c.wantNoResponse("first")
 	c.do("n1", c.keyedPut("second", 2, 1, 1))
 	c.want("second", InProgress)
+
 	own := c.keyedPut("own retry", 1, 1, 1)
 	c.do("n1", own)
 	c.wantNoResponse("own retry") // it waits for the first attempt's entry
 	c.do("n1", c.keyedPut("another", 3, 1, 2))
 	c.wantNoResponse("another") // until the first attempt is committed
+
 	c.nodes["n2"].stalled = false
 	c.settle()
 	first := c.want("first", Done)
@@ -314,15 +330,18 @@ func TestDeleteOfAbsentKeyIsRemembered(t *testing.T) { // Q2, W5
 		op.Value = nil
 		return op
 	}
+
 	c.do("n1", remove("first", 1))
 	if a := c.want("first", Done); a.Result.Existed || a.Result.Sequence == 0 {
 		t.Fatalf("got result %+v, want that of a logged delete without a value", a.Result)
 	}
+
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.do("n1", remove("again", 2))
 	if a := c.want("again", Done); a.Result.Existed {
 		t.Fatalf("got result %+v, want that of the first attempt", a.Result)
 	}
+
 	c.do("n1", c.operation("get", Get, "k", ""))
 	c.want("get", Found)
 }
@@ -337,6 +356,7 @@ func TestBackpressureRejectsWritesBeforeLogging(t *testing.T) {
 		c.setMinInSync(3) // the partition needs the full node
 		c.do("n1", c.operation("before", Put, "k", "v"))
 		c.want("before", Done)
+
 		set := func(s Backpressure) {
 			for id, n := range c.nodes {
 				if string(id) == limited {
@@ -345,6 +365,7 @@ func TestBackpressureRejectsWritesBeforeLogging(t *testing.T) {
 			}
 			c.advance(300 * time.Millisecond) // a beacon and its reply
 		}
+
 		set(DiskPressure)
 		last := c.status("n1").Last
 		c.do("n1", c.operation("put", Put, "k", "w"))
@@ -356,14 +377,17 @@ func TestBackpressureRejectsWritesBeforeLogging(t *testing.T) {
 		}
 		c.do("n1", c.operation("delete", Delete, "k", ""))
 		c.want("delete", Done)
+
 		set(MemoryPressure)
 		c.do("n1", c.operation("put 2", Put, "k", "w"))
 		c.want("put 2", Overloaded)
+
 		set(LargeValuePressure)
 		c.do("n1", c.operation("small", Put, "k", "w"))
 		c.want("small", Done)
 		c.do("n1", c.operation("large", Put, "k", strings.Repeat("w", LargeValue)))
 		c.want("large", Overloaded)
+
 		set(0)
 		c.do("n1", c.operation("put 3", Put, "k", "w"))
 		c.want("put 3", Done)

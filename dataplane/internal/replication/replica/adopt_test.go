@@ -20,6 +20,7 @@ func TestLowerEpochThanOnDiskIsNotAdopted(t *testing.T) { // W4
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[1:] })
 	c.waitUntilServing("n2")
+
 	for _, n := range c.sorted() {
 		n.down = true
 	}
@@ -29,6 +30,7 @@ func TestLowerEpochThanOnDiskIsNotAdopted(t *testing.T) { // W4
 	for _, n := range c.sorted() {
 		n.start(0)
 	}
+
 	c.advance(3 * time.Second)
 	for _, n := range c.sorted() {
 		if s, ok := n.group.Status(0); ok {
@@ -45,6 +47,7 @@ func TestFrozenExecutorGroupAdoptsNothingBeforeNextMap(t *testing.T) {
 	c.waitUntilServing("n1")
 	n := c.nodes["n2"]
 	n.group.Freeze(c.m.Version + 1)
+
 	later := c.m.Partitions[0]
 	later.Epoch++
 	later.Replicas = later.Replicas[:2]
@@ -56,6 +59,7 @@ func TestFrozenExecutorGroupAdoptsNothingBeforeNextMap(t *testing.T) {
 	if s, _ := n.group.Status(0); s.Epoch >= later.Epoch {
 		t.Errorf("got epoch %d while the group is frozen, want less than %d", s.Epoch, later.Epoch)
 	}
+
 	next := *c.m
 	next.Version += 2
 	n.group.SetMap(c.now, &next)
@@ -91,6 +95,7 @@ func TestRestoredMapWithEarlierIncarnationStopsNoNode(t *testing.T) { // W4
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	restored := *c.m
 	restored.Nodes = slices.Clone(c.m.Nodes)
 	for i := range restored.Nodes {
@@ -102,6 +107,7 @@ func TestRestoredMapWithEarlierIncarnationStopsNoNode(t *testing.T) { // W4
 		n.group.SetMap(c.now, c.m)
 	}
 	c.advance(3 * maxTickDelay)
+
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.want("put", Done)
 	c.do("n1", c.operation("get", Get, "k", ""))
@@ -131,6 +137,7 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 		Self:   Peer{Node: "n1", Store: 101, Incarnation: partition.Incarnation{Number: 1}},
 		Driver: &testNode{},
 	})
+
 	now := Time(time.Hour)
 	var out Output
 	var versions []weak.Pointer[partition.Configuration] // one from each version
@@ -141,6 +148,7 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 		group.Synced(now, 0, group.lastRecord)
 	}
 	take()
+
 	for i := range partitions {
 		c := m.Partitions[i]
 		c.Epoch++
@@ -156,6 +164,7 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 		take()
 		group.Tick(now)
 	}
+
 	group.TakeOutput(&out)
 	out = Output{}
 	alive := 0
@@ -171,6 +180,7 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 			break
 		}
 	}
+
 	if alive != 1 {
 		t.Errorf("got %d of %d versions of the map in memory, want only the newest", alive, len(versions))
 	}
@@ -217,6 +227,7 @@ func TestSupersededIncarnationIsFenced(t *testing.T) {
 			c.waitUntilServing("n1")
 			c.do("n1", c.operation("before", Put, "k", "v"))
 			c.want("before", Done)
+
 			c.cut[[2]partition.NodeID{"n1", "n2"}] = true
 			c.do("n1", c.operation("logged", Put, "k", "w"))
 			c.wantNoResponse("logged")
@@ -232,9 +243,11 @@ func TestSupersededIncarnationIsFenced(t *testing.T) {
 			if !n.group.Fenced() || n.view.MayRead(c.now) || n.view.MayReadClean(c.now) {
 				t.Errorf("got fenced %t, view %+v; want true, and no reads", n.group.Fenced(), n.view)
 			}
+
 			n.group.Propose(c.now, c.operation("after", Get, "k", ""))
 			wantSilent(t, n)
 			c.want("after", NotPrimary)
+
 			n.group.SetMap(c.now, c.m) // an older map does not end the fence
 			n.group.BeginShutdown(c.now)
 			n.group.Tick(c.now.Add(time.Second))
@@ -255,6 +268,7 @@ func TestFencedReplicaSendsNoAck(t *testing.T) {
 	if !n.view.MayReadClean(c.now) {
 		t.Fatal("n2 has no grant")
 	}
+
 	n.stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.wantNoResponse("put")
@@ -262,6 +276,7 @@ func TestFencedReplicaSendsNoAck(t *testing.T) {
 	if n.view.MayReadClean(c.now) {
 		t.Error("a fenced replica may read under its grant")
 	}
+
 	n.group.Synced(c.now, 0, n.lastRecord)
 	wantSilent(t, n)
 	n.stalled = false
@@ -383,10 +398,12 @@ func TestPromisesOutliveDeletedCopy(t *testing.T) { // L2, K3
 	if c.hasCopy("n4") {
 		t.Fatal("n4 still has its copy")
 	}
+
 	c.nodes["n1"].withoutMap = true
 	c.cut[[2]partition.NodeID{"n2", "n1"}] = true
 	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
 	c.cut[[2]partition.NodeID{"n4", "n1"}] = true
+
 	conf := c.m.Partitions[0]
 	conf.Epoch++
 	conf.Primary = "n4"

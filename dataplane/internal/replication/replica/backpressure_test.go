@@ -42,6 +42,7 @@ func TestFullNodeIsRemovedAndReadmitted(t *testing.T) { // C11
 		if !c.m.Partitions[0].InSync(full) {
 			t.Fatalf("%s was removed from a partition without writes", full)
 		}
+
 		began := c.now
 		for _, name := range []string{"first", "second"} {
 			if got := c.putWithRetries(name); got != Done {
@@ -51,6 +52,7 @@ func TestFullNodeIsRemovedAndReadmitted(t *testing.T) { // C11
 		if took := c.now.Sub(began); took > 200*time.Millisecond {
 			t.Errorf("%s is full: the writes took %v", full, took)
 		}
+
 		c.advance(5 * time.Second)
 		primary := c.m.Partitions[0].Primary
 		if c.m.Partitions[0].InSync(full) || c.status(full).Last == c.status(primary).Last {
@@ -59,6 +61,7 @@ func TestFullNodeIsRemovedAndReadmitted(t *testing.T) { // C11
 		if len(c.snapshotRequests) != 1 {
 			t.Fatalf("%s was offered %d snapshots, want 1", full, len(c.snapshotRequests))
 		}
+
 		c.nodes[primary].group.FinishSnapshotSend(c.now, c.snapshotRequests[0], fmt.Errorf("%s is full", full))
 		c.setBackpressure(full, NoBackpressure)
 		c.advance(2 * time.Second)
@@ -80,10 +83,12 @@ func TestFullNodeIsKept(t *testing.T) { // C11
 		c := newCluster(t, 3)
 		c.waitUntilServing("n1")
 		prepare(c)
+
 		c.setBackpressure("n3", DiskPressure)
 		if got := c.putWithRetries("full"); got != DiskFull {
 			t.Errorf("%s: got outcome %d, want DiskFull", name, got)
 		}
+
 		c.setBackpressure("n3", NoBackpressure)
 		if got := c.putWithRetries("room"); got != Done {
 			t.Errorf("%s: got outcome %d with free space, want Done", name, got)
@@ -114,6 +119,7 @@ func TestFullLearnerReturnsBelowMinInSync(t *testing.T) { // C11
 	c.waitUntilServing("n1")
 	c.setBackpressure("n3", DiskPressure)
 	c.putWithRetries("value")
+
 	offers := 0
 	rejectOffers := func(d time.Duration) {
 		for range d / (25 * time.Millisecond) {
@@ -123,10 +129,12 @@ func TestFullLearnerReturnsBelowMinInSync(t *testing.T) { // C11
 			}
 		}
 	}
+
 	rejectOffers(time.Minute)
 	if offers == 0 || offers > 10 {
 		t.Errorf("got %d offers of a snapshot in a minute, want 1 to 10: each costs a flush", offers)
 	}
+
 	c.setMinInSync(3)
 	rejectOffers(3 * time.Second)
 	if !c.m.Partitions[0].InSync("n3") {
@@ -189,6 +197,7 @@ func TestFullDiskAcceptsRenewals(t *testing.T) { // C11
 			create.TTL = test.oldTTL
 			c.do("n1", create)
 			c.want("create", Done)
+
 			for _, node := range []partition.NodeID{"n1", "n2", "n3"} {
 				c.setBackpressure(node, DiskPressure|LowDiskSpace)
 			}
@@ -250,6 +259,7 @@ func TestBulkLoadSlowsToRateOfFlushes(t *testing.T) {
 				c.nodes[slow].group.SetBackpressure(c.now, BacklogPressure(float64(unflushed)/headroom))
 				c.advance(time.Second / ticksPerSecond)
 			}
+
 			if got := unflushed - before; got < 15 || (second > 20 && got > 150) {
 				t.Fatalf("slow %s, second %d: got %d writes, want about 50", slow, second, got)
 			}
@@ -274,10 +284,12 @@ func TestDelayedWriteEnds(t *testing.T) {
 		"the node is fenced":   {time.Second, func(c *cluster) { c.nodes["n1"].group.Fence(c.now) }, NotPrimary},
 	} {
 		c := slowedCluster(t)
+
 		op := c.operation(name, Put, "k", "v")
 		op.Deadline = c.now.Add(test.timeout)
 		c.do("n1", op)
 		c.wantNoResponse(name)
+
 		test.event(c)
 		c.settle()
 		c.want(name, test.want)
@@ -300,6 +312,7 @@ func TestReadsAndHoldersOfKeysAreNotPaced(t *testing.T) {
 	t.Parallel()
 	read := &transaction.Transaction{Then: []transaction.Op{{Action: transaction.Get}}}
 	write := &transaction.Transaction{Then: []transaction.Op{{Action: transaction.Put}}}
+
 	for want, operations := range map[bool][]Operation{
 		true: {
 			{Action: Put}, {Action: Delete}, {Action: Touch}, {Action: Prepare}, {Action: Transact, Transaction: write},
@@ -343,11 +356,13 @@ func TestSweepUnderBackpressure(t *testing.T) {
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	values := c.nodes["n1"].state.values
 	before := len(values)
+
 	c.setBackpressure("n3", BacklogPressure(1))
 	c.advance(2 * time.Second)
 	if swept := before - len(values); swept > 0 {
 		t.Fatalf("got %d values swept with full memory, want none", swept)
 	}
+
 	c.setBackpressure("n3", BacklogPressure(0.99))
 	for i := range keys {
 		c.do("n1", c.operation(fmt.Sprint("put ", i), Put, "k", "v"))
@@ -422,6 +437,7 @@ func TestEndOfSlowdownAdmitsOldWritesGradually(t *testing.T) {
 		c.do("n1", op)
 	}
 	c.advance(longDelay)
+
 	g := c.nodes["n1"].group
 	g.SetBackpressure(c.now, BacklogPressure(1))
 	before := len(g.pacing.delayed)
@@ -429,6 +445,7 @@ func TestEndOfSlowdownAdmitsOldWritesGradually(t *testing.T) {
 	if admitted := before - len(g.pacing.delayed); admitted != maxLongDelayed {
 		t.Errorf("one tick has admitted %d writes, want %d", admitted, maxLongDelayed)
 	}
+
 	c.advance(time.Second)
 	c.want(fmt.Sprint(writes-1), Overloaded)
 }

@@ -23,6 +23,7 @@ func TestLearnerCatchesUpFromLog(t *testing.T) { // K1, K2
 		c.do("n1", c.operation(k, Put, k, k))
 		c.want(k, Done)
 	}
+
 	c.restart("n3")
 	c.advance(2 * time.Second)
 	if !c.m.Partitions[0].InSync("n3") {
@@ -45,6 +46,8 @@ func TestLearnerBehindLogGetsSnapshot(t *testing.T) { // K1
 	for _, k := range []string{"a", "b", "c"} {
 		c.do("n1", c.operation(k, Put, k, k))
 	}
+
+	// The primary forgets n3, and drops the entries that n3 lacks.
 	r := c.nodes["n1"].group.replicas[0]
 	r.group.cfg.LogRetention = 1
 	r.progress = slices.DeleteFunc(r.progress, func(pr *progress) bool { return pr.node == "n3" })
@@ -52,12 +55,14 @@ func TestLearnerBehindLogGetsSnapshot(t *testing.T) { // K1
 	if r.log.base.Sequence != 4 {
 		t.Fatalf("got log base %d, want 4", r.log.base.Sequence)
 	}
+
 	c.nodes["n3"].disk = nil
 	c.restart("n3")
 	c.advance(time.Second)
 	if len(c.snapshotRequests) != 1 {
 		t.Fatalf("got snapshot requests %+v, want 1", c.snapshotRequests)
 	}
+
 	request := c.snapshotRequests[0]
 	meta := SnapshotMeta{Epoch: request.Epoch, Lineage: 7, ID: request.ID, Applied: c.nodes["n1"].state.applied}
 	n3 := c.nodes["n3"]
@@ -67,11 +72,13 @@ func TestLearnerBehindLogGetsSnapshot(t *testing.T) { // K1
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
 	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
+
 	c.nodes["n1"].group.FinishSnapshotSend(c.now, request, nil)
 	c.advance(2 * time.Second)
 	if !c.m.Partitions[0].InSync("n3") {
 		t.Fatalf("n3 is not in sync: %+v", c.status("n1"))
 	}
+
 	// No entry follows the snapshot, but the learner knows the time (Q5).
 	primary := r.loggedNow()
 	learner := n3.group.replicas[0].loggedNow()
@@ -89,6 +96,7 @@ func TestNewStoreRestartsIncarnations(t *testing.T) {
 		c.restart("n3")
 		c.advance(2 * time.Second)
 	}
+
 	c.kill("n3")
 	n3 := c.nodes["n3"]
 	n3.disk = nil
@@ -101,6 +109,7 @@ func TestNewStoreRestartsIncarnations(t *testing.T) {
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	conf := &c.m.Partitions[0]
 	conf.Learners = []partition.Replica{{Node: "n3", Store: 999}}
+
 	c.restart("n3")
 	c.advance(30 * time.Second)
 	if !c.m.Partitions[0].InSync("n3") {
@@ -118,12 +127,14 @@ func TestLearnerCatchesUpWithLogBeyondInflightLimit(t *testing.T) { // K1
 		c.do("n1", c.operation(fmt.Sprint(i), Put, "k", "value"))
 		c.want(fmt.Sprint(i), Done)
 	}
+
 	c.kill("n2")
 	c.kill("n3")
 	c.advance(time.Second)
 	c.kill("n1")
 	c.restart("n1") // it does not know which entries are committed
 	c.nodes["n1"].group.cfg.MaxInflightBytes = 2000
+
 	c.restart("n2")
 	c.advance(5 * time.Second)
 	if !c.m.Partitions[0].InSync("n2") {
@@ -140,6 +151,7 @@ func TestRetainedLogIsFreedWithoutFlush(t *testing.T) { // K1
 	group.cfg.LogRetention = 1000
 	r := group.replicas[0]
 	c.startSnapshot(r.progressOf("n3"))
+
 	for i := range 100 {
 		tag := fmt.Sprint(i)
 		c.do("n1", c.operation(tag, Put, tag, strings.Repeat("v", 100)))
@@ -149,6 +161,7 @@ func TestRetainedLogIsFreedWithoutFlush(t *testing.T) { // K1
 	if held := c.status("n1").LogBytes; held < 20_000 {
 		t.Fatalf("got %d bytes of log for the learner, want at least 20,000", held)
 	}
+
 	c.restart("n3")
 	c.advance(30 * time.Second)
 	if window := c.status("n1").LogBytes; !r.conf.InSync("n3") || window > 1000 {
@@ -167,16 +180,19 @@ func TestEntriesAfterSnapshotAreRetained(t *testing.T) { // K1
 	pr := r.progressOf("n3")
 	request := c.startSnapshot(pr)
 	at := r.applied
+
 	for i := range 20 {
 		tag := fmt.Sprint(i)
 		c.do("n1", c.operation(tag, Put, tag, "v"))
 		c.want(tag, Done)
 	}
+
 	group.FinishSnapshotSend(c.now, request, nil)
 	group.Trim(0, r.applied)
 	if r.log.base.Sequence > at {
 		t.Errorf("got log base %d, want at most %d, the position of the snapshot", r.log.base.Sequence, at)
 	}
+
 	c.advance(2 * learnerIdleTimeout) // the learner does not reply
 	group.Trim(0, r.applied)
 	if r.log.base.Sequence < r.applied {
@@ -219,11 +235,13 @@ func TestQueuedSnapshotRetainsNothing(t *testing.T) { // K1
 		}
 		group.Trim(0, r.applied)
 	}
+
 	request := c.requestSnapshot(r.progressOf("n3"))
 	write("waits")
 	if r.log.base.Sequence < r.applied {
 		t.Errorf("got log base %d while the request waits, want %d", r.log.base.Sequence, r.applied)
 	}
+
 	if !group.StartSnapshotSend(c.now, request) {
 		t.Fatal("the snapshot request is not valid")
 	}
@@ -281,11 +299,13 @@ func TestLogRetainedForSlowLearnerIsBounded(t *testing.T) { // K1
 	if len(found) != 1 || found[0].Learner != "n3" || found[0].Pause == 0 {
 		t.Errorf("got observations %+v, want one for n3 with a pause", found)
 	}
+
 	c.snapshotRequests = nil
 	c.advance(c.status("n1").Learners[0].PausedUntil.Sub(c.now) - 50*time.Millisecond)
 	if len(c.snapshotRequests) > 0 {
 		t.Errorf("got snapshot requests %+v during the pause, want none", c.snapshotRequests)
 	}
+
 	c.advance(time.Second)
 	if len(c.snapshotRequests) == 0 {
 		t.Error("got no snapshot request within 1 s after the pause")
@@ -309,15 +329,18 @@ func TestPausedLearnerCancelsSnapshot(t *testing.T) { // K1
 	if len(c.snapshotRequests) == 0 {
 		t.Fatal("got no snapshot request")
 	}
+
 	group := c.nodes["n1"].group
 	request := c.snapshotRequests[len(c.snapshotRequests)-1]
 	if !group.StartSnapshotSend(c.now, request) || !group.IsSnapshotSendActive(request) {
 		t.Fatal("the snapshot request is not valid")
 	}
+
 	c.write(100)
 	if group.IsSnapshotSendActive(request) {
 		t.Error("the snapshot is still active after the learner was paused")
 	}
+
 	found := c.nodes["n1"].pausedLearners()
 	if len(found) != 2 || found[1].Pause != 2*found[0].Pause {
 		t.Errorf("got observations %+v, want a second pause twice as long as the first", found)
@@ -467,6 +490,7 @@ func TestLateSnapshotReplacesNoAcknowledgedEntry(t *testing.T) { // K1, K2, W2
 	if pr := r.progressOf("n3"); pr.match != 5 || r.committed != 4 {
 		t.Fatalf("got match %d, committed %d; want 5 and 4", pr.match, r.committed)
 	}
+
 	n3.group.replicas[0].applied = 3 // as if the last commit update were lost
 	if n3.group.StartSnapshotInstall(meta) {
 		t.Fatal("the learner accepts a snapshot that lacks acknowledged entries")
@@ -518,6 +542,7 @@ func TestRecordsBeforeSnapshotAreNotDurableAfterIt(t *testing.T) { // K1, W2
 	}
 	r.appendEntry(e)
 	c.settle()
+
 	if !n3.group.StartSnapshotInstall(meta) {
 		t.Fatal("the learner rejects the snapshot")
 	}
@@ -525,6 +550,7 @@ func TestRecordsBeforeSnapshotAreNotDurableAfterIt(t *testing.T) { // K1, W2
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
 	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
+
 	r.appendEntry(e)
 	n3.group.Synced(c.now, 0, old)
 	if r.durable >= 5 {
@@ -544,16 +570,19 @@ func TestSnapshotRequestIDsAreUnique(t *testing.T) { // K1
 	r.requestSnapshot(pr)
 	first := SnapshotRequest{Partition: 0, To: "n3", Epoch: r.conf.Epoch, ID: pr.snapshot.id}
 	pr.incarnation = c.nodes["n1"].group.peers["n3"].Incarnation
+
 	c.restart("n3")
 	again := r.progressOf("n3")
 	if again == pr {
 		t.Fatal("the new incarnation has the progress of the earlier one")
 	}
+
 	again.state = stateProbe
 	r.requestSnapshot(again)
 	if again.snapshot.id == first.ID {
 		t.Errorf("both requests have the ID %d", first.ID)
 	}
+
 	r.group.FinishSnapshotSend(c.now, first, nil)
 	if again.state != stateSnapshot {
 		t.Error("the end of the earlier snapshot ended the one under way")
@@ -573,14 +602,17 @@ func TestLearnerWithConflictingEntriesGetsSnapshotBelowMinInSync(t *testing.T) {
 	for i := range 9 {
 		c.do("n1", c.operation(fmt.Sprint("lost", i), Put, "k", "v"))
 	}
+
 	c.failOver()
 	group := c.nodes["n2"].group
 	group.cfg.LogRetention = 1
 	c.do("n2", c.operation("committed", Put, "k", "v"))
 	group.Trim(0, group.replicas[0].applied)
+
 	c.kill("n3")
 	c.do("n2", c.operation("waiting", Put, "k", "v"))
 	c.setPrimary("n2", "n2")
+
 	c.hold = nil
 	c.acceptChanges = true
 	c.advance(3 * time.Second)
@@ -672,6 +704,7 @@ func TestInstalledSnapshotIsNotResent(t *testing.T) { // K1
 	n3 := c.nodes["n3"]
 	failed := 0
 	installed := 0
+
 	for end, key := c.now.Add(10*time.Minute), 100; c.now < end && !c.m.Partitions[0].InSync("n3"); key++ {
 		c.advance(250 * time.Millisecond)
 		c.put(fmt.Sprint(key))
@@ -693,6 +726,7 @@ func TestInstalledSnapshotIsNotResent(t *testing.T) { // K1
 		}
 		c.snapshotRequests = nil
 	}
+
 	if installed != 1 || !c.m.Partitions[0].InSync("n3") {
 		t.Errorf("got %d installed snapshots, n3 in sync %t; want 1 and true", installed, c.m.Partitions[0].InSync("n3"))
 	}
@@ -713,12 +747,14 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 		c.nodes["n1"].group.Propose(c.now, c.operation(key, Put, key, "v"))
 		c.settle()
 	}
+
 	c.kill("n1")
 	c.configure(func(conf *partition.Configuration) {
 		conf.Primary = "n2"
 		conf.Replicas = conf.Replicas[1:]
 	})
 	c.waitUntilServing("n2")
+
 	group := c.nodes["n2"].group
 	group.cfg.LogRetention = 1
 	for i := range 30 {
@@ -727,6 +763,7 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 		c.want(key, Done)
 	}
 	group.Trim(0, group.replicas[0].applied)
+
 	clear(c.cut)
 	c.restart("n1")
 	requests := 0
@@ -739,6 +776,7 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 		}
 		c.snapshotRequests = nil
 	}
+
 	if requests < 8 || requests > 18 {
 		t.Errorf("got %d snapshot requests in 5 min, want 8 to 18", requests)
 	}
@@ -770,6 +808,7 @@ func TestProgressEndsSnapshotBackoff(t *testing.T) { // K1
 	if pr.snapshot.failures < 5 {
 		t.Fatalf("got %d failures, want at least 5", pr.snapshot.failures)
 	}
+
 	for len(c.snapshotRequests) == 0 {
 		c.advance(25 * time.Millisecond)
 	}
@@ -782,6 +821,7 @@ func TestProgressEndsSnapshotBackoff(t *testing.T) { // K1
 	n3.state.applied = meta.Applied
 	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
 	n1.group.FinishSnapshotSend(c.now, c.snapshotRequests[0], errors.New("the reply was lost"))
+
 	c.put("more")
 	c.advance(2 * time.Second)
 	if pr = n1.group.replicas[0].progressOf("n3"); pr.snapshot.failures != 0 || !c.m.Partitions[0].InSync("n3") {
@@ -796,6 +836,7 @@ func TestSnapshotRequestEndsWithIncarnationOrPrimary(t *testing.T) { // K1
 	group := c.nodes["n1"].group
 	r := group.replicas[0]
 	request := c.requestSnapshot(r.progressOf("n3"))
+
 	other := request
 	other.ID++
 	if group.StartSnapshotSend(c.now, other) {
@@ -804,10 +845,12 @@ func TestSnapshotRequestEndsWithIncarnationOrPrimary(t *testing.T) { // K1
 	if !group.StartSnapshotSend(c.now, request) {
 		t.Error("the request is not valid")
 	}
+
 	c.restart("n3")
 	if group.StartSnapshotSend(c.now, request) {
 		t.Error("the request is valid after its learner has restarted")
 	}
+
 	c.setPrimary("n2", "n1", "n2")
 	if group.StartSnapshotSend(c.now, request) {
 		t.Error("the request is valid although another node is primary")
@@ -837,6 +880,7 @@ func TestIncomingReplicaIsThrottled(t *testing.T) {
 	c.waitUntilServing("n1")
 	c.kill("n3")
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
+
 	const missed = 40
 	put := func(i int) {
 		tag := fmt.Sprintf("put %d", i)
@@ -846,6 +890,7 @@ func TestIncomingReplicaIsThrottled(t *testing.T) {
 	for i := range missed {
 		put(i)
 	}
+
 	for _, n := range c.nodes {
 		n.group.cfg.MaxAppendBytes = 1 // an entry at a time
 	}
@@ -854,12 +899,14 @@ func TestIncomingReplicaIsThrottled(t *testing.T) {
 	c.move(partition.Move{To: "n3"})
 	c.restart("n3")
 	c.advance(2 * learnerIdleTimeout)
+
 	pr := n1.group.replicas[0].progressOf("n3")
 	all := n1.group.CatchUpBacklog()
 	if pr.state != stateReplicate || pr.match > missed/2 || all == 0 {
 		t.Fatalf("before AllowCatchUp: got state %d, match %d, backlog %d bytes; want replicating, at most %d, and more than 0",
 			pr.state, pr.match, all, missed/2)
 	}
+
 	held := c.status("n1").FirstSequence
 	n1.group.AllowCatchUp(c.now, all/2)
 	c.advance(time.Second)
@@ -867,6 +914,7 @@ func TestIncomingReplicaIsThrottled(t *testing.T) {
 	if left := n1.group.CatchUpBacklog(); left > all/2 || left < all/2-150 {
 		t.Errorf("after AllowCatchUp for half of %d bytes: got a backlog of %d bytes, want about half", all, left)
 	}
+
 	for i := range missed {
 		put(missed + i)
 	}
@@ -878,6 +926,7 @@ func TestIncomingReplicaIsThrottled(t *testing.T) {
 	if held != c.status("n1").FirstSequence {
 		t.Errorf("the log in memory starts after %d, want %d", c.status("n1").FirstSequence, held)
 	}
+
 	n1.group.AllowCatchUp(c.now, -1)
 	if got := n1.group.CatchUpBacklog(); got != 0 {
 		t.Errorf("got a backlog of %d bytes without a limit, want 0", got)
@@ -894,12 +943,14 @@ func clusterWithThrottledLearner(t *testing.T, sizes ...int) (*cluster, *progres
 		c.do("n1", c.operation(tag, Put, tag, strings.Repeat("v", size)))
 		c.want(tag, Done)
 	}
+
 	c.nodes["n1"].group.cfg.MaxAppendBytes = 1 // an entry at a time
 	c.acceptChanges = false
 	c.nodes["n1"].group.AllowCatchUp(c.now, 0)
 	c.move(partition.Move{To: "n3"})
 	c.restart("n3")
 	c.advance(time.Second)
+
 	pr := c.nodes["n1"].group.replicas[0].progressOf("n3")
 	if pr.match == c.status("n1").Last {
 		t.Fatal("n3 caught up without AllowCatchUp")
@@ -948,12 +999,14 @@ func TestSilentLearnerIsDroppedUnderThrottle(t *testing.T) { // K1
 		group.AllowCatchUp(c.now, min(group.CatchUpBacklog(), 1000))
 		c.advance(25 * time.Millisecond)
 	}
+
 	for range 10 {
 		allow()
 	}
 	if pr.match == 0 || pr.match == c.status("n1").Last {
 		t.Fatalf("n3 has %d of %d entries, want a part of them", pr.match, c.status("n1").Last)
 	}
+
 	c.kill("n3")
 	for began := c.now; pr.state == stateReplicate; allow() {
 		if c.now.Sub(began) > 3*learnerIdleTimeout {
@@ -994,6 +1047,7 @@ func TestRejectingLearnerIsNotDropped(t *testing.T) {
 	c.hold = func(from partition.NodeID, e Envelope) bool {
 		return from == "n3" && (e.Message.Kind == Ack || e.Message.Kind == Reject)
 	}
+
 	pr.match = 0
 	pr.sendFrom(3)
 	for pr.assumedMatch > 1 {
@@ -1007,6 +1061,7 @@ func TestRejectingLearnerIsNotDropped(t *testing.T) {
 		if pr.assumedMatch == sent {
 			t.Fatalf("after the rejection of entry %d the same entry is resent", sent)
 		}
+
 		for range 2 * int(learnerIdleTimeout/(25*time.Millisecond)) {
 			group.CatchUpBacklog()
 			c.advance(25 * time.Millisecond)
@@ -1038,6 +1093,7 @@ func TestLearnerReceivingOnlySmallMessagesIsDropped(t *testing.T) { // K1
 		c, _ := clusterWithThrottledLearner(t, sizes...)
 		group := c.nodes["n1"].group
 		group.cfg.MaxAppendBytes = 2 * one.size
+
 		breaks := -1
 		probed := c.now
 		longest := time.Duration(0)
@@ -1051,6 +1107,7 @@ func TestLearnerReceivingOnlySmallMessagesIsDropped(t *testing.T) { // K1
 			}
 			return lost
 		}
+
 		for end := c.now.Add(2 * time.Minute); c.now < end; {
 			c.advance(tick)
 			c.held = nil
@@ -1067,6 +1124,7 @@ func TestLearnerReceivingOnlySmallMessagesIsDropped(t *testing.T) { // K1
 			}
 			longest = max(longest, c.now.Sub(probed))
 		}
+
 		if longest > 2*learnerIdleTimeout {
 			t.Errorf("%s: replication continued for %v without progress, want at most %v", one.name, longest, 2*learnerIdleTimeout)
 		}

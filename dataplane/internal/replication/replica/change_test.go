@@ -15,6 +15,7 @@ func TestChangeIsResentUntilEpochRises(t *testing.T) { // C1
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	c.acceptChanges = false
 	c.kill("n3")
 	c.advance(5 * time.Second)
@@ -26,8 +27,10 @@ func TestChangeIsResentUntilEpochRises(t *testing.T) { // C1
 			t.Fatalf("got proposal %+v, want the same as the first, %+v", p, c.proposed[0])
 		}
 	}
+
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.wantNoResponse("put") // n3 is in the old set, so it is still needed (C2)
+
 	c.acceptChanges = true
 	c.advance(time.Second)
 	c.want("put", Done)
@@ -37,18 +40,21 @@ func TestAddingReplicaNeedsOldAndNewSet(t *testing.T) { // C2, L7
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	c.acceptChanges = false
 	c.advance(time.Second)
 	if len(c.proposed) == 0 || !slices.Equal(partition.NodeIDs(c.proposed[0].Replicas), []partition.NodeID{"n1", "n2", "n3"}) {
 		t.Fatalf("got proposals %+v, want n3 to be added", c.proposed)
 	}
+
 	c.nodes["n3"].stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.wantNoResponse("put")
 	c.nodes["n3"].stalled = false
 	c.settle()
 	c.want("put", Done)
+
 	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
 	c.advance(1100 * time.Millisecond)
 	if c.nodes["n1"].view.MayRead(c.now) {
@@ -122,12 +128,14 @@ func TestUnresponsiveSecondaryIsRemoved(t *testing.T) { // C3
 			t.Parallel()
 			c := newCluster(t, 3)
 			c.waitUntilServing("n1")
+
 			inject(c)
 			c.do("n1", c.operation("put", Put, "k", "v"))
 			c.advance(400 * time.Millisecond)
 			if len(c.proposed) > 0 {
 				t.Fatalf("got proposals %+v after 400 ms, want none", c.proposed)
 			}
+
 			c.advance(1500 * time.Millisecond)
 			c.want("put", Done)
 			if got := len(c.m.Partitions[0].Replicas); name != "entry" && got != 2 {
@@ -160,12 +168,14 @@ func TestLargeEntryHasLongerTimeout(t *testing.T) {
 	} {
 		c := newCluster(t, 3)
 		c.waitUntilServing("n1")
+
 		c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n3" && e.Message.Kind == Ack }
 		c.do("n1", c.operation("put", Put, "k", strings.Repeat("v", test.size)))
 		c.advance(test.keeps)
 		if len(c.proposed) > 0 {
 			t.Errorf("%s: got proposals %+v within %v, want none", name, c.proposed, test.keeps)
 		}
+
 		c.advance(test.removes - test.keeps)
 		if len(c.proposed) == 0 {
 			t.Errorf("%s: got no proposal within %v, want the removal of n3", name, test.removes)
@@ -207,6 +217,7 @@ func TestWritesContinueWhenSecondariesRespondAgain(t *testing.T) { // C1, C2
 			t.Parallel()
 			c := newCluster(t, 3)
 			c.waitUntilServing("n1")
+
 			c.acceptChanges = false
 			c.dropChanges = known
 			c.cutOff("n1", "n2")
@@ -215,12 +226,14 @@ func TestWritesContinueWhenSecondariesRespondAgain(t *testing.T) { // C1, C2
 			if len(c.proposed) == 0 {
 				t.Fatal("got no proposal to remove the secondaries")
 			}
+
 			clear(c.cut)
 			c.advance(time.Second)
 			c.do("n1", c.operation("put", Put, "k", "v"))
 			c.want("put", Done)
 			c.do("n1", c.operation("get", Get, "k", ""))
 			c.want("get", Found)
+
 			c.acceptChanges = true
 			c.dropChanges = false
 			c.advance(time.Second)
@@ -301,6 +314,7 @@ func TestReplicaRemovedTwiceBacksOff(t *testing.T) { // K3
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	for range 2 {
 		c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 		c.settle()
@@ -312,6 +326,7 @@ func TestReplicaRemovedTwiceBacksOff(t *testing.T) { // K3
 	if c.m.Partitions[0].InSync("n3") {
 		t.Fatal("n3 is in sync again 1 s after its second removal")
 	}
+
 	c.advance(5 * time.Second)
 	if !c.m.Partitions[0].InSync("n3") {
 		t.Fatal("n3 is not in sync 6 s after its second removal")
@@ -383,6 +398,7 @@ func TestLearnerThatIsOneEntryBehindIsAdded(t *testing.T) {
 		c.waitUntilServing("n1")
 		c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n4" && e.Message.Kind == Ack }
 		c.addLearner("n4")
+
 		for i := 0; i < 40 && !c.m.Partitions[0].InSync("n4"); i++ {
 			late := c.held
 			c.held = nil
@@ -397,6 +413,7 @@ func TestLearnerThatIsOneEntryBehindIsAdded(t *testing.T) {
 			}
 			c.advance(25 * time.Millisecond)
 		}
+
 		if got := c.m.Partitions[0].InSync("n4"); got == fails {
 			t.Errorf("learner fails: %t; in sync after 1 s: %t", fails, got)
 		}
@@ -408,6 +425,7 @@ func TestLearnerIsComparedAgainAlthoughNothingIsCommitted(t *testing.T) { // K2
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	c.acceptChanges = false
 	c.setPrimary("n1", "n1")
 	c.kill("n3")
@@ -416,9 +434,11 @@ func TestLearnerIsComparedAgainAlthoughNothingIsCommitted(t *testing.T) { // K2
 	c.advance(2 * time.Second)
 	c.configure(func(*partition.Configuration) {})
 	epoch := c.m.Partitions[0].Epoch
+
 	// The learner acknowledges in the new epoch before the logs are compared.
 	ack := Message{Kind: Ack, Epoch: epoch}
 	c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n1", Message: ack}})
+
 	c.acceptChanges = true
 	c.advance(2 * time.Second)
 	if !c.m.Partitions[0].InSync("n2") {
@@ -431,6 +451,7 @@ func TestHandoverNeedsNoTimeout(t *testing.T) { // L4
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	began := c.now
+
 	c.move(partition.Move{Primary: "n2"})
 	c.advance(100 * time.Millisecond)
 	if got := c.m.Partitions[0].Primary; got != "n2" {
@@ -439,8 +460,10 @@ func TestHandoverNeedsNoTimeout(t *testing.T) { // L4
 	if role := c.status("n2").Role; role != Serving {
 		t.Fatalf("n2 is %v after %v, want serving", role, c.now.Sub(began))
 	}
+
 	c.do("n2", c.operation("put", Put, "k", "v"))
 	c.want("put", Done)
+
 	c.move(partition.Move{})
 	c.advance(2 * time.Second)
 	if !c.mayRead("n1") || !c.mayRead("n3") {
@@ -471,6 +494,7 @@ func TestNoHandoverToStartingNode(t *testing.T) { // L4, L5
 	if !c.m.Partitions[0].InSync("n2") {
 		t.Fatalf("n2 is not in sync: %+v", c.m.Partitions[0])
 	}
+
 	c.move(partition.Move{Primary: "n2"})
 	for i := range 20 {
 		tag := fmt.Sprint("put ", i)
@@ -478,6 +502,7 @@ func TestNoHandoverToStartingNode(t *testing.T) { // L4, L5
 		c.advance(100 * time.Millisecond)
 		c.want(tag, Done)
 	}
+
 	if p := c.m.Partitions[0]; p.Primary != "n2" || c.status("n2").Role != Serving {
 		t.Fatalf("n2 is %v in %+v, want the serving primary", c.status("n2").Role, p)
 	}
@@ -494,17 +519,20 @@ func TestSuccessorMustKnowItIsInSync(t *testing.T) { // L4, L6
 	n4.withoutMap = true
 	learns := c.m.Partitions[0].Epoch
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n4" && c.m.Partitions[0].Epoch > learns }
+
 	c.move(partition.Move{From: "n1", To: "n4"})
 	c.advance(300 * time.Millisecond)
 	if p := c.m.Partitions[0]; !p.InSync("n4") || p.Primary != "n1" {
 		t.Fatalf("got %+v, want n4 in sync and n1 primary", p)
 	}
+
 	c.hold = nil
 	n4.withoutMap = false
 	c.advance(200 * time.Millisecond)
 	if p := c.m.Partitions[0]; p.Primary != "n4" || c.status("n4").Role != Serving {
 		t.Fatalf("n4 is %v in %+v, want the serving primary", c.status("n4").Role, p)
 	}
+
 	c.do("n4", c.operation("put at once", Put, "k", "v"))
 	c.want("put at once", Done)
 }

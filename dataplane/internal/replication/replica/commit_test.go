@@ -15,6 +15,7 @@ func TestStatusSaysWhyWriteDoesNotCommit(t *testing.T) { // W3
 	holdAppendsTo := func(c *cluster, node partition.NodeID) {
 		c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == node && e.Message.Kind == Append }
 	}
+
 	for _, test := range []struct {
 		primary partition.NodeID
 		prepare func(c *cluster)
@@ -51,6 +52,7 @@ func TestStatusSaysWhyWriteDoesNotCommit(t *testing.T) { // W3
 			c := newCluster(t, 4)
 			c.waitUntilServing("n1")
 			c.advance(10 * time.Millisecond)
+
 			test.prepare(c)
 			c.do(test.primary, c.operation("put", Put, "k", "v"))
 			if got := c.status(test.primary).CommitWait; got != test.want {
@@ -84,6 +86,7 @@ func TestStalledWritesAreNotProposedAgain(t *testing.T) {
 	c.kill("n3")
 	group := c.nodes["n1"].group
 	group.cfg.MaxInflightBytes = 1
+
 	c.do("n1", c.operation("logged", Put, "a", "v"))
 	state := &lookupCounter{State: group.replicas[0].state}
 	group.replicas[0].state = state
@@ -93,6 +96,7 @@ func TestStalledWritesAreNotProposedAgain(t *testing.T) {
 	if state.lookups != 1 {
 		t.Errorf("a write that waits was proposed %d times in 3 s, want once", state.lookups)
 	}
+
 	c.acceptChanges = true
 	c.advance(3 * time.Second)
 	c.want("logged", Done)
@@ -128,11 +132,13 @@ func TestResponseCountsOtherInSyncReplicas(t *testing.T) { // W6
 		c.setMinInSync(1)
 		c.setPrimary("n1", inSync...)
 		c.advance(2 * time.Second)
+
 		c.do("n1", c.keyedPut("put", 1, 1, 1))
 		c.do("n1", c.keyedPut("same request", 1, 1, 1))
 		c.do("n1", c.keyedPut("same Idempotency-Key", 2, 1, 1))
 		c.do("n1", c.transaction("transaction", transaction.Transaction{Then: []transaction.Op{{Action: transaction.Delete, Key: []byte("k")}}}))
 		c.do("n1", c.operation("nothing to delete", Delete, "k", ""))
+
 		for tag, want := range map[string]int{
 			"put":                  others,
 			"same request":         others,
@@ -158,15 +164,18 @@ func TestRetriedRequestCountsReplicasThatHaveEntry(t *testing.T) { // W6
 			t.Errorf("%s: got %d replicas, want %d", tag, got, want)
 		}
 	}
+
 	put("first", "n1", 2)
 	c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n3" && e.Message.Kind == Ack }
 	c.kill("n3")
 	c.restart("n3")
 	put("before a restarted replica has acknowledged", "n1", 1)
+
 	c.deliverHeld(anyMessage)
 	c.hold = nil
 	c.advance(100 * time.Millisecond)
 	put("after it has acknowledged", "n1", 2)
+
 	c.kill("n1")
 	c.failOver()
 	put("after a failover", "n2", 1)

@@ -113,6 +113,7 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 			t.Parallel()
 			c := clusterWithGrants(t, 3)
 			c.acceptChanges = false
+
 			n3 := c.nodes["n3"]
 			foreign := c.m.Partitions[0].Clone()
 			old := n3.state
@@ -122,11 +123,13 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 				foreign.Learners = foreign.Replicas[2:]
 				foreign.Replicas = foreign.Replicas[:2]
 			}
+
 			c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
 			snapshot := SnapshotMeta{Lineage: 7, Epoch: foreign.Epoch, Applied: entry.Position{Sequence: 100, Epoch: foreign.Epoch}}
 			if test.installs && !n3.group.StartSnapshotInstall(snapshot) {
 				t.Fatal("n3 rejects the foreign snapshot")
 			}
+
 			if test.staysInSync {
 				c.setPrimary("n1", "n1", "n2", "n3")
 			}
@@ -135,12 +138,14 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 				n3.group.FinishSnapshotInstall(c.now, snapshot, newTestState())
 			}
 			c.settle()
+
 			if f := n3.observations; len(f) != 1 || f[0].Kind != CorruptReplica {
 				t.Errorf("got observations %+v, want CorruptReplica", f)
 			}
 			if got := n3.group.replicas[0].conf; !got.Equal(&c.m.Partitions[0]) {
 				t.Errorf("got configuration %+v, want that of the map", got)
 			}
+
 			c.setPrimary("n1", "n1", "n2") // the coordinators have received the mark
 			c.advance(3 * time.Second)
 			if s := c.status("n3"); n3.state == old || s.Mark != partition.Unmarked || s.Last != c.status("n1").Last {
@@ -158,6 +163,7 @@ func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
 	c.acceptChanges = false
 	c.hold = func(from partition.NodeID, _ Envelope) bool { return from == "n3" }
 	n3 := c.nodes["n3"]
+
 	foreign := c.m.Partitions[0].Clone()
 	foreign.Epoch++
 	foreign.Primary = "n3"
@@ -166,6 +172,7 @@ func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
 	if !n3.group.replicas[0].role.isActingPrimary() {
 		t.Fatal("n3 has not taken over")
 	}
+
 	c.setPrimary("n2", "n1", "n2")
 	c.setPrimary("n2", "n1", "n2") // the coordinators have received the mark
 	c.advance(3 * time.Second)
@@ -202,6 +209,7 @@ func TestCopyThatDiffersServesNothingAfterRestart(t *testing.T) {
 	for c.status("n3").Mark != partition.Diverged {
 		c.advance(25 * time.Millisecond)
 	}
+
 	c.restart("n3")
 	for range 200 {
 		c.advance(25 * time.Millisecond)
@@ -253,6 +261,7 @@ func TestHashesOfReplicasAreCompared(t *testing.T) {
 			for i, id := range test.wrong {
 				c.nodes[id].state.hash = uint64(i + 1)
 			}
+
 			found := c.observationsDuring(70 * time.Second)
 			first := Observation{}
 			if len(found["n1"]) > 0 {
@@ -261,6 +270,7 @@ func TestHashesOfReplicasAreCompared(t *testing.T) {
 			if first.Kind != test.want || first.CorruptNode != test.corrupt {
 				t.Fatalf("got %+v from the primary, want kind %d, corrupt node %q", first, test.want, test.corrupt)
 			}
+
 			for id, n := range c.nodes {
 				marked := slices.ContainsFunc(n.observations, func(f Observation) bool { return f.Kind == CorruptReplica })
 				if marked != (id == test.corrupt) {
@@ -316,6 +326,7 @@ func TestHashOfReplacedCopyDoesNotCount(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("put", Put, "k", "v"))
+
 	c.nodes["n3"].state.hash = 1
 	c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n2" && e.Message.Kind == HashReply }
 	reported := func() bool { _, ok := c.nodes["n1"].group.replicas[0].hashCheck.hashes["n3"]; return ok }
@@ -325,12 +336,14 @@ func TestHashOfReplacedCopyDoesNotCount(t *testing.T) {
 	if !reported() {
 		t.Fatal("n3 did not report its hash within 70 s")
 	}
+
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	c.nodes["n3"].state.hash = 0 // as after a snapshot
 	c.advance(300 * time.Millisecond)
 	if !c.m.Partitions[0].InSync("n3") {
 		t.Fatal("n3 is not in sync again")
 	}
+
 	found := c.observationsDuring(6 * time.Second)
 	for id, list := range found {
 		for _, f := range list {

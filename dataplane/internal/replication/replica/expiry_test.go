@@ -27,6 +27,7 @@ func TestExpiryIsCommittedBeforeItIsVisible(t *testing.T) {
 	c := clusterWithShortTTL(t)
 	c.do("n1", c.operation("before", Get, "k", ""))
 	c.want("before", Found)
+
 	c.advance(100 * time.Millisecond)
 	c.nodes["n2"].stalled = true
 	c.do("n1", c.operation("after", Get, "k", ""))
@@ -35,6 +36,7 @@ func TestExpiryIsCommittedBeforeItIsVisible(t *testing.T) {
 	if gone == nil || gone.Kind != entry.Delete || !gone.Existed {
 		t.Fatalf("got entry 3 %+v, want the delete of an existing value", gone)
 	}
+
 	c.do("n1", c.operation("another", Get, "k", "")) // this read waits for the same entry
 	c.nodes["n2"].stalled = false
 	c.settle()
@@ -64,6 +66,7 @@ func TestConditionsTreatExpiredValueAsAbsent(t *testing.T) {
 			t.Parallel()
 			c := clusterWithShortTTL(t)
 			c.advance(100 * time.Millisecond)
+
 			op := c.operation("op", Put, "k", "w")
 			test.edit(&op)
 			c.do("n1", op)
@@ -90,6 +93,7 @@ func TestPutWithoutTTLClearsTTL(t *testing.T) {
 func TestTouchKeepsValue(t *testing.T) {
 	t.Parallel()
 	c := clusterWithShortTTL(t)
+
 	c.nodes["n2"].stalled = true
 	put := c.operation("newer", Put, "k", "w")
 	put.Format = "text/plain"
@@ -98,11 +102,13 @@ func TestTouchKeepsValue(t *testing.T) {
 	touch.TTL = time.Minute
 	c.do("n1", touch)
 	c.wantNoResponse("touch")
+
 	c.nodes["n2"].stalled = false
 	c.settle()
 	if a := c.want("touch", Done); a.Result != (entry.Result{Sequence: 4, Existed: true}) {
 		t.Errorf("got %+v, want sequence 4 and an earlier value", a.Result)
 	}
+
 	c.advance(time.Second)
 	c.do("n1", c.operation("get", Get, "k", ""))
 	a := c.want("get", Found)
@@ -112,6 +118,7 @@ func TestTouchKeepsValue(t *testing.T) {
 	if e := c.nodes["n1"].group.replicas[0].log.at(4); e == nil || !e.Refreshed {
 		t.Errorf("got entry 4 %+v, want one that only changes the expiry", e)
 	}
+
 	c.do("n1", c.operation("without ttl", Touch, "k", ""))
 	c.want("without ttl", Done)
 	c.do("n1", c.operation("last", Get, "k", ""))
@@ -148,6 +155,7 @@ func TestExpiredValuesAreSweptInBatches(t *testing.T) {
 		op.TTL = 100 * time.Millisecond
 		c.do("n1", op)
 	}
+
 	c.advance(100 * time.Millisecond)
 	for _, n := range c.nodes {
 		n.group.cfg.ExpiryBatch = 3
@@ -157,6 +165,7 @@ func TestExpiredValuesAreSweptInBatches(t *testing.T) {
 	if grown := c.status("n1").Last - before; grown != 3 {
 		t.Fatalf("got %d values removed in one tick, want 3", grown)
 	}
+
 	c.advance(50 * time.Millisecond)
 	if len(c.nodes["n3"].state.values) > 0 {
 		t.Fatalf("n3 still has expired values: %v", c.nodes["n3"].state.values)
@@ -204,16 +213,19 @@ func TestPutKeepsExpiry(t *testing.T) {
 		c.do("n1", op)
 		return c.nodes["n1"].group.replicas[0].newest.byKey["k"].Expires
 	}
+
 	c.advance(100 * time.Millisecond)
 	c.nodes["n2"].stalled = true
 	if got := keep("after the expiry"); got != entry.Never {
 		t.Errorf("after an expired value: got expiry %d, want none", got)
 	}
+
 	touch := c.operation("touch", Touch, "k", "")
 	touch.TTL = time.Minute
 	c.do("n1", touch)
 	c.wantNoResponse("touch")
 	want := c.nodes["n1"].group.replicas[0].newest.byKey["k"].Expires
+
 	c.advance(10 * time.Millisecond)
 	if got := keep("after the touch"); got != want || want == entry.Never {
 		t.Errorf("after an uncommitted touch: got expiry %d, want %d", got, want)

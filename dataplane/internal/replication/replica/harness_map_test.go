@@ -117,6 +117,7 @@ func (c *cluster) restartAs(id partition.NodeID, edit func(*partition.Configurat
 	n := c.nodes[id]
 	n.self.Incarnation.Number++
 	n.self.Incarnation.ID += 1 << 40
+
 	m := *c.m
 	m.Nodes = slices.Clone(m.Nodes)
 	for i := range m.Nodes {
@@ -126,6 +127,7 @@ func (c *cluster) restartAs(id partition.NodeID, edit func(*partition.Configurat
 		}
 	}
 	c.m = &m
+
 	n.start(1250 * time.Millisecond)
 	n.group.current = nil
 	c.configure(edit)

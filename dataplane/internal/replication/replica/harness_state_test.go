@@ -118,6 +118,7 @@ func (s *testState) Apply(entries []*entry.Entry) {
 		if s.retained != nil {
 			s.retained.Entries = append(s.retained.Entries, e)
 		}
+
 		s.applied = e.Position
 		s.unfinished.Apply(e)
 		s.logged = e.LoggedAt
@@ -127,6 +128,7 @@ func (s *testState) Apply(entries []*entry.Entry) {
 				Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result(),
 			}
 		}
+
 		for i := range e.WriteCount() {
 			w := e.Write(i)
 			delete(s.values, string(w.Key))
@@ -134,6 +136,7 @@ func (s *testState) Apply(entries []*entry.Entry) {
 				s.values[string(w.Key)] = w
 			}
 		}
+
 		if !e.Request.IsZero() {
 			s.requests[e.Request] = e.Result()
 			s.lowestOpen = max(s.lowestOpen, e.LowestOpen)

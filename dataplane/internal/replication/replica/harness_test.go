@@ -60,6 +60,7 @@ func newCluster(t *testing.T, n int) *cluster {
 		t: t, now: Time(time.Hour), nodes: map[partition.NodeID]*testNode{},
 		cut: map[[2]partition.NodeID]bool{}, responses: map[string]Response{}, acceptChanges: true,
 	}
+
 	conf := partition.Configuration{Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1"}
 	m := &partition.Map{Version: 1, Settings: partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 2}}
 	for i := 1; i <= n; i++ {
@@ -73,6 +74,7 @@ func newCluster(t *testing.T, n int) *cluster {
 	}
 	m.Partitions = []partition.Configuration{conf}
 	c.m = m
+
 	for _, nd := range c.sorted() {
 		nd.start(0)
 	}
@@ -113,6 +115,7 @@ func (n *testNode) start(earlierPromise time.Duration) {
 		Self: n.self, StartedAt: n.c.now, EarlierPromise: earlierPromise,
 		Driver: n,
 	})
+
 	if len(n.disk) > 0 {
 		cp := Copy{Lineage: n.disk[0].Lineage, State: newTestState()}
 		n.state = cp.State.(*testState)
@@ -128,6 +131,7 @@ func (n *testNode) start(earlierPromise time.Duration) {
 		}
 		n.group.Load(cp)
 	}
+
 	for id := range n.c.nodes {
 		n.group.SetConnected(n.c.now, id, true)
 	}
@@ -144,6 +148,7 @@ func (c *cluster) settle() {
 			if n.down {
 				continue
 			}
+
 			n.group.TakeOutput(&n.out)
 			if n.out.LastRecord != 0 {
 				n.pending = append(n.pending, n.out.Records...)
@@ -152,6 +157,7 @@ func (c *cluster) settle() {
 			for _, e := range n.out.Messages {
 				wire = append(wire, delivery{n.self, e})
 			}
+
 			for _, a := range n.out.Responses {
 				tag := a.Tag.(string)
 				if prev, twice := c.responses[tag]; twice {
@@ -159,10 +165,12 @@ func (c *cluster) settle() {
 				}
 				c.responses[tag] = a.CheckLease(c.now)
 			}
+
 			c.overdue = append(c.overdue, n.out.Overdue...)
 			c.proposed = append(c.proposed, n.out.Changes...)
 			n.observations = append(n.observations, n.out.Observations...)
 			c.snapshotRequests = append(c.snapshotRequests, n.out.SnapshotRequests...)
+
 			for _, read := range n.out.RetainedReads {
 				n.group.FinishRetainedRead(c.now, read, *n.group.replicas[read.Partition].state.(*testState).retained)
 				busy = true
@@ -175,6 +183,7 @@ func (c *cluster) settle() {
 					c.applyChange(p)
 				}
 			}
+
 			if len(n.pending) > 0 && !n.stalled {
 				n.disk = append(n.disk, n.pending...)
 				n.pending = nil
@@ -182,6 +191,7 @@ func (c *cluster) settle() {
 				busy = true
 			}
 		}
+
 		for _, d := range wire {
 			busy = true
 			if c.hold != nil && c.hold(d.from.Node, d.env) {

@@ -89,12 +89,14 @@ func TestStrandedPrimaryIsHeldWithItsTail(t *testing.T) { // B4
 	c.kill("n3")
 	c.setPrimary("n2", "n2")
 	c.advance(3 * time.Second)
+
 	g := c.nodes["n2"].group
 	for pause, want := range map[time.Duration]HoldResult{0: Held, 2 * MaxHold: HoldOver} {
 		point, result := g.Hold(c.now, 8, 0)
 		if tail := g.Tail(0); result != Held || len(tail) != 2 || tail[0].Sequence != written || point.Position.Sequence != written-1 {
 			t.Fatalf("got %q, %+v and the tail %v, want the write and the no-op entry", result, point, tail)
 		}
+
 		c.advance(pause)
 		if got := g.Resume(c.now, 8, 0); got != want {
 			t.Errorf("resume after %v: got %q, want %q", pause, got, want)

@@ -50,23 +50,27 @@ func TestGrantsOfEarlierIncarnationBindAfterReadmission(t *testing.T) { // L6, L
 	r := c.nodes["n1"].group.replicas[0]
 	c.kill("n3")
 	c.restartElsewhere("n3")
+
 	until := c.now.Add(10 * time.Second)
 	grant := r.grants.to("n3")
 	grant.until = until // longer than real grants, so that the node is in sync before it expires
 	r.grants.issued[r.grants.index("n3")] = grant
 	r.updateCommitBlock()
+
 	conf := func(conf *partition.Configuration) {
 		conf.Replicas = append(conf.Replicas, conf.Learners...)
 		conf.Learners = nil
 	}
 	c.configure(conf)
 	c.advance(2 * time.Second)
+
 	c.do("n1", c.operation("put", Put, "k", "w"))
 	c.advance(time.Second)
 	c.wantNoResponse("put")
 	if r.grants.to("n3").holder != grant.holder {
 		t.Error("a grant to the new incarnation replaced the record of the earlier one's")
 	}
+
 	c.advance(until.Sub(c.now) + 100*time.Millisecond)
 	c.want("put", Done)
 }
@@ -132,6 +136,7 @@ func TestRecoveredMapReplacesLaterIncarnations(t *testing.T) {
 		c.restart("n3")
 		c.advance(2 * time.Second)
 	}
+
 	n := c.nodes["n3"]
 	c.kill("n3")
 	c.nodes["n1"].group.Freeze(c.m.Version)
@@ -140,6 +145,7 @@ func TestRecoveredMapReplacesLaterIncarnations(t *testing.T) {
 	c.m.Version += 1 << 20
 	c.restart("n3")
 	c.advance(2 * time.Second)
+
 	for _, id := range []partition.NodeID{"n1", "n2"} {
 		if got := c.nodes[id].group.peers["n3"].Incarnation; got != n.self.Incarnation {
 			t.Errorf("%s: got incarnation %v of n3, want %v", id, got, n.self.Incarnation)
@@ -165,10 +171,12 @@ func TestLeaseOfLearnersEarlierIncarnationDoesNotCount(t *testing.T) { // L3, L5
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.advance(2 * time.Second)
 	c.waitUntilServing("n2")
+
 	r := c.nodes["n2"].group.replicas[0]
 	if pr := r.progressOf("n3"); pr.inSync || !pr.incarnation.IsZero() || pr.lease.until <= c.now {
 		t.Fatalf("got progress %+v, want a learner's lease without any other reply", pr)
 	}
+
 	c.kill("n3")
 	c.hold = func(from partition.NodeID, _ Envelope) bool { return from == "n3" }
 	c.restartElsewhere("n3")

@@ -28,6 +28,7 @@ func TestAssertionsStopForbiddenSteps(t *testing.T) {
 	create := func(e *entry.Entry) func(*replica) {
 		return func(r *replica) { r.appendOwnEntry(nil, e) }
 	}
+
 	try := func(number uint64) entry.Step {
 		return entry.Step{ID: entry.TransactionID{Origin: 1, Counter: number}, HomeEpoch: 1}
 	}

@@ -19,12 +19,14 @@ func TestFrequentBeaconsKeepLeasesAndGrants(t *testing.T) { // L1, L3, L6
 			t.Parallel()
 			c := clusterWithGrants(t, 3)
 			c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == late }
+
 			type onWay struct {
 				delivery
 				arrives Time
 			}
 			var way []onWay
 			sent := 0
+
 			for end := c.now.Add(3 * time.Second); c.now < end; c.now = c.now.Add(2 * time.Millisecond) {
 				for _, d := range c.held {
 					way = append(way, onWay{d, c.now.Add(250 * time.Millisecond)})
@@ -35,6 +37,7 @@ func TestFrequentBeaconsKeepLeasesAndGrants(t *testing.T) { // L1, L3, L6
 					c.deliver(way[0].delivery)
 					way = way[1:]
 				}
+
 				c.nodes["n1"].group.SetBackpressure(c.now, 0) // any input advances the executor group's clock
 				c.nodes["n1"].group.beacons.due = true
 				c.settle()
@@ -45,6 +48,7 @@ func TestFrequentBeaconsKeepLeasesAndGrants(t *testing.T) { // L1, L3, L6
 					t.Fatalf("n2 lost its grant while %d %s are on the way", len(way), name)
 				}
 			}
+
 			if most := 2 * int(3*time.Second/minBeaconInterval); sent > most {
 				t.Errorf("got %d %s in 3 s, want at most %d", sent, name, most)
 			}
@@ -97,6 +101,7 @@ func TestReplyToBeaconBeforeTakeoverDoesNotCount(t *testing.T) { // L3
 	}
 	c.advance(300 * time.Millisecond)
 	early := c.held
+
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.settle()
 	c.now = c.now.Add(time.Millisecond)
@@ -106,6 +111,7 @@ func TestReplyToBeaconBeforeTakeoverDoesNotCount(t *testing.T) { // L3
 	if len(early) == 0 || r.role < Comparing {
 		t.Fatalf("got %d held replies, n1 %v; want some, and comparing", len(early), r.role)
 	}
+
 	for _, d := range early {
 		c.deliver(d)
 	}
@@ -136,6 +142,7 @@ func TestReplyToEarlierIncarnationDoesNotCount(t *testing.T) { // L3
 	}
 	c.advance(2 * time.Second)
 	early := c.held
+
 	c.kill("n1")
 	c.restart("n1")
 	for range 200 {
@@ -145,6 +152,7 @@ func TestReplyToEarlierIncarnationDoesNotCount(t *testing.T) { // L3
 		c.advance(25 * time.Millisecond)
 	}
 	c.advance(300 * time.Millisecond)
+
 	for _, d := range early {
 		c.deliver(d)
 	}
@@ -209,11 +217,13 @@ func TestReleaseAfterNewPromiseCoversOnlySender(t *testing.T) { // L4
 	c.waitUntilServing("n1")
 	c.advance(time.Second)
 	c.acceptChanges = false
+
 	apart := func(from, to partition.NodeID) bool {
 		return (from == "n1" && to == "n2") || (from == "n2" && to == "n1")
 	}
 	c.hold = func(from partition.NodeID, e Envelope) bool { return apart(from, e.To) }
 	c.advance(time.Second) // most of n2's promise to n1 has passed
+
 	c.nodes["n1"].withoutMap = true
 	c.hold = func(from partition.NodeID, e Envelope) bool { return apart(from, e.To) || e.To == "n1" }
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
@@ -226,6 +236,7 @@ func TestReleaseAfterNewPromiseCoversOnlySender(t *testing.T) { // L4
 	for c.status("n2").Role < Comparing {
 		c.advance(25 * time.Millisecond)
 	}
+
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n1" })
 	c.settle()
 	c.hold = func(from partition.NodeID, e Envelope) bool {
@@ -236,6 +247,7 @@ func TestReleaseAfterNewPromiseCoversOnlySender(t *testing.T) { // L4
 	if !c.nodes["n1"].view.MayRead(c.now) {
 		t.Fatal("n1 has no lease")
 	}
+
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n1" }
 	c.configure(func(conf *partition.Configuration) {
 		conf.Primary = "n3"
@@ -304,11 +316,13 @@ func TestPromiseLengthFollowsLease(t *testing.T) { // L2
 		Driver: &testNode{},
 	})
 	group.SetMap(c.now, c.m)
+
 	for id, lease := range []time.Duration{20 * time.Second, time.Second + 1, 21 * time.Second} {
 		group.replicas[0].promises.given = nil
 		group.Step(c.now, c.nodes["n1"].self, &Message{Kind: BeaconMessage, Beacon: &Beacon{
 			ID: uint64(id), Lease: lease, Claims: []Claim{{Epoch: 1}},
 		}})
+
 		var got time.Duration
 		for _, p := range group.replicas[0].promises.given {
 			got = p.until.Sub(c.now)
@@ -377,17 +391,20 @@ func TestUnappliedKeyIsDirty(t *testing.T) { // R1
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	clean := func() bool { return c.nodes["n2"].view.DirtyKeys.IsClean([]byte("k")) }
+
 	c.nodes["n3"].stalled = true // nothing commits
 	c.nodes["n2"].stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	if clean() {
 		t.Fatal("the key is clean although its entry is in the log")
 	}
+
 	c.nodes["n2"].stalled = false
 	c.settle()
 	if clean() || !c.nodes["n2"].view.DirtyKeys.IsClean([]byte("another")) {
 		t.Fatal("want the key of the acknowledged entry dirty, and another key clean")
 	}
+
 	c.nodes["n3"].stalled = false
 	c.advance(100 * time.Millisecond)
 	c.want("put", Done)
@@ -470,6 +487,7 @@ func TestPrimaryFromOutsideWaitsForUnknownGrants(t *testing.T) { // L6
 		conf.Replicas = conf.Replicas[1:2]
 		conf.MinInSync = 1
 	})
+
 	// As after an operator's recovery: n2 was not in sync in the previous epoch.
 	n2 := c.nodes["n2"]
 	n2.group.replicas[0].stepDown()
@@ -477,6 +495,7 @@ func TestPrimaryFromOutsideWaitsForUnknownGrants(t *testing.T) { // L6
 	for n2.group.replicas[0].role < Committing {
 		c.advance(25 * time.Millisecond)
 	}
+
 	began := n2.group.replicas[0].takeover.startedAt
 	for c.status("n2").Role != Serving {
 		c.advance(25 * time.Millisecond)
@@ -492,11 +511,14 @@ func TestLearnerWaitsForUnpromisedGrants(t *testing.T) { // L7
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	c.cut[[2]partition.NodeID{"n3", "n1"}] = true // its promise expires
 	c.advance(1500 * time.Millisecond)
+
 	r := c.nodes["n1"].group.replicas[0]
 	pr := r.progressOf("n3")
 	if pr.lease.unpromisedUntil <= c.now {
 		t.Fatal("unpromisedUntil does not cover the grant that n2 got without n3's promise")
 	}
+
+	// Apart from that grant, n3 now meets every condition for its promotion.
 	pr.state = stateReplicate
 	pr.knowsEpoch = true
 	pr.match = r.log.last().Sequence
@@ -504,6 +526,7 @@ func TestLearnerWaitsForUnpromisedGrants(t *testing.T) { // L7
 	if len(r.promotableLearners()) > 0 {
 		t.Fatal("n3 is promotable although n2 has a grant without n3's promise")
 	}
+
 	pr.lease.unpromisedUntil = c.now
 	if len(r.promotableLearners()) == 0 {
 		t.Fatal("n3 is not promotable although all such grants have expired")
@@ -520,12 +543,14 @@ func TestLateBeaconGrantsNothing(t *testing.T) { // L6
 	for len(c.held) == 0 {
 		c.advance(25 * time.Millisecond)
 	}
+
 	late = true
 	c.nodes["n1"].group.BeginShutdown(c.now) // its next beacons recall the grants, long before the late one expires
 	c.advance(25 * time.Millisecond)
 	for _, d := range c.held {
 		c.deliver(d)
 	}
+
 	if c.mayRead("n2") {
 		t.Fatal("a late beacon renewed a grant that a newer one recalled")
 	}
@@ -648,6 +673,7 @@ func TestShutdownRecallsGrantsInOneRound(t *testing.T) { // L4, L6
 	if n1.group.GrantsSettled(c.now) {
 		t.Fatal("GrantsSettled is true while other nodes may read")
 	}
+
 	n1.group.BeginShutdown(c.now)
 	c.settle()
 	if c.mayRead("n2") || c.mayRead("n3") {
@@ -656,8 +682,10 @@ func TestShutdownRecallsGrantsInOneRound(t *testing.T) { // L4, L6
 	if !n1.group.GrantsSettled(c.now) {
 		t.Fatal("GrantsSettled is false although all grants were returned")
 	}
+
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.want("put", Done) // n1 serves until the map has another primary
+
 	c.setPrimary("n2", "n2", "n3")
 	c.settle()
 	if c.status("n2").Role != Serving {
@@ -701,6 +729,7 @@ func TestReturnedGrantDoesNotBlockCommits(t *testing.T) { // C3, L6
 	c := clusterWithGrants(t, 3)
 	c.nodes["n3"].stalled = true // so it does not acknowledge anything in the new epoch
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
+
 	began := c.now
 	r := c.nodes["n1"].group.replicas[0]
 	c.do("n1", c.operation("put", Put, "k", "v"))
@@ -715,6 +744,7 @@ func TestReturnedGrantDoesNotBlockCommits(t *testing.T) { // C3, L6
 		}
 		c.advance(25 * time.Millisecond)
 	}
+
 	if c.now.Sub(back) > 100*time.Millisecond {
 		t.Fatalf("the grant was returned after %v, and commits continued after %v; want at most 100 ms later", back.Sub(began), c.now.Sub(began))
 	}
@@ -728,10 +758,12 @@ func TestGrantMayReturnBeforeFirstAckOfEpoch(t *testing.T) { // C3, L6
 	c.hold = func(from partition.NodeID, e Envelope) bool {
 		return from == "n3" && e.Message.Kind == Ack
 	}
+
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	began := c.now
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.advance(300 * time.Millisecond)
+
 	c.hold = nil
 	for _, d := range c.held {
 		c.deliver(d)
@@ -757,12 +789,14 @@ func TestDuplicateOfForgottenBeaconExtendsNoGrant(t *testing.T) { // L6
 			ID: id, Lease: time.Second, LastReply: lastReply, Claims: []Claim{{Epoch: conf.Epoch, Grant: grant}},
 		}})
 	}
+
 	x := id + 1
 	beacon(x, 0, 0) // the reply is sent now
 	// n1 sends y now. It has the reply to x, and a lease for 1 s.
 	y := x + 2
 	d := time.Second
 	out := c.now.Add(n1.group.promiseDuration(d))
+
 	c.now = c.now.Add(2 * time.Second) // the other beacons are late
 	beacon(x+1, 0, 0)                  // x is forgotten
 	beacon(x, 0, 0)                    // duplicate
@@ -796,6 +830,7 @@ func TestGrantNeedsAllCommittedEntries(t *testing.T) { // L6, T1
 		return from == "n1" && e.To == "n3" && e.Message.Kind == Append && len(e.Message.Entries) > 0
 	}
 	c.restart("n3")
+
 	for range 40 {
 		c.advance(25 * time.Millisecond)
 		pr := r.progressOf("n3")
@@ -831,6 +866,7 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	t.Parallel()
 	c := clusterWithGrants(t, 4)
 	c.acceptChanges = false
+
 	set := func(primary partition.NodeID, replicas, learners []partition.NodeID) {
 		list := func(ids []partition.NodeID) (out []partition.Replica) {
 			for _, id := range ids {
@@ -853,6 +889,7 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 			}
 		}
 	}
+
 	type ids = []partition.NodeID
 	// n2 is removed and stays eligible. Its promise to n1 expires. n4 is a learner.
 	c.cut[[2]partition.NodeID{"n2", "n1"}] = true
@@ -864,6 +901,7 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	for was := c.nodes["n3"].view.GrantUntil(); c.nodes["n3"].view.GrantUntil() == was; {
 		c.advance(25 * time.Millisecond)
 	}
+
 	c.kill("n1")
 	c.isolate("n3")
 	c.m.Partitions[0].MinInSync = 1       // the replicas get the number with the next epoch
@@ -872,11 +910,13 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	for len(c.proposed) == 0 || c.proposed[len(c.proposed)-1].Primary != "n2" {
 		c.advance(25 * time.Millisecond)
 	}
+
 	t.Logf("n2 proposes %v; unknown grants last for %v; n3 may read: %t",
 		c.proposed[len(c.proposed)-1].Replicas, r.grants.unknownUntil.Sub(c.now), c.mayRead("n3"))
 	set("n2", ids{"n2", "n4"}, ids{"n3"})
 	c.advance(25 * time.Millisecond)
 	set("n4", ids{"n4"}, ids{"n2", "n3"}) // the handover
+
 	for range 80 {
 		if c.status("n4").Serving {
 			t.Logf("n4 serves; n3's grant lasts for %v", c.nodes["n3"].view.GrantUntil().Sub(c.now))
@@ -900,16 +940,19 @@ func TestSkippedEpochWhileWaitingRenewsUnknownGrants(t *testing.T) { // L6
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.nodes["n2"].withoutMap = true
 	c.isolate("n2")
+
 	c.configure(func(conf *partition.Configuration) {
 		conf.Primary = "n1"
 		conf.Replicas = append(conf.Replicas[:1:1], conf.Replicas[2])
 	})
 	c.advance(3 * time.Second) // n1 serves, and gives n3 a grant
+
 	c.nodes["n2"].withoutMap = false
 	c.configure(func(conf *partition.Configuration) { // an operator's recovery
 		conf.Primary = "n2"
 		conf.Replicas = []partition.Replica{{Node: "n2", Store: 102}}
 	})
+
 	r := c.nodes["n2"].group.replicas[0]
 	if r.role != Waiting || r.grants.unknownUntil <= c.now {
 		t.Fatalf("n2 is %v in epoch %d, and unknown grants last for %v; want waiting, and unknown grants",
@@ -952,12 +995,14 @@ func TestNoGrantToUncomparedIncarnation(t *testing.T) { // L6, W2
 	c := clusterWithGrantsAndEntries(t)
 	r := c.nodes["n1"].group.replicas[0]
 	c.kill("n3")
+
 	// n1 learns the new epoch from n2 only. Between n1 and n3 only beacons arrive.
 	c.nodes["n1"].withoutMap = true
 	c.hold = func(from partition.NodeID, e Envelope) bool {
 		data := e.Message.Kind != BeaconMessage && e.Message.Kind != BeaconReplyMessage
 		return (data && (from == "n3" || e.To == "n3")) || (from == "n3" && e.To == "n1" && c.m.Partitions[0].Epoch != r.conf.Epoch)
 	}
+
 	n3 := c.nodes["n3"]
 	n3.disk = n3.disk[:len(n3.disk)-10]
 	c.acceptChanges = false
@@ -965,6 +1010,7 @@ func TestNoGrantToUncomparedIncarnation(t *testing.T) { // L6, W2
 	op := c.operation("more", Put, "k0", "x")
 	op.Epoch = 1
 	c.do("n1", op)
+
 	for range 40 {
 		c.advance(25 * time.Millisecond)
 		pr := r.progressOf("n3")

@@ -71,6 +71,7 @@ func TestSnapshotOfOldLineageLeavesCopyObsolete(t *testing.T) { // K1, lineage
 	if !n3.group.StartSnapshotInstall(meta) {
 		t.Fatal("the learner rejects the snapshot")
 	}
+
 	c.recoverUnsafely("n2", 8)
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
@@ -79,6 +80,7 @@ func TestSnapshotOfOldLineageLeavesCopyObsolete(t *testing.T) { // K1, lineage
 	if !n3.group.replicas[0].isObsolete() {
 		t.Fatal("a snapshot of lineage 7 is valid in lineage 8")
 	}
+
 	c.advance(2 * time.Second)
 	meta.Lineage = 8
 	meta.Applied.Sequence++
@@ -104,6 +106,7 @@ func TestNoTakeoverDuringSnapshotInstall(t *testing.T) { // K1, T1
 	if n3.group.WantsSnapshot(meta) {
 		t.Fatal("WantsSnapshot is true while another snapshot is being installed")
 	}
+
 	c.kill("n1")
 	c.acceptChanges = false
 	c.recoverUnsafely("n3", 8)
@@ -111,6 +114,7 @@ func TestNoTakeoverDuringSnapshotInstall(t *testing.T) { // K1, T1
 	if s := c.status("n3"); s.Role != Waiting {
 		t.Fatalf("n3 is %v during the installation, want waiting", s.Role)
 	}
+
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
 	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)

@@ -13,6 +13,7 @@ func TestWindowComparesEpochOfBase(t *testing.T) { // T2
 	var w window
 	w.reset(entry.Position{Sequence: 5, Epoch: 3})
 	w.append(put(6, 4))
+
 	for _, test := range []struct {
 		at   entry.Position
 		want bool
@@ -63,6 +64,7 @@ func TestLoggedTimeFollowsReplacedEntries(t *testing.T) { // Q5, T2
 		e.Epoch = epoch
 		r.appendEntry(e)
 	}
+
 	add(1, began+60_000)
 	r.conf.Epoch = 2
 	r.truncateFrom(2)
@@ -104,6 +106,7 @@ func TestLateAppendDoesNotSetLoggedTimeBack(t *testing.T) { // Q5
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
 	n3.group.FinishSnapshotInstall(c.now, meta, n3.state)
+
 	r := n3.group.replicas[0]
 	resent := Message{Kind: Append, Epoch: 2, Previous: entry.Position{Sequence: 1, Epoch: 1}, Entries: c.nodes["n1"].group.replicas[0].log.between(1, 2)}
 	for name, late := range map[string]Message{"entries": resent, "a commit update": {Kind: Append, Epoch: 2, Previous: resent.Previous, Logged: 5}} {
@@ -112,6 +115,7 @@ func TestLateAppendDoesNotSetLoggedTimeBack(t *testing.T) { // Q5
 			t.Fatalf("after %s: got logged time %d, want at least that of the snapshot, %d", name, r.loggedNow(), meta.LoggedAt)
 		}
 	}
+
 	r.clock.entry = 0 // as if the last entry were from the partition's first millisecond
 	c.forge("n1", "n3", resent)
 	if r.loggedNow() < meta.LoggedAt {
@@ -161,12 +165,14 @@ func TestLogIsNotTruncatedToCommitted(t *testing.T) { // T2
 	c.hold = func(from partition.NodeID, e Envelope) bool {
 		return from == "n1" && e.Message.Kind == Append && len(e.Message.Entries) == 0 // commit updates
 	}
+
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.want("put", Done)
 	before := c.status("n2")
 	if before.Committed >= before.Last {
 		t.Fatal("n2 received the commit update")
 	}
+
 	c.kill("n1")
 	c.configure(func(conf *partition.Configuration) {
 		conf.Primary = "n3"
@@ -175,6 +181,7 @@ func TestLogIsNotTruncatedToCommitted(t *testing.T) { // T2
 	if after := c.status("n2"); after.Last < before.Last {
 		t.Fatalf("n2 truncated its log from %d to %d", before.Last, after.Last)
 	}
+
 	c.advance(2 * time.Second)
 	for _, id := range []partition.NodeID{"n2", "n3"} {
 		if e := c.nodes[id].group.replicas[0].log.at(before.Last); e == nil || e.Kind != entry.Put {

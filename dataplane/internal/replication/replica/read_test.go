@@ -16,6 +16,7 @@ func TestUnloggedResponsesOnHotKey(t *testing.T) {
 	t.Parallel()
 	unless := func(op Operation) Operation { op.Condition.IfNoneMatchAny = true; return op }
 	write := func(c *cluster, tag string) Operation { return c.operation(tag, Put, "hot", "v") }
+
 	for _, test := range []struct {
 		name string
 		hot  func(c *cluster, tag string) Operation
@@ -47,6 +48,7 @@ func TestUnloggedResponsesOnHotKey(t *testing.T) {
 			c.do("n1", test.hot(c, "first"))
 			c.want("first", Done)
 			c.advance(25 * time.Millisecond)
+
 			if took := c.responseTimeOnHotKey(test.hot, test.late); took > 10*time.Millisecond {
 				t.Errorf("got the response after %v, want at most 10 ms", took)
 			}
@@ -65,6 +67,7 @@ func (c *cluster) responseTimeOnHotKey(hot func(c *cluster, tag string) Operatio
 	}
 	var arriving []arrival
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
+
 	var asked Time
 	for ms := range 1000 {
 		c.now = c.now.Add(time.Millisecond)
@@ -72,6 +75,7 @@ func (c *cluster) responseTimeOnHotKey(hot func(c *cluster, tag string) Operatio
 			c.deliver(arriving[0].d)
 			arriving = arriving[1:]
 		}
+
 		if ms%25 == 0 {
 			for _, n := range c.sorted() {
 				n.group.Tick(c.now)
@@ -84,6 +88,7 @@ func (c *cluster) responseTimeOnHotKey(hot func(c *cluster, tag string) Operatio
 			asked = c.now
 			c.nodes["n1"].group.Propose(c.now, late(c))
 		}
+
 		c.settle()
 		for _, d := range c.held {
 			arriving = append(arriving, arrival{c.now.Add(3 * time.Millisecond), d})
@@ -145,6 +150,7 @@ func TestUnloggedResponseWaitsForItsEntry(t *testing.T) { // W5
 	for _, tag := range []string{"create", "remove", "nothing"} {
 		c.wantNoResponse(tag)
 	}
+
 	c.deliverHeld(func(d delivery) bool { return d.env.Message.Last.Sequence == 2 })
 	c.want("put", Done)
 	// The verdict is the one at the time of the proposal, although a delete of the key follows.
@@ -153,6 +159,7 @@ func TestUnloggedResponseWaitsForItsEntry(t *testing.T) { // W5
 	}
 	c.wantNoResponse("remove")
 	c.wantNoResponse("nothing")
+
 	c.deliverHeld(anyMessage)
 	c.want("remove", Done)
 	if a := c.want("nothing", Done); a.Result.Sequence != 0 {
@@ -230,12 +237,14 @@ func TestUnloggedResponseEndsWithEpoch(t *testing.T) { // W5, Q4
 					c.want("put", Done)
 				}
 				c.wantNoResponse("create")
+
 				test.change(c)
 				c.settle()
 				a := c.want("create", NotPrimary)
 				if a.Configuration == nil || a.Configuration.Epoch <= 1 {
 					t.Errorf("got configuration %+v, want the newer one", a.Configuration)
 				}
+
 				c.deliverHeld(anyMessage)
 				c.advance(3 * time.Second) // a second response would fail the test
 			})
@@ -265,13 +274,17 @@ func TestReusedIdempotencyKeyIsRejectedUnderLease(t *testing.T) { // Q2, W5
 		op.Idempotency.Fingerprint[0] = fingerprint
 		return op
 	}
+
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
 	c.do("n1", keyed("first", 1))
 	c.do("n1", keyed("waits", 2))
 	c.wantNoResponse("waits")
+
 	c.deliverHeld(anyMessage)
 	c.want("first", Done)
 	c.want("waits", KeyReused)
+
+	// Once the lease has expired, the rejection has to wait for a new one.
 	c.acceptChanges = false
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == BeaconReplyMessage }
 	c.advance(1100 * time.Millisecond)

@@ -16,6 +16,7 @@ func TestLostAppendIsResentOnce(t *testing.T) { // T2
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	const puts = 50
 	n1 := c.nodes["n1"]
 	n3 := c.nodes["n3"]
@@ -32,6 +33,7 @@ func TestLostAppendIsResentOnce(t *testing.T) { // T2
 		}
 		return toN3
 	}
+
 	for i := range puts {
 		n1.group.Propose(c.now, c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), "v"))
 		for _, d := range take() {
@@ -40,6 +42,7 @@ func TestLostAppendIsResentOnce(t *testing.T) { // T2
 			}
 		}
 	}
+
 	n3.group.TakeOutput(&n3.out)
 	rejects := n3.out.Messages
 	var again []delivery
@@ -52,6 +55,7 @@ func TestLostAppendIsResentOnce(t *testing.T) { // T2
 	}
 	c.settle()
 	c.advance(time.Second)
+
 	if c.status("n3").Last != c.status("n1").Last {
 		t.Fatalf("n3's log ends at %d, want %d", c.status("n3").Last, c.status("n1").Last)
 	}
@@ -66,6 +70,7 @@ func TestEntriesStayBehindLargeEntry(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	held := false
 	hold := func(_ partition.NodeID, e Envelope) bool { return held && e.Message.Kind == Append }
 	c.hold = hold
@@ -80,21 +85,25 @@ func TestEntriesStayBehindLargeEntry(t *testing.T) {
 		}
 		return large, other
 	}
+
 	held = true
 	put("before", "v")
 	if large, other := countHeld(); large != 0 || other != 2 {
 		t.Errorf("small entry: got %d large and %d other messages, want 0 and 2", large, other)
 	}
+
 	put("large", strings.Repeat("v", LargeValue))
 	put("behind", "v")
 	if large, other := countHeld(); large != 4 || other != 2 {
 		t.Errorf("large entry and the next one: got %d large and %d other messages, want 4 and 0", large, other-2)
 	}
+
 	held = false
 	c.deliverHeld(func(delivery) bool { return true })
 	for _, tag := range []string{"before", "large", "behind"} {
 		c.want(tag, Done)
 	}
+
 	c.hold = hold
 	held = true
 	put("after", "v")
@@ -157,6 +166,7 @@ func TestCommitUpdateIsAcknowledgedBeforeResend(t *testing.T) {
 	c.advance(time.Second)
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.want("put", Done)
+
 	acks := c.countMessages(Ack)
 	c.advance(100 * time.Millisecond)
 	if *acks != 0 {
@@ -167,6 +177,7 @@ func TestCommitUpdateIsAcknowledgedBeforeResend(t *testing.T) {
 			t.Fatalf("%s: got committed %d, want 2", id, s.Committed)
 		}
 	}
+
 	appends := c.countMessages(Append)
 	c.advance(time.Second)
 	if *appends != 0 {
@@ -184,6 +195,7 @@ func TestFirstAckAfterProbeIsImmediate(t *testing.T) {
 	from := c.nodes["n1"].self
 	last := r.log.last()
 	beyond := entry.Position{Sequence: last.Sequence + 1, Epoch: last.Epoch}
+
 	for name, message := range map[string]*Message{
 		"probe":  {Kind: Probe, Epoch: r.conf.Epoch},
 		"reject": {Kind: Append, Epoch: r.conf.Epoch, Previous: beyond},
@@ -191,6 +203,7 @@ func TestFirstAckAfterProbeIsImmediate(t *testing.T) {
 		c.nodes["n2"].group.Step(c.now, from, message)
 		c.nodes["n2"].group.Step(c.now, from, &Message{Kind: Append, Epoch: r.conf.Epoch, Previous: last})
 		c.nodes["n2"].group.TakeOutput(&c.nodes["n2"].out)
+
 		acks := 0
 		for _, e := range c.nodes["n2"].out.Messages {
 			if e.Message.Kind == Ack {
@@ -211,6 +224,7 @@ func TestLostCommitUpdateIsResent(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.advance(time.Second)
+
 	c.hold = func(_ partition.NodeID, e Envelope) bool {
 		return e.To == "n3" && e.Message.Kind == Append && len(e.Message.Entries) == 0
 	}
@@ -225,6 +239,7 @@ func TestLostCommitUpdateIsResent(t *testing.T) {
 	if len(c.held) == 0 {
 		t.Fatal("no commit update was sent")
 	}
+
 	c.hold = nil
 	c.held = nil
 	n1 := c.status("n1")
@@ -233,6 +248,7 @@ func TestLostCommitUpdateIsResent(t *testing.T) {
 		Kind: Ack, Epoch: n1.Epoch, Last: entry.Position{Sequence: n1.Last, Epoch: n1.Epoch}, Committed: n1.Committed - 1,
 	})
 	c.settle()
+
 	c.advance(2 * time.Second)
 	if got := c.status("n3").Committed; got != n1.Committed {
 		t.Errorf("n3: got committed %d, want %d", got, n1.Committed)
@@ -276,11 +292,13 @@ func TestEntriesThatAreNotContiguousAreRejected(t *testing.T) { // W2
 			c.do("n1", c.operation("first", Put, "k", "v"))
 			c.configure(func(*partition.Configuration) {})
 			c.do("n1", c.operation("second", Put, "k", "w")) // sequence 3, epoch 2
+
 			n2 := c.nodes["n2"]
 			written := len(n2.disk)
 			before := c.status("n2")
 			c.hold = func(from partition.NodeID, _ Envelope) bool { return from == "n2" }
 			c.forge("n1", "n2", Message{Kind: Append, Previous: test.previous, Entries: test.entries, Committed: 9})
+
 			after := c.status("n2")
 			if len(n2.disk) != written || after.Last != before.Last || after.Committed != before.Committed {
 				t.Errorf("got %d new records and a log that ends at %d, want 0 and %d", len(n2.disk)-written, after.Last, before.Last)
@@ -288,6 +306,7 @@ func TestEntriesThatAreNotContiguousAreRejected(t *testing.T) { // W2
 			if f := n2.observations; len(f) != 1 || f[0].Kind != InvalidEntries || f[0].Sender != "n1" {
 				t.Errorf("got observations %+v, want InvalidEntries from n1", f)
 			}
+
 			c.deliverHeld(anyMessage)
 			c.do("n1", c.operation("third", Put, "k", "x"))
 			c.want("third", Done) // replication continues

@@ -61,11 +61,13 @@ func (s *slowDisks) idle(d time.Duration) {
 		for id, offset := range s.stallsAt {
 			s.nodes[id].stalled = (time.Duration(s.now)-offset)%(3*time.Second) < 600*time.Millisecond
 		}
+
 		s.advance(25 * time.Millisecond)
 		for _, h := range s.held {
 			s.delayed = append(s.delayed, lateAck{h, s.now.Add(s.ackDelay[h.from.Node])})
 		}
 		s.held = nil
+
 		s.delayed = slices.DeleteFunc(s.delayed, func(a lateAck) bool {
 			if a.arrives > s.now {
 				return false
@@ -99,19 +101,23 @@ func TestSlowReplicaIsRemovedAndReadmitted(t *testing.T) { // C7
 	if len(s.proposed) > 0 {
 		t.Fatalf("got proposals %+v after 8 s, want none", s.proposed)
 	}
+
 	s.write(5 * time.Second)
 	if s.inSync("n3") || !slices.Equal(s.slowNodes(), []partition.NodeID{"n3"}) {
 		t.Fatalf("got replicas %v, slow nodes %v; want n3 removed and slow", s.m.Partitions[0].Replicas, s.slowNodes())
 	}
+
 	s.write(2 * time.Minute)
 	if s.inSync("n3") || !slices.Equal(s.nodes["n1"].group.SlowNodes(), []partition.NodeID{"n3"}) {
 		t.Fatalf("got n3 in sync %t, slow nodes %v; want it removed while it is slow", s.inSync("n3"), s.nodes["n1"].group.SlowNodes())
 	}
+
 	s.ackDelay["n3"] = 0
 	s.write(50 * time.Second)
 	if s.inSync("n3") {
 		t.Fatal("n3 is in sync after 50 s of normal speed, want it after 1 min")
 	}
+
 	s.write(15 * time.Second)
 	if !s.inSync("n3") || len(s.nodes["n1"].group.SlowNodes()) > 0 {
 		t.Fatalf("got n3 in sync %t, slow nodes %v; want true and none", s.inSync("n3"), s.nodes["n1"].group.SlowNodes())
@@ -150,11 +156,13 @@ func TestStallingDiskStaysRemoved(t *testing.T) { // C7, C8
 		if s.inSync(id) {
 			t.Fatalf("%s is in sync after %v", id, within)
 		}
+
 		version := s.m.Version
 		s.write(5 * time.Minute)
 		if s.m.Version != version {
 			t.Errorf("the map changed %d times while %s kept stalling, want no change", s.m.Version-version, id)
 		}
+
 		s.stallsAt = nil
 		s.nodes[id].stalled = false
 		s.write(65 * time.Second)

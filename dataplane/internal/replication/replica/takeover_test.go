@@ -60,11 +60,13 @@ func TestOnlyConflictingEntriesAreDropped(t *testing.T) { // T2
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("a", Put, "a", "1"))
+
 	// n3 gets an entry that the new primary never receives.
 	c.hold = func(from partition.NodeID, e Envelope) bool { return e.To == "n2" && from == "n1" }
 	c.do("n1", c.operation("b", Put, "b", "1"))
 	c.hold = nil
 	written := len(c.nodes["n3"].disk)
+
 	c.cut[[2]partition.NodeID{"n2", "n3"}] = true // so that n2 cannot fetch it
 	c.cut[[2]partition.NodeID{"n3", "n2"}] = true
 	c.kill("n1")
@@ -73,9 +75,11 @@ func TestOnlyConflictingEntriesAreDropped(t *testing.T) { // T2
 		conf.Replicas = conf.Replicas[1:2]
 	})
 	c.advance(1300 * time.Millisecond)
+
 	clear(c.cut)
 	c.advance(2 * time.Second)
 	c.waitUntilServing("n2")
+
 	log := c.nodes["n3"].group.replicas[0].log
 	for s := uint64(1); s <= 2; s++ {
 		if log.at(s).Epoch != 1 {
@@ -85,6 +89,7 @@ func TestOnlyConflictingEntriesAreDropped(t *testing.T) { // T2
 	if log.at(3).Kind != entry.Noop {
 		t.Fatalf("entry 3: got kind %v, want the new primary's no-op entry", log.at(3).Kind)
 	}
+
 	for _, rec := range c.nodes["n3"].disk[written:] {
 		if rec.Entry != nil && rec.Entry.Sequence <= 2 {
 			t.Fatalf("entry %d, which matched, was written again", rec.Entry.Sequence)
@@ -98,22 +103,26 @@ func TestOnlyCleanKeysAreReadBeforeNoop(t *testing.T) { // T3
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("clean", Put, "clean", "1"))
 	c.advance(300 * time.Millisecond)
+
 	c.nodes["n3"].stalled = true
 	c.do("n1", c.operation("open", Put, "open", "1"))
 	c.kill("n1")
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2"; conf.Replicas = conf.Replicas[1:] })
 	c.nodes["n3"].stalled = false
 	c.settle()
+
 	c.nodes["n3"].stalled = true
 	c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n3" && e.Message.Kind == Ack }
 	c.advance(1300 * time.Millisecond)
 	if role := c.status("n2").Role; role != Committing {
 		t.Fatalf("n2 is %v, want committing", role)
 	}
+
 	c.do("n2", c.operation("get clean", Get, "clean", ""))
 	c.do("n2", c.operation("get open", Get, "open", ""))
 	c.want("get clean", Found)
 	c.wantNoResponse("get open")
+
 	c.hold = nil
 	c.nodes["n3"].stalled = false
 	c.advance(600 * time.Millisecond)
@@ -176,6 +185,7 @@ func clusterFetching(t *testing.T) (*cluster, *testNode) {
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.acceptChanges = false
+
 	c.hold = func(from partition.NodeID, e Envelope) bool {
 		return from == "n3" && e.Message.Kind != BeaconReplyMessage
 	}
@@ -186,6 +196,7 @@ func clusterFetching(t *testing.T) (*cluster, *testNode) {
 		}
 		c.advance(25 * time.Millisecond)
 	}
+
 	c.forge("n3", "n2", Message{Kind: ProbeReply, Last: entry.Position{Sequence: 100, Epoch: 1}, First: 90})
 	n2 := c.nodes["n2"]
 	if r := n2.group.replicas[0]; r.takeover.fetchingFrom != "n3" {

@@ -137,6 +137,7 @@ func TestWaitForCPUDoesNotCountAsSilence(t *testing.T) { // C3
 					c.do("n1", c.operation(tag, Put, "k", "v"))
 				}
 			}
+
 			holdReplies()
 			write("late")
 			c.starve(2 * time.Second)
@@ -145,6 +146,7 @@ func TestWaitForCPUDoesNotCountAsSilence(t *testing.T) { // C3
 			if len(c.proposed) > 0 {
 				t.Fatalf("got %+v, want no change while the primary is short of CPU too", c.proposed)
 			}
+
 			holdReplies()
 			write("lost")
 			c.advance(1050 * time.Millisecond)

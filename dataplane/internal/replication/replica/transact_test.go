@@ -72,6 +72,7 @@ func TestTransactionChangesKeysTogether(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	r := c.transact("first", true, transaction.Transaction{
 		Checks: []transaction.Check{{Key: []byte("a"), Condition: transaction.Absent}},
 		Then:   []transaction.Op{putOp("a", "1"), putOp("b", "x"), {Action: transaction.Delete, Key: []byte("c")}},
@@ -79,6 +80,7 @@ func TestTransactionChangesKeysTogether(t *testing.T) {
 	if r.FailedCheck != -1 || len(r.Operations) != 3 || r.Operations[0].Existed || r.Operations[2].Existed {
 		t.Errorf("got result %+v, want three operations on absent keys", r)
 	}
+
 	c.advance(100 * time.Millisecond)
 	c.wantValue("a", "1")
 	c.wantValue("b", "x")
@@ -88,6 +90,7 @@ func TestTransactionChangesKeysTogether(t *testing.T) {
 	if a.Sequence != b.Sequence {
 		t.Errorf("the values are from sequences %d and %d, want one", a.Sequence, b.Sequence)
 	}
+
 	r = c.transact("second", false, transaction.Transaction{
 		Checks:        []transaction.Check{{Key: []byte("b"), Condition: transaction.Exists}, {Key: []byte("a"), Condition: transaction.Absent}},
 		Then:          []transaction.Op{putOp("b", "y")},
@@ -105,6 +108,7 @@ func TestChecksOfAbsentAndEmptyValues(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("empty", Put, "empty", ""))
+
 	for i, test := range []struct {
 		key       string
 		condition transaction.Condition
@@ -127,6 +131,7 @@ func TestIncrement(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
+
 	for i, test := range []struct {
 		value     string
 		delta     int64
@@ -145,10 +150,12 @@ func TestIncrement(t *testing.T) {
 		if test.value != "" {
 			c.do("n1", c.operation("put"+key, Put, key, test.value))
 		}
+
 		r := c.transact(key, test.rejection == 0, transaction.Transaction{Then: []transaction.Op{putOp("other", key), addOp(key, test.delta)}})
 		if r.Rejection != test.rejection || (test.rejection != 0 && r.Rejected != 1) {
 			t.Errorf("%q %+d: got rejection %d of operation %d, want %d of 1", test.value, test.delta, r.Rejection, r.Rejected, test.rejection)
 		}
+
 		want := test.want
 		if test.rejection != 0 {
 			want = test.value
@@ -168,12 +175,14 @@ func TestIncrementKeepsTTLAndFormat(t *testing.T) {
 	op.TTL = time.Minute
 	op.Format = "text/plain"
 	c.do("n1", op)
+
 	before, _, _ := c.nodes["n1"].state.Lookup([]byte("k"))
 	c.transact("add", true, transaction.Transaction{Then: []transaction.Op{addOp("k", 1)}})
 	after, _, _ := c.nodes["n1"].state.Lookup([]byte("k"))
 	if after.Expires != before.Expires || after.Format != "text/plain" || before.Expires == 0 {
 		t.Errorf("got version %+v, want expiry and format of %+v", after, before)
 	}
+
 	add := addOp("k", 1)
 	add.KeepTTL = false
 	c.transact("none", true, transaction.Transaction{Then: []transaction.Op{add}})
@@ -189,6 +198,7 @@ func TestTransactionOnUncommittedState(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
+
 	first := c.transaction("first", transaction.Transaction{Then: []transaction.Op{addOp("n", 1), putOp("k", "v")}})
 	first.Request = entry.RequestID{Origin: 9, Counter: 1}
 	c.do("n1", first)
@@ -199,6 +209,7 @@ func TestTransactionOnUncommittedState(t *testing.T) {
 	for _, tag := range []string{"first", "read", "retried"} {
 		c.wantNoResponse(tag)
 	}
+
 	c.deliverHeld(anyMessage)
 	if r := c.resultOf("read", false); string(r.Operations[0].Value.Data) != "1" || string(r.Operations[1].Value.Data) != "v" {
 		t.Errorf("got result %+v, want the uncommitted values", r)
@@ -206,6 +217,7 @@ func TestTransactionOnUncommittedState(t *testing.T) {
 	if a, b := c.want("first", Done).Result, c.want("retried", Done).Result; a != b || a.Details == "" {
 		t.Errorf("got results %+v and %+v, want the same", a, b)
 	}
+
 	retried.Tag = "late"
 	c.do("n1", retried)
 	if a, b := c.want("first", Done).Result, c.want("late", Done).Result; a != b {
@@ -276,6 +288,7 @@ func TestPrimaryCopiesOnlyReservedValues(t *testing.T) {
 	check := transaction.Transaction{
 		Checks: []transaction.Check{{Key: key, Condition: transaction.HasValue, Value: []byte("v")}}, ReturnCurrent: true,
 	}
+
 	for name, test := range map[string]struct {
 		action       Action
 		transaction  transaction.Transaction
@@ -301,6 +314,7 @@ func TestPrimaryCopiesOnlyReservedValues(t *testing.T) {
 			c := newCluster(t, 3)
 			c.waitUntilServing("n1")
 			c.do("n1", c.operation("put", Put, "a", strings.Repeat("1", size)))
+
 			op := c.operation("op", test.action, "a", "")
 			op.MaxValueSize = test.room
 			if test.action >= Transact {
@@ -321,6 +335,7 @@ func TestPrimaryCopiesOnlyReservedValues(t *testing.T) {
 			if primary.state.copied > 0 || reserved/size != test.copied/size {
 				t.Fatalf("without memory: copied %d bytes and asked for %d, want 0 and %d", primary.state.copied, reserved, test.copied)
 			}
+
 			if test.copied > 0 {
 				c.wantNoResponse("op")
 				primary.group.cfg.Reserve = nil
