@@ -116,6 +116,7 @@ func TestOpenSnapshotsAreLimited(t *testing.T) {
 			}
 			<-time.After(time.Millisecond) // the timeouts expire one after the other
 		}
+
 		<-time.After(sessionTimeout / 2)
 		s.sessions.keepAlive([]uint64{3})
 		<-time.After(sessionTimeout * 3 / 4)
@@ -164,6 +165,7 @@ func TestRunGivesUp(t *testing.T) {
 		}
 		return NewServer(&fakeNode{}).Call(ctx, b)
 	}
+
 	for _, test := range []struct {
 		call  Call
 		want  error
@@ -204,17 +206,20 @@ func FuzzDecode(f *testing.F) {
 		holds:  []hold.Reply{{Result: replica.Held, Decisions: []entry.Decision{{Branch: entry.Then}}}},
 	}).encode())
 	f.Add((&entry.Entry{Position: entry.Position{Sequence: 1, Epoch: 1}, Kind: entry.Put, Key: []byte("k")}).AppendTo(beginEntries(1)))
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if q, err := decodeRequest(b); err == nil {
 			if again, err := decodeRequest(q.encode()); err != nil || !reflect.DeepEqual(q, again) {
 				t.Errorf("got %+v and %v, want %+v", again, err, q)
 			}
 		}
+
 		if r, err := decodeReply(b); err == nil {
 			if again, err := decodeReply(r.encode()); err != nil || !reflect.DeepEqual(r, again) {
 				t.Errorf("got %+v and %v, want %+v", again, err, r)
 			}
 		}
+
 		piece := func(yield func([]byte, error) bool) { yield(b, nil) }
 		for _, entries := range []func(func([]byte, error) bool){piece, func(func([]byte, error) bool) {}} {
 			if err := Decode(0, Point{Hash: 1}, nil, piece, entries, Visitor{}); !errors.Is(err, ErrCorrupt) {
@@ -234,6 +239,7 @@ func TestEncodingIsFixed(t *testing.T) {
 			poll: []byte{12}, sessions: []uint64{13}, hold: hold.Request{ID: 14, IsResume: true, Partitions: []partition.ID{15}},
 		}).encode()
 	}
+
 	handle := hold.Reply{Result: replica.Held, Point: Point{Lineage: 6, Position: entry.Position{Sequence: 7, Epoch: 8}, Hash: 9, Now: 10}}
 	handle.Decisions = []entry.Decision{{ID: entry.TransactionID{Origin: 1, Incarnation: 2, IncarnationID: 3, Counter: 4}, Branch: entry.Else}}
 	full := reply{
@@ -242,6 +248,7 @@ func TestEncodingIsFixed(t *testing.T) {
 		data:    []byte{5},
 		holds:   []hold.Reply{handle},
 	}
+
 	for i, test := range []struct {
 		got  []byte
 		want string

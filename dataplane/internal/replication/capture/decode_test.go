@@ -39,6 +39,7 @@ func snapshotOf(t *testing.T, flush *partitionfile.Flush) (pieces [][]byte) {
 	if _, err := f.Write(flush, 1<<20); err != nil {
 		t.Fatal(err)
 	}
+
 	s, err := f.BeginSnapshot(0, partitionfile.NewPacer(1<<30, 0))
 	for err == nil {
 		var chunk []byte
@@ -70,6 +71,7 @@ func TestCopiesHaveWholeTransactions(t *testing.T) {
 	step := entry.Step{ID: entry.TransactionID{Counter: 1}, Home: 1}
 	lock := entry.Lock{Then: []entry.Entry{*put("a", "then"), {Kind: entry.Delete, Key: []byte("b")}}, Else: []entry.Entry{*put("b", "else")}}
 	log := []*entry.Entry{put("b", "old"), entry.NewPrepare(step, lock), entry.NewFinish(step, lock.Then), put("a", "later")}
+
 	for name, test := range map[string]struct {
 		entries int
 		records []entry.Decision

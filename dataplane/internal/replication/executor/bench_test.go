@@ -27,6 +27,7 @@ func BenchmarkRead(b *testing.B) {
 			Position: entry.Position{Sequence: uint64(i + 1), Epoch: 3}, Kind: entry.Put, Key: names[i], Value: make([]byte, 100),
 		}})
 	}
+
 	end := readClock() + replica.Time(1<<60)
 	for name, view := range map[string]*replica.View{
 		"primary":   (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(end),
@@ -36,6 +37,7 @@ func BenchmarkRead(b *testing.B) {
 			p := make(Published, 1)
 			p.Install(0, state)
 			p.Publish(0, view)
+
 			b.ReportAllocs()
 			op := replica.Operation{Action: replica.Get}
 			for i := 0; b.Loop(); i++ {
@@ -57,6 +59,7 @@ func BenchmarkList(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
+
 			p := make(Published, partitions)
 			ids := make([]partition.ID, partitions)
 			view := (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(readClock() + replica.Time(1<<60))
@@ -76,11 +79,13 @@ func BenchmarkList(b *testing.B) {
 				p.Install(ids[i], state)
 				p.Publish(ids[i], view)
 			}
+
 			for range time.Tick(time.Millisecond) {
 				if engine.MemtableBytes() <= memtable {
 					break
 				}
 			}
+
 			b.Run(fmt.Sprintf("partitions=%d/memtable=%dMiB", partitions, memtable>>20), func(b *testing.B) {
 				b.ReportAllocs()
 				for b.Loop() {
@@ -90,6 +95,7 @@ func BenchmarkList(b *testing.B) {
 					}
 				}
 			})
+
 			if err := engine.Close(); err != nil {
 				b.Fatal(err)
 			}

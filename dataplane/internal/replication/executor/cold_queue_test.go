@@ -20,6 +20,7 @@ func TestColdQueueServesInOrderUntilTimeout(t *testing.T) {
 		const readers = 3
 		q := newTestQueue(readers)
 		start := time.Now()
+
 		var requests sync.WaitGroup
 		for i := range 5 * readers {
 			requests.Go(func() {

@@ -135,6 +135,7 @@ func startExecutorWithClock(t testing.TB, limit int64, d *testDisk, now func() r
 		Host:       testHost{}, Workers: testHost{reads: make(chan func(), 2)}, WAL: d, Throttle: testHost{},
 	})
 	e.ColdQueues = NewColdQueues(1, e.Metrics)
+
 	self := replica.Peer{Node: "n1", Store: 11, Incarnation: partition.Incarnation{Number: 1, ID: 1}}
 	m := &partition.Map{
 		Version: 1, Settings: partition.Settings{Partitions: 16, ReplicationFactor: 1, MinInSync: 1},
@@ -145,6 +146,7 @@ func startExecutorWithClock(t testing.TB, limit int64, d *testDisk, now func() r
 			ID: id, Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: 11}},
 		})
 	}
+
 	for i := range replica.ExecutorGroups {
 		e.AddGroup(i, replica.NewExecutorGroup(replica.Config{
 			Self: self, Timings: replica.DefaultTimings(), StartedAt: now(),
@@ -153,6 +155,7 @@ func startExecutorWithClock(t testing.TB, limit int64, d *testDisk, now func() r
 		}))
 	}
 	Set{e}.SetMap(m)
+
 	quit := make(chan struct{})
 	var running sync.WaitGroup
 	running.Go(func() { e.Run(quit) })
@@ -186,6 +189,7 @@ func TestWritesAreAcknowledgedAfterSync(t *testing.T) {
 	for id := range partition.ID(16) {
 		results = append(results, submitPut(e, id, uint64(id)+1, []byte("v")))
 	}
+
 	done := make(chan struct{})
 	var syncing sync.WaitGroup
 	syncing.Go(func() {
@@ -200,11 +204,13 @@ func TestWritesAreAcknowledgedAfterSync(t *testing.T) {
 			}
 		}
 	})
+
 	for id, end := range results {
 		if got := <-end; got.delivery != routing.Replied || got.response.Outcome != replica.Done || got.response.Partition != partition.ID(id) {
 			t.Errorf("write to %v: got %+v, want Done from that partition", partition.ID(id), got)
 		}
 	}
+
 	close(done)
 	syncing.Wait()
 	if held := e.held.Load(); held != 0 {
@@ -269,6 +275,7 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 		d.sync()
 		return e.Status().Serving == 16
 	})
+
 	reads := e.Workers.(testHost).reads
 	e.Published = make(Published, 1)
 	engine := openStorage(t)
@@ -280,6 +287,7 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 	}
 	snapshot.Close()
 	e.Published.Install(0, state)
+
 	submit := func(op replica.Operation) <-chan result {
 		end := make(chan result, 1)
 		op.Epoch = 1
@@ -288,6 +296,7 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 		e.Submit(op, func(a replica.Response, d routing.Delivery) { end <- result{a, d} })
 		return end
 	}
+
 	cold := replica.Operation{Action: replica.Put, Write: replica.Write{Value: make([]byte, 2_000)}, Idempotency: &entry.Idempotency{}}
 	first, second := submit(cold), submit(cold)
 	if len(reads) != 1 {
@@ -296,9 +305,11 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 	if got := <-second; got.response.Outcome != replica.Overloaded {
 		t.Errorf("cold write above the limit: got %+v, want Overloaded", got)
 	}
+
 	if got := <-submit(replica.Operation{Action: replica.Get, Partition: 1}); got.response.Outcome != replica.NotFound {
 		t.Errorf("read behind the cold write: got %+v, want NotFound", got)
 	}
+
 	stop()
 	(<-reads)()
 	if got := <-first; got.delivery != routing.NeverSent || e.held.Load() != 0 {
@@ -325,6 +336,7 @@ func TestOverdueTicksDoNotCountAgainstSecondaries(t *testing.T) { // C3
 		Now: func() replica.Time { return now }, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()),
 		Links: peer.NewLinks(peer.Config{}, nil), Host: testHost{}, WAL: &disk, Throttle: testHost{}, Coordinators: &proposed,
 	})
+
 	self := replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1, ID: 1}}
 	group := replica.NewExecutorGroup(replica.Config{Self: self, StartedAt: now, Driver: memoryDriver{}})
 	group.SetConnected(now, "n2", true)
@@ -336,6 +348,7 @@ func TestOverdueTicksDoNotCountAgainstSecondaries(t *testing.T) { // C3
 			{Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}}},
 		},
 	})
+
 	for ; len(proposed) == 0 && now.Sub(began) < time.Minute; now = now.Add(period) {
 		disk.sync()
 		b := e.inbox.take(batch{})

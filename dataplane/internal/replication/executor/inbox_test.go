@@ -20,6 +20,7 @@ func TestInboxKeepsOrderOfEachProducer(t *testing.T) {
 			}
 		})
 	}
+
 	var next [producers]uint64
 	var b batch
 	for seen := 0; seen < producers*each; {
@@ -45,13 +46,16 @@ func TestInboxLimitsMessagesUntilTaken(t *testing.T) {
 			t.Errorf("message %d accepted: got %t, want %t", i, got, want)
 		}
 	}
+
 	if !in.addMessages(peer.Beacon, one, 90) {
 		t.Error("beacon rejected because of other messages, want it accepted")
 	}
+
 	b := in.take(batch{})
 	if len(b.messages.list) != 2 || len(b.beacons.list) != 1 {
 		t.Errorf("took %d messages and %d beacons, want 2 and 1", len(b.messages.list), len(b.beacons.list))
 	}
+
 	for range 2 { // the second round reuses the batch that was full
 		if !in.addMessages(peer.Data, one, 90) {
 			t.Error("message rejected after the others were taken, want it accepted")

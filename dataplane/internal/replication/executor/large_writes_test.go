@@ -23,6 +23,7 @@ func TestLargeWritesInFlightAreLimited(t *testing.T) {
 	e, stop := startExecutor(t, 1<<30, &d)
 	defer stop()
 	waittest.Eventually(t, "all partitions served", func() bool { d.sync(); return e.Status().Serving == 16 })
+
 	before := d.written()
 	value := make([]byte, maxLargeBytes/2)
 	var large []<-chan result
@@ -34,10 +35,12 @@ func TestLargeWritesInFlightAreLimited(t *testing.T) {
 	if n := d.written() - before; n > 3 {
 		t.Errorf("got %d writes in the WAL, want two large ones and the small one", n)
 	}
+
 	d.sync()
 	if got := <-small; got.response.Outcome != replica.Done {
 		t.Errorf("small write: got %+v, want Done", got)
 	}
+
 	for i, end := range large {
 		waittest.Eventually(t, "a large write completed", func() bool { d.sync(); return len(end) == 1 })
 		if got := <-end; got.response.Outcome != replica.Done {
@@ -55,6 +58,7 @@ func TestReservationOfLargeWriteEnds(t *testing.T) {
 	write := func(deadline replica.Time) *replica.Operation {
 		return &replica.Operation{Write: replica.Write{Value: make([]byte, maxLargeBytes)}, Deadline: deadline, Tag: &request{size: maxLargeBytes}}
 	}
+
 	never := now.Add(time.Hour)
 	if !large.admit(now, write(never)) || large.admit(now, write(never)) || large.admit(now, write(now.Add(2*maxReservation))) {
 		t.Fatal("want only the first write admitted")
@@ -62,6 +66,7 @@ func TestReservationOfLargeWriteEnds(t *testing.T) {
 	if _, ok := large.dequeue(now.Add(maxReservation - 1)); ok {
 		t.Error("second write admitted before the first reservation ended")
 	}
+
 	now = now.Add(maxReservation)
 	if _, ok := large.dequeue(now); !ok {
 		t.Error("second write not admitted after the first reservation ended")
@@ -69,12 +74,14 @@ func TestReservationOfLargeWriteEnds(t *testing.T) {
 	if _, ok := large.dequeue(now); ok {
 		t.Error("third write admitted together with the second")
 	}
+
 	if late := large.removeLate(now); len(late) > 0 {
 		t.Error("third write removed with half of its time left")
 	}
 	if late := large.removeLate(now.Add(TickInterval)); len(late) != 1 {
 		t.Error("third write not removed, although it might time out in the log")
 	}
+
 	if len(large.reservations) != 1 || len(large.waiting) != 0 {
 		t.Errorf("got %d reservations and %d writes waiting, want 1 and 0", len(large.reservations), len(large.waiting))
 	}
@@ -105,12 +112,14 @@ func TestLargeWritesPauseForSmallOnes(t *testing.T) {
 		write := func() *replica.Operation {
 			return &replica.Operation{Action: replica.Put, Write: replica.Write{Value: make([]byte, test.size)}, Deadline: now.Add(time.Hour), Tag: &request{}}
 		}
+
 		var large largeWrites
 		first := write()
 		large.admit(now.Add(-test.ago), &replica.Operation{Action: test.other})
 		large.admit(now, first)
 		now = now.Add(test.took)
 		large.release(now, first.Tag.(*request).reservation)
+
 		var got time.Duration
 		for ok := large.admit(now, write()); !ok; _, ok = large.dequeue(now.Add(got)) {
 			got += time.Millisecond
@@ -134,21 +143,25 @@ func TestExecutorEndsPauseInTime(t *testing.T) {
 			time.Sleep(d) //nolint:forbidigo // virtual time
 			synctest.Wait()
 		}
+
 		for e.Status().Serving < 16 {
 			d.sync()
 			pass(TickInterval)
 		}
+
 		value := make([]byte, maxLargeBytes)
 		submitPut(e, 1, 1, value)
 		submitPut(e, 2, 2, value)
 		submitPut(e, 3, 3, []byte("v"))
 		pass(took)
+
 		before := d.written()
 		d.sync()
 		pass(pause - 1)
 		if d.written() != before {
 			t.Error("second large write in the WAL before the end of the pause")
 		}
+
 		pass(TickInterval + 1)
 		if d.written() != before+1 {
 			t.Error("second large write not in the WAL one tick after the pause")

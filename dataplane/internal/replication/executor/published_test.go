@@ -46,10 +46,12 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 	if _, ok := get(); ok {
 		t.Error("read served without a replica")
 	}
+
 	p.Install(0, current)
 	if _, ok := get(); ok {
 		t.Error("read served without a view")
 	}
+
 	if !p.Publish(0, serving) {
 		t.Error("first serving view: Publish returned false, want true")
 	}
@@ -57,20 +59,24 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 	if !ok || a.Outcome != replica.Found || string(a.Value) != "v" || a.Lineage != 7 || a.Epoch != 3 || a.Result.Sequence != 1 {
 		t.Errorf("read with a lease: got %+v, %t", a, ok)
 	}
+
 	if p.Publish(0, (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(100)) {
 		t.Error("renewed lease: Publish returned true, want false")
 	}
 	if _, ok := get(); ok {
 		t.Error("read served after the lease expired")
 	}
+
 	p.Publish(0, &replica.View{Epoch: 3, Lineage: 7, Serving: true, SoleReplica: true})
 	if _, ok := get(); !ok {
 		t.Error("read on the only in-sync replica not served, want a response without a lease")
 	}
+
 	p.Install(0, empty)
 	if _, ok := get(); ok {
 		t.Error("read served from a new state with the view of the old one")
 	}
+
 	if a, ok := p.ReadStale(&replica.Operation{Partition: 0, Key: []byte("k")}); !ok || a.Outcome != replica.NotFound {
 		t.Errorf("stale read: got %+v, %t, want NotFound", a, ok)
 	}
@@ -91,6 +97,7 @@ func TestReadBatchChecksEachLeaseLast(t *testing.T) {
 				p[id].Load().state.Apply([]*entry.Entry{{Position: position, Kind: entry.Put, Key: []byte("k"), Value: []byte(value)}})
 			}
 		}
+
 		var ops []*replica.Operation
 		for i, until := range []replica.Time{200, 100, 300} {
 			id := partition.ID(i)
@@ -133,6 +140,7 @@ func TestReadIsInvalidAfterStateOrEpochChange(t *testing.T) {
 		return &replica.View{Epoch: epoch, Serving: true, SoleReplica: true}
 	}
 	before := &publishedReplica{state: state, view: view(3)}
+
 	for _, test := range []struct {
 		name  string
 		after *publishedReplica
@@ -164,6 +172,7 @@ func TestReadOnSecondary(t *testing.T) {
 		Self: replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, StartedAt: now,
 		Driver: driver,
 	})
+
 	conf := partition.Configuration{
 		Epoch:     3,
 		Lineage:   7,
@@ -176,16 +185,19 @@ func TestReadOnSecondary(t *testing.T) {
 		Nodes:      []partition.Node{{ID: "n1", Store: 1, IncarnationNumber: 1}, {ID: "n2", Store: 2, IncarnationNumber: 1}},
 		Partitions: []partition.Configuration{conf},
 	})
+
 	primary := replica.Peer{Node: "n2", Store: 2, Incarnation: partition.Incarnation{Number: 1}}
 	beacon := func(id, lastReply uint64) {
 		group.Step(now, primary, &replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{
 			ID: id, Lease: time.Second, LastReply: lastReply, Claims: []replica.Claim{{Epoch: 3, Grant: 500 * time.Millisecond}},
 		}})
 	}
+
 	state := engine.CreatePartition(0, 7)
 	state.Apply([]*entry.Entry{put(1, "k")})
 	p := make(Published, 1)
 	p.Install(0, state)
+
 	read := func(key string) metrics.Read {
 		p.Publish(0, driver.view)
 		_, result := p.Read(&replica.Operation{Action: replica.Get, Key: []byte(key)}, func() replica.Time { return now })
@@ -197,18 +209,22 @@ func TestReadOnSecondary(t *testing.T) {
 			t.Errorf("%s: got result %d, want %d", when, got, want)
 		}
 	}
+
 	check("without a grant", "k", metrics.ReadForwarded)
 	beacon(1, 0)
 	check("with a grant that follows no reply", "k", metrics.ReadForwarded)
 	beacon(2, 1)
 	check("with a grant", "k", metrics.ReadLocal)
+
 	group.Step(now, primary, &replica.Message{Kind: replica.Append, Epoch: 3, Entries: []*entry.Entry{put(1, "dirty")}})
 	check("dirty key", "dirty", metrics.ReadDirty)
 	check("clean key, while another one is dirty", "k", metrics.ReadLocal)
+
 	expiring := put(2, "expiring")
 	expiring.Expires = 1
 	state.Apply([]*entry.Entry{expiring})
 	check("value that may expire during the grant", "expiring", metrics.ReadTTL)
+
 	lasting := put(3, "lasting")
 	lasting.LoggedAt = 20
 	lasting.Expires = 1020
@@ -219,6 +235,7 @@ func TestReadOnSecondary(t *testing.T) {
 			t.Errorf("value that outlasts the grant, after %v: got result %d with %v left, want a local read with %v", after, result, a.ExpiresIn, want)
 		}
 	}
+
 	now = now.Add(500 * time.Millisecond)
 	check("after the grant expired", "k", metrics.ReadForwarded)
 }
@@ -227,6 +244,7 @@ func TestServes(t *testing.T) {
 	t.Parallel()
 	p := make(Published, 1)
 	c := &partition.Configuration{Epoch: 3, MinInSync: 2, Primary: "n1"}
+
 	for name, test := range map[string]struct {
 		view *replica.View
 		self partition.NodeID
@@ -245,6 +263,7 @@ func TestServes(t *testing.T) {
 			t.Errorf("%s: got %t, want %t", name, got, test.want)
 		}
 	}
+
 	p.Remove(0)
 	if p.Serves(c, "n1", 100) {
 		t.Error("Serves returned true without a replica")
@@ -303,6 +322,7 @@ func TestCountHasOnlyPartitionsThatMayBeRead(t *testing.T) {
 		p.Install(partition.ID(id), state)
 		p.Publish(partition.ID(id), view)
 	}
+
 	page, others, _ := p.List(storage.ForList, &listing.Query{Count: true}, []partition.ID{0, 1, 1, 2, 3, 4, 5, 6}, func() replica.Time { return 100 })
 	slices.Sort(others)
 	if page.Count != 1+2 || len(page.Items) != 0 || !slices.Equal(others, []partition.ID{2, 3, 4, 5, 6}) {

@@ -37,15 +37,18 @@ func TestAttemptResumesAllAfterLastReply(t *testing.T) { // B2
 		if len(holds) != 2 || !slices.Equal(holds[0].Partitions, []partition.ID{0, 2}) {
 			t.Fatalf("got %+v, want one request for each node", holds)
 		}
+
 		early := a.Reply(holds[1], test.hold, test.err)
 		resumes := a.Reply(holds[0], []Reply{held(10), held(12)}, nil)
 		if len(early) != 0 || len(resumes) != 2 || !resumes[1].IsResume || resumes[1].ID != 7 {
 			t.Fatalf("got %+v and then %+v, want both resumes after the last reply", early, resumes)
 		}
+
 		a.Reply(resumes[0], []Reply{held(0), held(0)}, nil)
 		if a.IsDone() {
 			t.Error("the attempt is done before the last confirmation")
 		}
+
 		a.Reply(resumes[1], test.resume, nil)
 		points, err := a.Result()
 		if !a.IsDone() || fmt.Sprint(err) != test.want || (err == nil && !slices.Equal(points, []replica.Point{{Hash: 10}, {Hash: 11}, {Hash: 12}})) {

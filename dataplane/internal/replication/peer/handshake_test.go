@@ -51,6 +51,7 @@ func TestVerifyDialer(t *testing.T) {
 		TargetStore:     11,
 		Addr:            twoNodes.Nodes[1].PeerAddr,
 	}
+
 	for _, test := range []struct {
 		name    string
 		change  func(h *handshake)
@@ -79,6 +80,7 @@ func TestVerifyDialer(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", test.name, err, test.want)
 		}
 	}
+
 	guess := good
 	guess.Cluster = "guess"
 	if err := verifyDialer(&guess, namedCluster{"secret"}, self); err == nil || strings.Contains(err.Error(), "secret") {
@@ -113,6 +115,7 @@ func TestVerifyListener(t *testing.T) {
 	t.Parallel()
 	target := twoNodes.Nodes[1]
 	good := handshake{ClusterVersions: ownClusterVersions, Cluster: "c", Self: peerOf("n2", 22, 7)}
+
 	for _, test := range []struct {
 		name   string
 		change func(h *handshake)

@@ -23,6 +23,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 		Logger:  slog.New(slog.DiscardHandler),
 	}}
 	s := &Session{partitions: partitions}
+
 	for name, c := range map[string]struct {
 		m    replica.Message
 		want bool
@@ -46,6 +47,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 			t.Errorf("%s: got accepted %t, want %t", name, got, c.want)
 		}
 	}
+
 	rejected := false
 	op := replica.Operation{Action: replica.Put, Partition: partitions, Key: []byte("k")}
 	h.serveOperation(s, wire.AppendOperation(nil, &op, time.Minute), func(reply []byte) { rejected = len(reply) == 0 })
@@ -74,6 +76,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 	if !h.revalidate(conn, s) || conn.closed {
 		t.Error("a node in the map was disconnected")
 	}
+
 	silent := &closedConn{session: s}
 	late := &closedConn{session: s}
 	h.open = map[transport.Conn]struct{}{}
@@ -81,6 +84,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 	if silent.closed {
 		t.Error("a node in the map was disconnected at once")
 	}
+
 	h.Cluster = testCluster{&partition.Map{Version: twoNodes.Version + 1, ClusterID: "c", Nodes: twoNodes.Nodes[:1]}}
 	if h.revalidate(conn, s) || !conn.closed {
 		t.Error("a removed node is still connected")
@@ -89,10 +93,12 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 	if !silent.closed {
 		t.Error("a removed node that sends nothing is still connected")
 	}
+
 	h.Up(late)
 	if !late.closed {
 		t.Error("a node that was removed during its handshake is still connected")
 	}
+
 	h.Down(late, nil)
 	h.Down(silent, nil)
 	if len(h.open) != 0 {

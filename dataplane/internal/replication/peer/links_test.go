@@ -82,6 +82,7 @@ func listen(t *testing.T, network *memnet.Network, addr string, self replica.Pee
 			t.Error(err)
 		}
 	})
+
 	return func(c Class) int {
 		mu.Lock()
 		defer mu.Unlock()
@@ -183,6 +184,7 @@ func TestLinksRetryWhenNodeRestarts(t *testing.T) {
 	counter := &retryCounter{Network: l.Network}
 	l.Network = counter
 	l.SetMap(twoNodes)
+
 	next := *twoNodes
 	next.Version++
 	next.Nodes = slices.Clone(twoNodes.Nodes)
@@ -190,6 +192,7 @@ func TestLinksRetryWhenNodeRestarts(t *testing.T) {
 	if counter.retries != 0 {
 		t.Errorf("no node restarted: got %d retries, want 0", counter.retries)
 	}
+
 	for i := range next.Nodes {
 		next.Nodes[i].IncarnationNumber++
 	}

@@ -36,6 +36,7 @@ func TestLargeRepliesOfAllNodesShareMemory(t *testing.T) {
 		h.Now = readClock
 		h.Metrics = metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames())
 		defer h.replies.close()
+
 		session := func() *Session { return &Session{partitions: 1, replies: semaphore.NewWeighted(MaxValue)} }
 		get := func(s *Session, size int) <-chan replica.Outcome {
 			outcome := make(chan replica.Outcome, 1)
@@ -46,6 +47,7 @@ func TestLargeRepliesOfAllNodesShareMemory(t *testing.T) {
 			})
 			return outcome
 		}
+
 		wantPending := func(when string, want int) {
 			t.Helper()
 			synctest.Wait()
@@ -60,11 +62,13 @@ func TestLargeRepliesOfAllNodesShareMemory(t *testing.T) {
 		if got := <-get(first, MaxValue); got != replica.Overloaded {
 			t.Errorf("read beyond the share of one node: got outcome %d, want Overloaded", got)
 		}
+
 		get(session(), MaxValue)
 		wantPending("read of another node", 2)
 		q := &listing.Query{Limit: 1, Values: true, MaxBytes: 1 << 20}
 		h.serveList(session(), wire.AppendListRequest(nil, q, []partition.ID{0}), func([]byte) {})
 		wantPending("list without memory", 2)
+
 		get(first, replica.LargeValue)
 		wantPending("small read", 3)
 		(<-node.pending)()

@@ -19,12 +19,14 @@ func BenchmarkDecision(b *testing.B) {
 					ID: partition.ID(id), Epoch: 5, Primary: partition.NodeID([]string{"n1", "n2", "n3"}[id%3]),
 				}
 			}
+
 			keys := make([][]byte, 1<<14)
 			for i := range keys {
 				keys[i] = fmt.Appendf(nil, "key-%012d", i)
 			}
 			a := replica.Response{Outcome: replica.Done, Epoch: 5, Result: entry.Result{Sequence: 1}}
 			var r Request
+
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				r.Reset(partition.Of(keys[i%len(keys)], partitions), replica.Put, 1000)

@@ -24,11 +24,13 @@ func TestVerdictsAreProven(t *testing.T) {
 		r := new(Request)
 		r.Reset(0, action, deadline)
 		inDoubt := partition.Epoch(0) // the highest epoch of an attempt that may be in a log
+
 		for range 200 {
 			if rapid.IntRange(0, 3).Draw(t, "new map") == 0 {
 				m = placedMap(m.Version+1, m.Partitions[0].Epoch+partition.Epoch(rapid.IntRange(0, 2).Draw(t, "epochs")),
 					rapid.SampledFrom([]partition.NodeID{"", "n1", "n2", "n3"}).Draw(t, "primary"))
 			}
+
 			switch d := r.Next(now, m); d.Step {
 			case Send:
 				if now >= deadline {
@@ -86,6 +88,7 @@ func endAttempt(t *rapid.T, r *Request, d Decision, now replica.Time) (inDoubt b
 		if outcome == replica.NotPrimary {
 			outcome = replica.StorageFailed
 		}
+
 		sequence := rapid.Uint64Range(0, 1).Draw(t, "sequence")
 		r.Responded(now, replica.Response{Outcome: outcome, Epoch: d.Epoch, Result: entry.Result{Sequence: sequence}})
 		return outcome == replica.Unknown || outcome == replica.Forgotten

@@ -272,6 +272,7 @@ func TestRequest(t *testing.T) {
 		{"the map is empty after a write in doubt", put, []event{
 			sends("n1", 5), maybeSent, func(d *driver) { d.m = &partition.Map{} }, finishes(OutcomeUnknown, NotPlaced)}},
 	}
+
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()

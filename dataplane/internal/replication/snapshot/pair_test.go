@@ -120,6 +120,7 @@ func (l pairLink) Call(body []byte, _ time.Duration, done func([]byte, error)) {
 		done(nil, transport.ErrDown)
 		return
 	}
+
 	session := p.session
 	deliver := func(reply func([]byte)) { p.receiver.Request(session, body, reply) }
 	kind := partKind(body[0])
@@ -135,11 +136,13 @@ func (l pairLink) Call(body []byte, _ time.Duration, done func([]byte, error)) {
 		}
 		return
 	}
+
 	p.delivered = append(p.delivered, kind)
 	if len(p.delivered) != p.breakAt+1 {
 		deliver(func(b []byte) { done(b, nil) })
 		return
 	}
+
 	breakConnection := func() {
 		p.receiver.SessionClosed(session)
 		p.session = &peer.Session{Peer: session.Peer}

@@ -107,6 +107,7 @@ func TestChunksAreCompressedIfSmaller(t *testing.T) {
 	noise := make([]byte, 100_000)
 	source := rand.NewChaCha8([32]byte{1})
 	_, _ = source.Read(noise)
+
 	for name, chunk := range map[string][]byte{"empty": {}, "text": bytes.Repeat([]byte("holdfast "), 10_000), "noise": noise} {
 		b := c.compress([]byte("head"), chunk)
 		if !bytes.HasPrefix(b, []byte("head")) {
@@ -116,6 +117,7 @@ func TestChunksAreCompressedIfSmaller(t *testing.T) {
 		if err != nil || !bytes.Equal(got, chunk) {
 			t.Errorf("%s: got %d bytes, %v, want the chunk of %d bytes", name, len(got), err, len(chunk))
 		}
+
 		want := len(chunk) + 5
 		if name == "text" {
 			want = len(chunk) / 10
@@ -124,6 +126,7 @@ func TestChunksAreCompressedIfSmaller(t *testing.T) {
 			t.Errorf("%s: got %d compressed bytes, want at most %d", name, len(b), want)
 		}
 	}
+
 	for _, b := range [][]byte{nil, {2, 1}, {chunkZstd, 1, 2, 3}} {
 		if _, err := c.decompress(b); err == nil {
 			t.Errorf("decompress(% x): got no error", b)

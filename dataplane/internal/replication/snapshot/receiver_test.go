@@ -59,15 +59,18 @@ func TestReceivedSnapshotsAreLimited(t *testing.T) {
 	r.Memory = limit * peer.MaxValue
 	r.Partitions = limit + 8
 	defer r.Close()
+
 	from := &peer.Session{}
 	for id := range partition.ID(limit) {
 		if err := r.send(from, partBegin, id); err != nil {
 			t.Fatalf("snapshot %d of %d: %v", id+1, limit, err)
 		}
 	}
+
 	if err := r.send(from, partBegin, limit); !errors.Is(err, errRejected) {
 		t.Errorf("snapshot above the limit: got %v, want %v", err, errRejected)
 	}
+
 	if err := r.send(from, partAbort, 3); !errors.Is(err, errRejected) {
 		t.Errorf("abort: got %v, want %v", err, errRejected)
 	}
@@ -104,6 +107,7 @@ func TestFailedInstallIsReported(t *testing.T) {
 	r.Destination, _ = openStorage(t, "n2")
 	aborted := make(chan partition.ID, 1)
 	r.Learners = abortRecorder{r.Learners, aborted}
+
 	from := &peer.Session{}
 	if err := r.send(from, partBegin, 5); err != nil {
 		t.Fatal(err)
@@ -111,6 +115,7 @@ func TestFailedInstallIsReported(t *testing.T) {
 	if err := r.send(from, partEnd, 5); !errors.Is(err, errRejected) {
 		t.Errorf("snapshot without chunks: got %v, want %v", err, errRejected)
 	}
+
 	select {
 	case id := <-aborted:
 		if id != 5 {
@@ -128,6 +133,7 @@ func TestIdleTransferEnds(t *testing.T) {
 	if slowest := peer.MaxValue / (1 << 10) * time.Second; idleTimeout < 2*slowest {
 		t.Errorf("idleTimeout is %v, want at least twice the time of a value at 1 KiB/s, %v", idleTimeout, slowest)
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t)
 		p.receiver.idleTimeout = time.Minute // shorter, because storage has timers that run all the time
@@ -135,12 +141,14 @@ func TestIdleTransferEnds(t *testing.T) {
 		if err := decodeReply(p.request(p.session, transfer.metaPart(partBegin))); err != nil {
 			t.Fatal(err)
 		}
+
 		for range 2 {
 			<-time.After(p.receiver.idleTimeout - time.Second)
 			if _, err := decodeResumeReply(p.request(p.session, transfer.metaPart(partResume))); err != nil {
 				t.Fatalf("slow transfer: got %v, want it to continue", err)
 			}
 		}
+
 		<-time.After(p.receiver.idleTimeout + time.Second)
 		synctest.Wait()
 		p.receiver.mu.Lock()
@@ -159,6 +167,7 @@ func TestEarlierRequestDoesNotEndLaterTransfer(t *testing.T) {
 	if err := decodeReply(p.request(p.session, current.metaPart(partBegin))); err != nil {
 		t.Fatal(err)
 	}
+
 	formerPrimary := &peer.Session{Peer: replica.Peer{Node: "n3", Store: 3, Incarnation: partition.Incarnation{Number: 1}}}
 	if err := decodeReply(p.request(formerPrimary, newTransfer(3, 5, 2).metaPart(partBegin))); err == nil {
 		t.Error("request of an earlier epoch accepted")
@@ -166,9 +175,11 @@ func TestEarlierRequestDoesNotEndLaterTransfer(t *testing.T) {
 	if err := decodeReply(p.request(p.session, newTransfer(7, 1, 8).metaPart(partBegin))); err == nil {
 		t.Error("earlier request of the same primary accepted")
 	}
+
 	if _, err := decodeResumeReply(p.request(p.session, current.metaPart(partResume))); err != nil {
 		t.Errorf("current transfer: got %v, want it to continue", err)
 	}
+
 	if err := decodeReply(p.request(p.session, newTransfer(7, 3, 9).metaPart(partBegin))); err != nil {
 		t.Errorf("later request: got %v, want it accepted", err)
 	}
@@ -207,12 +218,14 @@ func TestTransferWaitsForPreviousOne(t *testing.T) {
 			r.Request(from, append(appendPartHeader(nil, kind, transferID{partition: 5, number: id}), meta...), func([]byte) {})
 			synctest.Wait()
 		}
+
 		meta := appendMeta(nil, &replica.SnapshotMeta{Applied: entry.Position{Sequence: 9, Epoch: 1}})
 		first, second := &peer.Session{}, &peer.Session{}
 		request(first, partBegin, 1, meta)
 		request(first, partEnd, 1, nil)
 		r.SessionClosed(first)
 		request(second, partBegin, 1, meta)
+
 		close(node.proceed)
 		synctest.Wait()
 		r.Close()
@@ -227,6 +240,7 @@ func TestSnapshotMustFit(t *testing.T) {
 	r := newTestReceiver(t)
 	defer r.Close()
 	r.Destination = noFiles{space: 100}
+
 	for i, step := range []struct {
 		bytes                  int64
 		isAccepted, lacksSpace bool
@@ -241,6 +255,7 @@ func TestSnapshotMustFit(t *testing.T) {
 			t.Errorf("snapshot %d: got %v, lacks space: %t; want %+v", i, err, r.LacksSpace(id, 3), step)
 		}
 	}
+
 	if r.LacksSpace(0, 4) {
 		t.Error("a rejection counts in a later epoch")
 	}

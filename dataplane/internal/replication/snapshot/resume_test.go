@@ -27,6 +27,7 @@ func TestTransferResumesAtBrokenPart(t *testing.T) {
 				p := newPair(t)
 				p.breakAt = at
 				p.breakHow = how
+
 				p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 				err := <-p.finished
 				p.checkInstalled(t)
@@ -41,6 +42,7 @@ func TestTransferResumesAtBrokenPart(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				p.mu.Lock()
 				defer p.mu.Unlock()
 				want := []partKind{partBegin, partChunk, partChunk, partChunk, partChunk, partEnd}
@@ -93,6 +95,7 @@ func TestTransferEndsWithoutNewConnection(t *testing.T) {
 			p.mu.Unlock()
 			return pairLink{pair: p}
 		}
+
 		p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 		if err := <-p.finished; !errors.Is(err, transport.ErrDown) {
 			t.Errorf("got %v, want %v", err, transport.ErrDown)
@@ -100,6 +103,7 @@ func TestTransferEndsWithoutNewConnection(t *testing.T) {
 		if took := time.Since(began); took > resumeTimeout+2*time.Second {
 			t.Errorf("sender gave up after %v, want at most %v", took, resumeTimeout+2*time.Second)
 		}
+
 		<-time.After(resumeTimeout)
 		synctest.Wait()
 		if p.installed != nil {
@@ -123,22 +127,26 @@ func TestOnlySameTransferResumes(t *testing.T) {
 		_, err := decodeResumeReply(p.request(from, b))
 		return err
 	}
+
 	original := *newTransfer(1, 1, 9)
 	if err := decodeReply(p.request(p.session, original.metaPart(partBegin))); err != nil {
 		t.Fatal(err)
 	}
 	p.receiver.SessionClosed(p.session)
+
 	restarted := p.session.Peer
 	restarted.Incarnation.Number++
 	if err := query(&peer.Session{Peer: restarted}, original.metaPart(partResume)); err == nil {
 		t.Error("resume from a later incarnation accepted")
 	}
+
 	next := &peer.Session{Peer: p.session.Peer}
 	other := original
 	other.request.ID = 2
 	if err := query(next, other.metaPart(partResume)); err == nil {
 		t.Error("resume with another ID accepted")
 	}
+
 	for _, change := range []func(m *replica.SnapshotMeta){
 		func(m *replica.SnapshotMeta) { m.Epoch++ },
 		func(m *replica.SnapshotMeta) { m.Lineage++ },
@@ -151,6 +159,7 @@ func TestOnlySameTransferResumes(t *testing.T) {
 			t.Errorf("resume with metadata %+v accepted for a transfer with %+v", other.meta, original.meta)
 		}
 	}
+
 	if err := query(next, appendPartHeader(nil, partResume, original.id())); err == nil {
 		t.Error("resume without metadata accepted")
 	}
@@ -168,12 +177,14 @@ func TestLateResumeKeepsNewerConnection(t *testing.T) {
 	first := session(1)
 	second := session(2)
 	third := session(3)
+
 	if err := decodeReply(p.request(first, transfer.metaPart(partBegin))); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := decodeResumeReply(p.request(third, transfer.metaPart(partResume))); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := decodeResumeReply(p.request(second, transfer.metaPart(partResume))); err == nil {
 		t.Error("transfer moved back to the second connection")
 	}
@@ -221,6 +232,7 @@ func TestResumedTransferDoesNotWaitForOthers(t *testing.T) {
 		}
 		return pairLink{pair: p}
 	}
+
 	for i, to := range []partition.NodeID{"n2", "n3", "n4", "n5"} {
 		p.sender.Send(replica.SnapshotRequest{Partition: 5, To: to, Epoch: 1, ID: uint64(i + 1)})
 	}
@@ -228,6 +240,7 @@ func TestResumedTransferDoesNotWaitForOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.checkInstalled(t)
+
 	p.sender.mu.Lock()
 	defer p.sender.mu.Unlock()
 	if p.sender.workers > maxSenders+maxResumed || len(p.sender.waiting) == 0 {

@@ -35,6 +35,7 @@ func (l *smallOnlyLink) Call(body []byte, _ time.Duration, done func([]byte, err
 		p.receiver.Request(session, slices.Clone(body), func(b []byte) { done(b, nil) })
 		return
 	}
+
 	time.AfterFunc(10*time.Second, func() {
 		p.mu.Lock()
 		session := p.session
@@ -55,6 +56,7 @@ func TestTransferWithoutProgressEnds(t *testing.T) {
 		p := newPair(t)
 		link := &smallOnlyLink{pair: p}
 		p.link = func(partition.NodeID) transport.Link { return link }
+
 		began := time.Now()
 		p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 		err := <-p.finished
@@ -64,6 +66,7 @@ func TestTransferWithoutProgressEnds(t *testing.T) {
 		if link.breaks != maxBreaks+1 {
 			t.Errorf("connection broke %d times, want %d", link.breaks, maxBreaks+1)
 		}
+
 		synctest.Wait()
 		p.receiver.mu.Lock()
 		defer p.receiver.mu.Unlock()

@@ -26,10 +26,12 @@ func TestThrottleLimitsSnapshots(t *testing.T) {
 			}
 			return time.Since(began).Round(time.Second)
 		}
+
 		send(burstBytes(1 << 20)) // at once
 		if took := send(10 << 20); took != 10*time.Second {
 			t.Errorf("10 MiB at 1 MiB/s: got %v, want 10s", took)
 		}
+
 		throttle.SetRate(0)
 		if took := send(100 << 20); took != 10*time.Second {
 			t.Errorf("100 MiB without a limit: got %v, want 0s", took-10*time.Second)
@@ -62,6 +64,7 @@ func TestEntriesAndSnapshotsShareThrottle(t *testing.T) {
 		if got := throttle.TakeEntries(1); got >= 0 {
 			t.Errorf("without a limit: got %d, want a negative number", got)
 		}
+
 		throttle.SetRate(second)
 		ctx, cancel := context.WithCancel(t.Context())
 		snapshots := 0
@@ -72,6 +75,7 @@ func TestEntriesAndSnapshotsShareThrottle(t *testing.T) {
 				snapshots += 256 << 10
 			}
 		}()
+
 		entries := 0
 		ticks := time.NewTicker(tick)
 		defer ticks.Stop()
@@ -82,11 +86,13 @@ func TestEntriesAndSnapshotsShareThrottle(t *testing.T) {
 				}
 			}
 		}
+
 		run(10*time.Second, 1<<30)
 		margin := 3 * burstBytes(second)
 		if entries > 10*second+margin || entries < 8*second { // a snapshot gets the pieces that it has reserved
 			t.Errorf("10 s at %d bytes/s: got %d bytes of entries, want nearly all", second, entries)
 		}
+
 		before := entries
 		run(10*time.Second, 0)
 		cancel()
@@ -116,6 +122,7 @@ func TestEntriesGoFirstAtAnyRate(t *testing.T) {
 						}
 					})
 				}
+
 				const seconds = 20
 				entries := 0
 				ticks := time.NewTicker(tick)
@@ -126,6 +133,7 @@ func TestEntriesGoFirstAtAnyRate(t *testing.T) {
 				}
 				cancel()
 				senders.Wait()
+
 				all := seconds * second
 				if got := int(snapshots.Load()); entries < all/2 || got < all/10 || entries+got > all+2*burstBytes(int64(second))+maxPiece {
 					t.Errorf("%d s at %d bytes/s: got %d bytes of entries and %d of snapshots, want at least a half and a tenth", seconds, second, entries, got)

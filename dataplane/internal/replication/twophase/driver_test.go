@@ -118,16 +118,19 @@ func play(t *testing.T, d *Driver, script string) {
 		if (d.Result() != nil) != hasResult {
 			t.Fatalf("at %q: the result is %+v", step, d.Result())
 		}
+
 		if isResult {
 			if got, want := d.Result().Decision, scriptedVerdicts[name]; got.Verdict != want.Verdict || outcomeOf(&got) != outcomeOf(&want) {
 				t.Fatalf("got %+v, want %s", got, name)
 			}
 			continue
 		}
+
 		round, names, _ := strings.Cut(step, ": ")
 		if got := describe(d.Round()); got != round {
 			t.Fatalf("got the round %q, want %q", got, round)
 		}
+
 		var verdicts []routing.Decision
 		for name := range strings.FieldsSeq(names) {
 			verdicts = append(verdicts, scriptedVerdicts[name])
@@ -220,6 +223,7 @@ func TestPartitionsShareReservedMemory(t *testing.T) {
 		request := begin(newTestNode(), transaction.Get).request
 		request.MaxValueSize = reserved
 		d := Begin(newTestNode(), 3, request)
+
 		for d.Result() == nil {
 			var verdicts []routing.Decision
 			sent := 0
@@ -234,6 +238,7 @@ func TestPartitionsShareReservedMemory(t *testing.T) {
 			}
 			d.Advance(verdicts)
 		}
+
 		if got := d.Result().Decision.Response; got.Outcome != replica.Decided || got.OmittedSize > 0 {
 			t.Errorf("%v: got %+v, want a result", sizes, got)
 		}
@@ -259,10 +264,12 @@ func TestPartitionsShareUnreservedMemory(t *testing.T) {
 		}
 		return d.Result().Decision.Response.OmittedSize
 	}
+
 	omitted := run(replica.LargeValue)
 	if omitted == 0 {
 		t.Fatal("one of three partitions may use all the memory")
 	}
+
 	if again := run(omitted); again != 0 {
 		t.Errorf("the retry with %d bytes asks for %d", omitted, again)
 	}
@@ -363,6 +370,7 @@ func TestRoundsOfLocalRead(t *testing.T) {
 	for i := range n.m.Partitions {
 		n.m.Partitions[i].Replicas = []partition.Replica{{Node: n.Self()}}
 	}
+
 	const all = "get 2 0 1: "
 	for name, script := range map[string]string{
 		"unchanged":       all + "found found found; " + all + "found found found; = decided; end",

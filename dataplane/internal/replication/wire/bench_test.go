@@ -48,6 +48,7 @@ func BenchmarkMessage(b *testing.B) {
 				dst = AppendMessage(dst[:0], &c.m)
 			}
 		})
+
 		b.Run(c.name+"/decode", func(b *testing.B) {
 			b.ReportAllocs()
 			b.SetBytes(int64(len(encoded)))
@@ -66,12 +67,14 @@ func BenchmarkOperation(b *testing.B) {
 		Request: entry.RequestID{Origin: 1, Incarnation: 2, Counter: 3000}, LowestOpen: 2990,
 	}
 	var dst []byte
+
 	b.Run("encode", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
 			dst = AppendOperation(dst[:0], &op, time.Second)
 		}
 	})
+
 	b.Run("decode", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {

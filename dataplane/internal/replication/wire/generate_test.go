@@ -93,6 +93,7 @@ func drawEntry(t *rapid.T) *entry.Entry {
 	if rapid.IntRange(0, 3).Draw(t, "transaction") == 0 {
 		e = drawTransactionEntry(t)
 	}
+
 	e.Request, e.LowestOpen = drawRequest(t)
 	e.Place(e.Position, entry.LoggedTime(rapid.Uint64().Draw(t, "logged")))
 	if e.Kind == entry.Put {
@@ -135,6 +136,7 @@ func drawMessage(t *rapid.T) replica.Message {
 		m.Previous = drawPosition(t)
 		m.Last = drawPosition(t)
 	}
+
 	switch m.Kind {
 	case replica.HashReply:
 		m.Hash = rapid.Uint64().Draw(t, "hash")
@@ -181,6 +183,7 @@ func drawOperation(t *rapid.T) replica.Operation {
 			},
 		},
 	}
+
 	op.Request, op.LowestOpen = drawRequest(t)
 	op.Idempotency = drawOptionalIdempotency(t)
 	op.TTL = drawDuration(t)
@@ -188,6 +191,7 @@ func drawOperation(t *rapid.T) replica.Operation {
 	op.Format = drawFormat(t)
 	op.Attempt = drawSize(t)
 	op.Turn = replica.Turn{ID: rapid.Uint64().Draw(t, "turn"), Ends: rapid.Bool().Draw(t, "ends turn")}
+
 	if rapid.IntRange(0, 3).Draw(t, "transaction") == 0 {
 		key := append(drawBytes(t, 5), 'k')
 		encoded := (&transaction.Transaction{
@@ -201,6 +205,7 @@ func drawOperation(t *rapid.T) replica.Operation {
 			t.Fatal(err)
 		}
 	}
+
 	if op.Action == replica.Put && rapid.Bool().Draw(t, "keep ttl") {
 		op.TTL = 0
 		op.KeepTTL = true

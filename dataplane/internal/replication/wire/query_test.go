@@ -57,6 +57,7 @@ func TestListRoundTrip(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(got, sent) || !reflect.DeepEqual(gotPartitions, partitions) {
 			t.Fatalf("got  %+v %v, %v\nwant %+v %v", got, gotPartitions, err, sent, partitions)
 		}
+
 		page := listing.Page{Items: drawList(t, 4, drawItem), More: rapid.Bool().Draw(t, "more")}
 		others := drawList(t, 5, drawPartition)
 		page.Count = rapid.Uint64().Draw(t, "keys")
@@ -70,6 +71,7 @@ func TestListRoundTrip(t *testing.T) {
 			at := drawETag(t)
 			return listing.PartitionOffset{Partition: drawPartition(t), Lineage: at.Lineage, Sequence: at.Sequence}
 		})
+
 		gotPage, gotOthers, err := DecodePage(AppendPage(nil, &page, others))
 		if err != nil || !reflect.DeepEqual(gotPage, page) || !reflect.DeepEqual(gotOthers, others) {
 			t.Fatalf("got  %+v %v, %v\nwant %+v %v", gotPage, gotOthers, err, page, others)
@@ -96,9 +98,11 @@ func TestPollRoundTrip(t *testing.T) {
 			poll.Target = drawDigest(t)
 		default:
 		}
+
 		if got, err := DecodePoll(AppendPoll(nil, poll)); err != nil || !reflect.DeepEqual(got, poll) {
 			t.Fatalf("got  %+v, %v\nwant %+v", got, err, poll)
 		}
+
 		result := &watch.PollResult{Others: drawList(t, 3, drawPartition), Batches: drawList(t, 3, func(t *rapid.T) watch.Batch {
 			at := drawETag(t)
 			skipped := rapid.IntRange(0, 2).Draw(t, "skipped")
@@ -108,6 +112,7 @@ func TestPollRoundTrip(t *testing.T) {
 				IsMissing: rapid.Bool().Draw(t, "missing"), IsServing: rapid.Bool().Draw(t, "serving"),
 			}
 		})}
+
 		b := AppendPollResult(nil, result)
 		got, err := DecodePollResult(b)
 		clear(b) // the result must not share its memory
@@ -160,6 +165,7 @@ func FuzzPage(f *testing.F) {
 			ExpiresIn: 5,
 		},
 	}}, []partition.ID{7}))
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		p, others, err := DecodePage(b)
 		if err == nil && !bytes.Equal(AppendPage(nil, &p, others), b) {

@@ -26,6 +26,7 @@ func TestMessageRoundTrip(t *testing.T) {
 		for i := range sent {
 			b = AppendMessage(b, &sent[i])
 		}
+
 		var got []replica.Message
 		for rest := b; len(rest) > 0; {
 			var m replica.Message
@@ -35,6 +36,7 @@ func TestMessageRoundTrip(t *testing.T) {
 			}
 			got = append(got, m)
 		}
+
 		clear(b) // decoded messages must not share its memory
 		if !reflect.DeepEqual(got, sent) {
 			t.Fatalf("got  %+v\nwant %+v", got, sent)
@@ -63,6 +65,7 @@ func TestLargeMessageValuesAreNotCopied(t *testing.T) {
 		}},
 		{Kind: replica.Ack, Partition: 3, Epoch: 2},
 	}
+
 	var b, want []byte
 	var detached []DetachedValue
 	for i := range sent {
@@ -75,6 +78,7 @@ func TestLargeMessageValuesAreNotCopied(t *testing.T) {
 	if !bytes.Equal(insertDetached(b, detached), want) {
 		t.Fatal("the encoding with detached values differs from AppendMessage's")
 	}
+
 	got, rest, err := DecodeMessageInPlace(want, len(want))
 	if err != nil || !reflect.DeepEqual(got, sent[0]) {
 		t.Fatalf("first message: error %v, or the message differs", err)
@@ -85,6 +89,7 @@ func TestLargeMessageValuesAreNotCopied(t *testing.T) {
 	if next, _, err := DecodeMessageInPlace(rest, len(want)); err != nil || !reflect.DeepEqual(next, sent[1]) {
 		t.Errorf("second message: got %+v, %v, want %+v", next, err, sent[1])
 	}
+
 	got, _, err = DecodeMessageInPlace(want, 3*len(want))
 	if err != nil || !reflect.DeepEqual(got, sent[0]) {
 		t.Fatalf("message in a larger frame: error %v, or the message differs", err)
@@ -201,6 +206,7 @@ func sample(kind replica.MessageKind) replica.Message {
 				Request: entry.RequestID{Origin: 1, Incarnation: 2, Counter: 3}, LowestOpen: 2},
 		},
 	}
+
 	switch kind {
 	case replica.HashReply:
 		m.Hash = 1 << 60
@@ -237,6 +243,7 @@ func TestWrongLengthIsRejected(t *testing.T) {
 			t.Errorf("%s of %d bytes: got error %v, want %v", format, length, err, ErrMalformed)
 		}
 	}
+
 	for kind := replica.Probe; int(kind) < replica.KindCount; kind++ {
 		m := sample(kind)
 		whole := AppendMessage(nil, &m)
@@ -245,6 +252,7 @@ func TestWrongLengthIsRejected(t *testing.T) {
 			rejected("message", n, err)
 		}
 	}
+
 	op := sampleOperation()
 	whole := AppendOperation(nil, &op, time.Second)
 	for n := range whole {
@@ -260,6 +268,7 @@ func TestWrongLengthIsRejected(t *testing.T) {
 		_, _, err := DecodeConfiguration(whole[:n])
 		rejected("configuration", n, err)
 	}
+
 	response := replica.Response{Outcome: replica.NotPrimary, Partition: 5, Epoch: 7, Result: entry.Result{Sequence: 1}, Configuration: conf}
 	whole = AppendResponse(nil, &response)
 	for n := range whole {
@@ -284,6 +293,7 @@ func TestMalformedInputIsRejected(t *testing.T) {
 		ack := AppendMessage(nil, &replica.Message{Kind: replica.Ack})
 		return decodeMessage(append(ack[:len(ack)-1], b...))
 	}
+
 	withEntries := sample(replica.Append)
 	corrupt := AppendMessage(nil, &withEntries)
 	corrupt[len(corrupt)-1] ^= 1
@@ -292,6 +302,7 @@ func TestMalformedInputIsRejected(t *testing.T) {
 	turn := AppendOperation(nil, new(replica.NewOperation(replica.TakeTurn, &transaction.Transaction{})), 0)
 	turn[0] = byte(replica.Put)
 	_, putTakesTurn := DecodeOperation(turn, 0)
+
 	for _, c := range []struct {
 		name string
 		err  error
@@ -314,6 +325,7 @@ func TestMalformedInputIsRejected(t *testing.T) {
 			t.Errorf("%s: got error %v, want %q", c.name, c.err, c.want)
 		}
 	}
+
 	if err := decodeMessage(corrupt); !errors.Is(err, entry.ErrCorrupt) {
 		t.Errorf("corrupt entry: got error %v, want %v", err, entry.ErrCorrupt)
 	}
