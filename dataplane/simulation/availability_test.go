@@ -89,6 +89,7 @@ func TestNodeFailureCausesNoErrors(t *testing.T) {
 	} {
 		t.Run(failure.name, func(t *testing.T) {
 			t.Parallel()
+
 			slowest := time.Duration(0)
 			var failed *node
 			runSeeds(t, 12, func(w *world) {

@@ -54,12 +54,14 @@ func TestIsolatedLeaderCommitsNothing(t *testing.T) {
 			w.raft.disconnect(leader, o, 5*time.Second)
 		}
 		result, replied := leader.proposeWeight(7)
+
 		w.after(raftLease+2*raftTick, func() {
 			if leader.isRaftLeader || !*replied || *result != nil {
 				t.Errorf("seed %d: after its lease: leads %v, proposal replied %v with %v, want a leader that has stepped down and an unknown outcome",
 					w.seed, leader.isRaftLeader, *replied, *result)
 			}
 		})
+
 		w.after(3*time.Second, func() {
 			next := w.raft.leader()
 			if next == nil || next == leader {
@@ -68,6 +70,7 @@ func TestIsolatedLeaderCommitsNothing(t *testing.T) {
 			}
 			next.proposeWeight(5)
 		})
+
 		w.after(7*time.Second, func() {
 			for _, c := range w.raft.coordinators {
 				if c.weight() != 5 {
@@ -105,11 +108,13 @@ func TestNewLeaderCatchesUpFirst(t *testing.T) {
 		}
 		leader.proposeWeight(5)
 		w.after(500*time.Millisecond, leader.stop)
+
 		w.after(2500*time.Millisecond, func() {
 			if (!others[0].isRaftLeader && !others[1].isRaftLeader) || w.raft.leader() != nil {
 				t.Errorf("seed %d: want an elected leader that does not lead yet", w.seed)
 			}
 		})
+
 		w.after(3500*time.Millisecond, func() {
 			if next := w.raft.leader(); next == nil || next.weight() != 5 {
 				t.Errorf("seed %d: no coordinator leads with the newest map", w.seed)
@@ -127,11 +132,13 @@ func TestStalledIsolatedLeaderKeepsOldMap(t *testing.T) {
 		for _, o := range others {
 			w.raft.disconnect(leader, o, 4*time.Second)
 		}
+
 		w.after(2*time.Second, func() {
 			if next := w.raft.leader(); next != leader {
 				next.proposeWeight(5)
 			}
 		})
+
 		w.after(3*time.Second, func() {
 			next := w.raft.leader()
 			if !leader.isLeading || next == leader || leader.weight() != 1 || next.weight() != 5 {
@@ -139,6 +146,7 @@ func TestStalledIsolatedLeaderKeepsOldMap(t *testing.T) {
 					w.seed, leader.isLeading, leader.weight(), next.weight())
 			}
 		})
+
 		w.after(5*time.Second, func() {
 			if leader.isLeading || leader.weight() != 5 {
 				t.Errorf("seed %d: old leader after its disk resumed: leads %v with weight %v, want false and 5", w.seed, leader.isLeading, leader.weight())
@@ -157,6 +165,7 @@ func TestStalledCoordinatorDisk(t *testing.T) {
 				t.Errorf("seed %d: weight %v at the leader and %v at the stalled follower, want 5 and 1", w.seed, leader.weight(), others[0].weight())
 			}
 		})
+
 		w.after(3*time.Second, func() {
 			if others[0].weight() != 5 {
 				t.Errorf("seed %d: weight %v at the follower after its stall, want 5", w.seed, others[0].weight())
@@ -164,6 +173,7 @@ func TestStalledCoordinatorDisk(t *testing.T) {
 			leader.stallDisk(2 * time.Second)
 			leader.proposeWeight(7)
 		})
+
 		w.after(4500*time.Millisecond, func() {
 			if !leader.isLeading || leader.weight() != 5 {
 				t.Errorf("seed %d: stalled leader: leads %v with weight %v, want true and 5", w.seed, leader.isLeading, leader.weight())

@@ -23,10 +23,12 @@ func TestSupersededProcessIsSilent(t *testing.T) {
 				if !ready || (cloned && w.coverage[processesFenced] > 0) {
 					return // a node that a clone has replaced does not return
 				}
+
 				n := primary
 				if w.chance(0.5) {
 					n = secondaries[0]
 				}
+
 				for range 200 {
 					w.after(w.between(0, 3*time.Second), func() {
 						action := replica.Get
@@ -43,6 +45,7 @@ func TestSupersededProcessIsSilent(t *testing.T) {
 						w.callNode(at, action, replica.Condition{})
 					})
 				}
+
 				w.after(time.Second, func() {
 					w.pauseOrIsolate(n)
 					w.registerSecondProcess(n, cloned)
@@ -50,6 +53,7 @@ func TestSupersededProcessIsSilent(t *testing.T) {
 				before := w.coverage[processesFenced]
 				w.after(3500*time.Millisecond, func() { superseded += int(w.coverage[processesFenced] - before) })
 			})
+
 			if superseded < 4 || calls < 20 {
 				t.Errorf("%d superseded processes got %d calls, want at least 4 and 20", superseded, calls)
 			}
@@ -67,6 +71,7 @@ func TestLostRegistrationStopsNoPrimary(t *testing.T) {
 		if !ready {
 			return
 		}
+
 		n.replacedPID = n.pid
 		only := []partition.Replica{{Node: n.id, Store: n.disk.store}}
 		w.stopReplacedSolePrimary(&partition.Configuration{Replicas: only}, &partition.Configuration{Eligible: only})
@@ -77,6 +82,7 @@ func TestLostRegistrationStopsNoPrimary(t *testing.T) {
 			}
 		})
 	})
+
 	if checked == 0 {
 		t.Error("no schedule had a primary")
 	}
@@ -92,11 +98,13 @@ func TestNoDiskIsLostBeforeSecondProcessRegisters(t *testing.T) {
 		if !ready || !w.canWipe(primary) {
 			return
 		}
+
 		n := secondaries[0]
 		n.replacedPID = n.pid
 		w.registerSecondProcess(n, false)
 		n.crash(processExit)
 		n.startAfter(0)
+
 		w.after(0, func() {
 			if n.pid == n.replacedPID || !w.raft.isRegistrationPending(n.id) {
 				return
@@ -107,6 +115,7 @@ func TestNoDiskIsLostBeforeSecondProcessRegisters(t *testing.T) {
 			}
 		})
 	})
+
 	if checked == 0 {
 		t.Error("no registration was pending after a restart")
 	}
@@ -122,27 +131,32 @@ func TestEarlierCloneRegistersLate(t *testing.T) {
 		if !ready || w.coverage[faultClonedDirectory] > 0 {
 			return
 		}
+
 		n := secondaries[0]
 		s := w.spare()
 		w.startClone(n)
 		if s.isIdle() {
 			return
 		}
+
 		s.start()
 		first := s.disk
 		late := s.process.registration()
 		w.resolveClone()
+
 		w.startClone(n)
 		s.start()
 		late.SilentIncarnation = n.process.self.Incarnation
 		late.LiveNodes = []partition.NodeID{primary.id}
 		w.raft.propose(late)
+
 		w.after(faultsEnd, func() {
 			if n.disk == first && w.coverage[clonesStopped] == 2 {
 				adopted++
 			}
 		})
 	})
+
 	if adopted != 2 {
 		t.Errorf("the node runs on its first clone in %d schedules, want 2", adopted)
 	}

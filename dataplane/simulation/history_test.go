@@ -34,6 +34,7 @@ func TestCheckHistory(t *testing.T) {
 			condition: replica.Condition{IfMatch: []entry.ETag{{Sequence: wanted}}},
 		}}
 	}
+
 	for _, test := range []struct {
 		name    string
 		history []*span

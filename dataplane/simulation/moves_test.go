@@ -62,6 +62,7 @@ func TestRollingRestartCausesNoPause(t *testing.T) {
 			t.Errorf("seed %d: %d graceful shutdowns and %d handovers, want at least 5 and 1",
 				r.Seed, r.Coverage[gracefulShutdowns], r.Coverage[handoversRequested])
 		}
+
 		for _, c := range w.calls {
 			// Clients of the node that restarts ask another node.
 			if c.outcome != callUnknown && c.outcome != callNotApplied && time.Duration(c.startedAt) >= faultsStart {
@@ -69,6 +70,7 @@ func TestRollingRestartCausesNoPause(t *testing.T) {
 			}
 		}
 	})
+
 	checkSlowest(t, slowest, 250*time.Millisecond) // a new process needs up to 150 ms to connect
 }
 
@@ -145,6 +147,7 @@ func TestNoMoveWeakensAPartition(t *testing.T) {
 						test.operate(w, n)
 					}
 				})
+
 				w.profile.zones = 3
 				w.profile.machines = 6
 				w.profile.rebalancing = true

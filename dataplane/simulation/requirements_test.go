@@ -44,6 +44,7 @@ func TestEveryFaultKindCanBeInjected(t *testing.T) {
 		if faultTable[kind].name == "" {
 			t.Errorf("fault kind %d has no name", kind)
 		}
+
 		r := run(Options{Seed: 3}, func(w *world) {
 			w.profile.faultWeights = [faultKinds]float64{}
 			w.profile.faultWeights[kind] = 1

@@ -157,6 +157,7 @@ func TestScenarios(t *testing.T) {
 					t.Errorf("seed %d: %s", r.Seed, r.Failure)
 				}
 			}
+
 			if sum[s.event] == 0 {
 				t.Errorf("no schedule had %s, want some", counterNames[s.event])
 			}

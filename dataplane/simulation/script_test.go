@@ -35,6 +35,7 @@ func runScript(t *testing.T, seeds uint64, round func(w *world)) {
 			p.idempotent = 0
 			p.ttls = 0
 			p.turns = 0
+
 			w.settings = partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 4}
 			w.startFaults = func() {
 				for at := time.Duration(0); at < faultsEnd-faultsStart-4*time.Second; at += 4 * time.Second {
@@ -90,12 +91,14 @@ func TestConditionFailureIsNotReturnedInNewEpoch(t *testing.T) {
 		if !ready {
 			return
 		}
+
 		epoch := w.raft.machine.Map().Partitions[0].Epoch
 		w.callNode(other, replica.Delete, replica.Condition{})
 		w.after(100*time.Millisecond, func() {
 			secondaries[0].pause(700 * time.Millisecond) // the pause prevents commits
 			w.callNode(primary, replica.Put, replica.Condition{})
 			var stuck func()
+
 			w.after(20*time.Millisecond, func() {
 				create := w.callNode(other, replica.Put, replica.Condition{IfNoneMatchAny: true})
 				w.interceptForward = func(q *request, arrive func()) bool {
@@ -107,6 +110,7 @@ func TestConditionFailureIsNotReturnedInNewEpoch(t *testing.T) {
 					return true
 				}
 			})
+
 			w.after(300*time.Millisecond, func() { w.callNode(primary, replica.Delete, replica.Condition{}) })
 			w.after(330*time.Millisecond, func() {
 				w.interceptForward = nil
@@ -117,6 +121,7 @@ func TestConditionFailureIsNotReturnedInNewEpoch(t *testing.T) {
 				completed++
 				stuck()
 			})
+
 			w.after(400*time.Millisecond, func() {
 				c := w.raft.machine.Map().Partitions[0]
 				w.raft.propose(state.ChangePartitions{Changes: []partition.Change{{
@@ -125,6 +130,7 @@ func TestConditionFailureIsNotReturnedInNewEpoch(t *testing.T) {
 			})
 		})
 	})
+
 	if completed < 4 {
 		t.Errorf("the steps happened in this order %d times, want at least 4", completed)
 	}

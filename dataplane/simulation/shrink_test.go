@@ -24,6 +24,7 @@ func TestShrink(t *testing.T) {
 			}
 		})
 	}
+
 	r, runs := shrink(Options{Seed: 5}, adjust)
 	remaining := faultNumbers(r.Faults)
 	if !slices.Equal(remaining, []int{3, 11}) {
@@ -32,10 +33,12 @@ func TestShrink(t *testing.T) {
 	if want := "go run ./scripts/simulate -seed 5 -trace -faults 3,11"; r.Replay() != want {
 		t.Errorf("replay command %q, want %q", r.Replay(), want)
 	}
+
 	second := run(Options{Seed: 5, OnlyFaults: remaining}, adjust)
 	if second.Failure != r.Failure || second.Hash != r.Hash {
 		t.Errorf("the second run has failure %q and hash %x, want %q and %x", second.Failure, second.Hash, r.Failure, r.Hash)
 	}
+
 	if r, _ := Shrink(Options{Seed: 1}); r.Failure != "" {
 		t.Errorf("seed 1 fails: %s", r.Failure)
 	}

@@ -32,6 +32,7 @@ func TestFreshSeeds(t *testing.T) {
 		count = freshSeeds
 		budget = freshBudget
 	}
+
 	base := uint64(time.Now().UnixNano())
 	t.Logf("base seed %d", base)
 	startedAt := time.Now()
@@ -41,6 +42,7 @@ func TestFreshSeeds(t *testing.T) {
 		next     uint64
 		coverage Coverage
 	)
+
 	for range 2 {
 		wait.Go(func() {
 			for {
@@ -52,6 +54,7 @@ func TestFreshSeeds(t *testing.T) {
 				if stop {
 					return
 				}
+
 				r := Run(Options{Seed: seed})
 				mu.Lock()
 				coverage.Add(&r.Coverage)
@@ -62,6 +65,7 @@ func TestFreshSeeds(t *testing.T) {
 			}
 		})
 	}
+
 	wait.Wait()
 	t.Logf("%d calls, %d acknowledged writes, %d faults", coverage.Calls(), coverage.Acknowledged(), coverage.Faults())
 }
@@ -108,6 +112,7 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 	if sum.Calls() < 200*schedules || sum.Faults() < 10*schedules {
 		t.Errorf("%d schedules have %d calls and %d faults, want at least 200 and 10 in each", schedules, sum.Calls(), sum.Faults())
 	}
+
 	for _, c := range []counter{
 		takeovers, primariesMoved, replicasRemoved, replicasAdded, configurationsWithEligible, snapshotsInstalled,
 		snapshotsResumed, snapshotsReconnected, faultSnapshotInterrupted, learnersThrottled, unsyncedWritesLost,

@@ -20,6 +20,7 @@ func TestSlowLearnerDelaysNoWrites(t *testing.T) {
 			n.throttle = learnerThrottle{until: w.now.add(20 * time.Second), bytesPerSecond: 300}
 			w.removeReplica(m, n.id)
 		})
+
 		w.profile.learnerLogLimit = 1500
 		w.profile.logRetention = 1
 		w.profile.flushInterval = 200 * time.Millisecond
@@ -33,6 +34,7 @@ func TestSlowLearnerDelaysNoWrites(t *testing.T) {
 		}
 		paused += r.Coverage[learnersPaused]
 	})
+
 	if paused == 0 {
 		t.Error("no learner was paused because of its log, want some")
 	}
@@ -48,6 +50,7 @@ func TestMoveWaitsForPausedLearner(t *testing.T) {
 		withoutFaults(w, func() {
 			w.admin.run(state.ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(3)}})
 		})
+
 		w.settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 3}
 		p := &w.profile
 		p.nodes = 3
@@ -65,6 +68,7 @@ func TestMoveWaitsForPausedLearner(t *testing.T) {
 		}
 		paused += r.Coverage[learnersPaused]
 	})
+
 	if paused == 0 {
 		t.Error("no learner was paused, want some")
 	}
@@ -98,6 +102,7 @@ func TestSlowNodeDelaysWritesBriefly(t *testing.T) {
 					}
 					slow.start(w, slowNode)
 				})
+
 				w.settings.Partitions = 1
 				w.profile.rebalancing = true
 				w.profile.replaceAfter = 2 * time.Second
@@ -110,6 +115,7 @@ func TestSlowNodeDelaysWritesBriefly(t *testing.T) {
 					}
 				}
 			})
+
 			checkSlowest(t, slowest, 300*time.Millisecond)
 		})
 	}
@@ -140,11 +146,13 @@ func TestSuspendedCluster(t *testing.T) {
 				removedAtStart = w.coverage[replicasRemoved]
 			})
 		})
+
 		w.profile.rebalancing = true
 		w.profile.replaceAfter = 10 * time.Second
 	}, func(w *world, r *Result) {
 		checkNothingReplaced(t, r)
 		removed += r.Coverage[replicasRemoved] - removedAtStart
+
 		after := 0
 		for _, c := range w.calls {
 			if c.startedAt < resumedAt {
@@ -161,6 +169,7 @@ func TestSuspendedCluster(t *testing.T) {
 			t.Errorf("seed %d: %d calls after the cluster resumed, want at least 100", r.Seed, after)
 		}
 	})
+
 	checkSlowest(t, slowest, 5*time.Second)
 	if removed > 0 {
 		t.Errorf("%d replicas were removed, want none", removed)

@@ -23,6 +23,7 @@ func TestCompetingTransactionsNeedNoRecovery(t *testing.T) {
 		if overdue := r.Coverage[locksOverdue]; overdue > 0 || r.Coverage[transactionsRetried] == 0 {
 			t.Errorf("seed %d: %d overdue locks and %d conflicts, want conflicts only", r.Seed, overdue, r.Coverage[transactionsRetried])
 		}
+
 		var thirdTries uint64
 		for _, c := range w.calls {
 			if c.tries > 3 { // a conflict, and a preemption

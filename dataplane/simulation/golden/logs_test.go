@@ -19,6 +19,7 @@ func TestDifferencesAreNoticed(t *testing.T) {
 		t.Fatal(err)
 	}
 	encoded, _ := json.Marshal(recorded)
+
 	for want, change := range map[string]func(l *Logs){
 		"":                                    func(*Logs) {},
 		"coordinators: the state differs":     func(l *Logs) { l.Raft[0].Hashes[3]++ },
@@ -35,6 +36,7 @@ func TestDifferencesAreNoticed(t *testing.T) {
 		if err := json.Unmarshal(encoded, &l); err != nil {
 			t.Fatal(err)
 		}
+
 		change(&l)
 		if err := l.Check(t.TempDir()); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("got %v, want %q", err, want)
@@ -68,6 +70,7 @@ func TestScriptsTakeEffect(t *testing.T) {
 		}
 		return m.Map()
 	}
+
 	if got := run(acceptedLogsScript()).Switchpoints; len(got) != 2 {
 		t.Errorf("got the switchpoints %+v, want two", got)
 	}

@@ -18,12 +18,14 @@ func (w *walk) createCluster(partitions int) {
 		ClusterID: "walk", Application: state.DataNodeApplication, ClusterVersion: partition.LatestClusterVersion,
 		Settings: partition.Settings{Partitions: partitions, ReplicationFactor: len(nodeIDs), ExpectNodes: len(nodeIDs), MinInSync: c.MinInSync},
 	})
+
 	for _, id := range nodeIDs {
 		n := &node{w: w, self: replica.Peer{Node: id, Store: partition.StoreID(w.Uint64())}, now: 1, clockRate: 0.9 + 0.2*w.Float64()}
 		w.nodes = append(w.nodes, n)
 		w.apply(n.start())
 		c.Replicas = append(c.Replicas, n.replica())
 	}
+
 	var placed []partition.Configuration
 	for id := range partition.ID(partitions) {
 		w.addReplicaSet(id, partitions)
@@ -46,18 +48,21 @@ func (w *walk) apply(command state.Command) {
 	if m == before || !m.Placed() {
 		return
 	}
+
 	for _, c := range m.Partitions {
 		if w.isTraced && (!before.Placed() || c.Epoch != before.Partitions[c.ID].Epoch) {
 			w.notef("%s has epoch %d: primary %q, in sync %v of at least %d, eligible %v, by %T",
 				c.ID, c.Epoch, c.Primary, partition.NodeIDs(c.Replicas), c.MinInSync, partition.NodeIDs(c.Eligible), command)
 		}
 	}
+
 	if accepted, ok := command.(state.AcceptLogs); ok {
 		w.sets[0].member(accepted.Logs[0].Node).checkAccepted(&before.Partitions[0])
 	}
 	if losses, ok := command.(state.LoseReplicas); ok {
 		w.checkLosses(losses, before)
 	}
+
 	for _, n := range w.nodes {
 		n.sendMap(m)
 	}

@@ -16,6 +16,7 @@ func (s *replicaSet) checkLostMachine() {
 	w.advance()
 	isClean := w.IntN(3) == 0
 	s.stopInTurn(isClean)
+
 	order := w.Perm(len(w.nodes))
 	absent := s.members[order[0]]
 	returning := s.members[order[1]]
@@ -27,6 +28,7 @@ func (s *replicaSet) checkLostMachine() {
 			w.apply(state.RecoverPartition{Partition: c.ID, Node: c.Eligible[0].Node, Epoch: c.Epoch})
 		}
 	}
+
 	if !isClean {
 		w.replaceAfter = 3 * time.Second
 	}
@@ -35,6 +37,7 @@ func (s *replicaSet) checkLostMachine() {
 		returning.hasDamagedWAL = w.IntN(3) == 0
 		s.mayLoseWrites = !returning.hasDamagedWAL
 	}
+
 	mayWait := returning.hasDamagedWAL
 	waitsUntil := w.now + 3*w.replaceAfter
 	w.await("two machines of three do not serve", []*node{returning.node, w.nodes[order[2]]}, func() bool {
@@ -52,6 +55,7 @@ func (s *replicaSet) stopInTurn(isClean bool) {
 	for range 4 { // no file has the entries that shortenLog removes
 		s.serves()
 	}
+
 	for _, i := range w.Perm(len(w.nodes)) {
 		if w.IntN(2) == 0 {
 			s.serves()
@@ -66,6 +70,7 @@ func (s *replicaSet) stopInTurn(isClean bool) {
 			w.advance()
 		}
 	}
+
 	for range 2 { // until its heartbeat is old, the last node may still become the sole primary
 		w.advance()
 	}
@@ -79,17 +84,20 @@ func (m *member) checkAccepted(before *partition.Configuration) {
 	if s.configuration().Lineage == before.Lineage {
 		w.failf("the log of %s is accepted in its old lineage, so ETags may be reused", m)
 	}
+
 	m.disk.isShort = false
 	kept := m.disk.countCommitted(s.committed)
 	if !s.mayLoseWrites {
 		return
 	}
+
 	for _, o := range s.members {
 		o.disk.hasLostWrites = o.disk.countCommitted(s.committed) > kept
 		if o.disk.hasLostWrites && o.group != nil && before.MinInSync > 1 {
 			w.failf("the log of %s is accepted without the committed entries of %s", m, o)
 		}
 	}
+
 	s.committed = slices.Clip(s.committed[:kept])
 	w.reference = newReference(w.keys)
 	for _, e := range s.committed {
@@ -106,6 +114,7 @@ func (w *walk) checkLostLink() {
 			return
 		}
 	}
+
 	order := w.Perm(len(w.nodes))
 	a := w.nodes[order[0]]
 	b := w.nodes[order[1]]
@@ -113,10 +122,12 @@ func (w *walk) checkLostLink() {
 	w.notef("the link between %s and %s stays cut", a, b)
 	a.cutFrom = b
 	b.cutFrom = a
+
 	for range 8 {
 		pick(w, w.nodes).transact()
 		w.advance()
 	}
+
 	w.await("a lock or a commit record remains beside a cut link", w.nodes, func() bool {
 		return !slices.ContainsFunc(w.sets, func(s *replicaSet) bool { return len(s.unfinished) > 0 })
 	})

@@ -63,6 +63,7 @@ func (n *node) start() state.RegisterNode {
 	if w.IntN(2) == 0 {
 		config.MaxAppendBytes = 1
 	}
+
 	n.earlier = append(n.earlier, n.self.Incarnation)
 	n.process = process{group: replica.NewExecutorGroup(config), router: &router{n: n}}
 	for _, m := range n.members {
@@ -73,6 +74,7 @@ func (n *node) start() state.RegisterNode {
 			c.Replicas = append(c.Replicas, stored.Stored())
 		}
 	}
+
 	for _, id := range nodeIDs {
 		n.group.SetConnected(n.now, id, true)
 	}
@@ -114,18 +116,21 @@ func (n *node) takeOutput() {
 			n.group.Synced(n.now, 0, n.lastRecord)
 		})
 	}
+
 	for _, e := range n.out.Messages {
 		n.send(w.node(e.To), e.Message)
 	}
 	for _, a := range n.out.Responses {
 		a.Tag.(func(replica.Response))(a.CheckLease(n.now))
 	}
+
 	for _, o := range n.out.Overdue {
 		n.router.recover(o)
 	}
 	for _, c := range n.out.Changes {
 		w.proposeChange(c)
 	}
+
 	for _, read := range n.out.RetainedReads {
 		run := n.members[read.Partition].state.readRetained(read.Sequence)
 		n.later(syncEvent, func() { n.group.FinishRetainedRead(n.now, read, run) })
@@ -160,6 +165,7 @@ func (n *node) send(to *node, m replica.Message) {
 		}
 		to.group.Step(to.now, from, &m)
 	})
+
 	if !isBeacon && w.sets[m.Partition] == w.slowSet {
 		w.later(lateEvent, deliver)
 		return

@@ -73,6 +73,7 @@ func (r *reference) commit(e *entry.Entry) (err error) {
 	if err != nil {
 		return err
 	}
+
 	for i := range e.WriteCount() {
 		write := e.Write(i)
 		v := r.now().get(write.Key)
@@ -127,6 +128,7 @@ func (c contents) evaluate(t *transaction.Transaction) (result *transaction.Resu
 			result.Current = c.get(t.Checks[i].Key).read()
 		}
 	}
+
 	for i, op := range branch {
 		old := c.get(op.Key)
 		effect := transaction.OperationResult{Existed: old.data != ""}

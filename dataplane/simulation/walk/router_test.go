@@ -80,10 +80,12 @@ func (r *router) drive(d *twophase.Driver, c *call) {
 		r.n.w.checkResult(c, d.Result().Decision)
 		c = nil
 	}
+
 	left := len(d.Round())
 	if c != nil && left == 0 {
 		r.n.w.failf("the driver of transaction %d ends without a result", c.number)
 	}
+
 	verdicts := make([]routing.Decision, left)
 	advance := func() {
 		d.Advance(verdicts)
@@ -98,6 +100,7 @@ func (r *router) drive(d *twophase.Driver, c *call) {
 			op.Part = part
 			op.Transaction = &part.Transaction
 		}
+
 		r.route(op, c, func(verdict routing.Decision) {
 			verdicts[i] = verdict
 			left--
@@ -150,6 +153,7 @@ func (r *router) send(q *route, d routing.Decision) {
 		q.Failed(r.n.now, false)
 		return
 	}
+
 	op := q.op
 	op.Epoch = d.Epoch
 	op.Attempt = d.Attempt
@@ -161,6 +165,7 @@ func (r *router) send(q *route, d routing.Decision) {
 		to.checkVerdict(&op, &a, before)
 		w.later(operationEvent, func() { r.receive(q, attempt, a) })
 	}
+
 	deliver := to.bind(func() {
 		if !to.dropsInput || to.router == r {
 			op.Deadline = to.now.Add(timeLeft)

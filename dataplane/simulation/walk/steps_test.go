@@ -49,6 +49,7 @@ func (w *walk) tick(d time.Duration) {
 	for _, n := range w.nodes {
 		n.now = n.now.Add(time.Duration(float64(d) * n.clockRate))
 	}
+
 	for _, n := range w.nodes {
 		if n.group != nil {
 			n.group.Tick(n.now)
@@ -57,6 +58,7 @@ func (w *walk) tick(d time.Duration) {
 			n.router.poll()
 		}
 	}
+
 	for _, c := range w.detector.Tick(w.now, w.machine.Map()) {
 		w.propose(c)
 	}

@@ -72,10 +72,12 @@ func (m *member) checkVerdict(op *replica.Operation, a *replica.Response, before
 	if op.Part == nil {
 		return
 	}
+
 	step := &op.Part.Step
 	if *showMessages {
 		m.w.notef("  %s responds to action %d of try %d with outcome %d in epoch %d", m, op.Action, step.ID.Counter, a.Outcome, a.Epoch)
 	}
+
 	isUnfinished := m.set.unfinished[step.ID] != nil
 	abortedAt, isAborted := m.set.abortedAt[step.ID]
 	switch {

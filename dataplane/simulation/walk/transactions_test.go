@@ -108,6 +108,7 @@ func (n *node) transact() {
 	if !n.acceptsClients() {
 		return
 	}
+
 	w := n.w
 	t := &clientTransaction{number: w.newNumber(), timeout: pick(w, []time.Duration{300 * time.Millisecond, 2 * time.Second, 5 * time.Second})}
 	t.Then = w.drawBranch(2 + w.IntN(2))
@@ -118,6 +119,7 @@ func (n *node) transact() {
 		t.Else = w.drawBranch(w.IntN(4))
 		t.ReturnCurrent = !transaction.Writes(t.Else) && w.IntN(2) == 0
 	}
+
 	if !t.IsReadOnly() && w.IntN(3) == 0 {
 		t.idempotency = &entry.Idempotency{ID: entry.NewIdempotencyID(binary.AppendUvarint(nil, t.number), t.HomeKey())}
 		w.retriable = t

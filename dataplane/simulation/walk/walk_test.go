@@ -48,6 +48,7 @@ func search(t *testing.T, kind func(*walk)) {
 		}
 		return
 	}
+
 	var walks, commits, results int
 	for start := cpuTime(t); cpuTime(t)-start < *searchTime; walks++ {
 		seed := rand.Uint64()
@@ -57,6 +58,7 @@ func search(t *testing.T, kind func(*walk)) {
 			t.Fatalf("found after %.1f s: %v\n\n%s\n\nreplay: go test ./dataplane/simulation/walk -run %s -seed %d",
 				(cpuTime(t) - start).Seconds(), w.failure, strings.Join(trace[max(0, len(trace)-shortTrace):], "\n"), t.Name(), seed)
 		}
+
 		for _, s := range w.sets {
 			commits += len(s.committed)
 		}
@@ -197,6 +199,7 @@ func (w *walk) takeSteps(steps []step) {
 		weights[i] *= [...]float64{0.02, 1, 1, 4}[w.IntN(4)]
 	}
 	weights[messageEvent] = max(weights[messageEvent], 20) // otherwise old messages crowd out everything else
+
 	sums := make([]float64, len(weights))
 	for n := 0; n < stepsPerWeights && w.failure == nil; n++ {
 		sum := 0.0
@@ -206,6 +209,7 @@ func (w *walk) takeSteps(steps []step) {
 			}
 			sums[i] = sum
 		}
+
 		if i, _ := slices.BinarySearch(sums, (1-w.Float64())*sum); i < len(w.pending) {
 			w.take(eventKind(i))()
 		} else {
