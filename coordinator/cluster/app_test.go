@@ -126,6 +126,7 @@ func (app *testApp) putEventually(t *testing.T, key, value string, dead ...parti
 		app.mu.Lock()
 		all := slices.Collect(maps.Values(app.nodes))
 		app.mu.Unlock()
+
 		for _, s := range all {
 			if slices.Contains(dead, s.c.NodeID()) {
 				continue

@@ -23,6 +23,7 @@ func largestMap(tb testing.TB) *partition.Map {
 			HTTPAddr: fmt.Sprintf("10.0.%d.%d:7070", i/256, i%256), PeerAddr: fmt.Sprintf("10.0.%d.%d:7071", i/256, i%256),
 		})
 	}
+
 	for i := range partition.MaxPartitions {
 		c := partition.Configuration{ID: partition.ID(i), Epoch: 9, Lineage: uint32(i) + 1<<30}
 		for r := range 3 {
@@ -71,6 +72,7 @@ func BenchmarkLookups(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	for _, lookup := range lookups {
 		b.Run(lookup.name, func(b *testing.B) {
 			b.ReportAllocs()
@@ -98,6 +100,7 @@ func BenchmarkLookups(b *testing.B) {
 func BenchmarkLookupsDuringChanges(b *testing.B) {
 	c := largeClient(b)
 	lookUpAll(b, c)
+
 	stop := make(chan struct{})
 	stopped := make(chan struct{})
 	go func() {
@@ -112,6 +115,7 @@ func BenchmarkLookupsDuringChanges(b *testing.B) {
 			}
 		}
 	}()
+
 	id := partition.ID(0)
 	for b.Loop() {
 		id = (id + 1) % partition.MaxPartitions
@@ -119,6 +123,7 @@ func BenchmarkLookupsDuringChanges(b *testing.B) {
 			b.Fatal(p, err)
 		}
 	}
+
 	close(stop)
 	<-stopped
 }
@@ -163,11 +168,13 @@ func TestLookupsDoNotAllocate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, lookup := range lookups {
 		if n := testing.AllocsPerRun(100, func() { lookup.call(c, p) }); n != 0 {
 			t.Errorf("%s: got %v allocations, want none", lookup.name, n)
 		}
 	}
+
 	const changed = 100
 	newNode := withChanges(c.Map(), changed)
 	newNode.Nodes = slices.Clone(newNode.Nodes)
@@ -232,6 +239,7 @@ func BenchmarkMapOnTheWire(b *testing.B) {
 		for i := range changed {
 			next.Partitions[i*6].Epoch++
 		}
+
 		b.Run(fmt.Sprintf("changed=%d", changed), func(b *testing.B) {
 			var raw []byte
 			for b.Loop() {
@@ -241,6 +249,7 @@ func BenchmarkMapOnTheWire(b *testing.B) {
 			b.ReportMetric(float64(100*len(raw)), "B/100-followers")
 		})
 	}
+
 	b.Run("whole", func(b *testing.B) {
 		var raw []byte
 		for b.Loop() {

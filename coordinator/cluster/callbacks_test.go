@@ -70,6 +70,7 @@ func TestCloseInsideCallback(t *testing.T) {
 				for _, c := range nodes {
 					copyNothing(c)
 				}
+
 				var client atomic.Pointer[cluster.Client]
 				closed := make(chan error, 1000)
 				config := config(g, 4)
@@ -80,13 +81,17 @@ func TestCloseInsideCallback(t *testing.T) {
 						closed <- c.Close(ctx)
 					}
 				})
+
 				joined := join(t, config)
 				client.Store(joined)
 				if afterJoin != nil {
 					afterJoin(joined)
 				}
-				adminRequest(t, g, "/v1/nodes/n1/drain") // for another call of OnMap
-				g.Stop("c1")                             // and of OnCoordinatorStatus
+
+				// The drain causes another call of OnMap, and the stop causes one of OnCoordinatorStatus.
+				adminRequest(t, g, "/v1/nodes/n1/drain")
+				g.Stop("c1")
+
 				if err := <-closed; err != nil {
 					t.Errorf("Close inside the callback: %v", err)
 				}
@@ -132,6 +137,7 @@ func TestHookTimeout(t *testing.T) {
 			return nil
 		})
 		coordinatortest.Eventually(t, "the other partitions", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
+
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		err := n3.Close(ctx)
@@ -143,6 +149,7 @@ func TestHookTimeout(t *testing.T) {
 				t.Errorf("%v is not named by Close (%v) and in the log", id, err)
 			}
 		}
+
 		close(release)
 		if err := n3.Close(t.Context()); err != nil {
 			t.Error(err)
@@ -175,6 +182,7 @@ func TestReportProgress(t *testing.T) {
 		for _, c := range nodes {
 			copyNothing(c)
 		}
+
 		config := config(g, 4)
 		config.HookTimeout = time.Second // a busy machine may stop the hook for some time
 		n4 := join(t, config)
@@ -194,6 +202,7 @@ func TestReportProgress(t *testing.T) {
 				}
 			}
 		})
+
 		coordinatortest.Eventually(t, "more than a timeout of progress", func() bool {
 			for _, v := range movesSeenBy(t, g.Leader()) {
 				if v.Progress.CopiedBytes > 60 && v.Progress.TotalBytes == 1<<40 {
@@ -202,6 +211,7 @@ func TestReportProgress(t *testing.T) {
 			}
 			return false
 		})
+
 		close(seen)
 		coordinatortest.Eventually(t, "n4 to get its share", func() bool { return len(nodes[0].GetPartitionsForNode("n4")) == 6 })
 	})

@@ -69,16 +69,19 @@ func TestJoinAndPlacement(t *testing.T) {
 		if len(m.Nodes) != 3 || len(m.Partitions) != 8 {
 			t.Fatalf("got %d nodes and %d partitions, want 3 and 8", len(m.Nodes), len(m.Partitions))
 		}
+
 		for _, c := range nodes {
 			self, ok := c.Self()
 			if !ok || self.IncarnationNumber != 1 {
 				t.Errorf("Self() = %+v, %t, want incarnation 1", self, ok)
 			}
 		}
+
 		p, err := nodes[0].GetPartition("some key")
 		if err != nil || p.ID != p.Number.String() || p.Epoch != 1 {
 			t.Fatalf("GetPartition = %+v, %v, want epoch 1", p, err)
 		}
+
 		primaries := 0
 		replicas := 0
 		for _, c := range nodes {
@@ -110,6 +113,7 @@ func TestFailedNodeIsRemovedAndRejoins(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, nodes := newCluster(t)
+
 		var mu sync.Mutex
 		versions := map[uint64]int{} // number of partitions with n3 in sync, by version
 		f, err := cluster.Follow(t.Context(), cluster.FollowConfig{
@@ -128,12 +132,14 @@ func TestFailedNodeIsRemovedAndRejoins(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer f.Close(context.Background())
+
 		_ = nodes[2].Close(t.Context())
 		begin := time.Now()
 		coordinatortest.Eventually(t, "the removal of n3", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 0 })
 		if took := time.Since(begin); took < 500*time.Millisecond {
 			t.Errorf("removed after %v, want at least 500ms", took)
 		}
+
 		coordinatortest.Eventually(t, "the follower to see the removal", func() bool { return len(f.GetPartitionsForNode("n3")) == 0 })
 		mu.Lock()
 		for version, inSync := range versions {
@@ -142,6 +148,7 @@ func TestFailedNodeIsRemovedAndRejoins(t *testing.T) {
 			}
 		}
 		mu.Unlock()
+
 		m := nodes[0].Map()
 		for i := range m.Partitions {
 			if c := &m.Partitions[i]; c.Primary == "" || c.Primary == "n3" || len(c.Replicas) != 2 || !c.IsLearner("n3") {
@@ -158,6 +165,7 @@ func TestFailedNodeIsRemovedAndRejoins(t *testing.T) {
 			c := &m.Partitions[i]
 			back.Protocol.StoredReplicas = append(back.Protocol.StoredReplicas, cluster.StoredReplica{Partition: c.ID, Epoch: c.Epoch - 1, Lineage: c.Lineage})
 		}
+
 		c := join(t, back)
 		calls := make(chan string, 100)
 		c.OnPartitionChange(func(id string, from, to *cluster.Node) {
@@ -166,6 +174,7 @@ func TestFailedNodeIsRemovedAndRejoins(t *testing.T) {
 			}
 			calls <- id
 		})
+
 		coordinatortest.Eventually(t, "n3 to be in sync again", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
 		if len(calls) < 8 {
 			t.Errorf("got %d hook calls, want one for each of 8 partitions", len(calls))
@@ -183,6 +192,7 @@ func TestFailedHookIsRetried(t *testing.T) {
 		wiped := config(g, 3)
 		wiped.Protocol.Store = 999 // an empty disk
 		c := join(t, wiped)
+
 		var mu sync.Mutex
 		calls := map[partition.ID]int{}
 		running := map[partition.ID]bool{}
@@ -200,9 +210,11 @@ func TestFailedHookIsRetried(t *testing.T) {
 				running[e.Partition] = false
 				mu.Unlock()
 			}()
+
 			if p, err := c.GetPartitionByID(e.Partition); err != nil || c.IsReplica(p) {
 				t.Errorf("%v: the node is a replica before its hook returned nil", e.Partition)
 			}
+
 			switch n {
 			case 1:
 				return errors.New("first call")
@@ -211,6 +223,7 @@ func TestFailedHookIsRetried(t *testing.T) {
 			}
 			return nil
 		})
+
 		coordinatortest.Eventually(t, "n3 to be in sync again", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
 		mu.Lock()
 		defer mu.Unlock()
@@ -227,6 +240,7 @@ func TestMapSurvivesCoordinatorOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, nodes := newCluster(t)
 		before := nodes[0].Map()
+
 		g.Stop(g.IDs...)
 		coordinatortest.Eventually(t, "the client to notice", func() bool { return nodes[0].Status().Leader == "" })
 		if health := nodes[0].Health(); health.IsHealthy() {
@@ -235,11 +249,13 @@ func TestMapSurvivesCoordinatorOutage(t *testing.T) {
 		if p, err := nodes[0].GetPartition("key"); err != nil || nodes[0].GetPrimary(p) == nil || nodes[0].Map() != before {
 			t.Errorf("got %v and another map, want the last one", err)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		if err := nodes[0].WaitMap(ctx, before.Version); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("WaitMap = %v, want DeadlineExceeded", err)
 		}
+
 		g.Start("c1", "c2")
 		cur, _ := before.Partition(0)
 		change := partition.Change{Partition: 0, Epoch: cur.Epoch, Primary: cur.Primary, Replicas: cur.Replicas, Proposer: cur.Primary}
@@ -255,6 +271,7 @@ func TestStreamSwitchesCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, nodes := newCluster(t)
+
 		// n1 receives nothing from the two coordinators that do not lead.
 		leader := g.Leader().ID()
 		for _, id := range g.IDs {
@@ -262,6 +279,7 @@ func TestStreamSwitchesCoordinator(t *testing.T) {
 				g.Network.Cut(id, "n1")
 			}
 		}
+
 		changed := func() partition.Epoch { c, _ := nodes[0].Map().Partition(3); return c.Epoch }
 		want := changed() + 1
 		coordinatortest.Eventually(t, "n1 to see a change that n2 proposed", func() bool {
@@ -278,6 +296,7 @@ func TestJoinRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, _ := newCluster(t)
+
 		for name, test := range map[string]struct {
 			change func(*cluster.Config)
 			want   string
@@ -320,12 +339,14 @@ func TestJoinErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Start("c1")
+
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		_, err := cluster.Join(ctx, config(g, 1))
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "c2:7081") {
 			t.Errorf("got %v, want DeadlineExceeded with the address of c2", err)
 		}
+
 		for _, bad := range []cluster.Config{
 			{}, {NodeID: "n"}, {NodeID: "n", Coordinators: []string{"nonsense"}},
 			{NodeID: "n", Coordinators: []string{"a:1"}, Protocol: &cluster.ProtocolConfig{Store: 5}},

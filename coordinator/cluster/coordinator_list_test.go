@@ -23,6 +23,7 @@ func TestNodesDiscoverAllCoordinators(t *testing.T) {
 		g.Start()
 		leader := g.Leader()
 		follower := slices.DeleteFunc(slices.Clone(g.IDs), func(id string) bool { return id == leader.ID() })[0]
+
 		var nodes []*cluster.Client
 		for n := 1; n <= 4; n++ {
 			c := config(g, n)
@@ -30,6 +31,7 @@ func TestNodesDiscoverAllCoordinators(t *testing.T) {
 			nodes = append(nodes, join(t, c))
 		}
 		coordinatortest.Eventually(t, "placement", func() bool { return leader.Map().Placed() })
+
 		removed := func(c *coordinator.Coordinator, id partition.NodeID) func() bool {
 			return func() bool {
 				for _, p := range c.Map().Partitions {
@@ -40,9 +42,11 @@ func TestNodesDiscoverAllCoordinators(t *testing.T) {
 				return true
 			}
 		}
+
 		if got := len(nodes[0].Status().Coordinators); got != 3 {
 			t.Errorf("n1 knows %d coordinators, want 3", got)
 		}
+
 		g.Stop(leader.ID())
 		next := g.Leader(leader.ID())
 		_ = nodes[3].Close(t.Context())
@@ -79,6 +83,7 @@ func TestNodesLeaveStalledCoordinator(t *testing.T) {
 		// The follower must not detect the stall itself.
 		g.Configure = func(c *coordinator.Config) { c.Timings.DiskStallTimeout = time.Hour }
 		g.Start()
+
 		leader := g.Leader()
 		follower := slices.DeleteFunc(slices.Clone(g.IDs), func(id string) bool { return id == leader.ID() })[0]
 		var nodes []*cluster.Client
@@ -88,6 +93,7 @@ func TestNodesLeaveStalledCoordinator(t *testing.T) {
 			nodes = append(nodes, join(t, c))
 		}
 		coordinatortest.Eventually(t, "placement", func() bool { return nodes[0].Map().Placed() && nodes[1].Map().Placed() })
+
 		g.Disk(follower).Stall()
 		_ = nodes[2].Close(t.Context())
 		coordinatortest.Eventually(t, "the other nodes to see the removal of n3", func() bool {
@@ -100,6 +106,7 @@ func TestNodesLeaveStalledCoordinator(t *testing.T) {
 			}
 			return true
 		})
+
 		for _, p := range leader.Map().Partitions {
 			if !p.InSync("n1") || !p.InSync("n2") {
 				t.Errorf("%s is on %v, want n1 and n2 to stay in sync", p.ID, partition.NodeIDs(p.Replicas))

@@ -20,6 +20,7 @@ func TestCoordinatorsDescribeClusterOfLibrary(t *testing.T) {
 		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 3, MinInSync: 2}
 		g.Application = "shop"
 		g.Start()
+
 		waitForFindings := func(codes ...string) {
 			t.Helper()
 			codes = append(codes, "insecure") // the addresses in memory are not those of the loopback interface
@@ -39,11 +40,14 @@ func TestCoordinatorsDescribeClusterOfLibrary(t *testing.T) {
 				})
 			}
 		}
+
 		join(t, config(g, 1))
 		waitForFindings("not-placed")
+
 		join(t, config(g, 2))
 		third := join(t, config(g, 3))
 		waitForFindings()
+
 		if err := third.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -58,10 +58,12 @@ func TestLearnerWithoutHooksIsNotPromoted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, nodes := newCluster(t)
 		stopNode(t, nodes[2], nodes[0])
+
 		var log logBuffer
 		c := configWithNewDisk(g, 3)
 		c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		n3 := join(t, c)
+
 		coordinatortest.Eventually(t, "the warning", func() bool {
 			for i := range n3.Map().Partitions { // the coordinators must ignore a proposal in the primary's name
 				p := &n3.Map().Partitions[i]
@@ -78,6 +80,7 @@ func TestLearnerWithoutHooksIsNotPromoted(t *testing.T) {
 		if got := len(nodes[0].GetPartitionsForNode("n3")); got != 0 {
 			t.Errorf("n3 is in sync in %d partitions without a copy, want 0", got)
 		}
+
 		copyNothing(n3)
 		coordinatortest.Eventually(t, "n3 to be in sync", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
 	})
@@ -98,6 +101,7 @@ func TestCopyRestartsWithNewPrimary(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		calls := make(chan cluster.CopyEvent, 100)
 		n3.Protocol().OnCopy(func(ctx context.Context, e cluster.CopyEvent) error {
 			if e.Partition != p.Number {
@@ -108,6 +112,7 @@ func TestCopyRestartsWithNewPrimary(t *testing.T) {
 			return nil // this result must not count for the next copy
 		})
 		first := <-calls
+
 		old := primaryOf(t, nodes[:2], p.Number)
 		now, err := old.GetPartitionByID(p.Number)
 		if err != nil {
@@ -119,6 +124,7 @@ func TestCopyRestartsWithNewPrimary(t *testing.T) {
 			later, err := old.GetPartitionByID(p.Number)
 			return err == nil && later.Epoch > now.Epoch
 		})
+
 		second := <-calls
 		if second.CopyFrom.ID == first.CopyFrom.ID || second.Sequence <= first.Sequence || second.Epoch <= first.Epoch {
 			t.Errorf("got copy %d from %s, then %d from %s, want a higher one from the new primary",

@@ -64,16 +64,19 @@ func TestDropConditions(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				c, calls := newDropper(t, dropAtOnce)
+
 				m := mapAtEpoch(6, movedAway)
 				keep(c, m)
 				publishAndWait(c, m)
 				if *calls > 0 {
 					t.Error("the data was dropped")
 				}
+
 				publishAndWait(c, mapAtEpoch(7, movedAway))
 				if *calls != 1 {
 					t.Errorf("got %d calls after the next map, want 1", *calls)
 				}
+
 				publishAndWait(c, mapAtEpoch(8, movedAway))
 				if *calls != 1 {
 					t.Errorf("got %d calls after the data was dropped, want 1", *calls)
@@ -118,6 +121,7 @@ func TestDropAfterRestart(t *testing.T) {
 				c.copies.init([]StoredReplica{test.stored})
 				c.publish(mapAtEpoch(6, movedAway))
 				go c.deliverMaps()
+
 				calls := 0
 				c.OnDrop(func(context.Context, partition.ID) error { calls++; return nil })
 				synctest.Wait()
@@ -134,6 +138,7 @@ func TestDropWaitsForWrite(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, calls := newDropper(t, dropAtOnce)
+
 		proceed := make(chan bool)
 		done := make(chan error)
 		go func() {
@@ -143,10 +148,12 @@ func TestDropWaitsForWrite(t *testing.T) {
 			})
 		}()
 		synctest.Wait()
+
 		publishAndWait(c, mapAtEpoch(6, movedAway))
 		if *calls > 0 {
 			t.Error("the data was dropped while a write used it")
 		}
+
 		close(proceed)
 		if err := <-done; !errors.Is(err, ErrNotPrimary) {
 			t.Errorf("got %v from Write, want ErrNotPrimary", err)
@@ -167,12 +174,14 @@ func TestDropEndsLeadership(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c.current.Store(c.partitions.viewOf(mapAtEpoch(6, movedAway), c.current.Load())) // the first step of publish
 		c.redeliver()
 		synctest.Wait()
 		if *calls != 1 {
 			t.Fatalf("got %d calls, want 1", *calls)
 		}
+
 		called, err := l.write(t.Context(), takeoverWrite, func(context.Context, *Write) error { return nil })
 		if called || !errors.Is(err, ErrNotPrimary) {
 			t.Errorf("got %t, %v from a write after the drop, want ErrNotPrimary", called, err)
@@ -186,6 +195,7 @@ func TestCopyWaitsForDrop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newPrimary(t)
 		go c.deliverMaps()
+
 		proceed := make(chan bool)
 		running := ""
 		run := func(name string) error {
@@ -197,13 +207,16 @@ func TestCopyWaitsForDrop(t *testing.T) {
 			running = ""
 			return nil
 		}
+
 		c.Protocol().OnCopy(func(context.Context, CopyEvent) error { return run("copy") })
 		c.OnDrop(func(context.Context, partition.ID) error { return run("drop") })
 		synctest.Wait()
+
 		for epoch := partition.Epoch(6); epoch < 10; epoch += 2 {
 			publishAndWait(c, mapAtEpoch(epoch, movedAway))
 			publishAndWait(c, mapAtEpoch(epoch+1, movedBack))
 		}
+
 		c.hooks.copyOpened(n2, protocol.CopyHint{Kind: protocol.CopyOpened, Epoch: 9, Sequence: 1})
 		synctest.Wait()
 		for _, want := range []string{"drop", "copy"} {
@@ -232,6 +245,7 @@ func TestLearnerWaitsForDrop(t *testing.T) {
 			err := <-result
 			return errors.Join(err, ctx.Err())
 		})
+
 		publishAndWait(c, mapAtEpoch(6, movedAway))
 		result <- errors.New("test")
 		<-time.After(time.Second)
@@ -239,6 +253,7 @@ func TestLearnerWaitsForDrop(t *testing.T) {
 		if *calls != 2 {
 			t.Errorf("got %d calls after an error, want 2", *calls)
 		}
+
 		publishAndWait(c, mapAtEpoch(7, movedBack))
 		if err := c.Protocol().Accept(partitionZero(t, c), 7); !errors.Is(err, ErrNotReplica) {
 			t.Errorf("got %v from Accept during the hook, want ErrNotReplica", err)
@@ -246,6 +261,7 @@ func TestLearnerWaitsForDrop(t *testing.T) {
 		if requests, _ := c.hooks.hints(); len(requests) > 0 {
 			t.Errorf("got %v during the hook, want no request for a copy", requests)
 		}
+
 		result <- nil // the context is done
 		synctest.Wait()
 		if err := c.Protocol().Accept(partitionZero(t, c), 7); err != nil {
@@ -254,6 +270,7 @@ func TestLearnerWaitsForDrop(t *testing.T) {
 		if requests, _ := c.hooks.hints(); len(requests) != 1 {
 			t.Errorf("got %v after the hook, want a request for a copy", requests)
 		}
+
 		<-time.After(time.Minute)
 		synctest.Wait()
 		if *calls != 2 {
@@ -273,9 +290,11 @@ func TestPrimaryOpensNoCopyDuringDrop(t *testing.T) {
 			c.Lineage = 8
 			c.Replicas = c.Replicas[:1]
 		}))
+
 		if _, open := c.leaderships.handleRequest(n3, copyRequested(9, 0)); open {
 			t.Error("a copy was opened during the hook")
 		}
+
 		result <- nil
 		synctest.Wait()
 		if _, open := c.leaderships.handleRequest(n3, copyRequested(9, 0)); !open {

@@ -63,6 +63,7 @@ func TestEmptyCoordinatorsRespectOldCluster(t *testing.T) {
 				return strings.Contains(text, "n1") && strings.Contains(text, old) && strings.Contains(text, "Put the coordinators' directories back")
 			})
 		}
+
 		begin := time.Now()
 		coordinatortest.Eventually(t, "the end of BootstrapDelay", func() bool {
 			for _, id := range g.IDs {
@@ -72,6 +73,7 @@ func TestEmptyCoordinatorsRespectOldCluster(t *testing.T) {
 			}
 			return time.Since(begin) > 5*time.Second
 		})
+
 		// The node reaches only c3, which tells the others.
 		g.Network.CutBoth("n1", "c1")
 		g.Network.CutBoth("n1", "c2")
@@ -108,9 +110,11 @@ func TestForeignNodeIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, n, _ := restartEmptied(t, time.Millisecond, func(g *coordinatortest.Group) { g.CutOff("n1", coordinatortest.Both) })
 		leader := g.Leader()
+
 		if err := n.Err(); err != nil {
 			t.Errorf("Err() = %v while no coordinator is reachable, want nil", err)
 		}
+
 		g.Heal()
 		coordinatortest.Eventually(t, "the node to be rejected", func() bool {
 			err := n.Err()
@@ -119,6 +123,7 @@ func TestForeignNodeIsRejected(t *testing.T) {
 		if m := n.Map(); m.ClusterID == leader.Map().ClusterID || n.Fenced() != nil {
 			t.Errorf("the node has the map of cluster %s and Fenced() = %v, want its old map and nil", m.ClusterID, n.Fenced())
 		}
+
 		coordinatortest.Eventually(t, "the coordinators to report the node", func() bool {
 			s := clusterSeenBy(t, leader).ForeignNodes
 			return len(s) == 1 && s[0].Node == "n1" && s[0].ClusterID == n.Map().ClusterID

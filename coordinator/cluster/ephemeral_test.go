@@ -71,6 +71,7 @@ func TestPartitionsOfExitedServerStartEmpty(t *testing.T) {
 		if len(lineages) == 0 {
 			t.Fatal("n1 has no partition")
 		}
+
 		for _, id := range g.IDs {
 			g.Network.CutBoth("n1host", id)
 		}
@@ -83,11 +84,13 @@ func TestPartitionsOfExitedServerStartEmpty(t *testing.T) {
 			return others == ephemeralPartitions
 		})
 		t.Logf("%d partitions had no primary for %v", len(lineages), time.Since(began))
+
 		for id, lineage := range lineages {
 			if p := partitionOf(t, nodes[1], id); p.Configuration.Lineage == lineage {
 				t.Errorf("%v started empty with the same lineage", id)
 			}
 		}
+
 		g.Network.HealAll()
 		coordinatortest.Eventually(t, "n1 to be fenced", func() bool { return errors.Is(nodes[0].Fenced(), cluster.ErrFenced) })
 	})
@@ -103,6 +106,7 @@ func TestAllServersRestartAtOnce(t *testing.T) {
 				g.Network.CutBoth(string(c.NodeID())+"host", id)
 			}
 		}
+
 		began := time.Now()
 		next := make([]*cluster.Client, 3)
 		joined := make(chan struct{})
@@ -115,6 +119,7 @@ func TestAllServersRestartAtOnce(t *testing.T) {
 		for range next {
 			<-joined
 		}
+
 		coordinatortest.Eventually(t, "all primaries", func() bool { return countPrimaries(t, next...) == ephemeralPartitions })
 		t.Logf("ready after %v", time.Since(began))
 		for _, c := range next {
@@ -153,16 +158,19 @@ func TestWaitReadyWaitsForMissingReplicas(t *testing.T) {
 			c.Settings = partition.Settings{Partitions: 16, ReplicationFactor: 2, MinInSync: 1, ExpectNodes: 3, Ephemeral: true}
 		}
 		g.Start()
+
 		nodes := make([]*cluster.Client, 3)
 		for i := range nodes {
 			nodes[i] = join(t, ephemeralConfig(g, fmt.Sprintf("n%d", i+1), "host"))
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 		defer cancel()
 		for i, c := range nodes {
 			if err := errors.Join(c.WaitReady(ctx), c.Leave(ctx)); err != nil {
 				t.Fatal(err)
 			}
+
 			nodes[i] = join(t, ephemeralConfig(g, fmt.Sprintf("n%d", i+1), "next"))
 			if err := nodes[i].WaitReady(ctx); err != nil {
 				t.Fatal(err)
@@ -219,6 +227,7 @@ func TestWaitingServerCommitsNothing(t *testing.T) {
 			g.Network.CutBoth("n1host", id)
 		}
 		join(t, ephemeralConfig(g, "n1", "other"))
+
 		for _, id := range g.IDs {
 			w := httptest.NewRecorder()
 			g.Coordinator(id).Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))

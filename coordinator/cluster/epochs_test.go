@@ -36,6 +36,7 @@ func TestAcceptRejectsStaleEpochs(t *testing.T) {
 	if err := c.Protocol().Accept(p, 9); err != nil {
 		t.Error(err)
 	}
+
 	without := mapAtEpoch(10, func(conf *partition.Configuration) {
 		conf.Primary = "n2"
 		conf.Replicas = conf.Replicas[1:]
@@ -44,6 +45,7 @@ func TestAcceptRejectsStaleEpochs(t *testing.T) {
 	if err := c.Protocol().Accept(p, 10); !errors.Is(err, ErrNotReplica) {
 		t.Errorf("without a replica: got %v, want ErrNotReplica", err)
 	}
+
 	fenced := newPrimary(t)
 	fenced.maps.Fence(&RejectedError{Node: "n1", Reason: "removed"})
 	if err := fenced.Protocol().Accept(p, 5); !errors.Is(err, ErrFenced) {

@@ -121,6 +121,7 @@ func ExampleProtocol_Write() {
 		fmt.Println("forward to", client.GetPrimary(p).Services["kv"])
 		return
 	}
+
 	err := client.Protocol().Write(context.Background(), p, func(ctx context.Context, w *cluster.Write) error {
 		for _, target := range w.Targets() {
 			switch err := send(ctx, target.Services["kv"], w.Epoch, w.Sequence, "value"); {

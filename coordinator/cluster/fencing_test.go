@@ -77,6 +77,7 @@ func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := coordinatortest.New(t, 3)
 				g.Start()
+
 				var rejections rejectionLog
 				one := config(g, 1)
 				rejections.watch(&one)
@@ -101,6 +102,7 @@ func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 				if events != "fenced rejected" || last.Temporary || last.Removed || last.Reason == "" {
 					t.Errorf("got calls %q and %+v, want fenced before rejected", events, last)
 				}
+
 				for name, err := range map[string]error{
 					"GetPartition":     errorOf(first.GetPartition("key")),
 					"GetPartitionByID": errorOf(first.GetPartitionByID(0)),
@@ -112,12 +114,14 @@ func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 						t.Errorf("%s: got %v, want ErrFenced and a RejectedError", name, err)
 					}
 				}
+
 				if p, r := countOwned(first, partitions); p+r > 0 || len(first.GetPartitionsForNode("n1")) > 0 {
 					t.Errorf("the fenced process is primary of %d and secondary of %d partitions, want 0", p, r)
 				}
 				if _, err := accepted.GetPartition("key"); err != nil || accepted.Err() != nil {
 					t.Errorf("accepted process: got %v and Err() = %v, want nil", err, accepted.Err())
 				}
+
 				// The fenced process must not register again.
 				m := accepted.Map()
 				if n, _ := m.Node("n1"); accepted.Protocol().CheckReceiver(cluster.Receiver(n)) != nil {
@@ -160,6 +164,7 @@ func TestFencedBeforeMapIsPublished(t *testing.T) {
 		g := coordinatortest.New(t, 1)
 		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
 		g.Start()
+
 		var first *cluster.Client
 		var ready sync.WaitGroup
 		ready.Add(1)
@@ -173,17 +178,20 @@ func TestFencedBeforeMapIsPublished(t *testing.T) {
 		first = join(t, one)
 		ready.Done()
 		waitPlaced(t, first)
+
 		two := config(g, 1)
 		two.Protocol.AcceptedIncarnation = two.Protocol.Incarnation
 		two.Protocol.Incarnation = partition.Incarnation{Number: 2, ID: 77}
 		two.Network = g.Host("n1b")
 		ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 		defer cancel()
+
 		follower, err := cluster.Follow(ctx, cluster.FollowConfig{Coordinators: g.PeerAddrs(), Network: g.Host("f")})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer follower.Close(context.Background())
+
 		cutOff(t, g, follower, "n1")
 		join(t, two)
 		g.Heal()
@@ -208,6 +216,7 @@ func TestJoinWaitsForUsedAddress(t *testing.T) {
 			default:
 			}
 		}
+
 		joined := make(chan error, 1)
 		go func() {
 			c, err := cluster.Join(t.Context(), two)
@@ -216,6 +225,7 @@ func TestJoinWaitsForUsedAddress(t *testing.T) {
 			}
 			joined <- err
 		}()
+
 		var err *cluster.RejectedError
 		coordinatortest.Eventually(t, "the temporary rejection", func() bool {
 			select {
@@ -228,11 +238,13 @@ func TestJoinWaitsForUsedAddress(t *testing.T) {
 		if !err.Temporary || errors.Is(err, cluster.ErrFenced) || !strings.Contains(err.Error(), "n1:7071") {
 			t.Errorf("got %v, want a temporary rejection with the address", err)
 		}
+
 		select {
 		case err := <-joined:
 			t.Fatalf("Join returned %v, want it to wait", err)
 		default:
 		}
+
 		if err := first.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}

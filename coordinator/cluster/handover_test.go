@@ -23,9 +23,11 @@ func TestHandoverWaitsForOpenWrites(t *testing.T) {
 			})
 		}()
 		synctest.Wait()
+
 		if c.leaderships.prepareHandover(time.Now(), 0) {
 			t.Error("ready to hand over while a write is open")
 		}
+
 		go func() {
 			second <- c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error { return nil })
 		}()
@@ -36,6 +38,7 @@ func TestHandoverWaitsForOpenWrites(t *testing.T) {
 		if len(c.leaderships.wake) > 0 {
 			t.Error("a wake-up while the write is open")
 		}
+
 		close(proceed)
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -48,6 +51,7 @@ func TestHandoverWaitsForOpenWrites(t *testing.T) {
 		if !c.leaderships.prepareHandover(time.Now(), 0) {
 			t.Error("not ready to hand over, although no write is open")
 		}
+
 		m := mapAtEpoch(6, nil)
 		m.Partitions[0].Primary = "n2"
 		c.publish(m)
@@ -64,6 +68,7 @@ func TestHandoverPauseIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newPrimary(t)
 		write(t, c)
+
 		began := time.Now()
 		if !c.leaderships.prepareHandover(began, 0) {
 			t.Error("not ready to hand over, although no write is open")
@@ -72,6 +77,7 @@ func TestHandoverPauseIsLimited(t *testing.T) {
 		if waited := time.Since(began); waited != maxHandoverPause {
 			t.Errorf("the write waited %v, want %v", waited, maxHandoverPause)
 		}
+
 		proceed := make(chan bool)
 		done := make(chan error)
 		go func() {
@@ -84,10 +90,12 @@ func TestHandoverPauseIsLimited(t *testing.T) {
 		if !c.leaderships.prepareHandover(time.Now(), 0) {
 			t.Error("not ready to hand over after the pause")
 		}
+
 		write(t, c)
 		if waited := time.Since(began); waited != maxHandoverPause {
 			t.Errorf("paused again for %v, want one pause in an epoch", waited-maxHandoverPause)
 		}
+
 		close(proceed)
 		if err := <-done; err != nil {
 			t.Error(err)

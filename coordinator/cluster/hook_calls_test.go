@@ -42,6 +42,7 @@ func TestHooksMayCallEveryMethod(t *testing.T) {
 				client := join(t, c)
 				waitPlaced(t, client)
 				p := partitionOf(t, client, 0)
+
 				var began, ended atomic.Int64
 				run := func(ctx context.Context) error {
 					ctx, cancel := context.WithTimeout(ctx, time.Second)
@@ -54,12 +55,14 @@ func TestHooksMayCallEveryMethod(t *testing.T) {
 				client.Protocol().OnTakeover(func(ctx context.Context, _ *cluster.Write) error { return run(ctx) })
 				client.OnPrimaryEvent(func(ctx context.Context, _ cluster.PrimaryEvent) error { return run(ctx) })
 				client.OnHealthEvent(func(context.Context, cluster.Health) error { return run(t.Context()) })
+
 				writing, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 				defer cancel()
 				_ = client.Protocol().Write(writing, p, func(context.Context, *cluster.Write) error { return nil })
 				leaving, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 				defer cancel()
 				_ = client.Leave(leaving)
+
 				closing, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 				defer cancel()
 				if err := client.Close(closing); err != nil || began.Load() == 0 || began.Load() != ended.Load() {

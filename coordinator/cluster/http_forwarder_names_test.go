@@ -56,6 +56,7 @@ func TestHTTPForwarderOutlivesDNSServer(t *testing.T) {
 		go respondWithLoopback(far)
 		return near, nil
 	}
+
 	primary := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(cluster.ReceiverHeader, r.Header.Get(cluster.ReceiverHeader))
 		w.Header().Set("Connection", "close") // each request dials
@@ -70,11 +71,13 @@ func TestHTTPForwarderOutlivesDNSServer(t *testing.T) {
 	n1 := join(t, config(g, 1))
 	n2 := join(t, second)
 	waitPlaced(t, n1, n2)
+
 	key := "key"
 	for i := 0; n1.Map().Partitions[partition.OfString(key, 2)].Primary != "n2"; i++ {
 		key = fmt.Sprint("key", i)
 	}
 	forwarder := cluster.HTTPForwarder{Client: n1, Service: "kv", Key: func(*http.Request) string { return key }}
+
 	g.Stop(g.IDs...) // the primaries stay
 	for _, down := range []bool{false, true} {
 		isDown.Store(down)

@@ -35,10 +35,12 @@ func startHTTPNode(t *testing.T, g *coordinatortest.Group, n int, retryTimeout t
 	t.Cleanup(transport.CloseIdleConnections)
 	var handler atomic.Pointer[cluster.HTTPForwarder]
 	s := listenAt(t, "", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler.Load().ServeHTTP(w, r) }))
+
 	c := config(g, n)
 	c.NothingToCopy = true
 	c.Services = map[string]string{"kv": s.Listener.Addr().String()}
 	client := join(t, c)
+
 	handler.Store(&cluster.HTTPForwarder{
 		Client: client, Service: "kv", Transport: transport, RetryTimeout: retryTimeout,
 		Key: func(r *http.Request) string { return strings.TrimPrefix(r.URL.Path, "/") },
@@ -67,6 +69,7 @@ func postBody(t *testing.T, url, receiver string, content io.Reader) (*http.Resp
 	if receiver != "" {
 		r.Header.Set(cluster.ReceiverHeader, receiver)
 	}
+
 	response, err := memnet.NewHTTPClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
@@ -85,10 +88,12 @@ func TestHTTPForwarder(t *testing.T) {
 		g := coordinatortest.New(t, 1)
 		g.Settings = partition.Settings{Partitions: 8, ReplicationFactor: 1, ExpectNodes: 2}
 		g.Start()
+
 		n1, first := startHTTPNode(t, g, 1, 50*time.Millisecond)
 		if response, body := post(t, first.URL+"/key", ""); response.StatusCode != http.StatusServiceUnavailable || response.Header.Get("Retry-After") == "" {
 			t.Errorf("before the placement: got %d %s, want 503 with Retry-After", response.StatusCode, body)
 		}
+
 		n2, second := startHTTPNode(t, g, 2, 50*time.Millisecond)
 		waitPlaced(t, n1, n2)
 		g.Stop(g.IDs...) // the primaries stay
@@ -102,6 +107,7 @@ func TestHTTPForwarder(t *testing.T) {
 			}
 			keys[p.Configuration.Primary] = key
 		}
+
 		for id, key := range keys {
 			for _, s := range []*httptest.Server{first, second} {
 				response, body := post(t, s.URL+"/"+key+"?q=1", "")
@@ -112,6 +118,7 @@ func TestHTTPForwarder(t *testing.T) {
 				}
 			}
 		}
+
 		route, err := n1.Protocol().Route(t.Context(), keys["n2"], "")
 		if err != nil {
 			t.Fatal(err)
@@ -137,6 +144,7 @@ func TestHTTPForwarder(t *testing.T) {
 			if test.status != 0 {
 				stop = listenAt(t, addr, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(test.status) })).Close
 			}
+
 			got := ""
 			isRight := false
 			for try := 0; try < 2 && !isRight; try++ { // the first request may take the connection that the last process is closing
@@ -194,11 +202,13 @@ func TestHTTPForwarderGivesUpLostMachine(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1}
 		g.Start()
+
 		clients := make([]*cluster.Client, 3)
 		for i := range clients {
 			clients[i], _ = startHTTPNode(t, g, i+1, coordinatortest.Timeout)
 		}
 		waitPlaced(t, clients...)
+
 		primary, _ := clients[0].Map().Partition(0)
 		first := slices.IndexFunc(clients, func(c *cluster.Client) bool { return c.NodeID() == primary.Primary })
 		lost, _ := clients[0].Map().Node(primary.Primary)
@@ -222,6 +232,7 @@ func TestHTTPForwarderGivesUpLostMachine(t *testing.T) {
 				return memnet.DialHTTP(ctx, network, addr)
 			}}
 			defer transport.CloseIdleConnections()
+
 			client := clients[(first+1)%3]
 			f := cluster.HTTPForwarder{
 				Client: client, Service: "kv", Transport: transport, RetryTimeout: coordinatortest.Timeout, Key: func(*http.Request) string { return "key" },
@@ -236,6 +247,7 @@ func TestHTTPForwarderGivesUpLostMachine(t *testing.T) {
 				responses <- fmt.Sprintf("%s: %d", name, response.Code)
 			}()
 		}
+
 		g.CutOff(string(primary.Primary), coordinatortest.Both)
 		var got []string
 		for len(got) < 2 {
@@ -246,6 +258,7 @@ func TestHTTPForwarderGivesUpLostMachine(t *testing.T) {
 				t.Fatalf("got only the responses %q", got)
 			}
 		}
+
 		slices.Sort(got)
 		if want := []string{"an open connection: 502", "no connection: 202"}; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
@@ -267,8 +280,10 @@ func TestHTTPForwarderWaitsForLease(t *testing.T) {
 		client := join(t, ephemeralConfig(g, "n1", "host"))
 		waitPlaced(t, client)
 		p := partitionOf(t, client, 0)
+
 		g.Stop(g.IDs...)
 		coordinatortest.Eventually(t, "the expiry of the lease", func() bool { return !client.IsPrimary(p) })
+
 		responded := make(chan int, 1)
 		go func() {
 			f := cluster.HTTPForwarder{
@@ -285,6 +300,7 @@ func TestHTTPForwarderWaitsForLease(t *testing.T) {
 			f.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/key", strings.NewReader("body")))
 			responded <- response.Code
 		}()
+
 		g.Start()
 		coordinatortest.Eventually(t, "the next lease", func() bool { return client.IsPrimary(p) })
 		select {
@@ -310,6 +326,7 @@ func TestHTTPForwarderHandlesErrors(t *testing.T) {
 		c.NothingToCopy = true
 		client := join(t, c)
 		waitPlaced(t, client)
+
 		for _, test := range []struct {
 			method string
 			err    error
@@ -330,6 +347,7 @@ func TestHTTPForwarderHandlesErrors(t *testing.T) {
 					return test.err
 				},
 			}
+
 			response := httptest.NewRecorder()
 			f.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), test.method, "/key", strings.NewReader("body")))
 			if response.Code != test.want {

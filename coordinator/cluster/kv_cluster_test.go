@@ -55,6 +55,7 @@ func (s *testStorage) Apply(name string, changes []cluster.Change) error {
 			return err
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.partitions[name] == nil {

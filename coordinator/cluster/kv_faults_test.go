@@ -79,6 +79,7 @@ func TestNoAcknowledgedWriteIsLost(t *testing.T) {
 					w.sleep(500 * time.Millisecond)
 					inject(w, w.any())
 					w.waitHealthy()
+
 					w.sleep(200 * time.Millisecond)
 					stop()
 					clients.Wait()

@@ -117,15 +117,18 @@ func TestKVCopyDuringWrites(t *testing.T) {
 			learner.storage.Apply("partition-0", []cluster.Change{{Key: fmt.Sprint("stale-", i)}})
 		}
 		w.put(primary, "key-0", strings.Repeat("v", cluster.MaxValueBytes))
+
 		for round := range 50 {
 			// In every second round, a write stays open long after the learner has stored it.
 			others[1].storage.beforeApply.Store(new(func() error {
 				w.sleep(time.Duration(round%2) * 100 * time.Millisecond)
 				return nil
 			}))
+
 			w.kill(learner)
 			w.put(primary, "first", "removes the learner")
 			learner.storage.Apply("partition-0", []cluster.Change{{Key: "0"}, {Key: "key-1500-stale"}, {Key: "z"}})
+
 			var stopped atomic.Bool
 			var writer sync.WaitGroup
 			writer.Go(func() {
@@ -135,10 +138,12 @@ func TestKVCopyDuringWrites(t *testing.T) {
 					}
 				}
 			})
+
 			learner = w.start(learner.NodeID(), learner.storage)
 			w.waitHealthy()
 			stopped.Store(true)
 			writer.Wait()
+
 			if !maps.EqualFunc(learner.storage.content("partition-0"), primary.storage.content("partition-0"), bytes.Equal) {
 				t.Fatalf("copy %d differs from the primary", round)
 			}
@@ -154,6 +159,7 @@ func TestKVReusedAddress(t *testing.T) {
 		other.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
 		other.Start()
 		other.Leader()
+
 		w.kill(old)
 		config := other.ClusterConfig(old.NodeID())
 		storage := newTestStorage()
@@ -167,6 +173,7 @@ func TestKVReusedAddress(t *testing.T) {
 		}
 		defer stranger.Close(context.Background())
 		coordinatortest.WaitPlaced(t, stranger)
+
 		if err := primary.Put(t.Context(), "k", nil); err == nil || len(storage.content("partition-0")) > 0 {
 			t.Errorf("got %v and %q in the other cluster, want an error and no key", err, storage.content("partition-0"))
 		}
@@ -228,10 +235,12 @@ func TestKVWrongDisk(t *testing.T) {
 		for name := range s.storage.partitions {
 			backup.partitions[name] = s.storage.content(name)
 		}
+
 		s = w.start(s.NodeID(), s.storage)
 		w.waitHealthy()
 		w.put(primary, "k", "new")
 		w.kill(s)
+
 		if _, err := cluster.Join(t.Context(), w.config("n9", backup)); err == nil || !strings.Contains(err.Error(), "belongs to node") {
 			t.Errorf("another node: got %v, want an error", err)
 		}
@@ -326,6 +335,7 @@ func TestKVRestartUnderRestoredCoordinators(t *testing.T) {
 			}
 			w.g.Start("c1")
 		}
+
 		backup := t.TempDir()
 		copyCoordinator(backup, w.g.DataDir("c1"))
 		for _, s := range others {
@@ -333,11 +343,13 @@ func TestKVRestartUnderRestoredCoordinators(t *testing.T) {
 			w.start(s.NodeID(), s.storage)
 			w.waitHealthy()
 		}
+
 		w.put(primary, "k", "acknowledged")
 		for _, s := range w.all() {
 			w.kill(s)
 		}
 		copyCoordinator(w.g.DataDir("c1"), backup)
+
 		var joining sync.WaitGroup
 		for _, s := range others {
 			joining.Go(func() { w.start(s.NodeID(), s.storage) })
@@ -345,6 +357,7 @@ func TestKVRestartUnderRestoredCoordinators(t *testing.T) {
 		w.sleep(5 * time.Second) // the servers register again, once they know that the map is frozen
 		w.post("/v1/recover-map", fmt.Sprintf(`{"confirm": true, "lost": [%q]}`, primary.NodeID()))
 		joining.Wait()
+
 		if got := w.get(w.any(), "k"); got != "acknowledged" {
 			t.Errorf("got %q", got)
 		}
@@ -363,6 +376,7 @@ func TestMovesArePacedOnlyForClients(t *testing.T) {
 				w := newKVCluster(t, 3, partition.Settings{Partitions: 32, ReplicationFactor: 3})
 				s := w.any()
 				w.put(s, "k", "v")
+
 				pass := func(d time.Duration) {
 					var reading sync.WaitGroup
 					for i, end := 0, time.Now().Add(d); time.Now().Before(end); i++ {
@@ -376,6 +390,7 @@ func TestMovesArePacedOnlyForClients(t *testing.T) {
 					}
 					reading.Wait()
 				}
+
 				pass(time.Second)
 				w.start("n4", newTestStorage())
 				pass(5 * time.Second)

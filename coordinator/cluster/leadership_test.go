@@ -118,6 +118,7 @@ func TestStaleHintsAreIgnored(t *testing.T) {
 	if _, open := c.leaderships.handleRequest(n3, copyRequested(4, 0)); open {
 		t.Error("a copy was opened for an old epoch")
 	}
+
 	first, open := c.leaderships.handleRequest(n3, copyRequested(5, 0))
 	if !open {
 		t.Fatal("no copy was opened")
@@ -128,12 +129,14 @@ func TestStaleHintsAreIgnored(t *testing.T) {
 	if w := write(t, c); w.Sequence <= first || len(w.Targets()) != 2 {
 		t.Errorf("got write %d with %d targets, want a sequence above %d and 2 targets", w.Sequence, len(w.Targets()), first)
 	}
+
 	for _, hint := range []protocol.CopyHint{copyRequested(5, first), copyFinished(5, first-1), copyFinished(5, first+1), copyFinished(6, first)} {
 		c.leaderships.handleRequest(n3, hint)
 		if proposedReplicas(t, c) != nil {
 			t.Errorf("the learner was proposed after %+v", hint)
 		}
 	}
+
 	c.leaderships.handleRequest(n3, copyFinished(5, first))
 	if got := proposedReplicas(t, c); len(got) != 3 {
 		t.Errorf("proposed %v, want 3 replicas", got)
@@ -144,6 +147,7 @@ func TestStaleHintsAreIgnored(t *testing.T) {
 	if got := proposedReplicas(t, c); len(got) != 3 {
 		t.Errorf("proposed %v in the next epoch, want 3 replicas", got)
 	}
+
 	// The node was in sync and was removed again. Its earlier copy is invalid.
 	c.publish(mapAtEpoch(7, allInSync))
 	c.publish(mapAtEpoch(8, nil))
@@ -154,6 +158,7 @@ func TestStaleHintsAreIgnored(t *testing.T) {
 	if second, open := c.leaderships.handleRequest(n3, copyRequested(8, first)); !open || second <= first {
 		t.Errorf("got copy %d after copy %d, want a higher one", second, first)
 	}
+
 	// The client missed an epoch, in which another node may have been primary.
 	c.publish(mapAtEpoch(10, nil))
 	c.leaderships.handleRequest(n3, copyFinished(10, first))
@@ -168,6 +173,7 @@ func TestInvalidCopyIsNotPromoted(t *testing.T) {
 	t.Parallel()
 	c := newPrimary(t)
 	first, _ := c.leaderships.handleRequest(n3, copyRequested(5, 0))
+
 	err := c.Protocol().Write(t.Context(), partitionZero(t, c), func(_ context.Context, w *Write) error {
 		w.MarkFailed(w.Targets()[1])
 		w.MarkFailed(w.Targets()[1]) // as another write of that time does
@@ -179,6 +185,7 @@ func TestInvalidCopyIsNotPromoted(t *testing.T) {
 	if l, _ := c.leaderships.refresh(0); l.mu.learners["n3"].failures != 1 {
 		t.Errorf("one failed copy counts as %d failures, want 1: its next copy would wait too long", l.mu.learners["n3"].failures)
 	}
+
 	c.leaderships.handleRequest(n3, copyFinished(5, first))
 	if proposedReplicas(t, c) != nil {
 		t.Error("the learner was proposed although it lacks a write")
@@ -186,6 +193,7 @@ func TestInvalidCopyIsNotPromoted(t *testing.T) {
 	if w := write(t, c); len(w.Targets()) != 1 {
 		t.Errorf("got %d targets, want 1 without the failed learner", len(w.Targets()))
 	}
+
 	l, _ := c.leaderships.refresh(0)
 	second, action := l.handleRequest(time.Now().Add(learnerRetryMax), n3, copyRequested(5, first))
 	if action != announceCopy || second <= first {
@@ -206,6 +214,7 @@ func TestProposedLearnerIsRemovedAfterFailure(t *testing.T) {
 			if len(proposedReplicas(t, c)) != 3 {
 				t.Fatal("the learner was not proposed")
 			}
+
 			failed := make(chan bool)
 			done := make(chan error, 1)
 			go func() {
@@ -219,6 +228,7 @@ func TestProposedLearnerIsRemovedAfterFailure(t *testing.T) {
 			if got := proposedReplicas(t, c); len(got) != 2 {
 				t.Errorf("proposed %v, want 2 replicas without the learner", got)
 			}
+
 			c.publish(mapAtEpoch(6, next))
 			if next != nil {
 				select {
@@ -231,6 +241,7 @@ func TestProposedLearnerIsRemovedAfterFailure(t *testing.T) {
 				}
 				c.publish(mapAtEpoch(7, nil))
 			}
+
 			if err := <-done; err != nil {
 				t.Error(err)
 			}
@@ -255,6 +266,7 @@ func TestDroppedProposalsReleaseWrites(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			change, _ := l.prepareProposal()
 			l.prepareProposal()
 			w := write(t, c)
@@ -262,6 +274,7 @@ func TestDroppedProposalsReleaseWrites(t *testing.T) {
 			for range one.dropped {
 				l.proposalDropped(&change)
 			}
+
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			if waits := len(l.mu.failedNodes) > 0; waits != one.waits {

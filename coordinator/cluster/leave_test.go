@@ -26,6 +26,7 @@ func TestLeaveHandsOver(t *testing.T) {
 		_, nodes := newCluster(t)
 		all := newApp(nodes...)
 		all.latency = 2 * time.Millisecond // so writes are open when the handover begins
+
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		var load sync.WaitGroup
@@ -52,6 +53,7 @@ func TestLeaveHandsOver(t *testing.T) {
 			})
 		}
 		coordinatortest.Eventually(t, "writes", func() bool { return writes.Load() > 100 })
+
 		leaving, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 		defer cancel()
 		began := time.Now()
@@ -59,6 +61,7 @@ func TestLeaveHandsOver(t *testing.T) {
 			t.Error(err)
 		}
 		t.Logf("left after %v", time.Since(began))
+
 		if got := len(nodes[1].GetPartitionsForNode("n1")); got != 0 {
 			coordinatortest.Eventually(t, "n2 to know", func() bool { return len(nodes[1].GetPartitionsForNode("n1")) == 0 })
 		}
@@ -95,11 +98,13 @@ func TestWaitReady(t *testing.T) {
 		g, nodes := newCluster(t)
 		stopNode(t, nodes[2], nodes[0])
 		n3 := join(t, configWithNewDisk(g, 3))
+
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if err := n3.WaitReady(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v before the copies, want a timeout", err)
 		}
+
 		copyNothing(n3)
 		ctx, cancel = context.WithTimeout(t.Context(), coordinatortest.Timeout)
 		defer cancel()
@@ -117,6 +122,7 @@ func TestPrimaryEvents(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g, nodes := newCluster(t)
+
 		var mu sync.Mutex
 		primary := map[partition.ID]map[partition.NodeID]bool{}
 		for _, c := range nodes {
@@ -131,6 +137,7 @@ func TestPrimaryEvents(t *testing.T) {
 				return nil
 			})
 		}
+
 		matches := func() bool {
 			mu.Lock()
 			defer mu.Unlock()
@@ -144,7 +151,9 @@ func TestPrimaryEvents(t *testing.T) {
 			}
 			return true
 		}
+
 		coordinatortest.Eventually(t, "the first primaries", matches)
+
 		copyNothing(join(t, config(g, 4)))
 		adminRequest(t, g, "/v1/nodes/n2/drain")
 		coordinatortest.Eventually(t, "n2 to hand over", func() bool {

@@ -66,6 +66,7 @@ func TestLifecycleHooks(t *testing.T) {
 		for _, c := range nodes {
 			copyNothing(c)
 		}
+
 		watcher := nodes[0]
 		failed := 0
 		watcher.OnNodeEvent(func(_ context.Context, e cluster.NodeEvent) error {
@@ -79,10 +80,12 @@ func TestLifecycleHooks(t *testing.T) {
 			}
 			return nil
 		})
+
 		watcher.OnRebalanceEvent(func(_ context.Context, e cluster.RebalanceEvent) error {
 			seen.record("started: %t, has moves: %t", e.Started, len(e.Moves) > 0)
 			return nil
 		})
+
 		wait := func(line string) {
 			t.Helper()
 			coordinatortest.Eventually(t, line, func() bool { return seen.has(line) })
@@ -90,12 +93,14 @@ func TestLifecycleHooks(t *testing.T) {
 		for _, id := range []string{"n1", "n2", "n3"} { // they joined before the hook was registered
 			wait(id + " joined")
 		}
+
 		n4 := join(t, config(g, 4))
 		copyNothing(n4)
 		wait("n4 joined")
 		wait("started: true, has moves: true")
 		wait("started: false, has moves: false")
 		coordinatortest.Eventually(t, "n4 to get its share", func() bool { return len(watcher.GetPartitionsForNode("n4")) == 6 })
+
 		adminRequest(t, g, "/v1/nodes/n4/remove")
 		wait("n4 left")
 		if got := seen.count("n1 joined"); got != 2 {
@@ -126,6 +131,7 @@ func TestHealthHook(t *testing.T) {
 			health = append(health, h)
 			return nil
 		})
+
 		waitHealth := func(what string, is func(h cluster.Health) bool) {
 			t.Helper()
 			coordinatortest.Eventually(t, what, func() bool {
@@ -134,6 +140,7 @@ func TestHealthHook(t *testing.T) {
 				return len(health) > 0 && is(health[len(health)-1])
 			})
 		}
+
 		waitHealth("a healthy cluster", cluster.Health.IsHealthy)
 		_ = nodes[2].Close(t.Context())
 		waitHealth("the failure of n3", func(h cluster.Health) bool {

@@ -36,6 +36,7 @@ func TestPartitionIsSnapshotOfOneMap(t *testing.T) {
 		if p, err = old.GetPartition("k"); err != nil {
 			t.Fatal(err)
 		}
+
 		before := old.GetReplicas(p)
 		successor := before[0].ID
 		change := withPrimary(p, successor)
@@ -44,6 +45,7 @@ func TestPartitionIsSnapshotOfOneMap(t *testing.T) {
 			now, err := old.GetPartitionByID(p.Number)
 			return err == nil && now.Epoch > p.Epoch
 		})
+
 		after := old.GetReplicas(p)
 		if len(after) != 2 || after[0].ID != before[0].ID || after[1].ID != before[1].ID {
 			t.Errorf("got replicas %v of epoch %d after a change, want %v", names(after), p.Epoch, names(before))
@@ -51,6 +53,7 @@ func TestPartitionIsSnapshotOfOneMap(t *testing.T) {
 		if !old.IsPrimary(p) || old.IsReplica(p) || old.GetPrimary(p).ID != old.NodeID() {
 			t.Errorf("%s is not the primary of the partition as looked up in epoch %d", old.NodeID(), p.Epoch)
 		}
+
 		now, err := old.GetPartitionByID(p.Number)
 		if err != nil || old.IsPrimary(now) || !old.IsReplica(now) || old.GetPrimary(now).ID != successor {
 			t.Errorf("got %+v, %v in epoch %d, want %s as the primary", now, err, p.Epoch+1, successor)
@@ -72,6 +75,7 @@ func TestSupersededIncarnationHasNoRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, nodes := newCluster(t)
 		earlier := nodes[0]
+
 		again := config(g, 1)
 		again.Protocol.AcceptedIncarnation = again.Protocol.Incarnation
 		again.Protocol.Incarnation = partition.Incarnation{Number: 2, ID: 2}
@@ -81,6 +85,7 @@ func TestSupersededIncarnationHasNoRole(t *testing.T) {
 		}
 		again.Network = g.Host("n1b")
 		again.NothingToCopy = true
+
 		cutOff(t, g, nodes[1], "n1")
 		later := join(t, again)
 		g.Heal()
@@ -88,6 +93,7 @@ func TestSupersededIncarnationHasNoRole(t *testing.T) {
 			self, there := earlier.Self()
 			return there && self.IncarnationNumber == 2
 		})
+
 		coordinatortest.Eventually(t, "the later incarnation to have all partitions", func() bool {
 			held := 0
 			for i := range later.Map().Partitions {

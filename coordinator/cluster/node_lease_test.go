@@ -22,8 +22,10 @@ func TestRemovedNodeDoesNotWait(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			c.config.OnFenced = onFenced(cancel)
+
 			waited := make(chan error, 1)
 			go func() { waited <- c.maps.WaitFor(ctx, func(*partition.Map) bool { return false }) }()
+
 			next := mapAtEpoch(6, nil)
 			next.Settings.Ephemeral = true
 			next.Nodes = next.Nodes[1:]

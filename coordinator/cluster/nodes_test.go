@@ -95,6 +95,7 @@ func TestSetMetadataWhileMapIsFrozen(t *testing.T) {
 		g.Start()
 		n1 := join(t, config(g, 1))
 		waitPlaced(t, n1)
+
 		restore := backupCoordinators(t, g)
 		g.Leader()
 		if err := setRole(t, n1, "after the backup"); err != nil {
@@ -105,11 +106,13 @@ func TestSetMetadataWhileMapIsFrozen(t *testing.T) {
 			r, _ := recoverMap(t, g, "{}")
 			return r.Frozen && len(r.Reported) == 1
 		})
+
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if err := n1.SetMetadata(ctx, nil); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v while the map is frozen, want a timeout", err)
 		}
+
 		result := make(chan error, 1)
 		go func() { result <- setRole(t, n1, "while frozen") }()
 		if done, status := recoverMap(t, g, `{"confirm": true}`); status != http.StatusOK {
@@ -129,15 +132,18 @@ func TestInvalidMetadata(t *testing.T) {
 		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
 		g.Start()
 		large := map[string]string{"k": strings.Repeat("v", partition.MaxMetadataSize)}
+
 		c := config(g, 1)
 		c.Metadata = large
 		if _, err := cluster.Join(t.Context(), c); err == nil || !strings.Contains(err.Error(), "want at most 4096") {
 			t.Errorf("Join: got %v, want an error with the limit", err)
 		}
+
 		n1 := join(t, config(g, 1))
 		if err := n1.SetMetadata(t.Context(), large); err == nil || !strings.Contains(err.Error(), "want at most 4096") {
 			t.Errorf("SetMetadata: got %v, want an error with the limit", err)
 		}
+
 		f, err := cluster.Follow(t.Context(), cluster.FollowConfig{Coordinators: g.PeerAddrs(), Network: g.Host("follower")})
 		if err != nil {
 			t.Fatal(err)
@@ -146,6 +152,7 @@ func TestInvalidMetadata(t *testing.T) {
 		if err := f.SetMetadata(t.Context(), nil); err == nil {
 			t.Error("a follower set metadata, want an error")
 		}
+
 		_ = n1.Close(t.Context())
 		if err := n1.SetMetadata(t.Context(), nil); err == nil {
 			t.Error("a closed client set metadata, want an error")

@@ -47,10 +47,12 @@ func TestOwnerIsPrimaryAndAlone(t *testing.T) {
 		_, nodes := newCluster(t)
 		primary := primaryOf(t, nodes, 0)
 		others := othersOf(nodes, primary)
+
 		first := own(t.Context(), t, primary, 0)
 		if first.Context().Err() != nil || first.Token() == 0 || first.Partition() != 0 {
 			t.Errorf("got %+v, want a valid ownership", first)
 		}
+
 		short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if _, err := others[0].Own(short, partitionOf(t, others[0], 0)); !errors.Is(err, context.DeadlineExceeded) ||
@@ -60,11 +62,13 @@ func TestOwnerIsPrimaryAndAlone(t *testing.T) {
 		if _, err := primary.Own(short, partitionOf(t, primary, 0)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("own twice: got %v, want a timeout", err)
 		}
+
 		first.Release()
 		first.Release()
 		if cause := context.Cause(first.Context()); first.Context().Err() == nil || cause == nil {
 			t.Error("the context of a released ownership is not cancelled")
 		}
+
 		second := own(t.Context(), t, primary, 0)
 		if second.Token() <= first.Token() {
 			t.Errorf("got token %d after %d, want a higher one", second.Token(), first.Token())
@@ -80,6 +84,7 @@ func TestOwnershipPassesToNextPrimary(t *testing.T) {
 		primary := primaryOf(t, nodes, 0)
 		others := othersOf(nodes, primary)
 		first := own(t.Context(), t, primary, 0)
+
 		for _, id := range g.IDs {
 			g.Network.CutBoth(string(primary.NodeID()), id)
 		}
@@ -94,6 +99,7 @@ func TestOwnershipPassesToNextPrimary(t *testing.T) {
 				}
 			}()
 		}
+
 		select {
 		case o := <-next:
 			if o.Token() <= first.Token() {
@@ -141,11 +147,13 @@ func TestNextOwnerWaitsForWork(t *testing.T) {
 			o := own(ctx, t, primary, 0)
 			end(cancel)
 			<-o.Context().Done()
+
 			short, stop := context.WithTimeout(t.Context(), time.Second)
 			if _, err := primary.Own(short, partitionOf(t, primary, 0)); err == nil {
 				t.Errorf("%s: the next owner began before Release", name)
 			}
 			stop()
+
 			o.Release()
 			own(t.Context(), t, primary, 0).Release()
 		}
@@ -158,6 +166,7 @@ func TestLeaveHandsOwnershipOver(t *testing.T) {
 		_, nodes := newCluster(t)
 		primary := primaryOf(t, nodes, 0)
 		others := othersOf(nodes, primary)
+
 		first := own(t.Context(), t, primary, 0)
 		working := make(chan struct{})
 		go func() {
@@ -165,12 +174,14 @@ func TestLeaveHandsOwnershipOver(t *testing.T) {
 			close(working)
 			first.Release()
 		}()
+
 		ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 		defer cancel()
 		if err := primary.Leave(ctx); err != nil {
 			t.Error(err)
 		}
 		<-working
+
 		coordinatortest.Eventually(t, "another primary", func() bool {
 			for _, c := range others {
 				if c.IsPrimary(partitionOf(t, c, 0)) {
@@ -179,6 +190,7 @@ func TestLeaveHandsOwnershipOver(t *testing.T) {
 			}
 			return false
 		})
+
 		next := primaryOf(t, others, 0)
 		began := time.Now()
 		own(t.Context(), t, next, 0)
@@ -198,8 +210,10 @@ func TestLeasesWhileDisksHang(t *testing.T) {
 			nodes = append(nodes, join(t, config(g, n)))
 		}
 		waitPlaced(t, nodes...)
+
 		o := own(t.Context(), t, primaryOf(t, nodes, 0), 0)
 		defer o.Release()
+
 		first := g.Leader().ID()
 		g.Disk(first).Stall()
 		held := time.Now()
@@ -207,6 +221,7 @@ func TestLeasesWhileDisksHang(t *testing.T) {
 		if err := o.Context().Err(); err != nil {
 			t.Errorf("the ownership ended with the first leader: %v", context.Cause(o.Context()))
 		}
+
 		g.Disk(first).Repair()
 		for _, id := range g.IDs {
 			g.Disk(id).Stall()

@@ -49,6 +49,7 @@ func TestLateGrantDoesNotBegin(t *testing.T) {
 			t.Parallel()
 			c := newPrimary(t)
 			call, r := askForZero(t, c)
+
 			event(c, func() { grant(c, &r, 7) })
 			select {
 			case own := <-call.granted:
@@ -57,6 +58,7 @@ func TestLateGrantDoesNotBegin(t *testing.T) {
 				}
 			default:
 			}
+
 			if next := c.owners.mu.holder.Renew(c.config.Clock()); len(next.Release) != 1 {
 				t.Errorf("got %+v, want the partition given back", next.Renewal)
 			}
@@ -75,6 +77,7 @@ func TestOwnFailsWhenFenced(t *testing.T) {
 			result <- err
 		}()
 		synctest.Wait()
+
 		c.maps.Fence(&RejectedError{Node: "n1"})
 		if err := <-result; !errors.Is(err, ErrFenced) {
 			t.Errorf("a call that waits: got %v, want %v", err, ErrFenced)
@@ -95,6 +98,7 @@ func TestEveryMapEndsMovedOwnerships(t *testing.T) {
 		own := <-call.granted
 		stopped := make(chan struct{})
 		go func() { defer close(stopped); c.owners.run() }()
+
 		c.owners.mu.Lock() // run waits for it after it has taken the channel of the next map
 		signal(c.owners.wake)
 		for range 1000 {
@@ -103,6 +107,7 @@ func TestEveryMapEndsMovedOwnerships(t *testing.T) {
 		signal(c.owners.wake)
 		c.publish(mapAtEpoch(6, func(p *partition.Configuration) { p.Primary = "n2" }))
 		c.owners.mu.Unlock()
+
 		select {
 		case <-own.Context().Done():
 		case <-time.After(ownership.Lease / 2):
@@ -111,6 +116,7 @@ func TestEveryMapEndsMovedOwnerships(t *testing.T) {
 		if cause := context.Cause(own.Context()); !errors.Is(cause, ErrNotPrimary) {
 			t.Errorf("got %v, want %v", cause, ErrNotPrimary)
 		}
+
 		c.cancel()
 		<-stopped
 	}
@@ -123,8 +129,10 @@ func TestCloseDoesNotWaitForRequests(t *testing.T) {
 	call, r := askForZero(t, c)
 	grant(c, &r, 7)
 	(<-call.granted).Release()
+
 	_, r = askForZero(t, c)
 	c.owners.handleReply(&r, &ownership.Reply{Changed: true, Matches: true})
+
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)

@@ -36,11 +36,13 @@ func TestPartitionDoesNotRetainMap(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		next := smallMap()
 		next.Version = 2
 		c.current.Store(c.partitions.viewOf(next, c.current.Load()))
 		return p
 	}()
+
 	for range 100 {
 		runtime.GC()
 		if collected.Load() == 2 {
@@ -68,10 +70,12 @@ func TestLookupSeesChangedNodes(t *testing.T) {
 		}
 		return p
 	}
+
 	first := lookup()
 	if lookup() != first {
 		t.Error("two lookups in one map returned different values")
 	}
+
 	moved := smallMap()
 	moved.Nodes[0].Services = map[string]string{"kv": "there:1"}
 	c.current.Store(c.partitions.viewOf(moved, c.current.Load()))

@@ -42,6 +42,7 @@ func TestPartitionChangeWithoutSource(t *testing.T) {
 				if test.copied != 0 && c.copies.useForCopy(0, test.copied) {
 					c.releaseCopy(0)
 				}
+
 				calls := 0
 				c.OnPartitionChange(func(id string, from, to *Node) {
 					calls++
@@ -49,6 +50,7 @@ func TestPartitionChangeWithoutSource(t *testing.T) {
 						t.Errorf("got %s from %v to %v", id, from, to)
 					}
 				})
+
 				for _, s := range test.steps {
 					m := mapAtEpoch(s.epoch, func(p *partition.Configuration) { p.Lineage = s.lineage })
 					m.Settings.Ephemeral = test.ephemeral

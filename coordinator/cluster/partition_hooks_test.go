@@ -18,6 +18,7 @@ func TestOutdatedHookDoesNotCount(t *testing.T) {
 		c.cancel()
 		c.hooks.waitDone()
 	}()
+
 	m := smallMap()
 	learner := &m.Partitions[0]
 	learner.Learners = learner.Replicas[:1]
@@ -32,15 +33,18 @@ func TestOutdatedHookDoesNotCount(t *testing.T) {
 		<-release
 		return nil
 	})
+
 	c.hooks.handleMap(m)
 	primary := protocol.IncarnationOf(&m.Nodes[1])
 	open := func(sequence uint64) {
 		c.hooks.copyOpened(primary, protocol.CopyHint{Kind: protocol.CopyOpened, Partition: 0, Epoch: 1, Sequence: sequence})
 	}
+
 	open(1)
 	if got := <-calls; got != 1 {
 		t.Errorf("the first call has sequence %d, want 1", got)
 	}
+
 	open(2)
 	release <- struct{}{} // the first call returns nil
 	select {

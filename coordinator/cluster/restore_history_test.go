@@ -24,6 +24,7 @@ func TestOtherHistoryIsDetectedAtHigherVersion(t *testing.T) {
 				g := coordinatortest.New(t, 3)
 				g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
 				g.Start()
+
 				first := config(g, 1)
 				var frozenReports atomic.Int32
 				first.Protocol.CurrentReplicas = func(frozenUpTo uint64) []cluster.StoredReplica {
@@ -34,6 +35,7 @@ func TestOtherHistoryIsDetectedAtHigherVersion(t *testing.T) {
 				}
 				n := join(t, first)
 				coordinatortest.Eventually(t, "the placement", func() bool { return n.Map().Placed() })
+
 				restore := backupCoordinators(t, g)
 				g.Leader()
 				closed := join(t, config(g, 2))
@@ -55,6 +57,7 @@ func TestOtherHistoryIsDetectedAtHigherVersion(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+
 				g.Heal()
 				coordinatortest.Eventually(t, "the report of n1", func() bool {
 					r, _ := recoverMap(t, g, "{}")
@@ -63,6 +66,7 @@ func TestOtherHistoryIsDetectedAtHigherVersion(t *testing.T) {
 				if n.Map().Stamp() != has.Stamp() {
 					t.Errorf("got map %+v, want the node to keep %+v", n.Map().Stamp(), has.Stamp())
 				}
+
 				done, _ := recoverMap(t, g, `{"lost": ["n3"], "confirm": true}`)
 				coordinatortest.Eventually(t, "the recovered map", func() bool { return done.Done && n.Map().Version >= done.Version })
 			})
@@ -80,10 +84,12 @@ func TestNodesReportAgainAfterSecondRestore(t *testing.T) {
 		g.Start()
 		n := join(t, config(g, 1))
 		coordinatortest.Eventually(t, "the placement", func() bool { return n.Map().Placed() })
+
 		restore := backupCoordinators(t, g)
 		g.Leader()
 		m := join(t, config(g, 2))
 		coordinatortest.Eventually(t, "the next version", func() bool { return n.Map().Version >= m.Map().Version })
+
 		for range 3 {
 			restore()
 			coordinatortest.Eventually(t, "both reports", func() bool {

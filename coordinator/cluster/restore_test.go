@@ -33,6 +33,7 @@ func backupCoordinators(t *testing.T, g *coordinatortest.Group) (restore func())
 		}
 	}
 	g.Start()
+
 	return func() {
 		t.Helper()
 		g.Stop(g.IDs...)
@@ -69,6 +70,7 @@ func TestRestoreFromBackup(t *testing.T) {
 		g := coordinatortest.New(t, 3)
 		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
 		g.Start()
+
 		first := config(g, 1)
 		var asked, frozenReports atomic.Int32
 		first.Protocol.CurrentReplicas = func(frozenUpTo uint64) []cluster.StoredReplica {
@@ -84,6 +86,7 @@ func TestRestoreFromBackup(t *testing.T) {
 		first.Protocol.Incarnation = partition.Incarnation{Number: 1, ID: 5}
 		n := join(t, first)
 		coordinatortest.Eventually(t, "the placement", func() bool { return n.Map().Placed() })
+
 		restore := backupCoordinators(t, g)
 		g.Leader()
 		added := config(g, 2)
@@ -109,6 +112,7 @@ func TestRestoreFromBackup(t *testing.T) {
 		if !errors.As(err, &waits) || !waits.Temporary || !strings.Contains(waits.Reason, "recover map") {
 			t.Errorf("Join with a frozen map: got %v, want a temporary rejection that names recover map", err)
 		}
+
 		joined := make(chan error, 1)
 		go func() {
 			c, err := cluster.Join(t.Context(), config(g, 4))
@@ -125,13 +129,16 @@ func TestRestoreFromBackup(t *testing.T) {
 		if _, status := recoverMap(t, g, `{"lost": ["n9"], "confirm": true}`); status != http.StatusConflict {
 			t.Errorf("recovery without an unknown node: got %d, want 409", status)
 		}
+
 		preview, _ := recoverMap(t, g, "{}")
 		if preview.Done || !slices.Equal(preview.FrozenPartitions, []partition.ID{0}) || preview.Partitions[0].Adopted != 7 {
 			t.Errorf("got preview %+v, want partition 0 frozen with epoch 7 adopted", preview)
 		}
+
 		if _, status := recoverMap(t, g, `{"reports_revision": 1, "confirm": true}`); status != http.StatusConflict {
 			t.Errorf("recovery from outdated reports: got %d, want 409", status)
 		}
+
 		done, status := recoverMap(t, g, `{"confirm": true}`)
 		if status != http.StatusOK || !done.Done || done.Version <= version {
 			t.Fatalf("recovery: got %d, %+v, want 200 and a version above %d", status, done, version)
@@ -139,12 +146,14 @@ func TestRestoreFromBackup(t *testing.T) {
 		if err := <-joined; err != nil {
 			t.Errorf("the waiting Join returned %v, want nil", err)
 		}
+
 		for _, c := range []*cluster.Client{n, m} {
 			coordinatortest.Eventually(t, "the recovered map", func() bool { return c.Map().Version >= done.Version })
 			if _, there := c.Self(); !there || c.Map().Partitions[0].Epoch < 1<<20 {
 				t.Errorf("got map %+v, want the node and a raised epoch", c.Map())
 			}
 		}
+
 		if r, status := recoverMap(t, g, `{"confirm": true}`); status != http.StatusConflict {
 			t.Errorf("second recovery: got %d, %+v, want 409", status, r)
 		}
@@ -161,15 +170,18 @@ func TestRunningApplicationReportsReplicas(t *testing.T) {
 		g.Start()
 		n := join(t, config(g, 1))
 		coordinatortest.Eventually(t, "the placement", func() bool { return n.Map().Placed() })
+
 		restore := backupCoordinators(t, g)
 		g.Leader()
 		m := join(t, config(g, 2))
 		coordinatortest.Eventually(t, "the next version", func() bool { return n.Map().Version >= m.Map().Version })
+
 		restore()
 		coordinatortest.Eventually(t, "both reports", func() bool {
 			r, _ := recoverMap(t, g, "{}")
 			return r.Frozen && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"})
 		})
+
 		if done, status := recoverMap(t, g, `{"confirm": true}`); status != http.StatusOK {
 			t.Fatalf("recovery: got %d, %+v, want 200", status, done)
 		}

@@ -49,6 +49,7 @@ func TestHooksDoNotRetainMaps(t *testing.T) {
 	c := newClient(t.Context(), Config{NodeID: "n1", Protocol: &ProtocolConfig{Store: 1, Incarnation: partition.Incarnation{Number: 1}}})
 	defer c.hooks.waitDone()
 	defer c.cancel()
+
 	called := make(chan struct{}, 100)
 	c.Protocol().OnCopy(func(ctx context.Context, _ CopyEvent) error {
 		called <- struct{}{}
@@ -71,6 +72,7 @@ func TestHooksDoNotRetainMaps(t *testing.T) {
 			Replicas: []partition.Replica{{Node: "n2", Store: 2}}, Learners: []partition.Replica{{Node: "n1", Store: 1}},
 		})
 	}
+
 	var versions []version
 	for i := range changes {
 		versions = append(versions, versionOf(m))
@@ -79,6 +81,7 @@ func TestHooksDoNotRetainMaps(t *testing.T) {
 			c.hooks.copyOpened(protocol.IncarnationOf(&m.Nodes[1]), protocol.CopyHint{Partition: p.ID, Epoch: p.Epoch, Sequence: m.Version})
 		}
 		c.lifecycle.handleMap(m, Health{})
+
 		changed := m.Partitions[i%partitions]
 		restarted := m.Nodes[1]
 		changed.Epoch++
@@ -92,6 +95,7 @@ func TestHooksDoNotRetainMaps(t *testing.T) {
 		}
 		m = next
 	}
+
 	<-called
 	<-called
 	// The hooks compare each map with the previous one, so they keep one.

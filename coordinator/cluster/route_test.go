@@ -21,12 +21,14 @@ func TestRoute(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, sender := range nodes {
 			route, err := sender.Protocol().Route(t.Context(), "key", "")
 			if err != nil || route.Node.ID != p.Configuration.Primary ||
 				route.Local != (sender.NodeID() == route.Node.ID) || route.Partition.Number != p.Number {
 				t.Fatalf("%s: got %+v, %v, want primary %s", sender.NodeID(), route, err, p.Configuration.Primary)
 			}
+
 			restarted := *route.Node
 			restarted.IncarnationID++
 			later := cluster.Route{Partition: route.Partition, Node: &restarted}
@@ -47,6 +49,7 @@ func TestRoute(t *testing.T) {
 				}
 			}
 		}
+
 		for _, c := range nodes {
 			self, _ := c.Self()
 			own := cluster.Route{Partition: p, Node: self}

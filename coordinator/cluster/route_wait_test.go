@@ -38,6 +38,7 @@ func TestRouteWaitsForSendersEpoch(t *testing.T) {
 					return m
 				}
 				c.current.Store(&view{m: mapAt(1, "n2")})
+
 				arrived := make(chan struct{})
 				go func() {
 					defer close(arrived)
@@ -48,6 +49,7 @@ func TestRouteWaitsForSendersEpoch(t *testing.T) {
 				if test.arrives == 0 {
 					<-arrived
 				}
+
 				began := time.Now()
 				route, err := c.Protocol().Route(t.Context(), "key", "n1/0000000000000001/1-0000000000000001/2")
 				if !errors.Is(err, test.want) || err == nil != route.Local {
@@ -76,6 +78,7 @@ func TestNoPrimaryIsExplained(t *testing.T) {
 		m.Partitions[0].Replicas = nil
 		change(m)
 		c.current.Store(c.partitions.viewOf(m, c.current.Load()))
+
 		_, errRoute := c.Protocol().Route(t.Context(), "key", "")
 		errWrite := c.Protocol().Write(t.Context(), partitionZero(t, c), nil)
 		for _, err := range []error{errRoute, errWrite} {

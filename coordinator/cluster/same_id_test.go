@@ -62,6 +62,7 @@ func TestProcessesWithSameIDDoNotAlternate(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := coordinatortest.New(t, 3)
 				g.Start()
+
 				starts := 0
 				nextStart := func(host string) cluster.Config { // the next start of a process on this host
 					starts++
@@ -70,9 +71,11 @@ func TestProcessesWithSameIDDoNotAlternate(t *testing.T) {
 					configure(&c, starts)
 					return c
 				}
+
 				first := join(t, nextStart("a"))
 				n2 := join(t, config(g, 2))
 				waitPlaced(t, first, n2, join(t, config(g, 3)))
+
 				var log incarnationLog
 				follower, err := cluster.Follow(t.Context(), cluster.FollowConfig{Coordinators: g.PeerAddrs(), Network: g.Host("f"), OnMap: log.record})
 				if err != nil {
@@ -83,6 +86,7 @@ func TestProcessesWithSameIDDoNotAlternate(t *testing.T) {
 				for range 2 { // its supervisor starts it again
 					rejectedWhileHeard(t, nextStart("b"))
 				}
+
 				cutHost(t, g, "a", n2)
 				waitLive(t, n2)
 				if err := first.Err(); err != nil {
@@ -97,6 +101,7 @@ func TestProcessesWithSameIDDoNotAlternate(t *testing.T) {
 				second := join(t, nextStart("b"))
 				g.Network.HealAll()
 				coordinatortest.Eventually(t, "the first process to be fenced", func() bool { return errors.Is(first.Fenced(), cluster.ErrFenced) })
+
 				rejectedWhileHeard(t, nextStart("a"))
 				cutHost(t, g, "b", n2)
 				waitLive(t, n2)

@@ -17,10 +17,12 @@ func TestRemoteAddressesNeedCertificates(t *testing.T) {
 	if _, err := Follow(t.Context(), FollowConfig{Coordinators: c.Coordinators}); !errors.Is(err, transport.ErrExposed) {
 		t.Errorf("Follow: got %v, want %v", err, transport.ErrExposed)
 	}
+
 	c.Insecure = true
 	if err := c.Validate(); err != nil {
 		t.Errorf("with Insecure: %v", err)
 	}
+
 	c.Insecure = false
 	c.Coordinators = c.Coordinators[:1]
 	c.HTTPAddr = "127.0.0.1:7070"
@@ -28,6 +30,7 @@ func TestRemoteAddressesNeedCertificates(t *testing.T) {
 	if err := c.Validate(); err != nil {
 		t.Errorf("on loopback: %v", err)
 	}
+
 	for _, own := range []*string{&c.HTTPAddr, &c.PeerAddr} {
 		local := *own
 		*own = "10.0.0.1:7070"

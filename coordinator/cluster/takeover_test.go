@@ -24,26 +24,31 @@ func TestTakeoverPrecedesFirstWrite(t *testing.T) {
 		}
 		return err
 	})
+
 	c.leaderships.handleRequest(n3, copyRequested(5, 0))
 	if len(takeovers) != 0 {
 		t.Error("a learner's request caused a takeover")
 	}
+
 	err = errors.New("takeover failed")
 	got := c.Protocol().Write(t.Context(), partitionZero(t, c), func(context.Context, *Write) error { return nil })
 	if !errors.Is(got, err) || errors.Is(got, ErrOutcomeUnknown) {
 		t.Errorf("got %v, want the error of the hook and no unknown outcome", got)
 	}
+
 	err = nil
 	for range 2 {
 		if w := write(t, c); len(takeovers) != 2 || w.Sequence <= takeovers[1] {
 			t.Errorf("got write %d after takeovers %v, want 2 takeovers before it", w.Sequence, takeovers)
 		}
 	}
+
 	c.publish(mapAtEpoch(6, nil)) // the same primary
 	write(t, c)
 	if len(takeovers) != 2 {
 		t.Errorf("got %d takeovers in the next epoch, want 2", len(takeovers))
 	}
+
 	c.publish(mapAtEpoch(7, func(conf *partition.Configuration) { conf.Primary = "n2" }))
 	c.publish(mapAtEpoch(8, nil))
 	write(t, c)
@@ -63,11 +68,13 @@ func TestWritesWaitForTakeover(t *testing.T) {
 		<-proceed
 		return nil
 	})
+
 	done := make(chan uint64, 3)
 	for range 3 {
 		go func() { done <- write(t, c).Sequence }()
 	}
 	<-started
+
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	got := c.Protocol().Write(ctx, partitionZero(t, c), func(context.Context, *Write) error { return nil })
@@ -77,6 +84,7 @@ func TestWritesWaitForTakeover(t *testing.T) {
 	if len(done) > 0 {
 		t.Error("a write ended before the takeover")
 	}
+
 	close(proceed)
 	for range 3 {
 		<-done

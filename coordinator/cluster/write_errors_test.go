@@ -18,6 +18,7 @@ func TestWriteErrors(t *testing.T) {
 	few := func(c *partition.Configuration) { c.Replicas = c.Replicas[:1] }
 	other := func(c *partition.Configuration) { c.Primary = "n2" }
 	broken := errors.New("broken")
+
 	for name, test := range map[string]struct {
 		do   func(t *testing.T, c *Client) error
 		want error
@@ -123,6 +124,7 @@ func TestRejectedWriteIsRetried(t *testing.T) {
 				t.Errorf("%s: got %v and sequences %v, want success with the third one", name, err, sequences)
 			}
 		}
+
 		err := c.Protocol().Write(t.Context(), p, func(context.Context, *Write) error { return ErrStaleEpoch })
 		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, ErrStaleEpoch) {
 			t.Errorf("got %v from a write that is always rejected, want an unknown outcome", err)

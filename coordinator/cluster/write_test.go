@@ -45,6 +45,7 @@ func TestNewReplicaHasWritesDuringCopy(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		copied := make(chan bool)
 		proceed := make(chan bool)
 		var once sync.Once
@@ -56,16 +57,20 @@ func TestNewReplicaHasWritesDuringCopy(t *testing.T) {
 			}
 			return nil
 		})
+
 		<-copied
 		all.putEventually(t, "during", "2")
 		close(proceed)
 		coordinatortest.Eventually(t, "n3 to be in sync again", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
+
+		// Only n3 remains, so it must serve both writes from its own copy.
 		_ = nodes[0].Close(t.Context())
 		_ = nodes[1].Close(t.Context())
 		coordinatortest.Eventually(t, "n3 to be primary", func() bool {
 			p, err := n3.c.GetPartition("during")
 			return err == nil && n3.c.IsPrimary(p)
 		})
+
 		for key, want := range map[string]string{"before": "1", "during": "2"} {
 			if got := n3.get(key); got != want {
 				t.Errorf("n3 has %q = %q, want the acknowledged %q", key, got, want)
@@ -90,6 +95,7 @@ func TestCopyOpensAfterEarlierWrites(t *testing.T) {
 		if p, err = primary.c.GetPartition("k"); err != nil {
 			t.Fatal(err)
 		}
+
 		started := make(chan uint64)
 		proceed := make(chan bool)
 		ended := make(chan error)
@@ -108,6 +114,7 @@ func TestCopyOpensAfterEarlierWrites(t *testing.T) {
 			called <- e
 			return nil
 		})
+
 		coordinatortest.Eventually(t, "new writes to go to the learner", func() bool {
 			var targets []*cluster.Node
 			now, err := primary.c.GetPartitionByID(p.Number)
@@ -119,12 +126,14 @@ func TestCopyOpensAfterEarlierWrites(t *testing.T) {
 			}
 			return err == nil && slices.Contains(names(targets), "n3")
 		})
+
 		coordinatortest.Eventually(t, "the other partitions", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 7 })
 		for len(called) > 0 {
 			if e := <-called; e.Partition == p.Number {
 				t.Fatal("the copy opened while an earlier write was open")
 			}
 		}
+
 		close(proceed)
 		if err := <-ended; err != nil {
 			t.Fatalf("got %v because of a new learner, want nil", err)
@@ -152,29 +161,34 @@ func TestFailedReplicaIsRemovedBeforeAck(t *testing.T) {
 		for _, c := range nodes {
 			all.copyFromPrimary(all.at(c.NodeID()))
 		}
+
 		p, err := nodes[0].GetPartition("k")
 		if err != nil {
 			t.Fatal(err)
 		}
 		primary := all.at(primaryOf(t, nodes, p.Number).NodeID())
 		failed := primary.c.GetReplicas(p)[0].ID
+
 		g.Stop(g.IDs...) // now the replica cannot be removed
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		if err := all.put(ctx, primary, "k", "1", failed); !errors.Is(err, cluster.ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("got %v while %s is in sync without the write, want an unknown outcome", err, failed)
 		}
+
 		ctx, cancel = context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if err := all.put(ctx, primary, "other", "1"); errors.Is(err, cluster.ErrOutcomeUnknown) || (err == nil && partition.OfString("other", 8) == p.Number) {
 			t.Errorf("second write: got %v, want it not to start", err)
 		}
+
 		g.Start()
 		all.putEventually(t, "k", "2", failed)
 		now, err := primary.c.GetPartitionByID(p.Number)
 		if err != nil || now.Epoch == p.Epoch {
 			t.Errorf("acknowledged in epoch %d, %v, want a later epoch", now.Epoch, err)
 		}
+
 		coordinatortest.Eventually(t, string(failed)+" to be in sync again", func() bool {
 			now, err := primary.c.GetPartitionByID(p.Number)
 			return err == nil && len(now.Configuration.Replicas) == 3
@@ -197,6 +211,7 @@ func TestFailedLearnerRestartsCopy(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		called := make(chan cluster.CopyEvent, 100)
 		n3.c.Protocol().OnCopy(func(ctx context.Context, e cluster.CopyEvent) error {
 			if e.Partition != p.Number {
@@ -206,12 +221,14 @@ func TestFailedLearnerRestartsCopy(t *testing.T) {
 			<-ctx.Done() // the context of an invalid copy is cancelled
 			return ctx.Err()
 		})
+
 		first := <-called
 		begin := time.Now()
 		all.putEventually(t, "k", "1", "n3")
 		if took := time.Since(begin); took > 5*time.Second {
 			t.Errorf("the write took %v because of a learner, want less than 5s", took)
 		}
+
 		second := <-called
 		if second.Sequence <= first.Sequence {
 			t.Errorf("got copy %d after copy %d, want a higher one", second.Sequence, first.Sequence)
@@ -228,6 +245,7 @@ func TestSequencesGrowAcrossPrimaries(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var last uint64
 		for turn := range 6 {
 			primary := nodes[0]
@@ -251,6 +269,7 @@ func TestSequencesGrowAcrossPrimaries(t *testing.T) {
 				}
 				return false
 			})
+
 			now, err := primary.GetPartitionByID(p.Number)
 			if err != nil {
 				t.Fatal(err)

@@ -229,6 +229,7 @@ func (p *process) write(rng randSource, id partition.ID) (last attempt, err erro
 	if err != nil {
 		return last, err
 	}
+
 	ctx, cancel := context.WithTimeout(p.w.ctx, 5*time.Second+rng.upTo(time.Millisecond))
 	defer cancel()
 	key := rng.IntN(keys)
@@ -241,6 +242,7 @@ func (p *process) write(rng randSource, id partition.ID) (last attempt, err erro
 		if newest, placed := p.w.c.currentMap().Partition(id); placed {
 			last.newestLineage = newest.Lineage
 		}
+
 		pause(rng.upTo(time.Millisecond))
 		if err := p.sendToAll(ctx, rng, w, put(last.key, w.Sequence)); err != nil {
 			return err
@@ -312,6 +314,7 @@ func (p *process) dropPartition(ctx context.Context, id partition.ID) error {
 		defer p.disk.mu.Unlock()
 		p.dropping[id] = false
 	}()
+
 	rng := p.w.seed.newRand("drop", p.name, id)
 	took := rng.upTo(50 * time.Millisecond)
 	if rng.oneIn(4) {
@@ -330,6 +333,7 @@ func (p *process) dropPartition(ctx context.Context, id partition.ID) error {
 			return ctx.Err()
 		}
 	}
+
 	p.w.checkDrop(ctx, p, id, lineage)
 	p.disk.mu.Lock()
 	defer p.disk.mu.Unlock()

@@ -88,6 +88,7 @@ func (w *world) checkReplicas(when string) {
 		if !placed || w.c.isFrozen() {
 			continue
 		}
+
 		for _, r := range slices.Concat(conf.Replicas, conf.Eligible) {
 			w.mu.Lock()
 			d := w.disks[r.Node]
@@ -111,12 +112,14 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 	replaced := p.replaced
 	disks := maps.Clone(w.disks)
 	w.mu.Unlock()
+
 	if !replaced.IsZero() && time.Since(replaced) > settled && ctx.Err() == nil {
 		w.report("%s deletes %v, but another process took its place %v ago", p.id, id, time.Since(replaced))
 	}
 	if w.c.reliesOn(p.id, p.disk.store, id) {
 		w.report("%s deletes %v, which it has reported to coordinators that went back to an old map", p.id, id)
 	}
+
 	m := p.client.Map()
 	conf, _ := m.Partition(id)
 	if ctx.Err() != nil {
@@ -126,6 +129,7 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 	if lineage != 0 && lineage != conf.Lineage && !p.hasExited() {
 		w.report("%s deletes %v of lineage %d, but the cluster has lost that data", p.id, id, lineage)
 	}
+
 	copies := 0
 	acked := w.ackedBefore(id, time.Now().Add(-settled))
 	for _, node := range w.nodes() {

@@ -71,6 +71,7 @@ func (c *coordinators) applyLocked(command state.Command) state.Result {
 	c.index++
 	r := c.machine.Apply(c.index, state.WithTerm(command, c.term))
 	after := c.machine.Map()
+
 	c.trace.add("command %d is %T; rejected: %t", c.index, command, r.Err != nil)
 	for i, conf := range after.Partitions {
 		if i >= len(before.Partitions) || conf.Epoch != before.Partitions[i].Epoch {
@@ -79,6 +80,7 @@ func (c *coordinators) applyLocked(command state.Command) state.Result {
 		}
 	}
 	c.w.checkCommit(before, after)
+
 	c.catchUp()
 	rng := c.seed.newRand("maps", c.index)
 	for _, l := range c.links {
@@ -141,6 +143,7 @@ func (c *coordinators) message(from *link, body []byte) {
 	if err != nil {
 		panic(err)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch m := m.(type) {
@@ -174,12 +177,14 @@ func (c *coordinators) request(rng randSource, from *link, m protocol.Message) (
 		// Real coordinators hear the other process. Restored ones would otherwise let the two replace each other.
 		return protocol.Reply{Code: protocol.Rejected, Text: "another incarnation of the node runs"}
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := c.leaderOf(from.to)
 	if k == nil {
 		return noLeader
 	}
+
 	switch m := m.(type) {
 	case protocol.Register:
 		reply = c.register(rng, k, &m)
@@ -215,6 +220,7 @@ func (c *coordinators) register(rng randSource, k *coordinator, m *protocol.Regi
 	if n, known := k.m.Node(m.Node.ID); known && m.SupersededMapVersion != 0 && n.Incarnation() != m.Node.Incarnation() {
 		return protocol.Reply{Code: protocol.Rejected, Text: "superseded"}
 	}
+
 	command := state.RegisterNode{
 		Node: m.Node, Replicas: m.Replicas, LiveNodes: c.w.liveNodes(), AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion,
 		LaterIncarnations: m.LaterIncarnations, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty,
@@ -222,6 +228,7 @@ func (c *coordinators) register(rng randSource, k *coordinator, m *protocol.Regi
 	if err := c.machine.CheckLease(&command); err != nil {
 		return protocol.Reply{Code: protocol.Retry, Text: err.Error()}
 	}
+
 	switch r, isCommitted := c.commit(rng, k, command); {
 	case !isCommitted:
 		return noLeader
@@ -254,16 +261,19 @@ func (c *coordinators) restore(rng randSource) {
 	if len(c.backups) == 0 || c.machine.FrozenMap().Since != 0 {
 		return
 	}
+
 	b := pick(rng, c.backups)
 	m, err := state.Restore(b.snapshot)
 	if err != nil {
 		panic(err)
 	}
+
 	last := state.RaftPosition{Term: c.term, Index: b.index}
 	c.machine = m
 	c.index = b.index
 	c.backups = nil
 	c.trace.add("the coordinators go back to command %d", b.index)
+
 	for _, k := range c.members {
 		k.restart()
 	}
@@ -273,6 +283,7 @@ func (c *coordinators) restore(rng randSource) {
 		l.follows = false
 		l.deliver(nil)
 	}
+
 	c.applyLocked(state.ReportRestore{LastEntry: last})
 }
 

@@ -64,6 +64,7 @@ func (w *world) removeFromReplicas(id partition.NodeID) {
 	if !known {
 		return
 	}
+
 	fail := state.FailNode{Node: id, IncarnationNumber: n.IncarnationNumber}
 	for _, conf := range m.Partitions {
 		rest := slices.DeleteFunc(slices.Clone(conf.Replicas), func(r partition.Replica) bool { return r.Node == id })
@@ -107,6 +108,7 @@ func (w *world) isolate(rng randSource) {
 	id := pick(rng, w.c.currentMap().Partitions).Primary
 	duration := rng.upTo(8 * time.Second)
 	w.trace.add("%s is isolated for %v", id, duration)
+
 	w.c.mu.Lock()
 	spared := w.c.cutOff()
 	w.c.mu.Unlock()
@@ -115,6 +117,7 @@ func (w *world) isolate(rng randSource) {
 			l.cut(duration)
 		}
 	})
+
 	if !rng.oneIn(4) {
 		w.removeFromReplicas(id)
 	}
@@ -172,11 +175,13 @@ func (w *world) replace(rng randSource) {
 	if p == nil || !w.canLose(p.id) || w.kind.ephemeral {
 		return
 	}
+
 	w.mu.Lock()
 	p.hasLostAddress = true
 	delete(w.running, p.id)
 	delete(w.disks, p.id)
 	w.mu.Unlock()
+
 	w.wg.Go(func() {
 		w.start(p.id)
 		w.mu.Lock()
@@ -215,6 +220,7 @@ func (w *world) operate(rng randSource) {
 		return
 	}
 	w.forget(lost...)
+
 	m := w.c.currentMap()
 	live := w.liveNodes()
 	for _, n := range m.Nodes {
@@ -222,6 +228,7 @@ func (w *world) operate(rng randSource) {
 			w.removeFromReplicas(n.ID)
 		}
 	}
+
 	m = w.c.currentMap()
 	for _, v := range m.Moves { // a move that is not complete continues
 		w.c.apply(state.EndMoves{Moves: []state.MoveEnd{{Partition: v.Partition, StartVersion: v.StartVersion}}})

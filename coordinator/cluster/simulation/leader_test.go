@@ -76,6 +76,7 @@ func (c *coordinators) replaceLeader(rng randSource, vacancy time.Duration) {
 	if old == nil {
 		return
 	}
+
 	c.leader = nil
 	switch {
 	case rng.oneIn(3):
@@ -87,6 +88,7 @@ func (c *coordinators) replaceLeader(rng randSource, vacancy time.Duration) {
 			c.catchUp()
 		})
 	}
+
 	c.catchUp()
 	c.trace.add("%s is deposed; cut off: %t", old.name, old.isCutOff)
 	c.after(vacancy, func() { c.elect(c.seed.newRand("election")) })
@@ -145,6 +147,7 @@ func (c *coordinators) renew(rng randSource, k *coordinator, r *ownership.Renewa
 		result, isCommitted := c.commit(rng, k, needed)
 		isChanged = isCommitted && result.Err == nil
 	}
+
 	votes := ownership.NewTermVotes(term, len(c.members))
 	isConfirmed := false
 	for _, voter := range c.members {
@@ -156,6 +159,7 @@ func (c *coordinators) renew(rng randSource, k *coordinator, r *ownership.Renewa
 	if !isConfirmed || !k.leads || k.lessor.Term() != term {
 		return noLeader
 	}
+
 	reply := protocol.Reply{Code: protocol.OK, Ownership: lessor.Reply(k.now(), k.m, k.owners, r)}
 	reply.Ownership.Changed = isChanged
 	return reply
@@ -168,6 +172,7 @@ func (c *coordinators) expireLeases(rng randSource, k *coordinator) {
 	if !k.leads || c.machine.FrozenMap().Since != 0 {
 		return
 	}
+
 	var commands []state.Command
 	if command, any := k.lessor.Expired(k.now(), k.owners); any {
 		commands = append(commands, command)
@@ -179,6 +184,7 @@ func (c *coordinators) expireLeases(rng randSource, k *coordinator) {
 		}
 		commands = append(commands, k.lessor.LostPartitions(k.now(), k.m, live, rng.Uint32)...)
 	}
+
 	for _, command := range commands {
 		c.commit(rng, k, command)
 	}

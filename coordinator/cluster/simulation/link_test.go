@@ -42,6 +42,7 @@ func (n network) Dial(addr string, o transport.Options) transport.Link {
 		p: p, to: to, name: p.name + "-" + to.name, handler: o.Handler,
 		toClient: make(chan []byte, 1<<10), closed: make(chan struct{}), down: make(chan struct{}),
 	}
+
 	client, err := protocol.DecodeHandshake(o.Handshake())
 	if err == nil {
 		l.client = client.NodeIncarnation()
@@ -54,6 +55,7 @@ func (n network) Dial(addr string, o transport.Options) transport.Link {
 	if err != nil {
 		panic(err)
 	}
+
 	w.mu.Lock()
 	p.links = append(p.links, l)
 	if !w.kind.hasStores || w.kind.usesStorage { // the client has drawn the identity
@@ -62,6 +64,7 @@ func (n network) Dial(addr string, o transport.Options) transport.Link {
 	}
 	w.disks[p.id] = p.disk
 	w.mu.Unlock()
+
 	go l.run(w.seed.newRand("link", l.name))
 	return l
 }
@@ -109,6 +112,7 @@ func (l *link) run(rng randSource) {
 	c.mu.Lock()
 	c.links = append(c.links, l)
 	c.mu.Unlock()
+
 	l.handler.Up(l)
 	defer l.handler.Down(l, transport.ErrClosed)
 	for {
@@ -125,6 +129,7 @@ func (l *link) run(rng randSource) {
 			case <-time.After(l.mapsHeld.remaining() + rng.upTo(3*time.Millisecond)):
 			}
 		}
+
 		if body != nil {
 			l.handler.Message(l, body)
 			continue
@@ -170,21 +175,25 @@ func (l *link) Call(body []byte, timeout time.Duration, done func(reply []byte, 
 	if err != nil {
 		panic(err)
 	}
+
 	w := l.p.w
 	kind := fmt.Sprintf("%T", m)
 	rng := w.seed.newRand(kind, l.name)
 	w.trace.add("%s sends %s", l.name, kind)
+
 	timer := time.AfterFunc(timeout+rng.upTo(time.Millisecond), func() { done(nil, transport.ErrTimeout) })
 	go func() {
 		pause(rng.upTo(5 * time.Millisecond))
 		if l.isClosed() || l.requestsLost.remaining() > 0 {
 			return
 		}
+
 		reply := w.c.request(rng, l, m)
 		pause(rng.upTo(5 * time.Millisecond))
 		if l.repliesLate.remaining() > 0 {
 			pause(rng.upTo(timeout))
 		}
+
 		if rng.oneIn(30) || w.c.losesReplies.Load() || l.repliesLost.remaining() > 0 || !timer.Stop() {
 			return
 		}

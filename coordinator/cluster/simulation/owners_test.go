@@ -26,17 +26,20 @@ func (p *process) own(id partition.ID) {
 		if errors.Is(err, cluster.ErrNotPlaced) && p.w.ctx.Err() == nil {
 			continue
 		}
+
 		ctx, cancel := context.WithCancel(p.w.ctx)
 		o, err := p.client.Own(ctx, part)
 		if err != nil {
 			cancel()
 			return // the client is closed or fenced
 		}
+
 		p.w.addOwner(owner{p, o})
 		select {
 		case <-o.Context().Done():
 		case <-time.After(rng.upTo(30 * time.Second)):
 		}
+
 		if rng.oneIn(3) && !p.w.calm.Load() {
 			cancel()
 			pause(rng.upTo(2 * ownership.Lease))

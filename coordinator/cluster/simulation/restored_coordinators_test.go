@@ -29,6 +29,7 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 				w.c.losesReplies.Store(false)
 				pause(time.Second)
 				w.c.backUp()
+
 				p := w.process(w.c.currentMap().Partitions[0].Primary)
 				proceed := make(chan bool)
 				calls := 0
@@ -44,6 +45,7 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 						<-proceed
 					}
 				})
+
 				w.moveAway(p.id)
 				w.noOperator.Store(true)
 				w.c.restore(w.seed.newRand("restore"))
@@ -52,6 +54,7 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 				if relies := w.c.reliesOn(p.id, p.disk.store, 0); relies == hookRuns {
 					t.Errorf("got %t for a report of the copy, want %t", relies, !hookRuns)
 				}
+
 				before := calls
 				close(proceed)
 				pause(5 * time.Second)

@@ -55,6 +55,7 @@ func TestSeedReplaysSchedule(t *testing.T) {
 	if testing.Short() {
 		kinds = kinds[len(kinds)-1:]
 	}
+
 	for _, k := range kinds {
 		t.Run(k.name, func(t *testing.T) {
 			t.Parallel()
@@ -92,6 +93,7 @@ func search(t *testing.T, kinds []kind, schedules int, hasTested func(counts) bo
 					t.Fatalf("found by schedule %d; replay: %s=%d go test ./coordinator/cluster/simulation -v -run '%s$'", n+1, seedVariable, s, t.Name())
 				}
 			}
+
 			t.Logf("%+v", sum)
 			if !hasTested(sum) {
 				t.Error("the schedules tested nothing")
@@ -129,6 +131,7 @@ func runSchedule(t *testing.T, k kind, s seed) (events []event, c counts) {
 		if k.ephemeral && k.expiresLeases && !rng.oneIn(3) {
 			minInSync = factor/2 + 1
 		}
+
 		w := newWorld(t, k, s, factor, minInSync)
 		end := w.begin()
 		w.run()
@@ -138,6 +141,7 @@ func runSchedule(t *testing.T, k kind, s seed) (events []event, c counts) {
 		violations = w.violations
 		c = w.counts
 	})
+
 	for _, violation := range violations {
 		t.Error(violation)
 	}
@@ -155,6 +159,7 @@ func (w *world) run() {
 		w.every("load", 8*time.Millisecond, w.load)
 	}
 	w.every("backups", 15*time.Second, func(randSource) { w.c.backUp() })
+
 	faults := []func(randSource){
 		w.move, w.move, w.move, w.move, w.cancelMove, w.suspect, w.suspect,
 		w.delayMaps, w.delayMaps, w.restart, w.replace, w.changeLeader,
@@ -171,6 +176,7 @@ func (w *world) run() {
 	if w.seed.newRand("changing settings").oneIn(2) {
 		faults = append(faults, w.changeSettings)
 	}
+
 	rng := w.seed.newRand("faults")
 	for range 150 {
 		pause(rng.upTo(time.Second))
@@ -184,6 +190,7 @@ func (w *world) run() {
 			return
 		}
 	}
+
 	w.waitHealthy()
 	w.checkReplicas("at the end")
 }
@@ -197,6 +204,7 @@ func (w *world) begin() (end func()) {
 		w.start(id)
 	}
 	w.place()
+
 	for _, k := range w.c.members {
 		w.every("leases of "+k.name, leaderTick, func(rng randSource) { w.c.expireLeases(rng, k) })
 		if w.kind.ephemeral {
@@ -206,6 +214,7 @@ func (w *world) begin() (end func()) {
 	if !w.kind.ephemeral {
 		w.every("operator", 500*time.Millisecond, w.operate)
 	}
+
 	return func() {
 		cancel()
 		for _, p := range w.processes() {
@@ -262,6 +271,7 @@ func (w *world) findUnhealthy() string {
 		if owner := w.checkOwners(id); owner == nil || owner.id != conf.Primary {
 			return fmt.Sprintf("%s does not own %v", conf.Primary, id)
 		}
+
 		for _, node := range w.nodes() {
 			p := w.process(node)
 			if p == nil {

@@ -125,17 +125,20 @@ func (w *world) start(id partition.NodeID) {
 		d = &disk{store: partition.StoreID(1000 + start), replicas: map[partition.ID]*replica{}, storage: memstorage.New()}
 	}
 	w.mu.Unlock()
+
 	if d.incarnation != d.accepted { // the coordinators may have accepted the last start without its knowledge
 		d.later = append(d.later, d.incarnation)
 	}
 	d.incarnation = partition.Incarnation{Number: d.incarnation.Number + 1, ID: partition.IncarnationID(start)}
 	p := &process{w: w, id: id, name: fmt.Sprintf("%s#%d", id, start), disk: d}
+
 	rng := w.seed.newRand("start", p.name)
 	config := cluster.Config{
 		NodeID: id, Coordinators: []string{"c1:1", "c2:1", "c3:1"}, Application: "simulation",
 		PeerAddr: string(id) + ":1", Network: network{p}, Clock: newClock(rng),
 		OnMap: p.handleMap, Protocol: &cluster.ProtocolConfig{}, Logger: coordinatortest.Logger(w.t).With("self", id),
 	}
+
 	if w.kind.usesStorage {
 		config.Storage = d.storage
 		config.Insecure = true
@@ -155,6 +158,7 @@ func (w *world) start(id partition.NodeID) {
 			return nil
 		}
 	}
+
 	client, err := cluster.Join(w.ctx, config)
 	pause(rng.upTo(time.Millisecond))
 	switch {
@@ -170,6 +174,7 @@ func (w *world) start(id partition.NodeID) {
 		w.report("%s: %v", p.name, err)
 		return
 	}
+
 	w.trace.add("%s has joined", p.name)
 	p.client = client
 	if !w.kind.usesStorage {
@@ -177,10 +182,12 @@ func (w *world) start(id partition.NodeID) {
 		client.Protocol().OnTakeover(p.takeOver)
 		client.Protocol().OnCopy(p.copyPartition)
 	}
+
 	w.mu.Lock()
 	w.running[id] = p
 	w.joined = append(w.joined, p)
 	w.mu.Unlock()
+
 	for id := range partition.ID(partitions) {
 		w.wg.Go(func() { p.own(id) })
 	}
@@ -242,6 +249,7 @@ func (w *world) send(rng randSource, to *cluster.Node, f func(*process) error) e
 	if p == nil || p.client.Protocol().CheckReceiver(cluster.Receiver(to)) != nil {
 		return errUnreachable
 	}
+
 	if rng.oneIn(100) && !w.calm.Load() {
 		delay := rng.upTo(3 * time.Second)
 		if rng.oneIn(2) {
@@ -252,6 +260,7 @@ func (w *world) send(rng randSource, to *cluster.Node, f func(*process) error) e
 		}
 		return errUnreachable
 	}
+
 	err := f(p)
 	pause(rng.upTo(10 * time.Millisecond))
 	return err
@@ -270,11 +279,13 @@ func (w *world) load(rng randSource) {
 			p = other
 		}
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if p == nil || w.openWrites == maxOpenWrites {
 		return
 	}
+
 	w.openWrites++
 	own := rng.split()
 	w.wg.Go(func() {

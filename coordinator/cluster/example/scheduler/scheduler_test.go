@@ -88,11 +88,13 @@ func TestJobContinuesAtNextServer(t *testing.T) {
 			}
 			return tokens[len(tokens)-1]
 		}
+
 		g := coordinatortest.New(t, 1)
 		g.Application = "scheduler"
 		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 2, Ephemeral: true}
 		g.Configure = func(c *coordinator.Config) { c.Settings = g.Settings }
 		g.Start()
+
 		jobs := writeJobs(t, "report 10ms "+web.URL)
 		stops := map[partition.NodeID]context.CancelFunc{}
 		exited := make(chan error, 2)
@@ -103,11 +105,13 @@ func TestJobContinuesAtNextServer(t *testing.T) {
 		}
 		coordinatortest.Eventually(t, "the job to run", func() bool { return latest() > 0 })
 		first := latest()
+
 		stops[g.Leader().Map().Partitions[0].Primary]()
 		if err := <-exited; err != nil {
 			t.Error(err)
 		}
 		coordinatortest.Eventually(t, "the job to run at the other server", func() bool { return latest() > first })
+
 		for _, stop := range stops {
 			stop()
 		}
