@@ -55,21 +55,26 @@ func TestRBACPolicySurvivesRestart(t *testing.T) {
 				}
 			}
 		}
+
 		check("before the first policy", http.StatusServiceUnavailable, http.StatusServiceUnavailable)
+
 		if got := c.clusterClient("n1").config; got.RBACPolicy != nil || got.OnRBACPolicy(policy) != nil {
 			t.Fatalf("got policy %+v at the first start, want none", got.RBACPolicy)
 		}
 		check("with a policy", http.StatusNotFound, http.StatusForbidden)
+
 		c.stop("n1")
 		path := filepath.Join(c.dirs["n1"], "rbac-policy.json")
 		if content, err := os.ReadFile(path); err != nil || strings.Contains(string(content), text[12:]) {
 			t.Errorf("got %s, %v, want no secret on disk", content, err)
 		}
+
 		c.start("n1")
 		check("after a restart", http.StatusNotFound, http.StatusForbidden)
 		if got := c.clusterClient("n1").config.RBACPolicy; got == nil || got.Version != 7 {
 			t.Errorf("got policy %+v for the coordinators, want version 7", got)
 		}
+
 		c.stop("n1")
 		if err := os.WriteFile(path, []byte("damaged"), 0o600); err != nil {
 			t.Fatal(err)

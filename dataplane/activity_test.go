@@ -30,12 +30,14 @@ func TestRestartKeepsTraffic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		path := filepath.Join(c.dirs["n1"], trafficFile)
+
 		c.putAll(0, 5, "n1")
 		<-time.After(status.TrafficStep + time.Second)
 		before := c.report("n1").Traffic
 		if _, err := os.Stat(path); err != nil {
 			t.Errorf("a crash would lose the traffic: %v", err)
 		}
+
 		c.putAll(0, 3, "n1")
 		c.stop("n1")
 		c.start("n1")
@@ -62,6 +64,7 @@ func TestReportHasFailingRequests(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.stop("n2")
 		c.stop("n3")
+
 		for _, step := range []struct {
 			method, path, body string
 			timeout            time.Duration
@@ -72,6 +75,7 @@ func TestReportHasFailingRequests(t *testing.T) {
 			{http.MethodPost, "/v1/batch?timeout=1s", `{"operations":[{"op":"put","key":"k","value":"v"}]}`, time.Minute, true},
 		} {
 			<-time.After(15 * time.Second)
+
 			client := *c.client
 			client.Timeout = step.timeout
 			for began := time.Now(); time.Since(began) < 10*time.Second; <-time.After(time.Second) {
@@ -81,6 +85,7 @@ func TestReportHasFailingRequests(t *testing.T) {
 					response.Body.Close()
 				}
 			}
+
 			if got := c.report("n1").Stats.Failures; (got != nil) != step.want {
 				t.Errorf("%+v: got the failures %+v", step, got)
 			}
@@ -98,6 +103,7 @@ func TestOnePipeliningConnectionMakesKeyHot(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
+
 		for range 40 {
 			io.WriteString(conn, strings.Repeat("*2\r\n$3\r\nGET\r\n$1\r\nx\r\n", 100))
 			io.CopyN(io.Discard, conn, 100*int64(len("$-1\r\n")))

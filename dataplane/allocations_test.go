@@ -26,6 +26,7 @@ import (
 func TestWriteAllocations(t *testing.T) { // the runtime counts for all goroutines, so the test is not parallel
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+
 	value := strings.Repeat("v", 100)
 	puts := fmt.Sprintf(`[{"op":"put","key":"{k}a","value":%q},{"op":"put","key":"{k}b","value":%[1]q}]`, value)
 	set := "$3\r\nSET\r\n$1\r\nk\r\n$100\r\n" + value + "\r\n"
@@ -33,15 +34,18 @@ func TestWriteAllocations(t *testing.T) { // the runtime counts for all goroutin
 		return fmt.Sprintf("%s HTTP/1.1\r\nHost: 127.0.0.1\r\n%sContent-Length: %d\r\n\r\n%s", target, header, len(body), body)
 	}
 	const ok, isJSON = "HTTP/1.1 20", "Content-Type: application/json\r\n"
+
 	batchObjects := uint64(131)
 	if slices.Contains(build.Default.ReleaseTags, "go1.27") { // the same code allocates more with that Go
 		batchObjects++
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 1, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
 		<-time.After(10 * time.Second) // the primary gets its lease
 		c.makePrimary("n1")
 		c.putAll(0, 20, "n1", "n2")
+
 		for _, w := range []struct {
 			name              string
 			at                partition.NodeID
@@ -65,6 +69,7 @@ func TestWriteAllocations(t *testing.T) { // the runtime counts for all goroutin
 			if w.response == ok {
 				address = c.node(w.at).HTTPAddr()
 			}
+
 			objects, bytes := leastAllocations(t, address, w.request, w.response)
 			t.Logf("%s: %d objects, %d bytes", w.name, objects, bytes)
 			if objects > w.objects || bytes > w.bytes {
@@ -90,6 +95,7 @@ func leastAllocations(t *testing.T, address, request, response string) (objects,
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	var counts, sizes []uint64
 	var before, after runtime.MemStats
 	buffer := make([]byte, 4096)
@@ -107,6 +113,7 @@ func leastAllocations(t *testing.T, address, request, response string) (objects,
 		counts = append(counts, after.Mallocs-before.Mallocs)
 		sizes = append(sizes, after.TotalAlloc-before.TotalAlloc)
 	}
+
 	const warmUp = 20 // the first writes may include work for the previous kind of request
 	return slices.Min(counts[warmUp:]), slices.Min(sizes[warmUp:])
 }
@@ -120,9 +127,11 @@ func TestReadAllocations(t *testing.T) {
 		<-time.After(10 * time.Second) // the primary gets its lease
 		c.makePrimary("n1")
 		c.putAll(0, 20, "n1", "n2")
+
 		n := c.node("n2")
 		leastAllocations(t, n.RedisAddr(), "SET k v\nSET t v EX 3600\n", "+OK\r\n+OK\r\n")
 		<-time.After(2 * time.Second) // the secondary applies the writes, and gets a grant
+
 		for _, r := range []struct {
 			name, address, request, response string
 			objects, bytes                   uint64

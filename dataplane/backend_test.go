@@ -26,11 +26,13 @@ func TestRequestIDsMatchModel(t *testing.T) {
 	if testing.Short() {
 		seeds = 1
 	}
+
 	for seed := range seeds {
 		random := rand.New(rand.NewPCG(seed, 1))
 		r := &requestIDs{origin: 7, incarnation: partition.Incarnation{Number: 3, ID: 33}}
 		var open []uint64 // sorted
 		maxOpen := 1 << random.IntN(15)
+
 		for range 40_000 {
 			if len(open) == 0 || (len(open) < maxOpen && random.IntN(3) > 0) {
 				want := r.newest + 1
@@ -44,6 +46,7 @@ func TestRequestIDsMatchModel(t *testing.T) {
 				open = append(open, id.Counter)
 				continue
 			}
+
 			i := random.IntN(len(open))
 			if random.IntN(4) > 0 {
 				i = 0 // most requests end in order
@@ -58,6 +61,7 @@ func TestRequestIDsFromManyGoroutines(t *testing.T) {
 	t.Parallel()
 	r := &requestIDs{origin: 1, incarnation: partition.Incarnation{Number: 1, ID: 1}}
 	slow, _ := r.OpenRequest()
+
 	var group sync.WaitGroup
 	for range 8 {
 		group.Go(func() {
@@ -71,6 +75,7 @@ func TestRequestIDsFromManyGoroutines(t *testing.T) {
 		})
 	}
 	group.Wait()
+
 	r.CloseRequest(slow)
 	if _, lowest := r.OpenRequest(); lowest != r.newest {
 		t.Errorf("lowest open number with one open request: got %d, want %d", lowest, r.newest)
@@ -92,6 +97,7 @@ func BenchmarkRequestIDs(b *testing.B) {
 func TestConditionFailsAfterBrokenConnection(t *testing.T) {
 	t.Parallel()
 	const transaction = `{"checks":[{"key":"k","absent":true}],"then":[{"op":"put","key":"k","value":"v"}]`
+
 	for _, test := range []struct {
 		name, method, path, body string
 		status                   int
@@ -110,6 +116,7 @@ func TestConditionFailsAfterBrokenConnection(t *testing.T) {
 				if status, body := c.do("n2", http.MethodPut, "k", []byte(strings.Repeat("large", 100_000))); status != http.StatusCreated {
 					t.Fatalf("put: got %d %s, want 201", status, body)
 				}
+
 				for _, lost := range [][2]partition.NodeID{{"n2", "n1"}, {"n1", "n2"}} {
 					r, err := http.NewRequestWithContext(t.Context(), test.method, "http://"+c.node("n2").HTTPAddr()+test.path, strings.NewReader(test.body))
 					if err != nil {
@@ -119,6 +126,7 @@ func TestConditionFailsAfterBrokenConnection(t *testing.T) {
 					if test.method == http.MethodPut {
 						r.Header.Set("If-None-Match", "*")
 					}
+
 					synctest.Wait() // the next write is the request, or its response
 					c.network.Drop(string(lost[0]), string(lost[1]))
 					response, err := c.client.Do(r)
@@ -148,6 +156,7 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 		c.do("n4", http.MethodDelete, "key-0", nil)
 		c.do("n4", http.MethodPut, "{tag}", nil)
 		tagged := partition.OfString("{tag}", partitions)
+
 		check := func(at partition.NodeID, prefix string, ids ...partition.ID) {
 			t.Helper()
 			all := []string{"{tag}"}
@@ -155,11 +164,13 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 				all = append(all, fmt.Sprintf("key-%d", i))
 			}
 			all = slices.DeleteFunc(all, func(key string) bool { return !slices.Contains(ids, partition.OfString(key, partitions)) })
+
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
 			if got, _, err := listing.Count(ctx, c.node(at).backend, ids, false); err != nil || got[0] != int64(len(all)) {
 				t.Errorf("count of %v at %s: got %d, %v, want %d", ids, at, got, err, len(all))
 			}
+
 			q := &listing.Query{Prefix: []byte(prefix), Limit: 100, MaxBytes: 1 << 20}
 			page, err := listing.GatherFrom(ctx, c.node(at).backend, q, ids, func(int) bool { return true })
 			var got []string
@@ -172,6 +183,7 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 				t.Errorf("keys %q of %v at %s: got %q, %v, want %q", prefix, ids, at, got, err, want)
 			}
 		}
+
 		for _, at := range []partition.NodeID{"n1", "n2", "n3", "n4", "n5"} {
 			check(at, "", 0, 1, 2, 3, 4, 5, 6, 7)
 			check(at, "", 6, 1, 6)
@@ -190,6 +202,7 @@ func TestCountAndPagesOfSomePartitions(t *testing.T) {
 		if got, _, err := listing.Count(ctx, c.node(at).backend, []partition.ID{0, 1}, false); err == nil || got[0] != 0 {
 			t.Errorf("count without a primary: got %d, %v, want an error", got, err)
 		}
+
 		c.removeFromInSync(failed)
 		check(at, "", 0, 1, 2, 3, 4, 5, 6, 7)
 	})
@@ -201,6 +214,7 @@ func TestNodeStateOfNodesThatShareNoPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, 1)
 		<-time.After(time.Minute) // idle connections stay
+
 		m := c.node("n1").backend.Map()
 		var idle []partition.NodeID
 		for _, n := range m.Nodes {
@@ -208,6 +222,7 @@ func TestNodeStateOfNodesThatShareNoPartition(t *testing.T) {
 				idle = append(idle, n.ID)
 			}
 		}
+
 		want := func(after time.Duration, at, of partition.NodeID, state string) {
 			t.Helper()
 			<-time.After(after)
@@ -215,15 +230,19 @@ func TestNodeStateOfNodesThatShareNoPartition(t *testing.T) {
 				t.Errorf("after %v, %s sees %s as %s, want %s", after, at, of, got, state)
 			}
 		}
+
 		for _, at := range m.Nodes {
 			for _, of := range m.Nodes {
 				want(0, at.ID, of.ID, "live")
 			}
 		}
+
 		c.network.CutBoth(string(idle[0]), string(idle[1]))
 		want(10100*time.Millisecond, idle[0], idle[1], "unreachable")
+
 		c.network.HealAll()
 		want(5*time.Second, idle[0], idle[1], "live")
+
 		c.stop(idle[1])
 		want(10*time.Millisecond, idle[0], idle[1], "unreachable")
 	})

@@ -23,6 +23,7 @@ func TestCaptureNamesPartitionThatIsNotHeld(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.makePrimary("n3")
 		c.putAll(0, 1, "n1")
+
 		turn := make(chan struct{}, 1)
 		other := hold.Request{ID: 1, Partitions: []partition.ID{0}}
 		call := func(ctx context.Context, request []byte) ([]byte, error) { // another backup is always there first
@@ -33,6 +34,7 @@ func TestCaptureNamesPartitionThatIsNotHeld(t *testing.T) {
 			}
 			return c.captureCall("n1")(ctx, request)
 		}
+
 		_, err := capture.Run(t.Context(), call, capture.Options{}, func(capture.Piece) error { return nil })
 		for _, want := range []string{"10 attempts", "partition-0 on node n3: another backup"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
@@ -132,6 +134,7 @@ func TestCaptureLeavesNodeThatIsCutOff(t *testing.T) {
 			for _, other := range others {
 				c.network.CutBoth("n1", other)
 			}
+
 			var hasFailed atomic.Bool
 			call := func(ctx context.Context, request []byte) ([]byte, error) { // as the command with two servers
 				if hasFailed.Load() {
@@ -143,6 +146,7 @@ func TestCaptureLeavesNodeThatIsCutOff(t *testing.T) {
 				}
 				return reply, err
 			}
+
 			if values, _ := c.capture(call, 0, nil, nil).contents(t); len(values) != 4 {
 				t.Errorf("cut from %v: got %d keys, want 4", others, len(values))
 			}
@@ -156,6 +160,7 @@ func TestSlowCaptureHasOneSnapshotOpenAndSurvivesFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 4)
 		c.fill(40)
+
 		var seen sync.Map
 		var isDamaged atomic.Bool
 		call := func(ctx context.Context, request []byte) ([]byte, error) {
@@ -168,6 +173,7 @@ func TestSlowCaptureHasOneSnapshotOpenAndSurvivesFailures(t *testing.T) {
 			}
 			return reply, err
 		}
+
 		var order []partition.ID
 		c.capture(call, 6<<10, nil, func(p capture.Piece) { order = append(order, p.Partition) })
 		if order = slices.Compact(order); len(order) != 4 {
@@ -183,6 +189,7 @@ func TestEntriesContinueAtAnotherReplica(t *testing.T) {
 			c := newCluster(t, 3, 1)
 			c.makePrimary("n1")
 			c.putAll(0, 1, "n1")
+
 			got := c.capture(c.captureCall("n1"), 0, nil, func(p capture.Piece) {
 				if p.IsFirst {
 					c.stop(lost)

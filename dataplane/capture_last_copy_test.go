@@ -21,15 +21,18 @@ func TestCaptureSavesLastCopy(t *testing.T) {
 		c.putAll(0, 20, "n2")
 		c.fill(8)
 		c.do("n2", http.MethodPut, "last", []byte("acknowledged"))
+
 		for _, id := range []partition.NodeID{"n2", "n3"} {
 			c.stop(id)
 		}
 		c.removeFromInSync("n3")
 		c.removeFromInSync("n2")
+
 		first := c.capture(c.captureCall("n1"), 0, nil, nil)
 		if tail := c.node("n1").replicas.executors.Tail(partition.Of([]byte("last"), 4)); len(tail) < 2 {
 			t.Fatalf("the tail is %v, want an acknowledged write in it", tail)
 		}
+
 		second := c.capture(c.captureCall("n1"), 0, first, nil)
 		for _, got := range []*captured{first, second} {
 			if values, _ := got.contents(t); len(values) != 29 || string(values["last"].Value) != "acknowledged" {
@@ -50,6 +53,7 @@ func TestPartialCaptureSkipsUnavailablePartitions(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, 16)
 				c.putAll(0, 20, "n1")
+
 				var want []partition.ID
 				c.coordinators.changeMap(func(m *partition.Map) { // each partition keeps one replica
 					for i, p := range m.Partitions {
@@ -61,6 +65,7 @@ func TestPartialCaptureSkipsUnavailablePartitions(t *testing.T) {
 						}
 					}
 				})
+
 				fail := sync.OnceFunc(func() {
 					for _, id := range test.down {
 						c.stop(id)
@@ -70,6 +75,7 @@ func TestPartialCaptureSkipsUnavailablePartitions(t *testing.T) {
 					fail()
 					synctest.Wait()
 				}
+
 				began := time.Now()
 				got, err := capture.Run(t.Context(), c.captureCall("n1"), capture.Options{IsPartial: true}, func(capture.Piece) error { fail(); return nil })
 				if err != nil || !slices.Equal(got.Skipped, want) || time.Since(began) > 40*time.Second {

@@ -64,6 +64,7 @@ func (c *testCluster) capture(call capture.Call, rate int64, previous *captured,
 		got.snapshots = maps.Clone(previous.snapshots)
 		got.entries = maps.Clone(previous.entries)
 	}
+
 	var err error
 	got.Result, err = capture.Run(c.t.Context(), call, o, func(p capture.Piece) error {
 		if p.IsFirst {
@@ -81,6 +82,7 @@ func (c *testCluster) capture(call capture.Call, rate int64, previous *captured,
 		}
 		return nil
 	})
+
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -186,6 +188,7 @@ func TestCaptureHasOnePointInTime(t *testing.T) {
 				c := newConfiguredCluster(t, 3, partitions, func(c *Config) { c.WatchHistory = 1 << 20 })
 				c.fill(fillers)
 				acknowledged, stop := c.countUp(numbers)
+
 				call := c.captureCall("n1")
 				if test.losesReplies {
 					whole := call
@@ -198,6 +201,7 @@ func TestCaptureHasOnePointInTime(t *testing.T) {
 						return reply, err
 					}
 				}
+
 				before := acknowledged.Load()
 				began := time.Now()
 				fault := sync.OnceFunc(func() { test.fault(c) })
@@ -213,6 +217,7 @@ func TestCaptureHasOnePointInTime(t *testing.T) {
 				if !test.losesReplies && test.copiesAgain != (got.begun > partitions) { // a lost last piece costs its partition
 					t.Errorf("%d copies of %d partitions have begun; want more: %t", got.begun, partitions, test.copiesAgain)
 				}
+
 				values, _ := got.contents(t)
 				var all []int
 				for i := range numbers {
@@ -235,11 +240,13 @@ func TestCaptureSkipsUnchangedPartitions(t *testing.T) {
 		c.putAll(0, 20, "n1")
 		call := c.node("n1").captures.Call
 		first := c.capture(call, 0, nil, nil)
+
 		changed := partition.OfString("key-0", 4)
 		late := 1
 		for partition.OfString(fmt.Sprint("key-", late), 4) == changed {
 			late++
 		}
+
 		c.do("n1", http.MethodDelete, "key-0", nil)
 		second := c.capture(call, 0, first, func(p capture.Piece) {
 			if p.IsFirst { // Run has found the other partitions unchanged by now
@@ -249,6 +256,7 @@ func TestCaptureSkipsUnchangedPartitions(t *testing.T) {
 		if values, _ := second.contents(t); len(values) != 18 || second.begun != 1 || slices.Index(second.Continues, false) != int(changed) {
 			t.Errorf("got %d keys, %d copies and continues %v, want 18 keys and a copy of %s", len(values), second.begun, second.Continues, changed)
 		}
+
 		second.Points[changed].Hash++
 		if third := c.capture(call, 0, second, nil); third.begun != 1 || third.Continues[changed] {
 			t.Errorf("another hash: got %d copies and continues %v, want a copy of %s", third.begun, third.Continues, changed)
@@ -260,6 +268,7 @@ func TestCaptureHasTimeLeftAndResults(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
+
 		put := func(key string) {
 			request, _ := http.NewRequest(http.MethodPut, "http://"+c.node("n1").HTTPAddr()+"/v1/kv/"+key+"?ttl=1h", strings.NewReader("v"))
 			request.Header = http.Header{"Idempotency-Key": {key}, "Content-Type": {"text/plain"}}
@@ -268,6 +277,7 @@ func TestCaptureHasTimeLeftAndResults(t *testing.T) {
 				t.Fatalf("put %s: got %v and %v, want 2xx", key, response, err)
 			}
 		}
+
 		put("in-snapshot")
 		<-time.After(5 * time.Second)
 		got := c.capture(c.captureCall("n1"), 0, nil, func(p capture.Piece) {
@@ -275,6 +285,7 @@ func TestCaptureHasTimeLeftAndResults(t *testing.T) {
 				put("in-entry")
 			}
 		})
+
 		values, results := got.contents(t)
 		for key, age := range map[string]time.Duration{"in-snapshot": 5 * time.Second, "in-entry": 0} {
 			if v := values[key]; v.Format != "text/plain" || (time.Hour-v.TTL).Round(time.Second) != age {
@@ -284,10 +295,12 @@ func TestCaptureHasTimeLeftAndResults(t *testing.T) {
 		if len(results) != 2 || results[0].TTL.Round(time.Second) != 10*time.Minute-5*time.Second {
 			t.Errorf("got results %+v, want two, with the time that they have left", results)
 		}
+
 		got.Points[0].Now += entry.LoggedTime(time.Hour / time.Millisecond)
 		if values, results := got.contents(t); len(values)+len(results) > 0 {
 			t.Errorf("an hour later: got %+v and %+v, want nothing", values, results)
 		}
+
 		snapshot := got.snapshots[0]
 		entries := got.entries[0]
 		flipped := bytes.Clone(entries[0])
@@ -330,6 +343,7 @@ func TestCaptureLaysTransactionOverSnapshot(t *testing.T) {
 		for _, key := range []string{"deleted", "kept", "sum", "touched"} {
 			c.do("n1", http.MethodPut, "%7Bt%7D"+key, []byte("1"))
 		}
+
 		got := c.capture(c.captureCall("n1"), 0, nil, func(p capture.Piece) {
 			if !p.IsFirst {
 				return
@@ -341,6 +355,7 @@ func TestCaptureLaysTransactionOverSnapshot(t *testing.T) {
 				t.Errorf("got %v and %v, want 200", response, err)
 			}
 		})
+
 		values, _ := got.contents(t)
 		all := map[string]string{}
 		for key, v := range values {

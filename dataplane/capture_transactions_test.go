@@ -66,16 +66,19 @@ func TestBackupCompletesCommittedTransaction(t *testing.T) {
 			t.Fatal(err)
 		}
 		r := backup.Repository{Bucket: b}
+
 		want := func(m *backup.Manifest, keys int64, isDamaged bool, inDoubt ...string) {
 			t.Helper()
 			if got, named, err := r.Verify(t.Context(), m); got.Keys != keys || !slices.Equal(named, inDoubt) || (err != nil) != isDamaged {
 				t.Errorf("got %d keys, %q in doubt, and %v; want %d and %q", got.Keys, named, err, keys, inDoubt)
 			}
 		}
+
 		keys := keysIn(2, 2)
 		c.sendStep(replica.Prepare, keys[0], strings.Repeat(".", transaction.MaxBytes-1024), replica.Voted)
 		prepared := c.backUp(r, "prepared")
 		want(prepared, 0, false)
+
 		prepared.Missing = []partition.ID{1}
 		want(prepared, 0, false, keys[0])
 
@@ -86,6 +89,7 @@ func TestBackupCompletesCommittedTransaction(t *testing.T) {
 		}
 		want(decided, 2, false)
 		want(c.backUp(r, "unchanged"), 2, false)
+
 		decided.Partitions[1].Snapshot[0].Checksum++
 		want(decided, 1, true)
 	})

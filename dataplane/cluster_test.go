@@ -64,6 +64,7 @@ func newConfiguredCluster(t *testing.T, nodes, partitions int, configure func(*C
 			c.stop(id)
 		}
 	})
+
 	var starting sync.WaitGroup
 	for i := range nodes {
 		id := partition.NodeID(fmt.Sprintf("n%d", i+1))
@@ -71,6 +72,7 @@ func newConfiguredCluster(t *testing.T, nodes, partitions int, configure func(*C
 		starting.Go(func() { c.start(id) })
 	}
 	starting.Wait()
+
 	c.coordinators.changeMap(func(m *partition.Map) {
 		slices.SortFunc(m.Nodes, func(a, b partition.Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
 		placed, err := partition.Place(m.Nodes, m.Settings, rand.Uint32)
@@ -118,6 +120,7 @@ func (c *testCluster) start(id partition.NodeID) {
 	if os.Getenv("HOLDFAST_TEST_LOG") != "" {
 		level = slog.LevelDebug
 	}
+
 	c.mu.Lock()
 	dir := c.dirs[id]
 	c.mu.Unlock()
@@ -129,11 +132,13 @@ func (c *testCluster) start(id partition.NodeID) {
 	}
 	config.WALRetention = 32 << 20 // larger WAL segments take longer to allocate and to read than most tests run
 	c.configure(&config)
+
 	n, err := start(context.Background(), config, c.coordinators.join)
 	if err != nil {
 		c.t.Errorf("start %s: %v", id, err)
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.nodes[id] = n
@@ -185,6 +190,7 @@ func (c *testCluster) removeFromInSync(id partition.NodeID) {
 			if len(left) == len(p.Replicas) || len(left) == 0 {
 				continue
 			}
+
 			primary := p.Primary
 			if primary == id {
 				primary = left[0].Node
@@ -327,6 +333,7 @@ func (c *testCluster) metric(id partition.NodeID, name string, labels ...string)
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	total := 0.0
 	for _, f := range families {
 		if f.GetName() != name {

@@ -21,6 +21,7 @@ func TestRedisUsesClusterTime(t *testing.T) {
 		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
 		c.node("n2").cluster.clock.SimulateSkew(time.Hour)
 		<-time.After(time.Until(time.Now().Truncate(time.Second).Add(3100 * time.Millisecond)))
+
 		raw, err := memnet.DialHTTP(t.Context(), "tcp", c.node("n2").RedisAddr())
 		if err != nil {
 			t.Fatal(err)
@@ -44,6 +45,7 @@ func TestRedisUsesClusterTime(t *testing.T) {
 				t.Errorf("%s: got %v, %v, want %s", step[0], got, err, step[1])
 			}
 		}
+
 		if got, want := c.metric("n2", "holdfast_clock_offset_seconds"), time.Hour.Seconds(); math.Round(got) != want {
 			t.Errorf("got the offset %v, want %v", got, want)
 		}

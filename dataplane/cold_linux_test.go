@@ -28,6 +28,7 @@ func (c *testCluster) evict() {
 			c.t.Fatal(err)
 		}
 	}
+
 	<-time.After(time.Second) // the secondaries apply the last entries
 	for _, n := range c.nodes {
 		for id := range n.replicas.storage.Sizes {
@@ -36,6 +37,7 @@ func (c *testCluster) evict() {
 			snapshot.Close()
 		}
 	}
+
 	self, err := procfs.Self()
 	check(err)
 	maps, err := self.ProcMaps()
@@ -51,6 +53,7 @@ func (c *testCluster) evict() {
 		check(unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED))
 		file.Close()
 	}
+
 	<-time.After(time.Second) // storage no longer trusts its last checks
 }
 
@@ -101,10 +104,12 @@ func TestNoExecutorWaitsForTheDisk(t *testing.T) {
 		c.wantStatus("n1", 201, "PUT /v1/kv/once", "v", "Idempotency-Key: first")
 		conn := c.dialRedis("n1")
 		c.runRedis(conn, "SET counter 1 -> +OK\nHSET hash f v -> :1")
+
 		overHTTP := func(want int, request, body string, header ...string) func() {
 			return func() { c.wantStatus("n1", want, request, body, header...) }
 		}
 		overRedis := func(script string) func() { return func() { c.runRedis(conn, script) } }
+
 		for _, test := range []struct {
 			name, reader string
 			run          func()
@@ -151,6 +156,7 @@ func TestSaturatedDiskDelaysOnlyColdRequests(t *testing.T) {
 		c.evict()
 		c.checkLarge("n1", "{a}", 20)
 		c.wantStatus("n1", 200, "GET /v1/kv?prefix={a}1", "")
+
 		hang := make(chan struct{})
 		for _, n := range c.nodes {
 			for _, q := range []*executor.ColdQueue{n.replicas.cold.Keys, n.replicas.cold.Lists} {
@@ -160,6 +166,7 @@ func TestSaturatedDiskDelaysOnlyColdRequests(t *testing.T) {
 			}
 		}
 		synctest.Wait()
+
 		c.wantStatus("n1", 200, "GET /v1/kv?prefix={a}1", "")
 		for id := range c.nodes {
 			c.checkLarge(id, "{a}", 20)
@@ -168,9 +175,11 @@ func TestSaturatedDiskDelaysOnlyColdRequests(t *testing.T) {
 				c.wantStatus(id, 429, request+"timeout=1s", "")
 			}
 		}
+
 		// A transaction does not queue behind these reads while it holds locks.
 		c.wantStatus("n1", 200, "POST /v1/txn",
 			`{"then":[{"op":"delete","key":"{a}zz"},{"op":"delete","key":"b"},{"op":"delete","key":"c"},{"op":"delete","key":"d"}]}`)
+
 		close(hang)
 		c.checkLarge("n1", "{a}z", 40)
 	})

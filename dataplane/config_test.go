@@ -59,6 +59,7 @@ func TestValidateReturnsAllErrors(t *testing.T) {
 	if err := good.Validate(); err != nil {
 		t.Fatalf("defaults: got %v, want no error", err)
 	}
+
 	bad := Config{
 		HTTPAddr: "0.0.0.0:80", PeerAddr: "nonsense", Coordinators: []string{"a"}, Executors: 99,
 	}.WithDefaults()

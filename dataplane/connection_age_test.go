@@ -34,6 +34,7 @@ func TestOldConnectionsAreReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 2, 1, func(c *Config) { c.Limits.MaxConnectionAge = 4 * time.Second })
 		user := c.clientOfAll()
+
 		connections := 0
 		ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{
 			GetConn: func(addr string) {
@@ -47,6 +48,7 @@ func TestOldConnectionsAreReplaced(t *testing.T) {
 				}
 			},
 		})
+
 		for range 12 {
 			<-time.After(time.Second)
 			if _, err := user.Put(ctx, "k", nil); err != nil {
@@ -71,6 +73,7 @@ func TestWatchesReturnToRestartedNode(t *testing.T) {
 		addr = c.node("n1").HTTPAddr()
 		c.stop("n1")
 		c.removeFromInSync("n1")
+
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		seen := map[client.EventKind]int{}
@@ -82,6 +85,7 @@ func TestWatchesReturnToRestartedNode(t *testing.T) {
 				}
 			}
 		})
+
 		<-time.After(4 * time.Second)
 		c.start("n1")
 		const writes = 25
@@ -94,6 +98,7 @@ func TestWatchesReturnToRestartedNode(t *testing.T) {
 		if got := c.metric("n1", "holdfast_gateway_watches"); got != 2 {
 			t.Errorf("n1 has %v watches and waits, want 2", got)
 		}
+
 		cancel()
 		running.Wait()
 		if seen[client.EventPut] != writes || seen[client.EventResync] > 0 {
@@ -109,6 +114,7 @@ func TestOldRedisConnectionClosesAfterItsTransaction(t *testing.T) {
 			c.RedisAddr = "127.0.0.1:0"
 			c.Redis.MaxConnectionAge = time.Second
 		})
+
 		for addr, wantClosed := range map[string]bool{c.node("n1").RedisAddr(): true, c.node("n1").RedisClusterAddr(): false} {
 			for _, commands := range []string{"WATCH k,GET k,UNWATCH", "MULTI,SET k v,EXEC"} {
 				conn := c.dialRedisAddr(addr)

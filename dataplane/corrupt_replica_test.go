@@ -49,6 +49,7 @@ func (c *testCluster) corruptWAL(id partition.NodeID) {
 	c.mu.Lock()
 	dir := c.dirs[id]
 	c.mu.Unlock()
+
 	e, err := storage.Open(storage.Options{Dir: dir, NodeID: id, AddressSpace: 1 << 30})
 	if err != nil {
 		c.t.Fatal(err)
@@ -58,6 +59,7 @@ func (c *testCluster) corruptWAL(id partition.NodeID) {
 			c.t.Error(err)
 		}
 	}()
+
 	for _, r := range e.TakeRecovered() {
 		if len(r.Log) == 0 || r.Log[len(r.Log)-1].Kind != entry.Put {
 			continue
@@ -82,9 +84,11 @@ func TestReplicaThatDiffersIsReplaced(t *testing.T) {
 					c.Timings = replica.DefaultTimings()
 					c.Timings.HashCheckInterval = 200 * time.Millisecond
 				})
+
 				c.putAll(0, 50, "n1", "n2", "n3")
 				equal := func(id partition.NodeID) float64 { return c.metric(id, "holdfast_hash_checks_total", "equal") }
 				waittest.Eventually(t, "a hash check with equal hashes", func() bool { return equal("n1")+equal("n2") > 0 })
+
 				c.stop(id)
 				c.corruptWAL(id)
 				c.start(id)
@@ -105,12 +109,14 @@ func TestReplicaWithDamagedFileIsReplaced(t *testing.T) {
 			smallLimits(c)
 			c.ScrubRate = 1 << 30
 		})
+
 		value := func(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "value %d;", i), 200) }
 		for i := range 200 {
 			if status, body := c.do("n1", http.MethodPut, fmt.Sprintf("big-%d", i), value(i)); status/100 != 2 {
 				t.Fatalf("put big-%d: got %d %s, want 2xx", i, status, body)
 			}
 		}
+
 		c.corruptFiles("n2", []byte("big-"))
 		c.waitReplaced("n2")
 		for i := range 200 {
@@ -171,6 +177,7 @@ func (c *testCluster) corruptFile(path string, text []byte) (changed int) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	for at := bytes.Index(content, text); at >= 0 && changed < 1000; changed++ {
 		at += len(text)
 		if _, err := f.WriteAt([]byte{content[at] ^ 0x40}, int64(at)); err != nil {
@@ -183,6 +190,7 @@ func (c *testCluster) corruptFile(path string, text []byte) (changed int) {
 		}
 		at += next
 	}
+
 	if err := f.Close(); err != nil {
 		c.t.Fatal(err)
 	}
@@ -202,8 +210,10 @@ func TestOnlyReplicaIsKeptWhenDamaged(t *testing.T) {
 		for i := range 200 {
 			c.tryPut(fmt.Sprint("other-", i), "", bytes.Repeat([]byte("damage me;"), 200))
 		}
+
 		c.corruptFiles("n1", []byte("damage m"))
 		waittest.Eventually(t, "the mark in a heartbeat", func() bool { return len(c.node("n1").heartbeat().CorruptReplicas) == 1 })
+
 		c.stop("n1")
 		scrubRate = -1
 		c.start("n1")
@@ -211,6 +221,7 @@ func TestOnlyReplicaIsKeptWhenDamaged(t *testing.T) {
 		if registered.StoredReplicas[0].Mark != partition.Damaged || len(registered.Report().CorruptReplicas) != 1 {
 			t.Errorf("got registration %+v and heartbeat %+v, want the mark in both", registered.StoredReplicas, registered.Report())
 		}
+
 		c.checkAll(0, 20, "n1")
 		if status, body := c.do("n1", http.MethodGet, "absent?timeout=1s", nil); status != http.StatusServiceUnavailable {
 			t.Errorf("a key that the damage may hide: got %d %s, want 503", status, body)
@@ -226,6 +237,7 @@ func TestUnsafeRecoveryClearsMark(t *testing.T) {
 			smallLimits(c)
 			c.ScrubRate = 1 << 30
 		})
+
 		isMarked := func() bool { return len(c.node("n1").heartbeat().CorruptReplicas) > 0 }
 		want := func(when string, status int, marked bool) {
 			t.Helper()
@@ -242,16 +254,20 @@ func TestUnsafeRecoveryClearsMark(t *testing.T) {
 			})
 			<-time.After(5 * time.Second)
 		}
+
 		c.putLarge("large", 100)
 		want("intact", http.StatusNotFound, false)
+
 		c.corruptFiles("n1", []byte("larg"))
 		waittest.Eventually(t, "the mark", isMarked)
 		accept()
 		want("recovery with damage", http.StatusServiceUnavailable, true)
+
 		c.corruptFiles("n1", []byte("larg")) // the same bits flip back
 		want("damage gone", http.StatusServiceUnavailable, true)
 		accept()
 		want("recovery without damage", http.StatusNotFound, false)
+
 		c.stop("n1")
 		c.start("n1")
 		want("restart", http.StatusNotFound, false)
@@ -270,12 +286,14 @@ func TestReplicaWithDamagedIndexIsReplaced(t *testing.T) {
 					smallLimits(c)
 					c.ScrubRate = 1 << 30
 				})
+
 				value := func(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "value %d;", i), 50) }
 				for i := range 100 {
 					if status := c.tryPut(fmt.Sprintf("kept-%d?ttl=1h", i), fmt.Sprintf("id-%d", i), value(i)); status/100 != 2 {
 						t.Fatalf("put kept-%d: got %d, want 2xx", i, status)
 					}
 				}
+
 				var load sync.WaitGroup
 				var end atomic.Bool
 				load.Go(func() {
@@ -286,11 +304,13 @@ func TestReplicaWithDamagedIndexIsReplaced(t *testing.T) {
 				})
 				defer load.Wait()
 				defer end.Store(true)
+
 				waittest.Eventually(t, "the damage found by n2", func() bool {
 					c.corruptItem("n2", bucket) // again, in case a flush has just moved the item
 					<-time.After(time.Second)
 					return c.isQuarantined("n2")
 				})
+
 				c.waitReplaced("n2")
 				for i := range 100 {
 					if status, body := c.do("n2", http.MethodGet, fmt.Sprintf("kept-%d", i), nil); status != http.StatusOK || body != string(value(i)) {
@@ -342,6 +362,7 @@ func (c *testCluster) corruptItem(id partition.NodeID, bucket string) {
 			if len(item) == 0 || at < 0 {
 				continue
 			}
+
 			f, err := os.OpenFile(path, os.O_RDWR, 0)
 			if err != nil {
 				c.t.Fatal(err)
@@ -367,12 +388,14 @@ func itemOf(t *testing.T, content []byte, bucket string) (item []byte) {
 	if err := os.WriteFile(path, content, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, Timeout: time.Second})
 	if err != nil {
 		return nil
 	}
 	defer db.Close() //nolint:errcheck // a copy
 	defer func() { _ = recover() }()
+
 	_ = db.View(func(tx *bbolt.Tx) error {
 		if b := tx.Bucket([]byte(bucket)); b != nil {
 			k, v := b.Cursor().Last() // flushes read the first

@@ -39,12 +39,14 @@ func TestFencedNodeServesNothing(t *testing.T) {
 		if status, _ := c.request(n1, http.MethodGet, "/livez", nil); status != http.StatusOK {
 			t.Errorf("/livez: got %d, want 200", status)
 		}
+
 		for _, other := range []partition.NodeID{"n2", "n3"} {
 			waittest.Eventually(t, string(other)+" without a connection to n1", func() bool {
 				link := c.nodes[other].links.Get("n1", peer.Data)
 				return link != nil && !link.Connected()
 			})
 		}
+
 		c.removeFromInSync("n1")
 		c.putAll(20, 40, "n2", "n3")
 		c.checkAll(0, 40, "n2", "n3")
@@ -54,6 +56,7 @@ func TestFencedNodeServesNothing(t *testing.T) {
 			t.Error("fenced node failed before the coordinators rejected it")
 		default:
 		}
+
 		began := time.Now()
 		n1.Leave(t.Context()) // Leave returns at once
 		client.config.OnRejected(&mapclient.RejectedError{Node: "n1", Reason: "another incarnation runs at elsewhere:1"})
@@ -65,6 +68,7 @@ func TestFencedNodeServesNothing(t *testing.T) {
 		if took := time.Since(began); took > 5*fenceLinger {
 			t.Errorf("rejected node failed after %v, want about %v", took, fenceLinger)
 		}
+
 		c.stop("n1")
 		c.start("n1") // with the same data directory
 		waittest.Eventually(t, "n1 in sync again", c.isFullyReplicated)
@@ -78,6 +82,7 @@ func TestFenceEndsWritesInProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 8)
 		c.coordinators.propose = func(partition.Change) {}
+
 		key := ""
 		waittest.Eventually(t, "n1 primary of a key", func() bool {
 			m := c.coordinators.currentMap()
@@ -92,10 +97,12 @@ func TestFenceEndsWritesInProgress(t *testing.T) {
 		if status, body := c.do("n1", http.MethodPut, key, []byte("v")); status/100 != 2 {
 			t.Fatalf("put: got %d %s, want 2xx", status, body)
 		}
+
 		n1 := c.nodes["n1"]
 		client := c.clusterClient("n1")
 		c.stop("n2")
 		c.stop("n3")
+
 		type response struct {
 			status int
 			body   string
@@ -108,6 +115,7 @@ func TestFenceEndsWritesInProgress(t *testing.T) {
 		waittest.Eventually(t, "the write in the WAL", func() bool {
 			return n1.replicas.executors.Of(partition.OfString(key, 8)).Status().Uncommitted > 0
 		})
+
 		client.fence(errors.New("another incarnation runs at elsewhere:1"))
 		if r := <-responses; r.status != http.StatusGatewayTimeout || !strings.Contains(r.body, "elsewhere:1") {
 			t.Errorf("got %d %s, want 504 with the reason", r.status, r.body)
@@ -123,6 +131,7 @@ func TestFencedNodeFailsWhenAcceptedAgain(t *testing.T) {
 		c := newCluster(t, 3, 4)
 		n1 := c.nodes["n1"]
 		client := c.clusterClient("n1")
+
 		client.fence(errors.New("another incarnation runs at elsewhere:1"))
 		c.coordinators.changeMap(func(*partition.Map) {})
 		select {
@@ -130,6 +139,7 @@ func TestFencedNodeFailsWhenAcceptedAgain(t *testing.T) {
 			t.Error("node failed while the coordinators did not accept it")
 		default:
 		}
+
 		client.rejected.Store(nil)
 		c.coordinators.changeMap(func(*partition.Map) {})
 		<-n1.Done()
@@ -145,6 +155,7 @@ func TestTemporarilyRejectedNodeServes(t *testing.T) {
 		c := newCluster(t, 1, 4)
 		n := c.nodes["n1"]
 		client := c.clusterClient("n1")
+
 		client.config.OnRejected(&mapclient.RejectedError{Node: "n1", Reason: "the map is behind", Temporary: true})
 		if n.Fenced() != nil {
 			t.Errorf("Fenced: got %v, want nil", n.Fenced())
@@ -155,6 +166,7 @@ func TestTemporarilyRejectedNodeServes(t *testing.T) {
 			t.Errorf("node failed: %v", n.Err())
 		default:
 		}
+
 		n.scope.running.Store(false) // as during the join
 		if err := n.backend.Ready(); err == nil || !strings.Contains(err.Error(), "the map is behind") {
 			t.Errorf("Ready: got %v, want the coordinators' reason", err)

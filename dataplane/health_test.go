@@ -43,6 +43,7 @@ func TestStuckExecutorFailsProbes(t *testing.T) {
 			c.Logger = slog.New(h)
 		})
 		n := c.node("n1")
+
 		wantAfter := func(d time.Duration, want int) {
 			t.Helper()
 			<-time.After(d)
@@ -55,12 +56,15 @@ func TestStuckExecutorFailsProbes(t *testing.T) {
 				t.Errorf("heartbeat: got Stuck %t beside probes with %d", got, want)
 			}
 		}
+
 		c.putLarge("large", 100)
 		wantAfter(2*executor.StuckAfter, http.StatusOK)
+
 		c.corruptFiles("n1", []byte("larg")) // the executor logs the corruption
 		<-h.blocked
 		wantAfter(executor.StuckAfter-time.Second, http.StatusOK)
 		wantAfter(2*time.Second, http.StatusServiceUnavailable)
+
 		close(h.release)
 		wantAfter(time.Second, http.StatusOK)
 	})
@@ -86,6 +90,7 @@ func TestNodeIsReadyAfterCatchUp(t *testing.T) {
 	}}
 	var c catchUp
 	c.begin(m, "n1")
+
 	check := func(wantReady bool, when string) {
 		t.Helper()
 		serves := func(*partition.Configuration) bool { return serving }
@@ -93,9 +98,11 @@ func TestNodeIsReadyAfterCatchUp(t *testing.T) {
 			t.Errorf("%s: got %v, want ready %t", when, err, wantReady)
 		}
 	}
+
 	check(false, "learner of one partition, other one not served")
 	serving = true
 	check(false, "learner of one partition")
+
 	m.Partitions[0].Replicas = on("n1", "n2")
 	m.Partitions[0].Learners = nil
 	m.Partitions[0].Primary = ""
@@ -105,10 +112,12 @@ func TestNodeIsReadyAfterCatchUp(t *testing.T) {
 	check(false, "partition with too few replicas in sync")
 	m.Partitions[0].Replicas = on("n1", "n2")
 	check(true, "all partitions in sync")
+
 	m.Partitions[0].Replicas = on("n2", "n3")
 	m.Partitions[0].Learners = on("n1")
 	m.Partitions[2].Learners = on("n1")
 	check(true, "learner again later, and of another partition")
+
 	m.Nodes[0].Membership = partition.Removing
 	check(false, "node being removed")
 	m.Nodes = nil
@@ -122,6 +131,7 @@ func TestNodeWithoutPrimariesIsNotReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		all := []partition.NodeID{"n1", "n2", "n3"}
+
 		allNodes := func(check func(*backend) error) func() bool {
 			return func() bool {
 				for _, id := range all {
@@ -132,6 +142,7 @@ func TestNodeWithoutPrimariesIsNotReady(t *testing.T) {
 				return true
 			}
 		}
+
 		waittest.Eventually(t, "all nodes in sync", allNodes((*backend).InSync))
 		m := c.nodes["n1"].backend.Map()
 		first := all[0]
@@ -139,8 +150,10 @@ func TestNodeWithoutPrimariesIsNotReady(t *testing.T) {
 		if primary == first {
 			first = all[1]
 		}
+
 		c.stop(primary)
 		waittest.Eventually(t, "a secondary without its primary not in sync", func() bool { return c.nodes[first].backend.InSync() != nil })
+
 		for _, id := range all {
 			if id != primary {
 				c.stop(id)
@@ -150,6 +163,7 @@ func TestNodeWithoutPrimariesIsNotReady(t *testing.T) {
 		if err := c.nodes[first].backend.Ready(); err == nil {
 			t.Errorf("%s is ready without %s, its primary", first, primary)
 		}
+
 		for _, id := range all {
 			if id != first {
 				c.start(id)
@@ -169,23 +183,27 @@ func TestCheckRedundancy(t *testing.T) {
 		{ID: 0, MinInSync: 2, Primary: "n1", Replicas: on("n1", "n2", "n3")},
 		{ID: 1, MinInSync: 2, Primary: "n2", Replicas: on("n2", "n3", "n4")},
 	}}
+
 	check := func(want bool, when string, suspected ...partition.NodeID) {
 		t.Helper()
 		if err := checkRedundancy(m, "n1", suspected, func(*partition.Configuration) bool { return serves }); (err == nil) != want {
 			t.Errorf("%s: got %v, want redundancy %t", when, err, want)
 		}
 	}
+
 	check(true, "all replicas in sync")
 	check(false, "replica of another partition suspected", "n4")
 	serves = false
 	check(false, "partitions not served")
 	serves = true
+
 	m.Partitions[1].Learners = on("n1")
 	check(true, "learner of a fully replicated partition, as in a move")
 	m.Partitions[1].Replicas = on("n2", "n3")
 	check(false, "learner of a partition that lacks a replica")
 	m.Partitions[1].Primary = ""
 	check(false, "partition without a primary")
+
 	m.Partitions = []partition.Configuration{{MinInSync: 2, Primary: "n1", Replicas: on("n1", "n2")}}
 	m.Nodes = m.Nodes[:2]
 	check(true, "fewer nodes than the replication factor")
@@ -259,9 +277,11 @@ func TestFailuresOfOthersLeaveNodeReady(t *testing.T) {
 				c.wantIsolated()
 			}
 		}
+
 		c.coordinators.isDown.Store(true)
 		staysReady(8)
 		c.coordinators.isDown.Store(false)
+
 		primary := c.node("n1").cluster.Map().Partitions[0].Primary
 		c.stop(primary)
 		staysReady(2)
@@ -279,11 +299,13 @@ func TestIsolatedNodeClosesConnections(t *testing.T) {
 		c.cutOff("n3")
 		<-time.After(8 * time.Second)
 		c.wantIsolated("n1", "n2", "n3")
+
 		response, err := c.client.Get("http://" + c.node("n3").HTTPAddr() + "/v1/kv/k?timeout=1s")
 		if err != nil || !response.Close {
 			t.Fatalf("got %+v, %v, want a response that closes the connection", response, err)
 		}
 		response.Body.Close()
+
 		conn := c.dialRedis("n3")
 		if got, err := conn.Do("GET", "k"); err != nil || got.Code() != "TRYAGAIN" {
 			t.Fatalf("got %v, %v, want TRYAGAIN", got, err)

@@ -40,6 +40,7 @@ func TestIdempotencyKeyKeepsRateOfSharedCounter(t *testing.T) {
 			body := fmt.Sprintf(`{"then":[{"op":"put","key":"order%d","value":"x"},{"key":%q,%s}]}`, id, counter, opIncrement)
 			c.mustTxn(at, body, "Idempotency-Key", fmt.Sprint(id))
 		}
+
 		var last atomic.Int64
 		commits := func(counter func() string) int {
 			return sumOfCalls(c.loadRedis(12, 100*time.Millisecond, func(int, *redistest.Conn) error {
@@ -47,12 +48,14 @@ func TestIdempotencyKeyKeepsRateOfSharedCounter(t *testing.T) {
 				return nil
 			}))
 		}
+
 		first := commits(func() string { return "b" })
 		shared := commits(func() string { return "b" })
 		apart := commits(func() string { return fmt.Sprint("counter", rand.Int()) })
 		if float64(shared) < 0.7*float64(apart) {
 			t.Errorf("got %d commits with a shared counter, and %d without; want at least 0.7 times as many", shared, apart)
 		}
+
 		for id := first; id < first+20; id++ {
 			<-time.After(5 * time.Second) // the nodes forget the key's popularity
 			send(redisNodes[id%len(redisNodes)], "b", id)
@@ -96,6 +99,7 @@ func TestWideTransactionsKeepTheirRate(t *testing.T) {
 			c.Redis.Timeout = 500 * time.Millisecond
 		})
 		<-time.After(3 * time.Second)
+
 		load := func(clients int, duration time.Duration) (perSecond float64, failed int) {
 			var commits atomic.Int64
 			began := time.Now()
@@ -112,6 +116,7 @@ func TestWideTransactionsKeepTheirRate(t *testing.T) {
 			}))
 			return float64(commits.Load()) / time.Since(began).Seconds(), calls - int(commits.Load())
 		}
+
 		few, failed := load(9, 400*time.Millisecond)
 		parts := make(chan float64, 1)
 		time.AfterFunc(300*time.Millisecond, func() { parts <- c.metric("n1", "holdfast_transaction_parts_running") })

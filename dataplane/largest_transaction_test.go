@@ -39,6 +39,7 @@ func newLargestScene(t *testing.T, crowded partition.ID) *largestScene {
 	if crowded == 0 { // a lock has the values of both branches
 		s.value = s.value[:len(s.value)/2]
 	}
+
 	field := strings.Repeat("f", entry.MaxFormatField)
 	prefixes := [2]string{"key-{" + keyOf(1-crowded, 2, 0) + "}", "key-{" + keyOf(crowded, 2, 0) + "}"}
 	var puts []transaction.Op
@@ -51,6 +52,7 @@ func newLargestScene(t *testing.T, crowded partition.ID) *largestScene {
 		s.transaction.Then = append(s.transaction.Then, transaction.Op{Action: transaction.Touch, Key: key, TTL: request.MaxTTL})
 	}
 	s.transaction.Else = s.transaction.Then
+
 	s.call("n1", transactOperation(transaction.Transaction{Then: puts[:len(puts)/2]}))
 	s.call("n1", transactOperation(transaction.Transaction{Then: puts[len(puts)/2:]}))
 	return s
@@ -91,6 +93,7 @@ func TestLargestTransactionIsWatchedAndCaptured(t *testing.T) {
 		<-time.After(3 * time.Second)
 		w := startWatch(t, s.node("n3"), "")
 		w.awaitKeys(0, 0)
+
 		commit := sync.OnceFunc(func() {
 			if r := s.call("n3", transactOperation(s.transaction))[0].Response; r.Outcome != replica.Done || r.Replicas != 1 {
 				t.Errorf("got outcome %d with %d other replicas, want a commit on both nodes", r.Outcome, r.Replicas)
@@ -104,11 +107,13 @@ func TestLargestTransactionIsWatchedAndCaptured(t *testing.T) {
 				commit()
 			}
 		})
+
 		values, _ := got.contents(t)
 		maps.DeleteFunc(values, func(_ string, v capture.Value) bool { return v.TTL == 0 })
 		if len(values) != len(s.keys) || entryBytes < transaction.MaxBytes {
 			t.Errorf("got %d touched values and %d bytes of entries, want all %d from entries", len(values), entryBytes, len(s.keys))
 		}
+
 		waittest.Eventually(t, "a change of each key", func() bool {
 			w.mu.Lock()
 			defer w.mu.Unlock()

@@ -23,6 +23,7 @@ func TestFailedNodeReportsReason(t *testing.T) {
 		if n.Err() != nil {
 			t.Fatal(n.Err())
 		}
+
 		first := errors.New("the disk failed")
 		n.scope.fail(first)
 		n.scope.fail(errors.New("second failure"))
@@ -74,11 +75,13 @@ func TestReregistrationHasCurrentEpochs(t *testing.T) {
 		c.stop("n1")
 		c.start("n1")
 		c.checkAll(0, 8, "n1")
+
 		config := c.clusterClient("n1").config
 		m := c.coordinators.currentMap()
 		if len(config.StoredReplicas) != 8 || config.StoredReplicas[0].Epoch != 1 {
 			t.Fatalf("replicas at the start: got %+v, want 8 in epoch 1", config.StoredReplicas)
 		}
+
 		replicas := config.CurrentReplicas(0)
 		if len(replicas) != 8 {
 			t.Fatalf("current replicas: got %+v, want 8", replicas)
@@ -143,11 +146,13 @@ func TestHeartbeatReportsSpace(t *testing.T) {
 		for i := range 200 {
 			c.do("n1", http.MethodPut, fmt.Sprint("big-", i), make([]byte, 2000))
 		}
+
 		n := c.node("n1")
 		waittest.Eventually(t, "partition files in a heartbeat", func() bool { return n.heartbeat().Load.StoredBytes > 0 })
 		if load := n.heartbeat().Load; load.HeadroomBytes <= uint64(max(0, n.cfg.DiskReserve)) || load.HeadroomBytes >= load.FreeBytes+load.StoredBytes {
 			t.Errorf("got %+v, want a headroom above the reserve, and below the usable space", load)
 		}
+
 		load := n.heartbeat().Load
 		sum := uint64(0)
 		for i, r := range load.LargestReplicas {
@@ -171,11 +176,13 @@ func TestHeartbeatCountsOnlyRequests(t *testing.T) {
 			<-time.After(10 * time.Second) // virtual time
 			return c.node("n1").heartbeat().Load.Operations
 		}
+
 		c.putAll(0, 30, "n1")
 		busy := count()
 		if idle := count(); busy < 30 || idle != busy {
 			t.Errorf("got %d operations after 30 requests, and %d later; want at least 30, and no more", busy, idle)
 		}
+
 		for _, path := range []string{"/v1/kv/missing", "/v1/kv/missing?consistency=stale", "/v1/kv"} {
 			before := count()
 			for range 30 {

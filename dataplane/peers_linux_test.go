@@ -22,6 +22,7 @@ func TestForwardedColdReadDoesNotBlockConnection(t *testing.T) {
 		c := newConfiguredCluster(t, 1, 1, onDisk(dir))
 		n := c.node("n1")
 		c.wantStatus("n1", http.StatusCreated, "PUT /v1/kv/key", "the value")
+
 		blocksConnection := func() bool {
 			op := replica.Operation{
 				Action: replica.Get, Key: []byte("key"), Epoch: c.coordinators.currentMap().Partitions[0].Epoch, Deadline: c.now().Add(time.Minute),
@@ -40,8 +41,10 @@ func TestForwardedColdReadDoesNotBlockConnection(t *testing.T) {
 			}
 			return blocks
 		}
+
 		// Otherwise an executor would serve both reads, and the test would show nothing.
 		waittest.Eventually(t, "a key in the memtable read by the connection's goroutine", blocksConnection)
+
 		c.evict()
 		if blocksConnection() {
 			t.Error("the connection's goroutine reads a key from the disk")

@@ -53,6 +53,7 @@ func TestWipedNodeIsRebuiltFromSnapshots(t *testing.T) {
 			<-time.After(time.Second) // the status lags
 			return c.node("n1").replicas.executors.LogBytes() < 100*int64(len(largeValue))
 		})
+
 		c.stop("n2")
 		c.removeFromInSync("n2")
 		c.wipe("n2")
@@ -61,6 +62,7 @@ func TestWipedNodeIsRebuiltFromSnapshots(t *testing.T) {
 		if got := c.metric("n2", "holdfast_snapshots_total", "in", "done"); got == 0 {
 			t.Error("n2 received no snapshot")
 		}
+
 		c.makePrimary("n2")
 		c.checkLarge("n2", "big-", 200)
 	})
@@ -75,11 +77,13 @@ func TestWipedNodeIsRebuiltWhileConnectionsBreak(t *testing.T) {
 		c.stop("n2")
 		c.removeFromInSync("n2")
 		c.wipe("n2")
+
 		for _, from := range []string{"n1", "n3"} { // so the copies take time
 			c.network.Throttle(from, "n2", 200<<10)
 			c.network.Delay(from, "n2", 10*time.Millisecond)
 		}
 		c.start("n2")
+
 		var writing sync.WaitGroup
 		writing.Go(func() {
 			for i := range 100 {
@@ -89,6 +93,7 @@ func TestWipedNodeIsRebuiltWhileConnectionsBreak(t *testing.T) {
 				}
 			}
 		})
+
 		checks := 0
 		waittest.Eventually(t, "n2 in sync again", func() bool {
 			checks++
@@ -102,6 +107,7 @@ func TestWipedNodeIsRebuiltWhileConnectionsBreak(t *testing.T) {
 		if checks < 100 {
 			t.Errorf("n2 was in sync after %d breaks, want at least 5", checks/20)
 		}
+
 		c.makePrimary("n2")
 		c.checkLarge("n2", "big-", 100)
 		c.checkLarge("n2", "more-", 100)
@@ -137,6 +143,7 @@ func TestUnsafeRecoveryRemovesLostWritesEverywhere(t *testing.T) {
 		c.stop("n3")
 		c.removeFromInSync("n3")
 		c.putLarge("lost-", 100)
+
 		c.stop("n1")
 		c.stop("n2")
 		c.coordinators.changeMap(func(m *partition.Map) {
@@ -147,6 +154,7 @@ func TestUnsafeRecoveryRemovesLostWritesEverywhere(t *testing.T) {
 				m.Partitions[i] = p
 			}
 		})
+
 		for _, id := range []partition.NodeID{"n1", "n2"} {
 			c.start(id) // the node gets the map, but no data, because n3 is down
 			n := c.nodes[id]
@@ -158,11 +166,13 @@ func TestUnsafeRecoveryRemovesLostWritesEverywhere(t *testing.T) {
 			})
 			c.stop(id)
 		}
+
 		all := []partition.NodeID{"n1", "n2", "n3"}
 		for _, id := range all {
 			c.start(id)
 		}
 		waittest.Eventually(t, "all replicas in sync again", c.isFullyReplicated)
+
 		for _, id := range all {
 			c.makePrimary(id)
 			c.checkLarge(id, "kept-", 20)

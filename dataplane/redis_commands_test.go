@@ -71,22 +71,26 @@ func TestRedisCommands(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c.runRedis(c.dialRedis("n1"), string(file))
 		if err := c.dialRedis("n2").RunPipeline(string(file)); err != nil {
 			t.Errorf("as a pipeline: %v", err)
 		}
+
 		conn := c.dialRedis("n3")
 		forKeys, _, _ := strings.Cut(string(file), "# The rest")
 		for _, step := range redistest.ParseScript(forKeys) {
 			c.runRedis(conn, "MULTI -> +OK")
 			_, _ = conn.Do(step.Command...) // EXEC fails too
 			got, err := conn.Do("EXEC")
+
 			if strings.HasPrefix(step.Want, "-NOSCRIPT") {
 				if err := step.Check(got); err != nil {
 					t.Errorf("as the reply of EXEC: %v", err)
 				}
 				continue
 			}
+
 			failsAfterWrite := step.Command[0] == "EVAL" && strings.HasPrefix(step.Command[1], "redis.call('del'") && step.Want[0] == '-'
 			if strings.HasPrefix(step.Want, "-UNSUPPORTED") || failsAfterWrite {
 				if got.Code() != "UNSUPPORTED" && got.Code() != "EXECABORT" {
@@ -94,6 +98,7 @@ func TestRedisCommands(t *testing.T) {
 				}
 				continue
 			}
+
 			if err != nil || len(got.Items) != 1 {
 				t.Fatalf("%v inside MULTI: got %v, %v", step.Command, got, err)
 			}
@@ -101,6 +106,7 @@ func TestRedisCommands(t *testing.T) {
 				t.Errorf("inside MULTI: %v", err)
 			}
 		}
+
 		long := strings.Repeat("k", 1024)
 		c.runRedis(conn, "SET "+long+" 1 PX 500 -> +OK\n GET "+long+"k -> -UNSUPPORTED a key must have 1 to 1024 bytes")
 		<-time.After(time.Second)
@@ -122,6 +128,7 @@ func TestRedisSharesValuesWithHTTP(t *testing.T) {
 			return strings.TrimSpace(fmt.Sprintf("%s %s %s", got, response.Header.Get("Content-Type"), response.Header.Get("Content-Encoding")))
 		}
 		conn := c.dialRedis("n2")
+
 		for _, test := range []struct{ encoding, script, want string }{
 			{"", `GET k -> "1"`, "1 text/x"},
 			{"", "SET k 2 -> +OK", "2 application/octet-stream"},
@@ -144,6 +151,7 @@ func TestRedisSharesValuesWithHTTP(t *testing.T) {
 				t.Errorf("%s: got %q over HTTP, want %q", test.script, got, test.want)
 			}
 		}
+
 		const hashType = "application/vnd.holdfast.hash+json"
 		for _, test := range []struct{ body, script, want string }{
 			{`{ "a": "base64:eA==" }`, "HGET k a -> \"x\"\n HSET k a <é\"> b \xff -> :1", `{"a":"<é\">","b":"base64:/w=="}`},

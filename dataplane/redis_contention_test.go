@@ -24,6 +24,7 @@ func (c *testCluster) loadRedis(clients int, duration time.Duration, call func(c
 			c.network.Delay(string(from), string(to), time.Millisecond)
 		}
 	}
+
 	calls := make([]int, clients)
 	end := time.Now().Add(duration)
 	var running sync.WaitGroup
@@ -159,8 +160,10 @@ func TestRedisTransactionsAcrossSlots(t *testing.T) {
 			EXEC                     -> [+OK]
 			WAIT 2 0                 -> :2
 			WATCH a b c              -> +OK`)
+
 		c.runRedis(c.dialRedis("n2"), "SET b 2 -> +OK")
 		c.runRedis(conn, "MULTI -> +OK\n DEL d -> +QUEUED\n EXEC -> nil\n MGET a d -> [nil \"1\"]")
+
 		c.runRedis(c.dialRedisAddr(c.node("n1").RedisClusterAddr()), `
 			MSETNX a 1 c 1  -> -CROSSSLOT ...
 			RENAME b a      -> -CROSSSLOT ...

@@ -31,6 +31,7 @@ func TestDatabasesOverHTTPAndAfterRestart(t *testing.T) {
 				t.Fatalf("PUT %s: got %d %s", key, status, body)
 			}
 		}
+
 		c.runRedis(c.dialRedis("n1"), `
 			SET .a 0       -> +OK
 			KEYS *         -> [".a" ".holdfast/db0"]
@@ -43,6 +44,7 @@ func TestDatabasesOverHTTPAndAfterRestart(t *testing.T) {
 		if _, got := c.do("n2", http.MethodGet, ".holdfast/db/2/a", nil); got != "http" {
 			t.Errorf("got %q over HTTP, want the moved value", got)
 		}
+
 		c.stop("n2")
 		c.start("n2")
 		<-time.After(10 * time.Second) // c expires
@@ -76,9 +78,11 @@ func TestInfoCountsKeysWithTTL(t *testing.T) {
 			MOVE c 1        -> +QUEUED
 			EXEC            -> [:1 :1 :1]
 			INFO keyspace   -> "# Keyspace\r\ndb0:keys=2,expires=2\r\ndb1:keys=1,expires=1\r\n"`)
+
 		<-time.After(10 * time.Second) // a expires
 		const info = `INFO keyspace -> "# Keyspace\r\ndb0:keys=1,expires=1\r\ndb1:keys=1,expires=1\r\n"`
 		c.runRedis(c.dialRedis("n1"), info)
+
 		for _, id := range []partition.NodeID{"n1", "n2", "n3"} {
 			c.stop(id)
 			c.start(id)

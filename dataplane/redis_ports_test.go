@@ -58,6 +58,7 @@ func TestRedisPortsFollowNode(t *testing.T) {
 		if got := c.clusterClient("n1").config.Services; !maps.Equal(got, map[string]string{redis.ClusterService: n.RedisClusterAddr()}) {
 			t.Errorf("got services %v, want %s", got, n.RedisClusterAddr())
 		}
+
 		synctest.Wait()
 		var conns []*redistest.Conn
 		for _, addr := range []string{n.RedisAddr(), n.RedisClusterAddr()} {
@@ -72,12 +73,14 @@ func TestRedisPortsFollowNode(t *testing.T) {
 				t.Errorf("%s: got %v, %v, want %d", addr, got, err, len(conns))
 			}
 		}
+
 		n.Leave(t.Context())
 		for _, conn := range conns {
 			if rest, err := io.ReadAll(conn); err != nil || len(rest) > 0 {
 				t.Errorf("after Leave: got %q, %v, want a closed connection", rest, err)
 			}
 		}
+
 		c.stop("n1")
 		addr = ""
 		c.start("n1")
@@ -113,6 +116,7 @@ func TestRedisWatchNoticesValueThatWasRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 1, 8, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
 		synctest.Wait()
+
 		var conns [2]*redistest.Conn
 		for i := range conns {
 			raw, err := memnet.DialHTTP(t.Context(), "tcp", c.node("n1").RedisAddr())
@@ -122,6 +126,7 @@ func TestRedisWatchNoticesValueThatWasRead(t *testing.T) {
 			conns[i] = redistest.NewConn(raw)
 			defer raw.Close()
 		}
+
 		for _, step := range []struct {
 			conn          int
 			command, want string
@@ -149,6 +154,7 @@ func TestLeavingNodeRedirectsRedisClients(t *testing.T) {
 		}
 		conn := redistest.NewConn(raw)
 		defer conn.Close()
+
 		go n.Leave(t.Context())
 		<-time.After(4 * leaveLinger)
 		c.removeFromInSync("n1")
@@ -156,6 +162,7 @@ func TestLeavingNodeRedirectsRedisClients(t *testing.T) {
 		if got, err := conn.Do("GET", "k"); err != nil || got.Code() != "MOVED" {
 			t.Errorf("after the handover: got %v, %v, want MOVED", got, err)
 		}
+
 		n.Leave(t.Context())
 	})
 }

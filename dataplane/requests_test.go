@@ -55,6 +55,7 @@ func TestEveryReplicaServesReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 8)
 		c.putAll(0, 60, "n1")
+
 		for _, id := range []partition.NodeID{"n1", "n2", "n3"} {
 			n := c.nodes[id]
 			for i := range 60 {
@@ -111,12 +112,14 @@ func TestEveryNodeReturnsFormatAndTTL(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			v, err := user.Get(t.Context(), "page")
 			limit := max(time.Minute, time.Duration(i)*time.Hour)
 			if err != nil || string(v.Data) != "packed" || v.ContentType != "text/html" || v.ContentEncoding != "gzip" ||
 				v.ExpiresIn > limit || v.ExpiresIn < limit-30*time.Second {
 				t.Errorf("get at %s: got %+v, %v; want the value with its format, for about %v", at, v, err, limit)
 			}
+
 			if _, err := user.Touch(t.Context(), "absent", time.Hour); !errors.Is(err, client.ErrNotFound) {
 				t.Errorf("touch of an absent key at %s: got %v, want %v", at, err, client.ErrNotFound)
 			}
@@ -141,6 +144,7 @@ func TestEveryNodeListsAllKeys(t *testing.T) {
 			}
 			want = append(want, key)
 		}
+
 		for _, at := range []partition.NodeID{"n1", "n2", "n3", "n4"} {
 			user := c.goClient(at)
 			list := func(prefix string, options ...client.Option) (keys []string) {
@@ -156,6 +160,7 @@ func TestEveryNodeListsAllKeys(t *testing.T) {
 				}
 				return keys
 			}
+
 			for what, got := range map[string][]string{
 				"all keys": list(""), "pages of 7 keys": list("", client.PageSize(7)), "with values": list("", client.WithValues()),
 			} {
@@ -169,6 +174,7 @@ func TestEveryNodeListsAllKeys(t *testing.T) {
 			if got := list("", client.Delimiter("/")); !slices.Equal(got, []string{"dir-0/", "dir-1/", "dir-2/"}) {
 				t.Errorf("common prefixes at %s: got %q", at, got)
 			}
+
 			prefix := "dir-0/0" + strings.TrimPrefix(string(at), "n")
 			if deleted, err := user.DeletePrefix(t.Context(), prefix); err != nil || deleted != 10 {
 				t.Errorf("delete %s at %s: got %d, %v, want 10 keys", prefix, at, deleted, err)
@@ -215,6 +221,7 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 				t.Fatalf("second put of %s: got %d, want 200", key, status)
 			}
 		}
+
 		retry := func(when string, at ...partition.NodeID) {
 			t.Helper()
 			for key, tag := range tags {
@@ -231,13 +238,17 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 				}
 			}
 		}
+
 		retry("at once", all...)
+
 		c.stop("n2")
 		c.removeFromInSync("n2")
 		retry("without n2", "n1", "n3")
+
 		c.wipe("n2")
 		c.start("n2")
 		waittest.Eventually(t, "n2 in sync again, from snapshots", c.isFullyReplicated)
+
 		for _, id := range all {
 			c.stop(id)
 		}
@@ -258,12 +269,14 @@ func TestExpiredValuesAreDeleted(t *testing.T) {
 				t.Fatalf("put %s: got %d %s, want 201", key, status, body)
 			}
 		}
+
 		for _, id := range []partition.NodeID{"n1", "n2", "n3"} {
 			waittest.Eventually(t, "the value gone at "+string(id), func() bool {
 				status, _ := c.do(id, http.MethodGet, "read", nil)
 				return status == http.StatusNotFound
 			})
 		}
+
 		id := partition.Of([]byte("unread"), 4)
 		for _, n := range c.nodes {
 			waittest.Eventually(t, "the unread value deleted on every replica", func() bool {
@@ -284,6 +297,7 @@ func TestConfiguredClockIsUsed(t *testing.T) {
 			now := c.Clock
 			c.Clock = func() replica.Time { return now().Add(time.Duration(offset.Load())) }
 		})
+
 		if status, body := c.do("n1", http.MethodPut, "k?ttl=1h", []byte("v")); status != http.StatusCreated {
 			t.Fatalf("put: got %d %s, want 201", status, body)
 		}
@@ -293,6 +307,7 @@ func TestConfiguredClockIsUsed(t *testing.T) {
 				t.Fatalf("get at %s before the expiry: got %d, want 200", id, status)
 			}
 		}
+
 		offset.Store(int64(time.Hour))
 		c.client.CloseIdleConnections() // to the nodes, this is a pause
 		<-time.After(5 * time.Second)
@@ -314,6 +329,7 @@ func TestConditionFailsWhileKeyIsWritten(t *testing.T) {
 		if status, body := c.do("n1", http.MethodPut, "hot", []byte("v")); status/100 != 2 {
 			t.Fatalf("put: got %d %s, want 2xx", status, body)
 		}
+
 		names := []string{"n1", "n2", "n3"}
 		for _, from := range names {
 			for _, to := range names {
@@ -322,6 +338,7 @@ func TestConditionFailsWhileKeyIsWritten(t *testing.T) {
 				}
 			}
 		}
+
 		primary := c.coordinators.current.Partitions[0].Primary
 		url := "http://" + c.nodes[primary].HTTPAddr() + "/v1/kv/hot"
 		put := func(query string, header http.Header) int {
@@ -360,6 +377,7 @@ func TestConditionFailsWhileKeyIsWritten(t *testing.T) {
 		for range 100 {
 			<-written
 		}
+
 		for range 4 {
 			if s := put("?timeout=2s", http.Header{"If-None-Match": {"*"}}); s != http.StatusPreconditionFailed {
 				t.Errorf("put if the key does not exist: got %d, want 412", s)

@@ -30,6 +30,7 @@ func TestSlowNodeIsReportedAndRemoved(t *testing.T) {
 			p.Epoch++
 			p.Primary = "n1"
 		})
+
 		put := func() int {
 			status, _ := c.do("n1", http.MethodPut, "key", []byte("v"))
 			return status
@@ -39,11 +40,13 @@ func TestSlowNodeIsReportedAndRemoved(t *testing.T) {
 			p, _ := c.coordinators.currentMap().Partition(0)
 			return p.InSync("n3")
 		}
+
 		c.network.Delay("n3", "n1", 400*time.Millisecond)
 		waittest.Eventually(t, "n3 reported as slow and removed", func() bool {
 			put()
 			return slices.Equal(c.nodes["n1"].heartbeat().SlowNodes, []partition.NodeID{"n3"}) && c.metric("n1", "holdfast_slow_nodes") == 1 && !isInSync()
 		})
+
 		c.network.Delay("n3", "n1", 0)
 		waittest.Eventually(t, "n3 in sync again", func() bool {
 			put()
@@ -70,6 +73,7 @@ func TestSlowNetworkIsReportedWithoutWrites(t *testing.T) {
 				m.Partitions[i].Primary = id
 			}
 		})
+
 		delay := func(by time.Duration) {
 			for _, other := range []string{"n1", "n2"} {
 				c.network.Delay(other, "n3", by)
@@ -109,12 +113,14 @@ func TestExecutorGroupsShareSlowNodes(t *testing.T) {
 				m.Partitions[i].Primary = "n1"
 			}
 		})
+
 		put := func(id partition.ID) bool {
 			status, _ := c.do("n1", http.MethodPut, keyOf(id, 2, 0), []byte("v"))
 			return status/100 == 2
 		}
 		isRemoved := func(id partition.ID) bool { return !c.coordinators.currentMap().Partitions[id].InSync("n3") }
 		waittest.Eventually(t, "writes accepted by n1", func() bool { return put(0) && put(1) })
+
 		c.network.Delay("n3", "n1", 400*time.Millisecond)
 		waittest.Eventually(t, "n3 removed from partition 0", func() bool { return put(0) && isRemoved(0) })
 		put(1)
@@ -144,6 +150,7 @@ func TestNoWriteIsRejectedForASlowLearner(t *testing.T) {
 			c.Timings = replica.DefaultTimings()
 			c.Timings.ReadmitBackoff = time.Second
 		})
+
 		place := func(learners ...partition.NodeID) {
 			c.coordinators.changeMap(func(m *partition.Map) {
 				for i := range m.Partitions {
@@ -162,6 +169,7 @@ func TestNoWriteIsRejectedForASlowLearner(t *testing.T) {
 				}
 			})
 		}
+
 		place()
 		put := func(key string, value string) int {
 			status, _ := c.do("n1", http.MethodPut, key, []byte(value))
@@ -170,6 +178,7 @@ func TestNoWriteIsRejectedForASlowLearner(t *testing.T) {
 		waittest.Eventually(t, "writes accepted by both partitions", func() bool {
 			return put(keyOf(0, 2, 0), "v")/100 == 2 && put(keyOf(1, 2, 0), "v")/100 == 2
 		})
+
 		// The learner has much to copy from the start. Otherwise it could get in sync before the first
 		// writes, and n4 would then be removed as a slow node.
 		random := make([]byte, 8<<10) // random bytes cannot be compressed
@@ -178,9 +187,11 @@ func TestNoWriteIsRejectedForASlowLearner(t *testing.T) {
 		for i := range 40 {
 			put(keyOf(0, 2, i), value)
 		}
+
 		c.network.Throttle("n1", "n4", 25<<10)
 		place("n4")
 		pauses := func() float64 { return c.metric("n1", "holdfast_learners_paused_total") }
+
 		var writing sync.WaitGroup
 		for w := range 4 {
 			writing.Go(func() {
@@ -196,6 +207,7 @@ func TestNoWriteIsRejectedForASlowLearner(t *testing.T) {
 		if got := pauses(); got < 2 {
 			t.Errorf("learner was paused %v times, want at least 2", got)
 		}
+
 		c.network.Throttle("n1", "n4", 0)
 		waittest.Eventually(t, "n4 in sync", func() bool {
 			p, _ := c.coordinators.currentMap().Partition(0)

@@ -33,6 +33,7 @@ func TestNodeStartsWithMap(t *testing.T) {
 			c.OnMap = func(m *partition.Map) { time.AfterFunc(time.Second, func() { onMap(m) }) }
 			return coordinators.join(ctx, c)
 		}
+
 		n, err := start(t.Context(), Config{
 			NodeID: "n1", DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: "n1:7071", AddressSpace: 4 << 30, Coordinators: []string{"none:1"},
 			Network: transport.New(memnet.New().Host("n1")), ListenHTTP: memnet.ListenHTTP, Logger: slog.New(slog.DiscardHandler),
@@ -43,6 +44,7 @@ func TestNodeStartsWithMap(t *testing.T) {
 		if n.cluster.Map() == nil {
 			t.Error("the node has started without a map")
 		}
+
 		if err := n.Close(); err != nil {
 			t.Error(err)
 		}

@@ -52,12 +52,14 @@ func withConfiguredTxnScene(t *testing.T, configure func(*Config), test func(*te
 			c.FreeSpace = s.freeSpace
 			configure(c)
 		})
+
 		s.setPrimary(0, "n1")
 		s.setPrimary(2, "n3")
 		s.setPrimary(3, "n3")
 		s.wipe("n4")
 		s.start("n4")
 		<-time.After(3 * time.Second)
+
 		s.mustTxn("n4", thenEach(s.keys, opIncrement))
 		synctest.Wait()
 		test(t, s)
@@ -232,16 +234,19 @@ func TestOldLocksNameTheirHomeAndSurviveFullDisk(t *testing.T) {
 		s.stopPartition(2)
 		s.isDiskFull.Store(true)
 		<-time.After(status.OldLockAge)
+
 		if code, body := s.do("n4", http.MethodGet, s.keys[0]+"?timeout=1s", nil); code != 503 || !strings.Contains(body, "partition-0 is locked") {
 			t.Errorf("got %d %s, want 503 because of the lock", code, body)
 		}
 		(<-s.begin(t.Context(), "?timeout=1s")).want(t, 503, "partition-2 had no primary")
+
 		if old := s.report("n1").Stats.OldLocks; len(old) != 1 || old[0].Partition != 0 || old[0].Home != 2 || old[0].LockedKeys != 1 {
 			t.Errorf("got %+v, want a key of partition-0 that waits for partition-2", old)
 		}
 		if s.metric("n1", "holdfast_transaction_locks") != 1 || s.metric("n1", "holdfast_transaction_oldest_lock_seconds") < 5 {
 			t.Error("the gauges lack the old lock")
 		}
+
 		s.setPrimary(2, "n2")
 		s.postTxn(t.Context(), "n4", "", thenEach(s.keys, opIncrement)).want(t, 507, "partition-0: ")
 		s.wantValues("n4", s.keys, "2")
@@ -260,15 +265,18 @@ func TestUnavailableHomeDelaysNoOtherRecovery(t *testing.T) {
 			})
 		}
 		synctest.Wait()
+
 		s.network.Cut("n4", "n3") // without a commit record, only the participant can end this lock
 		s.postTxn(t.Context(), "n4", "?timeout=100ms", thenEach(other, opIncrement)).want(t, 504, "partition-3: ")
 		clients.Wait()
+
 		s.setPrimary(2, "")
 		s.postTxn(t.Context(), "n2", "?timeout=1s", thenEach(other, opGet)).want(t, 200, "")
 		synctest.Wait() // all recoveries begin in the same tick, each on its own goroutine
 		if got := s.metric("n1", "holdfast_transaction_recoveries_total"); got != 16+1 {
 			t.Errorf("got %v recoveries, want 16 for one home and 1 for the other", got)
 		}
+
 		s.network.HealAll()
 		s.setPrimary(2, "n3")
 	})
@@ -316,6 +324,7 @@ func TestLocksAndCommitRecordsMoveBySnapshot(t *testing.T) {
 					<-time.After(time.Second) // the status lags
 					return s.node(test.primary).replicas.executors.LogBytes() < 80*int64(len(largeValue))
 				})
+
 				s.moveToDriver(test.moved)
 				waittest.Eventually(t, "a snapshot with the transaction at n4", func() bool {
 					return s.metric("n4", "holdfast_snapshots_total", "in", "done") > 0 && s.metric("n4", "holdfast_transaction_"+gauge) == 1
@@ -323,6 +332,7 @@ func TestLocksAndCommitRecordsMoveBySnapshot(t *testing.T) {
 				if code, body := s.do("n4", http.MethodGet, s.keys[0]+"?timeout=1s", nil); code != 503 {
 					t.Errorf("got %d %s for the locked key, want 503", code, body)
 				}
+
 				s.setPrimary(test.stopped, "n2")
 				s.wantValues("n1", s.keys, "2")
 			})

@@ -108,6 +108,7 @@ func TestTransactionAcrossPartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, 4)
 		keys := keysIn(4, 4)
+
 		written := c.mustTxn("n1", thenEach(keys, opIncrement), "Holdfast-Explain", "1")
 		read := c.mustTxn("n2", thenEach(keys, opGet))
 		var checks, route []string
@@ -121,6 +122,7 @@ func TestTransactionAcrossPartitions(t *testing.T) {
 		if got, want := written.header.Get("Holdfast-Route"), "n1 (driver) > "+strings.Join(route, ", "); got != want {
 			t.Errorf("got route %q, want %q", got, want)
 		}
+
 		swap := fmt.Sprintf(`{"checks":[%s],"then":%s,"else":%s,"return_current":true}`,
 			strings.Join(checks, ","), forEach(keys, opIncrement), forEach(keys, opGet))
 		for _, at := range []partition.NodeID{"n3", "n4"} { // the retry gets the first result, although its checks fail
@@ -129,9 +131,11 @@ func TestTransactionAcrossPartitions(t *testing.T) {
 			}
 		}
 		c.postTxn(t.Context(), "n1", "", thenEach(keys[1:], opIncrement), "Idempotency-Key", "once").want(t, 422, "Idempotency-Key")
+
 		if r := c.mustTxn("n1", swap); r.Succeeded || r.FailedCheck != 0 || r.Current != r.Results[0] || r.Results[3].Value != "2" {
 			t.Errorf("got %+v, want the else branch", r)
 		}
+
 		c.do("n1", http.MethodPut, "text", []byte("x"))
 		c.postTxn(t.Context(), "n1", "", thenEach(append(keys, "text"), opIncrement)).want(t, 422, "then[4]")
 		c.wantValues("n4", keys, "2")
@@ -145,6 +149,7 @@ func TestCompetingTransactionsAllProgress(t *testing.T) {
 		c := newReadyCluster(t, 3, 8)
 		c.coordinators.isDown.Store(true)
 		accounts := keysIn(10, 8)
+
 		began := time.Now()
 		var clients sync.WaitGroup
 		for i := range 64 {
@@ -163,6 +168,7 @@ func TestCompetingTransactionsAllProgress(t *testing.T) {
 			})
 		}
 		clients.Wait()
+
 		c.wantZeroSum("n1", accounts)
 		if took := time.Since(began); took >= time.Second {
 			t.Errorf("got %v of virtual time, want no wait for recovery", took)
@@ -191,11 +197,14 @@ func TestTransactionWithMostAndLongestKeys(t *testing.T) {
 			const largest = "9223372036854775807"
 			body := fmt.Sprintf(`{"checks":%s,"then":%s,"else":%s}`,
 				forEach(keys, `"absent":true`), forEach(keys, `"op":"increment","delta":`+largest), forEach(keys, `"op":"delete"`))
+
 			if route := c.mustTxn("n1", body, "Idempotency-Key", "a", "Holdfast-Explain", "1").header.Get("Holdfast-Route"); len(route) > 256 {
 				t.Errorf("got route %q, want a short one", route)
 			}
+
 			c.postTxn(t.Context(), "n1", "", `{"checks":[{"key":"one more","absent":true}],`+thenEach(keys, `"op":"delete"`)[1:]).want(t, 400, "4097 keys")
 			c.wantValues("n2", keys, largest)
+
 			c.mustTxn("n2", body)
 			c.wantValues("n1", keys, "")
 			c.awaitTransactions()
@@ -237,12 +246,15 @@ func TestLargestTransactionAcrossPartitions(t *testing.T) {
 		keys := keysIn(2, 2)
 		const rest = 64 // the keys and the encoding take some bytes
 		c.call("n1", putSizes(keys, transaction.MaxBytes-rest, 1))
+
 		touch := thenEach(keys, `"op":"touch","ttl":"1h"`)
 		c.do("n1", http.MethodPut, keys[1], make([]byte, rest))
 		c.mustTxn("n2", touch)
+
 		c.do("n1", http.MethodPut, keys[1], make([]byte, rest+1))
 		c.postTxn(t.Context(), "n1", "", thenEach(keys, opGet)).want(t, 413, "then[1]")
 		c.postTxn(t.Context(), "n1", "", touch).want(t, 413, "then[1]")
+
 		for _, size := range []int{40 << 10, 200 << 10} { // at first, only the sum needs reserved memory
 			value := strings.Repeat("v", size)
 			c.mustTxn("n1", thenEach(keys, `"op":"put","value":"`+value+`"`))
@@ -298,6 +310,7 @@ func TestWatchesAndListsSeeOnlyCommittedTransactions(t *testing.T) {
 		c := newReadyCluster(t, 4, 8)
 		w := startWatch(t, c.node("n4"), "")
 		w.awaitKeys(0, 0)
+
 		var puts []string
 		for i := range 16 {
 			puts = append(puts, fmt.Sprintf(`{"op":"put","key":"key-%d","value":"value-%d"}`, i, i))
@@ -309,6 +322,7 @@ func TestWatchesAndListsSeeOnlyCommittedTransactions(t *testing.T) {
 				t.Errorf("got %d %s, want %d keys", status, page, i*len(puts))
 			}
 		}
+
 		w.awaitKeys(0, len(puts))
 		w.stop()
 		for key := range w.keys {

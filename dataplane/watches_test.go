@@ -43,6 +43,7 @@ func startWatch(t *testing.T, n *DataNode, cursor string) *watcher {
 			t.Fatal(err)
 		}
 	}
+
 	var ctx context.Context
 	ctx, w.cancel = context.WithCancel(t.Context())
 	w.done.Go(func() {
@@ -78,6 +79,7 @@ func (w *watcher) receive(c *watch.Content) error {
 		default:
 		}
 	}
+
 	if c.Offsets != nil {
 		w.cursor = c.Offsets.Cursor()
 	}
@@ -107,6 +109,7 @@ func TestEveryNodeWatchesAllKeys(t *testing.T) {
 		c := newCluster(t, 4, 8)
 		all := []partition.NodeID{"n1", "n2", "n3", "n4"}
 		c.putAll(0, 20, all...)
+
 		var watchers []*watcher
 		for _, id := range all {
 			watchers = append(watchers, startWatch(t, c.node(id), ""))
@@ -114,6 +117,7 @@ func TestEveryNodeWatchesAllKeys(t *testing.T) {
 		for _, w := range watchers {
 			w.awaitKeys(0, 20)
 		}
+
 		large := strings.Repeat("large", 400_000)
 		c.putAll(20, 60, all...)
 		if status, body := c.do("n2", http.MethodPut, "key-large", []byte(large)); status != http.StatusCreated {
@@ -132,6 +136,7 @@ func TestEveryNodeWatchesAllKeys(t *testing.T) {
 				return w.cursor != ""
 			})
 		}
+
 		watchers[3].stop()
 		c.putAll(60, 70, "n1")
 		for i, id := range all[:3] {
@@ -143,6 +148,7 @@ func TestEveryNodeWatchesAllKeys(t *testing.T) {
 					id, resumed.resyncs, resumed.changes["key-60"], resumed.changes["key-0"])
 			}
 			resumed.mu.Unlock()
+
 			watchers[i].mu.Lock()
 			for key, n := range watchers[i].changes {
 				if n != 1 {
@@ -166,6 +172,7 @@ func TestWatchMakesAllNodesKeepChanges(t *testing.T) {
 				return !n.replicas.published.Serves(&p, "n1", c.now())
 			})
 		})
+
 		startWatch(t, c.node("n1"), "").awaitKeys(0, 20)
 		const values, size = 10, 1 << 20
 		for range values {
@@ -173,6 +180,7 @@ func TestWatchMakesAllNodesKeepChanges(t *testing.T) {
 				t.Fatalf("put: got %d %s", status, body)
 			}
 		}
+
 		for _, id := range []partition.NodeID{"n1", "n2", "n3"} {
 			waittest.Eventually(t, "all changes at "+string(id), func() bool { return c.node(id).replicas.history.Bytes() >= values*size })
 		}
@@ -190,9 +198,11 @@ func TestWatchedKeyExpiresOnTime(t *testing.T) {
 				t.Fatalf("%s %s: got %d %s", method, path, status, body)
 			}
 		}
+
 		for i := range 400 {
 			write(http.MethodPut, fmt.Sprintf("other-%d?ttl=1900ms", i))
 		}
+
 		nodes := []partition.NodeID{"n1", "n2", "n3", "n4"}
 		var waits sync.WaitGroup
 		for _, id := range nodes {
@@ -214,6 +224,7 @@ func TestWatchedKeyExpiresOnTime(t *testing.T) {
 				})
 			}
 		}
+
 		<-time.After(time.Second)
 		for _, id := range nodes {
 			write(http.MethodPatch, "shortened-"+string(id)+"?ttl=1s")

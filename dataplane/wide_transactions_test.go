@@ -75,6 +75,7 @@ func TestMSetIsAtomic(t *testing.T) {
 	withRedisCluster(t, func(t *testing.T, c *testCluster) {
 		const writers = 12
 		keys := []string{"a", "b", "c", "d"}
+
 		var faults sync.WaitGroup
 		faults.Go(c.breakLinksAndFailOver)
 		c.loadRedis(writers+3, 700*time.Millisecond, func(client int, conn *redistest.Conn) error {
@@ -89,6 +90,7 @@ func TestMSetIsAtomic(t *testing.T) {
 			return conn.Run(fmt.Sprintf("GET %s -> %q", own, value))
 		})
 		faults.Wait()
+
 		cluster := c.dialRedisAddr(c.node("n1").RedisClusterAddr())
 		c.runRedis(cluster, "MSET a 1 b 1 c 1 d 1 -> +OK\n WAIT 1 0 -> :...")
 		if err := checkEqual(c.dialRedis("n2"), keys); err != nil {
@@ -162,6 +164,7 @@ func TestLargeTransactionsReserveMemory(t *testing.T) {
 		for _, id := range redisNodes {
 			c.network.Delay("n1", string(id), 10*time.Millisecond)
 		}
+
 		var running sync.WaitGroup
 		defer running.Wait()
 		running.Go(func() { c.postTxn(t.Context(), "n1", "", thenEach(keys, opIncrement)) })

@@ -111,10 +111,12 @@ func TestRestoredPolicyKeepsWhatExists(t *testing.T) {
 			t.Errorf("got users %v, want %v among them", users, want)
 		}
 	}
+
 	tokens := must(demo.admin.Tokens(ctx)).Tokens
 	if len(tokens) != 1 || tokens[0].ID != "valid" || tokens[0].ExpiresAt == access.Never {
 		t.Errorf("got tokens %v, want only the valid one, with an expiry", tokens)
 	}
+
 	revoked := must(demo.admin.Revocations(ctx)).Revoked
 	if len(revoked) != 1 || revoked[0].Subject != "client/former" {
 		t.Errorf("got revocations %v, want only client/former", revoked)

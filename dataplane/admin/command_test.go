@@ -58,6 +58,7 @@ func TestOutcomeFollowsFromAllAttempts(t *testing.T) {
 						config.Servers = append(config.Servers, memnet.FreeHTTPAddr())
 						continue
 					}
+
 					server := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 						id := r.Header.Get(adminjson.OperationHeader)
 						if previous := operationID.Swap(id); id == "" || (previous != nil && previous != id) {
@@ -80,6 +81,7 @@ func TestOutcomeFollowsFromAllAttempts(t *testing.T) {
 						t.Errorf("%v also matches %q", err, class)
 					}
 				}
+
 				unknown, isUnknown := errors.AsType[*OutcomeUnknownError](err)
 				if isUnknown != test.wantUnknown || (isUnknown && unknown.OperationID != operationID.Load()) {
 					t.Errorf("got %#v, want unknown=%v for operation %v", err, test.wantUnknown, operationID.Load())

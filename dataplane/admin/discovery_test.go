@@ -38,6 +38,7 @@ func TestFirstResponseSkipsServersThatDoNotRespond(t *testing.T) {
 	returns := func(err error) func(context.Context) error {
 		return func(ctx context.Context) error { return errors.Join(ctx.Err(), err) }
 	}
+
 	for name, c := range map[string]struct {
 		servers     []behavior
 		want        error // nil: responded
@@ -137,6 +138,7 @@ func TestNodeRelaysCommandIfNoCoordinatorIsReachable(t *testing.T) {
 				if at := appliedAt.Load(); at != test.wantAt || !errors.Is(err, test.wantErr) {
 					t.Errorf("got %v at %v, want %v at %v", err, at, test.wantErr, test.wantAt)
 				}
+
 				_, err = queryCoordinators[struct{}](t.Context(), c, "/v1/nodes")
 				if (err == nil) != (test.advertised == "ours") {
 					t.Errorf("got %v, want only our coordinator's response to count", err)

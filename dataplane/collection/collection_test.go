@@ -52,6 +52,7 @@ func decodeSlowly(t Type, data []byte) (items []item, ok bool) {
 	if open, _ := in.Token(); open != json.Delim(types[t].open) {
 		return nil, false
 	}
+
 	ok = true
 	next := func() string {
 		token, _ := in.Token()
@@ -66,6 +67,7 @@ func decodeSlowly(t Type, data []byte) (items []item, ok bool) {
 		}
 		return text
 	}
+
 	seen := map[string]bool{}
 	for ok && in.More() {
 		var it item
@@ -84,6 +86,7 @@ func decodeSlowly(t Type, data []byte) (items []item, ok bool) {
 		}
 		items = append(items, it)
 	}
+
 	if t == SortedSet {
 		slices.SortFunc(items, compareItems)
 	}
@@ -110,6 +113,7 @@ func FuzzDecode(f *testing.F) {
 	} {
 		f.Add([]byte(seed))
 	}
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		data = slices.Clip(data[:min(len(data), 10_000)])
 		for typ := range Type(len(types)) {
@@ -118,6 +122,7 @@ func FuzzDecode(f *testing.F) {
 			if (err == nil) != isValid || (isValid && !slices.Equal(itemsOf(c), want)) {
 				t.Fatalf("%v %q: got the error %v, want %v, valid: %v", typ, data, err, want, isValid)
 			}
+
 			if !isValid {
 				c = New(typ)
 			}
@@ -131,6 +136,7 @@ func FuzzDecode(f *testing.F) {
 			case SortedSet:
 				c.SetScore(data, 2)
 			}
+
 			encoded := mustEncode(t, c)
 			got, isValid := decodeSlowly(typ, encoded)
 			hasData := slices.ContainsFunc(got, func(it item) bool { return it.name == string(data) || it.value == string(data) })
@@ -154,6 +160,7 @@ func TestEncodingIsFixed(t *testing.T) {
 		set.Add([]byte(text))
 		sorted.SetScore([]byte(text), []float64{math.Inf(1), math.Copysign(0, -1), 1.5}[i])
 	}
+
 	for c, want := range map[*Collection]string{
 		hash:   `application/vnd.holdfast.hash+json {"<ü/\"\\\n>":"a","base64:/w==":"b","base64:YmFzZTY0Og==":"c"}`,
 		list:   `application/vnd.holdfast.list+json ["base64:YmFzZTY0Og==","base64:/w==","<ü/\"\\\n>"]`,
@@ -171,6 +178,7 @@ func TestSortedSetAgainstMap(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	model := map[string]item{}
 	c := New(SortedSet)
+
 	for range 500 {
 		for range random.IntN(12) {
 			it := item{name: strings.Repeat(string(rune(random.IntN(40))), random.IntN(3)), score: float64(random.IntN(5))}
@@ -186,6 +194,7 @@ func TestSortedSetAgainstMap(t *testing.T) {
 				model[it.name] = it
 			}
 		}
+
 		data := mustEncode(t, c)
 		if want := slices.SortedFunc(maps.Values(model), compareItems); !slices.Equal(itemsOf(c), want) {
 			t.Fatalf("got %s, want %v", data, want)
@@ -242,6 +251,7 @@ func BenchmarkSetScore(b *testing.B) {
 				c.SetScore(fmt.Append(nil, "request-", i), 1.7e15+float64(i))
 			}
 			data, _ := c.Encode(MaxBytes)
+
 			b.SetBytes(int64(len(data)))
 			b.ReportAllocs()
 			for b.Loop() {

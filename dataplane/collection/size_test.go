@@ -11,6 +11,7 @@ func TestMaxSizeFollowsChanges(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	texts := []string{"", "a", "\"\\\n", "\xff", "\x00\x01", "base64:", "a longer täxt with a \t"}
 	text := func() []byte { return []byte(texts[random.IntN(len(texts))]) }
+
 	for _, typ := range []Type{Hash, List, Set, SortedSet} {
 		c := New(typ)
 		for step := range 5000 {
@@ -33,6 +34,7 @@ func TestMaxSizeFollowsChanges(t *testing.T) {
 			if got := c.MaxSize(); err != nil || got < len(data) || (typ != SortedSet && got != len(data)) {
 				t.Fatalf("got %d, %v for the %d bytes of %s", got, err, len(data), data)
 			}
+
 			if step%10 == 0 {
 				if c, err = Decode(typ, data); err != nil {
 					t.Fatal(err)

@@ -32,6 +32,7 @@ func TestDo(t *testing.T) {
 			received <- string(b)
 			io.WriteString(server, c.wire)
 		}()
+
 		got, err := NewConn(client).Do("GET", "")
 		client.Close()
 		if !errors.Is(err, c.err) || (err == nil && got.String() != c.want) {
