@@ -81,6 +81,7 @@ func follow(t *testing.T, m *processes.Member, client *http.Client, authorizatio
 		if authorization != "" {
 			request.Header.Set("Authorization", "Bearer "+authorization)
 		}
+
 		l := longRequest{name: path, ended: make(chan longResponse, 1)}
 		begun := make(chan struct{}, 100)
 		go func() {
@@ -101,6 +102,7 @@ func follow(t *testing.T, m *processes.Member, client *http.Client, authorizatio
 			end.at = time.Now()
 			l.ended <- end
 		}()
+
 		if strings.HasPrefix(path, "/v1/watch") {
 			select {
 			case <-begun:
@@ -136,6 +138,7 @@ func TestPermissionsOfClients(t *testing.T) {
 	c := &accessCluster{start(t, processes.Options{Nodes: 4, Replicas: 3, Partitions: 16, Secure: true}), t}
 	c.run("role", "set", "app", "--grant", "read,write,list,watch:app/")
 	token := c.newToken()
+
 	for _, m := range c.Nodes { // at once, also at nodes that the command has not asked
 		for range 3 {
 			if got := statusOf(t, m, token, "app/k"); got != http.StatusNotFound {
@@ -157,6 +160,7 @@ func TestPermissionsOfClients(t *testing.T) {
 	if _, err := user.Put(t.Context(), "app/k", []byte("v")); !errors.As(err, &denial) || denial.Code != "permission-denied" {
 		t.Errorf("certificate without a role: got %v, want permission-denied", err)
 	}
+
 	c.run("user", "set", "ci", "--role", "app")
 	if _, err := user.Put(t.Context(), "app/k", []byte("v")); err != nil {
 		t.Errorf("certificate with a role: %v", err)
@@ -168,16 +172,19 @@ func TestPermissionsOfClients(t *testing.T) {
 	expired := time.Now().Add(4 * time.Second)
 	requests := follow(t, n, n.HTTPClient(), expiring)
 	wantEnd(t, "token expired", expired, "unauthenticated", requests)
+
 	revoked := c.newToken()
 	requests = follow(t, n, n.HTTPClient(), revoked)
 	c.run("token", "revoke", idOf(revoked))
 	wantEnd(t, "token revoked", time.Now(), "unauthenticated", requests)
+
 	requests = follow(t, n, asCI, "")
 	c.run("cert", "revoke", "client/ci")
 	wantEnd(t, "certificate revoked", time.Now(), "", requests)
 	if _, err := user.Get(t.Context(), "app/k"); err == nil {
 		t.Error("a revoked certificate still reads")
 	}
+
 	c.removeAndRevoke()
 
 	// Without coordinators.
@@ -189,6 +196,8 @@ func TestPermissionsOfClients(t *testing.T) {
 			t.Errorf("%s without coordinators: got %d for a valid token and %d for a revoked one, want 200 and 401", m.Name, known, ended)
 		}
 	}
+
+	// The nodes restart while the coordinators are still down.
 	killAll(t, c.Nodes...)
 	for _, m := range c.Nodes {
 		must(t, m.Start())
@@ -201,6 +210,7 @@ func TestPermissionsOfClients(t *testing.T) {
 			t.Errorf("%s restarted without coordinators: got %d for a valid token and %d for a revoked one, want 503 and 401", m.Name, known, ended)
 		}
 	}
+
 	must(t, c.Start())
 	waitForReplicas(t, c.Cluster)
 	known := statusOf(t, n, token, "app/k")
@@ -221,6 +231,7 @@ func checkNodeIsNoClient(t *testing.T, m *processes.Member) {
 			TLSClientConfig:   &tls.Config{Certificates: []tls.Certificate{own}, InsecureSkipVerify: true},
 		},
 	}
+
 	for path, want := range map[string]int{
 		"/v1/kv/app/k":       http.StatusForbidden,
 		"/v1/debug/settings": http.StatusForbidden,
@@ -250,6 +261,7 @@ func (c *accessCluster) removeAndRevoke() {
 		return []error{dialPeer(t, c.Nodes[0].Peer, own, toNode), dialPeer(t, c.Coordinators[0].Peer, own, toCoordinator)}
 	}
 	must(t, connect()...)
+
 	mustRun(t, c.Nodes[3:], "remove", n4.Name, "--revoke", "--certs-dir", c.ClientCerts) // n4 exits before the revocation
 	c.Remove(n4)
 	for i, err := range connect() {
@@ -257,6 +269,7 @@ func (c *accessCluster) removeAndRevoke() {
 			t.Errorf("connection %d: the key of a removed node still opens one", i+1)
 		}
 	}
+
 	select {
 	case <-n4.Exited():
 	case <-time.After(30 * time.Second):

@@ -88,6 +88,7 @@ func TestBackupOnFullDiskFailsCleanly(t *testing.T) {
 	mustRun(t, c.Nodes, "put", "k", "v")
 	runBackup(t, c.Nodes, 0, "", "create", dir, "--name", "small")
 	fillForBackup(t, c, backupKeys)
+
 	disk.Resize(disk.Used() + 500<<10)
 	runBackup(t, c.Nodes, 1, "no space left", "create", dir, "--name", "large", "--rate", "1GiB")
 	for _, subdir := range []string{"backups", "objects"} {
@@ -96,6 +97,7 @@ func TestBackupOnFullDiskFailsCleanly(t *testing.T) {
 		}
 	}
 	runBackup(t, nil, 0, "Backup small is intact: 1 key", "verify", dir)
+
 	disk.Resize(powerfs.Unlimited)
 	runBackup(t, c.Nodes, 0, "", "create", dir, "--name", "large", "--rate", "1GiB")
 	runBackup(t, nil, 0, "Backup large is intact", "verify", dir)
@@ -110,6 +112,7 @@ func TestBrokenBackupURLStopsNoNode(t *testing.T) {
 		<-r.Context().Done()
 	}))
 	t.Cleanup(silent.Close)
+
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
 	n := c.Nodes[0]
 	restart := func(value string) {
@@ -120,6 +123,7 @@ func TestBrokenBackupURLStopsNoNode(t *testing.T) {
 		waitUntilReady(t, n)
 		writeAndRead(t, c, value)
 	}
+
 	runBackup(t, c.Nodes, 0, "", "schedule", "set", "s3://shop?region=here&endpoint="+silent.URL)
 	waitUntil(t, time.Minute, "a request hangs", func() error {
 		if hanging.Load() == 0 {
@@ -128,6 +132,7 @@ func TestBrokenBackupURLStopsNoNode(t *testing.T) {
 		return nil
 	})
 	restart("hanging")
+
 	missing := filepath.Join(t.TempDir(), "missing")
 	runBackup(t, c.Nodes, 0, "", "schedule", "set", missing)
 	waitForExitCode(t, c.Nodes, 6, []string{"no initialized repository"}, "status")

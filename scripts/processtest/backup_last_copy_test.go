@@ -20,6 +20,7 @@ func TestLastCopyIsSaved(t *testing.T) {
 		}
 		return strings.Count(out, `{"key":`)
 	}
+
 	withOneNode := func(t *testing.T, factor string) []*cluster.Member {
 		t.Helper()
 		c := start(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4})
@@ -31,6 +32,7 @@ func TestLastCopyIsSaved(t *testing.T) {
 		killAll(t, c.Nodes[1:]...)
 		return c.Nodes[:1]
 	}
+
 	t.Run("whole", func(t *testing.T) {
 		t.Parallel()
 		last := withOneNode(t, "3")
@@ -42,6 +44,7 @@ func TestLastCopyIsSaved(t *testing.T) {
 			t.Errorf("got %d keys, want %d", got, keys)
 		}
 	})
+
 	t.Run("partial", func(t *testing.T) {
 		t.Parallel()
 		last := withOneNode(t, "1")
@@ -50,6 +53,7 @@ func TestLastCopyIsSaved(t *testing.T) {
 		runBackup(t, nil, 0, "missing_partitions", "list", dir, "--json")
 		runBackup(t, nil, 6, "a is partial", "verify", dir)
 		saved := export(t, last, 6, "--partial")
+
 		c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
 		runBackup(t, c.Nodes, 3, "add --partial", "restore", dir, "a")
 		runBackup(t, c.Nodes, 0, "Restored", "restore", dir, "a", "--partial")

@@ -46,6 +46,7 @@ func (s restoreFixture) restore(phase partition.RestorePhase, hook stepHook) err
 	}
 	r.Manifest, err = r.Repository.Open(s.t.Context(), "a")
 	must(s.t, err)
+
 	r.Step = func(ctx context.Context, step partition.RestoreStep) error {
 		send := func() error {
 			body, _ := json.Marshal(step)
@@ -62,6 +63,7 @@ func (s restoreFixture) restore(phase partition.RestorePhase, hook stepHook) err
 		phase = ""
 		return hook(send)
 	}
+
 	_, err = r.All(s.t.Context())
 	return err
 }
@@ -141,6 +143,7 @@ func TestRestoreVerifiesItsResult(t *testing.T) {
 	s := restoreFixture{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4}), t, t.TempDir()}
 	mustRun(t, s.Nodes, "put", "k", "backup")
 	runBackup(t, s.Nodes, 0, "", "create", s.dir, "--name", "a")
+
 	changeBeforeEnd := func(op client.Op) {
 		s.takeKey("backup")
 		s.wantError(s.restore(partition.RestoreComplete, killBeforeStep), "killed")
@@ -150,13 +153,16 @@ func TestRestoreVerifiesItsResult(t *testing.T) {
 		_, err := newClient(t, config, s.Nodes...).Batch(t.Context(), []client.Op{op})
 		must(t, err)
 	}
+
 	for _, op := range []client.Op{client.DeleteOp("k"), client.PutOp("k", []byte("other"))} {
 		changeBeforeEnd(op)
 		runBackup(t, s.Nodes, 0, "verified", "restore", s.dir, "a")
 	}
+
 	runBackup(t, nil, 0, "is pinned", "pin", s.dir, "a")
 	runBackup(t, nil, 3, "backup unpin", "delete", s.dir, "a")
 	runBackup(t, nil, 0, "not pinned", "unpin", s.dir, "a")
+
 	changeBeforeEnd(client.PutOp("extra", nil))
 	runBackup(t, s.Nodes, 1, "it has more keys", "restore", s.dir, "a")
 	runBackup(t, nil, 3, "a restore or a verification reads a", "delete", s.dir, "a")

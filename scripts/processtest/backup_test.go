@@ -126,6 +126,7 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	old := start(t, withRedis(cluster.Options{Nodes: 3, Partitions: 16}))
 	fillForBackup(t, old, backupKeys)
 	must(t, old.RunRedis(t.Context(), old.Nodes[0], collectionWrites))
+
 	const increment = `{"then":[{"op":"increment","key":"counter","delta":1}]}`
 	once := []string{"Idempotency-Key", "once", "Content-Type", "application/json"}
 	large := strings.Repeat("0123456789abcdef", 8<<20/16)
@@ -141,6 +142,7 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	mustDo(t, n, 204, "DELETE", "/v1/kv/deleted", "", once...)
 	mustDo(t, n, 404, "GET", "/v1/kv/expired", "")
 	cursor := firstEvent(t, old, "").Cursor
+
 	runBackup(t, old.Nodes, 0, "Backup first captures", "create", dir, "--name", "first", "--rate", "1GiB")
 	runBackup(t, old.Coordinators, 0, "Backup second captures", "create", dir, "--name", "second")
 	runBackup(t, old.Nodes, 3, "not empty", "restore", dir, "second")
@@ -150,12 +152,14 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	runBackup(t, nil, 0, "1 backup deleted", "delete", dir, "first")
 	runBackup(t, nil, 0, "second", "list", dir)
 	runBackup(t, nil, 0, "contained every key", "verify", dir, "--restore")
+
 	c := start(t, withRedis(cluster.Options{Nodes: 5, Partitions: 64}))
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys+collectionKeys+5), "restore", dir, "second")
 	checkFilled(t, c, "data/", backupKeys)
 	n = c.Nodes[4]
 	waitUntil(t, time.Minute, "the node serves", func() error { return n.Get(t.Context(), "/v1/kv/page", nil) })
 	must(t, c.RunRedis(t.Context(), n, collectionReads))
+
 	h := mustDo(t, n, 200, "GET", "/v1/kv/page", "").Header
 	if left, _ := strconv.ParseFloat(h.Get("Holdfast-Expires-In"), 64); left <= 0 || left >= 3600 ||
 		h.Get("Content-Type") != "text/html" || h.Get("Content-Encoding") != "br" {
@@ -191,6 +195,7 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	runBackup(t, c.Nodes, 3, "--overwrite", "restore", dir, "second", "--prefix", "data/")
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys), "restore", dir, "second", "--prefix", "data/", "--to", "copy/")
 	checkFilled(t, c, "copy/", backupKeys)
+
 	mustDo(t, n, 200, "PUT", "/v1/kv/changed", "third")
 	runBackup(t, c.Nodes, 0, "Restored 1 key", "restore", dir, "second", "--prefix", "changed", "--overwrite")
 	if got := mustDo(t, n, 200, "GET", "/v1/kv/changed", "").Body; got != "second" {
@@ -228,6 +233,7 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	runBackup(t, old.Nodes, 0, " 0 B of them new", "create", dir, "--name", "b")
 	runBackup(t, old.Nodes, 0, "", "create", dir, "--name", "full", "--rate", "1GiB", "--full")
 	lose(t, old)
+
 	flipBit := func() { flipBackupBit(t, dir, "a", 20) }
 	flipBit()
 	runBackup(t, nil, 1, "partition-20: the backup is damaged", "verify", dir, "a")
@@ -240,6 +246,7 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	killAll(t, c.Members()...)
 	must(t, c.Start())
 	waitForReplicas(t, c)
+
 	for _, request := range [][2]string{
 		{"GET", "/v1/kv/" + backupKey(0)},
 		{"GET", "/v1/kv/k?consistency=stale"},
@@ -254,6 +261,7 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	mustDo(t, n, 503, "POST", "/v1/batch", `{"operations":[{"op":"get","key":"k"}]}`, "Content-Type", "application/json")
 	mustDo(t, n, 503, "POST", "/v1/txn", `{"then":[{"op":"get","key":"k"}]}`, "Content-Type", "application/json")
 	mustDo(t, n, 503, "GET", "/v1/kv", "", "Holdfast-Restore", "another")
+
 	waitForExitCode(t, c.Nodes, 6, []string{"a restore is not complete"}, "status")
 	runBackup(t, c.Nodes, 1, "is not complete", "create", dir)
 	runBackup(t, c.Nodes, 3, "another backup", "restore", dir, "b")
@@ -266,6 +274,7 @@ func TestBrokenRestoreContinues(t *testing.T) {
 			left++
 		}
 	}
+
 	flipBit()
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", left), "restore", dir, "a")
 	checkFilled(t, c, "data/", backupKeys)
@@ -278,6 +287,7 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	runBackup(t, c.Nodes, 1, "damaged", "restore", dir, "a")
 	runBackup(t, c.Nodes, 0, "may lack some of the backup's keys", "restore", dir, "a", "--abort")
 	writeAndRead(t, c, "open")
+
 	runBackup(t, c.Nodes, 1, "damaged partitions: [20]", "restore", dir, "a", "--prefix", "data/", "--to", "copy/")
 	has := map[string]bool{}
 	for item, err := range newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...).List(t.Context(), "") {
@@ -303,6 +313,7 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	old.run("cert", "revoke", "client/stolen")
 	token := old.newToken("--ttl", "1h")
 	old.run("put", "app/k", "v")
+
 	job := tokenText.FindString(old.run("token", "create", "--role", "backup"))
 	jobFile := filepath.Join(t.TempDir(), "token")
 	must(t, os.WriteFile(jobFile, []byte(job), 0o600))
@@ -312,6 +323,8 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 		method, path, _ := strings.Cut(path, " ")
 		mustDo(t, old.Nodes[0], http.StatusForbidden, method, path, "", "Authorization", "Bearer "+token)
 	}
+
+	// Another node must take over the schedule from the one that makes the backups.
 	var before status.Status
 	must(t, old.Get(t.Context(), "/v1/status", &before))
 	killAll(t, old.Member(string(before.Backups.Node)))
@@ -324,6 +337,7 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 		}
 		return nil
 	})
+
 	waitUntil(t, time.Minute, "the cluster knows its last backup", func() error {
 		var s status.Status
 		if err := old.Get(t.Context(), "/v1/status", &s); err != nil || s.Backups.Last == nil || s.Backups.Last.Time.Before(killedAt) {
@@ -331,6 +345,7 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 		}
 		return nil
 	})
+
 	lose(t, old.Cluster)
 	name := verifyNewestBackup(t, "roles [app], users [ci=app], tokens ["+idOf(token), dir)
 
@@ -347,6 +362,7 @@ func TestNodesMakeBackupsWithPermissions(t *testing.T) {
 	if out := c.run("token", "list"); strings.Contains(out, idOf(token)) {
 		t.Fatalf("the old token is back:\n%s", out)
 	}
+
 	c.run("delete", "app/k")
 	if out := c.run("backup", "restore", dir, name, "--rbac-policy",
 		"--allow-weaker"); !strings.Contains(out, "Restoring them") || strings.Contains(out, "Warning") {

@@ -17,6 +17,7 @@ func TestFirstMachineBootstrapsNoSecondCluster(t *testing.T) {
 	c1 := c.Coordinators[0]
 	n1 := c.Nodes[0]
 	mustRun(t, c.Nodes, "moves", "throttle", "0")
+
 	var others []*cluster.Member
 	for _, name := range []string{"c2", "c3"} {
 		node, err := c.Join()
@@ -27,6 +28,7 @@ func TestFirstMachineBootstrapsNoSecondCluster(t *testing.T) {
 		waitForExitCode(t, c.Nodes, 0, nil, "coordinators", "add", name, added.Peer)
 		others = append(others, node, added)
 	}
+
 	mustRun(t, c.Nodes, "settings", "set", "replication-factor", "3")
 	c.Options.Replicas = 3
 	waitForReplicas(t, c)
@@ -37,6 +39,7 @@ func TestFirstMachineBootstrapsNoSecondCluster(t *testing.T) {
 		must(t, m.Pause())
 	}
 	must(t, c1.Wipe(), n1.Wipe(), c1.Start(), n1.Start())
+
 	command := "holdfast coordinators bootstrap --data-dir " + c1.Data
 	for _, m := range []*cluster.Member{c1, n1} {
 		waitUntil(t, time.Minute, m.Name+" logs why it waits", func() error {

@@ -104,6 +104,7 @@ func TestWebPagesCannotReachCluster(t *testing.T) {
 	node := c.Nodes[0]
 	s := newSite(t, node, c.Coordinators[0])
 	b := newBrowser(t, chromedp.ProxyServer(s.URL)) // loopback addresses need no proxy
+
 	titleOf := func(page string) string { return evaluate[string](b.openForeign(page), "document.title") }
 	put := func(key, value, contentType string) {
 		t.Helper()
@@ -112,6 +113,7 @@ func TestWebPagesCannotReachCluster(t *testing.T) {
 			t.Fatalf("put %s: got %+v, %v", key, r, err)
 		}
 	}
+
 	targets := []string{"stored", "put", "delete", "batch", "txn", "rebound"}
 	for _, key := range targets {
 		put(key, "safe", "text/plain")
@@ -138,6 +140,7 @@ func TestWebPagesCannotReachCluster(t *testing.T) {
 	if s.forwarded < 2 { // the browser retries rejected ones
 		t.Errorf("the node got %d requests by the name %s, want at least 2", s.forwarded, rebound)
 	}
+
 	var compaction struct{ Number int }
 	var nodes mapjson.Nodes
 	must(t, node.Get(t.Context(), "/v1/compact", &compaction), c.Get(t.Context(), "/v1/nodes", &nodes))

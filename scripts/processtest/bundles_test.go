@@ -60,6 +60,7 @@ func (c bundledCluster) start(machine int, servers ...string) (kill func()) {
 	c.t.Helper()
 	dir := c.t.TempDir()
 	must(c.t, exec.Command("tar", "-xf", filepath.Join(c.dir, fmt.Sprintf("shop-n%d.tar", machine)), "-C", dir).Run())
+
 	var running []*exec.Cmd
 	kill = func() {
 		for _, cmd := range running {
@@ -69,6 +70,7 @@ func (c bundledCluster) start(machine int, servers ...string) (kill func()) {
 		running = nil
 	}
 	c.t.Cleanup(kill)
+
 	for _, server := range servers {
 		cmd := exec.Command(c.binary, server, "--config", "holdfast.yaml", "--certs-dir", server, "--data-dir", server+".data")
 		cmd.Dir = dir

@@ -41,11 +41,13 @@ func newBrowser(t *testing.T, options ...chromedp.ExecAllocatorOption) *browser 
 	if err != nil {
 		t.Skip("needs chromium, or its path in HOLDFAST_CHROMIUM")
 	}
+
 	options = slices.Concat(chromedp.DefaultExecAllocatorOptions[:], options, []chromedp.ExecAllocatorOption{
 		chromedp.ExecPath(binary), chromedp.DisableGPU, chromedp.IgnoreCertErrors, chromedp.WindowSize(wide, 900),
 		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-quic", true),
 		chromedp.WSURLReadTimeout(2 * time.Minute), // the first start on a new machine reads all fonts
 	})
+
 	allocator, free := chromedp.NewExecAllocator(context.WithoutCancel(t.Context()), options...)
 	t.Cleanup(free)
 	root, end := chromedp.NewContext(allocator)
@@ -202,12 +204,14 @@ func (p *tab) click(selector, text string) {
 			const box = e.getClientRects()[0];
 			return window.aim = { e, at: [box.x + box.width / 2, box.y + box.height / 2] };
 		})(` + element(selector, text) + `)`)
+
 		at := evaluate[[2]float64](p, `addEventListener('click', window.checkAim ??= (click) => {
 			if (aim.e.contains(click.target)) return window.aim = null;
 			click.preventDefault();
 			click.stopPropagation();
 		}, { capture: true, once: true }), aim.at`)
 		p.do(chromedp.MouseClickXY(at[0], at[1]))
+
 		// An error means that the click has made the page load again.
 		if isMissed, _ := chromedp.Run(p.ctx, chromedp.Evaluate[bool]("Boolean(window.aim)")); isMissed {
 			return fmt.Errorf("it has hit another element at %v", at)
@@ -270,6 +274,7 @@ func (p *tab) inspect(name string) {
 		must(p.t, err)
 		evaluate[bool](p, string(source)+"\n;true")
 	}
+
 	for _, look := range []struct {
 		name, scheme string
 		width        int64
@@ -285,6 +290,7 @@ func (p *tab) inspect(name string) {
 				.map((v) => v.id + ': ' + v.nodes[0].html + '\n' + v.nodes[0].failureSummary))`) {
 			p.t.Errorf("%s, %s: axe-core: %s", name, look.name, found)
 		}
+
 		if width := evaluate[int64](p, "document.documentElement.scrollWidth"); width > look.width {
 			p.t.Errorf("%s, %s: the page is %d pixels wide, and the window %d", name, look.name, width, look.width)
 		}

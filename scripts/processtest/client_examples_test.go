@@ -32,6 +32,7 @@ func TestDocumentedRequestsWork(t *testing.T) {
 	plainOnly(t)
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
+
 	for _, name := range []string{"clients.md", "recipes.md"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -40,6 +41,7 @@ func TestDocumentedRequestsWork(t *testing.T) {
 			if len(commands) < 10 {
 				t.Fatalf("found only %d commands", len(commands))
 			}
+
 			for _, command := range commands {
 				command.text = strings.ReplaceAll(command.text, documentedNode, c.Nodes[0].HTTP)
 				if err := command.verify(s.run(command)); err != nil {
@@ -63,11 +65,13 @@ func TestDocumentedExamplesWork(t *testing.T) {
 	for _, block := range codeBlock.FindAllStringSubmatch(string(document), -1) {
 		examples[block[1]] = block[2]
 	}
+
 	c := start(t, cluster.Options{Nodes: 3})
 	python := "python3"
 	if exec.Command(python, "-c", "import requests").Run() != nil {
 		python = "/usr/bin/python3" // Debian's packages are for this one
 	}
+
 	for _, language := range []struct {
 		name, file    string
 		run, isUsable []string
@@ -85,6 +89,7 @@ func TestDocumentedExamplesWork(t *testing.T) {
 			if out, err := exec.Command(language.isUsable[0], language.isUsable[1:]...).CombinedOutput(); err != nil {
 				t.Skipf("%s: %v %s", strings.Join(language.isUsable, " "), err, out)
 			}
+
 			file := filepath.Join(t.TempDir(), language.file)
 			must(t, os.WriteFile(file, []byte(strings.ReplaceAll(example, documentedNode, c.Nodes[0].HTTP)), 0o600))
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

@@ -32,6 +32,7 @@ func TestKeysAndValuesAreStoredByteForByte(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 4, Partitions: 16})
 	clients := []*client.Client{newClient(t, client.Config{RoundRobin: true}, c.Nodes...), newClient(t, client.Config{Routing: client.Direct}, c.Nodes...)}
+
 	all := make([]byte, 256)
 	for i := range all {
 		all[i] = byte(i)
@@ -50,6 +51,7 @@ func TestKeysAndValuesAreStoredByteForByte(t *testing.T) {
 				t.Errorf("holdfast get %q: got %q, want %q", key, got, value)
 			}
 		}
+
 		for _, user := range clients {
 			for range 4 {
 				if v, err := user.Get(t.Context(), key); err != nil || string(v.Data) != value {
@@ -61,6 +63,7 @@ func TestKeysAndValuesAreStoredByteForByte(t *testing.T) {
 			}
 		}
 	}
+
 	_, err := clients[0].Put(t.Context(), "whole", []byte("the whole value"))
 	must(t, err)
 	for _, n := range c.Nodes {
@@ -87,6 +90,7 @@ func TestExportAndImport(t *testing.T) {
 	c := start(t, withRedis(cluster.Options{Nodes: 4, Partitions: 16}))
 	must(t, c.RunRedis(t.Context(), c.Nodes[0], collectionWrites))
 	user := newClient(t, client.Config{RoundRobin: true}, c.Nodes...)
+
 	want := map[string]string{}
 	for i := range 300 {
 		key := fmt.Sprintf("dir/%03d\xff", i)
@@ -98,15 +102,19 @@ func TestExportAndImport(t *testing.T) {
 		must(t, err)
 		want[key] = value
 	}
+
 	exported := mustRun(t, c.Nodes[:1], "export", "--prefix", "dir/")
 	file := filepath.Join(t.TempDir(), "dir.ndjson")
 	must(t, os.WriteFile(file, []byte(exported), 0o600))
+
 	mustRun(t, c.Nodes[1:2], "delete", "--prefix", "dir/", "--yes")
 	if left := mustRun(t, c.Nodes[2:3], "list"); left != "" {
 		t.Errorf("after delete --prefix: got the keys %q, want none", left)
 	}
+
 	mustRun(t, c.Nodes[3:4], "import", file)
 	must(t, c.RunRedis(t.Context(), c.Nodes[1], collectionReads+"\n"+collectionDeletes))
+
 	must(t, c.Nodes[0].Kill())
 	got := map[string]string{}
 	for i, err := range newClient(t, client.Config{}, c.Nodes[1:]...).List(t.Context(), "", client.WithValues(), client.PageSize(70)) {
@@ -128,6 +136,7 @@ func TestClientIgnoresPagesOfProxies(t *testing.T) {
 	transport := &http.Transport{}
 	defer transport.CloseIdleConnections()
 	forward := &httputil.ReverseProxy{Transport: transport, Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(node) }}
+
 	// newProxy returns a client of a proxy that responds to request n with the status page(n),
 	// or with the node's response if that is 0.
 	newProxy := func(timeout time.Duration, page func(n int64) int) *client.Client {
@@ -143,6 +152,7 @@ func TestClientIgnoresPagesOfProxies(t *testing.T) {
 		t.Cleanup(proxy.Close)
 		return newClient(t, client.Config{Servers: []string{proxy.URL}, Timeout: timeout})
 	}
+
 	var waiting sync.WaitGroup // these calls last until their timeout
 	defer waiting.Wait()
 	for _, status := range []int{200, 201, 404, 412, 500, 502, 503, 504} {
@@ -155,6 +165,7 @@ func TestClientIgnoresPagesOfProxies(t *testing.T) {
 		if v, err := half.Get(t.Context(), key); err != nil || string(v.Data) != "v" || v.ETag != w.ETag {
 			t.Errorf("page %d, get: got %+v, %v, want v", status, v, err)
 		}
+
 		none := newProxy(3*time.Second, func(int64) int { return status })
 		waiting.Go(func() {
 			if _, err := none.Delete(t.Context(), key); !errors.Is(err, client.ErrOutcomeUnknown) {
@@ -177,6 +188,7 @@ func TestIdempotencyKeysAndTTLsSurviveKills(t *testing.T) {
 		must(t, err)
 		return r.Status, r.Header.Get("ETag")
 	}
+
 	all := keys("key", 16)
 	etags := map[string]string{}
 	for i, key := range all {
@@ -186,6 +198,7 @@ func TestIdempotencyKeysAndTTLsSurviveKills(t *testing.T) {
 		}
 		etags[key] = etag
 	}
+
 	retry := func(when string, nodes ...*cluster.Member) {
 		t.Helper()
 		for _, key := range all {
@@ -199,14 +212,17 @@ func TestIdempotencyKeysAndTTLsSurviveKills(t *testing.T) {
 			}
 		}
 	}
+
 	must(t, c.Nodes[0].Kill())
 	retry("after one kill", c.Nodes[1:]...)
 	must(t, c.Start())
 	waitForReplicas(t, c)
+
 	killAll(t, c.Nodes...)
 	must(t, c.Start())
 	waitForReplicas(t, c)
 	retry("after the kill of all nodes", c.Nodes...)
+
 	for _, key := range all {
 		for _, n := range c.Nodes { // the time without a primary does not count for the TTL
 			waitUntil(t, time.Minute, key+" has expired", func() error {
@@ -241,6 +257,7 @@ func TestMalformedAndStalledClients(t *testing.T) {
 		}
 		check(t)
 	}
+
 	t.Run("malformed requests", func(t *testing.T) { sendMalformedRequests(t, c.Nodes[0].HTTP); check(t) })
 	t.Run("a peer port", func(t *testing.T) {
 		for _, m := range c.Members() {
@@ -280,6 +297,7 @@ func sendMalformedRequests(t *testing.T, address string) {
 		must(t, err)
 		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		must(t, err)
+
 		var problem struct {
 			Code, Detail string
 			Status       int
@@ -308,6 +326,7 @@ func sendRandomBytes(t *testing.T, c *cluster.Cluster) {
 				for j := range noise {
 					noise[j] = byte(random.Uint32())
 				}
+
 				// The process may close the connection at any byte.
 				_ = conn.SetDeadline(time.Now().Add(200 * time.Millisecond))
 				_, _ = conn.Write(append([]byte(beginnings[i%len(beginnings)]), noise...))
@@ -330,9 +349,11 @@ func TestIdleConnectionsDoNotExhaustDescriptors(t *testing.T) {
 	n1.Args = slices.Concat([]string{"sh", "-c", `ulimit -n 256; exec "$@"`, "sh"}, n1.Args)
 	must(t, n1.Start())
 	waitForReplicas(t, c)
+
 	for range 400 {
 		defer dial(t, n1.HTTP).Close()
 	}
+
 	user := newClient(t, client.Config{}, c.Nodes[1])
 	value := bytes.Repeat([]byte("v"), 1<<20)
 	for i := range 100 { // twelve WAL segments

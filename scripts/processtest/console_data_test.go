@@ -175,6 +175,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 	d.put("page.html", `<script>window.hasRun = true</script><img src=x onerror="window.hasRun = true">`, client.ContentType("text/html"))
 	d.put("script.js", `window.hasRun = true`, client.ContentType("text/javascript"))
 	d.put("zipped", gzipped(t, "old"), client.ContentType("text/plain"), client.ContentEncoding("gzip"), client.TTL(time.Hour))
+
 	notEditable := map[string]string{"crlf": "a\r\nb\r\n", "bom": "\ufeffa", "latin": "caf\xe9", "nul": "a long text with one \x00"}
 	oddKeys := map[string]string{".": ".", "..": "..", "a#b?c%20+": "a#b?c%20+", "\xffé\n": `\xffé\x0a`, `\xff`: `\x5cxff`}
 	for key, value := range notEditable {
@@ -191,6 +192,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 		t.Errorf("the JSON view shows %q, want it to begin with %q", got, want)
 	}
 	p.inspect("data-json")
+
 	before := d.want("order", order)
 	p.click("button", "Edit")
 	p.waitForText("textarea:focus", "")
@@ -201,6 +203,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 	if v := d.want("order", "{ "+order[1:]); v.ContentType != "application/json" || v.ExpiresIn <= 0 || v.ExpiresIn >= before.ExpiresIn {
 		t.Errorf("got type %q and %v left, want JSON and less than %v", v.ContentType, v.ExpiresIn, before.ExpiresIn)
 	}
+
 	for _, step := range [][2]string{{"none", "never"}, {"48h", "in 2 days"}, {"30h", "in 1 day"}} {
 		p.click("button", "TTL")
 		p.fill("dialog input", step[0]+"\r")
@@ -216,10 +219,12 @@ func TestConsoleKeepsBytes(t *testing.T) {
 			t.Errorf("%q can be edited", value)
 		}
 	}
+
 	p.openKey("bom")
 	if got := p.download("bom"); string(got) != notEditable["bom"] {
 		t.Errorf("downloaded %q, want %q", got, notEditable["bom"])
 	}
+
 	p.openKey("crlf")
 	p.replaceWith("a\r\nc\r\n")
 	p.waitForText(".report", "Replaced")
@@ -241,6 +246,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 
 	p.openKey("page.html")
 	p.waitForText(".content", "<script>")
+
 	edit := func(key string) {
 		t.Helper()
 		p.click("button", "Edit")
@@ -253,6 +259,7 @@ func TestConsoleKeepsBytes(t *testing.T) {
 		p.openKey(shown)
 		edit(key)
 	}
+
 	p.click(".folder", "a/")
 	p.waitForText(".crumbs a:nth-of-type(2)", "a")
 	p.waitForText(".keys a:focus", "/")
@@ -310,6 +317,7 @@ func (f *faultyProxy) start(t *testing.T, m *cluster.Member) (address string) {
 		}
 		return nil
 	}
+
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/watch" {
 			f.with(func() { f.watches++ })
@@ -332,6 +340,7 @@ func TestConsoleFollowsKeys(t *testing.T) {
 	puts[99] = client.PutOp("jobs/099/a", nil) // the first page ends with a folder
 	_, err := d.client.Batch(t.Context(), append(puts, client.PutOp("jobs/099/b", nil)))
 	must(t, err)
+
 	var proxy faultyProxy
 	p := d.open(proxy.start(t, d.cluster.Coordinators[0]), "#/data?prefix=jobs/")
 	p.waitForText(".pages", "1 folder and 99 keys on this page")
@@ -344,6 +353,7 @@ func TestConsoleFollowsKeys(t *testing.T) {
 	d.put("jobs/new", "queued")
 	p.waitForText(".feed li", "jobs/new")
 	p.waitForText(".keys", "new")
+
 	p.setHidden(true)
 	waitUntil(t, browserTimeout, "the watch of a hidden tab ends", func() (err error) {
 		proxy.with(func() {
@@ -354,6 +364,7 @@ func TestConsoleFollowsKeys(t *testing.T) {
 		})
 		return err
 	})
+
 	d.put("jobs/unseen", "queued")
 	p.setHidden(false)
 	p.waitForText(".feed", "Some changes are missing")
@@ -367,6 +378,7 @@ func TestConsoleFollowsKeys(t *testing.T) {
 	p.click("button", "Save")
 	p.waitForText(".error-message", "Outcome unknown")
 	etag := d.want("jobs/100", "done").ETag
+
 	p.click("button", "Save")
 	p.waitForText(".report", "Saved")
 	proxy.with(func() {
@@ -423,9 +435,11 @@ func TestConsoleGroupsKeysByColon(t *testing.T) {
 	d.put("user:7:photos/1", "v")
 	d.put("user:7:name", "Ada")
 	d.put("version", "1")
+
 	p := d.open(d.cluster.Nodes[0].URL(), "")
 	p.waitForText(".works", "223 keys")
 	p.waitForText(".works", "none scheduled")
+
 	p.show("#/data")
 	p.waitForText(".pages", "3 folders and 1 key")
 	p.click(".keys .folder", "user:")

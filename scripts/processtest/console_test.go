@@ -40,6 +40,7 @@ func TestConsoleShowsFailures(t *testing.T) {
 	for _, other := range tabs[1:] {
 		other.waitForText(".node-table", victim.Name)
 	}
+
 	must(t, victim.Kill())
 	p.waitForText(verdict, victim.Name)
 	for _, other := range tabs[1:] {
@@ -56,6 +57,7 @@ func TestConsoleShowsFailures(t *testing.T) {
 		other.setHidden(true)
 		asked = append(asked, len(other.asked("/v1/")))
 	}
+
 	polls := len(p.asked("/v1/status"))
 	began := time.Now()
 	killAll(t, c.Coordinators...)
@@ -71,12 +73,14 @@ func TestConsoleShowsFailures(t *testing.T) {
 			t.Errorf("a hidden page has asked %q", later)
 		}
 	}
+
 	tabs[1].setHidden(false)
 	tabs[1].waitForText(".connection .old", "s old")
 	tabs[1].do(chromedp.Reload())
 	tabs[1].waitForText(".connection .old", "s old")
 	tabs[1].waitForText(".event", "failover")
 	tabs[1].setHidden(true)
+
 	unasked := b.open(c.Nodes[1].URL(), "#/events")
 	unasked.waitForText(".empty", "has no copy of the events")
 	unasked.setHidden(true)
@@ -86,6 +90,7 @@ func TestConsoleShowsFailures(t *testing.T) {
 	p.waitForText(".lost", "s old")
 	p.waitForText(".card", server.Name)
 	p.inspect("failures")
+
 	must(t, c.Start())
 	p.waitFor("!document.querySelector('.lost')")
 }
@@ -100,6 +105,7 @@ func TestConsoleRejectsFrames(t *testing.T) {
 		fmt.Fprintf(w, `<iframe src="%s/"></iframe><iframe src="%s/"></iframe>`, c.Nodes[0].URL(), c.Coordinators[0].URL())
 	}))
 	t.Cleanup(site.Close)
+
 	p := b.openForeign(site.URL)
 	waitUntil(t, browserTimeout, "the browser blocks both frames", func() error {
 		if errors := strings.Join(p.logged(), "\n"); strings.Count(errors, "frame-ancestors") != 2 {
@@ -155,9 +161,11 @@ func TestConsoleFollowsPermissions(t *testing.T) {
 	p.inspect("token")
 	p.signIn("hf_wrong_token")
 	p.waitForText(".error-message", "token")
+
 	p.signIn(viewer)
 	p.waitForText("button", "Remove needs admin")
 	p.waitForText(".brand span", c.Client.Identity().Cluster)
+
 	p.click("button", "Pause needs operate")
 	if evaluate[bool](p, "document.querySelector('dialog') !== null") {
 		t.Error("a button without its permission opens a dialog")
@@ -165,6 +173,7 @@ func TestConsoleFollowsPermissions(t *testing.T) {
 	if kept := evaluate[string](p, "JSON.stringify([localStorage, sessionStorage, document.cookie, location.href])"); strings.Contains(kept, idOf(viewer)) {
 		t.Errorf("the token is outside the tab's memory: %s", kept)
 	}
+
 	c.run("token", "revoke", idOf(viewer))
 	p.waitForText("dialog", "Enter a token")
 	p.signIn(operator)
@@ -202,6 +211,7 @@ func TestConsoleBehindFailingProxy(t *testing.T) {
 	operations := make(chan string, 10)
 	var hangs atomic.Bool
 	var held, tagged atomic.Int64
+
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Method == http.MethodPost:

@@ -54,6 +54,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	b := newBrowser(t)
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 4, Partitions: 4})
 	keys := newClient(t, client.Config{}, c.Nodes[0])
+
 	value := make([]byte, 256<<10)
 	for i := range 128 {
 		_, _ = rand.Read(value) // it never fails
@@ -64,6 +65,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	must(t, err)
 	readOften(t, keys, "odd\xff\u202e")
 	readOften(t, keys, "{sale}:stock")
+
 	done := func(p *tab, button, commandLine string, value ...string) {
 		t.Helper()
 		p.command(button, commandLine, value...)
@@ -76,6 +78,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	p.inspect("error-message")
 	p.do(chromedp.KeyEvent(kb.Escape))
 	p.waitFor("document.activeElement.innerText === 'Throttle'")
+
 	done(p, "Throttle", "holdfast moves throttle 512KiB", "0.5")
 	done(p, "Pause", "holdfast moves pause")
 	done(p, "Drain", "holdfast drain n4")
@@ -109,6 +112,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 		return nil
 	})
 	p.inspect("partitions")
+
 	p.show("#/overview")
 	p.waitFor(`parseFloat(` + element(".reading", "reads") + `?.querySelector('b').innerText) > 0`)
 	p.inspect("overview")
@@ -118,12 +122,14 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	done(p, "Weight", "holdfast weight n4 2.5", "2.5")
 	done(p, "Remove", "holdfast remove n4")
 	p.waitForText("aside h2", "removing")
+
 	done(p, "Pause", "holdfast moves pause")
 	p.click(".move-table button", "Cancel")
 	cancel := p.text("dialog .command code")
 	p.click("dialog button[value=yes]", "")
 	p.waitForText(".done", cancel)
 	p.waitFor("!" + element(".move-table a", "partition-"+strings.TrimPrefix(cancel, "holdfast moves cancel ")))
+
 	done(p, "Undrain", "holdfast undrain n4")
 	p.waitForText("aside h2", "live")
 	var nodes mapjson.Nodes
@@ -138,6 +144,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	p.show("#/events")
 	p.waitForText(".event .kind", "node")
 	p.inspect("events")
+
 	p.show("#/hot")
 	p.waitForText("tbody tr:nth-child(-n+2) a", "{sale}:stock")
 	p.waitForText("tbody tr:nth-child(-n+2) a", `odd\xff\xe2\x80\xae`)
@@ -158,12 +165,14 @@ func enlarged(t *testing.T, m *cluster.Member) http.Handler {
 		s.Nodes[i].Node = mapjson.Node{ID: name(i), State: "live", Weight: 1}
 	}
 	s.Nodes[6].State = "suspected"
+
 	all := mapjson.Partitions{Partitions: make([]mapjson.Partition, partition.MaxPartitions)}
 	for i := range all.Partitions {
 		all.Partitions[i] = mapjson.Partition{
 			ID: partition.ID(i), Epoch: 1, Primary: name(i), Replicas: []partition.NodeID{name(i), name(i + 1), name(i + 2)}, Learners: []partition.NodeID{},
 		}
 	}
+
 	mux := http.NewServeMux()
 	mux.Handle("/", proxyOf(t, m))
 	for path, body := range map[string]any{"/v1/status": s, "/v1/partitions": all} {
@@ -194,6 +203,7 @@ func TestConsoleOfLargeLibraryCluster(t *testing.T) {
 	p.show("#/partitions")
 	p.waitForText(".legend", "no primary 164")
 	p.waitForText(".legend", "fewer replicas 328")
+
 	evaluate[bool](p, "document.querySelector('.grid').focus() ?? true")
 	for _, step := range []struct{ key, want string }{
 		{kb.End, "partition-16383: in sync, primary n84"},
@@ -204,6 +214,7 @@ func TestConsoleOfLargeLibraryCluster(t *testing.T) {
 		p.do(chromedp.KeyEvent(step.key))
 		p.waitFor(fmt.Sprintf("document.activeElement.ariaValueText === %q", step.want))
 	}
+
 	for _, key := range []string{"carts/4821", "{}{a}", "a{ü}{b}", "}{x", "{{a}}", `\xff`} {
 		p.fill(".find input", key)
 		p.waitForText("aside h3", key)
@@ -212,6 +223,7 @@ func TestConsoleOfLargeLibraryCluster(t *testing.T) {
 		}
 	}
 	p.inspect("large-partitions")
+
 	for _, path := range []string{"/v1/traffic", "/v1/load", "/v1/hot-keys"} {
 		if len(p.asked(path)) > 0 {
 			t.Errorf("the page has asked a cluster of the library for %s", path)

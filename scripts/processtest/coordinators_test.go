@@ -44,6 +44,7 @@ func TestEmptyCoordinatorIsReplacedByOneCommand(t *testing.T) {
 	c1 := c.Member("c1")
 	c2 := c.Member("c2")
 	c3 := c.Member("c3")
+
 	must(t, c2.Kill(), c2.Wipe(), c2.Start())
 	command := "holdfast coordinators replace c2 " + c2.Peer
 	waitForExitCode(t, c.Nodes, 6, []string{"c2 (empty)", "`" + command + "`"}, "status")
@@ -57,14 +58,17 @@ func TestEmptyCoordinatorIsReplacedByOneCommand(t *testing.T) {
 		}
 		return nil
 	})
+
 	waitUntil(t, time.Minute, "c2 logs the command", func() error {
 		if log := c2.LogTail(20); !strings.Contains(log, command) {
 			return errors.New(log)
 		}
 		return nil
 	})
+
 	must(t, c.Nodes[0].Kill(), c.Nodes[0].Start()) // the waiting coordinator does not hinder a registration
 	waitUntilReady(t, c.Nodes[0])
+
 	for range 2 {
 		changeCoordinators(t, c, strings.Fields(command)[2:]...)
 	}
@@ -72,6 +76,7 @@ func TestEmptyCoordinatorIsReplacedByOneCommand(t *testing.T) {
 
 	killAll(t, c1)
 	waitForExitCode(t, c.Nodes, 0, nil, "moves", "pause") // the commit needs the vote of c2
+
 	must(t, c3.Kill(), c1.Wipe(), c3.Wipe(), c1.Start(), c3.Start())
 	waitForExitCode(t, c.Nodes, 6, []string{"No coordinator leads", "Runbook: Most coordinators are lost"}, "status")
 	begin := time.Now()

@@ -62,16 +62,19 @@ func TestDashboardCountsKeys(t *testing.T) {
 			return err
 		})
 	}
+
 	var puts []client.Op
 	for i := range 1000 {
 		puts = append(puts, client.PutOp(fmt.Sprint("k", i), []byte("v")))
 	}
 	_, err := newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...).Batch(t.Context(), puts)
 	must(t, err)
+
 	keys := queries["Keys"][0]
 	stored := queries["Stored keys"][0]
 	expect("before a flush", keys, "1000")
 	expect("before a flush", "sum("+stored+")", "3000")
+
 	mustRun(t, c.Coordinators, "drain", c.Nodes[3].Name)
 	expect("after a drain", "sort_desc("+stored+")", "1000 1000 1000 0")
 	expect("after a drain", keys, "1000")
@@ -80,6 +83,7 @@ func TestDashboardCountsKeys(t *testing.T) {
 	runBackup(t, nil, 0, "", "init", dir)
 	runBackup(t, c.Nodes, 0, "", "schedule", "set", dir)
 	expect("after a backup", "count("+queries["Age of the last backup"][0]+" < 3600)", "1")
+
 	for title, all := range queries {
 		for _, query := range all {
 			if _, err := p.values(t, query); err != nil {
@@ -91,10 +95,12 @@ func TestDashboardCountsKeys(t *testing.T) {
 	killAll(t, c.Nodes[0])
 	expect("with a dead node", stored+" > 0", "1000 1000")
 	expect("with a dead node", keys, "1000")
+
 	mustRun(t, c.Nodes[1:], "delete", "--prefix", "k99", "--yes")
 	must(t, c.Nodes[0].Start())
 	expect("after a restart", stored+" > 0", "989 989 989")
 	expect("after a restart", keys, "989")
+
 	killAll(t, c.Nodes...)
 	expect("without nodes", keys, "")
 }

@@ -41,18 +41,21 @@ func TestRestoredDataDirectoryIsRejected(t *testing.T) {
 	n3 := c.Nodes[2]
 	l := startLoad(t, keys("key", 16), inTurn(c.Nodes[:2]...))
 	l.waitForWrites(t, 100)
+
 	must(t, n3.Kill())
 	old := n3.Data + ".old"
 	newest := n3.Data + ".newest"
 	must(t, os.CopyFS(old, os.DirFS(n3.Data)), n3.Start())
 	waitForReplicas(t, c)
 	l.waitForWrites(t, 200)
+
 	must(t, n3.Kill(), os.Rename(n3.Data, newest), os.Rename(old, n3.Data))
 	for range 2 { // another attempt does not help
 		must(t, n3.Start())
 		waitForExit(t, n3, 7, "restored from an earlier copy")
 		l.waitForWrites(t, 200)
 	}
+
 	must(t, os.RemoveAll(n3.Data), os.Rename(newest, n3.Data), n3.Start())
 	waitForReplicas(t, c)
 	l.waitForWrites(t, 100)
@@ -85,6 +88,7 @@ func TestCopiedDataDirectoryReplacesSilentNode(t *testing.T) {
 	n3 := c.Nodes[2]
 	l := startLoad(t, keys("key", 16), inTurn(c.Nodes[:2]...))
 	l.waitForWrites(t, 100)
+
 	must(t, n3.Pause())
 	twin := copyNode(t, c, n3)
 	l.waitForWrites(t, 200) // the copy lacks these writes
@@ -92,6 +96,7 @@ func TestCopiedDataDirectoryReplacesSilentNode(t *testing.T) {
 	c.Nodes[2] = twin
 	waitForReplicas(t, c)
 	l.waitForWrites(t, 200)
+
 	must(t, n3.Resume())
 	// A fenced process exits after 2 s. On a busy machine, that is too short for one request after another.
 	var asking sync.WaitGroup
@@ -110,6 +115,7 @@ func TestCopiedDataDirectoryReplacesSilentNode(t *testing.T) {
 	}
 	t.Cleanup(asking.Wait)
 	waitForExit(t, n3, 7, "another incarnation")
+
 	l.waitForWrites(t, 100)
 	l.finish(t, 0, c.Nodes...)
 	waitUntil(t, 20*time.Second, "the cluster has the new address of n3", func() error {
@@ -129,6 +135,7 @@ func TestNewDataDirectorySurvivesPowerLoss(t *testing.T) {
 	parent := filepath.Join(disks.Dir(), "new", "parent")
 	c := newCluster(t, cluster.Options{Data: parent, Nodes: 1})
 	t.Cleanup(disks.Restore)
+
 	// The process syncs the first file before it creates the second.
 	check := func(name, first, second string, members []*cluster.Member) {
 		t.Helper()
@@ -136,16 +143,19 @@ func TestNewDataDirectorySurvivesPowerLoss(t *testing.T) {
 			must(t, m.Start())
 		}
 		waitUntil(t, 30*time.Second, second+" exists", func() error { _, err := os.Stat(filepath.Join(parent, name, second)); return err })
+
 		disks.Cut()
 		wait := c.Kill()
 		_, err := disks.Lose(nil)
 		wait()
 		disks.Restore()
 		must(t, err)
+
 		if _, err := os.Stat(filepath.Join(parent, name, first)); err != nil {
 			t.Errorf("after a power loss: %v", err)
 		}
 	}
+
 	check("c1", "member.json", "raft.db", c.Coordinators)
 	must(t, os.RemoveAll(filepath.Join(disks.Dir(), "new")))
 	check("n1", "wal", "partitions", c.Nodes)

@@ -79,6 +79,7 @@ func checkDebugArchive(c *accessCluster, token string) {
 	tokenFile := filepath.Join(dir, "token")
 	file := filepath.Join(dir, "debug.zip")
 	must(t, os.WriteFile(tokenFile, []byte(token), 0o600))
+
 	asApp := []string{"--certs-dir", c.ClientCerts, "--token-file", tokenFile}
 	mustRun(t, c.Coordinators, append([]string{"put", key, value}, asApp...)...)
 	if got := mustRun(t, c.Coordinators, append([]string{"get", key}, asApp...)...); !strings.Contains(got, value) {
@@ -100,6 +101,7 @@ func checkDebugArchive(c *accessCluster, token string) {
 	archive, err := zip.OpenReader(file)
 	must(t, err)
 	defer archive.Close()
+
 	contents := map[string]string{}
 	for _, f := range archive.File {
 		content, err := fs.ReadFile(archive, f.Name)

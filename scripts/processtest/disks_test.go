@@ -50,12 +50,14 @@ func TestDiskReserveRejectsWrites(t *testing.T) {
 	t.Parallel()
 	c, disks := startOnDisks(t, cluster.Options{Nodes: 3, Partitions: 16, NodeFlags: []string{"--disk-reserve", "64MiB", "--disk-resume", "72MiB"}})
 	writeAndRead(t, c, "before")
+
 	disks.Faults("n2").Resize(disks.Faults("n2").Used() + 32<<20)
 	disk := disks.Faults("n3")
 	disk.Resize(disk.Used() + 32<<20)
 	user := newClient(t, client.Config{Timeout: 900 * time.Millisecond}, c.Nodes...)
 	patient := newClient(t, client.Config{}, c.Nodes...)
 	waitForRejections(t, user)
+
 	for i := range 20 {
 		key := fmt.Sprintf("usual-%d", i)
 		for _, n := range c.Nodes {
@@ -68,6 +70,7 @@ func TestDiskReserveRejectsWrites(t *testing.T) {
 		}
 	}
 	waitForRejections(t, user)
+
 	disk.Resize(0)
 	waitForWritableDisks(t, user)
 	writeAndRead(t, c, "after")
@@ -82,6 +85,7 @@ func TestFullNodeLeavesAndReturns(t *testing.T) {
 	}})
 	disk := disks.Faults("n3")
 	disk.Resize(disk.Used() + 100<<20)
+
 	user := newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...)
 	value := bytes.Repeat([]byte("value "), 40_000)
 	count := 0
@@ -97,6 +101,7 @@ func TestFullNodeLeavesAndReturns(t *testing.T) {
 		}
 		return err
 	})
+
 	_, err := user.DeletePrefix(t.Context(), "key-")
 	must(t, err)
 	mustRun(t, c.Nodes[:1], "compact", "--all") // the other nodes would wait for 40 s
@@ -114,6 +119,7 @@ func TestFullDisksServeReadsAndDeletes(t *testing.T) {
 		disk := disks.Faults(n.Name)
 		disk.Resize(disk.Used())
 	}
+
 	user := newClient(t, client.Config{Timeout: 5 * time.Second}, c.Nodes...)
 	next := 0
 	readAndDelete := func(n int) {
@@ -128,14 +134,17 @@ func TestFullDisksServeReadsAndDeletes(t *testing.T) {
 			next++
 		}
 	}
+
 	waitForRejections(t, user)
 	readAndDelete(2)
+
 	for _, n := range c.Nodes {
 		must(t, n.Kill(), n.Start())
 		waitForReplicas(t, c)
 		readAndDelete(2)
 	}
 	waitForRejections(t, user)
+
 	for _, n := range c.Nodes {
 		disks.Faults(n.Name).Resize(0)
 	}
@@ -151,6 +160,7 @@ func TestNodeThatCannotWriteLeavesReplicas(t *testing.T) {
 	c, disks := startOnDisks(t, cluster.Options{Nodes: 4, Partitions: 16})
 	l := startLoad(t, keys("key", 32), inTurn(c.Nodes[:3]...))
 	l.waitForWrites(t, 200)
+
 	n4 := c.Nodes[3]
 	disks.Faults(n4.Name).Fail(powerfs.Write, syscall.EDQUOT)
 	waitUntil(t, 30*time.Second, "n4 has no replica in sync", func() error {
@@ -161,6 +171,7 @@ func TestNodeThatCannotWriteLeavesReplicas(t *testing.T) {
 		return err
 	})
 	l.waitForWrites(t, 500)
+
 	disks.Faults(n4.Name).Fail(powerfs.Write, 0)
 	waitForReplicas(t, c)
 	l.waitForWrites(t, 200)
@@ -180,6 +191,7 @@ func TestDeletesFreeFullDisks(t *testing.T) {
 		disk := disks.Faults(n.Name)
 		disk.Resize(disk.Used() + 160<<20)
 	}
+
 	user := newClient(t, client.Config{Timeout: 10 * time.Second}, c.Nodes...)
 	key := func(i int) string { return fmt.Sprintf("key-%d", i) }
 	value := func(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "value %06d;", i), 40_000) }
@@ -192,6 +204,7 @@ func TestDeletesFreeFullDisks(t *testing.T) {
 		must(t, err)
 		count++
 	}
+
 	for i := range count {
 		if i%10 != 0 {
 			_, err := user.Delete(t.Context(), key(i))
@@ -201,11 +214,13 @@ func TestDeletesFreeFullDisks(t *testing.T) {
 	deleted := time.Now()
 	waitForWritableDisks(t, user)
 	t.Logf("%d values of %d bytes filled the disks; writes were applied %v after the last delete", count, len(value(0)), time.Since(deleted))
+
 	for i := 0; i < count; i += 10 {
 		if v, err := user.Get(t.Context(), key(i)); err != nil || !bytes.Equal(v.Data, value(i)) {
 			t.Errorf("get %s: the value differs, %v", key(i), err)
 		}
 	}
+
 	if out := mustRun(t, c.Nodes[:1], "compact", "--all"); strings.Count(out, "\n") != len(c.Nodes) {
 		t.Errorf("compact --all: got %q, want a line for each node", out)
 	}
@@ -290,6 +305,7 @@ func TestCorruptFileIsQuarantinedAndRebuilt(t *testing.T) {
 		_, err := user.Put(t.Context(), fmt.Sprintf("key-%d", i), value(i))
 		must(t, err)
 	}
+
 	readAll := func(n *cluster.Member) error { // a wrong value fails the test
 		one := newClient(t, client.Config{}, n)
 		for i := range count {
@@ -303,12 +319,14 @@ func TestCorruptFileIsQuarantinedAndRebuilt(t *testing.T) {
 		}
 		return nil
 	}
+
 	n2 := c.Nodes[1]
 	file := corruptFile(t, n2)
 	waitUntil(t, 30*time.Second, "the file is in quarantine", func() error {
 		_ = readAll(n2) // errors are allowed here
 		return isQuarantined(n2, file)
 	})
+
 	waitForReplicas(t, c)
 	waitUntil(t, 30*time.Second, "every node serves all keys", func() error {
 		for _, n := range c.Nodes {
@@ -339,6 +357,7 @@ func corruptFile(t *testing.T, n *cluster.Member) (path string) {
 		path = files[found]
 		return nil
 	})
+
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	must(t, err)
 	defer f.Close()

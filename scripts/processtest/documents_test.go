@@ -78,6 +78,7 @@ func shownCommands(t *testing.T, path string) (commands []shownCommand) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	inBlock := false
 	block := shownCommand{}
 	indent := "" // a block in a numbered list is indented
@@ -139,6 +140,7 @@ func startShell(t *testing.T, dir string) *shell {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cmd := exec.Command("bash", "--norc")
 	cmd.Dir = dir
 	cmd.Stdout = w
@@ -149,6 +151,7 @@ func startShell(t *testing.T, dir string) *shell {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -173,9 +176,11 @@ func (s *shell) run(c shownCommand) string {
 	if c.background {
 		text = "{ " + c.text + "; } &\n"
 	}
+
 	if _, err := io.WriteString(s.stdin, text); err != nil {
 		s.t.Fatal(err)
 	}
+
 	var out strings.Builder
 	must(s.t, s.pipe.SetReadDeadline(time.Now().Add(3*time.Minute)))
 	for {
@@ -199,12 +204,14 @@ func TestDocumentedCommandsWork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pasted := []string{"README.md", "docs/tutorial.md"}
 	for _, name := range append(pasted, "docs/operate/security.md", "docs/use/library.md", "docs/use/browsers.md") {
 		t.Run(name, func(t *testing.T) {
 			for port := 7070; port < 7090; port++ { // the documents name the default ports
 				waitForFreePort(t, fmt.Sprintf("127.0.0.1:%d", port))
 			}
+
 			read := shownCommands
 			if slices.Contains(pasted, name) {
 				read = pastedCommands
@@ -213,6 +220,7 @@ func TestDocumentedCommandsWork(t *testing.T) {
 			if len(commands) == 0 {
 				t.Fatal("no command found")
 			}
+
 			s := startShell(t, root)
 			for _, c := range commands {
 				err := c.verify(s.run(c))

@@ -63,6 +63,7 @@ func TestEmbeddedCoordinatorWhileDiskHangs(t *testing.T) {
 		}()
 		return ctx
 	}
+
 	for _, state := range []string{"a new directory", "an existing directory"} {
 		release := disk.Hold(powerfs.Sync)
 		_, err := coordinator.Start(untilHang(), config)
@@ -76,6 +77,7 @@ func TestEmbeddedCoordinatorWhileDiskHangs(t *testing.T) {
 			return c.Close(t.Context())
 		})
 	}
+
 	c := startEmbedded(t, config)
 	release := disk.Hold(powerfs.Sync)
 	waitUntil(t, 20*time.Second, "a write waits for the disk", func() error {
@@ -85,6 +87,7 @@ func TestEmbeddedCoordinatorWhileDiskHangs(t *testing.T) {
 		return nil
 	})
 	wantHang(t, "Close", c.Close(untilHang()))
+
 	release()
 	must(t, c.Close(t.Context()))
 	must(t, startEmbedded(t, config).Close(t.Context()))
@@ -97,6 +100,7 @@ func TestEmbeddedCoordinatorWhenDiskFails(t *testing.T) {
 	if _, err := coordinator.Start(t.Context(), config); !errors.Is(err, syscall.EIO) {
 		t.Errorf("Start: got error %v, want EIO", err)
 	}
+
 	disk.Fail(powerfs.Sync, 0)
 	c := startEmbedded(t, config)
 	disk.Fail(powerfs.Sync, syscall.EIO)
@@ -108,6 +112,7 @@ func TestEmbeddedCoordinatorWhenDiskFails(t *testing.T) {
 	if err := c.Err(); !errors.Is(err, syscall.EIO) {
 		t.Errorf("Err: got %v, want EIO", err)
 	}
+
 	disk.Fail(powerfs.Sync, 0)
 	must(t, c.Close(t.Context()))
 	must(t, startEmbedded(t, config).Close(t.Context()))

@@ -44,6 +44,7 @@ func TestServiceContinuesWithoutCoordinators(t *testing.T) {
 	c := start(t, cluster.Options{Nodes: 3})
 	l := startLoad(t, keys("key", 16), inTurn(c.Nodes...))
 	l.waitForWrites(t, 200)
+
 	killAll(t, c.Coordinators...)
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); { // longer than leases and promises last
 		l.waitForWrites(t, 200)
@@ -52,10 +53,12 @@ func TestServiceContinuesWithoutCoordinators(t *testing.T) {
 	for _, m := range c.Nodes {
 		must(t, m.Get(t.Context(), "/readyz", nil))
 	}
+
 	must(t, c.Start())
 	for _, m := range c.Coordinators {
 		waitUntilReady(t, m)
 	}
+
 	// The coordinators know the cluster again: they handle the next failure.
 	must(t, c.Nodes[0].Kill())
 	after := startLoad(t, keys("after", 16), inTurn(c.Nodes[1:]...))
@@ -136,6 +139,7 @@ func TestPausedNodeReturnsNoOldValue(t *testing.T) {
 	l := startLoad(t, keys("key", 48), inTurn(c.Nodes[1:]...))
 	l.waitForWrites(t, 500)
 	mustRun(t, c.Nodes, "put", "paused", "before")
+
 	must(t, victim.Pause())
 	for end := time.Now().Add(8 * time.Second); time.Now().Before(end); {
 		l.waitForWrites(t, 100)
@@ -161,12 +165,14 @@ func TestPausedNodeReturnsNoOldValue(t *testing.T) {
 		}()
 	}
 	sent.Wait()
+
 	must(t, victim.Resume())
 	for range requests {
 		if got := <-responses; got != "" && got != "meanwhile" {
 			t.Errorf("the paused node returns %q, want meanwhile or an error", got)
 		}
 	}
+
 	l.waitForWrites(t, 500)
 	waitForReplicas(t, c)
 	l.finish(t, 3*time.Second, c.Nodes...)
@@ -185,12 +191,15 @@ func TestWritesResumeAfterZoneKill(t *testing.T) {
 			live = append(live, m)
 		}
 	}
+
 	l := startLoad(t, keyOfEachPartition(), inTurn(live...))
 	l.waitForWrites(t, 1000)
 	l.waitForEveryKey(t)
 	l.resetLongest() // the first writes have waited for hundreds of new connections
+
 	killAll(t, down...)
 	l.waitForWrites(t, 5*defaultPartitions)
+
 	must(t, c.Start())
 	waitForReplicas(t, c)
 	checkZones(t, c)
@@ -206,6 +215,7 @@ func checkZones(t *testing.T, c *cluster.Cluster) {
 	for _, n := range nodes.Nodes {
 		zoneOf[n.ID] = n.Zone
 	}
+
 	placed, err := c.Partitions(t.Context())
 	must(t, err)
 	for _, p := range placed.Partitions {

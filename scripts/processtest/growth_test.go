@@ -30,15 +30,18 @@ func TestClusterGrowsUnderLoad(t *testing.T) {
 	mustRun(t, c.Nodes, "moves", "throttle", "0")
 	l, b := startBalancedLoad(t, c, keys("growth", 8), 50*time.Millisecond, 1)
 	l.waitForEveryKey(t)
+
 	if code, out := holdfast(t, c.Nodes, "settings", "set", "replication-factor", "3"); code == 0 || !strings.Contains(out, "start more nodes first") {
 		t.Fatalf("three replicas on one node: got exit code %d: %s", code, out)
 	}
+
 	for range 2 {
 		joined, err := c.Join()
 		must(t, err)
 		waitUntilReady(t, joined)
 		b.add(joined)
 	}
+
 	const confirmation = "Each partition has 3 replicas. A write needs 2 in sync."
 	if out := mustRun(t, c.Nodes, "settings", "set", "replication-factor", "3"); !strings.Contains(out, confirmation) {
 		t.Errorf("got %q, want three replicas and their majority", out)
@@ -52,9 +55,11 @@ func TestClusterGrowsUnderLoad(t *testing.T) {
 	must(t, first.Kill(), first.Start())
 	waitForExitCode(t, c.Nodes, 0, []string{"2 (the majority)"}, "settings")
 	waitForReplicas(t, c)
+
 	exchangeCoordinators(t, c)
 	l.waitForEveryKey(t)
 	l.finish(t, 0, c.Nodes...)
+
 	must(t, c.Nodes[0].Kill())
 	l.verify(t, c.Nodes[1:]...)
 	must(t, c.Nodes[0].Start()) // its flags name only c1

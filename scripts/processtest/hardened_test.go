@@ -61,6 +61,7 @@ func TestStartInHardenedSetup(t *testing.T) {
 		environment := []string{"env", "HOLDFAST_CONFIG=", "HOLDFAST_LOG_FORMAT=\"json\" \r", "HOLDFAST_PORT=tcp://10.0.0.1:7070"}
 		m.Args = append(environment, j.command(t, append(m.Args[1:], "--data-dir", "/volume/"+m.Name)...)...)
 	}
+
 	startAndWrite := func() {
 		must(t, c.Start())
 		waitForReplicas(t, c)
@@ -78,6 +79,7 @@ func TestStartInHardenedSetup(t *testing.T) {
 		return errors.Join(errors.New("it has none"), err)
 	})
 	must(t, n1.Terminate(t.Context()))
+
 	for _, files := range []string{"partitions/*", "wal/*", "store.json"} {
 		j.shell(t, "chown 0 volume/n1/"+files)
 		must(t, n1.Start())
@@ -85,6 +87,7 @@ func TestStartInHardenedSetup(t *testing.T) {
 		must(t, os.Truncate(n1.Log, 0))
 		j.shell(t, "chown 65532 volume/n1/"+files)
 	}
+
 	startAndWrite()
 }
 

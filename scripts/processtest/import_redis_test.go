@@ -129,6 +129,7 @@ func startInterceptor(t *testing.T, source *redisServer, intercept func() bool) 
 	must(t, err)
 	var running sync.WaitGroup
 	t.Cleanup(func() { listener.Close(); running.Wait() })
+
 	var once sync.Once
 	relay := func(client, server net.Conn) {
 		defer server.Close()
@@ -144,6 +145,7 @@ func startInterceptor(t *testing.T, source *redisServer, intercept func() bool) 
 			server.Write(buffer[:n])
 		}
 	}
+
 	running.Go(func() {
 		for {
 			client, err := listener.Accept()
@@ -322,6 +324,7 @@ func TestImportNamesKeysThatTargetDenies(t *testing.T) {
 	c := accessCluster{start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Secure: true}), t}
 	c.run("role", "set", "app", "--grant", "write:app/")
 	c.run("role", "set", "cache", "--database", "1", "--grant", "write:")
+
 	importAs := func(role, database string, code int, texts ...string) {
 		t.Helper()
 		token := tokenText.FindString(c.run("token", "create", "--role", role))
@@ -334,6 +337,7 @@ func TestImportNamesKeysThatTargetDenies(t *testing.T) {
 		file := writeTestFile(t, filepath.Join(t.TempDir(), "token"), token)
 		wantImport(t, c.Nodes, "--certs-dir "+c.ClientCerts+" --token-file "+file+" --from "+source.url()+database, code, texts...)
 	}
+
 	importAs("app", "", 2, "1 key imported", `db 0, key "c"`, `db 1, key "app/a"`, `db 1, key "b"`)
 	importAs("cache", "", 2, "2 keys imported", `db 0, key "c"`, `db 0, key "app/a"`)
 	importAs("cache", "/1", 0, "2 keys imported")
@@ -397,6 +401,7 @@ func TestImportWithTLSAndPasswords(t *testing.T) {
 	source.run("set k v", "acl setuser reader on >secret/1 ~* +@read +multi +exec +select",
 		"acl setuser weak on >secret ~* +@read +multi +exec +select -pttl", "config set requirepass secret")
 	withoutAuth := startRedis(t, "--rename-command", "auth", "", "--rename-command", "hello", "")
+
 	for _, test := range []struct {
 		args string
 		code int
@@ -423,6 +428,7 @@ func TestImportWithTLSAndPasswords(t *testing.T) {
 			t.Errorf("import --from %s prints the password: %s", test.args, output)
 		}
 	}
+
 	startClientShell(t, target.nodes[0].HTTP).want("HOLDFAST_FROM_USER=reader HOLDFAST_FROM_PASSWORD=secret/1 holdfast import --from "+source.url(),
 		"...", "1 key imported.")
 }

@@ -83,10 +83,12 @@ func (i *incident) waitForReports(nodes ...*cluster.Member) {
 			i.t.Errorf("the summary of %s is not complete", name)
 		}
 	}
+
 	s := i.waitForStatus("the status has the finding "+i.code, func(s *status.Status) bool { return slices.ContainsFunc(s.Findings, i.matches) })
 	for _, f := range s.Findings {
 		i.t.Logf("finding %s (%s): %s\n  %s\n  to do: %s\n  if you wait: %s\n  risk: %s", f.Code, f.Severity, f.Title, f.Detail, f.ToDo, f.Wait, f.Risk)
 	}
+
 	i.finding = s.Findings[slices.IndexFunc(s.Findings, i.matches)]
 	if i.finding.Title == "" || i.finding.ToDo == "" || i.finding.Runbook == "" {
 		i.t.Error("the finding needs a title, a to-do and a runbook")
@@ -96,6 +98,7 @@ func (i *incident) waitForReports(nodes ...*cluster.Member) {
 			i.t.Errorf("the finding names %v, want %s", i.finding.Nodes, n.Name)
 		}
 	}
+
 	i.takeScreenshot()
 }
 

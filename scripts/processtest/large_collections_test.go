@@ -23,6 +23,7 @@ func TestStatusNamesLargeCollectionsThatCallerMayList(t *testing.T) {
 		}),
 		t,
 	}
+
 	c.run("role", "set", "app", "--capability", "view", "--grant", "list:app/")
 	token := c.newToken()
 	member := strings.Repeat("x", 600<<10)
@@ -35,6 +36,7 @@ func TestStatusNamesLargeCollectionsThatCallerMayList(t *testing.T) {
 			}
 			return nil
 		})
+
 		waitUntil(t, time.Minute, m.Name+" shows one key to the application", func() error {
 			r, err := m.Do(t.Context(), http.MethodGet, "/v1/status", "", "Authorization", "Bearer "+token)
 			if err != nil || !strings.Contains(r.Body, "app/index") {

@@ -60,6 +60,7 @@ func startLoad(t *testing.T, keys []string, choose func(i int) *cluster.Member) 
 	l.transport.DialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		return l.certificates.Load().DialHTTP(ctx, network, address)
 	}
+
 	for _, key := range keys {
 		l.highest[key] = 0 // so waitForEveryKey knows it before its first write
 	}
@@ -105,6 +106,7 @@ func (l *load) use(number int, key string) {
 			wait.Sleep(l.stopping, 10*time.Millisecond)
 			continue
 		}
+
 		l.mu.Lock()
 		l.lowest[key] = value
 		l.writes++
@@ -114,6 +116,7 @@ func (l *load) use(number int, key string) {
 		}
 		l.mu.Unlock()
 		last = time.Now()
+
 		if got, err := l.send(number+value+1, http.MethodGet, key, ""); err == nil && got != want {
 			l.fail(fmt.Errorf("get %s: got %s, want %s", key, got, want))
 		}
@@ -158,11 +161,13 @@ func (l *load) sendOnce(m *cluster.Member, method, key, value string) (string, e
 	if err != nil {
 		return "", err
 	}
+
 	response, err := l.transport.RoundTrip(request)
 	if err != nil {
 		return "", fmt.Errorf("%s %s at %s: %w", method, key, m.Name, err)
 	}
 	defer response.Body.Close()
+
 	body, err := io.ReadAll(response.Body)
 	switch {
 	case err != nil:
@@ -268,6 +273,7 @@ func (l *load) verify(t *testing.T, nodes ...*cluster.Member) {
 	if l.writes == 0 {
 		t.Fatal("no write was acknowledged")
 	}
+
 	for i, key := range slices.Sorted(maps.Keys(l.highest)) {
 		m := nodes[i%len(nodes)]
 		v, err := newClient(t, client.Config{}, m).Get(t.Context(), key)

@@ -68,6 +68,7 @@ func (p *permissions) check() {
 	t.Helper()
 	waitForReplicas(t, p.Cluster)
 	p.run("role", "set", "other", "--grant", "read:other/") // the command returns when all nodes have the coordinators' policy
+
 	for _, m := range p.Nodes {
 		waitUntil(t, 20*time.Second, "the token and the user read at "+m.Name, func() error {
 			if statusOf(t, m, p.token, "app/k") != http.StatusOK || !p.canRead(p.user, m) {
@@ -99,9 +100,11 @@ func TestPermissionsSurviveLostCoordinators(t *testing.T) {
 			t.Parallel()
 			p := grantPermissions(t, 3)
 			p.revoke()
+
 			killAll(t, p.Members()...)
 			must(t, p.RecreateCoordinators(p.clusterID), p.Start())
 			p.waitForCommand(0, []string{"n1, n2, n3"}, "recover", "map", "--dry-run")
+
 			meanwhile(p)
 			p.waitForCommand(0, nil, "recover", "map", "--yes")
 			p.check()

@@ -73,6 +73,7 @@ func newCluster(t *testing.T, o cluster.Options) *cluster.Cluster {
 		o.Partitions = defaultPartitions
 	}
 	o.Secure = o.Secure || (allSecure() && o.Server == nil)
+
 	c, err := cluster.New(o)
 	must(t, err)
 	t.Cleanup(func() {
@@ -156,6 +157,7 @@ func holdfastWithin(t *testing.T, timeout time.Duration, servers []*cluster.Memb
 	t.Helper()
 	binary, err := cluster.Binary()
 	must(t, err)
+
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, args...)
@@ -165,6 +167,7 @@ func holdfastWithin(t *testing.T, timeout time.Duration, servers []*cluster.Memb
 			cmd.Env = append(os.Environ(), "HOLDFAST_CERTS_DIR="+m.ClientCerts)
 		}
 	}
+
 	out, err := cmd.CombinedOutput()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {

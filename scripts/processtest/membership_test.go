@@ -145,6 +145,7 @@ func TestRetriedDrainReturnsOutcome(t *testing.T) {
 	c := start(t, cluster.Options{Nodes: 4})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	var info mapjson.Cluster
 	must(t, c.Nodes[0].Get(ctx, "/v1/cluster", &info))
 	for _, m := range c.Coordinators {
@@ -152,6 +153,7 @@ func TestRetriedDrainReturnsOutcome(t *testing.T) {
 			must(t, m.Pause())
 		}
 	}
+
 	drain := []string{"drain", "n4", "--detach", "--operation-id", "drain-n4"}
 	begin := time.Now()
 	if code, out := holdfast(t, c.Nodes, append(drain, "--timeout", "3s")...); code != 5 || !strings.Contains(out, "--operation-id drain-n4") {
@@ -160,6 +162,7 @@ func TestRetriedDrainReturnsOutcome(t *testing.T) {
 	if took := runningSince(begin); took > 6*time.Second {
 		t.Errorf("the command took %v with a timeout of 3s", took)
 	}
+
 	for _, m := range c.Coordinators {
 		if m.Paused() {
 			must(t, m.Resume())
@@ -167,6 +170,7 @@ func TestRetriedDrainReturnsOutcome(t *testing.T) {
 	}
 	waitForExitCode(t, c.Nodes, 0, nil, drain...)
 	waitForMembership(t, c, "n4", partition.Draining)
+
 	mustRun(t, c.Nodes, "undrain", "n4")
 	mustRun(t, c.Nodes, drain...)
 	mustRun(t, c.Nodes, "weight", "n4", "2") // a map with this weight is newer than the drain

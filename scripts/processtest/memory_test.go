@@ -30,6 +30,7 @@ func TestOverloadWithLargeValues(t *testing.T) {
 	c := start(t, cluster.Options{Nodes: 3, NodeFlags: []string{
 		"--memtable-size", "32MiB", "--wal-retention", "32MiB", "--request-memory", "32MiB", "--inbox-memory", "16MiB",
 	}})
+
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var sending sync.WaitGroup
@@ -37,6 +38,7 @@ func TestOverloadWithLargeValues(t *testing.T) {
 		conn := dial(t, c.Nodes[1].HTTP)
 		sending.Go(func() { uploadSlowly(ctx, conn) })
 	}
+
 	o := overload{responses: map[int]int{}, stored: map[string]byte{}}
 	transport := &http.Transport{MaxIdleConnsPerHost: 96}
 	defer transport.CloseIdleConnections()
@@ -47,6 +49,7 @@ func TestOverloadWithLargeValues(t *testing.T) {
 			}
 		})
 	}
+
 	highest := int64(0)
 	waitUntil(t, 2*time.Minute, "150 values are stored, and 20 are rejected", func() error {
 		for _, n := range c.Nodes {
@@ -61,12 +64,14 @@ func TestOverloadWithLargeValues(t *testing.T) {
 		}
 		return nil
 	})
+
 	stop()
 	sending.Wait()
 	t.Logf("responses by status: %v; a node held at most %d MiB", o.responses, highest/mib)
 	if highest > 700*mib {
 		t.Errorf("a node held %d MiB, want at most 700", highest/mib)
 	}
+
 	waitForReplicas(t, c)
 	writeAndRead(t, c, "after the overload")
 	user := newClient(t, client.Config{}, c.Nodes...)
@@ -91,6 +96,7 @@ func (o *overload) put(t *testing.T, transport *http.Transport, address, key str
 		t.Error(err)
 		return
 	}
+
 	response, err := h.Do(request)
 	if err != nil {
 		t.Errorf("no response: %v", err)
@@ -98,6 +104,7 @@ func (o *overload) put(t *testing.T, transport *http.Transport, address, key str
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.responses[response.StatusCode]++

@@ -53,6 +53,7 @@ func TestResponsesMatchOpenAPIDocument(t *testing.T) {
 	openapi3filter.RegisterBodyDecoder("text/event-stream", openapi3filter.PlainBodyDecoder)
 	c := start(t, cluster.Options{Nodes: 4, Partitions: 16, Secure: true}) // users, tokens and roles need certificates
 	waitUntil(t, time.Minute, "n1 is in sync", func() error { return c.Nodes[0].Get(t.Context(), "/syncz", nil) })
+
 	var leader *cluster.Member
 	waitUntil(t, time.Minute, "a coordinator leads", func() error {
 		if leader = c.Leader(t.Context(), nil); leader == nil {
@@ -64,6 +65,7 @@ func TestResponsesMatchOpenAPIDocument(t *testing.T) {
 	if other == leader {
 		other = c.Coordinators[1]
 	}
+
 	var m struct {
 		ClusterID string `json:"id"`
 	}
@@ -87,6 +89,7 @@ func TestResponsesMatchOpenAPIDocument(t *testing.T) {
 			successful[tagOf(e.to)+" "+e.operation] = true
 		}
 	}
+
 	for path, item := range document.Paths.Map() {
 		for method, operation := range item.Operations() {
 			for _, m := range []*cluster.Member{c.Nodes[0], leader} {
@@ -319,6 +322,7 @@ func (e *exchange) check(t *testing.T, document *openapi3.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	name := fmt.Sprintf("%s %.20s%s at %s", e.operation, e.parameter, e.query, e.to.Name)
+
 	request, input := e.request(ctx, t, document)
 	invalid := openapi3filter.ValidateRequest(ctx, input)
 	response, err := e.to.HTTPClient().Do(request)
@@ -329,11 +333,13 @@ func (e *exchange) check(t *testing.T, document *openapi3.T) {
 	if response.StatusCode != e.status {
 		t.Errorf("%s: got %d %s, want %d", name, response.StatusCode, body, e.status)
 	}
+
 	accepted := response.StatusCode < 400
 	rejected := response.StatusCode == http.StatusBadRequest
 	if (accepted && invalid != nil) || (rejected && invalid == nil) {
 		t.Errorf("%s: got %d for a request that the document finds valid: %t (%v)", name, response.StatusCode, invalid == nil, invalid)
 	}
+
 	parts := []string{string(body)}
 	if response.Header.Get("Content-Type") == "application/x-ndjson" {
 		parts = strings.Split(strings.TrimSpace(string(body)), "\n")
@@ -370,6 +376,7 @@ func (e *exchange) request(ctx context.Context, t *testing.T, document *openapi3
 	if item == nil || item.GetOperation(method) == nil {
 		t.Fatalf("coordinator/ops/openapi/openapi.yaml lacks %s", e.operation)
 	}
+
 	parameters := map[string]string{}
 	target := pathParameter.ReplaceAllStringFunc(path, func(name string) string {
 		parameters[strings.Trim(name, "{}")] = e.parameter
@@ -377,6 +384,7 @@ func (e *exchange) request(ctx context.Context, t *testing.T, document *openapi3
 	})
 	request, err := http.NewRequestWithContext(ctx, method, e.to.URL()+target+e.query, strings.NewReader(e.body))
 	must(t, err)
+
 	if !e.to.Node && e.body != "" {
 		request.Header.Set("Content-Type", "application/json")
 	}
@@ -384,6 +392,7 @@ func (e *exchange) request(ctx context.Context, t *testing.T, document *openapi3
 		request.Header.Set(e.headers[i], e.headers[i+1])
 	}
 	request.Host = request.Header.Get("Host")
+
 	return request, &openapi3filter.RequestValidationInput{
 		Request: request, PathParams: parameters,
 		Route:   &routers.Route{Spec: document, Path: path, PathItem: item, Method: method, Operation: item.GetOperation(method)},

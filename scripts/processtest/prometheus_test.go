@@ -34,6 +34,7 @@ func startPrometheus(t *testing.T, c *cluster.Cluster, quickAlerts []string) *pr
 	if err != nil {
 		t.Skip("needs prometheus")
 	}
+
 	addresses, err := cluster.FreeAddresses(1)
 	must(t, err)
 	dir := t.TempDir()
@@ -44,12 +45,14 @@ func startPrometheus(t *testing.T, c *cluster.Cluster, quickAlerts []string) *pr
 			filepath.Join(dir, "data"), "--web.listen-address", addresses[0],
 		},
 	}}}
+
 	if c.Options.Secure {
 		p.token = strings.TrimSpace(regexp.MustCompile(`(?m)^\S+$`).FindString(
 			mustRun(t, c.Coordinators, "token", "create", "--role", "viewer", "--certs-dir", c.ClientCerts)))
 		caCert, err := os.ReadFile(filepath.Join(c.ClientCerts, certs.CAFile))
 		must(t, err, os.WriteFile(filepath.Join(dir, "ca.crt"), caCert, 0o600), os.WriteFile(filepath.Join(dir, "holdfast.token"), []byte(p.token+"\n"), 0o600))
 	}
+
 	writeScrapeConfiguration(t, dir, c)
 	writeAlerts(t, dir, quickAlerts)
 	must(t, p.Start())
@@ -111,6 +114,7 @@ func writeAlerts(t *testing.T, dir string, quick []string) {
 			Rules []map[string]any
 		}
 	}
+
 	copyMonitoringFile(t, dir, "alerts.yml", func(alerts *file) {
 		for _, group := range alerts.Groups {
 			for _, rule := range group.Rules {

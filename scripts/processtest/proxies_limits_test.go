@@ -61,6 +61,7 @@ func TestProxiesLimitEachAddress(t *testing.T) {
 		chunked = "Transfer-Encoding: chunked\r\n\r\n"
 		watch   = post + "Content-Length: 2\r\n\r\n{}"
 	)
+
 	value := strings.Repeat("v", 300_000)
 	upload := put + "Content-Length: 300000\r\n\r\n" + value
 	chunks := fmt.Sprintf("%s%x\r\n%s\r\n0\r\n\r\n", chunked, len(value), value)

@@ -44,6 +44,7 @@ func startProxy(t *testing.T, file string, nodes []*cluster.Member, edits ...str
 	if _, err := exec.LookPath(name); err != nil {
 		t.Skip("needs " + name)
 	}
+
 	shipped, err := os.ReadFile("../deploy/proxy/" + file)
 	must(t, err)
 	free, err := cluster.FreeAddresses(2)
@@ -54,6 +55,7 @@ func startProxy(t *testing.T, file string, nodes []*cluster.Member, edits ...str
 		_, port, _ := net.SplitHostPort(n.HTTP)
 		addresses = append(addresses, host+":7070", n.HTTP, host+":6379 check port 7070", n.RedisAddr+" check port "+port)
 	}
+
 	config := strings.NewReplacer(slices.Concat(edits, addresses)...).Replace(string(shipped))
 	if nodes[0].Certs == "" {
 		config = strings.ReplaceAll(tlsSettings.ReplaceAllString(config, ""), "https://", "http://")
@@ -138,6 +140,7 @@ func TestProxiesFollowASwitch(t *testing.T) {
 	}
 	haproxy := startProxy(t, "haproxy.cfg", old.Nodes, addStandby...)
 	nginx := startProxy(t, "nginx.conf", old.Nodes, addStandby...)
+
 	putAll := func(proxy *cluster.Member) error {
 		for range 30 {
 			if r, err := proxy.Do(t.Context(), http.MethodPut, "/v1/kv/k", proxy.Name); err != nil || r.Status >= 300 {
@@ -185,11 +188,13 @@ func TestKilledNodeBehindProxies(t *testing.T) {
 	t.Parallel()
 	c, proxies := startBehindProxies(t, cluster.Options{NodeFlags: []string{"--max-connection-age", "2s"}})
 	n3 := c.Nodes[2]
+
 	for _, proxy := range proxies {
 		user := newClient(t, client.Config{Timeout: time.Minute}, proxy)
 		_, err := user.Put(t.Context(), "large", make([]byte, 8<<20))
 		must(t, err)
 		createKeysDuring(t, proxy, n3.Kill)
+
 		ctx, cancel := context.WithCancel(t.Context())
 		var started, watching sync.WaitGroup
 		for range 12 {
@@ -202,6 +207,7 @@ func TestKilledNodeBehindProxies(t *testing.T) {
 			})
 		}
 		started.Wait()
+
 		must(t, n3.Start())
 		waitUntil(t, 2*time.Minute, "n3 has a third of the watches of "+proxy.Name, func() error {
 			metrics, err := n3.Metrics(ctx)
@@ -210,6 +216,7 @@ func TestKilledNodeBehindProxies(t *testing.T) {
 			}
 			return err
 		})
+
 		cancel()
 		watching.Wait()
 		waitForReplicas(t, c)
@@ -244,6 +251,7 @@ func TestIsolatedNodeBehindProxies(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("it needs root")
 	}
+
 	links, err := network.New()
 	must(t, err)
 	t.Cleanup(func() { must(t, links.Close()) })
@@ -256,11 +264,13 @@ func TestIsolatedNodeBehindProxies(t *testing.T) {
 		})
 	}
 	wantNodes("n1", "n2", "n3")
+
 	for _, other := range []string{"c1", "n1", "n2"} {
 		links.Cut("n3", other)
 		links.Cut(other, "n3")
 	}
 	wantNodes("n1", "n2")
+
 	links.HealAll()
 	wantNodes("n1", "n2", "n3")
 }
@@ -324,6 +334,7 @@ func scriptedNodes(t *testing.T, statuses []int, path, body string) (nodes []*cl
 		t.Cleanup(server.Close)
 		nodes = append(nodes, &cluster.Member{HTTP: server.Listener.Addr().String()})
 	}
+
 	if statuses[0] == refuses {
 		nodes[0].HTTP = "127.0.0.1:1"
 	}
@@ -355,10 +366,12 @@ func TestNginxRetriesOnlyWhatIsSafe(t *testing.T) {
 		method, path, _ := strings.Cut(test.request, " ")
 		body := strings.Repeat("v", 100_000) // nginx keeps such a body in a file
 		nodes, keys := scriptedNodes(t, test.statuses, path, body)
+
 		r, err := startProxy(t, "nginx.conf", nodes).Do(t.Context(), method, path, body, "Idempotency-Key", test.key)
 		if err != nil || r.Status != test.want {
 			t.Errorf("%+v: got %+v, %v", test, r, err)
 		}
+
 		needsKey := method == http.MethodPut || path == "/v1/txn"
 		for first := test.key; len(keys) > 0; {
 			key := <-keys

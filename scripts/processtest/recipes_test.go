@@ -60,6 +60,7 @@ func startLateProxy(t *testing.T, node *cluster.Member) (addr string, applied <-
 		},
 		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) },
 	})
+
 	resume = sync.OnceFunc(func() { close(resumed) })
 	t.Cleanup(func() { resume(); proxy.Close() })
 	return proxy.Listener.Addr().String(), responded, resume
@@ -76,6 +77,7 @@ func TestLockRecipeHasOneOwner(t *testing.T) {
 			node := start(t, cluster.Options{Nodes: 3, Partitions: 4}).Nodes[0]
 			proxy, applied, resume := startLateProxy(t, node)
 			first, second := startWorker(t, node.HTTP), startWorker(t, node.HTTP)
+
 			first.want(test.before)
 			first.want("ttl=1; { HOLDFAST_SERVER=" + proxy + " " + test.request + " first || owns || echo lost; } > response &")
 			select {
@@ -83,10 +85,12 @@ func TestLockRecipeHasOneOwner(t *testing.T) {
 			case <-time.After(time.Minute):
 				t.Fatal("the request has not arrived")
 			}
+
 			waitUntil(t, time.Minute, "the second worker has the lock", func() error {
 				take := shownCommand{text: "ttl=600; take second && echo mine", want: []string{"...", "mine"}}
 				return take.verify(second.run(take))
 			})
+
 			resume()
 			first.want("wait; cat response", `{"succeeded":true,...}`, "lost")
 			first.want("renew first || release first", `{"succeeded":false,...}`, `{"succeeded":false,...}`)

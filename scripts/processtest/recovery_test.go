@@ -87,11 +87,13 @@ func TestEligibleReplicaIsPromoted(t *testing.T) {
 			n1 := c.Nodes[0]
 			n2 := c.Nodes[1]
 			n3 := c.Nodes[2]
+
 			must(t, n3.Kill())
 			written = append(written, writeKeys(t, c, "without-n3")...)
 			waitForInSync(t, c, 2)
 			must(t, n2.Pause())
 			waitForInSync(t, c, 1)
+
 			must(t, n1.Kill(), n1.Wipe(), n2.Resume(), n3.Start())
 			if byOperator {
 				for id := range recoverable {
@@ -99,6 +101,7 @@ func TestEligibleReplicaIsPromoted(t *testing.T) {
 				}
 				waitForInSync(t, c, 2)
 			}
+
 			must(t, n1.Start())
 			waitForReplicas(t, c)
 			checkKeys(t, c, append(written, writeKeys(t, c, "after")...))
@@ -115,9 +118,11 @@ func TestUnsafeRecoverPromotesOldReplica(t *testing.T) {
 	n1 := c.Nodes[0]
 	n2 := c.Nodes[1]
 	n3 := c.Nodes[2]
+
 	must(t, n3.Kill())
 	writeKeys(t, c, "without-n3")
 	waitForInSync(t, c, 2)
+
 	must(t, n1.Kill(), n2.Kill(), n1.Wipe(), n2.Wipe(), n1.Start(), n2.Start(), n3.Start())
 	waitForLostPrimaries(t, c)
 	for _, id := range withoutPrimary(t, c) {
@@ -136,6 +141,7 @@ func TestUnsafeRecoverPromotesOldReplica(t *testing.T) {
 		})
 		waitForExitCode(t, c.Coordinators, 0, []string{"n3"}, "recover", "partition", id, "--allow-data-loss", "--yes")
 	}
+
 	waitForReplicas(t, c)
 	checkKeys(t, c, append(written, writeKeys(t, c, "after")...))
 }
@@ -176,11 +182,13 @@ func TestRecoverMapAfterOldBackup(t *testing.T) {
 	c := start(t, cluster.Options{Nodes: 3})
 	written := writeKeys(t, c, "before")
 	backup := backUpCoordinators(t, c)
+
 	n3 := c.Nodes[2]
 	must(t, n3.Kill())
 	written = append(written, writeKeys(t, c, "without-n3")...)
 	must(t, n3.Start())
 	waitForReplicas(t, c)
+
 	_, err := c.Join()
 	must(t, err)
 	mustRun(t, c.Nodes, "moves", "throttle", "0")
@@ -196,6 +204,7 @@ func TestRecoverMapAfterOldBackup(t *testing.T) {
 	for _, m := range c.Nodes {
 		checkNotReady(t, m, "holdfast recover map")
 	}
+
 	for _, args := range [][]string{{"recover", "partition", "0", "--allow-data-loss", "--yes"}, {"drain", "n1"}} {
 		if code, out := holdfast(t, c.Coordinators, args...); code != 3 || !strings.Contains(out, "recover map") {
 			t.Errorf("%v with an old map: got exit code %d, want 3: %s", args, code, out)
@@ -204,6 +213,7 @@ func TestRecoverMapAfterOldBackup(t *testing.T) {
 	if code, out := holdfast(t, c.Coordinators, "recover", "map", "--dry-run", "--lost", "n9"); code != 3 || !strings.Contains(out, "n9") {
 		t.Errorf("recover map without an unknown node: got exit code %d, want 3: %s", code, out)
 	}
+
 	waitForExitCode(t, c.Coordinators, 0, nil, "recover", "map", "--yes")
 	waitForReplicas(t, c)
 	checkKeys(t, c, append(written, writeKeys(t, c, "after")...))
@@ -248,6 +258,7 @@ func TestEmptyCoordinatorsCreateNoNewCluster(t *testing.T) {
 	c := start(t, cluster.Options{Nodes: 3})
 	written := writeKeys(t, c, "before")
 	saved := t.TempDir()
+
 	killAll(t, c.Coordinators...)
 	for _, m := range c.Coordinators {
 		must(t, os.Rename(m.Data, filepath.Join(saved, m.Name)))
@@ -257,6 +268,7 @@ func TestEmptyCoordinatorsCreateNoNewCluster(t *testing.T) {
 		checkNotReady(t, m, "belongs to cluster", "directories back")
 	}
 	waitForExitCode(t, c.Coordinators, 6, []string{"Put the coordinators' directories back"}, "status")
+
 	reason, err := c.Coordinators[0].Do(t.Context(), http.MethodGet, "/readyz", "")
 	must(t, err)
 	_, after, found := strings.Cut(reason.Body, "--cluster-id ")
@@ -279,6 +291,7 @@ func TestEmptyCoordinatorsCreateNoNewCluster(t *testing.T) {
 		m.Args = append(m.Args, "--cluster-id", id)
 		must(t, m.Wipe())
 	}
+
 	must(t, c.Start())
 	checkNotReady(t, c.Coordinators[0], "holdfast coordinators bootstrap")
 	must(t, c.Bootstrap())

@@ -110,9 +110,11 @@ func (c *comparison) accepts(s step, got, want redistest.Reply) bool {
 	if p.name == "spop" {
 		c.chosen = got
 	}
+
 	if p.name[0] == 'z' && p.name != "zscan" && p.name != "zrandmember" { // these two have no order
 		p.want = c.withDigitsOf(got, want)
 	}
+
 	if isEqual(p.got, p.want) {
 		return true
 	}
@@ -229,6 +231,7 @@ func (c *comparison) differInChoice(p replyPair) bool {
 		slices.Sort(all)
 		return slices.Equal(all, p.elementsOf(c.choices, 1))
 	}
+
 	var choices []string
 	width := 1
 	switch {
@@ -245,6 +248,7 @@ func (c *comparison) differInChoice(p replyPair) bool {
 		}
 		slices.Sort(choices)
 	}
+
 	chosen := p.elementsOf(p.got, width)
 	mayRepeat := len(p.command) > 2 && strings.HasPrefix(p.command[2], "-")
 	return isSubset(chosen, choices) && (mayRepeat || len(slices.Compact(slices.Clone(chosen))) == len(chosen))
@@ -255,10 +259,12 @@ func (*comparison) differInPage(p replyPair) bool {
 	if !strings.HasSuffix(p.name, "scan") || len(p.got.Items) != 2 || len(p.want.Items) != 2 {
 		return false
 	}
+
 	width := 1
 	if (p.name == "hscan" && !p.has("NOVALUES")) || (p.name == "zscan" && !p.has("NOSCORES")) {
 		width = 2
 	}
+
 	got, want := p.elementsOf(p.got.Items[1], width), p.elementsOf(p.want.Items[1], width)
 	isGotWhole := p.got.Items[0].Text == "0"
 	isWantWhole := p.want.Items[0].Text == "0"

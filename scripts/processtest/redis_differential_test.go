@@ -27,6 +27,7 @@ func TestRepliesEqualThoseOfValkey(t *testing.T) {
 	plainOnly(t)
 	valkey := startValkey(t)
 	node := startComparedNode(t)
+
 	seed := uint64(0)
 	commands := uint64(30_000)
 	if isNightly() {
@@ -35,6 +36,7 @@ func TestRepliesEqualThoseOfValkey(t *testing.T) {
 	}
 	seed = numberFromEnvironment(t, "VALKEY_SEED", seed)
 	commands = numberFromEnvironment(t, "VALKEY_COMMANDS", commands)
+
 	counts := &tally{sent: map[string]int{}, useful: map[string]int{}, tolerated: map[string]int{}}
 	for ; counts.commands < int(commands); seed++ {
 		sent := counts.commands
@@ -43,6 +45,7 @@ func TestRepliesEqualThoseOfValkey(t *testing.T) {
 			t.Fatalf("seed %d has not passed; VALKEY_SEED=%[1]d begins with it", seed)
 		}
 	}
+
 	t.Logf("%d commands; %d ran in MULTI, and %d in scripts; tolerated: %v", counts.commands, counts.inMulti, counts.inScripts, counts.tolerated)
 	counts.checkCoverage(t, dialCompared(t, node).ask("COMMAND"))
 }
@@ -89,6 +92,7 @@ func (c *tally) checkCoverage(t *testing.T, table redistest.Reply) {
 		excused = append(excused, strings.Fields(group.names)...)
 		t.Logf("not compared: %s, because %s", group.names, group.reason)
 	}
+
 	var names []string
 	for _, command := range table.Items {
 		subcommands := command.Items[9].Items
@@ -99,6 +103,7 @@ func (c *tally) checkCoverage(t *testing.T, table redistest.Reply) {
 			names = append(names, sub.Items[0].Text)
 		}
 	}
+
 	for _, name := range names {
 		sent := c.sent[name]
 		switch useful := c.useful[name]; {
@@ -110,6 +115,7 @@ func (c *tally) checkCoverage(t *testing.T, table redistest.Reply) {
 			t.Errorf("%s: only %d of %d replies were neither errors nor empty, want a tenth", name, useful, sent)
 		}
 	}
+
 	for _, name := range excused {
 		if !slices.Contains(names, name) || c.sent[name] > 0 {
 			t.Errorf("notGenerated has %s, which is generated, or is no command", name)
@@ -199,6 +205,7 @@ func (c *comparison) compare(steps []step, isCounted bool) {
 		commands = append(commands, s.args)
 	}
 	wanted := c.valkey.pipeline(commands...)
+
 	var queued []step
 	check := func(at int, s step, got, want redistest.Reply) {
 		if isCounted {
@@ -213,6 +220,7 @@ func (c *comparison) compare(steps []step, isCounted bool) {
 		}
 		c.t.Fatalf("%.300s:\n got %.500s\nwant %.500s\nValkey's replies to the pipeline:\n%s", fmt.Sprintf("%q", s.args), got, want, &log)
 	}
+
 	for i, got := range c.node.pipeline(commands...) {
 		s := steps[i]
 		want := wanted[i]
@@ -232,6 +240,7 @@ func (c *comparison) compare(steps []step, isCounted bool) {
 			queued = nil
 		}
 	}
+
 	if isCounted {
 		c.counts.commands += len(steps)
 	}

@@ -81,6 +81,7 @@ func (g *randomCommands) pipeline() []step {
 	if g.isLarge {
 		steps = append(steps, g.largeCollection())
 	}
+
 	for range 1 + g.IntN(40) {
 		switch n := g.IntN(200); {
 		case n == 0:
@@ -136,6 +137,7 @@ func (g *randomCommands) transaction() (steps []step) {
 		}
 		steps = append([]step{plain(watch...)}, between...)
 	}
+
 	steps = append(steps, plain("MULTI"))
 	var selects []step
 	for range g.IntN(10) {
@@ -145,6 +147,7 @@ func (g *randomCommands) transaction() (steps []step) {
 		}
 		steps = append(steps, g.nestableCommand()...)
 	}
+
 	end := plain("EXEC")
 	if g.oneIn(15) {
 		end = plain("DISCARD")
@@ -169,10 +172,12 @@ func (g *randomCommands) command(forms []string, isInScript bool) []step {
 	if g.oneIn(25) {
 		args = g.damage(args)
 	}
+
 	s := plain(args...)
 	if isInScript {
 		s = g.wrap(args)
 	}
+
 	if args[0] == "RANDOMKEY" {
 		return []step{plain("KEYS", "*").as(before), s}
 	}

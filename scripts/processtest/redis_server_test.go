@@ -100,6 +100,7 @@ func startRedisCluster(t *testing.T) (nodes []*redisServer) {
 	for _, bus := range []string{firstBus, freePort(t), freePort(t)} {
 		nodes = append(nodes, startRedis(t, "--cluster-enabled", "yes", "--cluster-port", bus))
 	}
+
 	nodes[0].run("cluster set-config-epoch 1", "cluster addslotsrange 0 8191")
 	nodes[1].run("cluster set-config-epoch 2", "cluster addslotsrange 8192 16383")
 	for _, n := range nodes[1:] {
@@ -108,6 +109,7 @@ func startRedisCluster(t *testing.T) (nodes []*redisServer) {
 	for _, n := range nodes {
 		n.waitFor("cluster_state:ok", "cluster", "info")
 	}
+
 	nodes[2].run("cluster replicate " + nodes[0].text("cluster", "myid"))
 	nodes[2].waitFor("master_link_status:up", "info")
 	nodes[0].run("set b x", "del b") // CLUSTER SLOTS lists a replica only after it has received a write
@@ -162,6 +164,7 @@ func (r *redisServer) contents() map[string]redisValue {
 		"set":    {"smembers"},
 		"zset":   {"zrange", "0", "-1", "withscores"},
 	}
+
 	all := map[string]redisValue{}
 	for database := 0; database < 16 && r.text("select", strconv.Itoa(database)) == "OK"; database++ {
 		for _, name := range r.scan("*") {

@@ -48,6 +48,7 @@ func TestDamagedWALTailLosesNoWrite(t *testing.T) {
 				must(t, err)
 			}
 			waitForReplicas(t, c)
+
 			killAll(t, c.Coordinators...) // so no failover decides which nodes stay in sync
 			killAll(t, c.Nodes...)
 			zeroWALFrom(t, n1, "the last value")
@@ -55,6 +56,7 @@ func TestDamagedWALTailLosesNoWrite(t *testing.T) {
 				must(t, m.Start())
 			}
 			waitForExitCode(t, c.Coordinators, 6, []string{"n1 has restarted, and waits", "--allow-data-loss"}, "status")
+
 			test.endWait(t, c)
 			waitUntil(t, time.Minute, "the key is served", func() error {
 				v, err := user.Get(t.Context(), "key")

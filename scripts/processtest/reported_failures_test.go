@@ -169,6 +169,7 @@ func startFirewall(t *testing.T, target string) (address string, block func()) {
 		_, _ = io.Copy(to, from)
 		to.Close()
 	}
+
 	running.Go(func() {
 		for outer, err := listener.Accept(); err == nil; outer, err = listener.Accept() {
 			inner, err := net.Dial("tcp", target)
@@ -180,6 +181,7 @@ func startFirewall(t *testing.T, target string) (address string, block func()) {
 			running.Go(func() { pass(outer, inner) })
 		}
 	})
+
 	block = func() {
 		cancel()
 		listener.Close()
@@ -293,6 +295,7 @@ func testTooManyConnections(t *testing.T) {
 	must(t, c.Start())
 	waitForReplicas(t, c)
 	i := expectIncident(t, c, "too-many-connections", "HoldfastTooManyConnections")
+
 	// A client opens a connection for each request, and never closes one.
 	var leaked []net.Conn
 	closeLeaked := func() {
@@ -306,6 +309,7 @@ func testTooManyConnections(t *testing.T) {
 		_, err := io.WriteString(leaked[len(leaked)-1], "GET /v1/kv/key HTTP/1.1\r\nHost: localhost\r\n\r\n")
 		must(t, err)
 	}
+
 	if response, err := n2.Do(t.Context(), http.MethodGet, "/v1/kv/key", ""); err != nil || response.Status != http.StatusTooManyRequests {
 		t.Fatalf("a new client got %+v, %v, want status 429", response, err)
 	}

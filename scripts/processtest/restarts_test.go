@@ -79,6 +79,7 @@ func TestUploadFinishesDuringShutdown(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
 	n1 := c.Nodes[0]
+
 	const part, parts = 1 << 10, 64
 	conn := dial(t, n1.HTTP)
 	defer conn.Close()
@@ -87,6 +88,8 @@ func TestUploadFinishesDuringShutdown(t *testing.T) {
 	value := bytes.Repeat([]byte("u"), part)
 	_, err = conn.Write(value)
 	must(t, err)
+
+	// The shutdown begins when only the first part of the value has been sent.
 	ending := make(chan error, 1)
 	go func() { ending <- n1.Terminate(t.Context()) }()
 	waitUntil(t, 20*time.Second, "n1 accepts no more connections", func() error {
@@ -96,6 +99,7 @@ func TestUploadFinishesDuringShutdown(t *testing.T) {
 		}
 		return errors.Join(errors.New("it accepts one"), other.Close())
 	})
+
 	slowly := time.NewTicker(100 * time.Millisecond)
 	defer slowly.Stop()
 	for range parts - 1 {
@@ -104,6 +108,7 @@ func TestUploadFinishesDuringShutdown(t *testing.T) {
 			t.Fatalf("the upload was interrupted: %v", err)
 		}
 	}
+
 	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	must(t, err)
 	defer response.Body.Close()
@@ -111,6 +116,7 @@ func TestUploadFinishesDuringShutdown(t *testing.T) {
 		t.Errorf("upload: got %s, want 201", response.Status)
 	}
 	must(t, conn.Close(), <-ending)
+
 	stored, err := c.Nodes[1].Do(t.Context(), http.MethodGet, "/v1/kv/upload", "")
 	must(t, err)
 	if len(stored.Body) != part*parts {
@@ -135,7 +141,9 @@ func TestOrderedStart(t *testing.T) {
 		waitForReplicas(t, c)
 		writeAndRead(t, c, "a value")
 	}
+
 	startInOrder(c.Members())
+
 	killAll(t, c.Members()...)
 	nodesFirst := c.Members()
 	slices.Reverse(nodesFirst)
@@ -154,6 +162,7 @@ func TestPrimariesOfManyPartitionsReturn(t *testing.T) {
 		return n1.Get(t.Context(), "/syncz", nil)
 	}
 	waitUntil(t, 3*time.Minute, "n1 is in sync", inSync)
+
 	must(t, n1.Kill())
 	waitUntil(t, time.Minute, "n1 has no primaries", func() error {
 		wait.Sleep(t.Context(), time.Second)
@@ -163,6 +172,7 @@ func TestPrimariesOfManyPartitionsReturn(t *testing.T) {
 		}
 		return err
 	})
+
 	started := time.Now()
 	must(t, n1.Start())
 	waitUntil(t, 3*time.Minute, "n1 is in sync again", inSync)

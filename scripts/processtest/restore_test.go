@@ -27,6 +27,7 @@ func TestClientsNoticeRestoredCluster(t *testing.T) {
 		must(t, c.Start())
 		waitForReplicas(t, c)
 	}
+
 	restart(func(dir string) error { return os.CopyFS(dir+".backup", os.DirFS(dir)) })
 	lost, err := c.Nodes[0].Do(t.Context(), http.MethodPut, "/v1/kv/k", "lost")
 	must(t, err)
@@ -37,6 +38,7 @@ func TestClientsNoticeRestoredCluster(t *testing.T) {
 	restart(func(dir string) error { return errors.Join(os.RemoveAll(dir), os.Rename(dir+".backup", dir)) })
 	_, err = user.Put(t.Context(), "k", []byte("other"))
 	must(t, err)
+
 	mustRun(t, c.Coordinators, "recover", "lineage")
 	waitUntil(t, 30*time.Second, "every node has the new lineage", func() error {
 		for _, n := range c.Nodes {
@@ -47,6 +49,7 @@ func TestClientsNoticeRestoredCluster(t *testing.T) {
 		}
 		return nil
 	})
+
 	if r, err := c.Nodes[0].Do(t.Context(), http.MethodPut, "/v1/kv/k", "v", "If-Match",
 		lost.Header.Get("ETag")); err != nil || r.Status != http.StatusPreconditionFailed {
 		t.Errorf("If-Match with the ETag of the lost write: got %+v, %v, want 412", r, err)
@@ -54,6 +57,7 @@ func TestClientsNoticeRestoredCluster(t *testing.T) {
 	if r, err := c.Nodes[0].Do(t.Context(), http.MethodGet, "/v1/kv/k", "", "If-None-Match", lost.Header.Get("ETag")); err != nil || r.Body != "other" {
 		t.Errorf("If-None-Match with the ETag of the lost write: got %+v, %v, want the value", r, err)
 	}
+
 	waitUntil(t, 30*time.Second, "the mirror has the value of the restored cluster", func() error {
 		if v, _ := mirror.View().Get("k"); string(v.Value) != "other" {
 			return fmt.Errorf("it has %q", v.Value)

@@ -35,6 +35,7 @@ func TestSalvageOfDamagedWALs(t *testing.T) {
 	written := writeKeys(t, c, "key")
 	waitForReplicas(t, c)
 	salvage(t, 2, "stop its node", c.Nodes[0].Data)
+
 	killAll(t, c.Members()...)
 	var dirs []string
 	for i, n := range c.Nodes {
@@ -46,6 +47,7 @@ func TestSalvageOfDamagedWALs(t *testing.T) {
 		content[bytes.Index(content, []byte("value of "+written[3*i]))] ^= 1
 		must(t, os.WriteFile(segments[0], content, 0o600))
 	}
+
 	certain := salvage(t, 0, "12 values are certain, 0 uncertain", dirs...)
 	uncertain := filepath.Join(t.TempDir(), "uncertain")
 	salvage(t, 6, "is not given", dirs[0], "--partition", "0", "--uncertain", uncertain)

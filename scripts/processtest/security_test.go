@@ -58,10 +58,12 @@ func TestRotationUnderLoad(t *testing.T) {
 	if isNightly() {
 		ways = append(ways, "files") // processes look for new files every 10 s
 	}
+
 	for _, way := range ways {
 		t.Run(way, func(t *testing.T) {
 			c := start(t, processes.Options{Partitions: 16, Secure: true})
 			user := secureClient(t, c)
+
 			loading, stop := context.WithCancel(t.Context())
 			var load sync.WaitGroup
 			for i := range 8 {
@@ -82,6 +84,7 @@ func TestRotationUnderLoad(t *testing.T) {
 			}
 			defer load.Wait()
 			defer stop()
+
 			replaceCA(t, c, way == "SIGHUP")
 			must(t, c.FullyReplicated(t.Context()))
 		})
@@ -98,6 +101,7 @@ func replaceCA(t *testing.T, c *processes.Cluster, hangup bool) {
 	old := c.CA
 	oldClient := t.TempDir()
 	must(t, processes.WriteCertificate(old, oldClient, certs.Client, "admin"), processes.WriteCertificate(old, oldClient, certs.Node, "n1"))
+
 	next, err := ca.Create(filepath.Join(t.TempDir(), certs.CAKeyFile), processes.ClusterName, time.Hour)
 	must(t, err)
 	before, err := os.ReadFile(filepath.Join(c.ClientCerts, certs.CAFile))
@@ -122,6 +126,7 @@ func replaceCA(t *testing.T, c *processes.Cluster, hangup bool) {
 		}
 		t.Logf("%s: everywhere after %v", step, time.Since(began).Round(100*time.Millisecond))
 	}
+
 	writeCAs := func(text []byte) func(string, *processes.Member) error {
 		return func(dir string, _ *processes.Member) error {
 			return os.WriteFile(filepath.Join(dir, certs.CAFile), text, 0o600)
@@ -135,7 +140,9 @@ func replaceCA(t *testing.T, c *processes.Cluster, hangup bool) {
 			return nil
 		}
 	}
+
 	apply("both CAs", writeCAs(append(before, added...)), hasCAs(2))
+
 	serials := map[*processes.Member]string{}
 	for _, m := range c.Members() {
 		_, serials[m] = certificates(t, m)
@@ -151,6 +158,7 @@ func replaceCA(t *testing.T, c *processes.Cluster, hangup bool) {
 		}
 		return nil
 	})
+
 	replaced := time.Now()
 	waitForConnections := func() {
 		t.Helper()
@@ -168,6 +176,7 @@ func replaceCA(t *testing.T, c *processes.Cluster, hangup bool) {
 		})
 		t.Logf("the last connection with an old certificate closed %v after all processes had new ones", time.Since(replaced).Round(100*time.Millisecond))
 	}
+
 	if !hangup {
 		// With another certificate, the client closes its idle connections.
 		must(t, processes.WriteCertificate(next, c.ClientCerts, certs.Client, "admin"), c.Client.Reload())
@@ -187,6 +196,7 @@ func replaceCA(t *testing.T, c *processes.Cluster, hangup bool) {
 	if _, err := outdatedClient.Get(t.Context(), "key-0"); err == nil || errors.Is(err, client.ErrNotFound) {
 		t.Errorf("client of the old CA: got %v, want a rejection", err)
 	}
+
 	outdatedNode, err := certs.Open(certs.Config{Dir: oldClient, Cluster: processes.ClusterName, Role: certs.Node})
 	must(t, err)
 	defer outdatedNode.Close()
@@ -226,6 +236,7 @@ func (h upHandler) Message(transport.Conn, []byte) {}
 func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 	t.Parallel()
 	c := start(t, processes.Options{Partitions: 16, Secure: true})
+
 	open := func(a *ca.CA, i certs.Identity) *certs.Store {
 		dir := t.TempDir()
 		_, err := a.Write(dir, i, nil, time.Hour, false)
@@ -238,6 +249,7 @@ func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 	own := func(role certs.Role, name string) *certs.Store {
 		return open(c.CA, certs.Identity{Cluster: processes.ClusterName, Role: role, Name: name})
 	}
+
 	foreign, err := ca.New(processes.ClusterName, time.Hour)
 	must(t, err)
 	others := map[string]*certs.Store{
@@ -245,10 +257,12 @@ func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 		"another cluster": open(c.CA, certs.Identity{Cluster: "other", Role: certs.Node, Name: "n1"}),
 		"another CA":      open(foreign, certs.Identity{Cluster: processes.ClusterName, Role: certs.Node, Name: "n1"}),
 	}
+
 	n1 := own(certs.Node, "n1")
 	toNode := nodeHandshake(t, c, "n1", "n2")
 	toCoordinator := handshakeToCoordinator("n1")()
 	must(t, dialPeer(t, c.Nodes[1].Peer, n1, toNode), dialPeer(t, c.Coordinators[0].Peer, n1, toCoordinator)) // the handshakes are right
+
 	for name, s := range others {
 		if err := dialPeer(t, c.Nodes[1].Peer, s, toNode); err == nil {
 			t.Errorf("%s passes for n1 at n2", name)
@@ -288,9 +302,11 @@ func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 	if len(follower.Map().Nodes) != 3 {
 		t.Errorf("the follower has %d nodes, want 3", len(follower.Map().Nodes))
 	}
+
 	if _, err := cluster.Follow(t.Context(), cluster.FollowConfig{Coordinators: coordinators, Certificates: others["a client"]}); err == nil {
 		t.Error("a client follows the map")
 	}
+
 	revokeStolenKey(t, c, own(certs.Node, "n9"))
 }
 
@@ -329,6 +345,7 @@ func revokeStolenKey(t *testing.T, c *processes.Cluster, stolen *certs.Store) {
 				links[i].Send(protocol.Encode(protocol.Heartbeat{Report: protocol.Report{MapVersion: 1 << 40, MapHistory: 5}})))
 		})
 	}
+
 	waitUntil(t, 10*time.Second, "the map is frozen", func() error {
 		var m struct{ Frozen bool }
 		if err := c.Coordinators[0].Get(t.Context(), "/v1/recover-map", &m); err != nil || m.Frozen {
@@ -336,6 +353,7 @@ func revokeStolenKey(t *testing.T, c *processes.Cluster, stolen *certs.Store) {
 		}
 		return errors.New("it is not")
 	})
+
 	if code, out := holdfast(t, c.Nodes, "cert", "revoke", "node/n9", "--certs-dir", c.ClientCerts); code != 0 {
 		t.Errorf("the stolen key cannot be revoked: exit code %d: %s", code, out)
 	}
@@ -360,6 +378,7 @@ func nodeHandshake(t *testing.T, c *processes.Cluster, from, to partition.NodeID
 	for _, n := range nodes.Nodes {
 		byID[n.ID] = n
 	}
+
 	const executorGroups = 8
 	appendString := func(b []byte, s string) []byte { return append(binary.AppendUvarint(b, uint64(len(s))), s...) }
 	b := appendString([]byte{byte(partition.FirstClusterVersion), byte(about.ClusterVersion), byte(about.ClusterVersion)}, about.ClusterVersion.Mark().Release)
@@ -380,6 +399,7 @@ func TestMissingAndBadCertificates(t *testing.T) {
 	t.Parallel()
 	c := start(t, processes.Options{Partitions: 16, Secure: true})
 	waitForExitCode(t, c.Nodes, 0, nil, "status", "--certs-dir", c.ClientCerts)
+
 	for _, args := range [][]string{
 		{"put", "a", "b"},
 		{"get", "a"},
@@ -392,9 +412,11 @@ func TestMissingAndBadCertificates(t *testing.T) {
 			t.Errorf("holdfast %q: got exit code %d: %s", args, code, out)
 		}
 	}
+
 	if code, out := holdfast(t, c.Nodes, "get", "a"); code == 0 || !strings.Contains(out, "--certs-dir") {
 		t.Errorf("holdfast without certificates: got exit code %d: %s, want that it names --certs-dir", code, out)
 	}
+
 	withoutCertificates, err := c.NewNode()
 	must(t, err)
 	args := withoutCertificates.Args[:0:0]
@@ -424,6 +446,7 @@ func TestMissingAndBadCertificates(t *testing.T) {
 	if _, err := secureClient(t, c).Put(t.Context(), "a", nil); err != nil {
 		t.Error(err)
 	}
+
 	must(t, n1.Terminate(t.Context()), n1.Start())
 	waitForExit(t, n1, 2, "node/n2, want")
 	must(t, processes.WriteCertificate(c.CA, n1.Certs, certs.Node, "n1"), n1.Start())

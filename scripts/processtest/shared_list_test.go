@@ -40,10 +40,12 @@ func (a *webApp) serve(t *testing.T, nodes []*cluster.Member) {
 	must(t, err)
 	guide, err := os.ReadFile(dir + "browsers.md")
 	must(t, err)
+
 	var addresses []string
 	for i := range 3 {
 		addresses = append(addresses, fmt.Sprintf("http://127.0.0.1:%d", 7070+2*i), nodes[i%len(nodes)].URL())
 	}
+
 	mux := http.NewServeMux()
 	mux.Handle("/", http.FileServer(http.Dir(dir+"shared-list")))
 	for pattern, page := range map[string][]byte{"/{$}": index, "/own": regexp.MustCompile("(?s)```html\n(.*?)```").FindSubmatch(guide)[1]} {
@@ -92,6 +94,7 @@ func editTogether(t *testing.T, c *cluster.Cluster, first, second listTab, scree
 	t.Helper()
 	first.node()
 	second.node()
+
 	first.add("Rye bread")
 	second.waitForItems("Rye bread")
 	second.add("Milk")
@@ -104,6 +107,7 @@ func editTogether(t *testing.T, c *cluster.Cluster, first, second listTab, scree
 	second.fill("li:nth-child(2) .text", "Oat milk")
 	second.click("li:nth-child(2) .done", "") // the click also saves the text, and a tab has no conflict with itself
 	first.waitForItems("Rye bread", "Whole milk!", "Six eggs", "Lemons")
+
 	first.do(chromedp.KeyEvent("\r"))
 	first.waitForText("#notice", "“Whole milk” was not saved")
 	first.waitForItems("Rye bread", "Oat milk!", "Six eggs", "Lemons")
@@ -115,6 +119,7 @@ func editTogether(t *testing.T, c *cluster.Cluster, first, second listTab, scree
 	must(t, c.Nodes[slices.IndexFunc(c.Nodes, func(m *cluster.Member) bool { return m.Name == name })].Kill())
 	first.add("Coffee")
 	second.click("li:nth-child(3) .delete", "")
+
 	for _, p := range []listTab{first, second} {
 		p.waitForItems("Rye bread", "Oat milk!", "Lemons", "Coffee")
 		if got := p.node(); got == name {
@@ -143,6 +148,7 @@ func TestSharedListStaysLive(t *testing.T) {
 	evaluate[bool](own.tab,
 		fmt.Sprintf(`new Promise((done) => new EventSource(%q).onmessage = (e) => { e.target.close(); done(true); })`,
 			node+"/v1/watch?prefix=notes/"))
+
 	for _, test := range [][3]string{
 		{node + "/v1/kv/notes/1", `{}`, "200"},
 		{node + "/v1/kv/notes/1", `{}`, "200"}, // the browser revalidates its copy
@@ -246,6 +252,7 @@ func checkCertificateIsIgnored(t *testing.T, b *browser, page listTab, node *clu
 		},
 	})
 	defer proxy.Close()
+
 	b.openForeign(proxy.URL + "/v1/caller") // as if the user had typed the address
 	page.outcome(proxy.URL+"/v1/kv/simple", `{ credentials: 'include' }`)
 	page.outcome(proxy.URL+"/v1/kv/preflighted", `{ method: 'PUT', body: 'v' }`)
@@ -253,6 +260,7 @@ func checkCertificateIsIgnored(t *testing.T, b *browser, page listTab, node *clu
 	page.outcome(proxy.URL+"/v1/txn", `{ credentials: 'include', mode: 'no-cors', method: 'POST', body: '{}' }`)
 	evaluate[bool](page.tab, fmt.Sprintf(`new Promise((done) => document.body.append(Object.assign(document.createElement('iframe'),
 		{ src: %q, onload: (e) => { e.target.remove(); done(true); } })))`, proxy.URL+"/v1/kv/framed"))
+
 	for path, want := range map[string]int{
 		"/v1/caller":         200,
 		"/v1/kv/simple":      401,

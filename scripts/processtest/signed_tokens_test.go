@@ -112,6 +112,7 @@ func TestSubjectsSeeOnlyTheirKeys(t *testing.T) {
 	c := startWithIssuer(t, 1)
 	ada := c.sign("ada")
 	bob := c.sign("bob")
+
 	const like = `POST /v1/txn {"then":[{"op":"increment","key":"shared/likes","delta":1}]}`
 	must(t,
 		c.expect(ada, "PUT /v1/kv/u/ada/a secret", 201, ""),
@@ -320,6 +321,7 @@ func TestSharedWritesOfSubjectsCauseWarning(t *testing.T) {
 	t.Parallel()
 	c := startWithIssuer(t, 1)
 	setIssuer := "issuer set shop --audience=hf " + strings.Join(c.keyFlags, " ")
+
 	for _, step := range []struct {
 		command string
 		warns   bool

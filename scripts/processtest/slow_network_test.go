@@ -35,6 +35,7 @@ func TestSlowNetworkMovesPrimaries(t *testing.T) {
 	b, err := bucket.Open(dir)
 	must(t, err)
 	repository := backup.Repository{Bucket: b}
+
 	waitForNewPoint := func() {
 		t.Helper()
 		began := time.Now()

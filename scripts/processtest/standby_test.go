@@ -240,6 +240,7 @@ func TestBackupHasClusterTimeAndFutureIsNeverChosen(t *testing.T) {
 	t.Parallel()
 	const ahead = 72 * time.Hour
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 2})
+
 	proxy := httptest.NewServer(&httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: c.Nodes[0].HTTP}) },
 		ModifyResponse: func(r *http.Response) error {
@@ -439,9 +440,11 @@ func TestSwitchToStandbyLosesNoWrite(t *testing.T) {
 		t.Helper()
 		runBackup(t, standby.Nodes, code, text, append(append([]string{"promote"}, fromFlags(old.Cluster)...), flags...)...)
 	}
+
 	promote(3, "not a standby")
 	runBackup(t, standby.Nodes, 2, "check that it is right", "restore", filepath.Join(old.dir, "typo"), "--follow")
 	runBackup(t, old.Nodes, 3, "own backups", "restore", old.dir, "--follow")
+
 	runBackup(t, standby.Nodes, 0, "is a standby", "restore", old.dir, "--follow")
 	old.awaitStandby(standby)
 	mustDo(t, standby.Nodes[0], http.StatusServiceUnavailable, http.MethodPut, "/v1/kv/k", "")
@@ -466,6 +469,7 @@ func TestSwitchToStandbyLosesNoWrite(t *testing.T) {
 		}
 	})
 	old.awaitStandby(standby)
+
 	began := time.Now()
 	promote(0, "has every write")
 	writing.Wait()

@@ -46,6 +46,7 @@ func (c *counters) use(t *testing.T, stopping <-chan struct{}) {
 			return
 		default:
 		}
+
 		pair := rand.IntN(len(c.sums))
 		a, b := pairKeys(pair)
 		read, err := c.client.Txn().Then(client.GetOp(a), client.GetOp(b)).Do(t.Context())
@@ -57,6 +58,7 @@ func (c *counters) use(t *testing.T, stopping <-chan struct{}) {
 					a, text(read.Results[0].Value), b, text(read.Results[1].Value)))
 		}
 		c.mu.Unlock()
+
 		added, err := c.client.Txn().Then(client.IncrementOp(a, 1), client.IncrementOp(b, 1)).Do(t.Context())
 		c.mu.Lock()
 		c.failure = cmp.Or(c.failure, err)
@@ -173,6 +175,7 @@ func TestBatchWithoutSomePrimaries(t *testing.T) {
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3, Partitions: 16, Replicas: 1})
 	user := newClient(t, client.Config{Timeout: 8 * time.Second}, c.Nodes[:2]...)
+
 	const lost = "n3"
 	var operations []client.Op
 	var lines []string
@@ -187,6 +190,7 @@ func TestBatchWithoutSomePrimaries(t *testing.T) {
 		operations = append(operations, client.PutOp(key, []byte("1"), client.IfAbsent()))
 		lines = append(lines, fmt.Sprintf(`{"key":%q,"value":"2"}`, key))
 	}
+
 	// The large value has a batch of its own: a batch that waits until its deadline has no time for a slow upload.
 	existing := slices.Index(isLost, false)
 	results, err := newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...).Batch(t.Context(),
@@ -195,6 +199,7 @@ func TestBatchWithoutSomePrimaries(t *testing.T) {
 	if len(results) != 2 || !errors.As(results[0].Err, &tooLarge) || tooLarge.Status != 413 || results[1].Err != nil {
 		t.Fatalf("a batch with a value that is too large: got %+v, %v, want 413 for that value only", results, err)
 	}
+
 	must(t, c.Member(lost).Kill())
 	results, err = user.Batch(t.Context(), operations)
 	var failed *client.BatchError
@@ -210,6 +215,7 @@ func TestBatchWithoutSomePrimaries(t *testing.T) {
 			t.Errorf("operation %d: got error %v; its partition has no primary: %t", i, e, isLost[i])
 		}
 	}
+
 	read, err := user.Batch(t.Context(), []client.Op{
 		client.GetOp(fmt.Sprintf("batch-%d", existing)),
 		client.GetOp(fmt.Sprintf("batch-%d", slices.Index(isLost, true))),
@@ -224,6 +230,7 @@ func TestBatchWithoutSomePrimaries(t *testing.T) {
 	if want := countTrue(isLost); code != 4 || strings.Count(out, `"value":"2"`) != want {
 		t.Errorf("import without n3: got exit code %d and %d lines, want 4 and %d: %.300s", code, strings.Count(out, `"value":"2"`), want, out)
 	}
+
 	must(t, c.Member(lost).Start())
 	waitForReplicas(t, c)
 	again := out[strings.Index(out, "{") : strings.LastIndex(out, "}")+1]
@@ -254,6 +261,7 @@ func TestChangeOfTTLKeepsValue(t *testing.T) {
 	value := bytes.Repeat([]byte("\x00\xff value"), 100_000)
 	_, err := user.Put(t.Context(), "k", value, client.ContentType("text/x"), client.ContentEncoding("gzip"), client.TTL(time.Hour))
 	must(t, err)
+
 	for i := range 12 {
 		if i%4 == 1 {
 			must(t, c.Nodes[i/4].Kill(), c.Nodes[i/4].Start())
@@ -263,6 +271,7 @@ func TestChangeOfTTLKeepsValue(t *testing.T) {
 			killAll(t, c.Nodes...)
 			must(t, c.Start())
 		}
+
 		first, err := user.Touch(t.Context(), "k", time.Duration(i+1)*time.Minute, client.IdempotencyKey(fmt.Sprint(i)))
 		must(t, err)
 		retried, err := user.Touch(t.Context(), "k", time.Duration(i+1)*time.Minute, client.IdempotencyKey(fmt.Sprint(i)))

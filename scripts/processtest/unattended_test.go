@@ -56,6 +56,7 @@ func TestUnattendedCluster(t *testing.T) {
 	_, err := u.Join()
 	must(t, err)
 	u.writeDocuments(documentCount/3, 2*documentCount/3)
+
 	for _, m := range u.Members() {
 		u.links.Cut("n6", m.Name)
 		u.links.Cut(m.Name, "n6")
@@ -65,6 +66,7 @@ func TestUnattendedCluster(t *testing.T) {
 	if reportedOutages.Load() == 0 {
 		t.Error("the clients of the isolated node never failed for 10 s, so the status was not checked")
 	}
+
 	u.links.HealAll()
 	waitForReplicas(t, u.Cluster)
 	u.waitForEndOfMoves()
@@ -73,6 +75,7 @@ func TestUnattendedCluster(t *testing.T) {
 	u.deleteDocuments(empty)
 	u.waitForEndOfMoves()
 	stopProbes()
+
 	for _, n := range u.Nodes {
 		metrics, err := n.Metrics(t.Context())
 		must(t, err)
@@ -156,6 +159,7 @@ func (u *unattended) repeat(pause time.Duration, steps ...func() error) (stop fu
 			}
 		})
 	}
+
 	stop = func() {
 		cancel()
 		running.Wait()
@@ -174,6 +178,7 @@ func (u *unattended) runQueue() (stop func()) {
 		if _, err := u.user.Put(ctx, job, make([]byte, 1000)); err != nil {
 			return err
 		}
+
 		var listed []string
 		for item, err := range u.user.List(ctx, "{queue}/") {
 			if err != nil {
@@ -184,6 +189,7 @@ func (u *unattended) runQueue() (stop func()) {
 		if !slices.Equal(listed, []string{job}) {
 			return fmt.Errorf("the queue has %v, want %s", listed, job)
 		}
+
 		_, err := u.user.Delete(ctx, job)
 		return err
 	})
@@ -200,6 +206,7 @@ func (u *unattended) probeNodes() (reported *atomic.Int64, stop func()) {
 			isOutage := f.Severity != status.Info || f.Code == "node-replaced"
 			return isOutage && slices.Contains(f.Nodes, partition.NodeID(n.Name))
 		}
+
 		succeeded := time.Now()
 		probes = append(probes, func() error {
 			var s status.Status
@@ -237,6 +244,7 @@ func (u *unattended) waitForEndOfMoves() {
 		}
 		return nil
 	})
+
 	counts, err := u.ReplicasPerNode(u.t.Context())
 	must(u.t, err)
 	u.t.Logf("moves ended after %v; replicas: %v", lastBusy.Sub(began).Round(time.Second), counts)
@@ -284,6 +292,7 @@ func (u *unattended) restoreLastBackup() {
 		}
 		return nil
 	})
+
 	killAll(t, u.Members()...)
 	c := start(t, cluster.Options{Partitions: 8})
 	runBackup(t, c.Nodes, 0, "", "restore", u.backups, s.Backups.Last.Name)
@@ -292,6 +301,7 @@ func (u *unattended) restoreLastBackup() {
 		must(t, err)
 		restored[item.Key] = item.Value
 	}
+
 	for i := range keptDocuments {
 		if key, value := document(i); !bytes.Equal(restored[key], value) {
 			t.Errorf("%s differs after the restore", key)

@@ -26,6 +26,7 @@ func TestClusterVersionIsRaisedAndSurvivesLostCoordinators(t *testing.T) {
 	next := filepath.Join(dir, "holdfast")
 	shortDay := []overlay.Edit{{File: "../../coordinator/core/state/cluster_versions.go", Old: "24 * time.Hour", New: "time.Second"}}
 	must(t, overlay.Build(t.Context(), dir, shortDay, "../../cmd/holdfast", next, "-tags=nextclusterversion"))
+
 	c := start(t, cluster.Options{Nodes: 1, Partitions: 4})
 	old := c.Options.Binary
 	c3 := c.Coordinators[2]
@@ -38,6 +39,7 @@ func TestClusterVersionIsRaisedAndSurvivesLostCoordinators(t *testing.T) {
 		}
 	}
 	waitForStatus := func(texts ...string) { t.Helper(); waitForExitCode(t, c.Nodes, 0, texts, "status") }
+
 	mustRun(t, c.Nodes, "put", "k", "v")
 	must(t, c3.Kill(), os.CopyFS(c3.Data+".backup", os.DirFS(c3.Data)), c3.Start())
 	follower := mapclient.New(t.Context(), mapclient.Config{IsFollower: true, Coordinators: []string{c3.Peer}}, nil)
@@ -48,8 +50,10 @@ func TestClusterVersionIsRaisedAndSurvivesLostCoordinators(t *testing.T) {
 	restart(next, c.Coordinators...)
 	waitForStatus("n1 is behind", "a rollback stays possible until `holdfast upgrade finish`")
 	waitForExitCode(t, c.Nodes, 3, []string{"unknown to n1"}, "upgrade", "finish")
+
 	restart(old, c.Coordinators...)
 	waitForExitCode(t, c.Nodes, 0, []string{"not held"}, "upgrade", "finish")
+
 	restart(next, c.Members()...)
 	waitForStatus(fmt.Sprintf(", cluster version %d, ", trial))
 	mustRun(t, c.Nodes, "put", "k", "w")

@@ -21,6 +21,7 @@ func TestWatchesSurviveKills(t *testing.T) {
 	mirror, err := user.Mirror(t.Context(), "watched-")
 	must(t, err)
 	defer mirror.Close()
+
 	synced := make(chan struct{})
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -33,6 +34,7 @@ func TestWatchesSurviveKills(t *testing.T) {
 				t.Errorf("the watch ended: %v", err)
 				return
 			}
+
 			value, _ := strconv.Atoi(string(e.Value))
 			switch e.Kind {
 			case client.EventSynced:
@@ -48,6 +50,7 @@ func TestWatchesSurviveKills(t *testing.T) {
 					t.Errorf("%s: got value %d after %d", e.Key, value, last[e.Key])
 				}
 			}
+
 			if e.Kind == client.EventPut || e.Kind == client.EventItem {
 				last[e.Key] = value
 				if value == values {
@@ -61,6 +64,7 @@ func TestWatchesSurviveKills(t *testing.T) {
 		}
 	})
 	<-synced
+
 	var writers sync.WaitGroup
 	for i := range keys {
 		writers.Go(func() {
@@ -74,11 +78,13 @@ func TestWatchesSurviveKills(t *testing.T) {
 			}
 		})
 	}
+
 	for _, n := range c.Nodes {
 		must(t, n.Kill(), n.Start())
 		waitForReplicas(t, c)
 	}
 	writers.Wait()
+
 	waitUntil(t, 30*time.Second, "the mirror has the newest values", func() error {
 		for i := range keys {
 			if item, _ := mirror.View().Get(fmt.Sprintf("watched-%d", i)); string(item.Value) != strconv.Itoa(values) {

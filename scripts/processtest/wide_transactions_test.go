@@ -56,6 +56,7 @@ func (w *wideKeys) check(ctx context.Context, through *client.Client) error {
 	if err != nil {
 		return err
 	}
+
 	var values []string
 	for _, r := range read.Results {
 		values = append(values, text(r.Value))
@@ -75,6 +76,7 @@ func TestWideTransactionsSurviveKills(t *testing.T) {
 	plainOnly(t)
 	c := start(t, cluster.Options{Nodes: 3, Partitions: 32, Redis: true, NodeFlags: []string{"--redis-timeout=10s"}})
 	user := newClient(t, client.Config{RoundRobin: true, Timeout: 10 * time.Second}, c.Nodes...)
+
 	put := func(ctx context.Context, keys []string, value string) error {
 		txn := user.Txn()
 		for _, key := range keys {
@@ -110,6 +112,7 @@ func TestWideTransactionsSurviveKills(t *testing.T) {
 			}
 		})
 	}
+
 	for _, killed := range c.Nodes {
 		awaitWideProgress(t, sets)
 		must(t, killed.Kill())
@@ -117,6 +120,7 @@ func TestWideTransactionsSurviveKills(t *testing.T) {
 		must(t, killed.Start())
 		waitForReplicas(t, c)
 	}
+
 	stop()
 	waitForNoLocks(t, c.Nodes...)
 	for _, w := range sets {
