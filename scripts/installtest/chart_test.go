@@ -86,6 +86,7 @@ func TestKubernetesNetworkPolicyAdmitsClients(t *testing.T) {
 		office       = "networkPolicy.clients[0].ipBlock.cidr=10.1.0.0/16"
 		withOffice   = ownNamespace + ` - {"ipBlock":{"cidr":"10.1.0.0/16"}}`
 	)
+
 	for values, want := range map[string]string{
 		"trial=true":                   ownNamespace,
 		"tls.source=none":              ownNamespace,

@@ -85,6 +85,7 @@ func (c *serviceClient) during(t *testing.T, action func()) {
 	began := time.Now()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	var writer sync.WaitGroup
 	writer.Go(func() {
 		for tick := time.Tick(200 * time.Millisecond); ctx.Err() == nil; <-tick {
@@ -96,9 +97,11 @@ func (c *serviceClient) during(t *testing.T, action func()) {
 			}
 		}
 	})
+
 	action()
 	cancel()
 	writer.Wait()
+
 	t.Logf("%d of %d writes failed in %v", len(errs), len(errs)+len(keys), time.Since(began).Round(time.Second))
 	if len(errs) > 0 {
 		t.Error(errors.Join(errs[:min(len(errs), 10)]...))

@@ -47,6 +47,7 @@ func loadCompose(t *testing.T) *types.Project {
 	if len(project.Services) != 6 || len(project.Volumes) != 6 {
 		t.Fatalf("got %d services and %d volumes, want 6 of each", len(project.Services), len(project.Volumes))
 	}
+
 	var contexts []string
 	for name, s := range project.Services {
 		if s.Build != nil {
@@ -64,6 +65,7 @@ func loadCompose(t *testing.T) *types.Project {
 			}
 		}
 	}
+
 	if !slices.Equal(contexts, []string{repository}) {
 		t.Errorf("got builds in %q, want one in the repository's root", contexts)
 	}

@@ -53,6 +53,7 @@ func TestArchives(t *testing.T) {
 		if got := platformOf(t, binary); got != platform {
 			t.Errorf("%s: got a binary for %s", platform, got)
 		}
+
 		var sbom struct{ Components []struct{ PURL string } }
 		check(t, json.Unmarshal([]byte(readFile(t, distFile(t, "*_"+platform+".cdx.json"))), &sbom))
 		info, err := buildinfo.ReadFile(binary)
@@ -61,6 +62,7 @@ func TestArchives(t *testing.T) {
 		if !strings.Contains(licenses, readFile(t, repository, "coordinator/ops/console/page/vendor/LICENSES.txt")) {
 			t.Errorf("%s: the console's licences are missing", platform)
 		}
+
 		components := []string{"pkg:golang/std@" + info.GoVersion, "pkg:npm/uplot@", "pkg:npm/htm@"}
 		for _, module := range info.Deps {
 			components = append(components, "pkg:golang/"+module.Path+"@"+module.Version)
@@ -101,6 +103,7 @@ func TestPackageContents(t *testing.T) {
 		rpm := distFile(t, "*."+rpmArch+".rpm")
 		archive := distFile(t, "*_linux_"+arch+".tar.gz")
 		sum := run(t, shell(`tar -xzOf "$1" --wildcards '*/holdfast' | sha256sum | cut -c -64`, archive))
+
 		for _, c := range []struct{ script, want string }{
 			{`dpkg-deb --field "$1" Architecture`, arch},
 			{`dpkg-deb --fsys-tarfile "$1" | tar -xO ./usr/bin/holdfast | sha256sum`, sum},

@@ -38,6 +38,7 @@ func buildImage(t *testing.T, sources, roots string) v1.Image {
 	if len(stages) != 2 || stages[1].BaseName != "scratch" {
 		t.Fatalf("got %d stages, want one that builds and one FROM scratch", len(stages))
 	}
+
 	built := runBuildStage(t, sources, stages[0])
 	run(t, exec.Command("install", "-D", "-m", "644", roots, filepath.Join(built, debianRoots)))
 
@@ -80,6 +81,7 @@ func buildImage(t *testing.T, sources, roots string) v1.Image {
 			t.Fatalf("the test cannot build %s", command)
 		}
 	}
+
 	image, err = mutate.Config(image, config)
 	check(t, err)
 	return image
@@ -92,6 +94,7 @@ func runBuildStage(t *testing.T, sources string, stage instructions.Stage) (root
 	root = t.TempDir()
 	dir := root
 	env := os.Environ()
+
 	for _, command := range stage.Commands {
 		switch c := command.(type) {
 		case *instructions.WorkdirCommand:
@@ -145,6 +148,7 @@ func newLayer(t *testing.T, source, to, owner string) v1.Layer {
 	uid, gid := parseOwner(t, owner)
 	var content bytes.Buffer
 	archive := tar.NewWriter(&content)
+
 	walk(t, source, func(relative string, info fs.FileInfo) error {
 		header := &tar.Header{Name: filepath.Join(".", to, relative), Mode: int64(info.Mode().Perm()), Uid: uid, Gid: gid}
 		if info.IsDir() {
@@ -156,12 +160,14 @@ func newLayer(t *testing.T, source, to, owner string) v1.Layer {
 			}
 			return archive.WriteHeader(header)
 		}
+
 		header.Size = info.Size()
 		check(t, archive.WriteHeader(header))
 		_, err := io.WriteString(archive, readFile(t, source, relative))
 		return err
 	})
 	check(t, archive.Close())
+
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content.Bytes())), nil })
 	check(t, err)
 	return layer

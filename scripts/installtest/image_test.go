@@ -41,15 +41,18 @@ func testHealthCheck(t *testing.T, image unpackedImage) {
 	if image.Healthcheck == nil {
 		t.Fatal("the image has no health check")
 	}
+
 	succeeds(t, func() *exec.Cmd { return c.healthCheck(t, image.Healthcheck.Test) })
 	status := readFile(t, "/proc", fmt.Sprint(c.cmd.Process.Pid), "status")
 	if strings.Contains(status, "\nUid:\t0\t") || !strings.Contains(status, "Name:\tholdfast\n") {
 		t.Errorf("got the process\n%s\nwant holdfast, not as root", status)
 	}
+
 	c.env = append(c.env, "HOLDFAST_SERVER=127.0.0.1:7080")
 	if _, err := try(c.healthCheck(t, image.Healthcheck.Test)); err == nil {
 		t.Error("the health check passed at an address without a server")
 	}
+
 	if !strings.Contains(readFile(t, image.root, "usr/share/doc/holdfast/THIRD-PARTY-LICENSES"), "github.com/hashicorp/raft@") {
 		t.Error("the image lacks the licences of its modules")
 	}
@@ -167,6 +170,7 @@ func (u unpackedImage) start(t *testing.T, n network, spec containerSpec) *conta
 		lines += address(host) + " " + name + "\n"
 	}
 	check(t, os.WriteFile(hosts, []byte(lines), 0o644))
+
 	c := &container{image: u, env: slices.Concat(u.Env, spec.env)}
 	unshare, err := exec.LookPath("unshare")
 	check(t, err)
@@ -174,6 +178,7 @@ func (u unpackedImage) start(t *testing.T, n network, spec containerSpec) *conta
 	for path := range u.Volumes {
 		anonymous += fmt.Sprintf("mount --bind %q \"$1\"%q\n", u.newVolume(t, path), path)
 	}
+
 	c.process = n.start(t, spec.host, `
 		mount --bind -o ro "$1" "$1"
 		`+anonymous+`

@@ -181,14 +181,17 @@ func startKubernetes(t *testing.T) kubernetes {
 		run(t, k.shell(fmt.Sprint("set ", i, prepareMachine)))
 		machines = append(machines, k.machine)
 	}
+
 	run(t, shell(`
 		cp "$1"/{etcd,coredns,kube-apiserver,kube-controller-manager,kube-scheduler,kube-proxy,kubectl,helm,minio} \
 			"$3/usr/local/bin"
 		mkdir "$3/root/scripts"
 		cp -rL "$2/scripts/deploy" "$3/root/scripts"`, kubernetesTool(""), repository, k.root))
+
 	run(t, k.shell(startControlPlane))
 	k.await(t, "kubectl get --raw /readyz", "ok")
 	run(t, k.shell(startControllers))
+
 	for i, m := range machines {
 		run(t, m.shell(fmt.Sprint("set ", i+1, startKubelet)))
 	}

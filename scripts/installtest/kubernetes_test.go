@@ -40,6 +40,7 @@ func (k kubernetes) useNamespace(t *testing.T) {
 	t.Helper()
 	k.follow(t, "kubectl create namespace")
 	run(t, k.shell("kubectl label namespace shop pod-security.kubernetes.io/enforce=restricted"))
+
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, err := try(k.shell(`exec 2>&1; set +e
@@ -52,6 +53,7 @@ func (k kubernetes) useNamespace(t *testing.T) {
 				done; true`))
 			t.Log(out, err)
 		}
+
 		run(t, k.shell(`
 			helm uninstall --ignore-not-found holdfast
 			kubectl delete statefulsets --all
@@ -201,6 +203,7 @@ func testSecrets(t *testing.T, k kubernetes) {
 	k.follow(t, upgrade+"--set-json")
 	check(t, k.prints("kubectl get networkpolicy holdfast -o 'jsonpath={..namespaceSelector.matchLabels.*}'", "web"))
 	k.awaitHealthy(t)
+
 	k.follow(t, "holdfast bundle create")
 	if notes := k.follow(t, upgrade+"--set tls.source=secrets"); !strings.Contains(notes, "delete pods -l app=holdfast") {
 		t.Errorf("got the notes\n%s\nwant the command that restarts all pods", notes)
@@ -208,20 +211,24 @@ func testSecrets(t *testing.T, k kubernetes) {
 	k.await(t, "kubectl get pods coordinator-2 node-2 -o yaml | grep -c 'name: HOLDFAST_CERTS_DIR'", "2")
 	keys, err := k.newClient(t).writeKeys("stalled")
 	check(t, err)
+
 	began := time.Now()
 	k.follow(t, "kubectl delete pods -l app=holdfast")
 	k.awaitHealthy(t)
 	t.Logf("healthy with TLS after %v", time.Since(began).Round(time.Second))
 	c := k.newSecureClient(t)
 	c.wantKeys(t, keys)
+
 	anonymous := *c
 	anonymous.token = ""
 	if _, err := anonymous.request("GET", "/v1/kv/"+keys[0], ""); err == nil {
 		t.Error("a client without a token read a key")
 	}
+
 	k.follow(t, "holdfast bundle create", "--kubernetes shop", "--kubernetes shop --nodes 4")
 	run(t, k.shell(upgrade+"--set nodes=4"))
 	k.awaitHealthy(t)
+
 	t.Run("backups", func(t *testing.T) { testBackups(t, k, c) })
 	t.Run("monitoring", func(t *testing.T) { testMonitoring(t, k) })
 }
@@ -356,6 +363,7 @@ func testScale(t *testing.T, k kubernetes) {
 	c := k.newClient(t)
 	keys, err := c.writeKeys("five")
 	check(t, err)
+
 	c.during(t, func() {
 		k.follow(t, "kubectl exec coordinator-0 -- holdfast drain")
 		k.follow(t, upgrade+"--set nodes=3")
@@ -382,6 +390,7 @@ func (k kubernetes) awaitSpread(t *testing.T) {
 	t.Helper()
 	machines := k.machinesOfNodes(t)
 	c := k.newClient(t)
+
 	eventually(t, func() error {
 		body, err := c.request("GET", "/v1/partitions", "")
 		if err != nil {
@@ -389,6 +398,7 @@ func (k kubernetes) awaitSpread(t *testing.T) {
 		}
 		var listed struct{ Partitions []struct{ Replicas []string } }
 		check(t, json.Unmarshal([]byte(body), &listed))
+
 		replicas := map[string]int{}
 		for i, p := range listed.Partitions {
 			used := map[string]bool{}
@@ -400,6 +410,7 @@ func (k kubernetes) awaitSpread(t *testing.T) {
 				return fmt.Errorf("partition %d has the replicas %v, want three machines of %v", i, p.Replicas, machines)
 			}
 		}
+
 		for node := range machines {
 			if replicas[node] < len(listed.Partitions)/4 {
 				return fmt.Errorf("got the replicas %v, want a share for %s", replicas, node)

@@ -58,11 +58,13 @@ func startMachine(t *testing.T, debian string, n network, host int) machine {
 	t.Helper()
 	m := machine{root: filepath.Join(t.TempDir(), "root")}
 	run(t, exec.Command("cp", "-a", debian, m.root))
+
 	parent := run(t, shell(`echo "$(findmnt -n --first-only -t cgroup2 -o TARGET)$(sed -n 's/^0:://p' /proc/self/cgroup)"`))
 	cgroup, err := os.MkdirTemp(parent, "holdfast-test")
 	check(t, err)
 	check(t, os.Chmod(cgroup, 0o755))
 	t.Cleanup(func() { run(t, exec.Command("find", cgroup, "-type", "d", "-delete")) })
+
 	m.process = n.start(t, host, startSystemd, m.root, cgroup)
 	// Until systemd runs, a command would enter the test's own root, and might reach that machine's systemd.
 	eventually(t, func() error {
@@ -72,6 +74,7 @@ func startMachine(t *testing.T, debian string, n network, host int) machine {
 		return nil
 	})
 	m.await(t, "systemctl is-active multi-user.target", "active")
+
 	t.Cleanup(func() {
 		if t.Failed() {
 			journal, err := try(m.shell("journalctl --no-pager --lines 40 --unit 'holdfast-*'"))

@@ -60,6 +60,7 @@ func (n network) start(t *testing.T, host int, script string, args ...string) *p
 	own := network{newNamespace(t)}
 	run(t, n.shell(`ip link add "host$1" up master hub type veth peer name eth0 netns "$2"`, fmt.Sprint(host), own.namespace))
 	run(t, own.shell(`ip address add "$1/24" dev eth0; ip link set eth0 up`, address(host)))
+
 	var log bytes.Buffer
 	p := &process{own.shell(script, args...), make(chan struct{})}
 	p.cmd.Stdout = &log
@@ -70,6 +71,7 @@ func (n network) start(t *testing.T, host int, script string, args ...string) *p
 		defer close(p.exited)
 		_ = p.cmd.Wait() // ProcessState has the result
 	}()
+
 	t.Cleanup(func() {
 		_ = p.cmd.Process.Kill() // the process may have exited
 		<-p.exited

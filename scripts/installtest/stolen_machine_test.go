@@ -28,6 +28,7 @@ func TestStolenMachine(t *testing.T) {
 			curl -fs -o /dev/null --cacert ca.crt --cert node.crt --key node.key https://10.0.0.1:7080/v1/nodes &&
 				echo accepted || echo rejected
 		done | xargs`
+
 	check(t, stolen.prints(useBothKeys, "accepted accepted"))
 	run(t, admin.shell("holdfast put greeting hello"))
 	run(t, stolen.shell(`

@@ -28,16 +28,19 @@ func TestInstallationWithSystemd(t *testing.T) {
 	site := newSite(t, repository)
 	admin := site.admin
 	machines := site.takeTenSteps(t)
+
 	run(t, admin.shell("holdfast status; holdfast put greeting hello"))
 	check(t, admin.prints("holdfast get greeting --server 10.0.0.3:7070", "hello"))
 	for _, m := range machines {
 		check(t, m.prints("systemd-analyze verify holdfast-coordinator.service holdfast-node.service 2>&1", ""))
 		checkRestrictions(t, m)
 	}
+
 	deb := machines[0]
 	checkCommandsOnServer(t, deb)
 	site.checkRenewal(t, deb)
 	rpm := site.addWithRPM(t)
+
 	checkRestartRules(t, machines[2])
 	checkUpgrade(t, deb, "apt install -y --reinstall ./*.deb")
 	checkUpgrade(t, rpm, "rpm --reinstall --nodeps ./*.rpm")
@@ -96,6 +99,7 @@ func (s site) takeTenSteps(t *testing.T) (machines []machine) {
 	if numbered := regexp.MustCompile(`(?m)^\d+\. `).FindAllString(page, -1); len(numbered) != len(commands) {
 		t.Fatalf("got %d steps with the commands %q, want one command in each", len(numbered), commands)
 	}
+
 	t.Log(run(t, s.admin.shell(commands[0])))
 	steps := 1
 	output := ""
@@ -113,6 +117,7 @@ func (s site) takeTenSteps(t *testing.T) (machines []machine) {
 		t.Log(output)
 		machines = append(machines, m)
 	}
+
 	if steps > 10 || !strings.Contains(output, "\nHealthy") {
 		t.Fatalf("got %d steps, want at most 10, and a healthy cluster after the last", steps)
 	}
