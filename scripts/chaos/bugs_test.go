@@ -22,6 +22,7 @@ func TestLiesMatchTheirFiles(t *testing.T) {
 		"wal": "n1/wal/0001.wal", "directories": "n1/wal/ n1/ /", "partitions": "n1/partitions/00042.db",
 		"raft": "c1/raft.db", "store": "n1/store.json.tmp n1/store.json",
 	}
+
 	for _, s := range powerBugs {
 		var got []string
 		for _, file := range files {
@@ -73,13 +74,16 @@ func TestInconclusiveRunIsReported(t *testing.T) {
 	if got, want := r.add(losses, c.Members()), "c2 lost 0 bytes, 2 names; n1 lost 7 bytes, 1 names"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+
 	if err := r.checkEnough(1000); err == nil || !strings.Contains(err.Error(), "no coordinator lost a byte") {
 		t.Errorf("without lost bytes of a coordinator: got %v", err)
 	}
+
 	r.add(map[string]powerfs.Loss{"c1": {Bytes: 5}}, c.Members())
 	if err := r.checkEnough(1000); err != nil {
 		t.Errorf("with lost bytes of both: got %v, want nil", err)
 	}
+
 	if r.checkEnough(10) == nil {
 		t.Error("with 10 acknowledged writes: got nil, want an error")
 	}

@@ -25,6 +25,7 @@ func TestEachDamageChangesTheDisk(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	intact := sampleImage("b")
 	seen := map[string]bool{}
+
 	for range 2000 {
 		d, files, err := drawDamage(random, &cluster.Member{Node: true}, intact, []image{sampleImage("a")}, "")
 		if err != nil {
@@ -33,11 +34,13 @@ func TestEachDamageChangesTheDisk(t *testing.T) {
 		if d.kind == walTail && d.mode == flippedBit && bytes.Equal(files["wal/000a.wal"][4900:5000], intact["wal/000a.wal"][4900:5000]) {
 			t.Fatalf("%+v: the end of the WAL is intact", d)
 		}
+
 		name := d.kind + ", " + string(d.mode)
 		if seen[name] {
 			continue
 		}
 		seen[name] = true
+
 		dir := t.TempDir()
 		if err := errors.Join(intact.write(dir, nil), files.write(dir, intact), os.MkdirAll(dir, 0o700)); err != nil {
 			t.Fatal(err)
@@ -47,6 +50,7 @@ func TestEachDamageChangesTheDisk(t *testing.T) {
 			t.Errorf("%s: the directory lacks the damage: %v", name, err)
 		}
 	}
+
 	// Four kinds have all five damage modes, the directory has two, and the empty file one.
 	if len(seen) != 4*5+2+1 {
 		t.Errorf("got %d combinations, want 23: %v", len(seen), seen)

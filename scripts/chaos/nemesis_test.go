@@ -33,6 +33,7 @@ func TestFaultsContinueUntilEnoughHasHappened(t *testing.T) {
 					}
 					return nil
 				}
+
 				err := n.repeatUntilEnough(t.Context(), duration, step, func() error {
 					if time.Since(n.start) < c.enoughAt {
 						return inconclusive("too few writes")

@@ -38,6 +38,7 @@ func TestReport(t *testing.T) {
 		}),
 		operation(5, 6, history.Operation{Kind: history.Put, Value: "3", Outcome: history.Unknown}),
 	}, []*fault{{start: 50 * time.Millisecond, end: 90 * time.Millisecond, kind: "kill node"}}, 3*time.Second)
+
 	for _, want := range []string{"2 writes acknowledged", "1 of unknown outcome", "1 503 unavailable", "1 connection refused",
 		"2.1 s  kill node (k, from 0.0 s on; the fault lasted 0.0 s)", "2.0 s (put at n3"} {
 		if !strings.Contains(out.String(), want) {
@@ -54,9 +55,11 @@ func TestFaultExplainsOutageUntilRecovery(t *testing.T) {
 		o.explain([]*fault{f})
 		return o.cause
 	}
+
 	if got := cause(time.Minute); got != "kill node" {
 		t.Errorf("before the recovery: got %s, want kill node", got)
 	}
+
 	n := nemesis{faults: []*fault{f}}
 	for _, at := range []time.Duration{1500 * time.Millisecond, 10 * time.Second, 20 * time.Second} {
 		n.recordRecovery(at)
@@ -69,6 +72,7 @@ func TestFaultExplainsOutageUntilRecovery(t *testing.T) {
 			t.Errorf("an outage from %v on: got %s, want %s", start, got, want)
 		}
 	}
+
 	f.recovered = 2100 * time.Millisecond
 	if got := cause(3 * time.Second); got != "kill node" {
 		t.Errorf("one second after the repair: got %s, want kill node", got)

@@ -103,6 +103,7 @@ func hasHeader(t *testing.T, path string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	importsEnd := file.Name.End()
 	for _, declaration := range file.Decls {
 		var doc *ast.CommentGroup

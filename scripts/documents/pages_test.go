@@ -57,6 +57,7 @@ func findInCode(t *testing.T, pattern *regexp.Regexp, keywords ...string) map[st
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for line := range strings.Lines(string(text)) {
 			for _, keyword := range keywords {
 				if strings.Contains(line, keyword) {
@@ -74,6 +75,7 @@ func TestNamedPagesExist(t *testing.T) {
 	t.Parallel()
 	documents := readDocuments(t)
 	named := findInCode(t, pageName, ".md", "/blob/main/")
+
 	for path, matches := range named {
 		for _, m := range matches {
 			page, found := findPage(documents, path, m[1])
@@ -85,6 +87,8 @@ func TestNamedPagesExist(t *testing.T) {
 			}
 		}
 	}
+
+	// These files are known to name pages, so a search that finds nothing in them is broken.
 	for _, path := range []string{
 		"scripts/deploy/monitoring/alerts.yml",
 		"scripts/deploy/monitoring/dashboard.json",

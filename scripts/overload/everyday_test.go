@@ -11,6 +11,7 @@ func TestEverydayVerdict(t *testing.T) {
 	t.Parallel()
 	took := func(milliseconds ...float64) series { return series{milliseconds: milliseconds} }
 	broken := series{milliseconds: []float64{10, 10, 0}, err: io.EOF}
+
 	for _, c := range []struct {
 		name               string
 		reference, current series

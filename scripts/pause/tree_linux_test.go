@@ -20,6 +20,7 @@ func TestPauseStopsDescendantsAndKeepsPausesOfTest(t *testing.T) {
 		syscall.Kill(-root, syscall.SIGKILL)
 		shell.Wait()
 	})
+
 	var pids []int
 	waittest.Eventually(t, "two children and a grandchild run", func() bool {
 		pids, _ = descendants(root)

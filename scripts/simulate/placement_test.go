@@ -15,6 +15,7 @@ func TestPlantedPlacementBugs(t *testing.T) {
 	edit := func(file, old, replacement string) overlay.Edit {
 		return overlay.Edit{File: dir + "/" + file, Old: old, New: replacement}
 	}
+
 	for _, bug := range []struct {
 		name, want string
 		edits      []overlay.Edit
@@ -35,6 +36,7 @@ func TestPlantedPlacementBugs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", edited, dir, "-run", "TestRandomSizesAndDisks",
 			"-rapid.seed=1", "-rapid.checks=2000", "-rapid.shrinktime=1ms", "-rapid.nofailfile").CombinedOutput()
 		if err == nil || !strings.Contains(string(out), bug.want) {

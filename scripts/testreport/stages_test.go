@@ -14,6 +14,7 @@ func TestStagesContinueAndReport(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const check = `
 		hidden() {
 			stage lint sh -c 'echo unused; exit 1'
@@ -49,6 +50,7 @@ func TestStagesContinueAndReport(t *testing.T) {
 		cmd := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", string(functions)+check)
 		cmd.Dir = t.TempDir()
 		cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "work=" + t.TempDir()}, c.env...)
+
 		out, err := cmd.CombinedOutput()
 		if (err == nil) != c.passes {
 			t.Errorf("%v: got %v, want it to pass: %v\n%s", c.env, err, c.passes, out)

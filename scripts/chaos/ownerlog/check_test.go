@@ -35,6 +35,7 @@ func TestReadSortsRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	all, err := Read(dir)
 	if err != nil {
 		t.Fatal(err)

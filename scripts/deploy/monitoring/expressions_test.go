@@ -51,6 +51,7 @@ func knownSeries(t *testing.T) map[string]labels {
 			series[name][label] = nil
 		}
 	}
+
 	add("up", nil)
 	add("ALERTS", labels{"alertstate": {"pending", "firing"}}, "alertname")
 	for name, m := range metricstest.Read(t, "../../../docs/reference/metrics.md") {
@@ -91,6 +92,7 @@ func unknownNames(e expression, series map[string]labels) (unknown []string) {
 			unknown = append(unknown, unknownMatchers(name, found[2], has)...)
 		}
 	}
+
 	var used []string
 	for _, found := range grouping.FindAllStringSubmatch(e.query, -1) {
 		used = append(used, word.FindAllString(found[1], -1)...)
@@ -98,6 +100,7 @@ func unknownNames(e expression, series map[string]labels) (unknown []string) {
 	for _, found := range shown.FindAllStringSubmatch(e.texts, -1) {
 		used = append(used, found[1]+found[2])
 	}
+
 	for _, label := range used {
 		if _, exists := available[label]; !exists {
 			unknown = append(unknown, "the label "+label)

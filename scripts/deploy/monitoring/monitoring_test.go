@@ -126,6 +126,7 @@ func TestAlertsAreComplete(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, r := range readAlerts(t) {
 		if !slices.Contains([]string{"critical", "warning", "info"}, r.Labels["severity"]) {
 			t.Errorf("%s has the severity %q, want critical, warning or info", r.Alert, r.Labels["severity"])

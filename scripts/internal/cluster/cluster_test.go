@@ -58,15 +58,18 @@ func TestProcessKillAndRestart(t *testing.T) {
 	if err := p.Start(); err == nil {
 		t.Fatal("a second start of a running process: want an error")
 	}
+
 	if err := p.Pause(); err != nil || !p.Paused() {
 		t.Fatalf("pause: %v, paused %t", err, p.Paused())
 	}
+
 	if err := p.Kill(); err != nil || p.Running() || p.PID() != 0 || p.Paused() {
 		t.Fatalf("kill: %v, running %t", err, p.Running())
 	}
 	if p.Kill() == nil || p.Pause() == nil {
 		t.Error("signals to a process that has exited: want errors")
 	}
+
 	if err := p.Start(); err != nil || !p.Running() {
 		t.Fatalf("second start: %v", err)
 	}
@@ -148,10 +151,12 @@ func TestFreeAddresses(t *testing.T) {
 	})
 	defer forks.Wait()
 	defer stop()
+
 	addresses, err := FreeAddresses(200)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, a := range addresses {
 		l, err := net.Listen("tcp", a)
 		if err != nil {
@@ -162,6 +167,7 @@ func TestFreeAddresses(t *testing.T) {
 		}
 		l.Close()
 	}
+
 	slices.Sort(addresses)
 	if n := len(slices.Compact(addresses)); n != 200 {
 		t.Errorf("got %d different addresses, want 200", n)

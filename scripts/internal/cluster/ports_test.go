@@ -16,11 +16,13 @@ func TestProcessesGetDifferentPorts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const isChild = "HOLDFAST_TEST_PRINT_ADDRESSES"
 	if os.Getenv(isChild) != "" {
 		fmt.Println(strings.Join(own, " "))
 		return
 	}
+
 	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^"+t.Name()+"$")
 	child.Env = append(os.Environ(), isChild+"=1")
 	out, err := child.Output()
@@ -28,6 +30,7 @@ func TestProcessesGetDifferentPorts(t *testing.T) {
 	if err != nil || len(other) < len(own) {
 		t.Fatalf("got %v and %q, want %d addresses", err, out, len(own))
 	}
+
 	for _, address := range other {
 		if slices.Contains(own, address) {
 			t.Fatalf("both processes got %s", address)

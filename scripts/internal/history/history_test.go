@@ -160,6 +160,7 @@ func TestStalledOperationsAreDecided(t *testing.T) {
 			for i := range 60 {
 				history = append(history, at(2+i, 100+i, stalled(strconv.Itoa(100-i))))
 			}
+
 			if v := Check(history, 20*time.Second, filepath.Join(t.TempDir(), "visualization.html")); !v.Good() {
 				t.Errorf("result %v, want %v", v.Result, porcupine.Ok)
 			}

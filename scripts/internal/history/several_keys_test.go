@@ -188,6 +188,7 @@ func TestCheckRestoredPages(t *testing.T) {
 		for i := range test.items {
 			test.items[i].HasValue = true
 		}
+
 		verdict := Check([]Operation{
 			at(1, 2, Operation{Kind: Put, Key: "k", Value: "earlier"}),
 			at(3, 4, Operation{Kind: Put, Key: "k", Value: "current", TTL: test.ttl, Found: true}),

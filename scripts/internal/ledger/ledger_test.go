@@ -42,10 +42,12 @@ func TestAudit(t *testing.T) {
 			state[one.Receipt.Key] += receipts * one.Receipt.Unit
 			return one.ended
 		}
+
 		for range 35 { // the next receipt is the last one of the second key
 			apply(history.Applied, 1, 1, 1)
 		}
 		ended := apply(test.outcome, test.debits, test.credits, test.receipts)
+
 		if err := l.Audit(state, ended.Add(test.requestedAfter)); !strings.Contains(fmt.Sprint(err), test.want) {
 			t.Errorf("%+v: got %v", test, err)
 		}

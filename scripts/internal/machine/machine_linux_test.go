@@ -69,6 +69,7 @@ func directIO(t testing.TB, path string, do transfer, workers, each, size int) {
 	f, err := os.OpenFile(path, os.O_RDWR|unix.O_DIRECT, 0)
 	must(t, err)
 	defer f.Close()
+
 	var group errgroup.Group
 	for worker := range workers {
 		aligned, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
@@ -91,6 +92,7 @@ func TestDiskHasItsLimits(t *testing.T) {
 	t.Parallel()
 	m, path := newWithFile(t, Spec{Memory: 16 << 20, IOPS: 500, Throughput: 16 << 20, Latency: 10 * time.Millisecond}, 4<<20)
 	const least = 220 * time.Millisecond // each case needs 250 ms, less the burst
+
 	for _, c := range []struct {
 		limit               string
 		do                  transfer
@@ -107,6 +109,7 @@ func TestDiskHasItsLimits(t *testing.T) {
 		if took := time.Since(start); took < least {
 			t.Errorf("%s: the I/Os took %v, want at least %v", c.limit, took, least)
 		}
+
 		got := m.Disk.Counters().Since(before)
 		const metadata = 15
 		if extra := got.Since(c.want); min(extra.Reads, extra.Writes, extra.Bytes) < 0 || max(extra.Reads, extra.Writes) > metadata {

@@ -48,6 +48,7 @@ func TestNetworkCutsAndDelays(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	address := l.Addr().(*net.TCPAddr)
 	script := fmt.Sprintf("exec 3<>/dev/tcp/%s/%d; for i in 1 2 3; do echo line $i >&3; sleep 0.05; done; cat <&3", address.IP, address.Port)
 	shell := exec.Command(command[0], append(command[1:], "bash", "-c", script)...)
@@ -56,6 +57,7 @@ func TestNetworkCutsAndDelays(t *testing.T) {
 	}
 	defer shell.Wait()         //nolint:errcheck // it is killed
 	defer shell.Process.Kill() //nolint:errcheck // it may have exited
+
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -65,11 +67,13 @@ func TestNetworkCutsAndDelays(t *testing.T) {
 	if line, err := lines.ReadString('\n'); err != nil || line != "line 1\n" {
 		t.Fatalf("got %q, %v, want line 1", line, err)
 	}
+
 	n.Cut("one", "")
 	for err == nil { // packets that were sent before may arrive
 		c.SetReadDeadline(time.Now().Add(300 * time.Millisecond)) //nolint:errcheck // then the test hangs
 		_, err = lines.ReadString('\n')
 	}
+
 	n.HealAll()
 	n.Delay("one", "", 20*time.Millisecond)
 	c.SetReadDeadline(time.Now().Add(20 * time.Second)) //nolint:errcheck // then the test hangs

@@ -21,6 +21,7 @@ func TestEditsOfOneFileAddUp(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var written struct{ Replace map[string]string }
 	if err := json.Unmarshal(read(t, path), &written); err != nil {
 		t.Fatal(err)

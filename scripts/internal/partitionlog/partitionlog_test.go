@@ -122,6 +122,7 @@ func TestDeleteInSharedCommit(t *testing.T) {
 			at(2, 5, history.Operation{Kind: history.Delete, Key: "a", Found: true, Node: "n1", IsRedis: true}),
 			at(c.call, 7, history.Operation{Kind: history.Get, Key: "a", Node: c.node, IsRedis: c.isRedis}),
 		}
+
 		l := New(1, operations, nil)
 		l.partitions[0].followed = []span{{0, 3}}
 		l.CheckOrder(operations, nil)
@@ -180,6 +181,7 @@ func message(at int, events ...string) Message {
 			e.Key = f[1]
 			e.Partition = PartitionOf(f[1], 4)
 		}
+
 		switch {
 		case text[0] == '@':
 			_, _ = fmt.Sscan(text[1:], &sequence)
@@ -219,6 +221,7 @@ func TestCheckWatches(t *testing.T) {
 		first := stream(rest...)
 		return append(first, &Stream{Call: 20 * time.Millisecond, Cursor: cursor(at), Messages: messages})
 	}
+
 	for name, c := range map[string]struct {
 		streams []*Stream
 		want    string // a part of the violation; empty: there is none
@@ -323,6 +326,7 @@ func TestWatchKnowsRemovals(t *testing.T) {
 				message(12, "put a 4", "@4"),
 			},
 		}}
+
 		l := New(4, operations, streams)
 		l.CheckOrder(operations, streams)
 		compare(t, name, l.Violations, c.want)

@@ -23,12 +23,14 @@ func TestMapShowsWrites(t *testing.T) {
 	// This process serves the mount: a page fault would block it forever.
 	mapped, err := unix.Mmap(int(open.Fd()), 0, 10, unix.PROT_READ, unix.MAP_SHARED|unix.MAP_POPULATE)
 	must(t, err)
+
 	_, err = open.WriteAt([]byte("abc"), 3)
 	must(t, err)
 	if string(mapped) != "012abc6789" {
 		t.Errorf("the map has %q, want 012abc6789", mapped)
 	}
 	must(t, unix.Munmap(mapped), open.Close())
+
 	lose(t, f)
 	open, err = os.Open(p + "/file")
 	must(t, err)
@@ -106,6 +108,7 @@ func TestAcknowledgedWritesSurviveUnderLoad(t *testing.T) {
 	var users, ready sync.WaitGroup
 	acknowledged := make([]int, 8)
 	ready.Add(len(acknowledged))
+
 	for u := range acknowledged {
 		users.Go(func() {
 			open, err := os.Create(p + "/" + string(rune('a'+u)))
@@ -118,6 +121,7 @@ func TestAcknowledgedWritesSurviveUnderLoad(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			ready.Wait() // all names are durable
 			for n := 1; ; n++ {
 				if _, err := open.WriteAt([]byte{byte(n)}, int64(n-1)*1000); err != nil || open.Sync() != nil {
@@ -134,6 +138,7 @@ func TestAcknowledgedWritesSurviveUnderLoad(t *testing.T) {
 		})
 	}
 	users.Wait()
+
 	f.Restore()
 	for u, n := range acknowledged {
 		got, err := os.ReadFile(p + "/" + string(rune('a'+u)))
@@ -151,6 +156,7 @@ func TestNoOperationSucceedsAfterCut(t *testing.T) {
 	must(t, err)
 	_, err = open.WriteAt([]byte("late"), 0)
 	must(t, err)
+
 	f.Cut()
 	result := make(chan error, 3)
 	go func() { result <- open.Sync() }()
@@ -161,6 +167,7 @@ func TestNoOperationSucceedsAfterCut(t *testing.T) {
 		t.Errorf("an operation returned after Cut: %v", err)
 	default:
 	}
+
 	if got, err := f.Lose(nil); err != nil || got["p"].Bytes != 4 {
 		t.Errorf("got a loss of %+v, %v, want 4 bytes", got["p"], err)
 	}
@@ -169,6 +176,7 @@ func TestNoOperationSucceedsAfterCut(t *testing.T) {
 			t.Errorf("a waiting operation: got %v, want EIO", err)
 		}
 	}
+
 	f.Restore()
 	must(t, open.Close())
 	wantNames(t, p, "file")

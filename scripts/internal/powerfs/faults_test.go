@@ -94,6 +94,7 @@ func TestFailedOperationsHaveNoEffect(t *testing.T) {
 	f, p := mount(t)
 	open, err := os.Create(p + "/file")
 	must(t, err, syncDir(p))
+
 	f.Faults("p").Fail(Write, syscall.EIO)
 	if _, err := open.WriteAt([]byte("x"), 0); !errors.Is(err, syscall.EIO) {
 		t.Errorf("write: got %v, want EIO", err)
@@ -101,14 +102,17 @@ func TestFailedOperationsHaveNoEffect(t *testing.T) {
 	if err := os.Remove(p + "/file"); !errors.Is(err, syscall.EIO) {
 		t.Errorf("remove: got %v, want EIO", err)
 	}
+
 	f.Faults("p").Fail(Write, 0)
 	_, err = open.WriteAt([]byte("x"), 0)
 	must(t, err)
+
 	f.Faults("p").Fail(Sync, syscall.ENOSPC)
 	if err := open.Sync(); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("sync: got %v, want ENOSPC", err)
 	}
 	must(t, open.Close())
+
 	f.Faults("p").Fail(Sync, 0)
 	lose(t, f)
 	wantFile(t, p+"/file", "")
@@ -122,6 +126,7 @@ func TestFullDisk(t *testing.T) {
 	must(t, err)
 	_, err = open.WriteAt(make([]byte, 8192), 0)
 	must(t, err)
+
 	if _, err := open.WriteAt([]byte("x"), 8192); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("write: got %v, want ENOSPC", err)
 	}
@@ -132,12 +137,14 @@ func TestFullDisk(t *testing.T) {
 	if err := syscall.Statfs(p, &s); err != nil || s.Bavail != 0 || s.Blocks != 2 {
 		t.Errorf("got %d of %d blocks free, %v, want 0 of 2", s.Bavail, s.Blocks, err)
 	}
+
 	must(t, open.Truncate(100))
 	_, err = open.WriteAt(make([]byte, 4096), 100)
 	must(t, err, open.Close())
 	if used := f.Faults("p").Used(); used != 4196 {
 		t.Errorf("got %d bytes in use, want 4196", used)
 	}
+
 	lose(t, f)
 	if used := f.Faults("p").Used(); used != 0 {
 		t.Errorf("after a power loss: got %d bytes in use, want 0", used)
@@ -172,10 +179,12 @@ func TestSectorsSurviveWhole(t *testing.T) {
 	must(t, err)
 	_, err = open.WriteAt(bytes.Repeat([]byte("n"), 20*sectorSize), 0)
 	must(t, err, open.Close())
+
 	f.Cut()
 	losses, err := f.Lose(func() bool { return random.IntN(2) == 0 })
 	must(t, err)
 	f.Restore()
+
 	got, err := os.ReadFile(p + "/file")
 	must(t, err)
 	var old int64
@@ -202,12 +211,14 @@ func TestMapDoesNotShowFailedWrite(t *testing.T) {
 	must(t, err)
 	mapped, err := syscall.Mmap(int(open.Fd()), 0, size, syscall.PROT_READ, syscall.MAP_SHARED|syscall.MAP_POPULATE)
 	must(t, err)
+
 	f.Faults("p").Fail(Write, syscall.EDQUOT)
 	for _, w := range []struct{ offset, length int }{{0, size}, {size + 1, 1}, {2 * size, size + 1}} {
 		if _, err := open.WriteAt(bytes.Repeat([]byte("n"), w.length), int64(w.offset)); !errors.Is(err, syscall.EDQUOT) {
 			t.Errorf("write %+v: got %v, want EDQUOT", w, err)
 		}
 	}
+
 	// A system call reads the map: a page fault in Go code would block this process, which serves the mount.
 	seen := t.TempDir() + "/seen"
 	must(t, os.WriteFile(seen, mapped[:3], 0o600), syscall.Munmap(mapped), open.Close())

@@ -18,6 +18,7 @@ import (
 func TestChildrenInheritNoDescriptors(t *testing.T) {
 	mount(t) // mount skips the test without root
 	dir := t.TempDir()
+
 	var running []*exec.Cmd
 	var starting sync.WaitGroup
 	begun := make(chan struct{})
@@ -40,6 +41,7 @@ func TestChildrenInheritNoDescriptors(t *testing.T) {
 			}
 		}
 	})
+
 	<-begun
 	for i := range 40 {
 		f, err := Mount(filepath.Join(dir, strconv.Itoa(i)))
@@ -47,6 +49,7 @@ func TestChildrenInheritNoDescriptors(t *testing.T) {
 	}
 	close(ended)
 	starting.Wait()
+
 	for _, c := range running {
 		process, err := procfs.NewProc(c.Process.Pid)
 		must(t, err)

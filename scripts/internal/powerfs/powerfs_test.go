@@ -108,6 +108,7 @@ func TestContentIsAsOfLastSync(t *testing.T) {
 			f, p := mount(t)
 			path := filepath.Join(p, "file")
 			must(t, put(path, "0123456789"), syncDir(p))
+
 			open, err := os.OpenFile(path, os.O_RDWR, 0)
 			must(t, err, c.change(open))
 			live, err := os.ReadFile(path)
@@ -115,6 +116,7 @@ func TestContentIsAsOfLastSync(t *testing.T) {
 			if string(live) == "0123456789" {
 				t.Error("a read does not see the change")
 			}
+
 			if got := lose(t, f)["p"]; got.Bytes != c.bytes || got.Names != 0 {
 				t.Errorf("got a loss of %+v, want %d bytes", got, c.bytes)
 			}
@@ -193,13 +195,16 @@ func TestNamesAreDurableAfterDirectorySync(t *testing.T) {
 			t.Parallel()
 			f, p := mount(t)
 			must(t, put(p+"/old", "old"), os.Mkdir(p+"/d", 0o755), syncDir(p))
+
 			must(t, c.change(p))
 			wantNames(t, p, strings.Fields(c.after)...)
+
 			if got := lose(t, f)["p"]; got.Names == 0 {
 				t.Errorf("got a loss of %+v, want a name", got)
 			}
 			wantNames(t, p, strings.Fields(c.before)...)
 			wantFile(t, p+"/old", "old")
+
 			must(t, c.change(p), syncDir(p))
 			if got := lose(t, f)["p"]; got != (Loss{}) {
 				t.Errorf("after a sync: got a loss of %+v, want none", got)

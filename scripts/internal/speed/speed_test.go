@@ -33,6 +33,7 @@ func TestIntervalIsNarrowAndCoversTheTrueRatio(t *testing.T) {
 				a.rounds = append(a.rounds, sample{1, 1, 0.8 * machine * (1 + 0.02*random.NormFloat64())})
 				b.rounds = append(b.rounds, sample{1, 1, machine * (1 + 0.02*random.NormFloat64())})
 			}
+
 			r := a.over(&b, sample.cpuEach)
 			if math.Abs(r.value-0.8) <= r.spread {
 				covered++
@@ -41,6 +42,7 @@ func TestIntervalIsNarrowAndCoversTheTrueRatio(t *testing.T) {
 				t.Fatalf("%d rounds: %v; want the machine's speed to cancel out", rounds, r)
 			}
 		}
+
 		if covered < 1860 || covered > 1940 {
 			t.Errorf("%d rounds: %d of 2000 intervals cover the ratio, want 95 %%", rounds, covered)
 		}
@@ -102,6 +104,7 @@ func TestHTTPWorkloads(t *testing.T) {
 	defer server.Close()
 	conn := &load.Conn{Target: server.Listener.Addr().String(), Timeout: time.Minute}
 	defer conn.Close()
+
 	seen := map[string]bool{"": true}
 	for name, w := range workloads {
 		call := w.httpCall(conn, atRandom([]string{"foo", "{foo}2", "bar", "{bar}2"}), []byte("v"))
@@ -109,6 +112,7 @@ func TestHTTPWorkloads(t *testing.T) {
 			if err := call(t.Context(), i); (err != nil) != w.IsRead {
 				t.Fatalf("%s: %v; want an error only for a read of the wrong value", name, err)
 			}
+
 			r := <-requests
 			key := r.Header.Get("Idempotency-Key")
 			if seen[key] == strings.Contains(name, "-keyed") || r.URL.Query().Has("ttl") != (name == "put-ttl") {
@@ -149,6 +153,7 @@ func TestPublishReplacesOnlyTheResults(t *testing.T) {
 	c := comparison{build: trial("Holdfast", 300), base: trial("etcd", 100), old: trial("<old>", 200), control: trial("control", 330)}
 	c.build.isDisturbed = true
 	c.build.System.cluster = &cluster.Cluster{}
+
 	root := t.TempDir()
 	os.MkdirAll(filepath.Join(root, "docs/reference"), 0o755)
 	pages := map[string][]string{
@@ -170,6 +175,7 @@ func TestPublishReplacesOnlyTheResults(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for name, wanted := range pages {
 		page, _ := os.ReadFile(filepath.Join(root, name))
 		for _, want := range wanted {
@@ -178,6 +184,7 @@ func TestPublishReplacesOnlyTheResults(t *testing.T) {
 			}
 		}
 	}
+
 	plot, _ := os.ReadFile(filepath.Join(root, "docs/reference", plotName))
 	if err := xml.Unmarshal(plot, new(struct{})); err != nil {
 		t.Errorf("the plot is malformed: %v", err)

@@ -15,6 +15,7 @@ func TestStageSharesAreForOneGoroutine(t *testing.T) {
 		}
 		return p
 	}
+
 	p := &StageProfile{
 		nodes: 3, partitions: 4,
 		cpu: parse(
@@ -27,6 +28,7 @@ func TestStageSharesAreForOneGoroutine(t *testing.T) {
 		),
 		goroutines: parse("         8   executor.(*Executor).Run", "         1   os.(*File).Sync\n   storage.(*walWriter).run"),
 	}
+
 	got := strings.Join(strings.Fields(StageTable([]*StageProfile{p})), " ")
 	for _, want := range []string{
 		"| executor | 4 × 10.0 % |", "| flush worker | |", "| WAL writer | 5.0 % |", "and syncs | 2.0 % |",

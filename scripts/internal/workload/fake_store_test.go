@@ -28,6 +28,7 @@ func TestRequestsKeepPromises(t *testing.T) {
 		}
 		store.ServeHTTP(w, r)
 	})
+
 	if err := c.Run(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -66,6 +67,7 @@ func (s *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write(response)
 		return
 	}
+
 	body, _ := io.ReadAll(r.Body)
 	var request struct {
 		jsonTransaction
@@ -73,6 +75,7 @@ func (s *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	out := map[string]any{}
 	_ = json.Unmarshal(body, &request)
+
 	switch r.URL.Path {
 	case "/v1/batch":
 		var results []any
@@ -94,6 +97,7 @@ func (s *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				break
 			}
 		}
+
 		results := []any{}
 		for i := range branch {
 			results = append(results, s.run(&branch[i]))
@@ -103,6 +107,7 @@ func (s *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.list(w, r)
 		return
 	}
+
 	response, _ := json.Marshal(out)
 	if name := r.Header.Get("Idempotency-Key"); name != "" {
 		s.remembered[name] = response
@@ -129,6 +134,7 @@ func (s *fakeStore) run(o *jsonOperation) map[string]any {
 		_, _ = fmt.Sscan(v.value, &sum)
 		v.value = fmt.Sprint(sum + int(*o.Delta))
 	}
+
 	v.sequence = s.sequence
 	s.values[o.Key] = v
 	return v.result(exists)
@@ -138,15 +144,18 @@ func (s *fakeStore) list(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	items := []any{}
 	out := json.NewEncoder(w)
+
 	for _, key := range slices.Sorted(maps.Keys(s.values)) {
 		if !strings.HasPrefix(key, q.Get("prefix")) || key <= q.Get("after") {
 			continue
 		}
+
 		item := s.values[key].result(true)
 		item["key"] = key
 		if q.Get("values") == "" {
 			delete(item, "value")
 		}
+
 		items = append(items, item)
 		if r.Header.Get("Accept") != "" {
 			_ = out.Encode(item)
@@ -155,6 +164,7 @@ func (s *fakeStore) list(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	if r.Header.Get("Accept") != "" {
 		_ = out.Encode(map[string]any{"end": true})
 		return

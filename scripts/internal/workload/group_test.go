@@ -31,6 +31,7 @@ func TestCheckGroups(t *testing.T) {
 		}
 		return o
 	}
+
 	list := func(values ...string) history.Operation {
 		o := history.Operation{Kind: history.List, Outcome: history.Applied, Page: &history.Page{Prefix: "k-"}}
 		for i := 0; i < len(values); i += 2 {
@@ -38,10 +39,12 @@ func TestCheckGroups(t *testing.T) {
 		}
 		return o
 	}
+
 	add := func(outcome history.Outcome, result string) history.Operation {
 		return history.Operation{Kind: history.Transact, Outcome: outcome, Return: 1, Transaction: &history.Transaction{
 			Then: []history.Operation{{Kind: history.Increment, Key: g + count, Delta: 1, Read: result}}}}
 	}
+
 	for name, test := range map[string]struct {
 		operations []history.Operation
 		want       string // a part of the violation; empty: there is none

@@ -21,6 +21,7 @@ func TestRedisRepliesBecomeOutcomes(t *testing.T) {
 	applied := outcome{history.Applied, 1}
 	rejected := outcome{history.NotApplied, 0}
 	unknown := outcome{history.Unknown, 0}
+
 	for replies, test := range map[string]struct {
 		want    [3]outcome // the outcomes of SET, SET NX and GET in one pipeline
 		isWrong bool
@@ -39,6 +40,7 @@ func TestRedisRepliesBecomeOutcomes(t *testing.T) {
 		}
 		m := &cluster.Member{Process: &cluster.Process{}, RedisClusterAddr: "h:2"}
 		c := (&Workload{Nodes: []*cluster.Member{m}, Start: time.Now(), History: recorder}).newRedisClient(1, 1)
+
 		near, far := net.Pipe()
 		c.conns[m] = redistest.NewConn(near)
 		go func() {
@@ -46,11 +48,13 @@ func TestRedisRepliesBecomeOutcomes(t *testing.T) {
 			far.Read(make([]byte, 1024))
 			io.WriteString(far, replies)
 		}()
+
 		var commands []redisCommand
 		for _, kind := range []history.Kind{history.Put, history.Create, history.Get} {
 			commands = append(commands, c.plainCommand(history.Operation{Kind: kind, Key: "k", Value: "v"}))
 		}
 		err = c.exchange(m, commands)
+
 		var got [3]outcome
 		for i, o := range recorder.Operations() {
 			got[i] = outcome{o.Outcome, o.Turn}
@@ -58,6 +62,7 @@ func TestRedisRepliesBecomeOutcomes(t *testing.T) {
 		if got != test.want || (err != nil) != test.isWrong {
 			t.Errorf("%q: got %v, %v; want %v, error %t", replies, got, err, test.want, test.isWrong)
 		}
+
 		near.Close()
 		recorder.Close()
 	}

@@ -74,6 +74,7 @@ func TestRetriedWriteMustGetSameResponse(t *testing.T) {
 				if len(left) > 1 {
 					left = left[1:]
 				}
+
 				w.Header().Set("Holdfast-Node", "n1")
 				if status := map[string]int{"412": http.StatusPreconditionFailed, "504": http.StatusGatewayTimeout}[response]; status != 0 {
 					w.Header().Set("Content-Type", "application/problem+json")
@@ -85,11 +86,13 @@ func TestRetriedWriteMustGetSameResponse(t *testing.T) {
 				w.WriteHeader(http.StatusCreated)
 			}))
 			defer server.Close()
+
 			c, err := client.New(client.Config{Servers: []string{server.URL}})
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer c.Close()
+
 			s := &Session{Client: c, Start: time.Now(), Values: new(atomic.Int64), Retries: new(atomic.Int64)}
 			o := history.Operation{Kind: history.Create, Key: "k", Value: "v"}
 			if err := s.Do(&o, 2*time.Second, true); (err == nil) != test.wantOK || o.Outcome != test.want {

@@ -97,6 +97,7 @@ func TestTransactionResults(t *testing.T) {
 				Checks: []history.Condition{{Key: "a", Value: "1"}}, Then: []history.Operation{{Kind: history.Put, Key: "a", Value: "2"}},
 				Else: []history.Operation{{Kind: history.Get, Key: "a"}, {Kind: history.Get, Key: "b"}},
 			}}
+
 			_, err := c.sendTransaction(&o, newJSONTransaction(o.Transaction), "name")
 			if (err != nil) != test.wrong || (err == nil && o.Transaction.Failed != test.failed) {
 				t.Fatalf("got %s, %v, want failed check %d, error %t", &o, err, test.failed, test.wrong)
@@ -158,6 +159,7 @@ func TestLists(t *testing.T) {
 				fmt.Fprintln(w, test.pages[next])
 				next++
 			})
+
 			err := c.listPages(listQuery{isStream: test.lines, hasValues: true, pages: 9})
 			var got []string
 			for _, o := range *recorded {

@@ -24,6 +24,7 @@ func TestWatcher(t *testing.T) {
 		cursors = append(cursors, body.Cursor+r.Header.Get("Last-Event-ID"))
 		number := len(cursors)
 		mu.Unlock()
+
 		message := fmt.Sprintf(`{"events":[{"type":"put","key":"k","value":"%d","sequence":%d}],"cursor":"c%d"}`, min(number, 8), number, number)
 		if r.Method == http.MethodGet {
 			fmt.Fprintf(w, "retry: 5\n\nid: x\ndata: %s\n\n", message)
@@ -33,6 +34,7 @@ func TestWatcher(t *testing.T) {
 		fmt.Fprint(w, `{"events":[{"type":"cut`)
 	}))
 	defer server.Close()
+
 	watcher := &Watcher{Start: time.Now(), Random: rand.New(rand.NewPCG(1, 2)), Node: func() (name, address string) {
 		return "n1", server.URL
 	}}
@@ -40,6 +42,7 @@ func TestWatcher(t *testing.T) {
 	defer cancel()
 	ended := make(chan error)
 	go func() { ended <- watcher.Run(ctx) }()
+
 	if err := watcher.waitFor(ctx, map[string]string{"k": "8"}); err != nil {
 		t.Fatal(err)
 	}
@@ -47,6 +50,7 @@ func TestWatcher(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Fatal(err)
 	}
+
 	continued := 0
 	for i, s := range watcher.streams[:8] {
 		if s.Cursor != "" { // the watcher forgets some cursors

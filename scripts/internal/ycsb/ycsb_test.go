@@ -20,11 +20,13 @@ func TestRanksFollowZipfsLaw(t *testing.T) {
 	for range draws {
 		drawn[zipfianRank(keys)]++
 	}
+
 	weight := func(rank int) float64 { return math.Pow(float64(rank+1), -0.99) }
 	var total, got, want float64
 	for rank := range keys {
 		total += weight(rank)
 	}
+
 	for rank := range keys {
 		got += drawn[rank] / draws
 		want += weight(rank) / total
@@ -63,12 +65,14 @@ func TestPublishReplacesTableAndPlot(t *testing.T) {
 			})
 		}
 	}
+
 	dir := t.TempDir()
 	page, _ := os.ReadFile("../../../docs/reference/benchmarks.md")
 	os.WriteFile(filepath.Join(dir, "benchmarks.md"), page, 0o644)
 	if err := report.Publish(dir); err != nil {
 		t.Fatal(err)
 	}
+
 	page, _ = os.ReadFile(filepath.Join(dir, "benchmarks.md"))
 	for _, want := range []string{
 		"| D, latest | 1,000/s | 1.0 ms | 2.00 | 3.00 | 7 | | D, latest, 0.2.0 | 500/s |",
@@ -79,6 +83,7 @@ func TestPublishReplacesTableAndPlot(t *testing.T) {
 			t.Errorf("the page lacks %q", want)
 		}
 	}
+
 	plot, _ := os.ReadFile(filepath.Join(dir, plotName))
 	if err := xml.Unmarshal(plot, new(struct{})); err != nil {
 		t.Errorf("the plot: %v", err)
