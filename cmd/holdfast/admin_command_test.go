@@ -58,15 +58,18 @@ func newFakeCoordinator(t *testing.T, nodes string, responses ...response) *fake
 			io.WriteString(w, `{"moves":[]}`)
 			return
 		}
+
 		if wait, err := time.ParseDuration(r.URL.Query().Get("timeout")); err != nil || wait > coordinator.MaxRequestTimeout {
 			t.Errorf("got query %q, want a timeout of at most %v", r.URL.RawQuery, coordinator.MaxRequestTimeout)
 		}
 		_, _ = io.Copy(io.Discard, r.Body)
 		operation := r.Header.Get("Holdfast-Operation-Id")
+
 		s.mu.Lock()
 		now := responses[min(len(s.operations), len(responses)-1)]
 		s.operations = append(s.operations, operation)
 		s.mu.Unlock()
+
 		if now.hang {
 			memnet.Hang(w, r)
 		}
@@ -77,6 +80,7 @@ func newFakeCoordinator(t *testing.T, nodes string, responses ...response) *fake
 		io.WriteString(w, now.body)
 	}))
 	t.Cleanup(s.Close)
+
 	return s
 }
 
@@ -135,10 +139,12 @@ func TestAnAdminCommandReportsItsOutcome(t *testing.T) {
 				if c.attempts > 0 { // the command exits by itself
 					timeout = "30s"
 				}
+
 				code, out, errOut := execute(t, "", "drain", "n4", "--detach", "--server", s.URL, "--timeout", timeout)
 				if code != c.code || (out != "") != (code == exitOK) {
 					t.Errorf("got exit code %d, want %d: %q %q", code, c.code, out, errOut)
 				}
+
 				sent := s.operationIDs()
 				if c.attempts > 0 && len(sent) != c.attempts {
 					t.Errorf("got %d attempts, want %d", len(sent), c.attempts)
@@ -173,6 +179,7 @@ func TestOperationIDIsSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		done := response{status: 200, body: `{"partition":5,"node":"n2","done":true,"epoch":8,"may_lose":"nothing"}`}
 		s := newFakeCoordinator(t, "", done)
+
 		// The preview returns the earlier result, so no second request follows.
 		code, out, errOut := execute(t, "", "recover", "partition", "5", "--allow-data-loss", "--operation-id", "op-1", "--server", s.URL)
 		if code != exitOK || !strings.Contains(out, "n2 is the primary, in epoch 8") {
@@ -181,6 +188,7 @@ func TestOperationIDIsSent(t *testing.T) {
 		if sent := s.operationIDs(); len(sent) != 1 || sent[0] != "op-1" {
 			t.Errorf("got operation IDs %q, want op-1 once", sent)
 		}
+
 		s = newFakeCoordinator(t, "", outcomeUnknown)
 		code, _, _ = execute(t, "", "recover", "partition", "5", "--allow-data-loss", "--yes", "--server", s.URL, "--timeout", "500ms")
 		if code != exitNotApplied {
@@ -222,6 +230,7 @@ func TestDrainWaitsUntilNodeIsEmpty(t *testing.T) {
 	node := func(version int, membership string) string {
 		return fmt.Sprintf(`{"version":%d,"nodes":[{"id":"n4","state":"live","membership":%q}]}`, version, membership)
 	}
+
 	for name, c := range map[string]struct {
 		nodes string
 		code  int
@@ -243,6 +252,7 @@ func TestDrainWaitsUntilNodeIsEmpty(t *testing.T) {
 				if c.code != exitOutcomeUnknown { // the command exits by itself
 					timeout = "30s"
 				}
+
 				code, out, errOut := execute(t, "", "drain", "n4", "--server", s.URL, "--timeout", timeout)
 				if code != c.code || !strings.Contains(out+errOut, c.want) {
 					t.Errorf("got exit code %d after %v, want %d and %q: %q %q", code, time.Since(begin), c.code, c.want, out, errOut)

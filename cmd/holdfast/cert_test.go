@@ -27,8 +27,10 @@ func TestCertCommands(t *testing.T) {
 		}
 		return out
 	}
+
 	mustExecute("cert", "create-ca", "--certs-dir", at("ca"), "--cluster-name", "shop")
 	key := filepath.Join(at("ca"), "ca.key")
+
 	for _, c := range []struct {
 		name, command string
 		hosts         []string
@@ -46,6 +48,7 @@ func TestCertCommands(t *testing.T) {
 			continue
 		}
 		s.Close()
+
 		if code, _, errOut := execute(t, "", command...); code != exitUsage || !strings.Contains(errOut, "exists already") {
 			t.Errorf("%s again: got exit code %d, %s, want %d", c.command, code, errOut, exitUsage)
 		}
@@ -54,6 +57,7 @@ func TestCertCommands(t *testing.T) {
 			t.Errorf("%s: got the mode %v, %v, want 0700", c.command, info.Mode(), err)
 		}
 	}
+
 	var listed struct{ Certificates []certs.Certificate }
 	if err := json.Unmarshal([]byte(mustExecute("cert", "list", "--certs-dir", at("n1"), "--json")), &listed); err != nil {
 		t.Fatal(err)
@@ -66,6 +70,7 @@ func TestCertCommands(t *testing.T) {
 			t.Errorf("%s: the certificate began at %v, want an hour ago", c.File, c.NotBefore)
 		}
 	}
+
 	mustExecute("cert", "create-ca", "--certs-dir", at("open"), "--cluster-name", "shop")
 	if err := os.Chmod(filepath.Join(at("open"), "ca.key"), 0o644); err != nil {
 		t.Fatal(err)
@@ -74,6 +79,7 @@ func TestCertCommands(t *testing.T) {
 		!strings.Contains(errOut, "other users can read the key: run chmod 600") {
 		t.Errorf("ca.key that others can read: got exit code %d, %s, want an error", code, errOut)
 	}
+
 	for name, args := range map[string][]string{
 		"no such key":      {"create-node", "n1", "--certs-dir", at("n9"), "--ca-key", at("none")},
 		"invalid name":     {"create-node", "n/1", "--certs-dir", at("n9"), "--ca-key", key},
@@ -129,6 +135,7 @@ func TestRenewalNamesWhatItDropsAndLeavesOut(t *testing.T) {
 		}
 		return output.String()
 	}
+
 	if out := renew(); strings.Contains(out, "Warning") {
 		t.Errorf("got %q, want no warning for a machine with only the bundle's certificates", out)
 	}

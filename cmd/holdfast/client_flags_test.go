@@ -44,6 +44,7 @@ func TestDataCommandsSendTheirOptions(t *testing.T) {
 					w.WriteHeader(http.StatusNoContent)
 				}
 			}))
+
 			code, _, errOut := execute(t, "", append(c.args, "--server", server.URL)...)
 			server.Close()
 			if code != exitOK {

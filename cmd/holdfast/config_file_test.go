@@ -70,6 +70,7 @@ func TestClientCommandsIgnoreServerVariables(t *testing.T) {
 	if _, err := parseArgs(t, "status", "--config", os.Getenv("HOLDFAST_CONFIG")); err == nil {
 		t.Error("got no error for --config with flags of another command")
 	}
+
 	// Kubernetes sets these variables for a service named holdfast.
 	service := regexp.MustCompile(`^HOLDFAST_(SERVICE_|PORT)`)
 	var visit func(*kong.Node)
@@ -141,6 +142,7 @@ func TestAllErrorsOfConfigFileAreReported(t *testing.T) {
 			}
 		})
 	}
+
 	if _, err := parseArgs(t, "node", "--config", filepath.Join(t.TempDir(), "absent")); err == nil {
 		t.Error("got no error for a file that does not exist")
 	}
@@ -150,6 +152,7 @@ func FuzzConfig(f *testing.F) {
 	f.Add("id: n1\ndata-dir: /d\ncoordinators: [a:1]\n")
 	f.Add("node: {zone: a}\n")
 	f.Add("coordinators: {a: 1}\nid: 7\nlog-level: &x debug\nzone: *x\n")
+
 	line := &commandLine{}
 	parser := newParser(line, &bytes.Buffer{}, &bytes.Buffer{})
 	var node *kong.Node
@@ -158,6 +161,7 @@ func FuzzConfig(f *testing.F) {
 			node = c
 		}
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		values, err := parseConfig([]byte(text), parser.Model.Node, node)
 		if err != nil {

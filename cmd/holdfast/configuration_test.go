@@ -86,6 +86,7 @@ func TestLimitsOfFlagsAreEnforced(t *testing.T) {
 	t.Parallel()
 	node := []string{"node", "--id", "n1", "--data-dir", t.TempDir(), "--coordinators", "127.0.0.1:1"}
 	coordinator := []string{"coordinator", "--id", "c1", "--data-dir", t.TempDir(), "--initial-cluster", "c1=127.0.0.1:1"}
+
 	for _, c := range []struct {
 		server      []string
 		flag, value string

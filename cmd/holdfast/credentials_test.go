@@ -33,6 +33,7 @@ func TestCommandsSendToken(t *testing.T) {
 		server := memnet.NewHTTPServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.Header.Get("Authorization") }))
 		defer server.Close()
 		file := tokenFileWith(t, "from-file\r\n")
+
 		for _, command := range []string{"get k", "status", "quarantine list", "wait-ready", "token list"} {
 			args := append(strings.Split(command, " "), "--server", server.URL, "--timeout", "250ms")
 			for want, more := range map[string][]string{"Bearer from-variable": nil, "Bearer from-file": {"--token-file", file}} {
@@ -42,11 +43,13 @@ func TestCommandsSendToken(t *testing.T) {
 					t.Errorf("%s %v: sent %q, want %q: %s", command, more, got, want, errOut)
 				}
 			}
+
 			code, _, errOut := execute(t, "", append(args, "--token-file", tokenFileWith(t, "my secret"))...)
 			if code != exitUsage || !strings.Contains(errOut, "--token-file") || strings.Contains(errOut, "secret") {
 				t.Errorf("%s: got exit code %d and %q, want %d and no secret", command, code, errOut, exitUsage)
 			}
 		}
+
 		if code, _, errOut := execute(t, "", "get", "k", "--server", "http://192.0.2.1:7070"); code != exitUsage || !strings.Contains(errOut, "https://") {
 			t.Errorf("to another machine: got exit code %d and %q, want %d", code, errOut, exitUsage)
 		}
@@ -65,6 +68,7 @@ func TestTokensOfRealCoordinator(t *testing.T) {
 			c.AdvertiseHTTPAddr = server.Listener.Addr().String()
 		}
 		g.Start()
+
 		server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			r = r.WithContext(httpaccess.WithIdentity(r.Context(), access.Identity{Name: "client/admin"})) // as TLS does
 			g.Coordinator("c1").Handler().ServeHTTP(w, r)
@@ -84,16 +88,19 @@ func TestTokensOfRealCoordinator(t *testing.T) {
 			}
 			return out
 		}
+
 		do(exitUsage, "typo", "", "token create --role typo")
 		do(exitOK, `"team10"`, "", "role set shop --grant read,list:team1 --capability view")
 		do(exitOK, "", "", "role set app --grant read:app/")
 		shop := do(exitOK, "Store it now", "", "token create --role shop --ttl 1d")
 		admin := do(exitOK, "", "", "token create --role admin")
+
 		do(exitDegraded, "", shop, "status --json") // the cluster has no nodes
 		do(exitUsage, "capability admin", shop, "token list")
 		app := do(exitOK, "", "", "token create --role app")
 		do(exitUsage, "capability view", app, "status")
 		do(exitUsage, "capability admin", shop, "user set ci --role viewer")
+
 		do(exitPrecondition, "force", admin, "role delete shop")
 		do(exitOK, "", admin, "token revoke "+strings.TrimSpace(shop))
 		do(exitUsage, "revoked", shop, "token list")

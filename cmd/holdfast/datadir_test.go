@@ -16,11 +16,13 @@ func TestServersRejectDirectoryOfAnotherServer(t *testing.T) {
 		datadir.Coordinator: {"coordinator", "--id", "c1", "--initial-cluster", "c1=127.0.0.1:1"},
 		datadir.Dev:         {"dev"},
 	}
+
 	for owner := range commands {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, string(owner)), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		for kind, command := range commands {
 			if kind == owner {
 				continue

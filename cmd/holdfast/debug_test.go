@@ -38,6 +38,7 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 				}
 			})).Close()
 		}
+
 		file := filepath.Join(t.TempDir(), "debug.zip")
 		began := time.Now()
 		code, out, errOut := execute(t, "", "debug", file, "--server", addrs[0], "--server", addrs[99], "--timeout", "5s")
@@ -46,6 +47,7 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 			!strings.Contains(out, "Missing: node-n40/") || views.Load() > maxNodeViews {
 			t.Errorf("got exit code %d after %v and %d requests for the status: %s %s", code, time.Since(began), views.Load(), out, errOut)
 		}
+
 		archive, err := zip.OpenReader(file)
 		if err != nil {
 			t.Fatal(err)
@@ -54,9 +56,11 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 		if _, err := archive.Open("node-n77/cpu.pprof"); err != nil {
 			t.Error(err)
 		}
+
 		if code, _, _ := execute(t, "", "debug", file, "--server", addrs[99]); code != exitUsage {
 			t.Errorf("the file exists: got exit code %d, want %d", code, exitUsage)
 		}
+
 		_, out, errOut = execute(t, "", "debug", "-", "--server", addrs[99])
 		if _, err := zip.NewReader(strings.NewReader(out), int64(len(out))); err != nil {
 			t.Errorf("the archive on standard output: %v %s", err, errOut)

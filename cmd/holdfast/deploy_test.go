@@ -107,6 +107,7 @@ func TestKubernetesManifests(t *testing.T) {
 			peers[fmt.Sprintf("%s-%d.%s", m.Metadata.Name, i, m.Spec.ServiceName)] = true
 		}
 	}
+
 	for _, m := range all {
 		if m.Kind != "StatefulSet" {
 			continue
@@ -116,6 +117,7 @@ func TestKubernetesManifests(t *testing.T) {
 		c := pod.Containers[0]
 		variables := strings.NewReplacer("$(POD)", m.Metadata.Name+"-0", "$(NAMESPACE)", "shop")
 		line := mustParse(t, strings.Split(variables.Replace(strings.Join(c.Args, "\n")), "\n"))
+
 		http := line.Coordinator.HTTPAddr
 		named := line.Coordinator.InitialCluster
 		if m.Metadata.Name == "node" {
@@ -125,6 +127,7 @@ func TestKubernetesManifests(t *testing.T) {
 			for _, c := range line.Node.Coordinators {
 				named[c] = c
 			}
+
 			needs := *line.Node.ShutdownDelay + line.Node.ShutdownTimeout
 			if time.Duration(pod.TerminationGracePeriodSeconds)*time.Second < needs+5*time.Second {
 				t.Errorf("got a grace period of %d s, but a node takes up to %v to shut down", pod.TerminationGracePeriodSeconds, needs)
@@ -134,11 +137,13 @@ func TestKubernetesManifests(t *testing.T) {
 				t.Errorf("the readiness probe takes %v to fail, want at most the shutdown delay, %v", notices, *line.Node.ShutdownDelay)
 			}
 		}
+
 		for _, address := range named {
 			if host, _, _ := strings.Cut(address, ":"); !peers[host] {
 				t.Errorf("%s refers to %s, which is not a pod", m.Metadata.Name, host)
 			}
 		}
+
 		for path, p := range map[string]httpProbe{"/startupz": c.Startup, "/readyz": c.Readiness, "/livez": c.Liveness} {
 			if p.HTTPGet.Path != path || !strings.HasSuffix(http, fmt.Sprint(":", p.HTTPGet.Port)) {
 				t.Errorf("%s listens on %s, but has the probe %+v for %s", m.Metadata.Name, http, p.HTTPGet, path)
@@ -148,6 +153,7 @@ func TestKubernetesManifests(t *testing.T) {
 			t.Errorf("%s: got %+v, want parallel starts", m.Metadata.Name, m.Spec)
 		}
 	}
+
 	if sets != 2 {
 		t.Errorf("got %d StatefulSets, want 2: coordinators and nodes", sets)
 	}
@@ -174,11 +180,13 @@ func TestComposeFile(t *testing.T) {
 	if len(file.Services) != 6 {
 		t.Errorf("got %d services, want 6", len(file.Services))
 	}
+
 	for name, s := range file.Services {
 		line := mustParse(t, s.Command)
 		if id := line.Node.ID + line.Coordinator.ID; id != name {
 			t.Errorf("service %s has the ID %s, want the same", name, id)
 		}
+
 		if len(s.HealthCheck.Test) < 3 || s.HealthCheck.Test[1] != "holdfast" {
 			t.Fatalf("%s: got health check %q, want one with holdfast", name, s.HealthCheck.Test)
 		}
@@ -206,6 +214,7 @@ func TestSystemdUnits(t *testing.T) {
 		}
 		return m[1]
 	}
+
 	machine := newComputer(t, "shop 10.0.0.1").asMachine(t, "shop-n1.tar")
 	parse := func(server string) *commandLine {
 		t.Helper()
@@ -219,21 +228,25 @@ func TestSystemdUnits(t *testing.T) {
 		}
 		return line
 	}
+
 	for server, want := range map[string]string{"node": nodeUser, "coordinator": coordinatorUser} {
 		if got := setting(server, "User"); got != want {
 			t.Errorf("%s: got the user %s, want %s, who owns its certificates", server, got, want)
 		}
 	}
+
 	parse("coordinator")
 	node := parse("node").Node
 	if got, want := setting("node", "RestartPreventExitStatus"), fmt.Sprint(exitIncarnationRejected, exitNodeRemoved); got != want {
 		t.Errorf("got no restart after the exit codes %s, want %s", got, want)
 	}
+
 	for _, name := range []string{"EnvironmentFile", "ReadWritePaths"} {
 		if got := setting("node", name); !strings.HasPrefix(got, "-") {
 			t.Errorf("got %s=%s, want a dash first: the node must start without its backup URL", name, got)
 		}
 	}
+
 	needs := node.shutdownDelay() + node.ShutdownTimeout + 10*time.Second
 	if got, err := time.ParseDuration(setting("node", "TimeoutStopSec")); err != nil || got < needs {
 		t.Errorf("got TimeoutStopSec %v, %v; want at least %v", got, err, needs)
@@ -247,6 +260,7 @@ func mustParse(t *testing.T, args []string) *commandLine {
 	if err != nil {
 		t.Fatalf("%q: %v", args, err)
 	}
+
 	for _, idle := range []*time.Duration{&line.Coordinator.HTTPIdleTimeout, &line.Node.HTTPIdleTimeout} {
 		*idle = cmp.Or(*idle, time.Minute) // only the chosen command has its defaults
 	}

@@ -71,6 +71,7 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 	}
 	defer taken.Close()
 	c := &devCommand{Nodes: 1, DataDir: directory(dir), Port: freePorts(t), RedisPort: taken.Addr().(*net.TCPAddr).Port}
+
 	var redisPort string
 	start := func() (server string, stop func()) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -82,6 +83,7 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 		case err := <-exited:
 			t.Fatalf("the cluster exited: %v", err)
 		}
+
 		url := regexp.MustCompile(`n1 +(https?://\S+)`).FindStringSubmatch(out.text.String())
 		redisPort = regexp.MustCompile(`redis-cli .*-p (\d+)`).FindStringSubmatch(out.text.String())[1]
 		return url[1], func() {
@@ -91,14 +93,17 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 			}
 		}
 	}
+
 	overTCP := func(args ...string) (code int, out, errOut string) {
 		var o, e bytes.Buffer
 		return run(append(args, "--timeout", "1m"), http.NoBody, &o, &e), o.String(), e.String()
 	}
+
 	server, stop := start()
 	if code, _, errOut := overTCP("put", "flushed", "v", "--server", server); code != 0 {
 		t.Errorf("put: got exit code %d, want 0: %s", code, errOut)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	// On a busy machine, an election can begin at any time.
@@ -111,6 +116,7 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
+
 	conn, err := redistest.Dial(t.Context(), "127.0.0.1:"+redisPort)
 	if err != nil {
 		t.Fatal(err)
@@ -126,16 +132,20 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 		t.Errorf("CLUSTER SLOTS: got %v, %v, want the address of the cluster port", got, err)
 	}
 	conn.Close()
+
 	if code, _, errOut := overTCP("put", "k", "kept", "--server", server); code != 0 {
 		t.Errorf("put: got exit code %d, want 0: %s", code, errOut)
 	}
 	stop()
+
+	// The cluster restarts with certificates, and still has its data.
 	c.Secure = true
 	server, stop = start()
 	if code, out, errOut := overTCP("get", "k", "--server", server, "--certs-dir", filepath.Join(dir, "certs", "client")); code != 0 || out != "kept" {
 		t.Errorf("get: got exit code %d and %q, want 0 and %q: %s", code, out, "kept", errOut)
 	}
 	stop()
+
 	checkPermissions(t, dir)
 	c.Nodes = 2
 	if err := c.Run(t.Context(), &terminal{out: &bytes.Buffer{}}); exitCodeOf(err) != exitUsage {

@@ -13,6 +13,7 @@ func TestEnvironmentFiles(t *testing.T) {
 	t.Setenv("HOLDFAST_INSECURE", `"true" `)
 	t.Setenv("HOLDFAST_PARTITIONS", "8 # only coordinators read this")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "\"a$B #c\"\r")
+
 	for raw, want := range map[string]string{
 		"/d": "/d", "/d\r": "/d", " /d \t": "/d", `"/d"`: "/d", "'/d' \r": "/d", `"/a #b "`: "/a #b ", "/a#b": "/a#b", "/o'neil": "/o'neil", "'/$A'": "/$A",
 		"": "/file", `""`: "/file", "\r": "/file",
@@ -29,6 +30,7 @@ func TestEnvironmentFiles(t *testing.T) {
 			t.Errorf("%q: got %q, %v, want %q", raw, line.Node.DataDir, err, want)
 		}
 	}
+
 	if got := os.Getenv("AWS_SECRET_ACCESS_KEY"); got != "a$B #c" {
 		t.Errorf("got the secret %q, want it without its quotes", got)
 	}

@@ -59,16 +59,19 @@ func TestEventsCommand(t *testing.T) {
 		f.set(4, 3, 2, 1)
 		server := memnet.NewHTTPServer(f)
 		defer server.Close()
+
 		now := time.Now().UTC().Format(time.RFC3339)
 		if err := new(pointInTime).UnmarshalText([]byte(now)); err != nil {
 			t.Errorf("--at rejects the time of an event: %v", err)
 		}
+
 		want := "TIME                  SEVERITY  KIND         SUBJECT              TOOK  EVENT\n" +
 			now + "  info      node         n2                      -  event 3\n" +
 			now + "  info      failover     n1                   1.4s  event 4\n"
 		if code, out, errOut := execute(t, "", "events", "--server", server.URL, "--limit", "2"); code != exitOK || out != want {
 			t.Errorf("got exit code %d and\n%s%s, want\n%s", code, out, errOut, want)
 		}
+
 		for _, flag := range []string{"--node=n1", "--partition=partition-5", "--kind=failover"} {
 			var got mapjson.Events
 			_, out, _ := execute(t, "", "events", "--server", server.URL, "--json", flag)
@@ -76,6 +79,7 @@ func TestEventsCommand(t *testing.T) {
 				t.Errorf("%s: got %s, %v, want events 4 and 2", flag, out, err)
 			}
 		}
+
 		if code, _, errOut := execute(t, "", "events", "--kind", "fail"); code != exitUsage || !strings.Contains(errOut, "failover") {
 			t.Errorf("unknown kind: got exit code %d and %q, want the kinds", code, errOut)
 		}
@@ -94,6 +98,7 @@ func TestFollowPrintsEachEventOnce(t *testing.T) {
 		defer first.Close()
 		defer second.Close()
 		named.other = strings.TrimPrefix(second.URL, "http://")
+
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() {
 			defer cancel()
@@ -108,8 +113,10 @@ func TestFollowPrintsEachEventOnce(t *testing.T) {
 				step()
 			}
 		}()
+
 		var out, errOut bytes.Buffer
 		code := runInMemory(ctx, []string{"events", "--follow", "--json", "--server", first.URL}, strings.NewReader(""), &out, &errOut)
+
 		var ids []uint64
 		for line := range strings.Lines(out.String()) {
 			var e mapjson.Event

@@ -40,6 +40,7 @@ func TestExitCodesAreDocumented(t *testing.T) {
 	}
 	plain := regexp.MustCompile(`\[([^\]]*)\]\([^)]*\)|`+"`").ReplaceAllString(string(page), "$1")
 	_, help, _ := execute(t, "", "--help")
+
 	for i, c := range exitCodes {
 		if c.code != i {
 			t.Errorf("row %d: got code %d, want %d", i, c.code, i)

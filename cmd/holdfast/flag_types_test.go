@@ -77,11 +77,13 @@ func TestAllCommandsTakeOneFormOfDurationsAndSizes(t *testing.T) {
 			if !isOfKind || v.IsBool() {
 				return
 			}
+
 			found++
 			name := command.Path() + " " + v.Name
 			if v.Tag.PlaceHolder != form.placeholder {
 				t.Errorf("%s has the placeholder %q, want %s", name, v.Tag.PlaceHolder, form.placeholder)
 			}
+
 			for text, want := range form.valid {
 				err := v.Parse(kong.Scan(text), v.Target)
 				if got := reflect.Indirect(v.Target); err != nil || !got.CanInt() || got.Int() != want {
@@ -94,6 +96,7 @@ func TestAllCommandsTakeOneFormOfDurationsAndSizes(t *testing.T) {
 				}
 			}
 		})
+
 		if found < 10 {
 			t.Errorf("got %d values of the kind %s, want at least 10", found, form.placeholder)
 		}

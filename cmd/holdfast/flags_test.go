@@ -34,6 +34,7 @@ func TestFlagsReachServerConfiguration(t *testing.T) {
 			return c
 		})
 	})
+
 	t.Run("coordinator", func(t *testing.T) {
 		t.Parallel()
 		checkEachFlag(t, "coordinator", []string{"--id", "c1", "--data-dir", "/d", "--initial-cluster", "c1=a:1"}, func(line *commandLine) any {
@@ -84,11 +85,13 @@ func checkEachFlag(t *testing.T, command string, required []string, config func(
 		}
 		return config(line)
 	}
+
 	defaults := configOf()
 	tried := 0
 	if !reflect.DeepEqual(configOf(), defaults) { // functions are never equal
 		t.Fatalf("two configurations from the same flags differ: %+v", defaults)
 	}
+
 	for _, flag := range flagsOf(t, command) {
 		if notConfig[flag.Name] || flag.Hidden {
 			continue
@@ -98,6 +101,7 @@ func checkEachFlag(t *testing.T, command string, required []string, config func(
 			t.Errorf("--%s %s changes nothing", flag.Name, nonDefaultValue(flag))
 		}
 	}
+
 	if tried < 10 {
 		t.Errorf("got %d flags, want at least 10", tried)
 	}

@@ -24,9 +24,11 @@ func TestCompletionOfCommandsAndFlags(t *testing.T) {
 			t.Errorf("%q: got %v, want %v", line, got, want)
 		}
 	}
+
 	if all := completions(app, "holdfast "); !slices.Contains(all, "put") {
 		t.Errorf("got %v, want all commands", all)
 	}
+
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		if code, out, _ := execute(t, "", "completion", shell); code != 0 || out == "" {
 			t.Errorf("%s: got exit code %d and script %q", shell, code, out)
@@ -47,11 +49,13 @@ func TestOverviewHasEachCommandAndFitsOnOneScreen(t *testing.T) {
 			want = append(want, command.Name)
 		}
 	}
+
 	slices.Sort(got)
 	slices.Sort(want)
 	if !slices.Equal(got, want) {
 		t.Errorf("the overview has %v, want %v", got, want)
 	}
+
 	_, help, _ := execute(t, "", "--help")
 	lines := slices.Collect(strings.Lines(help))
 	if len(lines) > 50 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 80 }) {

@@ -15,6 +15,7 @@ func TestNoCommandIgnoresRepeatedFlag(t *testing.T) {
 	t.Parallel()
 	parser := newParser(&commandLine{}, io.Discard, io.Discard)
 	key := writeConfig(t, strings.Repeat("ab", 32))
+
 	for _, command := range parser.Model.Leaves(false) {
 		for _, flag := range command.Flags {
 			if flag.IsCumulative() {
@@ -59,6 +60,7 @@ func TestIgnoredArgumentsAreUsageErrors(t *testing.T) {
 			t.Errorf("%s: got exit code %d and %q, want a usage error with %q", line, code, errOut, want)
 		}
 	}
+
 	for _, line := range []string{
 		"list --after= --limit 0 --certs-dir= --server a:1 --server b:1",
 		"backup restore /b n --prefix=",
@@ -84,6 +86,7 @@ func TestServersWarnOfIgnoredFlags(t *testing.T) {
 		if _, err := parseCommand(&line, term); err != nil {
 			t.Fatalf("%s: %v", flags, err)
 		}
+
 		_, closeLog := line.Node.openLog(term, func(l *commandLine) logFlags { return l.Node.logFlags })
 		closeLog()
 		if got := log.String(); !strings.Contains(got, want) || strings.Contains(got, "ignored") != (want != "") {

@@ -54,6 +54,7 @@ func (n *batchNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNotFound)
 		return
 	}
+
 	var results []string
 	for _, o := range request.Operations {
 		if string(o.Key) == "invalid" {
@@ -62,6 +63,7 @@ func (n *batchNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	for _, o := range request.Operations {
 		n.written[string(o.Key)]++
 		switch {
@@ -83,6 +85,7 @@ func TestImportRetriesOnlyFailedKeys(t *testing.T) {
 		node := &batchNode{written: map[string]int{}}
 		server := memnet.NewHTTPServer(node)
 		t.Cleanup(server.Close)
+
 		line := func(key string) string { return fmt.Sprintf(`{"key":%q,"value":"v"}`, key) }
 		const keys = 1000
 		var lines []string
@@ -94,6 +97,7 @@ func TestImportRetriesOnlyFailedKeys(t *testing.T) {
 		}
 		lines = append(lines, `{"key":"a\ud800","value":"not Unicode"}`,
 			`{"key":"a","KEY":"b","value":""}`, `{"key":"a","value":"","expires_in":60}`, exportEnd)
+
 		code, out, errOut := execute(t, strings.Join(lines, "\n"), "import", "--server", server.URL)
 		want := append([]string{line("invalid"), line("too large"), line("always lost")}, lines[len(lines)-4:]...)
 		printed := strings.Split(strings.TrimSpace(out), "\n")
@@ -106,6 +110,7 @@ func TestImportRetriesOnlyFailedKeys(t *testing.T) {
 			!strings.Contains(errOut, "1001 keys imported") || !strings.Contains(errOut, "6 lines failed") {
 			t.Errorf("got exit code %d, the lines %q and %s; want code %d and the lines %q", code, printed, errOut, exitNotApplied, want)
 		}
+
 		for key, times := range node.written {
 			if want := map[string]int{"lost once": 2, "always lost": importer.Attempts}[key]; times != max(want, 1) {
 				t.Errorf("%s was written %d times, want %d", key, times, max(want, 1))
@@ -134,6 +139,7 @@ func TestTxnCommand(t *testing.T) {
 				t.Errorf("%s: got exit code %d, output %q and %q, want code %d", test.body, code, out, errOut, test.code)
 			}
 		}
+
 		if code, _, errOut := execute(t, "", "txn", "/no/such/file"); code != exitUsage {
 			t.Errorf("missing file: got exit code %d and %s, want %d", code, errOut, exitUsage)
 		}
@@ -149,6 +155,7 @@ func TestImportKeepsTimeOfExpiry(t *testing.T) {
 		}, http.StatusOK)
 		_, export, _ := execute(t, "", "export", "--server", source)
 		<-time.After(8 * time.Second)
+
 		var batch []byte
 		target := memnet.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			batch, _ = io.ReadAll(r.Body)
@@ -156,6 +163,7 @@ func TestImportKeepsTimeOfExpiry(t *testing.T) {
 			io.WriteString(w, `{"results":[{"status":200,"etag":"\"0000002a-7\""}]}`)
 		}))
 		defer target.Close()
+
 		code, _, errOut := execute(t, export, "import", "--server", target.URL)
 		if code != exitOK ||
 			!strings.Contains(errOut, "1 key imported.\n1 key has expired since the export. Expired lines were skipped") ||
@@ -197,6 +205,7 @@ func TestImportReadsAllOfItsInput(t *testing.T) {
 			node := &batchNode{written: map[string]int{}}
 			server := memnet.NewHTTPServer(node)
 			defer server.Close()
+
 			code, _, errOut := execute(t, strings.Join(test.lines, "\n"), "import", "--server", server.URL)
 			if code != test.code || len(node.written) != test.keys {
 				t.Errorf("%q: got exit code %d, %d keys and %q, want code %d and %d keys", test.lines, code, len(node.written), errOut, test.code, test.keys)
@@ -223,11 +232,13 @@ func TestImportKeepsOrderOfOneKey(t *testing.T) {
 			node.ServeHTTP(w, r)
 		}))
 		defer server.Close()
+
 		lines := []string{`{"key":"k","value":"","content_type":"text/old"}`}
 		for i := range importer.BatchRecords {
 			lines = append(lines, fmt.Sprintf(`{"key":"%d","value":""}`, i))
 		}
 		lines = append(lines, `{"key":"k","value":"","content_type":"text/new"}`, exportEnd)
+
 		code, _, errOut := execute(t, strings.Join(lines, "\n"), "import", "--server", server.URL)
 		if code != exitOK || len(applied) != 2 || <-applied != "old" {
 			t.Errorf("got exit code %d and %q, want the old value written before the new one", code, errOut)
@@ -250,10 +261,12 @@ func TestSlowBatchDoesNotExtendTTLs(t *testing.T) {
 			io.WriteString(w, `{"results":[{"status":200,"etag":"\"0000002a-7\""}]}`)
 		}))
 		defer target.Close()
+
 		line := fmt.Sprintf(`{"key":"k","value":"v","expires_at":%q}`, time.Now().Add(10*time.Second).Format(time.RFC3339))
 		if code, _, errOut := execute(t, line+"\n"+exportEnd, "import", "--server", target.URL); code != exitOK || len(batches) != 2 {
 			t.Fatalf("got exit code %d, %q and %d batches, want two", code, errOut, len(batches))
 		}
+
 		<-batches
 		const want = `{"operations":[{"if_match":"\"0000002a-7\"","key_base64":"aw==","op":"touch","ttl":"7s"}]}`
 		if got := <-batches; got != want {

@@ -39,6 +39,7 @@ func (s *fakeKVNode) handle(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, `{"key_base64":%q,"partition":1,"primary":"n1","replicas":["n1"]}`, base64.StdEncoding.EncodeToString([]byte(key)))
 		return
 	}
+
 	key := strings.TrimPrefix(r.URL.Path, "/v1/kv/")
 	value, found := s.values[key]
 	w.Header().Set("ETag", `"0000002a-7"`)
@@ -105,16 +106,19 @@ func TestKeysAndValuesGoByteForByte(t *testing.T) {
 			}
 			return out
 		}
+
 		for _, key := range unusualStrings() {
 			checkKeyInJSON(t, key, command("", "put", key, "of "+key, "--json"))
 		}
 		if len(s.values) != len(unusualStrings()) {
 			t.Errorf("got %d keys, want %d", len(s.values), len(unusualStrings()))
 		}
+
 		for _, text := range unusualStrings() {
 			if got := command("", "get", text); got != "of "+text {
 				t.Errorf("get %q: got %q, want %q", text, got, "of "+text)
 			}
+
 			command("", "put", "value", text)
 			if got := s.values["value"]; got != text {
 				t.Errorf("value from the command line: got %q, want %q", got, text)
@@ -123,10 +127,12 @@ func TestKeysAndValuesGoByteForByte(t *testing.T) {
 			if got := s.values["value"]; got != text {
 				t.Errorf("value from standard input: got %q, want %q", got, text)
 			}
+
 			for _, args := range [][]string{{"get", text}, {"locate", text}, {"delete", text}} {
 				checkKeyInJSON(t, text, command("", append(args, "--json")...))
 			}
 		}
+
 		if len(s.values) != 1 {
 			t.Errorf("got %d keys left, want 1: %q", len(s.values), s.values)
 		}
@@ -145,9 +151,11 @@ func checkKeyInJSON(t *testing.T, key, text string) {
 	if err := json.Unmarshal([]byte(text), &out); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := out.Key + string(out.KeyBase64); got != key {
 		t.Errorf("got key %q, want %q: %s", got, key, text)
 	}
+
 	got := string(out.Base64)
 	if out.Value != nil {
 		got += *out.Value
@@ -172,6 +180,7 @@ func TestEmptyIdempotencyKeyIsRejected(t *testing.T) {
 			io.WriteString(w, `{"code":"bad-idempotency-key","detail":"in words"}`)
 		}))
 		t.Cleanup(server.Close)
+
 		for args, want := range map[string]int{"": exitOK, "--idempotency-key=": exitUsage, "--idempotency-key=n": exitOK} {
 			line := []string{"put", "k", "v", "--server", server.URL}
 			if args != "" {
@@ -200,6 +209,7 @@ func TestExitCodesForProxyResponses(t *testing.T) {
 					}
 				}))
 				t.Cleanup(server.Close)
+
 				var commands sync.WaitGroup
 				for _, c := range []struct {
 					args []string

@@ -40,6 +40,7 @@ func newCompactingNode(t *testing.T, name string, commands *atomic.Int64, others
 		}
 	}))
 	t.Cleanup(server.Close)
+
 	return server.URL
 }
 
@@ -55,6 +56,7 @@ func TestCompactWaitsForNodes(t *testing.T) {
 		defer elsewhere.Close()
 		n1 := newCompactingNode(t, "n1", &commands, elsewhere.URL)
 		n2 := newCompactingNode(t, "n2", &commands)
+
 		code, out, errOut := execute(t, "", "compact", "--server", n1, "--server", n2)
 		for _, name := range []string{"n1", "n2"} {
 			if want := name + ": freed 2 MiB: compacted 2 files from 3 MiB to 1 MiB; skipped 1 file"; !strings.Contains(out, want) {
@@ -64,14 +66,17 @@ func TestCompactWaitsForNodes(t *testing.T) {
 		if code != exitOK || commands.Load() != 2 {
 			t.Errorf("got exit code %d and %d requests, want 0 and 2: %s", code, commands.Load(), errOut)
 		}
+
 		code, out, errOut = execute(t, "", "compact", "--all", "--server", n1)
 		if code != exitNotApplied || !strings.Contains(out, "n1: freed 2 MiB") ||
 			!strings.Contains(errOut, elsewhere.URL) || !strings.Contains(errOut, "run it there") {
 			t.Errorf("--all: got exit code %d, want %d: %s%s", code, exitNotApplied, out, errOut)
 		}
+
 		if code, out, errOut = execute(t, "", "compact", "--json", "--server", n2); code != exitOK || !strings.Contains(out, `"bytes_after": 1048576`) {
 			t.Errorf("--json: got exit code %d, want 0: %s%s", code, out, errOut)
 		}
+
 		if code, _, errOut = execute(t, "", "compact", "--server", memnet.FreeHTTPAddr()); code != exitNotApplied {
 			t.Errorf("no node: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 		}

@@ -21,8 +21,10 @@ func TestMetricsMatchDocument(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("other systems have fewer metrics of the process")
 	}
+
 	documented := metricstest.Read(t, "../../docs/reference/metrics.md")
 	node, coordinator := startWithRegistries(t, t.TempDir())
+
 	for kind, registry := range map[string]*prometheus.Registry{"node": node, "coordinator": coordinator} {
 		served := registeredMetrics(t, registry)
 		for name, want := range documented {
@@ -51,6 +53,7 @@ func startWithRegistries(t *testing.T, dir string) (node, coordinator *prometheu
 	if _, err := devcluster.CreateCertificates(dir, layout); err != nil {
 		t.Fatal(err)
 	}
+
 	var registries []*prometheus.Registry // the coordinators start first
 	c := devcluster.New(devcluster.Config{
 		Dir: dir, Layout: layout, Secure: true, DiskReserve: 1 << 20, Logger: slog.New(slog.DiscardHandler),
@@ -65,6 +68,7 @@ func startWithRegistries(t *testing.T, dir string) (node, coordinator *prometheu
 			t.Error(err)
 		}
 	})
+
 	if err := c.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -84,6 +88,7 @@ func registeredMetrics(t *testing.T, registry *prometheus.Registry) map[string]m
 	descriptions := make(chan *prometheus.Desc, 1000)
 	registry.Describe(descriptions)
 	close(descriptions)
+
 	metrics := map[string]metricstest.Metric{}
 	for d := range descriptions {
 		parts := description.FindStringSubmatch(d.String())
@@ -99,6 +104,7 @@ func registeredMetrics(t *testing.T, registry *prometheus.Registry) map[string]m
 		}
 		metrics[m.Name] = m
 	}
+
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -108,6 +114,7 @@ func registeredMetrics(t *testing.T, registry *prometheus.Registry) map[string]m
 		if !isDescribed {
 			t.Fatalf("the collector of %s does not describe it", family.GetName())
 		}
+
 		m.Type = strings.ToLower(family.GetType().String())
 		m.AppearsLater = false
 		for _, series := range family.GetMetric() {
@@ -130,6 +137,7 @@ func compareMetric(t *testing.T, got, want metricstest.Metric) {
 	if got.AppearsLater && !want.AppearsLater {
 		t.Errorf(`%s has no series yet: say in docs/reference/metrics.md when it "Appears"`, got.Name)
 	}
+
 	gotNames := slices.Sorted(maps.Keys(got.Labels))
 	wantNames := slices.Sorted(maps.Keys(want.Labels))
 	if !slices.Equal(gotNames, wantNames) {

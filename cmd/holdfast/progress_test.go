@@ -34,6 +34,7 @@ func newThrottledLeader(t *testing.T, moves int64) *throttledLeader {
 			t.Error(err)
 		}
 	}
+
 	w.Server = memnet.NewHTTPServer(http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
 		move := partition.Move{Partition: 3, To: "n4", StartVersion: uint64(w.left.Load()), Reason: "n4 holds too little"}
 		to.Header().Set("Holdfast-Coordinator", "c1")
@@ -58,6 +59,7 @@ func newThrottledLeader(t *testing.T, moves int64) *throttledLeader {
 		}
 	}))
 	t.Cleanup(w.Close)
+
 	return w
 }
 
@@ -92,6 +94,7 @@ func TestWatchNamesMovesThatCannotStart(t *testing.T) {
 					others.ServeHTTP(w, r)
 				}
 			})
+
 			code, out, errOut := execute(t, "", "moves", "--watch", "--server", leader.URL)
 			if code != exitOK || !strings.Contains(out, want) {
 				t.Errorf("got exit code %d and %q, want %q: %s", code, out, want, errOut)
@@ -114,6 +117,7 @@ func TestCoordinatorStatesComeFromLeader(t *testing.T) {
 			w.Header().Set("Holdfast-Coordinator", "c1")
 			fmt.Fprint(w, cluster("joining"))
 		})
+
 		node := newFakeNode(t, map[string]string{
 			"GET /v1/cluster": cluster("follower"), "GET /v1/nodes": `{"nodes":[]}`, "GET /v1/partitions": `{"partitions":[]}`,
 		}, http.StatusOK)
@@ -134,12 +138,15 @@ func TestRateAndTimeLeft(t *testing.T) {
 			t.Errorf("%+v after %v: got %q, want %q", now, d, got, want)
 		}
 	}
+
 	after(0, mapjson.Progress{CopiedBytes: 0, TotalBytes: 100 << 20}, "")
 	after(2*time.Second, mapjson.Progress{CopiedBytes: 20 << 20, TotalBytes: 100 << 20}, ", 10 MiB/s, 8s left")
 	after(2*time.Second, mapjson.Progress{CopiedBytes: 100 << 20, TotalBytes: 100 << 20}, ", 25 MiB/s")
+
 	// Then entries: 1,000 are left. In a second clients add 100, and the replica gets 300.
 	after(time.Second, mapjson.Progress{DurableSequence: 9000, CommittedSequence: 10_000}, "")
 	after(time.Second, mapjson.Progress{DurableSequence: 9300, CommittedSequence: 10_100}, ", 4s left")
+
 	// Clients write faster than the replica catches up: the time left is not known.
 	after(time.Second, mapjson.Progress{DurableSequence: 9400, CommittedSequence: 11_000}, "")
 }

@@ -73,6 +73,7 @@ func TestRBACCommandsSendChanges(t *testing.T) {
 				t.Errorf("%s: got %q, want the node without the change, and the warning", args, errOut)
 			}
 		}
+
 		for _, args := range []string{
 			"role set r --grant read",
 			"role set r --grant reed:a",
@@ -103,6 +104,7 @@ func TestTokenCreatePrintsToken(t *testing.T) {
 		if code != exitOK || token == nil {
 			t.Fatalf("got exit code %d and %q, want a token: %s", code, out, errOut)
 		}
+
 		var sent struct {
 			ID     string `json:"id"`
 			Secret string `json:"secret_sha256"`
@@ -117,6 +119,7 @@ func TestTokenCreatePrintsToken(t *testing.T) {
 			sent.TTL != "720h0m0s" || strings.Contains(*last+errOut, token[2]) {
 			t.Errorf("got %s for the token %s", *last, out)
 		}
+
 		unknown, _ := newRBACCoordinator(t, http.StatusGatewayTimeout, `{"code":"outcome-unknown","detail":"no commit"}`)
 		code, out, errOut = execute(t, "", "token", "create", "--role", "reader", "--server", unknown, "--timeout", "1s")
 		if code != exitOutcomeUnknown || out != "" || !strings.Contains(errOut, "holdfast token list") {

@@ -36,6 +36,7 @@ func newRestoredCoordinator(t *testing.T, missing, mayLose string) (url string, 
 			fmt.Fprintf(w, restoredMapJSON, missing, mayLose, strings.Contains(string(b), "confirm"))
 		}
 	})
+
 	return server.URL, func() string { return strings.Join(got, "\n") }
 }
 
@@ -48,14 +49,17 @@ func TestRecoverMapAsksForConfirmation(t *testing.T) {
 			!strings.Contains(out, "possible data loss: the last writes") {
 			t.Errorf("--dry-run: got exit code %d: %s", code, out)
 		}
+
 		if code, _, errOut := execute(t, "no\n", "recover", "map", "--server", url); code != exitNotApplied ||
 			!strings.Contains(errOut, "possible data loss: the last writes") {
 			t.Errorf("got exit code %d: %s", code, errOut)
 		}
+
 		if code, out, errOut := execute(t, "yes\n", "recover", "map", "--lost", "n7", "--lost", "n8", "--server", url); code != 0 ||
 			!strings.Contains(out, "recovered") {
 			t.Errorf("got exit code %d: %s%s", code, out, errOut)
 		}
+
 		want := strings.Join([]string{`{}`, `{}`, `{"lost":["n7","n8"]}`, `{"reports_revision":77,"lost":["n7","n8"],"confirm":true}`}, "\n")
 		if got := requests(); got != want {
 			t.Errorf("got requests\n%s\nwant\n%s", got, want)

@@ -28,6 +28,7 @@ func TestRecoverAndUnsafeRecover(t *testing.T) {
 				fmt.Fprintf(w, clusterJSON, "c1", strings.TrimPrefix(url, "http://"), "follower")
 				return
 			}
+
 			w.Header().Set("Holdfast-Operation-Id", r.Header.Get("Holdfast-Operation-Id"))
 			b, _ := io.ReadAll(r.Body)
 			requests = append(requests, r.Method+" "+r.URL.Path+" "+string(b))
@@ -40,27 +41,32 @@ func TestRecoverAndUnsafeRecover(t *testing.T) {
 		}))
 		defer server.Close()
 		url = server.URL
+
 		if code, out, errOut := execute(t, "", "recover", "partition", "5", "--server", url); code != 0 ||
 			!strings.Contains(out, "n2 is the primary, in epoch 8") {
 			t.Errorf("got exit code %d: %s%s", code, out, errOut)
 		}
+
 		if code, _, errOut := execute(t, "no\n", "recover", "partition", "partition-5", "--allow-data-loss", "--server", url); code != exitNotApplied ||
 			!strings.Contains(errOut, tornTransactionsText) ||
 			!strings.Contains(errOut, "Possible data loss: the last writes") {
 			t.Errorf("got exit code %d: %s", code, errOut)
 		}
+
 		if code, out, _ := execute(t, "yes\n", "recover", "partition", "5", "--allow-data-loss", "--server", url); code != 0 || !strings.Contains(out, "n2") {
 			t.Errorf("confirmed: got exit code %d: %s", code, out)
 		}
 		if code, _, _ := execute(t, "", "recover", "partition", "5", "--allow-data-loss", "--yes", "--json", "--server", url); code != 0 {
 			t.Errorf("--yes --json: got exit code %d, want 0", code)
 		}
+
 		want := []string{`POST /v1/recover {"partition":5}`, `POST /v1/unsafe-recover {"partition":5}`,
 			`POST /v1/unsafe-recover {"partition":5}`, `POST /v1/unsafe-recover {"partition":5,"node":"n2","epoch":8,"confirm":true}`,
 			`POST /v1/unsafe-recover {"partition":5}`, `POST /v1/unsafe-recover {"partition":5,"node":"n2","epoch":8,"confirm":true}`}
 		if strings.Join(requests, "\n") != strings.Join(want, "\n") {
 			t.Errorf("got requests\n%s\nwant\n%s", strings.Join(requests, "\n"), strings.Join(want, "\n"))
 		}
+
 		status = http.StatusConflict
 		if code, _, errOut := execute(t, "", "recover", "partition", "5", "--server", url); code != exitPrecondition ||
 			!strings.Contains(errOut, "not eligible") {
@@ -90,6 +96,7 @@ func (l *clusterWithLostPartitions) ServeHTTP(w http.ResponseWriter, r *http.Req
 		io.WriteString(w, `{"partitions":[{"id":0,"epoch":4,"primary":"n1"},{"id":1,"epoch":4},{"id":2,"epoch":4,"primary":"n3"},{"id":3,"epoch":4}]}`)
 		return
 	}
+
 	operation := r.Header.Get("Holdfast-Operation-Id")
 	w.Header().Set("Holdfast-Operation-Id", operation)
 	var request adminjson.UnsafeRecoverPartition
@@ -98,6 +105,7 @@ func (l *clusterWithLostPartitions) ServeHTTP(w http.ResponseWriter, r *http.Req
 		fmt.Fprintf(w, `{"code":"rejected","detail":"recover %v with data loss: [n3] must report first"}`, request.Partition)
 		return
 	}
+
 	if request.Confirm {
 		l.mu.Lock()
 		l.done = append(l.done, fmt.Sprintf("%v %s", request.Partition, operation))
@@ -115,17 +123,20 @@ func TestUnsafeRecoverOfAllLostPartitions(t *testing.T) {
 		defer server.Close()
 		l.url = server.URL
 		command := []string{"recover", "partition", "--all", "--allow-data-loss", "--operation-id", "op", "--server", l.url}
+
 		code, _, errOut := execute(t, "no\n", command...)
 		if code != exitNotApplied || len(l.done) > 0 || !strings.Contains(errOut, tornTransactionsText) ||
 			!strings.Contains(errOut, "partition-1, partition-2: the replica on n2 would become the primary. Possible data loss: the last writes") {
 			t.Errorf("not confirmed: got exit code %d, recovered %v: %s", code, l.done, errOut)
 		}
+
 		code, out, errOut := execute(t, "yes\n", command...)
 		want := []string{partition.ID(1).String() + " op-1", partition.ID(2).String() + " op-2"}
 		if code != exitPrecondition || !slices.Equal(l.done, want) || !strings.Contains(out, "Recovered 2 partitions.") ||
 			!strings.Contains(errOut, "partition-3: rejected: [n3] must report first") {
 			t.Errorf("got exit code %d, recovered %v, want %d, %v: %s%s", code, l.done, exitPrecondition, want, out, errOut)
 		}
+
 		for name, args := range map[string][]string{"both": {"--all", "5"}, "neither": nil} {
 			args = append([]string{"recover", "partition", "--allow-data-loss", "--server", l.url}, args...)
 			if code, _, errOut := execute(t, "", args...); code != exitUsage {

@@ -53,6 +53,7 @@ func newFakeNode(t *testing.T, responses map[string]string, status int) string {
 			io.WriteString(w, `{"code":"no-such-route","detail":"no such route"}`)
 			return
 		}
+
 		h.Set("ETag", `"0000002a-7"`)
 		h.Set("Holdfast-Role", "none")
 		h.Set("Holdfast-Partition", "partition-12")
@@ -61,6 +62,7 @@ func newFakeNode(t *testing.T, responses map[string]string, status int) string {
 		io.WriteString(w, body)
 	}))
 	t.Cleanup(server.Close)
+
 	return server.URL
 }
 
@@ -70,6 +72,7 @@ func TestExitCodesOfDataCommands(t *testing.T) {
 		text := fmt.Sprintf(`{"code":%q,"detail":"the reason"}`, code)
 		return map[string]string{"GET /v1/kv/k": text, "PUT /v1/kv/k": text, "DELETE /v1/kv/k": text}
 	}
+
 	for _, c := range []struct {
 		name             string
 		status           int
@@ -92,6 +95,7 @@ func TestExitCodesOfDataCommands(t *testing.T) {
 				if c.get == exitNotApplied { // the command retries until its timeout
 					timeout = "1s"
 				}
+
 				var commands sync.WaitGroup
 				for command, want := range map[string]int{"get": c.get, "put": c.put, "delete": c.delete} {
 					args := []string{command, "k", "--server", server, "--timeout", timeout}
@@ -111,6 +115,7 @@ func TestExitCodesOfDataCommands(t *testing.T) {
 			})
 		})
 	}
+
 	if code, _, _ := execute(t, "", "put", "k", "v", "--server", memnet.FreeHTTPAddr(), "--timeout", "100ms"); code != exitNotApplied {
 		t.Errorf("no server: got exit code %d, want %d", code, exitNotApplied)
 	}
@@ -125,15 +130,18 @@ func TestGetPrintsRawValue(t *testing.T) {
 			!strings.HasPrefix(errOut, "received by n4, which has no replica of partition-12; forwarded to n2, the primary; read on n2; 2 attempts; ") {
 			t.Errorf("got exit code %d: %q %q", code, out, errOut)
 		}
+
 		code, out, _ = execute(t, "", "get", "k", "--json", "--server", server)
 		var result map[string]any
 		if err := json.Unmarshal([]byte(out), &result); err != nil || code != 0 || result["value"] != "a\x00b\n" || result["partition"] != "partition-12" {
 			t.Errorf("got exit code %d: %s, %v", code, out, err)
 		}
+
 		binary := newFakeNode(t, map[string]string{"GET /v1/kv/k": "\xff"}, 200)
 		if _, out, _ = execute(t, "", "get", "k", "--json", "--server", binary); !strings.Contains(out, `"value_base64": "/w=="`) {
 			t.Errorf("got %s, want the value in base64", out)
 		}
+
 		if code, out, _ = execute(t, "", "get", "absent", "--json", "--server", server); code != exitUsage {
 			t.Errorf("got exit code %d, want %d: %s", code, exitUsage, out)
 		}
@@ -158,6 +166,7 @@ func TestPutReadsStandardInput(t *testing.T) {
 			w.Header().Set("ETag", `"0000002a-7"`)
 		}))
 		defer server.Close()
+
 		for _, args := range [][]string{{"put", "k", "-"}, {"put", "k", "given"}, {"put", "k", ""}, {"put", "--", "k", "-5"}} {
 			if code, _, errOut := execute(t, "input\n", append([]string{"put", "--server", server.URL}, args[1:]...)...); code != 0 {
 				t.Errorf("%v: got exit code %d, want 0: %s", args, code, errOut)
@@ -174,6 +183,7 @@ func TestUsageErrors(t *testing.T) {
 	dir := t.TempDir()
 	node := []string{"node", "--id", "n1", "--data-dir", dir, "--coordinators", "127.0.0.1:1"}
 	coordinator := []string{"coordinator", "--id", "c1", "--data-dir", dir}
+
 	for name, c := range map[string]struct {
 		args []string
 		want string
@@ -270,14 +280,17 @@ func TestHelpAndVersion(t *testing.T) {
 	if code, out, _ := execute(t, "", "node", "--help"); code != 0 || !strings.Contains(out, "HOLDFAST_DATA_DIR") || !strings.Contains(out, "--coordinators") {
 		t.Errorf("got exit code %d: %s", code, out)
 	}
+
 	_, asFlag, _ := execute(t, "", "node", "--help")
 	if code, out, _ := execute(t, "", "help", "node"); code != 0 || out != asFlag {
 		t.Errorf("got exit code %d: %s", code, out)
 	}
+
 	_, asCommand, _ := execute(t, "", "version")
 	if code, out, _ := execute(t, "", "--version"); code != 0 || out != asCommand || !strings.HasPrefix(out, "holdfast ") {
 		t.Errorf("got exit code %d: %s", code, out)
 	}
+
 	if code, out, _ := execute(t, "", "version", "--json"); code != 0 || !json.Valid([]byte(out)) {
 		t.Errorf("got exit code %d: %s", code, out)
 	}

@@ -24,6 +24,7 @@ func TestExposedServersNeedCertificates(t *testing.T) {
 			t.Fatalf("cert %q: got exit code %d: %s", args, code, errOut)
 		}
 	}
+
 	withoutCluster := []string{"coordinator", "--id", "c1", "--data-dir", filepath.Join(dir, "c1"), "--peer-addr", "127.0.0.1:1"}
 	coordinator := slices.Concat(withoutCluster, []string{"--initial-cluster", "c1=127.0.0.1:1"})
 	for _, c := range []struct {

@@ -59,6 +59,7 @@ func TestSettingsSetWaits(t *testing.T) {
 					}
 				}))
 				defer server.Close()
+
 				code, _, errOut := execute(t, "", strings.Fields("settings set "+test.args+" --server "+server.URL)...)
 				if code != test.code || int(asked.Load()) != len(test.responses) {
 					t.Errorf("got exit code %d after %d responses, want %d after %d: %s", code, asked.Load(), test.code, len(test.responses), errOut)

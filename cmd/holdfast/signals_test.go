@@ -24,6 +24,7 @@ func startHoldfast(t *testing.T, args ...string) (process *exec.Cmd, out, errOut
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP) // under nohup, the child would otherwise inherit an ignored SIGHUP
 	t.Cleanup(func() { signal.Stop(hangups) })
+
 	process = exec.CommandContext(t.Context(), os.Args[0], args...)
 	process.Env = append(os.Environ(), runAsHoldfast+"=1", "XDG_CONFIG_HOME="+t.TempDir(), "TMPDIR="+t.TempDir())
 	out, err := process.StdoutPipe()
@@ -33,6 +34,7 @@ func startHoldfast(t *testing.T, args ...string) (process *exec.Cmd, out, errOut
 	if errOut, err = process.StderrPipe(); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := process.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -70,9 +72,11 @@ func TestServerOutlivesItsTerminal(t *testing.T) {
 	if code, _, errOut := execute(t, "", "coordinators", "bootstrap", "--data-dir", dir); code != 0 {
 		t.Fatal(errOut)
 	}
+
 	server, _, errOut := startHoldfast(t, "coordinator", "--id", "c1", "--data-dir", dir,
 		"--http-addr", address, "--peer-addr", peer, "--initial-cluster", "c1="+peer, "--config", config)
 	readUntil(t, errOut, "leadership changed")
+
 	if err := os.WriteFile(config, []byte("log-level: debug\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -83,6 +87,7 @@ func TestServerOutlivesItsTerminal(t *testing.T) {
 	}
 	hangUp()
 	readUntil(t, errOut, "level=DEBUG")
+
 	_ = errOut.Close()
 	hangUp() // the server logs a line without a reader
 	for range 3 {
@@ -92,6 +97,7 @@ func TestServerOutlivesItsTerminal(t *testing.T) {
 		}
 		_ = response.Body.Close()
 	}
+
 	if err := server.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}

@@ -31,6 +31,7 @@ Partitions    2 with 3 replicas each; a write needs 2 in sync
 Backups       no schedule
 
 `
+
 	for name, c := range map[string]struct {
 		verdict, want string
 		code          int
@@ -48,9 +49,11 @@ Backups       no schedule
 					{"id":"n1","state":"live","zone":"z","http_addr":"h:70","primaries":1,"replicas":2},
 					{"id":"n2","state":"live","membership":"draining","services":{"kv":"h:80"},"metadata":{"version":"1.2","role":"two words"}}]}`,
 					fmt.Sprintf(clusterJSON, "c1", "", "lagging"), c.verdict)}, http.StatusOK)
+
 				if code, out, errOut := execute(t, "", "status", "--server", server); code != c.code || out != head+c.want || errOut != "" {
 					t.Errorf("got exit code %d and\n%s%s\nwant %d and\n%s", code, out, errOut, c.code, head+c.want)
 				}
+
 				var got status.Status
 				if code, out, _ := execute(t, "", "status", "--json", "--server", server); code != c.code ||
 					json.Unmarshal([]byte(out), &got) != nil || len(got.Nodes) != 2 {

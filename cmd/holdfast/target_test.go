@@ -56,11 +56,13 @@ func (c computer) asMachine(t *testing.T, name string) computer {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	machine := newComputer(t)
 	dir := filepath.Join(machine.root, "etc")
 	if err := b.Install(dir, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	path := filepath.Join(dir, bundle.ConfigFile)
 	if content, err = os.ReadFile(path); err == nil {
 		err = os.WriteFile(path, bytes.ReplaceAll(content, []byte(bundle.MachineDir), []byte(dir)), 0o600)
@@ -96,20 +98,24 @@ func TestTargetOfClientCommands(t *testing.T) {
 	pods := newComputer(t, "shop --kubernetes prod")
 	named := one.asMachine(t, "shop-n1.tar")
 	numbered := newComputer(t, "shop 10.0.0.1").asMachine(t, "shop-n1.tar")
+
 	example := one.asMachine(t, "shop-n1.tar")
 	if err := os.RemoveAll(filepath.Join(example.root, "etc", "node")); err != nil {
 		t.Fatal(err)
 	}
+
 	handmade := one.asMachine(t, "shop-n1.tar")
 	config := []byte("node: {http-addr: '0.0.0.0:80', coordinators: 'a:1'}")
 	if err := os.WriteFile(filepath.Join(handmade.root, "etc", bundle.ConfigFile), config, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	withUserOf := func(machine computer, cluster string) computer {
 		machine.mustRun(t, "bundle", "create", cluster, "z", "--out", machine.root)
 		return machine
 	}
 	withDev := func(c computer) computer { return computer{c.root, true} }
+
 	for i, c := range []struct {
 		computer   computer
 		args, want string
@@ -195,6 +201,7 @@ func TestServersAcceptTheConfigurationOfBundles(t *testing.T) {
 			}
 			return line
 		}
+
 		node := parse("node").Node
 		if err := node.validateAddresses(node.HTTPAddr, node.PeerAddr); err != nil {
 			t.Error(err)
@@ -202,6 +209,7 @@ func TestServersAcceptTheConfigurationOfBundles(t *testing.T) {
 		if node.Zone != zone || node.ClusterName != "007" || node.RedisAddr == "" || node.Coordinators[0] != "[2001:db8::1]:7081" {
 			t.Errorf("got %+v", node)
 		}
+
 		coordinator := parse("coordinator").Coordinator
 		if coordinator.Partitions != 16 || coordinator.InitialCluster["c2"] != "no:7081" {
 			t.Errorf("got %+v", coordinator)

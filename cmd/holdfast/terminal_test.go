@@ -66,6 +66,7 @@ func TestSignalEndsWaitForInput(t *testing.T) {
 			}
 		})
 		t.Cleanup(server.Close)
+
 		for _, args := range [][]string{
 			{"put", "k", "-"}, {"remove", "n1", "--lost"}, {"recover", "partition", "1", "--allow-data-loss"}, {"recover", "map"},
 		} {
@@ -77,12 +78,14 @@ func TestSignalEndsWaitForInput(t *testing.T) {
 				<-reader.reading
 				interrupt()
 			}()
+
 			var errOut bytes.Buffer
 			if code := runInMemory(ctx, append(args, "--server", server.URL), reader, io.Discard, &errOut); code != exitNotApplied ||
 				!strings.Contains(errOut.String(), "interrupted") {
 				t.Errorf("%s: got exit code %d, want %d: %s", strings.Join(args, " "), code, exitNotApplied, errOut.String())
 			}
 		}
+
 		t.Cleanup(func() {
 			if confirmed.Load() {
 				t.Error("got a confirmed request, want none")

@@ -23,19 +23,23 @@ func TestWaitReadyWaitsForState(t *testing.T) {
 			}
 		}))
 		defer server.Close()
+
 		if code, out, errOut := execute(t, "", "wait-ready", "--server", server.URL); code != exitOK ||
 			asked.Load() != 3 || !strings.Contains(out, "the replicas are up to date") {
 			t.Errorf("got exit code %d after %d requests, want 0 after 3: %s%s", code, asked.Load(), out, errOut)
 		}
+
 		asked.Store(-1000)
 		if code, _, errOut := execute(t, "", "wait-ready", "--timeout", "300ms", "--server", server.URL); code != exitNotApplied ||
 			!strings.Contains(errOut, "not in sync") {
 			t.Errorf("timeout: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 		}
+
 		if code, _, errOut := execute(t, "", "wait-ready", "--server", newFakeNode(t, nil, http.StatusOK)); code != exitUsage ||
 			!strings.Contains(errOut, "--for ready") {
 			t.Errorf("coordinator: got exit code %d, want %d: %s", code, exitUsage, errOut)
 		}
+
 		for state, path := range map[string]string{"startup": "/startupz", "ready": "/readyz"} {
 			server := newFakeNode(t, map[string]string{"GET " + path: "ok"}, http.StatusOK)
 			if code, _, errOut := execute(t, "", "wait-ready", "--for", state, "--server", server); code != exitOK {

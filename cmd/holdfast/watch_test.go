@@ -48,6 +48,7 @@ func (n *watchedNode) serve(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, `{"version":1,"nodes":[%s]}`, strings.Join(nodes, ","))
 		return
 	}
+
 	var body map[string]any
 	json.NewDecoder(r.Body).Decode(&body)
 	n.got = append(n.got, body)
@@ -57,6 +58,7 @@ func (n *watchedNode) serve(w http.ResponseWriter, r *http.Request) {
 		n.streams = n.streams[1:]
 	}
 	n.mu.Unlock()
+
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	io.WriteString(w, stream)
 	http.NewResponseController(w).Flush()
@@ -143,6 +145,7 @@ func TestWatchInJSON(t *testing.T) {
 		if out != want {
 			t.Errorf("got %s, want %s", out, want)
 		}
+
 		if got := fmt.Sprint(n.got[0]); got != "map[key:a]" {
 			t.Errorf("got request %s, want one for the key", got)
 		}

@@ -110,6 +110,7 @@ func TestServersCanUseTheirBundles(t *testing.T) {
 	c := newComputer(t)
 	c.create(Request{Hosts: []string{"10.0.0.1", "[2001:DB8:0::2]", "DB3.example"}})
 	c.create(Request{Hosts: []string{"2001:db8::4"}})
+
 	for i, host := range []string{"10.0.0.1", "2001:db8::2", "db3.example", "2001:db8::4"} {
 		dir := filepath.Join(t.TempDir(), "holdfast")
 		b := c.read(fmt.Sprintf("shop-n%d.tar", i+1))
@@ -120,10 +121,12 @@ func TestServersCanUseTheirBundles(t *testing.T) {
 		} else if b.Config.Coordinator != nil {
 			t.Error("the added machine has a coordinator")
 		}
+
 		want := []string{"https://10.0.0.1:7080", "https://[2001:db8::2]:7080", "https://db3.example:7080"}
 		if got := b.Config.CoordinatorURLs(); !slices.Equal(got, want) {
 			t.Errorf("%s: got the coordinators %q, want %q", host, got, want)
 		}
+
 		modes := map[string]string{"holdfast": "0755", ConfigFile: "0644", "node": "0700", "coordinator": "0700"}
 		for name, content := range snapshot(t, filepath.Dir(dir)) {
 			want, ok := modes[filepath.Base(name)]
@@ -135,9 +138,11 @@ func TestServersCanUseTheirBundles(t *testing.T) {
 			}
 		}
 	}
+
 	if node := c.read("shop-n3.tar").Config.Node; node.PeerAddr != ":7071" || node.AdvertisePeerAddr != "db3.example:7071" {
 		t.Errorf("got %+v, want a node that listens on all interfaces, and advertises its name", node)
 	}
+
 	mustOpen(t, c.path("config/holdfast/shop"), certs.Client, "admin")
 	other := t.TempDir()
 	must(t, c.read("shop-admin.tar").Install(filepath.Join(other, "shop"), nil))
@@ -189,6 +194,7 @@ func TestRejectedRequestsChangeNothing(t *testing.T) {
 	c.create(Request{Name: "pods", Namespace: "prod"})
 	_, err := ca.Create(c.path("foreign/ca.key"), "shop", ca.DefaultLifetime)
 	must(t, err, os.WriteFile(c.path("out/file"), nil, 0o600), os.WriteFile(c.path("out/taken-n2.tar"), nil, 0o600))
+
 	hosts := strings.Fields
 	for want, r := range map[string]Request{
 		"cluster name \"../x\"":            {Name: "../x", Hosts: threeHosts},
@@ -287,6 +293,7 @@ func TestRotationOfTheCA(t *testing.T) {
 	must(t, c.read("shop-n1.tar").Install(machine, nil), os.WriteFile(filepath.Join(machine, ConfigFile), []byte("edited"), 0o644))
 	next, err := ca.Create(c.path("ca2/ca.key"), "shop", ca.DefaultLifetime)
 	must(t, err)
+
 	for i, step := range []func() error{
 		func() error {
 			return os.WriteFile(own+"/ca.crt", append(readFile(t, own+"/ca.crt"), next.CertificatePEM()...), 0o600)
@@ -302,6 +309,7 @@ func TestRotationOfTheCA(t *testing.T) {
 		mustOpen(t, machine+"/coordinator", certs.Coordinator, "c1")
 		mustOpen(t, own, certs.Client, "admin")
 	}
+
 	if !bytes.Equal(readFile(t, machine+"/node/ca.crt"), next.CertificatePEM()) || string(readFile(t, filepath.Join(machine, ConfigFile))) != "edited" {
 		t.Error("the machine still trusts the old CA, or has lost its configuration")
 	}
@@ -346,6 +354,7 @@ func TestDamagedBundlesAreRejected(t *testing.T) {
 		return files.encode()
 	}
 	second := c.read("shop-n2.tar").files
+
 	for want, content := range map[string][]byte{
 		"want a .tar file":       []byte("no archive"),
 		"it has neither":         archive{"other": nil}.encode(),
@@ -382,6 +391,7 @@ func TestSecretsOfKubernetes(t *testing.T) {
 				break
 			}
 			must(t, err)
+
 			name := strings.TrimPrefix(secret.Metadata["name"], "holdfast-")
 			names = append(names, name)
 			role := certs.Client
@@ -390,6 +400,7 @@ func TestSecretsOfKubernetes(t *testing.T) {
 				role = certs.Role(kind)
 				hosts = []string{name + ".holdfast-peers.prod.svc", "holdfast.prod.svc.cluster.local", "127.0.0.1", "kv.example"}
 			}
+
 			dir := t.TempDir()
 			certificate, key := certs.Files(role)
 			for from, to := range map[string]string{"ca.crt": certs.CAFile, "tls.crt": certificate, "tls.key": key} {
@@ -398,6 +409,7 @@ func TestSecretsOfKubernetes(t *testing.T) {
 			}
 			mustOpen(t, dir, role, name, hosts...)
 		}
+
 		if got := strings.Join(names, " "); got != step.want {
 			t.Errorf("got the secrets %s, want %s", got, step.want)
 		}
@@ -415,6 +427,7 @@ nodes: [{id: n2, host: b, zone: z}]
 last-node: 2
 kubernetes: {namespace: prod, nodes: 3, hosts: [c]}
 `))
+
 	want := &Cluster{
 		Name: "shop", Partitions: 64, LastNode: 2,
 		Coordinators: []Server{{ID: "c1", Host: "a"}},

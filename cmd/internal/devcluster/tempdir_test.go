@@ -15,6 +15,7 @@ func TestTempDirsOfKilledClustersAreRemoved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	killed := filepath.Join(parent, lockedDirPrefix+"killed")
 	other := filepath.Join(parent, lockedDirPrefix+"other")
 	for _, dir := range []string{killed, other} {
@@ -25,6 +26,7 @@ func TestTempDirsOfKilledClustersAreRemoved(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(killed, lockFile), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	_, removeNext, err := CreateTempDir(parent)
 	if err != nil {
 		t.Fatal(err)
@@ -34,6 +36,7 @@ func TestTempDirsOfKilledClustersAreRemoved(t *testing.T) {
 			t.Errorf("%s: got %v, want exists=%v", dir, err, want)
 		}
 	}
+
 	if err := remove(); err != nil {
 		t.Error(err)
 	}

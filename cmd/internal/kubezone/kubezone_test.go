@@ -21,6 +21,7 @@ func TestLookup(t *testing.T) {
 	}))
 	defer server.Close()
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+
 	for _, c := range []struct {
 		name, machine, token string
 		ca                   []byte

@@ -135,10 +135,12 @@ func TestBlockedReaderDoesNotBlockLogger(t *testing.T) {
 	reader, writer := io.Pipe()
 	timeout := time.AfterFunc(30*time.Second, func() { _ = reader.Close() }) // the timer ends a test that fails
 	defer timeout.Stop()
+
 	log := New(writer, slog.LevelInfo, false)
 	for i := range 3 * maxBuffered / 1000 {
 		log.Info("event", "node", i, "text", strings.Repeat("x", 1000))
 	}
+
 	read := make(chan string)
 	go func() {
 		var all strings.Builder
@@ -157,6 +159,7 @@ func TestBlockedReaderDoesNotBlockLogger(t *testing.T) {
 	if all := <-read; !strings.Contains(all, "node=0") || !strings.Contains(all, "lines=") {
 		t.Errorf("got %.300s, want the first line and the number of lost lines", all)
 	}
+
 	log.Close()
 	_ = writer.Close()
 	<-read

@@ -13,6 +13,7 @@ func TestCgroupMemoryLimit(t *testing.T) {
 		v1 = "33 32 0:29 / /sys/fs/cgroup/memory rw,nosuid shared:8 - cgroup cgroup rw,memory\n" +
 			"34 32 0:30 / /sys/fs/cgroup/cpu rw,nosuid shared:9 - cgroup cgroup rw,cpu\n"
 	)
+
 	for name, test := range map[string]struct {
 		group, mounts string
 		limits        map[string]string
@@ -39,6 +40,7 @@ func TestCgroupMemoryLimit(t *testing.T) {
 			for path, text := range test.limits {
 				files[filepath.Join("sys/fs/cgroup", path)] = text
 			}
+
 			for path, text := range files {
 				path = filepath.Join(root, path)
 				if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -51,11 +53,13 @@ func TestCgroupMemoryLimit(t *testing.T) {
 			if err := os.Symlink("12", filepath.Join(root, "proc/self")); err != nil {
 				t.Fatal(err)
 			}
+
 			if got, err := cgroupMemoryLimit(root); got != test.want || err != nil {
 				t.Errorf("got %d, %v, want %d", got, err, test.want)
 			}
 		})
 	}
+
 	if _, err := cgroupMemoryLimit("/"); err != nil {
 		t.Errorf("this machine's own limit: %v", err)
 	}

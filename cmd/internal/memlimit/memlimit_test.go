@@ -65,10 +65,12 @@ func TestBudgetsFitMemoryLimit(t *testing.T) {
 		if (err != nil) != test.wantErr || c.MemtableSize/testMiB != test.want {
 			t.Errorf("%s: got a memtable of %d MiB and error %v, want %d MiB and error %v", name, c.MemtableSize/testMiB, err, test.want, test.wantErr)
 		}
+
 		sum := c.LearnerMemory + c.Limits.RequestMemory + c.Limits.ResponseMemory + 2*c.InboxBytes
 		if err == nil && test.limit != 0 && sum > test.limit*testMiB*3/4 {
 			t.Errorf("%s: got budgets of %d MiB, want at most 3/4 of the limit", name, sum/testMiB)
 		}
+
 		c.NodeID = "n1"
 		c.DataDir = "d"
 		c.Coordinators = []string{"c1:1"}

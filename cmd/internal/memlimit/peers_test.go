@@ -46,11 +46,13 @@ func TestGrowingClusterRaisesSoftLimit(t *testing.T) {
 		if err := FitBudgets(&c, test.limit, 20); err != nil {
 			t.Fatal(err)
 		}
+
 		got := softLimit(&c, test.limit, 20)
 		want := got + 100*peerMemory
 		if test.wantWarnings > 0 {
 			want = got // the limit has no room left
 		}
+
 		onMap := followClusterSize(c, test.limit, 20, func(bytes int64) { got = bytes })
 		for _, nodes := range []int{3, 20, 120, 120, 30} {
 			onMap(&partition.Map{Nodes: make([]partition.Node, nodes)})
