@@ -48,6 +48,7 @@ func TestTokenHasPermissionsOfItsRole(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, test := range []struct {
 		check   func() error
 		missing string // "" if allowed
@@ -79,6 +80,7 @@ func TestCredentials(t *testing.T) {
 	policy, token, expiring := testPolicy(t)
 	policy = mustApply(t, policy, RevokeCertificate{Revocation{Subject: "ab12"}})
 	policy = mustApply(t, policy, RevokeCertificate{Revocation{Subject: "client/old"}})
+
 	for _, test := range []struct {
 		text string
 		at   Time
@@ -92,6 +94,7 @@ func TestCredentials(t *testing.T) {
 			t.Errorf("%q: got %v, want %v", test.text, err, test.want)
 		}
 	}
+
 	for _, test := range []struct {
 		policy   *Policy
 		identity Identity
@@ -114,9 +117,11 @@ func TestCredentials(t *testing.T) {
 			t.Errorf("%+v: got role %q, %v, want %q, %v", test.identity, c.Role(), err, test.role, test.want)
 		}
 	}
+
 	if _, err := (*Policy)(nil).AuthenticateToken(token, now); !errors.Is(err, ErrNoPolicy) {
 		t.Errorf("a token without a policy: got %v, want %v", err, ErrNoPolicy)
 	}
+
 	c, err := policy.Authenticate(Identity{Name: "client/other"}, now)
 	if err != nil || c.CheckKey(Read, "a") == nil || c.CheckPrefix(List, "") == nil ||
 		c.CheckCapability(View) == nil || c.CheckCapability(NoCapability) != nil {
@@ -132,6 +137,7 @@ func TestRenew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	narrowed := mustApply(t, policy, SetRole{Role{Name: "reader", Grants: []Grant{{"a/b/", Read}}}})
 	if renewed, err := narrowed.Renew(&caller, now); err != nil || renewed.CheckKey(Read, "a/x") == nil || renewed.CheckKey(Read, "a/b/x") != nil {
 		t.Errorf("narrowed role: got %+v, %v, want only the new permissions", renewed, err)
@@ -139,10 +145,12 @@ func TestRenew(t *testing.T) {
 	if caller.CheckKey(Read, "a/x") != nil {
 		t.Error("the change affected a caller of the old policy")
 	}
+
 	revoked := mustApply(t, policy, RevokeToken{caller.name})
 	if _, err := revoked.Renew(&caller, now); !errors.Is(err, ErrBadToken) {
 		t.Errorf("revoked token: got %v, want %v", err, ErrBadToken)
 	}
+
 	short, err := policy.AuthenticateToken(expiring, now)
 	if err != nil {
 		t.Fatal(err)
@@ -150,6 +158,7 @@ func TestRenew(t *testing.T) {
 	if _, err := policy.Renew(&short, short.ExpiresAt()); !errors.Is(err, ErrExpired) {
 		t.Errorf("expired token: got %v, want %v", err, ErrExpired)
 	}
+
 	user, err := policy.Authenticate(Identity{Name: "client/ci"}, now)
 	if err != nil {
 		t.Fatal(err)
@@ -260,6 +269,7 @@ func TestEncodeAndSignature(t *testing.T) {
 	policy = mustApply(t, policy, SetRole{Role{Name: "binary", Grants: []Grant{{"\xff\xfe", Read}, {"", List}}}})
 	key := SigningKey{7}
 	policy = policy.Signed(key)
+
 	text, err := policy.Encode()
 	if err != nil {
 		t.Fatal(err)
@@ -268,6 +278,7 @@ func TestEncodeAndSignature(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, policy) {
 		t.Fatalf("got %+v, %v\nwant %+v", got, err, policy)
 	}
+
 	if !got.HasSignature(key) || got.HasSignature(SigningKey{8}) {
 		t.Error("the signature does not depend on the key alone")
 	}
@@ -275,6 +286,7 @@ func TestEncodeAndSignature(t *testing.T) {
 	if got.HasSignature(key) {
 		t.Error("a changed policy still has the signature")
 	}
+
 	for _, bad := range []string{
 		"", "{}{}", `{"version":1,"other":2}`,
 		`{"roles":[{"name":"x","grants":[{"verbs":["read"]}]}]}`,
@@ -299,6 +311,7 @@ func TestCertificateSubjects(t *testing.T) {
 			t.Errorf("%s: got %q with the text %s, %v, want %+v", text, string(got), got, err, want)
 		}
 	}
+
 	for text, want := range map[string]string{
 		"c1": "coordinator/c1 or node/c1 for a process, or 0xc1", "123456789abcdef": "0x123456789abcdef",
 		"n3": "node/n3", "0x": "ROLE/NAME", "ab/c1": "ROLE/NAME", "": "ROLE/NAME",
@@ -353,6 +366,7 @@ func TestKeepsPermissions(t *testing.T) {
 		}
 		start = next
 	}
+
 	for _, c := range []struct {
 		change Change
 		now    Time

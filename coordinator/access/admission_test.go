@@ -43,6 +43,7 @@ func TestAdmissionToFullPolicy(t *testing.T) {
 		if err != nil {
 			continue
 		}
+
 		next, err := p.Apply(test.change, 1, at)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)

@@ -22,6 +22,7 @@ func TestGrantsStayInTheirDatabase(t *testing.T) {
 	} {
 		expand := strings.NewReplacer("DB", ".holdfast/db").Replace
 		c := Caller{role: &Role{Grants: []Grant{{Prefix: expand(grant), Verbs: Read}}}}
+
 		var allowed []string
 		for target := range strings.FieldsSeq(all) {
 			err := c.CheckKey(Read, expand(target))
@@ -37,6 +38,7 @@ func TestGrantsStayInTheirDatabase(t *testing.T) {
 				allowed = append(allowed, target)
 			}
 		}
+
 		if got := strings.Join(allowed, " "); got != want {
 			t.Errorf("a grant for %q: got %q, want %q", grant, got, want)
 		}

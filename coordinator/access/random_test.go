@@ -17,6 +17,7 @@ var (
 func drawChange(t *rapid.T) Change {
 	name := func(label string) string { return rapid.SampledFrom(names).Draw(t, label) }
 	role := func() string { return rapid.SampledFrom(append(names, "viewer")).Draw(t, "role") }
+
 	switch rapid.IntRange(0, 8).Draw(t, "change") {
 	case 0:
 		return SetUser{User{name("user"), role()}}
@@ -71,6 +72,7 @@ func TestRandomChanges(t *testing.T) {
 			if rejection != nil {
 				continue
 			}
+
 			policy = next // Apply has validated it
 			text, err := policy.Encode()
 			if err != nil {
@@ -80,12 +82,14 @@ func TestRandomChanges(t *testing.T) {
 				t.Fatalf("got %+v, %v, want %+v", got, err, policy)
 			}
 		}
+
 		user := rapid.SampledFrom(names).Draw(t, "client")
 		key := rapid.SampledFrom(prefixes).Draw(t, "key") + rapid.SampledFrom([]string{"", "/", "z"}).Draw(t, "rest")
 		c, err := policy.Authenticate(Identity{Name: "client/" + user}, now)
 		if err != nil && !errors.Is(err, ErrRevoked) {
 			t.Fatal(err)
 		}
+
 		for verb := Read; err == nil && verb <= Watch; verb <<= 1 {
 			want := allows(policy, user, verb, key)
 			if c.CheckKey(verb, key) == nil != want || c.CheckPrefix(verb, key) == nil != want {
@@ -115,11 +119,13 @@ func FuzzDecode(f *testing.F) {
 	}
 	f.Add(text)
 	f.Add([]byte(`{"version":1}`))
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		policy, err := Decode(text)
 		if err != nil {
 			return
 		}
+
 		again, err := policy.Encode()
 		if err != nil {
 			t.Fatal(err)

@@ -117,6 +117,7 @@ func TestChangesThatConcernSubjects(t *testing.T) {
 		return i
 	}
 	revoke := func(name string) Change { return RevokeCertificate{Revocation{Subject: name}} }
+
 	newKey := PublicKey{ID: "1", JWK: "new"}
 	p, _ := admitAll(&Policy{}, roleWith("web", "u/$sub/"), roleWith("other"), SetIssuer{web})
 	ada := signIn(t, p, "web", "ada@x")
@@ -157,6 +158,7 @@ func TestChangesThatConcernSubjects(t *testing.T) {
 		if err != nil {
 			continue
 		}
+
 		if _, err := next.Renew(ada, 1); (err != nil) != test.signsOut {
 			t.Errorf("after %+v: got %v, want signed out: %t", test.change, err, test.signsOut)
 		}

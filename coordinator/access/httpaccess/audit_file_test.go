@@ -34,6 +34,7 @@ func TestAuditLogOnFullDisk(t *testing.T) {
 		Logger:       slog.New(slog.NewTextHandler(&logged, nil)),
 		OnAuditError: func() { lost++ },
 	}), nil))
+
 	audit.Info("torn")
 	audit.Info("lost")
 	disk.room = 1000

@@ -17,6 +17,7 @@ func TestCallerLearnsItsPermissions(t *testing.T) {
 	s.routes.Add("GET /caller", Identified, s.ServeCaller)
 	open := httptest.NewRecorder()
 	(*Authorizer)(nil).ServeCaller(open, httptest.NewRequest("GET", "/caller", http.NoBody))
+
 	for want, got := range map[string]*httptest.ResponseRecorder{
 		`{"authorization":false,"credential":"none","subject":"","role":"",` +
 			`"capability":"admin","grants":[{"prefix":"","verbs":["read","write","list","watch"]}]}`: open,

@@ -50,6 +50,7 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
+
 	s.routes = s.Routes(s.router, http.NotFound)
 	ok := func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "ok") }
 	for route, permission := range map[string]Permission{
@@ -67,6 +68,7 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 		}
 		ok(w, r)
 	})
+
 	token, text := access.NewToken(access.TokenRandomness{1})
 	token.Role = "reader"
 	s.token = text
@@ -151,6 +153,7 @@ func TestPermissionsOfRoutes(t *testing.T) {
 			t.Errorf("%s %s: got %v and %s, want WWW-Authenticate only with 401, and no secret", test.method, test.path, w.Header(), w.Body)
 		}
 	}
+
 	if log := s.logged() + s.audited(t); strings.Contains(log, s.token[12:]) {
 		t.Errorf("a log has the secret: %s", log)
 	}
@@ -162,6 +165,7 @@ func TestCertificatesAndTokens(t *testing.T) {
 	as := func(name string) func(*http.Request) {
 		return func(r *http.Request) { *r = *r.WithContext(WithIdentity(r.Context(), access.Identity{Name: name})) }
 	}
+
 	for _, test := range []struct {
 		identity, path, authorization string
 		status                        int
@@ -174,6 +178,7 @@ func TestCertificatesAndTokens(t *testing.T) {
 			t.Errorf("%+v: got %d %s, want %d", test, w.Code, w.Body, test.status)
 		}
 	}
+
 	s.Authorizer.policy.Store(nil) // the server has no policy, as after its start
 	for identity, want := range map[string]int{"client/admin": 200, "client/ci": 503} {
 		if w := s.do("GET", "/kv/b", "", as(identity)); w.Code != want {
@@ -192,6 +197,7 @@ func TestAuthorizationOff(t *testing.T) {
 	if a != nil || err != nil {
 		t.Fatalf("got %v, %v, want nil", a, err)
 	}
+
 	called := false
 	a.Require(CanAdmin, func(_ http.ResponseWriter, r *http.Request) {
 		s := a.Session(r)
@@ -203,6 +209,7 @@ func TestAuthorizationOff(t *testing.T) {
 	if !called {
 		t.Error("something is not allowed")
 	}
+
 	a.SetPolicy(nil)
 	a.ConfirmPolicy(time.Now())
 	a.Close()
@@ -225,6 +232,7 @@ func TestFollow(t *testing.T) {
 			}
 			return ctx
 		}
+
 		check := func(ctx context.Context, want error) {
 			t.Helper()
 			var denied *access.DeniedError
@@ -232,12 +240,15 @@ func TestFollow(t *testing.T) {
 				t.Errorf("got cause %v, want %v", got, want)
 			}
 		}
+
 		narrowed := follow()
 		s.change(t, access.SetUser{User: access.User{Name: "x", Role: "viewer"}})
 		check(narrowed, nil)
+
 		wide := s.policy.Roles[0]
 		s.change(t, access.SetRole{Role: access.Role{Name: "reader", Grants: []access.Grant{{Prefix: "a/b", Verbs: access.Watch}}}})
 		check(narrowed, &access.DeniedError{})
+
 		s.change(t, access.SetRole{Role: wide})
 		expired := follow()
 		check(expired, nil)
@@ -247,6 +258,7 @@ func TestFollow(t *testing.T) {
 		if w := s.do("GET", "/kv/a/x", "Bearer "+s.token); w.Code != 401 || !strings.Contains(w.Body.String(), "expired") {
 			t.Errorf("got %d %s, want 401 because the token has expired", w.Code, w.Body)
 		}
+
 		if n := len(s.longRequests); n != 0 {
 			t.Errorf("got %d long-running requests left, want 0", n)
 		}
@@ -289,6 +301,7 @@ func TestWrongTokensAreDelayed(t *testing.T) {
 			s.do("GET", "/nodes/1", authorization)
 			return time.Since(begin)
 		}
+
 		for i := range freeFailures + 2 {
 			if got, want := elapsed("Bearer wrong"), failureDelay*time.Duration(min(1, max(0, i-freeFailures+1))); got != want {
 				t.Errorf("wrong token %d: got a delay of %v, want %v", i+1, got, want)
@@ -297,12 +310,14 @@ func TestWrongTokensAreDelayed(t *testing.T) {
 				t.Errorf("valid token after %d wrong ones: got a delay of %v", i+1, got)
 			}
 		}
+
 		if got := elapsed(""); got != 0 {
 			t.Errorf("without a token: got a delay of %v", got)
 		}
 		if n := strings.Count(s.logged(), "\n"); n != 1 {
 			t.Errorf("got %d log lines, want one for the first wrong token: %s", n, s.logged())
 		}
+
 		<-time.After(denialWindow)
 		synctest.Wait()
 		if got := s.logged(); !strings.Contains(got, "requests=12") {
@@ -321,6 +336,7 @@ func TestAuditLog(t *testing.T) {
 		*r = *r.WithContext(WithIdentity(r.Context(), access.Identity{Name: "client/admin", Serial: "3f9a"}))
 		r.Header.Set("Holdfast-Operation-Id", "op-1")
 	}
+
 	s.do("POST", "/operate", "", admin)
 	s.do("GET", "/view", "", admin)
 	if got := s.audited(t); strings.Count(got, "\n") != 1 ||
@@ -328,6 +344,7 @@ func TestAuditLog(t *testing.T) {
 			`"method":"POST","path":"/operate","serial":"3f9a","operation":"op-1","status":200`) {
 		t.Errorf("got %s, want one line for the command", got)
 	}
+
 	before := len(s.audited(t))
 	for range auditedDenials + 5 {
 		s.do("GET", "/kv/secret", "Bearer "+s.token)
@@ -364,6 +381,7 @@ func TestAuditedDenials(t *testing.T) {
 	s.change(t, access.RevokeToken{ID: id})
 	denial := &httpguard.ErrorResponse{Code: "wrong-host", Detail: "no such host"}
 	r := httptest.NewRequest("POST", "/v1/tokens/"+s.token+"/revoke", http.NoBody)
+
 	for _, test := range []struct {
 		do   func()
 		want string
@@ -380,6 +398,7 @@ func TestAuditedDenials(t *testing.T) {
 			t.Errorf("got %s, want %s", s.audited(t)[before:], test.want)
 		}
 	}
+
 	if secret := s.token[strings.LastIndexByte(s.token, '_')+1:]; strings.Contains(s.audited(t)+s.logged(), secret) {
 		t.Errorf("a log has the secret of a token: %s%s", s.audited(t), s.logged())
 	}
@@ -430,23 +449,28 @@ func TestPolicyTimeout(t *testing.T) {
 				t.Errorf("%s: got %d %s, want %d", when, w.Code, w.Body, want)
 			}
 		}
+
 		var requests []context.Context // long-running requests: one with the token, and one with a certificate
 		s.routes.Add("GET /watch", PerKey, func(_ http.ResponseWriter, r *http.Request) {
 			ctx, end := s.Session(r).Follow(context.Background(), func(*access.Caller) error { return nil })
 			t.Cleanup(end)
 			requests = append(requests, ctx)
 		})
+
 		check("never confirmed", 503)
+
 		s.ConfirmPolicy(time.Now())
 		s.do("GET", "/watch", "Bearer "+s.token)
 		s.do("GET", "/watch", "", func(r *http.Request) {
 			*r = *r.WithContext(WithIdentity(r.Context(), access.Identity{Name: "client/admin"}))
 		})
+
 		<-time.After(time.Minute)
 		check("confirmed a minute ago", 200)
 		if err := errors.Join(LostPermission(requests[0]), LostPermission(requests[1])); err != nil {
 			t.Errorf("confirmed a minute ago: a long-running request ended: %v", err)
 		}
+
 		<-time.After(time.Millisecond)
 		check("confirmed earlier", 503)
 		<-time.After(2 * time.Second)

@@ -36,15 +36,18 @@ func TestOpen(t *testing.T) {
 			t.Errorf("%+v: got %q, %v, want %q, %v", test.client, got.Name(), err, test.name, test.err)
 		}
 	}
+
 	session, _ := s.Open(t.Context(), withToken(s.token))
 	session.SetCommand("get")
 	if session.CheckKey(access.Read, "a/1") != nil || session.CheckKey(access.Read, "b") == nil {
 		t.Error("the session lacks the permissions of its role, or has others")
 	}
+
 	const want = `"caller":"token/aeaaaaaa","addr":"192.0.2.1","protocol":"redis","command":"get"`
 	if got := s.audited(t); strings.Count(got, "\n") != 4 || !strings.Contains(got, want) || strings.Contains(got, s.token[12:]) {
 		t.Errorf("got %s, want 4 denials, %s, and no secret", got, want)
 	}
+
 	if got, err := (*Authorizer)(nil).Open(t.Context(), Client{}); got != nil || err != nil {
 		t.Errorf("without authorization: got %v, %v, want nil, nil", got, err)
 	}
@@ -84,10 +87,13 @@ func TestSessionHasNoPermissionsAfterFailedRenew(t *testing.T) {
 				t.Errorf("%s: got %v, read %v, view %v, want permissions: %v", when, err, session.MayRead("a/1"), session.MayView(), want)
 			}
 		}
+
 		<-time.After(2 * time.Minute)
 		check("with an old policy", false)
+
 		s.ConfirmPolicy(time.Now())
 		check("with a confirmed policy", true)
+
 		s.change(t, access.RevokeToken{ID: "aeaaaaaa"})
 		check("after the revocation", false)
 		check("at the next command", false)

@@ -46,12 +46,14 @@ func TestVerify(t *testing.T) {
 	foreign := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	ed := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	rs := must(rsa.GenerateKey(rand.Reader, minRSABits))
+
 	keys := must(ParseKeys(keySet(
 		jose.JSONWebKey{KeyID: "ec", Key: ec.Public()},
 		jose.JSONWebKey{KeyID: "ec2", Key: ec.Public()},
 		jose.JSONWebKey{KeyID: "ed", Key: ed.Public()},
 		jose.JSONWebKey{KeyID: "rs", Key: rs.Public()},
 	))).Keys
+
 	foreignKeys := must(ParseKeys(keySet(jose.JSONWebKey{KeyID: "ec", Key: foreign.Public()}))).Keys
 	policy := &access.Policy{Issuers: []access.Issuer{
 		{Name: "other", Audience: "hf", Role: "other", Keys: foreignKeys},
@@ -70,6 +72,7 @@ func TestVerify(t *testing.T) {
 	replacing := func(old, new string) string {
 		return sign(jose.ES256, ec, header{"kid": "ec"}, strings.Replace(valid, old, new, 1))
 	}
+
 	good := replacing("", "")
 	parts := strings.Split(good, ".")
 	ownKey := header{"kid": "ec", "jwk": jose.JSONWebKey{Key: foreign.Public()}}
