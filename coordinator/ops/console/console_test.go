@@ -39,6 +39,7 @@ func base(t *testing.T) string {
 func TestPaths(t *testing.T) {
 	t.Parallel()
 	files := base(t)
+
 	for _, test := range []struct {
 		method, path         string
 		status               int
@@ -68,6 +69,7 @@ func TestPolicy(t *testing.T) {
 	t.Parallel()
 	const rest = "; img-src data:; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'"
 	unnamed := []string{"'self'", "*:*/console/"}
+
 	for _, test := range []struct {
 		scheme, host string
 		sources      []string
@@ -80,6 +82,7 @@ func TestPolicy(t *testing.T) {
 		for _, source := range test.sources {
 			want = append(want, "default-src 'none'; script-src "+source+"; style-src "+source+rest)
 		}
+
 		got := request("GET", test.scheme+"://other/", func(r *http.Request) { r.Host = test.host }).Header()["Content-Security-Policy"]
 		if !slices.Equal(got, want) {
 			t.Errorf("Host %q: got %q, want %q", test.host, got, want)
@@ -93,6 +96,7 @@ func TestCompression(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for accepted, compresses := range map[string]bool{"": false, "br": false, "gzip;q=0": false, "gzip; q=0.0": false, "br, gzip": true, "GZIP;q=0.5": true} {
 		w := request("GET", base(t)+"/app.js", func(r *http.Request) { r.Header.Set("Accept-Encoding", accepted) })
 		var body io.Reader = w.Body
@@ -101,6 +105,7 @@ func TestCompression(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		got, err := io.ReadAll(body)
 		if h := w.Header(); err != nil || !bytes.Equal(got, want) || (h.Get("Content-Encoding") == "gzip") != compresses || h.Get("Vary") != "Accept-Encoding" {
 			t.Errorf("Accept-Encoding %q: got %d bytes with %v, %v, want the file", accepted, len(got), h, err)

@@ -40,6 +40,7 @@ func TestNoDestructiveAdviceFromUnknownState(t *testing.T) {
 			if len(s.m.Nodes) == 0 {
 				continue
 			}
+
 			forget(s)
 			for _, f := range diagnose(&s.facts).Findings {
 				if text := sentences(f.Detail, f.ToDo, f.Wait); destructiveCommand.MatchString(text) {
@@ -74,6 +75,7 @@ func TestNodesAreInNaturalOrder(t *testing.T) {
 	s := healthyScene()
 	s.m.Nodes = slices.Insert(s.m.Nodes, 1, partition.Node{ID: "n10"}) // the map sorts by bytes
 	s.unreachable = []partition.NodeID{"n10", "n2"}
+
 	d := diagnose(&s.facts)
 	var ids []partition.NodeID
 	for i := range d.Nodes {
@@ -85,6 +87,7 @@ func TestNodesAreInNaturalOrder(t *testing.T) {
 	if title := d.Findings[0].Title; !strings.Contains(title, "n2 and n10") {
 		t.Errorf("got %q, want n2 before n10", title)
 	}
+
 	if got := list([]string{"n10", "n9"}); got != "n9 and n10" {
 		t.Errorf("got %q", got)
 	}

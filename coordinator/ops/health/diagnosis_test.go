@@ -40,6 +40,7 @@ func healthyScene() *scene {
 	s.self = "n1"
 	s.nodeResponses = map[string]response[status.Report]{}
 	s.coordinators = map[string]response[CoordinatorReport]{}
+
 	for i := range 4 {
 		id := partition.NodeID(fmt.Sprint("n", i+1))
 		s.m.Nodes = append(s.m.Nodes, partition.Node{ID: id, HTTPAddr: fmt.Sprintf("10.0.0.%d:7070", i+1), PeerAddr: fmt.Sprintf("10.0.0.%d:7071", i+1)})
@@ -47,6 +48,7 @@ func healthyScene() *scene {
 		expiry := status.CertificateExpiry{Own: s.now.Add(365 * day)}
 		s.nodeResponses[string(id)] = response[status.Report]{value: &status.Report{Node: id, Stats: stats, Certificates: expiry}}
 	}
+
 	for i := range 4 {
 		p := partition.Configuration{ID: partition.ID(i), MinInSync: 2, Primary: s.m.Nodes[(i+1)%4].ID}
 		for _, n := range slices.Delete(slices.Clone(s.m.Nodes), i, i+1) {
@@ -54,6 +56,7 @@ func healthyScene() *scene {
 		}
 		s.m.Partitions = append(s.m.Partitions, p)
 	}
+
 	coordinators := []mapjson.Coordinator{
 		{ID: "c1", HTTPAddr: "10.0.1.1:7080", State: "leader"}, {ID: "c2", HTTPAddr: "10.0.1.2:7080", State: "follower"}, {ID: "c3", State: "follower"},
 	}
@@ -64,6 +67,7 @@ func healthyScene() *scene {
 		return stateLive
 	}}
 	s.local.Cluster.Security = mapjson.SecurityTLS
+
 	s.leader = &CoordinatorReport{
 		ID: "c1", Cluster: mapjson.ClusterOf(s.m, "c1", slices.Clone(coordinators)), Nodes: mapjson.NodesOf(s.m, s.local.NodeState).Nodes,
 		ReplaceAfter: mapjson.Seconds(5 * time.Minute),
@@ -678,12 +682,14 @@ func TestFindingsSayWhatToDo(t *testing.T) {
 	t.Parallel()
 	runbooks := readDocument(t, "operate/runbooks.md")
 	reference := readDocument(t, "reference/http-api.md")
+
 	for name, c := range findingCases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := healthyScene()
 			c.change(s)
 			d := diagnose(&s.facts)
+
 			var findings []string
 			var text string
 			for _, f := range d.Findings {
@@ -699,6 +705,7 @@ func TestFindingsSayWhatToDo(t *testing.T) {
 					t.Errorf("docs/reference/http-api.md lacks the code %s", f.Code)
 				}
 			}
+
 			t.Log(text)
 			if got := strings.Join(findings, ", "); got != c.findings {
 				t.Errorf("got findings %q, want %q", got, c.findings)
@@ -711,6 +718,7 @@ func TestFindingsSayWhatToDo(t *testing.T) {
 			if strings.Contains(text, "%!") || strings.Count(text, "`")%2 != 0 {
 				t.Error("the findings have a broken format")
 			}
+
 			isDegraded := strings.Contains(c.findings, "warning") || strings.Contains(c.findings, "critical")
 			if d.IsDegraded() != isDegraded || (d.Summary == "") != isDegraded {
 				t.Errorf("got degraded %v and summary %q, want degraded %v", d.IsDegraded(), d.Summary, isDegraded)
@@ -801,6 +809,7 @@ func TestFindingsKeepTheirStartsWithoutCoordinators(t *testing.T) {
 	s.m.Rebalance.Paused = true
 	want := map[string]time.Time{"node-down": s.now.Add(-time.Hour), "moves-paused": s.now, "no-leader": s.now.Add(-3 * time.Minute)}
 	s.leader.Conditions = []Condition{{"node-down", "n3", s.now.Add(-day)}, {"node-down", "n4", want["node-down"]}}
+
 	var starts findingStarts
 	for range 2 {
 		d := diagnose(&s.facts)
@@ -810,6 +819,8 @@ func TestFindingsKeepTheirStartsWithoutCoordinators(t *testing.T) {
 				t.Errorf("%s: got the start %v, want %v", f.Code, f.Since, want[f.Code])
 			}
 		}
+
+		// The second diagnosis has no report of a coordinator.
 		s.killCoordinators()
 		s.now = s.now.Add(time.Second)
 	}

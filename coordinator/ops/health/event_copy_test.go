@@ -15,11 +15,13 @@ func TestDeletionsOfOneCallerDisplaceNoOtherEventFromTheCopy(t *testing.T) {
 		e := mapjson.Event{ID: c.all().LastEvent + 1, Kind: kind, Subject: subject}
 		c.add(&CoordinatorReport{Events: mapjson.Events{Events: []mapjson.Event{e}, LastEvent: e.ID}})
 	}
+
 	add("failover", "n1")
 	add("deletion", "anna")
 	for range state.MaxEvents {
 		add("deletion", "cache")
 	}
+
 	events := c.all().Events
 	for _, subject := range []string{"n1", "anna"} {
 		if !slices.ContainsFunc(events, func(e mapjson.Event) bool { return e.Subject == subject }) {

@@ -115,6 +115,7 @@ func TestPagesShareOneRoundASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGathering(t, 4)
 		pass(time.Minute)
+
 		var pages sync.WaitGroup
 		for i := range 8 {
 			pages.Go(func() {
@@ -127,6 +128,7 @@ func TestPagesShareOneRoundASecond(t *testing.T) {
 		}
 		pages.Wait()
 		pass(time.Hour)
+
 		leader := g.coordinator.requests.Load()
 		node := g.servers[3].requests.Load()
 		if leader != 10 || node != 4 {
@@ -194,6 +196,7 @@ func TestStuckServersDelayOnlyTheFirstStatus(t *testing.T) {
 		g := newGathering(t, 4)
 		g.status("")
 		pass(time.Minute) // the responses so far must not be used any more
+
 		g.coordinator.delay.Store(int64(time.Hour))
 		g.servers[1].delay.Store(int64(time.Hour))
 		for i := range 10 {
@@ -207,6 +210,7 @@ func TestStuckServersDelayOnlyTheFirstStatus(t *testing.T) {
 			}
 			pass(time.Second)
 		}
+
 		g.coordinator.delay.Store(0)
 		for range 3 {
 			g.status("")
@@ -226,6 +230,7 @@ func TestThousandNodesAreAskedInTurn(t *testing.T) {
 		for _, s := range g.servers {
 			s.delay.Store(int64(10 * time.Millisecond))
 		}
+
 		began := time.Now()
 		for range 11 {
 			s, _ := g.status("")
@@ -234,6 +239,7 @@ func TestThousandNodesAreAskedInTurn(t *testing.T) {
 			}
 			pass(time.Second)
 		}
+
 		var total int64
 		for i, s := range g.servers {
 			n := s.requests.Load()
@@ -242,6 +248,7 @@ func TestThousandNodesAreAskedInTurn(t *testing.T) {
 				t.Errorf("n%d got %d requests in %v", i+1, n, time.Since(began))
 			}
 		}
+
 		g.count(0)
 		if limit := requestBurst + requestRate*time.Since(began).Seconds(); float64(total) > limit || g.mostAtOnce > maxRequests+1 {
 			t.Errorf("got %d requests, %d at a time; want at most %v, and %d beside the coordinator's", total, g.mostAtOnce, limit, maxRequests)
@@ -273,9 +280,11 @@ func TestNodeKeepsEventsWithoutCoordinators(t *testing.T) {
 			g.status("?fresh=true")
 			pass(time.Second)
 		}
+
 		report(1, 1500)
 		report(1400, 2100)
 		report(1, 5) // the report of a coordinator that lags
+
 		g.coordinator.delay.Store(int64(time.Hour))
 		pass(time.Hour)
 		var got mapjson.Events
@@ -283,6 +292,7 @@ func TestNodeKeepsEventsWithoutCoordinators(t *testing.T) {
 		if n := len(got.Events); n != state.MaxEvents || got.LastEvent != 2100 || got.Events[0].ID != 2100 || got.Events[n-1].ID != 101 {
 			t.Errorf("got %d events up to %d, want 2100 down to 101", n, got.LastEvent)
 		}
+
 		if w := g.get("/v1/events?kind=typo", ""); w.Code != http.StatusBadRequest {
 			t.Errorf("unknown kind: got status %d, want 400", w.Code)
 		}
@@ -305,6 +315,7 @@ func TestMovesHaveRateAndTimeLeft(t *testing.T) {
 			}
 			return last
 		}
+
 		if v := copyFor(5, 10); v.Rate != 10 || v.TimeLeft != mapjson.Seconds(95*time.Second) {
 			t.Errorf("got %v bytes/s and %v left, want 10 and 95s", v.Rate, time.Duration(v.TimeLeft))
 		}
@@ -348,6 +359,7 @@ func TestHarmfulReportsAreLeftOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGathering(t, 4)
 		g.servers[1].value = atomic.Value{}
+
 		for _, report := range []string{
 			`{"node":"n2","stats":{"started":"2030-01-01T00:00:00+24:00"}}`,
 			`{"node":"n2","stats":{"version":"` + strings.Repeat("x", 4<<10) + `"}}`,
@@ -358,6 +370,7 @@ func TestHarmfulReportsAreLeftOut(t *testing.T) {
 				t.Errorf("the status has the stats of %.80s, or lacks the others", report)
 			}
 		}
+
 		g.servers[1].value.Store(json.RawMessage(`{"node":"n1","load":{"replicas":[{"partition":3,"keys":77}]}}`))
 		if body := g.get("/v1/load", "").Body.String(); strings.Contains(body, "77") {
 			t.Errorf("got %s, want nothing that n2 says in the name of n1", body)

@@ -32,11 +32,13 @@ func TestHotKeysShowNamesByCallersPermissions(t *testing.T) {
 			w.Write(httpguard.MarshalJSON(status.Report{Node: "n1", HotKeys: &status.HotKeys{Keys: keys}}))
 		}))
 		defer node.Close()
+
 		authorizer, err := httpaccess.New(httpaccess.Settings{Enabled: true}, httpaccess.Server{Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer authorizer.Close()
+
 		client := httprelay.NewClient(nil, memnet.DialHTTP)
 		defer client.Close()
 		m := &partition.Map{Nodes: []partition.Node{{ID: "n1", HTTPAddr: node.Listener.Addr().String()}}}
@@ -44,6 +46,7 @@ func TestHotKeysShowNamesByCallersPermissions(t *testing.T) {
 			return Local{Map: m, NodeState: func(partition.NodeID) string { return "live" }, HasDataNodes: true}, nil
 		}})
 		defer g.Close()
+
 		router := chi.NewRouter()
 		policy := &access.Policy{}
 		g.AddRoutes(authorizer.Routes(router, http.NotFound))
@@ -67,6 +70,7 @@ func TestHotKeysShowNamesByCallersPermissions(t *testing.T) {
 				}
 			}
 			authorizer.SetPolicy(policy)
+
 			w := httptest.NewRecorder()
 			r := httptest.NewRequest("GET", "/v1/hot-keys", http.NoBody)
 			r.Header.Set("Authorization", "Bearer "+text)

@@ -61,16 +61,19 @@ func TestTrafficCountsEachStepOnce(t *testing.T) {
 	s := newTestSums()
 	n1 := readsReport("n1", "A", 0, 3, 10, 20, 30)
 	n2 := readsReport("n2", "B", 0, 3, 100)
+
 	wantNewestReads(t, s.after(0, n1, n2), 1_000_000, 4, "[null,1,2,13]")
 	wantNewestReads(t, s.after(0, n1, n2), 1_000_000, 4, "[null,1,2,13]")
 	if got := s.query("n1"); got != "&from=A.3" {
 		t.Errorf("got %q, want the steps from 3 on", got)
 	}
+
 	// n2 is silent for a while, and then sends its whole history. n1 restarts, and then stops.
 	wantNewestReads(t, s.after(status.TrafficStep, readsReport("n1", "A", 3, 3, 40)), 1_000_010, 4, "[1,2,13,4]")
 	wantNewestReads(t, s.after(status.TrafficStep, readsReport("n1", "C", 0, 3, 50), readsReport("n2", "B", 0, 3, 100, 200, 300)),
 		1_000_020, 5, "[1,2,13,24,35]")
 	wantNewestReads(t, s.after(status.TrafficStep, readsReport("n2", "B", 3, 3, 400)), 1_000_030, 6, "[1,2,13,24,35,40]")
+
 	s.after(3 * time.Hour)
 	if len(s.slots)+len(s.cursors) != 0 {
 		t.Errorf("got %d slots and %d cursors after three hours, want none", len(s.slots), len(s.cursors))

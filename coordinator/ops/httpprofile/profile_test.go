@@ -72,6 +72,7 @@ func TestProfiles(t *testing.T) {
 			results <- result{r, body, time.Since(began)}
 		}()
 	}
+
 	if first := <-results; first.response.StatusCode != http.StatusTooManyRequests ||
 		!strings.Contains(first.body, "profile-in-progress") || first.response.Header.Get("Retry-After") != "1" {
 		t.Errorf("second profile: got %d %.100q, want 429 with Retry-After", first.response.StatusCode, first.body)
@@ -98,6 +99,7 @@ func TestProfiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	q.Header.Set("Content-Type", "multipart/form-data; boundary=x")
+
 	r, err := s.Client().Do(q)
 	if err != nil {
 		t.Fatal(err)
@@ -139,6 +141,7 @@ func TestRejections(t *testing.T) {
 		r.RemoteAddr = test.from
 		w := httptest.NewRecorder()
 		router.ServeHTTP(w, r)
+
 		if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || got.Code != test.code || !strings.Contains(got.Detail, test.detail) {
 			t.Errorf("%+v: got %+v", test, got)
 		}

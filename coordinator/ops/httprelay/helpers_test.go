@@ -84,6 +84,7 @@ func (c *testCluster) start(role certs.Role, id string) *testServer {
 	store := c.certificates(role, id)
 	log := slog.New(slog.DiscardHandler)
 	t.Helper()
+
 	raw, err := memnet.ListenHTTP("")
 	must(t, err)
 	s := &testServer{
@@ -92,9 +93,11 @@ func (c *testCluster) start(role certs.Role, id string) *testServer {
 		client:   NewClient(store, memnet.DialHTTP),
 		auditLog: filepath.Join(t.TempDir(), "audit"),
 	}
+
 	s.authorizer, err = httpaccess.New(httpaccess.Settings{Enabled: true, AuditLog: s.auditLog}, httpaccess.Server{Certificates: store})
 	must(t, err)
 	s.authorizer.SetPolicy(c.policy)
+
 	s.http = &http.Server{ReadTimeout: 10 * time.Second, WriteTimeout: 65 * time.Second,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set(s.idHeader(), id)
@@ -105,12 +108,14 @@ func (c *testCluster) start(role certs.Role, id string) *testServer {
 			}
 			s.mux.ServeHTTP(w, r)
 		})}
+
 	began := time.Now()
 	l := httpguard.NewListener(raw, httpguard.ConnLimits{MaxConns: 1000}, func() time.Duration { return time.Since(began) }, log)
 	o := httpguard.SecureOptions{Certificates: store, Timeout: time.Minute, Logger: log}
 	ended := make(chan error)
 	go func() { ended <- httpguard.Serve(s.http, l, o) }()
 	t.Cleanup(func() { s.http.Close(); <-ended; s.client.Close(); s.authorizer.Close() })
+
 	c.servers = append(c.servers, s)
 	return s
 }

@@ -123,6 +123,7 @@ func TestAuditLogHasAddressOfCaller(t *testing.T) {
 		c := newTestCluster(t)
 		n1, _ := c.startNode("n1", respondOK)
 		n1.handle("/v1/txn", httpaccess.CanOperate, respondOK)
+
 		c1 := c.start(certs.Coordinator, "c1")
 		front := http.NewServeMux()
 		c1.relayTo(n1.Server)
@@ -132,10 +133,12 @@ func TestAuditLogHasAddressOfCaller(t *testing.T) {
 			relaying.ServeHTTP(w, r)
 		})
 		c1.mux = front
+
 		b := c.newBrowser("anna")
 		b.want(200, "", c1, "POST", "/v1/txn", "X-Forwarded-For", "198.51.100.1")
 		b.want(200, "", n1, "POST", "/v1/txn", "Holdfast-Relayed-For", "198.51.100.2:1")
 		b.want(404, "", c1, "POST", "/v1/txn", "Holdfast-Relayed-For", "198.51.100.3:1")
+
 		log := n1.audited(t)
 		first, _, _ := strings.Cut(log, "\n")
 		if !strings.Contains(first, `"addr":"192.0.2.7"`) || !strings.Contains(first, `"via":"coordinator/c1"`) ||
@@ -170,9 +173,11 @@ func TestRequestAndResponseAreUnchanged(t *testing.T) {
 			w.WriteHeader(http.StatusInsufficientStorage)
 			fmt.Fprint(w, r.RequestURI, " ", r.Header.Get("Idempotency-Key"), " ", string(body))
 		})
+
 		c1 := c.start(certs.Coordinator, "c1")
 		b := c.newBrowser("anna")
 		c1.relayTo(n1.Server)
+
 		const path = "/v1/kv/a%2F%FF?prefix=a;b"
 		response := b.open(c1, "PUT", path, strings.NewReader("value"), "Idempotency-Key", "k", "Origin", "https://"+c1.Addr, "Expect", "100-continue")
 		got, err := io.ReadAll(response.Body)
@@ -200,6 +205,7 @@ func TestDeadAndStuckServersAreSkipped(t *testing.T) {
 		dead := Server{certs.Node, "n1", memnet.FreeHTTPAddr()}
 		stuck := c.start(certs.Node, "n2")
 		notReady := c.start(certs.Node, "n3")
+
 		stuck.handle("/", httpaccess.Public, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/readyz" {
 				t.Errorf("the stuck server has got %s, and could apply it later", r.URL)
@@ -211,6 +217,7 @@ func TestDeadAndStuckServersAreSkipped(t *testing.T) {
 		})
 		ready, requests := c.startNode("n4", respondOK)
 		b := c.newBrowser("anna")
+
 		for i, test := range []struct {
 			receivers []Server
 			status    int
@@ -230,6 +237,7 @@ func TestDeadAndStuckServersAreSkipped(t *testing.T) {
 				t.Errorf("case %d took %v", i, time.Since(began))
 			}
 		}
+
 		if got := requests.Load(); got != 1 {
 			t.Errorf("got %d requests, want 1", got)
 		}
@@ -252,10 +260,12 @@ func TestLostResponseIsOutcomeUnknown(t *testing.T) {
 				c1 := c.start(certs.Coordinator, "c1")
 				b := c.newBrowser("anna")
 				c1.relayTo(n1.Server, n2.Server)
+
 				b.want(504, "outcome-unknown", c1, "DELETE", "/v1/kv/a", "Idempotency-Key", "k")
 				if first.Load() != 1 || second.Load() != 0 {
 					t.Errorf("got %d and %d requests, want 1 and 0", first.Load(), second.Load())
 				}
+
 				b.want(503, "unavailable", c1, "GET", "/v1/kv/a")
 			})
 		})
@@ -290,6 +300,7 @@ func watchUntilRejected(n **testServer) http.HandlerFunc {
 		defer end()
 		controller := http.NewResponseController(w)
 		controller.SetWriteDeadline(time.Time{})
+
 		for ctx.Err() == nil {
 			fmt.Fprintln(w, "bookmark")
 			controller.Flush()
@@ -314,10 +325,12 @@ func TestWatchStreamsUntilRevocation(t *testing.T) {
 		c1 := c.start(certs.Coordinator, "c1")
 		b := c.newBrowser("anna")
 		c1.relayTo(n1.Server)
+
 		began := time.Now()
 		if _, err := io.ReadAll(b.open(c1, "GET", "/v1/watch?stuck", nil).Body); err == nil || time.Since(began) != silenceTimeout {
 			t.Errorf("a stuck node: got %v after %v, want a broken stream after %v", err, time.Since(began), silenceTimeout)
 		}
+
 		for _, body := range []string{"", "{}"} {
 			response := b.open(c1, "POST", "/v1/watch", strings.NewReader(body))
 			defer response.Body.Close()
@@ -329,6 +342,7 @@ func TestWatchStreamsUntilRevocation(t *testing.T) {
 				}
 			}
 		}
+
 		response := b.open(c1, "GET", "/v1/watch", nil)
 		c.change(access.RevokeToken{ID: access.TokenID(c.token)})
 		if rest, err := io.ReadAll(response.Body); err != nil || !strings.Contains(string(rest), "revoked") {
@@ -358,6 +372,7 @@ func TestRelayIsBounded(t *testing.T) {
 				memnet.Hang(w, r)
 			}
 		})
+
 		c1 := c.start(certs.Coordinator, "c1")
 		b := c.newBrowser("anna")
 		c1.relayTo(n1.Server)
@@ -381,10 +396,12 @@ func TestRelayIsBounded(t *testing.T) {
 			}
 			b.want(429, "overloaded", c1, "GET", "/v1/watch")
 		}
+
 		synctest.Wait()
 		if written.Load() > 4<<20 {
 			t.Errorf("the relay has taken %d bytes that its caller does not read", written.Load())
 		}
+
 		endless.Store(false)
 		<-time.After(clientTimeout + 10*time.Second) // the time is virtual; the caller that does not read loses its slot
 		b.want(200, "", c1, "GET", "/v1/watch")

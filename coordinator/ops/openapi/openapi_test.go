@@ -87,6 +87,7 @@ func sentProblems(t *testing.T) map[string]bool {
 	for status := 400; status < 600; status++ {
 		numbers["http.Status"+strings.ReplaceAll(http.StatusText(status), " ", "")] = strconv.Itoa(status)
 	}
+
 	sources, err := filepath.Glob("../../internal/admin/*.go")
 	if err != nil {
 		t.Fatal(err)
@@ -94,6 +95,7 @@ func sentProblems(t *testing.T) map[string]bool {
 	definition := regexp.MustCompile(
 		`(?:problem\{|new\w*Problem\(|ErrorResponse\{|problem\(w,)\s*(?:Status:\s*)?(\d+|http\.Status\w+),\s*(?:Code:\s*)?"([a-z-]+)"`)
 	problems := map[string]bool{}
+
 	sources = append(sources,
 		"../../../dataplane/internal/api/gateway/problem.go",
 		"../../../transport/httpguard/guard.go",
@@ -106,6 +108,7 @@ func sentProblems(t *testing.T) map[string]bool {
 		"../httprelay/relay.go",
 		"../httpprofile/profile.go",
 	)
+
 	for _, path := range sources {
 		source, err := os.ReadFile(path)
 		if err != nil {

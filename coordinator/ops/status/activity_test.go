@@ -22,6 +22,7 @@ func TestMergeKeys(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
+
 	if MergeKeys(nil, 2) == nil {
 		t.Error("got nil, want an empty list")
 	}
