@@ -13,6 +13,7 @@ func TestClusterVersionRangeIsChecked(t *testing.T) {
 	t.Parallel()
 	first := FirstClusterVersion.Mark()
 	later := ClusterVersionMark{ClusterVersion: TrialClusterVersion + 1, Release: "7.0.0"}
+
 	for name, test := range map[string]struct {
 		theirs  ClusterVersionRange
 		cluster ClusterVersion

@@ -17,6 +17,7 @@ import (
 func randomNext(t *rapid.T, m *Map) *Map {
 	next := *m
 	next.Version += rapid.Uint64Range(1, 5).Draw(t, "versions")
+
 	next.Partitions = slices.Clone(m.Partitions)
 	for i := range next.Partitions {
 		if rapid.Bool().Draw(t, "changes") {
@@ -27,6 +28,7 @@ func randomNext(t *rapid.T, m *Map) *Map {
 			c.Primary = ""
 		}
 	}
+
 	next.Nodes = nil
 	for _, n := range m.Nodes {
 		switch rapid.IntRange(0, 3).Draw(t, "node") {
@@ -38,6 +40,7 @@ func randomNext(t *rapid.T, m *Map) *Map {
 		}
 		next.Nodes = append(next.Nodes, n)
 	}
+
 	if rapid.Bool().Draw(t, "joins") {
 		next.Nodes = append(next.Nodes, Node{ID: "z", Store: 999, IncarnationNumber: 1, Weight: 1})
 	}
@@ -58,6 +61,7 @@ func TestDeltaRoundTrip(t *testing.T) {
 		if err := json.Unmarshal(text, &d); err != nil {
 			t.Fatal(err)
 		}
+
 		before := *first
 		got, err := first.Apply(d)
 		if err != nil {
@@ -151,6 +155,7 @@ func TestDeltaDoesNotRetainMap(t *testing.T) {
 		next := &Map{Version: 2, ClusterID: "c", Rebalance: RebalanceSettings{Paused: true}, Partitions: make([]Configuration, 64)}
 		return NewDelta(old, next), weak.Make(next)
 	}()
+
 	for range 20 {
 		runtime.GC()
 		if whole.Value() == nil {

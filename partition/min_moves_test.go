@@ -9,6 +9,7 @@ func fewestMoves(m *Map) int {
 	g := &flow{}
 	source := g.node()
 	sink := g.node()
+
 	nodes := make([]int, len(p.nodes))
 	mandatory := 0
 	for i := range p.nodes {
@@ -18,6 +19,7 @@ func fewestMoves(m *Map) int {
 		g.edge(nodes[i], sink, low, -mandatoryCost)
 		g.edge(nodes[i], sink, high-low, 0)
 	}
+
 	for i := range p.current {
 		from := g.node()
 		g.edge(source, from, p.factor, 0)
@@ -32,6 +34,7 @@ func fewestMoves(m *Map) int {
 			g.edge(z, nodes[n], 1, p.moveCost(ID(i), n))
 		}
 	}
+
 	return g.minimumCost(source, sink) + mandatoryCost*mandatory
 }
 
@@ -85,6 +88,7 @@ func (g *flow) minimumCost(source, sink int) (total int) {
 		distance[source] = 0
 		queue := []int{source}
 		queued := map[int]bool{}
+
 		for len(queue) > 0 {
 			n := queue[0]
 			queue = queue[1:]
@@ -101,9 +105,11 @@ func (g *flow) minimumCost(source, sink int) (total int) {
 				}
 			}
 		}
+
 		if by[sink] < 0 {
 			return total
 		}
+
 		for n := sink; n != source; n = g.edges[by[n]^1].to {
 			g.edges[by[n]].capacity--
 			g.edges[by[n]^1].capacity++

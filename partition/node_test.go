@@ -37,6 +37,7 @@ func TestIsSuperseded(t *testing.T) {
 	twin := named(6, store, 3)
 	twin.Nodes[0].IncarnationID = 6
 	without := func(version uint64) *Map { return &Map{Version: version} }
+
 	for name, test := range map[string]struct {
 		old, next *Map
 		want      bool

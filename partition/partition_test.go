@@ -44,16 +44,19 @@ func TestOf(t *testing.T) {
 			t.Errorf("got %v for %q and %v for %q, want the same partition", x, a, y, b)
 		}
 	}
+
 	same("{user1}.name", "{user1}.mail")
 	same("{user1}.name", "user1")
 	same("a{user1}b{user2}", "user1")
 	same("foo{{bar}}zap", "{bar") // the first '}' ends the tag, as in Redis Cluster
+
 	differ := func(a, b string) {
 		t.Helper()
 		if x, y := SlotOf([]byte(a)), SlotOf([]byte(b)); x == y {
 			t.Errorf("got %v for both %q and %q, want different partitions", x, a, b)
 		}
 	}
+
 	differ("foo{}{bar}", "bar") // an empty tag does not count
 	differ("foo{bar", "bar")
 	differ("a", "b")
@@ -69,6 +72,7 @@ func TestSlots(t *testing.T) {
 			t.Errorf("%q: got slot %d, want %d", key, got, want)
 		}
 	}
+
 	counts := make([]int, 256)
 	for slot := range uint32(Slots) {
 		counts[slot*256/Slots]++
@@ -78,6 +82,7 @@ func TestSlots(t *testing.T) {
 			t.Errorf("partition-%d has %d slots, want %d", id, n, Slots/256)
 		}
 	}
+
 	if got := Of([]byte("foo"), 256); got != 190 {
 		t.Errorf("got %v, want partition-190", got)
 	}
@@ -106,6 +111,7 @@ func TestLookups(t *testing.T) {
 	if _, ok := empty.Partition(0); ok {
 		t.Error("Partition(0) found a partition in an empty map")
 	}
+
 	m := placedMap(t, nodesIn("", "", ""), settings(4, 3))
 	if n, ok := m.Node("n02"); !ok || n.Store != 101 {
 		t.Errorf("Node(n02) = %v, %v, want store 101", n, ok)
@@ -113,12 +119,14 @@ func TestLookups(t *testing.T) {
 	if _, ok := m.Node("n04"); ok {
 		t.Error("Node(n04) found a node, want none")
 	}
+
 	if c, ok := m.Partition(3); !ok || c.ID != 3 {
 		t.Errorf("Partition(3) = %v, %v, want partition 3", c, ok)
 	}
 	if _, ok := m.Partition(4); ok {
 		t.Error("Partition(4) found a partition, want none")
 	}
+
 	sum := 0
 	for _, n := range m.PrimaryCounts() {
 		sum += n

@@ -18,6 +18,7 @@ func countReplicas(nodes []Node, list []Configuration) (replicas, primaries map[
 		replicas[n.ID] = 0
 		primaries[n.ID] = 0
 	}
+
 	for _, c := range list {
 		primaries[c.Primary]++
 		shared := map[string]int{}
@@ -81,6 +82,7 @@ func TestPlaceInZones(t *testing.T) {
 			zones = append(zones, z)
 			sizes[z]++
 		}
+
 		nodes := nodesIn(zones...)
 		s := settings(rapid.IntRange(1, 200).Draw(t, "partitions"), factor)
 		list, err := Place(nodes, s, fixedLineages())
@@ -88,6 +90,7 @@ func TestPlaceInZones(t *testing.T) {
 			t.Fatal(err)
 		}
 		checkPlacement(t, nodes, s, list)
+
 		replicas, _, inZone := countReplicas(nodes, list)
 		limit := 1
 		for room := len(sizes); room < factor; limit++ {
@@ -100,6 +103,7 @@ func TestPlaceInZones(t *testing.T) {
 		if inZone > limit {
 			t.Fatalf("got %d replicas of a partition in one zone, want at most %d", inZone, limit)
 		}
+
 		// The nodes of a zone are even, whatever the sizes of the zones.
 		for z := range sizes {
 			own := map[NodeID]int{}
@@ -126,11 +130,13 @@ func TestPlaceInEvenZones(t *testing.T) {
 				zones = append(zones, fmt.Sprint("z", z))
 			}
 		}
+
 		nodes := nodesIn(zones...)
 		list, err := Place(nodes, settings(rapid.IntRange(1, 256).Draw(t, "partitions"), factor), fixedLineages())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		replicas, primaries, inZone := countReplicas(nodes, list)
 		if spreadOf(replicas) > 1 || spreadOf(primaries) > 1 || inZone > 1 {
 			t.Fatalf("uneven: replicas %v, primaries %v, up to %d of a partition in one zone", replicas, primaries, inZone)
@@ -165,6 +171,7 @@ func TestPlaceSpreadsSharedPartitions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	together := map[NodeID]int{}
 	for _, c := range list {
 		if c.InSync("n01") {

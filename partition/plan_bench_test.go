@@ -24,13 +24,16 @@ func BenchmarkPlan(b *testing.B) {
 		failed := *m
 		failed.Nodes = append([]Node(nil), m.Nodes...)
 		failed.Nodes[17].Membership = Replaced
+
 		joined := *m
 		joined.Nodes = append(append([]Node(nil), m.Nodes...), Node{ID: "n9999", Store: 99999, IncarnationNumber: 1, Weight: 1, Zone: "z0"})
+
 		quarter := *m
 		quarter.Nodes = append([]Node(nil), m.Nodes...)
 		for i := range 250 {
 			quarter.Nodes[i*4].Membership = Draining
 		}
+
 		for name, v := range map[string]*Map{"nothing": m, "failed": &failed, "joined": &joined, "drained-250": &quarter} {
 			b.Run(fmt.Sprintf("%s/zones=%d", name, zones), func(b *testing.B) {
 				moves := 0

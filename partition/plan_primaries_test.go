@@ -109,9 +109,11 @@ func TestPrimariesAreBalancedLast(t *testing.T) {
 		}
 		return m
 	}
+
 	if moves := Plan(uneven(), PlanOptions{}); len(moves) != 4 {
 		t.Errorf("got %v, want 4 transfers from the primary of all six partitions", moves)
 	}
+
 	for name, plan := range map[string]func(m *Map) []Move{
 		"a replica moves": func(m *Map) []Move {
 			m.Moves = []Move{{Partition: 0, From: "n03", To: "n03", StartVersion: 1}}
@@ -145,6 +147,7 @@ func TestEveryHandoverImprovesBalance(t *testing.T) {
 			c := &m.Partitions[id]
 			c.Primary = c.Replicas[rapid.IntRange(0, len(c.Replicas)-1).Draw(t, "primary")].Node
 		}
+
 		moves := Plan(m, PlanOptions{})
 		before := primarySpread(m)
 		for n := range len(moves) + 1 {

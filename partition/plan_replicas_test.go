@@ -12,6 +12,7 @@ import (
 func TestAvoidedNodeGetsOnlyMissingReplicas(t *testing.T) {
 	t.Parallel()
 	avoid := PlanOptions{ShouldAvoid: func(id NodeID) bool { return id == "n04" }}
+
 	for name, c := range map[string]struct {
 		zones []string
 		on    []NodeID
@@ -29,6 +30,7 @@ func TestAvoidedNodeGetsOnlyMissingReplicas(t *testing.T) {
 		for id := range m.Partitions {
 			placeOn(m, ID(id), c.on...)
 		}
+
 		moves := Plan(m, avoid)
 		if want := 3; (c.to != "" && len(moves) != want) || (c.to == "" && len(moves) > 0) {
 			t.Errorf("%s: got %v, want a replica of each partition on %q", name, moves, c.to)
@@ -104,10 +106,12 @@ func TestPlansWithFullNodesConverge(t *testing.T) {
 		}
 		m := placeMap(t, nodesIn(names...), settings(rapid.IntRange(1, 40).Draw(t, "partitions"), factor))
 		m = randomChanges(t, m, zones)
+
 		full := map[NodeID]bool{}
 		for range rapid.IntRange(0, 4).Draw(t, "full") {
 			full[m.Nodes[rapid.IntRange(0, len(m.Nodes)-1).Draw(t, "is full")].ID] = true
 		}
+
 		m = applyPlansInSteps(t, promoteLearners(m), PlanOptions{IsFull: func(id NodeID) bool { return full[id] }})
 		for i := range m.Partitions {
 			c := &m.Partitions[i]
@@ -166,10 +170,12 @@ func TestPlanKeepsBalancedPlacement(t *testing.T) {
 	if moves := Plan(m, PlanOptions{}); len(moves) > 0 {
 		t.Errorf("got %v for a balanced map, want no moves", moves)
 	}
+
 	rapid.Check(t, func(t *rapid.T) {
 		factor := rapid.IntRange(1, 3).Draw(t, "factor")
 		nodes := nodesIn(make([]string, rapid.IntRange(factor, 7).Draw(t, "nodes"))...)
 		m := placeMap(t, nodes, settings(rapid.IntRange(1, 30).Draw(t, "partitions"), factor))
+
 		names := rapid.Permutation(m.Nodes).Draw(t, "names")
 		renamed := placeMap(t, nodes, m.Settings)
 		for id := range m.Partitions {
@@ -182,6 +188,7 @@ func TestPlanKeepsBalancedPlacement(t *testing.T) {
 			}
 			placeOn(renamed, ID(id), list...)
 		}
+
 		if moves := Plan(renamed, PlanOptions{}); len(moves) > 0 {
 			t.Fatalf("got %v for a balanced map with renamed nodes, want no moves", moves)
 		}
@@ -210,6 +217,7 @@ func TestPlanSkipsPinnedPartitions(t *testing.T) {
 		}
 		m.Nodes[0].Membership = Draining
 		wait(m, &m.Partitions[2])
+
 		moves := Plan(m, PlanOptions{})
 		if len(moves) == 0 {
 			t.Errorf("%s: got no moves, want the other partitions to leave the draining node", name)
@@ -271,11 +279,13 @@ func TestChainStopsAtImpossibleHop(t *testing.T) {
 		}
 		m := placeMap(t, list, Settings{Partitions: 4, ReplicationFactor: 2, MinInSync: 1, ExpectNodes: nodes})
 		p := newPlan(m, PlanOptions{})
+
 		s := &chainSearch{p: p, labels: make([]label, nodes)}
 		for n := range nodes {
 			h := hop{id: ID(rapid.IntRange(0, 3).Draw(t, "partition")), from: rapid.IntRange(-1, nodes-1).Draw(t, "from"), to: n}
 			s.labels[n] = label{hop: h, reached: true}
 		}
+
 		s.applyChain(rapid.IntRange(0, nodes-1).Draw(t, "end"))
 		for id, set := range p.planned {
 			slices.Sort(set)

@@ -35,6 +35,7 @@ func TestShortNodeShedsLargestReplicasThatFit(t *testing.T) {
 			Size:  func(id ID) int64 { return 100 * int64(id+1) },
 			Space: map[NodeID]Space{"n1": {Available: -1, Shortage: test.shortage}, "n2": {Available: test.available}},
 		})
+
 		var got []ID
 		for _, v := range e.Moves {
 			got = append(got, v.Partition)

@@ -25,6 +25,7 @@ func applyMoves(t rapid.TB, m *Map, moves []Move) *Map {
 	t.Helper()
 	next := *m
 	next.Partitions = slices.Clone(m.Partitions)
+
 	for _, v := range moves {
 		c := &next.Partitions[v.Partition]
 		if v.Primary != "" {
@@ -34,6 +35,7 @@ func applyMoves(t rapid.TB, m *Map, moves []Move) *Map {
 			c.Primary = v.Primary
 			continue
 		}
+
 		if v.To != "" {
 			n, known := next.Node(v.To)
 			if !known || n.Membership != Active || c.Contains(v.To) {
@@ -42,6 +44,7 @@ func applyMoves(t rapid.TB, m *Map, moves []Move) *Map {
 			c.Replicas = append(slices.Clone(c.Replicas), Replica{Node: v.To, Store: n.Store})
 			slices.SortFunc(c.Replicas, compareReplicas)
 		}
+
 		if v.From != "" {
 			if !c.Contains(v.From) {
 				t.Fatalf("%v: the node has no replica", v)
@@ -56,10 +59,12 @@ func applyMoves(t rapid.TB, m *Map, moves []Move) *Map {
 				}
 			}
 		}
+
 		if len(c.Replicas) == 0 {
 			t.Fatalf("%v: the partition has no replica left", v)
 		}
 	}
+
 	if err := next.Validate(); err != nil {
 		t.Fatal(err)
 	}
@@ -76,6 +81,7 @@ func applyPlans(t rapid.TB, m *Map) (*Map, int) {
 		if len(moves) == 0 {
 			return m, replicas
 		}
+
 		for _, v := range moves {
 			if v.Reason == "" {
 				t.Fatalf("%v has no reason", v)
@@ -84,6 +90,7 @@ func applyPlans(t rapid.TB, m *Map) (*Map, int) {
 				replicas++
 			}
 		}
+
 		if rounds == 3 {
 			t.Fatalf("the map is not balanced after 3 plans; the next one is %v", moves)
 		}
@@ -112,6 +119,7 @@ func checkBalanced(t rapid.TB, m *Map) {
 			}
 		}
 	}
+
 	primaries := m.PrimaryCounts()
 	for a := range p.nodes {
 		if p.replicaCount[a] != p.quota[a] {
@@ -134,6 +142,7 @@ func randomChanges(t *rapid.T, m *Map, zones int) *Map {
 	next := *m
 	next.Nodes = slices.Clone(m.Nodes)
 	next.Partitions = slices.Clone(m.Partitions)
+
 	for i := range rapid.IntRange(0, 3).Draw(t, "joins") {
 		n := Node{
 			ID: NodeID(fmt.Sprintf("new%d", i)), Store: StoreID(1000 + i), IncarnationNumber: 1,
@@ -142,6 +151,7 @@ func randomChanges(t *rapid.T, m *Map, zones int) *Map {
 		next.Nodes = append(next.Nodes, n)
 	}
 	slices.SortFunc(next.Nodes, func(a, b Node) int { return compareReplicas(Replica{Node: a.ID}, Replica{Node: b.ID}) })
+
 	left := len(next.Nodes)
 	for range rapid.IntRange(0, 3).Draw(t, "departures") {
 		n := &next.Nodes[rapid.IntRange(0, len(next.Nodes)-1).Draw(t, "node")]
@@ -150,6 +160,7 @@ func randomChanges(t *rapid.T, m *Map, zones int) *Map {
 			left--
 		}
 	}
+
 	for i := range next.Partitions {
 		c := &next.Partitions[i]
 		for _, r := range c.Replicas {
@@ -208,8 +219,10 @@ func TestPlansConvergeToBalance(t *testing.T) {
 				nodes[i].Weight = Weight(rapid.IntRange(1, 3).Draw(t, "weight")) / 2
 			}
 		}
+
 		s := settings(rapid.IntRange(1, 60).Draw(t, "partitions"), factor)
 		m := promoteLearners(randomChanges(t, placeMap(t, nodes, s), zones))
+
 		end, made := applyPlans(t, m)
 		if exact := fewestMoves(m); made > exact+1 {
 			t.Errorf("got %d moves, want at most one more than the minimum, %d", made, exact)

@@ -19,6 +19,7 @@ func risks(t *testing.T, nodes, partitions, zones int) (pairsStopWrites, triples
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pairs := map[[2]NodeID]bool{}
 	triples := map[[3]NodeID]bool{}
 	for _, c := range placed {
@@ -28,6 +29,7 @@ func risks(t *testing.T, nodes, partitions, zones int) (pairsStopWrites, triples
 		pairs[[2]NodeID{set[1], set[2]}] = true
 		triples[set] = true
 	}
+
 	allPairs := nodes * (nodes - 1) / 2
 	allTriples := allPairs * (nodes - 2) / 3
 	return 100 * float64(len(pairs)) / float64(allPairs), 100 * float64(len(triples)) / float64(allTriples)
@@ -40,6 +42,7 @@ func TestRisksMatchDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, size := range []struct{ nodes, partitions int }{{3, 256}, {6, 256}, {12, 256}, {24, 256}, {48, 256}, {192, 1024}, {768, 4096}} {
 		pairs, triples := risks(t, size.nodes, size.partitions, 1)
 		zonePairs, zoneTriples := risks(t, size.nodes, size.partitions, 3)

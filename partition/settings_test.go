@@ -11,6 +11,7 @@ func TestSettingsChange(t *testing.T) {
 	t.Parallel()
 	one := Settings{Partitions: 4, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}
 	fixed := Settings{Partitions: 4, ReplicationFactor: 3, MinInSync: 3, ExpectNodes: 4, FixedMinInSync: true, Revision: 7}
+
 	for name, test := range map[string]struct {
 		from   Settings
 		change SettingsChange

@@ -74,6 +74,7 @@ func TestValidateFindsEveryError(t *testing.T) {
 			c := &m.Partitions[0]
 			c.Primary = "n01"
 			c.Replicas = []Replica{r(1), r(2), r(3)}
+
 			test.spoil(m, c)
 			err := m.Validate()
 			switch {

@@ -12,10 +12,12 @@ func FuzzKeyInJSON(f *testing.F) {
 	for _, key := range []string{"a", "a/b c", "\xff", "\xff\xfe", "caf\u00e9", "\ufffd", "a\xed\xa0\x80b", "\x00\n\"<&>\u2028", "\xc3"} {
 		f.Add([]byte(key))
 	}
+
 	f.Fuzz(func(t *testing.T, key []byte) {
 		if len(key) == 0 {
 			return // keys are never empty
 		}
+
 		text, err := json.Marshal(Location{Key: KeyOf(key), Partition: 5})
 		if err != nil {
 			t.Fatal(err)
@@ -44,6 +46,7 @@ func TestSeconds(t *testing.T) {
 			t.Errorf("%v: got %s, %v, want %s", want, b, err, text)
 		}
 	}
+
 	for _, text := range []string{`"1"`, "1e30", "-1", "x"} {
 		if err := json.Unmarshal([]byte(text), new(Seconds)); err == nil {
 			t.Errorf("%s: got no error", text)
