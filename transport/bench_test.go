@@ -42,6 +42,7 @@ func BenchmarkCall64(b *testing.B) {
 	left.Store(int64(b.N))
 	var wg sync.WaitGroup
 	wg.Add(64)
+
 	var next func(reply []byte, err error)
 	next = func(_ []byte, err error) {
 		if err != nil {
@@ -53,6 +54,7 @@ func BenchmarkCall64(b *testing.B) {
 		}
 		p.link.Call(body, time.Minute, next)
 	}
+
 	b.ReportAllocs()
 	report := cpuPerOp(b)
 	b.ResetTimer()
@@ -72,6 +74,7 @@ func BenchmarkCall64Goroutines(b *testing.B) {
 	var left atomic.Int64
 	left.Store(int64(b.N))
 	var wg sync.WaitGroup
+
 	b.ReportAllocs()
 	report := cpuPerOp(b)
 	b.ResetTimer()
@@ -87,6 +90,7 @@ func BenchmarkCall64Goroutines(b *testing.B) {
 			}
 		})
 	}
+
 	wg.Wait()
 	b.StopTimer()
 	report()
@@ -103,6 +107,7 @@ func BenchmarkSend(b *testing.B) {
 		}
 	}
 	body := make([]byte, 100)
+
 	b.ReportAllocs()
 	report := cpuPerOp(b)
 	b.ResetTimer()
@@ -116,6 +121,7 @@ func BenchmarkSend(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+
 	<-all
 	b.StopTimer()
 	report()

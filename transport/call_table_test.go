@@ -13,11 +13,13 @@ func TestCallTable(t *testing.T) {
 		}
 		return id
 	}
+
 	first := add(1, 100, 0)
 	add(2, 50, 10)
 	if table.remove(first) == nil || table.remove(first) != nil {
 		t.Fatal("want the call to be removed exactly once")
 	}
+
 	again := add(3, 200, 20)
 	if again == first || table.remove(first) != nil || len(table.slots) != 2 {
 		t.Fatal("want the free slot to be reused with another ID")
@@ -25,6 +27,7 @@ func TestCallTable(t *testing.T) {
 	if table.remove(12345) != nil {
 		t.Fatal("removed a call that does not exist")
 	}
+
 	run := func(list []func([]byte, error)) {
 		for _, done := range list {
 			done(nil, nil)
@@ -35,6 +38,7 @@ func TestCallTable(t *testing.T) {
 	if len(ended) != 1 || ended[0] != 2 || table.earliest != 200 {
 		t.Fatalf("ended calls %v, next deadline %d; want call 2 and 200", ended, table.earliest)
 	}
+
 	add(4, 300, 30)
 	sent, unsent := table.removeAll(30)
 	run(sent)

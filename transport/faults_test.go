@@ -24,6 +24,7 @@ func TestDropBreaksConnection(t *testing.T) {
 	t.Parallel()
 	m, p := newMemoryPair(t)
 	p.connect(Options{}, Options{})
+
 	m.Drop("client", "server")
 	if _, err := callAndWait(p.link, "lost", time.Minute); !errors.Is(err, ErrBroken) {
 		t.Fatalf("call: got %v, want ErrBroken", err)
@@ -31,6 +32,7 @@ func TestDropBreaksConnection(t *testing.T) {
 	if err := p.clientSide.firstDown(t); !errors.Is(err, syscall.ECONNRESET) {
 		t.Fatalf("down with %v, want ECONNRESET", err)
 	}
+
 	p.clientSide.waitUps(t, 2)
 	p.serverSide.waitUps(t, 2)
 	for _, e := range p.serverSide.eventList() {
@@ -64,6 +66,7 @@ func TestCutDelaysUntilHealed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, p := newMemoryPair(t)
 		p.connect(Options{}, Options{})
+
 		m.Cut("client", "server")
 		if err := p.link.Send([]byte("held")); err != nil {
 			t.Fatal(err)
@@ -73,8 +76,10 @@ func TestCutDelaysUntilHealed(t *testing.T) {
 		if got := p.serverSide.eventList(); len(got) != 1 {
 			t.Fatalf("got %q through the cut, want only the first event", got)
 		}
+
 		m.Heal("server", "client")
 		p.serverSide.wait(t, "the message", func() bool { return count(p.serverSide.events, "m:held") == 1 })
+
 		_ = p.link.Close()
 		_ = p.listener.Close()
 	})
@@ -89,6 +94,7 @@ func TestCloseDoesNotWaitForDeadPeer(t *testing.T) {
 		if err := p.link.Send(make([]byte, 2*memnet.Window)); err != nil { // this message blocks the writer
 			t.Fatal(err)
 		}
+
 		for _, c := range []interface{ Close() error }{p.link, p.listener} {
 			start := time.Now()
 			if err := c.Close(); err != nil || time.Since(start) > closeGrace {
@@ -125,6 +131,7 @@ func TestUnsentCallEndsWithErrDown(t *testing.T) {
 	t.Parallel()
 	m, p := newMemoryPair(t)
 	p.connect(Options{}, Options{})
+
 	m.Cut("client", "server")
 	ended := make(chan error, 2)
 	done := func(_ []byte, err error) { ended <- err }
@@ -135,6 +142,7 @@ func TestUnsentCallEndsWithErrDown(t *testing.T) {
 		defer c.mu.Unlock()
 		return c.isWriting
 	})
+
 	p.link.Call([]byte("never sent"), time.Hour, done)
 	m.Break("client", "server")
 	if err := <-ended; !errors.Is(err, ErrBroken) {
@@ -151,6 +159,7 @@ func TestPausedHostExchangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, p := newMemoryPair(t)
 		p.connect(Options{}, Options{})
+
 		m.Pause("server")
 		if err := p.link.Send([]byte("to it")); err != nil {
 			t.Fatal(err)
@@ -158,6 +167,7 @@ func TestPausedHostExchangesNothing(t *testing.T) {
 		if err := p.serverSide.lastConn().Send([]byte("from it")); err != nil {
 			t.Fatal(err)
 		}
+
 		m.HealAll()
 		time.Sleep(5 * time.Second) //nolint:forbidigo // the bubble's clock
 		synctest.Wait()
@@ -166,9 +176,11 @@ func TestPausedHostExchangesNothing(t *testing.T) {
 		if len(to) != 1 || len(from) != 1 {
 			t.Fatalf("got %q and %q during the pause, want no messages", to, from)
 		}
+
 		m.Resume("server")
 		p.serverSide.wait(t, "the message to it", func() bool { return count(p.serverSide.events, "m:to it") == 1 })
 		p.clientSide.wait(t, "the message from it", func() bool { return count(p.clientSide.events, "m:from it") == 1 })
+
 		_ = p.link.Close()
 		_ = p.listener.Close()
 	})

@@ -18,6 +18,7 @@ func TestFrames(t *testing.T) {
 		id   uint64
 		body []byte
 	}
+
 	var want []frame
 	for i, size := range []int{0, 1, 100, 70_000, 5, 65_520, 65_519, pieceBytes, 3} {
 		want = append(want, frame{kind(i%int(pingFrame)) + 1, uint64(i) << 40, bytes.Repeat([]byte{byte(i)}, size)})
@@ -26,6 +27,7 @@ func TestFrames(t *testing.T) {
 	for _, f := range want {
 		stream = appendFrame(stream, f.k, f.id, f.body)
 	}
+
 	for name, r := range map[string]io.Reader{
 		"whole": bytes.NewReader(stream), "half": iotest.HalfReader(bytes.NewReader(stream)),
 		"byte by byte": iotest.OneByteReader(bytes.NewReader(stream)), "data with the end": iotest.DataErrReader(bytes.NewReader(stream)),
@@ -52,6 +54,7 @@ func TestMalformedFrames(t *testing.T) {
 		b[at] = to
 		return b
 	}
+
 	for name, c := range map[string]struct {
 		stream []byte
 		want   error
@@ -107,12 +110,14 @@ func FuzzFrameReader(f *testing.F) {
 	f.Add(appendFrame(nil, messageFrame, 0, make([]byte, 2000)), byte(0))
 	f.Add(appendFrame(nil, rejectHandshakeFrame, uint64(RejectStale), []byte("reason")), byte(0))
 	f.Add([]byte(preamble), byte(1))
+
 	f.Fuzz(func(t *testing.T, stream []byte, repair byte) {
 		if repair&1 == 1 && len(stream) >= headerSize { // give the first frame a valid checksum
 			if n := headerSize + int(binary.LittleEndian.Uint32(stream[4:])); n <= len(stream) {
 				binary.LittleEndian.PutUint32(stream, crc32.Checksum(stream[4:n], castagnoli))
 			}
 		}
+
 		whole := &frameReader{r: bytes.NewReader(stream), maxBody: 1000}
 		pieces := &frameReader{r: iotest.OneByteReader(bytes.NewReader(stream)), maxBody: 1000}
 		var again []byte
@@ -127,6 +132,7 @@ func FuzzFrameReader(f *testing.F) {
 			}
 			again = appendFrame(again, k, id, body)
 		}
+
 		if !bytes.HasPrefix(stream, again) {
 			t.Fatal("the frames that were read differ from the stream")
 		}

@@ -20,6 +20,7 @@ func TestHandshake(t *testing.T) {
 			return "peer " + s, nil
 		}
 	}
+
 	for _, c := range []struct {
 		name           string
 		server, client Options
@@ -44,6 +45,7 @@ func TestHandshake(t *testing.T) {
 					}
 				}
 				p.dial(client)
+
 				if c.rejected == "" {
 					p.clientSide.waitUps(t, 1)
 					p.serverSide.waitUps(t, 1)
@@ -55,10 +57,12 @@ func TestHandshake(t *testing.T) {
 					}
 					return
 				}
+
 				err := <-failed
 				if !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), c.rejected) {
 					t.Fatalf("got %v, want ErrRejected with %q", err, c.rejected)
 				}
+
 				<-failed // the link retries
 				if !errors.Is(p.link.Err(), ErrRejected) {
 					t.Fatalf("Err() = %v, want ErrRejected", p.link.Err())
@@ -88,6 +92,7 @@ func TestRejectionCarriesCode(t *testing.T) {
 	rejects := Options{Verify: func([]byte, *certs.Peer) (any, error) {
 		return nil, fmt.Errorf("wrapped: %w", WithRejectCode(RejectStale, errors.New("any text")))
 	}}
+
 	for name, c := range map[string]struct {
 		server, client Options
 		byPeer         bool
@@ -103,6 +108,7 @@ func TestRejectionCarriesCode(t *testing.T) {
 				client := c.client
 				client.OnDialError = func(err error) { failed <- err }
 				p.dial(client)
+
 				want := RejectedError{Code: RejectStale, Reason: "wrapped: any text", ByPeer: c.byPeer}
 				if got, ok := errors.AsType[*RejectedError](<-failed); !ok || *got != want {
 					t.Errorf("got %#v, want %#v", got, want)

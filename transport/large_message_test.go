@@ -44,6 +44,7 @@ func TestLargeMessagesArriveWhole(t *testing.T) {
 			got <- struct{}{}
 		}
 		p.connect(Options{SendBuffer: 64 << 20}, Options{SendBuffer: 64 << 20})
+
 		var want [priorityCount][][]byte
 		for n := range count {
 			for priority := range priorityCount {
@@ -59,6 +60,7 @@ func TestLargeMessagesArriveWhole(t *testing.T) {
 				clear(body) // SendPriority has copied it
 			}
 		}
+
 		request := randomBody(99, 3<<20+7)
 		reply := make(chan []byte, 1)
 		p.link.CallShared(bytes.Clone(request[:5]), []Shared{{Offset: 5, Bytes: request[5:]}}, time.Minute, func(b []byte, err error) {
@@ -70,6 +72,7 @@ func TestLargeMessagesArriveWhole(t *testing.T) {
 		if !bytes.Equal(<-reply, request) {
 			t.Error("the echo differs from the request")
 		}
+
 		for range int(priorityCount) * count {
 			<-got
 		}
@@ -93,12 +96,14 @@ func TestUrgentMessagePassesLargeOnes(t *testing.T) {
 		p.serverSide.onMessage = func(_ Conn, body []byte) { arrived <- len(body) }
 		p.connect(Options{}, Options{SendBuffer: 65 << 20})
 		m.Throttle("client", "server", 10<<20)
+
 		for range 8 {
 			if err := p.link.SendPriority(PriorityHigh, make([]byte, 8<<20)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		<-time.After(300 * time.Millisecond) // the first one is being written
+
 		start := time.Now()
 		if err := p.link.SendPriority(PriorityUrgent, []byte("urgent")); err != nil {
 			t.Fatal(err)
@@ -107,6 +112,7 @@ func TestUrgentMessagePassesLargeOnes(t *testing.T) {
 		if took := time.Since(start); first != len("urgent") || took > 300*time.Millisecond {
 			t.Errorf("got a message of %d bytes first, after %v; want the urgent one within 300ms", first, took)
 		}
+
 		_ = p.link.Close()
 		_ = p.listener.Close()
 	})
@@ -145,6 +151,7 @@ func TestMalformedPieces(t *testing.T) {
 	good := announce(PriorityHigh, messageFrame, 2*pieceBytes)
 	changed := piece(PriorityHigh, pieceBytes)
 	changed[1000] = 1
+
 	for name, stream := range map[string][]byte{
 		"without announcement":      piece(PriorityHigh, 10),
 		"other priority":            append(bytes.Clone(good), piece(PriorityUrgent, 10)...),

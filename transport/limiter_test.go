@@ -25,6 +25,7 @@ func TestConnectionLimits(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	dial := func(host string) (link Link, failed chan error) {
 		failed = make(chan error, 100)
 		link = New(m.Host(host)).Dial(l.Addr(), Options{OnDialError: func(err error) {
@@ -36,12 +37,14 @@ func TestConnectionLimits(t *testing.T) {
 		t.Cleanup(func() { _ = link.Close() })
 		return link, failed
 	}
+
 	first, _ := dial("a")
 	waittest.Eventually(t, "the first connection", first.Connected)
 	if _, err := New(m.Host("a")).DialStream(t.Context(), l.Addr(), 'R', nil, nil); err != nil {
 		t.Fatal(err)
 	}
 	stream := <-streams
+
 	wantFailure := func(failed chan error, what string) {
 		select {
 		case <-failed:
@@ -49,12 +52,15 @@ func TestConnectionLimits(t *testing.T) {
 			t.Fatal(what)
 		}
 	}
+
 	third, failed := dial("a")
 	wantFailure(failed, "one address has three connections, want at most 2")
+
 	other, _ := dial("b")
 	waittest.Eventually(t, "a connection of another address", other.Connected)
 	last, failed := dial("c")
 	wantFailure(failed, "the listener has four connections, want at most 3")
+
 	_ = stream.Close()
 	_ = stream.Close() // the second call must not count
 	waittest.Eventually(t, "a connection in place of one that closed", func() bool { return third.Connected() || last.Connected() })
@@ -123,6 +129,7 @@ func TestSlowFrameTimesOut(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		nc, err := New(m.Host("client")).DialStream(t.Context(), l.Addr(), firstByte, nil, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -131,6 +138,7 @@ func TestSlowFrameTimesOut(t *testing.T) {
 		if _, err := nc.Write(appendFrame(start, acceptFrame, 0, nil)); err != nil {
 			t.Fatal(err)
 		}
+
 		go func() { // this goroutine reads the server's pings
 			for b := make([]byte, 1<<10); ; {
 				if _, err := nc.Read(b); err != nil {
@@ -138,6 +146,7 @@ func TestSlowFrameTimesOut(t *testing.T) {
 				}
 			}
 		}()
+
 		const size, pieces = 4 << 20, 64
 		large := encodedLarge(PriorityNormal, make([]byte, size))
 		for i := range pieces { // four of these are one piece; they take two thirds of its time limit
@@ -149,6 +158,7 @@ func TestSlowFrameTimesOut(t *testing.T) {
 		if n := <-got; n != size {
 			t.Errorf("got %d bytes, want %d", n, size)
 		}
+
 		began := time.Now()
 		for i := 0; err == nil && i < 100; i++ {
 			_, err = nc.Write(large[i : i+1])
@@ -160,6 +170,7 @@ func TestSlowFrameTimesOut(t *testing.T) {
 		if err := r.firstDown(t); !errors.Is(err, ErrIdle) {
 			t.Errorf("the connection closed with %v, want ErrIdle", err)
 		}
+
 		_ = nc.Close()
 		_ = l.Close()
 	})

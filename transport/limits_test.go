@@ -18,11 +18,13 @@ func TestSendBufferPerPriority(t *testing.T) {
 		p.serverSide.onMessage = func(Conn, []byte) { <-blocked }
 		p.connect(Options{}, Options{SendBuffer: 100_000})
 		t.Cleanup(func() { close(blocked) }) // this cleanup runs before those of connect
+
 		body := make([]byte, 10_000)
 		for priority := range priorityCount {
 			if err := p.link.SendPriority(priority, body); err != nil {
 				t.Fatalf("priority %d: got %v with an empty queue", priority, err)
 			}
+
 			sent := 0
 			waittest.Eventually(t, "ErrBacklog", func() bool {
 				for {
@@ -65,6 +67,7 @@ func TestQueuedRepliesAreLimited(t *testing.T) {
 		p.clientSide.onMessage = func(Conn, []byte) { <-blocked }
 		p.connect(Options{SendBuffer: buffer}, Options{})
 		t.Cleanup(release) // even if the test fails
+
 		ended := make(chan error, asked)
 		for range asked {
 			p.link.Call([]byte("x"), time.Minute, func(_ []byte, err error) { ended <- err })
@@ -73,6 +76,7 @@ func TestQueuedRepliesAreLimited(t *testing.T) {
 		if err := server.Send([]byte("hold")); err != nil {
 			t.Fatal(err)
 		}
+
 		var ready []func([]byte)
 		for range asked { // wait for all requests: they are rejected once replies are queued
 			ready = append(ready, <-replies)
@@ -86,6 +90,7 @@ func TestQueuedRepliesAreLimited(t *testing.T) {
 				t.Fatalf("%d bytes of replies are queued, want at most twice the send buffer", waits)
 			}
 		}
+
 		release()
 		whole := 0
 		for range asked {

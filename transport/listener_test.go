@@ -39,12 +39,14 @@ func TestMalformedInputClosesConnection(t *testing.T) {
 	t.Parallel()
 	p := &connPair{t: t, serverSide: newRecorder(), clientSide: newRecorder(), server: TCP(), client: TCP(), addr: "127.0.0.1:0"}
 	p.connect(Options{}, Options{})
+
 	random := make([]byte, 5000)
 	if _, err := rand.Read(random); err != nil {
 		t.Fatal(err)
 	}
 	badChecksum := appendFrame([]byte(preamble), handshakeFrame, 0, []byte("handshake"))
 	badChecksum[len(badChecksum)-1] ^= 1
+
 	for name, input := range map[string][]byte{
 		"HTTP":             []byte("GET / HTTP/1.1\r\nHost: x\r\n\r\n"),
 		"random":           append([]byte{7}, random...),
@@ -115,11 +117,13 @@ func TestStreamsSharePort(t *testing.T) {
 				_, _ = io.Copy(nc, nc)
 			}
 			p.connect(Options{Certificates: c.server, Streams: map[byte]func(net.Conn, *certs.Peer){'R': echo}}, Options{Certificates: c.client})
+
 			nc, err := TCP().DialStream(t.Context(), p.addr, 'R', c.client, anyPeer)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer func() { _ = nc.Close() }()
+
 			if _, err := nc.Write([]byte("raft")); err != nil {
 				t.Fatal(err)
 			}
@@ -127,9 +131,11 @@ func TestStreamsSharePort(t *testing.T) {
 			if _, err := io.ReadFull(nc, got); err != nil || string(got) != "raft" {
 				t.Fatalf("got %q, %v", got, err)
 			}
+
 			if got, err := callAndWait(p.link, "x", time.Minute); got != "x" || err != nil {
 				t.Fatalf("got %q, %v", got, err)
 			}
+
 			unknown, err := TCP().DialStream(t.Context(), p.addr, 'Q', c.client, anyPeer)
 			if err != nil {
 				t.Fatal(err)
@@ -147,6 +153,7 @@ func TestStreamsInMemory(t *testing.T) {
 		_, _ = nc.Write([]byte("hi"))
 		_ = nc.Close()
 	}}})
+
 	nc, err := New(m.Host("client")).DialStream(t.Context(), p.addr, 'R', nil, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -155,6 +162,7 @@ func TestStreamsInMemory(t *testing.T) {
 	if got, err := io.ReadAll(nc); string(got) != "hi" || err != nil {
 		t.Fatalf("got %q, %v", got, err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := New(m.Host("client")).DialStream(ctx, p.addr, 'R', nil, nil); err == nil {

@@ -23,6 +23,7 @@ func TestSlowPeerCausesErrBacklog(t *testing.T) {
 		p.connect(Options{}, Options{SendBuffer: 100_000})
 		release := sync.OnceFunc(func() { close(blocked) })
 		t.Cleanup(release) // even if the test fails
+
 		body := make([]byte, 10_000)
 		callRejected := make(chan error, 1)
 		waittest.Eventually(t, "ErrBacklog from Send and Call", func() bool {
@@ -46,6 +47,7 @@ func TestSlowPeerCausesErrBacklog(t *testing.T) {
 		if err := <-callRejected; !errors.Is(err, ErrBacklog) {
 			t.Fatalf("call: got %v, want ErrBacklog", err)
 		}
+
 		c := p.clientSide.lastConn().(*conn)
 		c.mu.Lock()
 		q := &c.queues[PriorityNormal]
@@ -60,6 +62,7 @@ func TestSlowPeerCausesErrBacklog(t *testing.T) {
 		if held > 1_000_000 {
 			t.Fatalf("the queue holds %d bytes, want at most 1000000", held)
 		}
+
 		release()
 		for {
 			if _, err := callAndWait(p.link, "after it", time.Minute); err == nil {
@@ -98,6 +101,7 @@ func TestUnreadRepliesDoNotStopMessages(t *testing.T) {
 		}
 		p.serverSide.onMessage = func(Conn, []byte) { hasMessage.Store(true) }
 		p.connect(Options{SendBuffer: 200_000}, Options{})
+
 		blocked := make(chan struct{})
 		release := sync.OnceFunc(func() { close(blocked) })
 		t.Cleanup(release) // even if the test fails
@@ -108,6 +112,7 @@ func TestUnreadRepliesDoNotStopMessages(t *testing.T) {
 		if err := p.link.Send([]byte("entry")); err != nil {
 			t.Fatal(err)
 		}
+
 		waittest.Eventually(t, "the message behind the requests", hasMessage.Load)
 		server := p.serverSide.lastConn().(*conn)
 		server.mu.Lock()
@@ -115,6 +120,7 @@ func TestUnreadRepliesDoNotStopMessages(t *testing.T) {
 			t.Errorf("%d bytes are queued, want at most 500000", server.backlog())
 		}
 		server.mu.Unlock()
+
 		release()
 		var replied int64
 		for range asked {
@@ -136,6 +142,7 @@ func TestFullRequestBufferRejectsRequests(t *testing.T) {
 		replies := make(chan func([]byte), 100)
 		p.serverSide.onRequest = func(_ Conn, _ []byte, reply func([]byte)) { replies <- reply }
 		p.connect(Options{RequestBuffer: 10 * (requestOverhead + 1000)}, Options{})
+
 		ended := make(chan error, 100)
 		for range 15 {
 			p.link.Call(make([]byte, 1000), time.Minute, func(_ []byte, err error) { ended <- err })
@@ -145,6 +152,7 @@ func TestFullRequestBufferRejectsRequests(t *testing.T) {
 				t.Fatalf("got %v, want ErrBacklog", err)
 			}
 		}
+
 		for range 10 {
 			(<-replies)(nil)
 			if err := <-ended; err != nil {
@@ -174,6 +182,7 @@ func TestSilentPeerIsDisconnected(t *testing.T) {
 				if len(p.serverSide.eventList())+len(p.clientSide.eventList()) != 2 {
 					t.Fatalf("got events %q and %q, want one each", p.serverSide.eventList(), p.clientSide.eventList())
 				}
+
 				if cut.toClient {
 					m.Cut("server", "client")
 				}
@@ -184,6 +193,7 @@ func TestSilentPeerIsDisconnected(t *testing.T) {
 				p.link.Call([]byte("x"), time.Hour, func(_ []byte, err error) { result <- err })
 				time.Sleep(11 * time.Second) //nolint:forbidigo // the bubble's clock
 				synctest.Wait()
+
 				if err := <-result; !errors.Is(err, ErrBroken) {
 					t.Fatalf("call: got %v, want ErrBroken", err)
 				}
@@ -193,9 +203,11 @@ func TestSilentPeerIsDisconnected(t *testing.T) {
 				if cut.toHost && len(p.serverSide.eventList()) != 2 {
 					t.Fatalf("server: got events %q, want up and down", p.serverSide.eventList())
 				}
+
 				m.HealAll()
 				p.clientSide.waitUps(t, 2)
 				p.serverSide.waitUps(t, 2)
+
 				_ = p.link.Close()
 				_ = p.listener.Close()
 			})
@@ -211,6 +223,7 @@ func TestStalledWriteDisconnects(t *testing.T) {
 		p.server = New(m.Host("server"))
 		p.client = New(m.Host("client"))
 		p.connect(Options{}, Options{})
+
 		m.Throttle("client", "server", 1) // the peer sends pings but accepts almost nothing
 		if err := p.link.Send(make([]byte, 4*memnet.Window)); err != nil {
 			t.Fatal(err)
@@ -220,6 +233,7 @@ func TestStalledWriteDisconnects(t *testing.T) {
 		if !errors.Is(err, ErrIdle) || time.Since(start) > 11*time.Second {
 			t.Fatalf("down with %v after %s, want ErrIdle within 11s", err, time.Since(start))
 		}
+
 		_ = p.link.Close()
 		_ = p.listener.Close()
 	})
@@ -235,13 +249,16 @@ func TestDelayedCallSucceeds(t *testing.T) {
 		m.Delay("client", "server", 300*time.Millisecond)
 		m.Delay("server", "client", 200*time.Millisecond)
 		p.connect(Options{}, Options{})
+
 		start := time.Now()
 		if _, err := callAndWait(p.link, "x", time.Second); err != nil || time.Since(start) != 500*time.Millisecond {
 			t.Fatalf("got %v after %s, want a reply after 500ms", err, time.Since(start))
 		}
+
 		if _, err := callAndWait(p.link, "x", 499*time.Millisecond); !errors.Is(err, ErrTimeout) {
 			t.Fatalf("got %v, want ErrTimeout", err)
 		}
+
 		_ = p.link.Close()
 		_ = p.listener.Close()
 	})
@@ -259,6 +276,7 @@ func TestPriorities(t *testing.T) {
 		got := make(chan [2]byte, 3*count)
 		p.serverSide.onMessage = func(_ Conn, body []byte) { <-blocked; got <- [2]byte{body[0], body[1]} }
 		p.connect(Options{}, Options{})
+
 		for priority := range priorityCount {
 			body := make([]byte, 100)
 			if priority != PriorityUrgent {
@@ -272,6 +290,7 @@ func TestPriorities(t *testing.T) {
 				}
 			}
 		}
+
 		release()
 		var next, before [priorityCount]byte // by priority; before counts the normal messages that came before its last one
 		for range 3 * count {
@@ -282,6 +301,7 @@ func TestPriorities(t *testing.T) {
 			next[m[0]]++
 			before[m[0]] = next[PriorityNormal]
 		}
+
 		// Messages that the sockets hold cannot be passed.
 		if before[PriorityUrgent] > count/2 || (before[PriorityHigh] == count && before[PriorityUrgent] == count) {
 			t.Errorf("got %d and %d of %d normal messages before the last high and urgent one, want fewer", before[PriorityHigh], before[PriorityUrgent], count)
@@ -302,6 +322,7 @@ func TestQueue(t *testing.T) {
 	if q.backlog() != want {
 		t.Fatalf("backlog() = %d, want %d", q.backlog(), want)
 	}
+
 	next := uint64(0)
 	var all bytes.Buffer
 	in := &frameReader{r: &all, maxBody: 16 << 20}
@@ -313,10 +334,12 @@ func TestQueue(t *testing.T) {
 		for _, b := range batch {
 			all.Write(b)
 		}
+
 		// The queue does not count the headers of pieces and the bodies of announcements.
 		if extra := all.Len() - q.writingBytes; extra < 0 || extra > 100 || q.writingBytes > 2*chunkBytes+headerSize {
 			t.Fatalf("got a batch of %d bytes in %d buffers, %d counted", all.Len(), len(batch), q.writingBytes)
 		}
+
 		for {
 			k, id, body, err := in.next()
 			if errors.Is(err, io.EOF) {
@@ -330,8 +353,10 @@ func TestQueue(t *testing.T) {
 			}
 			next++
 		}
+
 		q.finishBatch()
 	}
+
 	if next != uint64(len(sizes)) || len(q.freeBuffers) != 2 || len(q.items)+len(q.inFlight) != 0 {
 		t.Fatalf("got %d frames and %d free buffers, want %d and 2", next, len(q.freeBuffers), len(sizes))
 	}

@@ -22,6 +22,7 @@ func TestRetryNow(t *testing.T) {
 			return nil, errors.New("connection refused")
 		})
 		defer l.Close()
+
 		<-time.After(time.Minute)
 		synctest.Wait()
 		before := attempts.Load()
@@ -30,6 +31,7 @@ func TestRetryNow(t *testing.T) {
 		if n := attempts.Load() - before; n < 5 || n > 20 {
 			t.Fatalf("got %d attempts in 10 s, want 5 to 20", n)
 		}
+
 		for range 2 {
 			before = attempts.Load()
 			l.RetryNow()

@@ -57,6 +57,7 @@ func TestNothingIsHandledAfterPause(t *testing.T) {
 			}
 			o := Options{Handler: handler}.withDefaults()
 			c, _ := newVerifiedConn(&o, near, near, nil, newFrameReader(near), nil)
+
 			go func() {
 				defer far.Close()
 				frame := appendFrame(nil, messageFrame, 0, []byte("x"))
@@ -66,6 +67,7 @@ func TestNothingIsHandledAfterPause(t *testing.T) {
 				_, _ = far.Write(frame)
 				_, _ = far.Write(frame)
 			}()
+
 			if err := c.readFrames(); !errors.Is(err, ErrIdle) || handled != 1 {
 				t.Errorf("a message in the %s: got %v after %d messages, want ErrIdle after the first", where, err, handled)
 			}

@@ -70,6 +70,7 @@ func TestVerifyGetsOwnerOfCertificate(t *testing.T) {
 		return string(theirs), peer.Check(certs.Node, string(theirs))
 	}
 	says := func(name string) func() []byte { return func() []byte { return []byte(name) } }
+
 	p := newTCPPair(t)
 	p.connect(
 		Options{Certificates: newStore(t, "n1"), Verify: verify, Handshake: says("n1")},
@@ -80,12 +81,14 @@ func TestVerifyGetsOwnerOfCertificate(t *testing.T) {
 	if got, err := callAndWait(p.link, "x", time.Minute); got != "x" || err != nil {
 		t.Fatalf("got %q, %v", got, err)
 	}
+
 	failed := make(chan error, 100)
 	liar := TCP().Dial(p.addr, Options{Certificates: newStore(t, "n3"), Handshake: says("n2"), OnDialError: func(err error) { failed <- err }})
 	defer liar.Close()
 	if err := <-failed; !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), "belongs to holdfast://shop/node/n3, not to node n2") {
 		t.Errorf("n3 as n2: got %v, want a rejection", err)
 	}
+
 	_, err := TCP().DialStream(t.Context(), p.addr, 'R', newStore(t, "n2"), func(p *certs.Peer) error { return p.Check(certs.Coordinator, "") })
 	if err == nil || !strings.Contains(err.Error(), "node/n1") {
 		t.Errorf("stream to another role: got %v, want a rejection", err)
@@ -152,6 +155,7 @@ func TestHTTPAtPeerPort(t *testing.T) {
 			t.Parallel()
 			p := newTCPPair(t)
 			p.listen(Options{Certificates: c.server, HTTPResponse: []byte("HTTP/1.1 400 Bad Request\r\nContent-Length: 4\r\nConnection: close\r\n\r\nport")})
+
 			transport := &http.Transport{DisableKeepAlives: true}
 			if c.scheme == "https" {
 				transport.DialTLSContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
@@ -162,6 +166,7 @@ func TestHTTPAtPeerPort(t *testing.T) {
 					return certificates.Client(ctx, raw)
 				}
 			}
+
 			r, err := (&http.Client{Transport: transport}).Post(c.scheme+"://"+p.addr+"/v1/batch", "application/json", strings.NewReader("{}"))
 			if err != nil {
 				t.Fatal(err)
@@ -200,6 +205,7 @@ func TestConnectionIsReplacedBeforeItsCertificateExpires(t *testing.T) {
 		store, dir := newStoreIn(t, "n2", 4*time.Second)
 		network, p := newMemoryPair(t)
 		network.Delay("client", "server", 2*time.Millisecond) // so calls are in flight during the replacement
+
 		var waiting atomic.Pointer[func([]byte)]
 		p.serverSide.onRequest = func(_ Conn, body []byte, reply func([]byte)) {
 			if string(body) == "slow" {
@@ -209,12 +215,15 @@ func TestConnectionIsReplacedBeforeItsCertificateExpires(t *testing.T) {
 			reply(body)
 		}
 		p.connect(Options{Certificates: newStore(t, "n1")}, Options{Certificates: store})
+
 		slow := make(chan error, 1)
 		p.link.Call([]byte("slow"), time.Minute, func(_ []byte, err error) { slow <- err })
+
 		writeCertificates(t, dir, "n2", time.Hour)
 		if err := store.Reload(); err != nil {
 			t.Fatal(err)
 		}
+
 		// An old connection without requests would close after minRetirement.
 		var replacedAt time.Time
 		for replacedAt.IsZero() || time.Since(replacedAt) < 2*minRetirement {
@@ -228,10 +237,12 @@ func TestConnectionIsReplacedBeforeItsCertificateExpires(t *testing.T) {
 		if got := p.clientSide.eventList(); count(got, "down") > 0 {
 			t.Errorf("got events %q, want that the old connection waits for its reply", got)
 		}
+
 		(*waiting.Load())(nil)
 		if err := <-slow; err != nil {
 			t.Errorf("call that began before the replacement: %v", err)
 		}
+
 		p.clientSide.waitDowns(t, 1)
 		p.serverSide.waitDowns(t, 1)
 		if !p.link.Connected() || p.link.Err() != nil {
@@ -257,12 +268,14 @@ func TestConnectionsAreReplacedAfterChangeOfListener(t *testing.T) {
 		p.connect(
 			Options{Certificates: server, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }}},
 			Options{Certificates: client})
+
 		stream, err := p.client.DialStream(t.Context(), p.addr, 'R', client, anyPeer)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer stream.Close()
 		defer (<-streams).Close()
+
 		writeCertificates(t, dir, "n1", time.Hour)
 		if err := server.Reload(); err != nil {
 			t.Fatal(err)
@@ -294,12 +307,14 @@ func TestRevokedPeerIsDisconnected(t *testing.T) {
 		p.connect(
 			Options{Certificates: server, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }}},
 			Options{Certificates: client})
+
 		stream, err := p.client.DialStream(t.Context(), p.addr, 'R', client, anyPeer)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer stream.Close()
 		defer (<-streams).Close()
+
 		began := time.Now()
 		server.SetRevocations(revoked{})
 		if err := p.serverSide.firstDown(t); !strings.Contains(err.Error(), "revoked") {
@@ -309,6 +324,7 @@ func TestRevokedPeerIsDisconnected(t *testing.T) {
 		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("the connections closed after %v, want at most 2s", took)
 		}
+
 		waittest.Eventually(t, "an error that says where to look", func() bool {
 			err := p.link.Err()
 			return err != nil && strings.Contains(err.Error(), "its log says why")

@@ -22,6 +22,7 @@ func TestMessagesAndRequestsArriveInOrder(t *testing.T) {
 			reply(body)
 		}
 		p.connect(Options{}, Options{})
+
 		var want []string
 		for i := range 500 {
 			body := []byte(fmt.Sprint(i))
@@ -36,6 +37,7 @@ func TestMessagesAndRequestsArriveInOrder(t *testing.T) {
 			}
 			clear(body) // Send and Call have copied it
 		}
+
 		p.serverSide.wait(t, "all events", func() bool { return len(p.serverSide.events) == len(want)+1 })
 		if got := p.serverSide.eventList()[1:]; !slices.Equal(got, want) {
 			t.Fatalf("got %q, want %q", got, want)
@@ -53,6 +55,7 @@ func TestCallsInBothDirections(t *testing.T) {
 		p.serverSide.onRequest = handle
 		p.clientSide.onRequest = handle
 		p.connect(Options{}, Options{})
+
 		var wg sync.WaitGroup
 		for i := range 8 {
 			c := []Conn{p.link, p.serverSide.lastConn()}[i%2]
@@ -79,6 +82,7 @@ func TestMessageSizes(t *testing.T) {
 				t.Fatalf("got %d bytes, %v, want %d", len(got), err, size)
 			}
 		}
+
 		tooLarge := strings.Repeat("x", 4<<20+1)
 		if _, err := callAndWait(p.link, tooLarge, time.Minute); !errors.Is(err, ErrTooLarge) {
 			t.Fatalf("Call above the limit: got %v, want ErrTooLarge", err)
@@ -86,6 +90,7 @@ func TestMessageSizes(t *testing.T) {
 		if err := p.link.Send([]byte(tooLarge)); !errors.Is(err, ErrTooLarge) {
 			t.Fatalf("Send above the limit: got %v, want ErrTooLarge", err)
 		}
+
 		if _, err := callAndWait(p.link, "still there", time.Minute); err != nil {
 			t.Fatal(err)
 		}
@@ -132,8 +137,10 @@ func TestCallTimeout(t *testing.T) {
 			reply(body)
 		}
 		p.connect(Options{}, Options{})
+
 		long := make(chan error, 1)
 		p.link.Call([]byte("quick"), time.Hour, func(_ []byte, err error) { long <- err })
+
 		start := time.Now()
 		if _, err := callAndWait(p.link, "hold", 30*time.Millisecond); !errors.Is(err, ErrTimeout) {
 			t.Fatalf("got %v, want ErrTimeout", err)
@@ -141,10 +148,12 @@ func TestCallTimeout(t *testing.T) {
 		if took := time.Since(start); took != 30*time.Millisecond {
 			t.Fatalf("timed out after %s, want 30ms", took)
 		}
+
 		(<-held)([]byte("late")) // this reply must not reach the next call, which reuses the slot
 		if got, err := callAndWait(p.link, "next", time.Minute); got != "next" || err != nil {
 			t.Fatalf("got %q, %v", got, err)
 		}
+
 		if err := <-long; err != nil {
 			t.Fatal(err)
 		}
@@ -160,6 +169,7 @@ func TestCallsEndWithConnection(t *testing.T) {
 			time.AfterFunc(time.Hour, func() { reply(nil) })
 		}
 		p.connect(Options{}, Options{})
+
 		ended := make(chan error, 200)
 		for range 100 {
 			p.link.Call([]byte("x"), time.Hour, func(_ []byte, err error) { ended <- err })
@@ -167,6 +177,7 @@ func TestCallsEndWithConnection(t *testing.T) {
 		for range 100 {
 			<-arrived
 		}
+
 		c := p.clientSide.lastConn()
 		if err := p.listener.Close(); err != nil {
 			t.Fatal(err)
@@ -176,6 +187,7 @@ func TestCallsEndWithConnection(t *testing.T) {
 				t.Fatalf("got %v, want ErrBroken", err)
 			}
 		}
+
 		p.clientSide.waitDowns(t, 1)
 		if _, err := callAndWait(c, "x", time.Hour); !errors.Is(err, ErrDown) {
 			t.Fatalf("Call on a closed connection: got %v, want ErrDown", err)
@@ -195,6 +207,7 @@ func TestCloseFlushesQueue(t *testing.T) {
 		var got bytes.Buffer
 		p.serverSide.onMessage = func(_ Conn, body []byte) { got.Write(body) }
 		p.connect(Options{}, Options{})
+
 		last := bytes.Repeat([]byte("release"), 10_000)
 		if err := p.link.Send(last); err != nil {
 			t.Fatal(err)
@@ -202,6 +215,7 @@ func TestCloseFlushesQueue(t *testing.T) {
 		if err := p.link.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		p.serverSide.waitDowns(t, 1)
 		if !bytes.Equal(got.Bytes(), last) {
 			t.Fatalf("got %d bytes, want %d", got.Len(), len(last))
@@ -226,15 +240,18 @@ func TestLinkReconnects(t *testing.T) {
 			p.clientSide.waitUps(t, i+2)
 			p.serverSide.waitUps(t, i+2)
 		}
+
 		want := []string{"up", "down", "up", "down", "up", "down", "up"}
 		if got := p.clientSide.eventList(); !slices.Equal(got, want) {
 			t.Fatalf("got events %q, want %q", got, want)
 		}
+
 		// The listener orders only the events of one connection.
 		p.serverSide.waitDowns(t, 3)
 		if got := p.serverSide.eventList(); count(got, "up") != 4 || count(got, "down") != 3 {
 			t.Fatalf("the listener got events %q, want 4 connections and 3 closed", got)
 		}
+
 		if got, err := callAndWait(p.link, "x", time.Minute); got != "x" || err != nil {
 			t.Fatalf("got %q, %v", got, err)
 		}
@@ -248,6 +265,7 @@ func TestLinkWaitsForListener(t *testing.T) {
 		if err := p.listener.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		failed := make(chan error, 100)
 		p.dial(Options{OnDialError: func(err error) { failed <- err }})
 		if err := <-failed; !strings.Contains(err.Error(), p.addr) {
@@ -259,6 +277,7 @@ func TestLinkWaitsForListener(t *testing.T) {
 		if p.link.Err() == nil {
 			t.Fatal("Err() = nil, want the reason")
 		}
+
 		p.listen(Options{})
 		p.clientSide.waitUps(t, 1)
 		if err := p.link.Err(); err != nil {
@@ -274,6 +293,7 @@ func TestNoYieldWritesBeforeOtherWork(t *testing.T) { // GOMAXPROCS does not all
 		p, _ := newSyncPair(t)
 		p.connect(Options{}, Options{NoYield: true})
 		c := p.link.(*link).current.Load()
+
 		const trials = 400
 		first := 0
 		for range trials {
@@ -289,10 +309,12 @@ func TestNoYieldWritesBeforeOtherWork(t *testing.T) { // GOMAXPROCS does not all
 				t.Fatal(err)
 			}
 		}
+
 		synctest.Wait()
 		if first < trials/8 {
 			t.Errorf("the writer went first in %d of %d trials, want most", first, trials)
 		}
+
 		_ = p.link.Close()
 		_ = p.listener.Close()
 	})

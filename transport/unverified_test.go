@@ -48,6 +48,7 @@ func TestUnverifiedFrameSizeLimit(t *testing.T) {
 			defer nc.Close()
 		}
 	}()
+
 	failed := make(chan error, 100)
 	link := TCP().Dial(l.Addr().String(), Options{DialTimeout: time.Hour, OnDialError: func(err error) { failed <- err }})
 	t.Cleanup(func() { _ = link.Close() })
@@ -96,10 +97,12 @@ func TestStreamHasNoDeadline(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		nc, err := New(m.Host("client")).DialStream(t.Context(), l.Addr(), 'R', nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		<-time.After(time.Hour)
 		if _, err := nc.Write([]byte{7}); err != nil {
 			t.Errorf("write: %v", err)
@@ -107,6 +110,7 @@ func TestStreamHasNoDeadline(t *testing.T) {
 		if b := <-got; b != 7 {
 			t.Errorf("got %d, want 7", b)
 		}
+
 		_ = nc.Close()
 		_ = l.Close()
 	})

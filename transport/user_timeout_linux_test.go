@@ -15,6 +15,7 @@ func TestAcceptedConnectionsHaveUserTimeout(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	client, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -25,6 +26,7 @@ func TestAcceptedConnectionsHaveUserTimeout(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer accepted.Close()
+
 	raw, _ := accepted.(*net.TCPConn).SyscallConn()
 	_ = raw.Control(func(fd uintptr) {
 		if got, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT); got != 30_000 {

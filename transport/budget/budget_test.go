@@ -22,6 +22,7 @@ func TestGrowingBodiesDoNotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const value = 1 << 20
 		b := newBudget(2*value, value)
+
 		done := make(chan bool)
 		for range 40 {
 			go func() {
@@ -39,11 +40,13 @@ func TestGrowingBodiesDoNotDeadlock(t *testing.T) {
 				done <- ok
 			}()
 		}
+
 		for range 40 {
 			if !<-done {
 				t.Error("a body got no memory in time")
 			}
 		}
+
 		if b.InUse() != 0 || b.usedLarge != 0 {
 			t.Errorf("%d bytes are reserved at the end, %d of them large, want 0", b.used, b.usedLarge)
 		}
@@ -60,13 +63,16 @@ func TestMemoryIsGrantedInOrder(t *testing.T) {
 	holder := begin()
 	first := begin()
 	second := begin()
+
 	if !b.tryGrant(holder, "", value) || b.tryGrant(second, "", value/8) || b.tryGrant(first, "", value) {
 		t.Fatal("want memory for holder only")
 	}
+
 	small := begin() // a body of unknown length
 	if !b.TryReserve(SmallBodySize) || !b.tryGrant(small, "", SmallBodySize) {
 		t.Error("a small body waits behind large ones")
 	}
+
 	b.Remove(small)
 	b.Release(SmallBodySize)
 	b.Release(SmallBodySize)
@@ -93,11 +99,13 @@ func TestOnlySlowTransfersAreStopped(t *testing.T) {
 			tr.AddProgress(moved)
 			return tr
 		}
+
 		begin("fast", minute*time.Second, 2*minute*minRate)
 		begin("new", SlowTransferGrace/4, 0)
 		begin("paused", minute*time.Second, 2*minute*minRate) // the system has taken its last bytes long ago
 		begin("slow", minute*time.Second, minute*minRate/2)
 		slower := begin("slower", minute*time.Second, minute*minRate/4)
+
 		request := func(n int64, want string) {
 			t.Helper()
 			late := b.Add()
@@ -111,6 +119,7 @@ func TestOnlySlowTransfersAreStopped(t *testing.T) {
 				t.Errorf("request for %d bytes: stopped %v, want %s", n, stopped, want)
 			}
 		}
+
 		request(part, "slower")
 		request(part, "slower") // the stopped transfer's memory will be enough
 		request(100*part, "slow slower")
@@ -217,6 +226,7 @@ func TestCallersShareSlots(t *testing.T) {
 		wantSlots("mallory", 7)
 		wantSlots("ada", 1)
 		wantSlots("bob", 0)
+
 		for _, release := range releases {
 			release()
 			release()

@@ -18,6 +18,7 @@ func BenchmarkHTTPHandshake(b *testing.B) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(b, err)
 	defer l.Close()
+
 	b.ReportAllocs()
 	for b.Loop() {
 		dialed := make(chan error, 1)
@@ -29,6 +30,7 @@ func BenchmarkHTTPHandshake(b *testing.B) {
 			}
 			dialed <- err
 		}()
+
 		raw, err := l.Accept()
 		must(b, err)
 		c, err := server.ServerHTTP(context.Background(), raw)

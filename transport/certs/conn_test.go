@@ -32,6 +32,7 @@ func connect(t *testing.T, server, client func(context.Context, net.Conn) (*cert
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer l.Close()
+
 	accepted := make(chan end, 1)
 	go func() {
 		raw, err := l.Accept()
@@ -46,6 +47,7 @@ func connect(t *testing.T, server, client func(context.Context, net.Conn) (*cert
 		}
 		accepted <- end{c, err}
 	}()
+
 	raw, err := net.Dial("tcp", l.Addr().String())
 	must(t, err)
 	t.Cleanup(func() { raw.Close() })
@@ -63,6 +65,7 @@ func TestProcessesIdentifyEachOther(t *testing.T) {
 	c1 := identity(certs.Coordinator, "c1")
 	node := open(t, newDir(t, a, n1), n1)
 	coordinator := open(t, newDir(t, a, c1), c1)
+
 	atServer, atClient := connect(t, coordinator.Server, node.Client)
 	must(t, atServer.err, atClient.err)
 	if got := atServer.conn.Peer().Identity; got != n1 {
@@ -71,6 +74,7 @@ func TestProcessesIdentifyEachOther(t *testing.T) {
 	if got := atClient.conn.Peer().Identity; got != c1 {
 		t.Errorf("the client sees %s, want %s", got, c1)
 	}
+
 	for _, wrong := range []error{atServer.conn.Peer().Check(certs.Node, "n2"), atServer.conn.Peer().Check(certs.Coordinator, "n1")} {
 		if wrong == nil {
 			t.Error("n1 passes for another process")
@@ -82,6 +86,7 @@ func TestProcessesIdentifyEachOther(t *testing.T) {
 	mall.Cluster = "mall"
 	unnamed := newDir(t, a, n1)
 	writeCustom(t, unnamed, key, func(c *x509.Certificate) { c.URIs = nil })
+
 	for name, client := range map[string]func(context.Context, net.Conn) (*certs.Conn, error){
 		"another CA":      open(t, newDir(t, other, n1), n1).Client,
 		"another cluster": open(t, newDir(t, a, mall), mall).Client,
@@ -175,6 +180,7 @@ func TestConnectionsOfReplacedCAClose(t *testing.T) {
 	dir2 := newDir(t, a, n2)
 	one := open(t, dir1, n1)
 	two := open(t, dir2, n2)
+
 	atServer, atClient := connect(t, one.Server, two.Client)
 	must(t, atServer.err, atClient.err)
 	server := watch(atServer.conn)
@@ -193,6 +199,7 @@ func TestConnectionsOfReplacedCAClose(t *testing.T) {
 	if server.end != nil || client.end != nil || client.renewals > 0 {
 		t.Errorf("two CAs: got %+v and %+v, want nothing", server, client)
 	}
+
 	_, err = next.Write(dir1, n1, nil, time.Hour, true)
 	must(t, err)
 	_, err = next.Write(dir2, n2, nil, time.Hour, true)
@@ -202,6 +209,7 @@ func TestConnectionsOfReplacedCAClose(t *testing.T) {
 	if client.renewals != 1 || client.end != nil {
 		t.Errorf("new certificate: got %+v, want a renewal", client)
 	}
+
 	for _, dir := range []string{dir1, dir2} {
 		must(t, os.WriteFile(filepath.Join(dir, certs.CAFile), added, 0o600))
 	}
@@ -210,10 +218,12 @@ func TestConnectionsOfReplacedCAClose(t *testing.T) {
 	if server.end != nil || atServer.conn.Err() == nil {
 		t.Errorf("old CA gone: got %v, want that the connection stays open, and an error for new requests", server.end)
 	}
+
 	atServer.conn.Recheck(45 * time.Second)
 	if server.end == nil {
 		t.Error("old CA gone for 45 s: the connection stays open")
 	}
+
 	atServer, atClient = connect(t, one.Server, two.Client)
 	must(t, atServer.err, atClient.err)
 }
@@ -224,6 +234,7 @@ func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 	a, _ := newCA(t)
 	n1 := identity(certs.Node, "n1")
 	n2 := identity(certs.Node, "n2")
+
 	dir := newDir(t, a, n1)
 	registry := prometheus.NewRegistry()
 	log := new(bytes.Buffer)
@@ -232,6 +243,7 @@ func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 	defer one.Close()
 	registry.MustRegister(certmetrics.Collector(one))
 	two := open(t, newDir(t, a, n2), n2)
+
 	connection := func() *certs.Conn {
 		atServer, atClient := connect(t, one.Server, two.Client)
 		must(t, atServer.err, atClient.err)
@@ -243,19 +255,23 @@ func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 		must(t, err)
 		return all[1].Serial
 	}
+
 	want := func(counts map[string]float64) {
 		t.Helper()
 		if got := gauges(t, registry, "holdfast_certificate_connections", "serial"); !maps.Equal(got, counts) {
 			t.Errorf("got the connections %v, want %v", got, counts)
 		}
 	}
+
 	old := serial()
 	first := connection()
 	second := connection()
 	want(map[string]float64{old: 2})
+
 	_, err = a.Write(dir, n1, nil, time.Hour, true)
 	must(t, err, one.Reload())
 	want(map[string]float64{old: 2, serial(): 0})
+
 	connection()
 	first.Abort() // its owner has not noticed yet
 	want(map[string]float64{old: 1, serial(): 1})
@@ -263,6 +279,7 @@ func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 	if got := log.String(); strings.Contains(got, "has closed") {
 		t.Errorf("one connection is left: got the log %s", got)
 	}
+
 	second.Close()
 	want(map[string]float64{serial(): 1})
 	one.CheckConns()
@@ -285,6 +302,7 @@ func TestHTTPClients(t *testing.T) {
 			return nil, err
 		}
 	}
+
 	anonymous, err := certs.Open(certs.Config{Dir: newDir(t, a, n1), Role: certs.Client})
 	must(t, err)
 	defer anonymous.Close()
@@ -293,11 +311,13 @@ func TestHTTPClients(t *testing.T) {
 	if atServer.conn.Peer() != nil || atServer.conn.Err() != nil {
 		t.Errorf("without a certificate: got %+v", atServer.conn.Peer())
 	}
+
 	atServer, atClient = connect(t, server.ServerHTTP, client(open(t, newDir(t, a, admin), admin)))
 	must(t, atServer.err, atClient.err)
 	if p := atServer.conn.Peer(); p == nil || p.Identity != admin {
 		t.Errorf("with a certificate: got %+v, want %s", p, admin)
 	}
+
 	_, atClient = connect(t, server.ServerHTTP, func(ctx context.Context, raw net.Conn) (*certs.Conn, error) {
 		_, err := anonymous.ClientHTTP(ctx, raw, "n2.example:7070")
 		return nil, err
@@ -306,6 +326,7 @@ func TestHTTPClients(t *testing.T) {
 	if !errors.As(atClient.err, &wrongHost) {
 		t.Errorf("server with another host: got %v, want that the client rejects it", atClient.err)
 	}
+
 	other, _ := newCA(t)
 	stranger, err := certs.Open(certs.Config{Dir: newDir(t, other, admin), Role: certs.Client})
 	must(t, err)
@@ -326,6 +347,7 @@ func TestOldVersionsOfTLSAreRejected(t *testing.T) {
 	server := open(t, dir, n1)
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, certs.NodeFile), filepath.Join(dir, certs.NodeKeyFile))
 	must(t, err)
+
 	for _, c := range []struct {
 		port    string
 		accept  func(context.Context, net.Conn) (*certs.Conn, error)
@@ -354,6 +376,7 @@ func TestNoSessionTickets(t *testing.T) {
 	server := open(t, dir, n1)
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, certs.NodeFile), filepath.Join(dir, certs.NodeKeyFile))
 	must(t, err)
+
 	for name, accept := range map[string]func(context.Context, net.Conn) (*certs.Conn, error){"peer": server.Server, "HTTP": server.ServerHTTP} {
 		config := &tls.Config{
 			InsecureSkipVerify: true,
@@ -389,12 +412,15 @@ func TestRevokedIntermediateCA(t *testing.T) {
 	dir := newDir(t, a, n2)
 	intermediate := insertIntermediate(t, dir, key)
 	two := open(t, dir, n2)
+
 	if !two.HasIssuer(intermediate) || one.HasIssuer(intermediate) {
 		t.Error("the owner of the certificate does not know the CA, or another one does")
 	}
+
 	atServer, atClient := connect(t, one.Server, two.Client)
 	must(t, atServer.err, atClient.err)
 	w := watch(atServer.conn)
+
 	one.SetRevocations(revokedSerial(intermediate))
 	atServer.conn.Recheck(0)
 	if w.end == nil {

@@ -71,6 +71,7 @@ func writeCustom(t testing.TB, dir, caKey string, change func(*x509.Certificate)
 		block, _ := pem.Decode(text)
 		return block.Bytes
 	}
+
 	path := filepath.Join(dir, certs.NodeFile)
 	c, err := x509.ParseCertificate(read(path))
 	must(t, err)
@@ -78,6 +79,7 @@ func writeCustom(t testing.TB, dir, caKey string, change func(*x509.Certificate)
 	must(t, err)
 	key, err := x509.ParsePKCS8PrivateKey(read(caKey))
 	must(t, err)
+
 	c.ExtraExtensions = nil
 	change(c)
 	raw, err := x509.CreateCertificate(rand.Reader, c, parent, c.PublicKey, key.(crypto.Signer))
@@ -95,10 +97,12 @@ func insertIntermediate(t testing.TB, dir, caKey string) (serial string) {
 		block, _ := pem.Decode(text)
 		return block.Bytes
 	}
+
 	root, err := x509.ParseCertificate(decode(filepath.Join(filepath.Dir(caKey), certs.CAFile)))
 	must(t, err)
 	rootKey, err := x509.ParsePKCS8PrivateKey(decode(caKey))
 	must(t, err)
+
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(t, err)
 	template := *root
@@ -111,6 +115,7 @@ func insertIntermediate(t testing.TB, dir, caKey string) (serial string) {
 	must(t, err)
 	parent, err := x509.ParseCertificate(above)
 	must(t, err)
+
 	path := filepath.Join(dir, certs.NodeFile)
 	leaf, err := x509.ParseCertificate(decode(path))
 	must(t, err)
@@ -118,6 +123,7 @@ func insertIntermediate(t testing.TB, dir, caKey string) (serial string) {
 	leaf.ExtraExtensions = nil
 	signed, err := x509.CreateCertificate(rand.Reader, leaf, parent, leaf.PublicKey, key)
 	must(t, err)
+
 	var text []byte
 	for _, raw := range [][]byte{signed, above} {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: raw})...)

@@ -20,6 +20,7 @@ func TestIdentityIsComparedByteByByte(t *testing.T) {
 			t.Errorf("%s: got %s, %v, want the same", uri, i, err)
 		}
 	}
+
 	for _, uri := range []string{
 		"", "holdfast://", "HOLDFAST://shop/node/n1", "holdfast://shop/Node/n1",
 		"holdfast://shop/node/n%31", "holdfast://shop/node/n1/", "holdfast://shop/node/",
@@ -38,6 +39,7 @@ func TestCertificateHasOneURI(t *testing.T) {
 	t.Parallel()
 	a, key := newCA(t)
 	dir := newDir(t, a, identity(certs.Node, "n1"))
+
 	for uris, want := range map[string]string{
 		"":                        "has no URI",
 		"holdfast://shop/node/n2": "belongs to holdfast://shop/node/n2, want holdfast://shop/node/n1",
@@ -52,6 +54,7 @@ func TestCertificateHasOneURI(t *testing.T) {
 				c.URIs = append(c.URIs, uri(t, text))
 			}
 		})
+
 		_, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node, Name: "n1"})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("URIs %q: got %v, want %q", uris, err, want)
@@ -68,6 +71,7 @@ func FuzzIdentity(f *testing.F) {
 	block, _ := pem.Decode(text)
 	c, err := x509.ParseCertificate(block.Bytes)
 	must(f, err)
+
 	for _, e := range c.Extensions {
 		f.Add(e.Value)
 	}
@@ -76,11 +80,13 @@ func FuzzIdentity(f *testing.F) {
 		must(f, err)
 		f.Add(raw)
 	}
+
 	f.Fuzz(func(t *testing.T, names []byte) {
 		uris, err := certs.URIsOf(names)
 		if err != nil {
 			return
 		}
+
 		c := &x509.Certificate{}
 		c.Extensions = append(c.Extensions, pkixNames(names))
 		i, err := certs.IdentityOf(c)

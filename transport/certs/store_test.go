@@ -32,6 +32,7 @@ func gauges(t *testing.T, r prometheus.Gatherer, name, label string) map[string]
 	values := map[string]float64{}
 	families, err := r.Gather()
 	must(t, err)
+
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
 			if f.GetName() != name {
@@ -55,6 +56,7 @@ func TestBadCertificatesAreRejected(t *testing.T) {
 	t.Parallel()
 	a, key := newCA(t)
 	other, _ := newCA(t)
+
 	write := func(name string, change func([]byte) []byte) func(t *testing.T, dir string) {
 		return func(t *testing.T, dir string) {
 			text, err := os.ReadFile(filepath.Join(dir, name))
@@ -65,6 +67,7 @@ func TestBadCertificatesAreRejected(t *testing.T) {
 	custom := func(change func(*x509.Certificate)) func(t *testing.T, dir string) {
 		return func(t *testing.T, dir string) { writeCustom(t, dir, key, change) }
 	}
+
 	for name, c := range map[string]struct {
 		inject func(t *testing.T, dir string)
 		want   string
@@ -117,10 +120,12 @@ func TestBadCertificatesAreRejected(t *testing.T) {
 				Dir: dir, Cluster: "shop", Role: certs.Node, Name: "n1", Hosts: []string{"n1.example"},
 				Logger: slog.New(slog.NewTextHandler(log, nil)),
 			}
+
 			s, err := certs.Open(config)
 			must(t, err)
 			defer s.Close()
 			registry.MustRegister(certmetrics.Collector(s))
+
 			before := s.Generation()
 			c.inject(t, dir)
 			for range 2 {
@@ -132,6 +137,7 @@ func TestBadCertificatesAreRejected(t *testing.T) {
 				strings.Count(log.String(), "the old ones stay in use") != 1 {
 				t.Errorf("want the old certificates, a metric and one line in the log; got %s", log)
 			}
+
 			if s, err := certs.Open(config); err == nil {
 				s.Close()
 				t.Error("a start with these certificates succeeds")
@@ -168,11 +174,13 @@ func TestSymbolicLinksAreFollowed(t *testing.T) {
 		_, err := a.Write(target, identity(certs.Node, "n1"), nil, time.Hour, false)
 		must(t, err, os.Symlink(target, filepath.Join(links, "next")), os.Rename(filepath.Join(links, "next"), filepath.Join(links, "..data")))
 	}
+
 	swap("1")
 	for _, name := range []string{certs.CAFile, certs.NodeFile, certs.NodeKeyFile} {
 		must(t, os.Symlink(filepath.Join("..data", name), filepath.Join(links, name)))
 	}
 	s := open(t, links, identity(certs.Node, "n1"))
+
 	for _, version := range []string{"2", "3", "4"} {
 		before := s.Generation()
 		swap(version)
@@ -195,10 +203,12 @@ func TestFilesArriveOneAfterAnother(t *testing.T) {
 		path := filepath.Join(dir, name)
 		must(t, os.Rename(filepath.Join(next, name), path), os.Chtimes(path, old, old))
 	}
+
 	move(certs.NodeKeyFile)
 	if err := s.Reload(); err == nil || s.Generation() != before {
 		t.Errorf("key without its certificate: got %v, want an error and the old certificate", err)
 	}
+
 	move(certs.NodeFile)
 	if err := s.Reload(); err != nil || s.Generation() == before {
 		t.Errorf("key and certificate: got %v, want the new certificate", err)

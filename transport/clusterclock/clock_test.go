@@ -42,6 +42,7 @@ func TestAllServersChooseTheSameMedian(t *testing.T) {
 						c.Observe(named(other), time.Now().Add(skew), time.Now())
 					}
 				}
+
 				wantAhead(t, name, c, test.want)
 				if got := c.Offset(); got != own-test.want {
 					t.Errorf("%s: got the offset %v at %s, want %v", name, got, self, own-test.want)
@@ -104,6 +105,7 @@ func TestConfirmation(t *testing.T) {
 			if c.IsConfirmed() {
 				t.Errorf("%s: confirmed before the servers are known", name)
 			}
+
 			c.Expect(test.nodes, test.coordinators)
 			for other, skew := range test.skews {
 				if other != "n1" {

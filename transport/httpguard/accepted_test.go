@@ -58,10 +58,12 @@ func TestPortsShareSlotsButNotPauses(t *testing.T) {
 		first.OnRejected = func() { rejected++ }
 		second := first.Share(listenAt(t, network, "server:6379"), "Redis", time.Second/2)
 		defer second.Close()
+
 		connect := func(from string, l net.Listener) net.Conn {
 			dialFrom(t, network, from, l)
 			return acceptFrom(t, l)
 		}
+
 		patient := ConnOf(connect("a", first))
 		impatient := ConnOf(connect("b", second))
 		if patient.IsOverLimit() || impatient.IsOverLimit() || !ConnOf(connect("c", first)).IsOverLimit() || !ConnOf(connect("d", second)).IsOverLimit() {
@@ -70,10 +72,12 @@ func TestPortsShareSlotsButNotPauses(t *testing.T) {
 		if first.Open() != 2 || rejected != 2 {
 			t.Errorf("got %d open and %d rejected connections, want 2 and 2", first.Open(), rejected)
 		}
+
 		<-time.After(time.Minute)
 		if impatient.WasPaused() {
 			t.Error("an idle process counts as paused")
 		}
+
 		paused.Add(int64(time.Second / 2))
 		if patient.WasPaused() || !impatient.WasPaused() {
 			t.Errorf("got paused: %v and %v, want only the second port", patient.WasPaused(), impatient.WasPaused())
@@ -93,17 +97,20 @@ func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 		serverDir := t.TempDir()
 		clientDir := t.TempDir()
 		log := slog.New(slog.DiscardHandler)
+
 		write := func(dir string, role certs.Role, name string) {
 			_, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, true)
 			noError(t, err)
 		}
 		write(serverDir, certs.Node, "n1")
 		write(clientDir, certs.Client, "ci")
+
 		store, err := certs.Open(certs.Config{Dir: serverDir, Cluster: "shop", Role: certs.Node})
 		noError(t, err)
 		defer store.Close()
 		own, err := tls.LoadX509KeyPair(clientDir+"/"+certs.ClientFile, clientDir+"/"+certs.ClientKeyFile)
 		noError(t, err)
+
 		network := memnet.New()
 		l := Secure(NewConnLimiter(ConnLimits{MaxConns: 10}, monotonicClock(), log).Share(listenAt(t, network, "server:6379"), "Redis", time.Second),
 			SecureOptions{Certificates: store, Timeout: time.Minute, PlainReply: []byte("-ERR TLS\r\n"), Logger: log})
@@ -114,6 +121,7 @@ func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 		if got, _ := io.ReadAll(plain); string(got) != "-ERR TLS\r\n" {
 			t.Errorf("without TLS: got %q", got)
 		}
+
 		client := tls.Client(dialFrom(t, network, "a", l), &tls.Config{
 			InsecureSkipVerify: true, Certificates: []tls.Certificate{own}, NextProtos: []string{"h2"},
 		})
@@ -131,6 +139,7 @@ func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
 		if !isOutdated.Load() {
 			t.Error("an idle connection does not learn of the server's new certificate")
 		}
+
 		store.SetRevocations(revokedAll{})
 		noError(t, client.SetReadDeadline(time.Now().Add(2*time.Second)))
 		if _, err := io.ReadAll(client); err != nil || c.Err() == nil {

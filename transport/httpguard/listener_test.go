@@ -40,12 +40,14 @@ func newTestServer(t *testing.T, limit int, configure ...func(*Listener)) *testS
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	monotonic := monotonicClock()
 	l := NewListener(raw, ConnLimits{MaxConns: limit},
 		func() time.Duration { return monotonic() + time.Duration(s.paused.Load()) }, slog.New(slog.DiscardHandler))
 	for _, f := range configure {
 		f(l)
 	}
+
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		Admit(w, r, func() {
 			s.onHandle()
@@ -89,27 +91,32 @@ func TestAddressesShareConnections(t *testing.T) {
 		for range 28 {
 			s.dial("a")
 		}
+
 		want := func(what string, got, want int) {
 			t.Helper()
 			if got != want {
 				t.Errorf("%s: got status %d, want %d", what, got, want)
 			}
 		}
+
 		want("the last of the share", get(s.dial("a"), "/v1/kv/k"), http.StatusOK)
 		want("beyond the share", get(s.dial("a"), "/v1/kv/k"), http.StatusTooManyRequests)
 		want("another address", get(s.dial("b"), "/v1/kv/k"), http.StatusOK)
 		want("the last slot", get(s.dial("c"), "/v1/kv/k"), http.StatusOK)
 		want("beyond the total", get(s.dial("d"), "/v1/kv/k"), http.StatusTooManyRequests)
+
 		oldest := s.dial("a")
 		for range maxExcess {
 			s.dial("a")
 		}
 		want("the oldest excess connection", get(oldest, "/livez"), 0)
+
 		for _, path := range append([]string{"/v1/status"}, probes...) {
 			c := s.dial("a")
 			want(path, get(c, path), http.StatusOK)
 			want("a second request on an excess connection", get(c, path), 0)
 		}
+
 		first.Close()
 		synctest.Wait()
 		want("after a connection has closed", get(s.dial("d"), "/v1/kv/k"), http.StatusOK)
@@ -146,6 +153,7 @@ func TestHalfOfFilesIsLeft(t *testing.T) {
 func TestRequestsAreNotServedAfterPause(t *testing.T) {
 	t.Parallel()
 	pause := func(s *testServer) { s.paused.Add(int64(maxPause)) }
+
 	for name, request := range map[string]func(*testServer) int{
 		"in a socket":               func(s *testServer) int { c := s.dial("a"); pause(s); return get(c, "/") },
 		"in the queue of listening": func(s *testServer) int { pause(s); return get(s.dial("a"), "/") },
@@ -170,6 +178,7 @@ func TestRequestsAreNotServedAfterPause(t *testing.T) {
 				if status := request(s); status != 0 || s.served.Load() > 0 {
 					t.Errorf("got status %d, and %d requests were served, want none", status, s.served.Load())
 				}
+
 				s.onHandle = func() {}
 				<-time.After(2 * time.Second)
 				c := s.dial("a")

@@ -32,6 +32,7 @@ func TestCheckOrigin(t *testing.T) {
 				r.Header.Set(name, value)
 			}
 		}
+
 		if IsCrossOrigin(r) != test.isCrossOrigin || (CheckOrigin(r) == nil) != test.isAllowed {
 			t.Errorf("got cross-origin %t and the rejection %v, want %+v", IsCrossOrigin(r), CheckOrigin(r), test)
 		}
@@ -47,6 +48,7 @@ func TestValidateOrigins(t *testing.T) {
 	if err := ValidateOrigins(valid); err != nil {
 		t.Error(err)
 	}
+
 	for origin, advice := range map[string]string{
 		"":                             "want http:// or https://",
 		"localhost:5173":               "want http:// or https://",

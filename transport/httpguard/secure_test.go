@@ -29,6 +29,7 @@ func TestConnectionsWithOldCertificateClose(t *testing.T) {
 				}
 			}
 		}
+
 		a, err := ca.New("shop", time.Hour)
 		must(err)
 		dir := t.TempDir()
@@ -38,10 +39,12 @@ func TestConnectionsWithOldCertificateClose(t *testing.T) {
 			return err
 		}
 		must(replace())
+
 		store, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node})
 		must(err)
 		defer store.Close()
 		registry.MustRegister(certmetrics.Collector(store))
+
 		server := http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if rejection := CheckCertificate(w, r); rejection != nil {
 				t.Errorf("got %v, want no rejection", rejection)
@@ -54,6 +57,7 @@ func TestConnectionsWithOldCertificateClose(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- Serve(&server, l, o) }()
 		defer func() { server.Close(); <-ended }()
+
 		client := http.Client{Transport: &http.Transport{DialContext: memnet.DialHTTP, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 		defer client.CloseIdleConnections()
 		isLast := func() bool {
@@ -61,6 +65,7 @@ func TestConnectionsWithOldCertificateClose(t *testing.T) {
 			must(err, response.Body.Close())
 			return response.Close
 		}
+
 		if isLast() {
 			t.Error("the first connection closes after one response")
 		}
@@ -71,6 +76,7 @@ func TestConnectionsWithOldCertificateClose(t *testing.T) {
 				t.Errorf("got %v connections, want 1", got)
 			}
 		}
+
 		must(replace(), store.Reload())
 		tick := time.NewTicker(10 * time.Millisecond)
 		defer tick.Stop()

@@ -142,6 +142,7 @@ func TestHeaderFieldsAreLimited(t *testing.T) {
 				c := p.dial()
 				p.must(c.SetDeadline(time.Now().Add(time.Minute)))
 				go io.WriteString(c, test.text)
+
 				in := bufio.NewReader(c)
 				for i, want := range test.want {
 					if got, _ := p.receive(in); got != want {
@@ -334,12 +335,14 @@ func TestRequestsThatBypassHandlerAreLimited(t *testing.T) {
 			withSecurePort(t, ConnLimits{MaxConns: 10}, func(_ *testing.T, p *securePort) {
 				c := p.dialHTTP2()
 				go io.Copy(io.Discard, c)
+
 				block := encodeRequest("GET", "/", test.fields...)
 				for stream := 1; stream < 2*MaxConcurrentStreams; stream += 2 {
 					padded := slices.Concat([]byte{2, 0, 0, 0, 0, 0}, block[:5], []byte{0, 0})
 					_, _ = c.Write(frame(frameHeaders, 1|flagPadded|flagPriority, stream, padded...))
 					_, _ = c.Write(frame(frameContinuation, flagEndHeaders, stream, block[5:]...))
 				}
+
 				<-time.After(MaxConcurrentStreams * handlerWait)
 				p.wantOpen(test.wantOpen)
 			})
@@ -351,6 +354,7 @@ func TestRequestsThatBypassHandlerAreLimited(t *testing.T) {
 func FuzzHeaderReader(f *testing.F) {
 	f.Add(bytes.Repeat(frame(frameHeaders, flagEndHeaders, 1, encodeRequest("GET", "/", "te", "x")...), 2))
 	f.Add(slices.Concat(frame(0, 0, 1, 1, 2, 3), frame(4, 0, 0), frame(frameHeaders, flagPadded, 1, 9)))
+
 	f.Fuzz(func(t *testing.T, frames []byte) {
 		text := append([]byte(http2Preface), frames...)
 		sizes := func(chunk int) (sizes []int) {
@@ -365,6 +369,7 @@ func FuzzHeaderReader(f *testing.F) {
 			}
 			return sizes
 		}
+
 		if got, want := sizes(1), sizes(len(text)); !slices.Equal(got, want) {
 			t.Errorf("byte by byte: got %v, want %v", got, want)
 		}

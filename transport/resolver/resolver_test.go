@@ -64,6 +64,7 @@ func TestLastAddressIsRemembered(t *testing.T) {
 			if took := time.Since(start); !errors.Is(err, step.err) || isWanted != (step.err == nil) || took != step.took {
 				t.Errorf("%s: got %v, %v after %v, want %q, %v after %v", step.what, addrs, err, took, step.want, step.err, step.took)
 			}
+
 			<-time.After(lookupTimeout)
 			synctest.Wait()
 		}

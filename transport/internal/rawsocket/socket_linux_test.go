@@ -93,6 +93,7 @@ func TestErrorsEqualThoseOfNet(t *testing.T) {
 			}
 			return strings.ReplaceAll(text, fmt.Sprint(near.LocalAddr(), "->", near.RemoteAddr()), "near->far")
 		}
+
 		if got, want := describe(Wrap), describe(func(c net.Conn) net.Conn { return c }); got != want {
 			t.Errorf("%s: got\n%swant\n%s", name, got, want)
 		}
