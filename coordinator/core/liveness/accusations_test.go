@@ -36,6 +36,7 @@ func TestEvaluateAccusation(t *testing.T) {
 	t.Parallel()
 	const unchanged, undecided = "unchanged", "undecided"
 	unusable := Report{CorruptReplicas: []CorruptReplica{{Partition: 0, Mark: partition.Diverged}}}
+
 	for _, test := range []struct {
 		name      string
 		minInSync int
@@ -106,6 +107,7 @@ func TestEvaluateAccusation(t *testing.T) {
 			if test.prepare != nil {
 				test.prepare(w)
 			}
+
 			c := test.change
 			current, placed := w.m.Map().Partition(c.Partition)
 			if placed && c.Epoch == 0 {
@@ -114,6 +116,7 @@ func TestEvaluateAccusation(t *testing.T) {
 			for i, r := range c.Replicas {
 				c.Replicas[i] = w.replicasOf(string(r.Node))[0]
 			}
+
 			result, decided := w.d.EvaluateAccusation(w.now, w.m.Map(), c)
 			got := fmt.Sprint(result.Primary, " ", partition.NodeIDs(result.Replicas))
 			switch {
@@ -125,6 +128,7 @@ func TestEvaluateAccusation(t *testing.T) {
 			if got != test.want || (decided && result.Epoch != c.Epoch) {
 				t.Errorf("got %s in epoch %d, want %s in epoch %d", got, result.Epoch, test.want, c.Epoch)
 			}
+
 			if got != undecided && got != unchanged {
 				w.apply(state.ChangePartitions{Changes: []partition.Change{result}})
 			}
@@ -143,6 +147,7 @@ func TestStalledDisksKeepMinInSync(t *testing.T) {
 		w.sendHeartbeats()
 	}
 	w.mustStayIdle(2 * time.Second)
+
 	for _, d := range []time.Duration{800 * ms, 1100 * ms, 9 * time.Second} {
 		stall(d)
 		c := proposal("n1", "n1")
@@ -151,9 +156,11 @@ func TestStalledDisksKeepMinInSync(t *testing.T) {
 			t.Errorf("after %v: got %+v, want no decision", d, got)
 		}
 	}
+
 	w.mustPropose(time.Second, "fail n2: 0 n1 [n1 n3]")
 	w.setReplicas(0, "n1", "n1", "n3")
 	w.mustStayIdle(time.Second)
+
 	stall(10 * time.Second)
 	w.mustPropose(time.Second, "fail n3: 0 n1 [n1]")
 }
@@ -184,6 +191,7 @@ func TestAccusationSeesLatestHealth(t *testing.T) {
 	w.silentNodes["n2"] = true
 	w.silentNodes["n3"] = true
 	w.runUntilCommands(2 * time.Second)
+
 	c := proposal("n1", "n1")
 	c.Epoch = 1
 	mustChoose := func(want partition.NodeID) {
@@ -192,6 +200,7 @@ func TestAccusationSeesLatestHealth(t *testing.T) {
 			t.Errorf("got %+v, want the primary %q", got, want)
 		}
 	}
+
 	mustChoose("n1")
 	heartbeatOf("n2", Report{})(w)
 	mustChoose("n2")

@@ -131,6 +131,7 @@ func TestFailover(t *testing.T) {
 			w := newTestDetector(t, test.nodes, 2, test.partitions...)
 			w.sendHeartbeats()
 			w.tick()
+
 			for _, id := range test.silent {
 				w.silentNodes[id] = true
 			}
@@ -141,6 +142,7 @@ func TestFailover(t *testing.T) {
 			if test.prepare != nil {
 				test.prepare(w)
 			}
+
 			w.mustPropose(300*ms, test.want...)
 			for _, c := range w.tick() {
 				w.apply(c)
@@ -179,6 +181,7 @@ func TestShutdown(t *testing.T) {
 			w := newTestDetector(t, 4, 2, test.partitions...)
 			w.sendHeartbeats()
 			w.tick()
+
 			for _, id := range test.silent {
 				w.silentNodes[id] = true
 			}
@@ -186,6 +189,7 @@ func TestShutdown(t *testing.T) {
 			for _, id := range test.leaving {
 				w.reports[id] = Report{Leaving: true}
 			}
+
 			w.mustPropose(300*ms, test.want...)
 			for _, c := range w.tick() {
 				w.apply(c)
@@ -240,6 +244,7 @@ func countConfirmations(w *testDetector, d time.Duration) (times map[partition.N
 		if w.now%(250*ms) == 0 {
 			w.sendHeartbeats()
 		}
+
 		for _, c := range w.d.Tick(w.now, w.m.Map()) {
 			if c, ok := c.(state.ConfirmReplicas); ok {
 				w.apply(c)

@@ -139,6 +139,7 @@ func TestNodeBehindMapIsSuspected(t *testing.T) {
 		w.reports["n2"] = Report{MapVersion: w.m.Map().Version}
 		return w
 	}
+
 	t.Run("it has the newest map and does not apply it", func(t *testing.T) {
 		t.Parallel()
 		w := newCluster(t)
@@ -148,6 +149,7 @@ func TestNodeBehindMapIsSuspected(t *testing.T) {
 		w.mustStayIdle(time.Second) // since the newest map exists
 		w.mustPropose(500*ms, "fail n2: 0 n1 [n1 n3]")
 	})
+
 	t.Run("the coordinator that it follows is behind", func(t *testing.T) {
 		t.Parallel()
 		w := newCluster(t)
@@ -156,6 +158,7 @@ func TestNodeBehindMapIsSuspected(t *testing.T) {
 		w.reports["n2"] = Report{} // it follows another coordinator
 		w.mustStayIdle(5 * time.Second)
 	})
+
 	t.Run("it gets the newest map from no coordinator", func(t *testing.T) {
 		t.Parallel()
 		w := newCluster(t)
@@ -163,6 +166,7 @@ func TestNodeBehindMapIsSuspected(t *testing.T) {
 		w.mustStayIdle(3 * time.Second)
 		w.mustPropose(500*ms, "fail n2: 0 n1 [n1 n3]")
 	})
+
 	t.Run("it is 250 ms behind a map that changes all the time", func(t *testing.T) {
 		t.Parallel()
 		w := newCluster(t)
@@ -172,6 +176,7 @@ func TestNodeBehindMapIsSuspected(t *testing.T) {
 			w.mustStayIdle(250 * ms)
 		}
 	})
+
 	t.Run("it has just registered", func(t *testing.T) {
 		t.Parallel()
 		w := newCluster(t)
@@ -190,6 +195,7 @@ func TestPrimaryThatDoesNotServeIsSuspected(t *testing.T) {
 	reportUnserved := func(w *testDetector, id partition.NodeID, epoch partition.Epoch, d time.Duration) {
 		w.reports[id] = Report{NotServing: []NotServing{{Partition: 0, Epoch: epoch, For: d}}}
 	}
+
 	t.Run("for over 2 s while all replicas are live", func(t *testing.T) {
 		t.Parallel()
 		w := newTestDetector(t, 3, 2, "n1 n2 n3")
@@ -199,6 +205,7 @@ func TestPrimaryThatDoesNotServeIsSuspected(t *testing.T) {
 		reportUnserved(w, "n1", 1, 2*time.Second+ms)
 		w.mustPropose(250*ms, "fail n1: 0 n2 [n2 n3]")
 	})
+
 	t.Run("only time in which it could serve counts", func(t *testing.T) {
 		t.Parallel()
 		w := newTestDetector(t, 3, 2, "n1 n2 n3")
@@ -206,6 +213,7 @@ func TestPrimaryThatDoesNotServeIsSuspected(t *testing.T) {
 		w.mustStayIdle(2 * time.Second)
 		w.mustPropose(350*ms, "fail n1: 0 n2 [n2 n3]")
 	})
+
 	t.Run("a suspected secondary is removed first", func(t *testing.T) {
 		t.Parallel()
 		w := newTestDetector(t, 3, 2, "n1 n2 n3")
@@ -217,6 +225,7 @@ func TestPrimaryThatDoesNotServeIsSuspected(t *testing.T) {
 		w.setReplicas(0, "n1", "n1", "n2")
 		w.mustStayIdle(3 * time.Second) // the report is about epoch 1
 	})
+
 	for name, prepare := range map[string]func(w *testDetector){
 		"another epoch":           func(w *testDetector) { reportUnserved(w, "n1", 5, time.Hour) },
 		"reported by a secondary": func(w *testDetector) { reportUnserved(w, "n2", 1, time.Hour) },
@@ -275,6 +284,7 @@ func TestHeartbeatsCountForTheirIncarnation(t *testing.T) {
 		w.d.Heartbeat(w.now, incarnationOn("n2", 1), Report{MapVersion: 100})
 		w.mustPropose(200*ms, "fail n2: 0 n1 [n1 n3]")
 	})
+
 	t.Run("heartbeats of the next one before it registers", func(t *testing.T) {
 		t.Parallel()
 		w := newTestDetector(t, 3, 2, "n1 n2 n3")

@@ -40,6 +40,7 @@ func newTestDetector(t testing.TB, nodes, minInSync int, partitions ...string) *
 		t: t, d: New(100 * time.Millisecond), m: state.New(), now: time.Hour,
 		silentNodes: map[partition.NodeID]bool{}, reports: map[partition.NodeID]Report{},
 	}
+
 	factor := len(strings.Fields(partitions[0]))
 	w.apply(state.CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{
 		Partitions: len(partitions), ReplicationFactor: factor, MinInSync: minInSync, ExpectNodes: factor,
@@ -47,6 +48,7 @@ func newTestDetector(t testing.TB, nodes, minInSync int, partitions ...string) *
 	for i := range nodes {
 		w.apply(state.RegisterNode{Node: newNode(i + 1)})
 	}
+
 	var list []partition.Configuration
 	for i, p := range partitions {
 		set := strings.Fields(p)

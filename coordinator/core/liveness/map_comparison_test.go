@@ -18,16 +18,20 @@ func TestNewLeaderComparesMapsOfAllNodes(t *testing.T) {
 	w := newTestDetector(t, 3, 2, "n1 n2 n3")
 	w.d.BecameLeader(w.now)
 	w.wantAllCompared("no node has reported", false)
+
 	w.d.RecordMapComparison(w.now, "n1", true)
 	w.d.RecordMapComparison(w.now, "n2", true)
 	w.wantAllCompared("n3 has not reported", false)
+
 	w.d.RecordMapComparison(w.now, "n3", false)
 	w.now += 1900 * ms
 	w.d.RecordMapComparison(w.now, "n3", false)
 	w.now += 1900 * ms
 	w.wantAllCompared("n3 has a map of another history", false)
+
 	w.d.RecordMapComparison(w.now, "n3", true)
 	w.wantAllCompared("all have a map of this history", true)
+
 	w.d.BecameLeader(w.now)
 	w.wantAllCompared("after the next election", false)
 	w.d.RecordMapComparison(w.now, "n1", true)
@@ -35,6 +39,7 @@ func TestNewLeaderComparesMapsOfAllNodes(t *testing.T) {
 	w.wantAllCompared("n2 and n3 may still report", false)
 	w.now += 200 * ms
 	w.wantAllCompared("n2 and n3 are silent", true)
+
 	w.d.RecordMapComparison(w.now, "n2", false)
 	w.wantAllCompared("a late report of another history", true)
 }
@@ -59,10 +64,12 @@ func TestSilenceBeforeElectionCounts(t *testing.T) {
 				w.d.Heartbeat(w.now, IncarnationOf(n3), Report{})
 				w.d.RecordMapComparison(w.now, "n3", test.sameHistory)
 			}
+
 			w.now += 1000 * ms
 			w.d.BecameLeader(w.now)
 			w.d.RecordMapComparison(w.now, "n1", true)
 			w.d.RecordMapComparison(w.now, "n2", true)
+
 			w.now += test.waits - 100*ms
 			w.wantAllCompared("before the wait is over", false)
 			w.now += 200 * ms

@@ -26,11 +26,13 @@ func TestRandomFailures(t *testing.T) {
 		for i := range nodes {
 			w.apply(state.RegisterNode{Node: newNode(i + 1)})
 		}
+
 		list, err := partition.Place(w.m.Map().Nodes, w.m.Map().Settings, func() uint32 { return 1 })
 		if err != nil {
 			t.Fatal(err)
 		}
 		w.apply(state.PlacePartitions{Configurations: list})
+
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			id := newNode(rapid.IntRange(1, nodes).Draw(t, "node")).ID
 			switch rapid.IntRange(0, 5).Draw(t, "step") {
@@ -45,6 +47,7 @@ func TestRandomFailures(t *testing.T) {
 			case 5:
 				w.now += time.Duration(rapid.IntRange(0, 1000).Draw(t, "pause")) * ms
 			}
+
 			health := func() map[partition.NodeID]Health { return w.d.Survey(w.now, w.m.Map()) }
 			for _, c := range w.runUntilCommands(time.Duration(rapid.IntRange(0, 30).Draw(t, "time")) * 50 * ms) {
 				checkFailure(t, w.m.Map(), health(), c)
@@ -54,6 +57,7 @@ func TestRandomFailures(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		// When all nodes are live again, every partition gets a primary.
 		clear(w.silentNodes)
 		clear(w.reports)
@@ -93,6 +97,7 @@ func checkFailure(t *rapid.T, m *partition.Map, health map[partition.NodeID]Heal
 	if health[fail.Node].State != Suspected {
 		t.Fatalf("%+v: the node is %v, want suspected", fail, health[fail.Node])
 	}
+
 	for _, ch := range fail.Changes {
 		was, _ := m.Partition(ch.Partition)
 		if !was.InSync(fail.Node) || health[ch.Primary].State != Live || !was.InSync(ch.Primary) {
@@ -101,6 +106,7 @@ func checkFailure(t *rapid.T, m *partition.Map, health map[partition.NodeID]Heal
 		if was.Primary != ch.Primary && was.Primary != "" && health[was.Primary].State != Suspected {
 			t.Fatalf("%+v replaces a primary that is %v, want suspected", ch, health[was.Primary])
 		}
+
 		for _, r := range was.Replicas {
 			_, stays := partition.FindReplica(ch.Replicas, r.Node)
 			if health[r.Node].isStalled && len(ch.Replicas) <= m.Settings.MinInSync {

@@ -49,6 +49,7 @@ func TestClaimFromOtherAddress(t *testing.T) {
 		claimant.PeerAddr = "elsewhere"
 		return w, &claimant
 	}
+
 	t.Run("the first process runs", func(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t)
@@ -57,6 +58,7 @@ func TestClaimFromOtherAddress(t *testing.T) {
 		w.advance(300 * ms)
 		w.wantClaim(claimant, ClaimRejected)
 	})
+
 	t.Run("the first process is silent", func(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t)
@@ -72,6 +74,7 @@ func TestClaimFromOtherAddress(t *testing.T) {
 			t.Errorf("got silent incarnation %v, want %v", silent, want)
 		}
 	})
+
 	t.Run("a new leader starts to listen", func(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t)
@@ -84,6 +87,7 @@ func TestClaimFromOtherAddress(t *testing.T) {
 		w.advance(600 * ms)
 		w.wantClaim(claimant, ClaimGranted)
 	})
+
 	t.Run("a third process has the number of the first", func(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t)
@@ -114,6 +118,7 @@ func TestClaimFromSameAddress(t *testing.T) {
 		claimant.IncarnationID = 22
 		return w, &claimant
 	}
+
 	t.Run("the first process is not connected", func(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t, false)
@@ -121,6 +126,7 @@ func TestClaimFromSameAddress(t *testing.T) {
 			t.Errorf("got silent incarnation %v, want none", silent)
 		}
 	})
+
 	t.Run("the first machine failed and left a connection", func(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t, true)
@@ -130,6 +136,7 @@ func TestClaimFromSameAddress(t *testing.T) {
 			t.Errorf("got silent incarnation %v, want none", silent)
 		}
 	})
+
 	t.Run("the first process runs", func(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t, true)
@@ -137,6 +144,7 @@ func TestClaimFromSameAddress(t *testing.T) {
 		w.advance(300 * ms)
 		w.wantClaim(claimant, ClaimRejected)
 	})
+
 	t.Run("the first process runs, and the claimant has an empty disk", func(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t, true)
@@ -145,6 +153,7 @@ func TestClaimFromSameAddress(t *testing.T) {
 		w.connected = false // it exited
 		w.wantClaim(claimant, ClaimGranted)
 	})
+
 	t.Run("the processes have no address", func(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t, false) // the first may connect again
@@ -154,15 +163,18 @@ func TestClaimFromSameAddress(t *testing.T) {
 		n, _ := w.m.Map().Node("n2")
 		n.HTTPAddr = ""
 		n.PeerAddr = ""
+
 		w.wantClaim(claimant, ClaimPending)
 		w.advance(300 * ms)
 		w.wantClaim(claimant, ClaimRejected)
+
 		w.silentNodes["n2"] = true
 		w.advance(1300 * ms)
 		if silent := w.wantClaim(claimant, ClaimGranted); !silent.IsZero() {
 			t.Errorf("got silent incarnation %v, want none", silent)
 		}
 	})
+
 	t.Run("the first process becomes silent", func(t *testing.T) {
 		t.Parallel()
 		w, claimant := newClaim(t, true)

@@ -15,6 +15,7 @@ func TestMarkedReplicaIsLostBesideBetterCopy(t *testing.T) { // C9
 	diverged := Report{CorruptReplicas: []CorruptReplica{{Epoch: 2, Mark: partition.Diverged}}}
 	outdated := Report{CorruptReplicas: []CorruptReplica{{Epoch: 1, Mark: partition.Diverged}}}
 	unverified := Report{UnverifiedReplicas: []partition.ID{0}}
+
 	for name, test := range map[string]struct {
 		inSync     int // beside one in-sync replica, the others are eligible
 		n1, n2, n3 Report
@@ -35,6 +36,7 @@ func TestMarkedReplicaIsLostBesideBetterCopy(t *testing.T) { // C9
 			w := newTestDetector(t, 3, 2, "n1 n2 n3")
 			w.setReplicas(0, "n1", []string{"n1", "n2", "n3"}[:test.inSync]...)
 			w.mustStayIdle(2 * time.Second)
+
 			w.reports["n1"] = test.n1
 			w.reports["n2"] = test.n2
 			w.reports["n3"] = test.n3
@@ -58,6 +60,7 @@ func TestMovedNodeWaitsBesideDoubtfulCopy(t *testing.T) { // T4, C9
 		w.setReplicas(0, "n1", "n1")
 		w.reports["n1"] = test.n1
 		w.mustStayIdle(5 * time.Second)
+
 		r := nextIncarnation(w, "n2")
 		r.Node.PeerAddr = "elsewhere"
 		r.SilentIncarnation = r.AcceptedIncarnation
@@ -109,6 +112,7 @@ func TestRemovalBesideUnverifiedPrimaryNeedsAnotherLog(t *testing.T) { // T4
 		w.reports["n2"] = test.n2
 		w.silentNodes["n2"] = test.isSilent
 		w.mustStayIdle(2 * time.Second)
+
 		removal := partition.Change{Epoch: 1, Primary: "n1", Proposer: "n1", Replicas: w.replicasOf("n1", "n2")}
 		if _, got := w.d.EvaluateAccusation(w.now, w.m.Map(), removal); got != test.want {
 			t.Errorf("%s: got decided %t, want %t", name, got, test.want)
@@ -124,12 +128,14 @@ func TestLeaderWithoutHeartbeatsDecidesRemovals(t *testing.T) { // C3, T4
 		_, decided := w.d.EvaluateAccusation(w.now, w.m.Map(), removal)
 		return decided
 	}
+
 	if !isDecided("n1", "n2") {
 		t.Error("a removal that keeps two replicas waits")
 	}
 	if isDecided("n1") {
 		t.Error("a primary that was never heard becomes the last copy")
 	}
+
 	w.sendHeartbeats()
 	w.now += time.Minute
 	if !isDecided("n1") {

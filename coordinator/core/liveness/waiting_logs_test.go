@@ -12,6 +12,7 @@ func TestWhenWaitEnds(t *testing.T) { // T5
 	const replaceAfter = 5 * time.Minute
 	down := Health{State: Suspected, NoHeartbeat: true}
 	live := func(d time.Duration) Health { return Health{State: Live, heardFor: d} }
+
 	for name, test := range map[string]struct {
 		waited            time.Duration
 		learner, eligible Health
@@ -31,6 +32,7 @@ func TestWhenWaitEnds(t *testing.T) { // T5
 			Partitions: []partition.Configuration{{Epoch: 4, MinInSync: 2, Primary: "n3", Replicas: all[2:], Learners: all[:2], Eligible: all[1:2]}},
 		}
 		waiting := Health{State: Live, IntactWAL: true, UnverifiedReplicas: []partition.ID{0}, waitingLogs: []WaitingLog{{Epoch: 4, For: test.waited}}}
+
 		got := EndWaits(m, map[partition.NodeID]Health{"n1": test.learner, "n2": test.eligible, "n3": waiting}, replaceAfter)
 		if (len(got) > 0) != test.want {
 			t.Errorf("%s: got %+v, want a command: %v", name, got, test.want)

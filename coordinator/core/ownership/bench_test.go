@@ -19,6 +19,7 @@ func BenchmarkReleaseMany(b *testing.B) {
 		})
 		r := h.Renew(start)
 		gained, _ := h.Take(start, &r, &Reply{Changed: true, Owned: list})
+
 		for _, o := range gained {
 			h.Revoke(o)
 			h.Release(o)

@@ -26,6 +26,7 @@ func ephemeralMap(partitions int, lost ...int) *partition.Map {
 			Weight:            1,
 		})
 	}
+
 	for i := range partitions {
 		m.Partitions = append(m.Partitions, partition.Configuration{
 			ID:        partition.ID(i),
@@ -59,9 +60,11 @@ func TestNodeExpiresAfterItsLease(t *testing.T) {
 	l := newLessor(start)
 	m := ephemeralMap(1)
 	expired := func(now time.Duration) string { return fmt.Sprint(len(l.ExpiredNodes(now, m, nil))) }
+
 	if got := expired(start); got != "0" {
 		t.Errorf("when the leader sees the nodes first: got %s expired", got)
 	}
+
 	for _, id := range []partition.NodeID{"n1", "n2"} {
 		if !l.Reply(start+Lease, m, nil, renewalOf(id)).NodeRenewed {
 			t.Errorf("%s has no lease", id)
@@ -70,12 +73,14 @@ func TestNodeExpiresAfterItsLease(t *testing.T) {
 	if got := expired(start + Expiry - tick); got != "0" {
 		t.Errorf("before the wait is over: got %s expired", got)
 	}
+
 	if got := expired(start + Expiry); got != "1" { // n3
 		t.Errorf("after the wait: got %s expired, want 1", got)
 	}
 	if l.Reply(start+Expiry, m, nil, renewalOf("n3")).NodeRenewed {
 		t.Error("a node has a lease after its removal was proposed")
 	}
+
 	l.BecameLeader(start+Expiry, 2, nil)
 	if got := expired(start + Expiry); got != "0" {
 		t.Errorf("a new leader does not wait: got %s expired", got)

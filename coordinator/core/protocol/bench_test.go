@@ -38,6 +38,7 @@ func BenchmarkCodec(b *testing.B) {
 	next.Version++
 	next.Partitions = append([]partition.Configuration(nil), m.Partitions...)
 	next.Partitions[9].Epoch++
+
 	for name, m := range map[string]Message{
 		"map":   MapSnapshot{Map: m},
 		"delta": MapDelta{Delta: partition.NewDelta(m, &next)},

@@ -45,6 +45,7 @@ func sampleMessages() []Message {
 	mapWithMoves := *sampleMap
 	mapWithMoves.Rebalance = rebalance
 	mapWithMoves.Moves = moves
+
 	return []Message{
 		Heartbeat{Report: Report{
 			MapVersion: 4, MapHistory: 5, MapPending: time.Hour, OldestFsync: time.Second, OldestUnsynced: time.Minute, Leaving: true,
@@ -231,11 +232,13 @@ func TestUnknownFieldsAreIgnored(t *testing.T) {
 		Version uint64
 		Added   []string
 	}
+
 	beginning := Encode(RBACPolicyVersion{})[:2] // the version and the kind
 	later := pack.Append(beginning, laterPolicyVersion{Version: 7, Added: []string{"from a later release"}})
 	if got, err := Decode(later); err != nil || got != (RBACPolicyVersion{Version: 7}) {
 		t.Errorf("an unknown field: got %+v, %v, want version 7", got, err)
 	}
+
 	for name, b := range map[string][]byte{
 		"an unknown message":      pack.Append([]byte{byte(partition.FirstClusterVersion), byte(len(messages))}, ConfirmTerm{}),
 		"a later cluster version": messages.Append(pack.Begin(partition.TrialClusterVersion+1), ConfirmTerm{}),

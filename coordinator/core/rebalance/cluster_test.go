@@ -94,6 +94,7 @@ func (w *testCluster) removeSuspected() {
 		if len(left) == 0 || len(left) == len(c.Replicas) {
 			continue
 		}
+
 		primary := c.Primary
 		if w.health[primary].State != liveness.Live {
 			primary = left[0].Node
@@ -115,6 +116,7 @@ func (w *testCluster) restartOn(id partition.NodeID, machine string) {
 	if !known {
 		return
 	}
+
 	command := state.RegisterNode{Node: *n, AcceptedIncarnation: n.Incarnation()}
 	command.Node.IncarnationNumber++
 	command.Node.Machine = cmp.Or(machine, n.Machine)
@@ -123,6 +125,7 @@ func (w *testCluster) restartOn(id partition.NodeID, machine string) {
 			command.Replicas = append(command.Replicas, partition.StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage})
 		}
 	}
+
 	if r := w.apply(command); r.Err != nil {
 		w.t.Fatal(r.Err)
 	}
@@ -140,6 +143,7 @@ func (w *testCluster) actAsPrimaries(acts func() bool) {
 		if w.health[c.Primary].State != liveness.Live || !acts() {
 			continue
 		}
+
 		change := partition.Change{Partition: c.ID, Epoch: c.Epoch, Primary: c.Primary, Replicas: c.Replicas, Proposer: c.Primary, Reason: "test"}
 		w.addLearner(m, c, &change)
 		if v, moving := m.Move(c.ID); moving && len(change.Replicas) == len(c.Replicas) {
@@ -152,6 +156,7 @@ func (w *testCluster) actAsPrimaries(acts func() bool) {
 				change.Replicas = slices.DeleteFunc(slices.Clone(c.Replicas), func(r partition.Replica) bool { return r.Node == outgoing })
 			}
 		}
+
 		if change.Primary != c.Primary || len(change.Replicas) != len(c.Replicas) {
 			w.apply(state.ChangePartitions{Changes: []partition.Change{change}})
 		}
@@ -180,12 +185,14 @@ func (w *testCluster) tick() (commands int) {
 		}
 		w.epochs[c.ID] = c.Epoch
 	}
+
 	for _, c := range w.r.Tick(w.now, w.m.Map(), w.health) {
 		commands++
 		before := w.m.Map()
 		if b, begins := c.(state.BeginMoves); begins {
 			w.checkCooldown(b.Moves)
 		}
+
 		r := w.apply(c)
 		if r.Err != nil {
 			w.t.Fatalf("%+v: %v", c, r.Err)
@@ -220,11 +227,13 @@ func (w *testCluster) checkLimits(before, after *partition.Map) {
 		}
 		return n
 	}
+
 	n := count(after)
 	limit := max(count(before), after.Rebalance.MaxConcurrentMoves)
 	if n > limit {
 		w.t.Fatalf("got %d moves under way, want at most %d", n, limit)
 	}
+
 	for i := range after.Partitions {
 		was := &before.Partitions[i]
 		is := &after.Partitions[i]

@@ -128,12 +128,14 @@ func TestCancelledMovesDoNotStopRepairs(t *testing.T) {
 func TestFullNodeGetsNothing(t *testing.T) {
 	t.Parallel()
 	w := newStuckCluster(t)
+
 	w.health[nodeID(6)] = liveness.Health{State: liveness.Live, DiskFull: true}
 	w.health[nodeID(2)] = liveness.Health{State: liveness.Live, DiskFull: true}
 	w.run(10 * time.Second)
 	if n := w.m.Map().PrimaryCounts()[nodeID(2)]; n != 0 {
 		t.Errorf("got %d primaries on a full node, want none", n)
 	}
+
 	had := w.replicaCount(nodeID(2))
 	w.stuckNode = ""
 	w.suspect(nodeID(1))
@@ -142,6 +144,7 @@ func TestFullNodeGetsNothing(t *testing.T) {
 	if got := w.replicaCount(nodeID(2)); got > had {
 		t.Errorf("got %d replicas on a full node, want at most %d", got, had)
 	}
+
 	w.health[nodeID(2)] = liveness.Health{State: liveness.Live}
 	w.health[nodeID(6)] = liveness.Health{State: liveness.Live}
 	w.run(11 * time.Minute) // n06 is avoided for 10
@@ -196,6 +199,7 @@ func TestCorruptReplicaGetsNoPrimaryRole(t *testing.T) {
 			if !isFull {
 				w.apply(state.SetWeight{Node: secondary, Weight: 2})
 			}
+
 			wantMovesWith := func(when string, corrupt []liveness.CorruptReplica, want int) {
 				t.Helper()
 				w.health[secondary] = liveness.Health{State: liveness.Live, CorruptReplicas: corrupt}
@@ -204,6 +208,7 @@ func TestCorruptReplicaGetsNoPrimaryRole(t *testing.T) {
 				}
 				w.wantMoves(t, when, want)
 			}
+
 			wantMovesWith("with an intact replica", nil, 1)
 			wantMovesWith("with a corrupt replica", []liveness.CorruptReplica{{Mark: partition.Damaged}}, 0)
 			if planned := partition.Plan(w.m.Map(), w.r.PlanState(w.now, w.m.Map(), w.health).Options); len(planned) > 0 {
@@ -302,6 +307,7 @@ func TestNewLeaderKeepsCopiesWithUnknownProgress(t *testing.T) {
 	report := func(state liveness.State, bytes int64) {
 		w.health[nodeID(6)] = liveness.Health{State: state, Learners: []liveness.Learner{{Partition: first, CopiedBytes: bytes}}}
 	}
+
 	report(liveness.Live, 1)
 	w.run(time.Second)
 	report(liveness.Suspected, 1)
@@ -309,6 +315,7 @@ func TestNewLeaderKeepsCopiesWithUnknownProgress(t *testing.T) {
 		w.now += 100 * time.Millisecond
 		w.r.Watch(w.now, w.m.Map(), w.health)
 	}
+
 	report(liveness.Unknown, 1) // it becomes the leader, and all timeouts restart
 	w.run(200 * time.Millisecond)
 	report(liveness.Live, 1<<30)

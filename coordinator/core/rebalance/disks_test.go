@@ -52,6 +52,7 @@ func (w *diskCluster) disk(id partition.NodeID) (d testDisk) {
 			d.replicas = append(d.replicas, liveness.ReplicaSize{Partition: c.ID, Bytes: uint64(w.sizes[i])})
 		}
 	}
+
 	d.free = max(0, cmp.Or(w.disks[id], hugeDisk)-d.stored)
 	if w.sharedDisk > 0 {
 		d.free = w.sharedDisk
@@ -94,6 +95,7 @@ func (w *diskCluster) removeFullSecondaries() {
 func (w *diskCluster) runSecond() {
 	w.report()
 	w.removeFullSecondaries()
+
 	for range 10 {
 		before := w.index
 		w.tick()

@@ -23,6 +23,7 @@ func TestOnlyIdleClusterIsNotPaced(t *testing.T) {
 			return 100
 		}
 	}
+
 	for name, test := range map[string]struct {
 		requests    func(now time.Duration) uint64 // what each of the first three nodes serves in 500 ms
 		throttle    int64
@@ -42,6 +43,7 @@ func TestOnlyIdleClusterIsNotPaced(t *testing.T) {
 			w := newTestCluster(t, 3, threeReplicas(256))
 			w.apply(state.SetRebalance{Change: partition.RebalanceChange{Throttle: &test.throttle}})
 			w.join(4)
+
 			for w.now < period {
 				for i := 1; i <= 3; i++ {
 					h := w.health[nodeID(i)]
@@ -50,6 +52,7 @@ func TestOnlyIdleClusterIsNotPaced(t *testing.T) {
 				}
 				w.run(500 * time.Millisecond)
 			}
+
 			if got := w.replicaCount(nodeID(4)); got < test.least || got > test.most {
 				t.Errorf("got %d replicas after %v, want %d to %d", got, period, test.least, test.most)
 			}

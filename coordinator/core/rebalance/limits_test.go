@@ -22,11 +22,13 @@ func countBegun(t *testing.T, throttle int64, drain bool, period time.Duration) 
 	r := partition.DefaultRebalance
 	r.Throttle = throttle
 	w.apply(state.SetRebalance{Change: r.AsChange()})
+
 	if drain {
 		w.apply(state.SetMembership{Node: nodeID(12), Membership: partition.Draining})
 	} else {
 		w.join(4)
 	}
+
 	w.r.idleness.busyUntil = w.now + 2*period // an idle cluster has no throttle
 	for end := w.now + period; w.now < end; {
 		w.now += 50 * time.Millisecond
@@ -68,6 +70,7 @@ func TestNewThrottleAppliesAtOnce(t *testing.T) {
 	fast := partition.DefaultRebalance
 	slow.Throttle = 64 << 10
 	fast.Throttle = moveCost
+
 	p.advance(time.Second, slow)
 	for range slow.MaxConcurrentMovesPerNode {
 		p.charge("n1", 1)
@@ -76,14 +79,17 @@ func TestNewThrottleAppliesAtOnce(t *testing.T) {
 	if p.allows("n1") {
 		t.Fatal("a move is allowed although the node's credit is used up")
 	}
+
 	p.advance(11*time.Second, slow)
 	if p.allows("n1") {
 		t.Error("a move is allowed although 10 s at 64 KiB/s pay off a sixth of its cost")
 	}
+
 	p.advance(12*time.Second, fast)
 	if !p.allows("n1") {
 		t.Error("no move is allowed although 1 s at the higher throttle pays off its cost")
 	}
+
 	p.charge("n1", 1)
 	p.charge("n1", 1)
 	fast.Throttle = 0
@@ -100,6 +106,7 @@ func TestRepairLeavesHeadroom(t *testing.T) {
 	w := newTestCluster(t, 4, threeReplicas(32))
 	w.suspect(nodeID(1))
 	id := nodeID(4)
+
 	for range 3000 {
 		h := w.health[id]
 		stored := uint64(0)
@@ -115,9 +122,11 @@ func TestRepairLeavesHeadroom(t *testing.T) {
 		if h.FreeBytes < headroom {
 			t.Fatalf("%s has %d bytes free, want %d", id, h.FreeBytes, headroom)
 		}
+
 		w.tick()
 		w.actAsPrimaries(always)
 	}
+
 	if got := w.r.PlanState(w.now, w.m.Map(), w.health).NoSpace; len(got) != 1 || w.replicaCount(id) != 30 {
 		t.Errorf("got nodes without free space %v, and %d replicas on %s; want that node, and 30", got, w.replicaCount(id), id)
 	}
@@ -141,6 +150,7 @@ func TestLargeLossWaitsForOperator(t *testing.T) {
 		for _, i := range test.lost {
 			w.suspect(nodeID(i))
 		}
+
 		w.run(90 * time.Second)
 		id := nodeID(test.lost[0])
 		waits := slices.Contains(w.r.PlanState(w.now, w.m.Map(), w.health).Down, DownNode{Node: id, Outcome: partition.OutcomeLargeLoss})

@@ -111,10 +111,12 @@ func TestLargeLossRepairsOnlyWrites(t *testing.T) {
 			for i := range test.lost {
 				w.suspect(nodeID(i + 1))
 			}
+
 			needed := 0
 			for _, c := range w.m.Map().Partitions {
 				needed += max(0, c.MinInSync-len(c.Replicas))
 			}
+
 			for range 59 {
 				w.runSecond()
 			}
@@ -122,10 +124,12 @@ func TestLargeLossRepairsOnlyWrites(t *testing.T) {
 			if want := len(w.unwritable()); want == 0 || w.copies > 0 || forecast != (partition.WriteRepairs{Planned: want}) {
 				t.Fatalf("after 59 s: got %d copies and the forecast %+v, want none, and %d planned", w.copies, forecast, want)
 			}
+
 			w.settle()
 			if left := w.unwritable(); len(left) > 0 || w.copies != needed {
 				t.Errorf("got %d copies, and %v reject writes; want %d, and none", w.copies, left, needed)
 			}
+
 			for i := range test.lost {
 				w.wantMembership("after the repair", nodeID(i+1), partition.Active, w.replicaCount(nodeID(i+1)) > 0)
 				w.restart(nodeID(i + 1))
@@ -144,11 +148,13 @@ func TestLargeLossRepairsWhatFits(t *testing.T) {
 	for _, id := range []partition.NodeID{nodeID(1), nodeID(4)} {
 		w.disks[id] = testReserve + (w.disk(id).stored+350)*100/85 // three copies fit
 	}
+
 	w.runSecond()
 	want := partition.WriteRepairs{Planned: 6, NoTarget: len(w.unwritable()) - 6}
 	if got := w.planState().WriteRepairs(w.m.Map()); got != want {
 		t.Errorf("got the forecast %+v, want %+v", got, want)
 	}
+
 	for range 60 {
 		w.runSecond()
 	}

@@ -73,6 +73,7 @@ func TestEligibleReplicasStayUntilPrimaryCanBeLastCopy(t *testing.T) {
 		w.suspect(nodeID(i + 1))
 	}
 	w.changeSettings(partition.SettingsChange{MinInSync: new(1)})
+
 	for _, primary := range []liveness.Health{
 		{State: liveness.Suspected},
 		{State: liveness.Live, UnverifiedReplicas: []partition.ID{0}},
@@ -84,6 +85,7 @@ func TestEligibleReplicasStayUntilPrimaryCanBeLastCopy(t *testing.T) {
 			t.Fatalf("the primary is %+v: got %+v, want an eligible replica", primary, c)
 		}
 	}
+
 	w.health[nodeID(3)] = liveness.Health{State: liveness.Live}
 	w.run(time.Second)
 	if c := w.m.Map().Partitions[0]; c.MinInSync != 1 {
@@ -107,6 +109,7 @@ func TestLowerFactorKeepsIntactReplica(t *testing.T) {
 					}
 					w.wantMoves(t, "before the corruption", 1)
 				}
+
 				w.corruptAllBut(nodeID(intact))
 				w.run(time.Minute)
 				if c := w.m.Map().Partitions[0]; len(c.Replicas) != 1 || !c.InSync(nodeID(intact)) {

@@ -22,6 +22,7 @@ func TestRandomEventsEndInBalance(t *testing.T) {
 			Partitions: rapid.IntRange(1, 24).Draw(t, "partitions"), ReplicationFactor: factor, MinInSync: factor/2 + 1, ExpectNodes: factor,
 		})
 		w.primariesKeepOutgoing = rapid.Bool().Draw(t, "primaries keep outgoing replicas")
+
 		for range rapid.IntRange(1, 25).Draw(t, "events") {
 			w.randomEvent(t, &nodes)
 			for range rapid.IntRange(0, 12).Draw(t, "ticks") {
@@ -30,6 +31,7 @@ func TestRandomEventsEndInBalance(t *testing.T) {
 				w.removeSuspected()
 			}
 		}
+
 		for _, n := range w.m.Map().Nodes {
 			w.restart(n.ID)
 			w.health[n.ID] = liveness.Health{State: liveness.Live}
@@ -58,6 +60,7 @@ func (w *testCluster) randomEvent(t *rapid.T, nodes *int) {
 			otherActive++
 		}
 	}
+
 	switch kind {
 	case 0, 1:
 		if *nodes < 10 {

@@ -64,6 +64,7 @@ func TestSlowNodeGetsNoPrimaries(t *testing.T) {
 			w.apply(state.ChangePartitions{Changes: []partition.Change{{Partition: c.ID, Epoch: c.Epoch, Primary: to, Replicas: c.Replicas, Reason: "slow"}}})
 		}
 	}
+
 	w.health[slow] = liveness.Health{State: liveness.Live, ReportedSlowBy: []partition.NodeID{nodeID(1)}}
 	had := w.replicaCount(slow)
 	w.run(5 * time.Minute) // longer than ReplaceAfter
@@ -72,6 +73,7 @@ func TestSlowNodeGetsNoPrimaries(t *testing.T) {
 	if primaries > 0 || replicas != had || had == 0 {
 		t.Errorf("got %d primaries and %d replicas on the slow node, want 0 and %d", primaries, replicas, had)
 	}
+
 	w.health[slow] = liveness.Health{State: liveness.Live}
 	w.run(time.Minute)
 	if w.m.Map().PrimaryCounts()[slow] == 0 {

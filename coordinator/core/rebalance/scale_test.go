@@ -56,9 +56,11 @@ func (w *testCluster) runRound(moveTime time.Duration) []partition.Move {
 			w.apply(c)
 		}
 	}
+
 	for end := w.now + time.Second; len(w.m.Map().Moves) == 0 && w.now < end; w.now += 100 * time.Millisecond {
 		tick()
 	}
+
 	m := w.m.Map()
 	w.now += moveTime
 	w.changeAll(func(c *partition.Configuration, next *partition.Change) bool {
@@ -81,6 +83,7 @@ func TestRepairOfLargeClusterIsLimitedByNodes(t *testing.T) {
 	t.Parallel()
 	w := largeCluster(t, 1000)
 	w.r = New(time.Nanosecond)
+
 	for _, test := range []struct{ first, lost, rounds int }{{1, 1, 1}, {2, 10, 2}} {
 		missing := 0
 		for i := range test.lost {
@@ -88,6 +91,7 @@ func TestRepairOfLargeClusterIsLimitedByNodes(t *testing.T) {
 			missing += w.replicaCount(id)
 			w.failAtOnce(id)
 		}
+
 		for round := 1; missing > 0; round++ {
 			moves := w.runRound(10 * time.Second)
 			t.Logf("%d nodes lost, round %d: %d of %d copies", test.lost, round, len(moves), missing)
@@ -107,11 +111,13 @@ func TestPrimariesReturnWithinAMinute(t *testing.T) {
 		restarted := nodeID(1)
 		w.failAtOnce(restarted)
 		w.restart(restarted)
+
 		w.changeAll(func(c *partition.Configuration, next *partition.Change) bool {
 			next.Proposer = c.Primary
 			w.addLearner(w.m.Map(), c, next)
 			return len(c.Learners) > 0
 		})
+
 		for share := 16384 / nodes; w.m.Map().PrimaryCounts()[restarted] < share; {
 			if n := len(w.runRound(1500 * time.Millisecond)); n > 16384/32*nodes/2 || w.now > time.Minute {
 				t.Fatalf("%d nodes: got %d handovers at a time, and %d of %d primaries after %v", nodes, n, w.m.Map().PrimaryCounts()[restarted], share, w.now)

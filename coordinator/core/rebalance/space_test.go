@@ -22,11 +22,13 @@ func TestRandomSizesAndDisks(t *testing.T) {
 		w := newDiskCluster(t, nodes, partition.Settings{
 			Partitions: 1 << rapid.IntRange(2, 6).Draw(t, "log of partitions"), ReplicationFactor: factor, MinInSync: factor/2 + 1, ExpectNodes: factor,
 		})
+
 		total := int64(0)
 		for i := range w.sizes {
 			w.sizes[i] = 10_000 / rapid.Int64Range(1, 100).Draw(t, "rank")
 			total += w.sizes[i]
 		}
+
 		resize := func(id partition.NodeID) {
 			percent := rapid.SampledFrom([]int64{130, 300, 105, 70, 170, 30, 1}).Draw(t, "disk, in percent of a share")
 			w.disks[id] = testReserve + total*int64(factor)/int64(nodes)*percent/100
@@ -34,6 +36,7 @@ func TestRandomSizesAndDisks(t *testing.T) {
 		for i := range nodes {
 			resize(nodeID(i + 1))
 		}
+
 		for range rapid.IntRange(0, 6).Draw(t, "events") {
 			for range rapid.IntRange(0, 5).Draw(t, "seconds") {
 				w.runSecond()
@@ -56,6 +59,7 @@ func TestRandomSizesAndDisks(t *testing.T) {
 				}
 			}
 		}
+
 		w.settle()
 		w.checkShortNodes()
 	})
@@ -157,6 +161,7 @@ func TestRandomSmallReplicasMakeSpaceForLargeOne(t *testing.T) {
 		for i := range nodes {
 			w.disks[nodeID(i+1)] = testReserve + 10_000
 		}
+
 		large := rapid.IntRange(0, 31).Draw(t, "partition")
 		w.sizes[large] = rapid.Int64Range(8000, 8500).Draw(t, "large size")
 		from := w.m.Map().Partitions[large].Primary
@@ -165,6 +170,7 @@ func TestRandomSmallReplicasMakeSpaceForLargeOne(t *testing.T) {
 		} else {
 			w.disks[from] = testReserve + 8100
 		}
+
 		w.settle()
 		if w.m.Map().Partitions[large].Contains(from) {
 			t.Fatalf("the large partition stays on %s: %+v", from, w.explain())
@@ -195,6 +201,7 @@ func TestDiskThatFillsRepeatedlyIsRefilledOnce(t *testing.T) {
 	t.Parallel()
 	w := newDiskCluster(t, 6, threeReplicas(16))
 	id := nodeID(1)
+
 	for round, want := range []int{8, 0, 0, 0} {
 		w.disks[id] = 1
 		w.settle()
@@ -206,6 +213,7 @@ func TestDiskThatFillsRepeatedlyIsRefilledOnce(t *testing.T) {
 			t.Fatalf("day %d: got %d replicas, want %d", round, got, want)
 		}
 	}
+
 	w.suspect(id)
 	w.restart(id)
 	w.settle()

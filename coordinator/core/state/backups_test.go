@@ -17,6 +17,7 @@ func TestBackupsGoToNodeThatCanMakeThem(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
 	c.mustApply(scheduleAt("/mnt", 1))
+
 	for i, step := range []struct {
 		node, next        partition.NodeID
 		failure, recorded string
@@ -32,6 +33,7 @@ func TestBackupsGoToNodeThatCanMakeThem(t *testing.T) {
 			t.Fatalf("step %d: got %s and %+v, want %+v", i, m.BackupNode(), m.Backups, step)
 		}
 	}
+
 	c.mustApply(c.removeLostNode("n1"))
 	if got := c.m.Map().BackupNode(); got != "n2" {
 		t.Errorf("without n1: got %s, want n2", got)
@@ -44,6 +46,7 @@ func TestOnlyBackupOrNewScheduleEndsOverdue(t *testing.T) {
 	made := func(url, name string) Command { // the node's clock is far ahead
 		return RecordBackup{partition.BackupReport{Node: "n1", URL: url, Made: partition.LastBackup{Name: name, Time: 1 << 50}}}
 	}
+
 	for i, step := range []struct {
 		command   Command
 		last      string

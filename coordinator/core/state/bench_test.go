@@ -15,6 +15,7 @@ func largeCluster(t testing.TB, partitions int) (*cluster, FailNode) {
 		t.Fatal(err)
 	}
 	c.mustApply(PlacePartitions{list})
+
 	fail := FailNode{Node: "n1", IncarnationNumber: 1}
 	for i := range list {
 		p := &list[i]
@@ -43,6 +44,7 @@ func BenchmarkFailNode(b *testing.B) {
 	}
 	snapshot := c.m.Snapshot()
 	b.ReportMetric(float64(len(bytes)), "B/command")
+
 	for b.Loop() {
 		b.StopTimer()
 		m, err := Restore(snapshot)
@@ -73,6 +75,7 @@ func TestSnapshotOfLargeCluster(t *testing.T) {
 		},
 		AcceptedIncarnation: partition.Incarnation{Number: 1, ID: 1000},
 	})
+
 	m, err := Restore(c.m.Snapshot())
 	if err != nil {
 		t.Fatal(err)

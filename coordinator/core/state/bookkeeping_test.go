@@ -17,6 +17,7 @@ func TestResultsKeepNoOldMapInMemory(t *testing.T) {
 		placed = append(placed, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2, 3)})
 	}
 	c.mustApply(PlacePartitions{Configurations: placed})
+
 	var versions []weak.Pointer[partition.Configuration]
 	var results []Result
 	for i := range partition.ID(64) {
@@ -27,6 +28,7 @@ func TestResultsKeepNoOldMapInMemory(t *testing.T) {
 		stale.Epoch = 9
 		results = append(results, c.apply(ChangePartitions{Changes: []partition.Change{raise, stale}}))
 	}
+
 	alive := 0
 	for range 20 {
 		runtime.GC()
@@ -43,6 +45,7 @@ func TestResultsKeepNoOldMapInMemory(t *testing.T) {
 	if alive != 0 {
 		t.Errorf("got %d of %d old maps in memory, want none", alive, len(versions))
 	}
+
 	if v := results[3].Partitions; v[0].Current.Epoch != 2 || v[1].Err == nil {
 		t.Errorf("got %+v, want epoch 2 and an error", v)
 	}
@@ -82,12 +85,14 @@ func TestForeignHistoryFreezesMap(t *testing.T) {
 				for range above {
 					h.mustApply(h.nextIncarnation(4))
 				}
+
 				if d := h.m.CompareStamp(h.m.Map().Stamp()); d != KnownStamp {
 					t.Errorf("current map: got relation %d, want %d", d, KnownStamp)
 				}
 				if d := h.m.CompareStamp(later.Stamp()); d != ForeignStamp {
 					t.Errorf("map of the lost history: got relation %d, want %d", d, ForeignStamp)
 				}
+
 				h.apply(proof(later))
 				if b := h.m.FrozenMap(); b.Since == 0 || b.HighestVersion < later.Version {
 					t.Fatalf("got %+v, want a frozen map and version %d", b, later.Version)
@@ -114,6 +119,7 @@ func TestOwnMapsAreKnown(t *testing.T) {
 		}
 		h.m = m
 	}
+
 	for _, s := range append(own, partition.Stamp{}, h.m.Map().Stamp()) {
 		if d := h.m.CompareStamp(s); d != KnownStamp {
 			t.Errorf("own map %+v: got relation %d, want %d", s, d, KnownStamp)
@@ -127,11 +133,13 @@ func TestOwnMapsAreKnown(t *testing.T) {
 	if d := h.m.CompareStamp(later.Stamp()); d != ForeignStamp {
 		t.Errorf("map of the lost history: got relation %d, want %d", d, ForeignStamp)
 	}
+
 	h.apply(reportOf(later, 1, false))
 	h.apply(reportOf(later, 2, false))
 	h.apply(reportOf(later, 3, false))
 	h.apply(reportOf(h.m.Map(), 4, false))
 	h.recoverMap()
+
 	// The nodes have the map of the lost history until they receive the next one.
 	h.mustApply(ReportForeignMap{Stamp: later.Stamp()})
 	if b := h.m.FrozenMap(); b.Since != 0 || h.m.CompareStamp(later.Stamp()) != KnownStamp {
@@ -165,9 +173,11 @@ func TestRecentStampsAreLimited(t *testing.T) {
 			t.Fatalf("got %d stamps, want at most %d", n, maxRecentStamps)
 		}
 	}
+
 	if d := c.m.CompareStamp(first); d != KnownStamp {
 		t.Errorf("map older than all that are remembered: got relation %d, want %d", d, KnownStamp)
 	}
+
 	foreign := c.m.Map().Stamp()
 	foreign.Version -= maxRecentStamps / 4
 	foreign.History++
@@ -192,11 +202,13 @@ func TestForeignConfigurationFreezesMap(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.m = m
+
 		h.apply(reportOf(later, 1, true))
 		if h.m.FrozenMap().Since == 0 {
 			t.Errorf("the map is not frozen, in epoch %d", h.partition(0).Epoch)
 		}
 	}
+
 	// A configuration of this history never freezes the map.
 	c := threeReplicas(t, 4)
 	old := c.m.Map()

@@ -35,6 +35,7 @@ func TestPlacePartitions(t *testing.T) {
 		}
 		return list
 	}
+
 	wiped := append([]partition.Node(nil), m.Nodes...)
 	wiped[0].Store = 999
 	c.mustReject(PlacePartitions{place(wiped)}, ErrStale)
@@ -42,6 +43,7 @@ func TestPlacePartitions(t *testing.T) {
 	late := place(m.Nodes)
 	late[3].Epoch = 2
 	c.mustReject(PlacePartitions{late}, ErrInvalid)
+
 	c.mustApply(PlacePartitions{place(m.Nodes)})
 	c.mustReject(PlacePartitions{place(m.Nodes)}, ErrAlreadyPlaced)
 }
@@ -112,6 +114,7 @@ func TestInvalidChangeIsRejected(t *testing.T) {
 			t.Parallel()
 			c := threeReplicas(t, 4)
 			c.mustApply(c.changePartition("n1", 1, 2)) // n3 is a learner now
+
 			cmd := c.changePartition("n1", 1, 2)
 			test.change(&cmd.Changes[0])
 			c.mustReject(cmd, test.want)
@@ -141,6 +144,7 @@ func TestFailNodeAppliesEachChangeOnItsOwn(t *testing.T) {
 		{ID: 1, Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n1", Replicas: replicas(1, 3)},
 		{ID: 2, Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n2", Replicas: replicas(1, 2)},
 	}})
+
 	fail := FailNode{Node: "n1", IncarnationNumber: 1, Changes: []partition.Change{
 		{Partition: 0, Epoch: 1, Primary: "n2", Replicas: replicas(2), Reason: "silent"},
 		{Partition: 1, Epoch: 2, Primary: "n3", Replicas: replicas(3), Reason: "silent"}, // proposed for a later epoch
@@ -153,6 +157,7 @@ func TestFailNodeAppliesEachChangeOnItsOwn(t *testing.T) {
 	if c.m.Map().Version != c.index || c.partition(0).Primary != "n2" || c.partition(1).Primary != "n1" || c.partition(2).Epoch != 2 {
 		t.Errorf("got %+v, want the accepted changes in the map", c.m.Map().Partitions)
 	}
+
 	c.mustApply(c.nextIncarnation(1))
 	c.mustReject(fail, ErrStale) // the node has another incarnation
 }
@@ -167,6 +172,7 @@ func TestEligibleReplicas(t *testing.T) {
 		c.mustApply(c.changePartition("n1", 1, 2)) // min-in-sync again
 		c.wantPartition("3 n1 [n1 n2] [n3] [] []")
 	})
+
 	t.Run("only those removed below min-in-sync", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)
@@ -177,6 +183,7 @@ func TestEligibleReplicas(t *testing.T) {
 		c.mustApply(c.changePartition("n1", 1)) // only raises the epoch
 		c.wantPartition("4 n1 [n1] [n2 n3] [n2] []")
 	})
+
 	t.Run("replicas that later commands remove", func(t *testing.T) {
 		t.Parallel()
 		c := newCluster(t, partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 3, ExpectNodes: 3}, 3)
@@ -202,14 +209,18 @@ func TestLoseReplicas(t *testing.T) {
 		}
 	}
 	c.mustApply(c.changePartition("n1", 1))
+
 	lose(Loss{Node: "n2", Epoch: 1}, ErrStale)
 	lose(Loss{Partition: 3, Node: "n2", Epoch: 2}, ErrNotPlaced)
 	lose(Loss{Node: "n9", Epoch: 2}, ErrNoReplica)
 	lose(Loss{Node: "n1", Epoch: 2, Primary: "n2"}, ErrNotInSync)
+
 	lose(Loss{Node: "n2", Epoch: 2, Primary: "n1"}, nil)
 	c.wantPartition("3 n1 [n1] [n2 n3] [n3] []")
+
 	lose(Loss{Node: "n1", Epoch: 3}, nil)
 	lose(Loss{Node: "n3", Epoch: 4}, ErrInvalid) // the last copy
+
 	eligible := c.partition(0).Eligible
 	c.mustApply(ChangePartitions{Changes: []partition.Change{{Epoch: 4, Primary: "n3", Replicas: eligible}}})
 	c.wantPartition("5 n3 [n3] [n1 n2] [] []")
@@ -220,6 +231,7 @@ func TestRecoverPartition(t *testing.T) {
 	c := threeReplicas(t, 4)
 	c.mustReject(c.recoverPartition("n2"), ErrNotEligible)
 	c.mustReject(RecoverPartition{Partition: 3, Node: "n2"}, ErrNotPlaced)
+
 	c.mustApply(c.changePartition("n1", 1, 2))
 	c.mustApply(c.changePartition("n1", 1))
 	c.mustReject(c.recoverPartition("n3"), ErrNotEligible) // only a learner
@@ -229,12 +241,14 @@ func TestRecoverPartition(t *testing.T) {
 	if c.partition(0).Lineage != 7 {
 		t.Error("the recovery changed the lineage")
 	}
+
 	before := c.m.Map()
 	c.mustReject(RecoverPartition{Node: "n2", Epoch: 3}, ErrStale)
 	c.mustReject(c.recoverPartition("n2"), ErrNotEligible)
 	if c.m.Map() != before {
 		t.Error("the retried command changed the map")
 	}
+
 	if o := c.m.Overrides(); len(o) != 1 || o[0].Unsafe || o[0].Epoch != 4 || o[0].Before.Epoch != 3 || o[0].Replica != replicas(2)[0] {
 		t.Errorf("got overrides %+v, want the promotion of n2 in epoch 4", o)
 	}
@@ -255,15 +269,18 @@ func TestUnsafeRecoverPartition(t *testing.T) {
 	c := threeReplicas(t, 4)
 	c.mustApply(c.changePartition("n1", 1, 2))
 	c.mustApply(c.changePartition("n1", 1))
+
 	c.mustReject(c.unsafeRecoverPartition("n3", 0), ErrInvalid)
 	c.mustReject(c.unsafeRecoverPartition("n3", 7), ErrInvalid)
 	c.mustReject(c.unsafeRecoverPartition("n4", 8), ErrNoReplica)
 	c.mustReject(UnsafeRecoverPartition{Partition: 1, Node: "n3", Lineage: 8}, ErrNotPlaced)
+
 	c.mustApply(c.unsafeRecoverPartition("n3", 8))
 	c.wantPartition("4 n3 [n3] [n1 n2] [] []")
 	if c.partition(0).Lineage != 8 {
 		t.Errorf("got lineage %d, want 8", c.partition(0).Lineage)
 	}
+
 	c.mustReject(UnsafeRecoverPartition{Node: "n3", Lineage: 8, Epoch: 3}, ErrStale) // a retried command
 	c.wantPartition("4 n3 [n3] [n1 n2] [] []")
 	if o := c.m.Overrides(); len(o) != 1 || !o[0].Unsafe || o[0].Lineage != 8 || o[0].Before.Lineage != 7 {

@@ -62,6 +62,7 @@ func TestClusterVersionIsRaisedADayAfterTheLastProcess(t *testing.T) {
 	t.Parallel()
 	c := upgraded(t, newClusterVersion)
 	c.applyAt(5000, c.restartWith(1, newClusterVersion)) // a restart does not begin the day again
+
 	if _, isDue := c.m.Upgrade().Due(c.m.Map(), 999+day); isDue {
 		t.Error("the cluster version is due before a day has passed")
 	}
@@ -69,12 +70,14 @@ func TestClusterVersionIsRaisedADayAfterTheLastProcess(t *testing.T) {
 	if !isDue {
 		t.Fatalf("the cluster version is not due after a day: %+v", c.m.Upgrade())
 	}
+
 	c.mustApply(command)
 	c.mustReject(command, ErrStale)
 	c.mustReject(SetClusterVersion{From: newClusterVersion, To: oldClusterVersion.Mark(), ByOperator: true}, ErrInvalid)
 	if got := c.m.Map().ClusterVersion; got != newClusterVersion {
 		t.Errorf("got cluster version %d, want %d", got, newClusterVersion)
 	}
+
 	if r := c.apply(c.restartWith(2, oldClusterVersion)); !errors.As(r.Err, new(*partition.ClusterVersionError)) {
 		t.Errorf("an old binary registers: got %v, want a ClusterVersionError", r.Err)
 	}
@@ -100,11 +103,13 @@ func TestLateProposalDoesNotRaiseClusterVersion(t *testing.T) {
 			c := upgraded(t, newClusterVersion)
 			due, _ := c.m.Upgrade().Due(c.m.Map(), 1000+day)
 			finish := c.finish()
+
 			test.meanwhile(c)
 			c.mustReject(due, ErrStale)
 			if _, isDue := c.m.Upgrade().Due(c.m.Map(), 1000+day); isDue {
 				t.Error("the cluster version is still due")
 			}
+
 			if r := c.apply(finish); (r.Err == nil) != test.mayBeFinished ||
 				(c.m.Map().ClusterVersion == newClusterVersion) != test.mayBeFinished || c.m.Upgrade().Held {
 				t.Errorf("finish: got %v, cluster version %d and %+v", r.Err, c.m.Map().ClusterVersion, c.m.Upgrade())

@@ -31,6 +31,7 @@ func sampleCommands() []Command {
 	full.Services = map[string]string{"kv": ":1", "admin": ":2"}
 	full.Metadata = map[string]string{"version": "1.2", "canary": ""}
 	full.MetadataRevision = 3
+
 	return []Command{
 		CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 256, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 5}},
 		RegisterNode{Node: full, Replicas: []partition.StoredReplica{{Partition: 1, Epoch: 2, Lineage: 3},
@@ -244,10 +245,12 @@ func TestInvalidCommandIsNotEncoded(t *testing.T) {
 			t.Errorf("%+v: got %v, want %v", r, err, ErrInvalid)
 		}
 	}
+
 	limits := partition.RebalanceSettings{MaxConcurrentMoves: moves, MaxConcurrentMovesPerNode: moves, Throttle: throttle}
 	if _, err := Encode(SetRebalance{Change: limits.AsChange()}); err != nil {
 		t.Errorf("%+v: %v", limits, err)
 	}
+
 	for _, c := range []Command{
 		nil,
 		SetMembership{Membership: partition.Replaced + 1},
@@ -279,6 +282,7 @@ func TestUnknownClusterVersionOrCommandIsRejected(t *testing.T) {
 			t.Errorf("entry with %s: got %v, want %v", name, err, ErrUnknown)
 		}
 	}
+
 	for name, b := range map[string][]byte{
 		"a later cluster version": append(pack.Begin(partition.TrialClusterVersion+1), New().Snapshot()[1:]...),
 		"no machine":              pack.Append(pack.Begin(partition.FirstClusterVersion), snapshot{}),
@@ -302,6 +306,7 @@ func TestUnknownFieldIsPartOfHistory(t *testing.T) {
 		Added bool
 	}
 	later := pack.Append(slices.Clone(entry[:2]), laterConfirmReplicas{Nodes: replicas(1), Added: true})
+
 	a, b := threeReplicas(t, 3), threeReplicas(t, 3)
 	for c, entry := range map[*cluster][]byte{a: entry, b: later} {
 		if r, err := c.m.ApplyEntry(1, c.index+1, 0, entry); err != nil || r.Err != nil {
@@ -337,6 +342,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	ahead := c.nextIncarnation(3)
 	ahead.Replicas[0].Epoch = 50
 	c.apply(ahead)
+
 	b := c.m.Snapshot()
 	got, err := Restore(b)
 	if err != nil {
@@ -348,6 +354,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	if !bytes.Equal(got.Snapshot(), b) {
 		t.Error("a snapshot of the restored machine has other bytes")
 	}
+
 	empty, err := Restore(New().Snapshot())
 	if err != nil {
 		t.Fatalf("snapshot of a new machine: %v", err)
@@ -355,6 +362,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	if got := empty.Map(); got.ClusterID != "" {
 		t.Errorf("snapshot of a new machine: got %+v, want an empty map", got)
 	}
+
 	for n := range b {
 		if _, err := Restore(b[:n]); err == nil {
 			t.Errorf("%d of %d bytes of a snapshot were restored, want an error", n, len(b))
@@ -370,11 +378,13 @@ func FuzzDecode(f *testing.F) {
 		}
 		f.Add(b)
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, err := Decode(b)
 		if err != nil {
 			return
 		}
+
 		again, err := EncodeAt(partition.TrialClusterVersion, c)
 		if err != nil {
 			t.Fatal(err)
@@ -383,6 +393,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil || !reflect.DeepEqual(got, c) {
 			t.Fatalf("%+v was decoded as %+v, %v", c, got, err)
 		}
+
 		// apply fails if a command makes the map invalid.
 		threeReplicas(t, 4).apply(c)
 	})
@@ -395,15 +406,18 @@ func FuzzRestore(f *testing.F) {
 	c.mustApply(c.recoverPartition("n2"))
 	f.Add(c.m.Snapshot())
 	f.Add(New().Snapshot())
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := Restore(b)
 		if err != nil {
 			return
 		}
+
 		again, err := Restore(m.Snapshot())
 		if err != nil || !bytes.Equal(again.Snapshot(), m.Snapshot()) {
 			t.Fatalf("the machine differs after another snapshot: %v", err)
 		}
+
 		for _, c := range sampleCommands() {
 			m.Apply(m.Map().Version+1, c)
 			if err := m.Map().Validate(); err != nil {

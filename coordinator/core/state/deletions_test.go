@@ -25,6 +25,7 @@ func TestFrequentDeletionsDisplaceOnlyTheirOwnEvents(t *testing.T) {
 		Settings:       partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1},
 		ClusterVersion: partition.ClusterVersion3,
 	})
+
 	c.mustApply(deletionBy("client/operator"))
 	for range MaxEvents {
 		c.mustApply(deletionBy("client/cache"))
@@ -33,6 +34,7 @@ func TestFrequentDeletionsDisplaceOnlyTheirOwnEvents(t *testing.T) {
 	if len(events) != 1+MaxDeletionEvents || events[0].Kind != "setting" || events[1].Subject != "client/operator" {
 		t.Errorf("got %d events that begin with %+v, want the creation and the operator's deletion first", len(events), events[:2])
 	}
+
 	restored, err := Restore(c.m.Snapshot())
 	if err != nil || !slices.ContainsFunc(restored.Events(), func(e Event) bool { return string(e.Prefix) == "users/" }) {
 		t.Errorf("the snapshot lacks the prefix (%v)", err)

@@ -85,9 +85,11 @@ func TestLostPartitionStartsEmpty(t *testing.T) {
 		return PlaceEmpty{Configurations: []partition.Configuration{p}}
 	}
 	asItIs := func(*partition.Configuration) {}
+
 	c.mustReject(place(asItIs), ErrStale) // n1 has it
 	c.mustApply(expire(1))
 	c.mustReject(place(asItIs), ErrStale)
+
 	empty.Epoch++
 	for name, change := range map[string]func(p *partition.Configuration){
 		"the same lineage": func(p *partition.Configuration) { p.Lineage = 7 },
@@ -101,6 +103,7 @@ func TestLostPartitionStartsEmpty(t *testing.T) {
 		p.Primary = "n3"
 		p.Replicas = replicas(3)
 	}), ErrUnknownStore)
+
 	c.mustApply(place(asItIs))
 	c.wantPartition("3 n2 [n2] [] [] []")
 }
@@ -137,6 +140,7 @@ func TestEphemeralRecoveryLeavesNoRecord(t *testing.T) {
 	c.mustApply(PlacePartitions{Configurations: []partition.Configuration{
 		{ID: 0, Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2)},
 	}})
+
 	c.mustApply(c.changePartition("n2", 2))
 	c.mustApply(expire(2))
 	c.mustApply(RecoverPartition{Partition: 0, Node: "n1", Epoch: c.partition(0).Epoch})

@@ -39,6 +39,7 @@ func (s *eventFixture) wantEvents(c Command, want ...string) {
 	if r := s.m.ApplyAt(s.index, access.Time(1000*s.index), c); r.Err != nil {
 		s.t.Fatalf("%T: %v", c, r.Err)
 	}
+
 	var got []string
 	for _, e := range s.m.Events() {
 		if e.ID <= s.last {
@@ -54,6 +55,7 @@ func (s *eventFixture) wantEvents(c Command, want ...string) {
 		got = append(got, line)
 		s.last = e.ID
 	}
+
 	if !reflect.DeepEqual(got, want) {
 		s.t.Errorf("%T: got\n%s\nwant\n%s", c, strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
@@ -90,12 +92,14 @@ func TestEventsOfFailureAndReturn(t *testing.T) {
 		Suspicion:         &down,
 		Silence:           1400 * time.Millisecond,
 	}
+
 	s.wantEvents(fail,
 		"node warning n1: Suspected: silent [node-down]",
 		"failover warning n1: 1024 partitions have a new primary. Reason: n1 has failed [1.4s]",
 		"replica warning n1: 1024 replicas are out of sync. Reason: n1 has failed")
 	s.wantEvents(fail)
 	s.wantEvents(RecordEvents{Begun: []Condition{down}})
+
 	s.wantEvents(s.nextIncarnation(1), "restart info n1: Restarted [3s]")
 	s.wantEvents(RecordEvents{Begun: []Condition{down}}) // the leader has looked before the restart
 	s.wantEvents(s.change(0, 1000, "", "n2", 1, 2, 3))
@@ -114,6 +118,7 @@ func TestEventsOfMoves(t *testing.T) {
 	t.Parallel()
 	s := newEventFixture(t, 4)
 	s.wantEvents(byAnna("a", SetMembership{Node: "n3", Membership: partition.Draining}), "node info n3: Draining, by token/anna")
+
 	begin := BeginMoves{Version: s.m.Map().Version}
 	for id := range partition.ID(4) {
 		begin.Moves = append(begin.Moves, partition.Move{Partition: id, From: "n3", To: "n4", Reason: "n3 is draining"})
@@ -126,15 +131,18 @@ func TestEventsOfMoves(t *testing.T) {
 		"move info n4: 4 moves of replicas to n4 begun. Reason: n3 is draining",
 		"move info partition-3: Move of a replica from n3 to n4 cancelled. Reason: no progress [1s]",
 		"move info n4: 3 moves of replicas to n4 completed [3s]")
+
 	s.wantEvents(s.beginMove(partition.Move{Partition: 0, Primary: "n2"}))
 	start := s.index
 	s.wantEvents(s.change(0, 1, "", "n2", 1, 2, 4))
 	s.wantEvents(EndMoves{Moves: []MoveEnd{{Partition: 0, StartVersion: start}}})
 	s.wantEvents(RecordEvents{}, "move info partition-0: Move of the primary to n2 begun", "move info partition-0: Move of the primary to n2 completed [2s]")
+
 	s.wantEvents(s.beginMove(partition.Move{Partition: 3, From: "n3"}))
 	s.wantEvents(s.change(3, 4, "", "n1", 1, 2),
 		"move info partition-3: Removal of the replica on n3 begun", "move info partition-3: Removal of the replica on n3 completed [1s]",
 		"node info n3: Drained: it has no replicas [11s]")
+
 	if l := s.m.bookkeeping.Events; len(l.MoveStarts)+len(l.Conditions) > 0 {
 		t.Errorf("got %+v and %+v, want nothing remembered", l.MoveStarts, l.Conditions)
 	}
@@ -183,6 +191,7 @@ func TestEventsAreLimited(t *testing.T) {
 		Ended: []ConditionEnd{{Kind: KeyHot, Subject: "n1"}},
 		Begun: []Condition{{Kind: KeyHot, Subject: "n1", IncarnationNumber: 1, Text: strings.Repeat("\x1b[2J", 1000), Partitions: make([]partition.ID, 1000)}},
 	}
+
 	for range MaxEvents {
 		s.mustApply(flap)
 	}
@@ -194,6 +203,7 @@ func TestEventsAreLimited(t *testing.T) {
 	if len(newest.Text) != maxEventText || strings.Contains(newest.Text, "\x1b") || len(newest.Partitions) != maxEventPartitions {
 		t.Errorf("got %+v, want a short, printable text and a short list", newest)
 	}
+
 	var rejected RecordEvents
 	for i := range 100 {
 		rejected.Begun = append(rejected.Begun, Condition{Kind: ProcessRejected, Subject: fmt.Sprint("x", i), Text: "Rejected"})
@@ -202,6 +212,7 @@ func TestEventsAreLimited(t *testing.T) {
 	if n := len(s.m.EventState().Conditions); n != 1+maxRejected || s.m.Map() != before {
 		t.Errorf("got %d conditions and map %d, want %d and still map %d", n, s.m.Map().Version, 1+maxRejected, before.Version)
 	}
+
 	restored, err := Restore(s.m.Snapshot())
 	if err != nil || !reflect.DeepEqual(restored.Events(), s.m.Events()) {
 		t.Errorf("the snapshot has other events: %v", err)
@@ -244,11 +255,13 @@ func TestHashLeavesOutOnlyWording(t *testing.T) {
 		m := newEventFixture(t, 1).m
 		m.bookkeeping.Operations = []OperationRecord{{Rejected: "no"}}
 		m.bookkeeping.Events.Batches = []eventBatch{{Code: "a"}}
+
 		snapshot := m.Snapshot()
 		before := m.Hash()
 		if !bytes.Equal(m.Snapshot(), snapshot) {
 			t.Error("Hash has changed the state")
 		}
+
 		test.change(&m.bookkeeping)
 		if (m.Hash() != before) != test.differs {
 			t.Errorf("%s: the hash differs: got %t, want %t", name, !test.differs, test.differs)

@@ -93,6 +93,7 @@ func TestIncarnationHistories(t *testing.T) {
 				c.mustReject(r, test.want)
 				return
 			}
+
 			c.mustApply(r)
 			if n, _ := c.m.Map().Node("n3"); n.Incarnation() != r.Node.Incarnation() {
 				t.Errorf("got incarnation %v in the map, want %v", n.Incarnation(), r.Node.Incarnation())
@@ -108,17 +109,20 @@ func TestOldMapDoesNotMakeDiskLost(t *testing.T) {
 	c := threeReplicas(t, 3)
 	r := c.registration(3, 6, 66, newIncarnation(5, 55))
 	r.Node.Store = 777 // the disk was replaced after the backup
+
 	c.mustReject(r, ErrMapFrozen)
 	c.wantPartition("1 n1 [n1 n2 n3] [] [] []")
 	if u := c.m.UnsettledIncarnations(); len(u) != 1 || u[0].Node != "n3" || u[0].Store != 777 || u[0].Conflicting {
 		t.Fatalf("got unsettled %+v, want n3 with store 777, not conflicting", u)
 	}
 	c.mustReject(AcceptIncarnation{Node: "n3", Store: 777, Incarnation: newIncarnation(6, 66), AcceptedIncarnation: newIncarnation(5, 55)}, ErrMapFrozen)
+
 	for i := range 2 {
 		c.apply(reportOf(c.m.Map(), i+1, false))
 	}
 	c.recoverMap()
 	c.wantPartition("1048577 n1 [n1 n2] [n3] [] []")
+
 	c.mustApply(r)
 	if u := c.m.UnsettledIncarnations(); len(u) != 0 {
 		t.Errorf("got unsettled %+v, want none", u)
@@ -196,18 +200,21 @@ func TestMovedNodeBecomesLearner(t *testing.T) {
 		r.SilentIncarnation = r.AcceptedIncarnation
 		return r
 	}
+
 	t.Run("a secondary", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)
 		c.mustApply(moved(c, 3, "n1", "n2"))
 		c.wantPartition("2 n1 [n1 n2] [n3] [] []")
 	})
+
 	t.Run("the primary", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)
 		c.mustApply(moved(c, 1, "n3"))
 		c.wantPartition("2 n3 [n2 n3] [n1] [] []")
 	})
+
 	t.Run("a silent incarnation at the same address", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)
@@ -216,6 +223,7 @@ func TestMovedNodeBecomesLearner(t *testing.T) {
 		c.mustApply(r)
 		c.wantPartition("2 n1 [n1 n2] [n3] [] []")
 	})
+
 	t.Run("it is not eligible below min-in-sync", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)
@@ -223,6 +231,7 @@ func TestMovedNodeBecomesLearner(t *testing.T) {
 		c.mustApply(moved(c, 2, "n1"))
 		c.wantPartition("3 n1 [n1] [n2 n3] [] []")
 	})
+
 	t.Run("an eligible replica", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)
@@ -263,6 +272,7 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 			c := threeReplicas(t, 3)
 			test.alone(c)
 			c.wantPartition(test.was)
+
 			first := c.nextIncarnation(1)
 			first.Node.IncarnationID += 500
 			r := c.nextIncarnation(1)
@@ -273,6 +283,7 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 				t.Fatalf("got unsettled %+v, want one with a changed address", u)
 			}
 			c.wantPartition(test.was)
+
 			c.mustApply(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
 			another := r // another copy of the directory
 			another.Node.IncarnationID = 4711
@@ -286,6 +297,7 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 			}, ErrStale)
 			c.mustReject(r, ErrOnlyReplica) // it must be approved again, as the last one that tried to register
 			c.mustApply(AcceptIncarnation{Node: "n1", Store: r.Node.Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
+
 			later := r
 			later.Node.IncarnationNumber = 3
 			later.Node.IncarnationID = 4712
@@ -295,18 +307,22 @@ func TestMovedNodeWithOnlyReplicaNeedsApproval(t *testing.T) {
 			if u := c.m.UnsettledIncarnations(); len(u) != 0 {
 				t.Errorf("got unsettled %+v, want none", u)
 			}
+
 			c.mustReject(first, ErrOldIncarnation)
 		})
 	}
+
 	t.Run("the node returns at its known address", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)
 		c.mustApply(emptyStore(c, 2))
 		c.mustApply(emptyStore(c, 3))
+
 		r := c.nextIncarnation(1)
 		r.Node.PeerAddr = "other:7071"
 		r.SilentIncarnation = r.AcceptedIncarnation
 		c.mustReject(r, ErrOnlyReplica)
+
 		c.mustApply(c.nextIncarnation(1))
 		c.wantPartition("4 n1 [n1] [n2 n3] [] []")
 		c.mustReject(AcceptIncarnation{

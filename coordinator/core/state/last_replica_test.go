@@ -21,6 +21,7 @@ func TestLastReplicaIsRemoved(t *testing.T) {
 		c.mustApply(c.unsafeRecoverPartition("n5", 8))
 		c.wantPartition("5 n5 [n5] [] [] []")
 	})
+
 	t.Run("without another node", func(t *testing.T) {
 		t.Parallel()
 		c := newCluster(t, partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}, 1)
@@ -34,6 +35,7 @@ func TestLastReplicaIsRemoved(t *testing.T) {
 		c.mustApply(c.unsafeRecoverPartition("n1", 8))
 		c.wantPartition("4 n1 [n1] [] [] []")
 	})
+
 	t.Run("while another one is added", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 4)
@@ -45,6 +47,7 @@ func TestLastReplicaIsRemoved(t *testing.T) {
 		c.mustApply(EndMoves{Moves: []MoveEnd{{StartVersion: started, Cancel: true}}})
 		c.mustApply(c.unsafeRecoverPartition("n4", 8))
 	})
+
 	t.Run("by recover map", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 4))
@@ -68,6 +71,7 @@ func TestLastInSyncStoreReturns(t *testing.T) {
 		c.mustApply(c.changePartition("n1", 1, 2))
 		c.mustApply(c.changePartition("n1", 1))
 		back := c.registration(1, 2, 22, firstIncarnation(1))
+
 		for _, n := range []uint64{2, 3} { // twice
 			empty := emptyStore(c, 1)
 			empty.Node.Store += partition.StoreID(n)
@@ -78,9 +82,11 @@ func TestLastInSyncStoreReturns(t *testing.T) {
 			back.Node.IncarnationID++
 		}
 		c.wantPartition("7  [] [n1 n2 n3] [n1 n2] [n1]")
+
 		c.mustApply(c.recoverPartition("n1"))
 		c.wantPartition("8 n1 [n1] [n2 n3] [n2] []")
 	})
+
 	t.Run("after an unsafe recovery", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)
@@ -90,6 +96,7 @@ func TestLastInSyncStoreReturns(t *testing.T) {
 		c.mustApply(c.registration(1, 2, 22, firstIncarnation(1)))
 		c.wantPartition("5 n2 [n2] [n1 n3] [] []")
 	})
+
 	t.Run("with a corrupt replica", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)
@@ -100,6 +107,7 @@ func TestLastInSyncStoreReturns(t *testing.T) {
 		c.mustApply(damaged)
 		c.mustReject(c.recoverPartition("n1"), ErrNotEligible)
 	})
+
 	t.Run("after recover map declared it lost", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))

@@ -34,16 +34,19 @@ func TestRetriedOperationReturnsFirstResult(t *testing.T) {
 	if first.Rejected != "" || first.Membership != partition.Draining || first.Version != c.m.Map().Version {
 		t.Errorf("got %+v, want n4 draining", first)
 	}
+
 	c.mustApplyAdmin(AdminCommand{ID: "b", Command: SetMembership{Node: "n4"}, Node: "n4"})
 	restored, err := Restore(c.m.Snapshot())
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.m = restored
+
 	before := c.m.Map()
 	if again := c.mustApplyAdmin(drain); again != first || c.m.Map() != before || membershipOf(c, "n4") != partition.Active {
 		t.Errorf("got %+v with n4 %v, want %+v with n4 active", again, membershipOf(c, "n4"), first)
 	}
+
 	drain.Fingerprint++
 	if r := c.apply(drain); !errors.Is(r.Err, ErrOperationReused) || membershipOf(c, "n4") != partition.Active {
 		t.Errorf("another request with the same ID: got %+v, want %v", r, ErrOperationReused)
@@ -93,6 +96,7 @@ func TestOperationsAreLimited(t *testing.T) {
 	for i := range MaxOperations {
 		c.mustApplyAdmin(AdminCommand{ID: fmt.Sprint("op", i), Rejected: strings.Repeat("é", maxOperationText)})
 	}
+
 	if _, finished := c.m.Removal(7); !finished {
 		t.Error("the removal of a coordinator is forgotten")
 	}
@@ -105,6 +109,7 @@ func TestOperationsAreLimited(t *testing.T) {
 	if size := len(c.m.Snapshot()); size > 700_000 {
 		t.Errorf("got a snapshot of %d bytes, want at most 700,000", size)
 	}
+
 	for _, id := range []string{"", "a b", "é", "a\n", strings.Repeat("x", MaxOperationID+1)} {
 		c.mustReject(AdminCommand{ID: id}, ErrInvalid)
 	}

@@ -79,15 +79,18 @@ func TestOwnerIsRevokedWhenItLosesPrimary(t *testing.T) {
 			t.Parallel()
 			c := threeReplicas(t, 3)
 			c.mustApply(acquire(1))
+
 			c.mustApply(lose(c))
 			revoked := Owner{Token: 100, Session: session(1), Revoked: true}
 			c.wantOwner(revoked)
+
 			next := acquire(2)
 			next.Session.Node = c.partition(0).Primary
 			n, _ := c.m.Map().Node(next.Session.Node)
 			next.Session.Incarnation = n.Incarnation()
 			c.mustApply(next)
 			c.wantOwner(revoked)
+
 			c.mustApply(ChangeOwners{Release: token(100)})
 			c.mustApply(next)
 			c.wantOwner(Owner{Token: 101, Session: next.Session})

@@ -174,12 +174,14 @@ func drawRegister(t *rapid.T, m *partition.Map) RegisterNode {
 			r.SilentIncarnation = n.Incarnation()
 		}
 	}
+
 	if rapid.IntRange(0, 3).Draw(t, "disk") == 0 {
 		r.Node.Store = partition.StoreID(rapid.IntRange(100, 120).Draw(t, "store"))
 	}
 	if rapid.IntRange(0, 5).Draw(t, "address") == 0 {
 		r.Node.PeerAddr = node(rapid.IntRange(1, 5).Draw(t, "at")).PeerAddr
 	}
+
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		switch rapid.IntRange(0, 9).Draw(t, "copy") {
@@ -199,6 +201,7 @@ func drawRegister(t *rapid.T, m *partition.Map) RegisterNode {
 			r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage})
 		}
 	}
+
 	for i := range 5 {
 		if rapid.Bool().Draw(t, "live") {
 			r.LiveNodes = append(r.LiveNodes, node(i+1).ID)
@@ -221,6 +224,7 @@ func drawChanges(t *rapid.T, m *partition.Map) []partition.Change {
 					}
 				}
 			}
+
 			ch.Proposer = rapid.SampledFrom([]partition.NodeID{"", cur.Primary, cur.Primary, drawNode(t)}).Draw(t, "proposer")
 			if len(cur.Replicas) > 0 && rapid.Bool().Draw(t, "sensible") {
 				ch.Primary = rapid.SampledFrom(cur.Replicas).Draw(t, "primary").Node
@@ -284,6 +288,7 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 	if err := next.Validate(); err != nil {
 		t.Fatalf("after %+v: %v", cmd, err)
 	}
+
 	if a, admin := cmd.(AdminCommand); admin {
 		cmd = a.Command
 	}
@@ -297,6 +302,7 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 		}
 		return
 	}
+
 	_, unsafe := cmd.(UnsafeRecoverPartition)
 	unsafe = unsafe || len(next.Switchpoints) > len(old.Switchpoints)
 	_, recovers := cmd.(RecoverPartition)
@@ -304,6 +310,7 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 	if _, removes := cmd.(RemoveNode); removes {
 		registers = true // like a registration, it may lose a disk
 	}
+
 	if _, ends := cmd.(EndMoves); ends {
 		for i := range next.Partitions {
 			was := &old.Partitions[i]
@@ -313,6 +320,7 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 			}
 		}
 	}
+
 	for i := range next.Partitions {
 		was := &old.Partitions[i]
 		is := &next.Partitions[i]
@@ -333,16 +341,19 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 		case len(is.Replicas) == 0 && len(was.Replicas) > 0 && len(is.Unavailable)+len(is.Eligible) == 0:
 			t.Fatalf("%+v did not record the last in-sync replica of %+v", cmd, was)
 		}
+
 		if _, in := partition.FindReplica(was.Eligible, is.Primary); recovers && is.Epoch > was.Epoch && !in {
 			t.Fatalf("%+v promoted %q, which was not eligible: %+v", cmd, is.Primary, was)
 		}
 		checkEligible(t, cmd, was, is, unsafe, registers)
+
 		for _, r := range union(was.Replicas, was.Learners) {
 			if !is.Contains(r.Node) && !mayRemoveReplica(cmd, old, next, is.ID, r.Node) {
 				t.Fatalf("%+v removed node %q from %+v", cmd, r.Node, was)
 			}
 		}
 	}
+
 	if (old == next && old.Version != next.Version) || (old != next && old.Version >= next.Version) {
 		t.Fatalf("%+v changed the version from %d to %d", cmd, old.Version, next.Version)
 	}
@@ -358,6 +369,7 @@ func checkEligible(t *rapid.T, cmd Command, was, is *partition.Configuration, un
 	if is.Epoch == was.Epoch || unsafe {
 		return
 	}
+
 	for _, r := range union(was.Eligible, exclude(was.Replicas, is.Replicas)) {
 		_, listed := partition.FindReplica(is.Eligible, r.Node)
 		want := len(is.Replicas) < is.MinInSync && !is.InSync(r.Node) && !losesReplica(cmd, is.ID, r.Node)
@@ -365,6 +377,7 @@ func checkEligible(t *rapid.T, cmd Command, was, is *partition.Configuration, un
 			t.Fatalf("%+v made %+v of %+v: got %q eligible=%v, want %v", cmd, is, was, r.Node, listed, want)
 		}
 	}
+
 	for _, r := range is.Eligible {
 		if registers && len(was.Replicas) == 0 && slices.Equal(was.Unavailable, []partition.Replica{r}) {
 			continue // the last in-sync replica has returned
@@ -385,6 +398,7 @@ func TestRandomCommands(t *testing.T) {
 		apply(CreateCluster{ClusterID: "c", Application: "a", ClusterVersion: partition.LatestClusterVersion, Settings: partition.Settings{
 			Partitions: 4, ReplicationFactor: factor, MinInSync: rapid.IntRange(1, factor).Draw(t, "min"), ExpectNodes: factor,
 		}})
+
 		for i := range rapid.IntRange(factor, 4).Draw(t, "nodes") {
 			apply(RegisterNode{Node: node(i + 1)})
 		}
@@ -393,6 +407,7 @@ func TestRandomCommands(t *testing.T) {
 			t.Fatal(err)
 		}
 		apply(PlacePartitions{Configurations: list})
+
 		for range rapid.IntRange(1, 30).Draw(t, "steps") {
 			old := m.Map()
 			text, _ := json.Marshal(old)
@@ -400,11 +415,13 @@ func TestRandomCommands(t *testing.T) {
 			if p, err := m.PlanRecovery(nil); err == nil && rapid.IntRange(0, 4).Draw(t, "recover") == 0 {
 				cmd = RecoverMap{ReportsRevision: p.ReportsRevision, LostNodes: p.MissingNodes}
 			}
+
 			checkRoundTrip(t, cmd)
 			twin, err := Restore(m.Snapshot())
 			if err != nil {
 				t.Fatalf("restore: %v", err)
 			}
+
 			r := apply(cmd)
 			if o := r.Operation; o != nil && o.Rejected != "" && m.Map() != old {
 				t.Fatalf("%+v was rejected (%v) and changed the map", cmd, o.Rejected)
@@ -419,6 +436,7 @@ func TestRandomCommands(t *testing.T) {
 			if after, _ := json.Marshal(old); !bytes.Equal(text, after) {
 				t.Fatalf("%+v wrote to the old map", cmd)
 			}
+
 			twin.Apply(index, cmd)
 			if !bytes.Equal(twin.Snapshot(), m.Snapshot()) {
 				t.Fatalf("%+v gave a restored machine another state", cmd)

@@ -29,21 +29,25 @@ func TestRBACPolicyHasItsOwnVersion(t *testing.T) {
 	if got := New().RBACPolicy(); got != nil {
 		t.Errorf("before the cluster exists: got %+v, want none", got)
 	}
+
 	c := threeReplicas(t, 3)
 	first := c.m.RBACPolicy()
 	before := c.m.Map()
 	if first.Version != 1 {
 		t.Errorf("got version %d, want 1", first.Version)
 	}
+
 	c.mustApply(setUser("ci"))
 	second := c.m.RBACPolicy()
 	if c.m.Map() != before || second.Version != c.index || len(second.Users) != 1 || len(first.Users) != 0 {
 		t.Errorf("got %+v after %+v, want one more user in version %d, and the same map", second, first, c.index)
 	}
+
 	c.mustReject(ChangeRBACPolicy{Change: access.SetUser{User: access.User{Name: "ci", Role: "typo"}}}, access.ErrUnknownRole)
 	if c.m.RBACPolicy() != second {
 		t.Error("a rejected change changed the RBAC policy")
 	}
+
 	restored, err := Restore(c.m.Snapshot())
 	if err != nil || restored.RBACPolicy().Version != second.Version || len(restored.RBACPolicy().Users) != 1 {
 		t.Errorf("restored: got %+v, %v, want %+v", restored.RBACPolicy(), err, second)
@@ -59,19 +63,23 @@ func TestRestoredCoordinatorsAdoptNewerRBACPolicy(t *testing.T) {
 	backup := c.m.Snapshot()
 	c.mustApply(setUser("second"))
 	newer := c.m.RBACPolicy()
+
 	restored, err := Restore(backup)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.m = restored
+
 	forged := *newer
 	forged.Users = append(forged.Users[:1:1], access.User{Name: "second", Role: "admin"})
 	c.mustReject(AdoptRBACPolicy{&forged}, ErrBadSignature)
+
 	c.mustApply(AdoptRBACPolicy{newer})
 	if got := c.m.RBACPolicy(); got.Version != newer.Version || len(got.Users) != 2 {
 		t.Errorf("got %+v, want %+v", got, newer)
 	}
 	c.mustReject(AdoptRBACPolicy{newer}, ErrStale)
+
 	c.index = 1 // the log of the restored group is shorter
 	c.mustApply(setUser("third"))
 	if got := c.m.RBACPolicy(); got.Version <= newer.Version {
@@ -85,8 +93,10 @@ func TestRBACPolicyWithoutKeyNeedsOperator(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	c.mustReject(AdoptRBACPolicy{samplePolicy()}, ErrBadSignature)
+
 	recreated := &cluster{t: t, m: New()}
 	recreated.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: c.m.Map().Settings, Recreated: true})
+
 	for name, h := range map[string]*cluster{"restored": newBackupCluster(threeReplicas(t, 3)).cluster, "recreated": recreated} {
 		if name == "restored" {
 			h.mustApply(ReportRestore{LastEntry: RaftPosition{Term: 1, Index: h.index}, Term: 2})
@@ -94,12 +104,14 @@ func TestRBACPolicyWithoutKeyNeedsOperator(t *testing.T) {
 		for i := range 3 {
 			h.apply(reportOf(c.m.Map(), i+1, false))
 		}
+
 		h.mustReject(AdoptRBACPolicy{samplePolicy()}, ErrBadSignature)
 		h.mustReject(setUser("x"), ErrMapFrozen)
 		p, err := h.m.PlanRecovery(nil)
 		if err != nil || !h.m.HasLostRBACPolicy() {
 			t.Fatalf("%s: got %v, want that the operator decides about the RBAC policy", name, err)
 		}
+
 		h.mustApply(RecoverMap{ReportsRevision: p.ReportsRevision, RBACPolicy: samplePolicy()})
 		if got := h.m.RBACPolicy(); len(got.Tokens) != 1 || got.Version <= samplePolicy().Version {
 			t.Errorf("%s: got %+v, want the policy of RecoverMap in a later version", name, got)
@@ -110,6 +122,7 @@ func TestRBACPolicyWithoutKeyNeedsOperator(t *testing.T) {
 		forged := samplePolicy()
 		forged.Version = 1 << 50
 		h.mustReject(AdoptRBACPolicy{forged}, ErrBadSignature)
+
 		for i := range 3 {
 			h.apply(reportOf(h.m.Map(), i+1, false))
 		}
@@ -130,17 +143,20 @@ func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 		backup := c.m.Snapshot()
 		c.mustApply(setUser("second"))
 		newer := c.m.RBACPolicy()
+
 		restored, err := Restore(backup)
 		if err != nil {
 			t.Fatal(err)
 		}
 		c.m = restored
 		c.mustApply(ReportRestore{LastEntry: RaftPosition{Term: 1, Index: c.index - 1}, Term: 2})
+
 		c.mustReject(setUser("x"), ErrMapFrozen)
 		c.mustApply(ChangeRBACPolicy{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n3"}}, SigningKey: access.SigningKey{2}})
 		if !c.m.RBACPolicy().IsRevoked("node/n3", "") {
 			t.Errorf("%s: the certificate is not revoked", name)
 		}
+
 		newer.Version += 1 << 20 // the lost history was longer
 		newer = newer.Signed(access.SigningKey{1})
 		if name == "with a key" {
@@ -148,6 +164,7 @@ func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 		} else {
 			c.m.bookkeeping.restorePolicy(newer, partition.LatestClusterVersion) // as RecoverMap does
 		}
+
 		got := c.m.RBACPolicy()
 		if got.Version <= newer.Version || !got.IsRevoked("node/n3", "") || len(got.Users) != len(newer.Users) {
 			t.Errorf("%s: got %+v, want the users of %+v, and the revocation", name, got, newer)
@@ -166,6 +183,7 @@ func TestCertificatesAreUnrevokedWhileMapIsFrozen(t *testing.T) {
 	for i := range 3 {
 		c.apply(reportOf(c.m.Map(), i+1, false))
 	}
+
 	missing := func() []partition.NodeID {
 		p, err := c.m.PlanRecovery(nil)
 		if err != nil {
@@ -173,10 +191,12 @@ func TestCertificatesAreUnrevokedWhileMapIsFrozen(t *testing.T) {
 		}
 		return p.MissingNodes
 	}
+
 	c.mustApply(ChangeRBACPolicy{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n2"}}})
 	if got := missing(); !slices.Equal(got, []partition.NodeID{"n2"}) {
 		t.Errorf("got the missing nodes %v, want n2", got)
 	}
+
 	c.mustApply(ChangeRBACPolicy{Change: access.UnrevokeCertificate{Subject: "node/n2"}})
 	if got := missing(); len(got) != 0 {
 		t.Errorf("after its certificate is accepted: got the missing nodes %v, want none", got)
@@ -256,6 +276,7 @@ func TestIssuersAndLimitsAtEarlierClusterVersion(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		m, _ := Restore(c.m.Snapshot())
 		if r := m.apply(c.index+1, command, ""); r.Err != nil {
 			t.Fatal(r.Err)

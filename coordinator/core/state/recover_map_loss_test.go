@@ -27,6 +27,7 @@ func TestRecoverMapCountsAllLostDisks(t *testing.T) {
 		h.restoreBackup()
 		return h, seen
 	}
+
 	for name, begun := range map[string]bool{"n4 is a known learner": true, "n4 is an unknown replica": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -39,6 +40,7 @@ func TestRecoverMapCountsAllLostDisks(t *testing.T) {
 			}
 		})
 	}
+
 	t.Run("a replaced disk", func(t *testing.T) {
 		t.Parallel()
 		h, seen := moved(t, true)
@@ -51,6 +53,7 @@ func TestRecoverMapCountsAllLostDisks(t *testing.T) {
 			t.Errorf("got possible loss %q, want acknowledged writes", p.Partitions[0].MayLose)
 		}
 	})
+
 	t.Run("all in-sync replicas have reported", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 5))

@@ -28,6 +28,7 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		h.apply(reportOf(later, 3, false))
 		return h, later
 	}
+
 	t.Run("another replica is in sync", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t, 1, 2)
@@ -35,6 +36,7 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		h.recoverMap()
 		h.wantPartition("1048578 n2 [n2] [n1 n3] [] []")
 	})
+
 	t.Run("with the only replica", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t, 1)
@@ -45,12 +47,14 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 			t.Fatalf("got unapproved %v, %v, want n1", p.UnapprovedNodes, err)
 		}
 		h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrOnlyReplica)
+
 		h.mustApply(AcceptIncarnation{Node: "n1", Store: node(1).Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
 		h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrStale)
 		h.apply(r) // the same report again
 		h.recoverMap()
 		h.wantPartition("1048578 n1 [n1] [n2 n3] [n2 n3] []")
 	})
+
 	t.Run("retried registrations", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t, 1)
@@ -61,11 +65,13 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		for range 3 {
 			h.mustReject(r, ErrMapFrozen)
 		}
+
 		h.mustApply(AcceptIncarnation{Node: "n1", Store: node(1).Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
 		h.mustReject(r, ErrMapFrozen)
 		h.recoverMap()
 		h.wantPartition("1048578 n1 [n1] [n2 n3] [n2 n3] []")
 	})
+
 	t.Run("another directory is approved", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t, 1)
@@ -75,11 +81,13 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		right.AcceptedIncarnation = partition.Incarnation{Number: 1, ID: 4242}
 		right.Node.IncarnationID += 7
 		h.mustReject(right, ErrConflictingIncarnations)
+
 		h.mustApply(AcceptIncarnation{Node: "n1", Store: node(1).Store, Incarnation: right.Node.Incarnation(), AcceptedIncarnation: right.AcceptedIncarnation})
 		if p, err := h.m.PlanRecovery(nil); err != nil || !slices.Equal(p.UnapprovedNodes, []partition.NodeID{"n1"}) {
 			t.Errorf("got unapproved %v, %v, want n1: the approval was for another directory", p.UnapprovedNodes, err)
 		}
 	})
+
 	t.Run("declared lost", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t, 1)
@@ -87,12 +95,14 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		h.recoverMap("n1")
 		h.wantPartition("1048578  [] [n2 n3] [n2 n3] [n1]")
 	})
+
 	t.Run("moved since an earlier report", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t, 1)
 		h.apply(reportOf(later, 1, false))
 		again := movedReport(later, 1, firstIncarnation(1))
 		h.apply(again)
+
 		back := again
 		back.LaterIncarnations = append(slices.Clone(back.LaterIncarnations), again.Node.Incarnation())
 		// Started again at the new address.
@@ -103,6 +113,7 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 			t.Errorf("got unapproved %v, %v, want n1", p.UnapprovedNodes, err)
 		}
 	})
+
 	t.Run("only eligible", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
@@ -112,6 +123,7 @@ func TestRecoverMapWithMovedNode(t *testing.T) {
 		r := movedReport(later, 2, firstIncarnation(2))
 		h.apply(r)
 		h.apply(reportOf(later, 3, false))
+
 		p, err := h.m.PlanRecovery([]partition.NodeID{"n1"})
 		if err != nil || !slices.Equal(p.UnapprovedNodes, []partition.NodeID{"n2"}) {
 			t.Fatalf("got unapproved %v, %v, want n2", p.UnapprovedNodes, err)
@@ -138,6 +150,7 @@ func TestOtherProcessCannotReportForNode(t *testing.T) {
 	other.Node.Store = 500
 	other.Node.IncarnationID = 5
 	other.Node.PeerAddr = "b:1"
+
 	t.Run("an empty directory", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t)
@@ -146,6 +159,7 @@ func TestOtherProcessCannotReportForNode(t *testing.T) {
 		h.recoverMap()
 		h.wantPartition("1048578 n1 [n1] [n2 n3] [n2 n3] []")
 	})
+
 	t.Run("a directory that was accepted after the backup", func(t *testing.T) {
 		t.Parallel()
 		h, later := frozen(t)
@@ -169,12 +183,14 @@ func TestNodeMovesTwiceWhileMapIsFrozen(t *testing.T) {
 	runs := reportOf(later, 1, false) // incarnation 2
 	runs.AcceptedIncarnation = firstIncarnation(1)
 	h.mustReject(runs, ErrMapFrozen)
+
 	for i, addr := range []string{"b:1", "c:1"} {
 		r := reportOf(later, 1, true)
 		r.Node.PeerAddr = addr
 		r.Node.IncarnationNumber = uint64(7 + i)
 		r.Node.IncarnationID = partition.IncarnationID(70 + i)
 		h.mustReject(r, ErrPreviousMayRun) // the earlier incarnation was not found silent yet
+
 		b := h.m.FrozenMap()
 		against, _ := b.WithReported(h.m.Map(), &r.Node).Node("n1")
 		r.SilentIncarnation = against.Incarnation()
@@ -183,6 +199,7 @@ func TestNodeMovesTwiceWhileMapIsFrozen(t *testing.T) {
 			t.Fatalf("got a report from %s, want one from %s", b.Reports[0].Node.PeerAddr, addr)
 		}
 	}
+
 	named, _ := h.m.Map().Node("n1")
 	if b := h.m.FrozenMap(); b.WithReported(h.m.Map(), named) != h.m.Map() {
 		t.Error("the process that the map names is compared with another one")
@@ -198,6 +215,7 @@ func TestOperatorChoosesHistoryWhileMapIsFrozen(t *testing.T) {
 		later := h.restoreBackup()
 		h.apply(reportOf(later, 2, false))
 		h.apply(reportOf(later, 3, false))
+
 		r := reportOf(later, 1, true)
 		r.AcceptedIncarnation = partition.Incarnation{Number: 1, ID: 4242} // the number in the map, with another ID
 		result := h.apply(r)
@@ -207,6 +225,7 @@ func TestOperatorChoosesHistoryWhileMapIsFrozen(t *testing.T) {
 		if p, err := h.m.PlanRecovery(nil); err != nil || !slices.Equal(p.MissingNodes, []partition.NodeID{"n1"}) {
 			t.Fatalf("got missing %v, %v, want n1", p.MissingNodes, err)
 		}
+
 		h.mustApply(AcceptIncarnation{Node: "n1", Store: node(1).Store, Incarnation: r.Node.Incarnation(), AcceptedIncarnation: r.AcceptedIncarnation})
 		h.mustReject(r, ErrConflictingIncarnations) // it needs a higher number
 		r.LaterIncarnations = []partition.Incarnation{r.Node.Incarnation()}
@@ -215,6 +234,7 @@ func TestOperatorChoosesHistoryWhileMapIsFrozen(t *testing.T) {
 		h.mustReject(r, ErrMapFrozen)
 		return h, r
 	}
+
 	t.Run("the only replica", func(t *testing.T) {
 		t.Parallel()
 		h, chosen := conflicting(t, 1)
@@ -223,6 +243,7 @@ func TestOperatorChoosesHistoryWhileMapIsFrozen(t *testing.T) {
 		h.wantPartition("1048578 n1 [n1] [n2 n3] [n2 n3] []")
 		h.mustApply(chosen)
 	})
+
 	t.Run("beside another in-sync replica", func(t *testing.T) {
 		t.Parallel()
 		h, _ := conflicting(t, 1, 2)

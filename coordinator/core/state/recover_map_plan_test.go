@@ -18,6 +18,7 @@ func TestRecoverMapWithTwoConfigurationsOfOneEpoch(t *testing.T) {
 		later := h.restoreBackup()
 		h.mustApply(h.nextIncarnation(1)) // the restart raises the epoch too, before a node proves that the map is old
 		mine := h.m.Map()
+
 		h.apply(reportOf(mine, 1, false))
 		h.apply(reportOf(later, 2, true))
 		h.apply(reportOf(later, 3, true))
@@ -25,6 +26,7 @@ func TestRecoverMapWithTwoConfigurationsOfOneEpoch(t *testing.T) {
 		h.recoverMap()
 		h.wantPartition("1048578 n2 [n2 n3] [n1] [] []")
 	})
+
 	t.Run("both were adopted", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
@@ -32,6 +34,7 @@ func TestRecoverMapWithTwoConfigurationsOfOneEpoch(t *testing.T) {
 		later := h.restoreBackup()
 		h.mustApply(h.changePartition("n1", 1))
 		mine := h.m.Map()
+
 		h.apply(reportOf(later, 2, true))
 		h.apply(reportOf(mine, 1, false))
 		h.apply(reportOf(later, 3, true))
@@ -71,6 +74,7 @@ func TestAbandonedNodeDoesNotFreezeMap(t *testing.T) {
 		r.AcceptedMapVersion = later.Version
 		return r
 	}
+
 	t.Run("declared lost", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 4))
@@ -80,10 +84,12 @@ func TestAbandonedNodeDoesNotFreezeMap(t *testing.T) {
 			h.apply(reportOf(later, i, false))
 		}
 		h.recoverMap("n3")
+
 		h.mustReject(returns(later, 3), ErrStoreAbandoned)
 		h.mustApply(h.changePartition("n1", 1))
 		h.mustApply(emptyStore(h.cluster, 3))
 	})
+
 	t.Run("unknown to the restored coordinators", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
@@ -93,11 +99,13 @@ func TestAbandonedNodeDoesNotFreezeMap(t *testing.T) {
 			h.apply(reportOf(later, i+1, false))
 		}
 		h.recoverMap()
+
 		h.mustReject(returns(later, 4), ErrStoreAbandoned)
 		if h.m.FrozenMap().Since != 0 {
 			t.Error("the abandoned node froze the map")
 		}
 	})
+
 	t.Run("accepted after the recovery", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
@@ -106,6 +114,7 @@ func TestAbandonedNodeDoesNotFreezeMap(t *testing.T) {
 			h.apply(reportOf(h.m.Map(), i+1, false))
 		}
 		h.recoverMap()
+
 		again := newBackupCluster(h.cluster)
 		again.mustApply(again.nextIncarnation(3))
 		later := again.restoreBackup()
@@ -129,12 +138,14 @@ func TestRecoverMapOfStatelessApplications(t *testing.T) {
 			r.Stateless = true
 			h.apply(r)
 		}
+
 		again := RegisterNode{Node: node(3), Stateless: true}
 		again.Node.Store = 500
 		h.apply(again)
 		h.recoverMap()
 		h.wantPartition("1048577 n1 [n1 n2] [n3] [] []")
 	})
+
 	t.Run("removed since the backup", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
@@ -148,6 +159,7 @@ func TestRecoverMapOfStatelessApplications(t *testing.T) {
 		h.recoverMap()
 		h.wantPartition("1048578 n2 [n2 n3] [n1] [] []")
 	})
+
 	t.Run("without replicas in the reports", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))

@@ -19,10 +19,12 @@ func TestRecoverMapPlacesPartitionWithoutReplicas(t *testing.T) {
 		{ID: 1, Epoch: 1, Lineage: 8, MinInSync: 1, Primary: "n2", Replicas: replicas(2)},
 	}})
 	later := h.restoreBackup()
+
 	h.apply(reportOf(later, 1, false))
 	if _, err := h.m.PlanRecovery(nil); !errors.Is(err, ErrNoReplica) || !strings.Contains(err.Error(), "--lost") {
 		t.Errorf("without a report of partition-1: got %v, want %v and the flag --lost", err, ErrNoReplica)
 	}
+
 	p := h.recoverMap("n2")
 	h.wantPartition("1048577 n1 [n1] [] [] []")
 	if p.Partitions[0].MayLose != "" || !strings.Contains(p.Partitions[1].MayLose, "all data") {
@@ -45,6 +47,7 @@ func TestRecreatedCoordinators(t *testing.T) {
 		{ID: 1, Epoch: 1, Lineage: 8, MinInSync: 1, Primary: "n2", Replicas: replicas(2)},
 	}})
 	right := "--partitions 2"
+
 	for name, test := range map[string]struct {
 		change  func(*partition.Settings)
 		nodes   []int // those that report
@@ -75,6 +78,7 @@ func TestRecreatedCoordinators(t *testing.T) {
 		c := &cluster{t: t, m: New()}
 		c.mustApply(CreateCluster{ClusterID: "c", Application: "a", Settings: s, Recreated: true})
 		c.mustReject(PlacePartitions{}, ErrMapFrozen)
+
 		for _, i := range test.nodes {
 			r := reportOf(before.m.Map(), i, false)
 			if !test.know {
@@ -82,6 +86,7 @@ func TestRecreatedCoordinators(t *testing.T) {
 			}
 			c.apply(r)
 		}
+
 		p, err := c.m.PlanRecovery(nil)
 		if test.wantErr != "" {
 			if err == nil || !strings.Contains(err.Error(), test.wantErr) {
@@ -93,6 +98,7 @@ func TestRecreatedCoordinators(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
+
 		restored, err := Restore(c.m.Snapshot())
 		if err != nil {
 			t.Fatal(err)

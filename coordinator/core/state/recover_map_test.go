@@ -92,6 +92,7 @@ func TestOldMapIsFrozen(t *testing.T) {
 				h.m = fresh.m
 				h.index = fresh.index
 			}
+
 			before := h.m.Map()
 			command := proof(h, later)
 			if name == "another configuration of the same epoch" {
@@ -103,6 +104,7 @@ func TestOldMapIsFrozen(t *testing.T) {
 			if h.m.FrozenMap().Since == 0 {
 				t.Fatal("the map is not frozen")
 			}
+
 			if before.Placed() {
 				h.mustReject(h.changePartition("n1", 1, 2), ErrMapFrozen)
 				h.mustReject(BeginMoves{Version: before.Version, Moves: []partition.Move{{Partition: 0, To: "n4"}}}, ErrMapFrozen)
@@ -113,6 +115,7 @@ func TestOldMapIsFrozen(t *testing.T) {
 			} else {
 				h.mustReject(PlacePartitions{Configurations: later.Partitions}, ErrMapFrozen)
 			}
+
 			if err := h.apply(reportOf(later, 3, true)).Err; !errors.Is(err, ErrMapFrozen) || !strings.Contains(err.Error(), "recover map") {
 				t.Errorf("registration: got %v, want %v", err, ErrMapFrozen)
 			}
@@ -128,11 +131,13 @@ func TestRecoverMapContinuesFromAdoptedConfiguration(t *testing.T) {
 	h := newBackupCluster(threeReplicas(t, 4))
 	h.mustApply(h.changePartition("n2", 2, 3)) // n1 is removed, and writes continue without it
 	later := h.restoreBackup()
+
 	h.apply(reportOf(later, 2, true))
 	h.mustReject(RecoverMap{ReportsRevision: h.m.FrozenMap().ReportsRevision}, ErrReportsMissing)
 	for _, i := range []int{1, 3, 4} {
 		h.apply(reportOf(later, i, false))
 	}
+
 	p := h.recoverMap()
 	h.wantPartition("1048578 n2 [n2 n3] [n1] [] []")
 	if at := h.partition(0); at.Lineage != 7 || h.m.Map().Version <= later.Version || p.Partitions[0].MayLose != "" {
@@ -141,6 +146,7 @@ func TestRecoverMapContinuesFromAdoptedConfiguration(t *testing.T) {
 	if n, _ := h.m.Map().Node("n2"); n.IncarnationNumber != 2 {
 		t.Errorf("got n2 with incarnation %d, want 2, which has reported", n.IncarnationNumber)
 	}
+
 	h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrMapNotFrozen)
 	h.mustApply(h.changePartition("n2", 1, 2, 3))
 }
@@ -180,6 +186,7 @@ func TestRecoverMapWithLostDisk(t *testing.T) {
 		}
 		h.wantPartition("1048578 n3 [n3] [n1] [] []")
 	})
+
 	t.Run("all in-sync replicas", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
@@ -192,6 +199,7 @@ func TestRecoverMapWithLostDisk(t *testing.T) {
 		h.wantPartition("1048578  [] [n1] [] [n2 n3]") // n1 is not promoted
 		h.mustApply(h.unsafeRecoverPartition("n1", 8))
 	})
+
 	t.Run("eligible replicas remain", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
@@ -203,6 +211,7 @@ func TestRecoverMapWithLostDisk(t *testing.T) {
 		h.wantPartition("1048578  [] [n1 n2] [n1 n2] [n3]")
 		h.mustApply(h.recoverPartition("n1"))
 	})
+
 	t.Run("replaced by an empty disk", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
@@ -210,6 +219,7 @@ func TestRecoverMapWithLostDisk(t *testing.T) {
 		later := h.restoreBackup()
 		h.apply(reportOf(later, 1, true))
 		h.apply(reportOf(later, 3, true))
+
 		empty := reportOf(later, 2, false)
 		empty.Node.Store = 500
 		empty.Node.IncarnationNumber = 1
@@ -217,12 +227,14 @@ func TestRecoverMapWithLostDisk(t *testing.T) {
 		empty.MapStamp = partition.Stamp{}
 		empty.AcceptedIncarnation = partition.Incarnation{}
 		h.apply(empty)
+
 		h.recoverMap()
 		h.wantPartition("1048578 n3 [n3] [n1 n2] [] []")
 		if r, _ := partition.FindReplica(h.partition(0).Learners, "n2"); r.Store != 500 {
 			t.Errorf("got n2 as a learner on store %v, want 500", r.Store)
 		}
 	})
+
 	t.Run("a report of the lost node", func(t *testing.T) {
 		t.Parallel()
 		h := newBackupCluster(threeReplicas(t, 3))
@@ -247,12 +259,14 @@ func TestRecoverMapUsesReportedNodes(t *testing.T) {
 	h.mustApply(h.changePartition("n1", 1, 2, 3, 4))
 	h.mustApply(h.changePartition("n1", 1, 2, 4)) // the move ends with it
 	later := h.restoreBackup()
+
 	for i := range 3 {
 		h.apply(reportOf(later, i+1, true))
 	}
 	if p, err := h.m.PlanRecovery(nil); err != nil || !slices.Equal(p.MissingNodes, []partition.NodeID{"n4"}) {
 		t.Fatalf("got missing %v, %v, want n4, which an adopted configuration names", p.MissingNodes, err)
 	}
+
 	h.apply(reportOf(later, 4, true))
 	h.recoverMap()
 	h.wantPartition("1048580 n1 [n1 n2 n4] [] [] []")
@@ -291,10 +305,12 @@ func TestRecoverMapOfOldReportsIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h.apply(reportOf(later, 2, true)) // the same report again
 	if now := h.m.FrozenMap().ReportsRevision; now != p.ReportsRevision {
 		t.Errorf("a duplicate report changed the revision from %d to %d", p.ReportsRevision, now)
 	}
+
 	h.apply(reportOf(later, 3, true))
 	h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision, LostNodes: []partition.NodeID{"n3"}}, ErrStale)
 	h.recoverMap()
@@ -325,10 +341,12 @@ func TestRecoverMapBeforePlacement(t *testing.T) {
 	h := newBackupCluster(newCluster(t, settings, 2))
 	h.mustApply(PlacePartitions{Configurations: placed})
 	later := h.restoreBackup()
+
 	h.apply(reportOf(later, 1, false))
 	if _, err := h.m.PlanRecovery(nil); !errors.Is(err, ErrNoReplica) {
 		t.Errorf("without a report of partition-1: got %v, want %v", err, ErrNoReplica)
 	}
+
 	h.apply(reportOf(later, 2, false))
 	h.recoverMap()
 	h.wantPartition("1048577 n1 [n1] [] [] []")
@@ -343,6 +361,7 @@ func TestReportsOfRevokedNodesDoNotCount(t *testing.T) {
 	h := newBackupCluster(threeReplicas(t, 3))
 	later := h.restoreBackup()
 	h.mustApply(ReportForeignMap{Stamp: partition.Stamp{Version: 1 << 40, History: 5}})
+
 	forged := reportOf(later, 3, false)
 	for i := range forged.Replicas {
 		c := *forged.Replicas[i].Configuration
@@ -355,11 +374,13 @@ func TestReportsOfRevokedNodesDoNotCount(t *testing.T) {
 	for _, r := range []RegisterNode{reportOf(later, 1, false), reportOf(later, 2, false), forged} {
 		h.apply(r)
 	}
+
 	h.mustApply(ChangeRBACPolicy{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n3"}}})
 	p, err := h.m.PlanRecovery(nil)
 	if err != nil || !slices.Equal(p.MissingNodes, []partition.NodeID{"n3"}) {
 		t.Fatalf("got %+v, %v, want that n3 is missing", p, err)
 	}
+
 	h.recoverMap("n3")
 	if at := h.partition(0); len(at.Replicas) != 2 || at.Primary == "n3" || at.Primary == "" {
 		t.Errorf("got %+v, want the replicas on n1 and n2", at)
@@ -373,6 +394,7 @@ func BenchmarkPlanRecovery(b *testing.B) {
 		b.Fatal(err)
 	}
 	c.mustApply(PlacePartitions{placed})
+
 	c.mustApply(ReportRestore{LastEntry: RaftPosition{Term: 1, Index: c.index}, Term: 1})
 	m := c.m.Map()
 	for _, n := range m.Nodes {
@@ -385,6 +407,7 @@ func BenchmarkPlanRecovery(b *testing.B) {
 		c.index++
 		c.m.Apply(c.index, r)
 	}
+
 	for b.Loop() {
 		if plan, err := c.m.PlanRecovery(nil); err != nil || len(plan.MissingNodes) > 0 {
 			b.Fatal(plan.MissingNodes, err)

@@ -39,11 +39,13 @@ func TestSetMetadata(t *testing.T) {
 			t.Errorf("got metadata %v, want role %q", n.Metadata, role)
 		}
 	}
+
 	move := c.beginMove(partition.Move{Partition: 0, Primary: "n3"})
 	first := set("cache", 1)
 	c.mustApply(first)
 	want("cache")
 	c.mustApply(move) // metadata does not change the plan
+
 	c.mustApply(set("index", 2))
 	c.mustApply(first)
 	want("index")
@@ -75,6 +77,7 @@ func TestSetMetadata(t *testing.T) {
 		}
 		c.mustReject(r, ErrMapFrozen)
 	}
+
 	plan, err := c.m.PlanRecovery(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -145,6 +148,7 @@ func TestInvalidRegistrationIsRejected(t *testing.T) {
 			c.mustReject(r, test.want)
 		})
 	}
+
 	t.Run("a known store at another address", func(t *testing.T) {
 		t.Parallel()
 		c := threeReplicas(t, 3)
@@ -171,17 +175,20 @@ func TestLostDisk(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
 	old := c.nextIncarnation(1)
+
 	c.mustApply(emptyStore(c, 1, "n1", "n2"))
 	c.wantPartition("2 n2 [n2 n3] [n1] [] []")
 	if r := c.partition(0).Learners[0]; r.Store != node(1).Store+1000 {
 		t.Errorf("got n1 as a learner on store %v, want %v", r.Store, node(1).Store+1000)
 	}
+
 	late := old
 	late.Node.IncarnationNumber--
 	late.Node.IncarnationID--
 	c.mustReject(late, ErrOldIncarnation) // a late message of the old store's last incarnation
 	c.mustApply(old)                      // the old store returns: its replicas are only learners
 	c.wantPartition("3 n2 [n2 n3] [n1] [] []")
+
 	c.mustApply(emptyStore(c, 2))
 	c.wantPartition("4  [n3] [n1 n2] [] []") // n3 is not live: the partition has no primary
 	c.mustApply(emptyStore(c, 3))
@@ -189,6 +196,7 @@ func TestLostDisk(t *testing.T) {
 	if r := c.partition(0).Unavailable[0]; r.Store != node(3).Store {
 		t.Errorf("got unavailable store %v, want %v", r.Store, node(3).Store)
 	}
+
 	c.mustApply(emptyStore(c, 3))
 	c.wantPartition("6  [] [n1 n2 n3] [] [n3]")
 }
@@ -205,6 +213,7 @@ func TestLostDiskIsNotEligible(t *testing.T) {
 func TestLostReplica(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
+
 	r := c.nextIncarnation(1, "n2", "n3")
 	r.Replicas = nil
 	lost := c.apply(r).Partitions
@@ -212,14 +221,17 @@ func TestLostReplica(t *testing.T) {
 		t.Errorf("got lost replicas %+v, want one", lost)
 	}
 	c.wantPartition("2 n2 [n2 n3] [n1] [] []")
+
 	r = c.nextIncarnation(1) // a learner may have no replica yet
 	r.Replicas = nil
 	c.mustApply(r)
 	c.wantPartition("3 n2 [n2 n3] [n1] [] []")
+
 	r = c.nextIncarnation(2, "n3")
 	r.Replicas[0].Lineage++ // from before an unsafe recovery
 	c.apply(r)
 	c.wantPartition("4 n3 [n3] [n1 n2] [] []")
+
 	r = c.nextIncarnation(3)
 	r.Replicas = nil
 	c.apply(r)
@@ -245,6 +257,7 @@ func TestFirstReplicasMayBeMissing(t *testing.T) {
 		return c
 	}
 	empty := func(c *cluster, i int) RegisterNode { r := c.nextIncarnation(i); r.Replicas = nil; return r }
+
 	t.Run("no node has adopted the placement", func(t *testing.T) {
 		t.Parallel()
 		c := first(t)
@@ -253,6 +266,7 @@ func TestFirstReplicasMayBeMissing(t *testing.T) {
 		}
 		c.wantPartition("4 n1 [n1 n2 n3] [] [] []")
 	})
+
 	t.Run("another node has a replica", func(t *testing.T) {
 		t.Parallel()
 		c := first(t)
@@ -260,6 +274,7 @@ func TestFirstReplicasMayBeMissing(t *testing.T) {
 		c.apply(empty(c, 2))
 		c.wantPartition("3 n1 [n1 n3] [n2] [] []")
 	})
+
 	t.Run("a primary has proposed", func(t *testing.T) {
 		t.Parallel()
 		c := first(t)
@@ -267,6 +282,7 @@ func TestFirstReplicasMayBeMissing(t *testing.T) {
 		c.apply(empty(c, 2))
 		c.wantPartition("3 n1 [n1 n3] [n2] [] []")
 	})
+
 	t.Run("the node is confirmed", func(t *testing.T) {
 		t.Parallel()
 		c := first(t)
@@ -275,6 +291,7 @@ func TestFirstReplicasMayBeMissing(t *testing.T) {
 		c.mustApply(empty(c, 3)) // n3 is not confirmed
 		c.wantPartition("3 n1 [n1 n3] [n2] [] []")
 	})
+
 	t.Run("the node reports a corrupt replica", func(t *testing.T) {
 		t.Parallel()
 		c := first(t)

@@ -47,11 +47,13 @@ func TestRestoreOnlyMovesForward(t *testing.T) {
 			c.mustReject(s.step, s.err)
 			continue
 		}
+
 		c.mustApply(s.step)
 		m, err := old.Apply(partition.NewDelta(old, c.m.Map()))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		want := s.step.Step.Restore
 		if want.Phase == old.Restore.Phase {
 			want.Partitions = max(want.Partitions, old.Restore.Partitions)
@@ -68,6 +70,7 @@ func TestRestoreDoesNotContinueWithRecoveredMap(t *testing.T) {
 	c := threeReplicas(t, 3)
 	c.mustApply(restoreStep("1", "checking", 0, ""))
 	c.mustApply(restoreStep("1", "writing", 0, ""))
+
 	c.mustApply(ReportRestore{LastEntry: RaftPosition{Term: 1, Index: c.index}, Term: 2})
 	m := c.m.Map()
 	for _, n := range m.Nodes {
@@ -78,6 +81,7 @@ func TestRestoreDoesNotContinueWithRecoveredMap(t *testing.T) {
 		c.index++
 		c.m.Apply(c.index, r)
 	}
+
 	c.mustApply(RecoverMap{ReportsRevision: c.m.FrozenMap().ReportsRevision})
 	if r := c.m.Map().Restore; r.Admits("") || r.Admits("1") {
 		t.Errorf("got %+v, want a restore that admits no request", r)

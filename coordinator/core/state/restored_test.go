@@ -15,9 +15,11 @@ func TestMarkedRestoreFreezesMap(t *testing.T) {
 	h.mustApply(h.changePartition("n1", 1, 2)) // n3 does not learn of it
 	later := h.restoreBackup()
 	h.index = from
+
 	h.mustApply(ReportRestore{LastEntry: RaftPosition{1, from}, Term: 2})
 	failover := FailNode{Node: "n1", IncarnationNumber: 1, Changes: []partition.Change{{Partition: 0, Epoch: 1, Primary: "n3", Replicas: replicas(3)}}}
 	h.mustReject(failover, ErrMapFrozen)
+
 	for _, i := range []int{2, 3, 4} {
 		h.apply(reportOf(later, i, false))
 	}
@@ -26,6 +28,7 @@ func TestMarkedRestoreFreezesMap(t *testing.T) {
 		t.Fatalf("got missing %v, %v, want n1, which is silent", p.MissingNodes, err)
 	}
 	h.mustReject(RecoverMap{ReportsRevision: p.ReportsRevision}, ErrReportsMissing)
+
 	h.apply(reportOf(later, 1, false))
 	h.recoverMap()
 	if c := h.partition(0); c.Primary != "n1" || c.InSync("n3") || c.Epoch <= 2 {
@@ -38,12 +41,14 @@ func TestRestoreFreezesMapOnce(t *testing.T) {
 	t.Parallel()
 	h := newBackupCluster(threeReplicas(t, 3))
 	from := h.index
+
 	h.mustApply(ReportRestore{LastEntry: RaftPosition{3, from}, Term: 5})
 	since := h.m.FrozenMap().Since
 	h.mustApply(ReportRestore{LastEntry: RaftPosition{3, from - 1}, Term: 5})
 	if b := h.m.FrozenMap(); since == 0 || b.Since != since {
 		t.Fatalf("got a map frozen since command %d, then since %d, want the same", since, b.Since)
 	}
+
 	for i := range 3 {
 		h.apply(reportOf(h.m.Map(), i+1, false))
 	}
@@ -52,8 +57,10 @@ func TestRestoreFreezesMapOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.m = m
+
 	h.mustApply(ReportRestore{LastEntry: RaftPosition{3, from}, Term: 5})
 	h.recoverMap()
+
 	// One directory has further entries, which were never committed.
 	h.mustApply(ReportRestore{LastEntry: RaftPosition{4, from + 100}, Term: 6})
 	if b := h.m.FrozenMap(); b.Since != 0 {
@@ -76,14 +83,17 @@ func TestReportsFromBeforeRestoreAreDropped(t *testing.T) {
 	for i := range 3 {
 		c.apply(reportOf(c.m.Map(), i+1, false))
 	}
+
 	h := newBackupCluster(c)
 	h.recoverMap()
 	later := h.restoreBackup()
+
 	h.mustApply(ReportRestore{LastEntry: RaftPosition{2, h.index}, Term: 3})
 	p, err := h.m.PlanRecovery(nil)
 	if err != nil || len(p.MissingNodes) != 3 || p.Version <= 1<<30 {
 		t.Fatalf("got missing %v, version %d, %v, want all three nodes and a version above %d", p.MissingNodes, p.Version, err, 1<<30)
 	}
+
 	for i := range 3 {
 		h.apply(reportOf(later, i+1, false))
 	}

@@ -123,6 +123,7 @@ func TestRecoverMapAssumesLowestMinInSync(t *testing.T) {
 			for _, n := range tc.beforeBackup {
 				c.mustApply(ChangeSettings{Change: partition.SettingsChange{MinInSync: &n}})
 			}
+
 			h := newBackupCluster(c)
 			old := h.m.Map()
 			h.mustApply(h.changePartition("n1", 1))
@@ -131,6 +132,7 @@ func TestRecoverMapAssumesLowestMinInSync(t *testing.T) {
 				h.setMinInSync(n)
 			}
 			later := h.restoreBackup()
+
 			h.apply(reportOf(later, 4, false))
 			h.apply(reportOf(old, 2, true))
 			h.apply(reportOf(old, 3, true))

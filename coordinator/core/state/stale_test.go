@@ -66,14 +66,17 @@ func TestSetWeightKeepsMembership(t *testing.T) {
 			t.Errorf("n4: got %v with weight %v, want %v with %v", n.Membership, n.Weight, membership, weight)
 		}
 	}
+
 	c.mustApply(SetMembership{Node: "n4", Membership: partition.Draining})
 	c.mustApply(SetWeight{Node: "n4", Weight: 2})
 	wantNode(partition.Draining, 2)
 	c.mustApply(SetMembership{Node: "n4", Membership: partition.Active})
 	wantNode(partition.Active, 2)
+
 	c.mustApply(markReplaced(4, 1))
 	c.mustApply(SetWeight{Node: "n4", Weight: 3})
 	wantNode(partition.Replaced, 3)
+
 	c.mustReject(SetWeight{Node: "n4"}, ErrInvalid)
 	c.mustReject(SetWeight{Node: "n9", Weight: 1}, ErrUnknownNode)
 }
@@ -135,6 +138,7 @@ func TestMovePlannedBeforePauseIsRejected(t *testing.T) {
 		planned := c.beginMove(partition.Move{From: "n3", To: "n4"})
 		c.mustApply(between)
 		c.mustReject(planned, ErrStale)
+
 		restored, err := Restore(c.m.Snapshot())
 		if err != nil {
 			t.Fatal(err)
@@ -143,6 +147,7 @@ func TestMovePlannedBeforePauseIsRejected(t *testing.T) {
 			t.Errorf("after %+v, a machine restored from a snapshot started the move", between)
 		}
 	}
+
 	c := threeReplicas(t, 5)
 	planned := c.beginMove(partition.Move{From: "n3", To: "n4"})
 	c.mustApply(c.changePartition("n1", 1, 2, 3))

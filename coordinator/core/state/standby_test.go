@@ -176,6 +176,7 @@ func exploreSwitches(t *testing.T, reopensEarly bool) (violation string, promote
 			continue
 		}
 		seen[w.String()] = true
+
 		if w.source.Settings.IsPassive == w.source.Admits("") || w.standby.Settings.IsPassive == w.standby.Admits("") {
 			t.Fatalf("the settings contradict the map in %v", w)
 		}
@@ -185,6 +186,7 @@ func exploreSwitches(t *testing.T, reopensEarly bool) (violation string, promote
 				return w.String(), promoted
 			}
 		}
+
 		queue = append(queue, w.successors(c, reopensEarly)...)
 	}
 	return "", promoted

@@ -89,10 +89,12 @@ func TestEqualValuesHaveEqualEncodings(t *testing.T) {
 		Sample *sample
 		Lists  [][]uint64
 	}
+
 	empty := lists{&sample{Bytes: []byte{}, List: []partition.Replica{}, Map: map[string]string{}}, [][]uint64{{}}}
 	if got, want := encode(empty), encode(lists{&sample{}, [][]uint64{nil}}); !bytes.Equal(got, want) {
 		t.Errorf("empty lists: got %x, want %x as for nil", got, want)
 	}
+
 	rising := map[string]string{}
 	falling := map[string]string{}
 	for i := range 100 {
@@ -102,6 +104,7 @@ func TestEqualValuesHaveEqualEncodings(t *testing.T) {
 	if got, want := encode(sample{Map: rising}), encode(sample{Map: falling}); !bytes.Equal(got, want) {
 		t.Errorf("equal maps: got %x and %x", got, want)
 	}
+
 	if got, want := encode(sample{Text: "a\xff"}), encode(sample{Text: "a\uFFFD"}); !bytes.Equal(got, want) {
 		t.Errorf("invalid UTF-8: got %x, want %x as for its replacement", got, want)
 	}
@@ -123,11 +126,13 @@ func TestNewFieldsAtTheEnd(t *testing.T) {
 		Name  string
 		Added []string
 	}
+
 	older := oldList{Items: []oldItem{{1}, {2}}, Name: "x"}
 	newer := newList{Items: []newItem{{1, fullSample}, {2, sample{}}}, Name: "x", Added: []string{"y"}}
 	if got, err := decode[oldList](encode(newer)); err != nil || !reflect.DeepEqual(got, older) {
 		t.Errorf("the older binary: got %+v, %v, want %+v", got, err, older)
 	}
+
 	want := newList{Items: []newItem{{ID: 1}, {ID: 2}}, Name: "x"}
 	if got, err := decode[newList](encode(older)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("the newer binary: got %+v, %v, want %+v", got, err, want)
@@ -180,11 +185,13 @@ func TestManyEmptyElementsAreRejected(t *testing.T) {
 		"partitions in a list": {&struct{ Maps []partition.Map }{}, "91 91 97 00 00 a0 a0 90 c0"},
 	} {
 		b := slices.Concat(unhex(t, "02"+test.prefix+longList), bytes.Repeat([]byte{0x90}, 1<<20))
+
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		d := NewDecoder(b)
 		d.Read(test.into)
 		runtime.ReadMemStats(&after)
+
 		if err := d.Finish(); !errors.Is(err, errTooMuchMemory) {
 			t.Errorf("%s: got %v, want %v", name, err, errTooMuchMemory)
 		}
